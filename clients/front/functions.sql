@@ -1,5 +1,5 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
-CREATE TYPE jobq_front.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text);
+CREATE TYPE jobq_front.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
 CREATE FUNCTION jobq_front.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, ageing boolean, reset text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) x; $$;
@@ -201,8 +201,7 @@ CREATE FUNCTION @extschema@.complete_and_dequeue(job_id bigint, token bigint, qu
 	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
 	LANGUAGE sql
 AS $$
-SELECT job_id, token, name, payload, headers, priority, attempt, max_attempts, group_key, enqueued_at, lease_until, deadline, steps
-FROM jobq_front.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
+SELECT * FROM jobq_front.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
 $$;
 CREATE FUNCTION @extschema@.complete_many(job_ids bigint[], tokens bigint[], results jsonb DEFAULT NULL::jsonb)
 	RETURNS TABLE(job_id bigint, status text)
@@ -216,12 +215,12 @@ DECLARE
 	answers text[];
 BEGIN
 	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.complete_many(jobq_front.of_id(job_ids[1]), $1, $2, $3);
+		RETURN QUERY SELECT * FROM jobq_front.complete_many(jobq_front.of_first(job_ids), $1, $2, $3);
 		RETURN;
 	END IF;
 	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.complete_many(s.at, jobq_front.pick($1, s.positions), jobq_front.pick($2, s.positions), jobq_front.pick($3, s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_front.complete_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), jobq_front.pick('results', $3, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
@@ -265,11 +264,11 @@ DECLARE
 	done bigint := 0;
 BEGIN
 	IF jobq_front.of_one(job_ids) THEN
-		RETURN jobq_front.delete_jobs(jobq_front.of_id(job_ids[1]), $1);
+		RETURN jobq_front.delete_jobs(jobq_front.of_first(job_ids), $1);
 	END IF;
 	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
 		BEGIN
-			done := done + jobq_front.delete_jobs(s.at, jobq_front.pick($1, s.positions));
+			done := done + jobq_front.delete_jobs(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions));
 		EXCEPTION WHEN OTHERS THEN
 			IF NOT jobq_front.unreachable(SQLSTATE) THEN
 				RAISE;
@@ -295,7 +294,7 @@ BEGIN
 	IF jobq_front.spread($1) > 1 THEN
 		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt, t.max_attempts,
 				t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
-			FROM jobq_front.take(ARRAY[$1], $2, $3, $4, $5, $6, $7, NULL) t;
+			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
 		RETURN;
 	END IF;
 	IF $5 BETWEEN '1 s' AND '24 h' THEN
@@ -310,9 +309,59 @@ END
 $$;
 CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text, max_each integer[] DEFAULT NULL::integer[])
 	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
-	LANGUAGE sql
+	LANGUAGE plpgsql
 AS $$
-SELECT * FROM jobq_front.take($1, $2, $3, $4, $5, $6, $7, $8)
+DECLARE
+	till timestamptz := clock_timestamp() + CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
+	partitions int := jobq_front.partitions();
+	last int := nullif(current_setting('jobq_front.last', true), '');
+	-- Now and then a worker begins elsewhere, so that no partition waits for ever.
+	places int[] := jobq_front.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, partitions);
+	several boolean := cardinality(places) > 1;
+	up int[] := CASE WHEN several THEN jobq_front.reachable(places) ELSE places END;
+	asked int := 0;
+	p int;
+	here int[];
+	queues_here text[] := queues;
+	max_here int[] := max_each;
+	wait_here interval;
+BEGIN
+	LOOP
+		-- Without a queue, a partition says what is wrong.
+		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
+		IF several AND cardinality(queues) > 1 THEN
+			here := jobq_front.here(p, queues, partitions);
+			queues_here := jobq_front.pick('queues', queues, cardinality(queues), here);
+			max_here := jobq_front.pick('max_each', max_each, cardinality(queues), here);
+		END IF;
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the partition refuses it
+			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
+				WHEN NOT several THEN interval '1 s' WHEN asked >= cardinality(up) THEN '250 ms' ELSE '0' END) END;
+		BEGIN
+			RETURN QUERY SELECT * FROM jobq_front.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
+				group_batch, groups, max_here);
+			IF FOUND THEN
+				IF p IS DISTINCT FROM last THEN
+					PERFORM set_config('jobq_front.last', p::text, false);
+				END IF;
+				RETURN;
+			END IF;
+			asked := asked + 1;
+		EXCEPTION WHEN OTHERS THEN
+			up := array_remove(up, p);
+			IF coalesce(up, '{}') = '{}' OR NOT jobq_front.unreachable(SQLSTATE) THEN
+				RAISE;
+			END IF;
+			PERFORM set_config('jobq_front.failed',
+				(coalesce(nullif(current_setting('jobq_front.failed', true), ''), '{}')::jsonb
+					|| jsonb_build_object(p, extract(epoch FROM clock_timestamp())))::text, false);
+		END;
+		IF asked >= cardinality(up) THEN
+			EXIT WHEN clock_timestamp() >= till;
+			up := jobq_front.reachable(places);
+		END IF;
+	END LOOP;
+END
 $$;
 CREATE FUNCTION @extschema@.drain_worker(worker text, step integer DEFAULT 5, pause interval DEFAULT '00:00:01'::interval)
 	RETURNS bigint
@@ -366,29 +415,22 @@ CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text D
 AS $$
 #variable_conflict use_column
 DECLARE
-	keys text[] := coalesce($7, $8);
-	p record;
+	n int := CASE WHEN jsonb_typeof($2) = 'array' THEN jsonb_array_length($2) END;
 BEGIN
-	IF jobq_front.spread($1) = 1 OR keys IS NULL OR jsonb_typeof($2) <> 'array' THEN
+	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_front.spread($1) = 1 THEN
 		RETURN QUERY SELECT * FROM jobq_front.enqueue_many(jobq_front.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19);
 		RETURN;
 	END IF;
-	IF cardinality(keys) <> jsonb_array_length($2) THEN
-		RAISE EXCEPTION 'there are % payloads, but % keys', jsonb_array_length($2), cardinality(keys)
-			USING ERRCODE = 'invalid_parameter_value';
-	END IF;
-	FOR p IN
-		SELECT jobq_front.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
-			array_agg(k.i::int ORDER BY k.i) AS positions
-		FROM ROWS FROM (unnest($7), unnest($8)) WITH ORDINALITY k(group_key, unique_key, i)
-		GROUP BY 1
-	LOOP
-		RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
-			FROM jobq_front.enqueue_many(p.at, $1, jobq_front.pick($2, p.positions), $3, $4, $5, $6,
-				jobq_front.pick($7, p.positions), jobq_front.pick($8, p.positions), $9, $10, $11,
-				jobq_front.pick($12, p.positions), $13, $14, $15, $16, $17, $18, $19) r;
-	END LOOP;
+	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
+		FROM (SELECT jobq_front.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
+					array_agg(k.i::int ORDER BY k.i) AS positions
+				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
+				GROUP BY 1) p,
+			jobq_front.enqueue_many(p.at, $1, jobq_front.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
+				jobq_front.pick('group_keys', $7, n, p.positions), jobq_front.pick('unique_keys', $8, n, p.positions),
+				$9, $10, $11, jobq_front.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
+		ORDER BY 1;
 END
 $$;
 CREATE FUNCTION @extschema@.error_kind(error text)
@@ -449,12 +491,12 @@ DECLARE
 	answers text[];
 BEGIN
 	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.extend_many(jobq_front.of_id(job_ids[1]), $1, $2, $3);
+		RETURN QUERY SELECT * FROM jobq_front.extend_many(jobq_front.of_first(job_ids), $1, $2, $3);
 		RETURN;
 	END IF;
 	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.extend_many(s.at, jobq_front.pick($1, s.positions), jobq_front.pick($2, s.positions), $3) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_front.extend_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), $3) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
@@ -489,12 +531,12 @@ DECLARE
 	answers text[];
 BEGIN
 	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.fail_many(jobq_front.of_id(job_ids[1]), $1, $2, $3, $4, $5, $6, $7);
+		RETURN QUERY SELECT * FROM jobq_front.fail_many(jobq_front.of_first(job_ids), $1, $2, $3, $4, $5, $6, $7);
 		RETURN;
 	END IF;
 	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.fail_many(s.at, jobq_front.pick($1, s.positions), jobq_front.pick($2, s.positions), $3, $4, jobq_front.pick($5, s.positions), jobq_front.pick($6, s.positions), jobq_front.pick($7, s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_front.fail_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4, jobq_front.pick('errors', $5, cardinality(job_ids), s.positions), jobq_front.pick('retry_ins', $6, cardinality(job_ids), s.positions), jobq_front.pick('retries', $7, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
@@ -744,12 +786,12 @@ DECLARE
 	answers text[];
 BEGIN
 	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.release_many(jobq_front.of_id(job_ids[1]), $1, $2, $3, $4);
+		RETURN QUERY SELECT * FROM jobq_front.release_many(jobq_front.of_first(job_ids), $1, $2, $3, $4);
 		RETURN;
 	END IF;
 	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.release_many(s.at, jobq_front.pick($1, s.positions), jobq_front.pick($2, s.positions), $3, $4) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_front.release_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
@@ -834,11 +876,11 @@ DECLARE
 	done bigint := 0;
 BEGIN
 	IF jobq_front.of_one(job_ids) THEN
-		RETURN jobq_front.run_now(jobq_front.of_id(job_ids[1]), $1);
+		RETURN jobq_front.run_now(jobq_front.of_first(job_ids), $1);
 	END IF;
 	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
 		BEGIN
-			done := done + jobq_front.run_now(s.at, jobq_front.pick($1, s.positions));
+			done := done + jobq_front.run_now(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions));
 		EXCEPTION WHEN OTHERS THEN
 			IF NOT jobq_front.unreachable(SQLSTATE) THEN
 				RAISE;

@@ -69,7 +69,7 @@ BEGIN
 END
 $$;
 
-SELECT format('CREATE TYPE jobq_front.taken AS %s;', substr(result, 6)) FROM f WHERE name = 'dequeue_any';
+SELECT format('CREATE TYPE jobq_front.taken AS %s;', substr(result, 6)) FROM f WHERE name = 'dequeue';
 
 -- The call of a function on one partition, for those that need more than one of them. $1 is the
 -- partition; then come the arguments of jobq's function.
@@ -172,7 +172,7 @@ SELECT name, 'plpgsql', concat_ws(E'\n',
 	CASE WHEN returns_set THEN E'\tr record;\n\tanswers text[];' ELSE E'\tdone bigint := 0;' END,
 	'BEGIN', E'\tIF jobq_front.of_one(job_ids) THEN',
 	format(CASE WHEN returns_set THEN E'\t\tRETURN QUERY SELECT * FROM %s;\n\t\tRETURN;' ELSE E'\t\tRETURN %s;' END,
-		format('jobq_front.%I(jobq_front.of_id(job_ids[1]), %s)', name, passed)),
+		format('jobq_front.%I(jobq_front.of_first(job_ids), %s)', name, passed)),
 	E'\tEND IF;',
 	E'\tFOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP\n\t\tBEGIN',
 	format(CASE WHEN returns_set
@@ -194,7 +194,8 @@ SELECT name, 'plpgsql', concat_ws(E'\n',
 	'END')
 FROM f,
 	LATERAL (SELECT string_agg(CASE WHEN types[i] LIKE '%[]' OR argument_names[i] = 'results'
-		THEN format('jobq_front.pick($%s, s.positions)', i) ELSE '$' || i END, ', ' ORDER BY i) AS picked
+		THEN format('jobq_front.pick(%L, $%s, cardinality(job_ids), s.positions)', argument_names[i], i)
+		ELSE '$' || i END, ', ' ORDER BY i) AS picked
 		FROM generate_series(1, n) i) a
 WHERE route = 'sets';
 

@@ -8,6 +8,10 @@
 --
 -- PL/Proxy takes the last bits of a partition's number, so the functions need not know how many
 -- partitions there are.
+--
+-- A function that runs for each call is either one expression in SQL, which the planner inlines, or
+-- PL/pgSQL, which keeps its plans. PostgreSQL would plan any other SQL function again in each
+-- transaction, and so it would a query over unnest() of an argument.
 DO $$
 BEGIN
 	IF '@extschema@' = 'public' THEN
@@ -44,27 +48,31 @@ CREATE FUNCTION jobq_front.of_key(queue text, key text) RETURNS int
 	RETURN jobq_front.of_queue(queue) + jobq_front.hash(key) % jobq_front.spread(queue);
 
 CREATE FUNCTION jobq_front.partitions() RETURNS int
-	LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-	SELECT count(*)::int
-	FROM pg_foreign_server s, unnest(s.srvoptions) o
-	WHERE s.srvname = 'jobq' AND o ~ '^p\d+=';
-END;
+	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	RETURN count(*) FROM pg_foreign_server s, unnest(s.srvoptions) o
+		WHERE s.srvname = 'jobq' AND o ~ '^p\d+=';
+END
+$$;
 
 -- All partitions of a queue, the first one first. Raises 22023 if there are fewer than its name says.
-CREATE FUNCTION jobq_front.place(queue text) RETURNS int[]
-	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION jobq_front.place(queue text, partitions int DEFAULT jobq_front.partitions()) RETURNS int[]
+	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	n int := jobq_front.spread(queue);
-	p int := jobq_front.partitions();
 	first int := jobq_front.of_queue(queue);
+	places int[];
 BEGIN
-	IF n > p THEN
+	IF n > partitions THEN
 		RAISE EXCEPTION 'queue "%" cannot be spread over % partitions', queue, n
-			USING ERRCODE = 'invalid_parameter_value', HINT = format('There are %s.', p);
+			USING ERRCODE = 'invalid_parameter_value', HINT = format('There are %s.', partitions);
 	END IF;
-	RETURN ARRAY(SELECT (first + i) % p FROM generate_series(0, n - 1) i);
+	FOR i IN 1 .. n LOOP
+		places[i] := (first + i - 1) % partitions;
+	END LOOP;
+	RETURN places;
 END
 $$;
 
@@ -144,11 +152,16 @@ BEGIN
 END
 $$;
 
--- What the functions of many jobs need: whether all jobs lie on one partition, and else the jobs of
--- each one, by their positions in the arguments.
+-- What the functions of many jobs need: the partition of the first job, whether all jobs lie there, and
+-- else the jobs of each partition, by their positions in the arguments.
+CREATE FUNCTION jobq_front.of_first(ids bigint[]) RETURNS int
+	LANGUAGE sql IMMUTABLE PARALLEL SAFE
+	RETURN jobq_front.of_id(ids[array_lower(ids, 1)]);
+
 CREATE FUNCTION jobq_front.of_one(ids bigint[]) RETURNS boolean
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN (SELECT count(DISTINCT id >> 45) < 2 FROM unnest(ids) id);
+	RETURN (jobq_front.of_first(ids)::bigint << 45 <= ALL (ids)
+		AND (jobq_front.of_first(ids)::bigint + 1) << 45 > ALL (ids)) IS NOT FALSE;
 
 CREATE FUNCTION jobq_front.split(ids bigint[]) RETURNS TABLE (at int, positions int[])
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
@@ -158,17 +171,41 @@ BEGIN ATOMIC
 	GROUP BY 1;
 END;
 
-CREATE FUNCTION jobq_front.pick(elements anyarray, positions int[]) RETURNS anyarray
-	LANGUAGE sql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+-- Raises 22023 unless an argument is a list of n elements. length is NULL if it is no list.
+CREATE FUNCTION jobq_front.check_length(argument text, length int, n int) RETURNS void
+	LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
-	SELECT CASE WHEN elements IS NOT NULL THEN
-		(SELECT array_agg(elements[p] ORDER BY i) FROM unnest(positions) WITH ORDINALITY u(p, i)) END
+BEGIN
+	IF length IS DISTINCT FROM n THEN
+		RAISE EXCEPTION '% must be an array of % elements', argument, n
+			USING ERRCODE = 'invalid_parameter_value', HINT = 'All arrays of a call have one dimension and the same length.';
+	END IF;
+END
 $$;
 
-CREATE FUNCTION jobq_front.pick(elements jsonb, positions int[]) RETURNS jsonb
-	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN CASE WHEN elements IS NOT NULL THEN
-		(SELECT jsonb_agg(elements -> (p - 1) ORDER BY i) FROM unnest(positions) WITH ORDINALITY u(p, i)) END;
+-- The elements of an argument that go to one partition. The first position is 1, whatever the first
+-- subscript of the array is. Raises 22023 unless it has n elements, which the partition could not notice.
+CREATE FUNCTION jobq_front.pick(argument text, elements anyarray, n int, positions int[], OUT picked anyarray)
+	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	before int := array_lower(elements, 1) - 1;
+BEGIN
+	PERFORM jobq_front.check_length(argument, CASE WHEN array_ndims(elements) = 1 THEN cardinality(elements) END, n);
+	FOR i IN 1 .. cardinality(positions) LOOP
+		picked[i] := elements[before + positions[i]];
+	END LOOP;
+END
+$$;
+
+CREATE FUNCTION jobq_front.pick(argument text, elements jsonb, n int, positions int[]) RETURNS jsonb
+	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	PERFORM jobq_front.check_length(argument, CASE WHEN jsonb_typeof(elements) = 'array' THEN jsonb_array_length(elements) END, n);
+	RETURN jsonb_agg(elements -> (p - 1) ORDER BY i) FROM unnest(positions) WITH ORDINALITY u(p, i);
+END
+$$;
 
 -- The part of a queue's limit that one of its n partitions has. Raises 0A000 if the limit is too
 -- small to be shared.

@@ -1,4 +1,4 @@
--- How a worker finds jobs when its queues lie on more than one partition.
+-- What the functions that take jobs need when their queues lie on more than one partition.
 
 -- The partitions that have answered lately. If there is none, all of them are worth a try.
 CREATE FUNCTION jobq_front.reachable(places int[]) RETURNS int[]
@@ -18,89 +18,51 @@ BEGIN
 END
 $$;
 
--- Works like dequeue_any. Asks the partitions one after the other, in the order of the queues. Among
--- those of one queue, it begins where this session last found a job. If none has a job, it waits at
--- each of them in turn. So a job starts at once if somebody waits at its partition, and else after up
--- to 250 ms for each other partition.
---
--- A partition that fails is left out for 5 seconds. The call fails if all of them do.
-CREATE FUNCTION jobq_front.take(
-	queues text[],
-	max_jobs int,
-	lease interval,
-	worker text,
-	wait interval,
-	group_batch int,
-	groups text,
-	max_each int[])
-	RETURNS SETOF jobq_front.taken
-	LANGUAGE plpgsql
+-- The partitions of some queues, in the order in which a worker asks them: that of the queues. Those of
+-- one queue begin with the preferred one, if the queue lies there, and else with any.
+CREATE FUNCTION jobq_front.in_turn(queues text[], preferred int, partitions int) RETURNS int[]
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	till timestamptz := clock_timestamp() + CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
-	-- Now and then a worker begins elsewhere, so that no partition waits for ever.
-	last int := CASE WHEN random() < 1.0 / 32 THEN floor(random() * jobq_front.partitions())
-		ELSE coalesce(nullif(current_setting('jobq_front.last', true), ''), '0')::int END;
-	places int[] := ARRAY(
-		SELECT p FROM unnest(queues) WITH ORDINALITY q(name, i), unnest(jobq_front.place(q.name)) p
-		GROUP BY p ORDER BY min(i), p < last, p);
-	up int[] := jobq_front.reachable(places);
-	n int := cardinality(places);
-	asked int := 0;
+	places int[] := '{}';
+	queue text;
+	own int[];
+	first int;
 	p int;
 BEGIN
-	LOOP
-		-- Without a queue, a partition says what is wrong.
-		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
-		BEGIN
-			RETURN QUERY
-				SELECT d.*
-				FROM jobq_front.here(p, queues, max_each) h,
-					jobq_front.dequeue_any(p, h.queues, max_jobs, lease, worker,
-						CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the partition refuses it
-							ELSE least(greatest(till - clock_timestamp(), '0'), CASE
-								WHEN n < 2 THEN '1 s' WHEN asked >= cardinality(up) THEN '250 ms' ELSE '0' END::interval) END,
-						group_batch, groups, h.max_each) d;
-			IF FOUND THEN
-				PERFORM set_config('jobq_front.last', p::text, false);
-				RETURN;
+	FOREACH queue IN ARRAY coalesce(queues, '{}') LOOP
+		own := jobq_front.place(queue, partitions);
+		first := coalesce(array_position(own, preferred), 1 + floor(random() * cardinality(own)));
+		FOREACH p IN ARRAY own[first:] || own[:first - 1] LOOP
+			IF p <> ALL (places) THEN
+				places := places || p;
 			END IF;
-			asked := asked + 1;
-		EXCEPTION WHEN OTHERS THEN
-			up := array_remove(up, p);
-			IF coalesce(up, '{}') = '{}' OR NOT jobq_front.unreachable(SQLSTATE) THEN
-				RAISE;
-			END IF;
-			PERFORM set_config('jobq_front.failed',
-				(coalesce(nullif(current_setting('jobq_front.failed', true), ''), '{}')::jsonb
-					|| jsonb_build_object(p, extract(epoch FROM clock_timestamp())))::text, false);
-		END;
-		IF asked >= cardinality(up) THEN
-			EXIT WHEN clock_timestamp() >= till;
-			up := jobq_front.reachable(places);
-		END IF;
+		END LOOP;
 	END LOOP;
+	RETURN places;
 END
 $$;
 
--- The queues that lie on a partition, with their limits.
-CREATE FUNCTION jobq_front.here(at int, INOUT queues text[], INOUT max_each int[])
-	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+-- The positions of the queues that lie on a partition. A partition also gets each NULL, and refuses it.
+CREATE FUNCTION jobq_front.here(at int, queues text[], partitions int) RETURNS int[]
+	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	positions int[];
+	queue text;
+	i int := 0;
 BEGIN
-	IF jobq_front.partitions() > 1 AND cardinality(queues) > 1 THEN
-		positions := ARRAY(
-			SELECT i FROM generate_subscripts(queues, 1) i
-			WHERE queues[i] IS NULL OR at = ANY (jobq_front.place(queues[i])));
-		queues := jobq_front.pick(queues, positions);
-		max_each := jobq_front.pick(max_each, positions);
-	END IF;
+	FOREACH queue IN ARRAY queues LOOP
+		i := i + 1;
+		IF queue IS NULL OR at = ANY (jobq_front.place(queue, partitions)) THEN
+			positions := positions || i;
+		END IF;
+	END LOOP;
+	RETURN positions;
 END
 $$;
 
--- Works like complete_and_dequeue.
+-- The body of complete_and_dequeue. PL/pgSQL refuses an argument that has the name of a result column.
 CREATE FUNCTION jobq_front.complete_and_take(
 	done bigint,
 	done_token bigint,
@@ -121,7 +83,7 @@ BEGIN
 	IF (CASE WHEN done IS NULL THEN jobq_front.spread(queue) = 1
 		ELSE jobq_front.of_id(done) = ANY (jobq_front.place(queue)) END) THEN
 		LOOP
-			RETURN QUERY SELECT d.*, queue
+			RETURN QUERY SELECT d.*
 				FROM jobq_front.complete_and_dequeue(CASE WHEN done IS NULL THEN jobq_front.of_queue(queue) ELSE jobq_front.of_id(done) END,
 					done, done_token, queue, result, max_jobs, lease, worker,
 					CASE WHEN till IS NULL THEN wait ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END,
@@ -135,7 +97,7 @@ BEGIN
 		PERFORM @extschema@.complete(done, done_token, result);
 	END IF;
 	-- A call that has completed a job does not wait for others.
-	RETURN QUERY SELECT * FROM jobq_front.take(ARRAY[queue], max_jobs, lease, worker,
-		CASE WHEN done IS NULL THEN wait END, group_batch, groups, NULL);
+	RETURN QUERY SELECT * FROM @extschema@.dequeue(queue, max_jobs, lease, worker,
+		CASE WHEN done IS NULL THEN wait END, group_batch, groups);
 END
 $$;

@@ -20,29 +20,22 @@ $body$);
 INSERT INTO body VALUES ('enqueue_many', 'plpgsql', $body$
 #variable_conflict use_column
 DECLARE
-	keys text[] := coalesce($7, $8);
-	p record;
+	n int := CASE WHEN jsonb_typeof($2) = 'array' THEN jsonb_array_length($2) END;
 BEGIN
-	IF jobq_front.spread($1) = 1 OR keys IS NULL OR jsonb_typeof($2) <> 'array' THEN
+	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_front.spread($1) = 1 THEN
 		RETURN QUERY SELECT * FROM jobq_front.enqueue_many(jobq_front.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19);
 		RETURN;
 	END IF;
-	IF cardinality(keys) <> jsonb_array_length($2) THEN
-		RAISE EXCEPTION 'there are % payloads, but % keys', jsonb_array_length($2), cardinality(keys)
-			USING ERRCODE = 'invalid_parameter_value';
-	END IF;
-	FOR p IN
-		SELECT jobq_front.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
-			array_agg(k.i::int ORDER BY k.i) AS positions
-		FROM ROWS FROM (unnest($7), unnest($8)) WITH ORDINALITY k(group_key, unique_key, i)
-		GROUP BY 1
-	LOOP
-		RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
-			FROM jobq_front.enqueue_many(p.at, $1, jobq_front.pick($2, p.positions), $3, $4, $5, $6,
-				jobq_front.pick($7, p.positions), jobq_front.pick($8, p.positions), $9, $10, $11,
-				jobq_front.pick($12, p.positions), $13, $14, $15, $16, $17, $18, $19) r;
-	END LOOP;
+	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
+		FROM (SELECT jobq_front.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
+					array_agg(k.i::int ORDER BY k.i) AS positions
+				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
+				GROUP BY 1) p,
+			jobq_front.enqueue_many(p.at, $1, jobq_front.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
+				jobq_front.pick('group_keys', $7, n, p.positions), jobq_front.pick('unique_keys', $8, n, p.positions),
+				$9, $10, $11, jobq_front.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
+		ORDER BY 1;
 END
 $body$);
 
@@ -56,7 +49,7 @@ BEGIN
 	IF jobq_front.spread($1) > 1 THEN
 		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt, t.max_attempts,
 				t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
-			FROM jobq_front.take(ARRAY[$1], $2, $3, $4, $5, $6, $7, NULL) t;
+			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
 		RETURN;
 	END IF;
 	IF $5 BETWEEN '1 s' AND '24 h' THEN
@@ -68,11 +61,68 @@ BEGIN
 		EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 	END LOOP;
 END
-$body$), ('dequeue_any', 'sql', $body$
-SELECT * FROM jobq_front.take($1, $2, $3, $4, $5, $6, $7, $8)
 $body$), ('complete_and_dequeue', 'sql', $body$
-SELECT job_id, token, name, payload, headers, priority, attempt, max_attempts, group_key, enqueued_at, lease_until, deadline, steps
-FROM jobq_front.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
+SELECT * FROM jobq_front.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
+$body$);
+
+-- The front asks the partitions one after the other, in the order of the queues. Among those of one
+-- queue, it begins where this session last found a job. If none has a job, it waits at each of them in
+-- turn. So a job starts at once if a worker waits at its partition, and else after up to 250 ms for each
+-- other partition.
+--
+-- A partition that fails is left out for 5 seconds. The call fails if all of them do.
+INSERT INTO body VALUES ('dequeue_any', 'plpgsql', $body$
+DECLARE
+	till timestamptz := clock_timestamp() + CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
+	partitions int := jobq_front.partitions();
+	last int := nullif(current_setting('jobq_front.last', true), '');
+	-- Now and then a worker begins elsewhere, so that no partition waits for ever.
+	places int[] := jobq_front.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, partitions);
+	several boolean := cardinality(places) > 1;
+	up int[] := CASE WHEN several THEN jobq_front.reachable(places) ELSE places END;
+	asked int := 0;
+	p int;
+	here int[];
+	queues_here text[] := queues;
+	max_here int[] := max_each;
+	wait_here interval;
+BEGIN
+	LOOP
+		-- Without a queue, a partition says what is wrong.
+		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
+		IF several AND cardinality(queues) > 1 THEN
+			here := jobq_front.here(p, queues, partitions);
+			queues_here := jobq_front.pick('queues', queues, cardinality(queues), here);
+			max_here := jobq_front.pick('max_each', max_each, cardinality(queues), here);
+		END IF;
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the partition refuses it
+			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
+				WHEN NOT several THEN interval '1 s' WHEN asked >= cardinality(up) THEN '250 ms' ELSE '0' END) END;
+		BEGIN
+			RETURN QUERY SELECT * FROM jobq_front.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
+				group_batch, groups, max_here);
+			IF FOUND THEN
+				IF p IS DISTINCT FROM last THEN
+					PERFORM set_config('jobq_front.last', p::text, false);
+				END IF;
+				RETURN;
+			END IF;
+			asked := asked + 1;
+		EXCEPTION WHEN OTHERS THEN
+			up := array_remove(up, p);
+			IF coalesce(up, '{}') = '{}' OR NOT jobq_front.unreachable(SQLSTATE) THEN
+				RAISE;
+			END IF;
+			PERFORM set_config('jobq_front.failed',
+				(coalesce(nullif(current_setting('jobq_front.failed', true), ''), '{}')::jsonb
+					|| jsonb_build_object(p, extract(epoch FROM clock_timestamp())))::text, false);
+		END;
+		IF asked >= cardinality(up) THEN
+			EXIT WHEN clock_timestamp() >= till;
+			up := jobq_front.reachable(places);
+		END IF;
+	END LOOP;
+END
 $body$);
 
 INSERT INTO body VALUES ('find_job', 'plpgsql', $body$

@@ -125,6 +125,23 @@ is($disorder, 0, 'and each group in order');
 is(sql("SELECT string_agg((status = 'lost')::text, ',') FROM jobq.complete_many(ARRAY[(2::bigint << 45) + 1, (1::bigint << 45) + 1, (2::bigint << 45) + 2], '{1,1,1}')"),
 	'true,true,true', 'answers for jobs of several partitions');
 
+# The front divides arrays among the partitions. It refuses what one database would refuse, before it calls any of them.
+sql(q{SELECT jobq.create_queue('lists/4')});
+my $eight = q{'lists/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '[0:7]={a,b,c,d,e,f,g,h}'};
+is(state_of("SELECT jobq.enqueue_many($eight, $_)"), '22023', "enqueue_many refuses $_")
+	for q{unique_keys => '{1,2,3,4,5,6,7,8,9}'}, q{headers => '[{}]'}, q{headers => '{"a": 1}'};
+is(sql(q{SELECT ready FROM jobq.queues WHERE queue = 'lists/4'}), '0', 'and has enqueued nothing');
+is(sql("SELECT string_agg(concat(e.ord, j.group_key, j.payload), ' ') FROM jobq.enqueue_many($eight) e, jobq.job(e.job_id) j"),
+	'1a1 2b2 3c3 4d4 5e5 6f6 7g7 8h8', 'the rows are in the order of the payloads, and an array may begin at 0');
+is(state_of("SELECT jobq.dequeue_any('{mail,$other}', max_each => '{1}')"), '22023', 'dequeue_any refuses too few limits');
+my ($ids, $tokens) = split /\|/, sql(q{SELECT string_agg(job_id::text, ',' ORDER BY job_id), string_agg(token::text, ',' ORDER BY job_id)
+	FROM generate_series(1, 8) n, jobq.dequeue('lists/4', least(n, 1), '1 h')});
+is(state_of("SELECT jobq.complete_many('{$ids}', '{$tokens}', '[1]')"), '22023', 'complete_many refuses too few results');
+is(state_of("SELECT jobq.fail_many('{$ids}', '{$tokens}', retries => '{f}')"), '22023', 'fail_many refuses too few flags');
+is(sql(sprintf q{SELECT status FROM jobq.extend_many('[0:0]={%s}', '{%s}')}, map { s/.*,//r } $ids, $tokens), 'ok',
+	'the first id decides the partition, whatever its subscript is');
+is(sql("SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('[0:7]={$ids}', '{$tokens}')"), 'ok', 'the refused calls have ended no job');
+
 # What belongs to the database with the data.
 is(state_of(q{SELECT jobq.once('k')}), '0A000', 'once is refused');
 is(state_of(q{CALL jobq.wait('mail')}), '0A000', 'wait is refused');
