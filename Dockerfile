@@ -10,9 +10,9 @@ FROM ${BASE} AS build
 RUN apt-get update \
 	&& apt-get install -y --no-install-recommends gcc libc6-dev make "postgresql-server-dev-${PG_MAJOR}"
 COPY Makefile jobq.control /jobq/
-COPY bin /jobq/bin
 COPY src /jobq/src
 COPY clients/front /jobq/clients/front
+COPY clients/top /jobq/clients/top
 RUN make -C /jobq -j"$(nproc)" with_llvm=no all \
 	&& make -C /jobq with_llvm=no DESTDIR=/out install \
 	&& mkdir -p /extension/lib /extension/share/extension \

@@ -38,7 +38,7 @@ NEW_PARTS = src/sql/40_outbox.sql \
 DATA = $(wildcard src/sql/upgrade/jobq--*.sql) clients/front/jobq_front.control
 FRONT_PARTS = $(patsubst %,clients/front/%.sql,places functions take setup)
 DATA_built = $(EXTENSION)--$(EXTVERSION).sql $(EXTENSION)--$(OLDVERSION)--$(EXTVERSION).sql jobq_front--$(EXTVERSION).sql
-SCRIPTS = bin/jobq-top bin/jobq-move
+SCRIPTS = clients/top/jobq-top clients/front/jobq-move
 EXTRA_CLEAN = .flavour
 
 # For "make installcheck" against a running server that has jobq preloaded.
