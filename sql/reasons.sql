@@ -61,5 +61,10 @@ SELECT * FROM why('q "1"');
 SELECT jobq.pause_queue('q "1"');
 SELECT * FROM why('q "1"') LIMIT 1;
 
+-- a paused queue knows that it has a worker
+SELECT jobq.create_queue('resting'), jobq.pause_queue('resting');
+SELECT count(*) FROM jobq.dequeue('resting');
+SELECT * FROM why('resting');
+
 SELECT outcome($$SELECT jobq.queue_reasons('none')$$), outcome('SELECT jobq.queue_reasons(NULL)');
 SELECT * FROM jobq.verify();

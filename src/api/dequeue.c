@@ -447,12 +447,16 @@ take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 	int given;
 
 	if (request->queue->paused)
-		return 0;
-	if (!limit_applies(request->queue))
+		allowed.max_jobs = 0;
+	else if (limit_applies(request->queue))
+		allowed.max_jobs = limit_reserve(request->queue, request->max_jobs);
+	else
 		return take(request, rsinfo, may_be_lost);
-	allowed.max_jobs = limit_reserve(request->queue, request->max_jobs);
 	if (allowed.max_jobs == 0)
+	{
+		claim_refused(request->queue);
 		return 0;
+	}
 	given = take(&allowed, rsinfo, may_be_lost);
 	limit_return(request->queue, allowed.max_jobs, given);
 	return given;

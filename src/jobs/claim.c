@@ -500,6 +500,22 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 }
 
 /*
+ * Notes that a worker has asked for jobs, although a pause or a limit allows it none. Otherwise
+ * problems() would report a queue without workers when the pause or the limit ends.
+ */
+void
+claim_refused(const QueueInfo *queue)
+{
+	TimestampTz now = clock_now();
+
+	if (queue->slot == NULL)
+		return;
+	SpinLockAcquire(&queue->slot->mutex);
+	queue->slot->last_claim = now;
+	SpinLockRelease(&queue->slot->mutex);
+}
+
+/*
  * Returns true if a dequeue with this choice would probably find a job now. Takes nothing, and does
  * not wait for locks. Does not check the limits of the queue, nor whether it is paused.
  */
