@@ -81,13 +81,17 @@ def end(web, session):
 	until(lambda: not web.sql("SELECT FROM pg_stat_activity WHERE application_name LIKE 'jobq-web%%'"), 'the session does not end')
 
 
-def open_page(web, title, requests, seconds=60):
-	"""Asks as the page does: again after 150 times as long as the last answers took, or a second."""
+def open_page(web, title, requests, plots=False, seconds=60):
+	"""Asks as the page does: again after 150 times as long as the last answers took, or a second. And for plots every 15 seconds."""
 	session = web.sign_in('ops')
 	costs = []
 	before = None
+	plotted = 0
 	while before is None or time.monotonic() < began + seconds:
 		costs.append(sum(ask(web, session, name, values)[0] for name, values in requests))
+		if plots and time.monotonic() > plotted + 15:
+			costs[-1] += ask(web, session, 'flow', {})[0]
+			plotted = time.monotonic()
 		if len(costs) == 4:
 			began, before = time.monotonic(), processor_milliseconds(web)
 		time.sleep(max(1, min(costs[-4:]) * 0.15) if len(costs) > 3 else 1)
@@ -108,7 +112,7 @@ try:
 	assert {name for name, _ in asked} | {'me'} == set(re.findall(r'^--- (\w+)', open('web/read.sql').read(), re.M)), 'other statements than in read.sql'
 	for name, values in asked:
 		measure(web, name, values)
-	open_page(web, 'Now', [('problems', {}), ('queues', {})])
+	open_page(web, 'Now', [('problems', {}), ('queues', {})], plots=True)
 	open_page(web, 'Groups', [('problems', {}), ('queues', {}), ('groups', {})])
 finally:
 	web.close()

@@ -99,7 +99,7 @@ export async function callIfAllowed(name, values) {
 		return await call(name, values);
 	} catch (error) {
 		if (error.status === 403)
-			return { rows: [] };
+			return { rows: [], refused: true };
 		throw error;
 	}
 }

@@ -36,7 +36,7 @@ function where() {
 // What the menu counts, and most screens show.
 async function overview() {
 	const [problems, queues] = await Promise.all([callIfAllowed('problems'), call('queues')]);
-	return { at: queues.at, problems: problems.rows, queues: queues.rows };
+	return { at: queues.at, problems: problems.rows, watches: !problems.refused, queues: queues.rows };
 }
 
 function drawMenu(name) {
@@ -67,8 +67,9 @@ function show(...content) {
 	} else {
 		const focused = byId('main').contains(document.activeElement);
 		byId('main').replaceWith(fresh);
+		scrollTo(0, 0);
 		if (focused)
-			fresh.focus(); // the next Tab goes to the first link or button of the new screen
+			fresh.focus({ preventScroll: true }); // the next Tab goes to the first link or button of the new screen
 		costs = [];
 	}
 }
@@ -174,12 +175,15 @@ byId('sign-out').addEventListener('click', async () => {
 	location.reload();
 });
 
-// What buttons, boxes and forms of the screens do. A function only changes what the page shows.
+// What buttons, boxes and forms of the screens do. A function only changes what the page shows. That of
+// a button can return the id of a field, which then gets the focus.
 document.addEventListener('click', event => {
 	const action = event.target.closest?.('button')?.act;
 	if (typeof action === 'function') {
-		action();
+		const field = action();
 		draw();
+		if (field)
+			byId(field).focus();
 	} else if (action) {
 		press(action, refresh);
 	}

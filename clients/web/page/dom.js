@@ -58,7 +58,7 @@ function inUse(rows) {
 }
 
 // Changes the children of an element to those of a new one. Those with the same data-key are the same
-// row, table or button. No row moves while somebody uses the table: new rows come last, and old ones stay, grey.
+// row, table or button. No row moves while somebody uses the table: new rows come last, and old ones stay, struck out.
 function morphChildren(from, to) {
 	const byKey = new Map([...from.children].filter(c => c.dataset.key).map(c => [c.dataset.key, c]));
 	if (from.tagName === 'TBODY' && byKey.size > 0 && inUse(from)) {
@@ -175,10 +175,11 @@ export function inFull(time) {
 	return `${day(new Date(time))} ${clock(time, false)} ${zone}`;
 }
 
-// Writes the times in a sentence of the server as the page writes its own.
-export function withTimes(sentence) {
-	return sentence.replace(/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)(?:\.\d+)?([+-]\d\d)(:\d\d)?/g,
-		(_, day, time, hours, minutes = ':00') => clock(`${day}T${time}${hours}${minutes}`));
+// A sentence of the server, with its times as the page writes its own, and a link to a dead job.
+export function sentence(text) {
+	return text.replace(/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)(?:\.\d+)?([+-]\d\d)(:\d\d)?/g,
+		(_, day, time, hours, minutes = ':00') => clock(`${day}T${time}${hours}${minutes}`))
+		.split(/(?<=dead job )(\d+)/).map((part, i) => (i % 2 ? h('a', { href: `#job/${part}` }, part) : part));
 }
 
 // How long ago a time is by the clock of the server, which is "at". The full time is its title.

@@ -29,8 +29,8 @@ const tells = q => q.events?.includes('all') || FAILURES.every(event => q.events
 function silent(queues) {
 	const quiet = queues.filter(q => !tells(q));
 	return needs.alter_queue && quiet.length > 0 && h('details', null,
-		h('summary', null, `${count(quiet.length, 'queue')} ${quiet.length === 1 ? 'reports' : 'report'} no failures`),
-		quiet.map(q => h('p', null, `${q.queue} `, button('Tell failures', {
+		h('summary', null, `Events about failures are turned off in ${count(quiet.length, 'queue')}`),
+		quiet.map(q => h('p', null, `${q.queue} `, button('Turn them on', {
 			verb: 'alter_queue', queue: q.queue, done: `${q.queue} reports failures from now on.`,
 			values: { name: q.queue, events: [...new Set([...q.events ?? [], ...FAILURES])] },
 		}))));

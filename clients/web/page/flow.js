@@ -5,16 +5,17 @@ import { callIfAllowed } from './api.js';
 import { h, number, span, table } from './dom.js';
 import { plot } from './plot.js';
 
-const LATELY = 5; // the minutes from which the rates are calculated
+// The rates are those of this minute and the one before, so that they soon show whether a change helps.
+const LATELY = 2;
+const FRESH = 15000; // milliseconds for which an answer is used
 const known = new Map();
 
-// Asks what the queues, or one of them, have done in the last hour or the last 48 hours. The numbers
-// are those of whole minutes, so the server is asked once a minute.
+// Asks what the queues, or one of them, have done in the last hour or the last 48 hours.
 export async function flow(values = {}) {
 	const key = JSON.stringify(values);
 	if (!(known.get(key)?.until > Date.now())) {
 		const { rows } = await callIfAllowed('flow', values);
-		known.set(key, { until: Date.now() + 60000, rows });
+		known.set(key, { until: Date.now() + FRESH, rows });
 	}
 	return known.get(key).rows;
 }
@@ -43,7 +44,7 @@ export function flowOf(q, hour, days) {
 	const empty = emptyIn(hour, q?.ready);
 	return rows.length > 0 && [
 		h('p', null, `${perMinute(hour, 'enqueued')} jobs come and ${perMinute(hour, 'completed')} are done per minute.`,
-			empty && ` No job waits in ${empty} if this goes on.`),
+			empty && ` At this rate, the queue is empty in ${empty}.`),
 		table('Lately', [
 			{ head: 'time', class: 'name', cell: f => f.title },
 			{ head: 'waiting', class: 'headed', cell: cell('ready', 'Waiting') },

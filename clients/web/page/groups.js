@@ -2,7 +2,7 @@
 
 import { call } from './api.js';
 import { button } from './actions.js';
-import { h, number, table, when, withTimes } from './dom.js';
+import { h, number, sentence, table, when } from './dom.js';
 import { mend } from './mend.js';
 import { chooseQueue, only } from './queue.js';
 
@@ -34,7 +34,7 @@ function buttons(g) {
 	const paused = isPaused(g);
 	return [
 		blocked && button('Run it again', { verb: 'unblock_group', values, queue, done: goesOn }),
-		blocked && button('Go on without', { verb: 'unblock_group', values: { ...values, head: 'skip' }, queue, done: goesOn }),
+		blocked && button('Go on without it', { verb: 'unblock_group', values: { ...values, head: 'skip' }, queue, done: goesOn }),
 		paused && button('Resume', { verb: 'resume_group', values, queue, done: goesOn }),
 		!paused && !blocked && button('Pause', { verb: 'pause_group', values, queue, done: `Group ${group_key} is paused.` }),
 		button('Change', {
@@ -69,7 +69,7 @@ export default {
 				{ head: 'group', class: 'name', cell: p => p.key },
 				{ head: 'queue', cell: p => p.queue },
 				{ head: 'jobs', class: 'n', cell: p => number(p.jobs) },
-				{ head: 'what', class: 'text wide', cell: p => withTimes(p.message) },
+				{ head: 'what', class: 'text wide', cell: p => sentence(p.message) },
 				{ head: 'since', class: 'headed', cell: p => when(p.since, at) },
 				{ head: 'actions', class: 'do below', cell: mend },
 			], waiting, p => JSON.stringify([p.queue, p.key])),

@@ -2,7 +2,7 @@
 
 import { call, callIfAllowed, mayManage, needs } from './api.js';
 import { button } from './actions.js';
-import { clock, count, h, inFull, masked, table, when, withTimes } from './dom.js';
+import { clock, count, h, inFull, masked, sentence, table, when } from './dom.js';
 import { mend } from './mend.js';
 import { address } from './queue.js';
 
@@ -21,7 +21,8 @@ function buttons(job, blocks, at) {
 	const job_ids = [id];
 	const waits = ['ready', 'delayed', 'pending'].includes(state);
 	return [
-		state === 'dead' && !blocks && button('Run it again', { verb: 'redrive', values: { queue, job_ids }, queue, done: 'The job runs again.' }),
+		state === 'dead' && !blocks && editing !== id
+			&& button('Run it again', { verb: 'redrive', values: { queue, job_ids }, queue, done: 'The job runs again.' }),
 		['delayed', 'pending'].includes(state)
 			&& button('Run now', { verb: 'run_now', values: { job_ids }, queue, done: 'The job can run now.' }),
 		waits && button('Reschedule', {
@@ -58,7 +59,7 @@ function payload(job, blocks) {
 		const editable = needs.alter_job && ['ready', 'delayed', 'pending', 'dead'].includes(job.state) && mayManage(job.queue);
 		return [json('Payload', job.payload, job) ?? h('h2', null, 'Payload: empty'),
 			editable && h('p', null, h('button', {
-				type: 'button', act: () => { editing = job.id; },
+				type: 'button', act: () => { editing = job.id; return 'new-payload'; },
 			}, 'Edit'))];
 	}
 	const save = {
@@ -112,7 +113,7 @@ export default {
 		return [
 			h('h1', null, `Job ${job.id} `, h('small', null, h('a', { href: address(job.queue) }, job.queue), ` ${job.state}`)),
 			reasons.filter(r => r.verb !== 'redrive' || !isOwn(r, job)).map(r =>
-				h('p', null, withTimes(r.message), ' ',
+				h('p', null, sentence(r.message), ' ',
 					!isOwn(r, job) && mend({ ...r, queue: job.queue, key: job.group_key, job_id: job.id }))),
 			h('p', null, buttons(job, blocks, at)),
 			links('Waits for', dependencies.filter(d => d.direction === 'on')),

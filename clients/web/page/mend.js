@@ -27,8 +27,8 @@ export function mend(p) {
 			];
 		}
 		case 'unblock_group': return [
-			button('Run it again', action(`Group ${key} can go on with this job.`)),
-			button('Go on without', {
+			button('Run it again', action(`The job can run again, and then the rest of group ${key}.`)),
+			button('Go on without it', {
 				verb, queue, values: { queue, group_key: key, head: 'skip' },
 				done: `Group ${key} can go on. The job stays a dead letter.`,
 			}),

@@ -1,7 +1,7 @@
 // The first screen: what needs somebody, each with the button that mends it, and the queues.
 
 import { emptyIn, flow, perMinute } from './flow.js';
-import { h, number, span, table, when, withTimes } from './dom.js';
+import { h, number, sentence, span, table, when } from './dom.js';
 import { mend } from './mend.js';
 import { plot } from './plot.js';
 import { address, pauseButton } from './queue.js';
@@ -23,10 +23,11 @@ function worst(problems) {
 export default {
 	title: 'Now',
 	load: async () => ({ flows: new Map((await flow()).map(f => [f.queue, f])) }),
-	draw: ({ at, problems, queues, flows }) => [
+	draw: ({ at, problems, watches, queues, flows }) => [
+		problems.length === 0 && watches && h('p', null, 'Nothing needs attention in the queues that you may read.'),
 		problems.length > 0 && [h('h1', null, 'Needs somebody'), table('Needs somebody', [
 			{ head: 'queue', class: 'name', cell: p => p.queue && h('a', { href: address(p.queue) }, p.queue) },
-			{ head: 'what', class: 'text wide', cell: p => withTimes(p.message) },
+			{ head: 'what', class: 'text wide', cell: p => sentence(p.message) },
 			{ head: 'since', cell: p => when(p.since, at) },
 			{ head: 'actions', class: 'do below', cell: mend },
 		], all ? problems : worst(problems), p => JSON.stringify([p.kind, p.queue, p.key])),

@@ -2,7 +2,7 @@
 
 import { call, callIfAllowed, needs, who } from './api.js';
 import { button } from './actions.js';
-import { count, h, masked, number, table, when, withTimes } from './dom.js';
+import { count, h, masked, number, sentence, table, when } from './dom.js';
 import { flow, flowOf } from './flow.js';
 import { mend } from './mend.js';
 
@@ -160,7 +160,7 @@ export default {
 					verb: 'pause_queue', values: { queue }, queue, ask: `Pause ${queue}`, keep: 'Let it run',
 					inputs: [{ label: 'Reason', name: 'reason' }], done: `${queue} is paused.`,
 				})),
-			reasons.map(r => h('p', null, withTimes(r.message), ' ',
+			reasons.map(r => h('p', null, sentence(r.message), ' ',
 				r.verb !== 'resume_queue' && mend({ ...r, queue }))),
 			q && limits(q),
 			flowOf(q, hour, days),

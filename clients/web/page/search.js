@@ -23,7 +23,7 @@ export default {
 		h('h1', null, `Search: ${word}`),
 		rows.length === 0
 			? h('p', null, 'Nothing has this id, or a name or key that begins like this. ',
-				'To search in payloads, open the queue.')
+				'To search in payloads, or among finished jobs, open the queue.')
 			: table('Found', [
 				{ head: 'kind', cell: found => kinds[found.kind] ?? found.kind },
 				{ head: 'name', class: 'name', cell: link },

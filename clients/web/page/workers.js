@@ -17,7 +17,7 @@ export default {
 	title: 'Workers',
 	load: () => call('workers'),
 	draw: ({ at, rows, problems }) => [
-		h('h1', null, 'Workers'),
+		h('h1', null, 'Workers ', h('small', null, 'that have jobs now')),
 		rows.length === 0
 			? h('p', null, 'No worker has a job now.')
 			: table('Workers', [

@@ -104,7 +104,7 @@ def test_what_the_queues_have_done_lately(web):
     page = open_page(web)
     row = page.get("row", "mail")
     page.get("img", "last 500, highest 1,000", row)
-    assert "4 min" in row.text, row.text
+    assert 60 <= int(re.search(r"(\d+) s\s+Pause", row.text)[1]) < 120, row.text
     web.sql("SELECT jobq.test_clock('3 hours')")
     page.press("mail")
     page.get("img", "Done, last hour: first 0, last 0, highest 0")
@@ -261,6 +261,27 @@ def test_a_wrong_payload_is_mended_from_the_first_screen(web):
     assert web.sql("SELECT payload->'amount', state FROM jobq.jobs") == [(5, "ready")]
 
 
+def test_a_blocked_group_links_to_its_dead_job(web):
+    web.queue("orders", ", max_attempts => 1")
+    page = open_page(web)
+    page.sees("Nothing needs attention")
+    jobs = web.sql("SELECT jobq.enqueue('orders', group_key => 'g') FROM generate_series(1, 2)")
+    web.sql("SELECT jobq.fail(job_id, token, 'no stock') FROM jobq.dequeue('orders')")
+    row = page.get("row", "blocked by dead job")
+    assert "Nothing needs attention" not in page.text()
+    page.press(str(jobs[0][0]), row)
+    page.get("heading", f"Job {jobs[0][0]}")
+
+
+def test_a_long_screen_begins_at_the_top(web):
+    web.queue("mail")
+    web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 100)")
+    page = open_page(web)
+    page.get("link", "mail").click()
+    page.get("heading", "mail")
+    assert page.driver.execute_script("return scrollY") == 0
+
+
 def test_start_the_handlers(web):
     """This takes a right of its own."""
     web.queue("mail")
@@ -371,6 +392,8 @@ def test_correct_a_payload_and_run_it_again(web):
     page.press(str(job))
     page.press("Edit")
     box = page.get("textbox", "New payload")
+    assert page.driver.switch_to.active_element == box
+    assert not page.all("button", "Run it again"), "it would run with the old payload"
     assert "12345678901234567890" in box.get_attribute("value")
     # A refresh of the page must not change what somebody writes.
     box.clear()
@@ -754,9 +777,9 @@ def test_tell_failures(web):
     web.queue("mail", ", events => '{completed}', max_attempts => 1")
     web.queue("orders", ", events => '{all}'")
     page = open_page(web, screen="events")
-    page.press("1 queue reports no failures")
-    page.press("Tell failures")
-    page.gone("button", "reports no failures")
+    page.press("turned off in 1 queue")
+    page.press("Turn them on")
+    page.gone("button", "turned off")
     web.sql("SELECT jobq.enqueue('mail')")
     web.sql("SELECT jobq.fail(job_id, token, 'no such address') FROM jobq.dequeue('mail')")
     page.get("row", "no such address")
