@@ -88,7 +88,8 @@ jobq_make_prefix()
 	ln -s "$inc" "$root$inc"
 	# A jobq that the system has must not show through.
 	rm -rf "$root$lib"/jobq.so "$root$share"/extension/jobq*
-	[ "$("$root$bin/pg_config" --pkglibdir)" = "$root$lib" ]
+	[ "$("$root$bin/pg_config" --pkglibdir)" = "$root$lib" ] ||
+		{ echo "error: the programs in $bin do not find their files relative to their own place" >&2; return 1; }
 }
 
 # Builds a copy of the checkout (it stays clean) and installs it into a tree of its own. Sets JOBQ_BIN and PATH.
