@@ -4,6 +4,8 @@
 
 const { LeaseEnded, interval } = require('./outcomes');
 
+const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
+	$4::text::jsonb)::text AS status`;
 const SUSPEND = `SELECT status, payload::text
 	FROM jobq.suspend($1::text::bigint, $2::text::bigint, $3::text,
 		timeout => $4::text::interval, run_at => $5::text::timestamptz)`;
@@ -29,6 +31,9 @@ class Run {
 		this.over = false; // nothing that the handler still does counts
 		this.ended = false; // the handler has returned
 		this.draining = false;
+		this.locked = false; // by the handler's transaction: calls of the worker would wait for it
+		this.onUnlocked = null;
+		this.progressing = null; // the latest call that stores its progress
 		this.controller = null;
 		this.timer = null;
 		this.isSettled = false;
@@ -104,11 +109,7 @@ class Job {
 		if (done && Object.hasOwn(done, name)) return done[name];
 		const result = await run();
 		const text = JSON.stringify(result === undefined ? null : result);
-		await this.#results.call(
-			this.#run,
-			'SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text, $4::text::jsonb)::text',
-			[name, text],
-		);
+		await this.#results.call(this.#run, STEP, [name, text]);
 		return JSON.parse(text);
 	}
 
@@ -124,7 +125,7 @@ class Job {
 		]);
 		if (status === 'signal') return payload === null ? true : JSON.parse(payload);
 		if (status === 'timeout') return null;
-		this.#run.over = true;
+		this.#results.suspended(this.#run);
 		throw new LeaseEnded(status);
 	}
 }

@@ -52,15 +52,18 @@ class Results {
 		this.#settled = settled;
 	}
 
-	complete(run, value) {
-		let result;
+	// The work is done, so a result without a JSON form is no reason to do it again.
+	encode(run, value) {
 		try {
-			result = value === undefined ? 'null' : (JSON.stringify(value) ?? 'null');
+			return value === undefined ? null : (JSON.stringify(value) ?? null);
 		} catch (error) {
 			this.#log(`${run} is completed without its result: ${error.message}`);
-			result = 'null';
+			return null;
 		}
-		this.#completed.push({ run, result });
+	}
+
+	complete(run, value) {
+		this.#completed.push({ run, result: this.encode(run, value) ?? 'null' });
 		this.#begin();
 	}
 
@@ -212,6 +215,11 @@ class Results {
 		}
 	}
 
+	// The job waits for a signal, so there is nothing to send about this attempt.
+	suspended(run) {
+		run.over = true;
+	}
+
 	// Only the last value of each second is written, and the last one before the end of the job.
 	progress(run, value) {
 		this.#progress.set(run, value);
@@ -231,8 +239,14 @@ class Results {
 		const values = runs.map((run) => this.#progress.get(run));
 		for (const run of runs) this.#progress.delete(run);
 		for (const [n, run] of runs.entries()) {
+			if (run.locked) {
+				if (!this.#progress.has(run)) this.#progress.set(run, values[n]);
+				continue;
+			}
 			try {
-				await this.call(run, PROGRESS, [JSON.stringify(values[n])]);
+				const call = this.call(run, PROGRESS, [JSON.stringify(values[n])]);
+				run.progressing = call.catch(() => {});
+				await call;
 			} catch (error) {
 				if (!(error instanceof LeaseEnded)) {
 					this.#log(`the progress of ${run} is not stored: ${error.message}`);

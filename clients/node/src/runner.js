@@ -101,7 +101,9 @@ class Runner {
 		if (!handler.tx) return traced(job, () => handler.run(value, job));
 		return traced(job, async () => {
 			await run.previous?.settled();
-			await runInTransaction(handler.tx, run, (tx) => handler.run(value, job, tx));
+			await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
+				handler.run(value, new Job(run, transaction), tx),
+			);
 			return COMMITTED;
 		});
 	}
@@ -114,7 +116,9 @@ class Runner {
 			if (run.over) return;
 			run.abort('timeout');
 			run.over = true;
-			this.results.fail(run, 'timed out');
+			const fail = () => this.results.fail(run, 'timed out');
+			if (run.locked) run.onUnlocked = fail;
+			else fail();
 		}, left);
 	}
 

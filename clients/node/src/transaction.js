@@ -2,10 +2,19 @@
 'use strict';
 
 const { rowsOf, sqlstate } = require('./database');
+const { Discard, LeaseEnded } = require('./outcomes');
 
-// A front has no tables. It would commit the completion at once.
-const COMPLETE = `SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL
-	THEN jobq.complete($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text END AS completed`;
+// The mark ends with the transaction. SET takes no snapshot, so the handler can still choose its
+// isolation level.
+const MARK = "SET LOCAL jobq_worker.tx = 'on'";
+const MARKED = "current_setting('jobq_worker.tx', true) = 'on'";
+// A front has no tables. It would commit each call at once.
+const GUARD = `WHERE ${MARKED} AND to_regclass('jobq.job') IS NOT NULL`;
+const COMPLETE =
+	'SELECT jobq.complete($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text AS status';
+const ENDED =
+	'a handler with tx must not commit or roll back: its transaction has ended before the job, ' +
+	'and another attempt could repeat its writes';
 const AT_FRONT =
 	'the option tx needs a connection to the database that has the job: through a front, the job ' +
 	'cannot be completed together with its writes';
@@ -27,7 +36,7 @@ async function inPool(pool, run) {
 		});
 	});
 	try {
-		await client.query('BEGIN');
+		await client.query(`BEGIN; ${MARK}`);
 		const result = await run(client);
 		await client.query('COMMIT');
 		return result;
@@ -42,27 +51,85 @@ async function inPool(pool, run) {
 	}
 }
 
+// One try of a handler. For its Job, this takes the place of the worker's Results, so that steps
+// and waits are committed or rolled back together with the writes.
+class Transaction {
+	#db;
+	#results;
+	#open = true;
+	#suspended = false;
+
+	constructor(db, results) {
+		this.#db = db;
+		this.#results = results;
+	}
+
+	progress(run, value) {
+		this.#results.progress(run, value);
+	}
+
+	// The statement has the column status, and may have payload.
+	async call(run, text, values) {
+		if (this.#open) run.locked = true;
+		await run.progressing;
+		// A step can outlive its handler. The connection then belongs to another transaction.
+		if (!this.#open || run.over) throw new LeaseEnded(run.reason ?? 'the handler has ended');
+		const [row] = await rowsOf(this.#db, `${text} ${GUARD}`, [run.id, run.token, ...values]);
+		if (!row) throw new Error(AT_FRONT);
+		return [[row.status, row.payload]];
+	}
+
+	suspended() {
+		this.#suspended = true;
+	}
+
+	// Returns if the transaction is to commit: true if the job is completed, false if suspended.
+	async work(run, handler) {
+		try {
+			const value = await handler(this.#db, this);
+			await this.call(run, COMPLETE, [this.#results.encode(run, value)]);
+			this.#open = false;
+			return true;
+		} catch (error) {
+			this.#open = false;
+			if (await this.#hasEnded()) throw new Discard(ENDED);
+			if (this.#suspended && error instanceof LeaseEnded) return false;
+			throw error;
+		}
+	}
+
+	// A broken connection and a failed transaction do not answer. Both are rolled back.
+	#hasEnded() {
+		return rowsOf(this.#db, `SELECT 'yes' AS marked WHERE ${MARKED}`, []).then(
+			(rows) => rows.length === 0,
+			() => false,
+		);
+	}
+}
+
 // Runs the handler and completes the job in one transaction. If the lease is lost, the completion
 // undoes everything.
-async function runInTransaction(tx, run, handler) {
+async function runInTransaction(tx, run, results, handler) {
 	const begin = typeof tx === 'function' ? tx : (work) => inPool(tx, work);
 	for (let tries = 1; ; tries++) {
+		let completed;
 		try {
 			await begin(async (db) => {
-				const result = await handler(db);
-				const [{ completed }] = await rowsOf(db, COMPLETE, [
-					run.id,
-					run.token,
-					result === undefined ? null : JSON.stringify(result),
-				]);
-				if (completed === null) throw new Error(AT_FRONT);
+				if (begin === tx) await rowsOf(db, MARK, []);
+				completed = await new Transaction(db, results).work(run, handler);
 			});
-			return;
 		} catch (error) {
-			if (tries === TRIES || run.reason !== null || !PASSING.includes(sqlstate(error))) {
-				throw error;
-			}
+			if (tries < TRIES && run.reason === null && PASSING.includes(sqlstate(error))) continue;
+			throw error;
+		} finally {
+			run.locked = false;
+			run.onUnlocked?.();
 		}
+		// Knex returns as soon as the handler calls commit() or rollback().
+		if (completed === undefined) throw new Discard(ENDED);
+		if (completed) return;
+		results.suspended(run);
+		throw new LeaseEnded('suspended');
 	}
 }
 

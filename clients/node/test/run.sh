@@ -30,7 +30,7 @@ jobq_tmp
 if [ $# = 0 ]; then
 	check 'the linter' node "$NODE_PATH/eslint/bin/eslint.js" --config test/eslint.config.js .
 	check 'the types, with their test and the examples of the README' types
-	set -- drivers worker helpers readme
+	set -- drivers worker transaction helpers readme
 fi
 
 port=$(node -e 'const s = require("net").createServer().listen(0, "127.0.0.1", () => {

@@ -1,0 +1,120 @@
+// Handlers with the option tx: their writes are neither lost nor repeated.
+'use strict';
+
+const test = require('node:test');
+const assert = require('node:assert/strict');
+const { once } = require('events');
+const { defineJob, enqueued, signal, Worker } = require('..');
+const { rowsOf } = require('../src/database');
+const drivers = require('./drivers');
+const { url, sql, queue, until, untilJobs } = require('./support');
+
+const db = { query: sql };
+const CONFLICT = "DO 'BEGIN RAISE serialization_failure; END'";
+
+// Runs one job. Its handler gets a function that writes in the transaction.
+async function start(t, kind, handler, options) {
+	const driver = await drivers[kind === 'pool' ? 'pg' : kind](url);
+	const job = defineJob('book', { queue: await queue(t) });
+	const entry = defineJob('entry', { queue: await queue(t) });
+	const worker = new Worker(url, { queues: { [job.queue]: 2 }, log: () => {} });
+	worker.handle(job, { tx: kind === 'pool' ? driver.db : driver.begin }, (_, me, tx) =>
+		handler(me, tx, (value) => entry.enqueue(tx, value)),
+	);
+	const running = worker.run();
+	t.after(async () => {
+		worker.stop();
+		await running;
+		await driver.close();
+	});
+	const id = await job.enqueue(db, {}, options);
+	const row = async () => (await sql('SELECT * FROM jobq.job($1)', [id]))[0];
+	const ends = async (...expected) => {
+		await until('the job ends', async () => /completed|dead/.test((await row()).state));
+		const { state, attempt, last_error: error } = await row();
+		assert.deepEqual([state, attempt, await enqueued(db, entry)], expected);
+		return error;
+	};
+	return { id, job, worker, ends };
+}
+
+for (const kind of ['pool', ...Object.keys(drivers)]) {
+	test(`${kind}: a step is rolled back and committed with its writes`, async (t) => {
+		let runs = 0;
+		const { id, ends } = await start(t, kind, async (me, tx, write) => {
+			runs++;
+			await rowsOf(tx, 'SET TRANSACTION ISOLATION LEVEL REPEATABLE READ', []);
+			await me.step('write', () => write(runs));
+			if (runs === 1) throw new Error('undone');
+			if (runs === 2) await rowsOf(tx, CONFLICT, []);
+			await write(await me.suspend('paid'));
+		});
+		await until('the third run', () => runs >= 3);
+		await untilJobs([id], 'delayed');
+		await signal(db, id, 'paid', 'euro');
+		await ends('completed', 2, [3, 'euro']);
+	});
+
+	test(`${kind}: a handler that commits is not repeated`, async (t) => {
+		const { ends } = await start(t, kind, async (me, tx, write) => {
+			await write(1);
+			await (kind === 'knex' ? tx.commit() : rowsOf(tx, 'COMMIT', []));
+			throw new Error('too late');
+		});
+		assert.match(await ends('dead', 1, [1]), /must not commit or roll back/);
+	});
+}
+
+test('a handler that rolls back does not complete its job', async (t) => {
+	const { ends } = await start(t, 'pool', async (me, tx, write) => {
+		await write(1);
+		await tx.query('ROLLBACK');
+	});
+	assert.match(await ends('dead', 1, []), /must not commit or roll back/);
+});
+
+test('a handler whose connection breaks runs again', async (t) => {
+	const { ends } = await start(t, 'pool', async (me, tx, write) => {
+		await write(me.attempt);
+		if (me.attempt === 1) await tx.query('SELECT pg_terminate_backend(pg_backend_pid())');
+	});
+	await ends('completed', 2, [2]);
+});
+
+test('a step that outlives its transaction is not stored', async (t) => {
+	let first;
+	const { ends } = await start(t, 'pool', async (me, tx) => {
+		if (first) return assert.rejects(first.step('late', () => 1));
+		first = me;
+		return tx.query(CONFLICT);
+	});
+	await ends('completed', 1, []);
+});
+
+test('the progress and the timeout of a locked job delay no other result', async (t) => {
+	let finish;
+	t.after(() => finish?.());
+	const handler = async (me, tx, write) => {
+		await me.step('write', () => write(1)).catch(() => {});
+		me.progress(1);
+		if (!me.signal.aborted) await once(me.signal, 'abort');
+		await new Promise((resolve) => {
+			finish = resolve;
+		});
+	};
+	const { job, worker, ends } = await start(t, 'pool', handler, {
+		timeout: '1 s',
+		maxAttempts: 1,
+	});
+	await until('the time is over', () => finish);
+	const quick = defineJob('quick', { queue: job.queue });
+	worker.handle(quick, () => {});
+	await untilJobs([await quick.enqueue(db)], 'completed');
+	finish();
+	await ends('dead', 1, []);
+});
+
+test('a result without a JSON form does not undo the work', async (t) => {
+	const { ends } = await start(t, 'pool', (me, tx, write) => write(1).then(BigInt));
+	await ends('completed', 1, [1]);
+});
