@@ -39,6 +39,12 @@ function send(db, text, values) {
 	);
 }
 
+// True for everything that send() takes.
+function isConnection(db) {
+	const methods = ['$queryRawUnsafe', 'unsafe', 'executeQuery', 'raw', 'execute', 'query'];
+	return methods.some((method) => typeof db?.[method] === 'function');
+}
+
 // All parameters are sent as text, and all columns must be text too, so that no driver converts
 // anything.
 async function rowsOf(db, text, values) {
@@ -66,4 +72,4 @@ function sqlstate(error) {
 	return /^[0-9A-Z]{5}$/.test(error?.code) ? error.code : undefined;
 }
 
-module.exports = { rowsOf, arrayText, sqlstate };
+module.exports = { isConnection, rowsOf, arrayText, sqlstate };

@@ -6,7 +6,18 @@ const { interval } = require('./outcomes');
 const { perform } = require('./perform');
 const tracing = require('./tracing');
 
-const json = (value) => JSON.stringify(value === undefined ? {} : value);
+// JSON would make {} of a promise.
+function awaited(value) {
+	if (typeof value?.then !== 'function') return value;
+	throw new TypeError('a promise has no JSON form: await it first');
+}
+
+function refuseUnknown(options, known) {
+	const [option] = Object.keys(options);
+	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
+}
+
+const json = (value) => JSON.stringify(value === undefined ? {} : awaited(value));
 const time = (value) => (value instanceof Date ? value.toISOString() : value);
 
 // The options of enqueue: the name of the SQL argument, its type, and how a value becomes text.
@@ -59,7 +70,8 @@ function callWith(args, values, options, known) {
 }
 
 class JobDefinition {
-	constructor(name, { queue, parse }) {
+	constructor(name, { queue, parse, ...unknown }) {
+		refuseUnknown(unknown, 'queue, parse');
 		if (typeof name !== 'string' || name === '') {
 			throw new TypeError('a job needs a name: defineJob("send_mail", { queue: "mail" })');
 		}
@@ -99,7 +111,7 @@ class JobDefinition {
 	// Adds one job for each payload and returns their ids. If the server refuses some payloads, the
 	// others are added, and the error has the ids: null for each refused one.
 	async enqueueMany(db, payloads, options = {}) {
-		const values = [this.queue, JSON.stringify(payloads), this.name];
+		const values = [this.queue, JSON.stringify(awaited(payloads).map(awaited)), this.name];
 		const args = callWith(
 			'$1::text, $2::text::jsonb, name => $3::text',
 			values,
@@ -160,9 +172,9 @@ async function signal(db, job, name, payload = true) {
 	const rows = await rowsOf(
 		db,
 		'SELECT jobq.signal($1::text::bigint, $2::text, $3::text::jsonb) AS answer',
-		[job == null ? null : String(job), name, JSON.stringify(payload ?? true)],
+		[job == null ? null : String(job), name, json(payload ?? true)],
 	);
 	return rows[0].answer;
 }
 
-module.exports = { defineJob, closeBatch, signal };
+module.exports = { defineJob, closeBatch, signal, refuseUnknown };

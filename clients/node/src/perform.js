@@ -1,6 +1,10 @@
 // Runs a handler without a database.
 'use strict';
 
+function missingTx() {
+	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
+}
+
 class TestJob {
 	#steps;
 	#signals;
@@ -56,7 +60,8 @@ async function perform(definition, payload, options = {}) {
 	const handler = handlerOf(definition);
 	const sent = JSON.parse(JSON.stringify(payload ?? {}));
 	const value = definition.parse ? definition.parse(sent) : sent;
-	return handler.run(value, new TestJob(definition, options), options.tx);
+	const tx = options.tx ?? (handler.tx && new Proxy(missingTx, { get: missingTx }));
+	return handler.run(value, new TestJob(definition, options), tx);
 }
 
 module.exports = { perform, handlerOf };

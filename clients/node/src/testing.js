@@ -43,7 +43,7 @@ async function runAll(database, definitions, { ahead = 0 } = {}) {
 	});
 	for (const definition of definitions) {
 		const handler = handlerOf(definition);
-		worker.handle(definition, handler, handler.run);
+		worker.handle(definition, { tx: handler.tx }, handler.run);
 	}
 	const link = new Link(
 		typeof database === 'string' ? { connectionString: database } : database,

@@ -2,6 +2,8 @@
 'use strict';
 
 const os = require('os');
+const { isConnection } = require('./database');
+const { refuseUnknown } = require('./define');
 const { Link } = require('./link');
 const { Leases } = require('./leases');
 const { Results } = require('./results');
@@ -45,8 +47,16 @@ class Worker {
 			stopAfter = STOP_AFTER,
 			wait = true,
 			log,
+			...unknown
 		} = {},
 	) {
+		refuseUnknown(unknown, 'queues, name, health, stopAfter, wait, log');
+		if (isConnection(database)) {
+			throw new TypeError(
+				'a worker opens its own connections: pass a URL or the configuration of a pg ' +
+					'client, not a pool or a connection',
+			);
+		}
 		if (!queues || Object.keys(queues).length === 0) {
 			throw new TypeError(
 				'a worker needs queues, with the number of jobs at a time: ' +
@@ -66,7 +76,15 @@ class Worker {
 		if (typeof run !== 'function') {
 			throw new TypeError(`the handler of "${definition.name}" is not a function`);
 		}
-		definition.handler = { run, tx: run === options ? undefined : options.tx };
+		const { tx, ...unknown } = run === options ? {} : options;
+		refuseUnknown(unknown, 'tx');
+		if (!this.#queues.some((slots) => slots.name === definition.queue)) {
+			this.#log(
+				`"${definition.name}" has a handler, but its queue "${definition.queue}" is not ` +
+					'among the queues of this worker',
+			);
+		}
+		definition.handler = { run, tx };
 		this.#definitions.set(definition.name, definition);
 		return this;
 	}

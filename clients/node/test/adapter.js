@@ -124,26 +124,28 @@ function strict(payload) {
 
 // What the commands do
 
+const jobOf = ({ name, queue }) => jobq.defineJob(name ?? 'do', { queue });
+
 const commands = {
 	enqueue: (c) =>
 		within(c, (tx) =>
-			jobq.defineJob(c.name ?? 'do', c).enqueue(tx, c.payload, camel(c.options)),
+			jobOf(c).enqueue(tx, c.payload, camel(c.options)),
 		),
 	enqueue_many: (c) =>
 		within(c, (tx) =>
-			jobq.defineJob(c.name ?? 'do', c).enqueueMany(tx, c.payloads, camel(c.options)),
+			jobOf(c).enqueueMany(tx, c.payloads, camel(c.options)),
 		),
 	batch: (c) =>
 		within(c, async (tx) => {
-			const job = jobq.defineJob('do', c);
+			const job = jobOf({ queue: c.queue });
 			const batch = await job.openBatch(tx, c.payload);
 			await job.enqueueMany(tx, c.members, { batch });
 			await jobq.closeBatch(tx, batch);
 			return batch;
 		}),
-	schedule: (c) => within(c, (tx) => jobq.defineJob('do', c).schedule(tx, c.cron, c.payload)),
+	schedule: (c) => within(c, (tx) => jobOf({ queue: c.queue }).schedule(tx, c.cron, c.payload)),
 	signal: (c) => within(c, (tx) => jobq.signal(tx, c.job, c.name, c.payload)),
-	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobq.defineJob(c.name ?? 'do', c))),
+	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
 	health: () => worker.health(),
 	start: ({ queues, options }) => {
 		worker = new jobq.Worker(url, { queues, name: me, ...camel(options) });

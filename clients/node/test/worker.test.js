@@ -4,6 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { setTimeout: sleep, setImmediate } = require('timers/promises');
+const { Pool } = require('pg');
 const { defineJob, Worker, signal, Discard } = require('..');
 const { Results } = require('../src/results');
 const { url, sql, queue, until, untilJobs, freePort, verify } = require('./support');
@@ -273,4 +274,38 @@ test('mistakes are explained', async () => {
 		defineJob('mail', { queue: 'q' }).enqueue({}, {}),
 		/cannot use this object as a connection/,
 	);
+});
+
+test('unknown options are refused', () => {
+	const job = defineJob('mail', { queue: 'q' });
+	const worker = new Worker(url, { queues: { q: 1 } });
+	assert.throws(() => defineJob('mail', { queue: 'q', delay: 1 }), /unknown option "delay"/);
+	assert.throws(() => new Worker(url, { queues: { q: 1 }, port: 1 }), /unknown option "port"/);
+	assert.throws(() => worker.handle(job, { transaction: {} }, () => {}), /"transaction"/);
+});
+
+test('a worker refuses a pool', () => {
+	assert.throws(() => new Worker(new Pool(), { queues: { q: 1 } }), /TypeError.*not a pool/);
+});
+
+test('a handler for another queue is logged', () => {
+	const log = [];
+	const worker = new Worker(url, { queues: { q: 1 }, log: (line) => log.push(line) });
+	for (const name of ['q', 'other']) worker.handle(defineJob(name, { queue: name }), () => {});
+	assert.equal(log.length, 1);
+	assert.match(log[0], /its queue "other" is not among/);
+});
+
+test('a promise is no payload', async (t) => {
+	const job = defineJob('mail', { queue: await queue(t) });
+	const promise = Promise.resolve(1);
+	await assert.rejects(job.enqueue({ query: sql }, promise), /await it/);
+	await assert.rejects(job.enqueueMany({ query: sql }, [1, promise]), /await it/);
+	await assert.rejects(signal({ query: sql }, '1', 'paid', promise), /await it/);
+});
+
+test('perform says that the transaction is missing', async () => {
+	const job = defineJob('book', { queue: 'q' });
+	new Worker(url, { queues: { q: 1 } }).handle(job, { tx: {} }, (_, me, tx) => tx.query(''));
+	await assert.rejects(job.perform({}), /needs a transaction/);
 });
