@@ -128,6 +128,7 @@ def transactions_for_jobs():
         "session": (sessionmaker(engine).begin, False, text),
         "async engine": (async_engine.begin, True, text),
         "async session": (async_sessionmaker(async_engine).begin, True, text),
+        "psycopg": (psycopg.connect, False, str),
         "psycopg async": (lambda: of_psycopg_async(URL), True, str),
         "asyncpg": (lambda: of_asyncpg(URL), True, str),
     }
@@ -165,6 +166,75 @@ def test_a_job_commits_with_its_writes(db, queue, jobs, kind):
     assert jobs.column("result") == [1, 2, 3]
     rows = db.execute(f'SELECT n, attempt FROM "{queue}" ORDER BY n').fetchall()
     assert rows == [(1, 1), (2, 2), (3, 1)]
+
+
+def write_and_then(db, queue, jobs, kind, action):
+    """Runs a job that writes, and calls `action` in its first attempt. Returns what is written."""
+    begin, is_async, sql = transactions_for_jobs()[kind]
+    db.execute(f'CREATE TABLE "{queue}" (attempt int)')
+
+    def calls(job, tx):
+        yield tx.execute(sql(f'INSERT INTO "{queue}" VALUES ({job.attempt})'))
+        if job.attempt == 1:
+            yield action(job, tx, sql)
+            raise RuntimeError("too late")
+
+    def in_thread(payload, job, tx):
+        list(calls(job, tx))
+
+    async def in_loop(payload, job, tx):
+        for call in calls(job, tx):
+            await call
+
+    write = jobq.job(queue=queue, tx=begin)(in_loop if is_async else in_thread)
+    write.enqueue(db, 1)
+    with working(write):
+        until(jobs.ended)
+    return [row[0] for row in db.execute(f'SELECT * FROM "{queue}"')]
+
+
+@pytest.mark.parametrize("kind", transactions_for_jobs())
+def test_a_job_that_commits_writes_once(db, queue, jobs, kind):
+    def commit(job, tx, sql):
+        return tx.execute("COMMIT") if kind == "asyncpg" else tx.commit()
+
+    written = write_and_then(db, queue, jobs, kind, commit)
+    if kind.startswith("psycopg"):  # the commit is refused
+        assert written == [2]
+    else:
+        assert written == [1]
+        assert "must not commit" in jobs.column("last_error", "state = 'dead'")[0]
+
+
+def test_a_job_that_commits_and_returns(db, queue, jobs):
+    @jobq.job(queue=queue, tx=transactions_for_jobs()["engine"][0])
+    def write(payload, job, tx):
+        tx.commit()
+
+    write.enqueue(db, 1)
+    with working(write):
+        assert jobs.states() == ["dead"]
+    assert jobs.column("attempt") == [1]
+
+
+@pytest.mark.parametrize("kind", transactions_for_jobs())
+@pytest.mark.parametrize("failure", ["pg_terminate_backend(pg_backend_pid())", "1 / 0"])
+def test_a_broken_transaction_is_no_commit(db, queue, jobs, kind, failure):
+    def fail(job, tx, sql):
+        return tx.execute(sql(f"SELECT {failure}"))
+
+    assert write_and_then(db, queue, jobs, kind, fail) == [2]
+
+
+def test_a_job_with_tx_has_no_steps(db, queue, jobs):
+    @jobq.job(queue=queue, tx=psycopg.connect)
+    def write(payload, job):
+        return job.step("one", lambda: 1) if payload == "step" else job.suspend("paid")
+
+    write.enqueue_many(db, ["step", "suspend"], max_attempts=1)
+    with working(write):
+        assert jobs.states() == ["dead"] * 2
+    assert all("needs a job without tx" in error for error in jobs.column("last_error"))
 
 
 def test_tx_without_a_transaction(db, queue, jobs):

@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 from . import _drivers, _trace
 from ._job import Job
 from ._outcome import COMMITTED, DONE, Complete, Outcome, of_error, result_text
-from .errors import sqlstate
+from .errors import Discard, sqlstate
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
 TRY_AGAIN = {"40001", "40P01", "55P03"}
@@ -93,6 +94,26 @@ def _connection(transaction: Any, entered: Any) -> Any:
     return db
 
 
+def _block(db: Any, is_async: bool) -> Any:
+    """After a commit, psycopg begins a new transaction unnoticed. In a block, it refuses one."""
+    if hasattr(db, "pgconn") and not db.autocommit and _drivers.is_async(db) == is_async:
+        return db.transaction()
+    return contextlib.nullcontext()
+
+
+@contextlib.contextmanager
+def _kept_open(db: Any) -> Iterator[None]:
+    """Discards the job if its handler ends the transaction. A broken connection keeps its own."""
+    try:
+        yield
+    finally:
+        if not _drivers.in_transaction(db):
+            raise Discard(
+                "a job with tx must not commit or roll back: its transaction has ended before the"
+                " job, and another attempt could repeat its writes"
+            )
+
+
 def _in_transaction(job: Job) -> Outcome:
     definition = job.definition
     assert definition.tx is not None
@@ -102,8 +123,10 @@ def _in_transaction(job: Job) -> Outcome:
         try:
             with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
-                value = definition.function(*definition.arguments(job, db))
-                _drivers.run(db, _COMPLETE, _completion(job, value), _first_time)
+                with _block(db, is_async=False):
+                    with _kept_open(db):
+                        value = definition.function(*definition.arguments(job, db))
+                    _drivers.run(db, _COMPLETE, _completion(job, value), _first_time)
             break
         except _AlreadyDone:
             break
@@ -122,10 +145,12 @@ async def _in_transaction_async(job: Job) -> Outcome:
         try:
             async with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
-                value = await definition.function(*definition.arguments(job, db))
-                done: Any = _drivers.run(db, _COMPLETE, _completion(job, value), _first_time)
-                if done is not None:
-                    await done
+                async with _block(db, is_async=True):
+                    with _kept_open(db):
+                        value = await definition.function(*definition.arguments(job, db))
+                    done: Any = _drivers.run(db, _COMPLETE, _completion(job, value), _first_time)
+                    if done is not None:
+                        await done
             break
         except _AlreadyDone:
             break
