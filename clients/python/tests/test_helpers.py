@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 
+import pytest
 from conftest import until, working
 
 import jobq
@@ -28,6 +29,8 @@ def test_perform(db, queue):
     result = asyncio.run(order.perform({"n": (1, 2)}, signals={"paid": "yes"}))
     assert result == [{"n": [1, 2]}, 17, "yes", None]
     assert write.perform(1, db) is db
+    with pytest.raises(TypeError, match="needs a connection"):
+        write.perform(1).execute("SELECT 1")
 
 
 def test_run_all(db, queue):

@@ -35,6 +35,13 @@ def _payload_hint(function: Function) -> Any:
         return None
 
 
+class _NoConnection:
+    """What a job with tx gets from `perform` if the test has passed no connection."""
+
+    def __getattr__(self, name: str) -> Any:
+        raise TypeError("this job needs a connection: call perform(payload, db=db)")
+
+
 class Definition(Generic[P]):
     """A job: what to enqueue, and how to run it."""
 
@@ -176,7 +183,7 @@ class Definition(Generic[P]):
         job.definition = self
         job.server = WithoutServer(signals or {})
 
-        return self.function(*self.arguments(job, db))
+        return self.function(*self.arguments(job, _NoConnection() if db is None else db))
 
     def arguments(self, job: Job, db: object = None) -> tuple[Any, ...]:
         """What the function is called with."""
