@@ -13,6 +13,23 @@ import (
 var errFront = errors.New("a handler with a transaction needs a connection to the database that has the job: " +
 	"through a front, the job cannot be completed together with its writes")
 
+var (
+	errCommit = Discard("a handler must not commit its transaction: return nil to commit")
+	errEnded  = Discard("a handler must not commit or roll back: its transaction has ended " +
+		"before the job, and another attempt could repeat its writes")
+)
+
+// guarded is a transaction that the handler cannot commit.
+type guarded struct{ pgx.Tx }
+
+func (guarded) Commit(context.Context) error { return errCommit }
+
+// closed tells whether the error comes from a transaction after its Commit or Rollback. A broken
+// connection has other errors. At the end of the context, database/sql rolls back by itself.
+func closed(ctx context.Context, err error) bool {
+	return ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed))
+}
+
 // handler runs a job and returns its result as JSON, or nil.
 type handler func(ctx context.Context, job *Job) ([]byte, error)
 
@@ -39,7 +56,7 @@ func HandleTx[T any](w *Worker, kind Kind[T], pool interface {
 	Begin(context.Context) (pgx.Tx, error)
 }, fn func(ctx context.Context, payload T, job *Job, tx pgx.Tx) (any, error)) {
 	HandleIn(w, kind, func(ctx context.Context, run func(pgx.Tx, DB) error) error {
-		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(tx, tx) })
+		return pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return run(guarded{tx}, tx) })
 	}, fn)
 }
 
@@ -53,6 +70,9 @@ func HandleSQL[T any](w *Worker, kind Kind[T], db *sql.DB,
 		}
 		defer func() { _ = tx.Rollback() }()
 		if err := run(tx, SQL(tx)); err != nil {
+			if closed(ctx, tx.Rollback()) {
+				return errEnded
+			}
 			return err
 		}
 		return tx.Commit()
@@ -81,18 +101,18 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 			}
 			var result *string
 			if value != nil {
-				text, err := json.Marshal(value)
-				if err != nil {
-					return fmt.Errorf("the result cannot be written as JSON: %w", err)
+				if text := w.encode(job, value); text != nil {
+					result = new(string)
+					*result = string(text)
 				}
-				result = new(string)
-				*result = string(text)
 			}
 			// A front has no tables. It would commit the completion at once.
 			a, err := job.ask(ctx, nil, `SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL
 				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
 			if err == nil && a.status == "" {
 				err = errFront
+			} else if closed(ctx, err) {
+				err = errEnded
 			}
 			return err
 		})

@@ -1,0 +1,80 @@
+package test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
+	"jobq"
+)
+
+const (
+	book      = "INSERT INTO entry VALUES (1)"
+	terminate = "SELECT pg_terminate_backend(pg_backend_pid())"
+)
+
+// ends runs a job, and compares its state, its attempts and the number of its writes.
+func ends(t *testing.T, kind jobq.Kind[string], what, want string) {
+	t.Helper()
+	run(t, "CREATE TABLE IF NOT EXISTS entry (n int)", "DELETE FROM entry")
+	id, _ := kind.Enqueue(ctx, pool, what)
+	untilValue(t, "true", "SELECT state IN ('completed', 'dead') FROM jobq.job($1)", id)
+	equal(t, what, value(t, `SELECT concat_ws(' ', state, attempt, (SELECT count(*) FROM entry),
+		substring(last_error, 'must not commit')) FROM jobq.job($1)`, id), want)
+}
+
+func TestHandleTxWritesOnce(t *testing.T) {
+	name := queue(t, ", backoff => 'fixed', backoff_base => '0'")
+	kind := jobq.Define[string]("book", name)
+	w := worker(t, jobq.Queues{name: 1})
+	handler := func(ctx context.Context, what string, job *jobq.Job, tx pgx.Tx) (any, error) {
+		_, err := jobq.Step(ctx, job, "book", func() (any, error) { return tx.Exec(ctx, book) })
+		switch {
+		case what == "commit":
+			err = tx.Commit(ctx)
+		case what == "rollback":
+			err = tx.Rollback(ctx)
+		case what == "no JSON":
+			return func() {}, err
+		case what == "fail" && job.Attempt == 1:
+			err = errors.New("undone")
+		case what == "break" && job.Attempt == 1:
+			_, _ = tx.Exec(ctx, terminate)
+		}
+		return nil, err
+	}
+	jobq.HandleTx(w, kind, pool, handler)
+	start(t, w)
+	ends(t, kind, "commit", "dead 1 0 must not commit")
+	ends(t, kind, "rollback", "dead 1 0 must not commit")
+	ends(t, kind, "no JSON", "completed 1 1")
+	ends(t, kind, "fail", "completed 2 1")
+	ends(t, kind, "break", "completed 2 1")
+}
+
+func TestHandleSQLWritesOnce(t *testing.T) {
+	name := queue(t, ", backoff => 'fixed', backoff_base => '0'")
+	kind := jobq.Define[string]("book", name)
+	w := worker(t, jobq.Queues{name: 1})
+	handler := func(ctx context.Context, what string, job *jobq.Job, tx *sql.Tx) (any, error) {
+		_, err := tx.ExecContext(ctx, book)
+		switch {
+		case what == "commit":
+			err = tx.Commit()
+		case what == "commit and fail":
+			_, err = tx.Commit(), errors.New("too late")
+		case what == "break" && job.Attempt == 1:
+			_, _ = tx.ExecContext(ctx, terminate)
+		}
+		return nil, err
+	}
+	jobq.HandleSQL(w, kind, stdlib.OpenDBFromPool(pool), handler)
+	start(t, w)
+	ends(t, kind, "commit", "dead 1 1 must not commit")
+	ends(t, kind, "commit and fail", "dead 1 1 must not commit")
+	ends(t, kind, "break", "completed 2 1")
+}
