@@ -107,7 +107,7 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 				}
 			}
 			// A front has no tables. It would commit the completion at once.
-			a, err := job.ask(ctx, nil, `SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL
+			a, err := job.ask(ctx, db, nil, `SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL
 				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
 			if err == nil && a.status == "" {
 				err = errFront
@@ -126,7 +126,7 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 	Handle(w, kind, func(ctx context.Context, payload T, job *Job) (any, error) {
 		if job.follows {
 			// The completion of the job before it has to come first.
-			if _, err := job.ask(ctx, &op{verb: flush}, ""); err != nil {
+			if _, err := job.ask(ctx, nil, &op{verb: flush}, ""); err != nil {
 				return nil, err
 			}
 		}

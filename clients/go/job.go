@@ -101,12 +101,13 @@ func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error
 		}
 		return result, err
 	}
+	db := job.db // if do outlives a transaction, its step must not be stored in another one
 	if result, err = do(); err != nil {
 		return result, err
 	}
 	value, err := json.Marshal(result)
 	if err == nil {
-		_, err = job.ask(ctx, &op{verb: step, text: name, value: value},
+		_, err = job.ask(ctx, db, &op{verb: step, text: name, value: value},
 			"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
 	}
 	return result, err
@@ -130,7 +131,7 @@ func (j *Job) Suspend(ctx context.Context, name string, timeout time.Duration, v
 	if limit != nil {
 		request.delay = *limit
 	}
-	a, err := j.ask(ctx, request,
+	a, err := j.ask(ctx, j.db, request,
 		"SELECT status, payload::text FROM jobq.suspend($1, $2, $3, $4::text::interval)", name, limit)
 	if err != nil {
 		return false, err
@@ -175,14 +176,15 @@ type answer struct {
 
 // ask calls a function for the job: in the transaction of HandleTx, if there is one, else by the
 // worker's connection for results.
-func (j *Job) ask(ctx context.Context, request *op, query string, args ...any) (a answer, err error) {
+func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
+	args ...any) (a answer, err error) {
 	switch {
 	case j.w == nil:
 		return a, nil
-	case j.db != nil:
+	case db != nil:
 		j.lock(true)
 		var status, value *string
-		err = j.db.QueryRow(ctx, query, append([]any{j.ID, j.Token}, args...)...).Scan(&status, &value)
+		err = db.QueryRow(ctx, query, append([]any{j.ID, j.Token}, args...)...).Scan(&status, &value)
 		if status != nil {
 			a.status = *status
 		}

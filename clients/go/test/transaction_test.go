@@ -78,3 +78,30 @@ func TestHandleSQLWritesOnce(t *testing.T) {
 	ends(t, kind, "commit and fail", "dead 1 1 must not commit")
 	ends(t, kind, "break", "completed 2 1")
 }
+
+// A goroutine ends its step when the write has been rolled back and the next try has begun.
+func TestStepThatOutlivesItsTransaction(t *testing.T) {
+	name := queue(t, "")
+	kind := jobq.Define[string]("book", name)
+	w := worker(t, jobq.Queues{name: 1})
+	tries, turn, late := 0, make(chan bool), make(chan error)
+	handler := func(ctx context.Context, _ string, job *jobq.Job, tx pgx.Tx) (any, error) {
+		if tries++; tries > 1 {
+			turn <- true
+			equal(t, "the late step", <-late, pgx.ErrTxClosed)
+			return tx.Exec(ctx, book)
+		}
+		go func() {
+			_, err := jobq.Step(ctx, job, "late", func() (bool, error) {
+				turn <- true
+				return <-turn, nil
+			})
+			late <- err
+		}()
+		<-turn
+		return tx.Exec(ctx, "DO 'BEGIN RAISE serialization_failure; END'")
+	}
+	jobq.HandleTx(w, kind, pool, handler)
+	start(t, w)
+	ends(t, kind, "late", "completed 1 1")
+}
