@@ -36,6 +36,14 @@ type handler func(ctx context.Context, job *Job) ([]byte, error)
 // Handle lets the worker run the jobs of this kind with fn. What fn returns is the result of the
 // job. If it returns an error, the attempt has failed.
 func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
+	served := false
+	for _, q := range w.queues {
+		served = served || q.name == kind.queue
+	}
+	if !served {
+		w.log("jobq: %q has a handler, but its queue %q is not among the queues of this worker",
+			kind.name, kind.queue)
+	}
 	w.handlers[kind.name] = func(ctx context.Context, job *Job) ([]byte, error) {
 		var payload T
 		if err := json.Unmarshal(job.payload, &payload); err != nil {

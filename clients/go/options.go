@@ -3,9 +3,12 @@ package jobq
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Option is an optional argument of Enqueue and its sisters. It has the name and the meaning of the
@@ -80,14 +83,14 @@ func Headers(headers map[string]any) Option {
 func ScheduleName(name string) Option { return func(a *arguments) { a.schedule = name } }
 
 // Timezone is the time zone of a schedule, such as "Europe/Berlin". The default is UTC.
-func Timezone(name string) Option { return set("timezone", "text", name) }
+func Timezone(name string) Option { return ofSchedule("Timezone", name) }
 
 // Missed says what a schedule does about times at which no scheduler was running: "skip", "last"
 // or "all".
-func Missed(policy string) Option { return set("missed", "text", policy) }
+func Missed(policy string) Option { return ofSchedule("Missed", policy) }
 
 // Overlap says what a schedule does while its previous job is not finished: "allow" or "skip".
-func Overlap(policy string) Option { return set("overlap", "text", policy) }
+func Overlap(policy string) Option { return ofSchedule("Overlap", policy) }
 
 // arguments collects the arguments of one call. Every value goes to the server as text, so no
 // driver's idea of types matters.
@@ -96,7 +99,8 @@ type arguments struct {
 	values   []any
 	headers  map[string]any
 	schedule string
-	many     int // the number of jobs of enqueue_many, else 0
+	periodic string // an option that only Schedule takes, if one was given
+	many     int    // the number of jobs of enqueue_many, else 0
 }
 
 func (a *arguments) add(name, kind string, value string) {
@@ -106,6 +110,13 @@ func (a *arguments) add(name, kind string, value string) {
 
 func set(name, kind, value string) Option {
 	return func(a *arguments) { a.add(name, kind, value) }
+}
+
+func ofSchedule(option, value string) Option {
+	return func(a *arguments) {
+		a.periodic = option
+		a.add(strings.ToLower(option), "text", value)
+	}
 }
 
 // setEach sets a text that enqueue_many takes as an array with one element per job.
@@ -143,6 +154,9 @@ func call(ctx context.Context, db DB, answer any, function, queue string, payloa
 	for _, option := range options {
 		option(&a)
 	}
+	if a.periodic != "" && !strings.Contains(function, "schedule") {
+		return fmt.Errorf("jobq: the option %s is only for Schedule", a.periodic)
+	}
 	if t := tracer.Load(); t != nil {
 		carrier := map[string]string{}
 		(*t).Inject(ctx, carrier)
@@ -168,5 +182,18 @@ func call(ctx context.Context, db DB, answer any, function, queue string, payloa
 		field = "payloads"
 	}
 	a.add(field, "jsonb", string(value))
-	return db.QueryRow(ctx, function+"("+strings.TrimSuffix(a.text.String(), ", ")+")", a.values...).Scan(answer)
+	query := function + "(" + strings.TrimSuffix(a.text.String(), ", ") + ")"
+	if err := db.QueryRow(ctx, query, a.values...).Scan(answer); err != nil {
+		return withHint(err)
+	}
+	return nil
+}
+
+// withHint adds the hint of the server, which pgx leaves out of the text of an error.
+func withHint(err error) error {
+	var e *pgconn.PgError
+	if errors.As(err, &e) && e.Hint != "" {
+		return fmt.Errorf("%w: %s", err, e.Hint)
+	}
+	return err
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"jobq"
 )
@@ -592,4 +593,21 @@ func TestWorkerBeforeTheUpdateOfTheExtension(t *testing.T) {
 	})
 	equal(t, "the log says what to do", log.has("ALTER EXTENSION jobq UPDATE"), true)
 	stop()
+}
+
+func TestMistakesAreExplained(t *testing.T) {
+	kind := jobq.Define[int]("do", "mial")
+	_, err := kind.Enqueue(ctx, pool, 1, jobq.Timezone("UTC"))
+	equal(t, "option", err, "jobq: the option Timezone is only for Schedule")
+	_, err = kind.Enqueue(ctx, pool, 1)
+	var e *pgconn.PgError
+	if !errors.As(err, &e) || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
+		t.Errorf("no hint: %v", err)
+	}
+	for _, name := range []string{"mail", "mial"} {
+		log := logged(t)
+		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.Log(log.printf))
+		jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
+		equal(t, "logged", log.has(`its queue "mial" is not among`), name == "mail")
+	}
 }
