@@ -252,10 +252,10 @@ func TestReadmeLongJobs(t *testing.T) {
 	}()
 	start(t, worker)
 	db := pool
-	job, _ := Ship.Enqueue(ctx, db, 7)
+	jobID, _ := Ship.Enqueue(ctx, db, 7)
 	untilValue(t, "delayed 0", state, "orders")
 	func() {
-		status, err := jobq.Signal(ctx, db, job, "paid", map[string]int{"euro": 30}) // "ok"
+		status, err := jobq.Signal(ctx, db, jobID, "paid", map[string]int{"euro": 30}) // "ok"
 		equal(t, "signal", []any{status, err}, "[ok <nil>]")
 	}()
 	untilValue(t, `completed 1 "order 7 was paid with 30 euro"`, state, "orders")
