@@ -73,13 +73,16 @@ test('a handler that rolls back does not complete its job', async (t) => {
 	assert.match(await ends('dead', 1, []), /must not commit or roll back/);
 });
 
-test('a handler whose connection breaks runs again', async (t) => {
-	const { ends } = await start(t, 'pool', async (me, tx, write) => {
-		await write(me.attempt);
-		if (me.attempt === 1) await tx.query('SELECT pg_terminate_backend(pg_backend_pid())');
+for (const kind of ['pool', 'knex', 'typeorm']) {
+	test(`${kind}: a handler whose connection breaks runs again`, async (t) => {
+		const { ends } = await start(t, kind, async (me, tx, write) => {
+			await write(me.attempt);
+			if (me.attempt > 1) return;
+			await rowsOf(tx, 'SELECT pg_terminate_backend(pg_backend_pid())', []);
+		});
+		await ends('completed', 2, [2]);
 	});
-	await ends('completed', 2, [2]);
-});
+}
 
 test('a step that outlives its transaction is not stored', async (t) => {
 	let first;
