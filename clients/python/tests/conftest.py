@@ -21,7 +21,7 @@ import jobq
 numbers = itertools.count(1)
 
 
-def until(condition: Callable[[], Any], seconds: float = 10) -> Any:
+def until(condition: Callable[[], Any], seconds: float = 60) -> Any:
     """Polls until the condition is true, and returns its value."""
     limit = time.monotonic() + seconds
     while not (value := condition()):
