@@ -229,6 +229,8 @@ subtest 'after a restart' => sub {
 };
 
 subtest 'a small buffer' => sub {
+	# The scheduler would raise the alert again at some time after the restart, among the events that are counted here.
+	sql(q{SELECT jobq.drop_queue(q, force => true) FROM unnest('{onward,alert}'::text[]) q});
 	$node->append_conf('postgresql.conf', 'jobq.event_buffer = 64');
 	$node->restart;
 	sql(q{SELECT jobq.create_queue('rare', events => '{all}')});
