@@ -288,7 +288,11 @@ suite_tap()
 			tail -n 15 "$JOBQ_TMP/tap/$name"/tmp_check/log/*.log >>"$log" 2>/dev/null
 		fi
 		jobq_stop_all
-		result "tap/$name" "$p" "$q" "$(since "$t")" "$log"
+		if [ "$p$q" = 00 ]; then
+			echo "skip  tap/$name: $(sed -n 's/^1\.\.0 # SKIP //p' "$log")"
+		else
+			result "tap/$name" "$p" "$q" "$(since "$t")" "$log"
+		fi
 		rm -rf "$JOBQ_TMP/tap/$name"
 	done
 }

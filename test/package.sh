@@ -25,6 +25,9 @@ quiet()
 	"$@" >/var/tmp/package.log 2>&1 || { tail -40 /var/tmp/package.log >&2; die "$*"; }
 }
 
+# A Debian root shares the ports of its machine, and the README's commands use the usual one.
+! (: </dev/tcp/127.0.0.1/5432) 2>/dev/null || die 'another server listens on port 5432'
+
 step 'build'
 quiet apt-get update
 quiet apt-get install -y --no-install-recommends build-essential curl debhelper devscripts libmicrohttpd-dev lintian postgresql-server-dev-all sudo
