@@ -31,6 +31,7 @@
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/debug.h"
 #include "base/guc.h"
 #include "cache/installation.h"
 #include "shmem/test_clock.h"
@@ -43,6 +44,7 @@
 
 static TaskRun task_run;
 static int probe; /* index into JobqShared.probed for the answer to the launcher; -1: none */
+static uint32 requests_seen; /* DbSlot.requests before this process looked at the extension */
 static bool entered = false; /* this process is in the slot of its database */
 
 /*
@@ -145,19 +147,50 @@ answer_probe(void)
 	}
 }
 
+/* Returns the slot of the database, or NULL if it has none. */
+static DbSlot *
+find_slot(void)
+{
+	DbSlot *db;
+
+	LWLockAcquire(&jobq_shared->lock, LW_SHARED);
+	db = shmem_db_find(MyDatabaseId);
+	LWLockRelease(&jobq_shared->lock);
+	return db;
+}
+
+/* Notes which requests for a scheduler this process answers. */
+static void
+see_requests(void)
+{
+	DbSlot *db = find_slot();
+
+	if (db == NULL)
+		return;
+	SpinLockAcquire(&db->mutex);
+	requests_seen = db->requests;
+	SpinLockRelease(&db->mutex);
+}
+
 /*
- * Logs why the scheduler cannot run, and cancels the request for one. Repeated tries log this only
- * at DEBUG1. db can be NULL. Needs a transaction.
+ * Logs why the scheduler cannot run, and cancels the requests for one that see_requests() has seen.
+ * Repeated tries log this only at DEBUG1. Needs a transaction.
+ *
+ * A later request stays, because it can come from a commit that has removed the reason, such as
+ * that of adopt() or CREATE EXTENSION.
  */
 static void
-refuse(DbSlot *db, const char *why)
+refuse(const char *why)
 {
+	DbSlot *db = find_slot();
 	bool first = true;
 
+	DEBUG_POINT("scheduler-refuses");
 	if (db)
 	{
 		SpinLockAcquire(&db->mutex);
-		db->wanted = false;
+		if (db->requests == requests_seen)
+			db->wanted = false;
 		first = db->failures <= 1;
 		SpinLockRelease(&db->mutex);
 	}
@@ -197,7 +230,7 @@ find_installation(Oid *ext_oid)
 		db = installation_db();
 		if (!installation_is_adopted())
 		{
-			refuse(db, "it is a copy that was not adopted");
+			refuse("it is a copy that was not adopted");
 			db = NULL;
 		}
 	}
@@ -233,10 +266,7 @@ try_installation(Oid *ext_oid)
 			ReThrowError(error);
 		answer_probe();
 		StartTransactionCommand();
-		LWLockAcquire(&jobq_shared->lock, LW_SHARED);
-		db = shmem_db_find(MyDatabaseId);
-		LWLockRelease(&jobq_shared->lock);
-		refuse(db, error->message);
+		refuse(error->message);
 		CommitTransactionCommand();
 		db = NULL;
 	}
@@ -306,7 +336,10 @@ sleep_until(TimestampTz next)
 	}
 }
 
-/* Exits because the tasks cannot go on. */
+/*
+ * Exits because the tasks cannot go on. A commit that has removed the reason meanwhile has only set
+ * the latch of this process. So another scheduler checks the database, unless its slot is freed.
+ */
 static void
 leave_for(TaskLeave why)
 {
@@ -315,16 +348,12 @@ leave_for(TaskLeave why)
 
 	if (why == LEAVE_FAILED)
 		proc_exit(1);
-	StartTransactionCommand();
-	if (why == LEAVE_NOT_ADOPTED)
-		refuse(db, "it is a copy that was not adopted");
-	CommitTransactionCommand();
 	SpinLockAcquire(&db->mutex);
 	ours = db->db_oid == MyDatabaseId && db->ext_oid == task_run.ext_oid;
 	db->scheduler_latch = NULL;
 	db->scheduler_pid = 0;
-	if (!ours && db->db_oid == MyDatabaseId)
-		db->wanted = true; /* the extension was dropped and created again */
+	if (db->db_oid == MyDatabaseId)
+		db->wanted = true;
 	SpinLockRelease(&db->mutex);
 	if (why == LEAVE_GONE && ours)
 	{
@@ -439,6 +468,7 @@ jobq_scheduler_main(Datum arg)
 	before_shmem_exit(scheduler_exit, (Datum) 0);
 	background_worker_connect(fixed_settings, lengthof(fixed_settings));
 
+	see_requests();
 	task_run.db = try_installation(&task_run.ext_oid);
 	if (task_run.db == NULL)
 		proc_exit(0);

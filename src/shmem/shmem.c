@@ -375,12 +375,12 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 
 	SpinLockAcquire(&db->mutex);
 	latch = db->scheduler_latch;
+	db->wanted = db->wanted && db->db_oid == db_oid;
 	db->db_oid = db_oid;
 	db->ext_oid = ext_oid;
 	db->ids.next = db->ids.limit = 0;
 	db->tokens.next = db->tokens.limit = 0;
 	db->generation = 0;
-	db->wanted = false;
 	db->wake_at = DT_NOEND;
 	db->failures = 0;
 	db->lease_cursor = db->expiry_cursor = DT_NOBEGIN;
@@ -527,8 +527,12 @@ shmem_wake_scheduler(DbSlot *db)
 
 	SpinLockAcquire(&db->mutex);
 	latch = db->scheduler_latch;
-	if (latch == NULL && !db->wanted)
-		db->wanted = start = true;
+	if (latch == NULL)
+	{
+		start = !db->wanted;
+		db->wanted = true;
+		db->requests++;
+	}
 	SpinLockRelease(&db->mutex);
 	if (latch)
 		SetLatch(latch);

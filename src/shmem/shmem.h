@@ -267,6 +267,7 @@ typedef struct DbSlot
 	Latch *scheduler_latch; /* NULL: no scheduler runs, or it is about to exit */
 	int scheduler_pid;
 	bool wanted;         /* the launcher must start a scheduler */
+	uint32 requests;     /* counts how often a scheduler was asked for while none ran */
 	TimestampTz wake_at; /* when the launcher must start an idle scheduler again */
 	TimestampTz last_start;
 	int failures; /* number of schedulers that failed in a row */

@@ -1,0 +1,27 @@
+# A scheduler has found that it cannot run, and is about to exit. If a session removes the reason just then, the database still gets a
+# scheduler, without any further call.
+use strict;
+use warnings;
+
+use Jobq;
+use JobqSession;
+use Test::More;
+
+my $node = jobq_node('main', debug => 1, extension => 0, conf => "jobq.scheduler_idle_timeout = 1\njobq.debug_point = 'scheduler-refuses'\n");
+$node->safe_psql('postgres', 'CREATE DATABASE original');
+$node->safe_psql('original', q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q')});
+poll_until('the database is copied', sub { return $node->psql('postgres', 'CREATE DATABASE copy TEMPLATE original') == 0; });
+
+my $session = JobqSession->new($node, db => 'copy');
+$session->query(q{SELECT pg_advisory_lock(hashtext('scheduler-refuses'))});
+$session->query(q{SELECT jobq.enqueue('q', delay => '1 ms')});
+ok(poll_until('a scheduler starts', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = 'copy'},
+	node => $node), 'the scheduler has seen that the copy was not adopted');
+$session->query('SELECT jobq.adopt()');
+$session->close;
+ok(poll_until('the job is ready', 'SELECT count(*) = 1 FROM jobq.ready', node => $node, db => 'copy', limit => 30),
+	'after adopt(), another scheduler makes the delayed job ready');
+
+verify_ok($node, undef, 'copy');
+server_alive_ok($node);
+done_testing();
