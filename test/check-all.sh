@@ -284,8 +284,8 @@ suite_tap()
 			perl "$f" || rc=1
 		read -r p q <<<"$(tap_counts "$log" $rc)"
 		if [ "$q" != 0 ]; then
-			# The servers' own last words.
-			tail -n 15 "$JOBQ_TMP/tap/$name"/tmp_check/log/*.log >>"$log" 2>/dev/null
+			# The last lines of the servers, and those of the test, which say why it has died.
+			tail -n 15 "$JOBQ_TMP/tap/$name"/tmp_check/log/* >>"$log" 2>/dev/null
 		fi
 		jobq_stop_all
 		if [ "$p$q" = 00 ]; then

@@ -60,7 +60,9 @@ sub poll_until
 	}
 	do
 	{
-		return 1 if $test->();
+		return 1 if eval { $test->() };
+		# While a server restarts, psql can end before IPC::Run has written the statement to it.
+		die $@ if $@ && $@ !~ /Broken pipe/;
 		Time::HiRes::sleep(0.02);
 	} while (Time::HiRes::time() < $end);
 	fail("$what: not within $limit s");
