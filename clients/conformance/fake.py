@@ -256,7 +256,8 @@ def in_transaction(worker, job):
 			result = json.dumps(Handler(worker, job, cursor).run())
 			if FAULT == 'completes-apart':
 				connection.rollback()
-			if FAULT != 'ignores-front':	# A front refuses this.
+			# This fails through a front, and for a job that is completed already.
+			if FAULT not in ('ignores-front', 'repeats-commit'):
 				cursor.execute('SELECT jobq.assert_lease(%s, %s)', (job.id, job.token))
 			cursor.execute('SELECT jobq.complete(%s, %s, %s)', (job.id, job.token, result))
 			connection.commit()
