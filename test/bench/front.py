@@ -1,7 +1,10 @@
 """The measurements of front.sh: front.py JOBS FOLDER PORT...; the first port is the front's."""
+import contextlib
 import glob
 import os
+import re
 import statistics
+import subprocess
 import sys
 import threading
 import time
@@ -12,6 +15,18 @@ JOBS, FOLDER, PORTS = int(sys.argv[1]), sys.argv[2], sys.argv[3:]
 PARTITIONS, SPREAD, BATCH, CLIENTS = 16, 12, 100, 4
 PAYLOADS = '[%s]' % ', '.join('{"order": %d, "mail": "somebody@example.org"}' % n for n in range(BATCH))
 TICK = os.sysconf('SC_CLK_TCK')
+# The life of jobs, for pgbench. It reads of each job what a worker needs.
+IN_BATCHES = r"""
+SELECT * FROM jobq.enqueue_many('near', :payloads);
+SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens, array_agg(name) AS names, string_agg(payload::text, ',') AS taken,
+	array_agg(attempt) AS attempts, array_agg(group_key) AS keys, array_agg(lease_until) AS ends FROM jobq.dequeue('near', %d) \gset
+SELECT * FROM jobq.complete_many(:ids, :tokens);
+""" % BATCH
+ONE_BY_ONE = r"""
+SELECT jobq.enqueue('near');
+SELECT job_id, token, payload FROM jobq.dequeue('near') \gset
+SELECT jobq.complete(:job_id, :token);
+"""
 
 
 def connect(port, db='postgres'):
@@ -26,20 +41,21 @@ def run(port, sql, db='postgres'):
 	return cur.fetchall() if cur.description else []
 
 
-def cpu_seconds(n):
-	"""Of all processes of a server, also those that have ended."""
+def processes(n):
+	"""The pid of each process of a server, with its ticks. Those of the postmaster include its children that have ended."""
 	postmaster = open('%s/server%d/postmaster.pid' % (FOLDER, n)).readline().strip()
-	total = 0
 	for path in glob.glob('/proc/[0-9]*/stat'):
 		try:
 			fields = open(path).read().rpartition(')')[2].split()
 		except OSError:
 			continue
-		if path.split('/')[2] == postmaster:
-			total += sum(map(int, fields[11:15]))		# with those of its children that have ended
-		elif fields[1] == postmaster:
-			total += sum(map(int, fields[11:13]))
-	return total / TICK
+		pid = path.split('/')[2]
+		if postmaster in (pid, fields[1]):
+			yield int(pid), sum(map(int, fields[11:15]))
+
+
+def cpu_seconds(n):
+	return sum(ticks for _, ticks in processes(n)) / TICK
 
 
 def cost(n):
@@ -59,26 +75,16 @@ def place(servers):
 	run(PORTS[0], 'SELECT jobq_front.set_partitions(ARRAY[%s])' % ', '.join("'host=%s port=%s dbname=p%d'" % (FOLDER, PORTS[at[p]], p) for p in range(PARTITIONS)))
 
 
-def work(cur, queue, jobs, seconds=0):
-	"""Enqueues, takes and completes jobs by batches, evenly over so many seconds, or as fast as it can."""
-	left, began = jobs, time.monotonic()
+def work(cur, queue, jobs):
+	"""Enqueues, takes and completes jobs by batches."""
+	left = jobs
 	while left > 0:
-		time.sleep(max(0, began + seconds * (1 - left / jobs) - time.monotonic()))
 		cur.execute('SELECT count(*) FROM jobq.enqueue_many(%s, %s)', (queue, PAYLOADS))
 		cur.execute('SELECT job_id, token, name, payload::text, attempt, group_key, lease_until FROM jobq.dequeue(%s, %s)', (queue, BATCH))
 		taken = cur.fetchall()
 		if taken:
 			cur.execute("SELECT job_id, status FROM jobq.complete_many(%s::bigint[], %s::bigint[])", ([j[0] for j in taken], [j[1] for j in taken]))
 			left -= sum(status == 'ok' for _, status in cur.fetchall())
-
-
-def one_by_one(cur, queue, jobs, seconds=0):
-	began = time.monotonic()
-	for n in range(jobs):
-		time.sleep(max(0, began + seconds * n / jobs - time.monotonic()))
-		cur.execute('SELECT jobq.enqueue(%s)', (queue,))
-		cur.execute('SELECT job_id, token, payload::text FROM jobq.dequeue(%s)', (queue,))
-		cur.execute('SELECT jobq.complete(%s, %s)', cur.fetchone()[:2])
 
 
 def servers():
@@ -104,30 +110,52 @@ def servers():
 				'%.2f' % (alone / cpu) if i and cpu == busiest else ''), flush=True)
 
 
+def create_bare(server, p):
+	"""A database on the front whose functions are PL/Proxy and nothing else. No front can be faster."""
+	run(PORTS[0], 'CREATE DATABASE bare')
+	run(PORTS[0], 'CREATE EXTENSION plproxy; CREATE SCHEMA jobq', 'bare')
+	for signature in run(PORTS[0], """SELECT proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc
+			WHERE pronamespace = 'jobq'::regnamespace AND proname ~ '^(enqueue|dequeue|complete)(_many)?$'"""):
+		run(PORTS[0], "CREATE FUNCTION jobq.%s(%s) RETURNS %s LANGUAGE plproxy AS $$ CONNECT 'host=%s port=%s dbname=p%d'; $$"
+			% (*signature, FOLDER, PORTS[server], p), 'bare')
+
+
+def pgbench(script, clients, rounds, port, db):
+	"""Runs a script so often with each client, and returns the rounds per second."""
+	out = subprocess.run(['pgbench', '-n', '-M', 'extended', '-f', '-', '-c', str(clients), '-t', str(rounds),
+		'-D', 'payloads=' + PAYLOADS, '-h', FOLDER, '-p', port, db], input=script, stdout=subprocess.PIPE, text=True, check=True).stdout
+	return float(re.search(r'tps = ([\d.]+)', out)[1])
+
+
 def clients():
-	"""One client, in turns directly and through the front."""
-	run(PORTS[0], "SELECT jobq.create_queue('near', keep_completed => '0')")
+	"""The same jobs in turns directly, through the front, and through PL/Proxy alone."""
+	run(PORTS[0], "SELECT jobq.create_queue('near')")
 	p = run(PORTS[0], "SELECT (jobq_front.place('near'))[1]")[0][0]
 	server = next(n for n in range(1, len(PORTS)) if run(PORTS[n], "SELECT 1 FROM pg_database WHERE datname = 'p%d'" % p))
-	direct = connect(PORTS[server], 'p%d' % p)
-	front = connect(PORTS[0])
-	for what, run_jobs, jobs in (('batches of 100', work, JOBS // 10), ('one by one', one_by_one, JOBS // 100)):
-		rates, cpu = {'direct': [], 'front': []}, {'direct': 0, 'front': 0}
-		for _ in range(5):
-			for name, cur in (('direct', direct), ('front', front)):
-				began = time.monotonic()
-				run_jobs(cur, 'near', jobs)
-				rates[name].append(jobs / (time.monotonic() - began))
-		a, b = (statistics.median(rates[name]) for name in ('direct', 'front'))
-		print('%s: %.0f jobs/s directly, %.0f through a front: %.2f' % (what, a, b, b / a))
-		# A server also works by itself, so the same jobs have to take the same time.
-		for _ in range(5):
-			for name, cur in (('direct', direct), ('front', front)):
-				before = cpu_seconds(server)
-				run_jobs(cur, 'near', jobs, 1.3 * jobs / b)
-				cpu[name] += cpu_seconds(server) - before
-		print('%s: jobs per processor second of the partition, through a front by directly: %.2f'
-			% (what, cpu['direct'] / cpu['front']), flush=True)
+	create_bare(server, p)
+	ways = {'directly': (PORTS[server], 'p%d' % p), 'front': (PORTS[0], 'postgres'), 'PL/Proxy': (PORTS[0], 'bare')}
+	# A stock of jobs, so that each dequeue gets as many as it asks for.
+	run(PORTS[0], "SELECT jobq.enqueue('near') FROM generate_series(1, %d)" % (8 * BATCH))
+	# The partition has a processor to itself, as if it had its own machine. The front and the clients share the others.
+	own, *others = sorted(os.sched_getaffinity(0))
+	os.sched_setaffinity(0, others)
+	for n, processors in ((server, [own]), (0, others)):
+		for pid, _ in processes(n):
+			with contextlib.suppress(ProcessLookupError):
+				os.sched_setaffinity(pid, processors)
+	print('\n%-7s%-9s%-10s%9s%8s%19s%15s' % ('batch', 'clients', 'way', 'jobs/s', 'ratio', 'partition us/job', 'front us/job'))
+	for batch, script, rounds in ((BATCH, IN_BATCHES, JOBS // 150), (1, ONE_BY_ONE, JOBS // 50)):
+		for count in (1, 8):
+			each = max(1, rounds // count)
+			seen = {way: [] for way in ways}
+			for _ in range(5):
+				for way, address in ways.items():
+					before = {n: cpu_seconds(n) for n in (server, 0)}
+					rate = batch * pgbench(script, count, each, *address)
+					seen[way].append([rate] + [1e6 * (cpu_seconds(n) - old) / (batch * count * each) for n, old in before.items()])
+			medians = {way: [statistics.median(column) for column in zip(*rows)] for way, rows in seen.items()}
+			for way, (rate, partition, front) in medians.items():
+				print('%-7d%-9d%-10s%9.0f%8.2f%19.1f%15.1f' % (batch, count, way, rate, rate / medians['directly'][0], partition, front), flush=True)
 
 
 run(PORTS[0], 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE')

@@ -1,5 +1,5 @@
 #!/bin/bash
-# What servers and a front cost: the same jobs through a front on 1, 2 and 3 servers, and one client through a front and without it.
+# What servers and a front cost: the same jobs through a front on 1, 2 and 3 servers, and clients through a front and without it.
 #
 #	bash test/bench/front.sh             300,000 jobs each
 #	JOBS=30000 bash test/bench/front.sh
