@@ -122,6 +122,7 @@ take_slot(DbSlot *db)
 	if (taken)
 	{
 		db->scheduler_pid = MyProcPid;
+		db->refused = false;
 		db->scheduler_latch = MyLatch;
 		db->wanted = false;
 		db->wake_at = DT_NOEND;
@@ -191,7 +192,8 @@ refuse(const char *why)
 		SpinLockAcquire(&db->mutex);
 		if (db->requests == requests_seen)
 			db->wanted = false;
-		first = db->failures <= 1;
+		first = !db->refused;
+		db->refused = true;
 		SpinLockRelease(&db->mutex);
 	}
 	ereport(first ? LOG : DEBUG1, (errmsg("jobq scheduler does not run in database \"%s\": %s",

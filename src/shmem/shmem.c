@@ -383,6 +383,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->generation = 0;
 	db->wake_at = DT_NOEND;
 	db->failures = 0;
+	db->refused = false;
 	db->lease_cursor = db->expiry_cursor = DT_NOBEGIN;
 	for (int i = 0; i < NUM_TASKS; i++)
 		db->tasks[i] = (TaskTime){.next = DT_NOBEGIN, .told = DT_NOBEGIN};

@@ -271,6 +271,7 @@ typedef struct DbSlot
 	TimestampTz wake_at; /* when the launcher must start an idle scheduler again */
 	TimestampTz last_start;
 	int failures; /* number of schedulers that failed in a row */
+	bool refused; /* the last scheduler could not run, and has logged why */
 	TaskTime tasks[NUM_TASKS];
 	TimestampTz lease_cursor;  /* no lease ends before it, unless the scheduler was told so */
 	TimestampTz expiry_cursor; /* the same of jobs that expire */
