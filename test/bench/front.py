@@ -87,22 +87,32 @@ def work(cur, queue, jobs):
 			left -= sum(status == 'ok' for _, status in cur.fetchall())
 
 
+def medians(rows):
+	return [statistics.median(column) for column in zip(*rows)]
+
+
+def load(n):
+	"""Runs the jobs on so many servers, and returns what they have cost the front and each server."""
+	place(n)
+	run(PORTS[0], "SELECT jobq.create_queue('load/%d', keep_completed => '0')" % SPREAD)
+	for cur in [connect(PORTS[0])]:
+		work(cur, 'load/%d' % SPREAD, 5000)
+	before = [cost(i) for i in range(n + 1)]
+	threads = [threading.Thread(target=work, args=(connect(PORTS[0]), 'load/%d' % SPREAD, JOBS // CLIENTS)) for _ in range(CLIENTS)]
+	for t in threads:
+		t.start()
+	for t in threads:
+		t.join()
+	time.sleep(1)		# statistics of the WAL come late
+	return [[b - a for a, b in zip(old, cost(i))] for i, old in enumerate(before)]
+
+
 def servers():
+	turns = [{n: load(n) for n in (1, 2, 3)} for _ in range(3)]
 	alone = None
 	print('%-9s%-8s%12s%12s%14s%12s' % ('servers', 'server', 'cpu us/job', 'wal B/job', 'flushes/1000', 'speed-up'))
 	for n in (1, 2, 3):
-		place(n)
-		run(PORTS[0], "SELECT jobq.create_queue('load/%d', keep_completed => '0')" % SPREAD)
-		for cur in [connect(PORTS[0])]:
-			work(cur, 'load/%d' % SPREAD, 5000)
-		before = [cost(i) for i in range(n + 1)]
-		threads = [threading.Thread(target=work, args=(connect(PORTS[0]), 'load/%d' % SPREAD, JOBS // CLIENTS)) for _ in range(CLIENTS)]
-		for t in threads:
-			t.start()
-		for t in threads:
-			t.join()
-		time.sleep(1)		# statistics of the WAL come late
-		spent = [[b - a for a, b in zip(old, cost(i))] for i, old in enumerate(before)]
+		spent = [medians(rounds) for rounds in zip(*(turn[n] for turn in turns))]
 		busiest = max(s[0] for s in spent[1:])
 		alone = alone or busiest
 		for i, (cpu, wal, flushes) in enumerate(spent):
@@ -153,9 +163,9 @@ def clients():
 					before = {n: cpu_seconds(n) for n in (server, 0)}
 					rate = batch * pgbench(script, count, each, *address)
 					seen[way].append([rate] + [1e6 * (cpu_seconds(n) - old) / (batch * count * each) for n, old in before.items()])
-			medians = {way: [statistics.median(column) for column in zip(*rows)] for way, rows in seen.items()}
-			for way, (rate, partition, front) in medians.items():
-				print('%-7d%-9d%-10s%9.0f%8.2f%19.1f%15.1f' % (batch, count, way, rate, rate / medians['directly'][0], partition, front), flush=True)
+			for way, rows in seen.items():
+				rate, partition, front = medians(rows)
+				print('%-7d%-9d%-10s%9.0f%8.2f%19.1f%15.1f' % (batch, count, way, rate, rate / medians(seen['directly'])[0], partition, front), flush=True)
 
 
 run(PORTS[0], 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE')
