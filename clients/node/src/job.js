@@ -12,7 +12,7 @@ const SUSPEND = `SELECT status, payload::text
 
 // What the worker keeps for each job in hand.
 class Run {
-	constructor([id, token, name, payload, attempt, maxAttempts, lease, extra = {}], now) {
+	constructor([id, token, name, payload, attempt, maxAttempts, lease, left, extra = {}], now) {
 		this.id = id;
 		this.token = token;
 		this.queue = null; // its Slots
@@ -23,7 +23,7 @@ class Run {
 		this.extra = extra; // what only some jobs have
 		this.groupKey = extra.groupKey ?? null;
 		this.lease = lease;
-		this.claimed = now;
+		this.deadline = now + (left ?? Infinity);
 		this.expires = now + this.lease; // by the clock of this process
 		this.next = null; // the next job of the same group lease
 		this.previous = null;

@@ -21,12 +21,12 @@ const LONGEST_PAUSE = 5000;
 const CLAIM = `SELECT '[' || string_agg('["' || job_id || '","' || token || '",'
 		|| coalesce(to_json(name)::text, 'null') || ',' || payload::text || ',' || attempt || ','
 		|| max_attempts || ','
-		|| (date_part('epoch', lease_until - (SELECT jobq.clock())) * 1000)::bigint
-		|| CASE WHEN headers IS NULL AND steps IS NULL AND deadline IS NULL AND group_key IS NULL
-				AND cardinality($1::text::text[]) = 1 THEN ']'
+		|| (date_part('epoch', lease_until - (SELECT jobq.clock())) * 1000)::bigint || ','
+		|| coalesce((date_part('epoch', deadline - (SELECT jobq.clock())) * 1000)::text, 'null')
+		|| CASE WHEN headers IS NULL AND steps IS NULL AND group_key IS NULL
+				AND (SELECT cardinality($1::text::text[]) = 1) THEN ']'
 			ELSE ',' || json_build_object('queue', queue, 'groupKey', group_key,
-				'headers', headers, 'steps', steps,
-				'left', date_part('epoch', deadline - (SELECT jobq.clock())) * 1000)::text || ']'
+				'headers', headers, 'steps', steps)::text || ']'
 			END, ',') || ']'
 	FROM jobq.dequeue_any($1::text::text[], $2::text::int, worker => $3::text,
 		wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[])`;
@@ -44,6 +44,7 @@ class Leases {
 	#link;
 	#name;
 	#queues;
+	#byName;
 	#mayWait;
 	#mayClaim;
 	#log;
@@ -60,6 +61,7 @@ class Leases {
 		this.#link = link;
 		this.#name = name;
 		this.#queues = queues;
+		this.#byName = new Map(queues.map((slots) => [slots.name, slots]));
 		this.#mayWait = mayWait;
 		this.#mayClaim = mayClaim;
 		this.#log = log;
@@ -163,9 +165,8 @@ class Leases {
 			MOST_JOBS,
 		);
 		const batch = Math.min(...some.map((slots) => slots.batch));
-		let text;
 		try {
-			[[text]] = await this.#link.query(
+			return await this.#link.query(
 				CLAIM,
 				[
 					arrayText(some.map((slots) => slots.name)),
@@ -176,12 +177,17 @@ class Leases {
 					`{${rooms.join()}}`,
 				],
 				wait + GRACE,
+				(rows) => this.#answered(rows[0][0], some),
 			);
 		} catch (error) {
 			if (error.disconnected || error.code === '57014') throw error;
 			await this.#findRefused(some, error);
 			return 0;
 		}
+	}
+
+	// Starts the jobs of a claim, and returns their number.
+	#answered(text, some) {
 		const now = performance.now();
 		this.lastClaim = now;
 		for (const slots of some) slots.pause = 0;
@@ -207,12 +213,11 @@ class Leases {
 	}
 
 	#take(rows, size, some, now) {
-		const byName = new Map(some.map((slots) => [slots.name, slots]));
 		const runs = [];
 		let last = null;
 		for (const row of rows) {
 			const run = new Run(row, now);
-			run.queue = run.extra.queue === undefined ? some[0] : byName.get(run.extra.queue);
+			run.queue = some.length === 1 ? some[0] : this.#byName.get(run.extra.queue);
 			this.hand.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
 				last.next = run;

@@ -3,13 +3,11 @@
 'use strict';
 
 const { Client } = require('pg');
+const { ask } = require('./statement');
 
 const FIRST_PAUSE = 100;
 const LONGEST_PAUSE = 5000;
 const LAST_WORDS = 1000; // what the server has to answer the end of the connection
-
-// All values arrive as the text that the server has sent.
-const asText = { getTypeParser: () => (value) => value };
 
 const sleep = (ms) =>
 	new Promise((resolve) => {
@@ -34,7 +32,12 @@ class Link {
 	#giveUp = null; // ends the attempt to connect that is under way
 
 	constructor(config, log) {
-		this.#config = { ...config, keepAlive: true, connectionTimeoutMillis: 10000 };
+		this.#config = {
+			...config,
+			keepAlive: true,
+			connectionTimeoutMillis: 10000,
+			pipeline: false, // in that mode, pg refuses a Statement
+		};
 		this.#log = log;
 	}
 
@@ -43,14 +46,15 @@ class Link {
 	}
 
 	// Runs a statement and returns its rows as arrays of texts. Without an answer after the
-	// deadline the connection is closed.
-	query(text, values, deadline) {
-		const result = this.#last.then(() => this.#run(text, values, deadline));
+	// deadline the connection is closed. If there is a function read, it gets the rows as soon as
+	// they have come, and its result is returned. A promise would pass them on later.
+	query(text, values, deadline, read = (rows) => rows) {
+		const result = this.#last.then(() => this.#run(text, values, deadline, read));
 		this.#last = result.catch(() => {});
 		return result;
 	}
 
-	async #run(text, values, deadline) {
+	async #run(text, values, deadline, read) {
 		const client = this.#client || (await this.#connect());
 		let late = false;
 		const timer = setTimeout(() => {
@@ -58,7 +62,7 @@ class Link {
 			client.connection.stream.destroy();
 		}, deadline);
 		try {
-			return (await client.query({ text, values, rowMode: 'array', types: asText })).rows;
+			return await ask(client, text, values, read);
 		} catch (error) {
 			if (late || brokeConnection(error)) {
 				error.disconnected = true;

@@ -46,8 +46,11 @@ class LeaseEnded extends Error {
 function errorText(error) {
 	if (error instanceof RetryIn && error.cause instanceof Error) return errorText(error.cause);
 	if (error instanceof Discard || error instanceof RetryIn) return error.message;
-	const text = error instanceof Error ? error.stack || String(error) : String(error);
-	return text.replaceAll('\0', '');
+	try {
+		return String((error instanceof Error && error.stack) || error).replaceAll('\0', '');
+	} catch {
+		return 'the handler has thrown a value that has no text';
+	}
 }
 
 module.exports = { Snooze, Discard, RetryIn, LeaseEnded, errorText, interval };

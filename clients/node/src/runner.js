@@ -1,6 +1,7 @@
 // Runs the handlers of the claimed jobs, each in a slot of its queue, and reports how they end.
 'use strict';
 
+const { AsyncResource } = require('async_hooks');
 const { Job } = require('./job');
 const { runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
@@ -79,15 +80,17 @@ class Runner {
 		}
 		run.started = performance.now();
 		this.running.add(run);
-		if (run.extra.left != null) this.#limitTime(run);
 		let result;
 		try {
-			result = this.#call(run, definition);
+			// What the handler puts into an AsyncLocalStorage stays with its job.
+			result = new AsyncResource('jobq').runInAsyncScope(this.#call, this, run, definition);
+			if (typeof result?.then === 'function') result = Promise.resolve(result);
 		} catch (error) {
 			this.#end(run, true, error);
 			return;
 		}
-		if (typeof result?.then === 'function') {
+		if (result instanceof Promise) {
+			this.#limitTime(run);
 			result.then(
 				(value) => this.#end(run, false, value),
 				(error) => this.#end(run, true, error),
@@ -110,7 +113,7 @@ class Runner {
 
 	// The attempt has failed when its time is over, whatever the handler does.
 	#limitTime(run) {
-		const left = run.extra.left - (run.started - run.claimed);
+		const left = Math.max(run.deadline - performance.now(), 0);
 		if (left > LONGEST_TIMER) return;
 		run.timer = setTimeout(() => {
 			if (run.over) return;
@@ -179,8 +182,7 @@ class Runner {
 		this.lost++;
 		this.#log(`${run}: the lease is lost`);
 		// If its time is over, the server has only noticed it first.
-		const late = performance.now() - run.claimed >= (run.extra.left ?? Infinity);
-		run.abort(late ? 'timeout' : 'lost');
+		run.abort(performance.now() >= run.deadline ? 'timeout' : 'lost');
 		run.over = true;
 	}
 

@@ -31,9 +31,16 @@ function injectMany(options, count) {
 	};
 }
 
+// Other packages often bring the API along, although the application has set up no tracing.
+function tracingIsOn() {
+	if (!api) return false;
+	const provider = api.trace.getTracerProvider();
+	return !provider.getDelegateTracer || provider.getDelegateTracer('jobq') !== undefined;
+}
+
 // Runs a handler in a span of its own, which is linked to the span that has enqueued the job.
 function traced(job, run) {
-	if (!api) return run();
+	if (!tracingIsOn()) return run();
 	const sender =
 		job.headers &&
 		api.trace.getSpanContext(api.propagation.extract(api.ROOT_CONTEXT, job.headers));

@@ -4,6 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { setTimeout: sleep, setImmediate } = require('timers/promises');
+const { AsyncLocalStorage } = require('async_hooks');
 const { Pool } = require('pg');
 const { defineJob, Worker, signal, Discard } = require('..');
 const { Results } = require('../src/results');
@@ -39,6 +40,36 @@ test('no more jobs run at a time than the queue has slots', async (t) => {
 	const ids = await job.enqueueMany({ query: sql }, Array(60).fill({}));
 	await untilJobs(ids, 'completed');
 	assert.equal(most, 3);
+});
+
+test('no job sees what another one has put into an AsyncLocalStorage', async (t) => {
+	const job = defineJob('store', { queue: await queue(t) });
+	const storage = new AsyncLocalStorage();
+	const seen = [];
+	const handler = async () => {
+		seen.push(storage.getStore());
+		storage.enterWith('job');
+	};
+	storage.run('application', () => work(t, { [job.queue]: 2 }, [[job, handler]]));
+	for (let claims = 0; claims < 2; claims++) {
+		await untilJobs(await job.enqueueMany({ query: sql }, [{}, {}, {}]), 'completed');
+	}
+	assert.deepEqual(seen, Array(6).fill('application'));
+});
+
+test('whatever a handler throws or returns, only its own job fails', async (t) => {
+	const job = defineJob('odd', { queue: await queue(t, 'max_attempts => 1') });
+	const throwOdd = () => {
+		throw Object.create(null);
+	};
+	const handlers = [
+		throwOdd,
+		async () => throwOdd(),
+		() => ({ then: throwOdd }),
+		() => Object.defineProperty({}, 'then', { get: throwOdd }),
+	];
+	work(t, { [job.queue]: 1 }, [[job, (n) => handlers[n]()]]);
+	await untilJobs(await job.enqueueMany({ query: sql }, [...handlers.keys()]), 'dead');
 });
 
 test('jobs of a group run in their order, also after a failure', async (t) => {
