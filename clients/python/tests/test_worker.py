@@ -6,6 +6,7 @@ import asyncio
 import contextvars
 import dataclasses
 import json
+import signal
 import threading
 import time
 import urllib.request
@@ -331,6 +332,34 @@ def test_a_blocked_event_loop_loses_no_lease(db, queue, jobs):
     assert jobs.column("attempt") == [1]
 
 
+def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db, queue, jobs):
+    blocked, go_on = threading.Event(), threading.Event()
+
+    @jobq.job(queue=queue)
+    async def block(payload):
+        blocked.set()
+        go_on.wait(60)
+
+    def enqueue_for_waiting_worker(payload):
+        sql = """SELECT FROM pg_stat_activity WHERE wait_event_type = 'Extension'
+            AND query ~ 'dequeue_any' AND query_start < now() - interval '20 ms'"""
+        until(lambda: db.execute(sql).fetchall())
+        block.enqueue(db, payload)
+
+    db.execute("SELECT jobq.alter_queue(%s, lease => '1 s')", (queue,))
+    with working(block):
+        try:
+            enqueue_for_waiting_worker(1)  # the event loop reads this one
+            until(blocked.is_set)
+            enqueue_for_waiting_worker(2)  # and cannot read this one
+            extended = "lease_until > created + interval '2 s'"
+            until(lambda: jobs.column("attempt", extended) == [1, 1], 20)
+        finally:
+            go_on.set()
+        assert jobs.states() == ["completed"] * 2
+    assert jobs.column("attempt") == [1, 1]
+
+
 def test_stop(db, queue, jobs):
     @jobq.job(queue=queue)
     async def sleep(payload):
@@ -342,6 +371,22 @@ def test_stop(db, queue, jobs):
     # The first had time to end. The second was given back, and the others have not begun.
     assert jobs.column("state") == ["completed", "ready", "ready", "ready"]
     assert jobs.column("attempt") == [1, 0, 0, 0]
+
+
+def test_a_signal_stops_the_worker_whichever_thread_gets_it(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def terminate(payload):
+        time.sleep(0.2)  # the event loop has nothing to do by then
+        signal.raise_signal(signal.SIGTERM)
+
+    terminate.enqueue(db, 1)
+    worker = jobq.Worker(jobs=[terminate])
+    too_late = threading.Timer(20, worker.stop)
+    too_late.start()
+    worker.run()
+    assert too_late.is_alive()
+    too_late.cancel()
+    assert jobs.states() == ["completed"]
 
 
 def test_health(db, queue):

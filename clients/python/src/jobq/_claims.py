@@ -16,7 +16,8 @@ from typing import Any
 from . import _rows, _text
 from ._connection import Connection, Lost
 from ._definition import Definition
-from ._job import Job
+from ._job import Job, Rows
+from ._lookout import Lookout
 from ._outcome import Release
 from ._results import Results
 from ._slots import STUCK, Queue, Slots
@@ -30,6 +31,7 @@ MOST_JOBS = 1000
 MOST_UNSENT = 10_000  # results
 MOST_BYTES = 4_000_000
 AHEAD = 0.02  # seconds: as much work may wait in the worker
+AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
 
 _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
@@ -63,6 +65,7 @@ class Claims(threading.Thread):
         self.refused: dict[str, float] = {}  # queues that cannot be used, until the next try
         self._worker = worker
         self._definitions = definitions
+        self._all_async = all(definition.is_async for definition in definitions.values())
         self._slots = slots
         self._results = results
         self._may_wait = wait
@@ -79,6 +82,7 @@ class Claims(threading.Thread):
         self._ended: dict[Queue, int] = {}
         self._bytes = 100.0  # of a payload, on average
         self._many = False  # the last claim has brought so many jobs that lists are cheaper
+        self._answer: tuple[Rows, int] = [], 0  # of the last claim, and the slots that it needs
         self._window = 0
         self._empty_windows = 0
 
@@ -237,17 +241,18 @@ class Claims(threading.Thread):
             str(batch),
             _text.array(rooms),
         )
-        sql, read = (_rows.MANY, _rows.read_many) if self._many else (_rows.FEW, _rows.read_few)
+        sql = _rows.MANY if self._many else _rows.FEW
+        self.connection.send(sql, *call, timeout=self._time_for_answer(patience))
         try:
-            rows = self.connection.query(sql, *call, timeout=self._time_for_answer(patience))
+            self._await_jobs()
         except ServerError as error:
             if not error.sqlstate.startswith("42"):
                 raise
             self._find_refused(window, error, now)
             return
+        rows, count = self._answer
         self.last_claim = now = time.monotonic()
-        jobs = self._jobs(read(rows), now)
-        if not jobs:
+        if not count:
             self._empty_windows += 1
             if not self._may_wait:
                 self._slots.hunger.wait(max(0.0, min(1, self._beat - now)))
@@ -255,11 +260,30 @@ class Claims(threading.Thread):
         self._empty_windows = 0
         self._last_job = now
         size = sum(len(cell or "") for row in rows for cell in row)
-        self._bytes += (size / len(jobs) - self._bytes) / 8
-        self._slots.add(jobs)
-        if len(jobs) == 1:
+        self._bytes += (size / count - self._bytes) / 8
+
+    def _await_jobs(self) -> None:
+        """Returns when the claim has been answered, and its jobs are with the slots."""
+        loop = self._slots.loop
+        idle = self._all_async and not self._many and not self.connection.readable(AT_ONCE)
+        if idle and loop and Lookout(loop, self.connection, self._receive).wait():
+            return
+        while not self._receive():
+            self.connection.wait()
+        if self._answer[1] == 1:
             # Only one thread can use the interpreter, and the handler goes before the next claim.
             time.sleep(0.0002)
+
+    def _receive(self) -> bool:
+        """Starts the jobs if the whole answer has come. A `Lookout` calls it in the event loop."""
+        rows = self.connection.receive()
+        if rows is None:
+            return False
+        read = _rows.read_many if self._many else _rows.read_few
+        jobs = self._jobs(read(rows), time.monotonic())
+        self._answer = rows, len(jobs)
+        self._slots.add(jobs)
+        return True
 
     def _wait_long(self, hungry: list[Queue]) -> None:
         """Waits without a snapshot, so that VACUUM can do its work."""
@@ -306,31 +330,25 @@ class Claims(threading.Thread):
         count = 0
         for one in claimed:
             count += 1
-            job = Job(
-                int(one.job_id),
-                one.token,
-                one.name,
-                one.queue,
-                one.payload,
-                int(one.attempt),
-                int(one.max_attempts),
-            )
-            job.lease = float(one.lease)
+            job_id, token, name, queue, attempt, max_attempts = one[:6]
+            lease, deadline, group_key, payload, headers, steps = one[6:]
+            job = Job(int(job_id), token, name, queue, payload, int(attempt), int(max_attempts))
+            job.lease = float(lease)
             job.lease_end = now + job.lease
             shortest = min(shortest, job.lease)
             job.server = self._results
-            job.worker_queue = self._slots.queues[one.queue]
-            if one.deadline is not None:
-                job.deadline = now + one.deadline
-            if one.headers is not None or one.steps is not None:
-                job.add(one.headers, one.steps)
-            definition = self._definitions.get(one.name or "")
+            job.worker_queue = self._slots.queues[queue]
+            if deadline is not None:
+                job.deadline = now + float(deadline)
+            if headers is not None or steps is not None:
+                job.add(headers, steps)
+            definition = self._definitions.get(name or "")
             if definition is None:
-                job.outcome = self.unknown.release(one.name, now)
+                job.outcome = self.unknown.release(name, now)
             else:
                 job.definition = definition
-            if one.group_key is not None:
-                job.group_key = one.group_key
+            if group_key is not None:
+                job.group_key = group_key
                 if before := last.get(job.token):
                     before.successor = job
                     job.follows = True

@@ -15,6 +15,7 @@ from typing import TypeVar
 
 import psycopg
 from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus
+from psycopg.pq.abc import PGresult
 
 from . import _text
 from ._job import Rows
@@ -22,6 +23,9 @@ from .errors import ServerError
 
 T = TypeVar("T")
 log = logging.getLogger("jobq")
+
+_BROKEN = int(ConnStatus.BAD)
+_REFUSED = int(ExecStatus.FATAL_ERROR)
 
 
 class Lost(Exception):
@@ -33,7 +37,10 @@ class Connection:
         self._url = _text.libpq_url(url)
         self._role = role
         self._connection: psycopg.Connection | None = None
-        self._poll = select.poll()
+        self._socket = -1
+        self._end = 0.0  # when the answer to the running statement is overdue
+        self._rows: Rows = []  # what has come of that answer
+        self._refused: ServerError | None = None
         self.server: str | None = None  # what it said at the first connect
 
     @property
@@ -48,8 +55,7 @@ class Connection:
         except psycopg.Error as error:
             raise Lost(str(error).strip()) from None
         self._connection = connection
-        self._poll = select.poll()
-        self._poll.register(connection.fileno(), select.POLLIN)
+        self._socket = connection.fileno()
         return connection
 
     def close(self) -> None:
@@ -63,56 +69,85 @@ class Connection:
         connection = self._connection
         if connection is not None:
             with contextlib.suppress(Exception):
-                connection.cancel()
+                if hasattr(connection, "cancel_safe"):  # it lets the other threads run meanwhile
+                    connection.cancel_safe(timeout=5)
+                else:
+                    connection.cancel()
 
     def query(self, sql: str, *values: str | None, timeout: float) -> Rows:
         """Runs one statement. Raises `Lost`, or `ServerError` if the server refuses it."""
-        connection = self._connection or self._connect()
-        try:
-            return self._query(connection, sql, values, time.monotonic() + timeout)
-        except (psycopg.Error, OSError) as error:
-            self.close()
-            raise Lost(str(error).strip()) from None
-        except Lost:
-            self.close()
-            raise
-
-    def _query(
-        self, connection: psycopg.Connection, sql: str, values: tuple[str | None, ...], end: float
-    ) -> Rows:
-        pg = connection.pgconn
-        encoded = [None if v is None else v.encode(errors="replace") for v in values]
-        pg.send_query_params(sql.encode(), encoded)
-        while pg.flush():
-            self._wait(end, select.POLLIN | select.POLLOUT)
-            pg.consume_input()
-        rows: Rows = []
-        refused: ServerError | None = None
-        while True:
-            while pg.is_busy():
-                self._wait(end, select.POLLIN)
-                pg.consume_input()
-            result = pg.get_result()
-            if result is None:
-                break
-            if result.status == ExecStatus.FATAL_ERROR:
-                state = result.error_field(DiagnosticField.SQLSTATE) or b"08006"
-                message = result.error_field(DiagnosticField.MESSAGE_PRIMARY)
-                text = (message or result.error_message).decode(errors="replace").strip()
-                refused = ServerError(state.decode(), text)
-            for row in range(result.ntuples):
-                cells = [result.get_value(row, column) for column in range(result.nfields)]
-                rows.append(tuple(None if cell is None else cell.decode() for cell in cells))
-        if pg.status == ConnStatus.BAD:
-            raise Lost(str(refused or "the connection has broken"))
-        if refused is not None:
-            raise refused
+        self.send(sql, *values, timeout=timeout)
+        while (rows := self.receive()) is None:  # send() may have read the answer already
+            self.wait()
         return rows
 
-    def _wait(self, end: float, events: int) -> None:
-        self._poll.modify(self._connection.fileno(), events)  # type: ignore[union-attr]
-        if not self._poll.poll(max(0, end - time.monotonic()) * 1000):
-            raise Lost("the server has not answered in time")
+    # The parts of a query
+
+    def send(self, sql: str, *values: str | None, timeout: float) -> None:
+        pg = (self._connection or self._connect()).pgconn
+        self._end, self._rows, self._refused = time.monotonic() + timeout, [], None
+        encoded = [None if v is None else v.encode(errors="replace") for v in values]
+        try:
+            pg.send_query_params(sql.encode(), encoded)
+            while pg.flush():
+                self.wait(select.POLLIN | select.POLLOUT)
+                pg.consume_input()
+        except psycopg.Error as error:
+            raise self._lost(error) from None
+
+    def fileno(self) -> int:
+        return self._socket
+
+    def readable(self, seconds: float) -> bool:
+        return self._ready(select.POLLIN, seconds)
+
+    def overdue(self) -> bool:
+        return time.monotonic() >= self._end
+
+    def wait(self, events: int = select.POLLIN) -> None:
+        """Waits until the server has sent something. Raises `Lost` if that is overdue."""
+        if not self._ready(events, self._end - time.monotonic()):
+            raise self._lost("the server has not answered in time")
+
+    def receive(self) -> Rows | None:
+        """Reads what has come, without waiting. Returns None if the answer is not complete."""
+        assert self._connection is not None
+        pg = self._connection.pgconn
+        try:
+            pg.consume_input()
+            while True:
+                if pg.is_busy():
+                    return None
+                if (result := pg.get_result()) is None:
+                    break
+                self._note(result)
+        except psycopg.Error as error:
+            raise self._lost(error) from None
+        if pg.status == _BROKEN:
+            raise self._lost(self._refused or "the connection has broken")
+        if self._refused is not None:
+            raise self._refused
+        rows, self._rows = self._rows, []
+        return rows
+
+    def _note(self, result: PGresult) -> None:
+        if result.status == _REFUSED:
+            state = result.error_field(DiagnosticField.SQLSTATE) or b"08006"
+            message = result.error_field(DiagnosticField.MESSAGE_PRIMARY)
+            text = (message or result.error_message).decode(errors="replace").strip()
+            self._refused = ServerError(state.decode(), text)
+        for row in range(result.ntuples):
+            cells = [result.get_value(row, column) for column in range(result.nfields)]
+            self._rows.append(tuple([None if cell is None else cell.decode() for cell in cells]))
+
+    def _ready(self, events: int, seconds: float) -> bool:
+        poll = select.poll()
+        poll.register(self._socket, events)
+        return bool(poll.poll(max(0, seconds) * 1000))
+
+    def _lost(self, why: object) -> Lost:
+        self.close()
+        return Lost(str(why).strip())
 
     def insist(self, call: Callable[[], T], pause: Callable[[float], bool]) -> T:
         """Repeats a call until the server has answered it, connecting again as often as needed.

@@ -7,8 +7,8 @@ column: PostgreSQL takes longer to plan that, but then each job costs a fraction
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
-from typing import Any, NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import Any
 
 from ._job import Rows, Unreadable
 
@@ -17,9 +17,9 @@ _CLAIM = (
     " wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[])"
 )
 FEW = f"""
-SELECT job_id, token, name, queue, payload, attempt, max_attempts,
+SELECT job_id, token, name, queue, attempt, max_attempts,
   date_part('epoch', lease_until - jobq.clock()), date_part('epoch', deadline - jobq.clock()),
-  group_key, headers, steps {_CLAIM}
+  group_key, payload, headers, steps {_CLAIM}
 """
 # The text of a jsonb value has no line feed, so one can separate the values.
 MANY = f"""
@@ -35,32 +35,15 @@ FROM (SELECT *, jobq.clock() AS clock {_CLAIM}) job
 """
 
 
-class Claimed(NamedTuple):
-    """A job as it was claimed. Times are seconds from now."""
+# A claimed job, with the columns of FEW. Its JSON is read, and its times are seconds from now.
+Claimed = Sequence[Any]
 
-    job_id: str
-    token: str
-    name: str | None
-    queue: str
-    payload: Any
-    attempt: str
-    max_attempts: str
-    lease: str
-    deadline: float | None
-    group_key: str | None
-    headers: Any
-    steps: Any
+# Unlike json.loads, it searches no white space around the value. PostgreSQL writes none there.
+_decode = json.JSONDecoder().raw_decode
 
 
 def read_few(rows: Rows) -> Iterable[Claimed]:
-    for row in rows:
-        job_id, token, name, queue, payload, attempt, most, lease = row[:8]
-        deadline, group, headers, steps = row[8:]
-        yield Claimed(
-            str(job_id), str(token), name, str(queue), _value(payload), str(attempt), str(most),
-            str(lease), float(deadline) if deadline else None, group,
-            _value(headers), _value(steps),
-        )  # fmt: skip
+    return [(*row[:9], _value(row[9]), _value(row[10]), _value(row[11])) for row in rows]
 
 
 def read_many(rows: Rows) -> Iterable[Claimed]:
@@ -70,16 +53,16 @@ def read_many(rows: Rows) -> Iterable[Claimed]:
     deadlines, groups, headers, steps = rows[0][8:]
     values = _values(payloads)
     nothing = [None] * len(values)
-    columns = zip(
-        ids.split(","), tokens.split(","), json.loads(names), json.loads(queues), values,
+    return zip(
+        ids.split(","), tokens.split(","), json.loads(names), json.loads(queues),
         attempts.split(","), most.split(","), leases.split(","),
         json.loads(deadlines) if deadlines else nothing,
         json.loads(groups) if groups else nothing,
+        values,
         _values(headers) if headers else nothing,
         _values(steps) if steps else nothing,
         strict=True,
     )  # fmt: skip
-    return map(Claimed._make, columns)
 
 
 def _values(lines: str) -> list[Any]:
@@ -94,6 +77,6 @@ def _values(lines: str) -> list[Any]:
 def _value(text: str | None) -> Any:
     """A JSON value. One that Python cannot read must fail only its own job."""
     try:
-        return None if text is None else json.loads(text)
+        return None if text is None else _decode(text)[0]
     except (ValueError, RecursionError) as error:
         return Unreadable(f"Python cannot read the JSON: {error}")

@@ -58,7 +58,8 @@ class Slots:
         self.in_hand: set[Job] = set()  # claimed, and not yet ended at the server
         self.hunger = threading.Event()  # set when the claims may find room
         self.stopping = False  # then no job begins
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self._loop_thread = 0
         self._context = contextvars.copy_context()
         self._alarm = float("inf")  # when to look at the deadlines
         self._lock = threading.Lock()
@@ -67,7 +68,8 @@ class Slots:
         self._idle_threads = 0
 
     def open(self, loop: asyncio.AbstractEventLoop) -> None:
-        self._loop = loop
+        self.loop = loop
+        self._loop_thread = threading.get_ident()
         self._context = contextvars.copy_context()  # each job gets a copy, none that of another
 
     # Jobs come
@@ -91,7 +93,11 @@ class Slots:
 
     def _begin(self, jobs: list[Job]) -> None:
         tasks = [job for job in jobs if job.definition.is_async]
-        if tasks:
+        assert self.loop is not None
+        # A task factory may run the handler at once, while the claims still wait for this call.
+        if threading.get_ident() == self._loop_thread and self.loop.get_task_factory() is None:
+            self._start_tasks(tasks)
+        elif tasks:
             self._in_loop(self._start_tasks, tasks)
         if len(tasks) < len(jobs):
             for job in jobs:
@@ -99,19 +105,19 @@ class Slots:
                     self._start_in_thread(job)
 
     def _in_loop(self, function: object, argument: object) -> None:
-        assert self._loop is not None
+        assert self.loop is not None
         try:
-            self._loop.call_soon_threadsafe(function, argument)  # type: ignore[arg-type]
+            self.loop.call_soon_threadsafe(function, argument)  # type: ignore[arg-type]
         except RuntimeError:  # the loop is closed, so the leases will tell
             log.debug("the event loop has ended")
 
     # Jobs run
 
     def _start_tasks(self, jobs: list[Job]) -> None:
-        assert self._loop is not None
+        assert self.loop is not None
         for job in jobs:
             context = self._context.copy()
-            job.task = self._loop.create_task(self._run_task(job), context=context)
+            job.task = self.loop.create_task(self._run_task(job), context=context)
 
     async def _run_task(self, job: Job) -> None:
         job.started = time.monotonic()
@@ -157,10 +163,10 @@ class Slots:
 
     def _set_alarm(self, deadline: float) -> None:
         """One timer serves all jobs, because most of them end long before their deadlines."""
-        assert self._loop is not None
+        assert self.loop is not None
         if deadline < self._alarm:
             self._alarm = deadline
-            self._loop.call_later(max(0, deadline - time.monotonic()), self._check_deadlines)
+            self.loop.call_later(max(0, deadline - time.monotonic()), self._check_deadlines)
 
     def _check_deadlines(self) -> None:
         self._alarm = float("inf")

@@ -83,12 +83,16 @@ class Worker:
 
     def run(self) -> None:
         """Runs until SIGTERM, SIGINT or `stop()`."""
+        # Not asyncio.run: it would wait for handlers that ignore the end.
+        loop = asyncio.new_event_loop()
         previous = {}
         if threading.current_thread() is threading.main_thread():
             for number in (signal.SIGTERM, signal.SIGINT):
-                previous[number] = signal.signal(number, lambda *_: self.stop())
-        # Not asyncio.run: it would wait for handlers that ignore the end.
-        loop = asyncio.new_event_loop()
+                previous[number] = signal.getsignal(number)
+                # The first wakes the event loop if another thread gets the signal. The second works
+                # also while the event loop is blocked.
+                loop.add_signal_handler(number, lambda: None)
+                signal.signal(number, lambda *_: self.stop())
         try:
             loop.run_until_complete(self.serve())
             loop.run_until_complete(loop.shutdown_asyncgens())
