@@ -30,6 +30,13 @@ func closed(ctx context.Context, err error) bool {
 	return ctx.Err() == nil && (errors.Is(err, sql.ErrTxDone) || errors.Is(err, pgx.ErrTxClosed))
 }
 
+// hasEnded tells whether a handler that has failed has ended its transaction before, in whatever
+// way. The server refuses a savepoint outside of a transaction.
+func hasEnded(ctx context.Context, db DB) bool {
+	err := db.QueryRow(ctx, "SAVEPOINT jobq").Scan()
+	return closed(ctx, err) || sqlState(err) == "25P01"
+}
+
 // handler runs a job and returns its result as JSON, or nil.
 type handler func(ctx context.Context, job *Job) ([]byte, error)
 
@@ -78,9 +85,6 @@ func HandleSQL[T any](w *Worker, kind Kind[T], db *sql.DB,
 		}
 		defer func() { _ = tx.Rollback() }()
 		if err := run(tx, SQL(tx)); err != nil {
-			if closed(ctx, tx.Rollback()) {
-				return errEnded
-			}
 			return err
 		}
 		return tx.Commit()
@@ -103,6 +107,9 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 			value, err = fn(ctx, payload, job, tx)
 			if suspended = errors.Is(err, ErrSuspended); suspended {
 				return nil // what the handler has written until here is committed
+			}
+			if err != nil && job.w != nil && hasEnded(ctx, db) {
+				return errEnded
 			}
 			if err != nil || job.w == nil {
 				return err

@@ -38,6 +38,9 @@ func TestHandleTxWritesOnce(t *testing.T) {
 			err = tx.Commit(ctx)
 		case what == "rollback":
 			err = tx.Rollback(ctx)
+		case what == "COMMIT and fail":
+			_, _ = tx.Exec(ctx, "COMMIT")
+			err = errors.New("too late")
 		case what == "no JSON":
 			return func() {}, err
 		case what == "fail" && job.Attempt == 1:
@@ -51,6 +54,7 @@ func TestHandleTxWritesOnce(t *testing.T) {
 	start(t, w)
 	ends(t, kind, "commit", "dead 1 0 must not commit")
 	ends(t, kind, "rollback", "dead 1 0 must not commit")
+	ends(t, kind, "COMMIT and fail", "dead 1 1 must not commit")
 	ends(t, kind, "no JSON", "completed 1 1")
 	ends(t, kind, "fail", "completed 2 1")
 	ends(t, kind, "break", "completed 2 1")
