@@ -170,7 +170,7 @@ class Worker:
 				extract(epoch FROM deadline - jobq.clock())::float8
 				FROM jobq.dequeue_any(%s, %s, worker => %s, wait => '100 ms', max_each => %s)''',
 			queues, sum(free), NAME, free)
-		if not rows and FAULT == 'forgets-queue':
+		if FAULT == 'forgets-queue' and all(Job(row).queue != 'q' for row in rows):
 			self.queues.pop('q', None)
 		for row in rows:
 			job = Job(row)
@@ -457,7 +457,14 @@ def obey(id, cmd, **members):
 		say(id=id, error={'message': repr(error)})
 
 
-signal.signal(signal.SIGTERM, lambda *_: threading.Thread(target=leave).start())
+def hear_signals():
+	while signal.sigwait([signal.SIGTERM]):
+		threading.Thread(target=leave).start()
+
+
+# A signal that reaches another thread would not end the main thread's wait for a line.
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+threading.Thread(target=hear_signals, daemon=True).start()
 say(event='up', drivers=['psycopg2'])
 for line in sys.stdin:
 	threading.Thread(target=obey, kwargs=json.loads(line), daemon=True).start()
