@@ -1,4 +1,11 @@
--- What the functions that take jobs need when their queues lie on more than one partition.
+-- What the functions that take jobs need, above all when their queues lie on more than one partition.
+
+-- Does for a front what src/base/spare_memory.c does for a partition: it allocates one large block, so
+-- that the session stops giving its memory back to the kernel after each batch. It is IMMUTABLE, so it
+-- runs only when its caller is planned.
+CREATE FUNCTION jobq_front.keep_spare_memory() RETURNS int
+	LANGUAGE sql IMMUTABLE PARALLEL SAFE
+	RETURN octet_length(repeat(repeat(' ', 1024), 512));
 
 -- The partitions that have answered lately. If there is none, all of them are worth a try.
 CREATE FUNCTION jobq_front.reachable(places int[]) RETURNS int[]

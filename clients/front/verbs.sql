@@ -21,6 +21,7 @@ INSERT INTO body VALUES ('enqueue_many', 'plpgsql', $body$
 #variable_conflict use_column
 DECLARE
 	n int := CASE WHEN jsonb_typeof($2) = 'array' THEN jsonb_array_length($2) END;
+	spare int := jobq_front.keep_spare_memory();
 BEGIN
 	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_front.spread($1) = 1 THEN
 		RETURN QUERY SELECT * FROM jobq_front.enqueue_many(jobq_front.of_job($1, NULL, NULL, $16, $18),
@@ -45,6 +46,7 @@ INSERT INTO body VALUES ('dequeue', 'plpgsql', $body$
 #variable_conflict use_column
 DECLARE
 	till timestamptz;
+	spare int := jobq_front.keep_spare_memory();
 BEGIN
 	IF jobq_front.spread($1) > 1 THEN
 		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt, t.max_attempts,
@@ -86,6 +88,7 @@ DECLARE
 	queues_here text[] := queues;
 	max_here int[] := max_each;
 	wait_here interval;
+	spare int := jobq_front.keep_spare_memory();
 BEGIN
 	LOOP
 		-- Without a queue, a partition says what is wrong.
