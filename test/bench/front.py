@@ -1,20 +1,21 @@
 """The measurements of front.sh: front.py JOBS FOLDER PORT...; the first port is the front's."""
 import contextlib
-import glob
 import os
-import re
+import signal
 import statistics
 import subprocess
 import sys
-import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg2
 
 JOBS, FOLDER, PORTS = int(sys.argv[1]), sys.argv[2], sys.argv[3:]
 PARTITIONS, SPREAD, BATCH, CLIENTS = 16, 12, 100, 4
 PAYLOADS = '[%s]' % ', '.join('{"order": %d, "mail": "somebody@example.org"}' % n for n in range(BATCH))
-TICK = os.sysconf('SC_CLK_TCK')
+SETUPS = {'one': [1], 'two': [2, 3], 'three': [4, 5, 6]}		# a database on the front, and the servers behind it
+TURNS = 30
+QUEUE = 'load/%d' % SPREAD
 # The life of jobs, for pgbench. It reads of each job what a worker needs.
 IN_BATCHES = r"""
 SELECT * FROM jobq.enqueue_many('near', :payloads);
@@ -42,132 +43,157 @@ def run(port, sql, db='postgres'):
 
 
 def processes(n):
-	"""The pid of each process of a server, with its ticks. Those of the postmaster include its children that have ended."""
-	postmaster = open('%s/server%d/postmaster.pid' % (FOLDER, n)).readline().strip()
-	for path in glob.glob('/proc/[0-9]*/stat'):
-		try:
-			fields = open(path).read().rpartition(')')[2].split()
-		except OSError:
-			continue
-		pid = path.split('/')[2]
-		if postmaster in (pid, fields[1]):
-			yield int(pid), sum(map(int, fields[11:15]))
+	postmaster = int(open('%s/server%d/postmaster.pid' % (FOLDER, n)).readline())
+	return [postmaster, *map(int, open('/proc/%d/task/%d/children' % (postmaster, postmaster)).read().split())]
 
 
 def cpu_seconds(n):
-	return sum(ticks for _, ticks in processes(n)) / TICK
+	"""The processor time of a server. That of processes which have ended is known only in ticks."""
+	pids = processes(n)
+	seconds = sum(map(int, open('/proc/%d/stat' % pids[0]).read().rpartition(')')[2].split()[13:15])) / os.sysconf('SC_CLK_TCK')
+	for pid in pids:
+		with contextlib.suppress(OSError):
+			seconds += int(open('/proc/%d/schedstat' % pid).read().split()[0]) / 1e9
+	return seconds
 
 
-def cost(n):
-	wal, flushes = run(PORTS[n], 'SELECT wal_bytes, wal_sync FROM pg_stat_wal')[0]
-	return cpu_seconds(n), float(wal), flushes
+def wal(n):
+	return [float(value) for value in run(PORTS[n], 'SELECT wal_bytes, wal_sync FROM pg_stat_wal')[0]]
 
 
-def place(servers):
-	"""New partitions, those of the queue load/12 in turn on so many servers."""
-	first = run(PORTS[0], "SELECT jobq_front.place('load/%d')" % SPREAD)[0][0] if run(PORTS[0], 'SELECT jobq_front.partitions()')[0][0] else list(range(SPREAD))
-	at = [1 + (first.index(p) if p in first else p) % servers for p in range(PARTITIONS)]
+def create_front(front):
+	"""Creates a front and its partitions. Those of QUEUE lie on its servers in turn."""
+	run(PORTS[0], 'CREATE DATABASE ' + front)
+	run(PORTS[0], 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE', front)
+	first = run(PORTS[0], "SELECT jobq_front.of_queue('%s')" % QUEUE, front)[0][0]
+	addresses = []
 	for p in range(PARTITIONS):
-		for n in range(1, len(PORTS)):
-			run(PORTS[n], 'DROP DATABASE IF EXISTS p%d WITH (FORCE)' % p)
-		run(PORTS[at[p]], 'CREATE DATABASE p%d' % p)
-		run(PORTS[at[p]], 'CREATE EXTENSION jobq; SELECT jobq.set_partition(%d)' % p, 'p%d' % p)
-	run(PORTS[0], 'SELECT jobq_front.set_partitions(ARRAY[%s])' % ', '.join("'host=%s port=%s dbname=p%d'" % (FOLDER, PORTS[at[p]], p) for p in range(PARTITIONS)))
+		port = PORTS[SETUPS[front][(p - first) % PARTITIONS % len(SETUPS[front])]]
+		run(port, 'CREATE DATABASE p%d' % p)
+		run(port, 'CREATE EXTENSION jobq; SELECT jobq.set_partition(%d)' % p, 'p%d' % p)
+		addresses.append('host=%s port=%s dbname=p%d' % (FOLDER, port, p))
+	connect(PORTS[0], front).execute('SELECT jobq_front.set_partitions(%s)', [addresses])
 
 
-def work(cur, queue, jobs):
+def work(cur, jobs):
 	"""Enqueues, takes and completes jobs by batches."""
-	left = jobs
-	while left > 0:
-		cur.execute('SELECT count(*) FROM jobq.enqueue_many(%s, %s)', (queue, PAYLOADS))
-		cur.execute('SELECT job_id, token, name, payload::text, attempt, group_key, lease_until FROM jobq.dequeue(%s, %s)', (queue, BATCH))
-		taken = cur.fetchall()
-		if taken:
-			cur.execute("SELECT job_id, status FROM jobq.complete_many(%s::bigint[], %s::bigint[])", ([j[0] for j in taken], [j[1] for j in taken]))
-			left -= sum(status == 'ok' for _, status in cur.fetchall())
+	for _ in range(jobs // BATCH):
+		cur.execute('SELECT count(*) FROM jobq.enqueue_many(%s, %s)', (QUEUE, PAYLOADS))
+		left = BATCH
+		while left > 0:
+			cur.execute('SELECT job_id, token, name, payload::text, attempt, group_key, lease_until FROM jobq.dequeue(%s, %s)', (QUEUE, left))
+			if taken := cur.fetchall():
+				cur.execute('SELECT status FROM jobq.complete_many(%s::bigint[], %s::bigint[])', ([j[0] for j in taken], [j[1] for j in taken]))
+				left -= cur.fetchall().count(('ok',))
 
 
 def medians(rows):
 	return [statistics.median(column) for column in zip(*rows)]
 
 
-def load(n):
-	"""Runs the jobs on so many servers, and returns what they have cost the front and each server."""
-	place(n)
-	run(PORTS[0], "SELECT jobq.create_queue('load/%d', keep_completed => '0')" % SPREAD)
-	for cur in [connect(PORTS[0])]:
-		work(cur, 'load/%d' % SPREAD, 5000)
-	before = [cost(i) for i in range(n + 1)]
-	threads = [threading.Thread(target=work, args=(connect(PORTS[0]), 'load/%d' % SPREAD, JOBS // CLIENTS)) for _ in range(CLIENTS)]
-	for t in threads:
-		t.start()
-	for t in threads:
-		t.join()
-	time.sleep(1)		# statistics of the WAL come late
-	return [[b - a for a, b in zip(old, cost(i))] for i, old in enumerate(before)]
+def load(cursors, jobs):
+	"""Runs so many jobs with each client."""
+	with ThreadPoolExecutor(len(cursors)) as pool:
+		list(pool.map(lambda cur: work(cur, jobs), cursors))
 
 
 def servers():
-	turns = [{n: load(n) for n in (1, 2, 3)} for _ in range(3)]
-	alone = None
+	"""The same jobs in turns on one, two and three servers."""
+	each = max(1, JOBS // (TURNS * CLIENTS * BATCH)) * BATCH
+	jobs = each * CLIENTS * TURNS
+	cursors = {front: [connect(PORTS[0], front) for _ in range(CLIENTS)] for front in SETUPS}
+	for front in SETUPS:
+		run(PORTS[0], "SELECT jobq.create_queue('%s', keep_completed => '0')" % QUEUE, front)
+		load(cursors[front], 5000)
+	time.sleep(11)		# an idle session reports its WAL after ten seconds
+	old_wal = [wal(n) for n in range(len(PORTS))]
+	cpu = {front: dict.fromkeys([0, *behind], 0) for front, behind in SETUPS.items()}
+	for _ in range(TURNS):
+		for front, spent in cpu.items():
+			before = {n: cpu_seconds(n) for n in spent}
+			load(cursors[front], each)
+			for n in spent:
+				spent[n] += cpu_seconds(n) - before[n]
+	time.sleep(11)
 	print('%-9s%-8s%12s%12s%14s%12s' % ('servers', 'server', 'cpu us/job', 'wal B/job', 'flushes/1000', 'speed-up'))
-	for n in (1, 2, 3):
-		spent = [medians(rounds) for rounds in zip(*(turn[n] for turn in turns))]
-		busiest = max(s[0] for s in spent[1:])
-		alone = alone or busiest
-		for i, (cpu, wal, flushes) in enumerate(spent):
-			print('%-9d%-8s%12.1f%12.0f%14.1f%12s' % (n, i or 'front', 1e6 * cpu / JOBS, wal / JOBS, 1000 * flushes / JOBS,
-				'%.2f' % (alone / cpu) if i and cpu == busiest else ''), flush=True)
+	for front, spent in cpu.items():
+		busiest = max(SETUPS[front], key=spent.get)
+		for i, n in enumerate(spent):
+			size, flushes = (new - old for new, old in zip(wal(n), old_wal[n]))
+			print('%-9d%-8s%12.1f%12.0f%14.1f%12s' % (len(SETUPS[front]), i or 'front', 1e6 * spent[n] / jobs, size / jobs, 1000 * flushes / jobs,
+				'%.2f' % (cpu['one'][1] / spent[n]) if n == busiest else ''), flush=True)
 
 
 def create_bare(server, p):
-	"""A database on the front whose functions are PL/Proxy and nothing else. No front can be faster."""
+	"""A database on the front whose functions are PL/Proxy and nothing else."""
 	run(PORTS[0], 'CREATE DATABASE bare')
 	run(PORTS[0], 'CREATE EXTENSION plproxy; CREATE SCHEMA jobq', 'bare')
 	for signature in run(PORTS[0], """SELECT proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc
-			WHERE pronamespace = 'jobq'::regnamespace AND proname ~ '^(enqueue|dequeue|complete)(_many)?$'"""):
+			WHERE pronamespace = 'jobq'::regnamespace AND proname ~ '^(enqueue|dequeue|complete)(_many)?$'""", 'one'):
 		run(PORTS[0], "CREATE FUNCTION jobq.%s(%s) RETURNS %s LANGUAGE plproxy AS $$ CONNECT 'host=%s port=%s dbname=p%d'; $$"
 			% (*signature, FOLDER, PORTS[server], p), 'bare')
 
 
-def pgbench(script, clients, rounds, port, db):
-	"""Runs a script so often with each client, and returns the rounds per second."""
-	out = subprocess.run(['pgbench', '-n', '-M', 'extended', '-f', '-', '-c', str(clients), '-t', str(rounds),
-		'-D', 'payloads=' + PAYLOADS, '-h', FOLDER, '-p', port, db], input=script, stdout=subprocess.PIPE, text=True, check=True).stdout
-	return float(re.search(r'tps = ([\d.]+)', out)[1])
+@contextlib.contextmanager
+def pgbench(script, clients, port, db):
+	"""Starts pgbench, lets its sessions warm up, and stops it until its turn."""
+	with subprocess.Popen(['pgbench', '-n', '-M', 'extended', '-f', '-', '-c', str(clients), '-T', '3600', '-D', 'payloads=' + PAYLOADS,
+			'-h', FOLDER, '-p', port, db], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, text=True) as process:
+		try:
+			process.stdin.write(script)
+			process.stdin.close()
+			time.sleep(1)
+			process.send_signal(signal.SIGSTOP)
+			yield process
+		finally:
+			process.kill()
+
+
+def turn(process, partition):
+	"""Lets a pgbench run for a moment. Returns its jobs per second, and the microseconds per job of the partition and of the front."""
+	def counters():
+		partition.execute("SELECT extract(epoch FROM clock_timestamp())::float8, completed_total FROM jobq.queues WHERE queue = 'near'")
+		return *partition.fetchone(), cpu_seconds(1), cpu_seconds(0)
+
+	process.send_signal(signal.SIGCONT)
+	time.sleep(0.05)		# the calls of the turn before have ended by then
+	before = counters()
+	time.sleep(0.2)
+	seconds, jobs, *cpu = (new - old for new, old in zip(counters(), before))
+	if process.poll() is not None:
+		sys.exit('pgbench has failed')
+	process.send_signal(signal.SIGSTOP)
+	return jobs / seconds, *(1e6 * spent / max(jobs, 1) for spent in cpu)
 
 
 def clients():
 	"""The same jobs in turns directly, through the front, and through PL/Proxy alone."""
-	run(PORTS[0], "SELECT jobq.create_queue('near')")
-	p = run(PORTS[0], "SELECT (jobq_front.place('near'))[1]")[0][0]
-	server = next(n for n in range(1, len(PORTS)) if run(PORTS[n], "SELECT 1 FROM pg_database WHERE datname = 'p%d'" % p))
-	create_bare(server, p)
-	ways = {'directly': (PORTS[server], 'p%d' % p), 'front': (PORTS[0], 'postgres'), 'PL/Proxy': (PORTS[0], 'bare')}
+	run(PORTS[0], "SELECT jobq.create_queue('near')", 'one')
+	p = run(PORTS[0], "SELECT (jobq_front.place('near'))[1]", 'one')[0][0]
+	create_bare(1, p)
+	ways = {'directly': (PORTS[1], 'p%d' % p), 'front': (PORTS[0], 'one'), 'PL/Proxy': (PORTS[0], 'bare')}
+	partition = connect(*ways['directly'])
 	# A stock of jobs, so that each dequeue gets as many as it asks for.
-	run(PORTS[0], "SELECT jobq.enqueue('near') FROM generate_series(1, %d)" % (8 * BATCH))
+	partition.execute("SELECT jobq.enqueue('near') FROM generate_series(1, %d)" % (32 * BATCH))
 	# The partition has a processor to itself, as if it had its own machine. The front and the clients share the others.
 	own, *others = sorted(os.sched_getaffinity(0))
 	os.sched_setaffinity(0, others)
-	for n, processors in ((server, [own]), (0, others)):
-		for pid, _ in processes(n):
+	for n, processors in ((1, [own]), (0, others)):
+		for pid in processes(n):
 			with contextlib.suppress(ProcessLookupError):
 				os.sched_setaffinity(pid, processors)
 	print('\n%-7s%-9s%-10s%9s%8s%19s%15s' % ('batch', 'clients', 'way', 'jobs/s', 'ratio', 'partition us/job', 'front us/job'))
-	for batch, script, rounds in ((BATCH, IN_BATCHES, JOBS // 150), (1, ONE_BY_ONE, JOBS // 50)):
-		for count in (1, 8):
-			each = max(1, rounds // count)
-			seen = {way: [] for way in ways}
-			for _ in range(5):
-				for way, address in ways.items():
-					before = {n: cpu_seconds(n) for n in (server, 0)}
-					rate = batch * pgbench(script, count, each, *address)
-					seen[way].append([rate] + [1e6 * (cpu_seconds(n) - old) / (batch * count * each) for n, old in before.items()])
-			for way, rows in seen.items():
-				rate, partition, front = medians(rows)
-				print('%-7d%-9d%-10s%9.0f%8.2f%19.1f%15.1f' % (batch, count, way, rate, rate / medians(seen['directly'])[0], partition, front), flush=True)
+	for batch, script, count in [(BATCH, IN_BATCHES, n) for n in (1, 8, 16, 32)] + [(1, ONE_BY_ONE, n) for n in (1, 8)]:
+		with contextlib.ExitStack() as stack:
+			running = {way: stack.enter_context(pgbench(script, count, *address)) for way, address in ways.items()}
+			rounds = [{way: turn(process, partition) for way, process in running.items()} for _ in range(3 * TURNS)]
+		for way in ways:
+			rate, *cpu = medians(turns[way] for turns in rounds)
+			ratio = statistics.median(turns[way][0] / max(turns['directly'][0], 1) for turns in rounds)
+			print('%-7d%-9d%-10s%9.0f%8.2f%19.1f%15.1f' % (batch, count, way, rate, ratio, *cpu), flush=True)
 
 
-run(PORTS[0], 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE')
-servers()
-clients()
+for name in SETUPS:
+	create_front(name)
+for part in os.environ.get('PARTS', 'servers clients').split():
+	{'servers': servers, 'clients': clients}[part]()

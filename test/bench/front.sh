@@ -3,15 +3,19 @@
 #
 #	bash test/bench/front.sh             300,000 jobs each
 #	JOBS=30000 bash test/bench/front.sh
+#	PARTS=clients bash test/bench/front.sh    only one of the parts: servers clients
 #
 # All servers share this machine, so the rate says nothing about several of them. Therefore it counts the processor time, the WAL and the
 # flushes of each one. The speed-up on paper is the processor time per job with one server, by that of the busiest server.
+#
+# The speed of a shared machine changes from one second to the next. So whatever is compared takes many short turns.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../lib/server.sh"
 jobq_build
 ports=()
-for n in 0 1 2 3; do
+# The front, and one, two and three servers behind it.
+for n in {0..6}; do
 	data=$JOBQ_TMP/server$n
 	port=$((15600 + n))
 	ports+=("$port")
@@ -20,7 +24,7 @@ for n in 0 1 2 3; do
 		port = $port
 		listen_addresses = ''
 		unix_socket_directories = '$JOBQ_TMP'
-		max_connections = 100
+		max_connections = 200
 		autovacuum = off
 		shared_buffers = 256MB
 		max_wal_size = 8GB
@@ -28,6 +32,6 @@ for n in 0 1 2 3; do
 	[ "$n" = 0 ] || printf "shared_preload_libraries = 'jobq'\njobq.max_databases = 32\nmax_worker_processes = 40\n" >>"$data/postgresql.conf"
 	as_pg pg_ctl -D "$data" -l "$JOBQ_TMP/log$n" -w start >/dev/null
 done
-trap 'for n in 0 1 2 3; do as_pg pg_ctl -D "$JOBQ_TMP/server$n" -m immediate stop >/dev/null || :; done; jobq_cleanup' EXIT
+trap 'for n in {0..6}; do as_pg pg_ctl -D "$JOBQ_TMP/server$n" -m immediate stop >/dev/null || :; done; jobq_cleanup' EXIT
 cp "$here/front.py" "$JOBQ_TMP/"
 as_pg /usr/bin/python3 "$JOBQ_TMP/front.py" "${JOBS:-300000}" "$JOBQ_TMP" "${ports[@]}"
