@@ -15,11 +15,12 @@
 #	bash test/check-all.sh faults                 an hour of load while servers restart, fail over and run out of disk; the same
 #	bash test/check-all.sh faults --seconds 60    a minute of it: options after the name of a script's suite are the script's
 #	bash test/check-all.sh libraries-chaos        the worker libraries while servers restart and connections die; the same
+#	bash test/check-all.sh patroni                a failover and a move under Patroni and HAProxy; the same
 #	bash test/check-all.sh web                    the program jobq-web, with a browser; the same
 #	bash test/check-all.sh sanitize               scan-build, and regress and isolation with sanitizers; the same
 #
-# Suites: lint, regress (sql/), isolation (test/specs/), pgtap (test/pgtap/), tap (test/t/), and the scripts
-# of scripts_of() below. The last line is "N passed, N failed"; the exit status is 1 when something failed.
+# Suites: lint, regress (sql/), isolation (test/specs/), pgtap (test/pgtap/), tap (test/t/), patroni (test/patroni/),
+# and the scripts of scripts_of() below. The last line is "N passed, N failed"; the exit status is 1 when something failed.
 #
 # JOBQ_ACCEPT=1 makes what the regression and isolation tests print their expected output: look at it before you commit it.
 # PG_CONFIG=.../pg_config chooses the server. One that was configured with --enable-cassert finds more, above all in fuzz.
@@ -264,12 +265,13 @@ suite_pgtap()
 	jobq_stop
 }
 
+# suite_tap PATTERN [SUITE DIRECTORY]
 suite_tap()
 {
-	local f name log t rc p q
+	local suite=${2:-tap} dir=${3:-test/t} f name log t rc p q
 	mkdir -p "$JOBQ_TMP/ports"
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP/ports"
-	for f in $(chosen "$1" "$TREE"/test/t/*.pl); do
+	for f in $(chosen "$1" "$TREE/$dir"/*.pl); do
 		name=$(basename "$f" .pl)
 		log=$JOBQ_TMP/log-tap-$name
 		mkdir -p "$JOBQ_TMP/tap/$name"
@@ -289,12 +291,21 @@ suite_tap()
 		fi
 		jobq_stop_all
 		if [ "$p$q" = 00 ]; then
-			echo "skip  tap/$name: $(sed -n 's/^1\.\.0 # SKIP //p' "$log")"
+			echo "skip  $suite/$name: $(sed -n 's/^1\.\.0 # SKIP //p' "$log")"
 		else
-			result "tap/$name" "$p" "$q" "$(since "$t")" "$log"
+			result "$suite/$name" "$p" "$q" "$(since "$t")" "$log"
 		fi
 		rm -rf "$JOBQ_TMP/tap/$name"
 	done
+}
+
+suite_patroni()
+{
+	if bash test/lib/install-deps.sh patroni; then
+		suite_tap "$1" patroni test/patroni
+	else
+		result patroni/packages 0 1 0
+	fi
 }
 
 suite_script()
@@ -408,7 +419,7 @@ while [ $# -gt 0 ]; do
 	[ "$suite" = "$arg" ] || pattern=${arg#*:}
 	t=$(now)
 	case $suite in
-		regress | isolation | pgtap | tap)
+		regress | isolation | pgtap | tap | patroni)
 			suite_"$suite" "$pattern"
 			;;
 		lint | model | model-soak | cron | oracle | stress | groups_stress | soak | groups-soak | workflows | workflows-soak | faults | fuzz | fuzz-short | sanitize | docs | clients | libraries | libraries-chaos | web | demo | demo-groups | demo-inside | pg17-short)
@@ -417,7 +428,7 @@ while [ $# -gt 0 ]; do
 			suite_script "$suite" "${options[@]}"
 			;;
 		*)
-			echo "unknown suite: $suite (known: $ALL_SUITES soak groups-soak workflows-soak model-soak faults fuzz libraries-chaos web sanitize)"
+			echo "unknown suite: $suite (known: $ALL_SUITES soak groups-soak workflows-soak model-soak faults fuzz libraries-chaos patroni web sanitize)"
 			result "suite/$suite" 0 1 0
 			continue
 			;;

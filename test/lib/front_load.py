@@ -1,4 +1,4 @@
-"""Producers and workers of ordered groups, through fronts: front_load.py CONNECTION... Called by the tests of fronts.
+"""Producers and workers of ordered groups, through fronts: front_load.py QUEUE CONNECTION... Called by the tests of fronts.
 
 Each connection string is a front; the clients are shared out among them. On SIGTERM the producers stop, and the workers when all jobs are
 done. Then it prints what happened. A client that does not know the outcome of a call repeats it.
@@ -15,7 +15,7 @@ import time
 import psycopg2
 
 PRODUCERS, WORKERS, GROUPS = 4, 8, 40
-QUEUE = 'load/4'
+QUEUE = sys.argv[1]
 stop = threading.Event()
 lock = threading.Lock()
 errors, wrong = collections.Counter(), []
@@ -91,7 +91,7 @@ def work(front):
 
 def main():
 	signal.signal(signal.SIGTERM, lambda *_: stop.set())
-	fronts = sys.argv[1:]
+	fronts = sys.argv[2:]
 	threads = [threading.Thread(target=produce, args=(fronts[n % len(fronts)], n), daemon=True) for n in range(PRODUCERS)]
 	threads += [threading.Thread(target=work, args=(fronts[n % len(fronts)],), daemon=True) for n in range(WORKERS)]
 	for t in threads:

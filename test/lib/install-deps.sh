@@ -7,6 +7,7 @@
 #	install-deps.sh clients    and those of test/clients
 #	install-deps.sh web        a demo's, and what clients/web and its tests use
 #	install-deps.sh sanitize   and what test/ci/sanitize.sh uses
+#	install-deps.sh patroni    what the tests use, and Patroni, etcd and HAProxy
 #	install-deps.sh chroot     only what test/chroot.sh needs
 #
 # Quiet unless it fails. Never starts a database server.
@@ -14,8 +15,8 @@ set -u
 
 what=${1:-demo}
 case $what in
-	demo | test | libraries | clients | web | sanitize | chroot) ;;
-	*) echo "usage: install-deps.sh demo|test|libraries|clients|web|sanitize|chroot" >&2; exit 2 ;;
+	demo | test | libraries | clients | web | sanitize | patroni | chroot) ;;
+	*) echo "usage: install-deps.sh demo|test|libraries|clients|web|sanitize|patroni|chroot" >&2; exit 2 ;;
 esac
 
 # Returns true if apt offers the package.
@@ -101,6 +102,13 @@ list_missing()
 			from_pypi=clang-format==14.0.6
 			need python3-venv /usr/bin/python3 -c 'import ensurepip'
 		fi
+	fi
+	if [ "$what" = patroni ]; then
+		need patroni command -v patroni
+		need python3-etcd /usr/bin/python3 -c 'import etcd'
+		need etcd-server command -v etcd
+		need procps command -v pgrep
+		need haproxy test -x /usr/sbin/haproxy
 	fi
 	if [ "$what" = sanitize ]; then
 		need clang-tools command -v scan-build

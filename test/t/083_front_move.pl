@@ -3,6 +3,7 @@
 use strict;
 use warnings;
 
+use Fronts;
 use Jobq;
 use Pooler;
 use PostgreSQL::Test::Utils;
@@ -14,11 +15,7 @@ my $old = jobq_node('old', conf => $conf, init => [ allows_streaming => 1 ]);
 my (undef, $missing) = sqlstate_of($old, 'CREATE EXTENSION plproxy');
 plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
 
-for my $n (0 .. 3)
-{
-	$old->safe_psql('postgres', "CREATE DATABASE p$n");
-	$old->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_partition($n)");
-}
+create_partitions(($old) x 4);
 passwords_needed($old);
 $old->backup('copy');
 my @standby = map { PostgreSQL::Test::Cluster->new($_) } 'new', 'third';
@@ -33,15 +30,7 @@ for my $node (@standby)
 my ($new, $third) = @standby;
 
 my @front = map { jobq_node("front$_", preload => '', conf => "max_connections = 100\n") } 1, 2;
-my @ini;
-for (@front)
-{
-	my ($ini, @at) = pooler(($old) x 4);
-	push @ini, $ini;
-	$_->safe_psql('postgres', 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE');
-	$_->safe_psql('postgres', 'SELECT jobq_front.set_partitions(ARRAY[' . join(', ', map { "'$_'" } @at) . '])');
-	is($_->safe_psql('postgres', 'SELECT * FROM jobq_front.check()'), '', 'all partitions are as they should be');
-}
+my @ini = map { set_up_front($_, ($old) x 4) } @front;
 # A line without a port gets one. The PgBouncer reads this only when the partition moves.
 my $text = slurp_file($ini[1]);
 ok($text =~ s/^(p3 = host=\S+) port=\d+/$1/m, 'a line has no port');
@@ -60,19 +49,7 @@ SH
 chmod 0755, "$bin/ssh";
 local $ENV{PATH} = "$bin:$ENV{PATH}";
 
-$front[0]->safe_psql('postgres', q{SELECT jobq.create_queue('load/4', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s', keep_completed => '1 hour')});
-my ($out, $err) = ('', '');
-my $load = IPC::Run::start([ '/usr/bin/python3', 'test/lib/front_load.py', map { $_->connstr('postgres') } @front ], '>', \$out, '2>', \$err);
-
-# The number of jobs that a partition completes grows.
-sub goes_on
-{
-	my ($node, $n) = @_;
-	my $total = q{SELECT completed_total FROM jobq.queues WHERE queue = 'load/4'};
-	my $before = $node->safe_psql("p$n", $total);
-	return ok(poll_until("p$n goes on", "SELECT completed_total > $before + 20 FROM jobq.queues WHERE queue = 'load/4'", node => $node, db => "p$n"),
-		"p$n completes jobs on the " . $node->name . ' server');
-}
+start_load('load/4', @front);
 
 my @from = ('-f', $old->connstr('postgres'));
 sub move
@@ -90,7 +67,7 @@ sub standbys
 	return poll_until("synchronous_standby_names = '$value'", $becomes, node => $node);
 }
 
-goes_on($old, $_) for 0 .. 3;
+goes_on_ok($old, "p$_") for 0 .. 3;
 command_fails_like(move($new, 'p2', 'p9'), qr/there is no database p9/, 'an unknown partition is refused');
 standbys($old, 'new', q{SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
 command_fails_like(move($new, 'p1'), qr/Take new out of synchronous_standby_names/, 'a synchronous standby is refused');
@@ -106,7 +83,7 @@ standbys($new, '', q{SELECT current_setting('synchronous_standby_names') = ''});
 command_fails_like(move($new, 'p1'), qr/jobs in database postgres would run on both/, 'jobs that would run on both servers are refused');
 $old->safe_psql('postgres', 'DROP EXTENSION jobq');
 command_fails_like(move($new, '-p', 'false', 'p1'), qr/this has failed: false.*stay where they were/s, 'a promotion that fails is undone');
-goes_on($old, $_) for 1, 2;
+goes_on_ok($old, "p$_") for 1, 2;
 
 # Ctrl-C while the callers wait, in "jobq-move .. 2>&1 | tee log": nobody reads the errors any more.
 my $closed = q{SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE NOT datallowconn AND datname LIKE 'p%'};
@@ -114,13 +91,13 @@ $new->safe_psql('postgres', 'SELECT pg_wal_replay_pause()');
 command_fails([ 'bash', '-c', 'set -o pipefail; timeout -s INT 6 "$@" 2>&1 | true', 'bash', @{ move($new, 'p1') } ], 'Ctrl-C ends a move');
 $new->safe_psql('postgres', 'SELECT pg_wal_replay_resume()');
 is($old->safe_psql('postgres', $closed), '', 'the partition is open again');
-goes_on($old, 1);
+goes_on_ok($old, 'p1');
 
 # It promotes the server, and fails all the same.
 my $promote = "psql -XAtqc 'SELECT pg_promote()' -d '" . $new->connstr('postgres') . "'; false";
 command_ok(move($new, '-p', $promote, 'p1', 'p3'), 'every second partition moves');
-goes_on($old, $_) for 0, 2;
-goes_on($new, $_) for 1, 3;
+goes_on_ok($old, "p$_") for 0, 2;
+goes_on_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p1 p3', 'the old server has closed them');
 is($new->safe_psql('postgres', $closed), 'p0 p2', 'the new server has closed the others');
 append_to_file("$bin/broken", '');
@@ -128,18 +105,12 @@ command_fails_like(move($third), qr/run the same command with -l instead of -f, 
 unlink "$bin/broken";
 @from = ('-l');
 command_ok(move($third, 'p0', 'p2'), 'a second try ends the move');
-goes_on($third, $_) for 0, 2;
-goes_on($new, $_) for 1, 3;
+goes_on_ok($third, "p$_") for 0, 2;
+goes_on_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p0 p1 p2 p3', 'the old server is empty');
 is($old->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots'), 0, 'it keeps no WAL for the others');
 
-$load->signal('TERM');
-$load->finish;
-like($out, qr/^wrong: 0$/m, 'no job is lost, doubled or out of order') or diag("$out\n$err");
-like($out, qr/^errors: 0$/m, 'no caller has seen an error') or diag("$out\n$err");
-my ($enqueued) = $out =~ /^enqueued: (\d+)$/m;
-like($out, qr/^done: $enqueued$/m, 'all jobs are done') or diag("$out\n$err");
-note("$out\n$err");
+is(finish_load_ok()->{errors}, 0, 'no caller has seen an error');
 verify_ok($third, "jobq.verify() finds nothing in p$_", "p$_") for 0, 2;
 verify_ok($new, "jobq.verify() finds nothing in p$_", "p$_") for 1, 3;
 done_testing();

@@ -1,0 +1,85 @@
+# Partitions, fronts and the load of front_load.py, for the tests in which servers fail or move.
+package Fronts;
+
+use strict;
+use warnings;
+
+use Exporter 'import';
+use Jobq;
+use Pooler;
+use Test::More;
+
+our @EXPORT = qw(create_partitions set_up_front start_load goes_on_ok finish_load_ok);
+
+my ($load, $queue, $out, $err);
+
+# Creates the databases p0, p1, .. on these servers.
+sub create_partitions
+{
+	my @node = @_;
+	for my $n (0 .. $#node)
+	{
+		$node[$n]->safe_psql('postgres', "CREATE DATABASE p$n");
+		$node[$n]->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_partition($n)");
+	}
+	return;
+}
+
+# Makes $front a front of the partitions on these servers. Returns the file of its PgBouncer.
+sub set_up_front
+{
+	my ($front, @node) = @_;
+	my ($ini, @at) = pooler(@node);
+	my $list = join ', ', map { "'$_'" } @at;
+	$front->safe_psql('postgres', "CREATE SCHEMA jobq;
+		CREATE EXTENSION jobq_front SCHEMA jobq CASCADE;
+		SELECT jobq_front.set_partitions(ARRAY[$list])");
+	is($front->safe_psql('postgres', 'SELECT * FROM jobq_front.check()'),
+		'', 'all partitions are as they should be');
+	return $ini;
+}
+
+# Creates a queue, and starts its producers and workers. Only one load can run at a time.
+sub start_load
+{
+	($queue, my @front) = @_;
+	$front[0]->safe_psql('postgres', "SELECT jobq.create_queue('$queue', max_attempts => 1000,
+		backoff => 'fixed', backoff_base => '0 s', keep_completed => '1 hour')");
+	my @at = map { $_->connstr('postgres') } @front;
+	($out, $err) = ('', '');
+	$load = IPC::Run::start([ '/usr/bin/python3', 'test/lib/front_load.py', $queue, @at ],
+		'>', \$out, '2>', \$err);
+	return;
+}
+
+# The number of jobs that a partition has completed grows.
+sub goes_on_ok
+{
+	my ($node, $db) = @_;
+	my $name = "$db completes jobs on server " . $node->name;
+	my $total = "SELECT completed_total FROM jobq.queues WHERE queue = '$queue'";
+	my $before = $node->safe_psql($db, $total);
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	return ok(poll_until($name, "SELECT ($total) > $before + 20", node => $node, db => $db), $name);
+}
+
+# Ends the load and checks its report. Returns the counts of the report by their names.
+sub finish_load_ok
+{
+	$load->signal('TERM');
+	$load->finish;
+	undef $load;
+	note("$out\n$err");
+	my %count = $out =~ /^(\w+): (\d+)$/mg;
+	is($count{wrong}, 0, 'no job is lost, doubled or out of order');
+	is($count{done}, $count{enqueued} // 'a number', 'all jobs are done');
+	return \%count;
+}
+
+END
+{
+	local $?;
+	$load->kill_kill(grace => 1) if $load;
+}
+
+1;
