@@ -325,7 +325,11 @@ func (w *Worker) accept(jobs []*Job) {
 		if w.stops == 0 && q.running < q.slots {
 			q.running++
 			w.slots.Add(1)
-			go w.runJobs(q)
+			select {
+			case w.spare <- q:
+			default:
+				go w.serveSlots(q)
+			}
 		}
 	}
 }

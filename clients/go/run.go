@@ -19,6 +19,20 @@ var (
 	errCommitted = errors.New("the job has ended in the transaction of its handler")
 )
 
+// serveSlots is a goroutine that runs one slot after the other, beginning with one of q. A new
+// goroutine would have to grow its stack before the handler begins. There are hardly more of them
+// than the worker has slots.
+func (w *Worker) serveSlots(q *queue) {
+	for {
+		w.runJobs(q)
+		select {
+		case q = <-w.spare:
+		case <-w.over:
+			return
+		}
+	}
+}
+
 // runJobs is a slot of a queue: it runs jobs until no more are claimed.
 func (w *Worker) runJobs(q *queue) {
 	defer w.slots.Done()

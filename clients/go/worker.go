@@ -48,7 +48,8 @@ type Worker struct {
 	asleep   bool       // the goroutine of claims waits for wake
 	claiming bool       // it has asked for jobs, and has no answer yet
 	wake     chan struct{}
-	beat     time.Time // when the leases are to be extended; zero: no job is in hand
+	spare    chan *queue // goroutines without a slot wait here for one
+	beat     time.Time   // when the leases are to be extended; zero: no job is in hand
 	alarm    *time.Timer
 	alarmAt  time.Time // when a lease or the time of a job ends; zero: no job is in hand
 	unknown  map[string]*unknown
@@ -82,6 +83,7 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 		url: url, name: fmt.Sprintf("%s-%d", host, os.Getpid()), stopAfter: 25 * time.Second, log: log.Printf,
 		handlers: map[string]handler{}, unknown: map[string]*unknown{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
+		spare: make(chan *queue),
 	}
 	for name, slots := range queues {
 		w.queues = append(w.queues, &queue{name: name, slots: slots})

@@ -20,7 +20,7 @@ from ._job import Job, Rows
 from ._lookout import Lookout
 from ._outcome import Release
 from ._results import Results
-from ._slots import STUCK, Queue, Slots
+from ._slots import STUCK, Queue, Slots, Spare
 from .errors import ServerError
 
 log = logging.getLogger("jobq")
@@ -264,9 +264,8 @@ class Claims(threading.Thread):
 
     def _await_jobs(self) -> None:
         """Returns when the claim has been answered, and its jobs are with the slots."""
-        loop = self._slots.loop
         idle = self._all_async and not self._many and not self.connection.readable(AT_ONCE)
-        if idle and loop and Lookout(loop, self.connection, self._receive).wait():
+        if idle and Lookout(self._slots, self.connection, self._receive).wait():
             return
         while not self._receive():
             self.connection.wait()
@@ -274,7 +273,7 @@ class Claims(threading.Thread):
             # Only one thread can use the interpreter, and the handler goes before the next claim.
             time.sleep(0.0002)
 
-    def _receive(self) -> bool:
+    def _receive(self, spare: Spare | None = None) -> bool:
         """Starts the jobs if the whole answer has come. A `Lookout` calls it in the event loop."""
         rows = self.connection.receive()
         if rows is None:
@@ -282,7 +281,7 @@ class Claims(threading.Thread):
         read = _rows.read_many if self._many else _rows.read_few
         jobs = self._jobs(read(rows), time.monotonic())
         self._answer = rows, len(jobs)
-        self._slots.add(jobs)
+        self._slots.add(jobs, spare)
         return True
 
     def _wait_long(self, hungry: list[Queue]) -> None:

@@ -7,13 +7,13 @@ the thread of the claims looks from time to time, and takes over if an answer is
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import threading
 from collections.abc import Callable
 
 from ._connection import Connection
+from ._slots import Slots, Spare
 
 LOOK_AGAIN = 0.05  # seconds
 
@@ -22,9 +22,11 @@ class Lookout:
     """Serves one claim. `receive` reads without waiting, and says if the answer was complete."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, connection: Connection, receive: Callable[[], bool]
+        self, slots: Slots, connection: Connection, receive: Callable[[Spare | None], bool]
     ) -> None:
-        self._loop = loop
+        assert slots.loop is not None
+        self._loop = slots.loop
+        self._slots = slots
         self._connection = connection
         self._receive = receive
         self._lock = threading.Lock()  # whoever has it may use the connection
@@ -32,6 +34,7 @@ class Lookout:
         self._outcome: bool | Exception = False
         self._left = threading.Event()
         self._socket: int | None = None
+        self._spare: Spare | None = None
 
     def wait(self) -> bool:
         """Returns or raises what `receive` did in the event loop, or False if it has not run."""
@@ -58,6 +61,7 @@ class Lookout:
                 # The connection can be closed before the event loop leaves, so it gets a copy.
                 self._socket = os.dup(self._connection.fileno())
                 self._loop.add_reader(self._socket, self._read)
+                self._spare = self._slots.spare_task()
 
     def _read(self) -> None:
         with self._lock:
@@ -65,14 +69,16 @@ class Lookout:
                 return
             self._over = True
             try:
-                self._outcome = self._receive()
+                self._outcome = self._receive(self._spare)
             except Exception as error:
                 self._outcome = error
-        self._loop.call_soon(self._leave)  # the handlers begin before that
+        self._loop.call_soon(self._leave)  # the first handler begins before that
 
     def _leave(self) -> None:
         if self._socket is not None:
             self._loop.remove_reader(self._socket)
             os.close(self._socket)
             self._socket = None
+        if self._spare is not None and not self._spare.done():
+            self._spare.set_result(None)
         self._left.set()

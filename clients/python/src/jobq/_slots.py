@@ -28,6 +28,8 @@ log = logging.getLogger("jobq")
 
 STUCK = 0.2  # seconds: claimed jobs go back if no slot has become free for them within this time
 
+Spare = asyncio.Future[Job | None]  # gives a task its job; None ends it
+
 
 class Queue:
     """The slots of one queue, and the jobs that wait for them."""
@@ -59,7 +61,6 @@ class Slots:
         self.hunger = threading.Event()  # set when the claims may find room
         self.stopping = False  # then no job begins
         self.loop: asyncio.AbstractEventLoop | None = None
-        self._loop_thread = 0
         self._context = contextvars.copy_context()
         self._alarm = float("inf")  # when to look at the deadlines
         self._lock = threading.Lock()
@@ -69,13 +70,12 @@ class Slots:
 
     def open(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self._loop_thread = threading.get_ident()
         self._context = contextvars.copy_context()  # each job gets a copy, none that of another
 
     # Jobs come
 
-    def add(self, jobs: Iterable[Job]) -> None:
-        """Starts jobs that were just claimed, or lets them wait."""
+    def add(self, jobs: Iterable[Job], spare: Spare | None) -> None:
+        """Starts jobs that were just claimed, or lets them wait. The first gets the spare task."""
         begin = []
         with self._lock:
             for job in jobs:
@@ -89,15 +89,14 @@ class Slots:
                     slots.waiting.append(job)
         if self.stopping:
             self.give_back()
-        self._begin(begin)
+        if begin and spare is not None and not spare.done():
+            spare.set_result(begin.pop(0))
+        if begin:
+            self._begin(begin)
 
     def _begin(self, jobs: list[Job]) -> None:
         tasks = [job for job in jobs if job.definition.is_async]
-        assert self.loop is not None
-        # A task factory may run the handler at once, while the claims still wait for this call.
-        if threading.get_ident() == self._loop_thread and self.loop.get_task_factory() is None:
-            self._start_tasks(tasks)
-        elif tasks:
+        if tasks:
             self._in_loop(self._start_tasks, tasks)
         if len(tasks) < len(jobs):
             for job in jobs:
@@ -118,6 +117,19 @@ class Slots:
         for job in jobs:
             context = self._context.copy()
             job.task = self.loop.create_task(self._run_task(job), context=context)
+
+    def spare_task(self) -> Spare:
+        """Makes a task before its job has come, so that the job need not wait for that."""
+        assert self.loop is not None
+        spare: Spare = self.loop.create_future()
+
+        async def run() -> None:
+            if (job := await spare) is not None:
+                job.task = task
+                await self._run_task(job)
+
+        task = self.loop.create_task(run(), context=self._context.copy())
+        return spare
 
     async def _run_task(self, job: Job) -> None:
         job.started = time.monotonic()
