@@ -240,6 +240,15 @@ installation_table_oid(JobqTable table)
 	return table_oids[table];
 }
 
+/* Raises 55000 for a relation that is gone since verb_check(). Does not return. */
+void
+installation_dropped(void)
+{
+	ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+					errmsg("extension \"jobq\" was dropped during this call"),
+					errhint("If it was created again, repeat the transaction.")));
+}
+
 /*
  * Opens a table of jobq. Raises 55000 if another session has dropped the extension since the caller
  * called verb_check(), for example while this session was waiting for the lock.
@@ -259,9 +268,7 @@ installation_open(JobqTable table, LOCKMODE lockmode)
 	if (RelationIsValid(rel))
 		pgstat_init_relation(rel);
 	else
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("extension \"jobq\" was dropped during this call"),
-						errhint("If it was created again, repeat the transaction.")));
+		installation_dropped();
 	return rel;
 }
 
@@ -308,11 +315,18 @@ installation_index_oid(JobqTable table, int n)
 	return index_oids[table][n];
 }
 
+/*
+ * Returns the oid of a sequence, and locks it as the server's functions for sequences do. Raises
+ * 55000 like installation_open().
+ */
 Oid
 installation_sequence_oid(JobqSequence sequence)
 {
 	if (!OidIsValid(sequence_oids[sequence]))
 		sequence_oids[sequence] = find_relation(sequence_names[sequence]);
+	LockRelationOid(sequence_oids[sequence], RowExclusiveLock);
+	if (!SearchSysCacheExists1(RELOID, ObjectIdGetDatum(sequence_oids[sequence])))
+		installation_dropped();
 	return sequence_oids[sequence];
 }
 

@@ -8,6 +8,7 @@
 #include "storage/lockdefs.h"
 #include "utils/relcache.h"
 
+#include "base/compat.h"
 #include "shmem/shmem.h"
 
 /* Number of history tables in the ring. */
@@ -84,6 +85,7 @@ extern Oid installation_extension_oid(bool missing_ok);
 extern void installation_revalidate(void);
 extern bool installation_exists(Oid ext_oid);
 extern Oid installation_table_oid(JobqTable table);
+JOBQ_NORETURN extern void installation_dropped(void);
 extern Relation installation_open(JobqTable table, LOCKMODE lockmode);
 extern Oid installation_index_oid(JobqTable table, int n);
 extern Oid installation_sequence_oid(JobqSequence sequence);

@@ -39,7 +39,7 @@ spi_owner(void)
 	Oid owner;
 
 	if (!HeapTupleIsValid(tuple))
-		elog(ERROR, "cache lookup failed for relation %u", installation_table_oid(TABLE_QUEUE));
+		installation_dropped();
 	owner = ((Form_pg_class) GETSTRUCT(tuple))->relowner;
 	ReleaseSysCache(tuple);
 	return owner;
