@@ -10,6 +10,7 @@
 #	bash test/check-all.sh soak                   the long stress test; only when asked for
 #	bash test/check-all.sh groups-soak            the long stress test of ordered groups; the same
 #	bash test/check-all.sh workflows-soak         ten minutes of workflows with steps and signals; the same
+#	bash test/check-all.sh pauses                 five minutes of races, while processes pause inside the server; the same
 #	bash test/check-all.sh model-soak             the models at larger bounds; the same
 #	bash test/check-all.sh fuzz                   ten minutes of random calls by several roles; the same
 #	bash test/check-all.sh faults                 an hour of load while servers restart, fail over and run out of disk; the same
@@ -54,6 +55,7 @@ scripts_of()
 		groups-soak) echo "3600 test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300" ;;
 		workflows) echo "300 test/stress/run.sh --workflows --jobs 300 --seconds 20" ;;
 		workflows-soak) echo "1500 test/stress/run.sh --workflows" ;;
+		pauses) echo "900 test/stress/run.sh --pauses" ;;
 		faults) echo "4500 test/stress/run.sh --faults" ;;
 		fuzz-short) echo "300 test/fuzz/run.sh" ;;
 		fuzz) echo "1500 test/fuzz/run.sh --seconds 600" ;;
@@ -422,13 +424,13 @@ while [ $# -gt 0 ]; do
 		regress | isolation | pgtap | tap | patroni)
 			suite_"$suite" "$pattern"
 			;;
-		lint | model | model-soak | cron | oracle | stress | groups_stress | soak | groups-soak | workflows | workflows-soak | faults | fuzz | fuzz-short | sanitize | docs | clients | libraries | libraries-chaos | web | demo | demo-groups | demo-inside | pg17-short)
+		lint | model | model-soak | cron | oracle | stress | groups_stress | soak | groups-soak | workflows | workflows-soak | pauses | faults | fuzz | fuzz-short | sanitize | docs | clients | libraries | libraries-chaos | web | demo | demo-groups | demo-inside | pg17-short)
 			read -r _ script _ <<<"$(scripts_of "$suite")"
 			[ -e "$script" ] || continue
 			suite_script "$suite" "${options[@]}"
 			;;
 		*)
-			echo "unknown suite: $suite (known: $ALL_SUITES soak groups-soak workflows-soak model-soak faults fuzz libraries-chaos patroni web sanitize)"
+			echo "unknown suite: $suite (known: $ALL_SUITES soak groups-soak workflows-soak model-soak pauses faults fuzz libraries-chaos patroni web sanitize)"
 			result "suite/$suite" 0 1 0
 			continue
 			;;

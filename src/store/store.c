@@ -620,7 +620,8 @@ store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
  *
  * If another transaction is updating the row in a way that does not conflict, for example to extend
  * a lease, its new version is locked too. Otherwise the next reader of that version would not see
- * the lock.
+ * the lock. Only a key-share lock needs this. The server waits for locks on the new version even
+ * with wait = false.
  */
 TM_Result
 store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot,
@@ -630,7 +631,8 @@ store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *sl
 
 	return table_tuple_lock(t->rel, tid, snapshot, slot, GetCurrentCommandId(true), mode,
 							wait ? LockWaitBlock : LockWaitSkip,
-							TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS, &failure);
+							mode == LockTupleKeyShare ? TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS : 0,
+							&failure);
 }
 
 /*

@@ -475,12 +475,15 @@ typedef enum LeaseLock
 	LEASE_EXCLUSIVE
 } LeaseLock;
 
+/* store_lease_lock.c */
+extern TM_Result store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait);
+extern TM_Result store_lease_update(StoreTable *lease, Lease *row);
+
 /* store_lease.c */
+extern void store_lease_fill(TupleTableSlot *slot, const Lease *row);
 extern void store_lease_insert(StoreTable *lease, const Lease *row);
 extern void store_lease_read(TupleTableSlot *slot, Lease *row);
 extern bool store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row);
-extern TM_Result store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait);
-extern TM_Result store_lease_update(StoreTable *lease, Lease *row);
 extern bool store_lease_of_job(StoreTable *lease, Snapshot snapshot, int64 job_id, Lease *row,
 							   int *position);
 extern bool store_lease_of_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row);

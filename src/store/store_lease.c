@@ -58,8 +58,8 @@ flat_elements(Datum datum, void *elements, int size)
 	return n;
 }
 
-static void
-lease_fill(TupleTableSlot *slot, const Lease *row)
+void
+store_lease_fill(TupleTableSlot *slot, const Lease *row)
 {
 	slot_set(slot, Anum_lease_token, Int64GetDatum(row->token));
 	slot_set(slot, Anum_lease_started, TimestampTzGetDatum(row->started));
@@ -99,7 +99,7 @@ store_lease_insert(StoreTable *lease, const Lease *row)
 {
 	TupleTableSlot *slot = store_slot(lease, 0);
 
-	lease_fill(slot, row);
+	store_lease_fill(slot, row);
 	store_insert(lease, &slot, 1);
 }
 
@@ -156,46 +156,6 @@ store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
 		store_lease_read(scan.slot, row);
 	store_scan_end(&scan);
 	return found;
-}
-
-/*
- * Locks a lease that the caller has found. Returns
- * - TM_Ok: *row is the locked version
- * - TM_Updated: the lease was updated meanwhile, mostly to extend it; the caller looks the token up
- *   again
- * - TM_Deleted: the lease has ended
- * - TM_WouldBlock, only with wait = false: another transaction has a lock that conflicts
- */
-TM_Result
-store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait)
-{
-	static const LockTupleMode modes[] = {LockTupleKeyShare, LockTupleNoKeyExclusive,
-										  LockTupleExclusive};
-	TupleTableSlot *slot = store_read_slot(lease);
-	Snapshot snapshot = store_snapshot();
-	TM_Result result = store_lock(lease, &row->tid, snapshot, slot, modes[lock], wait);
-
-	store_snapshot_done(snapshot);
-	if (result == TM_Ok)
-		store_lease_read(slot, row);
-	ExecDropSingleTupleTableSlot(slot);
-	return result;
-}
-
-/*
- * Writes back a lease. The caller has locked it with LEASE_EXCLUSIVE if it has fewer jobs now, else
- * with LEASE_NO_KEY.
- */
-TM_Result
-store_lease_update(StoreTable *lease, Lease *row)
-{
-	TupleTableSlot *slot = store_slot(lease, 0);
-	TM_Result result;
-
-	lease_fill(slot, row);
-	result = store_update(lease, &row->tid, slot);
-	row->tid = slot->tts_tid;
-	return result;
 }
 
 /* Finds the lease that lists a job, and the position of the job in it. Reads the whole table. */

@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 format()
 {
 	local f rc=0
-	for f in src/*.[ch] src/*/*.[ch] clients/web/*.[ch] test/bench/*.c; do
+	for f in src/*.[ch] src/*/*.[ch] clients/web/*.[ch] test/bench/*.c test/stress/*.c; do
 		[ -e "$f" ] || continue
 		diff -u --label "$f" --label "$f, formatted" "$f" <(clang-format-14 "$f") >/tmp/jobq-format.$$ || { rc=1; head -20 /tmp/jobq-format.$$; }
 	done

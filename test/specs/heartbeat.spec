@@ -22,6 +22,8 @@ session s2
 step begin2    { BEGIN; }
 step extend2   { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM hand) a, jobq.extend_many(ids, tokens, '2 h') s JOIN hand h USING (job_id) ORDER BY 1; }
 step progress2 { SELECT jobq.progress(job_id, token, '20') FROM hand WHERE n = 2; }
+step save2     { SAVEPOINT s; }
+step fail2     { SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], 'x') s WHERE n = 1; }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
@@ -58,6 +60,11 @@ permutation begin1 all1 extend2 jobs rollback1 jobs verify
 # Whoever completes beside a heartbeat that is not committed yet holds its new row, too: nobody else ends the job meanwhile.
 permutation begin2 extend2 begin1 one1 commit2 fail5 commit1 jobs5 verify
 permutation begin2 extend2 begin1 one1 commit2 fail5 rollback1 jobs5 verify
+
+# One transaction extends the lease and then fails a job. The older versions of the row still list the job, but nobody completes it.
+permutation begin2 extend2 save2 fail2 one1 commit2 jobs5 verify
+permutation begin2 extend2 save2 fail2 assert1 commit2 jobs5 verify
+permutation begin2 extend2 save2 fail2 one1 extend2 rollback2 jobs5 verify
 
 # Who waits for a heartbeat to commit goes on with the lease where it is now.
 permutation begin2 extend2 all1 commit2 jobs leases verify

@@ -11,6 +11,7 @@
 #	                                      the long one: 64 clients
 #	test/stress/run.sh --faults           the fault soak: an hour; --seconds 60 for a minute; see faults.py for its other options
 #	test/stress/run.sh --workflows        10,000 workflows, while a standby takes over: ten minutes; --jobs 300 for a short form
+#	test/stress/run.sh --pauses           processes pause in the middle of row locks and updates: five minutes, or --seconds S
 #	test/stress/run.sh --judge DIRECTORY  asks the oracle again about a round of it whose journals were kept
 #	also: --workers 8 --producers 3 --pace 700 --crashes 3 --hammer 20000 --seconds S --scheduler-harm auto|on|off
 #	      --rescan auto|on|off
@@ -27,6 +28,7 @@ for arg in "$@"; do
 		--groups) script=groups.py ;;
 		--faults | --faults=*) script=faults.py ;;
 		--workflows) script=workflows.py ;;
+		--pauses) script=pauses.py ;;
 		--self-test) exec "$python" "$here/selftest.py" ;;
 		--judge) exec "$python" "$here/faults.py" --journal '' --log '' --disks '' "$@" ;;
 		-h | --help) sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; exit 0 ;;
@@ -52,6 +54,12 @@ if [ $script = faults.py ] || [ $script = workflows.py ]; then
 	more=(min_wal_size=32MB max_wal_size=64MB wal_keep_size=64MB wal_recycle=off shared_buffers=32MB wal_retrieve_retry_interval=100ms
 		jobq.max_executors=2)
 	set -- "$@" --disks "$JOBQ_TMP/disk0,$JOBQ_TMP/disk1"
+fi
+
+if [ $script = pauses.py ]; then
+	jobq_tmp
+	cc -O2 -Wall -Wextra -Werror -shared -fPIC -isystem "$("$(jobq_pg_config)" --includedir-server)" -o "$JOBQ_TMP/pauses.so" "$here/pauses.c"
+	JOBQ_PRELOAD=jobq,$JOBQ_TMP/pauses.so
 fi
 
 # kill -9 of a server process needs a server that starts again by itself. fsync stays on: it is what a user has.

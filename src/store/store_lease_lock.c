@@ -1,0 +1,213 @@
+/*-------------------------------------------------------------------------
+ *
+ * store_lease_lock.c
+ *		Locks and updates the row of a lease.
+ *
+ * A key-share lock must keep every other transaction from removing a job from the lease. The
+ * server's row locks alone do not quite ensure this:
+ *
+ * - heap_lock_tuple() unlocks the page before it grants a key-share lock. It overlooks an exclusive
+ *   lock that another transaction takes in that moment.
+ * - heap_update() unlocks the page while it looks for room on another one. It overwrites a
+ *   key-share lock that another transaction takes in that moment.
+ * - A key-share lock is also granted on an old version of the row, which can list more jobs.
+ *
+ * So these operations take turns, by the guard of the lease. The guard is a heavyweight lock that a
+ * session holds only for one of them. Nobody waits for a row lock while he holds it, because the
+ * owner of the row lock may need the guard again. The exception is a wait for a transaction that
+ * has just deleted the row: a deletion is atomic and needs no guard.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/heapam.h"
+#include "access/multixact.h"
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "storage/bufmgr.h"
+#include "storage/lmgr.h"
+#include "storage/lock.h"
+#include "storage/procarray.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+
+#include "store/store.h"
+
+/* How long to wait for a session that is next in line for the row, in microseconds. */
+#define IN_LINE_PAUSE 200
+
+/* What other transactions have done to one version of a row. */
+typedef struct Others
+{
+	TransactionId blocker; /* is open, and has a lock that conflicts */
+	TransactionId updater; /* is open, and has written a newer version */
+	bool outdated;         /* one has updated or deleted this version, and committed */
+} Others;
+
+static LOCKTAG
+guard_of(const StoreTable *lease, const Lease *row)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, RelationGetRelid(lease->rel), (uint32) row->token, 0);
+	return tag;
+}
+
+static void
+note_other(Others *others, TransactionId xid, bool conflicts, bool wrote)
+{
+	if ((!conflicts && !wrote) || TransactionIdIsCurrentTransactionId(xid))
+		return;
+	if (!TransactionIdIsInProgress(xid))
+		others->outdated |= wrote && TransactionIdDidCommit(xid);
+	else if (conflicts)
+		others->blocker = xid;
+	else
+		others->updater = xid;
+}
+
+/* Examines a version for a key-share or an exclusive lock. The caller has locked its page. */
+static Others
+others_of(HeapTupleHeader version, LeaseLock lock)
+{
+	TransactionId xmax = HeapTupleHeaderGetRawXmax(version);
+	bool only_locked = HEAP_XMAX_IS_LOCKED_ONLY(version->t_infomask);
+	bool exclusive = lock == LEASE_EXCLUSIVE;
+	bool keys = (version->t_infomask2 & HEAP_KEYS_UPDATED) != 0;
+	Others others = {0};
+	MultiXactMember *members;
+	int n;
+
+	if ((version->t_infomask & HEAP_XMAX_INVALID) || (only_locked && !exclusive && !keys))
+		return others;
+	if ((version->t_infomask & HEAP_XMAX_IS_MULTI) == 0)
+	{
+		note_other(&others, xmax, exclusive || keys, !only_locked);
+		return others;
+	}
+	n = GetMultiXactIdMembers(xmax, &members, false, only_locked);
+	for (int i = 0; i < n; i++)
+	{
+		MultiXactStatus status = members[i].status;
+
+		keys = status == MultiXactStatusForUpdate || status == MultiXactStatusUpdate;
+		note_other(&others, members[i].xid, exclusive || keys, ISUPDATE_from_mxstatus(status));
+	}
+	if (n > 0)
+		pfree(members);
+	return others;
+}
+
+/*
+ * Tells whether the row at tid can be locked now, together with the newer versions that an open
+ * transaction has written. The results are those of store_lease_lock(). With TM_WouldBlock,
+ * *blocker is a transaction to wait for.
+ */
+static TM_Result
+check_versions(StoreTable *lease, ItemPointerData tid, LeaseLock lock, TransactionId *blocker)
+{
+	TransactionId writer = InvalidTransactionId;
+
+	do
+	{
+		HeapTupleData version = {.t_self = tid};
+		Others others = {0};
+		Buffer buffer;
+
+		/* If its writer has just rolled back, a newer version can be gone or replaced. */
+		if (!heap_fetch(lease->rel, SnapshotAny, &version, &buffer, false))
+			return TM_Updated;
+		LockBuffer(buffer, BUFFER_LOCK_SHARE);
+		if (!TransactionIdIsValid(writer) || writer == HeapTupleHeaderGetXmin(version.t_data))
+			others = others_of(version.t_data, lock);
+		tid = version.t_data->t_ctid;
+		UnlockReleaseBuffer(buffer);
+
+		if (others.outdated)
+			return ItemPointerEquals(&tid, &version.t_self) ? TM_Deleted : TM_Updated;
+		*blocker = others.blocker;
+		if (TransactionIdIsValid(*blocker))
+			return TM_WouldBlock;
+		writer = others.updater;
+	} while (TransactionIdIsValid(writer));
+	return TM_Ok;
+}
+
+/* Takes a key-share or an exclusive lock under the guard, and reads the row into the slot. */
+static TM_Result
+lock_guarded(StoreTable *lease, Lease *row, Snapshot snapshot, TupleTableSlot *slot, LeaseLock lock,
+			 bool wait)
+{
+	LOCKTAG guard = guard_of(lease, row);
+	LOCKMODE guard_mode = lock == LEASE_EXCLUSIVE ? ExclusiveLock : ShareLock;
+	LockTupleMode mode = lock == LEASE_EXCLUSIVE ? LockTupleExclusive : LockTupleKeyShare;
+
+	for (;;)
+	{
+		TransactionId blocker = InvalidTransactionId;
+		TM_Result result;
+
+		if (LockAcquire(&guard, guard_mode, false, !wait) == LOCKACQUIRE_NOT_AVAIL)
+			return TM_WouldBlock;
+		result = check_versions(lease, row->tid, lock, &blocker);
+		if (result == TM_Ok)
+			result = store_lock(lease, &row->tid, snapshot, slot, mode, false);
+		(void) LockRelease(&guard, guard_mode, false);
+		if (result != TM_WouldBlock || !wait)
+			return result;
+
+		if (TransactionIdIsValid(blocker))
+			XactLockTableWait(blocker, lease->rel, &row->tid, XLTW_Lock);
+		else
+			pg_usleep(IN_LINE_PAUSE);
+		CHECK_FOR_INTERRUPTS();
+	}
+}
+
+/*
+ * Locks a lease that the caller has found. Returns
+ * - TM_Ok: *row is the locked version
+ * - TM_Updated: the lease was updated meanwhile, mostly to extend it; the caller looks the token up
+ *   again
+ * - TM_Deleted: the lease has ended
+ * - TM_WouldBlock, only with wait = false: another transaction has a lock that conflicts, or is
+ *   about to lock the lease
+ */
+TM_Result
+store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait)
+{
+	TupleTableSlot *slot = store_read_slot(lease);
+	Snapshot snapshot = store_snapshot(); /* keeps the row from being pruned during a wait */
+	TM_Result result;
+
+	if (lock == LEASE_NO_KEY)
+		result = store_lock(lease, &row->tid, snapshot, slot, LockTupleNoKeyExclusive, wait);
+	else
+		result = lock_guarded(lease, row, snapshot, slot, lock, wait);
+	store_snapshot_done(snapshot);
+	if (result == TM_Ok)
+		store_lease_read(slot, row);
+	ExecDropSingleTupleTableSlot(slot);
+	return result;
+}
+
+/*
+ * Writes back a lease. The caller has locked it with LEASE_EXCLUSIVE if it has fewer jobs now, else
+ * with LEASE_NO_KEY.
+ */
+TM_Result
+store_lease_update(StoreTable *lease, Lease *row)
+{
+	TupleTableSlot *slot = store_slot(lease, 0);
+	LOCKTAG guard = guard_of(lease, row);
+	TM_Result result;
+
+	store_lease_fill(slot, row);
+	(void) LockAcquire(&guard, ExclusiveLock, false, false);
+	result = store_update(lease, &row->tid, slot);
+	(void) LockRelease(&guard, ExclusiveLock, false);
+	row->tid = slot->tts_tid;
+	return result;
+}
