@@ -95,6 +95,8 @@ def main():
 	print('\nseed %d: %d rounds, %d calls, %d of them successful; never successful: %s; %d findings' % (args.seed, rounds,
 		sum(answers.values()), sum(n for (_, state), n in answers.items() if state == 'ok'),
 		' '.join(f[0] for f in world.catalog.functions if not answers[f[0], 'ok']), len(findings)))
+	for finding in findings.values():		# again, for those who see only the end of a log
+		print('%s: %.300s' % (finding.kind, finding.what))
 	sys.stdout.flush()
 	os._exit(1 if findings else 0)		# a session that hangs does not keep it
 

@@ -136,7 +136,12 @@ def answer(conn, statement):
 
 
 def dropped_meanwhile(fault):
-	"""PostgreSQL itself answers so if another session drops the tables in a function in SQL or PL/pgSQL, or the type of a value."""
+	"""
+	PostgreSQL itself answers so if another session drops the tables in a function in SQL or PL/pgSQL, or the type of a value.
+	Nor does it lock the functions and types of a statement. Of jobq's own code, only function_check_owner() has the same message.
+	"""
+	if re.match('cache lookup failed for (function|type) ', str(fault)):
+		return fault.diag.source_function != 'function_check_owner'
 	return 'could not open relation with OID' in str(fault) and (
 		'SQL function' in (fault.diag.context or '') or b'::jobq.' in fault.cursor.query)
 
