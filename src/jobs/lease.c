@@ -251,7 +251,7 @@ acquire_one(LeaseList *list, TokenItems *t, LeaseUse use)
 		DEBUG_POINT("lease-found");
 		if (use != LEASE_USE_ASSERT && lease_listed_items(t) == t->lease.njobs)
 		{
-			result = store_delete(list->lease, &t->lease.tid, true);
+			result = store_lease_delete(list->lease, &t->lease);
 			t->deleted = result == TM_Ok;
 		}
 		else

@@ -617,11 +617,9 @@ store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 /*
  * Locks a row. If the result is TM_Ok, the slot (of store_read_slot()) contains the locked version.
  * With wait = false, returns TM_WouldBlock if another transaction has a lock that conflicts.
- *
- * If another transaction is updating the row in a way that does not conflict, for example to extend
- * a lease, its new version is locked too. Otherwise the next reader of that version would not see
- * the lock. Only a key-share lock needs this. The server waits for locks on the new version even
- * with wait = false.
+ * A key-share lock also covers the version that an open transaction has written, for example to
+ * extend a lease. Otherwise the next reader of that version would not see the lock. The server
+ * waits for locks on that version even with wait = false.
  */
 TM_Result
 store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot,

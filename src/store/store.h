@@ -478,6 +478,7 @@ typedef enum LeaseLock
 /* store_lease_lock.c */
 extern TM_Result store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait);
 extern TM_Result store_lease_update(StoreTable *lease, Lease *row);
+extern TM_Result store_lease_delete(StoreTable *lease, Lease *row);
 
 /* store_lease.c */
 extern void store_lease_fill(TupleTableSlot *slot, const Lease *row);

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_lease_lock.c
- *		Locks and updates the row of a lease.
+ *		Locks, updates and deletes the row of a lease.
  *
  * A key-share lock must keep every other transaction from removing a job from the lease. The
  * server's row locks alone do not quite ensure this:
@@ -35,15 +35,16 @@
 
 #include "store/store.h"
 
-/* How long to wait for a session that is next in line for the row, in microseconds. */
-#define IN_LINE_PAUSE 200
+/* How long to wait for a transaction that is just releasing its locks, in microseconds. */
+#define RELEASE_PAUSE 200
 
 /* What other transactions have done to one version of a row. */
 typedef struct Others
 {
-	TransactionId blocker; /* is open, and has a lock that conflicts */
+	TransactionId blocker; /* the first that is open, and has a lock that conflicts */
 	TransactionId updater; /* is open, and has written a newer version */
 	bool outdated;         /* one has updated or deleted this version, and committed */
+	bool ours;             /* the current transaction has such a lock, too */
 } Others;
 
 static LOCKTAG
@@ -55,17 +56,23 @@ guard_of(const StoreTable *lease, const Lease *row)
 	return tag;
 }
 
+/*
+ * Notes one transaction. Sessions that always waited for the newest blocker could wait for one
+ * short transaction after another, and the server would never see that they block each other.
+ */
 static void
 note_other(Others *others, TransactionId xid, bool conflicts, bool wrote)
 {
-	if ((!conflicts && !wrote) || TransactionIdIsCurrentTransactionId(xid))
+	if (!conflicts && !wrote)
 		return;
-	if (!TransactionIdIsInProgress(xid))
+	if (TransactionIdIsCurrentTransactionId(xid))
+		others->ours = true;
+	else if (!TransactionIdIsInProgress(xid))
 		others->outdated |= wrote && TransactionIdDidCommit(xid);
-	else if (conflicts)
-		others->blocker = xid;
-	else
+	else if (!conflicts)
 		others->updater = xid;
+	else if (!TransactionIdIsValid(others->blocker))
+		others->blocker = xid;
 }
 
 /* Examines a version for a key-share or an exclusive lock. The caller has locked its page. */
@@ -102,37 +109,59 @@ others_of(HeapTupleHeader version, LeaseLock lock)
 
 /*
  * Tells whether the row at tid can be locked now, together with the newer versions that an open
- * transaction has written. The results are those of store_lease_lock(). With TM_WouldBlock,
- * *blocker is a transaction to wait for.
+ * transaction has written. The results are those of store_lease_lock(). *others is about the last
+ * version that was examined.
  */
 static TM_Result
-check_versions(StoreTable *lease, ItemPointerData tid, LeaseLock lock, TransactionId *blocker)
+check_versions(StoreTable *lease, ItemPointerData tid, LeaseLock lock, Others *others)
 {
 	TransactionId writer = InvalidTransactionId;
 
 	do
 	{
 		HeapTupleData version = {.t_self = tid};
-		Others others = {0};
 		Buffer buffer;
 
+		*others = (Others){0};
 		/* If its writer has just rolled back, a newer version can be gone or replaced. */
 		if (!heap_fetch(lease->rel, SnapshotAny, &version, &buffer, false))
 			return TM_Updated;
 		LockBuffer(buffer, BUFFER_LOCK_SHARE);
 		if (!TransactionIdIsValid(writer) || writer == HeapTupleHeaderGetXmin(version.t_data))
-			others = others_of(version.t_data, lock);
+			*others = others_of(version.t_data, lock);
 		tid = version.t_data->t_ctid;
 		UnlockReleaseBuffer(buffer);
 
-		if (others.outdated)
+		if (others->outdated)
 			return ItemPointerEquals(&tid, &version.t_self) ? TM_Deleted : TM_Updated;
-		*blocker = others.blocker;
-		if (TransactionIdIsValid(*blocker))
+		if (TransactionIdIsValid(others->blocker))
 			return TM_WouldBlock;
-		writer = others.updater;
+		writer = others->updater;
 	} while (TransactionIdIsValid(writer));
 	return TM_Ok;
+}
+
+/*
+ * Waits after a lock was refused. If no transaction blocks it, another session may be in line for
+ * the row. As in the server, a transaction that has locked the row does not get in line, for that
+ * session waits for it.
+ */
+static void
+wait_for_others(StoreTable *lease, ItemPointer tid, LeaseLock lock, const Others *others)
+{
+	LOCKMODE in_line = lock == LEASE_EXCLUSIVE ? AccessExclusiveLock : AccessShareLock;
+
+	if (TransactionIdIsValid(others->blocker))
+	{
+		XactLockTableWait(others->blocker, lease->rel, tid, XLTW_Lock);
+		return;
+	}
+	if (!others->ours)
+	{
+		LockTuple(lease->rel, tid, in_line);
+		UnlockTuple(lease->rel, tid, in_line);
+	}
+	pg_usleep(RELEASE_PAUSE);
 }
 
 /* Takes a key-share or an exclusive lock under the guard, and reads the row into the slot. */
@@ -146,22 +175,18 @@ lock_guarded(StoreTable *lease, Lease *row, Snapshot snapshot, TupleTableSlot *s
 
 	for (;;)
 	{
-		TransactionId blocker = InvalidTransactionId;
+		Others others;
 		TM_Result result;
 
 		if (LockAcquire(&guard, guard_mode, false, !wait) == LOCKACQUIRE_NOT_AVAIL)
 			return TM_WouldBlock;
-		result = check_versions(lease, row->tid, lock, &blocker);
+		result = check_versions(lease, row->tid, lock, &others);
 		if (result == TM_Ok)
 			result = store_lock(lease, &row->tid, snapshot, slot, mode, false);
 		(void) LockRelease(&guard, guard_mode, false);
 		if (result != TM_WouldBlock || !wait)
 			return result;
-
-		if (TransactionIdIsValid(blocker))
-			XactLockTableWait(blocker, lease->rel, &row->tid, XLTW_Lock);
-		else
-			pg_usleep(IN_LINE_PAUSE);
+		wait_for_others(lease, &row->tid, lock, &others);
 		CHECK_FOR_INTERRUPTS();
 	}
 }
@@ -210,4 +235,22 @@ store_lease_update(StoreTable *lease, Lease *row)
 	(void) LockRelease(&guard, ExclusiveLock, false);
 	row->tid = slot->tts_tid;
 	return result;
+}
+
+/*
+ * Deletes a lease that the caller has found but not locked. Waits for transactions that have locked
+ * it. The results are those of store_lease_lock().
+ *
+ * Whoever waits for a savepoint that is released then waits for the whole transaction, even if an
+ * outer savepoint is rolled back. He must not hold the guard for so long. So inside of two
+ * savepoints, this locks the row first.
+ */
+TM_Result
+store_lease_delete(StoreTable *lease, Lease *row)
+{
+	TM_Result result = TM_Ok;
+
+	if (GetCurrentTransactionNestLevel() > 2)
+		result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, true);
+	return result == TM_Ok ? store_delete(lease, &row->tid, true) : result;
 }

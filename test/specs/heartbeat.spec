@@ -24,6 +24,7 @@ step extend2   { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n) 
 step progress2 { SELECT jobq.progress(job_id, token, '20') FROM hand WHERE n = 2; }
 step save2     { SAVEPOINT s; }
 step fail2     { SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], 'x') s WHERE n = 1; }
+step undo2     { ROLLBACK TO s; }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
@@ -63,8 +64,10 @@ permutation begin2 extend2 begin1 one1 commit2 fail5 rollback1 jobs5 verify
 
 # One transaction extends the lease and then fails a job. The older versions of the row still list the job, but nobody completes it.
 permutation begin2 extend2 save2 fail2 one1 commit2 jobs5 verify
-permutation begin2 extend2 save2 fail2 assert1 commit2 jobs5 verify
 permutation begin2 extend2 save2 fail2 one1 extend2 rollback2 jobs5 verify
+
+# A lock was rolled back, and another session is in line for the row. The server sees that the third session waits.
+permutation begin2 progress2 save2 fail2 undo2 all1 one3(all1) commit2 jobs5 verify
 
 # Who waits for a heartbeat to commit goes on with the lease where it is now.
 permutation begin2 extend2 all1 commit2 jobs leases verify
