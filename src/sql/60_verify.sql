@@ -251,7 +251,8 @@ BEGIN ATOMIC
 	HAVING count(*) > 1
 	UNION ALL
 	-- A group has a job, unless a dead job blocks it. A delayed ticket may wait for the scheduler
-	-- to delete the group.
+	-- to delete the group. If a worker had taken the ticket when the last job left, and has rolled
+	-- back, the ticket waits for the next worker.
 	SELECT 'group_empty', format('Group %s has a ticket in %s, but no jobs.', t.group_id, t.kind)
 	FROM group_ticket t
 		LEFT JOIN backlog b ON b.group_id = t.group_id
@@ -259,6 +260,7 @@ BEGIN ATOMIC
 		LEFT JOIN jobq.blocked_group h ON h.group_id = t.group_id
 	WHERE b.group_id IS NULL AND w.group_id IS NULL AND t.kind <> 'delayed'
 		AND h.reason IS DISTINCT FROM 'blocked'
+		AND NOT EXISTS (SELECT FROM jobq.ready r WHERE r.group_id = t.group_id AND r.xmax <> '0')
 	UNION ALL
 	SELECT 'group_backlog_job',
 		format('The backlog of group %s contains job %s, which belongs to queue %s and group %s.',
