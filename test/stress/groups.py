@@ -14,7 +14,7 @@ import time
 
 from groups_clients import BLOCK, GROUP_QUEUES, HOLD, PASS, RATE, GroupAdmin, GroupDrainer, GroupProducer, GroupWorker, key_name
 from groups_oracle import GroupOracle, GroupState
-from journal import Journals
+from journal import WALL, Journals
 from stress import TABLES, Gone, Run, report
 
 COMMON = "max_attempts => 3, lease => '2 s', group_lease => '2 s', backoff => 'fixed', backoff_base => '100 ms'"
@@ -149,9 +149,8 @@ class GroupRun(Run):
 		s.commit_ts = dict(self.sql('SELECT id, (extract(epoch FROM pg_xact_commit_timestamp(xmin)) * 1000000)::bigint FROM stress.tx'))
 		s.group_of = dict(self.sql('SELECT id, group_key FROM jobq.history UNION ALL SELECT id, group_key FROM jobq.dead_letter'))
 		died = dict(self.sql('SELECT id, extract(epoch FROM died)::float8 FROM jobq.dead_letter'))
-		wall = time.time() - time.monotonic()
 		for row in s.dead:
-			row['died'] = died[row['id']] - wall
+			row['died'] = died[row['id']] - WALL
 		return s
 
 	def run(self):

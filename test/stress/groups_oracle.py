@@ -469,20 +469,31 @@ class GroupOracle(Oracle):
 		"""S11: a dead head blocks its group until somebody unblocks it."""
 		if group[0] not in self.state.blocking:
 			return
-		for lease in leases:
-			if lease.status != 'c' or lease.next is None:
-				continue
-			deaths = [(self.death_before(a) or a.call.t0, self.by_id[a.job]) for a in self.token_acts.get(lease.token, ()) if a.kind == 'fail' and a.sure
-				and a.value in ('dead', 'blocked') and a.job in lease.ids]
-			for j in lease.jobs:
-				row = self.died.get(j.id)
-				if row and row['reason'] == 'lease_expired' and [d for d in j.deliveries if d.status != 'r'][-1].token == lease.token:
-					deaths.append((lease.call.t0, j))
-			for t, job in deaths:
-				self.counts['groups blocked'] += 1
-				calls = self.admin[('unblock',) + group] + self.revivals.get(job.id, []) + job.deletes
-				if not any(c.t0 < lease.next.call.t1 and c.end > t and c.error in (None, 'lost') for c in calls):
-					self.bad('blocked', '%r, but its death in %r blocks the group' % (lease.next, lease), job)
+		for t, job, after in self.deaths(group, leases):
+			self.counts['groups blocked'] += 1
+			calls = self.admin[('unblock',) + group] + self.revivals.get(job.id, []) + job.deletes
+			if not any(c.t0 < after.call.t1 and c.end > t and c.error in (None, 'lost') for c in calls):
+				self.bad('blocked', '%r, but its death at %.3f blocks the group' % (after, t), job)
+
+	def deaths(self, group, leases):
+		"""Yields (when, job, the next lease) for each job that died before its group went on."""
+		leases = [lease for lease in leases if lease.status == 'c']
+		for lease, after in zip(leases, leases[1:]):
+			for a in self.token_acts.get(lease.token, ()):
+				if a.kind == 'fail' and a.sure and a.value in ('dead', 'blocked') and a.job in lease.ids:
+					yield self.death_before(a) or a.call.t0, self.by_id[a.job], after
+		# The lease that expired may be one whose answer was lost. So only the server's clock tells which lease is the next one.
+		for row in self.state.dead:
+			job = self.by_id[row['id']]
+			if row['reason'] == 'lease_expired' and (job.queue, job.group) == group:
+				after = next((lease for lease in leases if self.started(lease) > row['died']), None)
+				if after:
+					yield row['died'] - TOLERANCE, job, after
+
+	def started(self, lease):
+		"""When the server began the lease. The answer is too early if a deadline has shortened it."""
+		length = lease.call.args.get('l')
+		return lease.until - (self.state.lease[lease.group[0]] if length is None else length)
 
 	def check_pauses_of(self, group, leases):
 		"""S12"""
@@ -505,8 +516,7 @@ class GroupOracle(Oracle):
 				self.bad('rate', '%r holds %d jobs' % (lease, len(lease.jobs)), lease.jobs[0])
 			if lease.status != 'c' or lease.until >= lease.deadline - TOLERANCE:
 				continue
-			length = lease.call.args.get('l')
-			start = lease.until - (self.state.lease[group[0]] if length is None else length)
+			start = self.started(lease)
 			if last is not None and start - last < gap - 0.002:
 				self.bad('rate', '%r starts %.4f s after the one before it, allowed are %.4f' % (lease, start - last, gap), lease.jobs[0])
 			last = start

@@ -221,6 +221,21 @@ def good(f):
 	f.state.dead[-1]['died'] = f.now
 	# a job dies by time, its group goes on without it, and then its worker says why it has failed
 	late_death(f, unblocked=True)
+	# a job returns from a batch, and dies in a later lease whose answer was lost
+	unseen_death(f)
+
+
+def unseen_death(f):
+	"""Returns the key of the group, which the dead job blocks."""
+	a, b = f.put(2, queue='block')
+	f.act('release', a, f.take([a, b]), d=0)
+	f.done(a, f.take(a))
+	f.call('w2', 'dequeue', dict(q='block', n=1, l=2.0, w=0), error='lost')
+	f.now += 2.1
+	f.died(b, 1, 'lease_expired')
+	f.state.dead[-1]['died'] = f.now
+	f.now += 0.1
+	return f.group[b]
 
 
 def late_death(f, unblocked):
@@ -666,6 +681,12 @@ def group_goes_on_behind_a_head_that_died_by_time(f):
 	f.tokens += 1
 	f.call('w', 'dequeue', dict(q='block', n=1, l=2.0, w=0), [[b, f.tokens, 1, 1, 1000, None, f.u[b], WALL + f.now + 2, None, f.group[b]]])
 	f.done(b, f.tokens)
+
+
+@case('blocked')
+def group_goes_on_behind_a_head_that_died_unseen(f):
+	c, = f.put(1, unseen_death(f), queue='block')
+	f.done(c, f.take(c))
 
 
 @case('blocked')

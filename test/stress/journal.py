@@ -28,17 +28,19 @@ import os
 import time
 
 INF = float('inf')
+# Measured once, so that two times of the server keep their order when they are brought to the monotonic clock.
+WALL = time.time() - time.monotonic()
 
 
 class Journal:
 	"""Writes one file. Nothing is buffered."""
 
-	def __init__(self, path, role, clock=time.monotonic, wall=None):
+	def __init__(self, path, role, clock=time.monotonic, wall=WALL):
 		self.fd = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
 		self.clock = clock
 		self.calls = 0
 		self.xacts = 0
-		self.write('start', role=role, pid=os.getpid(), wall=time.time() - time.monotonic() if wall is None else wall)
+		self.write('start', role=role, pid=os.getpid(), wall=wall)
 
 	def write(self, kind, **fields):
 		fields['k'] = kind

@@ -530,8 +530,6 @@ def report(oracle, violations, harm, times):
 	if not violations:
 		print('\nno violation')
 		return
-	rules = collections.Counter(v.rule for v in violations)
-	print('\n%d VIOLATIONS: %s' % (len(violations), ', '.join('%s %d' % r for r in rules.most_common())))
 	shown = collections.Counter()
 	for v in violations:
 		shown[v.rule] += 1
@@ -541,6 +539,10 @@ def report(oracle, violations, harm, times):
 		if v.job is not None and shown[v.rule] <= 3:
 			for line in story(oracle, v.job):
 				print('    ' + line)
+	# This comes last, for a reader who sees only the end of the log.
+	rules = collections.Counter(v.rule for v in violations)
+	print('\n%d VIOLATIONS: %s' % (len(violations), ', '.join('%s %d' % r for r in rules.most_common())))
+	print('the first one: %s' % violations[0])
 
 
 def main():
