@@ -223,6 +223,13 @@ def good(f):
 	late_death(f, unblocked=True)
 	# a job returns from a batch, and dies in a later lease whose answer was lost
 	unseen_death(f)
+	# a job fails in such a lease, and the next one passes it in the same batch
+	a, b = f.put(2, queue='pass')
+	f.call('w2', 'dequeue', dict(q='pass', n=1, l=2.0, w=0), error='lost')
+	f.now += 2.1
+	t = f.take([b, a], attempt=[1, 2])
+	f.done(b, t)
+	f.done(a, t, 2)
 
 
 def unseen_death(f):
