@@ -380,6 +380,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->ext_oid = ext_oid;
 	db->ids.next = db->ids.limit = 0;
 	db->tokens.next = db->tokens.limit = 0;
+	db->last_safe_block = 0;
 	db->generation = 0;
 	db->wake_at = DT_NOEND;
 	db->failures = 0;

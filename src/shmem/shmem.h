@@ -263,6 +263,7 @@ typedef struct DbSlot
 	/* The scheduler and what it has to do, under mutex. */
 	NumberBlock ids;
 	NumberBlock tokens;
+	int64 last_safe_block;  /* blocks of ids up to this one need no flush of the WAL */
 	int64 generation;       /* of the tokens; 0: not known yet */
 	Latch *scheduler_latch; /* NULL: no scheduler runs, or it is about to exit */
 	int scheduler_pid;

@@ -21,6 +21,10 @@
  * generation. So the ids of a promoted standby are greater than all before, too. They stay below
  * 2^45 for 8000 promotions. The bits above are the number of the partition (set_partition()).
  *
+ * Blocks of ids are too small to flush each of them. So the server flushes only one of
+ * UNFLUSHED_BLOCKS, and skips as many after each start, because a crash may have undone them. An id
+ * must not come again even if its transaction was lost: its client may ask whether the job exists.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -38,6 +42,7 @@
 #include "store/store.h"
 
 #define ID_BLOCK 256
+#define UNFLUSHED_BLOCKS 256
 #define ID_GAP (INT64CONST(1) << 24) /* 2^32 ids: more than a standby can lack */
 #define PARTITION_BITS 37            /* of the number of a block; above them is the partition's */
 #define TOKEN_BLOCK 16384
@@ -248,6 +253,23 @@ original_block(void)
 	return highest < read_sequence(SEQ_JOB_BLOCK) ? -1 : highest;
 }
 
+/* Makes sure that a crash undoes at most UNFLUSHED_BLOCKS blocks of ids up to this one. */
+static void
+make_block_safe(DbSlot *db, int64 block)
+{
+	bool safe;
+
+	SpinLockAcquire(&db->mutex);
+	safe = block <= db->last_safe_block;
+	SpinLockRelease(&db->mutex);
+	if (safe)
+		return;
+	flush_wal();
+	SpinLockAcquire(&db->mutex);
+	db->last_safe_block = Max(db->last_safe_block, block + UNFLUSHED_BLOCKS);
+	SpinLockRelease(&db->mutex);
+}
+
 /* Draws a new block of ids. The last one has ended before the id end; 0: this is the first one. */
 static void
 draw_ids(DbSlot *db, int64 end)
@@ -259,8 +281,11 @@ draw_ids(DbSlot *db, int64 end)
 	/* The gap is for the ids that a subscriber will still get from the original. */
 	if (original >= 0)
 		block = draw_block(SEQ_JOB_BLOCK, original, ID_GAP);
+	else if (end == 0 && read_sequence(SEQ_JOB_BLOCK) > 0)
+		block = draw_block(SEQ_JOB_BLOCK, 0, UNFLUSHED_BLOCKS);
 	else
 		block = draw_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, 0);
+	make_block_safe(db, block);
 	block_install(db, &db->ids, block * ID_BLOCK, ID_BLOCK);
 }
 

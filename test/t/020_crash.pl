@@ -108,6 +108,16 @@ is(join(' ', map { $_->[2] } @back), join(' ', (2) x 10), 'expired leases counte
 $highest_token = max(map { $_->[1] } @back);
 is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1000 LIMIT 1'))[0], 'JQ001', 'their old tokens are over');
 
+# An id does not come again even if its transaction never reached the disk.
+for my $round (1 .. 2)
+{
+	my $open = JobqSession->new($node);
+	my $undone = $open->query(q{BEGIN; SELECT max(jobq.enqueue('still')) FROM generate_series(1, 600)});
+	crash();
+	my $next = sql(q{BEGIN; SELECT jobq.enqueue('still'); ROLLBACK});
+	cmp_ok($next, '>', $undone, "round $round: the ids of a transaction that the crash has ended do not come again");
+}
+
 # A dequeue that nobody waited for may be lost by a crash: that gives the job back, and its token does not come again.
 sql(q{SELECT jobq.create_queue('async', lease => '1 hour')});
 my $lost = 0;
