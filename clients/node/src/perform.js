@@ -38,7 +38,9 @@ class TestJob {
 	progress() {}
 
 	async step(name, run) {
-		if (!Object.hasOwn(this.#steps, name)) this.#steps[name] = await run();
+		if (!Object.hasOwn(this.#steps, name)) {
+			this.#steps[name] = JSON.parse(JSON.stringify((await run()) ?? null));
+		}
 		return this.#steps[name];
 	}
 
