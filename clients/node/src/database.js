@@ -45,6 +45,11 @@ function isConnection(db) {
 	return methods.some((method) => typeof db?.[method] === 'function');
 }
 
+// True for postgres.js, also beneath Drizzle.
+function isPostgresJs(db) {
+	return typeof (db.session?.client ?? db).unsafe === 'function';
+}
+
 // All parameters are sent as text, and all columns must be text too, so that no driver converts
 // anything.
 async function rowsOf(db, text, values) {
@@ -72,4 +77,4 @@ function sqlstate(error) {
 	return /^[0-9A-Z]{5}$/.test(error?.code) ? error.code : undefined;
 }
 
-module.exports = { isConnection, rowsOf, arrayText, sqlstate };
+module.exports = { isConnection, isPostgresJs, rowsOf, arrayText, sqlstate };

@@ -1,7 +1,8 @@
 // Handlers whose writes commit together with the completion of their job.
 'use strict';
 
-const { rowsOf, sqlstate } = require('./database');
+const { setImmediate: nextTurn } = require('timers/promises');
+const { isPostgresJs, rowsOf, sqlstate } = require('./database');
 const { Discard, LeaseEnded } = require('./outcomes');
 
 // The mark ends with the transaction. SET takes no snapshot, so the handler can still choose its
@@ -58,10 +59,22 @@ class Transaction {
 	#results;
 	#open = true;
 	#suspended = false;
+	#abandoned = false;
+	#revoke = null;
 
 	constructor(db, results) {
 		this.#db = db;
 		this.#results = results;
+		if (isPostgresJs(db)) ({ proxy: this.#db, revoke: this.#revoke } = Proxy.revocable(db, {}));
+	}
+
+	// The driver has ended the transaction while the handler still runs. postgres.js does so when
+	// the connection breaks. It would send later statements on a new connection, where they commit
+	// by themselves or become part of another transaction.
+	abandon() {
+		this.#abandoned = true;
+		this.#open = false;
+		this.#revoke?.();
 	}
 
 	progress(run, value) {
@@ -92,6 +105,9 @@ class Transaction {
 			return true;
 		} catch (error) {
 			this.#open = false;
+			await nextTurn(); // a driver that has lost the connection gives up by then
+			// An abandoned try never returns, for the driver would answer with a ROLLBACK.
+			if (this.#abandoned) return new Promise(() => {});
 			if (await this.#hasEnded()) throw new Discard(ENDED);
 			if (this.#suspended && error instanceof LeaseEnded) return false;
 			throw error;
@@ -113,12 +129,20 @@ async function runInTransaction(tx, run, results, handler) {
 	const begin = typeof tx === 'function' ? tx : (work) => inPool(tx, work);
 	for (let tries = 1; ; tries++) {
 		let completed;
+		let working = null;
 		try {
 			await begin(async (db) => {
 				if (begin === tx) await rowsOf(db, MARK, []);
-				completed = await new Transaction(db, results).work(run, handler);
+				working = new Transaction(db, results);
+				completed = await working.work(run, handler).finally(() => {
+					working = null;
+				});
 			});
 		} catch (error) {
+			if (working) {
+				working.abandon();
+				run.abort('lost');
+			}
 			if (tries < TRIES && run.reason === null && PASSING.includes(sqlstate(error))) continue;
 			throw error;
 		} finally {

@@ -32,9 +32,12 @@ function openPostgresJs(url) {
 	return (postgres.default ?? postgres)(url, { max: 2, prepare: false, onnotice: () => {} });
 }
 
+// Without a limit, it waits for ever for a statement whose connection has broken.
+const closePostgresJs = (sql) => sql.end({ timeout: 1 });
+
 async function postgresJs(url) {
 	const sql = openPostgresJs(url);
-	return { begin: (work) => sql.begin(work), db: sql, close: () => sql.end() };
+	return { begin: (work) => sql.begin(work), db: sql, close: () => closePostgresJs(sql) };
 }
 
 async function prisma(url) {
@@ -58,7 +61,7 @@ async function drizzle(url) {
 async function drizzlePostgresJs(url) {
 	const sql = openPostgresJs(url);
 	const db = require('drizzle-orm/postgres-js').drizzle(sql);
-	return { begin: (work) => db.transaction(work), db, close: () => sql.end() };
+	return { begin: (work) => db.transaction(work), db, close: () => closePostgresJs(sql) };
 }
 
 async function knex(url) {

@@ -35,7 +35,7 @@ async function start(t, kind, handler, options) {
 		assert.deepEqual([state, attempt, await enqueued(db, entry)], expected);
 		return error;
 	};
-	return { id, job, worker, ends };
+	return { id, job, worker, driver, ends };
 }
 
 for (const kind of ['pool', ...Object.keys(drivers)]) {
@@ -73,7 +73,9 @@ test('a handler that rolls back does not complete its job', async (t) => {
 	assert.match(await ends('dead', 1, []), /must not commit or roll back/);
 });
 
-for (const kind of ['pool', 'knex', 'typeorm']) {
+// Prisma 6 does not return such a connection to its pool. Drizzle and Kysely do not listen for the
+// error of the client of pg, which then ends the program.
+for (const kind of ['pool', 'postgres.js', 'drizzle on postgres.js', 'knex', 'typeorm']) {
 	test(`${kind}: a handler whose connection breaks runs again`, async (t) => {
 		const { ends } = await start(t, kind, async (me, tx, write) => {
 			await write(me.attempt);
@@ -81,6 +83,31 @@ for (const kind of ['pool', 'knex', 'typeorm']) {
 			await rowsOf(tx, 'SELECT pg_terminate_backend(pg_backend_pid())', []);
 		});
 		await ends('completed', 2, [2]);
+	});
+}
+
+for (const kind of ['postgres.js', 'drizzle on postgres.js']) {
+	test(`${kind}: a handler that outlives its connection writes nothing more`, async (t) => {
+		let again;
+		let late;
+		const { driver, ends } = await start(t, kind, async (me, tx, write) => {
+			if (me.attempt > 1) {
+				await rowsOf(driver.db, 'SELECT 1', []); // now both connections are open again
+				again = true;
+				await until('the first attempt has tried to write', () => late);
+				return write(2);
+			}
+			const [{ pid }] = await rowsOf(tx, 'SELECT pg_backend_pid()::text AS pid', []);
+			await sql('SELECT pg_terminate_backend($1)', [pid]);
+			await until('the second attempt', () => again);
+			try {
+				return await write(1);
+			} finally {
+				late = me.signal;
+			}
+		});
+		await ends('completed', 2, [2]);
+		assert.equal(late.reason, 'lost');
 	});
 }
 
