@@ -12,6 +12,7 @@ import time
 import urllib.request
 from typing import Any
 
+import psycopg
 import pydantic
 import pytest
 from conftest import until, working
@@ -257,6 +258,25 @@ def test_steps_and_signals(db, queue, jobs):
         [{"receipt": 17}, {"euro": 30}],
         [{"receipt": 17}, {"euro": 30}, None],
     ]
+
+
+def lock_lease(connection, job):
+    """Until the connection ends its transaction, all results and steps of the job have to wait."""
+    connection.execute("SELECT jobq.step(%s, %s::bigint, 'lock', '1')", (job.id, job.token))
+
+
+def test_a_handler_that_is_cancelled_in_a_step_holds_up_no_result(db, queue, jobs):
+    @jobq.job(queue=queue)
+    async def hasty(payload, job):
+        with psycopg.connect() as other:
+            lock_lease(other, job)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(job.step("slow", lambda: 1), 0.05)
+        await job.step("next", lambda: 2)
+
+    hasty.enqueue(db, 1, max_attempts=1, timeout="20 s")
+    with working(hasty, stop_after=0):
+        assert jobs.states() == ["completed"]
 
 
 def test_batch(db, queue, jobs):

@@ -44,6 +44,8 @@ class Call:
         self.sql = sql
         self.values = values
         self.answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
+        # Otherwise a task that is cancelled would cancel the future, which then refuses the answer.
+        self.answer.set_running_or_notify_cancel()
 
 
 Message = Job | Call | Literal["progress", "end"]
