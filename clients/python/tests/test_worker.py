@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import dataclasses
 import json
+import os
 import signal
 import threading
 import time
@@ -391,6 +393,36 @@ def test_stop(db, queue, jobs):
     # The first had time to end. The second was given back, and the others have not begun.
     assert jobs.column("state") == ["completed", "ready", "ready", "ready"]
     assert jobs.column("attempt") == [1, 0, 0, 0]
+
+
+def test_a_second_stop_does_not_wait_for_results(db, queue, jobs):
+    locked = threading.Event()
+
+    @jobq.job(queue=queue)
+    def lock(payload, job):
+        lock_lease(other, job)
+        locked.set()
+
+    lock.enqueue(db, 1)
+    with psycopg.connect() as other, working(lock, stop_after=300) as worker:
+        until(locked.is_set)
+        worker.stop()
+    assert jobs.states() == ["completed"]
+
+
+def test_a_second_stop_does_not_wait_for_a_silent_server(db, queue):
+    @jobq.job(queue=queue)
+    def nothing(payload): ...
+
+    sql = """SELECT pid FROM pg_stat_activity WHERE application_name = %s
+        AND wait_event_type = 'Extension' AND query ~ 'wait_any'"""
+    with contextlib.ExitStack() as at_end:
+        with working(nothing, url=f"application_name={queue}") as worker:
+            (backend,) = until(lambda: db.execute(sql, (queue,)).fetchone())
+            at_end.callback(os.kill, backend, signal.SIGCONT)
+            os.kill(backend, signal.SIGSTOP)
+            worker.stop()
+        assert worker.health()["connected"]  # so the answer is not yet overdue
 
 
 def test_a_signal_stops_the_worker_whichever_thread_gets_it(db, queue, jobs):

@@ -79,6 +79,7 @@ class Worker:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stopped = asyncio.Event()
         self._stops = 0
+        self._hurried = float("inf")  # when the second stop has come
         self._error: Exception | None = None
 
     def run(self) -> None:
@@ -110,6 +111,8 @@ class Worker:
         # A signal can come at any moment, also while this thread has a lock. So the event loop does
         # the rest.
         self._stops += 1
+        if self._stops == 2:
+            self._hurried = time.monotonic()
         self._slots.stopping = True
         if self._loop is not None:
             with contextlib.suppress(RuntimeError):  # it has ended already
@@ -137,8 +140,13 @@ class Worker:
 
     async def _end(self) -> None:
         limit = time.monotonic() + self._stop_after
+
+        def overdue() -> bool:
+            """Whether the server has had its time to answer."""
+            return time.monotonic() >= min(limit, self._hurried) + LAST_WORDS
+
         self._slots.give_back()
-        while self._claims.claiming:  # its jobs are given back, too
+        while self._claims.claiming and not overdue():  # its jobs are given back, too
             self._claims.interrupt()
             await _until(lambda: not self._claims.claiming, time.monotonic() + 1)
         await _until(lambda: not self._slots.running() or self._stops > 1, limit)
@@ -149,7 +157,8 @@ class Worker:
             log.error("%r does not stop; the server waits for the end of its lease", job)
         # Results are worth some patience: without them, the jobs run again.
         self._results.close()
-        await _until(lambda: not self._results.is_alive(), max(limit, time.monotonic() + 1))
+        await _until(lambda: not self._results.is_alive(), time.monotonic() + 1)
+        await _until(lambda: not self._results.is_alive() or overdue(), limit)
         self._results.abandon()
         self._claims.end()
         self._slots.end_threads()
