@@ -138,9 +138,11 @@ BEGIN
 			ELSE jobq_front.of_queue(queue)
 				+ floor(random() * jobq_front.spread(queue))::int END;
 	END IF;
+	-- The partition refuses an id that none of them can have given out.
 	tied := ARRAY(
 		SELECT DISTINCT jobq_front.of_id(id)
-		FROM unnest(after || batch) id WHERE id IS NOT NULL);
+		FROM (SELECT unnest(after) UNION ALL SELECT batch) named(id)
+		WHERE id > 0 AND id >> 45 < (SELECT jobq_front.partitions()));
 	at := CASE WHEN key IS NOT NULL THEN jobq_front.of_key(queue, key) % jobq_front.partitions()
 		ELSE coalesce(tied[1], jobq_front.of_queue(queue) % jobq_front.partitions()) END;
 	IF cardinality(tied) > 1 OR tied[1] <> at OR at <> ALL (jobq_front.place(queue)) THEN
