@@ -317,7 +317,7 @@ BEGIN
 	COMMIT;
 	INSERT INTO tardy SELECT payload #>> '{}', job_id, token FROM jobq.dequeue(queue, 10, '1 ms', worker => 'slow');
 	COMMIT;
-	CALL becomes_true('SELECT count(*) = 0 FROM jobq.lease l JOIN tardy t ON t.token = l.token');
+	CALL becomes_true('SELECT count(*) = 0 FROM jobq.jobs JOIN tardy USING (job_id) WHERE state = ''active''');
 END
 $$;
 CREATE FUNCTION late(job text, verb text DEFAULT 'jobq.complete(%s, %s, ''"late"'')') RETURNS text LANGUAGE sql AS

@@ -265,7 +265,7 @@ SELECT next('a10');
 SELECT jobq.resume_queue('cad');
 SELECT take('cad', worker => 'w');
 SELECT next('a11', batch => 3);
-SELECT lease_until - now() > '4 min' AS groups_own FROM jobq.groups;
+SELECT lease_until - now() > '4 min' AS groups_own FROM jobq.groups ORDER BY 1;
 SELECT next('a12', batch => 3);
 SELECT done('a13');
 SELECT jobq.alter_group('cad', 'a', weight => 2);

@@ -107,7 +107,7 @@ SELECT jobq.cancel(:d);
 SELECT jobq.enqueue('work', n::text::jsonb, group_key => 'g', unique_key => 'g' || n) > 0 FROM generate_series(1, 3) n;
 SELECT jobq.enqueue('work', '11', group_key => 'g', unique_key => 'g1', on_conflict => 'replace') > 0;
 SELECT jobq.enqueue('work', '22', group_key => 'g', unique_key => 'g2', delay => '1 ms', on_conflict => 'replace') > 0;
-DO $$ BEGIN FOR i IN 1 .. 500 LOOP EXIT WHEN (SELECT count(*) = 3 FROM jobq.group_backlog); COMMIT; PERFORM pg_sleep(0.02); END LOOP; END $$;
+CALL becomes_true($$SELECT jobs = 3 FROM jobq.groups WHERE group_key = 'g'$$);
 SELECT payload FROM jobq.dequeue('work', 10, group_batch => 10) WHERE group_key = 'g';
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
 

@@ -1,6 +1,6 @@
 # The regression tests of the verbs give the same rows and SQLSTATEs through a front as on one
-# database. The partitions lie on three servers, and two of them have fronts. Left out are blocks of transactions, which do not reach as far as another server, and
-# statements that look into jobq's own tables.
+# database. The partitions lie on three servers, and two of them have fronts. Left out are blocks of
+# transactions, which do not reach as far as another server, and statements that look into jobq's own tables.
 use strict;
 use warnings;
 
@@ -12,14 +12,24 @@ use Test::More;
 # On two partitions, and those whose queues belong together on one.
 my %files = (2 => [qw(enqueue extend groups_take priorities)],
 	1 => [qw(dead_letters dequeue dequeue_any dependencies finish groups groups_fail list_jobs schedule_changes schedules steps unique)]);
-# Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out.
-my $own = qr/jobq\.jobs WHERE state = 'ready';|assert_lease|once|fence|metrics\(|jobq\.wait(_any)?\(|jobq\.(job|lease|group_setting|failure|ready|delayed|queue|job_group|group_backlog|blocked_group|job_block_seq|unique_window|dependency|step|dead_letter|handler|schedule)\b(?! *\()/;
+# Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out,
+# or wait for the job p6, which a prepared transaction enqueues.
+my $own = qr/jobq\.jobs WHERE state = 'ready';|done\('p6'\)|left_over|FROM rates|\bleases\(|assert_lease|once|fence|metrics\(|jobq\.wait(_any)?\(|jobq\.(job|lease|group_setting|failure|ready|delayed|queue|job_group|group_backlog|blocked_group|job_block_seq|unique_window|dependency|step|dead_letter|handler|schedule)\b(?! *\()/;
+
+# Through a front, each call is a transaction. So a SELECT of nothing but calls becomes one for each of them.
+sub one_by_one
+{
+	my ($statement) = @_;
+	my $call = qr/[\w.]+(\((?:[^()']|'[^']*'|(?-1))*\))/;
+	return $statement unless $statement =~ /^SELECT (?:$call, )+$call;$/;
+	return $statement =~ s/\G(?:SELECT |, )($call)(?:;\n)?/SELECT $1;\n/gr;
+}
 
 # The statements of a psql script that can mean the same on both.
 sub statements
 {
 	my ($text) = @_;
-	my ($statement, $block, @kept) = ('', 0);
+	my ($statement, $block, $after_block, @kept) = ('', 0, 0);
 	for my $line (split /\n/, $text)
 	{
 		$statement .= "$line\n";
@@ -27,7 +37,10 @@ sub statements
 		$block = 1 if $statement =~ /^BEGIN\b/m && $statement !~ /\$\$/;
 		# PL/Proxy connects as the current role.
 		$statement =~ s/^(CREATE ROLE [\w, ]+)(?=;)/$1 LOGIN/mg;
-		push @kept, $statement if !$block && $statement !~ $own;
+		my $in_transaction = $block || $statement =~ /^\s+ROLLBACK;/m;
+		# What such a transaction would have caused never comes true.
+		push @kept, one_by_one($statement) unless $in_transaction || $statement =~ $own || $after_block && $statement =~ /^CALL becomes_true/;
+		$after_block = $in_transaction;
 		$block = 0 if $statement =~ /^(COMMIT|ROLLBACK)\b(?! TO)/m && $statement !~ /\$\$/;
 		$statement = '';
 	}
@@ -43,7 +56,9 @@ my $dir = PostgreSQL::Test::Utils::tempdir_short();
 mkdir "$dir/$_" for 'sql', 'sql/include';
 my $common = slurp_file("$FindBin::RealBin/../../sql/include/common.sql");
 $common =~ s/^\tRETURN concat_ws.*/\tRETURN SQLSTATE;/m or die 'common.sql has changed';
+$common =~ s/nullif\(result, ''\)/regexp_replace($&, '^\\d{3,}\$', 'an id')/ or die 'common.sql has changed';
 append_to_file("$dir/sql/include/common.sql", $common);
+append_to_file("$dir/sql/include/$_.sql", statements(slurp_file("$FindBin::RealBin/../../sql/include/$_.sql"))) for qw(dependencies groups);
 
 # The views that a front does not have, because they can be large.
 my $views = $node->safe_psql('postgres', <<'SQL') . '; GRANT SELECT ON ALL TABLES IN SCHEMA jobq TO PUBLIC';
@@ -78,10 +93,14 @@ sub compare
 	my @new = ([ $node, 'direct' ], [ $front_on, 'front' ], @db);
 	$_->[0]->safe_psql('postgres', "CREATE DATABASE $_->[1]") for @new;
 	$_->[0]->safe_psql($_->[1], 'CREATE EXTENSION jobq') for $new[0], @db;
+	# Ids depend on when the scheduler runs. With other ones here, a statement that prints an id always fails.
+	$node->safe_psql('direct', q{SELECT setval('jobq.job_block_seq', 1000)});
 	$db[$_][0]->safe_psql("p$_", "SELECT jobq.set_partition($_)") for 0 .. $#db;
 	my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
 	$front_on->safe_psql('front', "CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE; SELECT jobq_front.set_partitions(ARRAY[$at]); $views");
 	my ($direct, $front) = map { answers(@$_, $script) } @new[ 0, 1 ];
+	# The same errors on both sides would prove nothing.
+	is(join('', $direct =~ /^(.*\nERROR:  (?:42883|42P01|P0001)\n)/mg), '', "$file: no statement lacks what was left out");
 	my $same = is($front eq $direct ? 'same' : 'different', 'same', "$file: " . ($direct =~ tr/\n//) . ' lines are the same through a front');
 	unless ($same)
 	{
