@@ -228,7 +228,7 @@ SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 't';
 SELECT failed, retried FROM counts WHERE queue = 'hold';
 SELECT done('t1');
 -- what was done of it before stays done
-SELECT take('hold', 2, 2, lease => '200 ms'), done('t2');
+SELECT take('hold', 2, 2, lease => '2 s'), done('t2');
 SELECT take('hold', 2, 2, wait => '30 s');
 SELECT job, state, attempt FROM jobs WHERE group_key = 't';
 SELECT done('t3'), done('t4');
