@@ -108,14 +108,17 @@ is(join(' ', map { $_->[2] } @back), join(' ', (2) x 10), 'expired leases counte
 $highest_token = max(map { $_->[1] } @back);
 is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1000 LIMIT 1'))[0], 'JQ001', 'their old tokens are over');
 
-# An id does not come again even if its transaction never reached the disk.
-for my $round (1 .. 2)
+# An id does not come again even if its transaction never reached the disk. Nothing else writes between
+# these crashes, so only the first block of ids after a start can flush the WAL.
+$highest_id = $new_id;
+for my $round (1 .. 4)
 {
 	my $open = JobqSession->new($node);
-	my $undone = $open->query(q{BEGIN; SELECT max(jobq.enqueue('still')) FROM generate_series(1, 600)});
+	my ($first, $last) = split /\|/,
+	  $open->query(q{BEGIN; SELECT min(id), max(id) FROM (SELECT jobq.enqueue('still') AS id FROM generate_series(1, 300)) ids});
+	cmp_ok($first, '>', $highest_id, "round $round: the ids are greater than those that a crash has undone");
+	$highest_id = $last;
 	crash();
-	my $next = sql(q{BEGIN; SELECT jobq.enqueue('still'); ROLLBACK});
-	cmp_ok($next, '>', $undone, "round $round: the ids of a transaction that the crash has ended do not come again");
 }
 
 # A dequeue that nobody waited for may be lost by a crash: that gives the job back, and its token does not come again.
