@@ -11,8 +11,7 @@ RUN apt-get update \
 	&& apt-get install -y --no-install-recommends gcc libc6-dev make "postgresql-server-dev-${PG_MAJOR}"
 COPY Makefile jobq.control /jobq/
 COPY src /jobq/src
-COPY clients/front /jobq/clients/front
-COPY clients/top /jobq/clients/top
+COPY tools/jobq-top tools/jobq-move /jobq/tools/
 RUN make -C /jobq -j"$(nproc)" with_llvm=no all \
 	&& make -C /jobq with_llvm=no DESTDIR=/out install \
 	&& mkdir -p /extension/lib /extension/share/extension \

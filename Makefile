@@ -35,10 +35,10 @@ NEW_PARTS = src/sql/40_outbox.sql \
 	src/sql/59_schedule_changes.sql \
 	src/sql/60_verify.sql \
 	src/sql/95_readers.sql
-DATA = $(wildcard src/sql/upgrade/jobq--*.sql) clients/front/jobq_front.control
-FRONT_PARTS = $(patsubst %,clients/front/%.sql,places functions take setup)
+DATA = $(wildcard src/sql/upgrade/jobq--*.sql) src/router/jobq_router.control
+FRONT_PARTS = $(patsubst %,src/router/%.sql,routing generated dequeue setup)
 DATA_built = $(EXTENSION)--$(EXTVERSION).sql $(EXTENSION)--$(OLDVERSION)--$(EXTVERSION).sql jobq_front--$(EXTVERSION).sql
-SCRIPTS = clients/top/jobq-top clients/front/jobq-move
+SCRIPTS = tools/jobq-top tools/jobq-move
 EXTRA_CLEAN = .flavour
 
 # For "make installcheck" against a running server that has jobq preloaded.
@@ -87,19 +87,19 @@ jobq_front--$(EXTVERSION).sql: $(FRONT_PARTS)
 	cat $^ > $@
 
 demo:
-	bash test/demo.sh
+	bash examples/demo.sh
 
 demo-groups:
-	bash test/demo-groups.sh
+	bash examples/demo/groups.sh
 
 demo-inside:
-	bash test/demo-inside.sh
+	bash examples/demo/handlers.sh
 
 check-all:
 	bash test/check-all.sh $(TESTS)
 
 lint:
-	bash test/ci/lint.sh
+	bash test/lint/lint.sh
 
 soak:
 	bash test/check-all.sh soak groups-soak faults
@@ -108,6 +108,6 @@ bench:
 	bash test/bench/run.sh
 
 format:
-	clang-format-14 -i $(wildcard src/*.[ch] src/*/*.[ch] clients/web/*.[ch] test/bench/*.c)
+	clang-format-14 -i $(wildcard src/*.[ch] src/*/*.[ch] tools/web/*.[ch] test/bench/*.c)
 
 .PHONY: demo demo-groups demo-inside check-all lint soak bench format .force

@@ -2,9 +2,9 @@
 # The demo: a throw-away server, one job per file, four workers in Python, one of them killed in the middle.
 # At the end every result is compared with what sha256sum says.
 #
-#	bash test/demo.sh [FOLDER]
+#	bash examples/demo.sh [FOLDER]
 #
-# The workers are test/demo/worker.py, with the library of clients/python.
+# The workers are examples/demo/worker.py, with the library of clients/python.
 #
 # FOLDER is /usr/share/doc when none is given; where it has fewer than 2,000 files, 2,000 are made. Its files must hold
 # still meanwhile. Nothing stays behind but the packages that were missing. Ends with status 0 when all is right.
@@ -20,7 +20,7 @@ failed=0
 
 bash test/lib/install-deps.sh demo
 . test/lib/server.sh
-. test/lib/demo.sh
+. examples/demo/lib.sh
 
 # The files to hash, one path a line. Left out: what cannot be read, is larger than the short lease of the demo is good
 # for, or has a name that is no line of UTF-8.
@@ -101,7 +101,7 @@ start=$EPOCHREALTIME
 for ((n = 0; n < workers; n++)); do
 	# A process group each: Ctrl-C reaches this script alone, and one kill reaches what a worker has started as well.
 	PGAPPNAME="worker-$((n + 1))" PYTHONPATH=clients/python/src PYTHONDONTWRITEBYTECODE=1 \
-		setsid "${JOBQ_PYTHON:-/usr/bin/python3}" test/demo/worker.py "worker-$((n + 1))" 2>>"$JOBQ_TMP/workers.log" &
+		setsid "${JOBQ_PYTHON:-/usr/bin/python3}" examples/demo/worker.py "worker-$((n + 1))" 2>>"$JOBQ_TMP/workers.log" &
 	pids[n]=$!
 done
 

@@ -45,7 +45,7 @@ said=
 scripts_of()
 {
 	case $1 in
-		lint) echo "300 test/ci/lint.sh" ;;
+		lint) echo "300 test/lint/lint.sh" ;;
 		model) echo "600 test/model/run.sh" ;;
 		model-soak) echo "14400 test/model/run.sh --soak" ;;
 		stress) echo "600 test/stress/run.sh" ;;
@@ -59,18 +59,18 @@ scripts_of()
 		faults) echo "4500 test/stress/run.sh --faults" ;;
 		fuzz-short) echo "300 test/fuzz/run.sh" ;;
 		fuzz) echo "1500 test/fuzz/run.sh --seconds 600" ;;
-		sanitize) echo "7200 test/ci/sanitize.sh" ;;
+		sanitize) echo "7200 test/lint/sanitize.sh" ;;
 		cron) echo "300 test/cron/run.sh" ;;
-		docs) echo "300 test/ci/doc-examples.sh" ;;
-		clients) echo "1200 test/clients/run.sh" ;;
-		libraries) echo "1200 clients/conformance/libraries.sh" ;;
-		libraries-chaos) echo "3600 clients/conformance/libraries.sh --chaos" ;;
+		docs) echo "300 test/lint/doc-examples.sh" ;;
+		clients) echo "1200 test/drivers/run.sh" ;;
+		libraries) echo "1200 test/conformance/libraries.sh" ;;
+		libraries-chaos) echo "3600 test/conformance/libraries.sh --chaos" ;;
 		# Most isolation tests: those of groups and batches take longer than all others.
 		pg17-short) echo "1200 test/check-all.sh pg17 regress isolation:[!bg]*" ;;
-		web) echo "900 clients/web/test/run.sh" ;;
-		demo) echo "300 test/demo.sh" ;;
-		demo-groups) echo "300 test/demo-groups.sh 200" ;;
-		demo-inside) echo "300 test/demo-inside.sh 600" ;;
+		web) echo "900 tools/web/test/run.sh" ;;
+		demo) echo "300 examples/demo.sh" ;;
+		demo-groups) echo "300 examples/demo/groups.sh 200" ;;
+		demo-inside) echo "300 examples/demo/handlers.sh 600" ;;
 	esac
 }
 
@@ -223,9 +223,9 @@ suite_isolation()
 	local input=$JOBQ_TMP/isolation
 	mkdir -p "$input"
 	ln -sfn "$TREE/test/specs" "$input/specs"
-	ln -sfn "$TREE/test/specs/expected" "$input/expected"
+	ln -sfn "$TREE/test/expected" "$input/expected"
 	shared_server debug
-	pg_regress_suite isolation "$1" isolation/pg_isolation_regress "$input" spec test/specs test/specs/expected
+	pg_regress_suite isolation "$1" isolation/pg_isolation_regress "$input" spec test/specs test/expected
 	jobq_stop
 }
 
@@ -373,9 +373,9 @@ case ${1:-} in
 		version=${1#pg}
 		shift
 		[ $# -gt 0 ] || set -- regress isolation pgtap tap
-		exec bash test/chroot.sh -w -p "$version" "bash test/check-all.sh ${*@Q}"
+		exec bash test/packaging/chroot.sh -w -p "$version" "bash test/check-all.sh ${*@Q}"
 		;;
-	pg-upgrade) exec bash test/pg-upgrade.sh ;;
+	pg-upgrade) exec bash test/packaging/pg-upgrade.sh ;;
 esac
 
 start=$(now)
@@ -388,7 +388,7 @@ trap on_exit EXIT
 TREE=$JOBQ_TMP/tree
 mkdir "$TREE"
 tar -c --exclude=./.git --exclude='*.o' --exclude='*.bc' --exclude='*.so' . | tar -x --no-same-owner -C "$TREE"
-mkdir -p "$TREE/test/specs/expected"
+mkdir -p "$TREE/test/expected"
 chown -R "$JOBQ_OS_USER" "$TREE"
 
 for flavour in plain debug; do

@@ -3,13 +3,13 @@
 # bash and psql. Again and again one of them is killed, or stopped for longer than its lease and woken again. At the end the
 # order of every order's steps is proved from what the steps have written.
 #
-#	bash test/demo-groups.sh [ORDERS]
+#	bash examples/demo/groups.sh [ORDERS]
 #
 # 1,000 orders when no number is given. Nothing stays behind but the packages that were missing. Ends with status 0 when all
 # is right.
 set -euo pipefail
 
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 orders=${1:-1000}
 [[ $orders =~ ^[1-9][0-9]{0,5}$ ]] || { echo "usage: demo-groups.sh [ORDERS]" >&2; exit 2; }
 workers=8
@@ -20,7 +20,7 @@ failed=0
 
 bash test/lib/install-deps.sh demo
 . test/lib/server.sh
-. test/lib/demo.sh
+. examples/demo/lib.sh
 demo_width=62
 
 # Ends the workers at once; each leads a process group, with its psql in it.
@@ -55,7 +55,7 @@ start_worker()
 	local liveness=off
 	started=$((started + 1))
 	((started % 2 == 0)) || liveness=on
-	PGOPTIONS="-c jobq.session_liveness=$liveness" setsid bash test/demo/order-worker.sh "worker-$started" 2>>"$JOBQ_TMP/workers.log" &
+	PGOPTIONS="-c jobq.session_liveness=$liveness" setsid bash examples/demo/order-worker.sh "worker-$started" 2>>"$JOBQ_TMP/workers.log" &
 	pids[$1]=$!
 	names[$1]=worker-$started
 }

@@ -4,13 +4,13 @@
 # goes wrong is shown live, by psql, as events. One of the processes that run handlers is terminated in the middle. At the end
 # every sale must have been counted exactly once.
 #
-#	bash test/demo-inside.sh [SALES]
+#	bash examples/demo/handlers.sh [SALES]
 #
 # 2,000 sales when no number is given. Nothing stays behind but the packages that were missing. Ends with status 0 when all
 # is right.
 set -euo pipefail
 
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 sales=${1:-2000}
 [[ $sales =~ ^[1-9][0-9]{1,5}$ ]] || { echo "usage: demo-inside.sh [SALES]    10 or more" >&2; exit 2; }
 time_limit=120 # seconds; for the work itself
@@ -19,7 +19,7 @@ failed=0
 
 bash test/lib/install-deps.sh demo
 . test/lib/server.sh
-. test/lib/demo.sh
+. examples/demo/lib.sh
 
 demo_server max_connections=20
 

@@ -24,11 +24,11 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 
-#include "admin/function_rights.h"
+#include "admin/function_privileges.h"
 #include "admin/queues.h"
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/dependency.h"
 #include "jobs/group_lease.h"

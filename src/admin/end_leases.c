@@ -16,7 +16,7 @@
 
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/expired_lease.h"
 #include "transaction/xact.h"
 

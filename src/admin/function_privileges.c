@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * function_rights.c
+ * function_privileges.c
  *		Which functions and views each right on a queue needs.
  *
  * grant_queue() gives a role a right on a queue, and with it EXECUTE or SELECT
@@ -24,9 +24,9 @@
 #include "utils/array.h"
 #include "utils/builtins.h"
 
-#include "admin/function_rights.h"
+#include "admin/function_privileges.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 
 #define READING (RIGHT_CONSUME | RIGHT_MANAGE)

@@ -1,4 +1,4 @@
-/* function_rights.h: privileges on the functions and views that a right on a queue needs */
+/* function_privileges.h: privileges on the functions and views that a right on a queue needs */
 #ifndef JOBQ_FUNCTION_RIGHTS_H
 #define JOBQ_FUNCTION_RIGHTS_H
 

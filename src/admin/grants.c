@@ -4,7 +4,7 @@
  *		grant_queue and revoke_queue, and which rows the views show.
  *
  * A grant is a row of jobq.queue_acl with the name of the role. The role also gets the privileges
- * that the server checks: on the schema, functions and views (function_rights.c). The owner of the
+ * that the server checks: on the schema, functions and views (function_privileges.c). The owner of the
  * extension grants these, and pg_dump dumps them like any others.
  *
  *-------------------------------------------------------------------------
@@ -17,11 +17,11 @@
 #include "utils/array.h"
 #include "utils/builtins.h"
 
-#include "admin/function_rights.h"
+#include "admin/function_privileges.h"
 #include "admin/queues.h"
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "transaction/xact.h"
 

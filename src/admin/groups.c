@@ -21,7 +21,7 @@
 #include "admin/redrive.h"
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_lease.h"

@@ -25,7 +25,7 @@
 #include "base/compat.h"
 #include "base/guc.h"
 #include "cache/handler_cache.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "shmem/executor_slots.h"
 #include "transaction/queue_drop.h"

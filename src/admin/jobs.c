@@ -23,7 +23,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/dependency.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"

@@ -25,13 +25,13 @@
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 
-#include "admin/function_rights.h"
+#include "admin/function_privileges.h"
 #include "admin/queue_settings.h"
 #include "admin/queues.h"
 #include "base/args.h"
 #include "base/clock.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "transaction/xact.h"
 

@@ -26,7 +26,7 @@
 #include "admin/redrive.h"
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/dependency.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"

@@ -26,7 +26,7 @@
 #include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"

@@ -22,7 +22,7 @@
 #include "api/wait.h"
 #include "base/args.h"
 #include "base/clock.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/claim.h"
 #include "jobs/drained_worker.h"
 #include "jobs/event_buffer.h"

@@ -15,7 +15,7 @@
 #include "api/wait.h"
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/drained_worker.h"
 #include "jobs/session_liveness.h"
 #include "transaction/xact.h"

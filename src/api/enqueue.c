@@ -31,7 +31,7 @@
 #include "base/clock.h"
 #include "base/debug.h"
 #include "cache/queue_cache.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_backlog.h"
 #include "jobs/unique_key.h"

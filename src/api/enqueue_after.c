@@ -23,7 +23,7 @@
 #include "api/enqueue_after.h"
 #include "base/args.h"
 #include "base/debug.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/dependency.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"

@@ -11,7 +11,7 @@
 
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "store/store.h"
 
 /*

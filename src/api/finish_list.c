@@ -30,7 +30,7 @@
 #include "base/clock.h"
 #include "base/debug.h"
 #include "cache/queue_cache.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"
 #include "jobs/late_completion.h"

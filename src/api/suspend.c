@@ -25,7 +25,7 @@
 #include "api/finish.h"
 #include "base/args.h"
 #include "base/clock.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"
 #include "jobs/signal.h"

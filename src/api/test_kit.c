@@ -22,7 +22,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "shmem/test_clock.h"
 #include "transaction/xact.h"

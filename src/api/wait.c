@@ -28,7 +28,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/claim.h"
 #include "jobs/limit.h"
 #include "transaction/wake.h"

@@ -21,7 +21,7 @@
 #include "api/wait.h"
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "store/store.h"
 
 PG_FUNCTION_INFO_V1(jobq_wait_job);

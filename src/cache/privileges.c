@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * rights.c
+ * privileges.c
  *		The rights of roles on queues.
  *
  * To use a queue, a role needs EXECUTE on the SQL function and a right on the queue. The server
@@ -41,7 +41,7 @@
 
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 
 /* How many pairs of role and queue a session caches. */

@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * rights.h
+ * privileges.h
  *		The rights of roles on queues.
  *
  * Functions that SQL calls check the rights. The functions that they call do not, because the

@@ -23,7 +23,7 @@
 
 #include "base/args.h"
 #include "base/debug.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/lease.h"
 
 /*

@@ -30,7 +30,7 @@
 #include "base/debug.h"
 #include "base/subtransaction.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "maintenance/task.h"
 

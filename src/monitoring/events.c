@@ -16,7 +16,7 @@
 
 #include "base/args.h"
 #include "base/clock.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 
 #define READ_BATCH 64

@@ -18,7 +18,7 @@
 #include "utils/snapmgr.h"
 
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "monitoring/explain_dependencies.h"
 #include "store/store.h"
 

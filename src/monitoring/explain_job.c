@@ -28,7 +28,7 @@
 #include "base/guc.h"
 #include "cache/handler_cache.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/group_settings.h"
 #include "monitoring/explain_dependencies.h"
 #include "monitoring/explain_queue.h"

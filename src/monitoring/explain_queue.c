@@ -22,7 +22,7 @@
 #include "base/guc.h"
 #include "cache/handler_cache.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/limit.h"
 #include "monitoring/explain_queue.h"

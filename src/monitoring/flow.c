@@ -19,7 +19,7 @@
 #include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "shmem/queue_flow.h"
 
 PG_FUNCTION_INFO_V1(jobq_queue_flow);

@@ -27,7 +27,7 @@
 #include "utils/tuplestore.h"
 
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/group_backlog.h"
 #include "jobs/lease.h"
 #include "monitoring/job_info.h"

@@ -16,7 +16,7 @@
 
 #include "base/clock.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "jobs/lease.h"
 #include "shmem/lease_extension.h"
 

@@ -20,7 +20,7 @@
 
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "monitoring/page.h"
 
 #define PAGE_LOOK 20000

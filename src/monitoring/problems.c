@@ -22,7 +22,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/queue_stats.h"

@@ -24,7 +24,7 @@
 #include "base/clock.h"
 #include "base/guc.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/queue_stats.h"
 #include "shmem/claim_cursor.h"

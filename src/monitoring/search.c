@@ -22,7 +22,7 @@
 
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/rights.h"
+#include "cache/privileges.h"
 #include "monitoring/job_info.h"
 
 #define SEARCH_LOOK 20000

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Writes functions.sql from the functions of jobq in this checkout. With --check, only says whether it is up to date.
+# Writes generated.sql from the functions of jobq in this checkout. With --check, only says whether it is up to date.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../test/lib/server.sh"
@@ -12,7 +12,7 @@ trap 'rm -f "$made"; jobq_cleanup' EXIT
 	psql -XAtq -v ON_ERROR_STOP=1 -f "$here/generate.sql"
 } >"$made"
 if [ "${1:-}" != --check ]; then
-	cp "$made" "$here/functions.sql"
-elif ! diff -u "$here/functions.sql" "$made"; then
-	jobq_die "the functions of jobq have changed: run clients/front/generate.sh"
+	cp "$made" "$here/generated.sql"
+elif ! diff -u "$here/generated.sql" "$made"; then
+	jobq_die "the functions of jobq have changed: run src/router/generate.sh"
 fi

@@ -1,7 +1,7 @@
 -- Prints the functions and views of jobq_front, made from those of jobq in the database that psql is
 -- connected to. So their names, arguments, defaults and results cannot differ.
 --
---	psql -XAtq -v ON_ERROR_STOP=1 -f clients/front/generate.sql
+--	psql -XAtq -v ON_ERROR_STOP=1 -f src/router/generate.sql
 --
 -- The table "route" says for each function of jobq where it runs. A function without a route is an
 -- error: whoever adds one to jobq decides what it does on a front.
@@ -21,7 +21,7 @@ BEGIN;
 -- page: on the partition of the queue that is the first argument; refused for spread queues, whose
 --   pages would not fit together
 -- schedule: on the partition that has the schedule of this name
--- own: its body is in verbs.sql
+-- own: its body is in bodies.sql
 -- refused: it belongs to the database that has the data
 -- absent: nobody calls it, or only in a partition
 CREATE TEMP TABLE route (route text, names text[]);
@@ -64,7 +64,7 @@ DO $$
 BEGIN
 	IF EXISTS (SELECT FROM f WHERE route IS NULL) THEN
 		RAISE 'no route for %', (SELECT string_agg(name, ', ') FROM f WHERE route IS NULL)
-			USING HINT = 'Name it in clients/front/generate.sql.';
+			USING HINT = 'Name it in src/router/generate.sql.';
 	END IF;
 END
 $$;
@@ -199,7 +199,7 @@ FROM f,
 		FROM generate_series(1, n) i) a
 WHERE route = 'sets';
 
-\ir verbs.sql
+\ir bodies.sql
 
 -- PL/Proxy sends times as text, which the partition must not read as another day.
 SELECT format(E'CREATE %s @extschema@.%I(%s)%s\n\tLANGUAGE %s%s\nAS $$\n%s\n$$;',

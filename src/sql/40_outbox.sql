@@ -1,5 +1,5 @@
 -- Jobs that other databases enqueue. An application whose server has no jobq writes them to a table
--- of its own (clients/outbox/jobq-outbox.sql). They come here by logical replication, and a trigger
+-- of its own (tools/jobq-outbox.sql). They come here by logical replication, and a trigger
 -- enqueues them.
 
 CREATE TABLE jobq.outbox (

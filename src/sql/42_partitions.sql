@@ -1,4 +1,4 @@
--- For databases that are the partitions of a greater queue. The functions of clients/front find a
+-- For databases that are the partitions of a greater queue. The functions of src/router find a
 -- job's partition in its id, which is partition << 45 | number. Ids come in blocks of 256.
 
 CREATE FUNCTION jobq.set_partition(number int) RETURNS void

@@ -1,7 +1,7 @@
 -- Rights. At first, only superusers and the owner of the extension can call the functions. Members
 -- of pg_monitor can read the views, including the payloads, headers and results of jobs. PUBLIC has
 -- no rights. grant_queue() and create_queue() give the other roles what they need
--- (src/cache/rights.c).
+-- (src/cache/privileges.c).
 
 -- The owner of the schema could replace the functions in it by his own. So the schema must not
 -- belong to a role that is no superuser.

@@ -1,7 +1,7 @@
 # Bash functions of the benchmark: databases, one measured run, pairs of runs, the table. Source it after server.sh.
 
 BENCH=$JOBQ_SRC/test/bench
-PAYLOAD=$(cat "$BENCH/rivals/payload.json")
+PAYLOAD=$(cat "$BENCH/baselines/payload.json")
 declare -a results=() costs=()
 short=0
 
@@ -22,7 +22,7 @@ fresh()
 	local side=$1 db=${2:-bench}
 	sql -d postgres -c "DROP DATABASE IF EXISTS $db WITH (FORCE)" -c "CREATE DATABASE $db" 2>&1 | grep -v 'does not exist, skipping' || true
 	case $side in
-		textbook | floor) sql -d "$db" -f "$BENCH/rivals/$side.sql" ;;
+		textbook | floor) sql -d "$db" -f "$BENCH/baselines/$side.sql" ;;
 		jobq) sql -d "$db" -v payload="$PAYLOAD" -v keep=0 -f "$BENCH/sql/setup_jobq.sql" >/dev/null ;;
 		jobq_history) sql -d "$db" -v payload="$PAYLOAD" -v keep='1 day' -f "$BENCH/sql/setup_jobq.sql" >/dev/null ;;
 		empty) ;;
@@ -48,7 +48,7 @@ pgb()
 fill()
 {
 	case $1 in
-		textbook) pgb 2 "$BENCH/rivals/textbook_enqueue_1000.sql" -t $(($2 / 2)) ;;
+		textbook) pgb 2 "$BENCH/baselines/textbook_enqueue_1000.sql" -t $(($2 / 2)) ;;
 		jobq*) pgb 2 "$BENCH/sql/enqueue_many_1000.sql" -t $(($2 / 2)) ;;
 	esac
 }

@@ -1,4 +1,4 @@
-"""The measurements of front.sh: front.py JOBS FOLDER PORT...; the first port is the front's."""
+"""The measurements of router.sh: router.py JOBS FOLDER PORT...; the first port is the front's."""
 import contextlib
 import os
 import signal

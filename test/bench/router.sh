@@ -1,9 +1,9 @@
 #!/bin/bash
 # What servers and a front cost: the same jobs through a front on 1, 2 and 3 servers, and clients through a front and without it.
 #
-#	bash test/bench/front.sh             300,000 jobs each
-#	JOBS=30000 bash test/bench/front.sh
-#	PARTS=clients bash test/bench/front.sh    only one of the parts: servers clients
+#	bash test/bench/router.sh             300,000 jobs each
+#	JOBS=30000 bash test/bench/router.sh
+#	PARTS=clients bash test/bench/router.sh    only one of the parts: servers clients
 #
 # All servers share this machine, so the rate says nothing about several of them. Therefore it counts the processor time, the WAL and the
 # flushes of each one. The speed-up on paper is the processor time per job with one server, by that of the busiest server.
@@ -33,5 +33,5 @@ for n in {0..6}; do
 	as_pg pg_ctl -D "$data" -l "$JOBQ_TMP/log$n" -w start >/dev/null
 done
 trap 'for n in {0..6}; do as_pg pg_ctl -D "$JOBQ_TMP/server$n" -m immediate stop >/dev/null || :; done; jobq_cleanup' EXIT
-cp "$here/front.py" "$JOBQ_TMP/"
-as_pg /usr/bin/python3 "$JOBQ_TMP/front.py" "${JOBS:-300000}" "$JOBQ_TMP" "${ports[@]}"
+cp "$here/router.py" "$JOBQ_TMP/"
+as_pg /usr/bin/python3 "$JOBQ_TMP/router.py" "${JOBS:-300000}" "$JOBQ_TMP" "${ports[@]}"

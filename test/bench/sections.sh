@@ -3,7 +3,7 @@
 # ---- enqueue: one job a transaction, against a plain INSERT of one row
 
 ours_enqueue() { fresh jobq; ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/enqueue_1.sql" 4 1 -T "$SECS"; }
-floor_insert() { fresh floor; ENQUEUE_ONLY=1 measure floor "$BENCH/rivals/floor_insert_1.sql" 4 1 -T "$SECS"; }
+floor_insert() { fresh floor; ENQUEUE_ONLY=1 measure floor "$BENCH/baselines/floor_insert_1.sql" 4 1 -T "$SECS"; }
 
 section_enqueue()
 {
@@ -13,7 +13,7 @@ section_enqueue()
 # ---- enqueue_many: 1,000 jobs a transaction, against INSERT .. SELECT
 
 ours_enqueue_many() { fresh jobq; ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/enqueue_many_1000.sql" 2 1000 -T "$SECS"; }
-floor_insert_many() { fresh floor; ENQUEUE_ONLY=1 measure floor "$BENCH/rivals/floor_insert_1000.sql" 2 1000 -T "$SECS"; }
+floor_insert_many() { fresh floor; ENQUEUE_ONLY=1 measure floor "$BENCH/baselines/floor_insert_1000.sql" 2 1000 -T "$SECS"; }
 
 section_enqueue_many()
 {
@@ -33,7 +33,7 @@ drain()
 
 ours_drain() { drain jobq "$BENCH/sql/take_100.sql"; }
 ours_drain_history() { drain jobq_history "$BENCH/sql/take_100.sql"; }
-textbook_drain() { drain textbook "$BENCH/rivals/textbook_take_100.sql"; }
+textbook_drain() { drain textbook "$BENCH/baselines/textbook_take_100.sql"; }
 
 section_drain()
 {
@@ -53,8 +53,8 @@ life()
 # The rivals have no such script; this one is put together from theirs.
 textbook_life_script()
 {
-	sed 's/generate_series(1, 1000)/generate_series(1, 100)/' "$BENCH/rivals/textbook_enqueue_1000.sql"
-	cat "$BENCH/rivals/textbook_take_100.sql"
+	sed 's/generate_series(1, 1000)/generate_series(1, 100)/' "$BENCH/baselines/textbook_enqueue_1000.sql"
+	cat "$BENCH/baselines/textbook_take_100.sql"
 }
 
 ours_life() { life jobq "$BENCH/sql/life_100.sql"; }
@@ -86,7 +86,7 @@ ours_two() { one_by_one jobq "$BENCH/sql/take_1.sql"; }
 ours_one() { one_by_one jobq "$BENCH/sql/complete_and_dequeue_1.sql"; }
 ours_two_history() { one_by_one jobq_history "$BENCH/sql/take_1.sql"; }
 ours_one_history() { one_by_one jobq_history "$BENCH/sql/complete_and_dequeue_1.sql"; }
-textbook_two() { one_by_one textbook "$BENCH/rivals/textbook_take_1.sql"; }
+textbook_two() { one_by_one textbook "$BENCH/baselines/textbook_take_1.sql"; }
 
 section_one_by_one()
 {

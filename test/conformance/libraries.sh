@@ -36,14 +36,14 @@ own_tests()
 
 parts=(node python go scenarios threads)
 if [ "${1:-}" = --chaos ]; then
-	/usr/bin/python3 clients/conformance/run.py --chaos node python go \
+	/usr/bin/python3 test/conformance/run.py --chaos node python go \
 		node+python python+go go+node >"$log/scenarios" 2>&1
-	/usr/bin/python3 clients/conformance/run.py --self-test >"$log/self-test" 2>&1
+	/usr/bin/python3 test/conformance/run.py --self-test >"$log/self-test" 2>&1
 	parts=(scenarios self-test)
 else
 	own_tests &
-	/usr/bin/python3 clients/conformance/run.py node python go >"$log/scenarios" 2>&1
-	/usr/bin/python3 clients/conformance/run.py --direct clients/python/tests/threads.sh \
+	/usr/bin/python3 test/conformance/run.py node python go >"$log/scenarios" 2>&1
+	/usr/bin/python3 test/conformance/run.py --direct clients/python/tests/threads.sh \
 		>"$log/threads" 2>&1
 	wait
 	# Its compiler takes all processors, so the scenarios do not run beside it.

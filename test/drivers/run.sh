@@ -1,9 +1,9 @@
 #!/bin/bash
-# The same steps (steps.txt) and the worker of doc/clients.md with five drivers, directly and through PgBouncer in transaction mode.
+# The same steps (steps.txt) and the worker of doc/drivers.md with five drivers, directly and through PgBouncer in transaction mode.
 # Installs what is missing. Prints TAP per driver; the last line is "N passed, N failed".
 #
-#	bash test/clients/run.sh               all
-#	bash test/clients/run.sh python go     some: python (psycopg 3), node (node-postgres), go (pgx), java (JDBC), c (libpq)
+#	bash test/drivers/run.sh               all
+#	bash test/drivers/run.sh python go     some: python (psycopg 3), node (node-postgres), go (pgx), java (JDBC), c (libpq)
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -11,12 +11,12 @@ export LC_ALL=C.UTF-8
 
 langs=("$@")
 [ $# -gt 0 ] || langs=(python node go java c)
-here=$PWD/test/clients
+here=$PWD/test/drivers
 
 . test/lib/checks.sh
 bash test/lib/install-deps.sh clients || exit 1
 . test/lib/server.sh
-. test/clients/paths.sh
+. test/drivers/paths.sh
 
 out=
 cleanup()
@@ -29,7 +29,7 @@ cleanup()
 build()
 {
 	case $1 in
-		go) (cd test/clients/go && go build -modfile="$GO_MOD" -o "$out/go/" ./worker ./steps) ;;
+		go) (cd test/drivers/go && go build -modfile="$GO_MOD" -o "$out/go/" ./worker ./steps) ;;
 		java) javac -Xlint:all -Werror -cp "$JDBC_JAR" -d "$out/java" "$here"/java/*.java ;;
 		c)
 			local p conf
@@ -187,7 +187,7 @@ mkdir -p "$out"/{go,java,c}
 t=$SECONDS
 ready=()
 for lang in "${langs[@]}"; do
-	if bash test/clients/install.sh "$lang" && build "$lang"; then
+	if bash test/drivers/install.sh "$lang" && build "$lang"; then
 		ready+=("$lang")
 	else
 		result 1 "$lang: installed and built"
@@ -241,7 +241,7 @@ done
 sql 'CREATE EXTENSION jobq'
 missing=$(sql "SELECT DISTINCT proname FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace AND prorettype <> 'trigger'::regtype
 	AND proname NOT IN ('register_database', 'verify', 'may_read', 'may_see', 'lease_counts', 'long_backlogs', 'group_rows', 'queue_rights',
-	'enqueue_received', 'enqueue_relayed', 'set_partition', 'grant_new_functions', 'receive_outbox', 'retry_outbox', 'discard_outbox', 'outbox_metrics')" | while read -r f; do grep -q "^	sql .*jobq\.$f(" test/clients/steps.txt || echo "$f"; done)
+	'enqueue_received', 'enqueue_relayed', 'set_partition', 'grant_new_functions', 'receive_outbox', 'retry_outbox', 'discard_outbox', 'outbox_metrics')" | while read -r f; do grep -q "^	sql .*jobq\.$f(" test/drivers/steps.txt || echo "$f"; done)
 [ -z "$missing" ]
 result $? "every function has a step"
 [ -z "$missing" ] || echo "# without one:" $missing

@@ -1,5 +1,5 @@
 # Every function of schema jobq as a call, out of the catalog: a new one is tested without being named.
-package JobqVerbs;
+package JobqCalls;
 
 use strict;
 use warnings;

@@ -1,4 +1,4 @@
-# PgBouncers for the tests of fronts, with the settings that doc/servers.md shows.
+# PgBouncers for the tests of fronts, with the settings that doc/sharding.md shows.
 package Pooler;
 
 use strict;
@@ -48,7 +48,7 @@ sub pooler
 	my @node = @_;
 	my $dir = PostgreSQL::Test::Utils::tempdir_short();
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
-	my ($ini) = slurp_file('doc/servers.md') =~ /^ *```ini\n(.*?)^ *```$/ms;
+	my ($ini) = slurp_file('doc/sharding.md') =~ /^ *```ini\n(.*?)^ *```$/ms;
 	my $lines = join '', map { "p$_ = host=" . $node[$_]->host . ' port=' . $node[$_]->port . " dbname=p$_\n" } 0 .. $#node;
 	$ini =~ s/^ +//mg;
 	$ini =~ s/^p\d+ = .*\n//mg;

@@ -1,5 +1,5 @@
-# Partitions, fronts and the load of front_load.py, for the tests in which servers fail or move.
-package Fronts;
+# Partitions, fronts and the load of router_load.py, for the tests in which servers fail or move.
+package Routers;
 
 use strict;
 use warnings;
@@ -47,7 +47,7 @@ sub start_load
 		backoff => 'fixed', backoff_base => '0 s', keep_completed => '1 hour')");
 	my @at = map { $_->connstr('postgres') } @front;
 	($out, $err) = ('', '');
-	$load = IPC::Run::start([ '/usr/bin/python3', 'test/lib/front_load.py', $queue, @at ],
+	$load = IPC::Run::start([ '/usr/bin/python3', 'test/lib/router_load.py', $queue, @at ],
 		'>', \$out, '2>', \$err);
 	return;
 }

@@ -4,11 +4,11 @@
 #	install-deps.sh demo       a compiler, the server and its headers, and psycopg for the workers
 #	install-deps.sh test       and what the tests use
 #	install-deps.sh libraries  and the languages of the worker libraries
-#	install-deps.sh clients    and those of test/clients
-#	install-deps.sh web        a demo's, and what clients/web and its tests use
-#	install-deps.sh sanitize   and what test/ci/sanitize.sh uses
+#	install-deps.sh clients    and those of test/drivers
+#	install-deps.sh web        a demo's, and what tools/web and its tests use
+#	install-deps.sh sanitize   and what test/lint/sanitize.sh uses
 #	install-deps.sh patroni    what the tests use, and Patroni, etcd and HAProxy
-#	install-deps.sh chroot     only what test/chroot.sh needs
+#	install-deps.sh chroot     only what test/packaging/chroot.sh needs
 #
 # Quiet unless it fails. Never starts a database server.
 set -u

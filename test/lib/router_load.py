@@ -1,4 +1,4 @@
-"""Producers and workers of ordered groups, through fronts: front_load.py QUEUE CONNECTION... Called by the tests of fronts.
+"""Producers and workers of ordered groups, through fronts: router_load.py QUEUE CONNECTION... Called by the tests of fronts.
 
 Each connection string is a front; the clients are shared out among them. On SIGTERM the producers stop, and the workers when all jobs are
 done. Then it prints what happened. A client that does not know the outcome of a call repeats it.

@@ -108,7 +108,7 @@ jobq_build()
 	if [ ! -e "$root/built" ]; then
 		log=$JOBQ_TMP/build-$flavour.log
 		mkdir -p "$root/src"
-		(cd "$JOBQ_SRC" && cp -a --parents Makefile jobq.control src sql clients/front clients/top "$root/src/") || return 1
+		(cd "$JOBQ_SRC" && cp -a --parents Makefile jobq.control src sql tools "$root/src/") || return 1
 		find "$root/src" \( -name '*.o' -o -name '*.bc' -o -name '*.so' \) -delete
 		if ! { jobq_make_prefix "$root" "$conf" &&
 			env -u MAKEFLAGS make -C "$root/src" -j"$(nproc)" PG_CONFIG="$root$("$conf" --bindir)/pg_config" "${args[@]}" all &&

@@ -1,4 +1,4 @@
-"""Producers and workers that go on while the server is updated: update_load.py JOBS_PER_SECOND. Called by test/t/071_update.pl.
+"""Producers and workers that go on while the server is updated: update_load.py JOBS_PER_SECOND. Called by test/t/071_extension_update.pl.
 
 On SIGTERM the producers stop, and the workers when the queue is empty. Then it prints what the clients were answered. Any error but a
 lost connection goes to stderr. A loaded machine may not reach the rate, so only the output shows it.

@@ -196,7 +196,7 @@ sub c_functions
 # Every input has its expected output, and every output its input.
 sub expected_files
 {
-	for (['sql', 'sql', 'expected'], ['test/specs', 'spec', 'test/specs/expected'])
+	for (['sql', 'sql', 'expected'], ['test/specs', 'spec', 'test/expected'])
 	{
 		my ($dir, $ext, $expected) = @$_;
 		for my $in (sort glob("$dir/*.$ext"))
@@ -243,18 +243,18 @@ sub elog
 	print "note: $n elog(ERROR) in src\n";
 }
 
-# What was renamed keeps its new name. test/ci/renames.txt lists both.
+# What was renamed keeps its new name. test/lint/renames.txt lists both.
 sub old_names
 {
 	my %new;
-	for (lines_of('test/ci/renames.txt'))
+	for (lines_of('test/lint/renames.txt'))
 	{
 		$new{$1} = $2 if /^([\w.]+) ([\w.]+)$/;
 	}
 	my $old = join '|', map { quotemeta } sort { length $b <=> length $a } keys %new;
 	for my $file (all_files())
 	{
-		next if $file eq 'test/ci/renames.txt';
+		next if $file eq 'test/lint/renames.txt';
 		my $n = 0;
 		for (lines_of($file))
 		{
@@ -384,7 +384,7 @@ sub named_tests
 # jobq-web has a button, or at least an advice, for each function that problems(), job_reasons() and queue_reasons() name.
 sub mend
 {
-	my $page = slurp('clients/web/page/mend.js');
+	my $page = slurp('tools/web/page/fixes.js');
 	my $found = 0;
 	for my $file (glob 'src/monitoring/*.c')
 	{
@@ -394,7 +394,7 @@ sub mend
 			for my $verb ($1 =~ /"(\w+)"/g)
 			{
 				$found++;
-				breach("clients/web/page/mend.js: has no case for $verb(), which $file names") unless $page =~ /\bcase '$verb':/;
+				breach("tools/web/page/fixes.js: has no case for $verb(), which $file names") unless $page =~ /\bcase '$verb':/;
 			}
 		}
 	}

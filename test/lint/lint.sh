@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 format()
 {
 	local f rc=0
-	for f in src/*.[ch] src/*/*.[ch] clients/web/*.[ch] test/bench/*.c test/stress/*.c; do
+	for f in src/*.[ch] src/*/*.[ch] tools/web/*.[ch] test/bench/*.c test/stress/*.c; do
 		[ -e "$f" ] || continue
 		diff -u --label "$f" --label "$f, formatted" "$f" <(clang-format-14 "$f") >/tmp/jobq-format.$$ || { rc=1; head -20 /tmp/jobq-format.$$; }
 	done
@@ -23,7 +23,7 @@ analyse()
 	cppcheck --quiet --std=c99 --enable=warning,portability --inline-suppr --error-exitcode=1 \
 		--suppress=missingInclude --suppress=internalAstError --suppress=normalCheckLevelMaxBranches \
 		--template='{file}:{line}: {severity}: {message} [{id}]' \
-		--include=test/ci/cppcheck.h -Isrc "$@" src
+		--include=test/lint/cppcheck.h -Isrc "$@" src
 }
 
 shell_syntax()
@@ -50,7 +50,7 @@ perl_syntax()
 	while read -r f; do
 		# Tests need modules of the server's build; only whole programs are compiled here.
 		perl -c "$f" 2>&1 | grep -v 'syntax OK$' && rc=1
-	done < <(find test/ci -name '*.pl')
+	done < <(find test/lint -name '*.pl')
 	return $rc
 }
 
@@ -76,8 +76,8 @@ check 'shell syntax' shell_syntax
 check 'python syntax' python_syntax
 check 'perl syntax' perl_syntax
 check 'the files of the Docker image' image_files
-for c in $(perl test/ci/conventions.pl list); do
-	check "$c" perl test/ci/conventions.pl "$c"
+for c in $(perl test/lint/conventions.pl list); do
+	check "$c" perl test/lint/conventions.pl "$c"
 done
 
 echo "$passed passed, $failed failed"

@@ -2,8 +2,8 @@
 # Finds errors that the other suites can miss: clang's static analyzer reads the source, and then suites run with the address and the
 # undefined behaviour sanitizer on a server that has assertions.
 #
-#	test/ci/sanitize.sh                       the analyzer, regress and isolation
-#	test/ci/sanitize.sh regress:'group*'      only suites, named as for test/check-all.sh
+#	test/lint/sanitize.sh                       the analyzer, regress and isolation
+#	test/lint/sanitize.sh regress:'group*'      only suites, named as for test/check-all.sh
 #
 # The last line is "N passed, N failed". An error that a sanitizer finds ends the process with a report in the server's log. The server
 # restarts, and the test fails.

@@ -2,7 +2,7 @@
 # Shows that a fresh minimal Debian needs nothing but the checkout: runs the README's two commands in a new chroot.
 # As root, on Debian. check-all.sh uses it for its suites pg17, pg18 and pg19.
 #
-#	bash test/chroot.sh [-w] [-k] [-n] [-f FILE]... [-d RELEASE | -p VERSION] [command ...]
+#	bash test/packaging/chroot.sh [-w] [-k] [-n] [-f FILE]... [-d RELEASE | -p VERSION] [command ...]
 #
 #	-w          the working tree as it stands, not the last commit
 #	-k          keep the chroot and print where it is
@@ -12,12 +12,12 @@
 #	-p VERSION  the Debian release with this version of PostgreSQL: 15, 17, 18 or 19. The packages that the tests need are cached
 #	            with the base system, and only the commands print something, unless an error occurs
 #
-# The commands are given as one argument each; without any: 'bash test/demo.sh' and 'bash test/check-all.sh'.
+# The commands are given as one argument each; without any: 'bash examples/demo.sh' and 'bash test/check-all.sh'.
 # The mirror is that of this machine's apt. The base system is kept in ${XDG_CACHE_HOME:-/var/tmp}.
 # All mounts and processes live in namespaces of their own and end with this script.
 # The exit status is 1 if a command fails, and 77 if no Debian root can be made on this machine.
 #
-# What is downloaded there (apt's packages, the drivers of test/clients) comes the way that it comes to this machine: with its resolver,
+# What is downloaded there (apt's packages, the drivers of test/drivers) comes the way that it comes to this machine: with its resolver,
 # its proxies, its own certificates (/usr/local/share/ca-certificates), /etc/pip.conf and /etc/npmrc, and these variables as far as they
 # are set: see pass() below. A user's own files, which may hold passwords, are not copied unless -f names them: -f ~/.m2/settings.xml
 set -u
@@ -40,7 +40,7 @@ if [ "${JOBQ_CHROOT_INSIDE:-}" != 1 ]; then
 	export JOBQ_CHROOT_INSIDE=1
 	exec unshare --mount --pid --fork --kill-child --propagation private bash "${BASH_SOURCE[0]}" "$@"
 fi
-cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 bash test/lib/install-deps.sh chroot || exit 77
 
 working_tree=
@@ -64,7 +64,7 @@ while getopts wknf:d:p: opt; do
 	esac
 done
 shift $((OPTIND - 1))
-[ $# -gt 0 ] || set -- 'bash test/demo.sh' 'bash test/check-all.sh'
+[ $# -gt 0 ] || set -- 'bash examples/demo.sh' 'bash test/check-all.sh'
 
 # apt's sources, both formats, as lines: URI SUITE COMPONENT... (options in brackets dropped, several URIs or suites multiplied out)
 apt_sources()

@@ -2,9 +2,9 @@
 # Builds the images of the Dockerfile on a local base, since it may have no access to a registry of images. Runs a job in the one, and
 # looks at the files of the other. As root, on Debian, with buildah; nothing is left behind.
 #
-#	bash test/image.sh
+#	bash test/packaging/image.sh
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 command -v buildah >/dev/null || apt-get install -y --no-install-recommends buildah >/dev/null
 export BUILDAH_ISOLATION=chroot STORAGE_DRIVER=overlay
 store=$(mktemp -d /var/tmp/jobq-images.XXXXXX)
@@ -30,7 +30,7 @@ die()
 }
 
 # Debian's PostgreSQL 17, with what the official image has and the Dockerfile relies on: PG_MAJOR, and one sample for all clusters.
-root=$(bash test/chroot.sh -k -p 17 true | sed -n 's/^kept: //p')
+root=$(bash test/packaging/chroot.sh -k -p 17 true | sed -n 's/^kept: //p')
 [ -n "$root" ] || die 'there is no base system'
 rm -rf "$root/jobq"
 mv "$root/usr/share/postgresql/17/postgresql.conf.sample" "$root/usr/share/postgresql/"

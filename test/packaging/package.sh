@@ -2,11 +2,11 @@
 # Builds the Debian packages of this checkout, installs them, runs a job with them, and removes them again. Changes the machine it runs
 # on, so run it as root in a new Debian root:
 #
-#	bash test/chroot.sh -w 'bash test/package.sh'
+#	bash test/packaging/chroot.sh -w 'bash test/packaging/package.sh'
 #
 # The packages stay in the directory that the argument names, if there is one.
 set -eu
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PGOPTIONS='-c client_min_messages=warning'
 
 step()

@@ -1,9 +1,9 @@
-# Partitions run under Patroni, behind HAProxy and PgBouncer, as doc/servers.md describes. Under
+# Partitions run under Patroni, behind HAProxy and PgBouncer, as doc/sharding.md describes. Under
 # load, the leader is killed. Then every second partition moves to a standby cluster.
 use strict;
 use warnings;
 
-use Fronts;
+use Routers;
 use Jobq;
 use Patroni;
 use Pooler;

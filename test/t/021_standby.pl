@@ -6,7 +6,7 @@ use warnings;
 
 use Jobq;
 use JobqSession;
-use JobqVerbs;
+use JobqCalls;
 use PostgreSQL::Test::Utils;
 use Test::More;
 

@@ -1,7 +1,7 @@
 # pg_upgrade keeps everything: the jobs run without adopt(), and ids and tokens continue, although
 # the timeline starts again at 1.
 #
-# Both servers have the version of the test, unless JOBQ_OLD_SERVER is an installation of an older one: see test/pg-upgrade.sh.
+# Both servers have the version of the test, unless JOBQ_OLD_SERVER is an installation of an older one: see test/packaging/pg-upgrade.sh.
 use strict;
 use warnings;
 

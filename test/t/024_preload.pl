@@ -4,7 +4,7 @@ use strict;
 use warnings;
 
 use Jobq;
-use JobqVerbs;
+use JobqCalls;
 use PostgreSQL::Test::Utils;
 use Test::More;
 

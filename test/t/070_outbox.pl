@@ -24,7 +24,7 @@ sub arrived
 
 sub install
 {
-	return $app->command_ok([ $app->installed_command('psql'), '-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $app->connstr('postgres'), '-f', 'clients/outbox/jobq-outbox.sql' ], shift);
+	return $app->command_ok([ $app->installed_command('psql'), '-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $app->connstr('postgres'), '-f', 'tools/jobq-outbox.sql' ], shift);
 }
 install('the outbox is plain SQL');
 for my $function (qw(enqueue enqueue_many))

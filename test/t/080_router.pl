@@ -29,8 +29,8 @@ sub sql { return $front->safe_psql('postgres', shift); }
 sub state_of { my ($state) = sqlstate_of($front, shift); return $state; }
 
 is(sql('SELECT * FROM jobq_front.check()'), '', 'all partitions are as they should be');
-my $made = $server[0]->safe_psql('p0', slurp_file('clients/front/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("clients\/front\/$1")/mer);
-is("$made\n", slurp_file('clients/front/functions.sql') =~ s/^--.*\n//r, 'the functions are those of jobq: else run clients/front/generate.sh');
+my $made = $server[0]->safe_psql('p0', slurp_file('src/router/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("clients\/front\/$1")/mer);
+is("$made\n", slurp_file('src/router/generated.sql') =~ s/^--.*\n//r, 'the functions are those of jobq: else run src/router/generate.sh');
 
 # A queue on one partition.
 is(sql(q{SELECT jobq.create_queue('mail')}), 't', 'create_queue');

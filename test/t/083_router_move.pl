@@ -3,7 +3,7 @@
 use strict;
 use warnings;
 
-use Fronts;
+use Routers;
 use Jobq;
 use Pooler;
 use PostgreSQL::Test::Utils;

@@ -24,7 +24,7 @@ EMBED(app_js, "page/app.js");
 EMBED(api_js, "page/api.js");
 EMBED(actions_js, "page/actions.js");
 EMBED(dom_js, "page/dom.js");
-EMBED(mend_js, "page/mend.js");
+EMBED(fixes_js, "page/fixes.js");
 EMBED(now_js, "page/now.js");
 EMBED(queue_js, "page/queue.js");
 EMBED(dead_js, "page/dead.js");
@@ -49,7 +49,7 @@ static File files[] = {
 	{"/api.js", JS, api_js, api_js_end, ""},
 	{"/actions.js", JS, actions_js, actions_js_end, ""},
 	{"/dom.js", JS, dom_js, dom_js_end, ""},
-	{"/mend.js", JS, mend_js, mend_js_end, ""},
+	{"/fixes.js", JS, fixes_js, fixes_js_end, ""},
 	{"/now.js", JS, now_js, now_js_end, ""},
 	{"/queue.js", JS, queue_js, queue_js_end, ""},
 	{"/dead.js", JS, dead_js, dead_js_end, ""},

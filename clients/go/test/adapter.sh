@@ -1,7 +1,7 @@
 #!/bin/bash
 # Becomes the adapter of the conformance tests.
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
-. ../../../test/clients/paths.sh
+. ../../../test/drivers/paths.sh
 mod=go.mod
 [ "$GO_MOD" = old.mod ] || mod=new.mod
 # One folder for each checkout. Nothing is built if nothing has changed.

@@ -12,7 +12,7 @@ export LC_ALL=C.UTF-8 PGOPTIONS='-c client_min_messages=warning'
 bash test/lib/install-deps.sh clients || exit 1
 . test/lib/server.sh
 . test/lib/checks.sh
-. test/clients/paths.sh
+. test/drivers/paths.sh
 
 formatted()
 {

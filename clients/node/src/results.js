@@ -3,7 +3,7 @@
 // single job never waits.
 'use strict';
 
-const { sleep } = require('./link');
+const { sleep } = require('./connection');
 const { LeaseEnded } = require('./outcomes');
 const { arrayText } = require('./database');
 

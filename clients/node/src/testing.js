@@ -4,7 +4,7 @@
 
 const { rowsOf, arrayText } = require('./database');
 const { interval } = require('./outcomes');
-const { Link } = require('./link');
+const { Link } = require('./connection');
 const { handlerOf } = require('./perform');
 const { Worker } = require('./worker');
 

@@ -4,8 +4,8 @@
 const os = require('os');
 const { isConnection } = require('./database');
 const { refuseUnknown } = require('./define');
-const { Link } = require('./link');
-const { Leases } = require('./leases');
+const { Link } = require('./connection');
+const { Leases } = require('./claims');
 const { Results } = require('./results');
 const { Runner } = require('./runner');
 const { Slots } = require('./slots');

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs what the tests need, in the versions of package-lock.json, into the user's cache. Source
 # it: it sets NODE_PATH.
-. "$(dirname "${BASH_SOURCE[0]}")/../../../test/clients/paths.sh"
+. "$(dirname "${BASH_SOURCE[0]}")/../../../test/drivers/paths.sh"
 _install()
 {
 	local here dir=$CLIENTS_DIR/node-library stamp

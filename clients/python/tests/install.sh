@@ -3,7 +3,7 @@
 # Does nothing when it is there. Quiet unless it fails.
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")" || exit 1
-. ../../../test/clients/paths.sh
+. ../../../test/drivers/paths.sh
 
 venv=$CLIENTS_DIR/python-worker/venv
 stamp=$(sha256sum <requirements.txt)$(/usr/bin/python3 --version)

@@ -52,7 +52,7 @@ class Peer:
             "PYTHONDONTWRITEBYTECODE": "1",
             "PEERS_BULLMQ": "redis" if self.redis else "postgres",
             "PEERS_REDIS": os.environ["PEERS_SOCKET"] + "/redis",
-            "PEERS_PAYLOAD": (pathlib.Path(__file__).parents[1] / "rivals/payload.json").read_text(),
+            "PEERS_PAYLOAD": (pathlib.Path(__file__).parents[1] / "baselines/payload.json").read_text(),
             "PEERS_URL": f"postgresql://postgres@/compare?host={os.environ['PGHOST']}",
             "PEERS_DSN": f"host={os.environ['PGHOST']} port=5432 dbname=compare user=postgres",
         }

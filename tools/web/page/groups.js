@@ -3,7 +3,7 @@
 import { call } from './api.js';
 import { button } from './actions.js';
 import { h, number, sentence, table, when } from './dom.js';
-import { mend } from './mend.js';
+import { mend } from './fixes.js';
 import { chooseQueue, only } from './queue.js';
 
 const MANY = 1000; // the server counts no further

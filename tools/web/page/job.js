@@ -3,7 +3,7 @@
 import { call, callIfAllowed, mayManage, needs } from './api.js';
 import { button } from './actions.js';
 import { clock, count, h, inFull, masked, sentence, table, when } from './dom.js';
-import { mend } from './mend.js';
+import { mend } from './fixes.js';
 import { address } from './queue.js';
 
 // Returns true if the function of a reason has a button for the job itself. It may also be about a job

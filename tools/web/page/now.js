@@ -2,7 +2,7 @@
 
 import { emptyIn, flow, perMinute } from './flow.js';
 import { h, number, sentence, span, table, when } from './dom.js';
-import { mend } from './mend.js';
+import { mend } from './fixes.js';
 import { plot } from './plot.js';
 import { address, pauseButton } from './queue.js';
 

@@ -4,7 +4,7 @@ import { call, callIfAllowed, needs, who } from './api.js';
 import { button } from './actions.js';
 import { count, h, masked, number, sentence, table, when } from './dom.js';
 import { flow, flowOf } from './flow.js';
-import { mend } from './mend.js';
+import { mend } from './fixes.js';
 
 const states = {
 	ready: 'Ready', delayed: 'Delayed', pending: 'Pending', active: 'Running', dead: 'Dead',

@@ -3,7 +3,7 @@
 import { call } from './api.js';
 import { button } from './actions.js';
 import { count, h, number, table, when } from './dom.js';
-import { mend } from './mend.js';
+import { mend } from './fixes.js';
 import { address } from './queue.js';
 
 // Marks the silent workers, and puts them first.

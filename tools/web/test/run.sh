@@ -1,9 +1,9 @@
 #!/bin/bash
 # Tests jobq-web with a server of its own and headless Chromium. The last line is "N passed, N failed".
 #
-#	bash clients/web/test/run.sh             all tests
-#	bash clients/web/test/run.sh pause       those whose name contains a word
-#	PICTURES=DIR bash clients/web/test/run.sh pictures     a picture of each screen, into DIR
+#	bash tools/web/test/run.sh             all tests
+#	bash tools/web/test/run.sh pause       those whose name contains a word
+#	PICTURES=DIR bash tools/web/test/run.sh pictures     a picture of each screen, into DIR
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
@@ -23,7 +23,7 @@ HBA
 as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null || exit 1
 
 mkdir "$JOBQ_TMP/web"
-cp -r clients/web/. "$JOBQ_TMP/web" && rm -f "$JOBQ_TMP"/web/*.o
+cp -r tools/web/. "$JOBQ_TMP/web" && rm -f "$JOBQ_TMP"/web/*.o
 make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" jobq-web || exit 1
 # axe-core finds what hinders people who see badly or use no mouse.
 npm ci --prefix "$JOBQ_TMP/web/test" --prefer-offline --ignore-scripts --no-audit --no-fund --fetch-retries 2 >"$JOBQ_TMP/npm.log" 2>&1 ||
