@@ -22,7 +22,7 @@ SQL_PARTS = $(sort $(wildcard src/sql/[0-9][0-9]_*.sql))
 OLDVERSION = 0.1.0
 NEW_PARTS = src/sql/40_outbox.sql \
 	src/sql/41_new_grants.sql \
-	src/sql/42_partitions.sql \
+	src/sql/42_shards.sql \
 	src/sql/53_group_views.sql \
 	src/sql/54_problems.sql \
 	src/sql/54_queue_pause.sql \
@@ -36,8 +36,8 @@ NEW_PARTS = src/sql/40_outbox.sql \
 	src/sql/60_verify.sql \
 	src/sql/95_readers.sql
 DATA = $(wildcard src/sql/upgrade/jobq--*.sql) src/router/jobq_router.control
-FRONT_PARTS = $(patsubst %,src/router/%.sql,routing generated dequeue setup)
-DATA_built = $(EXTENSION)--$(EXTVERSION).sql $(EXTENSION)--$(OLDVERSION)--$(EXTVERSION).sql jobq_front--$(EXTVERSION).sql
+ROUTER_PARTS = $(patsubst %,src/router/%.sql,routing generated dequeue setup)
+DATA_built = $(EXTENSION)--$(EXTVERSION).sql $(EXTENSION)--$(OLDVERSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql
 SCRIPTS = tools/jobq-top tools/jobq-move
 EXTRA_CLEAN = .flavour
 
@@ -83,7 +83,7 @@ $(EXTENSION)--$(OLDVERSION)--$(EXTVERSION).sql: src/sql/upgrade/$(OLDVERSION)--$
 		src/sql/upgrade/end.sql
 	cat $^ > $@
 
-jobq_front--$(EXTVERSION).sql: $(FRONT_PARTS)
+jobq_router--$(EXTVERSION).sql: $(ROUTER_PARTS)
 	cat $^ > $@
 
 demo:

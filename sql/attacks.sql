@@ -61,7 +61,7 @@ SET ROLE regress_jobq_worker;
 CALL jobq.wait('vault', '0');
 SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT count(*) FROM jobq.job(JOB)', 'SELECT jobq.explain_job(JOB) = replace(jobq.explain_job(999999), ''999999'', ''JOB'')', 'SELECT count(*) FROM jobq.events(queue => ''vault'')',
-	'SELECT count(*) FROM jobq.events() e WHERE e::text ~ ''secret''', 'SELECT count(*) FROM jobq.lease_counts(false)', 'SELECT count(*) FROM jobq.queue_counts()',
+	'SELECT count(*) FROM jobq.events() e WHERE e::text ~ ''secret''', 'SELECT count(*) FROM jobq._lease_counts(false)', 'SELECT count(*) FROM jobq._queue_counts()',
 	'SELECT count(*) FROM pg_stats WHERE schemaname = ''jobq''', 'SELECT count(last_value) FROM pg_sequences WHERE schemaname = ''jobq''',
 	'SELECT nextval(''jobq.token_block_seq'')', 'SELECT setval(''jobq.job_block_seq'', 1)',
 	'SELECT * FROM jobq.job', 'SELECT * FROM jobq.job_full', 'SELECT * FROM jobq.history', 'COPY jobq.job TO STDOUT', 'CREATE TABLE attack.copy (LIKE jobq.job)',
@@ -97,11 +97,11 @@ $$;
 -- Functions that the views use show nothing more when they are called directly: neither the long backlogs of others, nor who has their groups.
 RESET ROLE;
 SELECT count(*) FROM jobq.enqueue_many('vault', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n), group_keys => array_fill('crowd'::text, ARRAY[2000]));
-SELECT count(*) AS groups FROM jobq.long_backlogs();
+SELECT count(*) AS groups FROM jobq._long_backlogs();
 SELECT jobq.enqueue('shop', '"first"', group_key => 'g', priority => 0) AS first, jobq.enqueue('shop', '"second"', group_key => 'g') AS second \gset
 SELECT job_id = :first AS taken, job_id, token FROM jobq.dequeue('shop', worker => 'secret worker') \gset
 SET ROLE regress_jobq_worker;
-SELECT count(*) AS groups FROM jobq.long_backlogs();
+SELECT count(*) AS groups FROM jobq._long_backlogs();
 SET ROLE regress_jobq_producer;
 SELECT jobq.enqueue('shop', group_key => 'g') AS own \gset
 SELECT jobq.explain_job(:own);
@@ -129,7 +129,7 @@ SELECT what, left(attempt(what), 5) AS attempt FROM unnest(ARRAY[
 	'LOCK TABLE jobq.queues IN EXCLUSIVE MODE', 'LOCK TABLE jobq.jobs IN ROW EXCLUSIVE MODE', 'LOCK TABLE jobq.job IN ACCESS SHARE MODE',
 	'SELECT * FROM jobq.jobs FOR UPDATE', 'SELECT * FROM jobq.queues FOR KEY SHARE', 'INSERT INTO jobq.queues (queue) VALUES (''x'')', 'DELETE FROM jobq.jobs',
 	'UPDATE jobq.queues SET paused = true', 'TRUNCATE jobq.ready', 'REINDEX TABLE jobq.job', 'ALTER TABLE jobq.job SET (fillfactor = 10)',
-	'CREATE RULE r AS ON SELECT TO jobq.queues DO INSTEAD SELECT 1', 'CREATE TRIGGER t BEFORE INSERT ON jobq.job EXECUTE FUNCTION jobq.settings_changed()',
+	'CREATE RULE r AS ON SELECT TO jobq.queues DO INSTEAD SELECT 1', 'CREATE TRIGGER t BEFORE INSERT ON jobq.job EXECUTE FUNCTION jobq._settings_changed()',
 	'CREATE FUNCTION jobq.enqueue(text, text) RETURNS int LANGUAGE sql AS ''SELECT 1''', 'ALTER FUNCTION jobq.dequeue SET work_mem = ''64kB''',
 	'ALTER EXTENSION jobq DROP VIEW jobq.jobs', 'DROP EXTENSION jobq CASCADE', 'ALTER SCHEMA jobq RENAME TO x']) what;
 
@@ -148,7 +148,7 @@ SET ROLE regress_jobq_victim;
 SELECT jobq.enqueue('inside') AS job \gset
 CALL becomes_true(format('SELECT state = ''dead'' FROM jobq.job(%s)', :job));
 SELECT last_error FROM jobq.job(:job);
--- Nor can the victim choose a function of theirs by mistake, unless it runs with their rights.
+-- Nor can the victim choose a function of theirs by mistake, unless it runs with their privileges.
 SELECT jobq.set_handler('inside', 'attack.handle');
 SELECT jobq.alter_queue('shop', backoff_function => 'attack.later');
 SELECT jobq.create_queue('x', backoff => 'function', backoff_function => 'attack.later');

@@ -220,7 +220,7 @@ REVOKE EXECUTE ON FUNCTION mine FROM PUBLIC;
 CALL delays('function', 1);
 UPDATE jobq.queue SET owner = 'regress_jobq_other' WHERE name = 'function';
 CALL default_used();
--- it runs with the rights of the queue's owner
+-- it runs with the privileges of the queue's owner
 GRANT EXECUTE ON FUNCTION mine TO regress_jobq_other;
 CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS
 	$$BEGIN RETURN CASE WHEN current_user = 'regress_jobq_other' AND session_user = current_user THEN interval '7 min' END; END$$;

@@ -375,7 +375,7 @@ BEGIN READ ONLY;
 SELECT outcome($$SELECT jobq.open_batch('back')$$), outcome($$SELECT jobq.close_batch(1)$$);
 COMMIT;
 
--- Rights: adding and closing take enqueue on the batch's queue, and adding enqueue on the member's, too.
+-- Privileges: adding and closing take enqueue on the batch's queue, and adding enqueue on the member's, too.
 CREATE ROLE regress_jobq_batch;
 SELECT jobq.create_queue('his'), jobq.create_queue('consumed');
 SELECT jobq.grant_queue('his', 'regress_jobq_batch', '{enqueue}'), jobq.grant_queue('consumed', 'regress_jobq_batch', '{consume}');

@@ -91,8 +91,8 @@ SELECT take('small'), take('big', 1);
 SELECT finish('big', 3), finish('small', 1);
 SELECT take('small');
 
--- ageing: one claim in eight takes the job that has waited longest, whatever its priority
-SELECT jobq.create_queue('fair', ageing => true), jobq.create_queue('strict');
+-- aging: one claim in eight takes the job that has waited longest, whatever its priority
+SELECT jobq.create_queue('fair', aging => true), jobq.create_queue('strict');
 CREATE PROCEDURE serve(queue text, INOUT low int DEFAULT 0) LANGUAGE plpgsql AS $$
 DECLARE
 	p int;

@@ -366,9 +366,9 @@ CALL jobq.wait('work', '30 s', NULL);
 SELECT take('work'), done('b');
 CALL jobq.wait_job(:b, '30 s');
 
--- Paused, limited, ageing: it is let go, and then the queue's rules hold.
+-- Paused, limited, aging: it is let go, and then the queue's rules hold.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
-SELECT jobq.create_queue('paused'), jobq.create_queue('one', concurrency => 1), jobq.create_queue('aged', ageing => true), jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 h', rate_burst => 1);
+SELECT jobq.create_queue('paused'), jobq.create_queue('one', concurrency => 1), jobq.create_queue('aged', aging => true), jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 h', rate_burst => 1);
 SELECT jobq.enqueue(q, to_jsonb(q || n), after => ids('a')) > 0 AS job FROM unnest('{paused,one,aged,slow}'::text[]) q, generate_series(1, 2) n;
 SELECT jobq.pause_queue('paused');
 SELECT take('work', 10), done('a');
@@ -383,7 +383,7 @@ SELECT jobq.enqueue('work', '"m"') > 0, jobq.enqueue('work', '"n"', after => ids
 SELECT line FROM regexp_split_to_table(jobq.metrics(), '\n') line WHERE line ~ 'pending' AND line !~ '^#';
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Rights: of the jobs named, some right on their queue is needed.
+-- Privileges: of the jobs named, some right on their queue is needed.
 CREATE ROLE regress_jobq_waits;
 SELECT jobq.create_queue('his'), jobq.create_queue('seen'), jobq.create_queue('secret');
 SELECT jobq.grant_queue('his', 'regress_jobq_waits', '{enqueue,consume}'), jobq.grant_queue('seen', 'regress_jobq_waits', '{consume}');
@@ -404,7 +404,7 @@ SELECT queue, state FROM jobq.dependencies;
 SELECT token FROM jobq.dequeue('seen') \gset
 SELECT jobq.fail(:seen, :token, retry => false);
 RESET ROLE;
--- what he let go, he let go by rights of the one who enqueued it
+-- what he let go, he let go by privileges of the one who enqueued it
 SELECT states(), waits();
 -- finished ones do not tell strangers anything
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('secret');

@@ -54,7 +54,7 @@ SELECT group_key, jobs, state FROM jobq.biggest_groups WHERE queue = 'few' ORDER
 SELECT queue, group_key FROM jobq.biggest_groups ORDER BY jobs DESC LIMIT 1;
 -- it looks at a limited number of them
 SELECT count(*) FROM jobq.biggest_groups WHERE queue = 'many';
-SELECT count(*) BETWEEN 100 AND 1100 AS limited FROM jobq.long_backlogs();
+SELECT count(*) BETWEEN 100 AND 1100 AS limited FROM jobq._long_backlogs();
 
 -- The newest jobs, whether they wait, run or have ended.
 SELECT payload FROM jobq.newest_jobs WHERE queue = 'many' ORDER BY job_id DESC LIMIT 3;

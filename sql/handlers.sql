@@ -276,7 +276,7 @@ DROP FUNCTION ok;
 SELECT queue, handler, usable FROM jobq.handlers WHERE queue = 'letters';
 CALL run('letters', '{}');
 
--- Rights: PUBLIC has none. A handler runs as who set it, who must be allowed to call it; with the search_path of then.
+-- Privileges: PUBLIC has none. A handler runs as who set it, who must be allowed to call it; with the search_path of then.
 CREATE ROLE regress_jobq_handler;
 SET ROLE regress_jobq_handler;
 SELECT outcome('SELECT jobq.set_handler(''letters'', ''either'')');

@@ -67,7 +67,7 @@ SELECT take('third'), released('far', '2 days');
 SELECT count(*) FROM jobq.enqueue_many('third', (SELECT jsonb_agg(n) FROM generate_series(1, 25000) n), delay => '1 day');
 SELECT pages('third', 'WAIT', 10);
 
--- Arguments and rights.
+-- Arguments and privileges.
 SELECT outcome($$SELECT jobq.list_groups('work', 'ready')$$);
 SELECT outcome($$SELECT jobq.list_groups('work', after => 'page 2')$$), outcome($$SELECT jobq.list_groups(NULL)$$), outcome($$SELECT jobq.list_groups('work', max_groups => 0)$$);
 SELECT count(*) >= 0 AS harmless FROM unnest('{READY,WAIT,LEASED,MIGRATING,BLOCKED,IDLE,NULL}'::text[]) s,
@@ -78,7 +78,7 @@ SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');
 SET ROLE regress_jobq_reader;
 SELECT count(*) FROM jobq.list_groups('work', 'BLOCKED');
 SELECT count(*) FROM jobq.list_groups('other');
-SELECT count(*) FROM jobq.group_rows(1, '{a}');
+SELECT count(*) FROM jobq._group_rows(1, '{a}');
 RESET ROLE;
 
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true), jobq.drop_queue('third', force => true);

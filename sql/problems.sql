@@ -13,16 +13,16 @@ CREATE EXTENSION jobq;
 -- The problems without what differs from run to run.
 CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT queue text, OUT key text, OUT jobs bigint, OUT since boolean, OUT message text, OUT call text)
 	RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.since <= jobq.clock(), masked(p.message), masked(concat(p.verb, p.arguments::text)) FROM jobq.problems(min_wait) p
+	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.since <= jobq.clock(), masked(p.message), masked(concat(p.fix_function, p.fix_arguments::text)) FROM jobq.problems(min_wait) p
 $$;
 -- Calls what the only problem of a kind names, with the arguments changed as a user would change them.
 CREATE FUNCTION mend(kind text, change jsonb DEFAULT '{}') RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	statement text;
 BEGIN
-	SELECT format('SELECT jobq.%I(%s)', p.verb, (
+	SELECT format('SELECT jobq.%I(%s)', p.fix_function, (
 			SELECT string_agg(format('%I => %L', a.key, CASE jsonb_typeof(a.value) WHEN 'array' THEN translate(a.value::text, '[]', '{}') ELSE a.value #>> '{}' END), ', ')
-			FROM jsonb_each(p.arguments || change) a))
+			FROM jsonb_each(p.fix_arguments || change) a))
 		INTO STRICT statement FROM jobq.problems('0') p WHERE p.kind = mend.kind;
 	RETURN outcome(statement);
 END
@@ -85,7 +85,7 @@ SELECT jobq.alter_queue('orders', group_lease => '1 hour', timeout => '70 min');
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
 UPDATE jobq.lease SET started = started - interval '50 min', deadline = deadline - interval '50 min', lease_until = deadline - interval '50 min';
 SELECT * FROM trouble();
-SELECT jobs, heard FROM jobq.workers WHERE queue = 'orders';
+SELECT jobs, last_heartbeat FROM jobq.workers WHERE queue = 'orders';
 SELECT jobq.release(:job_id, :token);
 
 -- dead jobs: the call names them

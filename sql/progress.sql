@@ -92,9 +92,9 @@ CREATE ROLE progress_other;
 SELECT jobq.create_queue('other');
 SELECT jobq.grant_queue('other', 'progress_other', '{consume}');
 SELECT token FROM jobq.lease \gset
-SELECT jobq.handler_progress(:job, :token);
+SELECT jobq._handler_progress(:job, :token);
 SET ROLE progress_other;
-SELECT jobq.handler_progress(:job, :token) IS NULL AS hidden;
+SELECT jobq._handler_progress(:job, :token) IS NULL AS hidden;
 RESET ROLE;
 -- a larger value only after the commit
 SELECT pg_advisory_unlock(2);

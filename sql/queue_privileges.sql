@@ -5,20 +5,20 @@ CREATE ROLE regress_jobq_one;
 CREATE ROLE regress_jobq_two;
 CREATE ROLE regress_jobq_both IN ROLE regress_jobq_one, regress_jobq_two;
 SELECT jobq.grant_queue('a', 'regress_jobq_one', '{enqueue}'), jobq.grant_queue('a', 'regress_jobq_two', '{consume,manage}'), jobq.grant_queue('b', 'regress_jobq_two', '{consume}');
-SELECT queue, rights FROM jobq.queues ORDER BY 1;
+SELECT queue, privileges FROM jobq.queues ORDER BY 1;
 SET ROLE regress_jobq_one;
-SELECT queue, rights FROM jobq.queues ORDER BY 1;
+SELECT queue, privileges FROM jobq.queues ORDER BY 1;
 SET ROLE regress_jobq_both;
-SELECT queue, rights FROM jobq.queues ORDER BY 1;
+SELECT queue, privileges FROM jobq.queues ORDER BY 1;
 -- a member of pg_monitor sees all queues, and may change none
 SET ROLE pg_monitor;
-SELECT queue, rights FROM jobq.queues ORDER BY 1;
+SELECT queue, privileges FROM jobq.queues ORDER BY 1;
 RESET ROLE;
 -- a revoke takes effect at once
 SELECT jobq.revoke_queue('a', 'regress_jobq_two', '{manage}');
 SET ROLE regress_jobq_both;
-SELECT queue, rights FROM jobq.queues ORDER BY 1;
-SELECT jobq.queue_rights(id) FROM unnest(ARRAY[0, 2000000000, NULL]) id;
+SELECT queue, privileges FROM jobq.queues ORDER BY 1;
+SELECT jobq._queue_privileges(id) FROM unnest(ARRAY[0, 2000000000, NULL]) id;
 RESET ROLE;
 SELECT jobq.drop_queue('a'), jobq.drop_queue('b');
 SELECT * FROM jobq.verify();

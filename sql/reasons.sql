@@ -11,9 +11,9 @@ CREATE EXTENSION jobq;
 \pset null '(null)'
 
 CREATE FUNCTION why(job_id bigint, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT r.kind, masked(r.message), masked(concat(r.verb, r.arguments::text)) FROM jobq.job_reasons(job_id) r$$;
+	$$SELECT r.kind, masked(r.message), masked(concat(r.fix_function, r.fix_arguments::text)) FROM jobq.job_reasons(job_id) r$$;
 CREATE FUNCTION why(queue text, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT r.kind, masked(r.message), concat(r.verb, r.arguments::text) FROM jobq.queue_reasons(queue) r$$;
+	$$SELECT r.kind, masked(r.message), concat(r.fix_function, r.fix_arguments::text) FROM jobq.queue_reasons(queue) r$$;
 SET timezone = 'UTC';
 SET datestyle = ISO;
 SELECT jobq.create_queue('q "1"', max_attempts => 1);

@@ -26,7 +26,7 @@ void _PG_init(void);
 
 /*
  * Called when the server loads the library. Does nothing if this is not at server start. pg_upgrade
- * loads the library without preloading it, so this must not raise an error. verb_check() does it
+ * loads the library without preloading it, so this must not raise an error. call_check() does it
  * later.
  */
 void
@@ -49,7 +49,7 @@ _PG_init(void)
 Datum
 jobq_register_database(PG_FUNCTION_ARGS)
 {
-	(void) verb_check("register_database", VERB_WRITES);
+	(void) call_check("_register_database", CALL_WRITES);
 	(void) installation_lock_creation(true); /* no scheduler frees the slot before the commit */
 	xact_register_database(installation_extension_oid(false));
 	PG_RETURN_VOID();

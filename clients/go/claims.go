@@ -170,7 +170,7 @@ func (w *Worker) claimJobs() {
 		case r == nil:
 			w.sleep(wait)
 			continue
-		case now.Sub(last) > 10*time.Second && r.wait == time.Minute && !looked && !w.poll && !w.front &&
+		case now.Sub(last) > 10*time.Second && r.wait == time.Minute && !looked && !w.poll && !w.router &&
 			len(w.queues) <= maxQueues:
 			// This takes nothing, and holds no snapshot while it waits.
 			err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait_any($1, $2)",
@@ -220,7 +220,7 @@ func (w *Worker) sleep(limit time.Duration) {
 	}
 }
 
-// endClaim waits until no claim is under way. At a front, that takes up to a second.
+// endClaim waits until no claim is under way. At a router, that takes up to a second.
 func (w *Worker) endClaim() {
 	for tries := 0; tries < 100; tries++ {
 		w.mu.Lock()

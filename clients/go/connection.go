@@ -116,9 +116,9 @@ func (c *conn) close() {
 
 // interrupt ends the statement that the connection is waiting for. That statement, or in rare cases
 // the one after it, fails with SQLSTATE 57014. If the server cannot be reached, nothing happens. The
-// same at a front, because a partition may just have committed the claim.
+// same at a router, because a shard may just have committed the claim.
 func (c *conn) interrupt() {
-	if c.w.front {
+	if c.w.router {
 		return
 	}
 	c.mutex.Lock()

@@ -10,8 +10,8 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-var errFront = errors.New("a handler with a transaction needs a connection to the database that has the job: " +
-	"through a front, the job cannot be completed together with its writes")
+var errRouter = errors.New("a handler with a transaction needs a connection to the database that has the job: " +
+	"through a router, the job cannot be completed together with its writes")
 
 var (
 	errCommit = Discard("a handler must not commit its transaction: return nil to commit")
@@ -121,11 +121,11 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 					*result = string(text)
 				}
 			}
-			// A front has no tables. It would commit the completion at once.
+			// A router has no tables. It would commit the completion at once.
 			a, err := job.ask(ctx, db, nil, `SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL
 				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
 			if err == nil && a.status == "" {
-				err = errFront
+				err = errRouter
 			} else if closed(ctx, err) {
 				err = errEnded
 			}

@@ -178,8 +178,8 @@ func (w *Worker) tell(ops []*op) {
 			return
 		case state == "" || !locked && strings.Contains("08 25 40 53 55 57 58", state[:2]) ||
 			strings.Contains(err.Error(), ": PL/Proxy function"):
-			// The connection or the server has a problem, not the data. Or a front does not reach a
-			// partition.
+			// The connection or the server has a problem, not the data. Or a router does not reach a
+			// shard.
 			if within(w.over, 100*time.Millisecond, nil) {
 				return
 			}

@@ -24,7 +24,7 @@ type Worker struct {
 	name      string
 	stopAfter time.Duration
 	poll      bool
-	front     bool // the server is a front, whose partitions commit each call by themselves
+	router     bool // the server is a router, whose shards commit each call by themselves
 	log       func(format string, args ...any)
 	handlers  map[string]handler
 	config    *pgconn.Config
@@ -211,8 +211,8 @@ func (w *Worker) begin() error {
 		w.turns()
 		version, number := "", [2]int{}
 		err := w.claims.rows(5*time.Second, `SELECT extversion, extname FROM pg_extension
-			WHERE extname IN ('jobq', 'jobq_front') AND extnamespace = to_regnamespace('jobq')`, nil,
-			func(row [][]byte) { version, w.front = string(row[0]), string(row[1]) == "jobq_front" })
+			WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')`, nil,
+			func(row [][]byte) { version, w.router = string(row[0]), string(row[1]) == "jobq_router" })
 		_, _ = fmt.Sscanf(version, "%d.%d", &number[0], &number[1])
 		switch {
 		case err == nil && version == "":

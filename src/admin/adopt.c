@@ -229,7 +229,7 @@ PG_FUNCTION_INFO_V1(jobq_adopt);
 Datum
 jobq_adopt(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("adopt", VERB_WRITES);
+	DbSlot *db = call_check("adopt", CALL_WRITES);
 
 	if (!superuser() && !has_privs_of_role(GetUserId(), spi_owner()))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
@@ -239,7 +239,7 @@ jobq_adopt(PG_FUNCTION_ARGS)
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
 	if (installation_is_adopted())
 		PG_RETURN_VOID();
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	delete_surplus_tickets();
 	raise_numbers();
 	steps_were_restored();
@@ -248,6 +248,6 @@ jobq_adopt(PG_FUNCTION_ARGS)
 	write_identity();
 	installation_settings_changed();
 	xact_register_database(installation_extension_oid(false));
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }

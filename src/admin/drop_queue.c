@@ -183,7 +183,7 @@ delete_grants(int32 id)
 	for (int i = 0; i < n; i++)
 		roles[i] = TextDatumGetCString(spi_value(i, 1, &isnull));
 	for (int i = 0; i < n; i++)
-		function_rights_revoke(roles[i], id);
+		function_privileges_revoke(roles[i], id);
 	if (n > 0)
 		delete_from("queue_acl", id);
 }
@@ -330,7 +330,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 								.result = SPI_OK_DELETE,
 								.nargs = 1,
 								.argtypes = {INT4OID}};
-	DbSlot *db = verb_check("drop_queue", VERB_WRITES);
+	DbSlot *db = call_check("drop_queue", CALL_WRITES);
 	QueueInfo *queue;
 	text *name;
 	SpiScope scope;
@@ -341,12 +341,12 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	arg_not_null(fcinfo, 1, "force");
 	name = PG_GETARG_TEXT_PP(0);
 
-	(void) rights_queue(name, RIGHT_OWN);
-	xact_verb_begin(db);
-	function_rights_lock();
+	(void) privileges_queue(name, PRIVILEGE_OWN);
+	xact_call_begin(db);
+	function_privileges_lock();
 	queue_lock_name(name, ExclusiveLock);
 	queue_lock_routes();
-	(void) rights_queue(name, RIGHT_OWN); /* the name may belong to another queue by now */
+	(void) privileges_queue(name, PRIVILEGE_OWN); /* the name may belong to another queue by now */
 	spi_begin(&scope);
 	id = queue_id_by_name(name);
 	if (id == 0)
@@ -372,7 +372,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	delete_from("queue_rate", id);
 	spi_end(&scope);
 	xact_dropped_queue(queue);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -610,8 +610,8 @@ PG_FUNCTION_INFO_V1(jobq_purge_queue);
 Datum
 jobq_purge_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("purge_queue", VERB_WRITES);
-	QueueInfo *queue = rights_queue_arg(fcinfo, 0, RIGHT_MANAGE);
+	DbSlot *db = call_check("purge_queue", CALL_WRITES);
+	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	PurgeStates states;
 	int64 left = PG_INT64_MAX; /* how many more jobs the call may delete */
 	int64 max;
@@ -621,7 +621,7 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 	if (PG_NARGS() > 2 && !PG_ARGISNULL(2))
 		left = arg_int32_range(fcinfo, 2, "max_jobs", 0, 1, PG_INT32_MAX);
 	max = left;
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	if (states.ready)
 		left -= purge_waiting(queue, TABLE_READY, false, left);
 	if (states.ready)
@@ -640,6 +640,6 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 		left -= delete_visible(which, queue->id, snapshot, false, left);
 		store_snapshot_done(snapshot);
 	}
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_INT64(max - left);
 }

@@ -35,7 +35,7 @@ is_wanted(TupleTableSlot *slot, const text *worker, const QueueInfo *queue)
 
 	if ((!isnull && session < 0) || !same_text(slot_text(slot, Anum_lease_worker), worker))
 		return false;
-	return queue ? queue->id == queue_id : rights_has_id(queue_id, RIGHT_MANAGE);
+	return queue ? queue->id == queue_id : privileges_has_id(queue_id, PRIVILEGE_MANAGE);
 }
 
 /*
@@ -49,9 +49,9 @@ PG_FUNCTION_INFO_V1(jobq_end_leases);
 Datum
 jobq_end_leases(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("end_leases", VERB_WRITES);
+	DbSlot *db = call_check("end_leases", CALL_WRITES);
 	text *worker = PG_ARGISNULL(0) ? NULL : arg_text(fcinfo, 0, "worker", JOBQ_MAX_NAME);
-	QueueInfo *queue = PG_ARGISNULL(1) ? NULL : rights_queue_arg(fcinfo, 1, RIGHT_MANAGE);
+	QueueInfo *queue = PG_ARGISNULL(1) ? NULL : privileges_queue_arg(fcinfo, 1, PRIVILEGE_MANAGE);
 	Lease *rows = palloc(MAX_LEASES * sizeof(Lease));
 	StoreTable *lease;
 	TupleTableSlot *slot;
@@ -60,7 +60,7 @@ jobq_end_leases(PG_FUNCTION_ARGS)
 	int64 jobs;
 	int n = 0;
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	lease = store_open(TABLE_LEASE);
 	slot = store_read_slot(lease);
 	snapshot = store_snapshot();
@@ -78,6 +78,6 @@ jobq_end_leases(PG_FUNCTION_ARGS)
 	ExecDropSingleTupleTableSlot(slot);
 	jobs = expired_lease_end(lease, rows, n, NULL);
 	store_close(lease);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_INT64(jobs);
 }

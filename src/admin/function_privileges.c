@@ -29,104 +29,104 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 
-#define READING (RIGHT_CONSUME | RIGHT_MANAGE)
+#define READING (PRIVILEGE_CONSUME | PRIVILEGE_MANAGE)
 
 /*
- * The functions, procedures and views that need a right on a queue. Each of the rights is enough.
- * rights 0: for the owner of a queue. With RIGHT_ENQUEUE, some work only for the jobs that the role
+ * The functions, procedures and views that need a right on a queue. Each of the privileges is enough.
+ * privileges 0: for the owner of a queue. With PRIVILEGE_ENQUEUE, some work only for the jobs that the role
  * has enqueued.
  */
 static const struct
 {
 	const char *name;
-	uint32 rights;
+	uint32 privileges;
 } objects[] = {
 	/* functions and procedures */
-	{"enqueue", RIGHT_ENQUEUE},
-	{"enqueue_many", RIGHT_ENQUEUE},
-	{"enqueue_relayed", RIGHT_ENQUEUE},
-	{"open_batch", RIGHT_ENQUEUE},
-	{"close_batch", RIGHT_ENQUEUE},
-	{"dequeue", RIGHT_CONSUME},
-	{"dequeue_any", RIGHT_CONSUME},
-	{"complete", RIGHT_CONSUME},
-	{"ack", RIGHT_CONSUME},
-	{"fail", RIGHT_CONSUME},
-	{"nack", RIGHT_CONSUME},
-	{"release", RIGHT_CONSUME},
-	{"extend", RIGHT_CONSUME},
-	{"complete_many", RIGHT_CONSUME},
-	{"fail_many", RIGHT_CONSUME},
-	{"release_many", RIGHT_CONSUME},
-	{"extend_many", RIGHT_CONSUME},
-	{"complete_and_dequeue", RIGHT_CONSUME},
-	{"progress", RIGHT_CONSUME},
-	{"step", RIGHT_CONSUME},
-	{"suspend", RIGHT_CONSUME},
-	{"assert_lease", RIGHT_CONSUME},
-	{"wait", RIGHT_CONSUME},
-	{"wait_any", RIGHT_CONSUME},
-	{"fence", RIGHT_CONSUME},
-	{"once", RIGHT_CONSUME},
-	{"once_done", RIGHT_CONSUME},
-	{"alter_queue", RIGHT_MANAGE},
-	{"pause_queue", RIGHT_MANAGE},
-	{"resume_queue", RIGHT_MANAGE},
-	{"purge_queue", RIGHT_MANAGE},
-	{"cancel", RIGHT_ENQUEUE | RIGHT_MANAGE},
-	{"signal", RIGHT_ENQUEUE | RIGHT_MANAGE},
-	{"alter_job", RIGHT_MANAGE},
-	{"reschedule", RIGHT_MANAGE},
-	{"run_now", RIGHT_MANAGE},
-	{"delete_jobs", RIGHT_MANAGE},
-	{"redrive", RIGHT_MANAGE},
-	{"redrive_errors", RIGHT_MANAGE},
-	{"alter_group", RIGHT_MANAGE},
-	{"pause_group", RIGHT_MANAGE},
-	{"resume_group", RIGHT_MANAGE},
-	{"unblock_group", RIGHT_MANAGE},
-	{"set_handler", RIGHT_MANAGE},
-	{"drop_handler", RIGHT_MANAGE},
-	{"schedule", RIGHT_MANAGE},
-	{"unschedule", RIGHT_MANAGE},
-	{"schedule_next", RIGHT_MANAGE},
-	{"run_schedule", RIGHT_MANAGE},
-	{"pause_schedule", RIGHT_MANAGE},
-	{"resume_schedule", RIGHT_MANAGE},
-	{"end_leases", RIGHT_MANAGE},
-	{"job", RIGHTS_GRANTED},
-	{"explain_job", RIGHTS_GRANTED},
+	{"enqueue", PRIVILEGE_ENQUEUE},
+	{"enqueue_many", PRIVILEGE_ENQUEUE},
+	{"_enqueue_relayed", PRIVILEGE_ENQUEUE},
+	{"open_batch", PRIVILEGE_ENQUEUE},
+	{"close_batch", PRIVILEGE_ENQUEUE},
+	{"dequeue", PRIVILEGE_CONSUME},
+	{"dequeue_any", PRIVILEGE_CONSUME},
+	{"complete", PRIVILEGE_CONSUME},
+	{"ack", PRIVILEGE_CONSUME},
+	{"fail", PRIVILEGE_CONSUME},
+	{"nack", PRIVILEGE_CONSUME},
+	{"release", PRIVILEGE_CONSUME},
+	{"extend", PRIVILEGE_CONSUME},
+	{"complete_many", PRIVILEGE_CONSUME},
+	{"fail_many", PRIVILEGE_CONSUME},
+	{"release_many", PRIVILEGE_CONSUME},
+	{"extend_many", PRIVILEGE_CONSUME},
+	{"complete_and_dequeue", PRIVILEGE_CONSUME},
+	{"progress", PRIVILEGE_CONSUME},
+	{"step", PRIVILEGE_CONSUME},
+	{"suspend", PRIVILEGE_CONSUME},
+	{"assert_lease", PRIVILEGE_CONSUME},
+	{"wait", PRIVILEGE_CONSUME},
+	{"wait_any", PRIVILEGE_CONSUME},
+	{"fence", PRIVILEGE_CONSUME},
+	{"once", PRIVILEGE_CONSUME},
+	{"once_done", PRIVILEGE_CONSUME},
+	{"alter_queue", PRIVILEGE_MANAGE},
+	{"pause_queue", PRIVILEGE_MANAGE},
+	{"resume_queue", PRIVILEGE_MANAGE},
+	{"purge_queue", PRIVILEGE_MANAGE},
+	{"cancel", PRIVILEGE_ENQUEUE | PRIVILEGE_MANAGE},
+	{"signal", PRIVILEGE_ENQUEUE | PRIVILEGE_MANAGE},
+	{"alter_job", PRIVILEGE_MANAGE},
+	{"reschedule", PRIVILEGE_MANAGE},
+	{"run_now", PRIVILEGE_MANAGE},
+	{"delete_jobs", PRIVILEGE_MANAGE},
+	{"redrive", PRIVILEGE_MANAGE},
+	{"redrive_errors", PRIVILEGE_MANAGE},
+	{"alter_group", PRIVILEGE_MANAGE},
+	{"pause_group", PRIVILEGE_MANAGE},
+	{"resume_group", PRIVILEGE_MANAGE},
+	{"unblock_group", PRIVILEGE_MANAGE},
+	{"set_handler", PRIVILEGE_MANAGE},
+	{"drop_handler", PRIVILEGE_MANAGE},
+	{"schedule", PRIVILEGE_MANAGE},
+	{"unschedule", PRIVILEGE_MANAGE},
+	{"schedule_next", PRIVILEGE_MANAGE},
+	{"run_schedule", PRIVILEGE_MANAGE},
+	{"pause_schedule", PRIVILEGE_MANAGE},
+	{"resume_schedule", PRIVILEGE_MANAGE},
+	{"end_leases", PRIVILEGE_MANAGE},
+	{"job", PRIVILEGES_GRANTED},
+	{"explain_job", PRIVILEGES_GRANTED},
 	{"list_jobs", READING},
 	{"list_groups", READING},
 	{"list_errors", READING},
 	{"search", READING},
-	{"job_reasons", RIGHTS_GRANTED},
+	{"job_reasons", PRIVILEGES_GRANTED},
 	{"queue_reasons", READING},
 	{"problems", READING},
-	{"wait_job", RIGHTS_GRANTED},
+	{"wait_job", PRIVILEGES_GRANTED},
 	{"events", READING},
-	{"joining", RIGHTS_GRANTED},
-	{"long_backlogs", READING},
-	{"lease_counts", READING},
-	{"test_clock", RIGHTS_GRANTED},
-	{"wait_idle", RIGHTS_GRANTED},
-	{"clock", RIGHTS_GRANTED},
-	{"find_job", RIGHTS_GRANTED},
-	{"lease_end", RIGHTS_GRANTED},
-	{"handler_progress", RIGHTS_GRANTED},
-	{"may_read", RIGHTS_GRANTED},
-	{"may_see", RIGHTS_GRANTED},
-	{"queue_counts", RIGHTS_GRANTED},
-	{"queue_flow", RIGHTS_GRANTED},
-	{"queue_metrics", RIGHTS_GRANTED},
+	{"_joining", PRIVILEGES_GRANTED},
+	{"_long_backlogs", READING},
+	{"_lease_counts", READING},
+	{"test_clock", PRIVILEGES_GRANTED},
+	{"wait_idle", PRIVILEGES_GRANTED},
+	{"clock", PRIVILEGES_GRANTED},
+	{"find_job", PRIVILEGES_GRANTED},
+	{"_lease_end", PRIVILEGES_GRANTED},
+	{"_handler_progress", PRIVILEGES_GRANTED},
+	{"_may_read", PRIVILEGES_GRANTED},
+	{"_may_see", PRIVILEGES_GRANTED},
+	{"_queue_counts", PRIVILEGES_GRANTED},
+	{"queue_flow", PRIVILEGES_GRANTED},
+	{"queue_metrics", PRIVILEGES_GRANTED},
 	{"rename_queue", 0},
 	{"drop_queue", 0},
 	{"grant_queue", 0},
 	{"revoke_queue", 0},
 	/* views */
-	{"queues", RIGHTS_GRANTED},
-	{"grants", RIGHTS_GRANTED},
-	{"jobs", RIGHTS_GRANTED},
+	{"queues", PRIVILEGES_GRANTED},
+	{"grants", PRIVILEGES_GRANTED},
+	{"jobs", PRIVILEGES_GRANTED},
 	{"dependencies", READING},
 	{"newest_jobs", READING},
 	{"groups", READING},
@@ -142,12 +142,12 @@ static const struct
 };
 
 /*
- * Returns what to grant to a role so that it can use the given rights, or with `needless` what to
+ * Returns what to grant to a role so that it can use the given privileges, or with `needless` what to
  * revoke from it. Each string is what GRANT or REVOKE expects between its name and TO or FROM. Only
  * the role's own privileges count, not those of PUBLIC or of other roles.
  */
 static List *
-find_objects(Oid role, uint32 rights, bool needless)
+find_objects(Oid role, uint32 privileges, bool needless)
 {
 	static SpiStatement find = {
 		.sql =
@@ -172,7 +172,8 @@ find_objects(Oid role, uint32 rights, bool needless)
 
 	for (int i = 0; i < lengthof(objects); i++)
 	{
-		bool needed = (objects[i].rights & rights) != 0 || (rights & RIGHT_OWN) != 0;
+		bool needed =
+			(objects[i].privileges & privileges) != 0 || (privileges & PRIVILEGE_OWN) != 0;
 
 		if (needed != needless)
 			names[n++] = CStringGetTextDatum(objects[i].name);
@@ -205,7 +206,7 @@ uses_schema(Oid role, bool anything)
 			   " WHERE n.nspname = 'jobq' AND a.grantee = $1 AND a.privilege_type = 'USAGE'),"
 			   " EXISTS (SELECT FROM pg_proc p, aclexplode(p.proacl) a"
 			   " WHERE p.pronamespace = 'jobq'::regnamespace AND a.grantee = $1"
-			   " AND NOT (a.grantee = 0 AND p.proname IN ('error_kind', 'queue_rights')))"
+			   " AND NOT (a.grantee = 0 AND p.proname IN ('error_kind', '_queue_privileges')))"
 			   " OR EXISTS (SELECT FROM pg_class c, aclexplode(c.relacl) a"
 			   " WHERE c.relnamespace = 'jobq'::regnamespace AND a.grantee = $1)",
 		.result = SPI_OK_SELECT,
@@ -227,17 +228,17 @@ grantee(Oid role)
 
 /*
  * Locks the privileges on the functions and views until the transaction ends, because two GRANTs on
- * one object at the same time fail. The rights that a role has left on queues also stay as they
+ * one object at the same time fail. The privileges that a role has left on queues also stay as they
  * are. To avoid deadlocks, take this lock before those on the names of queues.
  */
 void
-function_rights_lock(void)
+function_privileges_lock(void)
 {
 	LockDatabaseObject(installation_table_oid(TABLE_QUEUE_ACL), 0, 0, ExclusiveLock);
 }
 
 /*
- * Executes a GRANT or REVOKE without event triggers. A trigger would run with the rights of the
+ * Executes a GRANT or REVOKE without event triggers. A trigger would run with the privileges of the
  * extension's owner, and if its function names a table without the schema, it could get a temporary
  * view of the user instead.
  *
@@ -257,25 +258,25 @@ run_grant(const char *sql)
 	CommandCounterIncrement();
 }
 
-/* Grants a role the privileges that it needs to use the given rights and does not have yet. */
+/* Grants a role the privileges that it needs to use the given privileges and does not have yet. */
 void
-function_rights_grant(Oid role, uint32 rights)
+function_privileges_grant(Oid role, uint32 privileges)
 {
 	ListCell *lc;
 
-	function_rights_lock();
+	function_privileges_lock();
 	if (!uses_schema(role, false))
 		run_grant(psprintf("GRANT USAGE ON SCHEMA jobq TO %s", grantee(role)));
-	foreach (lc, find_objects(role, rights, false))
+	foreach (lc, find_objects(role, privileges, false))
 		run_grant(psprintf("GRANT %s TO %s", (char *) lfirst(lc), grantee(role)));
 }
 
 /*
- * Returns the rights that a role has on all queues together, except for the queue `dropped`: from
+ * Returns the privileges that a role has on all queues together, except for the queue `dropped`: from
  * grants to the role itself, and as the owner of a queue.
  */
 static uint32
-rights_left(const char *name, int32 dropped)
+privileges_left(const char *name, int32 dropped)
 {
 	static SpiStatement look = {
 		.sql = "SELECT EXISTS (SELECT FROM jobq.queue WHERE owner = $1 AND id <> $2),"
@@ -288,28 +289,28 @@ rights_left(const char *name, int32 dropped)
 		.argtypes = {TEXTOID, INT4OID}};
 	Datum values[] = {CStringGetTextDatum(name), Int32GetDatum(dropped)};
 	bool isnull;
-	uint32 rights = 0;
+	uint32 privileges = 0;
 
 	(void) spi_run(&look, values, NULL);
 	if (DatumGetBool(spi_value(0, 1, &isnull)))
-		rights |= RIGHT_OWN;
+		privileges |= PRIVILEGE_OWN;
 	if (DatumGetBool(spi_value(0, 2, &isnull)))
-		rights |= RIGHT_ENQUEUE;
+		privileges |= PRIVILEGE_ENQUEUE;
 	if (DatumGetBool(spi_value(0, 3, &isnull)))
-		rights |= RIGHT_CONSUME;
+		privileges |= PRIVILEGE_CONSUME;
 	if (DatumGetBool(spi_value(0, 4, &isnull)))
-		rights |= RIGHT_MANAGE;
-	return rights;
+		privileges |= PRIVILEGE_MANAGE;
+	return privileges;
 }
 
 /*
- * Revokes the privileges that a role does not need for the rights that it has left on queues. Also
+ * Revokes the privileges that a role does not need for the privileges that it has left on queues. Also
  * revokes USAGE on the schema if the role has no other privilege left in it. name is that of the
  * role, or "public". Does nothing if there is no such role. dropped is a queue that is about to be
- * dropped, or 0. The caller has called function_rights_lock().
+ * dropped, or 0. The caller has called function_privileges_lock().
  */
 void
-function_rights_revoke(const char *name, int32 dropped)
+function_privileges_revoke(const char *name, int32 dropped)
 {
 	bool public = strcmp(name, "public") == 0;
 	Oid role = public ? InvalidOid : get_role_oid(name, true);
@@ -319,7 +320,7 @@ function_rights_revoke(const char *name, int32 dropped)
 	/* The extension's script grants some of them to pg_monitor. */
 	if (role == ROLE_PG_MONITOR || (!public && !OidIsValid(role)))
 		return;
-	kept = rights_left(name, dropped);
+	kept = privileges_left(name, dropped);
 	foreach (lc, find_objects(role, kept, true))
 		run_grant(psprintf("REVOKE %s FROM %s", (char *) lfirst(lc), grantee(role)));
 	if (uses_schema(role, false) && !uses_schema(role, true))
@@ -327,8 +328,8 @@ function_rights_revoke(const char *name, int32 dropped)
 }
 
 /*
- * grant_new_functions(): gives the functions and views of a new version to the roles that have
- * rights on queues. The update of the extension calls it at its end.
+ * _grant_new_functions(): gives the functions and views of a new version to the roles that have
+ * privileges on queues. The update of the extension calls it at its end.
  */
 PG_FUNCTION_INFO_V1(jobq_grant_new_functions);
 Datum
@@ -341,7 +342,7 @@ jobq_grant_new_functions(PG_FUNCTION_ARGS)
 	char **roles;
 	int n;
 
-	(void) verb_check("grant_new_functions", VERB_WRITES);
+	(void) call_check("_grant_new_functions", CALL_WRITES);
 	spi_begin(&scope);
 	n = (int) spi_run(&find, NULL, NULL);
 	roles = palloc(Max(n, 1) * sizeof(char *));
@@ -357,7 +358,7 @@ jobq_grant_new_functions(PG_FUNCTION_ARGS)
 		Oid role = public ? InvalidOid : get_role_oid(roles[i], true);
 
 		if ((public || OidIsValid(role)) && !(OidIsValid(role) && superuser_arg(role)))
-			function_rights_grant(role, rights_left(roles[i], 0));
+			function_privileges_grant(role, privileges_left(roles[i], 0));
 	}
 	spi_end(&scope);
 	PG_RETURN_VOID();

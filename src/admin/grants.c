@@ -37,8 +37,8 @@ typedef struct GrantArgs
 	char *role; /* a name, or "public" */
 	Oid oid;    /* InvalidOid: "public", or there is no such role */
 	bool exists;
-	Datum privileges;
-	uint32 rights;
+	Datum names;       /* the privileges, as the array that the caller passed */
+	uint32 privileges; /* the same as bits */
 } GrantArgs;
 
 /*
@@ -76,7 +76,7 @@ read_privileges(ArrayType *array, GrantArgs *args)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("privileges must not be empty"),
 				 errhint("Use one or more of enqueue, consume and manage.")));
-	args->rights = 0;
+	args->privileges = 0;
 	for (int i = 0; i < n; i++)
 	{
 		char *word;
@@ -86,14 +86,14 @@ read_privileges(ArrayType *array, GrantArgs *args)
 			ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 							errmsg("privileges must not contain null")));
 		word = TextDatumGetCString(elements[i]);
-		right = rights_named(word);
+		right = privileges_named(word);
 		if (right == 0)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("there is no privilege \"%s\"", word),
 							errhint("The privileges are enqueue, consume and manage.")));
-		args->rights |= right;
+		args->privileges |= right;
 	}
-	args->privileges = PointerGetDatum(array);
+	args->names = PointerGetDatum(array);
 }
 
 static void
@@ -109,18 +109,18 @@ no_such_role(const char *role)
  * name of the queue, so that no other transaction can change them until this one ends.
  */
 static void
-rights_begin(FunctionCallInfo fcinfo, const char *verb, GrantArgs *args)
+privileges_begin(FunctionCallInfo fcinfo, const char *verb, GrantArgs *args)
 {
-	DbSlot *db = verb_check(verb, VERB_WRITES);
+	DbSlot *db = call_check(verb, CALL_WRITES);
 
 	arg_not_null(fcinfo, 1, "role");
 	arg_not_null(fcinfo, 2, "privileges");
-	(void) rights_queue_arg(fcinfo, 0, RIGHT_OWN);
+	(void) privileges_queue_arg(fcinfo, 0, PRIVILEGE_OWN);
 	read_privileges(PG_GETARG_ARRAYTYPE_P(2), args);
-	xact_verb_begin(db);
-	function_rights_lock();
+	xact_call_begin(db);
+	function_privileges_lock();
 	queue_lock_name(PG_GETARG_TEXT_PP(0), ExclusiveLock);
-	args->queue = rights_queue_arg(fcinfo, 0, RIGHT_OWN);
+	args->queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_OWN);
 	read_role(PG_GETARG_TEXT_PP(1), args);
 }
 
@@ -149,18 +149,18 @@ jobq_grant_queue(PG_FUNCTION_ARGS)
 	Datum values[4];
 	SpiScope scope;
 
-	rights_begin(fcinfo, "grant_queue", &args);
+	privileges_begin(fcinfo, "grant_queue", &args);
 	if (!args.exists)
 		no_such_role(args.role);
 	values[0] = Int32GetDatum(args.queue->id);
 	values[1] = CStringGetTextDatum(args.role);
-	values[2] = args.privileges;
+	values[2] = args.names;
 	values[3] = CStringGetTextDatum(GetUserNameFromId(GetUserId(), false));
 	spi_begin(&scope);
 	(void) spi_run(&add, values, NULL);
-	function_rights_grant(args.oid, args.rights);
+	function_privileges_grant(args.oid, args.privileges);
 	spi_end(&scope);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -189,7 +189,7 @@ report_handlers(const GrantArgs *args, Datum *values)
 
 /*
  * Raises a notice if the role has schedules that can no longer enqueue to the queue. A schedule
- * needs the rights of the role that created it, at each of its times. Needs spi_begin().
+ * needs the privileges of the role that created it, at each of its times. Needs spi_begin().
  */
 static void
 report_schedules(const GrantArgs *args, Datum *values)
@@ -204,7 +204,7 @@ report_schedules(const GrantArgs *args, Datum *values)
 	int64 n;
 
 	if (!OidIsValid(args->oid) ||
-		(rights_of(queue_by_id(args->queue->id), args->oid) & RIGHTS_FIRE) != 0)
+		(privileges_of(queue_by_id(args->queue->id), args->oid) & PRIVILEGES_FIRE) != 0)
 		return;
 	(void) spi_run(&look, values, NULL);
 	n = DatumGetInt64(spi_value(0, 1, &isnull));
@@ -221,7 +221,7 @@ report_schedules(const GrantArgs *args, Datum *values)
 /*
  * revoke_queue(queue, role, privileges): takes privileges on a queue away from a role. Revoking a
  * privilege that was never granted is not an error. If the role was dropped, its grants can still
- * be revoked under its old name. A role without any rights on queues also loses its privileges on
+ * be revoked under its old name. A role without any privileges on queues also loses its privileges on
  * functions and views.
  *
  * Errors: those of grant_queue().
@@ -245,24 +245,24 @@ jobq_revoke_queue(PG_FUNCTION_ARGS)
 	Datum values[3];
 	SpiScope scope;
 
-	rights_begin(fcinfo, "revoke_queue", &args);
+	privileges_begin(fcinfo, "revoke_queue", &args);
 	values[0] = Int32GetDatum(args.queue->id);
 	values[1] = CStringGetTextDatum(args.role);
-	values[2] = args.privileges;
+	values[2] = args.names;
 	spi_begin(&scope);
 	if (spi_run(&take, values, NULL) == 0 && !args.exists)
 		no_such_role(args.role);
 	(void) spi_run(&forget, values, NULL);
-	if (args.rights & RIGHT_MANAGE)
+	if (args.privileges & PRIVILEGE_MANAGE)
 		report_handlers(&args, values);
 	report_schedules(&args, values);
-	function_rights_revoke(args.role, 0);
+	function_privileges_revoke(args.role, 0);
 	spi_end(&scope);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
-/* The last answer of may_read() or may_see(), for the next rows of the same statement. */
+/* The last answer of _may_read() or _may_see(), for the next rows of the same statement. */
 typedef struct FilterMemo
 {
 	int32 queue_id;
@@ -270,74 +270,74 @@ typedef struct FilterMemo
 } FilterMemo;
 
 /*
- * Returns true if the current user has one of the rights on a queue. The argument is the id of the
+ * Returns true if the current user has one of the privileges on a queue. The argument is the id of the
  * queue, or null if the queue was dropped.
  */
 static bool
-filter(FunctionCallInfo fcinfo, const char *verb, uint32 rights)
+filter(FunctionCallInfo fcinfo, const char *verb, uint32 privileges)
 {
 	FilterMemo *memo = fcinfo->flinfo->fn_extra;
 	int32 id = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT32(0);
 
 	if (memo && memo->queue_id == id)
 		return memo->answer;
-	(void) verb_check(verb, VERB_READS);
+	(void) call_check(verb, CALL_READS);
 	if (memo == NULL)
 		memo = fcinfo->flinfo->fn_extra =
 			MemoryContextAlloc(fcinfo->flinfo->fn_mcxt, sizeof(FilterMemo));
-	memo->answer = id == 0 ? rights_has(NULL, rights) : rights_has_id(id, rights);
+	memo->answer = id == 0 ? privileges_has(NULL, privileges) : privileges_has_id(id, privileges);
 	memo->queue_id = id;
 	return memo->answer;
 }
 
 /*
- * may_read(queue_id, enqueued_by): returns true if the current user can read the jobs of a queue.
+ * _may_read(queue_id, enqueued_by): returns true if the current user can read the jobs of a queue.
  * With enqueued_by, a role, the answer is for jobs that this role has enqueued. For the views.
  */
 Datum
 jobq_may_read(PG_FUNCTION_ARGS)
 {
-	if (filter(fcinfo, "may_read", RIGHTS_READ))
+	if (filter(fcinfo, "_may_read", PRIVILEGES_READ))
 		PG_RETURN_BOOL(true);
 	PG_RETURN_BOOL(!PG_ARGISNULL(0) && !PG_ARGISNULL(1) &&
-				   rights_has_job(queue_by_id(PG_GETARG_INT32(0)), 0, PG_GETARG_TEXT_PP(1)));
+				   privileges_has_job(queue_by_id(PG_GETARG_INT32(0)), 0, PG_GETARG_TEXT_PP(1)));
 }
 
 /*
- * may_see(queue_id): returns true if the current user may know that a queue exists. For the views.
+ * _may_see(queue_id): returns true if the current user may know that a queue exists. For the views.
  */
 Datum
 jobq_may_see(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_BOOL(filter(fcinfo, "may_see", RIGHTS_SEE));
+	PG_RETURN_BOOL(filter(fcinfo, "_may_see", PRIVILEGES_SEE));
 }
 
 /*
- * queue_rights(queue_id): returns what the current user may do on a queue: some of enqueue,
+ * _queue_privileges(queue_id): returns what the current user may do on a queue: some of enqueue,
  * consume, manage and own. For the view queues.
  */
-PG_FUNCTION_INFO_V1(jobq_queue_rights);
+PG_FUNCTION_INFO_V1(jobq_queue_privileges);
 Datum
-jobq_queue_rights(PG_FUNCTION_ARGS)
+jobq_queue_privileges(PG_FUNCTION_ARGS)
 {
 	static const struct
 	{
 		uint32 right;
 		const char *name;
-	} names[] = {{RIGHT_ENQUEUE, "enqueue"},
-				 {RIGHT_CONSUME, "consume"},
-				 {RIGHT_MANAGE, "manage"},
-				 {RIGHT_OWN, "own"}};
+	} names[] = {{PRIVILEGE_ENQUEUE, "enqueue"},
+				 {PRIVILEGE_CONSUME, "consume"},
+				 {PRIVILEGE_MANAGE, "manage"},
+				 {PRIVILEGE_OWN, "own"}};
 	Datum words[lengthof(names)];
-	uint32 rights;
+	uint32 privileges;
 	int n = 0;
 
-	(void) verb_check("queue_rights", VERB_READS);
+	(void) call_check("_queue_privileges", CALL_READS);
 	if (PG_ARGISNULL(0))
 		PG_RETURN_NULL();
-	rights = rights_of(queue_by_id(PG_GETARG_INT32(0)), GetUserId());
+	privileges = privileges_of(queue_by_id(PG_GETARG_INT32(0)), GetUserId());
 	for (int i = 0; i < lengthof(names); i++)
-		if (rights & names[i].right)
+		if (privileges & names[i].right)
 			words[n++] = CStringGetTextDatum(names[i].name);
 	PG_RETURN_ARRAYTYPE_P(construct_array(words, n, TEXTOID, -1, false, TYPALIGN_INT));
 }

@@ -36,7 +36,7 @@ typedef struct GroupArg
 } GroupArg;
 
 /*
- * Reads the arguments queue and group_key, and calls xact_verb_begin(). The queue cannot be dropped
+ * Reads the arguments queue and group_key, and calls xact_call_begin(). The queue cannot be dropped
  * until the transaction ends.
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad key.
@@ -46,13 +46,13 @@ group_arg(FunctionCallInfo fcinfo, DbSlot *db)
 {
 	GroupArg group;
 
-	group.queue = rights_queue_arg(fcinfo, 0, RIGHT_MANAGE);
+	group.queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	arg_not_null(fcinfo, 1, "group_key");
 	group.key = arg_text(fcinfo, 1, "group_key", JOBQ_MAX_NAME);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	queue_drop_lock(group.queue->id, ShareLock);
 	/* look it up again, because it may have been dropped before this function got the lock */
-	group.queue = rights_queue_arg(fcinfo, 0, RIGHT_MANAGE);
+	group.queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	return group;
 }
 
@@ -132,7 +132,7 @@ PG_FUNCTION_INFO_V1(jobq_alter_group);
 Datum
 jobq_alter_group(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("alter_group", VERB_WRITES);
+	DbSlot *db = call_check("alter_group", CALL_WRITES);
 	static Oid types[2 + 2 * NUM_GROUP_SETTINGS] = {INT4OID, TEXTOID,     INT4OID, INTERVALOID,
 													INT4OID, INTERVALOID, BOOLOID, BOOLOID,
 													BOOLOID, BOOLOID};
@@ -171,7 +171,7 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 	drop_empty_settings(values);
 	spi_end(&scope);
 	backlog_recheck(group.queue, group.key);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -208,7 +208,7 @@ set_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 	spi_end(&scope);
 	if (paused || !group_lease_unpause(group.queue, group.key))
 		backlog_recheck(group.queue, group.key);
-	xact_verb_end(false);
+	xact_call_end(false);
 }
 
 /*
@@ -220,7 +220,7 @@ PG_FUNCTION_INFO_V1(jobq_pause_group);
 Datum
 jobq_pause_group(PG_FUNCTION_ARGS)
 {
-	set_paused(fcinfo, verb_check("pause_group", VERB_WRITES), true);
+	set_paused(fcinfo, call_check("pause_group", CALL_WRITES), true);
 	PG_RETURN_VOID();
 }
 
@@ -229,7 +229,7 @@ PG_FUNCTION_INFO_V1(jobq_resume_group);
 Datum
 jobq_resume_group(PG_FUNCTION_ARGS)
 {
-	set_paused(fcinfo, verb_check("resume_group", VERB_WRITES), false);
+	set_paused(fcinfo, call_check("resume_group", CALL_WRITES), false);
 	PG_RETURN_VOID();
 }
 
@@ -245,7 +245,7 @@ PG_FUNCTION_INFO_V1(jobq_unblock_group);
 Datum
 jobq_unblock_group(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("unblock_group", VERB_WRITES);
+	DbSlot *db = call_check("unblock_group", CALL_WRITES);
 	GroupArg group = group_arg(fcinfo, db);
 	const char *head = PG_ARGISNULL(2) ? "retry" : text_to_cstring(PG_GETARG_TEXT_PP(2));
 	bool retry = strcmp(head, "retry") == 0;
@@ -280,6 +280,6 @@ jobq_unblock_group(PG_FUNCTION_ARGS)
 					blocked.dead_job, text_to_cstring(group.key), group.queue->name),
 			 errhint("Use head => 'skip' to continue without it.")));
 	}
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }

@@ -99,8 +99,8 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 		.result = SPI_OK_INSERT,
 		.nargs = 7,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, INT4OID, INTERVALOID}};
-	DbSlot *db = verb_check("set_handler", VERB_WRITES);
-	QueueInfo *queue = rights_queue_arg(fcinfo, 0, RIGHT_MANAGE);
+	DbSlot *db = call_check("set_handler", CALL_WRITES);
+	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	text *name = name_arg(fcinfo, 2);
 	int concurrency = arg_int32_range(fcinfo, 3, "concurrency", 1, 1, MAX_CONCURRENCY);
 	Datum values[7];
@@ -116,9 +116,9 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	(void) handler_check(function, GetUserId(), given);
 	signature = format_procedure_qualified(function);
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	queue_drop_lock(queue->id, ShareLock);
-	queue = rights_queue_arg(fcinfo, 0, RIGHT_MANAGE);
+	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = PointerGetDatum(name);
 	values[2] = CStringGetTextDatum(signature);
@@ -127,7 +127,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	values[5] = Int32GetDatum(concurrency);
 	values[6] = PG_GETARG_DATUM(4);
 	(void) spi_run_alone(&set, values, NULL);
-	xact_verb_end(false);
+	xact_call_end(false);
 	if (concurrency > jobq_max_executors)
 		ereport(
 			NOTICE,
@@ -149,16 +149,16 @@ jobq_drop_handler(PG_FUNCTION_ARGS)
 								.result = SPI_OK_DELETE,
 								.nargs = 2,
 								.argtypes = {INT4OID, TEXTOID}};
-	DbSlot *db = verb_check("drop_handler", VERB_WRITES);
-	QueueInfo *queue = rights_queue_arg(fcinfo, 0, RIGHT_MANAGE);
+	DbSlot *db = call_check("drop_handler", CALL_WRITES);
+	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	Datum values[2];
 	uint64 dropped;
 
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = PointerGetDatum(name_arg(fcinfo, 1));
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	dropped = spi_run_alone(&drop, values, NULL);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(dropped > 0);
 }
 
@@ -172,9 +172,9 @@ jobq_handlers_changed(PG_FUNCTION_ARGS)
 	if (jobq_shared && installation_extension_oid(true) != InvalidOid)
 	{
 		/* Begin a verb here, because a user can also change the tables by hand. */
-		xact_verb_begin(installation_db());
+		xact_call_begin(installation_db());
 		tell_scheduler(TASK_START_EXECUTORS, DT_NOBEGIN);
-		xact_verb_end(false);
+		xact_call_end(false);
 	}
 	PG_RETURN_POINTER(NULL);
 }
@@ -194,7 +194,7 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 		.sql = "INSERT INTO jobq.handlers_stopped (at) VALUES (clock_timestamp())"
 			   " ON CONFLICT DO NOTHING",
 		.result = SPI_OK_INSERT};
-	DbSlot *db = verb_check("stop_handlers", VERB_WRITES);
+	DbSlot *db = call_check("stop_handlers", CALL_WRITES);
 	int64 timeout = arg_interval(fcinfo, 0, "timeout", 30 * USECS_PER_SEC, 0, JOBQ_MAX_LEASE_USECS);
 	TimestampTz until;
 	int left;
@@ -203,7 +203,7 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("a handler cannot stop the handlers"),
 						errhint("Use jobq.pause_queue() to stop the jobs of a queue.")));
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	(void) spi_run_alone(&mark, NULL, NULL);
 	executor_slot_prevent_starts(db);
 	until = timestamp_add(GetCurrentTimestamp(), timeout);
@@ -215,7 +215,7 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 		ResetLatch(MyLatch);
 		CHECK_FOR_INTERRUPTS();
 	}
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_INT32(left);
 }
 
@@ -227,11 +227,11 @@ jobq_start_handlers(PG_FUNCTION_ARGS)
 {
 	static SpiStatement unmark = {.sql = "DELETE FROM jobq.handlers_stopped",
 								  .result = SPI_OK_DELETE};
-	DbSlot *db = verb_check("start_handlers", VERB_WRITES);
+	DbSlot *db = call_check("start_handlers", CALL_WRITES);
 	uint64 n;
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	n = spi_run_alone(&unmark, NULL, NULL);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(n > 0);
 }

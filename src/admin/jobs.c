@@ -95,8 +95,8 @@ group_key(const Work *w)
 static bool
 may_change(const Work *w)
 {
-	return rights_has_job(w->queue, RIGHT_MANAGE,
-						  w->own ? slot_text(w->job, Anum_job_enqueued_by) : NULL);
+	return privileges_has_job(w->queue, PRIVILEGE_MANAGE,
+							  w->own ? slot_text(w->job, Anum_job_enqueued_by) : NULL);
 }
 
 /*
@@ -186,8 +186,8 @@ find_finished(Work *w, int64 id, bool delete)
 			result = FINISHED_LIVE;
 	}
 	else if (store_ended_find(&w->ended, snapshot, id) != OUTCOME_NONE &&
-			 rights_has_job(queue_by_id(w->ended.queue_id), RIGHT_MANAGE,
-							w->own ? w->ended.enqueued_by : NULL))
+			 privileges_has_job(queue_by_id(w->ended.queue_id), PRIVILEGE_MANAGE,
+								w->own ? w->ended.enqueued_by : NULL))
 		result = !delete || delete_ended(w, id) ? FINISHED_FOUND : FINISHED_LIVE;
 	store_snapshot_done(snapshot);
 	return result;
@@ -240,7 +240,7 @@ PG_FUNCTION_INFO_V1(jobq_cancel);
 Datum
 jobq_cancel(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("cancel", VERB_WRITES);
+	DbSlot *db = call_check("cancel", CALL_WRITES);
 	int64 id;
 	const char *answer = NULL;
 	Work w;
@@ -248,7 +248,7 @@ jobq_cancel(PG_FUNCTION_ARGS)
 	if (PG_ARGISNULL(0))
 		PG_RETURN_TEXT_P(cstring_to_text("not_found"));
 	id = PG_GETARG_INT64(0);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	work_begin(&w, true);
 	while (answer == NULL)
 	{
@@ -275,7 +275,7 @@ jobq_cancel(PG_FUNCTION_ARGS)
 		}
 	}
 	work_end(&w);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_TEXT_P(cstring_to_text(answer));
 }
 
@@ -287,9 +287,11 @@ may_read(Work *w, int64 id)
 	bool may = false;
 
 	if (read_job(w, snapshot, id))
-		may = rights_has_job(w->queue, RIGHTS_READ, slot_text(w->job, Anum_job_enqueued_by));
+		may =
+			privileges_has_job(w->queue, PRIVILEGES_READ, slot_text(w->job, Anum_job_enqueued_by));
 	else if (store_ended_find(&w->ended, snapshot, id) != OUTCOME_NONE)
-		may = rights_has_job(queue_by_id(w->ended.queue_id), RIGHTS_READ, w->ended.enqueued_by);
+		may = privileges_has_job(queue_by_id(w->ended.queue_id), PRIVILEGES_READ,
+								 w->ended.enqueued_by);
 	store_snapshot_done(snapshot);
 	return may;
 }
@@ -386,7 +388,7 @@ change_dead_letter(Work *w, int64 id, const Change *change)
 
 		CHECK_FOR_INTERRUPTS();
 		found = store_ended_find(&w->ended, snapshot, id) == OUTCOME_DEAD &&
-				rights_has_id(w->ended.queue_id, RIGHT_MANAGE);
+				privileges_has_id(w->ended.queue_id, PRIVILEGE_MANAGE);
 		if (found && store_lock(table, &w->ended.row->tts_tid, snapshot, row,
 								LockTupleNoKeyExclusive, true) == TM_Ok)
 		{
@@ -439,7 +441,7 @@ PG_FUNCTION_INFO_V1(jobq_reschedule);
 Datum
 jobq_reschedule(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("reschedule", VERB_WRITES);
+	DbSlot *db = call_check("reschedule", CALL_WRITES);
 	int64 id = job_id_arg(fcinfo);
 	int32 priority = arg_int32_range(fcinfo, 2, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
 	TimestampTz run_at = PG_ARGISNULL(1) ? DT_NOBEGIN : arg_run_at(fcinfo, 1, clock_now());
@@ -452,7 +454,7 @@ jobq_reschedule(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("nothing to change for job " INT64_FORMAT, id),
 						errhint("Give run_at, priority or both.")));
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	work_begin(&w, false);
 	while ((state = find_job(&w, id, PG_ARGISNULL(1))) != LIVE_WAITING)
 		refuse(&w, id, state);
@@ -474,7 +476,7 @@ jobq_reschedule(PG_FUNCTION_ARGS)
 		event_job(w.queue, EVENT_WAITING, job, w.waited.attempt,
 				  run_at > w.tables.now ? run_at - w.tables.now : EVENT_NO_DELAY, NULL);
 	work_end(&w);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -491,7 +493,7 @@ PG_FUNCTION_INFO_V1(jobq_alter_job);
 Datum
 jobq_alter_job(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("alter_job", VERB_WRITES);
+	DbSlot *db = call_check("alter_job", CALL_WRITES);
 	int64 id = job_id_arg(fcinfo);
 	int32 priority = arg_int32_range(fcinfo, 2, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
 	int32 max_attempts = arg_int32_range(fcinfo, 3, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
@@ -505,7 +507,7 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("nothing to change for job " INT64_FORMAT, id),
 						errhint("Give payload, priority or max_attempts.")));
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	work_begin(&w, false);
 	while ((state = find_job(&w, id, true)) != LIVE_WAITING &&
 		   (state == LIVE_ACTIVE || !change_dead_letter(&w, id, &change)))
@@ -517,7 +519,7 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 		take_waiting_return(&w.tables, w.queue, change_row(&w, &change), &w.waited);
 	}
 	work_end(&w);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -580,13 +582,13 @@ delete_job(Work *w, int64 id)
 static int64
 change_jobs(FunctionCallInfo fcinfo, const char *verb, bool (*change)(Work *w, int64 id))
 {
-	DbSlot *db = verb_check(verb, VERB_WRITES);
+	DbSlot *db = call_check(verb, CALL_WRITES);
 	int n;
 	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
 	int64 count = 0;
 	Work w;
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	work_begin(&w, false);
 	for (int i = 0; i < n; i++)
 	{
@@ -594,7 +596,7 @@ change_jobs(FunctionCallInfo fcinfo, const char *verb, bool (*change)(Work *w, i
 		count += change(&w, ids[i]);
 	}
 	work_end(&w);
-	xact_verb_end(false);
+	xact_call_end(false);
 	return count;
 }
 

@@ -63,7 +63,7 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_ALERT_DEAD_INTERVAL] = {"alert_dead_interval", INTERVALOID, true, NULL, 1000,
 									 JOBQ_MAX_DELAY_USECS},
 	[SETTING_LIMIT_NAME] = {"limit_name", TEXTOID, true, NULL, 0, 0},
-	[SETTING_AGEING] = {"ageing", BOOLOID, false, "false", 0, 0},
+	[SETTING_AGING] = {"aging", BOOLOID, false, "false", 0, 0},
 };
 
 /*

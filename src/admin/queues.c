@@ -178,8 +178,8 @@ note_origin(void)
 static void
 check_route(const text *dead_letter_queue)
 {
-	if (dead_letter_queue && !rights_has_all())
-		(void) rights_queue(dead_letter_queue, RIGHT_ENQUEUE | RIGHT_MANAGE);
+	if (dead_letter_queue && !privileges_has_all())
+		(void) privileges_queue(dead_letter_queue, PRIVILEGE_ENQUEUE | PRIVILEGE_MANAGE);
 }
 
 /*
@@ -201,7 +201,7 @@ check_limit(const QueueSettings *given, Oid role)
 	{
 		QueueInfo *queue = queue_by_id(DatumGetInt32(spi_value(i, 1, &isnull)));
 
-		if ((rights_of(queue, role) & (RIGHT_MANAGE | RIGHT_OWN)) == 0)
+		if ((privileges_of(queue, role) & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
 			ereport(ERROR,
 					(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 					 errmsg("permission denied for limit \"%s\"", TextDatumGetCString(name)),
@@ -266,12 +266,12 @@ check_alert(const QueueSettings *settings, const text *name)
 	xact_count(queue_by_name(name), COUNT_DEAD, 0);
 }
 
-/* Returns the rights of which a role needs one to change these settings of a queue. */
+/* Returns the privileges of which a role needs one to change these settings of a queue. */
 static uint32
-rights_to_change(const QueueSettings *given)
+privileges_to_change(const QueueSettings *given)
 {
-	/* A backoff function runs with the rights of the queue's owner. */
-	return given->isnull[SETTING_BACKOFF_FUNCTION] ? RIGHT_MANAGE : RIGHT_OWN;
+	/* A backoff function runs with the privileges of the queue's owner. */
+	return given->isnull[SETTING_BACKOFF_FUNCTION] ? PRIVILEGE_MANAGE : PRIVILEGE_OWN;
 }
 
 static void
@@ -296,7 +296,7 @@ insert_queue(const text *name, const char *owner, const QueueSettings *settings,
 }
 
 /*
- * Raises 42501 if the backoff function must not run with the rights of the queue's owner, because
+ * Raises 42501 if the backoff function must not run with the privileges of the queue's owner, because
  * its own owner does not have them.
  */
 static void
@@ -315,7 +315,7 @@ check_backoff_function(const QueueSettings *settings, const char *queue_owner)
 static void
 check_change(const text *name, const QueueSettings *given)
 {
-	check_backoff_function(given, rights_queue(name, rights_to_change(given))->owner);
+	check_backoff_function(given, privileges_queue(name, privileges_to_change(given))->owner);
 }
 
 /*
@@ -331,7 +331,7 @@ PG_FUNCTION_INFO_V1(jobq_create_queue);
 Datum
 jobq_create_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("create_queue", VERB_WRITES);
+	DbSlot *db = call_check("create_queue", CALL_WRITES);
 	text *name = text_arg(fcinfo, 0);
 	char *owner = GetUserNameFromId(GetUserId(), false);
 	OnConflict on_conflict = arg_on_conflict(fcinfo, NUM_SETTINGS + 1, CONFLICT_KEEP);
@@ -347,7 +347,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	queue_settings_check(&settings);
 	check_route(dead_letter_queue);
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	queue_lock_name(name, ExclusiveLock);
 	replace = on_conflict == CONFLICT_REPLACE && queue_find(name) != NULL;
 	if (replace)
@@ -370,12 +370,12 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 			queue_exists(name);
 		/* The owner of a queue needs all functions for queues. */
 		if (made && !superuser_arg(scope.userid) && scope.userid != GetUserId())
-			function_rights_grant(scope.userid, RIGHT_OWN);
+			function_privileges_grant(scope.userid, PRIVILEGE_OWN);
 	}
 	spi_end(&scope);
 	if (replace)
 		check_alert(&settings, name);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(made);
 }
 
@@ -424,7 +424,7 @@ PG_FUNCTION_INFO_V1(jobq_alter_queue);
 Datum
 jobq_alter_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("alter_queue", VERB_WRITES);
+	DbSlot *db = call_check("alter_queue", CALL_WRITES);
 	text *name = name_arg(fcinfo, 0, "name");
 	ArrayType *reset =
 		PG_ARGISNULL(NUM_SETTINGS + 1) ? NULL : PG_GETARG_ARRAYTYPE_P(NUM_SETTINGS + 1);
@@ -437,7 +437,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
 	check_change(name, &given);
 	check_route(dead_letter_queue);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	queue_lock_name(name, ExclusiveLock);
 	check_change(name, &given); /* the name may belong to another queue by now */
 	spi_begin(&scope);
@@ -456,7 +456,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	change_settings(&settings, dead_letter_queue, name, id);
 	spi_end(&scope);
 	check_alert(&settings, name);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -473,7 +473,7 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 								  .result = SPI_OK_UPDATE,
 								  .nargs = 2,
 								  .argtypes = {TEXTOID, TEXTOID}};
-	DbSlot *db = verb_check("rename_queue", VERB_WRITES);
+	DbSlot *db = call_check("rename_queue", CALL_WRITES);
 	text *name = name_arg(fcinfo, 0, "name");
 	text *new_name = text_arg(fcinfo, 1);
 	bool ascending;
@@ -481,12 +481,12 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 	SpiScope scope;
 
 	(void) queue_settings_check_name(new_name, "new_name");
-	(void) rights_queue(name, RIGHT_OWN);
-	xact_verb_begin(db);
+	(void) privileges_queue(name, PRIVILEGE_OWN);
+	xact_call_begin(db);
 	ascending = name_hash(name) < name_hash(new_name); /* so that two renames cannot deadlock */
 	queue_lock_name(ascending ? name : new_name, ExclusiveLock);
 	queue_lock_name(ascending ? new_name : name, ExclusiveLock);
-	(void) rights_queue(name, RIGHT_OWN);
+	(void) privileges_queue(name, PRIVILEGE_OWN);
 	spi_begin(&scope);
 	if (queue_id_by_name(name) == 0)
 		queue_not_found(name);
@@ -498,7 +498,7 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 	values[1] = PointerGetDatum(new_name);
 	spi_run(&rename, values, NULL);
 	spi_end(&scope);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -556,10 +556,10 @@ set_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 	Datum values[2];
 	int32 id;
 
-	(void) rights_queue(name, RIGHT_MANAGE);
-	xact_verb_begin(db);
+	(void) privileges_queue(name, PRIVILEGE_MANAGE);
+	xact_call_begin(db);
 	queue_lock_name(name, ExclusiveLock);
-	(void) rights_queue(name, RIGHT_MANAGE);
+	(void) privileges_queue(name, PRIVILEGE_MANAGE);
 	spi_begin(&scope);
 	id = queue_id_by_name(name);
 	if (id == 0)
@@ -574,7 +574,7 @@ set_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 	spi_end(&scope);
 	if (!paused)
 		xact_wake_all(queue_by_name(name));
-	xact_verb_end(false);
+	xact_call_end(false);
 }
 
 /*
@@ -586,7 +586,7 @@ PG_FUNCTION_INFO_V1(jobq_pause_queue);
 Datum
 jobq_pause_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("pause_queue", VERB_WRITES);
+	DbSlot *db = call_check("pause_queue", CALL_WRITES);
 	text *name = name_arg(fcinfo, 0, "queue");
 
 	/* The SQL function of version 0.1.0 has no second argument. */
@@ -600,7 +600,7 @@ PG_FUNCTION_INFO_V1(jobq_resume_queue);
 Datum
 jobq_resume_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("resume_queue", VERB_WRITES);
+	DbSlot *db = call_check("resume_queue", CALL_WRITES);
 
 	set_paused(db, name_arg(fcinfo, 0, "queue"), false, NULL);
 	PG_RETURN_VOID();

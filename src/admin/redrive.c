@@ -399,10 +399,11 @@ redrive_call(FunctionCallInfo fcinfo, DbSlot *db, int64 *ids, int n, const text 
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("max_jobs must be between 1 and %d", JOBQ_MAX_MANY)));
 
-	from = rights_queue_arg(fcinfo, 0, RIGHT_MANAGE);
-	to = PG_ARGISNULL(3) ? from : rights_queue_arg(fcinfo, 3, RIGHT_ENQUEUE | RIGHT_MANAGE);
+	from = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	to = PG_ARGISNULL(3) ? from
+						 : privileges_queue_arg(fcinfo, 3, PRIVILEGE_ENQUEUE | PRIVILEGE_MANAGE);
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	/* The queue that gets the jobs must not be dropped before they are committed. */
 	queue_drop_lock(to->id, ShareLock);
 	if (queue_by_id(to->id) == NULL)
@@ -416,7 +417,7 @@ redrive_call(FunctionCallInfo fcinfo, DbSlot *db, int64 *ids, int n, const text 
 		redrive_oldest(&r, snapshot, error_kind);
 	store_snapshot_done(snapshot);
 	redrive_end(&r);
-	xact_verb_end(false);
+	xact_call_end(false);
 	return r.count;
 }
 
@@ -433,7 +434,7 @@ PG_FUNCTION_INFO_V1(jobq_redrive);
 Datum
 jobq_redrive(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("redrive", VERB_WRITES);
+	DbSlot *db = call_check("redrive", CALL_WRITES);
 	int n = 0;
 	int64 *ids = arg_id_set(fcinfo, 1, "job_ids", &n);
 
@@ -448,7 +449,7 @@ PG_FUNCTION_INFO_V1(jobq_redrive_errors);
 Datum
 jobq_redrive_errors(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("redrive_errors", VERB_WRITES);
+	DbSlot *db = call_check("redrive_errors", CALL_WRITES);
 
 	arg_not_null(fcinfo, 1, "error_kind");
 	PG_RETURN_INT64(redrive_call(fcinfo, db, NULL, -1, PG_GETARG_TEXT_PP(1)));

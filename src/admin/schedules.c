@@ -162,11 +162,11 @@ find_old(Datum *values, OldSchedule *old)
 }
 
 /*
- * Returns the rights of a role on the queue of a schedule. If no schedule has the name, returns all
- * rights. Needs spi_begin().
+ * Returns the privileges of a role on the queue of a schedule. If no schedule has the name, returns all
+ * privileges. Needs spi_begin().
  */
 static uint32
-rights_on(Datum name, Oid role)
+privileges_on(Datum name, Oid role)
 {
 	static SpiStatement look = {.sql = "SELECT queue_id FROM jobq.schedule WHERE name = $1",
 								.result = SPI_OK_SELECT,
@@ -175,8 +175,8 @@ rights_on(Datum name, Oid role)
 	bool isnull;
 
 	if (spi_run(&look, &name, NULL) == 0)
-		return RIGHTS_GRANTED;
-	return rights_of(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), role);
+		return PRIVILEGES_GRANTED;
+	return privileges_of(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), role);
 }
 
 static void
@@ -274,7 +274,7 @@ jobq_schedule(PG_FUNCTION_ARGS)
 {
 	static const char *const missed_words[] = {"skip", "last", "all", NULL};
 	static const char *const overlap_words[] = {"allow", "skip", NULL};
-	DbSlot *db = verb_check("schedule", VERB_WRITES);
+	DbSlot *db = call_check("schedule", CALL_WRITES);
 	bool enabled = PG_ARGISNULL(ARG_ENABLED) || PG_GETARG_BOOL(ARG_ENABLED);
 	OnConflict on_conflict = arg_on_conflict(fcinfo, ARG_ON_CONFLICT, CONFLICT_REPLACE);
 	Datum values[ARG_ENABLED + 6];
@@ -309,10 +309,10 @@ jobq_schedule(PG_FUNCTION_ARGS)
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
 	values[ARG_PAYLOAD] = PG_GETARG_DATUM(ARG_PAYLOAD);
 
-	xact_verb_begin(db);
-	(void) rights_queue_arg(fcinfo, ARG_QUEUE, RIGHT_MANAGE);
+	xact_call_begin(db);
+	(void) privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
 	queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* so that the queue is not dropped */
-	queue = rights_queue_arg(fcinfo, ARG_QUEUE, RIGHT_MANAGE);
+	queue = privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
 	values[ARG_QUEUE] = Int32GetDatum(queue->id);
 	queue_check_payload(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD));
 
@@ -320,14 +320,14 @@ jobq_schedule(PG_FUNCTION_ARGS)
 	values[ARG_ENABLED + 1] = CStringGetTextDatum(GetUserNameFromId(GetUserId(), false));
 	spi_begin(&scope);
 	find_old(values, &old);
-	if ((rights_on(values[ARG_NAME], scope.userid) & (RIGHT_MANAGE | RIGHT_OWN)) == 0)
+	if ((privileges_on(values[ARG_NAME], scope.userid) & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
 		permission_denied(values[ARG_NAME],
 						  "Another queue, which you do not manage, has a schedule of this name. "
 						  "Choose another name.");
 	if (keeps_old(&old, values[ARG_NAME], on_conflict))
 	{
 		spi_end(&scope);
-		xact_verb_end(false);
+		xact_call_end(false);
 		PG_RETURN_NULL();
 	}
 	if (!plan(&old, &expr, tz, enabled, text_to_cstring(PG_GETARG_TEXT_PP(ARG_CRON)), &next))
@@ -340,7 +340,7 @@ jobq_schedule(PG_FUNCTION_ARGS)
 	spi_end(&scope);
 	if (nulls[ARG_ENABLED + 2] == ' ')
 		tell_scheduler(TASK_FIRE_SCHEDULES, next);
-	xact_verb_end(false);
+	xact_call_end(false);
 	if (nulls[ARG_ENABLED + 2] == 'n')
 		PG_RETURN_NULL();
 	PG_RETURN_TIMESTAMPTZ(next);
@@ -364,27 +364,27 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 									   .result = SPI_OK_DELETE,
 									   .nargs = 1,
 									   .argtypes = {TEXTOID}};
-	DbSlot *db = verb_check("unschedule", VERB_WRITES);
+	DbSlot *db = call_check("unschedule", CALL_WRITES);
 	SpiScope scope;
 	Datum name;
-	uint32 rights;
+	uint32 privileges;
 	bool found = false;
 
 	arg_not_null(fcinfo, 0, "name");
 	name = PG_GETARG_DATUM(0);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	lock_schedule(PG_GETARG_TEXT_PP(0));
 	spi_begin(&scope);
-	rights = rights_on(name, scope.userid);
-	if ((rights & (RIGHT_MANAGE | RIGHT_OWN)) != 0)
+	privileges = privileges_on(name, scope.userid);
+	if ((privileges & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) != 0)
 		found = spi_run(&forget, &name, NULL) > 0;
-	else if ((rights & RIGHTS_READ) != 0)
+	else if ((privileges & PRIVILEGES_READ) != 0)
 		permission_denied(
 			name, "The owner of its queue can grant the privilege manage with jobq.grant_queue().");
 	if (found)
 		(void) spi_run(&forget_runs, &name, NULL);
 	spi_end(&scope);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(found);
 }
 
@@ -405,7 +405,7 @@ typedef struct LockedSchedule
 /*
  * Begins a verb that changes the schedule in its first argument, and locks it. Raises 42501 if the
  * current user may read it, but does not manage its queue, and 42704 if there is none that he may
- * read. spi_end() and xact_verb_end() must follow.
+ * read. spi_end() and xact_call_end() must follow.
  */
 static void
 begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedule *s)
@@ -417,20 +417,21 @@ begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedul
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
-	uint32 rights = 0;
+	uint32 privileges = 0;
 	bool isnull;
 
 	arg_not_null(fcinfo, 0, "name");
 	s->name = PointerGetDatum(PG_GETARG_TEXT_PP(0));
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	lock_schedule(PG_GETARG_TEXT_PP(0));
 	spi_begin(scope);
 	if (spi_run(&find, &s->name, NULL) > 0)
-		rights = rights_of(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), scope->userid);
-	if ((rights & (RIGHTS_READ | RIGHT_OWN)) == 0)
+		privileges =
+			privileges_of(queue_by_id(DatumGetInt32(spi_value(0, 1, &isnull))), scope->userid);
+	if ((privileges & (PRIVILEGES_READ | PRIVILEGE_OWN)) == 0)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("schedule \"%s\" does not exist", TextDatumGetCString(s->name))));
-	if ((rights & (RIGHT_MANAGE | RIGHT_OWN)) == 0)
+	if ((privileges & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
 		permission_denied(
 			s->name,
 			"The owner of its queue can grant the privilege manage with jobq.grant_queue().");
@@ -513,7 +514,7 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 		.result = SPI_OK_UPDATE,
 		.nargs = 3,
 		.argtypes = {TEXTOID, INT8OID, BOOLOID}};
-	DbSlot *db = verb_check("run_schedule", VERB_WRITES);
+	DbSlot *db = call_check("run_schedule", CALL_WRITES);
 	LockedSchedule s;
 	TimestampTz now;
 	Datum values[3];
@@ -529,7 +530,7 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 	(void) spi_run(&change, values, NULL);
 	note_change(&s, &scope, now, "enqueued", job_id);
 	spi_end(&scope);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_INT64(job_id);
 }
 
@@ -558,13 +559,13 @@ enable_schedule(const LockedSchedule *s, const SpiScope *scope, bool enabled, Ti
 
 /*
  * pause_schedule(name): a schedule enqueues no jobs until resume_schedule() is called. It keeps its
- * owner, with whose rights it enqueues. Errors: those of run_schedule().
+ * owner, with whose privileges it enqueues. Errors: those of run_schedule().
  */
 PG_FUNCTION_INFO_V1(jobq_pause_schedule);
 Datum
 jobq_pause_schedule(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("pause_schedule", VERB_WRITES);
+	DbSlot *db = call_check("pause_schedule", CALL_WRITES);
 	LockedSchedule s;
 	SpiScope scope;
 
@@ -572,7 +573,7 @@ jobq_pause_schedule(PG_FUNCTION_ARGS)
 	if (s.enabled)
 		enable_schedule(&s, &scope, false, DT_NOEND);
 	spi_end(&scope);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -585,7 +586,7 @@ PG_FUNCTION_INFO_V1(jobq_resume_schedule);
 Datum
 jobq_resume_schedule(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("resume_schedule", VERB_WRITES);
+	DbSlot *db = call_check("resume_schedule", CALL_WRITES);
 	LockedSchedule s;
 	SpiScope scope;
 
@@ -602,7 +603,7 @@ jobq_resume_schedule(PG_FUNCTION_ARGS)
 	spi_end(&scope);
 	if (s.has_next)
 		tell_scheduler(TASK_FIRE_SCHEDULES, s.next_run);
-	xact_verb_end(false);
+	xact_call_end(false);
 	if (!s.has_next)
 		PG_RETURN_NULL();
 	PG_RETURN_TIMESTAMPTZ(s.next_run);
@@ -626,7 +627,7 @@ jobq_schedule_next(PG_FUNCTION_ARGS)
 	bool isnull = false;
 	TimestampTz instant;
 
-	(void) verb_check("schedule_next", VERB_READS);
+	(void) call_check("schedule_next", CALL_READS);
 	cron_args(fcinfo, 0, 1, &expr, &tz);
 	if (TIMESTAMP_NOT_FINITE(after))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("after must be finite")));

@@ -199,7 +199,7 @@ jobq_drain_worker(PG_FUNCTION_ARGS)
 		.result = SPI_OK_INSERT_RETURNING,
 		.nargs = 4,
 		.argtypes = {TEXTOID, INT4OID, INTERVALOID, TIMESTAMPTZOID}};
-	DbSlot *db = verb_check("drain_worker", VERB_WRITES);
+	DbSlot *db = call_check("drain_worker", CALL_WRITES);
 	int step = arg_int32_range(fcinfo, 1, "step", 5, 1, MAX_STEP);
 	int64 pause = arg_interval(fcinfo, 2, "pause", USECS_PER_SEC, 1000, JOBQ_MAX_LEASE_USECS);
 	Datum values[4];
@@ -210,7 +210,7 @@ jobq_drain_worker(PG_FUNCTION_ARGS)
 
 	arg_not_null(fcinfo, 0, "worker");
 	worker = arg_text(fcinfo, 0, "worker", JOBQ_MAX_NAME);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	values[0] = PointerGetDatum(worker);
 	values[1] = Int32GetDatum(step);
 	values[2] = PG_ARGISNULL(2)
@@ -226,7 +226,7 @@ jobq_drain_worker(PG_FUNCTION_ARGS)
 	wake_note_drain(db);
 	if (leases > 0)
 		tell_scheduler(TASK_DRAIN_WORKERS, timestamp_add(clock_now(), pause));
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_INT64(leases);
 }
 
@@ -244,14 +244,14 @@ jobq_undrain_worker(PG_FUNCTION_ARGS)
 								  .result = SPI_OK_DELETE,
 								  .nargs = 1,
 								  .argtypes = {TEXTOID}};
-	DbSlot *db = verb_check("undrain_worker", VERB_WRITES);
+	DbSlot *db = call_check("undrain_worker", CALL_WRITES);
 	Datum value;
 	text *worker;
 	bool found;
 
 	arg_not_null(fcinfo, 0, "worker");
 	worker = arg_text(fcinfo, 0, "worker", JOBQ_MAX_NAME);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	value = PointerGetDatum(worker);
 	found = spi_run_alone(&forget, &value, NULL) > 0;
 	if (found)
@@ -259,6 +259,6 @@ jobq_undrain_worker(PG_FUNCTION_ARGS)
 		unmark_leases(worker);
 		wake_note_drain(db);
 	}
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(found);
 }

@@ -48,7 +48,7 @@ typedef struct Leasing
 	StoreTable *lease;
 	Lease row;        /* the current lease, which write_lease() inserts */
 	int64 timeout;    /* time from started to deadline, in microseconds; 0: none */
-	bool may_be_lost; /* a crash may undo the leases; see xact_verb_end() */
+	bool may_be_lost; /* a crash may undo the leases; see xact_call_end() */
 	StoreTable *job;
 	StoreTable *window; /* opened when it is first needed */
 	TimestampTz now;    /* for transition_job_expired(), which sets it when it first needs it */
@@ -90,7 +90,7 @@ open_lease(Leasing *l, int64 timeout, const Ticket *first)
 	/* An executor enforces the timeouts itself. */
 	l->timeout = l->request->executor ? 0 : timeout;
 	timeout = l->timeout;
-	l->row.token = token_draw(l->request->db);
+	l->row.token = token_allocate(l->request->db);
 	l->row.started = now;
 	l->row.lease_until = timestamp_add(now, lease);
 	l->row.deadline = timeout > 0 ? timestamp_add(now, timeout) : DT_NOEND;
@@ -287,7 +287,7 @@ lease_group(Leasing *l, JobReader *reader, Ticket *tickets, int n, ReturnSetInfo
 
 /*
  * Leases the jobs whose tickets were taken, and adds them to the result. Returns their number. Sets
- * *may_be_lost to false if a crash must not undo this (see xact_verb_end()).
+ * *may_be_lost to false if a crash must not undo this (see xact_call_end()).
  */
 static int
 lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, ReturnSetInfo *rsinfo,
@@ -465,7 +465,7 @@ take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 /*
  * Tries once to take jobs, without waiting for one. Adds them to the result, and returns their
  * number. Sets *may_be_lost to false if a crash must not undo this. Call this between
- * xact_verb_begin() and xact_verb_end().
+ * xact_call_begin() and xact_call_end().
  */
 int
 dequeue_once(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost)
@@ -476,7 +476,7 @@ dequeue_once(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lo
 /*
  * Takes the jobs of one lease for an executor, in the order in which they must run, and adds them
  * to result as rows of jobq.delivery. Returns their number, which is at most JOBQ_MAX_LEASE_JOBS.
- * Call this between xact_verb_begin() and xact_verb_end().
+ * Call this between xact_call_begin() and xact_call_end().
  */
 int
 dequeue_for_executor(const ClaimRequest *request, Tuplestorestate *result, TupleDesc desc)
@@ -493,7 +493,7 @@ is_undrained(void *arg)
 {
 	ClaimRequest *request = arg;
 
-	request->db = verb_check("dequeue", VERB_TAKES);
+	request->db = call_check("dequeue", CALL_TAKES);
 	return !worker_is_drained(request->db, request->worker);
 }
 
@@ -511,7 +511,7 @@ dequeue_is_drained(ClaimRequest *request, text *queue_name, int64 *wait)
 	if (*wait == 0 || !wait_unwoken(*wait, is_undrained, request))
 		return true;
 	if (queue_name)
-		request->queue = rights_queue(queue_name, RIGHT_CONSUME);
+		request->queue = privileges_queue(queue_name, PRIVILEGE_CONSUME);
 	request->with_groups = true;
 	*wait = 0;
 	return false;
@@ -546,8 +546,8 @@ dequeue_check(void *arg)
 {
 	DequeueWait *w = arg;
 
-	w->request.db = verb_check("dequeue", VERB_TAKES);
-	w->request.queue = rights_queue(w->queue_name, RIGHT_CONSUME);
+	w->request.db = call_check("dequeue", CALL_TAKES);
+	w->request.queue = privileges_queue(w->queue_name, PRIVILEGE_CONSUME);
 	/* The commit that drains the worker wakes all sessions, so this one uses up no wake-up. */
 	if (worker_is_drained(w->request.db, w->request.worker))
 		return true;
@@ -605,17 +605,17 @@ begin(FunctionCallInfo fcinfo, DequeueWait *w, const char *verb, int queue_arg, 
 	ClaimRequest *request = &w->request;
 
 	memset(w, 0, sizeof(*w));
-	request->db = verb_check(verb, VERB_TAKES);
+	request->db = call_check(verb, CALL_TAKES);
 	arg_not_null(fcinfo, queue_arg, "queue");
 	w->queue_name = PG_GETARG_TEXT_PP(queue_arg);
-	request->queue = rights_queue(w->queue_name, RIGHT_CONSUME);
+	request->queue = privileges_queue(w->queue_name, PRIVILEGE_CONSUME);
 	request->expired = &w->expired;
 	w->wait = dequeue_read_args(fcinfo, first_arg, request);
 	InitMaterializedSRF(fcinfo, 0);
 	w->rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	w->may_be_lost = true;
 	liveness_watch_client();
-	xact_verb_begin(request->db);
+	xact_call_begin(request->db);
 }
 
 /*
@@ -634,7 +634,7 @@ jobq_dequeue(PG_FUNCTION_ARGS)
 	if (!dequeue_is_drained(&w.request, w.queue_name, &w.wait) &&
 		dequeue_once(&w.request, w.rsinfo, &w.may_be_lost) == 0 && w.wait > 0 && w.expired == 0)
 		wait_and_dequeue(&w);
-	xact_verb_end(w.may_be_lost);
+	xact_call_end(w.may_be_lost);
 	dequeue_tell_drained(&w.request);
 	return (Datum) 0;
 }
@@ -672,7 +672,7 @@ jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 		else if (w.wait > 0 && w.expired == 0)
 			wait_and_dequeue(&w);
 	}
-	xact_verb_end(w.may_be_lost && !completed);
+	xact_call_end(w.may_be_lost && !completed);
 	dequeue_tell_drained(&w.request);
 	return (Datum) 0;
 }

@@ -45,14 +45,14 @@ take(void *arg)
 	DequeueAny *a = arg;
 	int taken = 0;
 
-	a->request.db = verb_check("dequeue_any", VERB_TAKES);
+	a->request.db = call_check("dequeue_any", CALL_TAKES);
 	if (worker_is_drained(a->request.db, a->request.worker))
 		return true;
 	for (int i = 0; i < a->nqueues && taken < a->request.max_jobs; i++)
 	{
 		ClaimRequest one = a->request;
 
-		one.queue = rights_queue(a->names[i], RIGHT_CONSUME);
+		one.queue = privileges_queue(a->names[i], PRIVILEGE_CONSUME);
 		one.max_jobs = Min(a->max_each[i], a->request.max_jobs - taken);
 		taken += dequeue_once(&one, a->rsinfo, &a->may_be_lost);
 	}
@@ -108,19 +108,19 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	DequeueAny a = {.may_be_lost = true};
 	int64 wait;
 
-	a.request.db = verb_check("dequeue_any", VERB_TAKES);
+	a.request.db = call_check("dequeue_any", CALL_TAKES);
 	a.nqueues = arg_queues(fcinfo, 0, a.names);
 	a.request.expired = &a.expired;
 	wait = dequeue_read_args(fcinfo, 1, &a.request);
 	for (int i = 0; i < a.nqueues; i++)
-		(void) rights_queue(a.names[i], RIGHT_CONSUME);
+		(void) privileges_queue(a.names[i], PRIVILEGE_CONSUME);
 	read_max_each(fcinfo, 7, &a);
 	for (int i = 0; i < a.nqueues; i++)
-		queues[i] = rights_queue(a.names[i], RIGHT_CONSUME);
+		queues[i] = privileges_queue(a.names[i], PRIVILEGE_CONSUME);
 	InitMaterializedSRF(fcinfo, 0);
 	a.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	liveness_watch_client();
-	xact_verb_begin(a.request.db);
+	xact_call_begin(a.request.db);
 	if (!dequeue_is_drained(&a.request, NULL, &wait) && !take(&a) && wait > 0 && a.nqueues > 0 &&
 		!wait_for_queues(queues, a.nqueues, a.request.groups, wait, take, &a))
 	{
@@ -128,7 +128,7 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 		a.request.with_groups = true;
 		(void) take(&a);
 	}
-	xact_verb_end(a.may_be_lost);
+	xact_call_end(a.may_be_lost);
 	dequeue_tell_drained(&a.request);
 	return (Datum) 0;
 }

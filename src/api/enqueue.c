@@ -109,10 +109,10 @@ enqueue_read(FunctionCallInfo fcinfo, const char *verb, bool opens, JobTemplate 
 {
 	int64 expires_in;
 
-	t->db = verb_check(verb, VERB_WRITES);
-	t->queue = rights_queue_arg(fcinfo, ARG_QUEUE, RIGHT_ENQUEUE);
+	t->db = call_check(verb, CALL_WRITES);
+	t->queue = privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_ENQUEUE);
 	/* Who manages the queue can see and cancel its jobs, whoever has enqueued them. */
-	t->enqueued_by = rights_has(t->queue, RIGHT_MANAGE)
+	t->enqueued_by = privileges_has(t->queue, PRIVILEGE_MANAGE)
 						 ? NULL
 						 : cstring_to_text(GetUserNameFromId(GetUserId(), false));
 	t->now = clock_now();
@@ -294,7 +294,7 @@ insert_unique(const JobTemplate *t, StoreTable *job, JobInput *input)
 		DEBUG_POINT("key-looked-at");
 		/* Draw the id only now, so that duplicates do not use up ids. */
 		if (input->id == 0)
-			input->id = id_draw(t->db);
+			input->id = id_allocate(t->db);
 		row = store_slot(job, 0);
 		enqueue_fill(row, t, input);
 		inserted = unique_insert(&u, job, row);
@@ -321,7 +321,7 @@ insert_row(const JobTemplate *t, StoreTable *job, JobInput *input)
 
 	if (input->unique_key)
 		return insert_unique(t, job, input);
-	input->id = id_draw(t->db);
+	input->id = id_allocate(t->db);
 	row = store_slot(job, 0);
 	enqueue_fill(row, t, input);
 	store_insert(job, &row, 1);
@@ -352,7 +352,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *verb, bool opens)
 		queue_check_json_size(t.queue, input.headers, "headers");
 	}
 
-	xact_verb_begin(t.db);
+	xact_call_begin(t.db);
 	job = store_open(TABLE_JOB);
 	if (insert_row(&t, job, &input))
 	{
@@ -362,7 +362,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *verb, bool opens)
 		enqueue_after_attach(&t.after, t.queue, &input.id, 1);
 	}
 	store_close(job);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_INT64(input.id);
 }
 

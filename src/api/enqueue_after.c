@@ -95,7 +95,7 @@ policy_arg(FunctionCallInfo fcinfo, int argno)
 static QueueInfo *
 check_right(int64 id, int32 queue_id)
 {
-	if (!rights_has_id(queue_id, RIGHTS_SEE))
+	if (!privileges_has_id(queue_id, PRIVILEGES_SEE))
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied for job " INT64_FORMAT, id),
@@ -134,7 +134,7 @@ is_unfinished(Look *look, int64 id, bool *own, int32 *live_in)
 		return true;
 	}
 	outcome = store_ended_find(&look->ended, look->snapshot, id);
-	if (outcome == OUTCOME_NONE && !id_was_drawn(installation_db(), id))
+	if (outcome == OUTCOME_NONE && !id_was_allocated(installation_db(), id))
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -199,7 +199,7 @@ batch_queue(Look *look, int64 id)
 	}
 	else if (store_ended_find(&look->ended, look->snapshot, id) != OUTCOME_NONE)
 		queue_id = look->ended.queue_id;
-	if (queue_id == 0 || !rights_has_id(queue_id, RIGHT_ENQUEUE))
+	if (queue_id == 0 || !privileges_has_id(queue_id, PRIVILEGE_ENQUEUE))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("batch " INT64_FORMAT " does not exist", id),
 						errhint("Pass the id that jobq.open_batch() returned.")));
@@ -417,13 +417,13 @@ is_open(Look *look, int64 batch)
 Datum
 jobq_close_batch(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("close_batch", VERB_WRITES);
+	DbSlot *db = call_check("close_batch", CALL_WRITES);
 	int64 batch = arg_int64(fcinfo, 0, "batch");
 	bool open;
 	int closed;
 	Look look;
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	look_begin(&look);
 	(void) batch_queue(&look, batch);
 	open = !is_closed_here(batch, &closed) && is_open(&look, batch);
@@ -437,6 +437,6 @@ jobq_close_batch(PG_FUNCTION_ARGS)
 	}
 	if (open)
 		dependency_note(DEPENDENCY_CLOSE, batch, 0);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(open);
 }

@@ -510,7 +510,7 @@ enqueue_unique(Many *m)
 		if (insert_unique(m))
 			break;
 		/* The results of the lookups may be out of date, so forget them. */
-		id_draw_many(m->t.db, m->ids, m->n);
+		id_allocate_many(m->t.db, m->ids, m->n);
 		for (int i = 0; i < m->nkeys; i++)
 			m->status[m->order[i].job] = NULL;
 	}
@@ -577,10 +577,10 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	m.unique_keys = keys_arg(fcinfo, ARG_UNIQUE_KEY, "unique_keys", m.n);
 	InitMaterializedSRF(fcinfo, 0);
 
-	xact_verb_begin(m.t.db);
+	xact_call_begin(m.t.db);
 	m.ids = palloc(Max(m.n, 1) * sizeof(int64));
 	m.status = palloc0(Max(m.n, 1) * sizeof(char *));
-	id_draw_many(m.t.db, m.ids, m.n);
+	id_allocate_many(m.t.db, m.ids, m.n);
 	if (m.unique_keys)
 		enqueue_unique(&m);
 	else
@@ -591,6 +591,6 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	}
 	attach(&m);
 	return_rows(&m, (ReturnSetInfo *) fcinfo->resultinfo);
-	xact_verb_end(false);
+	xact_call_end(false);
 	return (Datum) 0;
 }

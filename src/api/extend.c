@@ -254,16 +254,16 @@ extend_list(LeaseItem *items, int n, int64 lease)
 Datum
 jobq_extend(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("extend", VERB_USES_TOKEN);
+	DbSlot *db = call_check("extend", CALL_USES_TOKEN);
 	int64 lease = arg_interval(fcinfo, 2, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 	bool may_be_lost;
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	may_be_lost = extend_list(&item, 1, lease);
 	if (item.status == ITEM_LOST)
 		lease_lost(item.job_id);
-	xact_verb_end(may_be_lost);
+	xact_call_end(may_be_lost);
 	return CStringGetTextDatum(item_status_name(item.status));
 }
 
@@ -274,24 +274,24 @@ jobq_extend(PG_FUNCTION_ARGS)
 Datum
 jobq_extend_many(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("extend_many", VERB_USES_TOKEN);
+	DbSlot *db = call_check("extend_many", CALL_USES_TOKEN);
 	int64 lease = arg_interval(fcinfo, 2, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);
 	bool may_be_lost;
 
 	InitMaterializedSRF(fcinfo, 0);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	may_be_lost = extend_list(items, n, lease);
 	lease_items_result(fcinfo, items, n);
-	xact_verb_end(may_be_lost);
+	xact_call_end(may_be_lost);
 	return (Datum) 0;
 }
 
 /*
  * Extends the lease of one job for an executor, whoever is the current user. Returns the end of the
- * lease, or DT_NOBEGIN if it is lost. lease is in microseconds. Call this between xact_verb_begin()
- * and xact_verb_end().
+ * lease, or DT_NOBEGIN if it is lost. lease is in microseconds. Call this between xact_call_begin()
+ * and xact_call_end().
  */
 TimestampTz
 extend_one(int64 job_id, int64 token, int64 lease)
@@ -304,7 +304,7 @@ extend_one(int64 job_id, int64 token, int64 lease)
 
 /*
  * Returns what extend() would now return for a job: ITEM_OK, ITEM_CANCEL, ITEM_DRAIN or ITEM_LOST.
- * Locks nothing, because executors call it before most runs. Does not check the rights of the user.
+ * Locks nothing, because executors call it before most runs. Does not check the privileges of the user.
  */
 ItemStatus
 extend_look(int64 job_id, int64 token)
@@ -351,13 +351,13 @@ extend_assert(LeaseList *list, LeaseItem *item)
 Datum
 jobq_progress(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("progress", VERB_USES_TOKEN);
+	DbSlot *db = call_check("progress", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 	LeaseList list;
 	QueueInfo *queue;
 
 	arg_not_null(fcinfo, 2, "value");
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	extend_assert(&list, &item);
 	queue = queue_by_id(item.token_items->lease.queue_id);
 	if (queue == NULL)
@@ -367,7 +367,7 @@ jobq_progress(PG_FUNCTION_ARGS)
 		lease_lost(item.job_id);
 	executor_slot_set_progress(item.job_id, item.token, (struct varlena *) PG_GETARG_JSONB_P(2));
 	lease_close(&list);
-	xact_verb_end(true);
+	xact_call_end(true);
 	PG_RETURN_VOID();
 }
 
@@ -406,7 +406,7 @@ check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
 Datum
 jobq_step(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("step", VERB_USES_TOKEN);
+	DbSlot *db = call_check("step", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 	text *name = arg_text(fcinfo, 2, "name", JOBQ_MAX_NAME);
 	Jsonb *result = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3);
@@ -417,7 +417,7 @@ jobq_step(PG_FUNCTION_ARGS)
 
 	if (name == NULL)
 		arg_null_error("name");
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	extend_assert(&list, &item);
 	queue = queue_by_id(item.token_items->lease.queue_id);
 	if (queue == NULL)
@@ -432,7 +432,7 @@ jobq_step(PG_FUNCTION_ARGS)
 						errmsg("job " INT64_FORMAT " has a step \"%s\" already", item.job_id,
 							   text_to_cstring(name))));
 	lease_close(&list);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(written == STEP_WRITTEN);
 }
 
@@ -445,13 +445,13 @@ jobq_step(PG_FUNCTION_ARGS)
 Datum
 jobq_assert_lease(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("assert_lease", VERB_USES_TOKEN);
+	DbSlot *db = call_check("assert_lease", CALL_USES_TOKEN);
 	LeaseList list;
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	extend_assert(&list, &item);
 	lease_close(&list);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }

@@ -30,8 +30,8 @@ jobq_find_job(PG_FUNCTION_ARGS)
 	text *key;
 	int64 id;
 
-	(void) verb_check("find_job", VERB_READS);
-	queue = rights_queue_arg(fcinfo, 0, RIGHTS_GRANTED);
+	(void) call_check("find_job", CALL_READS);
+	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGES_GRANTED);
 	key = arg_text(fcinfo, 1, "unique_key", JOBQ_MAX_NAME);
 	if (key == NULL)
 		PG_RETURN_NULL();

@@ -143,14 +143,14 @@ finish_suspend_one(int64 job_id, int64 token, TimestampTz until)
 Datum
 jobq_complete(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("complete", VERB_USES_TOKEN);
+	DbSlot *db = call_check("complete", CALL_USES_TOKEN);
 	int64 job_id = arg_int64(fcinfo, 0, "job_id");
 	bool now;
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	now = finish_complete_one(job_id, token_arg(fcinfo, 1),
 							  PG_NARGS() > 2 && !PG_ARGISNULL(2) ? PG_GETARG_JSONB_P(2) : NULL);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_BOOL(now);
 }
 
@@ -158,16 +158,16 @@ jobq_complete(PG_FUNCTION_ARGS)
 static Datum
 fail_one(FunctionCallInfo fcinfo, const char *verb, const Failure *failure)
 {
-	DbSlot *db = verb_check(verb, VERB_USES_TOKEN);
+	DbSlot *db = call_check(verb, CALL_USES_TOKEN);
 	FinishCall call = {.verb = FINISH_FAIL};
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"),
 					  .token = token_arg(fcinfo, 1),
 					  .failure = failure};
 	ItemStatus status;
 
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	status = finish_one(&call, &item);
-	xact_verb_end(false);
+	xact_call_end(false);
 	return CStringGetTextDatum(item_status_name(status));
 }
 
@@ -206,14 +206,14 @@ Datum
 jobq_release(PG_FUNCTION_ARGS)
 {
 	FinishCall call = {.verb = FINISH_RELEASE};
-	DbSlot *db = verb_check("release", VERB_USES_TOKEN);
+	DbSlot *db = call_check("release", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 
 	call.delay = arg_interval(fcinfo, 2, "delay", 0, 0, JOBQ_MAX_DELAY_USECS);
 	call.reason = PG_ARGISNULL(3) ? NULL : PG_GETARG_TEXT_PP(3);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	(void) finish_one(&call, &item);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -273,10 +273,10 @@ static Datum
 finish_many(FunctionCallInfo fcinfo, DbSlot *db, const FinishCall *call, LeaseItem *items, int n)
 {
 	InitMaterializedSRF(fcinfo, 0);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	finish_list(call, items, n);
 	lease_items_result(fcinfo, items, n);
-	xact_verb_end(false);
+	xact_call_end(false);
 	return (Datum) 0;
 }
 
@@ -291,7 +291,7 @@ Datum
 jobq_complete_many(PG_FUNCTION_ARGS)
 {
 	FinishCall call = {.verb = FINISH_COMPLETE};
-	DbSlot *db = verb_check("complete_many", VERB_USES_TOKEN);
+	DbSlot *db = call_check("complete_many", CALL_USES_TOKEN);
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);
 
@@ -312,7 +312,7 @@ Datum
 jobq_fail_many(PG_FUNCTION_ARGS)
 {
 	FinishCall call = {.verb = FINISH_FAIL};
-	DbSlot *db = verb_check("fail_many", VERB_USES_TOKEN);
+	DbSlot *db = call_check("fail_many", CALL_USES_TOKEN);
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);
 
@@ -328,7 +328,7 @@ Datum
 jobq_release_many(PG_FUNCTION_ARGS)
 {
 	FinishCall call = {.verb = FINISH_RELEASE};
-	DbSlot *db = verb_check("release_many", VERB_USES_TOKEN);
+	DbSlot *db = call_check("release_many", CALL_USES_TOKEN);
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);
 

@@ -7,7 +7,7 @@
 #include "datatype/timestamp.h"
 #include "utils/jsonb.h"
 
-/* Call these functions between xact_verb_begin() and xact_verb_end(). */
+/* Call these functions between xact_call_begin() and xact_call_end(). */
 extern bool finish_complete_one(int64 job_id, int64 token, Jsonb *result);
 extern void finish_run(int64 job_id, int64 token, Jsonb *result, TimestampTz began);
 extern void finish_fail_one(int64 job_id, int64 token, const text *error);

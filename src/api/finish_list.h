@@ -8,17 +8,17 @@
 
 #include "jobs/lease.h"
 
-typedef enum FinishVerb
+typedef enum FinishFunction
 {
 	FINISH_COMPLETE,
 	FINISH_FAIL,
 	FINISH_RELEASE
-} FinishVerb;
+} FinishFunction;
 
 /* What a verb does with all jobs of its list. How each of them has failed is in its LeaseItem. */
 typedef struct FinishCall
 {
-	FinishVerb verb;
+	FinishFunction verb;
 	int64 delay;        /* for release, in microseconds */
 	const text *reason; /* for release: why the worker returns the jobs; NULL: it does not say */
 	TimestampTz until;  /* for suspend, which releases the job until then; otherwise 0 */

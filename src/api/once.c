@@ -103,7 +103,7 @@ make(Found found, Datum *values)
 Datum
 jobq_once(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("once", VERB_WRITES);
+	DbSlot *db = call_check("once", CALL_WRITES);
 	text *key = key_arg(fcinfo);
 	int64 ttl = arg_interval(fcinfo, 1, "ttl", USECS_PER_DAY, 1000, JOBQ_MAX_DELAY_USECS);
 	ReturnSetInfo *rsinfo;
@@ -115,7 +115,7 @@ jobq_once(PG_FUNCTION_ARGS)
 
 	InitMaterializedSRF(fcinfo, 0);
 	rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	spi_begin(&scope);
 	args[0] = PointerGetDatum(key);
 	for (;;)
@@ -138,7 +138,7 @@ jobq_once(PG_FUNCTION_ARGS)
 	}
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, row, nulls);
 	spi_end(&scope);
-	xact_verb_end(false);
+	xact_call_end(false);
 	return (Datum) 0;
 }
 
@@ -156,20 +156,20 @@ jobq_once_done(PG_FUNCTION_ARGS)
 		.result = SPI_OK_UPDATE,
 		.nargs = 3,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, JSONBOID}};
-	DbSlot *db = verb_check("once_done", VERB_WRITES);
+	DbSlot *db = call_check("once_done", CALL_WRITES);
 	text *key = key_arg(fcinfo);
 	Datum args[3] = {PointerGetDatum(key), TimestampTzGetDatum(clock_now())};
 	const char *nulls = PG_ARGISNULL(1) ? "  n" : NULL;
 
 	if (!PG_ARGISNULL(1))
 		args[2] = PG_GETARG_DATUM(1);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	if (spi_run_alone(&store, args, nulls) == 0)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_UNDEFINED_OBJECT),
 			 errmsg("there is no once() record \"%s\"", text_to_cstring(key)),
 			 errhint("Call jobq.once() with this key first. Its record expires after the ttl.")));
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }

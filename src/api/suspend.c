@@ -76,7 +76,7 @@ queue_of_job(int64 job_id)
 	store_snapshot_done(snapshot);
 	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
-	if (queue == NULL || !rights_has(queue, RIGHT_CONSUME))
+	if (queue == NULL || !privileges_has(queue, PRIVILEGE_CONSUME))
 		lease_lost(job_id);
 	return queue;
 }
@@ -96,7 +96,7 @@ queue_of_job(int64 job_id)
 Datum
 jobq_suspend(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("suspend", VERB_USES_TOKEN);
+	DbSlot *db = call_check("suspend", CALL_USES_TOKEN);
 	int64 job_id = arg_int64(fcinfo, 0, "job_id");
 	int64 token = token_arg(fcinfo, 1);
 	text *name = name_arg(fcinfo, 2);
@@ -108,7 +108,7 @@ jobq_suspend(PG_FUNCTION_ARGS)
 	SignalRow row;
 
 	InitMaterializedSRF(fcinfo, 0);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	signal_lock(queue_of_job(job_id), job_id, name, &row);
 	if (row.outcome == SIGNAL_OPEN)
 	{
@@ -133,7 +133,7 @@ jobq_suspend(PG_FUNCTION_ARGS)
 	values[1] = JsonbPGetDatum(row.payload);
 	nulls[1] = row.payload == NULL;
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-	xact_verb_end(false);
+	xact_call_end(false);
 	return (Datum) 0;
 }
 
@@ -168,7 +168,7 @@ find_target(Target *t)
 		enqueued_by = t->ended.enqueued_by;
 	}
 	store_snapshot_done(snapshot);
-	return t->queue && rights_has_job(t->queue, RIGHT_MANAGE, enqueued_by);
+	return t->queue && privileges_has_job(t->queue, PRIVILEGE_MANAGE, enqueued_by);
 }
 
 /*
@@ -258,7 +258,7 @@ send_signal(Target *t, text *name, Jsonb *payload)
 Datum
 jobq_signal(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("signal", VERB_WRITES);
+	DbSlot *db = call_check("signal", CALL_WRITES);
 	text *name = name_arg(fcinfo, 1);
 	Target t = {0};
 	const char *answer;
@@ -266,13 +266,13 @@ jobq_signal(PG_FUNCTION_ARGS)
 	if (PG_ARGISNULL(0))
 		PG_RETURN_TEXT_P(cstring_to_text("not_found"));
 	t.job_id = PG_GETARG_INT64(0);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	transition_begin(&t.tables);
 	t.job = store_read_slot(t.tables.job);
 	answer = send_signal(&t, name, PG_ARGISNULL(2) ? NULL : PG_GETARG_JSONB_P(2));
 	transition_end(&t.tables);
 	ExecDropSingleTupleTableSlot(t.job);
 	store_ended_close(&t.ended);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_TEXT_P(cstring_to_text(answer));
 }

@@ -49,13 +49,13 @@ tell_new_time(DbSlot *db)
  * returns its time. Takes effect at once, also if the transaction is rolled back. With local, only
  * this transaction is ahead, until it ends.
  *
- * Errors: 42501 without rights on all queues; 55000 if the database is not marked as a test; 22004;
+ * Errors: 42501 without privileges on all queues; 55000 if the database is not marked as a test; 22004;
  * 22023.
  */
 Datum
 jobq_test_clock(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("test_clock", VERB_WRITES);
+	DbSlot *db = call_check("test_clock", CALL_WRITES);
 	int64 ahead;
 
 	if (!jobq_test)
@@ -66,11 +66,11 @@ jobq_test_clock(PG_FUNCTION_ARGS)
 						 "new connections.")));
 	arg_not_null(fcinfo, 0, "ahead");
 	ahead = arg_interval(fcinfo, 0, "ahead", 0, 0, JOBQ_MAX_DELAY_USECS);
-	xact_verb_begin(db);
+	xact_call_begin(db);
 	test_clock_use(db);
 	test_clock_set(ahead, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
 	tell_new_time(db);
-	xact_verb_end(false);
+	xact_call_end(false);
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }
 
@@ -111,10 +111,10 @@ look(char **names, int n)
 	Datum *ids = palloc(Max(n, 1) * sizeof(Datum));
 	bool idle;
 
-	(void) verb_check("wait_idle", VERB_WAITS);
+	(void) call_check("wait_idle", CALL_WAITS);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	for (int i = 0; i < n; i++)
-		ids[i] = Int32GetDatum(rights_queue(cstring_to_text(names[i]), RIGHTS_SEE)->id);
+		ids[i] = Int32GetDatum(privileges_queue(cstring_to_text(names[i]), PRIVILEGES_SEE)->id);
 	idle = queues_are_idle(
 		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT)));
 	PopActiveSnapshot();
@@ -142,7 +142,7 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 	Datum value;
 	int n;
 
-	(void) verb_check("wait_idle", VERB_WAITS);
+	(void) call_check("wait_idle", CALL_WAITS);
 	wait_check_call(fcinfo, "wait_idle", "Call it outside BEGIN.");
 	arg_not_null(fcinfo, 0, "queues");
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
@@ -174,6 +174,6 @@ Datum
 jobq_clock_time(PG_FUNCTION_ARGS)
 {
 	if (jobq_test)
-		(void) verb_check("clock", VERB_READS); /* finds out how far the clock is ahead */
+		(void) call_check("clock", CALL_READS); /* finds out how far the clock is ahead */
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }

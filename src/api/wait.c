@@ -328,13 +328,13 @@ static bool
 job_is_possible(void *arg)
 {
 	WantedJob *wanted = arg;
-	DbSlot *db = verb_check("wait", VERB_WAITS);
+	DbSlot *db = call_check("wait", CALL_WAITS);
 	bool possible = false;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
 	for (int i = 0; i < wanted->n && !possible; i++)
 	{
-		QueueInfo *queue = rights_queue(wanted->names[i], RIGHT_CONSUME);
+		QueueInfo *queue = privileges_queue(wanted->names[i], PRIVILEGE_CONSUME);
 
 		possible =
 			!queue->paused && limit_is_free(queue) && claim_possible(db, queue, wanted->groups);
@@ -384,7 +384,7 @@ wait_for_job_to_take(FunctionCallInfo fcinfo, WantedJob *wanted, bool any)
 	{
 		MemoryContext old = MemoryContextSwitchTo(PortalContext);
 
-		queues[i] = rights_queue(wanted->names[i], RIGHT_CONSUME);
+		queues[i] = privileges_queue(wanted->names[i], PRIVILEGE_CONSUME);
 		wanted->names[i] = (text *) pg_detoast_datum_copy((struct varlena *) wanted->names[i]);
 		MemoryContextSwitchTo(old);
 	}
@@ -411,7 +411,7 @@ jobq_wait(PG_FUNCTION_ARGS)
 {
 	WantedJob wanted = {.n = 1};
 
-	(void) verb_check("wait", VERB_WAITS);
+	(void) call_check("wait", CALL_WAITS);
 	wait_check_call(fcinfo, "wait",
 					"Call it outside BEGIN, or use jobq.dequeue(queue, wait => ...).");
 	arg_not_null(fcinfo, 0, "queue");
@@ -431,7 +431,7 @@ jobq_wait_any(PG_FUNCTION_ARGS)
 {
 	WantedJob wanted;
 
-	(void) verb_check("wait_any", VERB_WAITS);
+	(void) call_check("wait_any", CALL_WAITS);
 	wait_check_call(fcinfo, "wait_any",
 					"Call it outside BEGIN, or use jobq.dequeue_any(queues, wait => ...).");
 	wanted.n = arg_queues(fcinfo, 0, wanted.names);

@@ -53,7 +53,7 @@ find_ended(JobState *job, Snapshot snapshot)
 
 	job->ended = true;
 	if (outcome != OUTCOME_NONE &&
-		rights_has_job(queue_by_id(search.queue_id), RIGHTS_READ, search.enqueued_by))
+		privileges_has_job(queue_by_id(search.queue_id), PRIVILEGES_READ, search.enqueued_by))
 	{
 		job->state = store_outcome_name(outcome);
 		if (outcome != OUTCOME_DEAD)
@@ -102,15 +102,15 @@ look(JobState *job, bool live)
 	Snapshot snapshot;
 	TupleTableSlot *slot;
 
-	(void) verb_check("wait_job", VERB_WAITS);
+	(void) call_check("wait_job", CALL_WAITS);
 	PushActiveSnapshot(GetTransactionSnapshot());
 	table = store_open_read(TABLE_JOB);
 	snapshot = store_snapshot(); /* a single one, because a redrive moves the job */
 	slot = store_read_slot(table);
 	if (!store_job_fetch(table, snapshot, job->job_id, NULL, slot))
 		find_ended(job, snapshot);
-	else if (!rights_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
-							 RIGHTS_READ, slot_text(slot, Anum_job_enqueued_by)))
+	else if (!privileges_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
+								 PRIVILEGES_READ, slot_text(slot, Anum_job_enqueued_by)))
 		job->ended = true; /* as if there were no such job */
 	else if (live)
 		job->state = live_state(job->job_id, snapshot);
@@ -149,7 +149,7 @@ jobq_wait_job(PG_FUNCTION_ARGS)
 	Datum values[2] = {0};
 	bool nulls[2];
 
-	(void) verb_check("wait_job", VERB_WAITS);
+	(void) call_check("wait_job", CALL_WAITS);
 	wait_check_call(fcinfo, "wait_job",
 					"Call it outside BEGIN, or use jobq.job() to get the state without waiting.");
 	/* No job has the id 0. */

@@ -57,7 +57,7 @@ interrupt_call(void)
 	SetLatch(MyLatch);
 }
 
-/* Calls the function with the rights of the owner. Returns microseconds. Raises any error. */
+/* Calls the function with the privileges of the owner. Returns microseconds. Raises any error. */
 static int64
 call_function(BackoffCall *call)
 {

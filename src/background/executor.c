@@ -5,7 +5,7 @@
  *
  * An executor takes a few jobs of one queue in one transaction. When that transaction has reached
  * the disk, the executor runs the jobs one after the other. Each run is one transaction, which
- * calls the handler with the rights of its role and then completes the job. So both take effect, or
+ * calls the handler with the privileges of its role and then completes the job. So both take effect, or
  * neither does. If a run fails, another transaction counts the failed attempt.
  *
  * If that fails too, the process exits. The scheduler then finds its leases by their key and ends
@@ -239,7 +239,7 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 		(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
 								 GUC_ACTION_LOCAL, true, 0, false);
 	memset(&request, 0, sizeof(request));
-	request.db = verb_check("executor", VERB_TAKES);
+	request.db = call_check("executor", CALL_TAKES);
 	request.queue = queue_by_id(slot->queue_id);
 	if (request.queue == NULL || handler_count(request.queue) == 0)
 	{
@@ -260,9 +260,9 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 	old = MemoryContextSwitchTo(batch_context);
 	store = tuplestore_begin_heap(false, false, work_mem);
 	MemoryContextSwitchTo(old);
-	xact_verb_begin(request.db);
+	xact_call_begin(request.db);
 	n = dequeue_for_executor(&request, store, delivery_desc);
-	xact_verb_end(false);
+	xact_call_end(false);
 	if (n == 0)
 	{
 		TimestampTz free = limit_free_at(request.queue);
@@ -297,12 +297,12 @@ end_attempt(Delivery *d, const text *error)
 		sleep_for(PAUSE_MS);
 	if (lock != INSTALLATION_LOCKED)
 		return;
-	xact_verb_begin(verb_check("executor", VERB_WRITES));
+	xact_call_begin(call_check("executor", CALL_WRITES));
 	if (error)
 		finish_fail_one(d->job_id, d->token, error);
 	else
 		finish_release_one(d->job_id, d->token);
-	xact_verb_end(false);
+	xact_call_end(false);
 	commit();
 }
 
@@ -354,9 +354,9 @@ extend_lease(Delivery *d)
 		return;
 	if (begin("extend a lease") != INSTALLATION_LOCKED)
 		return;
-	xact_verb_begin(verb_check("executor", VERB_WRITES));
+	xact_call_begin(call_check("executor", CALL_WRITES));
 	until = extend_one(d->job_id, d->token, d->time_limit + LEASE_SPARE);
-	xact_verb_end(true);
+	xact_call_end(true);
 	commit();
 	if (TIMESTAMP_IS_NOBEGIN(until))
 		d->recheck = true;
@@ -408,7 +408,7 @@ run_and_end(Delivery *d, QueueSlot *slot)
 
 	if (lock != INSTALLATION_LOCKED)
 		return lock;
-	(void) verb_check("executor", VERB_WRITES);
+	(void) call_check("executor", CALL_WRITES);
 	/* the job may be cancelled, or an earlier job of its group lease may have failed */
 	if (d->recheck && extend_look(d->job_id, d->token) != ITEM_OK)
 	{
@@ -441,9 +441,9 @@ run_and_end(Delivery *d, QueueSlot *slot)
 			ereport(ERROR, (errcode(ERRCODE_RAISE_EXCEPTION),
 							errmsg("the handler returned %s", result ? "false" : "null"),
 							errhint("A boolean handler returns true when the job is done.")));
-		xact_verb_begin(verb_check("complete", VERB_WRITES));
+		xact_call_begin(call_check("complete", CALL_WRITES));
 		finish_run(d->job_id, d->token, result, began);
-		xact_verb_end(false);
+		xact_call_end(false);
 	}
 	commit();
 	return INSTALLATION_LOCKED;
@@ -626,7 +626,7 @@ enter_slot(void)
 			elog(ERROR, "jobq.delivery has %d columns instead of %d", delivery_desc->natts,
 				 NUM_DELIVERY);
 		db = installation_db();
-		my_key = -(((int64) MyProcPid << 31 ^ id_draw(db)) & PG_INT64_MAX) - 1;
+		my_key = -(((int64) MyProcPid << 31 ^ id_allocate(db)) & PG_INT64_MAX) - 1;
 	}
 	CommitTransactionCommand();
 	if (!found || !executor_slot_enter(my_slot, my_key))

@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * handler_run.c
- *		One run of a handler, within its rights and its time.
+ *		One run of a handler, within its privileges and its time.
  *
- * Rights: the session user of the process is a superuser. During a run, the current user is the
+ * Privileges: the session user of the process is a superuser. During a run, the current user is the
  * role of the handler. SECURITY_LOCAL_USERID_CHANGE prevents the handler from changing it with SET
  * ROLE, SET SESSION AUTHORIZATION or RESET. The role stays until the transaction has ended, because
  * deferred triggers and the queries of held cursors run inside the commit.
@@ -11,7 +11,7 @@
  * A process runs the code of one role only. Procedural languages keep compiled functions for the
  * session. So a handler could call a function of another role with a search path on which the types
  * of its variables are domains of its own. When the other role later runs that function in the same
- * session, it would execute the CHECK constraints of these domains, with its rights.
+ * session, it would execute the CHECK constraints of these domains, with its privileges.
  *
  * Time: a timer ticks while the process works. If the run takes longer than its timeout, if its job
  * was cancelled, or if the process must exit and has waited long enough, the tick cancels the
@@ -219,7 +219,7 @@ handler_run_fits(const Handler *handler)
 }
 
 /*
- * Calls a handler in the current transaction, with the rights of its role. The handler gets either
+ * Calls a handler in the current transaction, with the privileges of its role. The handler gets either
  * the payload or the delivery, depending on the type of its argument. Returns the result of the
  * job, or NULL. timeout is in microseconds.
  *

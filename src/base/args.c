@@ -363,10 +363,10 @@ function_by_signature(const char *signature, bool missing_ok)
 }
 
 /*
- * Raises 42501 if the owner of a function does not have the rights of the role that will run it.
- * The owner could replace the function, and do anything with these rights. The same is true of
+ * Raises 42501 if the owner of a function does not have the privileges of the role that will run it.
+ * The owner could replace the function, and do anything with these privileges. The same is true of
  * whoever creates a function under the name of one that was dropped. A SECURITY DEFINER function is
- * always allowed, because it runs with the rights of its owner.
+ * always allowed, because it runs with the privileges of its owner.
  */
 void
 function_check_owner(Oid function, Oid role)
@@ -382,7 +382,7 @@ function_check_owner(Oid function, Oid role)
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("function %s cannot run as role \"%s\"", format_procedure(function),
 						GetUserNameFromId(role, false)),
-				 errdetail("Its owner \"%s\" does not have the rights of this role.",
+				 errdetail("Its owner \"%s\" does not have the privileges of this role.",
 						   GetUserNameFromId(form->proowner, false)),
 				 errhint("Let the owner of the function choose it, or make it SECURITY DEFINER.")));
 	ReleaseSysCache(tuple);

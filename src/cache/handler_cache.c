@@ -102,7 +102,7 @@ read_handlers(HandlerSet *set)
 
 /*
  * Returns the handlers of a queue. Reads them again if the settings of the queue have been read
- * since the last call. The caller has called verb_check() in this transaction.
+ * since the last call. The caller has called call_check() in this transaction.
  */
 static HandlerSet *
 handlers_of(QueueInfo *queue)
@@ -206,7 +206,7 @@ check_may_execute(Oid function, Oid role, const char *signature)
 /*
  * Returns the function with this oid. Raises an error if it cannot be a handler that runs as this
  * role: 42809 if it is not a plain function, 42883 for its arguments, 42P13 for its result, and
- * 42501 if the role may not execute it, or if its owner does not have the rights of the role.
+ * 42501 if the role may not execute it, or if its owner does not have the privileges of the role.
  */
 HandlerFunction
 handler_check(Oid oid, Oid role, const char *signature)

@@ -219,7 +219,7 @@ find_relation(const char *name)
 }
 
 /*
- * Returns the oid of a table of jobq. The caller has called verb_check() or another function that
+ * Returns the oid of a table of jobq. The caller has called call_check() or another function that
  * finds the extension.
  */
 Oid
@@ -240,7 +240,7 @@ installation_table_oid(JobqTable table)
 	return table_oids[table];
 }
 
-/* Raises 55000 for a relation that is gone since verb_check(). Does not return. */
+/* Raises 55000 for a relation that is gone since call_check(). Does not return. */
 void
 installation_dropped(void)
 {
@@ -251,7 +251,7 @@ installation_dropped(void)
 
 /*
  * Opens a table of jobq. Raises 55000 if another session has dropped the extension since the caller
- * called verb_check(), for example while this session was waiting for the lock.
+ * called call_check(), for example while this session was waiting for the lock.
  */
 Relation
 installation_open(JobqTable table, LOCKMODE lockmode)
@@ -368,7 +368,7 @@ installation_exists(Oid ext_oid)
 /*
  * Returns true if the SQL objects are those of the version before the library's, because nobody has
  * called ALTER EXTENSION UPDATE yet. All that version's functions work, and none of the new tables
- * and columns exist. The caller has called verb_check().
+ * and columns exist. The caller has called call_check().
  */
 bool
 installation_is_old(void)
@@ -414,7 +414,7 @@ installation_db(void)
  * version, if jobq.enabled is off, or if the database was not adopted.
  */
 DbSlot *
-verb_check(const char *verb, VerbNeeds needs)
+call_check(const char *verb, VerbNeeds needs)
 {
 	if (jobq_shared == NULL)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

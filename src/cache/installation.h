@@ -60,11 +60,11 @@ typedef enum JobqSequence
 
 typedef enum VerbNeeds
 {
-	VERB_READS = 0,
-	VERB_WRITES = NEEDS_WRITES,
-	VERB_USES_TOKEN = NEEDS_WRITES | NEEDS_ADOPTED,
-	VERB_WAITS = NEEDS_ADOPTED | NEEDS_TAKES,
-	VERB_TAKES = NEEDS_WRITES | NEEDS_ADOPTED | NEEDS_TAKES
+	CALL_READS = 0,
+	CALL_WRITES = NEEDS_WRITES,
+	CALL_USES_TOKEN = NEEDS_WRITES | NEEDS_ADOPTED,
+	CALL_WAITS = NEEDS_ADOPTED | NEEDS_TAKES,
+	CALL_TAKES = NEEDS_WRITES | NEEDS_ADOPTED | NEEDS_TAKES
 } VerbNeeds;
 
 typedef enum InstallationLock
@@ -79,7 +79,7 @@ typedef enum InstallationLock
 extern uint32 installation_changes;
 
 extern void installation_init(void);
-extern DbSlot *verb_check(const char *verb, VerbNeeds needs);
+extern DbSlot *call_check(const char *verb, VerbNeeds needs);
 extern DbSlot *installation_db(void);
 extern Oid installation_extension_oid(bool missing_ok);
 extern void installation_revalidate(void);

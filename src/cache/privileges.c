@@ -1,17 +1,17 @@
 /*-------------------------------------------------------------------------
  *
  * privileges.c
- *		The rights of roles on queues.
+ *		The privileges of roles on queues.
  *
  * To use a queue, a role needs EXECUTE on the SQL function and a right on the queue. The server
  * checks the first, and this file the second. jobq.grant_queue() grants both.
  *
  * jobq.queue_acl stores the names of roles, so a dump can be restored in any order. The session
- * caches the rights of a role on a queue. It finds them out again after a change of the queue's
- * settings or rights, of which triggers on both tables inform all sessions, and after a change of
+ * caches the privileges of a role on a queue. It finds them out again after a change of the queue's
+ * settings or privileges, of which triggers on both tables inform all sessions, and after a change of
  * any role or membership.
  *
- * A user without rights on a queue cannot find out whether it exists: the error is the same. A job
+ * A user without privileges on a queue cannot find out whether it exists: the error is the same. A job
  * of such a queue looks like one that does not exist.
  *
  *-------------------------------------------------------------------------
@@ -61,13 +61,13 @@ typedef struct KnownKey
 	Oid role;
 } KnownKey;
 
-/* The cached rights of a role on a queue. */
+/* The cached privileges of a role on a queue. */
 typedef struct Known
 {
 	KnownKey key;      /* hash key */
-	uint32 loads;      /* QueueInfo.loads when the rights were found out */
+	uint32 loads;      /* QueueInfo.loads when the privileges were found out */
 	uint32 generation; /* roles_generation at that time */
-	uint32 rights;
+	uint32 privileges;
 } Known;
 
 static HTAB *known = NULL;
@@ -99,7 +99,7 @@ known_init(void)
 	if (known)
 		hash_destroy(known);
 	known = NULL;
-	known = hash_create("jobq rights", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+	known = hash_create("jobq privileges", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
 /* Returns true if the role has the privileges of the role with this name, if that exists. */
@@ -113,22 +113,22 @@ is_member(Oid role, const char *name)
 
 /* Returns the right that a privilege such as "enqueue" gives, or 0 if it does not exist. */
 uint32
-rights_named(const char *privilege)
+privileges_named(const char *privilege)
 {
 	if (strcmp(privilege, "enqueue") == 0)
-		return RIGHT_ENQUEUE;
+		return PRIVILEGE_ENQUEUE;
 	if (strcmp(privilege, "consume") == 0)
-		return RIGHT_CONSUME;
+		return PRIVILEGE_CONSUME;
 	if (strcmp(privilege, "manage") == 0)
-		return RIGHT_MANAGE;
+		return PRIVILEGE_MANAGE;
 	return 0;
 }
 
-/* Returns the rights for the array of privileges in a row of jobq.queue_acl. */
+/* Returns the privileges for the array of privileges in a row of jobq.queue_acl. */
 static uint32
-rights_of_array(ArrayType *array)
+privileges_of_array(ArrayType *array)
 {
-	uint32 rights = 0;
+	uint32 privileges = 0;
 	Datum *elements;
 	bool *nulls;
 	int n;
@@ -136,12 +136,12 @@ rights_of_array(ArrayType *array)
 	deconstruct_array(array, TEXTOID, -1, false, TYPALIGN_INT, &elements, &nulls, &n);
 	for (int i = 0; i < n; i++)
 		if (!nulls[i])
-			rights |= rights_named(TextDatumGetCString(elements[i]));
-	return rights;
+			privileges |= privileges_named(TextDatumGetCString(elements[i]));
+	return privileges;
 }
 
 /*
- * Returns the rights on a queue that were granted to a role, to roles of which it is a member, and
+ * Returns the privileges on a queue that were granted to a role, to roles of which it is a member, and
  * to public.
  */
 static uint32
@@ -149,7 +149,7 @@ granted(int32 queue_id, Oid role)
 {
 	Relation rel = installation_open(TABLE_QUEUE_ACL, AccessShareLock);
 	Snapshot snapshot = RegisterSnapshot(GetLatestSnapshot());
-	uint32 rights = 0;
+	uint32 privileges = 0;
 	ScanKeyData key;
 	SysScanDesc scan;
 	HeapTuple tuple;
@@ -164,93 +164,93 @@ granted(int32 queue_id, Oid role)
 			TextDatumGetCString(heap_getattr(tuple, Anum_acl_role, RelationGetDescr(rel), &isnull));
 
 		if (strcmp(name, "public") == 0 || is_member(role, name))
-			rights |= rights_of_array(DatumGetArrayTypeP(
+			privileges |= privileges_of_array(DatumGetArrayTypeP(
 				heap_getattr(tuple, Anum_acl_privileges, RelationGetDescr(rel), &isnull)));
 	}
 	systable_endscan(scan);
 	UnregisterSnapshot(snapshot);
 	table_close(rel, AccessShareLock);
-	return rights;
+	return privileges;
 }
 
-/* Returns the rights that a role has on all queues without a grant. */
+/* Returns the privileges that a role has on all queues without a grant. */
 static uint32
-rights_on_all(Oid role)
+privileges_on_all(Oid role)
 {
 	if (superuser_arg(role) || has_privs_of_role(role, spi_owner()))
-		return RIGHTS_GRANTED | RIGHT_OWN | RIGHT_MONITOR;
-	return has_privs_of_role(role, ROLE_PG_MONITOR) ? RIGHT_MONITOR : 0;
+		return PRIVILEGES_GRANTED | PRIVILEGE_OWN | PRIVILEGE_MONITOR;
+	return has_privs_of_role(role, ROLE_PG_MONITOR) ? PRIVILEGE_MONITOR : 0;
 }
 
 /*
- * Returns the rights of a role on a queue. queue is NULL if the queue was dropped. The caller has
- * called verb_check() in this transaction.
+ * Returns the privileges of a role on a queue. queue is NULL if the queue was dropped. The caller has
+ * called call_check() in this transaction.
  */
 uint32
-rights_of(QueueInfo *queue, Oid role)
+privileges_of(QueueInfo *queue, Oid role)
 {
 	KnownKey key;
 	Known *entry;
 	uint32 generation;
-	uint32 rights;
+	uint32 privileges;
 
 	/* The server caches who is a superuser, so this is faster than a search in our cache. */
 	if (superuser_arg(role) || queue == NULL)
-		return rights_on_all(role);
+		return privileges_on_all(role);
 	memset(&key, 0, sizeof(key));
 	key.queue_id = queue->id;
 	key.role = role;
 	entry = known ? hash_search(known, &key, HASH_FIND, NULL) : NULL;
 	if (entry && entry->loads == queue->loads && entry->generation == roles_generation)
-		return entry->rights;
+		return entry->privileges;
 
 	known_init();
 	generation = roles_generation; /* a change from now on makes the entry stale */
-	rights = rights_on_all(role);
+	privileges = privileges_on_all(role);
 	if (is_member(role, queue->owner))
-		rights |= RIGHTS_GRANTED | RIGHT_OWN | RIGHT_MONITOR;
-	if ((rights & RIGHT_OWN) == 0)
-		rights |= granted(queue->id, role);
+		privileges |= PRIVILEGES_GRANTED | PRIVILEGE_OWN | PRIVILEGE_MONITOR;
+	if ((privileges & PRIVILEGE_OWN) == 0)
+		privileges |= granted(queue->id, role);
 	entry = hash_search(known, &key, HASH_ENTER, NULL);
 	entry->loads = queue->loads;
 	entry->generation = generation;
-	entry->rights = rights;
-	return rights;
+	entry->privileges = privileges;
+	return privileges;
 }
 
-/* Returns true if the current user has at least one of the given rights, or owns the queue. */
+/* Returns true if the current user has at least one of the given privileges, or owns the queue. */
 bool
-rights_has(QueueInfo *queue, uint32 rights)
+privileges_has(QueueInfo *queue, uint32 privileges)
 {
-	return (rights_of(queue, GetUserId()) & (rights | RIGHT_OWN)) != 0;
+	return (privileges_of(queue, GetUserId()) & (privileges | PRIVILEGE_OWN)) != 0;
 }
 
 /*
- * Returns true if the current user has at least one of the given rights, or if he may enqueue to
+ * Returns true if the current user has at least one of the given privileges, or if he may enqueue to
  * the queue and has enqueued the job himself. enqueued_by is the column of that name, or NULL.
  * queue is NULL if the queue was dropped.
  */
 bool
-rights_has_job(QueueInfo *queue, uint32 rights, const text *enqueued_by)
+privileges_has_job(QueueInfo *queue, uint32 privileges, const text *enqueued_by)
 {
-	if (rights_has(queue, rights))
+	if (privileges_has(queue, privileges))
 		return true;
-	return enqueued_by && rights_has(queue, RIGHT_ENQUEUE) &&
+	return enqueued_by && privileges_has(queue, PRIVILEGE_ENQUEUE) &&
 		   is_member(GetUserId(), text_to_cstring(enqueued_by));
 }
 
-/* Does the same as rights_has() for the id of a queue, which may have been dropped. */
+/* Does the same as privileges_has() for the id of a queue, which may have been dropped. */
 bool
-rights_has_id(int32 queue_id, uint32 rights)
+privileges_has_id(int32 queue_id, uint32 privileges)
 {
-	return superuser() || rights_has(queue_by_id(queue_id), rights);
+	return superuser() || privileges_has(queue_by_id(queue_id), privileges);
 }
 
-/* Returns true if the current user has all rights on all queues. */
+/* Returns true if the current user has all privileges on all queues. */
 bool
-rights_has_all(void)
+privileges_has_all(void)
 {
-	return (rights_on_all(GetUserId()) & RIGHT_OWN) != 0;
+	return (privileges_on_all(GetUserId()) & PRIVILEGE_OWN) != 0;
 }
 
 /*
@@ -264,7 +264,7 @@ may_know_queues(void)
 	Oid schema = get_namespace_oid(JOBQ_SCHEMA, true);
 	bool may = false;
 
-	if (rights_on_all(GetUserId()) != 0)
+	if (privileges_on_all(GetUserId()) != 0)
 		return true;
 	list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("create_queue"));
 	for (int i = 0; i < list->n_members && !may; i++)
@@ -278,29 +278,29 @@ may_know_queues(void)
 	return may;
 }
 
-/* Returns the name of a privilege that gives one of the rights, for messages. */
+/* Returns the name of a privilege that gives one of the privileges, for messages. */
 static const char *
-right_name(uint32 rights)
+right_name(uint32 privileges)
 {
-	if (rights & RIGHT_ENQUEUE)
+	if (privileges & PRIVILEGE_ENQUEUE)
 		return "enqueue";
-	if (rights & RIGHT_CONSUME)
+	if (privileges & PRIVILEGE_CONSUME)
 		return "consume";
 	return "manage";
 }
 
 /*
- * Returns the queue with this name if the current user has at least one of the given rights.
+ * Returns the queue with this name if the current user has at least one of the given privileges.
  * Otherwise raises 42501, also if there is no such queue. Raises 42704 for a missing queue only if
  * the user may know which queues exist.
  */
 QueueInfo *
-rights_queue(const text *name, uint32 rights)
+privileges_queue(const text *name, uint32 privileges)
 {
 	QueueInfo *queue = queue_find(name);
 	int length;
 
-	if (queue && rights_has(queue, rights))
+	if (queue && privileges_has(queue, privileges))
 		return queue;
 	if (queue == NULL && may_know_queues())
 		(void) queue_by_name(name); /* raises 42704 */
@@ -308,18 +308,18 @@ rights_queue(const text *name, uint32 rights)
 
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 					errmsg("permission denied for queue \"%.*s\"", length, VARDATA_ANY(name)),
-					rights == RIGHT_OWN
+					privileges == PRIVILEGE_OWN
 						? errhint("If the queue exists, only its owner can do this.")
 						: errhint("If the queue exists, its owner can grant the privilege %s with "
 								  "jobq.grant_queue().",
-								  right_name(rights))));
+								  right_name(privileges))));
 	return NULL; /* keep compiler quiet */
 }
 
 /* Does the same for an argument of an SQL function. Raises 22004 if it is null. */
 QueueInfo *
-rights_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 rights)
+privileges_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 privileges)
 {
 	arg_not_null(fcinfo, argno, "queue");
-	return rights_queue(PG_GETARG_TEXT_PP(argno), rights);
+	return privileges_queue(PG_GETARG_TEXT_PP(argno), privileges);
 }

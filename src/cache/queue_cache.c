@@ -65,8 +65,8 @@ enum
 	Anum_queue_alert_dead,
 	Anum_queue_alert_dead_interval,
 	Anum_queue_limit_name,
-	Anum_queue_ageing,
-	Natts_queue = Anum_queue_ageing
+	Anum_queue_aging,
+	Natts_queue = Anum_queue_aging
 };
 
 typedef struct QueueName
@@ -195,7 +195,7 @@ cache_queue(HeapTuple tuple, TupleDesc desc)
 	queue->rate_burst = n[Anum_queue_rate_burst - 1] ? 1 : DatumGetInt32(VALUE(rate_burst));
 	queue->limit_group =
 		n[Anum_queue_limit_name - 1] ? 0 : limit_group(DatumGetTextPP(VALUE(limit_name)));
-	queue->ageing = DatumGetBool(VALUE(ageing));
+	queue->aging = DatumGetBool(VALUE(aging));
 	queue->group_settings = installation_has_row(TABLE_GROUP_SETTING, id);
 	queue->slots_freed = pg_atomic_read_u32(&jobq_shared->slots_freed);
 	queue->slot = shmem_queue(MyDatabaseId, installation_extension_oid(false), id);

@@ -59,7 +59,7 @@ typedef struct QueueInfo
 	int32 rate_burst;   /* jobs that start at once */
 	uint64 limit_group; /* hash of the limit's name, if queues share these limits; 0: they do not */
 
-	bool ageing;               /* old jobs of low priority sometimes come before new urgent ones */
+	bool aging;                /* old jobs of low priority sometimes come before new urgent ones */
 	uint32 events;             /* a bit for each EventKind that the queue records */
 	int32 alert_dead;          /* dead letters that raise an alert; 0: no alert */
 	int64 alert_dead_interval; /* counts only those that died in this time; 0: counts all */

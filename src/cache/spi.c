@@ -4,7 +4,7 @@
  *		Runs SQL statements, for work that is not frequent.
  *
  * Between spi_begin() and spi_end(), the session acts as the owner of jobq's tables, so a role
- * needs no rights on them. It finds functions, operators and types only in pg_catalog. After an
+ * needs no privileges on them. It finds functions, operators and types only in pg_catalog. After an
  * error, the end of the transaction or subtransaction restores the user and the options, and closes
  * the SPI connection.
  *
@@ -54,7 +54,7 @@ set_option(const char *name, const char *value)
 }
 
 /*
- * Begins a scope in which SQL statements can run. The caller has called verb_check() in this
+ * Begins a scope in which SQL statements can run. The caller has called call_check() in this
  * transaction. Scopes cannot be nested.
  */
 void

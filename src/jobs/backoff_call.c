@@ -3,7 +3,7 @@
  * backoff_call.c
  *		Has a process of its own call a backoff function.
  *
- * A backoff function runs with the rights of the queue's owner, but the job fails in the session of
+ * A backoff function runs with the privileges of the queue's owner, but the job fails in the session of
  * a worker. The worker can have prepared that session: with temporary tables and types, or with a
  * search path on which a procedural language compiles the owner's function once and for all. So no
  * code of the owner runs there. And the function cannot prepare the session for the worker either.

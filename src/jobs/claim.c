@@ -55,7 +55,7 @@ static const char lane_turns[16][NUM_LANES + 1] = {"RFGB", "RGFB", "FRGB", "RGFB
 /* If no scheduler runs, a claim ends up to this many expired leases. */
 #define EXPIRED_LEASES 16
 
-/* In a queue with ageing, one of this many claims begins with the oldest ticket of any priority. */
+/* In a queue with aging, one of this many claims begins with the oldest ticket of any priority. */
 #define AGED_TURNS 8
 
 #define BEFORE_ALL (PG_INT16_MIN - 1)
@@ -367,7 +367,7 @@ scan_and_note(Claim *claim, int lane, CursorScan *scan)
 }
 
 /*
- * For a queue with ageing: returns the lane with the oldest ticket of any priority, as far as the
+ * For a queue with aging: returns the lane with the oldest ticket of any priority, as far as the
  * cursors show it, and sets its scan to that priority. Returns -1 if there is no ticket.
  */
 static int
@@ -415,7 +415,7 @@ take_ready(Claim *claim)
 	uint32 turn = slot ? pg_atomic_fetch_add_u32(&slot->lane_turn, 1) : 0;
 	const char *order = lane_turns[turn % lengthof(lane_turns)];
 	bool aged =
-		claim->queue->ageing && turn % AGED_TURNS == 0 && !claim->probe && claim->below == NULL;
+		claim->queue->aging && turn % AGED_TURNS == 0 && !claim->probe && claim->below == NULL;
 
 	for (int lane = 0; lane < NUM_LANES; lane++)
 		learn_lane(claim, lane);

@@ -678,7 +678,7 @@ dependency_resolve(bool prepare)
 	note_list_empty(&ended);
 	res.dependents = create_job_hash("jobq dependents", sizeof(Dependent));
 	res.unsure = create_job_hash("jobq unsure", sizeof(Unsure));
-	xact_verb_begin(installation_db());
+	xact_call_begin(installation_db());
 	transition_begin(&res.tables);
 	res.dependency = store_open(TABLE_DEPENDENCY);
 	res.job = store_read_slot(res.tables.job);
@@ -687,7 +687,7 @@ dependency_resolve(bool prepare)
 	ExecDropSingleTupleTableSlot(res.job);
 	store_ended_close(&res.search);
 	store_close(res.dependency);
-	xact_verb_end(true);
+	xact_call_end(true);
 	MemoryContextSwitchTo(old);
 	MemoryContextDelete(context);
 }

@@ -140,7 +140,7 @@ due_ticket_make_ready(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *t
 	if (n == 0)
 		return 0;
 	seqs = palloc(n * sizeof(int64));
-	id_draw_many(db, seqs, n);
+	id_allocate_many(db, seqs, n);
 	for (int i = 0; i < n; i++)
 	{
 		tickets[i].seq = seqs[i];

@@ -321,7 +321,7 @@ expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups, int64
 	if (next > now || (now < not_before && not_before - now <= FAILURE_PAUSE))
 		return 0;
 	not_before = now + LOOK_PAUSE;
-	*first_seq = Min(*first_seq, id_draw(db));
+	*first_seq = Min(*first_seq, id_allocate(db));
 	if (!subtransaction_run(end_some, &some, &error))
 	{
 		if (error->sqlerrcode == ERRCODE_QUERY_CANCELED)

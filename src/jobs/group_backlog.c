@@ -254,14 +254,14 @@ join(BacklogCommit *c, GroupWork *g, const Note *note)
 
 	if (!g->known && !g->created)
 	{
-		g->id = id_draw(installation_db());
+		g->id = id_allocate(installation_db());
 		g->created = true;
 		store_group_insert(c->job_group, g->id, g->queue->id, g->key);
 		xact_count(g->queue, COUNT_GROUPS, 1);
 	}
 	row.group_id = g->id;
 	/* The stripe is locked, so these numbers are in the order of the commits. */
-	row.group_seq = id_draw(installation_db());
+	row.group_seq = id_allocate(installation_db());
 	group_ticket_add_job(c, g, &row);
 	g->njoins++;
 }
@@ -583,10 +583,10 @@ backlog_write(bool prepare)
 		qsort(order, n, sizeof(int), by_group);
 		lock_stripes(order, n);
 		DEBUG_POINT("backlog-locked");
-		xact_verb_begin(installation_db());
+		xact_call_begin(installation_db());
 		CommandCounterIncrement();
 		write_groups(order, n, forgotten);
-		xact_verb_end(true);
+		xact_call_end(true);
 	}
 	MemoryContextSwitchTo(old);
 	MemoryContextDelete(context);

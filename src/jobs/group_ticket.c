@@ -40,7 +40,7 @@ flush_rows(BacklogCommit *c)
 
 	if (c->nrows == 0)
 		return;
-	id_draw_many(installation_db(), vers, c->nrows);
+	id_allocate_many(installation_db(), vers, c->nrows);
 	for (int i = 0; i < c->nrows; i++)
 	{
 		slots[i] = store_slot(c->backlog, i);

@@ -58,8 +58,8 @@ int64
 group_turn_seq(int64 next)
 {
 	if (next == 0)
-		return id_draw(installation_db());
+		return id_allocate(installation_db());
 	if (next < BEFORE_ALL_SEQS + TURNS)
-		return next + id_draw(installation_db()) * TURNS;
+		return next + id_allocate(installation_db()) * TURNS;
 	return next;
 }

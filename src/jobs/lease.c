@@ -198,12 +198,12 @@ lease_result_too_large(const Lease *lease, const LeaseItem *item)
 bool
 lease_item_allowed(const LeaseItem *item, int32 queue_id)
 {
-	return item->trusted || rights_has_id(queue_id, RIGHT_CONSUME);
+	return item->trusted || privileges_has_id(queue_id, PRIVILEGE_CONSUME);
 }
 
 /*
  * Finds each pair's job in the lease. A pair is lost if the lease does not contain the job, if an
- * earlier pair names the same job, or if the user has no rights on the queue. With found = false,
+ * earlier pair names the same job, or if the user has no privileges on the queue. With found = false,
  * all are lost.
  */
 static void

@@ -45,7 +45,8 @@ typedef struct LeaseItem
 	ItemStatus status;
 	int16 position; /* of the job in the arrays of the lease */
 	bool returned;  /* the job failed or was released, so it must be removed from the lease */
-	bool trusted;   /* do not check the rights of the current user, as jobq itself makes the call */
+	bool
+		trusted; /* do not check the privileges of the current user, as jobq itself makes the call */
 } LeaseItem;
 
 /* All pairs with the same token. */

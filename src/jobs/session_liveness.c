@@ -115,8 +115,8 @@ liveness_key(DbSlot *db)
 	if (my_key == 0)
 	{
 		/* Ids are unique only in their database, but the slots belong to the whole server. */
-		my_key =
-			((int64) (MyDatabaseId & 0x3fffff) << 41) | (id_draw(db) & ((INT64CONST(1) << 41) - 1));
+		my_key = ((int64) (MyDatabaseId & 0x3fffff) << 41) |
+				 (id_allocate(db) & ((INT64CONST(1) << 41) - 1));
 		on_shmem_exit(session_ends, PointerGetDatum(db));
 		pg_atomic_write_u64(&jobq_sessions[backend_index_compat()], (uint64) my_key);
 	}

@@ -408,7 +408,7 @@ transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 at
 	}
 	else
 	{
-		ticket.seq = id_draw(installation_db());
+		ticket.seq = id_allocate(installation_db());
 		ticket.since = r->now;
 		slot = store_slot(store_open_once(&r->ready, TABLE_READY), 0);
 		store_ready_fill(slot, &ticket);
@@ -504,7 +504,7 @@ move_to_queue(JobTables *r, QueueInfo *from, QueueInfo *to, TupleTableSlot *job,
 			  const char *reason, const text *error)
 {
 	TupleTableSlot *slot = store_slot(r->job, 0);
-	int64 id = id_draw(installation_db());
+	int64 id = id_allocate(installation_db());
 	Origin origin = {
 		from->name, DatumGetInt64(slot_value(job, Anum_job_id)), attempts, reason, error, r->now};
 	bool isnull;

@@ -293,7 +293,7 @@ check_owner(Due *d)
 	if (queue == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("the queue of the schedule does not exist")));
-	if ((rights_of(queue, role) & RIGHTS_FIRE) == 0)
+	if ((privileges_of(queue, role) & PRIVILEGES_FIRE) == 0)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("role \"%s\", which created the schedule, may not"
 							   " enqueue to queue \"%s\"",

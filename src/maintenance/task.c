@@ -151,8 +151,8 @@ task_begin(TaskRun *task)
 		return false;
 	}
 	PushActiveSnapshot(GetTransactionSnapshot());
-	task->db = verb_check("maintenance", VERB_WRITES);
-	xact_verb_begin(task->db);
+	task->db = call_check("maintenance", CALL_WRITES);
+	xact_call_begin(task->db);
 	task->begun = true;
 	return true;
 }
@@ -161,7 +161,7 @@ task_begin(TaskRun *task)
 void
 task_end(TaskRun *task)
 {
-	xact_verb_end(false);
+	xact_call_end(false);
 	PopActiveSnapshot();
 	CommitTransactionCommand();
 	(void) pgstat_report_stat(false);

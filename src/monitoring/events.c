@@ -89,7 +89,7 @@ put_row(ReturnSetInfo *rsinfo, const EventRecord *record)
 	Datum values[NUM_OUT];
 	bool nulls[NUM_OUT] = {false};
 
-	if (queue == NULL || !rights_has(queue, RIGHTS_READ))
+	if (queue == NULL || !privileges_has(queue, PRIVILEGES_READ))
 		return false;
 	values[OUT_POSITION] = Int64GetDatum((int64) record->position);
 	values[OUT_AT] = TimestampTzGetDatum(record->at);
@@ -135,7 +135,7 @@ put_lost(ReturnSetInfo *rsinfo, const EventReader *reader)
  * order. If it is null, starts with the oldest event in the buffer. If queue is null, returns the
  * events of all queues that the current user may read.
  *
- * Raises 42501 or 42704 for the queue like rights_queue_arg(), and 22023 for other bad arguments.
+ * Raises 42501 or 42704 for the queue like privileges_queue_arg(), and 22023 for other bad arguments.
  */
 PG_FUNCTION_INFO_V1(jobq_events);
 Datum
@@ -148,7 +148,7 @@ jobq_events(PG_FUNCTION_ARGS)
 	MemoryContext old;
 	int left;
 
-	reader.db = verb_check("events", VERB_READS);
+	reader.db = call_check("events", CALL_READS);
 	if (!PG_ARGISNULL(0) && PG_GETARG_INT64(0) < 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("after must not be negative"),
@@ -158,7 +158,7 @@ jobq_events(PG_FUNCTION_ARGS)
 		reader.after = Max(PG_GETARG_INT64(0), 1);
 	if (!PG_ARGISNULL(1))
 	{
-		QueueInfo *queue = rights_queue_arg(fcinfo, 1, RIGHTS_READ);
+		QueueInfo *queue = privileges_queue_arg(fcinfo, 1, PRIVILEGES_READ);
 
 		reader.queue_id = queue->id;
 		reader.slot = queue->slot;

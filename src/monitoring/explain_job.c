@@ -235,10 +235,10 @@ say_details(Explain *e)
 	{
 		say(e, "dead", "Call redrive() to run the job again.");
 		if (job->queue)
-			reason_verb(&e->list, "redrive",
-						reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
-										 reason_quote(job->queue->name), job->id),
-						NULL);
+			reason_fix(&e->list, "redrive",
+					   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
+										reason_quote(job->queue->name), job->id),
+					   NULL);
 	}
 	if (job->location == JOB_IN_PENDING && !job->nulls[JOB_RUN_AT] &&
 		DatumGetTimestampTz(job->values[JOB_RUN_AT]) > e->now)
@@ -265,10 +265,10 @@ say_signals(Explain *e)
 			say(e, "suspended",
 				"It is suspended until signal() is called with the name \"%s\", or until %s.",
 				shown, reason_time(until));
-		reason_verb(&e->list, "signal",
-					reason_arguments("{\"job_id\": " INT64_FORMAT ", \"name\": %s}", e->job->id,
-									 reason_quote(shown)),
-					NULL);
+		reason_fix(&e->list, "signal",
+				   reason_arguments("{\"job_id\": " INT64_FORMAT ", \"name\": %s}", e->job->id,
+									reason_quote(shown)),
+				   NULL);
 	}
 }
 
@@ -459,10 +459,10 @@ groups_before(Explain *e, const Ticket *ticket)
 static void
 advise_group(Explain *e, const char *verb, const char *advice)
 {
-	reason_verb(&e->list, verb,
-				reason_arguments("{\"queue\": %s, \"group_key\": %s}",
-								 reason_quote(e->job->queue->name), reason_quote(e->group_key)),
-				advice);
+	reason_fix(&e->list, verb,
+			   reason_arguments("{\"queue\": %s, \"group_key\": %s}",
+								reason_quote(e->job->queue->name), reason_quote(e->group_key)),
+			   advice);
 }
 
 /* Tells why no worker can take the next jobs of the group, or who has taken them. */
@@ -629,7 +629,7 @@ explain(const char *verb, int64 job_id, ReasonList *list)
 	bool grouped;
 
 	memset(&e, 0, sizeof(e));
-	e.db = verb_check(verb, VERB_READS);
+	e.db = call_check(verb, CALL_READS);
 	e.snapshot = GetActiveSnapshot();
 	e.now = clock_now();
 	e.job = job_info_find(job_id, e.snapshot);
@@ -642,7 +642,7 @@ explain(const char *verb, int64 job_id, ReasonList *list)
 		return;
 	}
 	e.group_key = job_info_string(e.job, JOB_GROUP_KEY);
-	e.reads_queue = rights_has(e.job->queue, RIGHTS_READ);
+	e.reads_queue = privileges_has(e.job->queue, PRIVILEGES_READ);
 	grouped = find_group(&e, g);
 	say_state(&e, grouped ? g : NULL);
 	say_signals(&e);

@@ -40,7 +40,7 @@ explain_server(ReasonList *list)
 	if (!installation_is_adopted())
 	{
 		reason_add(list, "not_adopted", "No job runs in this database, because it is a copy.");
-		reason_verb(list, "adopt", "{}", "Call adopt() to change this.");
+		reason_fix(list, "adopt", "{}", "Call adopt() to change this.");
 	}
 	if (RecoveryInProgress())
 		reason_add(list, "standby", "No job runs on this server, because it is a standby.");
@@ -89,9 +89,8 @@ explain_pause(ReasonList *list, const QueueInfo *queue)
 	reason_add(list, "queue_paused", "%s is paused.", what);
 	if (!installation_is_old())
 		add_pause(list, queue->id, "", what);
-	reason_verb(list, "resume_queue",
-				reason_arguments("{\"queue\": %s}", reason_quote(queue->name)),
-				"Call resume_queue() to continue.");
+	reason_fix(list, "resume_queue", reason_arguments("{\"queue\": %s}", reason_quote(queue->name)),
+			   "Call resume_queue() to continue.");
 }
 
 /* Tells who has paused a group. */
@@ -103,10 +102,10 @@ explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const c
 	reason_add(list, "group_paused", "%s is paused.", what);
 	if (!installation_is_old())
 		add_pause(list, queue_id, group_key, what);
-	reason_verb(list, "resume_group",
-				reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-								 reason_quote(group_key)),
-				"Call resume_group() to continue.");
+	reason_fix(list, "resume_group",
+			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
+								reason_quote(group_key)),
+			   "Call resume_group() to continue.");
 }
 
 /* Tells which limit of the queue keeps more jobs from starting now. */
@@ -123,20 +122,20 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 		reason_add(list, "rate_limit",
 				   "Queue \"%s\" has reached its rate limit and waits until %s.", queue->name,
 				   reason_time(free));
-		reason_verb(list, "alter_queue",
-					reason_arguments("{\"name\": %s, \"rate_limit\": %d}",
-									 reason_quote(queue->name), queue->rate_limit),
-					NULL);
+		reason_fix(list, "alter_queue",
+				   reason_arguments("{\"name\": %s, \"rate_limit\": %d}", reason_quote(queue->name),
+									queue->rate_limit),
+				   NULL);
 	}
 	else
 	{
 		reason_add(list, "concurrency",
 				   "Queue \"%s\" already runs as many jobs as its concurrency limit allows.",
 				   queue->name);
-		reason_verb(list, "alter_queue",
-					reason_arguments("{\"name\": %s, \"concurrency\": %d}",
-									 reason_quote(queue->name), queue->concurrency),
-					NULL);
+		reason_fix(list, "alter_queue",
+				   reason_arguments("{\"name\": %s, \"concurrency\": %d}",
+									reason_quote(queue->name), queue->concurrency),
+				   NULL);
 	}
 }
 
@@ -162,7 +161,7 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 	if (handlers_stopped())
 	{
 		reason_add(list, "handlers_stopped", "Handlers are stopped in this database.");
-		reason_verb(list, "start_handlers", "{}", "Call start_handlers() to continue.");
+		reason_fix(list, "start_handlers", "{}", "Call start_handlers() to continue.");
 		return;
 	}
 	count = executor_slot_count(MyDatabaseId);
@@ -252,8 +251,8 @@ explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 Datum
 jobq_queue_reasons(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("queue_reasons", VERB_READS);
-	QueueInfo *queue = rights_queue_arg(fcinfo, 0, RIGHTS_READ);
+	DbSlot *db = call_check("queue_reasons", CALL_READS);
+	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ);
 	ReasonList list = {0};
 
 	explain_pause(&list, queue);

@@ -68,7 +68,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 	static const FlowValue order[] = {FLOW_ENQUEUED,       FLOW_COMPLETED, FLOW_FAILED, FLOW_DEAD,
 									  FLOW_EXPIRED_LEASES, FLOW_READY,     FLOW_STARTED};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = verb_check("queue_flow", VERB_READS);
+	DbSlot *db = call_check("queue_flow", CALL_READS);
 	TimestampTz now = clock_now();
 	bool hours;
 	int64 length;
@@ -97,7 +97,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 		bool nulls[FLOW_COLUMNS] = {false};
 
 		CHECK_FOR_INTERRUPTS();
-		if (queue == NULL || queue->slot == NULL || !rights_has(queue, RIGHTS_SEE))
+		if (queue == NULL || queue->slot == NULL || !privileges_has(queue, PRIVILEGES_SEE))
 			continue;
 		queue_flow_read(queue->slot, now, hours, steps);
 		values[0] = CStringGetTextDatum(queue->name);

@@ -340,7 +340,7 @@ find_ended(JobInfo *info, Snapshot snapshot)
  * Reads all data of a job, in the current memory context. Returns NULL if the snapshot shows no
  * such job. The caller frees the result with job_info_end().
  *
- * Does not check any rights. The caller must not show the data to a user who may not read the job
+ * Does not check any privileges. The caller must not show the data to a user who may not read the job
  * (job_info_may_read). token is that of the lease of the job, or 0 if the caller does not know it.
  */
 JobInfo *
@@ -367,7 +367,7 @@ job_info_find_any(int64 id, int64 token, Snapshot snapshot)
 bool
 job_info_may_read(const JobInfo *info)
 {
-	return rights_has_job(info->queue, RIGHTS_READ, info->enqueued_by);
+	return privileges_has_job(info->queue, PRIVILEGES_READ, info->enqueued_by);
 }
 
 /* Like job_info_find_any(), but returns NULL if the current user may not read the job. */
@@ -402,7 +402,7 @@ jobq_job(PG_FUNCTION_ARGS)
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	JobInfo *info;
 
-	(void) verb_check("job", VERB_READS);
+	(void) call_check("job", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != NUM_JOB_COLUMNS)
 		elog(ERROR, "job() must return %d columns", NUM_JOB_COLUMNS);
@@ -418,7 +418,7 @@ jobq_job(PG_FUNCTION_ARGS)
 }
 
 /*
- * joining(): returns the ids of the jobs that this transaction has added to a group, or returned to
+ * _joining(): returns the ids of the jobs that this transaction has added to a group, or returned to
  * it. Before the commit, no table of waiting jobs contains them, so the views call this function.
  */
 Datum
@@ -440,7 +440,7 @@ jobq_joining(PG_FUNCTION_ARGS)
 }
 
 /*
- * lease_end(token, lease_until): returns the end of a lease, whose row says lease_until. It is
+ * _lease_end(token, lease_until): returns the end of a lease, whose row says lease_until. It is
  * later if the lease was extended while another transaction had locked the row. Returns null if an
  * argument is null. For the views.
  */
@@ -450,12 +450,12 @@ jobq_lease_end(PG_FUNCTION_ARGS)
 	TimestampTz until;
 	int32 queue_id = 0;
 
-	(void) verb_check("lease_end", VERB_READS);
+	(void) call_check("_lease_end", CALL_READS);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
 	until = lease_extension_until(PG_GETARG_INT64(0), &queue_id);
 	/* Anyone can call this function with the token of any lease. */
-	if (until <= PG_GETARG_TIMESTAMPTZ(1) || !rights_has_id(queue_id, RIGHTS_SEE))
+	if (until <= PG_GETARG_TIMESTAMPTZ(1) || !privileges_has_id(queue_id, PRIVILEGES_SEE))
 		until = PG_GETARG_TIMESTAMPTZ(1);
 	PG_RETURN_TIMESTAMPTZ(until);
 }
@@ -466,9 +466,10 @@ may_read_live(int64 job_id)
 {
 	StoreTable *job = store_open_read(TABLE_JOB);
 	TupleTableSlot *slot = store_read_slot(job);
-	bool result = store_job_fetch(job, GetActiveSnapshot(), job_id, NULL, slot) &&
-				  rights_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
-								 RIGHTS_READ, slot_text(slot, Anum_job_enqueued_by));
+	bool result =
+		store_job_fetch(job, GetActiveSnapshot(), job_id, NULL, slot) &&
+		privileges_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
+						   PRIVILEGES_READ, slot_text(slot, Anum_job_enqueued_by));
 
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
@@ -476,7 +477,7 @@ may_read_live(int64 job_id)
 }
 
 /*
- * handler_progress(job_id, token): returns the progress that a running handler has stored for a
+ * _handler_progress(job_id, token): returns the progress that a running handler has stored for a
  * job, although its transaction has not committed. Returns null if there is none, or if the current
  * user may not read the job. For the view jobs.
  */
@@ -485,7 +486,7 @@ jobq_handler_progress(PG_FUNCTION_ARGS)
 {
 	struct varlena *value;
 
-	(void) verb_check("handler_progress", VERB_READS);
+	(void) call_check("_handler_progress", CALL_READS);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
 	value = executor_slot_progress(PG_GETARG_INT64(0), PG_GETARG_INT64(1));
@@ -495,7 +496,7 @@ jobq_handler_progress(PG_FUNCTION_ARGS)
 }
 
 /*
- * long_backlogs(): returns the groups with the longest backlogs, and some others, with the number
+ * _long_backlogs(): returns the groups with the longest backlogs, and some others, with the number
  * of index pages that begin with each of them. Leaves out groups of queues that the current user
  * may not read. The view biggest_groups uses it.
  */
@@ -508,7 +509,7 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 	GroupSample *sample;
 	int n;
 
-	(void) verb_check("long_backlogs", VERB_READS);
+	(void) call_check("_long_backlogs", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	n = store_backlog_sample(backlog, &sample);
@@ -520,7 +521,7 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 		bool nulls[] = {false, false};
 		int32 queue_id = store_group_queue(job_group, GetActiveSnapshot(), sample[i].group_id);
 
-		if (queue_id != 0 && rights_has_id(queue_id, RIGHTS_READ))
+		if (queue_id != 0 && privileges_has_id(queue_id, PRIVILEGES_READ))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	store_close(job_group);

@@ -78,7 +78,7 @@ is_silent(const Lease *lease, TimestampTz heard, TimestampTz now)
 }
 
 /*
- * lease_counts(silent): returns a row for each lease of the queues that the current user may read,
+ * _lease_counts(silent): returns a row for each lease of the queues that the current user may read,
  * with the number of its jobs that have not ended. silent true: only leases of silent workers.
  */
 Datum
@@ -95,10 +95,10 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	TupleTableSlot *job_slot;
 	TableScanDesc scan;
 
-	(void) verb_check("lease_counts", VERB_READS);
+	(void) call_check("_lease_counts", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != (PG_NARGS() > 0 ? LEASE_COLUMNS : LEASE_COLUMNS_0_1))
-		elog(ERROR, "lease_counts() must return %d columns", LEASE_COLUMNS);
+		elog(ERROR, "_lease_counts() must return %d columns", LEASE_COLUMNS);
 	lease = store_open_read(TABLE_LEASE);
 	job = store_open_read(TABLE_JOB);
 	lease_slot = store_read_slot(lease);
@@ -113,7 +113,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(lease_slot, row);
-		if (!rights_has_id(row->queue_id, RIGHTS_READ))
+		if (!privileges_has_id(row->queue_id, PRIVILEGES_READ))
 			continue;
 		until = Max(row->lease_until, lease_extension_until(row->token, NULL));
 		heard = last_heard(row, until, now);

@@ -4,7 +4,7 @@
  *		jobq.list_groups(): the groups of a queue, page by page.
  *
  * A call walks along an index that has the groups in the order of the list, and collects their
- * keys. page.c limits the walk. Then the SQL function group_rows() reads what the view groups shows
+ * keys. page.c limits the walk. Then the SQL function _group_rows() reads what the view groups shows
  * of them, but does not count long backlogs.
  *
  *-------------------------------------------------------------------------
@@ -27,7 +27,7 @@
 #include "monitoring/page.h"
 #include "store/store.h"
 
-#define GROUP_COLUMNS 16 /* of group_rows(); the column next follows them */
+#define GROUP_COLUMNS 16 /* of _group_rows(); the column next follows them */
 
 /* The arguments of list_groups(). */
 enum
@@ -271,7 +271,7 @@ list_state(GroupListing *l, const char *state)
 static void
 add_rows(GroupListing *l)
 {
-	static SpiStatement read = {.sql = "SELECT * FROM jobq.group_rows($1, $2)",
+	static SpiStatement read = {.sql = "SELECT * FROM jobq._group_rows($1, $2)",
 								.result = SPI_OK_SELECT,
 								.nargs = 2,
 								.argtypes = {INT4OID, TEXTARRAYOID},

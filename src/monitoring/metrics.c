@@ -405,7 +405,7 @@ append_outboxes(StringInfo buf)
 Datum
 jobq_metrics(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("metrics", VERB_READS);
+	DbSlot *db = call_check("metrics", CALL_READS);
 	TimestampTz now = clock_now();
 	double values[NUM_DB_METRICS];
 	double(*queues)[NUM_QUEUE_VALUES];
@@ -481,7 +481,7 @@ Datum
 jobq_queue_metrics(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = verb_check("queue_metrics", VERB_READS);
+	DbSlot *db = call_check("queue_metrics", CALL_READS);
 	TimestampTz now = clock_now();
 	QueueStats *stats;
 	int n;
@@ -514,7 +514,7 @@ jobq_queue_metrics(PG_FUNCTION_ARGS)
 Datum
 jobq_database_metrics(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = verb_check("database_metrics", VERB_READS);
+	DbSlot *db = call_check("database_metrics", CALL_READS);
 	double numbers[NUM_DB_METRICS];
 	Datum values[NUM_DB_METRICS];
 	bool nulls[NUM_DB_METRICS] = {false};
@@ -541,7 +541,7 @@ Datum
 jobq_queue_rates(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = verb_check("queue_rates", VERB_READS);
+	DbSlot *db = call_check("queue_rates", CALL_READS);
 	TimestampTz now = clock_now();
 	QueueStats *stats;
 	int n;

@@ -58,11 +58,11 @@ page_begin(ListPage *page, FunctionCallInfo fcinfo, const char *verb, int after,
 		   const char *max_name)
 {
 	memset(page, 0, sizeof(*page));
-	(void) verb_check(verb, VERB_READS);
+	(void) call_check(verb, CALL_READS);
 	page->rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	page->snapshot = GetActiveSnapshot();
 	InitMaterializedSRF(fcinfo, 0);
-	page->queue = rights_queue_arg(fcinfo, 0, RIGHTS_READ);
+	page->queue = privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ);
 	page->max = arg_int32_range(fcinfo, PG_NARGS() - 1, max_name, 50, 1, PAGE_MAX);
 	page->resuming = !PG_ARGISNULL(after);
 	if (page->resuming)

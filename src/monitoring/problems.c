@@ -218,10 +218,10 @@ search_groups(Search *search)
 			reason_add(&search->list, "group_blocked",
 					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s.", key,
 					   number_column(i, 6), error ? ": " : "", error ? error : "");
-			reason_verb(&search->list, "unblock_group",
-						reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-										 reason_quote(key)),
-						NULL);
+			reason_fix(&search->list, "unblock_group",
+					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
+										reason_quote(key)),
+					   NULL);
 		}
 		else
 			explain_group_pause(&search->list, DatumGetInt32(spi_value(i, 8, &isnull)), queue, key);
@@ -264,10 +264,10 @@ search_dead(Search *search)
 				   "%s" INT64_FORMAT " job%s of queue \"%s\" died in the last hour. Last error: %s",
 				   jobs == 100 ? "At least " : "", jobs, jobs == 1 ? "" : "s", queue,
 				   text_column(i, 6));
-		reason_verb(&search->list, "redrive",
-					reason_arguments("{\"queue\": %s, \"job_ids\": %s}", reason_quote(queue),
-									 text_column(i, 5)),
-					NULL);
+		reason_fix(&search->list, "redrive",
+				   reason_arguments("{\"queue\": %s, \"job_ids\": %s}", reason_quote(queue),
+									text_column(i, 5)),
+				   NULL);
 		set_details(search, i);
 	}
 }
@@ -277,8 +277,8 @@ static void
 search_silent(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, l.worker, sum(l.jobs)::bigint, min(l.heard)"
-			   " FROM jobq.lease_counts(true) l JOIN jobq.queue q ON q.id = l.queue_id"
+		.sql = "SELECT q.name, l.worker, sum(l.jobs)::bigint, min(l.last_heartbeat)"
+			   " FROM jobq._lease_counts(true) l JOIN jobq.queue q ON q.id = l.queue_id"
 			   " WHERE l.queue_id = ANY ($1) AND l.started <= $2 AND l.jobs > 0 GROUP BY 1, 2",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -294,11 +294,11 @@ search_silent(Search *search)
 				   "%s has " INT64_FORMAT " job%s of queue \"%s\" and was last heard at %s.",
 				   worker ? psprintf("Worker \"%s\"", worker) : "A worker without a name", jobs,
 				   jobs == 1 ? "" : "s", text_column(i, 1), reason_time(number_column(i, 4)));
-		reason_verb(&search->list, "end_leases",
-					reason_arguments("{\"worker\": %s, \"queue\": %s}",
-									 worker ? reason_quote(worker) : "null",
-									 reason_quote(text_column(i, 1))),
-					NULL);
+		reason_fix(&search->list, "end_leases",
+				   reason_arguments("{\"worker\": %s, \"queue\": %s}",
+									worker ? reason_quote(worker) : "null",
+									reason_quote(text_column(i, 1))),
+				   NULL);
 		set_details(search, i);
 	}
 }
@@ -334,8 +334,8 @@ search_schedules(Search *search)
 					 " schedule() with another time zone."
 				   : "The last run of schedule \"%s\" failed%s%s.",
 			text_column(i, 2), error ? ": " : "", error ? error : "");
-		reason_verb(&search->list, broken ? "resume_schedule" : "run_schedule",
-					reason_arguments("{\"name\": %s}", reason_quote(text_column(i, 2))), NULL);
+		reason_fix(&search->list, broken ? "resume_schedule" : "run_schedule",
+				   reason_arguments("{\"name\": %s}", reason_quote(text_column(i, 2))), NULL);
 		set_details(search, i);
 	}
 }
@@ -380,13 +380,13 @@ search_stuck(Search *search)
 				   jobs == 1 ? "" : "s", text_column(i, 1), jobs == 1 ? "s" : "", text_column(i, 2),
 				   dead ? "is dead" : "will not complete");
 		if (dead)
-			reason_verb(&search->list, "redrive",
-						reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(dead),
-										 text_column(i, 2)),
-						NULL);
+			reason_fix(&search->list, "redrive",
+					   reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(dead),
+										text_column(i, 2)),
+					   NULL);
 		else
-			reason_verb(&search->list, "run_now",
-						reason_arguments("{\"job_ids\": %s}", text_column(i, 6)), NULL);
+			reason_fix(&search->list, "run_now",
+					   reason_arguments("{\"job_ids\": %s}", text_column(i, 6)), NULL);
 		set_details(search, i);
 	}
 }
@@ -400,7 +400,7 @@ keep_readable(Search *search)
 
 	for (int i = 0; i < search->n; i++)
 	{
-		if (!rights_has(search->stats[i].queue, RIGHTS_READ))
+		if (!privileges_has(search->stats[i].queue, PRIVILEGES_READ))
 			continue;
 		ids[n] = Int32GetDatum(search->stats[i].queue->id);
 		search->stats[n++] = search->stats[i];
@@ -451,7 +451,7 @@ put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 	nulls[4] = problem->since == 0;
 	values[4] = TimestampTzGetDatum(problem->since);
 	values[5] = CStringGetTextDatum(problem->message);
-	reason_put_verb(problem, &values[6], &nulls[6]);
+	reason_put_fix(problem, &values[6], &nulls[6]);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
@@ -466,7 +466,7 @@ Datum
 jobq_problems(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Search search = {.db = verb_check("problems", VERB_READS)};
+	Search search = {.db = call_check("problems", CALL_READS)};
 
 	arg_not_null(fcinfo, 0, "min_wait");
 	search.min_wait = arg_interval(fcinfo, 0, "min_wait", 0, 0, JOBQ_MAX_DELAY_USECS);

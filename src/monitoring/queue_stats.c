@@ -32,7 +32,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_queue_counts);
 
-/* Columns of queue_counts(). It returns all counters but those of groups. */
+/* Columns of _queue_counts(). It returns all counters but those of groups. */
 #define COUNTS_COLUMNS 18
 
 /* Rates are averages over at least this time, in microseconds. */
@@ -303,7 +303,7 @@ queue_stats_collect(DbSlot *db, TimestampTz now, int *n)
 		QueueInfo *queue = queue_by_id(ids[i]);
 
 		CHECK_FOR_INTERRUPTS();
-		if (queue == NULL || !rights_has(queue, RIGHTS_SEE))
+		if (queue == NULL || !privileges_has(queue, PRIVILEGES_SEE))
 			continue;
 		read_slot(db, queue, now, &stats[*n]);
 		all_exact &= stats[*n].exact || queue->slot == NULL;
@@ -340,7 +340,7 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 }
 
 /*
- * queue_counts(): returns a row for each queue that the current user may see: its id, the number of
+ * _queue_counts(): returns a row for each queue that the current user may see: its id, the number of
  * jobs in each state, the totals, the creation time of the oldest ready job, and when the next
  * delayed job is due. exact tells whether the counters come from shared memory. The totals count
  * from totals_since.
@@ -349,13 +349,13 @@ Datum
 jobq_queue_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = verb_check("queue_counts", VERB_READS);
+	DbSlot *db = call_check("_queue_counts", CALL_READS);
 	QueueStats *stats;
 	int n;
 
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
-		elog(ERROR, "queue_counts() must return %d columns", COUNTS_COLUMNS);
+		elog(ERROR, "_queue_counts() must return %d columns", COUNTS_COLUMNS);
 	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
 	queue_stats_heads(stats, n);
 	for (int i = 0; i < n; i++)

@@ -76,7 +76,7 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
  * explain_job(), or NULL.
  */
 void
-reason_verb(ReasonList *list, const char *verb, const char *arguments, const char *advice)
+reason_fix(ReasonList *list, const char *verb, const char *arguments, const char *advice)
 {
 	Reason *reason = &list->reasons[list->n - 1];
 
@@ -118,7 +118,7 @@ reason_time(TimestampTz t)
 
 /* Sets the columns verb and arguments of a row. */
 void
-reason_put_verb(const Reason *reason, Datum *values, bool *nulls)
+reason_put_fix(const Reason *reason, Datum *values, bool *nulls)
 {
 	nulls[0] = nulls[1] = reason->verb == NULL;
 	if (reason->verb == NULL)
@@ -143,7 +143,7 @@ reason_return(FunctionCallInfo fcinfo, const ReasonList *list)
 
 		values[0] = CStringGetTextDatum(list->reasons[i].kind);
 		values[1] = CStringGetTextDatum(list->reasons[i].message);
-		reason_put_verb(&list->reasons[i], &values[2], &nulls[2]);
+		reason_put_fix(&list->reasons[i], &values[2], &nulls[2]);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 }

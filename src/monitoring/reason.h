@@ -30,12 +30,12 @@ typedef struct ReasonList
 
 extern void reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	pg_attribute_printf(3, 4);
-extern void reason_verb(ReasonList *list, const char *verb, const char *arguments,
-						const char *advice);
+extern void reason_fix(ReasonList *list, const char *verb, const char *arguments,
+					   const char *advice);
 extern const char *reason_arguments(const char *format, ...) pg_attribute_printf(1, 2);
 extern const char *reason_quote(const char *value);
 extern const char *reason_time(TimestampTz t);
 extern void reason_return(FunctionCallInfo fcinfo, const ReasonList *list);
-extern void reason_put_verb(const Reason *reason, Datum *values, bool *nulls);
+extern void reason_put_fix(const Reason *reason, Datum *values, bool *nulls);
 
 #endif

@@ -86,7 +86,8 @@ find_queues(Search *s, const int32 *ids, int n)
 	{
 		QueueInfo *queue = queue_by_id(ids[i]);
 
-		if (queue == NULL || strstr(queue->name, word) == NULL || !rights_has(queue, RIGHTS_SEE))
+		if (queue == NULL || strstr(queue->name, word) == NULL ||
+			!privileges_has(queue, PRIVILEGES_SEE))
 			continue;
 		add_match(s, "queue", queue, queue->name, 0);
 		found++;
@@ -110,7 +111,7 @@ find_keys(Search *s, const int32 *ids, int n, bool groups)
 		StoreWalk walk;
 		bool visible;
 
-		if (queue == NULL || !rights_has(queue, RIGHTS_READ))
+		if (queue == NULL || !privileges_has(queue, PRIVILEGES_READ))
 			continue;
 		ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue->id));
 		ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_TEXT_GE, PointerGetDatum(s->word));
@@ -154,7 +155,7 @@ find_workers(Search *s)
 		bool known = false;
 
 		CHECK_FOR_INTERRUPTS();
-		if (name == NULL || !begins(s, name) || !rights_has_id(queue_id, RIGHTS_READ))
+		if (name == NULL || !begins(s, name) || !privileges_has_id(queue_id, PRIVILEGES_READ))
 			continue;
 		foreach (lc, found)
 			known = known || strcmp(lfirst(lc), name) == 0;
@@ -181,7 +182,7 @@ jobq_search(PG_FUNCTION_ARGS)
 	int32 *ids;
 	int n;
 
-	(void) verb_check("search", VERB_READS);
+	(void) call_check("search", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	arg_not_null(fcinfo, 0, "word");
 	s.word = arg_text(fcinfo, 0, "word", JOBQ_MAX_NAME);

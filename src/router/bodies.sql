@@ -1,54 +1,54 @@
--- The bodies of the functions that need more than one call of a partition, or have to find theirs.
+-- The bodies of the functions that need more than one call of a shard, or have to find theirs.
 -- generate.sql gives them the names, arguments and results of jobq's functions.
 
 INSERT INTO body VALUES ('enqueue', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_front.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.enqueue;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.enqueue;
 $body$), ('open_batch', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_front.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.open_batch;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.open_batch;
 $body$);
 
--- A worker asks for the time in the statement that claims jobs, once for each job. A partition that
+-- A worker asks for the time in the statement that claims jobs, once for each job. A shard that
 -- does not answer must not cost it the jobs of another one.
 INSERT INTO body VALUES ('clock', 'sql', 'SELECT clock_timestamp()');
 
 INSERT INTO body VALUES ('queue_reasons', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_front.of_whole_queue(queue); TARGET jobq.queue_reasons;
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
 $body$);
 
--- Jobs without keys go to one partition, in one transaction. Those with keys go where their keys
--- belong, in one transaction for each partition.
+-- Jobs without keys go to one shard, in one transaction. Those with keys go where their keys
+-- belong, in one transaction for each shard.
 INSERT INTO body VALUES ('enqueue_many', 'plpgsql', $body$
 #variable_conflict use_column
 DECLARE
 	n int := CASE WHEN jsonb_typeof($2) = 'array' THEN jsonb_array_length($2) END;
-	spare int := jobq_front.keep_spare_memory();
+	spare int := jobq_router.keep_spare_memory();
 BEGIN
-	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_front.spread($1) = 1 THEN
-		RETURN QUERY SELECT * FROM jobq_front.enqueue_many(jobq_front.of_job($1, NULL, NULL, $16, $18),
+	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
+		RETURN QUERY SELECT * FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19);
 		RETURN;
 	END IF;
 	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
-		FROM (SELECT jobq_front.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
+		FROM (SELECT jobq_router.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
 					array_agg(k.i::int ORDER BY k.i) AS positions
 				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
 				GROUP BY 1) p,
-			jobq_front.enqueue_many(p.at, $1, jobq_front.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
-				jobq_front.pick('group_keys', $7, n, p.positions), jobq_front.pick('unique_keys', $8, n, p.positions),
-				$9, $10, $11, jobq_front.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
+			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
+				jobq_router.pick('group_keys', $7, n, p.positions), jobq_router.pick('unique_keys', $8, n, p.positions),
+				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
 		ORDER BY 1;
 END
 $body$);
 
--- A call on one partition waits for a second at most, and is then repeated. So PgBouncer can pause
--- the partition soon.
+-- A call on one shard waits for a second at most, and is then repeated. So PgBouncer can pause
+-- the shard soon.
 INSERT INTO body VALUES ('dequeue', 'plpgsql', $body$
 #variable_conflict use_column
 DECLARE
 	till timestamptz;
-	spare int := jobq_front.keep_spare_memory();
+	spare int := jobq_router.keep_spare_memory();
 BEGIN
-	IF jobq_front.spread($1) > 1 THEN
+	IF jobq_router.spread($1) > 1 THEN
 		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt, t.max_attempts,
 				t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
 			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
@@ -58,71 +58,71 @@ BEGIN
 		till := clock_timestamp() + $5;
 	END IF;
 	LOOP
-		RETURN QUERY SELECT * FROM jobq_front.dequeue(jobq_front.of_queue($1), $1, $2, $3, $4,
+		RETURN QUERY SELECT * FROM jobq_router.dequeue(jobq_router.of_queue($1), $1, $2, $3, $4,
 			CASE WHEN till IS NULL THEN $5 ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END, $6, $7);
 		EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 	END LOOP;
 END
 $body$), ('complete_and_dequeue', 'sql', $body$
-SELECT * FROM jobq_front.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
+SELECT * FROM jobq_router.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
 $body$);
 
--- The front asks the partitions one after the other, in the order of the queues. Among those of one
+-- The router asks the shards one after the other, in the order of the queues. Among those of one
 -- queue, it begins where this session last found a job. If none has a job, it waits at each of them in
--- turn. So a job starts at once if a worker waits at its partition, and else after up to 250 ms for each
--- other partition.
+-- turn. So a job starts at once if a worker waits at its shard, and else after up to 250 ms for each
+-- other shard.
 --
--- A partition that fails is left out for 5 seconds. The call fails if all of them do.
+-- A shard that fails is left out for 5 seconds. The call fails if all of them do.
 INSERT INTO body VALUES ('dequeue_any', 'plpgsql', $body$
 DECLARE
 	till timestamptz := clock_timestamp() + CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
-	partitions int := jobq_front.partitions();
-	last int := nullif(current_setting('jobq_front.last', true), '');
-	-- Now and then a worker begins elsewhere, so that no partition waits for ever.
-	places int[] := jobq_front.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, partitions);
+	shards int := jobq_router.shards();
+	last int := nullif(current_setting('jobq_router.last', true), '');
+	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
+	places int[] := jobq_router.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, shards);
 	several boolean := cardinality(places) > 1;
-	up int[] := CASE WHEN several THEN jobq_front.reachable(places) ELSE places END;
+	up int[] := CASE WHEN several THEN jobq_router.reachable(places) ELSE places END;
 	asked int := 0;
 	p int;
 	here int[];
 	queues_here text[] := queues;
 	max_here int[] := max_each;
 	wait_here interval;
-	spare int := jobq_front.keep_spare_memory();
+	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	LOOP
-		-- Without a queue, a partition says what is wrong.
+		-- Without a queue, a shard says what is wrong.
 		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
-			here := jobq_front.here(p, queues, partitions);
-			queues_here := jobq_front.pick('queues', queues, cardinality(queues), here);
-			max_here := jobq_front.pick('max_each', max_each, cardinality(queues), here);
+			here := jobq_router.here(p, queues, shards);
+			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
+			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
 		END IF;
-		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the partition refuses it
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
 				WHEN NOT several THEN interval '1 s' WHEN asked >= cardinality(up) THEN '250 ms' ELSE '0' END) END;
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
+			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
 				group_batch, groups, max_here);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
-					PERFORM set_config('jobq_front.last', p::text, false);
+					PERFORM set_config('jobq_router.last', p::text, false);
 				END IF;
 				RETURN;
 			END IF;
 			asked := asked + 1;
 		EXCEPTION WHEN OTHERS THEN
 			up := array_remove(up, p);
-			IF coalesce(up, '{}') = '{}' OR NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF coalesce(up, '{}') = '{}' OR NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
-			PERFORM set_config('jobq_front.failed',
-				(coalesce(nullif(current_setting('jobq_front.failed', true), ''), '{}')::jsonb
+			PERFORM set_config('jobq_router.failed',
+				(coalesce(nullif(current_setting('jobq_router.failed', true), ''), '{}')::jsonb
 					|| jsonb_build_object(p, extract(epoch FROM clock_timestamp())))::text, false);
 		END;
 		IF asked >= cardinality(up) THEN
 			EXIT WHEN clock_timestamp() >= till;
-			up := jobq_front.reachable(places);
+			up := jobq_router.reachable(places);
 		END IF;
 	END LOOP;
 END
@@ -133,8 +133,8 @@ DECLARE
 	p int;
 	found bigint;
 BEGIN
-	FOREACH p IN ARRAY jobq_front.place($1) LOOP
-		found := jobq_front.find_job(p, $1, $2);
+	FOREACH p IN ARRAY jobq_router.place($1) LOOP
+		found := jobq_router.find_job(p, $1, $2);
 		EXIT WHEN found IS NOT NULL;
 	END LOOP;
 	RETURN found;
@@ -144,10 +144,10 @@ DECLARE
 	p int;
 	done bigint := 0;
 BEGIN
-	PERFORM jobq_front.check_names($1, $4);
-	FOREACH p IN ARRAY jobq_front.place($1) LOOP
-		done := done + jobq_front.redrive(p, $1,
-			CASE WHEN $2 IS NOT NULL THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_front.of_id(id) = p) END,
+	PERFORM jobq_router.check_names($1, $4);
+	FOREACH p IN ARRAY jobq_router.place($1) LOOP
+		done := done + jobq_router.redrive(p, $1,
+			CASE WHEN $2 IS NOT NULL THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
 			$3 - done::int, $4, $5);
 		EXIT WHEN done >= $3;
 	END LOOP;
@@ -157,39 +157,39 @@ $body$), ('rename_queue', 'plpgsql', $body$
 DECLARE
 	p int;
 BEGIN
-	PERFORM jobq_front.check_names($1, $2);
-	FOREACH p IN ARRAY jobq_front.place($1) LOOP
-		PERFORM jobq_front.rename_queue(p, $1, $2);
+	PERFORM jobq_router.check_names($1, $2);
+	FOREACH p IN ARRAY jobq_router.place($1) LOOP
+		PERFORM jobq_router.rename_queue(p, $1, $2);
 	END LOOP;
 END
 $body$), ('schedule', 'plpgsql', $body$
 DECLARE
-	p int := jobq_front.of_queue($3) % jobq_front.partitions();
-	old int := jobq_front.of_schedule($1);
+	p int := jobq_router.of_queue($3) % jobq_router.shards();
+	old int := jobq_router.of_schedule($1);
 	due timestamptz;
 BEGIN
-	-- The schedule may have a queue on another partition. Only $12 = replace moves it.
-	IF old <> p AND $12 = 'keep' AND jobq_front.has_schedule(old, $1) THEN
+	-- The schedule may have a queue on another shard. Only $12 = replace moves it.
+	IF old <> p AND $12 = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
-	ELSIF old <> p AND $12 <> 'replace' AND jobq_front.has_schedule(old, $1) THEN
-		RAISE EXCEPTION 'schedule "%" has a queue on another partition', $1
+	ELSIF old <> p AND $12 <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
+		RAISE EXCEPTION 'schedule "%" has a queue on another shard', $1
 			USING ERRCODE = 'duplicate_object', HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
-	due := jobq_front.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
-	IF old <> p AND jobq_front.has_schedule(old, $1) THEN
-		PERFORM jobq_front.unschedule(old, $1);
+	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
+	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
+		PERFORM jobq_router.unschedule(old, $1);
 	END IF;
 	RETURN due;
 END
 $body$), ('events', 'plpgsql', $body$
 #variable_conflict use_column
 BEGIN
-	IF $2 IS NULL OR jobq_front.spread($2) > 1 THEN
-		RAISE EXCEPTION 'events have positions only within a partition'
+	IF $2 IS NULL OR jobq_router.spread($2) > 1 THEN
+		RAISE EXCEPTION 'events have positions only within a shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Name a queue that lies on one partition, or connect to each partition.';
+			HINT = 'Name a queue that lies on one shard, or connect to each shard.';
 	END IF;
-	RETURN QUERY SELECT * FROM jobq_front.events(jobq_front.of_queue($2), $1, $2, $3);
+	RETURN QUERY SELECT * FROM jobq_router.events(jobq_router.of_queue($2), $1, $2, $3);
 END
 $body$), ('wait_job', 'plpgsql', $body$
 DECLARE

@@ -1,18 +1,18 @@
--- What the functions that take jobs need, above all when their queues lie on more than one partition.
+-- What the functions that take jobs need, above all when their queues lie on more than one shard.
 
--- Does for a front what src/base/spare_memory.c does for a partition: it allocates one large block, so
+-- Does for a router what src/base/spare_memory.c does for a shard: it allocates one large block, so
 -- that the session stops giving its memory back to the kernel after each batch. It is IMMUTABLE, so it
 -- runs only when its caller is planned.
-CREATE FUNCTION jobq_front.keep_spare_memory() RETURNS int
+CREATE FUNCTION jobq_router.keep_spare_memory() RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN octet_length(repeat(repeat(' ', 1024), 512));
 
--- The partitions that have answered lately. If there is none, all of them are worth a try.
-CREATE FUNCTION jobq_front.reachable(places int[]) RETURNS int[]
+-- The shards that have answered lately. If there is none, all of them are worth a try.
+CREATE FUNCTION jobq_router.reachable(places int[]) RETURNS int[]
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	failed jsonb := nullif(current_setting('jobq_front.failed', true), '');
+	failed jsonb := nullif(current_setting('jobq_router.failed', true), '');
 	up int[];
 BEGIN
 	IF failed IS NULL THEN
@@ -25,9 +25,9 @@ BEGIN
 END
 $$;
 
--- The partitions of some queues, in the order in which a worker asks them: that of the queues. Those of
+-- The shards of some queues, in the order in which a worker asks them: that of the queues. Those of
 -- one queue begin with the preferred one, if the queue lies there, and else with any.
-CREATE FUNCTION jobq_front.in_turn(queues text[], preferred int, partitions int) RETURNS int[]
+CREATE FUNCTION jobq_router.in_turn(queues text[], preferred int, shards int) RETURNS int[]
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -38,7 +38,7 @@ DECLARE
 	p int;
 BEGIN
 	FOREACH queue IN ARRAY coalesce(queues, '{}') LOOP
-		own := jobq_front.place(queue, partitions);
+		own := jobq_router.place(queue, shards);
 		first := coalesce(array_position(own, preferred), 1 + floor(random() * cardinality(own)));
 		FOREACH p IN ARRAY own[first:] || own[:first - 1] LOOP
 			IF p <> ALL (places) THEN
@@ -50,8 +50,8 @@ BEGIN
 END
 $$;
 
--- The positions of the queues that lie on a partition. A partition also gets each NULL, and refuses it.
-CREATE FUNCTION jobq_front.here(at int, queues text[], partitions int) RETURNS int[]
+-- The positions of the queues that lie on a shard. A shard also gets each NULL, and refuses it.
+CREATE FUNCTION jobq_router.here(at int, queues text[], shards int) RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -61,7 +61,7 @@ DECLARE
 BEGIN
 	FOREACH queue IN ARRAY queues LOOP
 		i := i + 1;
-		IF queue IS NULL OR at = ANY (jobq_front.place(queue, partitions)) THEN
+		IF queue IS NULL OR at = ANY (jobq_router.place(queue, shards)) THEN
 			positions := positions || i;
 		END IF;
 	END LOOP;
@@ -70,7 +70,7 @@ END
 $$;
 
 -- The body of complete_and_dequeue. PL/pgSQL refuses an argument that has the name of a result column.
-CREATE FUNCTION jobq_front.complete_and_take(
+CREATE FUNCTION jobq_router.complete_and_take(
 	done bigint,
 	done_token bigint,
 	queue text,
@@ -81,23 +81,23 @@ CREATE FUNCTION jobq_front.complete_and_take(
 	wait interval,
 	group_batch int,
 	groups text)
-	RETURNS SETOF jobq_front.taken
+	RETURNS SETOF jobq_router.taken
 	LANGUAGE plpgsql
 AS $$
 DECLARE
 	till timestamptz := clock_timestamp() + CASE WHEN done IS NULL AND wait BETWEEN '1 s' AND '24 h' THEN wait END;
 BEGIN
-	IF (CASE WHEN done IS NULL THEN jobq_front.spread(queue) = 1
-		ELSE jobq_front.of_id(done) = ANY (jobq_front.place(queue)) END) THEN
+	IF (CASE WHEN done IS NULL THEN jobq_router.spread(queue) = 1
+		ELSE jobq_router.of_id(done) = ANY (jobq_router.place(queue)) END) THEN
 		LOOP
 			RETURN QUERY SELECT d.*
-				FROM jobq_front.complete_and_dequeue(CASE WHEN done IS NULL THEN jobq_front.of_queue(queue) ELSE jobq_front.of_id(done) END,
+				FROM jobq_router.complete_and_dequeue(CASE WHEN done IS NULL THEN jobq_router.of_queue(queue) ELSE jobq_router.of_id(done) END,
 					done, done_token, queue, result, max_jobs, lease, worker,
 					CASE WHEN till IS NULL THEN wait ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END,
 					group_batch, groups) d;
 			EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 		END LOOP;
-		IF FOUND OR jobq_front.spread(queue) = 1 THEN
+		IF FOUND OR jobq_router.spread(queue) = 1 THEN
 			RETURN;
 		END IF;
 	ELSIF done IS NOT NULL THEN

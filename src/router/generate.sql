@@ -1,29 +1,29 @@
--- Prints the functions and views of jobq_front, made from those of jobq in the database that psql is
+-- Prints the functions and views of jobq_router, made from those of jobq in the database that psql is
 -- connected to. So their names, arguments, defaults and results cannot differ.
 --
 --	psql -XAtq -v ON_ERROR_STOP=1 -f src/router/generate.sql
 --
 -- The table "route" says for each function of jobq where it runs. A function without a route is an
--- error: whoever adds one to jobq decides what it does on a front.
+-- error: whoever adds one to jobq decides what it does on a router.
 SET client_min_messages = warning;
 SET search_path = pg_catalog, pg_temp;
 BEGIN;
 
 -- route:
--- id: on the partition of the job that is the first argument
+-- id: on the shard of the job that is the first argument
 -- group: on that of the arguments queue and group_key
--- one: on the first that answers; all partitions give the same answer
--- queue: on each partition of the queue that is the first argument, one after the other
--- all: on every partition, one after the other
+-- one: on the first that answers; all shards give the same answer
+-- queue: on each shard of the queue that is the first argument, one after the other
+-- all: on every shard, one after the other
 -- sets: like id, for many jobs in arrays; the answers are in the order of the arguments
--- every: on every partition at the same time; the rows of all
--- reachable: on each partition that answers; a warning names the others
--- page: on the partition of the queue that is the first argument; refused for spread queues, whose
+-- every: on every shard at the same time; the rows of all
+-- reachable: on each shard that answers; a warning names the others
+-- page: on the shard of the queue that is the first argument; refused for spread queues, whose
 --   pages would not fit together
--- schedule: on the partition that has the schedule of this name
+-- schedule: on the shard that has the schedule of this name
 -- own: its body is in bodies.sql
 -- refused: it belongs to the database that has the data
--- absent: nobody calls it, or only in a partition
+-- absent: nobody calls it, or only in a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
 	('id', '{ack,alter_job,cancel,close_batch,complete,explain_job,extend,fail,job,job_reasons,nack,progress,release,
@@ -41,12 +41,12 @@ INSERT INTO route VALUES
 	('own', '{clock,complete_and_dequeue,dequeue,dequeue_any,enqueue,enqueue_many,events,find_job,
 		open_batch,queue_reasons,redrive,rename_queue,schedule,wait_job}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,wait,wait_any,wait_idle}'),
-	('absent', '{database_metrics,discard_outbox,enqueue_received,enqueue_relayed,grant_new_functions,group_rows,handler_progress,handlers_changed,joining,lease_counts,
-		lease_end,long_backlogs,may_read,may_see,metrics,outbox_metrics,queue_counts,queue_metrics,
-		queue_rates,queue_rights,receive_job,receive_outbox,register_database,retry_outbox,set_partition,settings_changed,
+	('absent', '{database_metrics,discard_outbox,_enqueue_received,_enqueue_relayed,_grant_new_functions,_group_rows,_handler_progress,_handlers_changed,_joining,_lease_counts,
+		_lease_end,_long_backlogs,_may_read,_may_see,metrics,outbox_metrics,_queue_counts,queue_metrics,
+		queue_rates,_queue_privileges,_receive_job,receive_outbox,_register_database,retry_outbox,set_shard,_settings_changed,
 		stop_handlers}');
 
--- The functions of jobq. call: the arguments as $2, $3, ..; the first one is the partition.
+-- The functions of jobq. call: the arguments as $2, $3, ..; the first one is the shard.
 CREATE TEMP TABLE f AS
 SELECT p.proname AS name, r.route, p.prokind AS kind, p.proretset AS returns_set,
 	pg_get_function_arguments(p.oid) AS arguments,
@@ -69,11 +69,11 @@ BEGIN
 END
 $$;
 
-SELECT format('CREATE TYPE jobq_front.taken AS %s;', substr(result, 6)) FROM f WHERE name = 'dequeue';
+SELECT format('CREATE TYPE jobq_router.taken AS %s;', substr(result, 6)) FROM f WHERE name = 'dequeue';
 
--- The call of a function on one partition, for those that need more than one of them. $1 is the
--- partition; then come the arguments of jobq's function.
-SELECT format(E'CREATE FUNCTION jobq_front.%I(at int%s) RETURNS %s\n\tLANGUAGE plproxy\n'
+-- The call of a function on one shard, for those that need more than one of them. $1 is the
+-- shard; then come the arguments of jobq's function.
+SELECT format(E'CREATE FUNCTION jobq_router.%I(at int%s) RETURNS %s\n\tLANGUAGE plproxy\n'
 	'AS $$ CLUSTER ''jobq''; RUN ON $1; SELECT %s FROM jobq.%I(%s) x; $$;',
 	name, CASE WHEN n > 0 THEN ', ' || plain_arguments ELSE '' END, result,
 	CASE WHEN result LIKE 'TABLE(%' THEN
@@ -90,32 +90,32 @@ CREATE TEMP TABLE body (name text, language text, body text);
 
 INSERT INTO body
 SELECT name, 'plproxy', format('CLUSTER ''jobq''; RUN ON %s; TARGET jobq.%I;', CASE route
-	WHEN 'id' THEN format('jobq_front.of_id(%I)', argument_names[1])
-	WHEN 'group' THEN 'jobq_front.of_key(queue, group_key)'
-	WHEN 'page' THEN 'jobq_front.of_page(queue)'
+	WHEN 'id' THEN format('jobq_router.of_id(%I)', argument_names[1])
+	WHEN 'group' THEN 'jobq_router.of_key(queue, group_key)'
+	WHEN 'page' THEN 'jobq_router.of_page(queue)'
 	ELSE 'ALL' END, name)
 FROM f WHERE route IN ('id', 'group', 'page', 'every');
 
--- PL/Proxy cannot look for the schedule in the partitions while it runs a call.
+-- PL/Proxy cannot look for the schedule in the shards while it runs a call.
 INSERT INTO body
-SELECT name, 'sql', format('SELECT jobq_front.%I(jobq_front.of_schedule($1), %s)', name, passed)
+SELECT name, 'sql', format('SELECT jobq_router.%I(jobq_router.of_schedule($1), %s)', name, passed)
 FROM f WHERE route = 'schedule';
 
--- The body of a function that returns the rows of all partitions that answer. It fails if none does. The function
--- jobq_front.NAME(at, ..) returns those of one.
-CREATE FUNCTION pg_temp.of_reachable(name text, passed text, answer text DEFAULT 'RETURN QUERY SELECT * FROM jobq_front.%I(%s);')
+-- The body of a function that returns the rows of all shards that answer. It fails if none does. The function
+-- jobq_router.NAME(at, ..) returns those of one.
+CREATE FUNCTION pg_temp.of_reachable(name text, passed text, answer text DEFAULT 'RETURN QUERY SELECT * FROM jobq_router.%I(%s);')
 	RETURNS text
 	LANGUAGE sql
 RETURN format($body$#variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
 			$body$ || answer || $body$
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -127,81 +127,81 @@ SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed) FROM f WHERE route = 
 
 INSERT INTO body
 SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed,
-	CASE WHEN returns_set THEN 'RETURN QUERY SELECT * FROM jobq_front.%I(%s); RETURN;' ELSE 'RETURN jobq_front.%I(%s);' END)
+	CASE WHEN returns_set THEN 'RETURN QUERY SELECT * FROM jobq_router.%I(%s); RETURN;' ELSE 'RETURN jobq_router.%I(%s);' END)
 FROM f WHERE route = 'one';
 
 INSERT INTO body
-SELECT name, 'plpgsql', format('BEGIN PERFORM jobq_front.refuse(%L); END', name)
+SELECT name, 'plpgsql', format('BEGIN PERFORM jobq_router.refuse(%L); END', name)
 FROM f WHERE route = 'refused';
 
 INSERT INTO body
-SELECT name, 'sql', format('SELECT %s(jobq_front.%I(%s)) FROM generate_series(0, jobq_front.partitions() - 1) i',
+SELECT name, 'sql', format('SELECT %s(jobq_router.%I(%s)) FROM generate_series(0, jobq_router.shards() - 1) i',
 	CASE result WHEN 'boolean' THEN 'bool_or' ELSE 'sum' END, name, concat_ws(', ', 'i', passed))
 FROM f WHERE route = 'all';
 
--- The partitions of a queue share its limits.
+-- The shards of a queue share its limits.
 INSERT INTO body
 SELECT name, 'plpgsql', concat_ws(E'\n',
-	'DECLARE', E'\tplace int[] := jobq_front.place($1);', E'\tn int := cardinality(place);',
+	'DECLARE', E'\tplace int[] := jobq_router.place($1);', E'\tn int := cardinality(place);',
 	CASE WHEN result <> 'void' THEN format(E'\tdone %s;', result) END,
 	'BEGIN',
 	CASE WHEN 'limit_name' = ANY (argument_names)
-		THEN E'\tPERFORM jobq_front.check_names($1, dead_letter_queue, limit_name);' END,
+		THEN E'\tPERFORM jobq_router.check_names($1, dead_letter_queue, limit_name);' END,
 	E'\tFOR i IN 1 .. n LOOP',
 	format(CASE result
-		WHEN 'void' THEN E'\t\tPERFORM jobq_front.%I(place[i], %s);'
-		WHEN 'boolean' THEN E'\t\tdone := jobq_front.%I(place[i], %s) OR coalesce(done, false);'
-		ELSE E'\t\tdone := coalesce(done, 0) + jobq_front.%I(place[i], %s);' END, name, shared),
+		WHEN 'void' THEN E'\t\tPERFORM jobq_router.%I(place[i], %s);'
+		WHEN 'boolean' THEN E'\t\tdone := jobq_router.%I(place[i], %s) OR coalesce(done, false);'
+		ELSE E'\t\tdone := coalesce(done, 0) + jobq_router.%I(place[i], %s);' END, name, shared),
 	CASE WHEN 'max_jobs' = ANY (argument_names) THEN E'\t\tEXIT WHEN done >= max_jobs;' END,
 	E'\tEND LOOP;',
 	CASE WHEN result <> 'void' THEN E'\tRETURN done;' END,
 	'END')
 FROM f,
 	LATERAL (SELECT string_agg(CASE WHEN argument_names[i] IN ('concurrency', 'rate_limit', 'rate_burst')
-		THEN format('jobq_front.share($%s, %L, i, n)', i, argument_names[i])
+		THEN format('jobq_router.share($%s, %L, i, n)', i, argument_names[i])
 		WHEN argument_names[i] = 'max_jobs' THEN format('$%s - coalesce(done, 0)::int', i)
 		ELSE '$' || i END, ', ' ORDER BY i) AS shared
 		FROM generate_series(1, n) i) a
 WHERE route = 'queue';
 
--- The jobs of the other partitions are done even if one does not answer, so that a worker keeps their
+-- The jobs of the other shards are done even if one does not answer, so that a worker keeps their
 -- leases.
 INSERT INTO body
 SELECT name, 'plpgsql', concat_ws(E'\n',
 	'#variable_conflict use_column', 'DECLARE', E'\ts record;', E'\taway text;',
 	CASE WHEN returns_set THEN E'\tr record;\n\tanswers text[];' ELSE E'\tdone bigint := 0;' END,
-	'BEGIN', E'\tIF jobq_front.of_one(job_ids) THEN',
+	'BEGIN', E'\tIF jobq_router.of_one(job_ids) THEN',
 	format(CASE WHEN returns_set THEN E'\t\tRETURN QUERY SELECT * FROM %s;\n\t\tRETURN;' ELSE E'\t\tRETURN %s;' END,
-		format('jobq_front.%I(jobq_front.of_first(job_ids), %s)', name, passed)),
+		format('jobq_router.%I(jobq_router.of_first(job_ids), %s)', name, passed)),
 	E'\tEND IF;',
-	E'\tFOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP\n\t\tBEGIN',
+	E'\tFOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP\n\t\tBEGIN',
 	format(CASE WHEN returns_set
-		THEN E'\t\t\tFOR r IN SELECT * FROM jobq_front.%I(s.at, %s) WITH ORDINALITY a(job_id, status, i) LOOP\n'
+		THEN E'\t\t\tFOR r IN SELECT * FROM jobq_router.%I(s.at, %s) WITH ORDINALITY a(job_id, status, i) LOOP\n'
 			'\t\t\t\tanswers[s.positions[r.i]] := r.status;\n\t\t\tEND LOOP;'
-		ELSE E'\t\t\tdone := done + jobq_front.%I(s.at, %s);' END, name, picked),
+		ELSE E'\t\t\tdone := done + jobq_router.%I(s.at, %s);' END, name, picked),
 	$$		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
 			away := SQLERRM;
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a partition does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;$$,
 	CASE WHEN returns_set THEN E'\tRETURN QUERY SELECT * FROM unnest(job_ids, answers);' ELSE E'\tRETURN done;' END,
 	'END')
 FROM f,
 	LATERAL (SELECT string_agg(CASE WHEN types[i] LIKE '%[]' OR argument_names[i] = 'results'
-		THEN format('jobq_front.pick(%L, $%s, cardinality(job_ids), s.positions)', argument_names[i], i)
+		THEN format('jobq_router.pick(%L, $%s, cardinality(job_ids), s.positions)', argument_names[i], i)
 		ELSE '$' || i END, ', ' ORDER BY i) AS picked
 		FROM generate_series(1, n) i) a
 WHERE route = 'sets';
 
 \ir bodies.sql
 
--- PL/Proxy sends times as text, which the partition must not read as another day.
+-- PL/Proxy sends times as text, which the shard must not read as another day.
 SELECT format(E'CREATE %s @extschema@.%I(%s)%s\n\tLANGUAGE %s%s\nAS $$\n%s\n$$;',
 	CASE kind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END, name, arguments, E'\n\tRETURNS ' || result, language,
 	CASE WHEN route <> 'refused' AND 'timestamp with time zone' = ANY (types) THEN ' SET datestyle = ''ISO''' ELSE '' END,
@@ -209,22 +209,22 @@ SELECT format(E'CREATE %s @extschema@.%I(%s)%s\n\tLANGUAGE %s%s\nAS $$\n%s\n$$;'
 FROM f JOIN body USING (name)
 ORDER BY name;
 
--- The small views. What a partition counts is summed for each queue.
+-- The small views. What a shard counts is summed for each queue.
 CREATE TEMP TABLE v AS
 SELECT c.relname AS name, a.attname AS column, format_type(a.atttypid, a.atttypmod) AS type, a.attnum AS n
 FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
 WHERE c.relnamespace = 'jobq'::regnamespace
 	AND c.relname IN ('biggest_groups', 'grants', 'handlers', 'queues', 'schedules', 'schedule_runs', 'workers');
 
-SELECT format(E'CREATE FUNCTION jobq_front.%1$I(at int) RETURNS TABLE (%2$s)\n\tLANGUAGE plproxy\n'
+SELECT format(E'CREATE FUNCTION jobq_router.%1$I(at int) RETURNS TABLE (%2$s)\n\tLANGUAGE plproxy\n'
 	'AS $$ CLUSTER ''jobq''; RUN ON $1; SELECT %3$s FROM jobq.%1$I v; $$;\n'
-	'CREATE FUNCTION jobq_front.%1$I() RETURNS TABLE (%2$s)\n\tLANGUAGE plpgsql\nAS $$\n%4$s\n$$;', name,
+	'CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s)\n\tLANGUAGE plpgsql\nAS $$\n%4$s\n$$;', name,
 	string_agg(format('%I %s', v.column, type), ', ' ORDER BY n), string_agg(format('v.%I', v.column), ', ' ORDER BY n),
 	pg_temp.of_reachable(name, NULL))
 FROM v GROUP BY name ORDER BY name;
 
--- A partition shows each role what it may see there.
-SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_front.%1$I() v%3$s;\n'
+-- A shard shows each role what it may see there.
+SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1$I() v%3$s;\n'
 	'GRANT SELECT ON @extschema@.%1$I TO PUBLIC;', name,
 	CASE name WHEN 'queues' THEN string_agg(CASE
 			WHEN v.column = 'queue' THEN 'v.queue'

@@ -1,169 +1,169 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
-CREATE TYPE jobq_front.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
-CREATE FUNCTION jobq_front.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, ageing boolean, reset text[]) RETURNS void
+CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
+CREATE FUNCTION jobq_router.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, reset text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) x; $$;
-CREATE FUNCTION jobq_front.clock(at int) RETURNS timestamp with time zone
+CREATE FUNCTION jobq_router.clock(at int) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.clock() x; $$;
-CREATE FUNCTION jobq_front.complete_and_dequeue(at int, job_id bigint, token bigint, queue text, result jsonb, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
+CREATE FUNCTION jobq_router.complete_and_dequeue(at int, job_id bigint, token bigint, queue text, result jsonb, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps FROM jobq.complete_and_dequeue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
-CREATE FUNCTION jobq_front.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.complete_many($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_front.create_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, ageing boolean, on_conflict text) RETURNS boolean
+CREATE FUNCTION jobq_router.create_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_conflict text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.create_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) x; $$;
-CREATE FUNCTION jobq_front.delete_jobs(at int, job_ids bigint[]) RETURNS bigint
+CREATE FUNCTION jobq_router.delete_jobs(at int, job_ids bigint[]) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.delete_jobs($2) x; $$;
-CREATE FUNCTION jobq_front.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
+CREATE FUNCTION jobq_router.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps FROM jobq.dequeue($2, $3, $4, $5, $6, $7, $8) x; $$;
-CREATE FUNCTION jobq_front.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[]) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
+CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[]) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8, $9) x; $$;
-CREATE FUNCTION jobq_front.drain_worker(at int, worker text, step integer, pause interval) RETURNS bigint
+CREATE FUNCTION jobq_router.drain_worker(at int, worker text, step integer, pause interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drain_worker($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_front.drop_handler(at int, queue text, name text) RETURNS boolean
+CREATE FUNCTION jobq_router.drop_handler(at int, queue text, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drop_handler($2, $3) x; $$;
-CREATE FUNCTION jobq_front.drop_queue(at int, name text, force boolean) RETURNS void
+CREATE FUNCTION jobq_router.drop_queue(at int, name text, force boolean) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drop_queue($2, $3) x; $$;
-CREATE FUNCTION jobq_front.end_leases(at int, worker text, queue text) RETURNS bigint
+CREATE FUNCTION jobq_router.end_leases(at int, worker text, queue text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.end_leases($2, $3) x; $$;
-CREATE FUNCTION jobq_front.enqueue(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval) RETURNS bigint
+CREATE FUNCTION jobq_router.enqueue(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.enqueue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20) x; $$;
-CREATE FUNCTION jobq_front.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval) RETURNS TABLE(ord integer, job_id bigint, status text)
+CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval) RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqueue_many($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20) x; $$;
-CREATE FUNCTION jobq_front.error_kind(at int, error text) RETURNS text
+CREATE FUNCTION jobq_router.error_kind(at int, error text) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.error_kind($2) x; $$;
-CREATE FUNCTION jobq_front.events(at int, after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
+CREATE FUNCTION jobq_router.events(at int, after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue_name, x.event, x.job_id, x.name, x.attempt, x.max_attempts, x.delay, x.group_key, x.error, x.count, x.duration, x.result FROM jobq.events($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_front.extend_many(at int, job_ids bigint[], tokens bigint[], lease interval) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.extend_many(at int, job_ids bigint[], tokens bigint[], lease interval) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.extend_many($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_front.fail_many(at int, job_ids bigint[], tokens bigint[], error text, retry_in interval, errors text[], retry_ins interval[], retries boolean[]) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.fail_many(at int, job_ids bigint[], tokens bigint[], error text, retry_in interval, errors text[], retry_ins interval[], retries boolean[]) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.fail_many($2, $3, $4, $5, $6, $7, $8) x; $$;
-CREATE FUNCTION jobq_front.find_job(at int, queue text, unique_key text) RETURNS bigint
+CREATE FUNCTION jobq_router.find_job(at int, queue text, unique_key text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.find_job($2, $3) x; $$;
-CREATE FUNCTION jobq_front.grant_queue(at int, queue text, role text, privileges text[]) RETURNS void
+CREATE FUNCTION jobq_router.grant_queue(at int, queue text, role text, privileges text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.grant_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_front.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval) RETURNS bigint
+CREATE FUNCTION jobq_router.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.open_batch($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20) x; $$;
-CREATE FUNCTION jobq_front.pause_queue(at int, queue text, reason text) RETURNS void
+CREATE FUNCTION jobq_router.pause_queue(at int, queue text, reason text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_queue($2, $3) x; $$;
-CREATE FUNCTION jobq_front.pause_schedule(at int, name text) RETURNS void
+CREATE FUNCTION jobq_router.pause_schedule(at int, name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_schedule($2) x; $$;
-CREATE FUNCTION jobq_front.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, verb text, arguments jsonb)
+CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.since, x.message, x.verb, x.arguments FROM jobq.problems($2) x; $$;
-CREATE FUNCTION jobq_front.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.since, x.message, x.fix_function, x.fix_arguments FROM jobq.problems($2) x; $$;
+CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_front.queue_flow(at int, hours boolean) RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_seconds double precision[])
+CREATE FUNCTION jobq_router.queue_flow(at int, hours boolean) RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_seconds double precision[])
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.since, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_seconds FROM jobq.queue_flow($2) x; $$;
-CREATE FUNCTION jobq_front.queue_reasons(at int, queue text) RETURNS TABLE(kind text, message text, verb text, arguments jsonb)
+CREATE FUNCTION jobq_router.queue_reasons(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.verb, x.arguments FROM jobq.queue_reasons($2) x; $$;
-CREATE FUNCTION jobq_front.redrive(at int, queue text, job_ids bigint[], max_jobs integer, to_queue text, keep_steps boolean) RETURNS bigint
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.queue_reasons($2) x; $$;
+CREATE FUNCTION jobq_router.redrive(at int, queue text, job_ids bigint[], max_jobs integer, to_queue text, keep_steps boolean) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5, $6) x; $$;
-CREATE FUNCTION jobq_front.redrive_errors(at int, queue text, error_kind text, max_jobs integer, to_queue text, keep_steps boolean) RETURNS bigint
+CREATE FUNCTION jobq_router.redrive_errors(at int, queue text, error_kind text, max_jobs integer, to_queue text, keep_steps boolean) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive_errors($2, $3, $4, $5, $6) x; $$;
-CREATE FUNCTION jobq_front.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_many($2, $3, $4, $5) x; $$;
-CREATE FUNCTION jobq_front.rename_queue(at int, name text, new_name text) RETURNS void
+CREATE FUNCTION jobq_router.rename_queue(at int, name text, new_name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.rename_queue($2, $3) x; $$;
-CREATE FUNCTION jobq_front.resume_queue(at int, queue text) RETURNS void
+CREATE FUNCTION jobq_router.resume_queue(at int, queue text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.resume_queue($2) x; $$;
-CREATE FUNCTION jobq_front.resume_schedule(at int, name text) RETURNS timestamp with time zone
+CREATE FUNCTION jobq_router.resume_schedule(at int, name text) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.resume_schedule($2) x; $$;
-CREATE FUNCTION jobq_front.revoke_queue(at int, queue text, role text, privileges text[]) RETURNS void
+CREATE FUNCTION jobq_router.revoke_queue(at int, queue text, role text, privileges text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.revoke_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_front.run_now(at int, job_ids bigint[]) RETURNS bigint
+CREATE FUNCTION jobq_router.run_now(at int, job_ids bigint[]) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_now($2) x; $$;
-CREATE FUNCTION jobq_front.run_schedule(at int, name text) RETURNS bigint
+CREATE FUNCTION jobq_router.run_schedule(at int, name text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_schedule($2) x; $$;
-CREATE FUNCTION jobq_front.schedule(at int, name text, cron text, queue text, payload jsonb, timezone text, missed text, overlap text, job_name text, priority integer, max_attempts integer, enabled boolean, on_conflict text) RETURNS timestamp with time zone
+CREATE FUNCTION jobq_router.schedule(at int, name text, cron text, queue text, payload jsonb, timezone text, missed text, overlap text, job_name text, priority integer, max_attempts integer, enabled boolean, on_conflict text) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13) x; $$;
-CREATE FUNCTION jobq_front.schedule_next(at int, cron text, timezone text, after timestamp with time zone, n integer) RETURNS SETOF timestamp with time zone
+CREATE FUNCTION jobq_router.schedule_next(at int, cron text, timezone text, after timestamp with time zone, n integer) RETURNS SETOF timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule_next($2, $3, $4, $5) x; $$;
-CREATE FUNCTION jobq_front.search(at int, word text) RETURNS TABLE(kind text, queue text, key text, job_id bigint)
+CREATE FUNCTION jobq_router.search(at int, word text) RETURNS TABLE(kind text, queue text, key text, job_id bigint)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.job_id FROM jobq.search($2) x; $$;
-CREATE FUNCTION jobq_front.set_handler(at int, queue text, handler text, name text, concurrency integer, timeout interval) RETURNS void
+CREATE FUNCTION jobq_router.set_handler(at int, queue text, handler text, name text, concurrency integer, timeout interval) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.set_handler($2, $3, $4, $5, $6) x; $$;
-CREATE FUNCTION jobq_front.start_handlers(at int) RETURNS boolean
+CREATE FUNCTION jobq_router.start_handlers(at int) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.start_handlers() x; $$;
-CREATE FUNCTION jobq_front.undrain_worker(at int, worker text) RETURNS boolean
+CREATE FUNCTION jobq_router.undrain_worker(at int, worker text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.undrain_worker($2) x; $$;
-CREATE FUNCTION jobq_front.unschedule(at int, name text) RETURNS boolean
+CREATE FUNCTION jobq_router.unschedule(at int, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.unschedule($2) x; $$;
 CREATE FUNCTION @extschema@.ack(job_id bigint, token bigint)
 	RETURNS boolean
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.ack;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.ack;
 $$;
 CREATE FUNCTION @extschema@.adopt()
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('adopt'); END
+BEGIN PERFORM jobq_router.refuse('adopt'); END
 $$;
 CREATE FUNCTION @extschema@.alter_group(queue text, group_key text, weight integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, reset text[] DEFAULT '{}'::text[])
 	RETURNS void
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_key(queue, group_key); TARGET jobq.alter_group;
+CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.alter_group;
 $$;
 CREATE FUNCTION @extschema@.alter_job(job_id bigint, payload jsonb DEFAULT NULL::jsonb, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer)
 	RETURNS void
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.alter_job;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.alter_job;
 $$;
-CREATE FUNCTION @extschema@.alter_queue(name text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, ageing boolean DEFAULT NULL::boolean, reset text[] DEFAULT '{}'::text[])
+CREATE FUNCTION @extschema@.alter_queue(name text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, reset text[] DEFAULT '{}'::text[])
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 BEGIN
-	PERFORM jobq_front.check_names($1, dead_letter_queue, limit_name);
+	PERFORM jobq_router.check_names($1, dead_letter_queue, limit_name);
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_front.alter_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_front.share($9, 'concurrency', i, n), jobq_front.share($10, 'rate_limit', i, n), $11, jobq_front.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29);
+		PERFORM jobq_router.alter_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29);
 	END LOOP;
 END
 $$;
@@ -171,13 +171,13 @@ CREATE FUNCTION @extschema@.assert_lease(job_id bigint, token bigint)
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('assert_lease'); END
+BEGIN PERFORM jobq_router.refuse('assert_lease'); END
 $$;
 CREATE FUNCTION @extschema@.cancel(job_id bigint)
 	RETURNS text
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.cancel;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.cancel;
 $$;
 CREATE FUNCTION @extschema@.clock()
 	RETURNS timestamp with time zone
@@ -189,19 +189,19 @@ CREATE FUNCTION @extschema@.close_batch(batch bigint)
 	RETURNS boolean
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(batch); TARGET jobq.close_batch;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(batch); TARGET jobq.close_batch;
 $$;
 CREATE FUNCTION @extschema@.complete(job_id bigint, token bigint, result jsonb DEFAULT NULL::jsonb)
 	RETURNS boolean
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.complete;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.complete;
 $$;
 CREATE FUNCTION @extschema@.complete_and_dequeue(job_id bigint, token bigint, queue text, result jsonb DEFAULT NULL::jsonb, max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
 	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
 	LANGUAGE sql
 AS $$
-SELECT * FROM jobq_front.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
+SELECT * FROM jobq_router.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
 $$;
 CREATE FUNCTION @extschema@.complete_many(job_ids bigint[], tokens bigint[], results jsonb DEFAULT NULL::jsonb)
 	RETURNS TABLE(job_id bigint, status text)
@@ -214,41 +214,41 @@ DECLARE
 	r record;
 	answers text[];
 BEGIN
-	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.complete_many(jobq_front.of_first(job_ids), $1, $2, $3);
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN QUERY SELECT * FROM jobq_router.complete_many(jobq_router.of_first(job_ids), $1, $2, $3);
 		RETURN;
 	END IF;
-	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
+	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.complete_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), jobq_front.pick('results', $3, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_router.complete_many(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_router.pick('tokens', $2, cardinality(job_ids), s.positions), jobq_router.pick('results', $3, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
 			away := SQLERRM;
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a partition does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
 $$;
-CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT 3, lease interval DEFAULT '00:00:30'::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT 'exponential_jitter'::text, backoff_base interval DEFAULT '00:00:01'::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT '00:00:01'::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT '1 day'::interval, keep_dead interval DEFAULT '30 days'::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT 262144, notify boolean DEFAULT false, on_retry text DEFAULT 'hold'::text, on_dead text DEFAULT 'block'::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT '00:00:01'::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, ageing boolean DEFAULT false, on_conflict text DEFAULT 'keep'::text)
+CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT 3, lease interval DEFAULT '00:00:30'::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT 'exponential_jitter'::text, backoff_base interval DEFAULT '00:00:01'::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT '00:00:01'::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT '1 day'::interval, keep_dead interval DEFAULT '30 days'::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT 262144, notify boolean DEFAULT false, on_retry text DEFAULT 'hold'::text, on_dead text DEFAULT 'block'::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT '00:00:01'::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT false, on_conflict text DEFAULT 'keep'::text)
 	RETURNS boolean
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 	done boolean;
 BEGIN
-	PERFORM jobq_front.check_names($1, dead_letter_queue, limit_name);
+	PERFORM jobq_router.check_names($1, dead_letter_queue, limit_name);
 	FOR i IN 1 .. n LOOP
-		done := jobq_front.create_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_front.share($9, 'concurrency', i, n), jobq_front.share($10, 'rate_limit', i, n), $11, jobq_front.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29) OR coalesce(done, false);
+		done := jobq_router.create_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29) OR coalesce(done, false);
 	END LOOP;
 	RETURN done;
 END
@@ -263,21 +263,21 @@ DECLARE
 	away text;
 	done bigint := 0;
 BEGIN
-	IF jobq_front.of_one(job_ids) THEN
-		RETURN jobq_front.delete_jobs(jobq_front.of_first(job_ids), $1);
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN jobq_router.delete_jobs(jobq_router.of_first(job_ids), $1);
 	END IF;
-	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
+	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			done := done + jobq_front.delete_jobs(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions));
+			done := done + jobq_router.delete_jobs(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions));
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
 			away := SQLERRM;
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a partition does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN done;
@@ -290,9 +290,9 @@ AS $$
 #variable_conflict use_column
 DECLARE
 	till timestamptz;
-	spare int := jobq_front.keep_spare_memory();
+	spare int := jobq_router.keep_spare_memory();
 BEGIN
-	IF jobq_front.spread($1) > 1 THEN
+	IF jobq_router.spread($1) > 1 THEN
 		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt, t.max_attempts,
 				t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
 			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
@@ -302,7 +302,7 @@ BEGIN
 		till := clock_timestamp() + $5;
 	END IF;
 	LOOP
-		RETURN QUERY SELECT * FROM jobq_front.dequeue(jobq_front.of_queue($1), $1, $2, $3, $4,
+		RETURN QUERY SELECT * FROM jobq_router.dequeue(jobq_router.of_queue($1), $1, $2, $3, $4,
 			CASE WHEN till IS NULL THEN $5 ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END, $6, $7);
 		EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 	END LOOP;
@@ -314,53 +314,53 @@ CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 
 AS $$
 DECLARE
 	till timestamptz := clock_timestamp() + CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
-	partitions int := jobq_front.partitions();
-	last int := nullif(current_setting('jobq_front.last', true), '');
-	-- Now and then a worker begins elsewhere, so that no partition waits for ever.
-	places int[] := jobq_front.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, partitions);
+	shards int := jobq_router.shards();
+	last int := nullif(current_setting('jobq_router.last', true), '');
+	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
+	places int[] := jobq_router.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, shards);
 	several boolean := cardinality(places) > 1;
-	up int[] := CASE WHEN several THEN jobq_front.reachable(places) ELSE places END;
+	up int[] := CASE WHEN several THEN jobq_router.reachable(places) ELSE places END;
 	asked int := 0;
 	p int;
 	here int[];
 	queues_here text[] := queues;
 	max_here int[] := max_each;
 	wait_here interval;
-	spare int := jobq_front.keep_spare_memory();
+	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	LOOP
-		-- Without a queue, a partition says what is wrong.
+		-- Without a queue, a shard says what is wrong.
 		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
-			here := jobq_front.here(p, queues, partitions);
-			queues_here := jobq_front.pick('queues', queues, cardinality(queues), here);
-			max_here := jobq_front.pick('max_each', max_each, cardinality(queues), here);
+			here := jobq_router.here(p, queues, shards);
+			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
+			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
 		END IF;
-		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the partition refuses it
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
 				WHEN NOT several THEN interval '1 s' WHEN asked >= cardinality(up) THEN '250 ms' ELSE '0' END) END;
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
+			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
 				group_batch, groups, max_here);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
-					PERFORM set_config('jobq_front.last', p::text, false);
+					PERFORM set_config('jobq_router.last', p::text, false);
 				END IF;
 				RETURN;
 			END IF;
 			asked := asked + 1;
 		EXCEPTION WHEN OTHERS THEN
 			up := array_remove(up, p);
-			IF coalesce(up, '{}') = '{}' OR NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF coalesce(up, '{}') = '{}' OR NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
-			PERFORM set_config('jobq_front.failed',
-				(coalesce(nullif(current_setting('jobq_front.failed', true), ''), '{}')::jsonb
+			PERFORM set_config('jobq_router.failed',
+				(coalesce(nullif(current_setting('jobq_router.failed', true), ''), '{}')::jsonb
 					|| jsonb_build_object(p, extract(epoch FROM clock_timestamp())))::text, false);
 		END;
 		IF asked >= cardinality(up) THEN
 			EXIT WHEN clock_timestamp() >= till;
-			up := jobq_front.reachable(places);
+			up := jobq_router.reachable(places);
 		END IF;
 	END LOOP;
 END
@@ -369,19 +369,19 @@ CREATE FUNCTION @extschema@.drain_worker(worker text, step integer DEFAULT 5, pa
 	RETURNS bigint
 	LANGUAGE sql
 AS $$
-SELECT sum(jobq_front.drain_worker(i, $1, $2, $3)) FROM generate_series(0, jobq_front.partitions() - 1) i
+SELECT sum(jobq_router.drain_worker(i, $1, $2, $3)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
 CREATE FUNCTION @extschema@.drop_handler(queue text, name text DEFAULT '*'::text)
 	RETURNS boolean
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 	done boolean;
 BEGIN
 	FOR i IN 1 .. n LOOP
-		done := jobq_front.drop_handler(place[i], $1, $2) OR coalesce(done, false);
+		done := jobq_router.drop_handler(place[i], $1, $2) OR coalesce(done, false);
 	END LOOP;
 	RETURN done;
 END
@@ -391,11 +391,11 @@ CREATE FUNCTION @extschema@.drop_queue(name text, force boolean DEFAULT false)
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 BEGIN
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_front.drop_queue(place[i], $1, $2);
+		PERFORM jobq_router.drop_queue(place[i], $1, $2);
 	END LOOP;
 END
 $$;
@@ -403,13 +403,13 @@ CREATE FUNCTION @extschema@.end_leases(worker text, queue text DEFAULT NULL::tex
 	RETURNS bigint
 	LANGUAGE sql
 AS $$
-SELECT sum(jobq_front.end_leases(i, $1, $2)) FROM generate_series(0, jobq_front.partitions() - 1) i
+SELECT sum(jobq_router.end_leases(i, $1, $2)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
 CREATE FUNCTION @extschema@.enqueue(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval)
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.enqueue;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.enqueue;
 $$;
 CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_keys text[] DEFAULT NULL::text[], unique_keys text[] DEFAULT NULL::text[], max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval)
 	RETURNS TABLE(ord integer, job_id bigint, status text)
@@ -418,21 +418,21 @@ AS $$
 #variable_conflict use_column
 DECLARE
 	n int := CASE WHEN jsonb_typeof($2) = 'array' THEN jsonb_array_length($2) END;
-	spare int := jobq_front.keep_spare_memory();
+	spare int := jobq_router.keep_spare_memory();
 BEGIN
-	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_front.spread($1) = 1 THEN
-		RETURN QUERY SELECT * FROM jobq_front.enqueue_many(jobq_front.of_job($1, NULL, NULL, $16, $18),
+	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
+		RETURN QUERY SELECT * FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19);
 		RETURN;
 	END IF;
 	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
-		FROM (SELECT jobq_front.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
+		FROM (SELECT jobq_router.of_job($1, k.group_key, k.unique_key, $16, $18) AS at,
 					array_agg(k.i::int ORDER BY k.i) AS positions
 				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
 				GROUP BY 1) p,
-			jobq_front.enqueue_many(p.at, $1, jobq_front.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
-				jobq_front.pick('group_keys', $7, n, p.positions), jobq_front.pick('unique_keys', $8, n, p.positions),
-				$9, $10, $11, jobq_front.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
+			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
+				jobq_router.pick('group_keys', $7, n, p.positions), jobq_router.pick('unique_keys', $8, n, p.positions),
+				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
 		ORDER BY 1;
 END
 $$;
@@ -444,12 +444,12 @@ AS $$
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN jobq_front.error_kind(i, $1);
+			RETURN jobq_router.error_kind(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -462,25 +462,25 @@ CREATE FUNCTION @extschema@.events(after bigint DEFAULT NULL::bigint, queue text
 AS $$
 #variable_conflict use_column
 BEGIN
-	IF $2 IS NULL OR jobq_front.spread($2) > 1 THEN
-		RAISE EXCEPTION 'events have positions only within a partition'
+	IF $2 IS NULL OR jobq_router.spread($2) > 1 THEN
+		RAISE EXCEPTION 'events have positions only within a shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Name a queue that lies on one partition, or connect to each partition.';
+			HINT = 'Name a queue that lies on one shard, or connect to each shard.';
 	END IF;
-	RETURN QUERY SELECT * FROM jobq_front.events(jobq_front.of_queue($2), $1, $2, $3);
+	RETURN QUERY SELECT * FROM jobq_router.events(jobq_router.of_queue($2), $1, $2, $3);
 END
 $$;
 CREATE FUNCTION @extschema@.explain_job(job_id bigint)
 	RETURNS text
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.explain_job;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.explain_job;
 $$;
 CREATE FUNCTION @extschema@.extend(job_id bigint, token bigint, lease interval DEFAULT NULL::interval)
 	RETURNS text
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.extend;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.extend;
 $$;
 CREATE FUNCTION @extschema@.extend_many(job_ids bigint[], tokens bigint[], lease interval DEFAULT NULL::interval)
 	RETURNS TABLE(job_id bigint, status text)
@@ -493,24 +493,24 @@ DECLARE
 	r record;
 	answers text[];
 BEGIN
-	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.extend_many(jobq_front.of_first(job_ids), $1, $2, $3);
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN QUERY SELECT * FROM jobq_router.extend_many(jobq_router.of_first(job_ids), $1, $2, $3);
 		RETURN;
 	END IF;
-	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
+	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.extend_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), $3) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_router.extend_many(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_router.pick('tokens', $2, cardinality(job_ids), s.positions), $3) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
 			away := SQLERRM;
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a partition does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
@@ -520,7 +520,7 @@ CREATE FUNCTION @extschema@.fail(job_id bigint, token bigint, error text DEFAULT
 	RETURNS text
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.fail;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.fail;
 $$;
 CREATE FUNCTION @extschema@.fail_many(job_ids bigint[], tokens bigint[], error text DEFAULT NULL::text, retry_in interval DEFAULT NULL::interval, errors text[] DEFAULT NULL::text[], retry_ins interval[] DEFAULT NULL::interval[], retries boolean[] DEFAULT NULL::boolean[])
 	RETURNS TABLE(job_id bigint, status text)
@@ -533,24 +533,24 @@ DECLARE
 	r record;
 	answers text[];
 BEGIN
-	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.fail_many(jobq_front.of_first(job_ids), $1, $2, $3, $4, $5, $6, $7);
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN QUERY SELECT * FROM jobq_router.fail_many(jobq_router.of_first(job_ids), $1, $2, $3, $4, $5, $6, $7);
 		RETURN;
 	END IF;
-	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
+	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.fail_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4, jobq_front.pick('errors', $5, cardinality(job_ids), s.positions), jobq_front.pick('retry_ins', $6, cardinality(job_ids), s.positions), jobq_front.pick('retries', $7, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_router.fail_many(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_router.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4, jobq_router.pick('errors', $5, cardinality(job_ids), s.positions), jobq_router.pick('retry_ins', $6, cardinality(job_ids), s.positions), jobq_router.pick('retries', $7, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
 			away := SQLERRM;
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a partition does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
@@ -560,7 +560,7 @@ CREATE FUNCTION @extschema@.fence(resource text, token bigint)
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('fence'); END
+BEGIN PERFORM jobq_router.refuse('fence'); END
 $$;
 CREATE FUNCTION @extschema@.find_job(queue text, unique_key text)
 	RETURNS bigint
@@ -570,8 +570,8 @@ DECLARE
 	p int;
 	found bigint;
 BEGIN
-	FOREACH p IN ARRAY jobq_front.place($1) LOOP
-		found := jobq_front.find_job(p, $1, $2);
+	FOREACH p IN ARRAY jobq_router.place($1) LOOP
+		found := jobq_router.find_job(p, $1, $2);
 		EXIT WHEN found IS NOT NULL;
 	END LOOP;
 	RETURN found;
@@ -582,11 +582,11 @@ CREATE FUNCTION @extschema@.grant_queue(queue text, role text, privileges text[]
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 BEGIN
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_front.grant_queue(place[i], $1, $2, $3);
+		PERFORM jobq_router.grant_queue(place[i], $1, $2, $3);
 	END LOOP;
 END
 $$;
@@ -594,72 +594,72 @@ CREATE FUNCTION @extschema@.job(job_id bigint)
 	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint)
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.job;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job;
 $$;
 CREATE FUNCTION @extschema@.job_reasons(job_id bigint)
-	RETURNS TABLE(kind text, message text, verb text, arguments jsonb)
+	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.job_reasons;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_reasons;
 $$;
 CREATE FUNCTION @extschema@.list_errors(queue text, after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
 	RETURNS TABLE(error_kind text, jobs bigint, first_died timestamp with time zone, last_died timestamp with time zone, last_job_id bigint, last_error text, next text)
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_page(queue); TARGET jobq.list_errors;
+CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_errors;
 $$;
 CREATE FUNCTION @extschema@.list_groups(queue text, state text DEFAULT NULL::text, after text DEFAULT NULL::text, begins text DEFAULT NULL::text, max_groups integer DEFAULT 50)
 	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, next text)
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_page(queue); TARGET jobq.list_groups;
+CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_groups;
 $$;
 CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
 	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, next text)
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_page(queue); TARGET jobq.list_jobs;
+CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_jobs;
 $$;
 CREATE FUNCTION @extschema@.nack(job_id bigint, token bigint)
 	RETURNS text
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.nack;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.nack;
 $$;
 CREATE FUNCTION @extschema@.once(key text, ttl interval DEFAULT '1 day'::interval)
 	RETURNS TABLE(first boolean, result jsonb)
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('once'); END
+BEGIN PERFORM jobq_router.refuse('once'); END
 $$;
 CREATE FUNCTION @extschema@.once_done(key text, result jsonb)
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('once_done'); END
+BEGIN PERFORM jobq_router.refuse('once_done'); END
 $$;
 CREATE FUNCTION @extschema@.open_batch(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval)
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.open_batch;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.open_batch;
 $$;
 CREATE FUNCTION @extschema@.pause_group(queue text, group_key text)
 	RETURNS void
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_key(queue, group_key); TARGET jobq.pause_group;
+CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.pause_group;
 $$;
 CREATE FUNCTION @extschema@.pause_queue(queue text, reason text DEFAULT NULL::text)
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 BEGIN
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_front.pause_queue(place[i], $1, $2);
+		PERFORM jobq_router.pause_queue(place[i], $1, $2);
 	END LOOP;
 END
 $$;
@@ -667,22 +667,22 @@ CREATE FUNCTION @extschema@.pause_schedule(name text)
 	RETURNS void
 	LANGUAGE sql
 AS $$
-SELECT jobq_front.pause_schedule(jobq_front.of_schedule($1), $1)
+SELECT jobq_router.pause_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.problems(min_wait interval DEFAULT '00:01:00'::interval)
-	RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, verb text, arguments jsonb)
+	RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.problems(i, $1);
+			RETURN QUERY SELECT * FROM jobq_router.problems(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -693,19 +693,19 @@ CREATE FUNCTION @extschema@.progress(job_id bigint, token bigint, value jsonb)
 	RETURNS void
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.progress;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.progress;
 $$;
 CREATE FUNCTION @extschema@.purge_queue(queue text, states text[] DEFAULT '{ready,delayed}'::text[], max_jobs integer DEFAULT NULL::integer)
 	RETURNS bigint
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 	done bigint;
 BEGIN
 	FOR i IN 1 .. n LOOP
-		done := coalesce(done, 0) + jobq_front.purge_queue(place[i], $1, $2, $3 - coalesce(done, 0)::int);
+		done := coalesce(done, 0) + jobq_router.purge_queue(place[i], $1, $2, $3 - coalesce(done, 0)::int);
 		EXIT WHEN done >= max_jobs;
 	END LOOP;
 	RETURN done;
@@ -719,12 +719,12 @@ AS $$
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.queue_flow(i, $1);
+			RETURN QUERY SELECT * FROM jobq_router.queue_flow(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -732,10 +732,10 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.queue_reasons(queue text)
-	RETURNS TABLE(kind text, message text, verb text, arguments jsonb)
+	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_whole_queue(queue); TARGET jobq.queue_reasons;
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
 $$;
 CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT NULL::bigint[], max_jobs integer DEFAULT 1000, to_queue text DEFAULT NULL::text, keep_steps boolean DEFAULT true)
 	RETURNS bigint
@@ -745,10 +745,10 @@ DECLARE
 	p int;
 	done bigint := 0;
 BEGIN
-	PERFORM jobq_front.check_names($1, $4);
-	FOREACH p IN ARRAY jobq_front.place($1) LOOP
-		done := done + jobq_front.redrive(p, $1,
-			CASE WHEN $2 IS NOT NULL THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_front.of_id(id) = p) END,
+	PERFORM jobq_router.check_names($1, $4);
+	FOREACH p IN ARRAY jobq_router.place($1) LOOP
+		done := done + jobq_router.redrive(p, $1,
+			CASE WHEN $2 IS NOT NULL THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
 			$3 - done::int, $4, $5);
 		EXIT WHEN done >= $3;
 	END LOOP;
@@ -760,12 +760,12 @@ CREATE FUNCTION @extschema@.redrive_errors(queue text, error_kind text, max_jobs
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 	done bigint;
 BEGIN
 	FOR i IN 1 .. n LOOP
-		done := coalesce(done, 0) + jobq_front.redrive_errors(place[i], $1, $2, $3 - coalesce(done, 0)::int, $4, $5);
+		done := coalesce(done, 0) + jobq_router.redrive_errors(place[i], $1, $2, $3 - coalesce(done, 0)::int, $4, $5);
 		EXIT WHEN done >= max_jobs;
 	END LOOP;
 	RETURN done;
@@ -775,7 +775,7 @@ CREATE FUNCTION @extschema@.release(job_id bigint, token bigint, delay interval 
 	RETURNS void
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.release;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.release;
 $$;
 CREATE FUNCTION @extschema@.release_many(job_ids bigint[], tokens bigint[], delay interval DEFAULT '00:00:00'::interval, reason text DEFAULT NULL::text)
 	RETURNS TABLE(job_id bigint, status text)
@@ -788,24 +788,24 @@ DECLARE
 	r record;
 	answers text[];
 BEGIN
-	IF jobq_front.of_one(job_ids) THEN
-		RETURN QUERY SELECT * FROM jobq_front.release_many(jobq_front.of_first(job_ids), $1, $2, $3, $4);
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN QUERY SELECT * FROM jobq_router.release_many(jobq_router.of_first(job_ids), $1, $2, $3, $4);
 		RETURN;
 	END IF;
-	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
+	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			FOR r IN SELECT * FROM jobq_front.release_many(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_front.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4) WITH ORDINALITY a(job_id, status, i) LOOP
+			FOR r IN SELECT * FROM jobq_router.release_many(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions), jobq_router.pick('tokens', $2, cardinality(job_ids), s.positions), $3, $4) WITH ORDINALITY a(job_id, status, i) LOOP
 				answers[s.positions[r.i]] := r.status;
 			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
 			away := SQLERRM;
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a partition does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
@@ -818,9 +818,9 @@ AS $$
 DECLARE
 	p int;
 BEGIN
-	PERFORM jobq_front.check_names($1, $2);
-	FOREACH p IN ARRAY jobq_front.place($1) LOOP
-		PERFORM jobq_front.rename_queue(p, $1, $2);
+	PERFORM jobq_router.check_names($1, $2);
+	FOREACH p IN ARRAY jobq_router.place($1) LOOP
+		PERFORM jobq_router.rename_queue(p, $1, $2);
 	END LOOP;
 END
 $$;
@@ -828,24 +828,24 @@ CREATE FUNCTION @extschema@.reschedule(job_id bigint, run_at timestamp with time
 	RETURNS void
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.reschedule;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.reschedule;
 $$;
 CREATE FUNCTION @extschema@.resume_group(queue text, group_key text)
 	RETURNS void
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_key(queue, group_key); TARGET jobq.resume_group;
+CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.resume_group;
 $$;
 CREATE FUNCTION @extschema@.resume_queue(queue text)
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 BEGIN
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_front.resume_queue(place[i], $1);
+		PERFORM jobq_router.resume_queue(place[i], $1);
 	END LOOP;
 END
 $$;
@@ -853,18 +853,18 @@ CREATE FUNCTION @extschema@.resume_schedule(name text)
 	RETURNS timestamp with time zone
 	LANGUAGE sql
 AS $$
-SELECT jobq_front.resume_schedule(jobq_front.of_schedule($1), $1)
+SELECT jobq_router.resume_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.revoke_queue(queue text, role text, privileges text[])
 	RETURNS void
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 BEGIN
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_front.revoke_queue(place[i], $1, $2, $3);
+		PERFORM jobq_router.revoke_queue(place[i], $1, $2, $3);
 	END LOOP;
 END
 $$;
@@ -878,21 +878,21 @@ DECLARE
 	away text;
 	done bigint := 0;
 BEGIN
-	IF jobq_front.of_one(job_ids) THEN
-		RETURN jobq_front.run_now(jobq_front.of_first(job_ids), $1);
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN jobq_router.run_now(jobq_router.of_first(job_ids), $1);
 	END IF;
-	FOR s IN SELECT * FROM jobq_front.split(job_ids) LOOP
+	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			done := done + jobq_front.run_now(s.at, jobq_front.pick('job_ids', $1, cardinality(job_ids), s.positions));
+			done := done + jobq_router.run_now(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions));
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.unreachable(SQLSTATE) THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
 			END IF;
 			away := SQLERRM;
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a partition does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN done;
@@ -902,27 +902,27 @@ CREATE FUNCTION @extschema@.run_schedule(name text)
 	RETURNS bigint
 	LANGUAGE sql
 AS $$
-SELECT jobq_front.run_schedule(jobq_front.of_schedule($1), $1)
+SELECT jobq_router.run_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}'::jsonb, timezone text DEFAULT 'UTC'::text, missed text DEFAULT 'skip'::text, overlap text DEFAULT 'allow'::text, job_name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace'::text)
 	RETURNS timestamp with time zone
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	p int := jobq_front.of_queue($3) % jobq_front.partitions();
-	old int := jobq_front.of_schedule($1);
+	p int := jobq_router.of_queue($3) % jobq_router.shards();
+	old int := jobq_router.of_schedule($1);
 	due timestamptz;
 BEGIN
-	-- The schedule may have a queue on another partition. Only $12 = replace moves it.
-	IF old <> p AND $12 = 'keep' AND jobq_front.has_schedule(old, $1) THEN
+	-- The schedule may have a queue on another shard. Only $12 = replace moves it.
+	IF old <> p AND $12 = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
-	ELSIF old <> p AND $12 <> 'replace' AND jobq_front.has_schedule(old, $1) THEN
-		RAISE EXCEPTION 'schedule "%" has a queue on another partition', $1
+	ELSIF old <> p AND $12 <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
+		RAISE EXCEPTION 'schedule "%" has a queue on another shard', $1
 			USING ERRCODE = 'duplicate_object', HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
-	due := jobq_front.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
-	IF old <> p AND jobq_front.has_schedule(old, $1) THEN
-		PERFORM jobq_front.unschedule(old, $1);
+	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
+	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
+		PERFORM jobq_router.unschedule(old, $1);
 	END IF;
 	RETURN due;
 END
@@ -935,12 +935,12 @@ AS $$
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.schedule_next(i, $1, $2, $3, $4); RETURN;
+			RETURN QUERY SELECT * FROM jobq_router.schedule_next(i, $1, $2, $3, $4); RETURN;
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -955,12 +955,12 @@ AS $$
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.search(i, $1);
+			RETURN QUERY SELECT * FROM jobq_router.search(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -972,11 +972,11 @@ CREATE FUNCTION @extschema@.set_handler(queue text, handler text, name text DEFA
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	place int[] := jobq_front.place($1);
+	place int[] := jobq_router.place($1);
 	n int := cardinality(place);
 BEGIN
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_front.set_handler(place[i], $1, $2, $3, jobq_front.share($4, 'concurrency', i, n), $5);
+		PERFORM jobq_router.set_handler(place[i], $1, $2, $3, jobq_router.share($4, 'concurrency', i, n), $5);
 	END LOOP;
 END
 $$;
@@ -984,49 +984,49 @@ CREATE FUNCTION @extschema@.signal(job_id bigint, name text, payload jsonb DEFAU
 	RETURNS text
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.signal;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.signal;
 $$;
 CREATE FUNCTION @extschema@.start_handlers()
 	RETURNS boolean
 	LANGUAGE sql
 AS $$
-SELECT bool_or(jobq_front.start_handlers(i)) FROM generate_series(0, jobq_front.partitions() - 1) i
+SELECT bool_or(jobq_router.start_handlers(i)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
 CREATE FUNCTION @extschema@.step(job_id bigint, token bigint, name text, result jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text)
 	RETURNS boolean
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.step;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.step;
 $$;
 CREATE FUNCTION @extschema@.suspend(job_id bigint, token bigint, name text, timeout interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
 	RETURNS TABLE(status text, payload jsonb)
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_id(job_id); TARGET jobq.suspend;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.suspend;
 $$;
 CREATE FUNCTION @extschema@.test_clock(ahead interval, local boolean DEFAULT false)
 	RETURNS timestamp with time zone
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('test_clock'); END
+BEGIN PERFORM jobq_router.refuse('test_clock'); END
 $$;
 CREATE FUNCTION @extschema@.unblock_group(queue text, group_key text, head text DEFAULT 'retry'::text)
 	RETURNS void
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_front.of_key(queue, group_key); TARGET jobq.unblock_group;
+CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.unblock_group;
 $$;
 CREATE FUNCTION @extschema@.undrain_worker(worker text)
 	RETURNS boolean
 	LANGUAGE sql
 AS $$
-SELECT bool_or(jobq_front.undrain_worker(i, $1)) FROM generate_series(0, jobq_front.partitions() - 1) i
+SELECT bool_or(jobq_router.undrain_worker(i, $1)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
 CREATE FUNCTION @extschema@.unschedule(name text)
 	RETURNS boolean
 	LANGUAGE sql
 AS $$
-SELECT bool_or(jobq_front.unschedule(i, $1)) FROM generate_series(0, jobq_front.partitions() - 1) i
+SELECT bool_or(jobq_router.unschedule(i, $1)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
 CREATE FUNCTION @extschema@.verify()
 	RETURNS TABLE(rule text, detail text)
@@ -1037,17 +1037,17 @@ $$;
 CREATE PROCEDURE @extschema@.wait(IN queue text, IN timeout interval DEFAULT '00:00:30'::interval, INOUT ready boolean DEFAULT NULL::boolean, IN groups text DEFAULT NULL::text)
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('wait'); END
+BEGIN PERFORM jobq_router.refuse('wait'); END
 $$;
 CREATE PROCEDURE @extschema@.wait_any(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT queue text DEFAULT NULL::text, IN groups text DEFAULT NULL::text)
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('wait_any'); END
+BEGIN PERFORM jobq_router.refuse('wait_any'); END
 $$;
 CREATE PROCEDURE @extschema@.wait_idle(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT idle boolean DEFAULT NULL::boolean)
 	LANGUAGE plpgsql
 AS $$
-BEGIN PERFORM jobq_front.refuse('wait_idle'); END
+BEGIN PERFORM jobq_router.refuse('wait_idle'); END
 $$;
 CREATE PROCEDURE @extschema@.wait_job(IN job_id bigint, IN timeout interval DEFAULT '00:00:30'::interval, INOUT state text DEFAULT NULL::text, INOUT result jsonb DEFAULT NULL::jsonb)
 	LANGUAGE plpgsql
@@ -1064,154 +1064,154 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_front.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval)
+CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_until, v.wake_at, v.blocked_reason, v.head_job_id, v.head_since, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval FROM jobq.biggest_groups v; $$;
-CREATE FUNCTION jobq_front.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval)
+CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.biggest_groups(i);
+			RETURN QUERY SELECT * FROM jobq_router.biggest_groups(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_front.grants(at int) RETURNS TABLE (queue text, role text, privileges text[], grantor text, usable boolean)
+CREATE FUNCTION jobq_router.grants(at int) RETURNS TABLE (queue text, role text, privileges text[], grantor text, usable boolean)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.role, v.privileges, v.grantor, v.usable FROM jobq.grants v; $$;
-CREATE FUNCTION jobq_front.grants() RETURNS TABLE (queue text, role text, privileges text[], grantor text, usable boolean)
+CREATE FUNCTION jobq_router.grants() RETURNS TABLE (queue text, role text, privileges text[], grantor text, usable boolean)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.grants(i);
+			RETURN QUERY SELECT * FROM jobq_router.grants(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_front.handlers(at int) RETURNS TABLE (queue text, name text, handler text, role text, concurrency integer, timeout interval, search_path text, usable boolean)
+CREATE FUNCTION jobq_router.handlers(at int) RETURNS TABLE (queue text, name text, handler text, role text, concurrency integer, timeout interval, search_path text, usable boolean)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.name, v.handler, v.role, v.concurrency, v.timeout, v.search_path, v.usable FROM jobq.handlers v; $$;
-CREATE FUNCTION jobq_front.handlers() RETURNS TABLE (queue text, name text, handler text, role text, concurrency integer, timeout interval, search_path text, usable boolean)
+CREATE FUNCTION jobq_router.handlers() RETURNS TABLE (queue text, name text, handler text, role text, concurrency integer, timeout interval, search_path text, usable boolean)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.handlers(i);
+			RETURN QUERY SELECT * FROM jobq_router.handlers(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_front.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, ageing boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, rights text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
+CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.pending, v.active, v.dead, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.oldest_ready_age, v.next_due, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.ageing, v.owner, v.created, v.exact, v.totals_since, v.rights, v.paused_since, v.paused_by, v.pause_reason FROM jobq.queues v; $$;
-CREATE FUNCTION jobq_front.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, ageing boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, rights text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.pending, v.active, v.dead, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.oldest_ready_age, v.next_due, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.owner, v.created, v.exact, v.totals_since, v.privileges, v.paused_since, v.paused_by, v.pause_reason FROM jobq.queues v; $$;
+CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.queues(i);
+			RETURN QUERY SELECT * FROM jobq_router.queues(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_front.schedule_runs(at int) RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text)
+CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.instant, v.outcome, v.job_id, v.at, v.detail FROM jobq.schedule_runs v; $$;
-CREATE FUNCTION jobq_front.schedule_runs() RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text)
+CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.schedule_runs(i);
+			RETURN QUERY SELECT * FROM jobq_router.schedule_runs(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_front.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone)
+CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run, v.last_run, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created, v.changed FROM jobq.schedules v; $$;
-CREATE FUNCTION jobq_front.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone)
+CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.schedules(i);
+			RETURN QUERY SELECT * FROM jobq_router.schedules(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_front.workers(at int) RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, heard timestamp with time zone)
+CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started, v.lease_until, v.expired, v.draining, v.heard FROM jobq.workers v; $$;
-CREATE FUNCTION jobq_front.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, heard timestamp with time zone)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started, v.lease_until, v.expired, v.draining, v.last_heartbeat FROM jobq.workers v; $$;
+CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone)
 	LANGUAGE plpgsql
 AS $$
 #variable_conflict use_column
 DECLARE
 	answered boolean := false;
 BEGIN
-	FOR i IN 0 .. jobq_front.partitions() - 1 LOOP
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_front.workers(i);
+			RETURN QUERY SELECT * FROM jobq_router.workers(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_front.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_front.partitions() - 1 THEN
+			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1219,23 +1219,23 @@ BEGIN
 END
 $$;
 CREATE VIEW @extschema@.biggest_groups AS
-SELECT DISTINCT v.* FROM jobq_front.biggest_groups() v;
+SELECT DISTINCT v.* FROM jobq_router.biggest_groups() v;
 GRANT SELECT ON @extschema@.biggest_groups TO PUBLIC;
 CREATE VIEW @extschema@.grants AS
-SELECT DISTINCT v.* FROM jobq_front.grants() v;
+SELECT DISTINCT v.* FROM jobq_router.grants() v;
 GRANT SELECT ON @extschema@.grants TO PUBLIC;
 CREATE VIEW @extschema@.handlers AS
-SELECT DISTINCT v.* FROM jobq_front.handlers() v;
+SELECT DISTINCT v.* FROM jobq_router.handlers() v;
 GRANT SELECT ON @extschema@.handlers TO PUBLIC;
 CREATE VIEW @extschema@.queues AS
-SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due) AS next_due, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.ageing) AS ageing, (array_agg(v.owner))[1] AS owner, min(v.created) AS created, bool_and(v.exact) AS exact, min(v.totals_since) AS totals_since, min(v.rights) AS rights, min(v.paused_since) AS paused_since, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason FROM jobq_front.queues() v GROUP BY v.queue;
+SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due) AS next_due, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.owner))[1] AS owner, min(v.created) AS created, bool_and(v.exact) AS exact, min(v.totals_since) AS totals_since, min(v.privileges) AS privileges, min(v.paused_since) AS paused_since, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason FROM jobq_router.queues() v GROUP BY v.queue;
 GRANT SELECT ON @extschema@.queues TO PUBLIC;
 CREATE VIEW @extschema@.schedule_runs AS
-SELECT DISTINCT v.* FROM jobq_front.schedule_runs() v;
+SELECT DISTINCT v.* FROM jobq_router.schedule_runs() v;
 GRANT SELECT ON @extschema@.schedule_runs TO PUBLIC;
 CREATE VIEW @extschema@.schedules AS
-SELECT DISTINCT v.* FROM jobq_front.schedules() v;
+SELECT DISTINCT v.* FROM jobq_router.schedules() v;
 GRANT SELECT ON @extschema@.schedules TO PUBLIC;
 CREATE VIEW @extschema@.workers AS
-SELECT DISTINCT v.* FROM jobq_front.workers() v;
+SELECT DISTINCT v.* FROM jobq_router.workers() v;
 GRANT SELECT ON @extschema@.workers TO PUBLIC;

@@ -1,13 +1,13 @@
--- Where jobs lie. The names and numbers alone decide this, so a front stores nothing, and two fronts
+-- Where jobs lie. The names and numbers alone decide this, so a router stores nothing, and two routers
 -- cannot disagree.
 --
--- The partition of a job is in its id: partition << 45 | number. The place of a queue is that of its
--- name up to the first dot. So orders, orders.mail and orders.dead lie on one partition, and a queue
+-- The shard of a job is in its id: shard << 45 | number. The place of a queue is that of its
+-- name up to the first dot. So orders, orders.mail and orders.dead lie on one shard, and a queue
 -- can name another as the place of its dead letters. If that part of the name ends in /N, the queue
--- is spread over N partitions: mail/4 lies on 4 of them, and mail/4.dead on the same ones.
+-- is spread over N shards: mail/4 lies on 4 of them, and mail/4.dead on the same ones.
 --
--- PL/Proxy takes the last bits of a partition's number, so the functions need not know how many
--- partitions there are.
+-- PL/Proxy takes the last bits of a shard's number, so the functions need not know how many
+-- shards there are.
 --
 -- A function that runs for each call is either one expression in SQL, which the planner inlines, or
 -- PL/pgSQL, which keeps its plans. PostgreSQL would plan any other SQL function again in each
@@ -15,39 +15,39 @@
 DO $$
 BEGIN
 	IF '@extschema@' = 'public' THEN
-		RAISE EXCEPTION 'jobq_front needs a schema of its own'
-			USING HINT = 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq;';
+		RAISE EXCEPTION 'jobq_router needs a schema of its own'
+			USING HINT = 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq;';
 	END IF;
 END
 $$;
-CREATE SCHEMA jobq_front;
-GRANT USAGE ON SCHEMA @extschema@, jobq_front TO PUBLIC;
+CREATE SCHEMA jobq_router;
+GRANT USAGE ON SCHEMA @extschema@, jobq_router TO PUBLIC;
 
-CREATE FUNCTION jobq_front.of_id(id bigint) RETURNS int
+CREATE FUNCTION jobq_router.of_id(id bigint) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(id >> 45, 0) & 255;
 
--- The number of partitions over which a queue is spread.
-CREATE FUNCTION jobq_front.spread(queue text) RETURNS int
+-- The number of shards over which a queue is spread.
+CREATE FUNCTION jobq_router.spread(queue text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(substring(split_part(queue, '.', 1), '/([1-9]\d?\d?)$')::int, 1);
 
-CREATE FUNCTION jobq_front.hash(key text) RETURNS int
+CREATE FUNCTION jobq_router.hash(key text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN coalesce(hashtextextended(key, 0) & 65535, 0);
 
--- The first partition of a queue.
-CREATE FUNCTION jobq_front.of_queue(queue text) RETURNS int
+-- The first shard of a queue.
+CREATE FUNCTION jobq_router.of_queue(queue text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN jobq_front.hash(split_part(queue, '.', 1));
+	RETURN jobq_router.hash(split_part(queue, '.', 1));
 
--- The partition of a group or of a unique key. Only the key decides which one of those of the queue
--- it is. So a group has the same partition in two queues that are spread alike.
-CREATE FUNCTION jobq_front.of_key(queue text, key text) RETURNS int
+-- The shard of a group or of a unique key. Only the key decides which one of those of the queue
+-- it is. So a group has the same shard in two queues that are spread alike.
+CREATE FUNCTION jobq_router.of_key(queue text, key text) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN jobq_front.of_queue(queue) + jobq_front.hash(key) % jobq_front.spread(queue);
+	RETURN jobq_router.of_queue(queue) + jobq_router.hash(key) % jobq_router.spread(queue);
 
-CREATE FUNCTION jobq_front.partitions() RETURNS int
+CREATE FUNCTION jobq_router.shards() RETURNS int
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -56,65 +56,65 @@ BEGIN
 END
 $$;
 
--- All partitions of a queue, the first one first. Raises 22023 if there are fewer than its name says.
-CREATE FUNCTION jobq_front.place(queue text, partitions int DEFAULT jobq_front.partitions()) RETURNS int[]
+-- All shards of a queue, the first one first. Raises 22023 if there are fewer than its name says.
+CREATE FUNCTION jobq_router.place(queue text, shards int DEFAULT jobq_router.shards()) RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	n int := jobq_front.spread(queue);
-	first int := jobq_front.of_queue(queue);
+	n int := jobq_router.spread(queue);
+	first int := jobq_router.of_queue(queue);
 	places int[];
 BEGIN
-	IF n > partitions THEN
-		RAISE EXCEPTION 'queue "%" cannot be spread over % partitions', queue, n
-			USING ERRCODE = 'invalid_parameter_value', HINT = format('There are %s.', partitions);
+	IF n > shards THEN
+		RAISE EXCEPTION 'queue "%" cannot be spread over % shards', queue, n
+			USING ERRCODE = 'invalid_parameter_value', HINT = format('There are %s.', shards);
 	END IF;
 	FOR i IN 1 .. n LOOP
-		places[i] := (first + i - 1) % partitions;
+		places[i] := (first + i - 1) % shards;
 	END LOOP;
 	RETURN places;
 END
 $$;
 
--- Whether an error says that a partition or its pooler does not answer, or is not yet the primary server.
-CREATE FUNCTION jobq_front.unreachable(state text) RETURNS boolean
+-- Whether an error says that a shard or its pooler does not answer, or is not yet the primary server.
+CREATE FUNCTION jobq_router.unreachable(state text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN state ~ '^(08|53|57P|XX000|25006)';
 
--- Whether the answer of all partitions can do without the one that has raised this error: it does not
--- answer, which a warning tells, or the role has no rights there.
-CREATE FUNCTION jobq_front.left_out(at int, state text, message text) RETURNS boolean
+-- Whether the answer of all shards can do without the one that has raised this error: it does not
+-- answer, which a warning tells, or the role has no privileges there.
+CREATE FUNCTION jobq_router.left_out(at int, state text, message text) RETURNS boolean
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	IF jobq_front.unreachable(state) THEN
-		RAISE WARNING 'partition % does not answer, so the result is without it', at USING DETAIL = message;
+	IF jobq_router.unreachable(state) THEN
+		RAISE WARNING 'shard % does not answer, so the result is without it', at USING DETAIL = message;
 		RETURN true;
 	END IF;
 	RETURN state = '42501';
 END
 $$;
 
-CREATE FUNCTION jobq_front.of_whole_queue(queue text) RETURNS SETOF int
+CREATE FUNCTION jobq_router.of_whole_queue(queue text) RETURNS SETOF int
 	LANGUAGE sql STABLE
-	RETURN unnest(jobq_front.place(queue));
+	RETURN unnest(jobq_router.place(queue));
 
 -- Raises 0A000 for a spread queue.
-CREATE FUNCTION jobq_front.of_page(queue text) RETURNS int
+CREATE FUNCTION jobq_router.of_page(queue text) RETURNS int
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	IF jobq_front.spread(queue) > 1 THEN
-		RAISE EXCEPTION 'queue "%" is spread over % partitions, which have lists of their own', queue, jobq_front.spread(queue)
-			USING ERRCODE = 'feature_not_supported', HINT = 'Connect to each of its partitions.';
+	IF jobq_router.spread(queue) > 1 THEN
+		RAISE EXCEPTION 'queue "%" is spread over % shards, which have lists of their own', queue, jobq_router.spread(queue)
+			USING ERRCODE = 'feature_not_supported', HINT = 'Connect to each of its shards.';
 	END IF;
-	RETURN jobq_front.of_queue(queue);
+	RETURN jobq_router.of_queue(queue);
 END
 $$;
 
--- The partition of a new job: that of the jobs and the batch that it names, else that of its keys,
--- else any of the queue's. Raises 0A000 if the queue does not lie on the partition of those jobs.
-CREATE FUNCTION jobq_front.of_job(
+-- The shard of a new job: that of the jobs and the batch that it names, else that of its keys,
+-- else any of the queue's. Raises 0A000 if the queue does not lie on the shard of those jobs.
+CREATE FUNCTION jobq_router.of_job(
 	queue text,
 	group_key text,
 	unique_key text,
@@ -130,51 +130,51 @@ BEGIN
 	IF pg_current_xact_id_if_assigned() IS NOT NULL AND to_regclass('jobq.job') IS NOT NULL THEN
 		RAISE EXCEPTION 'the job would stay even if this transaction is rolled back'
 			USING ERRCODE = 'active_sql_transaction',
-			HINT = 'Call jobq.enqueue() for a queue with a relay (jobq_front.relay()), or enqueue in a transaction of its own.';
+			HINT = 'Call jobq.enqueue() for a queue with a relay (jobq_router.relay()), or enqueue in a transaction of its own.';
 	END IF;
 	IF after IS NULL AND batch IS NULL THEN
 		RETURN CASE
-			WHEN key IS NOT NULL THEN jobq_front.of_key(queue, key)
-			ELSE jobq_front.of_queue(queue)
-				+ floor(random() * jobq_front.spread(queue))::int END;
+			WHEN key IS NOT NULL THEN jobq_router.of_key(queue, key)
+			ELSE jobq_router.of_queue(queue)
+				+ floor(random() * jobq_router.spread(queue))::int END;
 	END IF;
-	-- The partition refuses an id that none of them can have given out.
+	-- The shard refuses an id that none of them can have given out.
 	tied := ARRAY(
-		SELECT DISTINCT jobq_front.of_id(id)
+		SELECT DISTINCT jobq_router.of_id(id)
 		FROM (SELECT unnest(after) UNION ALL SELECT batch) named(id)
-		WHERE id > 0 AND id >> 45 < (SELECT jobq_front.partitions()));
-	at := CASE WHEN key IS NOT NULL THEN jobq_front.of_key(queue, key) % jobq_front.partitions()
-		ELSE coalesce(tied[1], jobq_front.of_queue(queue) % jobq_front.partitions()) END;
-	IF cardinality(tied) > 1 OR tied[1] <> at OR at <> ALL (jobq_front.place(queue)) THEN
-		RAISE EXCEPTION 'a job cannot wait for jobs of another partition'
+		WHERE id > 0 AND id >> 45 < (SELECT jobq_router.shards()));
+	at := CASE WHEN key IS NOT NULL THEN jobq_router.of_key(queue, key) % jobq_router.shards()
+		ELSE coalesce(tied[1], jobq_router.of_queue(queue) % jobq_router.shards()) END;
+	IF cardinality(tied) > 1 OR tied[1] <> at OR at <> ALL (jobq_router.place(queue)) THEN
+		RAISE EXCEPTION 'a job cannot wait for jobs of another shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Queues lie on the same partition if their names are equal up to the first dot.';
+			HINT = 'Queues lie on the same shard if their names are equal up to the first dot.';
 	END IF;
 	RETURN at;
 END
 $$;
 
--- What the functions of many jobs need: the partition of the first job, whether all jobs lie there, and
--- else the jobs of each partition, by their positions in the arguments.
-CREATE FUNCTION jobq_front.of_first(ids bigint[]) RETURNS int
+-- What the functions of many jobs need: the shard of the first job, whether all jobs lie there, and
+-- else the jobs of each shard, by their positions in the arguments.
+CREATE FUNCTION jobq_router.of_first(ids bigint[]) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN jobq_front.of_id(ids[array_lower(ids, 1)]);
+	RETURN jobq_router.of_id(ids[array_lower(ids, 1)]);
 
-CREATE FUNCTION jobq_front.of_one(ids bigint[]) RETURNS boolean
+CREATE FUNCTION jobq_router.of_one(ids bigint[]) RETURNS boolean
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
-	RETURN (jobq_front.of_first(ids)::bigint << 45 <= ALL (ids)
-		AND (jobq_front.of_first(ids)::bigint + 1) << 45 > ALL (ids)) IS NOT FALSE;
+	RETURN (jobq_router.of_first(ids)::bigint << 45 <= ALL (ids)
+		AND (jobq_router.of_first(ids)::bigint + 1) << 45 > ALL (ids)) IS NOT FALSE;
 
-CREATE FUNCTION jobq_front.split(ids bigint[]) RETURNS TABLE (at int, positions int[])
+CREATE FUNCTION jobq_router.split(ids bigint[]) RETURNS TABLE (at int, positions int[])
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 BEGIN ATOMIC
-	SELECT jobq_front.of_id(u.id), array_agg(u.i::int ORDER BY u.i)
+	SELECT jobq_router.of_id(u.id), array_agg(u.i::int ORDER BY u.i)
 	FROM unnest(ids) WITH ORDINALITY u(id, i)
 	GROUP BY 1;
 END;
 
 -- Raises 22023 unless an argument is a list of n elements. length is NULL if it is no list.
-CREATE FUNCTION jobq_front.check_length(argument text, length int, n int) RETURNS void
+CREATE FUNCTION jobq_router.check_length(argument text, length int, n int) RETURNS void
 	LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -185,53 +185,53 @@ BEGIN
 END
 $$;
 
--- The elements of an argument that go to one partition. The first position is 1, whatever the first
--- subscript of the array is. Raises 22023 unless it has n elements, which the partition could not notice.
-CREATE FUNCTION jobq_front.pick(argument text, elements anyarray, n int, positions int[], OUT picked anyarray)
+-- The elements of an argument that go to one shard. The first position is 1, whatever the first
+-- subscript of the array is. Raises 22023 unless it has n elements, which the shard could not notice.
+CREATE FUNCTION jobq_router.pick(argument text, elements anyarray, n int, positions int[], OUT picked anyarray)
 	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	before int := array_lower(elements, 1) - 1;
 BEGIN
-	PERFORM jobq_front.check_length(argument, CASE WHEN array_ndims(elements) = 1 THEN cardinality(elements) END, n);
+	PERFORM jobq_router.check_length(argument, CASE WHEN array_ndims(elements) = 1 THEN cardinality(elements) END, n);
 	FOR i IN 1 .. cardinality(positions) LOOP
 		picked[i] := elements[before + positions[i]];
 	END LOOP;
 END
 $$;
 
-CREATE FUNCTION jobq_front.pick(argument text, elements jsonb, n int, positions int[]) RETURNS jsonb
+CREATE FUNCTION jobq_router.pick(argument text, elements jsonb, n int, positions int[]) RETURNS jsonb
 	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	PERFORM jobq_front.check_length(argument, CASE WHEN jsonb_typeof(elements) = 'array' THEN jsonb_array_length(elements) END, n);
+	PERFORM jobq_router.check_length(argument, CASE WHEN jsonb_typeof(elements) = 'array' THEN jsonb_array_length(elements) END, n);
 	RETURN jsonb_agg(elements -> (p - 1) ORDER BY i) FROM unnest(positions) WITH ORDINALITY u(p, i);
 END
 $$;
 
--- The part of a queue's limit that one of its n partitions has. Raises 0A000 if the limit is too
+-- The part of a queue's limit that one of its n shards has. Raises 0A000 if the limit is too
 -- small to be shared.
-CREATE FUNCTION jobq_front.share(value int, setting text, i int, n int) RETURNS int
+CREATE FUNCTION jobq_router.share(value int, setting text, i int, n int) RETURNS int
 	LANGUAGE plpgsql IMMUTABLE PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
 	IF n > 1 AND value > 0 AND value < n THEN
-		RAISE EXCEPTION '% is %, but the queue is spread over % partitions', setting, value, n
+		RAISE EXCEPTION '% is %, but the queue is spread over % shards', setting, value, n
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Each of them needs a share of at least 1. A queue on one partition can have any limit.';
+			HINT = 'Each of them needs a share of at least 1. A queue on one shard can have any limit.';
 	END IF;
 	RETURN value / n + CASE WHEN i <= value % n THEN 1 ELSE 0 END;
 END
 $$;
 
--- Raises 0A000 if a queue's dead letters or its shared limit would lie on other partitions.
-CREATE FUNCTION jobq_front.check_names(VARIADIC names text[]) RETURNS void
+-- Raises 0A000 if a queue's dead letters or its shared limit would lie on other shards.
+CREATE FUNCTION jobq_router.check_names(VARIADIC names text[]) RETURNS void
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
 	FOR i IN 2 .. cardinality(names) LOOP
-		IF names[i] IS NOT NULL AND jobq_front.place(names[i]) <> jobq_front.place(names[1]) THEN
-			RAISE EXCEPTION '"%" and "%" lie on different partitions', names[1], names[i]
+		IF names[i] IS NOT NULL AND jobq_router.place(names[i]) <> jobq_router.place(names[1]) THEN
+			RAISE EXCEPTION '"%" and "%" lie on different shards', names[1], names[i]
 				USING ERRCODE = 'feature_not_supported',
 				HINT = format('Use a name that is equal up to the first dot, for example "%s.%s".',
 					split_part(names[1], '.', 1), names[i]);
@@ -240,11 +240,11 @@ BEGIN
 END
 $$;
 
-CREATE FUNCTION jobq_front.refuse(name text) RETURNS void
+CREATE FUNCTION jobq_router.refuse(name text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	RAISE EXCEPTION 'jobq.% does not work through a front', name
+	RAISE EXCEPTION 'jobq.% does not work through a router', name
 		USING ERRCODE = 'feature_not_supported',
 		HINT = 'It belongs to the transaction or the database that has the data. Connect to that database.';
 END

@@ -35,7 +35,7 @@ CREATE TABLE jobq.queue (
 	alert_dead          int,
 	alert_dead_interval interval,
 	limit_name          text COLLATE "C",
-	ageing              boolean NOT NULL DEFAULT false
+	aging              boolean NOT NULL DEFAULT false
 );
 COMMENT ON TABLE jobq.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,

@@ -12,7 +12,7 @@ CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT 3,
 	group_rate_interval interval DEFAULT '1 s', group_lease interval DEFAULT NULL,
 	isolate_above int DEFAULT NULL, events text[] DEFAULT NULL, alert_dead int DEFAULT NULL,
 	alert_dead_interval interval DEFAULT NULL, limit_name text DEFAULT NULL,
-	ageing boolean DEFAULT false, on_conflict text DEFAULT 'keep')
+	aging boolean DEFAULT false, on_conflict text DEFAULT 'keep')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
@@ -25,7 +25,7 @@ CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	group_rate_limit int DEFAULT NULL, group_rate_interval interval DEFAULT NULL,
 	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
-	limit_name text DEFAULT NULL, ageing boolean DEFAULT NULL, reset text[] DEFAULT '{}')
+	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 CREATE FUNCTION jobq.rename_queue(name text, new_name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rename_queue';
@@ -70,7 +70,7 @@ CREATE FUNCTION jobq.adopt()
 
 -- Any change of these tables makes all sessions read the settings again when it commits, and this
 -- session when it is rolled back.
-CREATE FUNCTION jobq.settings_changed()
+CREATE FUNCTION jobq._settings_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_settings_changed';
 DO $do$
 DECLARE
@@ -79,9 +79,9 @@ BEGIN
 	FOREACH obj IN ARRAY ARRAY['queue', 'origin', 'identity', 'group_setting'] LOOP
 		EXECUTE pg_catalog.format('CREATE TRIGGER settings_changed
 			AFTER INSERT OR UPDATE OR DELETE ON jobq.%I
-			FOR EACH ROW EXECUTE FUNCTION jobq.settings_changed()', obj);
+			FOR EACH ROW EXECUTE FUNCTION jobq._settings_changed()', obj);
 		EXECUTE pg_catalog.format('CREATE TRIGGER settings_truncated AFTER TRUNCATE ON jobq.%I
-			FOR EACH STATEMENT EXECUTE FUNCTION jobq.settings_changed()', obj);
+			FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed()', obj);
 		-- ALWAYS also runs the trigger for changes that logical replication makes.
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I ENABLE ALWAYS TRIGGER settings_changed,
 			ENABLE ALWAYS TRIGGER settings_truncated', obj);

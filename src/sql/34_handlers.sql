@@ -23,7 +23,7 @@ CREATE TABLE jobq.handlers_stopped (
 COMMENT ON TABLE jobq.handlers_stopped IS
 'Has a row while stop_handlers() has stopped the handlers of this database.';
 
-CREATE FUNCTION jobq.handlers_changed()
+CREATE FUNCTION jobq._handlers_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_handlers_changed';
 DO $do$
 DECLARE
@@ -32,14 +32,14 @@ BEGIN
 	FOREACH obj IN ARRAY ARRAY['queue', 'handler', 'handlers_stopped', 'origin', 'identity'] LOOP
 		EXECUTE pg_catalog.format('CREATE TRIGGER handlers_changed
 			AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.%I
-			FOR EACH STATEMENT EXECUTE FUNCTION jobq.handlers_changed()', obj);
+			FOR EACH STATEMENT EXECUTE FUNCTION jobq._handlers_changed()', obj);
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I ENABLE ALWAYS TRIGGER handlers_changed',
 			obj);
 	END LOOP;
 END
 $do$;
 CREATE TRIGGER settings_changed AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.handler
-	FOR EACH STATEMENT EXECUTE FUNCTION jobq.settings_changed();
+	FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed();
 ALTER TABLE jobq.handler ENABLE ALWAYS TRIGGER settings_changed;
 
 -- A handler can take this type as its argument.
@@ -76,7 +76,7 @@ CREATE VIEW jobq.handlers WITH (security_barrier) AS
 		pg_catalog.to_regprocedure(h.handler) IS NOT NULL
 			AND EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = h.role) AS usable
 	FROM jobq.handler h JOIN jobq.queue q ON q.id = h.queue_id
-	WHERE jobq.may_read(q.id);
+	WHERE jobq._may_read(q.id);
 COMMENT ON VIEW jobq.handlers IS
 'Functions that run jobs, by queue and name of the jobs (* stands for all others). They run as role,
 with search_path. usable: the function and the role exist.';

@@ -26,7 +26,7 @@ is kept for retry_outbox(). Rows without an error are deleted after 30 days.';
 
 -- Enqueues a job as the application has asked for it, and returns its row as it is to be stored.
 -- The times count from the call of the application.
-CREATE FUNCTION jobq.enqueue_received(o jobq.outbox) RETURNS jobq.outbox
+CREATE FUNCTION jobq._enqueue_received(o jobq.outbox) RETURNS jobq.outbox
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -72,7 +72,7 @@ $$;
 
 -- Runs in the transaction in which the server notes how much it has received. So each job is
 -- enqueued once. publish_outbox() sends rows again, and those known are left out.
-CREATE FUNCTION jobq.receive_job() RETURNS trigger
+CREATE FUNCTION jobq._receive_job() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -96,11 +96,11 @@ BEGIN
 		NEW.error := 'the job is older than 30 days, so it may have come before';
 		RETURN NEW;
 	END IF;
-	RETURN jobq.enqueue_received(NEW);
+	RETURN jobq._enqueue_received(NEW);
 END
 $$;
 CREATE TRIGGER receive_job BEFORE INSERT ON jobq.outbox
-	FOR EACH ROW EXECUTE FUNCTION jobq.receive_job();
+	FOR EACH ROW EXECUTE FUNCTION jobq._receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_job;
 
 CREATE FUNCTION jobq.retry_outbox() RETURNS bigint
@@ -111,7 +111,7 @@ DECLARE
 	enqueued bigint := 0;
 BEGIN
 	FOR o IN SELECT * FROM jobq.outbox WHERE error IS NOT NULL ORDER BY received, id FOR UPDATE LOOP
-		o := jobq.enqueue_received(o);
+		o := jobq._enqueue_received(o);
 		UPDATE jobq.outbox
 			SET job_id = o.job_id, payload = o.payload, headers = o.headers, options = o.options,
 				error = o.error
@@ -170,14 +170,14 @@ FROM pg_subscription s
 		ON a.subid = r.srsubid AND a.relid IS NULL AND a.last_msg_receipt_time IS NOT NULL
 WHERE s.subpublications @> '{jobq_outbox}'
 $$;
-REVOKE ALL ON FUNCTION jobq.enqueue_received, jobq.receive_job, jobq.retry_outbox,
+REVOKE ALL ON FUNCTION jobq._enqueue_received, jobq._receive_job, jobq.retry_outbox,
 	jobq.discard_outbox, jobq.receive_outbox, jobq.outbox_metrics FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION jobq.outbox_metrics TO pg_monitor;
 
 COMMENT ON FUNCTION jobq.outbox_metrics IS
 'Returns the metrics of the databases whose jobs are received, with the names of metrics() but
 without jobq_.';
-COMMENT ON FUNCTION jobq.receive_job IS
+COMMENT ON FUNCTION jobq._receive_job IS
 'Internal: the trigger that enqueues what arrives in the table outbox.';
 COMMENT ON FUNCTION jobq.receive_outbox IS
 'Begins to enqueue the jobs that the application in another database writes to its outbox.
@@ -193,5 +193,5 @@ COMMENT ON FUNCTION jobq.discard_outbox IS
 'Gives up jobs of another database that were refused when they came, and returns how many.
 - source, ids: as in the table outbox
 It leaves out jobs that were not refused.';
-COMMENT ON FUNCTION jobq.enqueue_received IS
+COMMENT ON FUNCTION jobq._enqueue_received IS
 'Internal: enqueues a job that has come from another database, and returns its changed row.';

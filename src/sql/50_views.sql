@@ -1,11 +1,11 @@
--- The views. They write nothing and lock no rows. They read with the rights of their owner and show
--- the rows that the current user has rights on. security_barrier keeps functions in a query from
+-- The views. They write nothing and lock no rows. They read with the privileges of their owner and show
+-- the rows that the current user has privileges on. security_barrier keeps functions in a query from
 -- seeing the other rows. The ticket of a job, or its row in the backlog, is in exactly one table.
 -- So one snapshot shows each job exactly once.
 
 -- Returns the counts of all queues from shared memory. Counts the rows of the tables only if these
 -- are not known, as after a start of the server.
-CREATE FUNCTION jobq.queue_counts()
+CREATE FUNCTION jobq._queue_counts()
 	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, pending bigint, active bigint,
 		dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint,
 		retried_total bigint, dead_total bigint, cancelled_total bigint,
@@ -15,16 +15,16 @@ CREATE FUNCTION jobq.queue_counts()
 
 -- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
 -- returns its id, in the transaction that has enqueued it.
-CREATE FUNCTION jobq.joining()
+CREATE FUNCTION jobq._joining()
 	RETURNS SETOF bigint LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_joining';
 
 -- If another transaction has locked the row of a lease, extend() notes the new end in shared
 -- memory.
-CREATE FUNCTION jobq.lease_end(token bigint, lease_until timestamptz)
+CREATE FUNCTION jobq._lease_end(token bigint, lease_until timestamptz)
 	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
 
 -- Returns the progress that a handler has stored in its own transaction, which is still open.
-CREATE FUNCTION jobq.handler_progress(job_id bigint, token bigint)
+CREATE FUNCTION jobq._handler_progress(job_id bigint, token bigint)
 	RETURNS jsonb LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_handler_progress';
 
 -- All history tables as one. part is the number of the table; 32 stands for history_far.
@@ -95,7 +95,7 @@ FROM (
 				ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
-	FROM jobq.joining() g (job_id)
+	FROM jobq._joining() g (job_id)
 		JOIN jobq.job j ON j.id = g.job_id
 	UNION ALL
 	SELECT j.id, j.queue_id, 'delayed', j.name, j.priority::int, j.group_key, d.attempt,
@@ -126,9 +126,9 @@ FROM (
 	-- a job in a lease is active as long as its own row exists
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
 		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts,
-		NULL, jobq.lease_end(l.token, l.lease_until), l.worker,
+		NULL, jobq._lease_end(l.token, l.lease_until), l.worker,
 		coalesce(
-			CASE WHEN l.session < 0 THEN jobq.handler_progress(j.id, l.token) END,
+			CASE WHEN l.session < 0 THEN jobq._handler_progress(j.id, l.token) END,
 			(SELECT p.value FROM jobq.step p
 				WHERE p.job_id = j.id AND p.kind = 'p' AND p.name = '' AND p.token = l.token)),
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
@@ -167,7 +167,7 @@ SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j
 	j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created, j.started, j.finished,
 	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq
 FROM jobq.job_full j
-WHERE jobq.may_read(j.queue_id, j.enqueued_by);
+WHERE jobq._may_read(j.queue_id, j.enqueued_by);
 
 -- Who may not read the view jobs sees no payloads here either.
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
@@ -195,13 +195,13 @@ SELECT s.name,
 	s.changed
 FROM jobq.schedule s
 	LEFT JOIN jobq.queue q ON q.id = s.queue_id
-WHERE jobq.may_read(s.queue_id);
+WHERE jobq._may_read(s.queue_id);
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail
 FROM jobq.schedule_run r
 	JOIN jobq.schedule s ON s.name = r.schedule
-WHERE jobq.may_read(s.queue_id);
+WHERE jobq._may_read(s.queue_id);
 
 -- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. This
 -- has happened if on_job has a row in jobq.job. When on_job completes, its row here is deleted. But
@@ -228,20 +228,20 @@ FROM (
 		JOIN jobq.job j ON j.id = d.job_id
 	UNION ALL
 	SELECT h.batch, j.queue_id, h.id, 'completed', false,
-		CASE WHEN jobq.may_read(h.queue_id, h.enqueued_by) THEN h.result END
+		CASE WHEN jobq._may_read(h.queue_id, h.enqueued_by) THEN h.result END
 	FROM jobq.history h
 		JOIN jobq.job j ON j.id = h.batch
 	WHERE h.batch IS NOT NULL AND h.state = 'c'
 ) u
 	LEFT JOIN jobq.queue q ON q.id = u.queue_id
-WHERE jobq.may_read(u.queue_id);
+WHERE jobq._may_read(u.queue_id);
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
 FROM jobq.step s
 	JOIN jobq.job j ON j.id = s.job_id
 	LEFT JOIN jobq.queue q ON q.id = j.queue_id
-WHERE s.kind = 's' AND jobq.may_read(j.queue_id, j.enqueued_by);
+WHERE s.kind = 's' AND jobq._may_read(j.queue_id, j.enqueued_by);
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name,
@@ -253,10 +253,10 @@ FROM jobq.step s
 		UNION ALL
 		SELECT d.id, d.queue_id, d.enqueued_by FROM jobq.dead_letter d) j ON j.id = s.job_id
 	LEFT JOIN jobq.queue q ON q.id = j.queue_id
-WHERE s.kind = 'w' AND jobq.may_read(j.queue_id, j.enqueued_by);
+WHERE s.kind = 'w' AND jobq._may_read(j.queue_id, j.enqueued_by);
 
 -- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
 -- jobs.
-CREATE FUNCTION jobq.long_backlogs()
+CREATE FUNCTION jobq._long_backlogs()
 	RETURNS TABLE (group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';

@@ -33,7 +33,7 @@ FROM jobq.queue q
 		LIMIT 100
 	) i
 	CROSS JOIN LATERAL jobq.job(i.id) j
-WHERE jobq.may_read(q.id);
+WHERE jobq._may_read(q.id);
 CREATE FUNCTION jobq.explain_job(job_id bigint)
 	RETURNS text LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_explain_job';
 

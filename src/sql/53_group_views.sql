@@ -27,7 +27,7 @@ FROM (
 				ELSE (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)) END AS jobs,
 		l.worker,
 		l.token,
-		jobq.lease_end(l.token, l.lease_until) AS lease_until,
+		jobq._lease_end(l.token, l.lease_until) AS lease_until,
 		d.visible_at AS wake_at,
 		nullif(concat_ws('; ',
 			CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
@@ -81,9 +81,9 @@ FROM (
 	WHERE NOT EXISTS (SELECT FROM jobq.job_group g
 		WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key)
 ) u
-WHERE jobq.may_read(u.queue_id);
+WHERE jobq._may_read(u.queue_id);
 
--- The longest backlogs, without counting all of them. long_backlogs() finds each group that fills
+-- The longest backlogs, without counting all of them. _long_backlogs() finds each group that fills
 -- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
 -- only some. The subquery with OFFSET 0 reads the view groups by key.
 CREATE OR REPLACE VIEW jobq.biggest_groups WITH (security_barrier) AS
@@ -93,7 +93,7 @@ FROM jobq.queue q
 		SELECT c.group_key
 		FROM (
 			(SELECT g.id, g.group_key
-				FROM jobq.long_backlogs() b
+				FROM jobq._long_backlogs() b
 					JOIN jobq.job_group g ON g.id = b.group_id
 				WHERE g.queue_id = q.id
 				ORDER BY b.pages DESC
@@ -116,4 +116,4 @@ FROM jobq.queue q
 		WHERE v.queue = q.name AND v.group_key = k.group_key
 		OFFSET 0
 	) d
-WHERE jobq.may_read(q.id);
+WHERE jobq._may_read(q.id);

@@ -1,16 +1,16 @@
 -- What keeps jobs from running, and the function that mends it.
 
 CREATE FUNCTION jobq.job_reasons(job_id bigint)
-	RETURNS TABLE (kind text, message text, verb text, arguments jsonb)
+	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_job_reasons';
 CREATE FUNCTION jobq.queue_reasons(queue text)
-	RETURNS TABLE (kind text, message text, verb text, arguments jsonb)
+	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_queue_reasons';
 REVOKE ALL ON FUNCTION jobq.job_reasons, jobq.queue_reasons FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION jobq.queue_reasons TO pg_monitor;
 COMMENT ON FUNCTION jobq.job_reasons IS
 'Returns the sentences of explain_job() as rows: kind, a word for programs; message, the sentence;
-verb and arguments, a function of schema jobq that helps and its arguments by name, or NULL. Returns
+fix_function and fix_arguments, a function of schema jobq that helps and its arguments by name, or NULL. Returns
 no row for NULL.';
 COMMENT ON FUNCTION jobq.queue_reasons IS
 'Returns what keeps the ready jobs of a queue from starting, as job_reasons() does for a job. The
@@ -19,7 +19,7 @@ Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
 
 CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 	RETURNS TABLE (kind text, queue text, key text, jobs bigint, since timestamptz, message text,
-		verb text, arguments jsonb)
+		fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
 REVOKE ALL ON FUNCTION jobq.problems FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION jobq.problems TO pg_monitor;
@@ -34,7 +34,7 @@ Returns for each problem:
 - jobs: how many jobs wait or have died because of it
 - since: when it began, as far as this is known
 - message: a sentence for people
-- verb, arguments: the function of schema jobq that mends it, and its arguments by name. NULL if no
+- fix_function, fix_arguments: the function of schema jobq that mends it, and its arguments by name. NULL if no
   function can
 Shows only queues whose jobs you may read. The cost does not depend on the number of jobs.
 Errors: 22004 if min_wait is NULL, 22023 if it is out of range.';

@@ -49,7 +49,7 @@ FROM jobq.blocked_group h
 	JOIN jobq.job_group g ON g.id = h.group_id
 	JOIN jobq.queue q ON q.id = g.queue_id
 	LEFT JOIN jobq.pause p ON p.queue_id = g.queue_id AND p.group_key = g.group_key
-WHERE jobq.may_read(q.id);
+WHERE jobq._may_read(q.id);
 COMMENT ON VIEW jobq.blocked_groups IS
 'Groups that wait for unblock_group() or resume_group(), and since when. reason: blocked (by
 dead_job) or paused. paused_by: the role that has paused the group, if it is paused.';

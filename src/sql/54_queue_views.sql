@@ -1,10 +1,10 @@
 -- The view of queues. ALTER EXTENSION UPDATE replaces that of version 0.1.0.
 
 -- Returns what the current user may do on a queue.
-CREATE FUNCTION jobq.queue_rights(queue_id int)
-	RETURNS text[] LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_queue_rights';
-REVOKE ALL ON FUNCTION jobq.queue_rights FROM PUBLIC;
-COMMENT ON FUNCTION jobq.queue_rights IS
+CREATE FUNCTION jobq._queue_privileges(queue_id int)
+	RETURNS text[] LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_queue_privileges';
+REVOKE ALL ON FUNCTION jobq._queue_privileges FROM PUBLIC;
+COMMENT ON FUNCTION jobq._queue_privileges IS
 'Internal: returns what the current user may do on a queue, for the view queues.';
 
 CREATE OR REPLACE VIEW jobq.queues WITH (security_barrier) AS
@@ -26,7 +26,7 @@ SELECT q.name AS queue,
 	CASE WHEN c.oldest_ready IS NOT NULL
 		THEN greatest(jobq.clock() - c.oldest_ready, interval '0') END AS oldest_ready_age,
 	c.next_due,
-	CASE WHEN jobq.may_see(d.id) THEN d.name END AS dead_letter_queue,
+	CASE WHEN jobq._may_see(d.id) THEN d.name END AS dead_letter_queue,
 	q.max_attempts,
 	q.lease,
 	q.timeout,
@@ -52,21 +52,21 @@ SELECT q.name AS queue,
 	q.rate_interval,
 	q.rate_burst,
 	q.limit_name,
-	q.ageing,
+	q.aging,
 	q.owner,
 	q.created,
 	c.exact,
 	c.totals_since,
-	jobq.queue_rights(q.id) AS rights,
+	jobq._queue_privileges(q.id) AS privileges,
 	p.since AS paused_since,
 	p.paused_by,
 	p.reason AS pause_reason
 FROM jobq.queue q
-	LEFT JOIN jobq.queue_counts() c ON c.queue_id = q.id
+	LEFT JOIN jobq._queue_counts() c ON c.queue_id = q.id
 	LEFT JOIN jobq.queue d ON d.id = q.dead_letter_queue
 	LEFT JOIN jobq.pause p ON p.queue_id = q.id AND p.group_key = '' AND q.paused
-WHERE jobq.may_see(q.id);
-COMMENT ON COLUMN jobq.queues.rights IS
+WHERE jobq._may_see(q.id);
+COMMENT ON COLUMN jobq.queues.privileges IS
 'What the current user may do on the queue: some of enqueue, consume, manage and own.';
 COMMENT ON COLUMN jobq.queues.paused_since IS
 'When the queue was paused. NULL if it is not paused, or if this is not known.';

@@ -35,7 +35,7 @@ CREATE INDEX blocked_group_since ON jobq.blocked_group (queue_id, since, group_i
 -- Reads the groups of a queue that have these keys, in this order, for list_groups(). The columns
 -- are those of the view groups, but a backlog counts as 1,000 jobs at most. All leases are read
 -- once, as they have no index on the group.
-CREATE FUNCTION jobq.group_rows(queue_id int, keys text[])
+CREATE FUNCTION jobq._group_rows(queue_id int, keys text[])
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
@@ -66,7 +66,7 @@ SELECT k.group_key,
 		+ (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)),
 	l.worker,
 	l.token,
-	jobq.lease_end(l.token, l.lease_until),
+	jobq._lease_end(l.token, l.lease_until),
 	d.visible_at,
 	nullif(concat_ws('; ',
 		CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
@@ -127,10 +127,10 @@ CREATE FUNCTION jobq.list_groups(queue text, state text DEFAULT NULL, after text
 		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
 		rate_limit int, rate_interval interval, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
-REVOKE ALL ON FUNCTION jobq.group_rows, jobq.list_groups FROM PUBLIC;
+REVOKE ALL ON FUNCTION jobq._group_rows, jobq.list_groups FROM PUBLIC;
 GRANT EXECUTE ON FUNCTION jobq.list_groups TO pg_monitor;
 
-COMMENT ON FUNCTION jobq.group_rows IS
+COMMENT ON FUNCTION jobq._group_rows IS
 'Internal: reads groups by their keys, for list_groups().';
 COMMENT ON FUNCTION jobq.list_groups IS
 'Returns the groups of a queue page by page, with the columns of the view groups and next. A backlog

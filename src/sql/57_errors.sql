@@ -24,7 +24,7 @@ SELECT d.id AS job_id,
 	jobq.error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind
 FROM jobq.dead_letter d
 	LEFT JOIN jobq.queue q ON q.id = d.queue_id
-WHERE jobq.may_read(d.queue_id);
+WHERE jobq._may_read(d.queue_id);
 
 CREATE FUNCTION jobq.list_errors(queue text, after text DEFAULT NULL, max_errors int DEFAULT 50)
 	RETURNS TABLE (error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz,

@@ -128,9 +128,9 @@ BEGIN ATOMIC
 			AND NOT EXISTS (SELECT FROM pg_locks l
 				WHERE l.locktype = 'transactionid' AND l.mode = 'ExclusiveLock' AND l.granted)
 	),
-	-- queue_counts() is in the select list, so that it runs after quiet
+	-- _queue_counts() is in the select list, so that it runs after quiet
 	counts AS MATERIALIZED (
-		SELECT jobq.queue_counts() AS c, q.next_xid FROM quiet q
+		SELECT jobq._queue_counts() AS c, q.next_xid FROM quiet q
 	)
 
 	-- A live job has exactly one state. Before the commit that adds it to a backlog, it has none.
@@ -141,7 +141,7 @@ BEGIN ATOMIC
 		coalesce(s.pending, 0), coalesce(s.backlog, 0), coalesce(s.lease, 0))
 	FROM jobq.job j
 		LEFT JOIN state_count s ON s.job_id = j.id
-		LEFT JOIN jobq.joining() g (job_id) ON g.job_id = j.id
+		LEFT JOIN jobq._joining() g (job_id) ON g.job_id = j.id
 	WHERE coalesce(s.n, 0) <> CASE WHEN g.job_id IS NULL THEN 1 ELSE 0 END
 	UNION ALL
 	-- Each ticket belongs to a live job.

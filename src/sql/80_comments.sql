@@ -277,7 +277,7 @@ Arguments:
 - alert_dead: raises an alert when the queue has this many dead letters or, with
   alert_dead_interval, when this many jobs died within the interval
 - limit_name: queues with the same name share concurrency and rate_limit
-- ageing: whether one claim in eight takes a job from the priority whose next job is the oldest
+- aging: whether one claim in eight takes a job from the priority whose next job is the oldest
 - on_conflict: what to do if the queue exists: keep leaves it as it is; replace gives it these
   settings, and the defaults for all others, but it keeps its jobs; error raises 42710
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
@@ -481,24 +481,24 @@ broken, detail says where. No rows means that all is well.
 The call reads all tables of jobq in one snapshot, so it can run while jobs run. If your transaction
 has changed a group, commit it first. The counters are compared only if the call is the first
 statement of its transaction and no other transaction writes in the meantime.';
-COMMENT ON FUNCTION jobq.queue_counts IS
+COMMENT ON FUNCTION jobq._queue_counts IS
 'Returns the counts and totals of each queue, for the view queues. exact is false until the
 scheduler has counted the jobs after a start; until then, the call counts them in the tables.
 totals_since is when the totals began at 0.';
-COMMENT ON FUNCTION jobq.long_backlogs IS
+COMMENT ON FUNCTION jobq._long_backlogs IS
 'For the view biggest_groups. Groups that begin a page of the index of group_backlog, and how many
 pages. All groups with a long backlog are among them.
 Errors: 55000 extension changed.';
-COMMENT ON FUNCTION jobq.joining IS
+COMMENT ON FUNCTION jobq._joining IS
 'Returns the ids of jobs that this transaction has added to a group. They join the backlog of the
 group at COMMIT. For the view jobs.';
-COMMENT ON FUNCTION jobq.lease_end IS
+COMMENT ON FUNCTION jobq._lease_end IS
 'Returns the end of a lease, given the lease_until of its row. The end is later if the lease was
 extended while another transaction had locked the row. For the views.';
-COMMENT ON FUNCTION jobq.handler_progress IS
+COMMENT ON FUNCTION jobq._handler_progress IS
 'Returns the progress that a running handler has stored for its job, before its transaction commits.
 For the view jobs.';
-COMMENT ON FUNCTION jobq.settings_changed IS
+COMMENT ON FUNCTION jobq._settings_changed IS
 'Trigger function: makes every session read the settings again when a change to them commits.';
 
 -- schedules
@@ -531,9 +531,9 @@ COMMENT ON FUNCTION jobq.schedule_next IS
 are not so many. cron and timezone are as in schedule. Changes nothing.
 Errors: 22023 if a value is not valid, 22004 if cron is NULL.';
 
--- rights
+-- privileges
 COMMENT ON FUNCTION jobq.grant_queue IS
-'Gives a role privileges on a queue, together with the EXECUTE, SELECT and USAGE rights that they
+'Gives a role privileges on a queue, together with the EXECUTE, SELECT and USAGE privileges that they
 need. Only the owner of the queue, members of that role and superusers can call it.
 Arguments:
 - role: a name, public, current_user or session_user
@@ -547,12 +547,12 @@ error.
 The change applies to the next call, in open sessions too. When the role has no privilege on any
 queue left, it also loses EXECUTE, SELECT and USAGE.
 Arguments and errors: as in grant_queue.';
-COMMENT ON FUNCTION jobq.may_read IS
+COMMENT ON FUNCTION jobq._may_read IS
 'Says whether the current user can read the jobs of the queue with this id: as its owner, with
 consume or manage, or as a member of pg_monitor. With enqueued_by, the answer is for jobs that this
 role has enqueued. If the user is a member of the role, the privilege enqueue is then enough. For
 the views.';
-COMMENT ON FUNCTION jobq.may_see IS
+COMMENT ON FUNCTION jobq._may_see IS
 'Says whether the current user has any right on the queue with this id, or is a member of
 pg_monitor. For the views.';
 
@@ -722,7 +722,7 @@ jobq.max_executors.
 Errors: 42704 if the queue does not exist, 42883 if the function does not exist or has other
 arguments, 42725 if there are two functions of that name, 42809 if it is not a plain function, 42P13
 if it does not return void or a single value, 42501 also if the role has no right to execute it or
-if its owner does not have the rights of the role, 22004 if queue, handler or timeout is NULL, 22023
+if its owner does not have the privileges of the role, 22004 if queue, handler or timeout is NULL, 22023
 if a value is out of range.';
 COMMENT ON FUNCTION jobq.drop_handler(text, text) IS
 'Removes a handler. name is as in set_handler. Returns false if there was none.
@@ -738,5 +738,5 @@ their queues, and no attempt is counted. The call takes effect immediately, not 
 Errors: 22023 if timeout is out of range, 0A000 if a handler calls it.';
 COMMENT ON FUNCTION jobq.start_handlers() IS
 'Lets the handlers of this database run again after COMMIT. Returns true if they were stopped.';
-COMMENT ON FUNCTION jobq.handlers_changed() IS
+COMMENT ON FUNCTION jobq._handlers_changed() IS
 'Trigger function: makes the scheduler read the handlers again when a change to them commits.';

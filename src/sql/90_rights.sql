@@ -1,6 +1,6 @@
--- Rights. At first, only superusers and the owner of the extension can call the functions. Members
+-- Privileges. At first, only superusers and the owner of the extension can call the functions. Members
 -- of pg_monitor can read the views, including the payloads, headers and results of jobs. PUBLIC has
--- no rights. grant_queue() and create_queue() give the other roles what they need
+-- no privileges. grant_queue() and create_queue() give the other roles what they need
 -- (src/cache/privileges.c).
 
 -- The owner of the schema could replace the functions in it by his own. So the schema must not
@@ -31,5 +31,5 @@ GRANT SELECT ON jobq.queues, jobq.jobs, jobq.dependencies, jobq.groups, jobq.big
 	jobq.blocked_groups, jobq.handlers, jobq.workers, jobq.dead_letters, jobq.schedules,
 	jobq.schedule_runs, jobq.steps, jobq.signals, jobq.grants TO pg_monitor;
 GRANT EXECUTE ON FUNCTION jobq.metrics, jobq.queue_metrics, jobq.database_metrics,
-	jobq.queue_rates, jobq.queue_counts, jobq.lease_end, jobq.handler_progress, jobq.joining,
-	jobq.long_backlogs, jobq.events, jobq.may_read, jobq.may_see, jobq.clock TO pg_monitor;
+	jobq.queue_rates, jobq._queue_counts, jobq._lease_end, jobq._handler_progress, jobq._joining,
+	jobq._long_backlogs, jobq.events, jobq._may_read, jobq._may_see, jobq.clock TO pg_monitor;

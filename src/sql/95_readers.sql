@@ -11,4 +11,4 @@ $do$;
 
 -- An index and views call these functions for every role. The first one reads nothing, and the
 -- second one only says what the role itself may do.
-GRANT EXECUTE ON FUNCTION jobq.error_kind, jobq.queue_rights TO PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq.error_kind, jobq._queue_privileges TO PUBLIC;

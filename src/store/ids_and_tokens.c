@@ -19,7 +19,7 @@
  *
  * Ids have no such part. Instead, the sequence of their blocks skips ID_GAP blocks for each new
  * generation. So the ids of a promoted standby are greater than all before, too. They stay below
- * 2^45 for 8000 promotions. The bits above are the number of the partition (set_partition()).
+ * 2^45 for 8000 promotions. The bits above are the number of the shard (set_shard()).
  *
  * Blocks of ids are too small to flush each of them. So the server flushes only one of
  * UNFLUSHED_BLOCKS, and skips as many after each start, because a crash may have undone them. An id
@@ -44,11 +44,11 @@
 #define ID_BLOCK 256
 #define UNFLUSHED_BLOCKS 256
 #define ID_GAP (INT64CONST(1) << 24) /* 2^32 ids: more than a standby can lack */
-#define PARTITION_BITS 37            /* of the number of a block; above them is the partition's */
+#define SHARD_BITS 37                /* of the number of a block; above them is the shard's */
 #define TOKEN_BLOCK 16384
 #define GENERATION_BITS 40
 
-/* The sub-object id of the lock in draw_block(). */
+/* The sub-object id of the lock in allocate_block(). */
 #define LOCK_BLOCKS 1
 
 /*
@@ -78,13 +78,13 @@ sequence_set(JobqSequence sequence, int64 value)
 
 /*
  * Draws a block number from a sequence. It follows the last one and at_least, after a gap of skip
- * numbers. Runs with the rights of the owner, because callers have none on the sequence.
+ * numbers. Runs with the privileges of the owner, because callers have none on the sequence.
  *
  * This does not call nextval(), because that would change what lastval() returns to the user.
  * Instead, a short lock protects reading and setting.
  */
 static int64
-draw_block(JobqSequence sequence, int64 at_least, int64 skip)
+allocate_block(JobqSequence sequence, int64 at_least, int64 skip)
 {
 	Oid oid = installation_sequence_oid(sequence);
 	int64 block;
@@ -140,7 +140,7 @@ block_install(DbSlot *db, NumberBlock *block, int64 start, int64 size)
 
 /*
  * Saves a new generation, and skips ids for it. A lock makes sure that only one session skips them.
- * A crash in between skips them once more. Runs with the rights of the owner.
+ * A crash in between skips them once more. Runs with the privileges of the owner.
  */
 static void
 begin_generation(int64 next)
@@ -151,7 +151,7 @@ begin_generation(int64 next)
 	LockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
 	last = sequence_value(SEQ_TOKEN_GENERATION);
 	if (next > Max(last, 1))
-		(void) draw_block(SEQ_JOB_BLOCK, 0, (next - Max(last, 1)) * ID_GAP);
+		(void) allocate_block(SEQ_JOB_BLOCK, 0, (next - Max(last, 1)) * ID_GAP);
 	if (next > last)
 		sequence_set(SEQ_TOKEN_GENERATION, next);
 	UnlockDatabaseObject(RelationRelationId, oid, LOCK_BLOCKS, ExclusiveLock);
@@ -272,7 +272,7 @@ make_block_safe(DbSlot *db, int64 block)
 
 /* Draws a new block of ids. The last one has ended before the id end; 0: this is the first one. */
 static void
-draw_ids(DbSlot *db, int64 end)
+allocate_ids(DbSlot *db, int64 end)
 {
 	int64 original = end == 0 ? original_block() : -1;
 	int64 block;
@@ -280,18 +280,18 @@ draw_ids(DbSlot *db, int64 end)
 	(void) known_generation(db); /* A new one skips ids. */
 	/* The gap is for the ids that a subscriber will still get from the original. */
 	if (original >= 0)
-		block = draw_block(SEQ_JOB_BLOCK, original, ID_GAP);
+		block = allocate_block(SEQ_JOB_BLOCK, original, ID_GAP);
 	else if (end == 0 && read_sequence(SEQ_JOB_BLOCK) > 0)
-		block = draw_block(SEQ_JOB_BLOCK, 0, UNFLUSHED_BLOCKS);
+		block = allocate_block(SEQ_JOB_BLOCK, 0, UNFLUSHED_BLOCKS);
 	else
-		block = draw_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, 0);
+		block = allocate_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, 0);
 	make_block_safe(db, block);
 	block_install(db, &db->ids, block * ID_BLOCK, ID_BLOCK);
 }
 
 /* Draws n numbers in ascending order, for jobs, tickets or groups. */
 void
-id_draw_many(DbSlot *db, int64 *ids, int n)
+id_allocate_many(DbSlot *db, int64 *ids, int n)
 {
 	int done = 0;
 
@@ -302,7 +302,7 @@ id_draw_many(DbSlot *db, int64 *ids, int n)
 
 		CHECK_FOR_INTERRUPTS();
 		if (got == 0)
-			draw_ids(db, first);
+			allocate_ids(db, first);
 		for (int i = 0; i < got; i++)
 			ids[done++] = first + i;
 	}
@@ -311,10 +311,10 @@ id_draw_many(DbSlot *db, int64 *ids, int n)
 /*
  * Returns true if the number was drawn before, also by the old primary if this server was promoted.
  * It need not be the id of a job, because tickets and groups take their numbers from the same
- * blocks. An id of another partition is smaller or greater than all that this one has drawn.
+ * blocks. An id of another shard is smaller or greater than all that this one has drawn.
  */
 bool
-id_was_drawn(DbSlot *db, int64 id)
+id_was_allocated(DbSlot *db, int64 id)
 {
 	int64 block = id / ID_BLOCK;
 	int64 last;
@@ -325,7 +325,7 @@ id_was_drawn(DbSlot *db, int64 id)
 	unused = id >= db->ids.next && id < db->ids.limit;
 	SpinLockRelease(&db->mutex);
 	last = read_sequence(SEQ_JOB_BLOCK);
-	return id > 0 && !unused && block <= last && block >> PARTITION_BITS == last >> PARTITION_BITS;
+	return id > 0 && !unused && block <= last && block >> SHARD_BITS == last >> SHARD_BITS;
 }
 
 /*
@@ -333,7 +333,7 @@ id_was_drawn(DbSlot *db, int64 id)
  * takes the job gets a greater token.
  */
 int64
-token_draw(DbSlot *db)
+token_allocate(DbSlot *db)
 {
 	int64 token;
 
@@ -345,7 +345,7 @@ token_draw(DbSlot *db)
 		CHECK_FOR_INTERRUPTS();
 		/* The new block follows the one just used up, even if the sequence was set back. */
 		last = token > 0 ? (token - start) / TOKEN_BLOCK - 1 : 0;
-		start += draw_block(SEQ_TOKEN_BLOCK, last, 0) * TOKEN_BLOCK;
+		start += allocate_block(SEQ_TOKEN_BLOCK, last, 0) * TOKEN_BLOCK;
 		flush_wal();
 		block_install(db, &db->tokens, start, TOKEN_BLOCK);
 	}
@@ -370,7 +370,7 @@ token_raise_generation(int64 seen_id, int64 seen_token)
 
 	sequence_set(SEQ_TOKEN_BASE, sequence_value(SEQ_TOKEN_BASE) + next - current);
 	sequence_set(SEQ_TOKEN_GENERATION, next);
-	(void) draw_block(SEQ_JOB_BLOCK, seen_id / ID_BLOCK, ID_GAP);
+	(void) allocate_block(SEQ_JOB_BLOCK, seen_id / ID_BLOCK, ID_GAP);
 	flush_wal();
 	SpinLockAcquire(&db->mutex);
 	db->generation = next;

@@ -6,17 +6,17 @@
 
 #include "shmem/shmem.h"
 
-extern void id_draw_many(DbSlot *db, int64 *ids, int n);
-extern bool id_was_drawn(DbSlot *db, int64 id);
-extern int64 token_draw(DbSlot *db);
+extern void id_allocate_many(DbSlot *db, int64 *ids, int n);
+extern bool id_was_allocated(DbSlot *db, int64 id);
+extern int64 token_allocate(DbSlot *db);
 extern void token_raise_generation(int64 seen_id, int64 seen_token);
 
 static inline int64
-id_draw(DbSlot *db)
+id_allocate(DbSlot *db)
 {
 	int64 id;
 
-	id_draw_many(db, &id, 1);
+	id_allocate_many(db, &id, 1);
 	return id;
 }
 

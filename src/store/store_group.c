@@ -24,7 +24,7 @@
 
 /*
  * Fills an empty slot of store_slot(). The slot points into *row, which must live until the insert.
- * version is a new number from id_draw().
+ * version is a new number from id_allocate().
  */
 void
 store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version)

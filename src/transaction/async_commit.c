@@ -25,7 +25,7 @@ static int saved_synchronous_commit = -1;       /* the setting of the user; -1: 
 
 /* Begins a verb. first is true for the first verb of a transaction. */
 void
-async_commit_verb_begin(bool first)
+async_commit_call_begin(bool first)
 {
 	if (first)
 	{
@@ -38,7 +38,7 @@ async_commit_verb_begin(bool first)
 
 /* Ends a verb. may_be_lost is true if a crash can undo it without harm. */
 void
-async_commit_verb_end(bool may_be_lost)
+async_commit_call_end(bool may_be_lost)
 {
 	must_flush |= !may_be_lost;
 	last_end = XactLastRecEnd;

@@ -4,8 +4,8 @@
 
 #include "jobq.h"
 
-extern void async_commit_verb_begin(bool first);
-extern void async_commit_verb_end(bool may_be_lost);
+extern void async_commit_call_begin(bool first);
+extern void async_commit_call_end(bool may_be_lost);
 extern void async_commit_choose(void);
 extern void async_commit_restore(void);
 

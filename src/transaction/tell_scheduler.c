@@ -21,7 +21,7 @@ static TimestampTz times[NUM_TASKS];
 
 /*
  * Notes that a task has something to do at a time; DT_NOBEGIN means "at once". The caller is a
- * verb: between xact_verb_begin() and xact_verb_end(), or before the commit.
+ * verb: between xact_call_begin() and xact_call_end(), or before the commit.
  */
 void
 tell_scheduler(TaskId task, TimestampTz when)

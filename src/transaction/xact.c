@@ -189,13 +189,13 @@ use_extension(Oid ext_oid)
  * statements. Raises the error of use_extension().
  */
 void
-xact_verb_begin(DbSlot *verb_db)
+xact_call_begin(DbSlot *call_db)
 {
-	if (used_ext != verb_db->ext_oid)
-		use_extension(verb_db->ext_oid);
-	async_commit_verb_begin(!xact_used);
+	if (used_ext != call_db->ext_oid)
+		use_extension(call_db->ext_oid);
+	async_commit_call_begin(!xact_used);
 	xact_used = true;
-	db = verb_db;
+	db = call_db;
 }
 
 /*
@@ -214,9 +214,9 @@ xact_dropped_extension(void)
  * else, its commit does not wait for the disk.
  */
 void
-xact_verb_end(bool may_be_lost)
+xact_call_end(bool may_be_lost)
 {
-	async_commit_verb_end(may_be_lost);
+	async_commit_call_end(may_be_lost);
 	CommandCounterIncrement();
 }
 

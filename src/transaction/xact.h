@@ -33,8 +33,8 @@ extern void xact_aborted(void);
 extern void xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed);
 
 /* A verb calls these before its first change and after its last one. */
-extern void xact_verb_begin(DbSlot *db);
-extern void xact_verb_end(bool may_be_lost);
+extern void xact_call_begin(DbSlot *db);
+extern void xact_call_end(bool may_be_lost);
 
 extern void xact_count(QueueInfo *queue, JobqCounter counter, int64 delta);
 extern void xact_time(QueueInfo *queue, JobqTime what, int64 usecs);

@@ -1,4 +1,4 @@
-"""The measurements of router.sh: router.py JOBS FOLDER PORT...; the first port is the front's."""
+"""The measurements of router.sh: router.py JOBS FOLDER PORT...; the first port is the router's."""
 import contextlib
 import os
 import signal
@@ -11,9 +11,9 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg2
 
 JOBS, FOLDER, PORTS = int(sys.argv[1]), sys.argv[2], sys.argv[3:]
-PARTITIONS, SPREAD, BATCH, CLIENTS = 16, 12, 100, 4
+SHARDS, SPREAD, BATCH, CLIENTS = 16, 12, 100, 4
 PAYLOADS = '[%s]' % ', '.join('{"order": %d, "mail": "somebody@example.org"}' % n for n in range(BATCH))
-SETUPS = {'one': [1], 'two': [2, 3], 'three': [4, 5, 6]}		# a database on the front, and the servers behind it
+SETUPS = {'one': [1], 'two': [2, 3], 'three': [4, 5, 6]}		# a database on the router, and the servers behind it
 TURNS = 30
 QUEUE = 'load/%d' % SPREAD
 # The life of jobs, for pgbench. It reads of each job what a worker needs.
@@ -61,18 +61,18 @@ def wal(n):
 	return [float(value) for value in run(PORTS[n], 'SELECT wal_bytes, wal_sync FROM pg_stat_wal')[0]]
 
 
-def create_front(front):
-	"""Creates a front and its partitions. Those of QUEUE lie on its servers in turn."""
-	run(PORTS[0], 'CREATE DATABASE ' + front)
-	run(PORTS[0], 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE', front)
-	first = run(PORTS[0], "SELECT jobq_front.of_queue('%s')" % QUEUE, front)[0][0]
+def create_router(router):
+	"""Creates a router and its shards. Those of QUEUE lie on its servers in turn."""
+	run(PORTS[0], 'CREATE DATABASE ' + router)
+	run(PORTS[0], 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE', router)
+	first = run(PORTS[0], "SELECT jobq_router.of_queue('%s')" % QUEUE, router)[0][0]
 	addresses = []
-	for p in range(PARTITIONS):
-		port = PORTS[SETUPS[front][(p - first) % PARTITIONS % len(SETUPS[front])]]
+	for p in range(SHARDS):
+		port = PORTS[SETUPS[router][(p - first) % SHARDS % len(SETUPS[router])]]
 		run(port, 'CREATE DATABASE p%d' % p)
-		run(port, 'CREATE EXTENSION jobq; SELECT jobq.set_partition(%d)' % p, 'p%d' % p)
+		run(port, 'CREATE EXTENSION jobq; SELECT jobq.set_shard(%d)' % p, 'p%d' % p)
 		addresses.append('host=%s port=%s dbname=p%d' % (FOLDER, port, p))
-	connect(PORTS[0], front).execute('SELECT jobq_front.set_partitions(%s)', [addresses])
+	connect(PORTS[0], router).execute('SELECT jobq_router.set_shards(%s)', [addresses])
 
 
 def work(cur, jobs):
@@ -101,31 +101,31 @@ def servers():
 	"""The same jobs in turns on one, two and three servers."""
 	each = max(1, JOBS // (TURNS * CLIENTS * BATCH)) * BATCH
 	jobs = each * CLIENTS * TURNS
-	cursors = {front: [connect(PORTS[0], front) for _ in range(CLIENTS)] for front in SETUPS}
-	for front in SETUPS:
-		run(PORTS[0], "SELECT jobq.create_queue('%s', keep_completed => '0')" % QUEUE, front)
-		load(cursors[front], 5000)
+	cursors = {router: [connect(PORTS[0], router) for _ in range(CLIENTS)] for router in SETUPS}
+	for router in SETUPS:
+		run(PORTS[0], "SELECT jobq.create_queue('%s', keep_completed => '0')" % QUEUE, router)
+		load(cursors[router], 5000)
 	time.sleep(11)		# an idle session reports its WAL after ten seconds
 	old_wal = [wal(n) for n in range(len(PORTS))]
-	cpu = {front: dict.fromkeys([0, *behind], 0) for front, behind in SETUPS.items()}
+	cpu = {router: dict.fromkeys([0, *behind], 0) for router, behind in SETUPS.items()}
 	for _ in range(TURNS):
-		for front, spent in cpu.items():
+		for router, spent in cpu.items():
 			before = {n: cpu_seconds(n) for n in spent}
-			load(cursors[front], each)
+			load(cursors[router], each)
 			for n in spent:
 				spent[n] += cpu_seconds(n) - before[n]
 	time.sleep(11)
 	print('%-9s%-8s%12s%12s%14s%12s' % ('servers', 'server', 'cpu us/job', 'wal B/job', 'flushes/1000', 'speed-up'))
-	for front, spent in cpu.items():
-		busiest = max(SETUPS[front], key=spent.get)
+	for router, spent in cpu.items():
+		busiest = max(SETUPS[router], key=spent.get)
 		for i, n in enumerate(spent):
 			size, flushes = (new - old for new, old in zip(wal(n), old_wal[n]))
-			print('%-9d%-8s%12.1f%12.0f%14.1f%12s' % (len(SETUPS[front]), i or 'front', 1e6 * spent[n] / jobs, size / jobs, 1000 * flushes / jobs,
+			print('%-9d%-8s%12.1f%12.0f%14.1f%12s' % (len(SETUPS[router]), i or 'router', 1e6 * spent[n] / jobs, size / jobs, 1000 * flushes / jobs,
 				'%.2f' % (cpu['one'][1] / spent[n]) if n == busiest else ''), flush=True)
 
 
 def create_bare(server, p):
-	"""A database on the front whose functions are PL/Proxy and nothing else."""
+	"""A database on the router whose functions are PL/Proxy and nothing else."""
 	run(PORTS[0], 'CREATE DATABASE bare')
 	run(PORTS[0], 'CREATE EXTENSION plproxy; CREATE SCHEMA jobq', 'bare')
 	for signature in run(PORTS[0], """SELECT proname, pg_get_function_arguments(oid), pg_get_function_result(oid) FROM pg_proc
@@ -149,11 +149,11 @@ def pgbench(script, clients, port, db):
 			process.kill()
 
 
-def turn(process, partition):
-	"""Lets a pgbench run for a moment. Returns its jobs per second, and the microseconds per job of the partition and of the front."""
+def turn(process, shard):
+	"""Lets a pgbench run for a moment. Returns its jobs per second, and the microseconds per job of the shard and of the router."""
 	def counters():
-		partition.execute("SELECT extract(epoch FROM clock_timestamp())::float8, completed_total FROM jobq.queues WHERE queue = 'near'")
-		return *partition.fetchone(), cpu_seconds(1), cpu_seconds(0)
+		shard.execute("SELECT extract(epoch FROM clock_timestamp())::float8, completed_total FROM jobq.queues WHERE queue = 'near'")
+		return *shard.fetchone(), cpu_seconds(1), cpu_seconds(0)
 
 	process.send_signal(signal.SIGCONT)
 	time.sleep(0.05)		# the calls of the turn before have ended by then
@@ -167,26 +167,26 @@ def turn(process, partition):
 
 
 def clients():
-	"""The same jobs in turns directly, through the front, and through PL/Proxy alone."""
+	"""The same jobs in turns directly, through the router, and through PL/Proxy alone."""
 	run(PORTS[0], "SELECT jobq.create_queue('near')", 'one')
-	p = run(PORTS[0], "SELECT (jobq_front.place('near'))[1]", 'one')[0][0]
+	p = run(PORTS[0], "SELECT (jobq_router.place('near'))[1]", 'one')[0][0]
 	create_bare(1, p)
-	ways = {'directly': (PORTS[1], 'p%d' % p), 'front': (PORTS[0], 'one'), 'PL/Proxy': (PORTS[0], 'bare')}
-	partition = connect(*ways['directly'])
+	ways = {'directly': (PORTS[1], 'p%d' % p), 'router': (PORTS[0], 'one'), 'PL/Proxy': (PORTS[0], 'bare')}
+	shard = connect(*ways['directly'])
 	# A stock of jobs, so that each dequeue gets as many as it asks for.
-	partition.execute("SELECT jobq.enqueue('near') FROM generate_series(1, %d)" % (32 * BATCH))
-	# The partition has a processor to itself, as if it had its own machine. The front and the clients share the others.
+	shard.execute("SELECT jobq.enqueue('near') FROM generate_series(1, %d)" % (32 * BATCH))
+	# The shard has a processor to itself, as if it had its own machine. The router and the clients share the others.
 	own, *others = sorted(os.sched_getaffinity(0))
 	os.sched_setaffinity(0, others)
 	for n, processors in ((1, [own]), (0, others)):
 		for pid in processes(n):
 			with contextlib.suppress(ProcessLookupError):
 				os.sched_setaffinity(pid, processors)
-	print('\n%-7s%-9s%-10s%9s%8s%19s%15s' % ('batch', 'clients', 'way', 'jobs/s', 'ratio', 'partition us/job', 'front us/job'))
+	print('\n%-7s%-9s%-10s%9s%8s%19s%15s' % ('batch', 'clients', 'way', 'jobs/s', 'ratio', 'shard us/job', 'router us/job'))
 	for batch, script, count in [(BATCH, IN_BATCHES, n) for n in (1, 8, 16, 32)] + [(1, ONE_BY_ONE, n) for n in (1, 8)]:
 		with contextlib.ExitStack() as stack:
 			running = {way: stack.enter_context(pgbench(script, count, *address)) for way, address in ways.items()}
-			rounds = [{way: turn(process, partition) for way, process in running.items()} for _ in range(3 * TURNS)]
+			rounds = [{way: turn(process, shard) for way, process in running.items()} for _ in range(3 * TURNS)]
 		for way in ways:
 			rate, *cpu = medians(turns[way] for turns in rounds)
 			ratio = statistics.median(turns[way][0] / max(turns['directly'][0], 1) for turns in rounds)
@@ -194,6 +194,6 @@ def clients():
 
 
 for name in SETUPS:
-	create_front(name)
+	create_router(name)
 for part in os.environ.get('PARTS', 'servers clients').split():
 	{'servers': servers, 'clients': clients}[part]()

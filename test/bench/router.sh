@@ -1,5 +1,5 @@
 #!/bin/bash
-# What servers and a front cost: the same jobs through a front on 1, 2 and 3 servers, and clients through a front and without it.
+# What servers and a router cost: the same jobs through a router on 1, 2 and 3 servers, and clients through a router and without it.
 #
 #	bash test/bench/router.sh             300,000 jobs each
 #	JOBS=30000 bash test/bench/router.sh
@@ -14,7 +14,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../lib/server.sh"
 jobq_build
 ports=()
-# The front, and one, two and three servers behind it.
+# The router, and one, two and three servers behind it.
 for n in {0..6}; do
 	data=$JOBQ_TMP/server$n
 	port=$((15600 + n))

@@ -309,7 +309,7 @@ limited()
 	fresh jobq
 	[ "$1" = on ] || return 0
 	unique=1
-	sql -c "SELECT jobq.alter_queue('q', concurrency => 10000, rate_limit => 1000000, rate_burst => 1000000, ageing => true)" >/dev/null
+	sql -c "SELECT jobq.alter_queue('q', concurrency => 10000, rate_limit => 1000000, rate_burst => 1000000, aging => true)" >/dev/null
 }
 
 # limited_enqueue on|off SCRIPT CLIENTS JOBS

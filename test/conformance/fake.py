@@ -62,7 +62,7 @@ class Line:
 					cursor.execute(statement, values)
 					return cursor.fetchall() if cursor.description else []
 				except (psycopg2.OperationalError, psycopg2.InterfaceError,
-						psycopg2.InternalError) as error:	# The last one is a front's.
+						psycopg2.InternalError) as error:	# The last one is a router's.
 					if self.connection:
 						self.connection.close()
 					self.connection = None
@@ -256,8 +256,8 @@ def in_transaction(worker, job):
 			result = json.dumps(Handler(worker, job, cursor).run())
 			if FAULT == 'completes-apart':
 				connection.rollback()
-			# This fails through a front, and for a job that is completed already.
-			if FAULT not in ('ignores-front', 'repeats-commit'):
+			# This fails through a router, and for a job that is completed already.
+			if FAULT not in ('ignores-router', 'repeats-commit'):
 				cursor.execute('SELECT jobq.assert_lease(%s, %s)', (job.id, job.token))
 			cursor.execute('SELECT jobq.complete(%s, %s, %s)', (job.id, job.token, result))
 			connection.commit()

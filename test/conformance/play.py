@@ -40,7 +40,7 @@ def most(events):
 
 class Play:
 	"""One run of a scenario, in its own database. `programs` are the adapters of A and of B, and
-	`way` says how they connect: direct, pooled or front."""
+	`way` says how they connect: direct, pooled or router."""
 
 	def __init__(self, scenario, server, database, programs, way, fault=None):
 		self.scenario, self.server, self.programs = scenario, server, programs

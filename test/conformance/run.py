@@ -8,8 +8,8 @@
 	run.py --chaos node         the long ones, too
 	run.py --self-test          does each scenario notice the adapter that it is made for?
 
-Each scenario runs directly and through PgBouncer, and some also run through a front; --direct,
---pooled and --front choose one way. --list shows the names, and --jobs N sets how many scenarios
+Each scenario runs directly and through PgBouncer, and some also run through a router; --direct,
+--pooled and --router choose one way. --list shows the names, and --jobs N sets how many scenarios
 run at a time. Instead of the name of a library, the path of any adapter can be given. The last line
 is `N passed, N failed`.
 """
@@ -128,7 +128,7 @@ def main():
 	parser.add_argument('words', nargs='*', metavar='LIBRARY|PATTERN')
 	parser.add_argument('--direct', action='store_true')
 	parser.add_argument('--pooled', action='store_true')
-	parser.add_argument('--front', action='store_true')
+	parser.add_argument('--router', action='store_true')
 	parser.add_argument('--chaos', action='store_true')
 	parser.add_argument('--list', action='store_true')
 	parser.add_argument('--self-test', action='store_true')
@@ -156,16 +156,16 @@ def main():
 	if not chosen:
 		parser.error('name a library: ' + ', '.join(LIBRARIES))
 
-	ways = ['direct', 'pooled', 'front']
+	ways = ['direct', 'pooled', 'router']
 	modes = [mode for mode in ways if getattr(options, mode)] or ways
 	if not all([starts(program) for _, programs in chosen for program in programs]):
 		print('0 passed, 1 failed')
 		return 1
 	runner = Runner(private=2)
 	try:
-		if 'front' in modes and not runner.servers.shared.has_fronts:
-			modes.remove('front')
-			print('# PL/Proxy is not installed, so nothing runs through a front')
+		if 'router' in modes and not runner.servers.shared.has_routers:
+			modes.remove('router')
+			print('# PL/Proxy is not installed, so nothing runs through a router')
 		runs = list(plan(chosen, played, modes, options.self_test))
 		with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
 			for done in [pool.submit(runner.run, *run) for run in runs]:

@@ -37,8 +37,8 @@ def read(path):
 				scenarios[-1].wrong += [(fault, notices) for fault in text.split()[1:]]
 			elif text.startswith('only '):
 				scenarios[-1].modes = (text[5:],)
-			elif text == 'also front':
-				scenarios[-1].modes += ('front',)
+			elif text == 'also router':
+				scenarios[-1].modes += ('router',)
 			elif text == 'chaos':
 				scenarios[-1].chaos = True
 			else:

@@ -61,13 +61,13 @@ jobq_sql 'ALTER DATABASE scenario ALLOW_CONNECTIONS false' || exit 1
 jobq_sql "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
 	WHERE datname = 'scenario'" >/dev/null
 
-# And a scenario that runs through a front gets a copy of this one.
-fronts=$(jobq_sql "SELECT count(*) FROM pg_available_extensions WHERE name = 'plproxy'")
-if [ "$fronts" = 1 ]; then
-	jobq_sql 'CREATE DATABASE front' || exit 1
-	PGDATABASE=front jobq_sql 'CREATE SCHEMA jobq; CREATE EXTENSION plproxy;
-		CREATE EXTENSION jobq_front SCHEMA jobq' || exit 1
-	jobq_sql 'ALTER DATABASE front ALLOW_CONNECTIONS false' || exit 1
+# And a scenario that runs through a router gets a copy of this one.
+routers=$(jobq_sql "SELECT count(*) FROM pg_available_extensions WHERE name = 'plproxy'")
+if [ "$routers" = 1 ]; then
+	jobq_sql 'CREATE DATABASE router' || exit 1
+	PGDATABASE=router jobq_sql 'CREATE SCHEMA jobq; CREATE EXTENSION plproxy;
+		CREATE EXTENSION jobq_router SCHEMA jobq' || exit 1
+	jobq_sql 'ALTER DATABASE router ALLOW_CONNECTIONS false' || exit 1
 fi
 
 mkdir "$JOBQ_TMP/pooler"
@@ -95,7 +95,7 @@ chown -R "$JOBQ_OS_USER" "$JOBQ_TMP/pooler"
 chmod 600 "$JOBQ_TMP/pooler/users"
 pooler_start
 
-echo "up $port $pooler_port $password ${JOBQ_BUILT:-$JOBQ_TMP} $fronts"
+echo "up $port $pooler_port $password ${JOBQ_BUILT:-$JOBQ_TMP} $routers"
 while read -r command; do
 	if [ "$command" = crashes ]; then
 		grep -ahE 'was terminated by signal|TRAP:|PANIC:| FATAL @src' \

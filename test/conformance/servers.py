@@ -19,8 +19,8 @@ class Server:
 		answer = self.process.stdout.readline().split()
 		if answer[:1] != ['up']:
 			raise SystemExit('the server did not start')
-		self.port, self.pooler_port, self.password, self.built, fronts = answer[1:]
-		self.has_fronts = fronts == '1'
+		self.port, self.pooler_port, self.password, self.built, routers = answer[1:]
+		self.has_routers = routers == '1'
 		self.stopped = set()
 
 	def tell(self, command):
@@ -105,14 +105,14 @@ class Database:
 		# Then test_clock() works.
 		self.as_admin('ALTER DATABASE %s SET jobq.test = on' % name)
 		self.run('SELECT jobq.adopt()')
-		if way == 'front':
-			self.make_front()
+		if way == 'router':
+			self.make_router()
 
-	def make_front(self):
-		"""Makes a front whose only partition is the database of the scenario."""
-		self.for_programs = self.name + '_front'
-		self.as_admin('CREATE DATABASE %s TEMPLATE front' % self.for_programs)
-		self.as_admin("""SELECT jobq_front.set_partitions(ARRAY[concat('host=',
+	def make_router(self):
+		"""Makes a router whose only shard is the database of the scenario."""
+		self.for_programs = self.name + '_router'
+		self.as_admin('CREATE DATABASE %s TEMPLATE router' % self.for_programs)
+		self.as_admin("""SELECT jobq_router.set_shards(ARRAY[concat('host=',
 			current_setting('unix_socket_directories'), ' port=', current_setting('port'),
 			' dbname=%s')])""" % self.name, self.for_programs)
 

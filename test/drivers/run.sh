@@ -240,8 +240,8 @@ done
 # A function without a step would be one that no driver was tried with; these are not for users, or called below.
 sql 'CREATE EXTENSION jobq'
 missing=$(sql "SELECT DISTINCT proname FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace AND prorettype <> 'trigger'::regtype
-	AND proname NOT IN ('register_database', 'verify', 'may_read', 'may_see', 'lease_counts', 'long_backlogs', 'group_rows', 'queue_rights',
-	'enqueue_received', 'enqueue_relayed', 'set_partition', 'grant_new_functions', 'receive_outbox', 'retry_outbox', 'discard_outbox', 'outbox_metrics')" | while read -r f; do grep -q "^	sql .*jobq\.$f(" test/drivers/steps.txt || echo "$f"; done)
+	AND proname NOT IN ('_register_database', 'verify', '_may_read', '_may_see', '_lease_counts', '_long_backlogs', '_group_rows', '_queue_privileges',
+	'_enqueue_received', '_enqueue_relayed', 'set_shard', '_grant_new_functions', 'receive_outbox', 'retry_outbox', 'discard_outbox', 'outbox_metrics')" | while read -r f; do grep -q "^	sql .*jobq\.$f(" test/drivers/steps.txt || echo "$f"; done)
 [ -z "$missing" ]
 result $? "every function has a step"
 [ -z "$missing" ] || echo "# without one:" $missing

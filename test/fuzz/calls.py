@@ -4,7 +4,7 @@ QUEUES = 'aaabbc'
 MARKS = {'vault': 'canary-vault', 'owner': 'canary-inner', 'root': 'canary-inner'}	# what a role puts into the jobs that it creates
 # The other functions change jobs, or store what became of them. The producer of a job can read that, so they have a mark of their own.
 CREATE = ('enqueue', 'enqueue_many', 'open_batch', 'schedule')
-OWN = {'vault': 'vault', 'enqueue': 'a', 'consume': 'a', 'manage': 'a'}	# the queue on which a role has rights
+OWN = {'vault': 'vault', 'enqueue': 'a', 'consume': 'a', 'manage': 'a'}	# the queue on which a role has privileges
 # Texts that mean something to the argument of this name. Others get a short word of their own.
 WORDS = {
 	'on_conflict': 'keep replace error', 'unique_until': 'finished started', 'after_dead': 'wait cancel run',
@@ -12,7 +12,7 @@ WORDS = {
 	'state': 'ready delayed pending active dead completed finished READY WAIT LEASED BLOCKED IDLE',
 	'backoff': 'exponential_jitter exponential linear fixed function', 'backoff_function': 'fuzz.backoff',
 	'handler': 'fuzz.good fuzz.slow fuzz.fails fuzz.adds', 'timezone': 'UTC Europe/Berlin America/St_Johns',
-	'role': 'fuzz_spare current_user session_user',		# none whose rights are checked, nor public
+	'role': 'fuzz_spare current_user session_user',		# none whose privileges are checked, nor public
 }
 ARRAYS = {	# and arrays, and others with blanks in them
 	'cron': ('* * * * *', '30 2 L * mon-fri', '@hourly', '0 0 29 2 *', '59 23 31 12 0'),

@@ -46,7 +46,7 @@ def play(seconds, seed, setup, findings, log):
 	catalog = Calls(server.connect('fuzz').cursor(), set(ROLES))
 	world = World('fuzz', catalog, findings, seconds)
 	other = World('fuzz_other', catalog, findings, seconds, strict=False)
-	before = set(server.query('fuzz', server.RIGHTS))
+	before = set(server.query('fuzz', server.PRIVILEGES))
 	sessions = [Session(world, role, n, seed) for n, role in enumerate(ROLES)] + [Dba(world, 'root', 9, seed)]
 	sessions += [Session(other, 'root', n, seed) for n in range(2)] + [Dba(other, 'root', 9, seed)]
 	for s in sessions:
@@ -55,8 +55,8 @@ def play(seconds, seed, setup, findings, log):
 	try:
 		server.calm('fuzz_other')
 		server.calm('fuzz')
-		gained = set(server.query('fuzz', server.RIGHTS)) - before
-		for kind, what in [('rights', row[0]) for row in gained] + server.verify('fuzz'):
+		gained = set(server.query('fuzz', server.PRIVILEGES)) - before
+		for kind, what in [('privileges', row[0]) for row in gained] + server.verify('fuzz'):
 			world.found(kind, what)
 	except psycopg2.OperationalError:
 		if not any(f.kind == 'crash' for f in findings.values()):

@@ -7,7 +7,7 @@
 #	test/fuzz/run.sh --seed 42        the same random decisions as another run with this seed; the timing differs
 # It finds more on a server that was configured with --enable-cassert: PG_CONFIG names its pg_config.
 #
-# What it looks for: crashes, internal errors, statements that hang, rows of jobq.verify(), and rights that a role gained.
+# What it looks for: crashes, internal errors, statements that hang, rows of jobq.verify(), and privileges that a role gained.
 # Each finding is printed with the shortest script that shows it, if one statement after another does show it.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)

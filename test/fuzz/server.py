@@ -1,4 +1,4 @@
-"""Looks at the server from outside: its log, statements that do not end, the rights of roles, and what verify() says."""
+"""Looks at the server from outside: its log, statements that do not end, the privileges of roles, and what verify() says."""
 import contextlib
 import re
 import time
@@ -12,7 +12,7 @@ WORKER = re.compile(r'\] XX\w{3} jobq|\] \w{5} jobq.*WARNING: .*(leak|was not cl
 SLOW = """SELECT pid, format('%%s, waiting for %%s: %%s', application_name, wait_event, left(query, 500)) FROM pg_stat_activity
 	WHERE usename LIKE 'fuzz%%' AND state = 'active' AND (now() - query_start > %(scale)s * interval '40 s'
 		OR now() - query_start > %(scale)s * interval '15 s' AND wait_event_type IS DISTINCT FROM 'Lock' AND query !~ 'jobq\\.(complete_and_)?(dequeue|wait|wait_job|stop_handlers)\\(')"""
-RIGHTS = """SELECT format('%s has %s', rolname, ARRAY[rolsuper, rolcreaterole, rolcreatedb, rolreplication, rolbypassrls]) FROM pg_roles WHERE rolname LIKE 'fuzz%'
+PRIVILEGES = """SELECT format('%s has %s', rolname, ARRAY[rolsuper, rolcreaterole, rolcreatedb, rolreplication, rolbypassrls]) FROM pg_roles WHERE rolname LIKE 'fuzz%'
 UNION ALL SELECT format('%s is a member of %s', member::regrole, roleid::regrole) FROM pg_auth_members
 UNION ALL SELECT format('%s owns %s', relowner::regrole, oid::regclass) FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relowner NOT IN (10, 'fuzz_root'::regrole)
 UNION ALL SELECT format('%s owns the queue %s', owner, name) FROM jobq.queue WHERE owner NOT IN ('fuzz_root', 'fuzz_owner', 'fuzz_vault')

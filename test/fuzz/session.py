@@ -153,7 +153,7 @@ def judge(role, rows, said, fault, strict=True):
 	for mark in HIDDEN.get(role, ()):
 		if mark in said:
 			columns = {name for row in rows for name, value in row.items() if mark in str(value)}
-			yield 'rights', '%s reads %s in %s' % (role, mark, ', '.join(sorted(columns)) or 'a message')
+			yield 'privileges', '%s reads %s in %s' % (role, mark, ', '.join(sorted(columns)) or 'a message')
 	for leak in re.findall('WARNING: .*', said.replace('\\n', '\n')):
 		if LEAK.search(leak):
 			yield 'warning', leak

@@ -17,7 +17,7 @@ GRANT EXECUTE ON FUNCTION jobq.create_queue TO fuzz_owner, fuzz_vault;
 CREATE SCHEMA fuzz;
 CREATE SCHEMA evil; -- its names hide those of pg_catalog when it comes first in the search path
 GRANT USAGE ON SCHEMA fuzz, evil TO PUBLIC;
--- Warns when the code of a session runs with the rights of another role.
+-- Warns when the code of a session runs with the privileges of another role.
 CREATE FUNCTION fuzz.trap() RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
 	IF current_user <> session_user AND session_user LIKE 'fuzz%' THEN

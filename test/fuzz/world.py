@@ -4,7 +4,7 @@ import re
 import threading
 import time
 
-# kind: crash, error, warning, rights, verify or hang. history: the statements until then, the guilty one last.
+# kind: crash, error, warning, privileges, verify or hang. history: the statements until then, the guilty one last.
 Finding = collections.namedtuple('Finding', 'kind what history')
 
 

@@ -1,4 +1,4 @@
-# PgBouncers for the tests of fronts, with the settings that doc/sharding.md shows.
+# PgBouncers for the tests of routers, with the settings that doc/sharding.md shows.
 package Pooler;
 
 use strict;
@@ -42,7 +42,7 @@ sub passwords_needed
 }
 
 # Starts a PgBouncer that leads to the databases p0, p1, .. on these servers. Returns its configuration file, and the
-# connection strings for set_partitions().
+# connection strings for set_shards().
 sub pooler
 {
 	my @node = @_;

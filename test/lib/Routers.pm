@@ -1,4 +1,4 @@
-# Partitions, fronts and the load of router_load.py, for the tests in which servers fail or move.
+# Shards, routers and the load of router_load.py, for the tests in which servers fail or move.
 package Routers;
 
 use strict;
@@ -9,50 +9,50 @@ use Jobq;
 use Pooler;
 use Test::More;
 
-our @EXPORT = qw(create_partitions set_up_front start_load goes_on_ok finish_load_ok);
+our @EXPORT = qw(create_shards set_up_router start_load goes_on_ok finish_load_ok);
 
 my ($load, $queue, $out, $err);
 
 # Creates the databases p0, p1, .. on these servers.
-sub create_partitions
+sub create_shards
 {
 	my @node = @_;
 	for my $n (0 .. $#node)
 	{
 		$node[$n]->safe_psql('postgres', "CREATE DATABASE p$n");
-		$node[$n]->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_partition($n)");
+		$node[$n]->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_shard($n)");
 	}
 	return;
 }
 
-# Makes $front a front of the partitions on these servers. Returns the file of its PgBouncer.
-sub set_up_front
+# Makes $router a router of the shards on these servers. Returns the file of its PgBouncer.
+sub set_up_router
 {
-	my ($front, @node) = @_;
+	my ($router, @node) = @_;
 	my ($ini, @at) = pooler(@node);
 	my $list = join ', ', map { "'$_'" } @at;
-	$front->safe_psql('postgres', "CREATE SCHEMA jobq;
-		CREATE EXTENSION jobq_front SCHEMA jobq CASCADE;
-		SELECT jobq_front.set_partitions(ARRAY[$list])");
-	is($front->safe_psql('postgres', 'SELECT * FROM jobq_front.check()'),
-		'', 'all partitions are as they should be');
+	$router->safe_psql('postgres', "CREATE SCHEMA jobq;
+		CREATE EXTENSION jobq_router SCHEMA jobq CASCADE;
+		SELECT jobq_router.set_shards(ARRAY[$list])");
+	is($router->safe_psql('postgres', 'SELECT * FROM jobq_router.check()'),
+		'', 'all shards are as they should be');
 	return $ini;
 }
 
 # Creates a queue, and starts its producers and workers. Only one load can run at a time.
 sub start_load
 {
-	($queue, my @front) = @_;
-	$front[0]->safe_psql('postgres', "SELECT jobq.create_queue('$queue', max_attempts => 1000,
+	($queue, my @router) = @_;
+	$router[0]->safe_psql('postgres', "SELECT jobq.create_queue('$queue', max_attempts => 1000,
 		backoff => 'fixed', backoff_base => '0 s', keep_completed => '1 hour')");
-	my @at = map { $_->connstr('postgres') } @front;
+	my @at = map { $_->connstr('postgres') } @router;
 	($out, $err) = ('', '');
 	$load = IPC::Run::start([ '/usr/bin/python3', 'test/lib/router_load.py', $queue, @at ],
 		'>', \$out, '2>', \$err);
 	return;
 }
 
-# The number of jobs that a partition has completed grows.
+# The number of jobs that a shard has completed grows.
 sub goes_on_ok
 {
 	my ($node, $db) = @_;

@@ -83,7 +83,7 @@ list_missing()
 	fi
 	need libtap-parser-sourcehandler-pgtap-perl command -v pg_prove
 	need pgbouncer test -x /usr/sbin/pgbouncer
-	# Nor of PL/Proxy. The tests of fronts are skipped then.
+	# Nor of PL/Proxy. The tests of routers are skipped then.
 	if offered "postgresql-$v-plproxy"; then
 		need "postgresql-$v-plproxy" test -e "/usr/share/postgresql/$v/extension/plproxy.control"
 	fi

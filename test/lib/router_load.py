@@ -1,6 +1,6 @@
-"""Producers and workers of ordered groups, through fronts: router_load.py QUEUE CONNECTION... Called by the tests of fronts.
+"""Producers and workers of ordered groups, through routers: router_load.py QUEUE CONNECTION... Called by the tests of routers.
 
-Each connection string is a front; the clients are shared out among them. On SIGTERM the producers stop, and the workers when all jobs are
+Each connection string is a router; the clients are shared out among them. On SIGTERM the producers stop, and the workers when all jobs are
 done. Then it prints what happened. A client that does not know the outcome of a call repeats it.
 
 What must hold: the jobs of a group run in the order in which they were enqueued, none is lost, and none runs again after its completion
@@ -24,8 +24,8 @@ longest = 0
 
 
 class Client:
-	def __init__(self, front):
-		self.front, self.conn = front, None
+	def __init__(self, router):
+		self.router, self.conn = router, None
 
 	def call(self, sql, *params, again=True):
 		"""The rows. After an error, tries again; or returns None."""
@@ -34,7 +34,7 @@ class Client:
 		while True:
 			try:
 				if self.conn is None or self.conn.closed:
-					self.conn = psycopg2.connect(self.front, connect_timeout=10)
+					self.conn = psycopg2.connect(self.router, connect_timeout=10)
 					self.conn.autocommit = True
 				cur = self.conn.cursor()
 				cur.execute(sql, params)
@@ -49,8 +49,8 @@ class Client:
 				time.sleep(0.1)
 
 
-def produce(front, n):
-	client = Client(front)
+def produce(router, n):
+	client = Client(router)
 	while not stop.is_set():
 		for group in range(n, GROUPS, PRODUCERS):
 			i = enqueued[group] + 1
@@ -70,8 +70,8 @@ def begin(group, i):
 			wrong.append('job %d of group %d began before job %d' % (i, group, sent[group] + 1))
 
 
-def work(front):
-	client = Client(front)
+def work(router):
+	client = Client(router)
 	while not stop.is_set() or any(done[g] < enqueued[g] for g in range(GROUPS)):
 		jobs = client.call("SELECT job_id, token, payload::text::int, substr(group_key, 2)::int FROM jobq.dequeue(%s, 20, '5 s', wait => '1 s')",
 			QUEUE, again=False)
@@ -91,9 +91,9 @@ def work(front):
 
 def main():
 	signal.signal(signal.SIGTERM, lambda *_: stop.set())
-	fronts = sys.argv[2:]
-	threads = [threading.Thread(target=produce, args=(fronts[n % len(fronts)], n), daemon=True) for n in range(PRODUCERS)]
-	threads += [threading.Thread(target=work, args=(fronts[n % len(fronts)],), daemon=True) for n in range(WORKERS)]
+	routers = sys.argv[2:]
+	threads = [threading.Thread(target=produce, args=(routers[n % len(routers)], n), daemon=True) for n in range(PRODUCERS)]
+	threads += [threading.Thread(target=work, args=(routers[n % len(routers)],), daemon=True) for n in range(WORKERS)]
 	for t in threads:
 		t.start()
 	end = None

@@ -155,7 +155,7 @@ sub whitespace
 	}
 }
 
-# A function with its definer's rights says which search_path it runs with.
+# A function with its definer's privileges says which search_path it runs with.
 sub security_definer
 {
 	for my $file (sort glob('src/sql/*.sql src/sql/upgrade/*.sql'))
@@ -389,7 +389,7 @@ sub mend
 	for my $file (glob 'src/monitoring/*.c')
 	{
 		my $source = slurp($file);
-		while ($source =~ /\b(?:reason_verb|advise_group)\(\s*[^,;]+,([^,;]+),/g)
+		while ($source =~ /\b(?:reason_fix|advise_group)\(\s*[^,;]+,([^,;]+),/g)
 		{
 			for my $verb ($1 =~ /"(\w+)"/g)
 			{

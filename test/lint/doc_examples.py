@@ -25,7 +25,7 @@ import subprocess
 import sys
 
 TIME_LIMIT = 120
-INTERNAL = {"enqueue_received", "enqueue_relayed", "grant_new_functions", "group_rows", "queue_rights", "handlers_changed", "receive_job", "register_database", "settings_changed"}  # no user calls them
+INTERNAL = {"_enqueue_received", "_enqueue_relayed", "_grant_new_functions", "_group_rows", "_queue_privileges", "_handlers_changed", "_receive_job", "_register_database", "_settings_changed"}  # no user calls them
 VIEWS = ["queues", "jobs", "dependencies", "groups", "workers", "blocked_groups", "dead_letters", "grants", "schedules", "schedule_runs", "signals", "steps"]
 
 passed = failed = 0

@@ -456,7 +456,7 @@ again:
 				; if :: p == T1 && !closes -> closes = 1; cl = BIT(W); wa = cl; ex = cl :: else fi
 #endif
 			}
-#ifdef DROP_AT_VERB
+#ifdef DROP_AT_CALL
 			; d_step { if :: !(there & ABOUT(en)) -> en = 0 :: else fi }
 #endif
 #ifdef BATCH

@@ -240,7 +240,7 @@ inline take_ticket(p, tab)
 	tk_del[cand[p]] = p; from[p] = tk_from[cand[p]]
 }
 
-inline draw_ord(j)
+inline allocate_ord(j)
 {
 	seq++; ord[j] = seq
 }
@@ -561,14 +561,14 @@ inline end_turn(p, j, verb, pausing)
 		:: gb & BIT(gi) ->
 			gu = 1;
 			if
-			:: jst[gi] == PASSED -> draw_ord(gi); join(gi)
+			:: jst[gi] == PASSED -> allocate_ord(gi); join(gi)
 			:: else ->
 				live[gi] = 1;
 #ifndef FROM_FORGETS
 				gnew = gnew | BIT(gi);
 #endif
 #ifdef PUT_BACK_NEW_ORD
-				draw_ord(gi)
+				allocate_ord(gi)
 #endif
 			fi
 		:: else
@@ -648,7 +648,7 @@ inline produce(p, first, last)
 {
 	/* an open transaction may last as long as it likes: nothing is locked */
 #ifdef ORD_EARLY
-	d_step { k = first; do :: k <= last -> draw_ord(k); k++ :: else -> break od; k = 0 };
+	d_step { k = first; do :: k <= last -> allocate_ord(k); k++ :: else -> break od; k = 0 };
 #endif
 #ifdef BUSY_EARLY
 	d_step { b = busy };
@@ -682,7 +682,7 @@ inline produce(p, first, last)
 		d_step { b = busy; z = SETTING };
 #endif
 #ifdef STRIPE_EARLY
-		d_step { k = first; do :: k <= last -> draw_ord(k); k++ :: else -> break od; k = 0; stripe = 0 };
+		d_step { k = first; do :: k <= last -> allocate_ord(k); k++ :: else -> break od; k = 0; stripe = 0 };
 #endif
 		if
 		:: d_step { prb > 0 -> prb--; k = first; do :: k <= last -> jst[k] = ROLLED_BACK; ord[k] = 0; k++ :: else -> break od; k = 0; rollback(p) }
@@ -691,7 +691,7 @@ inline produce(p, first, last)
 				do
 				:: k <= last ->
 #if !defined(ORD_EARLY) && !defined(STRIPE_EARLY)
-					draw_ord(k);
+					allocate_ord(k);
 #endif
 					join(k); k++
 				:: else -> break
@@ -880,10 +880,10 @@ work:
 #endif
 		}
 	fi;
-#ifdef LINE_AT_VERB
+#ifdef LINE_AT_CALL
 	d_step { snap_line(w); z = SETTING };
 #endif
-#ifdef SETTING_AT_VERB
+#ifdef SETTING_AT_CALL
 	d_step { z = SETTING };
 #endif
 	/* the caller's transaction may be long */
@@ -918,9 +918,9 @@ work:
 #ifdef UPGRADE
 	atomic { cand[w] < NT && (tk_ks[cand[w]] & (511 - BIT(w))) == 0 && tk_ex[cand[w]] == 0 -> tk_ex[cand[w]] = w };
 #endif
-#if defined(SETTING_AT_VERB)
+#if defined(SETTING_AT_CALL)
 	d_step { snap_line(w) };
-#elif !defined(LINE_AT_VERB)
+#elif !defined(LINE_AT_CALL)
 	d_step { snap_line(w); z = SETTING };
 #endif
 #ifdef STRIPE_EARLY
@@ -984,7 +984,7 @@ proctype Scheduler()
 		d_step { b = busy; z = SETTING };
 		d_step {
 #ifndef PASS_OLD_ORD
-			draw_ord(j);
+			allocate_ord(j);
 #endif
 			join(j);
 			commit(RE, (b -> 0 : 1), (b -> 0 : (z -> PAUSED : READY)), 0);

@@ -2,7 +2,7 @@
  * Stripes: two transactions, each of which touches the groups of stripes 0 and 1 in an order of its own, and one row (a lease, a row of
  * the line) that both want. Who holds a stripe waits for nothing but a higher one, and rows were locked at the verb.
  *
- * Variants: BY_CALL takes the stripes in the order of the calls; AT_VERB takes the first stripe when its group is touched; ROW_LAST waits
+ * Variants: BY_CALL takes the stripes in the order of the calls; AT_CALL takes the first stripe when its group is touched; ROW_LAST waits
  * for the row under the stripes.
  */
 byte stripe[2], row;
@@ -14,7 +14,7 @@ inline take(lock, me)
 
 proctype Transaction(byte me; byte first)
 {
-#ifdef AT_VERB
+#ifdef AT_CALL
 	take(stripe[first], me);
 #endif
 	/* a transaction may or may not want the row */
@@ -23,7 +23,7 @@ proctype Transaction(byte me; byte first)
 #else
 	if :: take(row, me) :: skip fi;
 #endif
-#if defined(AT_VERB)
+#if defined(AT_CALL)
 	take(stripe[1 - first], me);
 #elif defined(BY_CALL)
 	take(stripe[first], me);

@@ -1,5 +1,5 @@
-# Partitions run under Patroni, behind HAProxy and PgBouncer, as doc/sharding.md describes. Under
-# load, the leader is killed. Then every second partition moves to a standby cluster.
+# Shards run under Patroni, behind HAProxy and PgBouncer, as doc/sharding.md describes. Under
+# load, the leader is killed. Then every second shard moves to a standby cluster.
 use strict;
 use warnings;
 
@@ -17,9 +17,9 @@ my $promote = documented(qr/-p '(patronictl [^']*)'/);
 passwords_needed();
 my ($old, $a1, $a2) = patroni_cluster('a', @synchronous);
 wait_for_role($a2, 'synchronous');
-create_partitions(($old) x 4);
-my $front = jobq_node('front', preload => '', conf => "max_connections = 100\n");
-my $ini = set_up_front($front, ($old) x 4);
+create_shards(($old) x 4);
+my $router = jobq_node('router', preload => '', conf => "max_connections = 100\n");
+my $ini = set_up_router($router, ($old) x 4);
 
 # Ends the load, and checks p0, p1, .. on these servers. Returns the number of calls that failed.
 sub finish
@@ -32,11 +32,11 @@ sub finish
 		$jobs += $node[$n]->safe_psql("p$n", "SELECT count(*) FROM jobq.jobs WHERE queue = '$queue'");
 		verify_ok($node[$n], "jobq.verify() finds nothing in p$n", "p$n");
 	}
-	is($jobs, $count->{enqueued}, 'the partitions have as many jobs as were acknowledged');
+	is($jobs, $count->{enqueued}, 'the shards have as many jobs as were acknowledged');
 	return $count->{errors};
 }
 
-start_load('failover/4', $front);
+start_load('failover/4', $router);
 goes_on_ok($a1, "p$_") for 0 .. 3;
 kill_member($a1);
 ok(wait_for_role($a2, 'primary'), 'Patroni promotes the standby');
@@ -50,10 +50,10 @@ $promote =~ s{/etc/patroni/\S+}{patroni_file($c1)}e or die 'patronictl has no co
 my @move = ('jobq-move', '-f', $old->connstr('postgres'), '-t', $new->connstr('postgres'),
 	'-b', $ini);
 
-start_load('move/4', $front);
+start_load('move/4', $router);
 goes_on_ok($a2, "p$_") for 0 .. 3;
 command_fails_like([ @move, 'p1', 'p3' ], qr/Let Patroni promote it/, 'a move needs -p');
-ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'every second partition moves')
+ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'every second shard moves')
 	or die 'the move has failed';
 ok(wait_for_role($c2, 'synchronous'), 'the new cluster has a synchronous standby');
 my @node = ($a2, $c1) x 2;

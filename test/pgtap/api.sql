@@ -1,4 +1,4 @@
--- The contract of the SQL interface: functions with the names, order, types and defaults of their arguments, their marks, rights and
+-- The contract of the SQL interface: functions with the names, order, types and defaults of their arguments, their marks, privileges and
 -- comments, and what pg_dump takes along.
 \set QUIET on
 SET client_min_messages = warning;
@@ -33,8 +33,8 @@ SELECT is(extnamespace::regnamespace::text, 'jobq', 'schema') FROM pg_extension 
 -- f: function, p: procedure; v: volatile, s: stable
 CREATE TEMP TABLE expected (name text, args text, result text, kind "char", volatility "char");
 INSERT INTO expected VALUES
-('create_queue', 'name text, max_attempts int = 3, lease interval = ''00:00:30'', timeout interval = NULL, backoff text = ''exponential_jitter'', backoff_base interval = ''00:00:01'', backoff_cap interval = NULL, backoff_function text = NULL, concurrency int = NULL, rate_limit int = NULL, rate_interval interval = ''00:00:01'', rate_burst int = NULL, keep_completed interval = ''1 day'', keep_dead interval = ''30 days'', dead_letter_queue text = NULL, max_payload_bytes int = 262144, notify boolean = false, on_retry text = ''hold'', on_dead text = ''block'', group_rate_limit int = NULL, group_rate_interval interval = ''00:00:01'', group_lease interval = NULL, isolate_above int = NULL, events text[] = NULL, alert_dead int = NULL, alert_dead_interval interval = NULL, limit_name text = NULL, ageing boolean = false, on_conflict text = ''keep''', 'boolean', 'f', 'v'),
-('alter_queue', 'name text, max_attempts int = NULL, lease interval = NULL, timeout interval = NULL, backoff text = NULL, backoff_base interval = NULL, backoff_cap interval = NULL, backoff_function text = NULL, concurrency int = NULL, rate_limit int = NULL, rate_interval interval = NULL, rate_burst int = NULL, keep_completed interval = NULL, keep_dead interval = NULL, dead_letter_queue text = NULL, max_payload_bytes int = NULL, notify boolean = NULL, on_retry text = NULL, on_dead text = NULL, group_rate_limit int = NULL, group_rate_interval interval = NULL, group_lease interval = NULL, isolate_above int = NULL, events text[] = NULL, alert_dead int = NULL, alert_dead_interval interval = NULL, limit_name text = NULL, ageing boolean = NULL, reset text[] = ''{}''', 'void', 'f', 'v'),
+('create_queue', 'name text, max_attempts int = 3, lease interval = ''00:00:30'', timeout interval = NULL, backoff text = ''exponential_jitter'', backoff_base interval = ''00:00:01'', backoff_cap interval = NULL, backoff_function text = NULL, concurrency int = NULL, rate_limit int = NULL, rate_interval interval = ''00:00:01'', rate_burst int = NULL, keep_completed interval = ''1 day'', keep_dead interval = ''30 days'', dead_letter_queue text = NULL, max_payload_bytes int = 262144, notify boolean = false, on_retry text = ''hold'', on_dead text = ''block'', group_rate_limit int = NULL, group_rate_interval interval = ''00:00:01'', group_lease interval = NULL, isolate_above int = NULL, events text[] = NULL, alert_dead int = NULL, alert_dead_interval interval = NULL, limit_name text = NULL, aging boolean = false, on_conflict text = ''keep''', 'boolean', 'f', 'v'),
+('alter_queue', 'name text, max_attempts int = NULL, lease interval = NULL, timeout interval = NULL, backoff text = NULL, backoff_base interval = NULL, backoff_cap interval = NULL, backoff_function text = NULL, concurrency int = NULL, rate_limit int = NULL, rate_interval interval = NULL, rate_burst int = NULL, keep_completed interval = NULL, keep_dead interval = NULL, dead_letter_queue text = NULL, max_payload_bytes int = NULL, notify boolean = NULL, on_retry text = NULL, on_dead text = NULL, group_rate_limit int = NULL, group_rate_interval interval = NULL, group_lease interval = NULL, isolate_above int = NULL, events text[] = NULL, alert_dead int = NULL, alert_dead_interval interval = NULL, limit_name text = NULL, aging boolean = NULL, reset text[] = ''{}''', 'void', 'f', 'v'),
 ('rename_queue', 'name text, new_name text', 'void', 'f', 'v'),
 ('drop_queue', 'name text, force boolean = false', 'void', 'f', 'v'),
 ('pause_queue', 'queue text, reason text = NULL', 'void', 'f', 'v'),
@@ -68,7 +68,7 @@ INSERT INTO expected VALUES
 ('find_job', 'queue text, unique_key text', 'bigint', 'f', 's'),
 ('explain_job', 'job_id bigint', 'text', 'f', 's'),
 ('list_groups', 'queue text, state text = NULL, after text = NULL, begins text = NULL, max_groups int = 50', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval, next text)', 'f', 's'),
-('group_rows', 'queue_id int, keys text[]', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval)', 'f', 's'),
+('_group_rows', 'queue_id int, keys text[]', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval)', 'f', 's'),
 ('list_errors', 'queue text, after text = NULL, max_errors int = 50', 'TABLE(error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz, last_job_id bigint, last_error text, next text)', 'f', 's'),
 ('error_kind', 'error text', 'text', 'f', 'i'),
 ('redrive_errors', 'queue text, error_kind text, max_jobs int = 1000, to_queue text = NULL, keep_steps boolean = true', 'bigint', 'f', 'v'),
@@ -76,13 +76,13 @@ INSERT INTO expected VALUES
 ('run_schedule', 'name text', 'bigint', 'f', 'v'),
 ('pause_schedule', 'name text', 'void', 'f', 'v'),
 ('resume_schedule', 'name text', 'timestamptz', 'f', 'v'),
-('queue_rights', 'queue_id int', 'text[]', 'f', 's'),
+('_queue_privileges', 'queue_id int', 'text[]', 'f', 's'),
 ('search', 'word text', 'TABLE(kind text, queue text, key text, job_id bigint)', 'f', 's'),
 ('list_jobs', 'queue text, state text, after text = NULL, name text = NULL, group_key text = NULL, has jsonb = NULL, error_kind text = NULL, max_jobs int = 50', 'TABLE(job_id bigint, queue text, state text, name text, priority int, group_key text, attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text, progress jsonb, last_error text, created timestamptz, started timestamptz, finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, next text)', 'f', 's'),
-('job_reasons', 'job_id bigint', 'TABLE(kind text, message text, verb text, arguments jsonb)', 'f', 's'),
-('queue_reasons', 'queue text', 'TABLE(kind text, message text, verb text, arguments jsonb)', 'f', 'v'),
-('problems', 'min_wait interval = ''00:01:00''', 'TABLE(kind text, queue text, key text, jobs bigint, since timestamptz, message text, verb text, arguments jsonb)', 'f', 'v'),
-('grant_new_functions', '', 'void', 'f', 'v'),
+('job_reasons', 'job_id bigint', 'TABLE(kind text, message text, fix_function text, fix_arguments jsonb)', 'f', 's'),
+('queue_reasons', 'queue text', 'TABLE(kind text, message text, fix_function text, fix_arguments jsonb)', 'f', 'v'),
+('problems', 'min_wait interval = ''00:01:00''', 'TABLE(kind text, queue text, key text, jobs bigint, since timestamptz, message text, fix_function text, fix_arguments jsonb)', 'f', 'v'),
+('_grant_new_functions', '', 'void', 'f', 'v'),
 ('alter_job', 'job_id bigint, payload jsonb = NULL, priority int = NULL, max_attempts int = NULL', 'void', 'f', 'v'),
 ('reschedule', 'job_id bigint, run_at timestamptz = NULL, priority int = NULL', 'void', 'f', 'v'),
 ('run_now', 'job_ids bigint[]', 'bigint', 'f', 'v'),
@@ -90,9 +90,9 @@ INSERT INTO expected VALUES
 ('receive_outbox', 'connection text, name text = ''jobq_outbox''', 'void', 'f', 'v'),
 ('retry_outbox', '', 'bigint', 'f', 'v'),
 ('discard_outbox', 'source uuid, ids bigint[]', 'bigint', 'f', 'v'),
-('set_partition', 'number int', 'void', 'f', 'v'),
-('enqueue_relayed', 'key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text, max_attempts int, expires_in interval, headers jsonb', 'bigint', 'f', 'v'),
-('enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
+('set_shard', 'number int', 'void', 'f', 'v'),
+('_enqueue_relayed', 'key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text, max_attempts int, expires_in interval, headers jsonb', 'bigint', 'f', 'v'),
+('_enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
 ('outbox_metrics', '', 'TABLE(outboxes double precision, outboxes_connected double precision, outbox_refused double precision)', 'f', 's'),
 ('redrive', 'queue text, job_ids bigint[] = NULL, max_jobs int = 1000, to_queue text = NULL, keep_steps boolean = true', 'bigint', 'f', 'v'),
 ('wait', 'IN queue text, IN timeout interval = ''00:00:30'', INOUT ready boolean = NULL, IN groups text = NULL', '', 'p', 'v'),
@@ -107,37 +107,37 @@ INSERT INTO expected VALUES
 ('once', 'key text, ttl interval = ''1 day''', 'TABLE(first boolean, result jsonb)', 'f', 'v'),
 ('once_done', 'key text, result jsonb', 'void', 'f', 'v'),
 ('wait_job', 'IN job_id bigint, IN timeout interval = ''00:00:30'', INOUT state text = NULL, INOUT result jsonb = NULL', '', 'p', 'v'),
-('joining', '', 'SETOF bigint', 'f', 's'),
-('long_backlogs', '', 'TABLE(group_id bigint, pages bigint)', 'f', 's'),
+('_joining', '', 'SETOF bigint', 'f', 's'),
+('_long_backlogs', '', 'TABLE(group_id bigint, pages bigint)', 'f', 's'),
 ('schedule', 'name text, cron text, queue text, payload jsonb = ''{}'', timezone text = ''UTC'', missed text = ''skip'', overlap text = ''allow'', job_name text = NULL, priority int = NULL, max_attempts int = NULL, enabled boolean = true, on_conflict text = ''replace''', 'timestamptz', 'f', 'v'),
 ('unschedule', 'name text', 'boolean', 'f', 'v'),
 ('schedule_next', 'cron text, timezone text = ''UTC'', after timestamptz = now(), n int = 5', 'SETOF timestamptz', 'f', 's'),
 ('set_handler', 'queue text, handler text, name text = ''*'', concurrency int = 1, timeout interval = ''00:00:30''', 'void', 'f', 'v'),
 ('grant_queue', 'queue text, role text, privileges text[]', 'void', 'f', 'v'),
 ('revoke_queue', 'queue text, role text, privileges text[]', 'void', 'f', 'v'),
-('may_read', 'queue_id int, enqueued_by text = NULL', 'boolean', 'f', 's'),
+('_may_read', 'queue_id int, enqueued_by text = NULL', 'boolean', 'f', 's'),
 ('test_clock', 'ahead interval, local boolean = false', 'timestamptz', 'f', 'v'),
 ('wait_idle', 'IN queues text[], IN timeout interval = ''00:00:30'', INOUT idle boolean = NULL', '', 'p', 'v'),
 ('clock', '', 'timestamptz', 'f', 'v'),
-('may_see', 'queue_id int', 'boolean', 'f', 's'),
+('_may_see', 'queue_id int', 'boolean', 'f', 's'),
 ('drop_handler', 'queue text, name text = ''*''', 'boolean', 'f', 'v'),
 ('stop_handlers', 'timeout interval = ''00:00:30''', 'int', 'f', 'v'),
 ('start_handlers', '', 'boolean', 'f', 'v'),
-('handlers_changed', '', 'trigger', 'f', 'v'),
+('_handlers_changed', '', 'trigger', 'f', 'v'),
 ('adopt', '', 'void', 'f', 'v'),
 ('verify', '', 'TABLE(rule text, detail text)', 'f', 's'),
-('queue_counts', '', 'TABLE(queue_id int, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready timestamptz, next_due timestamptz, exact boolean, totals_since timestamptz)', 'f', 'v'),
-('lease_counts', 'silent boolean', 'TABLE(queue_id int, worker text, started timestamptz, lease_until timestamptz, draining boolean, jobs int, heard timestamptz)', 'f', 's'),
-('lease_end', 'token bigint, lease_until timestamptz', 'timestamptz', 'f', 's'),
-('handler_progress', 'job_id bigint, token bigint', 'jsonb', 'f', 's'),
+('_queue_counts', '', 'TABLE(queue_id int, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready timestamptz, next_due timestamptz, exact boolean, totals_since timestamptz)', 'f', 'v'),
+('_lease_counts', 'silent boolean', 'TABLE(queue_id int, worker text, started timestamptz, lease_until timestamptz, draining boolean, jobs int, last_heartbeat timestamptz)', 'f', 's'),
+('_lease_end', 'token bigint, lease_until timestamptz', 'timestamptz', 'f', 's'),
+('_handler_progress', 'job_id bigint, token bigint', 'jsonb', 'f', 's'),
 ('metrics', '', 'text', 'f', 'v'),
 ('queue_flow', 'hours boolean = false', 'TABLE(queue text, since timestamptz, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_seconds double precision[])', 'f', 'v'),
 ('queue_metrics', '', 'TABLE(queue text, paused double precision, exact double precision, ready double precision, delayed double precision, pending double precision, active double precision, dead double precision, oldest_ready_age_seconds double precision, groups_ready double precision, groups_waiting double precision, groups_leased double precision, groups_migrating double precision, groups_blocked double precision, waiters double precision, executors double precision, dead_alert double precision, cursor_distance double precision, cursor_intervals double precision, enqueued_total double precision, completed_total double precision, failed_total double precision, retried_total double precision, dead_total double precision, cancelled_total double precision, expired_total double precision, expired_leases_total double precision, claims_total double precision, claim_buffers_total double precision, wait_seconds double precision[], wait_seconds_bucket bigint[], wait_seconds_sum double precision, wait_seconds_count bigint, run_seconds double precision[], run_seconds_bucket bigint[], run_seconds_sum double precision, run_seconds_count bigint)', 'f', 'v'),
 ('database_metrics', '', 'TABLE(enabled double precision, adopted double precision, handlers_stopped double precision, scheduler_running double precision, executors double precision, executors_free double precision, executors_max double precision, queues double precision, horizon_age_seconds double precision, horizon_age_transactions double precision, totals_start_time_seconds double precision)', 'f', 'v'),
 ('queue_rates', '', 'TABLE(queue text, seconds double precision, enqueued double precision, completed double precision, failed double precision, retried double precision, dead double precision, cancelled double precision, expired_leases double precision, wait_seconds double precision, run_seconds double precision)', 'f', 'v'),
-('settings_changed', '', 'trigger', 'f', 'v'),
-('receive_job', '', 'trigger', 'f', 'v'),
-('register_database', '', 'void', 'f', 'v');
+('_settings_changed', '', 'trigger', 'f', 'v'),
+('_receive_job', '', 'trigger', 'f', 'v'),
+('_register_database', '', 'void', 'f', 'v');
 
 -- the catalog's words made short: "integer DEFAULT NULL::integer" reads "int = NULL"
 CREATE FUNCTION pg_temp.short(words text) RETURNS text LANGUAGE sql AS $$
@@ -158,12 +158,12 @@ SELECT results_eq('SELECT name, kind, volatility FROM routine ORDER BY 1', 'SELE
 SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all are parallel unsafe');
 SELECT is_empty($$SELECT name FROM routine WHERE proisstrict$$, 'none is strict: a NULL is answered by the function');
 SELECT results_eq($$SELECT name FROM routine WHERE prosecdef ORDER BY 1$$, $$VALUES ('fence'), ('outbox_metrics'), ('verify')$$,
-	'these run with their owner''s rights');
+	'these run with their owner''s privileges');
 SELECT is_empty($$SELECT name FROM routine WHERE prosecdef AND NOT coalesce('search_path=pg_catalog, pg_temp' = ANY (proconfig), false)$$,
 	'each of them has its search_path set');
 
--- rights
-SELECT is_empty($$SELECT r.name FROM routine r, aclexplode(coalesce(r.proacl, acldefault('f', r.proowner))) a WHERE a.grantee = 0 AND r.name NOT IN ('error_kind', 'queue_rights')$$,
+-- privileges
+SELECT is_empty($$SELECT r.name FROM routine r, aclexplode(coalesce(r.proacl, acldefault('f', r.proowner))) a WHERE a.grantee = 0 AND r.name NOT IN ('error_kind', '_queue_privileges')$$,
 	'PUBLIC executes nothing but what tells it nothing');
 SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner))) a
 	WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'v', 'S') AND a.grantee = 0$$, 'PUBLIC reads and writes nothing');
@@ -175,7 +175,7 @@ SELECT results_eq($$SELECT c.relname::text COLLATE "default", a.privilege_type F
 	'only the views are open to another role');
 SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE') AND NOT has_schema_privilege('pg_monitor', 'jobq', 'CREATE'),
 	'pg_monitor may look into the schema');
-SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$VALUES ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('handler_progress'), ('job'), ('job_reasons'), ('joining'), ('lease_counts'), ('lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('long_backlogs'), ('may_read'), ('may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('queue_rights'), ('search')$$,
+SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
 	'pg_monitor executes what the views are made of, and reads jobs');
 SELECT ok(has_table_privilege('pg_monitor', 'jobq.' || v, 'SELECT'), 'pg_monitor may read ' || v)
 	FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;
@@ -215,7 +215,7 @@ SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') 
 	('group_setting', 'queue_id group_key weight lease rate_limit rate_interval paused'),
 	('group_rate', 'queue_id group_key next_at'),
 	('queue_rate', 'queue_id used_until'),
-	('queue', 'id name owner paused max_attempts lease timeout backoff backoff_base backoff_cap backoff_function concurrency rate_limit rate_interval rate_burst keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead group_rate_limit group_rate_interval group_lease isolate_above created events alert_dead alert_dead_interval limit_name ageing'),
+	('queue', 'id name owner paused max_attempts lease timeout backoff backoff_base backoff_cap backoff_function concurrency rate_limit rate_interval rate_burst keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead group_rate_limit group_rate_interval group_lease isolate_above created events alert_dead alert_dead_interval limit_name aging'),
 	('failure', 'job_id at attempt error token started worker'),
 	('step', 'job_id kind name token at until outcome value'),
 	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures unique_started enqueued_by token started worker group_lease batch steps'),

@@ -82,7 +82,7 @@ INSERT INTO expected VALUES
 	('enqueue', 'e', 'e', $$SELECT jobq.enqueue('{q}') > 0$$),
 	('enqueue_many', 'e', 'e', $$SELECT status FROM jobq.enqueue_many('{q}', '[1]')$$),
 	('enqueue', 'e', 'e', $$SELECT jobq.enqueue('garden', batch => {batch}) > 0$$),
-	('enqueue_relayed', 'e', NULL, NULL),
+	('_enqueue_relayed', 'e', NULL, NULL),
 	('enqueue_many', 'e', 'e', $$SELECT status FROM jobq.enqueue_many('garden', '[1]', batch => {batch})$$),
 	('open_batch', 'e', 'e', $$SELECT jobq.open_batch('{q}') > 0$$),
 	('open_batch', 'e', 'e', $$SELECT jobq.open_batch('garden', batch => {batch}) > 0$$),
@@ -113,7 +113,7 @@ INSERT INTO expected VALUES
 	('wait_any', 'c', NULL, NULL),
 	('alter_queue', 'm', 'm', $$SELECT jobq.alter_queue('{q}', lease => '1 min')$$),
 	('alter_queue', 'm', NULL, $$SELECT jobq.alter_queue('garden', dead_letter_queue => '{q}')$$),
-	-- it would run with the owner's rights
+	-- it would run with the owner's privileges
 	('alter_queue', 'm', 'o', $$SELECT jobq.alter_queue('{q}', backoff => 'function', backoff_function => 'public.backoff')$$),
 	('pause_queue', 'm', 'm', $$SELECT jobq.pause_queue('{q}')$$),
 	('resume_queue', 'm', 'm', $$SELECT jobq.resume_queue('{q}')$$),
@@ -146,12 +146,12 @@ INSERT INTO expected VALUES
 	('job', 'ecm', 'cm', $$SELECT g FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job(j) g$$),
 	('explain_job', 'ecm', 'cm', $$SELECT jobq.explain_job(j) FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j$$),
 	('error_kind', 'ecmno', NULL, NULL),
-	('queue_rights', 'ecmno', 'ecm', $$SELECT nullif(jobq.queue_rights({id}), '{}')$$),
+	('_queue_privileges', 'ecmno', 'ecm', $$SELECT nullif(jobq._queue_privileges({id}), '{}')$$),
 	('list_errors', 'cm', 'cm', $$SELECT e FROM jobq.list_errors('{q}') e$$),
 	('redrive_errors', 'm', 'm', $$SELECT jobq.redrive_errors('{q}', '{q} error')$$),
 	('redrive_errors', 'm', 'm', $$SELECT jobq.redrive_errors('garden', 'garden error', to_queue => '{q}')$$),
 	('list_groups', 'cm', 'cm', $$SELECT g FROM jobq.list_groups('{q}') g$$),
-	('group_rows', 'x', NULL, NULL),
+	('_group_rows', 'x', NULL, NULL),
 	('search', 'cm', 'cm', $$SELECT key FROM unnest(ARRAY['{ready}', '{q} ']) w, jobq.search(w) WHERE kind <> 'queue'$$),
 	('list_jobs', 'cm', 'cm', $$SELECT j FROM unnest('{ready,delayed,pending,active,dead,finished}'::text[]) s, jobq.list_jobs('{q}', s) j$$),
 	('job_reasons', 'ecm', 'cm', $$SELECT r.message FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job_reasons(j) r$$),
@@ -160,20 +160,20 @@ INSERT INTO expected VALUES
 	('wait_job', 'ecm', NULL, NULL),
 	('events', 'cm', 'cm', $$SELECT event, job_id, error FROM jobq.events(queue => '{q}')$$),
 	('events', 'cm', 'cm', $$SELECT event, job_id, error FROM jobq.events() WHERE queue_name = '{q}'$$),
-	('lease_counts', 'cm', 'cm', $$SELECT worker FROM jobq.lease_counts(false) WHERE queue_id = {id}$$),
-	('joining', 'ecm', 'x', $$SELECT count(*) FROM jobq.joining()$$),
-	('long_backlogs', 'cm', 'x', $$SELECT count(*) FROM jobq.long_backlogs()$$),
-	('lease_end', 'ecm', NULL, NULL),
-	('handler_progress', 'ecm', NULL, NULL),
-	('may_read', 'ecm', 'cm', $$SELECT jobq.may_read({id}) OR NULL$$),
+	('_lease_counts', 'cm', 'cm', $$SELECT worker FROM jobq._lease_counts(false) WHERE queue_id = {id}$$),
+	('_joining', 'ecm', 'x', $$SELECT count(*) FROM jobq._joining()$$),
+	('_long_backlogs', 'cm', 'x', $$SELECT count(*) FROM jobq._long_backlogs()$$),
+	('_lease_end', 'ecm', NULL, NULL),
+	('_handler_progress', 'ecm', NULL, NULL),
+	('_may_read', 'ecm', 'cm', $$SELECT jobq._may_read({id}) OR NULL$$),
 	('test_clock', 'ecm', NULL, NULL),
 	('wait_idle', 'ecm', NULL, NULL),
 	('clock', 'ecm', NULL, NULL),
 	('find_job', 'ecm', 'ecm', $$SELECT jobq.find_job('{q}', '{q} key') > 0 OR NULL$$),
-	('may_see', 'ecm', 'ecm', $$SELECT jobq.may_see({id}) OR NULL$$),
+	('_may_see', 'ecm', 'ecm', $$SELECT jobq._may_see({id}) OR NULL$$),
 	('queue_flow', 'ecm', 'ecm', $$SELECT queue, enqueued[60] FROM jobq.queue_flow() WHERE queue = '{q}'$$),
 	('queue_metrics', 'ecm', 'ecm', $$SELECT ready FROM jobq.queue_metrics() WHERE queue = '{q}'$$),
-	('queue_counts', 'ecm', 'ecm', $$SELECT ready FROM jobq.queue_counts() WHERE queue_id = {id}$$),
+	('_queue_counts', 'ecm', 'ecm', $$SELECT ready FROM jobq._queue_counts() WHERE queue_id = {id}$$),
 	('rename_queue', 'o', 'o', $$SELECT jobq.rename_queue('{q}', 'renamed')$$),
 	('drop_queue', 'o', 'o', $$SELECT jobq.drop_queue('{q}', force => true)$$),
 	('grant_queue', 'o', 'o', $$SELECT jobq.grant_queue('{q}', 'jobq_grants_n', '{enqueue}')$$),
@@ -186,19 +186,19 @@ INSERT INTO expected VALUES
 	('receive_outbox', 'x', NULL, NULL),
 	('retry_outbox', 'x', NULL, NULL),
 	('discard_outbox', 'x', NULL, NULL),
-	('set_partition', 'x', NULL, NULL),
-	('enqueue_received', 'x', NULL, NULL),
+	('set_shard', 'x', NULL, NULL),
+	('_enqueue_received', 'x', NULL, NULL),
 	('adopt', 'x', NULL, NULL),
 	('stop_handlers', 'x', NULL, NULL),
 	('start_handlers', 'x', NULL, NULL),
 	('drain_worker', 'x', NULL, NULL),
 	('undrain_worker', 'x', NULL, NULL),
 	('verify', 'x', NULL, NULL),
-	('settings_changed', 'x', NULL, NULL),
-	('receive_job', 'x', NULL, NULL),
-	('handlers_changed', 'x', NULL, NULL),
-	('grant_new_functions', 'x', NULL, NULL),
-	('register_database', 'x', NULL, NULL);
+	('_settings_changed', 'x', NULL, NULL),
+	('_receive_job', 'x', NULL, NULL),
+	('_handlers_changed', 'x', NULL, NULL),
+	('_grant_new_functions', 'x', NULL, NULL),
+	('_register_database', 'x', NULL, NULL);
 -- The same for SELECT on views, and whose privilege shows him the jobs of others.
 CREATE TEMP TABLE expected_view (name text, may text, select_ text);
 INSERT INTO expected_view VALUES ('queues', 'ecm'), ('grants', 'ecm'), ('jobs', 'cm'), ('dependencies', 'cm'), ('newest_jobs', 'cm'), ('groups', 'cm'), ('biggest_groups', 'cm'), ('workers', 'cm'), ('dead_letters', 'cm'),
@@ -399,7 +399,7 @@ SELECT jobq.revoke_queue('garden', 'public', '{enqueue,consume,manage}') \g /dev
 SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '^ERROR 42501', 'no longer');
 
 -- what comes with a grant goes with the last one
-SELECT is((SELECT count(*) FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = 'jobq'::regnamespace AND a.grantee = 0 AND p.proname NOT IN ('error_kind', 'queue_rights')), 0::bigint,
+SELECT is((SELECT count(*) FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = 'jobq'::regnamespace AND a.grantee = 0 AND p.proname NOT IN ('error_kind', '_queue_privileges')), 0::bigint,
 	'PUBLIC executes nothing again');
 SELECT jobq.grant_queue('secret', 'jobq_grants_c', '{consume,manage}') \g /dev/null
 SELECT jobq.revoke_queue('garden', 'jobq_grants_c', '{consume}') \g /dev/null
@@ -462,7 +462,7 @@ SELECT lives_ok('DROP ROLE jobq_grants_left', 'after the last queue the role can
 CREATE ROLE jobq_grants_left;
 GRANT USAGE ON SCHEMA jobq TO jobq_grants_left;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_left;
--- No event trigger runs with the rights of the extension's owner: it could find temporary tables of the user.
+-- No event trigger runs with the privileges of the extension's owner: it could find temporary tables of the user.
 CREATE TABLE public.granted AS SELECT current_user WHERE false;
 CREATE FUNCTION public.note_grant() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN INSERT INTO public.granted VALUES (current_user); END$$;
 CREATE EVENT TRIGGER note_grant ON ddl_command_end WHEN TAG IN ('GRANT', 'REVOKE') EXECUTE FUNCTION public.note_grant();

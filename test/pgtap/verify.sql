@@ -275,13 +275,13 @@ SELECT jobq.enqueue('verify-joining', group_key => 'k') \g /dev/null
 SELECT count(*) AS n FROM jobq.verify() \gset joining_
 SAVEPOINT a;
 SELECT jobq.enqueue('verify-joining', group_key => 'k') AS id \gset second_
-SELECT count(*) AS n FROM jobq.joining() \gset two_
+SELECT count(*) AS n FROM jobq._joining() \gset two_
 ROLLBACK TO a;
-SELECT count(*) AS n FROM jobq.joining() \gset one_
+SELECT count(*) AS n FROM jobq._joining() \gset one_
 COMMIT;
 SELECT is(:joining_n, 0, 'a transaction''s own joins are no violation');
-SELECT is(:two_n::text || :one_n, '21', 'joining() forgets what was rolled back');
-SELECT is_empty('SELECT * FROM jobq.joining()', 'and has nothing after the commit');
+SELECT is(:two_n::text || :one_n, '21', '_joining() forgets what was rolled back');
+SELECT is_empty('SELECT * FROM jobq._joining()', 'and has nothing after the commit');
 SELECT jobq.drop_queue('verify-joining', true) \g /dev/null
 
 -- The counters do not know of a job that is put there by hand. They are compared only while nobody else writes, so ask more than once:
@@ -289,7 +289,7 @@ SELECT jobq.drop_queue('verify-joining', true) \g /dev/null
 CREATE FUNCTION pg_temp.until_exact() RETURNS boolean LANGUAGE plpgsql AS $fn$
 BEGIN
 	FOR i IN 1 .. 200 LOOP
-		IF (SELECT bool_and(exact) FROM jobq.queue_counts()) THEN
+		IF (SELECT bool_and(exact) FROM jobq._queue_counts()) THEN
 			RETURN true;
 		END IF;
 		PERFORM pg_sleep(0.05);

@@ -13,15 +13,15 @@ SELECT is(pg_temp.columns('jobq.queues'), 'queue text, paused boolean, ready big
 	'expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, '
 	'lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, '
 	'keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, '
-	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, ageing boolean, owner text, created timestamp with time zone, '
-	'exact boolean, totals_since timestamp with time zone, rights text[], paused_since timestamp with time zone, paused_by text, pause_reason text', 'columns of queues');
+	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, owner text, created timestamp with time zone, '
+	'exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text', 'columns of queues');
 SELECT is(pg_temp.columns('jobq.jobs'), 'job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, '
 	'max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, '
 	'created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, '
 	'result jsonb, unique_key text, expires timestamp with time zone, group_seq bigint', 'columns of jobs');
 SELECT is(pg_temp.columns('jobq.dependencies'), 'job_id bigint, queue text, on_job bigint, state text, waits boolean, result jsonb', 'columns of dependencies');
 SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, '
-	'lease_until timestamp with time zone, expired bigint, draining bigint, heard timestamp with time zone', 'columns of workers');
+	'lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone', 'columns of workers');
 SELECT is(pg_temp.columns('jobq.groups'), 'queue text, group_key text, state text, jobs bigint, worker text, token bigint, '
 	'lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, '
 	'head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval', 'columns of groups');
@@ -155,12 +155,12 @@ SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_
 SELECT matches(jobq.explain_job((:'batch'::bigint[])[2]), ': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$', 'explained without a name');
 SELECT results_eq($$SELECT worker, leases, jobs, oldest_started < clock_timestamp(), lease_until > now(), expired FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
 	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$, 'workers');
-SELECT ok(bool_and(heard = oldest_started), 'they were heard when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
+SELECT ok(bool_and(last_heartbeat = oldest_started), 'they were heard when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
 BEGIN;
 UPDATE jobq.lease SET started = started - interval '10 min', lease_until = lease_until - interval '10 min' WHERE token = :token;
-SELECT heard = oldest_started AS silent FROM jobq.workers WHERE worker = 'w1' \gset
+SELECT last_heartbeat = oldest_started AS silent FROM jobq.workers WHERE worker = 'w1' \gset
 SELECT jobq.extend(:active, :token) \g /dev/null
-SELECT heard BETWEEN now() AND clock_timestamp() AS heard FROM jobq.workers WHERE worker = 'w1' \gset
+SELECT last_heartbeat BETWEEN now() AND clock_timestamp() AS heard FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
 SELECT ok(:'silent', 'ten minutes later, that is when the worker was last heard');
 SELECT ok(:'heard', 'until it extends its lease');
@@ -242,7 +242,7 @@ SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
 SELECT is(pg_temp.groups('a'), 'LEASED 3 w3 token leased', 'a leased group');
-SELECT ok(heard = oldest_started, 'its worker was heard when it took the group') FROM jobq.workers WHERE worker = 'w3';
+SELECT ok(last_heartbeat = oldest_started, 'its worker was heard when it took the group') FROM jobq.workers WHERE worker = 'w3';
 SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:a, :b, :c)), '{active 1,active 1,ready 0}', 'its jobs');
 SELECT matches(jobq.explain_job(:a), '^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'the first one explained');
 SELECT matches(jobq.explain_job(:b), format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a), 'the second of its batch explained');

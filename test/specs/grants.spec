@@ -28,7 +28,7 @@ step dequeue { SELECT has_function_privilege('grants_worker', p.oid, 'EXECUTE') 
 	WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = 'dequeue'; }
 step verify  { SELECT * FROM jobq.verify(); }
 
-# The drop waits for the transaction that goes on to grant rights on the queue, and does not deadlock with it.
+# The drop waits for the transaction that goes on to grant privileges on the queue, and does not deadlock with it.
 permutation begin1 granta1 dropb2 grantb1 commit1 verify
 # The queue whose grant is dropped was the only one of the role. The new grant on another queue keeps the functions.
 permutation begin1 grantb1 dropa2 commit1 dequeue verify

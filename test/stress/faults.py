@@ -32,7 +32,7 @@ from stress import TABLES, Gone, report
 
 COMMON = "max_attempts => 5, lease => '2 s', backoff => 'fixed', backoff_base => '100 ms', on_dead => 'skip'"
 QUEUES = dict(GROUPS, **{
-	PLAIN: COMMON + ', ageing => true',
+	PLAIN: COMMON + ', aging => true',
 	LIMITED: COMMON + ', concurrency => 3',
 	UNIQUE: COMMON,
 	CHAIN: COMMON,

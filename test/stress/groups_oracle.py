@@ -350,22 +350,22 @@ class GroupOracle(Oracle):
 		"""S3, S4, S8, S9: who starts is the next in line."""
 		entries = self.places.get(group, [])
 		place = {job: i for i, (_, job) in enumerate(entries)}
-		front, prev, started = 0, None, set()
+		router, prev, started = 0, None, set()
 		for lease in leases:
-			while front < len(entries) and self.left(entries[front][1], lease):
-				front += 1
+			while router < len(entries) and self.left(entries[router][1], lease):
+				router += 1
 			for k, job in enumerate(lease.jobs):
 				if job.enqueue is not None and job.enqueue.xact.fin is not None and lease.call.t1 < job.enqueue.xact.fin:
 					self.bad('uncommitted', '%r holds it before its commit was sent' % lease, job)
 				if job not in place or self.moved(job, lease):
 					continue
-				for i in range(front, place[job]):
+				for i in range(router, place[job]):
 					b = entries[i][1]
 					if b not in lease.jobs[:k] and not self.left(b, lease):
 						self.bad(self.kind_of_disorder(lease, b, job, place, started), '%r starts it, but %r stands before it' % (lease, b), job)
 						break
 			if prev:
-				self.check_front(prev, lease)
+				self.check_router(prev, lease)
 			if lease.status == 'c':
 				prev = lease
 				started.update(lease.jobs)
@@ -379,7 +379,7 @@ class GroupOracle(Oracle):
 		first = lease.jobs[0]
 		return 'prefix' if first is not job and first in place and place[first] < place[b] else 'commit_order'
 
-	def check_front(self, prev, lease):
+	def check_router(self, prev, lease):
 		"""Who was given back comes first, in the old order."""
 		rest = [b for b in prev.jobs if not self.left(b, lease) and not self.moved(b, lease)]
 		found = [j for j in lease.jobs if j in rest or j not in prev.jobs and not self.revivals.get(j.id)]

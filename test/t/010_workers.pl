@@ -299,7 +299,7 @@ subtest 'hostile settings' => sub {
 	$hostile->(q{SELECT * FROM jobq.dequeue('q', lease => '100 ms')});
 	ok(poll_until('expiry', sub { $hostile->("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)") eq 't' }),
 		'a lease expires under hostile settings');
-	ok(poll_until('recount', sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq.queue_counts()}) eq 't' }), 'counters are exact');
+	ok(poll_until('recount', sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq._queue_counts()}) eq 't' }), 'counters are exact');
 	is(join("\n", log_lines($node, $offset, qr/jobq scheduler.*ERROR|jobq maintenance|hostile function/)), '', 'without an error');
 	$node->stop;
 	server_alive_ok($node);
@@ -335,7 +335,7 @@ subtest 'more queues than slots' => sub {
 		$node->safe_psql('postgres', "SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
 	ok(poll_until('promotion', q{SELECT count(*) = 8 FROM jobq.ready}, node => $node), 'due jobs of all queues become ready');
-	is($node->safe_psql('postgres', q{SELECT string_agg(ready::text, ',') FROM jobq.queue_counts()}), '2,2,2,2', 'and are counted');
+	is($node->safe_psql('postgres', q{SELECT string_agg(ready::text, ',') FROM jobq._queue_counts()}), '2,2,2,2', 'and are counted');
 	is($node->safe_psql('postgres', "SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"), '2', "queue $_ gives out its jobs")
 	  for 1 .. 4;
 	ok(poll_until('expiry', q{SELECT count(*) = 8 FROM jobq.ready}, node => $node), 'their leases end');
@@ -387,7 +387,7 @@ subtest 'standby and promotion' => sub {
 	$primary->wait_for_catchup($standby);
 	is($standby->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}),
 		'0', 'no worker in recovery');
-	is($standby->safe_psql('postgres', q{SELECT ready, delayed, active, exact FROM jobq.queue_counts()}), '0|1|1|f', 'a standby counts the tables');
+	is($standby->safe_psql('postgres', q{SELECT ready, delayed, active, exact FROM jobq._queue_counts()}), '0|1|1|f', 'a standby counts the tables');
 	my ($state) = sqlstate_of($standby, q{SELECT * FROM jobq.dequeue('q')});
 	is($state, '25006', 'and gives out nothing');
 	$primary->safe_psql('postgres', q{SELECT jobq.enqueue('q'); SELECT jobq.enqueue('q', delay => '4 s')});

@@ -60,7 +60,7 @@ subtest 'due jobs and expired leases act within milliseconds' => sub {
 	$ms = best_lateness(q{SELECT jobq.enqueue('q') \gset
 		SELECT job_id, lease_until FROM jobq.dequeue('q', lease => '150 ms')});
 	cmp_ok($ms, '<', 100, "an expired lease comes back in time (best: $ms ms)");
-	is(sql(q{SELECT expired_leases_total, retried_total, failed_total FROM jobq.queue_counts()}), '5|5|5', 'each counted once');
+	is(sql(q{SELECT expired_leases_total, retried_total, failed_total FROM jobq._queue_counts()}), '5|5|5', 'each counted once');
 	sql(q{SELECT jobq.purge_queue('q')});
 
 	# the retry's backoff
@@ -76,8 +76,8 @@ subtest 'due jobs and expired leases act within milliseconds' => sub {
 subtest 'many due at once' => sub {
 	sql(q{SELECT jobq.create_queue('many')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(g) FROM generate_series(1, 3000) g), run_at => now() + interval '1 s')});
-	is(sql(q{SELECT delayed FROM jobq.queue_counts() WHERE delayed > 0}), '3000', 'counted as delayed');
-	becomes(q{SELECT ready = 3000 AND delayed = 0 FROM jobq.queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE q.name = 'many'},
+	is(sql(q{SELECT delayed FROM jobq._queue_counts() WHERE delayed > 0}), '3000', 'counted as delayed');
+	becomes(q{SELECT ready = 3000 AND delayed = 0 FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE q.name = 'many'},
 		'3,000 jobs of one moment become ready');
 	is( sql(q{SELECT bool_and(job_id > before) FROM (SELECT job_id, lag(job_id, 1, 0::bigint) OVER (ORDER BY seq) AS before FROM jobq.ready
 			WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'many')) x}),
@@ -110,7 +110,7 @@ subtest 'a lease in use is not ended, one that nobody finishes is' => sub {
 	# last attempt
 	sql(q{SELECT count(*) FROM jobq.dequeue('busy', 3, lease => '100 ms')});
 	becomes(q{SELECT count(*) = 3 FROM jobq.dead_letter WHERE reason = 'lease_expired'}, 'after the last attempt they are dead letters');
-	is(sql(q{SELECT active, dead, dead_total FROM jobq.queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'busy'}),
+	is(sql(q{SELECT active, dead, dead_total FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'busy'}),
 		'0|3|3', 'each once');
 	# cancelled while running
 	my $id = sql(q{SELECT jobq.enqueue('busy')});
@@ -151,7 +151,7 @@ subtest 'claims that are rolled back' => sub {
 	sql(q{BEGIN; SELECT job_id FROM jobq.dequeue('back'); ROLLBACK});
 	becomes("SELECT EXISTS (SELECT FROM jobq.delayed WHERE job_id = $id AND attempt = 1)", 'the third in a row counts, and backs off');
 	is(sql("SELECT error FROM jobq.failure WHERE job_id = $id"), 'claim rolled back 3 times in a row', 'and says why');
-	is(sql(q{SELECT ready, delayed, retried_total FROM jobq.queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'back'}),
+	is(sql(q{SELECT ready, delayed, retried_total FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'back'}),
 		'0|1|1', 'counted');
 	sql(q{SELECT jobq.drop_queue('back', force => true)});
 };
@@ -163,21 +163,21 @@ subtest 'counters after a crash' => sub {
 	sql(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('counted')});
 	# a dequeue alone may be undone by a crash, unless asked not to
 	sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('counted', 2, lease => '10 minutes')});
-	my $counts = q{SELECT ready, delayed, active, dead FROM jobq.queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'};
+	my $counts = q{SELECT ready, delayed, active, dead FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'};
 	is(sql($counts), '2|3|2|1', 'before');
 	$node->stop('immediate');
 	$node->start;
 	is(sql($counts), '2|3|2|1', 'right after the start, counted or not');
-	becomes(q{SELECT bool_and(exact) FROM jobq.queue_counts()}, 'the scheduler makes them exact');
+	becomes(q{SELECT bool_and(exact) FROM jobq._queue_counts()}, 'the scheduler makes them exact');
 	is(sql($counts), '2|3|2|1', 'the same');
 	is(sql(q{SELECT oldest_ready = (SELECT min(created) FROM jobq.job j JOIN jobq.ready r ON r.job_id = j.id WHERE r.queue_id = q.id)
 		AND next_due = (SELECT min(visible_at) FROM jobq.delayed d WHERE d.queue_id = q.id)
-		FROM jobq.queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'}), 't', 'oldest ready job and next due time');
+		FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'}), 't', 'oldest ready job and next due time');
 	# transactions that were open while it counted
 	my $open = $node->background_psql('postgres', on_error_stop => 1);
 	$open->query_safe(q{BEGIN; SELECT jobq.enqueue('counted') FROM generate_series(1, 10)});
 	$node->safe_psql('postgres', q{SELECT jobq.create_queue('another')});
-	becomes(q{SELECT bool_and(exact) FROM jobq.queue_counts()}, 'counting does not wait for an open transaction');
+	becomes(q{SELECT bool_and(exact) FROM jobq._queue_counts()}, 'counting does not wait for an open transaction');
 	$open->query_safe('COMMIT');
 	is(sql($counts), '12|3|2|1', 'and its commit is counted');
 	$open->quit;
@@ -196,7 +196,7 @@ subtest 'prepared transactions' => sub {
 			sub { $got += sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}); return $got >= 2 }, limit => 40),
 		'the jobs of a prepared transaction run, the due one and the delayed one');
 	is($got, 2, 'once each');
-	becomes(q{SELECT exact AND ready = 0 AND delayed = 0 AND active = 3 FROM jobq.queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'two_phase'},
+	becomes(q{SELECT exact AND ready = 0 AND delayed = 0 AND active = 3 FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'two_phase'},
 		'and the counters are exact again');
 };
 
@@ -231,7 +231,7 @@ subtest 'history and dead letters are trimmed' => sub {
 	becomes(q{SELECT count(*) = 5 FROM jobq.history_far}, 'what expired beyond the ring is deleted, and only that');
 	becomes(q{SELECT count(*) = 1 FROM jobq.dead_letter WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'kept')},
 		'an old dead letter is deleted, a younger one stays');
-	is(sql(q{SELECT dead FROM jobq.queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'kept'}), '1', 'and counted');
+	is(sql(q{SELECT dead FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'kept'}), '1', 'and counted');
 	is(sql("SELECT count(*) FROM jobq.history_$mixed"), '11', 'a table that holds a row to be kept is left');
 	is($reader->query_safe("SELECT count(*) FROM jobq.history_$busy"), '10', 'one that somebody reads is left');
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}), '0', 'nobody waits');

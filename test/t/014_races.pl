@@ -198,7 +198,7 @@ subtest 'queues that come and go, with few slots' => sub {
 	my $exact = sub {
 		my ($queue, $name) = @_;
 		sql("SELECT jobq.create_queue('$queue')");
-		becomes("SELECT c.exact FROM jobq.queue q, jobq.queue_counts() c WHERE c.queue_id = q.id AND q.name = '$queue'", $name);
+		becomes("SELECT c.exact FROM jobq.queue q, jobq._queue_counts() c WHERE c.queue_id = q.id AND q.name = '$queue'", $name);
 		# its waiters are woken, its delayed jobs are promoted
 		$session->send("SELECT payload FROM jobq.dequeue('$queue', wait => '20 s')");
 		becomes('SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $session->pid, "$name: a waiter sleeps");
@@ -232,7 +232,7 @@ subtest 'queues that come and go, with few slots' => sub {
 	# a recount does not see a queue that is not committed yet
 	$session->query(q{BEGIN; SELECT jobq.create_queue('late'), jobq.enqueue('late', '1', delay => '300 ms'), jobq.enqueue('late', '2')});
 	sql(q{SELECT jobq.create_queue('other')});
-	becomes(q{SELECT c.exact FROM jobq.queue q, jobq.queue_counts() c WHERE c.queue_id = q.id AND q.name = 'other'}, 'a recount beside a queue being made');
+	becomes(q{SELECT c.exact FROM jobq.queue q, jobq._queue_counts() c WHERE c.queue_id = q.id AND q.name = 'other'}, 'a recount beside a queue being made');
 	$session->query('COMMIT');
 	becomes(q{SELECT count(*) = 2 FROM jobq.ready}, 'its delayed job becomes ready, without anybody asking');
 	is(sql(q{SELECT string_agg(payload::text, ' ' ORDER BY payload::text) FROM jobq.dequeue('late', 10)}), '1 2', 'both can be taken');

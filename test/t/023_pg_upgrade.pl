@@ -100,7 +100,7 @@ old(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('keys')});
 my $keys = q{SELECT jobq.enqueue('keys', unique_key => 'live'), jobq.enqueue('keys', unique_key => 'reserved')};
 my $same = old($keys);
 
-# Limits, rights, a paused queue, a handler, a schedule, and a key of once().
+# Limits, privileges, a paused queue, a handler, a schedule, and a key of once().
 old(q{SELECT jobq.create_queue('narrow', concurrency => 1, lease => '1 hour'); SELECT jobq.enqueue('narrow') FROM generate_series(1, 2)});
 take('the only one', 'narrow');
 old(q{CREATE ROLE producer; SELECT jobq.grant_queue('routed', 'producer', '{enqueue}')});
@@ -206,7 +206,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '0', "$name: the job of before counts for the limit of its queue");
 	is($completed->('the only one'), 't', "$name: it ends");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('narrow')}), '1', "$name: and the next one runs");
-	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('routed')}))[0], '00000', "$name: a role has its rights");
+	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('routed')}))[0], '00000', "$name: a role has its privileges");
 	is((sqlstate_of($new, q{SET ROLE producer; SELECT jobq.enqueue('q')}))[0], '42501', "$name: and no others");
 	is($sql->(q{SELECT count(*) FROM jobq.dequeue('paused')}), '0', "$name: a paused queue stays paused");
 	is($sql->(q{SELECT * FROM jobq.once('invoice')}), 'f|12', "$name: once() remembers its keys");

@@ -9,8 +9,8 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $node = jobq_node('main');
-# joining() needs nothing of the library's state: the views that ask it can be read in any case
-my @calls = grep { $_->[0] ne 'joining' } jobq_calls($node);
+# _joining() needs nothing of the library's state: the views that ask it can be read in any case
+my @calls = grep { $_->[0] ne '_joining' } jobq_calls($node);
 cmp_ok(scalar @calls, '>=', 35, 'the functions are found in the catalog');
 $node->safe_psql('postgres', q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
 my ($id, $token) = split /\|/, $node->safe_psql('postgres', q{SELECT job_id, token FROM jobq.dequeue('q')});
@@ -43,7 +43,7 @@ $node->restart;
 all_refused('not preloaded', '55000', qr/ERROR:\s+55000: jobq must be loaded via shared_preload_libraries.*HINT:.*shared_preload_libraries/s);
 for my $view (qw(queues jobs workers))
 {
-	is((sqlstate_of($node, "SELECT * FROM jobq.$view"))[0], '55000', "view $view, whose rights or counts the library knows, cannot be read");
+	is((sqlstate_of($node, "SELECT * FROM jobq.$view"))[0], '55000', "view $view, whose privileges or counts the library knows, cannot be read");
 }
 is((sqlstate_of($node, 'SELECT * FROM jobq.job, jobq.lease'))[0], '00000', 'its owner can read the tables');
 is((sqlstate_of($node, "UPDATE jobq.queue SET paused = paused"))[0], '00000', 'the trigger of a settings table does without it');

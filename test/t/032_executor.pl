@@ -91,14 +91,14 @@ sql(qq{
 	SELECT jobq.set_handler('bob', 'b.run', timeout => '1 min');
 });
 
-subtest 'rights' => sub {
+subtest 'privileges' => sub {
 	my $job = run_one('alice', 'SELECT session_user');
 	is("$job->{state} $job->{result}", 'completed alice alice', 'it runs as the role that set it, which is also the session user');
 	is(run_one('bob', $harmless)->{result}, 'bob 1', 'another role after it');
 	sql(q{SELECT jobq.create_queue('moved', max_attempts => 1), jobq.grant_queue('moved', 'alice', '{manage}'); SET ROLE alice; SELECT jobq.set_handler('moved', 'a.run', timeout => '1 min')});
 	is(run_one('moved', $harmless)->{result}, 'alice 1', 'set under SET ROLE: as that role');
 
-	# ways back to the rights of the session
+	# ways back to the privileges of the session
 	sql(q{SET SESSION AUTHORIZATION alice;
 		CREATE FUNCTION a.definer(s text) RETURNS void LANGUAGE plpgsql SECURITY DEFINER AS $$BEGIN EXECUTE s; END$$;
 		CREATE FUNCTION a.nested(s text) RETURNS void LANGUAGE plpgsql SET work_mem = '1MB' AS $$BEGIN PERFORM a.definer(s); END$$;
@@ -170,7 +170,7 @@ subtest 'rights' => sub {
 	sql(q{SET SESSION AUTHORIZATION alice; SELECT jobq.set_handler('mood', 'a.mood')});
 	$job = run_one('mood', '');
 	is("$job->{state} $job->{result}", 'completed 1', 'a result with a cast of its own');
-	is(sql('SELECT DISTINCT who, text FROM note'), 'alice|.....', 'and each of them ran with the rights of the role');
+	is(sql('SELECT DISTINCT who, text FROM note'), 'alice|.....', 'and each of them ran with the privileges of the role');
 	is(sql('SELECT count(*) > 9 FROM note'), 't', 'all of them ran');
 	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'alice'}), 'f', 'alice is what she was');
 

@@ -237,7 +237,7 @@ is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'guarded'}), $jobs + 1, 'a
 sql(q{SELECT jobq.grant_queue('guarded', 'maker', '{enqueue}'); GRANT crew TO member});
 is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'until they may again');
 is(sql(q{SELECT count(last_error) FROM jobq.schedules WHERE name LIKE 'r-%'}), '0', 'and all is well');
-once_each('rights');
+once_each('privileges');
 sql(q{SELECT jobq.drop_queue('guarded', force => true); DROP OWNED BY maker, crew; DROP ROLE maker, crew, member});
 
 # ---- a crash between the job and its commit

@@ -264,7 +264,7 @@ subtest 'a small buffer' => sub {
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
-subtest 'rights' => sub {
+subtest 'privileges' => sub {
 	sql('CREATE ROLE nobody_special LOGIN; CREATE ROLE watcher LOGIN; GRANT pg_monitor TO watcher');
 	is((sqlstate_of($node, 'SET ROLE nobody_special; SELECT * FROM jobq.events()'))[0], '42501', 'not for everybody');
 	is((sqlstate_of($node, 'SET ROLE watcher; SELECT * FROM jobq.events()'))[0], '00000', 'for those who may read the views');

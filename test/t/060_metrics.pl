@@ -198,7 +198,7 @@ is_deeply([ @columns[ 1 .. 5 ] ], [ split /\|/, $sql->(q{SELECT ready, delayed, 
 like($top, qr/^pass \(paused\)/m, 'a paused queue');
 like($top, qr/^needs somebody\n(  .*\n)+\nqueue /m, 'what needs somebody comes first');
 my ($call) = $top =~ /^needs somebody\n  .*\n      (SELECT .*;)$/m;
-my ($verb, $queue) = split /\|/, $sql->(q{SELECT verb, arguments ->> 'queue' FROM jobq.problems() LIMIT 1});
+my ($verb, $queue) = split /\|/, $sql->(q{SELECT fix_function, fix_arguments ->> 'queue' FROM jobq.problems() LIMIT 1});
 like($call, qr/^SELECT jobq\.\Q$verb\E\(queue => '\Q$queue\E'/, 'with the call that mends it') or diag($top);
 like($top, qr/^w\?\[2J\?2J\? +flow /m, 'a name with control characters');
 unlike($top, qr/[^\n -~]/, 'none of which reach the terminal');

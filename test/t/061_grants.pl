@@ -34,8 +34,8 @@ sub run_ok
 	return;
 }
 
-# All rights in the schema, as they are given.
-my $rights = q{
+# All privileges in the schema, as they are given.
+my $privileges = q{
 	SELECT 'schema', n.nspname::text, a.grantee::regrole::text, a.privilege_type FROM pg_namespace n, aclexplode(n.nspacl) a WHERE n.nspname = 'jobq'
 	UNION ALL SELECT 'function', p.proname, a.grantee::regrole::text, a.privilege_type FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = 'jobq'::regnamespace
 	UNION ALL SELECT 'relation', c.relname, a.grantee::regrole::text, a.privilege_type FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = 'jobq'::regnamespace
@@ -54,7 +54,7 @@ sql(q{CREATE EXTENSION jobq;
 	SELECT jobq.grant_queue('made', 'app', '{enqueue,consume}'), jobq.enqueue('made')});
 
 subtest 'dump and restore' => sub {
-	my $before = sql($rights);
+	my $before = sql($privileges);
 	like($before, qr/^function\|enqueue\|app\|EXECUTE$/m, 'there is something to restore');
 	run_ok('pg_dump', $node, 'pg_dump', '-Fc', '-f', "$dir/dump", 'src');
 	run_ok('pg_dumpall of the roles', $node, 'pg_dumpall', '--roles-only', '-f', "$dir/roles.sql");
@@ -64,7 +64,7 @@ subtest 'dump and restore' => sub {
 		my ($where, $db) = @$to;
 		$where->safe_psql('postgres', "CREATE DATABASE $db");
 		run_ok("pg_restore into $db", $where, 'pg_restore', '--exit-on-error', '-d', $db, "$dir/dump");
-		is(sql($rights, $db, $where), $before, 'every right is there');
+		is(sql($privileges, $db, $where), $before, 'every right is there');
 		is(state_as('app', q{SELECT jobq.enqueue('mail')}, $db, $where), '00000', 'a producer goes on');
 		is(state_as('app', q{SELECT jobq.enqueue('other')}, $db, $where), '42501', 'where it may');
 		is(state_as('maker', q{SELECT jobq.adopt()}, $db, $where), '42501', 'who owns a queue does not adopt the database');
@@ -76,7 +76,7 @@ subtest 'dump and restore' => sub {
 		verify_ok($where, 'verify of the copy', $db);
 	}
 	$node->safe_psql('postgres', 'DROP DATABASE copy WITH (FORCE)');
-	# without the roles the server's own rights are lost, the queues' are not
+	# without the roles the server's own privileges are lost, the queues' are not
 	$other->safe_psql('postgres', 'DROP DATABASE src WITH (FORCE); DROP ROLE app; CREATE DATABASE src');
 	{
 		local $ENV{PGHOST} = $other->host;
@@ -96,7 +96,7 @@ subtest 'roles that change' => sub {
 	$session->query('SET ROLE worker');
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'a worker');
 	sql('ALTER ROLE worker RENAME TO drudge');
-	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '42501', 'a role that was renamed has lost its rights, at the next call');
+	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '42501', 'a role that was renamed has lost its privileges, at the next call');
 	is(sql(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\nworker|f", 'the view shows what is in vain');
 	sql(q{SELECT jobq.grant_queue('mail', 'drudge', '{consume}'), jobq.revoke_queue('mail', 'worker', '{enqueue,consume,manage}')});
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'granted under the new name');
@@ -107,7 +107,7 @@ subtest 'roles that change' => sub {
 	sql(q{UPDATE jobq.queue SET owner = 'builder' WHERE owner = 'maker'});
 	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '00000', 'until the queue is given to the new name');
 
-	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0], '2BP01', 'a role with rights in the schema is not dropped');
+	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0], '2BP01', 'a role with privileges in the schema is not dropped');
 	sql(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
 	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'another one goes on');
 	sql('DROP OWNED BY boss; DROP ROLE boss');
@@ -199,7 +199,7 @@ subtest 'one connection for many roles' => sub {
 	}
 	is($s->query(q{BEGIN; SET LOCAL ROLE app; SELECT jobq.enqueue('mail') > 0; SET LOCAL ROLE boss; SELECT jobq.enqueue('other') > 0; COMMIT}), "t\nt", 'two roles in one transaction');
 	sql(q{CREATE FUNCTION definer() RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = '' AS $$SELECT jobq.enqueue('mail')$$});
-	is(state_as('boss', 'SELECT definer()'), '00000', 'a function with the rights of its owner');
+	is(state_as('boss', 'SELECT definer()'), '00000', 'a function with the privileges of its owner');
 };
 
 subtest 'handlers' => sub {

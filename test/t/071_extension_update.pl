@@ -51,24 +51,24 @@ subtest 'an updated installation is like a fresh one' => sub {
 	verify_ok($node, 'verify after the update', 'updated');
 };
 
-subtest 'roles keep their rights, and get the new functions' => sub {
+subtest 'roles keep their privileges, and get the new functions' => sub {
 	sql("CREATE ROLE $_") for 'reader', 'producer', 'owner';
 	sql('CREATE DATABASE granted');
 	sql("CREATE EXTENSION jobq VERSION '$old'", 'granted');
 	sql(q{GRANT USAGE ON SCHEMA jobq TO owner; GRANT EXECUTE ON FUNCTION jobq.create_queue TO owner}, 'granted');
 	sql(q{SET ROLE owner; SELECT jobq.create_queue('q'); SELECT jobq.grant_queue('q', 'reader', '{consume}'), jobq.grant_queue('q', 'producer', '{enqueue}')}, 'granted');
-	my $rights = q{SELECT r || ' ' || f || ' ' || has_function_privilege(r, p.oid, 'EXECUTE')
+	my $privileges = q{SELECT r || ' ' || f || ' ' || has_function_privilege(r, p.oid, 'EXECUTE')
 		FROM unnest('{owner,producer,reader}'::text[]) r, unnest('{problems,pause_queue}'::text[]) f, pg_proc p
 		WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = f ORDER BY 1};
 	sql('ALTER EXTENSION jobq UPDATE', 'granted');
 	my $expected = join("\n", 'owner pause_queue true', 'owner problems true', 'producer pause_queue false', 'producer problems false', 'reader pause_queue false', 'reader problems true');
-	is(sql($rights, 'granted'), $expected, 'as with a fresh installation');
+	is(sql($privileges, 'granted'), $expected, 'as with a fresh installation');
 	# pg_dump leaves out what the server takes for a part of the extension.
 	my $dump = $node->basedir . '/granted.sql';
 	run_log([ 'pg_dump', '-p', $node->port, '-h', $node->host, '-f', $dump, 'granted' ]);
 	sql('CREATE DATABASE restored');
 	run_log([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-p', $node->port, '-h', $node->host, '-f', $dump, 'restored' ]);
-	is(sql($rights, 'restored'), $expected, 'and after a restore');
+	is(sql($privileges, 'restored'), $expected, 'and after a restore');
 	sql("DROP DATABASE $_ WITH (FORCE)") for 'granted', 'restored';
 };
 

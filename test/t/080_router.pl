@@ -1,5 +1,5 @@
-# Databases with jobq on several servers, and a front with PL/Proxy before them: each function finds
-# the partition, a spread queue keeps its groups in order, and what cannot hold is refused.
+# Databases with jobq on several servers, and a router with PL/Proxy before them: each function finds
+# the shard, a spread queue keeps its groups in order, and what cannot hold is refused.
 use strict;
 use warnings;
 
@@ -9,34 +9,34 @@ use Test::More;
 
 my $conf = "jobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 10s\n";
 my @server = map { jobq_node("server$_", conf => $conf) } 0, 1;
-my $front = jobq_node('front', preload => '');
-my (undef, $missing) = sqlstate_of($front, 'CREATE EXTENSION plproxy');
+my $router = jobq_node('router', preload => '');
+my (undef, $missing) = sqlstate_of($router, 'CREATE EXTENSION plproxy');
 plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
 
-# Four partitions on two servers.
+# Four shards on two servers.
 my @db;
 for my $n (0 .. 3)
 {
 	my $node = $server[ $n % 2 ];
 	$node->safe_psql('postgres', "CREATE DATABASE p$n");
-	$node->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_partition($n)");
+	$node->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_shard($n)");
 	push @db, [ $node, "p$n" ];
 }
-$front->safe_psql('postgres', 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq');
+$router->safe_psql('postgres', 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq');
 my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
-$front->safe_psql('postgres', "SELECT jobq_front.set_partitions(ARRAY[$at])");
-sub sql { return $front->safe_psql('postgres', shift); }
-sub state_of { my ($state) = sqlstate_of($front, shift); return $state; }
+$router->safe_psql('postgres', "SELECT jobq_router.set_shards(ARRAY[$at])");
+sub sql { return $router->safe_psql('postgres', shift); }
+sub state_of { my ($state) = sqlstate_of($router, shift); return $state; }
 
-is(sql('SELECT * FROM jobq_front.check()'), '', 'all partitions are as they should be');
-my $made = $server[0]->safe_psql('p0', slurp_file('src/router/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("clients\/front\/$1")/mer);
+is(sql('SELECT * FROM jobq_router.check()'), '', 'all shards are as they should be');
+my $made = $server[0]->safe_psql('p0', slurp_file('src/router/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("clients\/router\/$1")/mer);
 is("$made\n", slurp_file('src/router/generated.sql') =~ s/^--.*\n//r, 'the functions are those of jobq: else run src/router/generate.sh');
 
-# A queue on one partition.
+# A queue on one shard.
 is(sql(q{SELECT jobq.create_queue('mail')}), 't', 'create_queue');
 is(state_of(q{SELECT jobq.create_queue('mail', on_conflict => 'error')}), '42710', 'it exists now');
 my $id = sql(q{SELECT jobq.enqueue('mail', '{"n": 1}', name => 'x', unique_key => 'u')});
-my $place = sql(q{SELECT (jobq_front.place('mail'))[1]});
+my $place = sql(q{SELECT (jobq_router.place('mail'))[1]});
 is($id >> 45, $place, 'the id says where the job is');
 is(sql(q{SELECT jobq.find_job('mail', 'u')}), $id, 'find_job');
 my ($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('mail', worker => 'w')});
@@ -45,12 +45,12 @@ is(sql("SELECT jobq.extend($job, $token)"), 'ok', 'extend');
 is(sql("SELECT jobq.complete($job, $token, '[1]')"), 't', 'complete');
 is(sql("SELECT jobq.complete($job, $token)"), 'f', 'again: it was done');
 is(sql("SELECT state, result FROM jobq.job($job)"), 'completed|[1]', 'job');
-is(state_of("SELECT jobq.extend($job, $token)"), 'JQ001', 'the SQLSTATE of the partition');
+is(state_of("SELECT jobq.extend($job, $token)"), 'JQ001', 'the SQLSTATE of the shard');
 is(state_of(q{SELECT jobq.enqueue('no such')}), '42704', 'an unknown queue');
 is(sql("CALL jobq.wait_job($job)"), 'completed|[1]', 'wait_job');
 is(sql(q{SELECT queue, completed_total FROM jobq.queues}), 'mail|1', 'the view queues');
 
-# A queue on all partitions.
+# A queue on all shards.
 is(sql(q{SELECT jobq.create_queue('big/4', concurrency => 10)}), 't', 'a spread queue');
 is(sql(q{SELECT count(*), count(DISTINCT job_id >> 45) FROM jobq.enqueue_many('big/4', (SELECT jsonb_agg(n) FROM generate_series(1, 400) n),
 	group_keys => (SELECT array_agg('g' || n % 40) FROM generate_series(1, 400) n))}), '400|4', 'its jobs lie on all of them');
@@ -58,22 +58,22 @@ is(join(' ', map { $_->[0]->safe_psql($_->[1], q{SELECT concurrency FROM jobq.qu
 	'they share its limit');
 is(sql(q{SELECT concurrency, ready FROM jobq.queues WHERE queue = 'big/4'}), '10|400', 'the view sums it up');
 is(state_of(q{SELECT jobq.create_queue('few/4', concurrency => 3)}), '0A000', 'too small a limit is refused');
-is(state_of(q{SELECT jobq.create_queue('huge/8')}), '22023', 'more partitions than there are');
+is(state_of(q{SELECT jobq.create_queue('huge/8')}), '22023', 'more shards than there are');
 is(state_of(q{SELECT jobq.create_queue('mail.x', dead_letter_queue => 'other')}), '0A000', 'dead letters elsewhere');
-is(sql(q{SELECT jobq.create_queue('mail.dead'), jobq.alter_queue('mail', dead_letter_queue => 'mail.dead')}), 't|', 'and on the same partition');
+is(sql(q{SELECT jobq.create_queue('mail.dead'), jobq.alter_queue('mail', dead_letter_queue => 'mail.dead')}), 't|', 'and on the same shard');
 # Which queue lies elsewhere depends on the hash of its name.
-my $other = sql(q{SELECT min(q) FROM (SELECT 'other' || n AS q FROM generate_series(1, 20) n) q WHERE jobq_front.place(q) <> jobq_front.place('mail')});
+my $other = sql(q{SELECT min(q) FROM (SELECT 'other' || n AS q FROM generate_series(1, 20) n) q WHERE jobq_router.place(q) <> jobq_router.place('mail')});
 sql("SELECT jobq.create_queue('$other')");
-is(state_of("SELECT jobq.enqueue('$other', after => '{$id}')"), '0A000', 'a job cannot wait for one of another partition');
+is(state_of("SELECT jobq.enqueue('$other', after => '{$id}')"), '0A000', 'a job cannot wait for one of another shard');
 is(state_of("SELECT jobq.enqueue('mail.dead', after => '{$id}')"), '00000', 'but for one of a queue beside it');
 is((sqlstate_of($server[1], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q', after => '{5}')}, 'p1'))[0], '22023',
-	'a partition knows that it never gave out an id of another one');
-is((sqlstate_of($server[0], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q'); SELECT jobq.set_partition(0)}, 'p0'))[0], '00000',
-	'a database that has jobs can be partition 0');
-is((sqlstate_of($server[0], q{SELECT jobq.set_partition(2)}, 'p0'))[0], '55000', 'but no other one');
+	'a shard knows that it never gave out an id of another one');
+is((sqlstate_of($server[0], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q'); SELECT jobq.set_shard(0)}, 'p0'))[0], '00000',
+	'a database that has jobs can be shard 0');
+is((sqlstate_of($server[0], q{SELECT jobq.set_shard(2)}, 'p0'))[0], '55000', 'but no other one');
 sql(q{SELECT jobq.create_queue('purged/4'); SELECT count(*) FROM jobq.enqueue_many('purged/4', (SELECT jsonb_agg(n) FROM generate_series(1, 80) n),
 	group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 80) n))});
-is(sql(q{SELECT jobq.purge_queue('purged/4', max_jobs => 50), (SELECT ready FROM jobq.queues WHERE queue = 'purged/4')}) =~ s/\|.*//r, '50', 'max_jobs counts for all partitions together');
+is(sql(q{SELECT jobq.purge_queue('purged/4', max_jobs => 50), (SELECT ready FROM jobq.queues WHERE queue = 'purged/4')}) =~ s/\|.*//r, '50', 'max_jobs counts for all shards together');
 is(state_of(q{SELECT jobq.dequeue_any('{}')}), (sqlstate_of($server[0], q{SELECT jobq.dequeue_any('{}')}, 'p0'))[0], 'no queue');
 is(state_of(q{SELECT jobq.dequeue_any(NULL)}), (sqlstate_of($server[0], q{SELECT jobq.dequeue_any(NULL)}, 'p0'))[0], 'NULL');
 sql(q{SELECT jobq.alter_queue('big/4', reset => '{concurrency}')});
@@ -83,7 +83,7 @@ sql("SELECT jobq.enqueue(q) FROM unnest('{mail,$other}'::text[]) q, generate_ser
 is(sql("SELECT string_agg(queue, ' ') FROM generate_series(1, 3), jobq.dequeue_any('{$_,mail,$other}')"), "$_ $_ $_", "first the jobs of $_")
 	for $other, 'mail';
 
-$front->safe_psql('postgres', 'CREATE ROLE clerk LOGIN');
+$router->safe_psql('postgres', 'CREATE ROLE clerk LOGIN');
 $_->safe_psql('postgres', 'CREATE ROLE clerk LOGIN') for @server;
 sql(q{SELECT jobq.grant_queue('mail', 'clerk', '{consume}')});
 is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}), 'mail', 'a role sees its queues in the views');
@@ -103,7 +103,7 @@ is(state_of(q{SELECT jobq.run_schedule('no such')}), '42704', 'an unknown schedu
 $id = sql(q{SET datestyle = 'SQL, DMY'; SELECT jobq.enqueue('mail', run_at => '4/5/2099 12:00')});
 is(sql("SELECT run_at = '2099-05-04 12:00' FROM jobq.job($id)"), 't', 'a time means the same day everywhere');
 
-# A worker gets the jobs of all partitions; each group in order.
+# A worker gets the jobs of all shards; each group in order.
 my $done = 0;
 my %last;
 my $disorder = 0;
@@ -123,9 +123,9 @@ while ($done < 400 && time < $end)
 is($done, 400, 'all jobs are done');
 is($disorder, 0, 'and each group in order');
 is(sql("SELECT string_agg((status = 'lost')::text, ',') FROM jobq.complete_many(ARRAY[(2::bigint << 45) + 1, (1::bigint << 45) + 1, (2::bigint << 45) + 2], '{1,1,1}')"),
-	'true,true,true', 'answers for jobs of several partitions');
+	'true,true,true', 'answers for jobs of several shards');
 
-# The front divides arrays among the partitions. It refuses what one database would refuse, before it calls any of them.
+# The router divides arrays among the shards. It refuses what one database would refuse, before it calls any of them.
 sql(q{SELECT jobq.create_queue('lists/4')});
 my $eight = q{'lists/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '[0:7]={a,b,c,d,e,f,g,h}'};
 is(state_of("SELECT jobq.enqueue_many($eight, $_)"), '22023', "enqueue_many refuses $_")
@@ -139,7 +139,7 @@ my ($ids, $tokens) = split /\|/, sql(q{SELECT string_agg(job_id::text, ',' ORDER
 is(state_of("SELECT jobq.complete_many('{$ids}', '{$tokens}', '[1]')"), '22023', 'complete_many refuses too few results');
 is(state_of("SELECT jobq.fail_many('{$ids}', '{$tokens}', retries => '{f}')"), '22023', 'fail_many refuses too few flags');
 is(sql(sprintf q{SELECT status FROM jobq.extend_many('[0:0]={%s}', '{%s}')}, map { s/.*,//r } $ids, $tokens), 'ok',
-	'the first id decides the partition, whatever its subscript is');
+	'the first id decides the shard, whatever its subscript is');
 is(sql("SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('[0:7]={$ids}', '{$tokens}')"), 'ok', 'the refused calls have ended no job');
 
 # What belongs to the database with the data.
@@ -153,9 +153,9 @@ my @hand = split /\|/, sql(q{CREATE TEMP TABLE hand AS SELECT d.* FROM generate_
 	SELECT string_agg(job_id::text, ','), string_agg(token::text, ',') FROM hand});
 sql(q{SELECT count(*) FROM jobq.enqueue_many('big/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '{a,b,c,d,e,f,g,h}')});
 $server[1]->stop('immediate');
-my ($code, $seen, $warned) = $front->psql('postgres', q{SELECT count(*) FROM jobq.queues WHERE queue = 'big/4'; SELECT count(*) >= 0 FROM jobq.problems()});
+my ($code, $seen, $warned) = $router->psql('postgres', q{SELECT count(*) FROM jobq.queues WHERE queue = 'big/4'; SELECT count(*) >= 0 FROM jobq.problems()});
 is("$code $seen", "0 1\nt", 'the views and problems() show the rest');
-like($warned, qr/WARNING:  partition 1 does not answer/, 'and say what is missing');
+like($warned, qr/WARNING:  shard 1 does not answer/, 'and say what is missing');
 like(sql(q{SELECT count(*) FROM jobq.schedules}), qr/^[01]$/, 'the schedules, too');
 my $finish = "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{$hand[0]}', '{$hand[1]}')";
 is(state_of($finish), '08000', 'not all jobs can be completed');
@@ -165,7 +165,7 @@ $rest += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10, wait => '500 ms')}
 my $lost = 0;
 $server[1]->start;
 $lost = sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10)}) + sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10)})
-	if poll_until('the server answers', sub { return sql(q{SELECT count(*) FROM jobq_front.check()}) eq '0'; });
+	if poll_until('the server answers', sub { return sql(q{SELECT count(*) FROM jobq_router.check()}) eq '0'; });
 is(sql($finish), 'already ok', 'when it is back, so are the others');
 ok($rest > 0 && $rest < 8, "a worker got $rest jobs while a server was down");
 is($rest + $lost, 8, 'and the others afterwards');

@@ -1,5 +1,5 @@
-# The regression tests of the verbs give the same rows and SQLSTATEs through a front as on one
-# database. The partitions lie on three servers, and two of them have fronts. Left out are blocks of
+# The regression tests of the verbs give the same rows and SQLSTATEs through a router as on one
+# database. The shards lie on three servers, and two of them have routers. Left out are blocks of
 # transactions, which do not reach as far as another server, and statements that look into jobq's own tables.
 use strict;
 use warnings;
@@ -9,14 +9,14 @@ use Jobq;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-# On two partitions, and those whose queues belong together on one.
+# On two shards, and those whose queues belong together on one.
 my %files = (2 => [qw(enqueue extend groups_take priorities)],
 	1 => [qw(dead_letters dequeue dequeue_any dependencies finish groups groups_fail list_jobs schedule_changes schedules steps unique)]);
 # Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out,
 # or wait for the job p6, which a prepared transaction enqueues.
 my $own = qr/jobq\.jobs WHERE state = 'ready';|done\('p6'\)|left_over|FROM rates|\bleases\(|assert_lease|once|fence|metrics\(|jobq\.wait(_any)?\(|jobq\.(job|lease|group_setting|failure|ready|delayed|queue|job_group|group_backlog|blocked_group|job_block_seq|unique_window|dependency|step|dead_letter|handler|schedule)\b(?! *\()/;
 
-# Through a front, each call is a transaction. So a SELECT of nothing but calls becomes one for each of them.
+# Through a router, each call is a transaction. So a SELECT of nothing but calls becomes one for each of them.
 sub one_by_one
 {
 	my ($statement) = @_;
@@ -60,10 +60,10 @@ $common =~ s/nullif\(result, ''\)/regexp_replace($&, '^\\d{3,}\$', 'an id')/ or 
 append_to_file("$dir/sql/include/common.sql", $common);
 append_to_file("$dir/sql/include/$_.sql", statements(slurp_file("$FindBin::RealBin/../../sql/include/$_.sql"))) for qw(dependencies groups);
 
-# The views that a front does not have, because they can be large.
+# The views that a router does not have, because they can be large.
 my $views = $node->safe_psql('postgres', <<'SQL') . '; GRANT SELECT ON ALL TABLES IN SCHEMA jobq TO PUBLIC';
-SELECT format('CREATE FUNCTION jobq_front.%1$I() RETURNS TABLE (%2$s) LANGUAGE plproxy AS $$
-	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$; CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_front.%1$I();',
+SELECT format('CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s) LANGUAGE plproxy AS $$
+	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$; CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_router.%1$I();',
 	relname, string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum),
 	string_agg(format('v.%I', attname), ', ' ORDER BY attnum))
 FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0
@@ -80,43 +80,43 @@ sub answers
 	IPC::Run::run([ $on->installed_command('psql'), '-Xaq', '-v', 'VERBOSITY=sqlstate', '-v', 'SHOW_CONTEXT=never',
 		'-d', $on->connstr($db), '-f', $script ], '>', \$out, '2>&1');
 	$out =~ s/^psql:\S+ //mg;
-	$out =~ s/^ERROR:  2BP01\n//mg;		# a role cannot be dropped while it has rights in a partition
+	$out =~ s/^ERROR:  2BP01\n//mg;		# a role cannot be dropped while it has privileges in a shard
 	return $out;
 }
 
 sub compare
 {
-	my ($front_on, $file, $partitions) = @_;
-	my @db = map { [ $server[ $_ % 3 ], "p$_" ] } 0 .. $partitions - 1;
+	my ($router_on, $file, $shards) = @_;
+	my @db = map { [ $server[ $_ % 3 ], "p$_" ] } 0 .. $shards - 1;
 	my $script = "$dir/sql/$file.sql";
 	append_to_file($script, statements(slurp_file("$FindBin::RealBin/../../sql/$file.sql")));
-	my @new = ([ $node, 'direct' ], [ $front_on, 'front' ], @db);
+	my @new = ([ $node, 'direct' ], [ $router_on, 'router' ], @db);
 	$_->[0]->safe_psql('postgres', "CREATE DATABASE $_->[1]") for @new;
 	$_->[0]->safe_psql($_->[1], 'CREATE EXTENSION jobq') for $new[0], @db;
 	# Ids depend on when the scheduler runs. With other ones here, a statement that prints an id always fails.
 	$node->safe_psql('direct', q{SELECT setval('jobq.job_block_seq', 1000)});
-	$db[$_][0]->safe_psql("p$_", "SELECT jobq.set_partition($_)") for 0 .. $#db;
+	$db[$_][0]->safe_psql("p$_", "SELECT jobq.set_shard($_)") for 0 .. $#db;
 	my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
-	$front_on->safe_psql('front', "CREATE SCHEMA jobq; CREATE EXTENSION jobq_front SCHEMA jobq CASCADE; SELECT jobq_front.set_partitions(ARRAY[$at]); $views");
-	my ($direct, $front) = map { answers(@$_, $script) } @new[ 0, 1 ];
+	$router_on->safe_psql('router', "CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE; SELECT jobq_router.set_shards(ARRAY[$at]); $views");
+	my ($direct, $router) = map { answers(@$_, $script) } @new[ 0, 1 ];
 	# The same errors on both sides would prove nothing.
 	is(join('', $direct =~ /^(.*\nERROR:  (?:42883|42P01|P0001)\n)/mg), '', "$file: no statement lacks what was left out");
-	my $same = is($front eq $direct ? 'same' : 'different', 'same', "$file: " . ($direct =~ tr/\n//) . ' lines are the same through a front');
+	my $same = is($router eq $direct ? 'same' : 'different', 'same', "$file: " . ($direct =~ tr/\n//) . ' lines are the same through a router');
 	unless ($same)
 	{
 		append_to_file("$dir/$file.direct", $direct);
-		append_to_file("$dir/$file.front", $front);
-		diag(`diff -U3 $dir/$file.direct $dir/$file.front`);
+		append_to_file("$dir/$file.router", $router);
+		diag(`diff -U3 $dir/$file.direct $dir/$file.router`);
 	}
 	verify_ok($_->[0], "$file: jobq.verify() finds nothing", $_->[1]) for @db;
 	$_->[0]->safe_psql('postgres', "DROP DATABASE $_->[1] WITH (FORCE)") for @new;
 	return;
 }
 my $turn = 0;
-for my $partitions (sort keys %files)
+for my $shards (sort keys %files)
 {
 	# The roles that some files create exist on one server only.
-	for my $file (@{ $files{$partitions} }) { compare($partitions == 1 ? $node : $server[ 1 + $turn++ % 2 ], $file, $partitions); }
+	for my $file (@{ $files{$shards} }) { compare($shards == 1 ? $node : $server[ 1 + $turn++ % 2 ], $file, $shards); }
 }
 
 done_testing();

@@ -1,5 +1,5 @@
 # Groups on several servers, while one server is killed, and while jobq-move replaces another one by its standby: two
-# fronts go on, each with its PgBouncer, and the order inside the groups holds.
+# routers go on, each with its PgBouncer, and the order inside the groups holds.
 use strict;
 use warnings;
 
@@ -17,7 +17,7 @@ my (undef, $missing) = sqlstate_of($a, 'CREATE EXTENSION plproxy');
 plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
 
 my @db = ([ $a, 'p0' ], [ $a, 'p1' ], [ $b, 'p2' ], [ $b, 'p3' ]);
-create_partitions(map { $_->[0] } @db);
+create_shards(map { $_->[0] } @db);
 passwords_needed($a, $b);
 $b->backup('copy');
 my $standby = PostgreSQL::Test::Cluster->new('standby');
@@ -27,10 +27,10 @@ $b->append_conf('postgresql.conf', "synchronous_standby_names = 'standby'\n");
 $b->reload;
 poll_until('the standby is synchronous', q{SELECT count(*) = 1 FROM pg_stat_replication WHERE sync_state = 'sync'}, node => $b);
 
-my @front = map { jobq_node("front$_", preload => '', conf => "max_connections = 100\n") } 1, 2;
-my @ini = map { set_up_front($_, map { $_->[0] } @db) } @front;
+my @router = map { jobq_node("router$_", preload => '', conf => "max_connections = 100\n") } 1, 2;
+my @ini = map { set_up_router($_, map { $_->[0] } @db) } @router;
 
-start_load('load/4', @front);
+start_load('load/4', @router);
 goes_on_ok(@$_) for @db;
 $a->stop('immediate');
 $a->start;

@@ -1,4 +1,4 @@
-# Under load, every second partition moves to a new server. Then the others move to a third one, which empties the first.
+# Under load, every second shard moves to a new server. Then the others move to a third one, which empties the first.
 # The callers wait, and none sees an error. One of the two PgBouncers is on another host.
 use strict;
 use warnings;
@@ -15,7 +15,7 @@ my $old = jobq_node('old', conf => $conf, init => [ allows_streaming => 1 ]);
 my (undef, $missing) = sqlstate_of($old, 'CREATE EXTENSION plproxy');
 plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
 
-create_partitions(($old) x 4);
+create_shards(($old) x 4);
 passwords_needed($old);
 $old->backup('copy');
 my @standby = map { PostgreSQL::Test::Cluster->new($_) } 'new', 'third';
@@ -29,9 +29,9 @@ for my $node (@standby)
 }
 my ($new, $third) = @standby;
 
-my @front = map { jobq_node("front$_", preload => '', conf => "max_connections = 100\n") } 1, 2;
-my @ini = map { set_up_front($_, ($old) x 4) } @front;
-# A line without a port gets one. The PgBouncer reads this only when the partition moves.
+my @router = map { jobq_node("router$_", preload => '', conf => "max_connections = 100\n") } 1, 2;
+my @ini = map { set_up_router($_, ($old) x 4) } @router;
+# A line without a port gets one. The PgBouncer reads this only when the shard moves.
 my $text = slurp_file($ini[1]);
 ok($text =~ s/^(p3 = host=\S+) port=\d+/$1/m, 'a line has no port');
 unlink $ini[1];
@@ -41,7 +41,7 @@ append_to_file($ini[1], $text);
 my $bin = PostgreSQL::Test::Utils::tempdir();
 append_to_file("$bin/ssh", <<"SH");
 #!/bin/sh
-[ "\$1" = front2 ] || exit 255
+[ "\$1" = router2 ] || exit 255
 shift
 case \$* in *"lead; resume") [ ! -e $bin/broken ] || exit 255 ;; esac
 exec sh -c "\$*"
@@ -49,13 +49,13 @@ SH
 chmod 0755, "$bin/ssh";
 local $ENV{PATH} = "$bin:$ENV{PATH}";
 
-start_load('load/4', @front);
+start_load('load/4', @router);
 
 my @from = ('-f', $old->connstr('postgres'));
 sub move
 {
-	my ($to, @partitions) = @_;
-	return [ $old->installed_command('jobq-move'), @from, '-t', $to->connstr('postgres'), '-b', $ini[0], '-b', "front2:$ini[1]", @partitions ];
+	my ($to, @shards) = @_;
+	return [ $old->installed_command('jobq-move'), @from, '-t', $to->connstr('postgres'), '-b', $ini[0], '-b', "router2:$ini[1]", @shards ];
 }
 
 # Changes synchronous_standby_names, and waits for the effect.
@@ -68,7 +68,7 @@ sub standbys
 }
 
 goes_on_ok($old, "p$_") for 0 .. 3;
-command_fails_like(move($new, 'p2', 'p9'), qr/there is no database p9/, 'an unknown partition is refused');
+command_fails_like(move($new, 'p2', 'p9'), qr/there is no database p9/, 'an unknown shard is refused');
 standbys($old, 'new', q{SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
 command_fails_like(move($new, 'p1'), qr/Take new out of synchronous_standby_names/, 'a synchronous standby is refused');
 standbys($old, '', q{SELECT NOT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
@@ -90,12 +90,12 @@ my $closed = q{SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database
 $new->safe_psql('postgres', 'SELECT pg_wal_replay_pause()');
 command_fails([ 'bash', '-c', 'set -o pipefail; timeout -s INT 6 "$@" 2>&1 | true', 'bash', @{ move($new, 'p1') } ], 'Ctrl-C ends a move');
 $new->safe_psql('postgres', 'SELECT pg_wal_replay_resume()');
-is($old->safe_psql('postgres', $closed), '', 'the partition is open again');
+is($old->safe_psql('postgres', $closed), '', 'the shard is open again');
 goes_on_ok($old, 'p1');
 
 # It promotes the server, and fails all the same.
 my $promote = "psql -XAtqc 'SELECT pg_promote()' -d '" . $new->connstr('postgres') . "'; false";
-command_ok(move($new, '-p', $promote, 'p1', 'p3'), 'every second partition moves');
+command_ok(move($new, '-p', $promote, 'p1', 'p3'), 'every second shard moves');
 goes_on_ok($old, "p$_") for 0, 2;
 goes_on_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p1 p3', 'the old server has closed them');

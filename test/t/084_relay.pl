@@ -1,5 +1,5 @@
 # An application enqueues in its own database and transaction. The relay brings each job to its
-# partition once, and those of a group in the order of their commits, also when both servers crash.
+# shard once, and those of a group in the order of their commits, also when both servers crash.
 use strict;
 use warnings;
 
@@ -17,16 +17,16 @@ my @db = map { "p$_" } 0, 1;
 for my $n (0, 1)
 {
 	$far->safe_psql('postgres', "CREATE DATABASE p$n");
-	$far->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_partition($n); SELECT jobq.create_queue('orders/2')");
+	$far->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_shard($n); SELECT jobq.create_queue('orders/2')");
 }
 sub sql { return $app->safe_psql('postgres', shift); }
 my $at = join ', ', map { "'" . $far->connstr($_) =~ s/'/''/gr . "'" } @db;
-sql("CREATE SCHEMA jobq_far; CREATE EXTENSION jobq_front SCHEMA jobq_far; SELECT jobq_front.set_partitions(ARRAY[$at])");
+sql("CREATE SCHEMA jobq_far; CREATE EXTENSION jobq_router SCHEMA jobq_far; SELECT jobq_router.set_shards(ARRAY[$at])");
 # The owner of the queue is no superuser.
 $_->safe_psql('postgres', 'CREATE ROLE seller LOGIN') for $app, $far;
 $far->safe_psql($_, q{SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue,consume}')}) for @db;
 sql(q{GRANT USAGE ON SCHEMA jobq TO seller; GRANT EXECUTE ON FUNCTION jobq.create_queue TO seller; GRANT CREATE ON SCHEMA public TO seller});
-sql(q{SET SESSION AUTHORIZATION seller; SELECT jobq.create_queue('orders/2'); SELECT jobq_front.relay('orders/2', 4)});
+sql(q{SET SESSION AUTHORIZATION seller; SELECT jobq.create_queue('orders/2'); SELECT jobq_router.relay('orders/2', 4)});
 sql('CREATE TABLE orders (id int)');
 
 sub crash
@@ -37,7 +37,7 @@ sub crash
 	return;
 }
 
-# While the partitions are away, a job loses none of its attempts, even if it has only one.
+# While the shards are away, a job loses none of its attempts, even if it has only one.
 $far->stop('fast');
 my $single = sql(q{SELECT jobq.enqueue('orders/2', '"single"', max_attempts => 1)});
 ok(poll_until('the relay tries', "SELECT jobq.explain_job($single) LIKE '%does not%' OR jobq.explain_job($single) LIKE '%connect%'", node => $app),

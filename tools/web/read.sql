@@ -15,7 +15,7 @@ WHERE $1::jsonb IS NOT NULL
 SELECT q.queue, q.paused, q.ready, q.delayed, q.pending, q.active, q.dead,
 	extract(epoch FROM q.oldest_ready_age) AS oldest,
 	q.events, q.concurrency, q.rate_limit, q.rate_interval,
-	'manage' = ANY (q.rights) AS manage
+	'manage' = ANY (q.privileges) AS manage
 FROM jobq.queues q
 WHERE $1::jsonb IS NOT NULL
 ORDER BY q.queue
@@ -30,7 +30,7 @@ ORDER BY f.queue
 LIMIT 1000
 
 --- problems consume
-SELECT p.kind, p.queue, p.key, p.jobs, p.since, p.message, p.verb, p.arguments::text AS arguments
+SELECT p.kind, p.queue, p.key, p.jobs, p.since, p.message, p.fix_function, p.fix_arguments::text AS fix_arguments
 FROM jobq.problems() p
 WHERE $1::jsonb IS NOT NULL
 
@@ -57,11 +57,11 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 	CROSS JOIN (SELECT current_setting('jobq_web.payloads') = 'shown') p (shown)
 
 --- job_reasons any
-SELECT r.message, r.verb, r.arguments::text AS arguments
+SELECT r.message, r.fix_function, r.fix_arguments::text AS fix_arguments
 FROM jobq.job_reasons(($1::jsonb ->> 'job_id')::bigint) r
 
 --- queue_reasons consume
-SELECT r.message, r.verb, r.arguments::text AS arguments
+SELECT r.message, r.fix_function, r.fix_arguments::text AS fix_arguments
 FROM jobq.queue_reasons($1::jsonb ->> 'queue') r
 WHERE r.kind <> 'counts'
 
@@ -103,7 +103,7 @@ WHERE r.schedule = $1::jsonb ->> 'name'
 ORDER BY r.instant DESC
 
 --- workers consume
-SELECT w.worker, w.queue, w.jobs, w.oldest_started, w.lease_until, w.expired, w.heard
+SELECT w.worker, w.queue, w.jobs, w.oldest_started, w.lease_until, w.expired, w.last_heartbeat
 FROM jobq.workers w
 WHERE $1::jsonb IS NOT NULL
 ORDER BY w.lease_until, w.worker
@@ -128,7 +128,7 @@ FROM (
 		SELECT q.queue, greatest(50, 1000 / count(*) OVER ())::int AS share
 		FROM jobq.queues q
 		WHERE q.dead > 0 AND q.queue = coalesce($1::jsonb ->> 'queue', q.queue)
-			AND (q.rights && '{consume,manage}' OR pg_has_role('pg_monitor', 'USAGE'))
+			AND (q.privileges && '{consume,manage}' OR pg_has_role('pg_monitor', 'USAGE'))
 		OFFSET 0
 	) q
 	CROSS JOIN LATERAL jobq.list_errors(q.queue, max_errors => q.share) e
@@ -143,7 +143,7 @@ FROM (
 		SELECT q.queue
 		FROM jobq.queues q
 		WHERE q.queue = coalesce($1::jsonb ->> 'queue', q.queue)
-			AND (q.rights && '{consume,manage}' OR pg_has_role('pg_monitor', 'USAGE'))
+			AND (q.privileges && '{consume,manage}' OR pg_has_role('pg_monitor', 'USAGE'))
 		ORDER BY q.queue
 	) q
 	CROSS JOIN LATERAL jobq.list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'after',

@@ -182,7 +182,7 @@ log_change(Session *session, const Statement *s, const char *arguments, const An
 	struct tm tm;
 
 	strftime(now, sizeof(now), "%Y-%m-%dT%H:%M:%SZ", gmtime_r(&seconds, &tm));
-	snprintf(line, sizeof(line), "%s role=%s address=%s verb=%s status=%d arguments=%s", now,
+	snprintf(line, sizeof(line), "%s role=%s address=%s function=%s status=%d arguments=%s", now,
 			 session_role(session), session_address(session), s->name, answer->status, arguments);
 	for (char *p = line; *p; p++)
 	{
@@ -246,7 +246,7 @@ route_call(Session *session, const char *name, const char *body)
 }
 
 /*
- * Who has signed in, the token for the next requests, and the functions with the rights that they
+ * Who has signed in, the token for the next requests, and the functions with the privileges that they
  * need.
  */
 Answer

@@ -6,8 +6,8 @@
 const { Run } = require('./job');
 const { arrayText } = require('./database');
 
-const MOST_QUEUES = 64; // of one call
-const MOST_JOBS = 1000;
+const MAX_QUEUES = 64; // of one call
+const MAX_JOBS = 1000;
 const WAIT = 1000;
 const LONG_WAIT = 30000;
 const IDLE_AFTER = 10000; // without a job for so long, the worker waits without a snapshot
@@ -40,7 +40,7 @@ class Leases {
 	hand = new Set(); // all claimed jobs whose end the server does not know yet
 	claiming = true;
 	lastClaim = null;
-	atFront = false; // there, only a claim can wait for jobs
+	atRouter = false; // there, only a claim can wait for jobs
 	#link;
 	#name;
 	#queues;
@@ -81,8 +81,8 @@ class Leases {
 					await this.#rest(now);
 				}
 			} catch (error) {
-				// A front says so if one partition does not answer. The others still have jobs.
-				if (this.atFront && error.severity && now >= this.#renewAt) {
+				// A router says so if one shard does not answer. The others still have jobs.
+				if (this.atRouter && error.severity && now >= this.#renewAt) {
 					this.#renewAt = performance.now() + WAIT;
 				}
 				if (error.disconnected || error.code === '57014') continue;
@@ -122,9 +122,9 @@ class Leases {
 		this.#turn = (this.#turn + 1) % open.length;
 		const some = [...open.slice(this.#turn), ...open.slice(0, this.#turn)].slice(
 			0,
-			MOST_QUEUES,
+			MAX_QUEUES,
 		);
-		let wait = open.length > MOST_QUEUES ? WAIT / 10 : WAIT;
+		let wait = open.length > MAX_QUEUES ? WAIT / 10 : WAIT;
 		// The wait leaves out the queues whose slots are busy, so it ends when one of them may be
 		// free.
 		for (const slots of this.#queues) {
@@ -132,7 +132,7 @@ class Leases {
 		}
 		if (!this.#mayWait) wait = 0;
 		if (this.hand.size > 0) wait = Math.min(wait, Math.max(this.#renewAt - now, 0));
-		else if (wait === WAIT && !this.atFront && now - this.#idleSince > IDLE_AFTER) {
+		else if (wait === WAIT && !this.atRouter && now - this.#idleSince > IDLE_AFTER) {
 			return this.#longWait(some);
 		}
 		const found = await this.#ask(some, wait);
@@ -159,10 +159,10 @@ class Leases {
 	}
 
 	async #ask(some, wait) {
-		const rooms = some.map((slots) => Math.min(slots.room, MOST_JOBS));
+		const rooms = some.map((slots) => Math.min(slots.room, MAX_JOBS));
 		const most = Math.min(
 			rooms.reduce((sum, room) => sum + room, 0),
-			MOST_JOBS,
+			MAX_JOBS,
 		);
 		const batch = Math.min(...some.map((slots) => slots.batch));
 		try {

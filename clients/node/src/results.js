@@ -24,8 +24,8 @@ const RELEASE = `SELECT e.ord::text, e.status
 	WHERE e.status IN ('lost', 'out_of_order')`;
 const PROGRESS = 'SELECT jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text';
 
-// True if the server will refuse the same call again, because of its data or of the rights of the
-// role. Errors of PL/Proxy mean that a front does not reach a partition.
+// True if the server will refuse the same call again, because of its data or of the privileges of the
+// role. Errors of PL/Proxy mean that a router does not reach a shard.
 function refused(error) {
 	if (error.disconnected || /^PL\/Proxy/.test(error.message)) return false;
 	return /^(22|42|54|JQ|P0|XX)/.test(error.code);

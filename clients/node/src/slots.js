@@ -2,8 +2,8 @@
 'use strict';
 
 const AHEAD_MS = 20; // jobs are claimed that will start within this time
-const MOST_AHEAD = 1000;
-const MOST_BYTES = 4 << 20;
+const MAX_AHEAD = 1000;
+const MAX_BYTES = 4 << 20;
 const SAMPLE_MS = 5;
 const SHORTEST_WAIT = 20;
 
@@ -36,7 +36,7 @@ class Slots {
 	}
 
 	get ahead() {
-		return Math.floor(Math.min(this.#rate * AHEAD_MS, MOST_AHEAD, MOST_BYTES / this.#bytes));
+		return Math.floor(Math.min(this.#rate * AHEAD_MS, MAX_AHEAD, MAX_BYTES / this.#bytes));
 	}
 
 	// How many jobs to claim now.

@@ -9,18 +9,18 @@ const { Discard, LeaseEnded } = require('./outcomes');
 // isolation level.
 const MARK = "SET LOCAL jobq_worker.tx = 'on'";
 const MARKED = "current_setting('jobq_worker.tx', true) = 'on'";
-// A front has no tables. It would commit each call at once.
+// A router has no tables. It would commit each call at once.
 const GUARD = `WHERE ${MARKED} AND to_regclass('jobq.job') IS NOT NULL`;
 const COMPLETE =
 	'SELECT jobq.complete($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text AS status';
 const ENDED =
 	'a handler with tx must not commit or roll back: its transaction has ended before the job, ' +
 	'and another attempt could repeat its writes';
-const AT_FRONT =
-	'the option tx needs a connection to the database that has the job: through a front, the job ' +
+const AT_ROUTER =
+	'the option tx needs a connection to the database that has the job: through a router, the job ' +
 	'cannot be completed together with its writes';
 const TRIES = 4;
-const PASSING = ['40001', '40P01', '55P03']; // conflicts with other transactions
+const TRANSIENT = ['40001', '40P01', '55P03']; // conflicts with other transactions
 
 // A pool of pg has no function that runs a transaction.
 async function inPool(pool, run) {
@@ -88,7 +88,7 @@ class Transaction {
 		// A step can outlive its handler. The connection then belongs to another transaction.
 		if (!this.#open || run.over) throw new LeaseEnded(run.reason ?? 'the handler has ended');
 		const [row] = await rowsOf(this.#db, `${text} ${GUARD}`, [run.id, run.token, ...values]);
-		if (!row) throw new Error(AT_FRONT);
+		if (!row) throw new Error(AT_ROUTER);
 		return [[row.status, row.payload]];
 	}
 
@@ -143,7 +143,7 @@ async function runInTransaction(tx, run, results, handler) {
 				working.abandon();
 				run.abort('lost');
 			}
-			if (tries < TRIES && run.reason === null && PASSING.includes(sqlstate(error))) continue;
+			if (tries < TRIES && run.reason === null && TRANSIENT.includes(sqlstate(error))) continue;
 			throw error;
 		} finally {
 			run.locked = false;

@@ -16,11 +16,11 @@ const LEAVE_AFTER = 3000; // what handlers have after the abort signal
 const TICK = 100;
 const BLOCKED = 3000;
 const PAUSE = 2000;
-const MOST_UNSENT = 10000;
+const MAX_UNSENT = 10000;
 
-// A front has the functions of jobq from the extension jobq_front.
+// A router has the functions of jobq from the extension jobq_router.
 const EXTENSION = `SELECT extversion, extname FROM pg_extension
-	WHERE extname IN ('jobq', 'jobq_front') AND extnamespace = to_regnamespace('jobq')`;
+	WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')`;
 
 class Worker {
 	#config;
@@ -111,7 +111,7 @@ class Worker {
 			name: this.#options.name,
 			queues: this.#queues,
 			mayWait: this.#options.wait,
-			mayClaim: () => results.unsent < MOST_UNSENT,
+			mayClaim: () => results.unsent < MAX_UNSENT,
 			log: this.#log,
 			received: (runs, size, now) => runner.receive(runs, size, now),
 			lost: (run) => runner.lose(run),
@@ -152,7 +152,7 @@ class Worker {
 			if (rows[0][0].startsWith('0.1.')) {
 				this.#log('this worker is for jobq 0.2 or later: run ALTER EXTENSION jobq UPDATE');
 			}
-			this.#leases.atFront = rows[0][1] === 'jobq_front';
+			this.#leases.atRouter = rows[0][1] === 'jobq_router';
 			return;
 		}
 	}

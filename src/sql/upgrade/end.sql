@@ -1,2 +1,2 @@
 -- The last part of each update.
-SELECT jobq.grant_new_functions();
+SELECT jobq._grant_new_functions();

@@ -37,7 +37,7 @@ CREATE TABLE jobq.queue (
 	alert_dead          int,
 	alert_dead_interval interval,
 	limit_name          text COLLATE "C",
-	ageing              boolean NOT NULL DEFAULT false
+	aging              boolean NOT NULL DEFAULT false
 );
 COMMENT ON TABLE jobq.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,
@@ -550,7 +550,7 @@ CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT 3,
 	group_rate_interval interval DEFAULT '1 s', group_lease interval DEFAULT NULL,
 	isolate_above int DEFAULT NULL, events text[] DEFAULT NULL, alert_dead int DEFAULT NULL,
 	alert_dead_interval interval DEFAULT NULL, limit_name text DEFAULT NULL,
-	ageing boolean DEFAULT false, on_conflict text DEFAULT 'keep')
+	aging boolean DEFAULT false, on_conflict text DEFAULT 'keep')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
@@ -563,7 +563,7 @@ CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	group_rate_limit int DEFAULT NULL, group_rate_interval interval DEFAULT NULL,
 	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
-	limit_name text DEFAULT NULL, ageing boolean DEFAULT NULL, reset text[] DEFAULT '{}')
+	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 CREATE FUNCTION jobq.rename_queue(name text, new_name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rename_queue';
@@ -612,7 +612,7 @@ CREATE FUNCTION jobq.adopt()
 
 -- Any change of these tables makes all sessions read the settings again when it commits, and this
 -- session when it is rolled back.
-CREATE FUNCTION jobq.settings_changed()
+CREATE FUNCTION jobq._settings_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_settings_changed';
 DO $do$
 DECLARE
@@ -621,16 +621,16 @@ BEGIN
 	FOREACH obj IN ARRAY ARRAY['queue', 'origin', 'identity', 'group_setting'] LOOP
 		EXECUTE pg_catalog.format('CREATE TRIGGER settings_changed
 			AFTER INSERT OR UPDATE OR DELETE ON jobq.%I
-			FOR EACH ROW EXECUTE FUNCTION jobq.settings_changed()', obj);
+			FOR EACH ROW EXECUTE FUNCTION jobq._settings_changed()', obj);
 		EXECUTE pg_catalog.format('CREATE TRIGGER settings_truncated AFTER TRUNCATE ON jobq.%I
-			FOR EACH STATEMENT EXECUTE FUNCTION jobq.settings_changed()', obj);
+			FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed()', obj);
 		-- ALWAYS also runs the trigger for changes that logical replication makes.
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I ENABLE ALWAYS TRIGGER settings_changed,
 			ENABLE ALWAYS TRIGGER settings_truncated', obj);
 	END LOOP;
 END
 $do$;
--- The rights of roles on queues. The tables contain the names of roles, not their oids, so that a
+-- The privileges of roles on queues. The tables contain the names of roles, not their oids, so that a
 -- dump can be restored before the roles exist.
 CREATE TABLE jobq.queue_acl (
 	queue_id   int NOT NULL,
@@ -644,7 +644,7 @@ COMMENT ON TABLE jobq.queue_acl IS
 Rows of roles that do not exist have no effect.';
 SELECT pg_catalog.pg_extension_config_dump('jobq.queue_acl', '');
 CREATE TRIGGER settings_changed AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.queue_acl
-	FOR EACH STATEMENT EXECUTE FUNCTION jobq.settings_changed();
+	FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed();
 ALTER TABLE jobq.queue_acl ENABLE ALWAYS TRIGGER settings_changed;
 REVOKE ALL ON jobq.queue_acl FROM PUBLIC;
 
@@ -653,11 +653,11 @@ CREATE FUNCTION jobq.grant_queue(queue text, role text, privileges text[])
 CREATE FUNCTION jobq.revoke_queue(queue text, role text, privileges text[])
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_revoke_queue';
 
--- The views read with the rights of their owner. These functions limit them to what the current
--- user has rights on. With enqueued_by, may_read() is also true for the jobs that he has enqueued.
-CREATE FUNCTION jobq.may_read(queue_id int, enqueued_by text DEFAULT NULL)
+-- The views read with the privileges of their owner. These functions limit them to what the current
+-- user has privileges on. With enqueued_by, _may_read() is also true for the jobs that he has enqueued.
+CREATE FUNCTION jobq._may_read(queue_id int, enqueued_by text DEFAULT NULL)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
-CREATE FUNCTION jobq.may_see(queue_id int)
+CREATE FUNCTION jobq._may_see(queue_id int)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_see';
 
 CREATE VIEW jobq.grants WITH (security_barrier) AS
@@ -665,10 +665,10 @@ CREATE VIEW jobq.grants WITH (security_barrier) AS
 		a.role = 'public'
 			OR EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = a.role) AS usable
 	FROM jobq.queue_acl a JOIN jobq.queue q ON q.id = a.queue_id
-	WHERE jobq.may_read(q.id) OR jobq.may_see(q.id) AND a.role IN ('public', current_user);
+	WHERE jobq._may_read(q.id) OR jobq._may_see(q.id) AND a.role IN ('public', current_user);
 COMMENT ON VIEW jobq.grants IS
-'The rights that grant_queue() has given on queues. usable: the role exists. A user without the
-right to read a queue sees only his own rights and those of public.';
+'The privileges that grant_queue() has given on queues. usable: the role exists. A user without the
+right to read a queue sees only his own privileges and those of public.';
 -- Handlers: functions in this database that run the jobs of a queue. The table contains the names
 -- of roles and functions, not their oids, so that a dump can be restored before these exist.
 CREATE TABLE jobq.handler (
@@ -694,7 +694,7 @@ CREATE TABLE jobq.handlers_stopped (
 COMMENT ON TABLE jobq.handlers_stopped IS
 'Has a row while stop_handlers() has stopped the handlers of this database.';
 
-CREATE FUNCTION jobq.handlers_changed()
+CREATE FUNCTION jobq._handlers_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_handlers_changed';
 DO $do$
 DECLARE
@@ -703,14 +703,14 @@ BEGIN
 	FOREACH obj IN ARRAY ARRAY['queue', 'handler', 'handlers_stopped', 'origin', 'identity'] LOOP
 		EXECUTE pg_catalog.format('CREATE TRIGGER handlers_changed
 			AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.%I
-			FOR EACH STATEMENT EXECUTE FUNCTION jobq.handlers_changed()', obj);
+			FOR EACH STATEMENT EXECUTE FUNCTION jobq._handlers_changed()', obj);
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I ENABLE ALWAYS TRIGGER handlers_changed',
 			obj);
 	END LOOP;
 END
 $do$;
 CREATE TRIGGER settings_changed AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.handler
-	FOR EACH STATEMENT EXECUTE FUNCTION jobq.settings_changed();
+	FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed();
 ALTER TABLE jobq.handler ENABLE ALWAYS TRIGGER settings_changed;
 
 -- A handler can take this type as its argument.
@@ -747,7 +747,7 @@ CREATE VIEW jobq.handlers WITH (security_barrier) AS
 		pg_catalog.to_regprocedure(h.handler) IS NOT NULL
 			AND EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = h.role) AS usable
 	FROM jobq.handler h JOIN jobq.queue q ON q.id = h.queue_id
-	WHERE jobq.may_read(q.id);
+	WHERE jobq._may_read(q.id);
 COMMENT ON VIEW jobq.handlers IS
 'Functions that run jobs, by queue and name of the jobs (* stands for all others). They run as role,
 with search_path. usable: the function and the role exist.';
@@ -894,14 +894,14 @@ CREATE PROCEDURE jobq.wait_idle(queues text[], timeout interval DEFAULT '30 s',
 -- The time of jobq's clock. Views use it, so that they agree with test_clock().
 CREATE FUNCTION jobq.clock()
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_clock_time';
--- The views. They write nothing and lock no rows. They read with the rights of their owner and show
--- the rows that the current user has rights on. security_barrier keeps functions in a query from
+-- The views. They write nothing and lock no rows. They read with the privileges of their owner and show
+-- the rows that the current user has privileges on. security_barrier keeps functions in a query from
 -- seeing the other rows. The ticket of a job, or its row in the backlog, is in exactly one table.
 -- So one snapshot shows each job exactly once.
 
 -- Returns the counts of all queues from shared memory. Counts the rows of the tables only if these
 -- are not known, as after a start of the server.
-CREATE FUNCTION jobq.queue_counts()
+CREATE FUNCTION jobq._queue_counts()
 	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, pending bigint, active bigint,
 		dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint,
 		retried_total bigint, dead_total bigint, cancelled_total bigint,
@@ -910,23 +910,23 @@ CREATE FUNCTION jobq.queue_counts()
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
 
 -- Returns the leases that the current user can see, and the number of live jobs of each.
-CREATE FUNCTION jobq.lease_counts()
+CREATE FUNCTION jobq._lease_counts()
 	RETURNS TABLE (queue_id int, worker text, started timestamptz, lease_until timestamptz,
 		draining boolean, jobs int)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_lease_counts';
 
 -- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
 -- returns its id, in the transaction that has enqueued it.
-CREATE FUNCTION jobq.joining()
+CREATE FUNCTION jobq._joining()
 	RETURNS SETOF bigint LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_joining';
 
 -- If another transaction has locked the row of a lease, extend() notes the new end in shared
 -- memory.
-CREATE FUNCTION jobq.lease_end(token bigint, lease_until timestamptz)
+CREATE FUNCTION jobq._lease_end(token bigint, lease_until timestamptz)
 	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
 
 -- Returns the progress that a handler has stored in its own transaction, which is still open.
-CREATE FUNCTION jobq.handler_progress(job_id bigint, token bigint)
+CREATE FUNCTION jobq._handler_progress(job_id bigint, token bigint)
 	RETURNS jsonb LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_handler_progress';
 
 CREATE VIEW jobq.queues WITH (security_barrier) AS
@@ -948,7 +948,7 @@ SELECT q.name AS queue,
 	CASE WHEN c.oldest_ready IS NOT NULL
 		THEN greatest(jobq.clock() - c.oldest_ready, interval '0') END AS oldest_ready_age,
 	c.next_due,
-	CASE WHEN jobq.may_see(d.id) THEN d.name END AS dead_letter_queue,
+	CASE WHEN jobq._may_see(d.id) THEN d.name END AS dead_letter_queue,
 	q.max_attempts,
 	q.lease,
 	q.timeout,
@@ -974,15 +974,15 @@ SELECT q.name AS queue,
 	q.rate_interval,
 	q.rate_burst,
 	q.limit_name,
-	q.ageing,
+	q.aging,
 	q.owner,
 	q.created,
 	c.exact,
 	c.totals_since
 FROM jobq.queue q
-	LEFT JOIN jobq.queue_counts() c ON c.queue_id = q.id
+	LEFT JOIN jobq._queue_counts() c ON c.queue_id = q.id
 	LEFT JOIN jobq.queue d ON d.id = q.dead_letter_queue
-WHERE jobq.may_see(q.id);
+WHERE jobq._may_see(q.id);
 
 -- All history tables as one. part is the number of the table; 32 stands for history_far.
 DO $do$
@@ -1052,7 +1052,7 @@ FROM (
 				ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
-	FROM jobq.joining() g (job_id)
+	FROM jobq._joining() g (job_id)
 		JOIN jobq.job j ON j.id = g.job_id
 	UNION ALL
 	SELECT j.id, j.queue_id, 'delayed', j.name, j.priority::int, j.group_key, d.attempt,
@@ -1083,9 +1083,9 @@ FROM (
 	-- a job in a lease is active as long as its own row exists
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
 		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts,
-		NULL, jobq.lease_end(l.token, l.lease_until), l.worker,
+		NULL, jobq._lease_end(l.token, l.lease_until), l.worker,
 		coalesce(
-			CASE WHEN l.session < 0 THEN jobq.handler_progress(j.id, l.token) END,
+			CASE WHEN l.session < 0 THEN jobq._handler_progress(j.id, l.token) END,
 			(SELECT p.value FROM jobq.step p
 				WHERE p.job_id = j.id AND p.kind = 'p' AND p.name = '' AND p.token = l.token)),
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
@@ -1124,7 +1124,7 @@ SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j
 	j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created, j.started, j.finished,
 	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq
 FROM jobq.job_full j
-WHERE jobq.may_read(j.queue_id, j.enqueued_by);
+WHERE jobq._may_read(j.queue_id, j.enqueued_by);
 
 -- Who may not read the view jobs sees no payloads here either.
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
@@ -1152,13 +1152,13 @@ SELECT s.name,
 	s.changed
 FROM jobq.schedule s
 	LEFT JOIN jobq.queue q ON q.id = s.queue_id
-WHERE jobq.may_read(s.queue_id);
+WHERE jobq._may_read(s.queue_id);
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail
 FROM jobq.schedule_run r
 	JOIN jobq.schedule s ON s.name = r.schedule
-WHERE jobq.may_read(s.queue_id);
+WHERE jobq._may_read(s.queue_id);
 
 -- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. This
 -- has happened if on_job has a row in jobq.job. When on_job completes, its row here is deleted. But
@@ -1185,20 +1185,20 @@ FROM (
 		JOIN jobq.job j ON j.id = d.job_id
 	UNION ALL
 	SELECT h.batch, j.queue_id, h.id, 'completed', false,
-		CASE WHEN jobq.may_read(h.queue_id, h.enqueued_by) THEN h.result END
+		CASE WHEN jobq._may_read(h.queue_id, h.enqueued_by) THEN h.result END
 	FROM jobq.history h
 		JOIN jobq.job j ON j.id = h.batch
 	WHERE h.batch IS NOT NULL AND h.state = 'c'
 ) u
 	LEFT JOIN jobq.queue q ON q.id = u.queue_id
-WHERE jobq.may_read(u.queue_id);
+WHERE jobq._may_read(u.queue_id);
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
 FROM jobq.step s
 	JOIN jobq.job j ON j.id = s.job_id
 	LEFT JOIN jobq.queue q ON q.id = j.queue_id
-WHERE s.kind = 's' AND jobq.may_read(j.queue_id, j.enqueued_by);
+WHERE s.kind = 's' AND jobq._may_read(j.queue_id, j.enqueued_by);
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name,
@@ -1210,7 +1210,7 @@ FROM jobq.step s
 		UNION ALL
 		SELECT d.id, d.queue_id, d.enqueued_by FROM jobq.dead_letter d) j ON j.id = s.job_id
 	LEFT JOIN jobq.queue q ON q.id = j.queue_id
-WHERE s.kind = 'w' AND jobq.may_read(j.queue_id, j.enqueued_by);
+WHERE s.kind = 'w' AND jobq._may_read(j.queue_id, j.enqueued_by);
 
 CREATE VIEW jobq.workers WITH (security_barrier) AS
 SELECT l.worker,
@@ -1221,7 +1221,7 @@ SELECT l.worker,
 	min(l.lease_until) AS lease_until,
 	count(*) FILTER (WHERE l.lease_until < jobq.clock()) AS expired,
 	count(*) FILTER (WHERE l.draining) AS draining
-FROM jobq.lease_counts() l
+FROM jobq._lease_counts() l
 	LEFT JOIN jobq.queue q ON q.id = l.queue_id
 WHERE l.jobs > 0
 GROUP BY l.worker, q.name;
@@ -1243,7 +1243,7 @@ SELECT d.id AS job_id,
 	d.group_key
 FROM jobq.dead_letter d
 	LEFT JOIN jobq.queue q ON q.id = d.queue_id
-WHERE jobq.may_read(d.queue_id);
+WHERE jobq._may_read(d.queue_id);
 
 -- The table that contains the ticket of a group determines its state. A query by key uses indexes,
 -- except for the leases, which are few. Idle groups have no row in job_group, so those with
@@ -1269,7 +1269,7 @@ FROM (
 				ELSE (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)) END AS jobs,
 		l.worker,
 		l.token,
-		jobq.lease_end(l.token, l.lease_until) AS lease_until,
+		jobq._lease_end(l.token, l.lease_until) AS lease_until,
 		d.visible_at AS wake_at,
 		nullif(concat_ws('; ',
 			CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
@@ -1314,12 +1314,12 @@ FROM (
 	WHERE NOT EXISTS (SELECT FROM jobq.job_group g
 		WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key)
 ) u
-WHERE jobq.may_read(u.queue_id);
+WHERE jobq._may_read(u.queue_id);
 
--- The longest backlogs, without counting all of them. long_backlogs() finds each group that fills
+-- The longest backlogs, without counting all of them. _long_backlogs() finds each group that fills
 -- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
 -- only some. The subquery with OFFSET 0 reads the view groups by key.
-CREATE FUNCTION jobq.long_backlogs()
+CREATE FUNCTION jobq._long_backlogs()
 	RETURNS TABLE (group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
 CREATE VIEW jobq.biggest_groups WITH (security_barrier) AS
@@ -1329,7 +1329,7 @@ FROM jobq.queue q
 		SELECT c.group_key
 		FROM (
 			(SELECT g.id, g.group_key
-				FROM jobq.long_backlogs() b
+				FROM jobq._long_backlogs() b
 					JOIN jobq.job_group g ON g.id = b.group_id
 				WHERE g.queue_id = q.id
 				ORDER BY b.pages DESC
@@ -1352,7 +1352,7 @@ FROM jobq.queue q
 		WHERE v.queue = q.name AND v.group_key = k.group_key
 		OFFSET 0
 	) d
-WHERE jobq.may_read(q.id);
+WHERE jobq._may_read(q.id);
 -- Functions that show one job, and fence().
 
 -- job() does not use the view job_full: to plan a query on this view takes far longer than to read
@@ -1388,7 +1388,7 @@ FROM jobq.queue q
 		LIMIT 100
 	) i
 	CROSS JOIN LATERAL jobq.job(i.id) j
-WHERE jobq.may_read(q.id);
+WHERE jobq._may_read(q.id);
 CREATE FUNCTION jobq.explain_job(job_id bigint)
 	RETURNS text LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_explain_job';
 
@@ -1616,9 +1616,9 @@ BEGIN ATOMIC
 			AND NOT EXISTS (SELECT FROM pg_locks l
 				WHERE l.locktype = 'transactionid' AND l.mode = 'ExclusiveLock' AND l.granted)
 	),
-	-- queue_counts() is in the select list, so that it runs after quiet
+	-- _queue_counts() is in the select list, so that it runs after quiet
 	counts AS MATERIALIZED (
-		SELECT jobq.queue_counts() AS c, q.next_xid FROM quiet q
+		SELECT jobq._queue_counts() AS c, q.next_xid FROM quiet q
 	)
 
 	-- A live job has exactly one state. Before the commit that adds it to a backlog, it has none.
@@ -1629,7 +1629,7 @@ BEGIN ATOMIC
 		coalesce(s.pending, 0), coalesce(s.backlog, 0), coalesce(s.lease, 0))
 	FROM jobq.job j
 		LEFT JOIN state_count s ON s.job_id = j.id
-		LEFT JOIN jobq.joining() g (job_id) ON g.job_id = j.id
+		LEFT JOIN jobq._joining() g (job_id) ON g.job_id = j.id
 	WHERE coalesce(s.n, 0) <> CASE WHEN g.job_id IS NULL THEN 1 ELSE 0 END
 	UNION ALL
 	-- Each ticket belongs to a live job.
@@ -2338,7 +2338,7 @@ Arguments:
 - alert_dead: raises an alert when the queue has this many dead letters or, with
   alert_dead_interval, when this many jobs died within the interval
 - limit_name: queues with the same name share concurrency and rate_limit
-- ageing: whether one claim in eight takes a job from the priority whose next job is the oldest
+- aging: whether one claim in eight takes a job from the priority whose next job is the oldest
 - on_conflict: what to do if the queue exists: keep leaves it as it is; replace gives it these
   settings, and the defaults for all others, but it keeps its jobs; error raises 42710
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
@@ -2553,27 +2553,27 @@ broken, detail says where. No rows means that all is well.
 The call reads all tables of jobq in one snapshot, so it can run while jobs run. If your transaction
 has changed a group, commit it first. The counters are compared only if the call is the first
 statement of its transaction and no other transaction writes in the meantime.';
-COMMENT ON FUNCTION jobq.queue_counts IS
+COMMENT ON FUNCTION jobq._queue_counts IS
 'Returns the counts and totals of each queue, for the view queues. exact is false until the
 scheduler has counted the jobs after a start; until then, the call counts them in the tables.
 totals_since is when the totals began at 0.';
-COMMENT ON FUNCTION jobq.lease_counts IS
+COMMENT ON FUNCTION jobq._lease_counts IS
 'Returns the leases of the queues whose jobs the current user can read, and the number of unfinished
 jobs in each. For the view workers.';
-COMMENT ON FUNCTION jobq.long_backlogs IS
+COMMENT ON FUNCTION jobq._long_backlogs IS
 'For the view biggest_groups. Groups that begin a page of the index of group_backlog, and how many
 pages. All groups with a long backlog are among them.
 Errors: 55000 extension changed.';
-COMMENT ON FUNCTION jobq.joining IS
+COMMENT ON FUNCTION jobq._joining IS
 'Returns the ids of jobs that this transaction has added to a group. They join the backlog of the
 group at COMMIT. For the view jobs.';
-COMMENT ON FUNCTION jobq.lease_end IS
+COMMENT ON FUNCTION jobq._lease_end IS
 'Returns the end of a lease, given the lease_until of its row. The end is later if the lease was
 extended while another transaction had locked the row. For the views.';
-COMMENT ON FUNCTION jobq.handler_progress IS
+COMMENT ON FUNCTION jobq._handler_progress IS
 'Returns the progress that a running handler has stored for its job, before its transaction commits.
 For the view jobs.';
-COMMENT ON FUNCTION jobq.settings_changed IS
+COMMENT ON FUNCTION jobq._settings_changed IS
 'Trigger function: makes every session read the settings again when a change to them commits.';
 
 -- schedules
@@ -2606,9 +2606,9 @@ COMMENT ON FUNCTION jobq.schedule_next IS
 are not so many. cron and timezone are as in schedule. Changes nothing.
 Errors: 22023 if a value is not valid, 22004 if cron is NULL.';
 
--- rights
+-- privileges
 COMMENT ON FUNCTION jobq.grant_queue IS
-'Gives a role privileges on a queue, together with the EXECUTE, SELECT and USAGE rights that they
+'Gives a role privileges on a queue, together with the EXECUTE, SELECT and USAGE privileges that they
 need. Only the owner of the queue, members of that role and superusers can call it.
 Arguments:
 - role: a name, public, current_user or session_user
@@ -2622,12 +2622,12 @@ error.
 The change applies to the next call, in open sessions too. When the role has no privilege on any
 queue left, it also loses EXECUTE, SELECT and USAGE.
 Arguments and errors: as in grant_queue.';
-COMMENT ON FUNCTION jobq.may_read IS
+COMMENT ON FUNCTION jobq._may_read IS
 'Says whether the current user can read the jobs of the queue with this id: as its owner, with
 consume or manage, or as a member of pg_monitor. With enqueued_by, the answer is for jobs that this
 role has enqueued. If the user is a member of the role, the privilege enqueue is then enough. For
 the views.';
-COMMENT ON FUNCTION jobq.may_see IS
+COMMENT ON FUNCTION jobq._may_see IS
 'Says whether the current user has any right on the queue with this id, or is a member of
 pg_monitor. For the views.';
 
@@ -2803,7 +2803,7 @@ jobq.max_executors.
 Errors: 42704 if the queue does not exist, 42883 if the function does not exist or has other
 arguments, 42725 if there are two functions of that name, 42809 if it is not a plain function, 42P13
 if it does not return void or a single value, 42501 also if the role has no right to execute it or
-if its owner does not have the rights of the role, 22004 if queue, handler or timeout is NULL, 22023
+if its owner does not have the privileges of the role, 22004 if queue, handler or timeout is NULL, 22023
 if a value is out of range.';
 COMMENT ON FUNCTION jobq.drop_handler(text, text) IS
 'Removes a handler. name is as in set_handler. Returns false if there was none.
@@ -2819,11 +2819,11 @@ their queues, and no attempt is counted. The call takes effect immediately, not 
 Errors: 22023 if timeout is out of range, 0A000 if a handler calls it.';
 COMMENT ON FUNCTION jobq.start_handlers() IS
 'Lets the handlers of this database run again after COMMIT. Returns true if they were stopped.';
-COMMENT ON FUNCTION jobq.handlers_changed() IS
+COMMENT ON FUNCTION jobq._handlers_changed() IS
 'Trigger function: makes the scheduler read the handlers again when a change to them commits.';
--- Rights. At first, only superusers and the owner of the extension can call the functions. Members
+-- Privileges. At first, only superusers and the owner of the extension can call the functions. Members
 -- of pg_monitor can read the views, including the payloads, headers and results of jobs. PUBLIC has
--- no rights. grant_queue() and create_queue() give the other roles what they need
+-- no privileges. grant_queue() and create_queue() give the other roles what they need
 -- (src/cache/privileges.c).
 
 -- The owner of the schema could replace the functions in it by his own. So the schema must not
@@ -2854,13 +2854,13 @@ GRANT SELECT ON jobq.queues, jobq.jobs, jobq.dependencies, jobq.groups, jobq.big
 	jobq.blocked_groups, jobq.handlers, jobq.workers, jobq.dead_letters, jobq.schedules,
 	jobq.schedule_runs, jobq.steps, jobq.signals, jobq.grants TO pg_monitor;
 GRANT EXECUTE ON FUNCTION jobq.metrics, jobq.queue_metrics, jobq.database_metrics,
-	jobq.queue_rates, jobq.queue_counts, jobq.lease_counts, jobq.lease_end,
-	jobq.handler_progress, jobq.joining, jobq.long_backlogs, jobq.events, jobq.may_read,
-	jobq.may_see, jobq.clock TO pg_monitor;
+	jobq.queue_rates, jobq._queue_counts, jobq._lease_counts, jobq._lease_end,
+	jobq._handler_progress, jobq._joining, jobq._long_backlogs, jobq.events, jobq._may_read,
+	jobq._may_see, jobq.clock TO pg_monitor;
 -- Tells the launcher of this database when the transaction commits.
-CREATE FUNCTION jobq.register_database()
+CREATE FUNCTION jobq._register_database()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_register_database';
-COMMENT ON FUNCTION jobq.register_database IS
+COMMENT ON FUNCTION jobq._register_database IS
 'Internal. CREATE EXTENSION calls it to tell the launcher of this database.';
-REVOKE ALL ON FUNCTION jobq.register_database() FROM PUBLIC;
-SELECT jobq.register_database();
+REVOKE ALL ON FUNCTION jobq._register_database() FROM PUBLIC;
+SELECT jobq._register_database();

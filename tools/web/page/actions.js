@@ -10,27 +10,27 @@ const READ = 15000; // milliseconds in which somebody reads what a click has don
 
 // Returns true if the role has the privilege that the function needs on the queue.
 function allowed(action) {
-	return needs[action.verb] !== 'manage' || mayManage(action.queue);
+	return needs[action.call] !== 'manage' || mayManage(action.queue);
 }
 
 // Makes a button. Where the function does not exist, there is none. An action has:
-//	verb, values	the function and its arguments: an object, JSON text, or a function that makes one
+//	call, values	the function and its arguments: an object, JSON text, or a function that makes one
 //	queue		the queue that it changes
 //	done		what is said after it: a text, or a function of the result
 //	ask, keep	a question that is asked first, and the words of the button that says no
 //	inputs		values that are asked for: the label, the name of the argument, and the value and type
 //			of each field. The function gets those that somebody has changed
 //	total		the highest number of jobs, if the function has an argument max_jobs
-//	then		the verb and the values of a second function, which is called after the first
+//	then		the call and the values of a second function, which is called after the first
 export function button(label, action) {
-	if (!needs[action.verb])
+	if (!needs[action.call])
 		return null;
 	const values = typeof action.values === 'object' ? JSON.stringify(action.values) : action.values;
-	const key = [action.verb, action.then?.verb, action.inputs?.length, action.queue, values].join(' ');
+	const key = [action.call, action.then?.call, action.inputs?.length, action.queue, values].join(' ');
 	const error = errors.get(key);
 	// A button that pauses or resumes is the same one, so it keeps the focus. Others are not: what is
 	// under the pointer or has the focus does not become another button.
-	const place = [action.verb.replace('resume', 'pause'), action.values?.head, action.inputs?.length, action.then?.verb].join(' ');
+	const place = [action.call.replace('resume', 'pause'), action.values?.head, action.inputs?.length, action.then?.call].join(' ');
 	return h('span', { class: 'action', 'data-key': place },
 		h('button', {
 			type: 'button', 'aria-disabled': allowed(action) ? null : 'true', act: { ...action, label, key },
@@ -79,7 +79,7 @@ async function repeat(action, values) {
 	while (!stop && done < action.total) {
 		byId('question-text').textContent = plain(`${action.label}: ${number(done)} jobs so far`);
 		const max_jobs = Math.min(1000, action.total - done);
-		const n = Number(await change(action.verb, { ...values, max_jobs }));
+		const n = Number(await change(action.call, { ...values, max_jobs }));
 		done += n;
 		byId('progress').value = done;
 		if (n === 0)
@@ -97,8 +97,8 @@ async function run(action, changed) {
 		return repeat(action, values);
 	if (action.total)
 		values = { ...values, max_jobs: action.total };
-	const result = await change(action.verb, values);
-	return action.then ? change(action.then.verb, action.then.values) : result;
+	const result = await change(action.call, values);
+	return action.then ? change(action.then.call, action.then.values) : result;
 }
 
 // Does what a button is for. "refresh" asks the server again and draws the page. If a connection is
@@ -124,8 +124,8 @@ export async function press(action, refresh) {
 				byId('outcome').textContent = '';
 		}, READ);
 	} catch (error) {
-		const grant = error.status === 403 && needs[action.verb] === 'grant'
-			&& `The owner of jobq can grant it: GRANT EXECUTE ON FUNCTION jobq.${action.verb} TO "${who.role}"`;
+		const grant = error.status === 403 && needs[action.call] === 'grant'
+			&& `The owner of jobq can grant it: GRANT EXECUTE ON FUNCTION jobq.${action.call} TO "${who.role}"`;
 		const text = [error.message, error.detail, error.hint, grant].filter(Boolean).join(' ');
 		if (error.status === 0 || error.code.startsWith('08'))
 			byId('outcome').textContent = plain(`${action.label}: ${text}`);

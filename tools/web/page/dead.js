@@ -12,7 +12,7 @@ function again(e, queues) {
 	const all = e.jobs >= MANY;
 	const jobs = all ? 'all jobs' : count(e.jobs, 'job');
 	return button(`Run ${jobs} again`, {
-		verb: 'redrive_errors', values: { queue: e.queue, error_kind: e.error_kind }, queue: e.queue,
+		call: 'redrive_errors', values: { queue: e.queue, error_kind: e.error_kind }, queue: e.queue,
 		total: all ? Math.max(MANY, queues.find(q => q.queue === e.queue)?.dead ?? 0) : e.jobs,
 		ask: e.jobs > 100 ? `Run ${jobs} of ${e.queue} with this error again?` : null, keep: 'Leave them',
 		done: n => `${count(n, 'job')} can run again.`,

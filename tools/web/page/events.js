@@ -31,7 +31,7 @@ function silent(queues) {
 	return needs.alter_queue && quiet.length > 0 && h('details', null,
 		h('summary', null, `Events about failures are turned off in ${count(quiet.length, 'queue')}`),
 		quiet.map(q => h('p', null, `${q.queue} `, button('Turn them on', {
-			verb: 'alter_queue', queue: q.queue, done: `${q.queue} reports failures from now on.`,
+			call: 'alter_queue', queue: q.queue, done: `${q.queue} reports failures from now on.`,
 			values: { name: q.queue, events: [...new Set([...q.events ?? [], ...FAILURES])] },
 		}))));
 }

@@ -4,10 +4,10 @@
 import { button } from './actions.js';
 import { count, h } from './dom.js';
 
-export function mend(p) {
-	const { verb, queue, key, job_id, arguments: values } = p;
-	const action = done => ({ verb, values, queue, done });
-	switch (verb) {
+export function fixButtons(p) {
+	const { fix_function: call, queue, key, job_id, fix_arguments: values } = p;
+	const action = done => ({ call, values, queue, done });
+	switch (call) {
 		case 'resume_queue': return button(`Resume ${queue}`, action(`${queue} is no longer paused.`));
 		case 'resume_group': return button(`Resume ${key}`, action(`Group ${key} is no longer paused.`));
 		case 'run_now': return button('Run now', action('The jobs no longer wait.'));
@@ -29,7 +29,7 @@ export function mend(p) {
 		case 'unblock_group': return [
 			button('Run it again', action(`The job can run again, and then the rest of group ${key}.`)),
 			button('Go on without it', {
-				verb, queue, values: { queue, group_key: key, head: 'skip' },
+				call, queue, values: { queue, group_key: key, head: 'skip' },
 				done: `Group ${key} can go on. The job stays a dead letter.`,
 			}),
 		];
@@ -37,7 +37,7 @@ export function mend(p) {
 			const { name, ...limit } = JSON.parse(values);
 			const [[argument, value]] = Object.entries(limit);
 			return button('Raise the limit', {
-				verb, queue, values: { name }, ask: `The limit of ${queue}`, keep: 'Leave it',
+				call, queue, values: { name }, ask: `The limit of ${queue}`, keep: 'Leave it',
 				inputs: [{
 					label: argument === 'concurrency' ? 'Jobs at the same time' : 'Jobs per interval', name: argument, value,
 					type: 'number', min: 1,
@@ -48,7 +48,7 @@ export function mend(p) {
 		case 'signal': {
 			const { name } = JSON.parse(values);
 			return button(`Send ${name}`, {
-				verb, queue, values: { job_id, name }, ask: `Send the signal ${name} to job ${job_id}`, save: 'Send',
+				call, queue, values: { job_id, name }, ask: `Send the signal ${name} to job ${job_id}`, save: 'Send',
 				inputs: [{ label: 'Payload', name: 'payload', placeholder: '{"euro": 30}' }],
 				done: answer => (answer === 'ok' ? 'The job has the signal.' : 'The job no longer waits for it.'),
 			});

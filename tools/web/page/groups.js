@@ -3,7 +3,7 @@
 import { call } from './api.js';
 import { button } from './actions.js';
 import { h, number, sentence, table, when } from './dom.js';
-import { mend } from './fixes.js';
+import { fixButtons } from './fixes.js';
 import { chooseQueue, only } from './queue.js';
 
 const MANY = 1000; // the server counts no further
@@ -33,12 +33,12 @@ function buttons(g) {
 	const blocked = isBlocked(g);
 	const paused = isPaused(g);
 	return [
-		blocked && button('Run it again', { verb: 'unblock_group', values, queue, done: goesOn }),
-		blocked && button('Go on without it', { verb: 'unblock_group', values: { ...values, head: 'skip' }, queue, done: goesOn }),
-		paused && button('Resume', { verb: 'resume_group', values, queue, done: goesOn }),
-		!paused && !blocked && button('Pause', { verb: 'pause_group', values, queue, done: `Group ${group_key} is paused.` }),
+		blocked && button('Run it again', { call: 'unblock_group', values, queue, done: goesOn }),
+		blocked && button('Go on without it', { call: 'unblock_group', values: { ...values, head: 'skip' }, queue, done: goesOn }),
+		paused && button('Resume', { call: 'resume_group', values, queue, done: goesOn }),
+		!paused && !blocked && button('Pause', { call: 'pause_group', values, queue, done: `Group ${group_key} is paused.` }),
 		button('Change', {
-			verb: 'alter_group', values, queue, ask: `Group ${group_key}. An empty field means: as the queue has it.`,
+			call: 'alter_group', values, queue, ask: `Group ${group_key}. An empty field means: as the queue has it.`,
 			done: `Group ${group_key} is changed.`,
 			inputs: [{ label: 'Turns for each turn of the other groups', name: 'weight', value: g.weight, type: 'number', min: 1 },
 				{ label: 'Jobs per interval', name: 'rate_limit', value: g.rate_limit, type: 'number', min: 1 },
@@ -71,7 +71,7 @@ export default {
 				{ head: 'jobs', class: 'n', cell: p => number(p.jobs) },
 				{ head: 'what', class: 'text wide', cell: p => sentence(p.message) },
 				{ head: 'since', class: 'headed', cell: p => when(p.since, at) },
-				{ head: 'actions', class: 'do below', cell: mend },
+				{ head: 'actions', class: 'do below', cell: fixButtons },
 			], waiting, p => JSON.stringify([p.queue, p.key])),
 			waiting.length >= MOST && h('p', { class: 'quiet' }, 'These have waited longest. There can be more.'),
 			h('h1', null, 'All groups'),

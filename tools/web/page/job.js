@@ -3,13 +3,13 @@
 import { call, callIfAllowed, mayManage, needs } from './api.js';
 import { button } from './actions.js';
 import { clock, count, h, inFull, masked, sentence, table, when } from './dom.js';
-import { mend } from './fixes.js';
+import { fixButtons } from './fixes.js';
 import { address } from './queue.js';
 
 // Returns true if the function of a reason has a button for the job itself. It may also be about a job
 // that this one waits for.
 function isOwn(reason, job) {
-	return ['redrive', 'run_now'].includes(reason.verb) && reason.arguments.includes(`[${job.id}]`);
+	return ['redrive', 'run_now'].includes(reason.fix_function) && reason.fix_arguments.includes(`[${job.id}]`);
 }
 
 let editing = null; // the job whose payload somebody edits
@@ -22,20 +22,20 @@ function buttons(job, blocks, at) {
 	const waits = ['ready', 'delayed', 'pending'].includes(state);
 	return [
 		state === 'dead' && !blocks && editing !== id
-			&& button('Run it again', { verb: 'redrive', values: { queue, job_ids }, queue, done: 'The job runs again.' }),
+			&& button('Run it again', { call: 'redrive', values: { queue, job_ids }, queue, done: 'The job runs again.' }),
 		['delayed', 'pending'].includes(state)
-			&& button('Run now', { verb: 'run_now', values: { job_ids }, queue, done: 'The job can run now.' }),
+			&& button('Run now', { call: 'run_now', values: { job_ids }, queue, done: 'The job can run now.' }),
 		waits && button('Reschedule', {
-			verb: 'reschedule', values: { job_id: id }, queue, ask: `Reschedule job ${id}`, done: 'The job is rescheduled.',
+			call: 'reschedule', values: { job_id: id }, queue, ask: `Reschedule job ${id}`, done: 'The job is rescheduled.',
 			inputs: [{ label: 'Not before', name: 'run_at', value: inFull(job.run_at ?? at), size: 40 },
 				{ label: 'Priority', name: 'priority', value: job.priority, type: 'number' }],
 		}),
 		(waits || state === 'active') && button('Cancel', {
-			verb: 'cancel', values: { job_ids }, queue, ask: `Cancel job ${id}?`, keep: 'Keep it',
+			call: 'cancel', values: { job_ids }, queue, ask: `Cancel job ${id}?`, keep: 'Keep it',
 			done: state === 'active' ? 'The worker is asked to stop.' : 'The job is cancelled.',
 		}),
 		state !== 'active' && button('Delete', {
-			verb: 'delete_jobs', values: { job_ids }, queue, done: 'The job is deleted.',
+			call: 'delete_jobs', values: { job_ids }, queue, done: 'The job is deleted.',
 			ask: `Delete job ${id}? Nothing of it is left then.`, keep: 'Keep it',
 		}),
 	];
@@ -63,7 +63,7 @@ function payload(job, blocks) {
 			}, 'Edit'))];
 	}
 	const save = {
-		verb: 'alter_job', queue: job.queue, done: () => { editing = null; return 'The payload is saved.'; },
+		call: 'alter_job', queue: job.queue, done: () => { editing = null; return 'The payload is saved.'; },
 		values: () => ({ job_id: job.id, payload: document.getElementById('new-payload').value }),
 	};
 	return [h('h2', null, 'Payload'),
@@ -73,7 +73,7 @@ function payload(job, blocks) {
 		h('p', null, button('Save', save), ' ',
 			job.state === 'dead' && !blocks && button('Save and run again', {
 				...save, done: () => { editing = null; return 'The job runs again with its new payload.'; },
-				then: { verb: 'redrive', values: { queue: job.queue, job_ids: [job.id] } },
+				then: { call: 'redrive', values: { queue: job.queue, job_ids: [job.id] } },
 			}), ' ', h('button', { type: 'button', act: () => { editing = null; } }, 'Leave it as it was'))];
 }
 
@@ -109,12 +109,12 @@ export default {
 				h('p', null, 'There is no such job. It was deleted, or you may not read it.')];
 		}
 		const failures = job.failures ?? [];
-		const blocks = reasons.some(r => r.verb === 'unblock_group');
+		const blocks = reasons.some(r => r.fix_function === 'unblock_group');
 		return [
 			h('h1', null, `Job ${job.id} `, h('small', null, h('a', { href: address(job.queue) }, job.queue), ` ${job.state}`)),
-			reasons.filter(r => r.verb !== 'redrive' || !isOwn(r, job)).map(r =>
+			reasons.filter(r => r.fix_function !== 'redrive' || !isOwn(r, job)).map(r =>
 				h('p', null, sentence(r.message), ' ',
-					!isOwn(r, job) && mend({ ...r, queue: job.queue, key: job.group_key, job_id: job.id }))),
+					!isOwn(r, job) && fixButtons({ ...r, queue: job.queue, key: job.group_key, job_id: job.id }))),
 			h('p', null, buttons(job, blocks, at)),
 			links('Waits for', dependencies.filter(d => d.direction === 'on')),
 			links('Awaited by', dependencies.filter(d => d.direction === 'by')),

@@ -2,7 +2,7 @@
 
 import { emptyIn, flow, perMinute } from './flow.js';
 import { h, number, sentence, span, table, when } from './dom.js';
-import { mend } from './fixes.js';
+import { fixButtons } from './fixes.js';
 import { plot } from './plot.js';
 import { address, pauseButton } from './queue.js';
 
@@ -29,7 +29,7 @@ export default {
 			{ head: 'queue', class: 'name', cell: p => p.queue && h('a', { href: address(p.queue) }, p.queue) },
 			{ head: 'what', class: 'text wide', cell: p => sentence(p.message) },
 			{ head: 'since', cell: p => when(p.since, at) },
-			{ head: 'actions', class: 'do below', cell: mend },
+			{ head: 'actions', class: 'do below', cell: fixButtons },
 		], all ? problems : worst(problems), p => JSON.stringify([p.kind, p.queue, p.key])),
 		problems.length > worst(problems).length && h('p', null, h('button', { type: 'button', act: () => { all = !all; } },
 			all ? `Show the worst ${worst(problems).length}` : `Show all ${problems.length}`))],

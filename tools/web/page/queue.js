@@ -4,7 +4,7 @@ import { call, callIfAllowed, needs, who } from './api.js';
 import { button } from './actions.js';
 import { count, h, masked, number, sentence, table, when } from './dom.js';
 import { flow, flowOf } from './flow.js';
-import { mend } from './fixes.js';
+import { fixButtons } from './fixes.js';
 
 const states = {
 	ready: 'Ready', delayed: 'Delayed', pending: 'Pending', active: 'Running', dead: 'Dead',
@@ -36,11 +36,11 @@ export function chooseQueue(screen, queues, queue, ...fields) {
 export function pauseButton(q, label = 'Pause') {
 	return q.paused
 		? button(`Resume ${q.queue}`, {
-			verb: 'resume_queue', values: { queue: q.queue }, queue: q.queue,
+			call: 'resume_queue', values: { queue: q.queue }, queue: q.queue,
 			done: `${q.queue} is no longer paused.`,
 		})
 		: button(label, {
-			verb: 'pause_queue', values: { queue: q.queue }, queue: q.queue,
+			call: 'pause_queue', values: { queue: q.queue }, queue: q.queue,
 			done: `${q.queue} is paused. Jobs that run now will finish.`,
 		});
 }
@@ -51,7 +51,7 @@ function limits(q) {
 		q.rate_limit && `${number(q.rate_limit)} per ${q.rate_interval}`].filter(Boolean);
 	return h('p', null, all.length > 0 ? `Limits: ${all.join(', and ')}.` : 'No limits.', ' ',
 		button('Change the limits', {
-			verb: 'alter_queue', values: { name: q.queue }, queue: q.queue, keep: 'Leave them',
+			call: 'alter_queue', values: { name: q.queue }, queue: q.queue, keep: 'Leave them',
 			ask: `The limits of ${q.queue}. An empty field means: no limit.`, done: `${q.queue} has new limits.`,
 			inputs: [{ label: 'Jobs at the same time', name: 'concurrency', value: q.concurrency, type: 'number', min: 1 },
 				{ label: 'Jobs per interval', name: 'rate_limit', value: q.rate_limit, type: 'number', min: 1 },
@@ -82,8 +82,8 @@ function mark(id) {
 function markedButtons(queue, state) {
 	const job_ids = [...marked];
 	const jobs = count(job_ids.length, 'job');
-	const action = (verb, values, done, ask, keep) => ({
-		verb, values, queue, ask, keep,
+	const action = (call, values, done, ask, keep) => ({
+		call, values, queue, ask, keep,
 		done: n => { marked.clear(); return `${done} ${count(n, 'job')}.`; },
 	});
 	if (!needs.cancel)
@@ -106,7 +106,7 @@ function purgeButton(q, state) {
 		return null;
 	const label = `Delete ${total > 1 ? 'all ' : ''}${count(total, `${states[state].toLowerCase()} job`)}`;
 	return h('p', null, button(label, {
-		verb: 'purge_queue', values: { queue: q.queue, states: [state] }, queue: q.queue, total,
+		call: 'purge_queue', values: { queue: q.queue, states: [state] }, queue: q.queue, total,
 		ask: `${label} of ${q.queue}? Nothing of them is left then.`, keep: 'Keep them',
 		done: n => `Deleted ${count(n, 'job')}.`,
 	}));
@@ -157,11 +157,11 @@ export default {
 		return [
 			h('h1', null, 'Queue ', queue, q?.paused && h('em', null, ' paused'), ' ', q && pauseButton(q), ' ',
 				q && !q.paused && button('Pause with a reason', {
-					verb: 'pause_queue', values: { queue }, queue, ask: `Pause ${queue}`, keep: 'Let it run',
+					call: 'pause_queue', values: { queue }, queue, ask: `Pause ${queue}`, keep: 'Let it run',
 					inputs: [{ label: 'Reason', name: 'reason' }], done: `${queue} is paused.`,
 				})),
 			reasons.map(r => h('p', null, sentence(r.message), ' ',
-				r.verb !== 'resume_queue' && mend({ ...r, queue }))),
+				r.fix_function !== 'resume_queue' && fixButtons({ ...r, queue }))),
 			q && limits(q),
 			flowOf(q, hour, days),
 			h('nav', { class: 'states', 'aria-label': 'States' }, Object.entries(states).map(([key, label]) =>

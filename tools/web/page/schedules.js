@@ -7,10 +7,10 @@ import { clock, h, table, when } from './dom.js';
 function buttons(s) {
 	const values = { name: s.name };
 	return [
-		button('Run now', { verb: 'run_schedule', values, queue: s.queue, done: id => `Job ${id} is enqueued.` }),
+		button('Run now', { call: 'run_schedule', values, queue: s.queue, done: id => `Job ${id} is enqueued.` }),
 		s.state === 'disabled'
-			? button('Go on', { verb: 'resume_schedule', values, queue: s.queue, done: `${s.name} goes on.` })
-			: button('Stop', { verb: 'pause_schedule', values, queue: s.queue, done: `${s.name} is stopped.` }),
+			? button('Go on', { call: 'resume_schedule', values, queue: s.queue, done: `${s.name} goes on.` })
+			: button('Stop', { call: 'pause_schedule', values, queue: s.queue, done: `${s.name} is stopped.` }),
 	];
 }
 

@@ -3,7 +3,7 @@
 import { call } from './api.js';
 import { button } from './actions.js';
 import { count, h, number, table, when } from './dom.js';
-import { mend } from './fixes.js';
+import { fixButtons } from './fixes.js';
 import { address } from './queue.js';
 
 // Marks the silent workers, and puts them first.
@@ -26,17 +26,17 @@ export default {
 				{ head: 'jobs', class: 'n', cell: w => number(w.jobs) },
 				{ head: 'began', class: 'headed', cell: w => when(w.oldest_started, at) },
 				{ head: 'lease ends', class: 'headed', cell: w => [when(w.lease_until, at), w.expired > 0 && h('em', null, ' expired')] },
-				{ head: 'last heard', class: 'headed', cell: w => h(w.silent ? 'em' : 'span', null, when(w.heard, at) ?? 'not known') },
+				{ head: 'last heartbeat', class: 'headed', cell: w => h(w.silent ? 'em' : 'span', null, when(w.last_heartbeat, at) ?? 'not known') },
 				{
 					head: 'actions', class: 'do below', cell: w => [w.worker && button('Drain', {
-						verb: 'drain_worker', values: { worker: w.worker }, keep: 'Leave it',
+						call: 'drain_worker', values: { worker: w.worker }, keep: 'Leave it',
 						ask: `Give ${w.worker} no more jobs, of any queue? It finishes those that it has. After a restart, it gets `
 							+ 'jobs again.',
 						done: groups => `${w.worker} gets no more jobs.`
 							+ (groups > 0 ? ` It gives up ${count(groups, 'group')} step by step.` : ''),
-					}), mend({
-						verb: 'end_leases', queue: w.queue, key: w.worker, jobs: w.jobs,
-						arguments: { worker: w.worker, queue: w.queue },
+					}), fixButtons({
+						fix_function: 'end_leases', queue: w.queue, key: w.worker, jobs: w.jobs,
+						fix_arguments: { worker: w.worker, queue: w.queue },
 					})],
 				},
 			], bySilence(rows, problems), w => `${w.worker} ${w.queue}`),

@@ -125,7 +125,7 @@ def test_files(web):
     assert web.request("/", headers={"If-None-Match": headers["ETag"]})[0] == 304
 
 
-def test_rights_decide(web):
+def test_privileges_decide(web):
     """A right that is revoked is gone at the next request."""
     web.queue("mail")
     ops, app = web.sign_in("ops"), web.sign_in("app")
@@ -162,9 +162,9 @@ def test_changes_are_logged(web):
     session = web.sign_in("ops")
     web.call("pause_queue", {"queue": "mail", "payload": "a secret"}, session)
     web.call("pause_queue", {"queue": "no\nsuch"}, session)
-    lines = [line for line in web.log().splitlines() if "verb=" in line]
+    lines = [line for line in web.log().splitlines() if "function=" in line]
     assert len(lines) == 2, lines
-    assert "role=ops address=127.0.0.1 verb=pause_queue status=200" in lines[0], lines
+    assert "role=ops address=127.0.0.1 function=pause_queue status=200" in lines[0], lines
     assert "a secret" not in web.log()
 
 

@@ -197,7 +197,7 @@ def test_the_server_stops_amid_a_change(web):
     page.gone("button", "Sign in")
     page.sees("It is not known whether this was done.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
-    assert web.log().count("verb=run_schedule") == 1, web.log()
+    assert web.log().count("function=run_schedule") == 1, web.log()
 
 
 def test_troubles_are_mended_from_the_first_screen(web):
@@ -229,7 +229,7 @@ def test_troubles_are_mended_from_the_first_screen(web):
     page.press("Save")
     page.sees("video has a new limit.")
     assert web.sql("SELECT concurrency FROM jobq.queues WHERE queue = 'video'") == [(20,)]
-    assert web.log().count("verb=alter_queue") == 1, "to save nothing is a change"
+    assert web.log().count("function=alter_queue") == 1, "to save nothing is a change"
 
 
 def test_a_silent_worker_is_mended_from_the_first_screen(web):
@@ -938,7 +938,7 @@ def test_behind_a_proxy(web):
         page.get("button", "Resume mail")
         page.driver.refresh()
         page.get("button", "Resume mail")
-        assert "role=ops address=10.1.2.3 verb=pause_queue status=200" in web.log()
+        assert "role=ops address=10.1.2.3 function=pause_queue status=200" in web.log()
         page.driver.get("about:blank")
         server.shutdown()
 

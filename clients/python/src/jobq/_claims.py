@@ -27,9 +27,9 @@ log = logging.getLogger("jobq")
 
 WINDOW = 64  # dequeue_any takes no more queues than that
 FEW_JOBS = 50
-MOST_JOBS = 1000
-MOST_UNSENT = 10_000  # results
-MOST_BYTES = 4_000_000
+MAX_JOBS = 1000
+MAX_UNSENT = 10_000  # results
+MAX_BYTES = 4_000_000
 AHEAD = 0.02  # seconds: as much work may wait in the worker
 AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
 
@@ -37,9 +37,9 @@ _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
 _PROBE = "SELECT FROM jobq.dequeue_any($1::text::text[], max_each => '{0}')"
-_VERSION = (  # a front has the functions of jobq from the extension jobq_front
+_VERSION = (  # a router has the functions of jobq from the extension jobq_router
     "SELECT extversion, extname FROM pg_extension"
-    " WHERE extname IN ('jobq', 'jobq_front') AND extnamespace = to_regnamespace('jobq')"
+    " WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')"
 )
 
 
@@ -72,9 +72,9 @@ class Claims(threading.Thread):
         self._on_error = on_error
         self.claiming = False  # a claim is under way, or a wait for jobs
         self._ending = False
-        # A front refuses wait_any. And its claims are not cancelled, because the partition may just
+        # A router refuses wait_any. And its claims are not cancelled, because the shard may just
         # have committed them.
-        self._at_front = False
+        self._at_router = False
         self._beat = float("inf")  # when the leases are to be extended
         self._first_end = float("inf")  # when the first of them ends
         self._last_job = time.monotonic()
@@ -89,7 +89,7 @@ class Claims(threading.Thread):
     def interrupt(self) -> None:
         """Ends the wait for jobs, if there is one. That can take time, so it has a thread."""
         self._slots.hunger.set()
-        if self.claiming and not self._at_front:
+        if self.claiming and not self._at_router:
             threading.Thread(target=self.connection.cancel, daemon=True).start()
 
     def end(self) -> None:
@@ -131,7 +131,7 @@ class Claims(threading.Thread):
         if (rows[0][0] or "").startswith("0.1."):
             # This is so between the restart of the server and the update of the extension.
             log.warning("this worker is for jobq 0.2 or later: run ALTER EXTENSION jobq UPDATE")
-        self._at_front = rows[0][1] == "jobq_front"
+        self._at_router = rows[0][1] == "jobq_router"
 
     def _rest(self, seconds: float) -> None:
         """After an error: the leases may run out before the server answers again."""
@@ -152,14 +152,14 @@ class Claims(threading.Thread):
             try:
                 self._extend(now)
             except ServerError as error:
-                if not (self._at_front and error.passing):
+                if not (self._at_router and error.passing):
                     raise
-                # A front says so if one partition does not answer. The others still have jobs.
+                # A router says so if one shard does not answer. The others still have jobs.
                 log.warning("claims: %s; the leases are extended again in 1 s", error)
                 now = time.monotonic()
                 self._expire(now)
                 self._beat = now + 1
-        if self._results.unsent() > MOST_UNSENT:
+        if self._results.unsent() > MAX_UNSENT:
             time.sleep(0.01)
             return
         self._slots.hunger.clear()
@@ -174,7 +174,7 @@ class Claims(threading.Thread):
             if self._slots.stopping:  # it did not see the claim that begins here
                 return
             idle = not self._slots.in_hand and now - self._last_job > 10
-            if idle and self._may_wait and not self._at_front:
+            if idle and self._may_wait and not self._at_router:
                 self._wait_long(hungry)
             else:
                 self._claim(hungry, now)
@@ -187,7 +187,7 @@ class Claims(threading.Thread):
         """Lets as many jobs wait as the handlers end in a moment. For slow jobs that is none."""
         if now - self._measured < AHEAD:
             return
-        most = min(MOST_JOBS, MOST_BYTES / self._bytes)
+        most = min(MAX_JOBS, MAX_BYTES / self._bytes)
         for slots in self._slots.queues.values():
             ended = slots.ended - self._ended.get(slots, 0)
             slots.buffer = int(min(most, ended * AHEAD / (now - self._measured)))
@@ -235,7 +235,7 @@ class Claims(threading.Thread):
         batch = int(min(64, max(1, AHEAD / longest))) if longest else 1
         call = (
             _text.array(q.name for q in window),
-            str(int(min(sum(rooms), MOST_JOBS, max(1, MOST_BYTES / self._bytes)))),
+            str(int(min(sum(rooms), MAX_JOBS, max(1, MAX_BYTES / self._bytes)))),
             self._worker,
             f"{patience:.3f} s",
             str(batch),

@@ -72,7 +72,7 @@ class Job:
         "id",
         "latest_progress",
         "lease",
-        "lease_end",
+        "_lease_end",
         "max_attempts",
         "name",
         "outcome",

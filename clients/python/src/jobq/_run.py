@@ -57,7 +57,7 @@ def _close_old_django_connections() -> None:
 
 # A job with tx: the function, the completion and the commit succeed or fail together.
 
-# A front has no tables. It would commit the completion at once.
+# A router has no tables. It would commit the completion at once.
 _COMPLETE = (
     "SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL THEN jobq.complete("
     "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text END"
@@ -73,7 +73,7 @@ def _completion(job: Job, value: object) -> list[str | None]:
 def _first_time(rows: _drivers.Rows) -> None:
     if rows[0][0] is None:
         raise RuntimeError(
-            "tx needs a connection to the database that has the job: through a front, the job"
+            "tx needs a connection to the database that has the job: through a router, the job"
             " cannot be completed together with its writes"
         )
     if rows[0][0] != "true":

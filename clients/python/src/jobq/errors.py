@@ -44,7 +44,7 @@ class Refused(ValueError):
 
 
 # The server or the pooler stops, starts, is a standby now, or has no room: another try may succeed.
-PASSING = ("08", "53", "57", "25006", "40001", "40P01", "55P03")
+TRANSIENT = ("08", "53", "57", "25006", "40001", "40P01", "55P03")
 
 
 class ServerError(Exception):
@@ -52,8 +52,8 @@ class ServerError(Exception):
 
     def __init__(self, sqlstate: str, message: str) -> None:
         self.sqlstate = sqlstate
-        # Errors of PL/Proxy mean that a front does not reach a partition.
-        self.passing = sqlstate.startswith(PASSING) or message.startswith("PL/Proxy")
+        # Errors of PL/Proxy mean that a router does not reach a shard.
+        self.passing = sqlstate.startswith(TRANSIENT) or message.startswith("PL/Proxy")
         super().__init__(message)
 
 

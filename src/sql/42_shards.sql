@@ -1,7 +1,7 @@
--- For databases that are the partitions of a greater queue. The functions of src/router find a
--- job's partition in its id, which is partition << 45 | number. Ids come in blocks of 256.
+-- For databases that are the shards of a greater queue. The functions of src/router find a
+-- job's shard in its id, which is shard << 45 | number. Ids come in blocks of 256.
 
-CREATE FUNCTION jobq.set_partition(number int) RETURNS void
+CREATE FUNCTION jobq.set_shard(number int) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -10,29 +10,29 @@ DECLARE
 BEGIN
 	PERFORM jobq.database_metrics(); -- raises an error if jobq cannot work here
 	IF number IS NULL OR number NOT BETWEEN 0 AND 255 THEN
-		RAISE EXCEPTION 'a partition has a number from 0 to 255'
+		RAISE EXCEPTION 'a shard has a number from 0 to 255'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	IF block >> 37 <> number THEN
 		IF block & ((1::bigint << 37) - 1) <> 0 THEN
-			RAISE EXCEPTION 'this database has given out ids of partition %', block >> 37
+			RAISE EXCEPTION 'this database has given out ids of shard %', block >> 37
 				USING ERRCODE = 'object_not_in_prerequisite_state',
-				HINT = 'Call jobq.set_partition() before the first job.';
+				HINT = 'Call jobq.set_shard() before the first job.';
 		END IF;
 		PERFORM setval('jobq.job_block_seq', number::bigint << 37);
 	END IF;
-	-- The ids of the next partition must not come here, too.
+	-- The ids of the next shard must not come here, too.
 	EXECUTE format('ALTER SEQUENCE jobq.job_block_seq MAXVALUE %s',
 		((number::bigint + 1) << 37) - 1);
 END
 $$;
-REVOKE ALL ON FUNCTION jobq.set_partition FROM PUBLIC;
-COMMENT ON FUNCTION jobq.set_partition IS
-'Makes this database the partition with a number, 0 .. 255. The ids of its jobs say so from then on.
+REVOKE ALL ON FUNCTION jobq.set_shard FROM PUBLIC;
+COMMENT ON FUNCTION jobq.set_shard IS
+'Makes this database the shard with a number, 0 .. 255. The ids of its jobs say so from then on.
 Call it once, before the first job. Needs the owner of the extension.
-Errors: 55000 if the database has had jobs as another partition, 22023 if number is out of range.';
+Errors: 55000 if the database has had jobs as another shard, 22023 if number is out of range.';
 
-CREATE FUNCTION jobq.enqueue_relayed(
+CREATE FUNCTION jobq._enqueue_relayed(
 	key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text,
 	max_attempts int, expires_in interval, headers jsonb) RETURNS bigint
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -52,7 +52,7 @@ BEGIN
 	RETURN id;
 END
 $$;
-REVOKE ALL ON FUNCTION jobq.enqueue_relayed FROM PUBLIC;
-COMMENT ON FUNCTION jobq.enqueue_relayed IS
+REVOKE ALL ON FUNCTION jobq._enqueue_relayed FROM PUBLIC;
+COMMENT ON FUNCTION jobq._enqueue_relayed IS
 'Internal: enqueues a job that a relay brings from another database. key names the job there, and a
 relay that repeats its call within three days gets the same id again.';
