@@ -1,8 +1,9 @@
 """A worker of the demo. It hashes files: the payload of a job is {"path": "/a/file"}, and its result
 is the SHA-256 of the file. The server is the one of PGHOST, PGDATABASE and so on.
 
-	PYTHONPATH=clients/python/src python3 worker.py NAME
+        PYTHONPATH=clients/python/src python3 worker.py NAME
 """
+
 import subprocess
 import sys
 
@@ -11,11 +12,13 @@ import jobq
 
 @jobq.job(queue="demo", name="hash")
 def hash_file(payload, job):
-	# Some jobs are told to fail their first attempts.
-	if job.attempt <= payload.get("fail_first", 0):
-		raise RuntimeError(f"attempt {job.attempt} fails on purpose")
-	with open(payload["path"], "rb") as file:
-		return subprocess.run(["sha256sum"], stdin=file, capture_output=True, check=True, text=True).stdout.split()[0]
+    # Some jobs are told to fail their first attempts.
+    if job.attempt <= payload.get("fail_first", 0):
+        raise RuntimeError(f"attempt {job.attempt} fails on purpose")
+    with open(payload["path"], "rb") as file:
+        return subprocess.run(
+            ["sha256sum"], stdin=file, capture_output=True, check=True, text=True
+        ).stdout.split()[0]
 
 
 jobq.Worker(jobs=[hash_file], queues={"demo": 4}, name=sys.argv[1]).run()

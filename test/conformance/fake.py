@@ -5,6 +5,7 @@ Without a fault, all scenarios pass with it. JOBQ_FAULT names one thing that it 
 the scenarios that have this word in a `wrong` line have to notice that. It is no example of a good
 worker: it is written to be short.
 """
+
 import contextlib
 import json
 import os
@@ -18,454 +19,484 @@ import traceback
 import psycopg2
 import psycopg2.extensions
 
-URL, NAME, FAULT = os.environ['JOBQ_URL'], os.environ['JOBQ_WORKER'], os.environ.get('JOBQ_FAULT')
-DEADLINE = 5	# seconds that the server may take for an answer
+URL, NAME, FAULT = os.environ["JOBQ_URL"], os.environ["JOBQ_WORKER"], os.environ.get("JOBQ_FAULT")
+DEADLINE = 5  # seconds that the server may take for an answer
 output = threading.Lock()
 
 
 def say(**message):
-	with output:
-		print(json.dumps(message), flush=True)
+    with output:
+        print(json.dumps(message), flush=True)
 
 
 def wait_for_answer(connection):
-	end = time.monotonic() + DEADLINE
-	while (state := connection.poll()) != psycopg2.extensions.POLL_OK:
-		files = [connection.fileno()], []
-		if state == psycopg2.extensions.POLL_WRITE:
-			files = files[::-1]
-		if not any(select.select(*files, [], max(0, end - time.monotonic()))):
-			raise psycopg2.OperationalError('the server does not answer')
+    end = time.monotonic() + DEADLINE
+    while (state := connection.poll()) != psycopg2.extensions.POLL_OK:
+        files = [connection.fileno()], []
+        if state == psycopg2.extensions.POLL_WRITE:
+            files = files[::-1]
+        if not any(select.select(*files, [], max(0, end - time.monotonic()))):
+            raise psycopg2.OperationalError("the server does not answer")
 
 
 psycopg2.extensions.set_wait_callback(wait_for_answer)
 
 
 def connect(autocommit=True):
-	connection = psycopg2.connect(URL)
-	connection.autocommit = autocommit
-	return connection
+    connection = psycopg2.connect(URL)
+    connection.autocommit = autocommit
+    return connection
 
 
 class Line:
-	"""A connection that is made again when it is lost. Calls wait for each other."""
+    """A connection that is made again when it is lost. Calls wait for each other."""
 
-	def __init__(self):
-		self.connection, self.lock = None, threading.Lock()
+    def __init__(self):
+        self.connection, self.lock = None, threading.Lock()
 
-	def ask(self, statement, *values):
-		with self.lock:
-			while True:
-				try:
-					self.connection = self.connection or connect()
-					cursor = self.connection.cursor()
-					cursor.execute(statement, values)
-					return cursor.fetchall() if cursor.description else []
-				except (psycopg2.OperationalError, psycopg2.InterfaceError,
-						psycopg2.InternalError) as error:	# The last one is a router's.
-					if self.connection:
-						self.connection.close()
-					self.connection = None
-					print(repr(error), file=sys.stderr)
-					if FAULT == 'no-reconnect':
-						os._exit(3)
-					time.sleep(0.1)
+    def ask(self, statement, *values):
+        with self.lock:
+            while True:
+                try:
+                    self.connection = self.connection or connect()
+                    cursor = self.connection.cursor()
+                    cursor.execute(statement, values)
+                    return cursor.fetchall() if cursor.description else []
+                except (
+                    psycopg2.OperationalError,
+                    psycopg2.InterfaceError,
+                    psycopg2.InternalError,
+                ) as error:  # The last one is a router's.
+                    if self.connection:
+                        self.connection.close()
+                    self.connection = None
+                    print(repr(error), file=sys.stderr)
+                    if FAULT == "no-reconnect":
+                        os._exit(3)
+                    time.sleep(0.1)
 
 
 class Ends(Exception):
-	"""Ends the attempt with this call of the server, or with none."""
+    """Ends the attempt with this call of the server, or with none."""
 
-	def __init__(self, statement=None, *values):
-		super().__init__(statement)
-		self.statement, self.values = statement, values
+    def __init__(self, statement=None, *values):
+        super().__init__(statement)
+        self.statement, self.values = statement, values
 
 
 def fails(error=None, retry_in=None, retry=True):
-	return Ends('SELECT jobq.fail_many(%s, %s, %s, %s, retries => %s)', error, retry_in, [retry])
+    return Ends("SELECT jobq.fail_many(%s, %s, %s, %s, retries => %s)", error, retry_in, [retry])
 
 
-def released(delay='0', reason=None):
-	return Ends('SELECT jobq.release_many(%s, %s, %s, %s)', delay, reason)
+def released(delay="0", reason=None):
+    return Ends("SELECT jobq.release_many(%s, %s, %s, %s)", delay, reason)
 
 
 class Job:
-	def __init__(self, row):
-		(self.id, self.token, self.name, self.payload, self.attempt, self.group, self.steps,
-			self.queue, self.lease, self.limit) = row
-		self.until = time.monotonic() + self.lease
-		self.stop = threading.Event()
-		self.reason = None
+    def __init__(self, row):
+        (
+            self.id,
+            self.token,
+            self.name,
+            self.payload,
+            self.attempt,
+            self.group,
+            self.steps,
+            self.queue,
+            self.lease,
+            self.limit,
+        ) = row
+        self.until = time.monotonic() + self.lease
+        self.stop = threading.Event()
+        self.reason = None
 
-	def abort(self, reason):
-		if self.reason is None:
-			self.reason = reason
-			say(event='aborted', job=str(self.id), reason=reason)
-			self.stop.set()
+    def abort(self, reason):
+        if self.reason is None:
+            self.reason = reason
+            say(event="aborted", job=str(self.id), reason=reason)
+            self.stop.set()
 
 
 class Worker:
-	def __init__(self, queues, options):
-		self.queues, self.options = queues, options
-		if FAULT == 'first-queues-only':
-			self.queues = dict(list(queues.items())[:64])
-		self.claims, self.results = Line(), Line()
-		self.jobs, self.unknown = {}, set()
-		self.stops = self.taken = 0
-		self.only_slot = threading.Lock() if FAULT == 'hoards' else contextlib.nullcontext()
-		self.thread = threading.Thread(target=self.run, daemon=True)
-		self.thread.start()
+    def __init__(self, queues, options):
+        self.queues, self.options = queues, options
+        if FAULT == "first-queues-only":
+            self.queues = dict(list(queues.items())[:64])
+        self.claims, self.results = Line(), Line()
+        self.jobs, self.unknown = {}, set()
+        self.stops = self.taken = 0
+        self.only_slot = threading.Lock() if FAULT == "hoards" else contextlib.nullcontext()
+        self.thread = threading.Thread(target=self.run, daemon=True)
+        self.thread.start()
 
-	def run(self):
-		while not self.stops:
-			self.claim()
-			self.renew()
+    def run(self):
+        while not self.stops:
+            self.claim()
+            self.renew()
 
-	def stop(self):
-		"""Returns when all jobs have ended, or have been given up."""
-		self.thread.join(2)
-		end = time.monotonic() + self.options.get('stop_after', 25000) / 1000
-		patience = 2 + len(self.jobs) / 20
-		while self.jobs and FAULT != 'hard-stop' and time.monotonic() < end + patience:
-			if time.monotonic() > end or self.stops > 1 and FAULT != 'one-signal':
-				end = min(end, time.monotonic())
-				for job in list(self.jobs.values()):
-					job.abort('stop')
-			self.renew()
-			time.sleep(0.02)
-		for job in list(self.jobs.values()) if FAULT == 'releases-running' else ():
-			self.results.ask('SELECT jobq.release(%s, %s)', job.id, job.token)
+    def stop(self):
+        """Returns when all jobs have ended, or have been given up."""
+        self.thread.join(2)
+        end = time.monotonic() + self.options.get("stop_after", 25000) / 1000
+        patience = 2 + len(self.jobs) / 20
+        while self.jobs and FAULT != "hard-stop" and time.monotonic() < end + patience:
+            if time.monotonic() > end or self.stops > 1 and FAULT != "one-signal":
+                end = min(end, time.monotonic())
+                for job in list(self.jobs.values()):
+                    job.abort("stop")
+            self.renew()
+            time.sleep(0.02)
+        for job in list(self.jobs.values()) if FAULT == "releases-running" else ():
+            self.results.ask("SELECT jobq.release(%s, %s)", job.id, job.token)
 
-	def free(self, queue):
-		slots = self.queues[queue] + {'one-more': 1, 'hoards': 50}.get(FAULT, 0)
-		if FAULT == 'no-jobs-after-first':
-			slots = slots if self.taken < 1 else 0
-		return slots - sum(job.queue == queue for job in list(self.jobs.values()))
+    def free(self, queue):
+        slots = self.queues[queue] + {"one-more": 1, "hoards": 50}.get(FAULT, 0)
+        if FAULT == "no-jobs-after-first":
+            slots = slots if self.taken < 1 else 0
+        return slots - sum(job.queue == queue for job in list(self.jobs.values()))
 
-	def claim(self):
-		free = {queue: count for queue in self.queues if (count := self.free(queue)) > 0}
-		if FAULT == 'first-queue-first':
-			free = dict(list(free.items())[:1]) if next(iter(self.queues)) in free else {}
-		if not free:
-			time.sleep(0.02)
-			return
-		queues = list(free)
-		for start in range(0, len(queues), 64):
-			some = queues[start:start + 64]
-			try:
-				self.take(some, [free[queue] for queue in some])
-			except psycopg2.Error as error:
-				if FAULT == 'gives-up':
-					raise
-				print(error, file=sys.stderr)
-				for queue in some:
-					try:
-						self.take([queue], [free[queue]])
-					except psycopg2.Error:
-						pass	# It may come back.
+    def claim(self):
+        free = {queue: count for queue in self.queues if (count := self.free(queue)) > 0}
+        if FAULT == "first-queue-first":
+            free = dict(list(free.items())[:1]) if next(iter(self.queues)) in free else {}
+        if not free:
+            time.sleep(0.02)
+            return
+        queues = list(free)
+        for start in range(0, len(queues), 64):
+            some = queues[start : start + 64]
+            try:
+                self.take(some, [free[queue] for queue in some])
+            except psycopg2.Error as error:
+                if FAULT == "gives-up":
+                    raise
+                print(error, file=sys.stderr)
+                for queue in some:
+                    try:
+                        self.take([queue], [free[queue]])
+                    except psycopg2.Error:
+                        pass  # It may come back.
 
-	def take(self, queues, free):
-		rows = self.claims.ask('''
+    def take(self, queues, free):
+        rows = self.claims.ask(
+            """
 				SELECT job_id, token, name, payload, attempt, group_key, steps, queue,
 				extract(epoch FROM lease_until - jobq.clock())::float8,
 				extract(epoch FROM deadline - jobq.clock())::float8
-				FROM jobq.dequeue_any(%s, %s, worker => %s, wait => '100 ms', max_each => %s)''',
-			queues, sum(free), NAME, free)
-		if FAULT == 'forgets-queue' and all(Job(row).queue != 'q' for row in rows):
-			self.queues.pop('q', None)
-		for row in rows:
-			job = Job(row)
-			self.taken += 1
-			self.jobs[job.id, job.token] = job
-			threading.Thread(target=self.work, args=(job,), daemon=True).start()
+				FROM jobq.dequeue_any(%s, %s, worker => %s, wait => '100 ms', max_each => %s)""",
+            queues,
+            sum(free),
+            NAME,
+            free,
+        )
+        if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
+            self.queues.pop("q", None)
+        for row in rows:
+            job = Job(row)
+            self.taken += 1
+            self.jobs[job.id, job.token] = job
+            threading.Thread(target=self.work, args=(job,), daemon=True).start()
 
-	def renew(self):
-		now = time.monotonic()
-		due = [job for job in list(self.jobs.values()) if now > job.until - job.lease * 2 / 3]
-		if not due or FAULT == 'no-heartbeat':
-			return
-		answers = self.claims.ask('SELECT status FROM jobq.extend_many(%s, %s)',
-			[job.id for job in due], [job.token for job in due])
-		for job, (status,) in zip(due, answers):
-			job.until = time.monotonic() + job.lease
-			if status == 'lost' and FAULT != 'ignores-lost':
-				job.abort('lost')
-			elif status == 'cancel' and FAULT != 'ignores-cancel':
-				job.abort('cancelled')
+    def renew(self):
+        now = time.monotonic()
+        due = [job for job in list(self.jobs.values()) if now > job.until - job.lease * 2 / 3]
+        if not due or FAULT == "no-heartbeat":
+            return
+        answers = self.claims.ask(
+            "SELECT status FROM jobq.extend_many(%s, %s)",
+            [job.id for job in due],
+            [job.token for job in due],
+        )
+        for job, (status,) in zip(due, answers):
+            job.until = time.monotonic() + job.lease
+            if status == "lost" and FAULT != "ignores-lost":
+                job.abort("lost")
+            elif status == "cancel" and FAULT != "ignores-cancel":
+                job.abort("cancelled")
 
-	def work(self, job):
-		if job.limit is not None and FAULT != 'no-timeout':
-			timer = threading.Timer(job.limit, job.abort, ('timeout',))
-			timer.daemon = True
-			timer.start()
-		refused = False
-		try:
-			with self.only_slot:
-				end = self.outcome(job)
-			if end.statement and job.reason != 'lost':
-				answer = self.results.ask(end.statement, [job.id], [job.token], *end.values)
-				refused = 'too_large' in str(answer)
-				if ('dead' in str(answer) or 'blocked' in str(answer)) and FAULT != 'hides-deaths':
-					print('job %d has become a dead letter' % job.id, file=sys.stderr)
-					if 'blocked' in str(answer) and FAULT != 'hides-blocks':
-						print('and group %s waits' % job.group, file=sys.stderr)
-		except psycopg2.DataError:
-			refused = True
-		if refused:
-			statement = 'fail_many' if FAULT == 'bad-result-fails' else 'complete_many'
-			self.results.ask('SELECT jobq.%s(%%s, %%s)' % statement, [job.id], [job.token])
-		self.jobs.pop((job.id, job.token), None)
+    def work(self, job):
+        if job.limit is not None and FAULT != "no-timeout":
+            timer = threading.Timer(job.limit, job.abort, ("timeout",))
+            timer.daemon = True
+            timer.start()
+        refused = False
+        try:
+            with self.only_slot:
+                end = self.outcome(job)
+            if end.statement and job.reason != "lost":
+                answer = self.results.ask(end.statement, [job.id], [job.token], *end.values)
+                refused = "too_large" in str(answer)
+                if ("dead" in str(answer) or "blocked" in str(answer)) and FAULT != "hides-deaths":
+                    print("job %d has become a dead letter" % job.id, file=sys.stderr)
+                    if "blocked" in str(answer) and FAULT != "hides-blocks":
+                        print("and group %s waits" % job.group, file=sys.stderr)
+        except psycopg2.DataError:
+            refused = True
+        if refused:
+            statement = "fail_many" if FAULT == "bad-result-fails" else "complete_many"
+            self.results.ask("SELECT jobq.%s(%%s, %%s)" % statement, [job.id], [job.token])
+        self.jobs.pop((job.id, job.token), None)
 
-	def outcome(self, job):
-		"""Runs the handler, and returns how the attempt ends."""
-		if job.name not in ('do', 'tx', 'strict'):
-			self.unknown.add(job.name)
-			if FAULT == 'unknown-fails':
-				return fails('unknown')
-			return released('5 s', 'there is no handler for ' + job.name)
-		if job.name == 'strict' and not isinstance(job.payload, list):
-			if FAULT == 'poison':
-				os._exit(4)
-			return fails('the payload is not an array')
-		number = job.id if FAULT == 'ids-as-numbers' else str(job.id)
-		for _ in range(2 if FAULT == 'twice' else 1):
-			say(event='started', job=number, attempt=job.attempt, name=job.name, group=job.group)
-			end = self.handle(job)
-		completes = end.statement and 'complete' in end.statement
-		say(event='ended', job=number, how='returned' if completes else 'raised')
-		return end
+    def outcome(self, job):
+        """Runs the handler, and returns how the attempt ends."""
+        if job.name not in ("do", "tx", "strict"):
+            self.unknown.add(job.name)
+            if FAULT == "unknown-fails":
+                return fails("unknown")
+            return released("5 s", "there is no handler for " + job.name)
+        if job.name == "strict" and not isinstance(job.payload, list):
+            if FAULT == "poison":
+                os._exit(4)
+            return fails("the payload is not an array")
+        number = job.id if FAULT == "ids-as-numbers" else str(job.id)
+        for _ in range(2 if FAULT == "twice" else 1):
+            say(event="started", job=number, attempt=job.attempt, name=job.name, group=job.group)
+            end = self.handle(job)
+        completes = end.statement and "complete" in end.statement
+        say(event="ended", job=number, how="returned" if completes else "raised")
+        return end
 
-	def handle(self, job):
-		try:
-			if job.name == 'tx':
-				return in_transaction(self, job)
-			result = Handler(self, job).run()
-			results = [None if FAULT == 'no-result' else result]
-			return Ends('SELECT jobq.complete_many(%s, %s, %s)', json.dumps(results))
-		except Ends as end:
-			return end
-		except Exception:
-			return fails(None if FAULT == 'no-error' else traceback.format_exc())
+    def handle(self, job):
+        try:
+            if job.name == "tx":
+                return in_transaction(self, job)
+            result = Handler(self, job).run()
+            results = [None if FAULT == "no-result" else result]
+            return Ends("SELECT jobq.complete_many(%s, %s, %s)", json.dumps(results))
+        except Ends as end:
+            return end
+        except Exception:
+            return fails(None if FAULT == "no-error" else traceback.format_exc())
 
 
 def in_transaction(worker, job):
-	"""A tx handler. What it writes commits together with the completion."""
-	while True:
-		connection = connect(autocommit=FAULT == 'own-transaction')
-		try:
-			cursor = connection.cursor()
-			result = json.dumps(Handler(worker, job, cursor).run())
-			if FAULT == 'completes-apart':
-				connection.rollback()
-			# This fails through a router, and for a job that is completed already.
-			if FAULT not in ('ignores-router', 'repeats-commit'):
-				cursor.execute('SELECT jobq.assert_lease(%s, %s)', (job.id, job.token))
-			cursor.execute('SELECT jobq.complete(%s, %s, %s)', (job.id, job.token, result))
-			connection.commit()
-			return Ends('')
-		except psycopg2.extensions.TransactionRollbackError:
-			if FAULT == 'no-repeat':
-				raise
-		except psycopg2.OperationalError:
-			if FAULT != 'repeats-commit':
-				raise
-		finally:
-			connection.close()
+    """A tx handler. What it writes commits together with the completion."""
+    while True:
+        connection = connect(autocommit=FAULT == "own-transaction")
+        try:
+            cursor = connection.cursor()
+            result = json.dumps(Handler(worker, job, cursor).run())
+            if FAULT == "completes-apart":
+                connection.rollback()
+            # This fails through a router, and for a job that is completed already.
+            if FAULT not in ("ignores-router", "repeats-commit"):
+                cursor.execute("SELECT jobq.assert_lease(%s, %s)", (job.id, job.token))
+            cursor.execute("SELECT jobq.complete(%s, %s, %s)", (job.id, job.token, result))
+            connection.commit()
+            return Ends("")
+        except psycopg2.extensions.TransactionRollbackError:
+            if FAULT == "no-repeat":
+                raise
+        except psycopg2.OperationalError:
+            if FAULT != "repeats-commit":
+                raise
+        finally:
+            connection.close()
 
 
 class Handler:
-	"""The actions of a payload. Each has a method of its name."""
+    """The actions of a payload. Each has a method of its name."""
 
-	def __init__(self, worker, job, cursor=None):
-		self.worker, self.job, self.cursor, self.result = worker, job, cursor, None
+    def __init__(self, worker, job, cursor=None):
+        self.worker, self.job, self.cursor, self.result = worker, job, cursor, None
 
-	def run(self):
-		for action in self.job.payload:
-			self.do(action)
-		return self.result
+    def run(self):
+        for action in self.job.payload:
+            self.do(action)
+        return self.result
 
-	def do(self, action):
-		(name, value), = action.items()
-		getattr(self, 'do_' + name)(value)
+    def do(self, action):
+        ((name, value),) = action.items()
+        getattr(self, "do_" + name)(value)
 
-	def ask(self, statement, *values):
-		return self.worker.results.ask(statement, self.job.id, self.job.token, *values)
+    def ask(self, statement, *values):
+        return self.worker.results.ask(statement, self.job.id, self.job.token, *values)
 
-	def do_first(self, action):
-		if self.job.attempt == 1:
-			self.do(action)
+    def do_first(self, action):
+        if self.job.attempt == 1:
+            self.do(action)
 
-	def do_sleep(self, ms):
-		end = time.monotonic() + ms / 1000
-		while not self.job.stop.wait(0.02) and time.monotonic() < end:
-			if time.monotonic() > self.job.until and FAULT not in ('ignores-lost', 'no-heartbeat'):
-				self.job.abort('lost')
-		if self.job.reason:
-			stopped = self.job.reason == 'stop' and FAULT != 'stop-fails'
-			raise released() if stopped else fails(self.job.reason)
+    def do_sleep(self, ms):
+        end = time.monotonic() + ms / 1000
+        while not self.job.stop.wait(0.02) and time.monotonic() < end:
+            if time.monotonic() > self.job.until and FAULT not in ("ignores-lost", "no-heartbeat"):
+                self.job.abort("lost")
+        if self.job.reason:
+            stopped = self.job.reason == "stop" and FAULT != "stop-fails"
+            raise released() if stopped else fails(self.job.reason)
 
-	def do_deaf(self, ms):
-		time.sleep(ms / 1000)
+    def do_deaf(self, ms):
+        time.sleep(ms / 1000)
 
-	do_block = do_deaf
+    do_block = do_deaf
 
-	def do_return(self, value):
-		self.result = json.loads(json.dumps(value).replace('{worker}', NAME))
+    def do_return(self, value):
+        self.result = json.loads(json.dumps(value).replace("{worker}", NAME))
 
-	def do_bad_result(self, _):
-		self.result = 'a\0b'
+    def do_bad_result(self, _):
+        self.result = "a\0b"
 
-	def do_fail(self, text):
-		raise RuntimeError(text)
+    def do_fail(self, text):
+        raise RuntimeError(text)
 
-	def do_fail_until(self, attempt):
-		if self.job.attempt < attempt:
-			raise RuntimeError('too early')
+    def do_fail_until(self, attempt):
+        if self.job.attempt < attempt:
+            raise RuntimeError("too early")
 
-	def do_retry_in(self, interval):
-		raise fails('later', None if FAULT == 'no-delay' else interval)
+    def do_retry_in(self, interval):
+        raise fails("later", None if FAULT == "no-delay" else interval)
 
-	def do_discard(self, text):
-		raise fails(text, retry=FAULT == 'retries-all')
+    def do_discard(self, text):
+        raise fails(text, retry=FAULT == "retries-all")
 
-	def do_snooze(self, interval):
-		raise fails('snoozed') if FAULT == 'snooze-fails' else released(interval)
+    def do_snooze(self, interval):
+        raise fails("snoozed") if FAULT == "snooze-fails" else released(interval)
 
-	def do_progress(self, value):
-		if FAULT != 'no-progress':
-			self.ask('SELECT jobq.progress(%s, %s, %s)', json.dumps(value))
+    def do_progress(self, value):
+        if FAULT != "no-progress":
+            self.ask("SELECT jobq.progress(%s, %s, %s)", json.dumps(value))
 
-	def do_step(self, step):
-		name, value = step
-		if FAULT == 'no-steps' or name not in (self.job.steps or {}):
-			say(event='step', job=str(self.job.id), name=name)
-			self.ask('SELECT jobq.step(%s, %s, %s, %s)', name, json.dumps(value))
-		else:
-			value = self.job.steps[name]
-		say(event='stepped', job=str(self.job.id), name=name, value=value)
+    def do_step(self, step):
+        name, value = step
+        if FAULT == "no-steps" or name not in (self.job.steps or {}):
+            say(event="step", job=str(self.job.id), name=name)
+            self.ask("SELECT jobq.step(%s, %s, %s, %s)", name, json.dumps(value))
+        else:
+            value = self.job.steps[name]
+        say(event="stepped", job=str(self.job.id), name=name, value=value)
 
-	def do_suspend(self, wait):
-		(status, payload), = self.ask('SELECT * FROM jobq.suspend(%s, %s, %s, %s)', *wait)
-		if status in ('suspended', 'cancelled'):
-			raise Ends()
-		payload = '?' if FAULT == 'no-signal' else payload
-		say(event='signal', job=str(self.job.id), name=wait[0], payload=payload)
+    def do_suspend(self, wait):
+        ((status, payload),) = self.ask("SELECT * FROM jobq.suspend(%s, %s, %s, %s)", *wait)
+        if status in ("suspended", "cancelled"):
+            raise Ends()
+        payload = "?" if FAULT == "no-signal" else payload
+        say(event="signal", job=str(self.job.id), name=wait[0], payload=payload)
 
-	def do_sql(self, text):
-		text = text.replace('{worker}', NAME)
-		if self.cursor:
-			self.cursor.execute(text)
-		else:
-			connect().cursor().execute(text)
+    def do_sql(self, text):
+        text = text.replace("{worker}", NAME)
+        if self.cursor:
+            self.cursor.execute(text)
+        else:
+            connect().cursor().execute(text)
 
-	def do_swallow(self, text):
-		try:
-			self.do_sql(text)
-		except psycopg2.Error:
-			pass
+    def do_swallow(self, text):
+        try:
+            self.do_sql(text)
+        except psycopg2.Error:
+            pass
 
-	def do_exit(self, status):
-		os._exit(status)
+    def do_exit(self, status):
+        os._exit(status)
 
 
 class Commands:
-	worker = None
+    worker = None
 
-	def ask(self, statement, values=(), end='commit'):
-		connection = connect(autocommit=False)
-		try:
-			cursor = connection.cursor()
-			cursor.execute(statement, values)
-			answer = cursor.fetchall()
-			if end == 'commit' or FAULT == 'no-rollback':
-				connection.commit()
-			return answer
-		except psycopg2.Error:
-			if FAULT == 'hides-errors':
-				return [[0]]
-			raise
-		finally:
-			connection.close()
+    def ask(self, statement, values=(), end="commit"):
+        connection = connect(autocommit=False)
+        try:
+            cursor = connection.cursor()
+            cursor.execute(statement, values)
+            answer = cursor.fetchall()
+            if end == "commit" or FAULT == "no-rollback":
+                connection.commit()
+            return answer
+        except psycopg2.Error:
+            if FAULT == "hides-errors":
+                return [[0]]
+            raise
+        finally:
+            connection.close()
 
-	def enqueue(self, queue, payload, name='do', options=(), driver=None, end='commit',
-			call='enqueue'):
-		options = {} if FAULT == 'no-options' else {**dict(options)}
-		if 'headers' in options:
-			options['headers'] = json.dumps(options['headers'])
-		named = ''.join(', %s => %%s' % option for option in options)
-		(job,), = self.ask('SELECT jobq.' + call + '(%s, %s, name => %s' + named + ')',
-			(queue, json.dumps(payload), name, *options.values()), end)
-		return job if FAULT == 'ids-as-numbers' else str(job)
+    def enqueue(
+        self, queue, payload, name="do", options=(), driver=None, end="commit", call="enqueue"
+    ):
+        options = {} if FAULT == "no-options" else {**dict(options)}
+        if "headers" in options:
+            options["headers"] = json.dumps(options["headers"])
+        named = "".join(", %s => %%s" % option for option in options)
+        ((job,),) = self.ask(
+            "SELECT jobq." + call + "(%s, %s, name => %s" + named + ")",
+            (queue, json.dumps(payload), name, *options.values()),
+            end,
+        )
+        return job if FAULT == "ids-as-numbers" else str(job)
 
-	def enqueue_many(self, queue, payloads, name='do', options=()):
-		return [self.enqueue(queue, payload, name, options) for payload in payloads]
+    def enqueue_many(self, queue, payloads, name="do", options=()):
+        return [self.enqueue(queue, payload, name, options) for payload in payloads]
 
-	def batch(self, queue, payload, members):
-		batch = self.enqueue(queue, payload, call='open_batch')
-		for member in members:
-			self.enqueue(queue, member, options={} if FAULT == 'no-batch' else {'batch': batch})
-		self.ask('SELECT jobq.close_batch(%s)', [batch])
-		return batch
+    def batch(self, queue, payload, members):
+        batch = self.enqueue(queue, payload, call="open_batch")
+        for member in members:
+            self.enqueue(queue, member, options={} if FAULT == "no-batch" else {"batch": batch})
+        self.ask("SELECT jobq.close_batch(%s)", [batch])
+        return batch
 
-	def schedule(self, queue, payload, cron):
-		payload = [{'return': 'late'}] if FAULT == 'no-schedule' else payload
-		self.ask("SELECT jobq.schedule('do', %s, %s, %s, job_name => 'do')",
-			(cron, queue, json.dumps(payload)))
+    def schedule(self, queue, payload, cron):
+        payload = [{"return": "late"}] if FAULT == "no-schedule" else payload
+        self.ask(
+            "SELECT jobq.schedule('do', %s, %s, %s, job_name => 'do')",
+            (cron, queue, json.dumps(payload)),
+        )
 
-	def signal(self, job, name, payload=None):
-		return self.ask('SELECT jobq.signal(%s, %s, %s)', (job, name, json.dumps(payload)))[0][0]
+    def signal(self, job, name, payload=None):
+        return self.ask("SELECT jobq.signal(%s, %s, %s)", (job, name, json.dumps(payload)))[0][0]
 
-	def enqueued(self, queue, name='do'):
-		rows = self.ask('''SELECT payload FROM jobq.jobs WHERE queue = %s AND name = %s
-			ORDER BY job_id''', (queue, name))
-		return [] if FAULT == 'forgets-payloads' else [payload for payload, in rows]
+    def enqueued(self, queue, name="do"):
+        rows = self.ask(
+            """SELECT payload FROM jobq.jobs WHERE queue = %s AND name = %s
+			ORDER BY job_id""",
+            (queue, name),
+        )
+        return [] if FAULT == "forgets-payloads" else [payload for (payload,) in rows]
 
-	def start(self, queues, options=()):
-		if FAULT == 'more-connections':
-			self.others = [connect() for _ in range(3)]
-		self.worker = Worker(queues, dict(options))
+    def start(self, queues, options=()):
+        if FAULT == "more-connections":
+            self.others = [connect() for _ in range(3)]
+        self.worker = Worker(queues, dict(options))
 
-	def health(self):
-		unknown = sorted(self.worker.unknown)
-		return {'connected': FAULT != 'ill', 'stopping': self.worker.stops > 0, 'unknown': unknown}
+    def health(self):
+        unknown = sorted(self.worker.unknown)
+        return {"connected": FAULT != "ill", "stopping": self.worker.stops > 0, "unknown": unknown}
 
-	def stop(self):
-		self.worker.stops += 1
-		self.worker.stop()
+    def stop(self):
+        self.worker.stops += 1
+        self.worker.stop()
 
 
 commands = Commands()
 
 
 def leave():
-	if FAULT == 'no-stop':
-		return
-	if commands.worker:
-		commands.worker.stops += 1
-		if commands.worker.stops > 1:
-			return		# The first signal ends the process.
-		commands.worker.stop()
-	say(event='exit')
-	os._exit(0)
+    if FAULT == "no-stop":
+        return
+    if commands.worker:
+        commands.worker.stops += 1
+        if commands.worker.stops > 1:
+            return  # The first signal ends the process.
+        commands.worker.stop()
+    say(event="exit")
+    os._exit(0)
 
 
 def obey(id, cmd, **members):
-	try:
-		say(id=id, result=getattr(commands, cmd)(**members))
-	except psycopg2.Error as error:
-		say(id=id, error={'sqlstate': error.pgcode, 'message': str(error)})
-	except Exception as error:
-		say(id=id, error={'message': repr(error)})
+    try:
+        say(id=id, result=getattr(commands, cmd)(**members))
+    except psycopg2.Error as error:
+        say(id=id, error={"sqlstate": error.pgcode, "message": str(error)})
+    except Exception as error:
+        say(id=id, error={"message": repr(error)})
 
 
 def hear_signals():
-	while signal.sigwait([signal.SIGTERM]):
-		threading.Thread(target=leave).start()
+    while signal.sigwait([signal.SIGTERM]):
+        threading.Thread(target=leave).start()
 
 
 # A signal that reaches another thread would not end the main thread's wait for a line.
 signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 threading.Thread(target=hear_signals, daemon=True).start()
-say(event='up', drivers=['psycopg2'])
+say(event="up", drivers=["psycopg2"])
 for line in sys.stdin:
-	threading.Thread(target=obey, kwargs=json.loads(line), daemon=True).start()
+    threading.Thread(target=obey, kwargs=json.loads(line), daemon=True).start()
 os._exit(0)

@@ -1,4 +1,5 @@
 """Plays one scenario. README.md describes the steps."""
+
 import json
 import os
 import re
@@ -11,335 +12,338 @@ from adapter import Adapter, fits
 from proxy import Proxy
 from servers import Database
 
-SCALE = float(os.environ.get('JOBQ_TIMEOUT_SCALE', '1'))
-START = 100 * SCALE		# seconds that a program may take to start, which no scenario is about
+SCALE = float(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
+START = 100 * SCALE  # seconds that a program may take to start, which no scenario is about
 
 
 class Failure(Exception):
-	"""What was expected, and what came instead."""
+    """What was expected, and what came instead."""
 
 
 def several(queue, slots):
-	"""The queues that `q=5` or `q1..q20=5` stands for."""
-	name, _, last = queue.partition('..')
-	if not last:
-		return [(queue, int(slots))]
-	prefix = name.rstrip('0123456789')
-	numbers = range(int(name[len(prefix):]), int(last[len(prefix):]) + 1)
-	return [(prefix + str(number), int(slots)) for number in numbers]
+    """The queues that `q=5` or `q1..q20=5` stands for."""
+    name, _, last = queue.partition("..")
+    if not last:
+        return [(queue, int(slots))]
+    prefix = name.rstrip("0123456789")
+    numbers = range(int(name[len(prefix) :]), int(last[len(prefix) :]) + 1)
+    return [(prefix + str(number), int(slots)) for number in numbers]
 
 
 def most(events):
-	"""How many handlers have run at a time."""
-	most = running = 0
-	for event in events:
-		running += {'started': 1, 'ended': -1}.get(event.get('event'), 0)
-		most = max(most, running)
-	return most
+    """How many handlers have run at a time."""
+    most = running = 0
+    for event in events:
+        running += {"started": 1, "ended": -1}.get(event.get("event"), 0)
+        most = max(most, running)
+    return most
 
 
 class Play:
-	"""One run of a scenario, in its own database. `programs` are the adapters of A and of B, and
-	`way` says how they connect: direct, pooled or router."""
+    """One run of a scenario, in its own database. `programs` are the adapters of A and of B, and
+    `way` says how they connect: direct, pooled or router."""
 
-	def __init__(self, scenario, server, database, programs, way, fault=None):
-		self.scenario, self.server, self.programs = scenario, server, programs
-		self.port = server.pooler_port if way == 'pooled' else server.port
-		self.environment = {'JOBQ_FAULT': fault} if fault else {}
-		# Seconds until something that was wanted counts as missing.
-		self.limit = (6 if fault else 20) * SCALE
-		self.names = {}			# what `NAME = ...` has kept
-		self.adapters = {}
-		self.proxies = {}
-		self.database = Database(server, database, way)
+    def __init__(self, scenario, server, database, programs, way, fault=None):
+        self.scenario, self.server, self.programs = scenario, server, programs
+        self.port = server.pooler_port if way == "pooled" else server.port
+        self.environment = {"JOBQ_FAULT": fault} if fault else {}
+        # Seconds until something that was wanted counts as missing.
+        self.limit = (6 if fault else 20) * SCALE
+        self.names = {}  # what `NAME = ...` has kept
+        self.adapters = {}
+        self.proxies = {}
+        self.database = Database(server, database, way)
 
-	def run(self):
-		"""Returns None, or the number of the line that has failed, and a report."""
-		step = (self.scenario.line, 'the end of the scenario')
-		try:
-			for step in self.scenario.steps:
-				self.step(step[1])
-			step = (self.scenario.line, 'jobq.verify() returns nothing')
-			self.close()
-			problems = self.database.run('SELECT * FROM jobq.verify()')
-			if problems:
-				raise Failure('\n'.join('%s: %s' % problem for problem in problems))
-			return None
-		except (Failure, psycopg2.Error, RuntimeError) as failure:
-			return step[0], self.report(step, failure)
-		finally:
-			self.close()
-			self.server.restore()
-			self.database.drop()
+    def run(self):
+        """Returns None, or the number of the line that has failed, and a report."""
+        step = (self.scenario.line, "the end of the scenario")
+        try:
+            for step in self.scenario.steps:
+                self.step(step[1])
+            step = (self.scenario.line, "jobq.verify() returns nothing")
+            self.close()
+            problems = self.database.run("SELECT * FROM jobq.verify()")
+            if problems:
+                raise Failure("\n".join("%s: %s" % problem for problem in problems))
+            return None
+        except (Failure, psycopg2.Error, RuntimeError) as failure:
+            return step[0], self.report(step, failure)
+        finally:
+            self.close()
+            self.server.restore()
+            self.database.drop()
 
-	def close(self):
-		for adapter in self.adapters.values():
-			adapter.close()
-		for proxy in self.proxies.values():
-			proxy.close()
+    def close(self):
+        for adapter in self.adapters.values():
+            adapter.close()
+        for proxy in self.proxies.values():
+            proxy.close()
 
-	def report(self, step, failure):
-		lines = ['scenarios.txt:%d: %s' % step, *str(failure).strip().split('\n')]
-		for name, adapter in self.adapters.items():
-			lines.append('%s has told:' % name)
-			lines += ['  ' + json.dumps(message)[:300] for message in adapter.heard[-25:]]
-			lines.append('%s has written to its standard error:' % name)
-			lines += ['  ' + line for line in adapter.stderr().split('\n')[-40:] if line]
-		try:
-			lines.append('jobs:')
-			for row in self.database.run('''SELECT job_id, queue, state, attempt, worker,
-					result::text, last_error FROM jobq.jobs ORDER BY job_id LIMIT 20'''):
-				values = ('-' if value is None else str(value)[:100] for value in row)
-				lines.append('  ' + ' | '.join(values))
-		except psycopg2.Error as error:
-			lines.append('  ' + str(error).strip())
-		return lines
+    def report(self, step, failure):
+        lines = ["scenarios.txt:%d: %s" % step, *str(failure).strip().split("\n")]
+        for name, adapter in self.adapters.items():
+            lines.append("%s has told:" % name)
+            lines += ["  " + json.dumps(message)[:300] for message in adapter.heard[-25:]]
+            lines.append("%s has written to its standard error:" % name)
+            lines += ["  " + line for line in adapter.stderr().split("\n")[-40:] if line]
+        try:
+            lines.append("jobs:")
+            for row in self.database.run("""SELECT job_id, queue, state, attempt, worker,
+					result::text, last_error FROM jobq.jobs ORDER BY job_id LIMIT 20"""):
+                values = ("-" if value is None else str(value)[:100] for value in row)
+                lines.append("  " + " | ".join(values))
+        except psycopg2.Error as error:
+            lines.append("  " + str(error).strip())
+        return lines
 
-	def step(self, text):
-		keep = re.match(r'(\w+) = (.*)', text)
-		verb, _, rest = (keep.group(2) if keep else text).partition(' ')
-		rest = re.sub(r'\{(\w+)\}', self.kept, rest.strip())
-		if rest.startswith('is ') and verb in self.names:
-			if not fits(json.loads(rest[3:]), self.names[verb]):
-				raise Failure('%s is %s' % (verb, json.dumps(self.names[verb])))
-			return
-		act = getattr(self, 'do_' + verb, None)
-		if act is None:
-			raise Failure('there is no step of this kind')
-		value = act(rest)
-		if keep:
-			self.names[keep.group(1)] = value
+    def step(self, text):
+        keep = re.match(r"(\w+) = (.*)", text)
+        verb, _, rest = (keep.group(2) if keep else text).partition(" ")
+        rest = re.sub(r"\{(\w+)\}", self.kept, rest.strip())
+        if rest.startswith("is ") and verb in self.names:
+            if not fits(json.loads(rest[3:]), self.names[verb]):
+                raise Failure("%s is %s" % (verb, json.dumps(self.names[verb])))
+            return
+        act = getattr(self, "do_" + verb, None)
+        if act is None:
+            raise Failure("there is no step of this kind")
+        value = act(rest)
+        if keep:
+            self.names[keep.group(1)] = value
 
-	def kept(self, match):
-		"""Replaces `{name}` by the value of this name, if there is one."""
-		value = self.names.get(match.group(1), match.group(0))
-		return value if isinstance(value, str) else json.dumps(value)
+    def kept(self, match):
+        """Replaces `{name}` by the value of this name, if there is one."""
+        value = self.names.get(match.group(1), match.group(0))
+        return value if isinstance(value, str) else json.dumps(value)
 
-	def do_within(self, rest):
-		"""within SECONDS STEP: the step has so much time"""
-		seconds, step = rest.split(' ', 1)
-		usual = self.limit
-		if not self.environment:
-			self.limit = float(seconds) * SCALE
-		try:
-			self.step(step)
-		finally:
-			self.limit = usual
+    def do_within(self, rest):
+        """within SECONDS STEP: the step has so much time"""
+        seconds, step = rest.split(" ", 1)
+        usual = self.limit
+        if not self.environment:
+            self.limit = float(seconds) * SCALE
+        try:
+            self.step(step)
+        finally:
+            self.limit = usual
 
-	# -- the database ------------------------------------------------------
+    # -- the database ------------------------------------------------------
 
-	def do_queue(self, rest):
-		"""queue NAME [SETTINGS]: makes a queue that the adapters can use"""
-		name, _, settings = rest.partition(' ')
-		self.database.run("SELECT jobq.create_queue('%s'%s)" % (name, settings and ', ' + settings))
-		self.database.run("SELECT jobq.grant_queue('%s', 'app', '{enqueue,consume}')" % name)
+    def do_queue(self, rest):
+        """queue NAME [SETTINGS]: makes a queue that the adapters can use"""
+        name, _, settings = rest.partition(" ")
+        self.database.run("SELECT jobq.create_queue('%s'%s)" % (name, settings and ", " + settings))
+        self.database.run("SELECT jobq.grant_queue('%s', 'app', '{enqueue,consume}')" % name)
 
-	def do_fill(self, rest):
-		"""fill QUEUE NUMBER PAYLOAD: enqueues so many jobs"""
-		queue, number, payload = rest.split(' ', 2)
-		self.database.run("""SELECT count(*) FROM jobq.enqueue_many('%s', name => 'do',
+    def do_fill(self, rest):
+        """fill QUEUE NUMBER PAYLOAD: enqueues so many jobs"""
+        queue, number, payload = rest.split(" ", 2)
+        self.database.run(
+            """SELECT count(*) FROM jobq.enqueue_many('%s', name => 'do',
 			payloads => (SELECT jsonb_agg('%s'::jsonb) FROM generate_series(1, %s)))"""
-			% (queue, payload, number))
+            % (queue, payload, number)
+        )
 
-	def do_sql(self, rest):
-		"""sql STATEMENT: runs it as superuser; its value is the first one of the first row"""
-		rows = self.database.run(rest)
-		return rows[0][0] if rows else None
+    def do_sql(self, rest):
+        """sql STATEMENT: runs it as superuser; its value is the first one of the first row"""
+        rows = self.database.run(rest)
+        return rows[0][0] if rows else None
 
-	def do_until(self, rest):
-		"""until QUERY: waits until the query returns true"""
-		answer = self.database.poll(rest, self.limit)
-		if answer is not None:
-			raise Failure('this did not become true in %d s; the last answer was %s'
-				% (self.limit, answer))
+    def do_until(self, rest):
+        """until QUERY: waits until the query returns true"""
+        answer = self.database.poll(rest, self.limit)
+        if answer is not None:
+            raise Failure(
+                "this did not become true in %d s; the last answer was %s" % (self.limit, answer)
+            )
 
-	def do_check(self, rest):
-		"""check QUERY: the query returns true now"""
-		answer = self.database.run(rest)
-		if not answer or answer[0][0] is not True:
-			raise Failure('this is not true; the answer is %s' % answer)
+    def do_check(self, rest):
+        """check QUERY: the query returns true now"""
+        answer = self.database.run(rest)
+        if not answer or answer[0][0] is not True:
+            raise Failure("this is not true; the answer is %s" % answer)
 
-	# -- the programs ------------------------------------------------------
+    # -- the programs ------------------------------------------------------
 
-	def adapter(self, name):
-		"""The process of this name. It is started if there is none, or if it has ended."""
-		adapter = self.adapters.get(name)
-		if adapter is not None and adapter.process.poll() is None:
-			return adapter
-		self.boot(name)
-		self.wait_up(name)
-		return self.adapters[name]
+    def adapter(self, name):
+        """The process of this name. It is started if there is none, or if it has ended."""
+        adapter = self.adapters.get(name)
+        if adapter is not None and adapter.process.poll() is None:
+            return adapter
+        self.boot(name)
+        self.wait_up(name)
+        return self.adapters[name]
 
-	def wait_up(self, name):
-		if self.adapters[name].wait({'event': 'up'}, START) is None:
-			raise Failure('%s has not written {"event": "up"}' % name)
+    def wait_up(self, name):
+        if self.adapters[name].wait({"event": "up"}, START) is None:
+            raise Failure('%s has not written {"event": "up"}' % name)
 
-	def boot(self, name):
-		port = self.port
-		if self.scenario.uses('cut', 'lose', 'stall', 'hold'):
-			if name not in self.proxies:
-				self.proxies[name] = Proxy(int(self.port))
-			port = self.proxies[name].port
-		if name in self.adapters:
-			self.adapters[name].close()
-		program = self.programs[min(ord(name[0]) - ord('A'), len(self.programs) - 1)]
-		url = self.server.url(self.database.for_programs, port)
-		self.adapters[name] = Adapter(program, name, url, self.environment)
+    def boot(self, name):
+        port = self.port
+        if self.scenario.uses("cut", "lose", "stall", "hold"):
+            if name not in self.proxies:
+                self.proxies[name] = Proxy(int(self.port))
+            port = self.proxies[name].port
+        if name in self.adapters:
+            self.adapters[name].close()
+        program = self.programs[min(ord(name[0]) - ord("A"), len(self.programs) - 1)]
+        url = self.server.url(self.database.for_programs, port)
+        self.adapters[name] = Adapter(program, name, url, self.environment)
 
-	def do_boot(self, rest):
-		"""boot A: starts the process, but not its worker"""
-		self.boot(rest)
-		self.wait_up(rest)
+    def do_boot(self, rest):
+        """boot A: starts the process, but not its worker"""
+        self.boot(rest)
+        self.wait_up(rest)
 
-	def ask(self, name, command, members):
-		adapter = self.adapter(name)
-		number = adapter.tell(command, members)
-		answer = adapter.wait({'id': number}, self.limit)
-		if answer is None:
-			raise Failure('%s has not answered the command %s' % (name, command))
-		return answer
+    def ask(self, name, command, members):
+        adapter = self.adapter(name)
+        number = adapter.tell(command, members)
+        answer = adapter.wait({"id": number}, self.limit)
+        if answer is None:
+            raise Failure("%s has not answered the command %s" % (name, command))
+        return answer
 
-	def do_call(self, rest):
-		"""call A COMMAND [MEMBERS]: sends a command; its value is the result"""
-		name, command, *members = rest.split(' ', 2)
-		answer = self.ask(name, command, json.loads(members[0]) if members else {})
-		if 'error' in answer:
-			raise Failure('%s has answered with an error: %s' % (name, json.dumps(answer['error'])))
-		return answer.get('result')
+    def do_call(self, rest):
+        """call A COMMAND [MEMBERS]: sends a command; its value is the result"""
+        name, command, *members = rest.split(" ", 2)
+        answer = self.ask(name, command, json.loads(members[0]) if members else {})
+        if "error" in answer:
+            raise Failure("%s has answered with an error: %s" % (name, json.dumps(answer["error"])))
+        return answer.get("result")
 
-	def do_refused(self, rest):
-		"""refused A COMMAND [MEMBERS]: the same for a command that fails; its value is the error"""
-		name, command, *members = rest.split(' ', 2)
-		answer = self.ask(name, command, json.loads(members[0]) if members else {})
-		if 'error' not in answer:
-			raise Failure('%s has answered without an error: %s' % (name, json.dumps(answer)))
-		return answer['error']
+    def do_refused(self, rest):
+        """refused A COMMAND [MEMBERS]: the same for a command that fails; its value is the error"""
+        name, command, *members = rest.split(" ", 2)
+        answer = self.ask(name, command, json.loads(members[0]) if members else {})
+        if "error" not in answer:
+            raise Failure("%s has answered without an error: %s" % (name, json.dumps(answer)))
+        return answer["error"]
 
-	def do_enqueue(self, rest):
-		"""enqueue A QUEUE PAYLOAD [MEMBERS]: its value is the id of the job"""
-		name, queue, rest = rest.split(' ', 2)
-		payload, end = json.JSONDecoder().raw_decode(rest)
-		members = json.loads(rest[end:] or '{}')
-		members.update(queue=queue, payload=payload)
-		return self.do_call('%s enqueue %s' % (name, json.dumps(members)))
+    def do_enqueue(self, rest):
+        """enqueue A QUEUE PAYLOAD [MEMBERS]: its value is the id of the job"""
+        name, queue, rest = rest.split(" ", 2)
+        payload, end = json.JSONDecoder().raw_decode(rest)
+        members = json.loads(rest[end:] or "{}")
+        members.update(queue=queue, payload=payload)
+        return self.do_call("%s enqueue %s" % (name, json.dumps(members)))
 
-	def do_start(self, rest):
-		"""start A QUEUE=SLOTS .. [OPTIONS]: starts the worker of this process"""
-		head, brace, options = rest.partition('{')
-		name, *queues = shlex.split(head)
-		queues = dict(slots for word in queues for slots in several(*word.split('=')))
-		members = {'queues': queues, 'options': json.loads(brace + options or '{}')}
-		self.do_call('%s start %s' % (name, json.dumps(members)))
+    def do_start(self, rest):
+        """start A QUEUE=SLOTS .. [OPTIONS]: starts the worker of this process"""
+        head, brace, options = rest.partition("{")
+        name, *queues = shlex.split(head)
+        queues = dict(slots for word in queues for slots in several(*word.split("=")))
+        members = {"queues": queues, "options": json.loads(brace + options or "{}")}
+        self.do_call("%s start %s" % (name, json.dumps(members)))
 
-	def do_heard(self, rest):
-		"""heard A EVENT [MEMBERS]: waits for an event that no earlier step has found"""
-		name, event, *members = rest.split(' ', 2)
-		wanted = dict(json.loads(members[0]) if members else {}, event=event)
-		if self.adapters[name].wait(wanted, self.limit) is None:
-			end = ' before it ended' if self.adapters[name].ended else ''
-			raise Failure('%s has not told this event%s' % (name, end))
+    def do_heard(self, rest):
+        """heard A EVENT [MEMBERS]: waits for an event that no earlier step has found"""
+        name, event, *members = rest.split(" ", 2)
+        wanted = dict(json.loads(members[0]) if members else {}, event=event)
+        if self.adapters[name].wait(wanted, self.limit) is None:
+            end = " before it ended" if self.adapters[name].ended else ""
+            raise Failure("%s has not told this event%s" % (name, end))
 
-	def do_silent(self, rest):
-		"""silent A EVENT [MEMBERS]: there is no such event besides those that steps have found"""
-		name, event, *members = rest.split(' ', 2)
-		wanted = dict(json.loads(members[0]) if members else {}, event=event)
-		with self.adapters[name].changed:
-			place = self.adapters[name].find(wanted)
-		if place is not None:
-			raise Failure('%s has told %s' % (name, json.dumps(self.adapters[name].heard[place])))
+    def do_silent(self, rest):
+        """silent A EVENT [MEMBERS]: there is no such event besides those that steps have found"""
+        name, event, *members = rest.split(" ", 2)
+        wanted = dict(json.loads(members[0]) if members else {}, event=event)
+        with self.adapters[name].changed:
+            place = self.adapters[name].find(wanted)
+        if place is not None:
+            raise Failure("%s has told %s" % (name, json.dumps(self.adapters[name].heard[place])))
 
-	def do_logs(self, rest):
-		"""logs A TEXT: waits until the program has written this to its standard error"""
-		name, text = rest.split(' ', 1)
-		end = time.monotonic() + self.limit
-		while text not in self.adapters[name].stderr():
-			if time.monotonic() > end:
-				raise Failure('%s has not logged this' % name)
-			time.sleep(0.02)
+    def do_logs(self, rest):
+        """logs A TEXT: waits until the program has written this to its standard error"""
+        name, text = rest.split(" ", 1)
+        end = time.monotonic() + self.limit
+        while text not in self.adapters[name].stderr():
+            if time.monotonic() > end:
+                raise Failure("%s has not logged this" % name)
+            time.sleep(0.02)
 
-	def do_total(self, rest):
-		"""total EVENT: how often the programs have told this event"""
-		heard = [message for adapter in self.adapters.values() for message in adapter.heard]
-		return sum(message.get('event') == rest for message in heard)
+    def do_total(self, rest):
+        """total EVENT: how often the programs have told this event"""
+        heard = [message for adapter in self.adapters.values() for message in adapter.heard]
+        return sum(message.get("event") == rest for message in heard)
 
-	def do_most(self, rest):
-		"""most A NUMBER: waits until so many handlers of A run at a time; never more did"""
-		name, number = rest.split()
-		adapter = self.adapters[name]
-		with adapter.changed:
-			adapter.changed.wait_for(lambda: most(adapter.heard) >= int(number), self.limit)
-			found = most(adapter.heard)
-		if found != int(number):
-			raise Failure('there were up to %d' % found)
+    def do_most(self, rest):
+        """most A NUMBER: waits until so many handlers of A run at a time; never more did"""
+        name, number = rest.split()
+        adapter = self.adapters[name]
+        with adapter.changed:
+            adapter.changed.wait_for(lambda: most(adapter.heard) >= int(number), self.limit)
+            found = most(adapter.heard)
+        if found != int(number):
+            raise Failure("there were up to %d" % found)
 
-	def do_drivers(self, rest):
-		"""drivers A QUEUE: enqueues two jobs with each driver, and rolls one back; its value is the
-		number of drivers"""
-		name, queue = rest.split()
-		drivers = next(event['drivers'] for event in self.adapter(name).heard if 'drivers' in event)
-		for driver in drivers:
-			for end in ('commit', 'rollback'):
-				members = {'queue': queue, 'payload': [driver], 'driver': driver, 'end': end}
-				self.do_call('%s enqueue %s' % (name, json.dumps(members)))
-		return len(drivers)
+    def do_drivers(self, rest):
+        """drivers A QUEUE: enqueues two jobs with each driver, and rolls one back; its value is the
+        number of drivers"""
+        name, queue = rest.split()
+        drivers = next(event["drivers"] for event in self.adapter(name).heard if "drivers" in event)
+        for driver in drivers:
+            for end in ("commit", "rollback"):
+                members = {"queue": queue, "payload": [driver], "driver": driver, "end": end}
+                self.do_call("%s enqueue %s" % (name, json.dumps(members)))
+        return len(drivers)
 
-	def do_signal(self, rest):
-		"""signal A TERM|KILL|STOP|CONT: sends a signal to the process"""
-		name, number = rest.split()
-		self.adapters[name].send_signal(number)
+    def do_signal(self, rest):
+        """signal A TERM|KILL|STOP|CONT: sends a signal to the process"""
+        name, number = rest.split()
+        self.adapters[name].send_signal(number)
 
-	def do_exits(self, rest):
-		"""exits A [STATUS ..]: waits for the end of the process, with such a status, or with 0"""
-		name, *status = rest.split()
-		found = self.adapters[name].wait_exit(self.limit)
-		if found is None:
-			raise Failure('%s has not ended in %d s' % (name, self.limit))
-		if found not in [int(number) for number in status or [0]]:
-			raise Failure('%s has ended with status %d' % (name, found))
+    def do_exits(self, rest):
+        """exits A [STATUS ..]: waits for the end of the process, with such a status, or with 0"""
+        name, *status = rest.split()
+        found = self.adapters[name].wait_exit(self.limit)
+        if found is None:
+            raise Failure("%s has not ended in %d s" % (name, self.limit))
+        if found not in [int(number) for number in status or [0]]:
+            raise Failure("%s has ended with status %d" % (name, found))
 
-	def do_healthy(self, rest):
-		"""healthy A MEMBERS: asks for the health of the worker until it is like this"""
-		name, members = rest.split(' ', 1)
-		end = time.monotonic() + self.limit
-		while not fits(json.loads(members), health := self.ask(name, 'health', {}).get('result')):
-			if time.monotonic() > end:
-				raise Failure('its health is ' + json.dumps(health))
-			time.sleep(0.02)
+    def do_healthy(self, rest):
+        """healthy A MEMBERS: asks for the health of the worker until it is like this"""
+        name, members = rest.split(" ", 1)
+        end = time.monotonic() + self.limit
+        while not fits(json.loads(members), health := self.ask(name, "health", {}).get("result")):
+            if time.monotonic() > end:
+                raise Failure("its health is " + json.dumps(health))
+            time.sleep(0.02)
 
-	# -- harm --------------------------------------------------------------
+    # -- harm --------------------------------------------------------------
 
-	def do_server(self, rest):
-		"""server stop fast|immediate, server start"""
-		self.database.close()
-		self.server.tell(rest)
+    def do_server(self, rest):
+        """server stop fast|immediate, server start"""
+        self.database.close()
+        self.server.tell(rest)
 
-	def do_pooler(self, rest):
-		"""pooler stop, pooler start"""
-		self.server.tell('pooler ' + rest)
+    def do_pooler(self, rest):
+        """pooler stop, pooler start"""
+        self.server.tell("pooler " + rest)
 
-	def do_cut(self, rest):
-		"""cut A claims|results|all: closes that connection of its worker"""
-		name, which = rest.split()
-		if not self.proxies[name].cut(which, self.limit):
-			raise Failure('%s has no such connection' % name)
+    def do_cut(self, rest):
+        """cut A claims|results|all: closes that connection of its worker"""
+        name, which = rest.split()
+        if not self.proxies[name].cut(which, self.limit):
+            raise Failure("%s has no such connection" % name)
 
-	def do_stall(self, rest):
-		"""stall A claims|results|all: nothing passes that connection any more, but it stays open"""
-		name, which = rest.split()
-		if not self.proxies[name].stall(which, self.limit):
-			raise Failure('%s has no such connection' % name)
+    def do_stall(self, rest):
+        """stall A claims|results|all: nothing passes that connection any more, but it stays open"""
+        name, which = rest.split()
+        if not self.proxies[name].stall(which, self.limit):
+            raise Failure("%s has no such connection" % name)
 
-	def do_hold(self, rest):
-		"""hold A: its new connections get no answer"""
-		self.proxies[rest].holding = True
+    def do_hold(self, rest):
+        """hold A: its new connections get no answer"""
+        self.proxies[rest].holding = True
 
-	def do_lose(self, rest):
-		"""lose A TEXT: the next statement with this text is committed, but its answer does not
-		come, because the connection is cut"""
-		name, text = rest.split(' ', 1)
-		self.proxies[name].lose(text)
+    def do_lose(self, rest):
+        """lose A TEXT: the next statement with this text is committed, but its answer does not
+        come, because the connection is cut"""
+        name, text = rest.split(" ", 1)
+        self.proxies[name].lose(text)
 
-	def do_lost(self, rest):
-		"""lost A: waits until that has happened"""
-		if not self.proxies[rest].wait_lost(self.limit):
-			raise Failure('%s has sent no such statement' % rest)
+    def do_lost(self, rest):
+        """lost A: waits until that has happened"""
+        if not self.proxies[rest].wait_lost(self.limit):
+            raise Failure("%s has sent no such statement" % rest)

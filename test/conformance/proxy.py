@@ -1,4 +1,5 @@
 """A small TCP proxy between a worker and the server. It cuts connections at chosen moments."""
+
 import socket
 import struct
 import threading
@@ -8,179 +9,179 @@ SSL, GSS = 80877103, 80877104
 
 
 class Messages:
-	"""Splits the bytes of one direction into messages (type, whole message). A client's first ones
-	have no type."""
+    """Splits the bytes of one direction into messages (type, whole message). A client's first ones
+    have no type."""
 
-	def __init__(self, typed):
-		self.typed, self.bytes = typed, b''
+    def __init__(self, typed):
+        self.typed, self.bytes = typed, b""
 
-	def feed(self, data):
-		self.bytes += data
-		head = 1 if self.typed else 0
-		while len(self.bytes) >= head + 4:
-			length = struct.unpack_from('!i', self.bytes, head)[0] + head
-			if len(self.bytes) < length:
-				return
-			message, self.bytes = self.bytes[:length], self.bytes[length:]
-			kind = message[:1] if self.typed else None
-			if not self.typed and struct.unpack_from('!i', message, 4)[0] not in (SSL, GSS):
-				self.typed, head = True, 1
-			yield kind, message
+    def feed(self, data):
+        self.bytes += data
+        head = 1 if self.typed else 0
+        while len(self.bytes) >= head + 4:
+            length = struct.unpack_from("!i", self.bytes, head)[0] + head
+            if len(self.bytes) < length:
+                return
+            message, self.bytes = self.bytes[:length], self.bytes[length:]
+            kind = message[:1] if self.typed else None
+            if not self.typed and struct.unpack_from("!i", message, 4)[0] not in (SSL, GSS):
+                self.typed, head = True, 1
+            yield kind, message
 
 
 class Link:
-	"""One connection of the worker."""
+    """One connection of the worker."""
 
-	def __init__(self, proxy, client):
-		self.proxy, self.client = proxy, client
-		self.server = socket.create_connection(('127.0.0.1', proxy.target))
-		self.purpose = None		# `claims` or `results`, as its statements tell
-		self.statement = b''	# what the client has parsed last
-		self.losing = False		# the next answer is not passed on
-		self.stalled = threading.Event()
-		self.plain = 0			# answers of one byte that the server owes: no TLS
-		for sock in (self.client, self.server):
-			sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-		threading.Thread(target=self.carry, args=(self.requests,), daemon=True).start()
-		threading.Thread(target=self.carry, args=(self.answers,), daemon=True).start()
+    def __init__(self, proxy, client):
+        self.proxy, self.client = proxy, client
+        self.server = socket.create_connection(("127.0.0.1", proxy.target))
+        self.purpose = None  # `claims` or `results`, as its statements tell
+        self.statement = b""  # what the client has parsed last
+        self.losing = False  # the next answer is not passed on
+        self.stalled = threading.Event()
+        self.plain = 0  # answers of one byte that the server owes: no TLS
+        for sock in (self.client, self.server):
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        threading.Thread(target=self.carry, args=(self.requests,), daemon=True).start()
+        threading.Thread(target=self.carry, args=(self.answers,), daemon=True).start()
 
-	def carry(self, direction):
-		try:
-			direction()
-		except OSError:
-			pass
-		self.close()
+    def carry(self, direction):
+        try:
+            direction()
+        except OSError:
+            pass
+        self.close()
 
-	def receive(self, sock):
-		data = sock.recv(65536)
-		while self.stalled.is_set() and not self.proxy.closed:
-			time.sleep(0.1)
-		return data
+    def receive(self, sock):
+        data = sock.recv(65536)
+        while self.stalled.is_set() and not self.proxy.closed:
+            time.sleep(0.1)
+        return data
 
-	def requests(self):
-		messages = Messages(typed=False)
-		while data := self.receive(self.client):
-			for kind, message in messages.feed(data):
-				self.look_at(kind, message)
-			self.server.sendall(data)
+    def requests(self):
+        messages = Messages(typed=False)
+        while data := self.receive(self.client):
+            for kind, message in messages.feed(data):
+                self.look_at(kind, message)
+            self.server.sendall(data)
 
-	def look_at(self, kind, message):
-		if kind is None and len(message) == 8:
-			self.plain += 1
-		if kind in (b'P', b'Q'):
-			self.statement = message.lower()
-			if b'dequeue' in self.statement or b'wait_any' in self.statement:
-				self.purpose = 'claims'
-			elif b'complete_many' in self.statement or b'fail_many' in self.statement:
-				self.purpose = 'results'
-		if kind in (b'E', b'Q') and self.proxy.is_to_lose(self.statement):
-			self.losing = True
+    def look_at(self, kind, message):
+        if kind is None and len(message) == 8:
+            self.plain += 1
+        if kind in (b"P", b"Q"):
+            self.statement = message.lower()
+            if b"dequeue" in self.statement or b"wait_any" in self.statement:
+                self.purpose = "claims"
+            elif b"complete_many" in self.statement or b"fail_many" in self.statement:
+                self.purpose = "results"
+        if kind in (b"E", b"Q") and self.proxy.is_to_lose(self.statement):
+            self.losing = True
 
-	def answers(self):
-		messages = Messages(typed=True)
-		while data := self.receive(self.server):
-			if self.plain:
-				self.client.sendall(data[:1])
-				self.plain, data = self.plain - 1, data[1:]
-			if not self.losing:
-				self.client.sendall(data)
-			# After ReadyForQuery, the transaction has ended.
-			for kind, _ in messages.feed(data):
-				if kind == b'Z' and self.losing:
-					self.proxy.has_lost()
-					return
+    def answers(self):
+        messages = Messages(typed=True)
+        while data := self.receive(self.server):
+            if self.plain:
+                self.client.sendall(data[:1])
+                self.plain, data = self.plain - 1, data[1:]
+            if not self.losing:
+                self.client.sendall(data)
+            # After ReadyForQuery, the transaction has ended.
+            for kind, _ in messages.feed(data):
+                if kind == b"Z" and self.losing:
+                    self.proxy.has_lost()
+                    return
 
-	def close(self):
-		for sock in (self.client, self.server):
-			try:
-				sock.shutdown(socket.SHUT_RDWR)
-			except OSError:
-				pass
-		self.proxy.forget(self)
+    def close(self):
+        for sock in (self.client, self.server):
+            try:
+                sock.shutdown(socket.SHUT_RDWR)
+            except OSError:
+                pass
+        self.proxy.forget(self)
 
 
 class Proxy:
-	def __init__(self, target):
-		self.target = target
-		self.links = set()
-		self.changed = threading.Condition()
-		self.text = None		# of the statement whose answer is to get lost
-		self.lost = False
-		self.holding = self.closed = False
-		self.held = []
-		self.listener = socket.create_server(('127.0.0.1', 0))
-		self.port = self.listener.getsockname()[1]
-		threading.Thread(target=self.accept, daemon=True).start()
+    def __init__(self, target):
+        self.target = target
+        self.links = set()
+        self.changed = threading.Condition()
+        self.text = None  # of the statement whose answer is to get lost
+        self.lost = False
+        self.holding = self.closed = False
+        self.held = []
+        self.listener = socket.create_server(("127.0.0.1", 0))
+        self.port = self.listener.getsockname()[1]
+        threading.Thread(target=self.accept, daemon=True).start()
 
-	def accept(self):
-		while True:
-			try:
-				client, _ = self.listener.accept()
-			except OSError:
-				return
-			if self.holding:
-				self.held.append(client)
-				continue
-			try:
-				link = Link(self, client)
-			except OSError:
-				client.close()		# The server is away.
-				continue
-			with self.changed:
-				self.links.add(link)
+    def accept(self):
+        while True:
+            try:
+                client, _ = self.listener.accept()
+            except OSError:
+                return
+            if self.holding:
+                self.held.append(client)
+                continue
+            try:
+                link = Link(self, client)
+            except OSError:
+                client.close()  # The server is away.
+                continue
+            with self.changed:
+                self.links.add(link)
 
-	def forget(self, link):
-		with self.changed:
-			self.links.discard(link)
+    def forget(self, link):
+        with self.changed:
+            self.links.discard(link)
 
-	def find(self, purpose, seconds):
-		"""Waits until there is a connection of this purpose. Returns all of them."""
-		end = time.monotonic() + seconds
-		while True:
-			with self.changed:
-				found = [link for link in self.links if purpose in ('all', link.purpose)]
-			if found or time.monotonic() > end:
-				return found
-			time.sleep(0.01)
+    def find(self, purpose, seconds):
+        """Waits until there is a connection of this purpose. Returns all of them."""
+        end = time.monotonic() + seconds
+        while True:
+            with self.changed:
+                found = [link for link in self.links if purpose in ("all", link.purpose)]
+            if found or time.monotonic() > end:
+                return found
+            time.sleep(0.01)
 
-	def cut(self, purpose, seconds):
-		"""Closes the connections of this purpose. Returns whether there were any."""
-		found = self.find(purpose, seconds)
-		for link in found:
-			link.close()
-		return found != []
+    def cut(self, purpose, seconds):
+        """Closes the connections of this purpose. Returns whether there were any."""
+        found = self.find(purpose, seconds)
+        for link in found:
+            link.close()
+        return found != []
 
-	def stall(self, purpose, seconds):
-		"""Passes nothing more on these connections."""
-		found = self.find(purpose, seconds)
-		for link in found:
-			link.stalled.set()
-		return found != []
+    def stall(self, purpose, seconds):
+        """Passes nothing more on these connections."""
+        found = self.find(purpose, seconds)
+        for link in found:
+            link.stalled.set()
+        return found != []
 
-	def lose(self, text):
-		with self.changed:
-			self.text, self.lost = text.lower().encode(), False
+    def lose(self, text):
+        with self.changed:
+            self.text, self.lost = text.lower().encode(), False
 
-	def is_to_lose(self, statement):
-		with self.changed:
-			if self.text is None or self.text not in statement:
-				return False
-			self.text = None
-			return True
+    def is_to_lose(self, statement):
+        with self.changed:
+            if self.text is None or self.text not in statement:
+                return False
+            self.text = None
+            return True
 
-	def has_lost(self):
-		with self.changed:
-			self.lost = True
-			self.changed.notify_all()
+    def has_lost(self):
+        with self.changed:
+            self.lost = True
+            self.changed.notify_all()
 
-	def wait_lost(self, seconds):
-		with self.changed:
-			return self.changed.wait_for(lambda: self.lost, seconds)
+    def wait_lost(self, seconds):
+        with self.changed:
+            return self.changed.wait_for(lambda: self.lost, seconds)
 
-	def close(self):
-		self.closed = True
-		self.listener.close()
-		with self.changed:
-			links = list(self.links)
-		for link in links:
-			link.close()
+    def close(self):
+        self.closed = True
+        self.listener.close()
+        with self.changed:
+            links = list(self.links)
+        for link in links:
+            link.close()

@@ -1,18 +1,19 @@
 #!/usr/bin/python3
 """Plays the scenarios of scenarios.txt with the adapters of the worker libraries.
 
-	run.py node                 all ordinary scenarios with this library
-	run.py node python go       with several libraries, one after the other
-	run.py node+python          those with two programs: A is in the first language, B in the second
-	run.py node 'a lost*'       only the scenarios whose names fit one of the patterns
-	run.py --chaos node         the long ones, too
-	run.py --self-test          does each scenario notice the adapter that it is made for?
+        run.py node                 all ordinary scenarios with this library
+        run.py node python go       with several libraries, one after the other
+        run.py node+python          those with two programs: A is in the first language, B in the second
+        run.py node 'a lost*'       only the scenarios whose names fit one of the patterns
+        run.py --chaos node         the long ones, too
+        run.py --self-test          does each scenario notice the adapter that it is made for?
 
 Each scenario runs directly and through PgBouncer, and some also run through a router; --direct,
 --pooled and --router choose one way. --list shows the names, and --jobs N sets how many scenarios
 run at a time. Instead of the name of a library, the path of any adapter can be given. The last line
 is `N passed, N failed`.
 """
+
 import argparse
 import concurrent.futures
 import fnmatch
@@ -24,10 +25,10 @@ import sys
 import threading
 import time
 
-SYSTEM = '/usr/bin/python3'
-sys.dont_write_bytecode = True	# The checkout stays clean.
-if importlib.util.find_spec('psycopg2') is None and sys.executable != SYSTEM:
-	os.execv(SYSTEM, [SYSTEM, *sys.argv])
+SYSTEM = "/usr/bin/python3"
+sys.dont_write_bytecode = True  # The checkout stays clean.
+if importlib.util.find_spec("psycopg2") is None and sys.executable != SYSTEM:
+    os.execv(SYSTEM, [SYSTEM, *sys.argv])
 
 import scenarios
 from play import Play
@@ -35,147 +36,162 @@ from servers import Servers
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 LIBRARIES = {
-	'node': '../node/test/adapter.sh',
-	'python': '../python/tests/adapter.sh',
-	'go': '../go/test/adapter.sh',
+    "node": "../node/test/adapter.sh",
+    "python": "../python/tests/adapter.sh",
+    "go": "../go/test/adapter.sh",
 }
 
 
 def programs(word):
-	"""The adapters of `node` or `node+python`, or None if the word is something else."""
-	paths = []
-	for part in word.split('+'):
-		path = os.path.join(HERE, LIBRARIES[part]) if part in LIBRARIES else part
-		if part not in LIBRARIES and '/' not in part:
-			return None
-		if not os.path.isfile(path):
-			raise SystemExit('there is no adapter ' + os.path.normpath(path))
-		paths.append(['bash', path] if path.endswith('.sh') else [path])
-	return paths
+    """The adapters of `node` or `node+python`, or None if the word is something else."""
+    paths = []
+    for part in word.split("+"):
+        path = os.path.join(HERE, LIBRARIES[part]) if part in LIBRARIES else part
+        if part not in LIBRARIES and "/" not in part:
+            return None
+        if not os.path.isfile(path):
+            raise SystemExit("there is no adapter " + os.path.normpath(path))
+        paths.append(["bash", path] if path.endswith(".sh") else [path])
+    return paths
 
 
 def starts(program):
-	"""Starts an adapter once. The first start takes long if it installs what it needs."""
-	environment = dict(os.environ, JOBQ_URL='postgresql://nobody@127.0.0.1:1/none', JOBQ_WORKER='A')
-	done = subprocess.run(program, env=environment, stdin=subprocess.DEVNULL, capture_output=True,
-		text=True, timeout=900, check=False)
-	if '"up"' in done.stdout:
-		return True
-	print('not ok - %s tells that it is up\n%s' % (program[-1], done.stderr[-3000:]))
-	return False
+    """Starts an adapter once. The first start takes long if it installs what it needs."""
+    environment = dict(os.environ, JOBQ_URL="postgresql://nobody@127.0.0.1:1/none", JOBQ_WORKER="A")
+    done = subprocess.run(
+        program,
+        env=environment,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        timeout=900,
+        check=False,
+    )
+    if '"up"' in done.stdout:
+        return True
+    print("not ok - %s tells that it is up\n%s" % (program[-1], done.stderr[-3000:]))
+    return False
 
 
 class Runner:
-	def __init__(self, private):
-		self.servers = Servers(private)
-		self.lock = threading.Lock()
-		self.count = self.passed = self.failed = 0
+    def __init__(self, private):
+        self.servers = Servers(private)
+        self.lock = threading.Lock()
+        self.count = self.passed = self.failed = 0
 
-	def play(self, *arguments):
-		with self.lock:
-			self.count += 1
-			database = 'scenario_%d' % self.count
-		scenario = arguments[0]
-		server = self.servers.take(scenario.uses('server', 'pooler'))
-		try:
-			return Play(scenario, server, database, *arguments[1:]).run()
-		finally:
-			self.servers.give_back(server)
+    def play(self, *arguments):
+        with self.lock:
+            self.count += 1
+            database = "scenario_%d" % self.count
+        scenario = arguments[0]
+        server = self.servers.take(scenario.uses("server", "pooler"))
+        try:
+            return Play(scenario, server, database, *arguments[1:]).run()
+        finally:
+            self.servers.give_back(server)
 
-	def look_for_crashes(self):
-		"""A worker must not harm PgBouncer, nor the server."""
-		crashes = [line.strip() for server in self.servers.all for line in server.crashes()]
-		self.passed += not crashes
-		self.failed += bool(crashes)
-		print('%s - no server has crashed' % ('not ok' if crashes else 'ok'))
-		for line in crashes:
-			print('#   ' + line)
+    def look_for_crashes(self):
+        """A worker must not harm PgBouncer, nor the server."""
+        crashes = [line.strip() for server in self.servers.all for line in server.crashes()]
+        self.passed += not crashes
+        self.failed += bool(crashes)
+        print("%s - no server has crashed" % ("not ok" if crashes else "ok"))
+        for line in crashes:
+            print("#   " + line)
 
-	def run(self, title, scenario, program, way, fault=None, line=None):
-		"""Plays a scenario and prints the outcome. With a fault, this line of it has to fail."""
-		start = time.monotonic()
-		failure = self.play(scenario, program, way, fault)
-		if fault and failure is None:
-			failure = line, ['No step has noticed it.']
-		elif fault:
-			wanted = 'Line %d was to notice it.' % line
-			failure = None if failure[0] == line else (line, [wanted, *failure[1]])
-		with self.lock:
-			self.passed += failure is None
-			self.failed += failure is not None
-			print('%s - %s: %s (%.1f s)' % ('not ok' if failure else 'ok', title, scenario.name,
-				time.monotonic() - start))
-			for text in failure[1] if failure else ():
-				print('#   ' + text.replace('\n', '\n#   '))
-			sys.stdout.flush()
+    def run(self, title, scenario, program, way, fault=None, line=None):
+        """Plays a scenario and prints the outcome. With a fault, this line of it has to fail."""
+        start = time.monotonic()
+        failure = self.play(scenario, program, way, fault)
+        if fault and failure is None:
+            failure = line, ["No step has noticed it."]
+        elif fault:
+            wanted = "Line %d was to notice it." % line
+            failure = None if failure[0] == line else (line, [wanted, *failure[1]])
+        with self.lock:
+            self.passed += failure is None
+            self.failed += failure is not None
+            print(
+                "%s - %s: %s (%.1f s)"
+                % ("not ok" if failure else "ok", title, scenario.name, time.monotonic() - start)
+            )
+            for text in failure[1] if failure else ():
+                print("#   " + text.replace("\n", "\n#   "))
+            sys.stdout.flush()
 
 
 def plan(chosen, played, modes, self_test):
-	"""The arguments of Runner.run() for each scenario, library, and way to the server."""
-	for title, program in chosen:
-		for mode in modes:
-			for s in played:
-				if mode not in s.modes or len(program) > 1 and not s.has_two_programs():
-					continue
-				yield '%s, %s' % (title, mode), s, program, mode
-				for fault, line in s.wrong if self_test and mode == s.modes[0] else ():
-					yield 'fault ' + fault, s, program, mode, fault, line
+    """The arguments of Runner.run() for each scenario, library, and way to the server."""
+    for title, program in chosen:
+        for mode in modes:
+            for s in played:
+                if mode not in s.modes or len(program) > 1 and not s.has_two_programs():
+                    continue
+                yield "%s, %s" % (title, mode), s, program, mode
+                for fault, line in s.wrong if self_test and mode == s.modes[0] else ():
+                    yield "fault " + fault, s, program, mode, fault, line
 
 
 def main():
-	parser = argparse.ArgumentParser(description=__doc__,
-		formatter_class=argparse.RawDescriptionHelpFormatter)
-	parser.add_argument('words', nargs='*', metavar='LIBRARY|PATTERN')
-	parser.add_argument('--direct', action='store_true')
-	parser.add_argument('--pooled', action='store_true')
-	parser.add_argument('--router', action='store_true')
-	parser.add_argument('--chaos', action='store_true')
-	parser.add_argument('--list', action='store_true')
-	parser.add_argument('--self-test', action='store_true')
-	parser.add_argument('--jobs', type=int, default=8)
-	options = parser.parse_intermixed_args()
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("words", nargs="*", metavar="LIBRARY|PATTERN")
+    parser.add_argument("--direct", action="store_true")
+    parser.add_argument("--pooled", action="store_true")
+    parser.add_argument("--router", action="store_true")
+    parser.add_argument("--chaos", action="store_true")
+    parser.add_argument("--list", action="store_true")
+    parser.add_argument("--self-test", action="store_true")
+    parser.add_argument("--jobs", type=int, default=8)
+    options = parser.parse_intermixed_args()
 
-	chosen, patterns = [], []
-	for word in options.words:
-		found = programs(word)
-		if found:
-			chosen.append((re.sub(r'.*/', '', word), found))
-		else:
-			patterns.append(word)
-	everything = scenarios.read(os.path.join(HERE, 'scenarios.txt'))
-	played = [s for s in everything if any(fnmatch.fnmatch(s.name, p) for p in patterns)
-		or not patterns and (options.chaos or options.self_test or not s.chaos)]
-	if options.list:
-		for s in played:
-			print(s.name)
-		return 0
-	if not played:
-		parser.error('no scenario has a name like this')
-	if options.self_test:
-		chosen = [('fake', [[sys.executable, os.path.join(HERE, 'fake.py')]])]
-	if not chosen:
-		parser.error('name a library: ' + ', '.join(LIBRARIES))
+    chosen, patterns = [], []
+    for word in options.words:
+        found = programs(word)
+        if found:
+            chosen.append((re.sub(r".*/", "", word), found))
+        else:
+            patterns.append(word)
+    everything = scenarios.read(os.path.join(HERE, "scenarios.txt"))
+    played = [
+        s
+        for s in everything
+        if any(fnmatch.fnmatch(s.name, p) for p in patterns)
+        or not patterns
+        and (options.chaos or options.self_test or not s.chaos)
+    ]
+    if options.list:
+        for s in played:
+            print(s.name)
+        return 0
+    if not played:
+        parser.error("no scenario has a name like this")
+    if options.self_test:
+        chosen = [("fake", [[sys.executable, os.path.join(HERE, "fake.py")]])]
+    if not chosen:
+        parser.error("name a library: " + ", ".join(LIBRARIES))
 
-	ways = ['direct', 'pooled', 'router']
-	modes = [mode for mode in ways if getattr(options, mode)] or ways
-	if not all([starts(program) for _, programs in chosen for program in programs]):
-		print('0 passed, 1 failed')
-		return 1
-	runner = Runner(private=2)
-	try:
-		if 'router' in modes and not runner.servers.shared.has_routers:
-			modes.remove('router')
-			print('# PL/Proxy is not installed, so nothing runs through a router')
-		runs = list(plan(chosen, played, modes, options.self_test))
-		with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
-			for done in [pool.submit(runner.run, *run) for run in runs]:
-				done.result()
-		runner.look_for_crashes()
-	finally:
-		runner.servers.close()
-	print('%d passed, %d failed' % (runner.passed, runner.failed))
-	return 1 if runner.failed or not runner.passed else 0
+    ways = ["direct", "pooled", "router"]
+    modes = [mode for mode in ways if getattr(options, mode)] or ways
+    if not all([starts(program) for _, programs in chosen for program in programs]):
+        print("0 passed, 1 failed")
+        return 1
+    runner = Runner(private=2)
+    try:
+        if "router" in modes and not runner.servers.shared.has_routers:
+            modes.remove("router")
+            print("# PL/Proxy is not installed, so nothing runs through a router")
+        runs = list(plan(chosen, played, modes, options.self_test))
+        with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
+            for done in [pool.submit(runner.run, *run) for run in runs]:
+                done.result()
+        runner.look_for_crashes()
+    finally:
+        runner.servers.close()
+    print("%d passed, %d failed" % (runner.passed, runner.failed))
+    return 1 if runner.failed or not runner.passed else 0
 
 
-if __name__ == '__main__':
-	sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())

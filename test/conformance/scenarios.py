@@ -1,46 +1,47 @@
 """Reads scenarios.txt. README.md describes its lines."""
+
 import re
 
 
 class Scenario:
-	def __init__(self, name, line):
-		self.name, self.line = name, line
-		self.steps = []			# of (number of the line, text)
-		self.wrong = []			# (fault of the fake adapter, number of the line that notices it)
-		self.modes = ('direct', 'pooled')
-		self.chaos = False		# one of the long scenarios, which are not part of every run
+    def __init__(self, name, line):
+        self.name, self.line = name, line
+        self.steps = []  # of (number of the line, text)
+        self.wrong = []  # (fault of the fake adapter, number of the line that notices it)
+        self.modes = ("direct", "pooled")
+        self.chaos = False  # one of the long scenarios, which are not part of every run
 
-	def uses(self, *verbs):
-		verb = re.compile(r'(within \d+ )?(%s)\b' % '|'.join(verbs))
-		return any(verb.match(text) for _, text in self.steps)
+    def uses(self, *verbs):
+        verb = re.compile(r"(within \d+ )?(%s)\b" % "|".join(verbs))
+        return any(verb.match(text) for _, text in self.steps)
 
-	def has_two_programs(self):
-		return any(' B ' in ' %s ' % text.split('=')[0] for _, text in self.steps)
+    def has_two_programs(self):
+        return any(" B " in " %s " % text.split("=")[0] for _, text in self.steps)
 
 
 def read(path):
-	scenarios = []
-	with open(path, encoding='utf-8') as file:
-		for number, line in enumerate(file, 1):
-			line = line.rstrip('\n')
-			text = line.strip()
-			if not text or text.startswith('#'):
-				continue
-			if line.startswith('scenario '):
-				scenarios.append(Scenario(text[9:], number))
-			elif line.startswith('\t\t'):
-				start, before = scenarios[-1].steps[-1]
-				scenarios[-1].steps[-1] = (start, before + ' ' + text)
-			elif text.startswith('wrong '):
-				# The step before it is the one that has to notice.
-				notices = scenarios[-1].steps[-1][0]
-				scenarios[-1].wrong += [(fault, notices) for fault in text.split()[1:]]
-			elif text.startswith('only '):
-				scenarios[-1].modes = (text[5:],)
-			elif text == 'also router':
-				scenarios[-1].modes += ('router',)
-			elif text == 'chaos':
-				scenarios[-1].chaos = True
-			else:
-				scenarios[-1].steps.append((number, text))
-	return scenarios
+    scenarios = []
+    with open(path, encoding="utf-8") as file:
+        for number, line in enumerate(file, 1):
+            line = line.rstrip("\n")
+            text = line.strip()
+            if not text or text.startswith("#"):
+                continue
+            if line.startswith("scenario "):
+                scenarios.append(Scenario(text[9:], number))
+            elif line.startswith("\t\t"):
+                start, before = scenarios[-1].steps[-1]
+                scenarios[-1].steps[-1] = (start, before + " " + text)
+            elif text.startswith("wrong "):
+                # The step before it is the one that has to notice.
+                notices = scenarios[-1].steps[-1][0]
+                scenarios[-1].wrong += [(fault, notices) for fault in text.split()[1:]]
+            elif text.startswith("only "):
+                scenarios[-1].modes = (text[5:],)
+            elif text == "also router":
+                scenarios[-1].modes += ("router",)
+            elif text == "chaos":
+                scenarios[-1].chaos = True
+            else:
+                scenarios[-1].steps.append((number, text))
+    return scenarios

@@ -1,98 +1,213 @@
 """Random statements on all that can be called or read in the schema jobq, with plausible arguments by name and hostile ones by type."""
 
-QUEUES = 'aaabbc'
-MARKS = {'vault': 'canary-vault', 'owner': 'canary-inner', 'root': 'canary-inner'}	# what a role puts into the jobs that it creates
+QUEUES = "aaabbc"
+MARKS = {
+    "vault": "canary-vault",
+    "owner": "canary-inner",
+    "root": "canary-inner",
+}  # what a role puts into the jobs that it creates
 # The other functions change jobs, or store what became of them. The producer of a job can read that, so they have a mark of their own.
-CREATE = ('enqueue', 'enqueue_many', 'open_batch', 'schedule')
-OWN = {'vault': 'vault', 'enqueue': 'a', 'consume': 'a', 'manage': 'a'}	# the queue on which a role has privileges
+CREATE = ("enqueue", "enqueue_many", "open_batch", "schedule")
+OWN = {
+    "vault": "vault",
+    "enqueue": "a",
+    "consume": "a",
+    "manage": "a",
+}  # the queue on which a role has privileges
 # Texts that mean something to the argument of this name. Others get a short word of their own.
 WORDS = {
-	'on_conflict': 'keep replace error', 'unique_until': 'finished started', 'after_dead': 'wait cancel run',
-	'on_retry': 'hold pass', 'on_dead': 'block skip', 'head': 'retry skip', 'missed': 'skip last all', 'overlap': 'allow skip',
-	'state': 'ready delayed pending active dead completed finished READY WAIT LEASED BLOCKED IDLE',
-	'backoff': 'exponential_jitter exponential linear fixed function', 'backoff_function': 'fuzz.backoff',
-	'handler': 'fuzz.good fuzz.slow fuzz.fails fuzz.adds', 'timezone': 'UTC Europe/Berlin America/St_Johns',
-	'role': 'fuzz_spare current_user session_user',		# none whose privileges are checked, nor public
+    "on_conflict": "keep replace error",
+    "unique_until": "finished started",
+    "after_dead": "wait cancel run",
+    "on_retry": "hold pass",
+    "on_dead": "block skip",
+    "head": "retry skip",
+    "missed": "skip last all",
+    "overlap": "allow skip",
+    "state": "ready delayed pending active dead completed finished READY WAIT LEASED BLOCKED IDLE",
+    "backoff": "exponential_jitter exponential linear fixed function",
+    "backoff_function": "fuzz.backoff",
+    "handler": "fuzz.good fuzz.slow fuzz.fails fuzz.adds",
+    "timezone": "UTC Europe/Berlin America/St_Johns",
+    "role": "fuzz_spare current_user session_user",  # none whose privileges are checked, nor public
 }
-ARRAYS = {	# and arrays, and others with blanks in them
-	'cron': ('* * * * *', '30 2 L * mon-fri', '@hourly', '0 0 29 2 *', '59 23 31 12 0'),
-	'states': ('{ready,delayed}', '{dead}', '{completed}', '{pending}', '{ready,delayed,pending,dead,completed}'),
-	'privileges': ('{enqueue}', '{consume}', '{manage,enqueue}'),
-	'events': ('{all}', '{completed,dead}', '{enqueued,failed}'),
-	'reset': ('{lease}', '{rate_limit,rate_interval}', '{backoff_cap}', '{weight}', '{concurrency,limit_name}', '{dead_letter_queue}'),
+ARRAYS = {  # and arrays, and others with blanks in them
+    "cron": ("* * * * *", "30 2 L * mon-fri", "@hourly", "0 0 29 2 *", "59 23 31 12 0"),
+    "states": (
+        "{ready,delayed}",
+        "{dead}",
+        "{completed}",
+        "{pending}",
+        "{ready,delayed,pending,dead,completed}",
+    ),
+    "privileges": ("{enqueue}", "{consume}", "{manage,enqueue}"),
+    "events": ("{all}", "{completed,dead}", "{enqueued,failed}"),
+    "reset": (
+        "{lease}",
+        "{rate_limit,rate_interval}",
+        "{backoff_cap}",
+        "{weight}",
+        "{concurrency,limit_name}",
+        "{dead_letter_queue}",
+    ),
 }
-PREFIXES = {'group_key': 'g', 'unique_key': 'u', 'worker': 'w', 'key': 'k', 'resource': 'r', 'limit_name': 'l'}
+PREFIXES = {
+    "group_key": "g",
+    "unique_key": "u",
+    "worker": "w",
+    "key": "k",
+    "resource": "r",
+    "limit_name": "l",
+}
 HOSTILE = {
-	'integer': '0 -1 2147483647 -2147483648 65 1000001 10001'.split(),
-	'bigint': '0 -1 1 255 9223372036854775807 -9223372036854775808 35184372088832'.split(),
-	'interval': ["'0'", "'-1 s'", "'1 us'", "'100 years'", "'101 years'", "'170000000 years'", "'-170000000 years'", "'1 month -30 days'",
-		"'24 hours'", "'2147483647 days -2147483647 months'"],
-	'timestamp with time zone': ["'infinity'", "'-infinity'", "'4714-11-24 00:00:00+00 BC'", "'294276-12-31 23:59:59+00'", "'epoch'"],
-	'text': ["''", "' '", "'*'", "repeat('x', 257)", "repeat('é', 128)", "repeat('x', 1000000)", "repeat('🐘', 40)", "E'a\\nb\\x01'", "'%s%n'",
-		"'it''s \"odd\"'", "'vault'", "'{'", "'pg_catalog.now'"],
-	'jsonb': ["'null'", "'[]'", "'5'", "'{}'", "'[null]'", "'1e4000'", "(repeat('[', 999) || repeat(']', 999))::jsonb",
-		"(repeat('[', 1001) || repeat(']', 1001))::jsonb", "(repeat('{\"a\":', 5000) || '1' || repeat('}', 5000))::jsonb",
-		"to_jsonb(repeat('x', 262143))", "to_jsonb(repeat('x', 3000000))", "(SELECT jsonb_agg(n) FROM generate_series(1, 3000) n)",
-		"'{\"jobq_origin\": [1], \"\": {\"\": null}}'", "'[{}, [], \"é🐘\", 5]'"],
-	'bigint[]': ["'{}'", "'{NULL}'", "'{1,NULL,1}'", "'{{1,2},{3,4}}'", "'[5:6]={256,257}'", "'{9223372036854775807,-1,0}'",
-		'ARRAY(SELECT generate_series(200, 5000))'],
-	'text[]': ["'{}'", "'{NULL}'", "'{NULL,NULL}'", "'{{a,b},{c,d}}'", "'[0:1]={a,b}'", "'{\"\",\" \"}'", "ARRAY[repeat('x', 300), 'é']",
-		"ARRAY(SELECT 'x' || n FROM generate_series(1, 3000) n)"],
+    "integer": "0 -1 2147483647 -2147483648 65 1000001 10001".split(),
+    "bigint": "0 -1 1 255 9223372036854775807 -9223372036854775808 35184372088832".split(),
+    "interval": [
+        "'0'",
+        "'-1 s'",
+        "'1 us'",
+        "'100 years'",
+        "'101 years'",
+        "'170000000 years'",
+        "'-170000000 years'",
+        "'1 month -30 days'",
+        "'24 hours'",
+        "'2147483647 days -2147483647 months'",
+    ],
+    "timestamp with time zone": [
+        "'infinity'",
+        "'-infinity'",
+        "'4714-11-24 00:00:00+00 BC'",
+        "'294276-12-31 23:59:59+00'",
+        "'epoch'",
+    ],
+    "text": [
+        "''",
+        "' '",
+        "'*'",
+        "repeat('x', 257)",
+        "repeat('é', 128)",
+        "repeat('x', 1000000)",
+        "repeat('🐘', 40)",
+        "E'a\\nb\\x01'",
+        "'%s%n'",
+        "'it''s \"odd\"'",
+        "'vault'",
+        "'{'",
+        "'pg_catalog.now'",
+    ],
+    "jsonb": [
+        "'null'",
+        "'[]'",
+        "'5'",
+        "'{}'",
+        "'[null]'",
+        "'1e4000'",
+        "(repeat('[', 999) || repeat(']', 999))::jsonb",
+        "(repeat('[', 1001) || repeat(']', 1001))::jsonb",
+        "(repeat('{\"a\":', 5000) || '1' || repeat('}', 5000))::jsonb",
+        "to_jsonb(repeat('x', 262143))",
+        "to_jsonb(repeat('x', 3000000))",
+        "(SELECT jsonb_agg(n) FROM generate_series(1, 3000) n)",
+        '\'{"jobq_origin": [1], "": {"": null}}\'',
+        "'[{}, [], \"é🐘\", 5]'",
+    ],
+    "bigint[]": [
+        "'{}'",
+        "'{NULL}'",
+        "'{1,NULL,1}'",
+        "'{{1,2},{3,4}}'",
+        "'[5:6]={256,257}'",
+        "'{9223372036854775807,-1,0}'",
+        "ARRAY(SELECT generate_series(200, 5000))",
+    ],
+    "text[]": [
+        "'{}'",
+        "'{NULL}'",
+        "'{NULL,NULL}'",
+        "'{{a,b},{c,d}}'",
+        "'[0:1]={a,b}'",
+        '\'{""," "}\'',
+        "ARRAY[repeat('x', 300), 'é']",
+        "ARRAY(SELECT 'x' || n FROM generate_series(1, 3000) n)",
+    ],
 }
 
 
 def marked(n):
-	"""An id or a token that the server gave out, with a zero, by which a replay knows it and puts its own in its place."""
-	return '-0%d' % -n if n < 0 else '0%d' % n
+    """An id or a token that the server gave out, with a zero, by which a replay knows it and puts its own in its place."""
+    return "-0%d" % -n if n < 0 else "0%d" % n
 
 
 class Values:
-	"""The arguments of one call. They fit together: a job with its token, arrays of one length."""
+    """The arguments of one call. They fit together: a job with its token, arrays of one length."""
 
-	def __init__(self, rng, world, role, function, names):
-		self.rng, self.function, self.canary, self.own = rng, function, MARKS.get(role), OWN.get(role)
-		if self.canary == 'canary-inner' and function not in CREATE:
-			self.canary = 'canary-outcome'
-		n = rng.choice((1, 3, 8, 20)) if 'job_ids' in names or 'payloads' in names else 1
-		mine = rng.random() < (0.9 if 'token' in names or 'tokens' in names else 0.1)
-		self.jobs = mine and world.taken_by(role, n) or [rng.choice(list(world.jobs) or [(1, 1)]) for _ in range(n)]
+    def __init__(self, rng, world, role, function, names):
+        self.rng, self.function, self.canary, self.own = (
+            rng,
+            function,
+            MARKS.get(role),
+            OWN.get(role),
+        )
+        if self.canary == "canary-inner" and function not in CREATE:
+            self.canary = "canary-outcome"
+        n = rng.choice((1, 3, 8, 20)) if "job_ids" in names or "payloads" in names else 1
+        mine = rng.random() < (0.9 if "token" in names or "tokens" in names else 0.1)
+        self.jobs = (
+            mine
+            and world.taken_by(role, n)
+            or [rng.choice(list(world.jobs) or [(1, 1)]) for _ in range(n)]
+        )
 
-	def hostile(self, kind):
-		value = self.rng.choice(HOSTILE.get(kind, ['NULL']) + ['NULL'])
-		return "'%s'" % value if kind in ('integer', 'bigint') and value != 'NULL' else value
+    def hostile(self, kind):
+        value = self.rng.choice(HOSTILE.get(kind, ["NULL"]) + ["NULL"])
+        return "'%s'" % value if kind in ("integer", "bigint") and value != "NULL" else value
 
-	def plausible(self, name, kind):
-		if kind.startswith('timestamp'):
-			return "now() + '%d ms'" % self.rng.randrange(-1000, 3000)
-		if kind.endswith('[]') and name not in ARRAYS:
-			return "'{%s}'" % ','.join(self.one(name[:-1], kind[:-2], job) for job in self.jobs)
-		if kind == 'jsonb' and (name in ('payloads', 'results') or self.function == 'enqueue_many'):
-			return "'[%s]'" % ', '.join(self.one(name, kind, job) for job in self.jobs)
-		return "'%s'" % self.one(name, kind, self.jobs[0])
+    def plausible(self, name, kind):
+        if kind.startswith("timestamp"):
+            return "now() + '%d ms'" % self.rng.randrange(-1000, 3000)
+        if kind.endswith("[]") and name not in ARRAYS:
+            return "'{%s}'" % ",".join(self.one(name[:-1], kind[:-2], job) for job in self.jobs)
+        if kind == "jsonb" and (name in ("payloads", "results") or self.function == "enqueue_many"):
+            return "'[%s]'" % ", ".join(self.one(name, kind, job) for job in self.jobs)
+        return "'%s'" % self.one(name, kind, self.jobs[0])
 
-	def one(self, name, kind, job):
-		"""A single value, or the element of an array."""
-		rng = self.rng
-		if kind == 'bigint':
-			return marked(job[name == 'token'])
-		if kind == 'jsonb':
-			return '{"c": "%s"}' % (self.canary or rng.randrange(100))
-		if kind == 'integer':
-			return '10000' if name == 'max_payload_bytes' else rng.choice('1 1 2 3 5 10 50'.split())
-		if kind == 'interval':
-			return rng.choice({'lease': ('30 ms', '1 s', '1 min'), 'wait': ('10 ms', '200 ms'), 'timeout': ('10 ms', '200 ms')}.get(
-				name, ('0', '0', '1 ms', '20 ms', '100 ms', '1 s', '1 min')))
-		if kind == 'boolean':
-			return rng.choice(('true', 'false'))
-		if name in ARRAYS:
-			return rng.choice(ARRAYS[name])
-		if name in ('queue', 'to_queue', 'new_name', 'dead_letter_queue') or name == 'name' and self.function.endswith('_queue'):
-			if self.function in ('drop_queue', 'rename_queue') and rng.random() < 0.9:
-				return rng.choice('cd')
-			return self.own if self.own and rng.random() < 0.9 else rng.choice(QUEUES)
-		if name in ('error', 'reason') and self.canary:
-			return self.canary
-		return rng.choice(WORDS[name].split()) if name in WORDS else PREFIXES.get(name, 'n') + rng.choice('01234')
+    def one(self, name, kind, job):
+        """A single value, or the element of an array."""
+        rng = self.rng
+        if kind == "bigint":
+            return marked(job[name == "token"])
+        if kind == "jsonb":
+            return '{"c": "%s"}' % (self.canary or rng.randrange(100))
+        if kind == "integer":
+            return "10000" if name == "max_payload_bytes" else rng.choice("1 1 2 3 5 10 50".split())
+        if kind == "interval":
+            return rng.choice(
+                {
+                    "lease": ("30 ms", "1 s", "1 min"),
+                    "wait": ("10 ms", "200 ms"),
+                    "timeout": ("10 ms", "200 ms"),
+                }.get(name, ("0", "0", "1 ms", "20 ms", "100 ms", "1 s", "1 min"))
+            )
+        if kind == "boolean":
+            return rng.choice(("true", "false"))
+        if name in ARRAYS:
+            return rng.choice(ARRAYS[name])
+        if (
+            name in ("queue", "to_queue", "new_name", "dead_letter_queue")
+            or name == "name"
+            and self.function.endswith("_queue")
+        ):
+            if self.function in ("drop_queue", "rename_queue") and rng.random() < 0.9:
+                return rng.choice("cd")
+            return self.own if self.own and rng.random() < 0.9 else rng.choice(QUEUES)
+        if name in ("error", "reason") and self.canary:
+            return self.canary
+        return (
+            rng.choice(WORDS[name].split())
+            if name in WORDS
+            else PREFIXES.get(name, "n") + rng.choice("01234")
+        )
 
 
 FUNCTIONS = """SELECT p.oid, p.proname, p.prokind, array_agg(a.name ORDER BY a.ord), array_agg(format_type(a.type, NULL) ORDER BY a.ord), p.pronargdefaults
@@ -103,45 +218,98 @@ WHERE p.pronamespace = 'jobq'::regnamespace AND p.prokind IN ('f', 'p') GROUP BY
 RELATIONS = "SELECT relname FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind IN ('r', 'v', 'm', 'S', 'p') ORDER BY oid"
 
 # What keeps the other calls going is called more often; what stops them, less.
-OFTEN = {'enqueue': 12, 'dequeue': 15, 'complete': 8, 'fail': 6, 'enqueue_many': 5, 'complete_many': 4, 'fail_many': 4, 'release_many': 3,
-	'extend_many': 3, 'complete_and_dequeue': 5, 'create_queue': 2, 'open_batch': 3, 'close_batch': 3, 'release': 3, 'extend': 3, 'progress': 3}
-SELDOM = {'drop_queue': 0.5, 'rename_queue': 0.5, 'pause_queue': 0.3, 'stop_handlers': 0.1, 'adopt': 0.2, 'verify': 0.2}
-FULL = ('drop_queue', 'reschedule', 'unblock_group', 'wait', 'wait_job')	# these do little without their optional arguments
+OFTEN = {
+    "enqueue": 12,
+    "dequeue": 15,
+    "complete": 8,
+    "fail": 6,
+    "enqueue_many": 5,
+    "complete_many": 4,
+    "fail_many": 4,
+    "release_many": 3,
+    "extend_many": 3,
+    "complete_and_dequeue": 5,
+    "create_queue": 2,
+    "open_batch": 3,
+    "close_batch": 3,
+    "release": 3,
+    "extend": 3,
+    "progress": 3,
+}
+SELDOM = {
+    "drop_queue": 0.5,
+    "rename_queue": 0.5,
+    "pause_queue": 0.3,
+    "stop_handlers": 0.1,
+    "adopt": 0.2,
+    "verify": 0.2,
+}
+FULL = (
+    "drop_queue",
+    "reschedule",
+    "unblock_group",
+    "wait",
+    "wait_job",
+)  # these do little without their optional arguments
 # once() shares its results with everyone who may call it; and the queue has to stay.
-NEVER = (('vault', 'once_done'), ('vault', 'drop_queue'), ('vault', 'rename_queue'))
+NEVER = (("vault", "once_done"), ("vault", "drop_queue"), ("vault", "rename_queue"))
 
 
 class Calls:
-	def __init__(self, cur, roles):
-		cur.execute(FUNCTIONS)
-		rows = cur.fetchall()
-		self.functions = [(name, kind, [a for a in zip(names, types) if a[0]], defaults) for _, name, kind, names, types, defaults in rows]
-		self.weights = {}
-		for role in roles:		# what it may not call, it tries now and then
-			cur.execute("SELECT has_function_privilege(%s, p, 'EXECUTE') FROM unnest(%s::oid[]) WITH ORDINALITY u (p, n) ORDER BY n",
-				('fuzz_' + role, [r[0] for r in rows]))
-			self.weights[role] = [OFTEN.get(f[0], SELDOM.get(f[0], 1)) * (1 if may else 0.05) for f, (may,) in zip(self.functions, cur.fetchall())]
-		cur.execute(RELATIONS)
-		self.relations = [r[0] for r in cur.fetchall()]
+    def __init__(self, cur, roles):
+        cur.execute(FUNCTIONS)
+        rows = cur.fetchall()
+        self.functions = [
+            (name, kind, [a for a in zip(names, types) if a[0]], defaults)
+            for _, name, kind, names, types, defaults in rows
+        ]
+        self.weights = {}
+        for role in roles:  # what it may not call, it tries now and then
+            cur.execute(
+                "SELECT has_function_privilege(%s, p, 'EXECUTE') FROM unnest(%s::oid[]) WITH ORDINALITY u (p, n) ORDER BY n",
+                ("fuzz_" + role, [r[0] for r in rows]),
+            )
+            self.weights[role] = [
+                OFTEN.get(f[0], SELDOM.get(f[0], 1)) * (1 if may else 0.05)
+                for f, (may,) in zip(self.functions, cur.fetchall())
+            ]
+        cur.execute(RELATIONS)
+        self.relations = [r[0] for r in cur.fetchall()]
 
-	def statement(self, rng, world, role):
-		"""Returns a statement and the name of what it reads or calls."""
-		if rng.random() < 0.12:
-			name = rng.choice(self.relations)
-			return 'SELECT * FROM jobq.%s%s LIMIT 50' % (name, rng.choice(('', " WHERE queue = 'a'", ' WHERE job_id = 256'))), name
-		name, kind, args, defaults = rng.choices(self.functions, self.weights[role])[0]
-		if (role, name) in NEVER or not world.taken[role] and ('token', 'bigint') in args and rng.random() < 0.9:	# it has no job to end
-			return self.statement(rng, world, role)
-		values = Values(rng, world, role, name, [a[0] for a in args])
-		mood = rng.random()		# most calls are right, or wrong in one place only: they get furthest
-		odd = rng.randrange(len(args)) if args and mood > 0.8 else None
-		rare = 1 if name in FULL else rng.choice((0.03, 0.1, 0.3))	# of optional arguments
-		given = []
-		for i, (arg, kind_of) in enumerate(args):
-			if i == odd or mood > 0.97:
-				given.append('%s => (%s)::%s' % (arg, values.hostile(kind_of), kind_of))
-			elif i < len(args) - defaults or rng.random() < (0.3 if arg.startswith('group_key') else rare):
-				given.append('%s => (%s)::%s' % (arg, values.plausible(arg, kind_of), kind_of))
-		text = 'jobq.%s(%s)' % (name, ', '.join(given))
-		form = 'CALL %s' if kind == 'p' else rng.choices(('SELECT * FROM %s', 'SELECT %s FROM generate_series(1, 3)'), (20, 1))[0]
-		return form % text, name
+    def statement(self, rng, world, role):
+        """Returns a statement and the name of what it reads or calls."""
+        if rng.random() < 0.12:
+            name = rng.choice(self.relations)
+            return "SELECT * FROM jobq.%s%s LIMIT 50" % (
+                name,
+                rng.choice(("", " WHERE queue = 'a'", " WHERE job_id = 256")),
+            ), name
+        name, kind, args, defaults = rng.choices(self.functions, self.weights[role])[0]
+        if (
+            (role, name) in NEVER
+            or not world.taken[role]
+            and ("token", "bigint") in args
+            and rng.random() < 0.9
+        ):  # it has no job to end
+            return self.statement(rng, world, role)
+        values = Values(rng, world, role, name, [a[0] for a in args])
+        mood = rng.random()  # most calls are right, or wrong in one place only: they get furthest
+        odd = rng.randrange(len(args)) if args and mood > 0.8 else None
+        rare = 1 if name in FULL else rng.choice((0.03, 0.1, 0.3))  # of optional arguments
+        given = []
+        for i, (arg, kind_of) in enumerate(args):
+            if i == odd or mood > 0.97:
+                given.append("%s => (%s)::%s" % (arg, values.hostile(kind_of), kind_of))
+            elif i < len(args) - defaults or rng.random() < (
+                0.3 if arg.startswith("group_key") else rare
+            ):
+                given.append("%s => (%s)::%s" % (arg, values.plausible(arg, kind_of), kind_of))
+        text = "jobq.%s(%s)" % (name, ", ".join(given))
+        form = (
+            "CALL %s"
+            if kind == "p"
+            else rng.choices(("SELECT * FROM %s", "SELECT %s FROM generate_series(1, 3)"), (20, 1))[
+                0
+            ]
+        )
+        return form % text, name

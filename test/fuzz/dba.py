@@ -1,48 +1,93 @@
 """What an administrator does meanwhile: maintenance, DDL on jobq's tables, settings, cancelled and terminated sessions."""
+
 import time
 
 from session import Session
 
 OTHERS = "FROM pg_stat_activity WHERE usename LIKE 'fuzz%' AND datname = current_database() AND pid <> pg_backend_pid() ORDER BY random() LIMIT 1"
-TABLES = ('job', 'ready', 'delayed', 'lease', 'job_group', 'group_backlog', 'dependency', 'queue', 'dead_letter', 'failure', 'step', 'unique_window',
-	'history_0', 'schedule', 'group_rate', 'queue_rate', 'once_record', 'resource_fence', 'queue_acl', 'blocked_group')
+TABLES = (
+    "job",
+    "ready",
+    "delayed",
+    "lease",
+    "job_group",
+    "group_backlog",
+    "dependency",
+    "queue",
+    "dead_letter",
+    "failure",
+    "step",
+    "unique_window",
+    "history_0",
+    "schedule",
+    "group_rate",
+    "queue_rate",
+    "once_record",
+    "resource_fence",
+    "queue_acl",
+    "blocked_group",
+)
 ON_TABLE = (
-	'REINDEX TABLE CONCURRENTLY jobq.%s', 'REINDEX TABLE CONCURRENTLY jobq.%s', 'REINDEX TABLE jobq.%s', 'VACUUM FULL jobq.%s',
-	'VACUUM (FREEZE) jobq.%s', 'VACUUM jobq.%s', 'ANALYZE jobq.%s', 'ALTER TABLE jobq.%s SET (fillfactor = 70)',
-	'CREATE TRIGGER fuzz_t AFTER INSERT OR UPDATE OR DELETE ON jobq.%s FOR EACH ROW EXECUTE FUNCTION fuzz.watch()',
-	'DROP TRIGGER IF EXISTS fuzz_t ON jobq.%s')
+    "REINDEX TABLE CONCURRENTLY jobq.%s",
+    "REINDEX TABLE CONCURRENTLY jobq.%s",
+    "REINDEX TABLE jobq.%s",
+    "VACUUM FULL jobq.%s",
+    "VACUUM (FREEZE) jobq.%s",
+    "VACUUM jobq.%s",
+    "ANALYZE jobq.%s",
+    "ALTER TABLE jobq.%s SET (fillfactor = 70)",
+    "CREATE TRIGGER fuzz_t AFTER INSERT OR UPDATE OR DELETE ON jobq.%s FOR EACH ROW EXECUTE FUNCTION fuzz.watch()",
+    "DROP TRIGGER IF EXISTS fuzz_t ON jobq.%s",
+)
 PLAIN = (
-	'CREATE INDEX CONCURRENTLY fuzz_id ON jobq.job (id, created)', 'CREATE INDEX fuzz_f ON jobq.group_backlog (fuzz.indexed(job_id))',
-	'CREATE INDEX fuzz_j ON jobq.job (fuzz.indexed(id))', 'DROP INDEX IF EXISTS jobq.fuzz_id, jobq.fuzz_f, jobq.fuzz_j', 'CHECKPOINT',
-	'SELECT pg_reload_conf()', 'SELECT jobq.start_handlers()', "SELECT jobq.resume_queue('a')", "SELECT jobq.drop_handler('a')",
-	"SELECT jobq.alter_queue('a', reset => '{concurrency,limit_name,rate_limit,rate_interval,rate_burst,max_payload_bytes,group_rate_limit,lease}')")
-EXTENSION = ('DROP EXTENSION jobq CASCADE',) + 4 * ('CREATE EXTENSION jobq',) + 2 * ("SELECT jobq.create_queue('a')", "SELECT jobq.create_queue('b')")
+    "CREATE INDEX CONCURRENTLY fuzz_id ON jobq.job (id, created)",
+    "CREATE INDEX fuzz_f ON jobq.group_backlog (fuzz.indexed(job_id))",
+    "CREATE INDEX fuzz_j ON jobq.job (fuzz.indexed(id))",
+    "DROP INDEX IF EXISTS jobq.fuzz_id, jobq.fuzz_f, jobq.fuzz_j",
+    "CHECKPOINT",
+    "SELECT pg_reload_conf()",
+    "SELECT jobq.start_handlers()",
+    "SELECT jobq.resume_queue('a')",
+    "SELECT jobq.drop_handler('a')",
+    "SELECT jobq.alter_queue('a', reset => '{concurrency,limit_name,rate_limit,rate_interval,rate_burst,max_payload_bytes,group_rate_limit,lease}')",
+)
+EXTENSION = (
+    ("DROP EXTENSION jobq CASCADE",)
+    + 4 * ("CREATE EXTENSION jobq",)
+    + 2 * ("SELECT jobq.create_queue('a')", "SELECT jobq.create_queue('b')")
+)
 
 
 class Dba(Session):
-	def step(self):
-		rng, r = self.rng, self.rng.random()
-		if not self.world.strict:
-			sql = rng.choice(EXTENSION)
-		elif r < 0.2:
-			sql = 'SELECT pg_cancel_backend(pid) ' + OTHERS
-		elif r < 0.25:
-			sql = 'SELECT pg_terminate_backend(pid) ' + OTHERS
-		elif r < 0.4:
-			sql = self.setting()
-		elif r < 0.55:
-			sql = rng.choice(PLAIN)
-		else:
-			sql = rng.choice(ON_TABLE) % rng.choice(TABLES)
-		self.run_sql(sql)
-		time.sleep(rng.random() * 0.5)
+    def step(self):
+        rng, r = self.rng, self.rng.random()
+        if not self.world.strict:
+            sql = rng.choice(EXTENSION)
+        elif r < 0.2:
+            sql = "SELECT pg_cancel_backend(pid) " + OTHERS
+        elif r < 0.25:
+            sql = "SELECT pg_terminate_backend(pid) " + OTHERS
+        elif r < 0.4:
+            sql = self.setting()
+        elif r < 0.55:
+            sql = rng.choice(PLAIN)
+        else:
+            sql = rng.choice(ON_TABLE) % rng.choice(TABLES)
+        self.run_sql(sql)
+        time.sleep(rng.random() * 0.5)
 
-	def setting(self):
-		"""One of jobq's settings changes, or all are as before."""
-		cur = self.conn.cursor()
-		cur.execute("SELECT name, vartype, min_val, max_val FROM pg_settings WHERE name LIKE 'jobq.%' AND context IN ('sighup', 'user') ORDER BY 1")
-		name, kind, low, high = self.rng.choice(cur.fetchall())
-		if self.rng.random() < 0.5:
-			return 'ALTER SYSTEM RESET ALL'
-		value = self.rng.choice(('on', 'off')) if kind == 'bool' else self.rng.choice((low, '1', '5', high))
-		return "ALTER SYSTEM SET %s = '%s'" % (name, value)
+    def setting(self):
+        """One of jobq's settings changes, or all are as before."""
+        cur = self.conn.cursor()
+        cur.execute(
+            "SELECT name, vartype, min_val, max_val FROM pg_settings WHERE name LIKE 'jobq.%' AND context IN ('sighup', 'user') ORDER BY 1"
+        )
+        name, kind, low, high = self.rng.choice(cur.fetchall())
+        if self.rng.random() < 0.5:
+            return "ALTER SYSTEM RESET ALL"
+        value = (
+            self.rng.choice(("on", "off"))
+            if kind == "bool"
+            else self.rng.choice((low, "1", "5", high))
+        )
+        return "ALTER SYSTEM SET %s = '%s'" % (name, value)

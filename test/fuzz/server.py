@@ -1,13 +1,14 @@
 """Looks at the server from outside: its log, statements that do not end, the privileges of roles, and what verify() says."""
+
 import contextlib
 import re
 import time
 
 import psycopg2
 
-CRASH = re.compile(r'terminated by signal|PANIC: |TRAP: |ERROR: AddressSanitizer|runtime error: ')
+CRASH = re.compile(r"terminated by signal|PANIC: |TRAP: |ERROR: AddressSanitizer|runtime error: ")
 # Internal errors and leaks of background workers.
-WORKER = re.compile(r'\] XX\w{3} jobq|\] \w{5} jobq.*WARNING: .*(leak|was not closed)')
+WORKER = re.compile(r"\] XX\w{3} jobq|\] \w{5} jobq.*WARNING: .*(leak|was not closed)")
 # Statements that do not heed their timeout, or wait for nothing that others hold, though they were not told to wait.
 SLOW = """SELECT pid, format('%%s, waiting for %%s: %%s', application_name, wait_event, left(query, 500)) FROM pg_stat_activity
 	WHERE usename LIKE 'fuzz%%' AND state = 'active' AND (now() - query_start > %(scale)s * interval '40 s'
@@ -25,64 +26,85 @@ UNION ALL SELECT format('%s may execute %s', r.rolname, p.oid::regprocedure) FRO
 
 
 def news(log):
-	"""Yields kind and text of what the server has written to its log, an open file, since the last call."""
-	for line in log:
-		if CRASH.search(line) or WORKER.search(line):
-			yield 'crash' if CRASH.search(line) else 'error', re.sub(r'^\S+ \S+ \S+ \[\d+\] ', '', line.strip())
+    """Yields kind and text of what the server has written to its log, an open file, since the last call."""
+    for line in log:
+        if CRASH.search(line) or WORKER.search(line):
+            yield (
+                "crash" if CRASH.search(line) else "error",
+                re.sub(r"^\S+ \S+ \S+ \[\d+\] ", "", line.strip()),
+            )
 
 
-def connect(db, user='postgres', name='observer'):
-	deadline = time.monotonic() + 60
-	while True:		# the server may be starting again after a crash
-		try:
-			conn = psycopg2.connect(dbname=db, user=user, application_name=name)
-			conn.autocommit = True
-			return conn
-		except psycopg2.OperationalError:
-			if time.monotonic() > deadline:
-				raise
-			time.sleep(0.2)
+def connect(db, user="postgres", name="observer"):
+    deadline = time.monotonic() + 60
+    while True:  # the server may be starting again after a crash
+        try:
+            conn = psycopg2.connect(dbname=db, user=user, application_name=name)
+            conn.autocommit = True
+            return conn
+        except psycopg2.OperationalError:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(0.2)
 
 
 def query(db, sql, params=None):
-	with contextlib.closing(connect(db)) as conn:
-		cur = conn.cursor()
-		cur.execute(sql, params)
-		return cur.fetchall() if cur.description else []
+    with contextlib.closing(connect(db)) as conn:
+        cur = conn.cursor()
+        cur.execute(sql, params)
+        return cur.fetchall() if cur.description else []
 
 
 def drop_database(db):
-	"""Raises an error that names the processes that do not end when they are told to."""
-	if not query('postgres', 'SELECT 1 FROM pg_database WHERE datname = %s', (db,)):
-		return
-	query('postgres', 'ALTER DATABASE %s ALLOW_CONNECTIONS false' % db)
-	stay = query('postgres', '''WITH here AS MATERIALIZED (SELECT * FROM pg_stat_activity WHERE datname = %s)
-		SELECT backend_type, application_name, state, wait_event, left(query, 200) FROM here WHERE NOT pg_terminate_backend(pid, 10000)''', (db,))
-	if stay:
-		raise AssertionError('not ended by SIGTERM: %s' % stay)
-	query('postgres', 'DROP DATABASE %s WITH (FORCE)' % db)
+    """Raises an error that names the processes that do not end when they are told to."""
+    if not query("postgres", "SELECT 1 FROM pg_database WHERE datname = %s", (db,)):
+        return
+    query("postgres", "ALTER DATABASE %s ALLOW_CONNECTIONS false" % db)
+    stay = query(
+        "postgres",
+        """WITH here AS MATERIALIZED (SELECT * FROM pg_stat_activity WHERE datname = %s)
+		SELECT backend_type, application_name, state, wait_event, left(query, 200) FROM here WHERE NOT pg_terminate_backend(pid, 10000)""",
+        (db,),
+    )
+    if stay:
+        raise AssertionError("not ended by SIGTERM: %s" % stay)
+    query("postgres", "DROP DATABASE %s WITH (FORCE)" % db)
 
 
 def new_database(db, setup):
-	drop_database(db)
-	query('postgres', 'CREATE DATABASE ' + db)
-	query(db, setup)
+    drop_database(db)
+    query("postgres", "CREATE DATABASE " + db)
+    query(db, setup)
 
 
 def calm(db):
-	"""Ends what the sessions have left, and puts the settings back."""
-	query(db, 'ALTER SYSTEM RESET ALL')
-	query(db, "SELECT pg_reload_conf(), pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename LIKE 'fuzz%' AND pid <> pg_backend_pid()")
-	for name, in query(db, 'SELECT quote_ident(subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()'):
-		for change in ('ALTER SUBSCRIPTION %s DISABLE', 'ALTER SUBSCRIPTION %s SET (slot_name = NONE)', 'DROP SUBSCRIPTION %s'):
-			query(db, change % name)
-	for gid, in query(db, 'SELECT gid FROM pg_prepared_xacts WHERE database = current_database()'):
-		query(db, 'ROLLBACK PREPARED %s', (gid,))
+    """Ends what the sessions have left, and puts the settings back."""
+    query(db, "ALTER SYSTEM RESET ALL")
+    query(
+        db,
+        "SELECT pg_reload_conf(), pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename LIKE 'fuzz%' AND pid <> pg_backend_pid()",
+    )
+    for (name,) in query(
+        db,
+        "SELECT quote_ident(subname) FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database()",
+    ):
+        for change in (
+            "ALTER SUBSCRIPTION %s DISABLE",
+            "ALTER SUBSCRIPTION %s SET (slot_name = NONE)",
+            "DROP SUBSCRIPTION %s",
+        ):
+            query(db, change % name)
+    for (gid,) in query(
+        db, "SELECT gid FROM pg_prepared_xacts WHERE database = current_database()"
+    ):
+        query(db, "ROLLBACK PREPARED %s", (gid,))
 
 
 def verify(db):
-	"""What verify() says again and again: a worker that is at it changes the counters for a moment."""
-	deadline = time.monotonic() + 4
-	while (rows := query(db, 'SELECT rule, detail FROM jobq.verify()')) and time.monotonic() < deadline:
-		time.sleep(0.5)
-	return [('verify', '%s: %s' % row) for row in rows]
+    """What verify() says again and again: a worker that is at it changes the counters for a moment."""
+    deadline = time.monotonic() + 4
+    while (
+        rows := query(db, "SELECT rule, detail FROM jobq.verify()")
+    ) and time.monotonic() < deadline:
+        time.sleep(0.5)
+    return [("verify", "%s: %s" % row) for row in rows]

@@ -1,4 +1,5 @@
 """Reduces the history of a finding to a short script that shows it, run one statement after another in a new database."""
+
 import re
 import time
 
@@ -9,66 +10,83 @@ from calls import marked
 from session import Lost, Statement, answer, judge
 from world import signature
 
-DB = 'fuzz_shrink'
-NUMBER = re.compile(r'-?\b0[1-9]\d{2,}\b')
+DB = "fuzz_shrink"
+NUMBER = re.compile(r"-?\b0[1-9]\d{2,}\b")
 
 
 def replay(script, finding, log, setup, deadline):
-	"""Runs the script. Returns the statements that it ran until the finding showed, or None when it did not."""
-	list(server.news(log))
-	server.new_database(DB, setup)
-	goal = signature(finding.kind, finding.what)
-	conns, new, ran, found = {}, {}, [], False
-	for old in script:
-		if time.monotonic() > deadline:
-			break
-		# The ids and tokens of this database take the place of those of the other one.
-		sql = NUMBER.sub(lambda m: new.get(m[0], m[0]), old.sql)
-		ran.append(Statement(session=old.session, role=old.role, sql=sql, done=False))
-		try:
-			if old.session not in conns:
-				conns[old.session] = server.connect(DB, 'fuzz_' + old.role)
-				conns[old.session].cursor().execute("SET statement_timeout = '1 s'; SET lock_timeout = '200 ms'")
-			rows, said, fault = answer(conns[old.session], ran[-1])
-		except (Lost, psycopg2.Error):
-			conns.pop(old.session, None)
-			if finding.kind == 'crash':
-				break
-			continue
-		new.update(zip(map(marked, old.ids), map(marked, ran[-1].ids)))
-		found = any(signature(*f) == goal for f in judge(old.role, rows, said, fault))
-		if found:
-			break
-	server.calm(DB)		# ends these connections, too
-	if finding.kind == 'crash':
-		found = any(kind == 'crash' for kind, _ in server.news(log))
-	elif finding.kind == 'verify':
-		found = any(signature(*row) == goal for row in server.verify(DB))
-	return ran if found else None
+    """Runs the script. Returns the statements that it ran until the finding showed, or None when it did not."""
+    list(server.news(log))
+    server.new_database(DB, setup)
+    goal = signature(finding.kind, finding.what)
+    conns, new, ran, found = {}, {}, [], False
+    for old in script:
+        if time.monotonic() > deadline:
+            break
+        # The ids and tokens of this database take the place of those of the other one.
+        sql = NUMBER.sub(lambda m: new.get(m[0], m[0]), old.sql)
+        ran.append(Statement(session=old.session, role=old.role, sql=sql, done=False))
+        try:
+            if old.session not in conns:
+                conns[old.session] = server.connect(DB, "fuzz_" + old.role)
+                conns[old.session].cursor().execute(
+                    "SET statement_timeout = '1 s'; SET lock_timeout = '200 ms'"
+                )
+            rows, said, fault = answer(conns[old.session], ran[-1])
+        except (Lost, psycopg2.Error):
+            conns.pop(old.session, None)
+            if finding.kind == "crash":
+                break
+            continue
+        new.update(zip(map(marked, old.ids), map(marked, ran[-1].ids)))
+        found = any(signature(*f) == goal for f in judge(old.role, rows, said, fault))
+        if found:
+            break
+    server.calm(DB)  # ends these connections, too
+    if finding.kind == "crash":
+        found = any(kind == "crash" for kind, _ in server.news(log))
+    elif finding.kind == "verify":
+        found = any(signature(*row) == goal for row in server.verify(DB))
+    return ran if found else None
 
 
 def shrink(finding, log, setup, seconds):
-	"""Returns the statements of a short script, or None when the finding does not show again within this time."""
-	deadline = time.monotonic() + seconds
-	script, ran, history = [], None, finding.history
+    """Returns the statements of a short script, or None when the finding does not show again within this time."""
+    deadline = time.monotonic() + seconds
+    script, ran, history = [], None, finding.history
 
-	def shows(shorter):
-		nonlocal script, ran
-		shown = shorter and time.monotonic() < deadline and replay(shorter, finding, log, setup, deadline)
-		if shown:
-			script, ran = shorter[:len(shown)], shown
-		return shown
+    def shows(shorter):
+        nonlocal script, ran
+        shown = (
+            shorter
+            and time.monotonic() < deadline
+            and replay(shorter, finding, log, setup, deadline)
+        )
+        if shown:
+            script, ran = shorter[: len(shown)], shown
+        return shown
 
-	# The guilty one, or all that a crash left without an answer; then with what had succeeded before, then with all.
-	last = [s for s in history[-300:] if not s.done] if finding.kind == 'crash' else history[-1:]
-	fine = [s for s in history if s.fine and s not in last] + last
-	any(shows(s) for s in (last, [s for s in fine if s.session == last[-1].session], fine[-50:], fine, history[-200:], history) if last)
-	for session in {s.session for s in script}:
-		shows([s for s in script if s.session != session])
-	size = len(script) // 2
-	while size:
-		at = 0
-		while at < len(script):
-			at += 0 if shows(script[:at] + script[at + size:]) else size
-		size //= 2
-	return ran
+    # The guilty one, or all that a crash left without an answer; then with what had succeeded before, then with all.
+    last = [s for s in history[-300:] if not s.done] if finding.kind == "crash" else history[-1:]
+    fine = [s for s in history if s.fine and s not in last] + last
+    any(
+        shows(s)
+        for s in (
+            last,
+            [s for s in fine if s.session == last[-1].session],
+            fine[-50:],
+            fine,
+            history[-200:],
+            history,
+        )
+        if last
+    )
+    for session in {s.session for s in script}:
+        shows([s for s in script if s.session != session])
+    size = len(script) // 2
+    while size:
+        at = 0
+        while at < len(script):
+            at += 0 if shows(script[:at] + script[at + size :]) else size
+        size //= 2
+    return ran

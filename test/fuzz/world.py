@@ -1,46 +1,51 @@
 """One database of a round: what its sessions share, what they did in which order, and what was found."""
+
 import collections
 import re
 import threading
 import time
 
 # kind: crash, error, warning, privileges, verify or hang. history: the statements until then, the guilty one last.
-Finding = collections.namedtuple('Finding', 'kind what history')
+Finding = collections.namedtuple("Finding", "kind what history")
 
 
 def signature(kind, what):
-	"""The same for findings that differ in numbers and names only."""
-	return kind, re.sub(r'"[^"]*"|\d+', '#', what[:200])
+    """The same for findings that differ in numbers and names only."""
+    return kind, re.sub(r'"[^"]*"|\d+', "#", what[:200])
 
 
 class World:
-	def __init__(self, db, catalog, findings, seconds, strict=True):
-		self.db, self.catalog, self.findings, self.strict = db, catalog, findings, strict
-		self.until = time.monotonic() + seconds
-		self.jobs = collections.deque(maxlen=1000)	# all that were seen, with a token
-		self.taken = collections.defaultdict(lambda: collections.deque(maxlen=100))	# by role: jobs that it took and did not end yet
-		self.history = []
-		self.answers = collections.Counter()	# of each function and relation, by SQLSTATE
-		self.lock = threading.Lock()
+    def __init__(self, db, catalog, findings, seconds, strict=True):
+        self.db, self.catalog, self.findings, self.strict = db, catalog, findings, strict
+        self.until = time.monotonic() + seconds
+        self.jobs = collections.deque(maxlen=1000)  # all that were seen, with a token
+        self.taken = collections.defaultdict(
+            lambda: collections.deque(maxlen=100)
+        )  # by role: jobs that it took and did not end yet
+        self.history = []
+        self.answers = collections.Counter()  # of each function and relation, by SQLSTATE
+        self.lock = threading.Lock()
 
-	def take_ids(self, rows, role):
-		"""Remembers jobs and tokens, so that every session can try them, whoever they belong to."""
-		for row in rows[:50]:
-			job = row.get('job_id') or row.get('enqueue') or row.get('open_batch')
-			if type(job) is int:
-				pair = (job, row.get('token') or 1)
-				self.jobs.append(pair)
-				if 'token' in row:
-					self.taken[role].append(pair)
+    def take_ids(self, rows, role):
+        """Remembers jobs and tokens, so that every session can try them, whoever they belong to."""
+        for row in rows[:50]:
+            job = row.get("job_id") or row.get("enqueue") or row.get("open_batch")
+            if type(job) is int:
+                pair = (job, row.get("token") or 1)
+                self.jobs.append(pair)
+                if "token" in row:
+                    self.taken[role].append(pair)
 
-	def taken_by(self, role, n):
-		"""Up to n jobs that this role took. It is told of each only once."""
-		with self.lock:
-			return [self.taken[role].popleft() for _ in range(min(n, len(self.taken[role])))]
+    def taken_by(self, role, n):
+        """Up to n jobs that this role took. It is told of each only once."""
+        with self.lock:
+            return [self.taken[role].popleft() for _ in range(min(n, len(self.taken[role])))]
 
-	def found(self, kind, what, last=None):
-		with self.lock:
-			key = signature(kind, what)
-			if key not in self.findings:
-				self.findings[key] = Finding(kind, what, self.history[:self.history.index(last) + 1 if last else None])
-				print('found: %s: %.300s' % (kind, what), flush=True)
+    def found(self, kind, what, last=None):
+        with self.lock:
+            key = signature(kind, what)
+            if key not in self.findings:
+                self.findings[key] = Finding(
+                    kind, what, self.history[: self.history.index(last) + 1 if last else None]
+                )
+                print("found: %s: %.300s" % (kind, what), flush=True)

@@ -6,6 +6,7 @@ done. Then it prints what happened. A client that does not know the outcome of a
 What must hold: the jobs of a group run in the order in which they were enqueued, none is lost, and none runs again after its completion
 was answered.
 """
+
 import collections
 import signal
 import sys
@@ -19,100 +20,122 @@ QUEUE = sys.argv[1]
 stop = threading.Event()
 lock = threading.Lock()
 errors, wrong = collections.Counter(), []
-enqueued, sent, done = collections.Counter(), collections.Counter(), collections.Counter()		# the last number of each group
+enqueued, sent, done = (
+    collections.Counter(),
+    collections.Counter(),
+    collections.Counter(),
+)  # the last number of each group
 longest = 0
 
 
 class Client:
-	def __init__(self, router):
-		self.router, self.conn = router, None
+    def __init__(self, router):
+        self.router, self.conn = router, None
 
-	def call(self, sql, *params, again=True):
-		"""The rows. After an error, tries again; or returns None."""
-		global longest
-		began = time.monotonic()
-		while True:
-			try:
-				if self.conn is None or self.conn.closed:
-					self.conn = psycopg2.connect(self.router, connect_timeout=10)
-					self.conn.autocommit = True
-				cur = self.conn.cursor()
-				cur.execute(sql, params)
-				rows = cur.fetchall()
-				longest = max(longest, time.monotonic() - began)
-				return rows
-			except psycopg2.Error as e:
-				with lock:
-					errors['%s %s' % (e.pgcode, str(e).split('\n')[0][:150])] += 1
-				if not again:
-					return None
-				time.sleep(0.1)
+    def call(self, sql, *params, again=True):
+        """The rows. After an error, tries again; or returns None."""
+        global longest
+        began = time.monotonic()
+        while True:
+            try:
+                if self.conn is None or self.conn.closed:
+                    self.conn = psycopg2.connect(self.router, connect_timeout=10)
+                    self.conn.autocommit = True
+                cur = self.conn.cursor()
+                cur.execute(sql, params)
+                rows = cur.fetchall()
+                longest = max(longest, time.monotonic() - began)
+                return rows
+            except psycopg2.Error as e:
+                with lock:
+                    errors["%s %s" % (e.pgcode, str(e).split("\n")[0][:150])] += 1
+                if not again:
+                    return None
+                time.sleep(0.1)
 
 
 def produce(router, n):
-	client = Client(router)
-	while not stop.is_set():
-		for group in range(n, GROUPS, PRODUCERS):
-			i = enqueued[group] + 1
-			key = '%d.%d' % (group, i)
-			client.call("SELECT jobq.enqueue(%s, %s::text::jsonb, group_key => %s, unique_key => %s, unique_for => '1 hour')",
-				QUEUE, str(i), 'g%d' % group, key)
-			enqueued[group] = i
-		time.sleep(0.01)
+    client = Client(router)
+    while not stop.is_set():
+        for group in range(n, GROUPS, PRODUCERS):
+            i = enqueued[group] + 1
+            key = "%d.%d" % (group, i)
+            client.call(
+                "SELECT jobq.enqueue(%s, %s::text::jsonb, group_key => %s, unique_key => %s, unique_for => '1 hour')",
+                QUEUE,
+                str(i),
+                "g%d" % group,
+                key,
+            )
+            enqueued[group] = i
+        time.sleep(0.01)
 
 
 def begin(group, i):
-	"""A worker has got this job."""
-	with lock:
-		if i <= done[group]:
-			wrong.append('job %d of group %d ran again after it was completed' % (i, group))
-		if i > sent[group] + 1:
-			wrong.append('job %d of group %d began before job %d' % (i, group, sent[group] + 1))
+    """A worker has got this job."""
+    with lock:
+        if i <= done[group]:
+            wrong.append("job %d of group %d ran again after it was completed" % (i, group))
+        if i > sent[group] + 1:
+            wrong.append("job %d of group %d began before job %d" % (i, group, sent[group] + 1))
 
 
 def work(router):
-	client = Client(router)
-	while not stop.is_set() or any(done[g] < enqueued[g] for g in range(GROUPS)):
-		jobs = client.call("SELECT job_id, token, payload::text::int, substr(group_key, 2)::int FROM jobq.dequeue(%s, 20, '5 s', wait => '1 s')",
-			QUEUE, again=False)
-		if not jobs:
-			continue
-		for _, _, i, group in jobs:
-			begin(group, i)
-		with lock:
-			for _, _, i, group in jobs:
-				sent[group] = max(sent[group], i)
-		answers = client.call('SELECT status FROM jobq.complete_many(%s::bigint[], %s::bigint[])', [j[0] for j in jobs], [j[1] for j in jobs])
-		with lock:
-			for (_, _, i, group), (status,) in zip(jobs, answers):
-				if status in ('ok', 'already'):
-					done[group] = max(done[group], i)
+    client = Client(router)
+    while not stop.is_set() or any(done[g] < enqueued[g] for g in range(GROUPS)):
+        jobs = client.call(
+            "SELECT job_id, token, payload::text::int, substr(group_key, 2)::int FROM jobq.dequeue(%s, 20, '5 s', wait => '1 s')",
+            QUEUE,
+            again=False,
+        )
+        if not jobs:
+            continue
+        for _, _, i, group in jobs:
+            begin(group, i)
+        with lock:
+            for _, _, i, group in jobs:
+                sent[group] = max(sent[group], i)
+        answers = client.call(
+            "SELECT status FROM jobq.complete_many(%s::bigint[], %s::bigint[])",
+            [j[0] for j in jobs],
+            [j[1] for j in jobs],
+        )
+        with lock:
+            for (_, _, i, group), (status,) in zip(jobs, answers):
+                if status in ("ok", "already"):
+                    done[group] = max(done[group], i)
 
 
 def main():
-	signal.signal(signal.SIGTERM, lambda *_: stop.set())
-	routers = sys.argv[2:]
-	threads = [threading.Thread(target=produce, args=(routers[n % len(routers)], n), daemon=True) for n in range(PRODUCERS)]
-	threads += [threading.Thread(target=work, args=(routers[n % len(routers)],), daemon=True) for n in range(WORKERS)]
-	for t in threads:
-		t.start()
-	end = None
-	while any(t.is_alive() for t in threads):
-		time.sleep(0.1)
-		if stop.is_set():
-			end = end or time.monotonic() + 60
-			if time.monotonic() > end:
-				wrong.append('not all jobs were done within a minute')
-				break
-	print('enqueued: %d' % sum(enqueued.values()))
-	print('done: %d' % sum(done.values()))
-	print('errors: %d' % sum(errors.values()))
-	print('longest call: %.1f s' % longest)
-	print('wrong: %d' % len(wrong))
-	for line in wrong[:10]:
-		print(line)
-	for error, n in errors.most_common(10):
-		print('%d times %s' % (n, error), file=sys.stderr)
+    signal.signal(signal.SIGTERM, lambda *_: stop.set())
+    routers = sys.argv[2:]
+    threads = [
+        threading.Thread(target=produce, args=(routers[n % len(routers)], n), daemon=True)
+        for n in range(PRODUCERS)
+    ]
+    threads += [
+        threading.Thread(target=work, args=(routers[n % len(routers)],), daemon=True)
+        for n in range(WORKERS)
+    ]
+    for t in threads:
+        t.start()
+    end = None
+    while any(t.is_alive() for t in threads):
+        time.sleep(0.1)
+        if stop.is_set():
+            end = end or time.monotonic() + 60
+            if time.monotonic() > end:
+                wrong.append("not all jobs were done within a minute")
+                break
+    print("enqueued: %d" % sum(enqueued.values()))
+    print("done: %d" % sum(done.values()))
+    print("errors: %d" % sum(errors.values()))
+    print("longest call: %.1f s" % longest)
+    print("wrong: %d" % len(wrong))
+    for line in wrong[:10]:
+        print(line)
+    for error, n in errors.most_common(10):
+        print("%d times %s" % (n, error), file=sys.stderr)
 
 
 main()

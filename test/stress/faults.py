@@ -3,12 +3,13 @@
 It runs in rounds of a minute at most. Each round ends with queues that are worked off, an oracle that judges it, and nothing left of it, so
 that a run may last for days. Every round has a seed of its own, which is that of the run and its number.
 
-	--seconds 3600       how long the whole run takes
-	--seed S --round N   begin with this round of an earlier run: --seconds 60 repeats it alone
-	--judge DIRECTORY    ask the oracle again about a round whose journals were kept
-	--faults away,disk   only these; see FAULTS
-	--workers 4 --producers 2 --pace 80
+        --seconds 3600       how long the whole run takes
+        --seed S --round N   begin with this round of an earlier run: --seconds 60 repeats it alone
+        --judge DIRECTORY    ask the oracle again about a round whose journals were kept
+        --faults away,disk   only these; see FAULTS
+        --workers 4 --producers 2 --pace 80
 """
+
 import argparse
 import collections
 import os
@@ -22,7 +23,18 @@ import time
 
 import psycopg2
 
-from faults_clients import CHAIN, INSIDE, LIMITED, PLAIN, TICKS, UNIQUE, FaultAdmin, FaultDrainer, FaultProducer, FaultWorker
+from faults_clients import (
+    CHAIN,
+    INSIDE,
+    LIMITED,
+    PLAIN,
+    TICKS,
+    UNIQUE,
+    FaultAdmin,
+    FaultDrainer,
+    FaultProducer,
+    FaultWorker,
+)
 from faults_oracle import FaultOracle, FaultState
 from groups import QUEUES as GROUPS
 from groups import GroupRun
@@ -31,16 +43,19 @@ from servers import POOLER, Servers
 from stress import TABLES, Gone, report
 
 COMMON = "max_attempts => 5, lease => '2 s', backoff => 'fixed', backoff_base => '100 ms', on_dead => 'skip'"
-QUEUES = dict(GROUPS, **{
-	PLAIN: COMMON + ', aging => true',
-	LIMITED: COMMON + ', concurrency => 3',
-	UNIQUE: COMMON,
-	CHAIN: COMMON,
-	INSIDE: COMMON,
-	TICKS: COMMON,
-})
-ROUND = 45				# seconds of harm
-CALM = 15				# seconds that the rest of a round takes, about
+QUEUES = dict(
+    GROUPS,
+    **{
+        PLAIN: COMMON + ", aging => true",
+        LIMITED: COMMON + ", concurrency => 3",
+        UNIQUE: COMMON,
+        CHAIN: COMMON,
+        INSIDE: COMMON,
+        TICKS: COMMON,
+    },
+)
+ROUND = 45  # seconds of harm
+CALM = 15  # seconds that the rest of a round takes, about
 
 # What the handlers write commits with their jobs. Some attempts fail, after they have written.
 HANDLER = """CREATE TABLE stress.handled (job_id bigint NOT NULL);
@@ -56,397 +71,487 @@ HANDLER = """CREATE TABLE stress.handled (job_id bigint NOT NULL);
 
 
 class FaultRun(GroupRun):
-	kinds = FaultProducer, FaultWorker, FaultAdmin
-	drainer = FaultDrainer
+    kinds = FaultProducer, FaultWorker, FaultAdmin
+    drainer = FaultDrainer
 
-	def __init__(self, args, servers, deck):
-		super().__init__(args)
-		self.servers, self.deck = servers, deck
-		self.next_fault = time.monotonic() + 2
-		self.faults = collections.Counter()
-		self.full = False		# the disk was, in this round
+    def __init__(self, args, servers, deck):
+        super().__init__(args)
+        self.servers, self.deck = servers, deck
+        self.next_fault = time.monotonic() + 2
+        self.faults = collections.Counter()
+        self.full = False  # the disk was, in this round
 
-	def setup(self):
-		self.connect()
-		if not self.sql("SELECT 1 FROM pg_extension WHERE extname = 'jobq'"):
-			self.sql('CREATE EXTENSION jobq;' + TABLES + HANDLER)
-		for queue, settings in QUEUES.items():
-			self.sql('SELECT jobq.create_queue(%%s, %s)' % settings, (queue,))
-		for queue in (INSIDE, TICKS):
-			self.sql("SELECT jobq.set_handler(%s, 'stress.handle', concurrency => 2)", (queue,))
-		self.sql("SELECT jobq.schedule('ticks', 'every 1 second', %s, missed => 'all')", (TICKS,))
+    def setup(self):
+        self.connect()
+        if not self.sql("SELECT 1 FROM pg_extension WHERE extname = 'jobq'"):
+            self.sql("CREATE EXTENSION jobq;" + TABLES + HANDLER)
+        for queue, settings in QUEUES.items():
+            self.sql("SELECT jobq.create_queue(%%s, %s)" % settings, (queue,))
+        for queue in (INSIDE, TICKS):
+            self.sql("SELECT jobq.set_handler(%s, 'stress.handle', concurrency => 2)", (queue,))
+        self.sql("SELECT jobq.schedule('ticks', 'every 1 second', %s, missed => 'all')", (TICKS,))
 
-	def clear(self):
-		"""Nothing is left of the round but what the server keeps by itself."""
-		for queue in QUEUES:
-			self.sql_patiently('SELECT jobq.drop_queue(%s, force => true)', (queue,))
-		self.sql_patiently('TRUNCATE stress.tx, stress.effect, stress.taken, stress.handled, stress.beat')
-		self.verify('after all queues were dropped')
+    def clear(self):
+        """Nothing is left of the round but what the server keeps by itself."""
+        for queue in QUEUES:
+            self.sql_patiently("SELECT jobq.drop_queue(%s, force => true)", (queue,))
+        self.sql_patiently(
+            "TRUNCATE stress.tx, stress.effect, stress.taken, stress.handled, stress.beat"
+        )
+        self.verify("after all queues were dropped")
 
-	# -- faults --------------------------------------------------------------
+    # -- faults --------------------------------------------------------------
 
-	def more_harm(self, now):
-		super().more_harm(now)
-		self.servers.tend()
-		if now < self.next_fault:
-			return
-		if not self.deck:
-			self.deck += self.args.faults
-			self.rng.shuffle(self.deck)
-		for name in self.deck:
-			what, act = FAULTS[name]
-			if act(self) is not False:
-				self.deck.remove(name)
-				self.faults[what] += 1
-				self.verify('after the fault ' + name)
-				break
-		self.next_fault = time.monotonic() + self.rng.uniform(0.5, 2)
+    def more_harm(self, now):
+        super().more_harm(now)
+        self.servers.tend()
+        if now < self.next_fault:
+            return
+        if not self.deck:
+            self.deck += self.args.faults
+            self.rng.shuffle(self.deck)
+        for name in self.deck:
+            what, act = FAULTS[name]
+            if act(self) is not False:
+                self.deck.remove(name)
+                self.faults[what] += 1
+                self.verify("after the fault " + name)
+                break
+        self.next_fault = time.monotonic() + self.rng.uniform(0.5, 2)
 
-	def back(self, t, start, away=0, **fields):
-		"""Starts a server, `away` seconds after the last one stopped between t and now, and tells the oracle."""
-		down = time.monotonic()
-		time.sleep(away)
-		up = time.monotonic()
-		start()
-		self.connect()
-		self.crashed = time.monotonic()
-		self.journal.write('crash', **dict(dict(t=t, down=down, up=up, t1=self.crashed), **fields))
+    def back(self, t, start, away=0, **fields):
+        """Starts a server, `away` seconds after the last one stopped between t and now, and tells the oracle."""
+        down = time.monotonic()
+        time.sleep(away)
+        up = time.monotonic()
+        start()
+        self.connect()
+        self.crashed = time.monotonic()
+        self.journal.write("crash", **dict(dict(t=t, down=down, up=up, t1=self.crashed), **fields))
 
-	def restart(self, mode, seconds=(0,)):
-		t = time.monotonic()
-		self.servers.stop(self.servers.primary, mode)
-		self.back(t, lambda: self.servers.start(self.servers.primary), self.rng.choice(seconds), **({'loss': 0} if mode == 'fast' else {}))
+    def restart(self, mode, seconds=(0,)):
+        t = time.monotonic()
+        self.servers.stop(self.servers.primary, mode)
+        self.back(
+            t,
+            lambda: self.servers.start(self.servers.primary),
+            self.rng.choice(seconds),
+            **({"loss": 0} if mode == "fast" else {}),
+        )
 
-	def follows(self, condition='true', params=()):
-		"""Waits a moment for a standby that has received all that was committed before."""
-		if not self.servers.standby:
-			return False
-		lsn = self.sql('SELECT pg_current_wal_insert_lsn()')[0][0]
-		limit = time.monotonic() + 5
-		while time.monotonic() < limit:
-			if self.sql('SELECT 1 FROM pg_stat_replication WHERE replay_lsn >= %s AND ' + condition, (lsn,) + params):
-				return True
-			time.sleep(0.05)
-		self.servers.lose_standby()		# it needs WAL that is gone
-		return False
+    def follows(self, condition="true", params=()):
+        """Waits a moment for a standby that has received all that was committed before."""
+        if not self.servers.standby:
+            return False
+        lsn = self.sql("SELECT pg_current_wal_insert_lsn()")[0][0]
+        limit = time.monotonic() + 5
+        while time.monotonic() < limit:
+            if self.sql(
+                "SELECT 1 FROM pg_stat_replication WHERE replay_lsn >= %s AND " + condition,
+                (lsn,) + params,
+            ):
+                return True
+            time.sleep(0.05)
+        self.servers.lose_standby()  # it needs WAL that is gone
+        return False
 
-	def take_over(self, **fields):
-		"""The primary's machine is lost. As doc/operations.md says, the standby goes on by itself; adopt() changes nothing."""
-		t = time.monotonic()
-		self.servers.stop(self.servers.primary, 'immediate')
-		down = time.monotonic()
-		self.back(t, self.servers.promote, **fields)
-		if self.rng.random() < 0.5:
-			self.sql('SELECT jobq.adopt()')
-		if self.servers.pooler:
-			self.servers.restart_pooler(signal.SIGKILL)
-		return down
+    def take_over(self, **fields):
+        """The primary's machine is lost. As doc/operations.md says, the standby goes on by itself; adopt() changes nothing."""
+        t = time.monotonic()
+        self.servers.stop(self.servers.primary, "immediate")
+        down = time.monotonic()
+        self.back(t, self.servers.promote, **fields)
+        if self.rng.random() < 0.5:
+            self.sql("SELECT jobq.adopt()")
+        if self.servers.pooler:
+            self.servers.restart_pooler(signal.SIGKILL)
+        return down
 
-	def fail_over(self):
-		"""To a synchronous standby: nothing is missing."""
-		if not self.follows():
-			return False
-		self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
-		self.sql('SELECT pg_reload_conf()')
-		if not self.follows("sync_state = 'sync'"):
-			self.sql('ALTER SYSTEM RESET synchronous_standby_names')
-			self.sql('SELECT pg_reload_conf()')
-			return False
-		time.sleep(self.rng.choice((0.3, 1.5)))
-		self.take_over()
-		return True
+    def fail_over(self):
+        """To a synchronous standby: nothing is missing."""
+        if not self.follows():
+            return False
+        self.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
+        self.sql("SELECT pg_reload_conf()")
+        if not self.follows("sync_state = 'sync'"):
+            self.sql("ALTER SYSTEM RESET synchronous_standby_names")
+            self.sql("SELECT pg_reload_conf()")
+            return False
+        time.sleep(self.rng.choice((0.3, 1.5)))
+        self.take_over()
+        return True
 
-	def fail_over_lagging(self):
-		"""To one that received nothing for a while. Rows that are written all the time show what it had received."""
-		if not self.follows():
-			return False
-		self.sql('TRUNCATE stress.beat')
-		beats, cut = [], time.monotonic() + 0.2
-		until = cut + self.rng.choice((0.5, 2, 3.5))
-		while time.monotonic() < until:
-			t0 = time.monotonic()
-			self.sql('INSERT INTO stress.beat VALUES (%s)', (len(beats),))
-			beats.append((t0, time.monotonic()))
-			if cut and t0 > cut:
-				self.servers.cut_off()
-				cut = None
-			time.sleep(0.01)
-		down = self.take_over(loss=0)
-		last = self.sql('SELECT max(n) FROM stress.beat')[0][0]
-		if last is None:
-			self.journal.write('wrong', e='the standby lost what it had received before it was cut off')
-			last = 0
-		hi = beats[last + 1][1] if last + 1 < len(beats) else down
-		self.journal.write('fork', lo=beats[last][0], hi=hi, down=down)
-		return True
+    def fail_over_lagging(self):
+        """To one that received nothing for a while. Rows that are written all the time show what it had received."""
+        if not self.follows():
+            return False
+        self.sql("TRUNCATE stress.beat")
+        beats, cut = [], time.monotonic() + 0.2
+        until = cut + self.rng.choice((0.5, 2, 3.5))
+        while time.monotonic() < until:
+            t0 = time.monotonic()
+            self.sql("INSERT INTO stress.beat VALUES (%s)", (len(beats),))
+            beats.append((t0, time.monotonic()))
+            if cut and t0 > cut:
+                self.servers.cut_off()
+                cut = None
+            time.sleep(0.01)
+        down = self.take_over(loss=0)
+        last = self.sql("SELECT max(n) FROM stress.beat")[0][0]
+        if last is None:
+            self.journal.write(
+                "wrong", e="the standby lost what it had received before it was cut off"
+            )
+            last = 0
+        hi = beats[last + 1][1] if last + 1 < len(beats) else down
+        self.journal.write("fork", lo=beats[last][0], hi=hi, down=down)
+        return True
 
-	def move(self):
-		"""The database goes on as a copy of itself: the jobs run there after adopt(), and the original is dropped."""
-		t = time.monotonic()
-		other = psycopg2.connect(application_name='stress', dbname='template1', connect_timeout=10)
-		other.autocommit = True
-		cur = other.cursor()
+    def move(self):
+        """The database goes on as a copy of itself: the jobs run there after adopt(), and the original is dropped."""
+        t = time.monotonic()
+        other = psycopg2.connect(application_name="stress", dbname="template1", connect_timeout=10)
+        other.autocommit = True
+        cur = other.cursor()
 
-		def alone(sql, spared=0):
-			"""Nobody is connected for a moment. Background workers come again and again."""
-			while time.monotonic() < t + 60:
-				cur.execute("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname IN ('postgres', 'copy') AND pid <> %s", (spared,))
-				if cur.rowcount == 0:
-					try:
-						return cur.execute(sql)
-					except psycopg2.errors.ObjectInUse:
-						pass
-				time.sleep(0.02)
-			raise RuntimeError('somebody is always connected: ' + sql)
-		cur.execute('ALTER DATABASE postgres ALLOW_CONNECTIONS false')
-		# Prepared transactions are in the way, and can only be ended in their database.
-		alone('SELECT', self.conn.info.backend_pid)
-		self.resolve_prepared(0)
-		self.conn.close()
-		alone('CREATE DATABASE copy TEMPLATE postgres')
-		down = time.monotonic()
-		copy = psycopg2.connect(application_name='stress', dbname='copy', connect_timeout=10, **self.servers.address())		# a standby has no copy yet
-		copy.autocommit = True
-		copy.cursor().execute('SELECT jobq.adopt()')
-		copy.close()
+        def alone(sql, spared=0):
+            """Nobody is connected for a moment. Background workers come again and again."""
+            while time.monotonic() < t + 60:
+                cur.execute(
+                    "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname IN ('postgres', 'copy') AND pid <> %s",
+                    (spared,),
+                )
+                if cur.rowcount == 0:
+                    try:
+                        return cur.execute(sql)
+                    except psycopg2.errors.ObjectInUse:
+                        pass
+                time.sleep(0.02)
+            raise RuntimeError("somebody is always connected: " + sql)
 
-		def start():
-			alone('DROP DATABASE postgres WITH (FORCE)')
-			alone('ALTER DATABASE copy RENAME TO postgres')
-			other.close()
-		self.back(t, start, loss=0, down=down, adopted=1)
-		return True
+        cur.execute("ALTER DATABASE postgres ALLOW_CONNECTIONS false")
+        # Prepared transactions are in the way, and can only be ended in their database.
+        alone("SELECT", self.conn.info.backend_pid)
+        self.resolve_prepared(0)
+        self.conn.close()
+        alone("CREATE DATABASE copy TEMPLATE postgres")
+        down = time.monotonic()
+        copy = psycopg2.connect(
+            application_name="stress", dbname="copy", connect_timeout=10, **self.servers.address()
+        )  # a standby has no copy yet
+        copy.autocommit = True
+        copy.cursor().execute("SELECT jobq.adopt()")
+        copy.close()
 
-	def fill_disk(self):
-		"""The disk is full for a while: for tables, and one time in two for WAL, which stops the server."""
-		t, until = time.monotonic(), time.monotonic() + self.rng.choice((1, 2.5))
-		self.full = True
-		self.journal.write('disk')
-		self.servers.fill_disk()
-		gone = False
-		try:
-			wal = self.rng.random() < 0.5
-			while time.monotonic() < until:
-				self.servers.fill_disk()
-				try:
-					if wal and not gone:
-						self.sql("SELECT pg_logical_emit_message(false, 'stress', 'x'), pg_switch_wal()")
-				except Gone:
-					gone = True
-				except psycopg2.Error:
-					pass
-				time.sleep(0.1)
-		finally:
-			self.servers.free_disk()
-		try:
-			self.sql('SELECT 1')
-		except Gone:
-			gone = True
-		if gone:
-			self.back(t, self.come_up, up=t)		# perhaps it came back by itself before
-		return True
+        def start():
+            alone("DROP DATABASE postgres WITH (FORCE)")
+            alone("ALTER DATABASE copy RENAME TO postgres")
+            other.close()
 
-	def come_up(self):
-		"""A server that could not start again by itself has ended."""
-		limit = time.monotonic() + 60
-		while time.monotonic() < limit:
-			if not self.servers.runs(self.servers.primary):
-				return self.servers.start(self.servers.primary)
-			try:
-				psycopg2.connect(application_name='stress', connect_timeout=10).close()
-				return None
-			except psycopg2.Error:
-				time.sleep(0.1)
-		return None
+        self.back(t, start, loss=0, down=down, adopted=1)
+        return True
 
-	def restart_pooler(self):
-		if not self.servers.pooler:
-			return False
-		self.servers.restart_pooler(self.rng.choice((signal.SIGKILL, signal.SIGTERM, signal.SIGINT)))
-		return True
+    def fill_disk(self):
+        """The disk is full for a while: for tables, and one time in two for WAL, which stops the server."""
+        t, until = time.monotonic(), time.monotonic() + self.rng.choice((1, 2.5))
+        self.full = True
+        self.journal.write("disk")
+        self.servers.fill_disk()
+        gone = False
+        try:
+            wal = self.rng.random() < 0.5
+            while time.monotonic() < until:
+                self.servers.fill_disk()
+                try:
+                    if wal and not gone:
+                        self.sql(
+                            "SELECT pg_logical_emit_message(false, 'stress', 'x'), pg_switch_wal()"
+                        )
+                except Gone:
+                    gone = True
+                except psycopg2.Error:
+                    pass
+                time.sleep(0.1)
+        finally:
+            self.servers.free_disk()
+        try:
+            self.sql("SELECT 1")
+        except Gone:
+            gone = True
+        if gone:
+            self.back(t, self.come_up, up=t)  # perhaps it came back by itself before
+        return True
 
-	def say(self, text):
-		"""A round says one line, at its end."""
+    def come_up(self):
+        """A server that could not start again by itself has ended."""
+        limit = time.monotonic() + 60
+        while time.monotonic() < limit:
+            if not self.servers.runs(self.servers.primary):
+                return self.servers.start(self.servers.primary)
+            try:
+                psycopg2.connect(application_name="stress", connect_timeout=10).close()
+                return None
+            except psycopg2.Error:
+                time.sleep(0.1)
+        return None
 
-	def log_is_expected(self, text):
-		# P0001 is the handler's. An executor may start while the database goes on as a copy.
-		if super().log_is_expected(text) or re.search('^P0001 |not currently accepting connections|database "postgres" does not exist', text):
-			return True
-		# A server that finds no room for its WAL aborts, and a new session may need some, too.
-		return self.full and bool(re.search('^53100 |signal 6|could not write init file', text))
+    def restart_pooler(self):
+        if not self.servers.pooler:
+            return False
+        self.servers.restart_pooler(
+            self.rng.choice((signal.SIGKILL, signal.SIGTERM, signal.SIGINT))
+        )
+        return True
 
-	# -- the end of a round ----------------------------------------------------
+    def say(self, text):
+        """A round says one line, at its end."""
 
-	def calm(self):
-		self.sql_patiently("SELECT jobq.unschedule('ticks')")
-		super().calm()
+    def log_is_expected(self, text):
+        # P0001 is the handler's. An executor may start while the database goes on as a copy.
+        if super().log_is_expected(text) or re.search(
+            '^P0001 |not currently accepting connections|database "postgres" does not exist', text
+        ):
+            return True
+        # A server that finds no room for its WAL aborts, and a new session may need some, too.
+        return self.full and bool(re.search("^53100 |signal 6|could not write init file", text))
 
-	def state(self):
-		s = FaultState()
-		s.__dict__.update(super().state().__dict__)
-		ticks = {r[0] for r in self.sql("""SELECT id FROM jobq.history WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = %s)
-			UNION ALL SELECT id FROM jobq.dead_letter WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = %s)""", (TICKS, TICKS))}
-		s.history = [row for row in s.history if row['id'] not in ticks]
-		s.dead = [row for row in s.dead if row['id'] not in ticks]
-		s.keep = set(QUEUES)
-		more = (PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE)
-		s.max_attempts.update(dict.fromkeys(more, 5))
-		s.backoff.update(dict.fromkeys(more, 0.1))
-		s.lease.update(dict.fromkeys(more, 2.0))
-		s.inside = {INSIDE}
-		s.concurrency = {LIMITED: 3}
-		s.handled = collections.Counter(dict(self.sql('SELECT job_id, count(*) FROM stress.handled GROUP BY 1')))
-		s.ticks = self.sql("""SELECT extract(epoch FROM (headers->>'scheduled_for')::timestamptz)::bigint AS second, count(*)
-			FROM jobq.jobs WHERE queue = %s GROUP BY 1 ORDER BY 1""", (TICKS,))
-		return s
+    # -- the end of a round ----------------------------------------------------
 
-	def run(self):
-		"""One round. Returns its oracle, with the violations."""
-		self.began = time.monotonic()
-		try:
-			self.setup()
-			self.storm()
-			self.calm()
-			self.read_log()
-			state = self.state()
-			self.clear()
-		finally:
-			for p in self.procs.values():
-				p.kill()
-				p.join()
-		oracle = FaultOracle(Journals(self.args.journal), state)
-		oracle.check()
-		return oracle
+    def calm(self):
+        self.sql_patiently("SELECT jobq.unschedule('ticks')")
+        super().calm()
+
+    def state(self):
+        s = FaultState()
+        s.__dict__.update(super().state().__dict__)
+        ticks = {
+            r[0]
+            for r in self.sql(
+                """SELECT id FROM jobq.history WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = %s)
+			UNION ALL SELECT id FROM jobq.dead_letter WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = %s)""",
+                (TICKS, TICKS),
+            )
+        }
+        s.history = [row for row in s.history if row["id"] not in ticks]
+        s.dead = [row for row in s.dead if row["id"] not in ticks]
+        s.keep = set(QUEUES)
+        more = (PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE)
+        s.max_attempts.update(dict.fromkeys(more, 5))
+        s.backoff.update(dict.fromkeys(more, 0.1))
+        s.lease.update(dict.fromkeys(more, 2.0))
+        s.inside = {INSIDE}
+        s.concurrency = {LIMITED: 3}
+        s.handled = collections.Counter(
+            dict(self.sql("SELECT job_id, count(*) FROM stress.handled GROUP BY 1"))
+        )
+        s.ticks = self.sql(
+            """SELECT extract(epoch FROM (headers->>'scheduled_for')::timestamptz)::bigint AS second, count(*)
+			FROM jobq.jobs WHERE queue = %s GROUP BY 1 ORDER BY 1""",
+            (TICKS,),
+        )
+        return s
+
+    def run(self):
+        """One round. Returns its oracle, with the violations."""
+        self.began = time.monotonic()
+        try:
+            self.setup()
+            self.storm()
+            self.calm()
+            self.read_log()
+            state = self.state()
+            self.clear()
+        finally:
+            for p in self.procs.values():
+                p.kill()
+                p.join()
+        oracle = FaultOracle(Journals(self.args.journal), state)
+        oracle.check()
+        return oracle
 
 
 FAULTS = {
-	'fast': ('server restarted, fast', lambda run: run.restart('fast')),
-	'immediate': ('server restarted, immediate', lambda run: run.restart('immediate')),
-	'away': ('server away for longer than a lease', lambda run: run.restart(run.rng.choice(('fast', 'immediate')), (2.5, 4))),
-	'kill': ('server process killed', FaultRun.crash),
-	'sync': ('failover to a synchronous standby', FaultRun.fail_over),
-	'async': ('failover to a lagging standby', FaultRun.fail_over_lagging),
-	'move': ('database copied and adopted', FaultRun.move),
-	'disk': ('disk full', FaultRun.fill_disk),
-	'pooler': ('pooler restarted', FaultRun.restart_pooler),
+    "fast": ("server restarted, fast", lambda run: run.restart("fast")),
+    "immediate": ("server restarted, immediate", lambda run: run.restart("immediate")),
+    "away": (
+        "server away for longer than a lease",
+        lambda run: run.restart(run.rng.choice(("fast", "immediate")), (2.5, 4)),
+    ),
+    "kill": ("server process killed", FaultRun.crash),
+    "sync": ("failover to a synchronous standby", FaultRun.fail_over),
+    "async": ("failover to a lagging standby", FaultRun.fail_over_lagging),
+    "move": ("database copied and adopted", FaultRun.move),
+    "disk": ("disk full", FaultRun.fill_disk),
+    "pooler": ("pooler restarted", FaultRun.restart_pooler),
 }
 
 
 # What happens to clients and processes beside these; see stress.py and groups.py.
-HARM = ('clients killed', 'workers stopped and continued', 'backends terminated', 'statements cancelled', 'jobq processes terminated',
-	'old snapshots held', 'vacuum, vacuum full, reindex')
+HARM = (
+    "clients killed",
+    "workers stopped and continued",
+    "backends terminated",
+    "statements cancelled",
+    "jobq processes terminated",
+    "old snapshots held",
+    "vacuum, vacuum full, reindex",
+)
 
 
 class Soak:
-	"""Rounds, one after the other, on the same servers."""
+    """Rounds, one after the other, on the same servers."""
 
-	def __init__(self, args):
-		self.args = args
-		self.began = time.monotonic()
-		self.calls, self.counts, self.faults, self.violations = (collections.Counter() for _ in range(4))
-		self.passed = self.failed = 0
+    def __init__(self, args):
+        self.args = args
+        self.began = time.monotonic()
+        self.calls, self.counts, self.faults, self.violations = (
+            collections.Counter() for _ in range(4)
+        )
+        self.passed = self.failed = 0
 
-	def left(self):
-		return self.args.seconds - (time.monotonic() - self.began)
+    def left(self):
+        return self.args.seconds - (time.monotonic() - self.began)
 
-	def round(self, servers, deck, n):
-		a = argparse.Namespace(**vars(self.args))
-		a.seed = '%s/%d' % (self.args.seed, n)
-		a.seconds = max(10, min(ROUND, self.left() - CALM))
-		a.jobs = int(a.pace * a.seconds * 2)		# more than there is time for
-		a.journal = os.path.join(self.args.journal, 'round%d' % n)
-		os.mkdir(a.journal)
-		run = FaultRun(a, servers, deck)
-		oracle = run.run()
-		violations = oracle.violations
-		self.calls.update(c.verb for c in oracle.j.calls)
-		self.counts.update(oracle.counts)
-		self.faults.update(run.faults)
-		self.faults.update({k: run.harm[k] for k in HARM})
-		self.violations.update(v.rule for v in violations)
-		print('round %d, after %.0f s: %d jobs, %s: %s' % (n, time.monotonic() - self.began, oracle.counts['jobs'],
-			', '.join('%s %d' % f for f in run.faults.items()),
-			'%d VIOLATIONS, journals in %s' % (len(violations), a.journal) if violations else 'ok'), flush=True)
-		if violations:
-			report(oracle, violations, run.harm, 'seed %s --round %d' % (self.args.seed, n))
-			shutil.copy(a.log, a.journal)
-			with open(os.path.join(a.journal, 'state'), 'wb') as f:
-				pickle.dump(oracle.state, f)
-			self.failed += 1
-		else:
-			self.passed += 1
-		if not violations or self.failed > 5:		# the first ones are enough to look at
-			shutil.rmtree(a.journal)
-		os.truncate(self.args.log, 0)
+    def round(self, servers, deck, n):
+        a = argparse.Namespace(**vars(self.args))
+        a.seed = "%s/%d" % (self.args.seed, n)
+        a.seconds = max(10, min(ROUND, self.left() - CALM))
+        a.jobs = int(a.pace * a.seconds * 2)  # more than there is time for
+        a.journal = os.path.join(self.args.journal, "round%d" % n)
+        os.mkdir(a.journal)
+        run = FaultRun(a, servers, deck)
+        oracle = run.run()
+        violations = oracle.violations
+        self.calls.update(c.verb for c in oracle.j.calls)
+        self.counts.update(oracle.counts)
+        self.faults.update(run.faults)
+        self.faults.update({k: run.harm[k] for k in HARM})
+        self.violations.update(v.rule for v in violations)
+        print(
+            "round %d, after %.0f s: %d jobs, %s: %s"
+            % (
+                n,
+                time.monotonic() - self.began,
+                oracle.counts["jobs"],
+                ", ".join("%s %d" % f for f in run.faults.items()),
+                "%d VIOLATIONS, journals in %s" % (len(violations), a.journal)
+                if violations
+                else "ok",
+            ),
+            flush=True,
+        )
+        if violations:
+            report(oracle, violations, run.harm, "seed %s --round %d" % (self.args.seed, n))
+            shutil.copy(a.log, a.journal)
+            with open(os.path.join(a.journal, "state"), "wb") as f:
+                pickle.dump(oracle.state, f)
+            self.failed += 1
+        else:
+            self.passed += 1
+        if not violations or self.failed > 5:  # the first ones are enough to look at
+            shutil.rmtree(a.journal)
+        os.truncate(self.args.log, 0)
 
-	def run(self):
-		a = self.args
-		deck = []
-		servers = Servers(a.disks, os.environ['PGHOST'], a.log, os.path.dirname(a.log))
-		if POOLER:
-			servers.start_pooler()
-		n = a.round
-		try:
-			while n == a.round or self.left() > CALM + 10:
-				self.round(servers, deck, n)
-				n += 1
-		finally:
-			servers.stop_pooler()
-			servers.lose_standby()
-			self.figures()
-		if a.seconds >= 300:
-			for name in a.faults:
-				# A run in which one of them never happened has shown less than it says.
-				if not self.faults[FAULTS[name][0]]:
-					print('not tested, for it never happened: ' + FAULTS[name][0])
-					self.failed += 1
-		print('%d passed, %d failed' % (self.passed, self.failed))
-		return self.failed == 0
+    def run(self):
+        a = self.args
+        deck = []
+        servers = Servers(a.disks, os.environ["PGHOST"], a.log, os.path.dirname(a.log))
+        if POOLER:
+            servers.start_pooler()
+        n = a.round
+        try:
+            while n == a.round or self.left() > CALM + 10:
+                self.round(servers, deck, n)
+                n += 1
+        finally:
+            servers.stop_pooler()
+            servers.lose_standby()
+            self.figures()
+        if a.seconds >= 300:
+            for name in a.faults:
+                # A run in which one of them never happened has shown less than it says.
+                if not self.faults[FAULTS[name][0]]:
+                    print("not tested, for it never happened: " + FAULTS[name][0])
+                    self.failed += 1
+        print("%d passed, %d failed" % (self.passed, self.failed))
+        return self.failed == 0
 
-	def figures(self):
-		"""In the form in which doc/guarantees.md has them."""
-		print('\ncalls: %s' % ', '.join('%s %d' % c for c in self.calls.most_common()))
-		print('violations: %s\n' % (', '.join('%s %d' % v for v in self.violations.most_common()) or 'none'))
-		rows = [('time', '%.0f minutes' % ((time.monotonic() - self.began) / 60)), ('seed', self.args.seed)]
-		rows += [('jobs', self.counts['jobs']), ('times that a worker got a job', self.counts['delivered']), ('calls', sum(self.calls.values()))]
-		rows += [(k, self.faults[k]) for k in HARM + tuple(what for what, _ in FAULTS.values())]
-		rows += [('violations', sum(self.violations.values()))]
-		print('| what | number |\n|---|---|')
-		for k, v in rows:
-			print('| %s | %s |' % (k, '{:,}'.format(v) if isinstance(v, int) and k != 'seed' else v))
-		print()
+    def figures(self):
+        """In the form in which doc/guarantees.md has them."""
+        print("\ncalls: %s" % ", ".join("%s %d" % c for c in self.calls.most_common()))
+        print(
+            "violations: %s\n"
+            % (", ".join("%s %d" % v for v in self.violations.most_common()) or "none")
+        )
+        rows = [
+            ("time", "%.0f minutes" % ((time.monotonic() - self.began) / 60)),
+            ("seed", self.args.seed),
+        ]
+        rows += [
+            ("jobs", self.counts["jobs"]),
+            ("times that a worker got a job", self.counts["delivered"]),
+            ("calls", sum(self.calls.values())),
+        ]
+        rows += [(k, self.faults[k]) for k in HARM + tuple(what for what, _ in FAULTS.values())]
+        rows += [("violations", sum(self.violations.values()))]
+        print("| what | number |\n|---|---|")
+        for k, v in rows:
+            print(
+                "| %s | %s |" % (k, "{:,}".format(v) if isinstance(v, int) and k != "seed" else v)
+            )
+        print()
 
 
 def main():
-	p = argparse.ArgumentParser(prog='test/stress/run.sh --faults')
-	p.add_argument('--faults', nargs='?', default='', const='', help='names, with commas between them: ' + ','.join(FAULTS))
-	p.add_argument('--seed', type=int)
-	p.add_argument('--round', type=int, default=1)
-	p.add_argument('--seconds', type=float, default=3600)
-	p.add_argument('--workers', type=int, default=4)
-	p.add_argument('--producers', type=int, default=2)
-	p.add_argument('--pace', type=float, default=80, help='jobs per second that are put in, on the average')
-	p.add_argument('--judge', help='the directory of a round')
-	for name in ('journal', 'log', 'disks'):
-		p.add_argument('--' + name, required=True, help=argparse.SUPPRESS)
-	args = p.parse_args()
-	if args.judge:
-		with open(os.path.join(args.judge, 'state'), 'rb') as f:
-			oracle = FaultOracle(Journals(args.judge), pickle.load(f))
-		oracle.check()
-		report(oracle, oracle.violations, {}, args.judge)
-		sys.exit(1 if oracle.violations else 0)
-	if args.seed is None:
-		args.seed = random.SystemRandom().randrange(1 << 31)
-	args.disks = args.disks.split(',')
-	able = {'pooler': POOLER, 'disk': os.path.ismount(args.disks[0])}
-	args.faults = [f for f in (args.faults.split(',') if args.faults else FAULTS) if able.get(f, True)]
-	args.groups_count, args.backlog, args.crashes, args.hammer, args.scheduler_harm, args.rescan = 100, 500, 0, 0, True, True
-	print('fault soak: seed %d, %d s, %d workers, %d producers, faults: %s' % (args.seed, args.seconds, args.workers, args.producers,
-		' '.join(args.faults)), flush=True)
-	signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))		# what was started is stopped
-	sys.exit(0 if Soak(args).run() else 1)
+    p = argparse.ArgumentParser(prog="test/stress/run.sh --faults")
+    p.add_argument(
+        "--faults",
+        nargs="?",
+        default="",
+        const="",
+        help="names, with commas between them: " + ",".join(FAULTS),
+    )
+    p.add_argument("--seed", type=int)
+    p.add_argument("--round", type=int, default=1)
+    p.add_argument("--seconds", type=float, default=3600)
+    p.add_argument("--workers", type=int, default=4)
+    p.add_argument("--producers", type=int, default=2)
+    p.add_argument(
+        "--pace", type=float, default=80, help="jobs per second that are put in, on the average"
+    )
+    p.add_argument("--judge", help="the directory of a round")
+    for name in ("journal", "log", "disks"):
+        p.add_argument("--" + name, required=True, help=argparse.SUPPRESS)
+    args = p.parse_args()
+    if args.judge:
+        with open(os.path.join(args.judge, "state"), "rb") as f:
+            oracle = FaultOracle(Journals(args.judge), pickle.load(f))
+        oracle.check()
+        report(oracle, oracle.violations, {}, args.judge)
+        sys.exit(1 if oracle.violations else 0)
+    if args.seed is None:
+        args.seed = random.SystemRandom().randrange(1 << 31)
+    args.disks = args.disks.split(",")
+    able = {"pooler": POOLER, "disk": os.path.ismount(args.disks[0])}
+    args.faults = [
+        f for f in (args.faults.split(",") if args.faults else FAULTS) if able.get(f, True)
+    ]
+    args.groups_count, args.backlog, args.crashes, args.hammer, args.scheduler_harm, args.rescan = (
+        100,
+        500,
+        0,
+        0,
+        True,
+        True,
+    )
+    print(
+        "fault soak: seed %d, %d s, %d workers, %d producers, faults: %s"
+        % (args.seed, args.seconds, args.workers, args.producers, " ".join(args.faults)),
+        flush=True,
+    )
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))  # what was started is stopped
+    sys.exit(0 if Soak(args).run() else 1)
 
 
-if __name__ == '__main__':
-	main()
+if __name__ == "__main__":
+    main()

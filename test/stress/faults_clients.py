@@ -1,66 +1,105 @@
 """Clients of the fault soak: as groups_clients.py, and besides jobs without a group, with limits, unique keys and dependencies, and jobs that
 run in the database. One worker in four goes through the pooler.
 """
+
 import json
 import os
 
-from groups_clients import BY_WEIGHT, GROUP_QUEUES, GroupAdmin, GroupDrainer, GroupProducer, GroupWorker
+from groups_clients import (
+    BY_WEIGHT,
+    GROUP_QUEUES,
+    GroupAdmin,
+    GroupDrainer,
+    GroupProducer,
+    GroupWorker,
+)
 from servers import POOLER, POOLER_PORT
 
 # Queues of this run besides those of the groups; see faults.py.
-PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE, TICKS = 'f_plain', 'f_limited', 'f_unique', 'f_chain', 'f_inside', 'f_ticks'
-WORKED = GROUP_QUEUES + (PLAIN, LIMITED, UNIQUE, CHAIN)		# by clients
-KEYS = 12			# unique keys
+PLAIN, LIMITED, UNIQUE, CHAIN, INSIDE, TICKS = (
+    "f_plain",
+    "f_limited",
+    "f_unique",
+    "f_chain",
+    "f_inside",
+    "f_ticks",
+)
+WORKED = GROUP_QUEUES + (PLAIN, LIMITED, UNIQUE, CHAIN)  # by clients
+KEYS = 12  # unique keys
 
 
 class FaultProducer(GroupProducer):
-	def run(self):
-		self.recent = []		# ids that were answered, committed or not
-		super().run()
+    def run(self):
+        self.recent = []  # ids that were answered, committed or not
+        super().run()
 
-	def some(self, queue=None):
-		r, x = self.rng, self.rng.random()
-		if queue is not None or x > 0.5:
-			return super().some(queue)
-		delay = r.choice((0.1, 0.5, 2.0)) if r.random() < 0.1 else None
-		if x < 0.15:
-			for _ in range(n := r.choice((1, 1, 3))):
-				self.recent.append(self.enqueue(PLAIN, self.u(), delay=delay, priority=r.choice((None, None, -5, 10, 2000)),
-					max_attempts=r.choice((None, None, None, 1, 6))))
-			return n
-		if x < 0.25:
-			self.enqueue(LIMITED, self.u(), delay=delay)
-		elif x < 0.35:
-			self.enqueue_bound(UNIQUE, self.u(), unique='key %d' % r.randrange(KEYS))
-		elif x < 0.43:
-			after = sorted(set(r.choice(self.recent) for _ in range(r.choice((1, 1, 2, 5))))) if self.recent else None
-			self.recent.append(self.enqueue_bound(CHAIN, self.u(), after=after)[0])
-		else:
-			self.enqueue(INSIDE, self.u(), self.key(INSIDE) if r.random() < 0.3 else None, delay)
-		del self.recent[:-20]
-		return 1
+    def some(self, queue=None):
+        r, x = self.rng, self.rng.random()
+        if queue is not None or x > 0.5:
+            return super().some(queue)
+        delay = r.choice((0.1, 0.5, 2.0)) if r.random() < 0.1 else None
+        if x < 0.15:
+            for _ in range(n := r.choice((1, 1, 3))):
+                self.recent.append(
+                    self.enqueue(
+                        PLAIN,
+                        self.u(),
+                        delay=delay,
+                        priority=r.choice((None, None, -5, 10, 2000)),
+                        max_attempts=r.choice((None, None, None, 1, 6)),
+                    )
+                )
+            return n
+        if x < 0.25:
+            self.enqueue(LIMITED, self.u(), delay=delay)
+        elif x < 0.35:
+            self.enqueue_bound(UNIQUE, self.u(), unique="key %d" % r.randrange(KEYS))
+        elif x < 0.43:
+            after = (
+                sorted(set(r.choice(self.recent) for _ in range(r.choice((1, 1, 2, 5)))))
+                if self.recent
+                else None
+            )
+            self.recent.append(self.enqueue_bound(CHAIN, self.u(), after=after)[0])
+        else:
+            self.enqueue(INSIDE, self.u(), self.key(INSIDE) if r.random() < 0.3 else None, delay)
+        del self.recent[:-20]
+        return 1
 
-	def enqueue_bound(self, queue, u, unique=None, after=None):
-		"""A job with a unique key, or one that waits for others. Answers its id, or that of the job that has the key, and which it is."""
-		args = dict(q=queue, u=u, p=None, d=None, ma=None, nm=None, to=None, uk=unique, af=after)
-		return self.call('enqueue', args, """SELECT job_id, status FROM jobq.enqueue_many(%s, %s, unique_keys => %s::text[],
-			after => %s::bigint[], after_dead => 'run')""", (queue, json.dumps([{'u': u}]), None if unique is None else [unique], after),
-			lambda rows: list(rows[0]))
+    def enqueue_bound(self, queue, u, unique=None, after=None):
+        """A job with a unique key, or one that waits for others. Answers its id, or that of the job that has the key, and which it is."""
+        args = dict(q=queue, u=u, p=None, d=None, ma=None, nm=None, to=None, uk=unique, af=after)
+        return self.call(
+            "enqueue",
+            args,
+            """SELECT job_id, status FROM jobq.enqueue_many(%s, %s, unique_keys => %s::text[],
+			after => %s::bigint[], after_dead => 'run')""",
+            (queue, json.dumps([{"u": u}]), None if unique is None else [unique], after),
+            lambda rows: list(rows[0]),
+        )
 
 
 class FaultWorker(GroupWorker):
-	def address(self):
-		return dict(host=os.environ['PGHOST'].split(',')[0], port=POOLER_PORT, target_session_attrs='any') if POOLER and self.index % 4 == 2 else {}
+    def address(self):
+        return (
+            dict(
+                host=os.environ["PGHOST"].split(",")[0],
+                port=POOLER_PORT,
+                target_session_attrs="any",
+            )
+            if POOLER and self.index % 4 == 2
+            else {}
+        )
 
-	def queue(self):
-		return self.rng.choice(BY_WEIGHT + WORKED[len(GROUP_QUEUES):] * 3)
+    def queue(self):
+        return self.rng.choice(BY_WEIGHT + WORKED[len(GROUP_QUEUES) :] * 3)
 
 
 class FaultDrainer(GroupDrainer):
-	queues = WORKED
+    queues = WORKED
 
 
 class FaultAdmin(GroupAdmin):
-	def meet(self, which, params):
-		# The jobs of the schedule are in no journal.
-		return super().meet("q.name <> '%s' AND %s" % (TICKS, which), params)
+    def meet(self, which, params):
+        # The jobs of the schedule are in no journal.
+        return super().meet("q.name <> '%s' AND %s" % (TICKS, which), params)

@@ -1,4 +1,5 @@
 """Does the oracle of the fault soak see? As selftest.py, which runs these cases too."""
+
 from collections import defaultdict
 
 from faults_oracle import FaultOracle, FaultState
@@ -10,369 +11,414 @@ CASES = []
 
 
 def case(*rules):
-	def wrap(f):
-		CASES.append((f.__name__, set(rules), f))
-		return f
-	return wrap
+    def wrap(f):
+        CASES.append((f.__name__, set(rules), f))
+        return f
+
+    return wrap
 
 
 class FaultFake(GroupFake):
-	def __init__(self, directory):
-		super().__init__(directory)
-		groups = self.state
-		self.state = s = FaultState()
-		s.__dict__.update({k: v for k, v in groups.__dict__.items() if k in FaultState().__dict__})
-		queues = ('plain', 'limited', 'inside')
-		s.keep |= set(queues)
-		s.max_attempts.update(dict.fromkeys(queues, 3))
-		s.lease.update(dict.fromkeys(queues, 2.0))
-		s.inside, s.concurrency = {'inside'}, {'limited': 2}
-		s.ticks = [(10, 1), (11, 1), (12, 1)]
-		self.group = defaultdict(type(None))
+    def __init__(self, directory):
+        super().__init__(directory)
+        groups = self.state
+        self.state = s = FaultState()
+        s.__dict__.update({k: v for k, v in groups.__dict__.items() if k in FaultState().__dict__})
+        queues = ("plain", "limited", "inside")
+        s.keep |= set(queues)
+        s.max_attempts.update(dict.fromkeys(queues, 3))
+        s.lease.update(dict.fromkeys(queues, 2.0))
+        s.inside, s.concurrency = {"inside"}, {"limited": 2}
+        s.ticks = [(10, 1), (11, 1), (12, 1)]
+        self.group = defaultdict(type(None))
 
-	def add(self, queue='plain', **opt):
-		return self.enqueue('u%d' % (self.ids + 1), queue, **opt)
+    def add(self, queue="plain", **opt):
+        return self.enqueue("u%d" % (self.ids + 1), queue, **opt)
 
-	def bound(self, status='inserted', job=None, uk=None, af=None):
-		"""An enqueue with a unique key or dependencies."""
-		if status == 'inserted':
-			self.ids += 1
-			job = self.ids
-		u = 'u%d%s' % (job, '' if status == 'inserted' else ' again at %f' % self.now)
-		if status == 'inserted':
-			self.u[job], self.queue[job] = u, 'plain'
-		self.call('p', 'enqueue', dict(q='plain', u=u, p=None, d=None, ma=None, nm=None, to=None, uk=uk, af=af), [job, status])
-		return job
+    def bound(self, status="inserted", job=None, uk=None, af=None):
+        """An enqueue with a unique key or dependencies."""
+        if status == "inserted":
+            self.ids += 1
+            job = self.ids
+        u = "u%d%s" % (job, "" if status == "inserted" else " again at %f" % self.now)
+        if status == "inserted":
+            self.u[job], self.queue[job] = u, "plain"
+        self.call(
+            "p",
+            "enqueue",
+            dict(q="plain", u=u, p=None, d=None, ma=None, nm=None, to=None, uk=uk, af=af),
+            [job, status],
+        )
+        return job
 
-	def restart(self, away=0.1, **fields):
-		t = self.tick()
-		down = self.tick()
-		self.now += away
-		up = self.tick()
-		self.event('crash', t=t, down=down, up=up, t1=self.tick(), **fields)
+    def restart(self, away=0.1, **fields):
+        t = self.tick()
+        down = self.tick()
+        self.now += away
+        up = self.tick()
+        self.event("crash", t=t, down=down, up=up, t1=self.tick(), **fields)
 
-	def taken_and_gone(self):
-		x = self.begin('p6')
-		job = self.add(client='p6', x=x)
-		self.end('p6', x, 'c')
-		self.state.markers.discard('p6.%d' % x)
-		self.act('complete', job, self.take(job), True)
+    def taken_and_gone(self):
+        x = self.begin("p6")
+        job = self.add(client="p6", x=x)
+        self.end("p6", x, "c")
+        self.state.markers.discard("p6.%d" % x)
+        self.act("complete", job, self.take(job), True)
 
-	def fail_over(self, branch, last=lambda: None):
-		"""To a standby that does not know what branch() does. It may or may not have heard of what last() does."""
-		self.now += 1
-		lo = self.tick()
-		last()
-		self.now += 0.01
-		hi = self.tick()
-		branch()
-		t = self.tick()
-		down = self.tick()
-		self.event('crash', t=t, down=down, t1=self.tick(), loss=0)
-		self.event('fork', lo=lo, hi=hi, down=down)
+    def fail_over(self, branch, last=lambda: None):
+        """To a standby that does not know what branch() does. It may or may not have heard of what last() does."""
+        self.now += 1
+        lo = self.tick()
+        last()
+        self.now += 0.01
+        hi = self.tick()
+        branch()
+        t = self.tick()
+        down = self.tick()
+        self.event("crash", t=t, down=down, t1=self.tick(), loss=0)
+        self.event("fork", lo=lo, hi=hi, down=down)
 
-	def taken_and_read_late(self, job, attempt=1, failures=None, **restart):
-		"""The client is stopped after its dequeue, and reads the answer when another worker has got the job after a restart."""
-		call = self.call('w5', 'dequeue', dict(q='plain', n=1, l=2.0, w=0, b=1), answer=False)
-		self.tokens += 1
-		row = [job, self.tokens, attempt, 3, 1000, None, self.u[job], WALL + self.now + 2, None, None]
-		self.restart(**restart)
-		token = self.take(job, attempt=attempt)
-		self.now += 1
-		self.journal('w5').write('ret', c=call, r=[row])
-		self.done(job, token, attempt, failures=failures)
+    def taken_and_read_late(self, job, attempt=1, failures=None, **restart):
+        """The client is stopped after its dequeue, and reads the answer when another worker has got the job after a restart."""
+        call = self.call("w5", "dequeue", dict(q="plain", n=1, l=2.0, w=0, b=1), answer=False)
+        self.tokens += 1
+        row = [
+            job,
+            self.tokens,
+            attempt,
+            3,
+            1000,
+            None,
+            self.u[job],
+            WALL + self.now + 2,
+            None,
+            None,
+        ]
+        self.restart(**restart)
+        token = self.take(job, attempt=attempt)
+        self.now += 1
+        self.journal("w5").write("ret", c=call, r=[row])
+        self.done(job, token, attempt, failures=failures)
 
-	def last_attempt(self, job):
-		"""Its leases expire, but for the last one. Returns the token of that."""
-		for attempt in (1, 2):
-			self.take(job, attempt=attempt)
-			self.now += 2.1
-		return self.take(job, attempt=3)
+    def last_attempt(self, job):
+        """Its leases expire, but for the last one. Returns the token of that."""
+        for attempt in (1, 2):
+            self.take(job, attempt=attempt)
+            self.now += 2.1
+        return self.take(job, attempt=3)
 
-	def handled(self, state='c', rows=1):
-		job = self.add('inside')
-		if state == 'c':
-			self.kept(job, 1, worker='executor')
-		else:
-			self.state.dead.append(dict(id=job, attempt=3, max_attempts=3, queue='inside', u=self.u[job], reason='max_attempts', failures='no',
-				died=self.now))
-		self.state.handled[job] = rows
+    def handled(self, state="c", rows=1):
+        job = self.add("inside")
+        if state == "c":
+            self.kept(job, 1, worker="executor")
+        else:
+            self.state.dead.append(
+                dict(
+                    id=job,
+                    attempt=3,
+                    max_attempts=3,
+                    queue="inside",
+                    u=self.u[job],
+                    reason="max_attempts",
+                    failures="no",
+                    died=self.now,
+                )
+            )
+        self.state.handled[job] = rows
 
-	def check(self):
-		for j in self.journals.values():
-			j.close()
-		oracle = FaultOracle(Journals(self.directory), self.state)
-		return oracle, oracle.check()
+    def check(self):
+        for j in self.journals.values():
+            j.close()
+        oracle = FaultOracle(Journals(self.directory), self.state)
+        return oracle, oracle.check()
 
 
 def good(f):
-	# a lease lives on over a restart, and ends after it
-	a, b = f.add(), f.add()
-	t, u = f.take(a), f.take(b)
-	f.restart(away=3, loss=0)
-	f.done(a, t)
-	f.now += 2
-	v = f.take(b, client='w2', attempt=2)
-	f.act('complete', b, u, error='JQ001')
-	f.done(b, v, 2, client='w2')
-	# adopt() ends the leases of a copied database, and counts no attempt
-	a = f.add()
-	t = f.take(a)
-	f.restart(loss=0, adopted=1)
-	u = f.take(a, client='w2')
-	f.act('complete', a, t, error='JQ001')
-	f.done(a, u, client='w2')
-	a = f.add()
-	t = f.take(a)
-	f.call('admin', 'cancel', dict(j=a), 'running')
-	f.restart(loss=0, adopted=1)
-	f.kept(a, t, 'x', 0)
-	# a standby that lagged: what it has not received never happened
-	a, b, g = f.add(), f.add(), f.put(1)[0]
-	t = f.take(a)
+    # a lease lives on over a restart, and ends after it
+    a, b = f.add(), f.add()
+    t, u = f.take(a), f.take(b)
+    f.restart(away=3, loss=0)
+    f.done(a, t)
+    f.now += 2
+    v = f.take(b, client="w2", attempt=2)
+    f.act("complete", b, u, error="JQ001")
+    f.done(b, v, 2, client="w2")
+    # adopt() ends the leases of a copied database, and counts no attempt
+    a = f.add()
+    t = f.take(a)
+    f.restart(loss=0, adopted=1)
+    u = f.take(a, client="w2")
+    f.act("complete", a, t, error="JQ001")
+    f.done(a, u, client="w2")
+    a = f.add()
+    t = f.take(a)
+    f.call("admin", "cancel", dict(j=a), "running")
+    f.restart(loss=0, adopted=1)
+    f.kept(a, t, "x", 0)
+    # a standby that lagged: what it has not received never happened
+    a, b, g = f.add(), f.add(), f.put(1)[0]
+    t = f.take(a)
 
-	def branch():
-		f.act('complete', a, t, True)
-		f.act('complete', b, f.take(b), True)
-		f.act('complete', g, f.take(g), True)
-		new = f.add()
-		f.act('complete', new, f.take(new), True)
-		f.put_gone()
-	f.put_gone = lambda: f.end('p7', f.begin('p7'), 'c') or f.state.markers.discard('p7.1')
-	f.fail_over(branch)
-	f.done(a, t)
-	f.done(b, f.take(b))
-	f.done(g, f.take(g))
-	# one whose commit was answered at the last moment: it is gone, and so is what another worker did with it
-	f.fail_over(lambda: None, f.taken_and_gone)
-	# a dequeue waits while the standby is cut off, and sees what is gone later
-	a, b = f.put(2)
-	t = f.take(a)
-	calls = []
+    def branch():
+        f.act("complete", a, t, True)
+        f.act("complete", b, f.take(b), True)
+        f.act("complete", g, f.take(g), True)
+        new = f.add()
+        f.act("complete", new, f.take(new), True)
+        f.put_gone()
 
-	def after_the_cut():
-		f.act('complete', a, t, True)
-		f.journal('w7').write('ret', c=calls[0], r=[[b, t + 1, 1, 3, 1000, None, f.u[b], WALL + f.now + 2, None, f.group[b]]])
-		f.tokens += 1
-	f.fail_over(after_the_cut, lambda: calls.append(f.call('w7', 'dequeue', dict(q='hold', n=1, l=2.0, w=1, b=1), answer=False)))
-	f.done(a, t)
-	f.done(b, f.take(b))
-	# a worker is stopped with a transaction open, and sends its commit to a server that has been started anew
-	a = f.add()
-	x = f.begin('w9')
-	f.take(a, client='w9', x=x)
-	f.restart(loss=0)
-	t = f.take(a)
-	f.end('w9', x, 'u')
-	f.done(a, t)
-	# a late worker completes and fails jobs of a group, while another claim of them is rolled back
-	a, b = f.put(2)
-	t = f.take([a, b])
-	f.now += 3
-	x = f.begin('w8')
-	f.take([a, b], client='w8', attempt=[2, 1], x=x)
-	f.end('w8', x, 'r', 'rollback')
-	f.done(a, t)
-	f.act('fail', b, t, 'retry', err='late')
-	f.now += 0.1
-	f.done(b, f.take(b, attempt=2), 2, failures=['late'])
-	# a crash takes back a dequeue and the progress that came after it
-	a, = f.put(1)
-	f.act('progress', a, f.take(a), v={'p': 1})
-	f.restart()
-	f.done(a, f.take(a, client='w2'), client='w2')
-	# adopt() ends a lease, or a crash takes it back, before the worker has read the answer
-	a = f.add()
-	f.act('fail', a, f.take(a), 'retry', err='x')
-	f.taken_and_read_late(a, 2, 'x', loss=0, adopted=1)
-	f.taken_and_read_late(f.add())
-	# one job for a key; the next when it has ended
-	a = f.bound(uk='k')
-	f.bound('duplicate', a, uk='k')
-	f.done(a, f.take(a))
-	b = f.bound(uk='k')
-	f.done(b, f.take(b))
-	# after another
-	a = f.add()
-	b = f.bound(af=[a])
-	f.done(a, f.take(a))
-	f.done(b, f.take(b))
-	# after another that died because its lease expired, and was completed late
-	a = f.add()
-	b = f.bound(af=[a])
-	t = f.last_attempt(a)
-	f.now += 2.1
-	f.done(b, f.take(b))
-	f.done(a, t, 3, failures=[dict(attempt=3, error='lease expired')])
-	# two at a time, and one more when a lease has run out
-	a, b, c = (f.add('limited') for _ in range(3))
-	t, u = f.take(a), f.take(b)
-	f.done(a, t)
-	v = f.take(c)
-	f.done(b, u)
-	f.done(c, v)
-	# who gives back a job of a group gives back the others of its lease
-	a, b = f.put(2, queue='limited')
-	t = f.take([a, b])
-	f.act('release', a, t)
-	c, d = f.add('limited'), f.add('limited')
-	f.done([c, d], f.take([c, d]))
-	f.done([a, b], f.take([a, b]))
-	# in the database
-	f.handled()
-	f.handled('dead', 0)
-	# a full disk
-	f.event('disk')
-	f.call('p', 'enqueue', dict(q='plain', u='full', p=None, d=None, ma=None, nm=None, to=None), error='53100', message='No space left on device')
+    f.put_gone = lambda: f.end("p7", f.begin("p7"), "c") or f.state.markers.discard("p7.1")
+    f.fail_over(branch)
+    f.done(a, t)
+    f.done(b, f.take(b))
+    f.done(g, f.take(g))
+    # one whose commit was answered at the last moment: it is gone, and so is what another worker did with it
+    f.fail_over(lambda: None, f.taken_and_gone)
+    # a dequeue waits while the standby is cut off, and sees what is gone later
+    a, b = f.put(2)
+    t = f.take(a)
+    calls = []
+
+    def after_the_cut():
+        f.act("complete", a, t, True)
+        f.journal("w7").write(
+            "ret",
+            c=calls[0],
+            r=[[b, t + 1, 1, 3, 1000, None, f.u[b], WALL + f.now + 2, None, f.group[b]]],
+        )
+        f.tokens += 1
+
+    f.fail_over(
+        after_the_cut,
+        lambda: calls.append(
+            f.call("w7", "dequeue", dict(q="hold", n=1, l=2.0, w=1, b=1), answer=False)
+        ),
+    )
+    f.done(a, t)
+    f.done(b, f.take(b))
+    # a worker is stopped with a transaction open, and sends its commit to a server that has been started anew
+    a = f.add()
+    x = f.begin("w9")
+    f.take(a, client="w9", x=x)
+    f.restart(loss=0)
+    t = f.take(a)
+    f.end("w9", x, "u")
+    f.done(a, t)
+    # a late worker completes and fails jobs of a group, while another claim of them is rolled back
+    a, b = f.put(2)
+    t = f.take([a, b])
+    f.now += 3
+    x = f.begin("w8")
+    f.take([a, b], client="w8", attempt=[2, 1], x=x)
+    f.end("w8", x, "r", "rollback")
+    f.done(a, t)
+    f.act("fail", b, t, "retry", err="late")
+    f.now += 0.1
+    f.done(b, f.take(b, attempt=2), 2, failures=["late"])
+    # a crash takes back a dequeue and the progress that came after it
+    (a,) = f.put(1)
+    f.act("progress", a, f.take(a), v={"p": 1})
+    f.restart()
+    f.done(a, f.take(a, client="w2"), client="w2")
+    # adopt() ends a lease, or a crash takes it back, before the worker has read the answer
+    a = f.add()
+    f.act("fail", a, f.take(a), "retry", err="x")
+    f.taken_and_read_late(a, 2, "x", loss=0, adopted=1)
+    f.taken_and_read_late(f.add())
+    # one job for a key; the next when it has ended
+    a = f.bound(uk="k")
+    f.bound("duplicate", a, uk="k")
+    f.done(a, f.take(a))
+    b = f.bound(uk="k")
+    f.done(b, f.take(b))
+    # after another
+    a = f.add()
+    b = f.bound(af=[a])
+    f.done(a, f.take(a))
+    f.done(b, f.take(b))
+    # after another that died because its lease expired, and was completed late
+    a = f.add()
+    b = f.bound(af=[a])
+    t = f.last_attempt(a)
+    f.now += 2.1
+    f.done(b, f.take(b))
+    f.done(a, t, 3, failures=[dict(attempt=3, error="lease expired")])
+    # two at a time, and one more when a lease has run out
+    a, b, c = (f.add("limited") for _ in range(3))
+    t, u = f.take(a), f.take(b)
+    f.done(a, t)
+    v = f.take(c)
+    f.done(b, u)
+    f.done(c, v)
+    # who gives back a job of a group gives back the others of its lease
+    a, b = f.put(2, queue="limited")
+    t = f.take([a, b])
+    f.act("release", a, t)
+    c, d = f.add("limited"), f.add("limited")
+    f.done([c, d], f.take([c, d]))
+    f.done([a, b], f.take([a, b]))
+    # in the database
+    f.handled()
+    f.handled("dead", 0)
+    # a full disk
+    f.event("disk")
+    f.call(
+        "p",
+        "enqueue",
+        dict(q="plain", u="full", p=None, d=None, ma=None, nm=None, to=None),
+        error="53100",
+        message="No space left on device",
+    )
 
 
-@case('lost')
+@case("lost")
 def what_the_standby_had_received_is_missing(f):
-	f.add()
-	f.fail_over(lambda: None)
+    f.add()
+    f.fail_over(lambda: None)
 
 
-@case('durability')
+@case("durability")
 def marker_from_before_the_cut_is_missing(f):
-	f.end('p8', f.begin('p8'), 'c')
-	f.state.markers.discard('p8.1')
-	f.fail_over(lambda: None)
+    f.end("p8", f.begin("p8"), "c")
+    f.state.markers.discard("p8.1")
+    f.fail_over(lambda: None)
 
 
-@case('branch')
+@case("branch")
 def what_the_standby_had_not_received_is_there(f):
-	def branch():
-		job = f.add()
-		f.done(job, f.take(job))
-	f.fail_over(branch)
+    def branch():
+        job = f.add()
+        f.done(job, f.take(job))
+
+    f.fail_over(branch)
 
 
-@case('branch')
+@case("branch")
 def marker_from_after_the_cut_is_there(f):
-	f.fail_over(lambda: f.end('p8', f.begin('p8'), 'c'))
+    f.fail_over(lambda: f.end("p8", f.begin("p8"), "c"))
 
 
-@case('branch')
+@case("branch")
 def job_id_is_given_twice_after_a_failover(f):
-	f.fail_over(f.add)
-	f.kept(f.ids, 1)
+    f.fail_over(f.add)
+    f.kept(f.ids, 1)
 
 
-@case('token_twice')
+@case("token_twice")
 def token_is_given_twice_after_a_failover(f):
-	a, b = f.add(), f.add()
-	f.fail_over(lambda: f.take(a))
-	f.done(b, f.take(b, token=f.tokens))
-	f.done(a, f.take(a))
+    a, b = f.add(), f.add()
+    f.fail_over(lambda: f.take(a))
+    f.done(b, f.take(b, token=f.tokens))
+    f.done(a, f.take(a))
 
 
-@case('stale_accepted')
+@case("stale_accepted")
 def token_of_the_lost_branch_is_accepted(f):
-	a = f.add()
-	tokens = []
-	f.fail_over(lambda: tokens.append(f.take(a)))
-	f.done(a, tokens[0])
+    a = f.add()
+    tokens = []
+    f.fail_over(lambda: tokens.append(f.take(a)))
+    f.done(a, tokens[0])
 
 
-@case('false_refusal')
+@case("false_refusal")
 def worker_is_refused_after_a_restart(f):
-	a = f.add()
-	t = f.take(a)
-	f.restart(away=3, loss=0)
-	f.act('complete', a, t, error='JQ001')
-	f.now += 3
-	f.done(a, f.take(a, attempt=2), 2)
+    a = f.add()
+    t = f.take(a)
+    f.restart(away=3, loss=0)
+    f.act("complete", a, t, error="JQ001")
+    f.now += 3
+    f.done(a, f.take(a, attempt=2), 2)
 
 
-@case('two_holders')
+@case("two_holders")
 def lease_ends_with_a_restart(f):
-	a = f.add()
-	f.take(a)
-	f.restart(away=1, loss=0)
-	f.done(a, f.take(a, client='w2', attempt=2), 2, client='w2')
+    a = f.add()
+    f.take(a)
+    f.restart(away=1, loss=0)
+    f.done(a, f.take(a, client="w2", attempt=2), 2, client="w2")
 
 
-@case('two_leases')
+@case("two_leases")
 def lease_of_a_group_ends_with_a_restart(f):
-	a, = f.put(1)
-	f.take(a)
-	f.restart(away=1, loss=0)
-	f.done(a, f.take(a, client='w2', attempt=2), 2, client='w2')
+    (a,) = f.put(1)
+    f.take(a)
+    f.restart(away=1, loss=0)
+    f.done(a, f.take(a, client="w2", attempt=2), 2, client="w2")
 
 
-@case('after_end', 'attempts', 'stale_accepted', 'two_holders')
+@case("after_end", "attempts", "stale_accepted", "two_holders")
 def completion_is_undone_by_a_restart(f):
-	a = f.add()
-	f.done(a, f.take(a))
-	f.restart()
-	f.take(a)
+    a = f.add()
+    f.done(a, f.take(a))
+    f.restart()
+    f.take(a)
 
 
-@case('unique')
+@case("unique")
 def two_jobs_live_with_one_key(f):
-	a, b = f.bound(uk='k2'), f.bound(uk='k2')
-	f.done(a, f.take(a))
-	f.done(b, f.take(b))
+    a, b = f.bound(uk="k2"), f.bound(uk="k2")
+    f.done(a, f.take(a))
+    f.done(b, f.take(b))
 
 
-@case('unique')
+@case("unique")
 def job_that_is_complete_keeps_its_key(f):
-	a = f.bound(uk='k3')
-	f.done(a, f.take(a))
-	f.bound('duplicate', a, uk='k3')
+    a = f.bound(uk="k3")
+    f.done(a, f.take(a))
+    f.bound("duplicate", a, uk="k3")
 
 
-@case('dependency')
+@case("dependency")
 def job_starts_before_another_has_ended(f):
-	a = f.add()
-	b = f.bound(af=[a])
-	f.done(b, f.take(b))
-	f.done(a, f.take(a))
+    a = f.add()
+    b = f.bound(af=[a])
+    f.done(b, f.take(b))
+    f.done(a, f.take(a))
 
 
-@case('dependency')
+@case("dependency")
 def job_starts_before_the_lease_of_another_has_expired(f):
-	a = f.add()
-	b = f.bound(af=[a])
-	t = f.last_attempt(a)
-	f.now += 1
-	f.done(b, f.take(b))
-	f.now += 1.1
-	f.done(a, t, 3, failures=[dict(attempt=3, error='lease expired')])
+    a = f.add()
+    b = f.bound(af=[a])
+    t = f.last_attempt(a)
+    f.now += 1
+    f.done(b, f.take(b))
+    f.now += 1.1
+    f.done(a, t, 3, failures=[dict(attempt=3, error="lease expired")])
 
 
-@case('limit')
+@case("limit")
 def three_jobs_run_where_two_may(f):
-	jobs = [f.add('limited') for _ in range(3)]
-	for job, token in [(job, f.take(job)) for job in jobs]:
-		f.done(job, token)
+    jobs = [f.add("limited") for _ in range(3)]
+    for job, token in [(job, f.take(job)) for job in jobs]:
+        f.done(job, token)
 
 
-@case('inside')
+@case("inside")
 def write_of_a_handler_is_lost(f):
-	f.handled(rows=0)
+    f.handled(rows=0)
 
 
-@case('inside')
+@case("inside")
 def write_of_a_failed_handler_stays(f):
-	f.handled('dead', 1)
+    f.handled("dead", 1)
 
 
-@case('inside')
+@case("inside")
 def handler_ran_twice(f):
-	f.handled(rows=2)
+    f.handled(rows=2)
 
 
-@case('lost')
+@case("lost")
 def job_of_a_handler_is_lost(f):
-	f.add('inside')
+    f.add("inside")
 
 
-@case('schedule')
+@case("schedule")
 def schedule_leaves_out_a_time(f):
-	f.state.ticks.append((14, 1))
+    f.state.ticks.append((14, 1))
 
 
-@case('schedule')
+@case("schedule")
 def schedule_makes_two_jobs_for_a_time(f):
-	f.state.ticks.append((13, 2))
+    f.state.ticks.append((13, 2))

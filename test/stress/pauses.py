@@ -1,4 +1,5 @@
 """The hammer on a server whose processes pause in the middle of their work on a lease; see pauses.c and run.sh."""
+
 import argparse
 import itertools
 import random
@@ -11,20 +12,28 @@ import hammer
 
 
 def main():
-	parser = argparse.ArgumentParser()
-	parser.add_argument('--seconds', type=float, default=300)
-	end = time.monotonic() + parser.parse_known_args()[0].seconds
-	conn = psycopg2.connect()
-	conn.autocommit = True
-	cur = conn.cursor()
-	cur.execute("CREATE EXTENSION jobq; CREATE SCHEMA stress; SELECT pg_relation_filenode('jobq.lease')")
-	cur.execute('ALTER SYSTEM SET pauses.file = %s', cur.fetchone())
-	cur.execute('SELECT pg_reload_conf()')
-	parts = itertools.takewhile(lambda _: time.monotonic() < end, itertools.cycle(('share', 'share', 'share', 'expire', 'claim')))
-	for name, wrong, jobs in hammer.run(conn, random.Random(), 20000, parts):
-		print('%s: %d jobs, %s' % (name, jobs, '; '.join(wrong) or 'none lost, none twice'), flush=True)
-		if wrong:
-			sys.exit(1)
+    parser = argparse.ArgumentParser()
+    parser.add_argument("--seconds", type=float, default=300)
+    end = time.monotonic() + parser.parse_known_args()[0].seconds
+    conn = psycopg2.connect()
+    conn.autocommit = True
+    cur = conn.cursor()
+    cur.execute(
+        "CREATE EXTENSION jobq; CREATE SCHEMA stress; SELECT pg_relation_filenode('jobq.lease')"
+    )
+    cur.execute("ALTER SYSTEM SET pauses.file = %s", cur.fetchone())
+    cur.execute("SELECT pg_reload_conf()")
+    parts = itertools.takewhile(
+        lambda _: time.monotonic() < end,
+        itertools.cycle(("share", "share", "share", "expire", "claim")),
+    )
+    for name, wrong, jobs in hammer.run(conn, random.Random(), 20000, parts):
+        print(
+            "%s: %d jobs, %s" % (name, jobs, "; ".join(wrong) or "none lost, none twice"),
+            flush=True,
+        )
+        if wrong:
+            sys.exit(1)
 
 
 main()

@@ -3,6 +3,7 @@
 There are two places. Each has a port and a disk of its own, which is small and can be filled. One server is the primary; the
 other place is empty or holds its standby. Clients name both ports, and libpq finds the one that accepts writes.
 """
+
 import os
 import shutil
 import signal
@@ -11,120 +12,155 @@ import time
 
 PORTS = (5432, 5433)
 POOLER_PORT = 6432
-POOLER = next((p for p in ('/usr/sbin/pgbouncer', '/usr/bin/pgbouncer', '/usr/local/bin/pgbouncer') if os.access(p, os.X_OK)), None)
+POOLER = next(
+    (
+        p
+        for p in ("/usr/sbin/pgbouncer", "/usr/bin/pgbouncer", "/usr/local/bin/pgbouncer")
+        if os.access(p, os.X_OK)
+    ),
+    None,
+)
 
 
 class Servers:
-	def __init__(self, disks, socket, log, work):
-		self.disks, self.socket, self.log, self.work = disks, socket, log, work
-		self.primary = 0
-		self.backup = None		# the pg_basebackup that makes the next standby
-		self.standby = False	# one runs at the other place
-		self.pooler = None
-		os.environ.update(PGHOST='%s,%s' % (socket, socket), PGPORT='%d,%d' % PORTS, PGTARGETSESSIONATTRS='read-write')
+    def __init__(self, disks, socket, log, work):
+        self.disks, self.socket, self.log, self.work = disks, socket, log, work
+        self.primary = 0
+        self.backup = None  # the pg_basebackup that makes the next standby
+        self.standby = False  # one runs at the other place
+        self.pooler = None
+        os.environ.update(
+            PGHOST="%s,%s" % (socket, socket),
+            PGPORT="%d,%d" % PORTS,
+            PGTARGETSESSIONATTRS="read-write",
+        )
 
-	def data(self, place):
-		return os.path.join(self.disks[place], 'data')
+    def data(self, place):
+        return os.path.join(self.disks[place], "data")
 
-	def address(self):
-		"""For a connection that asks no other server than the primary."""
-		return dict(host=self.socket, port=PORTS[self.primary])
+    def address(self):
+        """For a connection that asks no other server than the primary."""
+        return dict(host=self.socket, port=PORTS[self.primary])
 
-	def at(self, place):
-		"""The environment in which libpq knows only the server of this place."""
-		env = dict(os.environ, PGHOST=self.socket, PGPORT=str(PORTS[place]))
-		del env['PGTARGETSESSIONATTRS']
-		return env
+    def at(self, place):
+        """The environment in which libpq knows only the server of this place."""
+        env = dict(os.environ, PGHOST=self.socket, PGPORT=str(PORTS[place]))
+        del env["PGTARGETSESSIONATTRS"]
+        return env
 
-	# -- one server --------------------------------------------------------
+    # -- one server --------------------------------------------------------
 
-	def pg_ctl(self, place, *args, limit=60):
-		with open(os.path.join(self.work, 'pg_ctl.log'), 'ab') as out:
-			return subprocess.run(('pg_ctl', '-D', self.data(place), '-l', self.log, '-w', '-t', str(limit)) + args, env=self.at(place),
-				stdin=subprocess.DEVNULL, stdout=out, stderr=out, timeout=limit + 30, check=False).returncode
+    def pg_ctl(self, place, *args, limit=60):
+        with open(os.path.join(self.work, "pg_ctl.log"), "ab") as out:
+            return subprocess.run(
+                ("pg_ctl", "-D", self.data(place), "-l", self.log, "-w", "-t", str(limit)) + args,
+                env=self.at(place),
+                stdin=subprocess.DEVNULL,
+                stdout=out,
+                stderr=out,
+                timeout=limit + 30,
+                check=False,
+            ).returncode
 
-	def runs(self, place):
-		return self.pg_ctl(place, 'status') == 0
+    def runs(self, place):
+        return self.pg_ctl(place, "status") == 0
 
-	def start(self, place):
-		if self.pg_ctl(place, 'start') != 0:
-			raise RuntimeError('the server does not start: see %s' % self.log)
+    def start(self, place):
+        if self.pg_ctl(place, "start") != 0:
+            raise RuntimeError("the server does not start: see %s" % self.log)
 
-	def stop(self, place, mode):
-		"""A fast stop that does not end, as with a client that does not listen, becomes an immediate one."""
-		if self.pg_ctl(place, '-m', mode, 'stop', limit=20) != 0 and self.runs(place):
-			self.pg_ctl(place, '-m', 'immediate', 'stop')
+    def stop(self, place, mode):
+        """A fast stop that does not end, as with a client that does not listen, becomes an immediate one."""
+        if self.pg_ctl(place, "-m", mode, "stop", limit=20) != 0 and self.runs(place):
+            self.pg_ctl(place, "-m", "immediate", "stop")
 
-	# -- the standby -------------------------------------------------------
+    # -- the standby -------------------------------------------------------
 
-	def tend(self):
-		"""Builds a standby beside all else when there is none."""
-		place = 1 - self.primary
-		if self.standby:
-			return
-		if self.backup is None:
-			shutil.rmtree(self.data(place), ignore_errors=True)
-			with open(os.path.join(self.work, 'basebackup.log'), 'wb') as out:
-				self.backup = subprocess.Popen(('pg_basebackup', '-D', self.data(place), '-R', '-X', 'stream', '-c', 'fast', '-U', 'postgres'),
-					env=self.at(self.primary), stdin=subprocess.DEVNULL, stdout=out, stderr=out)
-			return
-		rc = self.backup.poll()
-		if rc is None:
-			return
-		self.backup = None
-		if rc == 0:
-			with open(os.path.join(self.data(place), 'postgresql.auto.conf'), 'a') as f:
-				f.write("port = %d\nsynchronous_standby_names = ''\n" % PORTS[place])
-			self.standby = self.pg_ctl(place, 'start') == 0
+    def tend(self):
+        """Builds a standby beside all else when there is none."""
+        place = 1 - self.primary
+        if self.standby:
+            return
+        if self.backup is None:
+            shutil.rmtree(self.data(place), ignore_errors=True)
+            with open(os.path.join(self.work, "basebackup.log"), "wb") as out:
+                self.backup = subprocess.Popen(
+                    (
+                        "pg_basebackup",
+                        "-D",
+                        self.data(place),
+                        "-R",
+                        "-X",
+                        "stream",
+                        "-c",
+                        "fast",
+                        "-U",
+                        "postgres",
+                    ),
+                    env=self.at(self.primary),
+                    stdin=subprocess.DEVNULL,
+                    stdout=out,
+                    stderr=out,
+                )
+            return
+        rc = self.backup.poll()
+        if rc is None:
+            return
+        self.backup = None
+        if rc == 0:
+            with open(os.path.join(self.data(place), "postgresql.auto.conf"), "a") as f:
+                f.write("port = %d\nsynchronous_standby_names = ''\n" % PORTS[place])
+            self.standby = self.pg_ctl(place, "start") == 0
 
-	def lose_standby(self):
-		"""Whatever is at the other place is gone; tend() begins anew."""
-		if self.backup is not None:
-			self.backup.kill()
-			self.backup.wait()
-			self.backup = None
-		place = 1 - self.primary
-		if os.path.exists(os.path.join(self.data(place), 'postmaster.pid')):
-			self.stop(place, 'immediate')
-		shutil.rmtree(self.data(place), ignore_errors=True)
-		self.standby = False
+    def lose_standby(self):
+        """Whatever is at the other place is gone; tend() begins anew."""
+        if self.backup is not None:
+            self.backup.kill()
+            self.backup.wait()
+            self.backup = None
+        place = 1 - self.primary
+        if os.path.exists(os.path.join(self.data(place), "postmaster.pid")):
+            self.stop(place, "immediate")
+        shutil.rmtree(self.data(place), ignore_errors=True)
+        self.standby = False
 
-	def cut_off(self):
-		"""The standby hears nothing any more."""
-		with open(os.path.join(self.data(1 - self.primary), 'postgresql.auto.conf'), 'a') as f:
-			f.write("primary_conninfo = ''\n")
-		self.pg_ctl(1 - self.primary, 'reload')
+    def cut_off(self):
+        """The standby hears nothing any more."""
+        with open(os.path.join(self.data(1 - self.primary), "postgresql.auto.conf"), "a") as f:
+            f.write("primary_conninfo = ''\n")
+        self.pg_ctl(1 - self.primary, "reload")
 
-	def promote(self):
-		"""The primary has been stopped; its standby takes its part, and its data is deleted."""
-		if self.pg_ctl(1 - self.primary, 'promote') != 0:
-			raise RuntimeError('the standby is not promoted: see %s' % self.log)
-		self.primary = 1 - self.primary
-		self.standby = False
-		shutil.rmtree(self.data(1 - self.primary), ignore_errors=True)
+    def promote(self):
+        """The primary has been stopped; its standby takes its part, and its data is deleted."""
+        if self.pg_ctl(1 - self.primary, "promote") != 0:
+            raise RuntimeError("the standby is not promoted: see %s" % self.log)
+        self.primary = 1 - self.primary
+        self.standby = False
+        shutil.rmtree(self.data(1 - self.primary), ignore_errors=True)
 
-	# -- the disk ----------------------------------------------------------
+    # -- the disk ----------------------------------------------------------
 
-	def fill_disk(self):
-		"""Takes what is free on the primary's disk. Called again, it takes what has become free since."""
-		with open(os.path.join(self.disks[self.primary], 'filler'), 'ab', buffering=0) as f:
-			for size in (1 << 20, 1 << 12):
-				try:
-					while True:
-						f.write(bytes(size))
-				except OSError:
-					pass
+    def fill_disk(self):
+        """Takes what is free on the primary's disk. Called again, it takes what has become free since."""
+        with open(os.path.join(self.disks[self.primary], "filler"), "ab", buffering=0) as f:
+            for size in (1 << 20, 1 << 12):
+                try:
+                    while True:
+                        f.write(bytes(size))
+                except OSError:
+                    pass
 
-	def free_disk(self):
-		os.unlink(os.path.join(self.disks[self.primary], 'filler'))
+    def free_disk(self):
+        os.unlink(os.path.join(self.disks[self.primary], "filler"))
 
-	# -- the pooler --------------------------------------------------------
+    # -- the pooler --------------------------------------------------------
 
-	def start_pooler(self):
-		"""Starts PgBouncer in transaction mode, for the server that is the primary now."""
-		ini = os.path.join(self.work, 'pgbouncer.ini')
-		with open(ini, 'w') as f:
-			f.write('''[databases]
+    def start_pooler(self):
+        """Starts PgBouncer in transaction mode, for the server that is the primary now."""
+        ini = os.path.join(self.work, "pgbouncer.ini")
+        with open(ini, "w") as f:
+            f.write(
+                """[databases]
 				postgres = host=%s port=%d dbname=postgres user=postgres
 				[pgbouncer]
 				listen_addr =
@@ -138,20 +174,33 @@ class Servers:
 				log_connections = 0
 				log_disconnections = 0
 				logfile = %s
-				''' % (self.socket, PORTS[self.primary], self.socket, POOLER_PORT, os.path.join(self.work, 'pgbouncer.log')))
-		self.pooler = subprocess.Popen((POOLER, '-q', ini), stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+				"""
+                % (
+                    self.socket,
+                    PORTS[self.primary],
+                    self.socket,
+                    POOLER_PORT,
+                    os.path.join(self.work, "pgbouncer.log"),
+                )
+            )
+        self.pooler = subprocess.Popen(
+            (POOLER, "-q", ini),
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+        )
 
-	def stop_pooler(self, sig=signal.SIGKILL):
-		if self.pooler is not None:
-			self.pooler.send_signal(sig)
-			try:
-				self.pooler.wait(10)
-			except subprocess.TimeoutExpired:
-				self.pooler.kill()
-				self.pooler.wait()
-			self.pooler = None
+    def stop_pooler(self, sig=signal.SIGKILL):
+        if self.pooler is not None:
+            self.pooler.send_signal(sig)
+            try:
+                self.pooler.wait(10)
+            except subprocess.TimeoutExpired:
+                self.pooler.kill()
+                self.pooler.wait()
+            self.pooler = None
 
-	def restart_pooler(self, sig):
-		self.stop_pooler(sig)
-		time.sleep(0.2)
-		self.start_pooler()
+    def restart_pooler(self, sig):
+        self.stop_pooler(sig)
+        time.sleep(0.2)
+        self.start_pooler()

@@ -3,9 +3,10 @@
 Each step writes an effect in the transaction that stores the step. Senders send each job two signals, before it waits or afterwards. At
 the end each effect is there once, each signal that was answered with ok was seen by its job, and no job is left.
 
-	--jobs 10000 --seconds 600    how many workflows, and how long there is harm at most
-	--workers 12 --senders 2 --seed S
+        --jobs 10000 --seconds 600    how many workflows, and how long there is harm at most
+        --workers 12 --senders 2 --seed S
 """
+
 import argparse
 import json
 import multiprocessing
@@ -19,238 +20,310 @@ import psycopg2
 
 from servers import Servers
 
-STEPS = ('reserve', 'charge', 'pack', 'ship', 'mail')
-WAITS = {'pack': 'paid', 'mail': 'arrived'}		# a wait before each of these steps
-SHORT = 10			# one job in so many waits only for a moment, so that some signals are late
-LIMIT = 300			# seconds in which the last jobs must end when the harm is over
-GONE = ('57P01', '57P02', '57P03', '57P05', '25006')	# the server stops, starts, or is a standby
+STEPS = ("reserve", "charge", "pack", "ship", "mail")
+WAITS = {"pack": "paid", "mail": "arrived"}  # a wait before each of these steps
+SHORT = 10  # one job in so many waits only for a moment, so that some signals are late
+LIMIT = 300  # seconds in which the last jobs must end when the harm is over
+GONE = ("57P01", "57P02", "57P03", "57P05", "25006")  # the server stops, starts, or is a standby
 
 
 class Client:
-	"""A connection that is made again whenever it is lost."""
+    """A connection that is made again whenever it is lost."""
 
-	def __init__(self):
-		self.conn = None
+    def __init__(self):
+        self.conn = None
 
-	def transaction(self, *statements):
-		"""Runs statements, each with its parameters, in a transaction. Returns the rows of the last one; None: the connection was lost."""
-		try:
-			if self.conn is None:
-				self.conn = psycopg2.connect(connect_timeout=10, options='-c statement_timeout=30s -c client_min_messages=error')
-			with self.conn, self.conn.cursor() as cur:
-				for sql, *params in statements:
-					cur.execute(sql, params)
-				return cur.fetchall() if cur.description else []
-		except psycopg2.Error as e:
-			if self.conn is None or self.conn.closed or e.pgcode is None or e.pgcode in GONE:
-				self.conn = None
-				time.sleep(0.05)
-				return None
-			raise
+    def transaction(self, *statements):
+        """Runs statements, each with its parameters, in a transaction. Returns the rows of the last one; None: the connection was lost."""
+        try:
+            if self.conn is None:
+                self.conn = psycopg2.connect(
+                    connect_timeout=10,
+                    options="-c statement_timeout=30s -c client_min_messages=error",
+                )
+            with self.conn, self.conn.cursor() as cur:
+                for sql, *params in statements:
+                    cur.execute(sql, params)
+                return cur.fetchall() if cur.description else []
+        except psycopg2.Error as e:
+            if self.conn is None or self.conn.closed or e.pgcode is None or e.pgcode in GONE:
+                self.conn = None
+                time.sleep(0.05)
+                return None
+            raise
 
 
 class LeaseLost(Exception):
-	"""Another worker has the job, or the connection is gone: its work is not this worker's any more."""
+    """Another worker has the job, or the connection is gone: its work is not this worker's any more."""
 
 
 def work(client, job, token, steps):
-	"""Goes on with a workflow where its steps end. Returns False if it waits."""
-	def verb(*statements):
-		try:
-			rows = client.transaction(*statements)
-		except psycopg2.Error as e:
-			if e.pgcode == 'JQ001':
-				raise LeaseLost() from e
-			raise
-		if rows is None:
-			raise LeaseLost()
-		return rows
+    """Goes on with a workflow where its steps end. Returns False if it waits."""
 
-	came = {}
-	for step in STEPS:
-		name = WAITS.get(step)
-		if name:
-			timeout = '20 ms' if job % SHORT == 0 and name == 'arrived' else '1 hour'
-			status, payload = verb(('SELECT status, payload FROM jobq.suspend(%s, %s, %s, %s)', job, token, name, timeout))[0]
-			if status == 'suspended':
-				return False
-			came[name] = [status, payload]
-		if step not in steps:
-			verb(('INSERT INTO effect VALUES (%s, %s)', job, step), ('SELECT jobq.step(%s, %s, %s)', job, token, step))
-	verb(('SELECT jobq.complete(%s, %s, %s)', job, token, json.dumps(came)))
-	return True
+    def verb(*statements):
+        try:
+            rows = client.transaction(*statements)
+        except psycopg2.Error as e:
+            if e.pgcode == "JQ001":
+                raise LeaseLost() from e
+            raise
+        if rows is None:
+            raise LeaseLost()
+        return rows
+
+    came = {}
+    for step in STEPS:
+        name = WAITS.get(step)
+        if name:
+            timeout = "20 ms" if job % SHORT == 0 and name == "arrived" else "1 hour"
+            status, payload = verb(
+                (
+                    "SELECT status, payload FROM jobq.suspend(%s, %s, %s, %s)",
+                    job,
+                    token,
+                    name,
+                    timeout,
+                )
+            )[0]
+            if status == "suspended":
+                return False
+            came[name] = [status, payload]
+        if step not in steps:
+            verb(
+                ("INSERT INTO effect VALUES (%s, %s)", job, step),
+                ("SELECT jobq.step(%s, %s, %s)", job, token, step),
+            )
+    verb(("SELECT jobq.complete(%s, %s, %s)", job, token, json.dumps(came)))
+    return True
 
 
 def worker():
-	client = Client()
-	while True:
-		for job, token, steps in client.transaction(("SELECT job_id, token, steps FROM jobq.dequeue('flow', 4, '3 s', wait => '1 s')",)) or []:
-			try:
-				work(client, job, token, steps or {})
-			except LeaseLost:
-				pass
+    client = Client()
+    while True:
+        for job, token, steps in (
+            client.transaction(
+                ("SELECT job_id, token, steps FROM jobq.dequeue('flow', 4, '3 s', wait => '1 s')",)
+            )
+            or []
+        ):
+            try:
+                work(client, job, token, steps or {})
+            except LeaseLost:
+                pass
 
 
 def sender(jobs, seed, answers, seconds):
-	"""Sends each job its signals, in any order, within this time. Asks again when an answer was lost."""
-	client, rng = Client(), random.Random(seed)
-	todo = [(job, name) for job in jobs for name in WAITS.values()]
-	rng.shuffle(todo)
-	began = time.monotonic()
-	with open(answers, 'w') as out:
-		for n, (job, name) in enumerate(todo):
-			time.sleep(max(0, began + seconds * n / len(todo) - time.monotonic()))
-			tries, rows = 0, None
-			while rows is None:
-				tries += 1
-				rows = client.transaction(('SELECT jobq.signal(%s, %s, %s)', job, name, json.dumps('%s for %d' % (name, job))))
-			out.write(json.dumps([job, name, rows[0][0], tries]) + '\n')
-			out.flush()
+    """Sends each job its signals, in any order, within this time. Asks again when an answer was lost."""
+    client, rng = Client(), random.Random(seed)
+    todo = [(job, name) for job in jobs for name in WAITS.values()]
+    rng.shuffle(todo)
+    began = time.monotonic()
+    with open(answers, "w") as out:
+        for n, (job, name) in enumerate(todo):
+            time.sleep(max(0, began + seconds * n / len(todo) - time.monotonic()))
+            tries, rows = 0, None
+            while rows is None:
+                tries += 1
+                rows = client.transaction(
+                    (
+                        "SELECT jobq.signal(%s, %s, %s)",
+                        job,
+                        name,
+                        json.dumps("%s for %d" % (name, job)),
+                    )
+                )
+            out.write(json.dumps([job, name, rows[0][0], tries]) + "\n")
+            out.flush()
 
 
 class Run:
-	def __init__(self, args):
-		self.args = args
-		self.rng = random.Random(args.seed)
-		self.servers = Servers(args.disks.split(','), os.environ['PGHOST'], args.log, args.journal)
-		self.client = Client()
-		self.broken = []		# exit statuses of workers that ended by themselves; an error is in the output
-		self.harm = {'workers killed': 0, 'workers stopped': 0, 'sessions terminated': 0, 'failovers': 0}
+    def __init__(self, args):
+        self.args = args
+        self.rng = random.Random(args.seed)
+        self.servers = Servers(args.disks.split(","), os.environ["PGHOST"], args.log, args.journal)
+        self.client = Client()
+        self.broken = []  # exit statuses of workers that ended by themselves; an error is in the output
+        self.harm = {
+            "workers killed": 0,
+            "workers stopped": 0,
+            "sessions terminated": 0,
+            "failovers": 0,
+        }
 
-	def sql(self, statement, *params):
-		rows = None
-		while rows is None:
-			rows = self.client.transaction((statement,) + params)
-		return rows
+    def sql(self, statement, *params):
+        rows = None
+        while rows is None:
+            rows = self.client.transaction((statement,) + params)
+        return rows
 
-	def start(self, target, *args):
-		p = multiprocessing.get_context('fork').Process(target=target, args=args, daemon=True)
-		p.start()
-		return p
+    def start(self, target, *args):
+        p = multiprocessing.get_context("fork").Process(target=target, args=args, daemon=True)
+        p.start()
+        return p
 
-	def fail_over(self):
-		"""Makes the standby synchronous, and lets it take over from a primary that is gone at once."""
-		lsn = self.sql('SELECT pg_current_wal_insert_lsn()')[0][0]
-		conn = psycopg2.connect()
-		conn.autocommit = True
-		conn.cursor().execute("ALTER SYSTEM SET synchronous_standby_names = '*'")
-		conn.cursor().execute('SELECT pg_reload_conf()')
-		conn.close()
-		limit = time.monotonic() + 30
-		while not self.sql("SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync' AND replay_lsn >= %s", lsn):
-			if time.monotonic() > limit:
-				raise RuntimeError('the standby does not become synchronous')
-			time.sleep(0.1)
-		time.sleep(1)
-		self.servers.stop(self.servers.primary, 'immediate')
-		self.servers.promote()
-		self.harm['failovers'] += 1
+    def fail_over(self):
+        """Makes the standby synchronous, and lets it take over from a primary that is gone at once."""
+        lsn = self.sql("SELECT pg_current_wal_insert_lsn()")[0][0]
+        conn = psycopg2.connect()
+        conn.autocommit = True
+        conn.cursor().execute("ALTER SYSTEM SET synchronous_standby_names = '*'")
+        conn.cursor().execute("SELECT pg_reload_conf()")
+        conn.close()
+        limit = time.monotonic() + 30
+        while not self.sql(
+            "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync' AND replay_lsn >= %s", lsn
+        ):
+            if time.monotonic() > limit:
+                raise RuntimeError("the standby does not become synchronous")
+            time.sleep(0.1)
+        time.sleep(1)
+        self.servers.stop(self.servers.primary, "immediate")
+        self.servers.promote()
+        self.harm["failovers"] += 1
 
-	def replace_broken(self, workers):
-		for n, p in enumerate(workers):
-			if not p.is_alive():
-				self.broken.append(p.exitcode)
-				workers[n] = self.start(worker)
+    def replace_broken(self, workers):
+        for n, p in enumerate(workers):
+            if not p.is_alive():
+                self.broken.append(p.exitcode)
+                workers[n] = self.start(worker)
 
-	def harm_once(self, workers):
-		n = self.rng.randrange(len(workers))
-		kind = self.rng.random()
-		if kind < 0.8:
-			workers[n].kill()
-			workers[n].join()
-			workers[n] = self.start(worker)
-			self.harm['workers killed'] += 1
-		elif kind < 0.9:
-			# It goes on later than its lease, and must not do a step again.
-			os.kill(workers[n].pid, signal.SIGSTOP)
-			time.sleep(3.5)
-			os.kill(workers[n].pid, signal.SIGCONT)
-			self.harm['workers stopped'] += 1
-		else:
-			self.sql("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
-				' ORDER BY random() LIMIT 3')
-			self.harm['sessions terminated'] += 3
+    def harm_once(self, workers):
+        n = self.rng.randrange(len(workers))
+        kind = self.rng.random()
+        if kind < 0.8:
+            workers[n].kill()
+            workers[n].join()
+            workers[n] = self.start(worker)
+            self.harm["workers killed"] += 1
+        elif kind < 0.9:
+            # It goes on later than its lease, and must not do a step again.
+            os.kill(workers[n].pid, signal.SIGSTOP)
+            time.sleep(3.5)
+            os.kill(workers[n].pid, signal.SIGCONT)
+            self.harm["workers stopped"] += 1
+        else:
+            self.sql(
+                "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
+                " ORDER BY random() LIMIT 3"
+            )
+            self.harm["sessions terminated"] += 3
 
-	def left(self):
-		return self.sql("SELECT ready + delayed + active FROM jobq.queues WHERE queue = 'flow'")[0][0]
+    def left(self):
+        return self.sql("SELECT ready + delayed + active FROM jobq.queues WHERE queue = 'flow'")[0][
+            0
+        ]
 
-	def run(self):
-		a = self.args
-		self.sql("SET LOCAL statement_timeout = 0; CREATE EXTENSION jobq; CREATE TABLE effect (job_id bigint, step text);"
-			" SELECT jobq.create_queue('flow', max_attempts => 1000, backoff => 'fixed', backoff_base => '0')")
-		jobs = [r[0] for r in self.sql("SELECT job_id FROM jobq.enqueue_many('flow', (SELECT jsonb_agg(n) FROM generate_series(1, %s) n))", a.jobs)]
-		workers = [self.start(worker) for _ in range(a.workers)]
-		answers = [os.path.join(a.journal, 'answers%d' % n) for n in range(a.senders)]
-		senders = [self.start(sender, jobs[n::a.senders], '%s/%d' % (a.seed, n), answers[n], a.seconds * 0.9) for n in range(a.senders)]
-		began = time.monotonic()
-		while (time.monotonic() < began + a.seconds and self.left() > 0) or (self.harm['failovers'] == 0 and time.monotonic() < began + a.seconds + LIMIT):
-			self.servers.tend()
-			self.replace_broken(workers)
-			self.harm_once(workers)
-			if self.servers.standby and self.harm['failovers'] == 0 and (time.monotonic() > began + a.seconds / 3 or self.left() < a.jobs * 0.7):
-				self.fail_over()
-			time.sleep(self.rng.uniform(0, 1))
-		limit = time.monotonic() + LIMIT
-		while (self.left() > 0 or any(s.is_alive() for s in senders)) and time.monotonic() < limit:
-			self.replace_broken(workers)
-			time.sleep(0.2)
-		for p in workers + senders:
-			p.kill()
-			p.join()
-		print('%d workflows in %.0f s; %s' % (a.jobs, time.monotonic() - began, ', '.join('%s: %d' % h for h in self.harm.items())))
-		return self.judge(jobs, answers)
+    def run(self):
+        a = self.args
+        self.sql(
+            "SET LOCAL statement_timeout = 0; CREATE EXTENSION jobq; CREATE TABLE effect (job_id bigint, step text);"
+            " SELECT jobq.create_queue('flow', max_attempts => 1000, backoff => 'fixed', backoff_base => '0')"
+        )
+        jobs = [
+            r[0]
+            for r in self.sql(
+                "SELECT job_id FROM jobq.enqueue_many('flow', (SELECT jsonb_agg(n) FROM generate_series(1, %s) n))",
+                a.jobs,
+            )
+        ]
+        workers = [self.start(worker) for _ in range(a.workers)]
+        answers = [os.path.join(a.journal, "answers%d" % n) for n in range(a.senders)]
+        senders = [
+            self.start(
+                sender, jobs[n :: a.senders], "%s/%d" % (a.seed, n), answers[n], a.seconds * 0.9
+            )
+            for n in range(a.senders)
+        ]
+        began = time.monotonic()
+        while (time.monotonic() < began + a.seconds and self.left() > 0) or (
+            self.harm["failovers"] == 0 and time.monotonic() < began + a.seconds + LIMIT
+        ):
+            self.servers.tend()
+            self.replace_broken(workers)
+            self.harm_once(workers)
+            if (
+                self.servers.standby
+                and self.harm["failovers"] == 0
+                and (time.monotonic() > began + a.seconds / 3 or self.left() < a.jobs * 0.7)
+            ):
+                self.fail_over()
+            time.sleep(self.rng.uniform(0, 1))
+        limit = time.monotonic() + LIMIT
+        while (self.left() > 0 or any(s.is_alive() for s in senders)) and time.monotonic() < limit:
+            self.replace_broken(workers)
+            time.sleep(0.2)
+        for p in workers + senders:
+            p.kill()
+            p.join()
+        print(
+            "%d workflows in %.0f s; %s"
+            % (a.jobs, time.monotonic() - began, ", ".join("%s: %d" % h for h in self.harm.items()))
+        )
+        return self.judge(jobs, answers)
 
-	def judge(self, jobs, answers):
-		passed = failed = 0
+    def judge(self, jobs, answers):
+        passed = failed = 0
 
-		def check(what, bad):
-			nonlocal passed, failed
-			passed, failed = passed + (not bad), failed + bool(bad)
-			print('%s - %s%s' % ('not ok' if bad else 'ok', what, ': %s' % str(bad)[:1000] if bad else ''))
+        def check(what, bad):
+            nonlocal passed, failed
+            passed, failed = passed + (not bad), failed + bool(bad)
+            print(
+                "%s - %s%s"
+                % ("not ok" if bad else "ok", what, ": %s" % str(bad)[:1000] if bad else "")
+            )
 
-		results = dict(self.sql("SELECT job_id, result FROM jobq.jobs WHERE queue = 'flow' AND state = 'completed'"))
-		signals = [json.loads(line) for f in answers for line in open(f)]
-		check('no worker met an error', self.broken)
-		check('every job is completed', sorted(set(jobs) - set(results)))
-		check('each step had its effect once', self.sql('SELECT job_id, step, count(*) FROM effect GROUP BY 1, 2 HAVING count(*) > 1')
-			+ self.sql('SELECT job_id, count(*) FROM effect GROUP BY 1 HAVING count(*) <> %s', len(STEPS)))
-		check('every signal was answered', len(signals) != len(jobs) * len(WAITS) and len(signals))
-		wrong, late = [], 0
-		for job, name, answer, tries in signals:
-			status, payload = results.get(job, {}).get(name, [None, None])
-			late += status == 'timeout'
-			kept = status == 'signal' and payload == '%s for %d' % (name, job)
-			# If the answer of an earlier try was lost, the signal may have come, or not.
-			if not (kept if answer == 'ok' else status == 'timeout' or (kept and tries > 1)):
-				wrong.append((job, name, answer, tries, status, payload))
-		check('each signal that was kept was seen by its job', wrong)
-		check('some waits have timed out', late == 0 and len(jobs) >= 200 and 'none')
-		check('the standby has taken over', self.harm['failovers'] == 0 and 'no')
-		check('verify() finds nothing', self.sql('SELECT * FROM jobq.verify()'))
-		print('%d passed, %d failed' % (passed, failed))
-		return failed == 0
+        results = dict(
+            self.sql(
+                "SELECT job_id, result FROM jobq.jobs WHERE queue = 'flow' AND state = 'completed'"
+            )
+        )
+        signals = [json.loads(line) for f in answers for line in open(f)]
+        check("no worker met an error", self.broken)
+        check("every job is completed", sorted(set(jobs) - set(results)))
+        check(
+            "each step had its effect once",
+            self.sql("SELECT job_id, step, count(*) FROM effect GROUP BY 1, 2 HAVING count(*) > 1")
+            + self.sql(
+                "SELECT job_id, count(*) FROM effect GROUP BY 1 HAVING count(*) <> %s", len(STEPS)
+            ),
+        )
+        check("every signal was answered", len(signals) != len(jobs) * len(WAITS) and len(signals))
+        wrong, late = [], 0
+        for job, name, answer, tries in signals:
+            status, payload = results.get(job, {}).get(name, [None, None])
+            late += status == "timeout"
+            kept = status == "signal" and payload == "%s for %d" % (name, job)
+            # If the answer of an earlier try was lost, the signal may have come, or not.
+            if not (kept if answer == "ok" else status == "timeout" or (kept and tries > 1)):
+                wrong.append((job, name, answer, tries, status, payload))
+        check("each signal that was kept was seen by its job", wrong)
+        check("some waits have timed out", late == 0 and len(jobs) >= 200 and "none")
+        check("the standby has taken over", self.harm["failovers"] == 0 and "no")
+        check("verify() finds nothing", self.sql("SELECT * FROM jobq.verify()"))
+        print("%d passed, %d failed" % (passed, failed))
+        return failed == 0
 
 
 def main():
-	p = argparse.ArgumentParser()
-	p.add_argument('--journal', required=True)
-	p.add_argument('--log', required=True)
-	p.add_argument('--disks', required=True)
-	p.add_argument('--workflows', action='store_true')
-	p.add_argument('--jobs', type=int, default=10000)
-	p.add_argument('--seconds', type=float, default=600)
-	p.add_argument('--workers', type=int, default=12)
-	p.add_argument('--senders', type=int, default=2)
-	p.add_argument('--seed', default=str(random.randrange(1 << 31)))
-	args = p.parse_args()
-	print('workflows: seed ' + args.seed, flush=True)
-	run = Run(args)
-	try:
-		ok = run.run()
-	finally:
-		run.servers.lose_standby()
-	sys.exit(not ok)
+    p = argparse.ArgumentParser()
+    p.add_argument("--journal", required=True)
+    p.add_argument("--log", required=True)
+    p.add_argument("--disks", required=True)
+    p.add_argument("--workflows", action="store_true")
+    p.add_argument("--jobs", type=int, default=10000)
+    p.add_argument("--seconds", type=float, default=600)
+    p.add_argument("--workers", type=int, default=12)
+    p.add_argument("--senders", type=int, default=2)
+    p.add_argument("--seed", default=str(random.randrange(1 << 31)))
+    args = p.parse_args()
+    print("workflows: seed " + args.seed, flush=True)
+    run = Run(args)
+    try:
+        ok = run.run()
+    finally:
+        run.servers.lose_standby()
+    sys.exit(not ok)
 
 
-if __name__ == '__main__':
-	main()
+if __name__ == "__main__":
+    main()

@@ -52,7 +52,9 @@ class Peer:
             "PYTHONDONTWRITEBYTECODE": "1",
             "PEERS_BULLMQ": "redis" if self.redis else "postgres",
             "PEERS_REDIS": os.environ["PEERS_SOCKET"] + "/redis",
-            "PEERS_PAYLOAD": (pathlib.Path(__file__).parents[1] / "baselines/payload.json").read_text(),
+            "PEERS_PAYLOAD": (
+                pathlib.Path(__file__).parents[1] / "baselines/payload.json"
+            ).read_text(),
             "PEERS_URL": f"postgresql://postgres@/compare?host={os.environ['PGHOST']}",
             "PEERS_DSN": f"host={os.environ['PGHOST']} port=5432 dbname=compare user=postgres",
         }
@@ -93,7 +95,9 @@ class Peer:
 
     def keep(self, part, **numbers):
         self.results.setdefault(part, []).append(numbers)
-        note(f"{part}: {self.title()}: {', '.join(f'{k} {v:.4g}' for k, v in numbers.items() if not isinstance(v, list))}")
+        note(
+            f"{part}: {self.title()}: {', '.join(f'{k} {v:.4g}' for k, v in numbers.items() if not isinstance(v, list))}"
+        )
 
 
 REDIS_CLI = os.environ["REDIS_CLI"].split()
@@ -129,7 +133,11 @@ def measure_rate(peer, pair, groups=0):
         "producer": lambda: cpu_seconds(pair.producer.process.pid),
         "server": peer.server_seconds,
     }
-    done, start, before = pair.done, time.monotonic(), {who: read() for who, read in watched.items()}
+    done, start, before = (
+        pair.done,
+        time.monotonic(),
+        {who: read() for who, read in watched.items()},
+    )
     produce_for(pair, SECONDS, groups)
     jobs, seconds = pair.done - done, time.monotonic() - start
     costs = {who: 1e6 * (read() - before[who]) / max(jobs, 1) for who, read in watched.items()}
@@ -149,7 +157,9 @@ def drain(pair, rate):
 def latency(peer, pair):
     """One job at a time, while nothing else happens: how long the call takes, and how long after it the handler starts."""
     calls, waits = [], []
-    begin = time.monotonic() + 0.5  # at first, the worker may still connect or compile, so that does not count
+    begin = (
+        time.monotonic() + 0.5
+    )  # at first, the worker may still connect or compile, so that does not count
     end = begin + 2 * SECONDS
     while time.monotonic() < end or len(waits) < 3:
         pair.next += 1
@@ -163,7 +173,9 @@ def latency(peer, pair):
         if counts:
             calls.append((returned - start) / 1e6)
             waits.append(max(0, pair.started[n] - returned) / 1e6)
-        pause = time.monotonic() + random.uniform(0.005, 0.01)  # the queue is idle again, and no poll is in step
+        pause = time.monotonic() + random.uniform(
+            0.005, 0.01
+        )  # the queue is idle again, and no poll is in step
         while time.monotonic() < pause:
             pair.listen(pause - time.monotonic())
     waits.sort()
@@ -197,7 +209,12 @@ def part_snapshot(peer):
         produce_for(pair, 6 * SECONDS, each_second=seconds)
         old.execute("SELECT 1")
     tail = max(1, int(SECONDS))
-    peer.keep("snapshot", first=statistics.mean(seconds[:tail]), last=statistics.mean(seconds[-tail:]), seconds=seconds)
+    peer.keep(
+        "snapshot",
+        first=statistics.mean(seconds[:tail]),
+        last=statistics.mean(seconds[-tail:]),
+        seconds=seconds,
+    )
 
 
 def part_delayed(peer):
@@ -227,15 +244,26 @@ def part_groups(peer):
 
 def main():
     wanted = os.environ["PEERS"].split()
-    peers = [Peer(language, peer, name, variant) for language, peer, name, variants in PEERS for variant in variants
-             if peer == "jobq" or peer in wanted or name in wanted]
+    peers = [
+        Peer(language, peer, name, variant)
+        for language, peer, name, variants in PEERS
+        for variant in variants
+        if peer == "jobq" or peer in wanted or name in wanted
+    ]
     peers = [peer for peer in peers if peer.is_installed()]
     languages = {peer.language for peer in peers if peer.peer != "jobq"}
     peers = [peer for peer in peers if peer.language in languages]
-    fast = [peer for peer in peers if peer.variant == ("default" if peer.peer == "jobq" else "tuned")]
+    fast = [
+        peer for peer in peers if peer.variant == ("default" if peer.peer == "jobq" else "tuned")
+    ]
     plan = [
         ("rate", part_rate, [peer for peer in peers if peer.variant != "groups"], RUNS),
-        ("groups", part_groups, [peer for peer in peers if peer.variant == "groups" or peer.peer == "jobq"], 1),
+        (
+            "groups",
+            part_groups,
+            [peer for peer in peers if peer.variant == "groups" or peer.peer == "jobq"],
+            1,
+        ),
         ("snapshot", part_snapshot, [peer for peer in fast if not peer.redis], 1),
         ("delayed", part_delayed, fast, 1),
     ]

@@ -13,21 +13,23 @@ OURS, TUNED, DEFAULT = "#2f9e6e", "#4c8ed9", "#9db4cc"
 LINES = ["#d9822b", "#4c8ed9", "#b667c9", "#c95f5f", "#8a8f3c", "#3fa7b5"]
 TITLES = {"node": "Node.js", "python": "Python", "go": "Go"}
 
-mpl.rcParams.update({
-    "svg.fonttype": "none",  # text stays text: small files, and the reader's font
-    "svg.hashsalt": "jobq",  # the same numbers give the same file
-    "font.family": "sans-serif",
-    "font.size": 10,
-    "text.color": GREY,
-    "axes.labelcolor": GREY,
-    "axes.edgecolor": GREY,
-    "xtick.color": GREY,
-    "ytick.color": GREY,
-    "axes.spines.top": False,
-    "axes.spines.right": False,
-    "axes.facecolor": "none",
-    "savefig.transparent": True,
-})
+mpl.rcParams.update(
+    {
+        "svg.fonttype": "none",  # text stays text: small files, and the reader's font
+        "svg.hashsalt": "jobq",  # the same numbers give the same file
+        "font.family": "sans-serif",
+        "font.size": 10,
+        "text.color": GREY,
+        "axes.labelcolor": GREY,
+        "axes.edgecolor": GREY,
+        "xtick.color": GREY,
+        "ytick.color": GREY,
+        "axes.spines.top": False,
+        "axes.spines.right": False,
+        "axes.facecolor": "none",
+        "savefig.transparent": True,
+    }
+)
 
 
 def colour(one):
@@ -57,7 +59,10 @@ def rows_of(done, part):
 
 
 def name_rows(axis, rows, label):
-    axis.set_yticks([place for place, _ in rows], [f"{label(one)} ({TITLES[one['language']]})" for _, one in rows])
+    axis.set_yticks(
+        [place for place, _ in rows],
+        [f"{label(one)} ({TITLES[one['language']]})" for _, one in rows],
+    )
     axis.invert_yaxis()
     axis.tick_params(axis="y", length=0)
 
@@ -81,7 +86,9 @@ def draw_latency(done, out, label, median):
     figure, axis = plt.subplots(figsize=(8, 0.7 + 0.26 * len(rows)))
     for place, one in rows:
         middle, high = (max(median(one, "latency", name), 0.01) for name in ("p50", "p99"))
-        axis.plot([middle, high], [place, place], color=colour(one), linewidth=3, solid_capstyle="round")
+        axis.plot(
+            [middle, high], [place, place], color=colour(one), linewidth=3, solid_capstyle="round"
+        )
         axis.plot(middle, place, "o", color=colour(one), markersize=7)
     name_rows(axis, rows, label)
     axis.set_xscale("log")
@@ -92,7 +99,11 @@ def draw_latency(done, out, label, median):
 
 
 def draw_snapshot(done, out):
-    languages = [language for language in TITLES if any(one["language"] == language and "snapshot" in one for one in done)]
+    languages = [
+        language
+        for language in TITLES
+        if any(one["language"] == language and "snapshot" in one for one in done)
+    ]
     figure, axes = plt.subplots(1, max(1, len(languages)), figsize=(9, 3), squeeze=False)
     for axis, language in zip(axes[0], languages, strict=False):
         colours = iter(LINES)
@@ -100,8 +111,13 @@ def draw_snapshot(done, out):
             if one["language"] == language and "snapshot" in one:
                 rates = one["snapshot"][0]["seconds"]
                 ours = one["name"] == "jobq"
-                axis.plot(range(1, len(rates) + 1), rates, color=OURS if ours else next(colours), linewidth=2.4 if ours else 1.6,
-                          label=one["name"])
+                axis.plot(
+                    range(1, len(rates) + 1),
+                    rates,
+                    color=OURS if ours else next(colours),
+                    linewidth=2.4 if ours else 1.6,
+                    label=one["name"],
+                )
         axis.set_title(TITLES[language], fontsize=10)
         axis.set_ylim(bottom=0)
         axis.set_xlabel("seconds")

@@ -42,7 +42,11 @@ class Program:
         self.name = " ".join([peer, variant, role])
         self.log = open(PEERS_DIR / "last-errors.log", "a+")  # noqa: SIM115
         self.process = subprocess.Popen(
-            command, env={**os.environ, **environment}, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.log
+            command,
+            env={**os.environ, **environment},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self.log,
         )
         self.rest = b""
 

@@ -40,7 +40,10 @@ def label(results, variants=True):
 
 
 def table(head, rows):
-    lines = [f"| {' | '.join(line)} |".replace("|  |", "| |").replace("|  |", "| |") for line in [head, *rows]]
+    lines = [
+        f"| {' | '.join(line)} |".replace("|  |", "| |").replace("|  |", "| |")
+        for line in [head, *rows]
+    ]
     return "\n".join([lines[0], "|---" + "|---:" * (len(head) - 1) + "|", *lines[1:]])
 
 
@@ -51,7 +54,10 @@ def by_language(results, part, columns, variants=True):
         those = [one for one in results if one["language"] == language and part in one]
         if those:
             rows.append([f"**{title}**", *[""] * len(columns)])
-            rows += [[label(one, variants), *(cell(read(one)) for read in columns.values())] for one in those]
+            rows += [
+                [label(one, variants), *(cell(read(one)) for read in columns.values())]
+                for one in those
+            ]
     return table(["", *columns], rows)
 
 
@@ -78,17 +84,28 @@ def better(results):
     """The measurements in which a peer has beaten jobq's library of the same language."""
     lines = []
     for one in results:
-        ours = next(other for other in results if other["name"] == "jobq" and other["language"] == one["language"])
+        ours = next(
+            other
+            for other in results
+            if other["name"] == "jobq" and other["language"] == one["language"]
+        )
         merits = []
         for part, name, more, words in MERITS:
             theirs, own = median(one, part, name), median(ours, part, name)
-            if one is not ours and None not in (theirs, own) and (theirs > own if more else theirs < own):
+            if (
+                one is not ours
+                and None not in (theirs, own)
+                and (theirs > own if more else theirs < own)
+            ):
                 merits.append(words)
         if merits:
             lines.append(f"- {label(one)}: {'; '.join(merits)}")
     if not lines:
         return "In these measurements, no other queue had a better number than jobq's library of its language."
-    return "In these measurements, these had better numbers than jobq's library of their language:\n\n" + "\n".join(lines)
+    return (
+        "In these measurements, these had better numbers than jobq's library of their language:\n\n"
+        + "\n".join(lines)
+    )
 
 
 # The sections of the page that are about one part of the measurements.
@@ -105,7 +122,12 @@ def leave_out(page, done):
     """Removes the sections whose part was not measured, and the links to them."""
     for title, part in SECTIONS.items():
         if not any(part in one for one in done):
-            page = re.sub(rf"^- \[{title}\][^\n]*\n|^## {title}\n.*?(?=^## )", "", page, flags=re.MULTILINE | re.DOTALL)
+            page = re.sub(
+                rf"^- \[{title}\][^\n]*\n|^## {title}\n.*?(?=^## )",
+                "",
+                page,
+                flags=re.MULTILINE | re.DOTALL,
+            )
     return page
 
 
@@ -114,7 +136,14 @@ def settings(results):
     for one in results:
         if "version" in one:
             text = json.dumps(one["settings"])
-            rows.append([LANGUAGES[one["language"]], label(one), one["version"], f"`{text}`" if text != "{}" else "none"])
+            rows.append(
+                [
+                    LANGUAGES[one["language"]],
+                    label(one),
+                    one["version"],
+                    f"`{text}`" if text != "{}" else "none",
+                ]
+            )
     return table(["", "", "version", "settings"], rows).replace("---:", "---")
 
 
@@ -125,8 +154,13 @@ def reflow(page):
         if not block.startswith(("|", "#", "!", "```")):
             items = [item.replace("\n", " ") for item in re.split(r"\n(?=- )", block)]
             blocks[i] = "\n".join(
-                textwrap.fill(re.sub(" +", " ", item), 100, subsequent_indent="  " * item.startswith("- "),
-                              break_long_words=False, break_on_hyphens=False)
+                textwrap.fill(
+                    re.sub(" +", " ", item),
+                    100,
+                    subsequent_indent="  " * item.startswith("- "),
+                    break_long_words=False,
+                    break_on_hyphens=False,
+                )
                 for item in items
             )
     return "\n\n".join(block for block in blocks if block) + "\n"
@@ -137,10 +171,16 @@ def output_of(*command):
 
 
 def machine():
-    model = re.search(r"^model name\s*: (.*)$", pathlib.Path("/proc/cpuinfo").read_text(), re.MULTILINE)
-    memory = int(re.search(r"MemTotal:\s*(\d+)", pathlib.Path("/proc/meminfo").read_text())[1]) / 1024**2
+    model = re.search(
+        r"^model name\s*: (.*)$", pathlib.Path("/proc/cpuinfo").read_text(), re.MULTILINE
+    )
+    memory = (
+        int(re.search(r"MemTotal:\s*(\d+)", pathlib.Path("/proc/meminfo").read_text())[1]) / 1024**2
+    )
     cores = f"{os.cpu_count()} processor cores" + (f" ({model[1].strip()})" if model else "")
-    return f"{cores} and {memory:.0f} GB of memory, and runs Linux {platform.release().split('-')[0]}"
+    return (
+        f"{cores} and {memory:.0f} GB of memory, and runs Linux {platform.release().split('-')[0]}"
+    )
 
 
 def main():
@@ -150,9 +190,18 @@ def main():
     runs = max((len(one.get("rate", [])) for one in done), default=0)
     missing = (pathlib.Path(os.environ["PEERS_DIR"]) / "missing").read_text().splitlines()
     missing += [f"{label(one)}, {error}" for one in results for error in one.get("errors", [])]
-    node = output_of(os.environ["PEERS_DIR"] + "/new-node/node_modules/node/bin/node", "--version") if "node" in {
-        one["language"] for one in done} else ""
-    servers = [output_of("psql", "-XAtc", "SELECT 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1)")]
+    node = (
+        output_of(os.environ["PEERS_DIR"] + "/new-node/node_modules/node/bin/node", "--version")
+        if "node" in {one["language"] for one in done}
+        else ""
+    )
+    servers = [
+        output_of(
+            "psql",
+            "-XAtc",
+            "SELECT 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1)",
+        )
+    ]
     if os.environ["REDIS_CLI"]:
         info = output_of(*os.environ["REDIS_CLI"].split(), "info", "server")
         servers.append("Redis " + re.search(r"redis_version:(\S+)", info)[1])
@@ -169,14 +218,34 @@ def main():
         "about": f"The numbers below are of {day}, with {', '.join(servers + languages)}.",
         "rate_table": by_language(done, "rate", {"jobs/s": column("rate", "rate"), **costs}),
         "latency_table": by_language(
-            done, "latency", {"call": column("latency", "call"), "p50": column("latency", "p50"), "p99": column("latency", "p99")}),
+            done,
+            "latency",
+            {
+                "call": column("latency", "call"),
+                "p50": column("latency", "p50"),
+                "p99": column("latency", "p99"),
+            },
+        ),
         "snapshot_table": by_language(
-            done, "snapshot", {"at first": column("snapshot", "first"), "at the end": column("snapshot", "last")}, variants=False),
-        "snapshot_seconds": str(max((len(run["seconds"]) for one in done for run in one.get("snapshot", [])), default=0)),
+            done,
+            "snapshot",
+            {"at first": column("snapshot", "first"), "at the end": column("snapshot", "last")},
+            variants=False,
+        ),
+        "snapshot_seconds": str(
+            max((len(run["seconds"]) for one in done for run in one.get("snapshot", [])), default=0)
+        ),
         "delayed_table": by_language(
-            done, "delayed",
-            {"delayed jobs": column("delayed", "delayed"), "enqueued/s": column("delayed", "filled"),
-             "jobs/s": column("delayed", "rate"), "without them": column("rate", "rate")}, variants=False),
+            done,
+            "delayed",
+            {
+                "delayed jobs": column("delayed", "delayed"),
+                "enqueued/s": column("delayed", "filled"),
+                "jobs/s": column("delayed", "rate"),
+                "without them": column("rate", "rate"),
+            },
+            variants=False,
+        ),
         "delayed": f"{int(os.environ['DELAYED']):,}",
         "groups_table": by_language(done, "groups", groups, variants=False),
         "better": better(done),
@@ -184,7 +253,10 @@ def main():
         "seconds": f"{float(os.environ['SECS']):g}",
         "runs": f"Rates and latencies are medians of {runs} runs." if runs > 1 else "",
         "settings_table": settings(done),
-        "missing": "These could not be installed or measured on this machine:\n\n" + "\n".join(f"- {line}" for line in missing) if missing else "",
+        "missing": "These could not be installed or measured on this machine:\n\n"
+        + "\n".join(f"- {line}" for line in missing)
+        if missing
+        else "",
         **plots.draw(done, out, label, median),
     }
     page = re.sub(r"\{(\w+)\}", lambda found: texts[found[1]], page)

@@ -59,9 +59,16 @@ def until(condition, what, limit=LIMIT):
 class Browser:
     def __init__(self):
         options = webdriver.ChromeOptions()
-        for argument in ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage",
-                         "--disable-gpu", "--disable-extensions", "--renderer-process-limit=1",
-                         "--disable-background-networking", "--disable-component-update"):
+        for argument in (
+            "--headless=new",
+            "--no-sandbox",
+            "--disable-dev-shm-usage",
+            "--disable-gpu",
+            "--disable-extensions",
+            "--renderer-process-limit=1",
+            "--disable-background-networking",
+            "--disable-component-update",
+        ):
             options.add_argument(argument)
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(service=Service("/usr/bin/chromedriver"), options=options)
@@ -73,10 +80,14 @@ class Browser:
     def look(self, width, colours, height=800):
         """Sets the width of the screen, and light or dark. Narrow screens are touched."""
         self.driver.execute_cdp_cmd("Emulation.setTouchEmulationEnabled", {"enabled": width < 700})
-        self.driver.execute_cdp_cmd("Emulation.setDeviceMetricsOverride", {
-            "width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 700})
-        self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {
-            "features": [{"name": "prefers-color-scheme", "value": colours}]})
+        self.driver.execute_cdp_cmd(
+            "Emulation.setDeviceMetricsOverride",
+            {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": width < 700},
+        )
+        self.driver.execute_cdp_cmd(
+            "Emulation.setEmulatedMedia",
+            {"features": [{"name": "prefers-color-scheme", "value": colours}]},
+        )
 
     def open(self, url):
         self.driver.get(url)
@@ -87,10 +98,12 @@ class Browser:
 
     def get(self, role, words="", within=None):
         """Waits for the element. An element that has just these words is preferred."""
+
         def one():
             found = self.all(role, words, within)
             same = [e for e in found if e.text == words]
             return (same or found or [None])[0]
+
         return until(one, f"there is no {role} with the words {words!r}:\n{self.text()}")
 
     def gone(self, role, words):
@@ -98,6 +111,7 @@ class Browser:
 
     def press(self, words, within=None):
         """Clicks a button or a link. Tries again if it was drawn anew just then."""
+
         def clicked():
             found = self.all("button", words, within) or self.all("link", words, within)
             if not found:
@@ -105,6 +119,7 @@ class Browser:
             same = [e for e in found if e.text == words]
             (same or found)[0].click()
             return True
+
         until(clicked, f"there is nothing to press with the words {words!r}:\n{self.text()}")
 
     def keys(self, *keys):
@@ -150,8 +165,7 @@ class Browser:
         Select(self.get("combobox", label)).select_by_visible_text(words)
 
     def text(self):
-        return self.driver.execute_script(
-            "return document.body.innerText.replaceAll('\\t', ' ')")
+        return self.driver.execute_script("return document.body.innerText.replaceAll('\\t', ' ')")
 
     def sees(self, words):
         until(lambda: words in self.text(), f"nobody sees {words!r} in:\n{self.text()}")

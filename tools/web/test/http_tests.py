@@ -171,8 +171,10 @@ def test_changes_are_logged(web):
 def test_a_connection_lost_before_a_change(web):
     web.queue("mail")
     session = web.sign_in("ops")
-    web.sql("SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity"
-            " WHERE application_name LIKE 'jobq-web%' AND datname = current_database()")
+    web.sql(
+        "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity"
+        " WHERE application_name LIKE 'jobq-web%' AND datname = current_database()"
+    )
     status, answer = web.call("pause_queue", {"queue": "mail"}, session)
     assert status == 503 and "Nothing was changed" in answer["message"], answer
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
@@ -182,12 +184,30 @@ def test_a_connection_lost_before_a_change(web):
 def test_tls(web):
     with tempfile.TemporaryDirectory() as folder:
         cert, key = f"{folder}/cert.pem", f"{folder}/key.pem"
-        subprocess.run(["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "1",
-                        "-subj", "/CN=localhost", "-out", cert, "-keyout", key],
-                       check=True, capture_output=True)
+        subprocess.run(
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "rsa:2048",
+                "-nodes",
+                "-days",
+                "1",
+                "-subj",
+                "/CN=localhost",
+                "-out",
+                cert,
+                "-keyout",
+                key,
+            ],
+            check=True,
+            capture_output=True,
+        )
         web.start("--cert", cert, "--key", key, "--listen", "0.0.0.0")
     client = http.client.HTTPSConnection(
-        "127.0.0.1", web.port, timeout=30, context=ssl._create_unverified_context())
+        "127.0.0.1", web.port, timeout=30, context=ssl._create_unverified_context()
+    )
     client.request("POST", "/api/sign-in", "ops\nsecret", FREE)
     response = client.getresponse()
     assert response.status == 200 and "; Secure" in response.getheader("Set-Cookie")
@@ -197,10 +217,11 @@ def test_tls(web):
 def test_wrong_options_have_a_reason(web):
     """Passwords must not cross a network in clear text."""
     for words, reason in (
-            (["--port", "1", "--listen", "0.0.0.0"], "give --cert and --key, or --proxy"),
-            (["--listen", "localhost"], "--listen must be an IP address, not localhost"),
-            (["dbname=shop"], "--connect must stand before dbname=shop"),
-            (["--port", str(web.port)], f"port {web.port} of 127.0.0.1: Address already in use")):
+        (["--port", "1", "--listen", "0.0.0.0"], "give --cert and --key, or --proxy"),
+        (["--listen", "localhost"], "--listen must be an IP address, not localhost"),
+        (["dbname=shop"], "--connect must stand before dbname=shop"),
+        (["--port", str(web.port)], f"port {web.port} of 127.0.0.1: Address already in use"),
+    ):
         refused = subprocess.run([web.process.args[0], *words], capture_output=True, text=True)
         assert refused.returncode == 1 and reason in refused.stderr, refused.stderr
 

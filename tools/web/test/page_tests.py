@@ -50,8 +50,21 @@ def check_log():
 
 
 def restart_server():
-    subprocess.run(["pg_ctl", "-D", os.environ["JOBQ_DATA"], "-l", os.environ["JOBQ_LOG"], "-w",
-                    "-m", "fast", "restart"], check=True, stdout=subprocess.DEVNULL)
+    subprocess.run(
+        [
+            "pg_ctl",
+            "-D",
+            os.environ["JOBQ_DATA"],
+            "-l",
+            os.environ["JOBQ_LOG"],
+            "-w",
+            "-m",
+            "fast",
+            "restart",
+        ],
+        check=True,
+        stdout=subprocess.DEVNULL,
+    )
 
 
 def shop(web):
@@ -120,8 +133,13 @@ def test_a_button_one_may_not_press_says_why(web):
 
 
 def test_hostile_names_are_text(web):
-    names = ["<img/src=x/onerror=alert(1)>", "</script><script>alert(2)</script>", "__proto__",
-             "a'\"&amp;", "\u202eevil"]
+    names = [
+        "<img/src=x/onerror=alert(1)>",
+        "</script><script>alert(2)</script>",
+        "__proto__",
+        "a'\"&amp;",
+        "\u202eevil",
+    ]
     for name in names:
         web.queue(name)
     page = open_page(web)
@@ -151,8 +169,11 @@ def test_the_server_restarts(web):
 
 def waits_for_a_standby(web, name):
     """Returns true if the COMMIT of a connection has written everything, but does not return."""
-    return web.sql("SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
-                   " AND application_name LIKE %s", name)
+    return web.sql(
+        "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+        " AND application_name LIKE %s",
+        name,
+    )
 
 
 def write_until_the_server_stops():
@@ -478,13 +499,24 @@ def test_search(web):
 
 
 def test_hostile_jobs_are_text(web):
-    texts = ["<img/src=x/onerror=alert(1)>", "</script><script>alert(2)</script>", "__proto__",
-             "&lt;b&gt;", "<svg onload=alert(3)>"]
+    texts = [
+        "<img/src=x/onerror=alert(1)>",
+        "</script><script>alert(2)</script>",
+        "__proto__",
+        "&lt;b&gt;",
+        "<svg onload=alert(3)>",
+    ]
     web.queue("mail", ", max_attempts => 1")
     page = open_page(web)
     for text in texts:
-        job = web.sql("SELECT jobq.enqueue('mail', jsonb_build_object(%s::text, %s::text),"
-                      " name => %s, unique_key => %s)", text, text, text, text)[0][0]
+        job = web.sql(
+            "SELECT jobq.enqueue('mail', jsonb_build_object(%s::text, %s::text),"
+            " name => %s, unique_key => %s)",
+            text,
+            text,
+            text,
+            text,
+        )[0][0]
         web.sql("SELECT jobq.fail(job_id, token, %s) FROM jobq.dequeue('mail')", text)
         page.open(f"{web.url}#job/{job}")
         page.sees(f'"{text}": "{text}"')
@@ -499,8 +531,13 @@ def test_hostile_jobs_are_text(web):
 def test_secrets_are_hidden(web):
     """Also those inside an object or an array, until somebody asks for them."""
     web.queue("mail")
-    payload = {"to": "ann", "password": {"value": "1111"}, "tokens": ["2222", {"id": 3333}],
-               "Secret": "4444", "from": "bob"}
+    payload = {
+        "to": "ann",
+        "password": {"value": "1111"},
+        "tokens": ["2222", {"id": 3333}],
+        "Secret": "4444",
+        "from": "bob",
+    }
     job = web.sql("SELECT jobq.enqueue('mail', %s::jsonb)", json.dumps(payload))[0][0]
     page = open_page(web, screen="queue/mail")
     page.sees('"to": "ann"')
@@ -564,9 +601,12 @@ def test_the_most_frequent_error_comes_first(web):
     for queue in "mail", "orders":
         web.queue(queue, ", max_attempts => 1")
         web.sql("SELECT jobq.enqueue(%s) FROM generate_series(1, 63)", queue)
-        web.sql("""SELECT jobq.fail(job_id, token, CASE WHEN n > 60 THEN 'too late' ELSE
+        web.sql(
+            """SELECT jobq.fail(job_id, token, CASE WHEN n > 60 THEN 'too late' ELSE
                        'no ' || chr(97 + n::int / 10) || chr(97 + mod(n::int, 10)) END)
-                   FROM (SELECT *, row_number() OVER () AS n FROM jobq.dequeue(%s, 63)) d""", queue)
+                   FROM (SELECT *, row_number() OVER () AS n FROM jobq.dequeue(%s, 63)) d""",
+            queue,
+        )
     page = open_page(web, screen="dead")
     page.get("row", "too late")
     assert "too late" in page.all("row")[0].text, page.text()
@@ -593,11 +633,16 @@ def test_groups_of_many_queues(web):
     """Those that have waited longest come first, and one finds all the others."""
     for queue in "def":
         web.queue(queue, ", max_attempts => 1")
-        web.sql("SELECT jobq.enqueue(%s, group_key => %s || n) FROM generate_series(101, 160) n",
-                queue, queue)
+        web.sql(
+            "SELECT jobq.enqueue(%s, group_key => %s || n) FROM generate_series(101, 160) n",
+            queue,
+            queue,
+        )
         web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue(%s, 60)", queue)
-    web.sql("UPDATE jobq.blocked_group SET since = since - interval '5 h' WHERE queue_id ="
-            " (SELECT id FROM jobq.queue WHERE name = 'f')")
+    web.sql(
+        "UPDATE jobq.blocked_group SET since = since - interval '5 h' WHERE queue_id ="
+        " (SELECT id FROM jobq.queue WHERE name = 'f')"
+    )
     page = open_page(web, screen="groups")
     page.get("row", 'Group "f101" is blocked')
     page.get("link", "Groups 100+")
@@ -765,7 +810,8 @@ def test_send_a_signal_and_reschedule(web):
     page.press("Send", page.get("dialog"))
     page.sees("The job has the signal.")
     assert web.sql("SELECT name, payload::text FROM jobq.signals") == [
-        ("paid", '{"euro": 12345678901234567890}')]
+        ("paid", '{"euro": 12345678901234567890}')
+    ]
     page.press("Reschedule")
     page.fill("Not before", "2100-01-02 03:04 Europe/Berlin")
     page.press("Save")
@@ -818,9 +864,15 @@ def test_each_role_sees_what_it_may(web):
         for screen in screens:
             page.open(f"{web.url}#{screen}")
             page.get("heading")
-            until(lambda: page.driver.execute_script(
-                "return document.querySelector('#main').dataset.screen") == "#" + screen,
-                f"{role} does not see {screen}")
+            until(
+                lambda: (
+                    page.driver.execute_script(
+                        "return document.querySelector('#main').dataset.screen"
+                    )
+                    == "#" + screen
+                ),
+                f"{role} does not see {screen}",
+            )
             alerts = page.all("alert", "Your role may not see this")
             assert bool(alerts) == (screen in refused), f"{role} {screen}: {page.text()}"
             if alerts:
@@ -832,9 +884,13 @@ def has_no_buttons(web, page):
     for screen in "now", "queue/mail", "groups", f"job/{web.job}", "schedules", "workers", "events":
         page.open(f"{web.url}#{screen}")
         page.get("link", "Now")
-        until(lambda: page.driver.execute_script(
-            "return document.querySelector('#main').dataset.screen") == "#" + screen,
-            f"nobody sees {screen}")
+        until(
+            lambda: (
+                page.driver.execute_script("return document.querySelector('#main').dataset.screen")
+                == "#" + screen
+            ),
+            f"nobody sees {screen}",
+        )
         buttons = {button.text for button in page.all("button")}
         assert buttons <= {"Sign out", "Find", "Hold"}, (screen, buttons)
 
@@ -1013,9 +1069,16 @@ def test_signing_out(web):
     page.press("Sign out")
     page.get("button", "Sign in")
     page.gone("button", "Sign out")
-    assert until(lambda: web.sql(
-        "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'jobq-web%%'"
-        " AND datname = current_database()") == [(0,)], "the connection is still open")
+    assert until(
+        lambda: (
+            web.sql(
+                "SELECT count(*) FROM pg_stat_activity WHERE application_name LIKE 'jobq-web%%'"
+                " AND datname = current_database()"
+            )
+            == [(0,)]
+        ),
+        "the connection is still open",
+    )
 
 
 def each_screen(web, page):
@@ -1026,15 +1089,22 @@ def each_screen(web, page):
     page.get("button", "Sign in")
     yield "sign-in"
     page.sign_in(web.url, "ops")
-    screens = {name: name for name in (
-        "now", "dead", "groups", "schedules", "workers", "events")}
-    screens |= {"queue": "queue/orders", "queue-dead": "queue/orders/dead", "job": f"job/{dead}",
-                "search": "search/order"}
+    screens = {name: name for name in ("now", "dead", "groups", "schedules", "workers", "events")}
+    screens |= {
+        "queue": "queue/orders",
+        "queue-dead": "queue/orders/dead",
+        "job": f"job/{dead}",
+        "search": "search/order",
+    }
     for name, screen in screens.items():
         page.open(web.url + "#" + screen)
-        until(lambda: page.driver.execute_script(
-            "return document.querySelector('#main').dataset.screen") == "#" + screen,
-            f"{name} does not show")
+        until(
+            lambda: (
+                page.driver.execute_script("return document.querySelector('#main').dataset.screen")
+                == "#" + screen
+            ),
+            f"{name} does not show",
+        )
         yield name
     page.open(web.url + "#groups")
     page.press("Change")

@@ -45,9 +45,17 @@ class Web:
         environment = dict(os.environ, PGUSER="postgres", PGPASSWORD="secret")
         self.output = tempfile.TemporaryFile("w+")
         self.process = subprocess.Popen(
-            [PROGRAM, "--port", str(self.port), "--connect",
-             f"host={os.environ['PGHOST']} dbname={self.database}", *arguments],
-            env=environment, stderr=self.output)
+            [
+                PROGRAM,
+                "--port",
+                str(self.port),
+                "--connect",
+                f"host={os.environ['PGHOST']} dbname={self.database}",
+                *arguments,
+            ],
+            env=environment,
+            stderr=self.output,
+        )
         until(lambda: "jobq-web: http" in self.log(), "jobq-web does not start")
 
     def stop(self):
@@ -96,7 +104,8 @@ class Web:
     def sign_in(self, role, password="secret"):
         """Returns the headers of a session."""
         status, headers, answer = self.request(
-            "/api/sign-in", f"{role}\n{password}", {"Jobq-Token": "none"})
+            "/api/sign-in", f"{role}\n{password}", {"Jobq-Token": "none"}
+        )
         assert status == 200, answer
         return {"Cookie": headers["Set-Cookie"].split(";")[0], "Jobq-Token": answer["token"]}
 

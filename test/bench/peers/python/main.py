@@ -73,4 +73,6 @@ def work(peer, variant):
 
 if __name__ == "__main__":
     _, name, variant, role = sys.argv
-    {"setup": setup, "produce": produce, "work": work}[role](importlib.import_module(f"with_{name}"), variant)
+    {"setup": setup, "produce": produce, "work": work}[role](
+        importlib.import_module(f"with_{name}"), variant
+    )

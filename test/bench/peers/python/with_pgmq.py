@@ -12,7 +12,11 @@ import pgmq
 from psycopg.rows import namedtuple_row
 
 FAST = {"qty": 1000, "poll_interval_ms": 10}
-SETTINGS = {"default": {"qty": 1}, "tuned": FAST, "groups": {**FAST, "function": "read_grouped_head_with_poll"}}
+SETTINGS = {
+    "default": {"qty": 1},
+    "tuned": FAST,
+    "groups": {**FAST, "function": "read_grouped_head_with_poll"},
+}
 # The client does not have this function yet. With many groups, it is by far the fastest of those that keep order.
 READ_GROUPS = "SELECT msg_id, message FROM pgmq.read_grouped_head_with_poll('q', 30, %(qty)s, 5, %(poll_interval_ms)s)"
 version = f"{pgmq.get_embedded_sql_version()}, client {importlib.metadata.version('pgmq')}"

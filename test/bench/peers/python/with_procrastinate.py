@@ -16,7 +16,9 @@ version = importlib.metadata.version("procrastinate")
 
 def make_app(variant):
     return procrastinate.App(
-        connector=procrastinate.PsycopgConnector(conninfo=os.environ["PEERS_URL"], **SETTINGS[variant]["pool"])
+        connector=procrastinate.PsycopgConnector(
+            conninfo=os.environ["PEERS_URL"], **SETTINGS[variant]["pool"]
+        )
     )
 
 
@@ -36,11 +38,16 @@ class Producer:
     def many(self, jobs, delayed):
         options = {"schedule_in": {"days": 1}} if delayed else {}
         if "group" not in jobs[0]:
-            self.app.configure_task("compare", **options).batch_defer(*({"job": job} for job in jobs))
+            self.app.configure_task("compare", **options).batch_defer(
+                *({"job": job} for job in jobs)
+            )
             return
         # A batch has one lock for all its jobs, so the batch is put together as batch_defer does it, with a lock for each.
         self.app.job_manager.batch_defer_jobs(
-            [self.app.configure_task("compare", lock=job["group"]).make_new_job(job=job) for job in jobs]
+            [
+                self.app.configure_task("compare", lock=job["group"]).make_new_job(job=job)
+                for job in jobs
+            ]
         )
 
 
