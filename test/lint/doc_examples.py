@@ -1,41 +1,32 @@
-"""Runs the examples of the pages given, on the server that the environment names. Called by doc-examples.sh.
+"""Runs the examples of the given pages on the server that the environment names.
 
-What a fenced block's first line says:
-        sql                     run with psql; an error fails
-        sql error=JQ001         run; every error must have this SQLSTATE, and there must be one
-        text                    directly below an sql block: what that block prints, but for blank lines and "(n rows)"
-        signature               a function as the catalog has it: names, types, defaults, results
-        bash                    lines "bash FILE": the file must be there
-        bash FILE               an excerpt: these lines stand in FILE
-        LANGUAGE FILE           the whole of FILE, a program that other tests run
-        sh                      run with bash; an error fails
-        conf                    lines "name = value": the setting must exist, and take the value if a session may set it
-Any other block is for reading only.
+The first line of a fenced block says how it is checked:
+    sql               runs in psql, and must raise no error
+    sql error=JQ001   must raise an error, and only errors with this SQLSTATE
+    text              directly below an sql block: its output, except blank lines and "(n rows)"
+    signature         must match the catalog in names, types, defaults and results
+    bash              lines "bash FILE": the file must exist
+    bash FILE         an excerpt: FILE must contain these lines
+    LANGUAGE FILE     must equal FILE, which other tests run, or be a block of it if it is a page
+    sh                runs in bash, and must succeed
+    conf              lines "name = value": the setting must exist and accept the value
+Other blocks are not checked.
 
-Besides: links between pages lead somewhere, also those of the READMEs in src/, the files and functions of src/ that
-they and doc/internals.md name exist, the settings' table agrees with the server, every function of the catalog has a
-section in doc/api.md that names all its arguments, every column of the views is named there, and the README names
-every limit of src/jobq.h.
+The script also checks the links of the pages, the files and functions of src/ that they name, and
+the table of settings. doc/api.md must name every limit of src/jobq.h, every column of the views,
+and every function with its arguments. Functions that begin with an underscore are internal.
 """
 
+import functools
 import glob
 import os
 import re
 import subprocess
 import sys
 
+import psycopg
+
 TIME_LIMIT = 120
-INTERNAL = {
-    "_enqueue_received",
-    "_enqueue_relayed",
-    "_grant_new_functions",
-    "_group_rows",
-    "_queue_privileges",
-    "_handlers_changed",
-    "_receive_job",
-    "_register_database",
-    "_settings_changed",
-}  # no user calls them
 VIEWS = [
     "queues",
     "jobs",
@@ -116,21 +107,34 @@ def psql(database, *args, text=None):
     )
 
 
+@functools.cache
+def connection(database):
+    return psycopg.connect(dbname=database, autocommit=True)
+
+
 def rows(database, query):
-    p = psql(database, "-A", "-t", "-F", "\t", "-v", "ON_ERROR_STOP=1", "-c", query)
-    if p.returncode != 0:
-        sys.exit("%s\n%s" % (query, p.stderr))
-    return [line.split("\t") for line in p.stdout.splitlines()]
+    return connection(database).execute(query).fetchall()
+
+
+def create_database(database, with_extension=True):
+    connection("postgres").execute("CREATE DATABASE " + database)
+    if with_extension:
+        connection(database).execute("CREATE EXTENSION jobq")
+
+
+def read(path):
+    with open(path, encoding="utf-8") as f:
+        return f.read()
 
 
 def tidy(text):
-    """Without blank lines, padding and the counts of rows, which say nothing where there are rows."""
+    """Removes blank lines, padding and row counts, except "(0 rows)"."""
     lines = [line.rstrip() for line in text.splitlines() if line.strip()]
     return [line for line in lines if not re.fullmatch(r"\(([1-9]\d*) rows?\)", line)]
 
 
 def run_sql(database, blocks):
-    """All sql blocks of a page in one session; each one's output and errors are told apart by marks."""
+    """Runs the sql blocks of a page in one session. Marks separate their output and errors."""
     script = ["\\set VERBOSITY verbose", "\\set SHOW_CONTEXT never"]
     for i, block in enumerate(blocks):
         script += ["\\echo @@@ %d" % i, "\\warn @@@ %d" % i, block.text]
@@ -166,10 +170,8 @@ def run_page(page):
     database = "doc_" + re.sub(r"\W", "_", os.path.splitext(os.path.basename(page))[0].lower())
     blocks = read_blocks(page)
     sql = [b for b in blocks if b.kind == "sql"]
-    psql("postgres", "-c", "CREATE DATABASE " + database)
-    if not (sql and "CREATE EXTENSION" in sql[0].text):
-        psql(database, "-c", "CREATE EXTENSION jobq")
     if sql:
+        create_database(database, with_extension="CREATE EXTENSION" not in sql[0].text)
         run_sql(database, sql)
         bad = rows(database, "SELECT * FROM jobq.verify()")
         result(not bad, page + ": jobq.verify() at the end", str(bad))
@@ -192,19 +194,22 @@ def run_page(page):
         elif block.kind == "conf":
             check_conf(block)
         elif block.kind != "sql" and len(block.info) > 1:
-            with open(block.info[1], encoding="utf-8") as f:
-                result(
-                    block.text == f.read(),
-                    block.name,
-                    "this is not what stands in " + block.info[1],
-                )
+            check_copy(block)
+
+
+def check_copy(block):
+    path = block.info[1]
+    if path.endswith(".md"):
+        same = block.text in [b.text for b in read_blocks(path)]
+    else:
+        same = block.text == read(path)
+    result(same, block.name, "this differs from " + path)
 
 
 def check_bash(block):
     if len(block.info) > 1:
-        with open(block.info[1], encoding="utf-8") as f:
-            whole = f.read()
-        result(block.text in whole, block.name, "these lines do not stand in " + block.info[1])
+        path = block.info[1]
+        result(block.text in read(path), block.name, path + " does not contain these lines")
         return
     for line in block.lines:
         m = re.match(r"bash (\S+)", line)
@@ -218,7 +223,7 @@ def check_conf(block):
             result(not line.strip() or line.startswith("#"), block.name, line)
             continue
         value = m.group(2).strip().strip("'")
-        # of one that a session cannot set only the name is checked
+        # If a session cannot change the setting, this checks only its name.
         p = psql(
             "postgres",
             "-v",
@@ -274,12 +279,12 @@ def check_signature(database, block):
             problems.append("no such function")
         if len(given) != len(ins):
             problems.append("it has %d arguments: %s" % (len(ins), [w[0] for w in ins]))
-        for g, w in zip(given, ins):
+        for g, w in zip(given, ins, strict=False):
             argument, _, default = g.partition(" = ")
             argument = re.sub(r"^INOUT ", "", argument)
             said_name, said_type = argument.split(" ", 1)
             real = rows(database, "SELECT '%s'::regtype = '%s'::regtype" % (said_type, w[1]))
-            if said_name != w[0] or real != [["t"]]:
+            if said_name != w[0] or real != [(True,)]:
                 problems.append("%s is %s %s" % (g, w[0], w[1]))
             elif bool(default) != bool(w[3]):
                 problems.append("%s: default %s" % (g, w[3]))
@@ -288,7 +293,7 @@ def check_signature(database, block):
                     database,
                     "SELECT (%s)::%s IS NOT DISTINCT FROM (%s)::%s" % (default, w[1], w[3], w[1]),
                 )
-                if same != [["t"]]:
+                if same != [(True,)]:
                     problems.append("%s: default %s" % (g, w[3]))
         if result_type.startswith("table("):
             said = [p.split(" ", 1) for p in split_arguments(result_type[6:-1])]
@@ -301,7 +306,7 @@ def check_signature(database, block):
 				WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = '%s'"""
                 % (result_type if result_type != "rows" else "record", result_type, name),
             )
-            if real != [["t"]]:
+            if real != [(True,)]:
                 problems.append("it does not return %s" % result_type)
         result(not problems, "%s: %s" % (block.name, name), "\n".join(problems))
         documented.add(name)
@@ -330,7 +335,7 @@ def check_api(page, database):
 		WHERE p.pronamespace = 'jobq'::regnamespace GROUP BY p.oid, p.proname""",
     )
     for name, arguments in functions:
-        if name in INTERNAL:
+        if name.startswith("_"):
             continue
         text = "".join(
             body for heading, body in found.items() if re.search(r"\b%s\b" % name, heading)
@@ -383,10 +388,7 @@ def check_settings(page, database):
 
 
 def check_limits(page):
-    with open("src/jobq.h", encoding="utf-8") as f:
-        header = f.read()
-    with open(page, encoding="utf-8") as f:
-        text = f.read()
+    header, text = read("src/jobq.h"), sections(page)["Limits"]
     limits = re.findall(r"^#define (JOBQ_(?:MAX|DEFAULT)_\w+) (\d+)\b", header, flags=re.M)
     result(len(limits) > 5, "src/jobq.h: limits found")
     for name, value in limits:
@@ -400,7 +402,7 @@ def check_limits(page):
 def check_names(pages):
     """The files and functions that pages about the source name exist."""
     source = ""
-    for name in glob.glob("src/**/*.[ch]", recursive=True) + glob.glob("src/sql/*.sql"):
+    for name in glob.glob("src/**/*.[ch]", recursive=True) + glob.glob("src/*/*.sql"):
         with open(name, encoding="utf-8") as f:
             source += f.read()
     for page in pages:
@@ -419,9 +421,7 @@ def check_names(pages):
 
 
 def check_links(page):
-    with open(page, encoding="utf-8") as f:
-        text = f.read()
-    for target in re.findall(r"\]\(([^)]+)\)", text):
+    for target in re.findall(r"\]\(([^)]+)\)", read(page)):
         path, _, anchor = target.partition("#")
         where = os.path.normpath(os.path.join(os.path.dirname(page), path)) if path else page
         ok = os.path.exists(where)
@@ -441,10 +441,10 @@ def main():
             result(False, page, "took longer than %d s: %s" % (TIME_LIMIT, e.cmd))
         check_links(page)
     database = "doc_checks"
-    psql("postgres", "-c", "CREATE DATABASE " + database)
-    psql(database, "-c", "CREATE EXTENSION jobq")
+    create_database(database)
     if "doc/api.md" in pages:
         check_api("doc/api.md", database)
+        check_limits("doc/api.md")
     if "doc/operations.md" in pages:
         check_settings("doc/operations.md", database)
     if "doc/internals.md" in pages:
@@ -453,8 +453,7 @@ def main():
             check_links(page)
         check_names(["doc/internals.md"] + about_source)
     if "README.md" in pages:
-        check_limits("README.md")
-        linked = open("README.md", encoding="utf-8").read()
+        linked = read("README.md")
         for page in glob.glob("doc/*.md"):
             result(page in linked, "README.md: link to " + page)
     print("%d passed, %d failed" % (passed, failed))
