@@ -7,7 +7,7 @@
 #	make demo-groups          one of ordered groups: 1,000 orders, workers that crash and stall
 #	make demo-inside          one of handlers, schedules and events inside the database
 #	make check-all            every test; TESTS="regress isolation" for some
-#	make lint / format        conventions / rewrite C files with clang-format
+#	make lint / format        conventions / rewrite C and Python files with their formatters
 #	make soak / bench         the long stress tests / the benchmark
 
 EXTENSION = jobq
@@ -108,6 +108,6 @@ bench:
 	bash test/bench/run.sh
 
 format:
-	clang-format-14 -i $(wildcard src/*.[ch] src/*/*.[ch] tools/web/*.[ch] test/bench/*.c)
+	bash test/lint/lint.sh --format
 
 .PHONY: demo demo-groups demo-inside check-all lint soak bench format .force

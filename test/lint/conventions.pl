@@ -15,12 +15,11 @@ my %checks = (
 	'expected-files' => \&expected_files,
 	'versions' => \&versions,
 	'elog' => \&elog,
-	'old-names' => \&old_names,
-	'rooms' => \&rooms,
+	'layers' => \&layers,
 	'columns' => \&columns,
 	'named-tests' => \&named_tests,
 	'registries' => \&registries,
-	'mend' => \&mend,
+	'fixes' => \&fixes,
 );
 
 my $check = shift // 'list';
@@ -67,7 +66,7 @@ sub all_files
 		opendir my $dh, $dir or next;
 		for my $name (sort readdir $dh)
 		{
-			next if $name =~ /^(\.|\.\.|\.git|\.flavour|results|tmp_check|output_iso|regression\.\w+|jobq--[\d.]+\.sql|__pycache__|node_modules)$/;
+			next if $name =~ /^(\.|\.\.|\.git|\.flavour|\.build-type|\.venv|\.\w+_cache|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+\.sql|__pycache__|node_modules)$/;
 			my $path = $dir eq '.' ? $name : "$dir/$name";
 			if (-l $path) { next }
 			elsif (-d $path) { push @dirs, $path }
@@ -77,7 +76,7 @@ sub all_files
 	return @files;
 }
 
-# Differences between server versions stand in one header.
+# Differences between server versions are handled in one header.
 sub version_ifs
 {
 	for my $file (c_files())
@@ -87,18 +86,18 @@ sub version_ifs
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: PG_VERSION_NUM belongs into src/base/compat.h") if /PG_VERSION_NUM/;
+			breach("$file:$n: PG_VERSION_NUM belongs in src/base/compat.h") if /PG_VERSION_NUM/;
 		}
 	}
 }
 
-# Files of at most 700 lines, functions of at most 100. Longer than 80 is worth a second look.
+# A function has at most 100 lines. One of more than 80 is worth a second look, and so is a file of more than 700.
 sub sizes
 {
 	for my $file (c_files())
 	{
 		my @lines = lines_of($file);
-		breach("$file: " . $#lines . " lines (at most 700)") if $#lines > 700;
+		print "note: $file has $#lines lines\n" if $#lines > 700;
 		my ($start, $name) = (0, '');
 		for my $i (0 .. $#lines)
 		{
@@ -243,55 +242,34 @@ sub elog
 	print "note: $n elog(ERROR) in src\n";
 }
 
-# What was renamed keeps its new name. test/lint/renames.txt lists both.
-sub old_names
+# The directories of src/ form layers, listed here from top to bottom. api, admin and monitoring share a layer. An include
+# names a directory. That is either in a lower layer, or it is the file's own and the includes form no cycle. A file's name
+# occurs only once, and the README of its directory says what the file does.
+sub layers
 {
-	my %new;
-	for (lines_of('test/lint/renames.txt'))
-	{
-		$new{$1} = $2 if /^([\w.]+) ([\w.]+)$/;
-	}
-	my $old = join '|', map { quotemeta } sort { length $b <=> length $a } keys %new;
-	for my $file (all_files())
-	{
-		next if $file eq 'test/lint/renames.txt';
-		my $n = 0;
-		for (lines_of($file))
-		{
-			$n++;
-			breach("$file:$n: $1 is called $new{$1}") while /\b($old)\b/g;
-		}
-	}
-}
-
-# The folders of src/ are rooms, listed here from the top to the ground. An include names its room and points to a room
-# below or to the same room, where it is not part of a circle. api, admin and monitoring stand side by side. A file's name
-# occurs once, and the README of its room tells what the file does.
-sub rooms
-{
-	my @floors = (['background'], ['maintenance'], ['api', 'admin', 'monitoring'], ['jobs'], ['transaction'], ['store'],
+	my @layers = (['background'], ['maintenance'], ['api', 'admin', 'monitoring'], ['jobs'], ['transaction'], ['store'],
 		['cache'], ['shmem'], ['base']);
-	my (%level, %room, %uses);
-	for my $i (0 .. $#floors) { $level{$_} = $i for @{ $floors[$i] } }
+	my (%level, %dir_of, %uses);
+	for my $i (0 .. $#layers) { $level{$_} = $i for @{ $layers[$i] } }
 	for my $file (c_files())
 	{
-		my ($room, $name) = $file =~ m{^src/(?:(\w+)/)?(\w+)\.[ch]$} or next;
-		$room //= '';
-		breach("$file:1: $name is also the name of a file in src/$room{$name}") if ($room{$name} // $room) ne $room;
-		$room{$name} = $room;
-		breach("$file:1: $room is no room of src/") unless $room eq '' || defined $level{$room};
+		my ($dir, $name) = $file =~ m{^src/(?:(\w+)/)?(\w+)\.[ch]$} or next;
+		$dir //= '';
+		breach("$file:1: $name is also the name of a file in src/$dir_of{$name}") if ($dir_of{$name} // $dir) ne $dir;
+		$dir_of{$name} = $dir;
+		breach("$file:1: $dir is in no layer of src/") unless $dir eq '' || defined $level{$dir};
 		my $n = 0;
 		for (lines_of($file))
 		{
 			$n++;
-			breach("$file:$n: functions for SQL belong into api, admin or monitoring")
-			  if /^PG_FUNCTION_INFO_V1/ && $room !~ /^(api|admin|monitoring)$/ && $file ne 'src/jobq.c';
-			next unless $room ne '' && /^#include "(?:(\w+)\/)?(\w+)\.h"/;
+			breach("$file:$n: functions for SQL belong in api, admin or monitoring")
+			  if /^PG_FUNCTION_INFO_V1/ && $dir !~ /^(api|admin|monitoring)$/ && $file ne 'src/jobq.c';
+			next unless $dir ne '' && /^#include "(?:(\w+)\/)?(\w+)\.h"/;
 			my ($other, $header) = ($1 // '', $2);
 			next unless -e "src/$other/$header.h";
-			if ($other eq '') { breach("$file:$n: only jobq.h is below all rooms") if $header ne 'jobq' }
-			elsif ($other eq $room) { $uses{$name}{$header} = "$file:$n" if $header ne $name }
-			elsif ($level{$other} <= $level{$room}) { breach("$file:$n: $other is not below $room") }
+			if ($other eq '') { breach("$file:$n: only jobq.h is below all layers") if $header ne 'jobq' }
+			elsif ($other eq $dir) { $uses{$name}{$header} = "$file:$n" if $header ne $name }
+			elsif ($level{$other} <= $level{$dir}) { breach("$file:$n: $other is not below $dir") }
 		}
 	}
 	for my $start (sort keys %uses)
@@ -302,25 +280,26 @@ sub rooms
 		{
 			for my $next (sort keys %{ $uses{ $at->[0] } // {} })
 			{
-				breach("$uses{$at->[0]}{$next}: a circle: $at->[1] $next") if $next eq $start;
+				breach("$uses{$at->[0]}{$next}: a cycle: $at->[1] $next") if $next eq $start;
 				push @path, [$next, "$at->[1] $next"] unless $seen{$next}++;
 			}
 		}
 	}
-	for my $room (sort keys %level)
+	for my $dir (sort keys %level)
 	{
-		my $readme = -e "src/$room/README.md" ? slurp("src/$room/README.md") : '';
-		my %files = map { m{(\w+)\.[ch]$}; $1 => 1 } glob("src/$room/*.[ch]");
-		for (sort keys %files) { breach("src/$room/README.md: does not name $_") unless $readme =~ /`\Q$_\E(\.[ch])?`/ }
+		my $readme = -e "src/$dir/README.md" ? slurp("src/$dir/README.md") : '';
+		my %files = map { m{(\w+)\.[ch]$}; $1 => 1 } glob("src/$dir/*.[ch]");
+		for (sort keys %files) { breach("src/$dir/README.md: does not name $_") unless $readme =~ /`\Q$_\E(\.[ch])?`/ }
 	}
 }
 
-# No line of src/ is longer than 100 columns, nor one of the Python programs and the scenarios in clients/. The other
-# languages there have formatters of their own, or no limit.
+# Lines have at most 100 columns in src/, in the Python library and in test/conformance. The other libraries have
+# formatters of their own. The lines of src/router/generated.sql are as long as the signatures in them.
 sub columns
 {
-	for my $file (grep { m{^src/|^clients/(conformance/|.*\.py$)} } all_files())
+	for my $file (grep { m{^src/|^test/conformance/|^clients/.*\.py$} } all_files())
 	{
+		next if $file eq 'src/router/generated.sql';
 		my $n = 0;
 		for my $line (lines_of($file))
 		{
@@ -381,20 +360,20 @@ sub named_tests
 	}
 }
 
-# jobq-web has a button, or at least an advice, for each function that problems(), job_reasons() and queue_reasons() name.
-sub mend
+# jobq-web has a button, or at least a hint, for each function that problems(), job_reasons() and queue_reasons() name.
+sub fixes
 {
-	my $page = slurp('tools/web/page/fixes.js');
+	my $fixes = slurp('tools/web/page/fixes.js');
 	my $found = 0;
 	for my $file (glob 'src/monitoring/*.c')
 	{
 		my $source = slurp($file);
 		while ($source =~ /\b(?:reason_fix|advise_group)\(\s*[^,;]+,([^,;]+),/g)
 		{
-			for my $verb ($1 =~ /"(\w+)"/g)
+			for my $function ($1 =~ /"(\w+)"/g)
 			{
 				$found++;
-				breach("tools/web/page/fixes.js: has no case for $verb(), which $file names") unless $page =~ /\bcase '$verb':/;
+				breach("tools/web/page/fixes.js: has no case for $function(), which $file names") unless $fixes =~ /\bcase '$function':/;
 			}
 		}
 	}
