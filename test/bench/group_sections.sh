@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034 # lib.sh reads RATE
 # The sections of the benchmark that are about ordered groups.
 
 # ---- group_enqueue: one job a transaction into one of many groups, against one without a group

@@ -11,6 +11,7 @@
 #
 # It runs a single-user server under valgrind, and depends on no name in jobq but those of the verbs' C functions. No scheduler runs
 # there, so each dequeue looks for delayed jobs that are due by itself.
+# shellcheck disable=SC2031 # the subshell in count() has a JOBQ_TMP of its own on purpose
 set -euo pipefail
 
 CALLS=50 # counted, of each case
@@ -69,7 +70,7 @@ count()
 		-c "SELECT jobq.alter_queue('q', lease => '1 day')" \
 		-c "SELECT count(*) FROM jobq.enqueue_many('q',
 			(SELECT jsonb_agg(list -> 0) FROM payloads, generate_series(1, 20000) WHERE n = 100))" >/dev/null
-	settle
+	settle bench
 	jobq_stop
 
 	# A clock that hardly moves: what jobq does from time to time would be counted more often on a slow machine.

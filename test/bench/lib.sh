@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Bash functions of the benchmark: databases, one measured run, pairs of runs, the table. Source it after server.sh.
 
 BENCH=$JOBQ_SRC/test/bench
@@ -182,7 +183,7 @@ pairs()
 declare -A sessions=() session_pids=()
 session_begin()
 {
-	local fd answer fifo=$WORK/session-$1
+	local fd fifo=$WORK/session-$1
 	rm -f "$fifo" "$fifo.out"
 	mkfifo "$fifo"
 	: >"$fifo.out"

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034 # lib.sh reads RATE
 # The sections of the benchmark; each is one function section_NAME. RUNS, SECS and the sizes are set in run.sh.
 
 # ---- enqueue: one job a transaction, against a plain INSERT of one row
@@ -317,7 +318,7 @@ limited_enqueue()
 {
 	local unique
 	limited "$1"
-	ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/$2.sql" "$3" "$4" -T "$SECS" -D unique=$unique
+	ENQUEUE_ONLY=1 measure jobq "$BENCH/sql/$2.sql" "$3" "$4" -T "$SECS" -D unique="$unique"
 }
 
 # limited_take on|off SCRIPT CLIENTS THOUSANDS pgbench-arguments...
@@ -326,7 +327,7 @@ limited_take()
 	local unique script=$2 clients=$3 thousands=$4
 	limited "$1"
 	shift 4
-	pgb 2 "$BENCH/sql/limits_enqueue_many_1000.sql" -t $((thousands / 2)) -D unique=$unique
+	pgb 2 "$BENCH/sql/limits_enqueue_many_1000.sql" -t $((thousands / 2)) -D unique="$unique"
 	settle
 	measure jobq "$BENCH/sql/$script.sql" "$clients" 0 "$@"
 }

@@ -104,7 +104,7 @@ def open_page(web, title, requests, plots=False, seconds=60):
     """Asks as the page does: again after 150 times as long as the last answers took, or a second. And for plots every 15 seconds."""
     session = web.sign_in("ops")
     costs = []
-    before = None
+    began = before = None
     plotted = 0
     while before is None or time.monotonic() < began + seconds:
         costs.append(sum(ask(web, session, name, values)[0] for name, values in requests))

@@ -81,7 +81,7 @@ found()
 # one LINE: checks a variant and prints its result.
 one()
 {
-	local name model expected options live= got dir start
+	local name model expected options live='' got dir start
 	IFS='|' read -r name model expected options <<<"$1"
 	read -r name <<<"$name"
 	read -r model <<<"$model"

@@ -2,7 +2,7 @@
 
 import time
 
-from client import Client, Refused, Stop, DROP, KEEP, LIMIT, PURGE
+from client import DROP, KEEP, LIMIT, PURGE, Client, Refused, Stop
 
 GONE = ("42704", "55000")  # reschedule of a job that is active or finished, or was deleted
 

@@ -9,6 +9,7 @@ schedule		each time has one job
 """
 
 from collections import Counter, defaultdict
+from itertools import pairwise
 
 from groups_oracle import ENDING, GroupOracle, GroupState
 from journal import INF
@@ -251,7 +252,7 @@ class FaultOracle(GroupOracle):
                 jobs[job.queue, c.args["uk"]].append(job)
         for same in jobs.values():
             same.sort(key=lambda j: j.enqueue.t0)
-            for a, b in zip(same, same[1:]):
+            for a, b in pairwise(same):
                 if a.enqueue.end < b.enqueue.t0 and b.enqueue.t1 < self.first_end(a):
                     self.bad(
                         "unique", "%r made another job with its key while it lived" % b.enqueue, a

@@ -27,7 +27,7 @@ from groups_clients import (
 )
 from groups_oracle import GroupOracle, GroupState
 from journal import WALL, Journals
-from stress import TABLES, Gone, Run, report
+from stress import TABLES, Run, report
 
 COMMON = "max_attempts => 3, lease => '2 s', group_lease => '2 s', backoff => 'fixed', backoff_base => '100 ms'"
 QUEUES = {

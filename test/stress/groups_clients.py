@@ -10,7 +10,7 @@ import time
 from admin import Admin
 from client import DEQUEUE_COLUMNS, Lost, Refused, flags, js, sec
 from producer import Producer
-from worker import Worker, js_list, pairs, us
+from worker import Worker, pairs
 
 # Queues of this run; see groups.py. The same keys are used in all of them.
 HOLD, PASS, BLOCK, RATE = "g_hold", "g_pass", "g_block", "g_rate"

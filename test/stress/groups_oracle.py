@@ -9,6 +9,7 @@ only the rule holds that who was given back comes first.
 
 import json
 from collections import defaultdict
+from itertools import pairwise
 
 from journal import INF
 from oracle import ENDS, TOLERANCE, Oracle, State
@@ -116,7 +117,7 @@ class GroupOracle(Oracle):
                 )  # it may have been answered, and the session ended, long before t1
         for client, times in starts.items():
             said = sorted(answers[client])
-            for lo, hi in zip(times, times[1:] + [INF]):
+            for lo, hi in pairwise(times + [INF]):
                 inside = [t for t in said if lo <= t < hi]
                 self.last_word[client].append((lo, inside[-1] if inside else lo))
 
@@ -168,7 +169,7 @@ class GroupOracle(Oracle):
             self.counts["leases of groups"] += 1
             self.counts["  of several jobs"] += len(ds) > 1
         for leases in self.of_group.values():
-            leases.sort(key=lambda l: l.token)
+            leases.sort(key=lambda lease: lease.token)
             after = None
             for lease in reversed(leases):
                 lease.next = after
@@ -419,7 +420,7 @@ class GroupOracle(Oracle):
     def check_leases(self, leases):
         """S1: one at a time. S2: tokens grow in the order of time."""
         prev, highest = None, None
-        for lease in sorted(leases, key=lambda l: l.call.t0):
+        for lease in sorted(leases, key=lambda lease: lease.call.t0):
             if highest and highest.call.t1 < lease.call.t0 and highest.token > lease.token:
                 self.bad("token_order", "%r after %r" % (lease, highest), lease.jobs[0])
             if highest is None or lease.token > highest.token:
@@ -667,7 +668,7 @@ class GroupOracle(Oracle):
     def deaths(self, group, leases):
         """Yields (when, job, the next lease) for each job that died before its group went on."""
         leases = [lease for lease in leases if lease.status == "c"]
-        for lease, after in zip(leases, leases[1:]):
+        for lease, after in pairwise(leases):
             for a in self.token_acts.get(lease.token, ()):
                 if (
                     a.kind == "fail"
@@ -695,7 +696,7 @@ class GroupOracle(Oracle):
             self.admin[("pause_group",) + group] + self.admin[("resume_group",) + group],
             key=lambda c: c.t0,
         )
-        for p, n in zip(calls, calls[1:] + [None]):
+        for p, n in pairwise(calls + [None]):
             if p.verb != "pause_group" or p.fate != "c" or not p.answered:
                 continue
             for lease in leases:

@@ -12,6 +12,7 @@ transaction; or an extend. Such a delivery is "maybe" when the crash came within
 
 import bisect
 from collections import defaultdict
+from itertools import pairwise
 
 from journal import INF
 
@@ -332,7 +333,7 @@ class Oracle:
                     kind = "complete"
                 self.add_act(Act(c, kind, a["j"], a["t"], outcome, value, a.get("res")))
             elif verb in ("cancel", "delete_jobs", "run_now", "reschedule"):
-                for i, job_id in enumerate(a.get("js", [a.get("j")])):
+                for job_id in a.get("js", [a.get("j")]):
                     job = self.by_id.get(job_id)
                     if job is not None and not (c.error and c.error != "lost"):
                         where = {"cancel": job.cancels, "delete_jobs": job.deletes}.get(
@@ -462,7 +463,7 @@ class Oracle:
             calls.sort(key=lambda c: c.t0)
             windows = [
                 (p.t1, n.t0)
-                for p, n in zip(calls, calls[1:])
+                for p, n in pairwise(calls)
                 if p.verb == "pause" and p.answered and n.t0 > p.t1
             ]
             starts = [w[0] for w in windows]
@@ -1091,7 +1092,7 @@ def story(oracle, job, limit=60):
     rows += ["live"] if job.live else []
     crashes = [" %s" % e for e in oracle.j.events_of("crash")]
     return (
-        [l[1] for l in lines[:limit]]
+        [line[1] for line in lines[:limit]]
         + ["..."] * (len(lines) > limit)
         + rows
         + (["crashes:"] + crashes if crashes else [])

@@ -2,7 +2,7 @@
 
 import time
 
-from client import Client, Refused, MAIN, PURGE
+from client import MAIN, PURGE, Client, Refused
 
 BURST = 3  # seconds
 

@@ -2,7 +2,7 @@
 
 import time
 
-from client import Client, Refused, DLQ, MAIN, PURGE
+from client import DLQ, MAIN, PURGE, Client, Refused
 
 STALE = ("JQ001",)
 
@@ -324,8 +324,8 @@ class Worker(Client):
 
     def late_ones(self):
         now = time.monotonic()
-        due = [l for l in self.later if l[0] <= now]
-        self.later = [l for l in self.later if l[0] > now]
+        due = [entry for entry in self.later if entry[0] <= now]
+        self.later = [entry for entry in self.later if entry[0] > now]
         for _, job, token in due[:10]:
             x = self.rng.random()
             if x < 0.3:

@@ -14,8 +14,9 @@ part()
 	local name=$1 peers=$2 log=$PEERS_DIR/$1.log peer
 	[ ! -e "$PEERS_DIR/$name.done" ] || return 0
 	echo "# installing: $peers" >&2
-	# As the condition of an if, the function would go on after an error.
+	# As the condition of an if, the function would continue after an error.
 	(set -e; "$3") >"$log" 2>&1 </dev/null
+	# shellcheck disable=SC2181
 	if [ $? = 0 ]; then
 		touch "$PEERS_DIR/$name.done"
 	else

@@ -1,3 +1,4 @@
+# shellcheck shell=bash disable=SC2034 # the scripts that source it use the variables
 # Where the peers are installed, and how their programs start; sourced by install.sh and peers.sh.
 PEERS_DIR=${PEERS_DIR:-${XDG_CACHE_HOME:-${HOME:-/var/tmp}/.cache}/jobq-peers}
 
