@@ -11,33 +11,19 @@
 #	make soak / bench         the long stress tests / the benchmark
 
 EXTENSION = jobq
-EXTVERSION = 0.2.0
+EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
 MODULE_big = jobq
 
 SRCS = $(sort $(wildcard src/*.c src/*/*.c))
 OBJS = $(SRCS:.c=.o)
 SQL_PARTS = $(sort $(wildcard src/sql/[0-9][0-9]_*.sql))
 
-# The scripts of older versions never change. The update to this version has the same new parts as its own script.
-OLDVERSION = 0.1.0
-NEW_PARTS = src/sql/40_outbox.sql \
-	src/sql/41_new_grants.sql \
-	src/sql/42_shards.sql \
-	src/sql/53_group_views.sql \
-	src/sql/54_problems.sql \
-	src/sql/54_queue_pause.sql \
-	src/sql/54_queue_views.sql \
-	src/sql/54_worker_view.sql \
-	src/sql/55_queue_flow.sql \
-	src/sql/56_lists.sql \
-	src/sql/57_errors.sql \
-	src/sql/58_end_leases.sql \
-	src/sql/59_schedule_changes.sql \
-	src/sql/60_verify.sql \
-	src/sql/95_readers.sql
-DATA = $(wildcard src/sql/upgrade/jobq--*.sql) src/router/jobq_router.control
+# The library also serves the SQL objects of the version from which a script updates to this one.
+UPDATES = $(wildcard src/sql/updates/jobq--*--*.sql)
+OLDVERSION = $(word 2,$(subst --, ,$(filter %--$(EXTVERSION).sql,$(UPDATES))))
+DATA = $(UPDATES) src/router/jobq_router.control
 ROUTER_PARTS = $(patsubst %,src/router/%.sql,routing generated dequeue setup)
-DATA_built = $(EXTENSION)--$(EXTVERSION).sql $(EXTENSION)--$(OLDVERSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql
+DATA_built = $(EXTENSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql
 SCRIPTS = tools/jobq-top tools/jobq-move
 EXTRA_CLEAN = .flavour
 
@@ -76,15 +62,17 @@ $(OBJS) $(SRCS:.c=.bc): $(wildcard src/*.h src/*/*.h) Makefile .flavour
 .flavour: .force
 	@echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' | cmp -s - $@ || echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' > $@
 
+# Only this file knows the version, so the update test can reuse the other objects.
+VERSIONED = src/cache/installation.o src/cache/installation.bc
+$(VERSIONED): jobq.control $(UPDATES)
+$(VERSIONED): override CPPFLAGS += -DJOBQ_VERSION='"$(EXTVERSION)"' \
+	-DJOBQ_OLD_VERSION='"$(OLDVERSION)"'
+
 $(EXTENSION)--$(EXTVERSION).sql: $(SQL_PARTS)
 	cat $^ > $@
 
-$(EXTENSION)--$(OLDVERSION)--$(EXTVERSION).sql: src/sql/upgrade/$(OLDVERSION)--$(EXTVERSION).sql $(NEW_PARTS) \
-		src/sql/upgrade/end.sql
-	cat $^ > $@
-
 jobq_router--$(EXTVERSION).sql: $(ROUTER_PARTS)
-	cat $^ > $@
+	sed 's/@version@/$(EXTVERSION)/g' $^ > $@
 
 demo:
 	bash examples/demo.sh

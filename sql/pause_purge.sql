@@ -50,7 +50,7 @@ SELECT group_key, paused_by, reason FROM jobq.pause ORDER BY 1;
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');
 SELECT group_key, paused_by, reason FROM jobq.pause ORDER BY 1;
 SELECT jobq.purge_queue('b');
--- a queue that was paused before version 0.2.0
+-- a queue that was paused by a change of the table
 UPDATE jobq.queue SET paused = true WHERE name = 'b';
 SELECT * FROM pauses();
 -- a queue that is dropped

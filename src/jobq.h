@@ -15,8 +15,6 @@
 
 #include "fmgr.h"
 
-#define JOBQ_VERSION "0.2.0"
-#define JOBQ_OLD_VERSION "0.1.0" /* this library also serves its SQL objects */
 #define JOBQ_SCHEMA "jobq"
 
 /* Limits for users. README.md lists them. */

@@ -5,12 +5,7 @@
 #
 # The role needs pg_monitor. The names are those of SELECT jobq.metrics().
 jobq:
-  # Before ALTER EXTENSION UPDATE, version 0.1.0 has no outbox_metrics(). So the query looks whether the function is there.
-  query: >-
-    SELECT * FROM jobq.database_metrics(), XMLTABLE('/table/row'
-    TRANSIENT query_to_xml(CASE WHEN to_regproc('jobq.outbox_metrics') IS NULL THEN 'SELECT 0 AS outboxes, 0 AS outboxes_connected, 0 AS outbox_refused'
-    ELSE 'SELECT * FROM jobq.outbox_metrics()' END, false, false, '')
-    COLUMNS outboxes bigint, outboxes_connected bigint, outbox_refused bigint)
+  query: "SELECT * FROM jobq.database_metrics(), jobq.outbox_metrics()"
   metrics:
     - enabled:
         usage: "GAUGE"

@@ -366,8 +366,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	delete_everything(queue);
 	value = Int32GetDatum(id);
 	spi_run(&drop, &value, NULL);
-	if (!installation_is_old())
-		delete_from("pause", id);
+	delete_from("pause", id);
 	/* Not earlier, because the scheduler locks the queue's row while it saves the rate. */
 	delete_from("queue_rate", id);
 	spi_end(&scope);
@@ -617,8 +616,7 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 	int64 max;
 
 	read_states(fcinfo, &states);
-	/* The SQL function of version 0.1.0 has no third argument. */
-	if (PG_NARGS() > 2 && !PG_ARGISNULL(2))
+	if (!PG_ARGISNULL(2))
 		left = arg_int32_range(fcinfo, 2, "max_jobs", 0, 1, PG_INT32_MAX);
 	max = left;
 	xact_call_begin(db);

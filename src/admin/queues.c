@@ -523,8 +523,7 @@ pause_note(int32 queue_id, const text *group_key, const char *role, const text *
 					  PointerGetDatum(reason)};
 	char nulls[] = {' ', group_key ? ' ' : 'n', ' ', ' ', reason ? ' ' : 'n'};
 
-	if (!installation_is_old())
-		(void) spi_run(&note, values, nulls);
+	(void) spi_run(&note, values, nulls);
 }
 
 /* Forgets what pause_note() has noted. Needs spi_begin(). */
@@ -538,8 +537,7 @@ pause_forget(int32 queue_id, const text *group_key)
 		.argtypes = {INT4OID, TEXTOID}};
 	Datum values[] = {Int32GetDatum(queue_id), PointerGetDatum(group_key)};
 
-	if (!installation_is_old())
-		(void) spi_run(&forget, values, group_key ? NULL : " n");
+	(void) spi_run(&forget, values, group_key ? NULL : " n");
 }
 
 /* Does the work of pause_queue and resume_queue. */
@@ -589,9 +587,7 @@ jobq_pause_queue(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("pause_queue", CALL_WRITES);
 	text *name = name_arg(fcinfo, 0, "queue");
 
-	/* The SQL function of version 0.1.0 has no second argument. */
-	set_paused(db, name, true,
-			   PG_NARGS() > 1 ? arg_text(fcinfo, 1, "reason", MAX_PAUSE_REASON) : NULL);
+	set_paused(db, name, true, arg_text(fcinfo, 1, "reason", MAX_PAUSE_REASON));
 	PG_RETURN_VOID();
 }
 

@@ -8,6 +8,9 @@
  * of jobq makes the oids stale. One of jobq.queue or jobq.origin, which their triggers send, also
  * makes the identity stale. The next function that needs stale data reads it again.
  *
+ * The Makefile defines two macros for this file alone. JOBQ_VERSION is the version of the library.
+ * JOBQ_OLD_VERSION is the one before it, whose SQL objects the library also serves, or "".
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -167,7 +170,16 @@ find_extension(bool missing_ok)
 	is_old = strcmp(version, JOBQ_OLD_VERSION) == 0;
 	if (!is_old && strcmp(version, JOBQ_VERSION) != 0)
 	{
+		bool updating = creating_extension && CurrentExtensionObject == extension_oid;
+
 		extension_oid = InvalidOid;
+		/* While an update script runs, the catalog already has the new version. */
+		if (updating)
+			ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+							errmsg("the server still uses the old library of jobq"),
+							errdetail("The script is for version %s, the library has version %s.",
+									  version, JOBQ_VERSION),
+							errhint("Restart the server, then update the extension.")));
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("extension \"jobq\" has version %s, but the loaded library has version %s",
@@ -272,13 +284,6 @@ installation_open(JobqTable table, LOCKMODE lockmode)
 	return rel;
 }
 
-/* Returns true if the version before this one does not have the index. */
-static bool
-is_new_index(JobqTable table, int n)
-{
-	return (table == TABLE_BLOCKED_GROUP && n == 1) || (table == TABLE_DEAD_LETTER && n == 3);
-}
-
 /*
  * Returns the oid of the index with number n, counted from 0, on a table of jobq. Returns
  * InvalidOid if jobq has no such index.
@@ -297,7 +302,7 @@ installation_index_oid(JobqTable table, int n)
 
 		if (table < TABLE_HISTORY)
 		{
-			if (table_names[table].indexes[n] == NULL || (is_old && is_new_index(table, n)))
+			if (table_names[table].indexes[n] == NULL)
 				return InvalidOid;
 			strlcpy(name, table_names[table].indexes[n], sizeof(name));
 		}

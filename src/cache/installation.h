@@ -37,7 +37,7 @@ typedef enum JobqTable
 	TABLE_UNIQUE_WINDOW,
 	TABLE_QUEUE_ACL,
 	TABLE_DEPENDENCY,
-	TABLE_OUTBOX,  /* does not exist if installation_is_old() */
+	TABLE_OUTBOX,
 	TABLE_HISTORY, /* first table of the ring, which has one for each day */
 	TABLE_HISTORY_FAR = TABLE_HISTORY + HISTORY_RING, /* for jobs that are kept longer than that */
 	NUM_TABLES

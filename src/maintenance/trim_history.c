@@ -419,7 +419,7 @@ trim_daily(DbSlot *db)
 	if (lock_to_delete(TABLE_STEP))
 		more = spi_run_alone(&delete_signals, &before, NULL) == TRIM_ROWS;
 	before = TimestampTzGetDatum(now - KEEP_RECEIVED);
-	if (!installation_is_old() && lock_to_delete(TABLE_OUTBOX))
+	if (lock_to_delete(TABLE_OUTBOX))
 		more |= spi_run_alone(&delete_received, &before, NULL) == TRIM_ROWS;
 	if (more)
 		return; /* the next transaction goes on */

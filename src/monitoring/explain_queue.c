@@ -87,8 +87,7 @@ explain_pause(ReasonList *list, const QueueInfo *queue)
 	if (!queue->paused)
 		return;
 	reason_add(list, "queue_paused", "%s is paused.", what);
-	if (!installation_is_old())
-		add_pause(list, queue->id, "", what);
+	add_pause(list, queue->id, "", what);
 	reason_fix(list, "resume_queue", reason_arguments("{\"queue\": %s}", reason_quote(queue->name)),
 			   "Call resume_queue() to continue.");
 }
@@ -100,8 +99,7 @@ explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const c
 	const char *what = psprintf("Group \"%s\"", group_key);
 
 	reason_add(list, "group_paused", "%s is paused.", what);
-	if (!installation_is_old())
-		add_pause(list, queue_id, group_key, what);
+	add_pause(list, queue_id, group_key, what);
 	reason_fix(list, "resume_group",
 			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
 								reason_quote(group_key)),

@@ -23,7 +23,6 @@
 PG_FUNCTION_INFO_V1(jobq_lease_counts);
 
 #define LEASE_COLUMNS 7
-#define LEASE_COLUMNS_0_1 6 /* version 0.1.0 does not have the column heard */
 
 /* Returns how many jobs of a lease have not ended. A lease also lists ended jobs, without a row. */
 static int
@@ -85,7 +84,7 @@ Datum
 jobq_lease_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	bool silent = PG_NARGS() > 0 && !PG_ARGISNULL(0) && PG_GETARG_BOOL(0);
+	bool silent = !PG_ARGISNULL(0) && PG_GETARG_BOOL(0);
 	Snapshot snapshot = GetActiveSnapshot();
 	TimestampTz now = clock_now();
 	Lease *row = palloc(sizeof(Lease));
@@ -97,7 +96,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 
 	(void) call_check("_lease_counts", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
-	if (rsinfo->setDesc->natts != (PG_NARGS() > 0 ? LEASE_COLUMNS : LEASE_COLUMNS_0_1))
+	if (rsinfo->setDesc->natts != LEASE_COLUMNS)
 		elog(ERROR, "_lease_counts() must return %d columns", LEASE_COLUMNS);
 	lease = store_open_read(TABLE_LEASE);
 	job = store_open_read(TABLE_JOB);

@@ -432,8 +432,7 @@ jobq_metrics(PG_FUNCTION_ARGS)
 		appendStringInfo(&buf, "jobq_%s ", db_metrics[m].name);
 		append_number(&buf, values[m]);
 	}
-	if (!installation_is_old())
-		append_outboxes(&buf);
+	append_outboxes(&buf);
 	for (int m = 0; m < NUM_QUEUE_METRICS; m++)
 	{
 		append_help(&buf, "jobq_queue_", &queue_metrics[m]);

@@ -56,8 +56,8 @@ BEGIN
 	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
 			SELECT * INTO p FROM jobq_router.look(i);
-			IF p.version <> '0.2.0' THEN
-				RETURN QUERY SELECT i, format('It has version %s of jobq, but the router has 0.2.0.', p.version);
+			IF p.version <> '@version@' THEN
+				RETURN QUERY SELECT i, format('It has version %s of jobq, but the router has @version@.', p.version);
 			END IF;
 			IF p.number <> i THEN
 				RETURN QUERY SELECT i, format('Its jobs have ids of shard %s. Call jobq.set_shard(%s) there, before its first job.', p.number, i);

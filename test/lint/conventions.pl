@@ -157,7 +157,7 @@ sub whitespace
 # A function with its definer's privileges says which search_path it runs with.
 sub security_definer
 {
-	for my $file (sort glob('src/sql/*.sql src/sql/upgrade/*.sql'))
+	for my $file (sort glob('src/sql/*.sql'))
 	{
 		my $text = slurp($file);
 		my $at = 0;
@@ -178,7 +178,7 @@ sub security_definer
 sub c_functions
 {
 	my (%sql, %c);
-	for my $file (sort glob('src/sql/*.sql src/sql/upgrade/*.sql'))
+	for my $file (sort glob('src/sql/*.sql'))
 	{
 		my $text = slurp($file);
 		$sql{$1} = $file while $text =~ /'MODULE_PATHNAME'\s*,\s*'(\w+)'/g;
@@ -217,8 +217,10 @@ sub versions
 {
 	my ($version) = slurp('jobq.control') =~ /^default_version\s*=\s*'([^']+)'/m or die "jobq.control: no default_version\n";
 	my %others = (
-		'Makefile' => qr/^EXTVERSION\s*=\s*(\S+)/m,
-		'src/jobq.h' => qr/JOBQ_VERSION\s+"([^"]+)"/,
+		'src/router/jobq_router.control' => qr/^default_version = '([^']+)'/m,
+		'debian/changelog' => qr/\Ajobq \(([^-)]+)/,
+		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
+		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
 		'META.json' => qr/"version"\s*:\s*"([^"]+)"/,
 	);
 	for my $file (sort keys %others)
