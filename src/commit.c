@@ -3,7 +3,7 @@
  * commit.c
  *		Does what follows from the calls in a transaction, when the transaction ends.
  *
- * A verb changes its own rows at once. But it only notes what follows from that for other jobs, for
+ * A call changes its own rows at once. But it only notes what follows from that for other jobs, for
  * other sessions and for shared memory. The functions that this file calls carry out the notes.
  * transaction/README.md has the reasons for their order.
  *
@@ -95,8 +95,8 @@ xact_callback(XactEvent event, void *arg)
 	if (!xact_used)
 	{
 		/*
-		 * Another library may call a verb in its own callback after this one. What the verb notes
-		 * would be lost, so xact_closed makes it fail.
+		 * Another library may call a function of jobq in its own callback after this one. What that
+		 * call notes would be lost, so xact_closed makes it fail.
 		 */
 		xact_closed = event == XACT_EVENT_PRE_COMMIT || event == XACT_EVENT_PRE_PREPARE;
 		return;

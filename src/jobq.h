@@ -3,8 +3,8 @@
  * jobq.h
  *		Limits, enumerations and error codes that all files of jobq can use.
  *
- * Each file has a header of its own for its prototypes. The folders of src/ are rooms. A file
- * includes only headers of its own room and of the rooms below it (doc/internals.md).
+ * Each file has a header of its own for its prototypes. The directories of src/ form layers. A file
+ * includes only headers of its own directory and of the layers below it (doc/internals.md).
  *
  *-------------------------------------------------------------------------
  */

@@ -117,7 +117,7 @@ forget_lost_leases(void)
 
 /*
  * Deletes tickets that should not exist. A logical subscriber can have them if it was made when the
- * tables of tickets had no replica identity, because it did not hear of deleted tickets.
+ * tables of tickets had no replica identity, because it did not receive their deletions.
  *
  * A ticket belongs to a job, or to a group; their ids are different numbers. It is superfluous if
  * its owner does not exist, or is in a lease, a backlog or jobq.blocked_group. If an owner has more

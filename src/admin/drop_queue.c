@@ -156,8 +156,8 @@ delete_schedules(int32 id)
 }
 
 /*
- * Deletes the grants on the queue. Its roles lose the privileges on functions and views that they
- * do not need for other queues. The owner keeps them as long as he may create queues. Needs
+ * Deletes the grants on the queue. Its roles lose the SQL privileges on functions and views that
+ * they do not need for other queues. The owner keeps them as long as it may create queues. Needs
  * spi_begin().
  *
  * This must happen before the drop begins, for the same reason: another transaction may have
@@ -601,7 +601,7 @@ purge_dead(QueueInfo *queue, int64 max)
 /*
  * purge_queue(queue, states, max_jobs): deletes the jobs of a queue that are in one of the states,
  * at most max_jobs, and returns their number. The states are ready, delayed, pending, dead, and
- * completed, which stands for the whole history. Skips jobs that another transaction has locked.
+ * completed, which means the whole history. Skips jobs that another transaction has locked.
  *
  * Errors: 42501, 42704 queue; 22023 unknown state, 'active', or max_jobs; 22004.
  */

@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * function_privileges.c
- *		Which functions and views each right on a queue needs.
+ *		The functions and views that each queue privilege needs.
  *
- * grant_queue() gives a role a right on a queue, and with it EXECUTE or SELECT
- * on the functions and views that are listed here. A new SQL function or view
- * for such roles needs a line in `objects`.
+ * A queue privilege is enqueue, consume or manage, and jobq checks it. An SQL privilege is USAGE on
+ * the schema, EXECUTE on a function or SELECT on a view, and the server checks it. With a queue
+ * privilege, grant_queue() also grants the SQL privileges on the objects that are listed here. A
+ * new SQL function or view for such roles needs a line in `objects`.
  *
  *-------------------------------------------------------------------------
  */
@@ -32,9 +33,9 @@
 #define READING (PRIVILEGE_CONSUME | PRIVILEGE_MANAGE)
 
 /*
- * The functions, procedures and views that need a right on a queue. Each of the privileges is enough.
- * privileges 0: for the owner of a queue. With PRIVILEGE_ENQUEUE, some work only for the jobs that the role
- * has enqueued.
+ * The functions, procedures and views that need a queue privilege. Any one of the listed privileges
+ * is enough, and 0 means that the role must own a queue. With PRIVILEGE_ENQUEUE, some functions
+ * work only for the jobs that the role has enqueued.
  */
 static const struct
 {
@@ -142,9 +143,10 @@ static const struct
 };
 
 /*
- * Returns what to grant to a role so that it can use the given privileges, or with `needless` what to
- * revoke from it. Each string is what GRANT or REVOKE expects between its name and TO or FROM. Only
- * the role's own privileges count, not those of PUBLIC or of other roles.
+ * Returns the SQL privileges to grant to a role so that it can use the given queue privileges, or
+ * with `needless` those to revoke from it. Each string is what GRANT or REVOKE expects between its
+ * name and TO or FROM. Only the role's own SQL privileges count, not those of PUBLIC or of other
+ * roles.
  */
 static List *
 find_objects(Oid role, uint32 privileges, bool needless)
@@ -227,8 +229,8 @@ grantee(Oid role)
 }
 
 /*
- * Locks the privileges on the functions and views until the transaction ends, because two GRANTs on
- * one object at the same time fail. The privileges that a role has left on queues also stay as they
+ * Locks the SQL privileges on the functions and views until the transaction ends, because two
+ * GRANTs on one object at the same time fail. The queue privileges of all roles also stay as they
  * are. To avoid deadlocks, take this lock before those on the names of queues.
  */
 void
@@ -258,7 +260,7 @@ run_grant(const char *sql)
 	CommandCounterIncrement();
 }
 
-/* Grants a role the privileges that it needs to use the given privileges and does not have yet. */
+/* Grants a role the missing SQL privileges that it needs for the given queue privileges. */
 void
 function_privileges_grant(Oid role, uint32 privileges)
 {
@@ -272,8 +274,8 @@ function_privileges_grant(Oid role, uint32 privileges)
 }
 
 /*
- * Returns the privileges that a role has on all queues together, except for the queue `dropped`: from
- * grants to the role itself, and as the owner of a queue.
+ * Returns the queue privileges that a role has on all queues together, except for the queue
+ * `dropped`: from grants to the role itself, and as the owner of a queue.
  */
 static uint32
 privileges_left(const char *name, int32 dropped)
@@ -304,10 +306,10 @@ privileges_left(const char *name, int32 dropped)
 }
 
 /*
- * Revokes the privileges that a role does not need for the privileges that it has left on queues. Also
- * revokes USAGE on the schema if the role has no other privilege left in it. name is that of the
- * role, or "public". Does nothing if there is no such role. dropped is a queue that is about to be
- * dropped, or 0. The caller has called function_privileges_lock().
+ * Revokes the SQL privileges that a role does not need for its remaining queue privileges. Also
+ * revokes USAGE on the schema if the role has no other SQL privilege left in it. name is that of
+ * the role, or "public". Does nothing if there is no such role. dropped is a queue that is about to
+ * be dropped, or 0. The caller has called function_privileges_lock().
  */
 void
 function_privileges_revoke(const char *name, int32 dropped)

@@ -1,4 +1,4 @@
-/* function_privileges.h: privileges on the functions and views that a right on a queue needs */
+/* function_privileges.h: the SQL privileges that each queue privilege needs */
 #ifndef JOBQ_FUNCTION_PRIVILEGES_H
 #define JOBQ_FUNCTION_PRIVILEGES_H
 

@@ -3,9 +3,9 @@
  * grants.c
  *		grant_queue and revoke_queue, and which rows the views show.
  *
- * A grant is a row of jobq.queue_acl with the name of the role. The role also gets the privileges
- * that the server checks: on the schema, functions and views (function_privileges.c). The owner of the
- * extension grants these, and pg_dump dumps them like any others.
+ * A grant is a row of jobq.queue_acl with the name of the role. The role also gets the SQL
+ * privileges that the server checks: on the schema, functions and views (function_privileges.c).
+ * The owner of the extension grants these, and pg_dump dumps them like any others.
  *
  *-------------------------------------------------------------------------
  */
@@ -80,18 +80,18 @@ read_privileges(ArrayType *array, GrantArgs *args)
 	for (int i = 0; i < n; i++)
 	{
 		char *word;
-		uint32 right;
+		uint32 privilege;
 
 		if (nulls[i])
 			ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED),
 							errmsg("privileges must not contain null")));
 		word = TextDatumGetCString(elements[i]);
-		right = privileges_named(word);
-		if (right == 0)
+		privilege = privileges_named(word);
+		if (privilege == 0)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("there is no privilege \"%s\"", word),
 							errhint("The privileges are enqueue, consume and manage.")));
-		args->privileges |= right;
+		args->privileges |= privilege;
 	}
 	args->names = PointerGetDatum(array);
 }
@@ -109,9 +109,9 @@ no_such_role(const char *role)
  * name of the queue, so that no other transaction can change them until this one ends.
  */
 static void
-privileges_begin(FunctionCallInfo fcinfo, const char *verb, GrantArgs *args)
+privileges_begin(FunctionCallInfo fcinfo, const char *function_name, GrantArgs *args)
 {
-	DbSlot *db = call_check(verb, CALL_WRITES);
+	DbSlot *db = call_check(function_name, CALL_WRITES);
 
 	arg_not_null(fcinfo, 1, "role");
 	arg_not_null(fcinfo, 2, "privileges");
@@ -221,8 +221,8 @@ report_schedules(const GrantArgs *args, Datum *values)
 /*
  * revoke_queue(queue, role, privileges): takes privileges on a queue away from a role. Revoking a
  * privilege that was never granted is not an error. If the role was dropped, its grants can still
- * be revoked under its old name. A role without any privileges on queues also loses its privileges on
- * functions and views.
+ * be revoked under its old name. The role also loses the SQL privileges on functions and views that
+ * its remaining queue privileges do not need.
  *
  * Errors: those of grant_queue().
  */
@@ -270,18 +270,18 @@ typedef struct FilterMemo
 } FilterMemo;
 
 /*
- * Returns true if the current user has one of the privileges on a queue. The argument is the id of the
- * queue, or null if the queue was dropped.
+ * Returns true if the current user has one of the privileges on a queue. The argument is the id of
+ * the queue, or null if the queue was dropped.
  */
 static bool
-filter(FunctionCallInfo fcinfo, const char *verb, uint32 privileges)
+filter(FunctionCallInfo fcinfo, const char *function_name, uint32 privileges)
 {
 	FilterMemo *memo = fcinfo->flinfo->fn_extra;
 	int32 id = PG_ARGISNULL(0) ? 0 : PG_GETARG_INT32(0);
 
 	if (memo && memo->queue_id == id)
 		return memo->answer;
-	(void) call_check(verb, CALL_READS);
+	(void) call_check(function_name, CALL_READS);
 	if (memo == NULL)
 		memo = fcinfo->flinfo->fn_extra =
 			MemoryContextAlloc(fcinfo->flinfo->fn_mcxt, sizeof(FilterMemo));
@@ -322,7 +322,7 @@ jobq_queue_privileges(PG_FUNCTION_ARGS)
 {
 	static const struct
 	{
-		uint32 right;
+		uint32 privilege;
 		const char *name;
 	} names[] = {{PRIVILEGE_ENQUEUE, "enqueue"},
 				 {PRIVILEGE_CONSUME, "consume"},
@@ -337,7 +337,7 @@ jobq_queue_privileges(PG_FUNCTION_ARGS)
 		PG_RETURN_NULL();
 	privileges = privileges_of(queue_by_id(PG_GETARG_INT32(0)), GetUserId());
 	for (int i = 0; i < lengthof(names); i++)
-		if (privileges & names[i].right)
+		if (privileges & names[i].privilege)
 			words[n++] = CStringGetTextDatum(names[i].name);
 	PG_RETURN_ARRAYTYPE_P(construct_array(words, n, TEXTOID, -1, false, TYPALIGN_INT));
 }

@@ -139,8 +139,8 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 }
 
 /*
- * drop_handler(queue, name): drops a handler. Returns false if there was none. Jobs that run at
- * that time go on to their end. Errors: 22004; 22023; 42501, 42704 queue.
+ * drop_handler(queue, name): drops a handler. Returns false if there was none. Jobs that are
+ * running at that time finish normally. Errors: 22004; 22023; 42501, 42704 queue.
  */
 Datum
 jobq_drop_handler(PG_FUNCTION_ARGS)
@@ -171,7 +171,7 @@ jobq_handlers_changed(PG_FUNCTION_ARGS)
 {
 	if (jobq_shared && installation_extension_oid(true) != InvalidOid)
 	{
-		/* Begin a verb here, because a user can also change the tables by hand. */
+		/* Call xact_call_begin() here, because a user can also change the tables by hand. */
 		xact_call_begin(installation_db());
 		tell_scheduler(TASK_START_EXECUTORS, DT_NOBEGIN);
 		xact_call_end(false);

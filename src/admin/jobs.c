@@ -45,7 +45,7 @@ typedef struct Work
 	Waited waited;   /* where the job waited, if this transaction has taken it */
 	Lease lease_row; /* the lease of the job, if it is active */
 	int position;    /* of the job in it */
-	bool own;        /* the current user may change the jobs that he has enqueued */
+	bool own;        /* the current user may change the jobs that it has enqueued */
 } Work;
 
 /* What find_job() has found. */
@@ -142,7 +142,7 @@ typedef enum Finished
 
 /*
  * Deletes the row of a job that has ended. If it is a dead letter that blocks its group, the group
- * goes on. Returns false if another transaction has deleted or redriven the job.
+ * continues. Returns false if another transaction has deleted or redriven the job.
  */
 static bool
 delete_ended(Work *w, int64 id)
@@ -580,9 +580,9 @@ delete_job(Work *w, int64 id)
 
 /* Calls change() for each id of the argument job_ids. Returns how often the result was true. */
 static int64
-change_jobs(FunctionCallInfo fcinfo, const char *verb, bool (*change)(Work *w, int64 id))
+change_jobs(FunctionCallInfo fcinfo, const char *function_name, bool (*change)(Work *w, int64 id))
 {
-	DbSlot *db = call_check(verb, CALL_WRITES);
+	DbSlot *db = call_check(function_name, CALL_WRITES);
 	int n;
 	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
 	int64 count = 0;

@@ -8,7 +8,7 @@
  * level. A function that changes where dead letters go, or that drops a queue, also locks all of
  * these routes. Otherwise two transactions could each add half of a loop.
  *
- * Triggers on jobq.queue tell other sessions about a change.
+ * Triggers on jobq.queue inform other sessions of a change.
  *
  *-------------------------------------------------------------------------
  */
@@ -296,8 +296,8 @@ insert_queue(const text *name, const char *owner, const QueueSettings *settings,
 }
 
 /*
- * Raises 42501 if the backoff function must not run with the privileges of the queue's owner, because
- * its own owner does not have them.
+ * Raises 42501 if the backoff function must not run with the privileges of the queue's owner,
+ * because its own owner does not have them.
  */
 static void
 check_backoff_function(const QueueSettings *settings, const char *queue_owner)
@@ -503,8 +503,8 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * Notes who has paused a queue, or one of its groups if group_key is not NULL, when and why. If it
- * was noted before, only a new reason counts. Needs spi_begin().
+ * Notes which role has paused a queue, or one of its groups if group_key is not NULL, when and why.
+ * If it was noted before, only a new reason counts. Needs spi_begin().
  */
 void
 pause_note(int32 queue_id, const text *group_key, const char *role, const text *reason)

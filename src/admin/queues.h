@@ -1,4 +1,6 @@
-/* queues.h: finds queues by name, locks them against changes, and notes who has paused them */
+/*
+ * queues.h: finds queues by name, locks them against changes, and notes which role has paused them
+ */
 #ifndef JOBQ_QUEUES_H
 #define JOBQ_QUEUES_H
 

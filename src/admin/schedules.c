@@ -5,7 +5,7 @@
  *
  * The row of a schedule has the time when it is due next. The scheduler enqueues the job and sets
  * the following time in one transaction, in which it has locked the row (fire_schedules.c). A
- * commit that changes a schedule tells the scheduler when it is due.
+ * commit that changes a schedule announces to the scheduler when it is due.
  *
  *-------------------------------------------------------------------------
  */
@@ -162,8 +162,8 @@ find_old(Datum *values, OldSchedule *old)
 }
 
 /*
- * Returns the privileges of a role on the queue of a schedule. If no schedule has the name, returns all
- * privileges. Needs spi_begin().
+ * Returns the privileges of a role on the queue of a schedule. If no schedule has the name, returns
+ * all privileges. Needs spi_begin().
  */
 static uint32
 privileges_on(Datum name, Oid role)
@@ -237,10 +237,9 @@ plan(const OldSchedule *old, const CronExpr *expr, pg_tz *tz, bool enabled, cons
 	}
 	if (schedule_plan(expr, tz, now, old->last_run, next))
 		return true;
-	ereport(ERROR,
-			(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("\"%s\" lies in the past", cron),
-			 errdetail("The time zone is %s.", pg_get_timezone_name(tz)),
-			 errhint("For a job that runs at once use jobq.enqueue().")));
+	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("\"%s\" is in the past", cron),
+					errdetail("The time zone is %s.", pg_get_timezone_name(tz)),
+					errhint("For a job that runs at once use jobq.enqueue().")));
 }
 
 /*
@@ -388,7 +387,7 @@ jobq_unschedule(PG_FUNCTION_ARGS)
 	PG_RETURN_BOOL(found);
 }
 
-/* A schedule that a verb has locked. */
+/* A schedule that the current call has locked. */
 typedef struct LockedSchedule
 {
 	Datum name;
@@ -403,8 +402,8 @@ typedef struct LockedSchedule
 } LockedSchedule;
 
 /*
- * Begins a verb that changes the schedule in its first argument, and locks it. Raises 42501 if the
- * current user may read it, but does not manage its queue, and 42704 if there is none that he may
+ * Begins a call that changes the schedule in its first argument, and locks it. Raises 42501 if the
+ * current user may read it, but does not manage its queue, and 42704 if there is none that it may
  * read. spi_end() and xact_call_end() must follow.
  */
 static void
@@ -501,7 +500,7 @@ schedule_enqueue(Datum name, int64 version, TimestampTz instant)
 /*
  * run_schedule(name): enqueues the job of a schedule now, also if the schedule is paused, and
  * returns its id. The times of the schedule stay as they are, so a broken one keeps the error that
- * tells why it has none. Errors: 22004; 42501, 42704 schedule.
+ * explains why it has none. Errors: 22004; 42501, 42704 schedule.
  */
 PG_FUNCTION_INFO_V1(jobq_run_schedule);
 Datum
@@ -536,7 +535,7 @@ jobq_run_schedule(PG_FUNCTION_ARGS)
 
 /*
  * Changes whether a schedule is enabled, and its next time. next_run DT_NOEND: it has none. Records
- * who has done so. Needs spi_begin().
+ * which role has done so. Needs spi_begin().
  */
 static void
 enable_schedule(const LockedSchedule *s, const SpiScope *scope, bool enabled, TimestampTz next_run)
@@ -578,7 +577,7 @@ jobq_pause_schedule(PG_FUNCTION_ARGS)
 }
 
 /*
- * resume_schedule(name): a paused schedule goes on, or a broken one whose time zone is known again.
+ * resume_schedule(name): resumes a paused schedule, or a broken one whose time zone is known again.
  * Returns its next time, or null if it has none. The times of the pause count as if they had never
  * been. Errors: those of run_schedule(); 22023 the time zone is still not known.
  */

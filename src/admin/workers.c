@@ -136,8 +136,9 @@ worker_drain_some(text *worker, int step, TimestampTz requested)
 }
 
 /*
- * Removes the marks from the leases of a worker, unless it was told to give them up. If another
- * transaction has locked a lease, the mark stays, and the worker gives up this one group.
+ * Removes the marks from the leases of a worker, unless extend() has already asked it to give them
+ * up. If another transaction has locked a lease, the mark stays, and the worker gives up this one
+ * group.
  */
 static void
 unmark_leases(const text *worker)
@@ -232,7 +233,7 @@ jobq_drain_worker(PG_FUNCTION_ARGS)
 
 /*
  * undrain_worker(worker): lets a worker get jobs again after drain_worker(). It keeps the groups
- * that it was not told to give up. Returns false if the worker was not drained.
+ * that extend() has not yet asked it to give up. Returns false if the worker was not drained.
  *
  * Errors: 22004, 22023 bad argument.
  */

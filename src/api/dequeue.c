@@ -517,7 +517,7 @@ dequeue_is_drained(ClaimRequest *request, text *queue_name, int64 *wait)
 	return false;
 }
 
-/* Tells a drained worker why it gets no jobs. Called at the end of a verb. */
+/* Reports to a drained worker why it gets no jobs. Called at the end of a call. */
 void
 dequeue_tell_drained(const ClaimRequest *request)
 {
@@ -600,12 +600,13 @@ dequeue_read_args(FunctionCallInfo fcinfo, int first_arg, ClaimRequest *request)
  * queue, and first_arg that of max_jobs, which the other common arguments follow.
  */
 static void
-begin(FunctionCallInfo fcinfo, DequeueWait *w, const char *verb, int queue_arg, int first_arg)
+begin(FunctionCallInfo fcinfo, DequeueWait *w, const char *function_name, int queue_arg,
+	  int first_arg)
 {
 	ClaimRequest *request = &w->request;
 
 	memset(w, 0, sizeof(*w));
-	request->db = call_check(verb, CALL_TAKES);
+	request->db = call_check(function_name, CALL_TAKES);
 	arg_not_null(fcinfo, queue_arg, "queue");
 	w->queue_name = PG_GETARG_TEXT_PP(queue_arg);
 	request->queue = privileges_queue(w->queue_name, PRIVILEGE_CONSUME);

@@ -105,13 +105,13 @@ read_after(FunctionCallInfo fcinfo, bool opens, JobTemplate *t)
  * Errors: 42501, 42704 queue; 22004, 22023 bad argument; those of enqueue_after_read().
  */
 void
-enqueue_read(FunctionCallInfo fcinfo, const char *verb, bool opens, JobTemplate *t)
+enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens, JobTemplate *t)
 {
 	int64 expires_in;
 
-	t->db = call_check(verb, CALL_WRITES);
+	t->db = call_check(function_name, CALL_WRITES);
 	t->queue = privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_ENQUEUE);
-	/* Who manages the queue can see and cancel its jobs, whoever has enqueued them. */
+	/* A role that manages the queue can see and cancel all of its jobs in any case. */
 	t->enqueued_by = privileges_has(t->queue, PRIVILEGE_MANAGE)
 						 ? NULL
 						 : cstring_to_text(GetUserNameFromId(GetUserId(), false));
@@ -292,7 +292,7 @@ insert_unique(const JobTemplate *t, StoreTable *job, JobInput *input)
 		TupleTableSlot *row;
 
 		DEBUG_POINT("key-looked-at");
-		/* Draw the id only now, so that duplicates do not use up ids. */
+		/* Allocate the id only now, so that duplicates do not use up ids. */
 		if (input->id == 0)
 			input->id = id_allocate(t->db);
 		row = store_slot(job, 0);
@@ -330,14 +330,14 @@ insert_row(const JobTemplate *t, StoreTable *job, JobInput *input)
 
 /* Does the work of enqueue() and, with opens, of open_batch(). */
 static Datum
-enqueue_one(FunctionCallInfo fcinfo, const char *verb, bool opens)
+enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens)
 {
 	JobTemplate t;
 	StoreTable *job;
 	StoreTable *tickets;
 	JobInput input = {NULL};
 
-	enqueue_read(fcinfo, verb, opens, &t);
+	enqueue_read(fcinfo, function_name, opens, &t);
 	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
 	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");

@@ -52,7 +52,7 @@ typedef struct JobTemplate
 	TimestampTz unique_until; /* the key stays taken until then; DT_NOBEGIN: no such time */
 	After after;
 	TimestampTz run_at; /* start time that the caller asked for, also for pending jobs */
-	text *enqueued_by;  /* the current user, or NULL if he manages the queue */
+	text *enqueued_by;  /* the current user, or NULL if it manages the queue */
 } JobTemplate;
 
 /* What is different for each job. */
@@ -65,7 +65,8 @@ typedef struct JobInput
 	int64 id;
 } JobInput;
 
-extern void enqueue_read(FunctionCallInfo fcinfo, const char *verb, bool opens, JobTemplate *t);
+extern void enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens,
+						 JobTemplate *t);
 extern void enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input);
 extern void enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,
 								  TupleTableSlot **jobs, int n);

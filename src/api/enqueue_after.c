@@ -89,17 +89,18 @@ policy_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * Raises 42501 if the current user has no right at all on the queue of a job. Returns the queue, or
- * NULL if it was dropped.
+ * Raises 42501 if the current user has no privilege at all on the queue of a job. Returns the
+ * queue, or NULL if it was dropped.
  */
 static QueueInfo *
-check_right(int64 id, int32 queue_id)
+check_privilege(int64 id, int32 queue_id)
 {
 	if (!privileges_has_id(queue_id, PRIVILEGES_SEE))
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("permission denied for job " INT64_FORMAT, id),
-				 errhint("A job can wait for jobs of queues on which its creator has a right.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+			 errmsg("permission denied for job " INT64_FORMAT, id),
+			 errhint("A job can wait for jobs of queues on which its creator has a privilege.")));
 	return queue_by_id(queue_id);
 }
 
@@ -121,7 +122,7 @@ is_unfinished(Look *look, int64 id, bool *own, int32 *live_in)
 	*live_in = 0;
 	if (store_job_fetch(look->job, look->snapshot, id, NULL, look->slot))
 	{
-		queue = check_right(id, DatumGetInt32(slot_value(look->slot, Anum_job_queue_id)));
+		queue = check_privilege(id, DatumGetInt32(slot_value(look->slot, Anum_job_queue_id)));
 		*own = TransactionIdIsCurrentTransactionId(DatumGetTransactionId(
 			slot_getsysattr(look->slot, MinTransactionIdAttributeNumber, &isnull)));
 		/*
@@ -142,7 +143,7 @@ is_unfinished(Look *look, int64 id, bool *own, int32 *live_in)
 			 errhint("Pass ids that jobq.enqueue() returned, of jobs that were not rolled back.")));
 	if (outcome != OUTCOME_NONE)
 	{
-		queue = check_right(id, look->ended.queue_id);
+		queue = check_privilege(id, look->ended.queue_id);
 		/* A dead job may be redriven, and complete then. */
 		if (queue && outcome == OUTCOME_DEAD)
 			dependency_watch(queue, true);
@@ -269,9 +270,9 @@ refuse_cycle(Look *look, const After *a)
  * Reads the arguments after, after_dead and batch, which begin at argno. With opens, each new job
  * is the callback of a new batch.
  *
- * Errors: 22023 for an unknown word, for an id that was never drawn, or if a member would wait for
- * its own batch; 42501 if the current user has no right on the queue of a dependency; 42704 if
- * there is no such batch; 55000 if the batch accepts no members any more.
+ * Errors: 22023 for an unknown word, for an id that was never allocated, or if a member would wait
+ * for its own batch; 42501 if the current user has no privilege on the queue of a dependency; 42704
+ * if there is no such batch; 55000 if the batch accepts no members any more.
  */
 void
 enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
@@ -360,7 +361,7 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 
 /*
  * Waits for another transaction that is closing the batch, and keeps others from doing so until
- * this one has ended. So a batch is closed by one transaction, and only this one hears true.
+ * this one has ended. So a batch is closed by one transaction, and only this one returns true.
  */
 static void
 lock_for_close(int64 batch)

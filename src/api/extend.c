@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * extend.c
- *		The verbs that need a lease and keep it: extend, progress, step and assert_lease.
+ *		The functions that need a lease and keep it: extend, progress, step and assert_lease.
  *
  *-------------------------------------------------------------------------
  */
@@ -72,10 +72,10 @@ check_items(TokenItems *t, StoreTable *job)
 }
 
 /*
- * If drain_worker() has marked the lease, tells the worker so: sets the status of its pairs to
- * ITEM_DRAIN, and notes this in t->lease. From then on, complete() returns the rest of the lease.
- * It must not do so before, because the worker would go on with the next job. Returns true if the
- * caller must write the lease, which it has locked.
+ * If drain_worker() has marked the lease, reports this to the worker: sets the status of its pairs
+ * to ITEM_DRAIN, and notes this in t->lease. From then on, complete() returns the rest of the
+ * lease. It must not do so before, because the worker would continue with the next job. Returns
+ * true if the caller must write the lease, which it has locked.
  */
 static bool
 tell_drain(TokenItems *t)
@@ -110,7 +110,7 @@ new_end(const Lease *row, int64 lease)
 
 /*
  * Finds a lease by its token, and locks it for an update that keeps all of its jobs. Returns
- * TM_Deleted if there is no such lease, or if the current user has no right on its queue. If
+ * TM_Deleted if there is no such lease, or if the current user has no privilege on its queue. If
  * another transaction has locked the row, returns TM_WouldBlock.
  */
 static TM_Result
@@ -161,7 +161,7 @@ extend_locked(const Lease *row, TimestampTz until)
  * does not end later by that. This is so once in a fifth of its length, for problems().
  */
 static bool
-must_note_heard(const Lease *row, TimestampTz now)
+must_record_heartbeat(const Lease *row, TimestampTz now)
 {
 	int64 length = row->length > 0 ? row->length : row->lease_until - row->started;
 
@@ -188,7 +188,7 @@ extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *
 		TM_Result result = lock_lease(list, t);
 		TimestampTz until;
 		TimestampTz now;
-		bool told;
+		bool reports_drain;
 
 		if (result != TM_Ok && result != TM_WouldBlock)
 			break;
@@ -198,9 +198,9 @@ extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *
 		now = clock_now();
 		if (until <= now)
 			break;
-		told = result == TM_Ok && tell_drain(t);
-		if (until <= t->lease.lease_until && !told &&
-			!(result == TM_Ok && must_note_heard(&t->lease, now)))
+		reports_drain = result == TM_Ok && tell_drain(t);
+		if (until <= t->lease.lease_until && !reports_drain &&
+			!(result == TM_Ok && must_record_heartbeat(&t->lease, now)))
 			return;
 		until = Max(until, t->lease.lease_until);
 		if (result == TM_Ok || extend_locked(&t->lease, until))
@@ -224,7 +224,7 @@ extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *
 
 /*
  * Extends the leases that the items name, and sets the status of each item. Returns true if a crash
- * may undo this. It must not if a worker was told to give up a group.
+ * may undo this. It must not if the call has asked a worker to give up a group.
  */
 static bool
 extend_list(LeaseItem *items, int n, int64 lease)
@@ -289,9 +289,9 @@ jobq_extend_many(PG_FUNCTION_ARGS)
 }
 
 /*
- * Extends the lease of one job for an executor, whoever is the current user. Returns the end of the
- * lease, or DT_NOBEGIN if it is lost. lease is in microseconds. Call this between xact_call_begin()
- * and xact_call_end().
+ * Extends the lease of one job for an executor, regardless of the current user. Returns the end of
+ * the lease, or DT_NOBEGIN if it is lost. lease is in microseconds. Call this between
+ * xact_call_begin() and xact_call_end().
  */
 TimestampTz
 extend_one(int64 job_id, int64 token, int64 lease)
@@ -304,7 +304,8 @@ extend_one(int64 job_id, int64 token, int64 lease)
 
 /*
  * Returns what extend() would now return for a job: ITEM_OK, ITEM_CANCEL, ITEM_DRAIN or ITEM_LOST.
- * Locks nothing, because executors call it before most runs. Does not check the privileges of the user.
+ * Locks nothing, because executors call it before most runs. Does not check the privileges of the
+ * user.
  */
 ItemStatus
 extend_look(int64 job_id, int64 token)
@@ -343,8 +344,8 @@ extend_assert(LeaseList *list, LeaseItem *item)
 /*
  * progress(job_id, token, value): stores a value that job() and the view jobs show for a running
  * job. It stays in the history of the job. Locks the lease only like assert_lease(), so extend()
- * goes on meanwhile. Waits if another transaction has stored progress of the same job. If a handler
- * calls it, other sessions see the value before the handler's transaction commits.
+ * still works meanwhile. Waits if another transaction has stored progress of the same job. If a
+ * handler calls it, other sessions see the value before the handler's transaction commits.
  *
  * Errors: 22004; JQ001; JQ004 value too large; 25006.
  */

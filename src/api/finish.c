@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * finish.c
- *		The verbs that end the work on jobs: complete, fail, nack, release, and their _many forms.
+ *		The functions that end the work on jobs: complete, fail, nack, release, and their _many
+ *		forms.
  *
- * The verbs for one job pass a list of one to finish_list(), and raise an error where the others
- * return a status.
+ * The functions for one job pass a list of one to finish_list(), and raise an error where the
+ * others return a status.
  *
  *-------------------------------------------------------------------------
  */
@@ -73,7 +74,7 @@ finish_one(const FinishCall *call, LeaseItem *item)
 bool
 finish_complete_one(int64 job_id, int64 token, Jsonb *result)
 {
-	FinishCall call = {.verb = FINISH_COMPLETE};
+	FinishCall call = {.function = FINISH_COMPLETE};
 	LeaseItem item = {.job_id = job_id, .token = token, .result = result};
 
 	return finish_one(&call, &item) == ITEM_OK;
@@ -89,11 +90,11 @@ finish_complete_one(int64 job_id, int64 token, Jsonb *result)
 void
 finish_run(int64 job_id, int64 token, Jsonb *result, TimestampTz began)
 {
-	FinishCall call = {.verb = FINISH_COMPLETE, .began = began};
+	FinishCall call = {.function = FINISH_COMPLETE, .began = began};
 	LeaseItem item = {.job_id = job_id, .token = token, .result = result, .trusted = true};
 
 	if (xact_cancelled_here(job_id))
-		call.verb = FINISH_RELEASE;
+		call.function = FINISH_RELEASE;
 	(void) finish_one(&call, &item);
 }
 
@@ -104,7 +105,7 @@ finish_run(int64 job_id, int64 token, Jsonb *result, TimestampTz began)
 void
 finish_fail_one(int64 job_id, int64 token, const text *error)
 {
-	FinishCall call = {.verb = FINISH_FAIL};
+	FinishCall call = {.function = FINISH_FAIL};
 	Failure failure = worker_failure(error, RETRY_IN_DEFAULT, true);
 	LeaseItem item = {.job_id = job_id, .token = token, .failure = &failure, .trusted = true};
 
@@ -115,7 +116,7 @@ finish_fail_one(int64 job_id, int64 token, const text *error)
 void
 finish_release_one(int64 job_id, int64 token)
 {
-	FinishCall call = {.verb = FINISH_RELEASE};
+	FinishCall call = {.function = FINISH_RELEASE};
 	LeaseItem item = {.job_id = job_id, .token = token, .trusted = true};
 
 	(void) finish_one(&call, &item);
@@ -128,7 +129,7 @@ finish_release_one(int64 job_id, int64 token)
 bool
 finish_suspend_one(int64 job_id, int64 token, TimestampTz until)
 {
-	FinishCall call = {.verb = FINISH_RELEASE, .until = until};
+	FinishCall call = {.function = FINISH_RELEASE, .until = until};
 	LeaseItem item = {.job_id = job_id, .token = token};
 
 	return finish_one(&call, &item) != ITEM_CANCELLED;
@@ -156,10 +157,10 @@ jobq_complete(PG_FUNCTION_ARGS)
 
 /* Does the work of fail() and nack(). */
 static Datum
-fail_one(FunctionCallInfo fcinfo, const char *verb, const Failure *failure)
+fail_one(FunctionCallInfo fcinfo, const char *function_name, const Failure *failure)
 {
-	DbSlot *db = call_check(verb, CALL_USES_TOKEN);
-	FinishCall call = {.verb = FINISH_FAIL};
+	DbSlot *db = call_check(function_name, CALL_USES_TOKEN);
+	FinishCall call = {.function = FINISH_FAIL};
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"),
 					  .token = token_arg(fcinfo, 1),
 					  .failure = failure};
@@ -200,12 +201,12 @@ jobq_nack(PG_FUNCTION_ARGS)
 
 /*
  * release(job_id, token, delay, reason): returns a job to its queue without counting the attempt.
- * explain_job() tells the reason while the job waits. Errors: 22004; 22023; JQ001; JQ002; 25006.
+ * explain_job() shows the reason while the job waits. Errors: 22004; 22023; JQ001; JQ002; 25006.
  */
 Datum
 jobq_release(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.verb = FINISH_RELEASE};
+	FinishCall call = {.function = FINISH_RELEASE};
 	DbSlot *db = call_check("release", CALL_USES_TOKEN);
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 
@@ -290,7 +291,7 @@ finish_many(FunctionCallInfo fcinfo, DbSlot *db, const FinishCall *call, LeaseIt
 Datum
 jobq_complete_many(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.verb = FINISH_COMPLETE};
+	FinishCall call = {.function = FINISH_COMPLETE};
 	DbSlot *db = call_check("complete_many", CALL_USES_TOKEN);
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);
@@ -311,7 +312,7 @@ jobq_complete_many(PG_FUNCTION_ARGS)
 Datum
 jobq_fail_many(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.verb = FINISH_FAIL};
+	FinishCall call = {.function = FINISH_FAIL};
 	DbSlot *db = call_check("fail_many", CALL_USES_TOKEN);
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);
@@ -327,7 +328,7 @@ jobq_fail_many(PG_FUNCTION_ARGS)
 Datum
 jobq_release_many(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.verb = FINISH_RELEASE};
+	FinishCall call = {.function = FINISH_RELEASE};
 	DbSlot *db = call_check("release_many", CALL_USES_TOKEN);
 	int n;
 	LeaseItem *items = lease_items_args(fcinfo, &n);

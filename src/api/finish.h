@@ -1,4 +1,4 @@
-/* finish.h: ends single jobs, for other verbs and for executors */
+/* finish.h: ends single jobs, for other SQL functions and for executors */
 #ifndef JOBQ_FINISH_H
 #define JOBQ_FINISH_H
 

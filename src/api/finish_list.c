@@ -3,19 +3,19 @@
  * finish_list.c
  *		Completes, fails or releases the jobs of leases.
  *
- * Each verb gets a list of pairs of job id and token. The verbs for one job pass a list of one. All
- * do these steps:
+ * Each function gets a list of pairs of job id and token. The functions for one job pass a list of
+ * one. All do these steps:
  *
  *	1. Lock or delete the leases that the tokens name, in the order of the tokens (lease.c). If the
- *	   list has all jobs of a lease, the verb deletes the lease. Otherwise complete locks it only in
+ *	   list has all jobs of a lease, the call deletes the lease. Otherwise complete locks it only in
  *	   key-share mode, so that workers can complete other jobs of the lease at the same time. fail
  *	   and release lock it exclusively, because they remove jobs from it.
  *	2. Take a new snapshot. An older one may show a job of the lease that another worker has
  *	   completed since. The key-share lock of that worker leaves no trace in the lease.
- *	3. End the jobs, in the order of their ids. A job belongs to the verb that deletes its row.
+ *	3. End the jobs, in the order of their ids. A job belongs to the call that deletes its row.
  *	4. Remove the jobs from the leases, or delete the leases.
  *
- * Every verb locks the lease of a group exclusively, and its jobs must end in their order. The
+ * Every function locks the lease of a group exclusively, and its jobs must end in their order. The
  * commit decides what the group does next (group_backlog.c).
  *
  *-------------------------------------------------------------------------
@@ -95,7 +95,7 @@ complete_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableS
 }
 
 /*
- * Ends a job without a group, as the verb demands. This transaction has locked or deleted its
+ * Ends a job without a group, as the call requests. This transaction has locked or deleted its
  * lease.
  */
 static ItemStatus
@@ -109,14 +109,14 @@ finish_job(const FinishCall *call, JobTables *r, TupleTableSlot *job, LeaseItem 
 
 	if (queue == NULL)
 		return ITEM_LOST;
-	item->returned = call->verb != FINISH_COMPLETE;
+	item->returned = call->function != FINISH_COMPLETE;
 
-	if (call->verb == FINISH_COMPLETE)
+	if (call->function == FINISH_COMPLETE)
 		status = complete_job(call, r, queue, job, item, &attempt, cancelled);
 	else if (cancelled)
 		status = transition_finish(r, queue, job, OUTCOME_CANCELLED, &attempt) ? ITEM_CANCELLED
 																			   : ITEM_LOST;
-	else if (call->verb == FINISH_RELEASE)
+	else if (call->function == FINISH_RELEASE)
 	{
 		release_job(call, r, queue, job, &attempt);
 		status = ITEM_OK;
@@ -132,20 +132,20 @@ finish_job(const FinishCall *call, JobTables *r, TupleTableSlot *job, LeaseItem 
 	return status;
 }
 
-/* Ends the first unfinished job of a group lease, as the verb demands. */
+/* Ends the first unfinished job of a group lease, as the call requests. */
 static ItemStatus
 finish_group_job(const FinishCall *call, GroupLeaseEnd *e, TupleTableSlot *job, LeaseItem *item)
 {
 	bool cancelled = (e->lease->cancel & (UINT64CONST(1) << item->position)) != 0;
 	Attempt attempt = transition_attempt(e->lease, item->position);
 
-	if (call->verb == FINISH_COMPLETE)
+	if (call->function == FINISH_COMPLETE)
 		return complete_job(call, e->tables, e->queue, job, item, &attempt, cancelled);
 	if (cancelled)
 		return transition_finish(e->tables, e->queue, job, OUTCOME_CANCELLED, &attempt)
 				   ? ITEM_CANCELLED
 				   : ITEM_LOST;
-	if (call->verb == FINISH_RELEASE)
+	if (call->function == FINISH_RELEASE)
 	{
 		/* The next jobs of the group need not wait for a suspended one if on_retry is pass. */
 		if (call->until != 0 && e->queue->pass_on_retry)
@@ -174,9 +174,9 @@ finish_group_job(const FinishCall *call, GroupLeaseEnd *e, TupleTableSlot *job, 
  * Ends the jobs of a group lease in their order, as far as the list names them.
  *
  * If a job fails or is released, the lease ends, and the jobs after it return to their places in
- * the backlog. If extend() has told the worker to give up the group, the same happens after the
- * last job that it has completed. A worker that was not told goes on with its next job, so it keeps
- * the lease.
+ * the backlog. If extend() has asked the worker to give up the group, the same happens after the
+ * last job that it has completed. A worker that was not asked continues with its next job, so it
+ * keeps the lease.
  */
 static void
 finish_group_lease(const FinishCall *call, JobTables *r, Snapshot snapshot, TokenItems *t)
@@ -218,7 +218,7 @@ finish_group_lease(const FinishCall *call, JobTables *r, Snapshot snapshot, Toke
 			ends = true;
 			group_lease_return(&e, p, job, &attempt, DT_NOBEGIN);
 			if (item)
-				item->status = call->verb == FINISH_COMPLETE ? ITEM_OUT_OF_ORDER : ITEM_OK;
+				item->status = call->function == FINISH_COMPLETE ? ITEM_OUT_OF_ORDER : ITEM_OK;
 			xact_count(queue, COUNT_ACTIVE, -1);
 		}
 		else if (left == 0 && item)
@@ -226,7 +226,7 @@ finish_group_lease(const FinishCall *call, JobTables *r, Snapshot snapshot, Toke
 			item->status = finish_group_job(call, &e, job, item);
 			if (item->status == ITEM_LOST)
 				continue;
-			ends = call->verb != FINISH_COMPLETE;
+			ends = call->function != FINISH_COMPLETE;
 			done++;
 			xact_count(queue, COUNT_ACTIVE, -1);
 		}
@@ -337,7 +337,7 @@ finish_list(const FinishCall *call, LeaseItem *items, int n)
 	Snapshot snapshot;
 
 	lease_acquire(&list, items, n,
-				  call->verb == FINISH_COMPLETE ? LEASE_USE_COMPLETE : LEASE_USE_RETURN);
+				  call->function == FINISH_COMPLETE ? LEASE_USE_COMPLETE : LEASE_USE_RETURN);
 	DEBUG_POINT("finish-leased");
 	snapshot = store_snapshot();
 	transition_begin(&r);
@@ -363,11 +363,11 @@ finish_list(const FinishCall *call, LeaseItem *items, int n)
 			finish_group_lease(call, &r, snapshot, &list.tokens[i]);
 	store_snapshot_done(snapshot);
 	lease_write_back(&list, r.job);
-	if (call->verb == FINISH_COMPLETE)
+	if (call->function == FINISH_COMPLETE)
 		complete_lost(&r, items, n);
 	else
 	{
-		if (call->verb == FINISH_FAIL)
+		if (call->function == FINISH_FAIL)
 			fail_lost(&r, items, n);
 		note_returned(items, n);
 	}

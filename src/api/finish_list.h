@@ -15,10 +15,10 @@ typedef enum FinishFunction
 	FINISH_RELEASE
 } FinishFunction;
 
-/* What a verb does with all jobs of its list. How each of them has failed is in its LeaseItem. */
+/* What a call does with all jobs of its list. How each of them has failed is in its LeaseItem. */
 typedef struct FinishCall
 {
-	FinishFunction verb;
+	FinishFunction function;
 	int64 delay;        /* for release, in microseconds */
 	const text *reason; /* for release: why the worker returns the jobs; NULL: it does not say */
 	TimestampTz until;  /* for suspend, which releases the job until then; otherwise 0 */

@@ -7,7 +7,7 @@
  * key, or that renews an expired one. Other transactions with the same key wait until it ends. Then
  * they see its record, or they are the first if it was rolled back.
  *
- * The scheduler deletes expired records (delete_expired_keys.c). The commit tells it when a new
+ * The scheduler deletes expired records (delete_expired_keys.c). The commit announces when a new
  * record expires.
  *
  *-------------------------------------------------------------------------

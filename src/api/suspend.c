@@ -1,13 +1,13 @@
 /*-------------------------------------------------------------------------
  *
  * suspend.c
- *		suspend() and signal(): a job waits for a message, and somebody sends it.
+ *		suspend() and signal(): a job waits for a message, and another session sends it.
  *
  * While a job waits, it has no lease. Its ticket is in jobq.delayed and is due when the wait ends
  * without a signal. So a job that waits costs nothing, and everything else treats it like any
  * delayed job.
  *
- * Both verbs first lock the row of the name (jobs/signal.c). Then suspend() ends the lease, and
+ * Both functions first lock the row of the name (jobs/signal.c). Then suspend() ends the lease, and
  * signal() takes the ticket.
  *
  *-------------------------------------------------------------------------
@@ -61,7 +61,8 @@ until_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 
 /*
  * Returns the queue of a live job. Raises JQ001 if there is no such job, or if the current user may
- * not finish jobs of its queue. He could otherwise lock the signals of other jobs for a moment.
+ * not finish jobs of its queue. The user could otherwise lock the signals of other jobs for a
+ * moment.
  */
 static QueueInfo *
 queue_of_job(int64 job_id)

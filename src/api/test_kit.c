@@ -49,8 +49,8 @@ tell_new_time(DbSlot *db)
  * returns its time. Takes effect at once, also if the transaction is rolled back. With local, only
  * this transaction is ahead, until it ends.
  *
- * Errors: 42501 without privileges on all queues; 55000 if the database is not marked as a test; 22004;
- * 22023.
+ * Errors: 42501 without privileges on all queues; 55000 if the database is not marked as a test;
+ * 22004; 22023.
  */
 Datum
 jobq_test_clock(PG_FUNCTION_ARGS)

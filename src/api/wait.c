@@ -38,10 +38,10 @@ PG_FUNCTION_INFO_V1(jobq_wait_any);
 
 /* The longest sleeps, in milliseconds: */
 #define JOB_SLEEP_MS 5000     /* for the end of a job */
-#define NO_SLOT_SLEEP_MS 100  /* for a queue without a slot, which wakes nobody */
+#define NO_SLOT_SLEEP_MS 100  /* for a queue without a slot, which wakes no session */
 #define UNKNOWN_SLEEP_MS 1000 /* for a queue that is paused, or whose next due time is unknown */
 #define DUE_SLEEP_MS 50       /* for a due ticket that another session makes ready */
-#define DRAINED_SLEEP_MS 1000 /* for a drained worker, which nobody wakes */
+#define DRAINED_SLEEP_MS 1000 /* for a drained worker, which no other session wakes */
 
 bool wait_after_drain = false;
 
@@ -87,7 +87,10 @@ wait_left(instr_time begin, int64 usecs)
 	return usecs > 0 ? (long) ((usecs + 999) / 1000) : 0;
 }
 
-/* Returns after how many milliseconds the session looks at a queue again if nobody wakes it. */
+/*
+ * Returns after how many milliseconds the session looks at a queue again if no other process wakes
+ * it.
+ */
 static long
 queue_sleep(QueueInfo *queue)
 {
@@ -126,8 +129,9 @@ longest_sleep(const WaitPoint *point)
 }
 
 /*
- * Ends the session if its client is gone. The server itself finds this out only when it next talks
- * to the client, and until then the session would take a job that nobody works on.
+ * Ends the session if its client is gone. The server itself detects this only when it next
+ * communicates with the client, and until then the session would take a job that no worker works
+ * on.
  */
 static void
 check_client(void)
@@ -227,7 +231,7 @@ bool
 wait_for_queues(QueueInfo **queues, int n, GroupChoice groups, int64 usecs, WaitCheck check,
 				void *arg)
 {
-	WaitList nobody_wakes;
+	WaitList private_list;
 	WaitPoint point = {.queues = queues, .nqueues = n, .longest_sleep = LONG_MAX};
 
 	if (n == 1 && queues[0]->slot)
@@ -236,8 +240,8 @@ wait_for_queues(QueueInfo **queues, int n, GroupChoice groups, int64 usecs, Wait
 		point.list = &point.set->list;
 	else
 	{
-		wait_list_init(&nobody_wakes);
-		point.list = &nobody_wakes;
+		wait_list_init(&private_list);
+		point.list = &private_list;
 		point.longest_sleep = NO_SLOT_SLEEP_MS;
 	}
 	if (point.set == NULL)
@@ -252,10 +256,10 @@ wait_for_queues(QueueInfo **queues, int n, GroupChoice groups, int64 usecs, Wait
 bool
 wait_unwoken(int64 usecs, WaitCheck check, void *arg)
 {
-	WaitList nobody_wakes;
-	WaitPoint point = {.list = &nobody_wakes, .longest_sleep = DRAINED_SLEEP_MS};
+	WaitList private_list;
+	WaitPoint point = {.list = &private_list, .longest_sleep = DRAINED_SLEEP_MS};
 
-	wait_list_init(&nobody_wakes);
+	wait_list_init(&private_list);
 	pg_atomic_fetch_add_u32(&point.list->waiters, 1);
 	return wait_at(&point, usecs, check, arg);
 }

@@ -5,8 +5,8 @@
  *
  * An executor takes a few jobs of one queue in one transaction. When that transaction has reached
  * the disk, the executor runs the jobs one after the other. Each run is one transaction, which
- * calls the handler with the privileges of its role and then completes the job. So both take effect, or
- * neither does. If a run fails, another transaction counts the failed attempt.
+ * calls the handler with the privileges of its role and then completes the job. So both take
+ * effect, or neither does. If a run fails, another transaction counts the failed attempt.
  *
  * If that fails too, the process exits. The scheduler then finds its leases by their key and ends
  * them. Only the first unfinished job of each lease counts an attempt.
@@ -650,7 +650,7 @@ jobq_executor_main(Datum arg)
 	background_worker_connect_for_functions(NULL, 0);
 
 	batch_context =
-		AllocSetContextCreate(TopMemoryContext, "jobq jobs in hand", ALLOCSET_DEFAULT_SIZES);
+		AllocSetContextCreate(TopMemoryContext, "jobq claimed jobs", ALLOCSET_DEFAULT_SIZES);
 	snprintf(name, sizeof(name), "executor %d", MyProcPid);
 	my_name = cstring_to_text(name);
 	if (!jobq_enabled || !enter_slot())

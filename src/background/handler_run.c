@@ -15,8 +15,8 @@
  *
  * Time: a timer ticks while the process works. If the run takes longer than its timeout, if its job
  * was cancelled, or if the process must exit and has waited long enough, the tick cancels the
- * query. A handler can catch that error and go on. Each tick then cancels it again, and in the end
- * the process exits.
+ * query. A handler can catch that error and continue. Each tick then cancels it again, and in the
+ * end the process exits.
  *
  * After a run, handler_run_reset() removes what the handler has left in the session.
  *
@@ -154,7 +154,7 @@ handler_run_init(ExecutorSlot *slot)
 	my_slot = slot;
 	timer = RegisterTimeout(USER_TIMEOUT, tick);
 	sigemptyset(&action.sa_mask);
-	(void) sigaction(SIGTERM, &action, NULL); /* pqsignal() does not tell who has sent it */
+	(void) sigaction(SIGTERM, &action, NULL); /* pqsignal() does not report the sender */
 	pqsignal(SIGINT, StatementCancelHandler);
 }
 
@@ -219,9 +219,9 @@ handler_run_fits(const Handler *handler)
 }
 
 /*
- * Calls a handler in the current transaction, with the privileges of its role. The handler gets either
- * the payload or the delivery, depending on the type of its argument. Returns the result of the
- * job, or NULL. timeout is in microseconds.
+ * Calls a handler in the current transaction, with the privileges of its role. The handler gets
+ * either the payload or the delivery, depending on the type of its argument. Returns the result of
+ * the job, or NULL. timeout is in microseconds.
  *
  * Sets *refused if the function returns boolean, and has not returned true. Then the job is not
  * done.
@@ -263,7 +263,7 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	result = as_result(value, fcinfo->isnull, function.result_type);
 	*refused =
 		getBaseType(function.result_type) == BOOLOID && (fcinfo->isnull || !DatumGetBool(value));
-	/* the handler has caught the cancel and gone on */
+	/* the handler has caught the cancel and continued */
 	if (interrupted == HANDLER_TIMED_OUT || interrupted == HANDLER_CANCELLED)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED),
 						errmsg("the handler did not end when it was cancelled")));

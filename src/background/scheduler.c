@@ -132,7 +132,7 @@ take_slot(DbSlot *db)
 }
 
 /*
- * Tells the launcher that this process has checked the database, whatever the result is. The
+ * Reports to the launcher that this process has checked the database, whatever the result is. The
  * launcher can then use the same index for the next probe, so this process answers only once.
  */
 static void
@@ -339,8 +339,9 @@ sleep_until(TimestampTz next)
 }
 
 /*
- * Exits because the tasks cannot go on. A commit that has removed the reason meanwhile has only set
- * the latch of this process. So another scheduler checks the database, unless its slot is freed.
+ * Exits because the tasks cannot continue. A commit that has removed the reason meanwhile has only
+ * set the latch of this process. So another scheduler checks the database, unless its slot is
+ * freed.
  */
 static void
 leave_for(TaskLeave why)

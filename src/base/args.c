@@ -363,10 +363,10 @@ function_by_signature(const char *signature, bool missing_ok)
 }
 
 /*
- * Raises 42501 if the owner of a function does not have the privileges of the role that will run it.
- * The owner could replace the function, and do anything with these privileges. The same is true of
- * whoever creates a function under the name of one that was dropped. A SECURITY DEFINER function is
- * always allowed, because it runs with the privileges of its owner.
+ * Raises 42501 if the owner of a function does not have the privileges of the role that will run
+ * it. The owner could replace the function, and do anything with these privileges. The same is true
+ * of any role that creates a function under the name of one that was dropped. A SECURITY DEFINER
+ * function is always allowed, because it runs with the privileges of its owner.
  */
 void
 function_check_owner(Oid function, Oid role)

@@ -98,8 +98,8 @@ background_worker_connect_for_functions(const BackgroundWorkerSetting *settings,
 }
 
 /*
- * Runs the rest of the transaction with the privileges of a role. The role is also the session user,
- * because functions and row security policies of applications look at it. Nothing in the
+ * Runs the rest of the transaction with the privileges of a role. The role is also the session
+ * user, because functions and row security policies of applications look at it. Nothing in the
  * transaction can change to another role. context has further bits of the security context.
  */
 void
@@ -112,12 +112,12 @@ background_worker_become(Oid role, int context)
 }
 
 /*
- * Gives the process its own user back, if it has become another role.
+ * Restores the original user of the process, if it has become another role.
  *
  * commit.c calls this function at the end of each transaction. Deferred triggers have then run with
- * the privileges of the role. The server has not yet restored session_authorization and role, and must
- * not do so in a security context. But that can make the other role the current user again. So a
- * process that goes on calls this function a second time after the transaction.
+ * the privileges of the role. The server has not yet restored session_authorization and role, and
+ * must not do so in a security context. But that can make the other role the current user again. So
+ * a process that continues calls this function a second time after the transaction.
  */
 void
 background_worker_become_self(void)

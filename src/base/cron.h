@@ -14,7 +14,7 @@ typedef enum CronKind
 	CRON_AT
 } CronKind;
 
-/* A parsed expression. The sets are bit masks: bit n stands for the value n. */
+/* A parsed expression. The sets are bit masks: bit n represents the value n. */
 typedef struct CronExpr
 {
 	CronKind kind;
@@ -46,7 +46,7 @@ typedef struct CronWalk
 	/* The current segment: the time between two changes of the zone's offset. */
 	int64 segment_end; /* PG_INT64_MAX: the offset never changes again */
 	long offset;
-	int64 position; /* the local time from which the search goes on */
+	int64 position; /* the local time from which the search continues */
 	int64 seen;     /* the latest local time that the segments before have reached */
 } CronWalk;
 

@@ -30,8 +30,8 @@ const char *const event_names[NUM_EVENTS] = {
 };
 
 /*
- * Returns a bit mask with a bit for each named event. The name "all" stands for all events that a
- * queue can choose. Raises 22023 for an unknown name and 22004 for a null.
+ * Returns a bit mask with a bit for each named event. The name "all" means all events that a queue
+ * can choose. Raises 22023 for an unknown name and 22004 for a null.
  */
 uint32
 event_mask(ArrayType *names)

@@ -3,9 +3,9 @@
  * spare_memory.c
  *		Lets a process keep some freed memory for its next statement.
  *
- * The malloc of glibc gives memory back to the kernel as soon as 128 kB are free at its end. A
- * claim can need a little more than that. The session then asks the kernel for the same pages in
- * each statement, which can take as long as the claim itself.
+ * The malloc of glibc releases memory to the kernel as soon as 128 kB are free at its end. A claim
+ * can need a little more than that. The session then asks the kernel for the same pages in each
+ * statement, which can take as long as the claim itself.
  *
  * When a process has freed one large block, glibc keeps twice as much from then on (see
  * M_MMAP_THRESHOLD in mallopt(3)). That happens to any session that sorts some thousand rows. A

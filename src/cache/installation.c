@@ -371,8 +371,8 @@ installation_exists(Oid ext_oid)
 }
 
 /*
- * Returns true if the SQL objects are those of the version before the library's, because nobody has
- * called ALTER EXTENSION UPDATE yet. All that version's functions work, and none of the new tables
+ * Returns true if the SQL objects are those of the version before the library's, because ALTER
+ * EXTENSION UPDATE has not run yet. All that version's functions work, and none of the new tables
  * and columns exist. The caller has called call_check().
  */
 bool
@@ -411,15 +411,15 @@ installation_db(void)
 }
 
 /*
- * Checks that a verb can run in this transaction. Every verb calls this first. verb is its name,
- * for the messages. Returns the slot of the database in shared memory.
+ * Checks that an SQL function can run in this transaction. Every SQL function calls this first.
+ * function_name is its name, for the messages. Returns the slot of the database in shared memory.
  *
  * Raises 25006 if the transaction is read-only or on a standby, and 0A000 for the isolation level.
  * Raises 55000 if the library was not preloaded, if the extension does not exist or has another
  * version, if jobq.enabled is off, or if the database was not adopted.
  */
 DbSlot *
-call_check(const char *verb, VerbNeeds needs)
+call_check(const char *function_name, CallNeeds needs)
 {
 	if (jobq_shared == NULL)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -429,7 +429,7 @@ call_check(const char *verb, VerbNeeds needs)
 	{
 		char what[NAMEDATALEN];
 
-		snprintf(what, sizeof(what), "%s()", verb);
+		snprintf(what, sizeof(what), "%s()", function_name);
 		PreventCommandIfReadOnly(what);
 		PreventCommandIfParallelMode(what);
 		PreventCommandDuringRecovery(what);
@@ -438,15 +438,15 @@ call_check(const char *verb, VerbNeeds needs)
 	{
 		if (RecoveryInProgress())
 			ereport(ERROR, (errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
-							errmsg("cannot execute %s() during recovery", verb),
+							errmsg("cannot execute %s() during recovery", function_name),
 							errhint("Connect to the primary server.")));
 		if (IsolationUsesXactSnapshot())
 			ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
-							errmsg("%s() needs the isolation level READ COMMITTED", verb),
+							errmsg("%s() needs the isolation level READ COMMITTED", function_name),
 							errhint("Use BEGIN ISOLATION LEVEL READ COMMITTED.")));
 	}
 
-	/* The verb must see all changes to queues that were committed before this call. */
+	/* The call must see all changes to queues that were committed before this call. */
 	AcceptInvalidationMessages();
 	(void) resolve_installation(false);
 
@@ -608,9 +608,9 @@ installation_settings_changed(void)
 }
 
 /*
- * Called when a transaction has ended, before it wakes other sessions. The server tells them only
- * after that to read the queues again. A session that waits for a job would then take one from a
- * queue that this transaction has paused. So this tells them first.
+ * Called when a transaction has ended, before it wakes other sessions. The server invalidates their
+ * cached queues only after that. A session that waits for a job would then take one from a queue
+ * that this transaction has paused. So this function invalidates the caches first.
  */
 void
 installation_end_xact(bool committed)

@@ -53,19 +53,19 @@ typedef enum JobqSequence
 	NUM_SEQUENCES
 } JobqSequence;
 
-/* What a verb can require from its transaction and its database. */
+/* What an SQL function can require from its transaction and its database. */
 #define NEEDS_WRITES 0x01  /* the transaction is not read-only, parallel or on a standby */
 #define NEEDS_ADOPTED 0x02 /* the database is not a copy, or was adopted */
 #define NEEDS_TAKES 0x04   /* jobq.enabled is on, and the isolation level READ COMMITTED */
 
-typedef enum VerbNeeds
+typedef enum CallNeeds
 {
 	CALL_READS = 0,
 	CALL_WRITES = NEEDS_WRITES,
 	CALL_USES_TOKEN = NEEDS_WRITES | NEEDS_ADOPTED,
 	CALL_WAITS = NEEDS_ADOPTED | NEEDS_TAKES,
 	CALL_TAKES = NEEDS_WRITES | NEEDS_ADOPTED | NEEDS_TAKES
-} VerbNeeds;
+} CallNeeds;
 
 typedef enum InstallationLock
 {
@@ -79,7 +79,7 @@ typedef enum InstallationLock
 extern uint32 installation_changes;
 
 extern void installation_init(void);
-extern DbSlot *call_check(const char *verb, VerbNeeds needs);
+extern DbSlot *call_check(const char *function_name, CallNeeds needs);
 extern DbSlot *installation_db(void);
 extern Oid installation_extension_oid(bool missing_ok);
 extern void installation_revalidate(void);

@@ -3,16 +3,17 @@
  * privileges.c
  *		The privileges of roles on queues.
  *
- * To use a queue, a role needs EXECUTE on the SQL function and a right on the queue. The server
- * checks the first, and this file the second. jobq.grant_queue() grants both.
+ * To use a queue, a role needs two things: the SQL privilege EXECUTE on the function, and a queue
+ * privilege (enqueue, consume or manage). The server checks the first, and this file the second.
+ * jobq.grant_queue() grants both.
  *
  * jobq.queue_acl stores the names of roles, so a dump can be restored in any order. The session
- * caches the privileges of a role on a queue. It finds them out again after a change of the queue's
- * settings or privileges, of which triggers on both tables inform all sessions, and after a change of
- * any role or membership.
+ * caches the privileges of a role on a queue. It computes them again after a change of any role or
+ * membership, and after a change of the queue's settings or grants. Triggers on both tables report
+ * such a change to all sessions.
  *
- * A user without privileges on a queue cannot find out whether it exists: the error is the same. A job
- * of such a queue looks like one that does not exist.
+ * A user without privileges on a queue cannot find out whether it exists: the error is the same. A
+ * job of such a queue looks like one that does not exist.
  *
  *-------------------------------------------------------------------------
  */
@@ -65,7 +66,7 @@ typedef struct KnownKey
 typedef struct Known
 {
 	KnownKey key;      /* hash key */
-	uint32 loads;      /* QueueInfo.loads when the privileges were found out */
+	uint32 loads;      /* QueueInfo.loads when the privileges were computed */
 	uint32 generation; /* roles_generation at that time */
 	uint32 privileges;
 } Known;
@@ -111,7 +112,7 @@ is_member(Oid role, const char *name)
 	return OidIsValid(oid) && has_privs_of_role(role, oid);
 }
 
-/* Returns the right that a privilege such as "enqueue" gives, or 0 if it does not exist. */
+/* Returns the bit of a queue privilege such as "enqueue", or 0 if there is no such privilege. */
 uint32
 privileges_named(const char *privilege)
 {
@@ -124,7 +125,7 @@ privileges_named(const char *privilege)
 	return 0;
 }
 
-/* Returns the privileges for the array of privileges in a row of jobq.queue_acl. */
+/* Returns the bits for the array of privilege names in a row of jobq.queue_acl. */
 static uint32
 privileges_of_array(ArrayType *array)
 {
@@ -141,8 +142,8 @@ privileges_of_array(ArrayType *array)
 }
 
 /*
- * Returns the privileges on a queue that were granted to a role, to roles of which it is a member, and
- * to public.
+ * Returns the privileges on a queue that were granted to a role, to roles of which it is a member,
+ * and to public.
  */
 static uint32
 granted(int32 queue_id, Oid role)
@@ -183,8 +184,8 @@ privileges_on_all(Oid role)
 }
 
 /*
- * Returns the privileges of a role on a queue. queue is NULL if the queue was dropped. The caller has
- * called call_check() in this transaction.
+ * Returns the privileges of a role on a queue. queue is NULL if the queue was dropped. The caller
+ * has called call_check() in this transaction.
  */
 uint32
 privileges_of(QueueInfo *queue, Oid role)
@@ -226,9 +227,9 @@ privileges_has(QueueInfo *queue, uint32 privileges)
 }
 
 /*
- * Returns true if the current user has at least one of the given privileges, or if he may enqueue to
- * the queue and has enqueued the job himself. enqueued_by is the column of that name, or NULL.
- * queue is NULL if the queue was dropped.
+ * Returns true if the current user has at least one of the given privileges, or may enqueue to the
+ * queue and has enqueued the job itself. enqueued_by is the column of that name, or NULL. queue is
+ * NULL if the queue was dropped.
  */
 bool
 privileges_has_job(QueueInfo *queue, uint32 privileges, const text *enqueued_by)
@@ -280,7 +281,7 @@ may_know_queues(void)
 
 /* Returns the name of a privilege that gives one of the privileges, for messages. */
 static const char *
-right_name(uint32 privileges)
+privilege_name(uint32 privileges)
 {
 	if (privileges & PRIVILEGE_ENQUEUE)
 		return "enqueue";
@@ -312,7 +313,7 @@ privileges_queue(const text *name, uint32 privileges)
 						? errhint("If the queue exists, only its owner can do this.")
 						: errhint("If the queue exists, its owner can grant the privilege %s with "
 								  "jobq.grant_queue().",
-								  right_name(privileges))));
+								  privilege_name(privileges))));
 	return NULL; /* keep compiler quiet */
 }
 

@@ -4,7 +4,7 @@
  *		The settings of queues, as this session remembers them.
  *
  * A queue is read from jobq.queue when it is first needed, and again after installation_changes has
- * changed. Its QueueInfo stays at the same address as long as the session lives, so a verb can keep
+ * changed. Its QueueInfo stays at the same address as long as the session lives, so a call can keep
  * a pointer to it.
  *
  *-------------------------------------------------------------------------

@@ -44,7 +44,7 @@ typedef struct QueueInfo
 	int32 max_payload_bytes;
 
 	/* groups */
-	bool pass_on_retry;     /* the group goes on while a failed job waits for its next attempt */
+	bool pass_on_retry;     /* the group continues while a failed job waits for its next attempt */
 	bool skip_on_dead;      /* a dead job does not block its group */
 	bool group_settings;    /* some groups have settings of their own */
 	int32 group_rate_limit; /* jobs of a group that start in group_rate_interval; 0: no limit */

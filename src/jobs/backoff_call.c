@@ -3,14 +3,16 @@
  * backoff_call.c
  *		Has a process of its own call a backoff function.
  *
- * A backoff function runs with the privileges of the queue's owner, but the job fails in the session of
- * a worker. The worker can have prepared that session: with temporary tables and types, or with a
- * search path on which a procedural language compiles the owner's function once and for all. So no
- * code of the owner runs there. And the function cannot prepare the session for the worker either.
+ * A backoff function runs with the privileges of the queue's owner, but the job fails in the
+ * session of a worker. The worker can have prepared that session: with temporary tables and types,
+ * or with a search path on which a procedural language compiles the owner's function for the rest
+ * of the session. So no code of the owner runs there. And the function cannot prepare the session
+ * for the worker either.
  *
- * The process is background/backoff_process.c. It starts with the first call of a verb and exits
- * with the verb, so a worker that keeps its transaction open does not use up a worker slot of the
- * server. Both sides take turns with one piece of dynamic shared memory.
+ * The process is background/backoff_process.c. It starts when an SQL function of jobq first needs a
+ * backoff function, and exits when that SQL function returns, so a worker that keeps its
+ * transaction open does not use up a worker slot of the server. Both sides take turns with one
+ * piece of dynamic shared memory.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,7 +37,7 @@ static dsm_segment *segment = NULL; /* NULL: there is no process */
 static BackoffCall *call = NULL;
 static BackgroundWorkerHandle *handle = NULL;
 
-/* Ends the process, if there is one. Called at the end of a verb or transaction. It cannot fail. */
+/* Ends the process, if there is one. Called at the end of a call or transaction. It cannot fail. */
 void
 backoff_call_end(void)
 {

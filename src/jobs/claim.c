@@ -9,7 +9,7 @@
  * change with them.
  *
  * Tickets with the lowest priority number come first. Those of the same priority are in four lanes,
- * which take turns, so that none of them waits for ever. Within a lane, the order is that of the
+ * which take turns, so that none of them waits forever. Within a lane, the order is that of the
  * sequence numbers. For the ticket of a group, the claim takes the next jobs from the backlog of
  * that group.
  *
@@ -459,8 +459,8 @@ pages_seen(void)
 }
 
 /*
- * Takes up to request->max_jobs tickets and returns their number. The array tickets must have room
- * for that many. Never waits for a locked ticket. Does not check the limits of the queue, nor
+ * Takes up to request->max_jobs tickets and returns their number. The array tickets must be able to
+ * hold that many. Never waits for a locked ticket. Does not check the limits of the queue, nor
  * whether it is paused.
  */
 int

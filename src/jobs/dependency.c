@@ -3,9 +3,9 @@
  * dependency.c
  *		Keeps notes about dependencies, and knows which queues have dependents.
  *
- * Verbs note which jobs they have ended, and which jobs wait for others or no longer do. Before the
- * commit, dependency_resolve() makes the dependents ready or cancels them. So a verb need not
- * search for dependents.
+ * SQL functions note which jobs they have ended, and which jobs wait for others or no longer do.
+ * Before the commit, dependency_resolve() makes the dependents ready or cancels them. So a call
+ * need not search for dependents.
  *
  * In most queues no job has dependents, and even the commit should not search for them. So the slot
  * of each queue in shared memory says whether its jobs are watched, that is, whether other jobs may
@@ -89,16 +89,16 @@ dependency_ended(QueueInfo *queue, int64 job, Outcome outcome)
 	note->outcome = outcome;
 }
 
-/* Notes that a job has died, and continues as the job goes_on_as of the queue to. */
+/* Notes that a job has died, and continues as the job continues_as of the queue to. */
 void
-dependency_moved(QueueInfo *queue, int64 job, QueueInfo *to, int64 goes_on_as)
+dependency_moved(QueueInfo *queue, int64 job, QueueInfo *to, int64 continues_as)
 {
 	DependencyNote *note = new_note(DEPENDENCY_MOVED, job);
 
 	note->queue_id = queue->id;
 	note->slot = queue->slot;
 	note->outcome = OUTCOME_DEAD;
-	note->other = goes_on_as;
+	note->other = continues_as;
 	note->other_queue = to->id;
 }
 

@@ -40,7 +40,7 @@ extern NoteList dependency_notes;
 extern void dependency_note(DependencyKind kind, int64 job, int64 other);
 extern void dependency_unsure(int64 job, int64 other, int32 queue_id);
 extern void dependency_ended(QueueInfo *queue, int64 job, Outcome outcome);
-extern void dependency_moved(QueueInfo *queue, int64 job, QueueInfo *to, int64 goes_on_as);
+extern void dependency_moved(QueueInfo *queue, int64 job, QueueInfo *to, int64 continues_as);
 
 /* Notes that a job does not wait for others any more. Does nothing if it never did. */
 static inline void

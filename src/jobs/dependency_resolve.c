@@ -17,8 +17,8 @@
  * between. When nothing new comes up, resolve_all() makes the jobs ready that have no dependency
  * left.
  *
- * dependencies.md in this folder has the steps of a round, and the rules of this protocol with the
- * reason for each one.
+ * dependencies.md in this directory has the steps of a round, and the rules of this protocol with
+ * the reason for each one.
  *
  *-------------------------------------------------------------------------
  */
@@ -45,9 +45,9 @@
 typedef struct Ended
 {
 	int64 id;
-	int64 goes_on_as; /* a dead job continues as this one; 0: it does not */
-	int32 goes_on_in; /* the queue of that job */
-	Outcome outcome;  /* OUTCOME_NONE: the job is live again after a redrive */
+	int64 continues_as; /* a dead job continues as this one; 0: it does not */
+	int32 continues_in; /* the queue of that job */
+	Outcome outcome;    /* OUTCOME_NONE: the job is live again after a redrive */
 } Ended;
 
 /*
@@ -163,8 +163,8 @@ read_notes(Resolution *res)
 			{
 				Ended *e = add_ended(res, note->job, note->outcome);
 
-				e->goes_on_as = note->other;
-				e->goes_on_in = note->other_queue;
+				e->continues_as = note->other;
+				e->continues_in = note->other_queue;
 			}
 			continue;
 		}
@@ -293,19 +293,19 @@ process_row(Resolution *res, Dependent *d, const Dependency *row, const Ended *e
 		(void) delete_row(res, row);
 	else if (policy == AFTER_DEAD_RUN)
 		replace_row(res, row, row->on_job, e->outcome, false);
-	else if (policy == AFTER_DEAD_WAIT && e->goes_on_as != 0)
+	else if (policy == AFTER_DEAD_WAIT && e->continues_as != 0)
 	{
-		QueueInfo *queue = queue_by_id(e->goes_on_in);
+		QueueInfo *queue = queue_by_id(e->continues_in);
 
 		if (queue)
 			dependency_watch(queue, false);
-		replace_row(res, row, e->goes_on_as, OUTCOME_NONE, true);
+		replace_row(res, row, e->continues_as, OUTCOME_NONE, true);
 	}
 	else if (row->outcome != e->outcome)
 		replace_row(res, row, row->on_job, e->outcome, true);
 	/*
 	 * The row is still there, and says how the dependency ended. If the ticket is locked, the
-	 * scheduler finds out from it that the job must be cancelled.
+	 * scheduler reads in the row that the job must be cancelled.
 	 */
 	if (policy == AFTER_DEAD_CANCEL)
 	{

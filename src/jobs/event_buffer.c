@@ -67,15 +67,15 @@ max_noted(void)
  * bytes.
  */
 static int
-copy_text(char *to, int room, const text *from)
+copy_text(char *to, int capacity, const text *from)
 {
 	int bytes;
 
 	if (from == NULL)
 		return 0;
 	bytes = VARSIZE_ANY_EXHDR(from);
-	if (bytes > room)
-		bytes = pg_mbcliplen(VARDATA_ANY(from), bytes, room);
+	if (bytes > capacity)
+		bytes = pg_mbcliplen(VARDATA_ANY(from), bytes, capacity);
 	memcpy(to, VARDATA_ANY(from), bytes);
 	return bytes;
 }
@@ -257,11 +257,11 @@ forget_events(void)
 	events.n = 0;
 	reserved = 0;
 	/* Few transactions have so many events, and an event is large. */
-	if (events.room > 128)
+	if (events.capacity > 128)
 	{
 		pfree(events.items);
 		events.items = NULL;
-		events.room = 0;
+		events.capacity = 0;
 	}
 }
 

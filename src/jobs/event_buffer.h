@@ -3,8 +3,8 @@
  * event_buffer.h
  *		Events: messages about what happened to jobs and groups.
  *
- * A verb notes the events of its transaction. They are in the buffer, for other sessions to read,
- * after the commit. If a queue records no events, a verb only makes one comparison.
+ * A call notes the events of its transaction. They are in the buffer, for other sessions to read,
+ * after the commit. If a queue records no events, a call only makes one comparison.
  *
  *-------------------------------------------------------------------------
  */

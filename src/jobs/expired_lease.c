@@ -160,7 +160,7 @@ end_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot, Tup
  * Ends a group lease. The first job that is left was cancelled, or its attempt has failed. The jobs
  * after it return to the backlog. Returns how many jobs there were.
  *
- * Only if no jobs return, the worker can still complete the first one. It would go on with the
+ * Only if no jobs return, the worker can still complete the first one. It would continue with the
  * next job otherwise, while another worker may already have it.
  */
 static int
@@ -316,7 +316,7 @@ expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups, int64
 
 	SpinLockAcquire(&db->mutex);
 	next = db->tasks[TASK_END_EXPIRED_LEASES].next;
-	some.from = Min(db->lease_cursor, db->tasks[TASK_END_EXPIRED_LEASES].told);
+	some.from = Min(db->lease_cursor, db->tasks[TASK_END_EXPIRED_LEASES].announced);
 	SpinLockRelease(&db->mutex);
 	if (next > now || (now < not_before && not_before - now <= FAILURE_PAUSE))
 		return 0;

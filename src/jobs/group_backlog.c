@@ -3,8 +3,8 @@
  * group_backlog.c
  *		Keeps notes about groups, and writes their backlogs and tickets before a commit.
  *
- * A group has one ticket as long as it has jobs. But a verb cannot know which jobs other open
- * transactions add to the same group, or take from it. So a verb only changes rows that its
+ * A group has one ticket as long as it has jobs. But a call cannot know which jobs other open
+ * transactions add to the same group, or take from it. So a call only changes rows that its
  * transaction owns: it deletes a ticket, a lease or a row of the backlog. It notes the rest.
  *
  * Just before the commit, backlog_write() locks the stripes of all groups in the notes. Now no
@@ -12,7 +12,7 @@
  * By this snapshot, backlog_write() adds the new jobs to the backlogs and writes each ticket to
  * where it belongs. The stripes stay locked until the commit is visible to other transactions.
  *
- * groups.md in this folder has the rules of this protocol, with the reason for each one.
+ * groups.md in this directory has the rules of this protocol, with the reason for each one.
  *
  * The deferred triggers have already run. So this code must not fire new ones: it writes all rows
  * with the functions of store/, and not with SPI.
@@ -287,8 +287,8 @@ return_ticket(BacklogCommit *c, GroupWork *g)
 
 /*
  * Deletes the ticket of a group without waiting. Returns false if another transaction has locked
- * it. Then there is nothing to do: whoever takes or writes the ticket later reads the backlog and
- * the settings again.
+ * it. Then there is nothing to do: the transaction that takes or writes the ticket later reads the
+ * backlog and the settings again.
  */
 static bool
 take_ticket(BacklogCommit *c, GroupWork *g, JobqTable which, Ticket *ticket)

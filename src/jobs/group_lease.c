@@ -12,7 +12,7 @@
  *	   that deletes a row owns the job. The worker does not wait for a locked row. If the first one
  *	   is locked, the ticket goes to jobq.delayed for a moment.
  *
- * groups.md in this folder shows the states of a group, and the rules with their reasons.
+ * groups.md in this directory shows the states of a group, and the rules with their reasons.
  *
  *-------------------------------------------------------------------------
  */
@@ -87,7 +87,7 @@ key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row)
  *
  * The ticket of a paused group goes to jobq.delayed too, not to jobq.blocked_group, because the
  * caller does not hold the stripe. A resume_group() at the same time still sees the ticket in
- * jobq.ready and does nothing. So the ticket would stay in jobq.blocked_group for ever. The
+ * jobq.ready and does nothing. So the ticket would stay in jobq.blocked_group forever. The
  * scheduler moves it there from jobq.delayed, while it holds the stripe.
  */
 static bool
@@ -116,13 +116,13 @@ may_start(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, const tex
 /*
  * Takes the next jobs of a group for a worker. The transaction has deleted the group's ticket from
  * jobq.ready. Deletes the jobs from the backlog, writes them to jobs[] and returns their number,
- * which is at most room. batch is the number of jobs for a group of weight 1.
+ * which is at most capacity. group_batch is the number of jobs for a group of weight 1.
  *
  * Returns 0 if the group cannot start a job now. Its ticket is in jobq.delayed then.
  */
 int
-group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, int batch, int room,
-				 Ticket *jobs)
+group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, int group_batch,
+				 int capacity, Ticket *jobs)
 {
 	StoreTable *backlog = store_open_once(&t->backlog, TABLE_GROUP_BACKLOG);
 	Snapshot snapshot;
@@ -131,7 +131,7 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 	TimestampTz now = clock_now();
 	bool special = group_is_special(queue);
 	text *key = NULL;
-	int max = Min(batch, room);
+	int max = Min(group_batch, capacity);
 	int turns = 1;
 	int n = 0;
 
@@ -155,7 +155,8 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 				break;
 			}
 			turns = group_turns_left(ticket->seq, settings.weight);
-			max = settings.gap > 0 ? 1 : Min(Min(batch * turns, JOBQ_MAX_LEASE_JOBS), room);
+			max =
+				settings.gap > 0 ? 1 : Min(Min(group_batch * turns, JOBQ_MAX_LEASE_JOBS), capacity);
 		}
 		if (store_delete(backlog, &row.tid, false) != TM_Ok)
 			break;
@@ -179,7 +180,7 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 	store_snapshot_done(snapshot);
 	if (n > 0 && settings.weight > 1 && settings.gap == 0)
 	{
-		int used = (n + batch - 1) / batch;
+		int used = (n + group_batch - 1) / group_batch;
 
 		jobs[0].return_seq = group_turn_next(ticket->seq, turns - used);
 		for (int i = 1; i < n; i++)

@@ -20,8 +20,8 @@ typedef struct GroupLeaseTables
 } GroupLeaseTables;
 
 extern bool group_lease_rolled_back_too_often(GroupLeaseTables *t, const Ticket *ticket);
-extern int group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, int batch,
-							int room, Ticket *jobs);
+extern int group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket,
+							int group_batch, int capacity, Ticket *jobs);
 extern void group_lease_close(GroupLeaseTables *t);
 extern void group_lease_return_unused(QueueInfo *queue, const Ticket *last);
 

@@ -193,7 +193,7 @@ group_note_has_put_back(const Note *note)
 }
 
 /*
- * Returns a new array that tells for each note whether the transaction has later noted to forget
+ * Returns a new array that shows for each note whether the transaction has later noted to forget
  * it, or NULL if it has forgotten none.
  */
 bool *

@@ -8,9 +8,9 @@
  * tickets that were in the lane at the return of its own ticket have had their turn.
  *
  * The seq of the ticket says how many turns are left, so that no other row has to. When the ticket
- * returns for the first time in a round, it draws the seq for the end of the lane, as always. But
- * as long as the group has turns left, the ticket gets a negative seq instead, which is made from
- * that number. So it comes before all others. After the last turn, the ticket gets the number
+ * returns for the first time in a round, it allocates the seq for the end of the lane, as always.
+ * But as long as the group has turns left, the ticket gets a negative seq instead, which is made
+ * from that number. So it comes before all others. After the last turn, the ticket gets the number
  * itself. If other workers have served other groups meanwhile, this place is no longer at the end
  * of the lane. So the group gets its share however long its jobs take.
  *

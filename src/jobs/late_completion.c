@@ -4,9 +4,9 @@
  *		Completes or fails a job for a worker whose lease has expired.
  *
  * When a lease expires, its attempt has failed, and the job waits again or is dead. But the worker
- * may only be late. As long as no other worker has taken the job, and nobody has changed it, the
- * work need not be done again. So the failure or the dead letter keeps the token, and complete()
- * and fail() come here when they find no lease.
+ * may only be late. As long as no other worker has taken the job and the job is unchanged, the work
+ * need not be done again. So the failure or the dead letter keeps the token, and complete() and
+ * fail() call this file when they find no lease.
  *
  * These functions never wait for a worker that is taking the job. If another transaction has locked
  * the ticket or the dead letter, the lease is lost.
@@ -264,7 +264,7 @@ late_completion_forget(int64 job_id)
 
 /*
  * Ends the job of a pair whose lease was not found: fails it if item->failure says how, or else
- * completes it. Returns the status that the verb would have had in time; ITEM_LOST if the token is
+ * completes it. Returns the status that the call would have had in time; ITEM_LOST if the token is
  * not that of the last lease, or if the job was taken or changed since; or ITEM_TOO_LARGE.
  */
 ItemStatus

@@ -4,12 +4,12 @@
  *		Finds and locks the leases that tokens name, and removes jobs from them.
  *
  * If one of these rules is broken, a job can be lost or run twice:
- * - A verb checks a token while the lease row is locked, never before.
+ * - A call checks a token while the lease row is locked, never before.
  * - It locks leases in the order of their tokens, and before any row of a job.
- * - TM_Updated means that an extend has written a new version of the row. The verb searches again.
+ * - TM_Updated means that an extend has written a new version of the row. The call searches again.
  * - A lease is deleted, or loses a job, only under a lock that excludes key-share locks.
  *
- * README.md in this folder has the reasons.
+ * README.md in this directory has the reasons.
  *
  *-------------------------------------------------------------------------
  */
@@ -90,8 +90,8 @@ lease_lost(int64 job_id)
 }
 
 /*
- * Reads the arguments job_ids and tokens of a verb for many jobs. Sets *n to the number of pairs.
- * Raises 22023 if the arrays have different lengths, and 22004 if a job id is null.
+ * Reads the arguments job_ids and tokens of a function for many jobs. Sets *n to the number of
+ * pairs. Raises 22023 if the arrays have different lengths, and 22004 if a job id is null.
  */
 LeaseItem *
 lease_items_args(FunctionCallInfo fcinfo, int *n)
@@ -192,7 +192,7 @@ lease_result_too_large(const Lease *lease, const LeaseItem *item)
 }
 
 /*
- * Returns true if the current user may finish jobs of the queue. If not, the verb gives the same
+ * Returns true if the current user may finish jobs of the queue. If not, the call gives the same
  * answer as for a token that never existed.
  */
 bool
@@ -203,8 +203,8 @@ lease_item_allowed(const LeaseItem *item, int32 queue_id)
 
 /*
  * Finds each pair's job in the lease. A pair is lost if the lease does not contain the job, if an
- * earlier pair names the same job, or if the user has no privileges on the queue. With found = false,
- * all are lost.
+ * earlier pair names the same job, or if the user has no privileges on the queue. With found =
+ * false, all are lost.
  */
 static void
 match_items(TokenItems *t, bool found)
@@ -257,7 +257,7 @@ acquire_one(LeaseList *list, TokenItems *t, LeaseUse use)
 		else
 		{
 			/*
-			 * What happens to one job of a group decides about the next ones. So only one verb at a
+			 * What happens to one job of a group decides about the next ones. So only one call at a
 			 * time can finish jobs of a group lease.
 			 */
 			bool exclusive =
@@ -297,7 +297,7 @@ lease_acquire(LeaseList *list, LeaseItem *items, int n, LeaseUse use)
 
 /*
  * Returns true if a job of the lease still exists. Ignores those whose bits are set in gone: the
- * verb has just ended them, and the snapshot can still show them. Jobs usually end in their order,
+ * call has just ended them, and the snapshot can still show them. Jobs usually end in their order,
  * so the search begins with the last one.
  */
 static bool
@@ -363,7 +363,7 @@ remove_jobs(LeaseList *list, TokenItems *t, StoreTable *job, uint64 gone)
 }
 
 /*
- * Updates or deletes the leases after the verb has ended the jobs. A job that failed or was
+ * Updates or deletes the leases after the call has ended the jobs. A job that failed or was
  * released is removed from its lease. A completed job stays in the arrays, as the missing row of
  * the job shows that it has ended. The lease is deleted with its last job.
  */

@@ -11,10 +11,10 @@
 #include "cache/queue_cache.h"
 #include "store/store.h"
 
-/* What a verb did with one pair of job id and token. */
+/* What a call did with one pair of job id and token. */
 typedef enum ItemStatus
 {
-	ITEM_LISTED, /* nothing yet: the verb has locked or deleted the lease, which contains the job */
+	ITEM_LISTED, /* nothing yet: the call has locked or deleted the lease, which contains the job */
 	ITEM_OK,
 	ITEM_ALREADY, /* completed before, with this token */
 	ITEM_LOST,
@@ -32,8 +32,8 @@ typedef enum ItemStatus
 typedef struct TokenItems TokenItems;
 
 /*
- * A pair of job id and token that the caller of a verb has passed. There can be 100,000 of them, so
- * this is kept small.
+ * A pair of job id and token that the caller of an SQL function has passed. There can be 100,000 of
+ * them, so this is kept small.
  */
 typedef struct LeaseItem
 {
@@ -45,22 +45,21 @@ typedef struct LeaseItem
 	ItemStatus status;
 	int16 position; /* of the job in the arrays of the lease */
 	bool returned;  /* the job failed or was released, so it must be removed from the lease */
-	bool
-		trusted; /* do not check the privileges of the current user, as jobq itself makes the call */
+	bool trusted;   /* jobq itself makes the call, so do not check the user's privileges */
 } LeaseItem;
 
 /* All pairs with the same token. */
 struct TokenItems
 {
 	Lease lease;
-	bool deleted; /* by this verb, because the pairs name all of its jobs */
+	bool deleted; /* by this call, because the pairs name all of its jobs */
 	bool ended;   /* a group lease that must be deleted */
 	LeaseItem **items;
 	int n;
 };
 
 /*
- * What a verb needs the leases for. If it ends jobs, and the pairs name all jobs of a lease, it
+ * What a call needs the leases for. If it ends jobs, and the pairs name all jobs of a lease, it
  * deletes the lease at once. Otherwise it locks the lease.
  */
 typedef enum LeaseUse
@@ -93,7 +92,7 @@ extern void lease_items_result(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 JOBQ_NORETURN extern void lease_lost(int64 job_id);
 
 /*
- * Returns the token. null becomes 0, which no lease has. So the verb answers as for any wrong
+ * Returns the token. null becomes 0, which no lease has. So the call answers as for any wrong
  * token.
  */
 static inline int64

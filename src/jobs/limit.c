@@ -104,7 +104,7 @@ count_active(QueueInfo *queue)
 }
 
 /*
- * Reads the starts before the last start of the server, if nobody has done this. Those of all
+ * Reads the starts before the last start of the server, if no session has done this. Those of all
  * queues that share the limit count. Needs a transaction.
  */
 static void
@@ -143,7 +143,7 @@ know_rate(QueueInfo *queue)
  * it, as after the clock was set back. The caller then counts from the current time again.
  */
 static int64
-rate_room(const QueueInfo *queue, const LimitUse *use, TimestampTz now)
+rate_capacity(const QueueInfo *queue, const LimitUse *use, TimestampTz now)
 {
 	int64 burst = saturating_mul(queue->rate_gap, queue->rate_burst);
 	int64 ahead = Max(use->rate_at - now, 0);
@@ -170,14 +170,14 @@ change_reserved(QueueInfo *queue, int n)
 static int
 reserve_without_slot(QueueInfo *queue, int wanted)
 {
-	int64 room;
+	int64 capacity;
 
 	if (queue->concurrency == 0)
 		return wanted;
 	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), (Oid) queue->id, LOCK_LIMIT,
 					   ExclusiveLock);
-	room = queue->concurrency - count_active(queue);
-	return (int) Max(Min(wanted, room), 0);
+	capacity = queue->concurrency - count_active(queue);
+	return (int) Max(Min(wanted, capacity), 0);
 }
 
 /*
@@ -216,14 +216,14 @@ limit_reserve(QueueInfo *queue, int wanted)
 	}
 	if (queue->rate_limit > 0)
 	{
-		int64 room = rate_room(queue, &use, now);
+		int64 capacity = rate_capacity(queue, &use, now);
 
-		if (room < 0)
+		if (capacity < 0)
 		{
 			use.rate_at = now;
-			room = queue->rate_burst;
+			capacity = queue->rate_burst;
 		}
-		allowed = Min(allowed, room);
+		allowed = Min(allowed, capacity);
 		if (allowed > 0)
 			slot->rate_at = Max(use.rate_at, now) + allowed * queue->rate_gap;
 	}
@@ -235,13 +235,13 @@ limit_reserve(QueueInfo *queue, int wanted)
 	xact_reserved(queue, (int) allowed);
 	if (queue->concurrency > 0 && !use.exact)
 	{
-		int64 room = queue->concurrency - count_active(queue) - (use.reserved - mine);
+		int64 capacity = queue->concurrency - count_active(queue) - (use.reserved - mine);
 
-		if (room < allowed)
+		if (capacity < allowed)
 		{
-			room = Max(room, 0);
-			limit_return(queue, (int) allowed, (int) room);
-			allowed = room;
+			capacity = Max(capacity, 0);
+			limit_return(queue, (int) allowed, (int) capacity);
+			allowed = capacity;
 		}
 	}
 	return (int) allowed;
@@ -323,7 +323,7 @@ limit_is_free(QueueInfo *queue)
 	LWLockRelease(&jobq_shared->limit_lock);
 	if (queue->concurrency > 0 && use.exact && use.active + use.reserved >= queue->concurrency)
 		return false;
-	return queue->rate_limit == 0 || rate_room(queue, &use, clock_now()) != 0;
+	return queue->rate_limit == 0 || rate_capacity(queue, &use, clock_now()) != 0;
 }
 
 /*
@@ -341,7 +341,7 @@ limit_free_at(QueueInfo *queue)
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
 	use = read_use(queue);
 	LWLockRelease(&jobq_shared->limit_lock);
-	if (rate_room(queue, &use, now) != 0)
+	if (rate_capacity(queue, &use, now) != 0)
 		return DT_NOBEGIN;
 	return use.rate_at - saturating_mul(queue->rate_gap, queue->rate_burst - 1);
 }

@@ -3,11 +3,12 @@
  * session_liveness.c
  *		Finds out whether the worker that has a lease can still be there.
  *
- * With the setting jobq.session_liveness, a session draws a key, stores it in its slot in shared
- * memory, and writes it into its leases of groups. When the process ends, it clears the slot. The
- * scheduler then ends the leases whose key is in no slot, so that other workers can take the groups
- * at once. A process that dies without clearing its slot makes the server restart, which clears all
- * of them. An advisory lock would be less reliable, because a session can release it by mistake.
+ * With the setting jobq.session_liveness, a session allocates a key, stores it in its slot in
+ * shared memory, and writes it into its leases of groups. When the process ends, it clears the
+ * slot. The scheduler then ends the leases whose key is in no slot, so that other workers can take
+ * the groups at once. A process that dies without clearing its slot makes the server restart, which
+ * clears all of them. An advisory lock would be less reliable, because a session can release it by
+ * mistake.
  *
  * A lease from before the server was started or promoted says nothing about the sessions of today.
  * It lasts until it expires, and a little longer, so that its worker can connect again and extend
@@ -104,7 +105,7 @@ running_since(void)
 
 /*
  * Returns the key that marks the leases of groups of this session, or 0 if the session does not use
- * jobq.session_liveness. The first call draws the key.
+ * jobq.session_liveness. The first call allocates the key.
  */
 int64
 liveness_key(DbSlot *db)

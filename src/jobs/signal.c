@@ -3,15 +3,15 @@
  * signal.c
  *		The rows of jobq.step that say for which signals a job waits, and which it has got.
  *
- * There is one row for each name that suspend() or signal() has used for a job. Both verbs lock it
- * before they look at anything else, and keep the lock until their transaction ends. So a signal
+ * There is one row for each name that suspend() or signal() has used for a job. Both functions lock
+ * it before they look at anything else, and keep the lock until their transaction ends. So a signal
  * always sees the wait, or the wait sees the signal. test/model/wait.pml shows that no rule here
  * can be left out.
  *
- * Whoever ends a job deletes its rows without waiting, because a completion must not wait for the
- * transaction of a webhook. So a row that a signal has locked meanwhile stays behind, and nobody
- * reads it. trim_history.c deletes it some day. The rows of a dead letter stay, since redrive() can
- * make it a job again.
+ * A transaction that ends a job deletes its rows without waiting, because a completion must not
+ * wait for the transaction of a webhook. So a row that a signal has locked meanwhile remains, but
+ * is never read. trim_history.c deletes it later. The rows of a dead letter stay, since redrive()
+ * can make it a job again.
  *
  *-------------------------------------------------------------------------
  */

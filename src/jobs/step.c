@@ -3,12 +3,12 @@
  * step.c
  *		Writes the rows of jobq.step, and knows which queues may have some.
  *
- * In most queues no worker stores anything, and whoever ends a job there should not search for its
- * rows. So the slot of each queue in shared memory says whether there may be any:
+ * In most queues no worker stores anything, and a transaction that ends a job there should not
+ * search for its rows. So the slot of each queue in shared memory says whether there may be any:
  *
  *	- A transaction that stores a row first sets the slot to STEPS_SOME, and then locks the row of
  *	  the job until it ends.
- *	- Whoever ends a job first deletes the row of the job, and then reads the slot.
+ *	- A transaction that ends a job first deletes the row of the job, and then reads the slot.
  *
  * So either the second one sees STEPS_SOME, or the first one sees that the job has ended. The slot
  * stays at STEPS_SOME until the server stops.
@@ -26,14 +26,14 @@
 /* Values of QueueSlot.steps, in the order in which it can take them. */
 typedef enum StepState
 {
-	STEPS_UNKNOWN, /* nobody has searched since the server was started */
+	STEPS_UNKNOWN, /* no session has searched since the server was started */
 	STEPS_NONE,
 	STEPS_SOME
 } StepState;
 
 /*
  * Returns false if no live job of the queue has a row. This transaction has deleted the row of the
- * job `ended`. The state is never determined on a standby, because nobody ends jobs there.
+ * job `ended`. The state is never determined on a standby, because no jobs end there.
  */
 static bool
 may_have_steps(const QueueInfo *queue, int64 ended)
@@ -60,8 +60,8 @@ steps_expect(QueueInfo *queue)
 }
 
 /*
- * Locks the row of an active job, so that nobody ends the job before this transaction is over.
- * Waits for other transactions that have locked it. Returns false if the job has ended.
+ * Locks the row of an active job, so that no other transaction ends the job before this transaction
+ * is over. Waits for other transactions that have locked it. Returns false if the job has ended.
  */
 static bool
 lock_job(int64 job_id, ItemPointerData hint)

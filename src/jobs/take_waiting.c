@@ -90,7 +90,7 @@ leave_backlog(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const te
 }
 
 /*
- * Takes a job from where it waits, and tells in *w where that was. If another transaction has
+ * Takes a job from where it waits, and stores in *w where that was. If another transaction has
  * locked the job there, this waits for it, or returns WAITING_BUSY if wait is false. After
  * WAITING_BUSY, the caller reads the job with a new snapshot and tries again.
  */

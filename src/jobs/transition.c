@@ -127,8 +127,8 @@ static bool
 delete_row(JobTables *r, TupleTableSlot *job)
 {
 	/*
-	 * This transaction owns the job. So this waits only if a statement that a user has written
-	 * himself has locked the row.
+	 * This transaction owns the job. So this waits only if one of a user's own statements has
+	 * locked the row.
 	 */
 	if (!store_delete_newest(r->job, job))
 		return false;
@@ -139,7 +139,8 @@ delete_row(JobTables *r, TupleTableSlot *job)
 
 /*
  * Returns true if jobq.failure can have failed attempts of a job that ends. This is so if attempts
- * were counted before. It is also so after a redrive, which counts anew but keeps the failures.
+ * were counted before. It is also so after a redrive, which resets the count but keeps the
+ * failures.
  */
 static bool
 may_have_failed(TupleTableSlot *job, Outcome outcome, const Attempt *a)

@@ -104,7 +104,7 @@ extern void transition_write_reason(JobTables *r, TupleTableSlot *job, const Att
 extern void transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
 							   TimestampTz visible_at);
 
-/* For a job that waits again: tells the scheduler when its time to live ends. */
+/* For a job that waits again: announces to the scheduler when its time to live ends. */
 static inline void
 transition_note_expiry(TupleTableSlot *job)
 {

@@ -8,7 +8,7 @@
  * transaction has written. So the job must not start before this transaction ends. The enqueue
  * locks the job's ticket, and dequeues skip it.
  *
- * The transaction that ends a job's right to its key also writes the window. So a transaction that
+ * The transaction that ends a job's hold on its key also writes the window. So a transaction that
  * has got the key in the index sees every window of it, and only this transaction deletes an
  * expired one. The scheduler deletes the others (delete_expired_keys.c).
  *

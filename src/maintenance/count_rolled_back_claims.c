@@ -92,7 +92,7 @@ count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
 
 /*
  * Counts an attempt for each job whose claims were rolled back ROLLBACK_LIMIT times in a row.
- * Otherwise, a job that makes its workers fail before they commit their dequeue() runs for ever.
+ * Otherwise, a job that makes its workers fail before they commit their dequeue() runs forever.
  */
 static void
 run(TaskRun *task)

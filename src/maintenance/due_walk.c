@@ -23,16 +23,16 @@
 
 /*
  * Begins a walk. It starts at the cursor or, if a pass is running, where the last walk has stopped.
- * If the told time is earlier, it starts there.
+ * If the announced time is earlier, it starts there.
  */
 void
-due_walk_begin(DueLook *look, const DuePass *pass, TimestampTz cursor, TimestampTz told)
+due_walk_begin(DueLook *look, const DuePass *pass, TimestampTz cursor, TimestampTz announced)
 {
-	*look = (DueLook){.resume = pass->running && told > pass->resume_at, .next = DT_NOEND};
+	*look = (DueLook){.resume = pass->running && announced > pass->resume_at, .next = DT_NOEND};
 	if (look->resume)
 		look->start = pass->resume_at;
 	else
-		look->start = pass->running ? told : Min(cursor, told);
+		look->start = pass->running ? announced : Min(cursor, announced);
 	look->reached = look->start;
 }
 
@@ -58,7 +58,8 @@ walk_keys(DueLook *look, const DueWalk *w, Snapshot snapshot, ScanKey keys, int 
 			full = true;
 		all = !full && walk.walked < w->limit;
 		/*
-		 * Without an id, the next walk begins at this time again, so go on until the time changes.
+		 * Without an id, the next walk begins at this time again, so continue until the time
+		 * changes.
 		 */
 		if (!w->has_id && look->reached <= look->start)
 			all = true;

@@ -7,22 +7,23 @@
  * that together read everything that is due are a pass.
  *
  * Shared memory has three times for each index, or for each queue in the index of delayed tickets.
- * Nothing is due before the cursor. The told time is the earliest one that commits have added since
- * the last walk. The third is the time of the next walk.
+ * Nothing is due before the cursor. The announced time is the earliest one that commits have added
+ * since the last walk. The third is the time of the next walk.
  *
- * A commit can add a row before the cursor, or during a walk. The walk finds it by the told time.
- * The task takes this time out of shared memory before it takes its snapshot. So if the snapshot
- * does not show a row, its commit tells the time afterwards, and the next walk begins there.
+ * A commit can add a row before the cursor, or during a walk. The walk finds it by the announced
+ * time. The task takes this time out of shared memory before it takes its snapshot. So if the
+ * snapshot does not show a row, its commit announces the time afterwards, and the next walk begins
+ * there.
  *
  * A task does this:
- *		take the told time out of shared memory
+ *		take the announced time out of shared memory
  *		due_walk_begin()
  *		due_walk_run(), with a snapshot
  *		commit
  *		due_walk_end()
  *		store the cursor and the time of the next walk in shared memory
  *
- * If the transaction fails, the task must put back the told time.
+ * If the transaction fails, the task must put back the announced time.
  *
  *-------------------------------------------------------------------------
  */
@@ -56,7 +57,7 @@ typedef struct DuePass
 typedef struct DueLook
 {
 	TimestampTz start;   /* the walk begins at this time */
-	bool resume;         /* it goes on where the last one has stopped */
+	bool resume;         /* it resumes where the last one has stopped */
 	bool more;           /* it has stopped before the end of what is due */
 	TimestampTz reached; /* it has read everything before this time */
 	int64 reached_id;
@@ -80,7 +81,7 @@ typedef struct DueWalk
 } DueWalk;
 
 extern void due_walk_begin(DueLook *look, const DuePass *pass, TimestampTz cursor,
-						   TimestampTz told);
+						   TimestampTz announced);
 extern void due_walk_run(DueLook *look, const DuePass *pass, const DueWalk *walk, Snapshot snapshot,
 						 TimestampTz now);
 extern void due_walk_leave(DuePass *pass, TimestampTz at, TimestampTz until);

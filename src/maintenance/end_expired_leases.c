@@ -27,8 +27,8 @@
 typedef struct Ended
 {
 	TimestampTz now;
-	int n;    /* number of leases */
-	int room; /* size of the array */
+	int n;        /* number of leases */
+	int capacity; /* size of the array */
 	Lease *leases;
 } Ended;
 
@@ -42,13 +42,13 @@ static TimestampTz retry = DT_NOEND; /* when to try leases of ended sessions aga
 static Lease *
 next_lease(Ended *e)
 {
-	if (e->n == e->room)
+	if (e->n == e->capacity)
 	{
-		e->room = Max(EXPIRE_LEASES, e->room * 2);
+		e->capacity = Max(EXPIRE_LEASES, e->capacity * 2);
 		if (e->leases == NULL)
-			e->leases = palloc(e->room * sizeof(Lease));
+			e->leases = palloc(e->capacity * sizeof(Lease));
 		else
-			e->leases = repalloc(e->leases, e->room * sizeof(Lease));
+			e->leases = repalloc(e->leases, e->capacity * sizeof(Lease));
 	}
 	return &e->leases[e->n];
 }
@@ -102,7 +102,7 @@ expired_run(TaskRun *task)
 
 	if (!task_begin(task))
 		return;
-	due_walk_begin(&look, &pass, task->db->lease_cursor, task->told);
+	due_walk_begin(&look, &pass, task->db->lease_cursor, task->announced);
 	lease = walk.table = store_open(TABLE_LEASE);
 	walk.arg = &ended;
 	snapshot = store_snapshot();

@@ -3,9 +3,9 @@
  * expire_jobs.c
  *		Ends jobs that have waited longer than their time to live.
  *
- * If a job is active when its time to live ends, it goes on. The cursor of the walk (due_walk.h)
- * passes it. If the job goes back to wait, the transition tells the scheduler its time again.
- * dequeue() also ends such jobs, if it meets them before this task does.
+ * If a job is active when its time to live ends, it keeps running. The cursor of the walk
+ * (due_walk.h) passes it. If the job goes back to wait, the transition announces its time to the
+ * scheduler again. dequeue() also ends such jobs, if it finds them before this task does.
  *
  *-------------------------------------------------------------------------
  */
@@ -41,7 +41,7 @@ typedef struct Endings
 {
 	JobTables tables;
 	Snapshot snapshot;
-	int room; /* size of the list */
+	int capacity; /* size of the list */
 	int n;
 	Ending *list;
 } Endings;
@@ -86,7 +86,7 @@ take_job(void *arg, TupleTableSlot *job, TimestampTz expires)
 			break;
 	}
 	task_working_on(0);
-	return e->n < e->room;
+	return e->n < e->capacity;
 }
 
 /* Takes the jobs whose time to live has ended, and finds out when the next one ends. */
@@ -101,8 +101,8 @@ take_jobs(Endings *e, DueLook *look)
 					.take = take_job,
 					.arg = e};
 
-	e->room = task_batch(TTL_JOBS);
-	e->list = palloc(e->room * sizeof(Ending));
+	e->capacity = task_batch(TTL_JOBS);
+	e->list = palloc(e->capacity * sizeof(Ending));
 	e->snapshot = store_snapshot();
 	due_walk_run(look, &pass, &walk, e->snapshot, clock_now());
 	store_snapshot_done(e->snapshot);
@@ -142,14 +142,14 @@ run(TaskRun *task)
 
 	if (!task_begin(task))
 		return;
-	due_walk_begin(&look, &pass, task->db->expiry_cursor, task->told);
+	due_walk_begin(&look, &pass, task->db->expiry_cursor, task->announced);
 	transition_begin(&endings.tables);
 	endings.tables.batched = true;
 	take_jobs(&endings, &look);
 	DEBUG_POINT("ttl-taken");
 	end_jobs(&endings);
 	transition_end(&endings.tables);
-	if (endings.room == 1 && endings.n == 1)
+	if (endings.capacity == 1 && endings.n == 1)
 		task_working_on(endings.list[0].job_id);
 	task_end(task);
 	task_working_on(0);

@@ -67,7 +67,7 @@ static TimestampTz second_look_at;
 static Suspect suspects[MAX_SUSPECTS];
 static int nsuspects;
 static int budget;             /* index entries that this transaction may still read */
-static bool requested = false; /* the scheduler was told to search again after this search */
+static bool requested = false; /* another search was requested during this one */
 
 /*
  * Returns when the next search begins. There is none if nothing was committed since the last one.
@@ -86,7 +86,7 @@ due(TaskRun *task)
 	return due;
 }
 
-/* Goes on to the next lane of the queue, to its delayed tickets, or to the next queue. */
+/* Advances to the next lane of the queue, to its delayed tickets, or to the next queue. */
 static void
 next_lane(void)
 {
@@ -119,7 +119,7 @@ announce(Suspect *s)
 
 /*
  * Adds a ticket that is before the cursor to the suspects. If the array is full, extends the last
- * entry, or announces it to make room.
+ * entry, or announces it to free an entry.
  */
 static void
 suspect(QueueSlot *slot, int32 queue_id, int16 priority, int64 seq)
@@ -212,7 +212,7 @@ check_tail(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot
 
 /*
  * Searches one priority of a lane: the tickets before its cursor, then those behind it
- * (check_tail). Stops when the budget is used up, and goes on in the next transaction.
+ * (check_tail). Stops when the budget is used up, and continues in the next transaction.
  */
 static void
 walk_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snapshot, int16 priority)
@@ -282,7 +282,7 @@ walk_times(StoreTable *t, int index, Snapshot snapshot, ScanKey keys, int n, int
 	{
 		CHECK_FOR_INTERRUPTS();
 		at = DatumGetTimestampTz(store_walk_key(&walk, column));
-		/* The next transaction begins at this time again, so go on until the time changes. */
+		/* The next transaction begins at this time again, so continue until the time changes. */
 		*end = --budget > 0 || at <= start;
 	}
 	store_walk_end(&walk);
@@ -354,8 +354,8 @@ walk_queues(TaskRun *task, StoreTable *ready, StoreTable *delayed, Snapshot snap
 }
 
 /*
- * Searches a table for rows whose time is before the cursor, and tells the scheduler when the task
- * for them is due. Returns true if the search has ended.
+ * Searches a table for rows whose time is before the cursor, and announces to the scheduler when
+ * the task for them is due. Returns true if the search has ended.
  */
 static bool
 walk_before_cursor(TaskRun *task, JobqTable which, int index, Snapshot snapshot,
@@ -461,7 +461,7 @@ run(TaskRun *task)
 	StoreTable *delayed;
 	Snapshot snapshot;
 
-	requested |= stage != STAGE_IDLE && !TIMESTAMP_IS_NOEND(task->told);
+	requested |= stage != STAGE_IDLE && !TIMESTAMP_IS_NOEND(task->announced);
 	if (!task_begin(task))
 		return;
 	if (stage == STAGE_IDLE)

@@ -6,8 +6,8 @@
  * Each schedule is processed in a subtransaction of its own, with its row locked. One commit
  * contains the job, the record of this time in schedule_run, and the next time of the schedule. So
  * each time enqueues its job only once. If a schedule fails, the task records the error and sets
- * its next time, and the other schedules go on. The task skips a row that another transaction has
- * locked, and tries it again later.
+ * its next time, and the other schedules continue. The task skips a row that another transaction
+ * has locked, and tries it again later.
  *
  * The commit waits until its WAL is on the disk of this server. Otherwise, a job that a worker has
  * already seen could be enqueued again after a crash.
@@ -74,7 +74,7 @@ typedef struct Due
 static bool all_replanned = false; /* this process has called replan_all() */
 static int64 locked_pause = 0;     /* before locked schedules are tried again */
 /*
- * No schedule has an earlier next time, unless the scheduler was told so. The index entries of
+ * No schedule has an earlier next time, unless a commit has announced one. The index entries of
  * earlier times are dead.
  */
 static TimestampTz searched = DT_NOBEGIN;
@@ -93,7 +93,7 @@ begin_statements(SpiScope *scope)
 
 /*
  * Returns DT_NOBEGIN until the task has run once in this process, because the clock or the time
- * zones may have changed while no scheduler ran. Then the scheduler is told when a schedule is due.
+ * zones may have changed while no scheduler ran. Then commits announce when a schedule is due.
  */
 static TimestampTz
 due(TaskRun *task)
@@ -376,7 +376,7 @@ note_failure(Due *d, ErrorData *error)
 	if (d->last_error == NULL || strcmp(d->last_error, text) != 0)
 		ereport(WARNING, (errmsg("schedule \"%s\" could not enqueue its job: %s",
 								 text_to_cstring(d->name), text),
-						  d->planned ? errdetail("The schedule goes on at its next time.")
+						  d->planned ? errdetail("The schedule runs again at its next time.")
 									 : errdetail("The schedule is broken, and has no next time."),
 						  errhint("The view jobq.schedule_runs shows its latest runs."
 								  " Call jobq.schedule() to change its settings.")));
@@ -517,19 +517,19 @@ fire_due(TimestampTz from, bool *fired, TimestampTz *first)
 }
 
 /*
- * Processes the schedules that are due. After a start, and when the scheduler is told to run the
- * task at once, also checks the next times of all schedules.
+ * Processes the schedules that are due. After a start, and when a commit requests an immediate run,
+ * also checks the next times of all schedules.
  */
 static void
 run(TaskRun *task)
 {
-	TimestampTz from = Min(searched, task->told);
+	TimestampTz from = Min(searched, task->announced);
 	TimestampTz first;
 	bool fired;
 
 	if (!task_begin(task))
 		return;
-	if (!all_replanned || TIMESTAMP_IS_NOBEGIN(task->told))
+	if (!all_replanned || TIMESTAMP_IS_NOBEGIN(task->announced))
 	{
 		replan_all();
 		from = DT_NOBEGIN;

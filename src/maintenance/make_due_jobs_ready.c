@@ -4,7 +4,7 @@
  *		Makes delayed tickets ready when they are due.
  *
  * Each queue has its own walk over the index of delayed tickets (due_walk.h). Its times are in the
- * slot of the queue: delayed_cursor, delayed_low (the told time) and next_due.
+ * slot of the queue: delayed_cursor, delayed_low (the announced time) and next_due.
  *
  *-------------------------------------------------------------------------
  */
@@ -43,10 +43,10 @@ typedef struct DueQueue
 	DuePass *pass;
 	QueueSlot *slot; /* NULL: the queue has none */
 	int32 queue_id;
-	TimestampTz told; /* the told time, taken out of the slot */
+	TimestampTz announced; /* the announced time, taken out of the slot */
 	DueLook look;
 	StoreTable *delayed;
-	int room;        /* for so many tickets */
+	int capacity;    /* for so many tickets */
 	int ntickets;    /* number of tickets deleted from delayed */
 	int64 first_job; /* job of the first ticket; 0: none */
 	Ticket *tickets;
@@ -55,7 +55,7 @@ typedef struct DueQueue
 static HTAB *passes = NULL; /* of QueuePass */
 static DueQueue due_queues[MAX_QUEUES];
 static int ndue = 0;
-static int next_slot = 0; /* the last slot that a run has looked at: the next one goes on there */
+static int next_slot = 0; /* the last slot that a run has looked at: the next one resumes there */
 static TimestampTz slotless_due = DT_NOBEGIN; /* the next search in queues without a slot */
 
 /* Returns the pass of a queue. Creates it if there is none. */
@@ -95,12 +95,13 @@ due(TaskRun *task)
 		due = Min(due, slot->next_due);
 		SpinLockRelease(&slot->mutex);
 	}
-	/* Commits cannot tell the scheduler about the tickets of queues without a slot. */
+	/* Commits cannot announce the tickets of queues without a slot to the scheduler. */
 	return task->db->queues_overflowed ? Min(due, slotless_due) : due;
 }
 
 /*
- * Adds a queue to due_queues if one of its tickets is due, and takes the told time out of its slot.
+ * Adds a queue to due_queues if one of its tickets is due, and takes the announced time out of its
+ * slot.
  */
 static void
 take_slot(TaskRun *task, QueueSlot *slot, TimestampTz now)
@@ -118,21 +119,21 @@ take_slot(TaskRun *task, QueueSlot *slot, TimestampTz now)
 		d->slot = slot;
 		d->queue_id = slot->queue_id;
 		cursor = slot->delayed_cursor;
-		d->told = slot->delayed_low;
+		d->announced = slot->delayed_low;
 		slot->delayed_low = DT_NOEND;
 		taken = true;
 	}
 	SpinLockRelease(&slot->mutex);
 	if (!taken)
 		return;
-	ndue++; /* from now on, undo() puts back the told time */
+	ndue++; /* from now on, undo() puts back the announced time */
 	d->pass = pass_of(d->queue_id);
-	due_walk_begin(&d->look, d->pass, cursor, d->told);
+	due_walk_begin(&d->look, d->pass, cursor, d->announced);
 }
 
 /*
  * Deletes a ticket that is due from delayed. Leaves it if another transaction has locked it, or if
- * the task must skip it. Returns false if there is no room for more.
+ * the task must skip it. Returns false if the array of tickets is full.
  */
 static bool
 take_ticket(void *arg, TupleTableSlot *slot, TimestampTz visible_at)
@@ -155,12 +156,12 @@ take_ticket(void *arg, TupleTableSlot *slot, TimestampTz visible_at)
 		d->ntickets++;
 	else if (result == TM_BeingModified || result == TM_WouldBlock)
 		due_walk_leave_busy(d->pass, visible_at);
-	return d->ntickets < d->room;
+	return d->ntickets < d->capacity;
 }
 
-/* Makes at most `room` due tickets of one queue ready, and returns their number. */
+/* Makes at most `capacity` due tickets of one queue ready, and returns their number. */
 static int
-make_ready(TaskRun *task, DueQueue *d, StoreTable *delayed, StoreTable *ready, int room)
+make_ready(TaskRun *task, DueQueue *d, StoreTable *delayed, StoreTable *ready, int capacity)
 {
 	DueWalk walk = {.table = delayed,
 					.index = INDEX_DELAYED_DUE,
@@ -176,8 +177,8 @@ make_ready(TaskRun *task, DueQueue *d, StoreTable *delayed, StoreTable *ready, i
 		return 0;
 	ScanKeyInit(&walk.prefix, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(d->queue_id));
 	d->delayed = delayed;
-	d->room = room;
-	d->tickets = palloc(room * sizeof(Ticket));
+	d->capacity = capacity;
+	d->tickets = palloc(capacity * sizeof(Ticket));
 	snapshot = store_snapshot();
 	due_walk_run(&d->look, d->pass, &walk, snapshot, clock_now());
 	store_snapshot_done(snapshot);
@@ -213,7 +214,7 @@ apply(TaskRun *task, DueQueue *d)
  * Returns when to search again: DT_NOBEGIN means at once, DT_NOEND that all queues have a slot.
  */
 static TimestampTz
-make_slotless_ready(TaskRun *task, StoreTable *delayed, StoreTable *ready, int *room)
+make_slotless_ready(TaskRun *task, StoreTable *delayed, StoreTable *ready, int *capacity)
 {
 	int32 *ids;
 	int n;
@@ -235,14 +236,14 @@ make_slotless_ready(TaskRun *task, StoreTable *delayed, StoreTable *ready, int *
 			continue;
 		task->db->queues_overflowed = true;
 		next = Min(next, clock_now() + SLOTLESS_PAUSE);
-		if (*room <= 0 || ndue == MAX_QUEUES)
+		if (*capacity <= 0 || ndue == MAX_QUEUES)
 			return DT_NOBEGIN;
 		memset(d, 0, sizeof(*d));
 		ndue++;
 		d->queue_id = ids[i];
 		d->pass = pass_of(ids[i]);
 		due_walk_begin(&d->look, d->pass, DT_NOBEGIN, DT_NOEND);
-		*room -= make_ready(task, d, delayed, ready, *room);
+		*capacity -= make_ready(task, d, delayed, ready, *capacity);
 	}
 	return next;
 }
@@ -253,8 +254,8 @@ run(TaskRun *task)
 {
 	StoreTable *delayed;
 	StoreTable *ready;
-	int batch = task_batch(MAX_TICKETS);
-	int room = batch;
+	int limit = task_batch(MAX_TICKETS);
+	int capacity = limit;
 	TimestampTz slotless = slotless_due;
 
 	ndue = 0;
@@ -262,20 +263,21 @@ run(TaskRun *task)
 		return;
 	delayed = store_open(TABLE_DELAYED);
 	ready = store_open(TABLE_READY);
-	for (int i = 0; i < jobq_max_queues && room > 0 && ndue < MAX_QUEUES; i++)
+	for (int i = 0; i < jobq_max_queues && capacity > 0 && ndue < MAX_QUEUES; i++)
 	{
 		int before = ndue;
 
 		next_slot = (next_slot + 1) % jobq_max_queues;
 		take_slot(task, &jobq_queues[next_slot], clock_now());
 		if (ndue > before)
-			room -= make_ready(task, &due_queues[before], delayed, ready, room);
+			capacity -= make_ready(task, &due_queues[before], delayed, ready, capacity);
 	}
-	if (room > 0 && ndue < MAX_QUEUES && task->db->queues_overflowed && slotless_due <= clock_now())
-		slotless = make_slotless_ready(task, delayed, ready, &room);
+	if (capacity > 0 && ndue < MAX_QUEUES && task->db->queues_overflowed &&
+		slotless_due <= clock_now())
+		slotless = make_slotless_ready(task, delayed, ready, &capacity);
 	store_close(ready);
 	store_close(delayed);
-	if (batch == 1 && room < batch)
+	if (limit == 1 && capacity < limit)
 		task_working_on(due_queues[ndue - 1].first_job);
 	task_end(task);
 	for (int i = 0; i < ndue; i++)
@@ -285,7 +287,7 @@ run(TaskRun *task)
 }
 
 /*
- * Puts the told times back into the slots after a failed run. It may have ended its search for
+ * Puts the announced times back into the slots after a failed run. It may have ended its search for
  * queues without a slot too early, so the next run searches again.
  */
 static void
@@ -300,7 +302,7 @@ undo(TaskRun *task)
 			continue;
 		SpinLockAcquire(&d->slot->mutex);
 		if (task_slot_is_ours(task, d->slot) && d->slot->queue_id == d->queue_id)
-			d->slot->delayed_low = Min(d->slot->delayed_low, d->told);
+			d->slot->delayed_low = Min(d->slot->delayed_low, d->announced);
 		SpinLockRelease(&d->slot->mutex);
 	}
 	ndue = 0;

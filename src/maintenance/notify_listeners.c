@@ -272,13 +272,13 @@ events_run(TaskRun *task)
 		send_message(lfirst(lc));
 	task_end(task);
 	LWLockAcquire(&jobq_shared->event_lock, LW_EXCLUSIVE);
-	/* The position may be higher already if the extension was created anew meanwhile. */
+	/* The position may be higher already if the extension was created again meanwhile. */
 	if (reader.after + 1 > task->db->event_sent)
 		task->db->event_sent = reader.after + 1;
 	LWLockRelease(&jobq_shared->event_lock);
 	/*
-	 * A transaction that is committing tells the scheduler of its events. If its commit takes long,
-	 * look again after a pause.
+	 * A transaction that is committing announces its events to the scheduler. If its commit takes
+	 * long, look again after a pause.
 	 */
 	if (reader.more)
 		task->next = DT_NOBEGIN;

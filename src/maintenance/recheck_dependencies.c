@@ -81,7 +81,7 @@ recheck_job(StoreTable *dependency, StoreTable *job, TupleTableSlot *slot, Snaps
 
 /* Checks the pending jobs of one queue from the position on. Returns false if there may be more. */
 static bool
-recheck_queue(int32 queue_id, int *room)
+recheck_queue(int32 queue_id, int *capacity)
 {
 	StoreTable *delayed = store_open(TABLE_DELAYED);
 	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
@@ -96,13 +96,13 @@ recheck_queue(int32 queue_id, int *room)
 				TimestampTzGetDatum(DT_NOEND));
 	ScanKeyInit(&keys[2], 3, BTGreaterStrategyNumber, F_INT8GT, Int64GetDatum(position.job_id));
 	store_scan_begin(&scan, delayed, INDEX_DELAYED_DUE, snapshot, keys, 3);
-	while (*room > 0 && store_scan_next(&scan))
+	while (*capacity > 0 && store_scan_next(&scan))
 	{
 		position.job_id = DatumGetInt64(slot_value(scan.slot, Anum_delayed_job_id));
 		task_working_on(position.job_id);
 		recheck_job(dependency, job, slot, snapshot, position.job_id);
 		task_working_on(0);
-		(*room)--;
+		(*capacity)--;
 	}
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);
@@ -110,7 +110,7 @@ recheck_queue(int32 queue_id, int *room)
 	store_close(job);
 	store_close(dependency);
 	store_close(delayed);
-	return *room > 0;
+	return *capacity > 0;
 }
 
 /*
@@ -121,7 +121,7 @@ recheck(TaskRun *task)
 {
 	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
 	bool exist = store_dependencies_exist(dependency);
-	int room = task_batch(RECHECK_JOBS);
+	int capacity = task_batch(RECHECK_JOBS);
 	int32 *ids;
 	int n;
 
@@ -136,7 +136,7 @@ recheck(TaskRun *task)
 		if (ids[i] > position.queue_id)
 			position.job_id = 0;
 		position.queue_id = ids[i];
-		if (!recheck_queue(ids[i], &room))
+		if (!recheck_queue(ids[i], &capacity))
 			return false;
 	}
 	return true;
@@ -152,7 +152,7 @@ run(TaskRun *task)
 	bool all;
 
 	/* A commit may have asked because of a job before the position. */
-	if (position.queue_id != 0 && (failed || TIMESTAMP_IS_NOBEGIN(task->told)))
+	if (position.queue_id != 0 && (failed || TIMESTAMP_IS_NOBEGIN(task->announced)))
 		busy = true;
 	failed = true;
 	if (!task_begin(task))
@@ -166,7 +166,7 @@ run(TaskRun *task)
 		return;
 	}
 	/* The commit of this run also asks for the task if a ticket was locked. */
-	busy |= TIMESTAMP_IS_NOBEGIN(task_take_told(task));
+	busy |= TIMESTAMP_IS_NOBEGIN(task_take_announced(task));
 	memset(&position, 0, sizeof(position));
 	backoff = !busy ? 0 : backoff == 0 ? BUSY_FIRST : Min(backoff * 2, BUSY_LONGEST);
 	if (busy)

@@ -7,7 +7,7 @@
  * This happens after a start, for a queue that is new in shared memory, and after PREPARE
  * TRANSACTION, because the counters do not get the changes of a prepared transaction.
  *
- * Commits go on during the count. It uses a single snapshot, which the task publishes in DbSlot
+ * Commits continue during the count. It uses a single snapshot, which the task publishes in DbSlot
  * under count_lock. Each commit applies its changes to the counters. While a recount runs, it also
  * adds them to QueueSlot.recount, unless the snapshot shows the transaction. So the count plus
  * QueueSlot.recount is exact when the task stores it. The published snapshot stays in DbSlot after
@@ -91,13 +91,13 @@ retry_later(TaskRun *task)
 	if (TIMESTAMP_IS_NOEND(waiting_since) || waiting_since > now)
 		waiting_since = now;
 	task->pause = Min(Max(RETRY_FIRST, (now - waiting_since) / 10), RETRY_LONGEST);
-	shmem_tell_scheduler(task->db, TASK_RECOUNT_JOBS, task->told);
+	shmem_tell_scheduler(task->db, TASK_RECOUNT_JOBS, task->announced);
 }
 
 /*
  * Returns true if a prepared transaction that has written to the tables of jobq is still open. It
  * holds locks on these tables, and only the locks of prepared transactions belong to no process.
- * Other prepared transactions do not matter, and may stay open for ever.
+ * Other prepared transactions do not matter, and may stay open forever.
  */
 static bool
 prepared_open(void)
@@ -351,8 +351,8 @@ recount(TaskRun *task, bool all)
 static void
 run(TaskRun *task)
 {
-	/* The scheduler is told of this task only after PREPARE TRANSACTION, and after a start. */
-	bool prepared = !TIMESTAMP_IS_NOEND(task->told);
+	/* This task is requested only after PREPARE TRANSACTION, and after a start. */
+	bool prepared = !TIMESTAMP_IS_NOEND(task->announced);
 	bool done;
 
 	if (!task_begin(task))
@@ -366,7 +366,7 @@ run(TaskRun *task)
 		return;
 	}
 	waiting_since = DT_NOEND;
-	/* COMMIT PREPARED tells the scheduler nothing about its tickets, ended jobs and handlers. */
+	/* COMMIT PREPARED does not announce its tickets, ended jobs and handlers to the scheduler. */
 	if (prepared)
 		task_run_all(task);
 }

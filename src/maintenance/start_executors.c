@@ -138,7 +138,7 @@ needed(TaskRun *task)
 		SpinLockRelease(&slot->mutex);
 		if (ready <= 0)
 			continue;
-		need += Min(executor_slot_room(slot), ready);
+		need += Min(executor_slot_capacity(slot), ready);
 	}
 	return (int) Min(need, jobq_max_executors);
 }
@@ -232,8 +232,8 @@ run(TaskRun *task)
 {
 	if (jobq_max_executors == 0)
 		return;
-	/* The scheduler is told of this task when handlers change. */
-	if (!TIMESTAMP_IS_NOEND(task->told))
+	/* This task is requested when handlers change. */
+	if (!TIMESTAMP_IS_NOEND(task->announced))
 	{
 		if (!task_begin(task))
 			return;

@@ -51,18 +51,18 @@ static bool single = false;    /* the running task takes one item in each transa
 static HTAB *skipped = NULL;
 static List *flags = NIL; /* TakenFlags of the running task */
 
-/* Takes out of shared memory what the scheduler was told about the running task, and returns it. */
+/* Takes the announced time of the running task out of shared memory, and returns it. */
 TimestampTz
-task_take_told(TaskRun *task)
+task_take_announced(TaskRun *task)
 {
 	TaskTime *time = &task->db->tasks[task->id];
-	TimestampTz told;
+	TimestampTz announced;
 
 	SpinLockAcquire(&task->db->mutex);
-	told = time->told;
-	time->told = DT_NOEND;
+	announced = time->announced;
+	time->announced = DT_NOEND;
 	SpinLockRelease(&task->db->mutex);
-	return told;
+	return announced;
 }
 
 /* Begins the run of a task. single_item: the task takes one item in each transaction. */
@@ -74,7 +74,7 @@ task_prepare(TaskRun *task, TaskId id, const char *name, bool single_item)
 	task->id = id;
 	task->name = name;
 	task->begun = false;
-	task->told = task_take_told(task);
+	task->announced = task_take_announced(task);
 	task->next = DT_NOEND;
 	task->pause = 0;
 	current_item = 0;
@@ -82,14 +82,17 @@ task_prepare(TaskRun *task, TaskId id, const char *name, bool single_item)
 	flags = NIL;
 }
 
-/* Ends a run that succeeded: the task runs next when it says, or when it was told meanwhile. */
+/*
+ * Ends a run that succeeded: the task runs next at the time that it has set, or at one announced
+ * meanwhile.
+ */
 void
 task_finish(TaskRun *task)
 {
 	TaskTime *time = &task->db->tasks[task->id];
 
 	SpinLockAcquire(&task->db->mutex);
-	time->next = Min(task->next, time->told);
+	time->next = Min(task->next, time->announced);
 	SpinLockRelease(&task->db->mutex);
 }
 
@@ -109,12 +112,12 @@ task_put_back(TaskRun *task)
 		SpinLockRelease(&taken->slot->mutex);
 	}
 	flags = NIL;
-	shmem_tell_scheduler(task->db, task->id, task->told);
+	shmem_tell_scheduler(task->db, task->id, task->announced);
 }
 
 /*
- * Has every task run once, because something has changed of which commits do not tell the
- * scheduler. Recounting the jobs is left out, as the counters do not depend on it.
+ * Makes every task run once, after a change that commits do not announce to the scheduler.
+ * Recounting the jobs is left out, as the counters do not depend on it.
  */
 void
 task_run_all(TaskRun *task)

@@ -4,12 +4,12 @@
  *		The tasks of the scheduler: work in a database that does not wait for a
  *		call.
  *
- * A task runs when the scheduler was told that it has something to do (tell_scheduler()), at the
- * time that its last run has set, or when its own due() says so. All this is in shared memory and
- * needs no transaction.
+ * A task runs when another process has announced work for it (tell_scheduler()), at the time that
+ * its last run has set, or when its own due() says so. All this is in shared memory and needs no
+ * transaction.
  *
  * A run does a limited amount of work in a short transaction. If it fails, the scheduler undoes and
- * logs it, and tries it again later (background/scheduler_tasks.c). The other tasks go on.
+ * logs it, and tries it again later (background/scheduler_tasks.c). The other tasks continue.
  *
  *-------------------------------------------------------------------------
  */
@@ -46,8 +46,8 @@ typedef struct TaskRun
 
 	TaskId id;
 	const char *name;
-	bool begun;       /* task_begin() succeeded */
-	TimestampTz told; /* the earliest time that the scheduler was told; DT_NOEND: none */
+	bool begun;            /* task_begin() succeeded */
+	TimestampTz announced; /* the earliest announced time; DT_NOEND: none */
 
 	/* For the run to set. */
 	TimestampTz next; /* when the task has something to do again; at first DT_NOEND */
@@ -60,17 +60,17 @@ typedef struct SchedulerTask
 	void (*run)(TaskRun *task);
 
 	/* The rest may be 0. */
-	TimestampTz (*due)(TaskRun *task); /* when the task is due, if commits do not tell it */
+	TimestampTz (*due)(TaskRun *task); /* when the task is due, if commits do not announce it */
 	void (*undo)(TaskRun *task);       /* undoes a failed run in shared memory; must not fail */
-	int64 delay;                       /* the task may run this much later than it was told */
-	bool is_tidying;                   /* does not keep an idle scheduler from leaving */
+	int64 delay;     /* the task may run this much later than the announced time */
+	bool is_tidying; /* does not keep an idle scheduler from leaving */
 } SchedulerTask;
 
 /* task.c */
 extern void task_prepare(TaskRun *task, TaskId id, const char *name, bool single_item);
 extern void task_finish(TaskRun *task);
 extern void task_put_back(TaskRun *task);
-extern TimestampTz task_take_told(TaskRun *task);
+extern TimestampTz task_take_announced(TaskRun *task);
 extern void task_run_all(TaskRun *task);
 extern bool task_begin(TaskRun *task);
 extern void task_end(TaskRun *task);

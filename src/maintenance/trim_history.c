@@ -2,7 +2,7 @@
  *
  * trim_history.c
  *		Deletes history that has expired, old dead letters, and other rows that
- *		nobody needs any more.
+ *		are no longer needed.
  *
  * A pass goes through the ring of history tables, history_far, the rates and the dead letters. Each
  * transaction does a limited part of it. The pass finds out when the next one is needed, so that an
@@ -66,8 +66,8 @@ static TimestampTz deleted_to;
 static int32 deleted_queue; /* 0: history_far */
 
 /*
- * Returns when to begin a pass because there was activity. The last pass knows nothing of newer
- * jobs, and a scheduler that is never idle is not told to begin one.
+ * Returns when to begin a pass because there was activity. The last pass has not seen newer jobs,
+ * and no commit requests a pass from a scheduler that is never idle.
  */
 static TimestampTz
 due(TaskRun *task)
@@ -131,7 +131,7 @@ table_blocks(JobqTable which, bool *busy)
 	return blocks;
 }
 
-/* Finds the tables of the ring that have expired. Their first row tells it. */
+/* Finds the tables of the ring that have expired. Their first row shows this. */
 static void
 find_expired_tables(void)
 {
@@ -167,7 +167,7 @@ find_expired_tables(void)
 	table = -1;
 }
 
-/* Goes on to the next table that has expired. If there is none, goes on to the next stage. */
+/* Advances to the next table that has expired. If there is none, advances to the next stage. */
 static void
 next_table(void)
 {
@@ -422,7 +422,7 @@ trim_daily(DbSlot *db)
 	if (lock_to_delete(TABLE_OUTBOX))
 		more |= spi_run_alone(&delete_received, &before, NULL) == TRIM_ROWS;
 	if (more)
-		return; /* the next transaction goes on */
+		return; /* the next transaction continues */
 	db->last_daily_trim = now;
 	stage = STAGE_DEAD;
 }
@@ -475,7 +475,7 @@ dead_queues(DeadQueue **queues)
 
 /*
  * Deletes old dead letters, queue by queue. Stops when one DELETE has reached its limit, because
- * the next transaction goes on.
+ * the next transaction continues.
  */
 static void
 trim_dead(void)
@@ -540,8 +540,8 @@ run(TaskRun *task)
 		stage = STAGE_RING;
 	}
 	/*
-	 * After an error, go on with the next table or stage. So a table that cannot be emptied does
-	 * not prevent the rest for ever.
+	 * After an error, continue with the next table or stage. So a table that cannot be emptied does
+	 * not prevent the rest forever.
 	 */
 	PG_TRY();
 	{

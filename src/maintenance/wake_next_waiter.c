@@ -3,8 +3,9 @@
  * wake_next_waiter.c
  *		Wakes another waiting session if the one that was woken has not taken the job.
  *
- * CALL jobq.wait() only tells its client that there is a job. The client can die before it calls
- * dequeue, or do something else. So wait() has this task run a moment later if other sessions wait.
+ * CALL jobq.wait() only reports to its client that there is a job. The client can die before it
+ * calls dequeue, or do something else. So wait() has this task run a moment later if other sessions
+ * wait.
  *
  *-------------------------------------------------------------------------
  */

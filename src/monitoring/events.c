@@ -135,7 +135,8 @@ put_lost(ReturnSetInfo *rsinfo, const EventReader *reader)
  * order. If it is null, starts with the oldest event in the buffer. If queue is null, returns the
  * events of all queues that the current user may read.
  *
- * Raises 42501 or 42704 for the queue like privileges_queue_arg(), and 22023 for other bad arguments.
+ * Raises 42501 or 42704 for the queue like privileges_queue_arg(), and 22023 for other bad
+ * arguments.
  */
 PG_FUNCTION_INFO_V1(jobq_events);
 Datum

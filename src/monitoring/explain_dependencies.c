@@ -239,8 +239,8 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, Snapshot snapshot
 }
 
 /*
- * Tells what happens to the job if one of its dependencies does not complete. Adds nothing if the
- * job then stays pending, which is the default.
+ * Explains what happens to the job if one of its dependencies does not complete. Adds nothing if
+ * the job then stays pending, which is the default.
  */
 static void
 say_policy(ReasonList *list, const JobInfo *job)

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * explain_job.c
- *		jobq.explain_job(): why a job is not running, or who runs it.
+ *		jobq.explain_job(): why a job is not running, or which worker runs it.
  *
  * The answer consists of sentences, each on its own line. Each of the functions below adds those
  * about one subject, if they apply to the job. Each reason that can keep a job waiting needs a
@@ -51,7 +51,7 @@ typedef struct Explain
 	Snapshot snapshot;
 	TimestampTz now;
 	const char *group_key; /* NULL: the job has no group */
-	bool reads_queue;      /* the current user may read all jobs of the queue, not only his own */
+	bool reads_queue;      /* the current user may read all jobs of the queue, not only its own */
 	ReasonList list;
 } Explain;
 
@@ -102,7 +102,7 @@ is_ready(const Explain *e)
 	return e->job->location <= JOB_JOINS;
 }
 
-/* Tells how a job has ended. */
+/* Explains how a job has ended. */
 static void
 say_outcome(Explain *e)
 {
@@ -134,7 +134,7 @@ say_outcome(Explain *e)
 	}
 }
 
-/* Tells the state of the job. g is NULL if the ticket of a group does not matter for it. */
+/* Explains the state of the job. g is NULL if the ticket of a group does not matter for it. */
 static void
 say_state(Explain *e, const GroupInfo *g)
 {
@@ -185,8 +185,8 @@ say_state(Explain *e, const GroupInfo *g)
 }
 
 /*
- * If the last worker has released the job and said why, tells this and returns true. Each later
- * step of the job gives it a ticket with another time.
+ * If the last worker has released the job and given a reason, reports it and returns true. Each
+ * later step of the job gives it a ticket with another time.
  */
 static bool
 say_returned(Explain *e)
@@ -247,7 +247,7 @@ say_details(Explain *e)
 		say(e, "group_joins", "This job joins group \"%s\" when it becomes ready.", e->group_key);
 }
 
-/* Tells for which signals a waiting job is suspended. */
+/* Explains for which signals a waiting job is suspended. */
 static void
 say_signals(Explain *e)
 {
@@ -457,15 +457,15 @@ groups_before(Explain *e, const Ticket *ticket)
 
 /* Names a function that continues the group. */
 static void
-advise_group(Explain *e, const char *verb, const char *advice)
+advise_group(Explain *e, const char *fix_function, const char *advice)
 {
-	reason_fix(&e->list, verb,
+	reason_fix(&e->list, fix_function,
 			   reason_arguments("{\"queue\": %s, \"group_key\": %s}",
 								reason_quote(e->job->queue->name), reason_quote(e->group_key)),
 			   advice);
 }
 
-/* Tells why no worker can take the next jobs of the group, or who has taken them. */
+/* Explains why no worker can take the next jobs of the group, or which worker has taken them. */
 static void
 say_group_ticket(Explain *e, const GroupInfo *g)
 {
@@ -525,7 +525,7 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 	}
 }
 
-/* Tells how the group affects the job, or how a dead job affects its group. */
+/* Explains how the group affects the job, or how a dead job affects its group. */
 static void
 say_group(Explain *e, const GroupInfo *g)
 {
@@ -561,7 +561,7 @@ say_scheduler(Explain *e)
 			"No scheduler runs to make the job ready. The next dequeue() will do it.");
 }
 
-/* Tells about transactions that took the job and were rolled back, or have not ended yet. */
+/* Reports transactions that took the job and were rolled back, or have not ended yet. */
 static void
 say_claims(Explain *e)
 {
@@ -578,7 +578,7 @@ say_claims(Explain *e)
 		say(e, "locked", "Another transaction has locked this job and has not ended yet.");
 }
 
-/* If the queue has handlers, tells why they cannot run the job. */
+/* If the queue has handlers, explains why they cannot run the job. */
 static void
 say_handler(Explain *e)
 {
@@ -602,7 +602,7 @@ say_handler(Explain *e)
 	explain_executors(&e->list, e->db, queue);
 }
 
-/* Tells what else than its group can keep a waiting job from starting. */
+/* Explains what, apart from its group, can keep a waiting job from starting. */
 static void
 say_obstacles(Explain *e)
 {
@@ -622,14 +622,14 @@ say_obstacles(Explain *e)
 
 /* Fills the list with what there is to say about a job. */
 static void
-explain(const char *verb, int64 job_id, ReasonList *list)
+explain(const char *function_name, int64 job_id, ReasonList *list)
 {
 	Explain e;
 	GroupInfo *g = palloc(sizeof(GroupInfo));
 	bool grouped;
 
 	memset(&e, 0, sizeof(e));
-	e.db = call_check(verb, CALL_READS);
+	e.db = call_check(function_name, CALL_READS);
 	e.snapshot = GetActiveSnapshot();
 	e.now = clock_now();
 	e.job = job_info_find(job_id, e.snapshot);
@@ -657,8 +657,8 @@ explain(const char *verb, int64 job_id, ReasonList *list)
 }
 
 /*
- * explain_job(job_id): tells why a job does not run, or which worker runs it. If the current user
- * may not read the job, the answer is the same as for a job that does not exist.
+ * explain_job(job_id): explains why a job does not run, or which worker runs it. If the current
+ * user may not read the job, the answer is the same as for a job that does not exist.
  */
 Datum
 jobq_explain_job(PG_FUNCTION_ARGS)

@@ -31,7 +31,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_queue_reasons);
 
-/* Tells why no job runs on this server, or in this database. */
+/* Explains why no job runs on this server, or in this database. */
 void
 explain_server(ReasonList *list)
 {
@@ -47,8 +47,8 @@ explain_server(ReasonList *list)
 }
 
 /*
- * Adds to the last sentence who has paused the queue, or one of its groups if group_key is not
- * empty, when and why, if this is known. what names it.
+ * Adds to the last sentence which role has paused the queue, or one of its groups if group_key is
+ * not empty, when and why, if this is known. what names it.
  */
 static void
 add_pause(ReasonList *list, int32 queue_id, const char *group_key, const char *what)
@@ -92,7 +92,7 @@ explain_pause(ReasonList *list, const QueueInfo *queue)
 			   "Call resume_queue() to continue.");
 }
 
-/* Tells who has paused a group. */
+/* Reports which role has paused a group. */
 void
 explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const char *group_key)
 {
@@ -106,7 +106,7 @@ explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const c
 			   "Call resume_group() to continue.");
 }
 
-/* Tells which limit of the queue keeps more jobs from starting now. */
+/* Explains which limit of the queue keeps more jobs from starting now. */
 void
 explain_limits(ReasonList *list, QueueInfo *queue)
 {
@@ -147,7 +147,7 @@ handlers_stopped(void)
 	return spi_run_alone(&statement, NULL, NULL) > 0;
 }
 
-/* If the queue has handlers, tells why no executor runs them. */
+/* If the queue has handlers, explains why no executor runs them. */
 void
 explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 {
@@ -178,15 +178,15 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		reason_add(list, "no_executor",
 				   "All executors of the server are busy. The setting jobq.max_executors is %d.",
 				   jobq_max_executors);
-	else if (allowed > 0 && executor_slot_room(queue->slot) == 0)
+	else if (allowed > 0 && executor_slot_capacity(queue->slot) == 0)
 		reason_add(list, "no_executor",
 				   "Queue \"%s\" leaves the last free executor to queues that have none.",
 				   queue->name);
 }
 
 /*
- * Tells if no worker has asked for jobs of the queue for some time, in microseconds, and none has a
- * job. Workers whose jobs take long come back later.
+ * Reports if no worker has asked for jobs of the queue for some time, in microseconds, and none has
+ * a job. Workers whose jobs take long come back later.
  */
 void
 explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after)
@@ -223,7 +223,7 @@ explain_counts(ReasonList *list, DbSlot *db, QueueInfo *queue)
 			   queue->name, stats.counts[COUNT_READY], stats.counts[COUNT_ACTIVE]);
 }
 
-/* Tells when a worker has last asked for jobs. */
+/* Reports when a worker has last asked for jobs. */
 static void
 explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 {

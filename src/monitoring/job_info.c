@@ -340,8 +340,9 @@ find_ended(JobInfo *info, Snapshot snapshot)
  * Reads all data of a job, in the current memory context. Returns NULL if the snapshot shows no
  * such job. The caller frees the result with job_info_end().
  *
- * Does not check any privileges. The caller must not show the data to a user who may not read the job
- * (job_info_may_read). token is that of the lease of the job, or 0 if the caller does not know it.
+ * Does not check any privileges. The caller must not show the data to a user who may not read the
+ * job (job_info_may_read). token is that of the lease of the job, or 0 if the caller does not know
+ * it.
  */
 JobInfo *
 job_info_find_any(int64 id, int64 token, Snapshot snapshot)
@@ -418,8 +419,9 @@ jobq_job(PG_FUNCTION_ARGS)
 }
 
 /*
- * _joining(): returns the ids of the jobs that this transaction has added to a group, or returned to
- * it. Before the commit, no table of waiting jobs contains them, so the views call this function.
+ * _joining(): returns the ids of the jobs that this transaction has added to a group, or returned
+ * to it. Before the commit, no table of waiting jobs contains them, so the views call this
+ * function.
  */
 Datum
 jobq_joining(PG_FUNCTION_ARGS)
@@ -454,7 +456,7 @@ jobq_lease_end(PG_FUNCTION_ARGS)
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
 	until = lease_extension_until(PG_GETARG_INT64(0), &queue_id);
-	/* Anyone can call this function with the token of any lease. */
+	/* Any role can call this function with the token of any lease. */
 	if (until <= PG_GETARG_TIMESTAMPTZ(1) || !privileges_has_id(queue_id, PRIVILEGES_SEE))
 		until = PG_GETARG_TIMESTAMPTZ(1);
 	PG_RETURN_TIMESTAMPTZ(until);

@@ -2,7 +2,7 @@
  *
  * lease_counts.c
  *		Reads the leases for the view workers and for problems(): how many of their jobs have not
- *		ended, and when their workers were last heard.
+ *		ended, and the last heartbeats of their workers.
  *
  *-------------------------------------------------------------------------
  */
@@ -40,18 +40,18 @@ count_live(StoreTable *job, TupleTableSlot *slot, Snapshot snapshot, const Lease
 }
 
 /*
- * Returns when the worker of a lease was last heard: when the lease, which ends at `until`, had its
- * whole length ahead. An executor is always heard, because jobq ends its leases with its process.
+ * Returns the time of the last heartbeat of a lease, which is the end of the lease (`until`) minus
+ * its length. An executor always counts as alive, because jobq ends its leases with its process.
  *
- * Returns DT_NOEND if this is not known. The lease of a group does not tell when its worker
+ * Returns DT_NOEND if this is not known. The lease of a group does not show when its worker
  * extended it up to the deadline, or for an unusual length.
  */
 static TimestampTz
-last_heard(const Lease *lease, TimestampTz until, TimestampTz now)
+last_heartbeat(const Lease *lease, TimestampTz until, TimestampTz now)
 {
 	QueueInfo *queue = queue_by_id(lease->queue_id);
 	int64 length = lease->length;
-	TimestampTz heard;
+	TimestampTz heartbeat;
 
 	if (lease->session < 0)
 		return now;
@@ -61,8 +61,8 @@ last_heard(const Lease *lease, TimestampTz until, TimestampTz now)
 		return lease->started;
 	if (length == 0)
 		length = lease_length(queue, 0, lease->group_id, 0);
-	heard = Max(lease->started, until - length);
-	return heard > now ? DT_NOEND : heard;
+	heartbeat = Max(lease->started, until - length);
+	return heartbeat > now ? DT_NOEND : heartbeat;
 }
 
 /*
@@ -70,10 +70,10 @@ last_heard(const Lease *lease, TimestampTz until, TimestampTz now)
  * do so after a third. A lease that ends soon, or has just begun, is no problem.
  */
 static bool
-is_silent(const Lease *lease, TimestampTz heard, TimestampTz now)
+is_silent(const Lease *lease, TimestampTz heartbeat, TimestampTz now)
 {
 	return lease->lease_until > now + USECS_PER_MINUTE && lease->started < now - USECS_PER_MINUTE &&
-		   now - heard > Max((lease->lease_until - heard) / 5 * 2, USECS_PER_MINUTE);
+		   now - heartbeat > Max((lease->lease_until - heartbeat) / 5 * 2, USECS_PER_MINUTE);
 }
 
 /*
@@ -108,16 +108,16 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 		Datum values[LEASE_COLUMNS];
 		bool nulls[LEASE_COLUMNS] = {false};
 		TimestampTz until;
-		TimestampTz heard;
+		TimestampTz heartbeat;
 
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(lease_slot, row);
 		if (!privileges_has_id(row->queue_id, PRIVILEGES_READ))
 			continue;
 		until = Max(row->lease_until, lease_extension_until(row->token, NULL));
-		heard = last_heard(row, until, now);
+		heartbeat = last_heartbeat(row, until, now);
 		/* A worker that has extended a lease which its own transaction has locked is not silent. */
-		if (silent && (until > row->lease_until || !is_silent(row, heard, now)))
+		if (silent && (until > row->lease_until || !is_silent(row, heartbeat, now)))
 			continue;
 		values[0] = Int32GetDatum(row->queue_id);
 		values[1] = PointerGetDatum(row->worker);
@@ -126,8 +126,8 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 		values[3] = TimestampTzGetDatum(until);
 		values[4] = BoolGetDatum(row->draining);
 		values[5] = Int32GetDatum(count_live(job, job_slot, snapshot, row));
-		values[6] = TimestampTzGetDatum(heard);
-		nulls[6] = TIMESTAMP_IS_NOEND(heard);
+		values[6] = TimestampTzGetDatum(heartbeat);
+		nulls[6] = TIMESTAMP_IS_NOEND(heartbeat);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	store_heap_end(scan);

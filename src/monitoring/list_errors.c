@@ -135,7 +135,7 @@ jobq_list_errors(PG_FUNCTION_ARGS)
 	dead = store_open_read(TABLE_DEAD_LETTER);
 	if (page.resuming)
 		page.at.key = page.from.key;
-	while (add_kind(&page, dead) && page_go_on(&page))
+	while (add_kind(&page, dead) && page_continue(&page))
 		;
 	store_close(dead);
 	page_end(&page, 0, 0);

@@ -4,8 +4,8 @@
  *		jobq.list_groups(): the groups of a queue, page by page.
  *
  * A call walks along an index that has the groups in the order of the list, and collects their
- * keys. page.c limits the walk. Then the SQL function _group_rows() reads what the view groups shows
- * of them, but does not count long backlogs.
+ * keys. page.c limits the walk. Then the SQL function _group_rows() reads what the view groups
+ * shows of them, but does not count long backlogs.
  *
  *-------------------------------------------------------------------------
  */
@@ -95,7 +95,7 @@ walk_keys(GroupListing *l, StoreTable *t, ScanKey keys, int nkeys, bool idle)
 			add_key(l, l->p.at.key);
 		/* Settings rarely change. So there are few dead rows, and all of them have the same key. */
 		if (visible || !idle)
-			(void) page_go_on(&l->p);
+			(void) page_continue(&l->p);
 	}
 	store_walk_end(&walk);
 }
@@ -160,7 +160,7 @@ walk_tickets(GroupListing *l, JobqTable which, int index, ScanKey keys, int nkey
 			if (ticket.group_id > 0)
 				add_id(l, ticket.group_id);
 		}
-		(void) page_go_on(&l->p);
+		(void) page_continue(&l->p);
 	}
 	store_walk_end(&walk);
 	store_close(t);
@@ -198,7 +198,7 @@ list_ready(GroupListing *l)
 
 /*
  * Lists the groups in one of two tables by a time (a) and their id (b): the waiting ones by the
- * time when they go on, or the blocked ones by the time since when they are.
+ * time when they resume, or the blocked ones by the time since when they are.
  */
 static void
 list_by_time(GroupListing *l, JobqTable which, int index)
@@ -241,7 +241,7 @@ list_leased(GroupListing *l, bool draining)
 			if (row->group_id > 0 && row->draining == draining)
 				add_id(l, row->group_id);
 		}
-		(void) page_go_on(&l->p);
+		(void) page_continue(&l->p);
 	}
 	store_walk_end(&walk);
 	store_close(lease);

@@ -78,7 +78,7 @@ has_text(TupleTableSlot *row, int column, const text *value)
 	return value == NULL || same_text(slot_text(row, column), value);
 }
 
-/* Adds a job to the result. The last row of a full page says where the list goes on. */
+/* Adds a job to the result. The last row of a full page says where the list continues. */
 static void
 add_job(Listing *l, int64 id)
 {
@@ -153,7 +153,7 @@ walk_tickets(Listing *l, JobqTable which, ScanKey keys, int nkeys)
 			if (ticket.group_id <= 0)
 				look_at_job(l, ticket.job_id, &ticket.job_tid);
 		}
-		if (!page_go_on(&l->p))
+		if (!page_continue(&l->p))
 			break;
 	}
 	store_walk_end(&walk);
@@ -205,7 +205,7 @@ list_backlog(Listing *l, int64 group_id, int64 behind)
 			store_backlog_read(walk.slot, &row);
 			look_at_job(l, row.job_id, &row.job_tid);
 		}
-		if (!page_go_on(&l->p))
+		if (!page_continue(&l->p))
 			break;
 	}
 	store_walk_end(&walk);
@@ -233,8 +233,8 @@ walk_groups(Listing *l, ScanKey keys, int nkeys)
 			list_backlog(l, l->p.at.a, first ? l->p.from.b : PG_INT64_MIN);
 		if (!l->p.more)
 		{
-			l->p.at.b = PG_INT64_MAX; /* the next call goes on behind this group */
-			(void) page_go_on(&l->p);
+			l->p.at.b = PG_INT64_MAX; /* the next call resumes after this group */
+			(void) page_continue(&l->p);
 		}
 	}
 	store_walk_end(&walk);
@@ -336,11 +336,11 @@ list_active(Listing *l)
 					continue;
 				l->p.at.b = i;
 				look_at_job(l, row->job_ids[i], &row->job_tids[i]);
-				(void) page_go_on(&l->p);
+				(void) page_continue(&l->p);
 			}
 		}
 		if (!l->p.more)
-			(void) page_go_on(&l->p);
+			(void) page_continue(&l->p);
 	}
 	store_walk_end(&walk);
 	store_close(lease);
@@ -376,7 +376,7 @@ list_dead(Listing *l)
 		if (visible)
 			look_at_row(l, DatumGetInt64(slot_value(walk.slot, Anum_dead_letter_id)), walk.slot,
 						&dead_columns);
-		if (!page_go_on(&l->p))
+		if (!page_continue(&l->p))
 			break;
 	}
 	store_walk_end(&walk);
@@ -416,7 +416,7 @@ list_dead_of_kind(Listing *l, const text *error_kind)
 			l->p.at.b = DatumGetInt64(store_walk_key(&walk, 4));
 			if (visible)
 				look_at_row(l, l->p.at.b, walk.slot, &dead_columns);
-			(void) page_go_on(&l->p);
+			(void) page_continue(&l->p);
 		}
 		store_walk_end(&walk);
 	}
@@ -483,7 +483,7 @@ list_history(Listing *l, Outcome outcome)
 			(outcome == OUTCOME_NONE ||
 			 outcome == store_outcome_read(slot_value(row, Anum_history_state))))
 			look_at_row(l, h->id, row, &history_columns);
-		(void) page_go_on(&l->p);
+		(void) page_continue(&l->p);
 		history_next(h);
 	}
 	for (int i = 0; i <= HISTORY_RING; i++)
@@ -529,8 +529,8 @@ list_state(Listing *l, const char *state)
 /*
  * list_jobs(queue, state, after, name, group_key, has, error_kind, max_jobs): returns up to
  * max_jobs jobs of a queue in one state, with the columns of job(). The column next of the last row
- * is not null if the list may go on. The next call gets it as `after`. If the walk has reached its
- * limit and found fewer jobs, the last row has no job, but next.
+ * is not null if the list may continue. The next call gets it as `after`. If the walk has reached
+ * its limit and found fewer jobs, the last row has no job, but next.
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad argument.
  */

@@ -531,8 +531,8 @@ jobq_database_metrics(PG_FUNCTION_ARGS)
 }
 
 /*
- * queue_rates(): returns a row for each queue that tells how fast its totals have grown per second
- * since an earlier call in any session. The column seconds tells how long ago that call was: at
+ * queue_rates(): returns a row for each queue that shows how fast its totals have grown per second
+ * since an earlier call in any session. The column seconds shows how long ago that call was: at
  * least half a second. All columns but the name are null if there was none. The last two are the
  * average times that the jobs since then have waited and run.
  */

@@ -5,7 +5,7 @@
  *
  * A call walks along an index, and looks at no more than PAGE_LOOK entries, however long the list
  * is, and whether the rows of the entries are dead or not. The last row says where the next call
- * goes on. So a call costs the same on the last page as on the first one, and no filter makes it
+ * resumes. So a call costs the same on the last page as on the first one, and no filter makes it
  * read a whole table.
  *
  *-------------------------------------------------------------------------
@@ -54,11 +54,11 @@ read_place(char *given, Place *place)
  * not read the queue.
  */
 void
-page_begin(ListPage *page, FunctionCallInfo fcinfo, const char *verb, int after,
+page_begin(ListPage *page, FunctionCallInfo fcinfo, const char *function_name, int after,
 		   const char *max_name)
 {
 	memset(page, 0, sizeof(*page));
-	(void) call_check(verb, CALL_READS);
+	(void) call_check(function_name, CALL_READS);
 	page->rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	page->snapshot = GetActiveSnapshot();
 	InitMaterializedSRF(fcinfo, 0);
@@ -69,9 +69,9 @@ page_begin(ListPage *page, FunctionCallInfo fcinfo, const char *verb, int after,
 		read_place(text_to_cstring(PG_GETARG_TEXT_PP(after)), &page->from);
 }
 
-/* Counts an entry that the call has looked at. Returns false if the page ends behind it. */
+/* Counts an entry that the call has looked at. Returns false if the page ends after it. */
 bool
-page_go_on(ListPage *page)
+page_continue(ListPage *page)
 {
 	CHECK_FOR_INTERRUPTS();
 	page->more = page->found == page->max || ++page->looked >= PAGE_LOOK;

@@ -35,14 +35,14 @@ typedef struct ListPage
 	int found;
 	int looked;    /* number of index entries */
 	bool more;     /* the page ends here, but the list may not */
-	bool resuming; /* the page begins behind `from` */
+	bool resuming; /* the page begins after `from` */
 	Place from;
 	Place at; /* the place of the last entry */
 } ListPage;
 
-extern void page_begin(ListPage *page, FunctionCallInfo fcinfo, const char *verb, int after,
-					   const char *max_name);
-extern bool page_go_on(ListPage *page);
+extern void page_begin(ListPage *page, FunctionCallInfo fcinfo, const char *function_name,
+					   int after, const char *max_name);
+extern bool page_continue(ListPage *page);
 extern Datum page_next(const ListPage *page);
 extern void page_end(const ListPage *page, int column, TimestampTz time);
 

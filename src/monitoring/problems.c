@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * problems.c
- *		jobq.problems(): what keeps jobs from running, and needs somebody.
+ *		jobq.problems(): what keeps jobs from running, and needs attention.
  *
- * Each problem is a row with the function that mends it. Those of whole queues come from shared
+ * Each problem is a row with the function that fixes it. Those of whole queues come from shared
  * memory and from the first ticket of each queue. The others come from a few statements, each of
  * which reads a limited number of rows. So the cost does not depend on the number of jobs.
  *
@@ -67,7 +67,7 @@ last_problem(Search *search)
 	return &search->list.reasons[search->list.n - 1];
 }
 
-/* Tells why the ready jobs of a queue wait, if a worker could take one of them. */
+/* Explains why the ready jobs of a queue wait, if a worker could take one of them. */
 static void
 search_queue(Search *search, const QueueStats *stats)
 {
@@ -164,8 +164,7 @@ search_tables(Search *search, SpiStatement *statement, TimestampTz time)
 }
 
 /*
- * Sets what the first columns of a row tell: queue, key, jobs and since. A time that is known
- * already stays.
+ * Sets the first columns of a row: queue, key, jobs and since. A time that is known already stays.
  */
 static void
 set_details(Search *search, uint64 row)
@@ -231,7 +230,7 @@ search_groups(Search *search)
 
 /*
  * Finds the jobs that have died in the last hour, except for those that block a group. Reads the
- * last 100 of each queue, as the verb names no more, and 10,000 blocked groups at most.
+ * last 100 of each queue, as the suggested call names no more, and 10,000 blocked groups at most.
  */
 static void
 search_dead(Search *search)
@@ -291,7 +290,8 @@ search_silent(Search *search)
 		int64 jobs = number_column(i, 3);
 
 		reason_add(&search->list, "silent_worker",
-				   "%s has " INT64_FORMAT " job%s of queue \"%s\" and was last heard at %s.",
+				   "%s has " INT64_FORMAT
+				   " job%s of queue \"%s\" and sent its last heartbeat at %s.",
 				   worker ? psprintf("Worker \"%s\"", worker) : "A worker without a name", jobs,
 				   jobs == 1 ? "" : "s", text_column(i, 1), reason_time(number_column(i, 4)));
 		reason_fix(&search->list, "end_leases",
@@ -305,7 +305,7 @@ search_silent(Search *search)
 
 /*
  * Finds schedules that have no next time although they should, or whose last run has failed. The
- * verb computes the next time again, or makes up for that run.
+ * suggested call computes the next time again, or repeats that run.
  */
 static void
 search_schedules(Search *search)

@@ -340,9 +340,9 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 }
 
 /*
- * _queue_counts(): returns a row for each queue that the current user may see: its id, the number of
- * jobs in each state, the totals, the creation time of the oldest ready job, and when the next
- * delayed job is due. exact tells whether the counters come from shared memory. The totals count
+ * _queue_counts(): returns a row for each queue that the current user may see: its id, the number
+ * of jobs in each state, the totals, the creation time of the oldest ready job, and when the next
+ * delayed job is due. exact shows whether the counters come from shared memory. The totals count
  * from totals_since.
  */
 Datum

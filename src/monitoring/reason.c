@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * reason.c
- *		Sentences that tell why jobs wait, each with the function that changes it.
+ *		Sentences that explain why jobs wait, each with the function that changes it.
  *
  * explain_job() returns the sentences as one text. Other functions return them as rows, from which
- * a program can make buttons: the columns verb and arguments are a call that the user can make.
+ * a program can make buttons: the columns fix_function and fix_arguments are a call that the user
+ * can make.
  *
  * All strings live in the memory context of the caller.
  *
@@ -57,11 +58,11 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	Reason *reason;
 	va_list args;
 
-	if (list->n == list->room)
+	if (list->n == list->capacity)
 	{
-		list->room = Max(2 * list->room, 16);
-		list->reasons = list->reasons ? repalloc(list->reasons, list->room * sizeof(Reason))
-									  : palloc(list->room * sizeof(Reason));
+		list->capacity = Max(2 * list->capacity, 16);
+		list->reasons = list->reasons ? repalloc(list->reasons, list->capacity * sizeof(Reason))
+									  : palloc(list->capacity * sizeof(Reason));
 	}
 	reason = &list->reasons[list->n++];
 	memset(reason, 0, sizeof(*reason));
@@ -72,20 +73,20 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
 }
 
 /*
- * Names the function that changes what the last sentence tells. advice is a sentence about it for
+ * Names the function that changes what the last sentence reports. advice is a sentence about it for
  * explain_job(), or NULL.
  */
 void
-reason_fix(ReasonList *list, const char *verb, const char *arguments, const char *advice)
+reason_fix(ReasonList *list, const char *fix_function, const char *arguments, const char *advice)
 {
 	Reason *reason = &list->reasons[list->n - 1];
 
-	reason->verb = verb;
+	reason->fix_function = fix_function;
 	reason->arguments = arguments;
 	reason->advice = advice;
 }
 
-/* Returns the arguments of a verb. The format is a JSON object. */
+/* Returns the arguments of a call that fixes a problem. The format is a JSON object. */
 const char *
 reason_arguments(const char *format, ...)
 {
@@ -116,18 +117,21 @@ reason_time(TimestampTz t)
 	return DatumGetCString(DirectFunctionCall1(timestamptz_out, TimestampTzGetDatum(t)));
 }
 
-/* Sets the columns verb and arguments of a row. */
+/* Sets the columns fix_function and fix_arguments of a row. */
 void
 reason_put_fix(const Reason *reason, Datum *values, bool *nulls)
 {
-	nulls[0] = nulls[1] = reason->verb == NULL;
-	if (reason->verb == NULL)
+	nulls[0] = nulls[1] = reason->fix_function == NULL;
+	if (reason->fix_function == NULL)
 		return;
-	values[0] = CStringGetTextDatum(reason->verb);
+	values[0] = CStringGetTextDatum(reason->fix_function);
 	values[1] = DirectFunctionCall1(jsonb_in, CStringGetDatum(reason->arguments));
 }
 
-/* Returns the list as the rows of a set-returning function: kind, message, verb, arguments. */
+/*
+ * Returns the list as the rows of a set-returning function: kind, message, fix_function,
+ * fix_arguments.
+ */
 void
 reason_return(FunctionCallInfo fcinfo, const ReasonList *list)
 {

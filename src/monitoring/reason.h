@@ -1,4 +1,4 @@
-/* reason.h: sentences that tell why jobs wait, each with the function that changes it */
+/* reason.h: sentences that explain why jobs wait, each with the function that changes it */
 #ifndef JOBQ_REASON_H
 #define JOBQ_REASON_H
 
@@ -11,9 +11,9 @@ typedef struct Reason
 {
 	const char *kind; /* a word for programs */
 	char *message;
-	const char *advice;    /* a sentence that names the function; NULL: none, or part of message */
-	const char *verb;      /* the function of schema jobq that helps; NULL: there is none */
-	const char *arguments; /* of that function, by name, as a JSON object */
+	const char *advice; /* a sentence that names the function; NULL: none, or part of message */
+	const char *fix_function; /* the function of schema jobq that helps; NULL: there is none */
+	const char *arguments;    /* of that function, by name, as a JSON object */
 	/* Only problems() sets these. */
 	const char *queue; /* NULL: the whole database */
 	const char *key;   /* the group, job, worker or schedule; NULL: none */
@@ -25,12 +25,12 @@ typedef struct ReasonList
 {
 	Reason *reasons;
 	int n;
-	int room;
+	int capacity;
 } ReasonList;
 
 extern void reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	pg_attribute_printf(3, 4);
-extern void reason_fix(ReasonList *list, const char *verb, const char *arguments,
+extern void reason_fix(ReasonList *list, const char *fix_function, const char *arguments,
 					   const char *advice);
 extern const char *reason_arguments(const char *format, ...) pg_attribute_printf(1, 2);
 extern const char *reason_quote(const char *value);

@@ -8,10 +8,10 @@
  * earlier claims have seen.
  *
  * A ticket can also become visible before the cursor, when an enqueue commits late or a claim is
- * rolled back. Whoever ends such a transaction announces the sequence numbers of its tickets. They
- * become an open interval, which the next claim scans first.
+ * rolled back. The process that ends such a transaction announces the sequence numbers of its
+ * tickets. They become an open interval, which the next claim scans first.
  *
- * README.md in this folder describes the protocol, and what each of its rules prevents.
+ * README.md in this directory describes the protocol, and what each of its rules prevents.
  *
  *-------------------------------------------------------------------------
  */
@@ -103,8 +103,8 @@ add_open_interval(ClaimCursor *cursor, int64 lo, int64 hi)
 }
 
 /*
- * Tells later claims that tickets with sequence numbers from lo to hi can be taken. Call it after
- * the commit or abort that makes them available is visible. It cannot fail.
+ * Announces to later claims that tickets with sequence numbers from lo to hi can be taken. Call it
+ * after the commit or abort that makes them available is visible. It cannot fail.
  */
 void
 claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi)

@@ -17,7 +17,8 @@
  * is the length of a bucket in microseconds.
  *
  * Commits can arrive here in another order than that of their times, so the window never moves
- * back. But if it is ahead by its whole length, the clock was set back, and the window begins anew.
+ * back. But if it is ahead by its whole length, the clock was set back, and the window begins
+ * again.
  */
 static void
 move_window(QueueSlot *slot, int64 width, TimestampTz now)

@@ -6,11 +6,11 @@
  * The scheduler reserves a slot and asks the postmaster for a process. The process enters the slot,
  * and leaves it when it exits.
  *
- * Only the slot tells for which queue and which handler its process works. To apply a limit, the
+ * Only the slot records for which queue and which handler its process works. To apply a limit, the
  * functions here count slots. So a process that has ended never uses up a limit.
  *
  * All queues of all databases share the slots. Two rules give each of them its part:
- * - A queue leaves the last free executor to queues that have none (see room_for()).
+ * - A queue leaves the last free executor to queues that have none (see capacity_for()).
  * - If a database finds no free slot, a database that has more of them gives one up after a job
  *   (see must_share()).
  *
@@ -335,9 +335,9 @@ another_queue_has_none(const QueueSlot *queue)
  * executor.
  */
 static int
-room_for(QueueSlot *queue, int slot)
+capacity_for(QueueSlot *queue, int slot)
 {
-	int room = (int) pg_atomic_read_u32(&queue->handlers);
+	int capacity = (int) pg_atomic_read_u32(&queue->handlers);
 	int working = 0;
 	int free = 0;
 
@@ -348,22 +348,22 @@ room_for(QueueSlot *queue, int slot)
 		else if (works_for(&jobq_executors[i], queue))
 			working++;
 	}
-	room = Max(room - working, 0);
-	if (room >= free && another_queue_has_none(queue))
-		room = Min(room, Max(free - 1, working == 0));
-	return room;
+	capacity = Max(capacity - working, 0);
+	if (capacity >= free && another_queue_has_none(queue))
+		capacity = Min(capacity, Max(free - 1, working == 0));
+	return capacity;
 }
 
 /* Returns how many more executors may work for a queue now. */
 int
-executor_slot_room(QueueSlot *queue)
+executor_slot_capacity(QueueSlot *queue)
 {
-	int room;
+	int capacity;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	room = room_for(queue, -1);
+	capacity = capacity_for(queue, -1);
 	LWLockRelease(&jobq_shared->executor_lock);
-	return room;
+	return capacity;
 }
 
 /*
@@ -376,7 +376,7 @@ executor_slot_take_queue(int slot, QueueSlot *queue)
 	bool taken;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	taken = queue->db_oid == MyDatabaseId && room_for(queue, slot) > 0;
+	taken = queue->db_oid == MyDatabaseId && capacity_for(queue, slot) > 0;
 	if (taken)
 		jobq_executors[slot].queue_id = queue->queue_id;
 	LWLockRelease(&jobq_shared->executor_lock);

@@ -6,14 +6,14 @@
  * A worker can complete a job in a long transaction, and send heartbeats over another connection.
  * The transaction has then deleted or locked the row of the lease, so extend() cannot write the new
  * end into it. It must not wait either, since the transaction may last longer than the lease. So it
- * notes the new end here. Whoever is about to end an expired lease looks here first, after it has
- * locked the row.
+ * notes the new end here. A process that is about to end an expired lease looks here first, after
+ * it has locked the row.
  *
  * Only a lease that has not expired can be extended in this way. Both sides read the clock in a
  * fixed order, so that none of them can miss the other:
  *
  *	- extend() takes the lock, then compares the end of the lease with the clock, then writes.
- *	- Whoever ends a lease compares its end with the clock, then takes the lock and reads.
+ *	- A process that ends a lease compares its end with the clock, then takes the lock and reads.
  *
  * A restart of the server loses these notes. After it, workers have time to extend their leases
  * again, because no lease from before the start ends at once: see session_liveness.c.

@@ -183,7 +183,7 @@ cursor_free(int32 index)
  * Returns the index of a free cursor, which starts before all tickets, or -1 if the queue can have
  * no more. It cannot fail. The caller holds cursor_lock of the queue.
  *
- * A queue leaves at least as many cursors free as it has. Otherwise a producer who uses thousands
+ * A queue leaves at least as many cursors free as it has. Otherwise a producer that uses thousands
  * of priorities would slow down the queues of all databases.
  */
 int32
@@ -387,7 +387,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->refused = false;
 	db->lease_cursor = db->expiry_cursor = DT_NOBEGIN;
 	for (int i = 0; i < NUM_TASKS; i++)
-		db->tasks[i] = (TaskTime){.next = DT_NOBEGIN, .told = DT_NOBEGIN};
+		db->tasks[i] = (TaskTime){.next = DT_NOBEGIN, .announced = DT_NOBEGIN};
 	db->queues_overflowed = false;
 	db->executors_wanted = false;
 	db->executor_pause = DT_NOBEGIN;
@@ -543,8 +543,8 @@ shmem_wake_scheduler(DbSlot *db)
 }
 
 /*
- * Tells the scheduler at once that a task has something to do at a time. It cannot fail. For work
- * that the scheduler sees only after the commit of this transaction, use tell_scheduler().
+ * Announces to the scheduler at once that a task has something to do at a time. It cannot fail. For
+ * work that the scheduler sees only after the commit of this transaction, use tell_scheduler().
  */
 void
 shmem_tell_scheduler(DbSlot *db, TaskId task, TimestampTz when)
@@ -568,7 +568,7 @@ done_index(int64 job_id, int64 token)
 
 /*
  * Remembers that a job was completed with this token. If the worker does not receive the answer and
- * completes the job again, jobq can then tell it that the job is completed. A later job with the
+ * completes the job again, jobq can then report that the job is completed. A later job with the
  * same hash replaces this one.
  */
 void

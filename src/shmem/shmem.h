@@ -4,7 +4,7 @@
  *		The structures that jobq keeps in shared memory.
  *
  * Everything here is a hint: jobq can rebuild it from the tables at any time. A lost hint costs
- * time, but never a job. README.md in this folder has the rules that all hints follow.
+ * time, but never a job. README.md in this directory has the rules that all hints follow.
  *
  * Take locks in this order, and hold as few of them as possible:
  *		JobqShared.lock				LWLock: slots of databases and queues, and their hash table
@@ -155,7 +155,7 @@ typedef struct QueueSlot
 	pg_atomic_uint32 dropping;
 
 	/*
-	 * watched tells whether other jobs may depend on jobs of this queue. ending counts the commits
+	 * watched shows whether other jobs may depend on jobs of this queue. ending counts the commits
 	 * that end jobs of this queue and rely on there being no dependents. jobs/dependency.c explains
 	 * the protocol.
 	 */
@@ -250,8 +250,8 @@ typedef enum TaskId
 /* When a task has something to do. DT_NOBEGIN means "now", DT_NOEND "never". */
 typedef struct TaskTime
 {
-	TimestampTz next; /* when the task runs next */
-	TimestampTz told; /* earliest time that somebody has told the scheduler since the last run */
+	TimestampTz next;      /* when the task runs next */
+	TimestampTz announced; /* earliest time announced to the scheduler since the last run */
 } TaskTime;
 
 typedef struct DbSlot
@@ -274,7 +274,7 @@ typedef struct DbSlot
 	int failures; /* number of schedulers that failed in a row */
 	bool refused; /* the last scheduler could not run, and has logged why */
 	TaskTime tasks[NUM_TASKS];
-	TimestampTz lease_cursor;  /* no lease ends before it, unless the scheduler was told so */
+	TimestampTz lease_cursor;  /* no lease ends before it, unless a commit has announced one */
 	TimestampTz expiry_cursor; /* the same of jobs that expire */
 	uint64 activity;           /* grows with commits; while it does not, no rescan is needed */
 	uint64 rescan_activity;    /* value of activity when the last rescan began */
@@ -496,7 +496,7 @@ shmem_note_task(DbSlot *db, TaskId task, TimestampTz when)
 	/* A scheduler that runs already knows of a task that is due now. */
 	bool wake = when < t->next || (TIMESTAMP_IS_NOBEGIN(t->next) && db->scheduler_latch == NULL);
 
-	t->told = Min(t->told, when);
+	t->announced = Min(t->announced, when);
 	t->next = Min(t->next, when);
 	return wake;
 }

@@ -3,11 +3,11 @@
  * wait_list.c
  *		Lists of sessions that wait for a job to take, or for the end of a job.
  *
- * A session adds itself to the number of waiters before it looks whether it has to wait. So whoever
- * wakes the sessions after a change reads 0 only if no session has missed the change.
+ * A session adds itself to the number of waiters before it looks whether it has to wait. So a
+ * process that wakes the sessions after a change reads 0 only if no session has missed the change.
  *
  * Each list that has a new job to take is woken for it, because a session in one list may already
- * have another job. A session that finds nothing goes on waiting.
+ * have another job. A session that finds nothing keeps waiting.
  *
  *-------------------------------------------------------------------------
  */

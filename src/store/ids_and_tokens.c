@@ -1,11 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * ids_and_tokens.c
- *		Draws ids of jobs, numbers of tickets, and tokens. None of them ever comes twice.
+ *		Allocates ids of jobs, numbers of tickets, and tokens. None of them is ever used twice.
  *
  * Numbers come in blocks from sequences, which a rollback does not undo. The block is in shared
- * memory, and sessions take its numbers in order. If two sessions draw a block at the same time,
- * the lower one is thrown away, so numbers only ever grow.
+ * memory, and sessions take its numbers in order. If two sessions allocate a block at the same
+ * time, the lower one is discarded, so numbers only ever grow.
  *
  * A token is (generation << 40) + block * 16384 + n. The block number never starts again. When it
  * outgrows its bits, it continues into those of the generation. The WAL of a block is flushed
@@ -77,8 +77,8 @@ sequence_set(JobqSequence sequence, int64 value)
 }
 
 /*
- * Draws a block number from a sequence. It follows the last one and at_least, after a gap of skip
- * numbers. Runs with the privileges of the owner, because callers have none on the sequence.
+ * Allocates a block number from a sequence. It follows the last one and at_least, after a gap of
+ * skip numbers. Runs with the privileges of the owner, because callers have none on the sequence.
  *
  * This does not call nextval(), because that would change what lastval() returns to the user.
  * Instead, a short lock protects reading and setting.
@@ -270,7 +270,9 @@ make_block_safe(DbSlot *db, int64 block)
 	SpinLockRelease(&db->mutex);
 }
 
-/* Draws a new block of ids. The last one has ended before the id end; 0: this is the first one. */
+/*
+ * Allocates a new block of ids. The last one has ended before the id end; 0: this is the first one.
+ */
 static void
 allocate_ids(DbSlot *db, int64 end)
 {
@@ -289,7 +291,7 @@ allocate_ids(DbSlot *db, int64 end)
 	block_install(db, &db->ids, block * ID_BLOCK, ID_BLOCK);
 }
 
-/* Draws n numbers in ascending order, for jobs, tickets or groups. */
+/* Allocates n numbers in ascending order, for jobs, tickets or groups. */
 void
 id_allocate_many(DbSlot *db, int64 *ids, int n)
 {
@@ -309,9 +311,9 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
 }
 
 /*
- * Returns true if the number was drawn before, also by the old primary if this server was promoted.
- * It need not be the id of a job, because tickets and groups take their numbers from the same
- * blocks. An id of another shard is smaller or greater than all that this one has drawn.
+ * Returns true if the number was allocated before, also by the old primary if this server was
+ * promoted. It need not be the id of a job, because tickets and groups take their numbers from the
+ * same blocks. An id of another shard is smaller or greater than all that this one has allocated.
  */
 bool
 id_was_allocated(DbSlot *db, int64 id)
@@ -329,7 +331,7 @@ id_was_allocated(DbSlot *db, int64 id)
 }
 
 /*
- * Draws a token. The caller has already deleted the ticket of the job, so the next worker that
+ * Allocates a token. The caller has already deleted the ticket of the job, so the next worker that
  * takes the job gets a greater token.
  */
 int64
@@ -354,7 +356,7 @@ token_allocate(DbSlot *db)
 
 /*
  * Starts a new generation of tokens, for adopt(). The change is durable at once, and the rest of
- * the current blocks is thrown away.
+ * the current blocks is discarded.
  *
  * Skips ids, too, because the original may have given out more of them since the copy was made.
  *

@@ -1,4 +1,4 @@
-/* ids_and_tokens.h: draws ids of jobs, numbers of tickets, and tokens */
+/* ids_and_tokens.h: allocates ids of jobs, numbers of tickets, and tokens */
 #ifndef JOBQ_IDS_AND_TOKENS_H
 #define JOBQ_IDS_AND_TOKENS_H
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store.h
- *		The rows of jobq's tables: what the other rooms know of them.
+ *		The rows of jobq's tables: what the other layers know of them.
  *
  *-------------------------------------------------------------------------
  */
@@ -465,7 +465,7 @@ typedef struct Lease
 	int64 session;    /* liveness key of the worker's session; 0: none */
 	int64 return_seq; /* see group_turn_next(); 0: a new seq */
 	int64 length;     /* microseconds, if the group or its first job sets it, else 0 */
-	bool drain_told;  /* extend() has told the worker that it is draining */
+	bool drain_told;  /* extend() has reported to the worker that it is draining */
 } Lease;
 
 typedef enum LeaseLock

@@ -71,7 +71,7 @@ store_dependencies_on(StoreScan *scan, StoreTable *dependency, Snapshot snapshot
 	store_scan_id(scan, dependency, INDEX_DEPENDENCY_ON, snapshot, on_job);
 }
 
-/* Goes on with another job in the same scan, which is cheaper than a new scan. */
+/* Continues with another job in the same scan, which is cheaper than a new scan. */
 void
 store_dependencies_on_next(StoreScan *scan, int64 on_job)
 {
@@ -144,7 +144,7 @@ store_dependencies_keep_pending(StoreTable *dependency, int64 job_id, int64 near
 	count_pending_rows(&search, &from, true, NEAR_ENTRIES);
 	/*
 	 * The row of an open batch on itself keeps the job pending. Read it directly, because any
-	 * number of dead entries of former members can lie before it.
+	 * number of dead entries of former members can precede it.
 	 */
 	if (search.found < n && near > job_id)
 		count_pending_rows(&search, &itself, true, 0);

@@ -8,14 +8,14 @@
  *
  * - heap_lock_tuple() unlocks the page before it grants a key-share lock. It overlooks an exclusive
  *   lock that another transaction takes in that moment.
- * - heap_update() unlocks the page while it looks for room on another one. It overwrites a
+ * - heap_update() unlocks the page while it looks for free space on another one. It overwrites a
  *   key-share lock that another transaction takes in that moment.
  * - A key-share lock is also granted on an old version of the row, which can list more jobs.
  *
  * So these operations take turns, by the guard of the lease. The guard is a heavyweight lock that a
- * session holds only for one of them. Nobody waits for a row lock while he holds it, because the
- * owner of the row lock may need the guard again. The exception is a wait for a transaction that
- * has just deleted the row: a deletion is atomic and needs no guard.
+ * session holds only for one of them. No session waits for a row lock while it holds it, because
+ * the owner of the row lock may need the guard again. The exception is a wait for a transaction
+ * that has just deleted the row: a deletion is atomic and needs no guard.
  *
  *-------------------------------------------------------------------------
  */
@@ -108,7 +108,7 @@ others_of(HeapTupleHeader version, LeaseLock lock)
 }
 
 /*
- * Tells whether the row at tid can be locked now, together with the newer versions that an open
+ * Checks whether the row at tid can be locked now, together with the newer versions that an open
  * transaction has written. The results are those of store_lease_lock(). *others is about the last
  * version that was examined.
  */
@@ -142,14 +142,14 @@ check_versions(StoreTable *lease, ItemPointerData tid, LeaseLock lock, Others *o
 }
 
 /*
- * Waits after a lock was refused. If no transaction blocks it, another session may be in line for
- * the row. As in the server, a transaction that has locked the row does not get in line, for that
- * session waits for it.
+ * Waits after a lock was refused. If no transaction blocks it, another session may be queued for
+ * the row. As in the server, a transaction that has locked the row does not join the wait queue,
+ * because that session waits for it.
  */
 static void
 wait_for_others(StoreTable *lease, ItemPointer tid, LeaseLock lock, const Others *others)
 {
-	LOCKMODE in_line = lock == LEASE_EXCLUSIVE ? AccessExclusiveLock : AccessShareLock;
+	LOCKMODE tuple_lock_mode = lock == LEASE_EXCLUSIVE ? AccessExclusiveLock : AccessShareLock;
 
 	if (TransactionIdIsValid(others->blocker))
 	{
@@ -158,8 +158,8 @@ wait_for_others(StoreTable *lease, ItemPointer tid, LeaseLock lock, const Others
 	}
 	if (!others->ours)
 	{
-		LockTuple(lease->rel, tid, in_line);
-		UnlockTuple(lease->rel, tid, in_line);
+		LockTuple(lease->rel, tid, tuple_lock_mode);
+		UnlockTuple(lease->rel, tid, tuple_lock_mode);
 	}
 	pg_usleep(RELEASE_PAUSE);
 }
@@ -241,8 +241,8 @@ store_lease_update(StoreTable *lease, Lease *row)
  * Deletes a lease that the caller has found but not locked. Waits for transactions that have locked
  * it. The results are those of store_lease_lock().
  *
- * Whoever waits for a savepoint that is released then waits for the whole transaction, even if an
- * outer savepoint is rolled back. He must not hold the guard for so long. So inside of two
+ * A session that waits for a savepoint that is released then waits for the whole transaction, even
+ * if an outer savepoint is rolled back. It must not hold the guard for so long. So inside of two
  * savepoints, this locks the row first.
  */
 TM_Result

@@ -102,10 +102,10 @@ store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 	Relation index = backlog->indexes[INDEX_GROUP_BACKLOG_ORDER];
 	PGAlignedBlock page;
 	BlockNumber block = first_page(index, page.data);
-	int room = 1024;
+	int capacity = 1024;
 	int n = 0;
 
-	*sample = palloc(room * sizeof(GroupSample));
+	*sample = palloc(capacity * sizeof(GroupSample));
 	while (block != P_NONE)
 	{
 		BTPageOpaque opaque = copy_page(index, block, page.data);
@@ -129,10 +129,10 @@ store_backlog_sample(StoreTable *backlog, GroupSample **sample)
 				(*sample)[n - 1].pages++;
 				continue;
 			}
-			if (n == room)
+			if (n == capacity)
 			{
-				room *= 2;
-				*sample = repalloc_huge(*sample, room * sizeof(GroupSample));
+				capacity *= 2;
+				*sample = repalloc_huge(*sample, capacity * sizeof(GroupSample));
 			}
 			(*sample)[n].group_id = group_id;
 			(*sample)[n++].pages = 1;

@@ -7,8 +7,7 @@
  *
  * The progress of a job is one row, which each call of progress() updates. It belongs to the
  * attempt with its token. The row of an earlier attempt stays until the job ends or the next
- * attempt overwrites it, and nobody reads it. So a job that returns to its queue costs nothing
- * here.
+ * attempt overwrites it, and is never read. So a job that returns to its queue costs nothing here.
  *
  * While an old snapshot exists, vacuum cannot remove the old versions of a row that is updated
  * again and again. New versions usually have higher addresses, and an index has equal keys in the
@@ -231,8 +230,8 @@ value_size(TupleTableSlot *row)
  * Checks whether the steps of a job may grow by so many bytes, and with adds also by one more step.
  */
 static StepWrite
-check_room(StoreTable *step, Snapshot snapshot, int64 job_id, bool adds, int64 size,
-		   int64 max_bytes)
+check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool adds, int64 size,
+				  int64 max_bytes)
 {
 	StoreScan scan;
 	int n = 0;
@@ -276,9 +275,9 @@ store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value, bool
 		result = STEP_WRITTEN;
 		if (found && !replace)
 			result = STEP_EXISTS;
-		else if (size > before) /* Otherwise there is room, since there was room for the old one. */
-			result =
-				check_room(step, snapshot, job_id, !found, found ? size - before : size, max_bytes);
+		else if (size > before) /* Otherwise the new row fits, because the old one did. */
+			result = check_step_limits(step, snapshot, job_id, !found, found ? size - before : size,
+									   max_bytes);
 		store_snapshot_done(snapshot);
 		if (result == STEP_WRITTEN && found)
 			again = store_update(step, &tid, slot) != TM_Ok; /* A user has changed it by hand. */

@@ -109,8 +109,8 @@ store_unique_next(UniqueLookup *lookup, int32 queue_id, const text *from, const 
 
 /*
  * Reads the first index entry of a key. Returns false if there is none. If another transaction
- * decides who has the key, sets *other to it, else to InvalidTransactionId. *token is not 0 if this
- * transaction is still inserting the row, which takes only a moment.
+ * decides which job has the key, sets *other to it, else to InvalidTransactionId. *token is not 0
+ * if this transaction is still inserting the row, which takes only a moment.
  */
 static bool
 read_entry(UniqueLookup *lookup, ScanKey keys, UniqueHolder *holder, TransactionId *other,

@@ -5,7 +5,7 @@
  *
  * While an old snapshot exists, an index can contain millions of dead entries between two live
  * ones. A scan that returns only visible rows has no limit then. A walk stops at every entry and
- * knows its key. So its caller can stop anywhere and go on from there in another transaction.
+ * knows its key. So its caller can stop anywhere and continue from there in another transaction.
  *
  *-------------------------------------------------------------------------
  */

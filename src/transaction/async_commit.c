@@ -3,9 +3,9 @@
  * async_commit.c
  *		Decides whether a commit waits for the disk.
  *
- * A crash can undo some verbs without harm: if a dequeue of a first attempt is lost, or an extend,
+ * A crash can undo some calls without harm: if a dequeue of a first attempt is lost, or an extend,
  * another worker gets the job. If a transaction has done nothing else, its commit does not wait for
- * the disk. If the position in the WAL has moved since the last verb, the user's own statements
+ * the disk. If the position in the WAL has moved since the last call, the user's own statements
  * have written something.
  *
  *-------------------------------------------------------------------------
@@ -18,12 +18,12 @@
 #include "base/guc.h"
 #include "transaction/async_commit.h"
 
-static XLogRecPtr last_end = InvalidXLogRecPtr; /* position in the WAL after the last verb */
-static bool only_ours = false;                  /* only verbs have written WAL so far */
-static bool must_flush = false;                 /* a crash must not undo one of the verbs */
+static XLogRecPtr last_end = InvalidXLogRecPtr; /* position in the WAL after the last call */
+static bool only_ours = false;                  /* only calls have written WAL so far */
+static bool must_flush = false;                 /* a crash must not undo one of the calls */
 static int saved_synchronous_commit = -1;       /* the setting of the user; -1: not changed */
 
-/* Begins a verb. first is true for the first verb of a transaction. */
+/* Begins a call. first is true for the first call of a transaction. */
 void
 async_commit_call_begin(bool first)
 {
@@ -36,7 +36,7 @@ async_commit_call_begin(bool first)
 		only_ours = false;
 }
 
-/* Ends a verb. may_be_lost is true if a crash can undo it without harm. */
+/* Ends a call. may_be_lost is true if a crash can undo it without harm. */
 void
 async_commit_call_end(bool may_be_lost)
 {

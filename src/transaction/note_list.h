@@ -16,22 +16,22 @@ typedef struct NoteList
 	char *items;
 	Size item_size;
 	int n;
-	int room;
+	int capacity;
 } NoteList;
 
 /* Allocates memory for one more item. */
 static inline void
 note_list_reserve(NoteList *list)
 {
-	int room = Max(16, list->room * 2);
+	int capacity = Max(16, list->capacity * 2);
 
-	if (list->n < list->room)
+	if (list->n < list->capacity)
 		return;
 	if (list->items == NULL)
-		list->items = MemoryContextAlloc(TopMemoryContext, room * list->item_size);
+		list->items = MemoryContextAlloc(TopMemoryContext, capacity * list->item_size);
 	else
-		list->items = repalloc_huge(list->items, room * list->item_size);
-	list->room = room;
+		list->items = repalloc_huge(list->items, capacity * list->item_size);
+	list->capacity = capacity;
 }
 
 /* Adds an item at the end, filled with zeros, and returns it. */
@@ -68,11 +68,11 @@ static inline void
 note_list_empty(NoteList *list)
 {
 	list->n = 0;
-	if (list->room > 4096)
+	if (list->capacity > 4096)
 	{
 		pfree(list->items);
 		list->items = NULL;
-		list->room = 0;
+		list->capacity = 0;
 	}
 }
 

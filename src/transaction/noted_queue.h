@@ -1,4 +1,4 @@
-/* noted_queue.h: what a transaction notes about a queue, for the files of this folder */
+/* noted_queue.h: what a transaction notes about a queue, for the files of this directory */
 #ifndef JOBQ_NOTED_QUEUE_H
 #define JOBQ_NOTED_QUEUE_H
 

@@ -28,9 +28,9 @@ extern void queue_drop_hold_off(bool prepare);
 extern void queue_drop_end(int first);
 
 /*
- * Waits until nobody is counted in *commits any more. Transactions count themselves in just before
- * they commit, so this takes as long as a commit. Errors: 40P01 if one of them seems to wait for a
- * lock that this transaction has; 55P03 after lock_timeout or jobq.commit_timeout.
+ * Waits until no transaction is counted in *commits any more. Transactions count themselves in just
+ * before they commit, so this takes as long as a commit. Errors: 40P01 if one of them seems to wait
+ * for a lock that this transaction has; 55P03 after lock_timeout or jobq.commit_timeout.
  */
 extern void wait_for_commits(pg_atomic_uint32 *commits);
 

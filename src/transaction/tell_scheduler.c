@@ -1,7 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * tell_scheduler.c
- *		Notes when the tasks of the scheduler have something to do, and tells it after the commit.
+ *		Notes when the tasks of the scheduler have something to do, and announces this after the
+ *		commit.
  *
  * Before the commit, the scheduler could not see the rows. If a subtransaction is rolled back, its
  * times stay noted, because it does no harm if a task runs too early. After COMMIT PREPARED, the
@@ -16,25 +17,25 @@
 
 #include "transaction/tell_scheduler.h"
 
-static uint32 told = 0; /* a bit for each task that has a time here */
+static uint32 pending_tasks = 0; /* a bit for each task that has a time here */
 static TimestampTz times[NUM_TASKS];
 
 /*
- * Notes that a task has something to do at a time; DT_NOBEGIN means "at once". The caller is a
- * verb: between xact_call_begin() and xact_call_end(), or before the commit.
+ * Notes that a task has something to do at a time; DT_NOBEGIN means "at once". Call this between
+ * xact_call_begin() and xact_call_end(), or before the commit.
  */
 void
 tell_scheduler(TaskId task, TimestampTz when)
 {
 	times[task] = tell_scheduler_has(task) ? Min(times[task], when) : when;
-	told |= 1u << task;
+	pending_tasks |= 1u << task;
 }
 
-/* Returns true if the transaction has something to tell about a task. */
+/* Returns true if the transaction has something to announce for a task. */
 bool
 tell_scheduler_has(TaskId task)
 {
-	return (told & (1u << task)) != 0;
+	return (pending_tasks & (1u << task)) != 0;
 }
 
 /*
@@ -46,9 +47,9 @@ tell_scheduler_committed(DbSlot *db)
 {
 	bool wake = false;
 
-	for (; told != 0; told &= told - 1)
+	for (; pending_tasks != 0; pending_tasks &= pending_tasks - 1)
 	{
-		int task = pg_rightmost_one_pos32(told);
+		int task = pg_rightmost_one_pos32(pending_tasks);
 
 		wake |= shmem_note_task(db, task, times[task]);
 	}
@@ -59,5 +60,5 @@ tell_scheduler_committed(DbSlot *db)
 void
 tell_scheduler_forget(void)
 {
-	told = 0;
+	pending_tasks = 0;
 }

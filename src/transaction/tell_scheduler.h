@@ -1,4 +1,4 @@
-/* tell_scheduler.h: what a transaction tells the scheduler when it commits */
+/* tell_scheduler.h: what a transaction announces to the scheduler when it commits */
 #ifndef JOBQ_TELL_SCHEDULER_H
 #define JOBQ_TELL_SCHEDULER_H
 

@@ -36,15 +36,15 @@ wake_waiters(DbSlot *db, QueueSlot *slot, const TicketCounts n)
 }
 
 /*
- * Does the same when n jobs of a queue have ended and its limit has room again. Other queues can
- * share the limit. Their sessions are woken, too.
+ * Does the same when n jobs of a queue have ended and its limit allows more jobs again. Other
+ * queues can share the limit. Their sessions are woken, too.
  */
 void
 wake_limited(DbSlot *db, QueueSlot *slot, int64 n)
 {
 	uint64 group = slot->limit_group;
 	Oid db_oid = slot->db_oid;
-	TicketCounts any; /* the room is for jobs of any kind */
+	TicketCounts any; /* the free capacity is for jobs of any kind */
 
 	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
 		any[choice] = (int) Min(n, PG_INT32_MAX);

@@ -4,7 +4,7 @@
  *		Notes what a transaction changes in shared memory, and applies it when the transaction has
  *		ended.
  *
- * Before the commit, no other session can see the new rows. So a verb only notes how the counters
+ * Before the commit, no other session can see the new rows. So a call only notes how the counters
  * change, which tickets it has made or taken, and whom to wake. src/commit.c has the notes applied
  * after the commit or the rollback. Nothing may allocate memory or fail then.
  *
@@ -54,21 +54,21 @@ typedef struct NotedRange
 } NotedRange;
 
 /* What the transaction has done with a job. */
-typedef enum NotedDeed
+typedef enum NotedAction
 {
 	JOB_CLAIMED,
 	JOB_COMPLETED,
 	JOB_RETURNED, /* see xact_returned() */
 	JOB_CANCELLED /* see xact_cancelled() */
-} NotedDeed;
+} NotedAction;
 
 typedef struct NotedJob
 {
 	SubTransactionId subid;
-	int32 queue_id; /* 0 if the deed does not need it */
+	int32 queue_id; /* 0 if the action does not need it */
 	int64 job_id;
-	int64 token; /* of the lease that has ended; 0 for the other deeds */
-	NotedDeed deed;
+	int64 token; /* of the lease that has ended; 0 for the other actions */
+	NotedAction action;
 } NotedJob;
 
 NoteList xact_queues = {NULL, sizeof(NotedQueue), 0, 0};
@@ -93,8 +93,8 @@ static bool dequeued = false;         /* the transaction has taken a job */
 static Oid register_ext = InvalidOid; /* set by xact_register_database() */
 
 /*
- * The extension whose verbs this transaction has called, and the subtransaction that has begun to
- * do so. If it is rolled back, nothing is left of these calls.
+ * The extension whose functions this transaction has called, and the subtransaction that has begun
+ * to do so. If it is rolled back, nothing is left of these calls.
  */
 static Oid used_ext = InvalidOid;
 static SubTransactionId used_subid = InvalidSubTransactionId;
@@ -185,7 +185,7 @@ use_extension(Oid ext_oid)
 }
 
 /*
- * Begins a verb. async_commit.c then knows that the WAL since the last verb is from the user's own
+ * Begins a call. async_commit.c then knows that the WAL since the last call is from the user's own
  * statements. Raises the error of use_extension().
  */
 void
@@ -209,7 +209,7 @@ xact_dropped_extension(void)
 }
 
 /*
- * Ends a verb, with a CommandCounterIncrement. may_be_lost is true if a crash can undo the verb
+ * Ends a call, with a CommandCounterIncrement. may_be_lost is true if a crash can undo the call
  * without harm, such as an extend or the dequeue of a first attempt. If a transaction does nothing
  * else, its commit does not wait for the disk.
  */
@@ -297,7 +297,7 @@ xact_reserve(void)
 
 /* Adds a note about a job. */
 static inline void
-note_job(int32 queue_id, NotedDeed deed, int64 job_id, int64 token)
+note_job(int32 queue_id, NotedAction action, int64 job_id, int64 token)
 {
 	NotedJob *p = note_list_add(&jobs);
 
@@ -305,7 +305,7 @@ note_job(int32 queue_id, NotedDeed deed, int64 job_id, int64 token)
 	p->queue_id = queue_id;
 	p->job_id = job_id;
 	p->token = token;
-	p->deed = deed;
+	p->action = action;
 }
 
 /* Notes a ticket that the transaction has deleted from ready. A rollback announces it again. */
@@ -339,7 +339,7 @@ xact_made_delayed(QueueInfo *queue, TimestampTz visible_at)
 
 /*
  * Notes that the job was completed with this token. A worker that has lost the answer and completes
- * the job again is then told that it was done.
+ * the job again then learns that it was done.
  */
 void
 xact_done(QueueInfo *queue, int64 job_id, int64 token)
@@ -361,12 +361,12 @@ xact_cancelled(int64 job_id)
 	note_job(0, JOB_CANCELLED, job_id, 0);
 }
 
-/* Returns true if this transaction has noted this deed. */
+/* Returns true if this transaction has noted this action. */
 static bool
-has_noted(NotedDeed deed, int64 job_id, int64 token)
+has_noted(NotedAction action, int64 job_id, int64 token)
 {
 	for (int i = jobs.n - 1; i >= 0; i--)
-		if (JOB(i)->job_id == job_id && JOB(i)->deed == deed && JOB(i)->token == token)
+		if (JOB(i)->job_id == job_id && JOB(i)->action == action && JOB(i)->token == token)
 			return true;
 	return false;
 }
@@ -421,7 +421,7 @@ apply_queue(NotedQueue *p, bool seen)
 
 	if (slot == NULL)
 	{
-		/* The scheduler cannot be told the due time, so it must search the queue for it. */
+		/* The due time cannot be announced to the scheduler, so it must search the queue for it. */
 		if (TIMESTAMP_IS_NOEND(p->due) || db->queues_overflowed)
 			return false;
 		db->queues_overflowed = true;
@@ -529,11 +529,11 @@ apply_all(void)
 	{
 		NotedJob *p = JOB(i);
 
-		if (p->deed == JOB_COMPLETED)
+		if (p->action == JOB_COMPLETED)
 			shmem_done_remember(MyDatabaseId, p->queue_id, p->job_id, p->token);
-		else if (p->deed == JOB_CLAIMED && pg_atomic_read_u32(&jobq_shared->nrollbacks) > 0)
+		else if (p->action == JOB_CLAIMED && pg_atomic_read_u32(&jobq_shared->nrollbacks) > 0)
 			shmem_rollback_clear(MyDatabaseId, p->job_id, PG_INT32_MAX);
-		else if (p->deed == JOB_CANCELLED)
+		else if (p->action == JOB_CANCELLED)
 			executor_slot_cancel(MyDatabaseId, p->job_id);
 	}
 	for (int i = 0; i < ranges.n; i++)
@@ -561,13 +561,13 @@ apply_all(void)
  * and counts the rolled back claims.
  */
 static void
-give_back(int first_range, int first_job)
+undo_claims(int first_range, int first_job)
 {
 	for (int i = first_range; i < ranges.n; i++)
 		if (RANGE(i)->took)
 			announce_range(RANGE(i));
 	for (int i = first_job; i < jobs.n; i++)
-		if (JOB(i)->deed == JOB_CLAIMED)
+		if (JOB(i)->action == JOB_CLAIMED)
 			shmem_rollback_add(MyDatabaseId, JOB(i)->queue_id, JOB(i)->job_id, db);
 }
 
@@ -614,8 +614,8 @@ forget_all(void)
  * Raises 0A000 if the transaction cannot be prepared:
  * - after a dequeue, because its leases could expire before COMMIT PREPARED
  * - after drop_queue(), because commits into the queue wait only until PREPARE TRANSACTION
- * - after a change of a schedule, because nobody would tell the scheduler
- * - after drain_worker() or undrain_worker(), because nobody would tell the other sessions
+ * - after a change of a schedule, because no process would wake the scheduler
+ * - after drain_worker() or undrain_worker(), because no process would inform the other sessions
  */
 void
 xact_check_prepare(void)
@@ -663,7 +663,7 @@ void
 xact_aborted(void)
 {
 	if (db)
-		give_back(0, 0);
+		undo_claims(0, 0);
 	forget_all();
 }
 
@@ -691,7 +691,7 @@ xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed
 			nranges--;
 		while (njobs > 0 && JOB(njobs - 1)->subid == subid)
 			njobs--;
-		give_back(nranges, njobs);
+		undo_claims(nranges, njobs);
 		leave_slots(nqueues);
 	}
 	note_list_end_subxact(&xact_queues, subid, parent, committed);

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * xact.h
- *		What the verbs of a transaction note for shared memory.
+ *		What the calls of a transaction note for shared memory.
  *
  *-------------------------------------------------------------------------
  */
@@ -15,10 +15,12 @@
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 
-/* True if a verb was called in this transaction. If not, there is nothing to do at its end. */
+/*
+ * True if this transaction has called xact_call_begin(). If not, there is nothing to do at its end.
+ */
 extern bool xact_used;
 
-/* True if the commit has begun. What a verb notes from now on would be lost. */
+/* True if the commit has begun. What a call notes from now on would be lost. */
 extern bool xact_closed;
 
 /* Raises 55000 if the commit has begun. */
@@ -32,7 +34,7 @@ extern void xact_committed(void);
 extern void xact_aborted(void);
 extern void xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed);
 
-/* A verb calls these before its first change and after its last one. */
+/* An SQL function calls these before its first change and after its last one. */
 extern void xact_call_begin(DbSlot *db);
 extern void xact_call_end(bool may_be_lost);
 
