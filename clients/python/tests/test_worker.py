@@ -42,6 +42,29 @@ def test_both_kinds_of_handlers(db, queue, jobs):
     assert where["loop"] != where["thread"]
 
 
+def test_a_job_shows_only_what_a_handler_needs(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def look(payload, job):
+        public = {name: getattr(job, name) for name in dir(job) if not name.startswith("_")}
+        return {name: "method" if callable(value) else value for name, value in public.items()}
+
+    job_id = look.enqueue(db, [1], max_attempts=7, headers={"a": "b"}, group_key="g")
+    with working(look):
+        assert jobs.states() == ["completed"]
+    assert jobs.column("result")[0] == {
+        "id": job_id,
+        "name": "look",
+        "queue": queue,
+        "payload": [1],
+        "attempt": 1,
+        "max_attempts": 7,
+        "headers": {"a": "b"},
+        "group_key": "g",
+        "reason": None,
+        **dict.fromkeys(["check", "progress", "step", "suspend"], "method"),
+    }
+
+
 @dataclasses.dataclass
 class Item:
     name: str
@@ -264,7 +287,8 @@ def test_steps_and_signals(db, queue, jobs):
 
 def lock_lease(connection, job):
     """Until the connection ends its transaction, all results and steps of the job have to wait."""
-    connection.execute("SELECT jobq.step(%s, %s::bigint, 'lock', '1')", (job.id, job.token))
+    sql = "SELECT jobq.step(%(id)s, token, 'lock', '1') FROM jobq.lease WHERE %(id)s = ANY(job_ids)"
+    assert connection.execute(sql, {"id": job.id}).rowcount == 1
 
 
 def test_a_handler_that_is_cancelled_in_a_step_holds_up_no_result(db, queue, jobs):

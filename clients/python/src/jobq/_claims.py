@@ -16,10 +16,10 @@ from typing import Any
 from . import _rows, _text
 from ._connection import Connection, Lost
 from ._definition import Definition
-from ._job import Job, Rows
 from ._lookout import Lookout
 from ._outcome import Release
 from ._results import Results
+from ._run import Rows, Run
 from ._slots import STUCK, Queue, Slots, Spare
 from .errors import ServerError
 
@@ -142,9 +142,9 @@ class Claims(threading.Thread):
         self._beat = 0 if self._slots.in_hand else self._beat
 
     def _expire(self, now: float) -> None:
-        for job in self._slots.running():
-            if now > job.lease_end:
-                self._slots.abort(job, "lost")
+        for run in self._slots.running():
+            if now > run.lease_end:
+                self._slots.abort(run, "lost")
 
     def _turn(self) -> None:
         now = time.monotonic()
@@ -279,9 +279,9 @@ class Claims(threading.Thread):
         if rows is None:
             return False
         read = _rows.read_many if self._many else _rows.read_few
-        jobs = self._jobs(read(rows), time.monotonic())
-        self._answer = rows, len(jobs)
-        self._slots.add(jobs, spare)
+        runs = self._runs(read(rows), time.monotonic())
+        self._answer = rows, len(runs)
+        self._slots.add(runs, spare)
         return True
 
     def _wait_long(self, hungry: list[Queue]) -> None:
@@ -321,40 +321,40 @@ class Claims(threading.Thread):
 
     # What was claimed
 
-    def _jobs(self, claimed: Iterable[_rows.Claimed], now: float) -> list[Job]:
-        """Makes the jobs of a claim. Of a group lease it returns the first one, with the others."""
-        heads: list[Job] = []
-        last: dict[str, Job] = {}  # of each group lease
+    def _runs(self, claimed: Iterable[_rows.Claimed], now: float) -> list[Run]:
+        """Makes the runs of a claim. Of a group lease it returns the first one, with the others."""
+        heads: list[Run] = []
+        last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
         count = 0
         for one in claimed:
             count += 1
             job_id, token, name, queue, attempt, max_attempts = one[:6]
             lease, deadline, group_key, payload, headers, steps = one[6:]
-            job = Job(int(job_id), token, name, queue, payload, int(attempt), int(max_attempts))
-            job.lease = float(lease)
-            job.lease_end = now + job.lease
-            shortest = min(shortest, job.lease)
-            job.server = self._results
-            job.worker_queue = self._slots.queues[queue]
+            run = Run(int(job_id), token, name, queue, payload, int(attempt), int(max_attempts))
+            run.lease = float(lease)
+            run.lease_end = now + run.lease
+            shortest = min(shortest, run.lease)
+            run.server = self._results
+            run.worker_queue = self._slots.queues[queue]
             if deadline is not None:
-                job.deadline = now + float(deadline)
+                run.deadline = now + float(deadline)
             if headers is not None or steps is not None:
-                job.add(headers, steps)
+                run.add(headers, steps)
             definition = self._definitions.get(name or "")
             if definition is None:
-                job.outcome = self.unknown.release(name, now)
+                run.outcome = self.unknown.release(name, now)
             else:
-                job.definition = definition
+                run.definition = definition
             if group_key is not None:
-                job.group_key = group_key
-                if before := last.get(job.token):
-                    before.successor = job
-                    job.follows = True
-                last[job.token] = job
-            if not job.follows:
-                heads.append(job)
-            self._slots.in_hand.add(job)
+                run.group_key = group_key
+                if before := last.get(run.token):
+                    before.successor = run
+                    run.follows = True
+                last[run.token] = run
+            if not run.follows:
+                heads.append(run)
+            self._slots.in_hand.add(run)
         self._many = count > FEW_JOBS
         self._beat = min(self._beat, now + shortest / 3)
         self._first_end = min(self._first_end, now + shortest)
@@ -364,26 +364,26 @@ class Claims(threading.Thread):
 
     def _extend(self, now: float) -> None:
         """Extends all leases with one call, and tells jobs that are to stop."""
-        jobs = [job for job in list(self._slots.in_hand) if not job.gone]
-        if not jobs:
+        runs = [run for run in list(self._slots.in_hand) if not run.gone]
+        if not runs:
             self._beat = self._first_end = float("inf")
             return
-        ids, tokens = _text.array(job.id for job in jobs), _text.array(job.token for job in jobs)
+        ids, tokens = _text.array(run.id for run in runs), _text.array(run.token for run in runs)
         rows = self.connection.query(_EXTEND, ids, tokens, timeout=self._time_for_answer(0))
-        shortest = min(job.lease for job in jobs)
+        shortest = min(run.lease for run in runs)
         self._beat = now + min(10, shortest / 3)
         self._first_end = now + shortest
         # In the order of the call, because an earlier run of the same job can still be here.
-        for job, status in zip(jobs, (rows[0][0] or "").split(","), strict=True):
+        for run, status in zip(runs, (rows[0][0] or "").split(","), strict=True):
             if status in ("ok", "drain"):
-                job.lease_end = now + job.lease
+                run.lease_end = now + run.lease
             if status == "lost":
-                self._slots.abort(job, "lost")
+                self._slots.abort(run, "lost")
             elif status == "cancel":
-                self._slots.abort(job, "cancelled")
-            elif status == "drain" and not job.started:
+                self._slots.abort(run, "cancelled")
+            elif status == "drain" and not run.started:
                 # The server takes the group back when the job that runs has ended.
-                self._slots.abort(job, "stop")
+                self._slots.abort(run, "stop")
 
 
 class _Unknown:

@@ -18,7 +18,7 @@ from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus
 from psycopg.pq.abc import PGresult
 
 from . import _text
-from ._job import Rows
+from ._run import Rows
 from .errors import ServerError
 
 T = TypeVar("T")

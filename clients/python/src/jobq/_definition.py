@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
 
 from . import _drivers, _text
-from ._job import Job, Unreadable, WithoutServer
+from ._job import Job
 from ._producer import (
     AsyncConnection,
     ManyOptions,
@@ -21,6 +21,7 @@ from ._producer import (
     one_id,
     with_trace,
 )
+from ._run import Run, Unreadable, WithoutServer
 
 P = TypeVar("P")
 Function = Callable[..., Any]
@@ -179,20 +180,20 @@ class Definition(Generic[P]):
         The payload goes through JSON, as it does in real life. `db` is the connection for a job
         with `tx`, and `signals` has the payloads that `job.suspend` returns.
         """
-        job = Job(0, "0", self.name, self.queue, json.loads(_text.to_json(payload)))
-        job.definition = self
-        job.server = WithoutServer(signals or {})
+        run = Run(0, "0", self.name, self.queue, json.loads(_text.to_json(payload)))
+        run.definition = self
+        run.server = WithoutServer(signals or {})
 
-        return self.function(*self.arguments(job, _NoConnection() if db is None else db))
+        return self.function(*self.arguments(run, _NoConnection() if db is None else db))
 
-    def arguments(self, job: Job, db: object = None) -> tuple[Any, ...]:
+    def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]:
         """What the function is called with."""
-        payload = job.payload
+        payload = run.payload
         if type(payload) is Unreadable:
             raise payload
         if self.parse is not None:
             payload = self.parse(payload)
-        return (payload,) if self.places == 1 else (payload, job, db)[: self.places]
+        return (payload,) if self.places == 1 else (payload, Job(run), db)[: self.places]
 
 
 class Decorator(Protocol):

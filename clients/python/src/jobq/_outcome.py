@@ -8,7 +8,7 @@ import traceback
 from typing import NamedTuple
 
 from . import _text
-from ._job import Job
+from ._run import Run
 from .errors import Discard, RetryIn, Snooze
 
 log = logging.getLogger("jobq")
@@ -35,14 +35,14 @@ DONE = Complete(None)
 COMMITTED = Complete(None)  # by the transaction of the handler, so the server knows it
 
 
-def result_text(job: Job, value: object) -> str | None:
+def result_text(run: Run, value: object) -> str | None:
     """The result as JSON. A value without a JSON form is no reason to do the work again."""
     if value is None:
         return None
     try:
         return _text.to_json(value)
     except (TypeError, ValueError, RecursionError) as error:
-        log.error("%r has completed, but its result cannot be stored: %s", job, error)
+        log.error("%r has completed, but its result cannot be stored: %s", run, error)
         return None
 
 
@@ -55,24 +55,24 @@ def error_text(error: BaseException) -> str:
     return f"{head}\n{stack}".strip().replace("\x00", "\\x00").encode(errors="replace").decode()
 
 
-def of_error(job: Job, error: BaseException) -> Outcome | None:
+def of_error(run: Run, error: BaseException) -> Outcome | None:
     """What follows from the error that a handler has raised. None: nothing is to be told."""
-    if job.gone:
+    if run.gone:
         return None
-    if job.reason == "stop":
+    if run.reason == "stop":
         return Release()
-    if job.reason == "cancelled":
+    if run.reason == "cancelled":
         return Fail("cancelled")
-    if job.reason == "timeout":
+    if run.reason == "timeout":
         return Fail("timed out")
     if isinstance(error, Snooze):
         return Release(error.delay)
     known = isinstance(error, RetryIn | Discard)
     log.warning(
         "%r failed in attempt %d of %d: %s",
-        job,
-        job.attempt,
-        job.max_attempts,
+        run,
+        run.attempt,
+        run.max_attempts,
         error,
         exc_info=None if known else error,
     )

@@ -16,8 +16,8 @@ from typing import Literal
 
 from . import _text
 from ._connection import Connection, Lost
-from ._job import Job, Rows
 from ._outcome import Complete, Fail, Release
+from ._run import Rows, Run
 from .errors import ServerError
 
 log = logging.getLogger("jobq")
@@ -48,37 +48,37 @@ class Call:
         self.answer.set_running_or_notify_cancel()
 
 
-Message = Job | Call | Literal["progress", "end"]
+Message = Run | Call | Literal["progress", "end"]
 
 
 class Results(threading.Thread):
     def __init__(self, url: str) -> None:
         super().__init__(name="jobq results", daemon=True)
         self.connection = Connection(url, "results")
-        self.on_end: Callable[[Sequence[Job]], None] = lambda jobs: None
+        self.on_end: Callable[[Sequence[Run]], None] = lambda runs: None
         self.lost = 0  # jobs whose lease ended before they did
         self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
-        self._progress: dict[Job, float] = {}  # when the next value may be sent
+        self._progress: dict[Run, float] = {}  # when the next value may be sent
         self._hurry = threading.Event()
 
-    def put(self, job: Job) -> None:
-        self._inbox.put(job)
+    def put(self, run: Run) -> None:
+        self._inbox.put(run)
 
     def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
         call = Call(sql, values)
         self._inbox.put(call)
         return call.answer
 
-    def report(self, job: Job) -> None:
+    def report(self, run: Run) -> None:
         """Notes that a job has new progress."""
-        if job not in self._progress:
-            self._progress[job] = 0
+        if run not in self._progress:
+            self._progress[run] = 0
             self._inbox.put("progress")
 
-    def lose(self, job: Job) -> None:
+    def lose(self, run: Run) -> None:
         """Notes that another worker has the job, or can have it."""
         self.lost += 1
-        log.warning("%r has lost its lease, so its end counts for nothing", job)
+        log.warning("%r has lost its lease, so its end counts for nothing", run)
 
     def unsent(self) -> int:
         return self._inbox.qsize()
@@ -98,12 +98,12 @@ class Results(threading.Thread):
         while not closing:
             batch = self._take()
             closing = "end" in batch
-            jobs = [job for job in batch if isinstance(job, Job)]
+            runs = [run for run in batch if isinstance(run, Run)]
             try:
-                self._tell(jobs)
+                self._tell(runs)
             except Exception:
-                log.exception("the end of %d jobs was not sent; their leases will tell", len(jobs))
-            self.on_end(jobs)
+                log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
+            self.on_end(runs)
             for call in batch:
                 if isinstance(call, Call):
                     self._answer(call)
@@ -119,17 +119,17 @@ class Results(threading.Thread):
             return []
         return [first, *(self._inbox.get() for _ in range(min(self._inbox.qsize(), 10_000)))]
 
-    def _tell(self, jobs: list[Job]) -> None:
+    def _tell(self, runs: list[Run]) -> None:
         # A failure ends the lease of a group, so what has completed before goes first.
-        completed = [job for job in jobs if type(job.outcome) is Complete]
-        failed = [job for job in jobs if type(job.outcome) is Fail]
-        released: dict[Release, list[Job]] = {}
-        for job in jobs:
-            if type(job.outcome) is Release:
-                released.setdefault(job.outcome, []).append(job)
-        for job in completed:
-            if job.latest_progress is not None:
-                self._store_progress(job)
+        completed = [run for run in runs if type(run.outcome) is Complete]
+        failed = [run for run in runs if type(run.outcome) is Fail]
+        released: dict[Release, list[Run]] = {}
+        for run in runs:
+            if type(run.outcome) is Release:
+                released.setdefault(run.outcome, []).append(run)
+        for run in completed:
+            if run.latest_progress is not None:
+                self._store_progress(run)
         if completed:
             self._deliver(completed, self._complete)
         if failed:
@@ -137,84 +137,84 @@ class Results(threading.Thread):
         for some in released.values():
             self._deliver(some, self._release)
 
-    def _deliver(self, jobs: list[Job], send: Callable[[list[Job]], Rows]) -> None:
+    def _deliver(self, runs: list[Run], send: Callable[[list[Run]], Rows]) -> None:
         """Sends a batch. If the server refuses it for its data, halves it to find the culprit."""
         try:
-            statuses = (self._insist(lambda: send(jobs))[0][0] or "").split(",")
+            statuses = (self._insist(lambda: send(runs))[0][0] or "").split(",")
         except ServerError as error:
             if self._hurry.is_set():
                 return
-            if len(jobs) > 1:
-                self._deliver(jobs[: len(jobs) // 2], send)
-                self._deliver(jobs[len(jobs) // 2 :], send)
+            if len(runs) > 1:
+                self._deliver(runs[: len(runs) // 2], send)
+                self._deliver(runs[len(runs) // 2 :], send)
             else:
-                self._refused(jobs[0], str(error))
+                self._refused(runs[0], str(error))
             return
         except Lost:  # given up at the end of the worker; the lease will tell
             return
-        if statuses.count("ok") == len(jobs):
+        if statuses.count("ok") == len(runs):
             return
         again = []  # without results that are too large; later jobs of their group come with them
         leases = set()
-        for job, status in zip(jobs, statuses, strict=True):
+        for run, status in zip(runs, statuses, strict=True):
             if status == "result_too_large":
-                self._drop_result(job, "it is larger than the queue's max_payload_bytes")
-                again.append(job)
-                leases.add(job.token)
-            elif status == "out_of_order" and job.token in leases:
-                again.append(job)
+                self._drop_result(run, "it is larger than the queue's max_payload_bytes")
+                again.append(run)
+                leases.add(run.token)
+            elif status == "out_of_order" and run.token in leases:
+                again.append(run)
             elif status in ("lost", "out_of_order"):
-                self.lose(job)
+                self.lose(run)
             elif status == "dead":
-                log.error("%r has become a dead letter", job)
+                log.error("%r has become a dead letter", run)
             elif status == "blocked":
-                log.error("%r has become a dead letter, and group %s waits", job, job.group_key)
+                log.error("%r has become a dead letter, and group %s waits", run, run.group_key)
         if again:
             self._deliver(again, send)
 
-    def _refused(self, job: Job, why: str) -> None:
-        if type(job.outcome) is Complete and job.outcome.result is not None:
-            self._drop_result(job, why)
-            self._deliver([job], self._complete)
-        elif type(job.outcome) is Fail and job.outcome.retry_in is None:
-            log.error("the server refused the end of %r: %s", job, why)
+    def _refused(self, run: Run, why: str) -> None:
+        if type(run.outcome) is Complete and run.outcome.result is not None:
+            self._drop_result(run, why)
+            self._deliver([run], self._complete)
+        elif type(run.outcome) is Fail and run.outcome.retry_in is None:
+            log.error("the server refused the end of %r: %s", run, why)
         else:  # a delay that PostgreSQL cannot read
-            job.outcome = Fail(why)
-            self._deliver([job], self._fail)
+            run.outcome = Fail(why)
+            self._deliver([run], self._fail)
 
-    def _drop_result(self, job: Job, why: str) -> None:
-        log.error("%r has completed, but its result cannot be stored: %s", job, why)
-        job.outcome = Complete(None)
+    def _drop_result(self, run: Run, why: str) -> None:
+        log.error("%r has completed, but its result cannot be stored: %s", run, why)
+        run.outcome = Complete(None)
 
     def _insist(self, call: Callable[[], Rows]) -> Rows:
         return self.connection.insist(call, lambda seconds: not self._hurry.wait(seconds))
 
-    def _query(self, sql: str, jobs: list[Job], *values: str | None) -> Rows:
-        ids = "{" + ",".join([str(job.id) for job in jobs]) + "}"
-        tokens = "{" + ",".join([job.token for job in jobs]) + "}"
+    def _query(self, sql: str, runs: list[Run], *values: str | None) -> Rows:
+        ids = "{" + ",".join([str(run.id) for run in runs]) + "}"
+        tokens = "{" + ",".join([run.token for run in runs]) + "}"
         return self.connection.query(sql, ids, tokens, *values, timeout=30)
 
-    def _complete(self, jobs: list[Job]) -> Rows:
-        results = [job.outcome.result for job in jobs]  # type: ignore[union-attr]
+    def _complete(self, runs: list[Run]) -> Rows:
+        results = [run.outcome.result for run in runs]  # type: ignore[union-attr]
         text = None
         if any(results):
             text = "[" + ",".join([result or "null" for result in results]) + "]"
-        return self._query(_COMPLETE, jobs, text)
+        return self._query(_COMPLETE, runs, text)
 
-    def _fail(self, jobs: list[Job]) -> Rows:
-        outcomes = [job.outcome for job in jobs if type(job.outcome) is Fail]
+    def _fail(self, runs: list[Run]) -> Rows:
+        outcomes = [run.outcome for run in runs if type(run.outcome) is Fail]
         return self._query(
             _FAIL,
-            jobs,
+            runs,
             _text.array(outcome.error for outcome in outcomes),
             _text.array(outcome.retry_in for outcome in outcomes),
             _text.array(outcome.retry for outcome in outcomes),
         )
 
-    def _release(self, jobs: list[Job]) -> Rows:
-        outcome = jobs[0].outcome
+    def _release(self, runs: list[Run]) -> Rows:
+        outcome = runs[0].outcome
         assert type(outcome) is Release
-        return self._query(_RELEASE, jobs, outcome.delay, outcome.reason)
+        return self._query(_RELEASE, runs, outcome.delay, outcome.reason)
 
     def _answer(self, call: Call) -> None:
         try:
@@ -226,17 +226,17 @@ class Results(threading.Thread):
 
     def _send_progress(self) -> None:
         now = time.monotonic()
-        for job, due in list(self._progress.items()):
-            value = job.latest_progress
-            if job.outcome is not None or job.gone or (value is None and due <= now):
-                del self._progress[job]
+        for run, due in list(self._progress.items()):
+            value = run.latest_progress
+            if run.outcome is not None or run.gone or (value is None and due <= now):
+                del self._progress[run]
             elif due <= now:
-                self._progress[job] = now + 1
-                self._store_progress(job)
+                self._progress[run] = now + 1
+                self._store_progress(run)
 
-    def _store_progress(self, job: Job) -> None:
-        value, job.latest_progress = job.latest_progress, None
+    def _store_progress(self, run: Run) -> None:
+        value, run.latest_progress = run.latest_progress, None
         try:
-            self.connection.query(_PROGRESS, str(job.id), job.token, value, timeout=30)
+            self.connection.query(_PROGRESS, str(run.id), run.token, value, timeout=30)
         except (Lost, ServerError) as error:
-            log.info("the progress of %r was not stored: %s", job, error)
+            log.info("the progress of %r was not stored: %s", run, error)

@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from ._job import Rows, Unreadable
+from ._run import Rows, Unreadable
 
 _CLAIM = (
     " FROM jobq.dequeue_any($1::text::text[], $2::text::int, worker => $3,"

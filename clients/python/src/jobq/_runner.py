@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from . import _drivers, _trace
-from ._job import Job
 from ._outcome import COMMITTED, DONE, Complete, Outcome, of_error, result_text
+from ._run import Run
 from .errors import Discard, sqlstate
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
@@ -21,28 +21,28 @@ class _AlreadyDone(Exception):
     """An earlier try has committed, so this one must not."""
 
 
-async def in_loop(job: Job) -> Outcome | None:
-    definition = job.definition
+async def in_loop(run: Run) -> Outcome | None:
+    definition = run.definition
     try:
-        with _trace.span(job):
+        with _trace.span(run):
             if definition.tx is not None:
-                return await _in_transaction_async(job)
-            value = await definition.function(*definition.arguments(job))
-        return DONE if value is None else Complete(result_text(job, value))
+                return await _in_transaction_async(run)
+            value = await definition.function(*definition.arguments(run))
+        return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
-        return of_error(job, error)
+        return of_error(run, error)
 
 
-def in_thread(job: Job) -> Outcome | None:
-    definition = job.definition
+def in_thread(run: Run) -> Outcome | None:
+    definition = run.definition
     try:
-        with _trace.span(job):
+        with _trace.span(run):
             if definition.tx is not None:
-                return _in_transaction(job)
-            value = definition.function(*definition.arguments(job))
-        return DONE if value is None else Complete(result_text(job, value))
+                return _in_transaction(run)
+            value = definition.function(*definition.arguments(run))
+        return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
-        return of_error(job, error)
+        return of_error(run, error)
     finally:
         _close_old_django_connections()
 
@@ -64,10 +64,10 @@ _COMPLETE = (
 )
 
 
-def _completion(job: Job, value: object) -> list[str | None]:
-    if job.reason is not None:
-        raise asyncio.CancelledError(job.reason)
-    return [str(job.id), job.token, result_text(job, value)]
+def _completion(run: Run, value: object) -> list[str | None]:
+    if run.reason is not None:
+        raise asyncio.CancelledError(run.reason)
+    return [str(run.id), run.token, result_text(run, value)]
 
 
 def _first_time(rows: _drivers.Rows) -> None:
@@ -114,19 +114,19 @@ def _kept_open(db: Any) -> Iterator[None]:
             )
 
 
-def _in_transaction(job: Job) -> Outcome:
-    definition = job.definition
+def _in_transaction(run: Run) -> Outcome:
+    definition = run.definition
     assert definition.tx is not None
-    if job.follows:  # the result of the job before comes first, and calls go behind results
-        job.server.call("SELECT 1").result()
+    if run.follows:  # the result of the job before comes first, and calls go behind results
+        run.server.call("SELECT 1").result()
     for tries in range(4):
         try:
             with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
                 with _block(db, is_async=False):
                     with _kept_open(db):
-                        value = definition.function(*definition.arguments(job, db))
-                    _drivers.run(db, _COMPLETE, _completion(job, value), _first_time)
+                        value = definition.function(*definition.arguments(run, db))
+                    _drivers.run(db, _COMPLETE, _completion(run, value), _first_time)
             break
         except _AlreadyDone:
             break
@@ -136,19 +136,19 @@ def _in_transaction(job: Job) -> Outcome:
     return COMMITTED
 
 
-async def _in_transaction_async(job: Job) -> Outcome:
-    definition = job.definition
+async def _in_transaction_async(run: Run) -> Outcome:
+    definition = run.definition
     assert definition.tx is not None
-    if job.follows:
-        await asyncio.wrap_future(job.server.call("SELECT 1"))
+    if run.follows:
+        await asyncio.wrap_future(run.server.call("SELECT 1"))
     for tries in range(4):
         try:
             async with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
                 async with _block(db, is_async=True):
                     with _kept_open(db):
-                        value = await definition.function(*definition.arguments(job, db))
-                    done: Any = _drivers.run(db, _COMPLETE, _completion(job, value), _first_time)
+                        value = await definition.function(*definition.arguments(run, db))
+                    done: Any = _drivers.run(db, _COMPLETE, _completion(run, value), _first_time)
                     if done is not None:
                         await done
             break

@@ -17,9 +17,9 @@ import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from . import _run
-from ._job import Job, Reason
+from . import _runner
 from ._outcome import COMMITTED, Complete, Fail, Release
+from ._run import Reason, Run
 
 if TYPE_CHECKING:
     from ._results import Results
@@ -28,7 +28,7 @@ log = logging.getLogger("jobq")
 
 STUCK = 0.2  # seconds: claimed jobs go back if no slot has become free for them within this time
 
-Spare = asyncio.Future[Job | None]  # gives a task its job; None ends it
+Spare = asyncio.Future[Run | None]  # gives a task its job; None ends it
 
 
 class Queue:
@@ -38,9 +38,9 @@ class Queue:
         self.name = name
         self.limit = limit
         self.running = 0
-        self.waiting: collections.deque[Job] = collections.deque()
+        self.waiting: collections.deque[Run] = collections.deque()
         self.buffer = 0  # how many may wait; the claims decide it
-        self.next: Job | None = None  # the first that waits, and since when it is the first
+        self.next: Run | None = None  # the first that waits, and since when it is the first
         self.next_since = 0.0
         self.ended = 0
         self.run_time = 0.0  # of a job, in seconds, on average
@@ -57,14 +57,14 @@ class Slots:
     def __init__(self, queues: dict[str, int], results: Results) -> None:
         self.queues = {name: Queue(name, limit) for name, limit in queues.items()}
         self.results = results
-        self.in_hand: set[Job] = set()  # claimed, and not yet ended at the server
+        self.in_hand: set[Run] = set()  # claimed, and not yet ended at the server
         self.hunger = threading.Event()  # set when the claims may find room
         self.stopping = False  # then no job begins
         self.loop: asyncio.AbstractEventLoop | None = None
         self._context = contextvars.copy_context()
         self._alarm = float("inf")  # when to look at the deadlines
         self._lock = threading.Lock()
-        self._inbox: queue.SimpleQueue[Job | None] = queue.SimpleQueue()
+        self._inbox: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
         self._threads = 0
         self._idle_threads = 0
 
@@ -74,19 +74,19 @@ class Slots:
 
     # Jobs come
 
-    def add(self, jobs: Iterable[Job], spare: Spare | None) -> None:
+    def add(self, runs: Iterable[Run], spare: Spare | None) -> None:
         """Starts jobs that were just claimed, or lets them wait. The first gets the spare task."""
         begin = []
         with self._lock:
-            for job in jobs:
-                slots = job.worker_queue
-                if job.outcome is not None:  # it is known how it ends
-                    self._drop(job, release=True)
+            for run in runs:
+                slots = run.worker_queue
+                if run.outcome is not None:  # it is known how it ends
+                    self._drop(run, release=True)
                 elif slots.running < slots.limit and not self.stopping:
                     slots.running += 1
-                    begin.append(job)
+                    begin.append(run)
                 else:
-                    slots.waiting.append(job)
+                    slots.waiting.append(run)
         if self.stopping:
             self.give_back()
         if begin and spare is not None and not spare.done():
@@ -94,14 +94,14 @@ class Slots:
         if begin:
             self._begin(begin)
 
-    def _begin(self, jobs: list[Job]) -> None:
-        tasks = [job for job in jobs if job.definition.is_async]
+    def _begin(self, runs: list[Run]) -> None:
+        tasks = [run for run in runs if run.definition.is_async]
         if tasks:
             self._in_loop(self._start_tasks, tasks)
-        if len(tasks) < len(jobs):
-            for job in jobs:
-                if not job.definition.is_async:
-                    self._start_in_thread(job)
+        if len(tasks) < len(runs):
+            for run in runs:
+                if not run.definition.is_async:
+                    self._start_in_thread(run)
 
     def _in_loop(self, function: object, argument: object) -> None:
         assert self.loop is not None
@@ -112,61 +112,61 @@ class Slots:
 
     # Jobs run
 
-    def _start_tasks(self, jobs: list[Job]) -> None:
+    def _start_tasks(self, runs: list[Run]) -> None:
         assert self.loop is not None
-        for job in jobs:
+        for run in runs:
             context = self._context.copy()
-            job.task = self.loop.create_task(self._run_task(job), context=context)
+            run.task = self.loop.create_task(self._run_task(run), context=context)
 
     def spare_task(self) -> Spare:
         """Makes a task before its job has come, so that the job need not wait for that."""
         assert self.loop is not None
         spare: Spare = self.loop.create_future()
 
-        async def run() -> None:
-            if (job := await spare) is not None:
-                job.task = task
-                await self._run_task(job)
+        async def wait_and_run() -> None:
+            if (run := await spare) is not None:
+                run.task = task
+                await self._run_task(run)
 
-        task = self.loop.create_task(run(), context=self._context.copy())
+        task = self.loop.create_task(wait_and_run(), context=self._context.copy())
         return spare
 
-    async def _run_task(self, job: Job) -> None:
-        job.started = time.monotonic()
-        if job.reason is None:
-            if job.deadline is not None:
-                self._set_alarm(job.deadline)
-            job.outcome = await _run.in_loop(job)
-        follower = self._end(job)
+    async def _run_task(self, run: Run) -> None:
+        run.started = time.monotonic()
+        if run.reason is None:
+            if run.deadline is not None:
+                self._set_alarm(run.deadline)
+            run.outcome = await _runner.in_loop(run)
+        follower = self._end(run)
         if follower is not None:
             if follower.definition.is_async:
                 self._start_tasks([follower])
             else:
                 self._start_in_thread(follower)
 
-    def _start_in_thread(self, job: Job) -> None:
+    def _start_in_thread(self, run: Run) -> None:
         with self._lock:
             spare = self._idle_threads > 0
             if spare:
                 self._idle_threads -= 1
             else:
                 self._threads += 1
-        self._inbox.put(job)
+        self._inbox.put(run)
         if not spare:
             # A daemon, so that a handler that never returns does not keep the process alive.
             threading.Thread(target=self._run_thread, name="jobq handler", daemon=True).start()
 
     def _run_thread(self) -> None:
-        while (job := self._inbox.get()) is not None:
-            follower: Job | None = job
+        while (run := self._inbox.get()) is not None:
+            follower: Run | None = run
             while follower is not None:
-                job = follower
-                job.started = time.monotonic()
-                if job.reason is None:
-                    if job.deadline is not None and job.deadline < self._alarm:
-                        self._in_loop(self._set_alarm, job.deadline)
-                    job.outcome = self._context.copy().run(_run.in_thread, job)
-                follower = self._end(job)
+                run = follower
+                run.started = time.monotonic()
+                if run.reason is None:
+                    if run.deadline is not None and run.deadline < self._alarm:
+                        self._in_loop(self._set_alarm, run.deadline)
+                    run.outcome = self._context.copy().run(_runner.in_thread, run)
+                follower = self._end(run)
                 if follower is not None and follower.definition.is_async:
                     self._in_loop(self._start_tasks, [follower])
                     follower = None
@@ -183,32 +183,32 @@ class Slots:
     def _check_deadlines(self) -> None:
         self._alarm = float("inf")
         now = time.monotonic()
-        for job in self.running():
-            if job.deadline is not None and job.deadline <= now:
-                self.abort(job, "timeout")
-            elif job.deadline is not None:
-                self._set_alarm(job.deadline)
+        for run in self.running():
+            if run.deadline is not None and run.deadline <= now:
+                self.abort(run, "timeout")
+            elif run.deadline is not None:
+                self._set_alarm(run.deadline)
 
     # Jobs end
 
-    def _end(self, job: Job) -> Job | None:
+    def _end(self, run: Run) -> Run | None:
         """Hands over the outcome, and returns the job that gets the slot."""
         now = time.monotonic()
-        outcome = job.outcome
-        if outcome is None and job.reason is not None and not job.gone:
-            outcome = job.outcome = Release() if job.reason == "stop" else Fail(job.reason)
-        if outcome is None or outcome is COMMITTED or job.gone:
-            self.in_hand.discard(job)
+        outcome = run.outcome
+        if outcome is None and run.reason is not None and not run.gone:
+            outcome = run.outcome = Release() if run.reason == "stop" else Fail(run.reason)
+        if outcome is None or outcome is COMMITTED or run.gone:
+            self.in_hand.discard(run)
         else:
-            self.results.put(job)
-        follower, slots = job.successor, job.worker_queue
-        goes_on = type(outcome) is Complete and not job.gone
+            self.results.put(run)
+        follower, slots = run.successor, run.worker_queue
+        goes_on = type(outcome) is Complete and not run.gone
         if follower and (self.stopping or not goes_on or follower.outcome is not None):
             self._drop(follower, release=goes_on)
             follower = None
         with self._lock:
             slots.ended += 1
-            slots.run_time += (now - job.started - slots.run_time) / 16
+            slots.run_time += (now - run.started - slots.run_time) / 16
             if follower is None and slots.waiting and not self.stopping:
                 follower = slots.waiting.popleft()
             if follower is None:
@@ -217,34 +217,34 @@ class Slots:
                 self.hunger.set()
         return follower
 
-    def _drop(self, job: Job | None, release: bool) -> None:
+    def _drop(self, run: Run | None, release: bool) -> None:
         """The rest of a group lease does not run here. The server has it back, or gets it now."""
-        if job is not None and release:
-            job.outcome = job.outcome or Release()
-            self.results.put(job)
-            job = job.successor
-        while job is not None:
-            job.gone = True
-            self.in_hand.discard(job)
-            job = job.successor
+        if run is not None and release:
+            run.outcome = run.outcome or Release()
+            self.results.put(run)
+            run = run.successor
+        while run is not None:
+            run.gone = True
+            self.in_hand.discard(run)
+            run = run.successor
 
-    def abort(self, job: Job, reason: Reason) -> None:
+    def abort(self, run: Run, reason: Reason) -> None:
         """Asks the handler of a job to stop. The slot is free when it has returned."""
-        if job.reason is not None or job.outcome is not None:
+        if run.reason is not None or run.outcome is not None:
             return
-        job.gone = reason == "lost"
-        if job.gone and job.deadline is not None and time.monotonic() >= job.deadline:
+        run.gone = reason == "lost"
+        if run.gone and run.deadline is not None and time.monotonic() >= run.deadline:
             reason = "timeout"  # and the server has noticed it first
-        job.reason = reason
+        run.reason = reason
         if reason == "lost":
-            self.results.lose(job)
-        if job.task is not None:
-            self._in_loop(self._cancel, job)
+            self.results.lose(run)
+        if run.task is not None:
+            self._in_loop(self._cancel, run)
 
-    def _cancel(self, job: Job) -> None:
+    def _cancel(self, run: Run) -> None:
         # A task that has not begun would end without a word; it looks at the reason when it begins.
-        if job.started and job.task is not None:
-            job.task.cancel(job.reason)
+        if run.started and run.task is not None:
+            run.task.cancel(run.reason)
 
     def give_back(self) -> None:
         """Gives back the jobs that have not begun."""
@@ -255,8 +255,8 @@ class Slots:
         with self._lock:
             waiting = list(slots.waiting)
             slots.waiting.clear()
-        for job in waiting:
-            self._drop(job, release=True)
+        for run in waiting:
+            self._drop(run, release=True)
 
     def give_back_stuck(self, slots: Queue, now: float) -> None:
         """Slow jobs occupy all slots: what waits behind them is for other workers."""
@@ -267,8 +267,8 @@ class Slots:
         elif first is not None and now - slots.next_since >= STUCK:
             self._give_back(slots)
 
-    def running(self) -> list[Job]:
-        return [job for job in list(self.in_hand) if job.started and job.outcome is None]
+    def running(self) -> list[Run]:
+        return [run for run in list(self.in_hand) if run.started and run.outcome is None]
 
     def end_threads(self) -> None:
         for _ in range(self._threads):

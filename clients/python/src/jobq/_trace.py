@@ -6,26 +6,26 @@ import contextlib
 import sys
 from typing import Any
 
-from ._job import Job
+from ._run import Run
 
 _NOTHING = contextlib.nullcontext()
 
 
-def span(job: Job) -> contextlib.AbstractContextManager[Any]:
+def span(run: Run) -> contextlib.AbstractContextManager[Any]:
     """A span around the handler, linked to the span in which the job was enqueued."""
     trace: Any = sys.modules.get("opentelemetry.trace")
     if trace is None:
         return _NOTHING
     from opentelemetry import propagate
 
-    producer = trace.get_current_span(propagate.extract(job.headers)).get_span_context()
+    producer = trace.get_current_span(propagate.extract(run.headers)).get_span_context()
     return trace.get_tracer("jobq").start_as_current_span(  # type: ignore[no-any-return]
-        f"{job.name} process",
+        f"{run.name} process",
         kind=trace.SpanKind.CONSUMER,
         links=[trace.Link(producer)] if producer.is_valid else [],
         attributes={
             "messaging.system": "jobq",
-            "messaging.destination.name": job.queue,
-            "messaging.message.id": str(job.id),
+            "messaging.destination.name": run.queue,
+            "messaging.message.id": str(run.id),
         },
     )

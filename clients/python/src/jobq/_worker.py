@@ -150,11 +150,11 @@ class Worker:
             self._claims.interrupt()
             await _until(lambda: not self._claims.claiming, time.monotonic() + 1)
         await _until(lambda: not self._slots.running() or self._stops > 1, limit)
-        for job in self._slots.running():
-            self._slots.abort(job, "stop")
+        for run in self._slots.running():
+            self._slots.abort(run, "stop")
         await _until(lambda: not self._slots.running(), time.monotonic() + LAST_WORDS)
-        for job in self._slots.running():
-            log.error("%r does not stop; the server waits for the end of its lease", job)
+        for run in self._slots.running():
+            log.error("%r does not stop; the server waits for the end of its lease", run)
         # Results are worth some patience: without them, the jobs run again.
         self._results.close()
         await _until(lambda: not self._results.is_alive(), time.monotonic() + 1)

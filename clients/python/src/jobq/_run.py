@@ -1,0 +1,137 @@
+"""The worker's record of a job that it has claimed. Handlers see only the `Job` of _job.py."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import types
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any, Literal, Protocol
+
+from . import _text
+
+if TYPE_CHECKING:
+    from ._definition import Definition
+    from ._outcome import Outcome
+    from ._slots import Queue
+
+Reason = Literal["cancelled", "lost", "timeout", "stop"]
+Rows = list[tuple[str | None, ...]]
+
+_NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
+
+
+class Unreadable(Exception):
+    """Stands in the place of a payload that Python cannot read."""
+
+
+class Server(Protocol):
+    """What a running job needs of the worker: the connection for results."""
+
+    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]: ...
+
+    def report(self, run: Run) -> None: ...
+
+    def lose(self, run: Run) -> None: ...
+
+
+class WithoutServer:
+    """Takes the place of the server when a test calls `perform`."""
+
+    def __init__(self, signals: Mapping[str, Any]) -> None:
+        self.signals = signals
+
+    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
+        answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
+        name = values[2] if len(values) > 2 else None
+        answer.set_result([("signal", _text.to_json(self.signals.get(name or "")))])
+        return answer
+
+    def report(self, run: Run) -> None: ...
+
+    def lose(self, run: Run) -> None: ...
+
+
+class Run:
+    """One attempt of a job. All times are those of the monotonic clock."""
+
+    __slots__ = (
+        "attempt",
+        "deadline",
+        "definition",
+        "follows",
+        "gone",
+        "group_key",
+        "headers",
+        "id",
+        "latest_progress",
+        "lease",
+        "lease_end",
+        "max_attempts",
+        "name",
+        "outcome",
+        "payload",
+        "queue",
+        "reason",
+        "server",
+        "started",
+        "steps",
+        "successor",
+        "task",
+        "token",
+        "worker_queue",
+    )
+
+    definition: Definition[Any]
+    worker_queue: Queue
+    server: Server
+
+    def __init__(
+        self,
+        job_id: int,
+        token: str,
+        name: str | None,
+        queue: str,
+        payload: Any,
+        attempt: int = 1,
+        max_attempts: int = 1,
+    ) -> None:
+        self.id = job_id
+        self.name = name
+        self.queue = queue
+        self.payload = payload
+        self.attempt = attempt
+        self.max_attempts = max_attempts
+        self.headers: Mapping[str, Any] = _NO_HEADERS
+        self.group_key: str | None = None
+        self.reason: Reason | None = None  # why the job is to stop, or None
+        self.token = token
+        self.steps: dict[str, Any] | None = None
+        self.lease = 0.0  # its length in seconds
+        self.lease_end = float("inf")
+        self.deadline: float | None = None
+        self.started = 0.0  # 0: not yet
+        self.task: asyncio.Task[None] | None = None
+        self.outcome: Outcome | None = None  # None: it runs, or its end does not matter
+        self.gone = False  # the lease has ended, so the server expects no result
+        self.follows = False  # another job of the same group lease
+        self.successor: Run | None = None  # the next job of the same group lease
+        self.latest_progress: str | None = None
+
+    def __repr__(self) -> str:
+        return f"job {self.id} ({self.name})"
+
+    def add(self, headers: Any, steps: Any) -> None:
+        """What only some jobs have."""
+        for value in (headers, steps):
+            if type(value) is Unreadable:
+                self.payload = value
+        self.headers = headers if type(headers) is dict else _NO_HEADERS
+        self.steps = steps if type(steps) is dict else None
+
+    def lose(self) -> None:
+        """Notes that the handler has found its lease ended."""
+        self.gone = True
+        if self.reason is None:  # else the worker has noticed it before, or it is a timeout
+            self.reason = "lost"
+            self.server.lose(self)
