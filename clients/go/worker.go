@@ -24,7 +24,7 @@ type Worker struct {
 	name      string
 	stopAfter time.Duration
 	poll      bool
-	router     bool // the server is a router, whose shards commit each call by themselves
+	router    bool // the server is a router, whose shards commit each call by themselves
 	log       func(format string, args ...any)
 	handlers  map[string]handler
 	config    *pgconn.Config
@@ -209,19 +209,14 @@ func (w *Worker) turns() {
 func (w *Worker) begin() error {
 	for {
 		w.turns()
-		version, number := "", [2]int{}
-		err := w.claims.rows(5*time.Second, `SELECT extversion, extname FROM pg_extension
+		extension := ""
+		err := w.claims.rows(5*time.Second, `SELECT extname FROM pg_extension
 			WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')`, nil,
-			func(row [][]byte) { version, w.router = string(row[0]), string(row[1]) == "jobq_router" })
-		_, _ = fmt.Sscanf(version, "%d.%d", &number[0], &number[1])
+			func(row [][]byte) { extension = string(row[0]) })
+		w.router = extension == "jobq_router"
 		switch {
-		case err == nil && version == "":
+		case err == nil && extension == "":
 			return fmt.Errorf("jobq: database %q has no jobq: run CREATE EXTENSION jobq there", w.config.Database)
-		case err == nil && number[0] == 0 && number[1] < 2:
-			// This is so between the restart of the server and the update of the extension.
-			w.log("jobq: database %q has jobq %s, and this worker is for 0.2 or later: run ALTER EXTENSION jobq UPDATE there",
-				w.config.Database, version)
-			return nil
 		case err == nil || err == errStopped:
 			return nil
 		}

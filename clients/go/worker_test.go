@@ -563,38 +563,6 @@ func TestHealthWithoutADatabase(t *testing.T) {
 	equal(t, "it is connected", strings.Contains(answer.Body.String(), `"connected":true`), false)
 }
 
-// After a new version was installed, the server works with the old extension until it is updated,
-// and so do workers that start in that time.
-func TestWorkerBeforeTheUpdateOfTheExtension(t *testing.T) {
-	run(t, "CREATE DATABASE before_update")
-	t.Cleanup(func() { run(t, "DROP DATABASE before_update WITH (FORCE)") })
-	db, err := pgx.Connect(ctx, "dbname=before_update")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() { _ = db.Close(ctx) }()
-	if _, err := db.Exec(ctx, "CREATE EXTENSION jobq VERSION '0.1.0'; SELECT jobq.create_queue('q')"); err != nil {
-		t.Fatal(err)
-	}
-	log := logged(t)
-	kind := jobq.Define[int]("do", "q")
-	w := jobq.NewWorker("dbname=before_update", jobq.Queues{"q": 1}, jobq.Log(log.printf))
-	jobq.Handle(w, kind, func(ctx context.Context, n int, job *jobq.Job) (any, error) {
-		_ = job.Progress(n)
-		return jobq.Step(ctx, job, "one", func() (int, error) { return n + 1, nil })
-	})
-	stop := start(t, w)
-	if _, err := kind.Enqueue(ctx, db, 1); err != nil {
-		t.Fatal(err)
-	}
-	until(t, "the job has completed", func() (completed bool) {
-		err := db.QueryRow(ctx, "SELECT state = 'completed' AND result = '2' FROM jobq.jobs").Scan(&completed)
-		return err == nil && completed
-	})
-	equal(t, "the log says what to do", log.has("ALTER EXTENSION jobq UPDATE"), true)
-	stop()
-}
-
 func TestMistakesAreExplained(t *testing.T) {
 	kind := jobq.Define[int]("do", "mial")
 	_, err := kind.Enqueue(ctx, pool, 1, jobq.Timezone("UTC"))

@@ -19,7 +19,7 @@ const PAUSE = 2000;
 const MAX_UNSENT = 10000;
 
 // A router has the functions of jobq from the extension jobq_router.
-const EXTENSION = `SELECT extversion, extname FROM pg_extension
+const EXTENSION = `SELECT extname FROM pg_extension
 	WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')`;
 
 class Worker {
@@ -148,11 +148,7 @@ class Worker {
 			if (rows.length === 0) {
 				throw new Error('this database has no jobq: run CREATE EXTENSION jobq in it');
 			}
-			// This is so between the restart of the server and the update of the extension.
-			if (rows[0][0].startsWith('0.1.')) {
-				this.#log('this worker is for jobq 0.2 or later: run ALTER EXTENSION jobq UPDATE');
-			}
-			this.#leases.atRouter = rows[0][1] === 'jobq_router';
+			this.#leases.atRouter = rows[0][0] === 'jobq_router';
 			return;
 		}
 	}

@@ -37,8 +37,8 @@ _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
 _PROBE = "SELECT FROM jobq.dequeue_any($1::text::text[], max_each => '{0}')"
-_VERSION = (  # a router has the functions of jobq from the extension jobq_router
-    "SELECT extversion, extname FROM pg_extension"
+_EXTENSION = (  # a router has the functions of jobq from the extension jobq_router
+    "SELECT extname FROM pg_extension"
     " WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')"
 )
 
@@ -104,7 +104,7 @@ class Claims(threading.Thread):
         while not self._ending:
             try:
                 if not checked:
-                    self._check_version()
+                    self._check_extension()
                     checked = True
                 self._turn()
                 delay = 0.1
@@ -122,16 +122,13 @@ class Claims(threading.Thread):
                 delay = min(delay * 2, 5)
         self.connection.close()
 
-    def _check_version(self) -> None:
-        rows = self.connection.query(_VERSION, timeout=5)
+    def _check_extension(self) -> None:
+        rows = self.connection.query(_EXTENSION, timeout=5)
         if not rows:
             raise Unusable(
                 "this database has no jobq. A superuser installs it with CREATE EXTENSION jobq"
             )
-        if (rows[0][0] or "").startswith("0.1."):
-            # This is so between the restart of the server and the update of the extension.
-            log.warning("this worker is for jobq 0.2 or later: run ALTER EXTENSION jobq UPDATE")
-        self._at_router = rows[0][1] == "jobq_router"
+        self._at_router = rows[0][0] == "jobq_router"
 
     def _rest(self, seconds: float) -> None:
         """After an error: the leases may run out before the server answers again."""
