@@ -12,14 +12,14 @@ import (
 )
 
 // Jobs that will start within this time are claimed before a slot is free.
-const ahead = 20 * time.Millisecond
+const prefetchTime = 20 * time.Millisecond
 
 const (
-	maxWait   = 200 * time.Millisecond // of a claimed job for a slot, before it goes back
-	maxReady  = 1000                   // claimed jobs that wait for a slot
-	maxBytes  = 4 << 20                // and their payloads
-	maxUnsent = 10000                  // results; above that, the worker takes no jobs
-	maxQueues = 64                     // in one call of dequeue_any
+	maxWait     = 200 * time.Millisecond // of a claimed job for a slot, before it is released
+	maxPrefetch = 1000                   // claimed jobs that wait for a slot
+	maxBytes    = 4 << 20                // and their payloads
+	maxUnsent   = 10000                  // results; above that, the worker takes no jobs
+	maxQueues   = 64                     // in one call of dequeue_any
 )
 
 // queue is what the worker knows about one of its queues.
@@ -35,28 +35,29 @@ type queue struct {
 	again   time.Time     // when to ask it again
 }
 
-// room returns how many jobs the queue can take now. As long as claimed jobs wait for a slot, it
-// collects room for many, because a claim of many jobs costs little more than a claim of one.
-func (q *queue) room() int {
-	buffer := 0
+// capacity returns how many jobs the queue can take now. As long as claimed jobs wait for a slot,
+// it collects capacity for many, because a claim of many jobs costs little more than a claim of
+// one.
+func (q *queue) capacity() int {
+	prefetch := 0
 	if q.mean > 0 {
-		if buffer = maxReady; q.mean > ahead*time.Duration(q.slots)/maxReady {
-			buffer = int(ahead * time.Duration(q.slots) / q.mean)
+		if prefetch = maxPrefetch; q.mean > prefetchTime*time.Duration(q.slots)/maxPrefetch {
+			prefetch = int(prefetchTime * time.Duration(q.slots) / q.mean)
 		}
-		if buffer*q.size > maxBytes {
-			buffer = maxBytes / q.size
+		if prefetch*q.size > maxBytes {
+			prefetch = maxBytes / q.size
 		}
 	}
-	room := q.slots - q.running + buffer - len(q.ready)
-	if room < 0 || len(q.ready) > 0 && room < buffer/2 {
+	capacity := q.slots - q.running + prefetch - len(q.ready)
+	if capacity < 0 || len(q.ready) > 0 && capacity < prefetch/2 {
 		return 0
 	}
-	return room
+	return capacity
 }
 
-// nextFree returns how long a claim can leave out a queue that has no room now: half of the time
-// until a slot is likely to be free. From then on, it is so short that the slots stand idle for a
-// small part of the time that the jobs take.
+// nextFree returns how long a claim can leave out a queue that has no capacity now: half of the
+// time until a slot is likely to be free. From then on, it is so short that the slots stand idle
+// for a small part of the time that the jobs take.
 func (q *queue) nextFree(now time.Time) time.Duration {
 	since := now.Sub(q.fed)
 	wait := max((q.mean/time.Duration(q.slots)-since)/2, max(q.mean, since)/16)
@@ -68,43 +69,43 @@ func (q *queue) nextFree(now time.Time) time.Duration {
 
 // request is what one claim asks for.
 type request struct {
-	queues []*queue
-	names  arg    // text[]
-	each   string // int[]: how many jobs of each queue
-	total  int
-	batch  int           // how many jobs of one group
-	wait   time.Duration // until a queue that it leaves out may have room
+	queues     []*queue
+	names      arg    // text[]
+	each       string // int[]: how many jobs of each queue
+	total      int
+	groupBatch int           // how many jobs of one group
+	wait       time.Duration // until a queue that it leaves out may have capacity
 }
 
-// nextRequest returns what to ask for now, or nil if there is room for nothing. The queues take
+// nextRequest returns what to ask for now, or nil if there is capacity for nothing. The queues take
 // turns to be the first. The caller has locked the worker.
 func (w *Worker) nextRequest(now time.Time) *request {
 	if w.stops > 0 || len(w.out)+w.sending > maxUnsent {
 		return nil
 	}
-	most := maxReady
+	most := maxPrefetch
 	for _, q := range w.queues {
 		most += q.slots - q.running - len(q.ready)
 	}
-	r, each := &request{batch: 64, wait: time.Minute}, []string{}
+	r, each := &request{groupBatch: 64, wait: time.Minute}, []string{}
 	for i := 0; i < len(w.queues) && len(r.queues) < maxQueues; i++ {
 		w.turn = (w.turn + 1) % len(w.queues)
 		q := w.queues[w.turn]
-		room := q.room()
-		if room == 0 {
+		capacity := q.capacity()
+		if capacity == 0 {
 			r.wait = min(r.wait, q.nextFree(now))
 		}
-		if room == 0 || now.Before(q.again) {
+		if capacity == 0 || now.Before(q.again) {
 			continue
 		}
-		batch := 1
-		if q.mean > 0 && q.mean < ahead {
-			batch = int(ahead / q.mean)
+		groupBatch := 1
+		if q.mean > 0 && q.mean < prefetchTime {
+			groupBatch = int(prefetchTime / q.mean)
 		}
-		r.batch = min(r.batch, batch)
-		r.total = min(r.total+room, most)
+		r.groupBatch = min(r.groupBatch, groupBatch)
+		r.total = min(r.total+capacity, most)
 		r.queues = append(r.queues, q)
-		each = append(each, fmt.Sprint(room))
+		each = append(each, fmt.Sprint(capacity))
 	}
 	if len(w.queues) <= maxQueues {
 		w.turn++
@@ -137,8 +138,8 @@ func (w *Worker) claimJobs() {
 		now := time.Now()
 		w.health.turned = now
 		wait := 30 * time.Second
-		if !w.beat.IsZero() {
-			wait = min(wait, w.beat.Sub(now))
+		if !w.nextHeartbeat.IsZero() {
+			wait = min(wait, w.nextHeartbeat.Sub(now))
 		}
 		for _, q := range w.queues {
 			if now.Before(q.again) {
@@ -150,7 +151,7 @@ func (w *Worker) claimJobs() {
 				} else {
 					// Its slots have got slower jobs than before. Other workers may be free.
 					q.mean = max(q.mean, maxWait)
-					w.returnJobs(q)
+					w.releaseWaiting(q)
 				}
 			}
 		}
@@ -209,7 +210,7 @@ func (w *Worker) claimJobs() {
 	}
 }
 
-// sleep waits until there may be room for jobs.
+// sleep waits until there may be capacity for jobs.
 func (w *Worker) sleep(limit time.Duration) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
@@ -234,10 +235,10 @@ func (w *Worker) endClaim() {
 	}
 }
 
-// madeRoom wakes claimJobs if it sleeps until a queue can take more jobs, and this one can. The
-// caller has locked the worker.
-func (w *Worker) madeRoom(q *queue) {
-	if w.asleep && q.room() > 0 {
+// capacityFreed wakes claimJobs if it sleeps until a queue can take more jobs, and this one can.
+// The caller has locked the worker.
+func (w *Worker) capacityFreed(q *queue) {
+	if w.asleep && q.capacity() > 0 {
 		w.asleep = false
 		select {
 		case w.wake <- struct{}{}:
@@ -261,7 +262,7 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 		FROM jobq.dequeue_any($1, $2, worker => $3, wait => $4, group_batch => $5, max_each => $6)`,
 		[]arg{
 			r.names, text(fmt.Sprint(r.total)), text(w.name), text(interval(wait)),
-			text(fmt.Sprint(r.batch)), text(r.each),
+			text(fmt.Sprint(r.groupBatch)), text(r.each),
 		},
 		func(row [][]byte) {
 			if len(jobs) == 0 {
@@ -311,7 +312,7 @@ func (w *Worker) accept(jobs []*Job) {
 		w.health.LastClaim = &now
 	}
 	for i, job := range jobs {
-		job.previous, job.next = w.held.previous, &w.held
+		job.previous, job.next = w.claimed.previous, &w.claimed
 		job.previous.next, job.next.previous = job, job
 		w.watch(job)
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
@@ -335,7 +336,7 @@ func (w *Worker) accept(jobs []*Job) {
 }
 
 // refused looks which queues are the reason for an error of the server, and leaves them alone for a
-// second. The others go on.
+// second. The others continue.
 func (w *Worker) refused(r *request, err error) {
 	state := sqlState(err)
 	if state == "57014" { // interrupt has done that

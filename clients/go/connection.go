@@ -10,9 +10,10 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// conn is one of the two connections of a worker. It connects again whenever that is necessary.
-// It works behind PgBouncer in transaction mode, because it names no statement and sets nothing.
-type conn struct {
+// connection is one of the two connections of a worker. It connects again whenever that is
+// necessary. It works behind PgBouncer in transaction mode, because it names no statement and sets
+// nothing.
+type connection struct {
 	w     *Worker
 	pause time.Duration // before the next attempt to connect
 	mutex sync.Mutex    // protects pg against interrupt, which runs in another goroutine
@@ -26,7 +27,7 @@ var errStopped = errors.New("the worker has stopped")
 // binary format. If the answer does not come within the limit, it closes the connection.
 // An error of the server is a *pgconn.PgError. After all other errors it is unknown whether the
 // statement has run.
-func (c *conn) rows(limit time.Duration, sql string, args []arg, row func([][]byte)) error {
+func (c *connection) rows(limit time.Duration, sql string, args []arg, row func([][]byte)) error {
 	if c.pg == nil {
 		if err := c.connect(); err != nil {
 			return err
@@ -55,7 +56,7 @@ func (c *conn) rows(limit time.Duration, sql string, args []arg, row func([][]by
 }
 
 // trouble logs the first error since there was a connection.
-func (c *conn) trouble(err error) {
+func (c *connection) trouble(err error) {
 	if !c.down && err != errStopped {
 		c.down = true
 		c.w.log("jobq: no connection, trying again: %v", err)
@@ -64,7 +65,7 @@ func (c *conn) trouble(err error) {
 
 // connect connects, after a pause that grows with each attempt since the last success. It returns
 // an error if that fails or if the worker ends.
-func (c *conn) connect() error {
+func (c *connection) connect() error {
 	select {
 	case <-time.After(c.pause):
 	case <-c.w.over:
@@ -96,13 +97,13 @@ func (c *conn) connect() error {
 	return nil
 }
 
-func (c *conn) connected() bool {
+func (c *connection) connected() bool {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	return c.pg != nil
 }
 
-func (c *conn) close() {
+func (c *connection) close() {
 	c.mutex.Lock()
 	pg := c.pg
 	c.pg = nil
@@ -115,9 +116,9 @@ func (c *conn) close() {
 }
 
 // interrupt ends the statement that the connection is waiting for. That statement, or in rare cases
-// the one after it, fails with SQLSTATE 57014. If the server cannot be reached, nothing happens. The
-// same at a router, because a shard may just have committed the claim.
-func (c *conn) interrupt() {
+// the one after it, fails with SQLSTATE 57014. If the server cannot be reached, nothing happens.
+// The same at a router, because a shard may just have committed the claim.
+func (c *connection) interrupt() {
 	if c.w.router {
 		return
 	}

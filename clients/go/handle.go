@@ -141,7 +141,7 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 	Handle(w, kind, func(ctx context.Context, payload T, job *Job) (any, error) {
 		if job.follows {
 			// The completion of the job before it has to come first.
-			if _, err := job.ask(ctx, nil, &op{verb: flush}, ""); err != nil {
+			if _, err := job.ask(ctx, nil, &op{action: flush}, ""); err != nil {
 				return nil, err
 			}
 		}

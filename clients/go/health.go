@@ -38,7 +38,8 @@ func (w *Worker) Health() (h Health, healthy bool) {
 	return h, time.Since(h.turned) < time.Minute
 }
 
-// ServeHTTP answers with the health of the worker as JSON, and with status 503 if it is not healthy.
+// ServeHTTP answers with the health of the worker as JSON, and with status 503 if it is not
+// healthy.
 func (w *Worker) ServeHTTP(response http.ResponseWriter, _ *http.Request) {
 	h, healthy := w.Health()
 	response.Header().Set("Content-Type", "application/json")

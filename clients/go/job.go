@@ -32,7 +32,7 @@ type Job struct {
 	lease          time.Duration // its length
 	until          time.Time     // its end, by the clock of this machine
 	deadline       time.Time     // the end of its run time, or zero
-	previous, next *Job          // in the ring of the jobs in hand
+	previous, next *Job          // in the ring of the claimed jobs
 	follower       *Job          // the next job of the same group lease
 	follows        bool          // this job is one
 	last           op            // what becomes of the job
@@ -84,14 +84,15 @@ func (j *Job) Progress(value any) error {
 // caller has locked the worker.
 func (j *Job) sendProgress() {
 	if j.progress != nil && !j.locked && !j.lost {
-		j.w.send(&op{job: j, verb: progress, value: j.progress})
+		j.w.send(&op{job: j, action: progress, value: j.progress})
 		j.progress, j.progressed = nil, time.Now()
 	}
 }
 
 // Step returns the result of do, which runs once for each job: later attempts get the stored
-// result. Each step of a job has a name of its own. Within HandleTx, the result is committed together
-// with what the handler writes. If the worker dies before the result is stored, do runs again.
+// result. Each step of a job has a name of its own. Within HandleTx, the result is committed
+// together with what the handler writes. If the worker dies before the result is stored, do runs
+// again.
 func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (result T, err error) {
 	steps := map[string]json.RawMessage{}
 	_ = json.Unmarshal(job.steps, &steps)
@@ -107,13 +108,13 @@ func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error
 	}
 	value, err := json.Marshal(result)
 	if err == nil {
-		_, err = job.ask(ctx, db, &op{verb: step, text: name, value: value},
+		_, err = job.ask(ctx, db, &op{action: step, text: name, value: value},
 			"SELECT jobq.step($1, $2, $3, $4::text::jsonb)::text, NULL", name, string(value))
 	}
 	return result, err
 }
 
-// Suspend waits until somebody calls Signal for this job and name, or for at most timeout if that
+// Suspend waits until Signal is called for this job and name, or for at most timeout if that
 // is not 0. While there is no signal, it ends the lease and returns ErrSuspended. The handler
 // returns that error at once. When the signal has come, the handler runs again from its start, and
 // Suspend writes the payload of the signal into value, a pointer, and returns true. After the
@@ -127,7 +128,7 @@ func (j *Job) Suspend(ctx context.Context, name string, timeout time.Duration, v
 		text := interval(timeout)
 		limit = &text
 	}
-	request := &op{verb: suspend, text: name}
+	request := &op{action: suspend, text: name}
 	if limit != nil {
 		request.delay = *limit
 	}

@@ -61,7 +61,8 @@ func (k Kind[T]) OpenBatch(ctx context.Context, db DB, payload T, options ...Opt
 	return batch, err
 }
 
-// CloseBatch says that the batch has all its members. Its own job runs as soon as they have completed.
+// CloseBatch says that the batch has all its members. Its own job runs as soon as they have
+// completed.
 func CloseBatch(ctx context.Context, db DB, batch int64) error {
 	var closed bool
 	return db.QueryRow(ctx, "SELECT jobq.close_batch($1)", batch).Scan(&closed)

@@ -2,12 +2,13 @@ package jobq
 
 import "time"
 
-// watch plans when to extend the lease of a job in hand, and when to look whether its time is over.
+// watch plans when to extend the lease of a claimed job, and when to look whether its time is over.
 // The caller has locked the worker.
 func (w *Worker) watch(job *Job) {
 	pause := min(job.lease/3, 10*time.Second)
-	if beat := job.until.Add(pause - job.lease); w.beat.IsZero() || beat.Before(w.beat) {
-		w.beat = beat
+	due := job.until.Add(pause - job.lease)
+	if w.nextHeartbeat.IsZero() || due.Before(w.nextHeartbeat) {
+		w.nextHeartbeat = due
 	}
 	end := job.until
 	if !job.deadline.IsZero() && job.deadline.Before(end) {
@@ -28,7 +29,7 @@ func (w *Worker) checkTimes() {
 	defer w.mu.Unlock()
 	now := time.Now()
 	w.alarmAt = time.Time{}
-	for job := w.held.next; job != &w.held; job = job.next {
+	for job := w.claimed.next; job != &w.claimed; job = job.next {
 		switch {
 		case job.reason != "" || job.ended:
 		case !job.deadline.IsZero() && !now.Before(job.deadline):
@@ -52,17 +53,17 @@ func (w *Worker) abort(job *Job, reason string) {
 	}
 }
 
-// extendLeases extends the leases of all jobs in hand, and learns which of them shall stop.
+// extendLeases extends the leases of all claimed jobs, and learns which of them shall stop.
 func (w *Worker) extendLeases() {
 	w.mu.Lock()
 	jobs := []*Job{}
-	for job := w.held.next; job != &w.held; job = job.next {
+	for job := w.claimed.next; job != &w.claimed; job = job.next {
 		if !job.lost {
 			jobs = append(jobs, job)
 		}
 	}
 	now := time.Now()
-	w.beat = time.Time{}
+	w.nextHeartbeat = time.Time{}
 	w.mu.Unlock()
 	if len(jobs) == 0 {
 		return
@@ -78,7 +79,7 @@ func (w *Worker) extendLeases() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
-		w.beat = time.Now().Add(100 * time.Millisecond)
+		w.nextHeartbeat = time.Now().Add(100 * time.Millisecond)
 		return
 	}
 	for i, job := range jobs {

@@ -1,5 +1,5 @@
-// Package test has the tests of the library, on the server that PGHOST and so on name. run.sh starts
-// one for them.
+// Package test has the tests of the library, on the server that PGHOST and so on name. run.sh
+// starts one for them.
 package test
 
 import (

@@ -8,9 +8,9 @@ import (
 // outcome is an error by which a handler says what shall become of its job.
 type outcome struct {
 	error
-	verb  verb
-	delay string // an interval
-	final bool
+	action action
+	delay  string // an interval
+	final  bool
 }
 
 func (o outcome) Unwrap() error { return o.error }
@@ -18,18 +18,19 @@ func (o outcome) Unwrap() error { return o.error }
 // Snooze is an error for a handler to return: the job runs again after d, and this attempt is not
 // counted.
 func Snooze(d time.Duration) error {
-	return outcome{error: errors.New("snoozed for " + d.String()), verb: release, delay: interval(d)}
+	err := errors.New("snoozed for " + d.String())
+	return outcome{error: err, action: release, delay: interval(d)}
 }
 
 // RetryIn is an error for a handler to return: the attempt has failed by err, and the next one
 // starts after d, whatever the backoff of the queue.
 func RetryIn(d time.Duration, err error) error {
-	return outcome{error: err, verb: fail, delay: interval(d)}
+	return outcome{error: err, action: fail, delay: interval(d)}
 }
 
 // Discard is an error for a handler to return: the job has failed and is not tried again.
 func Discard(reason string) error {
-	return outcome{error: errors.New(reason), verb: fail, final: true}
+	return outcome{error: errors.New(reason), action: fail, final: true}
 }
 
 // ErrSuspended is what Job.Suspend returns while there is no signal. The handler returns it, too.

@@ -6,11 +6,11 @@ import (
 	"time"
 )
 
-// verb is what the worker tells the server about a job, in the order in which one round sends it.
-type verb int
+// action is what the worker tells the server about a job, in the order in which one round sends it.
+type action int
 
 const (
-	progress verb = iota
+	progress action = iota
 	complete
 	fail
 	release
@@ -22,17 +22,18 @@ const (
 
 // op is one thing to tell the server about a job.
 type op struct {
-	job   *Job
-	verb  verb
-	text  string // an error or a reason, or the name of a step or signal
-	value []byte // JSON, or nil
-	delay string // an interval, or ""
-	final bool   // fail: there is no further attempt
-	tries int
-	reply chan answer // for the verbs from step on
+	job    *Job
+	action action
+	text   string // an error or a reason, or the name of a step or signal
+	value  []byte // JSON, or nil
+	delay  string // an interval, or ""
+	final  bool   // fail: there is no further attempt
+	tries  int
+	reply  chan answer // for the actions from step on
 }
 
-// send passes something to the goroutine that talks to the server. The caller has locked the worker.
+// send passes something to the goroutine that talks to the server. The caller has locked the
+// worker.
 func (w *Worker) send(o *op) {
 	if len(w.out) == 0 {
 		w.news.Signal()
@@ -41,14 +42,14 @@ func (w *Worker) send(o *op) {
 }
 
 // sendResults tells the server what there is to tell. What comes while one call is under way goes
-// with the next: so it is sent at once if there is little, and in large batches if there is much.
+// with the next: so it is sent at once if there is little, and many at a time if there is much.
 func (w *Worker) sendResults() {
 	defer w.results.close()
 	for {
 		w.mu.Lock()
 		w.sending = 0
 		for _, q := range w.queues {
-			w.madeRoom(q)
+			w.capacityFreed(q)
 		}
 		for len(w.out) == 0 && !w.last {
 			w.news.Wait()
@@ -59,11 +60,11 @@ func (w *Worker) sendResults() {
 		if len(out) == 0 {
 			return
 		}
-		var verbs [nothing][]*op
+		var actions [nothing][]*op
 		for _, o := range out {
-			verbs[o.verb] = append(verbs[o.verb], o)
+			actions[o.action] = append(actions[o.action], o)
 		}
-		for _, ops := range verbs {
+		for _, ops := range actions {
 			if len(ops) > 0 {
 				w.tell(ops)
 			}
@@ -71,8 +72,8 @@ func (w *Worker) sendResults() {
 	}
 }
 
-// calls has the statement of each verb, and what it gets beside the jobs and their tokens. Each row
-// of an answer has the number of the job in the call, a status, and for suspend a payload.
+// calls has the statement of each action, and what it gets beside the jobs and their tokens. Each
+// row of an answer has the number of the job in the call, a status, and for suspend a payload.
 var calls = [...]struct{ sql, args string }{
 	// A transaction of the handler may have locked the job. Progress is not worth waiting for that.
 	progress: {`SELECT n, set_config('lock_timeout', '100ms', true), jobq.progress(j, t, v::jsonb)::text
@@ -98,10 +99,10 @@ var calls = [...]struct{ sql, args string }{
 		LATERAL jobq.suspend(j, t, name, d::interval)`, "td"},
 }
 
-// ask sends ops of one verb in one call.
+// ask sends ops of one action in one call.
 func (w *Worker) ask(ops []*op) (answers map[int]answer, err error) {
 	answers = map[int]answer{}
-	if ops[0].verb == flush {
+	if ops[0].action == flush {
 		return answers, nil
 	}
 	column := func(value func(o *op) string) arg {
@@ -112,7 +113,7 @@ func (w *Worker) ask(ops []*op) (answers map[int]answer, err error) {
 			return nil
 		})
 	}
-	call := calls[ops[0].verb]
+	call := calls[ops[0].action]
 	args := []arg{
 		ids(len(ops), func(i int) int64 { return ops[i].job.ID }),
 		ids(len(ops), func(i int) int64 { return ops[i].job.Token }),
@@ -161,13 +162,13 @@ func either(a, b []byte) []byte {
 	return b
 }
 
-// tell sends ops of one verb until the server has answered. If it refuses them because of what one
-// of them contains, it gets them in halves, until that one is alone.
+// tell sends ops of one action until the server has answered. If it refuses them because of what
+// one of them contains, it gets them in halves, until that one is alone.
 func (w *Worker) tell(ops []*op) {
 	for {
 		answers, err := w.ask(ops)
 		state := sqlState(err)
-		locked := state == "55P03" && ops[0].verb == progress
+		locked := state == "55P03" && ops[0].action == progress
 		switch {
 		case err == nil:
 			w.mu.Lock()
@@ -178,8 +179,8 @@ func (w *Worker) tell(ops []*op) {
 			return
 		case state == "" || !locked && strings.Contains("08 25 40 53 55 57 58", state[:2]) ||
 			strings.Contains(err.Error(), ": PL/Proxy function"):
-			// The connection or the server has a problem, not the data. Or a router does not reach a
-			// shard.
+			// The connection or the server has a problem, not the data. Or a router does not reach
+			// a shard.
 			if within(w.over, 100*time.Millisecond, nil) {
 				return
 			}
@@ -187,7 +188,7 @@ func (w *Worker) tell(ops []*op) {
 			w.tell(ops[:len(ops)/2])
 			w.tell(ops[len(ops)/2:])
 			return
-		case ops[0].verb == complete && ops[0].value != nil:
+		case ops[0].action == complete && ops[0].value != nil:
 			w.log("jobq: job %d is completed without its result: %v", ops[0].job.ID, err)
 			ops[0].value = nil
 		default:
@@ -205,7 +206,7 @@ func (w *Worker) told(o *op, a answer) {
 	case o.reply != nil:
 		o.reply <- a
 		return
-	case o.verb == progress:
+	case o.action == progress:
 		return
 	case a.status == "result_too_large":
 		w.log("jobq: job %d is completed without its result, which is larger than the queue allows", o.job.ID)

@@ -41,13 +41,13 @@ func (w *Worker) runJobs(q *queue) {
 	for len(q.ready) > 0 && w.stops == 0 {
 		job := q.ready[0]
 		q.ready[0], q.ready = nil, q.ready[1:]
-		w.madeRoom(q)
+		w.capacityFreed(q)
 		for job != nil {
 			job = w.runJob(job)
 		}
 	}
 	q.running--
-	w.madeRoom(q)
+	w.capacityFreed(q)
 }
 
 // runJob runs a job. It returns the next job of the same group lease, if that may begin. The caller
@@ -97,28 +97,29 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	job.cancel()
 	job.sendProgress()
 	next, last := job.follower, &job.last
-	last.job, last.verb = job, fail
+	last.job, last.action = job, fail
 	var wish outcome
 	switch {
 	case job.lost || err == errCommitted:
-		last.verb = nothing
+		last.action = nothing
 	case err == nil:
-		last.verb, last.value = complete, result
+		last.action, last.value = complete, result
 	case errors.As(err, &wish):
-		last.verb, last.text, last.delay, last.final = wish.verb, message(wish.error), wish.delay, wish.final
+		last.action, last.text = wish.action, message(wish.error)
+		last.delay, last.final = wish.delay, wish.final
 	case job.reason == "cancelled":
 		last.text = "cancelled"
 	case job.reason == "timeout":
 		last.text = "timed out"
 	case job.reason != "":
-		last.verb = release
+		last.action = release
 	case err == errNotBegun:
-		last.verb, last.text = release, "no handler for this name: "+job.Name
+		last.action, last.text = release, "no handler for this name: "+job.Name
 		last.delay = interval(w.unknownDelay(job.Name))
 	default:
 		last.text = message(err)
 	}
-	if last.verb == nothing {
+	if last.action == nothing {
 		w.forget(job)
 	} else {
 		w.send(last)
@@ -139,7 +140,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	return nil
 }
 
-// forget removes a job from the jobs in hand. The caller has locked the worker.
+// forget removes a job from the claimed jobs. The caller has locked the worker.
 func (w *Worker) forget(job *Job) {
 	if job.next != nil {
 		job.previous.next, job.next.previous = job.next, job.previous
@@ -147,8 +148,9 @@ func (w *Worker) forget(job *Job) {
 	}
 }
 
-// returnJobs returns the jobs of a queue that no handler has begun. The caller has locked the worker.
-func (w *Worker) returnJobs(q *queue) {
+// releaseWaiting releases the jobs of a queue that no handler has begun. The caller has locked the
+// worker.
+func (w *Worker) releaseWaiting(q *queue) {
 	ready := q.ready
 	q.ready = nil
 	for _, job := range ready {

@@ -29,31 +29,31 @@ type Worker struct {
 	handlers  map[string]handler
 	config    *pgconn.Config
 	base      context.Context // what the contexts of handlers inherit
-	claims    conn            // takes jobs, waits for them and extends leases
-	results   conn            // tells the server how jobs have ended
+	claims    connection      // takes jobs, waits for them and extends leases
+	results   connection      // tells the server how jobs have ended
 	soft      chan struct{}   // closed by the first Stop: no new jobs
 	hard      chan struct{}   // closed by the second Stop: handlers have no time any more
 	over      chan struct{}   // closed when the connections shall end
 	slots     sync.WaitGroup  // the goroutines that run handlers
 
-	mu       sync.Mutex
-	queues   []*queue
-	turn     int        // the queue that the next claim begins with
-	held     Job        // the head of the ring of all jobs in hand
-	out      []*op      // what is to be sent to the server
-	sending  int        // the length of what is being sent
-	news     *sync.Cond // out has changed, or last was set
-	last     bool       // no handler runs any more, so nothing comes after what is in out
-	stops    int        // how often Stop was called
-	asleep   bool       // the goroutine of claims waits for wake
-	claiming bool       // it has asked for jobs, and has no answer yet
-	wake     chan struct{}
-	spare    chan *queue // goroutines without a slot wait here for one
-	beat     time.Time   // when the leases are to be extended; zero: no job is in hand
-	alarm    *time.Timer
-	alarmAt  time.Time // when a lease or the time of a job ends; zero: no job is in hand
-	unknown  map[string]*unknown
-	health   Health
+	mu            sync.Mutex
+	queues        []*queue
+	turn          int        // the queue that the next claim begins with
+	claimed       Job        // the head of the ring of all claimed jobs
+	out           []*op      // what is to be sent to the server
+	sending       int        // the length of what is being sent
+	news          *sync.Cond // out has changed, or last was set
+	last          bool       // no handler runs any more, so nothing comes after what is in out
+	stops         int        // how often Stop was called
+	asleep        bool       // the goroutine of claims waits for wake
+	claiming      bool       // it has asked for jobs, and has no answer yet
+	wake          chan struct{}
+	spare         chan *queue // goroutines without a slot wait here for one
+	nextHeartbeat time.Time   // when the leases are to be extended; zero: no job is claimed
+	alarm         *time.Timer
+	alarmAt       time.Time // when a lease or the time of a job ends; zero: no job is claimed
+	unknown       map[string]*unknown
+	health        Health
 }
 
 // WorkerOption is an optional argument of NewWorker.
@@ -90,16 +90,16 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 	}
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w
-	w.held.next, w.held.previous = &w.held, &w.held
+	w.claimed.next, w.claimed.previous = &w.claimed, &w.claimed
 	for _, option := range options {
 		option(w)
 	}
 	return w
 }
 
-// Run runs jobs until ctx ends or Stop is called. Then it takes no more jobs, returns those that no
-// handler has begun, and waits for the handlers. It goes on when the server is away. It returns an
-// error only if it cannot begin at all.
+// Run runs jobs until ctx ends or Stop is called. Then it takes no more jobs, releases those that
+// no handler has begun, and waits for the handlers. It continues when the server is away. It
+// returns an error only if it cannot begin at all.
 func (w *Worker) Run(ctx context.Context) error {
 	for _, q := range w.queues {
 		if q.slots < 1 {
@@ -147,13 +147,13 @@ func (w *Worker) Run(ctx context.Context) error {
 	w.endClaim()
 	w.mu.Lock()
 	for _, q := range w.queues {
-		w.returnJobs(q)
+		w.releaseWaiting(q)
 	}
 	w.mu.Unlock()
 	idle := after(&w.slots)
 	if !within(idle, w.stopAfter, w.hard) {
 		w.mu.Lock()
-		for job := w.held.next; job != &w.held; job = job.next {
+		for job := w.claimed.next; job != &w.claimed; job = job.next {
 			w.abort(job, "stop")
 		}
 		w.mu.Unlock()

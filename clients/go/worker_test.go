@@ -80,7 +80,7 @@ func TestOutcomes(t *testing.T) {
 	untilValue(t, "dead 2 the payload does not fit: json: cannot unmarshal array into Go value of type string", state, name)
 }
 
-func TestPoisonResultInABatch(t *testing.T) {
+func TestPoisonResultAmongMany(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)
 	w := worker(t, jobq.Queues{name: 50})
@@ -191,7 +191,7 @@ func TestReasons(t *testing.T) {
 	said.expect(t, "started", "timeout")
 	untilValue(t, "dead 1 timed out", "SELECT concat_ws(' ', state, attempt, left(last_error, 9)) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
 
-	// Somebody ends the lease by hand, and another worker takes the job.
+	// An administrator ends the lease, and another worker takes the job.
 	id, _ = kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
 	run(t, fmt.Sprintf("SELECT jobq.release(%d, (SELECT token FROM jobq.lease WHERE %[1]d = ANY(job_ids)), '1 hour')", id))

@@ -32,7 +32,7 @@ class Adapter:
             stdout=subprocess.PIPE,
             stderr=self.errors,
         )
-        self.heard = []  # every line, in order
+        self.messages = []  # every line, in order
         self.used = set()  # places of the events that a step has already found
         self.changed = threading.Condition()
         self.ended = False
@@ -46,7 +46,7 @@ class Adapter:
             except ValueError:
                 message = {"event": "no JSON", "line": line.decode(errors="replace")}
             with self.changed:
-                self.heard.append(message)
+                self.messages.append(message)
                 self.changed.notify_all()
         with self.changed:
             self.ended = True
@@ -54,7 +54,7 @@ class Adapter:
 
     def find(self, wanted):
         """The place of the first event that fits and that no step has found before, or None."""
-        for place, message in enumerate(self.heard):
+        for place, message in enumerate(self.messages):
             if place not in self.used and fits(wanted, message):
                 return place
         return None
@@ -67,7 +67,7 @@ class Adapter:
             if place is None:
                 return None
             self.used.add(place)
-            return self.heard[place]
+            return self.messages[place]
 
     def tell(self, command, members):
         """Sends a command and returns its id."""

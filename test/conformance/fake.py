@@ -138,8 +138,8 @@ class Worker:
         """Returns when all jobs have ended, or have been given up."""
         self.thread.join(2)
         end = time.monotonic() + self.options.get("stop_after", 25000) / 1000
-        patience = 2 + len(self.jobs) / 20
-        while self.jobs and FAULT != "hard-stop" and time.monotonic() < end + patience:
+        grace = 2 + len(self.jobs) / 20
+        while self.jobs and FAULT != "hard-stop" and time.monotonic() < end + grace:
             if time.monotonic() > end or self.stops > 1 and FAULT != "one-signal":
                 end = min(end, time.monotonic())
                 for job in list(self.jobs.values()):

@@ -83,7 +83,7 @@ class Play:
         lines = ["scenarios.txt:%d: %s" % step, *str(failure).strip().split("\n")]
         for name, adapter in self.adapters.items():
             lines.append("%s has told:" % name)
-            lines += ["  " + json.dumps(message)[:300] for message in adapter.heard[-25:]]
+            lines += ["  " + json.dumps(message)[:300] for message in adapter.messages[-25:]]
             lines.append("%s has written to its standard error:" % name)
             lines += ["  " + line for line in adapter.stderr().split("\n")[-40:] if line]
         try:
@@ -98,13 +98,13 @@ class Play:
 
     def step(self, text):
         keep = re.match(r"(\w+) = (.*)", text)
-        verb, _, rest = (keep.group(2) if keep else text).partition(" ")
+        kind, _, rest = (keep.group(2) if keep else text).partition(" ")
         rest = re.sub(r"\{(\w+)\}", self.kept, rest.strip())
-        if rest.startswith("is ") and verb in self.names:
-            if not fits(json.loads(rest[3:]), self.names[verb]):
-                raise Failure("%s is %s" % (verb, json.dumps(self.names[verb])))
+        if rest.startswith("is ") and kind in self.names:
+            if not fits(json.loads(rest[3:]), self.names[kind]):
+                raise Failure("%s is %s" % (kind, json.dumps(self.names[kind])))
             return
-        act = getattr(self, "do_" + verb, None)
+        act = getattr(self, "do_" + kind, None)
         if act is None:
             raise Failure("there is no step of this kind")
         value = act(rest)
@@ -250,7 +250,7 @@ class Play:
         with self.adapters[name].changed:
             place = self.adapters[name].find(wanted)
         if place is not None:
-            raise Failure("%s has told %s" % (name, json.dumps(self.adapters[name].heard[place])))
+            raise Failure("%s has told %s" % (name, json.dumps(self.adapters[name].messages[place])))
 
     def do_logs(self, rest):
         """logs A TEXT: waits until the program has written this to its standard error"""
@@ -263,16 +263,16 @@ class Play:
 
     def do_total(self, rest):
         """total EVENT: how often the programs have told this event"""
-        heard = [message for adapter in self.adapters.values() for message in adapter.heard]
-        return sum(message.get("event") == rest for message in heard)
+        messages = [message for adapter in self.adapters.values() for message in adapter.messages]
+        return sum(message.get("event") == rest for message in messages)
 
     def do_most(self, rest):
         """most A NUMBER: waits until so many handlers of A run at a time; never more did"""
         name, number = rest.split()
         adapter = self.adapters[name]
         with adapter.changed:
-            adapter.changed.wait_for(lambda: most(adapter.heard) >= int(number), self.limit)
-            found = most(adapter.heard)
+            adapter.changed.wait_for(lambda: most(adapter.messages) >= int(number), self.limit)
+            found = most(adapter.messages)
         if found != int(number):
             raise Failure("there were up to %d" % found)
 
@@ -280,7 +280,7 @@ class Play:
         """drivers A QUEUE: enqueues two jobs with each driver, and rolls one back; its value is the
         number of drivers"""
         name, queue = rest.split()
-        drivers = next(event["drivers"] for event in self.adapter(name).heard if "drivers" in event)
+        drivers = next(event["drivers"] for event in self.adapter(name).messages if "drivers" in event)
         for driver in drivers:
             for end in ("commit", "rollback"):
                 members = {"queue": queue, "payload": [driver], "driver": driver, "end": end}

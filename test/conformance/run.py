@@ -88,7 +88,7 @@ class Runner:
         try:
             return Play(scenario, server, database, *arguments[1:]).run()
         finally:
-            self.servers.give_back(server)
+            self.servers.release(server)
 
     def look_for_crashes(self):
         """A worker must not harm PgBouncer, nor the server."""

@@ -11,9 +11,9 @@ class Scenario:
         self.modes = ("direct", "pooled")
         self.chaos = False  # one of the long scenarios, which are not part of every run
 
-    def uses(self, *verbs):
-        verb = re.compile(r"(within \d+ )?(%s)\b" % "|".join(verbs))
-        return any(verb.match(text) for _, text in self.steps)
+    def uses(self, *kinds):
+        pattern = re.compile(r"(within \d+ )?(%s)\b" % "|".join(kinds))
+        return any(pattern.match(text) for _, text in self.steps)
 
     def has_two_programs(self):
         return any(" B " in " %s " % text.split("=")[0] for _, text in self.steps)

@@ -83,7 +83,7 @@ class Servers:
         self.allowed = private
 
     def take(self, private):
-        """Returns the shared server, or one that nobody else uses until give_back()."""
+        """Returns the shared server, or one that no other scenario uses until release()."""
         if not private:
             return self.shared
         with self.changed:
@@ -96,7 +96,7 @@ class Servers:
         self.all.append(server)
         return server
 
-    def give_back(self, server):
+    def release(self, server):
         if server is not self.shared:
             with self.changed:
                 self.idle.append(server)

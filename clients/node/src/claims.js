@@ -36,12 +36,12 @@ const RENEW = `SELECT e.ord::text, e.status
 		WITH ORDINALITY AS e (job_id, status, ord)
 	WHERE e.status <> 'ok'`;
 
-class Leases {
-	hand = new Set(); // all claimed jobs whose end the server does not know yet
+class Claims {
+	claimed = new Set(); // all claimed jobs whose end the server does not know yet
 	claiming = true;
 	lastClaim = null;
 	atRouter = false; // there, only a claim can wait for jobs
-	#link;
+	#connection;
 	#name;
 	#queues;
 	#byName;
@@ -51,14 +51,14 @@ class Leases {
 	#received;
 	#lost;
 	#turn = 0;
-	#renewAt = Infinity;
+	#nextHeartbeat = Infinity;
 	#idleSince = performance.now();
 	#waitsLong = false;
 	#wake = null;
 	#changed = false; // since the loop has last looked
 
-	constructor(link, { name, queues, mayWait, mayClaim, log, received, lost }) {
-		this.#link = link;
+	constructor(connection, { name, queues, mayWait, mayClaim, log, received, lost }) {
+		this.#connection = connection;
 		this.#name = name;
 		this.#queues = queues;
 		this.#byName = new Map(queues.map((slots) => [slots.name, slots]));
@@ -69,25 +69,25 @@ class Leases {
 		this.#lost = lost;
 	}
 
-	// Runs until there is nothing more to claim and no job in hand.
+	// Runs until there is nothing more to claim and no claimed job is left.
 	async run() {
-		while (this.claiming || this.hand.size > 0) {
+		while (this.claiming || this.claimed.size > 0) {
 			const now = performance.now();
 			this.#changed = false;
-			if (this.hand.size === 0) this.#renewAt = Infinity;
+			if (this.claimed.size === 0) this.#nextHeartbeat = Infinity;
 			try {
-				if (now >= this.#renewAt) await this.#renew(now);
+				if (now >= this.#nextHeartbeat) await this.#renew(now);
 				else if (!this.claiming || !this.#mayClaim() || !(await this.#claim(now))) {
 					await this.#rest(now);
 				}
 			} catch (error) {
 				// A router says so if one shard does not answer. The others still have jobs.
-				if (this.atRouter && error.severity && now >= this.#renewAt) {
-					this.#renewAt = performance.now() + WAIT;
+				if (this.atRouter && error.severity && now >= this.#nextHeartbeat) {
+					this.#nextHeartbeat = performance.now() + WAIT;
 				}
 				if (error.disconnected || error.code === '57014') continue;
 				this.#log(`the server refuses to renew leases: ${error.message}`);
-				this.#renewAt = now + WAIT;
+				this.#nextHeartbeat = now + WAIT;
 			}
 		}
 	}
@@ -96,7 +96,8 @@ class Leases {
 	async #rest(now) {
 		if (!this.#changed) {
 			await new Promise((resolve) => {
-				const timer = setTimeout(resolve, Math.max(Math.min(this.#renewAt - now, WAIT), 1));
+				const wait = Math.min(this.#nextHeartbeat - now, WAIT);
+				const timer = setTimeout(resolve, Math.max(wait, 1));
 				this.#wake = () => {
 					clearTimeout(timer);
 					resolve();
@@ -112,12 +113,12 @@ class Leases {
 		this.#changed = true;
 		this.#wake?.();
 		// The long wait takes no jobs, so nothing is lost with its connection.
-		if (!this.claiming && this.#waitsLong) this.#link.cut();
+		if (!this.claiming && this.#waitsLong) this.#connection.cut();
 	}
 
-	// Claims what there is room for. Returns false if there is none.
+	// Claims as many jobs as the queues have capacity for. Returns false if they have none.
 	async #claim(now) {
-		const open = this.#queues.filter((slots) => slots.room > 0 && slots.retryAt <= now);
+		const open = this.#queues.filter((slots) => slots.capacity > 0 && slots.retryAt <= now);
 		if (open.length === 0) return false;
 		this.#turn = (this.#turn + 1) % open.length;
 		const some = [...open.slice(this.#turn), ...open.slice(0, this.#turn)].slice(
@@ -128,10 +129,10 @@ class Leases {
 		// The wait leaves out the queues whose slots are busy, so it ends when one of them may be
 		// free.
 		for (const slots of this.#queues) {
-			if (slots.room === 0) wait = Math.min(wait, slots.nextFree(now));
+			if (slots.capacity === 0) wait = Math.min(wait, slots.nextFree(now));
 		}
 		if (!this.#mayWait) wait = 0;
-		if (this.hand.size > 0) wait = Math.min(wait, Math.max(this.#renewAt - now, 0));
+		if (this.claimed.size > 0) wait = Math.min(wait, Math.max(this.#nextHeartbeat - now, 0));
 		else if (wait === WAIT && !this.atRouter && now - this.#idleSince > IDLE_AFTER) {
 			return this.#longWait(some);
 		}
@@ -143,7 +144,7 @@ class Leases {
 	async #longWait(some) {
 		this.#waitsLong = true;
 		try {
-			const [[queue]] = await this.#link.query(
+			const [[queue]] = await this.#connection.query(
 				'CALL jobq.wait_any($1::text::text[], $2::text::interval)',
 				[arrayText(some.map((slots) => slots.name)), `${LONG_WAIT} ms`],
 				LONG_WAIT + GRACE,
@@ -159,22 +160,22 @@ class Leases {
 	}
 
 	async #ask(some, wait) {
-		const rooms = some.map((slots) => Math.min(slots.room, MAX_JOBS));
+		const capacities = some.map((slots) => Math.min(slots.capacity, MAX_JOBS));
 		const most = Math.min(
-			rooms.reduce((sum, room) => sum + room, 0),
+			capacities.reduce((sum, capacity) => sum + capacity, 0),
 			MAX_JOBS,
 		);
-		const batch = Math.min(...some.map((slots) => slots.batch));
+		const groupBatch = Math.min(...some.map((slots) => slots.groupBatch));
 		try {
-			return await this.#link.query(
+			return await this.#connection.query(
 				CLAIM,
 				[
 					arrayText(some.map((slots) => slots.name)),
 					most,
 					this.#name,
 					`${Math.round(wait)} ms`,
-					batch,
-					`{${rooms.join()}}`,
+					groupBatch,
+					`{${capacities.join()}}`,
 				],
 				wait + GRACE,
 				(rows) => this.#answered(rows[0][0], some),
@@ -218,7 +219,7 @@ class Leases {
 		for (const row of rows) {
 			const run = new Run(row, now);
 			run.queue = some.length === 1 ? some[0] : this.#byName.get(run.extra.queue);
-			this.hand.add(run);
+			this.claimed.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
 				last.next = run;
 				run.previous = last;
@@ -226,7 +227,7 @@ class Leases {
 				runs.push(run);
 			}
 			last = run;
-			this.#renewAt = Math.min(this.#renewAt, now + this.#renewal(run));
+			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, now + this.#renewal(run));
 		}
 		this.#idleSince = now;
 		this.#received(runs, size, now);
@@ -237,8 +238,8 @@ class Leases {
 	}
 
 	async #renew(now) {
-		const runs = [...this.hand];
-		const rows = await this.#link.query(
+		const runs = [...this.claimed];
+		const rows = await this.#connection.query(
 			RENEW,
 			[`{${runs.map((run) => run.id).join()}}`, `{${runs.map((run) => run.token).join()}}`],
 			GRACE,
@@ -248,7 +249,7 @@ class Leases {
 			run.expires = now + run.lease;
 			next = Math.min(next, this.#renewal(run));
 		}
-		this.#renewAt = now + next;
+		this.#nextHeartbeat = now + next;
 		for (const [ord, status] of rows) {
 			const run = runs[ord - 1];
 			if (status === 'drain') run.draining = true;
@@ -257,17 +258,17 @@ class Leases {
 		}
 	}
 
-	// Ends run(), whatever is still in hand.
+	// Ends run(), whatever jobs are still claimed.
 	close() {
 		this.claiming = false;
-		this.hand.clear();
+		this.claimed.clear();
 		this.changed();
 	}
 
 	// Gives up the leases that have run out while the server did not answer.
 	expire(now) {
-		for (const run of this.hand) if (!run.ended && now > run.expires) this.#lost(run);
+		for (const run of this.claimed) if (!run.ended && now > run.expires) this.#lost(run);
 	}
 }
 
-module.exports = { Leases };
+module.exports = { Claims };

@@ -7,7 +7,7 @@ const { ask } = require('./statement');
 
 const FIRST_PAUSE = 100;
 const LONGEST_PAUSE = 5000;
-const LAST_WORDS = 1000; // what the server has to answer the end of the connection
+const CLOSE_GRACE = 1000; // what the server has to answer the end of the connection
 
 const sleep = (ms) =>
 	new Promise((resolve) => {
@@ -22,7 +22,7 @@ function brokeConnection(error) {
 	);
 }
 
-class Link {
+class Connection {
 	#config;
 	#log;
 	#client = null;
@@ -139,10 +139,10 @@ class Link {
 		const client = this.#client;
 		this.#client = null;
 		if (!client) return;
-		const timer = setTimeout(() => client.connection.stream.destroy(), LAST_WORDS);
+		const timer = setTimeout(() => client.connection.stream.destroy(), CLOSE_GRACE);
 		await client.end().catch(() => {});
 		clearTimeout(timer);
 	}
 }
 
-module.exports = { Link, sleep };
+module.exports = { Connection, sleep };

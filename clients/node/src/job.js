@@ -10,7 +10,7 @@ const SUSPEND = `SELECT status, payload::text
 	FROM jobq.suspend($1::text::bigint, $2::text::bigint, $3::text,
 		timeout => $4::text::interval, run_at => $5::text::timestamptz)`;
 
-// What the worker keeps for each job in hand.
+// What the worker keeps for each claimed job.
 class Run {
 	constructor([id, token, name, payload, attempt, maxAttempts, lease, left, extra = {}], now) {
 		this.id = id;

@@ -34,7 +34,7 @@ class RetryIn extends Error {
 }
 
 // Ends the handler of a job whose lease has ended, because the job waits for a signal or belongs to
-// somebody else.
+// another worker.
 class LeaseEnded extends Error {
 	constructor(reason) {
 		super(`the lease has ended: ${reason}`);

@@ -1,5 +1,5 @@
 // Sends what has become of the jobs, on the second connection of the worker. One call is under way
-// at a time. What ends meanwhile goes with the next call, so that batches grow with the load and a
+// at a time. What ends meanwhile goes with the next call, so that calls grow with the load and a
 // single job never waits.
 'use strict';
 
@@ -24,15 +24,15 @@ const RELEASE = `SELECT e.ord::text, e.status
 	WHERE e.status IN ('lost', 'out_of_order')`;
 const PROGRESS = 'SELECT jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text';
 
-// True if the server will refuse the same call again, because of its data or of the privileges of the
-// role. Errors of PL/Proxy mean that a router does not reach a shard.
+// True if the server will refuse the same call again, because of its data or of the privileges of
+// the role. Errors of PL/Proxy mean that a router does not reach a shard.
 function refused(error) {
 	if (error.disconnected || /^PL\/Proxy/.test(error.message)) return false;
 	return /^(22|42|54|JQ|P0|XX)/.test(error.code);
 }
 
 class Results {
-	#link;
+	#connection;
 	#log;
 	#settled;
 	#completed = [];
@@ -46,8 +46,8 @@ class Results {
 
 	// settled(run) is called when the server knows how the job has ended, or when it will never
 	// know.
-	constructor(link, log, settled) {
-		this.#link = link;
+	constructor(connection, log, settled) {
+		this.#connection = connection;
 		this.#log = log;
 		this.#settled = settled;
 	}
@@ -191,7 +191,7 @@ class Results {
 	async #query(text, values) {
 		for (let pause = 100; ; pause = Math.min(pause * 2, 5000)) {
 			try {
-				return await this.#link.query(text, values, DEADLINE);
+				return await this.#connection.query(text, values, DEADLINE);
 			} catch (error) {
 				if (refused(error) || this.#closed) throw error;
 				if (!error.disconnected) {

@@ -8,7 +8,7 @@ const { traced } = require('./tracing');
 const { Snooze, Discard, RetryIn, errorText } = require('./outcomes');
 
 const FEW = 16; // so few jobs start before the next claim is sent
-const STUCK = 200; // claimed jobs go back if no slot has become free within this time
+const STUCK = 200; // claimed jobs are released if no slot has become free within this time
 const FIRST_RELEASE = 5000;
 const LONGEST_RELEASE = 300000;
 const LONGEST_TIMER = 2 ** 31 - 1;
@@ -28,8 +28,8 @@ class Runner {
 		this.#log = log;
 	}
 
-	connect(leases, results) {
-		this.leases = leases;
+	connect(claims, results) {
+		this.claims = claims;
 		this.results = results;
 	}
 
@@ -41,7 +41,7 @@ class Runner {
 			queues.add(run.queue);
 		}
 		const start = () => {
-			if (this.stopping) this.giveUp(queues);
+			if (this.stopping) this.releaseWaiting(queues);
 			else for (const slots of queues) this.#fill(slots);
 		};
 		// With more jobs, the server shall work on the next claim meanwhile.
@@ -57,7 +57,7 @@ class Runner {
 		const now = performance.now();
 		for (let run = slots.take(now); run; run = slots.take(now)) this.#start(run);
 		this.#filling = false;
-		this.leases.changed();
+		this.claims.changed();
 	}
 
 	#start(run) {
@@ -131,7 +131,7 @@ class Runner {
 		this.running.delete(run);
 		run.queue.count(now, now - run.started);
 		if (value === COMMITTED) this.settled(run);
-		else if (run.over) this.leases.hand.delete(run);
+		else if (run.over) this.claims.claimed.delete(run);
 		else if (failed) this.#report(run, value);
 		else this.results.complete(run, value);
 		this.#leave(run, !failed && (!run.over || value === COMMITTED));
@@ -162,7 +162,7 @@ class Runner {
 				this.#start(run.next);
 				return;
 			}
-			this.#giveBack(run.next);
+			this.#release(run.next);
 		}
 		run.queue.busy--;
 		this.#fill(run.queue);
@@ -170,14 +170,14 @@ class Runner {
 
 	// The server knows how the job has ended.
 	settled(run) {
-		this.leases.hand.delete(run);
+		this.claims.claimed.delete(run);
 		run.settle();
-		if (this.stopping) this.leases.changed();
+		if (this.stopping) this.claims.changed();
 	}
 
 	// Another worker has the job, or can have it. Nothing that its handler still does counts.
 	lose(run) {
-		this.leases.hand.delete(run);
+		this.claims.claimed.delete(run);
 		if (run.over) return;
 		this.lost++;
 		this.#log(`${run}: the lease is lost`);
@@ -206,21 +206,22 @@ class Runner {
 
 	// Releases a job that has not started. The later jobs of its group lease go back with it. If
 	// the job before them has failed, they have gone back already, and the release changes nothing.
-	#giveBack(run) {
+	#release(run) {
 		run.ended = true;
 		run.over = true;
 		this.results.release(run, '0', null);
-		for (let rest = run.next; rest; rest = rest.next) this.leases.hand.delete(rest);
+		for (let rest = run.next; rest; rest = rest.next) this.claims.claimed.delete(rest);
 	}
 
 	// Releases all jobs that have not started.
-	giveUp(queues) {
-		for (const slots of queues) for (const run of slots.giveUp()) this.#giveBack(run);
+	releaseWaiting(queues) {
+		for (const slots of queues) for (const run of slots.takeAll()) this.#release(run);
 	}
 
 	// Slow jobs occupy all slots: what waits behind them is for other workers.
 	releaseStuck(queues, now) {
-		this.giveUp(queues.filter((slots) => slots.waiting > 0 && now - slots.lastStart > STUCK));
+		const stuck = (slots) => slots.waiting > 0 && now - slots.lastStart > STUCK;
+		this.releaseWaiting(queues.filter(stuck));
 	}
 
 	abort(reason) {

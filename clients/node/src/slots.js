@@ -1,8 +1,8 @@
 // The slots of one queue: how many jobs run at a time, and how many more are worth claiming.
 'use strict';
 
-const AHEAD_MS = 20; // jobs are claimed that will start within this time
-const MAX_AHEAD = 1000;
+const PREFETCH_MS = 20; // jobs are claimed that will start within this time
+const MAX_PREFETCH = 1000;
 const MAX_BYTES = 4 << 20;
 const SAMPLE_MS = 5;
 const SHORTEST_WAIT = 20;
@@ -35,20 +35,21 @@ class Slots {
 		return this.#ready.length - this.#first;
 	}
 
-	get ahead() {
-		return Math.floor(Math.min(this.#rate * AHEAD_MS, MAX_AHEAD, MAX_BYTES / this.#bytes));
+	get prefetch() {
+		const limit = Math.min(MAX_PREFETCH, MAX_BYTES / this.#bytes);
+		return Math.floor(Math.min(this.#rate * PREFETCH_MS, limit));
 	}
 
 	// How many jobs to claim now.
-	get room() {
-		return Math.max(this.#limit - this.busy + this.ahead - this.waiting, 0);
+	get capacity() {
+		return Math.max(this.#limit - this.busy + this.prefetch - this.waiting, 0);
 	}
 
 	// How many jobs of one group a slot can run within the same time.
-	get batch() {
+	get groupBatch() {
 		return Math.max(
 			1,
-			Math.min(64, this.ahead, Math.floor(AHEAD_MS / (this.#runTime ?? Infinity))),
+			Math.min(64, this.prefetch, Math.floor(PREFETCH_MS / (this.#runTime ?? Infinity))),
 		);
 	}
 
@@ -77,9 +78,9 @@ class Slots {
 		return run;
 	}
 
-	// All jobs that have no slot yet; they are to be released. No more are claimed ahead until jobs
+	// All jobs that have no slot yet; they are to be released. No more are prefetched until jobs
 	// end quickly again.
-	giveUp() {
+	takeAll() {
 		this.#rate = 0;
 		const runs = this.#ready.slice(this.#first);
 		this.#ready = [];

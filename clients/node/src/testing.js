@@ -4,11 +4,11 @@
 
 const { rowsOf, arrayText } = require('./database');
 const { interval } = require('./outcomes');
-const { Link } = require('./connection');
+const { Connection } = require('./connection');
 const { handlerOf } = require('./perform');
 const { Worker } = require('./worker');
 
-const PATIENCE = 30000;
+const WAIT_TIMEOUT = 30000;
 
 const NEXT_DUE = `SELECT due::text
 	FROM (SELECT min(next_due) FROM jobq.queues WHERE queue = ANY ($1::text::text[])
@@ -45,11 +45,12 @@ async function runAll(database, definitions, { ahead = 0 } = {}) {
 		const handler = handlerOf(definition);
 		worker.handle(definition, { tx: handler.tx }, handler.run);
 	}
-	const link = new Link(
+	const connection = new Connection(
 		typeof database === 'string' ? { connectionString: database } : database,
 		log,
 	);
-	const first = async (text, values) => (await link.query(text, values, PATIENCE * 2))[0]?.[0];
+	const first = async (text, values) =>
+		(await connection.query(text, values, WAIT_TIMEOUT * 2))[0]?.[0];
 	const running = worker.run();
 	try {
 		const end = await first('SELECT (jobq.clock() + $1::text::interval)::text', [
@@ -58,11 +59,11 @@ async function runAll(database, definitions, { ahead = 0 } = {}) {
 		for (let due = true; due;) {
 			const idle = await first('CALL jobq.wait_idle($1::text::text[], $2::text::interval)', [
 				arrayText(queues),
-				`${PATIENCE} ms`,
+				`${WAIT_TIMEOUT} ms`,
 			]);
 			if (idle !== 't') {
 				throw new Error(
-					`after ${PATIENCE / 1000} s, ${queues.join(', ')} still have jobs to run`,
+					`after ${WAIT_TIMEOUT / 1000} s, ${queues.join(', ')} still have jobs to run`,
 				);
 			}
 			if (ahead === 0) return;
@@ -71,7 +72,7 @@ async function runAll(database, definitions, { ahead = 0 } = {}) {
 		}
 	} finally {
 		worker.stop();
-		await Promise.all([running, link.close()]);
+		await Promise.all([running, connection.close()]);
 	}
 }
 

@@ -17,8 +17,8 @@ const ENDED =
 	'a handler with tx must not commit or roll back: its transaction has ended before the job, ' +
 	'and another attempt could repeat its writes';
 const AT_ROUTER =
-	'the option tx needs a connection to the database that has the job: through a router, the job ' +
-	'cannot be completed together with its writes';
+	'the option tx needs a connection to the database that has the job: through a router, the ' +
+	'job cannot be completed together with its writes';
 const TRIES = 4;
 const TRANSIENT = ['40001', '40P01', '55P03']; // conflicts with other transactions
 
@@ -143,7 +143,8 @@ async function runInTransaction(tx, run, results, handler) {
 				working.abandon();
 				run.abort('lost');
 			}
-			if (tries < TRIES && run.reason === null && TRANSIENT.includes(sqlstate(error))) continue;
+			const transient = TRANSIENT.includes(sqlstate(error));
+			if (transient && tries < TRIES && run.reason === null) continue;
 			throw error;
 		} finally {
 			run.locked = false;

@@ -4,15 +4,15 @@
 const os = require('os');
 const { isConnection } = require('./database');
 const { refuseUnknown } = require('./define');
-const { Link } = require('./connection');
-const { Leases } = require('./claims');
+const { Connection } = require('./connection');
+const { Claims } = require('./claims');
 const { Results } = require('./results');
 const { Runner } = require('./runner');
 const { Slots } = require('./slots');
 const { serveHealth } = require('./health');
 
 const STOP_AFTER = 25000;
-const LEAVE_AFTER = 3000; // what handlers have after the abort signal
+const STOP_GRACE = 3000; // what handlers have after the abort signal
 const TICK = 100;
 const BLOCKED = 3000;
 const PAUSE = 2000;
@@ -28,8 +28,8 @@ class Worker {
 	#definitions = new Map();
 	#queues;
 	#log;
-	#links = [];
-	#leases = null;
+	#connections = [];
+	#claims = null;
 	#runner;
 	#stops = 0;
 	#hurry = null;
@@ -105,9 +105,12 @@ class Worker {
 
 	async #work() {
 		const runner = this.#runner;
-		const links = [new Link(this.#config, this.#log), new Link(this.#config, this.#log)];
-		const results = new Results(links[1], this.#log, (run) => runner.settled(run));
-		const leases = new Leases(links[0], {
+		const connections = [
+			new Connection(this.#config, this.#log),
+			new Connection(this.#config, this.#log),
+		];
+		const results = new Results(connections[1], this.#log, (run) => runner.settled(run));
+		const claims = new Claims(connections[0], {
 			name: this.#options.name,
 			queues: this.#queues,
 			mayWait: this.#options.wait,
@@ -116,9 +119,9 @@ class Worker {
 			received: (runs, size, now) => runner.receive(runs, size, now),
 			lost: (run) => runner.lose(run),
 		});
-		this.#links = links;
-		this.#leases = leases;
-		runner.connect(leases, results);
+		this.#connections = connections;
+		this.#claims = claims;
+		runner.connect(claims, results);
 		const left = new Promise((resolve) => {
 			this.#leave = resolve;
 		});
@@ -126,21 +129,21 @@ class Worker {
 		this.#ticker = setInterval(() => this.#tick(), TICK);
 		if (this.#stops > 0) this.#endClaims();
 		try {
-			await Promise.race([left, this.#checkServer().then(() => leases.run())]);
+			await Promise.race([left, this.#checkServer().then(() => claims.run())]);
 		} finally {
 			clearInterval(this.#ticker);
 			clearTimeout(this.#hurry);
-			leases.close();
+			claims.close();
 			results.close();
-			await Promise.all(links.map((link) => link.close()));
+			await Promise.all(connections.map((connection) => connection.close()));
 		}
 	}
 
 	async #checkServer() {
-		while (this.#leases.claiming) {
+		while (this.#claims.claiming) {
 			let rows;
 			try {
-				rows = await this.#links[0].query(EXTENSION, [], 10000);
+				rows = await this.#connections[0].query(EXTENSION, [], 10000);
 			} catch (error) {
 				if (error.disconnected) continue;
 				throw error;
@@ -148,7 +151,7 @@ class Worker {
 			if (rows.length === 0) {
 				throw new Error('this database has no jobq: run CREATE EXTENSION jobq in it');
 			}
-			this.#leases.atRouter = rows[0][0] === 'jobq_router';
+			this.#claims.atRouter = rows[0][0] === 'jobq_router';
 			return;
 		}
 	}
@@ -157,16 +160,16 @@ class Worker {
 	// stop. A second call asks now.
 	stop() {
 		this.#stops++;
-		if (this.#leases === null || this.#stops > 2) return;
+		if (this.#claims === null || this.#stops > 2) return;
 		if (this.#stops === 1) this.#endClaims();
 		else this.#abort();
 	}
 
 	#endClaims() {
 		this.#runner.stopping = true;
-		this.#leases.claiming = false;
-		this.#runner.giveUp(this.#queues);
-		this.#leases.changed();
+		this.#claims.claiming = false;
+		this.#runner.releaseWaiting(this.#queues);
+		this.#claims.changed();
 		this.#hurry = setTimeout(() => this.#abort(), this.#options.stopAfter);
 	}
 
@@ -175,10 +178,10 @@ class Worker {
 		this.#runner.abort('stop');
 		this.#hurry = setTimeout(() => {
 			for (const run of this.#runner.running) {
-				this.#log(`${run} goes on; it is left to its lease`);
+				this.#log(`${run} does not stop; it is left to its lease`);
 			}
 			this.#leave();
-		}, LEAVE_AFTER);
+		}, STOP_GRACE);
 	}
 
 	#tick() {
@@ -194,18 +197,18 @@ class Worker {
 		}
 		// After a pause of the process, the server first gets time to tell which leases are lost.
 		if (late > 5 * TICK) this.#pausedAt = now;
-		if (now - this.#pausedAt > PAUSE) this.#leases.expire(now);
+		if (now - this.#pausedAt > PAUSE) this.#claims.expire(now);
 		this.#runner.releaseStuck(this.#queues, now);
 		if (!this.#runner.stopping) return;
-		this.#leases.changed();
-		if (this.#leases.hand.size === 0 && !this.#links[0].connected) this.#leave();
+		this.#claims.changed();
+		if (this.#claims.claimed.size === 0 && !this.#connections[0].connected) this.#leave();
 	}
 
 	health() {
 		const { running, lost, unknown } = this.#runner;
-		const lastClaim = this.#leases?.lastClaim ?? null;
+		const lastClaim = this.#claims?.lastClaim ?? null;
 		return {
-			connected: this.#links.length > 0 && this.#links[0].connected,
+			connected: this.#connections.length > 0 && this.#connections[0].connected,
 			stopping: this.#stops > 0,
 			running: running.size,
 			lastClaim: lastClaim === null ? null : Math.round(performance.now() - lastClaim),

@@ -150,7 +150,7 @@ test('a queue that does not exist keeps no other from being served', async (t) =
 	assert.match(log.join('\n'), /no jobs from queue "missing": queue "missing" does not exist/);
 });
 
-test('jobs without a handler here go back, and cost no attempt', async (t) => {
+test('jobs without a handler here are released, and cost no attempt', async (t) => {
 	const job = defineJob('unknown here', { queue: await queue(t) });
 	const { worker, log } = work(t, { [job.queue]: 1 }, []);
 	const id = await job.enqueue({ query: sql });
@@ -222,9 +222,9 @@ test('steps, a signal and progress', async (t) => {
 
 test('the progress of a job is written before its own end, not that of others', async (t) => {
 	const calls = [];
-	const link = { query: async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [] };
+	const connection = { query: async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [] };
 	const ended = [];
-	const results = new Results(link, assert.fail, (run) => ended.push(run));
+	const results = new Results(connection, assert.fail, (run) => ended.push(run));
 	const [slow, quick] = ['1', '2'].map((id) => ({ id, token: id, over: false }));
 	// The clock stands still, so that no second is over.
 	t.mock.method(globalThis, 'setTimeout', () => ({}));

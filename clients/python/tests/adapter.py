@@ -112,44 +112,44 @@ def run_step(job: jobq.Job, name: str, value: Any) -> Any:
     return value
 
 
-async def act(verb: str, value: Any, job: jobq.Job, db: Any) -> Any:
+async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     """One action. What it returns is the result of the job, if it is not None."""
-    if verb == "first":
+    if kind == "first":
         return await act(*next(iter(value.items())), job, db) if job.attempt == 1 else None
-    if verb == "sleep":
+    if kind == "sleep":
         await sleep(value / 1000, job)
-    elif verb == "deaf":
+    elif kind == "deaf":
         await deaf(value / 1000, job)
-    elif verb == "block":
+    elif kind == "block":
         time.sleep(value / 1000)  # noqa: ASYNC251
-    elif verb == "return":
+    elif kind == "return":
         return named(value)
-    elif verb == "fail":
+    elif kind == "fail":
         raise RuntimeError(value)
-    elif verb == "fail_until" and job.attempt < value:
+    elif kind == "fail_until" and job.attempt < value:
         raise RuntimeError("too early")
-    elif verb == "retry_in":
+    elif kind == "retry_in":
         raise jobq.RetryIn(value)
-    elif verb == "discard":
+    elif kind == "discard":
         raise jobq.Discard(value)
-    elif verb == "snooze":
+    elif kind == "snooze":
         raise jobq.Snooze(value)
-    elif verb == "progress":
+    elif kind == "progress":
         job.progress(value)
-    elif verb == "step":
+    elif kind == "step":
         result = await answer_of(job.step(value[0], lambda: run_step(job, *value)))
         tell(event="stepped", job=str(job.id), name=value[0], value=result)
-    elif verb == "suspend":
+    elif kind == "suspend":
         payload = await answer_of(job.suspend(*value))
         tell(event="signal", job=str(job.id), name=value[0], payload=payload)
-    elif verb == "sql":
+    elif kind == "sql":
         await statement(named(value), db)
-    elif verb == "swallow":
+    elif kind == "swallow":
         with contextlib.suppress(psycopg.Error):
             await statement(named(value), db)
-    elif verb == "bad_result":
+    elif kind == "bad_result":
         return "\0"
-    elif verb == "exit":
+    elif kind == "exit":
         os._exit(value)
     return None
 
@@ -160,8 +160,8 @@ async def play(actions: list[dict[str, Any]], job: jobq.Job, db: Any = None) -> 
     result = None
     try:
         for action in actions:
-            for verb, value in action.items():
-                answer = await act(verb, value, job, db)
+            for kind, value in action.items():
+                answer = await act(kind, value, job, db)
                 result = result if answer is None else answer
         how = "returned"
     finally:
@@ -225,20 +225,20 @@ def new_worker(command: dict[str, Any]) -> jobq.Worker:
 
 
 def perform(command: dict[str, Any]) -> Any:
-    verb = command["cmd"]
+    cmd = command["cmd"]
     name = command.get("queue")
     options = {"queue": name, **(command.get("options") or {})}
     job = job_named(command.get("name"))
     driver = command.get("driver") or "psycopg"
     rollback = command.get("end") == "rollback"
     payload = command.get("payload")
-    if verb == "enqueue":
+    if cmd == "enqueue":
         return str(transact(driver, URL, lambda db: job.enqueue(db, payload, **options), rollback))
-    if verb == "enqueue_many":
+    if cmd == "enqueue_many":
         payloads = command["payloads"]
         ids = transact(driver, URL, lambda db: job.enqueue_many(db, payloads, **options), rollback)
         return [str(job_id) for job_id in ids]
-    if verb == "batch":
+    if cmd == "batch":
 
         def batch(db: Any) -> int:
             opened = job.open_batch(db, payload, queue=name)
@@ -247,17 +247,17 @@ def perform(command: dict[str, Any]) -> Any:
             return int(opened)
 
         return str(transact("psycopg", URL, batch))
-    if verb == "schedule":
+    if cmd == "schedule":
         transact(driver, URL, lambda db: job.schedule(db, command["cron"], payload, queue=name))
         return None
-    if verb == "signal":
+    if cmd == "signal":
         job_id = int(command["job"])
         return transact(driver, URL, lambda db: jobq.signal(db, job_id, command["name"], payload))
-    if verb == "enqueued":
+    if cmd == "enqueued":
         return transact(driver, URL, lambda db: enqueued(db, job, name))
-    if verb == "health":
+    if cmd == "health":
         return workers[-1].health()
-    raise ValueError(f"no command {verb}")
+    raise ValueError(f"no command {cmd}")
 
 
 def answer(command: dict[str, Any]) -> None:

@@ -99,9 +99,9 @@ def test_a_misspelt_option_does_not_abort_the_transaction(db, queue, jobs):
     def send(payload): ...
 
     with db.transaction():
-        for verb in (send.enqueue, send.enqueue_many, send.open_batch):
+        for method in (send.enqueue, send.enqueue_many, send.open_batch):
             with pytest.raises(TypeError, match="has no option dely; its options are queue, prior"):
-                verb(db, [1], dely="1 hour")
+                method(db, [1], dely="1 hour")
         with pytest.raises(TypeError, match="schedule has no option delay"):
             send.schedule(db, "0 0 * * *", 1, delay="1 hour")
         send.enqueue(db, 1)

@@ -157,7 +157,7 @@ def test_how_a_handler_ends(db, queue, jobs):
     assert "in end" in failures[0]["error"]
 
 
-def test_a_delay_that_nobody_can_read(db, queue, jobs):
+def test_a_delay_that_cannot_be_read(db, queue, jobs):
     @jobq.job(queue=queue)
     def snooze(payload):
         raise jobq.Snooze(payload)
@@ -223,7 +223,7 @@ def test_jobs_of_a_group_keep_their_order(db, queue, jobs):
     assert seen == {"a": list(range(200)), "b": list(range(200))}
 
 
-def test_unknown_names_are_given_back(db, queue, jobs):
+def test_unknown_names_are_released(db, queue, jobs):
     @jobq.job(queue=queue)
     def known(payload): ...
 
@@ -239,19 +239,19 @@ def test_unknown_names_are_given_back(db, queue, jobs):
 
 
 def test_progress(db, queue, jobs):
-    go_on = threading.Event()
+    resume = threading.Event()
 
     @jobq.job(queue=queue)
     def report(payload, job):
         job.progress({"percent": 40})
-        go_on.wait(10)
+        resume.wait(10)
         job.progress({"percent": 80})
         job.progress({"percent": 100})
 
     report.enqueue(db, 1)
     with working(report):
         until(lambda: jobs.column("progress") == [{"percent": 40}])
-        go_on.set()
+        resume.set()
         assert jobs.states() == ["completed"]
     assert jobs.column("progress") == [{"percent": 100}]
 
@@ -379,12 +379,12 @@ def test_a_blocked_event_loop_loses_no_lease(db, queue, jobs):
 
 
 def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db, queue, jobs):
-    blocked, go_on = threading.Event(), threading.Event()
+    blocked, resume = threading.Event(), threading.Event()
 
     @jobq.job(queue=queue)
     async def block(payload):
         blocked.set()
-        go_on.wait(60)
+        resume.wait(60)
 
     def enqueue_for_waiting_worker(payload):
         sql = """SELECT FROM pg_stat_activity WHERE wait_event_type = 'Extension'
@@ -401,7 +401,7 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
             extended = "lease_until > created + interval '2 s'"
             until(lambda: jobs.column("attempt", extended) == [1, 1], 20)
         finally:
-            go_on.set()
+            resume.set()
         assert jobs.states() == ["completed"] * 2
     assert jobs.column("attempt") == [1, 1]
 
@@ -414,7 +414,7 @@ def test_stop(db, queue, jobs):
     sleep.enqueue_many(db, [0.3, 30, 0, 0])
     with working(sleep, queues={queue: 2}, stop_after=0.6):
         until(lambda: jobs.column("state", "state = 'active'") == ["active"] * 2)
-    # The first had time to end. The second was given back, and the others have not begun.
+    # The first had time to end. The second was released, and the others have not begun.
     assert jobs.column("state") == ["completed", "ready", "ready", "ready"]
     assert jobs.column("attempt") == [1, 0, 0, 0]
 
@@ -586,7 +586,7 @@ def test_a_lost_lease_is_logged_and_counted(db, queue, jobs, caplog):
     assert "(hold) has lost its lease" in caplog.text
 
 
-def test_a_handler_that_goes_on_without_its_lease_is_counted_once(db, queue, jobs):
+def test_a_handler_that_continues_without_its_lease_is_counted_once(db, queue, jobs):
     @jobq.job(queue=queue)
     def hold(payload, job):
         while job.attempt == 1 and job.reason is None:

@@ -1,4 +1,4 @@
-"""Connection A: claims jobs, waits for them, and keeps their leases.
+"""The first connection of the worker: claims jobs, waits for them, and extends their leases.
 
 Its statements hardly ever wait for the disk, and it has a thread of its own. So a lease is extended
 in time even if a handler blocks the event loop, or if a commit on the other connection is slow.
@@ -30,7 +30,7 @@ FEW_JOBS = 50
 MAX_JOBS = 1000
 MAX_UNSENT = 10_000  # results
 MAX_BYTES = 4_000_000
-AHEAD = 0.02  # seconds: as much work may wait in the worker
+PREFETCH_TIME = 0.02  # seconds: the worker prefetches the jobs that start within this time
 AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
 
 _EXTEND = (
@@ -75,7 +75,7 @@ class Claims(threading.Thread):
         # A router refuses wait_any. And its claims are not cancelled, because the shard may just
         # have committed them.
         self._at_router = False
-        self._beat = float("inf")  # when the leases are to be extended
+        self._next_heartbeat = float("inf")  # when the leases are to be extended
         self._first_end = float("inf")  # when the first of them ends
         self._last_job = time.monotonic()
         self._measured = self._last_job
@@ -88,13 +88,13 @@ class Claims(threading.Thread):
 
     def interrupt(self) -> None:
         """Ends the wait for jobs, if there is one. That can take time, so it has a thread."""
-        self._slots.hunger.set()
+        self._slots.wants_jobs.set()
         if self.claiming and not self._at_router:
             threading.Thread(target=self.connection.cancel, daemon=True).start()
 
     def end(self) -> None:
         self._ending = True
-        self._slots.hunger.set()
+        self._slots.wants_jobs.set()
 
     # The thread
 
@@ -136,7 +136,7 @@ class Claims(threading.Thread):
         while (now := time.monotonic()) < end and not self._ending:
             self._expire(now)
             time.sleep(min(0.05, end - now))
-        self._beat = 0 if self._slots.in_hand else self._beat
+        self._next_heartbeat = 0 if self._slots.claimed else self._next_heartbeat
 
     def _expire(self, now: float) -> None:
         for run in self._slots.running():
@@ -145,36 +145,36 @@ class Claims(threading.Thread):
 
     def _turn(self) -> None:
         now = time.monotonic()
-        if now >= self._beat:
+        if now >= self._next_heartbeat:
             try:
                 self._extend(now)
             except ServerError as error:
-                if not (self._at_router and error.passing):
+                if not (self._at_router and error.transient):
                     raise
                 # A router says so if one shard does not answer. The others still have jobs.
                 log.warning("claims: %s; the leases are extended again in 1 s", error)
                 now = time.monotonic()
                 self._expire(now)
-                self._beat = now + 1
+                self._next_heartbeat = now + 1
         if self._results.unsent() > MAX_UNSENT:
             time.sleep(0.01)
             return
-        self._slots.hunger.clear()
+        self._slots.wants_jobs.clear()
         self._measure(now)
-        hungry = self._hungry(now)
-        if not hungry:
+        queues = self._queues_with_capacity(now)
+        if not queues:
             limit = STUCK if any(q.waiting for q in self._slots.queues.values()) else 1
-            self._slots.hunger.wait(max(0.0, min(self._beat - now, limit)))
+            self._slots.wants_jobs.wait(max(0.0, min(self._next_heartbeat - now, limit)))
             return
         self.claiming = True
         try:
             if self._slots.stopping:  # it did not see the claim that begins here
                 return
-            idle = not self._slots.in_hand and now - self._last_job > 10
+            idle = not self._slots.claimed and now - self._last_job > 10
             if idle and self._may_wait and not self._at_router:
-                self._wait_long(hungry)
+                self._wait_long(queues)
             else:
-                self._claim(hungry, now)
+                self._claim(queues, now)
         finally:
             self.claiming = False
 
@@ -182,64 +182,64 @@ class Claims(threading.Thread):
 
     def _measure(self, now: float) -> None:
         """Lets as many jobs wait as the handlers end in a moment. For slow jobs that is none."""
-        if now - self._measured < AHEAD:
+        if now - self._measured < PREFETCH_TIME:
             return
-        most = min(MAX_JOBS, MAX_BYTES / self._bytes)
+        limit = min(MAX_JOBS, MAX_BYTES / self._bytes)
         for slots in self._slots.queues.values():
             ended = slots.ended - self._ended.get(slots, 0)
-            slots.buffer = int(min(most, ended * AHEAD / (now - self._measured)))
+            slots.prefetch = int(min(limit, ended * PREFETCH_TIME / (now - self._measured)))
             self._ended[slots] = slots.ended
             if slots.waiting:
-                self._slots.give_back_stuck(slots, now)
+                self._slots.release_stuck(slots, now)
         self._measured = now
 
-    def _hungry(self, now: float) -> list[Queue]:
+    def _queues_with_capacity(self, now: float) -> list[Queue]:
         if self._slots.stopping:
             return []
-        hungry = [q for q in self._slots.queues.values() if q.hungry()]
+        queues = [q for q in self._slots.queues.values() if q.has_capacity()]
         if self.refused:
             self.refused = {name: due for name, due in self.refused.items() if due > now}
-            hungry = [q for q in hungry if q.name not in self.refused]
-        return hungry
+            queues = [q for q in queues if q.name not in self.refused]
+        return queues
 
-    def _next_window(self, hungry: list[Queue]) -> list[Queue]:
+    def _next_window(self, queues: list[Queue]) -> list[Queue]:
         """At most 64 queues, in random order, so that each gets its share of the worker."""
-        if len(hungry) > WINDOW:
-            self._window = (self._window + WINDOW) % len(hungry)
-            hungry = (hungry[self._window :] + hungry[: self._window])[:WINDOW]
-        random.shuffle(hungry)
-        return hungry
+        if len(queues) > WINDOW:
+            self._window = (self._window + WINDOW) % len(queues)
+            queues = (queues[self._window :] + queues[: self._window])[:WINDOW]
+        random.shuffle(queues)
+        return queues
 
-    def _patience(self, hungry: list[Queue], now: float) -> float:
+    def _wait_timeout(self, queues: list[Queue], now: float) -> float:
         """How long a claim may wait for a job, in seconds."""
         if not self._may_wait:
             return 0
-        if len(hungry) > WINDOW:  # the other queues are not seen meanwhile
-            return 0.1 if self._empty_windows * WINDOW >= len(hungry) else 0
-        patience = min(1.0, self._beat - now)
+        if len(queues) > WINDOW:  # the other queues are not seen meanwhile
+            return 0.1 if self._empty_windows * WINDOW >= len(queues) else 0
+        wait_timeout = min(1.0, self._next_heartbeat - now)
         for q in self._slots.queues.values():
-            if not q.hungry():  # it is not in this claim, but soon has a free slot
-                patience = min(patience, max(0.01, q.run_time / q.limit))
+            if not q.has_capacity():  # it is not in this claim, but soon has a free slot
+                wait_timeout = min(wait_timeout, max(0.01, q.run_time / q.limit))
             elif q.waiting:
-                patience = min(patience, STUCK)
-        return max(0, patience)
+                wait_timeout = min(wait_timeout, STUCK)
+        return max(0, wait_timeout)
 
-    def _claim(self, hungry: list[Queue], now: float) -> None:
-        patience = self._patience(hungry, now)
-        window = self._next_window(hungry)
-        rooms = [max(1, q.room()) for q in window]
+    def _claim(self, queues: list[Queue], now: float) -> None:
+        wait_timeout = self._wait_timeout(queues, now)
+        window = self._next_window(queues)
+        capacities = [max(1, q.capacity()) for q in window]
         longest = max(q.run_time for q in window)
-        batch = int(min(64, max(1, AHEAD / longest))) if longest else 1
+        group_batch = int(min(64, max(1, PREFETCH_TIME / longest))) if longest else 1
         call = (
             _text.array(q.name for q in window),
-            str(int(min(sum(rooms), MAX_JOBS, max(1, MAX_BYTES / self._bytes)))),
+            str(int(min(sum(capacities), MAX_JOBS, max(1, MAX_BYTES / self._bytes)))),
             self._worker,
-            f"{patience:.3f} s",
-            str(batch),
-            _text.array(rooms),
+            f"{wait_timeout:.3f} s",
+            str(group_batch),
+            _text.array(capacities),
         )
         sql = _rows.MANY if self._many else _rows.FEW
-        self.connection.send(sql, *call, timeout=self._time_for_answer(patience))
+        self.connection.send(sql, *call, timeout=self._time_for_answer(wait_timeout))
         try:
             self._await_jobs()
         except ServerError as error:
@@ -252,7 +252,7 @@ class Claims(threading.Thread):
         if not count:
             self._empty_windows += 1
             if not self._may_wait:
-                self._slots.hunger.wait(max(0.0, min(1, self._beat - now)))
+                self._slots.wants_jobs.wait(max(0.0, min(1, self._next_heartbeat - now)))
             return
         self._empty_windows = 0
         self._last_job = now
@@ -281,10 +281,10 @@ class Claims(threading.Thread):
         self._slots.add(runs, spare)
         return True
 
-    def _wait_long(self, hungry: list[Queue]) -> None:
+    def _wait_long(self, queues: list[Queue]) -> None:
         """Waits without a snapshot, so that VACUUM can do its work."""
-        window = self._next_window(hungry)
-        seconds = 0.1 if len(hungry) > WINDOW else 5 if self.refused else 30
+        window = self._next_window(queues)
+        seconds = 0.1 if len(queues) > WINDOW else 5 if self.refused else 30
         try:
             rows = self.connection.query(
                 "CALL jobq.wait_any($1::text::text[], $2::text::interval)",
@@ -300,12 +300,12 @@ class Claims(threading.Thread):
         if rows and rows[0][0] is not None:
             self._last_job = time.monotonic()
 
-    def _time_for_answer(self, patience: float) -> float:
+    def _time_for_answer(self, wait_timeout: float) -> float:
         """Until the first lease ends, if that is soon: then a dead connection must be noticed."""
-        return min(patience + 5, max(patience + 2, self._first_end - time.monotonic()))
+        return min(wait_timeout + 5, max(wait_timeout + 2, self._first_end - time.monotonic()))
 
     def _find_refused(self, window: list[Queue], error: ServerError, now: float) -> None:
-        """A queue was dropped, or a right revoked. The worker goes on with the others."""
+        """A queue was dropped, or a privilege revoked. The worker continues with the others."""
         for q in window:
             if len(window) > 1:
                 try:
@@ -351,9 +351,9 @@ class Claims(threading.Thread):
                 last[run.token] = run
             if not run.follows:
                 heads.append(run)
-            self._slots.in_hand.add(run)
+            self._slots.claimed.add(run)
         self._many = count > FEW_JOBS
-        self._beat = min(self._beat, now + shortest / 3)
+        self._next_heartbeat = min(self._next_heartbeat, now + shortest / 3)
         self._first_end = min(self._first_end, now + shortest)
         return heads
 
@@ -361,14 +361,14 @@ class Claims(threading.Thread):
 
     def _extend(self, now: float) -> None:
         """Extends all leases with one call, and tells jobs that are to stop."""
-        runs = [run for run in list(self._slots.in_hand) if not run.gone]
+        runs = [run for run in list(self._slots.claimed) if not run.gone]
         if not runs:
-            self._beat = self._first_end = float("inf")
+            self._next_heartbeat = self._first_end = float("inf")
             return
         ids, tokens = _text.array(run.id for run in runs), _text.array(run.token for run in runs)
         rows = self.connection.query(_EXTEND, ids, tokens, timeout=self._time_for_answer(0))
         shortest = min(run.lease for run in runs)
-        self._beat = now + min(10, shortest / 3)
+        self._next_heartbeat = now + min(10, shortest / 3)
         self._first_end = now + shortest
         # In the order of the call, because an earlier run of the same job can still be here.
         for run, status in zip(runs, (rows[0][0] or "").split(","), strict=True):
@@ -394,5 +394,5 @@ class _Unknown:
         if delay == 0 or now - since > delay:
             delay = min(300.0, max(5.0, delay * 2))
             self.delays[name] = (delay, now)
-            log.error("this worker has no job named %s; it gives such jobs back", name)
+            log.error("this worker has no job named %s; it releases such jobs", name)
         return Release(f"{delay} s", f"The worker has no handler for jobs named {name}.")

@@ -152,14 +152,14 @@ class Connection:
     def insist(self, call: Callable[[], T], pause: Callable[[float], bool]) -> T:
         """Repeats a call until the server has answered it, connecting again as often as needed.
 
-        `pause` waits for some seconds, and returns False when there is no sense in going on.
+        `pause` waits for some seconds, and returns False when the caller gives up.
         """
         delay = 0.1
         while True:
             try:
                 return call()
             except (Lost, ServerError) as error:
-                if isinstance(error, ServerError) and not error.passing:
+                if isinstance(error, ServerError) and not error.transient:
                     raise
                 log.warning("%s: %s; the next try is in %.1f s", self._role, error, delay)
                 if not pause(delay):

@@ -78,13 +78,13 @@ class Definition(Generic[P]):
         return f"<job {self.name} of queue {self.queue}>"
 
     def _call(
-        self, verb: str, payload: object, options: Mapping[str, Any]
+        self, function: str, payload: object, options: Mapping[str, Any]
     ) -> tuple[str, list[Any]]:
-        check_names(verb, options)
+        check_names(function, options)
         given = {"name": self.name, **options}
         queue = given.pop("queue", self.queue)
         sql, values = arguments(given)
-        call = f"jobq.{verb}({{}}, CAST({{}} AS text)::jsonb{sql})"
+        call = f"jobq.{function}({{}}, CAST({{}} AS text)::jsonb{sql})"
         return call, [queue, _text.to_json(payload), *values]
 
     @overload

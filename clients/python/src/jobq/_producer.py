@@ -107,12 +107,12 @@ def _as_text(name: str, value: Any) -> str:
 _OPTIONS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
 
-def check_names(verb: str, options: Mapping[str, Any]) -> None:
+def check_names(function: str, options: Mapping[str, Any]) -> None:
     """Refuses a misspelt option here: an error of the server would abort the transaction."""
-    known = _OPTIONS.get(verb, Options).__annotations__
+    known = _OPTIONS.get(function, Options).__annotations__
     for name in options:
         if name not in known:
-            raise TypeError(f"{verb} has no option {name}; its options are {', '.join(known)}")
+            raise TypeError(f"{function} has no option {name}; its options are {', '.join(known)}")
 
 
 def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:

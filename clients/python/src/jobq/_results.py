@@ -1,7 +1,7 @@
-"""Connection B: tells the server how jobs have ended.
+"""The second connection of the worker: tells the server how jobs have ended.
 
 One call is under way at a time, and what ends meanwhile goes with the next. So without load a
-result is sent at once, and under load the batches grow by themselves.
+result is sent at once, and under load each call carries more of them.
 """
 
 from __future__ import annotations
@@ -96,15 +96,15 @@ class Results(threading.Thread):
     def run(self) -> None:
         closing = False
         while not closing:
-            batch = self._take()
-            closing = "end" in batch
-            runs = [run for run in batch if isinstance(run, Run)]
+            messages = self._take()
+            closing = "end" in messages
+            runs = [run for run in messages if isinstance(run, Run)]
             try:
                 self._tell(runs)
             except Exception:
                 log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
             self.on_end(runs)
-            for call in batch:
+            for call in messages:
                 if isinstance(call, Call):
                     self._answer(call)
             if self._progress:
@@ -138,7 +138,7 @@ class Results(threading.Thread):
             self._deliver(some, self._release)
 
     def _deliver(self, runs: list[Run], send: Callable[[list[Run]], Rows]) -> None:
-        """Sends a batch. If the server refuses it for its data, halves it to find the culprit."""
+        """Sends results. If the server refuses their data, halves them to find the culprit."""
         try:
             statuses = (self._insist(lambda: send(runs))[0][0] or "").split(",")
         except ServerError as error:

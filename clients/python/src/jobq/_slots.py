@@ -26,7 +26,9 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("jobq")
 
-STUCK = 0.2  # seconds: claimed jobs go back if no slot has become free for them within this time
+STUCK = (
+    0.2  # seconds: claimed jobs are released if no slot has become free for them within this time
+)
 
 Spare = asyncio.Future[Run | None]  # gives a task its job; None ends it
 
@@ -39,26 +41,26 @@ class Queue:
         self.limit = limit
         self.running = 0
         self.waiting: collections.deque[Run] = collections.deque()
-        self.buffer = 0  # how many may wait; the claims decide it
+        self.prefetch = 0  # how many may wait; the claims decide it
         self.next: Run | None = None  # the first that waits, and since when it is the first
         self.next_since = 0.0
         self.ended = 0
         self.run_time = 0.0  # of a job, in seconds, on average
 
-    def hungry(self) -> bool:
-        """Whether it is time to claim jobs: a slot is free, or half of the buffer is empty."""
-        return self.running < self.limit or len(self.waiting) * 2 < self.buffer
+    def has_capacity(self) -> bool:
+        """Whether to claim jobs: a slot is free, or half of the prefetched jobs have started."""
+        return self.running < self.limit or len(self.waiting) * 2 < self.prefetch
 
-    def room(self) -> int:
-        return self.limit + self.buffer - self.running - len(self.waiting)
+    def capacity(self) -> int:
+        return self.limit + self.prefetch - self.running - len(self.waiting)
 
 
 class Slots:
     def __init__(self, queues: dict[str, int], results: Results) -> None:
         self.queues = {name: Queue(name, limit) for name, limit in queues.items()}
         self.results = results
-        self.in_hand: set[Run] = set()  # claimed, and not yet ended at the server
-        self.hunger = threading.Event()  # set when the claims may find room
+        self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
+        self.wants_jobs = threading.Event()  # set when a queue may have capacity
         self.stopping = False  # then no job begins
         self.loop: asyncio.AbstractEventLoop | None = None
         self._context = contextvars.copy_context()
@@ -88,7 +90,7 @@ class Slots:
                 else:
                     slots.waiting.append(run)
         if self.stopping:
-            self.give_back()
+            self.release_waiting()
         if begin and spare is not None and not spare.done():
             spare.set_result(begin.pop(0))
         if begin:
@@ -192,19 +194,19 @@ class Slots:
     # Jobs end
 
     def _end(self, run: Run) -> Run | None:
-        """Hands over the outcome, and returns the job that gets the slot."""
+        """Passes on the outcome, and returns the job that gets the slot."""
         now = time.monotonic()
         outcome = run.outcome
         if outcome is None and run.reason is not None and not run.gone:
             outcome = run.outcome = Release() if run.reason == "stop" else Fail(run.reason)
         if outcome is None or outcome is COMMITTED or run.gone:
-            self.in_hand.discard(run)
+            self.claimed.discard(run)
         else:
             self.results.put(run)
         follower, slots = run.successor, run.worker_queue
-        goes_on = type(outcome) is Complete and not run.gone
-        if follower and (self.stopping or not goes_on or follower.outcome is not None):
-            self._drop(follower, release=goes_on)
+        continues = type(outcome) is Complete and not run.gone
+        if follower and (self.stopping or not continues or follower.outcome is not None):
+            self._drop(follower, release=continues)
             follower = None
         with self._lock:
             slots.ended += 1
@@ -213,8 +215,8 @@ class Slots:
                 follower = slots.waiting.popleft()
             if follower is None:
                 slots.running -= 1
-            if not self.hunger.is_set() and slots.hungry():
-                self.hunger.set()
+            if not self.wants_jobs.is_set() and slots.has_capacity():
+                self.wants_jobs.set()
         return follower
 
     def _drop(self, run: Run | None, release: bool) -> None:
@@ -225,7 +227,7 @@ class Slots:
             run = run.successor
         while run is not None:
             run.gone = True
-            self.in_hand.discard(run)
+            self.claimed.discard(run)
             run = run.successor
 
     def abort(self, run: Run, reason: Reason) -> None:
@@ -246,29 +248,29 @@ class Slots:
         if run.started and run.task is not None:
             run.task.cancel(run.reason)
 
-    def give_back(self) -> None:
-        """Gives back the jobs that have not begun."""
+    def release_waiting(self) -> None:
+        """Releases the jobs that have not begun."""
         for slots in self.queues.values():
-            self._give_back(slots)
+            self._release_queue(slots)
 
-    def _give_back(self, slots: Queue) -> None:
+    def _release_queue(self, slots: Queue) -> None:
         with self._lock:
             waiting = list(slots.waiting)
             slots.waiting.clear()
         for run in waiting:
             self._drop(run, release=True)
 
-    def give_back_stuck(self, slots: Queue, now: float) -> None:
+    def release_stuck(self, slots: Queue, now: float) -> None:
         """Slow jobs occupy all slots: what waits behind them is for other workers."""
         with self._lock:
             first = slots.waiting[0] if slots.waiting else None
         if first is not slots.next:
             slots.next, slots.next_since = first, now
         elif first is not None and now - slots.next_since >= STUCK:
-            self._give_back(slots)
+            self._release_queue(slots)
 
     def running(self) -> list[Run]:
-        return [run for run in list(self.in_hand) if run.started and run.outcome is None]
+        return [run for run in list(self.claimed) if run.started and run.outcome is None]
 
     def end_threads(self) -> None:
         for _ in range(self._threads):

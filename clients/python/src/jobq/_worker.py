@@ -24,7 +24,7 @@ from ._slots import Slots
 log = logging.getLogger("jobq")
 
 CONCURRENCY = 10
-LAST_WORDS = 3.0  # seconds that an aborted handler has
+STOP_GRACE = 3.0  # seconds that an aborted handler has
 
 
 def find_jobs(sources: Iterable[types.ModuleType | Definition[Any]]) -> dict[str, Definition[Any]]:
@@ -74,7 +74,7 @@ class Worker:
         self._stop_after = stop_after
         self._results = Results(url)
         self._slots = Slots(dict(queues), self._results)
-        self._results.on_end = self._slots.in_hand.difference_update
+        self._results.on_end = self._slots.claimed.difference_update
         self._claims = Claims(url, self.name, found, self._slots, self._results, wait, self._failed)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stopped = asyncio.Event()
@@ -143,19 +143,19 @@ class Worker:
 
         def overdue() -> bool:
             """Whether the server has had its time to answer."""
-            return time.monotonic() >= min(limit, self._hurried) + LAST_WORDS
+            return time.monotonic() >= min(limit, self._hurried) + STOP_GRACE
 
-        self._slots.give_back()
-        while self._claims.claiming and not overdue():  # its jobs are given back, too
+        self._slots.release_waiting()
+        while self._claims.claiming and not overdue():  # its jobs are released, too
             self._claims.interrupt()
             await _until(lambda: not self._claims.claiming, time.monotonic() + 1)
         await _until(lambda: not self._slots.running() or self._stops > 1, limit)
         for run in self._slots.running():
             self._slots.abort(run, "stop")
-        await _until(lambda: not self._slots.running(), time.monotonic() + LAST_WORDS)
+        await _until(lambda: not self._slots.running(), time.monotonic() + STOP_GRACE)
         for run in self._slots.running():
             log.error("%r does not stop; the server waits for the end of its lease", run)
-        # Results are worth some patience: without them, the jobs run again.
+        # Results are worth waiting for: without them, the jobs run again.
         self._results.close()
         await _until(lambda: not self._results.is_alive(), time.monotonic() + 1)
         await _until(lambda: not self._results.is_alive() or overdue(), limit)

@@ -1,4 +1,4 @@
-"""What a handler raises to say how its job goes on, and what the library raises itself."""
+"""What a handler raises to say how its job continues, and what the library raises itself."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ._text import Interval, interval
 
 
 class Snooze(Exception):
-    """Gives the job back for some time. The attempt is not counted.
+    """Releases the job for some time. The attempt is not counted.
 
     `raise jobq.Snooze("5 min")` or `raise jobq.Snooze(minutes=5)`
     """
@@ -43,7 +43,7 @@ class Refused(ValueError):
         super().__init__(f"{message}; the others are enqueued unless you roll back")
 
 
-# The server or the pooler stops, starts, is a standby now, or has no room: another try may succeed.
+# The server or the pooler stops, starts, is a standby now, or is full: another try may succeed.
 TRANSIENT = ("08", "53", "57", "25006", "40001", "40P01", "55P03")
 
 
@@ -53,7 +53,7 @@ class ServerError(Exception):
     def __init__(self, sqlstate: str, message: str) -> None:
         self.sqlstate = sqlstate
         # Errors of PL/Proxy mean that a router does not reach a shard.
-        self.passing = sqlstate.startswith(TRANSIENT) or message.startswith("PL/Proxy")
+        self.transient = sqlstate.startswith(TRANSIENT) or message.startswith("PL/Proxy")
         super().__init__(message)
 
 
