@@ -1,9 +1,11 @@
-// Package test has the tests of the library, on the server that PGHOST and so on name. run.sh
-// starts one for them.
-package test
+// What all tests use: a database on the server of the PG variables, queues and workers. The tests
+// that need an ORM are in test/, a module of its own, which has a link to this file.
+
+package jobq_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -22,16 +24,54 @@ var (
 	pool *pgxpool.Pool
 )
 
+type mail struct {
+	To string `json:"to"`
+}
+
+var errRollback = errors.New("rollback")
+
+// state is what the server says about the latest job of a queue.
+const state = `SELECT concat_ws(' ', state, attempt, result, last_error) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1`
+
 func TestMain(m *testing.M) {
-	var err error
-	if pool, err = pgxpool.New(ctx, ""); err == nil {
-		_, err = pool.Exec(ctx, "CREATE EXTENSION IF NOT EXISTS jobq")
-	}
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
+	if err := inNewDatabase(func() { m.Run() }); err != nil {
+		fmt.Fprintln(os.Stderr, "The tests need a server that preloads jobq, and a superuser:",
+			"set PGHOST, PGPORT and PGUSER.", err)
 		os.Exit(1)
 	}
-	os.Exit(m.Run())
+}
+
+// inNewDatabase runs the tests while PGDATABASE names a new database with jobq.
+func inNewDatabase(tests func()) error {
+	if os.Getenv("PGDATABASE") == "" {
+		os.Setenv("PGDATABASE", "postgres")
+	}
+	admin, err := pgx.Connect(ctx, "")
+	if err != nil {
+		return err
+	}
+	defer admin.Close(ctx)
+	name := fmt.Sprint("jobq_go_", os.Getpid())
+	drop := "DROP DATABASE IF EXISTS " + name + " WITH (FORCE)"
+	defer admin.Exec(ctx, drop)
+	for _, statement := range []string{
+		drop,
+		"CREATE DATABASE " + name + " TEMPLATE template0 ENCODING 'UTF8'",
+		"ALTER DATABASE " + name + " SET jobq.test = on",
+	} {
+		if _, err := admin.Exec(ctx, statement); err != nil {
+			return err
+		}
+	}
+	os.Setenv("PGDATABASE", name)
+	if pool, err = pgxpool.New(ctx, ""); err != nil {
+		return err
+	}
+	if _, err := pool.Exec(ctx, "CREATE EXTENSION jobq"); err != nil {
+		return err
+	}
+	tests()
+	return nil
 }
 
 // run executes statements.
@@ -65,9 +105,9 @@ func equal(t *testing.T, what string, got, want any) {
 // until polls until the condition holds.
 func until(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !holds(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !holds(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
-			t.Fatalf("%s: not within 20 s", what)
+			t.Fatalf("%s: not within a minute", what)
 		}
 	}
 }

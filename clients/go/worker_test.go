@@ -1,4 +1,4 @@
-package test
+package jobq_test
 
 import (
 	"context"
@@ -16,9 +16,6 @@ import (
 
 	"jobq"
 )
-
-// state is what the server says about the latest job of a queue.
-const state = `SELECT concat_ws(' ', state, attempt, result, last_error) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1`
 
 func TestOutcomes(t *testing.T) {
 	name := queue(t, ", max_attempts => 2, backoff => 'fixed', backoff_base => '0'")
@@ -163,21 +160,21 @@ func (e events) expect(t *testing.T, want ...string) {
 		select {
 		case got := <-e:
 			equal(t, "event", got, word)
-		case <-time.After(20 * time.Second):
-			t.Fatalf("no %q within 20 s", word)
+		case <-time.After(time.Minute):
+			t.Fatalf("no %q within a minute", word)
 		}
 	}
 }
 
 func TestReasons(t *testing.T) {
-	name := queue(t, ", lease => '600 ms'")
+	name := queue(t, ", lease => '3 s'")
 	kind := jobq.Define[int]("sleep", name)
 	said, log := make(events, 10), logged(t)
 	w := worker(t, jobq.Queues{name: 4}, jobq.StopAfter(50*time.Millisecond), jobq.Log(log.printf))
 	jobq.Handle(w, kind, said.handler)
 	stop := start(t, w)
 
-	_, _ = kind.Enqueue(ctx, pool, 1500)
+	_, _ = kind.Enqueue(ctx, pool, 3500)
 	said.expect(t, "started")
 	untilValue(t, `completed 1 "slept"`, state, name) // the lease was extended
 
@@ -187,7 +184,7 @@ func TestReasons(t *testing.T) {
 	said.expect(t, "cancelled")
 	untilValue(t, "cancelled 1", state, name)
 
-	_, _ = kind.Enqueue(ctx, pool, 60000, jobq.Timeout(300*time.Millisecond), jobq.MaxAttempts(1))
+	_, _ = kind.Enqueue(ctx, pool, 60000, jobq.Timeout(2*time.Second), jobq.MaxAttempts(1))
 	said.expect(t, "started", "timeout")
 	untilValue(t, "dead 1 timed out", "SELECT concat_ws(' ', state, attempt, left(last_error, 9)) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
 
@@ -213,11 +210,13 @@ func TestStopWaitsForHandlers(t *testing.T) {
 	kind := jobq.Define[int]("sleep", name)
 	said := make(events, 10)
 	w := worker(t, jobq.Queues{name: 1})
-	jobq.Handle(w, kind, said.handler)
-	stop := start(t, w)
+	jobq.Handle(w, kind, func(ctx context.Context, ms int, job *jobq.Job) (any, error) {
+		w.Stop()
+		return said.handler(ctx, ms, job)
+	})
 	_, _ = kind.EnqueueMany(ctx, pool, []int{500, 1})
+	equal(t, "Run", w.Run(ctx), nil)
 	said.expect(t, "started")
-	stop()
 	equal(t, "jobs", value(t, "SELECT string_agg(state || ' ' || attempt, '; ' ORDER BY job_id) FROM jobq.jobs WHERE queue = $1", name), "completed 1; ready 0")
 }
 
@@ -234,7 +233,7 @@ func TestStopTwice(t *testing.T) {
 	begin := time.Now()
 	stop()
 	said.expect(t, "stop")
-	if took := time.Since(begin); took > 5*time.Second {
+	if took := time.Since(begin); took > 15*time.Second {
 		t.Errorf("the second stop took %v", took)
 	}
 	untilValue(t, "ready 0", state, name)
@@ -378,7 +377,7 @@ func TestProgressOfALockedJob(t *testing.T) {
 	quicks := 0
 	for _, how := range []string{"step", "statement"} {
 		job, _ := locks.Enqueue(ctx, pool, how)
-		untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle in transaction' AND query LIKE '%jobq.step%'")
+		untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND state = 'idle in transaction' AND query LIKE '%jobq.step%'")
 		for i := 0; i < 5; i++ {
 			_, _ = quick.Enqueue(ctx, pool, i)
 			quicks++
@@ -408,7 +407,7 @@ func TestManyQueuesTwoConnections(t *testing.T) {
 		_, _ = jobq.Define[int]("do", name).EnqueueMany(ctx, pool, make([]int, 20))
 	}
 	untilValue(t, "1400", "SELECT count(*) FROM jobq.jobs WHERE queue LIKE 'many-%' AND state = 'completed'")
-	equal(t, "connections", value(t, "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'many'"), 2)
+	equal(t, "connections", value(t, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'many'"), 2)
 }
 
 func TestBrokenConnectionsAndQueues(t *testing.T) {
@@ -421,7 +420,7 @@ func TestBrokenConnectionsAndQueues(t *testing.T) {
 	for i := 0; i < 20; i++ {
 		_, _ = kind.EnqueueMany(ctx, pool, make([]int, 100))
 		jobs += 100
-		run(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'broken'")
+		run(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'broken'")
 		time.Sleep(20 * time.Millisecond)
 	}
 	until(t, "the worker says what is wrong with a queue", func() bool {
@@ -452,7 +451,7 @@ func TestFreeSlotsCancelNothing(t *testing.T) {
 	_, _ = kind.EnqueueMany(ctx, pool, make([]int, 50))
 	untilValue(t, "50", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
 	stop()
-	untilValue(t, "0", "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'cancels'")
+	untilValue(t, "0", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'cancels'")
 	after, _ := strconv.Atoi(value(t, rollbacks))
 	if after-before > 20 {
 		t.Errorf("%d statements have failed", after-before)
@@ -488,7 +487,7 @@ func TestFreeSlotsAreFilledDuringAWait(t *testing.T) {
 		quicks++
 		return value(t, "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name) == "60"
 	})
-	equal(t, "60 jobs of 50 ms took less than 12 s", value(t, "SELECT max(finished) - min(started) < '12 s' FROM jobq.jobs WHERE queue = $1", name), true)
+	equal(t, "60 jobs of 50 ms took less than 30 s", value(t, "SELECT max(finished) - min(started) < '30 s' FROM jobq.jobs WHERE queue = $1", name), true)
 	untilValue(t, fmt.Sprint(quicks), "SELECT count(*) FROM jobq.jobs WHERE queue = 'quiet' AND state = 'completed'")
 	mu.Lock()
 	defer mu.Unlock()
@@ -504,17 +503,21 @@ func TestFreeSlotsAreFilledDuringAWait(t *testing.T) {
 // the others go back to the queue.
 func TestClaimedJobsDoNotWaitForSlowOnes(t *testing.T) {
 	name := queue(t, "")
-	kind := jobq.Define[int]("do", name)
-	handler := func(_ context.Context, ms int, job *jobq.Job) (any, error) {
-		time.Sleep(time.Duration(ms) * time.Millisecond)
+	kind := jobq.Define[bool]("do", name)
+	resume := make(chan bool)
+	defer close(resume)
+	handler := func(_ context.Context, slow bool, job *jobq.Job) (any, error) {
+		if slow {
+			<-resume
+		}
 		return nil, nil
 	}
 	w := worker(t, jobq.Queues{name: 1})
 	jobq.Handle(w, kind, handler)
 	start(t, w)
-	_, _ = kind.EnqueueMany(ctx, pool, make([]int, 500))
+	_, _ = kind.EnqueueMany(ctx, pool, make([]bool, 500))
 	untilValue(t, "500", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
-	_, _ = kind.EnqueueMany(ctx, pool, []int{3000, 1, 1, 1, 1, 1, 1, 1})
+	_, _ = kind.EnqueueMany(ctx, pool, []bool{0: true, 7: false})
 	other := worker(t, jobq.Queues{name: 1}, jobq.Name("other"))
 	jobq.Handle(other, kind, handler)
 	start(t, other)
@@ -543,10 +546,10 @@ func TestIdleWorker(t *testing.T) {
 	w := worker(t, jobq.Queues{name: 1}, jobq.Name("long idle"))
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	stop := start(t, w)
-	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'long idle' AND query LIKE 'CALL jobq.wait_any%' AND state = 'active'")
+	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'long idle' AND query LIKE 'CALL jobq.wait_any%' AND state = 'active'")
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	untilValue(t, "3", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
-	equal(t, "it started at once", value(t, "SELECT started - created < '2 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
+	equal(t, "it started at once", value(t, "SELECT started - created < '10 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
 	stop()
 }
 

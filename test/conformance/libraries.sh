@@ -1,56 +1,102 @@
 #!/bin/bash
-# Tests the worker libraries: the tests of each one, and the scenarios with all of them. The last
-# line is `N passed, N failed`.
+# Tests the worker libraries: the linters and the usual test command of each one on a private
+# server, and the scenarios with all of them. The last line is `N passed, N failed`.
 #
-#	libraries.sh              what is part of every run of the tests
-#	libraries.sh --chaos      only the scenarios, with the long ones, and two languages at a time;
-#	                          and whether each scenario can fail
+#	libraries.sh                  all of that
+#	libraries.sh go scenarios     some of its parts: node, python, go, scenarios
+#	libraries.sh --chaos          only the scenarios, with the long ones, and two languages at a
+#	                              time; and whether each scenario can fail
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
+export LC_ALL=C.UTF-8
 
 bash test/lib/install-deps.sh libraries || exit 1
-log=$(mktemp -d) || exit 1
-trap 'rm -rf "$log"' EXIT
-passed=0
-failed=0
+. test/lib/server.sh
+. test/lib/checks.sh
+. test/drivers/paths.sh
 
-# count NAME LOG: adds the last line of a log to the sums, and shows the log.
-count()
+# tests PASSED COMMAND...: runs a test command. PASSED matches its line for a test that has passed.
+tests()
 {
-	local p q
-	read -r p q <<<"$(sed -nE '$s/^([0-9]+) passed, ([0-9]+) failed.*/\1 \2/p' "$2")"
-	echo "## $1: ${p:-0} passed, ${q:-1} failed"
-	# Without a result, its last lines say why. They look like a failed test, for summaries.
-	[ -n "${q:-}" ] || { echo "not ok - the tests of $1 have ended early:"; tail -8 "$2"; }
-	sed '$d' "$2"
-	passed=$((passed + ${p:-0}))
-	failed=$((failed + ${q:-1}))
+	local output
+	if output=$(timeout --kill-after=5 900 "${@:2}" 2>&1) && grep -qE "$1" <<<"$output"; then
+		grep -E "$1" <<<"$output" | sed -E "s/$1/ok - /"
+	else
+		echo "not ok - ${*:2}"
+		grep -vE "$1|^=== " <<<"$output" | tail -150 | sed 's/^/# /'
+	fi
 }
 
-own_tests()
+part_node()
 {
-	bash clients/node/test/run.sh >"$log/node" 2>&1
-	bash clients/python/tests/run.sh >"$log/python" 2>&1
+	bash test/conformance/install.sh node "$JOBQ_TMP/node" && cd "$JOBQ_TMP/node" || return 1
+	NODE_OPTIONS=--test-reporter=tap tests '^ *ok [0-9]+ - ' npm test
+	check 'npm run lint' npm run lint
 }
 
-parts=(node python go scenarios threads)
-if [ "${1:-}" = --chaos ]; then
-	/usr/bin/python3 test/conformance/run.py --chaos node python go \
-		node+python python+go go+node >"$log/scenarios" 2>&1
-	/usr/bin/python3 test/conformance/run.py --self-test >"$log/self-test" 2>&1
-	parts=(scenarios self-test)
-else
-	own_tests &
-	/usr/bin/python3 test/conformance/run.py node python go >"$log/scenarios" 2>&1
-	/usr/bin/python3 test/conformance/run.py --direct clients/python/tests/threads.sh \
-		>"$log/threads" 2>&1
-	wait
-	# Its compiler takes all processors, so the scenarios do not run beside it.
-	bash clients/go/test/run.sh >"$log/go" 2>&1
-fi
-for name in "${parts[@]}"; do
-	count "$name" "$log/$name"
+part_python()
+{
+	local python=$JOBQ_TMP/python/python
+	bash test/conformance/install.sh python "$JOBQ_TMP/python" && cd clients/python || return 1
+	tests '^PASSED ' "$python" -m pytest --basetemp="$JOBQ_TMP/pytest" -p no:cacheprovider \
+		-q -rA --tb=short --show-capture=no
+	check 'ruff format' "$python" -m ruff format --no-cache --check src tests
+	check 'ruff check' "$python" -m ruff check --no-cache src tests
+	check 'mypy --strict' "$python" -m mypy src tests/typed.py
+}
+
+# The library is tested with its own version of pgx and, if Go is new enough, with the newest one.
+part_go()
+{
+	local packages=(./...)
+	cd clients/go || return 1
+	check 'gofmt' diff /dev/null <(gofmt -l .)
+	check 'go vet' go vet ./...
+	tests '^--- PASS: ' go test -race -count=1 -v ./...
+	cd test || return 1
+	if go_is_new; then
+		GOFLAGS+=' -modfile=new.mod'
+		packages+=(jobq)
+	fi
+	check 'go vet, with the ORMs' go vet ./...
+	tests '^--- PASS: ' go test -race -count=1 -v "${packages[@]}"
+}
+
+# The runner's status says whether a scenario has failed. Its lines say which one.
+scenarios()
+{
+	"${PYTHON:-python3}" test/conformance/run.py "$@" | sed -E '/^[0-9]+ passed, /d'
+	return "${PIPESTATUS[0]}"
+}
+
+part_scenarios()
+{
+	scenarios node python go threads
+}
+
+part_chaos()
+{
+	scenarios --chaos node python go node+python python+go go+node && scenarios --self-test
+}
+
+parts=("${@#--}")
+[ $# -gt 0 ] || parts=(scenarios node python go)
+jobq_start fsync=off max_connections=150 max_worker_processes=40
+export JOBQ_BUILT=${JOBQ_BUILT:-$JOBQ_TMP}
+for part in "${parts[@]}"; do
+	{
+		("part_$part") || echo "not ok - $part"
+		echo "# $part has ended after $SECONDS s"
+	} >"$JOBQ_TMP/$part.out" 2>&1 &
 done
+wait
+for part in "${parts[@]}"; do
+	cat "$JOBQ_TMP/$part.out"
+	passed=$((passed + $(grep -c '^ok ' "$JOBQ_TMP/$part.out")))
+	failed=$((failed + $(grep -c '^not ok ' "$JOBQ_TMP/$part.out")))
+done
+crashes=$(grep -aE 'was terminated by signal|TRAP:|PANIC:' "$JOBQ_TMP/server.log")
+check 'the server did not crash' [ -z "$crashes" ]
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

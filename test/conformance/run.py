@@ -1,12 +1,13 @@
 #!/usr/bin/python3
 """Plays the scenarios of scenarios.txt with the adapters of the worker libraries.
 
-        run.py node                 all ordinary scenarios with this library
-        run.py node python go       with several libraries, one after the other
-        run.py node+python          those with two programs: A is in the first language, B in the second
-        run.py node 'a lost*'       only the scenarios whose names fit one of the patterns
-        run.py --chaos node         the long ones, too
-        run.py --self-test          does each scenario notice the adapter that it is made for?
+    run.py node                 all ordinary scenarios with this library
+    run.py node python go       with several libraries, one after the other
+    run.py threads              Python with plain functions as handlers, in one way only
+    run.py node+python          those with two programs: A in the first language, B in the second
+    run.py node 'a lost*'       only the scenarios whose names fit one of the patterns
+    run.py --chaos node         the long ones, too
+    run.py --self-test          does each scenario notice the adapter that it is made for?
 
 Each scenario runs directly and through PgBouncer, and some also run through a router; --direct,
 --pooled and --router choose one way. --list shows the names, and --jobs N sets how many scenarios
@@ -17,11 +18,13 @@ is `N passed, N failed`.
 import argparse
 import concurrent.futures
 import fnmatch
+import functools
 import importlib.util
 import os
 import re
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 
@@ -35,29 +38,38 @@ from play import Play
 from servers import Servers
 
 HERE = os.path.dirname(os.path.abspath(__file__))
-LIBRARIES = {
-    "node": "../node/test/adapter.sh",
-    "python": "../python/tests/adapter.sh",
-    "go": "../go/test/adapter.sh",
-}
+LIBRARIES = ("node", "python", "go", "threads")
 
 
-def programs(word):
+@functools.cache
+def adapter_of(library, directory):
+    """The command that starts the adapter of a library, which is installed into the directory."""
+    if library == "threads":
+        return ["env", "JOBQ_THREADS=1", *adapter_of("python", directory)]
+    place = os.path.join(directory, library)
+    if subprocess.call(["bash", os.path.join(HERE, "install.sh"), library, place]):
+        raise SystemExit("the adapter of %s could not be installed" % library)
+    return [os.path.join(place, "adapter")]
+
+
+def programs(word, directory):
     """The adapters of `node` or `node+python`, or None if the word is something else."""
-    paths = []
+    commands = []
     for part in word.split("+"):
-        path = os.path.join(HERE, LIBRARIES[part]) if part in LIBRARIES else part
-        if part not in LIBRARIES and "/" not in part:
+        if part in LIBRARIES:
+            commands.append(adapter_of(part, directory))
+        elif "/" not in part:
             return None
-        if not os.path.isfile(path):
-            raise SystemExit("there is no adapter " + os.path.normpath(path))
-        paths.append(["bash", path] if path.endswith(".sh") else [path])
-    return paths
+        elif os.path.isfile(part):
+            commands.append(["bash", part] if part.endswith(".sh") else [part])
+        else:
+            raise SystemExit("there is no adapter " + part)
+    return commands
 
 
 def starts(program):
-    """Starts an adapter once. The first start takes long if it installs what it needs."""
-    environment = dict(os.environ, JOBQ_URL="postgresql://nobody@127.0.0.1:1/none", JOBQ_WORKER="A")
+    """Starts an adapter once, so that one that cannot start fails once and not in each scenario."""
+    environment = dict(os.environ, JOBQ_URL="postgresql://app@127.0.0.1:1/none", JOBQ_WORKER="A")
     done = subprocess.run(
         program,
         env=environment,
@@ -123,7 +135,8 @@ class Runner:
 def plan(chosen, played, modes, self_test):
     """The arguments of Runner.run() for each scenario, library, and way to the server."""
     for title, program in chosen:
-        for mode in modes:
+        # Threads change how handlers run, not how the worker connects.
+        for mode in modes[:1] if title == "threads" else modes:
             for s in played:
                 if mode not in s.modes or len(program) > 1 and not s.has_two_programs():
                     continue
@@ -132,7 +145,7 @@ def plan(chosen, played, modes, self_test):
                     yield "fault " + fault, s, program, mode, fault, line
 
 
-def main():
+def main(directory):
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
@@ -148,7 +161,7 @@ def main():
 
     chosen, patterns = [], []
     for word in options.words:
-        found = programs(word)
+        found = programs(word, directory)
         if found:
             chosen.append((re.sub(r".*/", "", word), found))
         else:
@@ -194,4 +207,5 @@ def main():
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    with tempfile.TemporaryDirectory(prefix="jobq-adapters.") as temporary:
+        sys.exit(main(temporary))

@@ -1,16 +1,46 @@
-# Where the drivers are; sourced by install.sh and run.sh.
+# shellcheck shell=bash
+# Where the tests of drivers and libraries keep their packages, and how they install them. Source
+# this file. JOBQ_CLIENTS_DIR names another place than the user's cache.
 CLIENTS_DIR=${JOBQ_CLIENTS_DIR:-${XDG_CACHE_HOME:-${HOME:-/var/tmp}/.cache}/jobq-clients}
-PY_VENV=$CLIENTS_DIR/python/venv
-JDBC_JAR=$CLIENTS_DIR/java/postgresql.jar
 
-# Go takes what it has, never another toolchain. The current pgx needs Go 1.25; with an older one the last that is content with 1.19.
-export GOTOOLCHAIN=local GOMODCACHE=$CLIENTS_DIR/go/mod GOCACHE=$CLIENTS_DIR/go/build GOFLAGS=-buildvcs=false
-GO_MOD=go.mod
-case $(go version 2>/dev/null) in
-	*" go1."[0-9]* | *" go1.1"* | *" go1.2"[0-4]*)
-		case $(go version) in
-			*" go1.2"[5-9]* | *" go1."[3-9][0-9]*) ;;
-			*) GO_MOD=old.mod ;;
-		esac
-		;;
-esac
+# Go never fetches another toolchain.
+export GOTOOLCHAIN=local GOFLAGS=-buildvcs=false
+export GOMODCACHE=$CLIENTS_DIR/go/mod GOCACHE=$CLIENTS_DIR/go/build
+
+# The current pgx needs Go 1.25. An older Go gets the last versions that work with Go 1.19.
+go_is_new()
+{
+	printf '%s\n' go1.25 "$(go env GOVERSION)" | sort -C -V
+}
+
+# install_once DIRECTORY VERSIONS COMMAND...: lets the command fill an empty directory, unless it
+# has done so for the same text VERSIONS. Quiet unless it fails.
+install_once()
+(
+	directory=$1 stamp=$(sha256sum <<<"$2")
+	shift 2
+	mkdir -p "$CLIENTS_DIR"
+	exec 9>"$directory.lock"
+	flock 9
+	[ "$(cat "$directory/stamp" 2>/dev/null)" != "$stamp" ] || exit 0
+	rm -rf "$directory"
+	mkdir "$directory"
+	if ! "$@" >"$directory.log" 2>&1 </dev/null; then
+		tail -15 "$directory.log" >&2
+		echo "error: could not install the packages of $directory from their registry" >&2
+		exit 1
+	fi
+	echo "$stamp" >"$directory/stamp"
+)
+
+fill_venv()
+{
+	"${PYTHON:-python3}" -m venv "$1" &&
+		"$1/bin/pip" install --no-input --no-deps --only-binary :all: --require-hashes -r "$2"
+}
+
+# install_venv DIRECTORY REQUIREMENTS
+install_venv()
+{
+	install_once "$1" "$("${PYTHON:-python3}" -VV && cat "$2")" fill_venv "$1" "$2"
+}

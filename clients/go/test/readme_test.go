@@ -1,4 +1,4 @@
-package test
+package jobq_test
 
 import (
 	"context"
@@ -63,7 +63,7 @@ func TestReadmeExamplesAreTested(t *testing.T) {
 func TestReadmeFirstJob(t *testing.T) {
 	queues(t, "mail")
 	program := t.TempDir() + "/first"
-	build := exec.Command("go", "build", "-modfile="+os.Getenv("JOBQ_GO_MOD"), "-o", program, "./first")
+	build := exec.Command("go", "build", "-o", program, "./first")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
@@ -328,8 +328,6 @@ func TestReadmeTests(t *testing.T) {
 		result, err := jobq.Perform(ctx, worker, SendMail, Mail{To: "ada@example.org"})
 		equal(t, "Perform", []any{string(result), err}, `["ada@example.org" <nil>]`)
 	}()
-	run(t, "ALTER DATABASE "+value(t, "SELECT current_database()")+" SET jobq.test = on")
-	pool.Reset()
 	_, _ = SendMail.Enqueue(ctx, pool, Mail{"again"}, jobq.Delay(12*time.Hour))
 	_, _ = SendMail.Enqueue(ctx, pool, Mail{"too late"}, jobq.Delay(72*time.Hour))
 	func() {

@@ -48,8 +48,7 @@ const actions = {
 	sleep: (ms, { job }) => sleep(ms, undefined, { signal: job.signal }),
 	deaf: (ms) => sleep(ms),
 	block: (ms) => {
-		const end = Date.now() + ms;
-		while (Date.now() < end);
+		Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 	},
 	fail: (text) => {
 		throw new Error(text);

@@ -183,9 +183,10 @@ test('the README', async (t) => {
 		return { sent: mail.to };
 	};
 	await sendMail.enqueue(pool, { to: 'ada' });
+	const port = await freePort();
 	setTimeout(async () => {
 		await until('the health endpoint answers', () =>
-			fetch('http://127.0.0.1:8081').then(
+			fetch(`http://127.0.0.1:${port}`).then(
 				(response) => response.ok,
 				() => false,
 			),
@@ -193,7 +194,7 @@ test('the README', async (t) => {
 		await until('the job runs', () => delivered.length === 1);
 		process.kill(process.pid, 'SIGTERM');
 	}, 0);
-	await play(next('Run a worker'), scope);
+	await play(next('Run a worker').replace('8081', port), scope);
 	await play(next('Run a worker'), scope);
 	assert.deepEqual(scope.resize.parse({ width: '7' }), { width: 7 });
 

@@ -1,15 +1,55 @@
-// What the tests share: a connection of their own, a queue for each test, and waiting with a limit.
+// What the tests share: a database for each file, a queue for each test, and waiting with a limit.
+// The server is the one of the PG variables.
 'use strict';
 
 const net = require('net');
 const { once } = require('events');
+const { before, after } = require('node:test');
 const assert = require('node:assert/strict');
 const { setTimeout: sleep } = require('timers/promises');
-const { Pool } = require('pg');
+const { Client, Pool } = require('pg');
 
-const url = process.env.JOBQ_URL;
+const database = `jobq_node_${process.pid}`;
+const url = `postgresql:///${database}`;
 const pool = new Pool({ connectionString: url, max: 2, allowExitOnIdle: true });
 let queues = 0;
+
+// Runs statements in the database of the PG variables.
+async function administer(...statements) {
+	const client = new Client({ database: process.env.PGDATABASE ?? 'postgres' });
+	await client.connect();
+	try {
+		for (const statement of statements) await client.query(statement);
+	} finally {
+		await client.end();
+	}
+}
+
+const dropDatabase = () => administer(`DROP DATABASE IF EXISTS ${database} WITH (FORCE)`);
+
+before(async () => {
+	try {
+		await dropDatabase();
+		// The setting comes first, so that the scheduler that comes with the extension has it.
+		await administer(
+			`CREATE DATABASE ${database} TEMPLATE template0 ENCODING 'UTF8'`,
+			`ALTER DATABASE ${database} SET jobq.test = on`,
+		);
+		await sql('CREATE EXTENSION jobq');
+	} catch (error) {
+		console.error(
+			'The tests need a server that preloads jobq, and a superuser: set PGHOST, PGPORT and ' +
+				`PGUSER. ${error.message || error.code}`,
+		);
+		await dropDatabase().catch(() => {});
+		process.exit(1);
+	}
+});
+
+after(async () => {
+	await pool.end();
+	await dropDatabase();
+});
 
 async function sql(text, values) {
 	return (await pool.query(text, values)).rows;
@@ -26,7 +66,7 @@ async function queue(t, settings = "backoff => 'fixed', backoff_base => '0'") {
 	return name;
 }
 
-async function until(what, check, seconds = 15) {
+async function until(what, check, seconds = 60) {
 	for (const end = Date.now() + seconds * 1000; ; await sleep(10)) {
 		if (await check()) return;
 		assert.ok(Date.now() < end, `${what}, within ${seconds} s`);

@@ -1,13 +1,14 @@
-"""What all tests use: a queue of their own, a worker in a thread, and `until`.
+"""What all tests use: a database, a queue of their own, a worker in a thread, and `until`.
 
-The server is the one of the PG variables; run.sh starts a private one. After each test, `verify()`
-must find nothing.
+The server is the one of the PG variables. After each test, `verify()` must find nothing.
 """
 
 from __future__ import annotations
 
 import contextlib
 import itertools
+import os
+import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -18,7 +19,40 @@ import pytest
 
 import jobq
 
+DATABASE = f"jobq_python_{os.getpid()}"
 numbers = itertools.count(1)
+
+
+@pytest.fixture(scope="session", autouse=True)
+def database() -> Iterator[None]:
+    """Makes the database of the tests, and lets PGDATABASE name it."""
+    drop = f"DROP DATABASE IF EXISTS {DATABASE} WITH (FORCE)"
+    with contextlib.ExitStack() as at_end:
+        try:
+            admin = psycopg.connect(dbname=os.getenv("PGDATABASE", "postgres"), autocommit=True)
+            at_end.enter_context(admin)
+            admin.execute(drop)
+            admin.execute(f"CREATE DATABASE {DATABASE} TEMPLATE template0 ENCODING 'UTF8'")
+            at_end.callback(admin.execute, drop)
+            # The setting comes first, so that the scheduler that comes with the extension has it.
+            admin.execute(f"ALTER DATABASE {DATABASE} SET jobq.test = on")
+            with psycopg.connect(dbname=DATABASE) as connection:
+                connection.execute("CREATE EXTENSION jobq")
+        except psycopg.Error as error:
+            pytest.exit(
+                "The tests need a server that preloads jobq, and a superuser: set PGHOST, PGPORT"
+                f" and PGUSER. {error}",
+                returncode=1,
+            )
+        os.environ["PGDATABASE"] = DATABASE
+        os.environ.pop("DATABASE_URL", None)  # python -m jobq would prefer it
+        yield
+
+
+def free_port() -> int:
+    with socket.socket() as listener:
+        listener.bind(("", 0))
+        return listener.getsockname()[1]
 
 
 def until(condition: Callable[[], Any], seconds: float = 60) -> Any:

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import datetime
-import os
 import uuid
 
 import psycopg
 import pytest
-from conftest import until, working
+from conftest import DATABASE, until, working
 from drivers import TRANSACTIONS, of_asyncpg, of_psycopg_async, set_up_django, transact
 from sqlalchemy import create_engine, text
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
@@ -18,7 +17,7 @@ from sqlalchemy.orm import sessionmaker
 import jobq
 from jobq.testing import enqueued
 
-URL = "postgresql://{PGUSER}@/{PGDATABASE}?host={PGHOST}&port={PGPORT}".format_map(os.environ)
+URL = f"postgresql:///{DATABASE}"  # the rest comes from the PG variables
 
 
 def run(driver, work, rollback=False):

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 
-from conftest import Jobs, until, working
+from conftest import Jobs, free_port, until, working
 from drivers import with_driver
 from sqlalchemy import create_engine, text
 from test_drivers import URL
@@ -44,7 +44,8 @@ def test_the_examples(db, tmp_path, monkeypatch, capsys):
     db.execute("CREATE TABLE ledger (id int, euro int)")
     names = {"engine": engine, "text": text, "url": URL, "jobq": jobq}
     for example in EXAMPLES:
-        exec(compile(example, "README.md", "exec"), names)
+        code = example.replace("8081", str(free_port()))
+        exec(compile(code, "README.md", "exec"), names)
     output = capsys.readouterr().out
     assert "a mail to user999@example.org" in output
     assert output.index("eve@example.org") < output.index("boss@example.org")

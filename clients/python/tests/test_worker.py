@@ -7,7 +7,6 @@ import contextlib
 import contextvars
 import dataclasses
 import json
-import os
 import signal
 import threading
 import time
@@ -17,7 +16,7 @@ from typing import Any
 import psycopg
 import pydantic
 import pytest
-from conftest import until, working
+from conftest import DATABASE, free_port, until, working
 
 import jobq
 
@@ -244,7 +243,7 @@ def test_progress(db, queue, jobs):
     @jobq.job(queue=queue)
     def report(payload, job):
         job.progress({"percent": 40})
-        resume.wait(10)
+        resume.wait(60)
         job.progress({"percent": 80})
         job.progress({"percent": 100})
 
@@ -327,28 +326,30 @@ def test_batch(db, queue, jobs):
 
 
 def test_cancel(db, queue, jobs):
-    reasons = []
+    started, reasons = [], []
 
     @jobq.job(queue=queue)
     async def sleep(payload, job):
         try:
-            await asyncio.sleep(30)
+            started.append(job.id)
+            await asyncio.sleep(60)
         finally:
             reasons.append(job.reason)
 
     @jobq.job(queue=queue)
     def poll(payload, job):
         try:
+            started.append(job.id)
             while True:
                 job.check()
                 time.sleep(0.01)
         finally:
             reasons.append(job.reason)
 
-    db.execute("SELECT jobq.alter_queue(%s, lease => '300 ms')", (queue,))
+    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     ids = [sleep.enqueue(db, 1), poll.enqueue(db, 1)]
     with working(sleep, poll):
-        until(lambda: jobs.column("state") == ["active"] * 2)
+        until(lambda: len(started) == 2)
         for job in ids:
             db.execute("SELECT jobq.cancel(%s)", (job,))
         assert jobs.states() == ["cancelled"] * 2
@@ -369,9 +370,9 @@ def test_timeout(db, queue, jobs):
 def test_a_blocked_event_loop_loses_no_lease(db, queue, jobs):
     @jobq.job(queue=queue)
     async def block(payload):
-        time.sleep(1.5)  # noqa: ASYNC251
+        time.sleep(4)  # noqa: ASYNC251
 
-    db.execute("SELECT jobq.alter_queue(%s, lease => '400 ms')", (queue,))
+    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     block.enqueue(db, 1)
     with working(block):
         assert jobs.states() == ["completed"]
@@ -387,19 +388,20 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
         resume.wait(60)
 
     def enqueue_for_waiting_worker(payload):
-        sql = """SELECT FROM pg_stat_activity WHERE wait_event_type = 'Extension'
-            AND query ~ 'dequeue_any' AND query_start < now() - interval '20 ms'"""
+        sql = """SELECT FROM pg_stat_activity WHERE datname = current_database()
+            AND wait_event_type = 'Extension' AND query ~ 'dequeue_any'
+            AND query_start < now() - interval '20 ms'"""
         until(lambda: db.execute(sql).fetchall())
         block.enqueue(db, payload)
 
-    db.execute("SELECT jobq.alter_queue(%s, lease => '1 s')", (queue,))
+    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     with working(block):
         try:
             enqueue_for_waiting_worker(1)  # the event loop reads this one
             until(blocked.is_set)
             enqueue_for_waiting_worker(2)  # and cannot read this one
-            extended = "lease_until > created + interval '2 s'"
-            until(lambda: jobs.column("attempt", extended) == [1, 1], 20)
+            extended = "lease_until > created + interval '6 s'"
+            until(lambda: jobs.column("attempt", extended) == [1, 1])
         finally:
             resume.set()
         assert jobs.states() == ["completed"] * 2
@@ -407,13 +409,18 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
 
 
 def test_stop(db, queue, jobs):
+    started, stopping = [], threading.Event()
+
     @jobq.job(queue=queue)
     async def sleep(payload):
+        started.append(payload)
+        await asyncio.to_thread(stopping.wait, 60)
         await asyncio.sleep(payload)
 
-    sleep.enqueue_many(db, [0.3, 30, 0, 0])
-    with working(sleep, queues={queue: 2}, stop_after=0.6):
-        until(lambda: jobs.column("state", "state = 'active'") == ["active"] * 2)
+    sleep.enqueue_many(db, [0.5, 60, 0, 0])
+    with working(sleep, queues={queue: 2}, stop_after=2):
+        until(lambda: len(started) == 2)
+        stopping.set()
     # The first had time to end. The second was released, and the others have not begun.
     assert jobs.column("state") == ["completed", "ready", "ready", "ready"]
     assert jobs.column("attempt") == [1, 0, 0, 0]
@@ -443,8 +450,9 @@ def test_a_second_stop_does_not_wait_for_a_silent_server(db, queue):
     with contextlib.ExitStack() as at_end:
         with working(nothing, url=f"application_name={queue}") as worker:
             (backend,) = until(lambda: db.execute(sql, (queue,)).fetchone())
-            at_end.callback(os.kill, backend, signal.SIGCONT)
-            os.kill(backend, signal.SIGSTOP)
+            # The server sends the signals, because it can be another machine or another user.
+            at_end.callback(db.execute, f"COPY (SELECT LIMIT 0) TO PROGRAM 'kill -CONT {backend}'")
+            db.execute(f"COPY (SELECT LIMIT 0) TO PROGRAM 'kill -STOP {backend}'")
             worker.stop()
         assert worker.health()["connected"]  # so the answer is not yet overdue
 
@@ -469,11 +477,12 @@ def test_health(db, queue):
     @jobq.job(queue=queue)
     def nothing(payload): ...
 
-    with working(nothing, health=18081):
+    port = free_port()
+    with working(nothing, health=port):
 
         def health():
             try:
-                with urllib.request.urlopen("http://127.0.0.1:18081/", timeout=5) as answer:
+                with urllib.request.urlopen(f"http://127.0.0.1:{port}/", timeout=5) as answer:
                     return json.load(answer)
             except OSError:
                 return {}
@@ -492,8 +501,8 @@ def test_two_connections_whatever_the_concurrency(db):
     for name in names:
         db.execute("SELECT jobq.create_queue(%s)", (name,))
         sleep.enqueue_many(db, [0] * 50, queue=name)
-    count = "SELECT count(*) FROM pg_stat_activity WHERE application_name = 'jobq'"
-    with working(sleep, queues=dict.fromkeys(names, 25), url="application_name=jobq"):
+    count = f"SELECT count(*) FROM pg_stat_activity WHERE application_name = '{DATABASE}'"
+    with working(sleep, queues=dict.fromkeys(names, 25), url=f"application_name={DATABASE}"):
         until(lambda: db.execute(count).fetchone()[0] == 2)
         done = "SELECT sum(completed_total) FROM jobq.queues WHERE queue LIKE 'many%'"
         until(lambda: db.execute(done).fetchone()[0] == 1000)
@@ -516,14 +525,17 @@ def test_more_queues_than_one_call_takes(db):
 
 
 def test_a_database_without_jobq(db):
-    db.execute("CREATE DATABASE bare")
+    bare = DATABASE + "_bare"
+    db.execute(f"CREATE DATABASE {bare} TEMPLATE template0")
 
     @jobq.job(queue="q")
     def nothing(payload): ...
 
-    with pytest.raises(Exception, match="CREATE EXTENSION jobq"):
-        jobq.Worker("dbname=bare", jobs=[nothing]).run()
-    db.execute("DROP DATABASE bare WITH (FORCE)")
+    try:
+        with pytest.raises(Exception, match="CREATE EXTENSION jobq"):
+            jobq.Worker(f"dbname={bare}", jobs=[nothing]).run()
+    finally:
+        db.execute(f"DROP DATABASE {bare} WITH (FORCE)")
 
 
 def test_context_variables_belong_to_one_job(db, queue, jobs):
@@ -550,21 +562,26 @@ def test_context_variables_belong_to_one_job(db, queue, jobs):
 
 def test_a_job_that_comes_back_to_a_worker_that_still_runs_it(db, queue, jobs):
     """The heartbeat names both runs. The end of the first one must not end the second one."""
-    stop = threading.Event()
+    first, stop = [], threading.Event()
 
     @jobq.job(queue=queue)
     def hold(payload, job):
         if job.attempt == 1:
-            stop.wait(20)
+            first.append(job)
+            stop.wait(60)
         else:
-            time.sleep(1.2)
+            until(lambda: first[0].reason == "lost")
+            extended = jobs.column("lease_until")
+            until(lambda: jobs.column("lease_until") != extended)
             job.check()
             stop.set()
         return job.attempt
 
-    db.execute("SELECT jobq.alter_queue(%s, lease => '300 ms')", (queue,))
-    hold.enqueue(db, 1, timeout="2 s")
-    with working(hold, queues={queue: 2}):
+    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
+    hold.enqueue(db, 1)
+    with working(hold, queues={queue: 2}) as worker:
+        until(lambda: first)
+        db.execute("SELECT jobq.end_leases(%s)", (worker.name,))
         assert jobs.states() == ["completed"]
     assert jobs.column("result") == [2]
 
@@ -576,7 +593,7 @@ def test_a_lost_lease_is_logged_and_counted(db, queue, jobs, caplog):
             job.check()
             time.sleep(0.01)
 
-    db.execute("SELECT jobq.alter_queue(%s, lease => '600 ms')", (queue,))
+    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     hold.enqueue(db, 1)
     with working(hold) as worker:
         until(lambda: jobs.column("state") == ["active"])
@@ -593,7 +610,7 @@ def test_a_handler_that_continues_without_its_lease_is_counted_once(db, queue, j
             time.sleep(0.01)
         job.step("late", lambda: 1)
 
-    db.execute("SELECT jobq.alter_queue(%s, lease => '600 ms')", (queue,))
+    db.execute("SELECT jobq.alter_queue(%s, lease => '3 s')", (queue,))
     hold.enqueue(db, 1)
     with working(hold, queues={queue: 1}) as worker:
         until(lambda: jobs.column("state") == ["active"])

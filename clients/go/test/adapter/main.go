@@ -106,8 +106,7 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 	case "deaf":
 		time.Sleep(pause)
 	case "block":
-		for end := time.Now().Add(pause); time.Now().Before(end); {
-		}
+		time.Sleep(pause)
 	case "return":
 		return json.Unmarshal([]byte(strings.ReplaceAll(string(value), "{worker}", me)), result)
 	case "bad_result":

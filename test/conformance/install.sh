@@ -1,0 +1,48 @@
+#!/bin/bash
+# Makes a library ready for tests without writing to the checkout. It installs the pinned packages
+# into the user's cache, unless they are there. Then it puts into DIRECTORY:
+#
+#	install.sh node DIRECTORY      a copy of the library with its node_modules, and `adapter`
+#	install.sh python DIRECTORY    `python`, which has the library and its packages, and `adapter`
+#	install.sh go DIRECTORY        `adapter`
+set -eu
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+# shellcheck source=test/drivers/paths.sh
+. "$root/test/drivers/paths.sh"
+library=$1 directory=$2 cache=$CLIENTS_DIR/$1-library
+mkdir -p "$directory"
+cd "$root/clients/$library"
+
+# program NAME COMMAND...: writes a script that becomes the command.
+program()
+{
+	printf '#!/bin/bash\nexec %s"$@"\n' "$(printf '%q ' "${@:2}")" >"$directory/$1"
+	chmod +x "$directory/$1"
+}
+
+install_node()
+{
+	cp --parents package.json package-lock.json .npmrc test/schema.prisma "$cache/" &&
+		cd "$cache" && npm ci --no-audit --no-fund && npm run prisma
+}
+
+case $library in
+	node)
+		install_once "$cache" "$(node --version && cat package*.json test/schema.prisma)" install_node
+		tar -c --exclude=node_modules . | tar -x -C "$directory"
+		ln -s "$cache/node_modules" "$directory/"
+		program adapter node "$directory/test/adapter.js"
+		;;
+	python)
+		install_venv "$cache" tests/requirements.txt
+		program python env PYTHONPYCACHEPREFIX="$cache/compiled" PYTHONPATH="$PWD/src" \
+			MYPY_CACHE_DIR="$cache/mypy" "$cache/bin/python"
+		program adapter "$directory/python" "$PWD/tests/adapter.py"
+		;;
+	go)
+		cd test
+		mod=go.mod
+		! go_is_new || mod=new.mod
+		go build -modfile=$mod -o "$directory/adapter" ./adapter
+		;;
+esac
