@@ -1,4 +1,7 @@
-/* Works on the jobs of a queue until it gets SIGTERM: worker QUEUE. The server is the one of PGHOST, PGDATABASE and so on. */
+/*
+ * Works on the jobs of a queue until it gets SIGTERM: worker QUEUE. The server is the one of
+ * PGHOST, PGDATABASE and so on.
+ */
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -21,7 +24,8 @@ query(PGconn *conn, const char *sql, const char *a, const char *b, const char *c
 {
 	const char *values[] = {a, b, c};
 
-	return PQexecParams(conn, sql, (a != NULL) + (b != NULL) + (c != NULL), NULL, values, NULL, NULL, 0);
+	return PQexecParams(conn, sql, (a != NULL) + (b != NULL) + (c != NULL), NULL, values,
+						NULL, NULL, 0);
 }
 
 static int
@@ -48,7 +52,8 @@ run(PGconn *conn, const char *job, const char *token, const char *to)
 	if (succeeded(result))
 	{
 		PQclear(result);
-		result = query(conn, "SELECT jobq.complete($1, $2, jsonb_build_object('sent', $3::text))", job, token, to);
+		result = query(conn, "SELECT jobq.complete($1, $2, jsonb_build_object('sent', $3::text))",
+					   job, token, to);
 	}
 	if (succeeded(result))
 	{
@@ -60,14 +65,15 @@ run(PGconn *conn, const char *job, const char *token, const char *to)
 			return;
 		}
 	}
-	/* When the lease was lost (SQLSTATE JQ001, PG_DIAG_SQLSTATE) somebody else has the job, and this says "lost". */
+	/* If the lease was lost (JQ001 in PG_DIAG_SQLSTATE), the status is "lost". */
 	error = strdup(PQresultErrorMessage(result));
 	PQclear(result);
 	PQclear(PQexec(conn, "ROLLBACK"));
 	snprintf(ids, sizeof(ids), "{%s}", job);
 	snprintf(tokens, sizeof(tokens), "{%s}", token);
 	result = query(conn, "SELECT status FROM jobq.fail_many($1, $2, $3)", ids, tokens, error);
-	fprintf(stderr, "job %s: %s: %s", job, succeeded(result) ? PQgetvalue(result, 0, 0) : "unknown", error);
+	fprintf(stderr, "job %s: %s: %s", job,
+			succeeded(result) ? PQgetvalue(result, 0, 0) : "unknown", error);
 	PQclear(result);
 	free(error);
 }
@@ -82,7 +88,8 @@ main(int argc, char **argv)
 	signal(SIGTERM, stop);
 	while (ok && !stopping)
 	{
-		PGresult *job = query(conn, "SELECT job_id, token, payload ->> 'to' FROM jobq.dequeue($1, worker => 'c')",
+		PGresult *job = query(conn, "SELECT job_id, token, payload ->> 'to'"
+							  " FROM jobq.dequeue($1, worker => 'c')",
 							  queue, NULL, NULL);
 
 		ok = succeeded(job);

@@ -1,4 +1,5 @@
-// Works on the jobs of a queue until it gets SIGTERM: worker QUEUE. The server is the one of PGHOST, PGDATABASE and so on.
+// Works on the jobs of a queue until it gets SIGTERM: worker QUEUE. The server is the one of
+// PGHOST, PGDATABASE and so on.
 package main
 
 import (
@@ -36,9 +37,10 @@ func run(ctx context.Context, conn *pgx.Conn, job, token int64, payload mail) er
 	if done == nil {
 		return nil
 	}
-	// All is rolled back. When the lease was lost (SQLSTATE JQ001, in pgconn.PgError) somebody else has the job, and this says "lost".
+	// All is rolled back. If the lease was lost (JQ001 in pgconn.PgError), the status is "lost".
 	var status string
-	err := conn.QueryRow(ctx, "SELECT status FROM jobq.fail_many($1, $2, $3)", []int64{job}, []int64{token}, done.Error()).Scan(&status)
+	err := conn.QueryRow(ctx, "SELECT status FROM jobq.fail_many($1, $2, $3)",
+		[]int64{job}, []int64{token}, done.Error()).Scan(&status)
 	log.Printf("job %d: %s: %v", job, status, done)
 	return err
 }
@@ -48,7 +50,8 @@ func work(ctx context.Context, queue string, stopping context.Context) error {
 	if err != nil {
 		return err
 	}
-	config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe // no prepared statements, for poolers
+	// No prepared statements, for poolers.
+	config.DefaultQueryExecMode = pgx.QueryExecModeCacheDescribe
 	conn, err := pgx.ConnectConfig(ctx, config)
 	if err != nil {
 		return err
@@ -57,7 +60,9 @@ func work(ctx context.Context, queue string, stopping context.Context) error {
 	for stopping.Err() == nil {
 		var job, token int64
 		var payload mail
-		err := conn.QueryRow(ctx, "SELECT job_id, token, payload FROM jobq.dequeue($1, worker => 'go')", queue).Scan(&job, &token, &payload)
+		err := conn.QueryRow(ctx,
+			"SELECT job_id, token, payload FROM jobq.dequeue($1, worker => 'go')",
+			queue).Scan(&job, &token, &payload)
 		if errors.Is(err, pgx.ErrNoRows) {
 			_, err = conn.Exec(ctx, "CALL jobq.wait($1, '2 s')", queue)
 		} else if err == nil {

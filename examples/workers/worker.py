@@ -1,4 +1,7 @@
-"""Works on the jobs of a queue until it gets SIGTERM: worker.py QUEUE. The server is the one of PGHOST, PGDATABASE and so on."""
+"""Works on the jobs of a queue until it gets SIGTERM: worker.py QUEUE.
+
+The server is the one of PGHOST, PGDATABASE and so on.
+"""
 
 import signal
 import sys
@@ -28,7 +31,7 @@ def run(conn, job_id, token, payload):
     except Exception as e:
         if conn.broken:
             raise
-        # All is rolled back. When the lease was lost (SQLSTATE JQ001) somebody else has the job, and this says "lost".
+        # All is rolled back. If the lease was lost (SQLSTATE JQ001), the status is "lost".
         status = conn.execute(
             "SELECT status FROM jobq.fail_many(%s, %s, %s)", ([job_id], [token], repr(e))
         ).fetchone()[0]
@@ -37,7 +40,7 @@ def run(conn, job_id, token, payload):
 
 def main(queue):
     signal.signal(signal.SIGTERM, stop)
-    # Each verb is a transaction of its own; no prepared statements, for poolers.
+    # Each call is a transaction of its own; no prepared statements, for poolers.
     with psycopg.connect(autocommit=True, prepare_threshold=None) as conn:
         while not stopping:
             job = conn.execute(

@@ -1,9 +1,10 @@
 #!/bin/bash
-# The same steps (steps.txt) and the worker of doc/drivers.md with five drivers, directly and through PgBouncer in transaction mode.
-# Installs what is missing. Prints TAP per driver; the last line is "N passed, N failed".
+# Tests five drivers, directly and through PgBouncer in transaction mode. Each runs its worker of
+# examples/workers. psycopg and JDBC, which send the types of their parameters, also run steps.txt.
+# Installs what is missing. The last line is "N passed, N failed".
 #
-#	bash test/drivers/run.sh               all
-#	bash test/drivers/run.sh python go     some: python (psycopg 3), node (node-postgres), go (pgx), java (JDBC), c (libpq)
+#	bash test/drivers/run.sh              all
+#	bash test/drivers/run.sh python go    some: python, node, go, java, c
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
@@ -12,11 +13,13 @@ export LC_ALL=C.UTF-8
 langs=("$@")
 [ $# -gt 0 ] || langs=(python node go java c)
 here=$PWD/test/drivers
+workers=$PWD/examples/workers
 
 . test/lib/checks.sh
 bash test/lib/install-deps.sh clients || exit 1
 . test/lib/server.sh
 . test/drivers/paths.sh
+jdbc=$CLIENTS_DIR/jdbc/postgresql.jar
 
 out=
 cleanup()
@@ -25,45 +28,72 @@ cleanup()
 	jobq_cleanup
 }
 
-# build LANG: programs that need it, into $out.
+install_pg()
+{
+	cp "$here"/node/package*.json "$1/" &&
+		npm ci --prefix "$1" --ignore-scripts --no-audit --no-fund
+}
+
+install_jdbc()
+{
+	local artifact sum
+	read -r artifact sum <"$here/java/driver.lock"
+	mvn -B -q -C -Dmaven.repo.local="$1/m2" -Dartifact="$artifact" -Dtransitive=false \
+		org.apache.maven.plugins:maven-dependency-plugin:3.8.1:get &&
+		cp "$1"/m2/org/postgresql/postgresql/*/postgresql-*.jar "$jdbc" && rm -r "$1/m2" &&
+		sha256sum --check <<<"$sum  $jdbc"
+}
+
+# build LANG: installs the driver in the version of its lock file, and compiles into $out.
 build()
 {
+	local conf mod=old.mod
 	case $1 in
-		go) (cd test/drivers/go && go build -modfile="$GO_MOD" -o "$out/go/" ./worker ./steps) ;;
-		java) javac -Xlint:all -Werror -cp "$JDBC_JAR" -d "$out/java" "$here"/java/*.java ;;
-		c)
-			local p conf
-			conf=$(jobq_pg_config) # the system's: the private server has no headers of libpq
-			for p in worker steps; do
-				gcc -std=gnu99 -Wall -Wextra -Werror -O1 -o "$out/c/$p" "$here/c/$p.c" -I"$("$conf" --includedir)" -L"$("$conf" --libdir)" -lpq || return 1
-			done
+		python) install_venv "$CLIENTS_DIR/psycopg" "$here/python/requirements.txt" ;;
+		node)
+			install_once "$CLIENTS_DIR/pg" "$(cat "$here"/node/package*.json)" \
+				install_pg "$CLIENTS_DIR/pg"
 			;;
+		go)
+			! go_is_new || mod=go.mod
+			(cd "$here/go" && go build -modfile=$mod -o "$out/worker-go" "$workers/worker.go")
+			;;
+		java)
+			install_once "$CLIENTS_DIR/jdbc" "$(cat "$here/java/driver.lock")" \
+				install_jdbc "$CLIENTS_DIR/jdbc" &&
+				javac -J-XX:TieredStopAtLevel=1 -Xlint:all -Werror -cp "$jdbc" -d "$out/java" \
+					"$here/java/Steps.java" "$workers/Worker.java"
+			;;
+		c)
+			conf=$(jobq_pg_config) # the system's: the private server has no headers of libpq
+			gcc -std=gnu99 -Wall -Wextra -Werror -O1 -o "$out/worker-c" "$workers/worker.c" \
+				-I"$("$conf" --includedir)" -L"$("$conf" --libdir)" -lpq
+			;;
+		*) false ;;
 	esac
 }
 
-# program LANG steps|worker: sets the array cmd.
+# program LANG NAME: sets the array cmd. Fails if the language has no such program.
 program()
 {
-	case $1 in
-		python) cmd=("$PY_VENV/bin/python" "$here/python/$2.py") ;;
-		node) cmd=(env NODE_PATH="$CLIENTS_DIR/node/node_modules" node "$here/node/$2.js") ;;
-		go) cmd=("$out/go/$2") ;;
-		java)
-			local main=Worker
-			[ "$2" = worker ] || main=Steps
-			cmd=(java -XX:TieredStopAtLevel=1 -cp "$JDBC_JAR:$out/java" "$main")
-			;;
-		c) cmd=("$out/c/$2") ;;
+	case $1-$2 in
+		python-steps) cmd=("$CLIENTS_DIR/psycopg/bin/python" "$here/python/steps.py") ;;
+		python-*) cmd=("$CLIENTS_DIR/psycopg/bin/python" "$workers/$2.py") ;;
+		java-*) cmd=(java -XX:TieredStopAtLevel=1 -cp "$jdbc:$out/java" "${2^}") ;;
+		node-worker) cmd=(env NODE_PATH="$CLIENTS_DIR/pg/node_modules" node "$workers/worker.js") ;;
+		*-worker) cmd=("$out/worker-$1") ;;
+		*) return 1 ;;
 	esac
 }
 
-# client MODE COMMAND...: becomes the command, with the environment of a client; call it in a subshell.
+# client MODE COMMAND...: becomes the command, with the environment of a client. For a subshell.
 client()
 {
 	local mode=$1 port=$server_port pooled=0
 	shift
 	[ "$mode" = direct ] || port=$pooler_port pooled=1
-	exec env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=postgres PGPASSWORD="$password" PGDATABASE="$db" JOBQ_POOLED=$pooled "$@"
+	exec env PGHOST=127.0.0.1 PGPORT="$port" PGUSER=postgres PGPASSWORD="$password" \
+		PGDATABASE="$db" JOBQ_POOLED=$pooled "$@"
 }
 
 sql()
@@ -85,69 +115,96 @@ fill_pool()
 # run_steps LANG MODE: every step of steps.txt must have come, in its order.
 run_steps()
 {
-	local log=$out/log rc=0 p q wanted
-	program "$1" steps
-	(client "$2" timeout --kill-after=5 60 "${cmd[@]}" "$here/steps.txt") >"$log" 2>&1 || rc=$?
+	local log=$out/$db.log rc=0 wanted
+	program "$1" steps || return 0
+	(client "$2" timeout --kill-after=5 300 "${cmd[@]}" "$here/steps.txt") >"$log" 2>&1 || rc=$?
 	cat "$log"
-	p=$(grep -c '^ok ' "$log")
-	q=$(grep -c '^not ok ' "$log")
-	passed=$((passed + p))
-	failed=$((failed + q))
 	wanted=$(sed -nE 's/^(call|do( direct)?) //p' "$here/steps.txt")
 	[ "$(sed -nE 's/^(not )?ok [0-9]+ - //; T; s/ # SKIP.*//; p' "$log")" = "$wanted" ] || rc=1
-	[ "$rc" = 0 ] || [ "$q" != 0 ] || result 1 "$1, $2: all steps, and exit status 0 (it was $rc)"
+	[ "$rc" = 0 ] || result 1 "$1, $2: all steps, and exit status 0 (it was $rc)"
 }
 
-# until_sql SECONDS QUERY: polls until it answers t.
-until_sql()
+# answers TEXT QUERY
+answers()
 {
-	local end=$((SECONDS + $1))
-	while [ "$(sql "$2")" != t ]; do
+	[ "$(sql "$2")" = "$1" ]
+}
+
+# eventually COMMAND...: repeats the command until it succeeds, for at most a minute.
+eventually()
+{
+	local end=$((SECONDS + 60))
+	until "$@"; do
 		[ $SECONDS -lt $end ] || return 1
-		sleep 0.05
+		sleep 0.2
 	done
 }
 
-# Twenty letters; one that can never be sent; one whose first sending outlasts its lease, so that the other worker takes it over.
-worker_setup='
-CREATE TABLE mail_sent (address text NOT NULL);
-CREATE SEQUENCE tries;
-CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS $$
-BEGIN
-	IF NEW.address = $x$late$x$ THEN PERFORM pg_sleep(1);
-	ELSIF nextval($x$tries$x$) = 1 THEN PERFORM pg_sleep(2); END IF;
-	RETURN NEW;
-END $$;
-CREATE TRIGGER slow BEFORE INSERT ON mail_sent FOR EACH ROW WHEN (NEW.address IN ($x$slow$x$, $x$late$x$)) EXECUTE FUNCTION slow();
-SELECT jobq.create_queue($x$mail$x$, max_attempts => 20, lease => $x$700 ms$x$, backoff => $x$fixed$x$, backoff_base => $x$0$x$);
-SELECT jobq.enqueue($x$mail$x$, $x${"to": "slow"}$x$, priority => 1);
-SELECT jobq.enqueue($x$mail$x$, $x${"address": 5}$x$, max_attempts => 2);
-SELECT count(*) FROM jobq.enqueue_many($x$mail$x$, (SELECT jsonb_agg(jsonb_build_object($x$to$x$, n)) FROM (SELECT n::text || $x$@example.org$x$ AS n FROM generate_series(1, 20) n) x));
-'
+# has_ended PID...: at least one of the processes has ended.
+has_ended()
+{
+	local pid
+	for pid; do kill -0 "$pid" 2>/dev/null || return 0; done
+	return 1
+}
+
+# Twenty mails, one that can never be sent, and a slow one. The first attempt to send to "slow" or
+# "late" waits until the table gate has this address.
+set_up_mails()
+{
+	sql "CREATE TABLE mail_sent (address text NOT NULL);
+	CREATE TABLE gate (address text);
+	CREATE SEQUENCE slow;
+	CREATE SEQUENCE late;
+	CREATE FUNCTION hold() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN
+		IF nextval(NEW.address) = 1 THEN
+			WHILE NEW.address NOT IN (TABLE gate) LOOP PERFORM pg_sleep(0.05); END LOOP;
+		END IF;
+		RETURN NEW;
+	END';
+	CREATE TRIGGER hold BEFORE INSERT ON mail_sent FOR EACH ROW
+		WHEN (NEW.address IN ('slow', 'late')) EXECUTE FUNCTION hold();
+	SELECT jobq.create_queue('mail', lease => '10 min', backoff => 'fixed', backoff_base => '0');
+	SELECT jobq.enqueue('mail', '{\"to\": \"slow\"}', priority => 1);
+	SELECT jobq.enqueue('mail', '{\"address\": 5}', max_attempts => 2);
+	SELECT jobq.enqueue('mail', jsonb_build_object('to', n || '@example.org'))
+		FROM generate_series(1, 20) n" >/dev/null
+}
 
 # run_workers LANG MODE: two of the documentation's workers.
 run_workers()
 {
-	local what="$1, $2, worker" pids=() pid rc before=$failed
-	sql "$worker_setup" >/dev/null || { result 1 "$what: its queue is set up"; return; }
+	local what="$1, $2, worker" log=$out/$db.log pids=() pid rc before=$failed
+	local mails="FROM jobq.jobs WHERE queue = 'mail'"
+	local open="SELECT count(*) $mails AND state NOT IN ('completed', 'dead')"
+	set_up_mails || { result 1 "$what: its queue is set up"; return; }
 	program "$1" worker
-	: >"$out/log"
+	: >"$log"
 	for _ in 1 2; do
-		client "$2" timeout --kill-after=5 60 "${cmd[@]}" mail >>"$out/log" 2>&1 &
+		client "$2" timeout --kill-after=5 300 "${cmd[@]}" mail >>"$log" 2>&1 &
 		pids+=($!)
 	done
-	until_sql 20 "SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'mail' AND state NOT IN ('completed', 'dead')"
+	eventually answers '1|t' "SELECT ($open), is_called FROM slow" &&
+		sql "SELECT jobq.end_leases(worker) $mails AND state = 'active'" >/dev/null &&
+		eventually answers 0 "$open"
 	result $? "$what: all jobs end"
-	[ "$(sql "SELECT count(*) FROM jobq.jobs WHERE queue = 'mail' AND state = 'completed' AND result ->> 'sent' = payload ->> 'to'")" = 21 ]
+	answers 21 "SELECT count(*) $mails AND result ->> 'sent' = payload ->> 'to'"
 	result $? "$what: results are kept"
-	[ "$(sql "SELECT attempt || ' ' || (length(last_error) > 3) FROM jobq.dead_letters WHERE payload ? 'address'")" = '2 true' ]
+	answers '2|t' "SELECT attempt, length(last_error) > 3 FROM jobq.dead_letters
+		WHERE payload ? 'address'"
 	result $? "$what: a job that cannot be done is dead after its attempts, with the error"
-	until_sql 5 "SELECT last_value > 1 FROM tries" && until_sql 5 "SELECT count(*) = 0 FROM pg_stat_activity WHERE query LIKE '%mail_sent%' AND state = 'active' AND pid <> pg_backend_pid()"
+	answers 2 'SELECT last_value FROM slow'
 	result $? "$what: a job whose lease ended is done by the other one"
-	sql "SELECT jobq.alter_queue('mail', lease => '1 min')" >/dev/null
+	sql "INSERT INTO gate VALUES ('slow')"
+	eventually grep -q lost "$log"
+	result $? "$what: says that it lost a lease"
+
 	sql "SELECT jobq.enqueue('mail', '{\"to\": \"late\"}')" >/dev/null
-	until_sql 5 "SELECT count(*) = 1 FROM pg_stat_activity WHERE query LIKE '%mail_sent%' AND wait_event = 'PgSleep'"
-	for pid in "${pids[@]}"; do kill -TERM "$pid"; done
+	eventually answers t 'SELECT is_called FROM late'
+	kill -TERM "${pids[@]}"
+	# The idle worker leaves first, and the other one has the signal by then.
+	eventually has_ended "${pids[@]}"
+	sql "INSERT INTO gate VALUES ('late')"
 	for pid in "${pids[@]}"; do
 		wait "$pid"
 		rc=$?
@@ -156,59 +213,75 @@ run_workers()
 		[ $rc = 0 ] || { echo "# exit status $rc"; break; }
 	done
 	result $rc "$what: leaves on SIGTERM"
-	[ "$(sql "SELECT count(*) FROM mail_sent WHERE address = 'late'")" = 1 ] && [ "$(sql "SELECT active FROM jobq.queues WHERE queue = 'mail'")" = 0 ]
-	result $? "$what: after the job in hand"
-	# Now that both are gone: the one that lost its lease was the last to write.
-	[ "$(sql "SELECT count(*) || ' ' || count(DISTINCT address) FROM mail_sent")" = '22 22' ]
+	answers '1|0' "SELECT count(*), ($open) FROM mail_sent WHERE address = 'late'"
+	result $? "$what: after the job that it has claimed"
+	answers '22|22' 'SELECT count(*), count(DISTINCT address) FROM mail_sent'
 	result $? "$what: what they write is there once"
-	grep -q 'lost' "$out/log"
-	result $? "$what: says that it lost a lease"
-	[ "$failed" = "$before" ] || sed 's/^/# /' "$out/log"
+	[ "$failed" = "$before" ] || sed 's/^/# /' "$log"
 }
 
-# The program at the head of the README.
 run_first_job()
 {
 	local rc=0
 	sql "SELECT jobq.create_queue('mail')" >/dev/null
 	sql "SELECT jobq.enqueue('mail', '{\"to\": \"ada@example.org\"}')" >/dev/null
 	program python first_job
-	[ "$(client direct timeout 30 "${cmd[@]}" 2>&1)" = 'send a mail to ada@example.org' ] || rc=1
+	[ "$(client direct timeout 120 "${cmd[@]}" 2>&1)" = 'send a mail to ada@example.org' ] || rc=1
 	[ "$(sql "SELECT state FROM jobq.jobs WHERE queue = 'mail'")" = completed ] || rc=1
 	result $rc 'python, the first job'
 	sql "SELECT jobq.drop_queue('mail')" >/dev/null
 }
 
+# run_driver LANG MODE: all tests of a driver, in a database of their own.
+run_driver()
+{
+	local db=client_$1_$2
+	if ! { jobq_sql "CREATE DATABASE $db" && sql 'CREATE EXTENSION jobq'; }; then
+		result 1 "$1, $2: its database"
+		return
+	fi
+	[ "$2" = direct ] || fill_pool
+	[ "$1 $2" != 'python direct' ] || run_first_job
+	run_steps "$1" "$2"
+	run_workers "$1" "$2"
+	check "$1, $2: verify()" diff /dev/null <(sql 'SELECT * FROM jobq.verify()' 2>&1)
+}
+
+# Prints the functions for users that steps.txt does not call.
+functions_without_a_step()
+{
+	local name
+	sql "SELECT DISTINCT proname FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace
+		AND prorettype <> 'trigger'::regtype AND proname !~ '^_' AND proname NOT IN ('verify',
+		'set_shard', 'receive_outbox', 'retry_outbox', 'discard_outbox', 'outbox_metrics')" 2>&1 |
+		while read -r name; do
+			grep -q "^	sql .*jobq\.$name(" "$here/steps.txt" || echo "$name"
+		done
+}
+
+pooler_answers()
+{
+	(client pooled psql -X -q -c 'SELECT 1') >/dev/null 2>&1
+}
+
 jobq_tmp
 trap cleanup EXIT
 out=$JOBQ_TMP/clients
-mkdir -p "$out"/{go,java,c}
+mkdir "$out"
 
-t=$SECONDS
-ready=()
-for lang in "${langs[@]}"; do
-	if bash test/drivers/install.sh "$lang" && build "$lang"; then
-		ready+=("$lang")
-	else
-		result 1 "$lang: installed and built"
-	fi
-done
-echo "# installed and built in $((SECONDS - t)) s"
-
-read -r server_port pooler_port < <(/usr/bin/python3 -c '
+read -r server_port pooler_port < <("${PYTHON:-python3}" -c '
 import socket
 s = [socket.socket(), socket.socket()]
 for x in s: x.bind(("127.0.0.1", 0))
 print(*[x.getsockname()[1] for x in s])')
 password=$(od -An -N16 -tx1 /dev/urandom | tr -d ' \n')
 # Not all drivers know unix sockets, so it listens on the loopback address, with a password.
-JOBQ_FLAVOUR=plain
-jobq_start fsync=off max_connections=60 max_worker_processes=40 password_encryption=scram-sha-256
+jobq_start fsync=off max_connections=150 max_worker_processes=40 password_encryption=scram-sha-256
 jobq_sql "ALTER ROLE postgres PASSWORD '$password'" || exit 1
 printf 'local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"
 printf "listen_addresses = '127.0.0.1'\nport = %s\n" "$server_port" >>"$JOBQ_DATA/postgresql.conf"
 export PGPORT=$server_port
-jobq_restart
+jobq_restart fast
 
 # Each transaction goes to the server session that has rested longest.
 cat >"$out/pgbouncer.ini" <<INI
@@ -219,6 +292,7 @@ listen_addr = 127.0.0.1
 listen_port = $pooler_port
 unix_socket_dir =
 pidfile = $out/pooler.pid
+logfile = $out/pooler.log
 auth_type = scram-sha-256
 auth_file = $out/users
 pool_mode = transaction
@@ -229,44 +303,32 @@ INI
 printf '"postgres" "%s"\n' "$password" >"$out/users"
 chown -R "$JOBQ_OS_USER" "$out"
 chmod 600 "$out/users"
-as_pg "$(PATH=$PATH:/usr/sbin command -v pgbouncer)" -q "$out/pgbouncer.ini" >"$out/pooler.log" 2>&1 &
+as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$out/pgbouncer.ini"
 db=postgres
-for _ in $(seq 100); do
-	(client pooled psql -X -q -c 'SELECT 1') >/dev/null 2>&1 && break
-	sleep 0.1
-done
-(client pooled psql -X -q -c 'SELECT 1') >/dev/null 2>&1 || { cat "$out/pooler.log"; result 1 'pgbouncer is up'; }
+eventually pooler_answers || { cat "$out/pooler.log"; jobq_die 'PgBouncer did not start'; }
 
-# A function without a step would be one that no driver was tried with; these are not for users, or called below.
 sql 'CREATE EXTENSION jobq'
-missing=$(sql "SELECT DISTINCT proname FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace AND prorettype <> 'trigger'::regtype
-	AND proname NOT IN ('_register_database', 'verify', '_may_read', '_may_see', '_lease_counts', '_long_backlogs', '_group_rows', '_queue_privileges',
-	'_enqueue_received', '_enqueue_relayed', 'set_shard', '_grant_new_functions', 'receive_outbox', 'retry_outbox', 'discard_outbox', 'outbox_metrics')" | while read -r f; do grep -q "^	sql .*jobq\.$f(" test/drivers/steps.txt || echo "$f"; done)
-[ -z "$missing" ]
-result $? "every function has a step"
-[ -z "$missing" ] || echo "# without one:" $missing
+check 'every function has a step' diff /dev/null <(functions_without_a_step)
 
-for lang in "${ready[@]}"; do
-	for mode in direct pooled; do
-		t=$SECONDS
-		db=client_${lang}_$mode
-		echo "# $lang, $mode"
-		PGDATABASE=postgres jobq_sql "CREATE DATABASE $db" && sql 'CREATE EXTENSION jobq' || { result 1 "$lang, $mode: its database"; continue; }
-		[ "$mode" = direct ] || fill_pool
-		[ "$lang $mode" != 'python direct' ] || run_first_job
-		run_steps "$lang" "$mode"
-		run_workers "$lang" "$mode"
-		rows=$(sql 'SELECT * FROM jobq.verify()' 2>&1)
-		[ -z "$rows" ]
-		result $? "$lang, $mode: verify()"
-		[ -z "$rows" ] || echo "$rows" | sed 's/^/# /'
-		PGDATABASE=postgres jobq_sql "DROP DATABASE $db WITH (FORCE)"
-		echo "# $lang, $mode: $((SECONDS - t)) s"
-	done
+# The tests mostly wait, so they run side by side.
+for lang in "${langs[@]}"; do
+	if build "$lang"; then
+		for mode in direct pooled; do
+			run_driver "$lang" $mode >"$out/$lang-$mode.out" 2>&1 &
+		done
+	else
+		result 1 "$lang: installed and built"
+	fi
+done
+wait
+for file in "$out"/*.out; do
+	echo "# $(basename "$file" .out)"
+	cat "$file"
+	passed=$((passed + $(grep -c '^ok ' "$file")))
+	failed=$((failed + $(grep -c '^not ok ' "$file")))
 done
 crashes=$(grep -aE 'was terminated by signal|TRAP:|PANIC:' "$JOBQ_TMP/server.log")
-[ -z "$crashes" ]
-result $? 'the server did not crash'
+check 'the server did not crash' [ -z "$crashes" ]
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]

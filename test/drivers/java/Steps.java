@@ -135,12 +135,12 @@ public class Steps {
 		List<String> take(Connection a, Connection b) throws Exception;
 	}
 
-	/** Until somebody waits for a job; ten seconds at most. */
+	/** Waits until a session waits for a job, for at most a minute. */
 	private static void waiting(Connection conn) throws Exception {
-		long limit = System.nanoTime() + 10_000_000_000L;
+		long limit = System.nanoTime() + 60_000_000_000L;
 		while (!(boolean) value(conn, "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Extension'"
 				+ " AND query LIKE '%dequeue%' AND state = 'active')")) {
-			if (System.nanoTime() > limit) throw new IllegalStateException("nobody waits");
+			if (System.nanoTime() > limit) throw new IllegalStateException("no session waits");
 			Thread.sleep(20);
 		}
 	}

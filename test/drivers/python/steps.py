@@ -87,14 +87,14 @@ def call(conn, step, kept):
 
 
 def waiting(conn):
-    """Until somebody waits for a job; ten seconds at most."""
-    limit = time.monotonic() + 10
+    """Waits until a session waits for a job, for at most a minute."""
+    limit = time.monotonic() + 60
     while not value(
         conn,
         "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Extension' AND query LIKE '%dequeue%' AND state = 'active')",
     ):
         if time.monotonic() > limit:
-            raise TimeoutError("nobody waits")
+            raise TimeoutError("no session waits")
         time.sleep(0.02)
 
 
