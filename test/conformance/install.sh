@@ -28,7 +28,8 @@ install_node()
 
 case $library in
 	node)
-		install_once "$cache" "$(node --version && cat package*.json test/schema.prisma)" install_node
+		install_once "$cache" "$(node --version && cat package*.json test/schema.prisma)" \
+			install_node
 		tar -c --exclude=node_modules . | tar -x -C "$directory"
 		ln -s "$cache/node_modules" "$directory/"
 		program adapter node "$directory/test/adapter.js"

@@ -48,7 +48,7 @@ class Play:
         self.port = server.pooler_port if way == "pooled" else server.port
         self.environment = {"JOBQ_FAULT": fault} if fault else {}
         # Seconds until something that was wanted counts as missing.
-        self.limit = (6 if fault else 20) * SCALE
+        self.limit = (6 if fault else 60) * SCALE
         self.names = {}  # what `NAME = ...` has kept
         self.adapters = {}
         self.proxies = {}

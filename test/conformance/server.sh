@@ -9,7 +9,8 @@
 # Before `done`, the last one prints what the logs say about crashes.
 set -u
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-. "$here/../../test/lib/server.sh"
+# shellcheck source=test/lib/server.sh
+. "$here/../lib/server.sh"
 
 pooler_stop()
 {
@@ -34,7 +35,7 @@ cleanup()
 
 jobq_tmp
 trap cleanup EXIT
-read -r port pooler_port < <(/usr/bin/python3 -c '
+read -r port pooler_port < <("${PYTHON:-python3}" -c '
 import socket
 s = [socket.socket(), socket.socket()]
 for x in s: x.bind(("127.0.0.1", 0))
@@ -48,10 +49,10 @@ jobq_sql "CREATE ROLE app LOGIN PASSWORD '$password'" || exit 1
 printf 'local all all trust\nhost all all 127.0.0.1/32 scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"
 printf "listen_addresses = '127.0.0.1'\nport = %s\n" "$port" >>"$JOBQ_DATA/postgresql.conf"
 export PGPORT=$port
-jobq_restart
+jobq_restart fast
 
-# Each scenario gets a copy of this database. While anybody is connected to it, as jobq's scheduler
-# is, it cannot be copied.
+# Each scenario gets a copy of this database. It cannot be copied while a session, such as jobq's
+# scheduler, is connected to it.
 jobq_sql 'CREATE DATABASE scenario' || exit 1
 PGDATABASE=scenario jobq_sql 'CREATE EXTENSION jobq;
 	GRANT ALL ON SCHEMA public TO app;
