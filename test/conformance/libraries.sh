@@ -31,7 +31,7 @@ tests()
 part_node()
 {
 	bash test/conformance/install.sh node "$JOBQ_TMP/node" && cd "$JOBQ_TMP/node" || return 1
-	NODE_OPTIONS=--test-reporter=tap tests '^ *ok [0-9]+ - ' npm test
+	NODE_OPTIONS=--test-reporter=spec tests '^ *✔ ' npm test
 	check 'npm run lint' npm run lint
 }
 
@@ -52,14 +52,14 @@ part_go()
 	local packages=(./...)
 	cd clients/go || return 1
 	check 'gofmt' diff /dev/null <(gofmt -l .)
-	check 'go vet' go vet ./...
+	check 'go vet' go vet -race ./...
 	tests '^--- PASS: ' go test -race -count=1 -v ./...
 	cd test || return 1
 	if go_is_new; then
 		GOFLAGS+=' -modfile=new.mod'
 		packages+=(jobq)
 	fi
-	check 'go vet, with the ORMs' go vet ./...
+	check 'go vet, with the ORMs' go vet -race ./...
 	tests '^--- PASS: ' go test -race -count=1 -v "${packages[@]}"
 }
 
