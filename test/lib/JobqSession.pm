@@ -41,7 +41,7 @@ sub send
 	my ($self, $sql) = @_;
 	$self->{sent}++;
 	$self->{in} .= "$sql\n;\n\\echo done-$self->{sent}\n\\warn done-$self->{sent}\n";
-	$self->{psql}->pump_nb;
+	$self->finished;
 	return;
 }
 
@@ -60,11 +60,13 @@ sub finished
 sub result
 {
 	my ($self, %opt) = @_;
-	my $end = Time::HiRes::time() + ($opt{limit} // $PostgreSQL::Test::Utils::timeout_default // 60);
+	my $end = Time::HiRes::time() + ($opt{limit} // $PostgreSQL::Test::Utils::timeout_default);
+	my $pause = 0.0005;
 	until ($self->finished)
 	{
 		die "no answer from psql: $self->{out} $self->{err}" if Time::HiRes::time() > $end;
-		Time::HiRes::sleep(0.002);
+		Time::HiRes::sleep($pause);
+		$pause *= 1.3 if $pause < 0.05;
 	}
 	my ($out, $err) = ($self->{out}, $self->{err});
 	$self->{out} = $self->{err} = '';

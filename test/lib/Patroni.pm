@@ -98,7 +98,7 @@ sub member
 			listen => address($node),
 			connect_address => address($node),
 			data_dir => $node->data_dir,
-			bin_dir => $ENV{JOBQ_BIN},
+			bin_dir => $node->config_data('--bindir'),
 			pgpass => "$dir/$name.pgpass",
 			authentication => { superuser => $user, replication => { %$user, username => 'copy' } },
 			pg_hba => [ map { "host $_ all 127.0.0.1/32 scram-sha-256" } 'all', 'replication' ],

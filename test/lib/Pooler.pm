@@ -10,13 +10,15 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-our @EXPORT = qw(pgbouncer_program passwords_needed pooler);
+our @EXPORT = qw(need_pgbouncer passwords_needed pooler);
 
 my @running;
 
-sub pgbouncer_program
+# Returns the path of PgBouncer. Skips the whole test or subtest if it is not installed.
+sub need_pgbouncer
 {
 	my ($program) = grep { -x } '/usr/sbin/pgbouncer', '/usr/bin/pgbouncer', map { "$_/pgbouncer" } split /:/, $ENV{PATH};
+	plan skip_all => 'pgbouncer is not installed' unless $program;
 	return $program;
 }
 
@@ -60,8 +62,8 @@ sub pooler
 	append_to_file("$dir/users", $node[0]->safe_psql('postgres', q{SELECT format('"%s" "%s"', rolname, rolpassword) FROM pg_authid WHERE rolpassword <> ''}) . "\n");
 
 	my ($out, $err) = ('', '');
-	push @running, IPC::Run::start([ pgbouncer_program(), '-q', "$dir/pgbouncer.ini" ], '<', \undef, '>', \$out, '2>', \$err);
-	BAIL_OUT("pgbouncer did not start: $err") unless poll_until('the pooler is up', sub { -S "$dir/.s.PGSQL.$port" }, limit => 20);
+	push @running, IPC::Run::start([ need_pgbouncer(), '-q', "$dir/pgbouncer.ini" ], '<', \undef, '>', \$out, '2>', \$err);
+	BAIL_OUT("pgbouncer did not start: $err") unless poll_until('the pooler is up', sub { -S "$dir/.s.PGSQL.$port" });
 	return ("$dir/pgbouncer.ini", map { "host=127.0.0.1 port=$port dbname=p$_" } 0 .. $#node);
 }
 

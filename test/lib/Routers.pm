@@ -47,7 +47,7 @@ sub start_load
 		backoff => 'fixed', backoff_base => '0 s', keep_completed => '1 hour')");
 	my @at = map { $_->connstr('postgres') } @router;
 	($out, $err) = ('', '');
-	$load = IPC::Run::start([ '/usr/bin/python3', 'test/lib/router_load.py', $queue, @at ],
+	$load = IPC::Run::start([ python(), 'test/lib/router_load.py', $queue, @at ],
 		'>', \$out, '2>', \$err);
 	return;
 }

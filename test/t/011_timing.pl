@@ -9,19 +9,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('timing', conf => "jobq.scheduler_idle_timeout = 2\nmax_prepared_transactions = 10\n");
-
-sub sql
-{
-	return $node->safe_psql('postgres', $_[0]);
-}
-
-# The query comes true.
-sub becomes
-{
-	my ($query, $name) = @_;
-	ok(poll_until($name, $query, node => $node, limit => 30), $name);
-}
+$node = jobq_node('timing', conf => "jobq.scheduler_idle_timeout = 2\nmax_prepared_transactions = 10\n");
 
 # Waits in one session until a job is in ready; prints how late that was, in ms.
 sql(q{
@@ -176,7 +164,7 @@ subtest 'counters after a crash' => sub {
 	# transactions that were open while it counted
 	my $open = $node->background_psql('postgres', on_error_stop => 1);
 	$open->query_safe(q{BEGIN; SELECT jobq.enqueue('counted') FROM generate_series(1, 10)});
-	$node->safe_psql('postgres', q{SELECT jobq.create_queue('another')});
+	sql(q{SELECT jobq.create_queue('another')});
 	becomes(q{SELECT bool_and(exact) FROM jobq._queue_counts()}, 'counting does not wait for an open transaction');
 	$open->query_safe('COMMIT');
 	is(sql($counts), '12|3|2|1', 'and its commit is counted');
@@ -192,8 +180,7 @@ subtest 'prepared transactions' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}), '0', 'then there is nothing');
 	sql(q{COMMIT PREPARED 'jobs'});
 	my $got = 0;
-	ok( poll_until('jobs of the prepared transaction',
-			sub { $got += sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}); return $got >= 2 }, limit => 40),
+	becomes(sub { $got += sql(q{SELECT count(*) FROM jobq.dequeue('two_phase', 10)}); return $got >= 2 },
 		'the jobs of a prepared transaction run, the due one and the delayed one');
 	is($got, 2, 'once each');
 	becomes(q{SELECT exact AND ready = 0 AND delayed = 0 AND active = 3 FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'two_phase'},
@@ -249,13 +236,12 @@ subtest 'NOTIFY' => sub {
 	$listener->query_safe(qq{LISTEN jobq_told; LISTEN jobq_silent; LISTEN "jobq_$long"});
 	sql(qq{SELECT jobq.enqueue('told') FROM generate_series(1, 100); SELECT jobq.enqueue('silent'); SELECT jobq.enqueue('$long')});
 	my $out = '';
-	ok( poll_until('notification',
-			sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ && $out =~ /"jobq_nnn/ }, limit => 20),
+	becomes(sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ && $out =~ /"jobq_nnn/ },
 		'a queue that asks for it has its listeners told');
 	unlike($out, qr/"jobq_silent"/, 'another has not');
 	sql(q{SELECT jobq.enqueue('told', delay => '200 ms')});
 	$out = '';
-	ok(poll_until('notification', sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ }, limit => 20),
+	becomes(sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ },
 		'also of a job that becomes due');
 	$listener->quit;
 };

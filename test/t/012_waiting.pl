@@ -9,12 +9,7 @@ use PostgreSQL::Test::Cluster;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('waiting');
-
-sub sql
-{
-	return $node->safe_psql('postgres', $_[0]);
-}
+$node = jobq_node('waiting');
 
 sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('empty')});
 my $waiter = JobqSession->new($node);
@@ -39,7 +34,7 @@ sub wait_with
 
 sub asleep
 {
-	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = $pid", node => $node, limit => 20);
+	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = $pid");
 	return;
 }
 
@@ -150,11 +145,11 @@ subtest 'several waiters' => sub {
 	my @waiters = map { JobqSession->new($node) } 1 .. 4;
 	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 min')}) for @waiters;
 	my $pids = join ',', map { $_->pid } @waiters;
-	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'", node => $node);
+	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 	sql(q{SELECT jobq.enqueue_many('q', '[21, 22, 23, 24]')});
 	is(join(' ', sort map { $_->result } @waiters), '21 22 23 24', 'each gets one of as many jobs');
 	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 min')}) for @waiters;
-	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'", node => $node);
+	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 	for my $n (31 .. 34)
 	{
 		sql("SELECT jobq.enqueue('q', '$n')");
@@ -170,7 +165,7 @@ subtest 'a dead worker gets nothing' => sub {
 		my @dead = map { JobqSession->new($node) } 1 .. 2;
 		my $pids = join ',', map { $_->pid } @dead;
 		$_->send($wait) for @dead;
-		poll_until('they sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'", node => $node);
+		poll_until('they sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 		wait_with($wait);
 		$_->close for @dead; # killed: they are in the middle of a statement
 		is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)"), '2', "$name: the server does not know yet");
@@ -179,7 +174,7 @@ subtest 'a dead worker gets nothing' => sub {
 		is($waiter->result, $ready{$wait} // '35 in attempt 1', "$name: the wake-up goes on to the waiter that lives");
 		cmp_ok(Time::HiRes::time() - $start, '<', 20, '... soon');
 		is(sql($dequeue), '35 in attempt 1', '... and the job is there') if $ready{$wait};
-		poll_until('the sessions end', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)", node => $node);
+		poll_until('the sessions end', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)");
 	}
 };
 
@@ -188,7 +183,7 @@ subtest 'a client that does not take its job' => sub {
 	for (@idle)
 	{
 		$_->send($call);
-		poll_until('it sleeps', q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $_->pid, node => $node);
+		poll_until('it sleeps', q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $_->pid);
 	}
 	wait_with($dequeue);
 	sql(q{SELECT jobq.enqueue('q', '36')});
@@ -207,7 +202,7 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 		# The one for small groups sleeps first, so it would be the first to be woken.
 		wait_with(sprintf $wait, 'small');
 		$other->send(sprintf $wait, 'big');
-		poll_until('both sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pid, " . $other->pid . ") AND wait_event_type = 'Extension'", node => $node);
+		poll_until('both sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pid, " . $other->pid . ") AND wait_event_type = 'Extension'");
 		my $start = Time::HiRes::time();
 		sql(sprintf $bulk, 'big');
 		is($other->result, $name eq 'dequeue' ? 'big' : 't', "$name: a job of a big group wakes the worker for big groups");
@@ -238,7 +233,7 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 		push @{ $queues[$i] }, 'many' . (1 + ($i + 7) % 12) if $i % 2;
 		$waiters[$i]->send("SELECT queue FROM jobq.dequeue_any('{" . join(',', @{ $queues[$i] }) . "}', wait => '2 min')");
 	}
-	poll_until('all sleep', "SELECT count(*) = $lists FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'", node => $node, limit => 60);
+	poll_until('all sleep', "SELECT count(*) = $lists FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 	is(sql(q{SELECT sum(waiters) >= 128 FROM jobq.queue_metrics() WHERE queue LIKE 'many%'}), 't', 'each queue counts its waiters');
 	my $start = Time::HiRes::time();
 	sql("SELECT jobq.enqueue('many' || n) FROM generate_series(1, 12) n") for 1 .. 12;

@@ -10,19 +10,15 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('clock', debug => 1, conf => "jobq.scheduler_idle_timeout = 60\n");
-
-sub sql
-{
-	return $node->safe_psql('postgres', $_[0]);
-}
+$node = jobq_node('clock', conf => "jobq.scheduler_idle_timeout = 60\n");
+need_debug_points();
 
 sub set_clock
 {
 	my ($ahead) = @_;
 	sql("ALTER SYSTEM SET jobq.debug_clock = '$ahead'");
 	$node->reload;
-	ok(poll_until('the setting is seen', "SELECT current_setting('jobq.debug_clock') = '$ahead'", node => $node, limit => 10),
+	becomes("SELECT current_setting('jobq.debug_clock') = '$ahead'",
 		"the clock is $ahead ahead");
 }
 
@@ -51,11 +47,11 @@ set_clock('0');
 # It counts no longer: the alert comes with the fourth death of the new time, and not with the second.
 die_together(2);
 die_together(2);
-ok(poll_until('an alert', q{SELECT count(*) > 0 FROM jobq.events() WHERE event = 'dead_alert'}, node => $node, limit => 20), 'an alert by the new clock');
+becomes(q{SELECT count(*) > 0 FROM jobq.events() WHERE event = 'dead_alert'}, 'an alert by the new clock');
 is(sql(q{SELECT string_agg(count::text, ' ') FROM jobq.events() WHERE event = 'dead_alert'}), '4', 'counts the deaths of the new time');
 
 my $id = sql(q{SELECT jobq.enqueue('q', delay => '200 ms')});
-ok(poll_until('a delayed job of the new time', "SELECT state <> 'delayed' FROM jobq.jobs WHERE job_id = $id", node => $node, limit => 20),
+becomes("SELECT state <> 'delayed' FROM jobq.jobs WHERE job_id = $id",
 	'a job delayed by the new clock becomes due');
 $waiter->query_until(qr/over/, "\\echo over\n");
 cmp_ok(Time::HiRes::time() - $begin, '<', 60, 'a wait does not last an hour longer');
@@ -63,7 +59,7 @@ $waiter->quit;
 
 my $job = sql(q{SELECT jobq.enqueue('q', '"short"', priority => 1)});
 sql(q{SELECT count(*) FROM jobq.dequeue('q', lease => '300 ms')});
-ok(poll_until('a lease of the new time ends', "SELECT state <> 'active' FROM jobq.jobs WHERE job_id = $job", node => $node, limit => 20),
+becomes("SELECT state <> 'active' FROM jobq.jobs WHERE job_id = $job",
 	'a lease taken by the new clock ends');
 
 is(sql(qq{SELECT lease_until < clock_timestamp() + interval '1 h 3 s' FROM jobq.jobs WHERE job_id = $held}), 't',
@@ -71,21 +67,21 @@ is(sql(qq{SELECT lease_until < clock_timestamp() + interval '1 h 3 s' FROM jobq.
 is(sql("SELECT jobq.complete($held, $token)"), 't', 'and its holder can complete the job');
 
 set_clock('2h');
-ok(poll_until('what was due', q{SELECT count(*) = 0 FROM jobq.jobs WHERE state IN ('delayed', 'active')}, node => $node, limit => 20),
+becomes(q{SELECT count(*) = 0 FROM jobq.jobs WHERE state IN ('delayed', 'active')},
 	'set forward: what is due by then is due at once');
 verify_ok($node);
 
 # A scheduler that is never idle deletes old dead letters, too. It does not wait for another table that is locked.
 $node->stop;
-$node = jobq_node('busy', debug => 1, conf => "jobq.scheduler_idle_timeout = 86400\n");
+$node = jobq_node('busy', conf => "jobq.scheduler_idle_timeout = 86400\n");
 sql(q{SELECT jobq.create_queue('q', keep_dead => '1 h')});
-ok(poll_until('the first run of all tasks', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND state = 'idle'}, node => $node, limit => 20),
+becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND state = 'idle'},
 	'the scheduler has nothing to do');
 sql(q{SELECT jobq.enqueue('q'); SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q')});
 my $migration = JobqSession->new($node);
 $migration->query('BEGIN; LOCK TABLE jobq.group_rate');
 set_clock('3h');
-ok(poll_until('keep_dead is over', q{SELECT count(*) = 0 FROM jobq.dead_letters}, node => $node, limit => 90),
+becomes(q{SELECT count(*) = 0 FROM jobq.dead_letters},
 	'a busy scheduler deletes an old dead letter');
 $migration->query('COMMIT');
 verify_ok($node);

@@ -11,17 +11,8 @@ use Test::More;
 use Time::HiRes ();
 
 # No rescan: what is forgotten stays so, and is seen here.
-my $node = jobq_node('races', debug => 1,
+$node = jobq_node('races', debug => 1,
 	conf => "jobq.rescan_interval = 0\njobq.scheduler_idle_timeout = 60s\njobq.debug_point = 'lease-expired,claim-rolled-back'\n");
-
-sub sql { return $node->safe_psql('postgres', $_[0]); }
-
-# The query comes true.
-sub becomes
-{
-	my ($query, $name, $limit) = @_;
-	return ok(poll_until($name, $query, node => $node, limit => $limit // 15), $name);
-}
 
 # What the session answers to all that was sent: the SQLSTATE, or "hangs".
 sub outcome
@@ -44,6 +35,7 @@ sub scheduler_stops
 }
 
 subtest 'a lease rewritten between the look at it and its lock is ended all the same' => sub {
+	need_debug_points();
 	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h')});
 	my %first = (release => 'ready 0', progress => 'ready 1', cancel => 'cancelled 1', fail => 'delayed 1', extend => 'ready 1', complete => 'completed 1');
 	for my $verb (sort keys %first)
@@ -63,6 +55,7 @@ subtest 'a lease rewritten between the look at it and its lock is ended all the 
 };
 
 subtest 'rolled back claims, more than can be marked' => sub {
+	need_debug_points();
 	my $jobs = 3000;
 	my %claims = (
 		# one job after the other reaches the limit, and is passed over from then on
@@ -88,7 +81,7 @@ subtest 'rolled back claims, more than can be marked' => sub {
 		poll_until("$how: the others", sub { return !$take->(); });
 		cmp_ok($done, '<', $jobs, "$how: they are passed over");
 		let_go('claim-rolled-back');
-		poll_until("$how: all jobs come", sub { $take->(); return $done >= $jobs; }, limit => 20);
+		poll_until("$how: all jobs come", sub { $take->(); return $done >= $jobs; });
 		is($done, $jobs, "$how: every job is handed out in the end");
 		cmp_ok($again, '>', 0, "$how: some after a counted attempt");
 		is(sql("SELECT ready || ' ' || delayed || ' ' || active FROM jobq.queues WHERE queue = '$queue'"), '0 0 0', "$how: none is left");
@@ -193,7 +186,7 @@ $node->stop;
 server_alive_ok($node);
 
 subtest 'queues that come and go, with few slots' => sub {
-	$node = jobq_node('slots', debug => 1, conf => "jobq.rescan_interval = 0\njobq.max_queues = 8\njobq.scheduler_idle_timeout = 60s\n");
+	$node = jobq_node('slots', conf => "jobq.rescan_interval = 0\njobq.max_queues = 8\njobq.scheduler_idle_timeout = 60s\n");
 	my $session = JobqSession->new($node);
 	my $exact = sub {
 		my ($queue, $name) = @_;
@@ -221,7 +214,7 @@ subtest 'queues that come and go, with few slots' => sub {
 		sql("SELECT jobq.create_queue('dropped $n')");
 		$waiters[0]->send("SELECT * FROM jobq.dequeue('dropped $n', wait => '30 s')");
 		$waiters[1]->send("CALL jobq.wait('dropped $n', '30 s')");
-		poll_until('they wait', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'", node => $node);
+		poll_until('they wait', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 		sql("SELECT jobq.drop_queue('dropped $n', force => true)");
 		my $heard = join ' ', map { outcome($_, 15) } @waiters;
 		is($heard, '42704 42704', 'its waiters hear of the drop') if $n == 1 || $heard ne '42704 42704';
@@ -245,7 +238,7 @@ subtest 'queues that come and go, with few slots' => sub {
 
 subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	# one worker slot for the launcher, one for logical replication: none for a scheduler
-	$node = jobq_node('bare', debug => 1, conf => "jobq.rescan_interval = 0\nmax_worker_processes = 2\nmax_logical_replication_workers = 4\n");
+	$node = jobq_node('bare', conf => "jobq.rescan_interval = 0\nmax_worker_processes = 2\nmax_logical_replication_workers = 4\n");
 	# each check in a queue of its own, in which every lane has been found empty before
 	my $queue = '';
 	my $fresh = sub {
@@ -255,7 +248,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 		poll_until('drained', sub {
 			sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('$queue', 100)");
 			return sql("SELECT count(*) FROM jobq.jobs WHERE queue = '$queue' AND state <> 'completed'") eq '0';
-		}, limit => 15);
+		});
 		sql("SELECT count(*) FROM jobq.dequeue('$queue', 100)") for 1 .. 3;
 	};
 	my $due = sub { return becomes('SELECT max(visible_at) < clock_timestamp() FROM jobq.delayed', $_[0]); };

@@ -7,13 +7,16 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $waiters = 1000;
-my $node = jobq_node('waiters', conf => 'max_connections = ' . ($waiters + 20) . "\nautovacuum = off\n");
+need_proc();
+need_python();
 
-$node->safe_psql('postgres', q{SELECT jobq.create_queue('q' || n) FROM generate_series(1, 40) n});
+my $waiters = 1000;
+$node = jobq_node('waiters', conf => 'max_connections = ' . ($waiters + 20) . "\nautovacuum = off\n");
+
+sql(q{SELECT jobq.create_queue('q' || n) FROM generate_series(1, 40) n});
 local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
 my ($out, $err);
-my $ok = IPC::Run::run([ '/usr/bin/python3', 'test/lib/waiters.py', $waiters ], '>', \$out, '2>', \$err);
+my $ok = IPC::Run::run([ python(), 'test/lib/waiters.py', $waiters ], '>', \$out, '2>', \$err);
 ok($ok, 'each job went to a session that waited for it') or diag($out . $err);
 my ($idle) = $out =~ /^idle: ([\d.]+)/m;
 cmp_ok($idle // 'NaN', '<', 0.2, 'seconds of processor time that all of them use in 5 seconds without a job');

@@ -10,7 +10,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 # The walwriter is kept away, so that a commit that does not wait for the disk is lost by a crash.
-my $node = jobq_node('main',
+$node = jobq_node('main',
 	conf => "restart_after_crash = on\nwal_writer_delay = 10s\nbgwriter_delay = 10s\njobq.rescan_interval = 1s\n");
 
 my $highest_token = 0;
@@ -22,8 +22,6 @@ sub crash
 	$node->start;
 	return;
 }
-
-sub sql { return $node->safe_psql('postgres', shift); }
 
 # Rows of "job_id|token" out of a dequeue; every token must be greater than all before it.
 sub dequeue_tokens
@@ -39,12 +37,12 @@ sub dequeue_tokens
 sub counts_ok
 {
 	my ($what) = @_;
-	ok( poll_until("$what: counters", q{
+	becomes(q{
 			SELECT bool_and(q.exact AND (q.ready, q.delayed, q.pending, q.active, q.dead) = (
 				SELECT count(*) FILTER (WHERE j.state = 'ready'), count(*) FILTER (WHERE j.state = 'delayed'), count(*) FILTER (WHERE j.state = 'pending'),
 					count(*) FILTER (WHERE j.state = 'active'), count(*) FILTER (WHERE j.state = 'dead')
 				FROM jobq.jobs j WHERE j.queue = q.queue))
-			FROM jobq.queues q}, node => $node, limit => 30),
+			FROM jobq.queues q},
 		"$what: the counters are exact, and those of the tables");
 	return;
 }
@@ -101,8 +99,7 @@ $highest_token = max(map { $_->[1] } @all);
 is($all[-1][0], $new_id, 'the newest last');
 
 # Leases that ended: their jobs come back, with the next attempt.
-poll_until('short leases come back', q{SELECT count(*) = 10 FROM jobq.jobs WHERE queue = 'short' AND state = 'ready' AND attempt = 1},
-	node => $node);
+poll_until('short leases come back', q{SELECT count(*) = 10 FROM jobq.jobs WHERE queue = 'short' AND state = 'ready' AND attempt = 1});
 my @back = dequeue_tokens('short', q{SELECT job_id, token, attempt FROM jobq.dequeue('short', 100)});
 is(join(' ', map { $_->[2] } @back), join(' ', (2) x 10), 'expired leases counted one attempt');
 $highest_token = max(map { $_->[1] } @back);
@@ -167,7 +164,7 @@ sub kill_backend
 	my $before = $restarts->();
 	kill 'KILL', $session->pid or die "kill: $!";
 	poll_until('the server restarts', sub { $restarts->() > $before });
-	poll_until('the server is back', 'SELECT true', node => $node);
+	poll_until('the server is back', 'SELECT true');
 	$session->close;
 	return;
 }
@@ -302,7 +299,7 @@ for (
 is(sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('flow') d, jobq.suspend(job_id, token, 'go') s}), '{"first": 1}|2|t', 'the job goes on');
 
 # The rest is there, and no more than that.
-poll_until('leases of the last crash come back', q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'load' AND state = 'active'}, node => $node);
+poll_until('leases of the last crash come back', q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'load' AND state = 'active'});
 my $left = sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'});
 is(sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) ok FROM jobq.dequeue('load', 10000)) x WHERE ok}), $left, 'all the rest is done');
 is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'}), '0', 'nothing is left');

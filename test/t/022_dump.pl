@@ -9,17 +9,14 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $conf = "jobq.scheduler_idle_timeout = 1s\njobq.rescan_interval = 1s\n";
-my $node = jobq_node('main', conf => $conf, extension => 0);
+$node = jobq_node('main', conf => $conf, extension => 0);
 my $other = jobq_node('other', conf => $conf, extension => 0);
 my $dir = PostgreSQL::Test::Utils::tempdir();
 my $pg_dump = $node->installed_command('pg_dump');
 my $pg_restore = $node->installed_command('pg_restore');
 
-sub sql
-{
-	my ($query, $db, $where) = @_;
-	return ($where // $node)->safe_psql($db // 'src', $query);
-}
+# The original is database src.
+sub src { return sql(shift, 'src'); }
 
 # Runs a program on a server.
 sub run_ok
@@ -49,8 +46,8 @@ my $picture = q{
 	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq.failure ORDER BY job_id, attempt) f
 	UNION ALL SELECT row_to_json(s) FROM (SELECT * FROM jobq.step ORDER BY job_id, kind, name) s};
 
-$node->safe_psql('postgres', 'CREATE DATABASE src');
-sql(q{
+sql('CREATE DATABASE src');
+src(q{
 	CREATE EXTENSION jobq;
 	SELECT jobq.create_queue('dlq');
 	SELECT jobq.create_queue('q', max_attempts => 7, lease => '1 hour', timeout => '2 hours', backoff => 'fixed', backoff_base => '1 hour',
@@ -63,15 +60,15 @@ sql(q{
 	SELECT jobq.pause_queue('paused');
 	SELECT jobq.create_queue('soon', backoff => 'fixed', backoff_base => '0 s');
 	SELECT jobq.enqueue('paused', '{"p": 1}', name => 'n', headers => '{"h": 1}')});
-sql(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))});
-sql(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', run_at => '2100-01-01')});
-sql(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', priority => -5)});
-sql(q{SELECT jobq.enqueue('routed')});
+src(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))});
+src(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', run_at => '2100-01-01')});
+src(q{SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', priority => -5)});
+src(q{SELECT jobq.enqueue('routed')});
 # A dump names the role of a producer, which is there on each server, with another oid.
 sql('CREATE ROLE padding', 'postgres', $other);
 sql('CREATE ROLE producer', 'postgres', $_) for $node, $other;
-sql(q{SELECT jobq.grant_queue('paused', 'producer', '{enqueue}'); SET ROLE producer; SELECT jobq.enqueue('paused', '"of a producer"')});
-sql(q{
+src(q{SELECT jobq.grant_queue('paused', 'producer', '{enqueue}'); SET ROLE producer; SELECT jobq.enqueue('paused', '"of a producer"')});
+src(q{
 	CREATE TABLE hand (job_id bigint, token bigint, n int);
 	INSERT INTO hand SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('q', 70, worker => 'w');
 	INSERT INTO hand SELECT job_id, token, 100 FROM jobq.dequeue('routed');
@@ -83,18 +80,18 @@ sql(q{
 	SELECT jobq.cancel(job_id) FROM hand WHERE n = 32;
 	SELECT jobq.fence('disk', token) FROM hand WHERE n = 33});
 # A job that has done a step, and waits for a signal.
-sql(q{SELECT jobq.create_queue('flow')});
-sql(q{SELECT jobq.enqueue('flow')});
-sql(q{INSERT INTO hand SELECT job_id, token, 200 FROM jobq.dequeue('flow')});
-sql(q{SELECT jobq.step(job_id, token, 'first', '1') FROM hand WHERE n = 200});
-sql(q{SELECT jobq.suspend(job_id, token, 'go', '1 hour') FROM hand WHERE n = 200});
+src(q{SELECT jobq.create_queue('flow')});
+src(q{SELECT jobq.enqueue('flow')});
+src(q{INSERT INTO hand SELECT job_id, token, 200 FROM jobq.dequeue('flow')});
+src(q{SELECT jobq.step(job_id, token, 'first', '1') FROM hand WHERE n = 200});
+src(q{SELECT jobq.suspend(job_id, token, 'go', '1 hour') FROM hand WHERE n = 200});
 my $states = q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state) FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'q' GROUP BY state) s};
-is(sql($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'jobs in every state');
+is(src($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'jobs in every state');
 verify_ok($node, 'verify of the original', 'src');
-my $before = sql($picture);
-my $token = sql('SELECT max(token) FROM hand');
-my $fenced = sql('SELECT token FROM hand WHERE n = 33');
-my $id = sql('SELECT max(job_id) FROM jobq.job_full');
+my $before = src($picture);
+my $token = src('SELECT max(token) FROM hand');
+my $fenced = src('SELECT token FROM hand WHERE n = 33');
+my $id = src('SELECT max(job_id) FROM jobq.job_full');
 my $hint = qr/HINT:.*jobq\.adopt\(\)/s;
 
 run_ok('pg_dump', $node, $pg_dump, '-Fc', '-f', "$dir/custom", 'src');
@@ -194,8 +191,8 @@ sql_when_free('CREATE DATABASE .. TEMPLATE', 'CREATE DATABASE clone TEMPLATE src
 check_copy('template', $node, 'clone');
 
 # The original runs on as if nothing had been.
-is(sql($picture), $before, 'the original is untouched');
-is(sql('SELECT jobq.complete(job_id, token) FROM hand WHERE n = 40'), 't', 'and its leases hold');
+is(src($picture), $before, 'the original is untouched');
+is(src('SELECT jobq.complete(job_id, token) FROM hand WHERE n = 40'), 't', 'and its leases hold');
 sql_when_free('ALTER DATABASE .. RENAME', 'ALTER DATABASE src RENAME TO renamed');
 for (1 .. 3)
 {
@@ -253,7 +250,7 @@ for my $step (0 .. 3)
 		poll_until("$db: a scheduler has come",
 			sub { return slurp_file($node->logfile, $log) =~ /starting background worker process "jobq scheduler for database $oid{$db}"/; });
 	}
-	poll_until('all schedulers have left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname LIKE 'piece%'}, node => $node);
+	poll_until('all schedulers have left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname LIKE 'piece%'});
 }
 for my $db (sort keys %pieces)
 {

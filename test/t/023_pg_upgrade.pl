@@ -13,7 +13,7 @@ use Test::More;
 my $conf = "jobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\nwal_level = replica\n";
 # From version 18 on, a new cluster has checksums, and pg_upgrade wants both clusters to agree.
 my @init = (extra => [ '--encoding=UTF8', '--locale=C.UTF-8', '--data-checksums' ]);
-my $old = jobq_node('old', conf => $conf, init => \@init, install => $ENV{JOBQ_OLD_SERVER});
+my $old = jobq_node('old', conf => $conf, init => \@init, initdb => 1, install => $ENV{JOBQ_OLD_SERVER});
 
 # Two promotions, so that the old server's timeline is higher than a new one's.
 for (1 .. 2)
@@ -35,7 +35,7 @@ sub disable
 	my ($node) = @_;
 	$node->safe_psql('postgres', 'ALTER SYSTEM SET jobq.enabled = off');
 	$node->reload;
-	poll_until('the scheduler and its executors leave', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type IN ('jobq scheduler', 'jobq executor')}, node => $node);
+	poll_until('the scheduler and its executors leave', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type IN ('jobq scheduler', 'jobq executor')});
 	return;
 }
 
@@ -141,7 +141,7 @@ $old->stop;
 sub upgrade
 {
 	my ($name, %opt) = @_;
-	my $new = jobq_node($name, conf => $conf, start => 0, preload => $opt{preload}, init => \@init);
+	my $new = jobq_node($name, conf => $conf, start => 0, preload => $opt{preload}, init => \@init, initdb => 1);
 	my $dir = PostgreSQL::Test::Utils::tempdir();
 	my $cwd = getcwd();
 	chdir $dir;

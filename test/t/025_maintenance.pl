@@ -8,10 +8,9 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = jobq_node('main', init => [ allows_streaming => 'logical' ], conf => "jobq.rescan_interval = 1s\nmax_connections = 40\n");
+$node = jobq_node('main', init => [ allows_streaming => 'logical' ], conf => "jobq.rescan_interval = 1s\nmax_connections = 40\n");
+need_extension('amcheck');
 my @tables = qw(job ready delayed lease failure dead_letter);
-
-sub sql { return $node->safe_psql('postgres', shift); }
 
 # Every index of ours, and the administrator's, has what its table has.
 sub indexes_ok
@@ -109,7 +108,7 @@ load('q', 10);
 take_ok('TRUNCATE, after', 'q', 20, 10);
 complete_ok('TRUNCATE, after');
 $node->restart;
-poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $node);
+poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node, 'TRUNCATE: verify');
 
 # Columns, indexes and triggers that are not ours.
@@ -163,7 +162,7 @@ sql(q{SELECT count(*) FROM (SELECT jobq.fail(job_id, token, retry => false) FROM
 sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'p' AND state = 'ready' ORDER BY job_id LIMIT 1});
 sql(q{SELECT jobq.extend(l.job_ids[1], l.token) FROM jobq.lease l});
 sql(q{SELECT jobq.enqueue('p', delay => '10 ms')});
-poll_until('the scheduler works under a publication', q{SELECT delayed = 0 FROM jobq.queues WHERE queue = 'p'}, node => $node);
+poll_until('the scheduler works under a publication', q{SELECT delayed = 0 FROM jobq.queues WHERE queue = 'p'});
 sql(q{SELECT jobq.alter_queue('p', keep_completed => '1 ms'); SELECT jobq.pause_queue('p'); SELECT jobq.resume_queue('p')});
 sql(q{SELECT jobq.fence('r', 1); SELECT jobq.fence('r', 2)});
 is((sqlstate_of($node, q{SELECT jobq.purge_queue('p', '{ready,delayed,dead,completed}')}))[0], '00000', 'purge under a publication');
@@ -179,12 +178,12 @@ $node->stop;
 $node->set_standby_mode;
 $node->start;
 $node->promote;
-poll_until('promoted', 'SELECT NOT pg_is_in_recovery()', node => $node);
+poll_until('promoted', 'SELECT NOT pg_is_in_recovery()');
 $node->stop;
 $node->set_standby_mode;
 $node->start;
 $node->promote;
-poll_until('promoted again', 'SELECT NOT pg_is_in_recovery()', node => $node);
+poll_until('promoted again', 'SELECT NOT pg_is_in_recovery()');
 
 # A subscriber is a copy: it runs nothing until adopt(), and then its ids and tokens come after those of the original.
 my $other = jobq_node('subscriber', init => [ allows_streaming => 'logical' ]);
@@ -246,7 +245,7 @@ SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(tok
 my ($out, $err) = ('', '');
 my $flow = IPC::Run::start([ $node->installed_command('pgbench'), '-n', '-h', $node->host, '-p', $node->port, '-c', '4', '-T', '12', '-f', "$dir/flow.sql", 'postgres' ],
 	'<', \undef, '>', \$out, '2>', \$err);
-poll_until('jobs flow', q{SELECT completed_total > 100 FROM jobq.queues WHERE queue = 'flow'}, node => $node);
+poll_until('jobs flow', q{SELECT completed_total > 100 FROM jobq.queues WHERE queue = 'flow'});
 my $log_start = -s $node->logfile;
 my $rounds = 0;
 my $running = sub { eval { $flow->pump_nb }; return $flow->pumpable; };
@@ -274,7 +273,7 @@ my $live = q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'flow' AND state I
 poll_until('all jobs get done', sub {
 	sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('flow', 1000)) x});
 	return sql($live) eq 't';
-}, limit => 20) or diag(sql(q{SELECT state, attempt, count(*) FROM jobq.jobs WHERE queue = 'flow' GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 10}));
+}) or diag(sql(q{SELECT state, attempt, count(*) FROM jobq.jobs WHERE queue = 'flow' GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 10}));
 # Rows that nobody needs any more. The first pass after a start of the server deletes them; later ones do so once a day.
 sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
@@ -285,9 +284,9 @@ sql(q{INSERT INTO jobq.outbox (source, id, created, received, error) SELECT gen_
 sql(q{UPDATE jobq.step SET at = now() - interval '2 hours' WHERE kind = 'w'});
 $node->restart;
 sql(q{SELECT jobq.enqueue('awake', delay => '10 ms')});
-ok(poll_until('old rows are deleted', q{SELECT NOT EXISTS (SELECT FROM jobq.step WHERE job_id = 1) AND (SELECT count(*) FROM jobq.outbox) < 5}, node => $node), 'old rows are deleted');
+becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.step WHERE job_id = 1) AND (SELECT count(*) FROM jobq.outbox) < 5}, 'old rows are deleted');
 is(sql('SELECT string_agg(job_id::text, \' \' ORDER BY job_id) FROM jobq.step'), "$waiting $gone", 'but not the signals of live jobs');
-poll_until('the outbox, too', 'SELECT count(*) = 4 FROM jobq.outbox', node => $node);
+poll_until('the outbox, too', 'SELECT count(*) = 4 FROM jobq.outbox');
 is(sql('SELECT string_agg(id::text, \' \' ORDER BY id) FROM jobq.outbox'), '1 2 3 5', 'nor young rows, and those that were refused');
 verify_ok($node, 'verify at the end');
 server_alive_ok($node);

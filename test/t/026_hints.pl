@@ -8,10 +8,8 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = jobq_node('main',
+$node = jobq_node('main',
 	conf => "jobq.rescan_interval = 1s\njobq.max_queues = 6\njobq.max_cursors = 16\njobq.max_databases = 2\njobq.scheduler_idle_timeout = 1s\n");
-
-sub sql { return $node->safe_psql('postgres', shift); }
 
 # Takes and completes all that can be had now; returns the ids.
 sub drain
@@ -25,7 +23,7 @@ sub comes_ok
 {
 	my ($queue, $id, $what) = @_;
 	my @got;
-	poll_until($what, sub { push @got, drain($queue); return scalar @got; }, limit => 20);
+	poll_until($what, sub { push @got, drain($queue); return scalar @got; });
 	is("@got", $id, $what);
 	return;
 }
@@ -33,7 +31,7 @@ sub comes_ok
 sub counts_ok
 {
 	my ($what) = @_;
-	poll_until("$what: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues WHERE queue IN (\'p\', \'q\')', node => $node, limit => 30);
+	poll_until("$what: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues WHERE queue IN (\'p\', \'q\')');
 	verify_ok($node, "$what: verify");
 	return;
 }
@@ -48,7 +46,7 @@ for my $delay ('NULL', "'10 ms'")
 	is(scalar(drain('p')), 0, 'it is not');
 	my $waiter = JobqSession->new($node);
 	$waiter->send(q{CALL jobq.wait('p', '50 s')});
-	poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid, node => $node);
+	poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 	sql(q{COMMIT PREPARED 'enqueue'});
 	is($waiter->result, 't', 'COMMIT PREPARED of an enqueue: a waiter is told');
 	comes_ok('p', $id, 'COMMIT PREPARED of an enqueue: the job comes');
@@ -167,10 +165,10 @@ sql("SELECT jobq.enqueue('many9') FROM generate_series(1, 3)");
 sql(q{SELECT job_id FROM jobq.dequeue('many9', lease => '1 s')});
 is(sql(q{SELECT ready || ' ' || active FROM jobq.queues WHERE queue = 'many9'}), '2 1', 'the view counts a queue without a slot');
 my $seen = 0;
-poll_until('a lease of a queue without a slot ends', sub { $seen += drain('many9'); return $seen == 3; }, limit => 20);
+poll_until('a lease of a queue without a slot ends', sub { $seen += drain('many9'); return $seen == 3; });
 my $waiter = JobqSession->new($node);
 $waiter->send(q{SELECT job_id FROM jobq.dequeue('many9', wait => '50 s')});
-poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid, node => $node);
+poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 $id = sql(q{SELECT jobq.enqueue('many9')});
 is($waiter->result, $id, 'a waiter of a queue without a slot gets its job');
 $waiter->close;
@@ -178,21 +176,21 @@ $locker->close;
 verify_ok($node, 'verify with more queues than slots');
 # A dropped queue's slot serves another.
 sql("SELECT jobq.drop_queue('$_', force => true)") for @many[ 0 .. 7 ];
-poll_until('the last one gets a slot', q{SELECT bool_and(exact) FROM jobq.queues}, node => $node);
+poll_until('the last one gets a slot', q{SELECT bool_and(exact) FROM jobq.queues});
 verify_ok($node, 'verify after their drop');
 
 # More databases than slots.
 sql("CREATE DATABASE $_") for qw(two three);
-$node->safe_psql('two', q{CREATE EXTENSION jobq; SELECT jobq.create_queue('x'); SELECT jobq.enqueue('x')});
+sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('x'); SELECT jobq.enqueue('x')}, 'two');
 my ($state, $message) = sqlstate_of($node, 'CREATE EXTENSION jobq', 'three');
 is($state, '53400', 'one database too many: a clear error');
 like($message, qr/HINT:.*jobq\.max_databases/s, 'that names the setting');
-is($node->safe_psql('two', q{SELECT count(*) FROM jobq.dequeue('x')}), '1', 'the others work on');
+is(sql(q{SELECT count(*) FROM jobq.dequeue('x')}, 'two'), '1', 'the others work on');
 verify_ok($node, 'verify of the second database', 'two');
 sql('DROP DATABASE two WITH (FORCE)');
 poll_until('a dropped database leaves its place to another', sub { my ($rc) = $node->psql('three', 'CREATE EXTENSION jobq'); return $rc == 0; });
-$node->safe_psql('three', q{SELECT jobq.create_queue('x'); SELECT jobq.enqueue('x', delay => '20 ms')});
-poll_until('its scheduler runs', q{SELECT ready = 1 FROM jobq.queues}, node => $node, db => 'three');
+sql(q{SELECT jobq.create_queue('x'); SELECT jobq.enqueue('x', delay => '20 ms')}, 'three');
+poll_until('its scheduler runs', q{SELECT ready = 1 FROM jobq.queues}, db => 'three');
 verify_ok($node, 'verify of the third database', 'three');
 server_alive_ok($node);
 $node->stop;
@@ -273,7 +271,7 @@ sub load_ok
 	poll_until("$what: all jobs get done", sub {
 		$off->safe_psql('postgres', q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('l', 1000)) x});
 		return $off->safe_psql('postgres', $live) == 0;
-	}, limit => 20)
+	})
 	  or diag($off->safe_psql('postgres', q{SELECT state, priority, attempt, job_id FROM jobq.jobs WHERE state IN ('ready', 'delayed', 'active') LIMIT 20}));
 	is($off->safe_psql('postgres', $live), '0', "$what: nothing is forgotten");
 	return;
@@ -298,45 +296,48 @@ $new->safe_psql('postgres', 'ALTER SYSTEM SET jobq.enabled = on');
 $new->reload;
 poll_until('the database is checked', sub { return slurp_file($new->logfile) =~ /"jobq scheduler" \(PID \d+\) exited with exit code 0/; });
 $creator->query('COMMIT');
-ok( poll_until('a scheduler', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, node => $new, limit => 20),
-	'a new extension gets a scheduler, whatever an earlier one has seen');
+becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'},
+	'a new extension gets a scheduler, whatever an earlier one has seen', node => $new);
 $creator->close;
 verify_ok($new, 'verify of the new extension');
 $new->stop;
 
 # The narrowest place: a ticket becomes claimable behind a claim that has looked past it and has not yet moved the cursor. (With debug
 # points, at which a claim stops.)
-my $debug = jobq_node('debug', debug => 1, conf => "jobq.rescan_interval = 0\n");
-$debug->safe_psql('postgres', q{SELECT jobq.create_queue('q')});
-my ($early, $holder, $claimer) = map { JobqSession->new($debug) } 1 .. 3;
-$claimer->query(q{SET jobq.debug_point = 'claim-took'});
-for my $case ('late commit', 'rolled-back claim', 'rolled back to a savepoint')
-{
-	my $behind;
-	if ($case eq 'late commit')
+$node = jobq_node('debug', conf => "jobq.rescan_interval = 0\n");
+subtest 'a ticket behind a claim' => sub {
+	need_debug_points();
+	sql(q{SELECT jobq.create_queue('q')});
+	my ($early, $holder, $claimer) = map { JobqSession->new($node) } 1 .. 3;
+	$claimer->query(q{SET jobq.debug_point = 'claim-took'});
+	for my $case ('late commit', 'rolled-back claim', 'rolled back to a savepoint')
 	{
-		$early->query('BEGIN');
-		$behind = $early->query(q{SELECT jobq.enqueue('q')});
+		my $behind;
+		if ($case eq 'late commit')
+		{
+			$early->query('BEGIN');
+			$behind = $early->query(q{SELECT jobq.enqueue('q')});
+		}
+		else
+		{
+			$behind = $early->query(q{SELECT jobq.enqueue('q')});
+			$early->query('BEGIN; SAVEPOINT a');
+			is($early->query(q{SELECT job_id FROM jobq.dequeue('q')}), $behind, "$case: in hand");
+		}
+		sql(q{SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
+		$holder->query(q{SELECT pg_advisory_lock(hashtext('claim-took'))});
+		$claimer->send(q{SELECT count(*) FROM jobq.dequeue('q', 3)});
+		poll_until("$case: a claim has taken its first ticket", 'SELECT wait_event = \'advisory\' FROM pg_stat_activity WHERE pid = ' . $claimer->pid);
+		$early->query($case eq 'late commit' ? 'COMMIT' : $case eq 'rolled-back claim' ? 'ROLLBACK' : 'ROLLBACK TO a');
+		$holder->query(q{SELECT pg_advisory_unlock(hashtext('claim-took'))});
+		is($claimer->result, '3', "$case: the claim takes the others");
+		is($holder->query(q{SELECT job_id FROM jobq.dequeue('q', 10)}), $behind, "$case: the one behind comes at once");
+		$early->query('COMMIT') if $case =~ /savepoint/;
 	}
-	else
-	{
-		$behind = $early->query(q{SELECT jobq.enqueue('q')});
-		$early->query('BEGIN; SAVEPOINT a');
-		is($early->query(q{SELECT job_id FROM jobq.dequeue('q')}), $behind, "$case: in hand");
-	}
-	$debug->safe_psql('postgres', q{SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
-	$holder->query(q{SELECT pg_advisory_lock(hashtext('claim-took'))});
-	$claimer->send(q{SELECT count(*) FROM jobq.dequeue('q', 3)});
-	poll_until("$case: a claim has taken its first ticket", 'SELECT wait_event = \'advisory\' FROM pg_stat_activity WHERE pid = ' . $claimer->pid, node => $debug);
-	$early->query($case eq 'late commit' ? 'COMMIT' : $case eq 'rolled-back claim' ? 'ROLLBACK' : 'ROLLBACK TO a');
-	$holder->query(q{SELECT pg_advisory_unlock(hashtext('claim-took'))});
-	is($claimer->result, '3', "$case: the claim takes the others");
-	is($holder->query(q{SELECT job_id FROM jobq.dequeue('q', 10)}), $behind, "$case: the one behind comes at once");
-	$early->query('COMMIT') if $case =~ /savepoint/;
-}
-$_->close for $early, $holder, $claimer;
-poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $debug);
-verify_ok($debug, 'verify of the debug server');
-server_alive_ok($debug);
-$debug->stop;
+	$_->close for $early, $holder, $claimer;
+	poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
+	verify_ok($node, 'verify of the debug server');
+	server_alive_ok($node);
+};
+$node->stop;
 done_testing();

@@ -8,12 +8,10 @@ use JobqSession;
 use List::Util qw(min);
 use Test::More;
 
-my $node = jobq_node('main', conf => "fsync = off\nsynchronous_commit = off\nautovacuum_naptime = 1s\nshared_buffers = 256MB\n",
+$node = jobq_node('main', conf => "fsync = off\nsynchronous_commit = off\nautovacuum_naptime = 1s\nshared_buffers = 256MB\n",
 	init => [ allows_streaming => 1 ]);
 my $cycles = 4;
 my $batch = 6000;
-
-sub sql { return $node->safe_psql('postgres', shift); }
 
 # Buffers that a statement of a session touches.
 sub buffers
@@ -154,7 +152,7 @@ sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP UPDATE jobq.schedule SET next_run = nex
 sub runs_and_buffers
 {
 	my ($runs) = @_;
-	poll_until("$runs runs", "SELECT count(*) >= $runs FROM jobq.schedule_run", node => $node);
+	poll_until("$runs runs", "SELECT count(*) >= $runs FROM jobq.schedule_run");
 	return split /\|/, sql(q{SELECT (SELECT count(*) FROM jobq.schedule_run), heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
 		FROM pg_statio_user_tables WHERE schemaname = 'jobq' AND relname = 'schedule'});
 }
@@ -164,7 +162,7 @@ cmp_ok(($after - $before) / ($all_runs - $runs), '<=', 150, 'a run of a schedule
 $holder->query('ROLLBACK');
 sql(q{SELECT jobq.drop_queue('s', force => true); ALTER TABLE jobq.schedule RESET (autovacuum_enabled)});
 $holder->close;
-poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $node);
+poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node);
 server_alive_ok($node);
 $node->stop;

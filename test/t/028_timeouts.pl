@@ -8,23 +8,21 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = jobq_node('main', conf => "max_connections = 160\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\n");
-
-sub sql { return $node->safe_psql('postgres', shift); }
+$node = jobq_node('main', conf => "max_connections = 160\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\n");
 
 sub waits
 {
 	my ($what, @sessions) = @_;
 	my $pids = join ',', map { $_->pid } @sessions;
 	my $n = scalar @sessions;
-	return poll_until($what, "SELECT count(*) = $n FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension' AND state = 'active'", node => $node);
+	return poll_until($what, "SELECT count(*) = $n FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension' AND state = 'active'");
 }
 
 # Ends when it must: far sooner than the hour that it would wait.
 sub ends_ok
 {
 	my ($session, $state, $what) = @_;
-	my $ended = poll_until($what, sub { $session->finished }, limit => 15);
+	my $ended = poll_until($what, sub { $session->finished });
 	$session->result if $ended;
 	is($ended ? $session->sqlstate : 'still waiting', $state, $what);
 	return;
@@ -128,7 +126,7 @@ for my $wait (@waits)
 	$victim->send($wait);
 	waits('somebody waits', $victim);
 	sql('SELECT pg_terminate_backend(' . $victim->pid . ')');
-	poll_until("pg_terminate_backend: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid, node => $node, limit => 15);
+	poll_until("pg_terminate_backend: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
 	$victim->close;
 }
 
@@ -150,7 +148,7 @@ $crowd[$_]->send($waits[$_ % 3]) for 0 .. $#crowd;
 waits('a hundred wait', @crowd);
 sql('SELECT count(pg_terminate_backend(pid)) FROM unnest(ARRAY[' . join(',', map { $_->pid } @crowd[ 0 .. 49 ]) . ']) pid');
 sql('SELECT count(pg_cancel_backend(pid)) FROM unnest(ARRAY[' . join(',', map { $_->pid } @crowd[ 50 .. 99 ]) . ']) pid');
-poll_until('they are gone', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND backend_type = 'client backend'}, node => $node);
+poll_until('they are gone', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND backend_type = 'client backend'});
 $_->close for @crowd;
 my @late = map { JobqSession->new($node) } 1 .. 4;
 $_->send($waits[0]) for @late;
@@ -159,7 +157,7 @@ for my $round (1 .. 4)
 {
 	$id = sql(q{SELECT jobq.enqueue('q')});
 	my ($lucky) = (undef);
-	poll_until("round $round: one is woken", sub { ($lucky) = grep { $_->finished } @late; return $lucky; }, limit => 15);
+	poll_until("round $round: one is woken", sub { ($lucky) = grep { $_->finished } @late; return $lucky; });
 	last unless $lucky;
 	like($lucky->result, qr/^$id\|/, "round $round: and has the job");
 	@late = grep { $_ != $lucky } @late;
@@ -170,14 +168,14 @@ for my $round (1 .. 4)
 # A client that is gone without a word is noticed when the server looks for such.
 sql(q{ALTER SYSTEM SET client_connection_check_interval = '100 ms'});
 sql('SELECT pg_reload_conf()');
-poll_until('the setting is there', q{SELECT current_setting('client_connection_check_interval') = '100ms'}, node => $node);
+poll_until('the setting is there', q{SELECT current_setting('client_connection_check_interval') = '100ms'});
 for my $wait (@waits)
 {
 	my $victim = JobqSession->new($node);
 	$victim->send($wait);
 	waits('somebody waits', $victim);
 	$victim->close; # kills psql
-	poll_until("a lost connection ends the wait: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid, node => $node, limit => 15);
+	poll_until("a lost connection ends the wait: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
 }
 
 # lock_timeout and statement_timeout where a verb waits for a lock; those that never wait do not.
@@ -200,7 +198,7 @@ $locker->close;
 $id = sql(q{SELECT jobq.enqueue('q')});
 my $idle = JobqSession->new($node, user => 'idle');
 $idle->send(q{BEGIN; SELECT count(*) FROM jobq.dequeue('q')});
-poll_until('idle_in_transaction_session_timeout ends the session', 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $idle->pid, node => $node, limit => 15);
+poll_until('idle_in_transaction_session_timeout ends the session', 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $idle->pid);
 is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', 'and the job is ready, uncounted');
 $idle->close;
 sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')});
@@ -218,9 +216,9 @@ sql(q{ALTER DATABASE postgres SET statement_timeout = '1 ms';
 	ALTER DATABASE postgres SET DateStyle = 'SQL, DMY';
 	ALTER DATABASE postgres SET IntervalStyle = 'sql_standard';
 	ALTER DATABASE postgres SET TimeZone = 'Pacific/Auckland';
-	ALTER ROLE postgres SET statement_timeout = '1 ms';
-	ALTER ROLE postgres SET default_transaction_isolation = 'repeatable read';
-	ALTER ROLE postgres SET role = 'serial'});
+	ALTER ROLE CURRENT_USER SET statement_timeout = '1 ms';
+	ALTER ROLE CURRENT_USER SET default_transaction_isolation = 'repeatable read';
+	ALTER ROLE CURRENT_USER SET role = 'serial'});
 $s->query(q{SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 my $delayed = $s->query(q{SELECT jobq.enqueue('q', delay => '50 ms')});
 $id = $s->query(q{SELECT jobq.enqueue('q', priority => 1)});
@@ -228,7 +226,7 @@ $s->query(q{SELECT job_id FROM jobq.dequeue('q', lease => '50 ms')});
 poll_until('the scheduler promotes', sub { return $s->query("SELECT state FROM jobq.job($delayed)") eq 'ready'; });
 poll_until('and ends leases', sub { return $s->query("SELECT state || attempt FROM jobq.job($id)") eq 'ready1'; });
 poll_until('and counts', sub { return $s->query('SELECT bool_and(exact) FROM jobq.queues') eq 't'; });
-$s->query("ALTER DATABASE postgres RESET ALL; ALTER ROLE postgres RESET ALL");
+$s->query("ALTER DATABASE postgres RESET ALL; ALTER ROLE CURRENT_USER RESET ALL");
 verify_ok($node);
 
 # A fast shutdown does not wait for those who wait.
@@ -248,7 +246,7 @@ my @errors = grep { /FATAL|PANIC/ && !/terminating (connection|background worker
 is("@errors", '', 'nobody ended but those that were ended');
 $node->start;
 is(sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10)) x}), '2', 'all is there after it');
-poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $node);
+poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node, 'verify at the end');
 server_alive_ok($node);
 $node->stop;

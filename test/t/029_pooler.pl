@@ -5,13 +5,13 @@ use warnings;
 
 use Jobq;
 use JobqSession;
+use Pooler;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my ($pgbouncer) = grep { -x } '/usr/sbin/pgbouncer', '/usr/bin/pgbouncer', map { "$_/pgbouncer" } split /:/, $ENV{PATH};
-plan skip_all => 'pgbouncer is not installed' unless $pgbouncer;
+my $pgbouncer = need_pgbouncer();
 
-my $node = jobq_node('main', conf => "jobq.rescan_interval = 1s\n");
+$node = jobq_node('main', conf => "jobq.rescan_interval = 1s\n");
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
 my $port = PostgreSQL::Test::Cluster::get_free_port();
 my ($host, $server_port) = ($node->host, $node->port);
@@ -36,7 +36,7 @@ my $pooler = IPC::Run::start([ $pgbouncer, "$dir/pgbouncer.ini" ], '<', \undef, 
 END { local $?; $pooler->kill_kill if $pooler; }
 
 sub client { return JobqSession->new($node, host => $dir, port => $port); }
-my $up = poll_until('the pooler is up', sub { $pooler->pump_nb if $pooler->pumpable; return -S "$dir/.s.PGSQL.$port"; }, limit => 20);
+my $up = poll_until('the pooler is up', sub { $pooler->pump_nb if $pooler->pumpable; return -S "$dir/.s.PGSQL.$port"; });
 BAIL_OUT("pgbouncer did not start: $err") unless $up;
 
 # Sessions of the pool, and what they hold between transactions.
@@ -46,13 +46,12 @@ my @c = map { client() } 1 .. 5;
 my $settings = q{SELECT string_agg(name || '=' || setting, ',' ORDER BY name) FROM pg_settings
 	WHERE name NOT LIKE 'plpgsql.%' AND name <> 'client_connection_check_interval' AND setting <> boot_val};
 my $clean = $c[0]->query($settings);
-my $sql = sub { return $node->safe_psql('postgres', shift); };
 
 sub clean_ok
 {
 	my ($what) = @_;
-	is($sql->("SELECT count(*) FROM pg_locks WHERE pid IN ($pool)"), '0', "$what: no lock is left");
-	is($sql->("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pool) AND (state <> 'idle' OR backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)"), '0',
+	is(sql("SELECT count(*) FROM pg_locks WHERE pid IN ($pool)"), '0', "$what: no lock is left");
+	is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pool) AND (state <> 'idle' OR backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)"), '0',
 		"$what: and no transaction");
 	for my $client (@c[ 0, 1 ])
 	{
@@ -115,13 +114,13 @@ clean_ok('all verbs');
 # Waiting, alone in a transaction, occupies a session of the pool; the others go on beside it.
 $c[0]->send(q{CALL jobq.wait('other', '1 hour')});
 $c[1]->query('SELECT 1');
-poll_until('somebody waits', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'", node => $node);
-is($sql->("SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid IN ($pool)"), '0', 'CALL wait holds no lock');
+poll_until('somebody waits', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
+is(sql("SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid IN ($pool)"), '0', 'CALL wait holds no lock');
 $id = $c[1]->query(q{SELECT jobq.enqueue('other')});
 is($c[0]->result, 't', 'CALL wait');
 $c[0]->query(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('other')});
 $c[0]->send(q{SELECT job_id FROM jobq.dequeue('other', wait => '1 hour')});
-poll_until('somebody waits again', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'", node => $node);
+poll_until('somebody waits again', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
 $id = $c[2]->query(q{SELECT jobq.enqueue('other')});
 is($c[0]->result, $id, 'dequeue with a wait');
 clean_ok('waits');
@@ -130,9 +129,9 @@ clean_ok('waits');
 my $dying = client();
 $dying->query('BEGIN');
 ($job) = split /\|/, $dying->query(q{SELECT job_id FROM jobq.dequeue('q')});
-is($sql->("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'"), '1', 'a client in a transaction');
+is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'"), '1', 'a client in a transaction');
 $dying->close;
-poll_until('it is lost, and its transaction', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'", node => $node, limit => 20);
+poll_until('it is lost, and its transaction', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'");
 my $taken = $c[0]->query(q{SELECT job_id FROM jobq.dequeue('q', 1000)});
 like($taken, qr/^$job$/m, 'its job can be taken');
 $c[1]->query(q{SELECT count(*) FROM (SELECT jobq.release(u.job_id, l.token) FROM jobq.lease l, unnest(l.job_ids) u (job_id) JOIN jobq.job j ON j.id = u.job_id) x});
@@ -154,13 +153,13 @@ SQL
 poll_until('all jobs get done', sub {
 	any()->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 1000)) x});
 	return any()->query(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state IN ('ready', 'delayed', 'active')}) eq '0';
-}, limit => 20);
+});
 clean_ok('load');
 is(any()->query(q{SELECT jobq.purge_queue('q', '{dead,completed}') > 0}), 't', 'purge_queue');
 is(any()->query(q{SELECT jobq.drop_queue('q')}), '', 'drop_queue');
 clean_ok('at the end');
 $_->close for @c;
-poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $node);
+poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node);
 $pooler->signal('INT');
 $pooler->finish;

@@ -6,22 +6,14 @@ use warnings;
 use Jobq;
 use JobqSession;
 use List::Util qw(min max);
+use Pooler;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
 # Version 19 has twice as many locks by default. The older default is enough, too.
-my $node = jobq_node('groups', conf => "jobq.rescan_interval = 0\njobq.scheduler_idle_timeout = 2s\nmax_locks_per_transaction = 64\n");
-
-sub sql { return $node->safe_psql('postgres', $_[0]); }
-
-# The query comes true.
-sub becomes
-{
-	my ($query, $name, $limit) = @_;
-	return ok(poll_until($name, $query, node => $node, limit => $limit // 20), $name);
-}
+$node = jobq_node('groups', conf => "jobq.rescan_interval = 0\njobq.scheduler_idle_timeout = 2s\nmax_locks_per_transaction = 64\n");
 
 # A worker's session that is tied to its groups.
 sub live_worker
@@ -421,7 +413,7 @@ subtest 'a group that cannot go on stops no other' => sub {
 		my @errors = grep { /ERROR:/ } split /\n/, slurp_file($node->logfile, $offset);
 		cmp_ok(scalar(@errors), '<=', 20, "$how: without an error loop");
 		sql(q{INSERT INTO jobq.job_group SELECT * FROM lost; DROP TABLE lost; DELETE FROM jobq.dead_letter WHERE reason = 'test'});
-		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: and go on once they can", 40);
+		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: and go on once they can");
 		$worker->close;
 		verify_ok($node, "$how: verify");
 		sql(q{SELECT jobq.drop_queue('bad', force => true)});
@@ -429,8 +421,7 @@ subtest 'a group that cannot go on stops no other' => sub {
 };
 
 subtest 'through a pooler' => sub {
-	my ($pgbouncer) = grep { -x } '/usr/sbin/pgbouncer', '/usr/bin/pgbouncer', map { "$_/pgbouncer" } split /:/, $ENV{PATH};
-	plan skip_all => 'pgbouncer is not installed' unless $pgbouncer;
+	my $pgbouncer = need_pgbouncer();
 	my $dir = PostgreSQL::Test::Utils::tempdir_short();
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	append_to_file("$dir/ini", "[databases]\npostgres = host=" . $node->host . ' port=' . $node->port . ' dbname=postgres user=' . getpwuid($<) . <<"INI");
@@ -447,7 +438,7 @@ pidfile = $dir/pid
 INI
 	my ($out, $err) = ('', '');
 	my $pooler = IPC::Run::start([ $pgbouncer, "$dir/ini" ], '<', \undef, '>', \$out, '2>', \$err);
-	poll_until('the pooler is up', sub { $pooler->pump_nb if $pooler->pumpable; return -S "$dir/.s.PGSQL.$port"; }, limit => 20);
+	poll_until('the pooler is up', sub { $pooler->pump_nb if $pooler->pumpable; return -S "$dir/.s.PGSQL.$port"; });
 	my @c = map { JobqSession->new($node, host => $dir, port => $port) } 1 .. 3;
 	sql(q{SELECT jobq.create_queue('pool', lease => '1 hour')});
 	$c[0]->query(q{BEGIN; SELECT jobq.enqueue('pool', '1', group_key => 'p')});
@@ -470,18 +461,17 @@ server_alive_ok($node);
 $node->stop;
 
 # Where our processes find no place to run, dequeue does for groups what it does for jobs.
-my $bare = jobq_node('bare', conf => "jobq.rescan_interval = 0\nmax_worker_processes = 1\nmax_logical_replication_workers = 4\n");
+$node = jobq_node('bare', conf => "jobq.rescan_interval = 0\nmax_worker_processes = 1\nmax_logical_replication_workers = 4\n");
 
 subtest 'without launcher and scheduler' => sub {
-	my $s = sub { return $bare->safe_psql('postgres', $_[0]); };
-	is($s->(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}), '0', 'none of our processes runs');
-	$s->(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s')});
-	$s->(q{SELECT jobq.enqueue('q', to_jsonb(n), group_key => 'g') FROM generate_series(1, 2) n});
-	$s->(q{SELECT jobq.enqueue('q', '9', group_key => 'later', delay => '300 ms')});
-	my ($id, $token) = split /\|/, $s->(q{SELECT job_id, token FROM jobq.dequeue('q', lease => '300 ms')});
+	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}), '0', 'none of our processes runs');
+	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s')});
+	sql(q{SELECT jobq.enqueue('q', to_jsonb(n), group_key => 'g') FROM generate_series(1, 2) n});
+	sql(q{SELECT jobq.enqueue('q', '9', group_key => 'later', delay => '300 ms')});
+	my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q', lease => '300 ms')});
 	my %seen;
 	my $take = sub {
-		for (split /\n/, $s->(q{SELECT group_key, payload::text || ' ' || attempt, job_id, token FROM jobq.dequeue('q', 10, lease => '1 hour')}))
+		for (split /\n/, sql(q{SELECT group_key, payload::text || ' ' || attempt, job_id, token FROM jobq.dequeue('q', 10, lease => '1 hour')}))
 		{
 			my ($key, @job) = split /\|/;
 			$seen{$key} = \@job;
@@ -490,31 +480,31 @@ subtest 'without launcher and scheduler' => sub {
 	};
 	poll_until('the lease ends', sub { $take->(); return $seen{g}; });
 	is($seen{g}[0], '1 2', 'a lease that is over is ended by a dequeue');
-	is((sqlstate_of($bare, "SELECT jobq.complete($id, $token)"))[0], 'JQ001', 'and its token is over');
+	is((sqlstate_of($node, "SELECT jobq.complete($id, $token)"))[0], 'JQ001', 'and its token is over');
 	poll_until('the delayed job', sub { $take->(); return $seen{later}; });
 	is($seen{later}[0], '9 1', 'a delayed job joins its group and runs');
-	is($s->("SELECT jobq.fail($seen{g}[1], $seen{g}[2], retry_in => '300 ms')"), 'retry', 'a group that waits');
+	is(sql("SELECT jobq.fail($seen{g}[1], $seen{g}[2], retry_in => '300 ms')"), 'retry', 'a group that waits');
 	delete $seen{g};
 	poll_until('the backoff', sub { $take->(); return $seen{g}; });
 	is($seen{g}[0], '1 3', 'goes on by itself');
-	verify_ok($bare);
+	verify_ok($node);
 };
-server_alive_ok($bare);
-$bare->stop;
+server_alive_ok($node);
+$node->stop;
 
 # Commits that wait for one that does not come to its end: debug points are needed to stop it there.
-my $slow = jobq_node('slow', debug => 1, conf => "jobq.scheduler_idle_timeout = 60s\n");
+$node = jobq_node('slow', conf => "jobq.scheduler_idle_timeout = 60s\n");
 
 subtest 'jobq.commit_timeout' => sub {
-	my $s = sub { return $slow->safe_psql('postgres', $_[0]); };
-	$s->(q{SELECT jobq.create_queue('c', lease => '1 hour')});
-	$s->(q{SELECT jobq.enqueue('c', '"first"', group_key => 'g'), jobq.enqueue('c', '"second"', group_key => 'g')});
-	my ($id, $token) = split /\|/, $s->(q{SELECT job_id, token FROM jobq.dequeue('c')});
-	my ($holder, $stuck, $other, $waits) = map { JobqSession->new($slow) } 1 .. 4;
+	need_debug_points();
+	sql(q{SELECT jobq.create_queue('c', lease => '1 hour')});
+	sql(q{SELECT jobq.enqueue('c', '"first"', group_key => 'g'), jobq.enqueue('c', '"second"', group_key => 'g')});
+	my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('c')});
+	my ($holder, $stuck, $other, $waits) = map { JobqSession->new($node) } 1 .. 4;
 	$holder->query(q{SELECT pg_advisory_lock(hashtext('backlog-locked'))});
 	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; BEGIN; SELECT jobq.enqueue('c', '"third"', group_key => 'g')});
 	$stuck->send('COMMIT');
-	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid, node => $slow);
+	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid);
 
 	# Runs it; the SQLSTATE, and how long it took.
 	my $timed = sub {
@@ -540,7 +530,7 @@ subtest 'jobq.commit_timeout' => sub {
 	}
 	my ($state) = $timed->(q{SET jobq.commit_timeout = '200 ms'}, q{BEGIN; SELECT jobq.enqueue('c', '"no"'); SELECT jobq.enqueue('c', '"no"', group_key => 'g'); COMMIT});
 	is($state, '55P03', 'a transaction fails as a whole');
-	is($s->($jobs), '2', 'nothing of them is left');
+	is(sql($jobs), '2', 'nothing of them is left');
 	is($other->query("SELECT state || attempt FROM jobq.job($id)"), 'active1', 'the session goes on, and the job is still in hand');
 	is($other->query(q{SHOW lock_timeout}), '0', 'its lock_timeout is what it was');
 	# statement_timeout does not run in COMMIT, a cancel does
@@ -557,7 +547,7 @@ subtest 'jobq.commit_timeout' => sub {
 	# one that waits without a limit gets through when the other does
 	$waits->query(q{SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('c', '"fourth"', group_key => 'g')});
 	$waits->send('COMMIT');
-	poll_until('a second commit waits', q{SELECT count(*) = 2 FROM pg_stat_activity WHERE wait_event = 'advisory'}, node => $slow);
+	poll_until('a second commit waits', q{SELECT count(*) = 2 FROM pg_stat_activity WHERE wait_event = 'advisory'});
 	ok(!$waits->finished, 'without a limit it waits');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$_->result for $stuck, $waits;
@@ -567,30 +557,30 @@ subtest 'jobq.commit_timeout' => sub {
 	is($other->query(q{SELECT string_agg(payload #>> '{}', ' ' ORDER BY ordinality) FROM jobq.dequeue('c', 10, group_batch => 10) WITH ORDINALITY WHERE group_key = 'g'}),
 		'second third fourth fifth', 'in the order of the commits');
 	$_->close for $holder, $stuck, $other, $waits;
-	verify_ok($slow);
+	verify_ok($node);
 };
 
 subtest 'a commit that hangs holds up its own group only' => sub {
-	my $s = sub { return $slow->safe_psql('postgres', $_[0]); };
-	$s->(q{SELECT jobq.create_queue('h', backoff => 'fixed', backoff_base => '0 s')});
-	$s->(q{SELECT jobq.enqueue('h', group_key => key) FROM unnest('{g,h,i,j,k}'::text[]) key});
-	my ($holder, $stuck) = map { JobqSession->new($slow) } 1 .. 2;
+	need_debug_points();
+	sql(q{SELECT jobq.create_queue('h', backoff => 'fixed', backoff_base => '0 s')});
+	sql(q{SELECT jobq.enqueue('h', group_key => key) FROM unnest('{g,h,i,j,k}'::text[]) key});
+	my ($holder, $stuck) = map { JobqSession->new($node) } 1 .. 2;
 	$holder->query(q{SELECT pg_advisory_lock(hashtext('backlog-locked'))});
-	$s->(q{SELECT count(*) FROM jobq.dequeue('h', 5, lease => '1 s')});
+	sql(q{SELECT count(*) FROM jobq.dequeue('h', 5, lease => '1 s')});
 	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; BEGIN; SELECT jobq.enqueue('h', group_key => 'g')});
 	$stuck->send('COMMIT');
-	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid, node => $slow);
-	$s->(q{SELECT jobq.enqueue('h', group_key => key, delay => '1 s') FROM unnest('{g,l,m}'::text[]) key});
-	ok( poll_until('others', q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'READY'}, node => $slow, limit => 30),
+	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid);
+	sql(q{SELECT jobq.enqueue('h', group_key => key, delay => '1 s') FROM unnest('{g,l,m}'::text[]) key});
+	becomes(q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'READY'},
 		'the other leases of the same end, and the other jobs that are due, go on');
-	is($s->(q{SELECT state FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}), 'LEASED', 'its own group waits');
+	is(sql(q{SELECT state FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}), 'LEASED', 'its own group waits');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$stuck->result;
-	ok( poll_until('it too', q{SELECT state = 'READY' AND jobs = 3 FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}, node => $slow, limit => 30),
+	becomes(q{SELECT state = 'READY' AND jobs = 3 FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
 		'and goes on after it');
 	$_->close for $holder, $stuck;
-	verify_ok($slow);
+	verify_ok($node);
 };
-server_alive_ok($slow);
-$slow->stop;
+server_alive_ok($node);
+$node->stop;
 done_testing();

@@ -12,16 +12,8 @@ use Test::More;
 use Time::HiRes ();
 
 my $conf = "restart_after_crash = on\njobq.rescan_interval = 1s\nautovacuum = off\nwal_receiver_status_interval = 1\nwal_retrieve_retry_interval = 100ms\n";
-my $node = jobq_node('first', conf => $conf, init => [ allows_streaming => 1 ]);
+$node = jobq_node('first', conf => $conf, init => [ allows_streaming => 1 ]);
 my $kills = 0;
-
-sub sql { return $node->safe_psql('postgres', $_[0]); }
-
-sub becomes
-{
-	my ($query, $name, $limit) = @_;
-	return ok(poll_until($name, $query, node => $node, limit => $limit // 20), $name);
-}
 
 sub crash
 {
@@ -83,7 +75,7 @@ subtest 'leases from before a crash' => sub {
 		}
 		sql("SELECT jobq.extend($late, $late_token, '1 hour')") if !$at->{extended}++;
 		return $at->{short} && $at->{over} && $at->{alone};
-	}, limit => 30);
+	});
 	cmp_ok($at->{alone} // 0, '>=', 3.9, 'a lease that is over has its length once more, from the start on');
 	cmp_ok($at->{alone} // 99, '<', 10, 'and no longer');
 	cmp_ok($at->{over} // 0, '>=', 3.9, 'so has that of a group');
@@ -96,7 +88,7 @@ subtest 'leases from before a crash' => sub {
 		'what has time left lasts, also of a session that has not survived');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM hand WHERE what = 'long'}), 't', 'its token is good');
 	my $old = sql('SELECT max(token) FROM hand');
-	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.lease l JOIN hand h USING (token) WHERE h.what = 'marked')}, 'it ends with its time and the grace', 40);
+	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.lease l JOIN hand h USING (token) WHERE h.what = 'marked')}, 'it ends with its time and the grace');
 	is( sql(qq{SELECT string_agg(group_key || payload || attempt || (token > $old)::text, ' ' ORDER BY group_key)
 			FROM jobq.dequeue('q', 100) WHERE group_key IS NOT NULL}),
 		'late21true long21true marked12true over12true short12true', 'every group goes on at its first unfinished job, under greater tokens');
@@ -140,11 +132,11 @@ subtest 'a worker that leaves, and a crash' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'MIGRATING'}), '2', 'what was marked is marked');
 	is(sql(q{SELECT string_agg(heard, ' ' ORDER BY heard) FROM (SELECT jobq.extend(job_id, token) AS heard FROM hand) x}), 'drain drain ok ok', 'the worker hears of it');
 	my $done = 0;
-	ok( poll_until('handed over', sub {
+	becomes(sub {
 				$done += () = sql(q{DELETE FROM hand h WHERE (SELECT draining FROM jobq.lease l WHERE l.token = h.token)
 					RETURNING jobq.complete(job_id, token)}) =~ /t/g;
 				return $done == 4;
-			}, limit => 20),
+			},
 		'the scheduler goes on to ask until all are handed over');
 	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'the wish is fulfilled');
 	is(sql(q{SELECT string_agg(payload::text || ' ' || attempt, ', ') FROM jobq.dequeue('leave', 4)}), '2 1, 2 1, 2 1, 2 1', 'the next jobs follow');
@@ -276,7 +268,7 @@ sub load_round
 	poll_until("$name: work is being done", sub {
 		$_->{run}->pump_nb for grep { $_->{run}->pumpable } @workers;
 		return sql('SELECT count(*) FROM done') > $before + 300;
-	}, limit => 40);
+	});
 	$break->();
 	eval { $_->{run}->finish } for @workers;
 	note_tokens($name, map { $_->{err} } @workers);
@@ -299,7 +291,7 @@ sub kill_one
 	});
 	$kills++;
 	poll_until('the server restarts', sub { $restarts->() > $before });
-	poll_until('the server is back', 'SELECT true', node => $node);
+	poll_until('the server is back', 'SELECT true');
 	return;
 }
 
@@ -485,7 +477,7 @@ subtest 'pg_upgrade' => sub {
 	verify_ok($node, 'verify of the old server');
 	$node->stop;
 	my $old = $node;
-	$node = jobq_node('upgraded', conf => $conf, start => 0);
+	$node = jobq_node('upgraded', conf => $conf, start => 0, initdb => 1);
 	chdir PostgreSQL::Test::Utils::tempdir();
 	command_ok([
 			$node->installed_command('pg_upgrade'), '--no-sync', '-d', $old->data_dir, '-D', $node->data_dir, '-b', $old->config_data('--bindir'),
@@ -513,7 +505,7 @@ subtest 'pg_upgrade' => sub {
 		$steps{$key} .= " $step";
 		sql("SELECT jobq.complete($id, $token)");
 		return 0;
-	}, limit => 20);
+	});
 	is(join(',', map { "$_$steps{$_}" } sort keys %steps), 'blocked 1 2 3,idle 2,leased 2 3,paused 1 2 3,ready 2 3,waits 1 2 3', 'all go on in order');
 	is("@low", '', 'under tokens that grow');
 	verify_ok($node, 'verify at the end');

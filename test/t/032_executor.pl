@@ -11,16 +11,8 @@ use Test::More;
 use Time::HiRes ();
 
 # one process runs everything, so that each job meets what the one before has left
-my $node = jobq_node('handlers', conf => "jobq.max_executors = 1\njobq.scheduler_idle_timeout = 2s\nlog_min_messages = error\n");
+$node = jobq_node('handlers', conf => "jobq.max_executors = 1\njobq.scheduler_idle_timeout = 2s\nlog_min_messages = error\n");
 my $harmless = q{SELECT 1};
-
-sub sql { return $node->safe_psql('postgres', $_[0]); }
-
-sub becomes
-{
-	my ($query, $name, $limit) = @_;
-	return ok(poll_until($name, $query, node => $node, limit => $limit // 30), $name);
-}
 
 # A text as a literal.
 sub quoted
@@ -43,7 +35,7 @@ sub outcomes
 {
 	my (@ids) = @_;
 	my $list = join ',', @ids;
-	poll_until("the end of jobs $list", "SELECT NOT EXISTS (SELECT FROM jobq.job WHERE id IN ($list))", node => $node, limit => 60);
+	poll_until("the end of jobs $list", "SELECT NOT EXISTS (SELECT FROM jobq.job WHERE id IN ($list))");
 	my @result;
 	for my $id (@ids)
 	{
@@ -411,7 +403,7 @@ subtest 'jobs taken together' => sub {
 	my $start = sub {
 		my ($of_first, $group) = @_;
 		sql(q{SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('{"n": 0}'::jsonb) FROM generate_series(1, 200)))});
-		poll_until('warmed up', 'SELECT NOT EXISTS (SELECT FROM jobq.job)', node => $node);
+		poll_until('warmed up', 'SELECT NOT EXISTS (SELECT FROM jobq.job)');
 		sql(q{TRUNCATE ran; SELECT setval('starts', 1, false)});
 		my @ids = split /\n/, sql("SELECT jobq.enqueue('batch', jsonb_build_object('n', n) || CASE n WHEN 1 THEN '$of_first'::jsonb ELSE '{}' END, group_key => $group) FROM generate_series(1, 10) n");
 		becomes(q{SELECT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep')}, 'the first one runs');
@@ -443,7 +435,7 @@ subtest 'jobs taken together' => sub {
 };
 
 subtest 'memory' => sub {
-	plan skip_all => 'no /proc' unless -e "/proc/$$/status";
+	need_proc();
 	sql(q{SELECT jobq.create_queue('many', max_attempts => 1, keep_completed => '0', keep_dead => '0');
 		CREATE FUNCTION many(p jsonb) RETURNS jsonb LANGUAGE plpgsql AS $$BEGIN IF p = '0' THEN RAISE EXCEPTION 'now and then'; END IF; RETURN p; END$$;
 		SELECT jobq.set_handler('many', 'many')});
@@ -453,7 +445,7 @@ subtest 'memory' => sub {
 	};
 	my $run = sub {
 		sql("SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n % 20) FROM generate_series(1, $_[0]) n))");
-		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.job)}, "$_[0] jobs", 60);
+		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.job)}, "$_[0] jobs");
 	};
 	$run->(2000);
 	my $before = $rss->();

@@ -11,17 +11,15 @@ use Test::More;
 use Time::HiRes ();
 
 # Our processes find no place to run: dequeue deals with what is due.
-my $bare = jobq_node('bare', conf => "jobq.rescan_interval = 0\nmax_worker_processes = 1\nmax_logical_replication_workers = 4\n");
-
-sub sql { return $bare->safe_psql('postgres', $_[0]); }
+$node = jobq_node('bare', conf => "jobq.rescan_interval = 0\nmax_worker_processes = 1\nmax_logical_replication_workers = 4\n");
 
 # A session that waits for a job of the queue, asleep.
 sub waiter
 {
 	my ($queue, $seconds) = @_;
-	my $s = JobqSession->new($bare);
+	my $s = JobqSession->new($node);
 	$s->send("SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('$queue', lease => '1 hour', wait => '$seconds s')");
-	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = " . $s->pid, node => $bare, limit => 20);
+	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = " . $s->pid);
 	return $s;
 }
 
@@ -29,7 +27,7 @@ sub waiter
 sub is_due
 {
 	my ($table, $column) = @_;
-	return poll_until("$table: due", "SELECT bool_and($column < clock_timestamp() - interval '100 ms') FROM jobq.$table", node => $bare, limit => 20);
+	return poll_until("$table: due", "SELECT bool_and($column < clock_timestamp() - interval '100 ms') FROM jobq.$table");
 }
 
 subtest 'who waits holds no ticket of a group' => sub {
@@ -50,13 +48,13 @@ subtest 'who waits holds no ticket of a group' => sub {
 		poll_until("$name: taken", sub {
 			$got = $waiter->finished ? $waiter->result : sql(q{SET lock_timeout = '10 s'; SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q', lease => '1 hour')});
 			return $got ne '';
-		}, limit => 20);
+		});
 		is($got, $expected, "$name: taken while somebody waits");
 		sql('SELECT pg_terminate_backend(' . $waiter->pid . ')') unless $waiter->finished;
 		$waiter->close;
-		poll_until("$name: the waiter is gone", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $waiter->pid, node => $bare, limit => 20);
+		poll_until("$name: the waiter is gone", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 		sql('SELECT jobq.complete(j.id, l.token) FROM jobq.lease l, unnest(l.job_ids) j (id)');
-		verify_ok($bare, "$name: verify");
+		verify_ok($node, "$name: verify");
 	}
 
 	# the lease's own worker may still be in time
@@ -67,7 +65,7 @@ subtest 'who waits holds no ticket of a group' => sub {
 	is(sql("SET lock_timeout = '10 s'; SELECT jobq.complete($id, $token)"), 't', 'a late worker completes while somebody waits for its group');
 	sql('SELECT pg_terminate_backend(' . $waiter->pid . ')');
 	$waiter->close;
-	verify_ok($bare);
+	verify_ok($node);
 };
 
 subtest 'who waited in vain leaves what is due to the next' => sub {
@@ -75,7 +73,7 @@ subtest 'who waited in vain leaves what is due to the next' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('q', wait => '500 ms')}), '0', 'it waits, and takes nothing');
 	is(sql(q{SELECT state FROM jobq.groups}), 'READY', 'the group is ready');
 	is(sql(q{SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q')}), '5 2', 'who comes next takes it at once');
-	verify_ok($bare);
+	verify_ok($node);
 };
 
 subtest 'after a completion, complete_and_dequeue does not wait, so it makes a group ready that is due' => sub {
@@ -86,30 +84,30 @@ subtest 'after a completion, complete_and_dequeue does not wait, so it makes a g
 	is_due('delayed', 'visible_at');
 	sql("SELECT count(*) FROM jobq.complete_and_dequeue($id, $token, 'next', wait => '1 h')");
 	is(sql(q{SELECT payload FROM jobq.dequeue('next')}), '6', 'who comes next takes its job at once');
-	verify_ok($bare);
+	verify_ok($node);
 };
 
 subtest 'the grace after a start begins with the start' => sub {
 	sql(q{SELECT jobq.create_queue('grace'); SELECT jobq.enqueue('grace')});
 	sql(q{SELECT count(*) FROM jobq.dequeue('grace', lease => '3 s')});
-	$bare->restart;
-	poll_until('the lease could have been extended for its whole length', q{SELECT clock_timestamp() > pg_postmaster_start_time() + interval '5 s'}, node => $bare);
+	$node->restart;
+	poll_until('the lease could have been extended for its whole length', q{SELECT clock_timestamp() > pg_postmaster_start_time() + interval '5 s'});
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('grace')}), '1', 'the first call ends it');
-	verify_ok($bare);
+	verify_ok($node);
 };
-server_alive_ok($bare);
-$bare->stop;
+server_alive_ok($node);
+$node->stop;
 
-my $node = jobq_node('liveness', conf => "jobq.rescan_interval = 0\njobq.scheduler_idle_timeout = 60s\n", extension => 0);
+$node = jobq_node('liveness', conf => "jobq.rescan_interval = 0\njobq.scheduler_idle_timeout = 60s\n", extension => 0);
 
 # Two databases whose numbers run alike.
 subtest 'the key of a session is its own in all databases' => sub {
 	my %sessions;
 	for my $db (qw(one two))
 	{
-		$node->safe_psql('postgres', "CREATE DATABASE $db");
-		$node->safe_psql($db, q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q', lease => '1 hour');
-			SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]', group_keys => '{g1,g2,g3,g4,g5}')});
+		sql("CREATE DATABASE $db");
+		sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q', lease => '1 hour');
+			SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]', group_keys => '{g1,g2,g3,g4,g5}')}, $db);
 		for (1 .. 5)
 		{
 			my $s = JobqSession->new($node, db => $db);
@@ -117,46 +115,46 @@ subtest 'the key of a session is its own in all databases' => sub {
 			push @{ $sessions{$db} }, $s;
 		}
 	}
-	my $keys = join ' ', sort map { split /\n/, $node->safe_psql($_, 'SELECT session FROM jobq.lease WHERE session IS NOT NULL') } qw(one two);
+	my $keys = join ' ', sort map { split /\n/, sql('SELECT session FROM jobq.lease WHERE session IS NOT NULL', $_) } qw(one two);
 	my %seen = map { $_ => 1 } split / /, $keys;
 	is(scalar(keys %seen), 10, "ten sessions, ten keys: $keys");
 
 	# all of one database end: its groups are taken over, those of the other are not
 	for (@{ $sessions{one} })
 	{
-		$node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $_->pid . ')');
+		sql('SELECT pg_terminate_backend(' . $_->pid . ')');
 		$_->close;
 	}
-	ok(poll_until('taken over', q{SELECT count(*) = 5 AND bool_and(state IN ('READY', 'WAIT')) FROM jobq.groups}, node => $node, db => 'one', limit => 20),
-		'where the sessions ended the groups are taken over at once');
+	becomes(q{SELECT count(*) = 5 AND bool_and(state IN ('READY', 'WAIT')) FROM jobq.groups},
+		'where the sessions ended the groups are taken over at once', db => 'one');
 	# one more of the other database ends: by then its scheduler has looked at all its leases
 	my $last = shift @{ $sessions{two} };
-	$node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $last->pid . ')');
+	sql('SELECT pg_terminate_backend(' . $last->pid . ')');
 	$last->close;
-	ok(poll_until('taken over', q{SELECT count(*) = 1 FROM jobq.groups WHERE state IN ('READY', 'WAIT')}, node => $node, db => 'two', limit => 20), 'in the other, of one that ended there');
-	is($node->safe_psql('two', q{SELECT count(*) FROM jobq.groups WHERE state = 'LEASED'}), '4', 'and of no other');
+	becomes(q{SELECT count(*) = 1 FROM jobq.groups WHERE state IN ('READY', 'WAIT')}, 'in the other, of one that ended there', db => 'two');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'LEASED'}, 'two'), '4', 'and of no other');
 	is($sessions{two}[0]->query('SELECT bool_and(jobq.complete(j.id, l.token)) FROM jobq.lease l, unnest(l.job_ids) j (id)'), 't', 'their tokens are good');
 	verify_ok($node, "verify in $_", $_) for qw(one two);
 };
 
 subtest 'locked leases of a session that has ended do not hold up its others' => sub {
-	my $one = sub { return $node->safe_psql('one', $_[0]); };
+	my $one = sub { return sql($_[0], 'one'); };
 	$one->(q{SELECT jobq.create_queue('many', lease => '1 hour');
 		SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 60) n), group_keys => ARRAY(SELECT 'g' || n FROM generate_series(1, 60) n))});
 	my ($worker, $locker) = map { JobqSession->new($node, db => 'one') } 1 .. 2;
 	is($worker->query(q{SET jobq.session_liveness = on; SELECT count(DISTINCT token) FROM jobq.dequeue('many', 60)}), '60', 'a session has the leases of 60 groups');
 	$locker->query(q{BEGIN; SELECT count(*) FROM (SELECT FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'many') ORDER BY ctid LIMIT 55 FOR UPDATE) l});
-	$node->safe_psql('postgres', 'SELECT pg_terminate_backend(' . $worker->pid . ')');
+	sql('SELECT pg_terminate_backend(' . $worker->pid . ')');
 	$worker->close;
 	my $free = q{SELECT count(*) = %d FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'};
-	ok(poll_until('taken over', sprintf($free, 5), node => $node, db => 'one', limit => 20), 'the five that nobody has locked are taken over');
+	becomes(sprintf($free, 5), 'the five that nobody has locked are taken over', db => 'one');
 	$locker->query('COMMIT');
-	ok(poll_until('taken over', sprintf($free, 60), node => $node, db => 'one', limit => 20), 'and then the others');
+	becomes(sprintf($free, 60), 'and then the others', db => 'one');
 	$one->(q{SELECT jobq.drop_queue('many', force => true)});
 };
 
 subtest 'workers that are killed during a statement' => sub {
-	my $one = sub { return $node->safe_psql('one', $_[0]); };
+	my $one = sub { return sql($_[0], 'one'); };
 	$one->(q{SELECT jobq.create_queue('killed'); SELECT jobq.enqueue('killed', '1', group_key => 'g'); SELECT jobq.enqueue('killed', '2', priority => 5000)});
 	my ($alive, $locks) = map { JobqSession->new($node, db => 'one') } 1 .. 2;
 	is($alive->query(q{SET jobq.session_liveness = on; SELECT payload FROM jobq.dequeue('killed', lease => '1 day')}), '1', 'one has a group for a day');
@@ -165,16 +163,16 @@ subtest 'workers that are killed during a statement' => sub {
 	for ($alive, $locks)
 	{
 		$_->send('SELECT pg_sleep(600)');
-		poll_until('it is busy', q{SELECT wait_event = 'PgSleep' FROM pg_stat_activity WHERE pid = } . $_->pid, node => $node);
+		poll_until('it is busy', q{SELECT wait_event = 'PgSleep' FROM pg_stat_activity WHERE pid = } . $_->pid);
 		$_->close; # kills psql
 	}
-	ok(poll_until('both jobs are free', q{SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'killed' AND state <> 'active'}, node => $node, db => 'one', limit => 60),
-		'their jobs are free long before the statements end');
+	becomes(q{SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'killed' AND state <> 'active'},
+		'their jobs are free long before the statements end', db => 'one');
 	$one->(q{SELECT jobq.drop_queue('killed', force => true)});
 };
 
 subtest 'a dead letter that blocks its group is not trimmed' => sub {
-	my $one = sub { return $node->safe_psql('one', $_[0]); };
+	my $one = sub { return sql($_[0], 'one'); };
 	$one->(q{SELECT jobq.create_queue('d', max_attempts => 1, keep_dead => '0');
 		SELECT count(*) FROM jobq.enqueue_many('d', '[1, 2, 3]', group_keys => '{g,g,NULL}');
 		SELECT jobq.fail(job_id, token) FROM jobq.dequeue('d', 3)});
@@ -186,14 +184,14 @@ subtest 'a dead letter that blocks its group is not trimmed' => sub {
 		return;
 	};
 	$pass->();
-	ok(poll_until('trimmed', "SELECT ($dead) = '1'", node => $node, db => 'one', limit => 20), 'the other one is');
+	becomes("SELECT ($dead) = '1'", 'the other one is', db => 'one');
 	$one->(q{SELECT jobq.unblock_group('d', 'g')});
 	is($one->(q{SELECT payload, attempt FROM jobq.dequeue('d')}), '1|1', 'it can be tried again');
 	is($one->(q{SELECT jobq.fail(j.id, l.token) FROM jobq.lease l, unnest(l.job_ids) j (id) WHERE l.group_id > 0 AND l.queue_id = (SELECT id FROM jobq.queue WHERE name = 'd')}),
 		'blocked', 'and dies again');
 	$one->(q{SELECT jobq.unblock_group('d', 'g', 'skip')});
 	$pass->();
-	ok(poll_until('trimmed', "SELECT ($dead) = ''", node => $node, db => 'one', limit => 20), 'once the group goes on without it, it is trimmed');
+	becomes("SELECT ($dead) = ''", 'once the group goes on without it, it is trimmed', db => 'one');
 	verify_ok($node, 'verify', 'one');
 };
 server_alive_ok($node);

@@ -9,15 +9,7 @@ use Test::More;
 use Time::HiRes ();
 
 my $fast = "jobq.scheduler_idle_timeout = 2s\njobq.stop_timeout = 300ms\nlog_min_messages = error\n";
-my $node = jobq_node('own_job', conf => $fast . "max_worker_processes = 16\n");
-
-sub sql { return $node->safe_psql('postgres', $_[0]); }
-
-sub becomes
-{
-	my ($query, $name) = @_;
-	return ok(poll_until($name, $query, node => $node, limit => 30), $name);
-}
+$node = jobq_node('own_job', conf => $fast . "max_worker_processes = 16\n");
 
 # Enqueues a job whose handler executes a statement, with the delivery as $1. Returns its id.
 sub enqueue
@@ -37,7 +29,7 @@ sub told
 sub outcome
 {
 	my ($id) = @_;
-	poll_until("job $id", "SELECT state NOT IN ('ready', 'active') FROM jobq.job($id)", node => $node, limit => 30);
+	poll_until("job $id", "SELECT state NOT IN ('ready', 'active') FROM jobq.job($id)");
 	return told($id);
 }
 
@@ -76,7 +68,7 @@ subtest 'a handler that ends its own job' => sub {
 			my ($statement, $want) = @$case;
 			$want =~ s/^delayed/ready/ if $group; # the first job of a group stays, and the group waits
 			my $id = enqueue('run', $statement, $group);
-			ok(poll_until('it runs', "SELECT EXISTS (SELECT FROM note WHERE job_id = $id)", node => $node, limit => 30), "$statement$group: what it wrote stays");
+			becomes("SELECT EXISTS (SELECT FROM note WHERE job_id = $id)", "$statement$group: what it wrote stays");
 			is(told($id), $want, '... and so does what it said');
 			sql("SELECT jobq.delete_jobs(ARRAY[$id])");
 		}
@@ -161,12 +153,12 @@ subtest 'shares' => sub {
 	# Another database gets a process, too.
 	enqueue('self_end', 'SELECT pg_sleep(60)');
 	sleeping(4);
-	$node->safe_psql('postgres', 'CREATE DATABASE other');
-	$node->safe_psql('other', q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q');
-		CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true'; SELECT jobq.set_handler('q', 'ok')});
-	my $id = $node->safe_psql('other', q{SELECT jobq.enqueue('q')});
+	sql('CREATE DATABASE other');
+	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q');
+		CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true'; SELECT jobq.set_handler('q', 'ok')}, 'other');
+	my $id = sql(q{SELECT jobq.enqueue('q')}, 'other');
 	sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'run' AND state = 'active'});
-	ok(poll_until('the job of the other database', "SELECT state = 'completed' FROM jobq.job($id)", node => $node, db => 'other', limit => 30), 'a busy database gives up a process for another one');
+	becomes("SELECT state = 'completed' FROM jobq.job($id)", 'a busy database gives up a process for another one', db => 'other');
 	sql(q{SELECT jobq.stop_handlers('0')});
 	verify_ok($node);
 	verify_ok($node, undef, 'other');

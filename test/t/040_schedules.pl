@@ -10,13 +10,10 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('main', debug => 1, conf => "jobq.scheduler_idle_timeout = 2\nrestart_after_crash = on\nlog_min_messages = warning\n");
+$node = jobq_node('main', conf => "jobq.scheduler_idle_timeout = 2\nrestart_after_crash = on\nlog_min_messages = warning\n");
+need_debug_points();
+need_proc();
 my $ahead = 0;    # ms that jobq's clock is ahead of the server's
-
-sub sql
-{
-	return $node->safe_psql('postgres', $_[0]);
-}
 
 # Seconds since 1970, by jobq's clock.
 sub now
@@ -32,7 +29,7 @@ sub set_clock
 	sql("ALTER SYSTEM SET jobq.debug_clock = '${ahead}ms'");
 	return if $opt{later};
 	$node->reload;
-	poll_until('the clock is set', "SELECT (SELECT setting FROM pg_settings WHERE name = 'jobq.debug_clock') = '$ahead'", node => $node);
+	poll_until('the clock is set', "SELECT (SELECT setting FROM pg_settings WHERE name = 'jobq.debug_clock') = '$ahead'");
 	return;
 }
 
@@ -73,7 +70,7 @@ sql(qq{
 is(sql('SELECT count(DISTINCT next_run) FROM jobq.schedules'), '1', 'all are due at the same time');
 set_clock($tick + 750, later => 1);    # the tick, two more, and half the way to the next
 $node->restart;
-poll_until('they were dealt with', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run IS NOT NULL}, node => $node);
+poll_until('they were dealt with', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run IS NOT NULL});
 my @ticks = map { $tick + 300 * $_ } 0 .. 3;
 is(runs('m-skip'), "missed $ticks[2]", 'skip: none is made up for');
 is(sql(q{SELECT extract(epoch FROM split_part(detail, 'since ', 2)::timestamptz)::bigint FROM jobq.schedule_runs WHERE schedule = 'm-skip'}),
@@ -84,11 +81,11 @@ is(runs('m-once'), "enqueued $tick", 'a one-shot is late rather than never');
 is(runs('m-off'), '', 'one that is switched off is not');
 is(sql(q{SELECT DISTINCT extract(epoch FROM next_run)::bigint FROM jobq.schedules WHERE state = 'active'}), $ticks[3], 'they go on at the next tick');
 set_clock($ticks[3] + 30);
-poll_until('the next tick', q{SELECT count(*) = 3 FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND schedule IN ('m-skip', 'm-last', 'm-all') AND instant = (SELECT max(instant) FROM jobq.schedule_runs)}, node => $node);
+poll_until('the next tick', q{SELECT count(*) = 3 FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND schedule IN ('m-skip', 'm-last', 'm-all') AND instant = (SELECT max(instant) FROM jobq.schedule_runs)});
 is(runs('m-skip'), "missed $ticks[2], enqueued $ticks[3]", 'half a minute late is not missed');
 set_clock($ticks[3] + 150 * 300 + 150, later => 1);
 $node->restart;
-poll_until('dealt with again', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE state = 'active' AND last_run > to_timestamp($ticks[3])}, node => $node);
+poll_until('dealt with again', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE state = 'active' AND last_run > to_timestamp($ticks[3])});
 is(sql(q{SELECT count(*) FROM jobq.schedule_runs WHERE schedule = 'm-all'}), '100', 'the history is bounded');
 is(sql(qq{SELECT count(*), extract(epoch FROM max((headers ->> 'scheduled_for')::timestamptz))::bigint - $ticks[3] FROM jobq.job
 	WHERE headers ->> 'schedule' = 'm-all' AND (headers ->> 'scheduled_for')::timestamptz > to_timestamp($ticks[3])}),
@@ -102,13 +99,13 @@ $tick = next_multiple(60, 5);
 sql(q{SELECT jobq.schedule('off', '* * * * *', 'q', missed => 'last')});
 sql('ALTER SYSTEM SET jobq.enabled = off');
 $node->reload;
-poll_until('it is off', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, node => $node);
+poll_until('it is off', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 set_clock($tick + 90);
 Time::HiRes::sleep(1);
 is(runs('off'), '', 'nothing fires while jobq.enabled is off');
 sql('ALTER SYSTEM RESET jobq.enabled');
 $node->reload;
-poll_until('it is on', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE outcome = 'enqueued'}, node => $node);
+poll_until('it is on', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE outcome = 'enqueued'});
 is(runs('off'), "missed $tick, enqueued " . ($tick + 60), 'and then what was missed counts as that');
 sql(q{SELECT jobq.unschedule('off')});
 
@@ -126,12 +123,12 @@ is(sql(qq{SELECT jobq.schedule('dst', '30 2 * * *', 'q', timezone => '$zone', mi
 	'2:30 that is left out is due at the jump');
 is(sql(qq{SELECT jobq.schedule('dst-hourly', '30 * * * *', 'q', timezone => '$zone', missed => 'all') IS NOT NULL}), 't');
 set_clock($jump - 1);
-poll_until('the jump', q{SELECT count(*) = 1 FROM jobq.schedule_runs WHERE schedule = 'dst'}, node => $node);
+poll_until('the jump', q{SELECT count(*) = 1 FROM jobq.schedule_runs WHERE schedule = 'dst'});
 is(runs('dst'), "enqueued $jump", 'it fires at the jump');
 set_clock($jump + 86400 + 3 * 3600);    # back at 3:00 summer time, 2:00 UTC: 2:30 was at 1:30 and at 2:30 UTC
-poll_until('the day after', qq{SELECT last_run >= to_timestamp($jump + 86400 - 1800) FROM jobq.schedules WHERE name = 'dst'}, node => $node);
+poll_until('the day after', qq{SELECT last_run >= to_timestamp($jump + 86400 - 1800) FROM jobq.schedules WHERE name = 'dst'});
 is(runs('dst'), "enqueued $jump, enqueued " . ($jump + 86400 - 1800), 'and the first time only where it comes twice');
-poll_until('hourly', qq{SELECT last_run >= to_timestamp($jump + 86400 + 9000) FROM jobq.schedules WHERE name = 'dst-hourly'}, node => $node);
+poll_until('hourly', qq{SELECT last_run >= to_timestamp($jump + 86400 + 9000) FROM jobq.schedules WHERE name = 'dst-hourly'});
 is(sql(qq{SELECT count(*) FROM jobq.schedule_runs WHERE schedule = 'dst-hourly' AND outcome = 'enqueued' AND instant BETWEEN to_timestamp($jump - 3600) AND to_timestamp($jump + 86400 + 9000)}),
 	'28', 'an hourly one goes by elapsed time');
 once_each('changes of the clock');
@@ -141,23 +138,23 @@ sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
 $tick = next_multiple(60, 5);
 sql(q{SELECT jobq.schedule('back', '* * * * *', 'q')});
 set_clock($tick - 1);
-poll_until('a minute', qq{SELECT last_run = to_timestamp($tick) FROM jobq.schedules WHERE name = 'back'}, node => $node);
+poll_until('a minute', qq{SELECT last_run = to_timestamp($tick) FROM jobq.schedules WHERE name = 'back'});
 set_clock($tick - 1200);
 Time::HiRes::sleep(0.5);
 is(sql(q{SELECT extract(epoch FROM next_run)::bigint FROM jobq.schedules WHERE name = 'back'}), $tick + 60, 'set back by 20 minutes: it waits for the next new one');
 set_clock($tick + 61);
-poll_until('the next one', qq{SELECT last_run = to_timestamp($tick + 60) FROM jobq.schedules WHERE name = 'back'}, node => $node);
+poll_until('the next one', qq{SELECT last_run = to_timestamp($tick + 60) FROM jobq.schedules WHERE name = 'back'});
 is(runs('back'), "enqueued $tick, enqueued " . ($tick + 60), 'and each fires once');
 set_clock($tick - 4 * 3600);
-poll_until('planned anew', qq{SELECT next_run < to_timestamp($tick - 3 * 3600) FROM jobq.schedules WHERE name = 'back'}, node => $node);
+poll_until('planned anew', qq{SELECT next_run < to_timestamp($tick - 3 * 3600) FROM jobq.schedules WHERE name = 'back'});
 pass('set back by more than 3 hours: planned anew');
 set_clock($tick - 4 * 3600 + 60);
-poll_until('fires', q{SELECT last_outcome = 'enqueued' AND last_run IS NOT NULL FROM jobq.schedules WHERE name = 'back'}, node => $node);
+poll_until('fires', q{SELECT last_outcome = 'enqueued' AND last_run IS NOT NULL FROM jobq.schedules WHERE name = 'back'});
 # the same with no scheduler there to see it
 sql(q{SELECT jobq.schedule('back', '0 * * * *', 'q')});
-poll_until('the scheduler has left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, node => $node);
+poll_until('the scheduler has left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 set_clock($tick - 12 * 3600);
-poll_until('planned anew', qq{SELECT next_run < to_timestamp($tick - 10 * 3600) FROM jobq.schedules WHERE name = 'back'}, node => $node, limit => 90);
+poll_until('planned anew', qq{SELECT next_run < to_timestamp($tick - 10 * 3600) FROM jobq.schedules WHERE name = 'back'});
 pass('also when the scheduler was away');
 set_clock($tick + 3600);
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
@@ -169,7 +166,7 @@ $tick = next_multiple(3600, 5);
 set_clock($tick - 2);
 my $scheduler = q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'};
 my %before = map { $_ => eval { cpu_seconds($_) } } split /\n/, sql($scheduler);
-poll_until('a thousand', q{SELECT count(*) = 1000 FROM jobq.schedule_runs}, node => $node);
+poll_until('a thousand', q{SELECT count(*) = 1000 FROM jobq.schedule_runs});
 my $fired_by = sql($scheduler);
 my $took = cpu_seconds($fired_by) - ($before{$fired_by} // 0);
 cmp_ok($took, '<', 1, "with less than a second of work: $took s");
@@ -189,22 +186,22 @@ $holder->query(q{BEGIN});
 $holder->query(q{SELECT 1 FROM jobq.schedule WHERE name = 'b-locked' FOR UPDATE});
 $tick = next_multiple(60, 5);
 set_clock($tick - 1);
-poll_until('the others', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_outcome IS NOT NULL}, node => $node);
+poll_until('the others', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_outcome IS NOT NULL});
 is(runs('b-z'), "enqueued $tick", 'the last one fires');
 is(sql(q{SELECT string_agg(name || ': ' || state || ', ' || last_error, '; ' ORDER BY name) FROM jobq.schedules WHERE last_outcome = 'failed'}),
 	'b-queue: active, the queue of the schedule does not exist; b-role: active, role "gone", which created the schedule, does not exist; b-zone: broken, time zone "Gone/Zone" is not known', 'the others say why not');
 is(runs('b-locked'), '', 'one that somebody has locked waits');
 $holder->query('ROLLBACK');
-poll_until('the locked one', q{SELECT last_outcome = 'enqueued' FROM jobq.schedules WHERE name = 'b-locked'}, node => $node);
+poll_until('the locked one', q{SELECT last_outcome = 'enqueued' FROM jobq.schedules WHERE name = 'b-locked'});
 is(runs('b-locked'), "enqueued $tick", 'and fires when the lock is gone');
 set_clock($tick + 59);
-poll_until('the next minute', qq{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run = to_timestamp($tick + 60)}, node => $node);
+poll_until('the next minute', qq{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run = to_timestamp($tick + 60)});
 my $log = slurp_file($node->logfile);
 is(scalar(() = $log =~ /WARNING:  schedule "b-role" could not enqueue/g), 1, 'the log says it once');
 # the zone is known again
 sql(q{UPDATE jobq.schedule SET timezone = 'Europe/Berlin' WHERE name = 'b-zone'});
 $node->restart;
-poll_until('planned again', q{SELECT state = 'active' FROM jobq.schedules WHERE name = 'b-zone'}, node => $node);
+poll_until('planned again', q{SELECT state = 'active' FROM jobq.schedules WHERE name = 'b-zone'});
 pass('a zone that is known again is planned again');
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
 
@@ -219,7 +216,7 @@ sub next_minute
 {
 	$tick = next_multiple(60, 5);
 	set_clock($tick - 1);
-	poll_until('the minute', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE name LIKE 'r-%' AND last_run = to_timestamp($tick)}, node => $node);
+	poll_until('the minute', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE name LIKE 'r-%' AND last_run = to_timestamp($tick)});
 	return sql(q{SELECT string_agg(split_part(name, '-', 2) || ' ' || last_outcome, ', ' ORDER BY name COLLATE "C") FROM jobq.schedules WHERE name LIKE 'r-%'});
 }
 my $notice = sub { return ($node->psql('postgres', $_[0]))[2]; };
@@ -257,7 +254,7 @@ is(runs('crash'), '', 'nothing is seen before the commit');
 kill 'KILL', $pid;
 $lock->close;
 poll_until('the server is back', sub { return ($node->psql('postgres', 'SELECT 1'))[0] == 0; });
-poll_until('it fires', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE schedule = 'crash'}, node => $node);
+poll_until('it fires', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE schedule = 'crash'});
 like(runs('crash'), qr/^enqueued $tick\b/, 'after the crash the instant fires');
 once_each('crash');
 verify_ok($node);
@@ -287,10 +284,10 @@ is($state, '0A000', 'PREPARE TRANSACTION is refused');
 verify_ok($node);
 
 # ---- idle: fifty schedules an hour away cost nothing
-$node->safe_psql('postgres', 'CREATE DATABASE idle');
-$node->safe_psql('idle', q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q')});
+sql('CREATE DATABASE idle');
+sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q')}, 'idle');
 set_clock(next_multiple(3600, 0) + 10);
-$node->safe_psql('idle', q{SELECT count(jobq.schedule('s' || n, '@hourly', 'q')) FROM generate_series(1, 50) n});
+sql(q{SELECT count(jobq.schedule('s' || n, '@hourly', 'q')) FROM generate_series(1, 50) n}, 'idle');
 my $transactions = q{SELECT xact_commit + xact_rollback FROM pg_stat_database WHERE datname = 'idle'};
 my ($count, $same) = ('', 0);
 poll_until('it comes to rest', sub {
@@ -306,32 +303,32 @@ is(sql($transactions), $count, 'idle for 12 s: no transaction');
 is(sql(q{SELECT count(*), max(query_start) FROM pg_stat_activity WHERE datname = 'idle'}), $started, 'and no statement');
 # and yet it is back in time
 set_clock(next_multiple(3600, 5) - 3);
-ok(poll_until('all of them', sub { return $node->safe_psql('idle', q{SELECT count(*) FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND at < instant + interval '1 s'}) eq '50'; }),
+becomes(sub { return sql(q{SELECT count(*) FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND at < instant + interval '1 s'}, 'idle') eq '50'; },
 	'they fire in time');
 verify_ok($node, 'verify in the idle database', 'idle');
 
 # ---- a restored copy fires nothing until it is adopted, and then by the policy for what was missed
 sql(q{SELECT jobq.schedule('c-' || missed, '* * * * *', 'q', missed => missed) FROM unnest('{skip,last}'::text[]) missed});
 $tick = next_multiple(60, 5);
-$node->safe_psql('postgres', 'CREATE DATABASE copy');
+sql('CREATE DATABASE copy');
 my $dump = $node->data_dir . '/../copy.sql';
 $node->command_ok([ 'pg_dump', '-f', $dump, $node->connstr('postgres') ], 'dump');
 $node->command_ok([ 'psql', '-Xq', '-v', 'ON_ERROR_STOP=1', '-f', $dump, $node->connstr('copy') ], 'restore');
 set_clock($tick + 200);
-poll_until('the original fires', qq{SELECT count(*) = 2 FROM jobq.schedules WHERE last_run > to_timestamp($tick + 100)}, node => $node);
-is($node->safe_psql('copy', 'SELECT count(*) FROM jobq.schedule_runs'), '0', 'the copy does not');
-$node->safe_psql('copy', 'SELECT jobq.adopt()');
-poll_until('the copy is adopted', 'SELECT count(*) = 2 FROM jobq.schedules WHERE last_run IS NOT NULL', node => $node, db => 'copy');
-cmp_ok($node->safe_psql('copy', q{SELECT count(*) FROM jobq.job WHERE headers ->> 'schedule' = 'c-last'}), '<=', 2, 'missed ones are made up for once');
+poll_until('the original fires', qq{SELECT count(*) = 2 FROM jobq.schedules WHERE last_run > to_timestamp($tick + 100)});
+is(sql('SELECT count(*) FROM jobq.schedule_runs', 'copy'), '0', 'the copy does not');
+sql('SELECT jobq.adopt()', 'copy');
+poll_until('the copy is adopted', 'SELECT count(*) = 2 FROM jobq.schedules WHERE last_run IS NOT NULL', db => 'copy');
+cmp_ok(sql(q{SELECT count(*) FROM jobq.job WHERE headers ->> 'schedule' = 'c-last'}, 'copy'), '<=', 2, 'missed ones are made up for once');
 verify_ok($node, 'verify in the copy', 'copy');
 once_each('at the end');
 server_alive_ok($node) if 0;    # the crash above was ours
 $node->stop;
 
 # ---- failover
-my $first = jobq_node('first', debug => 1, init => [ allows_streaming => 1 ], conf => "jobq.scheduler_idle_timeout = 2\n");
+my $first = jobq_node('first', init => [ allows_streaming => 1 ], conf => "jobq.scheduler_idle_timeout = 2\n");
 $first->backup('backup');
-my $second = PostgreSQL::Test::Cluster->new('second', install_path => $ENV{JOBQ_DEBUG_PREFIX});
+my $second = PostgreSQL::Test::Cluster->new('second');
 $second->init_from_backup($first, 'backup', has_streaming => 1);
 $second->start;
 $first->safe_psql('postgres', q{SELECT jobq.create_queue('q'); SELECT jobq.schedule('f', 'every 1 second', 'q', missed => 'all'); SELECT jobq.schedule('g', 'every 1 second', 'q')});

@@ -11,12 +11,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('events', init => [ allows_streaming => 1 ], conf => "jobq.event_buffer = 20000\njobq.scheduler_idle_timeout = 1\n");
-
-sub sql
-{
-	return $node->safe_psql('postgres', $_[0]);
-}
+$node = jobq_node('events', init => [ allows_streaming => 1 ], conf => "jobq.event_buffer = 20000\njobq.scheduler_idle_timeout = 1\n");
 
 # A session that listens to the events of queues. The scheduler may send earlier events only now, so the position tells them apart.
 sub listener
@@ -62,7 +57,7 @@ subtest 'listeners get every event, many in one message' => sub {
 	# Nothing is sent before the last commit, however long they take.
 	$node->append_conf('postgresql.conf', 'jobq.enabled = off');
 	$node->reload;
-	poll_until('the scheduler leaves', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, node => $node);
+	poll_until('the scheduler leaves', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_'), jobq.enqueue('plain', '$_')" } 1 .. 500);
 	$node->append_conf('postgresql.conf', 'jobq.enabled = on');
 	$node->reload;
@@ -96,7 +91,7 @@ subtest 'what a message says' => sub {
 subtest 'an idle scheduler leaves, and comes back for events' => sub {
 	my $l = listener('q');
 	my $running = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = 'postgres'";
-	poll_until('the scheduler leaves', "SELECT ($running) = 0", node => $node);
+	poll_until('the scheduler leaves', "SELECT ($running) = 0");
 	sql(q{SELECT jobq.enqueue('q', '1', delay => '1 h')});
 	received($l, 1, 'an event after that');
 	sql(q{SELECT jobq.purge_queue('q')});
@@ -124,11 +119,11 @@ subtest 'a commit that takes long' => sub {
 	my $slow = JobqSession->new($node);
 	$node->append_conf('postgresql.conf', "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\n");
 	$node->reload;
-	poll_until('the setting is in force', 'SELECT current_setting(\'synchronous_standby_names\') = \'nowhere\'', node => $node);
+	poll_until('the setting is in force', 'SELECT current_setting(\'synchronous_standby_names\') = \'nowhere\'');
 	$slow->query('SELECT 1');
 	$slow->query('SET synchronous_commit = on');
 	$slow->send(q{SELECT jobq.enqueue('q', '"slow"', name => 'slow')});
-	poll_until('it waits for a standby', "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'", node => $node);
+	poll_until('it waits for a standby', "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
 	sql(q{SELECT jobq.enqueue('q', '"fast"', name => 'fast')});
 	received($l, 1, 'what others commit meanwhile is told');
 	is($l->{events}[0]{name}, 'fast', 'in spite of it');
@@ -276,9 +271,9 @@ subtest 'records of once() are collected' => sub {
 	is(sql('SELECT count(*) FROM jobq.once_record'), 1201, 'they are there');
 	# a start looks at once; otherwise it takes a minute
 	$node->restart;
-	poll_until('those that are over are gone', 'SELECT count(*) = 1 FROM jobq.once_record', node => $node);
+	poll_until('those that are over are gone', 'SELECT count(*) = 1 FROM jobq.once_record');
 	is(sql('SELECT string_agg(key, \',\') FROM jobq.once_record'), 'long', 'the other one stays');
-	poll_until('and the scheduler leaves', "SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'", node => $node);
+	poll_until('and the scheduler leaves', "SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'");
 };
 
 verify_ok($node);

@@ -9,12 +9,7 @@ use PostgreSQL::Test::Cluster;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('wait_job');
-
-sub sql
-{
-	return $node->safe_psql('postgres', $_[0]);
-}
+$node = jobq_node('wait_job');
 
 sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('brief', keep_completed => '0')});
 my @waiters = map { JobqSession->new($node) } 1 .. 2;
@@ -24,7 +19,7 @@ sub asleep
 {
 	my ($w) = @_;
 	my $pid = $w->pid;
-	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = $pid", node => $node, limit => 20);
+	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = $pid");
 	return;
 }
 
@@ -113,7 +108,7 @@ subtest 'what is no end' => sub {
 	$other->query('ROLLBACK');
 	$other->query("BEGIN; SAVEPOINT s; SELECT jobq.complete($job, $token); ROLLBACK TO s; COMMIT");
 	sql("SELECT jobq.fail($job, $token, 'x', '10 ms')");
-	poll_until('it is ready again', "SELECT state = 'ready' FROM jobq.jobs WHERE job_id = $job", node => $node);
+	poll_until('it is ready again', "SELECT state = 'ready' FROM jobq.jobs WHERE job_id = $job");
 	asleep($_) for @waiters;
 	ok(!$_->finished, 'neither a rollback nor a retry') for @waiters;
 	($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')});
@@ -175,7 +170,7 @@ subtest 'a waiter that is stopped' => sub {
 	asleep($third);
 	$start = Time::HiRes::time();
 	sql('SELECT pg_terminate_backend(' . $third->pid . ')');
-	poll_until('terminated', sub { return $third->finished; }, limit => 10);
+	poll_until('terminated', sub { return $third->finished; });
 	cmp_ok(Time::HiRes::time() - $start, '<', 3, 'at once');
 	$waiters[0]->send("CALL jobq.wait_job($job, '1 min')");
 	asleep($waiters[0]);

@@ -8,15 +8,11 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = jobq_node('grants', extension => 0);
+$node = jobq_node('grants', extension => 0);
 my $other = jobq_node('other', extension => 0);
 my $dir = PostgreSQL::Test::Utils::tempdir();
 
-sub sql
-{
-	my ($query, $db, $where) = @_;
-	return ($where // $node)->safe_psql($db // 'src', $query);
-}
+sub src { return sql(shift, 'src'); }
 
 # SQLSTATE of statements as a role.
 sub state_as
@@ -42,8 +38,8 @@ my $privileges = q{
 	UNION ALL SELECT 'queue', q.name, a.role, a.privileges::text FROM jobq.queue_acl a JOIN jobq.queue q ON q.id = a.queue_id
 	ORDER BY 1, 2, 3, 4};
 
-$node->safe_psql('postgres', 'CREATE DATABASE src');
-sql(q{CREATE EXTENSION jobq;
+sql('CREATE DATABASE src');
+src(q{CREATE EXTENSION jobq;
 	CREATE ROLE app; CREATE ROLE worker; CREATE ROLE boss; CREATE ROLE maker; CREATE ROLE nobody;
 	GRANT USAGE ON SCHEMA jobq TO maker;
 	GRANT EXECUTE ON FUNCTION jobq.create_queue TO maker;
@@ -54,7 +50,7 @@ sql(q{CREATE EXTENSION jobq;
 	SELECT jobq.grant_queue('made', 'app', '{enqueue,consume}'), jobq.enqueue('made')});
 
 subtest 'dump and restore' => sub {
-	my $before = sql($privileges);
+	my $before = src($privileges);
 	like($before, qr/^function\|enqueue\|app\|EXECUTE$/m, 'there is something to restore');
 	run_ok('pg_dump', $node, 'pg_dump', '-Fc', '-f', "$dir/dump", 'src');
 	run_ok('pg_dumpall of the roles', $node, 'pg_dumpall', '--roles-only', '-f', "$dir/roles.sql");
@@ -75,7 +71,7 @@ subtest 'dump and restore' => sub {
 		is(state_as('nobody', q{SELECT jobq.enqueue('mail')}, $db, $where), '42501', 'nobody else');
 		verify_ok($where, 'verify of the copy', $db);
 	}
-	$node->safe_psql('postgres', 'DROP DATABASE copy WITH (FORCE)');
+	sql('DROP DATABASE copy WITH (FORCE)');
 	# without the roles the server's own privileges are lost, the queues' are not
 	$other->safe_psql('postgres', 'DROP DATABASE src WITH (FORCE); DROP ROLE app; CREATE DATABASE src');
 	{
@@ -95,28 +91,28 @@ subtest 'roles that change' => sub {
 	my $session = JobqSession->new($node, db => 'src');
 	$session->query('SET ROLE worker');
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'a worker');
-	sql('ALTER ROLE worker RENAME TO drudge');
+	src('ALTER ROLE worker RENAME TO drudge');
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '42501', 'a role that was renamed has lost its privileges, at the next call');
-	is(sql(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\nworker|f", 'the view shows what is in vain');
-	sql(q{SELECT jobq.grant_queue('mail', 'drudge', '{consume}'), jobq.revoke_queue('mail', 'worker', '{enqueue,consume,manage}')});
+	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\nworker|f", 'the view shows what is in vain');
+	src(q{SELECT jobq.grant_queue('mail', 'drudge', '{consume}'), jobq.revoke_queue('mail', 'worker', '{enqueue,consume,manage}')});
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'granted under the new name');
-	is(sql(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\ndrudge|t", 'and taken from the old one');
+	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\ndrudge|t", 'and taken from the old one');
 
-	sql('ALTER ROLE maker RENAME TO builder');
+	src('ALTER ROLE maker RENAME TO builder');
 	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '42501', 'an owner who was renamed is none');
-	sql(q{UPDATE jobq.queue SET owner = 'builder' WHERE owner = 'maker'});
+	src(q{UPDATE jobq.queue SET owner = 'builder' WHERE owner = 'maker'});
 	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '00000', 'until the queue is given to the new name');
 
 	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0], '2BP01', 'a role with privileges in the schema is not dropped');
-	sql(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
+	src(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
 	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'another one goes on');
-	sql('DROP OWNED BY boss; DROP ROLE boss');
-	is(sql(q{SELECT role, usable FROM jobq.grants WHERE role = 'boss'}), 'boss|f', 'the right of a dropped role is in vain');
-	is(sql(q{SELECT count(*) FROM jobq.queues}), '3', 'and harms nothing');
-	sql('CREATE ROLE boss');
+	src('DROP OWNED BY boss; DROP ROLE boss');
+	is(src(q{SELECT role, usable FROM jobq.grants WHERE role = 'boss'}), 'boss|f', 'the right of a dropped role is in vain');
+	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'and harms nothing');
+	src('CREATE ROLE boss');
 	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}), '42501', 'a new role of that name may not even look into the schema');
-	sql(q{SELECT jobq.revoke_queue('mail', 'boss', '{manage}')});
-	is(sql(q{SELECT count(*) FROM jobq.grants WHERE role = 'boss'}), '0', 'it is taken');
+	src(q{SELECT jobq.revoke_queue('mail', 'boss', '{manage}')});
+	is(src(q{SELECT count(*) FROM jobq.grants WHERE role = 'boss'}), '0', 'it is taken');
 	verify_ok($node, 'verify', 'src');
 };
 
@@ -126,18 +122,18 @@ subtest 'open sessions' => sub {
 	# EXECUTE stays: app may enqueue elsewhere
 	$s->query('SET ROLE app');
 	is($s->state($enqueue), '00000', 'may enqueue');
-	sql(q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
+	src(q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
 	is($s->state($enqueue), '42501', 'a revoke takes effect at the next call');
-	sql(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')});
+	src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')});
 	is($s->state($enqueue), '00000', 'so does a grant');
 	for my $level ('READ COMMITTED', 'REPEATABLE READ')
 	{
 		$s->query("BEGIN ISOLATION LEVEL $level");
 		$s->query($enqueue);
-		sql(q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
+		src(q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
 		is($s->state($enqueue), '42501', "in an open transaction, too, at $level");
 		$s->query('ROLLBACK');
-		sql(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')});
+		src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')});
 	}
 	my $dba = JobqSession->new($node, db => 'src');
 	$dba->query(q{BEGIN; SELECT jobq.revoke_queue('mail', 'app', '{enqueue}')});
@@ -147,28 +143,28 @@ subtest 'open sessions' => sub {
 	is($dba->state(q{SELECT jobq.enqueue('other')}), '42501', 'one that is rolled back neither');
 	$dba->query('ROLLBACK');
 
-	sql(q{CREATE ROLE temp; GRANT app TO temp});
+	src(q{CREATE ROLE temp; GRANT app TO temp});
 	my $t = JobqSession->new($node, db => 'src');
 	$t->query('SET ROLE temp');
 	is($t->state($enqueue), '00000', 'a member');
 	# keep EXECUTE, so that it is the queue's right that is missed
-	sql(q{GRANT USAGE ON SCHEMA jobq TO temp; GRANT EXECUTE ON FUNCTION jobq.enqueue TO temp; REVOKE app FROM temp});
+	src(q{GRANT USAGE ON SCHEMA jobq TO temp; GRANT EXECUTE ON FUNCTION jobq.enqueue TO temp; REVOKE app FROM temp});
 	is($t->state($enqueue), '42501', 'no longer a member');
-	sql('GRANT app TO temp');
+	src('GRANT app TO temp');
 	is($t->state($enqueue), '00000', 'again');
-	sql('ALTER ROLE temp SUPERUSER');
+	src('ALTER ROLE temp SUPERUSER');
 	is($t->state(q{SELECT jobq.enqueue('other')}), '00000', 'a superuser');
-	sql('ALTER ROLE temp NOSUPERUSER');
+	src('ALTER ROLE temp NOSUPERUSER');
 	is($t->state(q{SELECT jobq.enqueue('other')}), '42501', 'not any more');
 
 	# who waits for a job is told
-	sql(q{SELECT jobq.create_queue('quiet'); SELECT jobq.grant_queue('quiet', 'app', '{consume}')});
+	src(q{SELECT jobq.create_queue('quiet'); SELECT jobq.grant_queue('quiet', 'app', '{consume}')});
 	$s->errors;
 	$s->send(q{SELECT * FROM jobq.dequeue('quiet', wait => '1 min')});
 	my $pid = $s->pid;
-	poll_until('it sleeps', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $pid", node => $node, db => 'src');
-	sql(q{SELECT jobq.revoke_queue('quiet', 'app', '{consume}')});
-	sql(q{SELECT jobq.enqueue('quiet')});
+	poll_until('it sleeps', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $pid", db => 'src');
+	src(q{SELECT jobq.revoke_queue('quiet', 'app', '{consume}')});
+	src(q{SELECT jobq.enqueue('quiet')});
 	$s->result;
 	is($s->sqlstate, '42501', 'a waiting dequeue gets no job after a revoke');
 
@@ -177,7 +173,7 @@ subtest 'open sessions' => sub {
 	my $second = JobqSession->new($node, db => 'src');
 	$second->send(q{SELECT jobq.grant_queue('other', 'temp', '{consume,manage}')});
 	my $p = $second->pid;
-	poll_until('it waits', "SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = $p", node => $node, db => 'src');
+	poll_until('it waits', "SELECT wait_event_type = 'Lock' FROM pg_stat_activity WHERE pid = $p", db => 'src');
 	$dba->query('COMMIT');
 	$second->result;
 	is($second->sqlstate, '00000', 'two grants of the same functions at a time');
@@ -187,7 +183,7 @@ subtest 'open sessions' => sub {
 };
 
 subtest 'one connection for many roles' => sub {
-	sql(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}'), jobq.grant_queue('other', 'boss', '{enqueue}')});
+	src(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}'), jobq.grant_queue('other', 'boss', '{enqueue}')});
 	my $s = JobqSession->new($node, db => 'src');
 	for my $round (1 .. 3)
 	{
@@ -198,12 +194,12 @@ subtest 'one connection for many roles' => sub {
 		is($s->state(q{RESET ROLE; SELECT jobq.enqueue('mail'), jobq.enqueue('other')}), '00000', 'the administrator on both');
 	}
 	is($s->query(q{BEGIN; SET LOCAL ROLE app; SELECT jobq.enqueue('mail') > 0; SET LOCAL ROLE boss; SELECT jobq.enqueue('other') > 0; COMMIT}), "t\nt", 'two roles in one transaction');
-	sql(q{CREATE FUNCTION definer() RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = '' AS $$SELECT jobq.enqueue('mail')$$});
+	src(q{CREATE FUNCTION definer() RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = '' AS $$SELECT jobq.enqueue('mail')$$});
 	is(state_as('boss', 'SELECT definer()'), '00000', 'a function with the privileges of its owner');
 };
 
 subtest 'handlers' => sub {
-	sql(q{
+	src(q{
 		SELECT jobq.create_queue('in', max_attempts => 1), jobq.create_queue('out');
 		SELECT jobq.grant_queue('in', 'boss', '{manage}'), jobq.grant_queue('out', 'boss', '{enqueue}');
 		CREATE SCHEMA b AUTHORIZATION boss;
@@ -211,14 +207,14 @@ subtest 'handlers' => sub {
 		CREATE FUNCTION b.forward(p jsonb) RETURNS bigint LANGUAGE sql AS $$SELECT jobq.enqueue(p #>> '{}')$$;
 		SELECT jobq.set_handler('in', 'b.forward')});
 	is(state_as('app', q{CREATE FUNCTION pg_temp.f(jsonb) RETURNS void LANGUAGE sql AS ''; SELECT jobq.set_handler('in', 'pg_temp.f')}), '42501', 'a handler takes the right to manage');
-	my ($ok, $denied) = split /\n/, sql(q{SELECT jobq.enqueue('in', to_jsonb(q)) FROM unnest('{out,mail}'::text[]) q});
-	poll_until('both have ended', qq{SELECT count(*) = 2 FROM jobq.jobs WHERE job_id IN ($ok, $denied) AND state IN ('completed', 'dead')}, node => $node, db => 'src');
-	is(sql("SELECT state FROM jobq.job($ok)"), 'completed', 'a handler enqueues where its role may');
-	like(sql("SELECT state, last_error FROM jobq.job($denied)"), qr/^dead\|permission denied for queue "mail" \(SQLSTATE 42501\)/, 'and nowhere else');
+	my ($ok, $denied) = split /\n/, src(q{SELECT jobq.enqueue('in', to_jsonb(q)) FROM unnest('{out,mail}'::text[]) q});
+	poll_until('both have ended', qq{SELECT count(*) = 2 FROM jobq.jobs WHERE job_id IN ($ok, $denied) AND state IN ('completed', 'dead')}, db => 'src');
+	is(src("SELECT state FROM jobq.job($ok)"), 'completed', 'a handler enqueues where its role may');
+	like(src("SELECT state, last_error FROM jobq.job($denied)"), qr/^dead\|permission denied for queue "mail" \(SQLSTATE 42501\)/, 'and nowhere else');
 	my ($rc, $out, $err) = $node->psql('src', q{SELECT jobq.revoke_queue('in', 'boss', '{manage}')});
 	like($err, qr/NOTICE:  handlers of queue "in" still run as role "boss": 1\n/, 'whoever revokes is told that handlers go on');
-	my $job = sql(q{SELECT jobq.enqueue('in', '"out"')});
-	poll_until('it has ended', "SELECT state = 'completed' FROM jobq.job($job)", node => $node, db => 'src');
+	my $job = src(q{SELECT jobq.enqueue('in', '"out"')});
+	poll_until('it has ended', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');
 	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'its role has no more to say');
 };
 

@@ -10,25 +10,18 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('main', debug => 1, conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
-
-sub sql { return $node->safe_psql('postgres', shift); }
-
-sub becomes
-{
-	my ($name, $query, %opt) = @_;
-	return ok(poll_until($name, $query, node => $node, limit => 30, %opt), $name);
-}
+$node = jobq_node('main', conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
 
 sub set_clock
 {
 	my ($ahead) = @_;
 	sql("ALTER SYSTEM SET jobq.debug_clock = '$ahead'");
 	$node->reload;
-	return becomes("the clock is $ahead ahead", "SELECT current_setting('jobq.debug_clock') = '$ahead'");
+	return becomes("SELECT current_setting('jobq.debug_clock') = '$ahead'", "the clock is $ahead ahead");
 }
 
 subtest 'expired when its time comes' => sub {
+	need_debug_points();
 	# A busy machine can be late in some rounds, but not in all.
 	my $worst;
 	for my $round (1 .. 10)
@@ -37,7 +30,7 @@ subtest 'expired when its time comes' => sub {
 		sql(q{SELECT jobq.create_queue('timely')});
 		sql(q{
 			SELECT count(*) FROM (SELECT jobq.enqueue('timely', expires_in => make_interval(secs => 0.2 + n * 0.05)) FROM generate_series(0, 19) n) x});
-		becomes('all expire', q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'});
+		becomes(q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'}, 'all expire');
 		is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'timely' AND finished < created + interval '0.2 s'}), '0', 'none too early');
 		$worst = sql(q{
 			SELECT round(extract(epoch FROM max(h.finished - h.created - make_interval(secs => 0.2 + h.n * 0.05))) * 1000)
@@ -49,16 +42,17 @@ subtest 'expired when its time comes' => sub {
 	sql(q{SELECT jobq.enqueue('timely', '"tomorrow"', expires_in => '1 day')});
 	set_clock('25h');
 	sql(q{SELECT jobq.enqueue('timely', '"wakes the scheduler"', expires_in => '10 ms')});
-	becomes('a clock set forward', q{SELECT expired_total = 22 FROM jobq.queues WHERE queue = 'timely'});
+	becomes(q{SELECT expired_total = 22 FROM jobq.queues WHERE queue = 'timely'}, 'a clock set forward');
 	sql(q{SELECT jobq.enqueue('timely', '"an hour"', expires_in => '1 h')});
 	set_clock('0');
 	sql(q{SELECT jobq.enqueue('timely', '"short"', expires_in => '10 ms')});
-	becomes('set back: what is short expires all the same', q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'});
+	becomes(q{SELECT expired_total = 23 FROM jobq.queues WHERE queue = 'timely'}, 'set back: what is short expires all the same');
 	is(sql(q{SELECT jobq.purge_queue('timely')}), '1', 'and what is not, not');
 	verify_ok($node);
 };
 
 subtest 'ten thousand at once' => sub {
+	need_debug_points();
 	sql(q{SELECT jobq.create_queue('many')});
 	# The same microsecond, a third of them in groups, some delayed; a worker holds a hundred. The clock is set forward when all is ready.
 	sql(q{
@@ -67,7 +61,7 @@ subtest 'ten thousand at once' => sub {
 	sql(q{CREATE TABLE hand AS SELECT job_id, token FROM jobq.dequeue('many', 100, lease => '1 day')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n), delay => '59 min', expires_in => '1 h')});
 	set_clock('2h');
-	becomes('all that wait expire', q{SELECT expired_total = 10000 FROM jobq.queues WHERE queue = 'many'});
+	becomes(q{SELECT expired_total = 10000 FROM jobq.queues WHERE queue = 'many'}, 'all that wait expire');
 	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}), '0|0|100', 'those that run go on');
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'}), '0', 'no group is left over');
 	# They come back, and expire then; the scheduler does not keep looking at them meanwhile.
@@ -75,12 +69,13 @@ subtest 'ten thousand at once' => sub {
 	sql('SELECT pg_sleep(1)');
 	cmp_ok(sql(q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'}) - $before, '<', 5, 'and are not looked at meanwhile');
 	is(sql(q{SELECT count(*) FROM hand, LATERAL (SELECT jobq.release(job_id, token)) r}), '100', 'given back');
-	becomes('they expire then', q{SELECT expired_total = 10100 FROM jobq.queues WHERE queue = 'many'});
+	becomes(q{SELECT expired_total = 10100 FROM jobq.queues WHERE queue = 'many'}, 'they expire then');
 	set_clock('0');
 	verify_ok($node);
 };
 
 subtest 'in somebody\'s hands' => sub {
+	need_debug_points();
 	sql(q{SELECT jobq.create_queue('held')});
 	my $id = sql(q{SELECT jobq.enqueue('held', unique_key => 'k', unique_until => 'started', expires_in => '1 h')});
 	my $s = JobqSession->new($node);
@@ -88,16 +83,17 @@ subtest 'in somebody\'s hands' => sub {
 	is($s->query(q{SELECT jobq.enqueue('held', unique_key => 'k')}), $id, 'a duplicate holds it back');
 	set_clock('2h');
 	sql(q{SELECT jobq.enqueue('held', expires_in => '1 ms')});
-	becomes('the scheduler has looked', q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'held'});
+	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'held'}, 'the scheduler has looked');
 	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'it is left');
 	$s->query('COMMIT');
-	becomes('and expires when its holder is done', "SELECT state = 'expired' FROM jobq.job($id)");
+	becomes("SELECT state = 'expired' FROM jobq.job($id)", 'and expires when its holder is done');
 	$s->close;
 	set_clock('0');
 	verify_ok($node);
 };
 
 subtest 'without a scheduler' => sub {
+	need_debug_points();
 	sql(q{SELECT jobq.create_queue('alone')});
 	# The scheduler waits at the debug point, and a session steps over it.
 	my $lock = JobqSession->new($node);
@@ -105,7 +101,7 @@ subtest 'without a scheduler' => sub {
 	$lock->query(q{SELECT pg_advisory_lock(hashtext('ttl-taken'))});
 	$node->reload;
 	sql(q{SELECT jobq.enqueue('alone', '"bait"', expires_in => '1 ms')});
-	becomes('the scheduler stands still', q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')});
+	becomes(q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')}, 'the scheduler stands still');
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', (SELECT jsonb_agg(n) FROM generate_series(1, 300) n), expires_in => '10 ms')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', '[1, 2, 3]', group_keys => '{g,g,g}', expires_in => '10 ms')});
 	sql(q{SELECT jobq.enqueue('alone', '"group goes on"', group_key => 'g')});
@@ -124,11 +120,12 @@ subtest 'without a scheduler' => sub {
 	$node->reload;
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
-	becomes('the scheduler goes on', q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'});
+	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'}, 'the scheduler goes on');
 	verify_ok($node);
 };
 
 subtest 'crash' => sub {
+	need_debug_points();
 	sql(q{SELECT jobq.create_queue('crash')});
 	my $committed = sql(q{SELECT jobq.enqueue('crash', '1', unique_key => 'committed', expires_in => '1 h')});
 	sql(q{SELECT jobq.enqueue('crash', '2', unique_key => 'window', unique_for => '1 day', priority => 1)});
@@ -143,7 +140,7 @@ subtest 'crash' => sub {
 	is(sql(q{SELECT job_id IN (SELECT id FROM jobq.job) FROM jobq.enqueue_many('crash', '[7]', unique_keys => '{window}')}), 'f', 'so is a window');
 	is(sql(q{SELECT string_agg(status, ' ') FROM jobq.enqueue_many('crash', '[8, 9, 10]', unique_keys => '{open,open2,open3}')}), 'inserted inserted inserted', 'what was not committed is not');
 	set_clock('2h');
-	becomes('times to live are known again', "SELECT state = 'expired' FROM jobq.job($committed)");
+	becomes("SELECT state = 'expired' FROM jobq.job($committed)", 'times to live are known again');
 	set_clock('0');
 	verify_ok($node);
 };
@@ -155,7 +152,7 @@ subtest 'two-phase commit' => sub {
 	sql(q{COMMIT PREPARED 'p'});
 	is(sql(q{SELECT count(*) FROM jobq.enqueue_many('two_phase', '[1]', unique_keys => '{k}') WHERE status = 'inserted'}), '0', 'then its key is taken')
 	  if sql(q{SELECT state FROM jobq.jobs WHERE queue = 'two_phase'}) eq 'ready';
-	becomes('and its job expires', q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'two_phase' AND state = 'expired'}, limit => 60);
+	becomes(q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'two_phase' AND state = 'expired'}, 'and its job expires');
 	verify_ok($node);
 };
 
@@ -169,17 +166,18 @@ subtest 'dump and restore' => sub {
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('dumped')});
 	my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
 	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'dump');
-	$node->safe_psql('postgres', 'CREATE DATABASE copy');
+	sql('CREATE DATABASE copy');
 	$node->command_ok([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-f', $dump, 'copy' ], 'restore');
-	$node->safe_psql('copy', 'SELECT jobq.adopt()');
-	is($node->safe_psql('copy', q{SELECT jobq.enqueue('dumped', unique_key => 'k')}), $id, 'keys are taken there, too');
-	is($node->safe_psql('copy', q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('dumped', '[1, 2, 3]', unique_keys => '{s,w,new}')}), 'duplicate duplicate inserted', 'by jobs and windows');
-	is($node->safe_psql('copy', q{SELECT expires > now() + interval '23 h' FROM jobq.job WHERE unique_key = 'k'}), 't', 'times to live');
+	sql('SELECT jobq.adopt()', 'copy');
+	is(sql(q{SELECT jobq.enqueue('dumped', unique_key => 'k')}, 'copy'), $id, 'keys are taken there, too');
+	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('dumped', '[1, 2, 3]', unique_keys => '{s,w,new}')}, 'copy'), 'duplicate duplicate inserted', 'by jobs and windows');
+	is(sql(q{SELECT expires > now() + interval '23 h' FROM jobq.job WHERE unique_key = 'k'}, 'copy'), 't', 'times to live');
 	verify_ok($node, 'verify there', 'copy');
-	$node->safe_psql('postgres', 'DROP DATABASE copy WITH (FORCE)');
+	sql('DROP DATABASE copy WITH (FORCE)');
 };
 
 subtest 'an old snapshot' => sub {
+	need_proc();
 	sql(q{SELECT jobq.create_queue('old', keep_completed => '0')});
 	my $s = JobqSession->new($node);
 	$s->query('BEGIN ISOLATION LEVEL REPEATABLE READ');
@@ -187,10 +185,10 @@ subtest 'an old snapshot' => sub {
 	for my $round (1 .. 5)
 	{
 		sql(qq{SELECT count(*) FROM jobq.enqueue_many('old', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n), expires_in => '1 ms')});
-		becomes("round $round", "SELECT expired_total = $round * 2000 FROM jobq.queues WHERE queue = 'old'");
+		becomes("SELECT expired_total = $round * 2000 FROM jobq.queues WHERE queue = 'old'", "round $round");
 	}
 	sql(q{SELECT jobq.enqueue('old', expires_in => '1 ms')});
-	becomes('one more, behind ten thousand dead entries', q{SELECT expired_total = 10001 FROM jobq.queues WHERE queue = 'old'});
+	becomes(q{SELECT expired_total = 10001 FROM jobq.queues WHERE queue = 'old'}, 'one more, behind ten thousand dead entries');
 	# Another key each time costs the same; the same one, what doc/unique.md says.
 	sql(q{DO $$ BEGIN FOR i IN 1 .. 500 LOOP PERFORM jobq.enqueue('old', unique_key => 'same'); PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old'); COMMIT; END LOOP; END $$});
 	my $worker = JobqSession->new($node);
@@ -204,6 +202,7 @@ subtest 'an old snapshot' => sub {
 };
 
 subtest 'windows are collected' => sub {
+	need_debug_points();
 	sql(q{SELECT jobq.create_queue('windows')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('windows', (SELECT jsonb_agg(n) FROM generate_series(1, 1200) n), unique_for => '2 s',
 		unique_keys => (SELECT array_agg('w' || n ORDER BY n) FROM generate_series(1, 1200) n))});
@@ -211,7 +210,7 @@ subtest 'windows are collected' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.unique_window WHERE unique_key LIKE 'w_%' AND queue_id = (SELECT id FROM jobq.queue WHERE name = 'windows')}), '1200', 'they are there');
 	set_clock('2min');
 	sql(q{SELECT jobq.enqueue('windows', unique_key => 'x', unique_for => '1 ms', expires_in => '1 ms')});
-	becomes('and gone when they are over', q{SELECT count(*) = 0 FROM jobq.unique_window WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'windows')}, limit => 60);
+	becomes(q{SELECT count(*) = 0 FROM jobq.unique_window WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'windows')}, 'and gone when they are over');
 	set_clock('0');
 	verify_ok($node);
 };

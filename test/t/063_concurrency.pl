@@ -10,9 +10,7 @@ use Test::More;
 use Time::HiRes ();
 
 my $seconds = $ENV{JOBQ_LIMIT_SECONDS} || 6;
-my $node = jobq_node('limits', conf => "max_connections = 120\n");
-
-sub sql { return $node->safe_psql('postgres', $_[0]); }
+$node = jobq_node('limits', conf => "max_connections = 120\n");
 
 sql(q{
 	CREATE TABLE sample (n bigint);
@@ -79,8 +77,7 @@ my $ticks = sub {
 };
 my $idle = IPC::Run::start([ 'pgbench', '-n', '-c', 100, '-j', 2, '-t', 1, '-f', "$script.idle", '-h', $node->host, '-p', $node->port, 'postgres' ],
 	'>', \my $out, '2>', \my $err);
-poll_until('100 wait', q{SELECT count(*) >= 100 FROM pg_stat_activity WHERE query LIKE '%wait => ''3 s''%' AND wait_event_type = 'Extension'},
-	node => $node, limit => 20);
+poll_until('100 wait', q{SELECT count(*) >= 100 FROM pg_stat_activity WHERE query LIKE '%wait => ''3 s''%' AND wait_event_type = 'Extension'});
 my $before = $ticks->();
 Time::HiRes::sleep(1);	# the time that is measured
 my $used = $ticks->() - $before;
@@ -137,7 +134,7 @@ is(sql(q{SELECT count(*) FROM jobq.dequeue('left', 50)}), 1, 'a queue starts a j
 is($start->(5), '1|5|0', 'the others start theirs');
 $node->restart;
 is($start->(50), '0|15|0', 'after a restart, only the rest of the burst is left');
-poll_until('the scheduler works', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND state IS NOT NULL}, node => $node);
+poll_until('the scheduler works', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND state IS NOT NULL});
 my $until = sql($slow_until);
 $node->restart;
 is($start->(50), '0|0|0', 'and after another one, nothing');
@@ -145,8 +142,7 @@ is(sql($slow_until), $until, 'the next start is not put off');
 sql(q{SELECT jobq.create_queue('again', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)});
 fill('again', 50);
 is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three of a burst of twenty');
-poll_until('the scheduler has saved this', q{SELECT count(*) = 1 FROM jobq.queue_rate r JOIN jobq.queue q ON q.id = r.queue_id WHERE name = 'again'},
-	node => $node);
+poll_until('the scheduler has saved this', q{SELECT count(*) = 1 FROM jobq.queue_rate r JOIN jobq.queue q ON q.id = r.queue_id WHERE name = 'again'});
 sql(q{SELECT count(*) FROM jobq.dequeue('again', 17)});
 $node->stop('immediate');
 $node->start;

@@ -10,32 +10,24 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $node = jobq_node('main', debug => 1, conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
-
-sub sql { return $node->safe_psql('postgres', shift); }
-
-sub becomes
-{
-	my ($name, $query, %opt) = @_;
-	return ok(poll_until($name, $query, node => $node, limit => 30, %opt), $name);
-}
+$node = jobq_node('main', conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
 
 # Jobs of a queue and their states, in the order of their ids; a payload names its job.
 sub states
 {
 	my ($queue, $db) = @_;
-	return $node->safe_psql($db // 'postgres', qq{SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs WHERE queue = '$queue'});
+	return sql(qq{SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs WHERE queue = '$queue'}, $db);
 }
 
 sub counts_ok
 {
 	my ($name, $db) = @_;
-	return becomes($name, q{
+	return becomes(q{
 		SELECT bool_and(q.exact AND (q.pending, q.ready, q.delayed, q.active, q.dead) = (
 			SELECT count(*) FILTER (WHERE j.state = 'pending'), count(*) FILTER (WHERE j.state = 'ready'), count(*) FILTER (WHERE j.state = 'delayed'),
 				count(*) FILTER (WHERE j.state = 'active'), count(*) FILTER (WHERE j.state = 'dead')
 			FROM jobq.jobs j WHERE j.queue = q.queue))
-		FROM jobq.queues q}, db => $db);
+		FROM jobq.queues q}, $name, db => $db);
 }
 
 # What a test starts with, called by name. after is a list of names, a batch a name.
@@ -114,6 +106,7 @@ sub waits_in
 }
 
 subtest 'the first that waits' => sub {
+	need_debug_points();
 	# A job ends in a queue in which nobody has waited for one so far; its commit stops where it is too late to look.
 	my $round = 0;
 	for my $end ('done', 'failed')
@@ -133,7 +126,7 @@ subtest 'the first that waits' => sub {
 			$ender->query(q{SET jobq.debug_point = 'backlog-precommit'; BEGIN});
 			$ender->query(qq{SELECT $end('$x'), put('$q', 'grouped', group_key => 'g')});
 			$ender->send('COMMIT');
-			becomes("$end, $how: the commit stands still", 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $ender->pid . ')');
+			becomes('SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $ender->pid . ')', "$end, $how: the commit stands still");
 			# The first of them starts to watch the queue, and waits; when it is cancelled, another one has to.
 			my (@producers, @wait);
 			for my $n (1 .. ($how eq 'alone' ? 1 : 3))
@@ -153,9 +146,9 @@ subtest 'the first that waits' => sub {
 			note("$end, $how: producers wait for the commit: @wait");
 			$lock->query(q{SELECT pg_advisory_unlock_all()});
 			$_->result for $ender, @producers;
-			becomes("$end, $how: whoever can go on does", qq{
+			becomes(qq{
 				SELECT count(*) > 0 AND bool_and(state = CASE WHEN '$end' = 'done' OR payload #>> '{}' ~ '^run' THEN 'ready' WHEN payload #>> '{}' ~ '^wait' THEN 'pending' ELSE 'cancelled' END)
-				FROM jobq.jobs WHERE queue = 'later'});
+				FROM jobq.jobs WHERE queue = 'later'}, "$end, $how: whoever can go on does");
 			$_->close for @producers, $ender, $lock;
 			verify_ok($node, "$end, $how: verify");
 		}
@@ -183,14 +176,14 @@ subtest 'two-phase commit and a restart' => sub {
 	sql("COMMIT PREPARED '$_'") for sort keys %prepared;
 	if ($prepared{waiting})
 	{
-		becomes('its job can be taken', q{SELECT take('two_phase', 10) = 'waiting'});
+		becomes(q{SELECT take('two_phase', 10) = 'waiting'}, 'its job can be taken');
 		sql(q{SELECT done('waiting')});
-		becomes('and lets the other one go', q{SELECT state = 'ready' FROM jobq.job(id('b'))});
+		becomes(q{SELECT state = 'ready' FROM jobq.job(id('b'))}, 'and lets the other one go');
 	}
 	if ($prepared{batch})
 	{
 		sql(q{SELECT jobq.close_batch(id('batch'))});
-		becomes('the batch is closed', q{SELECT state = 'ready' FROM jobq.job(id('batch'))});
+		becomes(q{SELECT state = 'ready' FROM jobq.job(id('batch'))}, 'the batch is closed');
 	}
 	verify_ok($node);
 	# A completion that was prepared takes effect later, and is heard.
@@ -203,13 +196,14 @@ subtest 'two-phase commit and a restart' => sub {
 		$node->restart;
 		is(sql(q{SELECT state FROM jobq.job(id('q'))}), 'pending', 'waits for a prepared transaction');
 		sql(q{COMMIT PREPARED 'completion'});
-		becomes('until it is committed', q{SELECT bool_and(state = 'ready') FROM jobq.jobs WHERE payload IN ('"q"', '"r"')});
+		becomes(q{SELECT bool_and(state = 'ready') FROM jobq.jobs WHERE payload IN ('"q"', '"r"')}, 'until it is committed');
 	}
 	sql(q{SELECT jobq.drop_queue(q.queue, force => true) FROM jobq.queues q});
 	verify_ok($node);
 };
 
 subtest 'in the middle of a commit' => sub {
+	need_debug_points();
 	# Somebody's process is ended, or the server goes down, when all is done but for the commit record.
 	for my $how ('terminated', 'crash')
 	{
@@ -224,7 +218,7 @@ subtest 'in the middle of a commit' => sub {
 		$s->query(q{SET jobq.debug_point = 'backlog-precommit'; BEGIN});
 		$s->query(q{SELECT failed('a'), done('m'), put('mid', 'grouped', group_key => 'g')});
 		$s->send('COMMIT');
-		becomes("$how: the commit stands still", 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $s->pid . ')');
+		becomes('SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $s->pid . ')', "$how: the commit stands still");
 		my $waiter = JobqSession->new($node);
 		$waiter->send(q{SELECT done('b')});
 		if ($how eq 'crash')
@@ -250,6 +244,7 @@ subtest 'in the middle of a commit' => sub {
 };
 
 subtest 'without a scheduler' => sub {
+	need_debug_points();
 	sql(q{SELECT jobq.create_queue('alone'), jobq.create_queue('bait')});
 	sql(q{SELECT put('alone', 'a'), put('alone', 'b'), put('alone', 'c')});
 	sql(q{SELECT put('alone', 'd', 'a'), put('alone', 'e', 'a', group_key => 'g'), put('alone', 'f', 'b', 'cancel'), put('alone', 'g', 'f', 'run'), jobq.open_batch('alone', '"batch"')});
@@ -261,7 +256,7 @@ subtest 'without a scheduler' => sub {
 	$lock->query(q{SELECT pg_advisory_lock(hashtext('ttl-taken'))});
 	$node->reload;
 	sql(q{SELECT jobq.enqueue('bait', expires_in => '1 ms')});
-	becomes('the scheduler stands still', q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')});
+	becomes(q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')}, 'the scheduler stands still');
 	is(sql(q{SELECT take('alone', 10)}), 'a b c m', 'taken');
 	is(sql(q{SELECT done('a'), failed('b'), done('c'), done('m'), jobq.close_batch(id('batch'))}), 't|dead|t|t|t', 'ended');
 	is(states('alone'), 'a completed, b dead, c completed, d ready, e ready, f cancelled, g ready, batch ready, later ready, m completed', 'all is let go');
@@ -272,7 +267,7 @@ subtest 'without a scheduler' => sub {
 	$node->reload;
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
-	becomes('the scheduler goes on', q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'bait'});
+	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'bait'}, 'the scheduler goes on');
 	verify_ok($node);
 };
 
@@ -283,12 +278,12 @@ subtest 'disabled' => sub {
 	is(sql(q{SELECT take('off', 10)}), 'a m', 'taken');
 	sql('ALTER SYSTEM SET jobq.enabled = off');
 	$node->reload;
-	becomes('no scheduler', q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq scheduler')});
+	becomes(q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq scheduler')}, 'no scheduler');
 	is(sql(q{SELECT done('a'), done('m')}), 't|t', 'completed while jobq.enabled is off');
 	is(states('off'), 'a completed, batch ready, b ready, m completed', 'and let go');
 	sql('ALTER SYSTEM RESET jobq.enabled');
 	$node->reload;
-	becomes('jobq.enabled is on', q{SELECT current_setting('jobq.enabled') = 'on'});
+	becomes(q{SELECT current_setting('jobq.enabled') = 'on'}, 'jobq.enabled is on');
 	is(sql(q{SELECT take('off', 10), done('batch'), done('b')}), 'batch b|t|t', 'taken');
 	verify_ok($node);
 };
@@ -309,12 +304,12 @@ subtest 'dump and restore' => sub {
 	my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
 	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'dump');
 	like(slurp_file($dump), qr/^COPY jobq\.dependency /m, 'what they wait for is dumped');
-	$node->safe_psql('postgres', 'CREATE DATABASE copy');
+	sql('CREATE DATABASE copy');
 	$node->command_ok([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-f', $dump, 'copy' ], 'restore');
-	is($node->safe_psql('copy', $picture), $before, 'and restored');
+	is(sql($picture, 'copy'), $before, 'and restored');
 	is(states('dumped', 'copy'), $jobs, 'so are they');
 	verify_ok($node, 'verify of the copy', 'copy');
-	my $copy = sub { return $node->safe_psql('copy', shift); };
+	my $copy = sub { return sql(shift, 'copy'); };
 	# Before it is adopted it can be added to, and nothing runs.
 	is($copy->(q{SELECT put('dumped', 'p', batch => 'closed') > 0, jobq.close_batch(id('open'))}), 't|t', 'a batch of the copy is added to and closed');
 	verify_ok($node, 'verify', 'copy');
@@ -330,7 +325,7 @@ subtest 'dump and restore' => sub {
 	counts_ok('counters of the copy', 'copy');
 	verify_ok($node, 'verify there', 'copy');
 	is(states('dumped'), $jobs, 'the original has not changed');
-	$node->safe_psql('postgres', 'DROP DATABASE copy WITH (FORCE)');
+	sql('DROP DATABASE copy WITH (FORCE)');
 	sql(q{SELECT jobq.drop_queue('dumped', force => true)});
 	verify_ok($node);
 };
@@ -360,13 +355,13 @@ subtest 'handlers' => sub {
 		SELECT jobq.set_handler('inside', 'member', concurrency => 3), jobq.set_handler('callback', 'callback')});
 	my $batch = sql(q{SELECT jobq.open_batch('callback')});
 	sql(qq{SELECT jobq.enqueue('inside', '{"batch": $batch, "depth": 6, "n": 1}', batch => $batch), jobq.close_batch($batch)});
-	becomes('the callback has run', "SELECT state = 'completed' FROM jobq.job($batch)");
+	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback has run');
 	is(sql(q{SELECT members FROM ran WHERE what = 'callback'}), '127', 'after all members of members');
 	is(sql(q{SELECT members FROM ran WHERE what = 'failed'}), '0', 'of which none has failed');
 	sql('TRUNCATE ran');
 	$batch = sql(q{SELECT jobq.open_batch('callback', after_dead => 'run')});
 	sql(qq{SELECT jobq.enqueue('inside', '{"batch": $batch, "depth": 4, "n": 1, "fails": true}', batch => $batch), jobq.close_batch($batch)});
-	becomes('the callback has run', "SELECT state = 'completed' FROM jobq.job($batch)");
+	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback has run');
 	is(sql(q{SELECT string_agg(members::text, ' ' ORDER BY what) FROM ran WHERE what <> 'member'}), '23 8', 'and sees who has failed');
 	verify_ok($node);
 };

@@ -27,9 +27,8 @@ note("seed $seed, $seconds s; repeat with JOBQ_DEPENDENCY_SEED=$seed");
 srand($seed);
 
 # Built with debug points: a gate that opens and closes makes commits stand still for a moment where it matters.
-my $node = jobq_node('load', debug => 1, conf => "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\n");
-
-sub sql { return $node->safe_psql('postgres', shift); }
+$node = jobq_node('load', conf => "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\n");
+need_debug_points();
 
 sql(q{
 	CREATE TABLE planned (job_id bigint, on_job bigint, at timestamptz DEFAULT clock_timestamp(), PRIMARY KEY (job_id, on_job));
@@ -460,14 +459,14 @@ while (Time::HiRes::time() < $begin + $seconds)
 }
 for my $s (grep { $_ } @sessions)
 {
-	poll_until('a session ends', sub { $s->finished }, limit => 60);
+	poll_until('a session ends', sub { $s->finished });
 	my $e = $s->errors . $s->{err};
 	$errors .= $e if $e =~ /ERROR/ && $e !~ /ERROR:  (?:57P01|55000: batch)/;
 	$s->close;
 }
-poll_until('the look ends', sub { $looker->finished }, limit => 60);
+poll_until('the look ends', sub { $looker->finished });
 $looker->close;
-poll_until('the gate is open', sub { $gate->finished }, limit => 60);
+poll_until('the gate is open', sub { $gate->finished });
 $gate->close;
 note("$kills sessions were killed; " . sql(q{SELECT count(*) || ' jobs completed, ' || (SELECT count(*) FROM planned) || ' dependencies, ' || (SELECT count(*) FROM policy WHERE batch) || ' batches' FROM completed}));
 cmp_ok($kills, '>=', $seconds / 4 / $scale, 'sessions were killed');
@@ -479,11 +478,11 @@ sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id) WHERE
 my @gentle = map { spawn('CALL worker(%f, true)') } 1 .. 3;
 for my $s (@gentle)
 {
-	poll_until('the rest is done', sub { $s->finished }, limit => 90);
+	poll_until('the rest is done', sub { $s->finished });
 	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr, '', 'a worker has done the rest');
 	$s->close;
 }
-ok(poll_until('nobody is stuck', 'SELECT NOT EXISTS (SELECT FROM stuck)', node => $node, limit => $bound), 'nobody who can go on waits') or diag(sql('SELECT * FROM stuck LIMIT 20'));
+becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'nobody who can go on waits') or diag(sql('SELECT * FROM stuck LIMIT 20'));
 is(sql('SELECT * FROM violation LIMIT 20'), '', 'nobody started too early');
 is(sql(q{SELECT state, count(*) FROM jobq.jobs WHERE state NOT IN ('completed', 'dead', 'cancelled', 'pending') GROUP BY 1}), '', 'all is over but what waits for the dead');
 is(sql(q{SELECT job_id, count(*) FROM completed GROUP BY 1 HAVING count(*) > 1}), '', 'no job has completed twice');
@@ -519,12 +518,12 @@ for my $policy ('wait', 'cancel', 'run')
 {
 	cmp_ok(sql(qq{SELECT count(*) FROM begun JOIN policy USING (job_id) WHERE policy = '$policy' AND batch}), '>', 5, "batches by $policy have run");
 }
-ok( poll_until('counters', q{
+becomes(q{
 		SELECT bool_and(q.exact AND (q.pending, q.ready, q.delayed, q.active, q.dead) = (
 			SELECT count(*) FILTER (WHERE j.state = 'pending'), count(*) FILTER (WHERE j.state = 'ready'), count(*) FILTER (WHERE j.state = 'delayed'),
 				count(*) FILTER (WHERE j.state = 'active'), count(*) FILTER (WHERE j.state = 'dead')
 			FROM jobq.jobs j WHERE j.queue = q.queue))
-		FROM jobq.queues q}, node => $node, limit => 30),
+		FROM jobq.queues q},
 	'the counters are those of the tables');
 verify_ok($node);
 server_alive_ok($node);

@@ -10,9 +10,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 # Only the completing session waits for the standby that does not exist: so its commit takes as long as the test likes.
-my $node = jobq_node('commit', init => [ allows_streaming => 1 ], conf => "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\n");
-
-sub sql { return $node->safe_psql('postgres', shift); }
+$node = jobq_node('commit', init => [ allows_streaming => 1 ], conf => "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\n");
 
 # Completes a job of a queue of which nobody knows yet; returns the job and the session.
 sub completes
@@ -24,7 +22,7 @@ sub completes
 	my ($id, $token) = split /\|/, sql("SELECT job_id, token FROM jobq.dequeue('$queue')");
 	$s->query('SET synchronous_commit = on');
 	$s->send("SELECT jobq.complete($id, $token)");
-	poll_until('its commit is under way', "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'", node => $node);
+	poll_until('its commit is under way', "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
 	return ($job, $s);
 }
 

@@ -7,12 +7,7 @@ use PostgreSQL::Test::Cluster;
 use Test::More;
 
 my $suspended = $ENV{JOBQ_SUSPENDED} // 10_000;
-my $node = jobq_node('suspended', conf => "fsync = off\nshared_buffers = '1GB'\nautovacuum_naptime = 5\n");
-
-sub sql
-{
-	return $node->safe_psql('postgres', $_[0]);
-}
+$node = jobq_node('suspended', conf => "fsync = off\nshared_buffers = '1GB'\nautovacuum_naptime = 5\n");
 
 # The pages that enqueue(), dequeue() and complete() of one job read, as the median of many.
 sub pages

@@ -9,9 +9,7 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = jobq_node('hostile', conf => "jobq.max_cursors = 64\nautovacuum = off\n");
-
-sub sql { return $node->safe_psql('postgres', shift); }
+$node = jobq_node('hostile', conf => "jobq.max_cursors = 64\nautovacuum = off\n");
 
 sub session
 {
@@ -32,9 +30,9 @@ subtest 'to lock the extension' => sub {
 	is(sql(q{SELECT count(*) FROM pg_locks WHERE classid = 'pg_extension'::regclass AND mode = 'AccessExclusiveLock' AND granted}),
 		1, 'a producer has locked the extension');
 	$dropper->send('DROP EXTENSION jobq');
-	poll_until('another one waits for the lock', q{SELECT EXISTS (SELECT FROM pg_locks WHERE classid = 'pg_extension'::regclass AND NOT granted)}, node => $node);
+	poll_until('another one waits for the lock', q{SELECT EXISTS (SELECT FROM pg_locks WHERE classid = 'pg_extension'::regclass AND NOT granted)});
 	sql(q{SELECT jobq.enqueue('vault', delay => '10 ms')});
-	ok(poll_until('a delayed job', q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'}, node => $node), 'the scheduler goes on');
+	becomes(q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'}, 'the scheduler goes on');
 	$locker->query('ROLLBACK');
 	$dropper->result;
 	is($dropper->sqlstate, '42501', 'the other one is refused');

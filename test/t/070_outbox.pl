@@ -8,10 +8,9 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 my $app = jobq_node('app', preload => '', extension => 0, init => [ allows_streaming => 'logical' ]);
-my $node = jobq_node('main', conf => "wal_retrieve_retry_interval = 100ms\n");
+$node = jobq_node('main', conf => "wal_retrieve_retry_interval = 100ms\n");
 
 sub app { return $app->safe_psql('postgres', shift); }
-sub sql { return $node->safe_psql('postgres', shift); }
 
 # Everything that was enqueued has come.
 my $sent = 0;
@@ -19,7 +18,7 @@ sub arrived
 {
 	my ($what, $n) = @_;
 	$sent += $n;
-	return ok(poll_until($what, "SELECT count(*) = $sent FROM jobq.outbox", node => $node), $what);
+	return becomes("SELECT count(*) = $sent FROM jobq.outbox", $what);
 }
 
 sub install
@@ -49,9 +48,9 @@ arrived('a job from before the setup', 1);
 my $open = JobqSession->new($app);
 $open->query(q{BEGIN; SELECT setval('jobq.outbox_trimmed', 1)});
 $open->query(q{SELECT jobq.enqueue('orders', '"rolled back"')});
-app(q{ALTER ROLE postgres SET lock_timeout = '10s'});
+app(q{ALTER ROLE CURRENT_USER SET lock_timeout = '10s'});
 install('the file can be run again, while a transaction that has enqueued is open');
-app('ALTER ROLE postgres RESET lock_timeout');
+app('ALTER ROLE CURRENT_USER RESET lock_timeout');
 $open->query('ROLLBACK');
 $open->close;
 app(q{SELECT jobq.enqueue('orders', '"updated"')});
@@ -132,7 +131,7 @@ subtest 'restarts and a lost slot' => sub {
 			poll_until('the slot is dropped', sub { return (sqlstate_of($app, q{SELECT pg_drop_replication_slot('jobq_outbox')}))[0] eq '00000' });
 			$node->start;
 			app(q{SELECT jobq.enqueue('orders', '"while there was no slot"')});
-			ok(poll_until('metrics() says that it is not connected', sub { return sql('SELECT jobq.metrics()') =~ /^jobq_outboxes_connected 0$/m }), 'metrics() says that it is not connected');
+			becomes(sub { return sql('SELECT jobq.metrics()') =~ /^jobq_outboxes_connected 0$/m }, 'metrics() says that it is not connected');
 			connect_both();
 		}
 	}
@@ -147,7 +146,7 @@ subtest 'old jobs' => sub {
 	my $reader = JobqSession->new($app);
 	$reader->query('BEGIN ISOLATION LEVEL REPEATABLE READ');
 	$reader->query('SELECT count(*) FROM jobq.outbox');
-	ok(poll_until('those received are deleted', sub { app('CHECKPOINT; SELECT jobq.trim_outbox()'); return app('SELECT count(*) FROM jobq.outbox') eq '0' }),
+	becomes(sub { app('CHECKPOINT; SELECT jobq.trim_outbox()'); return app('SELECT count(*) FROM jobq.outbox') eq '0' },
 		'those received are deleted');
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	$reader->query(q{SELECT jobq.enqueue('orders', '"repeatable read"')});
@@ -159,7 +158,7 @@ subtest 'old jobs' => sub {
 	app(q{BEGIN; ALTER PUBLICATION jobq_outbox DROP TABLE jobq.outbox;
 		INSERT INTO jobq.outbox (created, queue, payload, options) SELECT now() - interval '4 days', 'orders', '0', '{}' FROM generate_series(1, 20000);
 		ALTER PUBLICATION jobq_outbox ADD TABLE jobq.outbox; COMMIT});
-	ok(poll_until('many old jobs are received', sub { app('CHECKPOINT'); return app(q{SELECT min(age(xmin)) > jobq.received_age() FROM jobq.outbox WHERE payload = '0'}) eq 't' }),
+	becomes(sub { app('CHECKPOINT'); return app(q{SELECT min(age(xmin)) > jobq.received_age() FROM jobq.outbox WHERE payload = '0'}) eq 't' },
 		'many old jobs are received');
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	app(q{SELECT jobq.enqueue('orders', '"deletes"')}) for 1 .. 2;
@@ -202,10 +201,10 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 	# The old subscription expects WAL that the restored database has not written yet.
 	my $origin = sql(q{SELECT 'pg_' || oid FROM pg_subscription});
 	sql('ALTER SUBSCRIPTION jobq_outbox DISABLE');
-	ok(poll_until('the subscription has stopped', sub { return (sqlstate_of($node, "SELECT pg_replication_origin_advance('$origin', 'FF/0')"))[0] eq '00000' }),
+	becomes(sub { return (sqlstate_of($node, "SELECT pg_replication_origin_advance('$origin', 'FF/0')"))[0] eq '00000' },
 		'the subscription has stopped');
 	sql('ALTER SUBSCRIPTION jobq_outbox ENABLE');
-	ok(poll_until('it moves the slot', q{SELECT confirmed_flush_lsn = 'FF/0' FROM pg_replication_slots}, node => $app), 'it moves the slot');
+	becomes(q{SELECT confirmed_flush_lsn = 'FF/0' FROM pg_replication_slots}, 'it moves the slot', node => $app);
 	app(q{SELECT jobq.enqueue('orders', '"left out"')});
 	connect_both();
 	arrived('a new connection gets what the old one has left out', 1);
@@ -218,14 +217,14 @@ subtest 'a server that is disabled takes no jobs' => sub {
 	$node->restart; # after a reload, the process that applies the changes could take one more job
 	my $offset = -s $node->logfile;
 	app(q{SELECT jobq.enqueue('orders', '"kept there"')});
-	ok(poll_until('it refuses the job', sub { return slurp_file($node->logfile, $offset) =~ /the jobs of other databases wait there/ }), 'it refuses the job');
+	becomes(sub { return slurp_file($node->logfile, $offset) =~ /the jobs of other databases wait there/ }, 'it refuses the job');
 	sql(q{ALTER SYSTEM RESET jobq.enabled});
 	$node->reload;
 	arrived('which comes later', 1);
 };
 
 my $connected = 'SELECT outboxes_connected FROM jobq.outbox_metrics()';
-poll_until('it is connected', "SELECT outboxes_connected = 1 FROM jobq.outbox_metrics()", node => $node);
+poll_until('it is connected', "SELECT outboxes_connected = 1 FROM jobq.outbox_metrics()");
 is(sql("BEGIN; SET LOCAL allow_system_table_mods = on; UPDATE pg_subscription_rel SET srsubstate = 'd'; $connected; ROLLBACK"), '0', 'a subscription that leaves out the table does not count');
 is(app('SELECT count(*) FROM jobq.outbox_status WHERE connected'), '1', 'outbox_status shows the slot');
 verify_ok($node);

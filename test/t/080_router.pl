@@ -9,27 +9,25 @@ use Test::More;
 
 my $conf = "jobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 10s\n";
 my @server = map { jobq_node("server$_", conf => $conf) } 0, 1;
-my $router = jobq_node('router', preload => '');
-my (undef, $missing) = sqlstate_of($router, 'CREATE EXTENSION plproxy');
-plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
+my $router = $node = jobq_node('router', preload => '');
+need_extension('plproxy', $router);
 
 # Four shards on two servers.
 my @db;
 for my $n (0 .. 3)
 {
 	my $node = $server[ $n % 2 ];
-	$node->safe_psql('postgres', "CREATE DATABASE p$n");
-	$node->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_shard($n)");
+	sql("CREATE DATABASE p$n");
+	sql("CREATE EXTENSION jobq; SELECT jobq.set_shard($n)", "p$n");
 	push @db, [ $node, "p$n" ];
 }
-$router->safe_psql('postgres', 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq');
+$router->safe_psql('postgres', 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE');
 my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
 $router->safe_psql('postgres', "SELECT jobq_router.set_shards(ARRAY[$at])");
-sub sql { return $router->safe_psql('postgres', shift); }
 sub state_of { my ($state) = sqlstate_of($router, shift); return $state; }
 
 is(sql('SELECT * FROM jobq_router.check()'), '', 'all shards are as they should be');
-my $made = $server[0]->safe_psql('p0', slurp_file('src/router/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("clients\/router\/$1")/mer);
+my $made = $server[0]->safe_psql('p0', slurp_file('src/router/generate.sql') =~ s/^\\ir (\S+)$/slurp_file("src\/router\/$1")/mer);
 is("$made\n", slurp_file('src/router/generated.sql') =~ s/^--.*\n//r, 'the functions are those of jobq: else run src/router/generate.sh');
 
 # A queue on one shard.

@@ -48,9 +48,8 @@ sub statements
 }
 
 my @server = map { jobq_node("server$_", conf => "jobq.rescan_interval = 1s\njobq.max_databases = 8\n") } 0 .. 2;
-my $node = $server[0];
-my (undef, $missing) = sqlstate_of($node, 'CREATE EXTENSION plproxy');
-plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
+$node = $server[0];
+need_extension('plproxy', $node);
 
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
 mkdir "$dir/$_" for 'sql', 'sql/include';
@@ -61,7 +60,7 @@ append_to_file("$dir/sql/include/common.sql", $common);
 append_to_file("$dir/sql/include/$_.sql", statements(slurp_file("$FindBin::RealBin/../../sql/include/$_.sql"))) for qw(dependencies groups);
 
 # The views that a router does not have, because they can be large.
-my $views = $node->safe_psql('postgres', <<'SQL') . '; GRANT SELECT ON ALL TABLES IN SCHEMA jobq TO PUBLIC';
+my $views = sql(<<'SQL') . '; GRANT SELECT ON ALL TABLES IN SCHEMA jobq TO PUBLIC';
 SELECT format('CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s) LANGUAGE plproxy AS $$
 	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$; CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_router.%1$I();',
 	relname, string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum),
@@ -94,7 +93,7 @@ sub compare
 	$_->[0]->safe_psql('postgres', "CREATE DATABASE $_->[1]") for @new;
 	$_->[0]->safe_psql($_->[1], 'CREATE EXTENSION jobq') for $new[0], @db;
 	# Ids depend on when the scheduler runs. With other ones here, a statement that prints an id always fails.
-	$node->safe_psql('direct', q{SELECT setval('jobq.job_block_seq', 1000)});
+	sql(q{SELECT setval('jobq.job_block_seq', 1000)}, 'direct');
 	$db[$_][0]->safe_psql("p$_", "SELECT jobq.set_shard($_)") for 0 .. $#db;
 	my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
 	$router_on->safe_psql('router', "CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE; SELECT jobq_router.set_shards(ARRAY[$at]); $views");

@@ -9,12 +9,12 @@ use Pooler;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-plan skip_all => 'pgbouncer is not installed' unless pgbouncer_program();
+need_pgbouncer();
+need_python();
 my $conf = "jobq.rescan_interval = 1s\nmax_connections = 200\n";
 my $a = jobq_node('a', conf => $conf);
 my $b = jobq_node('b', conf => $conf, init => [ allows_streaming => 1 ]);
-my (undef, $missing) = sqlstate_of($a, 'CREATE EXTENSION plproxy');
-plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
+need_extension('plproxy', $a);
 
 my @db = ([ $a, 'p0' ], [ $a, 'p1' ], [ $b, 'p2' ], [ $b, 'p3' ]);
 create_shards(map { $_->[0] } @db);

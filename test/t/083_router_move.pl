@@ -9,11 +9,11 @@ use Pooler;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-plan skip_all => 'pgbouncer is not installed' unless pgbouncer_program();
+need_pgbouncer();
+need_python();
 my $conf = "jobq.rescan_interval = 1s\nmax_connections = 200\n";
 my $old = jobq_node('old', conf => $conf, init => [ allows_streaming => 1 ]);
-my (undef, $missing) = sqlstate_of($old, 'CREATE EXTENSION plproxy');
-plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
+need_extension('plproxy', $old);
 
 create_shards(($old) x 4);
 passwords_needed($old);

@@ -9,9 +9,8 @@ use Test::More;
 
 my $conf = "jobq.rescan_interval = 1s\n";
 my $far = jobq_node('far', conf => $conf);
-my $app = jobq_node('app', conf => $conf);
-my (undef, $missing) = sqlstate_of($app, 'CREATE EXTENSION plproxy');
-plan skip_all => 'PL/Proxy is not installed' if $missing =~ /not available/;
+my $app = $node = jobq_node('app', conf => $conf);
+need_extension('plproxy', $app);
 
 my @db = map { "p$_" } 0, 1;
 for my $n (0, 1)
@@ -19,9 +18,8 @@ for my $n (0, 1)
 	$far->safe_psql('postgres', "CREATE DATABASE p$n");
 	$far->safe_psql("p$n", "CREATE EXTENSION jobq; SELECT jobq.set_shard($n); SELECT jobq.create_queue('orders/2')");
 }
-sub sql { return $app->safe_psql('postgres', shift); }
 my $at = join ', ', map { "'" . $far->connstr($_) =~ s/'/''/gr . "'" } @db;
-sql("CREATE SCHEMA jobq_far; CREATE EXTENSION jobq_router SCHEMA jobq_far; SELECT jobq_router.set_shards(ARRAY[$at])");
+sql("CREATE SCHEMA jobq_far; CREATE EXTENSION jobq_router SCHEMA jobq_far CASCADE; SELECT jobq_router.set_shards(ARRAY[$at])");
 # The owner of the queue is no superuser.
 $_->safe_psql('postgres', 'CREATE ROLE seller LOGIN') for $app, $far;
 $far->safe_psql($_, q{SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue,consume}')}) for @db;
@@ -40,10 +38,10 @@ sub crash
 # While the shards are away, a job loses none of its attempts, even if it has only one.
 $far->stop('fast');
 my $single = sql(q{SELECT jobq.enqueue('orders/2', '"single"', max_attempts => 1)});
-ok(poll_until('the relay tries', "SELECT jobq.explain_job($single) LIKE '%does not%' OR jobq.explain_job($single) LIKE '%connect%'", node => $app),
-	'explain_job tells why the job is still here');
+becomes("SELECT jobq.explain_job($single) LIKE '%does not%' OR jobq.explain_job($single) LIKE '%connect%'",
+	'explain_job tells why the job is still here', node => $app);
 $far->start;
-ok(poll_until('the job arrives', "SELECT state = 'completed' FROM jobq.job($single)", node => $app), 'a job with one attempt arrives');
+becomes("SELECT state = 'completed' FROM jobq.job($single)", 'a job with one attempt arrives', node => $app);
 my ($there) = grep { $_ } map { $far->safe_psql($_, q{SELECT concat_ws(' ', payload, max_attempts) FROM jobq.dequeue('orders/2')}) } @db;
 is($there, '"single" 1', 'and still has one');
 $far->safe_psql($_, q{SELECT jobq.drop_queue('orders/2', force => true); SELECT jobq.create_queue('orders/2');
@@ -66,7 +64,7 @@ for my $n (1 .. 30)
 	crash($app) if $n == 10;
 	crash($far) if $n == 20;
 }
-ok(poll_until('all jobs arrive', sub { return arrived() == 300; }), 'each job arrives');
+becomes(sub { return arrived() == 300; }, 'each job arrives');
 is(sql(q{SELECT string_agg(DISTINCT state, ' ') FROM jobq.jobs}), 'completed', 'the application is rid of them');
 is(arrived(), 300, 'and arrives once');
 
