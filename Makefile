@@ -39,7 +39,9 @@ PG_CPPFLAGS = -Isrc -isystem $(INCLUDEDIR_SERVER)
 # Every SQL-callable function has fcinfo, used or not; lengthof() is unsigned, and its loops count with int.
 PG_CFLAGS = -Wall -Wextra -Wno-unused-parameter -Wno-sign-compare
 # Before PostgreSQL 16, a function of another library could replace one of jobq with the same name.
-SHLIB_LINK += -Wl,-Bsymbolic
+# Apple's linker prevents that by default, and does not know the option.
+BIND_LOCALLY = -Wl,-Bsymbolic
+SHLIB_LINK += $(if $(filter darwin,$(PORTNAME)),,$(BIND_LOCALLY))
 ifdef WERROR
 PG_CFLAGS += -Werror
 endif

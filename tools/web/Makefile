@@ -1,29 +1,48 @@
 # jobq-web: needs the development files of libpq and libmicrohttpd.
 #
-#	make            builds the program
-#	make install    installs it, and its systemd unit; also PREFIX=, DESTDIR=
+#	make            builds the program; with WERROR=1, warnings are errors
+#	make install    installs it, and on Linux its systemd unit; also PREFIX=, DESTDIR=
 
 PREFIX ?= /usr/local
 PG_CONFIG ?= pg_config
+SYSTEM := $(shell uname -s)
 CFLAGS ?= -O2 -g
-WARNINGS = -std=gnu11 -Wall -Wextra -Werror
+WARNINGS = -std=gnu11 -Wall -Wextra $(if $(WERROR),-Werror)
 HARDENING = -D_FORTIFY_SOURCE=2 -fstack-protector-strong -fPIE
+# Apple's linker has no -z, and makes position-independent programs by default.
+ifneq ($(SYSTEM),Darwin)
+LINK_HARDENING = -pie -Wl,-z,relro,-z,now
+endif
 
 OBJS = main.o http.o files.o answer.o session.o route.o
 
 jobq-web: $(OBJS)
-	$(CC) $(CFLAGS) -pie -Wl,-z,relro,-z,now $(LDFLAGS) -o $@ $(OBJS) -L$(shell $(PG_CONFIG) --libdir) -lpq -lmicrohttpd -lpthread
+	$(CC) $(CFLAGS) $(LINK_HARDENING) $(LDFLAGS) -o $@ $(OBJS) \
+		-L$(shell $(PG_CONFIG) --libdir) -lpq -lmicrohttpd -lpthread
 
 %.o: %.c web.h Makefile
-	$(CC) $(CFLAGS) $(WARNINGS) $(HARDENING) -I$(shell $(PG_CONFIG) --includedir) -c -o $@ $<
+	$(CC) $(CPPFLAGS) $(CFLAGS) $(WARNINGS) $(HARDENING) \
+		-I$(shell $(PG_CONFIG) --includedir) -c -o $@ $<
 
-files.o: read.sql change.sql $(wildcard page/*)
+files.o: files.inc
+
+# The name of each file, and its bytes as a C string.
+files.inc: read.sql change.sql $(sort $(wildcard page/*))
+	for file in $^; do \
+		echo "{.name = \"$$(basename $$file)\", .text ="; \
+		od -An -v -tx1 $$file | sed 's/[[:space:]]//g; s/../\\x&/g; s/.*/"&"/'; \
+		echo '},'; \
+	done >$@
 
 install: jobq-web
-	install -D -m 755 jobq-web $(DESTDIR)$(PREFIX)/bin/jobq-web
-	install -D -m 644 jobq-web.service $(DESTDIR)$(PREFIX)/lib/systemd/system/jobq-web.service
+	install -d $(DESTDIR)$(PREFIX)/bin
+	install -m 755 jobq-web $(DESTDIR)$(PREFIX)/bin
+ifeq ($(SYSTEM),Linux)
+	install -d $(DESTDIR)$(PREFIX)/lib/systemd/system
+	install -m 644 jobq-web.service $(DESTDIR)$(PREFIX)/lib/systemd/system
+endif
 
 clean:
-	rm -f jobq-web $(OBJS)
+	rm -f jobq-web files.inc $(OBJS)
 
 .PHONY: install clean

@@ -197,7 +197,7 @@ refused_early(struct MHD_Connection *connection, const char *method, const char 
 static enum MHD_Result
 send_file(struct MHD_Connection *connection, const char *url)
 {
-	const File *file = file_find(url);
+	const File *file = file_for_url(url);
 	const char *known = header(connection, "If-None-Match");
 	struct MHD_Response *response;
 	bool same;
@@ -205,8 +205,8 @@ send_file(struct MHD_Connection *connection, const char *url)
 	if (!file)
 		return refuse(connection, 404, "There is no such page.");
 	same = known && strcmp(known, file->etag) == 0;
-	response = MHD_create_response_from_buffer(same ? 0 : (size_t) (file->end - file->start),
-											   (void *) file->start, MHD_RESPMEM_PERSISTENT);
+	response = MHD_create_response_from_buffer(same ? 0 : strlen(file->text), (void *) file->text,
+											   MHD_RESPMEM_PERSISTENT);
 	if (!response)
 		return MHD_NO;
 	MHD_add_response_header(response, "Content-Type", file->type);
@@ -309,7 +309,7 @@ append(Request *request, const char *data, size_t size)
 		if (request->body)
 		{
 			memcpy(body, request->body, request->size);
-			explicit_bzero(request->body, request->size);
+			wipe(request->body, request->size);
 			free(request->body);
 		}
 		request->body = body;
@@ -363,7 +363,7 @@ completed(void *cls, struct MHD_Connection *connection, void **state,
 	if (!request)
 		return;
 	if (request->body)
-		explicit_bzero(request->body, request->size);
+		wipe(request->body, request->size);
 	free(request->body);
 	free(request);
 	*state = NULL;

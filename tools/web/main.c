@@ -196,9 +196,9 @@ int
 main(int argc, char **argv)
 {
 	struct rlimit no_core = {0, 0};
-	struct timespec minute = {.tv_sec = 60};
 	struct MHD_Daemon *daemon;
 	sigset_t signals;
+	int received;
 
 	setrlimit(RLIMIT_CORE, &no_core); /* a core dump could have a password */
 	read_options(argc, argv);
@@ -210,6 +210,7 @@ main(int argc, char **argv)
 
 	/* The threads of the HTTP server inherit the mask, so only this thread gets the signals. */
 	sigemptyset(&signals);
+	sigaddset(&signals, SIGALRM);
 	sigaddset(&signals, SIGINT);
 	sigaddset(&signals, SIGTERM);
 	sigprocmask(SIG_BLOCK, &signals, NULL);
@@ -223,8 +224,11 @@ main(int argc, char **argv)
 		exit(1);
 	}
 	print_address();
-	while (sigtimedwait(&signals, NULL, &minute) < 0)
+	do
+	{
 		sessions_end_idle();
+		alarm(60);
+	} while (sigwait(&signals, &received) == 0 && received == SIGALRM);
 	MHD_stop_daemon(daemon);
 	sessions_end_all();
 	return 0;

@@ -57,9 +57,9 @@ load(const char *file, bool changes)
 void
 route_init(void)
 {
-	load(read_sql, false);
+	load(file_text("read.sql"), false);
 	if (!options.read_only)
-		load(change_sql, true);
+		load(file_text("change.sql"), true);
 }
 
 static const Statement *

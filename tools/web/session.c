@@ -7,7 +7,6 @@
  * Only the cookie is also read by other threads: it changes only while a thread holds both this
  * lock and sessions_lock. A thread that holds sessions_lock waits for no other lock.
  */
-#include <errno.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -62,21 +61,23 @@ seconds_now(void)
 	return now.tv_sec;
 }
 
+/* Clears memory. The compiler may remove a memset() before free(), but no write to a volatile. */
+void
+wipe(void *secret, size_t size)
+{
+	volatile char *bytes = secret;
+
+	for (size_t i = 0; i < size; i++)
+		bytes[i] = 0;
+}
+
 static void
 make_secret(char *hex)
 {
 	unsigned char bits[32];
-	size_t done = 0;
 
-	while (done < sizeof(bits))
-	{
-		ssize_t n = getrandom(bits + done, sizeof(bits) - done, 0);
-
-		if (n > 0)
-			done += (size_t) n;
-		else if (errno != EINTR)
-			abort(); /* without random numbers no session is safe */
-	}
+	if (getentropy(bits, sizeof(bits)) != 0)
+		abort(); /* without random numbers no session is safe */
 	for (size_t i = 0; i < sizeof(bits); i++)
 		sprintf(hex + 2 * i, "%02x", bits[i]);
 }
@@ -344,7 +345,7 @@ session_open_link(const char *secret, const char *zone, const char *address, Ans
 	pthread_mutex_lock(&sessions_lock);
 	valid = same_secret(link_secret, secret);
 	if (valid)
-		explicit_bzero(link_secret, sizeof(link_secret));
+		wipe(link_secret, sizeof(link_secret));
 	pthread_mutex_unlock(&sessions_lock);
 	if (valid && seconds_now() - link_made < LINK_SECONDS)
 		return open_session(NULL, NULL, zone, address, error);
@@ -411,9 +412,9 @@ session_end(Session *session)
 {
 	PQfinish(session->conn);
 	session->conn = NULL;
-	explicit_bzero(session->token, sizeof(session->token));
+	wipe(session->token, sizeof(session->token));
 	pthread_mutex_lock(&sessions_lock);
-	explicit_bzero(session->cookie, sizeof(session->cookie));
+	wipe(session->cookie, sizeof(session->cookie));
 	session->taken = false;
 	pthread_mutex_unlock(&sessions_lock);
 }

@@ -35,17 +35,15 @@ extern Options options;
 /* files.c */
 typedef struct File
 {
-	const char *path;
+	const char *name;
+	const char *text;
 	const char *type;
-	const char *start;
-	const char *end;
 	char etag[20];
 } File;
 
-extern const char read_sql[], change_sql[];
-
 extern void files_init(void);
-extern const File *file_find(const char *path);
+extern const char *file_text(const char *name);
+extern const File *file_for_url(const char *path);
 
 /*
  * answer.c: what a request returns. The text belongs to the result if there is one. Otherwise, it
@@ -69,6 +67,7 @@ extern void answer_free(Answer *answer);
 /* session.c: a session is a connection to the database as the role that has signed in. */
 typedef struct Session Session;
 
+extern void wipe(void *secret, size_t size);
 extern void sessions_init(void);
 extern Session *session_open(const char *role, const char *password, const char *zone,
 							 const char *address, Answer *error);

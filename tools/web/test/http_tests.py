@@ -111,6 +111,7 @@ def test_odd_requests(web):
     assert " 400 " in raw(web, start + "Cookie: a=b\r\nCookie: a=c\r\nContent-Length: 0\r\n\r\n")
     assert web.request("/api/queues")[0] == 405
     assert web.request("/", "null")[0] == 405
+    assert web.request("/read.sql")[0] == 404
     assert web.request("/../read.sql")[0] == 404
     session = web.sign_in("ops")
     assert web.request("/api/queues", "no JSON", session)[0] == 400
