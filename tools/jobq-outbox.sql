@@ -1,6 +1,6 @@
 -- jobq's enqueue() for a database whose server cannot have the extension. Plain SQL for PostgreSQL 13
 -- and later: run this file in the database of your application. Run a newer version of it in the same
--- way: the jobs stay, and the application goes on.
+-- way: the jobs stay, and the application keeps running.
 --
 --	psql -d app -v ON_ERROR_STOP=1 -f jobq-outbox.sql
 --
@@ -86,7 +86,7 @@ BEGIN
 			WHERE created < clock_timestamp() - interval '3 days' AND age(xmin) > received));
 		GET DIAGNOSTICS deleted = ROW_COUNT;
 		IF deleted = 10000 THEN
-			-- There may be more, so the next call of enqueue() goes on.
+			-- There may be more, so the next call of enqueue() continues.
 			PERFORM setval('jobq.outbox_trimmed', extract(epoch FROM clock_timestamp())::bigint - 11);
 		END IF;
 	END IF;
@@ -207,7 +207,7 @@ BEGIN
 		PERFORM pg_drop_replication_slot(name);
 	END IF;
 	IF usable IS NOT TRUE THEN
-		-- A new slot waits for all open transactions. The application goes on meanwhile, so its jobs
+		-- A new slot waits for all open transactions. The application keeps running, so its jobs
 		-- could overtake older ones that the slot does not have. So the slot leaves them out, and all
 		-- are sent below, while enqueue() waits.
 		PERFORM pg_create_logical_replication_slot('jobq_outbox_new', 'pgoutput', true);

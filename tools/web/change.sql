@@ -1,6 +1,6 @@
--- What the page changes. A line "--- NAME RIGHT" begins each statement, and RIGHT is the privilege
--- on the queue that it needs, or "grant" for a GRANT on the function. $1 is the body of the request:
--- the arguments of the function by name. --read-only leaves out this file.
+-- What the dashboard changes. A line "--- NAME PRIVILEGE" begins each statement, and names the
+-- privilege on the queue that it needs, or "grant" for a GRANT on the function. $1 is the body of
+-- the request: the arguments of the function by name. --read-only leaves out this file.
 
 --- pause_queue manage
 SELECT jobq.pause_queue($1::jsonb ->> 'queue', nullif($1::jsonb ->> 'reason', ''))::text AS result

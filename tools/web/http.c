@@ -22,7 +22,7 @@ typedef struct Request
 {
 	char *body;
 	size_t size;
-	size_t room;
+	size_t capacity;
 } Request;
 
 static const char *const headers[][2] = {
@@ -293,16 +293,16 @@ call(struct MHD_Connection *connection, const char *name, Request *request)
 	return sent;
 }
 
-/* Adds a piece to the body, with room for a zero byte at the end. */
+/* Adds a piece to the body, with space for a zero byte at the end. */
 static bool
 append(Request *request, const char *data, size_t size)
 {
 	if (request->size + size > MAX_BODY)
 		return false;
-	if (request->size + size + 1 > request->room)
+	if (request->size + size + 1 > request->capacity)
 	{
-		size_t room = (request->size + size) * 2 + 1;
-		char *body = malloc(room);
+		size_t capacity = (request->size + size) * 2 + 1;
+		char *body = malloc(capacity);
 
 		if (!body)
 			return false;
@@ -313,7 +313,7 @@ append(Request *request, const char *data, size_t size)
 			free(request->body);
 		}
 		request->body = body;
-		request->room = room;
+		request->capacity = capacity;
 	}
 	memcpy(request->body + request->size, data, size);
 	request->size += size;

@@ -43,14 +43,14 @@ die(const char *message, const char *detail)
 static const char *
 read_file(const char *path)
 {
-	static const size_t room = 64 * 1024;
+	static const size_t capacity = 64 * 1024;
 	FILE *file = fopen(path, "r");
-	char *text = malloc(room);
+	char *text = malloc(capacity);
 	size_t size;
 
 	if (!file || !text)
 		die("cannot read ", path);
-	size = fread(text, 1, room - 1, file);
+	size = fread(text, 1, capacity - 1, file);
 	text[size] = '\0';
 	fclose(file);
 	return text;
@@ -146,9 +146,9 @@ own_role(void)
 }
 
 /*
- * Prints where the page is. Whoever has started this program can use the role of its connection
- * string anyway, so he also gets a link that signs in as this role. The link is only printed on a
- * terminal, never in a file. Behind a proxy, the page has another address.
+ * Prints the address of the dashboard. The user who starts this program can use the role of its
+ * connection string anyway, so they also get a link that signs in as this role. The link is only
+ * printed on a terminal, never in a file. Behind a proxy, the dashboard has another address.
  */
 static void
 print_address(void)

@@ -1,6 +1,6 @@
--- What the page reads. A line "--- NAME RIGHT" begins each statement, and RIGHT is the privilege on
--- a queue that its rows need. $1 is the body of the request. Every row becomes a JSON object. Ids
--- and payloads are text, because JavaScript rounds large numbers.
+-- What the dashboard reads. A line "--- NAME PRIVILEGE" begins each statement, and names the
+-- privilege on a queue that its rows need. $1 is the body of the request. Every row becomes a JSON
+-- object. Ids and payloads are text, because JavaScript rounds large numbers.
 
 --- me none
 SELECT current_user AS role,
@@ -30,7 +30,8 @@ ORDER BY f.queue
 LIMIT 1000
 
 --- problems consume
-SELECT p.kind, p.queue, p.key, p.jobs, p.since, p.message, p.fix_function, p.fix_arguments::text AS fix_arguments
+SELECT p.kind, p.queue, p.key, p.jobs, p.since, p.message, p.fix_function,
+	p.fix_arguments::text AS fix_arguments
 FROM jobq.problems() p
 WHERE $1::jsonb IS NOT NULL
 

@@ -14,7 +14,7 @@
 typedef struct Statement
 {
 	char name[40];
-	char right[40];
+	char privilege[40];
 	bool changes;
 	char *sql;
 } Statement;
@@ -30,7 +30,7 @@ static const char *const read_frame[] = {
 static const char *const change_frame[] = {
 	"SELECT pg_catalog.json_build_object('result', r.result)::text FROM (", ") r"};
 
-/* A file is a series of "--- NAME RIGHT" and a statement without semicolon. */
+/* A file is a series of "--- NAME PRIVILEGE" and a statement without semicolon. */
 static void
 load(const char *file, bool changes)
 {
@@ -43,7 +43,8 @@ load(const char *file, bool changes)
 		size_t size = next ? (size_t) (next - body) : strlen(body);
 		Statement *s = &statements[n_statements++];
 
-		if (n_statements > MAX_STATEMENTS || sscanf(p, "\n--- %39s %39s", s->name, s->right) != 2)
+		if (n_statements > MAX_STATEMENTS ||
+			sscanf(p, "\n--- %39s %39s", s->name, s->privilege) != 2)
 			abort(); /* the file is a part of this program */
 		s->changes = changes;
 		s->sql = malloc(strlen(frame[0]) + size + strlen(frame[1]) + 2);
@@ -116,8 +117,8 @@ query(PGconn *conn, const char *sql, const char *body)
 }
 
 /*
- * Runs a statement that changes nothing. A page repeats it every few seconds, and to plan it can take
- * longer than to run it. So a session prepares it once.
+ * Runs a statement that changes nothing. The dashboard repeats it every few seconds, and planning
+ * it can take longer than running it. So a session prepares it once.
  */
 static Answer
 look(Session *session, const Statement *s, const char *body)
@@ -246,8 +247,8 @@ route_call(Session *session, const char *name, const char *body)
 }
 
 /*
- * Who has signed in, the token for the next requests, and the functions with the privileges that they
- * need.
+ * Returns who has signed in, the token for the next requests, and the functions with the privileges
+ * that they need.
  */
 Answer
 route_me(Session *session)
@@ -261,14 +262,14 @@ route_me(Session *session)
 	if (who.status != 200)
 		return finish(session, who, started);
 	for (int i = 0; i < n_statements; i++)
-		size += strlen(statements[i].name) + strlen(statements[i].right) + 8;
+		size += strlen(statements[i].name) + strlen(statements[i].privilege) + 8;
 	text = malloc(size);
 	if (text)
 	{
 		p = text + sprintf(text, "{\"token\":\"%s\",\"needs\":{", session_token(session));
 		for (int i = 0; i < n_statements; i++)
 			p += sprintf(p, "%s\"%s\":\"%s\"", i ? "," : "", statements[i].name,
-						 statements[i].right);
+						 statements[i].privilege);
 		sprintf(p, "},\"who\":%s}", who.text);
 	}
 	answer_free(&who);

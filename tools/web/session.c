@@ -171,7 +171,7 @@ set_up(PGconn *conn, const char *zone)
 	return ok;
 }
 
-/* A few passwords are tried at a time. Everybody else waits for five seconds at most. */
+/* A few passwords are tried at a time. Other requests wait for five seconds at most. */
 static bool
 sign_in_begins(void)
 {
@@ -294,7 +294,7 @@ open_session(const char *role, const char *password, const char *zone, const cha
 	{
 		PQfinish(conn);
 		*error = answer_error(503, "53300", "All sessions of jobq-web are in use.",
-							  "A session ends when its user signs out, or two hours after his last "
+							  "A session ends when its user signs out, or two hours after its last "
 							  "request.");
 		return NULL;
 	}
@@ -371,7 +371,7 @@ session_use(const char *cookie)
 		return NULL;
 
 	pthread_mutex_lock(&session->lock);
-	/* It may have ended meanwhile, and the slot may belong to somebody else. */
+	/* It may have ended meanwhile, and the slot may belong to another session. */
 	if (!same_secret(session->cookie, cookie))
 	{
 		pthread_mutex_unlock(&session->lock);

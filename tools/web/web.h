@@ -1,5 +1,5 @@
 /*
- * What the files of jobq-web share. Each request has its own thread, so every function here may wait.
+ * What the files of jobq-web share. Each request has its own thread, so any function may wait.
  */
 #ifndef JOBQ_WEB_H
 #define JOBQ_WEB_H
@@ -23,7 +23,7 @@ typedef struct Options
 	const char *connect; /* connection string. Only the link on the terminal uses its role */
 	const char *listen;
 	int port;
-	bool proxy; /* a reverse proxy with TLS is in front */
+	bool proxy; /* a reverse proxy with TLS is in front of this server */
 	const char *cert;
 	const char *key;
 	bool read_only;

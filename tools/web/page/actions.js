@@ -1,12 +1,12 @@
 // Buttons that change something. Each one calls one function of jobq. Its outcome stays beside it
-// until the next click, also while the page around it is drawn again.
+// until the next click, also while the screen around it is drawn again.
 
 import { change, mayManage, needs, who } from './api.js';
 import { h, number, plain } from './dom.js';
 
 const byId = id => document.getElementById(id);
 const errors = new Map();
-const READ = 15000; // milliseconds in which somebody reads what a click has done
+const READ = 15000; // milliseconds for which the outcome of a click is shown
 
 // Returns true if the role has the privilege that the function needs on the queue.
 function allowed(action) {
@@ -16,10 +16,10 @@ function allowed(action) {
 // Makes a button. Where the function does not exist, there is none. An action has:
 //	call, values	the function and its arguments: an object, JSON text, or a function that makes one
 //	queue		the queue that it changes
-//	done		what is said after it: a text, or a function of the result
+//	done		what is shown after it: a text, or a function of the result
 //	ask, keep	a question that is asked first, and the words of the button that says no
 //	inputs		values that are asked for: the label, the name of the argument, and the value and type
-//			of each field. The function gets those that somebody has changed
+//			of each field. The function gets those that the user has changed
 //	total		the highest number of jobs, if the function has an argument max_jobs
 //	then		the call and the values of a second function, which is called after the first
 export function button(label, action) {
@@ -101,8 +101,8 @@ async function run(action, changed) {
 	return action.then ? change(action.then.call, action.then.values) : result;
 }
 
-// Does what a button is for. "refresh" asks the server again and draws the page. If a connection is
-// lost, the user has to sign in before that. So he reads at the bottom of the page what is known then.
+// Does what a button is for. "refresh" asks the server again and draws the screen. If a connection
+// is lost, the user has to sign in before that, so the message appears at the bottom of the window.
 export async function press(action, refresh) {
 	errors.clear();
 	byId('outcome').textContent = '';

@@ -1,4 +1,4 @@
-// The requests to jobq-web. All addresses are relative, so the page works behind any prefix.
+// The requests to jobq-web. All addresses are relative, so the dashboard works behind any prefix.
 
 // What the server knows about who has signed in: role, database and so on. Null before that.
 export let who = null;
@@ -9,7 +9,7 @@ export let needs = {};
 
 let managed = new Set();
 let token = 'none';
-let spent = 0; // milliseconds that the database has worked for this page
+let spent = 0; // milliseconds that the database has worked for this browser tab
 
 // An error with the server's own words. The status is 0 if there was no answer.
 export class Refusal extends Error {
@@ -63,7 +63,7 @@ export async function signInByLink(secret) {
 	enter(await post('sign-in-by-link', secret, zone()));
 }
 
-// Takes up the session of the cookie after the page was loaded again.
+// Resumes the session of the cookie after a reload.
 export async function resume() {
 	enter(await post('me', 'null'));
 }
@@ -104,7 +104,7 @@ export async function callIfAllowed(name, values) {
 	}
 }
 
-// Returns true if the role could change this queue when the page last looked.
+// Returns true if the role could change this queue at the last refresh.
 export function mayManage(queue) {
 	return managed.has(queue);
 }

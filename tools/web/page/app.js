@@ -1,11 +1,11 @@
-// The frame of the page: signing in, choosing a screen, and asking the server again and again.
+// The frame of the dashboard: signing in, choosing a screen, and asking the server again and again.
 
 import { call, callIfAllowed, Refusal, resume, signIn, signInByLink, signOut, takeSpent, who } from './api.js';
 import { grantOn, press } from './actions.js';
 import { browserZone, clock, h, morph, number, plain, setZone } from './dom.js';
 import dead from './dead.js';
 import events from './events.js';
-import groups, { MOST, stuck } from './groups.js';
+import groups, { MAX_STUCK, stuck } from './groups.js';
 import job from './job.js';
 import now from './now.js';
 import queue from './queue.js';
@@ -23,7 +23,7 @@ let turn = 0;
 let skew = 0; // milliseconds by which the clock of the server is ahead
 let asOf = null;
 let costs = [];
-let last = null; // the data that the page shows
+let last = null; // the data that the screen shows
 
 // What one looks at stands behind the # of the address: the screen, and what it shows.
 function where() {
@@ -48,7 +48,7 @@ function drawMenu(name) {
 	};
 	morph(byId('screens'), h('nav', { id: 'screens', 'aria-label': 'Screens' }, inMenu.map(key =>
 		h('a', { href: `#${key}`, 'aria-current': key === name ? 'page' : null }, screens[key].title,
-			counts[key] > 0 && [' ', h('span', { class: 'quiet' }, number(counts[key]), key === 'groups' && counts[key] >= MOST && '+')]))));
+			counts[key] > 0 && [' ', h('span', { class: 'quiet' }, number(counts[key]), key === 'groups' && counts[key] >= MAX_STUCK && '+')]))));
 }
 
 // Draws the screen with the last data. On the same screen, only what is different changes.
@@ -144,7 +144,7 @@ async function refresh() {
 			hint: 'Call CREATE EXTENSION jobq there, or start jobq-web with another dbname in --connect.',
 		});
 	}
-	// What an outage has cost does not count for long: the page is there again soon after it.
+	// What an outage has cost does not count for long: the dashboard is back soon after it.
 	if (!screen.once)
 		timer = setTimeout(refresh, byId('trouble').hidden ? pause() : Math.min(pause(), 30000));
 }
@@ -175,7 +175,7 @@ byId('sign-out').addEventListener('click', async () => {
 	location.reload();
 });
 
-// What buttons, boxes and forms of the screens do. A function only changes what the page shows. That of
+// What buttons, boxes and forms of the screens do. A function only changes what is shown. That of
 // a button can return the id of a field, which then gets the focus.
 document.addEventListener('click', event => {
 	const action = event.target.closest?.('button')?.act;
@@ -218,7 +218,7 @@ setInterval(() => { byId('clock').textContent = clock(Date.now() + skew, false);
 addEventListener('hashchange', () => (location.hash.startsWith(LINK) ? start() : refresh()));
 document.addEventListener('visibilitychange', refresh);
 
-// Signs in by the link if the address has one, or else takes up the session of the cookie.
+// Signs in by the link if the address has one, or else resumes the session of the cookie.
 async function start() {
 	let why = '';
 	if (location.hash.startsWith(LINK)) {

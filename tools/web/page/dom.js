@@ -1,4 +1,4 @@
-// Elements, and how the page writes numbers and times. Text of the database only becomes text nodes
+// Elements, and how the dashboard writes numbers and times. Text of the database only becomes text nodes
 // and attributes, never HTML.
 
 // Characters that one cannot see, or that turn the direction of the text, are shown by number.
@@ -50,7 +50,7 @@ export function h(tag, attributes, ...children) {
 	return element;
 }
 
-// Returns true if somebody points at these rows, has the focus there, or has selected text.
+// Returns true if the user points at these rows, has the focus there, or has selected text.
 function inUse(rows) {
 	const selection = getSelection();
 	return rows.matches(':hover') || rows.contains(document.activeElement)
@@ -58,7 +58,8 @@ function inUse(rows) {
 }
 
 // Changes the children of an element to those of a new one. Those with the same data-key are the same
-// row, table or button. No row moves while somebody uses the table: new rows come last, and old ones stay, struck out.
+// row, table or button. No row moves while the table is in use: new rows come last, and old ones
+// stay, struck out.
 function morphChildren(from, to) {
 	const byKey = new Map([...from.children].filter(c => c.dataset.key).map(c => [c.dataset.key, c]));
 	if (from.tagName === 'TBODY' && byKey.size > 0 && inUse(from)) {
@@ -144,7 +145,7 @@ export function count(n, thing) {
 	return `${number(n)} ${thing}${Number(n) === 1 ? '' : 's'}`;
 }
 
-// A time span in one unit, as somebody would say it.
+// A time span in one unit, such as "3 h".
 export function span(seconds) {
 	if (seconds === null || seconds === undefined)
 		return '';
@@ -175,7 +176,7 @@ export function inFull(time) {
 	return `${day(new Date(time))} ${clock(time, false)} ${zone}`;
 }
 
-// A sentence of the server, with its times as the page writes its own, and a link to a dead job.
+// A sentence of the server, with its times in the format of the dashboard, and a link to a dead job.
 export function sentence(text) {
 	return text.replace(/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)(?:\.\d+)?([+-]\d\d)(:\d\d)?/g,
 		(_, day, time, hours, minutes = ':00') => clock(`${day}T${time}${hours}${minutes}`))

@@ -23,11 +23,11 @@ function sentence(e) {
 
 const FAILURES = ['failed', 'dead', 'group_blocked'];
 
-const tells = q => q.events?.includes('all') || FAILURES.every(event => q.events?.includes(event));
+const reportsFailures = q => q.events?.includes('all') || FAILURES.every(event => q.events?.includes(event));
 
 // The queues that do not report failures. There can be many, so the buttons are folded up.
 function silent(queues) {
-	const quiet = queues.filter(q => !tells(q));
+	const quiet = queues.filter(q => !reportsFailures(q));
 	return needs.alter_queue && quiet.length > 0 && h('details', null,
 		h('summary', null, `Events about failures are turned off in ${count(quiet.length, 'queue')}`),
 		quiet.map(q => h('p', null, `${q.queue} `, button('Turn them on', {
@@ -50,7 +50,7 @@ export default {
 		return answer;
 	},
 	draw: ({ queues }) => [
-		h('h1', null, 'Events ', h('button', { type: 'button', act: () => { held = !held; } }, held ? 'Go on' : 'Hold')),
+		h('h1', null, 'Events ', h('button', { type: 'button', act: () => { held = !held; } }, held ? 'Continue' : 'Hold')),
 		silent(queues),
 		chooseQueue('events', queues, queue),
 		events.length === 0

@@ -1,5 +1,5 @@
-// The buttons for the functions with which the server says that a problem can be mended. Their
-// arguments stay JSON text, in which the ids of jobs are not rounded.
+// The buttons for the calls that the server suggests to fix a problem. Their arguments stay JSON
+// text, in which the ids of jobs are not rounded.
 
 import { button } from './actions.js';
 import { count, h } from './dom.js';
@@ -12,11 +12,11 @@ export function fixButtons(p) {
 		case 'resume_group': return button(`Resume ${key}`, action(`Group ${key} is no longer paused.`));
 		case 'run_now': return button('Run now', action('The jobs no longer wait.'));
 		case 'run_schedule': return button(`Run ${key} now`, action(id => `Job ${id} is enqueued.`));
-		case 'resume_schedule': return button(`Plan ${key} again`, action(`${key} has a next time again.`));
+		case 'resume_schedule': return button(`Resume ${key}`, action(`${key} is scheduled again.`));
 		case 'start_handlers': return button('Start the handlers', action('The handlers run again.'));
-		case 'end_leases': return button('Take them back', {
+		case 'end_leases': return button('Release jobs', {
 			...action(n => `${count(n, 'job')} can run again.`), keep: 'Leave them',
-			ask: `Take back ${count(p.jobs, 'job')} from ${key ?? 'workers without a name'}? Then other workers `
+			ask: `Release ${count(p.jobs, 'job')} of ${key ?? 'workers without a name'}? Then other workers `
 				+ 'can take them. If the worker still runs, its work on them is lost.',
 		});
 		case 'redrive': {
@@ -28,9 +28,9 @@ export function fixButtons(p) {
 		}
 		case 'unblock_group': return [
 			button('Run it again', action(`The job can run again, and then the rest of group ${key}.`)),
-			button('Go on without it', {
+			button('Skip job', {
 				call, queue, values: { queue, group_key: key, head: 'skip' },
-				done: `Group ${key} can go on. The job stays a dead letter.`,
+				done: `Group ${key} can continue. The job stays a dead letter.`,
 			}),
 		];
 		case 'alter_queue': {

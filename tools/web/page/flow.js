@@ -1,5 +1,5 @@
-// What the queues have done lately: how many jobs a minute come and are done, and when a queue will
-// be empty.
+// What the queues have done lately: how many jobs were enqueued and completed per minute, and when
+// a queue will be empty.
 
 import { callIfAllowed } from './api.js';
 import { h, number, span, table } from './dom.js';
@@ -29,7 +29,7 @@ export function perMinute(f, name) {
 	return number(rate < 10 ? rate.toFixed(1) : Math.round(rate));
 }
 
-// When no job will wait, if the queue goes on as in the last minutes. Empty if it does not shrink.
+// When no job will wait, if the queue continues as in the last minutes. Empty if it does not shrink.
 export function emptyIn(f, ready) {
 	const before = f?.ready.at(-1 - LATELY);
 	const perSecond = (before - f?.ready.at(-1)) / (60 * (LATELY - 1 + f?.minutes % 1));
@@ -43,13 +43,13 @@ export function flowOf(q, hour, days) {
 	const rows = [{ ...hour, title: 'last hour' }, { ...days, title: 'last 48 hours' }].filter(f => f.ready);
 	const empty = emptyIn(hour, q?.ready);
 	return rows.length > 0 && [
-		h('p', null, `${perMinute(hour, 'enqueued')} jobs come and ${perMinute(hour, 'completed')} are done per minute.`,
+		h('p', null, `Enqueued ${perMinute(hour, 'enqueued')}/min, completed ${perMinute(hour, 'completed')}/min.`,
 			empty && ` At this rate, the queue is empty in ${empty}.`),
 		table('Lately', [
 			{ head: 'time', class: 'name', cell: f => f.title },
 			{ head: 'waiting', class: 'headed', cell: cell('ready', 'Waiting') },
-			{ head: 'in', class: 'headed', cell: cell('enqueued', 'In') },
-			{ head: 'done', class: 'headed', cell: cell('completed', 'Done') },
+			{ head: 'enqueued', class: 'headed', cell: cell('enqueued', 'Enqueued') },
+			{ head: 'completed', class: 'headed', cell: cell('completed', 'Completed') },
 		], rows, f => f.title),
 	];
 }

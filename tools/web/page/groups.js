@@ -1,4 +1,4 @@
-// The groups: first those that cannot go on, then all groups, or those that somebody looks for.
+// The groups: first the blocked and paused ones, then all groups or those that match a filter.
 
 import { call } from './api.js';
 import { button } from './actions.js';
@@ -7,7 +7,7 @@ import { fixButtons } from './fixes.js';
 import { chooseQueue, only } from './queue.js';
 
 const MANY = 1000; // the server counts no further
-export const MOST = 100; // problems() returns only the groups that have waited longest
+export const MAX_STUCK = 100; // problems() returns only the groups that have waited longest
 
 // The problems that are blocked or paused groups.
 export function stuck(problems) {
@@ -29,13 +29,13 @@ function state(g, at) {
 function buttons(g) {
 	const { queue, group_key } = g;
 	const values = { queue, group_key };
-	const goesOn = `Group ${group_key} can go on.`;
+	const done = `Group ${group_key} can continue.`;
 	const blocked = isBlocked(g);
 	const paused = isPaused(g);
 	return [
-		blocked && button('Run it again', { call: 'unblock_group', values, queue, done: goesOn }),
-		blocked && button('Go on without it', { call: 'unblock_group', values: { ...values, head: 'skip' }, queue, done: goesOn }),
-		paused && button('Resume', { call: 'resume_group', values, queue, done: goesOn }),
+		blocked && button('Run it again', { call: 'unblock_group', values, queue, done }),
+		blocked && button('Skip job', { call: 'unblock_group', values: { ...values, head: 'skip' }, queue, done }),
+		paused && button('Resume', { call: 'resume_group', values, queue, done }),
 		!paused && !blocked && button('Pause', { call: 'pause_group', values, queue, done: `Group ${group_key} is paused.` }),
 		button('Change', {
 			call: 'alter_group', values, queue, ask: `Group ${group_key}. An empty field means: as the queue has it.`,
@@ -47,7 +47,7 @@ function buttons(g) {
 	];
 }
 
-// The last row of a queue says where its list goes on.
+// The last row of a queue says where its list continues.
 function more(rows, values) {
 	const { next } = rows.findLast(g => g.next) ?? {};
 	if (values.queue)
@@ -64,7 +64,7 @@ export default {
 		const waiting = stuck(problems);
 		const groups = rows.filter(g => g.group_key);
 		return [
-			h('h1', null, 'Groups that cannot go on'),
+			h('h1', null, 'Blocked and paused groups'),
 			waiting.length === 0 ? h('p', null, 'No group with jobs is blocked or paused.') : table('Blocked groups', [
 				{ head: 'group', class: 'name', cell: p => p.key },
 				{ head: 'queue', cell: p => p.queue },
@@ -73,7 +73,7 @@ export default {
 				{ head: 'since', class: 'headed', cell: p => when(p.since, at) },
 				{ head: 'actions', class: 'do below', cell: fixButtons },
 			], waiting, p => JSON.stringify([p.queue, p.key])),
-			waiting.length >= MOST && h('p', { class: 'quiet' }, 'These have waited longest. There can be more.'),
+			waiting.length >= MAX_STUCK && h('p', { class: 'quiet' }, 'These have waited longest. There can be more.'),
 			h('h1', null, 'All groups'),
 			chooseQueue('groups', queues, values.queue,
 				h('label', null, 'Key begins ', h('input', { name: 'begins', value: values.begins, spellcheck: 'false' })),

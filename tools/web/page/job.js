@@ -12,7 +12,7 @@ function isOwn(reason, job) {
 	return ['redrive', 'run_now'].includes(reason.fix_function) && reason.fix_arguments.includes(`[${job.id}]`);
 }
 
-let editing = null; // the job whose payload somebody edits
+let editing = null; // the job whose payload is being edited
 let revealed = null; // the job whose secrets are shown
 
 // The buttons for the job. If it blocks its group, there is another one that runs it again.
@@ -54,7 +54,7 @@ function json(label, text, job) {
 // The payload is text all the way, so the numbers in it stay as they are.
 function payload(job, blocks) {
 	if (!job.shown)
-		return h('p', { class: 'quiet' }, 'This page shows no payloads.');
+		return h('p', { class: 'quiet' }, 'This dashboard shows no payloads.');
 	if (editing !== job.id) {
 		const editable = needs.alter_job && ['ready', 'delayed', 'pending', 'dead'].includes(job.state) && mayManage(job.queue);
 		return [json('Payload', job.payload, job) ?? h('h2', null, 'Payload: empty'),

@@ -1,4 +1,4 @@
-// The first screen: what needs somebody, each with the button that mends it, and the queues.
+// The first screen: what needs attention, each with the button that fixes it, and the queues.
 
 import { emptyIn, flow, perMinute } from './flow.js';
 import { h, number, sentence, span, table, when } from './dom.js';
@@ -25,7 +25,7 @@ export default {
 	load: async () => ({ flows: new Map((await flow()).map(f => [f.queue, f])) }),
 	draw: ({ at, problems, watches, queues, flows }) => [
 		problems.length === 0 && watches && h('p', null, 'Nothing needs attention in the queues that you may read.'),
-		problems.length > 0 && [h('h1', null, 'Needs somebody'), table('Needs somebody', [
+		problems.length > 0 && [h('h1', null, 'Needs attention'), table('Needs attention', [
 			{ head: 'queue', class: 'name', cell: p => p.queue && h('a', { href: address(p.queue) }, p.queue) },
 			{ head: 'what', class: 'text wide', cell: p => sentence(p.message) },
 			{ head: 'since', cell: p => when(p.since, at) },

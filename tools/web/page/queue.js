@@ -59,7 +59,7 @@ function limits(q) {
 		}));
 }
 
-// What is said about a job depends on its state: since when, until when, or what went wrong.
+// What is shown about a job depends on its state: since when, until when, or what went wrong.
 function about(job, at) {
 	switch (job.state) {
 		case 'delayed': return ['runs ', when(job.run_at, at), job.error && `: ${job.error}`];

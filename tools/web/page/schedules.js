@@ -9,8 +9,8 @@ function buttons(s) {
 	return [
 		button('Run now', { call: 'run_schedule', values, queue: s.queue, done: id => `Job ${id} is enqueued.` }),
 		s.state === 'disabled'
-			? button('Go on', { call: 'resume_schedule', values, queue: s.queue, done: `${s.name} goes on.` })
-			: button('Stop', { call: 'pause_schedule', values, queue: s.queue, done: `${s.name} is stopped.` }),
+			? button('Resume', { call: 'resume_schedule', values, queue: s.queue, done: `${s.name} is scheduled again.` })
+			: button('Pause', { call: 'pause_schedule', values, queue: s.queue, done: `${s.name} is paused.` }),
 	];
 }
 
@@ -35,7 +35,7 @@ export default {
 			? h('p', null, 'No schedules. The function jobq.schedule() makes one.')
 			: table('Schedules', [
 				{ head: 'schedule', class: 'name', cell: s => h('a', { href: `#schedules/${encodeURIComponent(s.name)}` }, s.name) },
-				{ head: 'times', cell: s => [h('code', null, s.cron), ` ${s.timezone}`] },
+				{ head: 'cron', cell: s => [h('code', null, s.cron), ` ${s.timezone}`] },
 				{ head: 'queue', cell: s => s.queue },
 				{
 					head: 'last', class: 'text headed', cell: s => s.last_run ? [
@@ -46,7 +46,7 @@ export default {
 				},
 				{
 					head: 'next', class: 'headed', cell: s => s.state === 'active' ? when(s.next_run, at)
-						: h('em', null, s.state === 'disabled' ? 'stopped' : s.state),
+						: h('em', null, s.state === 'disabled' ? 'paused' : s.state),
 				},
 				{ head: 'actions', class: 'do below', cell: buttons },
 			], rows, s => s.name),

@@ -185,7 +185,7 @@ class Browser:
         self.get("button", "Sign out")
 
     def complaints(self):
-        """What axe-core finds on the page as it is now, with the first elements."""
+        """What axe-core finds on the screen as it is now, with the first elements."""
         if not self.driver.execute_script("return 'axe' in window"):
             self.driver.execute_script(AXE.read_text())
         return self.driver.execute_async_script("""
@@ -196,7 +196,7 @@ class Browser:
             """)
 
     def too_wide(self):
-        """By how many pixels the page is wider than the screen."""
+        """By how many pixels the content is wider than the window."""
         return self.driver.execute_script("""
             const page = document.documentElement;
             return page.scrollWidth - page.clientWidth;

@@ -127,7 +127,7 @@ def test_files(web):
 
 
 def test_privileges_decide(web):
-    """A right that is revoked is gone at the next request."""
+    """A privilege that is revoked is gone at the next request."""
     web.queue("mail")
     ops, app = web.sign_in("ops"), web.sign_in("app")
     status, answer = web.call("pause_queue", {"queue": "mail"}, app)

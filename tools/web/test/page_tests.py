@@ -1,4 +1,4 @@
-"""What somebody sees and does in a browser."""
+"""What a user sees and does in a browser."""
 
 import contextlib
 import http.client
@@ -108,7 +108,7 @@ def test_numbers_change_by_themselves(web):
 
 
 def test_what_the_queues_have_done_lately(web):
-    """1,000 jobs have come, and 500 of them are done since. So the others take as long."""
+    """1,000 jobs were enqueued, and 500 completed since. So the others take as long."""
     web.set_for_database("jobq.test", "on")
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1000)")
@@ -120,7 +120,7 @@ def test_what_the_queues_have_done_lately(web):
     assert 60 <= int(re.search(r"(\d+) s\s+Pause", row.text)[1]) < 120, row.text
     web.sql("SELECT jobq.test_clock('3 hours')")
     page.press("mail")
-    page.get("img", "Done, last hour: first 0, last 0, highest 0")
+    page.get("img", "Completed, last hour: first 0, last 0, highest 0")
     page.get("img", "last 0, highest 500")
 
 
@@ -200,7 +200,7 @@ def commits_wait(web):
 
 
 def test_the_server_stops_amid_a_change(web):
-    """The change was made, but nobody can know. It must not be made again."""
+    """The change was made, but the browser cannot know. It must not be made again."""
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 * * *', 'mail')")
     page = open_page(web, screen="schedules")
@@ -221,7 +221,7 @@ def test_the_server_stops_amid_a_change(web):
     assert web.log().count("function=run_schedule") == 1, web.log()
 
 
-def test_troubles_are_mended_from_the_first_screen(web):
+def test_problems_are_fixed_from_the_first_screen(web):
     """Each takes the button beside the sentence, and the limit a second click."""
     web.queue("orders", ", max_attempts => 1")
     web.queue("mail")
@@ -253,7 +253,7 @@ def test_troubles_are_mended_from_the_first_screen(web):
     assert web.log().count("function=alter_queue") == 1, "to save nothing is a change"
 
 
-def test_a_silent_worker_is_mended_from_the_first_screen(web):
+def test_a_silent_worker_is_fixed_from_the_first_screen(web):
     """A worker was killed under a long lease."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
@@ -261,13 +261,13 @@ def test_a_silent_worker_is_mended_from_the_first_screen(web):
     web.sql("""UPDATE jobq.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours'""")
     page = open_page(web)
-    page.press("Take them back", page.get("row", 'Worker "w3" has 12 jobs'))
-    page.press("Take them back", page.get("dialog"))
+    page.press("Release jobs", page.get("row", 'Worker "w3" has 12 jobs'))
+    page.press("Release jobs", page.get("dialog"))
     page.sees("12 jobs can run again.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
 
-def test_a_wrong_payload_is_mended_from_the_first_screen(web):
+def test_a_wrong_payload_is_fixed_from_the_first_screen(web):
     web.queue("orders", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('orders', '{\"order\": 17}')")
     web.sql("SELECT jobq.fail(job_id, token, 'no amount') FROM jobq.dequeue('orders')")
@@ -304,7 +304,7 @@ def test_a_long_screen_begins_at_the_top(web):
 
 
 def test_start_the_handlers(web):
-    """This takes a right of its own."""
+    """This requires a privilege of its own."""
     web.queue("mail")
     web.sql("CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS ''")
     web.sql("SELECT jobq.stop_handlers()")
@@ -350,7 +350,7 @@ def test_close_a_batch(web):
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
 
-def test_mend_a_trouble_by_keyboard_alone(web):
+def test_fix_a_problem_by_keyboard_alone(web):
     """From signing in to a higher limit. Escape leaves everything as it was."""
     web.queue("video", ", concurrency => 2")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
@@ -416,7 +416,7 @@ def test_correct_a_payload_and_run_it_again(web):
     assert page.driver.switch_to.active_element == box
     assert not page.all("button", "Run it again"), "it would run with the old payload"
     assert "12345678901234567890" in box.get_attribute("value")
-    # A refresh of the page must not change what somebody writes.
+    # A refresh must not change what the user types.
     box.clear()
     box.send_keys('{"amount": 12345678901234567890, "currency": "EUR", "broken"')
     page.press("Save")
@@ -473,7 +473,7 @@ def test_run_and_cancel_marked_jobs(web):
 
 
 def test_cancel_needs_no_more_than_before(web):
-    """Who may enqueue can cancel his own jobs, and no others."""
+    """A role that may enqueue can cancel its own jobs, and no others."""
     web.queue("mail")
     others = web.sql("SELECT jobq.enqueue('mail')")[0][0]
     web.sql("SET ROLE app")
@@ -529,7 +529,7 @@ def test_hostile_jobs_are_text(web):
 
 
 def test_secrets_are_hidden(web):
-    """Also those inside an object or an array, until somebody asks for them."""
+    """Also those inside an object or an array, until the user asks for them."""
     web.queue("mail")
     payload = {
         "to": "ann",
@@ -653,8 +653,8 @@ def test_groups_of_many_queues(web):
     page.press("Next page")
     page.gone("link", "Next page")
     group = page.get("cell", "e1").text
-    page.press("Go on without", page.get("row", group))
-    page.sees(f"Group {group} can go on.")
+    page.press("Skip job", page.get("row", group))
+    page.sees(f"Group {group} can continue.")
     assert web.sql("SELECT count(*) FROM jobq.groups WHERE group_key = %s", group) == [(0,)]
 
 
@@ -680,11 +680,11 @@ def test_schedules(web):
     page.press("Run now", page.get("row", "nightly"))
     page.sees("is enqueued.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(1,)]
-    page.press("Stop")
-    page.get("button", "Go on")
+    page.press("Pause")
+    page.get("button", "Resume")
     assert web.sql("SELECT state, owner FROM jobq.schedules") == [("disabled", "postgres")]
-    page.press("Go on")
-    page.get("button", "Stop")
+    page.press("Resume")
+    page.get("button", "Pause")
     assert web.sql("SELECT state, owner FROM jobq.schedules") == [("active", "postgres")]
 
 
@@ -715,13 +715,13 @@ def test_change_the_limits_of_a_queue(web):
     assert web.sql("SELECT concurrency, rate_limit FROM jobq.queues") == [(None, 100)]
 
 
-def test_take_jobs_back_from_a_silent_worker(web):
+def test_release_the_jobs_of_a_silent_worker(web):
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '2 hours')")
     page = open_page(web, screen="workers")
-    page.press("Take them back", page.get("row", "w3"))
-    page.press("Take them back", page.get("dialog"))
+    page.press("Release jobs", page.get("row", "w3"))
+    page.press("Release jobs", page.get("dialog"))
     page.sees("12 jobs can run again.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
@@ -756,7 +756,7 @@ def test_the_worst_problems_come_first(web):
 
 
 def test_drain_a_silent_worker(web):
-    """The silent worker comes first. Draining takes a right of its own, and the page names it."""
+    """The silent worker comes first. Draining requires a GRANT, and the dashboard names it."""
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 5)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 2, worker => 'w1', lease => '1 hour')")
@@ -819,7 +819,7 @@ def test_send_a_signal_and_reschedule(web):
     assert web.sql("SELECT priority, state FROM jobq.jobs") == [(7, "delayed")]
 
 
-def test_tell_failures(web):
+def test_report_failures(web):
     web.queue("mail", ", events => '{completed}', max_attempts => 1")
     web.queue("orders", ", events => '{all}'")
     page = open_page(web, screen="events")
@@ -851,7 +851,7 @@ def test_the_newest_events(web):
     web.sql("SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('orders', 2)")
     page.get("link", "Dead letters 2")
     assert not page.all("row", "newer"), page.text()
-    page.press("Go on")
+    page.press("Continue")
     page.get("row", "newer")
 
 
@@ -982,7 +982,7 @@ class Proxy(BaseHTTPRequestHandler):
 
 
 def test_behind_a_proxy(web):
-    """The page has another address there, and the log has the one of the browser."""
+    """The dashboard has another address there, and the log has the one of the browser."""
     web.queue("mail")
     web.start("--proxy")
     Proxy.port = web.port
