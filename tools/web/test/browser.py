@@ -33,17 +33,26 @@ CANDIDATES = {
 
 # One call instead of one for each element: the text of a field is its label.
 FIND = """
-const [within, candidates, words] = arguments;
+const [within, candidates, words, exactFirst] = arguments;
 const name = e => e.matches('input, textarea, select')
     ? e.ariaLabel ?? e.labels[0]?.innerText ?? '' : e.innerText ?? e.textContent;
-return [...(within ?? document).querySelectorAll(candidates)].filter(
+const found = [...(within ?? document).querySelectorAll(candidates)].filter(
     e => e.checkVisibility() && name(e).includes(words));
+return exactFirst ? [found.find(e => name(e).trim() === words) ?? found[0]] : found;
 """
 
 
-def until(condition, what, limit=LIMIT):
+# The dashboard waits 150 times as long as the database took before it asks again. On a busy machine
+# that is a minute, so the tests shorten this one timer.
+REFRESH_SOON = """
+const later = setTimeout;
+window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 1000) : ms);
+"""
+
+
+def until(condition, what):
     """Waits until a condition is true, and returns its value."""
-    end = time.monotonic() + limit
+    end = time.monotonic() + LIMIT
     while True:
         try:
             value = condition()
@@ -52,15 +61,15 @@ def until(condition, what, limit=LIMIT):
         if value:
             return value
         if time.monotonic() > end:
-            raise AssertionError(f"after {limit} s: {what}")
-        time.sleep(0.05)
+            raise AssertionError(f"after {LIMIT} s: {what}")
+        time.sleep(0.1)
 
 
 class Browser:
     def __init__(self):
         options = webdriver.ChromeOptions()
+        options.binary_location = "/usr/bin/chromium-headless-shell"
         for argument in (
-            "--headless=new",
             "--no-sandbox",
             "--disable-dev-shm-usage",
             "--disable-gpu",
@@ -72,6 +81,9 @@ class Browser:
             options.add_argument(argument)
         options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
         self.driver = webdriver.Chrome(service=Service("/usr/bin/chromedriver"), options=options)
+        self.driver.execute_cdp_cmd(
+            "Page.addScriptToEvaluateOnNewDocument", {"source": REFRESH_SOON}
+        )
         self.look(1280, "light")
 
     def close(self):
@@ -92,19 +104,23 @@ class Browser:
     def open(self, url):
         self.driver.get(url)
 
+    def show(self, url, screen):
+        """Opens a screen, and waits until it has replaced the one before."""
+        self.driver.get(f"{url}#{screen}")
+        shown = "return document.querySelector('#main').dataset.screen"
+        until(lambda: self.driver.execute_script(shown) == f"#{screen}", f"{screen} does not show")
+
     def all(self, role, words="", within=None):
         """The visible elements of a role whose name or text contains the words."""
-        return self.driver.execute_script(FIND, within, CANDIDATES[role], words)
+        return self.driver.execute_script(FIND, within, CANDIDATES[role], words, False)
+
+    def find(self, role, words, within):
+        """The first such element, or None. One that has just these words is preferred."""
+        return self.driver.execute_script(FIND, within, CANDIDATES[role], words, True)[0]
 
     def get(self, role, words="", within=None):
-        """Waits for the element. An element that has just these words is preferred."""
-
-        def one():
-            found = self.all(role, words, within)
-            same = [e for e in found if e.text == words]
-            return (same or found or [None])[0]
-
-        return until(one, f"there is no {role} with the words {words!r}:\n{self.text()}")
+        """Waits for the element."""
+        return until(lambda: self.find(role, words, within), f"there is no {role} with {words!r}")
 
     def gone(self, role, words):
         until(lambda: not self.all(role, words), f"there is still a {role} with {words!r}")
@@ -113,14 +129,12 @@ class Browser:
         """Clicks a button or a link. Tries again if it was drawn anew just then."""
 
         def clicked():
-            found = self.all("button", words, within) or self.all("link", words, within)
-            if not found:
-                return False
-            same = [e for e in found if e.text == words]
-            (same or found)[0].click()
-            return True
+            found = self.find("button", words, within) or self.find("link", words, within)
+            if found:
+                found.click()
+            return found
 
-        until(clicked, f"there is nothing to press with the words {words!r}:\n{self.text()}")
+        until(clicked, f"there is nothing to press with the words {words!r}")
 
     def keys(self, *keys):
         """Presses keys, wherever the focus is."""
@@ -168,7 +182,7 @@ class Browser:
         return self.driver.execute_script("return document.body.innerText.replaceAll('\\t', ' ')")
 
     def sees(self, words):
-        until(lambda: words in self.text(), f"nobody sees {words!r} in:\n{self.text()}")
+        until(lambda: words in self.text(), f"the screen does not show {words!r}")
 
     def log(self):
         """What the browser has complained about since the last call."""
@@ -176,6 +190,10 @@ class Browser:
 
     def forget_cookies(self):
         self.driver.execute_cdp_cmd("Network.clearBrowserCookies", {})
+
+    def set_cookie(self, url, cookie):
+        name, value = cookie.split("=")
+        self.driver.execute_cdp_cmd("Network.setCookie", {"url": url, "name": name, "value": value})
 
     def sign_in(self, url, role, password="secret"):
         self.driver.get(url)

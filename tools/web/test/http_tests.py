@@ -8,6 +8,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 FREE = {"Jobq-Token": "none"}
@@ -26,11 +27,15 @@ def test_sign_in(web):
 
 
 def test_wrong_password(web):
-    for role, password in (("ops", "wrong"), ("nobody", "secret"), ("ops' password=x", "secret")):
+    def is_refused_slowly(body):
         started = time.monotonic()
-        status, headers, answer = web.request("/api/sign-in", f"{role}\n{password}", FREE)
+        status, headers, answer = web.request("/api/sign-in", body, FREE)
         assert status == 401 and "Set-Cookie" not in headers, answer
-        assert time.monotonic() - started >= 2
+        return time.monotonic() - started >= 2
+
+    with ThreadPoolExecutor() as pool:
+        bodies = "ops\nwrong", "nobody\nsecret", "ops' password=x\nsecret"
+        assert all(pool.map(is_refused_slowly, bodies))
     # Without a password, libpq would take the one of the program.
     for body in ("ops\n", "\nsecret", "postgres\n", "ops"):
         assert web.request("/api/sign-in", body, FREE)[0] in (400, 401)

@@ -28,13 +28,17 @@ def open_browser():
     return browser
 
 
-def open_page(web, role="ops", screen=""):
-    """Signs in."""
-    open_browser().sign_in(web.url, role)
-    browser.log()
-    if screen:
-        browser.open(web.url + "#" + screen)
-    return browser
+def open_page(web, role="ops", screen="now"):
+    """Opens a screen as a role. Signing in without the form saves half a second."""
+    page = open_browser()
+    page.open("about:blank")
+    page.set_cookie(web.url, web.sign_in(role)["Cookie"])
+    page.show(web.url, screen)
+    return page
+
+
+def last_screen():
+    return browser.text() if browser else ""
 
 
 def close_browser():
@@ -454,18 +458,18 @@ def test_run_and_cancel_marked_jobs(web):
         box.click()
     page.press("Run 2 jobs again")
     page.sees("Runs again: 2 jobs.")
-    page.open(web.url + "#queue/mail/delayed")
+    page.show(web.url, "queue/mail/delayed")
     page.get("checkbox", f"Mark job {later}").click()
     page.press("Run now")
     page.sees("Runs now: 1 job.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(3,)]
-    page.open(web.url + "#queue/mail/ready")
+    page.show(web.url, "queue/mail/ready")
     page.get("checkbox", f"Mark job {later}").click()
     page.press("Cancel 1 job")
     page.press("Cancel 1 job", page.get("dialog"))
     page.sees("Cancelled 1 job.")
     assert web.sql("SELECT state FROM jobq.job(%s)", later) == [("cancelled",)]
-    page.open(f"{web.url}#job/{later}")
+    page.show(web.url, f"job/{later}")
     page.press("Delete")
     page.press("Delete", page.get("dialog"))
     page.sees("The job is deleted.")
@@ -481,7 +485,7 @@ def test_cancel_needs_no_more_than_before(web):
     web.sql("RESET ROLE")
     page = open_page(web, "app", f"job/{others}")
     page.sees("There is no such job.")
-    page.open(f"{web.url}#job/{own}")
+    page.show(web.url, f"job/{own}")
     page.press("Cancel")
     page.press("Cancel", page.get("dialog"))
     page.sees("The job is cancelled.")
@@ -518,10 +522,10 @@ def test_hostile_jobs_are_text(web):
             text,
         )[0][0]
         web.sql("SELECT jobq.fail(job_id, token, %s) FROM jobq.dequeue('mail')", text)
-        page.open(f"{web.url}#job/{job}")
+        page.show(web.url, f"job/{job}")
         page.sees(f'"{text}": "{text}"')
         assert page.text().count(text) >= 5, page.text()
-    page.open(web.url + "#queue/mail/dead")
+    page.show(web.url, "queue/mail/dead")
     for text in texts:
         page.sees(f": {text}")
     assert page.driver.execute_script("return document.images.length") == 0
@@ -542,7 +546,7 @@ def test_secrets_are_hidden(web):
     page = open_page(web, screen="queue/mail")
     page.sees('"to": "ann"')
     for screen in "queue/mail", f"job/{job}":
-        page.open(f"{web.url}#{screen}")
+        page.show(web.url, screen)
         page.sees('"from": "bob"')
         assert not re.search("1111|2222|3333|4444", page.text()), page.text()
     page.press("Show hidden values")
@@ -557,9 +561,9 @@ def test_large_payloads(web):
     deep = web.sql("SELECT jobq.enqueue('mail', (repeat('[', 1000) || repeat(']', 1000))::jsonb)")
     page = open_page(web, screen=f"job/{wide}")
     page.sees("xxxxx")
-    page.open(f"{web.url}#job/{deep[0][0]}")
+    page.show(web.url, f"job/{deep[0][0]}")
     page.sees("[")
-    page.open(web.url + "#queue/mail")
+    page.show(web.url, "queue/mail")
     page.get("link", str(wide))
 
 
@@ -862,17 +866,8 @@ def test_each_role_sees_what_it_may(web):
     for role, refused in ("app", screens[1:]), ("watcher", []), ("ops", []), ("stranger", screens):
         page = open_page(web, role)
         for screen in screens:
-            page.open(f"{web.url}#{screen}")
+            page.show(web.url, screen)
             page.get("heading")
-            until(
-                lambda: (
-                    page.driver.execute_script(
-                        "return document.querySelector('#main').dataset.screen"
-                    )
-                    == "#" + screen
-                ),
-                f"{role} does not see {screen}",
-            )
             alerts = page.all("alert", "Your role may not see this")
             assert bool(alerts) == (screen in refused), f"{role} {screen}: {page.text()}"
             if alerts:
@@ -882,15 +877,8 @@ def test_each_role_sees_what_it_may(web):
 def has_no_buttons(web, page):
     """Everything can be seen, and nothing changed."""
     for screen in "now", "queue/mail", "groups", f"job/{web.job}", "schedules", "workers", "events":
-        page.open(f"{web.url}#{screen}")
+        page.show(web.url, screen)
         page.get("link", "Now")
-        until(
-            lambda: (
-                page.driver.execute_script("return document.querySelector('#main').dataset.screen")
-                == "#" + screen
-            ),
-            f"nobody sees {screen}",
-        )
         buttons = {button.text for button in page.all("button")}
         assert buttons <= {"Sign out", "Find", "Hold"}, (screen, buttons)
 
@@ -923,7 +911,8 @@ def test_a_standby_is_read_only(web):
 
 def test_a_database_without_jobq(web):
     web.sql("DROP EXTENSION jobq CASCADE")
-    page = open_page(web)
+    page = open_browser()
+    page.sign_in(web.url, "ops")
     page.get("alert", f"The database {web.database} has no jobq. Call CREATE EXTENSION")
     web.sql("CREATE EXTENSION jobq")
     web.queue("mail")
@@ -989,7 +978,8 @@ def test_behind_a_proxy(web):
     with ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         web.url = f"http://127.0.0.1:{server.server_port}/ops/jobs/"
-        page = open_page(web)
+        page = open_browser()
+        page.sign_in(web.url, "ops")
         page.press("Pause", page.get("row", "mail"))
         page.get("button", "Resume mail")
         page.driver.refresh()
@@ -1055,7 +1045,9 @@ def test_the_browser_sends_a_change_again(web):
     with ThreadingHTTPServer(("127.0.0.1", 0), BreakingProxy) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
         web.url = f"http://127.0.0.1:{server.server_port}/ops/jobs/"
-        page = open_page(web, screen="schedules")
+        page = open_browser()
+        page.sign_in(web.url, "ops")
+        page.show(web.url, "schedules")
         page.press("Run now")
         page.sees("It is not known whether this was done.")
         assert BreakingProxy.changes == 2
@@ -1065,7 +1057,8 @@ def test_the_browser_sends_a_change_again(web):
 
 
 def test_signing_out(web):
-    page = open_page(web)
+    page = open_browser()
+    page.sign_in(web.url, "ops")
     page.press("Sign out")
     page.get("button", "Sign in")
     page.gone("button", "Sign out")
@@ -1097,16 +1090,9 @@ def each_screen(web, page):
         "search": "search/order",
     }
     for name, screen in screens.items():
-        page.open(web.url + "#" + screen)
-        until(
-            lambda: (
-                page.driver.execute_script("return document.querySelector('#main').dataset.screen")
-                == "#" + screen
-            ),
-            f"{name} does not show",
-        )
+        page.show(web.url, screen)
         yield name
-    page.open(web.url + "#groups")
+    page.show(web.url, "groups")
     page.press("Change")
     page.get("dialog")
     yield "dialog"

@@ -6,10 +6,9 @@ import sys
 import time
 import traceback
 
-import psycopg
-
 import http_tests
 import page_tests
+import psycopg
 from web import Web
 
 # Roles are of the whole server: ops manages, app enqueues, watcher sees everything, stranger may
@@ -47,11 +46,11 @@ def main():
                     assert web.sql("SELECT * FROM jobq.verify()") == [], "verify() finds something"
                     passed += 1
                     print(f"ok - {title} ({time.monotonic() - started:.1f} s)", flush=True)
-                except Exception:  # noqa: BLE001: whatever goes wrong, the next test runs
+                except Exception:  # whatever goes wrong, the next test runs
                     failed += 1
                     print(f"not ok - {title}\n{traceback.format_exc()}", flush=True)
                     if web:
-                        print(web.log()[-3000:])
+                        print(web.log()[-3000:], page_tests.last_screen()[:3000], sep="\n")
                 finally:
                     if web:
                         web.close()

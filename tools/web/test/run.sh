@@ -7,7 +7,7 @@
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
-export LC_ALL=C.UTF-8
+export LC_ALL=C.UTF-8 TZ=UTC
 
 bash test/lib/install-deps.sh web || exit 1
 . test/lib/server.sh
@@ -24,7 +24,7 @@ as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null || exit 1
 
 mkdir "$JOBQ_TMP/web"
 cp -r tools/web/. "$JOBQ_TMP/web" && rm -f "$JOBQ_TMP"/web/*.o
-make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" jobq-web || exit 1
+make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" WERROR=1 jobq-web || exit 1
 # axe-core finds what hinders people who see badly or use no mouse.
 npm ci --prefix "$JOBQ_TMP/web/test" --prefer-offline --ignore-scripts --no-audit --no-fund --fetch-retries 2 >"$JOBQ_TMP/npm.log" 2>&1 ||
 	{ tail -15 "$JOBQ_TMP/npm.log" >&2; exit 1; }

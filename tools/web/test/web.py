@@ -43,7 +43,7 @@ class Web:
         self.url = f"http://127.0.0.1:{self.port}/"
         # The environment has a role and a password that the program must not use.
         environment = dict(os.environ, PGUSER="postgres", PGPASSWORD="secret")
-        self.output = tempfile.TemporaryFile("w+")
+        self.output = tempfile.TemporaryFile("a+")  # log() moves the offset that both share
         self.process = subprocess.Popen(
             [
                 PROGRAM,
