@@ -1,0 +1,52 @@
+# The same commands as on a developer's machine: see CONTRIBUTING.md.
+name: test
+
+on: [push, pull_request]
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    name: PostgreSQL ${{ matrix.version }}
+    runs-on: ubuntu-latest
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        version: [15, 16, 17, 18]
+    container:
+      image: postgres:${{ matrix.version }}
+      # Some tests mount a small disk, to fill it.
+      options: --init --privileged
+    steps:
+      # check.sh tests with the version whose headers are installed.
+      - run: apt-get update && apt-get install -y git "postgresql-server-dev-$PG_MAJOR"
+      - uses: actions/checkout@v4
+      - run: bash test/check.sh
+
+  more:
+    runs-on: ubuntu-latest
+    timeout-minutes: 60
+    container:
+      image: debian:12
+      # The suite for PostgreSQL 17 runs in a chroot.
+      options: --init --privileged
+    steps:
+      - run: apt-get update && apt-get install -y git
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: bash test/check.sh more
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v4
+      - run: |
+          brew install postgresql@17 libmicrohttpd
+          echo "PG_CONFIG=$(brew --prefix postgresql@17)/bin/pg_config" >>"$GITHUB_ENV"
+      - run: make
+      - run: |
+          make -C tools/web \
+            CPPFLAGS="-I$(brew --prefix)/include" LDFLAGS="-L$(brew --prefix)/lib"
