@@ -1,25 +1,27 @@
 #!/bin/bash
-# Shows that a fresh minimal Debian needs nothing but the checkout: runs the README's two commands in a new chroot.
-# As root, on Debian. check-all.sh uses it for its suites pg17, pg18 and pg19.
+# Shows that a minimal Debian needs nothing but the checkout: runs the README's two commands in a
+# new chroot. As root, on Debian. test/check.sh uses it for other versions of PostgreSQL.
 #
-#	bash test/packaging/chroot.sh [-w] [-k] [-n] [-f FILE]... [-d RELEASE | -p VERSION] [command ...]
+#	bash test/packaging/chroot.sh [-w] [-k] [-n] [-f FILE]... [-d RELEASE | -p VERSION] [COMMAND...]
 #
 #	-w          the working tree as it stands, not the last commit
 #	-k          keep the chroot and print where it is
 #	-n          a new base system even when one is cached
 #	-f FILE     this file, too, at the same place
 #	-d RELEASE  this Debian release: bookworm (12), trixie (13). Without it, that of this machine
-#	-p VERSION  the Debian release with this version of PostgreSQL: 15, 17, 18 or 19. The packages that the tests need are cached
-#	            with the base system, and only the commands print something, unless an error occurs
+#	-p VERSION  the Debian release with this version of PostgreSQL: 15, 17, 18 or 19. The packages
+#	            that the tests need are cached with the base system, and only the commands print
+#	            something, unless an error occurs
 #
-# The commands are given as one argument each; without any: 'bash examples/demo.sh' and 'bash test/check-all.sh'.
+# Each command is one argument. The default is 'bash examples/demo.sh' 'bash test/check.sh'.
 # The mirror is that of this machine's apt. The base system is kept in ${XDG_CACHE_HOME:-/var/tmp}.
 # All mounts and processes live in namespaces of their own and end with this script.
 # The exit status is 1 if a command fails, and 77 if no Debian root can be made on this machine.
 #
-# What is downloaded there (apt's packages, the drivers of test/drivers) comes the way that it comes to this machine: with its resolver,
-# its proxies, its own certificates (/usr/local/share/ca-certificates), /etc/pip.conf and /etc/npmrc, and these variables as far as they
-# are set: see pass() below. A user's own files, which may hold passwords, are not copied unless -f names them: -f ~/.m2/settings.xml
+# The chroot downloads packages as this machine does: with its resolver, its proxies, its own
+# certificates (/usr/local/share/ca-certificates), /etc/pip.conf, /etc/npmrc, and the variables that
+# pass() names below. A user's own files may hold passwords, so they are copied only if -f names
+# them: -f ~/.m2/settings.xml
 set -u
 
 die()
@@ -64,7 +66,7 @@ while getopts wknf:d:p: opt; do
 	esac
 done
 shift $((OPTIND - 1))
-[ $# -gt 0 ] || set -- 'bash examples/demo.sh' 'bash test/check-all.sh'
+[ $# -gt 0 ] || set -- 'bash examples/demo.sh' 'bash test/check.sh'
 
 # apt's sources, both formats, as lines: URI SUITE COMPONENT... (options in brackets dropped, several URIs or suites multiplied out)
 apt_sources()
@@ -132,29 +134,33 @@ trap finish EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
-# Keeps the chroot as the base system of later runs, without what is mounted there. Only root can read it: it can contain settings
-# of this machine.
+# Saves the chroot in a file, as the base system of later runs, without what is mounted there. Only
+# root can read the file, because it can contain settings of this machine.
 save_base()
 {
+	local base=$1
 	mkdir -p "$(dirname "$base")"
 	(umask 077 && tar -C "$root" --one-file-system --exclude=./jobq -cf "$base.$$" .) && mv "$base.$$" "$base" || die "cannot write $base"
 }
 
-# The base system, cached.
-base=${XDG_CACHE_HOME:-/var/tmp}/jobq-base-$release-$(dpkg --print-architecture)${version:+-pg$version}.tar
-install=
-[ -z "$new" ] || rm -f "$base"
-if [ ! -e "$base" ]; then
+# The base system is cached twice: bare, and for -p with the packages of the tests.
+bare=${XDG_CACHE_HOME:-/var/tmp}/jobq-base-$release-$(dpkg --print-architecture).tar
+base=${bare%.tar}${version:+-pg$version}.tar
+[ -z "$new" ] || rm -f "$bare" "$base"
+install=$version
+if [ -e "$base" ]; then
+	install=
+	tar -C "$root" -xf "$base" || die "cannot read $base"
+elif [ -e "$bare" ]; then
+	tar -C "$root" -xf "$bare" || die "cannot read $bare"
+else
 	say "== debootstrap"
 	args=(--variant=minbase)
 	[ ! -e "$keyring" ] || args+=(--keyring="$keyring")
 	debootstrap "${args[@]}" "$release" "$root" "$mirror" >"$root.log" 2>&1 || { tail -20 "$root.log" >&2; rm -f "$root.log"; impossible "debootstrap failed"; }
 	rm -f "$root.log"
 	chroot "$root" apt-get clean
-	install=$version
-	[ -n "$install" ] || save_base
-else
-	tar -C "$root" -xf "$base" || die "cannot read $base"
+	save_base "$bare"
 fi
 chmod 755 "$root" # it is the root directory of the server's user too
 
@@ -237,7 +243,7 @@ if [ -n "$install" ]; then
 	inside 'apt-get -q update >/dev/null; bash test/lib/install-deps.sh test && apt-get clean' || die "the packages could not be installed"
 	# Some packages make directories for sockets there.
 	find "$root/tmp" -mindepth 1 -delete
-	save_base
+	save_base "$base"
 fi
 
 failed=0

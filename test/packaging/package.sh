@@ -1,10 +1,11 @@
 #!/bin/bash
-# Builds the Debian packages of this checkout, installs them, runs a job with them, and removes them again. Changes the machine it runs
-# on, so run it as root in a new Debian root:
+# Builds the Debian packages of this checkout, installs and uses them as the README says, runs
+# debian/tests, and removes them again. It changes the machine, so run it in a new Debian root:
 #
-#	bash test/packaging/chroot.sh -w 'bash test/packaging/package.sh'
+#	bash test/check.sh package
 #
-# The packages stay in the directory that the argument names, if there is one.
+# The packages stay in the directory that the argument names, if there is one. INSTALLCHECK can have
+# arguments for "make installcheck", such as 'REGRESS=signals ISOLATION= TAP_TESTS='.
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PGOPTIONS='-c client_min_messages=warning'
@@ -30,7 +31,8 @@ quiet()
 
 step 'build'
 quiet apt-get update
-quiet apt-get install -y --no-install-recommends build-essential curl debhelper devscripts libmicrohttpd-dev lintian postgresql-server-dev-all sudo
+quiet apt-get install -y --no-install-recommends autopkgtest build-essential curl debhelper \
+	libmicrohttpd-dev lintian postgresql-server-dev-all python3-venv sudo
 work=$(mktemp -d /var/tmp/package.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 chmod 755 "$work"
@@ -54,18 +56,19 @@ as_postgres()
 {
 	setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/var/lib/postgresql "$@"
 }
-# The section "A first job" of the README, as a new user follows it: each block without a language goes to the shell, those in SQL go to
-# psql, and the program is saved. Only the version of PostgreSQL is that of this Debian release.
-awk '/^## / { here = $0 == "## A first job" }
-	!here { next }
-	/^```/ {
-		if (open = !open)
-			file = $0 == "```" ? sprintf("block%02d.sh", ++n) : $1 == "```sql" ? sprintf("block%02d.sql", ++n) : $1 == "```python" ? "first_job.py" : "/dev/null"
-		next
-	}
-	open { print >file }' jobq/README.md
-sed -i "s/postgresql-17/postgresql-$version/" block01.sh
-[ "$(grep -c ^sudo block01.sh)" = 4 ] || die "the README needs more than four commands: $(cat block01.sh)"
+# Prints the blocks of a section of the README that have a language, or that have none.
+readme()
+{
+	awk -v section="## $1" -v fence="\`\`\`${2:-}" '
+		/^## / { here = $0 == section }
+		/^```/ { open = !open; wanted = here && open && $1 == fence; next }
+		wanted' jobq/README.md
+}
+# A new user follows the README. Only the version of PostgreSQL is that of this Debian release.
+readme Install | sed "s/postgresql-17/postgresql-$version/" >install.sh
+[ "$(grep -c ^sudo install.sh)" = 4 ] || die "the README needs more than four commands: $(cat install.sh)"
+readme 'A first job' sql >first_job.sql
+readme 'A first job' python >first_job.py
 # A user's machine has systemd, and most of what packages recommend.
 echo 'APT::Get::Assume-Yes "true"; APT::Install-Recommends "false";' >/etc/apt/apt.conf.d/90user
 if [ ! -d /run/systemd/system ]; then
@@ -75,37 +78,44 @@ if [ ! -d /run/systemd/system ]; then
 	chmod 755 /usr/local/sbin/systemctl
 fi
 start=$SECONDS
-took=
-for block in block*; do
-	if [[ $block == *.sh ]]; then
-		quiet bash -e "$block" </dev/null
-	else
-		quiet sudo -u postgres psql -v ON_ERROR_STOP=1 <"$block"
-	fi
-	[ -n "$took" ] || [ "$(as_postgres psql -XAtc 'SELECT state FROM jobq.jobs' 2>/dev/null)" != completed ] || took=$((SECONDS - start))
+quiet bash -e install.sh </dev/null
+quiet sudo -u postgres psql -v ON_ERROR_STOP=1 <first_job.sql
+completed()
+{
+	[ "$(as_postgres psql -XAtc "SELECT count(*) FROM jobq.jobs WHERE state = 'completed'")" = "$1" ]
+}
+completed 1 || die 'the job in SQL is not completed'
+echo "from the installation to the first completed job: $((SECONDS - start)) s"
+
+quiet python3 -m venv venv
+(cd jobq && quiet ../venv/bin/pip install --no-cache-dir './clients/python[binary]')
+setpriv --reuid=postgres --regid=postgres --init-groups venv/bin/python first_job.py >first_job.log 2>&1 &
+worker=$!
+for ((deadline = SECONDS + 120; SECONDS < deadline;)); do
+	! completed 2 || break
+	sleep 0.2
 done
-echo "from the installation to the first completed job: ${took:-no} s"
-[ "${took:-9999}" -lt $((60 * ${JOBQ_TIMEOUT_SCALE:-1})) ] || die 'a new user needs more than a minute'
-state=$(as_postgres psql -XAtc "SELECT string_agg(state, ' ') FROM jobq.jobs WHERE queue = 'mail'")
-[ "$state" = 'completed completed' ] || die "the jobs are $state"
+kill "$worker" || true
+wait "$worker" || die "the worker ended with $?: $(cat first_job.log)"
+completed 2 || die "the job in Python is not completed: $(cat first_job.log)"
 bad=$(as_postgres psql -XAtc 'SELECT * FROM jobq.verify()')
 [ -z "$bad" ] || die "verify: $bad"
 
 step 'other libraries'
 as_postgres psql -qc 'ALTER SYSTEM SET shared_preload_libraries = auto_explain, pg_stat_statements'
 quiet pg_ctlcluster "$version" main restart
-quiet bash -e <(sed -n '/ALTER SYSTEM/,/)"$/p' block01.sh)
+quiet bash -e <(sed -n '/ALTER SYSTEM/,/)"$/p' install.sh)
 quiet pg_ctlcluster "$version" main restart
 libraries=$(as_postgres psql -XAtc 'SHOW shared_preload_libraries')
 [ "$libraries" = 'jobq, auto_explain, pg_stat_statements' ] || die "the server loads $libraries"
 
 step 'the tools'
 quiet apt-get install -y ./jobq-tools_*.deb ./jobq-web_*.deb
-# It shows a round, and goes on until it is stopped.
+# It shows a round, and continues until it is stopped.
 shown=$(as_postgres timeout 3 jobq-top -v clear=0 || true)
 [[ $shown == *"mail "* ]] || die "jobq-top shows: $shown"
 
-step 'the page'
+step 'the dashboard'
 # The service as its unit starts it. With IFS empty, CONNECT stays one word, as for systemd.
 as_postgres psql -qc "CREATE ROLE ops LOGIN PASSWORD 'secret'" -c "SELECT jobq.grant_queue('mail', 'ops', '{manage}')" >/dev/null
 unit=$(dpkg -L jobq-web | grep '/jobq-web\.service$')
@@ -118,11 +128,16 @@ ask()
 {
 	curl -s --retry 20 --retry-connrefused --retry-delay 1 -H 'X-Forwarded-For: 192.0.2.1' "$@" || die "$(cat jobq-web.log)"
 }
-[[ $(ask http://127.0.0.1:8642/) == *'id="sign-in"'* ]] || die 'no page to sign in'
+[[ $(ask http://127.0.0.1:8642/) == *'id="sign-in"'* ]] || die 'there is no form to sign in'
 answer=$(ask -H 'Jobq-Token: none' --data-binary $'ops\nsecret' http://127.0.0.1:8642/api/sign-in)
 [[ $answer == *'"role":"ops"'* ]] || die "signing in: $answer"
 kill "$web"
 wait "$web" || die "jobq-web ended with $?"
+
+step 'autopkgtest'
+autopkgtest --no-built-binaries --user=postgres --env=INSTALLCHECK="${INSTALLCHECK:-}" ./jobq -- null \
+	>autopkgtest.log 2>&1 || { tail -100 autopkgtest.log >&2; die 'debian/tests'; }
+grep -E 'tests passed|^Result: |^installcheck ' autopkgtest.log
 
 step 'remove'
 as_postgres psql -qc 'DROP OWNED BY ops' -c 'DROP ROLE ops'

@@ -2,7 +2,7 @@
 # Upgrades a server with live jobs from PostgreSQL 15 to 18 with pg_upgrade: runs test/t/023_pg_upgrade.pl with both versions.
 # As root, on Debian: it installs them in a chroot (test/packaging/chroot.sh).
 #
-#	bash test/check-all.sh pg-upgrade
+#	bash test/check.sh pg-upgrade
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 
@@ -31,4 +31,4 @@ get install --no-install-recommends postgresql-$old
 cd "$JOBQ_TMP" && get download postgresql-server-dev-$old && dpkg-deb -x postgresql-server-dev-$old*.deb / && cd - >/dev/null || exit 1
 
 PG_CONFIG=/usr/lib/postgresql/$old/bin/pg_config jobq_build || exit 1
-JOBQ_OLD_SERVER=$(dirname "$JOBQ_BIN") bash test/check-all.sh tap:023_pg_upgrade
+JOBQ_OLD_SERVER=$(dirname "$JOBQ_BIN") bash test/check.sh test/t/023_pg_upgrade.pl
