@@ -40,7 +40,7 @@ part_python()
 	local python=$JOBQ_TMP/python/python
 	bash test/conformance/install.sh python "$JOBQ_TMP/python" && cd clients/python || return 1
 	tests '^PASSED ' "$python" -m pytest --basetemp="$JOBQ_TMP/pytest" -p no:cacheprovider \
-		-q -rA --tb=short --show-capture=no
+		-q -rpfE --tb=short --show-capture=no
 	check 'ruff format' "$python" -m ruff format --no-cache --check src tests
 	check 'ruff check' "$python" -m ruff check --no-cache src tests
 	check 'mypy --strict' "$python" -m mypy src tests/typed.py

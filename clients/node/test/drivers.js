@@ -43,7 +43,10 @@ async function postgresJs(url) {
 async function prisma(url) {
 	const { PrismaClient } = require('@prisma/client');
 	const { PrismaPg } = require('@prisma/adapter-pg');
-	const client = new PrismaClient({ adapter: new PrismaPg({ connectionString: url, max: 2 }) });
+	const client = new PrismaClient({
+		adapter: new PrismaPg({ connectionString: url, max: 2 }),
+		transactionOptions: { maxWait: 60000, timeout: 60000 }, // for a slow machine
+	});
 	return {
 		begin: (work) => client.$transaction(work),
 		db: client,

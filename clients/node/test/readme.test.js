@@ -44,6 +44,8 @@ async function firstProgram(t, code) {
 	t.after(() => fs.rmSync(dir, { recursive: true }));
 	fs.mkdirSync(path.join(dir, 'node_modules'));
 	fs.symlinkSync(path.join(__dirname, '..'), path.join(dir, 'node_modules', 'jobq'));
+	const pg = path.dirname(require.resolve('pg/package.json'));
+	fs.symlinkSync(pg, path.join(dir, 'node_modules', 'pg'));
 	fs.writeFileSync(path.join(dir, 'first.js'), code);
 	const program = spawn(process.execPath, ['first.js'], {
 		cwd: dir,
