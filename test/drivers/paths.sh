@@ -36,7 +36,8 @@ install_once()
 fill_venv()
 {
 	"${PYTHON:-python3}" -m venv "$1" &&
-		"$1/bin/pip" install --no-input --no-deps --only-binary :all: --require-hashes -r "$2"
+		"$1/bin/pip" install --no-input --no-deps --no-compile --only-binary :all: \
+			--require-hashes -r "$2"
 }
 
 # install_venv DIRECTORY REQUIREMENTS
