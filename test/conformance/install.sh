@@ -36,8 +36,9 @@ case $library in
 		;;
 	python)
 		install_venv "$cache" tests/requirements.txt
-		program python env PYTHONPYCACHEPREFIX="$cache/compiled" PYTHONPATH="$PWD/src" \
-			MYPY_CACHE_DIR="$cache/mypy" "$cache/bin/python"
+		# Without its compiled modules, each of some hundred adapters would take seconds to start.
+		program python env -u PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX="$cache/compiled" \
+			PYTHONPATH="$PWD/src" MYPY_CACHE_DIR="$cache/mypy" "$cache/bin/python"
 		program adapter "$directory/python" "$PWD/tests/adapter.py"
 		;;
 	go)

@@ -9,6 +9,7 @@ set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8
+unset PYTHONDONTWRITEBYTECODE # psycopg is compiled once, in the cache
 
 langs=("$@")
 [ $# -gt 0 ] || langs=(python node go java c)
