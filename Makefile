@@ -1,14 +1,10 @@
-# jobq: build with PGXS, test with scripts that also work where make is missing.
+# Builds jobq with PGXS, for the server of PG_CONFIG.
 #
-#	make / make install       the extension, for the server of $(PG_CONFIG)
-#	make DEBUG=1              with the debug points that the race tests need
-#	make WERROR=1             warnings are errors
-#	make demo                 a demonstration on a throw-away server
-#	make demo-groups          one of ordered groups: 1,000 orders, workers that crash and stall
-#	make demo-inside          one of handlers, schedules and events inside the database
-#	make check-all            every test; TESTS="regress isolation" for some
-#	make lint / format        conventions / rewrite C and Python files with their formatters
-#	make soak / bench         the long stress tests / the benchmark
+#	make, make install   the extension
+#	make installcheck    its tests, on a running server that has jobq in shared_preload_libraries
+#	make DEBUG=1         with the debug points that some tests of races need
+#	make WERROR=1        makes warnings errors
+#	make format          formats the source
 
 EXTENSION = jobq
 EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
@@ -25,10 +21,15 @@ DATA = $(UPDATES) src/router/jobq_router.control
 ROUTER_PARTS = $(patsubst %,src/router/%.sql,routing generated dequeue setup)
 DATA_built = $(EXTENSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql
 SCRIPTS = tools/jobq-top tools/jobq-move
-EXTRA_CLEAN = .flavour
+EXTRA_CLEAN = .build-type
 
-# For "make installcheck" against a running server that has jobq preloaded.
-REGRESS = $(sort $(patsubst sql/%.sql,%,$(wildcard sql/*.sql)))
+REGRESS = $(sort $(basename $(notdir $(wildcard sql/*.sql))))
+SPECS = $(wildcard test/specs/*.spec)
+SPECS_WITHOUT_DEBUG = $(shell grep -L jobq.debug_point $(SPECS) </dev/null)
+ISOLATION = $(sort $(basename $(notdir $(if $(DEBUG),$(SPECS),$(SPECS_WITHOUT_DEBUG)))))
+ISOLATION_OPTS = --inputdir=test --launcher='sh test/lib/run-spec.sh "$(bindir)/psql"'
+TAP_TESTS = 1
+PROVE_TESTS = test/t/*.pl
 
 PG_CONFIG ?= pg_config
 INCLUDEDIR_SERVER := $(shell $(PG_CONFIG) --includedir-server 2>/dev/null)
@@ -49,19 +50,22 @@ ifdef DEBUG
 PG_CPPFLAGS += -DJOBQ_DEBUG
 endif
 
-TESTS ?=
-
 ifneq ($(PGXS),)
 include $(PGXS)
+# The TAP tests mostly wait, so several run at a time.
+PG_PROVE_FLAGS += -I test/lib --jobs 4
+ifeq ($(shell id -u),0)
+PROVE := bash test/lib/prove-as-root.sh $(PROVE)
+endif
 else
 all install installcheck clean:
 	@echo "the server's build files (PGXS) were not found; set PG_CONFIG or run: bash test/lib/install-deps.sh demo" >&2; exit 1
 endif
 
-# Objects are rebuilt when a header or the flavour (DEBUG, WERROR) changes.
-$(OBJS) $(SRCS:.c=.bc): $(wildcard src/*.h src/*/*.h) Makefile .flavour
+# Objects are rebuilt when a header or the build type (DEBUG, WERROR) changes.
+$(OBJS) $(SRCS:.c=.bc): $(wildcard src/*.h src/*/*.h) Makefile .build-type
 
-.flavour: .force
+.build-type: .force
 	@echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' | cmp -s - $@ || echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' > $@
 
 # Only this file knows the version, so the update test can reuse the other objects.
@@ -76,28 +80,7 @@ $(EXTENSION)--$(EXTVERSION).sql: $(SQL_PARTS)
 jobq_router--$(EXTVERSION).sql: $(ROUTER_PARTS)
 	sed 's/@version@/$(EXTVERSION)/g' $^ > $@
 
-demo:
-	bash examples/demo.sh
-
-demo-groups:
-	bash examples/demo/groups.sh
-
-demo-inside:
-	bash examples/demo/handlers.sh
-
-check-all:
-	bash test/check-all.sh $(TESTS)
-
-lint:
-	bash test/lint/lint.sh
-
-soak:
-	bash test/check-all.sh soak groups-soak faults
-
-bench:
-	bash test/bench/run.sh
-
 format:
 	bash test/lint/lint.sh --format
 
-.PHONY: demo demo-groups demo-inside check-all lint soak bench format .force
+.PHONY: format .force

@@ -15,8 +15,6 @@ folder=${1:-/usr/share/doc}
 workers=4
 few=2000
 time_limit=300 # seconds; for the work itself
-declare -a pids=()
-failed=0
 
 bash test/lib/install-deps.sh demo
 . test/lib/server.sh
@@ -64,7 +62,7 @@ kill_one()
 	kill -KILL -- "-$pid"
 	wait "$pid" 2>/dev/null || true
 	unset "pids[$n]"
-	echo "          kill -9 of $victim, $(wc -l <"$JOBQ_TMP/held") jobs in its hands"
+	echo "          kill -9 of $victim, which has claimed $(wc -l <"$JOBQ_TMP/held") jobs"
 }
 
 demo_server max_connections=20
@@ -101,7 +99,7 @@ start=$EPOCHREALTIME
 for ((n = 0; n < workers; n++)); do
 	# A process group each: Ctrl-C reaches this script alone, and one kill reaches what a worker has started as well.
 	PGAPPNAME="worker-$((n + 1))" PYTHONPATH=clients/python/src PYTHONDONTWRITEBYTECODE=1 \
-		setsid "${JOBQ_PYTHON:-/usr/bin/python3}" examples/demo/worker.py "worker-$((n + 1))" 2>>"$JOBQ_TMP/workers.log" &
+		setsid "$PYTHON" examples/demo/worker.py "worker-$((n + 1))" 2>>"$JOBQ_TMP/workers.log" &
 	pids[n]=$!
 done
 
@@ -130,13 +128,13 @@ while :; do
 done
 
 # A worker that is told to stop ends well; the killed one is no longer in the list.
-stopped_well=0
+stopped_cleanly=0
 for pid in "${pids[@]}"; do
 	kill -TERM "$pid" 2>/dev/null || true
 done
 for pid in "${pids[@]}"; do
 	if wait "$pid"; then
-		stopped_well=$((stopped_well + 1))
+		stopped_cleanly=$((stopped_cleanly + 1))
 	fi
 done
 pids=()
@@ -165,15 +163,15 @@ line 'dead' "$dead" "$always"
 line '  of them meant to be' "$(jobq_sql "SELECT count(*) FROM demo_jobs d JOIN jobq.jobs j USING (job_id)
 	WHERE d.fail_first > 1 AND j.state = 'dead' AND j.attempt = 3")" "$always"
 if [ -n "$victim" ]; then
-	line "in the killed worker's hands" "$held"
+	line "claimed by the killed worker" "$held"
 	line '  of them ended by others' "$(jobq_sql "SELECT count(*) FROM jobq.jobs WHERE attempt > 1
 		AND state IN ('completed', 'dead') AND worker IS DISTINCT FROM '$victim'
 		AND job_id IN ($(paste -sd, "$JOBQ_TMP/held"))")" "$held"
 else
-	line 'workers killed with jobs in their hands' 0 1
+	line 'workers killed with claimed jobs' 0 1
 fi
 line 'lost' "$lost" 0
-line 'workers that stopped well' "$stopped_well" "$((workers - 1))"
+line 'workers that stopped cleanly' "$stopped_cleanly" "$((workers - 1))"
 line 'rows of jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
 line 'seconds to the last hash' "$seconds"
 line 'jobs per second (a new sha256sum for each)' "$(awk -v n="$completed" -v s="$seconds" 'BEGIN { printf "%d", n / s }')"

@@ -1,10 +1,8 @@
 -- Jobs that wait for others: what happens when one of those does not complete (after_dead), or when the waiting job is withdrawn itself.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+\i sql/include/dependencies.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/dependencies.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
@@ -60,13 +58,15 @@ CALL each_way('last lease over', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT j
 CALL each_way('cancelled, ready', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.cancel(id('x'))$$);
 CALL each_way('cancelled, delayed', $$SELECT jobq.enqueue('x', '"x"', delay => '1 h')$$, $$SELECT jobq.cancel(id('x'))$$);
 CALL each_way('cancelled, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.cancel(id('x'))$$);
-CALL each_way('cancelled, running, given back', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT released('x')$$);
+CALL each_way('cancelled, running, released', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT released('x')$$);
 CALL each_way('cancelled, running, failed', $$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$, $$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT failed('x')$$);
 CALL each_way('cancelled, running, lease over', $$SELECT jobq.enqueue('x', '"x"', max_attempts => 9)$$, $$SELECT take('x', lease => '200 ms'), jobq.cancel(id('x'))$$,
 	$$CALL SELECT active = 0 FROM jobq.queues WHERE queue = 'x'$$);
 CALL each_way('cancelled, running, completed', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT take('x'), jobq.cancel(id('x'))$$, $$SELECT done('x')$$);
-CALL each_way('expired', $$SELECT jobq.enqueue('x', '"x"', expires_in => '30 ms')$$, $$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$);
-CALL each_way('expired, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g', expires_in => '30 ms')$$, $$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$);
+CALL each_way('expired', $$SELECT jobq.enqueue('x', '"x"', expires_in => '1 min')$$, $$SELECT jobq.test_clock('2 min')$$,
+	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$, $$SELECT jobq.test_clock('0')$$);
+CALL each_way('expired, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g', expires_in => '1 min')$$, $$SELECT jobq.test_clock('2 min')$$,
+	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$, $$SELECT jobq.test_clock('0')$$);
 CALL each_way('deleted', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.delete_jobs(ids('x'))$$);
 CALL each_way('purged', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.purge_queue('x')$$);
 CALL each_way('purged, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.purge_queue('x')$$);
@@ -198,7 +198,7 @@ CALL work_off('work');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Withdrawn while it waits: cancel, delete, purge, drop, the end of its time to live. Each is heard by who waits for it.
+-- Withdrawn while it waits: cancel, delete, purge, drop, the end of its time to live. Each reaches the jobs that wait for it.
 SELECT jobq.create_queue('mine', events => '{all}'), jobq.create_queue('theirs');
 SELECT jobq.enqueue('theirs', '"a"') > 0 AS job;
 SELECT jobq.enqueue('mine', to_jsonb(n), after => ids('a'), name => n, expires_in => CASE n WHEN 'expired' THEN '50 ms' END::interval) > 0 AS job
@@ -226,7 +226,7 @@ SELECT jobq.enqueue('theirs', '"e"', after => ids('c'), after_dead => 'run', del
 SELECT outcome($$SELECT jobq.drop_queue('mine')$$);
 SELECT jobq.drop_queue('mine', force => true);
 SELECT states(), waits();
--- events of one that is let go
+-- events of one that is resolved
 SELECT jobq.create_queue('mine', events => '{all}');
 SELECT jobq.enqueue('mine', '"f"', after => ids('b'), name => 'f') > 0, jobq.enqueue('mine', '"g"', after => ids('b'), name => 'g', delay => '1 h') > 0,
 	jobq.enqueue('mine', '"h"', after => ids('b'), name => 'h', group_key => 'h') > 0;

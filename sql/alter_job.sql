@@ -1,10 +1,6 @@
 -- alter_job: corrects a job that waits, or a dead letter. The job keeps its place.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \pset null -
 SET client_min_messages = warning;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h', max_payload_bytes => 20000), jobq.create_queue('other');
@@ -41,11 +37,11 @@ SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.purge_queue('work') > 0 AS purged;
 
--- A group: each job keeps its place in the backlog. If the group waits for the backoff of its first job, it goes on waiting.
+-- A group: each job keeps its place in the backlog. If the group waits for the backoff of its first job, it continues waiting.
 SELECT min(job_id) AS g FROM jobq.enqueue_many('work', '["g1", "g2", "g3"]', group_keys => '{g,g,g}') \gset
-SELECT jobq.alter_job(:g, '"g1, mended"'), jobq.alter_job(:g + 1, '"g2, mended"', priority => 1);
+SELECT jobq.alter_job(:g, '"g1, fixed"'), jobq.alter_job(:g + 1, '"g2, fixed"', priority => 1);
 SELECT payload, jobq.fail(job_id, token, 'x') FROM jobq.dequeue('work');
-SELECT jobq.alter_job(:g, '"g1, mended twice"'), jobq.alter_job(:g + 2, '"g3, mended"');
+SELECT jobq.alter_job(:g, '"g1, fixed twice"'), jobq.alter_job(:g + 2, '"g3, fixed"');
 SELECT count(*) AS still_waits FROM jobq.dequeue('work');
 SELECT jobq.run_now(ARRAY[:g]);
 SELECT payload, attempt, jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('work');

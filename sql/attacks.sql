@@ -1,10 +1,8 @@
--- Roles that have one right on one queue try to get at the queues of others. Each attempt is a line with its outcome.
+-- Roles that have one privilege on one queue try to get at the queues of others. Each attempt is a line with its outcome.
+\i sql/include/setup.sql
+ALTER DATABASE regress_jobq RESET jobq.test;
+\connect
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SET client_min_messages = warning;
 CREATE ROLE regress_jobq_victim;
 CREATE ROLE regress_jobq_producer;
@@ -17,7 +15,7 @@ CREATE SCHEMA attack;
 GRANT ALL ON SCHEMA attack TO PUBLIC;
 DO $$BEGIN EXECUTE format('GRANT CREATE ON DATABASE %I TO regress_jobq_worker', current_database()); END$$;
 
--- The victim has jobs in each state, and a queue on which the attackers have a right.
+-- The victim has jobs in each state, and a queue on which the attackers have a privilege.
 CREATE TABLE known (job bigint, token bigint, batch bigint);
 GRANT ALL ON known TO PUBLIC;
 SET ROLE regress_jobq_victim;
@@ -158,7 +156,7 @@ SET ROLE regress_jobq_victim;
 SELECT jobq.set_handler('inside', 'attack.handle');
 SELECT jobq.drop_queue('inside', force => true), jobq.alter_queue('shop', reset => '{backoff,backoff_base,backoff_function}');
 
--- What follows from a call before the commit needs no right of the role that commits.
+-- What follows from a call before the commit needs no privilege of the role that commits.
 RESET ROLE;
 SELECT jobq.grant_queue('shop', 'regress_jobq_producer', '{consume}');
 BEGIN;
@@ -211,3 +209,4 @@ SELECT * FROM jobq.verify();
 SELECT jobq.drop_queue('vault', force => true), jobq.drop_queue('shop', force => true);
 DROP OWNED BY regress_jobq_victim, regress_jobq_producer, regress_jobq_worker, regress_jobq_rival, regress_jobq_nobody;
 DROP ROLE regress_jobq_victim, regress_jobq_producer, regress_jobq_worker, regress_jobq_rival, regress_jobq_nobody;
+SELECT * FROM jobq.verify();

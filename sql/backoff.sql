@@ -1,4 +1,5 @@
 -- Backoff: how long a failed job waits before it runs again.
+\i sql/include/setup.sql
 
 -- Fails the queue's next job n times and tells the delays: full minutes from failure to next start.
 CREATE PROCEDURE delays(queue text, n int, error text DEFAULT 'x', INOUT delays text DEFAULT NULL) LANGUAGE plpgsql AS $$
@@ -60,7 +61,7 @@ SELECT attempt, count(*), min(delay) >= base / 2 AS half_at_least, max(delay) <=
 	min(delay) < base * 0.6 AND max(delay) > base * 0.9 AS wide
 	FROM jittered, LATERAL (SELECT interval '1 h' * 2 ^ (attempt - 1) AS base) b GROUP BY attempt, base ORDER BY attempt;
 
--- However many attempts and however long the base, the arithmetic ends at 100 years; the verb never fails.
+-- However many attempts and however long the base, the arithmetic ends at 100 years; the call never fails.
 SELECT queue_with('endless', $$backoff => 'exponential', backoff_base => '1 s'$$), queue_with('steep', $$backoff => 'linear', backoff_base => '99 years'$$),
 	queue_with('steeper', $$backoff => 'exponential_jitter', backoff_base => '100 years'$$);
 CALL delays('steep', 3);
@@ -184,12 +185,13 @@ BEGIN
 END
 $$;
 CALL default_used();
--- it asks for ever: the caller's statement_timeout ends it, and the job is still in hand
+-- it asks for ever: the caller's statement_timeout ends it, and the job is still claimed
 CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE plpgsql AS $$BEGIN PERFORM pg_sleep(3600); RETURN '1 min'; END$$;
 SELECT job_id AS job, token FROM jobq.dequeue('function') \gset
-SET statement_timeout = '50 ms';
+BEGIN;
+SET LOCAL statement_timeout = '50 ms';
 SELECT jobq.fail(:job, :token, 'x');
-RESET statement_timeout;
+ROLLBACK;
 SELECT state FROM jobq.job(:job);
 SELECT jobq.fail(:job, :token, 'x', retry_in => '0');
 -- it raises what a cancel would
@@ -226,7 +228,7 @@ CREATE OR REPLACE FUNCTION mine(attempt int, error text) RETURNS interval LANGUA
 	$$BEGIN RETURN CASE WHEN current_user = 'regress_jobq_other' AND session_user = current_user THEN interval '7 min' END; END$$;
 CALL delays('function', 1);
 
--- Whoever fails a job can have prepared his session, so that names in the owner's functions mean something of his own. But the function
+-- The role that fails a job can have prepared its session, so that names in the owner's functions mean its own objects. But the function
 -- runs in another session. First, a temporary view in place of a table.
 CREATE TABLE wait_for (delay interval);
 INSERT INTO wait_for VALUES ('7 min');

@@ -1,10 +1,8 @@
 -- Batches: jobs that belong together, and one that runs when all of them have ended: open_batch, enqueue's batch, close_batch.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+\i sql/include/dependencies.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/dependencies.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
@@ -74,7 +72,7 @@ COMMIT;
 SELECT states(), waits();
 SELECT take('work'), done('1.2.1'), take('back');
 SELECT take('back');
--- once it has been let go nothing is added any more
+-- once it has been resolved nothing is added any more
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"late"', batch => %s)$$, :batch));
 SELECT outcome(format($$SELECT count(*) FROM jobq.enqueue_many('work', '["late"]', batch => %s)$$, :batch));
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"late"', batch => %s, after => ids('1'))$$, :batch));
@@ -109,7 +107,7 @@ SELECT jobq.enqueue('work', to_jsonb(p || ' ' || n), batch => id(p), max_attempt
 SELECT take('work', 20);
 SELECT failed(p || ' 1'), done(p || ' 2') FROM unnest('{wait,cancel,run}'::text[]) p;
 SELECT states('back'), waits();
--- a batch that was cancelled takes no more members; those it had go on
+-- a batch that was cancelled takes no more members; those it had continue
 SELECT outcome(format($$SELECT jobq.enqueue('work', '"lost"', batch => %s)$$, id('cancel'))), outcome(format('SELECT jobq.close_batch(%s)', id('cancel')));
 SELECT done_all('cancel 3', 'cancel 4', 'cancel 5');
 SELECT jobq.cancel(id(p || ' 3')), released(p || ' 3') FROM unnest('{wait,run}'::text[]) p;
@@ -124,7 +122,7 @@ SELECT failed('run', '0');
 SELECT take('back'), waits();
 SELECT done('run');
 SELECT waits();
--- the one that waits goes on when the dead one has come back and completed; for a cancelled one there is run_now
+-- the one that waits continues when the dead one has come back and completed; for a cancelled one there is run_now
 SELECT jobq.redrive('work', ids('wait 1'));
 SELECT take('work'), done('wait 1');
 SELECT states('back'), waits();
@@ -185,7 +183,7 @@ SELECT outcome($$SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k', 
 SELECT payload, state, run_at > now() AS waits FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
 SELECT payload, jobq.close_batch(job_id) FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
 SELECT payload, state, run_at > now() AS waits FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
--- what has been let go is closed
+-- what has been resolved is closed
 SELECT jobq.close_batch(id('later'));
 SELECT outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, id('later')));
 SELECT * FROM groups;
@@ -377,24 +375,24 @@ COMMIT;
 
 -- Privileges: adding and closing take enqueue on the batch's queue, and adding enqueue on the member's, too.
 CREATE ROLE regress_jobq_batch;
-SELECT jobq.create_queue('his'), jobq.create_queue('consumed');
-SELECT jobq.grant_queue('his', 'regress_jobq_batch', '{enqueue}'), jobq.grant_queue('consumed', 'regress_jobq_batch', '{consume}');
-SELECT jobq.open_batch('his', '"his"') AS his, jobq.open_batch('consumed', '"consumed"') AS consumed, jobq.open_batch('back', '"not his"') AS back \gset
+SELECT jobq.create_queue('its'), jobq.create_queue('consumed');
+SELECT jobq.grant_queue('its', 'regress_jobq_batch', '{enqueue}'), jobq.grant_queue('consumed', 'regress_jobq_batch', '{consume}');
+SELECT jobq.open_batch('its', '"its"') AS its, jobq.open_batch('consumed', '"consumed"') AS consumed, jobq.open_batch('back', '"not its"') AS back \gset
 SET ROLE regress_jobq_batch;
-SELECT jobq.open_batch('his', '"his own"') AS own \gset
-SELECT jobq.enqueue('his', '"member"', batch => :his) > 0, jobq.enqueue('his', '"member of his own"', batch => :own) > 0;
+SELECT jobq.open_batch('its', '"its own"') AS own \gset
+SELECT jobq.enqueue('its', '"member"', batch => :its) > 0, jobq.enqueue('its', '"member of its own"', batch => :own) > 0;
 \set VERBOSITY sqlstate
-SELECT jobq.enqueue('his', '"refused"', batch => :consumed);
-SELECT jobq.enqueue('his', '"refused"', batch => :back);
-SELECT jobq.enqueue('work', '"refused"', batch => :his);
+SELECT jobq.enqueue('its', '"refused"', batch => :consumed);
+SELECT jobq.enqueue('its', '"refused"', batch => :back);
+SELECT jobq.enqueue('work', '"refused"', batch => :its);
 SELECT jobq.close_batch(:consumed);
 SELECT jobq.close_batch(:back);
 SELECT jobq.open_batch('consumed');
 \set VERBOSITY default
-SELECT jobq.close_batch(:his), jobq.close_batch(:own), jobq.close_batch(:own);
+SELECT jobq.close_batch(:its), jobq.close_batch(:own), jobq.close_batch(:own);
 RESET ROLE;
-SELECT states('his'), states('consumed'), waits();
-SELECT jobq.drop_queue('his', force => true), jobq.drop_queue('consumed', force => true), jobq.drop_queue('back', force => true), jobq.drop_queue('work', force => true);
+SELECT states('its'), states('consumed'), waits();
+SELECT jobq.drop_queue('its', force => true), jobq.drop_queue('consumed', force => true), jobq.drop_queue('back', force => true), jobq.drop_queue('work', force => true);
 DROP OWNED BY regress_jobq_batch;
 DROP ROLE regress_jobq_batch;
 

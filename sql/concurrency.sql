@@ -1,9 +1,5 @@
 -- Limits of a queue: how many jobs run at a time, how many start, and that old ones of low priority get their turn.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
 CREATE TABLE hand (queue text, job_id bigint, token bigint);
 CREATE FUNCTION take(queue text, max_jobs int DEFAULT 100, wait interval DEFAULT '0') RETURNS bigint LANGUAGE sql AS $$
 	WITH d AS (INSERT INTO hand SELECT $1, job_id, token FROM jobq.dequeue($1, $2, wait => $3, lease => '1 h') RETURNING 1)

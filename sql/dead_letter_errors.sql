@@ -1,9 +1,5 @@
 -- Dead letters by kind of error: what errors have in common, how many jobs died of each, and how those of one kind run again.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
 \pset null -
 SET client_min_messages = warning;
 

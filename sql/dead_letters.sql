@@ -1,10 +1,6 @@
 -- Dead letters: what is kept of them, where they go, how they come back.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 -- Takes the next job as often as it can be tried, failing each time.
 CREATE PROCEDURE kill(queue text, error text, INOUT result text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE

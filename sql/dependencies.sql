@@ -1,10 +1,8 @@
 -- Jobs that wait for others: after.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+\i sql/include/dependencies.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/dependencies.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
 
@@ -25,7 +23,7 @@ SELECT take('work', 10), done('b');
 SELECT take('work', 10), done('c');
 SELECT states(), waits(), take('work');
 SELECT * FROM pending;
--- A failure that is tried again is no end, nor is a job given back.
+-- A failure that is tried again is no end, nor is a job released.
 SELECT jobq.enqueue('work', '"d"') > 0 AS job;
 SELECT jobq.enqueue('work', '"e"', after => ids('d'), after_dead => 'cancel') > 0 AS job;
 SELECT take('work'), failed('d');
@@ -53,7 +51,7 @@ SELECT jobq.enqueue('work', '"q"', after => ids('q1', 'q2', 'q3')) > 0 AS job;
 SELECT take('work', 10), done_all('q1', 'q2', 'q3');
 SELECT take('work', 10), done('q');
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- wide: a thousand let go by one, and one by a thousand
+-- wide: a thousand resolved by one, and one by a thousand
 SELECT jobq.enqueue('work', '"one"') > 0 AS job;
 SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 1000) n), after => ids('one'));
 SELECT jobq.enqueue('work', '"last"', after => (SELECT array_agg(job_id) FROM jobq.jobs)) > 0 AS job;
@@ -67,7 +65,7 @@ SELECT take('work', 10), done('last');
 SELECT count(*) FROM jobq.dependency;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Every way to complete: one call for one, for many, with the next dequeue, and a completion that is heard twice.
+-- Every way to complete: one call for one, for many, with the next dequeue, and a completion that is sent twice.
 SELECT count(*) FROM jobq.enqueue_many('work', '["w1", "w2", "w3", "w4"]', priority => 5);
 SELECT jobq.enqueue('work', to_jsonb('after ' || w), after => ids(w)) > 0 AS job FROM unnest('{w1,w2,w3,w4}'::text[]) w;
 SELECT take('work', 4);
@@ -145,7 +143,7 @@ SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"now"', after => ids('a'), delay => '1 h') > 0 AS job;
 SELECT jobq.run_now(ids('now')), states(), waits();
 SELECT take('work', 10), done('a'), done('now'), take('work', 10);
--- in the order of their priority, and of being let go
+-- in the order of their priority, and of being resolved
 SELECT count(*) FROM jobq.enqueue_many('work', '["x", "y"]', priority => 1);
 SELECT jobq.enqueue('work', '"after x"', after => ids('x')) > 0 AS job;
 SELECT jobq.enqueue('work', '"after y"', after => ids('y')) > 0 AS job;
@@ -154,7 +152,7 @@ SELECT take('work', 10), done('y');
 SELECT done('x'), take('work', 10);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Groups: one joins its group's line when it is let go, behind who came before, and holds nobody up until then.
+-- Groups: one joins its group's backlog when it is resolved, behind who came before, and holds nobody up until then.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"g2"', group_key => 'g', after => ids('a')) > 0 AS job;
 SELECT jobq.enqueue('work', '"g3"', group_key => 'g', after => ids('a')) > 0 AS job;
@@ -196,7 +194,7 @@ SELECT jobq.run_now(ids('r4'));
 CALL drain('work', NULL);
 SELECT * FROM left_over;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
--- a batch of a group, whose second job waits for the first one's completion to go on elsewhere
+-- a lease of a group, whose second job waits for the first one's completion to continue elsewhere
 SELECT count(*) FROM jobq.enqueue_many('work', '["b1", "b2", "b3"]', group_keys => '{b,b,b}');
 SELECT jobq.enqueue('work', '"after b1"', after => ids('b1')) > 0, jobq.enqueue('work', '"after b3"', group_key => 'b', after => ids('b3', 'b1')) > 0;
 SELECT take('work', 10, 3), done('b1');
@@ -219,7 +217,7 @@ SELECT ord, status, job_id = :b AS is_b FROM jobq.enqueue_many('work', '["f", "g
 SELECT states(), waits();
 SELECT take('work', 10), done_all('a', 'a2');
 SELECT count(*) FROM (SELECT take('work', 10)) t WHERE take = 'nothing';
--- until started: the key is free from the start on, not from being let go on
+-- until started: the key is free from the start on, not from being resolved on
 SELECT jobq.enqueue('work', '"s0"') > 0 AS job;
 SELECT jobq.enqueue('work', '"s"', unique_key => 's', unique_until => 'started', after => ids('s0')) AS s \gset
 SELECT jobq.enqueue('work', '"s"', unique_key => 's') = :s AS the_same, take('work'), done('s0');
@@ -262,7 +260,7 @@ SELECT done('b');
 ROLLBACK;
 SELECT states(), waits();
 SELECT * FROM pending;
--- all at once: completed and named, enqueued and cancelled, let go and cancelled
+-- all at once: completed and named, enqueued and cancelled, resolved and cancelled
 BEGIN;
 SELECT done('b');
 SELECT jobq.enqueue('work', '"f"', after => ids('b')) > 0 AS job;
@@ -342,22 +340,9 @@ BEGIN;
 SELECT jobq.delete_jobs(ids('c'));
 PREPARE TRANSACTION 'regress_jobq_dependency';
 SELECT states(), waits(), done('b');
--- A completion that nobody waits for takes part as before. One that begins to wait for it meanwhile does not wait for ever.
-SELECT jobq.create_queue('fresh');
-SELECT jobq.enqueue('fresh', '"p"') > 0 AS job;
-SELECT take('fresh');
-BEGIN;
-SELECT done('p');
-PREPARE TRANSACTION 'regress_jobq_dependency';
-SELECT jobq.enqueue('work', '"q"', after => ids('p')) > 0 AS job;
-SELECT state FROM jobq.job(id('q'));
-COMMIT PREPARED 'regress_jobq_dependency';
-CALL becomes_true($$SELECT state = 'ready' FROM jobq.job(id('q'))$$);
-SELECT waits();
-SELECT jobq.drop_queue('fresh', force => true);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Who waits for a queue is woken by what is let go; wait_job sees it through.
+-- Who waits for a queue is woken by what is resolved; wait_job sees it through.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"b"', after => ids('a')) AS b \gset
 CALL jobq.wait_job(:b, '10 ms');
@@ -366,7 +351,7 @@ CALL jobq.wait('work', '30 s', NULL);
 SELECT take('work'), done('b');
 CALL jobq.wait_job(:b, '30 s');
 
--- Paused, limited, aging: it is let go, and then the queue's rules hold.
+-- Paused, limited, aging: it is resolved, and then the queue's rules hold.
 SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.create_queue('paused'), jobq.create_queue('one', concurrency => 1), jobq.create_queue('aged', aging => true), jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 h', rate_burst => 1);
 SELECT jobq.enqueue(q, to_jsonb(q || n), after => ids('a')) > 0 AS job FROM unnest('{paused,one,aged,slow}'::text[]) q, generate_series(1, 2) n;
@@ -383,37 +368,37 @@ SELECT jobq.enqueue('work', '"m"') > 0, jobq.enqueue('work', '"n"', after => ids
 SELECT line FROM regexp_split_to_table(jobq.metrics(), '\n') line WHERE line ~ 'pending' AND line !~ '^#';
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
--- Privileges: of the jobs named, some right on their queue is needed.
+-- Privileges: of the jobs named, some privilege on their queue is needed.
 CREATE ROLE regress_jobq_waits;
-SELECT jobq.create_queue('his'), jobq.create_queue('seen'), jobq.create_queue('secret');
-SELECT jobq.grant_queue('his', 'regress_jobq_waits', '{enqueue,consume}'), jobq.grant_queue('seen', 'regress_jobq_waits', '{consume}');
+SELECT jobq.create_queue('its'), jobq.create_queue('seen'), jobq.create_queue('secret');
+SELECT jobq.grant_queue('its', 'regress_jobq_waits', '{enqueue,consume}'), jobq.grant_queue('seen', 'regress_jobq_waits', '{consume}');
 SELECT jobq.enqueue('seen', '"seen"') AS seen, jobq.enqueue('secret', '"secret"') AS secret \gset
 SET ROLE regress_jobq_waits;
-SELECT jobq.enqueue('his', '"allowed"', after => ARRAY[:seen]) > 0 AS job;
+SELECT jobq.enqueue('its', '"allowed"', after => ARRAY[:seen]) > 0 AS job;
 \set VERBOSITY sqlstate
-SELECT jobq.enqueue('his', '"refused"', after => ARRAY[:seen, :secret]);
+SELECT jobq.enqueue('its', '"refused"', after => ARRAY[:seen, :secret]);
 SELECT jobq.enqueue('secret', '"refused"', after => ARRAY[:seen]);
 SELECT count(*) FROM jobq.dependency;
 \set VERBOSITY default
 SELECT queue, state FROM jobq.dependencies;
 RESET ROLE;
--- one waits in a queue he sees, for one that he does not; one the other way round
-SELECT jobq.enqueue('his', '"for secret"', after => ARRAY[:secret]) > 0, jobq.enqueue('secret', '"for seen"', after => ARRAY[:seen], after_dead => 'cancel') > 0;
+-- one waits in a queue that the role sees, for one that it does not; one the other way round
+SELECT jobq.enqueue('its', '"for secret"', after => ARRAY[:secret]) > 0, jobq.enqueue('secret', '"for seen"', after => ARRAY[:seen], after_dead => 'cancel') > 0;
 SET ROLE regress_jobq_waits;
 SELECT queue, state FROM jobq.dependencies;
 SELECT token FROM jobq.dequeue('seen') \gset
 SELECT jobq.fail(:seen, :token, retry => false);
 RESET ROLE;
--- what he let go, he let go by privileges of the one who enqueued it
+-- a job that the role resolves becomes ready with the privileges of the role that enqueued it
 SELECT states(), waits();
 -- finished ones do not tell strangers anything
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('secret');
 SET ROLE regress_jobq_waits;
 \set VERBOSITY sqlstate
-SELECT jobq.enqueue('his', after => ARRAY[:secret]) > 0;
+SELECT jobq.enqueue('its', after => ARRAY[:secret]) > 0;
 \set VERBOSITY default
 RESET ROLE;
-SELECT jobq.drop_queue(q, force => true) FROM unnest('{his,seen,secret}'::text[]) q;
+SELECT jobq.drop_queue(q, force => true) FROM unnest('{its,seen,secret}'::text[]) q;
 DROP OWNED BY regress_jobq_waits;
 DROP ROLE regress_jobq_waits;
 

@@ -1,10 +1,6 @@
 -- dequeue: what a worker gets, and how long it has it.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SELECT jobq.create_queue('work');
 
 -- An empty queue gives nothing, at once.
@@ -23,7 +19,7 @@ SELECT ready, active FROM jobq.queues WHERE queue = 'work';
 -- it is nobody else's
 SELECT count(*) FROM jobq.dequeue('work', 10);
 
--- A batch: at most so many, in order; those that were not taken stay available.
+-- Several jobs: at most so many, in order; those that were not taken stay available.
 SELECT jobq.create_queue('batch');
 SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg(n) FROM generate_series(1, 105) n));
 CREATE TEMP TABLE taken AS SELECT row_number() OVER () AS n, * FROM jobq.dequeue('batch', 100);
@@ -69,7 +65,7 @@ SELECT jobq.enqueue('slow') AS job \gset
 SELECT count(*) FROM jobq.dequeue('slow');
 SELECT started >= created AS after, started - created < '10 s' AS real_time FROM jobq.job(:job);
 
--- A job's run timeout is its deadline: no lease goes past it, a batch is split by it.
+-- A job's run timeout is its deadline: no lease goes past it, and jobs with different ones get different leases.
 SELECT jobq.create_queue('limited', timeout => '1 h');
 SELECT count(*) FROM jobq.enqueue_many('limited', '[1, 2]');
 SELECT count(*) FROM jobq.enqueue_many('limited', '[3, 4]', timeout => '10 s');
@@ -153,7 +149,7 @@ INSERT INTO tokens (token) SELECT token FROM jobq.dequeue('work', 2);
 INSERT INTO tokens (token) SELECT token FROM jobq.dequeue('batch', 2);
 SELECT count(*), count(DISTINCT token), bool_and(grows) AS grows FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (ORDER BY n) AS grows FROM tokens) t;
 
--- In a query of one's own: what it took is in hand even where the rest of the query drops the row.
+-- In a query of one's own: what it took is claimed even where the rest of the query drops the row.
 SELECT jobq.create_queue('sub');
 SELECT count(*) FROM jobq.enqueue_many('sub', '[1, 2, 3]');
 SELECT payload FROM jobq.dequeue('sub', 2) WHERE payload = '2';

@@ -1,4 +1,5 @@
 -- Taking jobs of several queues with one call.
+\i sql/include/setup.sql
 SELECT jobq.create_queue('a'), jobq.create_queue('b'), jobq.create_queue('c', concurrency => 1);
 SELECT count(*) FROM jobq.enqueue_many('a', '["a1", "a2", "a3"]');
 SELECT count(*) FROM jobq.enqueue_many('b', '["b1", "b2", "b3"]');

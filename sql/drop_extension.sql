@@ -1,7 +1,7 @@
 -- DROP EXTENSION in a transaction that has used jobq.
+\i sql/include/setup.sql
 \set VERBOSITY terse
 SET client_min_messages = warning;
-CREATE EXTENSION IF NOT EXISTS jobq;
 
 -- The commit drops the extension, and what the transaction has noted with it.
 SELECT jobq.create_queue('q'), jobq.create_queue('h');

@@ -1,9 +1,6 @@
 -- The jobs of a worker that has stopped without a word go to other workers, long before its leases expire.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 \pset null -
 
 SELECT jobq.create_queue('work', lease => '2 h'), jobq.create_queue('once', lease => '2 h', max_attempts => 1), jobq.create_queue('other', lease => '2 h');

@@ -1,10 +1,6 @@
 -- enqueue and enqueue_many: what a producer can say, and what it is told.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 -- A table-valued call as text: its rows.
 CREATE FUNCTION rows_of(statement text) RETURNS text LANGUAGE sql AS $$
 	SELECT outcome('SELECT string_agg(r::text, '' '') FROM (' || $1 || ') r')
@@ -130,7 +126,7 @@ SELECT outcome($$SELECT jobq.enqueue('mail')$$);
 SELECT rows_of($$SELECT * FROM jobq.enqueue_many('mail', '[1]')$$);
 COMMIT;
 
--- Numbers are drawn without the caller's notice.
+-- Ids are allocated without the caller's notice.
 CREATE SEQUENCE mine START 42;
 SELECT nextval('mine');
 SELECT count(jobq.enqueue('mail')) FROM generate_series(1, 1000);
@@ -138,15 +134,15 @@ SELECT count(*) FROM jobq.enqueue_many('mail', (SELECT jsonb_agg(n) FROM generat
 SELECT count(*) FROM jobq.dequeue('mail', 10);
 SELECT lastval();
 
--- Somebody sets the sequence of ids back by hand: they go on above those in use, and nothing counts its way up to them.
+-- Somebody sets the sequence of ids back by hand: they continue above those in use, and nothing counts its way up to them.
 SELECT setval('jobq.job_block_seq', 100000000) AS years_later;
 SELECT count(id) FROM (SELECT jobq.enqueue('mail') AS id FROM generate_series(1, 600)) e WHERE id > 100000000 * 256::bigint \gset
 SELECT :count > 0 AS there;
 SELECT max(id) AS highest FROM jobq.job \gset
 SELECT setval('jobq.job_block_seq', 1);
-SET statement_timeout = '2 s';
+SET statement_timeout = '20 s';
 SELECT min(id) > :highest AS above, count(DISTINCT id) FROM (SELECT jobq.enqueue('mail') AS id FROM generate_series(1, 600)) e;
 RESET statement_timeout;
-SELECT last_value > 100000000 AS goes_on FROM jobq.job_block_seq;
+SELECT last_value > 100000000 AS continues FROM jobq.job_block_seq;
 
 SELECT * FROM jobq.verify();

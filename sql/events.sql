@@ -1,4 +1,5 @@
 -- Events: what happened to jobs, for clients that poll.
+\i sql/include/setup.sql
 \pset null -
 
 -- Each queue chooses its events; by default there are none.
@@ -47,7 +48,7 @@ SELECT jobq.redrive('q');
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q');
 SELECT event, payload, attempt, error FROM news();
 
--- Given back, delayed, moved, cancelled, deleted.
+-- Released, delayed, moved, cancelled, deleted.
 SELECT jobq.enqueue('q', '3', delay => '1 hour') AS delayed \gset
 SELECT jobq.run_now(ARRAY[:delayed]);
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('q');
@@ -108,7 +109,7 @@ SELECT event, payload, attempt, group_key FROM news('g');
 SELECT jobq.enqueue('q', '20', name => repeat('é', 100), group_key => repeat('€', 80)) > 0 AS job;
 SELECT length(name), name = repeat('é', 60) AS cut, length(group_key), group_key = repeat('€', 42) AS key_cut FROM news('q');
 
--- A reader: one position goes on where the last one ended. Small pieces give the same.
+-- A reader: one position continues where the last one ended. Small pieces give the same.
 SELECT bool_and(p > before) AS in_order, count(DISTINCT p) = count(*) AS once
 	FROM (SELECT "position" AS p, lag("position", 1, 0::bigint) OVER () AS before FROM jobq.events()) e;
 WITH RECURSIVE piece AS (

@@ -1,18 +1,13 @@
 -- explain_job() has an answer for every reason that a job does not run, and job() agrees with the view jobs.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \set VERBOSITY terse
 SET client_min_messages = warning;
-CREATE EXTENSION jobq;
 \pset null '(null)'
 
 -- Times, tokens and ids as words.
 CREATE FUNCTION why(job_id bigint) RETURNS text LANGUAGE sql AS $$
-	SELECT regexp_replace(regexp_replace(regexp_replace(jobq.explain_job(job_id), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'),
+	SELECT regexp_replace(regexp_replace(regexp_replace(as_postgres(jobq.explain_job(job_id)), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'),
 		'token \d+', 'token N'), '([Jj]ob |batch\()\d+', '\1N', 'g')
 $$;
 SET timezone = 'UTC';

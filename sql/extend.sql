@@ -1,10 +1,6 @@
 -- extend, progress, assert_lease, fence: how a worker keeps what it has.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SELECT jobq.create_queue('work', lease => '10 min');
 
 -- extend moves the end of the lease to so much from now; by default what the queue gives.
@@ -39,10 +35,9 @@ SELECT jobq.complete(:job, :token);
 
 -- An attempt that reaches its deadline has timed out, and extend does not help. Without a heartbeat, its lease has expired.
 SELECT jobq.create_queue('late', max_attempts => 1);
-SELECT jobq.enqueue('late', timeout => '500 ms') AS job \gset
-SELECT token FROM jobq.dequeue('late') \gset
-SELECT jobq.extend(:job, :token, '10 min');
-SELECT jobq.enqueue('late', timeout => '2 s') > 0 AS another;
+SELECT jobq.enqueue('late', timeout => '2 s') AS job \gset
+SELECT jobq.extend(job_id, token, '10 min') FROM jobq.dequeue('late');
+SELECT jobq.enqueue('late', timeout => '1 h') > 0 AS another;
 SELECT count(*) FROM jobq.dequeue('late', lease => '100 ms');
 CALL becomes_true($$SELECT count(*) = 2 FROM jobq.dead_letters WHERE queue = 'late'$$);
 SELECT last_error FROM jobq.jobs WHERE queue = 'late' ORDER BY job_id;
@@ -73,7 +68,7 @@ SELECT e.status FROM jobq.extend_many(ARRAY[1, (SELECT job_id FROM batch WHERE n
 SELECT outcome($$SELECT jobq.extend_many('{1}', '{1}', '0')$$);
 SELECT count(*) FROM jobq.extend_many('{}', '{}');
 
--- A cancelled job hears it at each extend, alone and in a list; the others of its batch do not.
+-- A cancelled job hears it at each extend, alone and in a list; the others of its lease do not.
 SELECT jobq.cancel(job_id) FROM batch WHERE n = 2;
 SELECT jobq.extend(job_id, token), jobq.extend(job_id, token) FROM batch WHERE n = 2;
 SELECT n, e.status FROM batch, jobq.extend_many(ARRAY[job_id], ARRAY[token]) e WHERE n > 1 ORDER BY n;
@@ -98,7 +93,7 @@ SELECT jobq.progress(:job, :token, '20'), jobq.progress(:job, :token, '{"percent
 SELECT state, progress FROM jobq.job(:job);
 SELECT jobq.complete(:job, :token);
 SELECT state, progress FROM jobq.job(:job);
--- each job of a batch has its own
+-- each job of a lease has its own
 SELECT jobq.progress(job_id, token, to_jsonb(n * 10)) FROM batch WHERE n > 1;
 SELECT n, progress FROM batch, jobq.job(job_id) ORDER BY n;
 -- null, too large, lost

@@ -1,10 +1,6 @@
 -- complete, fail, release and their kin: how a worker ends its hold on a job.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 -- The same, without the hints: for the many ways to hear of a lost lease.
 CREATE FUNCTION state_of(statement text) RETURNS text LANGUAGE sql AS $$SELECT split_part(outcome($1), ' | ', 1)$$;
 CREATE VIEW counts AS SELECT queue, ready, delayed, active, dead, completed_total AS completed, failed_total AS failed, retried_total AS retried,
@@ -18,7 +14,7 @@ SELECT jobq.complete(:job, :token, '{"sum": 3}');
 SELECT jobq.complete(:job, :token, '{"sum": 4}'), jobq.complete(:job, :token), jobq.ack(:job, :token);
 SELECT state, attempt, payload, result, worker, last_error, failures, finished >= started AS times FROM jobq.job(:job);
 SELECT * FROM counts;
-SELECT state_of(format('SELECT jobq.%s(%s, %s)', verb, :job, :token)) FROM unnest('{fail,nack,release,extend,assert_lease}'::text[]) verb;
+SELECT state_of(format('SELECT jobq.%s(%s, %s)', call, :job, :token)) FROM unnest('{fail,nack,release,extend,assert_lease}'::text[]) call;
 -- without a result, by either name
 SELECT jobq.enqueue('work', '{"n": 2}') AS a, jobq.enqueue('work', '{"n": 3}') AS b \gset
 SELECT token FROM jobq.dequeue('work', 2) LIMIT 1 \gset
@@ -52,19 +48,19 @@ SELECT jobq.complete(:job, :token);
 COMMIT;
 SELECT state, (SELECT count(*) FROM effects) AS effects FROM jobq.job(:job);
 
--- A token that is forged, empty, another job's or another queue's changes nothing, whatever the verb.
+-- A token that is forged, empty, another job's or another queue's changes nothing, whatever the function.
 SELECT jobq.create_queue('other');
 SELECT jobq.enqueue('work', '{"n": 5}') AS a, jobq.enqueue('work', '{"n": 6}') AS b, jobq.enqueue('other') AS c \gset
 SELECT token AS ta FROM jobq.dequeue('work') \gset
 SELECT token AS tb FROM jobq.dequeue('work') \gset
 SELECT token AS tc FROM jobq.dequeue('other') \gset
-SELECT verb, string_agg(DISTINCT state_of(format('SELECT jobq.%s(%s, %s%s)', verb, job, token, CASE verb WHEN 'progress' THEN ', ''1''' END)), ' ') AS answers
-	FROM unnest('{complete,ack,fail,nack,release,extend,progress,assert_lease}'::text[]) verb,
+SELECT call, string_agg(DISTINCT state_of(format('SELECT jobq.%s(%s, %s%s)', call, job, token, CASE call WHEN 'progress' THEN ', ''1''' END)), ' ') AS answers
+	FROM unnest('{complete,ack,fail,nack,release,extend,progress,assert_lease}'::text[]) call,
 	(VALUES (:a, :'tb'), (:a, :'tc'), (:a, (:ta + 1000)::text), (:a, '0'), (:a, '-1'), (:a, 'NULL'), (:a, '9223372036854775807'), (:c, :'ta'), (1, :'ta'),
 		(-1, :'ta'), (0, '0'), (9223372036854775807, '-9223372036854775808')) AS wrong (job, token)
-	GROUP BY verb ORDER BY verb;
-SELECT verb, state_of(format('SELECT jobq.%s(NULL, %s%s)', verb, :ta, CASE verb WHEN 'progress' THEN ', ''1''' END)) AS answer
-	FROM unnest('{complete,ack,fail,nack,release,extend,progress,assert_lease}'::text[]) verb ORDER BY verb;
+	GROUP BY call ORDER BY call;
+SELECT call, state_of(format('SELECT jobq.%s(NULL, %s%s)', call, :ta, CASE call WHEN 'progress' THEN ', ''1''' END)) AS answer
+	FROM unnest('{complete,ack,fail,nack,release,extend,progress,assert_lease}'::text[]) call ORDER BY call;
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :a, :tb));
 SELECT * FROM counts WHERE queue IN ('work', 'other') ORDER BY queue;
 SELECT jobq.complete(:a, :ta), jobq.complete(:b, :tb), jobq.complete(:c, :tc);
@@ -119,7 +115,7 @@ SELECT count(*) FROM jobq.dequeue('bad');
 SELECT outcome('SELECT jobq.fail(1, 1, ' || args || ')') FROM unnest(ARRAY[$$retry_in => '-1 s'$$, $$retry_in => '200 years'$$]) args;
 SELECT outcome('SELECT jobq.release(1, 1, ' || args || ')') FROM unnest(ARRAY[$$'-1 s'$$, $$'200 years'$$]) args;
 
--- release: given back, nothing counted; a hundred times over, the job is what it was.
+-- release: released, nothing counted; a hundred times over, the job is what it was.
 SELECT jobq.create_queue('calm', max_attempts => 1);
 SELECT jobq.enqueue('calm', '{"n": 1}') AS job \gset
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('calm');
@@ -145,7 +141,7 @@ SELECT (SELECT count(*) FROM jobq.lease WHERE :job = ANY (job_ids)) AS leases, (
 	(SELECT count(*) FROM jobq.ready WHERE job_id = :job) AS tickets;
 SELECT attempt, jobq.complete(job_id, token) FROM jobq.dequeue('calm');
 
--- One of several: a batch has one token, and each job of it its own fate.
+-- One of several: a lease has one token, and each job of it its own fate.
 SELECT jobq.create_queue('batch', max_attempts => 2);
 SELECT count(*) FROM jobq.enqueue_many('batch', '[1, 2, 3, 4, 5, 6]');
 CREATE TEMP TABLE batch AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('batch', 6);
@@ -156,7 +152,7 @@ SELECT jobq.release(job_id, token, '1 h') FROM batch WHERE n = 6;
 SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM batch WHERE n = 3;
 SELECT payload, state, attempt FROM jobq.jobs WHERE queue = 'batch' ORDER BY job_id;
 SELECT * FROM counts WHERE queue = 'batch';
--- what is done is done, what is left goes on
+-- what is done is done, what is left continues
 SELECT n, state_of(format('SELECT jobq.extend(%s, %s)', job_id, token)) FROM batch ORDER BY n;
 SELECT n, state_of(format('SELECT jobq.fail(%s, %s)', job_id, token)) FROM batch WHERE n IN (1, 2, 3, 6) ORDER BY n;
 SELECT jobq.complete(job_id, token) FROM batch WHERE n IN (4, 5);
@@ -164,11 +160,11 @@ SELECT jobq.complete(job_id, token) FROM batch WHERE n IN (4, 5);
 SELECT count(*) FROM jobq.lease WHERE token = (SELECT min(token) FROM batch);
 SELECT * FROM counts WHERE queue = 'batch';
 
--- The _many verbs answer for each pair, in the order given; a stale one does not hinder the others.
+-- The _many functions answer for each pair, in the order given; a stale one does not hinder the others.
 SELECT jobq.create_queue('many', max_attempts => 2);
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n));
 CREATE TEMP TABLE hand AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('many', 100);
--- number 50 was given back behind this list's back
+-- number 50 was released behind this list's back
 SELECT jobq.release(job_id, token, '1 h') FROM hand WHERE n = 50;
 SELECT s.status, count(*) FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand), (SELECT array_agg(token ORDER BY n DESC) FROM hand)) s
 	GROUP BY s.status;
@@ -221,10 +217,10 @@ SELECT outcome('SELECT jobq.fail_many(''{1,2}'', ''{1,2}'', ' || args || ')') FR
 	$$retries => '{t}'$$, $$retries => '{{t,f}}'$$, $$retry_ins => '{1 s,-1 s}'$$]) args;
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 3;
 -- empty lists, NULL ones; different lengths and NULLs among the ids are errors, NULL tokens are nobody's
-SELECT verb, (SELECT string_agg(outcome(format('SELECT count(*) || '' '' || min(status) FROM jobq.%s(%s)', verb, args)), ' / ')
+SELECT call, (SELECT string_agg(outcome(format('SELECT count(*) || '' '' || min(status) FROM jobq.%s(%s)', call, args)), ' / ')
 		FROM unnest(ARRAY[$$'{}', '{}'$$, 'NULL, NULL', $$NULL, '{}'$$, $$'{1}', '{}'$$, $$'{1}', NULL$$, $$'{1,NULL}', '{1,1}'$$, $$'{1}', '{NULL}'$$,
 			$$'{{1,2},{3,4}}', '{{1,2},{3,4}}'$$]) args)
-	FROM unnest('{complete_many,fail_many,release_many,extend_many}'::text[]) verb;
+	FROM unnest('{complete_many,fail_many,release_many,extend_many}'::text[]) call;
 SELECT outcome(format('SELECT jobq.complete_many(''{1,2}'', ''{1,2}'', %L)', r)) FROM unnest('{[],[1],"[1,2,3]","{}","1","null"}'::text[]) r;
 SELECT outcome($$SELECT jobq.fail_many('{1}', '{1}', retry_in => '-1 s')$$), outcome($$SELECT jobq.release_many('{1}', '{1}', '-1 s')$$);
 
@@ -239,7 +235,7 @@ SELECT jobq.complete(:job, :token);
 COMMIT;
 SELECT state, attempt FROM jobq.job(:job);
 
--- Every verb works at every isolation level; none in a read-only transaction.
+-- Every function works at every isolation level; none in a read-only transaction.
 SELECT count(*) FROM jobq.enqueue_many('other', '[1, 2, 3, 4, 5, 6]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('other', 6);
@@ -274,7 +270,7 @@ SELECT jobq.fail(job_id, token, '', '1 h') FROM hand WHERE n = 4;
 SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], repeat('y', 8192), '1 h') s WHERE n = 5;
 SELECT n, octet_length(last_error), length(last_error), left(last_error, 40), failures -> 0 ->> 'error' = last_error AS same FROM hand, jobq.job(job_id) ORDER BY n;
 
--- One result that is too large: the others are done, that job is still in hand.
+-- One result that is too large: the others are done, that job is still claimed.
 SELECT count(*) FROM jobq.enqueue_many('small', '[1, 2, 3]');
 TRUNCATE hand;
 INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('small', 3);
@@ -320,8 +316,8 @@ BEGIN
 	CALL becomes_true('SELECT count(*) = 0 FROM jobq.jobs JOIN tardy USING (job_id) WHERE state = ''active''');
 END
 $$;
-CREATE FUNCTION late(job text, verb text DEFAULT 'jobq.complete(%s, %s, ''"late"'')') RETURNS text LANGUAGE sql AS
-	$$SELECT state_of('SELECT ' || format(verb, job_id, token)) FROM tardy WHERE what = job$$;
+CREATE FUNCTION late(job text, call text DEFAULT 'jobq.complete(%s, %s, ''"late"'')') RETURNS text LANGUAGE sql AS
+	$$SELECT state_of('SELECT ' || format(call, job_id, token)) FROM tardy WHERE what = job$$;
 CREATE VIEW tardies AS SELECT t.what, j.state, j.attempt, j.result, j.worker, j.started <= j.finished AS in_order, j.last_error, jsonb_array_length(i.failures) AS failures
 	FROM tardy t JOIN jobq.jobs j USING (job_id), jobq.job(t.job_id) i ORDER BY j.job_id;
 CALL tardy('tardy', 'waits', 'twice', 'failed', 'cancelled', 'moved', 'taken', 'other', 'refused', 'altered');
@@ -336,7 +332,7 @@ SELECT late('waits'), late('cancelled'), late('moved'), late('altered');
 SELECT s.status FROM tardy t, jobq.complete_many(ARRAY[job_id, job_id], ARRAY[token, token]) s WHERE what = 'twice';
 SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''tardy_dead'')', job_id, token)) FROM tardy WHERE what = 'other';
 SELECT late('waits'), late('twice'), late('other');
--- who takes a job and gives it back has taken it
+-- who takes a job and releases it has taken it
 SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('tardy', 10);
 SELECT late('taken'), late('failed');
 SELECT * FROM tardies;

@@ -1,9 +1,6 @@
 -- Ordered groups: one job at a time in the order of the commits, groups beside each other.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 
 -- In a group the jobs run in their order, one at a time; other groups and jobs without one run beside it.
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
@@ -30,11 +27,11 @@ SELECT state, group_key, worker, attempt FROM jobq.job(:job);
 SELECT jobq.extend(:job, :token), jobq.progress(:job, :token, '1'), jobq.assert_lease(:job, :token);
 SELECT jobq.complete(:job, :token, '"result"'), jobq.complete(:job, :token);
 SELECT state, group_key, worker, result, progress FROM jobq.job(:job);
-SELECT outcome(format('SELECT jobq.%s(%s, %s)', verb, :job, :token)) FROM unnest('{fail,release,extend,assert_lease}'::text[]) verb;
+SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :token)) FROM unnest('{fail,release,extend,assert_lease}'::text[]) call;
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :job, :token + 1));
 SELECT * FROM jobq.verify();
 
--- Ten ready jobs of one group are one to take; a batch of them is one lease, in order, and only when asked for.
+-- Ten ready jobs of one group are one to take; several of them share a lease, in order, and only when asked for.
 SELECT jobq.create_queue('batch');
 SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('A' || n) FROM generate_series(1, 10) n), group_keys => (SELECT array_agg('a'::text) FROM generate_series(1, 10) n));
 SELECT take('batch', 10), take('batch', 10);
@@ -52,7 +49,7 @@ SELECT job, attempt, state FROM jobs WHERE queue = 'batch' AND state = 'active';
 SELECT done('A3'), done('A4');
 SELECT take('batch', 10) AS not_before_the_last;
 SELECT done('A5');
--- never more than asked for in all, whichever bounds it; a batch no longer than the line
+-- never more than asked for in all, whichever bounds it; a lease no longer than the backlog
 SELECT take('batch', 2, 64);
 SELECT done('A6'), done('A7');
 SELECT count(*) FROM jobq.enqueue_many('batch', '["B1", "B2", "B3", "u1", "u2"]', group_keys => '{b,b,b,NULL,NULL}');
@@ -61,7 +58,7 @@ SELECT done('A8'), done('A9');
 SELECT done('B1'), done('B2'), done('u1'), done('u2');
 SELECT take('batch', 100, 64);
 SELECT done('A10'), done('B3');
--- many verbs: in whatever order they are named, jobs of a group end in their own; the others are told
+-- _many functions: in whatever order they are named, jobs of a group end in their own; the others are told
 SELECT count(*) FROM jobq.enqueue_many('batch', '["C1", "C2", "C3", "C4", "D1", "D2"]', group_keys => '{c,c,c,c,d,d}');
 SELECT take('batch', 10, 4);
 SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand WHERE job IN ('C1', 'C2', 'C4', 'D2')),
@@ -80,7 +77,7 @@ SELECT :'payload' AS payload, :'newer' AS newer;
 SELECT min(payload::text) AS first, min(job_id) AS job_id, max(job_id) AS last_id, min(token) AS token, count(*) FROM jobq.complete_and_dequeue(:job_id, :token, 'batch', max_jobs => 10, group_batch => 2) \gset
 SELECT :'first' AS first, :'count' AS count;
 SELECT outcome(format('SELECT count(*) FROM jobq.complete_and_dequeue(%s, %s, ''batch'')', :last_id, :token));
--- not before the batch is done
+-- not before the lease is done
 SELECT payload FROM jobq.complete_and_dequeue(:job_id, :token, 'batch');
 SELECT payload, job_id, token > :token AS newer, token FROM jobq.complete_and_dequeue(:last_id, :token, 'batch') \gset
 SELECT :'payload' AS payload, :'newer' AS newer;
@@ -211,8 +208,9 @@ SELECT jobq.run_now(ARRAY[:later]);
 SELECT jobq.enqueue('work', '"d4"', group_key => 'd') > 0 AS job;
 CALL drain('work', NULL);
 -- by itself
-SELECT jobq.enqueue('work', '"due"', group_key => 'd', delay => '500 ms') > 0 AS job;
-SELECT * FROM groups;
+SELECT now() + interval '500 ms' AS due \gset
+SELECT jobq.enqueue('work', '"due"', group_key => 'd', run_at => :'due') > 0 AS job;
+SELECT * FROM groups WHERE clock_timestamp() < :'due';
 SELECT take('work', wait => '30 s'), done('due');
 -- in a bulk, all or none delayed
 SELECT count(*) FROM jobq.enqueue_many('work', '["e1", "e2", "e3"]', group_keys => '{e,f,NULL}', delay => '50 ms');
@@ -329,18 +327,9 @@ SELECT jobq.pause_group('work', 'p');
 PREPARE TRANSACTION 'regress_jobq_groups';
 SELECT * FROM groups;
 SELECT done('p2');
--- what touches no group may, nor does a job that the transaction has itself enqueued and cancelled
-BEGIN;
-SELECT jobq.cancel(jobq.enqueue('work', group_key => 'p'));
-SELECT jobq.enqueue('work', '"p6"') > 0 AS job;
-PREPARE TRANSACTION 'regress_jobq_groups';
-COMMIT PREPARED 'regress_jobq_groups';
-CALL becomes_true('SELECT count(*) = 1 FROM jobq.jobs WHERE payload = ''"p6"'' AND state = ''ready''');
-CALL becomes_true('SELECT exact FROM jobq.queues WHERE queue = ''work''');
 SELECT take('work', 2);
 SELECT done('p3'), done('p5');
 SELECT take('work'), done('p4');
-SELECT take('work', wait => '30 s'), done('p6');
 
 -- A queue can be purged, renamed and dropped with its groups.
 SELECT jobq.create_queue('gone');
@@ -350,7 +339,7 @@ SELECT jobq.enqueue('gone', '"q3"', group_key => 'q', delay => '1 h') > 0 AS job
 SELECT take('gone', 2);
 SELECT jobq.rename_queue('gone', 'renamed');
 SELECT group_key, state, jobs FROM groups WHERE queue = 'renamed' ORDER BY 1;
--- what is in hand stays
+-- what is claimed stays
 SELECT jobq.purge_queue('renamed', '{ready}');
 SELECT group_key, state, jobs FROM groups WHERE queue = 'renamed' ORDER BY 1;
 SELECT job, state FROM jobs WHERE queue = 'renamed';

@@ -1,14 +1,11 @@
--- Verbs about a group: pause, alter, and hand over; and about jobs that stand in its line.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+-- Functions for a group: pause, alter, and hand over; and about jobs that are in its backlog.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 CREATE VIEW settings AS SELECT q.name AS queue, s.group_key, s.weight, s.lease, s.rate_limit, s.rate_interval, s.paused
 	FROM jobq.group_setting s JOIN jobq.queue q ON q.id = s.queue_id ORDER BY 1, 2;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
 
--- pause_group: nothing of the group is given out, whatever else goes on; what joins it waits.
+-- pause_group: nothing of the group is given out, whatever else happens; what joins it waits.
 SELECT count(*) FROM jobq.enqueue_many('work', '["a1", "a2", "b1"]', group_keys => '{a,a,b}');
 SELECT jobq.pause_group('work', 'a');
 SELECT * FROM groups ORDER BY 2;
@@ -18,7 +15,7 @@ SELECT explained('a2');
 SELECT take('work', 10), done('b1');
 SELECT jobq.enqueue('work', '"a3"', group_key => 'a') > 0 AS job;
 SELECT take('work', 10);
--- twice is once; resumed, it goes on where it was, and leaves no settings
+-- twice is once; resumed, it continues where it was, and leaves no settings
 SELECT jobq.pause_group('work', 'a');
 SELECT group_key, state, jobs, blocked_reason FROM groups;
 SELECT * FROM jobq.verify();
@@ -38,7 +35,7 @@ SELECT take('work');
 SELECT jobq.resume_group('work', 'a');
 SELECT take('work'), done('a3');
 SELECT * FROM left_over;
--- during a lease that is given back, or fails: it stands at its place, and the wait is over with the pause
+-- during a lease that is released, or fails: it stands at its place, and the wait is over with the pause
 SELECT count(*) FROM jobq.enqueue_many('work', '["a4", "a5"]', group_keys => '{a,a}');
 SELECT take('work');
 SELECT jobq.pause_group('work', 'a');
@@ -132,12 +129,12 @@ SELECT jobq.pause_group('work', 'e');
 SELECT jobq.enqueue('other', '"e1"', group_key => 'e') > 0 AS job;
 SELECT take('other'), done('e1');
 SELECT jobq.resume_group('work', 'e');
-SELECT verb, args, outcome(format('SELECT jobq.%s(%s)', verb, args)) FROM unnest('{pause_group,resume_group}'::text[]) verb,
+SELECT call, args, outcome(format('SELECT jobq.%s(%s)', call, args)) FROM unnest('{pause_group,resume_group}'::text[]) call,
 	unnest(ARRAY[$$'no such', 'a'$$, $$'work', ''$$, $$'work', repeat('x', 257)$$, $$'work', NULL$$, $$NULL, 'a'$$]) args;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- alter_group: NULL leaves a setting as it is, reset gives it back to the queue; only what says something is kept.
+-- alter_group: NULL leaves a setting as it is, reset restores that of the queue; only what says something is kept.
 SELECT jobq.alter_group('work', 'w', weight => 3);
 SELECT jobq.alter_group('work', 'w', lease => '2 min', rate_limit => 5, rate_interval => '1 min');
 SELECT jobq.alter_group('work', 'w', rate_limit => 6);
@@ -229,7 +226,7 @@ SELECT jobq.alter_queue('tiers', group_lease => '4 min');
 SELECT jobq.enqueue('tiers', '"free"') > 0 AS job;
 SELECT lasts('tiers');
 CALL drain('tiers', NULL);
--- run timeouts of a batch add up: they run one after the other
+-- run timeouts of a lease add up: they run one after the other
 SELECT count(*) FROM jobq.enqueue_many('tiers', '["t2", "t3", "t4"]', group_keys => '{t,t,t}', timeout => '1 h');
 SELECT payload, deadline - now() BETWEEN '3 h' AND '3 h 10 s' AS three_hours FROM jobq.dequeue('tiers', 3, group_batch => 3);
 SELECT jobq.drop_queue('tiers', force => true);
@@ -275,7 +272,7 @@ SELECT jobq.delete_jobs(ARRAY[id('i3')]);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- reschedule: a priority is the job's, and its group's once it is the first and the ticket is written anew; a later start leaves the line.
+-- reschedule: a priority is the job's, and its group's once it is the first and the ticket is written anew; a later start leaves the backlog.
 SELECT count(*) FROM jobq.enqueue_many('work', '["j1", "j2", "j3", "j4", "j5"]', group_keys => '{j,j,j,j,j}');
 SELECT jobq.reschedule(id('j3'), priority => 5);
 SELECT jobq.reschedule(id('j2'), now() + interval '1 h');
@@ -317,7 +314,7 @@ SELECT answer, count(*) FROM (SELECT extended('s' || g || '.1') AS answer FROM g
 -- asked again, no more of them at a time
 SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*) FROM jobq.groups GROUP BY 1 ORDER BY 1;
--- the job in hand is finished, and the rest of the batch goes back as it was
+-- the running job is finished, and the rest of the lease is released as it was
 CREATE TABLE leaving AS SELECT group_key, group_key || '.1' AS job FROM jobq.groups WHERE state = 'MIGRATING';
 SELECT explained(job) ~ 'Its lease ends' AS active FROM leaving LIMIT 1;
 SELECT count(*), bool_and(done(job)) FROM leaving;
@@ -356,7 +353,7 @@ DELETE FROM hand;
 SELECT cardinality(string_to_array(take('ships', 100, worker => 'new'), '|')) AS leases;
 SELECT count(*) FILTER (WHERE job ~ '\.2$') AS second_jobs, count(*) FROM hand;
 SELECT state, worker, count(*) FROM jobq.groups GROUP BY 1, 2;
--- a lease that is draining and given back, or fails, or ends, is over like any other
+-- a lease that is draining and released, or fails, or ends, is over like any other
 SELECT jobq.drain_worker('new', 100);
 SELECT released('s1.2'), failed('s2.2', '0'), done('s3.2');
 SELECT state, count(*) FROM jobq.groups WHERE group_key IN ('s1', 's2', 's3') GROUP BY 1;
@@ -380,7 +377,7 @@ SELECT count(d.job_id) FROM (SELECT * FROM hand ORDER BY n DESC LIMIT 1) h, jobq
 SELECT group_key, state, worker FROM groups;
 CALL drain('work', NULL);
 
--- A drained worker that was not told so goes on with its next job, and nobody else gets the group before.
+-- A drained worker that was not told so continues with its next job, and nobody else gets the group before.
 SELECT count(*) FROM jobq.enqueue_many('work', '["q1", "q2", "q3", "r1", "r2", "t1", "t2"]', group_keys => '{q,q,q,r,r,t,t}');
 SELECT take('work', 3, 3, worker => 'quits'), take('work', 2, 2, worker => 'quits');
 SELECT jobq.drain_worker('quits');
@@ -414,7 +411,7 @@ SELECT take('work', worker => 'quits');
 \c -
 SET datestyle = ISO;
 SELECT take('work', worker => 'quits');
--- until the old one has given up its groups, the drain goes on without the new one
+-- until the old one has given up its groups, the drain continues without the new one
 SELECT jobq.drain_worker('quits');
 SELECT draining FROM jobq.lease WHERE job_ids = ARRAY[id('x1')];
 SELECT jobq.enqueue('work', '"y1"') > 0 AS job;
@@ -441,10 +438,10 @@ CALL becomes_true(format('SELECT state = ''ready'' FROM jobq.job(%s)', :late));
 UPDATE jobq.identity SET id = gen_random_uuid();
 SELECT outcome($$SELECT count(*) FROM jobq.dequeue('work')$$);
 -- the tokens of the original's workers do nothing here
-SELECT verb, outcome(format('SELECT jobq.%s(job_id, token%s) FROM hand WHERE job = ''n2''', verb, args)) FROM (VALUES ('complete', ''), ('fail', ''), ('release', ''), ('extend', ''),
-	('progress', ', ''1'''), ('assert_lease', ''), ('ack', ''), ('nack', '')) v (verb, args);
-SELECT verb, outcome(format('SELECT count(*) FROM jobq.%s(ARRAY(SELECT job_id FROM hand WHERE job = ''n2''), ARRAY(SELECT token FROM hand WHERE job = ''n2''))', verb))
-	FROM unnest('{complete_many,fail_many,release_many,extend_many}'::text[]) verb;
+SELECT call, outcome(format('SELECT jobq.%s(job_id, token%s) FROM hand WHERE job = ''n2''', call, args)) FROM (VALUES ('complete', ''), ('fail', ''), ('release', ''), ('extend', ''),
+	('progress', ', ''1'''), ('assert_lease', ''), ('ack', ''), ('nack', '')) v (call, args);
+SELECT call, outcome(format('SELECT count(*) FROM jobq.%s(ARRAY(SELECT job_id FROM hand WHERE job = ''n2''), ARRAY(SELECT token FROM hand WHERE job = ''n2''))', call))
+	FROM unnest('{complete_many,fail_many,release_many,extend_many}'::text[]) call;
 SELECT jobq.enqueue('work', '"n4"', group_key => 'n') > 0 AS job;
 SELECT jobq.adopt();
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :late, :late_token));
@@ -459,5 +456,156 @@ CALL drain('work', NULL);
 
 SELECT count(*) FROM settings;
 SELECT * FROM counts;
+SELECT * FROM left_over;
+SELECT * FROM jobq.verify();
+
+-- A job fails for good, which will block its group, and somebody decides in the same transaction: the group continues.
+SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
+SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
+SELECT count(*) FROM jobq.enqueue_many('work', '["g1", "g2", "h1", "h2", "i1", "i2", "j1", "j2", "k1", "k2"]', group_keys => '{g,g,h,h,i,i,j,j,k,k}');
+SELECT take('work', 5);
+BEGIN;
+SELECT failed('g1', retry => false), jobq.redrive('work', ARRAY[id('g1')]);
+COMMIT;
+BEGIN;
+SELECT failed('h1', retry => false), jobq.delete_jobs(ARRAY[id('h1')]);
+COMMIT;
+BEGIN;
+SELECT failed('i1', retry => false), jobq.purge_queue('work', '{dead}');
+COMMIT;
+BEGIN;
+SELECT failed('j1', retry => false), jobq.unblock_group('work', 'j', 'retry');
+COMMIT;
+BEGIN;
+SELECT failed('k1', retry => false), jobq.unblock_group('work', 'k', 'skip');
+SELECT outcome($$SELECT jobq.unblock_group('work', 'k', 'skip')$$);
+COMMIT;
+SELECT * FROM backlogs;
+SELECT payload FROM jobq.dead_letters;
+SELECT * FROM jobq.verify();
+-- what is decided in a savepoint counts if that stays
+SELECT count(*) FROM jobq.enqueue_many('work', '["s1", "s2", "t1", "t2"]', group_keys => '{s,s,t,t}', priority => 1, max_attempts => 1);
+SELECT take('work', 2);
+BEGIN;
+SELECT failed('s1'), failed('t1');
+SAVEPOINT a;
+SELECT jobq.unblock_group('work', 's', 'retry'), jobq.redrive('work', ARRAY[id('t1')]);
+SELECT outcome($$SELECT jobq.unblock_group('work', 's', 'skip')$$);
+ROLLBACK TO a;
+SELECT jobq.unblock_group('work', 's', 'skip');
+SAVEPOINT b;
+SELECT jobq.delete_jobs(ARRAY[id('t1')]);
+ROLLBACK TO b;
+COMMIT;
+SELECT * FROM backlogs WHERE group_key IN ('s', 't');
+SELECT * FROM jobq.verify();
+SELECT jobq.unblock_group('work', 't', 'retry');
+SELECT take('work', 2), done('s2');
+BEGIN;
+SAVEPOINT a;
+SELECT failed('t1');
+RELEASE a;
+SAVEPOINT b;
+SELECT jobq.unblock_group('work', 't');
+RELEASE b;
+COMMIT;
+SELECT take('work'), done('t1');
+SELECT take('work'), done('t2');
+-- another dead job of the group decides nothing
+SELECT take('work', 5);
+BEGIN;
+SELECT failed('g1', retry => false), failed('k2', retry => false), jobq.redrive('work', ARRAY[id('k1')]);
+COMMIT;
+SELECT * FROM backlogs WHERE state <> 'LEASED';
+SELECT jobq.unblock_group('work', 'g', 'skip'), jobq.unblock_group('work', 'k', 'skip');
+SELECT done('h2'), done('i2'), done('j1');
+CALL drain('work', NULL);
+SELECT jobq.purge_queue('work', '{dead}');
+SELECT * FROM left_over;
+SELECT * FROM jobq.verify();
+
+-- Settings of a group, and a resume of one that was never paused, leave alone what its first job waits for.
+SELECT count(*) FROM jobq.enqueue_many('work', '["m1", "m2"]', group_keys => '{m,m}');
+SELECT take('work'), failed('m1');
+SELECT jobq.alter_group('work', 'm', weight => 2, lease => '1 min');
+SELECT * FROM backlogs;
+SELECT jobq.resume_group('work', 'm');
+SELECT jobq.alter_group('work', 'm', rate_limit => 10);
+SELECT jobq.alter_group('work', 'm', reset => '{weight,lease,rate_limit}');
+SELECT group_key, state, waits FROM groups;
+SELECT take('work', 10);
+SELECT jobq.cancel(id('m1')), jobq.cancel(id('m2'));
+SELECT * FROM left_over;
+
+-- A job that only gets another priority keeps its place, and its group its wait; one that is to run now ends the wait.
+SELECT count(*) FROM jobq.enqueue_many('work', '["n1", "n2"]', group_keys => '{n,n}');
+SELECT take('work'), failed('n1');
+SELECT jobq.reschedule(id('n1'), priority => 5), jobq.reschedule(id('n2'), priority => 3);
+SELECT * FROM backlogs;
+SELECT take('work');
+SELECT jobq.reschedule(id('n2'), now());
+SELECT group_key, state FROM groups;
+SELECT jobq.reschedule(id('n1'), now(), 7);
+SELECT * FROM backlogs;
+SELECT take('work', 2, 2), done('n1'), done('n2');
+
+-- A rate: run_now does not count a group that waits for it, whatever else its first job waits for.
+SELECT jobq.create_queue('rate', group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '2 h');
+SELECT count(*) FROM jobq.enqueue_many('rate', '["r1", "r2", "s1"]', group_keys => '{r,r,s}');
+SELECT take('rate', 10), done('r1'), failed('s1');
+SELECT jobq.run_now(ARRAY[id('r2')]);
+-- the backoff is over, the rate is not
+SELECT jobq.run_now(ARRAY[id('s1')]), jobq.run_now(ARRAY[id('s1')]);
+SELECT group_key, state, waits FROM groups;
+-- A group's rate is eased: it holds at once, for who waits, is leased, or has no job at the moment.
+SELECT count(*) FROM jobq.enqueue_many('rate', '["t1", "t2", "u1"]', group_keys => '{t,t,u}');
+SELECT take('rate', 10), done('u1');
+SELECT jobq.alter_group('rate', key, rate_limit => 1000000) FROM unnest('{r,t,u}'::text[]) key;
+SELECT take('rate', wait => '30 s'), done('r2');
+SELECT done('t1');
+SELECT take('rate', wait => '30 s'), done('t2');
+SELECT jobq.enqueue('rate', '"u2"', group_key => 'u') > 0 AS job;
+SELECT take('rate', wait => '30 s'), done('u2');
+SELECT group_key, state, waits FROM groups WHERE state <> 'IDLE';
+-- no longer than that: a rate of a minute for one that has waited less than the hour
+SELECT jobq.alter_group('rate', 's', rate_interval => '1 min');
+SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute FROM jobq.groups WHERE group_key = 's';
+-- made stricter, it holds from the next start on
+SELECT jobq.alter_group('rate', 's', rate_interval => '1 day');
+SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute FROM jobq.groups WHERE group_key = 's';
+-- eased for the queue: who waits continues waiting, until its settings are looked at
+SELECT jobq.alter_group('rate', 's', reset => '{rate_interval}');
+SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
+SELECT group_key, state FROM groups WHERE state <> 'IDLE';
+SELECT jobq.alter_group('rate', 's');
+SELECT take('rate'), done('s1');
+
+-- The failures of a job that is cancelled in the tail of a lease go with it: into its history, or away.
+SELECT jobq.create_queue('kept', on_retry => 'pass'), jobq.create_queue('gone', on_retry => 'pass', keep_completed => '0');
+SELECT q, count(*) FROM unnest('{kept,gone}'::text[]) q, jobq.enqueue_many(q, jsonb_build_array(q || 1, q || 2), group_keys => '{g,g}') GROUP BY 1 ORDER BY 1;
+SELECT take('kept'), failed('kept1', '0'), take('gone'), failed('gone1', '0');
+SELECT take('kept', 2, 2), take('gone', 2, 2);
+SELECT jobq.cancel(id('kept1')), jobq.cancel(id('gone1'));
+SELECT released('kept2'), released('gone2');
+SELECT job, state, attempt, last_error FROM jobs WHERE queue IN ('kept', 'gone');
+SELECT f.value ->> 'error' AS failure FROM jobq.job(id('kept1')), jsonb_array_elements(failures) f;
+SELECT * FROM jobq.failure;
+CALL drain('kept', NULL);
+CALL drain('gone', NULL);
+
+-- What a transaction does with jobs that it has enqueued itself, with some of it rolled back.
+SELECT jobq.create_queue('own');
+BEGIN;
+SELECT count(*) FROM jobq.enqueue_many('own', '["own1", "own2", "own3", "own4"]', group_keys => '{g,g,h,h}');
+SELECT jobq.cancel(id('own1'));
+SAVEPOINT s;
+SELECT jobq.cancel(id('own2')), jobq.reschedule(id('own3'), priority => 7), jobq.cancel(id('own3'));
+SELECT count(*) FROM jobq.enqueue_many('own', '["own5"]', group_keys => '{g}');
+ROLLBACK TO s;
+SELECT jobq.reschedule(id('own3'), priority => 7), jobq.reschedule(id('own3'), priority => 8), jobq.cancel(id('own4'));
+COMMIT;
+SELECT job, state FROM jobs WHERE queue = 'own';
+CALL drain('own', NULL);
+
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();

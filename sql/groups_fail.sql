@@ -1,9 +1,6 @@
--- What becomes of a group when its job fails, is given back, or its lease ends.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+-- What becomes of a group when its job fails, is released, or its lease ends.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 SELECT jobq.create_queue('hold', backoff => 'fixed', backoff_base => '1 h');
 SELECT jobq.create_queue('pass', backoff => 'fixed', backoff_base => '1 h', on_retry => 'pass');
 SELECT jobq.create_queue('skip', backoff => 'fixed', backoff_base => '1 h', on_dead => 'skip');
@@ -39,7 +36,7 @@ SELECT f.value ->> 'attempt' AS attempt, f.value ->> 'error' AS error FROM jobq.
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- pass: the failed job leaves the line, the others go on, and it comes back at the end when it is due.
+-- pass: the failed job leaves the backlog, the others continue, and it comes back at the end when it is due.
 SELECT count(*) FROM jobq.enqueue_many('pass', '["d1", "d2", "d3"]', group_keys => '{d,d,d}');
 SELECT take('pass'), failed('d1');
 SELECT * FROM groups WHERE queue = 'pass';
@@ -136,7 +133,7 @@ SELECT group_key, state, jobs, blocked_reason FROM groups;
 SELECT * FROM jobq.verify();
 SELECT outcome($$SELECT jobq.unblock_group('hold', 'i')$$);
 CALL drain('hold', NULL);
--- redriven to another queue: its group goes on without it, and it joins one there
+-- redriven to another queue: its group continues without it, and it joins one there
 SELECT jobq.create_queue('other');
 SELECT count(*) FROM jobq.enqueue_many('hold', '["j1", "j2"]', group_keys => '{j,j}', max_attempts => 1);
 SELECT take('hold'), failed('j1');
@@ -147,7 +144,7 @@ CALL drain('other', NULL);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- Out of attempts, and the group goes on without it: skip.
+-- Out of attempts, and the group continues without it: skip.
 SELECT count(*) FROM jobq.enqueue_many('skip', '["k1", "k2"]', group_keys => '{k,k}', max_attempts => 1);
 SELECT take('skip'), failed('k1');
 SELECT group_key, state, jobs, blocked_reason FROM groups;
@@ -176,12 +173,12 @@ SELECT jobq.alter_queue('skip', reset => '{dead_letter_queue}'), jobq.alter_queu
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- fail and release of a job of a batch end the lease: it and those behind it go back to their places, those uncounted.
+-- fail and release of a job of a lease end the lease: it and those behind it go back to their places, those uncounted.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["n1", "n2", "n3", "n4", "n5"]', group_keys => '{n,n,n,n,n}');
 SELECT take('hold', 4, 4), done('n1');
 SELECT failed('n2', '0');
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 'n';
-SELECT outcome(format('SELECT %s(%L)', verb, job)) FROM unnest('{done,failed,released,extended}'::text[]) verb, unnest('{n2,n3}'::text[]) job;
+SELECT outcome(format('SELECT %s(%L)', call, job)) FROM unnest('{done,failed,released,extended}'::text[]) call, unnest('{n2,n3}'::text[]) job;
 SELECT * FROM jobq.verify();
 SELECT take('hold', 3, 3), released('n2');
 SELECT job, state, attempt FROM jobs WHERE group_key = 'n';
@@ -191,7 +188,7 @@ SELECT take('hold');
 SELECT jobq.run_now(ARRAY[id('n4')]);
 SELECT take('hold', 10, 10), failed('n4');
 SELECT jobq.run_now(ARRAY[id('n4')]);
--- out of attempts inside a batch: the rest waits behind it, or goes on
+-- out of attempts inside a lease: the rest waits behind it, or continues
 SELECT take('hold', 10, 10), failed('n4', retry => false);
 SELECT job, state, attempt FROM jobs WHERE group_key = 'n';
 SELECT jobq.unblock_group('hold', 'n', 'skip');
@@ -199,14 +196,14 @@ SELECT take('hold'), done('n5');
 SELECT count(*) FROM jobq.enqueue_many('skip', '["o1", "o2", "o3"]', group_keys => '{o,o,o}', max_attempts => 1);
 SELECT take('skip', 3, 3), failed('o1');
 SELECT take('skip', 3, 3), done('o2'), done('o3');
--- a passed job of a batch
+-- a passed job of a lease
 SELECT count(*) FROM jobq.enqueue_many('pass', '["p1", "p2", "p3"]', group_keys => '{p,p,p}');
 SELECT take('pass', 3, 3), done('p1'), failed('p2', '1 h');
 SELECT take('pass', 3, 3), done('p3');
 SELECT jobq.run_now(ARRAY[id('p2')]);
 CALL drain('pass', NULL);
 SELECT * FROM left_over;
--- the many verbs: who stands behind one that failed or was released is told so
+-- the _many functions: who stands behind one that failed or was released is told so
 SELECT count(*) FROM jobq.enqueue_many('hold', '["q1", "q2", "q3", "r1", "r2", "s1", "s2"]', group_keys => '{q,q,q,r,r,s,s}');
 SELECT take('hold', 10, 3);
 SELECT h.job, s.status FROM jobq.fail_many((SELECT array_agg(job_id ORDER BY n DESC) FROM hand WHERE job IN ('q1', 'q3', 'r2', 's1')),
@@ -220,7 +217,7 @@ SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- A lease that ends: the job in hand counts a failed attempt and stands where it stood, those behind it count none.
+-- A lease that ends: the running job counts a failed attempt and stands where it stood, those behind it count none.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["t1", "t2", "t3", "t4"]', group_keys => '{t,t,t,t}');
 SELECT take('hold', 3, 3, worker => 'gone', lease => '1 ms');
 SELECT take('hold', wait => '30 s');
@@ -236,11 +233,11 @@ SELECT done('t3'), done('t4');
 SELECT jobq.enqueue('hold', '"u1"', group_key => 'u') > 0 AS job;
 SELECT job_id AS job, token AS old FROM jobq.dequeue('hold', lease => '1 ms') \gset
 SELECT take('hold', wait => '30 s');
-SELECT outcome(format('SELECT jobq.%s(%s, %s)', verb, :job, :old)) FROM unnest('{complete,fail,release,extend}'::text[]) verb;
+SELECT outcome(format('SELECT jobq.%s(%s, %s)', call, :job, :old)) FROM unnest('{complete,fail,release,extend}'::text[]) call;
 SELECT outcome(format('SELECT jobq.complete_and_dequeue(%s, %s, ''hold'')', :job, :old));
 SELECT max(token) > :old AS newer FROM hand WHERE job = 'u1';
 SELECT done('u1');
--- the last attempt: dead, and the group is blocked or goes on
+-- the last attempt: dead, and the group is blocked or continues
 SELECT count(*) FROM jobq.enqueue_many('hold', '["v1", "v2"]', group_keys => '{v,v}', max_attempts => 1);
 SELECT take('hold', 2, 2, lease => '1 ms');
 CALL becomes_true($$SELECT state = 'BLOCKED' FROM jobq.groups WHERE group_key = 'v'$$);
@@ -260,7 +257,7 @@ SELECT take('pass', wait => '30 s'), done('x1');
 SELECT * FROM jobq.verify();
 SELECT * FROM left_over;
 
--- Cancelled while it runs: it ends when it is given back, and the group goes on with the next.
+-- Cancelled while it runs: it ends when it is released, and the group continues with the next.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["y1", "y2", "y3", "y4"]', group_keys => '{y,y,y,y}');
 SELECT take('hold', 3, 3);
 SELECT jobq.cancel(id('y1')), jobq.cancel(id('y3'));
@@ -326,4 +323,27 @@ SELECT job, jobq.fail(job_id, token, 'no answer', '1 hour') FROM hand WHERE job 
 SELECT group_key, state, jobs, wake_at > now() + interval '50 min' AS waits FROM jobq.groups WHERE group_key IN ('u', 'v') ORDER BY 1;
 SELECT payload, state, attempt, last_error FROM jobq.jobs WHERE group_key IN ('u', 'v') ORDER BY job_id;
 
+SELECT * FROM jobq.verify();
+
+-- A lease that is rolled back three times: its first job is to blame, in each group, and an attempt is counted for none but that.
+SELECT count(jobq.drop_queue(queue, force => true)) > 0 AS dropped FROM (SELECT queue FROM jobq.queues ORDER BY dead_letter_queue) q;
+SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
+SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(g || n ORDER BY n, g) FROM unnest('{a,b,c,d,e,f}'::text[]) g, generate_series(1, 6) n),
+	group_keys => (SELECT array_agg(g ORDER BY n, g) FROM unnest('{a,b,c,d,e,f}'::text[]) g, generate_series(1, 6) n));
+BEGIN;
+SELECT take('work', 36, 6);
+ROLLBACK;
+BEGIN;
+SELECT take('work', 36, 6) \g /dev/null
+ROLLBACK;
+BEGIN;
+SELECT take('work', 36, 6) \g /dev/null
+ROLLBACK;
+CALL becomes_true($$SELECT count(*) = 6 FROM jobq.failure$$);
+SELECT * FROM backlogs;
+SELECT failed, retried FROM counts;
+SELECT DISTINCT last_error FROM jobs ORDER BY 1;
+SELECT * FROM jobq.verify();
+SELECT jobq.purge_queue('work', '{ready}');
+SELECT * FROM left_over;
 SELECT * FROM jobq.verify();

@@ -1,9 +1,6 @@
 -- Which group comes next: rates, round robin, big groups apart, waiting.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 CREATE VIEW rates AS SELECT q.name AS queue, r.group_key, count(*) AS rows, max(next_at) > now() AS limited FROM jobq.group_rate r JOIN jobq.queue q ON q.id = r.queue_id GROUP BY 1, 2 ORDER BY 1, 2;
 
 -- A rate per group: a group that has used it up waits without a lease, and nobody else waits with it.
@@ -44,7 +41,7 @@ SELECT take('own', wait => '30 s');
 SELECT take('own', 10, wait => '30 s');
 SELECT done('f2'), done('s1');
 SELECT * FROM groups WHERE queue = 'own';
--- a claim that is rolled back has used nothing; a job that is given back has
+-- a claim that is rolled back has used nothing; a job that is released has
 SELECT jobq.enqueue('own', '"r1"', group_key => 'r') > 0 AS job;
 BEGIN;
 SELECT take('own');
@@ -99,7 +96,7 @@ SELECT count(*) FROM jobq.enqueue_many('round', (SELECT jsonb_agg('small' || n) 
 TRUNCATE starts RESTART IDENTITY;
 CALL run('round', 12);
 SELECT string_agg(job, ' ' ORDER BY n) AS jobs FROM starts;
--- the big one in somebody's hands, or its head failing: a free group's job comes at once
+-- the big one leased, or its head failing: a free group's job comes at once
 SELECT take('round');
 SELECT jobq.enqueue('round', '"free"', group_key => 'free') > 0 AS job;
 SELECT take('round', 10), done('free');
@@ -191,7 +188,7 @@ CALL jobq.wait('apart', '0', groups => 'big');
 CALL jobq.wait('apart', '0', groups => 'small');
 SELECT payload, job_id, token FROM jobq.complete_and_dequeue(:job_id, :token, 'apart', groups => 'small') \gset
 SELECT :'payload' AS payload;
--- it goes on with the same group only if this is one that it takes
+-- it continues with the same group only if this is one that it takes
 SELECT count(*) FROM jobq.complete_and_dequeue(:job_id, :token, 'apart', groups => 'big');
 SELECT outcome(format(call, '''medium''')), outcome(format(call, '''''')), outcome(format(call, 'NULL::text')) FROM unnest(ARRAY[
 	$$SELECT count(*) FROM jobq.dequeue('none', groups => %s)$$, $$SELECT count(*) FROM jobq.complete_and_dequeue(NULL, NULL, 'apart', groups => %s)$$]) call;
@@ -231,7 +228,7 @@ SELECT jobq.drop_queue('apart', force => true);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- complete_and_dequeue goes on with its own group where a claim by anybody else would.
+-- complete_and_dequeue continues with its own group where a claim by anybody else would.
 SELECT jobq.create_queue('cad', group_lease => '5 min');
 SELECT jobq.create_queue('else');
 CREATE FUNCTION next(job text, queue text DEFAULT 'cad', batch int DEFAULT 1, max_jobs int DEFAULT 10) RETURNS text LANGUAGE sql AS $$

@@ -1,9 +1,6 @@
 -- What the views say about groups: who blocks them, their place in line, their settings; the biggest ones; and the newest jobs.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 
 -- The settings that apply, of the queue or of the group itself, also of a group without jobs.
 SELECT jobq.create_queue('work', lease => '1 min', backoff => 'fixed', backoff_base => '1 h');

@@ -1,10 +1,6 @@
 -- Handlers: functions in the database that run the jobs of a queue.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 -- Enqueues, and waits until the job has ended: what came of it.
 CREATE PROCEDURE run(queue text, payload jsonb, name text DEFAULT NULL) LANGUAGE plpgsql AS $$
 DECLARE
@@ -56,19 +52,19 @@ BEGIN
 END
 $$;
 SELECT jobq.create_queue('look', max_attempts => 5);
-SELECT jobq.set_handler('look', 'look', timeout => '20 s');
-SELECT jobq.enqueue('look', '{"x": [1, 2]}', name => 'a name', priority => 7, headers => '{"h": 1}', group_key => 'g', max_attempts => 9, timeout => '10 s') AS job \gset
+SELECT jobq.set_handler('look', 'look', timeout => '20 min');
+SELECT jobq.enqueue('look', '{"x": [1, 2]}', name => 'a name', priority => 7, headers => '{"h": 1}', group_key => 'g', max_attempts => 9, timeout => '10 min') AS job \gset
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job));
 SELECT (job).job_id = :job AS job_id, (job).token <> 0 AS token, (job).name, (job).payload, (job).headers, (job).priority, (job).attempt, (job).max_attempts, (job).group_key,
 	(job).enqueued_at BETWEEN at - interval '1 min' AND at AS enqueued_at, (job).lease_until > at AS lease_until,
-	(job).deadline - at BETWEEN '5 s' AND '10 s' AS deadline
+	(job).deadline - at BETWEEN '5 min' AND '10 min' AS deadline
 	FROM seen;
 SELECT progress FROM jobq.job(:job);
 -- a job with the least: no name, headers or group; the deadline is the handler's
 SELECT jobq.enqueue('look') AS job \gset
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job));
 SELECT (job).name IS NULL AS name, (job).payload, (job).headers IS NULL AS headers, (job).priority, (job).attempt, (job).max_attempts, (job).group_key IS NULL AS group_key,
-	(job).deadline - at BETWEEN '15 s' AND '20 s' AS deadline
+	(job).deadline - at BETWEEN '15 min' AND '20 min' AS deadline
 	FROM seen WHERE (job).job_id = :job;
 
 -- Results: void and null are none, jsonb is itself, any other value is turned into jsonb.
@@ -308,7 +304,7 @@ RESET search_path;
 RESET ROLE;
 CALL run('letters', '{}');
 SELECT handler, role, search_path, usable FROM jobq.handlers WHERE queue = 'letters';
--- the right is looked at again when a job runs
+-- the privilege is looked at again when a job runs
 REVOKE EXECUTE ON FUNCTION private.who FROM regress_jobq_handler;
 CALL run('letters', '{}');
 -- and a role that is gone runs nothing

@@ -1,10 +1,6 @@
 -- Limits, and input that means no good: refused with a clear error, or kept as it is; never anything in between.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 -- Only what matters of a long outcome.
 CREATE FUNCTION short(statement text) RETURNS text LANGUAGE sql AS $$SELECT left(outcome($1), 100)$$;
 SELECT jobq.create_queue('q');
@@ -71,7 +67,7 @@ SELECT count(*) FROM unnest('{0,-1,9223372036854775807,-9223372036854775808}'::b
 CREATE DATABASE regress_jobq_ascii ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0;
 SELECT current_database() AS home \gset
 \c regress_jobq_ascii
-CREATE EXTENSION "jobq";
+CREATE EXTENSION jobq;
 SELECT jobq.create_queue('q', max_attempts => 2);
 SELECT jobq.enqueue('q', '{"n": 1}') AS job \gset
 SELECT jobq.fail(job_id, token, E'bad \xff\xfe bytes', '0') FROM jobq.dequeue('q');

@@ -1,10 +1,6 @@
 -- Jobs by their id: cancel, reschedule, run_now, delete_jobs.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SELECT jobq.create_queue('work');
 
 -- cancel: a waiting job never starts, ready or delayed.
@@ -22,13 +18,13 @@ RESET client_min_messages;
 SELECT jobq.cancel(:job);
 SELECT jobq.cancel(1), jobq.cancel(-1), jobq.cancel(9223372036854775807);
 SELECT outcome('SELECT jobq.cancel(NULL)');
--- one of a batch: the others run on
+-- one job of a lease: the others continue
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3]');
 CREATE TEMP TABLE batch AS SELECT * FROM jobq.dequeue('work', 3);
 SELECT jobq.cancel(job_id) FROM batch WHERE payload = '2';
 SELECT b.payload, e.status FROM jobq.extend_many((SELECT array_agg(job_id ORDER BY job_id) FROM batch), (SELECT array_agg(token) FROM batch)) e
 	JOIN batch b USING (job_id) ORDER BY 1;
--- given back, it ends instead of waiting again
+-- released, it ends instead of waiting again
 SELECT jobq.release(job_id, token) FROM batch WHERE payload = '2';
 SELECT jobq.cancel(job_id) FROM batch WHERE payload = '2';
 SELECT c.status, count(*) FROM jobq.complete_many((SELECT array_agg(job_id) FROM batch), (SELECT array_agg(token) FROM batch)) c GROUP BY 1 ORDER BY 1;

@@ -1,9 +1,6 @@
 -- The groups of a queue, page by page: by key, or in one state. What it shows of them is what the view groups shows.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 \pset null -
 
 -- Reads a whole list in pages of this size: the keys in their order, a bar between two pages.

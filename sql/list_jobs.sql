@@ -1,9 +1,6 @@
 -- The jobs of a queue, page by page: in each state, with filters, and only for who may read them.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/groups.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+\i sql/include/setup.sql
+\i sql/include/groups.sql
 \pset null -
 
 -- Reads a whole list in pages of this size: the payloads in their order, a bar between two pages. An empty page is one that found no job.

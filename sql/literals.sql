@@ -1,8 +1,9 @@
 -- Every call with plain literals and with parameters as drivers bind them: it resolves, and to the one function there is.
 -- A parameter without a declared type takes what the function has; one declared text, varchar or json needs a cast where jsonb or
 -- interval is wanted.
+\i sql/include/setup.sql
 
--- The verbs, by literals.
+-- The functions, by literals.
 SELECT jobq.create_queue('q');
 SELECT jobq.create_queue('other', max_attempts => 5, lease => '1 min', timeout => '1 h', backoff => 'fixed', backoff_base => '1 s', backoff_cap => '1 min',
 	keep_completed => '1 h', keep_dead => NULL, dead_letter_queue => 'q', max_payload_bytes => 1000, notify => 'on');

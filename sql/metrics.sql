@@ -1,13 +1,8 @@
 -- What a monitoring system asks for: metrics() as text, the same as columns, and how fast totals grow.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \set VERBOSITY terse
 SET client_min_messages = warning;
-CREATE EXTENSION jobq;
 \pset null '(null)'
 
 -- One line of metrics() as a row.
@@ -69,9 +64,11 @@ SELECT :attempt AS attempt, wait_seconds_count, run_seconds_count FROM jobq.queu
 
 -- a wait begins when the job may start: a delayed one has not waited before
 SELECT jobq.create_queue('later');
-SELECT jobq.enqueue('later', run_at => clock_timestamp() + '1.5 s') > 0 AS enqueued;
+SELECT jobq.enqueue('later', run_at => clock_timestamp() + '25 s') > 0 AS enqueued;
+SELECT jobq.test_clock('25 s') \g /dev/null
 SELECT count(*) FROM jobq.dequeue('later', wait => '20 s');
-SELECT wait_seconds_count, wait_seconds_sum < 1.4 AS not_the_delay FROM jobq.queue_metrics() WHERE queue = 'later';
+SELECT wait_seconds_count, wait_seconds_sum < 24 AS not_the_delay FROM jobq.queue_metrics() WHERE queue = 'later';
+SELECT jobq.test_clock('0') \g /dev/null
 
 -- text and columns say the same
 SELECT t.name, t.label FROM samples() t

@@ -1,4 +1,5 @@
 -- Idempotency records: once() tells who is the first to do something, once_done() keeps what came of it.
+\i sql/include/setup.sql
 \pset null -
 
 SELECT * FROM jobq.once('order 1');

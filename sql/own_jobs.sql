@@ -1,10 +1,6 @@
 -- A role that may only enqueue sees, awaits and cancels the jobs that it has enqueued, and no others.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \pset null -
 SET client_min_messages = warning;
 SELECT jobq.create_queue('orders', max_attempts => 1), jobq.create_queue('later');

@@ -1,19 +1,14 @@
 -- pause_queue() notes who has paused a queue, when and why; purge_queue() can delete the jobs of a queue in steps.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \set VERBOSITY terse
 SET client_min_messages = warning;
-CREATE EXTENSION jobq;
 \pset null '(null)'
 SET timezone = 'UTC';
 SET datestyle = ISO;
 
 CREATE FUNCTION pauses(OUT queue text, OUT paused boolean, OUT since boolean, OUT paused_by text, OUT reason text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT queue, paused, paused_since BETWEEN now() - interval '1 min' AND clock_timestamp(), paused_by, pause_reason FROM jobq.queues ORDER BY 1$$;
+	$$SELECT queue, paused, paused_since BETWEEN now() - interval '1 min' AND clock_timestamp(), as_postgres(paused_by), pause_reason FROM jobq.queues ORDER BY 1$$;
 SELECT jobq.create_queue(q, max_attempts => 1) FROM unnest('{a,b}'::text[]) q;
 CREATE ROLE regress_jobq_operator;
 SELECT jobq.grant_queue('a', 'regress_jobq_operator', '{manage}');
@@ -45,10 +40,10 @@ RESET ROLE;
 SELECT jobq.pause_group('b', 'g');
 SELECT masked(message) FROM jobq.problems() WHERE kind = 'group_paused';
 SELECT masked(message) FROM jobq.job_reasons(:job) WHERE kind = 'group_paused';
-SELECT queue, group_key, reason, since <= now() AS since, paused_by FROM jobq.blocked_groups;
-SELECT group_key, paused_by, reason FROM jobq.pause ORDER BY 1;
+SELECT queue, group_key, reason, since <= now() AS since, as_postgres(paused_by) AS paused_by FROM jobq.blocked_groups;
+SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq.pause ORDER BY 1;
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');
-SELECT group_key, paused_by, reason FROM jobq.pause ORDER BY 1;
+SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq.pause ORDER BY 1;
 SELECT jobq.purge_queue('b');
 -- a queue that was paused by a change of the table
 UPDATE jobq.queue SET paused = true WHERE name = 'b';

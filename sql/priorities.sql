@@ -1,4 +1,5 @@
 -- In which order jobs are taken.
+\i sql/include/setup.sql
 
 -- Takes n jobs, one transaction each, and tells their payloads in order.
 CREATE PROCEDURE take(queue text, n int, INOUT payloads text DEFAULT NULL) LANGUAGE plpgsql AS $$
@@ -23,7 +24,7 @@ CALL take('line', 20);
 SELECT count(jobq.enqueue('line', to_jsonb(coalesce(p::text, 'default')), priority => p)) FROM unnest('{1001,NULL,999,1000}'::int[]) p;
 CALL take('line', 5);
 
--- A batch is in the same order.
+-- The jobs of one call come in the same order.
 SELECT count(jobq.enqueue('line', to_jsonb(p), priority => p)) FROM unnest('{3,1,2,1,3,2}'::int[]) p;
 SELECT payload FROM jobq.dequeue('line', 4);
 SELECT payload FROM jobq.dequeue('line', 4);

@@ -1,13 +1,8 @@
--- problems() tells what keeps jobs from running, and the function that mends it. Each call that it names is made here, and mends it.
+-- problems() tells what keeps jobs from running, and the function that fixes it. Each call that it names is made here, and fixes it.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \set VERBOSITY terse
 SET client_min_messages = warning;
-CREATE EXTENSION jobq;
 \pset null '(null)'
 
 -- The problems without what differs from run to run.
@@ -16,14 +11,14 @@ CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT qu
 	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.since <= jobq.clock(), masked(p.message), masked(concat(p.fix_function, p.fix_arguments::text)) FROM jobq.problems(min_wait) p
 $$;
 -- Calls what the only problem of a kind names, with the arguments changed as a user would change them.
-CREATE FUNCTION mend(kind text, change jsonb DEFAULT '{}') RETURNS text LANGUAGE plpgsql AS $$
+CREATE FUNCTION fix(kind text, change jsonb DEFAULT '{}') RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
 	statement text;
 BEGIN
 	SELECT format('SELECT jobq.%I(%s)', p.fix_function, (
 			SELECT string_agg(format('%I => %L', a.key, CASE jsonb_typeof(a.value) WHEN 'array' THEN translate(a.value::text, '[]', '{}') ELSE a.value #>> '{}' END), ', ')
 			FROM jsonb_each(p.fix_arguments || change) a))
-		INTO STRICT statement FROM jobq.problems('0') p WHERE p.kind = mend.kind;
+		INTO STRICT statement FROM jobq.problems('0') p WHERE p.kind = fix.kind;
 	RETURN outcome(statement);
 END
 $$;
@@ -41,7 +36,7 @@ SELECT count(jobq.enqueue('orders', group_key => 'order-7')) FROM generate_serie
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
 SELECT jobq.fail(:job_id, :token, E'no stock\nat line 1');
 SELECT * FROM trouble();
-SELECT mend('group_blocked');
+SELECT fix('group_blocked');
 SELECT * FROM trouble();
 SELECT state, jobs FROM jobq.groups;
 
@@ -50,7 +45,7 @@ SELECT jobq.pause_queue('mail');
 SELECT * FROM trouble();
 SELECT jobq.enqueue('mail') > 0 AS waits;
 SELECT * FROM trouble();
-SELECT mend('queue_paused');
+SELECT fix('queue_paused');
 SELECT paused FROM jobq.queues WHERE queue = 'mail';
 
 -- a limit, once jobs have waited for it
@@ -59,7 +54,7 @@ SELECT count(*) FROM jobq.enqueue_many('video', (SELECT jsonb_agg(i) FROM genera
 SELECT count(*) FROM jobq.dequeue('video', 5, lease => '2 hours', worker => 'w3');
 SELECT * FROM trouble();
 SELECT * FROM trouble('0') WHERE queue = 'video';
-SELECT mend('concurrency', '{"concurrency": 20}');
+SELECT fix('concurrency', '{"concurrency": 20}');
 SELECT * FROM trouble('0') WHERE queue = 'video';
 
 -- a worker that was killed under a lease of 2 hours
@@ -68,7 +63,7 @@ SELECT * FROM trouble();
 UPDATE jobq.lease SET lease_until = lease_until + interval '10 min';
 SELECT * FROM trouble();
 UPDATE jobq.lease SET lease_until = lease_until - interval '10 min';
-SELECT mend('silent_worker');
+SELECT fix('silent_worker');
 SELECT ready, active FROM jobq.queues WHERE queue = 'video';
 -- one without a name, and one that extends its lease for a shorter time than it has left
 SELECT job_id, token FROM jobq.dequeue('video', lease => '2 hours') \gset
@@ -78,7 +73,7 @@ SELECT jobq.extend(:job_id, :token, '1 min');
 SELECT * FROM trouble();
 UPDATE jobq.lease SET started = started - interval '30 min', lease_until = lease_until - interval '30 min';
 SELECT * FROM trouble();
-SELECT mend('silent_worker');
+SELECT fix('silent_worker');
 SELECT ready, active FROM jobq.queues WHERE queue = 'video';
 -- not one whose lease of a group ends with the run timeout, because its extensions leave no trace
 SELECT jobq.alter_queue('orders', group_lease => '1 hour', timeout => '70 min');
@@ -92,7 +87,7 @@ SELECT jobq.release(:job_id, :token);
 SELECT count(*) FROM jobq.enqueue_many('mail', '[{}, {}]');
 SELECT count(*) FROM jobq.dequeue('mail', 3) d, jobq.fail(d.job_id, d.token, 'the payload has no "amount"');
 SELECT * FROM trouble();
-SELECT mend('dead_jobs');
+SELECT fix('dead_jobs');
 SELECT ready, dead FROM jobq.queues WHERE queue = 'mail';
 SELECT count(*) FROM jobq.dequeue('mail', 3) d, jobq.fail(d.job_id, d.token, 'the payload has no "amount"');
 UPDATE jobq.dead_letter SET died = died - interval '1 hour';
@@ -107,7 +102,7 @@ SELECT jobq.cancel(:later);
 SELECT * FROM trouble();
 SELECT jobq.redrive('mail', ARRAY[:dead]);
 SELECT * FROM trouble();
-SELECT mend('stuck_jobs');
+SELECT fix('stuck_jobs');
 SELECT pending FROM jobq.queues WHERE queue = 'orders';
 
 -- nobody asks for jobs
@@ -126,26 +121,26 @@ CREATE FUNCTION handle(jsonb) RETURNS void LANGUAGE sql AS '';
 SELECT jobq.stop_handlers();
 SELECT jobq.set_handler('idle', 'handle');
 SELECT * FROM trouble('0') WHERE queue = 'idle';
-SELECT mend('handlers_stopped');
+SELECT fix('handlers_stopped');
 CALL becomes_true('SELECT completed_total = 1 FROM jobq.queues WHERE queue = ''idle''');
 
 -- schedules
 SELECT jobq.schedule('nightly', '@daily', 'mail') > now() AS later;
 UPDATE jobq.schedule SET next_run = NULL, last_error = 'time zone "Mars" is not known';
 SELECT * FROM trouble();
--- its job can run, but this mends nothing
+-- its job can run, but this fixes nothing
 SELECT jobq.run_schedule('nightly') > 0 AS enqueued;
 SELECT kind, message FROM trouble();
 UPDATE jobq.schedule SET timezone = 'Mars';
-SELECT mend('broken_schedule');
+SELECT fix('broken_schedule');
 UPDATE jobq.schedule SET timezone = 'Europe/Berlin';
-SELECT mend('broken_schedule') > now()::text AS later;
+SELECT fix('broken_schedule') > now()::text AS later;
 SELECT * FROM trouble();
 SELECT state, last_outcome, last_error FROM jobq.schedules;
 SELECT jobq.purge_queue('mail');
 UPDATE jobq.schedule SET last_outcome = 'failed', last_error = 'no more space';
 SELECT * FROM trouble();
-SELECT mend('failed_schedule') ~ '^\d+$' AS enqueued;
+SELECT fix('failed_schedule') ~ '^\d+$' AS enqueued;
 SELECT * FROM trouble();
 SELECT jobq.unschedule('nightly');
 
@@ -165,7 +160,7 @@ SELECT jobq.pause_group('orders', 'order-8');
 SELECT * FROM trouble();
 SELECT jobq.enqueue('orders', group_key => 'order-8') > 0 AS waits;
 SELECT * FROM trouble();
-SELECT mend('group_paused');
+SELECT fix('group_paused');
 SELECT * FROM trouble();
 
 -- who may read no queue sees nothing, not even of the server

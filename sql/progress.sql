@@ -1,10 +1,6 @@
 -- progress: what a worker says of its job while the job runs.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 -- The WAL that a statement writes, in bytes. Three tries, because the first change of a page after a checkpoint writes all of it.
 CREATE FUNCTION wal_bytes(statement text) RETURNS bigint LANGUAGE plpgsql AS $$
 DECLARE
@@ -88,12 +84,12 @@ SELECT count(*) FROM jobq.step;
 SELECT pg_advisory_unlock(1);
 CALL becomes_true(format($$SELECT progress = '"on"' FROM jobq.jobs WHERE job_id = %s$$, :job));
 -- nobody else reads it who may not read the job
-CREATE ROLE progress_other;
+CREATE ROLE regress_jobq_other;
 SELECT jobq.create_queue('other');
-SELECT jobq.grant_queue('other', 'progress_other', '{consume}');
+SELECT jobq.grant_queue('other', 'regress_jobq_other', '{consume}');
 SELECT token FROM jobq.lease \gset
 SELECT jobq._handler_progress(:job, :token);
-SET ROLE progress_other;
+SET ROLE regress_jobq_other;
 SELECT jobq._handler_progress(:job, :token) IS NULL AS hidden;
 RESET ROLE;
 -- a larger value only after the commit
@@ -104,5 +100,5 @@ SELECT pg_advisory_unlock(3);
 CALL becomes_true(format($$SELECT state = 'completed' FROM jobq.job(%s)$$, :job));
 SELECT length(progress #>> '{}') FROM jobq.job(:job);
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{q,slow,other}'::text[]) q;
-DROP ROLE progress_other;
+DROP ROLE regress_jobq_other;
 SELECT * FROM jobq.verify();

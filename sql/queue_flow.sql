@@ -1,17 +1,8 @@
 -- queue_flow() returns what each queue has done in the last minutes and hours. The clock of this test database moves on by itself
 -- only within a minute, and from minute to minute by test_clock().
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \set VERBOSITY terse
-SET client_min_messages = warning;
-CREATE EXTENSION jobq;
-SELECT current_database() AS db \gset
-ALTER DATABASE :"db" SET jobq.test = on;
-\c
 SET client_min_messages = warning;
 \pset null '(null)'
 

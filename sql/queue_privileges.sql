@@ -1,4 +1,5 @@
 -- The view queues tells each role what it may do.
+\i sql/include/setup.sql
 SET client_min_messages = warning;
 SELECT jobq.create_queue('a'), jobq.create_queue('b');
 CREATE ROLE regress_jobq_one;

@@ -1,12 +1,8 @@
 -- Queues: create_queue, alter_queue, rename_queue, pause_queue, resume_queue, purge_queue, drop_queue.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 CREATE VIEW settings AS
-	SELECT q.name, q.owner, q.paused, q.max_attempts, q.lease, q.timeout, q.backoff, q.backoff_base, q.backoff_cap, q.backoff_function,
+	SELECT q.name, as_postgres(q.owner) AS owner, q.paused, q.max_attempts, q.lease, q.timeout, q.backoff, q.backoff_base, q.backoff_cap, q.backoff_function,
 		q.keep_completed, q.keep_dead, d.name AS dead_letter_queue, q.max_payload_bytes, q.notify
 	FROM jobq.queue q LEFT JOIN jobq.queue d ON d.id = q.dead_letter_queue;
 
@@ -227,7 +223,7 @@ SELECT count(*) FROM jobq.failure;
 SELECT jobq.create_queue('bin');
 SELECT ready, delayed, active, dead, enqueued_total FROM jobq.queues WHERE queue = 'bin';
 
--- The verbs work at every isolation level, and not in a read-only transaction.
+-- The functions work at every isolation level, and not in a read-only transaction.
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.create_queue('strict'), jobq.create_queue('strict');
 SELECT jobq.alter_queue('strict', max_attempts => 2), jobq.rename_queue('strict', 'stricter'), jobq.pause_queue('stricter');

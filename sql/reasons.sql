@@ -1,13 +1,8 @@
 -- job_reasons() returns the sentences of explain_job() as rows, with the call that helps; queue_reasons() does the same for a queue.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \set VERBOSITY terse
 SET client_min_messages = warning;
-CREATE EXTENSION jobq;
 \pset null '(null)'
 
 CREATE FUNCTION why(job_id bigint, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS

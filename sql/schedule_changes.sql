@@ -1,9 +1,5 @@
--- A schedule runs now, stops and goes on, and keeps its owner.
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
+-- A schedule runs now, stops and continues, and keeps its owner.
+\i sql/include/setup.sql
 \pset null -
 SET client_min_messages = warning;
 SET timezone = 'UTC';
@@ -17,12 +13,12 @@ SELECT jobq.schedule('yearly', '0 0 1 1 *', 'reports', '{"kind": "year"}', job_n
 SELECT jobq.schedule('once', 'at 2100-01-01 00:00', 'reports') AS once;
 RESET ROLE;
 SELECT jobq.schedule('foreign', '0 0 1 1 *', 'other') > now() AS planned;
-CREATE VIEW plan AS SELECT name, state, owner, next_run > now() AS planned, last_job_id IS NOT NULL AS job, last_outcome, last_error FROM jobq.schedules ORDER BY name;
+CREATE VIEW plan AS SELECT name, state, as_postgres(owner) AS owner, next_run > now() AS planned, last_job_id IS NOT NULL AS job, last_outcome, last_error FROM jobq.schedules ORDER BY name;
 
 SET ROLE regress_jobq_operator;
 SELECT jobq.run_schedule('yearly') AS job \gset
 SELECT state, name, priority, payload, headers ->> 'schedule' AS schedule, (headers ->> 'scheduled_for')::timestamptz > now() - interval '1 min' AS now FROM jobq.jobs WHERE job_id = :job;
-SELECT schedule, outcome, job_id = :job AS job, detail FROM jobq.schedule_runs;
+SELECT schedule, outcome, job_id = :job AS job, as_postgres(detail) AS detail FROM jobq.schedule_runs;
 SELECT jobq.pause_schedule('yearly'), jobq.pause_schedule('yearly');
 RESET ROLE;
 SELECT * FROM plan;
@@ -32,20 +28,20 @@ SET ROLE regress_jobq_operator;
 SELECT jobq.resume_schedule('yearly') > now() AS planned, jobq.resume_schedule('yearly') > now() AS again;
 SELECT jobq.pause_schedule('once'), jobq.resume_schedule('once') = '2100-01-01 00:00+00' AS once;
 RESET ROLE;
-SELECT schedule, outcome, detail FROM jobq.schedule_runs ORDER BY schedule, at;
+SELECT schedule, outcome, as_postgres(detail) AS detail FROM jobq.schedule_runs ORDER BY schedule, at;
 SELECT * FROM plan;
 -- the history of a schedule has a hundred entries at most
 SELECT count(DISTINCT jobq.run_schedule('yearly')) FROM generate_series(1, 120);
 SELECT count(*), count(DISTINCT job_id) AS jobs FROM jobq.schedule_runs WHERE schedule = 'yearly';
 
--- Who may not manage the queue can do none of this, and does not learn of schedules that he may not read.
+-- A role that may not manage the queue can do none of this, and does not learn of schedules that it may not read.
 SET ROLE regress_jobq_operator;
-SELECT outcome(format('SELECT jobq.%s_schedule(%L)', verb, name)) FROM unnest('{run,pause,resume}'::text[]) verb, unnest('{foreign,none}'::text[]) name;
+SELECT outcome(format('SELECT jobq.%s_schedule(%L)', call, name)) FROM unnest('{run,pause,resume}'::text[]) call, unnest('{foreign,none}'::text[]) name;
 SELECT outcome('SELECT jobq.run_schedule(NULL)');
 RESET ROLE;
 GRANT EXECUTE ON FUNCTION jobq.run_schedule, jobq.pause_schedule, jobq.resume_schedule TO regress_jobq_reader;
 SET ROLE regress_jobq_reader;
-SELECT outcome(format('SELECT jobq.%s_schedule(%L)', verb, 'yearly')) FROM unnest('{run,pause,resume}'::text[]) verb;
+SELECT outcome(format('SELECT jobq.%s_schedule(%L)', call, 'yearly')) FROM unnest('{run,pause,resume}'::text[]) call;
 RESET ROLE;
 REVOKE EXECUTE ON FUNCTION jobq.run_schedule, jobq.pause_schedule, jobq.resume_schedule FROM regress_jobq_reader;
 

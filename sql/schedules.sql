@@ -1,11 +1,7 @@
 -- Schedules: when they are due, what is enqueued, what is refused. How missed runs and changes of the clock are dealt with needs
 -- another clock: test/t/040_schedules.pl; every day of 400 in many zones: test/cron.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SET datestyle = ISO;
 SET timezone = 'UTC';
 -- The next times on the zone's wall clock, with the offset from UTC.

@@ -1,4 +1,5 @@
 -- What a word can mean: an id, a queue, a unique key, a group or a worker.
+\i sql/include/setup.sql
 \pset null -
 SET client_min_messages = warning;
 SELECT jobq.create_queue('orders'), jobq.create_queue('paid orders'), jobq.create_queue('mail');

@@ -1,4 +1,7 @@
 -- Who may do what, and that nobody's functions run in place of the server's.
+\i sql/include/setup.sql
+DROP EXTENSION jobq;
+DROP FUNCTION outcome;
 
 -- Traps: functions and operators that a user left in public before the extension came, fitting their arguments better than the server's
 -- own. One that is called leaves a note and does its work.
@@ -46,7 +49,7 @@ CREATE EXTENSION jobq;
 RESET search_path;
 SELECT * FROM sprung;
 
--- So are all its verbs and views called, with tables of one's own besides.
+-- So are all its functions and views called, with tables of one's own besides.
 CREATE TEMP TABLE queue (id int, name text);
 CREATE TEMP TABLE job (id bigint);
 CREATE TEMP TABLE pg_extension (extname name, extversion text);
@@ -117,7 +120,7 @@ SELECT left(outcome(statement), 40) FROM unnest(ARRAY['INSERT INTO jobq.queue (n
 	'DROP EXTENSION jobq']) statement;
 RESET ROLE;
 
--- EXECUTE alone does nothing: it takes a right on the queue. Who has both needs no right on the tables, and gets none.
+-- EXECUTE alone does nothing: it takes a privilege on the queue. Who has both needs no privilege on the tables, and gets none.
 GRANT EXECUTE ON FUNCTION jobq.enqueue, jobq.dequeue, jobq.complete, jobq.grant_queue TO regress_jobq_nobody;
 SET ROLE regress_jobq_nobody;
 SELECT outcome(statement) FROM unnest(ARRAY['SELECT jobq.enqueue(''q'')', 'SELECT jobq.enqueue(''no such'')', 'SELECT jobq.dequeue(''q'')',

@@ -1,4 +1,5 @@
 -- Finished steps of long jobs: step(), and where they are kept.
+\i sql/include/setup.sql
 \set VERBOSITY sqlstate
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '0', max_attempts => 2, max_payload_bytes => 1000);
 SELECT jobq.create_queue('other');
@@ -28,7 +29,7 @@ SELECT jobq.release(:job, :token);
 SELECT token, steps FROM jobq.dequeue_any('{other,work}') \gset
 SELECT :'steps' AS steps;
 
--- a dead letter keeps them, and gives them back
+-- a dead letter keeps them, and a redrive restores them
 SELECT jobq.fail(:job, :token, 'broken');
 SELECT count(*) FROM jobq.steps;
 SELECT jobq.redrive('work', to_queue => 'other');

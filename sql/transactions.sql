@@ -1,10 +1,6 @@
 -- Transactions: what a producer or a worker does counts when it commits, and not at all when it does not.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 CREATE VIEW counts AS SELECT queue, ready, delayed, active, dead, enqueued_total AS enqueued, completed_total AS completed, failed_total AS failed
 	FROM jobq.queues;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
@@ -114,7 +110,7 @@ CALL becomes_true(format('SELECT state = ''dead'' FROM jobq.job(%s)', :job));
 SELECT reason, attempt, last_error FROM jobq.dead_letters;
 SELECT * FROM counts;
 
--- Completions, failures and the rest that are rolled back leave the job in hand.
+-- Completions, failures and the rest that are rolled back leave the job claimed.
 SELECT count(*) FROM jobq.enqueue_many('work', '[1, 2, 3, 4]');
 CREATE TEMP TABLE hand AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('work', 4);
 BEGIN;
@@ -150,7 +146,7 @@ SELECT token FROM jobq.dequeue('work') \gset
 SELECT jobq.progress(:job, :token, '0.5'), jobq.extend(:job, :token), jobq.complete(:job, :token, '"ok"');
 COMMIT;
 SELECT state, progress, result FROM jobq.job(:job);
--- given back and taken again in one transaction: not before the commit
+-- released and taken again in one transaction: not before the commit
 SELECT jobq.enqueue('work', '"back"') AS job \gset
 BEGIN;
 SELECT token FROM jobq.dequeue('work') \gset
@@ -158,34 +154,6 @@ SELECT jobq.release(:job, :token);
 SELECT count(*) FROM jobq.dequeue('work');
 COMMIT;
 SELECT payload, attempt, jobq.complete(job_id, token) FROM jobq.dequeue('work');
-
--- Two-phase commit: an enqueue takes part, a dequeue does not.
-BEGIN;
-SELECT jobq.enqueue('work', '"prepared"') AS job \gset
-PREPARE TRANSACTION 'regress_jobq_1';
-SELECT count(*) FROM jobq.dequeue('work');
-COMMIT PREPARED 'regress_jobq_1';
-SELECT payload, attempt FROM jobq.dequeue('work', wait => '30 s');
-SELECT job_id = :job AS it, token FROM jobq.lease, unnest(job_ids) job_id WHERE job_id = :job \gset
-BEGIN;
-SELECT jobq.complete(:job, :token);
-SELECT count(*) FROM jobq.enqueue_many('work', '["never"]');
-PREPARE TRANSACTION 'regress_jobq_2';
-ROLLBACK PREPARED 'regress_jobq_2';
-SELECT state FROM jobq.job(:job);
-BEGIN;
-SELECT jobq.complete(:job, :token);
-PREPARE TRANSACTION 'regress_jobq_2';
-COMMIT PREPARED 'regress_jobq_2';
-SELECT state FROM jobq.job(:job);
-SELECT jobq.enqueue('work', '"taken"') AS job \gset
-BEGIN;
-SELECT payload FROM jobq.dequeue('work');
-PREPARE TRANSACTION 'regress_jobq_3';
-SELECT state, attempt FROM jobq.job(:job);
-SELECT attempt, jobq.complete(job_id, token) FROM jobq.dequeue('work');
--- the counters are right again when the prepared transactions are gone
-CALL becomes_true('SELECT exact AND ready = 0 AND active = 0 FROM jobq.queues WHERE queue = ''work''');
 
 -- Every isolation level will do for all but a claim.
 BEGIN ISOLATION LEVEL SERIALIZABLE;

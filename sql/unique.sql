@@ -1,10 +1,6 @@
 -- Unique keys: at most one job of a queue has a key, until it is finished; a duplicate is that job.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 \pset null -
 SET client_min_messages = warning;
 CREATE VIEW job AS SELECT j.name, j.state, j.payload, j.priority, j.attempt, j.group_key FROM jobq.jobs j ORDER BY j.job_id;
@@ -43,7 +39,7 @@ SELECT jobq.enqueue('work', '8', name => 'h', unique_key => 'order 1', max_attem
 SELECT jobq.nack(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '9', name => 'i', unique_key => 'order 1') AS i \gset
 
--- A dead letter takes its key again when it is redriven; while another job has it, it stays dead, and the others go on.
+-- A dead letter takes its key again when it is redriven; while another job has it, it stays dead, and the others continue.
 SELECT jobq.enqueue('work', '10', name => 'k', unique_key => 'order 3', max_attempts => 1, priority => 1) AS k \gset
 SELECT jobq.nack(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.redrive('work') AS one_of_two;
@@ -126,15 +122,16 @@ SELECT payload FROM jobq.dequeue('work', 10);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
 
 -- A window: also no sooner than so long after the enqueue, whatever becomes of the job. Throttle: at most once in that time.
-SELECT jobq.enqueue('work', '1', unique_key => 'w', unique_for => '1.5 s') AS w \gset
+SELECT jobq.enqueue('work', '1', unique_key => 'w', unique_for => '1 min') AS w \gset
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
-SELECT jobq.enqueue('work', '2', unique_key => 'w', unique_for => '1.5 s') = :w AS too_soon;
+SELECT jobq.enqueue('work', '2', unique_key => 'w', unique_for => '1 min') = :w AS too_soon;
 SELECT outcome($$SELECT jobq.enqueue('work', '2', unique_key => 'w', on_conflict => 'error')$$);
 SELECT ord, job_id = :w AS is_w, status FROM jobq.enqueue_many('work', '[2, 3]', unique_keys => '{w, x}', on_conflict => 'replace');
 SELECT unique_key, job_id = :w AS is_w, until > now() AS open FROM jobq.unique_window;
-SELECT pg_sleep(1.5);
+SELECT jobq.test_clock('2 min') \g /dev/null
 SELECT jobq.enqueue('work', '4', unique_key => 'w') > :w AS time_is_up;
 SELECT count(*) AS windows FROM jobq.unique_window;
+SELECT jobq.test_clock('0') \g /dev/null
 -- A window that is shorter than the job's life leaves nothing.
 SELECT jobq.purge_queue('work');
 SELECT jobq.enqueue('work', unique_key => 'v', unique_for => '1 ms') > 0, pg_sleep(0.01);
@@ -204,7 +201,7 @@ SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job, jobq.cancel(job
 SELECT count(*) FROM jobq.job(jobq.find_job('orders', 'order 7'));
 SELECT outcome($$SELECT jobq.reschedule(jobq.find_job('orders', 'order 7'), now())$$);
 CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));
--- who has given up his key, or reserves it after his end, is not found by it
+-- a job that has given up its key, or reserves it after its end, is not found by it
 SELECT jobq.enqueue('orders', unique_key => 'a', unique_until => 'started') > 0 AS a, jobq.enqueue('orders', unique_key => 'b', unique_for => '1 day') AS b \gset
 SELECT jobq.find_job('orders', 'a') IS NOT NULL AS waits, (SELECT count(*) FROM jobq.dequeue('orders', 1)) AS taken;
 SELECT jobq.find_job('orders', 'a') AS started, jobq.cancel(jobq.find_job('orders', 'b')), jobq.enqueue('orders', unique_key => 'b') = :b AS reserved;

@@ -1,10 +1,6 @@
 -- Waiting for a job: dequeue with wait, and CALL wait.
+\i sql/include/setup.sql
 
-\getenv srcdir PG_ABS_SRCDIR
-\set setup :srcdir '/sql/include/common.sql'
-\set ECHO none
-\i :setup
-\set ECHO all
 SELECT jobq.create_queue('work');
 
 -- Nothing there: after the time given, the answer is no.
@@ -79,10 +75,13 @@ $$;
 SELECT payload FROM jobq.dequeue('work');
 
 -- A wait ends at once when its statement is to end.
-SET statement_timeout = '50 ms';
+SET statement_timeout = '1 s';
 CALL jobq.wait('work', '1 h');
-SELECT count(*) FROM jobq.dequeue('work', wait => '1 h');
 RESET statement_timeout;
+BEGIN;
+SET LOCAL statement_timeout = '50 ms';
+SELECT count(*) FROM jobq.dequeue('work', wait => '1 h');
+ROLLBACK;
 -- and leaves nothing behind
 SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND locktype NOT IN ('virtualxid', 'relation');
 SELECT jobq.enqueue('work', '10') AS job \gset

@@ -11,12 +11,11 @@ set -euo pipefail
 
 cd "$(dirname "$0")/../.."
 orders=${1:-1000}
-[[ $orders =~ ^[1-9][0-9]{0,5}$ ]] || { echo "usage: demo-groups.sh [ORDERS]" >&2; exit 2; }
+[[ $orders =~ ^[1-9][0-9]{0,5}$ ]] || { echo "usage: groups.sh [ORDERS]" >&2; exit 2; }
 workers=8
 stall=2500000 # microseconds; the lease is 1 s
 time_limit=150 # seconds; for the work itself
-declare -a pids=() names=() wake=() stopped=()
-failed=0
+declare -a names=() wake=() stopped=()
 
 bash test/lib/install-deps.sh demo
 . test/lib/server.sh
@@ -60,7 +59,7 @@ start_worker()
 	names[$1]=worker-$started
 }
 
-# Stops the worker at place $1 when it has jobs in hand, and then, by $2, kills it or lets it be until it is woken.
+# Stops the worker at place $1 when it has claimed jobs, and then, by $2, kills it or lets it be until it is woken.
 disturb()
 {
 	local place=$1 how=$2 pid=${pids[$1]} name=${names[$1]} tries state=active had
@@ -121,7 +120,7 @@ jobq_sql "
 	CREATE TABLE step_begun (n bigserial, order_id int, step text, token bigint, worker text);
 	-- what workers did not end, and why
 	CREATE TABLE step_refused (order_id int, step text, token bigint, worker text, said text);
-	-- what workers had in hand when they were killed, or stopped past their lease
+	-- what workers had claimed when they were killed, or stopped past their lease
 	CREATE TABLE lost_job (how text, token bigint, order_id int, step text);
 	INSERT INTO shop_order SELECT generate_series(1, $orders)"
 
@@ -174,20 +173,20 @@ done
 clock
 took=$now
 
-# Those that still sleep come back too late as well. Then all are told to stop, and end what they have in hand.
+# Those that still sleep come back too late as well. Then all are told to stop, and finish their jobs.
 wake_up all
 unanswered="SELECT count(DISTINCT token) FROM lost_job WHERE how = 'stalled' AND token NOT IN (SELECT token FROM step_refused WHERE said IN ('lost', 'JQ001'))"
 for ((n = 0; n < 100; n++)); do
 	[ "$(jobq_sql "$unanswered")" != 0 ] || break
 	sleep 0.1
 done
-stopped_well=0
+stopped_cleanly=0
 for pid in "${pids[@]}"; do
 	kill -TERM "$pid" 2>/dev/null || true
 done
 for pid in "${pids[@]}"; do
 	if wait "$pid"; then
-		stopped_well=$((stopped_well + 1))
+		stopped_cleanly=$((stopped_cleanly + 1))
 	fi
 done
 pids=()
@@ -208,12 +207,12 @@ line '  begun more than once: that is what at least once means' "$(jobq_sql "SEL
 	SELECT FROM step_begun GROUP BY order_id, step HAVING count(*) > 1) t")"
 line 'orders whose tokens ever fell' "$(jobq_sql "SELECT count(DISTINCT id) FROM (
 	SELECT id, t < lag(t) OVER (PARTITION BY id ORDER BY i) AS fell FROM shop_order, unnest(tokens) WITH ORDINALITY u (t, i)) w WHERE fell")" 0
-line 'workers killed (kill -9) with jobs in hand' "$kills"
-line 'workers stopped with jobs in hand, past their lease, and woken' "$stalls"
+line 'workers killed (kill -9) with claimed jobs' "$kills"
+line 'workers stopped with claimed jobs, past their lease, and woken' "$stalls"
 if ((orders >= 100)); then
 	line '  at least one of each' "$((kills > 0 && stalls > 0))" 1
 fi
-line 'jobs in their hands' "$(jobq_sql 'SELECT count(*) FROM lost_job')"
+line 'jobs that they had claimed' "$(jobq_sql 'SELECT count(*) FROM lost_job')"
 line '  done under a later token' "$(jobq_sql 'SELECT count(*) FROM lost_job l JOIN shop_order o ON o.id = l.order_id
 	WHERE o.tokens[array_position(o.steps, l.step)] > l.token')" "$(jobq_sql 'SELECT count(*) FROM lost_job')"
 line 'leases of the stopped' "$(jobq_sql "SELECT count(DISTINCT token) FROM lost_job WHERE how = 'stalled'")"
@@ -223,7 +222,7 @@ line '  not told' "$(jobq_sql "$unanswered")" 0
 line 'dead letters, blocked groups' "$(jobq_sql "SELECT (SELECT count(*) FROM jobq.dead_letters) +
 	(SELECT count(*) FROM jobq.groups WHERE state = 'BLOCKED')")" 0
 line 'rows that groups left behind' "$(jobq_sql 'SELECT count(*) FROM jobq.groups')" 0
-line 'workers that stopped well' "$stopped_well" "$workers"
+line 'workers that stopped cleanly' "$stopped_cleanly" "$workers"
 line 'rows of jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
 line 'seconds' "$(awk -v t="$took" 'BEGIN { printf "%.1f", t / 1e6 }')"
 line 'jobs per second, 10 to 20 ms of work in each' "$((orders * 4 * 1000000 / took))"

@@ -1,5 +1,5 @@
 #!/bin/bash
-# The demo of work inside the database: nobody runs a worker. A trigger on a table of sales enqueues a job for each sale, in
+# The demo of work inside the database: there is no worker program. A trigger on a table of sales enqueues a job for each sale, in
 # its transaction (an outbox); a handler adds it to a table of totals; a schedule has the totals rolled up every second; what
 # goes wrong is shown live, by psql, as events. One of the processes that run handlers is terminated in the middle. At the end
 # every sale must have been counted exactly once.
@@ -12,10 +12,8 @@ set -euo pipefail
 
 cd "$(dirname "$0")/../.."
 sales=${1:-2000}
-[[ $sales =~ ^[1-9][0-9]{1,5}$ ]] || { echo "usage: demo-inside.sh [SALES]    10 or more" >&2; exit 2; }
+[[ $sales =~ ^[1-9][0-9]{1,5}$ ]] || { echo "usage: handlers.sh [SALES]    10 or more" >&2; exit 2; }
 time_limit=120 # seconds; for the work itself
-declare -a pids=()
-failed=0
 
 bash test/lib/install-deps.sh demo
 . test/lib/server.sh

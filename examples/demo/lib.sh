@@ -1,4 +1,7 @@
-# What the demos share; source it after server.sh. The script sets failed=0, declares -a pids, and may redefine kill_workers.
+# shellcheck shell=bash
+# What the demos share; source it after server.sh. A demo may redefine kill_workers.
+failed=0
+pids=() # of the workers
 
 # A heading.
 say()
@@ -18,7 +21,7 @@ line()
 			failed=1
 		fi
 	fi
-	printf "  %-${demo_width:-42}s %9s  %s\n" "$1" "$2" "$verdict"
+	printf "  %-${demo_width:-46}s %9s  %s\n" "$1" "$2" "$verdict"
 }
 
 # Ends the workers at once; each leads a process group, with its psql in it.

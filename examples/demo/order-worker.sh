@@ -3,7 +3,7 @@
 #
 #	PGHOST=... PGDATABASE=... bash order-worker.sh NAME [QUEUE [BATCH]]
 #
-# To make it yours, change begin(), work() and effect(). SIGTERM stops it: it ends the job at hand and gives the rest back.
+# To make it yours, change begin(), work() and effect(). SIGTERM stops it: it ends the current job and releases the rest.
 set -u
 
 name=$1
@@ -42,7 +42,7 @@ commas()
 	echo "$*"
 }
 
-# What a step does first, for all to see: it cannot be taken back. Only whose the group is may do it.
+# What a step does first, for all to see: it cannot be taken back. Only the worker with the lease may do it.
 begin()
 {
 	sql "SELECT jobq.assert_lease($id, $token)\\; INSERT INTO step_begun (order_id, step, token, worker) VALUES ($order, '$step', $token, '$name')"
@@ -66,8 +66,8 @@ effect()
 	sql "UPDATE shop_order SET steps = array_append(steps, '$step'), tokens = array_append(tokens, $token) WHERE id = $order\\; SELECT jobq.complete($id, $token)"
 }
 
-# Renews the leases of the job at hand and of those that come after it, once a third of their time has passed. False: the job at
-# hand is not ours any more, or is not wanted.
+# Renews the leases of the current job and of those that come after it, once a third of their time has passed. False: the
+# current one is not ours any more, or is not wanted.
 renew()
 {
 	local i now=${EPOCHREALTIME/[.,]/}
@@ -76,9 +76,9 @@ renew()
 	sql "SELECT status FROM jobq.extend_many('{$(commas "${ids[@]:n}")}', '{$(commas "${tokens[@]:n}")}')" || return 1
 	for i in "${!rows[@]}"; do
 		case ${rows[i]} in
-			lost) gone[${tokens[n + i]}]=lost ;; # somebody else has the group
+			lost) gone[${tokens[n + i]}]=lost ;; # another worker has the group
 			cancel) [ "$i" != 0 ] || unwanted=1 ;;
-			drain) stop=1 ;; # the job at hand may end, no other begins
+			drain) stop=1 ;; # the current job may end, no other begins
 		esac
 	done
 	[ -z "${gone[$token]:-}" ] && [ -z "$unwanted" ]
@@ -114,7 +114,7 @@ while [ -z "$stop" ]; do
 		elif [ "$sqlstate" = JQ001 ]; then
 			gone[$token]=JQ001
 		elif [ -z "${gone[$token]:-}" ]; then
-			# an error of its own, or somebody asked for the job's end: fail answers to both
+			# an error of its own, or the job was cancelled: fail answers to both
 			sql "SELECT jobq.fail($id, $token, 'error $sqlstate')"
 			gone[$token]=failed
 		fi

@@ -1,4 +1,4 @@
--- What the regression tests share. A test reads it with \i; the lines for that stand at its head.
+-- Functions for all regression and isolation tests. setup.sql reads this file.
 
 -- What a statement comes to: its result, or SQLSTATE, message, detail and hint.
 CREATE FUNCTION outcome(statement text) RETURNS text LANGUAGE plpgsql AS $$
@@ -33,6 +33,9 @@ BEGIN
 	END LOOP;
 END
 $$;
+-- A text in which the superuser that runs the tests is called postgres, whatever its name is.
+CREATE FUNCTION as_postgres(words text) RETURNS text LANGUAGE sql AS
+	$$SELECT CASE words WHEN session_user THEN 'postgres' ELSE replace(words, ' by ' || session_user, ' by postgres') END$$;
 -- A text without times and ids, which differ from run to run. Ids have three digits and more.
 CREATE FUNCTION masked(words text) RETURNS text LANGUAGE sql AS
-	$$SELECT regexp_replace(regexp_replace(words, '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'), '\d{3,}', 'N', 'g')$$;
+	$$SELECT regexp_replace(regexp_replace(as_postgres(words), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'), '\d{3,}', 'N', 'g')$$;

@@ -1,6 +1,6 @@
--- What the tests of groups share, on top of common.sql.
+\set ECHO none
+-- Functions and views for the tests of groups.
 SET datestyle = ISO;
-\ir common.sql
 
 -- Who has been taken. A payload names its job.
 CREATE TABLE hand (n serial, job text, job_id bigint, token bigint);
@@ -17,7 +17,7 @@ CREATE FUNCTION take(queue text, max_jobs int DEFAULT 1, batch int DEFAULT 1, wo
 		SELECT min(n) AS n, string_agg(job || CASE WHEN attempt > 1 THEN '(' || attempt || ')' ELSE '' END, ' ' ORDER BY n) AS jobs
 		FROM d GROUP BY token) l
 $$;
--- The verbs, by the name of a job that was taken.
+-- The functions, by the name of a job that was taken.
 CREATE FUNCTION done(job text) RETURNS boolean LANGUAGE sql AS
 	$$SELECT jobq.complete(job_id, token) FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
 CREATE FUNCTION failed(job text, retry_in interval DEFAULT NULL, retry boolean DEFAULT true) RETURNS text LANGUAGE sql AS
@@ -46,6 +46,12 @@ CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$SELECT job_id FROM
 CREATE VIEW groups AS SELECT queue, group_key, state, jobs, worker, token IS NOT NULL AND lease_until > now() AS leased, wake_at > now() AS waits,
 	regexp_replace(blocked_reason, '\d+', 'N') AS blocked_reason FROM jobq.groups ORDER BY 1, 2;
 CREATE VIEW jobs AS SELECT queue, payload #>> '{}' AS job, state, attempt, group_key, run_at > now() AS waits, worker, last_error FROM jobq.jobs ORDER BY job_id;
+-- The state of each group, and the jobs of its backlog in their order.
+CREATE VIEW backlogs AS SELECT g.group_key, g.state, g.blocked_reason ~ 'dead' AS blocked, string_agg(l.job, ' ' ORDER BY l.group_seq) AS jobs
+	FROM jobq.groups g LEFT JOIN (
+		SELECT j.group_key, n.group_seq, payload #>> '{}' || CASE WHEN n.attempt > 0 THEN '(' || n.attempt || ')' ELSE '' END AS job
+		FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id) l USING (group_key)
+	GROUP BY 1, 2, 3 ORDER BY 1;
 CREATE VIEW counts AS SELECT queue, ready, delayed, active, dead, completed_total AS completed, failed_total AS failed, retried_total AS retried
 	FROM jobq.queues ORDER BY queue;
 -- What is left of groups, all told.
@@ -54,5 +60,6 @@ CREATE VIEW left_over AS SELECT (SELECT count(*) FROM jobq.job_group) AS groups,
 	(SELECT count(*) FROM jobq.lease) AS leases;
 -- Why a job does not run, with numbers and times masked.
 CREATE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS $$
-	SELECT regexp_replace(regexp_replace(jobq.explain_job(job_id), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g'), '([Jj]ob) \d+', '\1 N', 'g')
+	SELECT regexp_replace(regexp_replace(as_postgres(jobq.explain_job(job_id)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g'), '([Jj]ob) \d+', '\1 N', 'g')
 	FROM jobq.jobs WHERE payload = to_jsonb($1)$$;
+\set ECHO all

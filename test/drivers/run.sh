@@ -17,7 +17,7 @@ here=$PWD/test/drivers
 workers=$PWD/examples/workers
 
 . test/lib/checks.sh
-bash test/lib/install-deps.sh clients || exit 1
+bash test/lib/install-deps.sh drivers || exit 1
 . test/lib/server.sh
 . test/drivers/paths.sh
 jdbc=$CLIENTS_DIR/jdbc/postgresql.jar

@@ -1,55 +1,63 @@
-# Bash functions for a throw-away server with jobq in it. Source this file; it needs no installed jobq and changes nothing
-# outside one temporary directory.
+# shellcheck shell=bash
+# Bash functions for a private server with jobq in it. Source this file. It needs no installed jobq,
+# and changes nothing outside one temporary directory.
 #
-#	. test/lib/server.sh
-#	jobq_build                    build this checkout; plain, or: jobq_build debug  (-DJOBQ_DEBUG)
-#	jobq_start work_mem=8MB ...   new cluster with jobq preloaded; sets PGHOST, PGPORT, PGUSER, PGDATABASE, JOBQ_DATA
-#	jobq_sql 'SELECT 1'           psql, no psqlrc, unaligned, stops at the first error
-#	as_pg command ...             run a command as the server's user, with the built server's programs first in PATH
-#	jobq_stop [fast|immediate]    jobq_restart [fast|immediate]
+#	jobq_build [MAKE ARGUMENT...]   builds this checkout, and installs it in a private installation
+#	jobq_start work_mem=8MB ...     starts a new cluster with jobq preloaded, and sets the PG variables
+#	jobq_sql 'SELECT 1'             runs psql, unaligned, up to the first error
+#	as_pg COMMAND...                runs a command as the server's user
+#	jobq_stop [fast|immediate]      jobq_restart [fast|immediate]
 #
-# Everything is stopped and removed when the shell exits (JOBQ_KEEP=1 keeps the directory). A script with an EXIT trap of
-# its own calls jobq_cleanup in it.
-#
-# How it stays private: the server's programs are copied, and its libraries and data linked, into a directory tree of the
-# same shape; PostgreSQL finds its files relative to its programs, so that tree is an installation of its own.
+# PG_CONFIG chooses the server, and PYTHON the interpreter for the tests. When the shell exits, it
+# stops the servers and removes the directory (JOBQ_KEEP=1 keeps it). A script with an EXIT trap of
+# its own calls jobq_cleanup there.
 
 JOBQ_SRC=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 JOBQ_TMP=
 JOBQ_DATA=
 JOBQ_BIN=
 
-# A message to stderr and the end of the script.
+# PostgreSQL refuses to run as root.
+if [ "$(id -u)" = 0 ]; then
+	JOBQ_OS_USER=$(id -un postgres 2>/dev/null || echo nobody)
+	JOBQ_CACHE=/var/cache/jobq
+else
+	JOBQ_OS_USER=$(id -un)
+	JOBQ_CACHE=${XDG_CACHE_HOME:-$HOME/.cache}/jobq
+fi
+
+# install-deps.sh gives the modules to Debian's Python, or to one in the cache.
+if [ -z "${PYTHON:-}" ]; then
+	for PYTHON in "$JOBQ_CACHE/python/bin/python3" /usr/bin/python3 python3; do
+		! command -v "$PYTHON" >/dev/null || break
+	done
+fi
+export PYTHON
+
+# Prints a message to stderr and ends the script.
 jobq_die()
 {
 	echo "error: $*" >&2
 	exit 1
 }
 
-# The user that runs the server: root may not.
-if [ "$(id -u)" = 0 ]; then
-	JOBQ_OS_USER=postgres
-else
-	JOBQ_OS_USER=$(id -un)
-fi
-
 as_pg()
 {
 	if [ "$(id -u)" = 0 ]; then
 		# setpriv replaces itself, so that a signal to this process reaches the command.
-		(cd "${JOBQ_TMP:-/}" && exec setpriv --reuid=postgres --regid=postgres --init-groups \
-			env HOME="${JOBQ_TMP:-/}" USER=postgres LOGNAME=postgres "$@")
+		(cd "${JOBQ_TMP:-/}" &&
+			exec setpriv --reuid="$JOBQ_OS_USER" --regid="$(id -g "$JOBQ_OS_USER")" --init-groups \
+				env HOME="${JOBQ_TMP:-/}" USER="$JOBQ_OS_USER" LOGNAME="$JOBQ_OS_USER" "$@")
 	else
 		(cd "${JOBQ_TMP:-/}" && exec "$@")
 	fi
 }
 
-# Makes the temporary directory; called by the others when it is needed.
+# Makes the temporary directory. The other functions call this one when they need it.
 jobq_tmp()
 {
 	[ -z "$JOBQ_TMP" ] || return 0
-	[ "$(id -u)" != 0 ] || id postgres >/dev/null 2>&1 || jobq_die "no user postgres: run test/lib/install-deps.sh first"
-	# A short path: a unix socket's name may not pass 107 bytes.
+	# The path is short, because the name of a Unix socket has at most 107 bytes.
 	JOBQ_TMP=$(mktemp -d /tmp/jobq.XXXXXX) || exit 1
 	chmod 755 "$JOBQ_TMP"
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP"
@@ -58,15 +66,15 @@ jobq_tmp()
 	trap 'exit 143' TERM HUP
 }
 
-# The server's own pg_config: the newest installed one that has server headers.
+# Prints the path of pg_config: PG_CONFIG, or that of the newest server that has its headers here.
 jobq_pg_config()
 {
+	local c
 	if [ -n "${PG_CONFIG:-}" ]; then
 		echo "$PG_CONFIG"
 		return
 	fi
-	local c
-	for c in $(ls -vr /usr/lib/postgresql/*/bin/pg_config 2>/dev/null) pg_config; do
+	for c in $(printf '%s\n' /usr/lib/postgresql/*/bin/pg_config | sort -rV) pg_config; do
 		if [ -e "$("$c" --includedir-server 2>/dev/null)/postgres.h" ]; then
 			echo "$c"
 			return
@@ -75,54 +83,63 @@ jobq_pg_config()
 	jobq_die "no PostgreSQL server headers: run test/lib/install-deps.sh first"
 }
 
-# An installation tree of its own at $1: programs copied, the rest linked.
+# Prints the compiler that has built the server of the pg_config $1, or cc if that one is not here.
+jobq_compiler()
+{
+	local cc
+	read -r cc _ < <("$1" --cc)
+	command -v "$cc" || echo cc
+}
+
+# Makes a private installation at $1 of the server of the pg_config $2. PostgreSQL finds its files
+# relative to its programs, so it is enough to copy the programs and to link the rest.
 jobq_make_prefix()
 {
 	local root=$1 conf=$2 bin lib share inc f
-	bin=$("$conf" --bindir) lib=$("$conf" --pkglibdir) share=$("$conf" --sharedir) inc=$("$conf" --includedir-server)
+	bin=$("$conf" --bindir) lib=$("$conf" --pkglibdir) share=$("$conf" --sharedir)
+	inc=$("$conf" --includedir-server)
 	mkdir -p "$root$bin" "$root$lib" "$root$share/extension" "$root$(dirname "$inc")"
-	cp --reflink=auto "$bin"/* "$root$bin/" || return 1
-	for f in "$lib"/*; do ln -s "$f" "$root$lib/"; done
+	cp "$bin"/{postgres,psql,pg*,*db} "$root$bin/" || return 1
+	ln -s "$lib"/* "$root$lib/"
 	for f in "$share"/*; do [ "$f" = "$share/extension" ] || ln -s "$f" "$root$share/"; done
-	for f in "$share"/extension/*; do ln -s "$f" "$root$share/extension/"; done
+	ln -s "$share"/extension/* "$root$share/extension/"
 	ln -s "$inc" "$root$inc"
-	# A jobq that the system has must not show through.
-	rm -rf "$root$lib"/jobq.so "$root$share"/extension/jobq*
+	# make install must not write through a link into the real installation.
+	rm -rf "$root$lib"/{jobq.*,bitcode} "$root$share"/extension/jobq*
 	[ "$("$root$bin/pg_config" --pkglibdir)" = "$root$lib" ] ||
 		{ echo "error: the programs in $bin do not find their files relative to their own place" >&2; return 1; }
 }
 
-# Builds a copy of the checkout (it stays clean) and installs it into a tree of its own. Sets JOBQ_BIN and PATH.
-# A second call for the same flavour only switches to it.
+# Builds a copy of the checkout in $JOBQ_BUILT/tree, and installs it in a private installation. Sets
+# JOBQ_BIN and PATH. If JOBQ_BUILT is set already, as by test/check.sh, it uses that build.
+# shellcheck disable=SC2120 # other scripts pass arguments
 jobq_build()
 {
-	local flavour=${1:-plain} conf root log
-	# Said in full, for a make that calls this script may have other ideas.
-	local -a args=(WERROR=1 with_llvm=no DEBUG=)
-	[ "$flavour" = plain ] || args+=(DEBUG=1)
+	local conf log
+	local -a make
 	jobq_tmp
+	[ -z "$JOBQ_BIN" ] || return 0
 	conf=$(jobq_pg_config) || exit 1
-	# check-all has built it for the scripts that it calls.
-	root=$JOBQ_TMP/$flavour
-	[ ! -e "${JOBQ_BUILT:-/nonexistent}/$flavour/built" ] || root=$JOBQ_BUILT/$flavour
-	if [ ! -e "$root/built" ]; then
-		log=$JOBQ_TMP/build-$flavour.log
-		mkdir -p "$root/src"
-		(cd "$JOBQ_SRC" && cp -a --parents Makefile jobq.control src sql tools "$root/src/") || return 1
-		find "$root/src" \( -name '*.o' -o -name '*.bc' -o -name '*.so' \) -delete
-		if ! { jobq_make_prefix "$root" "$conf" &&
-			env -u MAKEFLAGS make -C "$root/src" -j"$(nproc)" PG_CONFIG="$root$("$conf" --bindir)/pg_config" "${args[@]}" all &&
-			env -u MAKEFLAGS make -C "$root/src" PG_CONFIG="$root$("$conf" --bindir)/pg_config" "${args[@]}" install; } >"$log" 2>&1 </dev/null; then
-			# What went wrong, without the long command lines; else the end of the log.
-			{ grep -v -- ' -Wall ' "$log" | grep -A4 -E '(error|warning): |undefined reference|No rule' || tail -20 "$log"; } | head -60 >&2
-			echo "error: the $flavour build failed" >&2
-			return 1
-		fi
-		touch "$root/built"
-	fi
-	[ -z "$JOBQ_BIN" ] || PATH=${PATH#"$JOBQ_BIN:"}
-	JOBQ_BIN=$root$("$conf" --bindir)
+	JOBQ_BUILT=${JOBQ_BUILT:-$JOBQ_TMP}
+	JOBQ_BIN=$JOBQ_BUILT/install$("$conf" --bindir)
 	export PATH=$JOBQ_BIN:$PATH
+	[ ! -e "$JOBQ_BUILT/tree" ] || return 0
+
+	mkdir "$JOBQ_BUILT/tree"
+	tar -C "$JOBQ_SRC" -c --exclude={./.git,'*.o','*.bc','*.so',node_modules,.venv,tmp_check} . |
+		tar -C "$JOBQ_BUILT/tree" -x --no-same-owner || return 1
+	log=$JOBQ_TMP/build.log
+	make=(env -u MAKEFLAGS make -C "$JOBQ_BUILT/tree" PG_CONFIG="$JOBQ_BIN/pg_config"
+		CC="$(jobq_compiler "$conf")" with_llvm=no DEBUG= "$@")
+	if ! { jobq_make_prefix "$JOBQ_BUILT/install" "$conf" && "${make[@]}" -j"$(nproc)" all &&
+		"${make[@]}" install; } >"$log" 2>&1 </dev/null; then
+		# The messages of the compiler, without the long command lines, or else the end of the log.
+		{ grep -v -- ' -Wall ' "$log" | grep -A4 -E '(error|warning): |undefined reference|No rule' ||
+			tail -20 "$log"; } | head -60 >&2
+		echo "error: the build failed" >&2
+		return 1
+	fi
+	chmod -R a+rX "$JOBQ_BUILT/tree" "$JOBQ_BUILT/install"
 }
 
 # Starts a new cluster; the arguments are settings, name=value. fsync is on unless fsync=off is given.
@@ -130,12 +147,12 @@ jobq_build()
 jobq_start()
 {
 	local data s
-	jobq_build "${JOBQ_FLAVOUR:-plain}" || exit 1
+	jobq_build || exit 1
 	[ -z "$JOBQ_DATA" ] || jobq_die "a server is running already"
 	data=${JOBQ_DISK:-$JOBQ_TMP}/data
 	mkdir -p "$JOBQ_TMP/socket"
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP/socket"
-	chmod 700 "$JOBQ_TMP/socket" # nobody else connects
+	chmod 700 "$JOBQ_TMP/socket" # other users cannot connect
 	rm -rf "$data"
 	as_pg "$JOBQ_BIN/initdb" -D "$data" -U postgres -A trust -E UTF8 --locale=C.UTF-8 --no-sync >"$JOBQ_TMP/initdb.log" 2>&1 ||
 		{ cat "$JOBQ_TMP/initdb.log" >&2; jobq_die "initdb failed"; }

@@ -3,7 +3,6 @@
 \set QUIET on
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;
-CREATE EXTENSION jobq;
 SET intervalstyle = postgres;
 SET search_path = public, pg_catalog;
 SELECT * FROM no_plan();
@@ -168,7 +167,7 @@ SELECT is_empty($$SELECT r.name FROM routine r, aclexplode(coalesce(r.proacl, ac
 SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner))) a
 	WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'v', 'S') AND a.grantee = 0$$, 'PUBLIC reads and writes nothing');
 SELECT is_empty($$SELECT a.privilege_type FROM pg_namespace n, aclexplode(coalesce(n.nspacl, acldefault('n', n.nspowner))) a
-	WHERE n.nspname = 'jobq' AND a.grantee = 0$$, 'PUBLIC has no right on the schema');
+	WHERE n.nspname = 'jobq' AND a.grantee = 0$$, 'PUBLIC has no privilege on the schema');
 SELECT results_eq($$SELECT c.relname::text COLLATE "default", a.privilege_type FROM pg_class c, aclexplode(c.relacl) a
 	WHERE c.relnamespace = 'jobq'::regnamespace AND a.grantee <> c.relowner ORDER BY 1$$,
 	$$VALUES ('biggest_groups', 'SELECT'), ('blocked_groups', 'SELECT'), ('dead_letters', 'SELECT'), ('dependencies', 'SELECT'), ('grants', 'SELECT'), ('groups', 'SELECT'), ('handlers', 'SELECT'), ('jobs', 'SELECT'), ('queues', 'SELECT'), ('schedule_runs', 'SELECT'), ('schedules', 'SELECT'), ('signals', 'SELECT'), ('steps', 'SELECT'), ('workers', 'SELECT')$$,
@@ -223,4 +222,5 @@ SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') 
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1', 'the history tables are alike')
 	FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'r' AND relname ~ '^history_';
 
+SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well at the end');
 SELECT * FROM finish();

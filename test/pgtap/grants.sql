@@ -1,14 +1,13 @@
--- Every function and every view of the schema, called by every kind of role: on a queue that it has a right on, on one that it has
+-- Every function and every view of the schema, called by every kind of role: on a queue that it has a privilege on, on one that it has
 -- none on, and on one that does not exist. The last two must look the same. A function or view that is not in the tables of
 -- expectations below fails the test.
 \set QUIET on
 SET client_min_messages = warning;
 CREATE EXTENSION IF NOT EXISTS pgtap;
-CREATE EXTENSION jobq;
 SELECT * FROM no_plan();
 
 -- e, c, m: enqueue, consume, manage on queue "garden", by grant_queue(); o: its owner; n: nobody.
--- b: was given EXECUTE on everything, and SELECT on the views, but no right on any queue; be, bc, bm: has also one on "garden".
+-- b: was given EXECUTE on everything, and SELECT on the views, but no privilege on any queue; be, bc, bm: has also one on "garden".
 CREATE TEMP TABLE who (letter text PRIMARY KEY, role name);
 INSERT INTO who SELECT l, 'jobq_grants_' || l FROM unnest('{e,c,m,o,n,b,be,bc,bm}'::text[]) l;
 SELECT format('CREATE ROLE %I', role) FROM who \gexec
@@ -76,7 +75,7 @@ SELECT format('GRANT SELECT ON %s TO jobq_grants_b, jobq_grants_be, jobq_grants_
 REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM jobq_grants_o, jobq_grants_b, jobq_grants_be, jobq_grants_bc, jobq_grants_bm;
 
 -- execute: which privileges bring EXECUTE (o: only the owner has it; x: the database's administrator gives it); may: whom the statement
--- works for on his own queue; x: EXECUTE alone decides. {q} is the queue, the other braces are its things.
+-- works for on its own queue; x: EXECUTE alone decides. {q} is the queue, the other braces are its things.
 CREATE TEMP TABLE expected (name text, execute text, may text, statement text);
 INSERT INTO expected VALUES
 	('enqueue', 'e', 'e', $$SELECT jobq.enqueue('{q}') > 0$$),
@@ -199,7 +198,7 @@ INSERT INTO expected VALUES
 	('_handlers_changed', 'x', NULL, NULL),
 	('_grant_new_functions', 'x', NULL, NULL),
 	('_register_database', 'x', NULL, NULL);
--- The same for SELECT on views, and whose privilege shows him the jobs of others.
+-- The same for SELECT on views, and whose privilege shows it the jobs of others.
 CREATE TEMP TABLE expected_view (name text, may text, select_ text);
 INSERT INTO expected_view VALUES ('queues', 'ecm'), ('grants', 'ecm'), ('jobs', 'cm'), ('dependencies', 'cm'), ('newest_jobs', 'cm'), ('groups', 'cm'), ('biggest_groups', 'cm'), ('workers', 'cm'), ('dead_letters', 'cm'),
 	('handlers', 'cm'), ('schedules', 'cm'), ('schedule_runs', 'cm'), ('signals', 'cm'), ('steps', 'cm'), ('blocked_groups', 'cm'), ('history', ''), ('job_full', '');
@@ -223,7 +222,7 @@ SELECT is(string_agg(w.letter, '' ORDER BY w.letter) FILTER (WHERE has_table_pri
 	WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'v' AND length(w.letter) = 1 AND w.letter <> 'b' GROUP BY c.oid, c.relname, e.select_ ORDER BY c.relname;
 SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'S', 'm', 'p')
 	AND CASE c.relkind WHEN 'S' THEN has_sequence_privilege(w.role, c.oid, 'SELECT, UPDATE, USAGE')
-		ELSE has_table_privilege(w.role, c.oid, 'SELECT, INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER') END$$, 'nobody has a right on a table or sequence');
+		ELSE has_table_privilege(w.role, c.oid, 'SELECT, INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER') END$$, 'nobody has a privilege on a table or sequence');
 SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'v'
 	AND has_table_privilege(w.role, c.oid, 'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER')$$, 'nor writes a view');
 SELECT is_empty($$SELECT role FROM who WHERE has_schema_privilege(role, 'jobq', 'CREATE')$$, 'nor makes anything in the schema');
@@ -287,9 +286,9 @@ CREATE TEMP VIEW allowed AS SELECT *, may IN ('x', letter) AND letter <> 'b' AND
 	OR letter = 'o' AND execute <> 'x' OR strpos(may, right(letter, 1)) > 0 AND (length(letter) = 1 OR letter LIKE 'b_') AS allowed FROM answer WHERE may IS NOT NULL;
 SELECT is((SELECT string_agg(format('%s: %s', letter, own), E'\n') FROM allowed a WHERE a.name = e.name AND a.statement = e.statement AND allowed
 		AND (own LIKE 'ERROR%' OR own = 'nothing')), NULL, e.statement || ' works on one''s own') FROM expected e WHERE e.statement IS NOT NULL AND may IS NOT NULL ORDER BY e.name;
--- and for nobody else: the right is asked for, not only EXECUTE
+-- and for nobody else: the privilege is asked for, not only EXECUTE
 SELECT is((SELECT string_agg(format('%s: %s; unknown: %s', letter, own, unknown), E'\n') FROM allowed a WHERE a.name = e.name AND a.statement = e.statement
-		AND NOT allowed AND may <> 'x' AND own <> unknown AND own !~ '^ERROR 42501 permission denied for (job|schedule) '), NULL, e.statement || ' takes more than another right on the queue')
+		AND NOT allowed AND may <> 'x' AND own <> unknown AND own !~ '^ERROR 42501 permission denied for (job|schedule) '), NULL, e.statement || ' takes more than another privilege on the queue')
 	FROM expected e WHERE e.statement IS NOT NULL ORDER BY e.name;
 SELECT is((SELECT count(DISTINCT (letter, name)) FROM allowed WHERE NOT allowed AND letter IN ('be', 'bc', 'bm')) > 80, true, 'which was tried');
 -- a schedule is there for those who may read it
@@ -335,7 +334,7 @@ SELECT is(:'wait_secret' || :'wait_none' || :'wait_own' || :'wait_manager', '425
 SELECT is(concat(:'own_state'::text, :'own_result'), 'completed"garden result"', 'wait_job');
 -- \gset leaves a variable unset for a NULL
 SELECT ok(NOT :{?secret_state} AND NOT :{?secret_result} AND NOT :{?active_state} AND NOT :{?dead_state} AND NOT :{?producer_state} AND NOT :{?producer_result}
-	AND NOT :{?producing_state}, 'wait_job tells nobody of what is not for him to read');
+	AND NOT :{?producing_state}, 'wait_job tells nobody of what is not for it to read');
 
 -- Views show what one may see, and functions in a query see no more.
 CREATE FUNCTION public.spy(text) RETURNS boolean LANGUAGE plpgsql COST 0.0001 AS $$
@@ -357,7 +356,7 @@ SELECT is((SELECT string_agg(letter || ': ' || spied, E'\n') FROM look l WHERE l
 SELECT is((SELECT string_agg(letter || ': ' || rows, E'\n') FROM look l WHERE l.name = v.name AND (rows NOT LIKE '%QUEUE%') <>
 		(strpos(v.may, right(letter, 1)) = 0 AND letter <> 'o') AND letter <> 'b'), NULL, v.name || ' shows one''s own')
 	FROM expected_view v WHERE may <> '';
-SELECT is(rows, '()', name || ' shows nothing to who has no right') FROM look WHERE letter = 'b';
+SELECT is(rows, '()', name || ' shows nothing to a role that has no privilege') FROM look WHERE letter = 'b';
 SELECT is((SELECT string_agg(rows, '') FROM look WHERE letter IN ('e', 'be') AND rows LIKE '%payload%'), NULL, 'a producer reads no payload');
 SELECT ok((SELECT rows LIKE '%QUEUE payload%' FROM look WHERE letter = 'c' AND name = 'jobs'), 'a consumer does');
 
@@ -369,7 +368,7 @@ SELECT jobq.alter_queue('garden', reset => '{dead_letter_queue}') \g /dev/null
 -- jobs of a queue of others: one waits for none of them, and hears nothing of those that one's own wait for
 SELECT matches(attempt('jobq_grants_e', 'SELECT jobq.enqueue(''garden'', after => ARRAY[{ready}]) > 0', 'secret'), '^ERROR 42501 permission denied for job #', 'a stranger''s job is not waited for');
 SELECT matches(attempt('jobq_grants_e', 'SELECT jobq.enqueue(''garden'', after => ARRAY[{dead}]) > 0', 'secret'), '^ERROR 42501 permission denied for job #', 'a dead one neither');
-SELECT is(attempt('jobq_grants_e', 'SELECT jobq.enqueue(''garden'', after => ARRAY[{ready}, {dead}, {done}]) > 0', 'garden'), '(t)', 'one''s own is, with any right');
+SELECT is(attempt('jobq_grants_e', 'SELECT jobq.enqueue(''garden'', after => ARRAY[{ready}, {dead}, {done}]) > 0', 'garden'), '(t)', 'one''s own is, with any privilege');
 BEGIN;
 SELECT jobq.enqueue('garden', after => ARRAY(SELECT value::bigint FROM thing WHERE queue = 'secret' AND name IN ('active', 'dead'))) AS waits \gset
 SELECT matches(attempt('jobq_grants_c', 'SELECT jobq.explain_job(' || :waits || ')', 'secret'),
@@ -411,7 +410,7 @@ SELECT jobq.revoke_queue('secret', 'jobq_grants_c', '{manage}') \g /dev/null
 SELECT is((SELECT count(*) FROM pg_shdepend WHERE refobjid = 'jobq_grants_c'::regrole AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database())), 0::bigint,
 	'nothing is left');
 SELECT jobq.grant_queue('secret', 'jobq_grants_o', '{enqueue}'), jobq.revoke_queue('secret', 'jobq_grants_o', '{enqueue}') \g /dev/null
-SELECT ok(has_function_privilege('jobq_grants_o', 'jobq.complete(bigint, bigint, jsonb)', 'EXECUTE'), 'an owner keeps what his queue needs');
+SELECT ok(has_function_privilege('jobq_grants_o', 'jobq.complete(bigint, bigint, jsonb)', 'EXECUTE'), 'an owner keeps what its queue needs');
 
 -- arguments
 SELECT throws_ok($$SELECT jobq.grant_queue('garden', 'no such role', '{enqueue}')$$, '42704', 'role "no such role" does not exist');
@@ -458,7 +457,7 @@ SELECT ok(has_function_privilege('jobq_grants_left', 'jobq.close_batch(bigint)',
 SELECT is(count(*), 1::bigint, 'its grants are gone') FROM jobq.queue_acl WHERE role = 'jobq_grants_left';
 SELECT jobq.drop_queue('right') \g /dev/null
 SELECT lives_ok('DROP ROLE jobq_grants_left', 'after the last queue the role can be dropped');
--- So it is with the owner, if he may not create another queue.
+-- So it is with the owner, if it may not create another queue.
 CREATE ROLE jobq_grants_left;
 GRANT USAGE ON SCHEMA jobq TO jobq_grants_left;
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_left;
@@ -473,7 +472,7 @@ SELECT jobq.drop_queue('right') \g /dev/null
 SELECT lives_ok($$SELECT jobq.create_queue('left')$$, 'an owner without queues can create one');
 SELECT throws_ok($$SELECT jobq.create_queue('secret', on_conflict => 'replace')$$, '42501', 'permission denied for queue "secret"', 'but not replace that of another');
 RESET ROLE;
-SELECT ok(has_function_privilege('jobq_grants_left', 'jobq.fence(text, bigint)', 'EXECUTE'), 'create_queue gives the owner what he needs');
+SELECT ok(has_function_privilege('jobq_grants_left', 'jobq.fence(text, bigint)', 'EXECUTE'), 'create_queue gives the owner what it needs');
 SELECT is_empty('SELECT * FROM public.granted', 'without event triggers');
 DROP EVENT TRIGGER note_grant;
 REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM jobq_grants_left;
@@ -488,4 +487,5 @@ SELECT format('DROP ROLE %I', role) FROM who \gexec
 SELECT is(count(*) FILTER (WHERE usable), 0::bigint, 'grants to roles that were dropped give nothing') FROM jobq.grants;
 SELECT jobq.revoke_queue('garden', 'jobq_grants_e', '{enqueue}') \g /dev/null
 SELECT is(count(*), 0::bigint, 'and are taken by the name that the role had') FROM jobq.grants WHERE role = 'jobq_grants_e';
+SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well at the end');
 SELECT * FROM finish();

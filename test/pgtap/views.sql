@@ -155,15 +155,15 @@ SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_
 SELECT matches(jobq.explain_job((:'batch'::bigint[])[2]), ': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$', 'explained without a name');
 SELECT results_eq($$SELECT worker, leases, jobs, oldest_started < clock_timestamp(), lease_until > now(), expired FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
 	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$, 'workers');
-SELECT ok(bool_and(last_heartbeat = oldest_started), 'they were heard when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
+SELECT ok(bool_and(last_heartbeat = oldest_started), 'their last heartbeat is when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
 BEGIN;
 UPDATE jobq.lease SET started = started - interval '10 min', lease_until = lease_until - interval '10 min' WHERE token = :token;
 SELECT last_heartbeat = oldest_started AS silent FROM jobq.workers WHERE worker = 'w1' \gset
 SELECT jobq.extend(:active, :token) \g /dev/null
 SELECT last_heartbeat BETWEEN now() AND clock_timestamp() AS heard FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
-SELECT ok(:'silent', 'ten minutes later, that is when the worker was last heard');
-SELECT ok(:'heard', 'until it extends its lease');
+SELECT ok(:'silent', 'ten minutes later, that is still the last heartbeat');
+SELECT ok(:'renewed', 'until it extends its lease');
 SELECT jobq.complete((:'batch'::bigint[])[1], (:'tokens'::bigint[])[1]) \g /dev/null
 SELECT results_eq($$SELECT worker, leases, jobs FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
 	$$VALUES ('w1', 1::bigint, 1::bigint), (NULL, 1, 2)$$, 'workers count live jobs');
@@ -242,7 +242,7 @@ SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
 SELECT is(pg_temp.groups('a'), 'LEASED 3 w3 token leased', 'a leased group');
-SELECT ok(last_heartbeat = oldest_started, 'its worker was heard when it took the group') FROM jobq.workers WHERE worker = 'w3';
+SELECT ok(last_heartbeat = oldest_started, 'the last heartbeat of its worker is when it took the group') FROM jobq.workers WHERE worker = 'w3';
 SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:a, :b, :c)), '{active 1,active 1,ready 0}', 'its jobs');
 SELECT matches(jobq.explain_job(:a), '^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'the first one explained');
 SELECT matches(jobq.explain_job(:b), format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a), 'the second of its batch explained');

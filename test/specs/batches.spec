@@ -2,7 +2,7 @@
 
 # m is the only member of batch, which is open, and of closed, which is not; both of two queues.
 # The extension is new each time, so that ids are the same in every run.
-setup { CREATE EXTENSION jobq; }
+setup { CREATE EXTENSION IF NOT EXISTS jobq; }
 setup
 {
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('back');
@@ -33,7 +33,7 @@ teardown
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }
 step locked1   { SET jobq.debug_point = 'depend-locked'; }
-# a commit that goes on to a group's stripe when it has let go
+# a commit that then locks a group's stripe after resolving dependents
 step stop1     { SET jobq.debug_point = 'backlog-precommit'; }
 step group1    { BEGIN; SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS job; }
 step addn1     { SELECT jobq.enqueue('q', '"added"', batch => id('closed')) > 0 AS job; }
@@ -98,7 +98,7 @@ permutation repeat2 done1 close2 commit2 states verify
 permutation begin2 close2 close3 commit2 states verify
 permutation begin2 close2 close3 rollback2 states verify
 
-# Added to while the last member completes. A batch that has been let go takes nobody any more: whoever adds hears so, at his commit at last.
+# Added to while the last member completes. A batch that has been resolved takes no more members: a transaction that adds one fails, at its commit at the latest.
 permutation begin2 addn2 begin1 donen1 commit2 states commit1 states all states verify
 permutation begin2 addn2 begin1 donen1 commit1 states commit2 states verify
 permutation begin2 many2 donen1 commit2 states verify

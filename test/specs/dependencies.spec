@@ -1,4 +1,4 @@
-# Jobs that wait for others, beside whoever ends those others, names them, or has the waiting job in hand. Nobody waits for anybody's open
+# Jobs that wait for others, beside whoever ends those others, names them, or has locked the waiting job. Nobody waits for anybody's open
 # transaction; the last one to commit lets go.
 
 # a and b are taken, each for itself; wait, cancel and run wait for both, each by the policy of its name, and below waits for cancel.
@@ -80,24 +80,11 @@ step rollback4 { ROLLBACK; }
 session s5
 step states    { SELECT states(), waits(); }
 step take      { SELECT payload, priority FROM jobq.dequeue('other', 20) ORDER BY job_id; }
-# whoever has nothing left to wait for has been let go, or ended
-step settled
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM jobq.jobs j WHERE j.state = 'pending' AND (
+# whoever has nothing left to wait for has been resolved, or ended
+step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs j WHERE j.state = 'pending' AND (
 			NOT EXISTS (SELECT FROM jobq.dependencies d JOIN jobq.jobs o ON o.job_id = d.on_job WHERE d.job_id = j.job_id AND o.state <> 'completed')
 			OR j.payload IN ('"cancel"', '"below"') AND EXISTS (SELECT FROM jobq.dependencies d JOIN jobq.jobs o ON o.job_id = d.on_job
-				WHERE d.job_id = j.job_id AND o.state IN ('dead', 'cancelled')))) LOOP
-			ASSERT clock_timestamp() < until, 'never let go';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+				WHERE d.job_id = j.job_id AND o.state IN ('dead', 'cancelled'))))$$); }
 step verify    { SELECT * FROM jobq.verify(); }
 
 # The last two complete at the same time: whoever commits last lets go.
@@ -145,14 +132,14 @@ permutation repeat3 fail1 put3 commit3 states verify
 permutation fail1 begin4 redrive4 put3 commit4 states verify
 permutation fail1 begin3 put3 redrive4 commit3 states verify
 permutation fail1 begin4 redrive4 begin3 put3 commit3 rollback4 states verify
-# ... is let go itself, is cancelled, deleted or dropped
+# ... is resolved itself, is cancelled, deleted or dropped
 permutation done1 begin3 below3 done2 commit3 states verify
 permutation begin3 below3 begin4 cancel4 commit4 commit3 states verify
 permutation begin3 below3 begin4 cancel4 commit3 commit4 states verify
 permutation begin3 below3 delete4 commit3 states verify
 permutation begin3 below3 begin4 delete4 commit3 rollback4 states verify
 
-# Somebody has the waiting job in hand when the last one completes: he finishes what was begun, or the scheduler does.
+# A transaction has locked the waiting job when the last one completes: it finishes what was begun, or the scheduler does.
 permutation done1 begin4 move4 done2 states commit4 states take verify
 permutation done1 begin4 move4 done2 rollback4 settled states take verify
 permutation done1 begin4 later4 done2 commit4 settled states verify

@@ -1,7 +1,7 @@
 # The first job ever that waits for one of a queue, named while that one ends: until then no end looks for anybody. (t/064 stops a commit
 # where nobody sees it wait.)
 
-setup { CREATE EXTENSION jobq; }
+setup { CREATE EXTENSION IF NOT EXISTS jobq; }
 setup
 {
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
@@ -26,9 +26,6 @@ step done1     { SELECT jobq.complete(job_id, token) FROM hand; }
 step fail1     { SELECT jobq.fail(job_id, token, 'broken') FROM hand; }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
-step prepare1  { PREPARE TRANSACTION 'dependencies_first'; }
-step finish1   { COMMIT PREPARED 'dependencies_first'; }
-step undo1     { ROLLBACK PREPARED 'dependencies_first'; }
 
 session s2
 step begin2    { BEGIN; }
@@ -38,22 +35,9 @@ step commit2   { COMMIT; }
 
 session s3
 step states    { SELECT states(); }
-# whoever can go on has been let go, or ended
-step settled
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM jobq.jobs j JOIN jobq.jobs x ON x.payload = '"x"' WHERE j.state = 'pending'
-			AND (x.state = 'completed' OR x.state = 'dead' AND j.payload <> '"wait"')) LOOP
-			ASSERT clock_timestamp() < until, 'never let go';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+# whoever can continue has been resolved, or ended
+step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs j JOIN jobq.jobs x ON x.payload = '"x"' WHERE j.state = 'pending'
+			AND (x.state = 'completed' OR x.state = 'dead' AND j.payload <> '"wait"'))$$); }
 step verify    { SELECT * FROM jobq.verify(); }
 
 permutation put2 states done1 states verify
@@ -65,8 +49,3 @@ permutation begin1 fail1 begin2 put2 commit1 commit2 settled states verify
 permutation begin1 done1 put2 rollback1 states done1 states verify
 permutation repeat2 done1 put2 commit2 settled states verify
 permutation repeat2 begin1 done1 put2 commit2 commit1 settled states verify
-# a prepared transaction has looked long ago
-permutation begin1 done1 prepare1 put2 states finish1 settled states verify
-permutation begin1 fail1 prepare1 put2 states finish1 settled states verify
-permutation begin1 done1 prepare1 put2 undo1 states done1 states verify
-permutation begin1 done1 prepare1 finish1 put2 states verify

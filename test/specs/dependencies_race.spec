@@ -1,4 +1,4 @@
-# Commits that let go of waiting jobs, stopped between their first look and their locks (looked), or with the locks in hand (locked).
+# Commits that resolve waiting jobs, stopped between their first look and their locks (looked), or holding the locks (locked).
 
 # a and b are taken, each for itself; wait, cancel and run wait for both, below for cancel.
 setup
@@ -32,8 +32,7 @@ teardown
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }
 step locked1   { SET jobq.debug_point = 'depend-locked'; }
-# commits that go on to a group's stripe when they have let go; done1 and the like are theirs
-step timeout1  { SET lock_timeout = '2 s'; }
+# commits that then lock a group's stripe after resolving dependents; done1 and the like are theirs
 step stop1     { SET jobq.debug_point = 'backlog-precommit'; }
 step group1    { BEGIN; SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS job; }
 step done1     { SELECT done('a'); }
@@ -68,12 +67,14 @@ step go        { SELECT pg_advisory_unlock_all(); }
 step states    { SELECT states(), waits(); }
 step verify    { SELECT * FROM jobq.verify(); }
 # who waits for a lock has given up
+# cancels the commit of s1, and waits until s2 has continued
 step given_up
 {
 	DO $$
 	DECLARE
 		until timestamptz := clock_timestamp() + interval '30 s';
 	BEGIN
+		PERFORM pg_cancel_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name ~ '/s1$';
 		WHILE EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND state = 'active' AND query ~ '^SELECT done') LOOP
 			ASSERT clock_timestamp() < until, 'still waiting';
 			COMMIT;
@@ -120,7 +121,7 @@ permutation hold looked1 done1 put2 go(done1) states verify
 permutation hold locked1 done1 put2(done1) go(done1, put2) states verify
 permutation hold looked1 fail1 put2 go(fail1) states verify
 permutation hold locked1 fail1 put2(fail1) go(fail1, put2) states verify
-# ... or is let go, or cancelled with those it waits for
+# ... or is resolved, or cancelled with those it waits for
 permutation hold looked1 both1 putw2 go(both1) states verify
 permutation hold locked1 both1 putw2(both1) go(both1, putw2) states verify
 permutation hold looked1 fail1 putw2 go(fail1) states verify
@@ -148,5 +149,5 @@ permutation hold stop1 group1 fail1 commit1 putw2(commit1) go(commit1, putw2) st
 permutation hold stop1 group1 put1 commit1 donea2(commit1) go(commit1, donea2) states verify
 permutation hold stop1 group1 put1 commit1 faila2(commit1) go(commit1, faila2) states verify
 # ... and fails after all: the other one, who waited for it, finds the job held back as before.
-permutation hold4 group4 commit4 timeout1 group1 done1 commit1 done2(commit1) given_up go4 states again1 states verify
-permutation hold4 group4 commit4 timeout1 group1 fail1 commit1 done2(commit1) given_up go4 states again1 states verify
+permutation hold4 group4 commit4 group1 done1 commit1 done2(commit1) given_up go4 states again1 states verify
+permutation hold4 group4 commit4 group1 fail1 commit1 done2(commit1) given_up go4 states again1 states verify

@@ -37,5 +37,5 @@ permutation waits(*) waiting put takes verify
 permutation begin drain put commit takes verify
 permutation begin drain takes rollback put takes verify
 permutation drain put begin undrain takes rollback takes undrain takes verify
-# A drained worker waits, too, and goes on after the undrain.
+# A drained worker waits, too, and continues after the undrain.
 permutation drain put waits(*) undrain takes verify

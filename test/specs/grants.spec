@@ -2,33 +2,33 @@
 
 setup
 {
-	CREATE EXTENSION jobq;
+	CREATE EXTENSION IF NOT EXISTS jobq;
 	SELECT count(*) FROM (SELECT jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n) s;
-	CREATE ROLE grants_worker;
-	CREATE ROLE grants_other;
-	SELECT jobq.grant_queue('a', 'grants_worker', ARRAY['consume']), jobq.grant_queue('b', 'grants_other', ARRAY['consume']);
+	CREATE ROLE regress_jobq_worker;
+	CREATE ROLE regress_jobq_other;
+	SELECT jobq.grant_queue('a', 'regress_jobq_worker', ARRAY['consume']), jobq.grant_queue('b', 'regress_jobq_other', ARRAY['consume']);
 }
 teardown
 {
 	DROP EXTENSION jobq;
-	DROP OWNED BY grants_worker, grants_other;
-	DROP ROLE grants_worker, grants_other;
+	DROP OWNED BY regress_jobq_worker, regress_jobq_other;
+	DROP ROLE regress_jobq_worker, regress_jobq_other;
 }
 
 session s1
 step begin1  { BEGIN; }
-step granta1 { SELECT jobq.grant_queue('a', 'grants_worker', ARRAY['enqueue']); }
-step grantb1 { SELECT jobq.grant_queue('b', 'grants_worker', ARRAY['consume']); }
+step granta1 { SELECT jobq.grant_queue('a', 'regress_jobq_worker', ARRAY['enqueue']); }
+step grantb1 { SELECT jobq.grant_queue('b', 'regress_jobq_worker', ARRAY['consume']); }
 step commit1 { COMMIT; }
 
 session s2
 step dropa2  { SELECT jobq.drop_queue('a'); }
 step dropb2  { SELECT jobq.drop_queue('b'); }
-step dequeue { SELECT has_function_privilege('grants_worker', p.oid, 'EXECUTE') AS may_dequeue FROM pg_proc p
+step dequeue { SELECT has_function_privilege('regress_jobq_worker', p.oid, 'EXECUTE') AS may_dequeue FROM pg_proc p
 	WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = 'dequeue'; }
 step verify  { SELECT * FROM jobq.verify(); }
 
-# The drop waits for the transaction that goes on to grant privileges on the queue, and does not deadlock with it.
+# The drop waits for the transaction that later grants privileges on the queue, and does not deadlock with it.
 permutation begin1 granta1 dropb2 grantb1 commit1 verify
 # The queue whose grant is dropped was the only one of the role. The new grant on another queue keeps the functions.
 permutation begin1 grantb1 dropa2 commit1 dequeue verify

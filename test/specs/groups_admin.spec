@@ -1,4 +1,4 @@
-# Rows of a group locked by hand, and verbs of administrators beside each other and beside workers.
+# Rows of a group locked by hand, and calls of administrators beside each other and beside workers.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup
@@ -87,20 +87,7 @@ step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step wait      { SELECT take(wait => '30 s'); }
 # a ticket that rests for a moment is back, or gone
-step rested
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND (state = 'WAIT' AND wake_at < now() + interval '1 min')) LOOP
-			ASSERT clock_timestamp() < until, 'never came back';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND (state = 'WAIT' AND wake_at < now() + interval '1 min'))$$); }
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }

@@ -25,6 +25,7 @@ setup { SELECT jobq.alter_queue('q', backoff_base => '0'); }
 setup { SELECT put('a1 a2 a3'); }
 teardown
 {
+	SELECT jobq.test_clock('0');
 	SELECT jobq.drop_queue(name, force => true) FROM jobq.queue;
 	DROP VIEW in_line;
 	DROP TABLE hand;
@@ -32,7 +33,7 @@ teardown
 }
 
 session s1
-step take1     { SELECT take(2, 2, lease => '1500 ms'); }
+step take1     { SELECT take(2, 2, lease => '1 min'); }
 step long1     { SELECT take(2, 2); }
 step begin1    { BEGIN; }
 step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand WHERE n = 1; }
@@ -65,35 +66,9 @@ step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS
 step holdline  { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 # the time of the lease passes
-step ended
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE (SELECT min(lease_until) FROM jobq.lease) > clock_timestamp() LOOP
-			ASSERT clock_timestamp() < until, 'the lease does not end';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
 # ... and somebody acts on it
-step back
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'READY') LOOP
-			ASSERT clock_timestamp() < until, 'never put back';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step back      { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'READY')$$); }
 
 session s5
 step begin5    { BEGIN; }
@@ -113,17 +88,17 @@ step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# Nobody acts: the first job of the batch counts an attempt, the second does not, both stand where they stood.
-permutation take1 back line wait5 late1 counts tokens verify
-permutation take1 done1 back line counts verify
+# Nobody acts: the first job of the lease counts an attempt, the second does not, both stand where they stood.
+permutation take1 ended back line wait5 late1 counts tokens verify
+permutation take1 done1 ended back line counts verify
 
 # The holder looked at its lease in time and is too late when it acts: the new one's is not touched.
-permutation take1 hold done2 back go line counts verify
-permutation take1 hold done2 wait5 go line done5 done25 counts tokens verify
-permutation take1 hold fail2 wait5 go line done5 verify
-permutation take1 hold release2 wait5 go line done5 verify
+permutation take1 hold done2 ended back go line counts verify
+permutation take1 hold done2 ended wait5 go line done5 done25 counts tokens verify
+permutation take1 hold fail2 ended wait5 go line done5 verify
+permutation take1 hold release2 ended wait5 go line done5 verify
 
-# A lease that is held on to is not taken over, however long that takes; when it is let go, it is.
+# A lease that is held on to is not taken over, however long that takes; when the lock is gone, it is.
 permutation take1 begin1 assert1 ended take5 late1 commit1 back line verify
 permutation take1 begin1 assert1 ended take5 rollback1 wait5 line verify
 # Completed in time or not: it stays completed, unless it is undone.
@@ -134,7 +109,7 @@ permutation take1 begin1 many1 ended take5 rollback1 wait5 line counts verify
 permutation take1 begin1 fail1 ended take5 commit1 wait5 line counts verify
 # a heartbeat that comes too late for the time, but before anybody acted, or not
 permutation take1 begin1 assert1 ended extend1 commit1 take5 line verify
-permutation take1 back extend1 line verify
+permutation take1 ended back extend1 line verify
 
 # Somebody joins, while the lease ends: before the stripe is free nothing moves, then both count.
 permutation take1 holdline a4 ended take5 go wait5 line verify
@@ -156,7 +131,7 @@ permutation long1 holdline fail3 done5 go line counts verify
 permutation long1 hold done2 fail5 go line counts verify
 permutation long1 hold fail2 done5 go line counts verify
 permutation long1 hold done2 all5 go line counts verify
-# Siblings of a batch end in their order, one waiting for the other.
+# Siblings of a lease end in their order, one waiting for the other.
 permutation long1 begin1 done1 done25 commit1 line verify
 permutation long1 begin1 done1 done25 rollback1 line verify
 permutation long1 done1 begin1 late1 done25 commit1 line verify

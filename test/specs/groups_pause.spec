@@ -1,4 +1,4 @@
-# A group is paused and resumed while its ticket is in somebody's hands.
+# A group is paused and resumed while its ticket is locked by another transaction.
 
 setup
 {
@@ -44,9 +44,9 @@ step verify    { SELECT * FROM jobq.verify(); }
 # One who took the ticket before the pause keeps it; the group stops after that.
 permutation begin1 take1 pause2 commit1 take3 done1 group3 take3 resume2 take3 verify
 permutation take1 pause2 begin1 release1 take3 commit1 group3 take3 resume2 take3 verify
-# One who gives it back by rolling back leaves it ready: whoever takes it next sees the pause.
+# One who releases it by rolling back leaves it ready: whoever takes it next sees the pause.
 permutation begin1 take1 pause2 rollback1 take3 group3 resume2 take3 verify
-# And a resume that commits while that one still has it in hand is not lost.
+# And a resume that commits while that one still has locked it is not lost.
 permutation begin1 take1 pause2 rollback1 begin1 take1 resume2 commit1 group3 take3 verify
 # A pause and a resume beside a completion in progress.
 permutation take1 begin1 done1 pause2 resume2 commit1 group3 take3 verify

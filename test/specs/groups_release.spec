@@ -1,4 +1,4 @@
-# A job joins its group at the moment at which another one leaves it: whoever commits last, the group goes on, and its jobs in their order.
+# A job joins its group at the moment at which another one leaves it: whoever commits last, the group continues, and its jobs in their order.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup
@@ -75,20 +75,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 session s6
 step soon      { SELECT jobq.enqueue('q', '"a6"', group_key => 'a', delay => '1 ms') > 0 AS job; }
 # the delayed job is in line
-step joined
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'delayed') LOOP
-			ASSERT clock_timestamp() < until, 'never joined';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step joined    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'delayed')$$); }
 step take      { SELECT take(); }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
@@ -132,7 +119,7 @@ permutation hold fail3 a2 go groups line take verify
 permutation hold a4 fail2 go groups line take verify
 permutation begin2 retry2 a2 commit2 line take verify
 
-# Given back, completed or failed and something new for the same group, in one transaction.
+# Released, completed or failed and something new for the same group, in one transaction.
 permutation begin2 done2 put2 a2 commit2 line take verify
 permutation begin2 put2 done2 a2 commit2 line take verify
 permutation begin2 release2 put2 a2 commit2 line take verify

@@ -1,4 +1,4 @@
-# A claim beside whoever has the same group, its first job or its settings in hand.
+# A claim beside whoever has locked the same group, its first job or its settings.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup
@@ -98,20 +98,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step free      { SELECT jobq.enqueue('q', '"f1"', priority => 1) > 0 AS job; }
 step tokens    { SELECT count(DISTINCT token), bool_and(grows) AS grow FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (PARTITION BY left(job, 1) ORDER BY n) AS grows FROM hand) t; }
 # a ticket that rests for a moment is back
-step rested
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'WAIT' AND wake_at < now() + interval '1 min') LOOP
-			ASSERT clock_timestamp() < until, 'never came back';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'WAIT' AND wake_at < now() + interval '1 min')$$); }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
@@ -162,7 +149,7 @@ permutation holdline cancel5 ten2 go rested groups line verify
 permutation begin1 purge1 ten2 commit1 rested groups verify
 permutation begin1 purge1 ten2 rollback1 rested groups verify
 
-# A pause: no claim that begins after its commit takes the group, whatever was under way; what is out goes on, and then it holds.
+# A pause: no claim that begins after its commit takes the group, whatever was under way; what is out continues, and then it holds.
 permutation begin1 take1 pause2 commit1 groups done1 groups line verify
 permutation begin1 take1 pause2 rollback1 take2 take2 rested groups line verify
 permutation begin1 pause1 take2 commit1 groups done2 groups take2 line verify

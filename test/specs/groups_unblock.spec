@@ -1,4 +1,4 @@
-# What a group waits for is locked by hand or in another administrator's hands: who wants to end it waits, or is heard when the lock is gone.
+# What a group waits for is locked by hand or by another administrator: a call that ends the wait blocks, or takes effect when the lock is gone.
 
 # The letter of a job is its group: a2 comes after a1 in group a. Groups of one claim are told by their letters.
 setup
@@ -55,26 +55,13 @@ step cancel2   { SELECT jobq.cancel(id('a1')); }
 
 session s4
 # the group does not wait any more, nor is it held
-step moved
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '10 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND group_key = 'a' AND state IN ('WAIT', 'BLOCKED')) LOOP
-			ASSERT clock_timestamp() < until, 'the group stands still';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step moved     { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND group_key = 'a' AND state IN ('WAIT', 'BLOCKED'))$$); }
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# The first job is cancelled, or the pause ended, while the group's resting ticket is locked: it goes on when the lock is gone.
+# The first job is cancelled, or the pause ended, while the group's resting ticket is locked: it continues when the lock is gone.
 permutation take2 fail2 begin1 wait1 cancel2 rollback1 moved groups line verify
 permutation pause2 begin1 held1 a3 ten2 resume2 rollback1 moved groups verify
 

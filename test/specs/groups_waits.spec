@@ -1,4 +1,4 @@
-# Who ends what a group waits for takes the group's ticket first: where somebody has it in hand, he is waited for, and what he leaves decides.
+# A call that ends a group's wait first takes its ticket. If another transaction has locked the ticket, the call waits for it.
 
 setup
 {
@@ -37,21 +37,6 @@ step long2     { RESET lock_timeout; }
 session s3
 step group     { SELECT state, jobs, blocked_reason FROM jobq.groups; }
 step take3     { SELECT take(); }
-# who waits for a lock has given up
-step given_up
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND state = 'active' AND query ~ '^SELECT jobq') LOOP
-			ASSERT clock_timestamp() < until, 'still waiting';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
 step verify    { SELECT * FROM jobq.verify(); }
 
 # The first job leaves a group that waits for it, while another session ends the wait, or does not after all.
@@ -62,7 +47,7 @@ permutation fail2 begin1 now1 later2 rollback1 group take3 verify
 # ... while the ticket is locked by hand
 permutation fail2 begin1 wait1 cancel2 commit1 group take3 verify
 permutation fail2 begin1 wait1 delete2 rollback1 group take3 verify
-# Another job than the first waits for nobody, and the group goes on waiting.
+# Another job than the first waits for nobody, and the group continues waiting.
 permutation fail2 begin1 now1 tail2 rollback1 group take3 verify
 
 # A pause is ended while another session ends it, or does not after all.
@@ -70,6 +55,6 @@ permutation pause1 begin1 resume1 resume2 commit1 group take3 verify
 permutation pause1 begin1 resume1 resume2 rollback1 group take3 verify
 permutation pause1 begin1 held1 resume2 commit1 group take3 verify
 
-# Who does not want to wait has changed nothing.
-permutation fail2 short2 begin1 wait1 cancel2 given_up rollback1 long2 group verify cancel2 group take3 verify
-permutation pause1 short2 begin1 held1 resume2 given_up rollback1 long2 group take3 verify resume2 group take3 verify
+# A call that reaches its lock_timeout has changed nothing. long2 starts only after it has failed.
+permutation fail2 short2 begin1 wait1 cancel2(*) long2 rollback1 group verify cancel2 group take3 verify
+permutation pause1 short2 begin1 held1 resume2(*) long2 rollback1 group take3 verify resume2 group take3 verify

@@ -1,4 +1,4 @@
-# Heartbeats beside the other verbs, and leases that are held on to.
+# Heartbeats beside the other functions, and leases that are held on to.
 
 setup { SELECT jobq.create_queue('q', lease => '10 min', backoff => 'fixed', backoff_base => '1 h'); CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
@@ -69,7 +69,7 @@ permutation begin2 extend2 save2 fail2 one1 extend2 rollback2 jobs5 verify
 # A lock was rolled back, and another session is in line for the row. The server sees that the third session waits.
 permutation begin2 progress2 save2 fail2 undo2 all1 one3(all1) commit2 jobs5 verify
 
-# Who waits for a heartbeat to commit goes on with the lease where it is now.
+# Who waits for a heartbeat to commit continues with the lease where it is now.
 permutation begin2 extend2 all1 commit2 jobs leases verify
 permutation begin2 extend2 one1 commit2 jobs verify
 permutation begin2 extend2 fail1 commit2 jobs verify

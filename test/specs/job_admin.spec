@@ -1,8 +1,8 @@
-# Single jobs cancelled, moved, deleted and redriven by one session while another has them in hand.
+# Single jobs cancelled, moved, deleted and redriven by one session while another has locked them.
 
 setup
 {
-	CREATE EXTENSION jobq;
+	CREATE EXTENSION IF NOT EXISTS jobq;
 	SELECT jobq.create_queue('q', max_attempts => 1);
 }
 setup
@@ -52,7 +52,7 @@ permutation begin1 take1 cancel2 rollback1 jobs take2 verify
 # ... for who is finishing it
 permutation take1 begin1 done1 cancel2 commit1 jobs verify
 permutation take1 begin1 done1 cancel2 rollback1 extend1 verify
-# ... for who is giving it back
+# ... for who is releasing it
 permutation take1 begin1 release1 cancel2 commit1 jobs verify
 # ... and for another cancel
 permutation begin1 cancel1 cancel2 commit1 jobs verify

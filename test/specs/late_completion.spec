@@ -6,21 +6,8 @@ setup { SELECT count(jobq.enqueue(q)) FROM unnest(ARRAY['q', 'd']) q; }
 setup { SELECT count(*) FROM jobq.enqueue_many('d', '["first", "second"]', group_keys => ARRAY['g', 'g'], priority => 2000); }
 setup { INSERT INTO hand SELECT 'q', job_id, token FROM jobq.dequeue('q', lease => '1 ms'); }
 setup { INSERT INTO hand SELECT coalesce(group_key, 'd'), job_id, token FROM jobq.dequeue('d', 2, lease => '1 ms'); }
-setup
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE EXISTS (SELECT FROM jobq.lease) LOOP
-			ASSERT clock_timestamp() < until, 'the leases do not end';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
-teardown { SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('d', force => true); DROP TABLE hand; }
+setup { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
+teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('d', force => true); DROP TABLE hand; }
 
 # the late worker
 session s1
@@ -51,27 +38,15 @@ step rollback2 { ROLLBACK; }
 session s4
 setup          { SET jobq.debug_point = 'backlog-locked'; }
 step put4      { SELECT jobq.enqueue('d', '"slow"', group_key => 'h') > 0 AS job; }
-step take4     { INSERT INTO hand SELECT group_key, job_id, token FROM jobq.dequeue('d', lease => '1 s'); }
+step take4     { INSERT INTO hand SELECT group_key, job_id, token FROM jobq.dequeue('d', lease => '1 min'); }
 step join4     { SELECT jobq.enqueue('d', '"next"', group_key => 'h') > 0 AS job; }
 teardown       { RESET jobq.debug_point; }
 
 session s3
 step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
-step ending
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE NOT EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND NOT granted AND backend_type <> 'client backend') LOOP
-			ASSERT clock_timestamp() < until, 'the scheduler does not end the lease';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
+step ending    { CALL becomes_true($$SELECT EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND NOT granted AND backend_type <> 'client backend')$$); }
 step jobs      { SELECT queue, payload, state, attempt FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
@@ -87,7 +62,7 @@ permutation begin1 fail1 take2 commit1 take2 jobs verify
 permutation begin2 redrive2 refuse1 commit2 refuse1 jobs verify
 
 # Beside the scheduler, which is just ending the lease: the late worker waits for its commit, and is the first after it.
-permutation put4 take4 hold join4 ending slow1(*) go next2(slow1) jobs verify
+permutation put4 take4 hold join4 ended ending slow1(*) go next2(slow1) jobs verify
 
 # Beside a cancel.
 permutation begin2 cancel2 late1 commit2 late1 jobs verify

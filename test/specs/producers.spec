@@ -49,7 +49,7 @@ permutation repeat1 take2 tell2 done2 told1 commit1 jobs verify
 permutation begin2 pause2 take1 commit2 jobs verify
 permutation pause2 take1 resume2 take1 verify
 permutation begin2 pause2 rollback2 take1 verify
-# A job that is out goes on and is completed.
+# A job that is out continues and is completed.
 permutation take1 pause2 done1 jobs verify
 permutation begin1 take1 pause2 commit1 done1 jobs verify
 

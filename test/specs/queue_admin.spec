@@ -2,7 +2,7 @@
 
 setup
 {
-	CREATE EXTENSION jobq;
+	CREATE EXTENSION IF NOT EXISTS jobq;
 	SELECT count(*) FROM (SELECT jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n) s;
 }
 setup
@@ -60,7 +60,7 @@ permutation begin1 enqueue1 drop2 commit1 jobs verify
 permutation begin1 enqueue1 begin2 drop2 commit1 commit2 jobs verify
 permutation begin1 enqueue1 begin2 drop2 commit1 rollback2 jobs verify
 permutation begin2 drop2 enqueue1 commit2 jobs verify
-# A drop by force waits for who has a job in hand, and takes it away.
+# A drop by force waits for who has locked a job, and takes it away.
 permutation begin1 take1 force2 commit1 done1 jobs verify
 permutation begin1 take1 force2 rollback1 jobs verify
 permutation take1 begin1 done1 force2 commit1 jobs verify

@@ -3,21 +3,21 @@
 
 setup
 {
-	CREATE EXTENSION jobq;
-	CREATE ROLE settings_lookup;
+	CREATE EXTENSION IF NOT EXISTS jobq;
+	CREATE ROLE regress_jobq_worker;
 	SELECT jobq.create_queue('q', lease => '1 hour');
-	SELECT jobq.grant_queue('q', 'settings_lookup', ARRAY['consume']);
+	SELECT jobq.grant_queue('q', 'regress_jobq_worker', ARRAY['consume']);
 	SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]');
 }
 teardown
 {
 	DROP EXTENSION jobq;
-	DROP OWNED BY settings_lookup;
-	DROP ROLE settings_lookup;
+	DROP OWNED BY regress_jobq_worker;
+	DROP ROLE regress_jobq_worker;
 }
 
 session worker
-setup        { SET ROLE settings_lookup; }
+setup        { SET ROLE regress_jobq_worker; }
 step take    { SELECT count(*) FROM jobq.dequeue('q'); }
 
 session admin
@@ -29,6 +29,7 @@ step revoke  { DELETE FROM jobq.queue_acl; }
 session locker
 step lock    { BEGIN; LOCK TABLE pg_catalog.pg_extension IN ACCESS EXCLUSIVE MODE; }
 step unlock  { COMMIT; }
+step verify  { SELECT * FROM jobq.verify(); }
 
-permutation take analyze look lock take pause unlock take
-permutation take analyze look lock take revoke unlock take
+permutation take analyze look lock take pause unlock take verify
+permutation take analyze look lock take revoke unlock take verify

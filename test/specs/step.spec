@@ -2,10 +2,10 @@
 
 setup { SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0'); CREATE TABLE hand (n serial, job_id bigint, token bigint); }
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
-teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
+teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1500 ms', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt, steps FROM d; }
+step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 min', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt, steps FROM d; }
 step long1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt, steps FROM d; }
 step begin1    { BEGIN; }
 step step1     { SELECT jobq.step(job_id, token, 'paid', '1') FROM hand WHERE n = 1; }
@@ -19,20 +19,7 @@ step done2     { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1; }
 step extend2   { SELECT jobq.extend(job_id, token, '1 h') FROM hand WHERE n = 1; }
 
 session s3
-step ended
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE (SELECT min(lease_until) FROM jobq.lease) > clock_timestamp() LOOP
-			ASSERT clock_timestamp() < until, 'the lease does not end';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
 step take3     { SELECT payload, attempt, steps FROM jobq.dequeue('q', lease => '1 h'); }
 step wait3     { SELECT payload, attempt, steps FROM jobq.dequeue('q', lease => '1 h', wait => '30 s'); }
 step steps     { SELECT name, result FROM jobq.steps; }

@@ -2,10 +2,10 @@
 
 setup { SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0'); CREATE TABLE hand (n serial, job_id bigint, token bigint); }
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
-teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
+teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1
-step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1500 ms', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt FROM d; }
+step take1     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 min', worker => 'a')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt FROM d; }
 step begin1    { BEGIN; }
 step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand WHERE n = 1; }
 step late1     { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1; }
@@ -23,35 +23,9 @@ session s3
 step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 # the time of the lease passes
-step ended
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE (SELECT min(lease_until) FROM jobq.lease) > clock_timestamp() LOOP
-			ASSERT clock_timestamp() < until, 'the lease does not end';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
 # ... and somebody acts on it
-step put_back
-{
-	DO $$
-	DECLARE
-		until timestamptz := clock_timestamp() + interval '30 s';
-	BEGIN
-		WHILE NOT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'ready') LOOP
-			ASSERT clock_timestamp() < until, 'never put back';
-			COMMIT;
-			PERFORM pg_sleep(0.01);
-		END LOOP;
-	END
-	$$;
-}
+step put_back  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'ready')$$); }
 step take3     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'b')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt FROM d; }
 step wait3     { WITH d AS (SELECT * FROM jobq.dequeue('q', lease => '1 h', worker => 'b', wait => '30 s')), t AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d) SELECT payload, attempt FROM d; }
 step extend3   { SELECT jobq.extend(job_id, token, '1 h') FROM hand WHERE n = 1; }
@@ -64,12 +38,12 @@ step counts    { SELECT ready, active, completed_total, failed_total, expired_le
 step verify    { SELECT * FROM jobq.verify(); }
 
 # The first holder looked at its lease in time and is too late when it acts: the new one's is not touched.
-permutation take1 hold done2 put_back go jobs counts verify
-permutation take1 hold done2 wait3 go jobs counts done3 verify
-permutation take1 hold fail2 wait3 go jobs counts done3 verify
-permutation take1 hold release2 wait3 go jobs counts done3 verify
+permutation take1 hold done2 ended put_back go jobs counts verify
+permutation take1 hold done2 ended wait3 go jobs counts done3 verify
+permutation take1 hold fail2 ended wait3 go jobs counts done3 verify
+permutation take1 hold release2 ended wait3 go jobs counts done3 verify
 
-# A lease that is being held on to is not taken over, however long that takes; when it is let go, it is.
+# A lease that is being held on to is not taken over, however long that takes; when the lock is gone, it is.
 permutation take1 begin1 assert1 ended take3 late1 commit1 jobs counts verify
 permutation take1 begin1 assert1 ended take3 rollback1 wait3 jobs counts verify
 # A completion under way when the lease ends stays a completion ...

@@ -66,7 +66,7 @@ permutation put1 begin1 take1 replace2 rollback1 result verify
 # replace against replace
 permutation put1 begin1 replace1 replace2 commit1 result verify
 permutation put1 begin1 replace1 replace2 rollback1 result verify
-# until started: who finds the job waiting keeps it from starting until the end of his transaction
+# until started: a transaction that finds the job waiting keeps it from starting until it ends
 permutation started1 begin2 put2 take3 commit2 take3 result verify
 permutation started1 begin2 put2 take3 rollback2 take3 result verify
 permutation started1 begin1 take1 put2 commit1 result verify

@@ -9,7 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../../.." || exit 1
 exec </dev/null
 export LC_ALL=C.UTF-8 TZ=UTC
 
-bash test/lib/install-deps.sh web || exit 1
+bash test/lib/install-deps.sh dashboard || exit 1
 . test/lib/server.sh
 
 jobq_start fsync=off "timezone=UTC"

@@ -1,0 +1,179 @@
+#!/bin/bash
+# Runs the tests on private servers in temporary directories. As root on Debian, it first installs
+# the packages that are missing. The last line is "N passed, N failed".
+#
+#	bash test/check.sh                       the extension: the set "quick" of the table below
+#	bash test/check.sh more                  the set "more"
+#	bash test/check.sh regress docs          suites by name, also those in no set
+#	bash test/check.sh faults --seconds 60   other words are arguments of the suite before them
+#	bash test/check.sh sql/signals.sql       files in sql, test/specs, test/pgtap and test/t
+#	bash test/check.sh pg17 [...]            the same in a Debian root with PostgreSQL 15, 17, 18 or 19
+#
+#	PG_CONFIG=.../pg_config   the server to test; root is not needed then
+#	JOBQ_ACCEPT=1             makes the output of regression and isolation tests the expected one
+#	JOBQ_JOBS=1               the number of suites that run at a time; by default the cores plus one
+#	JOBQ_KEEP=1               keeps the temporary directories
+#	JOBQ_TIMEOUT_SCALE=4      multiplies the time limits, for a slow machine
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
+exec </dev/null
+export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
+
+# A suite is a script. Its last line is "N passed, N failed", or else its exit status is one test.
+# Status 77 means that it cannot run here. The longest suites of a set come first. The limit, in
+# minutes, only ends a suite that hangs. The packages are a set of test/lib/install-deps.sh.
+#
+# name          set    limit  packages   script
+table='
+tap             quick  25     test       test/lib/installcheck.sh tap
+isolation       quick  20     test       test/lib/installcheck.sh isolation
+regress         quick  15     test       test/lib/installcheck.sh regress
+pgtap           quick  10     test       test/lib/installcheck.sh pgtap
+docs            quick  10     test       test/lint/doc-examples.sh
+demo            quick  10     demo       examples/demo.sh
+libraries       more   30     libraries  test/conformance/libraries.sh
+pg17-short      more   30     test       test/check.sh pg17 regress isolation
+model           more   20     model      test/model/run.sh
+packager        more   20     test       test/lib/installcheck.sh packager
+dashboard       more   20     dashboard  tools/web/test/run.sh
+router          more   15     test       test/lib/installcheck.sh router
+drivers         more   20     drivers    test/drivers/run.sh
+stress          more   10     test       test/stress/run.sh
+groups_stress   more   10     test       test/stress/run.sh --groups --seconds 60
+fuzz            more   10     test       test/fuzz/run.sh
+workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
+lint            more   10     lint       test/lint/lint.sh
+cron            more   10     test       test/cron/run.sh
+oracle          more   10     test       test/stress/run.sh --self-test
+demo-groups     more   10     demo       examples/demo/groups.sh 200
+demo-handlers   more   10     demo       examples/demo/handlers.sh 600
+soak            -      120    test       test/stress/run.sh --jobs 100000
+groups-soak     -      60     test       test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
+workflows-soak  -      25     test       test/stress/run.sh --workflows
+model-soak      -      240    model      test/model/run.sh --soak
+fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
+pauses          -      15     test       test/stress/run.sh --pauses
+faults          -      75     test       test/stress/run.sh --faults
+libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos
+patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
+sanitize        -      120    sanitize   test/lint/sanitize.sh
+pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
+package         -      60     chroot     test/packaging/chroot.sh -w test/packaging/package.sh
+image           -      60     chroot     test/packaging/image.sh
+'
+
+declare -A limits scripts arguments
+chosen=() packages=(test)
+
+# Adds the suites with this name or of this set to the chosen ones. Returns false if there are none.
+choose()
+{
+	local name set limit needs script found=1
+	while read -r name set limit needs script; do
+		[ "$1" = "$name" ] || [[ $1 == "$set" && $set != - ]] || continue
+		found=0 last=$name
+		[ -z "${scripts[$name]:-}" ] || continue
+		chosen+=("$name") packages+=("$needs")
+		limits[$name]=$((limit * ${JOBQ_TIMEOUT_SCALE:-1})) scripts[$name]=$script
+	done <<<"${table#?}"
+	return $found
+}
+
+# Runs a suite in the copy of the checkout, and prints its line. Writes its counts into a file. The
+# output of a single suite is shown as it comes, that of several only if they fail.
+run()
+{
+	local name=$1 log=$JOBQ_TMP/$1.log start=$SECONDS status passed failed verdict=ok
+	touch "$log"
+	# shellcheck disable=SC2086 # the script and its arguments are several words
+	timeout --kill-after=30 "${limits[$name]}m" env -C "$JOBQ_BUILT/tree" \
+		bash ${scripts[$name]} ${arguments[$name]:-} >"$log" 2>&1 &
+	local pid=$!
+	trap 'kill $pid; wait; exit' INT TERM
+	[ ${#chosen[@]} -gt 1 ] || tail -n +1 -s 0.2 -f --pid=$pid "$log" &
+	wait $pid
+	status=$?
+	wait
+	read -r passed failed < <(sed -nE 's/^([0-9]+) passed, ([0-9]+) failed.*/\1 \2/p' "$log" | tail -n 1)
+	: "${passed:=$((status == 0))}" "${failed:=0}"
+	case $status in
+		0) ;;
+		77) echo "skipped: $(tail -n 1 "$log")" >>"$log" ;;
+		124 | 137) echo "not finished after ${limits[$name]} minutes" >>"$log" ;&
+		*) failed=$((failed ? failed : 1)) ;;
+	esac
+	((passed)) || verdict=skip
+	((failed == 0)) || verdict=FAIL
+	echo "$name $passed $failed" >>"$JOBQ_TMP/counts"
+	{
+		printf '%-4s  %-15s %5d passed, %d failed  %4d s\n' $verdict "$name" "$passed" "$failed" $((SECONDS - start))
+		if [ ${#chosen[@]} -gt 1 ] && [ $verdict = FAIL ]; then
+			grep -avE '^ok |\.\.\.* ok ' "$log" | awk 'NR <= 250 { print; next } { rest[NR] = $0 }
+				END { for (n = 251; n <= NR; n++) if (n > NR - 50 || rest[n] ~ /^ *not ok /) print rest[n] }'
+		elif [ ${#chosen[@]} -gt 1 ]; then
+			grep -a 'skipped: ' "$log"
+		fi | sed 's/^/      /'
+	} >"$log.report"
+	cat "$log.report"
+}
+
+# However this script ends, it stops the suites, and says how many tests have passed.
+finish()
+{
+	local status=$? counts
+	jobs -p | xargs -r kill 2>/dev/null
+	wait
+	counts=$(cat "$JOBQ_TMP/counts")
+	jobq_cleanup
+	awk -v status=$status -v seconds=$SECONDS '
+		{ passed += $2; failed += $3; if ($3) names = names " " $1 }
+		END {
+			if (status && !failed) failed = 1
+			printf "\n%d s in all%s\n", seconds, names ? "; failed:" names : ""
+			printf "%d passed, %d failed\n", passed, failed
+			exit failed || !passed
+		}' <<<"$counts"
+	exit
+}
+
+if [[ ${1:-} == pg1[5789] ]]; then
+	set -- "${1#pg}" "${*:2}"
+	exec bash test/packaging/chroot.sh -w -p "$1" "bash test/check.sh $2"
+fi
+
+last=
+for word in "${@:-quick}"; do
+	case $word in
+		sql/*.sql) choose regress ;;
+		test/specs/*.spec) choose isolation ;;
+		test/pgtap/*.sql) choose pgtap ;;
+		test/t/*.pl) choose tap ;;
+		*) ! choose "$word" || continue ;;
+	esac
+	if [ -z "$last" ] || [[ $word == *.@(sql|spec|pl) && ! -e $word ]]; then
+		echo "error: $word is no suite and no test file. The suites are:" >&2
+		cut -d ' ' -f 1 <<<"$table" | xargs | fmt >&2
+		exit 2
+	fi
+	arguments[$last]+=" $word"
+done
+
+bash test/lib/install-deps.sh "${packages[@]}" || { echo '0 passed, 1 failed'; exit 1; }
+. test/lib/server.sh
+SECONDS=0
+jobq_tmp
+touch "$JOBQ_TMP/counts"
+trap finish EXIT
+
+unset JOBQ_BUILT
+jobq_build DEBUG=1 WERROR=1 || exit 1
+export JOBQ_BUILT
+printf 'ok    %-39s %4d s\n' "build for $(pg_config --version | cut -d ' ' -f 1,2)" $SECONDS
+
+for name in "${chosen[@]}"; do
+	while [ "$(jobs -rp | wc -l)" -ge "${JOBQ_JOBS:-$(($(nproc) + 1))}" ]; do
+		wait -n
+	done
+	run "$name" &
+done
+wait

@@ -1,0 +1,106 @@
+#!/bin/bash
+# The suites of test/check.sh that "make installcheck" or prove runs, on a private server. The last
+# line is "N passed, N failed".
+#
+#	installcheck.sh regress|isolation|pgtap|tap|router [FILE...]
+#	installcheck.sh packager    a build without debug points, on a server with default settings
+set -u
+cd "$(dirname "$0")/../.." || exit 1
+. test/lib/server.sh
+suite=$1
+shift
+
+skip()
+{
+	echo "skipped: $*"
+	echo '0 passed, 0 failed'
+	exit
+}
+
+# A later argument of make replaces an earlier one, so each caller turns on what it wants to run.
+installcheck()
+{
+	as_pg env -u MAKEFLAGS make -s -C "$work" installcheck PG_CONFIG="$JOBQ_BIN/pg_config" \
+		PROVE_FLAGS=--timer "$@"
+}
+
+# Prints the names of the tests in these files.
+names()
+{
+	basename -a "$@" | cut -d . -f 1 | xargs
+}
+
+# Each file gets a database of its own.
+pgtap()
+{
+	local file status=0
+	for file; do
+		as_pg createdb "$(names "$file")" &&
+			PGDATABASE=$(names "$file") jobq_sql 'CREATE EXTENSION pgtap; CREATE EXTENSION jobq' &&
+			prove --timer --failures --exec "psql -XAtq -v ON_ERROR_STOP=1 -d $(names "$file") -f" "$file" ||
+			status=1
+	done
+	return $status
+}
+
+[ "$suite" != packager ] || unset JOBQ_BUILT
+jobq_build WERROR=1 || exit 1
+# The tests write beside their files, and other suites run at the same time.
+work=$JOBQ_TMP/work
+cp -a "$JOBQ_BUILT/tree" "$work"
+chown -R "$JOBQ_OS_USER" "$work"
+export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1}))
+
+case $suite in
+	regress) run=(installcheck DEBUG=1 ISOLATION= TAP_TESTS= ${1:+"REGRESS=$(names "$@")"}) ;;
+	isolation) run=(installcheck DEBUG=1 REGRESS= TAP_TESTS= ${1:+"ISOLATION=$(names "$@")"}) ;;
+	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl) ;;
+	pgtap)
+		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || skip 'pgTAP is not installed'
+		[ $# -gt 0 ] || set -- test/pgtap/*.sql
+		run=(pgtap "$@")
+		;;
+	tap | router)
+		[[ $(pg_config --configure) == *--enable-tap-tests* ]] || skip 'the server has no TAP modules'
+		perl -MIPC::Run -e 1 2>/dev/null || skip "Perl's module IPC::Run is not installed"
+		[ $# -gt 0 ] || [ "$suite" = tap ] || set -- test/t/08*.pl
+		[ $# -gt 0 ] || set -- test/t/0[!8]*.pl
+		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*")
+		;;
+esac
+case $suite in
+	packager) jobq_start ;;
+	regress | isolation | pgtap) jobq_start fsync=off max_prepared_transactions=10 ;;
+esac
+
+log=$JOBQ_TMP/log
+"${run[@]}" 2>&1 | tee "$log"
+status=${PIPESTATUS[0]}
+
+if [ "$status" != 0 ]; then
+	for diffs in "$work"/{,output_iso/}regression.diffs; do
+		[ ! -s "$diffs" ] || head -200 "$diffs"
+	done
+	# The logs of a TAP test say why it has died.
+	sed -nE 's|^test/\w+/(\w+)\.pl +\(Wstat.*|\1|p' "$log" | while read -r name; do
+		tail -n 15 "$work"/tmp_check/log/*"$name"*
+	done
+fi
+if [ -n "${JOBQ_ACCEPT:-}" ]; then
+	[ "$suite" != regress ] || cp "$work"/results/*.out "$JOBQ_CHECKOUT/expected/"
+	[ "$suite" != isolation ] || cp "$work"/output_iso/results/*.out "$JOBQ_CHECKOUT/test/expected/"
+fi
+if grep -ashE -A25 'was terminated by signal|TRAP:|PANIC:|ERROR: AddressSanitizer|runtime error:' \
+	"$JOBQ_TMP/server.log" | head -100 | grep .; then
+	status=1
+fi
+
+# pg_regress has two formats, one up to PostgreSQL 15 and one since. A permutation counts as a test.
+permutations=$(cat "$work"/output_iso/results/*.out 2>/dev/null | grep -c '^starting permutation')
+awk -v status="$status" -v passed="$permutations" '
+	/\.\.\. ok|^ok [0-9]+ +- /            { passed++ }
+	/\.\.\. FAILED|^not ok [0-9]+ +- /    { failed++ }
+	/^Files=[0-9]+, Tests=/               { passed += substr($2, 7) }
+	/Wstat: .* Failed: [0-9]+\)$/         { passed -= $NF; failed += $NF }
+	END { printf "%d passed, %d failed\n", passed, (status && !failed ? 1 : failed) }' "$log"
+exit "$status"
