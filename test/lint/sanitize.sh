@@ -3,7 +3,7 @@
 # undefined behaviour sanitizer on a server that has assertions.
 #
 #	test/lint/sanitize.sh                       the analyzer, regress and isolation
-#	test/lint/sanitize.sh regress:'group*'      only suites, named as for test/check-all.sh
+#	test/lint/sanitize.sh sql/groups*.sql       only these suites or files, as for test/check.sh
 #
 # The last line is "N passed, N failed". An error that a sanitizer finds ends the process with a report in the server's log. The server
 # restarts, and the test fails.
@@ -48,9 +48,8 @@ export UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1
 PG_CONFIG=$(bash test/lib/sanitized-server.sh) || { echo "$PG_CONFIG"; exit 1; }
 export PG_CONFIG COPT='-O1 -g -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=all'
 export JOBQ_TIMEOUT_SCALE=${JOBQ_TIMEOUT_SCALE:-4}
-unset JOBQ_BUILT # the caller has built without sanitizers
 exec 3>&1
-counts=$(bash test/check-all.sh "$@" | tee /dev/fd/3 | sed -nE '$s/^([0-9]+) passed, ([0-9]+) failed$/\1 \2/p')
+counts=$(bash test/check.sh "$@" | tee /dev/fd/3 | sed -nE '$s/^([0-9]+) passed, ([0-9]+) failed$/\1 \2/p')
 read -r p f <<<"${counts:-0 1}"
 echo "$((passed + p)) passed, $((failed + f)) failed"
 [ $((failed + f)) = 0 ]

@@ -12,9 +12,8 @@ use Test::More;
 # On two shards, and those whose queues belong together on one.
 my %files = (2 => [qw(enqueue extend groups_take priorities)],
 	1 => [qw(dead_letters dequeue dequeue_any dependencies finish groups groups_fail list_jobs schedule_changes schedules steps unique)]);
-# Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out,
-# or wait for the job p6, which a prepared transaction enqueues.
-my $own = qr/jobq\.jobs WHERE state = 'ready';|done\('p6'\)|left_over|FROM rates|\bleases\(|assert_lease|once|fence|metrics\(|jobq\.wait(_any)?\(|jobq\.(job|lease|group_setting|failure|ready|delayed|queue|job_group|group_backlog|blocked_group|job_block_seq|unique_window|dependency|step|dead_letter|handler|schedule)\b(?! *\()/;
+# Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out.
+my $own = qr/jobq\.jobs WHERE state = 'ready';|test_clock|backlogs|left_over|FROM rates|\bleases\(|assert_lease|once|fence|metrics\(|jobq\.wait(_any)?\(|jobq\.(job|lease|group_setting|failure|ready|delayed|queue|job_group|group_backlog|blocked_group|job_block_seq|unique_window|dependency|step|dead_letter|handler|schedule)\b(?! *\()/;
 
 # Through a router, each call is a transaction. So a SELECT of nothing but calls becomes one for each of them.
 sub one_by_one
@@ -56,7 +55,8 @@ mkdir "$dir/$_" for 'sql', 'sql/include';
 my $common = slurp_file("$FindBin::RealBin/../../sql/include/common.sql");
 $common =~ s/^\tRETURN concat_ws.*/\tRETURN SQLSTATE;/m or die 'common.sql has changed';
 $common =~ s/nullif\(result, ''\)/regexp_replace($&, '^\\d{3,}\$', 'an id')/ or die 'common.sql has changed';
-append_to_file("$dir/sql/include/common.sql", $common);
+# The databases exist already, so the setup only creates the functions.
+append_to_file("$dir/sql/include/setup.sql", "\\set ECHO none\n$common\\set ECHO all\n");
 append_to_file("$dir/sql/include/$_.sql", statements(slurp_file("$FindBin::RealBin/../../sql/include/$_.sql"))) for qw(dependencies groups);
 
 # The views that a router does not have, because they can be large.
@@ -74,10 +74,9 @@ sub answers
 {
 	my ($on, $db, $script) = @_;
 	my ($out, $err) = ('', '');
-	local $ENV{PG_ABS_SRCDIR} = $dir;
 	local $ENV{PGOPTIONS} = '-c client_min_messages=warning';
 	IPC::Run::run([ $on->installed_command('psql'), '-Xaq', '-v', 'VERBOSITY=sqlstate', '-v', 'SHOW_CONTEXT=never',
-		'-d', $on->connstr($db), '-f', $script ], '>', \$out, '2>&1');
+		'-d', $on->connstr($db), '-f', $script ], '>', \$out, '2>&1', init => sub { chdir $dir or die });
 	$out =~ s/^psql:\S+ //mg;
 	$out =~ s/^ERROR:  2BP01\n//mg;		# a role cannot be dropped while it has privileges in a shard
 	return $out;
