@@ -99,7 +99,7 @@ section_group_claim()
 	done
 }
 
-# ---- group_cycles: one group is taken and given back again and again under an old snapshot: the last claims against the first
+# ---- group_cycles: one group is taken and released again and again under an old snapshot: the last claims against the first
 
 section_group_cycles()
 {
@@ -120,7 +120,7 @@ section_group_cycles()
 	result '4,000 claims and releases under a snapshot: buffers of a claim' "$(median "${b[@]}")" "$(median "${a[@]}")" "$(median "${r[@]}")" '<=2'
 }
 
-# Buffers of a claim; the job is given back.
+# Buffers of a claim; the job is released.
 cycle_buffers()
 {
 	sql -c "SELECT buffers_of(\$\$SELECT jobq.release(job_id, token) FROM jobq.dequeue('q')\$\$)"

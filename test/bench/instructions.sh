@@ -1,15 +1,15 @@
 #!/bin/bash
-# Counts the instructions of the hot verbs, per job. Unlike times they repeat, so this shows what a change costs on any machine.
+# Counts the instructions of the hot functions, per job. Unlike times they repeat, so this shows what a change costs on any machine.
 #
 #	bash test/bench/instructions.sh [CHECKOUT [CHECKOUT]]
 #
 # Without an argument it counts this checkout; with two it also prints by how many per cent the second differs from the first.
 #
-#	verb       inside the verb's C function, with all that it calls
+#	function   inside the C function, with all that it calls
 #	commit     inside the server's commit, which calls jobq back
 #	statement  all that the server does, from reading the statement to the end of its commit
 #
-# It runs a single-user server under valgrind, and depends on no name in jobq but those of the verbs' C functions. No scheduler runs
+# It runs a single-user server under valgrind, and depends on no name in jobq but those of these C functions. No scheduler runs
 # there, so each dequeue looks for delayed jobs that are due by itself.
 # shellcheck disable=SC2031 # the subshell in count() has a JOBQ_TMP of its own on purpose
 set -euo pipefail
@@ -96,16 +96,16 @@ count()
 	! grep -m5 -E '(ERROR|FATAL|PANIC): |count = "0"' "$JOBQ_TMP/single.log" >&2 || jobq_die 'a statement failed, or found no job'
 
 	part=0
-	echo 'instructions per job|verb|commit|statement'
+	echo 'instructions per job|function|commit|statement'
 	for c in "${cases[@]}"; do
-		IFS='|' read -r name verb jobs _ <<<"$c"
+		IFS='|' read -r name symbol jobs _ <<<"$c"
 		part=$((part + 2))
 		# A call has two lines after its callee's name: "calls=..." and one that ends with the instructions inside.
-		awk -v name="$name" -v verb="$verb" -v n=$((CALLS * jobs)) '
+		awk -v name="$name" -v symbol="$symbol" -v n=$((CALLS * jobs)) '
 			/^cfn=/ { callee = substr($0, 5) }
 			/^calls=/ { getline; inside[callee] += $NF }
 			/^summary: / { all = $2 }
-			END { printf "%s|%.1f|%.1f|%.1f\n", name, inside[verb] / n, inside["CommitTransactionCommand"] / n, all / n }' "$JOBQ_TMP/counts.$part"
+			END { printf "%s|%.1f|%.1f|%.1f\n", name, inside[symbol] / n, inside["CommitTransactionCommand"] / n, all / n }' "$JOBQ_TMP/counts.$part"
 	done
 )
 
@@ -118,8 +118,8 @@ for dir in "${checkouts[@]}"; do
 done
 if [ $# = 2 ]; then
 	awk -F'|' '
-		NR == 1 { print "difference in per cent|verb|commit|statement" }
+		NR == 1 { print "difference in per cent|function|commit|statement" }
 		/^instructions/ { next }
-		$1 in verb { printf "%s|%+.2f|%+.2f|%+.2f\n", $1, 100 * ($2 / verb[$1] - 1), 100 * ($3 / commit[$1] - 1), 100 * ($4 / all[$1] - 1); next }
-		{ verb[$1] = $2; commit[$1] = $3; all[$1] = $4 }' "$JOBQ_TMP/tables" | table
+		$1 in own { printf "%s|%+.2f|%+.2f|%+.2f\n", $1, 100 * ($2 / own[$1] - 1), 100 * ($3 / commit[$1] - 1), 100 * ($4 / all[$1] - 1); next }
+		{ own[$1] = $2; commit[$1] = $3; all[$1] = $4 }' "$JOBQ_TMP/tables" | table
 fi

@@ -76,7 +76,7 @@ usage()
 	sql -F ' ' -c "SELECT pg_current_wal_insert_lsn() - '0/0', blks_hit + blks_read FROM pg_stat_database WHERE datname = current_database()"
 }
 
-# With PROFILE=1: samples the backends of the run that is going on, into profile-NAME.txt.
+# With PROFILE=1: samples the backends of the current run, into profile-NAME.txt.
 profile_start()
 {
 	[ -n "$profile" ] || return 0
@@ -145,7 +145,7 @@ divide()
 	awk -v a="$1" -v b="$2" 'BEGIN { printf "%.3f\n", a / (b == 0 ? 1e-9 : b) }'
 }
 
-# One line of the table: result NAME OURS RIVAL RATIO WANTED, where WANTED is ">=1.5", "<=1.5" or "-" (for information).
+# One line of the table: result NAME OURS BASELINE RATIO WANTED, where WANTED is ">=1.5", "<=1.5" or "-" (for information).
 # It is the ratio that counts, or OURS where the ratio is empty.
 result()
 {
@@ -158,11 +158,11 @@ result()
 	note "$1: $2${3:+ / $3}${4:+ = $4}, wanted $5 $verdict"
 }
 
-# A B A B ...: pairs NAME WANTED OURS RIVAL. OURS and RIVAL are functions that set RATE, and WAL and BUF.
+# A B A B ...: pairs NAME WANTED OURS BASELINE. OURS and BASELINE are functions that set RATE, and WAL and BUF.
 # The ratio is the median of the pairs' ratios.
 pairs()
 {
-	local name=$1 wanted=$2 ours=$3 rival=$4 i
+	local name=$1 wanted=$2 ours=$3 baseline=$4 i
 	local -a a=() b=() r=() aw=() bw=() ab=() bb=()
 	for ((i = 0; i < RUNS; i++)); do
 		note "$name: pair $((i + 1)) of $RUNS"
@@ -170,7 +170,7 @@ pairs()
 		"$ours"
 		a+=("$RATE") aw+=("$WAL") ab+=("$BUF")
 		RATE='' WAL='' BUF=''
-		"$rival"
+		"$baseline"
 		b+=("$RATE") bw+=("$WAL") bb+=("$BUF")
 		r+=("$(divide "${a[i]}" "$RATE")")
 	done
@@ -222,13 +222,13 @@ session_end()
 print_results()
 {
 	{
-		echo 'section|ours|rival|ratio|wanted|'
+		echo 'section|ours|baseline|ratio|wanted|'
 		printf '%s\n' "${results[@]}"
 	} | table
 	if [ ${#costs[@]} -gt 0 ]; then
 		echo
 		{
-			echo 'per job|buffers, ours|buffers, rival|WAL bytes, ours|WAL bytes, rival'
+			echo 'per job|buffers, ours|buffers, baseline|WAL bytes, ours|WAL bytes, baseline'
 			printf '%s\n' "${costs[@]}"
 		} | table
 	fi

@@ -24,7 +24,7 @@ SETUPS = {
 TURNS = 30
 QUEUE = "load/%d" % SPREAD
 # The life of jobs, for pgbench. It reads of each job what a worker needs.
-IN_BATCHES = (
+MANY_AT_ONCE = (
     r"""
 SELECT * FROM jobq.enqueue_many('near', :payloads);
 SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens, array_agg(name) AS names, string_agg(payload::text, ',') AS taken,
@@ -79,7 +79,7 @@ def wal(n):
 
 
 def create_router(router):
-    """Creates a router and its shards. Those of QUEUE lie on its servers in turn."""
+    """Creates a router and its shards. Those of QUEUE are stored on its servers in turn."""
     run(PORTS[0], "CREATE DATABASE " + router)
     run(PORTS[0], "CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE", router)
     first = run(PORTS[0], "SELECT jobq_router.of_queue('%s')" % QUEUE, router)[0][0]
@@ -93,7 +93,7 @@ def create_router(router):
 
 
 def work(cur, jobs):
-    """Enqueues, takes and completes jobs by batches."""
+    """Enqueues, takes and completes jobs, many in each call."""
     for _ in range(jobs // BATCH):
         cur.execute("SELECT count(*) FROM jobq.enqueue_many(%s, %s)", (QUEUE, PAYLOADS))
         left = BATCH
@@ -259,7 +259,7 @@ def clients():
         "\n%-7s%-9s%-10s%9s%8s%19s%15s"
         % ("batch", "clients", "way", "jobs/s", "ratio", "shard us/job", "router us/job")
     )
-    for batch, script, count in [(BATCH, IN_BATCHES, n) for n in (1, 8, 16, 32)] + [
+    for batch, script, count in [(BATCH, MANY_AT_ONCE, n) for n in (1, 8, 16, 32)] + [
         (1, ONE_BY_ONE, n) for n in (1, 8)
     ]:
         with contextlib.ExitStack() as stack:

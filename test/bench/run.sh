@@ -1,5 +1,5 @@
 #!/bin/bash
-# The benchmark: a private server, and jobq and its rivals in turns. doc/benchmarks.md says what each section means.
+# The benchmark: a private server, and jobq and its baselines in turns. doc/benchmarks.md says what each section means.
 #
 #	bash test/bench/run.sh [SECTION...]
 #
@@ -12,7 +12,7 @@
 #	SECS=10            length of a timed run
 #	SNAPSHOT_SECS=120  length of a run under an old snapshot
 #	OUT=file           also writes the tables there
-#	PROFILE=1          samples the server with perf in the pgbench runs of jobq and rivals; PROFILE_DIR=. PROFILE_SECS=5
+#	PROFILE=1          samples the server with perf in the pgbench runs of jobq and baselines; PROFILE_DIR=. PROFILE_SECS=5
 #	BACKLOG=500000 ONES=200000 MILLION=1000000 ROUNDS=2000 IDLE_SECS=20 IN_ONE=20000
 #	GROUP_JOBS=100000
 #	                   sizes: drain, one_by_one, claim, latency, waiters, one_transaction
@@ -69,7 +69,7 @@ trap leave EXIT
 WORK=$JOBQ_TMP/bench
 mkdir -p "$WORK"
 
-# The settings of the rivals' README; a hundred waiting sessions need a few connections more than the default has.
+# The settings of the baselines' README; a hundred waiting sessions need a few connections more than the default has.
 jobq_start shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=120
 export PGDATABASE=bench
 system_pg=$(jobq_pg_config) # libpq is not in the private tree

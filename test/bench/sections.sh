@@ -21,7 +21,7 @@ section_enqueue_many()
 	pairs 'enqueue_many 1,000 / floor' '>=0.85' ours_enqueue_many floor_insert_many
 }
 
-# ---- drain: batches of 100 out of a backlog, until a tenth of it is left
+# ---- drain: leases of 100 jobs out of a backlog, until a tenth of it is left
 
 drain()
 {
@@ -51,7 +51,7 @@ life()
 	measure "$1" "$2" 2 100 -T "$SECS"
 }
 
-# The rivals have no such script; this one is put together from theirs.
+# The baselines have no such script; this one is put together from theirs.
 textbook_life_script()
 {
 	sed 's/generate_series(1, 1000)/generate_series(1, 100)/' "$BENCH/baselines/textbook_enqueue_1000.sql"
@@ -134,19 +134,19 @@ under_snapshot()
 section_snapshot()
 {
 	local i variant script name
-	local -a keep=() ours=() rival=() apart=() rival_keep=() rival_first=() first=()
+	local -a keep=() ours=() baseline=() apart=() baseline_keep=() baseline_first=() first=()
 	textbook_life_script >"$WORK/textbook_life_100.sql"
 	for ((i = 0; i < RUNS; i++)); do
 		note "old snapshot: pair $((i + 1)) of $RUNS"
 		under_snapshot jobq "$BENCH/sql/life_100.sql"
 		keep+=("$(divide "$LAST" "$FIRST")") ours+=("$LAST") first+=("$FIRST")
 		under_snapshot textbook "$WORK/textbook_life_100.sql"
-		rival+=("$LAST") rival_first+=("$FIRST") rival_keep+=("$(divide "$LAST" "$FIRST")")
+		baseline+=("$LAST") baseline_first+=("$FIRST") baseline_keep+=("$(divide "$LAST" "$FIRST")")
 		apart+=("$(divide "${ours[i]}" "$LAST")")
 	done
 	result 'old snapshot: last 10 s / first 10 s' "$(median "${ours[@]}")" "$(median "${first[@]}")" "$(median "${keep[@]}")" '>=0.85'
-	result 'old snapshot: last 10 s / textbook' "$(median "${ours[@]}")" "$(median "${rival[@]}")" "$(median "${apart[@]}")" '>=15'
-	result 'textbook: last 10 s / first 10 s' "$(median "${rival[@]}")" "$(median "${rival_first[@]}")" "$(median "${rival_keep[@]}")" -
+	result 'old snapshot: last 10 s / textbook' "$(median "${ours[@]}")" "$(median "${baseline[@]}")" "$(median "${apart[@]}")" '>=15'
+	result 'textbook: last 10 s / first 10 s' "$(median "${baseline[@]}")" "$(median "${baseline_first[@]}")" "$(median "${baseline_keep[@]}")" -
 	for variant in producer failing; do
 		script=$BENCH/sql/life_100.sql name='idle producer'
 		[ "$variant" != failing ] || { script=$BENCH/sql/life_100_failing.sql name='5 % fail once'; }

@@ -131,23 +131,23 @@ static void
 one_round(PGconn *producer, PGconn *consumer, int by_call, double *from_answer,
 		  double *from_sending)
 {
-	double sent, answered = 0, in_hand = 0;
+	double sent, answered = 0, claimed = 0;
 	int woken = !by_call;
 	PGresult *res;
 	char complete[128];
 	struct pollfd fds[2] = {{PQsocket(consumer), POLLIN, 0}, {PQsocket(producer), POLLIN, 0}};
 
 	submit(consumer, by_call ? call_wait : dequeue_waiting);
-	pause_us(2000 + random() % 8000); /* so that it does wait, and at no fixed beat */
+	pause_us(2000 + random() % 8000); /* so that it does wait, and at no fixed interval */
 	run(producer, "BEGIN");
 	run(producer, "SELECT jobq.enqueue('q', '{\"n\": 1}')");
 	sent = now_ms();
 	submit(producer, "COMMIT");
-	while (!answered || !in_hand)
+	while (!answered || !claimed)
 	{
 		if (poll(fds, 2, WAIT_LIMIT_MS) <= 0)
 			die("no answer: was the wake-up lost?", NULL);
-		if (!in_hand && (fds[0].revents & POLLIN) && (res = take_result(consumer)) != NULL)
+		if (!claimed && (fds[0].revents & POLLIN) && (res = take_result(consumer)) != NULL)
 		{
 			if (!woken)
 			{
@@ -157,7 +157,7 @@ one_round(PGconn *producer, PGconn *consumer, int by_call, double *from_answer,
 			}
 			else
 			{
-				in_hand = now_ms();
+				claimed = now_ms();
 				if (PQntuples(res) != 1)
 					die("the consumer came back without a job", NULL);
 				snprintf(complete, sizeof complete, "SELECT jobq.complete(%s, %s)",
@@ -172,8 +172,8 @@ one_round(PGconn *producer, PGconn *consumer, int by_call, double *from_answer,
 		}
 	}
 	run(consumer, complete);
-	*from_answer = in_hand - answered;
-	*from_sending = in_hand - sent;
+	*from_answer = claimed - answered;
+	*from_sending = claimed - sent;
 }
 
 static void

@@ -100,8 +100,8 @@ def end(web, session):
     )
 
 
-def open_page(web, title, requests, plots=False, seconds=60):
-    """Asks as the page does: again after 150 times as long as the last answers took, or a second. And for plots every 15 seconds."""
+def open_dashboard(web, title, requests, plots=False, seconds=60):
+    """Asks as the dashboard does: again after 150 times as long as the last answers took, or a second. And for plots every 15 seconds."""
     session = web.sign_in("ops")
     costs = []
     began = before = None
@@ -115,7 +115,7 @@ def open_page(web, title, requests, plots=False, seconds=60):
             began, before = time.monotonic(), processor_milliseconds(web)
         time.sleep(max(1, min(costs[-4:]) * 0.15) if len(costs) > 3 else 1)
     share = (processor_milliseconds(web) - before) / (time.monotonic() - began) / 10
-    print("%-68s%.2f %% of a core" % ("an open page: " + title, share), flush=True)
+    print("%-68s%.2f %% of a core" % ("an open dashboard: " + title, share), flush=True)
     end(web, session)
 
 
@@ -156,7 +156,7 @@ try:
     ), "other statements than in read.sql"
     for name, values in asked:
         measure(web, name, values)
-    open_page(web, "Now", [("problems", {}), ("queues", {})], plots=True)
-    open_page(web, "Groups", [("problems", {}), ("queues", {}), ("groups", {})])
+    open_dashboard(web, "Now", [("problems", {}), ("queues", {})], plots=True)
+    open_dashboard(web, "Groups", [("problems", {}), ("queues", {}), ("groups", {})])
 finally:
     web.close()

@@ -90,12 +90,12 @@ class Admin(Client):
             if e.state not in GONE and not (e.state == "57014" and "user request" in str(e)):
                 self.journal.write("odd", s=e.state, e=str(e))
 
-    def in_xact_or_not(self, verb, arg):
+    def in_xact_or_not(self, function, arg):
         x = self.rng.random()
         if x < 0.7:
-            return verb(arg)
+            return function(arg)
         self.begin()
-        verb(arg)
+        function(arg)
         time.sleep(self.rng.choice((0, 0.05)))
         if x < 0.85:
             self.commit()

@@ -1,4 +1,4 @@
-"""What producers, workers and administrators have in common: a connection, a journal, and the verbs as journalled calls."""
+"""What producers, workers and administrators have in common: a connection, a journal, and journalled calls of jobq."""
 
 import json
 import os
@@ -196,23 +196,23 @@ class Client:
         self.execute("ROLLBACK TO s")
 
     def committed_call(self, function, *args, **kwargs):
-        """One verb in a transaction with a marker, so that its fate is known whatever happens."""
+        """One call in a transaction with a marker, so that its fate is known whatever happens."""
         self.begin()
         result = function(*args, **kwargs)
         self.commit()
         return result
 
-    # -- verbs -----------------------------------------------------------
+    # -- calls -----------------------------------------------------------
 
-    def call(self, verb, args, sql, params, shape=lambda rows: rows[0][0], allow=()):
+    def call(self, function, args, sql, params, shape=lambda rows: rows[0][0], allow=()):
         j = self.journal
         j.calls += 1
         c = j.calls
         if self.xact is None:
             j.xacts += 1
-            j.write("call", x=j.xacts, c=c, v=verb, a=args, auto=1)
+            j.write("call", x=j.xacts, c=c, v=function, a=args, auto=1)
         else:
-            j.write("call", x=self.xact, c=c, v=verb, a=args)
+            j.write("call", x=self.xact, c=c, v=function, a=args)
         try:
             rows = self.execute(sql, params)
         except Lost:
@@ -390,14 +390,14 @@ class Client:
             **flags(kw),
         )
 
-    def many(self, verb, pairs, args=None, extra="", params=()):
+    def many(self, function, pairs, args=None, extra="", params=()):
         """complete_many, fail_many, release_many, extend_many; their answers per job."""
         jobs, tokens = [p[0] for p in pairs], [p[1] for p in pairs]
         return self.call(
-            verb + "_many",
+            function + "_many",
             dict(js=jobs, ts=tokens, **(args or {})),
             "SELECT job_id, status FROM jobq.%s_many(%%s::bigint[], %%s::bigint[]%s)"
-            % (verb, extra),
+            % (function, extra),
             (jobs, tokens) + tuple(params),
             lambda rows: [list(r) for r in rows],
         )

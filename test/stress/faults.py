@@ -94,8 +94,8 @@ class FaultRun(GroupRun):
     def clear(self):
         """Nothing is left of the round but what the server keeps by itself."""
         for queue in QUEUES:
-            self.sql_patiently("SELECT jobq.drop_queue(%s, force => true)", (queue,))
-        self.sql_patiently(
+            self.sql_with_retry("SELECT jobq.drop_queue(%s, force => true)", (queue,))
+        self.sql_with_retry(
             "TRUNCATE stress.tx, stress.effect, stress.taken, stress.handled, stress.beat"
         )
         self.verify("after all queues were dropped")
@@ -156,7 +156,7 @@ class FaultRun(GroupRun):
         return False
 
     def take_over(self, **fields):
-        """The primary's machine is lost. As doc/operations.md says, the standby goes on by itself; adopt() changes nothing."""
+        """The primary's machine is lost. As doc/operations.md says, the standby continues by itself; adopt() changes nothing."""
         t = time.monotonic()
         self.servers.stop(self.servers.primary, "immediate")
         down = time.monotonic()
@@ -208,7 +208,7 @@ class FaultRun(GroupRun):
         return True
 
     def move(self):
-        """The database goes on as a copy of itself: the jobs run there after adopt(), and the original is dropped."""
+        """The database continues as a copy of itself: the jobs run there after adopt(), and the original is dropped."""
         t = time.monotonic()
         other = psycopg2.connect(application_name="stress", dbname="template1", connect_timeout=10)
         other.autocommit = True
@@ -307,18 +307,18 @@ class FaultRun(GroupRun):
         """A round says one line, at its end."""
 
     def log_is_expected(self, text):
-        # P0001 is the handler's. An executor may start while the database goes on as a copy.
+        # P0001 is the handler's. An executor may start while the database continues as a copy.
         if super().log_is_expected(text) or re.search(
             '^P0001 |not currently accepting connections|database "postgres" does not exist', text
         ):
             return True
-        # A server that finds no room for its WAL aborts, and a new session may need some, too.
+        # A server that finds no space for its WAL aborts, and a new session may need some, too.
         return self.full and bool(re.search("^53100 |signal 6|could not write init file", text))
 
     # -- the end of a round ----------------------------------------------------
 
     def calm(self):
-        self.sql_patiently("SELECT jobq.unschedule('ticks')")
+        self.sql_with_retry("SELECT jobq.unschedule('ticks')")
         super().calm()
 
     def state(self):
@@ -422,7 +422,7 @@ class Soak:
         run = FaultRun(a, servers, deck)
         oracle = run.run()
         violations = oracle.violations
-        self.calls.update(c.verb for c in oracle.j.calls)
+        self.calls.update(c.function for c in oracle.j.calls)
         self.counts.update(oracle.counts)
         self.faults.update(run.faults)
         self.faults.update({k: run.harm[k] for k in HARM})

@@ -39,10 +39,10 @@ class FaultOracle(GroupOracle):
             self.forget(fork)
         self.duplicates = []  # (call, id of the job that had the key)
         for c in self.j.calls:
-            if c.verb == "enqueue" and "uk" in c.args and c.answered:
+            if c.function == "enqueue" and "uk" in c.args and c.answered:
                 c.result, status = c.result
                 if status == "duplicate":
-                    c.verb = "duplicate"
+                    c.function = "duplicate"
                     self.duplicates.append(c)
         super().check()
         self.check_unique()
@@ -77,14 +77,14 @@ class FaultOracle(GroupOracle):
                 x.fate = "u"
                 doubtful += x.calls
         ids = {i for x in lost for c in x.calls for i in self.ids_of(c)}
-        # Whoever got one of these jobs did so later, whenever he asked.
+        # A worker that got one of these jobs did so later, whenever it asked.
         lost.update(
             x
             for x in self.j.xacts
             if x not in lost
             and x.t0 < fork["down"]
             and any(
-                c.verb in ("dequeue", "complete_and_dequeue")
+                c.function in ("dequeue", "complete_and_dequeue")
                 and c.answered
                 and any(row[0] in ids for row in c.result)
                 for c in x.calls
@@ -98,7 +98,7 @@ class FaultOracle(GroupOracle):
                     % (x.key, (x.fin or x.t0) - fork["hi"]),
                 )
             for c in x.calls:
-                if c.verb in ("dequeue", "complete_and_dequeue") and c.answered:
+                if c.function in ("dequeue", "complete_and_dequeue") and c.answered:
                     self.gone_tokens.update(row[1] for row in c.result)
         self.gone |= ids
         self.j.xacts = [x for x in self.j.xacts if x not in lost]
@@ -112,7 +112,7 @@ class FaultOracle(GroupOracle):
         }
         for c in doubtful:
             if (
-                c.verb in ("dequeue", "complete_and_dequeue")
+                c.function in ("dequeue", "complete_and_dequeue")
                 and c.answered
                 and not used & {row[1] for row in c.result}
             ):
@@ -120,11 +120,11 @@ class FaultOracle(GroupOracle):
 
     @staticmethod
     def ids_of(c):
-        if not c.answered or c.verb not in ("enqueue", "enqueue_many"):
+        if not c.answered or c.function not in ("enqueue", "enqueue_many"):
             return ()
         if "uk" in c.args:
             return (c.result[0],) if c.result[1] == "inserted" else ()
-        return [row[0] for row in c.result] if c.verb == "enqueue_many" else (c.result,)
+        return [row[0] for row in c.result] if c.function == "enqueue_many" else (c.result,)
 
     def job_of(self, job_id, u, queue, where):
         if job_id not in self.gone:
@@ -277,7 +277,7 @@ class FaultOracle(GroupOracle):
             if (
                 job.enqueue is None
                 or not job.enqueue.args.get("af")
-                or any(c.verb == "run_now" for c in job.moves)
+                or any(c.function == "run_now" for c in job.moves)
             ):
                 continue
             first = min((d.call.t1 for d in job.deliveries), default=INF)
@@ -297,7 +297,7 @@ class FaultOracle(GroupOracle):
             for d in job.deliveries:
                 if d.status != "c" or d.group is not None and d.call.args.get("live"):
                     continue
-                # Who gives back a job of a group gives back the others of its lease.
+                # Releasing a job of a group releases the others of its lease.
                 ends = [
                     a.call.t0
                     for a in self.token_acts[d.token]

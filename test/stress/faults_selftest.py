@@ -250,7 +250,7 @@ def good(f):
     v = f.take(c)
     f.done(b, u)
     f.done(c, v)
-    # who gives back a job of a group gives back the others of its lease
+    # releasing a job of a group releases the others of its lease
     a, b = f.put(2, queue="limited")
     t = f.take([a, b])
     f.act("release", a, t)

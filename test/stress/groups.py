@@ -1,5 +1,5 @@
-"""The stress test of ordered groups: as stress.py, with many groups by Zipf's law, workers that are stopped past their leases and go on
-as zombies, batches, acts out of order, paused, blocked and draining groups. The oracle replays every group.
+"""The stress test of ordered groups: as stress.py, with many groups by Zipf's law, workers that are stopped past their leases and continue
+as zombies, leases of several jobs, acts out of order, paused, blocked and draining groups. The oracle replays every group.
 
         --seconds 30         how long things go wrong; --pace jobs are put in each second
         --groups-count 300   keys
@@ -47,7 +47,7 @@ class GroupRun(Run):
         super().__init__(args)
         self.control.keys = args.groups_count
         self.control.backlog = args.backlog
-        self.stopped = {}  # worker's process -> when it goes on
+        self.stopped = {}  # worker's process -> when it continues
         self.next_stop = 0
 
     def setup(self):
@@ -66,7 +66,7 @@ class GroupRun(Run):
     def more_harm(self, now):
         for p, until in list(self.stopped.items()):
             if now > until:
-                self.go_on(p)
+                self.resume_worker(p)
         if now > self.next_stop:
             self.next_stop = now + self.rng.choice((0.3, 0.6, 1.0)) * 8 / self.args.workers
             workers = [
@@ -80,14 +80,14 @@ class GroupRun(Run):
                 self.stopped[p] = now + self.rng.choice((0.5, 2.5, 3.5))
                 self.harm["workers stopped and continued"] += 1
 
-    def go_on(self, p):
+    def resume_worker(self, p):
         del self.stopped[p]
         if p.is_alive():
             os.kill(p.pid, signal.SIGCONT)
 
     def stop_clients(self, limit):
         for p in list(self.stopped):
-            self.go_on(p)
+            self.resume_worker(p)
         super().stop_clients(limit)
 
     # -- the end ---------------------------------------------------------
@@ -100,13 +100,13 @@ class GroupRun(Run):
 		(SELECT count(*) FROM jobq.dead_letter d WHERE d.queue_id = q.id)
 		FROM jobq.queue q ORDER BY 1"""
 
-    def told(self, verb, sql, args):
-        """A verb of the orchestrator's own, journalled like a client's."""
+    def call(self, function, sql, args):
+        """A call of the orchestrator's own, journalled like a client's."""
         j = self.journal
         j.calls += 1
         j.xacts += 1
         n = j.calls
-        j.write("call", x=j.xacts, c=n, v=verb, a=args, auto=1)
+        j.write("call", x=j.xacts, c=n, v=function, a=args, auto=1)
         rows = self.sql(*sql)
         j.write("ret", c=n, r=rows[0][0] or None)
 
@@ -117,7 +117,7 @@ class GroupRun(Run):
         for queue, key in self.sql(
             "SELECT q.name, s.group_key FROM jobq.group_setting s JOIN jobq.queue q ON q.id = s.queue_id WHERE s.paused"
         ):
-            self.told(
+            self.call(
                 "resume_group",
                 ("SELECT jobq.resume_group(%s, %s)", (queue, key)),
                 dict(q=queue, g=key),
@@ -128,7 +128,7 @@ class GroupRun(Run):
 			AND coalesce(group_id, 0) = 0""")
         ]
         if far:
-            self.told("run_now", ("SELECT jobq.run_now(%s::bigint[])", (far,)), dict(js=far))
+            self.call("run_now", ("SELECT jobq.run_now(%s::bigint[])", (far,)), dict(js=far))
         for i in range(2):
             self.start(self.drainer, i)
         self.drain()
@@ -142,7 +142,7 @@ class GroupRun(Run):
         if any(left):
             self.journal.write(
                 "wrong",
-                e="with no job left there are %d groups, %d rows in line, %d held, %d ready, %d delayed, %d leases"
+                e="with no job left there are %d groups, %d rows in the backlog, %d held, %d ready, %d delayed, %d leases"
                 % left,
             )
 
@@ -152,7 +152,7 @@ class GroupRun(Run):
 			JOIN jobq.queue q ON q.id = h.queue_id WHERE h.dead_job IS NOT NULL""")
         for i, (queue, key, dead) in enumerate(rows):
             head = ("skip", "retry")[i % 2]
-            self.told(
+            self.call(
                 "unblock",
                 ("SELECT jobq.unblock_group(%s, %s, %s)", (queue, key, head)),
                 dict(q=queue, g=key, head=head, j=dead),

@@ -33,7 +33,7 @@ class Zipf:
             total += (i + 1) ** -s
             self.sums.append(total)
 
-    def draw(self, rng):
+    def choose(self, rng):
         return key_name(bisect.bisect_left(self.sums, rng.random() * self.sums[-1]))
 
 
@@ -45,7 +45,7 @@ def a_key(rng, queue, n):
         return key_name(rng.randrange(min(SMALL, n)))
     if n not in ZIPF:
         ZIPF[n] = Zipf(n)
-    return ZIPF[n].draw(rng)
+    return ZIPF[n].choose(rng)
 
 
 class GroupClient:
@@ -101,7 +101,7 @@ class GroupProducer(GroupClient, Producer):
             )
             return 1
         n = r.choice((1, 2, 3, 5, 20) if queue != RATE else (1, 2))
-        # a run of one group now and then, so that there are batches
+        # a run of one group now and then, so that there are leases of several jobs
         one = self.key(queue) if r.random() < 0.4 else None
         groups = [None if r.random() < 0.02 else one or self.key(queue) for _ in range(n)]
         if x < 0.85:
@@ -162,7 +162,7 @@ class GroupProducer(GroupClient, Producer):
         self.made_good(n)
 
     def prepared(self):
-        """What would join a line at commit cannot be prepared."""
+        """What would join a backlog at commit cannot be prepared."""
         self.begin()
         self.enqueue(HOLD, self.u(), self.key(HOLD))
         try:
@@ -440,11 +440,11 @@ class GroupAdmin(Admin):
     def connect(self):
         super(Admin, self).connect()
 
-    def in_group(self, verb, queue, key, sql, allow=(), **args):
+    def in_group(self, function, queue, key, sql, allow=(), **args):
         try:
             self.in_xact_or_not(
                 lambda _: self.call(
-                    verb, dict(q=queue, g=key, **args), sql[0], sql[1], lambda rows: None
+                    function, dict(q=queue, g=key, **args), sql[0], sql[1], lambda rows: None
                 ),
                 None,
             )

@@ -4,7 +4,7 @@ A group is replayed from what the clients were told. Its leases stand in the ord
 have an exact place: the commit timestamp of their transaction (two transactions of one group commit one after the other), then the order
 of the calls. A job may start only when nobody before it is left, where "left" is judged in favour of the queue: a call whose fate nobody
 knows may have taken a job away. Jobs that joined at a moment that nobody saw (delayed, rescheduled, passed) have no exact place; for them
-only the rule holds that who was given back comes first.
+only the rule holds that released jobs come first.
 """
 
 import json
@@ -66,7 +66,7 @@ class GroupOracle(Oracle):
         self.revivals = defaultdict(
             list
         )  # job id -> calls that brought it back from the dead letters, perhaps
-        self.admin = defaultdict(list)  # (verb, queue, key) -> calls
+        self.admin = defaultdict(list)  # (function, queue, key) -> calls
         self.drains = defaultdict(list)  # worker -> calls
         self.last_word = defaultdict(
             list
@@ -89,16 +89,16 @@ class GroupOracle(Oracle):
                         d.status = "c"  # no crash undid it
             for a in acts:
                 if a.kind == "fail" and a.value == "ok":
-                    a.kind = "release"  # named after the one that failed: given back uncounted, its error is nobody's
+                    a.kind = "release"  # named after the one that failed: released uncounted, its error is nobody's
         for c in self.j.calls:
             if c.fate == "r":
                 continue
-            if c.verb in ("unblock", "pause_group", "resume_group", "revive"):
-                self.admin[c.verb, c.args["q"], c.args["g"]].append(c)
-            if c.verb == "revive" or c.verb == "unblock" and c.args["head"] == "retry":
+            if c.function in ("unblock", "pause_group", "resume_group", "revive"):
+                self.admin[c.function, c.args["q"], c.args["g"]].append(c)
+            if c.function == "revive" or c.function == "unblock" and c.args["head"] == "retry":
                 if c.error in (None, "lost") and c.result != 0:
                     self.revivals[c.args["j"]].append(c)
-            if c.verb == "drain_worker":
+            if c.function == "drain_worker":
                 self.drains[c.args["w"]].append(c)
         self.collect_sessions()
         self.collect_leases()
@@ -130,7 +130,7 @@ class GroupOracle(Oracle):
 
     def collect_leases(self):
         for c in self.j.calls:
-            if c.verb not in ("dequeue", "complete_and_dequeue") or not c.answered:
+            if c.function not in ("dequeue", "complete_and_dequeue") or not c.answered:
                 continue
             turns = {}
             for row in c.result:
@@ -190,8 +190,8 @@ class GroupOracle(Oracle):
     def is_expected(self, c):
         return (
             c.error == "JQ002"
-            and c.verb in ("complete", "fail", "release", "complete_and_dequeue")
-            or c.verb == "unblock"
+            and c.function in ("complete", "fail", "release", "complete_and_dequeue")
+            or c.function == "unblock"
             and c.error == "55000"
         )
 
@@ -223,7 +223,7 @@ class GroupOracle(Oracle):
                 return c
         for c in job.moves:
             if (
-                c.verb == "reschedule"
+                c.function == "reschedule"
                 and c.args.get("d")
                 and c.t0 < at
                 and c.error in (None, "lost")
@@ -252,7 +252,7 @@ class GroupOracle(Oracle):
         seen = [t for times in (self.undone, self.blind) for t in times.get(job.queue, ())]
         if tries + sum(t < lease.call.t1 for t in seen) >= 3:
             return lease.call  # an attempt may have been counted for claims that were rolled back
-        # its next attempt tells of one that nobody saw: whoever had it ended before he could say so
+        # its next attempt tells of one that nobody saw: its worker ended before it could say so
         known = max(
             (d.attempt for d in job.deliveries if d.token < lease.token and d.status != "r"),
             default=0,
@@ -280,7 +280,7 @@ class GroupOracle(Oracle):
     def moved(self, job, lease):
         """Whether the job may stand at another place than the one it joined at."""
         return (
-            any(c.verb == "reschedule" and c.t0 < lease.call.t1 for c in job.moves)
+            any(c.function == "reschedule" and c.t0 < lease.call.t1 for c in job.moves)
             or bool(self.revivals.get(job.id))
             or self.passed(job, lease) is not None
         )
@@ -414,7 +414,7 @@ class GroupOracle(Oracle):
             self.check_rate(group, leases)
             self.check_blocks(group, leases)
             for lease in leases:
-                self.check_verbs(lease)
+                self.check_calls(lease)
         self.check_traces()
 
     def check_leases(self, leases):
@@ -498,7 +498,7 @@ class GroupOracle(Oracle):
         )
 
     def check_router(self, prev, lease):
-        """Who was given back comes first, in the old order."""
+        """Released jobs come first, in the old order."""
         rest = [b for b in prev.jobs if not self.left(b, lease) and not self.moved(b, lease)]
         found = [
             j for j in lease.jobs if j in rest or j not in prev.jobs and not self.revivals.get(j.id)
@@ -507,12 +507,12 @@ class GroupOracle(Oracle):
             if b is not j:
                 self.bad(
                     "place",
-                    "%r starts it, but %r was given back by %r and comes first" % (lease, b, prev),
+                    "%r starts it, but %r was released by %r and comes first" % (lease, b, prev),
                     j,
                 )
                 return
 
-    def check_verbs(self, lease):
+    def check_calls(self, lease):
         """S5: what was accepted came from the holder, in order; what was refused was refused for a reason."""
         ended = None
         for a in sorted(self.token_acts.get(lease.token, ()), key=lambda a: (a.call.t0, a.call.n)):
@@ -569,7 +569,7 @@ class GroupOracle(Oracle):
         )
 
     def check_turn(self, lease, i, a):
-        """S4: only the first unfinished job of a lease is ended. Who is named after it in the same call was given back with it."""
+        """S4: only the first unfinished job of a lease is ended. Later jobs in the same call were released with it."""
         if a.kind == "release" and any(
             e.call is a.call and lease.ids.get(e.job, i) < i
             for e in self.token_acts[a.token]
@@ -603,7 +603,7 @@ class GroupOracle(Oracle):
         if (
             lease.status != "c"
             or a.call.fate == "r"
-            and a.call.verb.endswith("_many")
+            and a.call.function.endswith("_many")
             or self.draining(lease, a.call.t1)
         ):
             return
@@ -666,7 +666,7 @@ class GroupOracle(Oracle):
                 self.bad("blocked", "%r, but its death at %.3f blocks the group" % (after, t), job)
 
     def deaths(self, group, leases):
-        """Yields (when, job, the next lease) for each job that died before its group went on."""
+        """Yields (when, job, the next lease) for each job that died before its group continued."""
         leases = [lease for lease in leases if lease.status == "c"]
         for lease, after in pairwise(leases):
             for a in self.token_acts.get(lease.token, ()):
@@ -697,7 +697,7 @@ class GroupOracle(Oracle):
             key=lambda c: c.t0,
         )
         for p, n in pairwise(calls + [None]):
-            if p.verb != "pause_group" or p.fate != "c" or not p.answered:
+            if p.function != "pause_group" or p.fate != "c" or not p.answered:
                 continue
             for lease in leases:
                 if lease.call.t0 > p.end and lease.call.t1 < (n.t0 if n else INF):

@@ -113,7 +113,7 @@ class GroupFake(Fake):
 
 
 def good(f):
-    # one after the other; a batch in order; two groups beside each other
+    # one after the other; a lease of several jobs in order; two groups beside each other
     a, b, c = f.put(3)
     f.done(a, f.take(a))
     f.done([b, c], f.take([b, c]))
@@ -143,7 +143,7 @@ def good(f):
     f.group[n] = "sp"
     f.end("p", x, "c")
     f.done(n, f.take(n))
-    # the head fails and keeps its place; the rest of its batch is not counted; who is late hears so
+    # the head fails and keeps its place; the rest of its lease is not counted; who is late hears so
     a, b, c = f.put(3)
     t = f.take([a, b, c])
     f.act("complete", b, t, error="JQ002")
@@ -156,7 +156,7 @@ def good(f):
     f.act("release", b, t, d=0.3)
     f.now += 0.3
     f.done([b, c], f.take([b, c]))
-    # the first and the third are named: the second, too, is given back
+    # the first and the third are named: the second, too, is released
     a, b, c = f.put(3)
     t = f.take([a, b, c])
     f.call(
@@ -165,7 +165,7 @@ def good(f):
     t = f.take([a, b, c], attempt=[2, 1, 1])
     f.done(a, t, 2, failures=["some"])
     f.done([b, c], t)
-    # many: the first fails, the rest is given back and has no error
+    # many: the first fails, the rest is released and has no error
     a, b = f.put(2)
     t = f.take([a, b])
     f.call("w", "fail_many", dict(js=[a, b], ts=[t, t], err="all", ri=0), [[a, "retry"], [b, "ok"]])
@@ -220,15 +220,15 @@ def good(f):
     f.done(d, f.take(d))
     # paused and resumed
     (a,) = f.put(1)
-    for verb in ("pause_group", "resume_group"):
-        f.call("admin", verb, dict(q="hold", g=f.group[a]))
+    for function in ("pause_group", "resume_group"):
+        f.call("admin", function, dict(q="hold", g=f.group[a]))
     f.done(a, f.take(a))
     # within its rate
     a, b = f.put(2, queue="rate")
     f.done(a, f.take(a))
     f.now += 0.5
     f.done(b, f.take(b))
-    # asked to let go
+    # asked to release
     a, b = f.put(2)
     t = f.take([a, b], "w9")
     f.call("admin", "drain_worker", dict(w="w9"), 1)
@@ -257,11 +257,11 @@ def good(f):
     f.now += 2.1
     f.died(b, 1, "lease_expired")
     f.state.dead[-1]["died"] = f.now
-    # a job dies by time, its group goes on without it, and then its worker says why it has failed
+    # a job dies by time, its group continues without it, and then its worker says why it has failed
     late_death(f, unblocked=True)
-    # a job returns from a batch, and dies in a later lease whose answer was lost
+    # a job returns from a lease of several, and dies in a later lease whose answer was lost
     unseen_death(f)
-    # a job fails in such a lease, and the next one passes it in the same batch
+    # a job fails in such a lease, and the next one passes it in the same lease
     a, b = f.put(2, queue="pass")
     f.call("w2", "dequeue", dict(q="pass", n=1, l=2.0, w=0), error="lost")
     f.now += 2.1
@@ -326,7 +326,7 @@ def order_of_the_calls_instead_of_the_commits(f):
 
 
 @case("commit_order")
-def batch_in_wrong_order(f):
+def lease_in_wrong_order(f):
     a, b = f.put(2)
     f.done([b, a], f.take([b, a]))
 
@@ -356,7 +356,7 @@ def order_of_an_array_turned_round(f):
 
 
 @case("prefix")
-def batch_leaves_one_out(f):
+def lease_leaves_one_out(f):
     a, b, c = f.put(3)
     f.done([a, c], f.take([a, c]))
     f.done(b, f.take(b))
@@ -389,7 +389,7 @@ def expired_job_loses_its_place(f):
 
 
 @case("place")
-def rest_of_a_batch_loses_its_place(f):
+def rest_of_a_lease_loses_its_place(f):
     a, b, c = f.put(3)
     t = f.take([a, b])
     f.done(a, t)
@@ -543,18 +543,18 @@ def history_shows_another_key(f):
     f.state.group_of[a] = "another"
 
 
-# -- verbs -----------------------------------------------------------------
+# -- calls -----------------------------------------------------------------
 
 
 @case("out_of_order")
-def later_job_of_a_batch_is_completed_first(f):
+def later_job_of_a_lease_is_completed_first(f):
     a, b = f.put(2)
     t = f.take([a, b])
     f.done([b, a], t)
 
 
 @case("out_of_order")
-def later_job_of_a_batch_fails_before_the_first_is_done(f):
+def later_job_of_a_lease_fails_before_the_first_is_done(f):
     a, b = f.put(2)
     t = f.take([a, b])
     f.act("fail", b, t, "retry", err="y", ri=0)
@@ -626,7 +626,7 @@ def next_one_is_told_that_it_is_out_of_order(f):
 
 
 @case("false_refusal")
-def whole_batch_is_told_that_it_is_out_of_order(f):
+def whole_lease_is_told_that_it_is_out_of_order(f):
     a, b = f.put(2)
     t = f.take([a, b])
     f.call(
@@ -666,7 +666,7 @@ def refused_completion_did_it(f):
 
 
 @case("attempts")
-def rest_of_a_failed_batch_is_counted(f):
+def rest_of_a_failed_lease_is_counted(f):
     a, b = f.put(2)
     f.act("fail", a, f.take([a, b]), "retry", err="x", ri=0)
     t = f.take([a, b], attempt=2)
@@ -674,7 +674,7 @@ def rest_of_a_failed_batch_is_counted(f):
 
 
 @case("attempts")
-def rest_of_an_expired_batch_is_counted(f):
+def rest_of_an_expired_lease_is_counted(f):
     a, b = f.put(2)
     f.take([a, b])
     f.now += 2.1
@@ -682,7 +682,7 @@ def rest_of_an_expired_batch_is_counted(f):
 
 
 @case("attempts")
-def first_job_of_an_expired_batch_is_not_counted(f):
+def first_job_of_an_expired_lease_is_not_counted(f):
     a, b = f.put(2)
     f.take([a, b])
     f.now += 2.1

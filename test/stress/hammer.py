@@ -3,10 +3,10 @@
 Every transaction notes in tables of its own, by the same commit, what it put in and what it completed; at the end both must
 be equal, and nothing may be left that cannot be taken. The rescan for forgotten tickets is off meanwhile. Parts:
 
-        claim	producers commit in another order than they drew their ids, some late, some not at all; consumers take, complete,
+        claim	producers commit in another order than they allocated their ids, some late, some not at all; consumers take, complete,
                         roll back, fail and release. A ticket that the claim cursor passes over stays behind.
         share	the jobs of one lease are ended by several sessions at a time, in every way; some jobs by two at once.
-        expire	the same with leases so short that they end while that goes on.
+        expire	the same with leases so short that they end meanwhile.
         cancel	many leases end at one time, all their jobs cancelled or failed: each keeps its own payload.
 """
 
@@ -163,7 +163,7 @@ END
 $$;
 """
 
-# Ends what is in hand and takes what can be taken.
+# Ends the claimed jobs, and then all that can be taken.
 FINISH = (
     """WITH p AS MATERIALIZED (DELETE FROM stress.shared RETURNING id, token)
 		INSERT INTO stress.done SELECT c.job_id FROM (SELECT array_agg(id) AS ids, array_agg(token) AS tokens FROM p) a,

@@ -13,7 +13,7 @@ A transaction that wrote a marker row (its id into stress.tx) is always settled 
 Lines, by "k":
         start	role, wall: clock of this machine minus the monotonic clock that "t" is taken from
         begin	x: transaction, m: 1 if it writes a marker
-        call	x, c: number of the call, v: verb, a: arguments; auto: 1 if it is a transaction of its own
+        call	x, c: number of the call, v: function, a: arguments; auto: 1 if it is a transaction of its own
         ret 	c, r: the answer
         err 	c, s: SQLSTATE (null: connection lost), e: message
         undo	x, c: calls of the transaction from this number on are being rolled back to a savepoint
@@ -53,12 +53,12 @@ class Journal:
 
 
 class Call:
-    """One call of a verb. t0..t1 holds the moment it ran; t1 is infinite when the client never heard back."""
+    """One call of a function. t0..t1 holds the moment it ran; t1 is infinite when the client never heard back."""
 
     __slots__ = (
         "client",
         "n",
-        "verb",
+        "function",
         "args",
         "t0",
         "t1",
@@ -70,11 +70,11 @@ class Call:
         "xact",
     )
 
-    def __init__(self, client, n, verb, args, t0, xact):
-        self.client, self.n, self.verb, self.args, self.t0, self.xact = (
+    def __init__(self, client, n, function, args, t0, xact):
+        self.client, self.n, self.function, self.args, self.t0, self.xact = (
             client,
             n,
-            verb,
+            function,
             args,
             t0,
             xact,
@@ -96,7 +96,7 @@ class Call:
         return max(self.xact.t1, self.t1)
 
     def __repr__(self):
-        return "%s#%d %s" % (self.client, self.n, self.verb)
+        return "%s#%d %s" % (self.client, self.n, self.function)
 
 
 class Xact:

@@ -86,7 +86,7 @@ class Delivery:
 
 
 class Act:
-    """What one verb did to one job."""
+    """What one call did to one job."""
 
     __slots__ = ("call", "kind", "job", "token", "outcome", "value", "result")
 
@@ -164,15 +164,15 @@ class Oracle:
 
     def collect_enqueues(self):
         for c in self.j.calls:
-            if c.verb not in ("enqueue", "enqueue_many"):
+            if c.function not in ("enqueue", "enqueue_many"):
                 continue
-            us = c.args["us"] if c.verb == "enqueue_many" else [c.args["u"]]
+            us = c.args["us"] if c.function == "enqueue_many" else [c.args["u"]]
             ids = [None] * len(us)
             if c.answered:
-                ids = [c.result] if c.verb == "enqueue" else [r[0] for r in c.result]
+                ids = [c.result] if c.function == "enqueue" else [r[0] for r in c.result]
                 if len(ids) != len(us) or any(i is None for i in ids):
                     self.bad("answer", "%r: %d ids for %d jobs" % (c, len(ids), len(us)))
-                if c.verb == "enqueue_many" and any(r[1] != "inserted" for r in c.result):
+                if c.function == "enqueue_many" and any(r[1] != "inserted" for r in c.result):
                     self.bad("answer", "%r: status other than inserted" % c)
             groups = c.args.get("gs") or [c.args.get("g")] * len(us)
             for rank, (u, i, group) in enumerate(zip(us, ids, groups)):
@@ -211,14 +211,14 @@ class Oracle:
 
     def waits_for_disk(self, c):
         """Whether the transaction of this call surely did more than take jobs for their first attempt."""
-        if c.verb == "complete_and_dequeue":
+        if c.function == "complete_and_dequeue":
             # If another call completed the job before, this one only took the next ones.
             if not any(
                 e is not c and e.fate != "r" and e.t0 < c.t1
                 for e in self.completes[c.args["j"], c.args["t"]]
             ):
                 return True
-        elif c.verb != "dequeue":
+        elif c.function != "dequeue":
             return True
         return bool(c.args.get("noted")) or c.answered and any(row[2] > 1 for row in c.result)
 
@@ -229,13 +229,13 @@ class Oracle:
         )  # queue -> when one was sent that took we do not know what, and gave it back
         self.completes = defaultdict(list)  # (job id, token) -> calls that were to complete it
         for c in self.j.calls:
-            if c.verb in ("complete", "complete_and_dequeue"):
+            if c.function in ("complete", "complete_and_dequeue"):
                 self.completes[c.args["j"], c.args["t"]].append(c)
-            elif c.verb == "complete_many":
+            elif c.function == "complete_many":
                 for pair in zip(c.args["js"], c.args["ts"]):
                     self.completes[pair].append(c)
         for c in self.j.calls:
-            if c.verb not in ("dequeue", "complete_and_dequeue"):
+            if c.function not in ("dequeue", "complete_and_dequeue"):
                 continue
             if not c.answered:
                 where = (
@@ -298,10 +298,10 @@ class Oracle:
 
     def collect_acts(self):
         for c in self.j.calls:
-            a, verb = c.args, c.verb
-            if verb.endswith("_many") and verb != "enqueue_many":
-                self.collect_many(c, verb[: -len("_many")])
-            elif verb in (
+            a, function = c.args, c.function
+            if function.endswith("_many") and function != "enqueue_many":
+                self.collect_many(c, function[: -len("_many")])
+            elif function in (
                 "complete",
                 "fail",
                 "release",
@@ -310,7 +310,7 @@ class Oracle:
                 "assert_lease",
                 "complete_and_dequeue",
             ):
-                kind, outcome, value = verb, None, c.result
+                kind, outcome, value = function, None, c.result
                 if not c.answered:
                     outcome = {
                         "JQ001": "no",
@@ -318,48 +318,50 @@ class Oracle:
                         None: "unknown",
                         "lost": "unknown",
                     }.get(c.error, "void")
-                elif verb == "complete":
+                elif function == "complete":
                     outcome = "yes" if value else "already"
-                elif verb == "complete_and_dequeue":
+                elif function == "complete_and_dequeue":
                     outcome = "yes?"
-                elif verb in self.ACCEPTED:
-                    outcome = "yes" if verb == "release" else self.ACCEPTED[verb].get(value)
+                elif function in self.ACCEPTED:
+                    outcome = "yes" if function == "release" else self.ACCEPTED[function].get(value)
                     if outcome is None:
                         self.bad("answer", "%r answered %r" % (c, value))
                         continue
                 else:
                     outcome = "yes"
-                if verb == "complete_and_dequeue":
+                if function == "complete_and_dequeue":
                     kind = "complete"
                 self.add_act(Act(c, kind, a["j"], a["t"], outcome, value, a.get("res")))
-            elif verb in ("cancel", "delete_jobs", "run_now", "reschedule"):
+            elif function in ("cancel", "delete_jobs", "run_now", "reschedule"):
                 for job_id in a.get("js", [a.get("j")]):
                     job = self.by_id.get(job_id)
                     if job is not None and not (c.error and c.error != "lost"):
                         where = {"cancel": job.cancels, "delete_jobs": job.deletes}.get(
-                            verb, job.moves
+                            function, job.moves
                         )
                         if c.fate != "r":
                             where.append(c)
 
-    def collect_many(self, c, verb):
+    def collect_many(self, c, function):
         pairs = list(zip(c.args["js"], c.args["ts"]))
         results = c.args.get("res") or [None] * len(pairs)
         if not c.answered:
             outcome = "unknown" if c.error in (None, "lost") else "void"
             for (job, token), result in zip(pairs, results):
-                self.add_act(Act(c, verb, job, token, outcome, None, result))
+                self.add_act(Act(c, function, job, token, outcome, None, result))
             return
         answers = dict(c.result)
         if sorted(answers) != sorted(c.args["js"]) or len(c.result) != len(pairs):
             self.bad("answer", "%r answered for other jobs than it was asked" % c)
         for (job, token), result in zip(pairs, results):
             value = answers.get(job)
-            outcome = self.ACCEPTED[verb].get(value, "no" if value in ("lost", "already") else None)
+            outcome = self.ACCEPTED[function].get(
+                value, "no" if value in ("lost", "already") else None
+            )
             if outcome is None:
                 self.bad("answer", "%r answered %r for job %s" % (c, value, job))
                 continue
-            self.add_act(Act(c, verb, job, token, outcome, value, result))
+            self.add_act(Act(c, function, job, token, outcome, value, result))
 
     def add_act(self, act):
         self.counts["%s %s" % (act.kind, act.outcome)] += 1
@@ -411,14 +413,14 @@ class Oracle:
                 continue
             if c.error == "57014" and "user request" in (c.message or ""):
                 continue
-            if c.verb == "reschedule" and c.error in ("42704", "55000") or self.is_expected(c):
+            if c.function == "reschedule" and c.error in ("42704", "55000") or self.is_expected(c):
                 continue
-            kinds[c.error, c.verb].append(c)
-        for (state, verb), calls in sorted(kinds.items()):
+            kinds[c.error, c.function].append(c)
+        for (state, function), calls in sorted(kinds.items()):
             rule = "hang" if state == "57014" else "deadlock" if state == "40P01" else "error"
             self.bad(
                 rule,
-                "%s %d times, first %r: %s" % (verb, len(calls), calls[0], calls[0].message),
+                "%s %d times, first %r: %s" % (function, len(calls), calls[0], calls[0].message),
                 self.by_id.get(calls[0].args.get("j")),
             )
 
@@ -457,19 +459,19 @@ class Oracle:
         """No lease by a dequeue that began after a pause had committed and ended before anybody resumed."""
         marks = defaultdict(list)
         for c in self.j.calls:
-            if c.verb in ("pause", "resume"):
+            if c.function in ("pause", "resume"):
                 marks[c.args["q"]].append(c)
         for queue, calls in marks.items():
             calls.sort(key=lambda c: c.t0)
             windows = [
                 (p.t1, n.t0)
                 for p, n in pairwise(calls)
-                if p.verb == "pause" and p.answered and n.t0 > p.t1
+                if p.function == "pause" and p.answered and n.t0 > p.t1
             ]
             starts = [w[0] for w in windows]
             for c in self.j.calls:
                 if (
-                    c.verb in ("dequeue", "complete_and_dequeue")
+                    c.function in ("dequeue", "complete_and_dequeue")
                     and c.args["q"] == queue
                     and c.answered
                     and c.result
@@ -544,7 +546,7 @@ class Oracle:
                 continue
             length = act.call.args.get("l")
             new = min(act.call.t0 + (SHORTEST_LEASE if length is None else length), deadline)
-            # A lease that somebody else has in hand at that moment answers ok and stays as it is; a crash may undo it.
+            # A lease that another transaction has locked at that moment answers ok and stays as it is; a crash may undo it.
             certain = (
                 act.sure
                 and act.call.end < end
@@ -607,7 +609,7 @@ class Oracle:
                     job,
                 )
             if d.status == "c":
-                # The server counts a rollback after it has given the job back, so perhaps after the next dequeue.
+                # The server counts a rollback after it has released the job, so perhaps after the next dequeue.
                 prev, rolled, maybe = d, [r for r in rolled if r.call.end >= d.call.t0], 0
             elif d.status == "r":
                 rolled.append(d)
@@ -628,7 +630,7 @@ class Oracle:
         return self.state.redriven.get(job.id, -INF)
 
     def check_handover(self, job, prev, d):
-        """prev's lease ended before d began: by a verb, or by time. Returns the least and the most attempts counted for it."""
+        """prev's lease ended before d began: by a call, or by time. Returns the least and the most attempts counted for it."""
         ends = [
             a
             for a in self.acts_on(job, prev.token, ("fail", "release"))
@@ -950,7 +952,7 @@ class Oracle:
         self.check_failures(job, h)
 
     def may_not_count(self, d):
-        """A group's job that was cancelled in the untouched tail of a batch has not begun its attempt."""
+        """A group's job that was cancelled in the untouched tail of a lease has not begun its attempt."""
         return d.group is not None
 
     def check_failures(self, job, row):
@@ -996,7 +998,7 @@ class Oracle:
         for x in self.j.xacts:
             if x.marker and x.fate == "c":
                 for c in x.calls:
-                    if c.verb == "complete" and c.result is True and c.fate == "c":
+                    if c.function == "complete" and c.result is True and c.fate == "c":
                         expected[c.args["j"]].append((c.args["t"], x.key))
         for job_id in set(there) | set(expected):
             job = self.by_id.get(job_id)
@@ -1018,7 +1020,7 @@ class Oracle:
         self.counts["effects"] = len(self.state.effects)
 
     def check_purges(self):
-        calls = [c for c in self.j.calls if c.verb == "purge" and c.fate != "r"]
+        calls = [c for c in self.j.calls if c.function == "purge" and c.fate != "r"]
         told = sum(c.result for c in calls if c.answered)
         unknown = any(not c.answered for c in calls)
         gone, perhaps = self.counts["purged"], self.counts["perhaps purged"]
@@ -1032,7 +1034,7 @@ class Oracle:
                 "answer",
                 "purge_queue says %d, only %d to %d jobs are gone" % (told, gone, gone + perhaps),
             )
-        told = sum(c.result or 0 for c in self.j.calls if c.verb == "redrive")
+        told = sum(c.result or 0 for c in self.j.calls if c.function == "redrive")
         if told != len(self.state.redriven):
             self.bad(
                 "answer",
@@ -1062,7 +1064,7 @@ def story(oracle, job, limit=60):
                     "attempt %d of %d, token %d, until %.3f, deadline %.3f (%d jobs in all)"
                     % (d.attempt, d.max_attempts, d.token, d.until, d.deadline, len(c.result))
                 )
-        if c.verb.endswith("_many") and c.answered:
+        if c.function.endswith("_many") and c.answered:
             answer = next((r for a in job.acts if a.call is c for r in [a.value]), None)
             args["t"] = next((a.token for a in job.acts if a.call is c), None)
         if not c.answered:
@@ -1076,7 +1078,7 @@ def story(oracle, job, limit=60):
                     c.t1,
                     c.client,
                     c.n,
-                    c.verb,
+                    c.function,
                     args,
                     answer,
                     c.fate,

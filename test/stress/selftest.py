@@ -66,22 +66,24 @@ class Fake:
         if marker and fate == "c":
             self.state.markers.add("%s.%d" % (client, x))
 
-    def call(self, client, verb, args, result=None, x=None, error=None, message="", answer=True):
+    def call(
+        self, client, function, args, result=None, x=None, error=None, message="", answer=True
+    ):
         j = self.journal(client)
         j.calls += 1
         c = j.calls
         if x is None:
             j.xacts += 1
-            j.write("call", x=j.xacts, c=c, v=verb, a=args, auto=1)
+            j.write("call", x=j.xacts, c=c, v=function, a=args, auto=1)
         else:
-            j.write("call", x=x, c=c, v=verb, a=args)
+            j.write("call", x=x, c=c, v=function, a=args)
         if error:
             j.write("err", c=c, s=None if error == "lost" else error, e=message)
         elif answer:
             j.write("ret", c=c, r=result)
         return c
 
-    # -- verbs
+    # -- calls
 
     def enqueue(self, u, queue="keep", client="p", x=None, known=True, **opt):
         self.ids += 1
@@ -153,7 +155,7 @@ class Fake:
 
     def act(
         self,
-        verb,
+        function,
         job,
         token,
         result=None,
@@ -165,7 +167,7 @@ class Fake:
         **args,
     ):
         return self.call(
-            client, verb, dict(j=job, t=token, **args), result, x, error, message, answer
+            client, function, dict(j=job, t=token, **args), result, x, error, message, answer
         )
 
     def complete(
@@ -310,7 +312,7 @@ def good(f):
     f.end("p", x, "c")
     f.complete(n, f.take(n))
     # an error ends a transaction before its client rolls it back
-    n = f.enqueue("given back by an error")
+    n = f.enqueue("released by an error")
     x = f.begin("w8")
     f.act("complete", n, f.take(n, client="w8", x=x), client="w8", x=x, error="40001")
     t = f.take(n)

@@ -1,6 +1,6 @@
 """The stress test: runs the clients, does them harm, drains the queues, and asks the oracle.
 
-Started by run.sh with a private server in the PG* environment variables. Everything random is drawn from generators seeded
+Started by run.sh with a private server in the PG* environment variables. Everything random comes from generators seeded
 with --seed and the process's name; the seed is the first line of the output.
 """
 
@@ -108,7 +108,7 @@ class Run:
                 raise Gone() from e
             raise
 
-    def sql_patiently(self, text, params=()):
+    def sql_with_retry(self, text, params=()):
         while True:
             try:
                 return self.sql(text, params)
@@ -187,7 +187,7 @@ class Run:
                     % (
                         kind.role,
                         index,
-                        self.sql_patiently(
+                        self.sql_with_retry(
                             "SELECT pid, state, wait_event_type, wait_event, query FROM pg_stat_activity WHERE application_name = %s",
                             ("%s%d-%d" % (kind.role, index, self.incarnations[kind, index]),),
                         ),
@@ -278,7 +278,7 @@ class Run:
             except psycopg2.Error:
                 self.holder = None
 
-    def let_snapshot_go(self, now):
+    def release_snapshot(self, now):
         if self.holder is not None and now > self.hold_until:
             self.holder.close()
             self.holder = None
@@ -369,8 +369,8 @@ class Run:
             self.journal.write("wrong", e="hammer: " + str(e).strip())
             print("  hammer: %s" % str(e).strip(), flush=True)
             self.connect()
-            self.sql_patiently("ALTER SYSTEM RESET jobq.rescan_interval")
-            self.sql_patiently(
+            self.sql_with_retry("ALTER SYSTEM RESET jobq.rescan_interval")
+            self.sql_with_retry(
                 "SELECT pg_reload_conf(), jobq.drop_queue('s_hammer', force => true)"
             )
 
@@ -398,14 +398,14 @@ class Run:
                 self.journal.write(
                     "stuck",
                     e="no job was put in for 90 s: %s"
-                    % self.sql_patiently("""SELECT application_name, state, wait_event,
+                    % self.sql_with_retry("""SELECT application_name, state, wait_event,
 					left(query, 60), pg_blocking_pids(pid) FROM pg_stat_activity WHERE datname = current_database()"""),
                 )
                 break
             try:
                 self.tend()
                 self.resolve_prepared(1.0)
-                self.let_snapshot_go(now)
+                self.release_snapshot(now)
                 self.more_harm(now)
                 if crash_at and done >= crash_at[0] * a.jobs:
                     if self.crash():
@@ -427,7 +427,7 @@ class Run:
         self.made = sum(self.control.made[: a.producers])
         if self.made < a.jobs:
             self.say("  stopped by --seconds at %d of %d jobs" % (self.made, a.jobs))
-        self.let_snapshot_go(float("inf"))
+        self.release_snapshot(float("inf"))
         self.stop_clients(40)
 
     def say(self, text):

@@ -163,7 +163,7 @@ class Worker(Client):
     # -- ways to end -----------------------------------------------------
 
     def handle(self, rows):
-        """Ends a batch: every job gets a fate, and those of one fate are ended together or one by one."""
+        """Ends the jobs of a lease: every job gets a fate, and those of one fate are ended together or one by one."""
         r, todo = self.rng, {}
         if r.random() < 0.03:
             return  # all of them abandoned
@@ -216,11 +216,11 @@ class Worker(Client):
         bad = r.choice([token + r.choice((-1, 1, 1000, 1 << 40)), -token, 0] + others[-3:])
         if (job, bad) in self.old or any(bad == t for j, t in self.old if j == job):
             return
-        verb = r.choice(
+        function = r.choice(
             (self.complete, self.fail, self.release, self.extend, self.progress, self.assert_lease)
         )
-        rest = {self.fail: ("forged",), self.progress: ({"p": "forged"},)}.get(verb, ())
-        verb(job, bad, *rest, forged=True, allow=STALE)
+        rest = {self.fail: ("forged",), self.progress: ({"p": "forged"},)}.get(function, ())
+        function(job, bad, *rest, forged=True, allow=STALE)
 
     def end(self, pairs_, way):
         r = self.rng

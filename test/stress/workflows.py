@@ -58,9 +58,9 @@ class LeaseLost(Exception):
 
 
 def work(client, job, token, steps):
-    """Goes on with a workflow where its steps end. Returns False if it waits."""
+    """Resumes a workflow after its last step. Returns False if it waits."""
 
-    def verb(*statements):
+    def call(*statements):
         try:
             rows = client.transaction(*statements)
         except psycopg2.Error as e:
@@ -76,7 +76,7 @@ def work(client, job, token, steps):
         name = WAITS.get(step)
         if name:
             timeout = "20 ms" if job % SHORT == 0 and name == "arrived" else "1 hour"
-            status, payload = verb(
+            status, payload = call(
                 (
                     "SELECT status, payload FROM jobq.suspend(%s, %s, %s, %s)",
                     job,
@@ -89,11 +89,11 @@ def work(client, job, token, steps):
                 return False
             came[name] = [status, payload]
         if step not in steps:
-            verb(
+            call(
                 ("INSERT INTO effect VALUES (%s, %s)", job, step),
                 ("SELECT jobq.step(%s, %s, %s)", job, token, step),
             )
-    verb(("SELECT jobq.complete(%s, %s, %s)", job, token, json.dumps(came)))
+    call(("SELECT jobq.complete(%s, %s, %s)", job, token, json.dumps(came)))
     return True
 
 
@@ -196,7 +196,7 @@ class Run:
             workers[n] = self.start(worker)
             self.harm["workers killed"] += 1
         elif kind < 0.9:
-            # It goes on later than its lease, and must not do a step again.
+            # It continues after its lease has expired, and must not do a step again.
             os.kill(workers[n].pid, signal.SIGSTOP)
             time.sleep(3.5)
             os.kill(workers[n].pid, signal.SIGCONT)
