@@ -1,9 +1,9 @@
 /*
- * What a commit waits for, and in which order. Finisher ends a job that somebody may wait for, and enqueues to a queue that is about to be
- * dropped. Dropper has that queue's lock from the verb on. It may start to wait for a job of Finisher's queue then, and at its own commit
+ * What a commit waits for, and in which order. Finisher ends a job that others may wait for, and enqueues to a queue that is about to be
+ * dropped. Dropper has that queue's lock from its call on. It may start to wait for a job of Finisher's queue then, and at its own commit
  * it takes the stripe that Finisher wants.
  *
- *	- the lock of a queue is waited for first, when nothing is counted and no stripe is held: who has it may wait for both.
+ *	- the lock of a queue is waited for first, when nothing is counted and no stripe is held: its holder may wait for both.
  *
  * Variants: COUNTS_FIRST, STRIPE_FIRST each drop a half of it.
  */

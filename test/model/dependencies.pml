@@ -1,19 +1,19 @@
 /*
- * Jobs that wait for others, and who lets them go, at READ COMMITTED: the pre-commit of a few transactions, one step per action on the
+ * Jobs that wait for others, and how they are resolved, at READ COMMITTED: the pre-commit of a few transactions, one step per action on the
  * database.
  *
  *	- Jobs: D1 and D2 end. W waits for D1, for both, or is a batch. V waits for D1, or for W. JOBS_OF tells which share a stripe.
  *	- A row says that one job waits for another: there = it is committed, rdel = who has deleted it and rins = who has inserted it, or
  *	  what replaces it, in a transaction that is still open. marked: the other one did not complete, and is still waited for.
- *	- A ticket of W or V is what has been committed about it, wst; tdel = who has the ticket in hand, tnew = what becomes of it; ver
+ *	- A ticket of W or V is what has been committed about it, wst; tdel = who has locked the ticket, tnew = what becomes of it; ver
  *	  tells two tickets of a job apart.
  *	- A snapshot is a copy: sr = rows, st = tickets and their versions, live and dead = jobs.
  *	- A commit makes all of a transaction visible in one step. What follows it are steps of their own: it is counted out and asks for a
- *	  sweep, and its stripes are let go.
+ *	  sweep, and its stripes are released.
  *
  * Who takes part: FIN (T1, T2), ADD (T1, and W and V come to wait for D1), BATCH (W is a batch with the member D1; another may come),
  * POLICY (W and V are cancelled when what they wait for does not complete), DEAD (W comes to wait for a dead D1, which is redriven and
- * completes). HAND: somebody has W's ticket in hand. SWEEP: the scheduler sweeps when it is asked to; without it nobody does. Variants,
+ * completes). LOCKED: a transaction has locked W's ticket. SWEEP: the scheduler sweeps when it is asked to; without it nobody does. Variants,
  * each of which drops one rule: see variants.txt. README.md tells which function each step is.
  */
 #ifndef AB		/* transactions that are rolled back */
@@ -44,7 +44,7 @@
 #define T2 2		/* ends D2 */
 #define A1 3		/* W comes to wait for D1; batch: D2 becomes a member */
 #define A2 4		/* V comes to wait for D1 */
-#define RE 5		/* has W's ticket in hand */
+#define RE 5		/* has locked W's ticket */
 #define CL 6		/* closes the batch */
 #define SW 7		/* the scheduler's sweep */
 
@@ -56,13 +56,13 @@
 
 /* wst: about W and V; NOT_YET, or */
 #define PENDING 1
-#define GONE 2		/* let go */
+#define GONE 2		/* resolved */
 #define CANCELLED 3
 
 /* watched */
 #define UNKNOWN 0
 #define NOT 1
-#define COMING 2	/* somebody starts to watch */
+#define COMING 2	/* a transaction starts to watch */
 #define YES 3
 
 #define BIT(x) (1 << (x))
@@ -78,19 +78,19 @@
 #define STRIPE(j) (j)
 #endif
 
-#ifdef HAND
-#define NHAND 1
+#ifdef LOCKED
+#define NLOCKER 1
 #else
-#define NHAND 0
+#define NLOCKER 0
 #endif
 #ifdef FIN
-#define NTX (2 + NHAND)
+#define NTX (2 + NLOCKER)
 #elif defined(STAYS)
-#define NTX (2 + NHAND)
+#define NTX (2 + NLOCKER)
 #elif defined(ADD) || defined(CLOSED)
-#define NTX (3 + NHAND)
+#define NTX (3 + NLOCKER)
 #else
-#define NTX (4 + NHAND)
+#define NTX (4 + NLOCKER)
 #endif
 
 byte jst[2], wst[2], tdel[2], tnew[2];
@@ -103,7 +103,7 @@ bit closed, no_member, sweep, swept;
 #ifdef MEMBER_CLOSES
 bit closes;
 #endif
-byte need[2];		/* what W and V wait for, whatever the rows say; W: that the batch is closed; V: it cannot be let go here */
+byte need[2];		/* what W and V wait for, whatever the rows say; W: that the batch is closed; V: it cannot be resolved here */
 byte nfin, ab = AB;
 /* Always 0: they give the assertions a name in the checker's output. README.md says what they mean. */
 hidden byte EARLY, TWICE, LOST, JOINED, ORPHAN;
@@ -145,7 +145,7 @@ hidden byte gi, gk;	/* scratch, within a step */
 #define KEPT
 #endif
 
-/* gk: the rows that hold somebody back and that nobody is deleting, as a dirty snapshot shows them to p */
+/* gk: the rows that hold a job back and that nobody is deleting, as a dirty snapshot shows them to p */
 inline look(p)
 {
 	gk = 0; gi = 0;
@@ -191,7 +191,7 @@ inline delete_rows(p, rows)
 	gi = 0
 }
 
-/* Puts a row in the place of one: the other job did not complete, and is waited for; or, with POLICY, that is why somebody is cancelled. */
+/* Puts a row in the place of one: the other job did not complete, and is waited for; or, with POLICY, that is why a job is cancelled. */
 inline mark_row(p, r)
 {
 	if
@@ -243,7 +243,7 @@ inline reset()
 	sr = 0; st = 0; live = 0; dead = 0; r = 0; w = 0; stable = 0; asks = 0; sees = 0; counted = 0
 }
 
-inline give_stripes_back(p)
+inline release_stripes(p)
 {
 	gi = 0;
 	do
@@ -445,7 +445,7 @@ proctype Tx(byte p)
 
 again:
 	if
-	/* ---------------- verbs ---------------- */
+	/* ---------------- calls ---------------- */
 	:: p == T1 || p == T2 ->
 		if
 		:: atomic { jst[p - 1] == LIVE -> en = BIT(p - 1);
@@ -493,7 +493,7 @@ again:
 			}
 		fi
 #endif
-#ifdef HAND
+#ifdef LOCKED
 	:: p == RE ->
 		if
 		:: atomic { wst[0] == GONE || wst[0] == CANCELLED -> goto over }
@@ -566,7 +566,7 @@ more:
 	if
 	:: d_step {
 #ifndef KEEPS_STRIPES
-		give_stripes_back(p);
+		release_stripes(p);
 #endif
 		sr = 0; st = 0; live = 0; dead = 0; stable = 0; r = 0; next_stripe()
 	}
@@ -755,7 +755,7 @@ more:
 finish:
 #ifdef STRIPES_EARLY
 	if
-	:: d_step { give_stripes_back(p) }
+	:: d_step { release_stripes(p) }
 	fi;
 #endif
 #ifdef ASKS_EARLY
@@ -770,7 +770,7 @@ finish:
 	:: d_step { commit(p) }
 	fi;
 	d_step { ending = ending - counted; counted = 0; if :: asks SWEEPS_AGAIN -> sweep = 1 :: else fi; asks = 0 };
-	d_step { give_stripes_back(p); reset() };
+	d_step { release_stripes(p); reset() };
 	if
 	:: p == SW -> goto again
 	:: else -> goto over
@@ -782,7 +782,7 @@ undo:
 	fi;
 gone:
 	if
-	:: d_step { give_stripes_back(p); reset(); if :: p == SW -> sweep = 1 :: else fi }
+	:: d_step { release_stripes(p); reset(); if :: p == SW -> sweep = 1 :: else fi }
 	fi;
 	if
 	:: p == T1 || p == T2 || p == SW -> goto again	/* it tries again */
@@ -804,7 +804,7 @@ proctype Redriver()
 }
 #endif
 
-/* When all is over: who is held back by nothing has been let go, and nobody waits for what will not come. */
+/* When all is over: a job that nothing holds back is resolved, and no job waits for what will not come. */
 inline check_end()
 {
 	gi = 0;
@@ -871,7 +871,7 @@ init
 		run Tx(T2);
 #endif
 #endif
-#ifdef HAND
+#ifdef LOCKED
 		run Tx(RE);
 #endif
 #ifdef SWEEP

@@ -1,5 +1,5 @@
 /*
- * One group: its line, its ticket, its stripe, at READ COMMITTED.
+ * One group: its backlog, its ticket, its stripe, at READ COMMITTED.
  *
  * Each step is one action on the database that no other can cut in two; anything may happen between two steps. What a transaction
  * inserts is seen by nobody before its commit, so rows are written in the step of the commit. What it deletes or locks stops others at
@@ -7,15 +7,15 @@
  *
  *	- A ticket is a row in a slot: tk_del = who has deleted it in a transaction that is still open, tk_ex = who has locked it
  *	  exclusively, tk_ks = who holds a key-share lock (bits).
- *	- A row of the line is a job's: live = it is there, ldel = who has deleted it in an open transaction.
- *	- A snapshot is a copy: cand = the ticket it shows, sees = the rows of the line. A ticket that is gone turns into GONE in every copy,
+ *	- A row of the backlog is a job's: live = it is there, ldel = who has deleted it in an open transaction.
+ *	- A snapshot is a copy: cand = the ticket it shows, sees = the rows of the backlog. A ticket that is gone turns into GONE in every copy,
  *	  a row that is gone into a bit of gone: rows are deleted by address, and that address has no row any more.
- *	- A commit makes all of a transaction visible in one step. The stripe is let go in a later one.
+ *	- A commit makes all of a transaction visible in one step. The stripe is released in a later one.
  *	- jst is what has been committed about a job; ord its place; rank the order of the commits that brought it to the group.
- *	- A worker acts on what it knows: mine = the jobs that it will go on with, because no answer has told it otherwise and its lease, as
+ *	- A worker acts on what it knows: mine = the jobs that it will continue with, because no answer has told it otherwise and its lease, as
  *	  far as it can know, has not ended.
  *
- * Features: BATCH (jobs of a lease), CANCEL, PAUSE, PASS (on_retry), SKIPDEAD (on_dead), LATE (a completion after the lease has expired).
+ * Features: PER_LEASE (jobs of a lease), CANCEL, PAUSE, PASS (on_retry), SKIPDEAD (on_dead), LATE (a completion after the lease has expired).
  * Variants, each of which drops one rule: see variants.txt. README.md tells which function each step is.
  */
 #ifndef NJ		/* jobs */
@@ -24,8 +24,8 @@
 #ifndef MAXA	/* attempts */
 #define MAXA 2
 #endif
-#ifndef BATCH	/* jobs of a lease: 1, 2, or 3 for as many as there are */
-#define BATCH 1
+#ifndef PER_LEASE	/* jobs of a lease: 1, 2, or 3 for as many as there are */
+#define PER_LEASE 1
 #endif
 #ifndef CR		/* workers that die */
 #define CR 1
@@ -39,7 +39,7 @@
 #ifndef DR		/* leases that drain_worker() marks */
 #define DR 0
 #endif
-#ifndef RB		/* verbs that are rolled back */
+#ifndef RB		/* calls that are rolled back */
 #define RB 1
 #endif
 #ifndef PR		/* enqueues that are rolled back, before or in pre-commit */
@@ -75,18 +75,18 @@
 
 /* jobs: what is committed */
 #define NOT_YET 0
-#define IN_GROUP 1		/* in line, or in a lease */
+#define IN_GROUP 1		/* in the backlog, or in a lease */
 #define DONE 2
 #define OUT 3			/* dead, passed over or cancelled */
 #define DEAD 4			/* the group waits for it */
 #define ROLLED_BACK 5
 #define PASSED 6		/* waits on its own, to join again */
 
-/* verbs at the end of a turn */
+/* how a turn ends */
 #define COMPLETE 1
 #define FAIL 2
 #define RELEASE 3
-#define DRAINED 4		/* completed, and the rest of the turn is given back */
+#define DRAINED 4		/* completed, and the rest of the turn is released */
 #define EXPIRE 5
 
 byte tk_tab[NT], tk_del[NT], tk_ex[NT], tk_jobs[NT], tk_from[NT];
@@ -119,7 +119,7 @@ byte tk_ks[NT];
 #define SHARED(t) 0
 #endif
 byte cand[NP], sees[NP], gone[NP];
-byte from[NP];			/* where this process looks at the line from: what its ticket says */
+byte from[NP];			/* where this process looks at the backlog from: what its ticket says */
 bit live[NJ], turn[NJ];	/* turn: it is the running job of a lease, so an attempt may be counted */
 byte ldel[NJ], ord[NJ], rank[NJ], att[NJ], jst[NJ];
 bit busy;				/* the group's row is there */
@@ -145,7 +145,7 @@ hidden byte S1, S4, S5, S6, S7, S8, S11, S12, S13, S14, L1, FROM, ROW, PLACE, EN
 hidden byte gi, gt, gj, gc, gu, gh, gb, grp, gtab, gnew;	/* scratch, within a step */
 
 #if defined(LIVE) && !defined(UNFAIR)
-/* who waits for a lock gets it in turn */
+/* a transaction that waits for a lock gets it in turn */
 chan stripe_queue = [8] of { byte };
 #define TAKE_STRIPE(p) stripe_queue!p; atomic { stripe == 0 && stripe_queue?[eval(p)] -> stripe_queue?eval(p); stripe = p }
 #else
@@ -190,7 +190,7 @@ inline snap_waiting_ticket(p)
 	gt = 0
 }
 
-inline snap_line(p)
+inline snap_backlog(p)
 {
 	sees[p] = 0; gone[p] = 0; gj = 0;
 	do
@@ -228,7 +228,7 @@ inline running_of(t)
 	gi = 0; gb = 0
 }
 
-/* Finds a ticket that nobody has in hand and deletes it, without waiting. Only where FREE_IN(tab). */
+/* Finds a ticket that is not locked and deletes it, without waiting. Only where FREE_IN(tab). */
 inline take_ticket(p, tab)
 {
 	gt = 0;
@@ -275,7 +275,7 @@ inline check()
 			gu = 1;
 			if
 			:: gh == LEASE && (gb & BIT(gj)) -> assert(PLACE || !live[gj])
-			:: else -> assert(PLACE || live[gj])	/* a job is in line or in the lease, not lost and not twice */
+			:: else -> assert(PLACE || live[gj])	/* a job is in the backlog or in the lease, not lost and not twice */
 			fi
 		:: else -> assert(PLACE || !live[gj])
 		fi;
@@ -307,7 +307,7 @@ inline check()
 #endif
 	gj = 0;
 	do
-	:: gj < NJ -> assert(FROM || !(live[gj] && ord[gj] < grp)); gj++	/* a search that starts where the ticket says misses nobody */
+	:: gj < NJ -> assert(FROM || !(live[gj] && ord[gj] < grp)); gj++	/* a search that starts where the ticket says misses no job */
 	:: else -> break
 	od;
 	grp = 0; gi = 0; gj = 0; gc = 0; gu = 0; gh = 0; gb = 0
@@ -331,7 +331,7 @@ inline drop_ticket(t)
 }
 
 /* Locks and deletions of a transaction end: made == 1 with its commit, 0 with its rollback. */
-inline let_locks_go(p, made)
+inline release_locks(p, made)
 {
 	gj = 0;
 	do
@@ -377,7 +377,7 @@ inline let_locks_go(p, made)
 /* row: 1 the group's row is made, 2 deleted. tab: where a new ticket goes, 0: there is none. */
 inline commit(p, row, tab, jobs)
 {
-	let_locks_go(p, 1);
+	release_locks(p, 1);
 	if :: (row) == 1 -> busy = 1 :: (row) == 2 -> busy = 0 :: else fi;
 	if
 	:: (tab) != 0 ->
@@ -385,7 +385,7 @@ inline commit(p, row, tab, jobs)
 		do :: gt < NT && tk_tab[gt] != 0 -> gt++ :: else -> break od;
 		assert(gt < NT);
 		tk_tab[gt] = tab; tk_jobs[gt] = jobs;
-		/* nobody stands in line before tk_from, as far as this transaction knows: gnew are the jobs that it brought into the line */
+		/* no job is in the backlog before tk_from, as far as this transaction knows: gnew are the jobs that it brought into the backlog */
 		if
 		:: (tab) == LEASE ->
 			gj = 0;
@@ -408,17 +408,17 @@ inline commit(p, row, tab, jobs)
 
 inline rollback(p)
 {
-	let_locks_go(p, 0);
+	release_locks(p, 0);
 	sees[p] = 0; gone[p] = 0; from[p] = 0;
 	if :: stripe == p -> stripe = 0 :: else fi
 }
 
-inline let_stripe_go(p)
+inline release_stripe(p)
 {
 	if :: stripe == p -> stripe = 0 :: else fi
 }
 
-/* A lease is a prefix of the unfinished line, of a group that is not paused or blocked. */
+/* A lease is a prefix of the unfinished backlog, of a group that is not paused or blocked. */
 inline check_take(w, jobs)
 {
 	gj = 0;
@@ -446,7 +446,7 @@ inline check_take(w, jobs)
 	assert(S12 || !late[w]);
 #endif
 #if DR > 0
-	assert(S13 || mine[W0 + W1 - w] == 0);	/* the other worker does not go on with jobs of the group */
+	assert(S13 || mine[W0 + W1 - w] == 0);	/* the other worker does not continue with jobs of the group */
 	assert(S14 || !out[w]);
 #endif
 #ifdef LATE
@@ -467,15 +467,15 @@ inline check_first(j)
 }
 
 /*
- * An attempt ends because its lease has expired. Until somebody takes the job again, the token can still complete it, if the lease had no
- * other job left: its holder would go on with those.
+ * An attempt ends because its lease has expired. Until a worker takes the job again, the token can still complete it, if the lease had no
+ * other job left: its holder would continue with those.
  */
 #ifdef LATE
-#define STILL_COMPLETES(p, j, verb) still_completes(p, j, verb)
-inline still_completes(p, j, verb)
+#define STILL_COMPLETES(p, j, how) still_completes(p, j, how)
+inline still_completes(p, j, how)
 {
 	if
-	:: verb == EXPIRE ->
+	:: how == EXPIRE ->
 		gi = 0; rest[j] = 0;
 		do
 		:: gi < NJ ->
@@ -493,19 +493,19 @@ inline still_completes(p, j, verb)
 	fi
 }
 #else
-#define STILL_COMPLETES(p, j, verb) skip
+#define STILL_COMPLETES(p, j, how) skip
 #endif
 
 /*
- * The end of a turn, under the stripe, as far as the transaction's snapshot of the line shows: what becomes of its jobs and of the ticket.
+ * The end of a turn, under the stripe, as far as the transaction's snapshot of the backlog shows: what becomes of its jobs and of the ticket.
  * j: the running job.
  */
-inline end_turn(p, j, verb, pausing)
+inline end_turn(p, j, how, pausing)
 {
-	gu = 0; gc = 0; gb = 0;		/* gu: somebody is put back, gc: where the ticket goes, gb: who is put back */
+	gu = 0; gc = 0; gb = 0;		/* gu: a job is put back, gc: where the ticket goes, gb: which jobs are put back */
 	if
-	:: verb == COMPLETE || verb == DRAINED -> check_first(j); forget(j, DONE)
-	:: verb == FAIL || verb == EXPIRE ->
+	:: how == COMPLETE || how == DRAINED -> check_first(j); forget(j, DONE)
+	:: how == FAIL || how == EXPIRE ->
 		assert(S7 || turn[j]);	/* counted for the running job only */
 		att[j]++;
 		if
@@ -514,28 +514,28 @@ inline end_turn(p, j, verb, pausing)
 			forget(j, OUT)
 #else
 			jst[j] = DEAD; gc = BLOCKED;
-			STILL_COMPLETES(p, j, verb)
+			STILL_COMPLETES(p, j, how)
 #endif
 		:: else ->
 #ifdef PASS
 			if
-			:: verb == FAIL -> jst[j] = PASSED; own[j] = 1; rank[j] = 0
+			:: how == FAIL -> jst[j] = PASSED; own[j] = 1; rank[j] = 0
 #ifndef PASS_OLD_ORD
 				; ord[j] = 0
 #endif
 			:: else ->
 				jst[j] = PASSED; gb = BIT(j);	/* due at once: it joins again in this very commit */
 #ifdef LATE_PASSED
-				STILL_COMPLETES(p, j, verb)
+				STILL_COMPLETES(p, j, how)
 #endif
 			fi
 #else
 			gb = BIT(j);
-			STILL_COMPLETES(p, j, verb);
-			if :: verb == FAIL -> gc = DELAYED :: else fi
+			STILL_COMPLETES(p, j, how);
+			if :: how == FAIL -> gc = DELAYED :: else fi
 #endif
 		fi
-	:: verb == RELEASE -> gb = BIT(j)
+	:: how == RELEASE -> gb = BIT(j)
 	fi;
 	turn[j] = 0;
 	gi = 0;
@@ -544,7 +544,7 @@ inline end_turn(p, j, verb, pausing)
 		if
 		:: (tk_jobs[cand[p]] & BIT(gi)) && jst[gi] == IN_GROUP && gi != j ->
 #ifdef EXPIRE_ALL
-			if :: verb == EXPIRE -> assert(S7 || turn[gi]); att[gi]++ :: else fi;
+			if :: how == EXPIRE -> assert(S7 || turn[gi]); att[gi]++ :: else fi;
 #endif
 #ifndef PUT_BACK_FIRST
 			gb = gb | BIT(gi)
@@ -592,8 +592,8 @@ inline end_turn(p, j, verb, pausing)
 }
 
 /*
- * Somebody left the line, or the setting changed, and the ticket is somebody else's: it follows if nobody has it in hand. One snapshot for
- * the line and all tables that can have the ticket, then a deletion without waiting. setting: as it will be. look: it changed.
+ * A job left the backlog, or the setting changed, and this transaction has no ticket: the ticket follows unless it is locked. One snapshot for
+ * the backlog and all tables that can have the ticket, then a deletion without waiting. setting: as it will be. look: it changed.
  * left: place that became free, 0: none.
  */
 inline follow(p, setting, look, left, move)
@@ -601,7 +601,7 @@ inline follow(p, setting, look, left, move)
 	d_step {
 		snap_waiting_ticket(p);
 		if :: cand[p] < NT -> from[p] = tk_from[cand[p]] :: else fi;
-		snap_line(p)
+		snap_backlog(p)
 	};
 #ifdef FOLLOW_WAITS
 	if
@@ -699,7 +699,7 @@ inline produce(p, first, last)
 				k = 0;
 				commit(p, (b -> 0 : 1), (b -> 0 : (z -> PAUSED : READY)), 0)
 			};
-			d_step { let_stripe_go(p) }
+			d_step { release_stripe(p) }
 		fi
 	fi;
 	b = 0; z = 0
@@ -737,9 +737,9 @@ proctype Producer1()
 #define NOT_LATE(w)
 #endif
 #define IDLE(w) cand[w] = NONE; sees[w] = 0; gone[w] = 0; from[w] = 0; taken = 0; j = 0; act = 0; z = 0; more = 0 NOT_LATE(w)
-#if BATCH == 1
+#if PER_LEASE == 1
 #define FULL (taken != 0)
-#elif BATCH == 2
+#elif PER_LEASE == 2
 #define FULL ((taken & (taken - 1)) != 0)
 #else
 #define FULL 0
@@ -764,16 +764,16 @@ proctype Worker(byte w)
 top:
 	do
 	:: atomic { OVER -> goto fin }
-#if defined(LINE_BEFORE_TICKET)
-	:: d_step { snap_line(w) };
+#if defined(BACKLOG_BEFORE_TICKET)
+	:: d_step { snap_backlog(w) };
 		d_step { snap_ticket(w, READY) };
 		if
 		:: d_step { FREE(w) -> tk_del[cand[w]] = w; from[w] = tk_from[cand[w]] }
 		:: d_step { else -> IDLE(w) };
 			goto top
 		fi;
-#elif defined(LINE_WITH_TICKET)
-	:: d_step { HAS(READY) -> snap_line(w); snap_ticket(w, READY) };
+#elif defined(BACKLOG_WITH_TICKET)
+	:: d_step { HAS(READY) -> snap_backlog(w); snap_ticket(w, READY) };
 		if
 		:: d_step { FREE(w) -> tk_del[cand[w]] = w; from[w] = tk_from[cand[w]] }
 		:: d_step { else -> IDLE(w) };
@@ -790,7 +790,7 @@ top:
 #else
 	:: d_step { MAY_TAKE(w) && FREE_IN(READY) -> take_ticket(w, READY) };
 #endif
-		d_step { snap_line(w) };
+		d_step { snap_backlog(w) };
 #endif
 #if defined(PAUSE) && !defined(TAKE_PAUSED)
 		d_step { z = paused };
@@ -808,7 +808,7 @@ top:
 #ifdef TAKER_SETTLES
 		if :: d_step { sees[w] == 0 -> commit(w, 2, 0, 0); IDLE(w) }; goto top :: else fi;
 #endif
-		/* deletes rows of the line in their order, without waiting, up to the first that is not to be had */
+		/* deletes rows of the backlog in their order, without waiting, up to the first that is not to be had */
 		do
 		:: d_step {
 				got = 0;
@@ -825,7 +825,7 @@ top:
 				gh = 0
 			};
 			if :: !got -> break :: else fi
-#if BATCH > 1
+#if PER_LEASE > 1
 		:: taken != 0 -> break			/* fewer were asked for */
 #endif
 		od;
@@ -855,7 +855,7 @@ work:
 	:: d_step { FREE(w) && tk_drain[cand[w]] && !tk_told[cand[w]] -> tk_told[cand[w]] = 1; running_of(cand[w]); mine[w] = BIT(gh); gh = 0; gc = 0 };
 		goto work
 #endif
-	/* the token is looked up and the lease locked, waiting for who has it; then a new snapshot */
+	/* the token is looked up and the lease locked, waiting if necessary; then a new snapshot */
 #if defined(TOKEN_BEFORE_LOCK)
 	:: atomic { cand[w] < NT ->
 #elif defined(UPGRADE)
@@ -880,8 +880,8 @@ work:
 #endif
 		}
 	fi;
-#ifdef LINE_AT_CALL
-	d_step { snap_line(w); z = SETTING };
+#ifdef BACKLOG_AT_CALL
+	d_step { snap_backlog(w); z = SETTING };
 #endif
 #ifdef SETTING_AT_CALL
 	d_step { z = SETTING };
@@ -901,7 +901,7 @@ work:
 			j = 0; act = 0; more = 0
 		};
 		goto work
-#ifdef LEASE_GOES_ON
+#ifdef LEASE_CONTINUES
 	:: d_step { act == FAIL && more && att[j] + 1 < MAXA ->
 			att[j]++; live[j] = 1; turn[j] = 0; tk_jobs[cand[w]] = tk_jobs[cand[w]] & (255 - BIT(j)); tk_from[cand[w]] = ord[j];
 			running_of(cand[w]); turn[gh] = 1; gh = 0; gc = 0;
@@ -919,9 +919,9 @@ work:
 	atomic { cand[w] < NT && (tk_ks[cand[w]] & (511 - BIT(w))) == 0 && tk_ex[cand[w]] == 0 -> tk_ex[cand[w]] = w };
 #endif
 #if defined(SETTING_AT_CALL)
-	d_step { snap_line(w) };
-#elif !defined(LINE_AT_CALL)
-	d_step { snap_line(w); z = SETTING };
+	d_step { snap_backlog(w) };
+#elif !defined(BACKLOG_AT_CALL)
+	d_step { snap_backlog(w); z = SETTING };
 #endif
 #ifdef STRIPE_EARLY
 	d_step { stripe = 0 };
@@ -933,7 +933,7 @@ work:
 		end_turn(w, j, act, z);
 		IDLE(w)
 	};
-	d_step { let_stripe_go(w) };
+	d_step { release_stripe(w) };
 	goto top;
 fin:
 	skip
@@ -947,22 +947,22 @@ proctype Scheduler()
 
 	do
 	:: atomic { OVER -> break }
-	/* a group that waited: its ticket is let go */
+	/* a group that waited: its ticket becomes ready */
 	:: d_step { FREE_IN(DELAYED) -> take_ticket(RE, DELAYED) };
 #ifdef PROMOTE_EARLY
-		d_step { snap_line(RE); z = SETTING };
+		d_step { snap_backlog(RE); z = SETTING };
 #endif
 #ifndef PROMOTE_NO_STRIPE
 		TAKE_STRIPE(RE);
 #endif
 #ifndef PROMOTE_EARLY
-		d_step { snap_line(RE); z = SETTING };
+		d_step { snap_backlog(RE); z = SETTING };
 #endif
 		d_step {
 			commit(RE, (sees[RE] == 0 -> 2 : 0), (sees[RE] == 0 -> 0 : (z -> PAUSED : READY)), 0);
 			cand[RE] = NONE; z = 0
 		};
-		d_step { let_stripe_go(RE) }
+		d_step { release_stripe(RE) }
 #ifdef PASS
 	/* a job whose backoff is over joins at the end */
 	:: atomic {
@@ -990,7 +990,7 @@ proctype Scheduler()
 			commit(RE, (b -> 0 : 1), (b -> 0 : (z -> PAUSED : READY)), 0);
 			j = 0; b = 0; z = 0
 		};
-		d_step { let_stripe_go(RE) }
+		d_step { release_stripe(RE) }
 #endif
 #if DR > 0
 	/* drain_worker() marks a lease that nobody has locked, and its worker gets no other */
@@ -1010,7 +1010,7 @@ proctype Scheduler()
 			gt = 0
 		}
 #endif
-	/* a lease whose time is over, unless somebody is finishing it: locked without waiting, then a new snapshot */
+	/* a lease whose time is over, unless a worker is finishing it: locked without waiting, then a new snapshot */
 	:: d_step { LEASE_ENDS ->
 			gt = 0;
 			do
@@ -1027,20 +1027,20 @@ proctype Scheduler()
 			tk_del[cand[RE]] = RE;
 			running_of(cand[RE]); j = gh; gh = 0; gc = 0; from[RE] = tk_from[cand[RE]]
 		};
-#ifdef LINE_AT_EXPIRY
-		d_step { snap_line(RE); z = SETTING };
+#ifdef BACKLOG_AT_EXPIRY
+		d_step { snap_backlog(RE); z = SETTING };
 #endif
 #ifndef EXPIRE_NO_STRIPE
 		TAKE_STRIPE(RE);
 #endif
-#ifndef LINE_AT_EXPIRY
-		d_step { snap_line(RE); z = SETTING };
+#ifndef BACKLOG_AT_EXPIRY
+		d_step { snap_backlog(RE); z = SETTING };
 #endif
 		d_step {
 			end_turn(RE, j, EXPIRE, z);
 			cand[RE] = NONE; j = 0; z = 0
 		};
-		d_step { let_stripe_go(RE) }
+		d_step { release_stripe(RE) }
 	od
 }
 
@@ -1059,7 +1059,7 @@ proctype Unblocker()
 #ifndef UNBLOCK_NO_STRIPE
 		TAKE_STRIPE(AD);
 #endif
-		d_step { snap_line(AD); z = SETTING };
+		d_step { snap_backlog(AD); z = SETTING };
 		d_step {
 			gj = 0; gc = 0;
 			do
@@ -1081,7 +1081,7 @@ proctype Unblocker()
 			commit(AD, grp, gtab, 0);
 			grp = 0; gtab = 0; cand[AD] = NONE; retry = 0; z = 0
 		};
-		d_step { let_stripe_go(AD) }
+		d_step { release_stripe(AD) }
 	od
 }
 #endif
@@ -1104,7 +1104,7 @@ proctype Canceller()
 #ifdef CANCEL_LOOKS
 	:: d_step { live[j] -> left = ord[j] }
 #else
-	/* out of the line, waiting for who has the row in hand */
+	/* out of the backlog, waiting for the lock of the row */
 	:: d_step { live[j] && ldel[j] == 0 -> ldel[j] = CA; left = ord[j] }
 #endif
 	:: atomic { jst[j] == IN_GROUP && !live[j] -> goto fin }	/* running */
@@ -1131,7 +1131,7 @@ proctype Canceller()
 		commit(CA, FOLLOWED_ROW(CA, move), FOLLOWED(CA, SETTING, move), 0);
 		move = 0; cand[CA] = NONE; left = 0
 	};
-	d_step { let_stripe_go(CA) };
+	d_step { release_stripe(CA) };
 fin:
 	skip
 }
@@ -1164,7 +1164,7 @@ proctype Latecomer()
 #endif
 	fi;
 	if
-	/* out of the line, unless somebody has the row in hand */
+	/* out of the backlog, unless the row is locked */
 	:: d_step { tok[j] && live[j] && ldel[j] == 0 -> ldel[j] = LA; left = ord[j] };
 		TAKE_STRIPE(LA);
 		follow(LA, SETTING, 0, left, move);
@@ -1175,10 +1175,10 @@ proctype Latecomer()
 			move = 0; cand[LA] = NONE; left = 0
 		}
 #ifndef SKIPDEAD
-	/* the dead letter leaves, and the group that it blocks goes on */
+	/* the dead letter leaves, and the group that it blocks continues */
 	:: d_step { tok[j] && jst[j] == DEAD && FREE_IN(BLOCKED) -> take_ticket(LA, BLOCKED) };
 		TAKE_STRIPE(LA);
-		d_step { snap_line(LA); z = SETTING };
+		d_step { snap_backlog(LA); z = SETTING };
 		d_step {
 			check_late(j);
 			forget(j, DONE);
@@ -1189,7 +1189,7 @@ proctype Latecomer()
 #endif
 	:: atomic { OVER -> goto fin }
 	fi;
-	d_step { let_stripe_go(LA) };
+	d_step { release_stripe(LA) };
 fin:
 	skip
 }
@@ -1209,7 +1209,7 @@ inline set_paused(v, move)
 		commit(PA, FOLLOWED_ROW(PA, move), FOLLOWED(PA, v, move), 0);
 		move = 0; cand[PA] = NONE
 	};
-	d_step { let_stripe_go(PA) }
+	d_step { release_stripe(PA) }
 }
 
 proctype Pauser()

@@ -1,6 +1,6 @@
 /*
- * The scheduler's sweep: it looks at some jobs in each transaction, and is asked to come again when a ticket was in somebody's hands. W is
- * one of the first jobs, and others come after it. Holder has W's ticket in hand and gives it back; Finisher ends what W waits for.
+ * The scheduler's sweep: it looks at some jobs in each transaction, and is asked to come again when a ticket was locked. W is
+ * one of the first jobs, and others come after it. Holder locks W's ticket and releases it; Finisher ends what W waits for.
  *
  *	- what is asked for is taken before the first look, and what comes after that leads to another sweep, whichever jobs this one is at;
  *	- a ticket that is busy leads to another sweep, in whichever transaction it was found to be so.
@@ -10,26 +10,26 @@
 #define LAST 1			/* transactions of a sweep, from 0 */
 
 bit ended;				/* W waits for nothing any more */
-bit in_hand = 1, let_go;
+bit locked = 1, resolved;
 bit asked = 1;			/* the scheduler was told; once after a start */
 byte at;				/* which jobs come next */
 bit again;				/* the sweep under way does not do */
 byte over;
 hidden byte LOST;
 
-/* Who deletes the ticket lets W go, and who cannot asks. */
+/* A transaction that deletes the ticket resolves W. One that cannot asks for a sweep. */
 inline commit(notes)
 {
 	if
-	:: (notes) && in_hand -> asked = 1
-	:: (notes) && !in_hand -> let_go = 1
+	:: (notes) && locked -> asked = 1
+	:: (notes) && !locked -> resolved = 1
 	:: else
 	fi
 }
 
 proctype Holder()
 {
-	in_hand = 0;
+	locked = 0;
 	over++
 }
 
@@ -37,7 +37,7 @@ proctype Finisher()
 {
 	bit busy;
 
-	d_step { if :: in_hand -> busy = 1 :: else -> let_go = 1 fi };
+	d_step { if :: locked -> busy = 1 :: else -> resolved = 1 fi };
 	d_step { ended = 1 };
 	d_step { if :: busy -> asked = 1 :: else fi; over++ }
 }
@@ -56,7 +56,7 @@ proctype Scheduler()
 			asked = 0
 		};
 #endif
-		d_step { notes = at == 0 && ended && !let_go };
+		d_step { notes = at == 0 && ended && !resolved };
 #ifdef TAKES_LATE
 		d_step { if :: at > 0 && asked -> again = 1 :: else fi; asked = 0 };
 #endif
@@ -72,7 +72,7 @@ proctype Scheduler()
 		}
 	:: atomic { over == 2 && !asked && at == 0 -> break }
 	od;
-	assert(LOST || let_go)
+	assert(LOST || resolved)
 }
 
 init

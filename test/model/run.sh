@@ -2,7 +2,7 @@
 # Checks the models: the design must hold, in a search that was finished, and each variant that drops a rule must be refuted, by the
 # invariant that variants.txt names. A search that does not finish, or finds something else, fails.
 #
-#	bash test/model/run.sh                     what CI runs: a few minutes, at most 1 GB for each of two searches at a time
+#	bash test/model/run.sh                     what CI runs: a minute or two, at most 1 GB for each of two searches at a time
 #	bash test/model/run.sh --soak              larger bounds too: half an hour, up to 8 GB
 #	bash test/model/run.sh NAME...             some variants, by shell pattern
 #
@@ -32,11 +32,11 @@ on_exit()
 trap on_exit EXIT
 trap 'exit 1' INT TERM
 
-# search DIR MODEL OPTIONS LIVE EXPECTED: runs the checker in DIR. Its output is in pan.out.
+# search DIR MODEL OPTIONS LIVE: runs the checker in DIR. Its output is in pan.out.
 search()
 {
-	local dir=$1 model=$2 live=$4 optimize=-O1 o
-	local -a flags=() cc=(-DSAFETY) run=() limits=(-w22 -m500000)
+	local dir=$1 model=$2 live=$4 o
+	local -a flags=() cc=(-DSAFETY) run=()
 	for o in $3; do
 		flags+=("-D$o")
 	done
@@ -45,14 +45,11 @@ search()
 		cc=(-DNFAIR=3)
 		run=(-a -f)
 	fi
-	# at a small bound the compiler takes longer than the search, and what is refuted is so at once
-	[ "$5" = holds ] || optimize=-O0
-	[ -z "$soak" ] || limits=(-w26 -m2000000) optimize=-O2
 	cd "$dir" || return 1
 	cp "$here/$model.pml" .
 	spin "${flags[@]}" -a "$model.pml" >spin.out 2>&1 || return 1
-	gcc $optimize -w -DCOLLAPSE "-DMEMLIM=$memory" "${cc[@]}" -o pan pan.c >>spin.out 2>&1 || return 1
-	timeout "$seconds" ./pan "${run[@]}" "${limits[@]}" >pan.out 2>&1 || return 1
+	"${compile[@]}" -w "${cc[@]}" -o pan pan.c >>spin.out 2>&1 || return 1
+	./pan "${run[@]}" "${limits[@]}" >pan.out 2>&1 || return 1
 	[ ! -e "$model.pml.trail" ] || [ -z "${JOBQ_KEEP:-}" ] || spin "${flags[@]}" -t -p -g -l "$model.pml" >trail.txt 2>&1
 	return 0
 }
@@ -90,10 +87,10 @@ one()
 	dir=$work/$name
 	mkdir "$dir"
 	start=$(date +%s.%N)
-	if (search "$dir" "$model" "$options" "$live" "$expected"); then
+	if (search "$dir" "$model" "$options" "$live"); then
 		got=$(found "$dir")
-	elif [ -s "$dir/pan.out" ]; then
-		got="not finished in $seconds s"
+	elif [ -e "$dir/pan.out" ]; then
+		got="the search has failed: $(tail -1 "$dir/pan.out")"
 	else
 		got="no checker: $(head -c 300 "$dir/spin.out")"
 	fi
@@ -124,9 +121,11 @@ done
 
 # Larger searches need the memory for themselves.
 if [ -n "$soak" ]; then
-	memory=8000 seconds=3600 at_once=1
+	compile=(gcc -O2 -DCOLLAPSE -DMEMLIM=8000) limits=(-w26 -m2000000) at_once=1
 else
-	memory=1000 seconds=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) at_once=2
+	compile=(gcc -Og -DMEMLIM=1000) limits=(-w22 -m500000) at_once=2
+	# At small bounds gcc takes longer than the search. tcc takes next to no time.
+	! command -v tcc >/dev/null || compile[0]=tcc
 fi
 
 results=$work/results

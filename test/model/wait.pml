@@ -1,6 +1,6 @@
 /*
  * A job suspends itself until a signal comes or a time has passed. One transaction sends the signal. The job runs under a lease that may
- * expire while its worker goes on, it is woken by hand once, and transactions are rolled back.
+ * expire while its worker continues, it is woken by hand once, and transactions are rolled back.
  *
  *	- row is the committed state of the row (job, name), which says whether the job waits and how the wait has ended. Whoever inserts
  *	  or locks it keeps key until its transaction ends; inserting a row waits for whoever is inserting or deleting the same one.
@@ -18,7 +18,7 @@
 #ifndef RB		/* transactions that are rolled back */
 #define RB 1
 #endif
-#ifndef EX		/* leases that expire while their worker goes on */
+#ifndef EX		/* leases that expire while their worker continues */
 #define EX 1
 #endif
 
@@ -124,7 +124,7 @@ begin:
 		fi
 	fi;
 run_again:
-	/* It goes on with the outcome, and completes; or its lease has expired. A run without an outcome gives the job back. */
+	/* It continues with the outcome, and completes; or its lease has expired. A run without an outcome releases the job. */
 	atomic {
 		if
 		:: held == 0 && place == LEASED && lease == mine && decided == 0 -> place = READY; goto begin
@@ -240,7 +240,7 @@ proctype Canceller()
 }
 #endif
 
-/* A lease expires while its worker goes on. */
+/* A lease expires while its worker continues. */
 proctype Expiry()
 {
 end:

@@ -1,33 +1,33 @@
 /*
- * The doorbell of a queue: two jobs come one after the other, two waiters sleep. A bell is a wake-up that was given to one sleeper.
+ * The wake-ups of a queue: two jobs come one after the other, two waiters sleep. A wake-up is for one waiter.
  * One of three things may go wrong once: a waiter that took the ticket dies, or one that sleeps, woken or not, goes away (its wait is
  * over, it is cancelled).
  *
  *	- a waiter registers before it looks, so what comes after its look wakes it;
- *	- it rings after a commit that made tickets, and after a rollback that gave some back;
- *	- a waiter that was woken and leaves without a ticket rings for the next.
+ *	- a transaction wakes a waiter after a commit that made tickets, and after a rollback that released some;
+ *	- a waiter that was woken and leaves without a ticket wakes the next.
  *
- * Variants: LOOK_FIRST, COMMIT_ONLY, KEEPS_RING each drop one of them.
+ * Variants: LOOK_FIRST, COMMIT_ONLY, KEEPS_WAKEUP each drop one of them.
  */
 #define NOBODY 9
 
 bit ready;			/* the ticket is there */
 byte holder = NOBODY;	/* who has taken it in an open transaction */
-bit registered[2], bell[2];
+bit registered[2], woken[2];
 byte done, trouble = 1;
 
-inline ring()
+inline wake()
 {
 	if
-	:: registered[0] && !bell[0] -> bell[0] = 1
-	:: registered[1] && !bell[1] -> bell[1] = 1
+	:: registered[0] && !woken[0] -> woken[0] = 1
+	:: registered[1] && !woken[1] -> woken[1] = 1
 	:: else
 	fi
 }
 
 inline leave(w)
 {
-	registered[w] = 0; bell[w] = 0
+	registered[w] = 0; woken[w] = 0
 }
 
 inline look(w)
@@ -35,7 +35,7 @@ inline look(w)
 	atomic { found = ready && holder == NOBODY; if :: found -> holder = w :: else fi }
 }
 
-proctype Dependent(byte w)
+proctype Waiter(byte w)
 {
 	bit found;
 
@@ -55,20 +55,20 @@ proctype Dependent(byte w)
 			if
 			:: atomic { trouble > 0 -> trouble--; holder = NOBODY;
 #ifndef COMMIT_ONLY
-					ring()
+					wake()
 #endif
 				};
 				goto fin
-			:: atomic { holder = NOBODY; ready = 0; done++; if :: done == 2 -> bell[0] = 1; bell[1] = 1 :: else fi }
+			:: atomic { holder = NOBODY; ready = 0; done++; if :: done == 2 -> woken[0] = 1; woken[1] = 1 :: else fi }
 			fi
 		:: else ->
 			if
-			:: atomic { bell[w] -> leave(w) }
+			:: atomic { woken[w] -> leave(w) }
 			:: atomic { trouble > 0 -> trouble--;
-#ifdef KEEPS_RING
+#ifdef KEEPS_WAKEUP
 					leave(w)
 #else
-					if :: bell[w] -> leave(w); ring() :: else -> leave(w) fi
+					if :: woken[w] -> leave(w); wake() :: else -> leave(w) fi
 #endif
 				};
 				goto fin
@@ -85,12 +85,12 @@ proctype Producer()
 	byte n;
 
 	do
-	:: n < 2 -> atomic { !ready -> ready = 1; ring(); n++ }
+	:: n < 2 -> atomic { !ready -> ready = 1; wake(); n++ }
 	:: else -> break
 	od
 }
 
 init
 {
-	atomic { run Dependent(0); run Dependent(1); run Producer() }
+	atomic { run Waiter(0); run Waiter(1); run Producer() }
 }
