@@ -34,4 +34,4 @@ for n in {0..6}; do
 done
 trap 'for n in {0..6}; do as_pg pg_ctl -D "$JOBQ_TMP/server$n" -m immediate stop >/dev/null || :; done; jobq_cleanup' EXIT
 cp "$here/router.py" "$JOBQ_TMP/"
-as_pg /usr/bin/python3 "$JOBQ_TMP/router.py" "${JOBS:-300000}" "$JOBQ_TMP" "${ports[@]}"
+as_pg "$PYTHON" "$JOBQ_TMP/router.py" "${JOBS:-300000}" "$JOBQ_TMP" "${ports[@]}"

@@ -17,4 +17,4 @@ as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null
 cp -r "$JOBQ_SRC/tools/web" "$here/web_times.py" "$here/sql/web.sql" "$JOBQ_TMP/"
 make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" jobq-web
 as_pg env PYTHONDONTWRITEBYTECODE=1 PYTHONPATH="$JOBQ_TMP/web/test" JOBQ_DATA="$JOBQ_DATA" \
-	/usr/bin/python3 "$JOBQ_TMP/web_times.py" "${JOBS:-1000000}"
+	"$PYTHON" "$JOBQ_TMP/web_times.py" "${JOBS:-1000000}"

@@ -189,8 +189,8 @@ def main():
                 walls[key] = wall_times(*key)
             expected = zone.expected(walls[key], starred)
             cursor.execute(
-                "SELECT s FROM jobq.schedule_next(%s, %s, %s, 100000) s WHERE s <= %s",
-                (expression[0], zone.name, zone.begin, zone.end),
+                "SELECT s FROM jobq.schedule_next(%s, %s, %s, %s) s WHERE s <= %s",
+                (expression[0], zone.name, zone.begin, len(expected) + 5, zone.end),
             )
             got = [row[0].astimezone(UTC) for row in cursor]
             instants += len(got)

@@ -2,7 +2,7 @@
 # Compares schedule_next() with croniter, a library that reads the same expressions, over 400 days in 12 time zones.
 # The last line is "N passed, N failed".
 #
-#	test/cron/run.sh              about half a minute
+#	test/cron/run.sh              the usual expressions
 #	test/cron/run.sh --seed 42    other random expressions
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
@@ -10,7 +10,7 @@ exec </dev/null
 export LC_ALL=C.UTF-8 PYTHONDONTWRITEBYTECODE=1
 
 . test/lib/server.sh
-/usr/bin/python3 -c 'import croniter, psycopg2' 2>/dev/null || jobq_die "no python3-croniter: run test/lib/install-deps.sh test first"
+"$PYTHON" -c 'import croniter, psycopg2' 2>/dev/null || jobq_die "no python3-croniter: run test/lib/install-deps.sh test first"
 
 jobq_start fsync=off max_connections=30 jit=off timezone=UTC
-/usr/bin/python3 test/cron/compare.py "$@"
+"$PYTHON" test/cron/compare.py "$@"

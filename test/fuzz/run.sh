@@ -12,9 +12,9 @@
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../lib/server.sh"
-/usr/bin/python3 -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run test/lib/install-deps.sh test first"
+"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run test/lib/install-deps.sh test first"
 
 jobq_start fsync=off jit=off restart_after_crash=on max_prepared_transactions=20 max_connections=60 deadlock_timeout=200ms \
 	autovacuum_naptime=5s 'log_line_prefix=%m [%p] %e %b %q%a '
 cp -r "$here" "$JOBQ_TMP/fuzz" # the server's user may not be able to read the checkout
-as_pg /usr/bin/python3 "$JOBQ_TMP/fuzz/fuzz.py" --log "$JOBQ_TMP/server.log" "$@"
+as_pg "$PYTHON" "$JOBQ_TMP/fuzz/fuzz.py" --log "$JOBQ_TMP/server.log" "$@"

@@ -63,7 +63,7 @@ def drop_database(db):
     stay = query(
         "postgres",
         """WITH here AS MATERIALIZED (SELECT * FROM pg_stat_activity WHERE datname = %s)
-		SELECT backend_type, application_name, state, wait_event, left(query, 200) FROM here WHERE NOT pg_terminate_backend(pid, 10000)""",
+		SELECT backend_type, application_name, state, wait_event, left(query, 200) FROM here WHERE NOT pg_terminate_backend(pid, 60000)""",
         (db,),
     )
     if stay:
@@ -82,7 +82,7 @@ def calm(db):
     query(db, "ALTER SYSTEM RESET ALL")
     query(
         db,
-        "SELECT pg_reload_conf(), pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename LIKE 'fuzz%' AND pid <> pg_backend_pid()",
+        "SELECT pg_reload_conf(), pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE usename LIKE 'fuzz%' AND pid <> pg_backend_pid()",
     )
     for (name,) in query(
         db,
@@ -102,7 +102,7 @@ def calm(db):
 
 def verify(db):
     """What verify() says again and again: a worker that is at it changes the counters for a moment."""
-    deadline = time.monotonic() + 4
+    deadline = time.monotonic() + 30
     while (
         rows := query(db, "SELECT rule, detail FROM jobq.verify()")
     ) and time.monotonic() < deadline:

@@ -1,7 +1,8 @@
 """The stress test of ordered groups: as stress.py, with many groups by Zipf's law, workers that are stopped past their leases and continue
 as zombies, leases of several jobs, acts out of order, paused, blocked and draining groups. The oracle replays every group.
 
-        --seconds 30         how long things go wrong; --pace jobs are put in each second
+        --jobs 6000          things go wrong until so many are enqueued, at most --pace in each second
+        --seconds S          or else for so long
         --groups-count 300   keys
         --workers 8 --producers 3 --crashes N
 """
@@ -166,7 +167,7 @@ class GroupRun(Run):
 
     def check_coverage(self, counts):
         """A run of some length in which these never happened has shown nothing."""
-        if self.args.seconds < 20:
+        if self.made < 4000:
             return
         for what in (
             "  of several jobs",
@@ -248,7 +249,8 @@ def main():
     p = argparse.ArgumentParser(prog="test/stress/run.sh --groups")
     p.add_argument("--groups", action="store_true", help=argparse.SUPPRESS)
     p.add_argument("--seed", type=int)
-    p.add_argument("--seconds", type=float, default=30)
+    p.add_argument("--jobs", type=int, default=6000)
+    p.add_argument("--seconds", type=float)
     p.add_argument("--groups-count", type=int, default=300)
     p.add_argument("--workers", type=int, default=8)
     p.add_argument("--producers", type=int, default=3)
@@ -259,7 +261,7 @@ def main():
         "--backlog", type=int, default=1500, help="producers wait for the workers above this"
     )
     p.add_argument(
-        "--crashes", type=int, help="kill -9 of server processes; one for every 20 seconds"
+        "--crashes", type=int, help="kill -9 of server processes; 3, or one for every 20 seconds"
     )
     p.add_argument(
         "--scheduler-harm",
@@ -279,8 +281,9 @@ def main():
     if args.seed is None:
         args.seed = random.SystemRandom().randrange(1 << 31)
     if args.crashes is None:
-        args.crashes = round(args.seconds / 20)
-    args.jobs = int(args.pace * args.seconds)
+        args.crashes = round(args.seconds / 20) if args.seconds else 3
+    if args.seconds:
+        args.jobs = int(args.pace * args.seconds)
     args.hammer = 0
     args.scheduler_harm = (
         args.scheduler_harm == "on" or args.scheduler_harm == "auto" and args.seed % 3 == 0

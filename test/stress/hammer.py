@@ -16,10 +16,12 @@ import time
 import psycopg2
 
 QUEUE = "s_hammer"
+LIMIT = 300  # seconds after which a part is taken to hang
 
 SETUP = """
 CREATE TABLE stress.put (id bigint NOT NULL);
 CREATE TABLE stress.done (id bigint NOT NULL);
+CREATE TABLE stress.stop (); -- a row tells the consumers to stop
 CREATE TABLE stress.shared (id bigint NOT NULL, token bigint NOT NULL) WITH (autovacuum_vacuum_threshold = 1000);
 
 CREATE PROCEDURE stress.produce(rounds int, seed float8) LANGUAGE plpgsql AS $$
@@ -55,14 +57,14 @@ BEGIN
 END
 $$;
 
-CREATE PROCEDURE stress.consume(until timestamptz, seed float8) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE stress.consume(seed float8) LANGUAGE plpgsql AS $$
 DECLARE
 	ids bigint[];
 	tokens bigint[];
 	fate float8;
 BEGIN
 	PERFORM setseed(seed);
-	WHILE clock_timestamp() < until LOOP
+	WHILE NOT EXISTS (SELECT FROM stress.stop) LOOP
 		fate := random();
 		IF fate < 0.07 THEN
 			-- a subtransaction's take is undone, and the next one sees the same jobs
@@ -97,14 +99,14 @@ BEGIN
 END
 $$;
 
-CREATE PROCEDURE stress.share(until timestamptz, seed float8, length float8) LANGUAGE plpgsql AS $$
+CREATE PROCEDURE stress.share(length float8, seed float8) LANGUAGE plpgsql AS $$
 DECLARE
 	ids bigint[];
 	tokens bigint[];
 	fate float8;
 BEGIN
 	PERFORM setseed(seed);
-	WHILE clock_timestamp() < until LOOP
+	WHILE NOT EXISTS (SELECT FROM stress.stop) LOOP
 		WITH p AS (
 			DELETE FROM stress.shared WHERE ctid = ANY (ARRAY(
 				SELECT ctid FROM stress.shared LIMIT 1 + (random() * random() * 20)::int FOR UPDATE SKIP LOCKED))
@@ -179,34 +181,52 @@ def client(errors, sql, params):
         conn = psycopg2.connect(application_name="hammer")
         conn.autocommit = True
         cur = conn.cursor()
-        cur.execute(
-            "SET synchronous_commit = off"
-        )  # nothing crashes here, and the disk would set the pace
+        # Nothing crashes here, and the disk would set the pace.
+        cur.execute("SET synchronous_commit = off")
         cur.execute(sql, params)
     except psycopg2.Error as e:
         errors.put(str(e).strip().replace("\n", " / "))
 
 
-def part(cur, rng, clients):
+def jobs_left(cur):
+    cur.execute("SELECT count(*) FROM jobq.job")
+    return cur.fetchone()[0]
+
+
+def finish(cur):
+    """Ends all jobs. Returns how many stay although it has tried for 20 seconds without progress."""
+    before, deadline = None, 0
+    while left := jobs_left(cur):
+        if left != before:
+            before, deadline = left, time.monotonic() + 20
+        elif time.monotonic() > deadline:
+            break
+        for sql in FINISH:
+            cur.execute(sql)
+        time.sleep(0.02)  # some jobs back off for a moment
+    return left
+
+
+def part(cur, producers, consumers):
     """Runs the clients, then ends all there is. Returns what is wrong, as lines, and the number of jobs."""
-    cur.execute("TRUNCATE stress.put, stress.done, stress.shared")
+    cur.execute("TRUNCATE stress.put, stress.done, stress.shared, stress.stop")
     fork = multiprocessing.get_context("fork")
     errors = fork.SimpleQueue()
-    ps = []
-    for sql, params in clients:
-        p = fork.Process(
-            target=client,
-            args=(errors, sql, (params[0], rng.uniform(-1, 1)) + params[1:]),
-            daemon=True,
-        )
+    ps = [
+        fork.Process(target=client, args=(errors, *c), daemon=True) for c in producers + consumers
+    ]
+    for p in ps:
         p.start()
-        ps.append(p)
-    wrong = []
-    deadline = time.monotonic() + 120
-    while any(p.is_alive() for p in ps) and time.monotonic() < deadline and not wrong:
+    wrong, last_checks = [], 10
+    deadline = time.monotonic() + LIMIT
+    # When the producers have ended, the consumers get the time of a few more checks for the rest.
+    while last_checks and time.monotonic() < deadline and not wrong:
         time.sleep(0.3)
         cur.execute("SELECT rule, detail FROM jobq.verify()")
         wrong += ["verify, meanwhile: %s: %s" % r for r in cur.fetchall()]
+        if not any(p.is_alive() for p in ps[: len(producers)]):
+            last_checks = last_checks - 1 if jobs_left(cur) else 0
+    cur.execute("INSERT INTO stress.stop DEFAULT VALUES")
     for p in ps:
         p.join(max(0, deadline - time.monotonic()))
         if p.exitcode is None:
@@ -214,16 +234,7 @@ def part(cur, rng, clients):
             p.kill()
     while not errors.empty():
         wrong.append("a client ended with: " + errors.get())
-    # What stays behind was forgotten; some may back off for a moment.
-    deadline = time.monotonic() + 10
-    while True:
-        for sql in FINISH:
-            cur.execute(sql)
-        cur.execute("SELECT count(*) FROM jobq.job")
-        left = cur.fetchone()[0]
-        if left == 0 or time.monotonic() > deadline:
-            break
-        time.sleep(0.02)
+    left = finish(cur)
     cur.execute("""SELECT (SELECT count(*) FROM stress.put), (SELECT count(*) FROM stress.done), (SELECT count(DISTINCT id) FROM stress.done),
 		(SELECT count(*) FROM (SELECT id FROM stress.put EXCEPT SELECT id FROM stress.done) x),
 		(SELECT count(*) FROM (SELECT id FROM stress.done EXCEPT SELECT id FROM stress.put) x),
@@ -251,25 +262,16 @@ def cancel(cur):
     cur.execute("""CREATE TABLE stress.sent AS SELECT n, job_id AS id FROM jobq.enqueue_many('s_hammer',
 			(SELECT jsonb_agg(jsonb_build_object('n', n, 'pad', repeat('x', n % 100)) ORDER BY n) FROM generate_series(1, 600) n))
 		JOIN generate_series(1, 600) n ON n = ord""")
-    cur.execute("SELECT count(*) FROM jobq.dequeue('s_hammer', 600, '200 ms')")
-    cur.execute(
-        "SELECT count(*) FROM (SELECT jobq.cancel(id) AS answer FROM stress.sent WHERE n % 4 <> 0) c WHERE answer = 'running'"
-    )
+    # One transaction, so that the lease cannot end before its jobs are cancelled.
+    cur.execute("""SELECT count(*) FROM jobq.dequeue('s_hammer', 600, '200 ms');
+		SELECT count(*) FROM (SELECT jobq.cancel(id) AS answer FROM stress.sent WHERE n % 4 <> 0) c WHERE answer = 'running'""")
     cancelled = cur.fetchone()[0]
-    deadline = time.monotonic() + 20
-    while True:
-        cur.execute(
-            "SELECT count(*) FROM jobq.lease l WHERE EXISTS (SELECT FROM jobq.job j WHERE j.id = ANY (l.job_ids))"
-        )
-        if cur.fetchone()[0] == 0 or time.monotonic() > deadline:
-            break
-        time.sleep(0.02)
-    cur.execute(FINISH[1])
+    finish(cur)
     cur.execute("""SELECT count(h.id) FILTER (WHERE h.state = 'x'), count(h.id) FILTER (WHERE h.state = 'c'),
 			count(*) FILTER (WHERE (h.payload->>'n')::int IS DISTINCT FROM s.n)
 		FROM stress.sent s LEFT JOIN jobq.history h ON h.id = s.id""")
     row = cur.fetchone()
-    if row != (cancelled, 600 - cancelled, 0):
+    if (cancelled, *row) != (450, 450, 150, 0):
         return [
             "of 600 jobs, %d of them cancelled: %d cancelled, %d completed, %d with another payload"
             % ((cancelled,) + row)
@@ -290,21 +292,20 @@ def run(conn, rng, rounds, parts=("claim", "share", "expire", "cancel")):
     rescan = cur.fetchone()[0]
     set_rescan(cur, "0")
     n = max(rounds // (6 + 3 + 3), 1)
+
+    def calls(count, procedure, *params):
+        return [("CALL stress." + procedure, (*params, rng.uniform(-1, 1))) for _ in range(count)]
+
     for name in parts:
         if name == "cancel":
             yield (name, *cancel(cur))
             continue
-        # the clients of a part stop at one time, and that is when the producers are through by experience
-        until = time.time() + 1 + n * 6 / 2000
-        produce = ("CALL stress.produce(%s, %s)", (n,))
         if name == "claim":
-            clients = [produce] * 6 + [("CALL stress.consume(to_timestamp(%s), %s)", (until,))] * 4
+            producers, consumers = calls(6, "produce(%s, %s)", n), calls(4, "consume(%s)")
         else:
             length = 60.0 if name == "share" else 0.006
-            clients = [produce] * 3 + [
-                ("CALL stress.share(to_timestamp(%s), %s, %s)", (until, length))
-            ] * 6
-        wrong, put = part(cur, rng, clients)
+            producers, consumers = calls(3, "produce(%s, %s)", n), calls(6, "share(%s, %s)", length)
+        wrong, put = part(cur, producers, consumers)
         yield name, wrong[:8] + ["and %d more" % (len(wrong) - 8)] * (len(wrong) > 8), put
         cur.execute("SELECT jobq.purge_queue(%s)", (QUEUE,))
     set_rescan(cur, rescan)

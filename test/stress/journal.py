@@ -30,7 +30,8 @@ import time
 
 INF = float("inf")
 # Measured once, so that two times of the server keep their order when they are brought to the monotonic clock.
-WALL = time.time() - time.monotonic()
+# A process that is interrupted between the two readings gets too small a value.
+WALL = max(time.time() - time.monotonic() for _ in range(3))
 
 
 class Journal:

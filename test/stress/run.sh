@@ -2,15 +2,15 @@
 # The stress test on a private server: clients and server processes are killed, connections cut, transactions rolled back,
 # tokens forged; at the end an oracle accounts for every job. Exit status 0: no violation.
 #
-#	test/stress/run.sh                    the short form, a minute or so on two cores
+#	test/stress/run.sh                    the short form: 15,000 jobs
 #	test/stress/run.sh --jobs 100000      the long one
 #	test/stress/run.sh --seed 42          the same random decisions as another run with this seed
 #	test/stress/run.sh --self-test        does the oracle find what is wrong in fabricated runs? needs no server
-#	test/stress/run.sh --groups           ordered groups: a minute; see groups.py for its other options
+#	test/stress/run.sh --groups           ordered groups: 6,000 jobs; see groups.py for its other options
 #	test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
 #	                                      the long one: 64 clients
 #	test/stress/run.sh --faults           the fault soak: an hour; --seconds 60 for a minute; see faults.py for its other options
-#	test/stress/run.sh --workflows        10,000 workflows, while a standby takes over: ten minutes; --jobs 300 for a short form
+#	test/stress/run.sh --workflows        10,000 workflows, while a standby takes over: ten minutes; --jobs 300 --seconds 20 is short
 #	test/stress/run.sh --pauses           processes pause in the middle of row locks and updates: five minutes, or --seconds S
 #	test/stress/run.sh --judge DIRECTORY  asks the oracle again about a round of it whose journals were kept
 #	also: --workers 8 --producers 3 --pace 700 --crashes 3 --hammer 20000 --seconds S --scheduler-harm auto|on|off
@@ -19,7 +19,7 @@
 # After a violation the server's directory with the journals of all clients is kept and named.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
-python=/usr/bin/python3
+. "$here/../lib/server.sh"
 export PYTHONDONTWRITEBYTECODE=1
 
 script=stress.py
@@ -29,19 +29,18 @@ for arg in "$@"; do
 		--faults | --faults=*) script=faults.py ;;
 		--workflows) script=workflows.py ;;
 		--pauses) script=pauses.py ;;
-		--self-test) exec "$python" "$here/selftest.py" ;;
-		--judge) exec "$python" "$here/faults.py" --journal '' --log '' --disks '' "$@" ;;
+		--self-test) exec "$PYTHON" "$here/selftest.py" ;;
+		--judge) exec "$PYTHON" "$here/faults.py" --journal '' --log '' --disks '' "$@" ;;
 		-h | --help) sed -n '2,/^set/s/^# \{0,1\}//p' "$0"; exit 0 ;;
 	esac
 done
 
-. "$here/../lib/server.sh"
-"$python" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run test/lib/install-deps.sh test first"
+"$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run test/lib/install-deps.sh test first"
 
 more=()
+# The fault soak runs for an hour, beside whatever else the machine has to do. The caller can choose another priority with nice.
+[ $script != faults.py ] || [ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null
 if [ $script = faults.py ] || [ $script = workflows.py ]; then
-	# It runs for an hour, beside whatever else the machine has to do. The caller can choose another priority with nice.
-	[ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null
 	# A small disk for the server and one for its standby: they are filled, and they bound what a run needs.
 	jobq_tmp
 	for n in 0 1; do
@@ -71,6 +70,6 @@ journal=$JOBQ_TMP/journal
 mkdir "$journal"
 chown "$JOBQ_OS_USER" "$journal"
 rc=0
-as_pg "$python" "$here/$script" --journal "$journal" --log "$JOBQ_TMP/server.log" "$@" || rc=$?
+as_pg "$PYTHON" "$here/$script" --journal "$journal" --log "$JOBQ_TMP/server.log" "$@" || rc=$?
 [ "$rc" = 0 ] || JOBQ_KEEP=1
 exit "$rc"

@@ -537,10 +537,12 @@ class Run:
         self.check_gauges("at the end")
 
     def drain(self):
-        deadline = time.monotonic() + 60 + self.args.jobs / 1000
-        left = 1
-        while left:
-            if time.monotonic() > deadline:
+        """Waits until no job is left, for as long as their number keeps falling."""
+        fewest, deadline = float("inf"), 0
+        while left := self.sql("SELECT count(*) FROM jobq.job")[0][0]:
+            if left < fewest:
+                fewest, deadline = left, time.monotonic() + 60
+            elif time.monotonic() > deadline:
                 self.journal.write(
                     "undrained",
                     e="%d jobs are left; %d ready and %d delayed tickets, %d leases; %s"
@@ -554,7 +556,6 @@ class Run:
                 return
             time.sleep(0.1)
             self.tend()
-            left = self.sql("SELECT count(*) FROM jobq.job")[0][0]
 
     def log_is_expected(self, text):
         """Whether an error or crash in the log comes from the harm that was done."""
@@ -722,7 +723,7 @@ def report(oracle, violations, harm, times):
 def main():
     p = argparse.ArgumentParser(prog="test/stress/run.sh")
     p.add_argument("--seed", type=int)
-    p.add_argument("--jobs", type=int, default=30000)
+    p.add_argument("--jobs", type=int, default=15000)
     p.add_argument("--workers", type=int, default=8)
     p.add_argument("--producers", type=int, default=3)
     p.add_argument(

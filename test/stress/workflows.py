@@ -8,6 +8,7 @@ the end each effect is there once, each signal that was answered with ok was see
 """
 
 import argparse
+import contextlib
 import json
 import multiprocessing
 import os
@@ -51,6 +52,14 @@ class Client:
                 time.sleep(0.05)
                 return None
             raise
+
+
+def alone(*statements):
+    """Runs statements in a new session, each in a transaction of its own."""
+    with contextlib.closing(psycopg2.connect()) as conn:
+        conn.autocommit = True
+        for sql in statements:
+            conn.cursor().execute(sql)
 
 
 class LeaseLost(Exception):
@@ -117,10 +126,16 @@ def sender(jobs, seed, answers, seconds):
     client, rng = Client(), random.Random(seed)
     todo = [(job, name) for job in jobs for name in WAITS.values()]
     rng.shuffle(todo)
+    # One signal is late however slow the workers are: it comes last, after its job has completed.
+    late = [(job, "arrived") for job in jobs if job % SHORT == 0][:1]
+    todo.sort(key=lambda entry: entry in late)
     began = time.monotonic()
     with open(answers, "w") as out:
         for n, (job, name) in enumerate(todo):
             time.sleep(max(0, began + seconds * n / len(todo) - time.monotonic()))
+            unfinished = ("SELECT 1 FROM jobq.job WHERE id = %s", job)
+            while (job, name) in late and client.transaction(unfinished) != []:
+                time.sleep(0.1)
             tries, rows = 0, None
             while rows is None:
                 tries += 1
@@ -161,22 +176,22 @@ class Run:
         p.start()
         return p
 
+    def wait_for_standby(self, condition, *params):
+        limit = time.monotonic() + LIMIT
+        while not self.sql("SELECT 1 FROM pg_stat_replication WHERE " + condition, *params):
+            if time.monotonic() > limit:
+                raise RuntimeError("the standby does not reach " + condition)
+            time.sleep(0.1)
+
     def fail_over(self):
         """Makes the standby synchronous, and lets it take over from a primary that is gone at once."""
-        lsn = self.sql("SELECT pg_current_wal_insert_lsn()")[0][0]
-        conn = psycopg2.connect()
-        conn.autocommit = True
-        conn.cursor().execute("ALTER SYSTEM SET synchronous_standby_names = '*'")
-        conn.cursor().execute("SELECT pg_reload_conf()")
-        conn.close()
-        limit = time.monotonic() + 30
-        while not self.sql(
-            "SELECT 1 FROM pg_stat_replication WHERE sync_state = 'sync' AND replay_lsn >= %s", lsn
-        ):
-            if time.monotonic() > limit:
-                raise RuntimeError("the standby does not become synchronous")
-            time.sleep(0.1)
-        time.sleep(1)
+        alone("ALTER SYSTEM SET synchronous_standby_names = '*'", "SELECT pg_reload_conf()")
+        self.wait_for_standby("sync_state = 'sync'")
+        # Commits wait for the standby once the checkpointer has read the setting. Earlier ones must reach it too.
+        alone("CHECKPOINT")
+        self.wait_for_standby(
+            "flush_lsn >= %s", self.sql("SELECT pg_current_wal_flush_lsn()")[0][0]
+        )
         self.servers.stop(self.servers.primary, "immediate")
         self.servers.promote()
         self.harm["failovers"] += 1
@@ -209,9 +224,7 @@ class Run:
             self.harm["sessions terminated"] += 3
 
     def left(self):
-        return self.sql("SELECT ready + delayed + active FROM jobq.queues WHERE queue = 'flow'")[0][
-            0
-        ]
+        return self.sql("SELECT count(*) FROM jobq.job")[0][0]
 
     def run(self):
         a = self.args

@@ -39,7 +39,7 @@ install_node()
 
 install_python()
 {
-	/usr/bin/python3 -m venv --clear "$PEERS_DIR/python"
+	"${PYTHON:-python3}" -m venv --clear "$PEERS_DIR/python"
 	"$PEERS_DIR/python/bin/pip" install --no-input 'psycopg[binary,pool]' procrastinate pgmq matplotlib
 }
 
