@@ -2,7 +2,7 @@
 # Checks the models: the design must hold, in a search that was finished, and each variant that drops a rule must be refuted, by the
 # invariant that variants.txt names. A search that does not finish, or finds something else, fails.
 #
-#	bash test/model/run.sh                     what CI runs: a minute or two, at most 1 GB for each of two searches at a time
+#	bash test/model/run.sh                     what CI runs: a minute or two, at most 1.5 GB for each of two searches at a time
 #	bash test/model/run.sh --soak              larger bounds too: half an hour, up to 8 GB
 #	bash test/model/run.sh NAME...             some variants, by shell pattern
 #
@@ -36,7 +36,7 @@ trap 'exit 1' INT TERM
 search()
 {
 	local dir=$1 model=$2 live=$4 o
-	local -a flags=() cc=(-DSAFETY) run=()
+	local -a flags=() cc=("${safety[@]}") run=()
 	for o in $3; do
 		flags+=("-D$o")
 	done
@@ -119,13 +119,15 @@ for tool in spin gcc; do
 	command -v $tool >/dev/null || { echo "not ok - $tool is missing"; echo "0 passed, 1 failed"; exit 1; }
 done
 
+safety=(-DSAFETY)
 # Larger searches need the memory for themselves.
 if [ -n "$soak" ]; then
 	compile=(gcc -O2 -DCOLLAPSE -DMEMLIM=8000) limits=(-w26 -m2000000) at_once=1
 else
-	compile=(gcc -Og -DMEMLIM=1000) limits=(-w22 -m500000) at_once=2
+	compile=(gcc -Og -DMEMLIM=1500) limits=(-w22 -m500000) at_once=2
 	# At small bounds gcc takes longer than the search. tcc takes next to no time.
 	! command -v tcc >/dev/null || compile[0]=tcc
+	safety+=(-DNOCOMP) # faster, and takes a little more memory
 fi
 
 results=$work/results
