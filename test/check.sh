@@ -39,7 +39,7 @@ dashboard       more   20     dashboard  tools/web/test/run.sh
 router          more   15     test       test/lib/installcheck.sh router
 drivers         more   20     drivers    test/drivers/run.sh
 stress          more   10     test       test/stress/run.sh
-groups_stress   more   10     test       test/stress/run.sh --groups --seconds 60
+groups_stress   more   10     test       test/stress/run.sh --groups
 fuzz            more   10     test       test/fuzz/run.sh
 workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
 lint            more   10     lint       test/lint/lint.sh

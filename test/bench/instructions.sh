@@ -60,6 +60,7 @@ statements()
 # The table of one checkout, in a subshell: it is built and run by its own test/lib/server.sh.
 count()
 (
+	unset JOBQ_BUILT
 	. "$1/test/lib/server.sh"
 	note "$1"
 	jobq_start autovacuum=off fsync=off full_page_writes=off

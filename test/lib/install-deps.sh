@@ -100,7 +100,10 @@ list_missing()
 				need cppcheck command -v cppcheck
 				need_module venv ensurepip
 				;;
-			model) need spin command -v spin ;;
+			model)
+				need spin command -v spin
+				! offered tcc || need tcc command -v tcc
+				;;
 			drivers)
 				need default-jdk-headless command -v javac
 				need maven command -v mvn
