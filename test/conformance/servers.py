@@ -113,17 +113,21 @@ class Database:
     def __init__(self, server, name, way):
         self.server, self.name, self.connection = server, name, None
         self.for_programs = name  # the database that the programs connect to
-        self.as_admin("CREATE DATABASE %s TEMPLATE scenario" % name)
+        self.copy("scenario", name)
         # Then test_clock() works.
         self.as_admin("ALTER DATABASE %s SET jobq.test = on" % name)
         self.run("SELECT jobq.adopt()")
         if way == "router":
             self.make_router()
 
+    def copy(self, template, name):
+        # Without fsync, copying the files costs less than writing each page to the WAL.
+        self.as_admin("CREATE DATABASE %s TEMPLATE %s STRATEGY FILE_COPY" % (name, template))
+
     def make_router(self):
         """Makes a router whose only shard is the database of the scenario."""
         self.for_programs = self.name + "_router"
-        self.as_admin("CREATE DATABASE %s TEMPLATE router" % self.for_programs)
+        self.copy("router", self.for_programs)
         self.as_admin(
             """SELECT jobq_router.set_shards(ARRAY[concat('host=',
 			current_setting('unix_socket_directories'), ' port=', current_setting('port'),
