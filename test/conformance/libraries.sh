@@ -66,7 +66,7 @@ part_go()
 # The runner's status says whether a scenario has failed. Its lines say which one.
 scenarios()
 {
-	"${PYTHON:-python3}" test/conformance/run.py "$@" | sed -E '/^[0-9]+ passed, /d'
+	"$PYTHON" -B test/conformance/run.py "$@" | sed -E '/^[0-9]+ passed, /d'
 	return "${PIPESTATUS[0]}"
 }
 
@@ -83,7 +83,7 @@ part_chaos()
 parts=("${@#--}")
 [ $# -gt 0 ] || parts=(scenarios node python go)
 jobq_start fsync=off max_connections=150 max_worker_processes=40
-export JOBQ_BUILT=${JOBQ_BUILT:-$JOBQ_TMP}
+export JOBQ_BUILT # the servers of the scenarios use the same build
 for part in "${parts[@]}"; do
 	{
 		("part_$part") || echo "not ok - $part"

@@ -7,9 +7,9 @@ import shlex
 import time
 
 import psycopg2
-
 from adapter import Adapter, fits
 from proxy import Proxy
+
 from servers import Database
 
 SCALE = float(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
@@ -250,7 +250,9 @@ class Play:
         with self.adapters[name].changed:
             place = self.adapters[name].find(wanted)
         if place is not None:
-            raise Failure("%s has told %s" % (name, json.dumps(self.adapters[name].messages[place])))
+            raise Failure(
+                "%s has told %s" % (name, json.dumps(self.adapters[name].messages[place]))
+            )
 
     def do_logs(self, rest):
         """logs A TEXT: waits until the program has written this to its standard error"""
@@ -280,7 +282,9 @@ class Play:
         """drivers A QUEUE: enqueues two jobs with each driver, and rolls one back; its value is the
         number of drivers"""
         name, queue = rest.split()
-        drivers = next(event["drivers"] for event in self.adapter(name).messages if "drivers" in event)
+        drivers = next(
+            event["drivers"] for event in self.adapter(name).messages if "drivers" in event
+        )
         for driver in drivers:
             for end in ("commit", "rollback"):
                 members = {"queue": queue, "payload": [driver], "driver": driver, "end": end}

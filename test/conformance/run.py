@@ -1,4 +1,4 @@
-#!/usr/bin/python3
+#!/usr/bin/python3 -B
 """Plays the scenarios of scenarios.txt with the adapters of the worker libraries.
 
     run.py node                 all ordinary scenarios with this library
@@ -19,7 +19,6 @@ import argparse
 import concurrent.futures
 import fnmatch
 import functools
-import importlib.util
 import os
 import re
 import subprocess
@@ -28,13 +27,9 @@ import tempfile
 import threading
 import time
 
-SYSTEM = "/usr/bin/python3"
-sys.dont_write_bytecode = True  # The checkout stays clean.
-if importlib.util.find_spec("psycopg2") is None and sys.executable != SYSTEM:
-    os.execv(SYSTEM, [SYSTEM, *sys.argv])
-
 import scenarios
 from play import Play
+
 from servers import Servers
 
 HERE = os.path.dirname(os.path.abspath(__file__))

@@ -35,7 +35,7 @@ cleanup()
 
 jobq_tmp
 trap cleanup EXIT
-read -r port pooler_port < <("${PYTHON:-python3}" -c '
+read -r port pooler_port < <("$PYTHON" -c '
 import socket
 s = [socket.socket(), socket.socket()]
 for x in s: x.bind(("127.0.0.1", 0))
@@ -96,7 +96,7 @@ chown -R "$JOBQ_OS_USER" "$JOBQ_TMP/pooler"
 chmod 600 "$JOBQ_TMP/pooler/users"
 pooler_start
 
-echo "up $port $pooler_port $password ${JOBQ_BUILT:-$JOBQ_TMP} $routers"
+echo "up $port $pooler_port $password $JOBQ_BUILT $routers"
 while read -r command; do
 	if [ "$command" = crashes ]; then
 		grep -ahE 'was terminated by signal|TRAP:|PANIC:| FATAL @src' \

@@ -270,7 +270,7 @@ trap cleanup EXIT
 out=$JOBQ_TMP/clients
 mkdir "$out"
 
-read -r server_port pooler_port < <("${PYTHON:-python3}" -c '
+read -r server_port pooler_port < <("$PYTHON" -c '
 import socket
 s = [socket.socket(), socket.socket()]
 for x in s: x.bind(("127.0.0.1", 0))
