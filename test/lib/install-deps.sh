@@ -121,6 +121,7 @@ list_missing()
 				need libpq-dev test -e /usr/include/postgresql/libpq-fe.h
 				need libmicrohttpd-dev test -e /usr/include/microhttpd.h
 				need chromium-driver test -x /usr/bin/chromedriver
+				need chromium-headless-shell test -x /usr/bin/chromium-headless-shell
 				need_module selenium
 				need npm command -v npm
 				;;
