@@ -16,7 +16,9 @@
 #include "catalog/pg_collation.h"
 #include "common/hashfn.h"
 #include "miscadmin.h"
+#include "postmaster/bgworker.h"
 #include "storage/lock.h"
+#include "storage/proc.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
 
@@ -24,20 +26,32 @@
 
 /*
  * Waits while another session holds the advisory lock of this point. Must not be called under an
- * LWLock.
+ * LWLock. A background worker ignores its short lock_timeout here, so that a slow test still finds
+ * it waiting.
  */
 void
 debug_point(const char *name)
 {
 	LOCKTAG tag;
 	int64 key;
+	int lock_timeout = LockTimeout;
 
 	if (jobq_debug_point == NULL || strstr(jobq_debug_point, name) == NULL)
 		return;
 	key = DatumGetInt32(
 		DirectFunctionCall1Coll(hashtext, C_COLLATION_OID, CStringGetTextDatum(name)));
 	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, (uint32) (key >> 32), (uint32) key, 1);
-	(void) LockAcquire(&tag, ShareLock, true, false);
+	if (MyBgworkerEntry)
+		LockTimeout = 0;
+	PG_TRY();
+	{
+		(void) LockAcquire(&tag, ShareLock, true, false);
+	}
+	PG_FINALLY();
+	{
+		LockTimeout = lock_timeout;
+	}
+	PG_END_TRY();
 	LockRelease(&tag, ShareLock, true);
 }
 #endif

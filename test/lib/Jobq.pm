@@ -14,14 +14,18 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-our @EXPORT = qw($node jobq_node sql poll_until becomes verify_ok server_alive_ok sqlstate_of
-  cpu_seconds need_debug_points need_extension need_proc need_python python);
+our @EXPORT = qw($node jobq_node sql close_sessions poll_until becomes configure advance_clock
+  kill_process start_pgbench stop_pgbench_ok verify_ok server_alive_ok sqlstate_of cpu_seconds
+  query_cpu_ok need_debug_points need_extension need_proc need_python python);
 
 # The server that sql(), poll_until() and becomes() use by default. The test sets it.
 our $node;
 
 # The servers whose data directories are copies of the templates 0, 1, ..
 my @copies;
+
+# The sessions that sql() keeps, by the names of their servers.
+my %kept;
 
 # Initializes a server with a copy of a template, which is much cheaper than initdb. All tests share
 # the templates. Servers that run at the same time get different ones, because jobq tells servers
@@ -63,6 +67,7 @@ sub init_from_template
 #	init       array: arguments of init(), as allows_streaming => 1
 #	initdb     1: run initdb, instead of copying a template
 #	start      0: only initialize
+#	test       1: mark database postgres as a test, for advance_clock()
 sub jobq_node
 {
 	my ($name, %opt) = @_;
@@ -81,15 +86,60 @@ max_connections = 100
 CONF
 	return $server unless $opt{start} // 1;
 	$server->start;
+	sql('ALTER DATABASE postgres SET jobq.test = on', 'postgres', $server) if $opt{test};
 	sql('CREATE EXTENSION jobq', 'postgres', $server) if $preload ne '' && ($opt{extension} // 1);
 	return $server;
 }
 
-# Runs statements in a new session, and returns their rows. Dies on an error.
+# Runs statements, and returns their rows. Dies on an error.
+#
+# A new session costs much more than most statements, so those in database postgres share one.
+# Statements that can leave state in their session get a new one.
 sub sql
 {
 	my ($statements, $db, $server) = @_;
-	return ($server // $node)->safe_psql($db // 'postgres', $statements);
+	my $start = qr/(?:^|;)\s*/m;
+	$db //= 'postgres';
+	$server //= $node;
+
+	close_sessions() if $statements =~ /${start}ALTER|$start\w+ (?:DATABASE|EXTENSION)/;
+	return $server->safe_psql($db, $statements)
+	  if $db ne 'postgres'
+	  || $statements =~ /$start(?:ALTER|BEGIN|LOAD|SET)\b|\b(?:DATABASE|EXTENSION|TEMP)\b|pg_temp/;
+
+	my $session = kept_session($server);
+	my $rows = $session->query($statements);
+	print $session->errors;
+	return $rows;
+}
+
+# Returns the session that sql() keeps. Replaces it if it has ended or has old settings.
+sub kept_session
+{
+	my ($server) = @_;
+	my $conf_size = -s $server->data_dir . '/postgresql.conf' // 0;
+	my $session = $kept{ $server->name };
+
+	return $session
+	  if $session && !$session->{gone} && kill(0, $session->pid) && $session->{conf_size} == $conf_size;
+	$session->close if $session;
+	$session = $kept{ $server->name } = JobqSession->new($server, on_error_stop => 1);
+	$session->{conf_size} = $conf_size;
+	return $session;
+}
+
+# Ends the sessions that sql() keeps, for example before a smart shutdown.
+sub close_sessions
+{
+	$_->close for values %kept;
+	%kept = ();
+	return;
+}
+
+END
+{
+	local $?;
+	close_sessions();
 }
 
 # Repeats $test until it is true, and returns true. If the time is over first, fails a test called
@@ -110,14 +160,17 @@ sub poll_until
 
 	unless (ref $test)
 	{
-		my $query = $test;
+		my ($query, $server) = ($test, $opt{node} // $node);
 		$test = sub {
-			$session //= JobqSession->new($opt{node} // $node, db => $opt{db}, lazy => 1);
-			$session->send($query);
-			my $answer = $session->result;
-			$last = ($answer // '') . $session->errors;
+			# The server can be down, or go down at any time.
+			my $answer = eval {
+				return sql($query, 'postgres', $server) if ($opt{db} // 'postgres') eq 'postgres';
+				$session //= JobqSession->new($server, db => $opt{db}, lazy => 1);
+				return $session->query($query);
+			};
+			$last = $answer // $@;
 			undef $session unless defined $answer;
-			return ($answer // '') eq 't';
+			return $last eq 't';
 		};
 	}
 	do
@@ -144,6 +197,54 @@ sub becomes
 	my ($test, $name, %opt) = @_;
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
 	return poll_until($name, $test, %opt) && pass($name);
+}
+
+# Adds lines to postgresql.conf, and waits until the server has told its processes about them.
+sub configure
+{
+	my ($lines, $server) = @_;
+	$server //= $node;
+	my $before = sql('SELECT pg_conf_load_time()', 'postgres', $server);
+	$server->append_conf('postgresql.conf', $lines);
+	$server->reload;
+	return poll_until('the server reloads', "SELECT pg_conf_load_time() > '$before'", node => $server);
+}
+
+# Moves the clock of jobq forward, until the next restart. A test that must act before a lease or a
+# delay ends makes it long, and then calls this.
+sub advance_clock
+{
+	my ($by) = @_;
+	sql("SELECT jobq.test_clock(interval '$by' + (jobq.clock() - now()))");
+	return;
+}
+
+# Sends SIGKILL to a process of the server, and waits until the server has restarted.
+sub kill_process
+{
+	my ($pid) = @_;
+	my $offset = -s $node->logfile;
+	kill 'KILL', $pid or die "kill $pid: $!";
+	poll_until('the server restarts', sub { slurp_file($node->logfile, $offset) =~ /reinitializing/ });
+	return poll_until('the server is back', 'SELECT true');
+}
+
+# Starts a pgbench that runs until stop_pgbench_ok(), so that a slow machine does the same work.
+sub start_pgbench
+{
+	my $output = '';
+	my $run = IPC::Run::start([ 'pgbench', '-n', '-T', 3600, @_, $node->connstr('postgres') ],
+		'<', \undef, '>&', \$output);
+	return { run => $run, output => \$output };
+}
+
+# Lets the clients finish their scripts, and checks that none of them has failed.
+sub stop_pgbench_ok
+{
+	my ($pgbench, $name) = @_;
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	$pgbench->{run}->signal('ALRM'); # as when its time is over
+	return ok($pgbench->{run}->finish, $name) || diag(${ $pgbench->{output} });
 }
 
 # Each of the next functions skips the whole test or subtest if something is missing.
@@ -189,6 +290,24 @@ sub cpu_seconds
 	my ($rest) = slurp_file("/proc/$pid/stat") =~ /^.*\) (.*)/s;
 	my ($user, $system) = (split / /, $rest)[ 11, 12 ];
 	return ($user + $system) / POSIX::sysconf(POSIX::_SC_CLK_TCK());
+}
+
+# Returns the rows of a query, and checks that it needs less CPU time than this.
+sub query_cpu_ok
+{
+	my ($query, $seconds, $name) = @_;
+	local $Test::Builder::Level = $Test::Builder::Level + 1;
+	my $session = JobqSession->new($node);
+	my $before = eval { cpu_seconds($session->pid) };
+	my $rows = $session->query($query);
+  SKIP:
+	{
+		skip 'this system has no /proc', 1 unless defined $before;
+		my $used = cpu_seconds($session->pid) - $before;
+		cmp_ok($used, '<', $seconds * ($ENV{JOBQ_TIMEOUT_SCALE} // 1), $name);
+	}
+	$session->close;
+	return $rows;
 }
 
 # No invariant is violated.

@@ -5,12 +5,14 @@ use strict;
 use warnings;
 
 use IPC::Run ();
+use List::Util qw(min);
 use Time::HiRes ();
 use PostgreSQL::Test::Utils ();
 
 # A session in a database of a node.
 #
 #	my $s = JobqSession->new($node, db => 'postgres', user => 'bob', host => '/socket', port => 6432);
+#	                                     on_error_stop => 1 ends the session at the first error
 #	my $rows = $s->query('SELECT 1');    waits for the answer; dies on an error, or when the limit passes
 #	my $state = $s->state('SELECT 1');   waits, and returns the SQLSTATE of the error, 00000 without one
 #	$s->send('SELECT pg_sleep(1)');      does not wait; several may be sent
@@ -28,6 +30,7 @@ sub new
 
 	$self->{psql} = IPC::Run::start([ $bin, '-XAtq', '-d', $con, '-f', '-', '-v', 'VERBOSITY=verbose' ],
 		'<', \$self->{in}, '>', \$self->{out}, '2>', \$self->{err});
+	$self->send('\set ON_ERROR_STOP on') if $opt{on_error_stop};
 	$self->{pid} = $self->query('SELECT pg_backend_pid()') unless $opt{lazy};
 	return $self;
 }
@@ -61,12 +64,15 @@ sub result
 {
 	my ($self, %opt) = @_;
 	my $end = Time::HiRes::time() + ($opt{limit} // $PostgreSQL::Test::Utils::timeout_default);
-	my $pause = 0.0005;
+	my ($pause, $seen) = (0, '');
 	until ($self->finished)
 	{
 		die "no answer from psql: $self->{out} $self->{err}" if Time::HiRes::time() > $end;
+		# The pauses grow while no data flows.
+		my $lengths = join ' ', map { length $self->{$_} } qw(in out err);
+		$pause = $lengths ne $seen ? 0.0003 : min($pause * 1.5, 0.05);
+		$seen = $lengths;
 		Time::HiRes::sleep($pause);
-		$pause *= 1.3 if $pause < 0.05;
 	}
 	my ($out, $err) = ($self->{out}, $self->{err});
 	$self->{out} = $self->{err} = '';

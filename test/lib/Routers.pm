@@ -60,7 +60,7 @@ sub goes_on_ok
 	my $total = "SELECT completed_total FROM jobq.queues WHERE queue = '$queue'";
 	my $before = $node->safe_psql($db, $total);
 	local $Test::Builder::Level = $Test::Builder::Level + 1;
-	return ok(poll_until($name, "SELECT ($total) > $before + 20", node => $node, db => $db), $name);
+	return becomes("SELECT ($total) > $before + 20", $name, node => $node, db => $db);
 }
 
 # Ends the load and checks its report. Returns the counts of the report by their names.

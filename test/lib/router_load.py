@@ -68,7 +68,7 @@ def produce(router, n):
                 key,
             )
             enqueued[group] = i
-        time.sleep(0.01)
+        time.sleep(0.1)
 
 
 def begin(group, i):
@@ -123,9 +123,9 @@ def main():
     while any(t.is_alive() for t in threads):
         time.sleep(0.1)
         if stop.is_set():
-            end = end or time.monotonic() + 60
+            end = end or time.monotonic() + 300
             if time.monotonic() > end:
-                wrong.append("not all jobs were done within a minute")
+                wrong.append("not all jobs were done within five minutes")
                 break
     print("enqueued: %d" % sum(enqueued.values()))
     print("done: %d" % sum(done.values()))

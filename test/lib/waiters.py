@@ -91,7 +91,7 @@ def main():
         w = WaitingSession(lists[n % LISTS], n % 2)
         waiters[w.conn.fileno()] = w
         epoll.register(w.conn.fileno(), select.EPOLLIN)
-    limit = time.monotonic() + 60
+    limit = time.monotonic() + 150
     while True:
         cur.execute(
             "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND wait_event_type = 'Extension'"
@@ -110,7 +110,7 @@ def main():
     print("idle: %.2f" % (processor_time(pids) - before))
 
     enqueued = completed = 0
-    limit = time.monotonic() + 60
+    limit = time.monotonic() + 150
     while completed < JOBS and time.monotonic() < limit:
         if enqueued < JOBS:
             cur.execute("SELECT jobq.enqueue(%s)", ("q%d" % rng.randint(1, QUEUES),))

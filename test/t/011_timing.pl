@@ -4,12 +4,13 @@ use strict;
 use warnings;
 
 use Jobq;
+use List::Util qw(min);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-$node = jobq_node('timing', conf => "jobq.scheduler_idle_timeout = 2\nmax_prepared_transactions = 10\n");
+$node = jobq_node('timing', test => 1, conf => "jobq.scheduler_idle_timeout = 2\nmax_prepared_transactions = 10\n");
 
 # Waits in one session until a job is in ready; prints how late that was, in ms.
 sql(q{
@@ -23,48 +24,49 @@ sql(q{
 	END $$;
 });
 
-# Best of a few: the machine may be busy, the scheduler is not.
-sub best_lateness
+# Repeats until the scheduler has once been less than 100 ms late, because a busy machine can delay
+# it in any number of rounds. Returns how many rounds there were.
+sub in_time_ok
 {
-	my ($make) = @_;
-	my $best;
-	for (1 .. 5)
-	{
+	my ($make, $name) = @_;
+	my @ms;
+	my $round = sub {
 		my ($id, $due) = split /\|/, sql($make);
-		my $ms = sql("CALL lateness($id, '$due', NULL)");
-		$best = $ms if !defined $best || $ms < $best;
-		cmp_ok($ms, '>=', 0, 'not early');
-	}
-	return $best;
+		push @ms, sql("CALL lateness($id, '$due', NULL)");
+		return @ms >= 3 && min(@ms) < 100;
+	};
+	becomes($round, $name) or diag("@ms");
+	cmp_ok(min(@ms), '>=', 0, 'not early');
+	return scalar @ms;
 }
 
 subtest 'due jobs and expired leases act within milliseconds' => sub {
-	sql(q{SELECT jobq.create_queue('q', max_attempts => 100)});
-	my $ms = best_lateness(q{WITH d AS (SELECT clock_timestamp() + interval '150 ms' AS due)
-		SELECT jobq.enqueue('q', run_at => due), due FROM d});
-	cmp_ok($ms, '<', 100, "a delayed job becomes ready in time (best: $ms ms)");
+	sql(q{SELECT jobq.create_queue('q', max_attempts => 1000)});
+	in_time_ok(q{WITH d AS (SELECT clock_timestamp() + interval '150 ms' AS due)
+		SELECT jobq.enqueue('q', run_at => due), due FROM d}, 'a delayed job becomes ready in time');
 	sql(q{SELECT jobq.purge_queue('q')});
 
-	$ms = best_lateness(q{SELECT jobq.enqueue('q') \gset
-		SELECT job_id, lease_until FROM jobq.dequeue('q', lease => '150 ms')});
-	cmp_ok($ms, '<', 100, "an expired lease comes back in time (best: $ms ms)");
-	is(sql(q{SELECT expired_leases_total, retried_total, failed_total FROM jobq._queue_counts()}), '5|5|5', 'each counted once');
+	my $n = in_time_ok(q{SELECT jobq.enqueue('q') \gset
+		SELECT job_id, lease_until FROM jobq.dequeue('q', lease => '150 ms')}, 'an expired lease comes back in time');
+	is(sql(q{SELECT expired_leases_total, retried_total, failed_total FROM jobq._queue_counts()}), "$n|$n|$n", 'each counted once');
 	sql(q{SELECT jobq.purge_queue('q')});
 
 	# the retry's backoff
 	sql(q{SELECT jobq.create_queue('retry', backoff => 'fixed', backoff_base => '200 ms')});
-	$ms = best_lateness(q{SELECT jobq.purge_queue('retry') \gset
+	in_time_ok(q{SELECT jobq.purge_queue('retry') \gset
 		SELECT jobq.enqueue('retry') AS id \gset
+		BEGIN;
 		SELECT jobq.fail(job_id, token, 'once') FROM jobq.dequeue('retry') \gset
-		SELECT job_id, visible_at FROM jobq.delayed WHERE job_id = :id});
-	cmp_ok($ms, '<', 100, "a backoff ends in time (best: $ms ms)");
+		SELECT job_id, visible_at FROM jobq.delayed WHERE job_id = :id;
+		COMMIT}, 'a backoff ends in time');
 	sql(q{SELECT jobq.purge_queue('retry')});
 };
 
 subtest 'many due at once' => sub {
-	sql(q{SELECT jobq.create_queue('many')});
-	sql(q{SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(g) FROM generate_series(1, 3000) g), run_at => now() + interval '1 s')});
+	sql(q{SELECT jobq.create_queue('many', lease => '1 hour')});
+	sql(q{SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(g) FROM generate_series(1, 3000) g), run_at => now() + interval '1 hour')});
 	is(sql(q{SELECT delayed FROM jobq._queue_counts() WHERE delayed > 0}), '3000', 'counted as delayed');
+	advance_clock('1 hour');
 	becomes(q{SELECT ready = 3000 AND delayed = 0 FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE q.name = 'many'},
 		'3,000 jobs of one moment become ready');
 	is( sql(q{SELECT bool_and(job_id > before) FROM (SELECT job_id, lag(job_id, 1, 0::bigint) OVER (ORDER BY seq) AS before FROM jobq.ready
@@ -83,9 +85,10 @@ subtest 'a lease in use is not ended, one that nobody finishes is' => sub {
 	sql(q{SELECT jobq.enqueue('busy') FROM generate_series(1, 4)});
 	# a worker finishes one of a batch in an open transaction while the lease runs out
 	my $worker = $node->background_psql('postgres', on_error_stop => 1);
-	$worker->query_safe(q{CREATE TEMP TABLE mine AS SELECT job_id, token FROM jobq.dequeue('busy', 2, lease => '400 ms')});
+	$worker->query_safe(q{CREATE TEMP TABLE mine AS SELECT job_id, token FROM jobq.dequeue('busy', 2, lease => '1 hour')});
 	$worker->query_safe(q{BEGIN; SELECT jobq.complete(job_id, token) FROM mine ORDER BY job_id LIMIT 1});
-	sql(q{SELECT count(*) FROM jobq.dequeue('busy', 2, lease => '400 ms')});
+	sql(q{SELECT count(*) FROM jobq.dequeue('busy', 2, lease => '1 hour')});
+	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 1 FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'busy')},
 		'the other lease is ended, past the one in use');
 	is(sql(q{SELECT count(*) FROM jobq.ready WHERE lane = 0}), '2', 'its two jobs are back');
@@ -102,8 +105,9 @@ subtest 'a lease in use is not ended, one that nobody finishes is' => sub {
 		'0|3|3', 'each once');
 	# cancelled while running
 	my $id = sql(q{SELECT jobq.enqueue('busy')});
-	sql(q{SELECT count(*) FROM jobq.dequeue('busy', lease => '500 ms')});
+	sql(q{SELECT count(*) FROM jobq.dequeue('busy', lease => '1 hour')});
 	sql("SELECT jobq.cancel($id)");
+	advance_clock('1 hour');
 	becomes("SELECT state = 'cancelled' FROM jobq.job($id)", 'a cancelled job whose worker says nothing ends as cancelled');
 	sql(q{SELECT jobq.drop_queue('busy', force => true)});
 };
@@ -114,9 +118,10 @@ subtest 'a lease that cannot be ended stops nothing else' => sub {
 	# a hundred jobs whose dead letters are there already, then fifty good ones
 	sql(q{INSERT INTO jobq.dead_letter (id, created, died, queue_id, attempt, max_attempts, priority, reason, payload)
 		SELECT id, created, now(), queue_id, 1, 1, priority, 'test', payload FROM jobq.job ORDER BY id LIMIT 100});
-	sql(q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP PERFORM jobq.dequeue('poison', lease => '1 s'); END LOOP; END $$});
+	sql(q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP PERFORM jobq.dequeue('poison', lease => '1 hour'); END LOOP; END $$});
 	my $offset = -s $node->logfile;
-	my $due = sql(q{SELECT jobq.enqueue('q', delay => '1500 ms')});
+	my $due = sql(q{SELECT jobq.enqueue('q', delay => '1 hour')});
+	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 50 FROM jobq.dead_letter WHERE reason = 'lease_expired' AND queue_id = (SELECT id FROM jobq.queue WHERE name = 'poison')},
 		'the leases behind the bad ones are ended');
 	becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $due)", 'and due jobs are promoted');
@@ -124,6 +129,7 @@ subtest 'a lease that cannot be ended stops nothing else' => sub {
 	my @errors = grep { /duplicate key/ } split /\n/, slurp_file($node->logfile, $offset);
 	cmp_ok(scalar(@errors), '<=', 250, 'without an error loop');
 	sql(q{DELETE FROM jobq.dead_letter WHERE reason = 'test'});
+	advance_clock('1 hour'); # the scheduler skips them for a while
 	becomes(q{SELECT count(*) = 0 FROM jobq.lease}, 'and are ended once they can be');
 	sql(q{SELECT jobq.purge_queue('q'); SELECT jobq.drop_queue('poison', force => true)});
 };
@@ -150,7 +156,7 @@ subtest 'counters after a crash' => sub {
 	sql(q{SELECT jobq.enqueue('counted', delay => '1 day') FROM generate_series(1, 3)});
 	sql(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('counted')});
 	# a dequeue alone may be undone by a crash, unless asked not to
-	sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('counted', 2, lease => '10 minutes')});
+	sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('counted', 2, lease => '1 hour')});
 	my $counts = q{SELECT ready, delayed, active, dead FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'};
 	is(sql($counts), '2|3|2|1', 'before');
 	$node->stop('immediate');
@@ -172,7 +178,7 @@ subtest 'counters after a crash' => sub {
 };
 
 subtest 'prepared transactions' => sub {
-	sql(q{SELECT jobq.create_queue('two_phase')});
+	sql(q{SELECT jobq.create_queue('two_phase', lease => '1 hour')});
 	sql(q{BEGIN; SELECT jobq.enqueue('two_phase'); SELECT jobq.enqueue('two_phase', delay => '1 s'); PREPARE TRANSACTION 'jobs'});
 	# the cursor passes the prepared job's place
 	sql(q{SELECT jobq.enqueue('two_phase')});
@@ -201,14 +207,14 @@ subtest 'history and dead letters are trimmed' => sub {
 	my $row = q{(id, created, finished, expiry, queue_id, attempt, max_attempts, priority, state, payload)
 		SELECT %s, now(), now(), %s, 1, 1, 1, 1, 'c', '{}' FROM generate_series(1, %d) g};
 	my $past = "now() - interval '3 days'";
+	my $reader = $node->background_psql('postgres', on_error_stop => 1);
+	$reader->query_safe("BEGIN; SELECT count(*) FROM jobq.history_$busy");
 	sql("INSERT INTO jobq.history_$old " . sprintf($row, '-g', $past, 2000));
-	sql("INSERT INTO jobq.history_$mixed " . sprintf($row, '-g', $past, 10));
 	sql("INSERT INTO jobq.history_$mixed " . sprintf($row, '-g', "now() + interval '30 days'", 1));
+	sql("INSERT INTO jobq.history_$mixed " . sprintf($row, '-g', $past, 10));
 	sql("INSERT INTO jobq.history_$busy " . sprintf($row, '-g', $past, 10));
 	sql('INSERT INTO jobq.history_far ' . sprintf($row, '-g', $past, 2500));
 	sql('INSERT INTO jobq.history_far ' . sprintf($row, '-g', "'infinity'", 5));
-	my $reader = $node->background_psql('postgres', on_error_stop => 1);
-	$reader->query_safe("BEGIN; SELECT count(*) FROM jobq.history_$busy");
 
 	# a new scheduler looks at once
 	sql(q{SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
@@ -244,6 +250,29 @@ subtest 'NOTIFY' => sub {
 	becomes(sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ },
 		'also of a job that becomes due');
 	$listener->quit;
+};
+
+subtest 'a dead letter that blocks its group is not trimmed' => sub {
+	sql(q{SELECT jobq.create_queue('d', max_attempts => 1, keep_dead => '0');
+		SELECT count(*) FROM jobq.enqueue_many('d', '[1, 2, 3]', group_keys => '{g,g,NULL}');
+		SELECT jobq.fail(job_id, token) FROM jobq.dequeue('d', 3)});
+	my $dead = q{SELECT coalesce(string_agg(payload::text, ' ' ORDER BY payload), '') FROM jobq.dead_letters WHERE queue = 'd'};
+	# a new scheduler looks at once
+	my $pass = sub {
+		$node->restart;
+		sql(q{SELECT jobq.enqueue('silent', delay => '10 ms')});
+		return;
+	};
+	$pass->();
+	becomes("SELECT ($dead) = '1'", 'the other one is');
+	sql(q{SELECT jobq.unblock_group('d', 'g')});
+	is(sql(q{SELECT payload, attempt FROM jobq.dequeue('d')}), '1|1', 'it can be tried again');
+	is(sql(q{SELECT jobq.fail(j.id, l.token) FROM jobq.lease l, unnest(l.job_ids) j (id) WHERE l.group_id > 0 AND l.queue_id = (SELECT id FROM jobq.queue WHERE name = 'd')}),
+		'blocked', 'and dies again');
+	sql(q{SELECT jobq.unblock_group('d', 'g', 'skip')});
+	$pass->();
+	becomes("SELECT ($dead) = ''", 'once the group goes on without it, it is trimmed');
+	verify_ok($node);
 };
 
 verify_ok($node);

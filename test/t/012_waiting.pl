@@ -11,15 +11,15 @@ use Time::HiRes ();
 
 $node = jobq_node('waiting');
 
-sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('empty')});
+sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h', lease => '1 hour'), jobq.create_queue('empty')});
 my $waiter = JobqSession->new($node);
 my $other = JobqSession->new($node);
 my $pid = $waiter->pid;
 
-my $call = q{CALL jobq.wait('q', '1 min')};
-my $dequeue = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue('q', wait => '1 min')};
-my $call_any = q{CALL jobq.wait_any('{empty,q}', '1 min')};
-my $dequeue_any = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue_any('{empty,q}', wait => '1 min')};
+my $call = q{CALL jobq.wait('q', '1 hour')};
+my $dequeue = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue('q', wait => '1 hour')};
+my $call_any = q{CALL jobq.wait_any('{empty,q}', '1 hour')};
+my $dequeue_any = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue_any('{empty,q}', wait => '1 hour')};
 my %name = ($call => 'CALL wait', $dequeue => 'dequeue', $call_any => 'CALL wait_any', $dequeue_any => 'dequeue_any');
 my %ready = ($call => 't', $call_any => 'q'); # the answer of those that take nothing
 
@@ -38,14 +38,11 @@ sub asleep
 	return;
 }
 
-# The answer, long before the wait's own end.
+# The waits last an hour, so an answer proves that the waiter was woken.
 sub answers
 {
 	my ($answer, $name) = @_;
-	my $start = Time::HiRes::time();
-	is($waiter->result, $answer, $name);
-	cmp_ok(Time::HiRes::time() - $start, '<', 30, '... soon');
-	return;
+	return is($waiter->result, $answer, $name);
 }
 
 subtest 'CALL wait holds nothing' => sub {
@@ -128,8 +125,9 @@ subtest 'what else gives a job' => sub {
 		$finish->('11 in attempt 1', 'resume_queue');
 
 		sql(q{SELECT jobq.alter_queue('q', backoff_base => '10 ms'); SELECT jobq.enqueue('q', '12')});
-		sql(q{SELECT job_id FROM jobq.dequeue('q', lease => '200 ms')});
+		$other->query(q{BEGIN; SELECT job_id FROM jobq.dequeue('q', lease => '200 ms')});
 		wait_with($wait);
+		$other->query('COMMIT');
 		$finish->('12 in attempt 2', 'a lease that ends');
 
 		my $dead = sql(q{SELECT jobq.enqueue('q', '13') \gset
@@ -143,12 +141,12 @@ subtest 'what else gives a job' => sub {
 
 subtest 'several waiters' => sub {
 	my @waiters = map { JobqSession->new($node) } 1 .. 4;
-	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 min')}) for @waiters;
+	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}) for @waiters;
 	my $pids = join ',', map { $_->pid } @waiters;
 	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 	sql(q{SELECT jobq.enqueue_many('q', '[21, 22, 23, 24]')});
 	is(join(' ', sort map { $_->result } @waiters), '21 22 23 24', 'each gets one of as many jobs');
-	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 min')}) for @waiters;
+	$_->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}) for @waiters;
 	poll_until('all sleep', "SELECT count(*) = 4 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 	for my $n (31 .. 34)
 	{
@@ -164,15 +162,13 @@ subtest 'a dead worker gets nothing' => sub {
 		my $name = $name{$wait};
 		my @dead = map { JobqSession->new($node) } 1 .. 2;
 		my $pids = join ',', map { $_->pid } @dead;
-		$_->send($wait) for @dead;
+		$_->send("SET client_connection_check_interval = '1h'; $wait") for @dead;
 		poll_until('they sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 		wait_with($wait);
 		$_->close for @dead; # killed: they are in the middle of a statement
 		is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)"), '2', "$name: the server does not know yet");
-		my $start = Time::HiRes::time();
 		sql(q{SELECT jobq.enqueue('q', '35')});
 		is($waiter->result, $ready{$wait} // '35 in attempt 1', "$name: the wake-up goes on to the waiter that lives");
-		cmp_ok(Time::HiRes::time() - $start, '<', 20, '... soon');
 		is(sql($dequeue), '35 in attempt 1', '... and the job is there') if $ready{$wait};
 		poll_until('the sessions end', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)");
 	}
@@ -195,18 +191,16 @@ subtest 'a client that does not take its job' => sub {
 subtest 'a worker waits only for the groups that it takes' => sub {
 	my $claims = q{SELECT claims_total FROM jobq.queue_metrics() WHERE queue = 'sizes'};
 	my $bulk = q{SELECT count(*) FROM jobq.enqueue_many('sizes', '[1, 2, 3]', group_keys => '{%1$s,%1$s,%1$s}')};
-	sql(q{SELECT jobq.create_queue('sizes', isolate_above => 2)});
-	for my $wait (q{CALL jobq.wait('sizes', '1 min', groups => '%s')}, q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 min', groups => '%s')})
+	sql(q{SELECT jobq.create_queue('sizes', lease => '1 hour', isolate_above => 2)});
+	for my $wait (q{CALL jobq.wait('sizes', '1 hour', groups => '%s')}, q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 hour', groups => '%s')})
 	{
 		my $name = $wait =~ /CALL/ ? 'CALL wait' : 'dequeue';
 		# The one for small groups sleeps first, so it would be the first to be woken.
 		wait_with(sprintf $wait, 'small');
 		$other->send(sprintf $wait, 'big');
 		poll_until('both sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pid, " . $other->pid . ") AND wait_event_type = 'Extension'");
-		my $start = Time::HiRes::time();
 		sql(sprintf $bulk, 'big');
 		is($other->result, $name eq 'dequeue' ? 'big' : 't', "$name: a job of a big group wakes the worker for big groups");
-		cmp_ok(Time::HiRes::time() - $start, '<', 20, '... soon');
 		my $before = sql($claims);
 		sql(join ';', map { sprintf $bulk, "big$_" } 1 .. 200);
 		# Only a dequeue counts as a claim.
@@ -231,11 +225,10 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 		# Neighbours share queues, and no two lists are equal.
 		$queues[$i] = [ map { 'many' . (1 + $_ % 12) } $i, $i + 1 + int($i / 12) ];
 		push @{ $queues[$i] }, 'many' . (1 + ($i + 7) % 12) if $i % 2;
-		$waiters[$i]->send("SELECT queue FROM jobq.dequeue_any('{" . join(',', @{ $queues[$i] }) . "}', wait => '2 min')");
+		$waiters[$i]->send("SELECT queue FROM jobq.dequeue_any('{" . join(',', @{ $queues[$i] }) . "}', wait => '1 hour')");
 	}
 	poll_until('all sleep', "SELECT count(*) = $lists FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
-	is(sql(q{SELECT sum(waiters) >= 128 FROM jobq.queue_metrics() WHERE queue LIKE 'many%'}), 't', 'each queue counts its waiters');
-	my $start = Time::HiRes::time();
+	becomes(q{SELECT sum(waiters) >= 128 FROM jobq.queue_metrics() WHERE queue LIKE 'many%'}, 'each queue counts its waiters');
 	sql("SELECT jobq.enqueue('many' || n) FROM generate_series(1, 12) n") for 1 .. 12;
 	my %got;
 	my $wrong = 0;
@@ -246,7 +239,6 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 		$got{$queue}++;
 	}
 	is($wrong, 0, 'each gets a job of one of its queues');
-	cmp_ok(Time::HiRes::time() - $start, '<', 60, '... soon');
 	$_->close for @waiters;
 	is(sql("SELECT count(jobq.drop_queue('many' || n, force => true)) FROM generate_series(1, 12) n"), '12');
 };
@@ -259,10 +251,7 @@ subtest 'a wait ends at once' => sub {
 		sql("SELECT pg_cancel_backend($pid)");
 		answers('', "$name: cancelled");
 		is($waiter->sqlstate, '57014', '... with that reason');
-		$waiter->errors;
-		$waiter->send("SET statement_timeout = '50 ms'; $wait; RESET statement_timeout");
-		is($waiter->result, '', "$name: statement_timeout");
-		is($waiter->sqlstate, '57014', '... with that reason');
+		is((sqlstate_of($node, "SET statement_timeout = '50 ms'; $wait"))[0], '57014', "$name: statement_timeout");
 		wait_with($wait);
 		sql("SELECT pg_terminate_backend($pid)");
 		is($waiter->result, undef, "$name: its session terminated");
@@ -288,13 +277,11 @@ subtest 'a wait ends at once' => sub {
 	sql(q{SELECT jobq.create_queue('q')});
 };
 
-$waiter->close;
-$other->close;
 # The commit that wakes a session may also have paused the queue. The session must know that before it looks for a job.
 subtest 'a job of a queue that was paused by the same commit' => sub {
 	sql(q{SELECT jobq.create_queue('paused')});
 	my @waiters = map { JobqSession->new($node) } 1 .. 3;
-	$_->send(q{SELECT job_id FROM jobq.dequeue('paused', wait => '1 min')}) for @waiters;
+	$_->send(q{SELECT job_id FROM jobq.dequeue('paused', wait => '1 hour')}) for @waiters;
 	for (1 .. 100)
 	{
 		$other->query(q{SELECT jobq.pause_queue('paused'), jobq.enqueue('paused')});
@@ -310,6 +297,7 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 	sql(q{SELECT jobq.drop_queue('paused', force => true)});
 };
 
+$_->close for $waiter, $other;
 verify_ok($node);
 $node->stop;
 server_alive_ok($node);

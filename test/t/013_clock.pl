@@ -8,7 +8,6 @@ use JobqSession;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use Time::HiRes ();
 
 $node = jobq_node('clock', conf => "jobq.scheduler_idle_timeout = 60\n");
 need_debug_points();
@@ -23,7 +22,7 @@ sub set_clock
 }
 
 set_clock('1h');
-sql(q{SELECT jobq.create_queue('q', lease => '2 s', max_attempts => 9)});
+sql(q{SELECT jobq.create_queue('q', lease => '10 min', max_attempts => 9)});
 # one job has died by the old clock
 sub die_together
 {
@@ -31,17 +30,16 @@ sub die_together
 	sql("SELECT jobq.enqueue('alert') FROM generate_series(1, $n); SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('alert', $n)");
 	return;
 }
-sql(q{SELECT jobq.create_queue('alert', alert_dead => 3, alert_dead_interval => '1 min')});
+sql(q{SELECT jobq.create_queue('alert', alert_dead => 3, alert_dead_interval => '30 min')});
 die_together(1);
 # a scheduler that knows times to come, and a lease reckoned by the old clock
-sql(q{SELECT jobq.enqueue('q', delay => '30 s')});
+sql(q{SELECT jobq.enqueue('q', delay => '10 min')});
 sql(q{SELECT jobq.enqueue('q', '"held"')});
 my ($held, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')});
 
 # somebody waits across the step
-my $begin = Time::HiRes::time();
-my $waiter = $node->background_psql('postgres');
-$waiter->query_until(qr/begun/, "\\echo begun\nSELECT 'took ' || count(*) FROM jobq.dequeue('q', wait => '3 s');\n\\echo over\n");
+my $waiter = JobqSession->new($node);
+$waiter->send(q{SELECT count(*) FROM jobq.dequeue('q', wait => '3 s')});
 set_clock('0');
 
 # It counts no longer: the alert comes with the fourth death of the new time, and not with the second.
@@ -53,16 +51,15 @@ is(sql(q{SELECT string_agg(count::text, ' ') FROM jobq.events() WHERE event = 'd
 my $id = sql(q{SELECT jobq.enqueue('q', delay => '200 ms')});
 becomes("SELECT state <> 'delayed' FROM jobq.jobs WHERE job_id = $id",
 	'a job delayed by the new clock becomes due');
-$waiter->query_until(qr/over/, "\\echo over\n");
-cmp_ok(Time::HiRes::time() - $begin, '<', 60, 'a wait does not last an hour longer');
-$waiter->quit;
+like($waiter->result, qr/^\d$/, 'a wait does not last an hour longer');
+$waiter->close;
 
 my $job = sql(q{SELECT jobq.enqueue('q', '"short"', priority => 1)});
 sql(q{SELECT count(*) FROM jobq.dequeue('q', lease => '300 ms')});
 becomes("SELECT state <> 'active' FROM jobq.jobs WHERE job_id = $job",
 	'a lease taken by the new clock ends');
 
-is(sql(qq{SELECT lease_until < clock_timestamp() + interval '1 h 3 s' FROM jobq.jobs WHERE job_id = $held}), 't',
+is(sql(qq{SELECT lease_until < clock_timestamp() + interval '1 h 10 min' FROM jobq.jobs WHERE job_id = $held}), 't',
 	'a lease from before ends after the hour at the latest');
 is(sql("SELECT jobq.complete($held, $token)"), 't', 'and its holder can complete the job');
 

@@ -8,7 +8,6 @@ use JobqSession;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use Time::HiRes ();
 
 # No rescan: what is forgotten stays so, and is seen here.
 $node = jobq_node('races', debug => 1,
@@ -17,8 +16,8 @@ $node = jobq_node('races', debug => 1,
 # What the session answers to all that was sent: the SQLSTATE, or "hangs".
 sub outcome
 {
-	my ($session, $limit) = @_;
-	eval { $session->result(limit => $limit); 1 } or return 'hangs';
+	my ($session) = @_;
+	eval { $session->result(limit => 50); 1 } or return 'hangs';
 	return $session->sqlstate;
 }
 
@@ -103,10 +102,10 @@ subtest 'two drops in one transaction against a commit into both queues' => sub 
 			$producer->send('COMMIT');
 			becomes('SELECT wait_event_type = \'Lock\' FROM pg_stat_activity WHERE pid = ' . $producer->pid, "$name: the commit waits");
 			$dropper->send("SELECT jobq.drop_queue('$drops->[1]')");
-			my $dropped = outcome($dropper, 15);
+			my $dropped = outcome($dropper);
 			$dropper->send('COMMIT');
-			$dropped .= ' ' . outcome($dropper, 15);
-			my $committed = outcome($producer, 15);
+			$dropped .= ' ' . outcome($dropper);
+			my $committed = outcome($producer);
 			like("$dropped, $committed", qr/^(?:00000 00000, (?:42704|40P01)|40P01 00000, 00000)$/, "$name: one of them gives way");
 			if ("$dropped $committed" =~ /hangs/)
 			{
@@ -117,16 +116,16 @@ subtest 'two drops in one transaction against a commit into both queues' => sub 
 			my $left = $committed eq '00000' ? 2 : 0;
 			is(sql(q{SELECT count(*) FROM jobq.queues WHERE queue IN ('d1', 'd2')}), $left, "$name: both queues or none are left");
 			is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue IN ('d1', 'd2')}), $left, "$name: with their jobs");
-			sql(q{SET statement_timeout = '10 s'; SELECT jobq.enqueue(queue), jobq.drop_queue(queue, force => true) FROM jobq.queues WHERE queue IN ('d1', 'd2')});
+			sql(q{SET statement_timeout = '50 s'; SELECT jobq.enqueue(queue), jobq.drop_queue(queue, force => true) FROM jobq.queues WHERE queue IN ('d1', 'd2')});
 			verify_ok($node, "$name: verify");
 		}
 	}
 };
 
 subtest 'extend beside an open verb on other jobs of the batch' => sub {
-	sql(q{SELECT jobq.create_queue('x')});
+	sql(q{SELECT jobq.create_queue('x', lease => '1 hour')});
 	my ($worker, $heart) = map { JobqSession->new($node) } 1 .. 2;
-	$heart->query(q{SET statement_timeout = '5 s'});
+	$heart->query(q{SET statement_timeout = '50 s'});
 	for my $verb ('complete', 'release', 'fail', 'all')
 	{
 		my @ids = split /\n/, sql(q{SELECT jobq.enqueue('x') FROM generate_series(1, 4)});
@@ -153,11 +152,11 @@ subtest 'extend beside an open verb on other jobs of the batch' => sub {
 };
 
 subtest 'resume_queue wakes waiters' => sub {
-	sql(q{SELECT jobq.create_queue('w')});
+	sql(q{SELECT jobq.create_queue('w', lease => '1 hour')});
 	my @waiters = map { JobqSession->new($node) } 1 .. 3;
 	my $pids = join ', ', map { $_->pid } @waiters;
 	my $asleep = "SELECT count(*) = 3 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'";
-	for my $wait (q{SELECT 't' FROM jobq.dequeue('w', wait => '30 s')}, q{CALL jobq.wait('w', '30 s')})
+	for my $wait (q{SELECT 't' FROM jobq.dequeue('w', wait => '1 hour')}, q{CALL jobq.wait('w', '1 hour')})
 	{
 		for my $when ('before', 'during')
 		{
@@ -168,12 +167,9 @@ subtest 'resume_queue wakes waiters' => sub {
 			sql(q{SELECT jobq.pause_queue('w')}) if $when eq 'during';
 			sql(q{SELECT jobq.enqueue('w') FROM generate_series(1, 3)});
 			becomes($asleep, "$name: still");
-			my $begin = Time::HiRes::time();
 			sql(q{SELECT jobq.resume_queue('w')});
 			my $got = join ' ', map { $_->result } @waiters;
-			my $took = Time::HiRes::time() - $begin;
 			is($got, 't t t', "$name: each gets a job");
-			cmp_ok($took, '<', 2, sprintf('%s: woken after %.3f s', $name, $took));
 			sql(q{SELECT jobq.purge_queue('w')});
 		}
 	}
@@ -193,12 +189,10 @@ subtest 'queues that come and go, with few slots' => sub {
 		sql("SELECT jobq.create_queue('$queue')");
 		becomes("SELECT c.exact FROM jobq.queue q, jobq._queue_counts() c WHERE c.queue_id = q.id AND q.name = '$queue'", $name);
 		# its waiters are woken, its delayed jobs are promoted
-		$session->send("SELECT payload FROM jobq.dequeue('$queue', wait => '20 s')");
+		$session->send("SELECT payload FROM jobq.dequeue('$queue', wait => '1 hour')");
 		becomes('SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $session->pid, "$name: a waiter sleeps");
 		sql("SELECT jobq.enqueue('$queue', '7')");
-		my $begin = Time::HiRes::time();
 		is($session->result, '7', "$name: and is woken");
-		cmp_ok(Time::HiRes::time() - $begin, '<', 2, "$name: soon");
 		sql("SELECT jobq.drop_queue('$queue', force => true)");
 	};
 
@@ -212,11 +206,11 @@ subtest 'queues that come and go, with few slots' => sub {
 	for my $n (1 .. 20)
 	{
 		sql("SELECT jobq.create_queue('dropped $n')");
-		$waiters[0]->send("SELECT * FROM jobq.dequeue('dropped $n', wait => '30 s')");
-		$waiters[1]->send("CALL jobq.wait('dropped $n', '30 s')");
+		$waiters[0]->send("SELECT * FROM jobq.dequeue('dropped $n', wait => '1 hour')");
+		$waiters[1]->send("CALL jobq.wait('dropped $n', '1 hour')");
 		poll_until('they wait', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 		sql("SELECT jobq.drop_queue('dropped $n', force => true)");
-		my $heard = join ' ', map { outcome($_, 15) } @waiters;
+		my $heard = join ' ', map { outcome($_) } @waiters;
 		is($heard, '42704 42704', 'its waiters hear of the drop') if $n == 1 || $heard ne '42704 42704';
 	}
 	$exact->('new', 'after many drops beside waiters');
@@ -243,7 +237,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	my $queue = '';
 	my $fresh = sub {
 		$queue = "q$_[0]";
-		sql("SELECT jobq.create_queue('$queue', backoff => 'fixed', backoff_base => '0')");
+		sql("SELECT jobq.create_queue('$queue', lease => '1 hour', backoff => 'fixed', backoff_base => '0')");
 		sql("SELECT jobq.enqueue('$queue', priority => p), jobq.enqueue('$queue', priority => p, delay => '1 ms') FROM unnest('{1,2,3,5,7,9}'::int[]) p");
 		poll_until('drained', sub {
 			sql("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('$queue', 100)");
@@ -271,7 +265,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	sql("SELECT jobq.enqueue('$queue', '\"worse\"', priority => 9, delay => '10 ms'), jobq.enqueue('$queue', '\"better\"', priority => 2)");
 	$due->('the worse one is due');
 	is($take->(1), 'better', 'a ready job of a better priority goes first');
-	is(sql("CALL jobq.wait('$queue', '10 s')"), 't', 'the due one is seen');
+	is(sql("CALL jobq.wait('$queue', '1 hour')"), 't', 'the due one is seen');
 	is(sql("BEGIN; SELECT payload #>> '{}' FROM jobq.dequeue('$queue'); ROLLBACK"), 'worse', 'taken and rolled back');
 	is($take->(1), 'worse', 'it can be taken again');
 
@@ -293,12 +287,10 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 
 	# somebody waits for it
 	$fresh->(6);
-	$other->send("SELECT payload #>> '{}' FROM jobq.dequeue('$queue', wait => '10 s')");
+	$other->send("SELECT payload #>> '{}' FROM jobq.dequeue('$queue', wait => '1 hour')");
 	becomes('SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $other->pid, 'a dequeue waits');
-	my $begin = Time::HiRes::time();
 	sql("SELECT jobq.enqueue('$queue', '\"next\"', priority => 3, delay => '300 ms')");
-	is($other->result(limit => 20), 'next', 'and takes one that becomes due meanwhile');
-	cmp_ok(Time::HiRes::time() - $begin, '<', 3, 'soon');
+	is($other->result, 'next', 'and takes one that becomes due meanwhile');
 
 	# a lease that is over
 	$fresh->(7);

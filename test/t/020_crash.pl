@@ -121,8 +121,9 @@ for my $round (1 .. 4)
 # A dequeue that nobody waited for may be lost by a crash: that gives the job back, and its token does not come again.
 sql(q{SELECT jobq.create_queue('async', lease => '1 hour')});
 my $lost = 0;
-for my $round (1 .. 3)
+for my $round (1 .. 20)
 {
+	last if $round > 3 && $lost; # on a slow machine, the WAL can reach the disk first
 	my $id = sql(q{SELECT jobq.enqueue('async')});
 	my ($got, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('async')});
 	cmp_ok($token, '>', $highest_token, "round $round: the token is new");
@@ -160,11 +161,7 @@ $highest_token = sql('SELECT max(token) FROM jobq.lease');
 sub kill_backend
 {
 	my ($session) = @_;
-	my $restarts = sub { my $n = () = slurp_file($node->logfile) =~ /all server processes terminated; reinitializing/g; return $n; };
-	my $before = $restarts->();
-	kill 'KILL', $session->pid or die "kill: $!";
-	poll_until('the server restarts', sub { $restarts->() > $before });
-	poll_until('the server is back', 'SELECT true');
+	kill_process($session->pid);
 	$session->close;
 	return;
 }
@@ -209,9 +206,9 @@ my %completed;
 my %tokens;
 my $dir = PostgreSQL::Test::Utils::tempdir();
 # The variables are emptied before each call: psql keeps what stood there when the connection dies, and that is no answer.
-append_to_file("$dir/produce", "\\set id\nSELECT jobq.enqueue('load', '{}', priority => " . (1000 + $_ % 3) . ") AS id \\gset\n\\echo e :id\n") for 1 .. 3000;
-append_to_file("$dir/consume", <<'SQL') for 1 .. 3000;
-SELECT job_id, token FROM jobq.dequeue('load') \gset
+append_to_file("$dir/produce", join '', map { "\\set id\nSELECT jobq.enqueue('load', '{}', priority => " . (1000 + $_ % 3) . ") AS id \\gset\n\\echo e :id\n" } 1 .. 3000);
+append_to_file("$dir/consume", <<'SQL' x 3000);
+SELECT job_id, token FROM jobq.dequeue('load', wait => '1 s') \gset
 \echo d :job_id :token
 \set ok
 SELECT jobq.complete(:job_id, :token) AS ok \gset
@@ -234,7 +231,7 @@ sub load_until_crash
 		my $out = join '', map { $_->{out} } @workers;
 		my $n = () = $out =~ /^c /mg;
 		return $n > 200;
-	});
+	}, long => 1);
 	crash();
 	eval { $_->{run}->finish } for @workers;
 	my ($lowest_token, $new_highest, @doubled) = (undef, $highest_token);

@@ -10,7 +10,7 @@ use JobqCalls;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $conf = "jobq.rescan_interval = 1s\nautovacuum = off\nwal_receiver_status_interval = 1\nwal_retrieve_retry_interval = 100ms\n";
+my $conf = "jobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1h\nautovacuum = off\nwal_receiver_status_interval = 1\nwal_retrieve_retry_interval = 100ms\n";
 my $first = jobq_node('first', conf => $conf, init => [ allows_streaming => 1 ]);
 my $processes = q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'};
 
@@ -58,26 +58,28 @@ for my $view (qw(queues jobs dependencies groups workers dead_letters))
 my %reads = map { $_ => 1 } qw(job job_reasons queue_reasons problems queue_flow _queue_privileges error_kind list_errors list_jobs list_groups _group_rows search find_job explain_job verify _queue_counts _joining events _may_read _may_see clock _lease_counts _lease_end _long_backlogs _handler_progress metrics queue_metrics database_metrics outbox_metrics queue_rates schedule_next);
 # set_shard() first says that the database has had jobs.
 my @calls = grep { $_->[0] ne 'set_shard' } jobq_calls($first);
+my $reader = JobqSession->new($second);
 for (@calls)
 {
 	my ($name, $call) = @$_;
 	$call =~ s/'q'\)$/'q', wait => '1 hour')/ if $name =~ /dequeue$/;
 	$call =~ s/'q'\)$/'q', '1 hour')/ if $name eq 'wait';
-	my ($state, $message) = sqlstate_of($second, "SET statement_timeout = '30 s'; $call");
-	is($state, $reads{$name} ? '00000' : '25006', "on a standby: $name()") or diag($message);
+	is($reader->state($call), $reads{$name} ? '00000' : '25006', "on a standby: $name()");
 }
+$reader->close;
 is($second->safe_psql('postgres', "SELECT state FROM jobq.job($id)"), 'active', 'one job can be looked at');
 verify_ok($second, 'verify on the standby');
 is($second->safe_psql('postgres', $processes), '0', 'no process of ours in recovery');
 
 # In a read-only transaction of the primary the same is refused.
+$reader = JobqSession->new($first);
 for (@calls)
 {
 	my ($name, $call) = @$_;
 	next if $name =~ /^wait/; # not in a transaction block
-	my ($state, $message) = sqlstate_of($first, "BEGIN READ ONLY; $call");
-	is($state, $reads{$name} ? '00000' : '25006', "in a read-only transaction: $name()") or diag($message);
+	is($reader->state("BEGIN READ ONLY; $call; ROLLBACK"), $reads{$name} ? '00000' : '25006', "in a read-only transaction: $name()");
 }
+$reader->close;
 
 # Due jobs and an ended lease wait in the standby until it is promoted.
 my $due = $first->safe_psql('postgres', q{SELECT jobq.enqueue('late', delay => '1 day')});

@@ -27,15 +27,14 @@ poll_until('promoted', 'SELECT NOT pg_is_in_recovery()', node => $old);
 $old->safe_psql('postgres', 'CHECKPOINT');
 is($old->safe_psql('postgres', 'SELECT timeline_id FROM pg_control_checkpoint()'), '3', 'the old server is on timeline 3');
 
-sub old { return $old->safe_psql('postgres', shift); }
+sub old { return sql(shift, 'postgres', $old); }
 
 # Nothing runs jobs, and no process of jobq changes a table.
 sub disable
 {
 	my ($node) = @_;
-	$node->safe_psql('postgres', 'ALTER SYSTEM SET jobq.enabled = off');
-	$node->reload;
-	poll_until('the scheduler and its executors leave', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type IN ('jobq scheduler', 'jobq executor')});
+	configure('jobq.enabled = off', $node);
+	poll_until('the scheduler and its executors leave', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type IN ('jobq scheduler', 'jobq executor')}, node => $node);
 	return;
 }
 
@@ -160,7 +159,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 {
 	my ($name, %how) = @$try;
 	my $new = upgrade($name, %how);
-	my $sql = sub { return $new->safe_psql('postgres', shift); };
+	my $sql = sub { return sql(shift, 'postgres', $new); };
 	my $completed = sub { return $sql->("SELECT jobq.complete(job_id, token) FROM hand WHERE what = '$_[0]'"); };
 
 	is($sql->('SELECT timeline_id FROM pg_control_checkpoint()'), '1', "$name: the timeline starts again");

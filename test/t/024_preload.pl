@@ -5,6 +5,7 @@ use warnings;
 
 use Jobq;
 use JobqCalls;
+use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -12,7 +13,7 @@ $node = jobq_node('main');
 # _joining() needs nothing of the library's state: the views that ask it can be read in any case
 my @calls = grep { $_->[0] ne '_joining' } jobq_calls($node);
 cmp_ok(scalar @calls, '>=', 35, 'the functions are found in the catalog');
-sql(q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
+sql(q{SELECT jobq.create_queue('q', lease => '1 hour'); SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
 my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')});
 my $states = q{SELECT 'ready', job_id, attempt FROM jobq.ready UNION ALL SELECT 'delayed', job_id, attempt FROM jobq.delayed UNION ALL SELECT 'active', unnest(job_ids), unnest(attempts) FROM jobq.lease ORDER BY 1, 2};
 my $before = sql($states);
@@ -23,14 +24,19 @@ my %plain = map { $_ => 1 } qw(clock discard_outbox error_kind fence outbox_metr
 sub all_refused
 {
 	my ($what, $state, $message) = @_;
+	my $session = JobqSession->new($node);
 	for (@calls)
 	{
 		my ($name, $call) = @$_;
-		my ($got, $text) = sqlstate_of($node, $call);
+		$session->send($call);
+		$session->result // die "$name() has ended its session";
+		my $text = $session->errors;
+		my $got = $text =~ /ERROR:\s+(\w{5}):/ ? $1 : '00000';
 		next if $plain{$name} && $got eq '00000';
 		is($got, $state, "$what: $name()");
 		like($text, $message, "$what: $name() says why and what to do");
 	}
+	$session->close;
 	return;
 }
 

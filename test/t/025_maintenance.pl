@@ -242,32 +242,28 @@ SELECT jobq.enqueue('flow', delay => '5 ms');
 SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('flow')) x;
 SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) FROM jobq.dequeue('flow', 4)) x;
 });
-my ($out, $err) = ('', '');
-my $flow = IPC::Run::start([ $node->installed_command('pgbench'), '-n', '-h', $node->host, '-p', $node->port, '-c', '4', '-T', '12', '-f', "$dir/flow.sql", 'postgres' ],
-	'<', \undef, '>', \$out, '2>', \$err);
+my $flow = start_pgbench('-c', 4, '-R', 200, '-f', "$dir/flow.sql");
 poll_until('jobs flow', q{SELECT completed_total > 100 FROM jobq.queues WHERE queue = 'flow'});
 my $log_start = -s $node->logfile;
-my $rounds = 0;
-my $running = sub { eval { $flow->pump_nb }; return $flow->pumpable; };
-while ($running->())
+my $completed = q{SELECT completed_total FROM jobq.queues WHERE queue = 'flow'};
+for my $round (1 .. 3)
 {
+	my $before = sql($completed);
 	for my $table (qw(ready job lease delayed failure))
 	{
 		sql("REINDEX TABLE CONCURRENTLY jobq.$table");
 		sql("VACUUM FULL jobq.$table");
 		sql("REINDEX TABLE jobq.$table");
 		sql("VACUUM (ANALYZE) jobq.$table");
-		last unless $running->();
 	}
 	sql('CREATE INDEX CONCURRENTLY dba_flow ON jobq.ready (priority)');
 	sql('DROP INDEX CONCURRENTLY jobq.dba_flow');
-	$rounds++;
+	becomes("SELECT ($completed) > $before", "maintenance went round while jobs flowed, round $round");
 }
-$flow->finish;
-cmp_ok($rounds, '>', 0, 'maintenance went round while jobs flowed');
-my @errors = grep { /(ERROR|FATAL|PANIC):/ } split /\n/, slurp_file($node->logfile, $log_start);
+stop_pgbench_ok($flow, 'no client failed meanwhile');
+# The scheduler and autovacuum give way to a lock that lasts long.
+my @errors = grep { /(ERROR|FATAL|PANIC):/ && !/due to lock timeout|canceling autovacuum/ } split /\n/, slurp_file($node->logfile, $log_start);
 is("@errors[0 .. ($#errors < 3 ? $#errors : 3)]", '', 'no statement failed meanwhile');
-is($flow->result(0), 0, 'and no client') or diag($err);
 indexes_ok('flow');
 my $live = q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'flow' AND state IN ('ready', 'delayed', 'active')};
 poll_until('all jobs get done', sub {

@@ -8,7 +8,7 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('main',
+$node = jobq_node('main', test => 1,
 	conf => "jobq.rescan_interval = 1s\njobq.max_queues = 6\njobq.max_cursors = 16\njobq.max_databases = 2\njobq.scheduler_idle_timeout = 1s\n");
 
 # Takes and completes all that can be had now; returns the ids.
@@ -37,7 +37,7 @@ sub counts_ok
 }
 
 # Two-phase commit: no process of ours is told of its second phase. The claims have gone past long since.
-sql(q{SELECT jobq.create_queue('p', backoff => 'fixed', backoff_base => '0 s')});
+sql(q{SELECT jobq.create_queue('p', lease => '1 day', backoff => 'fixed', backoff_base => '0 s')});
 for my $delay ('NULL', "'10 ms'")
 {
 	my $id = sql("BEGIN; SELECT jobq.enqueue('p', delay => $delay); PREPARE TRANSACTION 'enqueue'");
@@ -45,7 +45,7 @@ for my $delay ('NULL', "'10 ms'")
 	is(scalar(drain('p')), 5, 'others are taken while it is prepared');
 	is(scalar(drain('p')), 0, 'it is not');
 	my $waiter = JobqSession->new($node);
-	$waiter->send(q{CALL jobq.wait('p', '50 s')});
+	$waiter->send(q{CALL jobq.wait('p', '1 hour')});
 	poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 	sql(q{COMMIT PREPARED 'enqueue'});
 	is($waiter->result, 't', 'COMMIT PREPARED of an enqueue: a waiter is told');
@@ -109,22 +109,24 @@ $locker->query("BEGIN; SELECT * FROM jobq.ready WHERE seq = $first FOR UPDATE");
 is(join(' ', drain('p')), $second, 'a ready row locked by hand is passed over');
 $locker->query('ROLLBACK');
 comes_ok('p', $first, 'and comes when it is let go');
-$first = sql(q{SELECT jobq.enqueue('p', delay => '200 ms')});
+$first = sql(q{SELECT jobq.enqueue('p', delay => '1 hour')});
 $locker->query("BEGIN; SELECT * FROM jobq.delayed WHERE job_id = $first FOR UPDATE");
-$second = sql(q{SELECT jobq.enqueue('p', delay => '250 ms')});
+$second = sql(q{SELECT jobq.enqueue('p', delay => '1 hour')});
+advance_clock('1 hour');
 comes_ok('p', $second, 'a delayed row locked by hand holds up no other');
 $locker->query('ROLLBACK');
 comes_ok('p', $first, 'and is promoted when it is let go');
 ($first, $second) = split /\n/, sql(q{SELECT jobq.enqueue('p') FROM generate_series(1, 2)});
-sql(q{SELECT jobq.dequeue('p', lease => '500 ms') FROM generate_series(1, 2)});
+sql(q{SELECT jobq.dequeue('p', lease => '1 hour') FROM generate_series(1, 2)});
 $locker->query("BEGIN; SELECT * FROM jobq.lease WHERE $first = ANY (job_ids) FOR UPDATE");
+advance_clock('1 hour');
 comes_ok('p', $second, 'a lease row locked by hand holds up no other');
 $locker->query('ROLLBACK');
 comes_ok('p', $first, 'and is ended when it is let go');
 counts_ok('after locks by hand');
 
 # More priorities than cursors, in both lanes.
-sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s')});
+sql(q{SELECT jobq.create_queue('q', lease => '1 day', backoff => 'fixed', backoff_base => '0 s')});
 sql(q{SELECT jobq.enqueue('q', to_jsonb(n), priority => n) FROM generate_series(40, 1, -1) n, generate_series(1, 2)});
 is(sql(q{SELECT count(*) FROM (SELECT jobq.nack(job_id, token) FROM jobq.dequeue('q', 40)) x}), '40', 'half of them go back');
 my $order = sql(q{SELECT string_agg(priority::text, ' ' ORDER BY n) FROM (SELECT priority, row_number() OVER () n FROM jobq.dequeue('q', 33)) x});
@@ -133,7 +135,7 @@ is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 100)}), '47', 'and all come');
 sql(q{SELECT jobq.enqueue('q', priority => 500)});
 is(scalar(drain('q')), 1, 'a new priority, too');
 sql(q{SELECT jobq.enqueue('q', priority => 499)});
-is(sql(q{CALL jobq.wait('q', '10 s')}), 't', 'and is waited for');
+is(sql(q{CALL jobq.wait('q', '1 hour')}), 't', 'and is waited for');
 is(scalar(drain('q')), 1, 'and taken');
 $locker->query(q{BEGIN; SELECT jobq.enqueue('q', priority => 498)});
 sql(q{SELECT jobq.enqueue('q', priority => 498)});
@@ -145,7 +147,7 @@ counts_ok('after many priorities');
 
 # More queues than slots.
 my @many = map { "many$_" } 1 .. 9;
-sql(join ';', map { "SELECT jobq.create_queue('$_', backoff => 'fixed', backoff_base => '0 s')" } @many);
+sql(join ';', map { "SELECT jobq.create_queue('$_', lease => '1 day', backoff => 'fixed', backoff_base => '0 s')" } @many);
 for my $round (1, 2)
 {
 	for my $queue (@many)
@@ -155,19 +157,20 @@ for my $round (1, 2)
 		is($job, $now, "$queue, round $round: taken");
 		my $soon = sql("SELECT jobq.enqueue('$queue', delay => '20 ms')");
 		is(sql("SELECT jobq.nack($job, $t)"), 'retry', "$queue: failed");
-		is(sql("CALL jobq.wait('$queue', '10 s')"), 't', "$queue: waited for");
+		is(sql("CALL jobq.wait('$queue', '1 hour')"), 't', "$queue: waited for");
 		my @got;
 		poll_until("$queue: all come", sub { push @got, drain($queue); return @got >= 2; });
 		is(join(' ', sort @got), join(' ', sort $now, $soon), "$queue: the retried and the delayed one come");
 	}
 }
 sql("SELECT jobq.enqueue('many9') FROM generate_series(1, 3)");
-sql(q{SELECT job_id FROM jobq.dequeue('many9', lease => '1 s')});
+sql(q{SELECT job_id FROM jobq.dequeue('many9', lease => '1 hour')});
 is(sql(q{SELECT ready || ' ' || active FROM jobq.queues WHERE queue = 'many9'}), '2 1', 'the view counts a queue without a slot');
+advance_clock('1 hour');
 my $seen = 0;
 poll_until('a lease of a queue without a slot ends', sub { $seen += drain('many9'); return $seen == 3; });
 my $waiter = JobqSession->new($node);
-$waiter->send(q{SELECT job_id FROM jobq.dequeue('many9', wait => '50 s')});
+$waiter->send(q{SELECT job_id FROM jobq.dequeue('many9', wait => '1 hour')});
 poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 $id = sql(q{SELECT jobq.enqueue('many9')});
 is($waiter->result, $id, 'a waiter of a queue without a slot gets its job');
@@ -252,7 +255,7 @@ my %poison = (
 
 sub load_ok
 {
-	my ($what, $seconds, %scripts) = @_;
+	my ($what, $transactions, %scripts) = @_;
 	my $seed = int(rand(2**31));
 	note("$what: seed $seed");
 	my @files;
@@ -265,7 +268,7 @@ sub load_ok
 	{
 		local $ENV{PGHOST} = $off->host;
 		local $ENV{PGPORT} = $off->port;
-		command_ok([ $off->installed_command('pgbench'), '-n', '-c', '12', '-j', '2', '-T', $seconds, "--random-seed=$seed", @files, 'postgres' ], "$what: load");
+		command_ok([ $off->installed_command('pgbench'), '-n', '-c', '12', '-j', '2', '-t', $transactions, "--random-seed=$seed", @files, 'postgres' ], "$what: load");
 	}
 	my $live = q{SELECT count(*) FROM jobq.job};
 	poll_until("$what: all jobs get done", sub {
@@ -276,8 +279,8 @@ sub load_ok
 	is($off->safe_psql('postgres', $live), '0', "$what: nothing is forgotten");
 	return;
 }
-load_ok('mixed', 8, %script);
-load_ok('rollbacks', 4, %poison);
+load_ok('mixed', 200, %script);
+load_ok('rollbacks', 300, %poison);
 my @failed = grep { /ERROR:/ } split /\n/, slurp_file($off->logfile);
 is("@failed", '', 'no statement of them failed');
 is( $off->safe_psql('postgres', q{SELECT enqueued_total - completed_total FROM jobq.queues}), '0', 'as many were completed as were enqueued');

@@ -148,6 +148,7 @@ sql(q{SELECT jobq.create_queue('s', keep_completed => '0 s'); SELECT jobq.schedu
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
 sql(q{ALTER TABLE jobq.schedule SET (autovacuum_enabled = off)}); # it reads them, too
 sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP UPDATE jobq.schedule SET next_run = next_run + interval '1 us', version = version + 1; END LOOP; END$$});
+close_sessions(); # which counts its buffers now, and not later
 # Waits for some runs. Returns how many there were so far, and the buffers of the table and its indexes.
 sub runs_and_buffers
 {

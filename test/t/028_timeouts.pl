@@ -85,12 +85,14 @@ is($reader->state($_), '25006', "read-only by default: $_") for q{SELECT jobq.en
 $reader->close;
 
 # statement_timeout ends each kind of wait; a job that comes in time is given.
-my $hasty = JobqSession->new($node, user => 'hasty');
+my $hasty = JobqSession->new($node, user => 'hasty', lazy => 1);
 for my $wait (@waits)
 {
 	$hasty->send($wait);
 	ends_ok($hasty, '57014', "statement_timeout: $wait");
 }
+# On a busy machine, even this statement can time out.
+poll_until('no timeout', sub { $hasty->state('SET statement_timeout = 0') eq '00000' });
 sql(q{SELECT jobq.enqueue('q')});
 is($hasty->query(q{CALL jobq.wait('q', '1 hour')}), 't', 'the session goes on: wait');
 is($hasty->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}), '1', 'dequeue and complete');
@@ -238,9 +240,8 @@ for (0 .. 2)
 	$waiters[$_]->send($wait);
 }
 waits('three wait', @waiters);
-my $begun = time;
 $node->stop('fast');
-cmp_ok(time - $begun, '<', 20, 'a fast shutdown ends them at once');
+is($_->state(''), '57P01', 'a fast shutdown ends the wait of an hour') for @waiters;
 $_->close for @waiters, $s, $blocker;
 my @errors = grep { /FATAL|PANIC/ && !/terminating (connection|background worker)|shutting down|starting up|connection to client lost/ } split /\n/, slurp_file($node->logfile);
 is("@errors", '', 'nobody ended but those that were ended');

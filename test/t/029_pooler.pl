@@ -15,10 +15,10 @@ $node = jobq_node('main', conf => "jobq.rescan_interval = 1s\n");
 my $dir = PostgreSQL::Test::Utils::tempdir_short();
 my $port = PostgreSQL::Test::Cluster::get_free_port();
 my ($host, $server_port) = ($node->host, $node->port);
-my $user = getpwuid($<); # auth_type any: it is named in the connection to the server
+sql('CREATE ROLE pooled SUPERUSER LOGIN');
 append_to_file("$dir/pgbouncer.ini", <<"INI");
 [databases]
-postgres = host=$host port=$server_port dbname=postgres user=$user
+postgres = host=$host port=$server_port dbname=postgres user=pooled
 [pgbouncer]
 listen_addr =
 unix_socket_dir = $dir
@@ -40,7 +40,7 @@ my $up = poll_until('the pooler is up', sub { $pooler->pump_nb if $pooler->pumpa
 BAIL_OUT("pgbouncer did not start: $err") unless $up;
 
 # Sessions of the pool, and what they hold between transactions.
-my $pool = q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()};
+my $pool = q{SELECT pid FROM pg_stat_activity WHERE usename = 'pooled'};
 my @c = map { client() } 1 .. 5;
 # Those of plpgsql come when it is loaded. jobq itself sets client_connection_check_interval in sessions that take jobs.
 my $settings = q{SELECT string_agg(name || '=' || setting, ',' ORDER BY name) FROM pg_settings
@@ -50,8 +50,8 @@ my $clean = $c[0]->query($settings);
 sub clean_ok
 {
 	my ($what) = @_;
-	is(sql("SELECT count(*) FROM pg_locks WHERE pid IN ($pool)"), '0', "$what: no lock is left");
-	is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pool) AND (state <> 'idle' OR backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)"), '0',
+	becomes("SELECT count(*) = 0 FROM pg_locks WHERE pid IN ($pool)", "$what: no lock is left");
+	becomes("SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pool) AND (state <> 'idle' OR backend_xmin IS NOT NULL OR backend_xid IS NOT NULL)",
 		"$what: and no transaction");
 	for my $client (@c[ 0, 1 ])
 	{
@@ -67,7 +67,7 @@ sub clean_ok
 my $turn = 0;
 sub any { return $c[ $turn++ % @c ]; }
 
-any()->query(q{SELECT jobq.create_queue('dlq'); SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s', dead_letter_queue => NULL)});
+any()->query(q{SELECT jobq.create_queue('dlq', lease => '1 hour'); SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s', dead_letter_queue => NULL)});
 any()->query(q{SELECT jobq.alter_queue('q', lease => '1 hour')});
 any()->query(q{SELECT jobq.rename_queue('dlq', 'other')});
 any()->query(q{SELECT jobq.pause_queue('q')});
@@ -148,7 +148,7 @@ SQL
 {
 	local $ENV{PGHOST} = $dir;
 	local $ENV{PGPORT} = $port;
-	command_ok([ $node->installed_command('pgbench'), '-n', '-c', '8', '-T', '3', '-M', 'simple', '-f', "$dir/load.sql", 'postgres' ], 'a load through the pool');
+	command_ok([ $node->installed_command('pgbench'), '-n', '-c', '8', '-t', '100', '-M', 'simple', '-f', "$dir/load.sql", 'postgres' ], 'a load through the pool');
 }
 poll_until('all jobs get done', sub {
 	any()->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 1000)) x});

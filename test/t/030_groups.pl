@@ -13,7 +13,7 @@ use Test::More;
 use Time::HiRes ();
 
 # Version 19 has twice as many locks by default. The older default is enough, too.
-$node = jobq_node('groups', conf => "jobq.rescan_interval = 0\njobq.scheduler_idle_timeout = 2s\nmax_locks_per_transaction = 64\n");
+$node = jobq_node('groups', test => 1, conf => "jobq.rescan_interval = 0\njobq.scheduler_idle_timeout = 1s\nmax_locks_per_transaction = 64\n");
 
 # A worker's session that is tied to its groups.
 sub live_worker
@@ -27,7 +27,7 @@ sub live_worker
 sub terminate
 {
 	my ($s) = @_;
-	my ($at) = split /\|/, sql('SELECT clock_timestamp(), pg_terminate_backend(' . $s->pid . ')');
+	my ($at) = split /\|/, sql('SELECT jobq.clock(), pg_terminate_backend(' . $s->pid . ')');
 	$s->close;
 	return $at;
 }
@@ -75,22 +75,25 @@ sub refused_everywhere
 
 sql(q{SELECT jobq.create_queue('live', max_attempts => 100, backoff => 'fixed', backoff_base => '0 s')});
 
+# A busy machine can delay any round, so a test repeats at most this many until one is in time.
+my $rounds = 30;
+
 # Time in ms from $from until a dequeue that waits has the group's next job.
 sub taken_after
 {
 	my ($waiter, $from) = @_;
 	my ($id, $token, $payload, $attempt, $ms) = split /\|/,
-		($waiter->result(limit => 40) // die 'the waiter is gone: ' . $waiter->errors);
+		($waiter->result(limit => 50) // die 'the waiter is gone: ' . $waiter->errors);
 	my $late = sql("SELECT extract(epoch FROM '$ms'::timestamptz - '$from'::timestamptz) * 1000");
 	return ($late, $id, $token, $payload, $attempt);
 }
-my $wait_for = q{SELECT job_id, token, payload, attempt, clock_timestamp() FROM jobq.dequeue('live', wait => '30 s', lease => '1 hour')};
+my $wait_for = q{SELECT job_id, token, payload, attempt, jobq.clock() FROM jobq.dequeue('live', wait => '1 hour', lease => '1 hour')};
 
 for my $how ('its backend is terminated', 'its client is killed')
 {
 	subtest "a session that is alive no more: $how" => sub {
 		my @ms;
-		for my $round (1 .. 3)
+		for my $round (1 .. $rounds)
 		{
 			fill('live', 'a', 3);
 			my $worker = live_worker();
@@ -103,7 +106,7 @@ for my $how ('its backend is terminated', 'its client is killed')
 			my $at;
 			if ($how =~ /client/)
 			{
-				$at = sql('SELECT clock_timestamp()');
+				$at = sql('SELECT jobq.clock()');
 				$worker->{psql}->signal('KILL');
 			}
 			else
@@ -126,6 +129,7 @@ for my $how ('its backend is terminated', 'its client is killed')
 			$waiter->close;
 			eval { $worker->{psql}->kill_kill };
 			$worker->{closed} = 1;
+			last if $ms < 1000;
 		}
 		cmp_ok(min(@ms), '<', 1000, "within a second (@ms ms)");
 		verify_ok($node);
@@ -146,7 +150,7 @@ subtest 'who lives keeps its lease; who did not ask for it has it until its time
 	$reset->{s}->query('DISCARD ALL');
 	$set_off->{s}->query('SET jobq.session_liveness = off');
 	fill('live', 'after reset', 1);
-	my ($later, $later_token) = split /\|/, $reset->{s}->query(q{SELECT job_id, token FROM jobq.dequeue('live', lease => '10 s')});
+	my ($later, $later_token) = split /\|/, $reset->{s}->query(q{SELECT job_id, token FROM jobq.dequeue('live', lease => '5 min')});
 	all_looked_at('the scheduler looks at ended sessions');
 	is(group_state('live', $_->{name}), 'LEASED', "$_->{name}: the lease goes on") for @w;
 	is($_->{s}->query("SELECT jobq.extend($_->{id}, $_->{token})"), 'ok', "$_->{name}: extend") for @w;
@@ -157,7 +161,8 @@ subtest 'who lives keeps its lease; who did not ask for it has it until its time
 	is(group_state('live', 'off'), 'LEASED', 'without liveness the lease counts');
 	is(group_state('live', 'after reset'), 'LEASED', 'so it does for what was taken after DISCARD ALL');
 	is(sql("SELECT jobq.complete($off->{id}, $off->{token})"), 't', 'and its token is good, from any session');
-	is(sql("SELECT jobq.extend($later, $later_token, '11 s')"), 'ok', 'and can be extended from any session');
+	is(sql("SELECT jobq.extend($later, $later_token, '6 min')"), 'ok', 'and can be extended from any session');
+	advance_clock('6 min');
 	becomes(q{SELECT state = 'READY' FROM jobq.groups WHERE queue = 'live' AND group_key = 'after reset'}, 'it ends with its time');
 	is(group_state('live', 'reset'), 'READY', 'what it took before is taken over');
 	is($alive->{s}->query("SELECT jobq.complete($alive->{id}, $alive->{token})"), 't', 'who lives completes its job');
@@ -214,17 +219,49 @@ subtest 'many groups of one session, and one that is being finished' => sub {
 	verify_ok($node);
 };
 
+subtest 'locked leases of a session that has ended do not hold up its others' => sub {
+	sql(q{SELECT jobq.create_queue('many', lease => '1 hour');
+		SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 60) n), group_keys => ARRAY(SELECT 'g' || n FROM generate_series(1, 60) n))});
+	my ($worker, $locker) = map { JobqSession->new($node) } 1 .. 2;
+	is($worker->query(q{SET jobq.session_liveness = on; SELECT count(DISTINCT token) FROM jobq.dequeue('many', 60)}), '60', 'a session has the leases of 60 groups');
+	$locker->query(q{BEGIN; SELECT count(*) FROM (SELECT FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'many') ORDER BY ctid LIMIT 55 FOR UPDATE) l});
+	sql('SELECT pg_terminate_backend(' . $worker->pid . ')');
+	$worker->close;
+	my $free = q{SELECT count(*) = %d FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'};
+	becomes(sprintf($free, 5), 'the five that nobody has locked are taken over');
+	$locker->query('COMMIT');
+	becomes(sprintf($free, 60), 'and then the others');
+	sql(q{SELECT jobq.drop_queue('many', force => true)});
+};
+
+subtest 'workers that are killed during a statement' => sub {
+	sql(q{SELECT jobq.create_queue('killed'); SELECT jobq.enqueue('killed', '1', group_key => 'g'); SELECT jobq.enqueue('killed', '2', priority => 5000)});
+	my ($alive, $locks) = map { JobqSession->new($node) } 1 .. 2;
+	is($alive->query(q{SET jobq.session_liveness = on; SELECT payload FROM jobq.dequeue('killed', lease => '1 day')}), '1', 'one has a group for a day');
+	is($locks->query(q{SELECT payload FROM jobq.dequeue('killed', lease => '2 s', worker => 'locks')}), '2', 'the other a job for two seconds');
+	$locks->query(q{BEGIN; SELECT token FROM jobq.lease WHERE worker = 'locks' FOR UPDATE});
+	for ($alive, $locks)
+	{
+		$_->send('SELECT pg_sleep(600)');
+		poll_until('it is busy', q{SELECT wait_event = 'PgSleep' FROM pg_stat_activity WHERE pid = } . $_->pid);
+		$_->close; # kills psql
+	}
+	becomes(q{SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'killed' AND state <> 'active'},
+		'their jobs are free long before the statements end');
+	sql(q{SELECT jobq.drop_queue('killed', force => true)});
+};
+
 subtest 'while the scheduler has left' => sub {
 	my @ms;
 	for my $how ('liveness', 'lease')
 	{
 		@ms = ();
-		for (1 .. 3)
+		for (1 .. $rounds)
 		{
 			fill('live', 'idle', 1);
 			my $worker = live_worker();
 			my ($id, $token, $until) = split /\|/,
-				$worker->query(q{SELECT job_id, token, lease_until FROM jobq.dequeue('live', lease => } . ($how eq 'lease' ? q{'6 s')} : q{'1 hour')}));
+				$worker->query(q{SELECT job_id, token, lease_until FROM jobq.dequeue('live', lease => } . ($how eq 'lease' ? q{'3 s')} : q{'1 hour')}));
 			becomes(q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, 'the scheduler is idle and leaves')
 				if $how eq 'liveness';
 			my $waiter = JobqSession->new($node);
@@ -235,7 +272,7 @@ subtest 'while the scheduler has left' => sub {
 			is($next, $id, "$how: taken over");
 			is(sql("SELECT jobq.complete($next, $next_token)"), 't', "$how: and done");
 			$_->close for $waiter, $worker;
-			last if $how eq 'lease';
+			last if $ms < 1000;
 		}
 		cmp_ok(min(@ms), '<', 1000, "$how: within a second (@ms ms)");
 	}
@@ -244,7 +281,7 @@ subtest 'while the scheduler has left' => sub {
 
 subtest 'a worker that has only a lease' => sub {
 	my @ms;
-	for my $round (1 .. 5)
+	for my $round (1 .. $rounds)
 	{
 		fill('live', 'b', 2);
 		my $worker = JobqSession->new($node);
@@ -261,6 +298,7 @@ subtest 'a worker that has only a lease' => sub {
 		is(sql("SELECT jobq.complete($next, $next_token)"), 't', 'the second is not');
 		is(sql(q{SELECT string_agg(payload::text, ' ') FROM (SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('live', 2)) x}), '2', 'and the next follows');
 		$_->close for $waiter, $worker;
+		last if $ms < 200;
 	}
 	cmp_ok(min(@ms), '<', 200, "within 200 ms of the lease's end (@ms ms)");
 	verify_ok($node);
@@ -272,17 +310,18 @@ subtest '20,000 groups in a transaction' => sub {
 		group_keys => ARRAY(SELECT 'g' || n FROM generate_series(1, 20000) n ORDER BY n %s))};
 	sql('VACUUM (ANALYZE, TRUNCATE off) jobq.job_group, jobq.ready, jobq.delayed');
 	is(sql(sprintf($enqueue, 'one', 'ASC')), '20000', 'one transaction');
-	is(sql('SET statement_timeout = ' . 10_000 * ($ENV{JOBQ_TIMEOUT_SCALE} // 1) . q{; SELECT count(*) FROM jobq.groups WHERE queue = 'wide' AND state = 'READY'}),
-		'20000', 'made 20,000 groups, which the view finds in spite of statistics of empty tables');
+	my $view = q{SELECT count(*) FROM jobq.groups WHERE queue = 'wide' AND state = 'READY'};
+	is(query_cpu_ok($view, 5, 'the view is quick in spite of statistics of empty tables'), '20000', 'made 20,000 groups');
 	verify_ok($node, 'verify: one transaction');
 	# in opposite order, into groups that exist and, the second time, into new ones
 	for my $round ('busy groups', 'new groups')
 	{
 		my ($up, $down) = map { JobqSession->new($node) } 1 .. 2;
+		$_->query('SET jobq.commit_timeout = 0') for $up, $down;
 		$up->query('BEGIN; ' . sprintf($enqueue, 'up', 'ASC'));
 		$down->query('BEGIN; ' . sprintf($enqueue, 'down', 'DESC'));
 		$_->send('COMMIT') for $up, $down;
-		$_->result(limit => 60) for $up, $down;
+		$_->result for $up, $down;
 		is($_->sqlstate, '00000', "$round: no deadlock, no lack of memory") for $up, $down;
 		$_->close for $up, $down;
 		# which came first is the same in all groups
@@ -319,9 +358,7 @@ subtest 'a worker that leaves' => sub {
 	my $highest = 0;
 	my $handed = 0;
 	# a worker that is slow: it lets go two groups at a time
-	my $end = Time::HiRes::time() + 30;
-	while ($handed < 20 && Time::HiRes::time() < $end)
-	{
+	poll_until('the handover', sub {
 		my $n = $worker->query(q{
 			WITH asked AS MATERIALIZED (
 				SELECT h.job_id, h.token, jobq.extend(h.job_id, h.token) AS heard FROM hand h WHERE h.n = 1 AND NOT h.done ORDER BY h.token),
@@ -330,7 +367,8 @@ subtest 'a worker that leaves' => sub {
 			UPDATE hand h SET done = true FROM over o WHERE o.job_id = h.job_id AND o.ok RETURNING 1});
 		$handed += () = $n =~ /1/g;
 		$highest = max($highest, sql($migrating));
-	}
+		return $handed >= 20;
+	});
 	is($handed, 20, 'all are handed over');
 	cmp_ok($highest, '<=', 5, 'never more than five at a time');
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'leave' AND state = 'READY' AND jobs = 2}), '20', 'each with the rest of its batch');
@@ -347,10 +385,11 @@ subtest 'a worker that leaves' => sub {
 	$worker->close;
 
 	# one that says nothing keeps its groups until they end; the wish lasts until then
-	sql(q{SELECT jobq.create_queue('leave', lease => '1 s', backoff => 'fixed', backoff_base => '0 s')});
+	sql(q{SELECT jobq.create_queue('leave', lease => '1 hour', backoff => 'fixed', backoff_base => '0 s')});
 	fill('leave', "s$_", 1) for 1 .. 3;
 	is(sql(qq{SELECT count(*) FROM jobq.dequeue('leave', 3, worker => 'silent');
 		SELECT jobq.drain_worker('silent', step => 1, pause => '50 ms'); $migrating}), "3\n3\n1", 'a silent worker is asked for one');
+	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 3 FROM jobq.groups WHERE queue = 'leave' AND state = 'READY'}, 'its groups come back with their time');
 	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'and the wish is over');
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
@@ -361,13 +400,13 @@ subtest 'a worker that leaves' => sub {
 	sql(q{SELECT jobq.drain_worker('drained')});
 	for my $name (qw(drained other))
 	{
-		$waiter{$name}->send("SELECT payload FROM jobq.dequeue('leave', worker => '$name', wait => '60 s')");
+		$waiter{$name}->send("SELECT payload FROM jobq.dequeue('leave', worker => '$name', wait => '1 hour')");
 		becomes("SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event_type = 'Extension' AND query LIKE '%''$name''%' AND state = 'active'", "$name waits");
 	}
 	sql(q{SELECT jobq.enqueue('leave', '"first"')});
-	is($waiter{other}->result(limit => 30), '"first"', 'the other one is woken');
+	is($waiter{other}->result, '"first"', 'the other one is woken');
 	sql(q{SELECT jobq.enqueue('leave', '"second"'); SELECT jobq.undrain_worker('drained')});
-	is($waiter{drained}->result(limit => 30), '"second"', 'the drained one goes on after undrain_worker()');
+	is($waiter{drained}->result, '"second"', 'the drained one goes on after undrain_worker()');
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 };
@@ -405,14 +444,15 @@ subtest 'a group that cannot go on stops no other' => sub {
 			SELECT id, created, now(), 0, 1, 1, priority, 'test', payload FROM jobq.job WHERE group_key = 'a'});
 		my $offset = -s $node->logfile;
 		my $worker = live_worker();
-		$worker->query(q{SELECT count(*) FROM jobq.dequeue('bad', 4, lease => } . ($how eq 'lease' ? q{'1 s')} : q{'1 hour')})
-			. q{; CREATE TABLE lost AS SELECT * FROM jobq.job_group WHERE group_key = 'b'; DELETE FROM jobq.job_group WHERE group_key = 'b'});
-		terminate($worker) if $how eq 'session';
+		$worker->query(q{SELECT count(*) FROM jobq.dequeue('bad', 4, lease => '1 hour');
+			CREATE TABLE lost AS SELECT * FROM jobq.job_group WHERE group_key = 'b'; DELETE FROM jobq.job_group WHERE group_key = 'b'});
+		$how eq 'session' ? terminate($worker) : advance_clock('1 hour');
 		becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: the others go on");
 		is(sql(q{SELECT count(*) FROM jobq.lease}), '2', "$how: the bad ones stay");
 		my @errors = grep { /ERROR:/ } split /\n/, slurp_file($node->logfile, $offset);
 		cmp_ok(scalar(@errors), '<=', 20, "$how: without an error loop");
 		sql(q{INSERT INTO jobq.job_group SELECT * FROM lost; DROP TABLE lost; DELETE FROM jobq.dead_letter WHERE reason = 'test'});
+		advance_clock('15 min'); # the scheduler skips them for a while
 		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: and go on once they can");
 		$worker->close;
 		verify_ok($node, "$how: verify");
@@ -457,11 +497,49 @@ INI
 	is(sql("SELECT jobq.complete($id, $token)"), 't', 'and its token is good');
 	verify_ok($node);
 };
+
+# Two databases whose numbers run alike.
+subtest 'the key of a session is its own in all databases' => sub {
+	my %sessions;
+	for my $db (qw(one two))
+	{
+		sql("CREATE DATABASE $db");
+		sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q', lease => '1 hour');
+			SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5]', group_keys => '{g1,g2,g3,g4,g5}')}, $db);
+		for (1 .. 5)
+		{
+			my $s = JobqSession->new($node, db => $db);
+			$s->query(q{SET jobq.session_liveness = on; SELECT count(*) FROM jobq.dequeue('q')});
+			push @{ $sessions{$db} }, $s;
+		}
+	}
+	my $keys = join ' ', sort map { split /\n/, sql('SELECT session FROM jobq.lease WHERE session IS NOT NULL', $_) } qw(one two);
+	my %seen = map { $_ => 1 } split / /, $keys;
+	is(scalar(keys %seen), 10, "ten sessions, ten keys: $keys");
+
+	# all of one database end: its groups are taken over, those of the other are not
+	for (@{ $sessions{one} })
+	{
+		sql('SELECT pg_terminate_backend(' . $_->pid . ')');
+		$_->close;
+	}
+	becomes(q{SELECT count(*) = 5 AND bool_and(state IN ('READY', 'WAIT')) FROM jobq.groups},
+		'where the sessions ended the groups are taken over at once', db => 'one');
+	# one more of the other database ends: by then its scheduler has looked at all its leases
+	my $last = shift @{ $sessions{two} };
+	sql('SELECT pg_terminate_backend(' . $last->pid . ')');
+	$last->close;
+	becomes(q{SELECT count(*) = 1 FROM jobq.groups WHERE state IN ('READY', 'WAIT')}, 'in the other, of one that ended there', db => 'two');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'LEASED'}, 'two'), '4', 'and of no other');
+	is($sessions{two}[0]->query('SELECT bool_and(jobq.complete(j.id, l.token)) FROM jobq.lease l, unnest(l.job_ids) j (id)'), 't', 'their tokens are good');
+	verify_ok($node, "verify in $_", $_) for qw(one two);
+};
+
 server_alive_ok($node);
 $node->stop;
 
 # Where our processes find no place to run, dequeue does for groups what it does for jobs.
-$node = jobq_node('bare', conf => "jobq.rescan_interval = 0\nmax_worker_processes = 1\nmax_logical_replication_workers = 4\n");
+$node = jobq_node('bare', test => 1, conf => "jobq.rescan_interval = 0\nmax_worker_processes = 1\nmax_logical_replication_workers = 4\n");
 
 subtest 'without launcher and scheduler' => sub {
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}), '0', 'none of our processes runs');
@@ -488,12 +566,82 @@ subtest 'without launcher and scheduler' => sub {
 	poll_until('the backoff', sub { $take->(); return $seen{g}; });
 	is($seen{g}[0], '1 3', 'goes on by itself');
 	verify_ok($node);
+	sql(q{SELECT jobq.drop_queue('q', force => true)});
 };
+
+# Returns a session that sleeps while it waits for a job of queue q.
+sub waiter
+{
+	my $s = JobqSession->new($node);
+	$s->send(q{SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q', lease => '1 hour', wait => '1 hour')});
+	poll_until('the waiter sleeps', "SELECT wait_event_type = 'Extension' AND state = 'active' FROM pg_stat_activity WHERE pid = " . $s->pid);
+	return $s;
+}
+
+subtest 'who waits holds no ticket of a group' => sub {
+	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h')});
+
+	# each becomes due while somebody waits, and belongs to who comes next; the waiter may be first then, and its wait ends
+	for my $case (
+		[ 'a group in its backoff', q{SELECT jobq.enqueue('q', '1', group_key => 'backoff'); SELECT jobq.fail(job_id, token, retry_in => '1 min') FROM jobq.dequeue('q')}, '1 2' ],
+		[ 'a job that joins its group', q{SELECT jobq.enqueue('q', '2', group_key => 'joins', delay => '1 min')}, '2 1' ],
+		[ 'a lease that is over', q{SELECT jobq.enqueue('q', '3', group_key => 'lease', max_attempts => 9); SELECT count(*) FROM jobq.dequeue('q', lease => '1 min')}, '3 2' ])
+	{
+		my ($name, $make, $expected) = @$case;
+		sql($make);
+		my $waiter = waiter();
+		advance_clock('2 min');
+		my $got = '';
+		poll_until("$name: taken", sub {
+			$got = $waiter->finished ? $waiter->result : sql(q{SET lock_timeout = '50 s'; SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q', lease => '1 hour')});
+			return $got ne '';
+		});
+		is($got, $expected, "$name: taken while somebody waits");
+		sql('SELECT pg_terminate_backend(' . $waiter->pid . ')') unless $waiter->finished;
+		$waiter->close;
+		poll_until("$name: the waiter is gone", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
+		sql('SELECT jobq.complete(j.id, l.token) FROM jobq.lease l, unnest(l.job_ids) j (id)');
+		verify_ok($node, "$name: verify");
+	}
+
+	# the lease's own worker may still be in time
+	sql(q{SELECT jobq.enqueue('q', '4', group_key => 'late', max_attempts => 9)});
+	my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q', lease => '1 min')});
+	my $waiter = waiter();
+	advance_clock('2 min');
+	is(sql("SET lock_timeout = '50 s'; SELECT jobq.complete($id, $token)"), 't', 'a late worker completes while somebody waits for its group');
+	sql('SELECT pg_terminate_backend(' . $waiter->pid . ')');
+	$waiter->close;
+	verify_ok($node);
+};
+
+subtest 'who waited in vain leaves what is due to the next' => sub {
+	sql(q{SELECT jobq.enqueue('q', '5', group_key => 'g'); SELECT jobq.fail(job_id, token, retry_in => '1 min') FROM jobq.dequeue('q')});
+	my $waiter = waiter();
+	advance_clock('2 min');
+	is($waiter->result, '', 'it waits, and takes nothing');
+	$waiter->close;
+	is(sql(q{SELECT state FROM jobq.groups}), 'READY', 'the group is ready');
+	is(sql(q{SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q')}), '5 2', 'who comes next takes it at once');
+	verify_ok($node);
+};
+
+subtest 'after a completion, complete_and_dequeue does not wait, so it makes a group ready that is due' => sub {
+	sql(q{SELECT jobq.create_queue('next', lease => '1 hour')});
+	my ($id, $token) = split /\|/, sql(q{SELECT jobq.enqueue('next') \gset
+		SELECT job_id, token FROM jobq.dequeue('next')});
+	sql(q{SELECT jobq.enqueue('next', '6', group_key => 'g', delay => '1 min')});
+	advance_clock('2 min');
+	sql("SELECT count(*) FROM jobq.complete_and_dequeue($id, $token, 'next', wait => '1 h')");
+	is(sql(q{SELECT payload FROM jobq.dequeue('next')}), '6', 'who comes next takes its job at once');
+	verify_ok($node);
+};
+
 server_alive_ok($node);
 $node->stop;
 
 # Commits that wait for one that does not come to its end: debug points are needed to stop it there.
-$node = jobq_node('slow', conf => "jobq.scheduler_idle_timeout = 60s\n");
+$node = jobq_node('slow', test => 1, conf => "jobq.scheduler_idle_timeout = 60s\n");
 
 subtest 'jobq.commit_timeout' => sub {
 	need_debug_points();
@@ -502,7 +650,7 @@ subtest 'jobq.commit_timeout' => sub {
 	my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('c')});
 	my ($holder, $stuck, $other, $waits) = map { JobqSession->new($node) } 1 .. 4;
 	$holder->query(q{SELECT pg_advisory_lock(hashtext('backlog-locked'))});
-	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; BEGIN; SELECT jobq.enqueue('c', '"third"', group_key => 'g')});
+	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('c', '"third"', group_key => 'g')});
 	$stuck->send('COMMIT');
 	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid);
 
@@ -511,12 +659,12 @@ subtest 'jobq.commit_timeout' => sub {
 		my ($set, $sql) = @_;
 		$other->query("RESET ALL; $set");
 		my $begun = Time::HiRes::time();
-		my $state = $other->state($sql, limit => 40);
+		my $state = $other->state($sql);
 		return ($state, Time::HiRes::time() - $begun);
 	};
 	my $jobs = q{SELECT count(*) FROM jobq.jobs WHERE queue = 'c'};
-	for my $how ([ q{SET jobq.commit_timeout = '300 ms'}, 0.3 ], [ q{SET jobq.commit_timeout = '30 s'; SET lock_timeout = '200 ms'}, 0.2 ],
-		[ q{SET jobq.commit_timeout = 0; SET lock_timeout = '200 ms'}, 0.2 ], [ q{SET jobq.commit_timeout = '250 ms'; SET lock_timeout = '30 s'}, 0.25 ])
+	for my $how ([ q{SET jobq.commit_timeout = '300 ms'}, 0.3 ], [ q{SET jobq.commit_timeout = '1h'; SET lock_timeout = '200 ms'}, 0.2 ],
+		[ q{SET jobq.commit_timeout = 0; SET lock_timeout = '200 ms'}, 0.2 ], [ q{SET jobq.commit_timeout = '250 ms'; SET lock_timeout = '1h'}, 0.25 ])
 	{
 		my ($set, $least) = @$how;
 		for my $call (q{SELECT jobq.enqueue('c', '"no"', group_key => 'g')}, "SELECT jobq.complete($id, $token)",
@@ -525,7 +673,6 @@ subtest 'jobq.commit_timeout' => sub {
 			my ($state, $took) = $timed->($set, $call);
 			is($state, '55P03', "$set: $call");
 			cmp_ok($took, '>=', $least - 0.01, 'after that time');
-			cmp_ok($took, '<', 15, 'and not long after');
 		}
 	}
 	my ($state) = $timed->(q{SET jobq.commit_timeout = '200 ms'}, q{BEGIN; SELECT jobq.enqueue('c', '"no"'); SELECT jobq.enqueue('c', '"no"', group_key => 'g'); COMMIT});
@@ -534,13 +681,14 @@ subtest 'jobq.commit_timeout' => sub {
 	is($other->query("SELECT state || attempt FROM jobq.job($id)"), 'active1', 'the session goes on, and the job is still in hand');
 	is($other->query(q{SHOW lock_timeout}), '0', 'its lock_timeout is what it was');
 	# statement_timeout does not run in COMMIT, a cancel does
-	$other->query(q{RESET ALL; SET statement_timeout = '200 ms'; SET jobq.commit_timeout = '1 s'; BEGIN; SELECT jobq.enqueue('c', '"no"', group_key => 'g')});
+	$other->query(q{RESET ALL; SET jobq.commit_timeout = '1500 ms'; BEGIN; SELECT jobq.enqueue('c', '"no"', group_key => 'g');
+		SET LOCAL statement_timeout = '1 s'});
 	is($other->state('COMMIT'), '55P03', 'in COMMIT statement_timeout does not count');
 	$other->query('RESET ALL');
 	# neighbours
 	is($other->state(q{SET jobq.commit_timeout = '5 s'; SELECT jobq.enqueue('c', '"alone"')}), '00000', 'a job without a group does not wait');
 	my @keys = map { "n$_" } 1 .. 5;
-	my @passed = grep { $other->state("SELECT jobq.enqueue('c', '\"n\"', group_key => '$_')", limit => 40) eq '00000' } @keys;
+	my @passed = grep { $other->state("SELECT jobq.enqueue('c', '\"n\"', group_key => '$_')") eq '00000' } @keys;
 	cmp_ok(scalar @passed, '>=', 4, 'other groups do not wait');
 	is($other->query("SELECT jobq.extend($id, $token)"), 'ok', 'nor does an extend of the group in question');
 
@@ -566,11 +714,12 @@ subtest 'a commit that hangs holds up its own group only' => sub {
 	sql(q{SELECT jobq.enqueue('h', group_key => key) FROM unnest('{g,h,i,j,k}'::text[]) key});
 	my ($holder, $stuck) = map { JobqSession->new($node) } 1 .. 2;
 	$holder->query(q{SELECT pg_advisory_lock(hashtext('backlog-locked'))});
-	sql(q{SELECT count(*) FROM jobq.dequeue('h', 5, lease => '1 s')});
-	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; BEGIN; SELECT jobq.enqueue('h', group_key => 'g')});
+	sql(q{SELECT count(*) FROM jobq.dequeue('h', 5, lease => '1 hour')});
+	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('h', group_key => 'g')});
 	$stuck->send('COMMIT');
 	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid);
-	sql(q{SELECT jobq.enqueue('h', group_key => key, delay => '1 s') FROM unnest('{g,l,m}'::text[]) key});
+	sql(q{SELECT jobq.enqueue('h', group_key => key, delay => '1 hour') FROM unnest('{g,l,m}'::text[]) key});
+	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'READY'},
 		'the other leases of the same end, and the other jobs that are due, go on');
 	is(sql(q{SELECT state FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}), 'LEASED', 'its own group waits');

@@ -3,6 +3,7 @@
 use strict;
 use warnings;
 
+use Cwd;
 use Jobq;
 use JobqSession;
 use List::Util qw(max min);
@@ -12,8 +13,15 @@ use Test::More;
 use Time::HiRes ();
 
 my $conf = "restart_after_crash = on\njobq.rescan_interval = 1s\nautovacuum = off\nwal_receiver_status_interval = 1\nwal_retrieve_retry_interval = 100ms\n";
-$node = jobq_node('first', conf => $conf, init => [ allows_streaming => 1 ]);
+$node = jobq_node('first', test => 1, conf => $conf, init => [ allows_streaming => 1 ]);
 my $kills = 0;
+
+# Lets a test change leases by hand, without the scheduler noticing.
+sub disable
+{
+	configure('jobq.enabled = off');
+	return poll_until('the scheduler leaves', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
+}
 
 sub crash
 {
@@ -36,35 +44,33 @@ subtest 'leases from before a crash' => sub {
 	sql(q{SELECT jobq.enqueue('q', '"alone"')});
 	sql(q{CREATE TABLE hand (what text PRIMARY KEY, job_id bigint, token bigint, lease_until timestamptz)});
 	my $keep = sub {
-		my ($lease, $liveness) = @_;
-		return sql("SET jobq.async_dequeue = off; SET jobq.session_liveness = $liveness;
-			INSERT INTO hand SELECT coalesce(group_key, 'alone'), job_id, token, lease_until FROM jobq.dequeue('q', lease => '$lease') RETURNING what");
+		return sql(q{INSERT INTO hand SELECT coalesce(group_key, 'alone'), job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what});
 	};
 	my $marked = JobqSession->new($node);
 	# each group in turn; a job without a group comes when its lane has its turn
 	sql(q{SELECT jobq.pause_group('q', k) FROM unnest('{long,short,over,marked,late}'::text[]) k});
-	is($keep->('4 s', 'off'), 'alone', 'taken: alone');
-	for my $take ([ 'long', '1 hour' ], [ 'short', '6 s' ], [ 'over', '4 s' ], [ 'late', '4 s' ])
+	is($keep->(), 'alone', 'taken: alone');
+	for my $key (qw(long short over late))
 	{
-		sql("SELECT jobq.resume_group('q', '$take->[0]')");
-		is($keep->($take->[1], 'off'), $take->[0], "taken: $take->[0]");
+		sql("SELECT jobq.resume_group('q', '$key')");
+		is($keep->(), $key, "taken: $key");
 	}
 	sql(q{SELECT jobq.resume_group('q', 'marked')});
 	$marked->query(q{SET jobq.session_liveness = on});
 	is($marked->query(q{SET jobq.async_dequeue = off;
-			INSERT INTO hand SELECT group_key, job_id, token, lease_until FROM jobq.dequeue('q', lease => '12 s') RETURNING what}),
+			INSERT INTO hand SELECT group_key, job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what}),
 		'marked', 'taken by a session that is tied to it');
 
 	crash();
 	$marked->close;
-	my $from = sql('SELECT pg_postmaster_start_time()');
 	my ($late, $late_token) = split /\|/, sql(q{SELECT job_id, token FROM hand WHERE what = 'late'});
 	# they have run out, as far as their own time goes, when the server had been down for long
-	sql(q{UPDATE jobq.lease l SET started = l.started - interval '1 hour', lease_until = l.lease_until - interval '1 hour' FROM hand h
-		WHERE h.token = l.token AND h.what IN ('alone', 'over', 'short', 'late')});
-	sql(q{SELECT jobq.enqueue('q', '"look"', delay => '10 ms')});
+	disable();
+	sql(q{UPDATE jobq.lease l SET started = now() - interval '1 hour' - v.length, lease_until = now() - interval '1 hour'
+		FROM hand h JOIN (VALUES ('alone', interval '2 s'), ('over', '2 s'), ('short', '4 s'), ('late', '1 hour')) v (what, length) USING (what)
+		WHERE h.token = l.token});
+	$node->append_conf('postgresql.conf', 'jobq.enabled = on');
 	crash();
-	$from = sql('SELECT pg_postmaster_start_time()');
 	my $at = {};
 	poll_until('leases end', sub {
 		for (split /\n/, sql(q{SELECT h.what || '|' || extract(epoch FROM clock_timestamp() - pg_postmaster_start_time()) FROM hand h
@@ -76,25 +82,27 @@ subtest 'leases from before a crash' => sub {
 		sql("SELECT jobq.extend($late, $late_token, '1 hour')") if !$at->{extended}++;
 		return $at->{short} && $at->{over} && $at->{alone};
 	});
-	cmp_ok($at->{alone} // 0, '>=', 3.9, 'a lease that is over has its length once more, from the start on');
-	cmp_ok($at->{alone} // 99, '<', 10, 'and no longer');
-	cmp_ok($at->{over} // 0, '>=', 3.9, 'so has that of a group');
-	cmp_ok($at->{over} // 99, '<', 10, 'and no longer');
-	cmp_ok($at->{short} // 0, '>=', 5.9, 'so has another one, by its length');
-	cmp_ok($at->{short} // 99, '<', 12, 'and no longer');
+	# The grace of a long lease is 30 s.
+	cmp_ok($at->{alone} // 0, '>=', 1.9, 'a lease that is over has its length once more, from the start on');
+	cmp_ok($at->{alone} // 99, '<', 30, 'and no longer');
+	cmp_ok($at->{over} // 0, '>=', 1.9, 'so has that of a group');
+	cmp_ok($at->{over} // 99, '<', 30, 'and no longer');
+	cmp_ok($at->{short} // 0, '>=', 3.9, 'so has another one, by its length');
+	cmp_ok($at->{short} // 99, '<', 30, 'and no longer');
 	ok(!$at->{late}, 'a worker that came back meanwhile keeps its group');
 	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'and completes its job');
 	is(sql(q{SELECT string_agg(what, ' ' ORDER BY what) FROM hand JOIN jobq.lease USING (token) WHERE what <> 'late'}), 'long marked',
 		'what has time left lasts, also of a session that has not survived');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM hand WHERE what = 'long'}), 't', 'its token is good');
 	my $old = sql('SELECT max(token) FROM hand');
+	advance_clock('1 hour');
 	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.lease l JOIN hand h USING (token) WHERE h.what = 'marked')}, 'it ends with its time and the grace');
 	is( sql(qq{SELECT string_agg(group_key || payload || attempt || (token > $old)::text, ' ' ORDER BY group_key)
 			FROM jobq.dequeue('q', 100) WHERE group_key IS NOT NULL}),
 		'late21true long21true marked12true over12true short12true', 'every group goes on at its first unfinished job, under greater tokens');
 	is((sqlstate_of($node, "SELECT jobq.complete(job_id, token) FROM hand WHERE what = '$_'"))[0], 'JQ001', "$_: the old token is over") for qw(over short marked);
 	verify_ok($node);
-	sql(q{SELECT jobq.drop_queue('q', force => true); DROP TABLE hand});
+	sql(q{SELECT jobq.drop_queue('q', force => true), jobq.test_clock('0'); DROP TABLE hand});
 };
 
 subtest 'a rate survives restart and idleness' => sub {
@@ -268,7 +276,7 @@ sub load_round
 	poll_until("$name: work is being done", sub {
 		$_->{run}->pump_nb for grep { $_->{run}->pumpable } @workers;
 		return sql('SELECT count(*) FROM done') > $before + 300;
-	});
+	}, long => 1);
 	$break->();
 	eval { $_->{run}->finish } for @workers;
 	note_tokens($name, map { $_->{err} } @workers);
@@ -282,16 +290,13 @@ sub load_round
 sub kill_one
 {
 	my ($like) = @_;
-	my $restarts = sub { my $n = () = slurp_file($node->logfile) =~ /all server processes terminated; reinitializing/g; return $n; };
-	my $before = $restarts->();
 	my $pid;
 	poll_until('a victim', sub {
 		$pid = sql("SELECT pid FROM pg_stat_activity WHERE application_name = 'load' AND query LIKE '%$like%' AND backend_xid IS NOT NULL LIMIT 1");
-		return $pid ne '' && kill 'KILL', $pid;
+		return $pid ne '';
 	});
 	$kills++;
-	poll_until('the server restarts', sub { $restarts->() > $before });
-	poll_until('the server is back', 'SELECT true');
+	kill_process($pid);
 	return;
 }
 
@@ -304,7 +309,7 @@ subtest 'crashes under load' => sub {
 	# all that is left, by one worker
 	my $s = JobqSession->new($node);
 	becomes(q{SELECT count(*) = 0 FROM jobq.groups WHERE queue = 'load' AND state = 'LEASED'}, 'leases of the dead workers end');
-	$s->query('CALL consume(10, true)', limit => 60);
+	poll_until('the rest', sub { $s->query('CALL consume(10, true)'); sql('SELECT count(*) FROM jobq.job') eq '0' }, long => 1);
 	note_tokens('the rest', $s->errors);
 	$s->close;
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'}), '0', 'nothing is left');
@@ -406,11 +411,13 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 		# a lease that ends after the standby is cut off, so that its end is not known there
 		fill($node, 'f2', "brief$round", 1, 1);
 		my ($brief, $brief_token) = split /\|/,
-			sql(q{SET jobq.async_dequeue = off; SELECT job_id, token FROM jobq.dequeue('f2', lease => '5 s')});
+			sql(q{SET jobq.async_dequeue = off; SELECT job_id, token FROM jobq.dequeue('f2', lease => '1 hour')});
 		$highest_token = max($highest_token, $brief_token);
+		disable();
+		sql("UPDATE jobq.lease SET started = started - interval '2 hours', lease_until = lease_until - interval '2 hours' WHERE token = $brief_token");
 		$node->wait_for_catchup($standby);
 		cut_off($standby);
-		poll_until('one lease is over', "SELECT lease_until < clock_timestamp() FROM jobq.lease WHERE token = $brief_token", node => $standby);
+		configure('jobq.enabled = on');
 		# the standby sees nothing of this
 		my $unseen = work("round $round: primary", 7);
 		fill($node, 'f', 'a', 100, 101);
@@ -434,6 +441,7 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 		fill($node, 'f', $_, 10 * $round, 10 * $round) for qw(a b c);
 		if ($round == 2)
 		{
+			advance_clock('1 min'); # past the grace after the promotion
 			becomes("SELECT state = 'READY' FROM jobq.groups WHERE group_key = 'brief$round'", "round $round: whose worker does not come back goes on");
 			is((sqlstate_of($node, "SELECT jobq.extend($brief, $brief_token)"))[0], 'JQ001', "round $round: the old lease is over");
 			is(sql("SELECT jobq.complete($brief, $brief_token)"), 't', "round $round: its job is still there to be completed");
@@ -478,11 +486,13 @@ subtest 'pg_upgrade' => sub {
 	$node->stop;
 	my $old = $node;
 	$node = jobq_node('upgraded', conf => $conf, start => 0, initdb => 1);
+	my $cwd = getcwd();
 	chdir PostgreSQL::Test::Utils::tempdir();
 	command_ok([
 			$node->installed_command('pg_upgrade'), '--no-sync', '-d', $old->data_dir, '-D', $node->data_dir, '-b', $old->config_data('--bindir'),
 			'-B', $node->config_data('--bindir'), '-s', $node->host, '-p', $old->port, '-P', $node->port ],
 		'pg_upgrade');
+	chdir $cwd;
 	$node->start;
 	is(sql($picture), $before, 'everything is there');
 	verify_ok($node, 'verify after it');
@@ -512,4 +522,19 @@ subtest 'pg_upgrade' => sub {
 	server_alive_ok($node);
 	$node->stop;
 };
+
+subtest 'the grace after a start begins with the start' => sub {
+	# There is no worker slot for the launcher, which would note the time of the start.
+	$node = jobq_node('bare', conf => "max_worker_processes = 1\nmax_logical_replication_workers = 4\n");
+	sql(q{SELECT jobq.create_queue('grace'); SELECT jobq.enqueue('grace')});
+	sql(q{SELECT count(*) FROM jobq.dequeue('grace', lease => '1 s')});
+	$node->restart;
+	poll_until('the lease could have been extended for its whole length', q{SELECT clock_timestamp() > backend_start + interval '2 s'
+		FROM pg_stat_activity WHERE backend_type = 'walwriter'});
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('grace')}), '1', 'the first call ends it');
+	verify_ok($node);
+	server_alive_ok($node);
+	$node->stop;
+};
+
 done_testing();

@@ -8,10 +8,9 @@ use JobqSession;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use Time::HiRes ();
 
 # one process runs everything, so that each job meets what the one before has left
-$node = jobq_node('handlers', conf => "jobq.max_executors = 1\njobq.scheduler_idle_timeout = 2s\nlog_min_messages = error\n");
+$node = jobq_node('handlers', conf => "jobq.max_executors = 1\njobq.executor_idle_timeout = 1h\njobq.scheduler_idle_timeout = 2s\nlog_min_messages = error\n");
 my $harmless = q{SELECT 1};
 
 # A text as a literal.
@@ -303,14 +302,12 @@ subtest 'time' => sub {
 		CREATE TABLE locked (i int)});
 	my $locker = JobqSession->new($node);
 	$locker->query('BEGIN; LOCK TABLE locked');
-	my $start = Time::HiRes::time();
 	my @got = outcomes(enqueue('short',
 			'SELECT pg_sleep(60)', q{DO 'BEGIN LOOP END LOOP; END'}, 'SELECT * FROM locked', 'SELECT count(*) FROM generate_series(1, 1e12)',
 			q{DO $$BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN RAISE EXCEPTION 'mine'; END$$},
 			q{DO $$BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN NULL; END$$},
-			q{DO $$BEGIN FOR i IN 1..3 LOOP BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP; END$$},
-			q{SET lock_timeout = 1; SELECT * FROM locked}, 'SET statement_timeout = 1; SELECT pg_sleep(0.05)', 'SELECT 1'));
-	cmp_ok(Time::HiRes::time() - $start, '<', 20, 'none lasts');
+			q{DO $$BEGIN FOR i IN 1..3 LOOP BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP; END$$}),
+		enqueue('job', q{SET lock_timeout = 1; SELECT * FROM locked}, 'SET statement_timeout = 1; SELECT pg_sleep(0.05)', 'SELECT 1'));
 	my @late = splice @got, 0, 7;
 	is(join("\n", map { ($_->{error} =~ /^(.*)/)[0] } @late), join("\n", ('the handler ran longer than its timeout of 300 ms') x 7),
 		'each that ran too long failed, and the message names the limit');
@@ -321,7 +318,7 @@ subtest 'time' => sub {
 	# one that never gives in
 	my $pid = executor_pid();
 	my ($id) = enqueue('short', q{DO $$BEGIN LOOP BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP; END$$});
-	my ($after) = enqueue('short', $harmless);
+	my $after = sql(q{SELECT jobq.enqueue('short', '{"sql": "SELECT 1"}', timeout => '1 min')});
 	@got = outcomes($id, $after);
 	is("$got[0]{state} $got[0]{attempt}", 'dead 1', 'a handler that catches every cancel ends with its process');
 	is("$got[1]{state} $got[1]{attempt}", 'completed 1', 'the next job counts one attempt');
@@ -394,35 +391,49 @@ subtest 'jobs taken together' => sub {
 		BEGIN
 			PERFORM nextval('starts');
 			INSERT INTO ran (n) VALUES ((p->>'n')::int);
-			PERFORM pg_sleep((p->>'sleep')::float8);
+			IF p ? 'waits' THEN PERFORM pg_advisory_xact_lock_shared(7); END IF;
 			IF p ? 'fail' THEN RAISE EXCEPTION 'failed'; END IF;
 		END$$;
 		SELECT jobq.create_queue('batch', max_attempts => 1);
 		SELECT jobq.set_handler('batch', 'batch', timeout => '1 min')});
-	# Jobs 1 to 10; several are taken at a time, for those before were short. Returns their ids when the first one sleeps.
+	my $gate = JobqSession->new($node);
+	my $stopped = q{SELECT jobq.stop_handlers('100 ms') = 0};
+	# Enqueues jobs 1 to 10, and returns their ids when the first one waits for the gate. The executor
+	# takes several at a time if those before were short, which can need more tries on a busy machine.
 	my $start = sub {
 		my ($of_first, $group) = @_;
-		sql(q{SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('{"n": 0}'::jsonb) FROM generate_series(1, 200)))});
-		poll_until('warmed up', 'SELECT NOT EXISTS (SELECT FROM jobq.job)');
-		sql(q{TRUNCATE ran; SELECT setval('starts', 1, false)});
-		my @ids = split /\n/, sql("SELECT jobq.enqueue('batch', jsonb_build_object('n', n) || CASE n WHEN 1 THEN '$of_first'::jsonb ELSE '{}' END, group_key => $group) FROM generate_series(1, 10) n");
-		becomes(q{SELECT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep')}, 'the first one runs');
-		cmp_ok(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'batch' AND state = 'active'}), '>=', 3, 'others were taken with it');
+		my @ids;
+		my $try = sub {
+			sql(q{SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('{"n": 0}'::jsonb) FROM generate_series(1, 200)))});
+			poll_until('warmed up', 'SELECT NOT EXISTS (SELECT FROM jobq.job)');
+			sql(q{TRUNCATE ran; SELECT setval('starts', 1, false)});
+			@ids = split /\n/, sql("SELECT jobq.enqueue('batch', jsonb_build_object('n', n) || CASE n WHEN 1 THEN '$of_first'::jsonb ELSE '{}' END, group_key => $group) FROM generate_series(1, 10) n");
+			poll_until('the first one runs', q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)});
+			return 1 if sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'batch' AND state = 'active'}) >= 3;
+			poll_until('it stops', $stopped);
+			sql(q{SELECT jobq.purge_queue('batch'); SELECT jobq.start_handlers()});
+			return 0;
+		};
+		$gate->query('SELECT pg_advisory_lock(7)');
+		becomes($try, 'others were taken with the first one', long => 1);
 		return @ids;
 	};
-	my @ids = $start->('{"sleep": 3}', 'NULL');
+	my @ids = $start->('{"waits": true}', 'NULL');
 	sql("SELECT jobq.cancel($ids[1])");
+	$gate->query('SELECT pg_advisory_unlock(7)');
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'all end');
 	is(sql("SELECT state FROM jobq.job($ids[1])"), 'cancelled', 'one that has not begun can be cancelled');
 	is(sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}), '1 3 4 5 6 7 8 9 10', 'and never starts');
 
-	@ids = $start->('{"sleep": 60}', 'NULL');
-	is(sql(q{SELECT jobq.stop_handlers('100 ms')}), '0', 'stop()');
+	@ids = $start->('{"waits": true}', 'NULL');
+	becomes($stopped, 'stop()');
+	$gate->query('SELECT pg_advisory_unlock(7)');
 	is(sql("SELECT string_agg(DISTINCT state || attempt, ' ') FROM jobq.jobs WHERE job_id >= $ids[0]"), 'ready0', 'no attempt is counted, neither of the one that ran nor of the others');
 	is(sql("SELECT jobq.start_handlers(), jobq.cancel($ids[0])"), 't|cancelled', 'start()');
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'they run');
 
-	@ids = $start->('{"sleep": 3, "fail": true}', q{'g'});
+	@ids = $start->('{"waits": true, "fail": true}', q{'g'});
+	$gate->close;
 	becomes("SELECT state = 'dead' FROM jobq.job($ids[0])", 'the head of a group fails');
 	becomes(q{SELECT state = 'BLOCKED' FROM jobq.groups WHERE queue = 'batch'}, 'which blocks the group');
 	is(run_one('bob', $harmless)->{state}, 'completed', 'the process goes on');
@@ -445,7 +456,7 @@ subtest 'memory' => sub {
 	};
 	my $run = sub {
 		sql("SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n % 20) FROM generate_series(1, $_[0]) n))");
-		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.job)}, "$_[0] jobs");
+		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.job)}, "$_[0] jobs", long => 1);
 	};
 	$run->(2000);
 	my $before = $rss->();

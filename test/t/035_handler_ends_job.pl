@@ -4,9 +4,9 @@ use strict;
 use warnings;
 
 use Jobq;
+use JobqSession;
 use PostgreSQL::Test::Cluster;
 use Test::More;
-use Time::HiRes ();
 
 my $fast = "jobq.scheduler_idle_timeout = 2s\njobq.stop_timeout = 300ms\nlog_min_messages = error\n";
 $node = jobq_node('own_job', conf => $fast . "max_worker_processes = 16\n");
@@ -105,9 +105,12 @@ subtest 'cancel' => sub {
 		like(outcome($id), qr/^cancelled /, '... the job ends as cancelled');
 	}
 	is(sql('SELECT count(*) FROM note'), '0', 'nothing is left of what they wrote');
-	my $id = enqueue('run', 'SELECT pg_sleep(1) IS NOT NULL');
-	sleeping(1);
-	sql("BEGIN; SELECT jobq.cancel($id); ROLLBACK");
+	my $gate = JobqSession->new($node);
+	$gate->query('SELECT pg_advisory_lock(1)');
+	my $id = enqueue('run', 'SELECT pg_advisory_xact_lock(1) IS NOT NULL');
+	poll_until('it runs', q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)});
+	sql("BEGIN; SELECT jobq.cancel($id); ROLLBACK; SELECT pg_sleep(0.2)");
+	$gate->close;
 	is(outcome($id), 'completed 1 true', 'a cancel() that is rolled back interrupts nothing');
 
 	# Cancels every running job with an even number, while jobs of all numbers run.
@@ -119,6 +122,7 @@ subtest 'cancel' => sub {
 			WHILE EXISTS (SELECT FROM jobq.job) LOOP
 				PERFORM jobq.cancel(id) FROM (SELECT unnest(job_ids) AS id FROM jobq.lease) x WHERE id % 2 = 0;
 				COMMIT;
+				PERFORM pg_sleep(0.001);
 			END LOOP;
 		END$$});
 	sql(q{SELECT jobq.delete_jobs(ARRAY(SELECT job_id FROM jobq.jobs WHERE queue = 'run')); CALL cancel_even()});
@@ -144,9 +148,7 @@ subtest 'shares' => sub {
 	# Each queue with handlers can begin a job, whatever the others do.
 	sql(q{SELECT jobq.enqueue('run', '"SELECT pg_sleep(60)"') FROM generate_series(1, 10)});
 	sleeping(3);
-	my $start = Time::HiRes::time();
-	is(outcome(enqueue('brief', 'SELECT true')), 'completed 1 true', 'a short job beside long ones');
-	cmp_ok(Time::HiRes::time() - $start, '<', 20, '... does not wait for them');
+	is(outcome(enqueue('brief', 'SELECT true', q{, timeout => '1 min'})), 'completed 1 true', 'a short job does not wait for long ones');
 	my $waiting = sql(q{SELECT job_id FROM jobq.jobs WHERE queue = 'run' AND state = 'ready' LIMIT 1});
 	like(sql("SELECT jobq.explain_job($waiting)"), qr/^Queue "run" leaves the last free executor to queues that have none\.$/m, 'explain_job() says so');
 

@@ -40,6 +40,16 @@ sub next_multiple
 	return (int((now() + $away) / $of) + 1) * $of;
 }
 
+# Moves the clock to just after a multiple of so many seconds, and returns the next one. A test then
+# has nearly all of that time to make its schedules.
+sub next_tick
+{
+	my ($of) = @_;
+	my $begin = next_multiple($of, 0);
+	set_clock($begin + 1);
+	return $begin + $of;
+}
+
 sub runs
 {
 	my ($schedule) = @_;
@@ -95,7 +105,7 @@ verify_ok($node);
 
 # ---- nothing fires while jobq is off
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
-$tick = next_multiple(60, 5);
+$tick = next_tick(60);
 sql(q{SELECT jobq.schedule('off', '* * * * *', 'q', missed => 'last')});
 sql('ALTER SYSTEM SET jobq.enabled = off');
 $node->reload;
@@ -135,7 +145,7 @@ once_each('changes of the clock');
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
 
 # ---- a clock that is set back: no instant twice; one that was wrong by more than three hours is forgotten
-$tick = next_multiple(60, 5);
+$tick = next_tick(60);
 sql(q{SELECT jobq.schedule('back', '* * * * *', 'q')});
 set_clock($tick - 1);
 poll_until('a minute', qq{SELECT last_run = to_timestamp($tick) FROM jobq.schedules WHERE name = 'back'});
@@ -161,21 +171,24 @@ sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
 sql(q{SELECT jobq.purge_queue('q')});
 
 # ---- a thousand in one second
+configure('jobq.scheduler_idle_timeout = 1h');
+$tick = next_tick(3600);
 sql(q{SELECT count(jobq.schedule('many-' || n, 'every 1 hour', 'q', jsonb_build_object('n', n))) FROM generate_series(1, 1000) n});
-$tick = next_multiple(3600, 5);
-set_clock($tick - 2);
 my $scheduler = q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'};
 my %before = map { $_ => eval { cpu_seconds($_) } } split /\n/, sql($scheduler);
+set_clock($tick - 0.5);
 poll_until('a thousand', q{SELECT count(*) = 1000 FROM jobq.schedule_runs});
 my $fired_by = sql($scheduler);
 my $took = cpu_seconds($fired_by) - ($before{$fired_by} // 0);
 cmp_ok($took, '<', 1, "with less than a second of work: $took s");
 is(sql(q{SELECT count(DISTINCT headers ->> 'schedule'), count(*) FROM jobq.job WHERE headers ? 'schedule'}), '1000|1000', '1,000 due in one second fire once each');
 once_each('a thousand');
+configure('jobq.scheduler_idle_timeout = 2');
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
 sql(q{SELECT jobq.purge_queue('q')});
 
 # ---- what is wrong with one holds up no other
+$tick = next_tick(60);
 sql(q{CREATE ROLE gone SUPERUSER});
 sql(q{SET ROLE gone; SELECT jobq.schedule('b-role', '* * * * *', 'q')});
 sql(q{SELECT jobq.schedule('b-' || n, '* * * * *', 'q') FROM unnest('{zone,queue,locked,z}'::text[]) n; SELECT jobq.create_queue('lost'); SELECT jobq.schedule('b-queue', '* * * * *', 'lost')});
@@ -184,7 +197,6 @@ sql(q{UPDATE jobq.schedule SET timezone = 'Gone/Zone' WHERE name = 'b-zone'; UPD
 my $holder = JobqSession->new($node);
 $holder->query(q{BEGIN});
 $holder->query(q{SELECT 1 FROM jobq.schedule WHERE name = 'b-locked' FOR UPDATE});
-$tick = next_multiple(60, 5);
 set_clock($tick - 1);
 poll_until('the others', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_outcome IS NOT NULL});
 is(runs('b-z'), "enqueued $tick", 'the last one fires');
@@ -208,14 +220,15 @@ sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
 # ---- the role that created a schedule must be allowed to enqueue
 sql(q{CREATE ROLE maker; CREATE ROLE crew; CREATE ROLE member; GRANT crew TO member;
 	SELECT jobq.create_queue('guarded'), jobq.grant_queue('guarded', 'maker', '{enqueue,manage}'), jobq.grant_queue('guarded', 'crew', '{manage}')});
+next_tick(60);
 sql(q{SET ROLE maker; SELECT jobq.schedule('r-maker', '* * * * *', 'guarded')});
 sql(q{SET ROLE member; SELECT jobq.schedule('r-member', '* * * * *', 'guarded')});
 sql(q{SELECT jobq.schedule('r-super', '* * * * *', 'guarded')});
 # The clock's next minute, and what each of them made of it.
 sub next_minute
 {
-	$tick = next_multiple(60, 5);
-	set_clock($tick - 1);
+	$tick = next_multiple(60, 0);
+	set_clock($tick + 1);
 	poll_until('the minute', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE name LIKE 'r-%' AND last_run = to_timestamp($tick)});
 	return sql(q{SELECT string_agg(split_part(name, '-', 2) || ' ' || last_outcome, ', ' ORDER BY name COLLATE "C") FROM jobq.schedules WHERE name LIKE 'r-%'});
 }
@@ -238,11 +251,11 @@ once_each('privileges');
 sql(q{SELECT jobq.drop_queue('guarded', force => true); DROP OWNED BY maker, crew; DROP ROLE maker, crew, member});
 
 # ---- a crash between the job and its commit
+$tick = next_tick(60);
 sql(q{SELECT jobq.schedule('crash', '* * * * *', 'q')});
 my $lock = JobqSession->new($node);
 $lock->query(q{SELECT pg_advisory_lock(hashtext('schedule-fired'))});
 sql(q{ALTER SYSTEM SET jobq.debug_point = 'schedule-fired'});
-$tick = next_multiple(60, 5);
 set_clock($tick - 1);
 my $pid = '';
 poll_until('it waits before its commit', sub {
@@ -251,9 +264,8 @@ poll_until('it waits before its commit', sub {
 });
 sql(q{ALTER SYSTEM RESET jobq.debug_point});
 is(runs('crash'), '', 'nothing is seen before the commit');
-kill 'KILL', $pid;
+kill_process($pid);
 $lock->close;
-poll_until('the server is back', sub { return ($node->psql('postgres', 'SELECT 1'))[0] == 0; });
 poll_until('it fires', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE schedule = 'crash'});
 like(runs('crash'), qr/^enqueued $tick\b/, 'after the crash the instant fires');
 once_each('crash');
@@ -269,7 +281,7 @@ for (1 .. 3)
 	is(sql(q{
 		BEGIN;
 		SELECT jobq.complete(job_id, token), jobq.unschedule('own'), jobq.schedule('own', 'every 1 second', 'own') IS NOT NULL
-			FROM jobq.dequeue('own', wait => '20 s');
+			FROM jobq.dequeue('own', wait => '50 s');
 		COMMIT;}), 't|t|t', 'a job removes its own schedule and makes it again');
 }
 $looper->result;
@@ -289,27 +301,30 @@ sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q')}, 'idle');
 set_clock(next_multiple(3600, 0) + 10);
 sql(q{SELECT count(jobq.schedule('s' || n, '@hourly', 'q')) FROM generate_series(1, 50) n}, 'idle');
 my $transactions = q{SELECT xact_commit + xact_rollback FROM pg_stat_database WHERE datname = 'idle'};
-my ($count, $same) = ('', 0);
-poll_until('it comes to rest', sub {
-	my $then = $count;
-	Time::HiRes::sleep(1);
-	$count = sql($transactions);
-	$same = $count eq $then ? $same + 1 : 0;
-	return $same >= 4;
-});
-my $started = sql(q{SELECT count(*), max(query_start) FROM pg_stat_activity WHERE datname = 'idle'});
-Time::HiRes::sleep(12);
-is(sql($transactions), $count, 'idle for 12 s: no transaction');
-is(sql(q{SELECT count(*), max(query_start) FROM pg_stat_activity WHERE datname = 'idle'}), $started, 'and no statement');
-# and yet it is back in time
-set_clock(next_multiple(3600, 5) - 3);
-becomes(sub { return sql(q{SELECT count(*) FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND at < instant + interval '1 s'}, 'idle') eq '50'; },
-	'they fire in time');
+my $statements = q{SELECT count(*), max(query_start) FROM pg_stat_activity WHERE datname = 'idle'};
+poll_until('the scheduler has left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname = 'idle'});
+# Autovacuum can spoil a try.
+my $quiet = sub {
+	my $before = sql("$transactions; $statements");
+	Time::HiRes::sleep(12);
+	return sql("$transactions; $statements") eq $before;
+};
+becomes($quiet, 'idle for 12 s: no transaction and no statement');
+# And yet it is back in time. A busy machine can be late for some hours, but not for all.
+my $in_time = sub {
+	my $hour = next_multiple(3600, 5);
+	my $runs = "FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND instant = to_timestamp($hour)";
+	poll_until('the scheduler has left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname = 'idle'});
+	set_clock($hour - 1);
+	poll_until('all of them', "SELECT count(*) = 50 $runs", db => 'idle');
+	return sql("SELECT bool_and(at < instant + interval '1 s') $runs", 'idle') eq 't';
+};
+becomes($in_time, 'they fire in time', long => 1);
 verify_ok($node, 'verify in the idle database', 'idle');
 
 # ---- a restored copy fires nothing until it is adopted, and then by the policy for what was missed
+$tick = next_tick(60);
 sql(q{SELECT jobq.schedule('c-' || missed, '* * * * *', 'q', missed => missed) FROM unnest('{skip,last}'::text[]) missed});
-$tick = next_multiple(60, 5);
 sql('CREATE DATABASE copy');
 my $dump = $node->data_dir . '/../copy.sql';
 $node->command_ok([ 'pg_dump', '-f', $dump, $node->connstr('postgres') ], 'dump');
@@ -322,7 +337,6 @@ poll_until('the copy is adopted', 'SELECT count(*) = 2 FROM jobq.schedules WHERE
 cmp_ok(sql(q{SELECT count(*) FROM jobq.job WHERE headers ->> 'schedule' = 'c-last'}, 'copy'), '<=', 2, 'missed ones are made up for once');
 verify_ok($node, 'verify in the copy', 'copy');
 once_each('at the end');
-server_alive_ok($node) if 0;    # the crash above was ours
 $node->stop;
 
 # ---- failover

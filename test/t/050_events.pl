@@ -9,9 +9,9 @@ use JSON::PP ();
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use Time::HiRes ();
 
-$node = jobq_node('events', init => [ allows_streaming => 1 ], conf => "jobq.event_buffer = 20000\njobq.scheduler_idle_timeout = 1\n");
+$node = jobq_node('events', test => 1, init => [ allows_streaming => 1 ],
+	conf => "jobq.event_buffer = 20000\njobq.scheduler_idle_timeout = 1\nsynchronous_standby_names = 'nowhere'\nsynchronous_commit = local\n");
 
 # A session that listens to the events of queues. The scheduler may send earlier events only now, so the position tells them apart.
 sub listener
@@ -55,12 +55,10 @@ sql(q{SELECT jobq.create_queue('q', events => '{all}', backoff => 'fixed', backo
 subtest 'listeners get every event, many in one message' => sub {
 	my $l = listener('q', 'plain');
 	# Nothing is sent before the last commit, however long they take.
-	$node->append_conf('postgresql.conf', 'jobq.enabled = off');
-	$node->reload;
+	configure('jobq.enabled = off');
 	poll_until('the scheduler leaves', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_'), jobq.enqueue('plain', '$_')" } 1 .. 500);
-	$node->append_conf('postgresql.conf', 'jobq.enabled = on');
-	$node->reload;
+	configure('jobq.enabled = on');
 	received($l, 500, 'events of 500 commits');
 	is(scalar @{ $l->{events} }, 500, 'one for each job of the queue that has events');
 	is(join(',', map { $_->{position} } @{ $l->{events} }), sql('SELECT string_agg("position"::text, \',\') FROM jobq.events(max_events => 100000)'),
@@ -117,10 +115,7 @@ subtest 'a commit that takes long' => sub {
 	my $l = listener('q');
 	my $before = last_position();
 	my $slow = JobqSession->new($node);
-	$node->append_conf('postgresql.conf', "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\n");
-	$node->reload;
-	poll_until('the setting is in force', 'SELECT current_setting(\'synchronous_standby_names\') = \'nowhere\'');
-	$slow->query('SELECT 1');
+	# It waits for a standby that does not exist.
 	$slow->query('SET synchronous_commit = on');
 	$slow->send(q{SELECT jobq.enqueue('q', '"slow"', name => 'slow')});
 	poll_until('it waits for a standby', "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
@@ -132,8 +127,6 @@ subtest 'a commit that takes long' => sub {
 	$slow->result;
 	received($l, 2, 'its events come when it is over');
 	is(sql("SELECT string_agg(name, ' ' ORDER BY \"position\") FROM jobq.events($before)"), 'fast slow', 'behind the others');
-	$node->adjust_conf('postgresql.conf', 'synchronous_standby_names', "''");
-	$node->reload;
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
@@ -191,12 +184,12 @@ subtest 'alerts' => sub {
 	$die->(1);
 	$settled->('3 5 3 5 2', 'new ones within it do');
 	$die->(5);
-	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 2, alert_dead_interval => '2 s')});
+	sql(q{SELECT jobq.alter_queue('alert', alert_dead => 2, alert_dead_interval => '10 min')});
 	# one, and one that comes when it is forgotten, and two that come together
 	$die->(1);
-	Time::HiRes::sleep(2.5);
+	advance_clock('12 min');
 	$die->(1);
-	Time::HiRes::sleep(2.5);
+	advance_clock('12 min');
 	$die->(2);
 	$settled->('3 5 3 5 2 2', 'those before the interval are forgotten');
 	like(slurp_file($node->logfile, $log), qr/WARNING:  queue "alert": 2 jobs have died within 01:00:00/, 'in the log, too');
@@ -226,7 +219,7 @@ subtest 'after a restart' => sub {
 subtest 'a small buffer' => sub {
 	# The scheduler would raise the alert again at some time after the restart, among the events that are counted here.
 	sql(q{SELECT jobq.drop_queue(q, force => true) FROM unnest('{onward,alert}'::text[]) q});
-	$node->append_conf('postgresql.conf', 'jobq.event_buffer = 64');
+	$node->append_conf('postgresql.conf', "jobq.event_buffer = 64\njobq.scheduler_idle_timeout = 1h");
 	$node->restart;
 	sql(q{SELECT jobq.create_queue('rare', events => '{all}')});
 	sql(q{SELECT jobq.enqueue('rare', '1')});
@@ -246,6 +239,8 @@ subtest 'a small buffer' => sub {
 	my $l = listener('q', 'rare');
 	sql(q{SELECT jobq.enqueue('q', name => 'marker')});
 	poll_until('all is sent', sub { receive($l); return scalar grep { ($_->{name} // '') eq 'marker' } @{ $l->{events} }; });
+	# While it sleeps, it has no lock that others need.
+	poll_until('the scheduler sleeps', q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 	my $scheduler = sql(q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 	kill STOP => $scheduler;
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_', name => 'missed')" } 1 .. 200);
@@ -270,6 +265,7 @@ subtest 'records of once() are collected' => sub {
 	sql(q{SELECT jobq.once('short ' || n, '1 ms') FROM generate_series(1, 1200) n; SELECT jobq.once('long')});
 	is(sql('SELECT count(*) FROM jobq.once_record'), 1201, 'they are there');
 	# a start looks at once; otherwise it takes a minute
+	$node->append_conf('postgresql.conf', 'jobq.scheduler_idle_timeout = 1');
 	$node->restart;
 	poll_until('those that are over are gone', 'SELECT count(*) = 1 FROM jobq.once_record');
 	is(sql('SELECT string_agg(key, \',\') FROM jobq.once_record'), 'long', 'the other one stays');

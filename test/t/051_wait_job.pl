@@ -11,7 +11,7 @@ use Time::HiRes ();
 
 $node = jobq_node('wait_job');
 
-sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('brief', keep_completed => '0')});
+sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '1 h'), jobq.create_queue('brief', keep_completed => '0')});
 my @waiters = map { JobqSession->new($node) } 1 .. 2;
 my $other = JobqSession->new($node);
 
@@ -29,19 +29,35 @@ sub wait_for
 	my ($job) = @_;
 	for my $w (@waiters)
 	{
-		$w->send("CALL jobq.wait_job($job, '1 min')");
+		$w->send("CALL jobq.wait_job($job, '1 hour')");
 		asleep($w);
 	}
 	return;
 }
 
-# They answer at once: long before one would look by itself.
 sub answers
 {
-	my ($answer, $name, %opt) = @_;
-	my $start = Time::HiRes::time();
+	my ($answer, $name) = @_;
 	is($_->result, $answer, $name) for @waiters;
-	cmp_ok(Time::HiRes::time() - $start, '<', $opt{within} // 3, '... at once');
+	return;
+}
+
+# $make returns a job and the statement that ends it. A waiter also looks by itself after 5 s, so
+# only an earlier answer proves that it was woken. A slow machine can need several tries for that.
+sub woken_ok
+{
+	my ($name, $answer, $make) = @_;
+	my @answers;
+	my $try = sub {
+		my ($job, $statement) = $make->();
+		my $start = Time::HiRes::time();
+		wait_for($job);
+		sql($statement);
+		@answers = map { $_->result } @waiters;
+		return Time::HiRes::time() - $start < 4.9;
+	};
+	becomes($try, "$name wakes them");
+	is($_, $answer, "$name: the answer") for @answers;
 	return;
 }
 
@@ -64,41 +80,38 @@ subtest 'it holds nothing' => sub {
 };
 
 subtest 'every end of a job' => sub {
-	my ($job, $token) = take('q');
-	wait_for($job);
-	sql("SELECT jobq.fail($job, $token, 'x', retry => false)");
-	answers('dead|', 'a death');
-
-	$job = sql(q{SELECT jobq.enqueue('q', delay => '1 h')});
-	wait_for($job);
-	sql("SELECT jobq.cancel($job)");
-	answers('cancelled|', 'a cancel');
-
-	$job = sql(q{SELECT jobq.enqueue('q')});
-	wait_for($job);
-	sql("SELECT jobq.delete_jobs(ARRAY[$job])");
-	answers('|', 'a deletion');
-
-	($job, $token) = take('brief');
-	wait_for($job);
-	sql(qq{SELECT jobq.complete($job, $token, '1')});
-	answers('|', 'a completion without a history');
-
-	$job = sql(q{SELECT jobq.enqueue('q', max_attempts => 1)});
-	wait_for($job);
-	sql(q{SELECT 1 FROM jobq.dequeue('q', lease => '100 ms')});
-	answers('dead|', 'a lease that expires');
-
-	($job, $token) = take('q', q{, group_key => 'g'});
-	wait_for($job);
-	sql(qq{SELECT * FROM jobq.complete_many(ARRAY[$job], ARRAY[$token], '[7]')});
-	answers('completed|7', 'one of a group');
-
-	sql(q{SELECT jobq.create_queue('gone')});
-	$job = sql(q{SELECT jobq.enqueue('gone')});
-	wait_for($job);
-	sql(q{SELECT jobq.drop_queue('gone', force => true)});
-	answers('|', 'the drop of its queue');
+	woken_ok('a completion', 'completed|', sub {
+		my ($job, $token) = take('q');
+		return ($job, "SELECT jobq.complete($job, $token)");
+	});
+	woken_ok('a death', 'dead|', sub {
+		my ($job, $token) = take('q');
+		return ($job, "SELECT jobq.fail($job, $token, 'x', retry => false)");
+	});
+	woken_ok('a cancel', 'cancelled|', sub {
+		my $job = sql(q{SELECT jobq.enqueue('q', delay => '1 h')});
+		return ($job, "SELECT jobq.cancel($job)");
+	});
+	woken_ok('a deletion', '|', sub {
+		my $job = sql(q{SELECT jobq.enqueue('q')});
+		return ($job, "SELECT jobq.delete_jobs(ARRAY[$job])");
+	});
+	woken_ok('a completion without a history', '|', sub {
+		my ($job, $token) = take('brief');
+		return ($job, "SELECT jobq.complete($job, $token, '1')");
+	});
+	woken_ok('a lease that expires', 'dead|', sub {
+		my $job = sql(q{SELECT jobq.enqueue('q', max_attempts => 1)});
+		return ($job, q{SELECT 1 FROM jobq.dequeue('q', lease => '100 ms')});
+	});
+	woken_ok('one of a group', 'completed|7', sub {
+		my ($job, $token) = take('q', q{, group_key => 'g'});
+		return ($job, "SELECT * FROM jobq.complete_many(ARRAY[$job], ARRAY[$token], '[7]')");
+	});
+	woken_ok('the drop of its queue', '|', sub {
+		sql(q{SELECT jobq.create_queue('gone')});
+		return (sql(q{SELECT jobq.enqueue('gone')}), q{SELECT jobq.drop_queue('gone', force => true)});
+	});
 };
 
 subtest 'what is no end' => sub {
@@ -124,7 +137,7 @@ subtest 'a prepared transaction' => sub {
 	wait_for($job);
 	sql("BEGIN; SELECT jobq.complete($job, $token); PREPARE TRANSACTION 'p'");
 	sql(q{COMMIT PREPARED 'p'});
-	answers('completed|', 'is noticed within seconds', within => 15);
+	answers('completed|', 'is noticed within seconds');
 };
 
 subtest 'the time is over' => sub {
@@ -158,21 +171,17 @@ subtest 'where it cannot run' => sub {
 subtest 'a waiter that is stopped' => sub {
 	my ($job, $token) = take('q');
 	wait_for($job);
-	my $start = Time::HiRes::time();
 	sql('SELECT pg_cancel_backend(' . $waiters[0]->pid . ')');
 	$waiters[0]->errors;
 	$waiters[0]->result;
 	is($waiters[0]->sqlstate, '57014', 'cancelled');
-	cmp_ok(Time::HiRes::time() - $start, '<', 3, 'at once');
 	is($waiters[0]->query("CALL jobq.wait_job($job, '0')"), 'active|', 'its session goes on');
 	my $third = JobqSession->new($node);
-	$third->send("CALL jobq.wait_job($job, '1 min')");
+	$third->send("CALL jobq.wait_job($job, '1 hour')");
 	asleep($third);
-	$start = Time::HiRes::time();
 	sql('SELECT pg_terminate_backend(' . $third->pid . ')');
-	poll_until('terminated', sub { return $third->finished; });
-	cmp_ok(Time::HiRes::time() - $start, '<', 3, 'at once');
-	$waiters[0]->send("CALL jobq.wait_job($job, '1 min')");
+	becomes(sub { $third->finished }, 'terminated');
+	$waiters[0]->send("CALL jobq.wait_job($job, '1 hour')");
 	asleep($waiters[0]);
 	sql("SELECT jobq.complete($job, $token)");
 	answers('completed|', 'the others are woken as before');

@@ -12,7 +12,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-$node = jobq_node('main', conf => "jobq.max_queues = 1200\njobq.rescan_interval = 1s\n");
+$node = jobq_node('main', conf => "jobq.max_queues = 1200\njobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1h\n");
 
 # A text in the format of Prometheus: metric => type, and series => value. Dies where a line is none.
 sub read_metrics
@@ -56,9 +56,9 @@ sub counts_ok
 
 # Some of everything, with savepoints, rollbacks, ended leases, drains, pauses and purges.
 sql(q{
-	SELECT jobq.create_queue('orders', backoff => 'fixed', backoff_base => '1 hour', lease => '1 min');
-	SELECT jobq.create_queue('pass', backoff => 'fixed', backoff_base => '1 hour', on_retry => 'pass', on_dead => 'skip', isolate_above => 3);
-	SELECT jobq.create_queue('odd "name" \ {}');
+	SELECT jobq.create_queue('orders', backoff => 'fixed', backoff_base => '1 hour', lease => '1 hour');
+	SELECT jobq.create_queue('pass', lease => '1 hour', backoff => 'fixed', backoff_base => '1 hour', on_retry => 'pass', on_dead => 'skip', isolate_above => 3);
+	SELECT jobq.create_queue('odd "name" \ {}', lease => '1 hour');
 	SELECT count(jobq.enqueue(q, to_jsonb(n), group_key => 'g' || n % 40, max_attempts => 1 + n % 2)) FROM generate_series(1, 160) n, unnest('{orders,pass}'::text[]) q;
 	SELECT count(jobq.enqueue('odd "name" \ {}', delay => CASE WHEN n % 2 = 0 THEN interval '1 h' ELSE '0' END)) FROM generate_series(1, 10) n;
 });
@@ -171,7 +171,7 @@ is(join(' ', grep { !$shown{$_} } sort keys %$type), '', 'and every metric is on
 
 # jobq-top: some rounds of it, over a connection of the monitoring role
 sql(q{SELECT jobq.pause_queue('pass'); SELECT jobq.pause_group('orders', 'g39')});
-sql(q{SELECT jobq.create_queue('flow')});
+sql(q{SELECT jobq.create_queue('flow', lease => '1 hour')});
 sql(q{SELECT jobq.enqueue('flow')});
 sql(q{SELECT s.status FROM jobq.dequeue('flow') d, jobq.suspend(d.job_id, d.token, 'approval') s});
 # names that would clear the screen

@@ -160,7 +160,7 @@ subtest 'open sessions' => sub {
 	# who waits for a job is told
 	src(q{SELECT jobq.create_queue('quiet'); SELECT jobq.grant_queue('quiet', 'app', '{consume}')});
 	$s->errors;
-	$s->send(q{SELECT * FROM jobq.dequeue('quiet', wait => '1 min')});
+	$s->send(q{SELECT * FROM jobq.dequeue('quiet', wait => '1 hour')});
 	my $pid = $s->pid;
 	poll_until('it sleeps', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $pid", db => 'src');
 	src(q{SELECT jobq.revoke_queue('quiet', 'app', '{consume}')});

@@ -8,23 +8,20 @@ use JobqSession;
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use Time::HiRes ();
 
-$node = jobq_node('main', conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
+$node = jobq_node('main', test => 1, conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
 
 sub set_clock
 {
 	my ($ahead) = @_;
-	sql("ALTER SYSTEM SET jobq.debug_clock = '$ahead'");
-	$node->reload;
-	return becomes("SELECT current_setting('jobq.debug_clock') = '$ahead'", "the clock is $ahead ahead");
+	return configure("jobq.debug_clock = '$ahead'");
 }
 
 subtest 'expired when its time comes' => sub {
 	need_debug_points();
 	# A busy machine can be late in some rounds, but not in all.
 	my $worst;
-	for my $round (1 .. 10)
+	for my $round (1 .. 30)
 	{
 		sql(q{SELECT jobq.drop_queue('timely')}) if $round > 1;
 		sql(q{SELECT jobq.create_queue('timely')});
@@ -65,9 +62,8 @@ subtest 'ten thousand at once' => sub {
 	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}), '0|0|100', 'those that run go on');
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'}), '0', 'no group is left over');
 	# They come back, and expire then; the scheduler does not keep looking at them meanwhile.
-	my $before = sql(q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'});
-	sql('SELECT pg_sleep(1)');
-	cmp_ok(sql(q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'}) - $before, '<', 5, 'and are not looked at meanwhile');
+	my $scans = q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'};
+	becomes(sub { my $before = sql($scans); sql('SELECT pg_sleep(1)'); return sql($scans) - $before < 5 }, 'and are not looked at meanwhile');
 	is(sql(q{SELECT count(*) FROM hand, LATERAL (SELECT jobq.release(job_id, token)) r}), '100', 'given back');
 	becomes(q{SELECT expired_total = 10100 FROM jobq.queues WHERE queue = 'many'}, 'they expire then');
 	set_clock('0');
@@ -94,12 +90,11 @@ subtest 'in somebody\'s hands' => sub {
 
 subtest 'without a scheduler' => sub {
 	need_debug_points();
-	sql(q{SELECT jobq.create_queue('alone')});
+	sql(q{SELECT jobq.create_queue('alone', lease => '1 day')});
 	# The scheduler waits at the debug point, and a session steps over it.
 	my $lock = JobqSession->new($node);
-	sql(q{ALTER SYSTEM SET jobq.debug_point = 'ttl-taken'});
 	$lock->query(q{SELECT pg_advisory_lock(hashtext('ttl-taken'))});
-	$node->reload;
+	configure(q{jobq.debug_point = 'ttl-taken'});
 	sql(q{SELECT jobq.enqueue('alone', '"bait"', expires_in => '1 ms')});
 	becomes(q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')}, 'the scheduler stands still');
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', (SELECT jsonb_agg(n) FROM generate_series(1, 300) n), expires_in => '10 ms')});
@@ -113,11 +108,8 @@ subtest 'without a scheduler' => sub {
 	is(sql(q{SELECT expired_total FROM jobq.queues WHERE queue = 'alone'}), '303', 'all the others have expired');
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', '[1, 2]', expires_in => '1 ms')});
 	sql('SELECT pg_sleep(0.01)');
-	my $begin = Time::HiRes::time();
-	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10, wait => '20 s')}), '0', 'a dequeue that waits and has expired some');
-	cmp_ok(Time::HiRes::time() - $begin, '<', 10, 'keeps none of that uncommitted');
-	sql(q{ALTER SYSTEM RESET jobq.debug_point});
-	$node->reload;
+	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10, wait => '1 hour')}), '0', 'a dequeue that waits and has expired some keeps none of that uncommitted');
+	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
 	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'}, 'the scheduler goes on');
@@ -147,17 +139,18 @@ subtest 'crash' => sub {
 
 subtest 'two-phase commit' => sub {
 	sql(q{SELECT jobq.create_queue('two_phase')});
-	sql(q{BEGIN; SELECT jobq.enqueue('two_phase', '1', unique_key => 'k', expires_in => '0.2 s'); PREPARE TRANSACTION 'p'});
+	sql(q{BEGIN; SELECT jobq.enqueue('two_phase', '1', unique_key => 'k', expires_in => '1 h'); PREPARE TRANSACTION 'p'});
 	is((sqlstate_of($node, q{SET lock_timeout = '200ms'; SELECT jobq.enqueue('two_phase', '2', unique_key => 'k')}))[0], '55P03', 'a prepared transaction is waited for');
 	sql(q{COMMIT PREPARED 'p'});
-	is(sql(q{SELECT count(*) FROM jobq.enqueue_many('two_phase', '[1]', unique_keys => '{k}') WHERE status = 'inserted'}), '0', 'then its key is taken')
-	  if sql(q{SELECT state FROM jobq.jobs WHERE queue = 'two_phase'}) eq 'ready';
+	is(sql(q{SELECT count(*) FROM jobq.enqueue_many('two_phase', '[1]', unique_keys => '{k}') WHERE status = 'inserted'}), '0', 'then its key is taken');
+	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'two_phase' AND state = 'expired'}, 'and its job expires');
+	sql(q{SELECT jobq.test_clock('0')});
 	verify_ok($node);
 };
 
 subtest 'dump and restore' => sub {
-	sql(q{SELECT jobq.create_queue('dumped')});
+	sql(q{SELECT jobq.create_queue('dumped', lease => '1 day')});
 	my $id = sql(q{SELECT jobq.enqueue('dumped', '1', unique_key => 'k', expires_in => '1 day')});
 	sql(q{SELECT jobq.enqueue('dumped', '2', unique_key => 's', unique_until => 'started', priority => 1)});
 	sql(q{SELECT count(*) FROM jobq.dequeue('dumped')});

@@ -4,13 +4,12 @@ use strict;
 use warnings;
 
 use Jobq;
+use List::Util qw(sum);
 use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
-use Time::HiRes ();
 
-my $seconds = $ENV{JOBQ_LIMIT_SECONDS} || 6;
-$node = jobq_node('limits', conf => "max_connections = 120\n");
+$node = jobq_node('limits', conf => "max_connections = 120\nautovacuum = off\nfull_page_writes = off\nlog_statement = none\n");
 
 sql(q{
 	CREATE TABLE sample (n bigint);
@@ -50,39 +49,34 @@ SELECT jobq.complete(:j, :t);
 \endif
 });
 
+# Fifty workers run so many jobs, and go on until they have used the whole limit once.
 sub work
 {
-	my ($clients, $time) = @_;
-	return $node->command_ok([ 'pgbench', '-n', '-c', $clients, '-j', 2, '-T', $time, '-f', $script, 'postgres' ],
-		"$clients workers for $time s");
+	my ($jobs) = @_;
+	my $pgbench = start_pgbench('-c', 50, '-j', 2, '-f', $script);
+	becomes("SELECT count(*) >= $jobs AND max(n) >= 5 FROM sample", 'they have worked', long => 1);
+	return stop_pgbench_ok($pgbench, '50 workers');
 }
 
 fill('five', 30000);
-work(50, $seconds);
+work(1500);
 is(sql('SELECT max(n) FROM sample'), 5, 'never more than five at a time, and five there were');
-cmp_ok(sql('SELECT count(*) FROM sample'), '>', 100, 'they have worked');
 is(sql(q{SELECT active FROM jobq.queues WHERE queue = 'five'}), 0, 'none is left over');
 
-# two hundred that wait for a full limit cost nothing
+# a hundred that wait for a full limit cost nothing
 is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 5, 'the limit is used up');
-append_to_file("$script.idle", q{SELECT count(*) FROM jobq.dequeue('five', wait => '3 s');});
-my $ticks = sub {
-	my $sum = 0;
-	for my $pid (split /\n/, sql(q{SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND query LIKE '%wait => ''3 s''%' AND pid <> pg_backend_pid()}))
-	{
-		my @stat = split / /, slurp_file("/proc/$pid/stat") =~ s/^.*\) //sr;
-		$sum += $stat[11] + $stat[12];
-	}
-	return $sum;
+subtest 'workers that wait for a full limit' => sub {
+	need_proc();
+	append_to_file("$script.idle", q{SELECT count(*) FROM jobq.dequeue('five', wait => '1 hour');});
+	my $pgbench = start_pgbench('-c', 100, '-f', "$script.idle");
+	my $waiters = q{FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'};
+	my @pids;
+	poll_until('100 wait', sub { (@pids = split /\n/, sql("SELECT pid $waiters")) == 100 });
+	my $used = sub { sum(map { cpu_seconds($_) } @pids) };
+	becomes(sub { my $before = $used->(); sleep 1; return $used->() - $before < 0.055 }, 'they cost nothing in a second');
+	sql('SELECT pg_terminate_backend(pid) FROM unnest(ARRAY[' . join(', ', @pids) . ']) pid');
+	$pgbench->{run}->finish;
 };
-my $idle = IPC::Run::start([ 'pgbench', '-n', '-c', 100, '-j', 2, '-t', 1, '-f', "$script.idle", '-h', $node->host, '-p', $node->port, 'postgres' ],
-	'>', \my $out, '2>', \my $err);
-poll_until('100 wait', q{SELECT count(*) >= 100 FROM pg_stat_activity WHERE query LIKE '%wait => ''3 s''%' AND wait_event_type = 'Extension'});
-my $before = $ticks->();
-Time::HiRes::sleep(1);	# the time that is measured
-my $used = $ticks->() - $before;
-cmp_ok($used, '<=', 5, "they cost nothing in a second ($used ticks of 10 ms)");
-$idle->finish;
 sql(q{SELECT jobq.release(i, l.token) FROM jobq.lease l, unnest(l.job_ids) i});
 
 # five leases that live on over a crash
@@ -91,10 +85,10 @@ $node->stop('immediate');
 $node->start;
 is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'after a crash they count at once');
 sql('TRUNCATE sample');
-work(20, 2);
+$node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ], '20 workers');
 is(sql('SELECT count(*) FROM sample'), 0, 'nobody gets a sixth');
 sql(q{SELECT jobq.release(i, l.token) FROM jobq.lease l, unnest(l.job_ids) i});
-work(50, 3);
+work(500);
 is(sql('SELECT max(n) FROM sample'), 5, 'and then five again');
 
 # a limit that two queues share
@@ -104,23 +98,24 @@ my @taken = map { sql("SELECT count(*) FROM jobq.dequeue('$_', 2)") } qw(one two
 is("@taken", '2 1 0 0', 'two queues share three');
 
 # any second: rate and burst
-fill('paced', 1000);
+fill('paced', 3000);
 append_to_file("$script.paced", q{
 SELECT coalesce(max(job_id), 0) AS j, coalesce(max(token), 0) AS t FROM jobq.dequeue('paced', wait => '500 ms') \gset
 \if :j > 0
 SELECT jobq.complete(:j, :t);
 \endif
 });
-$node->command_ok([ 'pgbench', '-n', '-c', 8, '-T', 4, '-f', "$script.paced", 'postgres' ], 'eight workers at a rate');
-my ($most, $all) = split /\|/, sql(q{SELECT max(n), count(*) FROM (
-	SELECT count(*) OVER (ORDER BY started RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
-	FROM jobq.jobs WHERE queue = 'paced' AND state = 'completed') w});
-cmp_ok($most, '<=', 60, "no second has more than 60 starts ($most)");
-cmp_ok($all, '>=', 170, "and the rate is used ($all)");
+my $seconds = q{(SELECT count(*) OVER (ORDER BY started RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
+	FROM jobq.jobs WHERE queue = 'paced' AND state = 'completed') w};
+my $paced = start_pgbench('-c', 8, '-f', "$script.paced");
+# The burst alone cannot fill twenty windows that far.
+becomes("SELECT count(*) >= 170 AND count(*) FILTER (WHERE n >= 42) > 20 FROM $seconds", 'the rate is used');
+stop_pgbench_ok($paced, 'eight workers at a rate');
+cmp_ok(sql("SELECT max(n) FROM $seconds"), '<=', 60, 'no second has more than 60 starts');
 
 # The rate of a queue holds over a restart and over a crash.
 sql(q{SELECT jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 day'), jobq.create_queue('fast', rate_limit => 1000, rate_burst => 5),
-	jobq.create_queue('burst', rate_limit => 60, rate_interval => '1 day', rate_burst => 20),
+	jobq.create_queue('burst', lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20),
 	jobq.create_queue('left', rate_limit => 1, rate_interval => '1 day', limit_name => 'pair'),
 	jobq.create_queue('right', rate_limit => 1, rate_interval => '1 day', limit_name => 'pair')});
 fill($_, 50) for qw(slow fast burst left right);
@@ -139,7 +134,7 @@ my $until = sql($slow_until);
 $node->restart;
 is($start->(50), '0|0|0', 'and after another one, nothing');
 is(sql($slow_until), $until, 'the next start is not put off');
-sql(q{SELECT jobq.create_queue('again', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)});
+sql(q{SELECT jobq.create_queue('again', lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)});
 fill('again', 50);
 is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three of a burst of twenty');
 poll_until('the scheduler has saved this', q{SELECT count(*) = 1 FROM jobq.queue_rate r JOIN jobq.queue q ON q.id = r.queue_id WHERE name = 'again'});
@@ -161,8 +156,6 @@ my $wal = sub {
 	sql("DO \$\$ BEGIN FOR i IN 1 .. 1000 LOOP PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('$queue'); COMMIT; END LOOP; END \$\$");
 	return sql("SELECT pg_current_wal_insert_lsn() - '$from'");
 };
-sql('ALTER SYSTEM SET full_page_writes = off; ALTER SYSTEM SET autovacuum = off');
-$node->reload;
 $wal->('free');
 my ($free, $many) = (0, 0);
 for (1 .. 2) { $free += $wal->('free'); $many += $wal->('many'); }

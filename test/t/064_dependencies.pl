@@ -10,7 +10,7 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-$node = jobq_node('main', conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\n");
+$node = jobq_node('main', conf => "jobq.scheduler_idle_timeout = 60\nmax_connections = 40\nautovacuum = off\njobq.commit_timeout = 0\n");
 
 # Jobs of a queue and their states, in the order of their ids; a payload names its job.
 sub states
@@ -252,9 +252,8 @@ subtest 'without a scheduler' => sub {
 	sql(q{SELECT put('alone', 'm', batch => 'batch')});
 	# The scheduler waits at the debug point.
 	my $lock = JobqSession->new($node);
-	sql(q{ALTER SYSTEM SET jobq.debug_point = 'ttl-taken'});
 	$lock->query(q{SELECT pg_advisory_lock(hashtext('ttl-taken'))});
-	$node->reload;
+	configure(q{jobq.debug_point = 'ttl-taken'});
 	sql(q{SELECT jobq.enqueue('bait', expires_in => '1 ms')});
 	becomes(q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')}, 'the scheduler stands still');
 	is(sql(q{SELECT take('alone', 10)}), 'a b c m', 'taken');
@@ -263,8 +262,7 @@ subtest 'without a scheduler' => sub {
 	is(sql(q{SELECT take('alone', 10)}), 'd e g batch later', 'and can be taken');
 	is(sql(q{SELECT done(j) FROM unnest('{d,e,g,batch,later}'::text[]) j}), "t\nt\nt\nt\nt", 'done');
 	is(sql(q{SELECT a.backend_type FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted}), 'jobq scheduler', 'the scheduler has not helped');
-	sql(q{ALTER SYSTEM RESET jobq.debug_point});
-	$node->reload;
+	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
 	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'bait'}, 'the scheduler goes on');
@@ -276,14 +274,11 @@ subtest 'disabled' => sub {
 	sql(q{SELECT put('off', 'a'), jobq.open_batch('off', '"batch"')});
 	sql(q{SELECT put('off', 'b', 'a'), put('off', 'm', batch => 'batch'), jobq.close_batch(id('batch'))});
 	is(sql(q{SELECT take('off', 10)}), 'a m', 'taken');
-	sql('ALTER SYSTEM SET jobq.enabled = off');
-	$node->reload;
+	configure('jobq.enabled = off');
 	becomes(q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq scheduler')}, 'no scheduler');
 	is(sql(q{SELECT done('a'), done('m')}), 't|t', 'completed while jobq.enabled is off');
 	is(states('off'), 'a completed, batch ready, b ready, m completed', 'and let go');
-	sql('ALTER SYSTEM RESET jobq.enabled');
-	$node->reload;
-	becomes(q{SELECT current_setting('jobq.enabled') = 'on'}, 'jobq.enabled is on');
+	configure('jobq.enabled = on');
 	is(sql(q{SELECT take('off', 10), done('batch'), done('b')}), 'batch b|t|t', 'taken');
 	verify_ok($node);
 };
@@ -368,12 +363,9 @@ subtest 'handlers' => sub {
 
 subtest 'wide' => sub {
 	sql(q{SELECT jobq.create_queue('wide', keep_completed => '0')});
-	my $begin = Time::HiRes::time();
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n))});
-	my $plain = Time::HiRes::time() - $begin;
-	$begin = Time::HiRes::time();
-	sql(q{SELECT jobq.enqueue('wide', '"last"', priority => 2000, after => (SELECT array_agg(id ORDER BY random()) FROM jobq.job WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'wide')))});
-	cmp_ok(Time::HiRes::time() - $begin, '<', 10 + 4 * $plain, 'one that waits for fifty thousand');
+	query_cpu_ok(q{SELECT jobq.enqueue('wide', '"last"', priority => 2000, after => (SELECT array_agg(id ORDER BY random()) FROM jobq.job WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'wide')))},
+		10, 'one that waits for fifty thousand');
 	is(sql(q{SELECT count(*) FROM jobq.dependencies WHERE queue = 'wide'}), '50000', 'it does');
 	my $done = 0;
 	while (1)
@@ -387,19 +379,13 @@ subtest 'wide' => sub {
 	# and the other way round
 	my $one = sql(q{SELECT jobq.enqueue('wide', '"first"')});
 	sql(qq{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n), after => '{$one}')});
-	$begin = Time::HiRes::time();
-	is(sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('wide')}), 't', 'fifty thousand are let go by one');
-	my $time = Time::HiRes::time() - $begin;
-	cmp_ok($time, '<', 10 + 4 * $plain, sprintf('in %.1f s (an enqueue of as many takes %.1f s)', $time, $plain));
+	is(query_cpu_ok(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('wide')}, 10, 'quickly'), 't', 'fifty thousand are let go by one');
 	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|50000', 'all of them');
 	is(sql(q{SELECT jobq.purge_queue('wide')}), '50000', 'and can be purged');
 	# cancelled with it
 	$one = sql(q{SELECT jobq.enqueue('wide', '"first"')});
 	sql(qq{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n), after => '{$one}', after_dead => 'cancel')});
-	$begin = Time::HiRes::time();
-	is(sql("SELECT jobq.cancel($one)"), 'cancelled', 'fifty thousand are cancelled by one');
-	$time = Time::HiRes::time() - $begin;
-	cmp_ok($time, '<', 10 + 4 * $plain, sprintf('in %.1f s', $time));
+	is(query_cpu_ok("SELECT jobq.cancel($one)", 10, 'quickly'), 'cancelled', 'fifty thousand are cancelled by one');
 	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|0', 'all of them');
 	verify_ok($node);
 };
@@ -408,6 +394,7 @@ subtest 'wide' => sub {
 sub buffers
 {
 	my ($s) = @_;
+	close_sessions(); # which counts its buffers now, and not later
 	$s->query('SELECT pg_stat_force_next_flush()');
 	return $s->query(q{
 		SELECT sum(coalesce(heap_blks_hit, 0) + coalesce(heap_blks_read, 0) + coalesce(idx_blks_hit, 0) + coalesce(idx_blks_read, 0))
@@ -435,7 +422,7 @@ subtest 'an old snapshot' => sub {
 			my ($from, $to) = @_;
 			my $before = buffers($s);
 			$s->query(qq{DO \$\$ DECLARE r record; BEGIN FOR r IN SELECT * FROM todo WHERE i BETWEEN $from AND $to ORDER BY i LOOP
-				PERFORM jobq.complete(r.job_id, r.token); COMMIT; END LOOP; END \$\$}, limit => 120);
+				PERFORM jobq.complete(r.job_id, r.token); COMMIT; END LOOP; END \$\$});
 			return (buffers($s) - $before) / ($to - $from + 1);
 		};
 		my $first = $some->(1, 1000);
@@ -458,7 +445,7 @@ subtest 'an old snapshot' => sub {
 		my $before = buffers($s);
 		$s->query(qq{DO \$\$ BEGIN FOR i IN 1 .. 500 LOOP
 			PERFORM jobq.enqueue('old', batch => $batch); COMMIT;
-			PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old'); COMMIT; END LOOP; END \$\$}, limit => 120);
+			PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('old'); COMMIT; END LOOP; END \$\$});
 		return (buffers($s) - $before) / 500;
 	};
 	my $first = $round->();

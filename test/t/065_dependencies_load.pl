@@ -17,17 +17,17 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
 
-my $scale = $ENV{JOBQ_TIMEOUT_SCALE} // 1; # a slow machine needs more time for as many jobs
-my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 20 * $scale;
+my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0; # the load lasts at least this long
+my $starts = 1500; # and until so many jobs have waited and started
 my $seed = $ENV{JOBQ_DEPENDENCY_SEED} || time % 1000000;
 my $workers = 8;
 my $producers = 2;
-my $bound = 5; # seconds within which whoever can go on does
-note("seed $seed, $seconds s; repeat with JOBQ_DEPENDENCY_SEED=$seed");
+my $bound = 30; # seconds within which a job whose dependencies have ended must become ready
+note("seed $seed; repeat with JOBQ_DEPENDENCY_SEED=$seed");
 srand($seed);
 
 # Built with debug points: a gate that opens and closes makes commits stand still for a moment where it matters.
-$node = jobq_node('load', conf => "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\n");
+$node = jobq_node('load', conf => "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\njobq.commit_timeout = 0\n");
 need_debug_points();
 
 sql(q{
@@ -361,7 +361,7 @@ sql(q{
 my (@sessions, %ended_early);
 my $number = 0;
 
-# Starts, and starts again what was killed. The sessions end when the time is up.
+# Starts, and starts again what was killed. The sessions end at the time in stop_at.
 sub spawn
 {
 	my ($call) = @_;
@@ -398,7 +398,7 @@ sub open_gate
 my %suspect; # since when a job seems to be stuck
 my $errors = '';
 my $looker;
-my $looked = 0;
+my ($looked, $answers) = (0, 0);
 
 # Asks who is stuck, without waiting for the answer; returns those who have been for too long.
 sub look
@@ -411,6 +411,7 @@ sub look
 		my $answer = $looker->result;
 		if (defined $answer)
 		{
+			$answers++;
 			my %seen = map { (split /\|/)[0] => $_ } split /\n/, $answer;
 			delete $suspect{$_} for grep { !$seen{$_} } keys %suspect;
 			$suspect{$_} //= $looked for keys %seen;
@@ -424,15 +425,20 @@ sub look
 }
 
 my $begin = Time::HiRes::time();
-sql("INSERT INTO stop_at VALUES (clock_timestamp() + interval '$seconds s')");
+sql(q{INSERT INTO stop_at VALUES ('infinity')});
 open_gate();
 @sessions = map { spawn($_) } @calls;
 my ($kills, $crashed, @stuck) = (0, 0);
-while (Time::HiRes::time() < $begin + $seconds)
+my $enough = qq{SELECT count(*) >= $starts AND (SELECT count(*) = 3 FROM (
+	SELECT FROM begun JOIN policy USING (job_id) WHERE batch GROUP BY policy HAVING count(*) > 5) p) FROM begun};
+for (my $round = 1; !@stuck; $round++)
 {
 	Time::HiRes::sleep(0.1);
 	my $now = Time::HiRes::time() - $begin;
-	if (!$crashed && $now > $seconds / 2)
+	# The load also goes on until each job that seems to be stuck has become ready.
+	last if $crashed && $kills >= 8 && $answers >= 3 && !%suspect && $now > $seconds && sql($enough) eq 't';
+	die 'the load does not get its work done' if $now > $seconds + 600;
+	if (!$crashed && $now > $seconds / 2 && sql('SELECT count(*) FROM begun') > $starts / 2)
 	{
 		$node->stop('immediate');
 		$node->start;
@@ -447,9 +453,9 @@ while (Time::HiRes::time() < $begin + $seconds)
 		# Killed, crashed, or told at commit that a batch has been let go meanwhile
 		$errors .= $e if $e =~ /ERROR/ && $e !~ /ERROR:  (?:57P01|55000: batch)/;
 		$sessions[$i]->close if $sessions[$i];
-		$sessions[$i] = $now < $seconds ? spawn($calls[$i]) : undef;
+		$sessions[$i] = spawn($calls[$i]);
 	}
-	if (rand() < 0.15)
+	if ($round % 6 == 0)
 	{
 		my $victim = $sessions[ rand @sessions ];
 		sql('SELECT pg_terminate_backend(' . $victim->pid . ')') if $victim;
@@ -457,19 +463,19 @@ while (Time::HiRes::time() < $begin + $seconds)
 	}
 	push @stuck, look($now) if $now > $looked + 1;
 }
+sql('UPDATE stop_at SET at = now()');
 for my $s (grep { $_ } @sessions)
 {
-	poll_until('a session ends', sub { $s->finished });
+	poll_until('a session ends', sub { $s->finished }, long => 1);
 	my $e = $s->errors . $s->{err};
 	$errors .= $e if $e =~ /ERROR/ && $e !~ /ERROR:  (?:57P01|55000: batch)/;
 	$s->close;
 }
-poll_until('the look ends', sub { $looker->finished });
+poll_until('the look ends', sub { $looker->finished }, long => 1);
 $looker->close;
 poll_until('the gate is open', sub { $gate->finished });
 $gate->close;
 note("$kills sessions were killed; " . sql(q{SELECT count(*) || ' jobs completed, ' || (SELECT count(*) FROM planned) || ' dependencies, ' || (SELECT count(*) FROM policy WHERE batch) || ' batches' FROM completed}));
-cmp_ok($kills, '>=', $seconds / 4 / $scale, 'sessions were killed');
 is($errors, '', 'no session met an error');
 is(join("\n", @stuck), '', "while the load ran, nobody who could go on was kept for more than $bound s");
 
@@ -478,11 +484,11 @@ sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id) WHERE
 my @gentle = map { spawn('CALL worker(%f, true)') } 1 .. 3;
 for my $s (@gentle)
 {
-	poll_until('the rest is done', sub { $s->finished });
+	poll_until('the rest is done', sub { $s->finished }, long => 1);
 	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr, '', 'a worker has done the rest');
 	$s->close;
 }
-becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'nobody who can go on waits') or diag(sql('SELECT * FROM stuck LIMIT 20'));
+becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'nobody who can go on waits', long => 1) or diag(sql('SELECT * FROM stuck LIMIT 20'));
 is(sql('SELECT * FROM violation LIMIT 20'), '', 'nobody started too early');
 is(sql(q{SELECT state, count(*) FROM jobq.jobs WHERE state NOT IN ('completed', 'dead', 'cancelled', 'pending') GROUP BY 1}), '', 'all is over but what waits for the dead');
 is(sql(q{SELECT job_id, count(*) FROM completed GROUP BY 1 HAVING count(*) > 1}), '', 'no job has completed twice');

@@ -23,13 +23,13 @@ app(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h'), 
 subtest 'delays, leases and times to live' => sub {
 	my ($later, $brief) = split /\|/, app(q{SELECT jobq.enqueue('q', '"later"', delay => '3 days'), jobq.enqueue('q', '"brief"', delay => '1 hour', expires_in => '2 days')});
 	my $waiter = JobqSession->new($node, db => 'app_test');
-	$waiter->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 min', lease => '1 hour')});
+	$waiter->send(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour', lease => '1 hour')});
 	poll_until('it waits', q{SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = } . $waiter->pid);
 	is(app(q{SELECT jobq.test_clock('61 min') - clock_timestamp() > '1 hour'}), 't', 'it returns the new time');
 	is($waiter->result, '"brief"', 'a session that waits gets what is due');
 	is(app(q{SELECT expired FROM jobq.workers}), '0', 'its lease counts from the new time');
 	is(app(q{SELECT jobq.test_clock('4 days') > now()}), 't');
-	is(app(q{SELECT payload FROM jobq.dequeue('q', wait => '1 min')}), '"later"', 'three days later');
+	is(app(q{SELECT payload FROM jobq.dequeue('q', wait => '1 hour')}), '"later"', 'three days later');
 	becomes("SELECT attempt = 1 AND state <> 'active' FROM jobq.job($brief)", 'a lease from days ago is over', db => 'app_test');
 };
 
@@ -49,7 +49,7 @@ subtest 'a database that is marked when it is already used' => sub {
 	sql('ALTER DATABASE marked_late SET jobq.test = on', 'postgres');
 	$late->(q{SELECT jobq.schedule('daily', '0 0 * * *', 'q', missed => 'last'), jobq.enqueue('h', '2', delay => '2 days')});
 	$late->(q{SELECT jobq.test_clock('3 days')});
-	is($late->(q{SELECT count(*) FROM jobq.dequeue('q', wait => '20 s')}), '1', 'the scheduler knows the clock');
+	is($late->(q{SELECT count(*) FROM jobq.dequeue('q', wait => '50 s')}), '1', 'the scheduler knows the clock');
 	becomes('SELECT count(*) = 2 FROM done', 'so does the handler', db => 'marked_late');
 	is($late->('SELECT count(*) FROM jobq.verify()'), '0');
 	sql("ALTER SYSTEM RESET jobq.$_") for qw(scheduler_idle_timeout executor_idle_timeout);
@@ -61,7 +61,7 @@ subtest 'an idle scheduler' => sub {
 	app(q{SELECT jobq.purge_queue('q', '{ready,delayed,dead}')});
 	app(q{SELECT jobq.enqueue('q', delay => '3 s')});
 	becomes(q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = 'app_test'}, 'it leaves');
-	is(app(q{SELECT count(*) FROM jobq.dequeue('q', wait => '20 s')}), '1', 'and is there again when a job is due by the test\'s clock');
+	is(app(q{SELECT count(*) FROM jobq.dequeue('q', wait => '50 s')}), '1', 'and is there again when a job is due by the test\'s clock');
 	app(q{SELECT jobq.enqueue('q', '"far"', delay => '10 days')});
 	becomes(q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = 'app_test'}, 'it leaves again');
 	app(q{SELECT jobq.test_clock('20 days')});
@@ -75,11 +75,11 @@ subtest 'wait_idle' => sub {
 			IF payload::int > 0 THEN PERFORM jobq.enqueue('h', to_jsonb(payload::int - 1)); END IF;
 			IF payload::int = -1 AND NOT EXISTS (SELECT FROM jobq.failure WHERE error LIKE 'not yet%') THEN RAISE 'not yet'; END IF;
 		END $$; SELECT jobq.set_handler('h', 'work')});
-	is(app(q{SELECT jobq.enqueue('h', '20') > 0; CALL jobq.wait_idle('{h}'); SELECT count(*) FROM done}), "t\nt\n21", 'a chain of jobs, each of which enqueues the next');
-	is(app(q{SELECT jobq.enqueue('h', '-1') > 0; CALL jobq.wait_idle('{h,h}'); SELECT count(*) FROM done}), "t\nt\n21", 'a backoff is not waited for');
-	is(app(q{SELECT jobq.test_clock('21 days') > now(); CALL jobq.wait_idle('{h}'); SELECT count(*) FROM done}), "t\nt\n22", 'but an hour later it is over');
+	is(app(q{SELECT jobq.enqueue('h', '20') > 0; CALL jobq.wait_idle('{h}', '2 min'); SELECT count(*) FROM done}), "t\nt\n21", 'a chain of jobs, each of which enqueues the next');
+	is(app(q{SELECT jobq.enqueue('h', '-1') > 0; CALL jobq.wait_idle('{h,h}', '2 min'); SELECT count(*) FROM done}), "t\nt\n21", 'a backoff is not waited for');
+	is(app(q{SELECT jobq.test_clock('21 days') > now(); CALL jobq.wait_idle('{h}', '2 min'); SELECT count(*) FROM done}), "t\nt\n22", 'but an hour later it is over');
 	app(q{SELECT jobq.schedule('nightly', '0 3 * * *', 'h', '-2')});
-	is(app(q{SELECT jobq.test_clock(next_run - clock_timestamp() + '1 s') > now() FROM jobq.schedules WHERE name = 'nightly'; CALL jobq.wait_idle('{h}'); SELECT count(*) FROM done WHERE x = '-2'}), "t\nt\n1", 'a schedule fires');
+	is(app(q{SELECT jobq.test_clock(next_run - clock_timestamp() + '1 s') > now() FROM jobq.schedules WHERE name = 'nightly'; CALL jobq.wait_idle('{h}', '2 min'); SELECT count(*) FROM done WHERE x = '-2'}), "t\nt\n1", 'a schedule fires');
 	app(q{SELECT jobq.pause_queue('h'), jobq.enqueue('h', '0')});
 	is(app(q{CALL jobq.wait_idle('{h}', '50 ms')}), 'f', 'false when the time is over');
 	app(q{SELECT jobq.resume_queue('h')});

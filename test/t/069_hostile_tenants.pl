@@ -18,7 +18,7 @@ sub session
 }
 
 sql(q{CREATE ROLE producer LOGIN; CREATE ROLE worker LOGIN;
-	SELECT jobq.create_queue('vault'), jobq.create_queue('shop');
+	SELECT jobq.create_queue('vault', lease => '1 hour'), jobq.create_queue('shop');
 	SELECT jobq.grant_queue('shop', 'producer', '{enqueue}'), jobq.grant_queue('shop', 'worker', '{consume}')});
 
 subtest 'to lock the extension' => sub {
@@ -55,7 +55,7 @@ subtest 'to use up the claim cursors' => sub {
 	cmp_ok(sql($read) - $before, '<', 100, 'this one does not read the entries of the others');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('shop', 300)}), 200, 'the jobs of all priorities can be taken');
 	$old->close;
-	sql(q{SELECT jobq.drop_queue('shop', force => true), jobq.create_queue('shop');
+	sql(q{SELECT jobq.drop_queue('shop', force => true), jobq.create_queue('shop', lease => '1 hour');
 		SELECT jobq.grant_queue('shop', 'producer', '{enqueue}'), jobq.grant_queue('shop', 'worker', '{consume}')});
 };
 

@@ -10,7 +10,7 @@ use Test::More;
 my $app = jobq_node('app', preload => '', extension => 0, init => [ allows_streaming => 'logical' ]);
 $node = jobq_node('main', conf => "wal_retrieve_retry_interval = 100ms\n");
 
-sub app { return $app->safe_psql('postgres', shift); }
+sub app { return sql(shift, 'postgres', $app); }
 
 # Everything that was enqueued has come.
 my $sent = 0;

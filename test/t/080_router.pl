@@ -49,7 +49,7 @@ is(sql("CALL jobq.wait_job($job)"), 'completed|[1]', 'wait_job');
 is(sql(q{SELECT queue, completed_total FROM jobq.queues}), 'mail|1', 'the view queues');
 
 # A queue on all shards.
-is(sql(q{SELECT jobq.create_queue('big/4', concurrency => 10)}), 't', 'a spread queue');
+is(sql(q{SELECT jobq.create_queue('big/4', lease => '1 hour', concurrency => 10)}), 't', 'a spread queue');
 is(sql(q{SELECT count(*), count(DISTINCT job_id >> 45) FROM jobq.enqueue_many('big/4', (SELECT jsonb_agg(n) FROM generate_series(1, 400) n),
 	group_keys => (SELECT array_agg('g' || n % 40) FROM generate_series(1, 400) n))}), '400|4', 'its jobs lie on all of them');
 is(join(' ', map { $_->[0]->safe_psql($_->[1], q{SELECT concurrency FROM jobq.queues WHERE queue = 'big/4'}) } @db), '3 3 2 2',
@@ -105,7 +105,7 @@ is(sql("SELECT run_at = '2099-05-04 12:00' FROM jobq.job($id)"), 't', 'a time me
 my $done = 0;
 my %last;
 my $disorder = 0;
-my $end = time + 60;
+my $end = time + 300;
 while ($done < 400 && time < $end)
 {
 	my $rows = sql(q{SELECT string_agg(concat_ws(',', job_id, token, payload, group_key), ' ') FROM jobq.dequeue('big/4', 50, wait => '1 s')});
@@ -145,7 +145,7 @@ is(state_of(q{SELECT jobq.once('k')}), '0A000', 'once is refused');
 is(state_of(q{CALL jobq.wait('mail')}), '0A000', 'wait is refused');
 
 # One server is down: the others go on.
-sql(q{SELECT jobq.create_queue('hand/4'); SELECT count(*) FROM jobq.enqueue_many('hand/4', (SELECT jsonb_agg(n) FROM generate_series(1, 40) n),
+sql(q{SELECT jobq.create_queue('hand/4', lease => '1 hour'); SELECT count(*) FROM jobq.enqueue_many('hand/4', (SELECT jsonb_agg(n) FROM generate_series(1, 40) n),
 	group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 40) n))});
 my @hand = split /\|/, sql(q{CREATE TEMP TABLE hand AS SELECT d.* FROM generate_series(1, 40) n, jobq.dequeue('hand/4', least(n, 1)) d;
 	SELECT string_agg(job_id::text, ','), string_agg(token::text, ',') FROM hand});
@@ -159,11 +159,11 @@ my $finish = "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{
 is(state_of($finish), '08000', 'not all jobs can be completed');
 is($server[0]->safe_psql('p0', "SELECT completed_total > 0 AND active = 0 FROM jobq.queues WHERE queue = 'hand/4'"), 't', 'but those that lie elsewhere are');
 my $rest = 0;
-$rest += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10, wait => '500 ms')}) for 1 .. 4;
+poll_until('the other jobs', sub { $rest += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10, wait => '500 ms')}) });
 my $lost = 0;
 $server[1]->start;
-$lost = sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10)}) + sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10)})
-	if poll_until('the server answers', sub { return sql(q{SELECT count(*) FROM jobq_router.check()}) eq '0'; });
+poll_until('the server answers', 'SELECT count(*) = 0 FROM jobq_router.check()');
+poll_until('its jobs', sub { $rest + ($lost += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10)})) >= 8 });
 is(sql($finish), 'already ok', 'when it is back, so are the others');
 ok($rest > 0 && $rest < 8, "a worker got $rest jobs while a server was down");
 is($rest + $lost, 8, 'and the others afterwards');

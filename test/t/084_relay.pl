@@ -65,7 +65,7 @@ for my $n (1 .. 30)
 	crash($far) if $n == 20;
 }
 becomes(sub { return arrived() == 300; }, 'each job arrives');
-is(sql(q{SELECT string_agg(DISTINCT state, ' ') FROM jobq.jobs}), 'completed', 'the application is rid of them');
+becomes(q{SELECT bool_and(state = 'completed') FROM jobq.jobs}, 'the application is rid of them');
 is(arrived(), 300, 'and arrives once');
 
 my (%last, $disorder);
