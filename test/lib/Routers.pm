@@ -9,7 +9,7 @@ use Jobq;
 use Pooler;
 use Test::More;
 
-our @EXPORT = qw(create_shards set_up_router start_load goes_on_ok finish_load_ok);
+our @EXPORT = qw(create_shards set_up_router start_load continues_ok finish_load_ok);
 
 my ($load, $queue, $out, $err);
 
@@ -53,7 +53,7 @@ sub start_load
 }
 
 # The number of jobs that a shard has completed grows.
-sub goes_on_ok
+sub continues_ok
 {
 	my ($node, $db) = @_;
 	my $name = "$db completes jobs on server " . $node->name;

@@ -37,10 +37,10 @@ sub finish
 }
 
 start_load('failover/4', $router);
-goes_on_ok($a1, "p$_") for 0 .. 3;
+continues_ok($a1, "p$_") for 0 .. 3;
 kill_member($a1);
 ok(wait_for_role($a2, 'primary'), 'Patroni promotes the standby');
-goes_on_ok($a2, "p$_") for 0 .. 3;
+continues_ok($a2, "p$_") for 0 .. 3;
 cmp_ok(finish('failover/4', ($a2) x 4), '>', 0, 'the callers have noticed the failure');
 ok(start_member($a1, 'synchronous'), 'the lost server returns as a synchronous standby');
 
@@ -51,12 +51,12 @@ my @move = ('jobq-move', '-f', $old->connstr('postgres'), '-t', $new->connstr('p
 	'-b', $ini);
 
 start_load('move/4', $router);
-goes_on_ok($a2, "p$_") for 0 .. 3;
+continues_ok($a2, "p$_") for 0 .. 3;
 command_fails_like([ @move, 'p1', 'p3' ], qr/Let Patroni promote it/, 'a move needs -p');
 ok(run_log([ @move, '-p', $promote, 'p1', 'p3' ]), 'every second shard moves')
 	or die 'the move has failed';
 ok(wait_for_role($c2, 'synchronous'), 'the new cluster has a synchronous standby');
 my @node = ($a2, $c1) x 2;
-goes_on_ok($node[$_], "p$_") for 0 .. 3;
+continues_ok($node[$_], "p$_") for 0 .. 3;
 is(finish('move/4', @node), 0, 'no caller has seen an error');
 done_testing();

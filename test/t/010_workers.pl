@@ -206,7 +206,7 @@ subtest 'dropped, recreated, copied' => sub {
 	promotes_ok('db1', 'works');
 	promotes_ok('postgres', 'the other one still does');
 	is(sql(q{SELECT count(*) FROM jobq.job}, 'db1'), '0', 'nothing is shared');
-	# a database that lost the extension while nobody looked gives its place to another
+	# a database that lost the extension while it had no scheduler gives its place to another
 	leaves_ok('db1', 'its scheduler leaves');
 	sql('DROP EXTENSION jobq', 'db1');
 	sql('CREATE DATABASE db2');
@@ -222,7 +222,7 @@ subtest 'dropped, recreated, copied' => sub {
 		'a database whose scheduler has left is a template');
 	my $offset = -s $node->logfile;
 	becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $due)",
-		'the original goes on');
+		'the original continues');
 	my $before = sql(q{SELECT count(*) FROM jobq.ready}, 'copy');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy');
 	becomes(sub { scalar log_lines($offset, qr/does not run in database "copy"/) },
@@ -392,7 +392,7 @@ subtest 'idle' => sub {
 	$node->restart;
 	sql(q{CREATE EXTENSION pg_stat_statements; SELECT jobq.create_queue('q')});
 	promotes_ok('postgres', 'work first');
-	# finished jobs and a job far ahead keep nobody awake
+	# finished jobs and a job far ahead keep no process awake
 	sql(q{SELECT jobq.enqueue('q', delay => '1 day'); SELECT jobq.enqueue('q')});
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', lease => '1 s')});
 	my $held = sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%' AND state = 'idle' AND

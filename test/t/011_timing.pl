@@ -80,10 +80,10 @@ subtest 'many due at once' => sub {
 	sql(q{SELECT jobq.drop_queue('many', force => true)});
 };
 
-subtest 'a lease in use is not ended, one that nobody finishes is' => sub {
+subtest 'a lease in use is not ended, an abandoned one is' => sub {
 	sql(q{SELECT jobq.create_queue('busy', max_attempts => 2)});
 	sql(q{SELECT jobq.enqueue('busy') FROM generate_series(1, 4)});
-	# a worker finishes one of a batch in an open transaction while the lease runs out
+	# a worker finishes one job of a lease in an open transaction while the lease runs out
 	my $worker = $node->background_psql('postgres', on_error_stop => 1);
 	$worker->query_safe(q{CREATE TEMP TABLE mine AS SELECT job_id, token FROM jobq.dequeue('busy', 2, lease => '1 hour')});
 	$worker->query_safe(q{BEGIN; SELECT jobq.complete(job_id, token) FROM mine ORDER BY job_id LIMIT 1});
@@ -226,8 +226,8 @@ subtest 'history and dead letters are trimmed' => sub {
 		'an old dead letter is deleted, a younger one stays');
 	is(sql(q{SELECT dead FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'kept'}), '1', 'and counted');
 	is(sql("SELECT count(*) FROM jobq.history_$mixed"), '11', 'a table that holds a row to be kept is left');
-	is($reader->query_safe("SELECT count(*) FROM jobq.history_$busy"), '10', 'one that somebody reads is left');
-	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}), '0', 'nobody waits');
+	is($reader->query_safe("SELECT count(*) FROM jobq.history_$busy"), '10', 'one that a session reads is left');
+	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}), '0', 'no process waits');
 	$reader->query_safe('COMMIT');
 	$reader->quit;
 	sql("DELETE FROM jobq.history_$mixed; DELETE FROM jobq.history_$busy; DELETE FROM jobq.history_far");
@@ -243,7 +243,7 @@ subtest 'NOTIFY' => sub {
 	sql(qq{SELECT jobq.enqueue('told') FROM generate_series(1, 100); SELECT jobq.enqueue('silent'); SELECT jobq.enqueue('$long')});
 	my $out = '';
 	becomes(sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ && $out =~ /"jobq_nnn/ },
-		'a queue that asks for it has its listeners told');
+		'a queue that asks for it notifies its listeners');
 	unlike($out, qr/"jobq_silent"/, 'another has not');
 	sql(q{SELECT jobq.enqueue('told', delay => '200 ms')});
 	$out = '';
@@ -271,7 +271,7 @@ subtest 'a dead letter that blocks its group is not trimmed' => sub {
 		'blocked', 'and dies again');
 	sql(q{SELECT jobq.unblock_group('d', 'g', 'skip')});
 	$pass->();
-	becomes("SELECT ($dead) = ''", 'once the group goes on without it, it is trimmed');
+	becomes("SELECT ($dead) = ''", 'once the group continues without it, it is trimmed');
 	verify_ok($node);
 };
 

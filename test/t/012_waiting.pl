@@ -50,7 +50,7 @@ subtest 'CALL wait holds nothing' => sub {
 	is(sql("SELECT backend_xid IS NULL AND backend_xmin IS NULL FROM pg_stat_activity WHERE pid = $pid"), 't', 'no transaction id, no snapshot');
 	is(sql("SELECT string_agg(DISTINCT locktype, ',') FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"), '', 'no lock');
 	sql(q{CREATE TABLE t (); DROP TABLE t; VACUUM jobq.ready});
-	is(sql(q{SET lock_timeout = '10 s'; SELECT jobq.create_queue('r'), jobq.drop_queue('r')}), 't|', 'and stops nobody');
+	is(sql(q{SET lock_timeout = '10 s'; SELECT jobq.create_queue('r'), jobq.drop_queue('r')}), 't|', 'and blocks no other session');
 	sql(q{SELECT jobq.enqueue('q', '1')});
 	answers('t', 'an enqueue that commits wakes it');
 	is(sql(q{SELECT payload FROM jobq.dequeue('q')}), '1', 'the job is there');
@@ -101,7 +101,7 @@ subtest 'what else gives a job' => sub {
 			SELECT job_id, token FROM jobq.dequeue('q')});
 		wait_with($wait);
 		sql("SELECT jobq.release($job, $token)");
-		$finish->('7 in attempt 1', 'a job given back');
+		$finish->('7 in attempt 1', 'a job that is released');
 
 		($job, $token) = split /\|/, sql(q{SELECT jobq.enqueue('q', '8') \gset
 			SELECT job_id, token FROM jobq.dequeue('q')});
@@ -168,7 +168,7 @@ subtest 'a dead worker gets nothing' => sub {
 		$_->close for @dead; # killed: they are in the middle of a statement
 		is(sql("SELECT count(*) FROM pg_stat_activity WHERE pid IN ($pids)"), '2', "$name: the server does not know yet");
 		sql(q{SELECT jobq.enqueue('q', '35')});
-		is($waiter->result, $ready{$wait} // '35 in attempt 1', "$name: the wake-up goes on to the waiter that lives");
+		is($waiter->result, $ready{$wait} // '35 in attempt 1', "$name: the wake-up passes to the waiter that lives");
 		is(sql($dequeue), '35 in attempt 1', '... and the job is there') if $ready{$wait};
 		poll_until('the sessions end', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pids)");
 	}
@@ -184,7 +184,7 @@ subtest 'a client that does not take its job' => sub {
 	wait_with($dequeue);
 	sql(q{SELECT jobq.enqueue('q', '36')});
 	answers('36 in attempt 1', 'leaves it to the next waiter, as another one has');
-	is(join(' ', map { $_->result } @idle), 't t', 'both have heard of it');
+	is(join(' ', map { $_->result } @idle), 't t', 'both were woken');
 	$_->close for @idle;
 };
 
@@ -205,7 +205,7 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 		sql(join ';', map { sprintf $bulk, "big$_" } 1 .. 200);
 		# Only a dequeue counts as a claim.
 		cmp_ok(sql($claims) - $before, '<', 100, '... and not the other one') if $name eq 'dequeue';
-		ok(!$waiter->finished, '... which goes on waiting');
+		ok(!$waiter->finished, '... which still waits');
 		sql(q{SELECT jobq.enqueue('sizes', group_key => 'small')});
 		answers($name eq 'dequeue' ? 'small' : 't', "$name: it wakes for a small group");
 		sql(q{SELECT jobq.purge_queue('sizes'); SELECT jobq.complete(job_id, token) FROM jobq.dequeue('sizes', 10)});
@@ -290,7 +290,7 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 		$other->query(q{SELECT jobq.resume_queue('paused')});
 		Time::HiRes::sleep(0.005);
 	}
-	is(scalar(grep { $_->finished } @waiters), 0, 'is given to nobody');
+	is(scalar(grep { $_->finished } @waiters), 0, 'goes to no worker');
 	$other->query(q{SELECT jobq.enqueue('paused') FROM generate_series(1, 3)});
 	ok($_->result, 'the next ones are') for @waiters;
 	$_->close for @waiters;

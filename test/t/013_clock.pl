@@ -37,7 +37,7 @@ sql(q{SELECT jobq.enqueue('q', delay => '10 min')});
 sql(q{SELECT jobq.enqueue('q', '"held"')});
 my ($held, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')});
 
-# somebody waits across the step
+# a session waits across the step
 my $waiter = JobqSession->new($node);
 $waiter->send(q{SELECT count(*) FROM jobq.dequeue('q', wait => '3 s')});
 set_clock('0');

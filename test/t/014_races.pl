@@ -25,7 +25,7 @@ sub outcome
 my $holder = JobqSession->new($node);
 
 sub hold { return $holder->query("SELECT pg_advisory_lock(hashtext('$_[0]'))"); }
-sub let_go { return $holder->query("SELECT pg_advisory_unlock(hashtext('$_[0]'))"); }
+sub unlock { return $holder->query("SELECT pg_advisory_unlock(hashtext('$_[0]'))"); }
 
 sub scheduler_stops
 {
@@ -37,17 +37,17 @@ subtest 'a lease rewritten between the look at it and its lock is ended all the 
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h')});
 	my %first = (release => 'ready 0', progress => 'ready 1', cancel => 'cancelled 1', fail => 'delayed 1', extend => 'ready 1', complete => 'completed 1');
-	for my $verb (sort keys %first)
+	for my $function (sort keys %first)
 	{
 		my ($first, $second) = split /\n/, sql(q{SELECT jobq.enqueue('q') FROM generate_series(1, 2)});
 		hold('lease-expired');
 		my $token = sql(q{SELECT token FROM jobq.dequeue('q', 2, lease => '200 ms') LIMIT 1});
-		scheduler_stops("$verb: the reaper has seen the lease");
-		sql("SELECT jobq.$verb($first" . ($verb eq 'cancel' ? '' : ", $token") . ($verb eq 'progress' ? ", '1'" : $verb eq 'extend' ? ", '1 s'" : '') . ')');
-		let_go('lease-expired');
-		becomes('SELECT count(*) = 0 FROM jobq.lease', "$verb: the lease is ended");
-		is(sql("SELECT state || ' ' || attempt FROM jobq.job($first)"), $first{$verb}, "$verb: that job");
-		is(sql("SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.job($second)"), 'ready 1 lease expired', "$verb: its sibling");
+		scheduler_stops("$function: the reaper has seen the lease");
+		sql("SELECT jobq.$function($first" . ($function eq 'cancel' ? '' : ", $token") . ($function eq 'progress' ? ", '1'" : $function eq 'extend' ? ", '1 s'" : '') . ')');
+		unlock('lease-expired');
+		becomes('SELECT count(*) = 0 FROM jobq.lease', "$function: the lease is ended");
+		is(sql("SELECT state || ' ' || attempt FROM jobq.job($first)"), $first{$function}, "$function: that job");
+		is(sql("SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.job($second)"), 'ready 1 lease expired', "$function: its sibling");
 		sql(q{SELECT jobq.purge_queue('q')});
 	}
 	verify_ok($node);
@@ -79,7 +79,7 @@ subtest 'rolled back claims, more than can be marked' => sub {
 		};
 		poll_until("$how: the others", sub { return !$take->(); });
 		cmp_ok($done, '<', $jobs, "$how: they are passed over");
-		let_go('claim-rolled-back');
+		unlock('claim-rolled-back');
 		poll_until("$how: all jobs come", sub { $take->(); return $done >= $jobs; });
 		is($done, $jobs, "$how: every job is handed out in the end");
 		cmp_ok($again, '>', 0, "$how: some after a counted attempt");
@@ -112,7 +112,7 @@ subtest 'two drops in one transaction against a commit into both queues' => sub 
 				sql('SELECT pg_terminate_backend(pid, 10000) FROM unnest(ARRAY[' . join(', ', $dropper->pid, $producer->pid) . ']) pid');
 			}
 			$_->close for $dropper, $producer;
-			# who gave way holds up nothing
+			# The transaction that failed blocks nothing.
 			my $left = $committed eq '00000' ? 2 : 0;
 			is(sql(q{SELECT count(*) FROM jobq.queues WHERE queue IN ('d1', 'd2')}), $left, "$name: both queues or none are left");
 			is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue IN ('d1', 'd2')}), $left, "$name: with their jobs");
@@ -122,27 +122,27 @@ subtest 'two drops in one transaction against a commit into both queues' => sub 
 	}
 };
 
-subtest 'extend beside an open verb on other jobs of the batch' => sub {
+subtest 'extend beside an uncommitted call for other jobs of the lease' => sub {
 	sql(q{SELECT jobq.create_queue('x', lease => '1 hour')});
 	my ($worker, $heart) = map { JobqSession->new($node) } 1 .. 2;
 	$heart->query(q{SET statement_timeout = '50 s'});
-	for my $verb ('complete', 'release', 'fail', 'all')
+	for my $function ('complete', 'release', 'fail', 'all')
 	{
 		my @ids = split /\n/, sql(q{SELECT jobq.enqueue('x') FROM generate_series(1, 4)});
 		my $token = sql(q{SELECT token FROM jobq.dequeue('x', 4) LIMIT 1});
 		sql("SELECT jobq.complete($ids[3], $token)");
 		sql("SELECT jobq.cancel($ids[1])");
 		$worker->query('BEGIN');
-		$worker->query($verb eq 'all' ? "SELECT jobq.complete_many(ARRAY[$ids[0], $ids[1], $ids[2]], array_fill($token, ARRAY[3]))"
-			: "SELECT jobq.$verb($ids[0], $token)");
+		$worker->query($function eq 'all' ? "SELECT jobq.complete_many(ARRAY[$ids[0], $ids[1], $ids[2]], array_fill($token, ARRAY[3]))"
+			: "SELECT jobq.$function($ids[0], $token)");
 		$worker->errors;
-		is($heart->query("SELECT jobq.extend($ids[1], $token)"), 'cancel', "$verb: the job that was asked to cancel hears it");
-		is($heart->query("SELECT jobq.extend($ids[2], $token)"), 'ok', "$verb: another does not");
+		is($heart->query("SELECT jobq.extend($ids[1], $token)"), 'cancel', "$function: the job that was asked to cancel reports it");
+		is($heart->query("SELECT jobq.extend($ids[2], $token)"), 'ok', "$function: another does not");
 		is($heart->query("SELECT string_agg(status, ' ' ORDER BY n) FROM unnest(ARRAY[$ids[0], $ids[1], $ids[2], $ids[3]]) WITH ORDINALITY u (job_id, n)
 				JOIN jobq.extend_many(ARRAY[$ids[0], $ids[1], $ids[2], $ids[3]], array_fill($token, ARRAY[4])) USING (job_id)"),
-			'ok cancel ok lost', "$verb: extend_many tells each");
-		is($heart->state("SELECT jobq.extend($ids[3], $token)"), 'JQ001', "$verb: one that is completed is lost");
-		is($heart->state("SELECT jobq.extend($ids[3] + 1000, $token)"), 'JQ001', "$verb: one that the lease never had is lost");
+			'ok cancel ok lost', "$function: extend_many tells each");
+		is($heart->state("SELECT jobq.extend($ids[3], $token)"), 'JQ001', "$function: one that is completed is lost");
+		is($heart->state("SELECT jobq.extend($ids[3] + 1000, $token)"), 'JQ001', "$function: one that the lease never had is lost");
 		$worker->query('ROLLBACK');
 		sql("SELECT count(*) FROM jobq.complete_many(ARRAY[$ids[0], $ids[1], $ids[2]], array_fill($token, ARRAY[3]))");
 	}
@@ -210,8 +210,8 @@ subtest 'queues that come and go, with few slots' => sub {
 		$waiters[1]->send("CALL jobq.wait('dropped $n', '1 hour')");
 		poll_until('they wait', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 		sql("SELECT jobq.drop_queue('dropped $n', force => true)");
-		my $heard = join ' ', map { outcome($_) } @waiters;
-		is($heard, '42704 42704', 'its waiters hear of the drop') if $n == 1 || $heard ne '42704 42704';
+		my $states = join ' ', map { outcome($_) } @waiters;
+		is($states, '42704 42704', 'its waiters get an error') if $n == 1 || $states ne '42704 42704';
 	}
 	$exact->('new', 'after many drops beside waiters');
 	$_->close for @waiters;
@@ -221,7 +221,7 @@ subtest 'queues that come and go, with few slots' => sub {
 	sql(q{SELECT jobq.create_queue('other')});
 	becomes(q{SELECT c.exact FROM jobq.queue q, jobq._queue_counts() c WHERE c.queue_id = q.id AND q.name = 'other'}, 'a recount beside a queue being made');
 	$session->query('COMMIT');
-	becomes(q{SELECT count(*) = 2 FROM jobq.ready}, 'its delayed job becomes ready, without anybody asking');
+	becomes(q{SELECT count(*) = 2 FROM jobq.ready}, 'its delayed job becomes ready, without any call');
 	is(sql(q{SELECT string_agg(payload::text, ' ' ORDER BY payload::text) FROM jobq.dequeue('late', 10)}), '1 2', 'both can be taken');
 	becomes(q{SELECT exact AND active = 2 FROM jobq.queues WHERE queue = 'late'}, 'and are counted');
 	$session->close;
@@ -258,7 +258,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	is($take->(1), $_, "one by one: $_") for 'due 1', 'ready 3', 'due 5', 'ready 7';
 	$fresh->(2);
 	$make->();
-	is($take->(3), 'due 1, ready 3, due 5', 'as a batch');
+	is($take->(3), 'due 1, ready 3, due 5', 'in one dequeue');
 	is($take->(3), 'ready 7', 'and the rest');
 
 	$fresh->(3);
@@ -285,7 +285,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	$due->('the only one is due');
 	is($take->(1), 'only', 'the next dequeue takes it');
 
-	# somebody waits for it
+	# a session waits for it
 	$fresh->(6);
 	$other->send("SELECT payload #>> '{}' FROM jobq.dequeue('$queue', wait => '1 hour')");
 	becomes('SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $other->pid, 'a dequeue waits');

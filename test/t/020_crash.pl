@@ -52,27 +52,27 @@ sql(q{SELECT jobq.create_queue('still', lease => '1 hour', backoff => 'fixed', b
 sql(q{SELECT count(*) FROM jobq.enqueue_many('still', (SELECT jsonb_agg(n) FROM generate_series(1, 300) n))});
 sql(q{SELECT count(*) FROM jobq.enqueue_many('still', (SELECT jsonb_agg(n) FROM generate_series(1, 50) n), delay => '1 hour', priority => 7)});
 sql(q{
-	CREATE TABLE hand (job_id bigint, token bigint, n int);
-	INSERT INTO hand SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('still', 150, worker => 'w');
-	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM hand WHERE n BETWEEN 1 AND 30) x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM hand WHERE n BETWEEN 31 AND 60) x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM hand WHERE n BETWEEN 61 AND 80) x;
-	SELECT count(*) FROM (SELECT jobq.release(job_id, token) FROM hand WHERE n BETWEEN 81 AND 90) x;
-	SELECT jobq.progress(job_id, token, '"half"') FROM hand WHERE n = 100;
-	SELECT jobq.cancel(job_id) FROM hand WHERE n = 101;
+	CREATE TABLE claimed (job_id bigint, token bigint, n int);
+	INSERT INTO claimed SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('still', 150, worker => 'w');
+	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM claimed WHERE n BETWEEN 1 AND 30) x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM claimed WHERE n BETWEEN 31 AND 60) x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM claimed WHERE n BETWEEN 61 AND 80) x;
+	SELECT count(*) FROM (SELECT jobq.release(job_id, token) FROM claimed WHERE n BETWEEN 81 AND 90) x;
+	SELECT jobq.progress(job_id, token, '"half"') FROM claimed WHERE n = 100;
+	SELECT jobq.cancel(job_id) FROM claimed WHERE n = 101;
 	SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'still' AND state = 'ready' ORDER BY job_id DESC LIMIT 5;
-	SELECT count(*) FROM jobq.enqueue_many('still', '[1, 2, 3]', after => ARRAY(SELECT job_id FROM hand WHERE n > 90))});
+	SELECT count(*) FROM jobq.enqueue_many('still', '[1, 2, 3]', after => ARRAY(SELECT job_id FROM claimed WHERE n > 90))});
 # And jobs whose leases end soon.
 sql(q{SELECT jobq.create_queue('short', backoff => 'fixed', backoff_base => '0 s')});
 sql(q{SELECT count(*) FROM jobq.enqueue_many('short', '[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]')});
-sql(q{INSERT INTO hand SELECT job_id, token, 1000 FROM jobq.dequeue('short', 10, lease => '1500 ms')});
+sql(q{INSERT INTO claimed SELECT job_id, token, 1000 FROM jobq.dequeue('short', 10, lease => '1500 ms')});
 
 my $picture = q{
 	SELECT job_id, queue, state, name, priority, attempt, max_attempts, run_at, lease_until, worker, progress, last_error, created, started,
 		finished, payload, result, unique_key, expires, (SELECT string_agg(on_job || ' ' || d.state, ', ' ORDER BY on_job) FROM jobq.dependencies d WHERE d.job_id = j.job_id)
 	FROM jobq.jobs j WHERE queue = 'still' ORDER BY job_id};
 my $before = sql($picture);
-$highest_token = sql('SELECT max(token) FROM hand');
+$highest_token = sql('SELECT max(token) FROM claimed');
 $highest_id = sql('SELECT max(job_id) FROM jobq.jobs');
 is( sql(q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state) FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'still' GROUP BY state) s}),
 	'active=60 cancelled=5 completed=30 dead=20 delayed=80 pending=3 ready=155', 'jobs in every state');
@@ -84,12 +84,12 @@ is(sql($picture), $before, 'every job is as it was before the crash');
 counts_ok('after the crash');
 verify_ok($node, 'verify after the crash');
 
-# What was active goes on under its old token, and nobody else has it.
-is(sql('SELECT jobq.complete(job_id, token) FROM hand WHERE n = 91'), 't', 'a lease outlives the crash: complete');
-is(sql('SELECT jobq.extend(job_id, token) FROM hand WHERE n = 92'), 'ok', 'extend');
-is(sql('SELECT jobq.extend(job_id, token) FROM hand WHERE n = 101'), 'cancel', 'and a wish to cancel');
-is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM hand WHERE n = 50'))[0], 'JQ001', 'a token that was over stays over');
-is(sql('SELECT jobq.complete(job_id, token) FROM hand WHERE n = 5'), 'f', 'a completion is known after the crash, out of the history');
+# What was active continues under its old token, and no other worker has it.
+is(sql('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 91'), 't', 'a lease outlives the crash: complete');
+is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 92'), 'ok', 'extend');
+is(sql('SELECT jobq.extend(job_id, token) FROM claimed WHERE n = 101'), 'cancel', 'and a request to cancel');
+is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 50'))[0], 'JQ001', 'a token that was over stays over');
+is(sql('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 5'), 'f', 'a completion is known after the crash, out of the history');
 
 my $new_id = sql(q{SELECT jobq.enqueue('still')});
 cmp_ok($new_id, '>', $highest_id, 'ids are greater than all before the crash');
@@ -103,7 +103,7 @@ poll_until('short leases come back', q{SELECT count(*) = 10 FROM jobq.jobs WHERE
 my @back = dequeue_tokens('short', q{SELECT job_id, token, attempt FROM jobq.dequeue('short', 100)});
 is(join(' ', map { $_->[2] } @back), join(' ', (2) x 10), 'expired leases counted one attempt');
 $highest_token = max(map { $_->[1] } @back);
-is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1000 LIMIT 1'))[0], 'JQ001', 'their old tokens are over');
+is((sqlstate_of($node, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 1000 LIMIT 1'))[0], 'JQ001', 'their old tokens are over');
 
 # An id does not come again even if its transaction never reached the disk. Nothing else writes between
 # these crashes, so only the first block of ids after a start can flush the WAL.
@@ -118,7 +118,7 @@ for my $round (1 .. 4)
 	crash();
 }
 
-# A dequeue that nobody waited for may be lost by a crash: that gives the job back, and its token does not come again.
+# A crash can undo a dequeue that did not wait for the disk. That releases the job, and its token does not come again.
 sql(q{SELECT jobq.create_queue('async', lease => '1 hour')});
 my $lost = 0;
 for my $round (1 .. 20)
@@ -130,7 +130,7 @@ for my $round (1 .. 20)
 	$highest_token = $token;
 	crash();
 	my $state = sql("SELECT state || attempt FROM jobq.job($got)");
-	like($state, qr/^(active1|ready0)$/, "round $round: the job is given back, uncounted, or still leased");
+	like($state, qr/^(active1|ready0)$/, "round $round: the job is released, uncounted, or still leased");
 	if ($state eq 'ready0')
 	{
 		$lost++;
@@ -238,7 +238,7 @@ sub load_until_crash
 	my %new_ids;
 	for my $w (@workers)
 	{
-		# A job id may be told again when there was none to take: psql keeps the variables.
+		# A job id may be printed again when there was none to take: psql keeps the variables.
 		my $last = '';
 		for (split /\n/, $w->{out})
 		{
@@ -279,21 +279,21 @@ for my $round (1 .. 4)
 }
 cmp_ok(scalar keys %completed, '>', 400, 'there was work');
 
-# Each answer of these verbs outlives a crash that follows at once.
+# Each answer of these calls outlives a crash that follows at once.
 sql(q{SELECT jobq.create_queue('flow')});
 sql(q{SELECT jobq.enqueue('flow')});
-sql(q{TRUNCATE hand; INSERT INTO hand SELECT job_id, token, 1 FROM jobq.dequeue('flow', lease => '1 hour')});
+sql(q{TRUNCATE claimed; INSERT INTO claimed SELECT job_id, token, 1 FROM jobq.dequeue('flow', lease => '1 hour')});
 for (
-	[ q{SELECT jobq.step(job_id, token, 'first', '1') FROM hand}, q{SELECT result FROM jobq.steps}, '1' ],
-	[ q{SELECT (jobq.suspend(job_id, token, 'go', '1 hour')).status FROM hand}, q{SELECT state, status FROM jobq.jobs JOIN jobq.signals USING (job_id)}, 'delayed|waiting' ],
-	[ q{SELECT jobq.signal(job_id, 'go', '2') FROM hand}, q{SELECT state, status, s.payload FROM jobq.jobs JOIN jobq.signals s USING (job_id)}, 'ready|signal|2' ])
+	[ q{SELECT jobq.step(job_id, token, 'first', '1') FROM claimed}, q{SELECT result FROM jobq.steps}, '1' ],
+	[ q{SELECT (jobq.suspend(job_id, token, 'go', '1 hour')).status FROM claimed}, q{SELECT state, status FROM jobq.jobs JOIN jobq.signals USING (job_id)}, 'delayed|waiting' ],
+	[ q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed}, q{SELECT state, status, s.payload FROM jobq.jobs JOIN jobq.signals s USING (job_id)}, 'ready|signal|2' ])
 {
 	my ($call, $look, $wanted) = @$_;
 	sql($call);
 	crash();
 	is(sql($look), $wanted, "a crash after $call");
 }
-is(sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('flow') d, jobq.suspend(job_id, token, 'go') s}), '{"first": 1}|2|t', 'the job goes on');
+is(sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('flow') d, jobq.suspend(job_id, token, 'go') s}), '{"first": 1}|2|t', 'the job continues');
 
 # The rest is there, and no more than that.
 poll_until('leases of the last crash come back', q{SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'load' AND state = 'active'});

@@ -91,7 +91,7 @@ $first->safe_psql('postgres', qq{
 $first->wait_for_catchup($second);
 cut_off($second);
 
-# The primary goes on: tokens of blocks that the standby does not know of.
+# The primary continues: tokens of blocks that the standby does not know of.
 my $highest = $token;
 my $unseen;
 for (1 .. 3)
@@ -120,7 +120,7 @@ my $next_id = $second->safe_psql('postgres', q{SELECT jobq.enqueue('chain')});
 cmp_ok($next_id, '>', $given, 'ids are greater than those that the standby never saw');
 cmp_ok($next_id, '<', 2**45, 'and need no more than 45 bits');
 
-# A session that was there before goes on, now as a writer.
+# A session that was there before continues, now as a writer.
 my ($job, $new) = split /\|/, $session->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
 ok($job, 'a session from before the promotion takes a job');
 cmp_ok($new, '>', $highest, 'its token is greater than those that the standby never saw');
@@ -153,7 +153,7 @@ my @jobs = split /\n/, $third->safe_psql('postgres', q{SELECT token FROM jobq.de
 cmp_ok($jobs[0], '>', $highest, 'two failovers in a row: the token is greater again');
 poll_until('its scheduler runs', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, node => $third);
 
-# Promoted twice in one go: a standby of the promoted server, promoted before anybody took a token.
+# Promoted twice in one go: a standby of the promoted server, promoted before any worker took a token.
 $third->backup('backup3');
 my $fourth = standby('fourth', $third, 'backup3');
 $third->wait_for_catchup($fourth);
@@ -193,11 +193,11 @@ poll_until('switched on, it runs', "SELECT state = 'ready' FROM jobq.job($later)
 poll_until('the session sees it, too', sub { return $session->query('SHOW jobq.enabled') eq 'on'; });
 like($session->query(q{SELECT count(*) FROM jobq.dequeue('late')}), qr/^1$/, 'and takes a job');
 
-# And off again, while it runs and somebody waits.
+# And off again, while it runs and a session waits.
 my $waiter = JobqSession->new($copy);
 $copy->safe_psql('postgres', q{SELECT jobq.create_queue('empty')});
 $waiter->send(q{CALL jobq.wait('empty', '1 hour')});
-poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid, node => $copy);
+poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid, node => $copy);
 $copy->append_conf('postgresql.conf', "jobq.enabled = off\n");
 $copy->reload;
 poll_until('switched off, the scheduler leaves', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, node => $copy);

@@ -28,7 +28,7 @@ sub run_ok
 	return;
 }
 
-# CREATE DATABASE .. TEMPLATE and RENAME want nobody connected: a scheduler that is idle leaves.
+# CREATE DATABASE .. TEMPLATE and RENAME need a database without sessions: a scheduler that is idle leaves.
 sub sql_when_free
 {
 	my ($what, $query) = @_;
@@ -69,28 +69,28 @@ sql('CREATE ROLE padding', 'postgres', $other);
 sql('CREATE ROLE producer', 'postgres', $_) for $node, $other;
 src(q{SELECT jobq.grant_queue('paused', 'producer', '{enqueue}'); SET ROLE producer; SELECT jobq.enqueue('paused', '"of a producer"')});
 src(q{
-	CREATE TABLE hand (job_id bigint, token bigint, n int);
-	INSERT INTO hand SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('q', 70, worker => 'w');
-	INSERT INTO hand SELECT job_id, token, 100 FROM jobq.dequeue('routed');
-	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM hand WHERE n BETWEEN 1 AND 10) x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM hand WHERE n BETWEEN 11 AND 20) x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM hand WHERE n BETWEEN 21 AND 25 OR n = 100) x;
-	SELECT count(*) FROM (SELECT jobq.release(job_id, token) FROM hand WHERE n BETWEEN 26 AND 30) x;
-	SELECT jobq.progress(job_id, token, '"half"') FROM hand WHERE n = 31;
-	SELECT jobq.cancel(job_id) FROM hand WHERE n = 32;
-	SELECT jobq.fence('disk', token) FROM hand WHERE n = 33});
+	CREATE TABLE claimed (job_id bigint, token bigint, n int);
+	INSERT INTO claimed SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('q', 70, worker => 'w');
+	INSERT INTO claimed SELECT job_id, token, 100 FROM jobq.dequeue('routed');
+	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM claimed WHERE n BETWEEN 1 AND 10) x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM claimed WHERE n BETWEEN 11 AND 20) x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM claimed WHERE n BETWEEN 21 AND 25 OR n = 100) x;
+	SELECT count(*) FROM (SELECT jobq.release(job_id, token) FROM claimed WHERE n BETWEEN 26 AND 30) x;
+	SELECT jobq.progress(job_id, token, '"half"') FROM claimed WHERE n = 31;
+	SELECT jobq.cancel(job_id) FROM claimed WHERE n = 32;
+	SELECT jobq.fence('disk', token) FROM claimed WHERE n = 33});
 # A job that has done a step, and waits for a signal.
 src(q{SELECT jobq.create_queue('flow')});
 src(q{SELECT jobq.enqueue('flow')});
-src(q{INSERT INTO hand SELECT job_id, token, 200 FROM jobq.dequeue('flow')});
-src(q{SELECT jobq.step(job_id, token, 'first', '1') FROM hand WHERE n = 200});
-src(q{SELECT jobq.suspend(job_id, token, 'go', '1 hour') FROM hand WHERE n = 200});
+src(q{INSERT INTO claimed SELECT job_id, token, 200 FROM jobq.dequeue('flow')});
+src(q{SELECT jobq.step(job_id, token, 'first', '1') FROM claimed WHERE n = 200});
+src(q{SELECT jobq.suspend(job_id, token, 'go', '1 hour') FROM claimed WHERE n = 200});
 my $states = q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state) FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'q' GROUP BY state) s};
 is(src($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'jobs in every state');
 verify_ok($node, 'verify of the original', 'src');
 my $before = src($picture);
-my $token = src('SELECT max(token) FROM hand');
-my $fenced = src('SELECT token FROM hand WHERE n = 33');
+my $token = src('SELECT max(token) FROM claimed');
+my $fenced = src('SELECT token FROM claimed WHERE n = 33');
 my $id = src('SELECT max(job_id) FROM jobq.job_full');
 my $hint = qr/HINT:.*jobq\.adopt\(\)/s;
 
@@ -123,7 +123,7 @@ sub check_copy
 	my ($what, $where, $db) = @_;
 
 	is(sql($picture, $db, $where), $before, "$what: all jobs, queues and settings are there");
-	is(sql('SET ROLE producer; SELECT payload FROM jobq.jobs', $db, $where), '"of a producer"', "$what: a producer finds his jobs");
+	is(sql('SET ROLE producer; SELECT payload FROM jobq.jobs', $db, $where), '"of a producer"', "$what: a producer finds its jobs");
 	verify_ok($where, "$what: verify before adopt()", $db);
 	for my $call (
 		q{SELECT * FROM jobq.dequeue('q')},
@@ -137,7 +137,7 @@ sub check_copy
 	}
 	# Enqueue works; what is due at once would wake a scheduler, and it says why it does not stay.
 	my $new_id = sql(q{SELECT jobq.enqueue('q', '"new"')}, $db, $where);
-	cmp_ok($new_id, '>', $id, "$what: ids go on");
+	cmp_ok($new_id, '>', $id, "$what: ids continue");
 	my $due = sql(q{SELECT jobq.enqueue('soon', run_at => now() - interval '1 s')}, $db, $where);
 	my $due_later = sql(q{SELECT jobq.enqueue('soon', delay => '10 ms')}, $db, $where);
 	poll_until("$what: the scheduler does not run",
@@ -150,11 +150,11 @@ sub check_copy
 	is(sql($states, $db, $where), 'cancelled=1 completed=10 dead=5 delayed=13 ready=78', "$what: adopt() ends the leases, and the job that was cancelled");
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt > 0}, $db, $where), '0', "$what: no attempt is counted");
 	verify_ok($where, "$what: verify after adopt()", $db);
-	is(chain_runs($db, $where), 'completed completed completed completed', "$what: jobs that wait for others are let go");
-	is(sql(q{SELECT jobq.signal(job_id, 'go', '2') FROM hand WHERE n = 200}, $db, $where), 'ok', "$what: a suspended job gets its signal");
+	is(chain_runs($db, $where), 'completed completed completed completed', "$what: jobs that wait for others become ready");
+	is(sql(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE n = 200}, $db, $where), 'ok', "$what: a suspended job gets its signal");
 	is(sql(q{SELECT steps, s.payload, jobq.complete(d.job_id, d.token) FROM jobq.dequeue('flow') d, jobq.suspend(job_id, token, 'go') s}, $db, $where), '{"first": 1}|2|t',
-		"$what: and goes on behind its steps");
-	is((sqlstate_of($where, 'SELECT jobq.complete(job_id, token) FROM hand WHERE n = 40', $db))[0], 'JQ001', "$what: the original's tokens are worth nothing");
+		"$what: and resumes after its last step");
+	is((sqlstate_of($where, 'SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40', $db))[0], 'JQ001', "$what: the original's tokens are worth nothing");
 	my @jobs = map { [ split /\|/ ] } split /\n/, sql(q{SELECT job_id, token FROM jobq.dequeue('q', 1000)}, $db, $where);
 	is(scalar @jobs, 78, "$what: its jobs can be taken");
 	my @low = grep { $_->[1] <= $token } @jobs;
@@ -192,7 +192,7 @@ check_copy('template', $node, 'clone');
 
 # The original runs on as if nothing had been.
 is(src($picture), $before, 'the original is untouched');
-is(src('SELECT jobq.complete(job_id, token) FROM hand WHERE n = 40'), 't', 'and its leases hold');
+is(src('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 40'), 't', 'and its leases hold');
 sql_when_free('ALTER DATABASE .. RENAME', 'ALTER DATABASE src RENAME TO renamed');
 for (1 .. 3)
 {
@@ -212,7 +212,7 @@ sql(q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q')}, 'bare');
 like(sql(q{SELECT job_id FROM jobq.dequeue('q')}, 'bare'), qr/^\d+$/, 'schema only: jobs run');
 verify_ok($node, 'schema only: verify', 'bare');
 
-# A restore fills the tables one after the other. Whatever their order, and whoever looks in between, nothing is lost: leases that are
+# A restore fills the tables one after the other. Whatever their order, and whichever process reads them meanwhile, nothing is lost: leases that are
 # over and jobs that are due tempt a scheduler, which is there after a restart.
 my @tables = ('job', 'ready', 'delayed', 'dependency', 'lease', 'failure', 'step', 'dead_letter', 'queue', 'origin', 'resource_fence', 'history_far', map { "history_$_" } 0 .. 31);
 my @sequences = qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
@@ -259,7 +259,7 @@ for my $db (sort keys %pieces)
 	is(sql($states, $db), 'active=40 completed=10 dead=5 delayed=13 ready=38', "$db: nothing was lost");
 	verify_ok($node, "$db: verify", $db);
 	sql('SELECT jobq.adopt()', $db);
-	cmp_ok(sql(q{SELECT min(token) FROM jobq.dequeue('q', 1000)}, $db), '>', $token, "$db: tokens go on");
+	cmp_ok(sql(q{SELECT min(token) FROM jobq.dequeue('q', 1000)}, $db), '>', $token, "$db: tokens continue");
 	verify_ok($node, "$db: verify after adopt()", $db);
 }
 

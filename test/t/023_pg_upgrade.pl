@@ -39,13 +39,13 @@ sub disable
 }
 
 # Jobs whose tokens the workers still have after the upgrade.
-old('CREATE TABLE hand (job_id bigint, token bigint, what text)');
+old('CREATE TABLE claimed (job_id bigint, token bigint, what text)');
 
 sub take
 {
 	my ($what, $queue, $n) = @_;
 	$n //= 1;
-	is(old("WITH d AS (INSERT INTO hand SELECT job_id, token, '$what' FROM jobq.dequeue('$queue', $n, worker => 'w') RETURNING 1) SELECT count(*) FROM d"), $n, "taken: $what");
+	is(old("WITH d AS (INSERT INTO claimed SELECT job_id, token, '$what' FROM jobq.dequeue('$queue', $n, worker => 'w') RETURNING 1) SELECT count(*) FROM d"), $n, "taken: $what");
 	return;
 }
 
@@ -66,17 +66,17 @@ take('half done', 'q');
 take('fenced', 'q');
 take('active', 'q', 10);
 old(q{
-	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM hand WHERE what = 'completed') x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM hand WHERE what = 'failed') x;
-	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM hand WHERE what = 'dead') x;
-	SELECT jobq.progress(job_id, token, '"half"') FROM hand WHERE what = 'half done';
-	SELECT jobq.fence('disk', token) FROM hand WHERE what = 'fenced'});
+	SELECT count(*) FROM (SELECT jobq.complete(job_id, token, '{"r": 1}') FROM claimed WHERE what = 'completed') x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'broken') FROM claimed WHERE what = 'failed') x;
+	SELECT count(*) FROM (SELECT jobq.fail(job_id, token, 'hopeless', retry => false) FROM claimed WHERE what = 'dead') x;
+	SELECT jobq.progress(job_id, token, '"half"') FROM claimed WHERE what = 'half done';
+	SELECT jobq.fence('disk', token) FROM claimed WHERE what = 'fenced'});
 
 # Groups: one with a lease and a backlog, one that a dead letter blocks, and one that is paused.
 old(q{SELECT jobq.create_queue('orders', max_attempts => 1, lease => '1 hour')});
 old(q{SELECT jobq.enqueue('orders', to_jsonb('b' || n), group_key => 'b') FROM generate_series(1, 2) n});
 take('blocks', 'orders');
-old(q{SELECT jobq.fail(job_id, token, 'broken') FROM hand WHERE what = 'blocks'});
+old(q{SELECT jobq.fail(job_id, token, 'broken') FROM claimed WHERE what = 'blocks'});
 old(q{SELECT jobq.enqueue('orders', to_jsonb('a' || n), group_key => 'a') FROM generate_series(1, 3) n});
 take('first of its group', 'orders');
 old(q{SELECT jobq.pause_group('orders', 'c'); SELECT jobq.enqueue('orders', '"c1"', group_key => 'c')});
@@ -89,8 +89,8 @@ old(q{SELECT jobq.enqueue('chain', after => ARRAY[jobq.enqueue('chain')])});
 old(q{SELECT jobq.enqueue('chain', batch => jobq.open_batch('chain'))});
 old(q{SELECT jobq.create_queue('flow'); SELECT jobq.enqueue('flow', '"waits"')});
 take('suspended', 'flow');
-old(q{SELECT jobq.step(job_id, token, 'first', '1') FROM hand WHERE what = 'suspended'});
-old(q{SELECT jobq.suspend(job_id, token, 'go') FROM hand WHERE what = 'suspended'});
+old(q{SELECT jobq.step(job_id, token, 'first', '1') FROM claimed WHERE what = 'suspended'});
+old(q{SELECT jobq.suspend(job_id, token, 'go') FROM claimed WHERE what = 'suspended'});
 old(q{SELECT jobq.signal(jobq.enqueue('flow', '"has its signal"'), 'go', '"early"')});
 
 # Unique keys: of a live job, and one that is reserved although its job has ended.
@@ -130,7 +130,7 @@ my $rows = old(q{
 	WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'r'}) . q{ UNION ALL SELECT concat_ws(' ', sequencename, last_value) FROM pg_sequences WHERE schemaname = 'jobq' ORDER BY 1};
 my $before = old($rows);
 cmp_ok(scalar(split /\n/, $before), '>', 150, 'there is much to compare');
-my $token = old('SELECT max(token) FROM hand');
+my $token = old('SELECT max(token) FROM claimed');
 my $id = old('SELECT max(job_id) FROM jobq.job_full');
 my $tick = old('SELECT max(instant) FROM jobq.schedule_run');
 verify_ok($old, 'verify of the old server');
@@ -160,7 +160,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	my ($name, %how) = @$try;
 	my $new = upgrade($name, %how);
 	my $sql = sub { return sql(shift, 'postgres', $new); };
-	my $completed = sub { return $sql->("SELECT jobq.complete(job_id, token) FROM hand WHERE what = '$_[0]'"); };
+	my $completed = sub { return $sql->("SELECT jobq.complete(job_id, token) FROM claimed WHERE what = '$_[0]'"); };
 
 	is($sql->('SELECT timeline_id FROM pg_control_checkpoint()'), '1', "$name: the timeline starts again");
 	my %after = map { $_ => 1 } split /\n/, $sql->($rows);
@@ -178,9 +178,9 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($completed->('active'), join("\n", ('t') x 10), "$name: workers complete their jobs with the old tokens, without adopt()");
 	my ($job, $new_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('q')});
 	ok($job, "$name: jobs can be taken, without adopt()");
-	cmp_ok($new_token, '>', $token, "$name: tokens go on");
+	cmp_ok($new_token, '>', $token, "$name: tokens continue");
 	is($sql->("SELECT jobq.fence('disk', $new_token)"), '', "$name: and pass the fence of the old ones");
-	cmp_ok($sql->(q{SELECT jobq.enqueue('q')}), '>', $id, "$name: ids go on");
+	cmp_ok($sql->(q{SELECT jobq.enqueue('q')}), '>', $id, "$name: ids continue");
 	is($sql->("SELECT jobq.complete($job, $new_token)"), 't', "$name: completed");
 	my ($f, $f_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('f')});
 	is($sql->("SELECT jobq.fail($f, $f_token, 'x')"), 'retry', "$name: the queue's function is found");
@@ -197,7 +197,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	$sql->(q{SELECT jobq.close_batch(job_id) FROM jobq.dependencies WHERE state = 'open'});
 	$sql->(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('chain')}) for 1 .. 4;
 	is($sql->(q{SELECT string_agg(state, ' ') FROM jobq.jobs WHERE queue = 'chain'}), 'completed completed completed completed', "$name: pending jobs run after the others");
-	is($sql->(q{SELECT jobq.signal(job_id, 'go', '2') FROM hand WHERE what = 'suspended'}), 'ok', "$name: a suspended job gets its signal");
+	is($sql->(q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed WHERE what = 'suspended'}), 'ok', "$name: a suspended job gets its signal");
 	is($sql->(q{SELECT string_agg(concat_ws(' ', d.payload, steps, s.payload), ', ' ORDER BY d.job_id) FROM jobq.dequeue('flow', 10) d, jobq.suspend(job_id, token, 'go') s}),
 		'"waits" {"first": 1} 2, "has its signal" "early"', "$name: steps and signals are kept");
 
@@ -222,7 +222,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	$new->start;
 	$new->promote;
 	poll_until("$name: promoted", 'SELECT NOT pg_is_in_recovery()', node => $new);
-	cmp_ok($sql->(q{SELECT min(token) FROM jobq.dequeue('q', 5)}), '>', $highest, "$name: tokens go on after a failover");
+	cmp_ok($sql->(q{SELECT min(token) FROM jobq.dequeue('q', 5)}), '>', $highest, "$name: tokens continue after a failover");
 	verify_ok($new, "$name: verify at the end");
 	server_alive_ok($new);
 	is($sql->('DROP EXTENSION jobq; SELECT count(*) FROM pg_class WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = \'jobq\')'),

@@ -73,7 +73,7 @@ poll_until('session_preload_libraries is set', q{SELECT current_setting('session
 is($state, '55000', 'session_preload_libraries is not enough');
 $node->append_conf('postgresql.conf', "session_preload_libraries = ''\n");
 
-# Preloaded again: it goes on where it was.
+# Preloaded again: it continues where it was.
 $node->append_conf('postgresql.conf', "shared_preload_libraries = 'jobq'\n");
 $node->restart;
 is(sql("SELECT jobq.complete($id, $token)"), 't', 'preloaded again: the lease is still good');

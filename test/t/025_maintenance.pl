@@ -32,24 +32,24 @@ sub load
 	return;
 }
 
-# Takes $n jobs into the table hand; every one must have the payload it was sent with.
+# Takes $n jobs into the table claimed; every one must have the payload it was sent with.
 sub take_ok
 {
 	my ($what, $queue, $n, $expected) = @_;
-	sql("TRUNCATE hand; INSERT INTO hand SELECT job_id, token, payload FROM jobq.dequeue('$queue', $n)");
-	is(sql('SELECT count(*) FROM hand'), $expected // $n, "$what: jobs are taken");
-	is(sql(q{SELECT count(*) FROM hand h LEFT JOIN sent s USING (job_id) WHERE (h.payload ->> 'n')::int IS DISTINCT FROM s.n}), '0', "$what: with their own payload");
+	sql("TRUNCATE claimed; INSERT INTO claimed SELECT job_id, token, payload FROM jobq.dequeue('$queue', $n)");
+	is(sql('SELECT count(*) FROM claimed'), $expected // $n, "$what: jobs are taken");
+	is(sql(q{SELECT count(*) FROM claimed h LEFT JOIN sent s USING (job_id) WHERE (h.payload ->> 'n')::int IS DISTINCT FROM s.n}), '0', "$what: with their own payload");
 	return;
 }
 
 sub complete_ok
 {
 	my ($what) = @_;
-	is(sql('SELECT count(*) FROM (SELECT jobq.complete(job_id, token) AS ok FROM hand) x WHERE NOT ok'), '0', "$what: and completed");
+	is(sql('SELECT count(*) FROM (SELECT jobq.complete(job_id, token) AS ok FROM claimed) x WHERE NOT ok'), '0', "$what: and completed");
 	return;
 }
 
-sql('CREATE EXTENSION amcheck; CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE hand (job_id bigint, token bigint, payload jsonb)');
+sql('CREATE EXTENSION amcheck; CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
 
 # Statistics of an empty table do not matter, and neither do bad settings.
 sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '0 s')});
@@ -71,8 +71,8 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 	load('q', 400);
 	take_ok("$rewrite, before", 'q', 300);
 	# Leases of half of them stay, the others go, so that the table shrinks; some jobs have tickets of every kind.
-	sql('CREATE TABLE keep AS SELECT * FROM hand WHERE job_id % 3 = 0');
-	sql('DELETE FROM hand WHERE job_id % 3 = 0');
+	sql('CREATE TABLE keep AS SELECT * FROM claimed WHERE job_id % 3 = 0');
+	sql('DELETE FROM claimed WHERE job_id % 3 = 0');
 	complete_ok("$rewrite, before");
 	load('q', 100);
 	sql(q{SELECT jobq.nack(job_id, token) FROM keep WHERE job_id % 9 = 0; DELETE FROM keep WHERE job_id % 9 = 0});
@@ -83,7 +83,7 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 	}
 	take_ok("$rewrite, after", 'q', 1000, 200 + sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt = 1}));
 	complete_ok("$rewrite, after");
-	sql('TRUNCATE hand; INSERT INTO hand SELECT * FROM keep; DROP TABLE keep');
+	sql('TRUNCATE claimed; INSERT INTO claimed SELECT * FROM keep; DROP TABLE keep');
 	complete_ok("$rewrite: leases from before");
 	verify_ok($node, "$rewrite: verify");
 	indexes_ok($rewrite);
@@ -132,8 +132,8 @@ load('q', 300);
 sql(q{SELECT jobq.enqueue('q', '{"n": 0}', priority => -1)});
 sql(q{INSERT INTO sent SELECT max(job_id), 0, 'q' FROM jobq.jobs});
 take_ok('extra objects', 'q', 200);
-sql(q{SELECT jobq.nack(job_id, token) FROM hand ORDER BY job_id LIMIT 50});
-sql(q{DELETE FROM hand WHERE job_id IN (SELECT job_id FROM hand ORDER BY job_id LIMIT 50)});
+sql(q{SELECT jobq.nack(job_id, token) FROM claimed ORDER BY job_id LIMIT 50});
+sql(q{DELETE FROM claimed WHERE job_id IN (SELECT job_id FROM claimed ORDER BY job_id LIMIT 50)});
 complete_ok('extra objects');
 is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq.job j WHERE j.payload ->> 'n' IS NOT NULL}), '151', 'an extra index finds what is there');
 is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq.job WHERE payload @> '{"n": 250}'}), '1', 'one of another kind, too');
@@ -156,7 +156,7 @@ sql(q{SELECT pg_create_logical_replication_slot('slot', 'test_decoding')});
 sql(q{SELECT jobq.create_queue('p', max_attempts => 2, keep_completed => NULL, keep_dead => '0 s', backoff => 'fixed', backoff_base => '10 ms')});
 load('p', 30);
 take_ok('publication', 'p', 20);
-sql(q{SELECT jobq.nack(job_id, token) FROM hand WHERE job_id % 2 = 0; DELETE FROM hand WHERE job_id % 2 = 0});
+sql(q{SELECT jobq.nack(job_id, token) FROM claimed WHERE job_id % 2 = 0; DELETE FROM claimed WHERE job_id % 2 = 0});
 complete_ok('publication');
 sql(q{SELECT count(*) FROM (SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('p', 5)) x});
 sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'p' AND state = 'ready' ORDER BY job_id LIMIT 1});
@@ -190,7 +190,7 @@ my $other = jobq_node('subscriber', init => [ allows_streaming => 'logical' ]);
 load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
 my $id = sql('SELECT max(job_id) FROM jobq.jobs');
-$other->safe_psql('postgres', 'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE hand (job_id bigint, token bigint, payload jsonb)');
+$other->safe_psql('postgres', 'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
 $other->safe_psql('postgres', "ALTER TABLE jobq.$_ ADD COLUMN note text") for qw(job ready lease dead_letter queue);
 $other->safe_psql('postgres', q{CREATE SUBSCRIPTION sub CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything});
 poll_until('the subscriber has it all', q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')}, node => $other);
@@ -199,7 +199,7 @@ my ($state, $message) = sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')});
 is($state, '55000', 'a subscriber runs nothing');
 like($message, qr/HINT:.*adopt/s, 'until adopt()');
 
-# It hears of tickets that are deleted, and can enqueue before adopt(), although it got no sequences.
+# It receives the deletions of tickets, and can enqueue before adopt(), although it got no sequences.
 sql(q{SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', 3)});
 sql(q{SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('q', 3)});
 sql(q{SELECT count(jobq.release(job_id, token, '1 hour')) FROM jobq.dequeue('q', 3)});
@@ -223,7 +223,7 @@ $other->safe_psql('postgres', q{
 		UNION ALL SELECT 1, 1, min(id), 0, 1, 1000 FROM jobq.queue});
 $other->safe_psql('postgres', q{SELECT jobq.adopt()});
 verify_ok($other, 'subscriber: verify after adopt()');
-cmp_ok($other->safe_psql('postgres', q{SELECT jobq.enqueue('q')}), '>', $id, 'after adopt() ids go on');
+cmp_ok($other->safe_psql('postgres', q{SELECT jobq.enqueue('q')}), '>', $id, 'after adopt() ids continue');
 cmp_ok($other->safe_psql('postgres', q{SELECT min(token) FROM jobq.dequeue('q', 100)}), '>', $token, 'and tokens');
 $other->safe_psql('postgres', q{SELECT jobq.create_queue('another')});
 poll_until('counters are exact there', 'SELECT bool_and(exact) FROM jobq.queues', node => $other);
@@ -270,7 +270,7 @@ poll_until('all jobs get done', sub {
 	sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('flow', 1000)) x});
 	return sql($live) eq 't';
 }) or diag(sql(q{SELECT state, attempt, count(*) FROM jobq.jobs WHERE queue = 'flow' GROUP BY 1, 2 ORDER BY 1, 2 LIMIT 10}));
-# Rows that nobody needs any more. The first pass after a start of the server deletes them; later ones do so once a day.
+# Some rows are no longer needed. The first pass after a start of the server deletes them; later ones do so once a day.
 sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
 sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");

@@ -18,7 +18,7 @@ sub drain
 	return split /\n/, sql("SELECT job_id FROM (SELECT job_id, jobq.complete(job_id, token) AS ok FROM jobq.dequeue('$queue', 1000)) x WHERE ok");
 }
 
-# The job comes sooner or later, without anybody else doing anything.
+# The job comes sooner or later, without any other call.
 sub comes_ok
 {
 	my ($queue, $id, $what) = @_;
@@ -46,9 +46,9 @@ for my $delay ('NULL', "'10 ms'")
 	is(scalar(drain('p')), 0, 'it is not');
 	my $waiter = JobqSession->new($node);
 	$waiter->send(q{CALL jobq.wait('p', '1 hour')});
-	poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
+	poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 	sql(q{COMMIT PREPARED 'enqueue'});
-	is($waiter->result, 't', 'COMMIT PREPARED of an enqueue: a waiter is told');
+	is($waiter->result, 't', 'COMMIT PREPARED of an enqueue: a waiter is woken');
 	comes_ok('p', $id, 'COMMIT PREPARED of an enqueue: the job comes');
 	$waiter->close;
 }
@@ -78,7 +78,7 @@ sql(q{COMMIT PREPARED 'complete'});
 is(sql("SELECT state FROM jobq.job($id)"), 'completed', 'and is done at its COMMIT PREPARED');
 sql(q{SELECT jobq.enqueue('p')});
 is((sqlstate_of($node, q{BEGIN; SELECT * FROM jobq.dequeue('p'); PREPARE TRANSACTION 'dequeue'}))[0], '0A000', 'PREPARE after a dequeue is refused');
-is(scalar(drain('p')), 1, 'and gives the job back');
+is(scalar(drain('p')), 1, 'and releases the job');
 # Whether a queue has rows in jobq.step is a hint. After a restart the first job that ends looks for them, also for those of a
 # prepared transaction.
 my @running = map { [ split /\|/ ] } split /\n/, sql(q{SELECT count(*) FROM jobq.enqueue_many('p', '[1, 2, 3]') \gset
@@ -102,27 +102,27 @@ poll_until('taken', sub { return scalar drain('p'); });
 counts_ok('after two-phase commits');
 sql(q{ROLLBACK PREPARED 'other'});
 
-# A row that somebody locks by hand is passed over, and found again when it is let go.
+# A row that a session locks by hand is passed over, and found again when it is unlocked.
 my $locker = JobqSession->new($node);
 my ($first, $second) = split /\n/, sql(q{SELECT jobq.enqueue('p') FROM generate_series(1, 2)});
 $locker->query("BEGIN; SELECT * FROM jobq.ready WHERE seq = $first FOR UPDATE");
 is(join(' ', drain('p')), $second, 'a ready row locked by hand is passed over');
 $locker->query('ROLLBACK');
-comes_ok('p', $first, 'and comes when it is let go');
+comes_ok('p', $first, 'and comes when it is unlocked');
 $first = sql(q{SELECT jobq.enqueue('p', delay => '1 hour')});
 $locker->query("BEGIN; SELECT * FROM jobq.delayed WHERE job_id = $first FOR UPDATE");
 $second = sql(q{SELECT jobq.enqueue('p', delay => '1 hour')});
 advance_clock('1 hour');
 comes_ok('p', $second, 'a delayed row locked by hand holds up no other');
 $locker->query('ROLLBACK');
-comes_ok('p', $first, 'and is promoted when it is let go');
+comes_ok('p', $first, 'and is promoted when it is unlocked');
 ($first, $second) = split /\n/, sql(q{SELECT jobq.enqueue('p') FROM generate_series(1, 2)});
 sql(q{SELECT jobq.dequeue('p', lease => '1 hour') FROM generate_series(1, 2)});
 $locker->query("BEGIN; SELECT * FROM jobq.lease WHERE $first = ANY (job_ids) FOR UPDATE");
 advance_clock('1 hour');
 comes_ok('p', $second, 'a lease row locked by hand holds up no other');
 $locker->query('ROLLBACK');
-comes_ok('p', $first, 'and is ended when it is let go');
+comes_ok('p', $first, 'and is ended when it is unlocked');
 counts_ok('after locks by hand');
 
 # More priorities than cursors, in both lanes.
@@ -171,7 +171,7 @@ my $seen = 0;
 poll_until('a lease of a queue without a slot ends', sub { $seen += drain('many9'); return $seen == 3; });
 my $waiter = JobqSession->new($node);
 $waiter->send(q{SELECT job_id FROM jobq.dequeue('many9', wait => '1 hour')});
-poll_until('somebody waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
+poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 $id = sql(q{SELECT jobq.enqueue('many9')});
 is($waiter->result, $id, 'a waiter of a queue without a slot gets its job');
 $waiter->close;
@@ -325,7 +325,7 @@ subtest 'a ticket behind a claim' => sub {
 		{
 			$behind = $early->query(q{SELECT jobq.enqueue('q')});
 			$early->query('BEGIN; SAVEPOINT a');
-			is($early->query(q{SELECT job_id FROM jobq.dequeue('q')}), $behind, "$case: in hand");
+			is($early->query(q{SELECT job_id FROM jobq.dequeue('q')}), $behind, "$case: claimed");
 		}
 		sql(q{SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
 		$holder->query(q{SELECT pg_advisory_lock(hashtext('claim-took'))});

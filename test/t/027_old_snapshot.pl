@@ -23,7 +23,7 @@ sub buffers
 	return $hit + $read;
 }
 
-# A life of $batch jobs: enqueued, taken in tens, most completed, some failed once, some given back, some delayed.
+# A life of $batch jobs: enqueued, taken in tens, most completed, some failed once, some released, some delayed.
 my $cycle = qq{
 	DO \$\$
 	DECLARE
@@ -50,7 +50,7 @@ my $cycle = qq{
 		END LOOP;
 	END \$\$};
 
-# What a worker does: buffers of each verb. The least of some rounds: a vacuum beside it has the session read catalogs again, now and then.
+# What a worker does: buffers of each function. The least of some rounds: a vacuum beside it has the session read catalogs again, now and then.
 sub measure
 {
 	my ($session) = @_;

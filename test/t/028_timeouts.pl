@@ -1,4 +1,4 @@
-# Timeouts, isolation levels and cancellation. Each verb works or reports clearly why it cannot, a
+# Timeouts, isolation levels and cancellation. Each function works or reports clearly why it cannot, a
 # wait ends at once, and the settings of roles and databases do not affect the processes of jobq.
 use strict;
 use warnings;
@@ -94,39 +94,39 @@ for my $wait (@waits)
 # On a busy machine, even this statement can time out.
 poll_until('no timeout', sub { $hasty->state('SET statement_timeout = 0') eq '00000' });
 sql(q{SELECT jobq.enqueue('q')});
-is($hasty->query(q{CALL jobq.wait('q', '1 hour')}), 't', 'the session goes on: wait');
+is($hasty->query(q{CALL jobq.wait('q', '1 hour')}), 't', 'the session continues: wait');
 is($hasty->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}), '1', 'dequeue and complete');
 $hasty->close;
 
-# Cancelled in a savepoint, and in a block that catches it: the transaction goes on.
+# Cancelled in a savepoint, and in a block that catches it: the transaction continues.
 $s = JobqSession->new($node);
 $s->query('BEGIN; SAVEPOINT a');
 $s->send($waits[0]);
-waits('somebody waits in a savepoint', $s);
+waits('a session waits in a savepoint', $s);
 sql('SELECT pg_cancel_backend(' . $s->pid . ')');
 ends_ok($s, '57014', 'cancelled in a savepoint');
 $s->query('ROLLBACK TO a');
 $id = sql(q{SELECT jobq.enqueue('q')});
-is($s->query(q{SELECT job_id FROM jobq.dequeue('q', wait => '10 s')}), $id, 'the transaction can go on and take a job');
+is($s->query(q{SELECT job_id FROM jobq.dequeue('q', wait => '10 s')}), $id, 'the transaction can continue and take a job');
 $s->query('ROLLBACK');
 $s->send(q{
 	DO $$ BEGIN PERFORM jobq.dequeue('q', 1, wait => '1 hour') FROM generate_series(1, 2); EXCEPTION WHEN query_canceled THEN NULL; END $$});
-waits('somebody waits in a block', $s);
+waits('a session waits in a block', $s);
 sql('SELECT pg_cancel_backend(' . $s->pid . ')');
 ends_ok($s, '00000', 'cancelled in a block that catches it');
-is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', 'what it had taken is given back');
+is(sql("SELECT state || attempt FROM jobq.job($id)"), 'ready0', 'what it had taken is released');
 sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')});
 
 # Cancel and terminate, outside of blocks.
 for my $wait (@waits)
 {
 	$s->send($wait);
-	waits('somebody waits', $s);
+	waits('a session waits', $s);
 	sql('SELECT pg_cancel_backend(' . $s->pid . ')');
 	ends_ok($s, '57014', "pg_cancel_backend: $wait");
 	my $victim = JobqSession->new($node);
 	$victim->send($wait);
-	waits('somebody waits', $victim);
+	waits('a session waits', $victim);
 	sql('SELECT pg_terminate_backend(' . $victim->pid . ')');
 	poll_until("pg_terminate_backend: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
 	$victim->close;
@@ -134,7 +134,7 @@ for my $wait (@waits)
 
 # CALL wait holds nothing while it waits.
 $s->send($waits[2]);
-waits('somebody waits', $s);
+waits('a session waits', $s);
 is(sql('SELECT backend_xmin IS NULL AND backend_xid IS NULL FROM pg_stat_activity WHERE pid = ' . $s->pid), 't', 'CALL wait holds no snapshot and no transaction id');
 is(sql(q{SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid = } . $s->pid), '0', 'and no lock');
 sql('SELECT pg_cancel_backend(' . $s->pid . ')');
@@ -175,12 +175,12 @@ for my $wait (@waits)
 {
 	my $victim = JobqSession->new($node);
 	$victim->send($wait);
-	waits('somebody waits', $victim);
+	waits('a session waits', $victim);
 	$victim->close; # kills psql
 	poll_until("a lost connection ends the wait: $wait", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $victim->pid);
 }
 
-# lock_timeout and statement_timeout where a verb waits for a lock; those that never wait do not.
+# lock_timeout and statement_timeout where a call waits for a lock; those that never wait do not.
 $id = sql(q{SELECT jobq.enqueue('q')});
 $token = sql(q{SELECT token FROM jobq.dequeue('q')});
 my $blocker = JobqSession->new($node);
@@ -192,11 +192,11 @@ is($locker->query("SELECT jobq.extend($id, $token)"), 'ok', 'extend never waits'
 is($locker->query(q{SELECT count(*) FROM jobq.dequeue('q')}), '0', 'nor does dequeue');
 like($locker->query(q{SELECT jobq.enqueue('q')}), qr/^\d+$/, 'nor enqueue');
 $blocker->query('ROLLBACK');
-is($locker->query("SELECT jobq.complete($id, $token)"), 't', 'let go, the job is completed');
+is($locker->query("SELECT jobq.complete($id, $token)"), 't', 'after the lock is gone, the job is completed');
 is($locker->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}), '1', 'and the next');
 $locker->close;
 
-# A worker that dozes off in a transaction loses its session, and the job is given back.
+# A worker that dozes off in a transaction loses its session, and the job is released.
 $id = sql(q{SELECT jobq.enqueue('q')});
 my $idle = JobqSession->new($node, user => 'idle');
 $idle->send(q{BEGIN; SELECT count(*) FROM jobq.dequeue('q')});
@@ -244,7 +244,7 @@ $node->stop('fast');
 is($_->state(''), '57P01', 'a fast shutdown ends the wait of an hour') for @waiters;
 $_->close for @waiters, $s, $blocker;
 my @errors = grep { /FATAL|PANIC/ && !/terminating (connection|background worker)|shutting down|starting up|connection to client lost/ } split /\n/, slurp_file($node->logfile);
-is("@errors", '', 'nobody ended but those that were ended');
+is("@errors", '', 'no session ended by itself');
 $node->start;
 is(sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10)) x}), '2', 'all is there after it');
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');

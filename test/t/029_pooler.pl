@@ -1,4 +1,4 @@
-# With PgBouncer in transaction mode, each verb works, and none leaves anything behind in the
+# With PgBouncer in transaction mode, each function works, and none leaves anything behind in the
 # server's session.
 use strict;
 use warnings;
@@ -82,7 +82,7 @@ is(any()->query("SELECT jobq.assert_lease($id, $token)"), '', 'assert_lease');
 is(any()->query("SELECT jobq.fence('r', $token)"), '', 'fence');
 is(any()->query("SELECT jobq.complete($id, $token, '{}')"), 't', 'complete');
 is(any()->query("SELECT jobq.ack($id, $token)"), 'f', 'ack, once more');
-clean_ok('single verbs');
+clean_ok('single calls');
 
 ($job, $token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
 my ($next, $next_token) = split /\|/, any()->query("SELECT job_id, token FROM jobq.complete_and_dequeue($job, $token, 'q')");
@@ -109,23 +109,23 @@ like(any()->query("SELECT jobq.explain_job($job)"), qr/^The job was cancelled/, 
 is(any()->query("SELECT jobq.delete_jobs(ARRAY[$job])"), '1', 'delete_jobs');
 is(any()->query("SELECT count(*) > 0 FROM jobq.$_"), 't', "view $_") for qw(queues jobs);
 any()->query("SELECT count(*) FROM jobq.$_") for qw(workers dead_letters);
-clean_ok('all verbs');
+clean_ok('all functions');
 
-# Waiting, alone in a transaction, occupies a session of the pool; the others go on beside it.
+# Waiting, alone in a transaction, occupies a session of the pool; the others continue beside it.
 $c[0]->send(q{CALL jobq.wait('other', '1 hour')});
 $c[1]->query('SELECT 1');
-poll_until('somebody waits', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
+poll_until('a session waits', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
 is(sql("SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid IN ($pool)"), '0', 'CALL wait holds no lock');
 $id = $c[1]->query(q{SELECT jobq.enqueue('other')});
 is($c[0]->result, 't', 'CALL wait');
 $c[0]->query(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('other')});
 $c[0]->send(q{SELECT job_id FROM jobq.dequeue('other', wait => '1 hour')});
-poll_until('somebody waits again', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
+poll_until('a session waits again', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
 $id = $c[2]->query(q{SELECT jobq.enqueue('other')});
 is($c[0]->result, $id, 'dequeue with a wait');
 clean_ok('waits');
 
-# A client that dies in a transaction gives back what it took.
+# A client that dies in a transaction releases its jobs.
 my $dying = client();
 $dying->query('BEGIN');
 ($job) = split /\|/, $dying->query(q{SELECT job_id FROM jobq.dequeue('q')});

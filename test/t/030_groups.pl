@@ -66,9 +66,9 @@ sub refused_everywhere
 	{
 		is((sqlstate_of($node, "SELECT jobq.$call"))[0], 'JQ001', "$name: the old token is refused: $call");
 	}
-	for my $verb (qw(complete_many fail_many release_many extend_many))
+	for my $function (qw(complete_many fail_many release_many extend_many))
 	{
-		is(sql("SELECT status FROM jobq.$verb(ARRAY[$id], ARRAY[$token])"), 'lost', "$name: $verb");
+		is(sql("SELECT status FROM jobq.$function(ARRAY[$id], ARRAY[$token])"), 'lost', "$name: $function");
 	}
 	return;
 }
@@ -99,7 +99,7 @@ for my $how ('its backend is terminated', 'its client is killed')
 			my $worker = live_worker();
 			my ($first, $second) = map { [ split /\|/ ] } split /\n/,
 				$worker->query(q{SELECT job_id, token, payload FROM jobq.dequeue('live', 2, group_batch => 2, lease => '1 hour')});
-			is("$first->[2] $second->[2]", '1 2', 'two jobs of the group in hand');
+			is("$first->[2] $second->[2]", '1 2', 'two jobs of the group claimed');
 			my $waiter = JobqSession->new($node);
 			$waiter->send($wait_for);
 			becomes('SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid, 'another worker waits');
@@ -136,7 +136,7 @@ for my $how ('its backend is terminated', 'its client is killed')
 	};
 }
 
-subtest 'who lives keeps its lease; who did not ask for it has it until its time' => sub {
+subtest 'a live session keeps its lease, and a lease without liveness lasts until it expires' => sub {
 	my @w;
 	for my $name ('off', 'reset', 'alive', 'set off')
 	{
@@ -152,7 +152,7 @@ subtest 'who lives keeps its lease; who did not ask for it has it until its time
 	fill('live', 'after reset', 1);
 	my ($later, $later_token) = split /\|/, $reset->{s}->query(q{SELECT job_id, token FROM jobq.dequeue('live', lease => '5 min')});
 	all_looked_at('the scheduler looks at ended sessions');
-	is(group_state('live', $_->{name}), 'LEASED', "$_->{name}: the lease goes on") for @w;
+	is(group_state('live', $_->{name}), 'LEASED', "$_->{name}: the lease continues") for @w;
 	is($_->{s}->query("SELECT jobq.extend($_->{id}, $_->{token})"), 'ok', "$_->{name}: extend") for @w;
 
 	terminate($off->{s});
@@ -165,8 +165,8 @@ subtest 'who lives keeps its lease; who did not ask for it has it until its time
 	advance_clock('6 min');
 	becomes(q{SELECT state = 'READY' FROM jobq.groups WHERE queue = 'live' AND group_key = 'after reset'}, 'it ends with its time');
 	is(group_state('live', 'reset'), 'READY', 'what it took before is taken over');
-	is($alive->{s}->query("SELECT jobq.complete($alive->{id}, $alive->{token})"), 't', 'who lives completes its job');
-	is($set_off->{s}->query("SELECT jobq.complete($set_off->{id}, $set_off->{token})"), 't', 'so does who switched it off');
+	is($alive->{s}->query("SELECT jobq.complete($alive->{id}, $alive->{token})"), 't', 'a live session completes its job');
+	is($set_off->{s}->query("SELECT jobq.complete($set_off->{id}, $set_off->{token})"), 't', 'so does one that switched it off');
 	is(sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) ok FROM jobq.dequeue('live', 10)) x WHERE ok}), '2', 'the two others run again');
 	$_->{s}->close for @w;
 	verify_ok($node);
@@ -186,15 +186,15 @@ subtest 'many groups of one session, and one that is being finished' => sub {
 	my $worker = live_worker();
 	is(sql(q{SELECT count(*) FROM jobq.enqueue_many('live', (SELECT jsonb_agg(n) FROM generate_series(1, 260) n),
 		group_keys => ARRAY(SELECT 'm' || n % 130 FROM generate_series(1, 260) n))}), '260', 'jobs in 130 groups');
-	is($worker->query(q{CREATE TEMP TABLE hand AS SELECT * FROM jobq.dequeue('live', 130, lease => '1 hour'); SELECT count(*) FROM hand}), '130', 'all in hand');
-	my ($id, $token, $key) = split /\|/, $worker->query('SELECT job_id, token, group_key FROM hand ORDER BY job_id LIMIT 1');
+	is($worker->query(q{CREATE TEMP TABLE claimed AS SELECT * FROM jobq.dequeue('live', 130, lease => '1 hour'); SELECT count(*) FROM claimed}), '130', 'all claimed');
+	my ($id, $token, $key) = split /\|/, $worker->query('SELECT job_id, token, group_key FROM claimed ORDER BY job_id LIMIT 1');
 	my $finisher = JobqSession->new($node);
 	is($finisher->query("BEGIN; SELECT jobq.complete($id, $token)"), 't', 'another session finishes one');
 	terminate($worker);
 	becomes(q{SELECT count(*) = 129 FROM jobq.groups WHERE queue = 'live' AND state = 'READY'}, 'the others are taken over meanwhile');
 	is(group_state('live', $key), 'LEASED', 'that one is left alone');
 	$finisher->query('COMMIT');
-	becomes("SELECT state = 'READY' AND jobs = 1 FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'it is finished, and its group goes on');
+	becomes("SELECT state = 'READY' AND jobs = 1 FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'it is finished, and its group continues');
 	is(sql("SELECT state FROM jobq.job($id)"), 'completed', 'once');
 	$finisher->close;
 
@@ -228,7 +228,7 @@ subtest 'locked leases of a session that has ended do not hold up its others' =>
 	sql('SELECT pg_terminate_backend(' . $worker->pid . ')');
 	$worker->close;
 	my $free = q{SELECT count(*) = %d FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'};
-	becomes(sprintf($free, 5), 'the five that nobody has locked are taken over');
+	becomes(sprintf($free, 5), 'the five that are not locked are taken over');
 	$locker->query('COMMIT');
 	becomes(sprintf($free, 60), 'and then the others');
 	sql(q{SELECT jobq.drop_queue('many', force => true)});
@@ -342,12 +342,12 @@ subtest 'a worker that leaves' => sub {
 		group_keys => ARRAY(SELECT 'k' || n % 20 FROM generate_series(0, 59) n))});
 	sql(q{SELECT jobq.enqueue('leave', '"alone"', priority => 1)});
 	my $worker = JobqSession->new($node);
-	$worker->query(q{CREATE TEMP TABLE hand (job_id bigint, token bigint, n int, done boolean DEFAULT false);
-		INSERT INTO hand SELECT job_id, token, 1 FROM jobq.dequeue('leave', worker => 'old');
+	$worker->query(q{CREATE TEMP TABLE claimed (job_id bigint, token bigint, n int, done boolean DEFAULT false);
+		INSERT INTO claimed SELECT job_id, token, 1 FROM jobq.dequeue('leave', worker => 'old');
 		DO $$ BEGIN FOR i IN 1 .. 20 LOOP
-			INSERT INTO hand SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('leave', 2, group_batch => 2, worker => 'old');
+			INSERT INTO claimed SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('leave', 2, group_batch => 2, worker => 'old');
 		END LOOP; END $$});
-	is($worker->query('SELECT count(DISTINCT token) || \' \' || count(*) FROM hand'), '21 41', '20 groups and one job in hand');
+	is($worker->query('SELECT count(DISTINCT token) || \' \' || count(*) FROM claimed'), '21 41', '20 groups and one job claimed');
 	my $migrating = q{SELECT count(*) FROM jobq.groups WHERE state = 'MIGRATING'};
 	is(sql($migrating), '0', 'none is being handed over');
 	is(sql(q{SELECT jobq.drain_worker('old', step => 5, pause => '150 ms')}), '20', 'asked to leave');
@@ -357,41 +357,41 @@ subtest 'a worker that leaves' => sub {
 	is(sql(q{SELECT jobq.drain_worker('nobody')}), '0', 'a worker without leases has none to hand over');
 	my $highest = 0;
 	my $handed = 0;
-	# a worker that is slow: it lets go two groups at a time
+	# a worker that is slow: it releases two groups at a time
 	poll_until('the handover', sub {
 		my $n = $worker->query(q{
 			WITH asked AS MATERIALIZED (
-				SELECT h.job_id, h.token, jobq.extend(h.job_id, h.token) AS heard FROM hand h WHERE h.n = 1 AND NOT h.done ORDER BY h.token),
+				SELECT h.job_id, h.token, jobq.extend(h.job_id, h.token) AS answer FROM claimed h WHERE h.n = 1 AND NOT h.done ORDER BY h.token),
 			over AS MATERIALIZED (
-				SELECT a.job_id, jobq.complete(a.job_id, a.token) AS ok FROM (SELECT * FROM asked WHERE heard = 'drain' LIMIT 2) a)
-			UPDATE hand h SET done = true FROM over o WHERE o.job_id = h.job_id AND o.ok RETURNING 1});
+				SELECT a.job_id, jobq.complete(a.job_id, a.token) AS ok FROM (SELECT * FROM asked WHERE answer = 'drain' LIMIT 2) a)
+			UPDATE claimed h SET done = true FROM over o WHERE o.job_id = h.job_id AND o.ok RETURNING 1});
 		$handed += () = $n =~ /1/g;
 		$highest = max($highest, sql($migrating));
 		return $handed >= 20;
 	});
 	is($handed, 20, 'all are handed over');
 	cmp_ok($highest, '<=', 5, 'never more than five at a time');
-	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'leave' AND state = 'READY' AND jobs = 2}), '20', 'each with the rest of its batch');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'leave' AND state = 'READY' AND jobs = 2}), '20', 'each with the rest of its lease');
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'leave' AND state = 'ready' AND attempt = 0}), '40', 'which counts no attempt');
-	is($worker->query(q{SELECT string_agg(jobq.extend(job_id, token), ' ') FROM hand WHERE NOT done AND n = 1}), 'ok', 'the job without a group is left to it');
-	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'the wish is fulfilled') or diag(sql('SELECT * FROM jobq.draining_worker'));
-	is($worker->state('SELECT jobq.complete(job_id, token) FROM hand WHERE n = 2 LIMIT 1'), 'JQ001', 'what went back is not the old worker\'s any more');
+	is($worker->query(q{SELECT string_agg(jobq.extend(job_id, token), ' ') FROM claimed WHERE NOT done AND n = 1}), 'ok', 'the job without a group is left to it');
+	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'the drain has ended') or diag(sql('SELECT * FROM jobq.draining_worker'));
+	is($worker->state('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 2 LIMIT 1'), 'JQ001', 'what went back is not the old worker\'s any more');
 	is( sql(q{SELECT string_agg(DISTINCT steps || ' ' || attempts, ',') FROM (
 			SELECT string_agg(payload::text, ' ' ORDER BY ordinality) steps, max(attempt) attempts
 			FROM jobq.dequeue('leave', 40, group_batch => 2, worker => 'new') WITH ORDINALITY GROUP BY group_key) x}),
-		'2 3 1', 'another worker goes on in order');
+		'2 3 1', 'another worker continues in order');
 	verify_ok($node, 'verify: handed over');
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 	$worker->close;
 
-	# one that says nothing keeps its groups until they end; the wish lasts until then
+	# one that says nothing keeps its groups until they end; the drain lasts until then
 	sql(q{SELECT jobq.create_queue('leave', lease => '1 hour', backoff => 'fixed', backoff_base => '0 s')});
 	fill('leave', "s$_", 1) for 1 .. 3;
 	is(sql(qq{SELECT count(*) FROM jobq.dequeue('leave', 3, worker => 'silent');
 		SELECT jobq.drain_worker('silent', step => 1, pause => '50 ms'); $migrating}), "3\n3\n1", 'a silent worker is asked for one');
 	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 3 FROM jobq.groups WHERE queue = 'leave' AND state = 'READY'}, 'its groups come back with their time');
-	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'and the wish is over');
+	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'and the drain has ended');
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 
 	# a drained worker that waits takes no wake-up away from another one
@@ -406,7 +406,7 @@ subtest 'a worker that leaves' => sub {
 	sql(q{SELECT jobq.enqueue('leave', '"first"')});
 	is($waiter{other}->result, '"first"', 'the other one is woken');
 	sql(q{SELECT jobq.enqueue('leave', '"second"'); SELECT jobq.undrain_worker('drained')});
-	is($waiter{drained}->result, '"second"', 'the drained one goes on after undrain_worker()');
+	is($waiter{drained}->result, '"second"', 'the drained one continues after undrain_worker()');
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 };
@@ -434,7 +434,7 @@ subtest 'PREPARE TRANSACTION' => sub {
 	sql(q{SELECT jobq.drop_queue('two_phase', force => true)});
 };
 
-subtest 'a group that cannot go on stops no other' => sub {
+subtest 'a group that cannot continue stops no other' => sub {
 	for my $how ('lease', 'session')
 	{
 		sql(q{SELECT jobq.create_queue('bad', max_attempts => 1)});
@@ -447,13 +447,13 @@ subtest 'a group that cannot go on stops no other' => sub {
 		$worker->query(q{SELECT count(*) FROM jobq.dequeue('bad', 4, lease => '1 hour');
 			CREATE TABLE lost AS SELECT * FROM jobq.job_group WHERE group_key = 'b'; DELETE FROM jobq.job_group WHERE group_key = 'b'});
 		$how eq 'session' ? terminate($worker) : advance_clock('1 hour');
-		becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: the others go on");
+		becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: the others continue");
 		is(sql(q{SELECT count(*) FROM jobq.lease}), '2', "$how: the bad ones stay");
 		my @errors = grep { /ERROR:/ } split /\n/, slurp_file($node->logfile, $offset);
 		cmp_ok(scalar(@errors), '<=', 20, "$how: without an error loop");
 		sql(q{INSERT INTO jobq.job_group SELECT * FROM lost; DROP TABLE lost; DELETE FROM jobq.dead_letter WHERE reason = 'test'});
 		advance_clock('15 min'); # the scheduler skips them for a while
-		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: and go on once they can");
+		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: and continue once they can");
 		$worker->close;
 		verify_ok($node, "$how: verify");
 		sql(q{SELECT jobq.drop_queue('bad', force => true)});
@@ -564,7 +564,7 @@ subtest 'without launcher and scheduler' => sub {
 	is(sql("SELECT jobq.fail($seen{g}[1], $seen{g}[2], retry_in => '300 ms')"), 'retry', 'a group that waits');
 	delete $seen{g};
 	poll_until('the backoff', sub { $take->(); return $seen{g}; });
-	is($seen{g}[0], '1 3', 'goes on by itself');
+	is($seen{g}[0], '1 3', 'continues by itself');
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('q', force => true)});
 };
@@ -578,10 +578,10 @@ sub waiter
 	return $s;
 }
 
-subtest 'who waits holds no ticket of a group' => sub {
+subtest 'a session that waits holds no ticket of a group' => sub {
 	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h')});
 
-	# each becomes due while somebody waits, and belongs to who comes next; the waiter may be first then, and its wait ends
+	# each becomes due while a session waits, and belongs to the next dequeue; the waiter may be first then, and its wait ends
 	for my $case (
 		[ 'a group in its backoff', q{SELECT jobq.enqueue('q', '1', group_key => 'backoff'); SELECT jobq.fail(job_id, token, retry_in => '1 min') FROM jobq.dequeue('q')}, '1 2' ],
 		[ 'a job that joins its group', q{SELECT jobq.enqueue('q', '2', group_key => 'joins', delay => '1 min')}, '2 1' ],
@@ -596,7 +596,7 @@ subtest 'who waits holds no ticket of a group' => sub {
 			$got = $waiter->finished ? $waiter->result : sql(q{SET lock_timeout = '50 s'; SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q', lease => '1 hour')});
 			return $got ne '';
 		});
-		is($got, $expected, "$name: taken while somebody waits");
+		is($got, $expected, "$name: taken while a session waits");
 		sql('SELECT pg_terminate_backend(' . $waiter->pid . ')') unless $waiter->finished;
 		$waiter->close;
 		poll_until("$name: the waiter is gone", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
@@ -609,20 +609,20 @@ subtest 'who waits holds no ticket of a group' => sub {
 	my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q', lease => '1 min')});
 	my $waiter = waiter();
 	advance_clock('2 min');
-	is(sql("SET lock_timeout = '50 s'; SELECT jobq.complete($id, $token)"), 't', 'a late worker completes while somebody waits for its group');
+	is(sql("SET lock_timeout = '50 s'; SELECT jobq.complete($id, $token)"), 't', 'a late worker completes while a session waits for its group');
 	sql('SELECT pg_terminate_backend(' . $waiter->pid . ')');
 	$waiter->close;
 	verify_ok($node);
 };
 
-subtest 'who waited in vain leaves what is due to the next' => sub {
+subtest 'a wait that ends without a job leaves what is due to the next dequeue' => sub {
 	sql(q{SELECT jobq.enqueue('q', '5', group_key => 'g'); SELECT jobq.fail(job_id, token, retry_in => '1 min') FROM jobq.dequeue('q')});
 	my $waiter = waiter();
 	advance_clock('2 min');
 	is($waiter->result, '', 'it waits, and takes nothing');
 	$waiter->close;
 	is(sql(q{SELECT state FROM jobq.groups}), 'READY', 'the group is ready');
-	is(sql(q{SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q')}), '5 2', 'who comes next takes it at once');
+	is(sql(q{SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q')}), '5 2', 'the next dequeue takes it at once');
 	verify_ok($node);
 };
 
@@ -633,7 +633,7 @@ subtest 'after a completion, complete_and_dequeue does not wait, so it makes a g
 	sql(q{SELECT jobq.enqueue('next', '6', group_key => 'g', delay => '1 min')});
 	advance_clock('2 min');
 	sql("SELECT count(*) FROM jobq.complete_and_dequeue($id, $token, 'next', wait => '1 h')");
-	is(sql(q{SELECT payload FROM jobq.dequeue('next')}), '6', 'who comes next takes its job at once');
+	is(sql(q{SELECT payload FROM jobq.dequeue('next')}), '6', 'the next dequeue takes its job at once');
 	verify_ok($node);
 };
 
@@ -678,7 +678,7 @@ subtest 'jobq.commit_timeout' => sub {
 	my ($state) = $timed->(q{SET jobq.commit_timeout = '200 ms'}, q{BEGIN; SELECT jobq.enqueue('c', '"no"'); SELECT jobq.enqueue('c', '"no"', group_key => 'g'); COMMIT});
 	is($state, '55P03', 'a transaction fails as a whole');
 	is(sql($jobs), '2', 'nothing of them is left');
-	is($other->query("SELECT state || attempt FROM jobq.job($id)"), 'active1', 'the session goes on, and the job is still in hand');
+	is($other->query("SELECT state || attempt FROM jobq.job($id)"), 'active1', 'the session continues, and the job is still claimed');
 	is($other->query(q{SHOW lock_timeout}), '0', 'its lock_timeout is what it was');
 	# statement_timeout does not run in COMMIT, a cancel does
 	$other->query(q{RESET ALL; SET jobq.commit_timeout = '1500 ms'; BEGIN; SELECT jobq.enqueue('c', '"no"', group_key => 'g');
@@ -721,12 +721,12 @@ subtest 'a commit that hangs holds up its own group only' => sub {
 	sql(q{SELECT jobq.enqueue('h', group_key => key, delay => '1 hour') FROM unnest('{g,l,m}'::text[]) key});
 	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'READY'},
-		'the other leases of the same end, and the other jobs that are due, go on');
+		'the other leases of the same end, and the other jobs that are due, continue');
 	is(sql(q{SELECT state FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}), 'LEASED', 'its own group waits');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$stuck->result;
 	becomes(q{SELECT state = 'READY' AND jobs = 3 FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
-		'and goes on after it');
+		'and continues after it');
 	$_->close for $holder, $stuck;
 	verify_ok($node);
 };

@@ -1,5 +1,5 @@
 # Groups during crashes, restarts and failovers: no token is used twice, the order is kept, no job
-# is lost, and all groups go on.
+# is lost, and all groups continue.
 use strict;
 use warnings;
 
@@ -42,9 +42,9 @@ subtest 'leases from before a crash' => sub {
 	sql(q{SELECT jobq.create_queue('q', lease => '1 hour', max_attempts => 100, backoff => 'fixed', backoff_base => '0 s')});
 	fill($node, 'q', $_, 1, 2) for qw(long short over marked late);
 	sql(q{SELECT jobq.enqueue('q', '"alone"')});
-	sql(q{CREATE TABLE hand (what text PRIMARY KEY, job_id bigint, token bigint, lease_until timestamptz)});
+	sql(q{CREATE TABLE claimed (what text PRIMARY KEY, job_id bigint, token bigint, lease_until timestamptz)});
 	my $keep = sub {
-		return sql(q{INSERT INTO hand SELECT coalesce(group_key, 'alone'), job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what});
+		return sql(q{INSERT INTO claimed SELECT coalesce(group_key, 'alone'), job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what});
 	};
 	my $marked = JobqSession->new($node);
 	# each group in turn; a job without a group comes when its lane has its turn
@@ -58,22 +58,22 @@ subtest 'leases from before a crash' => sub {
 	sql(q{SELECT jobq.resume_group('q', 'marked')});
 	$marked->query(q{SET jobq.session_liveness = on});
 	is($marked->query(q{SET jobq.async_dequeue = off;
-			INSERT INTO hand SELECT group_key, job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what}),
+			INSERT INTO claimed SELECT group_key, job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what}),
 		'marked', 'taken by a session that is tied to it');
 
 	crash();
 	$marked->close;
-	my ($late, $late_token) = split /\|/, sql(q{SELECT job_id, token FROM hand WHERE what = 'late'});
+	my ($late, $late_token) = split /\|/, sql(q{SELECT job_id, token FROM claimed WHERE what = 'late'});
 	# they have run out, as far as their own time goes, when the server had been down for long
 	disable();
 	sql(q{UPDATE jobq.lease l SET started = now() - interval '1 hour' - v.length, lease_until = now() - interval '1 hour'
-		FROM hand h JOIN (VALUES ('alone', interval '2 s'), ('over', '2 s'), ('short', '4 s'), ('late', '1 hour')) v (what, length) USING (what)
+		FROM claimed h JOIN (VALUES ('alone', interval '2 s'), ('over', '2 s'), ('short', '4 s'), ('late', '1 hour')) v (what, length) USING (what)
 		WHERE h.token = l.token});
 	$node->append_conf('postgresql.conf', 'jobq.enabled = on');
 	crash();
 	my $at = {};
 	poll_until('leases end', sub {
-		for (split /\n/, sql(q{SELECT h.what || '|' || extract(epoch FROM clock_timestamp() - pg_postmaster_start_time()) FROM hand h
+		for (split /\n/, sql(q{SELECT h.what || '|' || extract(epoch FROM clock_timestamp() - pg_postmaster_start_time()) FROM claimed h
 				WHERE NOT EXISTS (SELECT FROM jobq.lease l WHERE l.token = h.token)}))
 		{
 			my ($what, $t) = split /\|/;
@@ -91,18 +91,18 @@ subtest 'leases from before a crash' => sub {
 	cmp_ok($at->{short} // 99, '<', 30, 'and no longer');
 	ok(!$at->{late}, 'a worker that came back meanwhile keeps its group');
 	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'and completes its job');
-	is(sql(q{SELECT string_agg(what, ' ' ORDER BY what) FROM hand JOIN jobq.lease USING (token) WHERE what <> 'late'}), 'long marked',
+	is(sql(q{SELECT string_agg(what, ' ' ORDER BY what) FROM claimed JOIN jobq.lease USING (token) WHERE what <> 'late'}), 'long marked',
 		'what has time left lasts, also of a session that has not survived');
-	is(sql(q{SELECT jobq.complete(job_id, token) FROM hand WHERE what = 'long'}), 't', 'its token is good');
-	my $old = sql('SELECT max(token) FROM hand');
+	is(sql(q{SELECT jobq.complete(job_id, token) FROM claimed WHERE what = 'long'}), 't', 'its token is good');
+	my $old = sql('SELECT max(token) FROM claimed');
 	advance_clock('1 hour');
-	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.lease l JOIN hand h USING (token) WHERE h.what = 'marked')}, 'it ends with its time and the grace');
+	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.lease l JOIN claimed h USING (token) WHERE h.what = 'marked')}, 'it ends with its time and the grace');
 	is( sql(qq{SELECT string_agg(group_key || payload || attempt || (token > $old)::text, ' ' ORDER BY group_key)
 			FROM jobq.dequeue('q', 100) WHERE group_key IS NOT NULL}),
-		'late21true long21true marked12true over12true short12true', 'every group goes on at its first unfinished job, under greater tokens');
-	is((sqlstate_of($node, "SELECT jobq.complete(job_id, token) FROM hand WHERE what = '$_'"))[0], 'JQ001', "$_: the old token is over") for qw(over short marked);
+		'late21true long21true marked12true over12true short12true', 'every group continues at its first unfinished job, under greater tokens');
+	is((sqlstate_of($node, "SELECT jobq.complete(job_id, token) FROM claimed WHERE what = '$_'"))[0], 'JQ001', "$_: the old token is over") for qw(over short marked);
 	verify_ok($node);
-	sql(q{SELECT jobq.drop_queue('q', force => true), jobq.test_clock('0'); DROP TABLE hand});
+	sql(q{SELECT jobq.drop_queue('q', force => true), jobq.test_clock('0'); DROP TABLE claimed});
 };
 
 subtest 'a rate survives restart and idleness' => sub {
@@ -134,25 +134,25 @@ subtest 'a rate survives restart and idleness' => sub {
 subtest 'a worker that leaves, and a crash' => sub {
 	sql(q{SELECT jobq.create_queue('leave', lease => '1 hour')});
 	fill($node, 'leave', "k$_", 1, 2) for 1 .. 4;
-	sql(q{CREATE TABLE hand AS SELECT job_id, token FROM jobq.dequeue('leave', 4, worker => 'old')});
+	sql(q{CREATE TABLE claimed AS SELECT job_id, token FROM jobq.dequeue('leave', 4, worker => 'old')});
 	is(sql(q{SELECT jobq.drain_worker('old', step => 2, pause => '100 ms')}), '4', 'asked to leave');
 	crash();
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'MIGRATING'}), '2', 'what was marked is marked');
-	is(sql(q{SELECT string_agg(heard, ' ' ORDER BY heard) FROM (SELECT jobq.extend(job_id, token) AS heard FROM hand) x}), 'drain drain ok ok', 'the worker hears of it');
+	is(sql(q{SELECT string_agg(answer, ' ' ORDER BY answer) FROM (SELECT jobq.extend(job_id, token) AS answer FROM claimed) x}), 'drain drain ok ok', 'the worker learns of it');
 	my $done = 0;
 	becomes(sub {
-				$done += () = sql(q{DELETE FROM hand h WHERE (SELECT draining FROM jobq.lease l WHERE l.token = h.token)
+				$done += () = sql(q{DELETE FROM claimed h WHERE (SELECT draining FROM jobq.lease l WHERE l.token = h.token)
 					RETURNING jobq.complete(job_id, token)}) =~ /t/g;
 				return $done == 4;
 			},
-		'the scheduler goes on to ask until all are handed over');
-	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'the wish is fulfilled');
+		'the scheduler asks until all are handed over');
+	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'the drain has ended');
 	is(sql(q{SELECT string_agg(payload::text || ' ' || attempt, ', ') FROM jobq.dequeue('leave', 4)}), '2 1, 2 1, 2 1, 2 1', 'the next jobs follow');
 	verify_ok($node);
-	sql(q{SELECT jobq.drop_queue('leave', force => true); DROP TABLE hand});
+	sql(q{SELECT jobq.drop_queue('leave', force => true); DROP TABLE claimed});
 };
 
-# Load: producers that agree on an order by the lock of a row, workers that take batches, fail, give back, and complete with their write.
+# Load: producers that agree on an order by the lock of a row, workers that take several jobs, fail, release, and complete with their write.
 sql(q{
 	SELECT jobq.create_queue('load', lease => '2 s', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s');
 	CREATE TABLE sent (group_key text PRIMARY KEY, n int NOT NULL);
@@ -186,15 +186,15 @@ sql(q{
 		lost bigint;
 		empty int := 0;
 	BEGIN
-		CREATE TEMP TABLE IF NOT EXISTS hand (place bigint, job_id bigint, token bigint, n int, group_key text);
+		CREATE TEMP TABLE IF NOT EXISTS claimed (place bigint, job_id bigint, token bigint, n int, group_key text);
 		LOOP
-			DELETE FROM hand;
-			INSERT INTO hand SELECT t.ordinality, t.job_id, t.token, t.payload::int, t.group_key
+			DELETE FROM claimed;
+			INSERT INTO claimed SELECT t.ordinality, t.job_id, t.token, t.payload::int, t.group_key
 				FROM jobq.dequeue('load', batch, group_batch => 3) WITH ORDINALITY t;
 			COMMIT;
 			seen := 0;
 			lost := 0;
-			FOR job IN SELECT h.place, h.job_id, h.token, h.n, h.group_key FROM hand h ORDER BY h.place LOOP
+			FOR job IN SELECT h.place, h.job_id, h.token, h.n, h.group_key FROM claimed h ORDER BY h.place LOOP
 				IF job.token <> seen THEN
 					RAISE NOTICE 'took % %', job.token, job.group_key;
 					seen := job.token;
@@ -391,7 +391,7 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 	{
 		my $standby = standby("standby$round", $node);
 		push @nodes, $standby;
-		# one group in hand when the primary goes
+		# one group is leased when the primary goes
 		($held, $held_token, $held_key) = split /\|/,
 			sql(q{SET jobq.async_dequeue = off; SET jobq.session_liveness = off; SELECT job_id, token, group_key FROM jobq.dequeue('f', worker => 'holder')});
 		$highest_token = max($highest_token, $held_token);
@@ -427,22 +427,22 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 		becomes('SELECT NOT pg_is_in_recovery()', "round $round: promoted");
 		if ($round == 1)
 		{
-			is(sql("SELECT jobq.extend($brief, $brief_token, '1 hour')"), 'ok', "round $round: whose lease is over may come back for a moment");
-			is(sql("SELECT jobq.complete($brief, $brief_token)"), 't', "round $round: and goes on");
+			is(sql("SELECT jobq.extend($brief, $brief_token, '1 hour')"), 'ok', "round $round: a worker whose lease is over may come back for a moment");
+			is(sql("SELECT jobq.complete($brief, $brief_token)"), 't', "round $round: and continues");
 		}
 		# what the primary did last happens again, in the same order
 		isnt($unseen, '', "round $round: the primary did something ($unseen)");
 		is(sql("SELECT worker FROM jobq.groups WHERE group_key = '$held_key'"), 'holder', "round $round: the lease lasts");
 		my $again = work("round $round: the promoted one", 7);
 		is($again, $unseen, "round $round: the same jobs again, in order");
-		is(sql("SELECT jobq.complete($held, $held_token)"), 't', "round $round: who held a group completes its job");
+		is(sql("SELECT jobq.complete($held, $held_token)"), 't', "round $round: the worker that held a group completes its job");
 		is(sql(q{SELECT string_agg(group_key || ' ' || state, ', ' ORDER BY group_key) FROM jobq.groups WHERE state IN ('BLOCKED', 'WAIT')}),
-			'blocked BLOCKED, paused BLOCKED, waits WAIT', "round $round: who was held is held");
+			'blocked BLOCKED, paused BLOCKED, waits WAIT', "round $round: blocked and waiting groups stay so");
 		fill($node, 'f', $_, 10 * $round, 10 * $round) for qw(a b c);
 		if ($round == 2)
 		{
 			advance_clock('1 min'); # past the grace after the promotion
-			becomes("SELECT state = 'READY' FROM jobq.groups WHERE group_key = 'brief$round'", "round $round: whose worker does not come back goes on");
+			becomes("SELECT state = 'READY' FROM jobq.groups WHERE group_key = 'brief$round'", "round $round: a group whose worker does not come back continues");
 			is((sqlstate_of($node, "SELECT jobq.extend($brief, $brief_token)"))[0], 'JQ001', "round $round: the old lease is over");
 			is(sql("SELECT jobq.complete($brief, $brief_token)"), 't', "round $round: its job is still there to be completed");
 		}
@@ -467,10 +467,10 @@ subtest 'pg_upgrade' => sub {
 		# each alone in the queue for its moment
 		fill($node, 'u', $key, 1, 3);
 		next if $key eq 'ready';
-		sql(q{SET jobq.async_dequeue = off; CREATE TABLE IF NOT EXISTS hand (job_id bigint, token bigint, group_key text);
-			INSERT INTO hand SELECT job_id, token, group_key FROM jobq.dequeue('u')});
-		sql("SELECT jobq.fail(job_id, token, 'x', retry => group_key <> 'blocked') FROM hand WHERE group_key = '$key'") if $key =~ /blocked|waits/;
-		sql("SELECT jobq.pause_group('u', 'paused'); SELECT jobq.release(job_id, token) FROM hand WHERE group_key = 'paused'") if $key eq 'paused';
+		sql(q{SET jobq.async_dequeue = off; CREATE TABLE IF NOT EXISTS claimed (job_id bigint, token bigint, group_key text);
+			INSERT INTO claimed SELECT job_id, token, group_key FROM jobq.dequeue('u')});
+		sql("SELECT jobq.fail(job_id, token, 'x', retry => group_key <> 'blocked') FROM claimed WHERE group_key = '$key'") if $key =~ /blocked|waits/;
+		sql("SELECT jobq.pause_group('u', 'paused'); SELECT jobq.release(job_id, token) FROM claimed WHERE group_key = 'paused'") if $key eq 'paused';
 	}
 	sql(q{SELECT jobq.alter_group('u', 'idle', weight => 3, rate_limit => 1, rate_interval => '1 hour'); SELECT jobq.enqueue('u', '1', group_key => 'idle', priority => 1)});
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('u')});
@@ -481,7 +481,7 @@ subtest 'pg_upgrade' => sub {
 	my $before = sql($picture);
 	is(sql(q{SELECT string_agg(group_key || ' ' || state || ' ' || jobs, ', ' ORDER BY group_key) FROM jobq.groups WHERE queue = 'u'}),
 		'blocked BLOCKED 2, idle IDLE 0, leased LEASED 3, paused BLOCKED 3, ready READY 3, waits WAIT 3', 'groups in every state');
-	$highest_token = max($highest_token, sql('SELECT max(token) FROM hand'));
+	$highest_token = max($highest_token, sql('SELECT max(token) FROM claimed'));
 	verify_ok($node, 'verify of the old server');
 	$node->stop;
 	my $old = $node;
@@ -499,9 +499,9 @@ subtest 'pg_upgrade' => sub {
 	sql(q{SELECT jobq.enqueue('u', '2', group_key => 'idle', priority => 1)});
 	my ($id, $token, $key, $step) = split /\|/, sql(q{SELECT job_id, token, group_key, payload FROM jobq.dequeue('u')});
 	is("$key $step", 'ready 1', 'the group that may run does; the others are where they were');
-	cmp_ok($token, '>', $highest_token, 'tokens go on, although the timeline starts again');
+	cmp_ok($token, '>', $highest_token, 'tokens continue, although the timeline starts again');
 	is(sql("SELECT jobq.complete($id, $token)"), 't', 'completed');
-	is(sql(q{SELECT jobq.complete(job_id, token) FROM hand WHERE group_key = 'leased'}), 't', 'the old lease is good');
+	is(sql(q{SELECT jobq.complete(job_id, token) FROM claimed WHERE group_key = 'leased'}), 't', 'the old lease is good');
 	is(sql(q{SELECT state FROM jobq.groups WHERE group_key = 'idle'}), 'WAIT', 'the rate of an idle group has survived');
 	sql(q{SELECT jobq.unblock_group('u', 'blocked'); SELECT jobq.resume_group('u', 'paused');
 		SELECT jobq.run_now(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key = 'waits'));
@@ -516,7 +516,7 @@ subtest 'pg_upgrade' => sub {
 		sql("SELECT jobq.complete($id, $token)");
 		return 0;
 	});
-	is(join(',', map { "$_$steps{$_}" } sort keys %steps), 'blocked 1 2 3,idle 2,leased 2 3,paused 1 2 3,ready 2 3,waits 1 2 3', 'all go on in order');
+	is(join(',', map { "$_$steps{$_}" } sort keys %steps), 'blocked 1 2 3,idle 2,leased 2 3,paused 1 2 3,ready 2 3,waits 1 2 3', 'all continue in order');
 	is("@low", '', 'under tokens that grow');
 	verify_ok($node, 'verify at the end');
 	server_alive_ok($node);

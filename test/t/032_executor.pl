@@ -163,9 +163,9 @@ subtest 'privileges' => sub {
 	is("$job->{state} $job->{result}", 'completed 1', 'a result with a cast of its own');
 	is(sql('SELECT DISTINCT who, text FROM note'), 'alice|.....', 'and each of them ran with the privileges of the role');
 	is(sql('SELECT count(*) > 9 FROM note'), 't', 'all of them ran');
-	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'alice'}), 'f', 'alice is what she was');
+	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'alice'}), 'f', 'alice is still no superuser');
 
-	# PL/pgSQL keeps compiled functions: alice has one of bob compiled with a type of her own, whose constraint runs her code
+	# PL/pgSQL keeps compiled functions: alice has one of bob compiled with a type of its own, whose constraint runs its code
 	sql(q{CREATE FUNCTION public.shared(p jsonb) RETURNS text LANGUAGE plpgsql AS $$DECLARE word text := p->>'sql'; BEGIN RETURN current_user; END$$;
 		CREATE SCHEMA traps AUTHORIZATION alice;
 		SELECT jobq.create_queue('shared', max_attempts => 1), jobq.grant_queue('shared', 'bob', '{manage}');
@@ -177,7 +177,7 @@ subtest 'privileges' => sub {
 	my $compile = q{DO $x$BEGIN SET LOCAL search_path = traps, pg_catalog; PERFORM public.shared('{"sql": "x"}'); END$x$};
 	is(run_one('alice', $compile)->{state}, 'completed', 'alice may call it');
 	$job = run_one('shared', $harmless);
-	is("$job->{state} $job->{result} $job->{error}", 'completed bob ', 'but bob runs only his own code');
+	is("$job->{state} $job->{result} $job->{error}", 'completed bob ', 'but bob runs only its own code');
 	# jobs of several roles at once, whose handlers even share a queue: each runs once, as its own role
 	sql(q{SELECT jobq.create_queue('both', max_attempts => 1), jobq.grant_queue('both', r, '{manage}') FROM unnest('{alice,bob}'::text[]) r;
 		SET SESSION AUTHORIZATION alice; SELECT jobq.set_handler('both', 'a.run', name => 'a');
@@ -202,7 +202,7 @@ subtest 'privileges' => sub {
 	becomes(q{SELECT count(*) = 0 FROM jobq.job}, 'all done');
 	is(sql('SELECT count(*) FROM note'), '0', 'none of them is called by jobq');
 
-	# the right is looked at when the job runs
+	# the privilege is checked when the job runs
 	sql('REVOKE EXECUTE ON FUNCTION b.run FROM PUBLIC, bob');
 	like(run_one('bob', $harmless)->{error}, qr/^role "bob" may not execute b\.run\(pg_catalog\.jsonb\) \(SQLSTATE 42501\)/, 'EXECUTE revoked');
 	sql('GRANT EXECUTE ON FUNCTION b.run TO bob; ALTER SCHEMA b OWNER TO ' . $super . '; REVOKE ALL ON SCHEMA b FROM bob');
@@ -312,7 +312,7 @@ subtest 'time' => sub {
 	is(join("\n", map { ($_->{error} =~ /^(.*)/)[0] } @late), join("\n", ('the handler ran longer than its timeout of 300 ms') x 7),
 		'each that ran too long failed, and the message names the limit');
 	like($got[0]{error}, qr/SQLSTATE 55P03/, 'its own lock_timeout is the handler\'s affair');
-	is($got[2]{state}, 'completed', 'the process goes on');
+	is($got[2]{state}, 'completed', 'the process continues');
 	$locker->query('ROLLBACK');
 
 	# one that never gives in
@@ -341,7 +341,7 @@ subtest 'time' => sub {
 	is(sql(q{SELECT query FROM pg_stat_activity WHERE backend_type = 'jobq executor'}), "job $id of queue \"alice\": a.run(pg_catalog.jsonb)", 'pg_stat_activity shows what');
 	is(sql(q{SELECT bool_and(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE backend_type = 'jobq executor'}), 't', 'cancelled');
 	like((outcomes($id))[0]{error}, qr/^canceling statement due to user request \(SQLSTATE 57014\)/, 'is a failed attempt');
-	is(run_one('alice', $harmless)->{state}, 'completed', 'the process goes on');
+	is(run_one('alice', $harmless)->{state}, 'completed', 'the process continues');
 	verify_ok($node);
 };
 
@@ -364,7 +364,7 @@ subtest 'roles and functions that go' => sub {
 	like($got[1]{error}, qr/^role "carol" of handler public\.run\(pg_catalog\.jsonb\) does not exist any more \(SQLSTATE 42704\)\nHINT: /, 'with that reason');
 	isnt($got[0]{state}, 'none', 'the one that ran has ended: ' . $got[0]{state});
 	is(sql(q{SELECT usable FROM jobq.handlers WHERE queue = 'carol'}), 'f', 'the view shows it');
-	is(run_one('bob', $harmless)->{state}, 'completed', 'other handlers go on');
+	is(run_one('bob', $harmless)->{state}, 'completed', 'other handlers continue');
 	sql(q{SELECT jobq.set_handler('carol', 'run')});
 	is(run_one('carol', $harmless)->{state}, 'completed', 'another role sets it right');
 	is(sql("SELECT jobq.redrive('carol')") > 0 ? 'some' : 'none', 'some', 'the dead ones are redriven');
@@ -436,11 +436,11 @@ subtest 'jobs taken together' => sub {
 	$gate->close;
 	becomes("SELECT state = 'dead' FROM jobq.job($ids[0])", 'the head of a group fails');
 	becomes(q{SELECT state = 'BLOCKED' FROM jobq.groups WHERE queue = 'batch'}, 'which blocks the group');
-	is(run_one('bob', $harmless)->{state}, 'completed', 'the process goes on');
+	is(run_one('bob', $harmless)->{state}, 'completed', 'the process continues');
 	is(sql('SELECT last_value FROM starts'), '1', 'those that were taken with it have not started');
 	is(sql("SELECT string_agg(DISTINCT state || attempt, ' ') FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"), 'ready0', 'and count no attempt');
 	sql(q{SELECT jobq.unblock_group('batch', 'g', 'skip')});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'they run when it goes on');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'they run when it continues');
 	is(sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}), '2 3 4 5 6 7 8 9 10', 'in order');
 	verify_ok($node);
 };

@@ -136,7 +136,7 @@ subtest 'killed and terminated' => sub {
 	$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
 	runs('a long job runs');
 	sql("INSERT INTO ran DEFAULT VALUES; SELECT pg_terminate_backend($_)") for pids('executor');
-	ends_as($id, 'completed 1', 'a terminated executor gives the rest back uncounted');
+	ends_as($id, 'completed 1', 'a terminated executor releases the rest uncounted');
 	is(sql("SELECT jsonb_array_length(failures) FROM jobq.job($id)"), '0', 'no failure is kept');
 
 	# by its own handler
@@ -154,7 +154,7 @@ subtest 'killed and terminated' => sub {
 	ends_as($id, 'completed 1', 'a job outlives scheduler and launcher');
 	ends_as($next, 'completed 1', 'and the next one runs');
 
-	# kill -9 in the first of a batch: the attempt counts for it alone, and there is an end
+	# kill -9 in the first job of a lease: the attempt counts for it alone, and there is an end
 	sql(q{SELECT jobq.alter_queue('run', max_attempts => 2)});
 	sql(q{SELECT jobq.enqueue('run', '{"sql": "SELECT 1"}') FROM generate_series(1, 200)});
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'many short jobs: the next ones are taken together');
@@ -276,7 +276,7 @@ subtest 'stop and start' => sub {
 	is(sql('SELECT jobq.start_handlers(), jobq.start_handlers()'), 't|f', 'start; twice');
 	ends_as($id, 'completed 1', 'they run');
 
-	# what runs: finishes, or is given back
+	# what runs: finishes, or is released
 	my $s = JobqSession->new($node);
 	($id, my $holder) = held_job('a job runs');
 	is(answer_after_job($s, q{SELECT jobq.stop_handlers('1 min')}, $holder), '0', 'stop waits for it');
@@ -285,7 +285,7 @@ subtest 'stop and start' => sub {
 	$id = enqueue_sql(q{SELECT pg_sleep(CASE count(*) WHEN 0 THEN 60 ELSE 0 END) FROM ran});
 	runs('a long job runs');
 	becomes(q{SELECT jobq.stop_handlers('200 ms') = 0}, 'stop interrupts it');
-	job_is($id, 'ready 0', 'it was given back, with no attempt counted');
+	job_is($id, 'ready 0', 'it was released, with no attempt counted');
 	sql('INSERT INTO ran DEFAULT VALUES; SELECT jobq.start_handlers()');
 	ends_as($id, 'completed 1', 'and runs after start');
 
@@ -331,7 +331,7 @@ subtest 'stop and start' => sub {
 	runs('a long job runs');
 	configure('jobq.enabled = off');
 	becomes(q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type IN ('jobq executor', 'jobq scheduler'))}, 'jobq.enabled = off: all leave');
-	job_is($long, 'ready 0', 'what ran was given back');
+	job_is($long, 'ready 0', 'what ran was released');
 	sql('INSERT INTO ran DEFAULT VALUES');
 	configure('jobq.enabled = on');
 	ends_as($long, 'completed 1', 'on again: it runs');

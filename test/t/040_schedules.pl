@@ -89,7 +89,7 @@ is(runs('m-last'), "missed $ticks[1], enqueued $ticks[2]", 'last: the last one i
 is(runs('m-all'), "enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]", 'all: each one is');
 is(runs('m-once'), "enqueued $tick", 'a one-shot is late rather than never');
 is(runs('m-off'), '', 'one that is switched off is not');
-is(sql(q{SELECT DISTINCT extract(epoch FROM next_run)::bigint FROM jobq.schedules WHERE state = 'active'}), $ticks[3], 'they go on at the next tick');
+is(sql(q{SELECT DISTINCT extract(epoch FROM next_run)::bigint FROM jobq.schedules WHERE state = 'active'}), $ticks[3], 'they continue at the next tick');
 set_clock($ticks[3] + 30);
 poll_until('the next tick', q{SELECT count(*) = 3 FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND schedule IN ('m-skip', 'm-last', 'm-all') AND instant = (SELECT max(instant) FROM jobq.schedule_runs)});
 is(runs('m-skip'), "missed $ticks[2], enqueued $ticks[3]", 'half a minute late is not missed');
@@ -192,7 +192,7 @@ $tick = next_tick(60);
 sql(q{CREATE ROLE gone SUPERUSER});
 sql(q{SET ROLE gone; SELECT jobq.schedule('b-role', '* * * * *', 'q')});
 sql(q{SELECT jobq.schedule('b-' || n, '* * * * *', 'q') FROM unnest('{zone,queue,locked,z}'::text[]) n; SELECT jobq.create_queue('lost'); SELECT jobq.schedule('b-queue', '* * * * *', 'lost')});
-# as an upgrade of the zones, or somebody's hand, would do it
+# as an upgrade of the zones, or a manual change, would do it
 sql(q{UPDATE jobq.schedule SET timezone = 'Gone/Zone' WHERE name = 'b-zone'; UPDATE jobq.schedule SET queue_id = 99999 WHERE name = 'b-queue'; DROP ROLE gone});
 my $holder = JobqSession->new($node);
 $holder->query(q{BEGIN});
@@ -202,7 +202,7 @@ poll_until('the others', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_ou
 is(runs('b-z'), "enqueued $tick", 'the last one fires');
 is(sql(q{SELECT string_agg(name || ': ' || state || ', ' || last_error, '; ' ORDER BY name) FROM jobq.schedules WHERE last_outcome = 'failed'}),
 	'b-queue: active, the queue of the schedule does not exist; b-role: active, role "gone", which created the schedule, does not exist; b-zone: broken, time zone "Gone/Zone" is not known', 'the others say why not');
-is(runs('b-locked'), '', 'one that somebody has locked waits');
+is(runs('b-locked'), '', 'one that is locked waits');
 $holder->query('ROLLBACK');
 poll_until('the locked one', q{SELECT last_outcome = 'enqueued' FROM jobq.schedules WHERE name = 'b-locked'});
 is(runs('b-locked'), "enqueued $tick", 'and fires when the lock is gone');
@@ -233,14 +233,14 @@ sub next_minute
 	return sql(q{SELECT string_agg(split_part(name, '-', 2) || ' ' || last_outcome, ', ' ORDER BY name COLLATE "C") FROM jobq.schedules WHERE name LIKE 'r-%'});
 }
 my $notice = sub { return ($node->psql('postgres', $_[0]))[2]; };
-is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'those who manage the queue');
+is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'roles that manage the queue');
 is($notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{manage}')}), '', 'a revoke that leaves what it takes');
-is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'and one who may enqueue');
+is(next_minute(), 'maker enqueued, member enqueued, super enqueued', 'and one that may enqueue');
 like($notice->(q{SELECT jobq.revoke_queue('guarded', 'maker', '{enqueue}')}),
 	qr/^[^\n]*NOTICE:  schedules for queue "guarded" of role "maker" can no longer enqueue: 1\n/, 'a revoke says that a schedule enqueues no longer');
 sql(q{REVOKE crew FROM member});
 my $jobs = sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'guarded'});
-is(next_minute(), 'maker failed, member failed, super enqueued', 'not one who may not, or is no longer in the role that may');
+is(next_minute(), 'maker failed, member failed, super enqueued', 'not one that may not, or is no longer in the role that may');
 is(sql(q{SELECT string_agg(DISTINCT detail, '; ' ORDER BY detail) FROM jobq.schedule_runs WHERE schedule LIKE 'r-m%' AND outcome = 'failed' AND job_id IS NULL}),
 	'role "maker", which created the schedule, may not enqueue to queue "guarded"; role "member", which created the schedule, may not enqueue to queue "guarded"', 'which says why');
 is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'guarded'}), $jobs + 1, 'and has no job');
@@ -353,7 +353,7 @@ is((sqlstate_of($second, q{SELECT jobq.schedule('h', '@daily', 'q')}))[0], '2500
 $first->stop('immediate');
 $second->promote;
 my $at = $second->safe_psql('postgres', q{SELECT count(*) FROM jobq.schedule_runs WHERE schedule = 'f'});
-poll_until('it goes on', "SELECT count(*) >= $at + 2 FROM jobq.schedule_runs WHERE schedule = 'f'", node => $second);
+poll_until('it continues', "SELECT count(*) >= $at + 2 FROM jobq.schedule_runs WHERE schedule = 'f'", node => $second);
 $second->safe_psql('postgres', q{SELECT jobq.schedule(name, cron, queue, enabled => false) FROM jobq.schedules});
 once_each('failover', $second);
 is($second->safe_psql('postgres', q{SELECT 1 + extract(epoch FROM max(i) - min(i)) = count(*) FROM (SELECT (headers ->> 'scheduled_for')::timestamptz AS i FROM jobq.job WHERE headers ->> 'schedule' = 'f') x}),

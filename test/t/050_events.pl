@@ -62,7 +62,7 @@ subtest 'listeners get every event, many in one message' => sub {
 	received($l, 500, 'events of 500 commits');
 	is(scalar @{ $l->{events} }, 500, 'one for each job of the queue that has events');
 	is(join(',', map { $_->{position} } @{ $l->{events} }), sql('SELECT string_agg("position"::text, \',\') FROM jobq.events(max_events => 100000)'),
-		'in their order, the same as for who asks');
+		'in their order, the same as in events()');
 	is(scalar(grep { $_->{event} ne 'waiting' || $_->{queue} ne 'q' } @{ $l->{events} }), 0, 'of that queue');
 	cmp_ok(scalar @{ $l->{payloads} }, '<', 100, 'in few messages');
 	is(scalar(grep { length($_) >= 8000 } @{ $l->{payloads} }), 0, 'each shorter than 8000 bytes');
@@ -107,7 +107,7 @@ subtest 'the order of a job\'s events' => sub {
 		'producers and consumers at once');
 	sql(q{DO $$ BEGIN WHILE (SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', 100)) > 0 LOOP COMMIT; END LOOP; END $$});
 	is(sql("SELECT string_agg(DISTINCT life, ' / ') FROM (SELECT string_agg(event, ' ' ORDER BY \"position\") AS life
-		FROM jobq.events($before, max_events => 100000) GROUP BY job_id) j"), 'waiting active completed', 'nobody acts before what he acts on is told');
+		FROM jobq.events($before, max_events => 100000) GROUP BY job_id) j"), 'waiting active completed', 'the events of each job are in their order');
 	cmp_ok(sql("SELECT count(DISTINCT job_id) FROM jobq.events($before, max_events => 100000)"), '>', 300, 'of hundreds of jobs');
 };
 
@@ -120,9 +120,9 @@ subtest 'a commit that takes long' => sub {
 	$slow->send(q{SELECT jobq.enqueue('q', '"slow"', name => 'slow')});
 	poll_until('it waits for a standby', "SELECT count(*) = 1 FROM pg_stat_activity WHERE wait_event = 'SyncRep'");
 	sql(q{SELECT jobq.enqueue('q', '"fast"', name => 'fast')});
-	received($l, 1, 'what others commit meanwhile is told');
+	received($l, 1, 'what others commit meanwhile is sent');
 	is($l->{events}[0]{name}, 'fast', 'in spite of it');
-	is(sql("SELECT string_agg(name, ' ') FROM jobq.events($before)"), 'fast', 'to who asks, too');
+	is(sql("SELECT string_agg(name, ' ') FROM jobq.events($before)"), 'fast', 'events() has it, too');
 	sql('SELECT pg_cancel_backend(' . $slow->pid . ')');
 	$slow->result;
 	received($l, 2, 'its events come when it is over');
@@ -212,7 +212,7 @@ subtest 'after a restart' => sub {
 	poll_until('the alert is raised again', sub { return slurp_file($node->logfile, $log) =~ /WARNING:  queue "alert" has \d+ dead letters/; });
 	sql(q{SELECT jobq.enqueue('q', '1')});
 	cmp_ok(last_position(), '>', $before, 'positions are higher');
-	is(sql("SELECT string_agg(event, ' ' ORDER BY \"position\") FROM jobq.events($before, 'q')"), 'lost waiting', 'and go on after it');
+	is(sql("SELECT string_agg(event, ' ' ORDER BY \"position\") FROM jobq.events($before, 'q')"), 'lost waiting', 'and continue after it');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
@@ -226,11 +226,11 @@ subtest 'a small buffer' => sub {
 	my $start = last_position();
 	my $rare = sql(q{SELECT max("position") FROM jobq.events(queue => 'rare')});
 	sql(join ';', map { "SELECT jobq.enqueue('q', '$_')" } 1 .. 200);
-	is(sql("SELECT event, count FROM jobq.events($start) LIMIT 1"), 'lost|136', 'who comes late is told how many he has missed');
+	is(sql("SELECT event, count FROM jobq.events($start) LIMIT 1"), 'lost|136', 'a late reader learns how many it has missed');
 	is(sql("SELECT count(*) FROM jobq.events($start)"), 65, 'and gets the rest');
 	is(sql("SELECT string_agg(event, ' ') FROM jobq.events($rare, 'rare')"), '', 'a reader of another queue has missed nothing');
 	is(sql(q{SELECT event FROM jobq.events(} . ($rare - 1) . q{, 'rare')}), 'lost', 'unless it is one of its own');
-	is(sql('SELECT string_agg(DISTINCT event, \',\') FROM jobq.events()'), 'waiting', 'who begins has missed nothing');
+	is(sql('SELECT string_agg(DISTINCT event, \',\') FROM jobq.events()'), 'waiting', 'a new reader has missed nothing');
 	is(sql(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n))}), 100, 'many in one transaction');
 	is(sql('SELECT event, max(count), count(*) FROM jobq.events((SELECT max("position") FROM jobq.events()) - 33) GROUP BY event ORDER BY 1'),
 		"lost|68|1\nwaiting||32", 'half of the buffer, and how many are missing');
@@ -247,18 +247,18 @@ subtest 'a small buffer' => sub {
 	receive($l);
 	my $n = @{ $l->{events} };
 	kill CONT => $scheduler;
-	received($l, $n + 65, 'it goes on');
+	received($l, $n + 65, 'it continues');
 	my @new = @{ $l->{events} }[ $n .. $#{ $l->{events} } ];
-	is($new[0]{event}, 'lost', 'listeners are told, too');
+	is($new[0]{event}, 'lost', 'listeners learn of it, too');
 	is(scalar(grep { $_->{queue} eq 'rare' } @new), 0, 'those of the queue that has lost events');
 	sql(q{SELECT jobq.purge_queue('q')});
 };
 
 subtest 'privileges' => sub {
 	sql('CREATE ROLE nobody_special LOGIN; CREATE ROLE watcher LOGIN; GRANT pg_monitor TO watcher');
-	is((sqlstate_of($node, 'SET ROLE nobody_special; SELECT * FROM jobq.events()'))[0], '42501', 'not for everybody');
-	is((sqlstate_of($node, 'SET ROLE watcher; SELECT * FROM jobq.events()'))[0], '00000', 'for those who may read the views');
-	is((sqlstate_of($node, q{SET ROLE watcher; SELECT * FROM jobq.once('x')}))[0], '42501', 'who may read only');
+	is((sqlstate_of($node, 'SET ROLE nobody_special; SELECT * FROM jobq.events()'))[0], '42501', 'not for every role');
+	is((sqlstate_of($node, 'SET ROLE watcher; SELECT * FROM jobq.events()'))[0], '00000', 'for roles that may read the views');
+	is((sqlstate_of($node, q{SET ROLE watcher; SELECT * FROM jobq.once('x')}))[0], '42501', 'once() needs more than that');
 };
 
 subtest 'records of once() are collected' => sub {

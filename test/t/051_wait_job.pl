@@ -150,7 +150,7 @@ subtest 'the time is over' => sub {
 	$job = sql(q{SELECT jobq.enqueue('q')});
 	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', 'ready');
 	$job = sql(q{SELECT jobq.enqueue('q', group_key => 'g')});
-	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', 'in line');
+	is(sql("CALL jobq.wait_job($job, '0')"), 'ready|', 'in the backlog of its group');
 	is(sql("CALL jobq.wait_job(1)"), '|', 'no such job: at once');
 	is(sql("CALL jobq.wait_job(NULL)"), '|', 'none that find_job has found: the same');
 	my $start = Time::HiRes::time();
@@ -175,7 +175,7 @@ subtest 'a waiter that is stopped' => sub {
 	$waiters[0]->errors;
 	$waiters[0]->result;
 	is($waiters[0]->sqlstate, '57014', 'cancelled');
-	is($waiters[0]->query("CALL jobq.wait_job($job, '0')"), 'active|', 'its session goes on');
+	is($waiters[0]->query("CALL jobq.wait_job($job, '0')"), 'active|', 'its session continues');
 	my $third = JobqSession->new($node);
 	$third->send("CALL jobq.wait_job($job, '1 hour')");
 	asleep($third);

@@ -82,7 +82,7 @@ sql(q{SELECT count(jobq.pause_group(q, 'g' || n)) FROM generate_series(0, 39, 3)
 counts_ok('paused');
 sql(q{SELECT count(jobq.resume_group('orders', 'g' || n)) FROM generate_series(0, 39, 6) n});
 sql(q{SELECT count(jobq.unblock_group(queue, group_key, CASE WHEN row_number % 2 = 0 THEN 'skip' ELSE 'retry' END)) FROM (SELECT *, row_number() OVER () FROM jobq.blocked_groups WHERE reason = 'blocked') b});
-counts_ok('let go');
+counts_ok('resumed');
 sql(q{SELECT jobq.purge_queue('pass', '{ready,delayed,dead}')});
 counts_ok('purged');
 # after a crash the counts are those of the tables again
@@ -155,7 +155,7 @@ subtest 'the exporter' => sub {
 	$process->kill_kill;
 };
 
-# the dashboard: every metric that it asks for is told
+# the dashboard: every metric that it asks for exists
 my $dashboard = JSON::PP::decode_json(slurp_file('doc/monitoring/jobq-dashboard.json'));
 my %asked;
 for my $panel (@{ $dashboard->{panels} })
@@ -189,7 +189,7 @@ my $rounds = poll_until('jobq-top shows some rounds', sub {
 	sql(q{SELECT count(jobq.enqueue('odd "name" \ {}')) FROM generate_series(1, 50)}) if $n >= 1 && !$sent++;
 	return $n >= 4 && $top =~ /^odd "name" \\ \{\} .* [1-9]\d*\.\d +0\.0 +0\.0 +[1-9]\d* +\d+ +\d+ +- +-  #+$/m;
 });
-ok($rounds, 'jobq-top goes on, and shows how many jobs come per second') or diag($top);
+ok($rounds, 'jobq-top continues, and shows how many jobs come per second') or diag($top);
 $watch->signal('INT');
 $watch->kill_kill;
 is($top_err, '', 'without an error');
@@ -199,8 +199,8 @@ is_deeply([ @columns[ 1 .. 5 ] ], [ split /\|/, sql(q{SELECT ready, delayed, pen
 like($top, qr/^pass \(paused\)/m, 'a paused queue');
 like($top, qr/^needs attention\n(  .*\n)+\nqueue /m, 'what needs attention comes first');
 my ($call) = $top =~ /^needs attention\n  .*\n      (SELECT .*;)$/m;
-my ($verb, $queue) = split /\|/, sql(q{SELECT fix_function, fix_arguments ->> 'queue' FROM jobq.problems() LIMIT 1});
-like($call, qr/^SELECT jobq\.\Q$verb\E\(queue => '\Q$queue\E'/, 'with the call that mends it') or diag($top);
+my ($function, $queue) = split /\|/, sql(q{SELECT fix_function, fix_arguments ->> 'queue' FROM jobq.problems() LIMIT 1});
+like($call, qr/^SELECT jobq\.\Q$function\E\(queue => '\Q$queue\E'/, 'with the call that fixes it') or diag($top);
 like($top, qr/^w\?\[2J\?2J\? +flow /m, 'a name with control characters');
 unlike($top, qr/[^\n -~]/, 'none of which reach the terminal');
 like($top, qr{^  orders / g39: paused since }m, 'a paused group');

@@ -60,15 +60,15 @@ subtest 'dump and restore' => sub {
 		my ($where, $db) = @$to;
 		$where->safe_psql('postgres', "CREATE DATABASE $db");
 		run_ok("pg_restore into $db", $where, 'pg_restore', '--exit-on-error', '-d', $db, "$dir/dump");
-		is(sql($privileges, $db, $where), $before, 'every right is there');
-		is(state_as('app', q{SELECT jobq.enqueue('mail')}, $db, $where), '00000', 'a producer goes on');
+		is(sql($privileges, $db, $where), $before, 'every privilege is there');
+		is(state_as('app', q{SELECT jobq.enqueue('mail')}, $db, $where), '00000', 'a producer continues');
 		is(state_as('app', q{SELECT jobq.enqueue('other')}, $db, $where), '42501', 'where it may');
-		is(state_as('maker', q{SELECT jobq.adopt()}, $db, $where), '42501', 'who owns a queue does not adopt the database');
+		is(state_as('maker', q{SELECT jobq.adopt()}, $db, $where), '42501', 'the owner of a queue does not adopt the database');
 		sql('SELECT jobq.adopt()', $db, $where);
 		is(state_as('worker', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')}, $db, $where), '00000', 'so does a worker');
 		is(state_as('boss', q{SELECT jobq.pause_queue('mail')}, $db, $where), '00000', 'and a manager');
 		is(state_as('maker', q{SELECT jobq.drop_queue('made', force => true)}, $db, $where), '00000', 'and an owner');
-		is(state_as('nobody', q{SELECT jobq.enqueue('mail')}, $db, $where), '42501', 'nobody else');
+		is(state_as('nobody', q{SELECT jobq.enqueue('mail')}, $db, $where), '42501', 'no other role');
 		verify_ok($where, 'verify of the copy', $db);
 	}
 	sql('DROP DATABASE copy WITH (FORCE)');
@@ -79,7 +79,7 @@ subtest 'dump and restore' => sub {
 		local $ENV{PGPORT} = $other->port;
 		command_checks_all([ $other->installed_command('pg_restore'), '-d', 'src', "$dir/dump" ], 1, [], [qr/role "app" does not exist/], 'a role is missing');
 	}
-	is(sql(q{SELECT privileges, usable FROM jobq.grants WHERE queue = 'mail' AND role = 'app'}, 'src', $other), '{enqueue}|f', 'its right is kept');
+	is(sql(q{SELECT privileges, usable FROM jobq.grants WHERE queue = 'mail' AND role = 'app'}, 'src', $other), '{enqueue}|f', 'its privilege is kept');
 	sql('CREATE ROLE app', 'src', $other);
 	is(state_as('app', q{SELECT jobq.enqueue('mail')}, 'src', $other), '42501', 'a role of that name lacks EXECUTE');
 	sql(q{SELECT jobq.grant_queue('mail', 'app', '{enqueue}')}, 'src', $other);
@@ -99,15 +99,15 @@ subtest 'roles that change' => sub {
 	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\ndrudge|t", 'and taken from the old one');
 
 	src('ALTER ROLE maker RENAME TO builder');
-	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '42501', 'an owner who was renamed is none');
+	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '42501', 'an owner that was renamed is none');
 	src(q{UPDATE jobq.queue SET owner = 'builder' WHERE owner = 'maker'});
 	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '00000', 'until the queue is given to the new name');
 
 	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0], '2BP01', 'a role with privileges in the schema is not dropped');
 	src(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
-	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'another one goes on');
+	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'another one continues');
 	src('DROP OWNED BY boss; DROP ROLE boss');
-	is(src(q{SELECT role, usable FROM jobq.grants WHERE role = 'boss'}), 'boss|f', 'the right of a dropped role is in vain');
+	is(src(q{SELECT role, usable FROM jobq.grants WHERE role = 'boss'}), 'boss|f', 'the privilege of a dropped role has no effect');
 	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'and harms nothing');
 	src('CREATE ROLE boss');
 	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}), '42501', 'a new role of that name may not even look into the schema');
@@ -147,7 +147,7 @@ subtest 'open sessions' => sub {
 	my $t = JobqSession->new($node, db => 'src');
 	$t->query('SET ROLE temp');
 	is($t->state($enqueue), '00000', 'a member');
-	# keep EXECUTE, so that it is the queue's right that is missed
+	# keep EXECUTE, so that it is the privilege on the queue that is missing
 	src(q{GRANT USAGE ON SCHEMA jobq TO temp; GRANT EXECUTE ON FUNCTION jobq.enqueue TO temp; REVOKE app FROM temp});
 	is($t->state($enqueue), '42501', 'no longer a member');
 	src('GRANT app TO temp');
@@ -157,7 +157,7 @@ subtest 'open sessions' => sub {
 	src('ALTER ROLE temp NOSUPERUSER');
 	is($t->state(q{SELECT jobq.enqueue('other')}), '42501', 'not any more');
 
-	# who waits for a job is told
+	# a session that waits for a job
 	src(q{SELECT jobq.create_queue('quiet'); SELECT jobq.grant_queue('quiet', 'app', '{consume}')});
 	$s->errors;
 	$s->send(q{SELECT * FROM jobq.dequeue('quiet', wait => '1 hour')});
@@ -206,13 +206,13 @@ subtest 'handlers' => sub {
 		SET ROLE boss;
 		CREATE FUNCTION b.forward(p jsonb) RETURNS bigint LANGUAGE sql AS $$SELECT jobq.enqueue(p #>> '{}')$$;
 		SELECT jobq.set_handler('in', 'b.forward')});
-	is(state_as('app', q{CREATE FUNCTION pg_temp.f(jsonb) RETURNS void LANGUAGE sql AS ''; SELECT jobq.set_handler('in', 'pg_temp.f')}), '42501', 'a handler takes the right to manage');
+	is(state_as('app', q{CREATE FUNCTION pg_temp.f(jsonb) RETURNS void LANGUAGE sql AS ''; SELECT jobq.set_handler('in', 'pg_temp.f')}), '42501', 'a handler needs the privilege to manage');
 	my ($ok, $denied) = split /\n/, src(q{SELECT jobq.enqueue('in', to_jsonb(q)) FROM unnest('{out,mail}'::text[]) q});
 	poll_until('both have ended', qq{SELECT count(*) = 2 FROM jobq.jobs WHERE job_id IN ($ok, $denied) AND state IN ('completed', 'dead')}, db => 'src');
 	is(src("SELECT state FROM jobq.job($ok)"), 'completed', 'a handler enqueues where its role may');
 	like(src("SELECT state, last_error FROM jobq.job($denied)"), qr/^dead\|permission denied for queue "mail" \(SQLSTATE 42501\)/, 'and nowhere else');
 	my ($rc, $out, $err) = $node->psql('src', q{SELECT jobq.revoke_queue('in', 'boss', '{manage}')});
-	like($err, qr/NOTICE:  handlers of queue "in" still run as role "boss": 1\n/, 'whoever revokes is told that handlers go on');
+	like($err, qr/NOTICE:  handlers of queue "in" still run as role "boss": 1\n/, 'a revoke warns that handlers continue');
 	my $job = src(q{SELECT jobq.enqueue('in', '"out"')});
 	poll_until('it has ended', "SELECT state = 'completed' FROM jobq.job($job)", db => 'src');
 	is(state_as('boss', q{SELECT jobq.drop_handler('in')}), '42501', 'its role has no more to say');

@@ -55,22 +55,22 @@ subtest 'ten thousand at once' => sub {
 	sql(q{
 		SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 10000) n), expires_in => '1 h', priority => 5,
 			group_keys => (SELECT array_agg(CASE WHEN n % 3 = 0 THEN 'g' || n % 50 END ORDER BY n) FROM generate_series(1, 10000) n))});
-	sql(q{CREATE TABLE hand AS SELECT job_id, token FROM jobq.dequeue('many', 100, lease => '1 day')});
+	sql(q{CREATE TABLE claimed AS SELECT job_id, token FROM jobq.dequeue('many', 100, lease => '1 day')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n), delay => '59 min', expires_in => '1 h')});
 	set_clock('2h');
 	becomes(q{SELECT expired_total = 10000 FROM jobq.queues WHERE queue = 'many'}, 'all that wait expire');
-	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}), '0|0|100', 'those that run go on');
+	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}), '0|0|100', 'those that run continue');
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'}), '0', 'no group is left over');
 	# They come back, and expire then; the scheduler does not keep looking at them meanwhile.
 	my $scans = q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'};
 	becomes(sub { my $before = sql($scans); sql('SELECT pg_sleep(1)'); return sql($scans) - $before < 5 }, 'and are not looked at meanwhile');
-	is(sql(q{SELECT count(*) FROM hand, LATERAL (SELECT jobq.release(job_id, token)) r}), '100', 'given back');
+	is(sql(q{SELECT count(*) FROM claimed, LATERAL (SELECT jobq.release(job_id, token)) r}), '100', 'released');
 	becomes(q{SELECT expired_total = 10100 FROM jobq.queues WHERE queue = 'many'}, 'they expire then');
 	set_clock('0');
 	verify_ok($node);
 };
 
-subtest 'in somebody\'s hands' => sub {
+subtest 'a job that another transaction has locked' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('held')});
 	my $id = sql(q{SELECT jobq.enqueue('held', unique_key => 'k', unique_until => 'started', expires_in => '1 h')});
@@ -99,10 +99,10 @@ subtest 'without a scheduler' => sub {
 	becomes(q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')}, 'the scheduler stands still');
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', (SELECT jsonb_agg(n) FROM generate_series(1, 300) n), expires_in => '10 ms')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('alone', '[1, 2, 3]', group_keys => '{g,g,g}', expires_in => '10 ms')});
-	sql(q{SELECT jobq.enqueue('alone', '"group goes on"', group_key => 'g')});
+	sql(q{SELECT jobq.enqueue('alone', '"group continues"', group_key => 'g')});
 	sql(q{SELECT jobq.enqueue('alone', '"last"', priority => 2000)});
 	sql('SELECT pg_sleep(0.05)');
-	is(sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 1)}), 'group goes on', 'a dequeue looks on');
+	is(sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 1)}), 'group continues', 'a dequeue looks on');
 	is(sql(q{SELECT string_agg(payload #>> '{}', ', ') FROM jobq.dequeue('alone', 10)}), 'last', 'until it finds what is alive');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('alone', 10)}), '0', 'and there is no more');
 	is(sql(q{SELECT expired_total FROM jobq.queues WHERE queue = 'alone'}), '303', 'all the others have expired');
@@ -112,7 +112,7 @@ subtest 'without a scheduler' => sub {
 	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
-	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'}, 'the scheduler goes on');
+	becomes(q{SELECT expired_total = 306 FROM jobq.queues WHERE queue = 'alone'}, 'the scheduler continues');
 	verify_ok($node);
 };
 

@@ -49,7 +49,7 @@ SELECT jobq.complete(:j, :t);
 \endif
 });
 
-# Fifty workers run so many jobs, and go on until they have used the whole limit once.
+# Fifty workers run so many jobs, and continue until they have used the whole limit once.
 sub work
 {
 	my ($jobs) = @_;
@@ -86,7 +86,7 @@ $node->start;
 is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'after a crash they count at once');
 sql('TRUNCATE sample');
 $node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ], '20 workers');
-is(sql('SELECT count(*) FROM sample'), 0, 'nobody gets a sixth');
+is(sql('SELECT count(*) FROM sample'), 0, 'no worker gets a sixth');
 sql(q{SELECT jobq.release(i, l.token) FROM jobq.lease l, unnest(l.job_ids) i});
 work(500);
 is(sql('SELECT max(n) FROM sample'), 5, 'and then five again');

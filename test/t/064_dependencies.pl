@@ -32,16 +32,16 @@ sub counts_ok
 
 # What a test starts with, called by name. after is a list of names, a batch a name.
 sql(q{
-	CREATE TABLE hand (n serial, job text, job_id bigint, token bigint);
+	CREATE TABLE claimed (n serial, job text, job_id bigint, token bigint);
 	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT max(job_id) FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
 	CREATE FUNCTION ids(jobs text) RETURNS bigint[] LANGUAGE sql AS $$ SELECT array_agg(id(j)) FROM string_to_table(jobs, ' ') j $$;
 	CREATE FUNCTION put(queue text, job text, after text DEFAULT NULL, after_dead text DEFAULT 'wait', batch text DEFAULT NULL, group_key text DEFAULT NULL) RETURNS bigint LANGUAGE sql AS
 	$$ SELECT jobq.enqueue(queue, to_jsonb(job), group_key => group_key, after => ids(after), after_dead => after_dead, batch => id(batch)) $$;
 	CREATE FUNCTION take(queue text, n int DEFAULT 1) RETURNS text LANGUAGE sql AS $$
-		WITH d AS MATERIALIZED (SELECT payload #>> '{}' AS job, job_id, token FROM jobq.dequeue(queue, n, '1 h')), h AS (INSERT INTO hand (job, job_id, token) SELECT job, job_id, token FROM d)
+		WITH d AS MATERIALIZED (SELECT payload #>> '{}' AS job, job_id, token FROM jobq.dequeue(queue, n, '1 h')), h AS (INSERT INTO claimed (job, job_id, token) SELECT job, job_id, token FROM d)
 		SELECT coalesce(string_agg(job, ' ' ORDER BY job_id), 'nothing') FROM d $$;
-	CREATE FUNCTION done(job text) RETURNS boolean LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1 $$;
-	CREATE FUNCTION failed(job text) RETURNS text LANGUAGE sql AS $$ SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1 $$});
+	CREATE FUNCTION done(job text) RETURNS boolean LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM claimed h WHERE h.job = $1 ORDER BY n DESC LIMIT 1 $$;
+	CREATE FUNCTION failed(job text) RETURNS text LANGUAGE sql AS $$ SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM claimed h WHERE h.job = $1 ORDER BY n DESC LIMIT 1 $$});
 
 subtest 'crash' => sub {
 	sql(q{SELECT jobq.create_queue('crash')});
@@ -71,7 +71,7 @@ subtest 'crash' => sub {
 	is(sql(q{SELECT state FROM jobq.job(id('e'))}), 'cancelled', 'cancel');
 	is(sql(q{SELECT state FROM jobq.job(id('f'))}), 'ready', 'run');
 	is(sql(q{SELECT done('h')}), 't', 'done');
-	is(sql(q{SELECT take('crash', 10)}), 'f i', 'the chain goes on');
+	is(sql(q{SELECT take('crash', 10)}), 'f i', 'the chain continues');
 	is(sql(q{SELECT done('f'), done('i')}), 't|t', 'done');
 	is(sql(q{SELECT take('crash', 10), done('closed')}), 'closed|t', 'the closed batch') or diag(states('crash'));
 	# Committed just before the crash: it counts.
@@ -86,13 +86,13 @@ subtest 'crash' => sub {
 	is(sql(q{SELECT jobq.redrive('crash', ids('b'))}), '1', 'redriven');
 	is(sql(q{SELECT take('crash')}), 'b', 'taken');
 	is(sql(q{SELECT done('b'), done('c'), done('open')}), 't|t|t', 'done');
-	is(sql(q{SELECT take('crash', 10), done('d')}), 'd|t', 'and it is let go');
-	is(sql(q{SELECT count(*) FROM jobq.dependency}), '0', 'nobody waits');
+	is(sql(q{SELECT take('crash', 10), done('d')}), 'd|t', 'and it becomes ready');
+	is(sql(q{SELECT count(*) FROM jobq.dependency}), '0', 'no process waits');
 	$_->close for @s;
 	verify_ok($node);
 };
 
-# Whether somebody waits for the end of a commit in progress, at the moment.
+# Whether a session waits for the end of a commit in progress, at the moment.
 sub waits_in
 {
 	my ($s, $seconds) = @_;
@@ -107,7 +107,7 @@ sub waits_in
 
 subtest 'the first that waits' => sub {
 	need_debug_points();
-	# A job ends in a queue in which nobody has waited for one so far; its commit stops where it is too late to look.
+	# A job ends in a queue on whose jobs no other has depended so far; its commit stops where it is too late to look.
 	my $round = 0;
 	for my $end ('done', 'failed')
 	{
@@ -115,7 +115,7 @@ subtest 'the first that waits' => sub {
 		{
 			my $q = 'first' . ++$round;
 			my $x = "x$round";
-			# So it must be an extension in which nobody has waited for anybody.
+			# So it must be an extension that has had no dependencies.
 			sql('DROP EXTENSION jobq; CREATE EXTENSION jobq');
 			sql(qq{SELECT jobq.create_queue('$q'), jobq.create_queue('later')});
 			sql(qq{SELECT put('$q', 'before $round'), put('$q', '$x')});
@@ -148,7 +148,7 @@ subtest 'the first that waits' => sub {
 			$_->result for $ender, @producers;
 			becomes(qq{
 				SELECT count(*) > 0 AND bool_and(state = CASE WHEN '$end' = 'done' OR payload #>> '{}' ~ '^run' THEN 'ready' WHEN payload #>> '{}' ~ '^wait' THEN 'pending' ELSE 'cancelled' END)
-				FROM jobq.jobs WHERE queue = 'later'}, "$end, $how: whoever can go on does");
+				FROM jobq.jobs WHERE queue = 'later'}, "$end, $how: each job that can become ready does");
 			$_->close for @producers, $ender, $lock;
 			verify_ok($node, "$end, $how: verify");
 		}
@@ -156,7 +156,7 @@ subtest 'the first that waits' => sub {
 };
 
 subtest 'two-phase commit and a restart' => sub {
-	# What the transaction brings is visible only after the restart, and after somebody has looked whether there is anything.
+	# What the transaction brings is visible only after the restart, and after a session has looked whether there is anything.
 	sql('DROP EXTENSION jobq; CREATE EXTENSION jobq');
 	sql(q{SELECT jobq.create_queue('two_phase')});
 	# Each kind by itself; it may be refused, or work.
@@ -178,7 +178,7 @@ subtest 'two-phase commit and a restart' => sub {
 	{
 		becomes(q{SELECT take('two_phase', 10) = 'waiting'}, 'its job can be taken');
 		sql(q{SELECT done('waiting')});
-		becomes(q{SELECT state = 'ready' FROM jobq.job(id('b'))}, 'and lets the other one go');
+		becomes(q{SELECT state = 'ready' FROM jobq.job(id('b'))}, 'and the other one becomes ready');
 	}
 	if ($prepared{batch})
 	{
@@ -186,7 +186,7 @@ subtest 'two-phase commit and a restart' => sub {
 		becomes(q{SELECT state = 'ready' FROM jobq.job(id('batch'))}, 'the batch is closed');
 	}
 	verify_ok($node);
-	# A completion that was prepared takes effect later, and is heard.
+	# A completion that was prepared takes effect later, also on the jobs that wait for it.
 	sql(q{SELECT put('two_phase', 'p')});
 	sql(q{SELECT take('two_phase', 10)});
 	my $r = $node->psql('postgres', q{BEGIN; SELECT done('p'); PREPARE TRANSACTION 'completion'}, on_error_stop => 1);
@@ -204,7 +204,7 @@ subtest 'two-phase commit and a restart' => sub {
 
 subtest 'in the middle of a commit' => sub {
 	need_debug_points();
-	# Somebody's process is ended, or the server goes down, when all is done but for the commit record.
+	# A session is terminated, or the server goes down, when all is done but for the commit record.
 	for my $how ('terminated', 'crash')
 	{
 		sql(q{SELECT jobq.create_queue('mid')});
@@ -229,14 +229,14 @@ subtest 'in the middle of a commit' => sub {
 		else
 		{
 			sql('SELECT pg_terminate_backend(' . $s->pid . ', 10000)');
-			is($waiter->result, 't', 'the other one goes on');
+			is($waiter->result, 't', 'the other one continues');
 			$lock->query('SELECT pg_advisory_unlock_all()');
 		}
 		$_->close for $lock, $s, $waiter;
 		sql(q{SELECT done('b')}) if $how eq 'crash';
 		is(states('mid'), 'a active, b completed, w pending, c pending, cc pending, batch pending, m active', "$how: nothing has happened");
 		is(sql(q{SELECT done('a'), done('m')}), 't|t', "$how: again");
-		is(states('mid'), 'a completed, b completed, w ready, c ready, cc pending, batch ready, m completed', "$how: all is let go");
+		is(states('mid'), 'a completed, b completed, w ready, c ready, cc pending, batch ready, m completed', "$how: all dependent jobs are ready");
 		counts_ok("$how: counters");
 		verify_ok($node);
 		sql(q{SELECT jobq.drop_queue('mid', force => true)});
@@ -258,14 +258,14 @@ subtest 'without a scheduler' => sub {
 	becomes(q{SELECT EXISTS (SELECT FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted AND a.backend_type = 'jobq scheduler')}, 'the scheduler stands still');
 	is(sql(q{SELECT take('alone', 10)}), 'a b c m', 'taken');
 	is(sql(q{SELECT done('a'), failed('b'), done('c'), done('m'), jobq.close_batch(id('batch'))}), 't|dead|t|t|t', 'ended');
-	is(states('alone'), 'a completed, b dead, c completed, d ready, e ready, f cancelled, g ready, batch ready, later ready, m completed', 'all is let go');
+	is(states('alone'), 'a completed, b dead, c completed, d ready, e ready, f cancelled, g ready, batch ready, later ready, m completed', 'all dependent jobs are ready');
 	is(sql(q{SELECT take('alone', 10)}), 'd e g batch later', 'and can be taken');
 	is(sql(q{SELECT done(j) FROM unnest('{d,e,g,batch,later}'::text[]) j}), "t\nt\nt\nt\nt", 'done');
 	is(sql(q{SELECT a.backend_type FROM pg_locks l JOIN pg_stat_activity a USING (pid) WHERE NOT l.granted}), 'jobq scheduler', 'the scheduler has not helped');
 	configure(q{jobq.debug_point = ''});
 	$lock->query(q{SELECT pg_advisory_unlock_all()});
 	$lock->close;
-	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'bait'}, 'the scheduler goes on');
+	becomes(q{SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'bait'}, 'the scheduler continues');
 	verify_ok($node);
 };
 
@@ -277,7 +277,7 @@ subtest 'disabled' => sub {
 	configure('jobq.enabled = off');
 	becomes(q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq scheduler')}, 'no scheduler');
 	is(sql(q{SELECT done('a'), done('m')}), 't|t', 'completed while jobq.enabled is off');
-	is(states('off'), 'a completed, batch ready, b ready, m completed', 'and let go');
+	is(states('off'), 'a completed, batch ready, b ready, m completed', 'and the dependent jobs are ready');
 	configure('jobq.enabled = on');
 	is(sql(q{SELECT take('off', 10), done('batch'), done('b')}), 'batch b|t|t', 'taken');
 	verify_ok($node);
@@ -292,7 +292,7 @@ subtest 'dump and restore' => sub {
 	# one of a batch has failed and its callback will run all the same; one waits for a job that is dead
 	is(sql(q{SELECT take('dumped', 4)}), 'a dies m o', 'taken');
 	sql(q{SELECT failed('dies'), failed('o')});
-	sql(q{SELECT jobq.release(job_id, token) FROM hand WHERE job_id IN (id('a'), id('m'))});
+	sql(q{SELECT jobq.release(job_id, token) FROM claimed WHERE job_id IN (id('a'), id('m'))});
 	sql(q{SELECT put('dumped', 'stays', 'dies')});
 	my $picture = q{SELECT d.job_id, d.queue, d.on_job, d.state FROM jobq.dependencies d ORDER BY 1, 3};
 	my ($before, $jobs) = (sql($picture), states('dumped'));
@@ -311,7 +311,7 @@ subtest 'dump and restore' => sub {
 	$copy->('SELECT jobq.adopt()');
 	is($copy->(q{SELECT take('dumped', 10)}), 'a m p', 'adopted, what waited for nothing can be taken');
 	is($copy->(q{SELECT done('a'), done('m'), done('p')}), 't|t|t', 'done');
-	is($copy->(q{SELECT take('dumped', 10)}), 'open b n keyed', 'and lets go of what waited');
+	is($copy->(q{SELECT take('dumped', 10)}), 'open b n keyed', 'and the dependent jobs become ready');
 	is($copy->(q{SELECT jobq.enqueue('dumped', unique_key => 'k') = id('keyed')}), 't', 'a key is a key');
 	is($copy->(q{SELECT done('b'), done('n'), done('open'), done('keyed')}), 't|t|t|t', 'done');
 	is($copy->(q{SELECT take('dumped', 10)}), 'closed c', 'on and on');
@@ -357,7 +357,7 @@ subtest 'handlers' => sub {
 	$batch = sql(q{SELECT jobq.open_batch('callback', after_dead => 'run')});
 	sql(qq{SELECT jobq.enqueue('inside', '{"batch": $batch, "depth": 4, "n": 1, "fails": true}', batch => $batch), jobq.close_batch($batch)});
 	becomes("SELECT state = 'completed' FROM jobq.job($batch)", 'the callback has run');
-	is(sql(q{SELECT string_agg(members::text, ' ' ORDER BY what) FROM ran WHERE what <> 'member'}), '23 8', 'and sees who has failed');
+	is(sql(q{SELECT string_agg(members::text, ' ' ORDER BY what) FROM ran WHERE what <> 'member'}), '23 8', 'and sees which have failed');
 	verify_ok($node);
 };
 
@@ -379,7 +379,7 @@ subtest 'wide' => sub {
 	# and the other way round
 	my $one = sql(q{SELECT jobq.enqueue('wide', '"first"')});
 	sql(qq{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n), after => '{$one}')});
-	is(query_cpu_ok(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('wide')}, 10, 'quickly'), 't', 'fifty thousand are let go by one');
+	is(query_cpu_ok(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('wide')}, 10, 'quickly'), 't', 'one completion makes fifty thousand ready');
 	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|50000', 'all of them');
 	is(sql(q{SELECT jobq.purge_queue('wide')}), '50000', 'and can be purged');
 	# cancelled with it

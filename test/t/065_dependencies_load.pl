@@ -47,20 +47,20 @@ sql(q{
 	CREATE TABLE stop_at (at timestamptz);
 	SELECT jobq.create_queue('w' || n, lease => '2 s', max_attempts => 3, backoff => 'fixed', backoff_base => '20 ms', on_dead => 'skip') FROM generate_series(0, 2) n;
 
-	-- How a job has ended; null: not yet. Who was deleted after he had completed has completed. One that was redriven has been dead, whatever it is now.
+	-- How a job has ended; null: not yet. A job that was deleted after its completion counts as completed. One that was redriven has been dead, whatever it is now.
 	CREATE FUNCTION ended(job bigint) RETURNS text LANGUAGE sql STABLE AS $$
 		SELECT CASE WHEN EXISTS (SELECT FROM completed c WHERE c.job_id = job) THEN 'completed'
 			WHEN EXISTS (SELECT FROM removed r WHERE r.job_id = job) THEN 'removed'
 			ELSE (SELECT nullif(j.state, CASE WHEN j.state IN ('completed', 'dead', 'cancelled', 'expired') THEN '' ELSE j.state END) FROM jobq.job(job) j) END
 	$$;
-	-- The same for one who waits. One that was deleted while he was being enqueued, or before, is not known any more, which is as good as completed.
+	-- The same for a job that waits. One that was deleted while this job was being enqueued, or before, is not known any more, which is as good as completed.
 	CREATE FUNCTION ended_for(job bigint, on_job bigint) RETURNS text LANGUAGE sql STABLE AS $$
 		SELECT CASE WHEN EXISTS (SELECT FROM removed r JOIN planned d ON d.on_job = r.job_id WHERE d.job_id = ended_for.job AND d.on_job = ended_for.on_job AND r.at < d.at + interval '3 s')
 			AND NOT EXISTS (SELECT FROM completed c WHERE c.job_id = ended_for.on_job) THEN 'unknown' ELSE ended(on_job) END
 	$$;
 	CREATE FUNCTION was_redriven(job bigint) RETURNS boolean LANGUAGE sql STABLE AS $$ SELECT EXISTS (SELECT FROM redriven r WHERE r.job_id = job) $$;
 
-	-- A job has been taken: was it right to let it go?
+	-- A job has been taken: was it allowed to start?
 	CREATE FUNCTION check_start(job bigint) RETURNS void LANGUAGE plpgsql AS $$
 	DECLARE
 		p policy;
@@ -79,7 +79,7 @@ sql(q{
 	END
 	$$;
 
-	-- Says whom a new job waits for.
+	-- Records which jobs a new job waits for.
 	CREATE FUNCTION plan(job bigint, after bigint[], after_dead text, of bigint) RETURNS void LANGUAGE plpgsql AS $$
 	BEGIN
 		IF after IS NOT NULL THEN
@@ -160,7 +160,7 @@ sql(q{
 		IF jobq.complete(job, token) THEN
 			INSERT INTO completed VALUES (job);
 		END IF;
-		-- a commit that has more to do when it has let go
+		-- a commit that has more to do after it has resolved the dependencies
 		IF NOT gently AND random() < 0.3 THEN
 			PERFORM jobq.enqueue('w2', priority => 2000, group_key => 'h' || floor(random() * 50));
 		END IF;
@@ -189,7 +189,7 @@ sql(q{
 			FOR i IN 1 .. cardinality(taken) LOOP
 				PERFORM check_start((taken[i] ->> 'j')::bigint);
 				COMMIT;
-				-- whoever died has left its lease; a lost one is no error here, but one in a group ends with the first that fails
+				-- a killed worker has left its lease; a lost one is no error here, but one in a group ends with the first that fails
 				BEGIN
 					PERFORM work((taken[i] ->> 'j')::bigint, (taken[i] ->> 't')::bigint, (taken[i] ->> 'b')::bigint, gently);
 				EXCEPTION WHEN SQLSTATE 'JQ001' OR SQLSTATE 'JQ002' THEN
@@ -290,7 +290,7 @@ sql(q{
 		END LOOP;
 	END
 	$$;
-	-- Who interferes: withdraws, moves, starts and redrives.
+	-- An administrator interferes: it withdraws, moves, starts and redrives.
 	CREATE PROCEDURE meddler(seed float) LANGUAGE plpgsql AS $$
 	DECLARE
 		dice float;
@@ -327,7 +327,7 @@ sql(q{
 				EXCEPTION WHEN object_not_in_prerequisite_state OR undefined_object THEN
 					NULL;
 				END;
-				-- held for a while, and sometimes let go unchanged
+				-- held for a while, and sometimes rolled back
 				PERFORM pg_sleep(random() * 0.02);
 				IF random() < 0.4 THEN
 					ROLLBACK;
@@ -343,7 +343,7 @@ sql(q{
 	END
 	$$;
 
-	-- Who waits although nothing keeps him: everybody he waits for has ended, or one of them not as he needs it.
+	-- Jobs that are pending, although all their dependencies have ended, or one has ended that cancels them.
 	CREATE VIEW stuck AS
 	WITH p AS MATERIALIZED (
 		SELECT j.job_id, p.policy, p.batch AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = j.job_id) AS open
@@ -400,7 +400,7 @@ my $errors = '';
 my $looker;
 my ($looked, $answers) = (0, 0);
 
-# Asks who is stuck, without waiting for the answer; returns those who have been for too long.
+# Asks which jobs are stuck, without waiting for the answer. Returns those that have been for too long.
 sub look
 {
 	my ($now) = @_;
@@ -435,7 +435,7 @@ for (my $round = 1; !@stuck; $round++)
 {
 	Time::HiRes::sleep(0.1);
 	my $now = Time::HiRes::time() - $begin;
-	# The load also goes on until each job that seems to be stuck has become ready.
+	# The load also continues until each job that seems to be stuck has become ready.
 	last if $crashed && $kills >= 8 && $answers >= 3 && !%suspect && $now > $seconds && sql($enough) eq 't';
 	die 'the load does not get its work done' if $now > $seconds + 600;
 	if (!$crashed && $now > $seconds / 2 && sql('SELECT count(*) FROM begun') > $starts / 2)
@@ -450,7 +450,7 @@ for (my $round = 1; !@stuck; $round++)
 	{
 		next unless !$sessions[$i] || $sessions[$i]->finished;
 		my $e = $sessions[$i] ? $sessions[$i]->errors . $sessions[$i]{err} : '';
-		# Killed, crashed, or told at commit that a batch has been let go meanwhile
+		# Killed, crashed, or refused at commit because the callback of a batch has become ready meanwhile
 		$errors .= $e if $e =~ /ERROR/ && $e !~ /ERROR:  (?:57P01|55000: batch)/;
 		$sessions[$i]->close if $sessions[$i];
 		$sessions[$i] = spawn($calls[$i]);
@@ -477,7 +477,7 @@ poll_until('the gate is open', sub { $gate->finished });
 $gate->close;
 note("$kills sessions were killed; " . sql(q{SELECT count(*) || ' jobs completed, ' || (SELECT count(*) FROM planned) || ' dependencies, ' || (SELECT count(*) FROM policy WHERE batch) || ' batches' FROM completed}));
 is($errors, '', 'no session met an error');
-is(join("\n", @stuck), '', "while the load ran, nobody who could go on was kept for more than $bound s");
+is(join("\n", @stuck), '', "while the load ran, no job was stuck for more than $bound s");
 
 # What is left is done without failures; open batches are closed first.
 sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id) WHERE p.batch AND j.state = 'pending' AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = j.job_id)});
@@ -488,15 +488,15 @@ for my $s (@gentle)
 	is($s->errors . $s->{err} =~ s/^done-\d+\n?//mgr, '', 'a worker has done the rest');
 	$s->close;
 }
-becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'nobody who can go on waits', long => 1) or diag(sql('SELECT * FROM stuck LIMIT 20'));
-is(sql('SELECT * FROM violation LIMIT 20'), '', 'nobody started too early');
+becomes('SELECT NOT EXISTS (SELECT FROM stuck)', 'no job is stuck', long => 1) or diag(sql('SELECT * FROM stuck LIMIT 20'));
+is(sql('SELECT * FROM violation LIMIT 20'), '', 'no job started too early');
 is(sql(q{SELECT state, count(*) FROM jobq.jobs WHERE state NOT IN ('completed', 'dead', 'cancelled', 'pending') GROUP BY 1}), '', 'all is over but what waits for the dead');
 is(sql(q{SELECT job_id, count(*) FROM completed GROUP BY 1 HAVING count(*) > 1}), '', 'no job has completed twice');
 is(sql(q{SELECT c.job_id FROM completed c WHERE NOT EXISTS (SELECT FROM removed r WHERE r.job_id = c.job_id) AND (SELECT state FROM jobq.job(c.job_id)) IS DISTINCT FROM 'completed' LIMIT 20}),
 	'', 'what has completed is completed');
 is(sql(q{SELECT b.job_id, b.members, count(d) FROM (SELECT job_id, min(members) AS members FROM begun GROUP BY 1) b LEFT JOIN planned d USING (job_id) GROUP BY 1, 2 HAVING b.members <> count(d) LIMIT 20}),
-	'', 'nobody was added to a batch that had started');
-# The policies: what became of whoever waited, given what became of the others. Where somebody interfered with him, or a dead one came back,
+	'', 'no job was added to a batch that had started');
+# The policies: what became of each job that waited, given what became of the others. Where an administrator interfered with it, or a dead one came back,
 # there is more than one right end.
 is(sql(q{
 	WITH w AS MATERIALIZED (
@@ -509,16 +509,16 @@ is(sql(q{
 		WHERE unknown = 0 AND NOT EXISTS (SELECT FROM forced f WHERE f.job_id = p.job_id))
 	SELECT * FROM w
 	WHERE CASE
-		-- all has gone well: he has been let go; and cancelled only by hand, which nobody can tell from here
+		-- all has gone well: it has become ready, or was cancelled by hand, which this query cannot see
 		WHEN completed = n THEN ended IS NULL
-		-- nobody kept him
+		-- no job kept it waiting
 		WHEN policy = 'run' AND unfinished = 0 THEN ended IS NULL
 		-- waits for ever, or was withdrawn
 		WHEN policy = 'wait' THEN state IS DISTINCT FROM 'pending' AND ended NOT IN ('cancelled', 'removed')
 		WHEN policy = 'cancel' AND failed > redriven THEN ended NOT IN ('cancelled', 'removed')
 		ELSE false END
-	LIMIT 20}), '', 'everybody ended as his policy says');
-is(sql(q{SELECT job_id FROM jobq.dependency d WHERE NOT EXISTS (SELECT FROM jobq.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'who has ended waits for nobody');
+	LIMIT 20}), '', 'each job ended as its policy says');
+is(sql(q{SELECT job_id FROM jobq.dependency d WHERE NOT EXISTS (SELECT FROM jobq.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'a job that has ended has no dependencies');
 ok(sql(q{SELECT count(*) > 500 FROM begun}), 'many have waited and run');
 for my $policy ('wait', 'cancel', 'run')
 {

@@ -12,7 +12,7 @@ use Test::More;
 # Only the completing session waits for the standby that does not exist: so its commit takes as long as the test likes.
 $node = jobq_node('commit', init => [ allows_streaming => 1 ], conf => "synchronous_standby_names = 'nowhere'\nsynchronous_commit = local\n");
 
-# Completes a job of a queue of which nobody knows yet; returns the job and the session.
+# Completes a job of a queue on whose jobs no other depends yet; returns the job and the session.
 sub completes
 {
 	my ($queue) = @_;
@@ -26,7 +26,7 @@ sub completes
 	return ($job, $s);
 }
 
-# Somebody enqueues a job after it, in another queue.
+# A session enqueues a job after it, in another queue.
 sub waits_for
 {
 	my ($job) = @_;

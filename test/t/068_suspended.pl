@@ -32,9 +32,9 @@ sub pages
 				COMMIT;
 			END LOOP;
 		END$$;
-		SELECT string_agg(format('%s %s', verb, n), ', ' ORDER BY verb) FROM (
-			SELECT verb, percentile_disc(0.5) WITHIN GROUP (ORDER BY pages) AS n
-			FROM found, unnest(ARRAY['enqueue', 'dequeue', 'complete'], ARRAY[enqueue, dequeue, complete]) v (verb, pages) GROUP BY verb) m});
+		SELECT string_agg(format('%s %s', name, n), ', ' ORDER BY name) FROM (
+			SELECT name, percentile_disc(0.5) WITHIN GROUP (ORDER BY pages) AS n
+			FROM found, unnest(ARRAY['enqueue', 'dequeue', 'complete'], ARRAY[enqueue, dequeue, complete]) v (name, pages) GROUP BY name) m});
 }
 
 sql(q{SELECT jobq.create_queue('q')});

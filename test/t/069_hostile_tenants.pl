@@ -1,4 +1,4 @@
-# Roles with a single right on a single queue try to disturb the queues of others, with several
+# Roles with a single privilege on a single queue try to disturb the queues of others, with several
 # sessions: they lock the extension, and use up shared memory. sql/attacks.sql has the attempts that
 # need one session.
 use strict;
@@ -32,7 +32,7 @@ subtest 'to lock the extension' => sub {
 	$dropper->send('DROP EXTENSION jobq');
 	poll_until('another one waits for the lock', q{SELECT EXISTS (SELECT FROM pg_locks WHERE classid = 'pg_extension'::regclass AND NOT granted)});
 	sql(q{SELECT jobq.enqueue('vault', delay => '10 ms')});
-	becomes(q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'}, 'the scheduler goes on');
+	becomes(q{SELECT ready = 1 FROM jobq.queues WHERE queue = 'vault'}, 'the scheduler continues');
 	$locker->query('ROLLBACK');
 	$dropper->result;
 	is($dropper->sqlstate, '42501', 'the other one is refused');

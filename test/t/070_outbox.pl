@@ -31,7 +31,7 @@ for my $function (qw(enqueue enqueue_many))
 	my $arguments = "SELECT pg_get_function_arguments('jobq.$function'::regproc), pg_get_function_result('jobq.$function'::regproc)";
 	is(app($arguments), sql($arguments), "$function() has the same arguments and result");
 }
-# The role that the documentation asks for: it may replicate, and has no other right.
+# The role that the documentation asks for: it may replicate, and has no other privilege.
 app('CREATE ROLE receiver LOGIN REPLICATION');
 my $connection = $app->connstr('postgres') . ' user=receiver';
 
@@ -112,7 +112,7 @@ subtest 'a job that is refused' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL}), '0', 'and no alarm remains');
 };
 
-# Producers go on while both servers are restarted in any way, and once the slot is lost.
+# Producers continue while both servers are restarted in any way, and once the slot is lost.
 subtest 'restarts and a lost slot' => sub {
 	my $each = 300;
 	my @producers = map { JobqSession->new($app) } 1 .. 3;

@@ -51,7 +51,7 @@ is(sql(q{SELECT queue, completed_total FROM jobq.queues}), 'mail|1', 'the view q
 # A queue on all shards.
 is(sql(q{SELECT jobq.create_queue('big/4', lease => '1 hour', concurrency => 10)}), 't', 'a spread queue');
 is(sql(q{SELECT count(*), count(DISTINCT job_id >> 45) FROM jobq.enqueue_many('big/4', (SELECT jsonb_agg(n) FROM generate_series(1, 400) n),
-	group_keys => (SELECT array_agg('g' || n % 40) FROM generate_series(1, 400) n))}), '400|4', 'its jobs lie on all of them');
+	group_keys => (SELECT array_agg('g' || n % 40) FROM generate_series(1, 400) n))}), '400|4', 'its jobs are stored on all of them');
 is(join(' ', map { $_->[0]->safe_psql($_->[1], q{SELECT concurrency FROM jobq.queues WHERE queue = 'big/4'}) } @db), '3 3 2 2',
 	'they share its limit');
 is(sql(q{SELECT concurrency, ready FROM jobq.queues WHERE queue = 'big/4'}), '10|400', 'the view sums it up');
@@ -59,7 +59,7 @@ is(state_of(q{SELECT jobq.create_queue('few/4', concurrency => 3)}), '0A000', 't
 is(state_of(q{SELECT jobq.create_queue('huge/8')}), '22023', 'more shards than there are');
 is(state_of(q{SELECT jobq.create_queue('mail.x', dead_letter_queue => 'other')}), '0A000', 'dead letters elsewhere');
 is(sql(q{SELECT jobq.create_queue('mail.dead'), jobq.alter_queue('mail', dead_letter_queue => 'mail.dead')}), 't|', 'and on the same shard');
-# Which queue lies elsewhere depends on the hash of its name.
+# Which queue is stored elsewhere depends on the hash of its name.
 my $other = sql(q{SELECT min(q) FROM (SELECT 'other' || n AS q FROM generate_series(1, 20) n) q WHERE jobq_router.place(q) <> jobq_router.place('mail')});
 sql("SELECT jobq.create_queue('$other')");
 is(state_of("SELECT jobq.enqueue('$other', after => '{$id}')"), '0A000', 'a job cannot wait for one of another shard');
@@ -76,7 +76,7 @@ is(state_of(q{SELECT jobq.dequeue_any('{}')}), (sqlstate_of($server[0], q{SELECT
 is(state_of(q{SELECT jobq.dequeue_any(NULL)}), (sqlstate_of($server[0], q{SELECT jobq.dequeue_any(NULL)}, 'p0'))[0], 'NULL');
 sql(q{SELECT jobq.alter_queue('big/4', reset => '{concurrency}')});
 
-# A worker asks for the jobs of several queues in their order, wherever they lie.
+# A worker asks for the jobs of several queues in their order, wherever they are stored.
 sql("SELECT jobq.enqueue(q) FROM unnest('{mail,$other}'::text[]) q, generate_series(1, 3)");
 is(sql("SELECT string_agg(queue, ' ') FROM generate_series(1, 3), jobq.dequeue_any('{$_,mail,$other}')"), "$_ $_ $_", "first the jobs of $_")
 	for $other, 'mail';
@@ -86,7 +86,7 @@ $_->safe_psql('postgres', 'CREATE ROLE clerk LOGIN') for @server;
 sql(q{SELECT jobq.grant_queue('mail', 'clerk', '{consume}')});
 is(sql(q{SET SESSION AUTHORIZATION clerk; SELECT queue FROM jobq.queues}), 'mail', 'a role sees its queues in the views');
 
-# Schedules are found wherever they lie.
+# Schedules are found wherever they are stored.
 for my $queue ('mail', $other)
 {
 	is(sql("SELECT jobq.schedule('s', '0 3 * * *', '$queue') > now()"), 't', "a schedule of $queue");
@@ -144,20 +144,20 @@ is(sql("SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('[0:7]={
 is(state_of(q{SELECT jobq.once('k')}), '0A000', 'once is refused');
 is(state_of(q{CALL jobq.wait('mail')}), '0A000', 'wait is refused');
 
-# One server is down: the others go on.
-sql(q{SELECT jobq.create_queue('hand/4', lease => '1 hour'); SELECT count(*) FROM jobq.enqueue_many('hand/4', (SELECT jsonb_agg(n) FROM generate_series(1, 40) n),
+# One server is down: the others continue.
+sql(q{SELECT jobq.create_queue('claimed/4', lease => '1 hour'); SELECT count(*) FROM jobq.enqueue_many('claimed/4', (SELECT jsonb_agg(n) FROM generate_series(1, 40) n),
 	group_keys => (SELECT array_agg('g' || n) FROM generate_series(1, 40) n))});
-my @hand = split /\|/, sql(q{CREATE TEMP TABLE hand AS SELECT d.* FROM generate_series(1, 40) n, jobq.dequeue('hand/4', least(n, 1)) d;
-	SELECT string_agg(job_id::text, ','), string_agg(token::text, ',') FROM hand});
+my @claimed = split /\|/, sql(q{CREATE TEMP TABLE claimed AS SELECT d.* FROM generate_series(1, 40) n, jobq.dequeue('claimed/4', least(n, 1)) d;
+	SELECT string_agg(job_id::text, ','), string_agg(token::text, ',') FROM claimed});
 sql(q{SELECT count(*) FROM jobq.enqueue_many('big/4', '[1, 2, 3, 4, 5, 6, 7, 8]', group_keys => '{a,b,c,d,e,f,g,h}')});
 $server[1]->stop('immediate');
 my ($code, $seen, $warned) = $router->psql('postgres', q{SELECT count(*) FROM jobq.queues WHERE queue = 'big/4'; SELECT count(*) >= 0 FROM jobq.problems()});
 is("$code $seen", "0 1\nt", 'the views and problems() show the rest');
 like($warned, qr/WARNING:  shard 1 does not answer/, 'and say what is missing');
 like(sql(q{SELECT count(*) FROM jobq.schedules}), qr/^[01]$/, 'the schedules, too');
-my $finish = "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{$hand[0]}', '{$hand[1]}')";
+my $finish = "SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('{$claimed[0]}', '{$claimed[1]}')";
 is(state_of($finish), '08000', 'not all jobs can be completed');
-is($server[0]->safe_psql('p0', "SELECT completed_total > 0 AND active = 0 FROM jobq.queues WHERE queue = 'hand/4'"), 't', 'but those that lie elsewhere are');
+is($server[0]->safe_psql('p0', "SELECT completed_total > 0 AND active = 0 FROM jobq.queues WHERE queue = 'claimed/4'"), 't', 'but those that are stored elsewhere are');
 my $rest = 0;
 poll_until('the other jobs', sub { $rest += sql(q{SELECT count(*) FROM jobq.dequeue('big/4', 10, wait => '500 ms')}) });
 my $lost = 0;

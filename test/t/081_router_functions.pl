@@ -1,5 +1,5 @@
-# The regression tests of the verbs give the same rows and SQLSTATEs through a router as on one
-# database. The shards lie on three servers, and two of them have routers. Left out are blocks of
+# The regression tests of the functions give the same rows and SQLSTATEs through a router as on one
+# database. The shards are on three servers, and two of them have routers. Left out are blocks of
 # transactions, which do not reach as far as another server, and statements that look into jobq's own tables.
 use strict;
 use warnings;

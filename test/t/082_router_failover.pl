@@ -1,5 +1,5 @@
 # Groups on several servers, while one server is killed, and while jobq-move replaces another one by its standby: two
-# routers go on, each with its PgBouncer, and the order inside the groups holds.
+# routers continue, each with its PgBouncer, and the order inside the groups holds.
 use strict;
 use warnings;
 
@@ -31,14 +31,14 @@ my @router = map { jobq_node("router$_", preload => '', conf => "max_connections
 my @ini = map { set_up_router($_, map { $_->[0] } @db) } @router;
 
 start_load('load/4', @router);
-goes_on_ok(@$_) for @db;
+continues_ok(@$_) for @db;
 $a->stop('immediate');
 $a->start;
-goes_on_ok(@$_) for @db;
+continues_ok(@$_) for @db;
 $b->stop('immediate');
 command_ok([ $a->installed_command('jobq-move'), '-l', '-t', $standby->connstr('postgres'), map { ('-b', $_) } @ini ], 'the standby replaces a lost server');
 $_->[0] = $standby for @db[ 2, 3 ];
-goes_on_ok(@$_) for @db;
+continues_ok(@$_) for @db;
 
 finish_load_ok();
 verify_ok($_->[0], "jobq.verify() finds nothing in $_->[1]", $_->[1]) for @db;

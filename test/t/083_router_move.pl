@@ -67,7 +67,7 @@ sub standbys
 	return poll_until("synchronous_standby_names = '$value'", $becomes, node => $node);
 }
 
-goes_on_ok($old, "p$_") for 0 .. 3;
+continues_ok($old, "p$_") for 0 .. 3;
 command_fails_like(move($new, 'p2', 'p9'), qr/there is no database p9/, 'an unknown shard is refused');
 standbys($old, 'new', q{SELECT EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')});
 command_fails_like(move($new, 'p1'), qr/Take new out of synchronous_standby_names/, 'a synchronous standby is refused');
@@ -83,21 +83,21 @@ standbys($new, '', q{SELECT current_setting('synchronous_standby_names') = ''});
 command_fails_like(move($new, 'p1'), qr/jobs in database postgres would run on both/, 'jobs that would run on both servers are refused');
 $old->safe_psql('postgres', 'DROP EXTENSION jobq');
 command_fails_like(move($new, '-p', 'false', 'p1'), qr/this has failed: false.*stay where they were/s, 'a promotion that fails is undone');
-goes_on_ok($old, "p$_") for 1, 2;
+continues_ok($old, "p$_") for 1, 2;
 
-# Ctrl-C while the callers wait, in "jobq-move .. 2>&1 | tee log": nobody reads the errors any more.
+# Ctrl-C while the callers wait, in "jobq-move .. 2>&1 | tee log": no process reads the errors any more.
 my $closed = q{SELECT string_agg(datname, ' ' ORDER BY datname) FROM pg_database WHERE NOT datallowconn AND datname LIKE 'p%'};
 $new->safe_psql('postgres', 'SELECT pg_wal_replay_pause()');
 command_fails([ 'bash', '-c', 'set -o pipefail; timeout -s INT 6 "$@" 2>&1 | true', 'bash', @{ move($new, 'p1') } ], 'Ctrl-C ends a move');
 $new->safe_psql('postgres', 'SELECT pg_wal_replay_resume()');
 is($old->safe_psql('postgres', $closed), '', 'the shard is open again');
-goes_on_ok($old, 'p1');
+continues_ok($old, 'p1');
 
 # It promotes the server, and fails all the same.
 my $promote = "psql -XAtqc 'SELECT pg_promote()' -d '" . $new->connstr('postgres') . "'; false";
 command_ok(move($new, '-p', $promote, 'p1', 'p3'), 'every second shard moves');
-goes_on_ok($old, "p$_") for 0, 2;
-goes_on_ok($new, "p$_") for 1, 3;
+continues_ok($old, "p$_") for 0, 2;
+continues_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p1 p3', 'the old server has closed them');
 is($new->safe_psql('postgres', $closed), 'p0 p2', 'the new server has closed the others');
 append_to_file("$bin/broken", '');
@@ -105,8 +105,8 @@ command_fails_like(move($third), qr/run the same command with -l instead of -f, 
 unlink "$bin/broken";
 @from = ('-l');
 command_ok(move($third, 'p0', 'p2'), 'a second try ends the move');
-goes_on_ok($third, "p$_") for 0, 2;
-goes_on_ok($new, "p$_") for 1, 3;
+continues_ok($third, "p$_") for 0, 2;
+continues_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p0 p1 p2 p3', 'the old server is empty');
 is($old->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots'), 0, 'it keeps no WAL for the others');
 
