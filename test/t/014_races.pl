@@ -297,6 +297,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	sql("SELECT jobq.enqueue('$queue', '\"expired\"', priority => 3)");
 	sql("SELECT job_id FROM jobq.dequeue('$queue', lease => '100 ms')");
 	becomes('SELECT max(lease_until) < clock_timestamp() FROM jobq.lease l WHERE (SELECT max(token) FROM jobq.lease) = l.token', 'its lease is over');
+	close_sessions(); # a session pauses between its searches for expired leases
 	is(sql("SELECT payload #>> '{}' || ' ' || attempt FROM jobq.dequeue('$queue')"), 'expired 2', 'the next dequeue takes that job, too');
 	$other->close;
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}), '0', 'there was no scheduler');

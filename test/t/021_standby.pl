@@ -37,7 +37,7 @@ sub cut_off
 	my ($node) = @_;
 	$node->append_conf('postgresql.conf', "primary_conninfo = ''\n");
 	$node->reload;
-	poll_until('the standby is cut off', 'SELECT count(*) = 0 FROM pg_stat_wal_receiver');
+	poll_until('the standby is cut off', 'SELECT count(*) = 0 FROM pg_stat_wal_receiver', node => $node);
 	return;
 }
 
