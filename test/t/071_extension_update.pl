@@ -117,7 +117,7 @@ sql("CREATE EXTENSION jobq VERSION '$old'");
 sql(q{SELECT jobq.create_queue('load', keep_completed => '1 hour'); SELECT jobq.create_queue('other')});
 local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
 my ($out, $err) = ('', '');
-my $load = IPC::Run::start([ '/usr/bin/python3', 'test/lib/update_load.py', '2000' ], '>', \$out, '2>', \$err);
+my $load = IPC::Run::start([ '/usr/bin/python3', 'test/update/load.py', '2000' ], '>', \$out, '2>', \$err);
 poll_until('there is load', q{SELECT completed_total > 1000 FROM jobq.queues WHERE queue = 'load'}, node => $node);
 $node->restart;
 my $before = sql(q{SELECT max(job_id) FROM jobq.jobs});
