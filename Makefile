@@ -12,7 +12,9 @@ MODULE_big = jobq
 
 SRCS = $(sort $(wildcard src/*.c src/*/*.c))
 OBJS = $(SRCS:.c=.o)
-SQL_PARTS = $(sort $(wildcard src/sql/[0-9][0-9]_*.sql))
+# The order matters: a view needs the functions that it calls.
+SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue dequeue jobs steps \
+	dead_letters groups workers handlers schedules metrics problems outbox shards verify finish)
 
 # The library also serves the SQL objects of the version from which a script updates to this one.
 UPDATES = $(wildcard src/sql/updates/jobq--*--*.sql)

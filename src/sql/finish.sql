@@ -3,6 +3,12 @@
 -- no privileges. grant_queue() and create_queue() give the other roles what they need
 -- (src/cache/privileges.c).
 
+-- Tells the launcher of this database when the transaction commits.
+CREATE FUNCTION jobq._register_database()
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_register_database';
+COMMENT ON FUNCTION jobq._register_database IS
+'Internal. CREATE EXTENSION calls it to tell the launcher of this database.';
+
 -- The owner of the schema could replace the functions in it by his own. So the schema must not
 -- belong to a role that is no superuser.
 DO $do$
@@ -30,6 +36,16 @@ GRANT USAGE ON SCHEMA jobq TO pg_monitor;
 GRANT SELECT ON jobq.queues, jobq.jobs, jobq.dependencies, jobq.groups, jobq.biggest_groups,
 	jobq.blocked_groups, jobq.handlers, jobq.workers, jobq.dead_letters, jobq.schedules,
 	jobq.schedule_runs, jobq.steps, jobq.signals, jobq.grants TO pg_monitor;
-GRANT EXECUTE ON FUNCTION jobq.metrics, jobq.queue_metrics, jobq.database_metrics,
-	jobq.queue_rates, jobq._queue_counts, jobq._lease_end, jobq._handler_progress, jobq._joining,
-	jobq._long_backlogs, jobq.events, jobq._may_read, jobq._may_see, jobq.clock TO pg_monitor;
+GRANT EXECUTE ON FUNCTION jobq.clock, jobq.job, jobq.list_jobs, jobq.search, jobq.list_errors,
+	jobq.list_groups, jobq.metrics, jobq.queue_metrics, jobq.database_metrics, jobq.queue_rates,
+	jobq.queue_flow, jobq.events, jobq.explain_job, jobq.job_reasons, jobq.queue_reasons,
+	jobq.problems, jobq.outbox_metrics TO pg_monitor;
+-- The views call these functions with the privileges of the current user.
+GRANT EXECUTE ON FUNCTION jobq._may_read, jobq._may_see, jobq._queue_counts, jobq._joining,
+	jobq._lease_end, jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts TO pg_monitor;
+
+-- An index and views call these functions for every role. The first one reads nothing, and the
+-- second one only says what the role itself may do.
+GRANT EXECUTE ON FUNCTION jobq.error_kind, jobq._queue_privileges TO PUBLIC;
+
+SELECT jobq._register_database();

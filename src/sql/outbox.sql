@@ -17,7 +17,6 @@ CREATE TABLE jobq.outbox (
 );
 CREATE INDEX outbox_error ON jobq.outbox (received) WHERE error IS NOT NULL;
 SELECT pg_catalog.pg_extension_config_dump('jobq.outbox', '');
-REVOKE ALL ON jobq.outbox FROM PUBLIC;
 COMMENT ON TABLE jobq.outbox IS
 'The jobs that have come from other databases: source is the database, id the number that it has
 given to the job, and job_id the job here. A database that is restored from a backup gives the same
@@ -69,6 +68,8 @@ EXCEPTION WHEN OTHERS THEN
 	RETURN o;
 END
 $$;
+COMMENT ON FUNCTION jobq._enqueue_received IS
+'Internal: enqueues a job that has come from another database, and returns its changed row.';
 
 -- Runs in the transaction in which the server notes how much it has received. So each job is
 -- enqueued once. publish_outbox() sends rows again, and those known are left out.
@@ -99,6 +100,9 @@ BEGIN
 	RETURN jobq._enqueue_received(NEW);
 END
 $$;
+COMMENT ON FUNCTION jobq._receive_job IS
+'Internal: the trigger that enqueues what arrives in the table outbox.';
+
 CREATE TRIGGER receive_job BEFORE INSERT ON jobq.outbox
 	FOR EACH ROW EXECUTE FUNCTION jobq._receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_job;
@@ -123,6 +127,9 @@ BEGIN
 	RETURN enqueued;
 END
 $$;
+COMMENT ON FUNCTION jobq.retry_outbox IS
+'Enqueues the jobs of other databases that were refused when they came, and returns how many. Those
+that are refused again stay where they are, each with a warning.';
 
 CREATE FUNCTION jobq.discard_outbox(source uuid, ids bigint[]) RETURNS bigint
 	LANGUAGE sql SET search_path = pg_catalog, pg_temp
@@ -133,6 +140,10 @@ WITH discarded AS (
 	RETURNING 1)
 SELECT count(*) FROM discarded
 $$;
+COMMENT ON FUNCTION jobq.discard_outbox IS
+'Gives up jobs of another database that were refused when they came, and returns how many.
+- source, ids: as in the table outbox
+It leaves out jobs that were not refused.';
 
 CREATE FUNCTION jobq.receive_outbox(connection text, name text DEFAULT 'jobq_outbox') RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -155,6 +166,13 @@ BEGIN
 		name, connection, name);
 END
 $$;
+COMMENT ON FUNCTION jobq.receive_outbox IS
+'Begins to enqueue the jobs that the application in another database writes to its outbox.
+- connection: how to reach that database, as in CREATE SUBSCRIPTION
+- name: of the subscription here and of the replication slot there
+Then call publish_outbox() there. Call both again, in this order, if the slot was lost, or if the
+other database has moved or was restored. No job is lost or enqueued twice by that. Needs a
+superuser.';
 
 CREATE FUNCTION jobq.outbox_metrics()
 	RETURNS TABLE (outboxes float8, outboxes_connected float8, outbox_refused float8)
@@ -170,28 +188,6 @@ FROM pg_subscription s
 		ON a.subid = r.srsubid AND a.relid IS NULL AND a.last_msg_receipt_time IS NOT NULL
 WHERE s.subpublications @> '{jobq_outbox}'
 $$;
-REVOKE ALL ON FUNCTION jobq._enqueue_received, jobq._receive_job, jobq.retry_outbox,
-	jobq.discard_outbox, jobq.receive_outbox, jobq.outbox_metrics FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION jobq.outbox_metrics TO pg_monitor;
-
 COMMENT ON FUNCTION jobq.outbox_metrics IS
 'Returns the metrics of the databases whose jobs are received, with the names of metrics() but
 without jobq_.';
-COMMENT ON FUNCTION jobq._receive_job IS
-'Internal: the trigger that enqueues what arrives in the table outbox.';
-COMMENT ON FUNCTION jobq.receive_outbox IS
-'Begins to enqueue the jobs that the application in another database writes to its outbox.
-- connection: how to reach that database, as in CREATE SUBSCRIPTION
-- name: of the subscription here and of the replication slot there
-Then call publish_outbox() there. Call both again, in this order, if the slot was lost, or if the
-other database has moved or was restored. No job is lost or enqueued twice by that. Needs a
-superuser.';
-COMMENT ON FUNCTION jobq.retry_outbox IS
-'Enqueues the jobs of other databases that were refused when they came, and returns how many. Those
-that are refused again stay where they are, each with a warning.';
-COMMENT ON FUNCTION jobq.discard_outbox IS
-'Gives up jobs of another database that were refused when they came, and returns how many.
-- source, ids: as in the table outbox
-It leaves out jobs that were not refused.';
-COMMENT ON FUNCTION jobq._enqueue_received IS
-'Internal: enqueues a job that has come from another database, and returns its changed row.';

@@ -1,6 +1,16 @@
+\echo Use "CREATE EXTENSION jobq" to load this file. \quit
+SET LOCAL search_path TO pg_catalog, pg_temp;
+
 -- The tables. The table that contains the ticket of a job determines the state of the job: ready,
 -- delayed, or lease for an active job. The row in jobq.job stays the same.
 -- src/store/store.h has the columns in the same order, so a new column comes last.
+
+-- An index of jobq.dead_letter needs this function.
+CREATE FUNCTION jobq.error_kind(error text)
+	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_error_kind';
+COMMENT ON FUNCTION jobq.error_kind IS
+'Returns what the errors of many jobs have in common: the first line, with a question mark in place
+of each word that has a digit or an @.';
 
 CREATE SEQUENCE jobq.queue_id_seq AS int;
 CREATE TABLE jobq.queue (
@@ -40,6 +50,31 @@ CREATE TABLE jobq.queue (
 COMMENT ON TABLE jobq.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,
 all sessions read them again.';
+
+CREATE TABLE jobq.pause (
+	queue_id  int NOT NULL,
+	since     timestamptz NOT NULL,
+	paused_by text NOT NULL,
+	reason    text,
+	group_key text COLLATE "C" NOT NULL DEFAULT '',
+	PRIMARY KEY (queue_id, group_key)
+);
+COMMENT ON TABLE jobq.pause IS
+'One row per paused queue or group: who has paused it, when and why. For a queue, group_key is
+empty. What was paused before version 0.2.0 has no row.';
+
+-- The privileges of roles on queues. The tables contain the names of roles, not their oids, so that
+-- a dump can be restored before the roles exist.
+CREATE TABLE jobq.queue_acl (
+	queue_id   int NOT NULL,
+	role       text COLLATE "C" NOT NULL,
+	privileges text[] NOT NULL,
+	grantor    text NOT NULL,
+	PRIMARY KEY (queue_id, role)
+);
+COMMENT ON TABLE jobq.queue_acl IS
+'One row per queue and role that grant_queue() was called for. The role public stands for all roles.
+Rows of roles that do not exist have no effect.';
 
 -- Job ids and the numbers of tickets come in blocks. A value of this sequence stands for the 256
 -- numbers from value * 256 on.
@@ -154,6 +189,37 @@ microseconds. For other jobs, how long the lease lasted when its worker last ext
 the queue sets it. draining: the worker is to give up the group. drain_told: extend() has told the
 worker so; NULL means no.';
 
+-- Unique keys. While a job has a key, its row in jobq.job shows this. If unique_for keeps the key
+-- taken for longer, a row here does.
+CREATE TABLE jobq.unique_window (
+	queue_id   int NOT NULL,
+	unique_key text COLLATE "C" NOT NULL,
+	job_id     bigint NOT NULL,
+	until      timestamptz NOT NULL
+);
+CREATE UNIQUE INDEX unique_window_pkey ON jobq.unique_window (queue_id, unique_key);
+ALTER TABLE jobq.unique_window ADD PRIMARY KEY USING INDEX unique_window_pkey;
+CREATE INDEX unique_window_until ON jobq.unique_window (until);
+COMMENT ON TABLE jobq.unique_window IS
+'One row per unique key that is still taken because of unique_for, although no job has it any
+more.';
+
+-- Jobs that wait for other jobs. The ticket of such a job is in jobq.delayed, due at infinity,
+-- until no dependency keeps it pending.
+CREATE TABLE jobq.dependency (
+	job_id bigint NOT NULL,
+	on_job bigint NOT NULL,
+	ended  "char"
+);
+CREATE UNIQUE INDEX dependency_pkey ON jobq.dependency (job_id, on_job);
+ALTER TABLE jobq.dependency ADD PRIMARY KEY USING INDEX dependency_pkey;
+CREATE INDEX dependency_on ON jobq.dependency (on_job, job_id);
+COMMENT ON TABLE jobq.dependency IS
+'One row per job (job_id) and dependency (on_job). The row of an open batch on itself keeps its
+callback pending. A row is deleted when its dependency completes. ended is set if the dependency
+ended in another way: d dead, x cancelled, e expired, r removed. Upper case: the job stays pending,
+because the dependency may be redriven. Lower case: the job does not wait for it any more.';
+
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
 -- group_seq, which they get at commit. A transaction adds jobs to the backlog, and creates or
@@ -203,6 +269,7 @@ CREATE TABLE jobq.blocked_group (
 );
 CREATE UNIQUE INDEX blocked_group_pkey ON jobq.blocked_group (group_id);
 ALTER TABLE jobq.blocked_group ADD PRIMARY KEY USING INDEX blocked_group_pkey;
+CREATE INDEX blocked_group_since ON jobq.blocked_group (queue_id, since, group_id);
 COMMENT ON TABLE jobq.blocked_group IS
 'One row per ticket of a group that workers cannot take, because the group is paused or a dead job
 blocks it.';
@@ -318,6 +385,8 @@ CREATE UNIQUE INDEX dead_letter_pkey ON jobq.dead_letter (id);
 ALTER TABLE jobq.dead_letter ADD PRIMARY KEY USING INDEX dead_letter_pkey;
 CREATE INDEX dead_letter_queue_id ON jobq.dead_letter (queue_id, id);
 CREATE INDEX dead_letter_died ON jobq.dead_letter (queue_id, died);
+CREATE INDEX dead_letter_error ON jobq.dead_letter
+	(queue_id, (jobq.error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
 COMMENT ON TABLE jobq.dead_letter IS
 'One row per dead letter: the whole job, and why it died. Kept until it is redriven or deleted, or
 until keep_dead has passed. token, started and worker are those of a lease that has expired. Its
@@ -373,6 +442,21 @@ END
 $do$;
 CREATE INDEX history_far_expiry ON jobq.history_far (expiry);
 
+-- All history tables as one. part is the number of the table; 32 stands for history_far.
+DO $do$
+BEGIN
+	EXECUTE (
+		SELECT 'CREATE VIEW jobq.history AS ' || string_agg(
+			format('SELECT %s AS part, h.* FROM jobq.%I h', n,
+				'history_' || CASE n WHEN 32 THEN 'far' ELSE n::text END),
+			' UNION ALL ' ORDER BY n)
+		FROM generate_series(0, 32) n);
+END
+$do$;
+COMMENT ON VIEW jobq.history IS
+'All history tables as one, for the other views. part is the number of the table; 32 stands for
+history_far.';
+
 -- A dump contains origin, but not identity. Where the two differ, the database is a copy, which
 -- runs no jobs until adopt() is called.
 CREATE TABLE jobq.identity (
@@ -380,10 +464,11 @@ CREATE TABLE jobq.identity (
 	db_oid oid NOT NULL
 );
 ALTER TABLE jobq.identity REPLICA IDENTITY FULL;
-COMMENT ON TABLE jobq.identity IS
-'One row: a random id, and the oid of the database that it was made for. Not part of a dump.';
 INSERT INTO jobq.identity SELECT pg_catalog.gen_random_uuid(), d.oid
 	FROM pg_catalog.pg_database d WHERE d.datname = pg_catalog.current_database();
+COMMENT ON TABLE jobq.identity IS
+'One row: a random id, and the oid of the database that it was made for. Not part of a dump.';
+
 CREATE TABLE jobq.origin (
 	id uuid NOT NULL
 );
@@ -417,6 +502,76 @@ CREATE INDEX once_record_expires ON jobq.once_record (expires);
 COMMENT ON TABLE jobq.once_record IS
 'One row per key of once(), until expires. done and result are set by once_done().';
 
+-- Handlers: functions in this database that run the jobs of a queue. The table contains the names
+-- of roles and functions, not their oids, so that a dump can be restored before these exist.
+CREATE TABLE jobq.handler (
+	queue_id    int NOT NULL,
+	name        text COLLATE "C" NOT NULL,
+	handler     text NOT NULL,
+	role        text NOT NULL,
+	search_path text NOT NULL,
+	concurrency int NOT NULL,
+	timeout     interval NOT NULL,
+	PRIMARY KEY (queue_id, name)
+);
+COMMENT ON TABLE jobq.handler IS
+'One row per queue and job name that has a handler. The name * stands for all jobs without a handler
+of their own name, and for jobs without a name.';
+
+-- Not part of a dump, so a restored database runs its handlers when it has been adopted.
+CREATE TABLE jobq.handlers_stopped (
+	at       timestamptz NOT NULL,
+	only_one boolean PRIMARY KEY DEFAULT true CHECK (only_one)
+);
+COMMENT ON TABLE jobq.handlers_stopped IS
+'Has a row while stop_handlers() has stopped the handlers of this database.';
+
+-- Each run replaces the row by one with a higher version. So a search for (name, version) reads one
+-- index entry, even if an old snapshot keeps vacuum from removing the dead ones. schedule() makes
+-- sure that a name has only one row.
+CREATE TABLE jobq.schedule (
+	name         text COLLATE "C" NOT NULL,
+	queue_id     int NOT NULL,
+	cron         text NOT NULL,
+	timezone     text NOT NULL,
+	payload      jsonb NOT NULL,
+	missed       text NOT NULL,
+	overlap      text NOT NULL,
+	job_name     text COLLATE "C",
+	priority     int,
+	max_attempts int,
+	enabled      boolean NOT NULL,
+	owner        text NOT NULL,
+	created      timestamptz NOT NULL,
+	changed      timestamptz NOT NULL,
+	next_run     timestamptz,
+	last_run     timestamptz,
+	last_job     bigint,
+	last_outcome text,
+	last_error   text,
+	finished     boolean NOT NULL,
+	version      bigint NOT NULL DEFAULT 0,
+	PRIMARY KEY (name, version)
+);
+CREATE INDEX schedule_due ON jobq.schedule (next_run) WHERE next_run IS NOT NULL;
+CREATE INDEX schedule_queue ON jobq.schedule (queue_id);
+COMMENT ON TABLE jobq.schedule IS
+'One row per schedule: its settings, its next time and its latest time. next_run is NULL if the
+schedule is disabled, finished or broken.';
+
+CREATE TABLE jobq.schedule_run (
+	schedule text COLLATE "C" NOT NULL,
+	instant  timestamptz NOT NULL,
+	outcome  text NOT NULL,
+	at       timestamptz NOT NULL,
+	job_id   bigint,
+	detail   text,
+	PRIMARY KEY (schedule, instant)
+);
+COMMENT ON TABLE jobq.schedule_run IS
+'The latest 100 times of each schedule, and what happened at each of them. The scheduler never runs
+a time again that has a row here.';
+
 DO $do$
 DECLARE
 	obj text;
@@ -424,17 +579,69 @@ BEGIN
 	FOREACH obj IN ARRAY ARRAY['queue', 'queue_id_seq', 'job', 'job_block_seq', 'ready', 'delayed',
 		'lease', 'failure', 'step', 'dead_letter', 'job_group', 'group_backlog', 'blocked_group',
 		'group_setting', 'group_rate', 'queue_rate', 'draining_worker', 'origin', 'token_block_seq',
-		'token_base', 'token_generation', 'token_system', 'resource_fence', 'once_record'] LOOP
+		'token_base', 'token_generation', 'token_system', 'resource_fence', 'once_record',
+		'queue_acl', 'handler', 'schedule', 'schedule_run', 'unique_window', 'dependency',
+		'pause'] LOOP
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq.' || obj, '');
 	END LOOP;
 	-- Each job writes and deletes rows here, so vacuum starts early and runs at full speed.
 	FOREACH obj IN ARRAY ARRAY['job', 'ready', 'delayed', 'lease', 'step', 'job_group',
-		'group_backlog', 'blocked_group', 'group_rate'] LOOP
+		'group_backlog', 'blocked_group', 'group_rate', 'unique_window', 'dependency'] LOOP
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I SET (autovacuum_vacuum_scale_factor = 0.02,
 			autovacuum_vacuum_threshold = 5000, autovacuum_vacuum_cost_delay = 0,
 			autovacuum_vacuum_insert_scale_factor = 0.2)', obj);
 	END LOOP;
 END
 $do$;
-REVOKE ALL ON ALL TABLES IN SCHEMA jobq FROM PUBLIC;
+
+-- Any change of these tables makes all sessions read the settings again when it commits, and this
+-- session when it is rolled back.
+CREATE FUNCTION jobq._settings_changed()
+	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_settings_changed';
+COMMENT ON FUNCTION jobq._settings_changed IS
+'Trigger function: makes every session read the settings again when a change to them commits.';
+
+DO $do$
+DECLARE
+	obj text;
+BEGIN
+	FOREACH obj IN ARRAY ARRAY['queue', 'origin', 'identity', 'group_setting'] LOOP
+		EXECUTE pg_catalog.format('CREATE TRIGGER settings_changed
+			AFTER INSERT OR UPDATE OR DELETE ON jobq.%I
+			FOR EACH ROW EXECUTE FUNCTION jobq._settings_changed()', obj);
+		EXECUTE pg_catalog.format('CREATE TRIGGER settings_truncated AFTER TRUNCATE ON jobq.%I
+			FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed()', obj);
+		-- ALWAYS also runs the trigger for changes that logical replication makes.
+		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I ENABLE ALWAYS TRIGGER settings_changed,
+			ENABLE ALWAYS TRIGGER settings_truncated', obj);
+	END LOOP;
+END
+$do$;
+
+CREATE TRIGGER settings_changed AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.queue_acl
+	FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed();
+ALTER TABLE jobq.queue_acl ENABLE ALWAYS TRIGGER settings_changed;
+
+CREATE TRIGGER settings_changed AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.handler
+	FOR EACH STATEMENT EXECUTE FUNCTION jobq._settings_changed();
+ALTER TABLE jobq.handler ENABLE ALWAYS TRIGGER settings_changed;
+
+CREATE FUNCTION jobq._handlers_changed()
+	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_handlers_changed';
+COMMENT ON FUNCTION jobq._handlers_changed() IS
+'Trigger function: makes the scheduler read the handlers again when a change to them commits.';
+
+DO $do$
+DECLARE
+	obj text;
+BEGIN
+	FOREACH obj IN ARRAY ARRAY['queue', 'handler', 'handlers_stopped', 'origin', 'identity'] LOOP
+		EXECUTE pg_catalog.format('CREATE TRIGGER handlers_changed
+			AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON jobq.%I
+			FOR EACH STATEMENT EXECUTE FUNCTION jobq._handlers_changed()', obj);
+		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I ENABLE ALWAYS TRIGGER handlers_changed',
+			obj);
+	END LOOP;
+END
+$do$;

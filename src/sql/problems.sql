@@ -1,17 +1,23 @@
 -- What keeps jobs from running, and the function that mends it.
 
+CREATE FUNCTION jobq.explain_job(job_id bigint)
+	RETURNS text LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_explain_job';
+COMMENT ON FUNCTION jobq.explain_job IS
+'Explains why a job is not running, or which worker runs it, with one sentence per line. For a job
+of a group it says what the group waits for; for a pending job, which dependencies will not complete
+and what to do about them. Returns NULL for NULL.';
+
 CREATE FUNCTION jobq.job_reasons(job_id bigint)
 	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_job_reasons';
-CREATE FUNCTION jobq.queue_reasons(queue text)
-	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_queue_reasons';
-REVOKE ALL ON FUNCTION jobq.job_reasons, jobq.queue_reasons FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION jobq.queue_reasons TO pg_monitor;
 COMMENT ON FUNCTION jobq.job_reasons IS
 'Returns the sentences of explain_job() as rows: kind, a word for programs; message, the sentence;
 fix_function and fix_arguments, a function of schema jobq that helps and its arguments by name, or NULL. Returns
 no row for NULL.';
+
+CREATE FUNCTION jobq.queue_reasons(queue text)
+	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
+	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_queue_reasons';
 COMMENT ON FUNCTION jobq.queue_reasons IS
 'Returns what keeps the ready jobs of a queue from starting, as job_reasons() does for a job. The
 last rows tell when a worker has last asked for jobs, and how many jobs there are.
@@ -21,8 +27,6 @@ CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 	RETURNS TABLE (kind text, queue text, key text, jobs bigint, since timestamptz, message text,
 		fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
-REVOKE ALL ON FUNCTION jobq.problems FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION jobq.problems TO pg_monitor;
 COMMENT ON FUNCTION jobq.problems IS
 'Returns what keeps jobs from running and needs somebody, the worst first.
 - min_wait: how long the oldest job of a queue must have waited before a limit or missing workers

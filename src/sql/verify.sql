@@ -17,7 +17,7 @@
 -- So it should not call verify().
 --
 -- The statement reads all rows, so hash joins are best, whatever the statistics say.
-CREATE OR REPLACE FUNCTION jobq.verify()
+CREATE FUNCTION jobq.verify()
 	RETURNS TABLE (rule text, detail text)
 	LANGUAGE sql STABLE SECURITY DEFINER ROWS 10
 	SET search_path = pg_catalog, pg_temp
@@ -584,3 +584,9 @@ BEGIN ATOMIC
 			IS DISTINCT FROM (t.ready, t.delayed, t.pending, t.active, t.dead)
 		AND age(c.next_xid) = 0;
 END;
+COMMENT ON FUNCTION jobq.verify IS
+'Checks all stored data for damage, and returns one row per problem: rule is the rule that is
+broken, detail says where. No rows means that all is well.
+The call reads all tables of jobq in one snapshot, so it can run while jobs run. If your transaction
+has changed a group, commit it first. The counters are compared only if the call is the first
+statement of its transaction and no other transaction writes in the meantime.';

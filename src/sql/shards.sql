@@ -26,7 +26,6 @@ BEGIN
 		((number::bigint + 1) << 37) - 1);
 END
 $$;
-REVOKE ALL ON FUNCTION jobq.set_shard FROM PUBLIC;
 COMMENT ON FUNCTION jobq.set_shard IS
 'Makes this database the shard with a number, 0 .. 255. The ids of its jobs say so from then on.
 Call it once, before the first job. Needs the owner of the extension.
@@ -52,7 +51,6 @@ BEGIN
 	RETURN id;
 END
 $$;
-REVOKE ALL ON FUNCTION jobq._enqueue_relayed FROM PUBLIC;
 COMMENT ON FUNCTION jobq._enqueue_relayed IS
 'Internal: enqueues a job that a relay brings from another database. key names the job there, and a
 relay that repeats its call within three days gets the same id again.';

@@ -1,0 +1,68 @@
+-- The functions and views that show and redrive dead letters.
+
+CREATE VIEW jobq.dead_letters WITH (security_barrier) AS
+SELECT d.id AS job_id,
+	q.name AS queue,
+	d.name,
+	d.reason,
+	d.last_error,
+	d.attempt,
+	d.max_attempts,
+	d.priority::int AS priority,
+	d.payload,
+	d.headers,
+	d.created,
+	d.died,
+	d.failures,
+	d.group_key,
+	jobq.error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind
+FROM jobq.dead_letter d
+	LEFT JOIN jobq.queue q ON q.id = d.queue_id
+WHERE jobq._may_read(d.queue_id);
+COMMENT ON VIEW jobq.dead_letters IS 'Dead letters: the whole job, and why it died.';
+COMMENT ON COLUMN jobq.dead_letters.reason IS
+'max_attempts, lease_expired (the last lease expired), rejected (fail with retry false) or
+claim_rolled_back (the transactions that took the job were rolled back three times in a row).';
+COMMENT ON COLUMN jobq.dead_letters.failures IS
+'All failed attempts, as a JSON array of attempt, at and error.';
+COMMENT ON COLUMN jobq.dead_letters.error_kind IS
+'What last_error has in common with the errors of other jobs. See list_errors().';
+
+CREATE FUNCTION jobq.list_errors(queue text, after text DEFAULT NULL, max_errors int DEFAULT 50)
+	RETURNS TABLE (error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz,
+		last_job_id bigint, last_error text, next text)
+	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_list_errors';
+COMMENT ON FUNCTION jobq.list_errors IS
+'Returns the kinds of errors of the dead letters of a queue, in alphabetical order: how many jobs
+died of each, the first and the last time, and the job that died last, with its error. 1,000 jobs or
+more count as 1,000.
+- after: next of the last row of the page before; NULL: the first page
+- max_errors: size of a page, at most 1,000
+next is not NULL in the last row if there may be more. The last row can have next alone.';
+
+CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT NULL, max_jobs int DEFAULT 1000,
+	to_queue text DEFAULT NULL, keep_steps boolean DEFAULT true)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive';
+COMMENT ON FUNCTION jobq.redrive IS
+'Turns dead letters of a queue into ready jobs again, and returns how many. Repeat the call until it
+returns 0.
+Arguments:
+- job_ids: the dead letters to redrive; NULL = the oldest ones
+- max_jobs: at most this many, 1 .. 1000000
+- to_queue: the queue that gets the jobs; NULL = the queue in which they died
+- keep_steps: with false, the jobs begin again at their first step
+The jobs keep their ids and earlier failures, have all their attempts again, and do not expire any
+more. Their header jobq_origin says where they died. A job of a group joins the end of the backlog,
+but one that blocks its group returns to its old place, and the group continues. The call skips dead
+letters that another transaction has locked, and those whose unique key another job has.
+Errors: 42704 if a queue does not exist, 22004 if queue is NULL, 22023 if max_jobs is out of
+range.';
+
+CREATE FUNCTION jobq.redrive_errors(queue text, error_kind text, max_jobs int DEFAULT 1000,
+	to_queue text DEFAULT NULL, keep_steps boolean DEFAULT true)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive_errors';
+COMMENT ON FUNCTION jobq.redrive_errors IS
+'Turns dead letters with one kind of error back into jobs, as redrive() does, and returns their
+number. Those that died first come first.
+- error_kind: as list_errors() and the view dead_letters return it
+- max_jobs, to_queue, keep_steps: as for redrive()';

@@ -1,0 +1,330 @@
+-- The functions and views of ordered groups.
+
+CREATE FUNCTION jobq.alter_group(queue text, group_key text, weight int DEFAULT NULL,
+	lease interval DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT NULL,
+	reset text[] DEFAULT '{}')
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_group';
+COMMENT ON FUNCTION jobq.alter_group IS
+'Changes settings of one group, even if it has no jobs. NULL leaves a setting as it is. reset names
+the settings for which the group uses those of the queue again.
+Arguments:
+- weight: how many turns the group gets while every other group gets one, 1 .. 64
+- lease: overrides the queue''s group_lease, 1 ms .. 30 days
+- rate_limit (1 .. 1000000), rate_interval (1 ms .. 100 years): how many jobs may start per
+  interval, evenly spaced; with a rate limit, a worker takes one job at a time
+Errors: 42704 if the queue does not exist, 22023 if a value is out of range, or a setting is both
+given and reset, 22004 if queue or group_key is NULL.';
+
+CREATE FUNCTION jobq.pause_group(queue text, group_key text)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_group';
+COMMENT ON FUNCTION jobq.pause_group IS
+'Stops workers from taking jobs of a group until resume_group. This applies to every dequeue that
+begins after the pause has committed. An active job continues. The group need not have jobs, and
+pausing it twice is not an error.
+Errors: 42704 if the queue does not exist, 22023 if group_key is empty or too long, 22004 if an
+argument is NULL.';
+
+CREATE FUNCTION jobq.resume_group(queue text, group_key text)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_group';
+COMMENT ON FUNCTION jobq.resume_group IS
+'Lets workers take jobs of a paused group again. The group does not wait for the rest of its first
+job''s backoff, but keeps to its rate limit. If a dead letter blocks it, it stays blocked. Resuming
+a group that is not paused is not an error.
+Errors: as in pause_group.';
+
+CREATE FUNCTION jobq.unblock_group(queue text, group_key text, head text DEFAULT 'retry')
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unblock_group';
+COMMENT ON FUNCTION jobq.unblock_group IS
+'Lets a group continue that is blocked by a dead letter.
+head: with retry, the dead letter returns to its old place as a job with all its attempts; with
+skip, the group continues without it, and it stays a dead letter. A paused group stays paused.
+Errors: 55000 if the group is not blocked, or, with retry, if the dead letter no longer exists or
+another job has its unique key, 42704 if the queue does not exist, 22023 if group_key or head is not
+valid, 22004 if queue or group_key is NULL.';
+
+-- The table that contains the ticket of a group determines its state. A query by key uses indexes,
+-- except for the leases, which are few. Idle groups have no row in job_group, so those with
+-- settings come from group_setting. security_barrier has no effect on a view that is a UNION, so
+-- the UNION is in a subquery.
+--
+-- OFFSET 0 makes the planner look for each group in the indexes. These tables are often empty when
+-- they are analyzed. The planner would then compare all groups with all tickets.
+CREATE VIEW jobq.groups WITH (security_barrier) AS
+SELECT u.queue, u.group_key, u.state, u.jobs, u.worker, u.token, u.lease_until, u.wake_at,
+	u.blocked_reason, u.head_job_id, u.head_since, u.priority, u.turn, u.weight, u.lease,
+	u.rate_limit, CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval
+FROM (
+	SELECT q.id AS queue_id,
+		q.name AS queue,
+		g.group_key,
+		CASE
+			WHEN l.draining THEN 'MIGRATING'
+			WHEN l.token IS NOT NULL THEN 'LEASED'
+			WHEN h.group_id IS NOT NULL THEN 'BLOCKED'
+			WHEN d.group_id IS NOT NULL THEN 'WAIT'
+			ELSE 'READY'
+		END AS state,
+		(SELECT count(*) FROM jobq.group_backlog n WHERE n.group_id = g.id)
+			+ CASE WHEN l.token IS NULL THEN 0
+				ELSE (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)) END AS jobs,
+		l.worker,
+		l.token,
+		jobq._lease_end(l.token, l.lease_until) AS lease_until,
+		d.visible_at AS wake_at,
+		nullif(concat_ws('; ',
+			CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
+				coalesce((SELECT x.reason FROM jobq.dead_letter x WHERE x.id = h.dead_job),
+					'no dead letter any more')) END,
+			CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), '') AS blocked_reason,
+		coalesce(h.dead_job,
+			CASE WHEN l.token IS NOT NULL THEN (SELECT j.id FROM jobq.job j
+				WHERE j.id = ANY (l.job_ids) ORDER BY array_position(l.job_ids, j.id) LIMIT 1) END,
+			(SELECT n.job_id FROM jobq.group_backlog n WHERE n.group_id = g.id
+				ORDER BY n.group_seq, n.version DESC LIMIT 1)) AS head_job_id,
+		coalesce(h.since, l.started,
+			CASE WHEN d.group_id IS NOT NULL THEN (SELECT coalesce(n.since, j.created)
+				FROM jobq.group_backlog n
+					JOIN jobq.job j ON j.id = n.job_id
+				WHERE n.group_id = g.id
+				ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS head_since,
+		r.priority::int AS priority,
+		r.seq AS turn,
+		coalesce(s.weight, 1) AS weight,
+		coalesce(s.lease,
+			(SELECT j.group_lease FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id
+				WHERE n.group_id = g.id ORDER BY n.group_seq, n.version DESC LIMIT 1),
+			q.group_lease, q.lease) AS lease,
+		coalesce(s.rate_limit, q.group_rate_limit) AS rate_limit,
+		coalesce(s.rate_interval, q.group_rate_interval) AS rate_interval
+	FROM jobq.queue q
+		JOIN jobq.job_group g ON g.queue_id = q.id
+		LEFT JOIN LATERAL (SELECT r.priority, r.seq
+			FROM jobq.ready r
+			WHERE r.job_id = g.id AND r.lane > 1
+			OFFSET 0) r ON true
+		LEFT JOIN jobq.lease l ON l.group_id = g.id
+		LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
+			FROM jobq.blocked_group h
+			WHERE h.group_id = g.id
+			OFFSET 0) h ON true
+		LEFT JOIN LATERAL (SELECT d.group_id, d.visible_at
+			FROM jobq.delayed d
+			WHERE d.job_id = g.id AND d.group_id = g.id
+			OFFSET 0) d ON true
+		LEFT JOIN jobq.group_setting s ON s.queue_id = g.queue_id AND s.group_key = g.group_key
+	UNION ALL
+	SELECT q.id, q.name, s.group_key, 'IDLE', 0::bigint, NULL, NULL::bigint, NULL::timestamptz,
+		NULL::timestamptz, CASE WHEN s.paused THEN 'paused' END, NULL::bigint, NULL::timestamptz,
+		NULL::int, NULL::bigint, coalesce(s.weight, 1), coalesce(s.lease, q.group_lease, q.lease),
+		coalesce(s.rate_limit, q.group_rate_limit),
+		coalesce(s.rate_interval, q.group_rate_interval)
+	FROM jobq.queue q
+		JOIN jobq.group_setting s ON s.queue_id = q.id
+	WHERE NOT EXISTS (SELECT FROM jobq.job_group g
+		WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key)
+) u
+WHERE jobq._may_read(u.queue_id);
+COMMENT ON VIEW jobq.groups IS
+'Groups that have waiting or active jobs, are blocked, or have settings. A query by queue and
+group_key reads a few index pages and the leases.';
+COMMENT ON COLUMN jobq.groups.state IS
+'IDLE: no jobs. READY: can be taken. WAIT: waits for a backoff, a release with delay or its rate
+limit. LEASED: a worker has it. MIGRATING: the same, and the worker is asked to give it up. BLOCKED:
+a dead letter blocks it, or it is paused.';
+COMMENT ON COLUMN jobq.groups.jobs IS
+'Jobs in the backlog, plus unfinished jobs of the lease. Computed only if the query uses this
+column.';
+COMMENT ON COLUMN jobq.groups.worker IS 'The worker that has the lease, as named in dequeue.';
+COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state WAIT can continue.';
+COMMENT ON COLUMN jobq.groups.head_job_id IS
+'The job that the others of the group wait for: the dead job that blocks the group, the job that
+runs, or the first one in the backlog.';
+COMMENT ON COLUMN jobq.groups.head_since IS
+'Since when they wait for it: when the group was blocked or paused, when the lease began, or when
+the job began to wait for its next attempt. NULL if a worker can take the job.';
+COMMENT ON COLUMN jobq.groups.turn IS
+'The place in line of a group in the state READY. Workers take the groups of a queue in the order of
+priority and turn.';
+COMMENT ON COLUMN jobq.groups.weight IS
+'How many turns the group gets while every other group gets one. This column, lease, rate_limit and
+rate_interval show what applies to the group, whether the group or its queue sets it.';
+COMMENT ON COLUMN jobq.groups.lease IS
+'How long a lease on the group lasts if the worker does not say it.';
+COMMENT ON COLUMN jobq.groups.blocked_reason IS
+'"dead job N: reason" if the group waits for unblock_group(), "paused" if it waits for
+resume_group(), or both. A group that was paused while a worker has it is LEASED and already shows
+"paused".';
+
+-- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
+-- jobs.
+CREATE FUNCTION jobq._long_backlogs()
+	RETURNS TABLE (group_id bigint, pages bigint)
+	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
+COMMENT ON FUNCTION jobq._long_backlogs IS
+'For the view biggest_groups. Groups that begin a page of the index of group_backlog, and how many
+pages. All groups with a long backlog are among them.
+Errors: 55000 extension changed.';
+
+-- The longest backlogs, without counting all of them. _long_backlogs() finds each group that fills
+-- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
+-- only some. The subquery with OFFSET 0 reads the view groups by key.
+CREATE VIEW jobq.biggest_groups WITH (security_barrier) AS
+SELECT q.name AS queue, d.*
+FROM jobq.queue q
+	CROSS JOIN LATERAL (
+		SELECT c.group_key
+		FROM (
+			(SELECT g.id, g.group_key
+				FROM jobq._long_backlogs() b
+					JOIN jobq.job_group g ON g.id = b.group_id
+				WHERE g.queue_id = q.id
+				ORDER BY b.pages DESC
+				LIMIT 500)
+			UNION
+			(SELECT g.id, g.group_key
+				FROM jobq.job_group g
+				WHERE g.queue_id = q.id
+				ORDER BY g.group_key
+				LIMIT 500)
+		) c
+		ORDER BY (SELECT count(*) FROM jobq.group_backlog n WHERE n.group_id = c.id) DESC
+		LIMIT 100
+	) k
+	CROSS JOIN LATERAL (
+		SELECT v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_until, v.wake_at,
+			v.blocked_reason, v.head_job_id, v.head_since, v.priority, v.turn, v.weight, v.lease,
+			v.rate_limit, v.rate_interval
+		FROM jobq.groups v
+		WHERE v.queue = q.name AND v.group_key = k.group_key
+		OFFSET 0
+	) d
+WHERE jobq._may_read(q.id);
+COMMENT ON VIEW jobq.biggest_groups IS
+'Up to 100 groups of each queue with the longest backlogs, with the columns of the view groups. Add
+a condition on queue. Takes milliseconds, however many groups there are. Contains all groups with
+more than 500 jobs. If the longest backlogs are shorter, it may miss some of them.';
+
+-- Reads only the tickets of blocked groups, so the number of other groups does not matter.
+CREATE VIEW jobq.blocked_groups WITH (security_barrier) AS
+SELECT q.name AS queue,
+	g.group_key,
+	h.reason,
+	h.dead_job,
+	h.since,
+	p.paused_by
+FROM jobq.blocked_group h
+	JOIN jobq.job_group g ON g.id = h.group_id
+	JOIN jobq.queue q ON q.id = g.queue_id
+	LEFT JOIN jobq.pause p ON p.queue_id = g.queue_id AND p.group_key = g.group_key
+WHERE jobq._may_read(q.id);
+COMMENT ON VIEW jobq.blocked_groups IS
+'Groups that wait for unblock_group() or resume_group(), and since when. reason: blocked (by
+dead_job) or paused. paused_by: the role that has paused the group, if it is paused.';
+
+-- Reads the groups of a queue that have these keys, in this order, for list_groups(). The columns
+-- are those of the view groups, but a backlog counts as 1,000 jobs at most. All leases are read
+-- once, as they have no index on the group.
+CREATE FUNCTION jobq._group_rows(queue_id int, keys text[])
+	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
+		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
+		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
+		rate_limit int, rate_interval interval)
+	LANGUAGE sql STABLE ROWS 50
+AS $$
+WITH k AS MATERIALIZED (
+	SELECT k.n, k.group_key, g.id
+	FROM unnest($2) WITH ORDINALITY k (group_key, n)
+		LEFT JOIN LATERAL (SELECT g.id
+			FROM jobq.job_group g
+			WHERE g.queue_id = $1 AND g.group_key = k.group_key COLLATE "C"
+			ORDER BY g.id DESC
+			LIMIT 1) g ON true
+), l AS MATERIALIZED (
+	SELECT l.* FROM jobq.lease l WHERE l.group_id IN (SELECT k.id FROM k)
+)
+SELECT k.group_key,
+	CASE
+		WHEN k.id IS NULL THEN 'IDLE'
+		WHEN l.draining THEN 'MIGRATING'
+		WHEN l.token IS NOT NULL THEN 'LEASED'
+		WHEN h.group_id IS NOT NULL THEN 'BLOCKED'
+		WHEN d.group_id IS NOT NULL THEN 'WAIT'
+		ELSE 'READY'
+	END,
+	(SELECT count(*) FROM (SELECT FROM jobq.group_backlog n WHERE n.group_id = k.id LIMIT 1000) n)
+		+ (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)),
+	l.worker,
+	l.token,
+	jobq._lease_end(l.token, l.lease_until),
+	d.visible_at,
+	nullif(concat_ws('; ',
+		CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
+			coalesce((SELECT x.reason FROM jobq.dead_letter x WHERE x.id = h.dead_job),
+				'no dead letter any more')) END,
+		CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), ''),
+	coalesce(h.dead_job, a.id, f.job_id),
+	coalesce(h.since, l.started,
+		CASE WHEN d.group_id IS NOT NULL THEN coalesce(f.since, j.created) END),
+	r.priority::int,
+	r.seq,
+	coalesce(s.weight, 1),
+	coalesce(s.lease, j.group_lease, q.group_lease, q.lease),
+	coalesce(s.rate_limit, q.group_rate_limit),
+	CASE WHEN coalesce(s.rate_limit, q.group_rate_limit) IS NOT NULL
+		THEN coalesce(s.rate_interval, q.group_rate_interval) END
+FROM jobq.queue q
+	CROSS JOIN k
+	LEFT JOIN l ON l.group_id = k.id
+	LEFT JOIN LATERAL (SELECT r.priority, r.seq
+		FROM jobq.ready r
+		WHERE r.job_id = k.id AND r.lane > 1
+		OFFSET 0) r ON true
+	LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
+		FROM jobq.blocked_group h
+		WHERE h.group_id = k.id
+		OFFSET 0) h ON true
+	LEFT JOIN LATERAL (SELECT d.group_id, d.visible_at
+		FROM jobq.delayed d
+		WHERE d.job_id = k.id AND d.group_id = k.id
+		OFFSET 0) d ON true
+	LEFT JOIN LATERAL (SELECT s.*
+		FROM jobq.group_setting s
+		WHERE s.queue_id = $1 AND s.group_key = k.group_key COLLATE "C"
+		OFFSET 0) s ON true
+	-- the first job of the lease that has not ended, and the first one in the backlog
+	LEFT JOIN LATERAL (SELECT j.id
+		FROM jobq.job j
+		WHERE j.id = ANY (l.job_ids)
+		ORDER BY array_position(l.job_ids, j.id)
+		LIMIT 1) a ON true
+	LEFT JOIN LATERAL (SELECT n.job_id, n.since
+		FROM jobq.group_backlog n
+		WHERE n.group_id = k.id
+		ORDER BY n.group_seq, n.version DESC
+		LIMIT 1) f ON true
+	LEFT JOIN LATERAL (SELECT j.created, j.group_lease
+		FROM jobq.job j
+		WHERE j.id = f.job_id
+		OFFSET 0) j ON true
+WHERE q.id = $1
+ORDER BY k.n
+$$;
+COMMENT ON FUNCTION jobq._group_rows IS
+'Internal: reads groups by their keys, for list_groups().';
+
+CREATE FUNCTION jobq.list_groups(queue text, state text DEFAULT NULL, after text DEFAULT NULL,
+	begins text DEFAULT NULL, max_groups int DEFAULT 50)
+	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
+		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
+		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
+		rate_limit int, rate_interval interval, next text)
+	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
+COMMENT ON FUNCTION jobq.list_groups IS
+'Returns the groups of a queue page by page, with the columns of the view groups and next. A backlog
+of 1,000 jobs or more counts as 1,000.
+- state: NULL: groups that have jobs, by their key; BLOCKED: those that have waited longest first;
+  READY, WAIT, LEASED, MIGRATING; IDLE: groups that have settings and no jobs
+- after: next of the last row of the page before; NULL: the first page
+- begins: only groups whose keys begin with this text
+- max_groups: size of a page, at most 1,000
+next is not NULL in the last row if there may be more groups. The last row can have next alone.';

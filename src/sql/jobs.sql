@@ -1,0 +1,374 @@
+-- The functions and views that change, show and find jobs.
+
+CREATE FUNCTION jobq.cancel(job_id bigint)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_cancel';
+COMMENT ON FUNCTION jobq.cancel IS
+'Cancels a waiting job, or asks the worker of an active job to stop.
+Returns
+- cancelled: the job was waiting, and will never start
+- running: its worker learns of the request at its next extend; unless the worker completes the job,
+  it is cancelled when the attempt ends; a handler is interrupted at COMMIT
+- finished: the job has already ended, or is a dead letter
+- not_found: there is no such job, or job_id is NULL
+A role with enqueue can cancel the jobs that it has enqueued, a role with manage all jobs of the
+queue. If another transaction has locked the job, the call waits for it.';
+
+CREATE FUNCTION jobq.alter_job(job_id bigint, payload jsonb DEFAULT NULL,
+	priority int DEFAULT NULL, max_attempts int DEFAULT NULL)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_job';
+COMMENT ON FUNCTION jobq.alter_job IS
+'Corrects the payload, the priority or max_attempts of a job that waits, or of a dead letter. NULL
+leaves a value as it is. The job keeps its place, its start time, its dependencies and its count of
+attempts. With a new priority, it has the place that it would have if it had always had this
+priority. A dead letter stays one, and redrive and unblock_group run it with the new values. If
+another transaction has locked the job, the call waits for it.
+Errors: 42704 if the job does not exist or job_id is NULL, 55000 if it is active or finished, 42501
+if the user can read the job but has no manage on its queue, JQ004 if payload is too large, 22023 if
+a value is out of range or all are NULL.';
+
+CREATE FUNCTION jobq.reschedule(job_id bigint, run_at timestamptz DEFAULT NULL,
+	priority int DEFAULT NULL)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_reschedule';
+COMMENT ON FUNCTION jobq.reschedule IS
+'Gives a waiting job another start time or another priority. NULL leaves the value as it is. A past
+run_at means now. The job moves to the end of its priority and keeps its count of attempts. A
+pending job stays pending, and does not start before run_at. A job of a group keeps its place,
+unless the new start is in the future: then it joins the end of the backlog when it is due. If
+another transaction has locked the job, the call waits for it.
+Errors: 42704 if the job does not exist or job_id is NULL, 55000 if it is active or finished, 42501
+if the user can read the job but has no manage on its queue, 22023 if a value is out of range or
+both are NULL.';
+
+CREATE FUNCTION jobq.run_now(job_ids bigint[])
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_now';
+COMMENT ON FUNCTION jobq.run_now IS
+'Makes the delayed and pending jobs among job_ids (up to 1000000) ready, and returns how many it has
+changed.
+A pending job no longer waits for its dependencies, and a group no longer waits for the backoff of
+such a job. The call skips jobs that another transaction has locked.
+Errors: 22023 if there are too many ids.';
+
+CREATE FUNCTION jobq.delete_jobs(job_ids bigint[])
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_delete_jobs';
+COMMENT ON FUNCTION jobq.delete_jobs IS
+'Deletes the waiting and finished jobs and dead letters among job_ids (up to 1000000), and returns
+how many. Nothing of them stays in the history. The call skips active jobs, and waits for
+transactions that have locked one of the others. If it deletes a dead letter that blocks a group,
+the group continues.
+Errors: 22023 if there are too many ids.';
+
+-- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
+-- returns its id, in the transaction that has enqueued it.
+CREATE FUNCTION jobq._joining()
+	RETURNS SETOF bigint LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_joining';
+COMMENT ON FUNCTION jobq._joining IS
+'Returns the ids of jobs that this transaction has added to a group. They join the backlog of the
+group at COMMIT. For the view jobs.';
+
+-- If another transaction has locked the row of a lease, extend() notes the new end in shared
+-- memory.
+CREATE FUNCTION jobq._lease_end(token bigint, lease_until timestamptz)
+	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
+COMMENT ON FUNCTION jobq._lease_end IS
+'Returns the end of a lease, given the lease_until of its row. The end is later if the lease was
+extended while another transaction had locked the row. For the views.';
+
+-- Returns the progress that a handler has stored in its own transaction, which is still open.
+CREATE FUNCTION jobq._handler_progress(job_id bigint, token bigint)
+	RETURNS jsonb LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_handler_progress';
+COMMENT ON FUNCTION jobq._handler_progress IS
+'Returns the progress that a running handler has stored for its job, before its transaction commits.
+For the view jobs.';
+
+-- All jobs with all their data, for the view jobs. The function job() returns the same for one job
+-- (src/monitoring/job_info.c). A query by job_id uses an index in each part, except for the leases,
+-- which are few. A query that does not use the column failures does not read the failures.
+CREATE VIEW jobq.job_full AS
+SELECT u.job_id, q.name AS queue, u.state, u.name, u.priority, u.group_key, u.attempt,
+	u.max_attempts, u.run_at, u.lease_until, u.worker, u.progress, u.last_error, u.created,
+	u.started, u.finished, u.payload, u.headers, u.result, u.failures, u.deadline, u.reason,
+	u.cancel_requested, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
+	u.group_seq
+FROM (
+	-- new jobs: no attempts, so no failures
+	SELECT j.id AS job_id, j.queue_id, 'ready'::text AS state, j.name, j.priority::int AS priority,
+		j.group_key, r.attempt, j.max_attempts, NULL::timestamptz AS run_at,
+		NULL::timestamptz AS lease_until, NULL::text AS worker, NULL::jsonb AS progress,
+		NULL::text AS last_error, j.created, NULL::timestamptz AS started,
+		NULL::timestamptz AS finished, j.payload, j.headers, NULL::jsonb AS result,
+		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
+		false AS cancel_requested, j.unique_key, j.expires, j.enqueued_by, NULL::bigint AS group_seq
+	FROM jobq.job j
+		JOIN jobq.ready r ON r.queue_id = j.queue_id AND r.lane = 1 AND r.priority = j.priority
+			AND r.seq = j.id
+	UNION ALL
+	-- returned jobs
+	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
+		j.max_attempts, NULL, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL,
+		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
+				ORDER BY f.attempt)
+			FROM jobq.failure f WHERE f.job_id = j.id),
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+	FROM jobq.job j
+		JOIN jobq.ready r ON r.job_id = j.id AND r.lane = 0
+	UNION ALL
+	-- in the backlog of a group, whatever the group waits for
+	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, n.attempt,
+		j.max_attempts, NULL, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL,
+		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
+				ORDER BY f.attempt)
+			FROM jobq.failure f WHERE f.job_id = j.id),
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq
+	FROM jobq.job j
+		JOIN jobq.group_backlog n ON n.job_id = j.id
+	UNION ALL
+	-- about to join a backlog at commit; each counted attempt has left a failure
+	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
+		greatest((SELECT max(f.attempt) FROM jobq.failure f WHERE f.job_id = j.id), 0),
+		j.max_attempts, NULL, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL,
+		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
+				ORDER BY f.attempt)
+			FROM jobq.failure f WHERE f.job_id = j.id),
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+	FROM jobq._joining() g (job_id)
+		JOIN jobq.job j ON j.id = g.job_id
+	UNION ALL
+	SELECT j.id, j.queue_id, 'delayed', j.name, j.priority::int, j.group_key, d.attempt,
+		j.max_attempts, d.visible_at, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL,
+		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
+				ORDER BY f.attempt)
+			FROM jobq.failure f WHERE f.job_id = j.id),
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+	FROM jobq.job j
+		JOIN jobq.delayed d ON d.job_id = j.id
+	WHERE d.visible_at < 'infinity'
+	UNION ALL
+	-- separate from the delayed jobs, so that a query for one state does not read the other
+	SELECT j.id, j.queue_id, 'pending', j.name, j.priority::int, j.group_key, d.attempt,
+		j.max_attempts, j.run_at, NULL, NULL, NULL,
+		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		j.created, NULL, NULL, j.payload, j.headers, NULL,
+		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
+				ORDER BY f.attempt)
+			FROM jobq.failure f WHERE f.job_id = j.id),
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+	FROM jobq.job j
+		JOIN jobq.delayed d ON d.job_id = j.id
+	WHERE d.visible_at = 'infinity'
+	UNION ALL
+	-- a job in a lease is active as long as its own row exists
+	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
+		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts,
+		NULL, jobq._lease_end(l.token, l.lease_until), l.worker,
+		coalesce(
+			CASE WHEN l.session < 0 THEN jobq._handler_progress(j.id, l.token) END,
+			(SELECT p.value FROM jobq.step p
+				WHERE p.job_id = j.id AND p.kind = 'p' AND p.name = '' AND p.token = l.token)),
+		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		j.created, l.started, NULL, j.payload, j.headers, NULL,
+		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
+				ORDER BY f.attempt)
+			FROM jobq.failure f WHERE f.job_id = j.id),
+		nullif(l.deadline, 'infinity'), NULL,
+		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1, j.unique_key, j.expires,
+		j.enqueued_by,
+		l.group_seqs[array_position(l.job_ids, j.id)]
+	FROM jobq.lease l
+		JOIN jobq.job j ON j.id = ANY (l.job_ids)
+	UNION ALL
+	-- a join, so that a query for another state does not read the history
+	SELECT h.id, h.queue_id, s.state, h.name, h.priority::int, h.group_key, h.attempt,
+		h.max_attempts, NULL, NULL, h.worker, h.progress,
+		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
+		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
+		h.enqueued_by, NULL
+	FROM jobq.history h
+		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'))
+			s (code, state) ON s.code = h.state
+	UNION ALL
+	SELECT d.id, d.queue_id, 'dead', d.name, d.priority::int, d.group_key, d.attempt,
+		d.max_attempts, NULL, NULL, NULL, NULL,
+		d.last_error, d.created, NULL, d.died, d.payload, d.headers,
+		NULL, d.failures, NULL, d.reason, false, d.unique_key, NULL,
+		d.enqueued_by, NULL
+	FROM jobq.dead_letter d
+) u
+	LEFT JOIN jobq.queue q ON q.id = u.queue_id;
+COMMENT ON VIEW jobq.job_full IS
+'Every job with all its data, for the other views. The function job() returns the same for one
+job.';
+
+CREATE VIEW jobq.jobs WITH (security_barrier) AS
+SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j.max_attempts,
+	j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created, j.started, j.finished,
+	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq
+FROM jobq.job_full j
+WHERE jobq._may_read(j.queue_id, j.enqueued_by);
+COMMENT ON VIEW jobq.jobs IS
+'Every job: waiting, active, finished or dead. A role that may only enqueue sees the jobs that it
+has enqueued. A query by job_id reads a few index pages. To count jobs, use queues.';
+COMMENT ON COLUMN jobq.jobs.queue IS 'NULL if the queue was dropped.';
+COMMENT ON COLUMN jobq.jobs.state IS
+'ready, delayed, pending (waits for other jobs, see dependencies), active, completed, cancelled,
+expired or dead.';
+COMMENT ON COLUMN jobq.jobs.attempt IS
+'Number of attempts so far, including the running one. Released attempts do not count.';
+COMMENT ON COLUMN jobq.jobs.run_at IS
+'When a delayed job is due. For a pending job, its earliest start, if it has one.';
+COMMENT ON COLUMN jobq.jobs.lease_until IS 'End of an active job''s lease.';
+COMMENT ON COLUMN jobq.jobs.last_error IS 'Error of the latest failed attempt.';
+COMMENT ON COLUMN jobq.jobs.started IS
+'Start of the running or last attempt. NULL while the job waits.';
+COMMENT ON COLUMN jobq.jobs.unique_key IS
+'As enqueued. A finished job still shows its key, but another job can have it now.';
+COMMENT ON COLUMN jobq.jobs.group_seq IS
+'The place of the job in its group: the jobs of a group run in the order of this number. NULL for
+jobs without a group, and for those that are not in the backlog yet or have ended.';
+COMMENT ON COLUMN jobq.jobs.expires IS
+'When the job expires if it still waits then. NULL if it never expires, or has ended.';
+
+-- job() does not use the view job_full: to plan a query on this view takes far longer than to read
+-- the tables.
+CREATE FUNCTION jobq.job(job_id bigint)
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
+		attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text,
+		progress jsonb, last_error text, created timestamptz, started timestamptz,
+		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
+		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint)
+	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
+COMMENT ON FUNCTION jobq.job IS
+'Returns one job, whatever its state, with the columns of the view jobs and two more. No row means
+that the job never existed or is no longer kept.
+failures is a JSON array of the failed attempts, each with attempt, at and error; attempts from
+before a redrive have the numbers 0, -1 and so on. deadline is when the running attempt reaches its
+timeout.';
+
+CREATE FUNCTION jobq.find_job(queue text, unique_key text)
+	RETURNS bigint LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_find_job';
+COMMENT ON FUNCTION jobq.find_job IS
+'Returns the id of the live job that has this unique key, or NULL if there is none.
+You can pass the result to cancel, job, alter_job, reschedule, run_now and delete_jobs.
+Errors: 42704 if the queue does not exist, 22023 if unique_key is empty or too long, 22004 if queue
+is NULL.';
+
+-- The last 100 jobs of a queue. Those that have ended are searched among the last 10,000 of all
+-- queues.
+CREATE VIEW jobq.newest_jobs WITH (security_barrier) AS
+SELECT q.name AS queue, j.job_id, j.state, j.name, j.priority, j.group_key, j.attempt,
+	j.max_attempts, j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created,
+	j.started, j.finished, j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq
+FROM jobq.queue q
+	CROSS JOIN LATERAL (
+		(SELECT o.id FROM jobq.job o WHERE o.queue_id = q.id ORDER BY o.id DESC LIMIT 100)
+		UNION ALL
+		(SELECT o.id FROM jobq.dead_letter o WHERE o.queue_id = q.id ORDER BY o.id DESC LIMIT 100)
+		UNION ALL
+		(SELECT o.id
+			FROM (SELECT h.id, h.queue_id FROM jobq.history h ORDER BY h.id DESC LIMIT 10000) o
+			WHERE o.queue_id = q.id
+			ORDER BY o.id DESC
+			LIMIT 100)
+		ORDER BY id DESC
+		LIMIT 100
+	) i
+	CROSS JOIN LATERAL jobq.job(i.id) j
+WHERE jobq._may_read(q.id);
+COMMENT ON VIEW jobq.newest_jobs IS
+'The last 100 jobs of each queue, with the columns of the view jobs. Add a condition on queue. Jobs
+that have ended are only searched among the last 10,000 of all queues.';
+
+-- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. This
+-- has happened if on_job has a row in jobq.job. When on_job completes, its row here is deleted. But
+-- the history knows the batch of each member, so the second part finds those that have completed.
+CREATE VIEW jobq.dependencies WITH (security_barrier) AS
+SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
+FROM (
+	SELECT d.job_id,
+		j.queue_id,
+		d.on_job,
+		CASE
+			WHEN d.on_job = d.job_id THEN 'open'
+			WHEN d.ended IS NULL THEN 'waiting'
+			WHEN d.ended IN ('D', 'X', 'E', 'R')
+				AND EXISTS (SELECT FROM jobq.job o WHERE o.id = d.on_job) THEN 'waiting'
+			WHEN d.ended IN ('d', 'D') THEN 'dead'
+			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
+			WHEN d.ended IN ('e', 'E') THEN 'expired'
+			ELSE 'removed'
+		END AS state,
+		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
+		NULL::jsonb AS result
+	FROM jobq.dependency d
+		JOIN jobq.job j ON j.id = d.job_id
+	UNION ALL
+	SELECT h.batch, j.queue_id, h.id, 'completed', false,
+		CASE WHEN jobq._may_read(h.queue_id, h.enqueued_by) THEN h.result END
+	FROM jobq.history h
+		JOIN jobq.job j ON j.id = h.batch
+	WHERE h.batch IS NOT NULL AND h.state = 'c'
+) u
+	LEFT JOIN jobq.queue q ON q.id = u.queue_id
+WHERE jobq._may_read(u.queue_id);
+COMMENT ON VIEW jobq.dependencies IS
+'Which jobs wait for which others, one row per pair. For a batch, also which of its members have
+completed, with their results. A query by job_id or on_job reads a few index pages.';
+COMMENT ON COLUMN jobq.dependencies.queue IS 'Queue of the job that waits.';
+COMMENT ON COLUMN jobq.dependencies.on_job IS
+'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
+COMMENT ON COLUMN jobq.dependencies.state IS
+'waiting; open for a batch that close_batch() has not closed; or how on_job ended: dead, cancelled,
+expired, removed, or for a member of a batch completed.';
+COMMENT ON COLUMN jobq.dependencies.waits IS
+'False if the job does not wait for on_job any more, because it has completed, or because after_dead
+is run. Such a row is kept until the job ends.';
+COMMENT ON COLUMN jobq.dependencies.result IS
+'Result of a member of a batch that has completed. It is there as long as the history keeps the
+member (keep_completed). NULL if the user may not read the member.';
+
+CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
+	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
+	error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
+	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
+		attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text,
+		progress jsonb, last_error text, created timestamptz, started timestamptz,
+		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
+		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, next text)
+	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
+COMMENT ON FUNCTION jobq.list_jobs IS
+'Returns the jobs of a queue in one state, page by page, with the columns of job() and next.
+- state: ready, delayed, pending, active, dead, completed, cancelled, expired, or finished for the
+  last three
+- after: next of the last row of the page before; NULL: the first page
+- name, group_key: only jobs with this name, or in this group
+- has: only jobs whose payload contains this value
+- error_kind: only dead letters with this kind of error, as list_errors() returns it
+- max_jobs: size of a page, at most 1,000
+next is not NULL in the last row if there may be more jobs. A call looks at 20,000 jobs. If these
+have too few that match, the last row has no job, and created says how far the call has come.';
+
+CREATE FUNCTION jobq.search(word text)
+	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
+	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_search';
+COMMENT ON FUNCTION jobq.search IS
+'Returns what a word can mean: the job with this id, queues whose names contain the word, and unique
+keys, groups and workers whose names begin with it. kind is job, queue, unique_key, group or worker.
+Finds at most 10 of each kind, among live jobs, groups that have jobs, and workers that run one.';
+
+CREATE PROCEDURE jobq.wait_job(job_id bigint, timeout interval DEFAULT '30 s',
+	INOUT state text DEFAULT NULL, INOUT result jsonb DEFAULT NULL)
+	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_job';
+COMMENT ON PROCEDURE jobq.wait_job IS
+'Waits until a job has ended, for at most timeout (0 .. 24 hours).
+state is completed, cancelled, expired or dead; ready, delayed, pending or active if the job has not
+ended in time; NULL if the job never existed or is no longer kept, or if job_id is NULL. result is
+that of a completed job. While the call waits, it holds no snapshot, no transaction id and no lock.
+Errors: 25001 in a transaction block or a function, 22023 if timeout is out of range, 0A000 and
+55000 as in dequeue.';

@@ -1,0 +1,81 @@
+-- Metrics and events, for monitoring systems. The functions read shared memory, and the first
+-- ticket of each queue.
+
+CREATE FUNCTION jobq.metrics()
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_metrics';
+COMMENT ON FUNCTION jobq.metrics IS
+'Returns all metrics of this database in the text format of Prometheus. Reads no jobs, except for
+the first one of each queue.';
+
+-- The same as columns, for exporters that run queries.
+CREATE FUNCTION jobq.queue_metrics()
+	RETURNS TABLE (queue text, paused float8, exact float8, ready float8, delayed float8,
+		pending float8, active float8, dead float8, oldest_ready_age_seconds float8,
+		groups_ready float8, groups_waiting float8, groups_leased float8, groups_migrating float8,
+		groups_blocked float8, waiters float8, executors float8, dead_alert float8,
+		cursor_distance float8, cursor_intervals float8, enqueued_total float8,
+		completed_total float8, failed_total float8, retried_total float8, dead_total float8,
+		cancelled_total float8, expired_total float8, expired_leases_total float8,
+		claims_total float8, claim_buffers_total float8, wait_seconds float8[],
+		wait_seconds_bucket bigint[], wait_seconds_sum float8, wait_seconds_count bigint,
+		run_seconds float8[], run_seconds_bucket bigint[], run_seconds_sum float8,
+		run_seconds_count bigint)
+	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_metrics';
+COMMENT ON FUNCTION jobq.queue_metrics IS
+'Returns the metrics of each queue as columns, with the names of metrics() but without jobq_queue_.
+A histogram has four columns: the upper bounds of its buckets in seconds, their cumulative counts,
+the sum in seconds, and the count.';
+
+CREATE FUNCTION jobq.database_metrics()
+	RETURNS TABLE (enabled float8, adopted float8, handlers_stopped float8,
+		scheduler_running float8, executors float8, executors_free float8, executors_max float8,
+		queues float8, horizon_age_seconds float8, horizon_age_transactions float8,
+		totals_start_time_seconds float8)
+	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_database_metrics';
+COMMENT ON FUNCTION jobq.database_metrics IS
+'Returns the metrics of the database as columns, with the names of metrics() but without jobq_.';
+
+CREATE FUNCTION jobq.queue_rates()
+	RETURNS TABLE (queue text, seconds float8, enqueued float8, completed float8, failed float8,
+		retried float8, dead float8, cancelled float8, expired_leases float8, wait_seconds float8,
+		run_seconds float8)
+	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_rates';
+COMMENT ON FUNCTION jobq.queue_rates IS
+'Returns how fast the totals of each queue grow, per second, since the last call in any session (at
+least half a second before). NULL at the first call. wait_seconds and run_seconds are the average
+times that the jobs since then have waited and run.';
+
+CREATE FUNCTION jobq.queue_flow(hours boolean DEFAULT false)
+	RETURNS TABLE (queue text, since timestamptz, enqueued bigint[], completed bigint[],
+		failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[],
+		wait_seconds float8[])
+	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_flow';
+COMMENT ON FUNCTION jobq.queue_flow IS
+'Returns what each queue has done in the last 60 minutes, or with hours => true in the last 48
+hours. Each array has an element per minute or hour, the oldest first. since is when the first one
+began; the last one has not ended yet.
+- enqueued, completed, failed, dead, expired_leases: how many in this time, as in the view queues
+- ready: ready jobs at its end
+- wait_seconds: how long the jobs that started for the first time had waited on average
+An element is NULL if the server started later, and in wait_seconds if no job started.
+The numbers come from shared memory, so the call reads no table.
+Errors: 22004 if hours is NULL.';
+
+CREATE FUNCTION jobq.events(after bigint DEFAULT NULL, queue text DEFAULT NULL,
+	max_events int DEFAULT 1000)
+	RETURNS TABLE ("position" bigint, at timestamptz, queue_name text, event text, job_id bigint,
+		name text, attempt int, max_attempts int, delay interval, group_key text, error text,
+		count bigint, duration interval, result jsonb)
+	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_events';
+COMMENT ON FUNCTION jobq.events IS
+'Returns the events after a position, in their order. Pass the position of the last row as after in
+the next call.
+Arguments:
+- after: NULL = begin with the oldest event that is kept
+- queue: NULL = all queues that publish events
+- max_events: 1 .. 100000
+Result: position grows with each event. at is the time of the commit, delay the time until the job
+can be taken. name, group_key and error are cut to 120, 127 and 192 bytes. An event lost says that
+up to count events before the next row are gone (NULL = unknown number), because the caller read too
+late or the server was restarted.
+Errors: 42704 if the queue does not exist, 22023 if after or max_events is out of range.';

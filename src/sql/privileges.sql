@@ -1,0 +1,60 @@
+-- The privileges of roles on queues.
+
+CREATE FUNCTION jobq.grant_queue(queue text, role text, privileges text[])
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_grant_queue';
+COMMENT ON FUNCTION jobq.grant_queue IS
+'Gives a role privileges on a queue, together with the EXECUTE, SELECT and USAGE privileges that they
+need. Only the owner of the queue, members of that role and superusers can call it.
+Arguments:
+- role: a name, public, current_user or session_user
+- privileges: one or more of enqueue (add jobs), consume (take and finish jobs) and manage (change
+  the queue and its jobs, groups, schedules and handlers)
+Errors: 42704 if the queue or role does not exist, 22023 if a privilege is unknown or the array is
+empty, 22004 if an argument or a privilege is NULL.';
+
+CREATE FUNCTION jobq.revoke_queue(queue text, role text, privileges text[])
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_revoke_queue';
+COMMENT ON FUNCTION jobq.revoke_queue IS
+'Takes privileges on a queue away from a role. Revoking a privilege that was never granted is not an
+error.
+The change applies to the next call, in open sessions too. When the role has no privilege on any
+queue left, it also loses EXECUTE, SELECT and USAGE.
+Arguments and errors: as in grant_queue.';
+
+-- The views read with the privileges of their owner. These functions limit them to what the current
+-- user has privileges on. With enqueued_by, _may_read() is also true for the jobs that he has enqueued.
+CREATE FUNCTION jobq._may_read(queue_id int, enqueued_by text DEFAULT NULL)
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
+COMMENT ON FUNCTION jobq._may_read IS
+'Says whether the current user can read the jobs of the queue with this id: as its owner, with
+consume or manage, or as a member of pg_monitor. With enqueued_by, the answer is for jobs that this
+role has enqueued. If the user is a member of the role, the privilege enqueue is then enough. For
+the views.';
+
+CREATE FUNCTION jobq._may_see(queue_id int)
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_see';
+COMMENT ON FUNCTION jobq._may_see IS
+'Says whether the current user has any right on the queue with this id, or is a member of
+pg_monitor. For the views.';
+
+-- Returns what the current user may do on a queue.
+CREATE FUNCTION jobq._queue_privileges(queue_id int)
+	RETURNS text[] LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_queue_privileges';
+COMMENT ON FUNCTION jobq._queue_privileges IS
+'Internal: returns what the current user may do on a queue, for the view queues.';
+
+CREATE VIEW jobq.grants WITH (security_barrier) AS
+	SELECT q.name AS queue, a.role, a.privileges, a.grantor,
+		a.role = 'public'
+			OR EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = a.role) AS usable
+	FROM jobq.queue_acl a JOIN jobq.queue q ON q.id = a.queue_id
+	WHERE jobq._may_read(q.id) OR jobq._may_see(q.id) AND a.role IN ('public', current_user);
+COMMENT ON VIEW jobq.grants IS
+'The privileges that grant_queue() has given on queues. usable: the role exists. A user without the
+right to read a queue sees only his own privileges and those of public.';
+
+-- The update to a new version calls this at its end.
+CREATE FUNCTION jobq._grant_new_functions()
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_grant_new_functions';
+COMMENT ON FUNCTION jobq._grant_new_functions IS
+'Internal: gives the functions and views of a new version to the roles that have privileges on queues.';

@@ -1,0 +1,226 @@
+-- The functions that manage queues, and the view queues.
+
+CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT 3,
+	lease interval DEFAULT '30 s', timeout interval DEFAULT NULL,
+	backoff text DEFAULT 'exponential_jitter', backoff_base interval DEFAULT '1 s',
+	backoff_cap interval DEFAULT NULL, backoff_function text DEFAULT NULL,
+	concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT '1 s',
+	rate_burst int DEFAULT NULL, keep_completed interval DEFAULT '1 day',
+	keep_dead interval DEFAULT '30 days', dead_letter_queue text DEFAULT NULL,
+	max_payload_bytes int DEFAULT 262144, notify boolean DEFAULT false,
+	on_retry text DEFAULT 'hold', on_dead text DEFAULT 'block', group_rate_limit int DEFAULT NULL,
+	group_rate_interval interval DEFAULT '1 s', group_lease interval DEFAULT NULL,
+	isolate_above int DEFAULT NULL, events text[] DEFAULT NULL, alert_dead int DEFAULT NULL,
+	alert_dead_interval interval DEFAULT NULL, limit_name text DEFAULT NULL,
+	aging boolean DEFAULT false, on_conflict text DEFAULT 'keep')
+	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
+COMMENT ON FUNCTION jobq.create_queue IS
+'Creates a queue. Returns true, or false if the queue already exists.
+Arguments:
+- name: 1 .. 128 bytes
+- max_attempts: attempts per job
+- lease: how long a worker has to finish a job or extend its lease
+- timeout: the longest run of one attempt; NULL = no limit
+- backoff: fixed, linear, exponential, exponential_jitter or function
+- backoff_base, backoff_cap: the first and the longest wait between attempts
+- backoff_function: f(attempt int, error text) returns interval
+- concurrency: how many jobs may run at the same time; NULL = no limit
+- rate_limit, rate_interval: how many jobs may start per interval; rate_burst: how many at once
+  after a pause
+- keep_completed, keep_dead: how long finished jobs and dead letters are kept; NULL = for ever
+- dead_letter_queue: the queue that gets dead letters as new jobs
+- max_payload_bytes: the largest payload, headers, result and progress
+- notify: whether to send a NOTIFY when the queue has work
+- on_retry: while a failed job waits, its group waits too (hold) or continues (pass)
+- on_dead: after a job has become a dead letter, its group waits for unblock_group() (block) or
+  continues (skip)
+- group_rate_limit, group_rate_interval: how many jobs of each group may start per interval
+- group_lease: the lease for jobs of groups; NULL = lease
+- isolate_above: groups with a larger backlog get a lane of their own
+- events: the events to publish, of waiting, active, completed, failed, retrying, dead, cancelled,
+  expired, deleted, group_blocked, group_unblocked, or all; NULL = none
+- alert_dead: raises an alert when the queue has this many dead letters or, with
+  alert_dead_interval, when this many jobs died within the interval
+- limit_name: queues with the same name share concurrency and rate_limit
+- aging: whether one claim in eight takes a job from the priority whose next job is the oldest
+- on_conflict: what to do if the queue exists: keep leaves it as it is; replace gives it these
+  settings, and the defaults for all others, but it keeps its jobs; error raises 42710
+Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
+loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
+a value that is required is NULL.';
+
+CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
+	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
+	backoff_base interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
+	backoff_function text DEFAULT NULL, concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL,
+	rate_interval interval DEFAULT NULL, rate_burst int DEFAULT NULL,
+	keep_completed interval DEFAULT NULL, keep_dead interval DEFAULT NULL,
+	dead_letter_queue text DEFAULT NULL, max_payload_bytes int DEFAULT NULL,
+	notify boolean DEFAULT NULL, on_retry text DEFAULT NULL, on_dead text DEFAULT NULL,
+	group_rate_limit int DEFAULT NULL, group_rate_interval interval DEFAULT NULL,
+	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
+	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
+	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, reset text[] DEFAULT '{}')
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
+COMMENT ON FUNCTION jobq.alter_queue IS
+'Changes settings of a queue. NULL leaves a setting as it is. reset names the settings to put back
+to their defaults.
+Arguments and errors: as in create_queue. 42704 also if the queue does not exist.';
+
+CREATE FUNCTION jobq.rename_queue(name text, new_name text)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rename_queue';
+COMMENT ON FUNCTION jobq.rename_queue IS
+'Renames a queue. The queue keeps its jobs and settings.
+Errors: 42704 if the queue does not exist, 42710 if new_name is taken, 22023 if new_name is not
+valid, 22004 if an argument is NULL.';
+
+CREATE FUNCTION jobq.drop_queue(name text, force boolean DEFAULT false)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drop_queue';
+COMMENT ON FUNCTION jobq.drop_queue IS
+'Removes a queue and its history.
+Without force, the call fails if the queue has jobs or dead letters, or if a schedule enqueues to
+it. With force, it deletes these as well, and workers that still run a job of the queue get JQ001.
+The call waits for transactions that have locked jobs of the queue. It also removes the grants on
+the queue.
+Errors: 42704 if the queue does not exist, 55006 if it has jobs, 2BP01 if a schedule enqueues to it,
+or, even with force, if another queue sends its dead letters here, 22004 if an argument is NULL.';
+
+CREATE FUNCTION jobq.pause_queue(queue text, reason text DEFAULT NULL)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_queue';
+COMMENT ON FUNCTION jobq.pause_queue IS
+'Stops workers and handlers from taking jobs of a queue until resume_queue. Active jobs continue,
+and enqueue works.
+- reason: for people (1 .. 1000 bytes). The view queues shows it, with the role and the time
+Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if reason is empty or too
+long.';
+
+CREATE FUNCTION jobq.resume_queue(queue text)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_queue';
+COMMENT ON FUNCTION jobq.resume_queue IS
+'Lets workers and handlers take jobs of a paused queue again.
+Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
+
+CREATE FUNCTION jobq.purge_queue(queue text, states text[] DEFAULT '{ready,delayed}',
+	max_jobs int DEFAULT NULL)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_purge_queue';
+COMMENT ON FUNCTION jobq.purge_queue IS
+'Deletes the jobs of a queue that are in one of the states, and returns how many it has deleted.
+- states: ready, delayed, pending, dead, and completed, which stands for the whole history
+- max_jobs: the most jobs to delete, in the order of these states; NULL deletes all
+The call skips jobs that another transaction has locked. If it deletes a dead letter that blocks a
+group, the group continues.
+Errors: 42704 if the queue does not exist, 22023 if a state is unknown or active or max_jobs is less
+than 1, 22004 if queue or a state is NULL.';
+
+-- Returns the counts of all queues from shared memory. Counts the rows of the tables only if these
+-- are not known, as after a start of the server.
+CREATE FUNCTION jobq._queue_counts()
+	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, pending bigint, active bigint,
+		dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint,
+		retried_total bigint, dead_total bigint, cancelled_total bigint,
+		expired_leases_total bigint, expired_total bigint, oldest_ready timestamptz,
+		next_due timestamptz, exact boolean, totals_since timestamptz)
+	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
+COMMENT ON FUNCTION jobq._queue_counts IS
+'Returns the counts and totals of each queue, for the view queues. exact is false until the
+scheduler has counted the jobs after a start; until then, the call counts them in the tables.
+totals_since is when the totals began at 0.';
+
+CREATE VIEW jobq.queues WITH (security_barrier) AS
+SELECT q.name AS queue,
+	q.paused,
+	c.ready,
+	c.delayed,
+	c.pending,
+	c.active,
+	c.dead,
+	c.enqueued_total,
+	c.completed_total,
+	c.failed_total,
+	c.retried_total,
+	c.dead_total,
+	c.cancelled_total,
+	c.expired_leases_total,
+	c.expired_total,
+	CASE WHEN c.oldest_ready IS NOT NULL
+		THEN greatest(jobq.clock() - c.oldest_ready, interval '0') END AS oldest_ready_age,
+	c.next_due,
+	CASE WHEN jobq._may_see(d.id) THEN d.name END AS dead_letter_queue,
+	q.max_attempts,
+	q.lease,
+	q.timeout,
+	q.backoff,
+	q.backoff_base,
+	q.backoff_cap,
+	q.backoff_function,
+	q.keep_completed,
+	q.keep_dead,
+	q.max_payload_bytes,
+	q.notify,
+	q.on_retry,
+	q.on_dead,
+	q.group_rate_limit,
+	q.group_rate_interval,
+	q.group_lease,
+	q.isolate_above,
+	q.events,
+	q.alert_dead,
+	q.alert_dead_interval,
+	q.concurrency,
+	q.rate_limit,
+	q.rate_interval,
+	q.rate_burst,
+	q.limit_name,
+	q.aging,
+	q.owner,
+	q.created,
+	c.exact,
+	c.totals_since,
+	jobq._queue_privileges(q.id) AS privileges,
+	p.since AS paused_since,
+	p.paused_by,
+	p.reason AS pause_reason
+FROM jobq.queue q
+	LEFT JOIN jobq._queue_counts() c ON c.queue_id = q.id
+	LEFT JOIN jobq.queue d ON d.id = q.dead_letter_queue
+	LEFT JOIN jobq.pause p ON p.queue_id = q.id AND p.group_key = '' AND q.paused
+WHERE jobq._may_see(q.id);
+COMMENT ON VIEW jobq.queues IS
+'One row per queue, with counts and settings. Does not read the jobs: the counts are kept in shared
+memory.';
+COMMENT ON COLUMN jobq.queues.ready IS
+'Jobs that can be taken now, and all jobs in the backlogs of groups.';
+COMMENT ON COLUMN jobq.queues.delayed IS
+'Jobs that wait for their start time or for the next attempt.';
+COMMENT ON COLUMN jobq.queues.pending IS
+'Jobs that wait for other jobs, and batches that are open.';
+COMMENT ON COLUMN jobq.queues.active IS 'Jobs that a worker or handler has a lease on.';
+COMMENT ON COLUMN jobq.queues.dead IS 'Dead letters.';
+COMMENT ON COLUMN jobq.queues.failed_total IS 'Failed attempts, including expired leases.';
+COMMENT ON COLUMN jobq.queues.retried_total IS 'Failed attempts after which the job runs again.';
+COMMENT ON COLUMN jobq.queues.dead_total IS
+'Jobs that became dead letters, including those sent to dead_letter_queue.';
+COMMENT ON COLUMN jobq.queues.expired_leases_total IS
+'Leases that expired before their jobs ended.';
+COMMENT ON COLUMN jobq.queues.expired_total IS 'Jobs that expired while they waited.';
+COMMENT ON COLUMN jobq.queues.oldest_ready_age IS
+'Time since the next job was enqueued. For a group that can be taken, its first job counts.';
+COMMENT ON COLUMN jobq.queues.next_due IS 'When the next delayed job or waiting group is due.';
+COMMENT ON COLUMN jobq.queues.exact IS
+'False for a moment after the server has started: then the view counts the jobs in the tables.';
+COMMENT ON COLUMN jobq.queues.totals_since IS
+'When the totals began at 0: at the last start of the server, or when the extension was changed.';
+COMMENT ON COLUMN jobq.queues.privileges IS
+'What the current user may do on the queue: some of enqueue, consume, manage and own.';
+COMMENT ON COLUMN jobq.queues.paused_since IS
+'When the queue was paused. NULL if it is not paused, or if this is not known.';
+COMMENT ON COLUMN jobq.queues.paused_by IS 'The role that has paused it.';
+COMMENT ON COLUMN jobq.queues.pause_reason IS 'The reason that this role has given, or NULL.';
+
+CREATE FUNCTION jobq.adopt()
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_adopt';
+COMMENT ON FUNCTION jobq.adopt IS
+'Lets a restored or cloned database run the jobs in it. Until this call, jobs do not run in a copy.
+Leases that came with the copy are ended, and no attempt is counted. The copy never gives out an id
+or a token that the original has given out before.
+Errors: 42501 if the current user is neither a superuser nor the owner of the extension.';

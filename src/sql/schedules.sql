@@ -1,0 +1,121 @@
+-- Schedules. The scheduler enqueues their jobs at the times that cron and timezone give.
+
+CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}',
+	timezone text DEFAULT 'UTC', missed text DEFAULT 'skip', overlap text DEFAULT 'allow',
+	job_name text DEFAULT NULL, priority int DEFAULT NULL, max_attempts int DEFAULT NULL,
+	enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace')
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule';
+COMMENT ON FUNCTION jobq.schedule IS
+'Creates a schedule, which enqueues a job at the times given by cron. Returns the first of these
+times, or NULL if there is none: the schedule is not enabled, or its only time has passed.
+Arguments:
+- name: 1 .. 256 bytes. If an existing schedule gets new settings, but the same cron and timezone,
+  it keeps its next time
+- cron: five fields, or for example @hourly, every 30 seconds, at 2027-01-01 10:00
+- timezone: a name that PostgreSQL knows
+- queue, payload, job_name, priority, max_attempts: the job, as for enqueue. Its headers get
+  schedule and scheduled_for
+- missed: what to do about times at which no scheduler was running, if they are a minute late or
+  more: skip them, enqueue one job for the last, or one for each of all (at most the latest 100)
+- overlap: allow a new job while the previous one is not finished, or skip it
+- enabled: false = keep the schedule, but enqueue nothing
+- on_conflict: what to do if a schedule of that name exists: replace gives it the new settings; keep
+  leaves it as it is, and the call returns NULL; error raises 42710
+Errors: 22023 if a value is not valid, or if the only time is in the past, 42704 if the queue does
+not exist, JQ004 if payload is too large, 22004 if name, cron, queue or payload is NULL, 42501 also
+if the name belongs to a schedule that the current user may not change.';
+
+CREATE FUNCTION jobq.unschedule(name text)
+	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_unschedule';
+COMMENT ON FUNCTION jobq.unschedule IS
+'Removes a schedule and its history. Jobs that it has enqueued stay.
+Returns false if there is no schedule of that name, or none that the current user can read.
+Errors: 22004 if name is NULL, 42501 also if the current user can read the schedule but does not
+manage its queue.';
+
+-- STABLE and not IMMUTABLE, because the rules of time zones can change.
+CREATE FUNCTION jobq.schedule_next(cron text, timezone text DEFAULT 'UTC',
+	after timestamptz DEFAULT now(), n int DEFAULT 5)
+	RETURNS SETOF timestamptz LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_schedule_next';
+COMMENT ON FUNCTION jobq.schedule_next IS
+'Returns the next n (1 .. 100000) times of a cron expression after a given time, or fewer if there
+are not so many. cron and timezone are as in schedule. Changes nothing.
+Errors: 22023 if a value is not valid, 22004 if cron is NULL.';
+
+-- Unlike schedule(), the next three functions do not change the owner of the schedule.
+CREATE FUNCTION jobq.run_schedule(name text)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_schedule';
+COMMENT ON FUNCTION jobq.run_schedule IS
+'Enqueues the job of a schedule now, and returns its id. Also works for a paused schedule. The next
+time of the schedule stays the same.';
+
+CREATE FUNCTION jobq.pause_schedule(name text)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_schedule';
+COMMENT ON FUNCTION jobq.pause_schedule IS
+'A schedule enqueues no jobs until resume_schedule() is called. It keeps its owner.';
+
+CREATE FUNCTION jobq.resume_schedule(name text)
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_schedule';
+COMMENT ON FUNCTION jobq.resume_schedule IS
+'Ends the pause of a schedule, and returns its next time. This is NULL if the schedule had a single
+time, which has passed. Times during the pause do not count as missed. Also works for a broken
+schedule if its time zone is known again.';
+
+-- Who may not read the view jobs sees no payloads here either.
+CREATE VIEW jobq.schedules WITH (security_barrier) AS
+SELECT s.name,
+	q.name AS queue,
+	s.cron,
+	s.timezone,
+	CASE WHEN NOT s.enabled THEN 'disabled'
+		WHEN s.next_run IS NOT NULL THEN 'active'
+		WHEN s.finished THEN 'finished'
+		ELSE 'broken' END AS state,
+	s.next_run,
+	s.last_run,
+	s.last_job AS last_job_id,
+	s.last_outcome,
+	s.last_error,
+	s.missed,
+	s.overlap,
+	s.job_name,
+	s.priority,
+	s.max_attempts,
+	CASE WHEN has_table_privilege('jobq.jobs'::regclass, 'SELECT') THEN s.payload END AS payload,
+	s.owner,
+	s.created,
+	s.changed
+FROM jobq.schedule s
+	LEFT JOIN jobq.queue q ON q.id = s.queue_id
+WHERE jobq._may_read(s.queue_id);
+COMMENT ON VIEW jobq.schedules IS
+'Schedules with their settings, their next time and the outcome of the last one.';
+COMMENT ON COLUMN jobq.schedules.state IS
+'active; disabled; finished: its only time has passed; broken: its time zone or expression is no
+longer valid, see last_error.';
+COMMENT ON COLUMN jobq.schedules.payload IS
+'The payload of its jobs. NULL for a user without SELECT on the view jobs.';
+COMMENT ON COLUMN jobq.schedules.last_run IS
+'The latest time that the scheduler has processed, whatever the outcome.';
+COMMENT ON COLUMN jobq.schedules.last_job_id IS 'The last job that was enqueued.';
+COMMENT ON COLUMN jobq.schedules.last_outcome IS
+'enqueued, skipped, missed or failed, as in schedule_runs.';
+COMMENT ON COLUMN jobq.schedules.last_error IS
+'Why the schedule could not enqueue its job. NULL after it has succeeded again.';
+
+CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
+SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail
+FROM jobq.schedule_run r
+	JOIN jobq.schedule s ON s.name = r.schedule
+WHERE jobq._may_read(s.queue_id);
+COMMENT ON VIEW jobq.schedule_runs IS
+'The latest 100 times of each schedule, and what happened at each of them.';
+COMMENT ON COLUMN jobq.schedule_runs.instant IS 'When the time was due.';
+COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the scheduler processed it.';
+COMMENT ON COLUMN jobq.schedule_runs.outcome IS
+'enqueued; skipped: the previous job was not finished; missed: no scheduler was running, and the
+schedule''s setting missed does not ask for this job; failed: the job could not be enqueued; paused,
+resumed: somebody has called pause_schedule() or resume_schedule().';
+COMMENT ON COLUMN jobq.schedule_runs.detail IS
+'If failed, the error. If skipped, the job that was not finished. If missed, since when all times
+were missed. If somebody has paused, resumed or run the schedule, his role.';

@@ -1,0 +1,72 @@
+-- Durable workflows: the steps of a job, and the signals for which it waits.
+
+CREATE FUNCTION jobq.step(job_id bigint, token bigint, name text, result jsonb DEFAULT NULL,
+	on_conflict text DEFAULT 'keep')
+	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_step';
+COMMENT ON FUNCTION jobq.step IS
+'Stores that a step of a running job is done, with its result. Later attempts of the job get the
+results of all its steps in the column steps of dequeue. What the transaction writes besides is done
+once, together with the step.
+on_conflict says what happens if the job has a step of this name: keep = it stays as it is;
+replace = it gets the new result; error = error 42710.
+Returns true if this call has stored the result.
+Errors: JQ001 as in complete, JQ003 above 1000 steps, JQ004 if result is too large, or all results
+of the job together are 16 times as large, 22004 if job_id or name is NULL, 22023 if name is too
+long.';
+
+CREATE FUNCTION jobq.suspend(job_id bigint, token bigint, name text, timeout interval DEFAULT NULL,
+	run_at timestamptz DEFAULT NULL)
+	RETURNS TABLE (status text, payload jsonb)
+	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_suspend';
+COMMENT ON FUNCTION jobq.suspend IS
+'Ends the lease of a running job until signal() is called for it with this name, or until the time
+is over. Then the job runs again, with its steps. The attempt is not counted, and meanwhile the job
+needs no worker.
+- timeout, run_at: how long the job waits, or until when (both NULL = without end). The first call
+for a name decides; later calls do not change it.
+Returns the status suspended if the worker must stop now; signal with its payload if the signal has
+come before; timeout if the time is over; cancelled if cancel() was called for the job, which has
+ended now. After signal and timeout the worker keeps the lease, and later runs get the same answer.
+Errors: JQ001 and JQ002 as in complete, JQ003 above 1000 names, 22004 if job_id or name is NULL,
+22023 if an argument is not valid, 40001 above READ COMMITTED.';
+
+CREATE FUNCTION jobq.signal(job_id bigint, name text, payload jsonb DEFAULT NULL)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_signal';
+COMMENT ON FUNCTION jobq.signal IS
+'Sends a message to a job. If the job is suspended until a signal of this name, it runs again.
+Otherwise the signal is kept until the job asks for it. Each name can be used once per job.
+Returns ok; already if the job has got a signal of this name before, or if its wait has timed out;
+not_found if there is no live job or dead letter with this id, or if it is not one that the user may
+cancel.
+Errors: JQ003 above 1000 names, JQ004 if payload is too large, 22004 if name is NULL, 22023 if name
+is too long, 40001 above READ COMMITTED.';
+
+CREATE VIEW jobq.steps WITH (security_barrier) AS
+SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
+FROM jobq.step s
+	JOIN jobq.job j ON j.id = s.job_id
+	LEFT JOIN jobq.queue q ON q.id = j.queue_id
+WHERE s.kind = 's' AND jobq._may_read(j.queue_id, j.enqueued_by);
+COMMENT ON VIEW jobq.steps IS
+'The finished steps of live jobs, as stored by step().';
+COMMENT ON COLUMN jobq.steps.at IS 'When the result was stored.';
+
+CREATE VIEW jobq.signals WITH (security_barrier) AS
+SELECT s.job_id, q.name AS queue, s.name,
+	CASE s.outcome WHEN 's' THEN 'signal' WHEN 't' THEN 'timeout' ELSE 'waiting' END AS status,
+	s.at, s.until, s.value AS payload
+FROM jobq.step s
+	JOIN (
+		SELECT j.id, j.queue_id, j.enqueued_by FROM jobq.job j
+		UNION ALL
+		SELECT d.id, d.queue_id, d.enqueued_by FROM jobq.dead_letter d) j ON j.id = s.job_id
+	LEFT JOIN jobq.queue q ON q.id = j.queue_id
+WHERE s.kind = 'w' AND jobq._may_read(j.queue_id, j.enqueued_by);
+COMMENT ON VIEW jobq.signals IS
+'The signals for which live jobs wait, and those that jobs and dead letters have got.';
+COMMENT ON COLUMN jobq.signals.status IS
+'waiting: the job has asked for the signal, or will do so; signal: it has come; timeout: the wait is
+over without it.';
+COMMENT ON COLUMN jobq.signals.at IS 'When the status last changed.';
+COMMENT ON COLUMN jobq.signals.until IS
+'When the wait ends without a signal. NULL if the job has not asked for the signal yet.';

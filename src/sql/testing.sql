@@ -1,0 +1,27 @@
+-- For the tests of applications.
+
+-- The time of jobq's clock. Views use it, so that they agree with test_clock().
+CREATE FUNCTION jobq.clock()
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_clock_time';
+COMMENT ON FUNCTION jobq.clock IS
+'The time of jobq''s clock: that of the server, or in a test database that of test_clock().';
+
+CREATE FUNCTION jobq.test_clock(ahead interval, local boolean DEFAULT false)
+	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_clock';
+COMMENT ON FUNCTION jobq.test_clock IS
+'Sets how far the clock of jobq is ahead of the server''s clock, and returns its time. Works only in
+a database with jobq.test. Takes effect at once, also if the transaction is rolled back.
+Arguments:
+- ahead: 0 .. 100 years
+- local: only for this transaction, until it ends
+Errors: 55000 if the database is not marked as a test, 22004 if ahead is NULL, 22023 if it is out of
+range.';
+
+CREATE PROCEDURE jobq.wait_idle(queues text[], timeout interval DEFAULT '30 s',
+	INOUT idle boolean DEFAULT NULL)
+	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_idle';
+COMMENT ON PROCEDURE jobq.wait_idle IS
+'Waits until no job of the queues is ready, due or active, for at most timeout (0 .. 24 hours). idle
+is false if the time has passed before that.
+Errors: 25001 in a transaction block or a function, 42501 and 42704 as in enqueue, 22004 if queues
+or one of them is NULL, 22023 if timeout is out of range, 0A000 and 55000 as in dequeue.';
