@@ -1,143 +1,254 @@
-# An update of jobq without a pause: the new library serves the SQL objects of the version before, until somebody calls ALTER EXTENSION
-# UPDATE. Producers and workers go on meanwhile. Each loses its connection once, when the server restarts with the new library.
+# An update of jobq without a pause. The test replaces the library under load, restarts the server
+# and calls ALTER EXTENSION UPDATE. In between, the new library serves the old SQL objects.
+#
+# It updates from this source tree to a made-up next version (test/update), and from the latest
+# release if one is tagged. Each update runs in a private copy of the server's installation.
 use strict;
 use warnings;
 
+use File::Spec;
 use Jobq;
 use JobqCalls;
+use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $node = jobq_node('main', extension => 0, conf => "max_connections = 40\n");
-my ($new) = slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m;
-my ($old) = slurp_file('Makefile') =~ /^OLDVERSION = (.*)$/m;
+need_python();
 
-sub sql
+my $tmp = File::Spec->rel2abs(PostgreSQL::Test::Utils::tempdir());
+
+# Runs a command and returns its output. Returns undef if it fails.
+sub output_of
 {
-	my ($query, $db) = @_;
-	return $node->safe_psql($db // 'postgres', $query);
+	my ($out, $err);
+	eval { IPC::Run::run([@_], '<', \undef, '>', \$out, '2>', \$err) } or note($@ || $err), return;
+	chomp $out;
+	return $out;
 }
 
-# All that the extension has made, as text that does not depend on oids.
-my $catalog = q{
-	SELECT 'function ' || p.oid::regprocedure || ' ' || pg_get_functiondef(p.oid) || coalesce(p.proacl::text, '') FROM pg_proc p WHERE p.pronamespace = 'jobq'::regnamespace AND p.prokind <> 'a'
-	UNION ALL SELECT 'relation ' || c.oid::regclass || ' ' || c.relkind::text || coalesce(c.relacl::text, '') || coalesce(c.reloptions::text, '') FROM pg_class c WHERE c.relnamespace = 'jobq'::regnamespace
-	UNION ALL SELECT 'column ' || a.attrelid::regclass || ' ' || a.attnum || ' ' || a.attname || ' ' || format_type(a.atttypid, a.atttypmod) || ' ' || a.attnotnull || ' ' || a.attstorage::text
-		|| ' ' || coalesce((SELECT pg_get_expr(d.adbin, d.adrelid) FROM pg_attrdef d WHERE d.adrelid = a.attrelid AND d.adnum = a.attnum), '')
-		FROM pg_attribute a JOIN pg_class c ON c.oid = a.attrelid WHERE c.relnamespace = 'jobq'::regnamespace AND a.attnum > 0 AND NOT a.attisdropped
-	UNION ALL SELECT 'index ' || pg_get_indexdef(i.indexrelid) FROM pg_index i JOIN pg_class c ON c.oid = i.indrelid WHERE c.relnamespace = 'jobq'::regnamespace
-	UNION ALL SELECT 'constraint ' || o.conrelid::regclass || ' ' || o.conname || ' ' || pg_get_constraintdef(o.oid) FROM pg_constraint o WHERE o.connamespace = 'jobq'::regnamespace
-	UNION ALL SELECT 'trigger ' || pg_get_triggerdef(t.oid) || t.tgenabled::text FROM pg_trigger t JOIN pg_class c ON c.oid = t.tgrelid WHERE c.relnamespace = 'jobq'::regnamespace AND NOT t.tgisinternal
-	UNION ALL SELECT 'view ' || c.oid::regclass || ' ' || pg_get_viewdef(c.oid) FROM pg_class c WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'v'
-	UNION ALL SELECT 'sequence ' || s.seqrelid::regclass || ' ' || concat_ws(' ', s.seqtypid, s.seqstart, s.seqincrement, s.seqmax, s.seqmin, s.seqcache, s.seqcycle) FROM pg_sequence s
-		JOIN pg_class c ON c.oid = s.seqrelid WHERE c.relnamespace = 'jobq'::regnamespace
-	UNION ALL SELECT 'comment ' || pg_describe_object(d.classoid, d.objoid, d.objsubid) || ' ' || d.description FROM pg_description d JOIN pg_depend e ON e.classid = d.classoid AND e.objid = d.objoid
-		WHERE e.refclassid = 'pg_extension'::regclass AND e.refobjid = (SELECT oid FROM pg_extension WHERE extname = 'jobq')
-	UNION ALL SELECT 'member ' || pg_describe_object(e.classid, e.objid, e.objsubid) FROM pg_depend e
-		WHERE e.refclassid = 'pg_extension'::regclass AND e.refobjid = (SELECT oid FROM pg_extension WHERE extname = 'jobq') AND e.deptype = 'e'
-	UNION ALL SELECT 'dumped ' || t::regclass || ' ' || c FROM pg_extension, unnest(extconfig, extcondition) u (t, c) WHERE extname = 'jobq'
-	ORDER BY 1};
+my $bindir = output_of('pg_config', '--bindir');
+my ($compiler) = grep { defined output_of($_, '--version') } (split ' ', output_of('pg_config', '--cc'))[0], 'cc';
+plan skip_all => 'needs a C compiler' unless $compiler;
 
-subtest 'an updated installation is like a fresh one' => sub {
-	sql("CREATE DATABASE $_") for 'fresh', 'updated';
-	sql('CREATE EXTENSION jobq', 'fresh');
-	sql("CREATE EXTENSION jobq VERSION '$old'", 'updated');
-	sql('ALTER EXTENSION jobq UPDATE', 'updated');
-	is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}, 'updated'), $new, 'the version');
-	my %in = map { my $db = $_; ($db => { map { $_ => 1 } split /\n(?=\w+ )/, sql($catalog, $db) }) } 'fresh', 'updated';
-	cmp_ok(scalar keys %{ $in{fresh} }, '>', 1000, 'there is much to compare');
-	is(join("\n", grep { !$in{updated}{$_} } sort keys %{ $in{fresh} }), '', 'nothing is missing');
-	is(join("\n", grep { !$in{fresh}{$_} } sort keys %{ $in{updated} }), '', 'nothing is too much');
-	verify_ok($node, 'verify after the update', 'updated');
-};
+sub write_file
+{
+	my ($path, $text) = @_;
+	unlink $path;
+	append_to_file($path, $text);
+}
 
-subtest 'roles keep their privileges, and get the new functions' => sub {
-	sql("CREATE ROLE $_") for 'reader', 'producer', 'owner';
-	sql('CREATE DATABASE granted');
-	sql("CREATE EXTENSION jobq VERSION '$old'", 'granted');
-	sql(q{GRANT USAGE ON SCHEMA jobq TO owner; GRANT EXECUTE ON FUNCTION jobq.create_queue TO owner}, 'granted');
-	sql(q{SET ROLE owner; SELECT jobq.create_queue('q'); SELECT jobq.grant_queue('q', 'reader', '{consume}'), jobq.grant_queue('q', 'producer', '{enqueue}')}, 'granted');
-	my $privileges = q{SELECT r || ' ' || f || ' ' || has_function_privilege(r, p.oid, 'EXECUTE')
-		FROM unnest('{owner,producer,reader}'::text[]) r, unnest('{problems,pause_queue}'::text[]) f, pg_proc p
-		WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = f ORDER BY 1};
-	sql('ALTER EXTENSION jobq UPDATE', 'granted');
-	my $expected = join("\n", 'owner pause_queue true', 'owner problems true', 'producer pause_queue false', 'producer problems false', 'reader pause_queue false', 'reader problems true');
-	is(sql($privileges, 'granted'), $expected, 'as with a fresh installation');
-	# pg_dump leaves out what the server takes for a part of the extension.
-	my $dump = $node->basedir . '/granted.sql';
-	run_log([ 'pg_dump', '-p', $node->port, '-h', $node->host, '-f', $dump, 'granted' ]);
-	sql('CREATE DATABASE restored');
-	run_log([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-p', $node->port, '-h', $node->host, '-f', $dump, 'restored' ]);
-	is(sql($privileges, 'restored'), $expected, 'and after a restore');
-	sql("DROP DATABASE $_ WITH (FORCE)") for 'granted', 'restored';
-};
+sub version_of
+{
+	my ($tree) = @_;
+	return (slurp_file("$tree/jobq.control") =~ /^default_version = '(.*)'$/m)[0];
+}
 
-subtest 'the old SQL objects with the new library' => sub {
-	sql("CREATE DATABASE old");
-	sql("CREATE EXTENSION jobq VERSION '$old'", 'old');
-	sql(q{SELECT jobq.create_queue('q')}, 'old');
+# Copies a source tree with the objects that make has left in it, which need no compiling then.
+sub copy_tree
+{
+	my ($from, $to) = @_;
+	mkdir $to;
+	system_or_bail('cp', '-pR', (grep { -e } map { "$from/$_" } qw(.build-type Makefile jobq.control src tools)), $to);
+	return $to;
+}
+
+# Builds a source tree with the options of its last build. Further arguments are passed to make.
+sub make
+{
+	my ($tree, @arguments) = @_;
+	my $built = -e "$tree/.build-type" ? slurp_file("$tree/.build-type") : '';
+	my @options = $built =~ /(\w+=\S*)/g;
+	# Objects for another server are of no use. With another PG_CONFIG, make builds them again.
+	my ($config) = $built =~ /(\S+)$/;
+	$config = 'pg_config' unless $config && (output_of($config, '--bindir') // '') eq $bindir;
+	delete local @ENV{qw(MAKEFLAGS MAKELEVEL)};
+	system_or_bail('make', '-C', $tree, "PG_CONFIG=$config", "CC=$compiler", 'with_llvm=no', @options, @arguments);
+}
+
+# Turns a copy of a source tree into the next version, as a developer would.
+sub next_version
+{
+	my ($from) = @_;
+	my $tree = copy_tree($from, "$tmp/next");
+	my $old = version_of($from);
+	my %text = map { $_ => slurp_file("$tree/$_") } qw(jobq.control src/admin/function_privileges.c src/sql/finish.sql);
+	$text{'jobq.control'} =~ s/'\Q$old\E'/'next'/;
+	$text{'src/admin/function_privileges.c'} =~ s/objects\[\] = \{\K/{"is_old", PRIVILEGE_CONSUME},/;
+	$text{'src/sql/finish.sql'} = slurp_file('test/update/next.sql') . $text{'src/sql/finish.sql'};
+	$text{'src/next.c'} = slurp_file('test/update/next.c');
+	$text{"src/sql/updates/jobq--$old--next.sql"} = slurp_file('test/update/update.sql');
+	mkdir "$tree/src/sql/updates";
+	write_file("$tree/$_", $text{$_}) for keys %text;
+	make($tree);
+	return $tree;
+}
+
+# Starts a server that has the version of a source tree. Returns the root of its installation.
+sub start_server
+{
+	my ($name, $tree) = @_;
+	my $root = "$tmp/$name-root";
+	system_or_bail('bash', '-c', '. test/lib/server.sh && jobq_make_prefix "$0" pg_config', $root);
+	make($tree, 'install', "DESTDIR=$root");
+	$node = jobq_node($name, install => "$root$bindir/..");
+	return $root;
+}
+
+sub jobs_continue
+{
+	my ($what) = @_;
+	my $last = sql('SELECT coalesce(max(job_id), 0) FROM jobq.jobs');
+	my $query = "SELECT count(*) >= 200 FROM jobq.jobs WHERE state = 'completed' AND job_id > $last";
+	pass($what) if poll_until($what, $query);
+}
+
+# The whole update, in database postgres. Leaves the other databases at the old version.
+sub update_under_load
+{
+	my ($tree, $root) = @_;
+	my $version = q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'};
+	my $old = sql($version);
+	sql(q{SELECT jobq.create_queue('load', keep_completed => '1 hour')});
+	local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
+	my ($out, $err) = ('', '');
+	my $load = IPC::Run::start([ python(), 'test/update/load.py', '1000' ], '>', \$out, '2>', \$err);
+	poll_until('all clients are connected', q{SELECT count(*) = 8 FROM pg_stat_activity WHERE application_name = 'load'});
+	jobs_continue('jobs run with the old library');
+
+	make($tree, 'install', "DESTDIR=$root");
+	jobs_continue('jobs run with the new files on disk');
+	my ($state, $message) = sqlstate_of($node, 'SELECT FROM jobq.queues; ALTER EXTENSION jobq UPDATE');
+	is($state, '55000', 'an update before the restart fails');
+	like($message, qr/still uses the old library.*^HINT:  Restart the server/ms, 'its message says what to do');
+	is(sql($version), $old, 'it changes nothing');
+
+	$node->restart;
+	jobs_continue('jobs run with the new library and the old SQL objects');
+	sql('ALTER EXTENSION jobq UPDATE');
+	is(sql($version), version_of($tree), 'the update after the restart works');
+	jobs_continue('jobs run with the new SQL objects');
+
+	$load->signal('TERM');
+	$load->finish;
+	note($out);
+	is($err, '', 'no client met an error');
+	like($out, qr/^clients: 8, connections lost: 8, at most 1 each$/m, 'each lost one connection');
+	my ($enqueued) = $out =~ /^enqueued: (\d+)$/m;
+	my ($unsure) = $out =~ /^not known: (\d+)$/m;
+	my $found = sql('SELECT count(*) FROM jobq.jobs');
+	cmp_ok($found, '>=', $enqueued, 'no job is lost');
+	cmp_ok($found, '<=', $enqueued + $unsure, 'none is there twice');
+	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state <> 'completed'}), '0', 'all are completed');
+	verify_ok($node, 'verify after the update');
+}
+
+sub old_objects_work
+{
+	sql(q{SELECT jobq.create_queue('q'); SELECT jobq.grant_queue('q', 'reader', '{consume}')}, 'old');
 	for (jobq_calls($node, 'old'))
 	{
 		my ($name, $call) = @$_;
 		next if $name =~ /^(wait|test_clock)/;
-		my ($state, $message) = sqlstate_of($node, "SET statement_timeout = '30 s'; $call", 'old');
+		my ($state, $message) = sqlstate_of($node, $call, 'old');
 		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name()") or diag($message);
 	}
 	like(sql('SELECT jobq.metrics()', 'old'), qr/^jobq_queues \d+$/m, 'metrics()');
+
 	# Both programs that watch a server are installed before the update.
 	my ($shown, $error) = ('', '');
-	my $top = IPC::Run::start([ $node->installed_command('jobq-top'), '-d', $node->connstr('old'), '-v', 'clear=0', '-v', 'every=0.1' ], '<', \undef, '>', \$shown, '2>', \$error);
-	ok(poll_until('jobq-top', sub { $top->pump_nb if $top->pumpable; return $shown =~ /^queue .*\n(.*\n)*jobq in /m || $error }), 'jobq-top shows two rounds') or diag($shown);
+	my @top = ($node->installed_command('jobq-top'), '-d', $node->connstr('old'), '-v', 'clear=0', '-v', 'every=0.1');
+	my $top = IPC::Run::start(\@top, '<', \undef, '>', \$shown, '2>', \$error);
+	my $two_rounds = sub { $top->pump_nb if $top->pumpable; return $shown =~ /^queue .*\n(.*\n)*jobq in /m || $error };
+	ok(poll_until('jobq-top', $two_rounds), 'jobq-top shows two rounds') or diag($shown);
 	$top->kill_kill;
 	is($error, '', 'without an error');
-	my @queries = slurp_file('doc/monitoring/jobq.yaml') =~ /^  query: (?:>-\n)?(.*?)\n  metrics:/msg;
+	my @queries = slurp_file('doc/monitoring/jobq.yaml') =~ /^  query: "(.*)"$/mg;
 	is(scalar @queries, 2, 'the exporter has two queries');
-	for (@queries)
-	{
-		s/^\s*"|"$//g;
-		my ($state, $message) = sqlstate_of($node, "$_;", 'old');
-		is($state, '00000', 'the exporter can ask') or diag("$_\n$message");
-	}
+	is((sqlstate_of($node, $_, 'old'))[1], '', 'the query of the exporter works') for @queries;
+}
+
+sub catalog_is_fresh
+{
+	my $catalog = slurp_file('test/update/catalog.sql');
+	sql('ALTER EXTENSION jobq UPDATE', 'updated');
+	sql('CREATE EXTENSION jobq', 'fresh');
+	my ($fresh, $updated) = map { +{ map { $_ => 1 } split /\n(?=\w+ )/, sql($catalog, $_) } } 'fresh', 'updated';
+	cmp_ok(scalar keys %$fresh, '>', 1000, 'there is much to compare');
+	is(join("\n", grep { !$updated->{$_} } sort keys %$fresh), '', 'nothing is missing');
+	is(join("\n", grep { !$fresh->{$_} } sort keys %$updated), '', 'nothing is left over');
+}
+
+my $grants = q{
+	GRANT USAGE ON SCHEMA jobq TO owner;
+	GRANT EXECUTE ON FUNCTION jobq.create_queue TO owner;
+	SET ROLE owner;
+	SELECT jobq.create_queue('q');
+	SELECT jobq.grant_queue('q', 'reader', '{consume}'), jobq.grant_queue('q', 'producer', '{enqueue}')};
+
+sub privileges_are_kept
+{
+	my $privileges = q{
+		SELECT r || ' ' || p.proname FROM unnest('{owner,producer,reader}'::text[]) r, pg_proc p
+		WHERE p.pronamespace = 'jobq'::regnamespace AND has_function_privilege(r, p.oid, 'EXECUTE')
+		UNION ALL
+		SELECT r || ' ' || c.relname FROM unnest('{owner,producer,reader}'::text[]) r, pg_class c
+		WHERE c.relnamespace = 'jobq'::regnamespace AND has_table_privilege(r, c.oid, 'SELECT')
+		ORDER BY 1};
+	sql($grants, 'fresh');
+	my $expected = sql($privileges, 'fresh');
+	like($expected, qr/^reader dequeue$/m, 'there are privileges to compare');
+	sql('ALTER EXTENSION jobq UPDATE', 'granted');
+	is(sql($privileges, 'granted'), $expected, 'as with a fresh installation');
+	# pg_dump leaves out what the server takes for a part of the extension.
+	sql(output_of($node->installed_command('pg_dump'), $node->connstr('granted')), 'restored');
+	is(sql($privileges, 'restored'), $expected, 'and after a restore');
+}
+
+# What the made-up version adds.
+sub next_version_works
+{
+	sql(q{CREATE FUNCTION public.is_old() RETURNS boolean LANGUAGE C AS '$libdir/jobq', 'jobq_is_old'}, 'old');
+	my $session = JobqSession->new($node, db => 'old');
+	is($session->query('SELECT public.is_old()'), 't', 'the library knows that the SQL objects are old');
+	sql('ALTER EXTENSION jobq UPDATE', 'old');
+	is($session->query('SELECT jobq.is_old()'), 'f', 'an open session notices the update');
+	$session->close;
+	my $callers = q{SELECT r FROM unnest('{owner,producer,reader}'::text[]) r WHERE has_function_privilege(r, 'jobq.is_old()', 'EXECUTE')};
+	is(sql($callers, 'granted'), "owner\nreader", 'the roles that need the new function get it');
+}
+
+sub test_update
+{
+	my ($name, $from, $to) = @_;
+	my $root = start_server($name, $from);
+	sql("CREATE ROLE $_") for qw(owner producer reader);
+	sql("CREATE DATABASE $_") for qw(old updated granted fresh restored);
+	sql('CREATE EXTENSION jobq', $_) for qw(old updated granted);
+	sql($grants, 'granted');
+	subtest "$name: the update under load" => \&update_under_load, $to, $root;
+	subtest "$name: the old SQL objects with the new library" => \&old_objects_work;
+	subtest "$name: an updated installation is like a fresh one" => \&catalog_is_fresh;
+	subtest "$name: roles keep their privileges, and get the new functions" => \&privileges_are_kept;
+	subtest "$name: the new function" => \&next_version_works if version_of($to) eq 'next';
 	server_alive_ok($node);
-};
+	$node->stop;
+}
 
-subtest 'an update before the restart' => sub {
-	# The old library lacks a function of the new one. Here, both lack this one.
-	my ($guard) = slurp_file("src/sql/upgrade/$old--$new.sql") =~ /^(DO \$\$.*?^\$\$;)$/ms;
-	$guard =~ s/MODULE_PATHNAME/\$libdir\/jobq/;
-	is((sqlstate_of($node, $guard, 'old'))[0], '00000', 'the new library has all functions');
-	$guard =~ s/jobq_problems/jobq_of_tomorrow/;
-	my ($state, $message) = sqlstate_of($node, $guard, 'old');
-	is($state, '55000', 'the old one does not');
-	like($message, qr/^HINT:  Restart the server/m, 'and the message says what to do') or diag($message);
-};
+my $current = copy_tree('.', "$tmp/current");
+make($current);
+my $next = next_version($current);
+test_update('current', $current, $next);
 
-# The whole update, under load. The clients say how many jobs they have enqueued and completed, and how often they had to connect again.
-sql("CREATE EXTENSION jobq VERSION '$old'");
-sql(q{SELECT jobq.create_queue('load', keep_completed => '1 hour'); SELECT jobq.create_queue('other')});
-local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
-my ($out, $err) = ('', '');
-my $load = IPC::Run::start([ '/usr/bin/python3', 'test/update/load.py', '2000' ], '>', \$out, '2>', \$err);
-poll_until('there is load', q{SELECT completed_total > 1000 FROM jobq.queues WHERE queue = 'load'}, node => $node);
-$node->restart;
-my $before = sql(q{SELECT max(job_id) FROM jobq.jobs});
-poll_until('it goes on with the old SQL objects', "SELECT max(job_id) > $before + 1000 FROM jobq.jobs WHERE state = 'completed'", node => $node);
-sql('ALTER EXTENSION jobq UPDATE');
-$before = sql(q{SELECT max(job_id) FROM jobq.jobs});
-poll_until('and with the new ones', "SELECT max(job_id) > $before + 1000 FROM jobq.jobs WHERE state = 'completed'", node => $node);
-$load->signal('TERM');
-$load->finish;
-is($err, '', 'no client met an error');
-like($out, qr/^clients: \d+, connections lost: (\d+), at most 1 each\n/m, 'each lost one connection') or diag($out);
-my ($enqueued) = $out =~ /^enqueued: (\d+)$/m;
-my ($completed) = $out =~ /^completed: (\d+)$/m;
-my ($unsure) = $out =~ /^not known: (\d+)$/m;
-my $found = sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load'});
-cmp_ok($found, '>=', $enqueued, 'no job is lost') or diag($out);
-cmp_ok($found, '<=', $enqueued + $unsure, 'none is there twice') or diag($out);
-is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'}), '0', 'all are completed');
-note($out);
-verify_ok($node);
-server_alive_ok($node);
-$node->stop;
+SKIP:
+{
+	# The tests may run as another user than the owner of the repository.
+	my @git = ('git', '-c', 'safe.directory=*', '--git-dir', ($ENV{JOBQ_CHECKOUT} // '.') . '/.git');
+	my $tag = output_of(@git, qw(describe --tags --abbrev=0 --match v[0-9]*));
+	skip('no release is tagged', 1) unless $tag;
+	my $release = "$tmp/release";
+	system_or_bail(@git, 'archive', '--prefix=release/', '-o', "$release.tar", $tag);
+	system_or_bail('tar', '-C', $tmp, '-xf', "$release.tar");
+	# As long as the version is that of the release, the SQL objects must be the same, too.
+	test_update('release', $release, version_of($release) eq version_of($current) ? $next : $current);
+}
 done_testing();

@@ -1,7 +1,7 @@
-"""Producers and workers that go on while the server is updated: update_load.py JOBS_PER_SECOND. Called by test/t/071_extension_update.pl.
+"""The producers and workers of test/t/071_extension_update.pl: load.py JOBS_PER_SECOND.
 
-On SIGTERM the producers stop, and the workers when the queue is empty. Then it prints what the clients were answered. Any error but a
-lost connection goes to stderr. A loaded machine may not reach the rate, so only the output shows it.
+On SIGTERM the producers stop, and then the workers as soon as the queue is empty. The script then
+prints what the clients have counted. Any error but a lost connection goes to stderr.
 """
 
 import multiprocessing
@@ -13,12 +13,13 @@ import psycopg2
 
 PRODUCERS, WORKERS, BATCH = 4, 4, 10
 FORK = multiprocessing.get_context("fork")
+UNFINISHED = "SELECT ready + delayed + active FROM jobq.queues WHERE queue = 'load'"
 GONE = ("57P01", "57P02", "57P03")  # the server stops or starts
 
 
 class Client:
-    def __init__(self, counts, stop):
-        self.counts, self.stop = counts, stop
+    def __init__(self, counts):
+        self.counts = counts
         self.lost = 0
         self.connect()
 
@@ -26,7 +27,7 @@ class Client:
         limit = time.monotonic() + 60
         while True:
             try:
-                self.conn = psycopg2.connect(connect_timeout=10)
+                self.conn = psycopg2.connect(application_name="load")
                 self.conn.autocommit = True
                 return
             except psycopg2.OperationalError:
@@ -35,7 +36,7 @@ class Client:
                 time.sleep(0.02)
 
     def execute(self, sql, *params):
-        """The rows; None: the connection was lost, and nobody knows what the statement has done."""
+        """Returns the rows, or None if the connection was lost and the outcome is unknown."""
         try:
             cur = self.conn.cursor()
             cur.execute(sql, params)
@@ -58,7 +59,7 @@ class Client:
 
 
 def producer(counts, stop, pause):
-    client = Client(counts, stop)
+    client = Client(counts)
     while not stop.is_set():
         began = time.monotonic()
         rows = client.execute(
@@ -70,53 +71,39 @@ def producer(counts, stop, pause):
 
 
 def worker(counts, stop):
-    client = Client(counts, stop)
+    client = Client(counts)
     while True:
         rows = client.execute(
-            "SELECT count(*) FILTER (WHERE jobq.complete(job_id, token)) FROM jobq.dequeue('load', 50, '3 s', wait => '200 ms')"
+            "SELECT count(*) FILTER (WHERE jobq.complete(job_id, token))"
+            " FROM jobq.dequeue('load', 50, '3 s', wait => '200 ms')"
         )
-        if rows:
-            client.add("completed", rows[0][0])
-        if (
-            rows
-            and rows[0][0] == 0
-            and stop.is_set()
-            and client.execute(
-                "SELECT ready + delayed + active FROM jobq.queues WHERE queue = 'load'"
-            )
-            == [(0,)]
-        ):
+        if rows == [(0,)] and stop.is_set() and client.execute(UNFINISHED) == [(0,)]:
             break
     client.end()
 
 
 def main():
-    counts = {
-        name: FORK.Value("l", 0) for name in ("enqueued", "completed", "unsure", "lost", "most")
-    }
-    stop = FORK.Event()
-    signal.signal(signal.SIGTERM, lambda *_: stop.set())
+    counts = {name: FORK.Value("l", 0) for name in ("enqueued", "unsure", "lost", "most")}
+    stop_producers, stop_workers = FORK.Event(), FORK.Event()
+    signal.signal(signal.SIGTERM, lambda *_: stop_producers.set())
     pause = PRODUCERS * BATCH / float(sys.argv[1])
-    began = time.monotonic()
-    clients = [FORK.Process(target=producer, args=(counts, stop, pause)) for _ in range(PRODUCERS)]
-    clients += [FORK.Process(target=worker, args=(counts, stop)) for _ in range(WORKERS)]
-    for p in clients:
+    producers = [
+        FORK.Process(target=producer, args=(counts, stop_producers, pause))
+        for _ in range(PRODUCERS)
+    ]
+    workers = [FORK.Process(target=worker, args=(counts, stop_workers)) for _ in range(WORKERS)]
+    for p in producers + workers:
         p.start()
-    for p in clients[:PRODUCERS]:
+    for p in producers:
         p.join()
-    seconds = time.monotonic() - began
-    for p in clients[PRODUCERS:]:
+    stop_workers.set()
+    for p in workers:
         p.join()
     c = {name: v.value for name, v in counts.items()}
     print(
-        "clients: %d, connections lost: %d, at most %d each" % (len(clients), c["lost"], c["most"])
+        f"clients: {PRODUCERS + WORKERS}, connections lost: {c['lost']}, at most {c['most']} each"
     )
-    print(
-        "enqueued per second, with the restart: %d of %s" % (c["enqueued"] / seconds, sys.argv[1])
-    )
-    print(
-        "enqueued: %d\ncompleted: %d\nnot known: %d" % (c["enqueued"], c["completed"], c["unsure"])
-    )
+    print(f"enqueued: {c['enqueued']}\nnot known: {c['unsure']}")
 
 
 main()

@@ -1,0 +1,12 @@
+-- What the made-up next version adds to the script of a fresh installation, before finish.sql.
+
+CREATE FUNCTION jobq.is_old()
+	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_old';
+
+CREATE OR REPLACE VIEW jobq.schedule_runs WITH (security_barrier) AS
+SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail, s.cron
+FROM jobq.schedule_run r
+	JOIN jobq.schedule s ON s.name = r.schedule
+WHERE jobq._may_read(s.queue_id);
+
+CREATE INDEX dead_letter_name ON jobq.dead_letter (name);

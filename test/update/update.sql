@@ -1,0 +1,19 @@
+\echo Use "ALTER EXTENSION jobq UPDATE" to load this file. \quit
+-- The update to the made-up next version, written as src/sql/README.md describes it.
+SET LOCAL search_path TO pg_catalog, pg_temp;
+UPDATE jobq.queue_acl SET role = role WHERE false;
+SELECT jobq._may_see(0);
+
+CREATE FUNCTION jobq.is_old()
+	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_old';
+REVOKE ALL ON FUNCTION jobq.is_old FROM PUBLIC;
+
+CREATE OR REPLACE VIEW jobq.schedule_runs WITH (security_barrier) AS
+SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail, s.cron
+FROM jobq.schedule_run r
+	JOIN jobq.schedule s ON s.name = r.schedule
+WHERE jobq._may_read(s.queue_id);
+
+CREATE INDEX dead_letter_name ON jobq.dead_letter (name);
+
+SELECT jobq._grant_new_functions();
