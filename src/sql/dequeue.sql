@@ -55,7 +55,7 @@ COMMENT ON FUNCTION jobq.complete IS
 If the transaction also contains what the worker has written for the job, these writes happen
 exactly once.
 Returns true if this call completed the job, false if it was already completed with this token.
-If the lease has expired, the call still works until a worker takes the job again or somebody
+If the lease has expired, the call still works until a worker takes the job again or another call
 changes it.
 Errors: JQ001 if the lease is lost or the token does not belong to the job, JQ002 if an earlier job
 of the same group lease is not finished, JQ004 if result is too large, 22004 if job_id is NULL.

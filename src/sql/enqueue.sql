@@ -36,10 +36,10 @@ Arguments:
 If another transaction has locked the unique key, the call waits for it.
 Errors: 42704 if the queue or batch does not exist, 22004 if queue or payload is NULL, JQ004 if
 payload or headers are too large, 42710 if the unique key is taken and on_conflict is error, 42501
-also if after names a job of a queue on which the current user has no right, 55000 if the batch does
-not accept members any more, 22023 if a value is out of range, if both delay and run_at are given,
-if after contains an id that was never given out, if a member would wait for its own batch, or if
-replace is combined with after or batch.
+also if after names a job of a queue on which the current user has no privilege, 55000 if the batch
+does not accept members any more, 22023 if a value is out of range, if both delay and run_at are
+given, if after contains an id that was never allocated, if a member would wait for its own batch,
+or if replace is combined with after or batch.
 PREPARE TRANSACTION can raise 0A000 after a call with group_key, after or batch.';
 
 CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
@@ -90,5 +90,5 @@ COMMENT ON FUNCTION jobq.close_batch IS
 when all of them have completed. If no member is unfinished, this happens at once.
 Returns true if this call closed the batch, false if it was closed before or its callback does not
 wait any more. Waits for another transaction that is closing the batch.
-Errors: 42704 if the batch does not exist, or if the current user has no right to enqueue to the
+Errors: 42704 if the batch does not exist, or if the current user has no enqueue privilege on the
 callback''s queue, 22004 if batch is NULL.';

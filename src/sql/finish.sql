@@ -1,16 +1,16 @@
--- Privileges. At first, only superusers and the owner of the extension can call the functions. Members
--- of pg_monitor can read the views, including the payloads, headers and results of jobs. PUBLIC has
--- no privileges. grant_queue() and create_queue() give the other roles what they need
--- (src/cache/privileges.c).
+-- The end of the script, with all privileges. At first, only superusers and the owner of the
+-- extension can call the functions. Members of pg_monitor can read the views, including the
+-- payloads, headers and results of jobs. PUBLIC has no privileges. grant_queue() and create_queue()
+-- give the other roles what they need (src/admin/function_privileges.c).
 
--- Tells the launcher of this database when the transaction commits.
+-- The launcher learns of this database when the transaction commits.
 CREATE FUNCTION jobq._register_database()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_register_database';
 COMMENT ON FUNCTION jobq._register_database IS
-'Internal. CREATE EXTENSION calls it to tell the launcher of this database.';
+'Internal: registers this database with the launcher. CREATE EXTENSION calls it.';
 
--- The owner of the schema could replace the functions in it by his own. So the schema must not
--- belong to a role that is no superuser.
+-- The owner of the schema could replace the functions in it. So the schema must belong to a
+-- superuser.
 DO $do$
 DECLARE
 	schema_owner name;
@@ -19,7 +19,7 @@ BEGIN
 		FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner
 		WHERE n.nspname = 'jobq' AND NOT r.rolsuper AND r.rolname <> current_user;
 	IF FOUND THEN
-		RAISE EXCEPTION 'schema "jobq" belongs to role "%", who is no superuser', schema_owner
+		RAISE EXCEPTION 'schema "jobq" belongs to role "%", which is not a superuser', schema_owner
 			USING ERRCODE = 'insufficient_privilege',
 				HINT = 'Drop the schema or give it to a superuser, '
 					'then create the extension again.';

@@ -129,7 +129,7 @@ COMMENT ON VIEW jobq.groups IS
 group_key reads a few index pages and the leases.';
 COMMENT ON COLUMN jobq.groups.state IS
 'IDLE: no jobs. READY: can be taken. WAIT: waits for a backoff, a release with delay or its rate
-limit. LEASED: a worker has it. MIGRATING: the same, and the worker is asked to give it up. BLOCKED:
+limit. LEASED: a worker has it. MIGRATING: the same, and the worker is asked to release it. BLOCKED:
 a dead letter blocks it, or it is paused.';
 COMMENT ON COLUMN jobq.groups.jobs IS
 'Jobs in the backlog, plus unfinished jobs of the lease. Computed only if the query uses this
@@ -143,7 +143,7 @@ COMMENT ON COLUMN jobq.groups.head_since IS
 'Since when they wait for it: when the group was blocked or paused, when the lease began, or when
 the job began to wait for its next attempt. NULL if a worker can take the job.';
 COMMENT ON COLUMN jobq.groups.turn IS
-'The place in line of a group in the state READY. Workers take the groups of a queue in the order of
+'The position of a group in the state READY. Workers take the groups of a queue in the order of
 priority and turn.';
 COMMENT ON COLUMN jobq.groups.weight IS
 'How many turns the group gets while every other group gets one. This column, lease, rate_limit and
@@ -161,9 +161,9 @@ CREATE FUNCTION jobq._long_backlogs()
 	RETURNS TABLE (group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
 COMMENT ON FUNCTION jobq._long_backlogs IS
-'For the view biggest_groups. Groups that begin a page of the index of group_backlog, and how many
-pages. All groups with a long backlog are among them.
-Errors: 55000 extension changed.';
+'Internal: returns the groups that begin a page of the index of group_backlog, and how many pages
+they begin, for the view biggest_groups. All groups with a long backlog are among them.
+Errors: 55000 if the extension has changed.';
 
 -- The longest backlogs, without counting all of them. _long_backlogs() finds each group that fills
 -- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares

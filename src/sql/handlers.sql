@@ -35,9 +35,9 @@ An existing handler for the same name is replaced. A notice says if concurrency 
 jobq.max_executors.
 Errors: 42704 if the queue does not exist, 42883 if the function does not exist or has other
 arguments, 42725 if there are two functions of that name, 42809 if it is not a plain function, 42P13
-if it does not return void or a single value, 42501 also if the role has no right to execute it or
-if its owner does not have the privileges of the role, 22004 if queue, handler or timeout is NULL, 22023
-if a value is out of range.';
+if it does not return void or a single value, 42501 also if the role may not execute it or
+if its owner does not have the privileges of the role, 22004 if queue, handler or timeout is NULL,
+22023 if a value is out of range.';
 
 CREATE FUNCTION jobq.drop_handler(queue text, name text DEFAULT '*')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drop_handler';

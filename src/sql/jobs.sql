@@ -62,23 +62,23 @@ Errors: 22023 if there are too many ids.';
 CREATE FUNCTION jobq._joining()
 	RETURNS SETOF bigint LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_joining';
 COMMENT ON FUNCTION jobq._joining IS
-'Returns the ids of jobs that this transaction has added to a group. They join the backlog of the
-group at COMMIT. For the view jobs.';
+'Internal: returns the ids of jobs that this transaction has added to a group. They join the backlog
+of the group at COMMIT. For the view jobs.';
 
 -- If another transaction has locked the row of a lease, extend() notes the new end in shared
 -- memory.
 CREATE FUNCTION jobq._lease_end(token bigint, lease_until timestamptz)
 	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
 COMMENT ON FUNCTION jobq._lease_end IS
-'Returns the end of a lease, given the lease_until of its row. The end is later if the lease was
-extended while another transaction had locked the row. For the views.';
+'Internal: returns the end of a lease, given the lease_until of its row. The end is later if the
+lease was extended while another transaction had locked the row. For the views.';
 
 -- Returns the progress that a handler has stored in its own transaction, which is still open.
 CREATE FUNCTION jobq._handler_progress(job_id bigint, token bigint)
 	RETURNS jsonb LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_handler_progress';
 COMMENT ON FUNCTION jobq._handler_progress IS
-'Returns the progress that a running handler has stored for its job, before its transaction commits.
-For the view jobs.';
+'Internal: returns the progress that a running handler has stored for its job, before its
+transaction commits. For the view jobs.';
 
 -- All jobs with all their data, for the view jobs. The function job() returns the same for one job
 -- (src/monitoring/job_info.c). A query by job_id uses an index in each part, except for the leases,

@@ -37,7 +37,7 @@ BEGIN
 		unique_key => o.options ->> 'unique_key',
 		max_attempts => (o.options ->> 'max_attempts')::int,
 		timeout => (o.options ->> 'timeout')::interval,
-		-- One that has expired on the way comes all the same, and ends here as expired.
+		-- A job that has expired on the way is still enqueued, and then expires here.
 		expires_in => CASE WHEN o.options ? 'expires_at' THEN
 			greatest((o.options ->> 'expires_at')::timestamptz - clock_timestamp(), '1 ms') END,
 		headers => o.headers,
@@ -141,7 +141,7 @@ WITH discarded AS (
 SELECT count(*) FROM discarded
 $$;
 COMMENT ON FUNCTION jobq.discard_outbox IS
-'Gives up jobs of another database that were refused when they came, and returns how many.
+'Discards jobs of another database that were refused when they came, and returns how many.
 - source, ids: as in the table outbox
 It leaves out jobs that were not refused.';
 

@@ -3,8 +3,8 @@
 CREATE FUNCTION jobq.grant_queue(queue text, role text, privileges text[])
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_grant_queue';
 COMMENT ON FUNCTION jobq.grant_queue IS
-'Gives a role privileges on a queue, together with the EXECUTE, SELECT and USAGE privileges that they
-need. Only the owner of the queue, members of that role and superusers can call it.
+'Grants a role privileges on a queue, and with them EXECUTE, SELECT and USAGE on the objects that it
+needs. Only the owner of the queue, members of that role and superusers can call it.
 Arguments:
 - role: a name, public, current_user or session_user
 - privileges: one or more of enqueue (add jobs), consume (take and finish jobs) and manage (change
@@ -22,20 +22,21 @@ queue left, it also loses EXECUTE, SELECT and USAGE.
 Arguments and errors: as in grant_queue.';
 
 -- The views read with the privileges of their owner. These functions limit them to what the current
--- user has privileges on. With enqueued_by, _may_read() is also true for the jobs that he has enqueued.
+-- user has privileges on. With enqueued_by, _may_read() is also true for the jobs that this user
+-- has enqueued.
 CREATE FUNCTION jobq._may_read(queue_id int, enqueued_by text DEFAULT NULL)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
 COMMENT ON FUNCTION jobq._may_read IS
-'Says whether the current user can read the jobs of the queue with this id: as its owner, with
-consume or manage, or as a member of pg_monitor. With enqueued_by, the answer is for jobs that this
-role has enqueued. If the user is a member of the role, the privilege enqueue is then enough. For
-the views.';
+'Internal: returns whether the current user can read the jobs of the queue with this id: as its
+owner, with consume or manage, or as a member of pg_monitor. With enqueued_by, the answer is for
+jobs that this role has enqueued. If the user is a member of the role, the privilege enqueue is then
+enough. For the views.';
 
 CREATE FUNCTION jobq._may_see(queue_id int)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_see';
 COMMENT ON FUNCTION jobq._may_see IS
-'Says whether the current user has any right on the queue with this id, or is a member of
-pg_monitor. For the views.';
+'Internal: returns whether the current user has any privilege on the queue with this id, or is a
+member of pg_monitor. For the views.';
 
 -- Returns what the current user may do on a queue.
 CREATE FUNCTION jobq._queue_privileges(queue_id int)
@@ -50,11 +51,12 @@ CREATE VIEW jobq.grants WITH (security_barrier) AS
 	FROM jobq.queue_acl a JOIN jobq.queue q ON q.id = a.queue_id
 	WHERE jobq._may_read(q.id) OR jobq._may_see(q.id) AND a.role IN ('public', current_user);
 COMMENT ON VIEW jobq.grants IS
-'The privileges that grant_queue() has given on queues. usable: the role exists. A user without the
-right to read a queue sees only his own privileges and those of public.';
+'The privileges that grant_queue() has given on queues. usable: the role exists. A user who may not
+read a queue sees only their own privileges and those of public.';
 
--- The update to a new version calls this at its end.
+-- Each update script calls this at its end.
 CREATE FUNCTION jobq._grant_new_functions()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_grant_new_functions';
 COMMENT ON FUNCTION jobq._grant_new_functions IS
-'Internal: gives the functions and views of a new version to the roles that have privileges on queues.';
+'Internal: gives the functions and views of a new version to the roles that have privileges on
+queues.';

@@ -1,4 +1,4 @@
--- What keeps jobs from running, and the function that mends it.
+-- What keeps jobs from running, and the function that fixes it.
 
 CREATE FUNCTION jobq.explain_job(job_id bigint)
 	RETURNS text LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_explain_job';
@@ -12,8 +12,8 @@ CREATE FUNCTION jobq.job_reasons(job_id bigint)
 	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_job_reasons';
 COMMENT ON FUNCTION jobq.job_reasons IS
 'Returns the sentences of explain_job() as rows: kind, a word for programs; message, the sentence;
-fix_function and fix_arguments, a function of schema jobq that helps and its arguments by name, or NULL. Returns
-no row for NULL.';
+fix_function and fix_arguments, a function of schema jobq that helps and its arguments by name, or
+NULL. Returns no row for NULL.';
 
 CREATE FUNCTION jobq.queue_reasons(queue text)
 	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
@@ -28,7 +28,7 @@ CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 		fix_function text, fix_arguments jsonb)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
 COMMENT ON FUNCTION jobq.problems IS
-'Returns what keeps jobs from running and needs somebody, the worst first.
+'Returns what keeps jobs from running and needs attention, the worst problem first.
 - min_wait: how long the oldest job of a queue must have waited before a limit or missing workers
   count as a problem (0 .. 100 years)
 Returns for each problem:
@@ -37,8 +37,8 @@ Returns for each problem:
 - key: the group, worker, schedule or job that it is about
 - jobs: how many jobs wait or have died because of it
 - since: when it began, as far as this is known
-- message: a sentence for people
-- fix_function, fix_arguments: the function of schema jobq that mends it, and its arguments by name. NULL if no
-  function can
+- message: a sentence that describes the problem
+- fix_function, fix_arguments: the function of schema jobq that fixes it, and its arguments by name.
+  NULL if no function can
 Shows only queues whose jobs you may read. The cost does not depend on the number of jobs.
 Errors: 22004 if min_wait is NULL, 22023 if it is out of range.';

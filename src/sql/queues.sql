@@ -90,7 +90,7 @@ CREATE FUNCTION jobq.pause_queue(queue text, reason text DEFAULT NULL)
 COMMENT ON FUNCTION jobq.pause_queue IS
 'Stops workers and handlers from taking jobs of a queue until resume_queue. Active jobs continue,
 and enqueue works.
-- reason: for people (1 .. 1000 bytes). The view queues shows it, with the role and the time
+- reason: a note (1 .. 1000 bytes). The view queues shows it, with the role and the time
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if reason is empty or too
 long.';
 
@@ -122,8 +122,8 @@ CREATE FUNCTION jobq._queue_counts()
 		next_due timestamptz, exact boolean, totals_since timestamptz)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
 COMMENT ON FUNCTION jobq._queue_counts IS
-'Returns the counts and totals of each queue, for the view queues. exact is false until the
-scheduler has counted the jobs after a start; until then, the call counts them in the tables.
+'Internal: returns the counts and totals of each queue, for the view queues. exact is false until
+the scheduler has counted the jobs after a start; until then, the call counts them in the tables.
 totals_since is when the totals began at 0.';
 
 CREATE VIEW jobq.queues WITH (security_barrier) AS
@@ -221,6 +221,6 @@ CREATE FUNCTION jobq.adopt()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_adopt';
 COMMENT ON FUNCTION jobq.adopt IS
 'Lets a restored or cloned database run the jobs in it. Until this call, jobs do not run in a copy.
-Leases that came with the copy are ended, and no attempt is counted. The copy never gives out an id
-or a token that the original has given out before.
+Leases that came with the copy are ended, and no attempt is counted. The copy never allocates an id
+or a token that the original has allocated before.
 Errors: 42501 if the current user is neither a superuser nor the owner of the extension.';

@@ -1,4 +1,4 @@
--- Schedules. The scheduler enqueues their jobs at the times that cron and timezone give.
+-- Cron schedules. The scheduler enqueues their jobs at the times that cron and timezone give.
 
 CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}',
 	timezone text DEFAULT 'UTC', missed text DEFAULT 'skip', overlap text DEFAULT 'allow',
@@ -61,7 +61,7 @@ COMMENT ON FUNCTION jobq.resume_schedule IS
 time, which has passed. Times during the pause do not count as missed. Also works for a broken
 schedule if its time zone is known again.';
 
--- Who may not read the view jobs sees no payloads here either.
+-- A user who may not read the view jobs sees no payloads here either.
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
 SELECT s.name,
 	q.name AS queue,
@@ -115,7 +115,7 @@ COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the scheduler processed it.';
 COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 'enqueued; skipped: the previous job was not finished; missed: no scheduler was running, and the
 schedule''s setting missed does not ask for this job; failed: the job could not be enqueued; paused,
-resumed: somebody has called pause_schedule() or resume_schedule().';
+resumed: pause_schedule() or resume_schedule() was called.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'If failed, the error. If skipped, the job that was not finished. If missed, since when all times
-were missed. If somebody has paused, resumed or run the schedule, his role.';
+were missed. If a user has paused, resumed or run the schedule, the role of that user.';

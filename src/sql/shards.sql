@@ -1,5 +1,5 @@
--- For databases that are the shards of a greater queue. The functions of src/router find a
--- job's shard in its id, which is shard << 45 | number. Ids come in blocks of 256.
+-- The functions of a database that is a shard. A router (src/router) finds the shard of a job in
+-- its id, which is shard << 45 | number. Ids come in blocks of 256.
 
 CREATE FUNCTION jobq.set_shard(number int) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -15,7 +15,7 @@ BEGIN
 	END IF;
 	IF block >> 37 <> number THEN
 		IF block & ((1::bigint << 37) - 1) <> 0 THEN
-			RAISE EXCEPTION 'this database has given out ids of shard %', block >> 37
+			RAISE EXCEPTION 'this database has allocated ids of shard %', block >> 37
 				USING ERRCODE = 'object_not_in_prerequisite_state',
 				HINT = 'Call jobq.set_shard() before the first job.';
 		END IF;

@@ -61,7 +61,7 @@ CREATE TABLE jobq.pause (
 );
 COMMENT ON TABLE jobq.pause IS
 'One row per paused queue or group: who has paused it, when and why. For a queue, group_key is
-empty. What was paused before version 0.2.0 has no row.';
+empty.';
 
 -- The privileges of roles on queues. The tables contain the names of roles, not their oids, so that
 -- a dump can be restored before the roles exist.
@@ -134,7 +134,7 @@ CREATE INDEX ready_job ON jobq.ready (job_id) WHERE lane <> 1;
 ALTER TABLE jobq.ready REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.ready IS
 'One row per ticket that workers can take, of a job or of a group. lane: 0 returned jobs, 1 new
-jobs, 2 groups, 3 groups with a long backlog. The seq of a new job is its id. All other tickets draw
+jobs, 2 groups, 3 groups with a long backlog. The seq of a new job is its id. All other tickets get
 a new seq from the same numbers. The ticket of a group has the id of the group in job_id and in
 group_id. It has a negative seq while the group has turns left because of its weight.';
 
@@ -186,7 +186,7 @@ order of group_seqs. A job in job_ids is active as long as its row in jobq.job e
 cancel is set if cancel() was called for the n-th job. return_seq: the seq with which the ticket of
 the group returns; NULL: a new one. length: how long a lease on a group lasts from an extend on, in
 microseconds. For other jobs, how long the lease lasted when its worker last extended it. NULL: as
-the queue sets it. draining: the worker is to give up the group. drain_told: extend() has told the
+the queue sets it. draining: the worker must release the group. drain_told: extend() has told the
 worker so; NULL means no.';
 
 -- Unique keys. While a job has a key, its row in jobq.job shows this. If unique_for keeps the key
@@ -317,7 +317,7 @@ CREATE TABLE jobq.draining_worker (
 );
 COMMENT ON TABLE jobq.draining_worker IS
 'One row per worker for which drain_worker() was called. Sessions that began before requested get no
-jobs under this name. pause is NULL as soon as the worker has no group left to give up.';
+jobs under this name. pause is NULL as soon as the worker has no group left to release.';
 
 CREATE TABLE jobq.failure (
 	job_id  bigint NOT NULL,
@@ -600,7 +600,8 @@ $do$;
 CREATE FUNCTION jobq._settings_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_settings_changed';
 COMMENT ON FUNCTION jobq._settings_changed IS
-'Trigger function: makes every session read the settings again when a change to them commits.';
+'Internal: the trigger that makes every session read the settings again when a change to them
+commits.';
 
 DO $do$
 DECLARE
@@ -630,7 +631,8 @@ ALTER TABLE jobq.handler ENABLE ALWAYS TRIGGER settings_changed;
 CREATE FUNCTION jobq._handlers_changed()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_handlers_changed';
 COMMENT ON FUNCTION jobq._handlers_changed() IS
-'Trigger function: makes the scheduler read the handlers again when a change to them commits.';
+'Internal: the trigger that makes the scheduler read the handlers again when a change to them
+commits.';
 
 DO $do$
 DECLARE

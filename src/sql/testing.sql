@@ -1,10 +1,11 @@
--- For the tests of applications.
+-- The functions for the tests of applications.
 
 -- The time of jobq's clock. Views use it, so that they agree with test_clock().
 CREATE FUNCTION jobq.clock()
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_clock_time';
 COMMENT ON FUNCTION jobq.clock IS
-'The time of jobq''s clock: that of the server, or in a test database that of test_clock().';
+'Returns the time of jobq''s clock: that of the server, or in a test database that of
+test_clock().';
 
 CREATE FUNCTION jobq.test_clock(ahead interval, local boolean DEFAULT false)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_clock';

@@ -3,7 +3,7 @@
 --
 -- One statement reads all tables, so with one snapshot. A transaction that commits meanwhile is
 -- seen completely or not at all, and cannot look like a violation. Sequences have no snapshot, but
--- they only grow, so it does no harm to read them later.
+-- they only grow, so they can be read later.
 --
 -- The counters in shared memory have no snapshot either. verify() compares them only if no
 -- transaction can have changed them between the snapshot and the reading:
@@ -313,7 +313,7 @@ BEGIN ATOMIC
 				OR EXISTS (SELECT FROM generate_subscripts(l.group_seqs, 1) i
 					WHERE l.group_seqs[i] >= l.group_seqs[i + 1]))
 	UNION ALL
-	-- Workers give up only groups. These come from the lanes of groups.
+	-- Only leases on groups are drained. These come from the lanes of groups.
 	SELECT 'lease_lane',
 		format('Lease %s of group %s has lane %s and draining %s, which do not match.',
 		l.token, coalesce(l.group_id::text, 'none'), l.lane, l.draining)
@@ -536,7 +536,7 @@ BEGIN ATOMIC
 	FROM dead_letter_chain c
 	WHERE c.id = c.start
 	UNION ALL
-	-- No number is greater than those already drawn, so none is drawn twice.
+	-- No number is greater than those already allocated, so none is allocated twice.
 	SELECT 'id_sequence',
 		format('The table %s contains number %s, which is after block %s of job_block_seq.',
 		m.kind, m.highest, b.block)

@@ -3,7 +3,7 @@
 CREATE FUNCTION jobq.drain_worker(worker text, step int DEFAULT 5, pause interval DEFAULT '1 s')
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drain_worker';
 COMMENT ON FUNCTION jobq.drain_worker IS
-'Gives a worker no more jobs, and asks it to give up its groups step by step. Returns how many group
+'Gives a worker no more jobs, and asks it to release its groups step by step. Returns how many group
 leases it still has. Repeat the call until it returns 0.
 At most step (1 .. 10000) leases are marked at a time, and the scheduler marks more after every
 pause (1 ms .. 30 days) until the worker has none left. The worker gets drain from extend. When it
@@ -16,8 +16,8 @@ Errors: 22023 if a value is out of range, 22004 if worker is NULL.';
 CREATE FUNCTION jobq.undrain_worker(worker text)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_undrain_worker';
 COMMENT ON FUNCTION jobq.undrain_worker IS
-'Lets a worker get jobs again after drain_worker. It keeps the groups that it was not yet told to
-give up. Returns false if the worker was not drained.
+'Lets a worker get jobs again after drain_worker. It keeps the groups that it was not yet asked to
+release. Returns false if the worker was not drained.
 Errors: 22023 if worker is empty or too long, 22004 if it is NULL.';
 
 CREATE FUNCTION jobq.end_leases(worker text, queue text DEFAULT NULL)
@@ -36,9 +36,9 @@ CREATE FUNCTION jobq._lease_counts(silent boolean)
 		draining boolean, jobs int, last_heartbeat timestamptz)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_lease_counts';
 COMMENT ON FUNCTION jobq._lease_counts(boolean) IS
-'Returns the leases of the queues whose jobs the current user can read, the number of unfinished
-jobs in each, and when its worker was last heard. silent: only leases that their workers have not
-extended for long. For the view workers and for problems().';
+'Internal: returns the leases of the queues whose jobs the current user can read, the number of
+unfinished jobs in each, and the last heartbeat of its worker. silent: only leases that their
+workers have not extended for long. For the view workers and for problems().';
 
 CREATE VIEW jobq.workers WITH (security_barrier) AS
 SELECT l.worker,
@@ -62,7 +62,7 @@ COMMENT ON COLUMN jobq.workers.worker IS
 COMMENT ON COLUMN jobq.workers.lease_until IS 'End of the lease that ends first.';
 COMMENT ON COLUMN jobq.workers.expired IS
 'Leases that have expired but whose jobs have not been returned yet.';
-COMMENT ON COLUMN jobq.workers.draining IS 'Leases on groups that the worker is asked to give up.';
+COMMENT ON COLUMN jobq.workers.draining IS 'Leases on groups that the worker is asked to release.';
 COMMENT ON COLUMN jobq.workers.last_heartbeat IS
-'When the worker last took or extended a lease. A running handler counts as heard now. NULL if this
-is not known, because the lease of a group has an unusual length.';
+'When the worker last took or extended a lease. For a running handler, it is the current time. NULL
+if this is not known, because the lease of a group has an unusual length.';
