@@ -2,9 +2,11 @@
 -- generate.sql gives them the names, arguments and results of jobq's functions.
 
 INSERT INTO body VALUES ('enqueue', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.enqueue;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch);
+TARGET jobq.enqueue;
 $body$), ('open_batch', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.open_batch;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch);
+TARGET jobq.open_batch;
 $body$);
 
 -- A worker asks for the time in the statement that claims jobs, once for each job. A shard that
@@ -24,7 +26,8 @@ DECLARE
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
-		RETURN QUERY SELECT * FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
+		RETURN QUERY SELECT *
+			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19);
 		RETURN;
 	END IF;
@@ -33,9 +36,11 @@ BEGIN
 					array_agg(k.i::int ORDER BY k.i) AS positions
 				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
 				GROUP BY 1) p,
-			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
-				jobq_router.pick('group_keys', $7, n, p.positions), jobq_router.pick('unique_keys', $8, n, p.positions),
-				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
+			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions),
+				$3, $4, $5, $6, jobq_router.pick('group_keys', $7, n, p.positions),
+				jobq_router.pick('unique_keys', $8, n, p.positions),
+				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions),
+				$13, $14, $15, $16, $17, $18, $19) r
 		ORDER BY 1;
 END
 $body$);
@@ -49,8 +54,8 @@ DECLARE
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	IF jobq_router.spread($1) > 1 THEN
-		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt, t.max_attempts,
-				t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
+		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt,
+				t.max_attempts, t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
 			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
 		RETURN;
 	END IF;
@@ -59,7 +64,8 @@ BEGIN
 	END IF;
 	LOOP
 		RETURN QUERY SELECT * FROM jobq_router.dequeue(jobq_router.of_queue($1), $1, $2, $3, $4,
-			CASE WHEN till IS NULL THEN $5 ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END, $6, $7);
+			CASE WHEN till IS NULL THEN $5
+				ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END, $6, $7);
 		EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 	END LOOP;
 END
@@ -68,18 +74,20 @@ SELECT * FROM jobq_router.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, 
 $body$);
 
 -- The router asks the shards one after the other, in the order of the queues. Among those of one
--- queue, it begins where this session last found a job. If none has a job, it waits at each of them in
--- turn. So a job starts at once if a worker waits at its shard, and else after up to 250 ms for each
--- other shard.
+-- queue, it begins where this session last found a job. If none has a job, it waits at each of them
+-- in turn. So a job starts at once if a worker waits at its shard, and else after up to 250 ms for
+-- each other shard.
 --
 -- A shard that fails is left out for 5 seconds. The call fails if all of them do.
 INSERT INTO body VALUES ('dequeue_any', 'plpgsql', $body$
 DECLARE
-	till timestamptz := clock_timestamp() + CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
+	till timestamptz := clock_timestamp()
+		+ CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
 	shards int := jobq_router.shards();
 	last int := nullif(current_setting('jobq_router.last', true), '');
 	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
-	places int[] := jobq_router.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, shards);
+	places int[] := jobq_router.shard_order(queues,
+		CASE WHEN random() > 1.0 / 32 THEN last END, shards);
 	several boolean := cardinality(places) > 1;
 	up int[] := CASE WHEN several THEN jobq_router.reachable(places) ELSE places END;
 	asked int := 0;
@@ -94,16 +102,18 @@ BEGIN
 		-- Without a queue, a shard says what is wrong.
 		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
-			here := jobq_router.here(p, queues, shards);
+			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
 		END IF;
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
-				WHEN NOT several THEN interval '1 s' WHEN asked >= cardinality(up) THEN '250 ms' ELSE '0' END) END;
+				WHEN NOT several THEN interval '1 s'
+				WHEN asked >= cardinality(up) THEN '250 ms'
+				ELSE '0' END) END;
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
-				group_batch, groups, max_here);
+			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease,
+				worker, wait_here, group_batch, groups, max_here);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
@@ -147,7 +157,8 @@ BEGIN
 	PERFORM jobq_router.check_names($1, $4);
 	FOREACH p IN ARRAY jobq_router.place($1) LOOP
 		done := done + jobq_router.redrive(p, $1,
-			CASE WHEN $2 IS NOT NULL THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
+			CASE WHEN $2 IS NOT NULL
+				THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
 			$3 - done::int, $4, $5);
 		EXIT WHEN done >= $3;
 	END LOOP;
@@ -173,7 +184,8 @@ BEGIN
 		RETURN NULL;
 	ELSIF old <> p AND $12 <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
 		RAISE EXCEPTION 'schedule "%" has a queue on another shard', $1
-			USING ERRCODE = 'duplicate_object', HINT = 'Pass on_conflict => ''replace'' to move it.';
+			USING ERRCODE = 'duplicate_object',
+			HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
 	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
 	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
@@ -187,7 +199,7 @@ BEGIN
 	IF $2 IS NULL OR jobq_router.spread($2) > 1 THEN
 		RAISE EXCEPTION 'events have positions only within a shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Name a queue that lies on one shard, or connect to each shard.';
+			HINT = 'Name a queue that is stored on one shard, or connect to each shard.';
 	END IF;
 	RETURN QUERY SELECT * FROM jobq_router.events(jobq_router.of_queue($2), $1, $2, $3);
 END
@@ -198,7 +210,8 @@ DECLARE
 BEGIN
 	LOOP
 		SELECT j.state, j.result INTO $3, $4 FROM @extschema@.job($1) j;
-		EXIT WHEN $3 IS NULL OR $3 IN ('completed', 'dead', 'cancelled', 'expired') OR clock_timestamp() >= till;
+		EXIT WHEN $3 IS NULL OR $3 IN ('completed', 'dead', 'cancelled', 'expired')
+			OR clock_timestamp() >= till;
 		PERFORM pg_sleep(pause);
 		pause := least(pause * 1.5, 0.25);
 	END LOOP;

@@ -1,13 +1,14 @@
--- What the functions that take jobs need, above all when their queues lie on more than one shard.
+-- Internal functions for taking jobs, above all when their queues are stored on more than one
+-- shard.
 
 -- Does for a router what src/base/spare_memory.c does for a shard: it allocates one large block, so
--- that the session stops giving its memory back to the kernel after each batch. It is IMMUTABLE, so it
--- runs only when its caller is planned.
+-- that the session stops returning its memory to the kernel after each batch. It is IMMUTABLE, so
+-- it runs only when its caller is planned.
 CREATE FUNCTION jobq_router.keep_spare_memory() RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN octet_length(repeat(repeat(' ', 1024), 512));
 
--- The shards that have answered lately. If there is none, all of them are worth a try.
+-- The shards that have answered lately. If there is none, returns all of them.
 CREATE FUNCTION jobq_router.reachable(places int[]) RETURNS int[]
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -20,14 +21,15 @@ BEGIN
 	END IF;
 	up := ARRAY(
 		SELECT p FROM unnest(places) p
-		WHERE coalesce((failed ->> p::text)::float8, 0) < extract(epoch FROM clock_timestamp()) - 5);
+		WHERE coalesce((failed ->> p::text)::float8, 0)
+			< extract(epoch FROM clock_timestamp()) - 5);
 	RETURN CASE WHEN up = '{}' THEN places ELSE up END;
 END
 $$;
 
 -- The shards of some queues, in the order in which a worker asks them: that of the queues. Those of
--- one queue begin with the preferred one, if the queue lies there, and else with any.
-CREATE FUNCTION jobq_router.in_turn(queues text[], preferred int, shards int) RETURNS int[]
+-- one queue begin with the preferred one, if the queue is stored there, and else with any.
+CREATE FUNCTION jobq_router.shard_order(queues text[], preferred int, shards int) RETURNS int[]
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -50,8 +52,9 @@ BEGIN
 END
 $$;
 
--- The positions of the queues that lie on a shard. A shard also gets each NULL, and refuses it.
-CREATE FUNCTION jobq_router.here(at int, queues text[], shards int) RETURNS int[]
+-- The positions of the queues that are stored on a shard. A shard also gets each NULL, and refuses
+-- it.
+CREATE FUNCTION jobq_router.queues_on(at int, queues text[], shards int) RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -69,7 +72,8 @@ BEGIN
 END
 $$;
 
--- The body of complete_and_dequeue. PL/pgSQL refuses an argument that has the name of a result column.
+-- The body of complete_and_dequeue. PL/pgSQL refuses an argument that has the name of a result
+-- column.
 CREATE FUNCTION jobq_router.complete_and_take(
 	done bigint,
 	done_token bigint,
@@ -85,15 +89,18 @@ CREATE FUNCTION jobq_router.complete_and_take(
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	till timestamptz := clock_timestamp() + CASE WHEN done IS NULL AND wait BETWEEN '1 s' AND '24 h' THEN wait END;
+	till timestamptz := clock_timestamp()
+		+ CASE WHEN done IS NULL AND wait BETWEEN '1 s' AND '24 h' THEN wait END;
 BEGIN
 	IF (CASE WHEN done IS NULL THEN jobq_router.spread(queue) = 1
 		ELSE jobq_router.of_id(done) = ANY (jobq_router.place(queue)) END) THEN
 		LOOP
 			RETURN QUERY SELECT d.*
-				FROM jobq_router.complete_and_dequeue(CASE WHEN done IS NULL THEN jobq_router.of_queue(queue) ELSE jobq_router.of_id(done) END,
+				FROM jobq_router.complete_and_dequeue(CASE WHEN done IS NULL
+					THEN jobq_router.of_queue(queue) ELSE jobq_router.of_id(done) END,
 					done, done_token, queue, result, max_jobs, lease, worker,
-					CASE WHEN till IS NULL THEN wait ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END,
+					CASE WHEN till IS NULL THEN wait
+						ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END,
 					group_batch, groups) d;
 			EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 		END LOOP;

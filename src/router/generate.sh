@@ -1,9 +1,11 @@
 #!/bin/bash
-# Writes generated.sql from the functions of jobq in this checkout. With --check, only says whether it is up to date.
+# Writes generated.sql from the functions of jobq in this checkout.
+# With --check, only reports whether that file is up to date.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
+# shellcheck source=test/lib/server.sh
 . "$here/../../test/lib/server.sh"
-jobq_start
+jobq_start fsync=off
 jobq_sql 'CREATE EXTENSION jobq'
 made=$(mktemp)
 trap 'rm -f "$made"; jobq_cleanup' EXIT

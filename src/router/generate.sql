@@ -1,10 +1,10 @@
--- Prints the functions and views of jobq_router, made from those of jobq in the database that psql is
--- connected to. So their names, arguments, defaults and results cannot differ.
+-- Prints the functions and views of jobq_router, made from those of jobq in the database that psql
+-- is connected to. So their names, arguments, defaults and results cannot differ.
 --
 --	psql -XAtq -v ON_ERROR_STOP=1 -f src/router/generate.sql
 --
 -- The table "route" says for each function of jobq where it runs. A function without a route is an
--- error: whoever adds one to jobq decides what it does on a router.
+-- error: for each new function of jobq, its author decides what it does on a router.
 SET client_min_messages = warning;
 SET search_path = pg_catalog, pg_temp;
 BEGIN;
@@ -23,28 +23,29 @@ BEGIN;
 -- schedule: on the shard that has the schedule of this name
 -- own: its body is in bodies.sql
 -- refused: it belongs to the database that has the data
--- absent: nobody calls it, or only in a shard
+-- absent: it is internal, or only useful on a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
-	('id', '{ack,alter_job,cancel,close_batch,complete,explain_job,extend,fail,job,job_reasons,nack,progress,release,
-		reschedule,signal,step,suspend}'),
+	('id', '{ack,alter_job,cancel,close_batch,complete,explain_job,extend,fail,job,job_reasons,nack,
+		progress,release,reschedule,signal,step,suspend}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{error_kind,schedule_next}'),
 	('every', '{verify}'),
 	('reachable', '{problems,queue_flow,search}'),
 	('page', '{list_errors,list_groups,list_jobs}'),
 	('schedule', '{pause_schedule,resume_schedule,run_schedule}'),
-	('queue', '{alter_queue,create_queue,drop_handler,drop_queue,grant_queue,pause_queue,purge_queue,
-		redrive_errors,resume_queue,revoke_queue,set_handler}'),
+	('queue', '{alter_queue,create_queue,drop_handler,drop_queue,grant_queue,pause_queue,
+		purge_queue,redrive_errors,resume_queue,revoke_queue,set_handler}'),
 	('all', '{drain_worker,end_leases,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{clock,complete_and_dequeue,dequeue,dequeue_any,enqueue,enqueue_many,events,find_job,
 		open_batch,queue_reasons,redrive,rename_queue,schedule,wait_job}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,wait,wait_any,wait_idle}'),
-	('absent', '{database_metrics,discard_outbox,_enqueue_received,_enqueue_relayed,_grant_new_functions,_group_rows,_handler_progress,_handlers_changed,_joining,_lease_counts,
-		_lease_end,_long_backlogs,_may_read,_may_see,metrics,outbox_metrics,_queue_counts,queue_metrics,
-		queue_rates,_queue_privileges,_receive_job,receive_outbox,_register_database,retry_outbox,set_shard,_settings_changed,
-		stop_handlers}');
+	('absent', '{database_metrics,discard_outbox,metrics,outbox_metrics,queue_metrics,queue_rates,
+		receive_outbox,retry_outbox,set_shard,stop_handlers}');
+INSERT INTO route
+SELECT 'absent', array_agg(proname) FROM pg_proc
+WHERE pronamespace = 'jobq'::regnamespace AND starts_with(proname, '_');
 
 -- The functions of jobq. call: the arguments as $2, $3, ..; the first one is the shard.
 CREATE TEMP TABLE f AS
@@ -54,7 +55,8 @@ SELECT p.proname AS name, r.route, p.prokind AS kind, p.proretset AS returns_set
 	pg_get_function_result(p.oid) AS result,
 	p.pronargs AS n,
 	p.proargnames AS argument_names,
-	ARRAY(SELECT format_type(t, NULL) FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY u(t, i) ORDER BY i) AS types,
+	ARRAY(SELECT format_type(t, NULL)
+		FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY u(t, i) ORDER BY i) AS types,
 	(SELECT string_agg('$' || i, ', ' ORDER BY i) FROM generate_series(1, p.pronargs) i) AS passed
 FROM pg_proc p
 	LEFT JOIN route r ON p.proname = ANY (r.names)
@@ -69,7 +71,8 @@ BEGIN
 END
 $$;
 
-SELECT format('CREATE TYPE jobq_router.taken AS %s;', substr(result, 6)) FROM f WHERE name = 'dequeue';
+SELECT format('CREATE TYPE jobq_router.taken AS %s;', substr(result, 6))
+FROM f WHERE name = 'dequeue';
 
 -- The call of a function on one shard, for those that need more than one of them. $1 is the
 -- shard; then come the arguments of jobq's function.
@@ -101,9 +104,10 @@ INSERT INTO body
 SELECT name, 'sql', format('SELECT jobq_router.%I(jobq_router.of_schedule($1), %s)', name, passed)
 FROM f WHERE route = 'schedule';
 
--- The body of a function that returns the rows of all shards that answer. It fails if none does. The function
--- jobq_router.NAME(at, ..) returns those of one.
-CREATE FUNCTION pg_temp.of_reachable(name text, passed text, answer text DEFAULT 'RETURN QUERY SELECT * FROM jobq_router.%I(%s);')
+-- The body of a function that returns the rows of all shards that answer. It fails if none does.
+-- The function jobq_router.NAME(at, ..) returns those of one.
+CREATE FUNCTION pg_temp.of_reachable(name text, passed text,
+	answer text DEFAULT 'RETURN QUERY SELECT * FROM jobq_router.%I(%s);')
 	RETURNS text
 	LANGUAGE sql
 RETURN format($body$#variable_conflict use_column
@@ -115,7 +119,8 @@ BEGIN
 			$body$ || answer || $body$
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -127,7 +132,8 @@ SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed) FROM f WHERE route = 
 
 INSERT INTO body
 SELECT name, 'plpgsql', pg_temp.of_reachable(name, passed,
-	CASE WHEN returns_set THEN 'RETURN QUERY SELECT * FROM jobq_router.%I(%s); RETURN;' ELSE 'RETURN jobq_router.%I(%s);' END)
+	CASE WHEN returns_set THEN 'RETURN QUERY SELECT * FROM jobq_router.%I(%s); RETURN;'
+		ELSE 'RETURN jobq_router.%I(%s);' END)
 FROM f WHERE route = 'one';
 
 INSERT INTO body
@@ -135,7 +141,8 @@ SELECT name, 'plpgsql', format('BEGIN PERFORM jobq_router.refuse(%L); END', name
 FROM f WHERE route = 'refused';
 
 INSERT INTO body
-SELECT name, 'sql', format('SELECT %s(jobq_router.%I(%s)) FROM generate_series(0, jobq_router.shards() - 1) i',
+SELECT name, 'sql',
+	format('SELECT %s(jobq_router.%I(%s)) FROM generate_series(0, jobq_router.shards() - 1) i',
 	CASE result WHEN 'boolean' THEN 'bool_or' ELSE 'sum' END, name, concat_ws(', ', 'i', passed))
 FROM f WHERE route = 'all';
 
@@ -157,8 +164,9 @@ SELECT name, 'plpgsql', concat_ws(E'\n',
 	CASE WHEN result <> 'void' THEN E'\tRETURN done;' END,
 	'END')
 FROM f,
-	LATERAL (SELECT string_agg(CASE WHEN argument_names[i] IN ('concurrency', 'rate_limit', 'rate_burst')
-		THEN format('jobq_router.share($%s, %L, i, n)', i, argument_names[i])
+	LATERAL (SELECT string_agg(CASE
+		WHEN argument_names[i] IN ('concurrency', 'rate_limit', 'rate_burst')
+			THEN format('jobq_router.share($%s, %L, i, n)', i, argument_names[i])
 		WHEN argument_names[i] = 'max_jobs' THEN format('$%s - coalesce(done, 0)::int', i)
 		ELSE '$' || i END, ', ' ORDER BY i) AS shared
 		FROM generate_series(1, n) i) a
@@ -171,12 +179,14 @@ SELECT name, 'plpgsql', concat_ws(E'\n',
 	'#variable_conflict use_column', 'DECLARE', E'\ts record;', E'\taway text;',
 	CASE WHEN returns_set THEN E'\tr record;\n\tanswers text[];' ELSE E'\tdone bigint := 0;' END,
 	'BEGIN', E'\tIF jobq_router.of_one(job_ids) THEN',
-	format(CASE WHEN returns_set THEN E'\t\tRETURN QUERY SELECT * FROM %s;\n\t\tRETURN;' ELSE E'\t\tRETURN %s;' END,
+	format(CASE WHEN returns_set THEN E'\t\tRETURN QUERY SELECT * FROM %s;\n\t\tRETURN;'
+		ELSE E'\t\tRETURN %s;' END,
 		format('jobq_router.%I(jobq_router.of_first(job_ids), %s)', name, passed)),
 	E'\tEND IF;',
 	E'\tFOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP\n\t\tBEGIN',
 	format(CASE WHEN returns_set
-		THEN E'\t\t\tFOR r IN SELECT * FROM jobq_router.%I(s.at, %s) WITH ORDINALITY a(job_id, status, i) LOOP\n'
+		THEN E'\t\t\tFOR r IN SELECT * FROM jobq_router.%I(s.at, %s) '
+			'WITH ORDINALITY a(job_id, status, i) LOOP\n'
 			'\t\t\t\tanswers[s.positions[r.i]] := r.status;\n\t\t\tEND LOOP;'
 		ELSE E'\t\t\tdone := done + jobq_router.%I(s.at, %s);' END, name, picked),
 	$$		EXCEPTION WHEN OTHERS THEN
@@ -187,14 +197,17 @@ SELECT name, 'plpgsql', concat_ws(E'\n',
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, '
+			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;$$,
-	CASE WHEN returns_set THEN E'\tRETURN QUERY SELECT * FROM unnest(job_ids, answers);' ELSE E'\tRETURN done;' END,
+	CASE WHEN returns_set THEN E'\tRETURN QUERY SELECT * FROM unnest(job_ids, answers);'
+		ELSE E'\tRETURN done;' END,
 	'END')
 FROM f,
 	LATERAL (SELECT string_agg(CASE WHEN types[i] LIKE '%[]' OR argument_names[i] = 'results'
-		THEN format('jobq_router.pick(%L, $%s, cardinality(job_ids), s.positions)', argument_names[i], i)
+		THEN format('jobq_router.pick(%L, $%s, cardinality(job_ids), s.positions)',
+			argument_names[i], i)
 		ELSE '$' || i END, ', ' ORDER BY i) AS picked
 		FROM generate_series(1, n) i) a
 WHERE route = 'sets';
@@ -203,23 +216,29 @@ WHERE route = 'sets';
 
 -- PL/Proxy sends times as text, which the shard must not read as another day.
 SELECT format(E'CREATE %s @extschema@.%I(%s)%s\n\tLANGUAGE %s%s\nAS $$\n%s\n$$;',
-	CASE kind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END, name, arguments, E'\n\tRETURNS ' || result, language,
-	CASE WHEN route <> 'refused' AND 'timestamp with time zone' = ANY (types) THEN ' SET datestyle = ''ISO''' ELSE '' END,
+	CASE kind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END, name, arguments,
+	E'\n\tRETURNS ' || result, language,
+	CASE WHEN route <> 'refused' AND 'timestamp with time zone' = ANY (types)
+		THEN ' SET datestyle = ''ISO''' ELSE '' END,
 	btrim(body, E'\n'))
 FROM f JOIN body USING (name)
 ORDER BY name;
 
 -- The small views. What a shard counts is summed for each queue.
 CREATE TEMP TABLE v AS
-SELECT c.relname AS name, a.attname AS column, format_type(a.atttypid, a.atttypmod) AS type, a.attnum AS n
+SELECT c.relname AS name, a.attname AS column, format_type(a.atttypid, a.atttypmod) AS type,
+	a.attnum AS n
 FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0
 WHERE c.relnamespace = 'jobq'::regnamespace
-	AND c.relname IN ('biggest_groups', 'grants', 'handlers', 'queues', 'schedules', 'schedule_runs', 'workers');
+	AND c.relname IN ('biggest_groups', 'grants', 'handlers', 'queues', 'schedules',
+		'schedule_runs', 'workers');
 
 SELECT format(E'CREATE FUNCTION jobq_router.%1$I(at int) RETURNS TABLE (%2$s)\n\tLANGUAGE plproxy\n'
 	'AS $$ CLUSTER ''jobq''; RUN ON $1; SELECT %3$s FROM jobq.%1$I v; $$;\n'
-	'CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s)\n\tLANGUAGE plpgsql\nAS $$\n%4$s\n$$;', name,
-	string_agg(format('%I %s', v.column, type), ', ' ORDER BY n), string_agg(format('v.%I', v.column), ', ' ORDER BY n),
+	'CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s)\n\tLANGUAGE plpgsql\n'
+	'AS $$\n%4$s\n$$;', name,
+	string_agg(format('%I %s', v.column, type), ', ' ORDER BY n),
+	string_agg(format('v.%I', v.column), ', ' ORDER BY n),
 	pg_temp.of_reachable(name, NULL))
 FROM v GROUP BY name ORDER BY name;
 
@@ -228,7 +247,8 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 	'GRANT SELECT ON @extschema@.%1$I TO PUBLIC;', name,
 	CASE name WHEN 'queues' THEN string_agg(CASE
 			WHEN v.column = 'queue' THEN 'v.queue'
-			WHEN type = 'bigint' OR v.column IN ('concurrency', 'rate_limit', 'rate_burst') THEN format('sum(v.%1$I)::%2$s AS %1$I', v.column, type)
+			WHEN type = 'bigint' OR v.column IN ('concurrency', 'rate_limit', 'rate_burst')
+				THEN format('sum(v.%1$I)::%2$s AS %1$I', v.column, type)
 			WHEN type = 'boolean' THEN format('bool_and(v.%1$I) AS %1$I', v.column)
 			WHEN type = 'timestamp with time zone' THEN format('min(v.%1$I) AS %1$I', v.column)
 			WHEN v.column = 'oldest_ready_age' THEN 'max(v.oldest_ready_age) AS oldest_ready_age'

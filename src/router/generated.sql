@@ -231,7 +231,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, '
+			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
@@ -277,7 +278,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, '
+			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN done;
@@ -293,8 +295,8 @@ DECLARE
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	IF jobq_router.spread($1) > 1 THEN
-		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt, t.max_attempts,
-				t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
+		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt,
+				t.max_attempts, t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
 			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
 		RETURN;
 	END IF;
@@ -303,7 +305,8 @@ BEGIN
 	END IF;
 	LOOP
 		RETURN QUERY SELECT * FROM jobq_router.dequeue(jobq_router.of_queue($1), $1, $2, $3, $4,
-			CASE WHEN till IS NULL THEN $5 ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END, $6, $7);
+			CASE WHEN till IS NULL THEN $5
+				ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END, $6, $7);
 		EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 	END LOOP;
 END
@@ -313,11 +316,13 @@ CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 
 	LANGUAGE plpgsql
 AS $$
 DECLARE
-	till timestamptz := clock_timestamp() + CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
+	till timestamptz := clock_timestamp()
+		+ CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
 	shards int := jobq_router.shards();
 	last int := nullif(current_setting('jobq_router.last', true), '');
 	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
-	places int[] := jobq_router.in_turn(queues, CASE WHEN random() > 1.0 / 32 THEN last END, shards);
+	places int[] := jobq_router.shard_order(queues,
+		CASE WHEN random() > 1.0 / 32 THEN last END, shards);
 	several boolean := cardinality(places) > 1;
 	up int[] := CASE WHEN several THEN jobq_router.reachable(places) ELSE places END;
 	asked int := 0;
@@ -332,16 +337,18 @@ BEGIN
 		-- Without a queue, a shard says what is wrong.
 		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
-			here := jobq_router.here(p, queues, shards);
+			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
 		END IF;
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
-				WHEN NOT several THEN interval '1 s' WHEN asked >= cardinality(up) THEN '250 ms' ELSE '0' END) END;
+				WHEN NOT several THEN interval '1 s'
+				WHEN asked >= cardinality(up) THEN '250 ms'
+				ELSE '0' END) END;
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease, worker, wait_here,
-				group_batch, groups, max_here);
+			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease,
+				worker, wait_here, group_batch, groups, max_here);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
@@ -409,7 +416,8 @@ CREATE FUNCTION @extschema@.enqueue(queue text, payload jsonb DEFAULT '{}'::json
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.enqueue;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch);
+TARGET jobq.enqueue;
 $$;
 CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_keys text[] DEFAULT NULL::text[], unique_keys text[] DEFAULT NULL::text[], max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval)
 	RETURNS TABLE(ord integer, job_id bigint, status text)
@@ -421,7 +429,8 @@ DECLARE
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
-		RETURN QUERY SELECT * FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
+		RETURN QUERY SELECT *
+			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19);
 		RETURN;
 	END IF;
@@ -430,9 +439,11 @@ BEGIN
 					array_agg(k.i::int ORDER BY k.i) AS positions
 				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
 				GROUP BY 1) p,
-			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions), $3, $4, $5, $6,
-				jobq_router.pick('group_keys', $7, n, p.positions), jobq_router.pick('unique_keys', $8, n, p.positions),
-				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions), $13, $14, $15, $16, $17, $18, $19) r
+			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions),
+				$3, $4, $5, $6, jobq_router.pick('group_keys', $7, n, p.positions),
+				jobq_router.pick('unique_keys', $8, n, p.positions),
+				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions),
+				$13, $14, $15, $16, $17, $18, $19) r
 		ORDER BY 1;
 END
 $$;
@@ -449,7 +460,8 @@ BEGIN
 			RETURN jobq_router.error_kind(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -465,7 +477,7 @@ BEGIN
 	IF $2 IS NULL OR jobq_router.spread($2) > 1 THEN
 		RAISE EXCEPTION 'events have positions only within a shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Name a queue that lies on one shard, or connect to each shard.';
+			HINT = 'Name a queue that is stored on one shard, or connect to each shard.';
 	END IF;
 	RETURN QUERY SELECT * FROM jobq_router.events(jobq_router.of_queue($2), $1, $2, $3);
 END
@@ -510,7 +522,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, '
+			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
@@ -550,7 +563,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, '
+			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
@@ -642,7 +656,8 @@ CREATE FUNCTION @extschema@.open_batch(queue text, payload jsonb DEFAULT '{}'::j
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch); TARGET jobq.open_batch;
+CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch);
+TARGET jobq.open_batch;
 $$;
 CREATE FUNCTION @extschema@.pause_group(queue text, group_key text)
 	RETURNS void
@@ -682,7 +697,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.problems(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -724,7 +740,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.queue_flow(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -748,7 +765,8 @@ BEGIN
 	PERFORM jobq_router.check_names($1, $4);
 	FOREACH p IN ARRAY jobq_router.place($1) LOOP
 		done := done + jobq_router.redrive(p, $1,
-			CASE WHEN $2 IS NOT NULL THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
+			CASE WHEN $2 IS NOT NULL
+				THEN ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
 			$3 - done::int, $4, $5);
 		EXIT WHEN done >= $3;
 	END LOOP;
@@ -805,7 +823,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, '
+			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
@@ -892,7 +911,8 @@ BEGIN
 		END;
 	END LOOP;
 	IF away IS NOT NULL THEN
-		RAISE EXCEPTION 'a shard does not answer, so the call has reached only the jobs of the others'
+		RAISE EXCEPTION 'a shard does not answer, '
+			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN done;
@@ -918,7 +938,8 @@ BEGIN
 		RETURN NULL;
 	ELSIF old <> p AND $12 <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
 		RAISE EXCEPTION 'schedule "%" has a queue on another shard', $1
-			USING ERRCODE = 'duplicate_object', HINT = 'Pass on_conflict => ''replace'' to move it.';
+			USING ERRCODE = 'duplicate_object',
+			HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
 	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
 	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
@@ -940,7 +961,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.schedule_next(i, $1, $2, $3, $4); RETURN;
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -960,7 +982,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.search(i, $1);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1058,7 +1081,8 @@ DECLARE
 BEGIN
 	LOOP
 		SELECT j.state, j.result INTO $3, $4 FROM @extschema@.job($1) j;
-		EXIT WHEN $3 IS NULL OR $3 IN ('completed', 'dead', 'cancelled', 'expired') OR clock_timestamp() >= till;
+		EXIT WHEN $3 IS NULL OR $3 IN ('completed', 'dead', 'cancelled', 'expired')
+			OR clock_timestamp() >= till;
 		PERFORM pg_sleep(pause);
 		pause := least(pause * 1.5, 0.25);
 	END LOOP;
@@ -1079,7 +1103,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.biggest_groups(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1101,7 +1126,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.grants(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1123,7 +1149,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.handlers(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1145,7 +1172,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.queues(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1167,7 +1195,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.schedule_runs(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1189,7 +1218,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.schedules(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;
@@ -1211,7 +1241,8 @@ BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.workers(i);
 			answered := true;
 		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.left_out(i, SQLSTATE, SQLERRM) OR NOT answered AND i = jobq_router.shards() - 1 THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
 				RAISE;
 			END IF;
 		END;

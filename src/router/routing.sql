@@ -1,10 +1,10 @@
--- Where jobs lie. The names and numbers alone decide this, so a router stores nothing, and two routers
--- cannot disagree.
+-- The functions that find the shard of a job. Names and ids alone decide this, so a router stores
+-- nothing, and two routers cannot disagree.
 --
--- The shard of a job is in its id: shard << 45 | number. The place of a queue is that of its
--- name up to the first dot. So orders, orders.mail and orders.dead lie on one shard, and a queue
--- can name another as the place of its dead letters. If that part of the name ends in /N, the queue
--- is spread over N shards: mail/4 lies on 4 of them, and mail/4.dead on the same ones.
+-- The shard of a job is in its id: shard << 45 | number. The name of a queue, up to the first dot,
+-- determines its shard. So orders, orders.mail and orders.dead are stored on one shard, and one of
+-- them can be the dead_letter_queue of another. If that part of the name ends in /N, the queue is
+-- spread over N shards: mail/4 is stored on 4 of them, and mail/4.dead on the same ones.
 --
 -- PL/Proxy takes the last bits of a shard's number, so the functions need not know how many
 -- shards there are.
@@ -21,6 +21,9 @@ BEGIN
 END
 $$;
 CREATE SCHEMA jobq_router;
+COMMENT ON SCHEMA jobq_router IS
+'set_shards(), check(), place() and relay() are for administrators. The other functions are
+internal.';
 GRANT USAGE ON SCHEMA @extschema@, jobq_router TO PUBLIC;
 
 CREATE FUNCTION jobq_router.of_id(id bigint) RETURNS int
@@ -56,7 +59,8 @@ BEGIN
 END
 $$;
 
--- All shards of a queue, the first one first. Raises 22023 if there are fewer than its name says.
+-- All shards of a queue, beginning with its first one. Raises 22023 if there are fewer than its
+-- name says.
 CREATE FUNCTION jobq_router.place(queue text, shards int DEFAULT jobq_router.shards()) RETURNS int[]
 	LANGUAGE plpgsql IMMUTABLE SET search_path = pg_catalog, pg_temp
 AS $$
@@ -76,19 +80,21 @@ BEGIN
 END
 $$;
 
--- Whether an error says that a shard or its pooler does not answer, or is not yet the primary server.
+-- Returns true if an error says that a shard or its pooler does not answer, or is not yet the
+-- primary server.
 CREATE FUNCTION jobq_router.unreachable(state text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN state ~ '^(08|53|57P|XX000|25006)';
 
--- Whether the answer of all shards can do without the one that has raised this error: it does not
--- answer, which a warning tells, or the role has no privileges there.
-CREATE FUNCTION jobq_router.left_out(at int, state text, message text) RETURNS boolean
+-- Returns true if a result from all shards can omit the one that has raised this error. Either the
+-- shard does not answer, which raises a warning, or the role has no privileges there.
+CREATE FUNCTION jobq_router.can_skip(at int, state text, message text) RETURNS boolean
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
 	IF jobq_router.unreachable(state) THEN
-		RAISE WARNING 'shard % does not answer, so the result is without it', at USING DETAIL = message;
+		RAISE WARNING 'shard % does not answer, so the result is without it', at
+			USING DETAIL = message;
 		RETURN true;
 	END IF;
 	RETURN state = '42501';
@@ -105,7 +111,8 @@ CREATE FUNCTION jobq_router.of_page(queue text) RETURNS int
 AS $$
 BEGIN
 	IF jobq_router.spread(queue) > 1 THEN
-		RAISE EXCEPTION 'queue "%" is spread over % shards, which have lists of their own', queue, jobq_router.spread(queue)
+		RAISE EXCEPTION 'queue "%" is spread over % shards, which have lists of their own', queue,
+			jobq_router.spread(queue)
 			USING ERRCODE = 'feature_not_supported', HINT = 'Connect to each of its shards.';
 	END IF;
 	RETURN jobq_router.of_queue(queue);
@@ -113,7 +120,7 @@ END
 $$;
 
 -- The shard of a new job: that of the jobs and the batch that it names, else that of its keys,
--- else any of the queue's. Raises 0A000 if the queue does not lie on the shard of those jobs.
+-- else any of the queue's. Raises 0A000 if the queue is not stored on the shard of those jobs.
 CREATE FUNCTION jobq_router.of_job(
 	queue text,
 	group_key text,
@@ -130,7 +137,8 @@ BEGIN
 	IF pg_current_xact_id_if_assigned() IS NOT NULL AND to_regclass('jobq.job') IS NOT NULL THEN
 		RAISE EXCEPTION 'the job would stay even if this transaction is rolled back'
 			USING ERRCODE = 'active_sql_transaction',
-			HINT = 'Call jobq.enqueue() for a queue with a relay (jobq_router.relay()), or enqueue in a transaction of its own.';
+			HINT = 'Call jobq.enqueue() for a queue with a relay (jobq_router.relay()), '
+				'or enqueue in a transaction of its own.';
 	END IF;
 	IF after IS NULL AND batch IS NULL THEN
 		RETURN CASE
@@ -138,7 +146,7 @@ BEGIN
 			ELSE jobq_router.of_queue(queue)
 				+ floor(random() * jobq_router.spread(queue))::int END;
 	END IF;
-	-- The shard refuses an id that none of them can have given out.
+	-- The shard refuses an id that no shard can have allocated.
 	tied := ARRAY(
 		SELECT DISTINCT jobq_router.of_id(id)
 		FROM (SELECT unnest(after) UNION ALL SELECT batch) named(id)
@@ -148,14 +156,15 @@ BEGIN
 	IF cardinality(tied) > 1 OR tied[1] <> at OR at <> ALL (jobq_router.place(queue)) THEN
 		RAISE EXCEPTION 'a job cannot wait for jobs of another shard'
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Queues lie on the same shard if their names are equal up to the first dot.';
+			HINT = 'Queues are stored on the same shard if their names are equal '
+				'up to the first dot.';
 	END IF;
 	RETURN at;
 END
 $$;
 
--- What the functions of many jobs need: the shard of the first job, whether all jobs lie there, and
--- else the jobs of each shard, by their positions in the arguments.
+-- For the functions of many jobs, the next three return the shard of the first job, whether all
+-- jobs are stored there, and else the jobs of each shard, by their positions in the arguments.
 CREATE FUNCTION jobq_router.of_first(ids bigint[]) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN jobq_router.of_id(ids[array_lower(ids, 1)]);
@@ -180,31 +189,37 @@ AS $$
 BEGIN
 	IF length IS DISTINCT FROM n THEN
 		RAISE EXCEPTION '% must be an array of % elements', argument, n
-			USING ERRCODE = 'invalid_parameter_value', HINT = 'All arrays of a call have one dimension and the same length.';
+			USING ERRCODE = 'invalid_parameter_value',
+			HINT = 'All arrays of a call have one dimension and the same length.';
 	END IF;
 END
 $$;
 
 -- The elements of an argument that go to one shard. The first position is 1, whatever the first
--- subscript of the array is. Raises 22023 unless it has n elements, which the shard could not notice.
-CREATE FUNCTION jobq_router.pick(argument text, elements anyarray, n int, positions int[], OUT picked anyarray)
+-- subscript of the array is. Raises 22023 unless it has n elements, which the shard could not
+-- notice.
+CREATE FUNCTION jobq_router.pick(argument text, elements anyarray, n int, positions int[],
+	OUT picked anyarray)
 	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	before int := array_lower(elements, 1) - 1;
 BEGIN
-	PERFORM jobq_router.check_length(argument, CASE WHEN array_ndims(elements) = 1 THEN cardinality(elements) END, n);
+	PERFORM jobq_router.check_length(argument,
+		CASE WHEN array_ndims(elements) = 1 THEN cardinality(elements) END, n);
 	FOR i IN 1 .. cardinality(positions) LOOP
 		picked[i] := elements[before + positions[i]];
 	END LOOP;
 END
 $$;
 
-CREATE FUNCTION jobq_router.pick(argument text, elements jsonb, n int, positions int[]) RETURNS jsonb
+CREATE FUNCTION jobq_router.pick(argument text, elements jsonb, n int, positions int[])
+	RETURNS jsonb
 	LANGUAGE plpgsql IMMUTABLE STRICT PARALLEL SAFE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	PERFORM jobq_router.check_length(argument, CASE WHEN jsonb_typeof(elements) = 'array' THEN jsonb_array_length(elements) END, n);
+	PERFORM jobq_router.check_length(argument,
+		CASE WHEN jsonb_typeof(elements) = 'array' THEN jsonb_array_length(elements) END, n);
 	RETURN jsonb_agg(elements -> (p - 1) ORDER BY i) FROM unnest(positions) WITH ORDINALITY u(p, i);
 END
 $$;
@@ -218,20 +233,21 @@ BEGIN
 	IF n > 1 AND value > 0 AND value < n THEN
 		RAISE EXCEPTION '% is %, but the queue is spread over % shards', setting, value, n
 			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Each of them needs a share of at least 1. A queue on one shard can have any limit.';
+			HINT = 'Each of them needs a share of at least 1. '
+				'A queue on one shard can have any limit.';
 	END IF;
 	RETURN value / n + CASE WHEN i <= value % n THEN 1 ELSE 0 END;
 END
 $$;
 
--- Raises 0A000 if a queue's dead letters or its shared limit would lie on other shards.
+-- Raises 0A000 if a queue's dead letters or its shared limit would be stored on other shards.
 CREATE FUNCTION jobq_router.check_names(VARIADIC names text[]) RETURNS void
 	LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
 	FOR i IN 2 .. cardinality(names) LOOP
 		IF names[i] IS NOT NULL AND jobq_router.place(names[i]) <> jobq_router.place(names[1]) THEN
-			RAISE EXCEPTION '"%" and "%" lie on different shards', names[1], names[i]
+			RAISE EXCEPTION '"%" and "%" are stored on different shards', names[1], names[i]
 				USING ERRCODE = 'feature_not_supported',
 				HINT = format('Use a name that is equal up to the first dot, for example "%s.%s".',
 					split_part(names[1], '.', 1), names[i]);
@@ -246,6 +262,7 @@ AS $$
 BEGIN
 	RAISE EXCEPTION 'jobq.% does not work through a router', name
 		USING ERRCODE = 'feature_not_supported',
-		HINT = 'It belongs to the transaction or the database that has the data. Connect to that database.';
+		HINT = 'It belongs to the transaction or the database that has the data. '
+			'Connect to that database.';
 END
 $$;

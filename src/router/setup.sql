@@ -1,7 +1,8 @@
--- What an administrator calls.
+-- The functions of administrators, and the relay.
 
--- Says where the shards are: a connection string for each one, in the order of their numbers.
--- Each role connects under its own name. Can be repeated, for example when a shard has moved.
+-- Sets the addresses of the shards: a connection string for each one, in the order of their
+-- numbers. Each role connects under its own name. Can be repeated, for example when a shard has
+-- moved.
 CREATE FUNCTION jobq_router.set_shards(connections text[]) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -9,31 +10,36 @@ DECLARE
 	n int := coalesce(cardinality(connections), 0);
 	known int := jobq_router.shards();
 	options text := (
-		SELECT string_agg(format('%s p%s %L', CASE WHEN i <= known THEN 'SET' WHEN known > 0 THEN 'ADD' ELSE '' END, i - 1, c),
+		SELECT string_agg(format('%s p%s %L',
+			CASE WHEN i <= known THEN 'SET' WHEN known > 0 THEN 'ADD' ELSE '' END, i - 1, c),
 			', ' ORDER BY i)
 		FROM unnest(connections) WITH ORDINALITY u(c, i));
 BEGIN
-	IF n NOT IN (1, 2, 4, 8, 16, 32, 64, 128, 256) OR array_position(connections, NULL) IS NOT NULL THEN
+	IF n NOT IN (1, 2, 4, 8, 16, 32, 64, 128, 256)
+		OR array_position(connections, NULL) IS NOT NULL THEN
 		RAISE EXCEPTION 'there must be 1, 2, 4, 8, .. or 256 shards, each with a connection string'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	IF known NOT IN (0, n) THEN
 		RAISE EXCEPTION 'the number of shards cannot change: there are %', known
 			USING ERRCODE = 'object_not_in_prerequisite_state',
-			HINT = 'It decides where groups and queues lie. Move shards to other servers instead.';
+			HINT = 'It decides where groups and queues are stored. '
+				'Move shards to other servers instead.';
 	END IF;
 	IF known > 0 THEN
 		EXECUTE 'ALTER SERVER jobq OPTIONS (' || options || ')';
 		RETURN;
 	END IF;
 	-- A shard that has not answered for a minute counts as lost.
-	EXECUTE 'CREATE SERVER jobq FOREIGN DATA WRAPPER plproxy OPTIONS (query_timeout ''60'', ' || options || ')';
+	EXECUTE 'CREATE SERVER jobq FOREIGN DATA WRAPPER plproxy OPTIONS (query_timeout ''60'', '
+		|| options || ')';
 	CREATE USER MAPPING FOR PUBLIC SERVER jobq;
 	GRANT USAGE ON FOREIGN SERVER jobq TO PUBLIC;
 END
 $$;
 
-CREATE FUNCTION jobq_router.look(at int) RETURNS TABLE (version text, number int, system text, used boolean, datestyle text)
+CREATE FUNCTION jobq_router.inspect(at int)
+	RETURNS TABLE (version text, number int, system text, used boolean, datestyle text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT (SELECT e.extversion FROM pg_extension e WHERE e.extname = 'jobq') AS version,
@@ -44,7 +50,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1;
 	FROM jobq.job_block_seq s;
 $$;
 
--- Looks at each shard, and returns a row for each thing that is wrong. No rows: all is well.
+-- Checks each shard, and returns one row per problem.
 CREATE FUNCTION jobq_router.check() RETURNS TABLE (shard int, problem text)
 	LANGUAGE plpgsql
 AS $$
@@ -55,15 +61,20 @@ DECLARE
 BEGIN
 	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
 		BEGIN
-			SELECT * INTO p FROM jobq_router.look(i);
+			SELECT * INTO p FROM jobq_router.inspect(i);
 			IF p.version <> '@version@' THEN
-				RETURN QUERY SELECT i, format('It has version %s of jobq, but the router has @version@.', p.version);
+				RETURN QUERY SELECT i,
+					format('It has version %s of jobq, but the router has @version@.', p.version);
 			END IF;
 			IF p.number <> i THEN
-				RETURN QUERY SELECT i, format('Its jobs have ids of shard %s. Call jobq.set_shard(%s) there, before its first job.', p.number, i);
+				RETURN QUERY SELECT i,
+					format('Its jobs have ids of shard %s. Call jobq.set_shard(%s) there, '
+						'before its first job.', p.number, i);
 			END IF;
 			IF p.datestyle NOT LIKE 'ISO%' THEN
-				RETURN QUERY SELECT i, format('Its datestyle is %s. With another one than ISO, routers can read times wrong.', p.datestyle);
+				RETURN QUERY SELECT i,
+					format('Its datestyle is %s. With another one than ISO, '
+						'routers can read times wrong.', p.datestyle);
 			END IF;
 			IF p.system = ANY (seen) THEN
 				RETURN QUERY SELECT i, 'It is the same database as another shard.'::text;
@@ -115,14 +126,14 @@ BEGIN
 END
 $$;
 
-REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.look, jobq_router.check FROM PUBLIC;
+REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.inspect, jobq_router.check FROM PUBLIC;
 
 -- The relay, for a database that has jobq itself. An application enqueues there, in its own
 -- transaction. The relay is the handler of the queue: it brings each job to its shard, once. The
 -- jobs of a group come in the order of their commits, as the handler gets them one after the other.
 CREATE FUNCTION jobq_router.enqueue_relayed(
-	at int, key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text,
-	max_attempts int, expires_in interval, headers jsonb) RETURNS bigint
+	at int, key text, queue text, payload jsonb, name text, priority int, group_key text,
+	unique_key text, max_attempts int, expires_in interval, headers jsonb) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT * FROM jobq._enqueue_relayed($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x;
@@ -146,29 +157,32 @@ BEGIN
 				ELSE jobq_router.of_key(j.queue, coalesce(d.group_key, j.unique_key)) END,
 			format('%s %s', jobq_router.source(), d.job_id),
 			j.queue, d.payload, d.name, d.priority, d.group_key, j.unique_key, d.max_attempts,
-			CASE WHEN j.expires IS NOT NULL THEN greatest(j.expires - clock_timestamp(), '1 ms') END, d.headers));
+			CASE WHEN j.expires IS NOT NULL
+				THEN greatest(j.expires - clock_timestamp(), '1 ms') END, d.headers));
 	EXCEPTION WHEN OTHERS THEN
 		IF NOT jobq_router.unreachable(SQLSTATE) THEN
 			RAISE;
 		END IF;
-		-- This costs the job no attempt. Meanwhile the jobs of the other shards go on.
+		-- This costs the job no attempt. Meanwhile the jobs of the other shards continue.
 		PERFORM jobq.release(d.job_id, d.token, '15 s', SQLERRM);
 		RETURN NULL;
 	END
 	$$;
 
-	-- Names this database in the keys of relayed jobs. The owner of the queue may not read the table.
+	-- Names this database in the keys of relayed jobs. The owner of the queue may not read the
+	-- table.
 	CREATE FUNCTION jobq_router.source() RETURNS uuid
 		LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 	AS $$ SELECT i.id FROM jobq.identity i $$;
 
-	-- Has all jobs of a queue go to their shards from now on.
+	-- Relays all jobs of a queue to their shards from now on.
 	CREATE FUNCTION jobq_router.relay(queue text, concurrency int DEFAULT 1) RETURNS void
 		LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 	AS $$
 	BEGIN
-		-- A shard that hangs is given up before the handler is.
-		PERFORM jobq.set_handler(queue, 'jobq_router.forward', concurrency => concurrency, timeout => '5 min');
+		-- If a shard hangs, its call times out before the handler does.
+		PERFORM jobq.set_handler(queue, 'jobq_router.forward', concurrency => concurrency,
+			timeout => '5 min');
 	END
 	$$;
 END
