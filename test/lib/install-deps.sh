@@ -153,7 +153,8 @@ install_in_cache()
 	. "$here/server.sh"
 	[ -e "$("$PG_CONFIG" --includedir-server)/postgres.h" ] ||
 		die "the server of $PG_CONFIG has no header files; install them"
-	for program in "$(jobq_compiler "$PG_CONFIG")" make "$PYTHON"; do
+	jobq_has_compiler "$PG_CONFIG" || command -v cc >/dev/null || die 'there is no C compiler'
+	for program in make perl "$PYTHON"; do
 		command -v "$program" >/dev/null || die "$program is missing; install it"
 	done
 	[ "${sets[*]}" = demo ] || modules=psycopg,psycopg2,croniter

@@ -83,12 +83,10 @@ jobq_pg_config()
 	jobq_die "no PostgreSQL server headers: run test/lib/install-deps.sh first"
 }
 
-# Prints the compiler that has built the server of the pg_config $1, or cc if that one is not here.
-jobq_compiler()
+# Returns true if the compiler that has built the server of the pg_config $1 is on this machine.
+jobq_has_compiler()
 {
-	local cc
-	read -r cc _ < <("$1" --cc)
-	command -v "$cc" || echo cc
+	command -v "$("$1" --cc | cut -d ' ' -f 1)" >/dev/null
 }
 
 # Makes a private installation at $1 of the server of the pg_config $2. PostgreSQL finds its files
@@ -106,6 +104,11 @@ jobq_make_prefix()
 	ln -s "$inc" "$root$inc"
 	# make install must not write through a link into the real installation.
 	rm -rf "$root$lib"/{jobq.*,bitcode} "$root$share"/extension/jobq*
+	# The programs of conda do not look beside themselves. It writes their directories into them, and
+	# leaves zero bytes for longer ones, so the copies can get their new directories in the same way.
+	[ "$("$root$bin/pg_config" --pkglibdir)" = "$root$lib" ] ||
+		ROOT=$root PREFIX=${bin%/bin} perl -0777 -pi -e 'my $n = length $ENV{ROOT};
+			s{(?<![\w=,/ -])(\Q$ENV{PREFIX}\E/[\w/]+\0)\0{$n}}{$ENV{ROOT}$1}g' "$root$bin"/*
 	[ "$("$root$bin/pg_config" --pkglibdir)" = "$root$lib" ] ||
 		{ echo "error: the programs in $bin do not find their files relative to their own place" >&2; return 1; }
 }
@@ -130,7 +133,13 @@ jobq_build()
 		tar -C "$JOBQ_BUILT/tree" -x --no-same-owner || return 1
 	log=$JOBQ_TMP/build.log
 	make=(env -u MAKEFLAGS make -C "$JOBQ_BUILT/tree" PG_CONFIG="$JOBQ_BIN/pg_config"
-		CC="$(jobq_compiler "$conf")" with_llvm=no DEBUG= "$@")
+		with_llvm=no DEBUG= "$@")
+	if ! jobq_has_compiler "$conf"; then
+		# Another compiler may not know the server's options, so it gets only those that the code needs.
+		# A server that was built with glibc before 2.26 includes a header that later ones lack.
+		echo '#include <locale.h>' >"$JOBQ_BUILT/xlocale.h"
+		make+=(CC=cc CFLAGS="-O2 -fwrapv -fno-strict-aliasing -idirafter $JOBQ_BUILT")
+	fi
 	if ! { jobq_make_prefix "$JOBQ_BUILT/install" "$conf" && "${make[@]}" -j"$(nproc)" all &&
 		"${make[@]}" install; } >"$log" 2>&1 </dev/null; then
 		# The messages of the compiler, without the long command lines, or else the end of the log.
