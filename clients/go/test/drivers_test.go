@@ -14,6 +14,9 @@ import (
 func TestEnqueueInEveryDriver(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[mail]("send", name)
+	if value(t, "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()") == "false" {
+		t.Setenv("PGSSLMODE", "disable") // by default, lib/pq insists on SSL
+	}
 	all, err := drivers.Open("", pgx.QueryExecModeCacheStatement)
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import concurrent.futures
 import inspect
 import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Any, NoReturn
 
 from . import _text
@@ -19,31 +19,45 @@ from .errors import ServerError
 class Job:
     """A running job. Handlers get it as their second argument."""
 
-    __slots__ = (
-        "_run",
-        "attempt",
-        "group_key",
-        "headers",
-        "id",
-        "max_attempts",
-        "name",
-        "payload",
-        "queue",
-    )
+    __slots__ = ("_run",)
 
     def __init__(self, run: Run) -> None:
         self._run = run
-        self.id = run.id
-        self.name = run.name
-        self.queue = run.queue
-        self.payload = run.payload
-        self.attempt = run.attempt
-        self.max_attempts = run.max_attempts
-        self.headers = run.headers
-        self.group_key = run.group_key
 
     def __repr__(self) -> str:
         return repr(self._run)
+
+    @property
+    def id(self) -> int:
+        return self._run.id
+
+    @property
+    def name(self) -> str | None:
+        return self._run.name
+
+    @property
+    def queue(self) -> str:
+        return self._run.queue
+
+    @property
+    def payload(self) -> Any:
+        return self._run.payload
+
+    @property
+    def attempt(self) -> int:
+        return self._run.attempt
+
+    @property
+    def max_attempts(self) -> int:
+        return self._run.max_attempts
+
+    @property
+    def headers(self) -> Mapping[str, Any]:
+        return self._run.headers
+
+    @property
+    def group_key(self) -> str | None:
+        return self._run.group_key
 
     @property
     def reason(self) -> Reason | None:
