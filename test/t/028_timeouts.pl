@@ -241,7 +241,8 @@ for (0 .. 2)
 }
 waits('three wait', @waiters);
 $node->stop('fast');
-is($_->state(''), '57P01', 'a fast shutdown ends the wait of an hour') for @waiters;
+$_->result for @waiters;
+is($_->sqlstate, '57P01', 'a fast shutdown ends the wait of an hour') for @waiters;
 $_->close for @waiters, $s, $blocker;
 my @errors = grep { /FATAL|PANIC/ && !/terminating (connection|background worker)|shutting down|starting up|connection to client lost/ } split /\n/, slurp_file($node->logfile);
 is("@errors", '', 'no session ended by itself');
