@@ -445,7 +445,7 @@ jobq_reschedule(PG_FUNCTION_ARGS)
 	int64 id = job_id_arg(fcinfo);
 	int32 priority = arg_int32_range(fcinfo, 2, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
 	TimestampTz run_at = PG_ARGISNULL(1) ? DT_NOBEGIN : arg_run_at(fcinfo, 1, clock_now());
-	Change change = {NULL};
+	Change change = {0};
 	TupleTableSlot *job;
 	LiveState state;
 	Work w;

@@ -335,7 +335,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens)
 	JobTemplate t;
 	StoreTable *job;
 	StoreTable *tickets;
-	JobInput input = {NULL};
+	JobInput input = {0};
 
 	enqueue_read(fcinfo, function_name, opens, &t);
 	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);

@@ -327,7 +327,7 @@ add_row(Rows *rows, int64 job_id, int64 on_job)
 void
 enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 {
-	Rows rows = {NULL};
+	Rows rows = {0};
 
 	if (n == 0 || (!a->waits && a->batch == 0))
 		return;

@@ -317,7 +317,7 @@ may_be_used(UniqueWork *u, UsedKey *used, const text *key, const text *last)
 static void
 look_up_keys(Many *m)
 {
-	UsedKey used = {NULL};
+	UsedKey used = {0};
 	UniqueWork u;
 
 	unique_begin(&u, m->t.queue, m->job, true);

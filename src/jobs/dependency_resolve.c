@@ -662,7 +662,7 @@ dependency_resolve(bool prepare)
 {
 	MemoryContext context;
 	MemoryContext old;
-	Resolution res = {NULL};
+	Resolution res = {0};
 
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
 		return;

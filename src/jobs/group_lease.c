@@ -279,7 +279,7 @@ group_lease_unpause(QueueInfo *queue, const text *key)
 static bool
 waits_for_rate(QueueInfo *queue, const text *key, TimestampTz until)
 {
-	GroupTables tables = {NULL};
+	GroupTables tables = {0};
 	GroupSettings settings;
 	bool waits = false;
 

@@ -252,7 +252,7 @@ search_lane(HeadSearch *search, int lane)
 void
 queue_stats_heads(QueueStats *stats, int n)
 {
-	HeadSearch search = {NULL};
+	HeadSearch search = {0};
 
 	search.ready = store_open_read(TABLE_READY);
 	search.job = store_open_read(TABLE_JOB);
