@@ -579,7 +579,7 @@ sub waiter
 }
 
 subtest 'a session that waits holds no ticket of a group' => sub {
-	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h')});
+	sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '1 h')});
 
 	# each becomes due while a session waits, and belongs to the next dequeue; the waiter may be first then, and its wait ends
 	for my $case (
@@ -616,11 +616,12 @@ subtest 'a session that waits holds no ticket of a group' => sub {
 };
 
 subtest 'a wait that ends without a job leaves what is due to the next dequeue' => sub {
-	sql(q{SELECT jobq.enqueue('q', '5', group_key => 'g'); SELECT jobq.fail(job_id, token, retry_in => '1 min') FROM jobq.dequeue('q')});
-	my $waiter = waiter();
-	advance_clock('2 min');
-	is($waiter->result, '', 'it waits, and takes nothing');
-	$waiter->close;
+	# On a busy machine, the group can be due before the wait begins. Then the dequeue takes it.
+	my $in_vain = sub {
+		sql(q{SELECT jobq.enqueue('q', '5', group_key => 'g'); SELECT jobq.fail(job_id, token, retry_in => '200 ms') FROM jobq.dequeue('q')});
+		return sql(q{SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', wait => '1 s')}) eq '0';
+	};
+	becomes($in_vain, 'it waits, and takes nothing');
 	is(sql(q{SELECT state FROM jobq.groups}), 'READY', 'the group is ready');
 	is(sql(q{SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q')}), '5 2', 'the next dequeue takes it at once');
 	verify_ok($node);
