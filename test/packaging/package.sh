@@ -56,6 +56,15 @@ as_postgres()
 {
 	setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/var/lib/postgresql "$@"
 }
+# Waits until a command succeeds.
+becomes()
+{
+	local deadline=$((SECONDS + 120 * ${JOBQ_TIMEOUT_SCALE:-1}))
+	until "$@"; do
+		[ $SECONDS -lt $deadline ] || return 1
+		sleep 0.2
+	done
+}
 # Prints the blocks of a section of the README that have a language, or that have none.
 readme()
 {
@@ -91,13 +100,9 @@ quiet python3 -m venv venv
 (cd jobq && quiet ../venv/bin/pip install --no-cache-dir './clients/python[binary]')
 setpriv --reuid=postgres --regid=postgres --init-groups venv/bin/python first_job.py >first_job.log 2>&1 &
 worker=$!
-for ((deadline = SECONDS + 120; SECONDS < deadline;)); do
-	! completed 2 || break
-	sleep 0.2
-done
-kill "$worker" || true
+becomes completed 2 || die "the job in Python is not completed: $(cat first_job.log)"
+kill "$worker"
 wait "$worker" || die "the worker ended with $?: $(cat first_job.log)"
-completed 2 || die "the job in Python is not completed: $(cat first_job.log)"
 bad=$(as_postgres psql -XAtc 'SELECT * FROM jobq.verify()')
 [ -z "$bad" ] || die "verify: $bad"
 
@@ -112,8 +117,10 @@ libraries=$(as_postgres psql -XAtc 'SHOW shared_preload_libraries')
 step 'the tools'
 quiet apt-get install -y ./jobq-tools_*.deb ./jobq-web_*.deb
 # It shows a round, and continues until it is stopped.
-shown=$(as_postgres timeout 3 jobq-top -v clear=0 || true)
-[[ $shown == *"mail "* ]] || die "jobq-top shows: $shown"
+setpriv --reuid=postgres --regid=postgres --init-groups jobq-top -v clear=0 >jobq-top.log 2>&1 &
+top=$!
+becomes grep -q '^mail ' jobq-top.log || die "jobq-top shows: $(cat jobq-top.log)"
+kill "$top"
 
 step 'the dashboard'
 # The service as its unit starts it. With IFS empty, CONNECT stays one word, as for systemd.
