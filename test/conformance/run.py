@@ -34,6 +34,7 @@ from servers import Servers
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 LIBRARIES = ("node", "python", "go", "threads")
+os.environ.setdefault("PYTHON", sys.executable)  # for install.sh and server.sh
 
 
 @functools.cache
