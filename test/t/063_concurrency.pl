@@ -111,7 +111,9 @@ my $paced = start_pgbench('-c', 8, '-f', "$script.paced");
 # The burst alone cannot fill twenty windows that far.
 becomes("SELECT count(*) >= 170 AND count(*) FILTER (WHERE n >= 42) > 20 FROM $seconds", 'the rate is used');
 stop_pgbench_ok($paced, 'eight workers at a rate');
-cmp_ok(sql("SELECT max(n) FROM $seconds"), '<=', 60, 'no second has more than 60 starts');
+# A job gets its start time after the limit has allowed it. So each worker that the system stops in
+# between can move one start into a later second.
+cmp_ok(sql("SELECT max(n) FROM $seconds"), '<=', 50 + 10 + 8, 'no second has more starts than rate and burst allow');
 
 # The rate of a queue holds over a restart and over a crash.
 sql(q{SELECT jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 day'), jobq.create_queue('fast', rate_limit => 1000, rate_burst => 5),
