@@ -71,10 +71,10 @@ sub next_version
 	my ($from) = @_;
 	my $tree = copy_tree($from, "$tmp/next");
 	my $old = version_of($from);
-	my %text = map { $_ => slurp_file("$tree/$_") } qw(jobq.control src/admin/function_privileges.c src/sql/finish.sql);
+	my %text = map { $_ => slurp_file("$tree/$_") } qw(jobq.control src/admin/function_privileges.c src/sql/end.sql);
 	$text{'jobq.control'} =~ s/'\Q$old\E'/'next'/;
 	$text{'src/admin/function_privileges.c'} =~ s/objects\[\] = \{\K/{"is_old", PRIVILEGE_CONSUME},/;
-	$text{'src/sql/finish.sql'} = slurp_file('test/update/next.sql') . $text{'src/sql/finish.sql'};
+	$text{'src/sql/end.sql'} = slurp_file('test/update/next.sql') . $text{'src/sql/end.sql'};
 	$text{'src/next.c'} = slurp_file('test/update/next.c');
 	$text{"src/sql/updates/jobq--$old--next.sql"} = slurp_file('test/update/update.sql');
 	mkdir "$tree/src/sql/updates";
