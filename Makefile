@@ -17,8 +17,8 @@ SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue 
 	dead_letters groups workers handlers schedules metrics problems outbox shards verify end)
 
 # The library also serves the SQL objects of the version from which a script updates to this one.
-UPDATES = $(wildcard src/sql/updates/jobq--*--*.sql)
-OLDVERSION = $(word 2,$(subst --, ,$(filter %--$(EXTVERSION).sql,$(UPDATES))))
+UPDATES = $(wildcard src/sql/updates/*.sql)
+OLDVERSION = $(word 2,$(subst --, ,$(filter src/sql/updates/jobq--%--$(EXTVERSION).sql,$(UPDATES))))
 DATA = $(UPDATES) src/router/jobq_router.control
 ROUTER_PARTS = $(patsubst %,src/router/%.sql,routing generated dequeue setup)
 DATA_built = $(EXTENSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql

@@ -220,14 +220,14 @@ sub versions
 		'src/router/jobq_router.control' => qr/^default_version = '([^']+)'/m,
 		'debian/changelog' => qr/\Ajobq \(([^-)]+)/,
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
+		'clients/node/package-lock.json' => qr/"name": "jobq",\s*"version": "([^"]+)"/,
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
-		'META.json' => qr/"version"\s*:\s*"([^"]+)"/,
+		'META.json' => qr/^\t+"version": "([^"]+)"/m,
 	);
 	for my $file (sort keys %others)
 	{
-		my ($other) = slurp($file) =~ $others{$file};
-		$other //= 'none';
-		breach("$file: version $other, but jobq.control says $version") if $other ne $version;
+		my @found = slurp($file) =~ /$others{$file}/g;
+		breach("$file: version $_, but jobq.control says $version") for grep { $_ ne $version } @found ? @found : 'none';
 	}
 	require JSON::PP;
 	eval { JSON::PP::decode_json(slurp('META.json')); 1 } or breach("META.json: $@");

@@ -25,7 +25,8 @@ END
 $$;
 SELECT is(pg_temp.dumped_rows(), '', 'a new installation has no row in a dumped table');
 SELECT is(count(*), 1::bigint, 'and one identity') FROM jobq.identity;
-SELECT is(extversion || CASE WHEN extrelocatable THEN ' relocatable' ELSE '' END, '0.2.0', 'version, not relocatable')
+SELECT is(extversion || CASE WHEN extrelocatable THEN ' relocatable' ELSE '' END,
+	(SELECT default_version FROM pg_available_extensions WHERE name = 'jobq'), 'version, not relocatable')
 	FROM pg_extension WHERE extname = 'jobq';
 SELECT is(extnamespace::regnamespace::text, 'jobq', 'schema') FROM pg_extension WHERE extname = 'jobq';
 

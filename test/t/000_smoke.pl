@@ -19,7 +19,7 @@ server_alive_ok($bare, 'the refusal crashed nothing');
 $bare->stop;
 
 $node = jobq_node('main');
-is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}), '0.2.0', 'version');
+is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}), (slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0], 'version');
 is( sql(q{SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname = 'jobq'}),
 	'jobq', 'lives in schema jobq');
 

@@ -95,7 +95,7 @@ my $told = () = slurp_file($node->logfile, $log) =~ /jobq scheduler does not run
 cmp_ok($told, '<=', 2, 'no loop of starts');
 
 # A session that was there before the change, and one in the middle of a transaction.
-sql(q{UPDATE pg_extension SET extversion = '0.2.0' WHERE extname = 'jobq'});
+sql(q{UPDATE pg_extension SET extversion = (SELECT default_version FROM pg_available_extensions WHERE name = 'jobq') WHERE extname = 'jobq'});
 is( sql(q{SELECT count(*) FROM jobq.dequeue('q', 10)}), '3', 'the right version again: jobs run');
 sql(q{SELECT jobq.enqueue('q', delay => '50 ms')});
 poll_until('and the scheduler', q{SELECT ready = 1 FROM jobq.queues});
