@@ -56,9 +56,7 @@ ifneq ($(PGXS),)
 include $(PGXS)
 # The TAP tests mostly wait, so several run at a time.
 PG_PROVE_FLAGS += -I test/lib --jobs 4
-ifeq ($(shell id -u),0)
-PROVE := bash test/lib/prove-as-root.sh $(PROVE)
-endif
+PROVE := bash test/lib/prove.sh $(top_srcdir)/src/test/perl $(PROVE)
 else
 all install installcheck clean:
 	@echo "the server's build files (PGXS) were not found; set PG_CONFIG or run: bash test/lib/install-deps.sh demo" >&2; exit 1

@@ -64,7 +64,7 @@ SELECT outcome(format('SELECT jobq.complete(%s, %s)', id, token)) FROM (VALUES (
 SELECT count(*) FROM unnest('{0,-1,9223372036854775807,-9223372036854775808}'::bigint[]) id, jobq.job(id);
 
 -- An error text that is not valid in any encoding, where the server lets it in: kept as it is, fail succeeds.
-CREATE DATABASE regress_jobq_ascii ENCODING 'SQL_ASCII' LOCALE 'C' TEMPLATE template0;
+CREATE DATABASE regress_jobq_ascii ENCODING 'SQL_ASCII' LOCALE 'C' LOCALE_PROVIDER libc TEMPLATE template0;
 SELECT current_database() AS home \gset
 \c regress_jobq_ascii
 CREATE EXTENSION jobq;

@@ -89,7 +89,7 @@ run()
 	timeout --kill-after=30 "${limits[$name]}m" env -C "$JOBQ_BUILT/tree" \
 		bash ${scripts[$name]} ${arguments[$name]:-} >"$log" 2>&1 &
 	local pid=$!
-	trap 'kill $pid; wait; exit' INT TERM
+	trap 'kill $pid; wait; exit' INT TERM HUP
 	[ ${#chosen[@]} -gt 1 ] || tail -n +1 -s 0.2 -f --pid=$pid "$log" &
 	wait $pid
 	status=$?
@@ -111,7 +111,7 @@ run()
 			grep -avE '^ok |\.\.\.* ok ' "$log" | awk 'NR <= 250 { print; next } { rest[NR] = $0 }
 				END { for (n = 251; n <= NR; n++) if (n > NR - 50 || rest[n] ~ /^ *not ok /) print rest[n] }'
 		elif [ ${#chosen[@]} -gt 1 ]; then
-			grep -a 'skipped: ' "$log"
+			grep -ao 'skipped: .*' "$log" | sort -u
 		fi | sed 's/^/      /'
 	} >"$log.report"
 	cat "$log.report"
@@ -125,11 +125,12 @@ finish()
 	wait
 	counts=$(cat "$JOBQ_TMP/counts")
 	jobq_cleanup
-	awk -v status=$status -v seconds=$SECONDS '
-		{ passed += $2; failed += $3; if ($3) names = names " " $1 }
+	awk -v status=$status -v seconds=$SECONDS -v suites=${#chosen[@]} '
+		NF { ended++; passed += $2; failed += $3 }
+		NF && ($3 || !$2) { notes = notes "; " $1 ($3 ? " has failed" : " was skipped") }
 		END {
-			if (status && !failed) failed = 1
-			printf "\n%d s in all%s\n", seconds, names ? "; failed:" names : ""
+			if (!failed && (status || ended < suites)) failed = 1
+			printf "\n%d s in all, %d of %d suites%s\n", seconds, ended, suites, notes
 			printf "%d passed, %d failed\n", passed, failed
 			exit failed || !passed
 		}' <<<"$counts"
@@ -167,7 +168,8 @@ trap finish EXIT
 
 unset JOBQ_BUILT
 jobq_build DEBUG=1 WERROR=1 || exit 1
-export JOBQ_BUILT
+# The suites keep their files in this directory, too, so finish() removes what a killed one has left.
+export JOBQ_BUILT JOBQ_TMP_PARENT=$JOBQ_TMP
 printf 'ok    %-39s %4d s\n' "build for $(pg_config --version | cut -d ' ' -f 1,2)" $SECONDS
 
 for name in "${chosen[@]}"; do

@@ -23,6 +23,8 @@ jobs:
       # check.sh tests with the version whose headers are installed.
       - run: apt-get update && apt-get install -y git "postgresql-server-dev-$PG_MAJOR"
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # the update test starts from the latest tag
       - run: bash test/check.sh
 
   more:

@@ -4,7 +4,7 @@
 SET client_min_messages = warning;
 DROP DATABASE IF EXISTS regress_jobq WITH (FORCE);
 SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE rolname LIKE 'regress\_jobq\_%' \gexec
-CREATE DATABASE regress_jobq TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C';
+CREATE DATABASE regress_jobq TEMPLATE template0 ENCODING 'UTF8' LOCALE 'C' LOCALE_PROVIDER libc;
 ALTER DATABASE regress_jobq SET lc_messages = 'C';
 ALTER DATABASE regress_jobq SET jobq.test = on;
 \connect regress_jobq

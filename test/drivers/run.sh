@@ -118,7 +118,7 @@ run_steps()
 {
 	local log=$out/$db.log rc=0 wanted
 	program "$1" steps || return 0
-	(client "$2" timeout --kill-after=5 300 "${cmd[@]}" "$here/steps.txt") >"$log" 2>&1 || rc=$?
+	(client "$2" timeout --foreground --kill-after=5 300 "${cmd[@]}" "$here/steps.txt") >"$log" 2>&1 || rc=$?
 	cat "$log"
 	wanted=$(sed -nE 's/^(call|do( direct)?) //p' "$here/steps.txt")
 	[ "$(sed -nE 's/^(not )?ok [0-9]+ - //; T; s/ # SKIP.*//; p' "$log")" = "$wanted" ] || rc=1
@@ -182,7 +182,7 @@ run_workers()
 	program "$1" worker
 	: >"$log"
 	for _ in 1 2; do
-		client "$2" timeout --kill-after=5 300 "${cmd[@]}" mail >>"$log" 2>&1 &
+		client "$2" timeout --foreground --kill-after=5 300 "${cmd[@]}" mail >>"$log" 2>&1 &
 		pids+=($!)
 	done
 	eventually answers '1|t' "SELECT ($open), is_called FROM slow" &&
@@ -227,7 +227,7 @@ run_first_job()
 	sql "SELECT jobq.create_queue('mail')" >/dev/null
 	sql "SELECT jobq.enqueue('mail', '{\"to\": \"ada@example.org\"}')" >/dev/null
 	program python first_job
-	[ "$(client direct timeout 120 "${cmd[@]}" 2>&1)" = 'send a mail to ada@example.org' ] || rc=1
+	[ "$(client direct timeout --foreground 120 "${cmd[@]}" 2>&1)" = 'send a mail to ada@example.org' ] || rc=1
 	[ "$(sql "SELECT state FROM jobq.jobs WHERE queue = 'mail'")" = completed ] || rc=1
 	result $rc 'python, the first job'
 	sql "SELECT jobq.drop_queue('mail')" >/dev/null

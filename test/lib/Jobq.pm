@@ -16,7 +16,7 @@ use Time::HiRes ();
 
 our @EXPORT = qw($node jobq_node sql close_sessions poll_until becomes configure advance_clock
   kill_process start_pgbench stop_pgbench_ok verify_ok server_alive_ok sqlstate_of cpu_seconds
-  query_cpu_ok need_debug_points need_extension need_proc need_python python);
+  query_cpu_ok need need_debug_points need_extension need_proc need_python python);
 
 # The server that sql(), poll_until() and becomes() use by default. The test sets it.
 our $node;
@@ -74,7 +74,7 @@ sub jobq_node
 	my $server = PostgreSQL::Test::Cluster->new($name, install_path => $opt{install});
 	my $preload = $opt{preload} // 'jobq';
 	# Without this, the encoding depends on the server's version.
-	my @options = (extra => [ '--encoding=UTF8', '--locale=C.UTF-8' ], @{ $opt{init} // [] });
+	my @options = (extra => [ '--encoding=UTF8', '--locale=C' ], @{ $opt{init} // [] });
 
 	$opt{initdb} ? $server->init(@options) : init_from_template($server, @options);
 	# With allows_streaming, init() leaves very few buffers and connections.
@@ -247,32 +247,39 @@ sub stop_pgbench_ok
 	return ok($pgbench->{run}->finish, $name) || diag(${ $pgbench->{output} });
 }
 
-# Each of the next functions skips the whole test or subtest if something is missing.
+# Skips the whole test or subtest unless the condition is true. prove would not show that a subtest
+# is skipped, so this prints the reason.
+sub need
+{
+	my ($condition, $what) = @_;
+	return if $condition;
+	diag("skipped: needs $what");
+	plan skip_all => "needs $what";
+	return;
+}
+
 sub need_debug_points
 {
-	plan skip_all => 'jobq was built without DEBUG=1'
-	  unless sql(q{SELECT current_setting('jobq.debug_clock', true)}) ne '';
-	return;
+	my $has = sql(q{SELECT current_setting('jobq.debug_clock', true)}) ne '';
+	die 'DEBUG is set, but the installed jobq has no debug points' if $ENV{DEBUG} && !$has;
+	return need($has, 'a build with DEBUG=1');
 }
 
 sub need_extension
 {
 	my ($name, $server) = @_;
-	plan skip_all => "the extension $name is not installed"
-	  unless sql("SELECT 1 FROM pg_available_extensions WHERE name = '$name'", 'postgres', $server);
-	return;
+	my $has = sql("SELECT 1 FROM pg_available_extensions WHERE name = '$name'", 'postgres', $server);
+	return need($has, "the extension $name");
 }
 
 sub need_proc
 {
-	plan skip_all => 'this system has no /proc' unless -e "/proc/$$/stat";
-	return;
+	return need(scalar -e "/proc/$$/stat", '/proc');
 }
 
 sub need_python
 {
-	plan skip_all => 'Python with psycopg2 is not installed' unless python();
-	return;
+	return need(scalar python(), 'Python with psycopg2');
 }
 
 # Returns a Python interpreter that has psycopg2, or undef.

@@ -18,7 +18,7 @@ my @running;
 sub need_pgbouncer
 {
 	my ($program) = grep { -x } '/usr/sbin/pgbouncer', '/usr/bin/pgbouncer', map { "$_/pgbouncer" } split /:/, $ENV{PATH};
-	plan skip_all => 'pgbouncer is not installed' unless $program;
+	need($program, 'pgbouncer');
 	return $program;
 }
 

@@ -1,3 +1,4 @@
+# shellcheck shell=bash
 # Counts what has passed and failed, for scripts whose last line is "N passed, N failed". Source this file.
 #
 #	result STATUS NAME       a check that has run, with its exit status

@@ -10,13 +10,6 @@ cd "$(dirname "$0")/../.." || exit 1
 suite=$1
 shift
 
-skip()
-{
-	echo "skipped: $*"
-	echo '0 passed, 0 failed'
-	exit
-}
-
 # A later argument of make replaces an earlier one, so each caller turns on what it wants to run.
 installcheck()
 {
@@ -27,20 +20,19 @@ installcheck()
 # Prints the names of the tests in these files.
 names()
 {
-	basename -a "$@" | cut -d . -f 1 | xargs
+	printf '%s\n' "$@" | sed 's|.*/||; s|\..*||' | xargs
 }
 
 # Each file gets a database of its own.
 pgtap()
 {
-	local file status=0
+	local file db result=0
 	for file; do
-		as_pg createdb "$(names "$file")" &&
-			PGDATABASE=$(names "$file") jobq_sql 'CREATE EXTENSION pgtap; CREATE EXTENSION jobq' &&
-			prove --timer --failures --exec "psql -XAtq -v ON_ERROR_STOP=1 -d $(names "$file") -f" "$file" ||
-			status=1
+		db=$(names "$file")
+		createdb "$db" && PGDATABASE=$db jobq_sql 'CREATE EXTENSION pgtap; CREATE EXTENSION jobq' &&
+			prove --timer --failures --exec "psql -XAtq -v ON_ERROR_STOP=1 -d $db -f" "$file" || result=1
 	done
-	return $status
+	return $result
 }
 
 [ "$suite" != packager ] || unset JOBQ_BUILT
@@ -56,13 +48,11 @@ case $suite in
 	isolation) run=(installcheck DEBUG=1 REGRESS= TAP_TESTS= ${1:+"ISOLATION=$(names "$@")"}) ;;
 	packager) run=(installcheck PROVE_TESTS=test/t/000_smoke.pl) ;;
 	pgtap)
-		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || skip 'pgTAP is not installed'
+		[ -e "$(pg_config --sharedir)/extension/pgtap.control" ] || { echo 'needs pgTAP'; exit 77; }
 		[ $# -gt 0 ] || set -- test/pgtap/*.sql
 		run=(pgtap "$@")
 		;;
 	tap | router)
-		[[ $(pg_config --configure) == *--enable-tap-tests* ]] || skip 'the server has no TAP modules'
-		perl -MIPC::Run -e 1 2>/dev/null || skip "Perl's module IPC::Run is not installed"
 		[ $# -gt 0 ] || [ "$suite" = tap ] || set -- test/t/08*.pl
 		[ $# -gt 0 ] || set -- test/t/0[!8]*.pl
 		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*")

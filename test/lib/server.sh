@@ -58,7 +58,7 @@ jobq_tmp()
 {
 	[ -z "$JOBQ_TMP" ] || return 0
 	# The path is short, because the name of a Unix socket has at most 107 bytes.
-	JOBQ_TMP=$(mktemp -d /tmp/jobq.XXXXXX) || exit 1
+	JOBQ_TMP=$(mktemp -d "${JOBQ_TMP_PARENT:-/tmp}/jobq.XXXXXX") || exit 1
 	chmod 755 "$JOBQ_TMP"
 	chown "$JOBQ_OS_USER" "$JOBQ_TMP"
 	trap jobq_cleanup EXIT
@@ -129,7 +129,8 @@ jobq_build()
 	[ ! -e "$JOBQ_BUILT/tree" ] || return 0
 
 	mkdir "$JOBQ_BUILT/tree"
-	tar -C "$JOBQ_SRC" -c --exclude={./.git,'*.o','*.bc','*.so',node_modules,.venv,tmp_check} . |
+	tar -C "$JOBQ_SRC" -c --exclude={./.git,'*.o','*.bc','*.so',node_modules,.venv} \
+		--exclude=./{results,output_iso,tmp_check,'regression.*'} . |
 		tar -C "$JOBQ_BUILT/tree" -x --no-same-owner || return 1
 	log=$JOBQ_TMP/build.log
 	make=(env -u MAKEFLAGS make -C "$JOBQ_BUILT/tree" PG_CONFIG="$JOBQ_BIN/pg_config"
@@ -220,7 +221,6 @@ jobq_cleanup()
 {
 	local rc=$?
 	if [ -n "$JOBQ_TMP" ]; then
-		jobq_stop fast >/dev/null 2>&1 || true # the polite way first
 		jobq_stop_all
 		# The small disks of a test.
 		awk -v dir="$JOBQ_TMP/" 'index($2, dir) == 1 { print $2 }' /proc/mounts | xargs -r umount -l

@@ -377,7 +377,7 @@ def check_settings(page, database):
         for r in rows(
             database,
             """SELECT name, boot_val || coalesce(' ' || unit, '') FROM pg_settings
-		WHERE name LIKE 'jobq.%' AND name <> 'jobq.debug_point'""",
+		WHERE name LIKE 'jobq.%' AND name !~ '^jobq.debug_'""",
         )
     }
     result(

@@ -3,6 +3,7 @@ use strict;
 use warnings;
 
 use Jobq;
+use PostgreSQL::Test::Utils;
 use Test::More;
 
 # Without preloading: one clear error, and what to do.

@@ -164,9 +164,9 @@ subtest 'dropped, recreated, copied' => sub {
 		promotes_ok('postgres', 'dropped with an active job and created again');
 	}
 	# held open: the scheduler neither waits nor makes the dropper wait
-	my $dropper = $node->background_psql('postgres', on_error_stop => 1, timeout => 60);
+	my $dropper = JobqSession->new($node);
 	sql(q{SELECT jobq.enqueue('q', delay => '200 ms')});
-	$dropper->query_safe('BEGIN; DROP EXTENSION jobq');
+	$dropper->query('BEGIN; DROP EXTENSION jobq');
 	# looked at all the time, until the job has been due for a while
 	my $until = Time::HiRes::time() + 0.5;
 	my $waits = 0;
@@ -175,8 +175,8 @@ subtest 'dropped, recreated, copied' => sub {
 		$waits = sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'});
 	}
 	is($waits, '0', 'a scheduler does not wait for an open DROP EXTENSION');
-	$dropper->query_safe('ROLLBACK');
-	$dropper->quit;
+	$dropper->query('ROLLBACK');
+	$dropper->close;
 	promotes_ok('postgres', 'a rolled back DROP EXTENSION changes nothing');
 
 	# databases, more of them one after the other than there are slots

@@ -84,20 +84,20 @@ subtest 'a lease in use is not ended, an abandoned one is' => sub {
 	sql(q{SELECT jobq.create_queue('busy', max_attempts => 2)});
 	sql(q{SELECT jobq.enqueue('busy') FROM generate_series(1, 4)});
 	# a worker finishes one job of a lease in an open transaction while the lease runs out
-	my $worker = $node->background_psql('postgres', on_error_stop => 1);
-	$worker->query_safe(q{CREATE TEMP TABLE mine AS SELECT job_id, token FROM jobq.dequeue('busy', 2, lease => '1 hour')});
-	$worker->query_safe(q{BEGIN; SELECT jobq.complete(job_id, token) FROM mine ORDER BY job_id LIMIT 1});
+	my $worker = JobqSession->new($node);
+	$worker->query(q{CREATE TEMP TABLE mine AS SELECT job_id, token FROM jobq.dequeue('busy', 2, lease => '1 hour')});
+	$worker->query(q{BEGIN; SELECT jobq.complete(job_id, token) FROM mine ORDER BY job_id LIMIT 1});
 	sql(q{SELECT count(*) FROM jobq.dequeue('busy', 2, lease => '1 hour')});
 	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 1 FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'busy')},
 		'the other lease is ended, past the one in use');
 	is(sql(q{SELECT count(*) FROM jobq.ready WHERE lane = 0}), '2', 'its two jobs are back');
-	$worker->query_safe('COMMIT');
+	$worker->query('COMMIT');
 	becomes(q{SELECT count(*) = 0 FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'busy')},
 		'then the first one too');
 	is(sql(q{SELECT count(*) FROM jobq.ready WHERE lane = 0}), '3', 'the completed job stays completed');
 	is(sql(q{SELECT count(*) FROM jobq.failure WHERE error = 'lease expired'}), '3', 'every unfinished job has its failure');
-	$worker->quit;
+	$worker->close;
 	# last attempt
 	sql(q{SELECT count(*) FROM jobq.dequeue('busy', 3, lease => '100 ms')});
 	becomes(q{SELECT count(*) = 3 FROM jobq.dead_letter WHERE reason = 'lease_expired'}, 'after the last attempt they are dead letters');
@@ -168,13 +168,13 @@ subtest 'counters after a crash' => sub {
 		AND next_due = (SELECT min(visible_at) FROM jobq.delayed d WHERE d.queue_id = q.id)
 		FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'}), 't', 'oldest ready job and next due time');
 	# transactions that were open while it counted
-	my $open = $node->background_psql('postgres', on_error_stop => 1);
-	$open->query_safe(q{BEGIN; SELECT jobq.enqueue('counted') FROM generate_series(1, 10)});
+	my $open = JobqSession->new($node);
+	$open->query(q{BEGIN; SELECT jobq.enqueue('counted') FROM generate_series(1, 10)});
 	sql(q{SELECT jobq.create_queue('another')});
 	becomes(q{SELECT bool_and(exact) FROM jobq._queue_counts()}, 'counting does not wait for an open transaction');
-	$open->query_safe('COMMIT');
+	$open->query('COMMIT');
 	is(sql($counts), '12|3|2|1', 'and its commit is counted');
-	$open->quit;
+	$open->close;
 };
 
 subtest 'prepared transactions' => sub {
@@ -207,8 +207,8 @@ subtest 'history and dead letters are trimmed' => sub {
 	my $row = q{(id, created, finished, expiry, queue_id, attempt, max_attempts, priority, state, payload)
 		SELECT %s, now(), now(), %s, 1, 1, 1, 1, 'c', '{}' FROM generate_series(1, %d) g};
 	my $past = "now() - interval '3 days'";
-	my $reader = $node->background_psql('postgres', on_error_stop => 1);
-	$reader->query_safe("BEGIN; SELECT count(*) FROM jobq.history_$busy");
+	my $reader = JobqSession->new($node);
+	$reader->query("BEGIN; SELECT count(*) FROM jobq.history_$busy");
 	sql("INSERT INTO jobq.history_$old " . sprintf($row, '-g', $past, 2000));
 	sql("INSERT INTO jobq.history_$mixed " . sprintf($row, '-g', "now() + interval '30 days'", 1));
 	sql("INSERT INTO jobq.history_$mixed " . sprintf($row, '-g', $past, 10));
@@ -226,30 +226,30 @@ subtest 'history and dead letters are trimmed' => sub {
 		'an old dead letter is deleted, a younger one stays');
 	is(sql(q{SELECT dead FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'kept'}), '1', 'and counted');
 	is(sql("SELECT count(*) FROM jobq.history_$mixed"), '11', 'a table that holds a row to be kept is left');
-	is($reader->query_safe("SELECT count(*) FROM jobq.history_$busy"), '10', 'one that a session reads is left');
+	is($reader->query("SELECT count(*) FROM jobq.history_$busy"), '10', 'one that a session reads is left');
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}), '0', 'no process waits');
-	$reader->query_safe('COMMIT');
-	$reader->quit;
+	$reader->query('COMMIT');
+	$reader->close;
 	sql("DELETE FROM jobq.history_$mixed; DELETE FROM jobq.history_$busy; DELETE FROM jobq.history_far");
 };
 
 subtest 'NOTIFY' => sub {
 	my $long = 'n' x 100;
 	sql(qq{SELECT jobq.create_queue('told', notify => true), jobq.create_queue('$long', notify => true), jobq.create_queue('silent')});
-	my $listener = $node->background_psql('postgres', on_error_stop => 1);
+	my $listener = JobqSession->new($node);
 	# the server cuts the long name, in LISTEN as in NOTIFY, and says so
-	$listener->query_safe(q{SET client_min_messages = warning});
-	$listener->query_safe(qq{LISTEN jobq_told; LISTEN jobq_silent; LISTEN "jobq_$long"});
+	$listener->query(q{SET client_min_messages = warning});
+	$listener->query(qq{LISTEN jobq_told; LISTEN jobq_silent; LISTEN "jobq_$long"});
 	sql(qq{SELECT jobq.enqueue('told') FROM generate_series(1, 100); SELECT jobq.enqueue('silent'); SELECT jobq.enqueue('$long')});
 	my $out = '';
-	becomes(sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ && $out =~ /"jobq_nnn/ },
+	becomes(sub { $out .= $listener->query('SELECT 1'); return $out =~ /"jobq_told"/ && $out =~ /"jobq_nnn/ },
 		'a queue that asks for it notifies its listeners');
 	unlike($out, qr/"jobq_silent"/, 'another has not');
 	sql(q{SELECT jobq.enqueue('told', delay => '200 ms')});
 	$out = '';
-	becomes(sub { $out .= $listener->query_safe('SELECT 1'); return $out =~ /"jobq_told"/ },
+	becomes(sub { $out .= $listener->query('SELECT 1'); return $out =~ /"jobq_told"/ },
 		'also of a job that becomes due');
-	$listener->quit;
+	$listener->close;
 };
 
 subtest 'a dead letter that blocks its group is not trimmed' => sub {

@@ -38,11 +38,12 @@ sub asleep
 	return;
 }
 
-# The waits last an hour, so an answer proves that the waiter was woken.
+# The waits last an hour, and the scheduler looks by itself only after a minute. So an earlier answer
+# proves that the waiter was woken.
 sub answers
 {
 	my ($answer, $name) = @_;
-	return is($waiter->result, $answer, $name);
+	return is($waiter->result(limit => 50), $answer, $name);
 }
 
 subtest 'CALL wait holds nothing' => sub {
@@ -281,18 +282,22 @@ subtest 'a wait ends at once' => sub {
 subtest 'a job of a queue that was paused by the same commit' => sub {
 	sql(q{SELECT jobq.create_queue('paused')});
 	my @waiters = map { JobqSession->new($node) } 1 .. 3;
-	$_->send(q{SELECT job_id FROM jobq.dequeue('paused', wait => '1 hour')}) for @waiters;
-	for (1 .. 100)
+	my $pids = join ', ', map { $_->pid } @waiters;
+	my ($taken, $woken) = (0, 0);
+	# Each round begins with new waits, so that only this commit wakes the sessions.
+	for (1 .. 50)
 	{
+		$_->send(q{SELECT job_id FROM jobq.dequeue('paused', wait => '1 hour')}) for @waiters;
+		poll_until('all sleep', "SELECT count(*) = 3 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 		$other->query(q{SELECT jobq.pause_queue('paused'), jobq.enqueue('paused')});
 		Time::HiRes::sleep(0.002);
-		$other->query(q{SELECT jobq.purge_queue('paused', '{ready}')});
-		$other->query(q{SELECT jobq.resume_queue('paused')});
-		Time::HiRes::sleep(0.005);
+		$taken += 1 - $other->query(q{SELECT jobq.purge_queue('paused', '{ready}')});
+		$other->query(q{SELECT jobq.resume_queue('paused'); SELECT jobq.enqueue('paused') FROM generate_series(1, 3)});
+		$woken += grep { $_->result } @waiters;
+		last if $taken;
 	}
-	is(scalar(grep { $_->finished } @waiters), 0, 'goes to no worker');
-	$other->query(q{SELECT jobq.enqueue('paused') FROM generate_series(1, 3)});
-	ok($_->result, 'the next ones are') for @waiters;
+	is($taken, 0, 'goes to no worker');
+	is($woken, 150, 'the next ones do');
 	$_->close for @waiters;
 	sql(q{SELECT jobq.drop_queue('paused', force => true)});
 };

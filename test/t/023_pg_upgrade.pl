@@ -12,7 +12,7 @@ use Test::More;
 
 my $conf = "jobq.rescan_interval = 1s\njobq.scheduler_idle_timeout = 1s\nwal_level = replica\n";
 # From version 18 on, a new cluster has checksums, and pg_upgrade wants both clusters to agree.
-my @init = (extra => [ '--encoding=UTF8', '--locale=C.UTF-8', '--data-checksums' ]);
+my @init = (extra => [ '--encoding=UTF8', '--locale=C', '--data-checksums' ]);
 my $old = jobq_node('old', conf => $conf, init => \@init, initdb => 1, install => $ENV{JOBQ_OLD_SERVER});
 
 # Two promotions, so that the old server's timeline is higher than a new one's.

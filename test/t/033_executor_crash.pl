@@ -239,7 +239,7 @@ subtest 'how many at a time' => sub {
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'handlers and clients on one queue: all run');
 	$_->result for @workers;
 	is(sql('SELECT count(*), count(DISTINCT job_id), max(attempt) FROM ran'), '300|300|1', 'each once');
-	is(sql('SELECT count(*) > 0 AND count(ended) > 0 FROM ran WHERE ended IS NULL OR true'), 't', 'by both');
+	is(sql('SELECT count(*) > count(ended) AND count(ended) > 0 FROM ran'), 't', 'by both');
 	$_->close for @workers;
 
 	# idle: no statement, no transaction

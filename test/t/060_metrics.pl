@@ -129,7 +129,7 @@ my $process;
 END { local $?; $process->kill_kill if $process; }
 subtest 'the exporter' => sub {
 	my ($exporter) = grep { -x } map { "$_/prometheus-postgres-exporter" } split /:/, $ENV{PATH};
-	plan skip_all => 'prometheus-postgres-exporter is not installed' unless $exporter;
+	need($exporter, 'prometheus-postgres-exporter');
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	my ($out, $err) = ('', '');
 	local $ENV{DATA_SOURCE_NAME} = sprintf 'user=watcher host=%s port=%d dbname=postgres sslmode=disable', $node->host, $node->port;

@@ -519,7 +519,7 @@ is(sql(q{
 		ELSE false END
 	LIMIT 20}), '', 'each job ended as its policy says');
 is(sql(q{SELECT job_id FROM jobq.dependency d WHERE NOT EXISTS (SELECT FROM jobq.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'a job that has ended has no dependencies');
-ok(sql(q{SELECT count(*) > 500 FROM begun}), 'many have waited and run');
+is(sql(q{SELECT count(*) > 500 FROM begun}), 't', 'many have waited and run');
 for my $policy ('wait', 'cancel', 'run')
 {
 	cmp_ok(sql(qq{SELECT count(*) FROM begun JOIN policy USING (job_id) WHERE policy = '$policy' AND batch}), '>', 5, "batches by $policy have run");

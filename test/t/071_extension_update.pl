@@ -28,7 +28,7 @@ sub output_of
 
 my $bindir = output_of('pg_config', '--bindir');
 my ($compiler) = grep { defined output_of($_, '--version') } (split ' ', output_of('pg_config', '--cc'))[0], 'cc';
-plan skip_all => 'needs a C compiler' unless $compiler;
+need($compiler, 'a C compiler');
 
 sub write_file
 {
