@@ -27,7 +27,7 @@ names()
 pgtap()
 {
 	local file db result=0
-	for file; do
+	for file in "$@"; do
 		db=$(names "$file")
 		createdb "$db" && PGDATABASE=$db jobq_sql 'CREATE EXTENSION pgtap; CREATE EXTENSION jobq' &&
 			prove --timer --failures --exec "psql -XAtq -v ON_ERROR_STOP=1 -d $db -f" "$file" || result=1
@@ -54,7 +54,8 @@ case $suite in
 		;;
 	tap | router)
 		[ $# -gt 0 ] || [ "$suite" = tap ] || set -- test/t/08*.pl
-		[ $# -gt 0 ] || set -- test/t/0[!8]*.pl
+		# The longest ones begin first.
+		[ $# -gt 0 ] || set -- test/t/06[45]*.pl test/t/0[0-57]*.pl test/t/06[!45]*.pl
 		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*")
 		;;
 esac

@@ -46,6 +46,7 @@ for target in '' extension; do
 done
 
 c=$(b from jobq)
+# shellcheck disable=SC2016 # the variables are those of the inner shell
 state=$(b run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups env HOME=/tmp bash -ec '
 	initdb -D /tmp/data >/dev/null
 	pg_ctl -D /tmp/data -o "-k /tmp -h \"\"" -l /tmp/log -w start >/dev/null

@@ -6,6 +6,7 @@
 #
 # The packages stay in the directory that the argument names, if there is one. INSTALLCHECK can have
 # arguments for "make installcheck", such as 'REGRESS=signals ISOLATION= TAP_TESTS='.
+# shellcheck disable=SC2016 # it writes scripts, whose variables are theirs
 set -eu
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 export DEBIAN_FRONTEND=noninteractive LC_ALL=C.UTF-8 PGOPTIONS='-c client_min_messages=warning'

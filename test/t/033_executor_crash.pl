@@ -112,15 +112,17 @@ sub log_lines
 	return grep { /$pattern/ } split /\n/, slurp_file($node->logfile, $offset);
 }
 
-# Calls $enqueue, and keeps the handler note() from ending until $n executors run it.
+# Calls $enqueue, and keeps the handler note() from ending until $n executors run it and
+# $meanwhile has been called.
 sub until_running
 {
-	my ($n, $enqueue, @dbs) = @_;
-	my @lockers = map { JobqSession->new($node, db => $_) } @dbs;
-	$_->query('BEGIN; LOCK TABLE ran') for @lockers;
+	my ($n, $enqueue, $meanwhile) = @_;
+	my $locker = JobqSession->new($node);
+	$locker->query('BEGIN; LOCK TABLE ran');
 	$enqueue->();
 	becomes("SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'relation'", "$n run at the same time");
-	$_->close for @lockers;
+	$meanwhile->() if $meanwhile;
+	$locker->close;
 	return;
 }
 
@@ -184,7 +186,8 @@ subtest 'how many at a time' => sub {
 	# two databases share the places
 	sql(q{SELECT jobq.set_handler('note', 'note', concurrency => 8, timeout => '1 min')}, $_) for qw(postgres two);
 	my $most = 0;
-	until_running(3, sub { note_jobs(30, 0.03, $_) for qw(postgres two) }, qw(postgres two));
+	# The second database comes when the first has all slots. A slot that is passed on can be empty for a while.
+	until_running(3, sub { note_jobs(30, 0.03) }, sub { note_jobs(30, 0.03, 'two') });
 	for my $db (qw(postgres two))
 	{
 		becomes(sub {
@@ -203,7 +206,7 @@ subtest 'how many at a time' => sub {
 	for my $concurrency (1, 2)
 	{
 		sql("TRUNCATE ran; SELECT jobq.set_handler('note', 'note', concurrency => $concurrency, timeout => '1 min')");
-		until_running($concurrency, sub { note_jobs(20, 0.02) }, 'postgres');
+		until_running($concurrency, sub { note_jobs(20, 0.02) });
 		becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', "concurrency $concurrency: all run");
 		is($node->safe_psql('postgres', sprintf $overlap, 'NULL'), $concurrency, "$concurrency at a time");
 	}

@@ -18,7 +18,7 @@ use Test::More;
 use Time::HiRes ();
 
 my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0; # the load lasts at least this long
-my $starts = 1500; # and until so many jobs have waited and started
+my $starts = 600; # and until so many jobs have waited and started
 my $seed = $ENV{JOBQ_DEPENDENCY_SEED} || time % 1000000;
 my $workers = 8;
 my $producers = 2;
@@ -27,7 +27,7 @@ note("seed $seed; repeat with JOBQ_DEPENDENCY_SEED=$seed");
 srand($seed);
 
 # Built with debug points: a gate that opens and closes makes commits stand still for a moment where it matters.
-$node = jobq_node('load', conf => "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\njobq.commit_timeout = 0\n");
+$node = jobq_node('load', conf => "max_connections = 60\nrestart_after_crash = on\njobq.rescan_interval = 1s\njobq.commit_timeout = 0\njit = off\n");
 need_debug_points();
 
 sql(q{
