@@ -32,7 +32,7 @@ pgtap()
 		createdb "$db" && PGDATABASE=$db jobq_sql 'CREATE EXTENSION pgtap; CREATE EXTENSION jobq' &&
 			prove --timer --failures --exec "psql -XAtq -v ON_ERROR_STOP=1 -d $db -f" "$file" || result=1
 	done
-	return $result
+	return "$result"
 }
 
 [ "$suite" != packager ] || unset JOBQ_BUILT

@@ -111,7 +111,8 @@ say "== $release from $mirror"
 # A file or directory of this machine at the same place in the chroot; what links point to, not the links.
 copy_in()
 {
-	mkdir -p "$root$(dirname "$1")" && cp -RL --preserve=mode "$1" "$root$(dirname "$1")/" || die "cannot copy $1"
+	mkdir -p "$root$(dirname "$1")"
+	cp -RL --preserve=mode "$1" "$root$(dirname "$1")/" || die "cannot copy $1"
 }
 
 keyring=/usr/share/keyrings/debian-archive-keyring.gpg
@@ -140,7 +141,7 @@ save_base()
 {
 	local base=$1
 	mkdir -p "$(dirname "$base")"
-	(umask 077 && tar -C "$root" --one-file-system --exclude=./jobq -cf "$base.$$" .) && mv "$base.$$" "$base" || die "cannot write $base"
+	(umask 077 && tar -C "$root" --one-file-system --exclude=./jobq -cf "$base.$$" . && mv "$base.$$" "$base") || die "cannot write $base"
 }
 
 # The base system is cached twice: bare, and for -p with the packages of the tests.
@@ -220,7 +221,7 @@ contents()
 }
 before=$(contents)
 
-mount -t proc proc "$root/proc" && mount -t tmpfs -o mode=755 tmpfs "$root/dev" || impossible "nothing can be mounted here"
+{ mount -t proc proc "$root/proc" && mount -t tmpfs -o mode=755 tmpfs "$root/dev"; } || impossible "nothing can be mounted here"
 for d in null zero full random urandom tty; do
 	touch "$root/dev/$d" && mount --bind "/dev/$d" "$root/dev/$d"
 done

@@ -59,6 +59,6 @@ state=$(b run "$c" -- setpriv --reuid=postgres --regid=postgres --init-groups en
 
 e=$(b from jobq-extension)
 files=$(cd "$(b mount "$e")" && find . -type f | sort)
-grep -q '^./lib/jobq.so$' <<<"$files" && grep -q '^./share/extension/jobq.control$' <<<"$files" || die "the image has: $files"
+[ "$(grep -cxE './(lib/jobq.so|share/extension/jobq.control)' <<<"$files")" = 2 ] || die "the image has: $files"
 [ "$(grep -cvE '^./(lib|share/extension)/jobq' <<<"$files")" = 0 ] || die "the image has more: $files"
 echo 'ok: both images can be built, and a job runs in one of them'

@@ -117,10 +117,14 @@ sub log_lines
 sub until_running
 {
 	my ($n, $enqueue, $meanwhile) = @_;
+	# An executor that is just becoming idle answers the request for more executors itself. The others
+	# would then start only with the next job.
+	poll_until('no executor is left', q{SELECT bool_and(exact) AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq executor') FROM jobq.queues});
 	my $locker = JobqSession->new($node);
 	$locker->query('BEGIN; LOCK TABLE ran');
 	$enqueue->();
-	becomes("SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'relation'", "$n run at the same time");
+	becomes("SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'relation'", "$n run at the same time")
+	  or diag(sql(q{SELECT datname, backend_type, wait_event, query FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}));
 	$meanwhile->() if $meanwhile;
 	$locker->close;
 	return;
@@ -186,7 +190,7 @@ subtest 'how many at a time' => sub {
 	# two databases share the places
 	sql(q{SELECT jobq.set_handler('note', 'note', concurrency => 8, timeout => '1 min')}, $_) for qw(postgres two);
 	my $most = 0;
-	# The second database comes when the first has all slots. A slot that is passed on can be empty for a while.
+	# The second one comes when the first has all slots.
 	until_running(3, sub { note_jobs(30, 0.03) }, sub { note_jobs(30, 0.03, 'two') });
 	for my $db (qw(postgres two))
 	{

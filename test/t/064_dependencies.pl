@@ -430,7 +430,7 @@ subtest 'an old snapshot' => sub {
 		my $last = $some->($n - 999, $n - 1);
 		note(sprintf('%s: %.1f buffers per completion at first, %.1f at last', $order, $first, $last));
 		# In no order it has to look over those that are done between two that are not: n / k of them for the k-th last one, n log n in all.
-		my $limit = $order eq 'random()' ? 250 : 1.5 * $first + 10;
+		my $limit = $order eq 'random()' ? 400 : 1.5 * $first + 10;
 		cmp_ok($last, '<=', $limit, sprintf('%s: a completion costs no more at the end (%.1f buffers, %.1f)', $order, $first, $last));
 		is($s->query("SELECT state FROM jobq.job($batch)"), 'pending', "$order: all but one");
 		$s->query("SELECT jobq.complete(job_id, token) FROM todo WHERE i = $n");

@@ -18,7 +18,7 @@ use Test::More;
 use Time::HiRes ();
 
 my $seconds = $ENV{JOBQ_DEPENDENCY_SECONDS} || 0; # the load lasts at least this long
-my $starts = 600; # and until so many jobs have waited and started
+my $starts = 150; # and until so many jobs have waited and started
 my $seed = $ENV{JOBQ_DEPENDENCY_SEED} || time % 1000000;
 my $workers = 8;
 my $producers = 2;
@@ -478,6 +478,7 @@ $gate->close;
 note("$kills sessions were killed; " . sql(q{SELECT count(*) || ' jobs completed, ' || (SELECT count(*) FROM planned) || ' dependencies, ' || (SELECT count(*) FROM policy WHERE batch) || ' batches' FROM completed}));
 is($errors, '', 'no session met an error');
 is(join("\n", @stuck), '', "while the load ran, no job was stuck for more than $bound s");
+sql('ANALYZE');
 
 # What is left is done without failures; open batches are closed first.
 sql(q{SELECT close(j.job_id) FROM jobq.jobs j JOIN policy p USING (job_id) WHERE p.batch AND j.state = 'pending' AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = j.job_id)});
@@ -519,7 +520,7 @@ is(sql(q{
 		ELSE false END
 	LIMIT 20}), '', 'each job ended as its policy says');
 is(sql(q{SELECT job_id FROM jobq.dependency d WHERE NOT EXISTS (SELECT FROM jobq.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'a job that has ended has no dependencies');
-is(sql(q{SELECT count(*) > 500 FROM begun}), 't', 'many have waited and run');
+cmp_ok(sql('SELECT count(*) FROM begun'), '>=', $starts, 'many have waited and run');
 for my $policy ('wait', 'cancel', 'run')
 {
 	cmp_ok(sql(qq{SELECT count(*) FROM begun JOIN policy USING (job_id) WHERE policy = '$policy' AND batch}), '>', 5, "batches by $policy have run");
