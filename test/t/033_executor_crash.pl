@@ -183,15 +183,30 @@ subtest 'killed and terminated' => sub {
 
 subtest 'how many at a time' => sub {
 	$node = jobq_node('many', conf => $fast . "jobq.max_executors = 3\nmax_worker_processes = 16\n");
-	sql('CREATE DATABASE two');
-	sql('CREATE EXTENSION jobq', 'two');
-	setup($_) for qw(postgres two);
+	setup();
 
-	# two databases share the places
-	sql(q{SELECT jobq.set_handler('note', 'note', concurrency => 8, timeout => '1 min')}, $_) for qw(postgres two);
+	# a limit of the handler
+	my $overlap = q{SELECT max(n) FROM (SELECT (SELECT count(*) FROM ran b WHERE b.began <= a.began AND b.ended > a.began AND b.job_id IN (SELECT job_id FROM jobq.jobs WHERE name IS NOT DISTINCT FROM j.name)) AS n
+		FROM ran a JOIN jobq.jobs j ON j.job_id = a.job_id WHERE j.name IS NOT DISTINCT FROM %s) x};
+	for my $concurrency (1, 2)
+	{
+		sql("TRUNCATE ran; SELECT jobq.set_handler('note', 'note', concurrency => $concurrency, timeout => '1 min')");
+		until_running($concurrency, sub { note_jobs(20, 0.02) });
+		becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', "concurrency $concurrency: all run");
+		is($node->safe_psql('postgres', sprintf $overlap, 'NULL'), $concurrency, "$concurrency at a time");
+	}
+
+	# Two databases share the slots. The second one is created when the first has all of them, because
+	# it asks for a slot at once, and the first then leaves that slot empty until a job ends.
+	my $eight = q{SELECT jobq.set_handler('note', 'note', concurrency => 8, timeout => '10 min')};
+	my $second = sub {
+		sql('CREATE DATABASE two');
+		sql("CREATE EXTENSION jobq; $setup; $eight", 'two');
+		note_jobs(30, 0.03, 'two');
+	};
 	my $most = 0;
-	# The second one comes when the first has all slots.
-	until_running(3, sub { note_jobs(30, 0.03) }, sub { note_jobs(30, 0.03, 'two') });
+	sql($eight);
+	until_running(3, sub { note_jobs(30, 0.03) }, $second);
 	for my $db (qw(postgres two))
 	{
 		becomes(sub {
@@ -204,16 +219,6 @@ subtest 'how many at a time' => sub {
 	cmp_ok($most, '<=', 3, 'with jobq.max_executors processes at most');
 	becomes(q{SELECT NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq executor')}, 'idle ones leave');
 
-	# a limit of the handler
-	my $overlap = q{SELECT max(n) FROM (SELECT (SELECT count(*) FROM ran b WHERE b.began <= a.began AND b.ended > a.began AND b.job_id IN (SELECT job_id FROM jobq.jobs WHERE name IS NOT DISTINCT FROM j.name)) AS n
-		FROM ran a JOIN jobq.jobs j ON j.job_id = a.job_id WHERE j.name IS NOT DISTINCT FROM %s) x};
-	for my $concurrency (1, 2)
-	{
-		sql("TRUNCATE ran; SELECT jobq.set_handler('note', 'note', concurrency => $concurrency, timeout => '1 min')");
-		until_running($concurrency, sub { note_jobs(20, 0.02) });
-		becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', "concurrency $concurrency: all run");
-		is($node->safe_psql('postgres', sprintf $overlap, 'NULL'), $concurrency, "$concurrency at a time");
-	}
 	# several handlers of one queue, each with its own
 	sql(q{TRUNCATE ran; SELECT jobq.set_handler('note', 'note', timeout => '1 min'), jobq.set_handler('note', 'note', name => 'a', concurrency => 1),
 		jobq.set_handler('note', 'note', name => 'b', concurrency => 2)});
