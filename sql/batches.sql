@@ -355,10 +355,6 @@ COMMIT;
 SELECT take('work'), done('t');
 SELECT take('back'), done('serial');
 -- two-phase commit
-BEGIN;
-SELECT jobq.open_batch('back', '"prepared"') > 0 AS job;
-PREPARE TRANSACTION 'regress_jobq_batch';
-ROLLBACK PREPARED 'regress_jobq_batch'; -- there is none
 SELECT jobq.open_batch('back', '"batch"') AS batch \gset
 BEGIN;
 SELECT jobq.enqueue('work', '"prepared"', batch => :batch) > 0 AS job;

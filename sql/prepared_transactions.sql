@@ -47,6 +47,12 @@ CALL becomes_true($$SELECT state = 'ready' FROM jobq.job(id('free'))$$);
 CALL becomes_true($$SELECT exact FROM jobq.queues WHERE queue = 'work'$$);
 SELECT take('work', 2, wait => '30 s'), done('g1'), done('free');
 
+-- A batch can be opened in a prepared transaction.
+BEGIN;
+SELECT jobq.open_batch('work', '"batch"') > 0 AS job;
+PREPARE TRANSACTION 'regress_jobq_batch';
+ROLLBACK PREPARED 'regress_jobq_batch';
+
 -- The completion of a job without dependents can be prepared. A job that begins to wait for it meanwhile does not wait for ever.
 SELECT jobq.create_queue('fresh');
 SELECT jobq.enqueue('fresh', '"p"') > 0 AS job;

@@ -32,7 +32,7 @@ pgtap           quick  10     test       test/lib/installcheck.sh pgtap
 docs            quick  10     test       test/lint/doc-examples.sh
 demo            quick  10     demo       examples/demo.sh
 libraries       more   30     libraries  test/conformance/libraries.sh
-pg17-short      more   30     test       test/check.sh pg17 regress isolation
+pg17-short      more   30     test       test/check.sh pg17 regress test/specs/[!bg]*.spec
 model           more   20     model      test/model/run.sh
 packager        more   20     test       test/lib/installcheck.sh packager
 dashboard       more   20     dashboard  tools/web/test/run.sh

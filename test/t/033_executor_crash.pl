@@ -117,14 +117,12 @@ sub log_lines
 sub until_running
 {
 	my ($n, $enqueue, $meanwhile) = @_;
-	# An executor that is just becoming idle answers the request for more executors itself. The others
-	# would then start only with the next job.
-	poll_until('no executor is left', q{SELECT bool_and(exact) AND NOT EXISTS (SELECT FROM pg_stat_activity WHERE backend_type = 'jobq executor') FROM jobq.queues});
 	my $locker = JobqSession->new($node);
 	$locker->query('BEGIN; LOCK TABLE ran');
 	$enqueue->();
-	becomes("SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'relation'", "$n run at the same time")
-	  or diag(sql(q{SELECT datname, backend_type, wait_event, query FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}));
+	# The scheduler looks for missing executors when a job is enqueued or ends, and none ends here.
+	my $all = "SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'relation'";
+	becomes(sub { sql($all) eq 't' || !note_jobs(1, 0) }, "$n run at the same time");
 	$meanwhile->() if $meanwhile;
 	$locker->close;
 	return;
@@ -196,8 +194,7 @@ subtest 'how many at a time' => sub {
 		is($node->safe_psql('postgres', sprintf $overlap, 'NULL'), $concurrency, "$concurrency at a time");
 	}
 
-	# Two databases share the slots. The second one is created when the first has all of them, because
-	# it asks for a slot at once, and the first then leaves that slot empty until a job ends.
+	# Two databases share the slots. The second one comes when the first has all of them.
 	my $eight = q{SELECT jobq.set_handler('note', 'note', concurrency => 8, timeout => '10 min')};
 	my $second = sub {
 		sql('CREATE DATABASE two');
