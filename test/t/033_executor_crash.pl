@@ -120,9 +120,7 @@ sub until_running
 	my $locker = JobqSession->new($node);
 	$locker->query('BEGIN; LOCK TABLE ran');
 	$enqueue->();
-	# The scheduler looks for missing executors when a job is enqueued or ends, and none ends here.
-	my $all = "SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'relation'";
-	becomes(sub { sql($all) eq 't' || !note_jobs(1, 0) }, "$n run at the same time");
+	becomes("SELECT count(*) = $n FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'relation'", "$n run at the same time");
 	$meanwhile->() if $meanwhile;
 	$locker->close;
 	return;
@@ -182,6 +180,8 @@ subtest 'killed and terminated' => sub {
 subtest 'how many at a time' => sub {
 	$node = jobq_node('many', conf => $fast . "jobq.max_executors = 3\nmax_worker_processes = 16\n");
 	setup();
+	# As long as another queue has a handler and no executor, the last slot is kept for it.
+	sql(q{SELECT jobq.drop_handler('run')});
 
 	# a limit of the handler
 	my $overlap = q{SELECT max(n) FROM (SELECT (SELECT count(*) FROM ran b WHERE b.began <= a.began AND b.ended > a.began AND b.job_id IN (SELECT job_id FROM jobq.jobs WHERE name IS NOT DISTINCT FROM j.name)) AS n

@@ -16,10 +16,10 @@ need_extension('plproxy', $router);
 my @db;
 for my $n (0 .. 3)
 {
-	my $node = $server[ $n % 2 ];
-	sql("CREATE DATABASE p$n");
-	sql("CREATE EXTENSION jobq; SELECT jobq.set_shard($n)", "p$n");
-	push @db, [ $node, "p$n" ];
+	my $server = $server[ $n % 2 ];
+	sql("CREATE DATABASE p$n", 'postgres', $server);
+	sql("CREATE EXTENSION jobq; SELECT jobq.set_shard($n)", "p$n", $server);
+	push @db, [ $server, "p$n" ];
 }
 $router->safe_psql('postgres', 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE');
 my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
