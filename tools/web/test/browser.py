@@ -68,7 +68,8 @@ def until(condition, what):
 class Browser:
     def __init__(self):
         options = webdriver.ChromeOptions()
-        options.binary_location = "/usr/bin/chromium-headless-shell"
+        # The script in /usr/bin does not pass signals on, so the browser would outlive the test.
+        options.binary_location = "/usr/lib/chromium/chromium-headless-shell"
         for argument in (
             "--no-sandbox",
             "--disable-dev-shm-usage",

@@ -30,5 +30,5 @@ npm ci --prefix "$JOBQ_TMP/web/test" --prefer-offline --ignore-scripts --no-audi
 	{ tail -15 "$JOBQ_TMP/npm.log" >&2; exit 1; }
 chown -R "$JOBQ_OS_USER" "$JOBQ_TMP/web"
 
-as_pg env PYTHONDONTWRITEBYTECODE=1 JOBQ_DATA="$JOBQ_DATA" JOBQ_LOG="$JOBQ_TMP/server.log" PICTURES="${PICTURES:-}" \
+as_pg env PYTHONDONTWRITEBYTECODE=1 TMPDIR="$JOBQ_TMP" JOBQ_DATA="$JOBQ_DATA" JOBQ_LOG="$JOBQ_TMP/server.log" PICTURES="${PICTURES:-}" \
 	/usr/bin/python3 "$JOBQ_TMP/web/test/run.py" "$@"
