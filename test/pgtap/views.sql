@@ -160,7 +160,7 @@ BEGIN;
 UPDATE jobq.lease SET started = started - interval '10 min', lease_until = lease_until - interval '10 min' WHERE token = :token;
 SELECT last_heartbeat = oldest_started AS silent FROM jobq.workers WHERE worker = 'w1' \gset
 SELECT jobq.extend(:active, :token) \g /dev/null
-SELECT last_heartbeat BETWEEN now() AND clock_timestamp() AS heard FROM jobq.workers WHERE worker = 'w1' \gset
+SELECT last_heartbeat BETWEEN now() AND clock_timestamp() AS renewed FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
 SELECT ok(:'silent', 'ten minutes later, that is still the last heartbeat');
 SELECT ok(:'renewed', 'until it extends its lease');

@@ -23,6 +23,13 @@ sub buffers
 	return $hit + $read;
 }
 
+# The least of five calls, because a session reads the catalogs again after each vacuum of a table.
+sub least_buffers
+{
+	my ($session, $query) = @_;
+	return min(map { buffers($session, $query) } 1 .. 5);
+}
+
 # A life of $batch jobs: enqueued, taken in tens, most completed, some failed once, some released, some delayed.
 my $cycle = qq{
 	DO \$\$
@@ -117,15 +124,15 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 
 # Many claims in one transaction stay linear: their own dead rows are not walked either.
 my $worker = JobqSession->new($node);
-sql(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 5010) n))});
+sql(q{SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(n) FROM generate_series(1, 5020) n))});
 $worker->query('BEGIN');
 $worker->query(q{SELECT count(*) FROM (SELECT jobq.dequeue('q') FROM generate_series(1, 5)) x});
-my $early = buffers($worker, q{SELECT * FROM jobq.dequeue('q')});
+my $early = least_buffers($worker, q{SELECT * FROM jobq.dequeue('q')});
 $worker->query(q{SELECT count(*) FROM (SELECT jobq.dequeue('q') FROM generate_series(1, 5000)) x});
-my $late = buffers($worker, q{SELECT * FROM jobq.dequeue('q')});
+my $late = least_buffers($worker, q{SELECT * FROM jobq.dequeue('q')});
 cmp_ok($late, '<=', 1.5 * $early + 20, "5,000 claims in one transaction: $early buffers, then $late");
 $worker->query('ROLLBACK');
-is($worker->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10000)) x}), '5010', 'rolled back, they all come');
+is($worker->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q', 10000)) x}), '5020', 'rolled back, they all come');
 $worker->close;
 
 # A step that is a cursor gets a new result again and again, in the transactions of its worker.
@@ -135,9 +142,9 @@ $worker = JobqSession->new($node);
 my ($crawl, $lease) = split /\|/, $worker->query(q{SELECT job_id, token FROM jobq.dequeue('crawl', lease => '1 hour')});
 my $move = "jobq.step($crawl, $lease, 'page', to_jsonb(n), 'replace')";
 $worker->query("SELECT $move FROM generate_series(1, 20) n");
-my $first = buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
+my $first = least_buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
 $worker->query("DO \$\$BEGIN FOR n IN 1 .. 10000 LOOP PERFORM $move; COMMIT; END LOOP; END\$\$");
-my $last = buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
+my $last = least_buffers($worker, "SELECT $move FROM generate_series(1, 1) n");
 cmp_ok($last, '<=', 1.5 * $first + 20, "10,000 new results of a step: $first buffers, then $last");
 is($worker->query(qq{SELECT jobq.complete($crawl, $lease)}), 't', 'the job ends');
 $worker->close;
