@@ -47,16 +47,21 @@ sql(q{
 	CREATE TABLE stop_at (at timestamptz);
 	SELECT jobq.create_queue('w' || n, lease => '2 s', max_attempts => 3, backoff => 'fixed', backoff_base => '20 ms', on_dead => 'skip') FROM generate_series(0, 2) n;
 
+	-- These two run for each dependency. PL/pgSQL keeps their plans, and OFFSET 0 lets a query call them once for a row.
 	-- How a job has ended; null: not yet. A job that was deleted after its completion counts as completed. One that was redriven has been dead, whatever it is now.
-	CREATE FUNCTION ended(job bigint) RETURNS text LANGUAGE sql STABLE AS $$
-		SELECT CASE WHEN EXISTS (SELECT FROM completed c WHERE c.job_id = job) THEN 'completed'
+	CREATE FUNCTION ended(job bigint) RETURNS text LANGUAGE plpgsql STABLE AS $$
+	BEGIN
+		RETURN CASE WHEN EXISTS (SELECT FROM completed c WHERE c.job_id = job) THEN 'completed'
 			WHEN EXISTS (SELECT FROM removed r WHERE r.job_id = job) THEN 'removed'
-			ELSE (SELECT nullif(j.state, CASE WHEN j.state IN ('completed', 'dead', 'cancelled', 'expired') THEN '' ELSE j.state END) FROM jobq.job(job) j) END
+			ELSE (SELECT nullif(j.state, CASE WHEN j.state IN ('completed', 'dead', 'cancelled', 'expired') THEN '' ELSE j.state END) FROM jobq.job(job) j) END;
+	END
 	$$;
 	-- The same for a job that waits. One that was deleted while this job was being enqueued, or before, is not known any more, which is as good as completed.
-	CREATE FUNCTION ended_for(job bigint, on_job bigint) RETURNS text LANGUAGE sql STABLE AS $$
-		SELECT CASE WHEN EXISTS (SELECT FROM removed r JOIN planned d ON d.on_job = r.job_id WHERE d.job_id = ended_for.job AND d.on_job = ended_for.on_job AND r.at < d.at + interval '3 s')
-			AND NOT EXISTS (SELECT FROM completed c WHERE c.job_id = ended_for.on_job) THEN 'unknown' ELSE ended(on_job) END
+	CREATE FUNCTION ended_for(job bigint, on_job bigint) RETURNS text LANGUAGE plpgsql STABLE AS $$
+	BEGIN
+		RETURN CASE WHEN EXISTS (SELECT FROM removed r JOIN planned d ON d.on_job = r.job_id WHERE d.job_id = ended_for.job AND d.on_job = ended_for.on_job AND r.at < d.at + interval '3 s')
+			AND NOT EXISTS (SELECT FROM completed c WHERE c.job_id = ended_for.on_job) THEN 'unknown' ELSE ended(on_job) END;
+	END
 	$$;
 	CREATE FUNCTION was_redriven(job bigint) RETURNS boolean LANGUAGE sql STABLE AS $$ SELECT EXISTS (SELECT FROM redriven r WHERE r.job_id = job) $$;
 
@@ -70,7 +75,7 @@ sql(q{
 			RETURN;
 		END IF;
 		INSERT INTO violation SELECT 'started too early', job, format('policy %s: job %s is %s', p.policy, d.on_job, coalesce(e, 'not over'))
-			FROM (SELECT d.on_job, ended_for(job, d.on_job) AS e FROM planned d WHERE d.job_id = job) d
+			FROM (SELECT d.on_job, ended_for(job, d.on_job) AS e FROM planned d WHERE d.job_id = job OFFSET 0) d
 			WHERE CASE p.policy WHEN 'run' THEN e IS NULL AND NOT was_redriven(d.on_job) ELSE e IS NULL OR e NOT IN ('completed', 'unknown') END;
 		IF p.batch AND NOT EXISTS (SELECT FROM closed c WHERE c.job_id = job) THEN
 			INSERT INTO violation VALUES ('started while open', job, p.policy);
@@ -353,7 +358,7 @@ sql(q{
 		SELECT count(*) FILTER (WHERE e IS NULL) AS unfinished, count(*) FILTER (WHERE e = 'completed') AS completed,
 			count(*) FILTER (WHERE e <> 'completed') AS failed,
 			count(*) FILTER (WHERE e = 'unknown') AS unknown
-		FROM (SELECT ended_for(p.job_id, d.on_job) AS e FROM planned d WHERE d.job_id = p.job_id) d) e
+		FROM (SELECT ended_for(p.job_id, d.on_job) AS e FROM planned d WHERE d.job_id = p.job_id OFFSET 0) d) e
 	WHERE unknown = 0 AND CASE p.policy WHEN 'cancel' THEN failed > 0 OR unfinished = 0 AND NOT open WHEN 'run' THEN unfinished = 0 AND NOT open
 		ELSE unfinished + failed = 0 AND NOT open END;
 });
@@ -506,7 +511,7 @@ is(sql(q{
 		FROM policy p, LATERAL (SELECT count(*) AS n, count(*) FILTER (WHERE e = 'completed') AS completed, count(*) FILTER (WHERE e <> 'completed') AS failed,
 				count(*) FILTER (WHERE e IS NULL) AS unfinished, count(*) FILTER (WHERE was_redriven(on_job)) AS redriven,
 				count(*) FILTER (WHERE e = 'unknown') AS unknown
-			FROM (SELECT d.on_job, ended_for(p.job_id, d.on_job) AS e FROM planned d WHERE d.job_id = p.job_id) d) d
+			FROM (SELECT d.on_job, ended_for(p.job_id, d.on_job) AS e FROM planned d WHERE d.job_id = p.job_id OFFSET 0) d) d
 		WHERE unknown = 0 AND NOT EXISTS (SELECT FROM forced f WHERE f.job_id = p.job_id))
 	SELECT * FROM w
 	WHERE CASE
