@@ -41,7 +41,7 @@ jobq_build WERROR=1 || exit 1
 work=$JOBQ_TMP/work
 cp -a "$JOBQ_BUILT/tree" "$work"
 chown -R "$JOBQ_OS_USER" "$work"
-export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1}))
+export PG_TEST_TIMEOUT_DEFAULT=$((120 * ${JOBQ_TIMEOUT_SCALE:-1})) TMPDIR=$JOBQ_TMP
 
 case $suite in
 	regress) run=(installcheck DEBUG=1 ISOLATION= TAP_TESTS= ${1:+"REGRESS=$(names "$@")"}) ;;
