@@ -62,9 +62,11 @@ SELECT take('empty');
 -- without a burst: one after the other; a waiting dequeue sleeps until it may
 SELECT jobq.create_queue('even', rate_limit => 10, rate_interval => '1 s');
 SELECT fill('even', 4);
+-- The time of a start is noted after the rate has allowed it, so gaps can look shorter. Their sums cannot.
+SELECT now() AS began \gset
 SELECT take('even', wait => '0 s'), take('even', wait => '5 s'), take('even', wait => '5 s');
-SELECT count(*), min(gap) >= '99 ms' AS spaced FROM
-	(SELECT started - lag(started) OVER (ORDER BY started) AS gap FROM jobq.jobs WHERE queue = 'even' AND state = 'active') g;
+SELECT count(*), bool_and(started - :'began' >= (n - 1) * interval '99 ms') AS spaced FROM
+	(SELECT started, row_number() OVER (ORDER BY started) AS n FROM jobq.jobs WHERE queue = 'even' AND state = 'active') g;
 SELECT jobq.alter_queue('slow', reset => '{rate_limit,rate_burst,rate_interval}');
 SELECT take('slow', 3);
 

@@ -81,11 +81,11 @@ BEGIN
 	END LOOP;
 END
 $$;
+SELECT now() AS began \gset
 CALL run('even', 4);
 SELECT count(*) FROM jobq.enqueue_many('even', '["e5", "e6"]', group_keys => '{e,e}');
 CALL run('even', 2);
-SELECT string_agg(job, ' ' ORDER BY n) AS jobs, min(gap) >= '50 ms' AS spaced
-	FROM (SELECT n, job, at - lag(at) OVER (ORDER BY n) AS gap FROM starts) s;
+SELECT string_agg(job, ' ' ORDER BY n) AS jobs, bool_and(at - :'began' >= (n - 1) * interval '50 ms') AS spaced FROM starts;
 SELECT rows FROM rates WHERE queue = 'even';
 SELECT * FROM left_over;
 

@@ -128,6 +128,7 @@ jobq_build()
 	export PATH=$JOBQ_BIN:$PATH
 	[ ! -e "$JOBQ_BUILT/tree" ] || return 0
 
+	echo 'building jobq, which takes about half a minute' >&2
 	mkdir "$JOBQ_BUILT/tree"
 	tar -C "$JOBQ_SRC" -c --exclude={./.git,'*.o','*.bc','*.so',node_modules,.venv} \
 		--exclude=./{results,output_iso,tmp_check,'regression.*'} . |
