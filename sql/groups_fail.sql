@@ -217,18 +217,19 @@ SELECT h.job, s.status FROM jobq.complete_many((SELECT array_agg(job_id ORDER BY
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- A lease that ends: the running job counts a failed attempt and stands where it stood, those behind it count none.
+-- A lease that ends: the running job has had an attempt and stands where it stood, those behind it have had none.
 SELECT count(*) FROM jobq.enqueue_many('hold', '["t1", "t2", "t3", "t4"]', group_keys => '{t,t,t,t}');
 SELECT take('hold', 3, 3, worker => 'gone', lease => '1 ms');
 SELECT take('hold', wait => '30 s');
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 't';
 SELECT failed, retried FROM counts WHERE queue = 'hold';
 SELECT done('t1');
--- what was done of it before stays done
+-- what was done of it before stays done; t3 has now crashed twice, so it comes alone
 SELECT take('hold', 2, 2, lease => '2 s'), done('t2');
 SELECT take('hold', 2, 2, wait => '30 s');
 SELECT job, state, attempt FROM jobs WHERE group_key = 't';
-SELECT done('t3'), done('t4');
+SELECT done('t3');
+SELECT take('hold', 2, 2), done('t4');
 -- the holder that comes too late changes nothing
 SELECT jobq.enqueue('hold', '"u1"', group_key => 'u') > 0 AS job;
 SELECT job_id AS job, token AS old FROM jobq.dequeue('hold', lease => '1 ms') \gset

@@ -32,6 +32,12 @@
 #define JOBQ_MAX_LEASE_USECS (INT64CONST(30) * 86400 * 1000000)    /* 30 days */
 #define JOBQ_MAX_DELAY_USECS (INT64CONST(36525) * 86400 * 1000000) /* 100 years */
 
+/* What follows from so many crashes of a job in a row. jobs/crash.c explains them. */
+#define JOBQ_SUSPECT_CRASHES 2 /* the job is a suspect */
+#define JOBQ_ALONE_CRASHES 3   /* it must be the only suspect of its worker */
+#define JOBQ_MAX_CRASHES 5     /* it is dead */
+#define JOBQ_MAX_SUSPECTS 32   /* suspects that a worker may hold */
+
 /* The lanes of a priority, as in the column lane of jobq.ready. */
 typedef enum JobqLane
 {
@@ -39,8 +45,22 @@ typedef enum JobqLane
 	LANE_FRESH = 1,    /* new jobs; the seq of the ticket is the id of the job */
 	LANE_GROUP = 2,    /* groups */
 	LANE_BULK = 3,     /* groups with a long backlog (isolate_above) */
+	LANE_SUSPECT = 4,  /* suspects */
+	LANE_SUSPECT_GROUP = 5, /* groups whose first job is a suspect */
 	NUM_LANES
 } JobqLane;
+
+static inline bool
+lane_has_groups(int lane)
+{
+	return lane >= LANE_GROUP && lane != LANE_SUSPECT;
+}
+
+static inline bool
+lane_has_suspects(int lane)
+{
+	return lane >= LANE_SUSPECT;
+}
 
 /* Which jobs a worker takes: the argument groups of dequeue(). */
 typedef enum GroupChoice
@@ -70,7 +90,8 @@ typedef enum JobqCounter
 	COUNT_GROUPS_LEASED, /* including those that are migrating */
 	COUNT_GROUPS_MIGRATING,
 	COUNT_GROUPS_BLOCKED,
-	COUNT_PENDING, /* not included in COUNT_DELAYED */
+	COUNT_PENDING,  /* not included in COUNT_DELAYED */
+	COUNT_SUSPECTS, /* tickets in the lanes of suspects */
 	NUM_GAUGES,
 	TOTAL_ENQUEUED = NUM_GAUGES,
 	TOTAL_COMPLETED,
@@ -80,6 +101,7 @@ typedef enum JobqCounter
 	TOTAL_CANCELLED,
 	TOTAL_EXPIRED_LEASES,
 	TOTAL_EXPIRED, /* jobs that expired while they waited */
+	TOTAL_CRASHES, /* one for each job, not for each lease */
 	NUM_COUNTERS
 } JobqCounter;
 

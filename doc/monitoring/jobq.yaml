@@ -76,6 +76,9 @@ jobq_queue:
     - dead:
         usage: "GAUGE"
         description: "Dead letters."
+    - suspects:
+        usage: "GAUGE"
+        description: "Ready jobs that have crashed repeatedly, and wait for a worker with room for them."
     - oldest_ready_age_seconds:
         usage: "GAUGE"
         description: "Age of the oldest job among the first ones of each priority; 0 if none is ready."
@@ -133,6 +136,9 @@ jobq_queue:
     - expired_leases_total:
         usage: "COUNTER"
         description: "Leases that expired before their jobs ended."
+    - crashes_total:
+        usage: "COUNTER"
+        description: "Jobs that a worker has lost without a result."
     - claims_total:
         usage: "COUNTER"
         description: "Searches for jobs by dequeue, including those that found none."

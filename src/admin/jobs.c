@@ -360,7 +360,10 @@ change_row(Work *w, const Change *change)
 	if (change->priority)
 		slot_set(slot, Anum_job_priority, Int16GetDatum((int16) *change->priority));
 	if (change->max_attempts)
+	{
 		slot_set(slot, Anum_job_max_attempts, Int32GetDatum(*change->max_attempts));
+		slot_set(slot, Anum_job_crashed_attempts, Int32GetDatum(0));
+	}
 	if (change->payload)
 		slot_set(slot, Anum_job_payload, JsonbPGetDatum(change->payload));
 	if (change->run_at)
@@ -393,15 +396,20 @@ change_dead_letter(Work *w, int64 id, const Change *change)
 								LockTupleNoKeyExclusive, true) == TM_Ok)
 		{
 			QueueInfo *queue = queue_by_id(w->ended.queue_id);
-			/* Without the token, with which a late worker could complete the job as it was. */
-			TupleTableSlot *slot = store_slot_copy(table, row, Anum_dead_letter_token - 1);
+			TupleTableSlot *slot = store_slot_copy(table, row, Natts_dead_letter);
 
+			/* With its token, a late worker could complete the job as it was. */
+			for (int att = Anum_dead_letter_token; att <= Anum_dead_letter_worker; att++)
+				slot->tts_isnull[att - 1] = true;
 			if (change->payload && queue)
 				queue_check_payload(queue, change->payload);
 			if (change->priority)
 				slot_set(slot, Anum_dead_letter_priority, Int16GetDatum((int16) *change->priority));
 			if (change->max_attempts)
+			{
 				slot_set(slot, Anum_dead_letter_max_attempts, Int32GetDatum(*change->max_attempts));
+				slot_set(slot, Anum_dead_letter_crashed_attempts, Int32GetDatum(0));
+			}
 			if (change->payload)
 				slot_set(slot, Anum_dead_letter_payload, JsonbPGetDatum(change->payload));
 			changed = store_update(table, &row->tts_tid, slot) == TM_Ok;

@@ -64,6 +64,7 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
 									 JOBQ_MAX_DELAY_USECS},
 	[SETTING_LIMIT_NAME] = {"limit_name", TEXTOID, true, NULL, 0, 0},
 	[SETTING_AGING] = {"aging", BOOLOID, false, "false", 0, 0},
+	[SETTING_ON_CRASH] = {"on_crash", TEXTOID, false, "retry", 0, 0},
 };
 
 /*
@@ -291,6 +292,7 @@ queue_settings_check(const QueueSettings *settings)
 	check_events(settings);
 	check_choice(settings, SETTING_ON_RETRY, "hold", "pass");
 	check_choice(settings, SETTING_ON_DEAD, "block", "skip");
+	check_choice(settings, SETTING_ON_CRASH, "retry", "fail");
 
 	backoff = TextDatumGetCString(settings->value[SETTING_BACKOFF]);
 	kind = queue_backoff_kind(backoff);

@@ -138,8 +138,9 @@ died_before(TupleTableSlot *dead)
 }
 
 /*
- * Makes the row of the job from that of the dead letter, and fills in *origin. Returns the slot
- * with the new row, which is valid until the next call.
+ * Makes the row of the job from that of the dead letter, and fills in *origin. The job has neither
+ * its crashes nor the attempts that it got for them. Returns the slot with the new row, which is
+ * valid until the next call.
  */
 static TupleTableSlot *
 revive(Redrive *r, TupleTableSlot *dead, Origin *origin)
@@ -152,7 +153,9 @@ revive(Redrive *r, TupleTableSlot *dead, Origin *origin)
 	slot_copy(job, Anum_job_id, dead, Anum_dead_letter_id);
 	slot_copy(job, Anum_job_created, dead, Anum_dead_letter_created);
 	slot_set(job, Anum_job_queue_id, Int32GetDatum(r->to->id));
-	slot_copy(job, Anum_job_max_attempts, dead, Anum_dead_letter_max_attempts);
+	slot_set(job, Anum_job_max_attempts,
+			 Int32GetDatum(DatumGetInt32(slot_value(dead, Anum_dead_letter_max_attempts)) -
+						   slot_count(dead, Anum_dead_letter_crashed_attempts)));
 	slot_copy(job, Anum_job_priority, dead, Anum_dead_letter_priority);
 	slot_copy(job, Anum_job_timeout, dead, Anum_dead_letter_timeout);
 	slot_copy(job, Anum_job_name, dead, Anum_dead_letter_name);
@@ -245,7 +248,7 @@ take_dead(Redrive *r, TupleTableSlot *dead)
 	Datum steps;
 
 	(void) slot_datum(dead, Anum_dead_letter_unique_key, &plain);
-	if (plain && store_delete(r->dead, &dead->tts_tid, false) != TM_Ok)
+	if (plain && !store_take(r->dead, &dead->tts_tid, r->snapshot))
 		return NULL;
 	/* If it has a unique key, it may have to stay a dead letter. So only lock it at first. */
 	if (!plain && store_lock(r->dead, &dead->tts_tid, r->snapshot, r->locked, LockTupleExclusive,

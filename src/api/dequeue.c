@@ -4,7 +4,8 @@
  *		jobq.dequeue() and jobq.complete_and_dequeue().
  *
  * claim.c takes the tickets, and this file leases their jobs. A lease is one row with one token,
- * for up to JOBQ_MAX_LEASE_JOBS jobs that have the same run timeout.
+ * for up to JOBQ_MAX_LEASE_JOBS jobs that have the same run timeout. A suspect has a lease of its
+ * own, which shows that the worker holds it (jobs/suspect.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -31,6 +32,7 @@
 #include "jobs/limit.h"
 #include "jobs/session_liveness.h"
 #include "jobs/step.h"
+#include "jobs/suspect.h"
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
 #include "store/ids_and_tokens.h"
@@ -98,7 +100,9 @@ open_lease(Leasing *l, int64 timeout, const Ticket *first)
 	l->row.queue_id = l->request->queue->id;
 	l->row.worker = l->request->worker;
 	l->row.group_id = first->group_id;
-	l->row.draining = l->row.drain_told = false;
+	l->row.draining = l->row.drain_told = l->row.extended_late = false;
+	l->row.crashes = first->crashes;
+	l->row.holder = first->crashes > 0 ? suspect_holder(l->request->worker) : 0;
 	l->row.lane = first->lane;
 	l->row.return_seq = first->return_seq;
 	l->row.length = first->group_id > 0    ? first->group_lease_length
@@ -239,7 +243,7 @@ lease_one(Leasing *l, JobReader *reader, Ticket *ticket, ReturnSetInfo *rsinfo)
 		return 0;
 	timeout = l->request->executor ? 0 : job_timeout(l, reader->slot);
 	if (l->row.njobs == 0 || l->row.njobs == JOBQ_MAX_LEASE_JOBS || l->timeout != timeout ||
-		l->row.group_id > 0)
+		l->row.group_id > 0 || l->row.crashes > 0 || ticket->crashes > 0)
 		open_lease(l, timeout, ticket);
 	lease_job(l, ticket, reader->slot, rsinfo);
 	return 1;
@@ -346,6 +350,7 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 {
 	GroupLeaseTables tables;
 	Ticket jobs[JOBQ_MAX_LEASE_JOBS];
+	SuspectRoom room = {.db = request->db, .worker = request->worker};
 	Ticket ticket;
 	int n;
 
@@ -353,7 +358,9 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 		return 0;
 	memset(&tables, 0, sizeof(tables));
 	n = group_lease_take(&tables, request->queue, &ticket, request->group_batch,
-						 Min(request->max_jobs, lengthof(jobs)), jobs);
+						 Min(request->max_jobs, lengthof(jobs)), request->executor ? NULL : &room,
+						 jobs);
+	suspect_room_end(&room);
 	group_lease_close(&tables);
 	return lease_tickets(request, jobs, n, rsinfo, may_be_lost);
 }

@@ -170,6 +170,21 @@ must_record_heartbeat(const Lease *row, TimestampTz now)
 }
 
 /*
+ * Notes in a lease that is extended up to its deadline, in the second half of its time, that the
+ * worker was still alive then. So its end will be a timeout and not a crash. Returns true if this
+ * is new, so that the caller must write the lease.
+ */
+static bool
+note_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
+{
+	if (Max(until, row->lease_until) < row->deadline || row->extended_late ||
+		now - row->started < row->deadline - now)
+		return false;
+	row->extended_late = true;
+	return true;
+}
+
+/*
  * Extends one lease, and sets the status of its items. They are lost if the lease has ended, or has
  * reached its deadline. The new end is never earlier than the old one. Afterwards,
  * t->lease.lease_until is the end of the lease.
@@ -188,7 +203,7 @@ extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *
 		TM_Result result = lock_lease(list, t);
 		TimestampTz until;
 		TimestampTz now;
-		bool reports_drain;
+		bool changed;
 
 		if (result != TM_Ok && result != TM_WouldBlock)
 			break;
@@ -198,8 +213,9 @@ extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *
 		now = clock_now();
 		if (until <= now)
 			break;
-		reports_drain = result == TM_Ok && tell_drain(t);
-		if (until <= t->lease.lease_until && !reports_drain &&
+		changed = result == TM_Ok && tell_drain(t);
+		changed |= result == TM_Ok && note_late_heartbeat(&t->lease, until, now);
+		if (until <= t->lease.lease_until && !changed &&
 			!(result == TM_Ok && must_record_heartbeat(&t->lease, now)))
 			return;
 		until = Max(until, t->lease.lease_until);

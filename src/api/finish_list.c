@@ -47,6 +47,17 @@ release_time(const FinishCall *call, TimestampTz now)
 	return call->delay == 0 ? DT_NOBEGIN : timestamp_add(now, call->delay);
 }
 
+/*
+ * Forgets the crashes of a job that is suspended, or released with a delay. A job that is released
+ * without one keeps them, because workers also release jobs that they have never started.
+ */
+static void
+forget_crashes(const FinishCall *call, JobTables *r, TupleTableSlot *job)
+{
+	if (call->until != 0 || call->delay != 0)
+		store_job_set_crashes(r->job, job, 0, 0);
+}
+
 /* Returns a released job to its queue, without counting the attempt. */
 static void
 release_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSlot *job,
@@ -118,6 +129,7 @@ finish_job(const FinishCall *call, JobTables *r, TupleTableSlot *job, LeaseItem 
 																			   : ITEM_LOST;
 	else if (call->function == FINISH_RELEASE)
 	{
+		forget_crashes(call, r, job);
 		release_job(call, r, queue, job, &attempt);
 		status = ITEM_OK;
 	}
@@ -147,6 +159,7 @@ finish_group_job(const FinishCall *call, GroupLeaseEnd *e, TupleTableSlot *job, 
 				   : ITEM_LOST;
 	if (call->function == FINISH_RELEASE)
 	{
+		forget_crashes(call, e->tables, job);
 		/* The next jobs of the group need not wait for a suspended one if on_retry is pass. */
 		if (call->until != 0 && e->queue->pass_on_retry)
 		{

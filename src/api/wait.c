@@ -41,6 +41,7 @@ PG_FUNCTION_INFO_V1(jobq_wait_any);
 #define NO_SLOT_SLEEP_MS 100  /* for a queue without a slot, which wakes no session */
 #define UNKNOWN_SLEEP_MS 1000 /* for a queue that is paused, or whose next due time is unknown */
 #define DUE_SLEEP_MS 50       /* for a due ticket that another session makes ready */
+#define SUSPECT_SLEEP_MS 100  /* for room for a suspect, which no other session announces */
 #define DRAINED_SLEEP_MS 1000 /* for a drained worker, which no other session wakes */
 
 bool wait_after_drain = false;
@@ -111,6 +112,8 @@ queue_sleep(QueueInfo *queue)
 		ms = DUE_SLEEP_MS;
 	else
 		ms = TimestampDifferenceMilliseconds(now, due);
+	if (queue->suspects_left && !queue->paused)
+		ms = Min(ms, SUSPECT_SLEEP_MS);
 	free = limit_free_at(queue);
 	if (free > now)
 		ms = Min(ms, TimestampDifferenceMilliseconds(now, free));
@@ -321,12 +324,16 @@ typedef struct WantedJob
 	text *names[JOBQ_MAX_ANY_QUEUES];
 	int n;
 	GroupChoice groups;
-	int found; /* number of the first queue that probably has a job */
+	bool suspects; /* suspects count as jobs that the worker can take */
+	int found;     /* number of the first queue that probably has a job */
 } WantedJob;
 
 /*
  * Looks whether a dequeue of one of the queues would probably find a job. Has a snapshot of its
  * own, and ends the transaction after the look.
+ *
+ * The call does not know whether its worker has room for a suspect. So suspects count only from the
+ * second look on. Otherwise a worker without room would call wait and dequeue without a rest.
  */
 static bool
 job_is_possible(void *arg)
@@ -340,10 +347,11 @@ job_is_possible(void *arg)
 	{
 		QueueInfo *queue = privileges_queue(wanted->names[i], PRIVILEGE_CONSUME);
 
-		possible =
-			!queue->paused && limit_is_free(queue) && claim_possible(db, queue, wanted->groups);
+		possible = !queue->paused && limit_is_free(queue) &&
+				   claim_possible(db, queue, wanted->groups, wanted->suspects);
 		wanted->found = i;
 	}
+	wanted->suspects = true;
 	PopActiveSnapshot();
 	SPI_commit();
 	return possible;
@@ -384,6 +392,7 @@ wait_for_job_to_take(FunctionCallInfo fcinfo, WantedJob *wanted, bool any)
 	bool isnull;
 
 	wanted->groups = arg_groups(fcinfo, 3);
+	wanted->suspects = timeout == 0;
 	for (int i = 0; i < wanted->n; i++)
 	{
 		MemoryContext old = MemoryContextSwitchTo(PortalContext);

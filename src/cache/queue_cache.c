@@ -66,7 +66,8 @@ enum
 	Anum_queue_alert_dead_interval,
 	Anum_queue_limit_name,
 	Anum_queue_aging,
-	Natts_queue = Anum_queue_aging
+	Anum_queue_on_crash,
+	Natts_queue = Anum_queue_on_crash
 };
 
 typedef struct QueueName
@@ -196,6 +197,7 @@ cache_queue(HeapTuple tuple, TupleDesc desc)
 	queue->limit_group =
 		n[Anum_queue_limit_name - 1] ? 0 : limit_group(DatumGetTextPP(VALUE(limit_name)));
 	queue->aging = DatumGetBool(VALUE(aging));
+	queue->fail_on_crash = strcmp(TextDatumGetCString(VALUE(on_crash)), "fail") == 0;
 	queue->group_settings = installation_has_row(TABLE_GROUP_SETTING, id);
 	queue->slots_freed = pg_atomic_read_u32(&jobq_shared->slots_freed);
 	queue->slot = shmem_queue(MyDatabaseId, installation_extension_oid(false), id);

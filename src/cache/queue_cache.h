@@ -42,6 +42,7 @@ typedef struct QueueInfo
 	int64 keep_completed;    /* 0: completed jobs are not kept */
 	int32 dead_letter_queue; /* 0: none */
 	int32 max_payload_bytes;
+	bool fail_on_crash; /* a crash is a failed attempt like any other */
 
 	/* groups */
 	bool pass_on_retry;     /* the group continues while a failed job waits for its next attempt */
@@ -63,6 +64,9 @@ typedef struct QueueInfo
 	uint32 events;             /* a bit for each EventKind that the queue records */
 	int32 alert_dead;          /* dead letters that raise an alert; 0: no alert */
 	int64 alert_dead_interval; /* counts only those that died in this time; 0: counts all */
+
+	/* The last claim of this session has left a suspect, for which its worker had no room. */
+	bool suspects_left;
 
 	QueueSlot *slot;    /* NULL: no slot was free */
 	uint32 slots_freed; /* jobq_shared->slots_freed at that time */

@@ -8,10 +8,10 @@
  * owns the job. As neither the planner nor statistics are involved, the cost of a claim does not
  * change with them.
  *
- * Tickets with the lowest priority number come first. Those of the same priority are in four lanes,
- * which take turns, so that none of them waits forever. Within a lane, the order is that of the
- * sequence numbers. For the ticket of a group, the claim takes the next jobs from the backlog of
- * that group.
+ * Tickets with the lowest priority number come first. Those of the same priority are in lanes.
+ * The two lanes of suspects come first, as far as the worker has room for them. The other four take
+ * turns, so that none of them waits forever. Within a lane, the order is that of the sequence
+ * numbers. For the ticket of a group, the claim takes the next jobs from the backlog of that group.
  *
  *-------------------------------------------------------------------------
  */
@@ -35,13 +35,14 @@
 #include "transaction/xact.h"
 
 /*
- * The order of the lanes for tickets of the same priority, in 16 successive claims. R: returned
- * jobs, F: new jobs, G: groups, B: groups with a long backlog. Returned jobs come first in most
- * claims. Groups with a long backlog come first in one of the 16, and last in the others.
+ * The order of the lanes for tickets of the same priority, in 16 successive claims. S: suspects, T:
+ * groups that begin with a suspect, R: returned jobs, F: new jobs, G: groups, B: groups with a long
+ * backlog. Of the last four, returned jobs come first in most claims. Groups with a long backlog
+ * come first in one of the 16, and last in the others.
  */
-static const char lane_turns[16][NUM_LANES + 1] = {"RFGB", "RGFB", "FRGB", "RGFB", "RFGB", "GRFB",
-												   "RFGB", "RGFB", "RFGB", "RGFB", "FRGB", "RGFB",
-												   "RFGB", "GRFB", "RFGB", "BRGF"};
+static const char lane_turns[16][NUM_LANES + 1] = {
+	"STRFGB", "STRGFB", "STFRGB", "STRGFB", "STRFGB", "STGRFB", "STRFGB", "STRGFB",
+	"STRFGB", "STRGFB", "STFRGB", "STRGFB", "STRFGB", "STGRFB", "STRFGB", "STBRGF"};
 
 /* If a scheduler runs, a claim leaves due tickets to it for this time, in microseconds. */
 #define SCHEDULER_GRACE (100 * INT64CONST(1000))
@@ -77,6 +78,8 @@ typedef struct Claim
 	const int16 *below;
 	bool one_lease; /* take the jobs of one group, or only jobs without a group */
 	GroupLeaseTables group_tables;
+	SuspectRoom *room; /* NULL: suspects are taken like other jobs */
+	bool no_room;      /* the claim has met a suspect that it may not take */
 } Claim;
 
 static bool
@@ -87,7 +90,7 @@ scheduler_running(DbSlot *db)
 
 /*
  * Returns true if claims of this job were rolled back so often that the scheduler must first count
- * a failed attempt. If no scheduler runs, the claim takes the job anyway.
+ * a crash. If no scheduler runs, the claim takes the job anyway.
  */
 static bool
 rolled_back_too_often(Claim *claim, const Ticket *ticket)
@@ -100,21 +103,49 @@ rolled_back_too_often(Claim *claim, const Ticket *ticket)
 }
 
 /*
- * Takes the ticket in the slot, unless another transaction has locked or deleted it. For a group's
- * ticket, takes jobs from the backlog. Returns true if the claim then has all the tickets that it
- * needs.
+ * Returns true if the worker has room for the job of a ticket in a lane of suspects. Sets
+ * ticket->crashes if the job is a suspect. It can be none if it is the new first job of a group.
  */
 static bool
-take(Claim *claim, TupleTableSlot *slot)
+has_room(Claim *claim, Snapshot snapshot, Ticket *ticket)
+{
+	GroupLeaseTables *t = &claim->group_tables;
+	int crashes = ticket->group_id > 0
+					  ? group_lease_next_crashes(t, snapshot, ticket)
+					  : store_job_crashes(store_open_once(&t->job, TABLE_JOB), snapshot,
+										  ticket->job_id, &ticket->job_tid);
+
+	if (crashes < JOBQ_SUSPECT_CRASHES)
+		return true;
+	ticket->crashes = crashes;
+	return suspect_fits(claim->room, crashes);
+}
+
+/*
+ * Takes the ticket in the slot, unless another transaction has locked or deleted it. For a group's
+ * ticket, takes jobs from the backlog. Sets *passed to the last sequence number that the cursor may
+ * pass. Returns true if the scan of the lane must end: the claim has all the tickets that it needs,
+ * or the ticket is that of a suspect for which the worker has no room.
+ */
+static bool
+take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
 {
 	Ticket *ticket = &claim->tickets[claim->n];
 
 	CHECK_FOR_INTERRUPTS();
 	store_ticket_read(TABLE_READY, slot, ticket);
+	*passed = ticket->seq;
 	if (ticket->mine && ticket->seq < claim->own_from)
 		return false;
 	if (rolled_back_too_often(claim, ticket))
 		return false;
+	if (unlikely(lane_has_suspects(ticket->lane)) && claim->room &&
+		!has_room(claim, snapshot, ticket))
+	{
+		*passed = ticket->seq - 1;
+		claim->no_room = true;
+		return true;
+	}
 	if (claim->probe)
 	{
 		if (store_slot_is_locked(slot))
@@ -131,12 +162,15 @@ take(Claim *claim, TupleTableSlot *slot)
 		{
 			Ticket group_ticket = *ticket;
 
-			claim->n += group_lease_take(&claim->group_tables, claim->queue, &group_ticket,
-										 claim->group_batch, claim->max - claim->n, ticket);
+			claim->n +=
+				group_lease_take(&claim->group_tables, claim->queue, &group_ticket,
+								 claim->group_batch, claim->max - claim->n, claim->room, ticket);
 			if (claim->one_lease && claim->n > 0)
 				claim->max = claim->n;
 			return claim->n == claim->max;
 		}
+		if (ticket->crashes > 0)
+			suspect_taken(claim->room, ticket->crashes);
 		xact_count(claim->queue, COUNT_READY, -1);
 	}
 	claim->n++;
@@ -161,24 +195,23 @@ first_look(const Claim *claim, const CursorScan *scan)
 	return width > PG_INT64_MAX - scan->start ? PG_INT64_MAX : scan->start + width;
 }
 
-/* Scans the tickets after the cursor, from lo to hi. Returns true if the claim is full. */
+/* Scans the tickets after the cursor, from lo to hi. Returns true if take() has ended it. */
 static bool
 scan_tail(Claim *claim, int lane, CursorScan *scan, Snapshot snapshot, int64 lo, int64 hi)
 {
 	StoreScan s;
-	bool full = false;
+	bool stop = false;
 	int before = claim->n;
 
 	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, scan->priority, lo, hi);
-	while (!full && store_scan_next(&s))
+	while (!stop && store_scan_next(&s))
 	{
 		scan->tail_seen = true;
-		scan->tail_last = DatumGetInt64(slot_value(s.slot, Anum_ready_seq));
-		full = take(claim, s.slot);
+		stop = take(claim, snapshot, s.slot, &scan->tail_last);
 	}
 	store_scan_end(&s);
 	scan->tail_taken += claim->n - before;
-	return full;
+	return stop;
 }
 
 /* Scans the open intervals, then the tickets after the cursor. Records in scan how far it came. */
@@ -187,34 +220,31 @@ scan_lane(Claim *claim, int lane, CursorScan *scan)
 {
 	Snapshot snapshot = store_snapshot();
 	StoreScan s;
-	bool full = false;
+	bool stop = false;
 
-	for (int i = 0; i < scan->nopen && !full; i++)
+	for (int i = 0; i < scan->nopen && !stop; i++)
 	{
 		CursorInterval *part = &scan->open[i];
 
 		store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, scan->priority,
 						 part->lo, part->hi);
-		while (!full && store_scan_next(&s))
-		{
-			scan->part_last = DatumGetInt64(slot_value(s.slot, Anum_ready_seq));
-			full = take(claim, s.slot);
-		}
+		while (!stop && store_scan_next(&s))
+			stop = take(claim, snapshot, s.slot, &scan->part_last);
 		store_scan_end(&s);
-		if (!full)
+		if (!stop)
 		{
 			scan->nscanned++;
 			scan->part_last = PG_INT64_MIN;
 		}
 	}
-	if (!full)
+	if (!stop)
 	{
 		int64 hi = first_look(claim, scan);
 
-		full = scan_tail(claim, lane, scan, snapshot, scan->start, hi);
-		if (!full && hi != PG_INT64_MAX)
-			full = scan_tail(claim, lane, scan, snapshot, hi + 1, PG_INT64_MAX);
-		scan->tail_end = !full;
+		stop = scan_tail(claim, lane, scan, snapshot, scan->start, hi);
+		if (!stop && hi != PG_INT64_MAX)
+			stop = scan_tail(claim, lane, scan, snapshot, hi + 1, PG_INT64_MAX);
+		scan->tail_end = !stop;
 	}
 	store_snapshot_done(snapshot);
 }
@@ -340,10 +370,20 @@ probe_due(Claim *claim, TimestampTz from)
 static int
 lane_of(char letter)
 {
-	return letter == 'R'   ? LANE_RETURNED
-		   : letter == 'F' ? LANE_FRESH
-		   : letter == 'G' ? LANE_GROUP
-						   : LANE_BULK;
+	static const int8 lanes['Z' + 1] = {
+		['R'] = LANE_RETURNED, ['F'] = LANE_FRESH,   ['G'] = LANE_GROUP,
+		['B'] = LANE_BULK,     ['S'] = LANE_SUSPECT, ['T'] = LANE_SUSPECT_GROUP};
+
+	return lanes[(int) letter];
+}
+
+/* Returns true if what the claim has met so far keeps it from taking tickets of a lane. */
+static bool
+lane_is_closed(const Claim *claim, int lane)
+{
+	/* An executor takes jobs of one group, or only jobs without a group. */
+	return (claim->one_lease && claim->n > 0 && lane_has_groups(lane)) ||
+		   (claim->no_room && lane_has_suspects(lane));
 }
 
 /* Finds the first priority of each lane. */
@@ -353,9 +393,6 @@ open_lanes(Claim *claim, CursorScan *scans, bool *have)
 	for (int lane = 0; lane < NUM_LANES; lane++)
 		have[lane] = lane_is_chosen(claim->groups, lane) &&
 					 next_priority(claim, lane, BEFORE_ALL, &scans[lane]);
-	/* An executor takes jobs of one group, or only jobs without a group. */
-	if (claim->one_lease && claim->n > 0)
-		have[LANE_GROUP] = have[LANE_BULK] = false;
 }
 
 static void
@@ -437,18 +474,18 @@ take_ready(Claim *claim)
 		{
 			int lane = lane_of(order[i]);
 
-			if (have[lane] && (best < 0 || scans[lane].priority < scans[best].priority))
+			if (have[lane] && !lane_is_closed(claim, lane) &&
+				(best < 0 || scans[lane].priority < scans[best].priority))
 				best = lane;
 		}
 		if (best < 0 || (claim->below && scans[best].priority >= *claim->below))
 			break;
 		priority = scans[best].priority;
 		scan_and_note(claim, best, &scans[best]);
-		if (claim->one_lease && claim->n > 0)
-			have[LANE_GROUP] = have[LANE_BULK] = false;
-		if (claim->n < claim->max && have[best])
+		if (claim->n < claim->max && !lane_is_closed(claim, best))
 			have[best] = next_priority(claim, best, priority, &scans[best]);
 	}
+	claim->queue->suspects_left = claim->no_room;
 }
 
 /* Returns how many pages this process has read so far, from the cache or from disk. */
@@ -468,6 +505,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 {
 	Claim claim;
 	TimestampTz from;
+	SuspectRoom room = {.db = request->db, .worker = request->worker};
 	int64 before = pages_seen();
 
 	memset(&claim, 0, sizeof(claim));
@@ -480,6 +518,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.groups = request->groups;
 	claim.below = request->below;
 	claim.one_lease = request->executor != 0;
+	claim.room = request->executor ? NULL : &room;
 	claim.tickets = tickets;
 	if (due_left(&claim, &from))
 		due_ticket_make_some_ready(claim.db, claim.queue, Max(claim.max, DUE_TICKETS), from,
@@ -489,6 +528,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 									  &claim.own_from);
 	claim.ready = store_open(TABLE_READY);
 	take_ready(&claim);
+	suspect_room_end(&room);
 	group_lease_close(&claim.group_tables);
 	store_close(claim.ready);
 	if (claim.queue->slot)
@@ -517,11 +557,13 @@ claim_refused(const QueueInfo *queue)
 
 /*
  * Returns true if a dequeue with this choice would probably find a job now. Takes nothing, and does
- * not wait for locks. Does not check the limits of the queue, nor whether it is paused.
+ * not wait for locks. Does not check the limits of the queue, nor whether it is paused. suspects
+ * says whether the worker is assumed to have room for suspects.
  */
 bool
-claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups)
+claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups, bool suspects)
 {
+	SuspectRoom no_room = {.counted = true};
 	Claim claim;
 	Ticket ticket;
 	TimestampTz from;
@@ -532,6 +574,7 @@ claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups)
 	claim.scheduler = scheduler_running(db);
 	claim.groups = groups;
 	claim.probe = true;
+	claim.room = suspects ? NULL : &no_room;
 	claim.own_from = PG_INT64_MAX;
 	claim.max = 1;
 	claim.tickets = &ticket;

@@ -34,6 +34,6 @@ typedef struct ClaimRequest
 
 extern int claim_tickets(const ClaimRequest *request, Ticket *tickets);
 extern void claim_refused(const QueueInfo *queue);
-extern bool claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups);
+extern bool claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups, bool suspects);
 
 #endif

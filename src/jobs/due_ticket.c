@@ -21,12 +21,13 @@
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* Notes the new tickets, so that claims look for them: one interval for each priority. */
+/* Notes the new tickets, so that claims look for them: one interval for each lane and priority. */
 static void
 note_ready(QueueInfo *queue, Ticket *tickets, int n)
 {
 	typedef struct Range
 	{
+		int16 lane;
 		int16 priority;
 		int n;
 		int64 lo;
@@ -39,11 +40,13 @@ note_ready(QueueInfo *queue, Ticket *tickets, int n)
 	{
 		int r = 0;
 
-		while (r < nranges && ranges[r].priority != tickets[i].priority)
+		while (r < nranges &&
+			   (ranges[r].lane != tickets[i].lane || ranges[r].priority != tickets[i].priority))
 			r++;
 		if (r == nranges)
 		{
 			nranges++;
+			ranges[r].lane = tickets[i].lane;
 			ranges[r].priority = tickets[i].priority;
 			ranges[r].n = 0;
 			ranges[r].lo = tickets[i].seq;
@@ -52,7 +55,7 @@ note_ready(QueueInfo *queue, Ticket *tickets, int n)
 		ranges[r].n++;
 	}
 	for (int r = 0; r < nranges; r++)
-		xact_made_ready(queue, LANE_RETURNED, ranges[r].priority, ranges[r].lo, ranges[r].hi,
+		xact_made_ready(queue, ranges[r].lane, ranges[r].priority, ranges[r].lo, ranges[r].hi,
 						ranges[r].n);
 	xact_count(queue, COUNT_READY, n);
 	xact_count(queue, COUNT_DELAYED, -n);
@@ -107,6 +110,7 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 							  .attempt = ticket->attempt,
 							  .priority = ticket->priority,
 							  .job_tid = slot->tts_tid,
+							  .crashes = slot_count(slot, Anum_job_crashes),
 							  .since = ticket->visible_at};
 			Datum key = slot_datum(slot, Anum_job_group_key, &isnull);
 
@@ -121,6 +125,29 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 	store_close(job);
 	store_close(job_group);
 	return kept;
+}
+
+/*
+ * Sets the lanes of the tickets of jobs without a group. Each crash of such a job has the number of
+ * an attempt, so most jobs cannot be suspects, and their rows are not read.
+ */
+static void
+choose_lanes(Ticket *tickets, int n)
+{
+	StoreTable *job = NULL;
+	Snapshot snapshot = store_snapshot();
+
+	for (int i = 0; i < n; i++)
+	{
+		Ticket *t = &tickets[i];
+		bool suspect = t->attempt >= JOBQ_SUSPECT_CRASHES &&
+					   store_job_crashes(store_open_once(&job, TABLE_JOB), snapshot, t->job_id,
+										 &t->job_tid) >= JOBQ_SUSPECT_CRASHES;
+
+		t->lane = suspect ? LANE_SUSPECT : LANE_RETURNED;
+	}
+	store_snapshot_done(snapshot);
+	store_close(job);
 }
 
 /*
@@ -139,12 +166,12 @@ due_ticket_make_ready(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *t
 	n = defer_groups(queue, tickets, n);
 	if (n == 0)
 		return 0;
+	choose_lanes(tickets, n);
 	seqs = palloc(n * sizeof(int64));
 	id_allocate_many(db, seqs, n);
 	for (int i = 0; i < n; i++)
 	{
 		tickets[i].seq = seqs[i];
-		tickets[i].lane = LANE_RETURNED;
 		tickets[i].since = tickets[i].visible_at;
 		slots[filled] = store_slot(ready, filled);
 		store_ready_fill(slots[filled], &tickets[i]);

@@ -24,6 +24,7 @@
 #include "base/clock.h"
 #include "base/debug.h"
 #include "base/subtransaction.h"
+#include "jobs/crash.h"
 #include "jobs/event_buffer.h"
 #include "jobs/expired_lease.h"
 #include "jobs/group_lease.h"
@@ -88,34 +89,55 @@ expired_lease_lock_orphans(StoreTable *lease, Lease *rows, int n, void (*busy)(T
 	return lock_leases(lease, rows, n, true, busy);
 }
 
+/* Returns true if the lease has lasted until its deadline, so that it could not be extended. */
+static bool
+reached_deadline(const Lease *row)
+{
+	return row->lease_until >= row->deadline && row->deadline <= clock_now();
+}
+
+/*
+ * Returns true if the end of a lease is a crash of its jobs. It is not for an executor, where it is
+ * known which job ran. Nor is it at the deadline, if the worker was still alive shortly before.
+ */
+static bool
+is_crash(const Lease *row)
+{
+	return row->session >= 0 && !(row->extended_late && reached_deadline(row));
+}
+
 /*
  * Returns the error text of an attempt whose lease has expired. If the process of an executor has
- * ended, the handler may have caused this, so the error says so. If the lease lasted until the
- * deadline, the worker could not extend it any more, so the attempt took longer than its timeout.
+ * ended, the handler may have caused this, so the error says so.
  */
 static text *
 failure_text(const Lease *row)
 {
 	if (row->session < 0)
 		return cstring_to_text("the process that ran the handler ended");
-	if (row->lease_until < row->deadline || row->deadline > clock_now())
+	if (!reached_deadline(row))
 		return cstring_to_text("lease expired");
-	return cstring_to_text(
-		psprintf("timed out after %s", interval_text(row->deadline - row->started)));
+	return cstring_to_text(psprintf("timed out after %s%s",
+									interval_text(row->deadline - row->started),
+									row->extended_late ? "" : ", without a recent heartbeat"));
 }
 
 /*
- * Returns how the attempt of a job has failed whose lease has expired. The job runs again at once.
- * But a handler that ends its process, or makes the whole server restart, must wait.
+ * Returns how the attempt of a job has failed whose lease has expired, and counts it if it is a
+ * crash. The job runs again at once. But a handler that ends its process, or makes the whole server
+ * restart, must wait.
  */
 static Failure
-expired_attempt(const Lease *row)
+expired_attempt(JobTables *tables, QueueInfo *queue, const Lease *row, TupleTableSlot *job,
+				const Attempt *attempt)
 {
 	Failure failure = {.error = failure_text(row),
 					   .reason = "lease_expired",
 					   .retry_in = row->session < 0 ? RETRY_IN_DEFAULT : 0,
 					   .retry = true};
 
+	if (is_crash(row))
+		crash_count(tables, queue, job, attempt, &failure);
 	return failure;
 }
 
@@ -146,7 +168,7 @@ end_jobs(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapshot, Tup
 		}
 		else
 		{
-			Failure failure = expired_attempt(row);
+			Failure failure = expired_attempt(tables, queue, row, job, &attempt);
 
 			attempt.expired = true;
 			(void) transition_fail(tables, queue, job, &attempt, &failure, NULL);
@@ -184,7 +206,11 @@ end_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapsh
 		if (!store_job_fetch(tables->job, snapshot, row->job_ids[i], &row->job_tids[i], job))
 			continue;
 		if (unfinished++ > 0)
+		{
+			if (is_crash(row))
+				crash_count_follower(tables, queue, job);
 			group_lease_return(&e, i, job, &attempt, DT_NOBEGIN);
+		}
 		else if (row->cancel & (UINT64CONST(1) << i))
 		{
 			group_lease_read_key(&e, job);
@@ -192,7 +218,7 @@ end_group_lease(JobTables *tables, QueueInfo *queue, Lease *row, Snapshot snapsh
 		}
 		else
 		{
-			Failure failure = expired_attempt(row);
+			Failure failure = expired_attempt(tables, queue, row, job, &attempt);
 
 			attempt.expired = i == last;
 			(void) group_lease_fail(&e, i, job, &attempt, &failure);

@@ -29,7 +29,7 @@
 #include "jobs/group_turn.h"
 #include "transaction/xact.h"
 
-/* A group waits this long if another transaction has locked its first job. */
+/* A group waits this long if the worker cannot take its first job. */
 #define LOCKED_PAUSE (20 * 1000)
 
 void
@@ -43,7 +43,7 @@ group_lease_close(GroupLeaseTables *t)
 
 /*
  * Returns true if claims of the group's first job were rolled back too often. Then no worker takes
- * the group until the scheduler has counted a failed attempt for the job
+ * the group until the scheduler has counted a crash for the job
  * (count_rolled_back_claims.c).
  */
 bool
@@ -60,6 +60,17 @@ group_lease_rolled_back_too_often(GroupLeaseTables *t, const Ticket *ticket)
 							   ticket->group_id, ticket->from_group_seq, &head);
 	store_snapshot_done(snapshot);
 	return found && shmem_rollback_count(MyDatabaseId, head.job_id) >= ROLLBACK_LIMIT;
+}
+
+/* Returns how often the group's first job has crashed in a row. */
+int
+group_lease_next_crashes(GroupLeaseTables *t, Snapshot snapshot, const Ticket *ticket)
+{
+	BacklogRow head;
+	bool found = store_backlog_head(store_open_once(&t->backlog, TABLE_GROUP_BACKLOG), snapshot,
+									ticket->group_id, ticket->from_group_seq, &head);
+
+	return found ? head.crashes : 0;
 }
 
 /* Returns a job's group key, copied to the current memory context. NULL: the job has no row. */
@@ -118,11 +129,14 @@ may_start(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, const tex
  * jobq.ready. Deletes the jobs from the backlog, writes them to jobs[] and returns their number,
  * which is at most capacity. group_batch is the number of jobs for a group of weight 1.
  *
+ * A suspect gets a lease of its own, and only if the worker has room for it. The lane of the ticket
+ * does not decide this, because the first job can have changed. room NULL: there are no suspects.
+ *
  * Returns 0 if the group cannot start a job now. Its ticket is in jobq.delayed then.
  */
 int
 group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, int group_batch,
-				 int capacity, Ticket *jobs)
+				 int capacity, SuspectRoom *room, Ticket *jobs)
 {
 	StoreTable *backlog = store_open_once(&t->backlog, TABLE_GROUP_BACKLOG);
 	Snapshot snapshot;
@@ -143,9 +157,13 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 	while (n < max && store_scan_next(&scan))
 	{
 		BacklogRow row;
+		bool suspect;
 
 		CHECK_FOR_INTERRUPTS();
 		store_backlog_read(scan.slot, &row);
+		suspect = room && row.crashes >= JOBQ_SUSPECT_CRASHES;
+		if (suspect && (n > 0 || !suspect_fits(room, row.crashes)))
+			break;
 		if (n == 0 && special &&
 			(key = key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row)) != NULL)
 		{
@@ -174,6 +192,12 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 		jobs[n].since = row.since;
 		jobs[n].group_lease_length = settings.lease;
 		jobs[n].group_lease_start = settings.gap > 0 ? now : DT_NOBEGIN;
+		if (suspect)
+		{
+			jobs[n].crashes = row.crashes;
+			suspect_taken(room, row.crashes);
+			max = 1;
+		}
 		n++;
 	}
 	store_scan_end(&scan);
@@ -432,6 +456,7 @@ put_back(GroupLeaseEnd *e, int position, TupleTableSlot *job, int32 attempt)
 	row.attempt = attempt;
 	row.priority = DatumGetInt16(slot_value(job, Anum_job_priority));
 	row.job_tid = job->tts_tid;
+	row.crashes = slot_count(job, Anum_job_crashes);
 	row.since = e->tables->now;
 	backlog_put_back(e->queue, e->key, &row);
 	transition_note_expiry(job);

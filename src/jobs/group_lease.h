@@ -7,6 +7,7 @@
 #include "cache/queue_cache.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_settings.h"
+#include "jobs/suspect.h"
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
 #include "store/store.h"
@@ -20,8 +21,9 @@ typedef struct GroupLeaseTables
 } GroupLeaseTables;
 
 extern bool group_lease_rolled_back_too_often(GroupLeaseTables *t, const Ticket *ticket);
+extern int group_lease_next_crashes(GroupLeaseTables *t, Snapshot snapshot, const Ticket *ticket);
 extern int group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket,
-							int group_batch, int capacity, Ticket *jobs);
+							int group_batch, int capacity, SuspectRoom *room, Ticket *jobs);
 extern void group_lease_close(GroupLeaseTables *t);
 extern void group_lease_return_unused(QueueInfo *queue, const Ticket *last);
 

@@ -99,10 +99,12 @@ is_bulk(BacklogCommit *c, GroupWork *g)
 static int16
 choose_lane(BacklogCommit *c, GroupWork *g, int64 seq, const TicketReturn *how)
 {
+	if (g->head.crashes >= JOBQ_SUSPECT_CRASHES)
+		return LANE_SUSPECT_GROUP;
 	if (g->queue->isolate_above == 0)
 		return LANE_GROUP;
 	/* Counting a backlog can cost more than the claim of the ticket. */
-	if (how && how->lane >= LANE_GROUP && seq % COUNT_INTERVAL != 0)
+	if (how && (how->lane == LANE_GROUP || how->lane == LANE_BULK) && seq % COUNT_INTERVAL != 0)
 		return how->lane;
 	return is_bulk(c, g) ? LANE_BULK : LANE_GROUP;
 }

@@ -3,7 +3,7 @@
  * late_completion.c
  *		Completes or fails a job for a worker whose lease has expired.
  *
- * When a lease expires, its attempt has failed, and the job waits again or is dead. But the worker
+ * When a lease expires, its attempt has ended, and the job waits again or is dead. But the worker
  * may only be late. As long as no other worker has taken the job and the job is unchanged, the work
  * need not be done again. So the failure or the dead letter keeps the token, and complete() and
  * fail() call this file when they find no lease.
@@ -20,6 +20,7 @@
 #include "utils/builtins.h"
 
 #include "cache/spi.h"
+#include "jobs/crash.h"
 #include "jobs/group_lease.h"
 #include "jobs/late_completion.h"
 #include "jobs/take_waiting.h"
@@ -139,6 +140,7 @@ fail_waiting(JobTables *r, Snapshot snapshot, TupleTableSlot *job, LeaseItem *it
 	if (taken != WAITING_TAKEN)
 		return ITEM_LOST;
 	store_failure_delete(&last);
+	crash_take_back(r, job);
 	xact_count(queue, TOTAL_FAILED, -1);
 	attempt = late_attempt(item, &last.lease, last.attempt);
 	attempt.expired = false;

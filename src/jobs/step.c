@@ -130,6 +130,13 @@ steps_read(QueueInfo *queue, int64 job_id, bool *isnull)
 	return may_have_steps(queue, 0) ? store_steps_read(job_id, isnull) : (Datum) 0;
 }
 
+/* Returns true if the attempt with this token has stored a new step, or changed the result of one. */
+bool
+steps_stored_by(QueueInfo *queue, int64 job_id, int64 token)
+{
+	return token != 0 && may_have_steps(queue, 0) && store_steps_by_token(job_id, token);
+}
+
 /*
  * Deletes what workers have stored for a job. This transaction has deleted the row of the job.
  * Returns the progress of the attempt with this token, and what is to be kept of the steps.

@@ -124,6 +124,7 @@ take_waiting_put_back(QueueInfo *queue, TupleTableSlot *job, Waited *w)
 
 	w->row.priority = DatumGetInt16(slot_value(job, Anum_job_priority));
 	w->row.job_tid = job->tts_tid;
+	w->row.crashes = slot_count(job, Anum_job_crashes);
 	backlog_put_back(queue, DatumGetTextPP(key), &w->row);
 	transition_note_expiry(job);
 }

@@ -199,7 +199,7 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 	history = store_open_once(&r->history[which - TABLE_HISTORY], which);
 	slot = store_slot(history, r->nhistory++);
 
-	slot_getsomeattrs(job, Anum_job_batch);
+	slot_getsomeattrs(job, Anum_job_crashes);
 	job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	slot_copy(slot, Anum_history_id, job, Anum_job_id);
 	slot_copy(slot, Anum_history_created, job, Anum_job_created);
@@ -213,6 +213,7 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 	slot_copy(slot, Anum_history_headers, job, Anum_job_headers);
 	slot_copy(slot, Anum_history_enqueued_by, job, Anum_job_enqueued_by);
 	slot_copy(slot, Anum_history_batch, job, Anum_job_batch);
+	slot_copy(slot, Anum_history_crashes, job, Anum_job_crashes);
 	slot_set(slot, Anum_history_finished, TimestampTzGetDatum(r->now));
 	slot_set(slot, Anum_history_expiry, TimestampTzGetDatum(expiry));
 	slot_set(slot, Anum_history_attempt, Int32GetDatum(a->attempt));
@@ -332,6 +333,7 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 	slot_copy(job, Anum_job_headers, dead, Anum_dead_letter_headers);
 	slot_copy(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
 	slot_copy(job, Anum_job_batch, dead, Anum_dead_letter_batch);
+	slot_copy(job, Anum_job_crashes, dead, Anum_dead_letter_crashes);
 	ExecStoreVirtualTuple(job);
 	xact_count(queue, COUNT_DEAD, -1);
 	if (queue->keep_completed != 0)
@@ -375,13 +377,14 @@ transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 at
 	TupleTableSlot *slot;
 	bool isnull;
 	Datum key = slot_datum(job, Anum_job_group_key, &isnull);
+	int crashes = slot_count(job, Anum_job_crashes);
 
 	memset(&ticket, 0, sizeof(ticket));
 	ticket.job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	ticket.joins = !isnull;
 	ticket.queue_id = queue->id;
 	ticket.attempt = attempt;
-	ticket.lane = LANE_RETURNED;
+	ticket.lane = crashes >= JOBQ_SUSPECT_CRASHES ? LANE_SUSPECT : LANE_RETURNED;
 	ticket.priority = DatumGetInt16(slot_value(job, Anum_job_priority));
 	ticket.job_tid = job->tts_tid;
 	ticket.visible_at = visible_at;
@@ -403,6 +406,7 @@ transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 at
 						  .attempt = attempt,
 						  .priority = ticket.priority,
 						  .job_tid = ticket.job_tid,
+						  .crashes = crashes,
 						  .since = r->now};
 
 		backlog_join(queue, DatumGetTextPP(key), &row);
@@ -415,7 +419,7 @@ transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 at
 		store_ready_fill(slot, &ticket);
 		store_insert(r->ready, &slot, 1);
 		xact_count(queue, COUNT_READY, 1);
-		xact_made_ready(queue, LANE_RETURNED, ticket.priority, ticket.seq, ticket.seq, 1);
+		xact_made_ready(queue, ticket.lane, ticket.priority, ticket.seq, ticket.seq, 1);
 	}
 }
 
@@ -438,31 +442,18 @@ transition_cut_error(const text *error)
 /*
  * Stores in the job's row which worker returns the job, and why. since is the time that the job's
  * ticket, or its row in the backlog, will have. So explain_job() can see whether the reason is out
- * of date. Sets job->tts_tid to the address of the new version of the row.
+ * of date. The slot contains the new version of the row afterwards.
  */
 void
 transition_write_reason(JobTables *r, TupleTableSlot *job, const Attempt *attempt,
 						const text *reason, TimestampTz since)
 {
 	char *why = text_to_cstring(transition_cut_error(reason));
-	Datum returned = CStringGetTextDatum(
-		attempt->worker ? psprintf("worker \"%s\": %s", text_to_cstring(attempt->worker), why)
-						: psprintf("a worker without a name: %s", why));
-	TupleTableSlot *row;
-	TM_Result result;
+	char *returned = attempt->worker
+						 ? psprintf("worker \"%s\": %s", text_to_cstring(attempt->worker), why)
+						 : psprintf("a worker without a name: %s", why);
 
-	do
-	{
-		row = store_slot_copy(r->job, job, Natts_job);
-		slot_set(row, Anum_job_run_at, TimestampTzGetDatum(since));
-		slot_set(row, Anum_job_returned, returned);
-		result = store_update(r->job, &job->tts_tid, row);
-		/* A user can have updated the row by hand. */
-	} while (result == TM_Updated && store_follow(r->job, job));
-	if (result != TM_Ok)
-		store_damaged_job(DatumGetInt64(slot_value(job, Anum_job_id)),
-						  "was deleted without its lease");
-	job->tts_tid = row->tts_tid;
+	store_job_set_returned(r->job, job, cstring_to_text(returned), since);
 }
 
 /*
@@ -563,6 +554,8 @@ add_dead_letter(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int attempt
 	slot_copy(slot, Anum_dead_letter_headers, job, Anum_job_headers);
 	slot_copy(slot, Anum_dead_letter_enqueued_by, job, Anum_job_enqueued_by);
 	slot_copy(slot, Anum_dead_letter_batch, job, Anum_job_batch);
+	slot_copy(slot, Anum_dead_letter_crashes, job, Anum_job_crashes);
+	slot_copy(slot, Anum_dead_letter_crashed_attempts, job, Anum_job_crashed_attempts);
 	move_failures(slot, Anum_dead_letter_failures, DatumGetInt64(slot_value(job, Anum_job_id)),
 				  true);
 	if (!steps->no_steps)
@@ -590,6 +583,15 @@ may_complete_late(QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt,
 	return no_group || (dies ? !queue->skip_on_dead : keeps_place);
 }
 
+/* Returns the number by which the backoff grows. Crashes and other failures count separately. */
+static int
+failures_so_far(TupleTableSlot *job, const Attempt *attempt, const Failure *failure)
+{
+	if (failure->crashed)
+		return slot_count(job, Anum_job_crashes);
+	return Max(attempt->attempt - slot_count(job, Anum_job_crashed_attempts), 1);
+}
+
 /*
  * Ends a failed attempt, and keeps its error. Returns FAIL_RETRY if the job will run again, and
  * FAIL_DEAD if it is dead.
@@ -613,6 +615,8 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	StepRemains steps;
 	TimestampTz again;
 
+	if (!failure->crashed)
+		store_job_set_crashes(r->job, job, 0, 0);
 	xact_count(queue, TOTAL_FAILED, 1);
 	store_failure_insert(job_id, attempt->attempt, r->now, error, late && !dies ? &lease : NULL);
 	event_job_end(queue, EVENT_FAILED, job, attempt->attempt, run_time(r, attempt), error, NULL);
@@ -620,7 +624,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	{
 		int64 retry_in = failure->retry_in != RETRY_IN_DEFAULT
 							 ? failure->retry_in
-							 : backoff_delay(queue, attempt->attempt, error);
+							 : backoff_delay(queue, failures_so_far(job, attempt, failure), error);
 
 		/* The backoff function may have taken some time, so the delay begins now. */
 		again = retry_in == 0 ? r->now : timestamp_add(clock_now(), retry_in);

@@ -66,6 +66,7 @@ typedef struct Failure
 	const char *reason; /* for the column jobq.dead_letters.reason, if the job dies */
 	int64 retry_in;     /* microseconds, or RETRY_IN_DEFAULT for the backoff of the queue */
 	bool retry;         /* false: the job dies, even if attempts are left */
+	bool crashed;       /* crash_count() has counted the attempt as a crash */
 } Failure;
 
 /* Where a dead job came from. The job that continues it has this in its headers. */

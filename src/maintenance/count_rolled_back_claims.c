@@ -1,8 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * count_rolled_back_claims.c
- *		Counts a failed attempt for jobs whose claims are rolled back again and
- *		again.
+ *		Counts a crash for jobs whose claims are rolled back again and again.
  *
  *-------------------------------------------------------------------------
  */
@@ -14,6 +13,7 @@
 
 #include "base/clock.h"
 #include "base/debug.h"
+#include "jobs/crash.h"
 #include "jobs/group_lease.h"
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
@@ -23,22 +23,41 @@
 
 #define BUSY_PAUSE (50 * 1000) /* before a locked job is tried again */
 
-/* Returns how the attempt of a job has failed whose claims were rolled back too often. */
+/*
+ * Counts the crash of a job whose claims were rolled back too often, and returns how its attempt
+ * has failed. The job waits for the backoff of its queue, because rollbacks can follow each other
+ * much faster than leases expire.
+ */
 static Failure
-rolled_back_attempt(void)
+rolled_back_attempt(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+					const Attempt *attempt)
 {
 	Failure failure = {.error = cstring_to_text("claim rolled back 3 times in a row"),
 					   .reason = "claim_rolled_back",
 					   .retry_in = RETRY_IN_DEFAULT,
 					   .retry = true};
 
+	crash_count(tables, queue, job, attempt, &failure);
 	return failure;
 }
 
-/*
- * Counts a failed attempt for the first job of a group's backlog. Does nothing for other jobs of a
- * claim that was rolled back: the first one is to blame.
- */
+/* Counts a crash for a job that waits behind others of its group. It keeps its place. */
+static WaitingResult
+count_follower(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTableSlot *job)
+{
+	Waited waited;
+	WaitingResult result = take_waiting(tables, queue, job, snapshot, false, &waited);
+
+	if (result == WAITING_TAKEN)
+	{
+		xact_claimed(queue, DatumGetInt64(slot_value(job, Anum_job_id)));
+		crash_count_follower(tables, queue, job);
+		take_waiting_return(tables, queue, job, &waited);
+	}
+	return result;
+}
+
+/* Counts a crash for a job in the backlog of its group. */
 static WaitingResult
 count_in_backlog(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTableSlot *job)
 {
@@ -49,16 +68,16 @@ count_in_backlog(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTa
 	if (result == WAITING_TAKEN)
 	{
 		Attempt attempt = transition_attempt(e.lease, 0);
-		Failure failure = rolled_back_attempt();
+		Failure failure = rolled_back_attempt(tables, queue, job, &attempt);
 
 		xact_claimed(queue, job_id);
 		(void) group_lease_fail(&e, 0, job, &attempt, &failure);
 		group_lease_end(&e);
 	}
-	return result;
+	return result == WAITING_NOT ? count_follower(tables, queue, snapshot, job) : result;
 }
 
-/* Counts a failed attempt for a job, if it still waits. */
+/* Counts a crash for a job, if it still waits. */
 static WaitingResult
 count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
 {
@@ -79,7 +98,7 @@ count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
 		else if (result == WAITING_TAKEN)
 		{
 			Attempt attempt = {.attempt = waited.attempt + 1};
-			Failure failure = rolled_back_attempt();
+			Failure failure = rolled_back_attempt(tables, queue, job, &attempt);
 
 			xact_claimed(queue, job_id);
 			(void) transition_fail(tables, queue, job, &attempt, &failure, NULL);
@@ -91,7 +110,7 @@ count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
 }
 
 /*
- * Counts an attempt for each job whose claims were rolled back ROLLBACK_LIMIT times in a row.
+ * Counts a crash for each job whose claims were rolled back ROLLBACK_LIMIT times in a row.
  * Otherwise, a job that makes its workers fail before they commit their dequeue() runs forever.
  */
 static void
@@ -123,7 +142,7 @@ run(TaskRun *task)
 		transition_end(&tables);
 		task_end(task);
 		task_working_on(0);
-		/* if the attempt was counted, the commit has cleared the rollbacks: new ones stay */
+		/* if the crash was counted, the commit has cleared the rollbacks: new ones stay */
 		if (result == WAITING_NOT)
 			shmem_rollback_clear(MyDatabaseId, job_id, count);
 		else if (result == WAITING_BUSY)

@@ -55,11 +55,12 @@ static const char *const counted_rows[NUM_GAUGES] = {
 					 " WHERE EXISTS (SELECT FROM jobq.job j WHERE j.id = u.id)",
 	[COUNT_DEAD] = "jobq.dead_letter",
 	[COUNT_GROUPS] = "jobq.job_group",
-	[COUNT_GROUPS_READY] = "jobq.ready WHERE lane IN (2, 3)",
+	[COUNT_GROUPS_READY] = "jobq.ready WHERE lane IN (2, 3, 5)",
 	[COUNT_GROUPS_LEASED] = "jobq.lease WHERE group_id > 0",
 	[COUNT_GROUPS_MIGRATING] = "jobq.lease WHERE group_id > 0 AND draining",
 	[COUNT_GROUPS_BLOCKED] = "jobq.blocked_group",
 	[COUNT_PENDING] = "jobq.delayed WHERE visible_at = 'infinity'",
+	[COUNT_SUSPECTS] = "jobq.ready WHERE lane IN (4, 5)",
 };
 
 static bool slots_made = false;              /* this process has called make_slots() */

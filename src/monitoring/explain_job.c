@@ -218,7 +218,7 @@ say_details(Explain *e)
 		say(e, "lease",
 			job->lease.lease_until >= e->now
 				? "Its lease ends at %s."
-				: "Its lease expired at %s. The attempt fails unless the worker finishes it soon.",
+				: "Its lease expired at %s. The attempt ends unless the worker finishes it soon.",
 			reason_time(job->lease.lease_until));
 	else if (job->location == JOB_IN_DELAYED && column_int(e, JOB_ATTEMPT) == 0 && !returned)
 		say(e, "attempts", "It has not started yet.");
@@ -245,6 +245,28 @@ say_details(Explain *e)
 		say(e, "run_at", "This job does not start before %s.", column_time(e, JOB_RUN_AT));
 	if ((job->location == JOB_IN_DELAYED || job->location == JOB_IN_PENDING) && e->group_key)
 		say(e, "group_joins", "This job joins group \"%s\" when it becomes ready.", e->group_key);
+}
+
+/* Reports the crashes of a job that has not ended, and which worker can take it because of them. */
+static void
+say_crashes(Explain *e)
+{
+	int crashes = column_int(e, JOB_CRASHES);
+
+	if (crashes == 0 || e->job->location == JOB_HAS_ENDED)
+		return;
+	say(e, "crashes",
+		"It has crashed %s, which uses up no attempt. It dies at %d crashes in a row.",
+		crashes == 1 ? "once" : psprintf("%d times", crashes), JOBQ_MAX_CRASHES);
+	if (crashes < JOBQ_SUSPECT_CRASHES || !is_waiting(e))
+		return;
+	if (crashes >= JOBQ_ALONE_CRASHES)
+		say(e, "suspect", "It is a suspect, and needs a worker that holds no other suspect.");
+	else
+		say(e, "suspect",
+			"It is a suspect, and needs a worker with room for it. A worker holds at most %d"
+			" suspects, or one that has crashed %d times.",
+			JOBQ_MAX_SUSPECTS, JOBQ_ALONE_CRASHES);
 }
 
 /* Explains for which signals a waiting job is suspended. */
@@ -572,8 +594,7 @@ say_claims(Explain *e)
 	else if (rollbacks > 1)
 		say(e, "rolled_back", "The last %d transactions that took this job were rolled back.%s",
 			rollbacks,
-			rollbacks >= ROLLBACK_LIMIT ? " The scheduler will count this as a failed attempt."
-										: "");
+			rollbacks >= ROLLBACK_LIMIT ? " The scheduler will count this as a crash." : "");
 	if (e->job->locked)
 		say(e, "locked", "Another transaction has locked this job and has not ended yet.");
 }
@@ -647,6 +668,7 @@ explain(const char *function_name, int64 job_id, ReasonList *list)
 	say_state(&e, grouped ? g : NULL);
 	say_signals(&e);
 	say_details(&e);
+	say_crashes(&e);
 	say_expiry_and_key(&e);
 	if (grouped)
 		say_group(&e, g);

@@ -168,17 +168,17 @@ walk_tickets(GroupListing *l, JobqTable which, int index, ScanKey keys, int nkey
 
 /*
  * Lists the groups that can start, in the order in which workers take them: by priority (a) and seq
- * (b). Those with a long backlog come last.
+ * (b). Those with a long backlog come after the others, and then those that begin with a suspect.
  */
 static void
 list_ready(GroupListing *l)
 {
-	for (int lane = LANE_GROUP; lane <= LANE_BULK && !l->p.more; lane++)
+	for (int lane = LANE_GROUP; lane < NUM_LANES && !l->p.more; lane++)
 	{
 		ScanKeyData keys[4];
 		int n = 2;
 
-		if (l->p.resuming && lane < l->p.from.part)
+		if (!lane_has_groups(lane) || (l->p.resuming && lane < l->p.from.part))
 			continue;
 		l->p.at.part = lane;
 		ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(l->p.queue->id));

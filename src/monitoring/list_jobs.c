@@ -269,8 +269,8 @@ list_groups(Listing *l)
 }
 
 /*
- * Lists the ready jobs: those that wait again, new ones, and those in groups. Every ready job of a
- * group waits in its backlog.
+ * Lists the ready jobs: those that wait again, new ones, those in groups, and suspects. Every ready
+ * job of a group waits in its backlog.
  */
 static void
 list_ready(Listing *l)
@@ -278,8 +278,10 @@ list_ready(Listing *l)
 	for (int lane = LANE_RETURNED; lane <= LANE_FRESH && !l->group_key && !l->p.more; lane++)
 		if (!l->p.resuming || l->p.from.part <= lane)
 			list_lane(l, lane);
-	if (!l->p.more)
+	if (!l->p.more && (!l->p.resuming || l->p.from.part <= LANE_GROUP))
 		list_groups(l);
+	if (!l->p.more && !l->group_key)
+		list_lane(l, LANE_SUSPECT);
 }
 
 /* Lists the delayed jobs by their start time (a) and id (b), or the pending jobs by their id. */

@@ -113,6 +113,7 @@ enum
 	QUEUE_PENDING,
 	QUEUE_ACTIVE,
 	QUEUE_DEAD,
+	QUEUE_SUSPECTS,
 	QUEUE_OLDEST_READY,
 	QUEUE_GROUPS_READY,
 	QUEUE_GROUPS_WAITING,
@@ -132,6 +133,7 @@ enum
 	QUEUE_CANCELLED,
 	QUEUE_EXPIRED,
 	QUEUE_EXPIRED_LEASES,
+	QUEUE_CRASHES,
 	QUEUE_CLAIMS,
 	QUEUE_CLAIM_BUFFERS,
 	NUM_QUEUE_VALUES,
@@ -152,6 +154,9 @@ static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
 	[QUEUE_PENDING] = {"pending", METRIC_GAUGE, "Jobs that wait for other jobs, and open batches."},
 	[QUEUE_ACTIVE] = {"active", METRIC_GAUGE, "Jobs that a worker has taken."},
 	[QUEUE_DEAD] = {"dead", METRIC_GAUGE, "Dead letters."},
+	[QUEUE_SUSPECTS] =
+		{"suspects", METRIC_GAUGE,
+		 "Ready jobs that have crashed repeatedly, and wait for a worker with room for them."},
 	[QUEUE_OLDEST_READY] =
 		{"oldest_ready_age_seconds", METRIC_GAUGE,
 		 "Age of the oldest job among the first ones of each priority; 0 if none is ready."},
@@ -184,6 +189,8 @@ static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
 					   "Jobs that expired because they waited longer than their time to live."},
 	[QUEUE_EXPIRED_LEASES] = {"expired_leases_total", METRIC_COUNTER,
 							  "Leases that expired before their jobs ended."},
+	[QUEUE_CRASHES] = {"crashes_total", METRIC_COUNTER,
+					   "Jobs that a worker has lost without a result."},
 	[QUEUE_CLAIMS] = {"claims_total", METRIC_COUNTER,
 					  "Searches for jobs by dequeue, including those that found none."},
 	[QUEUE_CLAIM_BUFFERS] = {"claim_buffers_total", METRIC_COUNTER,
@@ -293,6 +300,7 @@ queue_values(const QueueStats *stats, TimestampTz now, double *values)
 	values[QUEUE_PENDING] = level(c[COUNT_PENDING]);
 	values[QUEUE_ACTIVE] = level(c[COUNT_ACTIVE]);
 	values[QUEUE_DEAD] = level(c[COUNT_DEAD]);
+	values[QUEUE_SUSPECTS] = level(c[COUNT_SUSPECTS]);
 	values[QUEUE_OLDEST_READY] =
 		TIMESTAMP_IS_NOEND(stats->oldest_ready) ? 0 : seconds(Max(now - stats->oldest_ready, 0));
 	values[QUEUE_GROUPS_READY] = level(c[COUNT_GROUPS_READY]);
@@ -313,6 +321,7 @@ queue_values(const QueueStats *stats, TimestampTz now, double *values)
 	values[QUEUE_CANCELLED] = (double) c[TOTAL_CANCELLED];
 	values[QUEUE_EXPIRED] = (double) c[TOTAL_EXPIRED];
 	values[QUEUE_EXPIRED_LEASES] = (double) c[TOTAL_EXPIRED_LEASES];
+	values[QUEUE_CRASHES] = (double) c[TOTAL_CRASHES];
 	values[QUEUE_CLAIMS] = (double) stats->claims;
 	values[QUEUE_CLAIM_BUFFERS] = (double) stats->claim_buffers;
 }

@@ -33,7 +33,7 @@
 PG_FUNCTION_INFO_V1(jobq_queue_counts);
 
 /* Columns of _queue_counts(). It returns all counters but those of groups. */
-#define COUNTS_COLUMNS 18
+#define COUNTS_COLUMNS 20
 
 /* Rates are averages over at least this time, in microseconds. */
 #define SHORTEST_SAMPLE (USECS_PER_SEC / 2)
@@ -112,11 +112,12 @@ complete(QueueStats *stats)
 			" WHERE l.queue_id = $1),"
 			" (SELECT count(*) FROM jobq.dead_letter WHERE queue_id = $1),"
 			" (SELECT count(*) FROM jobq.job_group WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (2, 3)),"
+			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (2, 3, 5)),"
 			" (SELECT count(*) FROM jobq.lease WHERE queue_id = $1 AND group_id > 0),"
 			" (SELECT count(*) FROM jobq.lease WHERE queue_id = $1 AND group_id > 0 AND draining),"
 			" (SELECT count(*) FROM jobq.blocked_group WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity')",
+			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity'),"
+			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (4, 5))",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -319,8 +320,8 @@ queue_stats_collect(DbSlot *db, TimestampTz now, int *n)
 static void
 put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 {
-	static const JobqCounter states[] = {COUNT_READY, COUNT_DELAYED, COUNT_PENDING, COUNT_ACTIVE,
-										 COUNT_DEAD};
+	static const JobqCounter states[] = {COUNT_READY,  COUNT_DELAYED, COUNT_PENDING,
+										 COUNT_ACTIVE, COUNT_DEAD,    COUNT_SUSPECTS};
 	Datum values[COUNTS_COLUMNS];
 	bool nulls[COUNTS_COLUMNS] = {false};
 	int n = 0;

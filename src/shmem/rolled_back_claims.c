@@ -4,7 +4,7 @@
  *		Counts how many claims of a job were rolled back in a row.
  *
  * A job whose payload makes each worker fail would otherwise be taken again and again, because no
- * attempt is counted. After ROLLBACK_LIMIT claims, the scheduler counts a failed attempt
+ * attempt is counted. After ROLLBACK_LIMIT claims, the scheduler counts a crash
  * (maintenance/count_rolled_back_claims.c).
  *
  *-------------------------------------------------------------------------
@@ -15,21 +15,25 @@
 
 #include "shmem/shmem.h"
 
+/*
+ * Returns the slot of a job. The jobs of one claim usually have ids that are close together, and so
+ * get different slots. Two that share a slot would reset each other's count again and again.
+ */
 static inline RollbackSlot *
-rollback_slot(int64 job_id)
+rollback_slot(Oid db_oid, int64 job_id)
 {
-	return &jobq_shared->rollbacks[murmurhash32((uint32) job_id) % ROLLBACK_SLOTS];
+	return &jobq_shared->rollbacks[((uint64) job_id + murmurhash32(db_oid)) % ROLLBACK_SLOTS];
 }
 
 /*
  * Counts one more claim of a job that was rolled back. When there are ROLLBACK_LIMIT of them in a
- * row, wakes the scheduler, which counts a failed attempt. It cannot fail, so it can be called in
+ * row, wakes the scheduler, which counts a crash. It cannot fail, so it can be called in
  * an abort.
  */
 void
 shmem_rollback_add(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 {
-	RollbackSlot *slot = rollback_slot(job_id);
+	RollbackSlot *slot = rollback_slot(db_oid, job_id);
 	bool limit;
 
 	SpinLockAcquire(&jobq_shared->rollback_mutex);
@@ -59,7 +63,7 @@ shmem_rollback_add(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 void
 shmem_rollback_clear(Oid db_oid, int64 job_id, int at_most)
 {
-	RollbackSlot *slot = rollback_slot(job_id);
+	RollbackSlot *slot = rollback_slot(db_oid, job_id);
 
 	if (slot->job_id != job_id)
 		return;
@@ -76,7 +80,7 @@ shmem_rollback_clear(Oid db_oid, int64 job_id, int at_most)
 int
 shmem_rollback_count(Oid db_oid, int64 job_id)
 {
-	RollbackSlot *slot = rollback_slot(job_id);
+	RollbackSlot *slot = rollback_slot(db_oid, job_id);
 	int count = 0;
 
 	if (pg_atomic_read_u32(&jobq_shared->nrollbacks) == 0 || slot->job_id != job_id)
@@ -97,17 +101,20 @@ shmem_rollback_next(Oid db_oid, int at_least, int *position, int32 *queue_id)
 {
 	int64 job_id = 0;
 
-	SpinLockAcquire(&jobq_shared->rollback_mutex);
 	while (*position < ROLLBACK_SLOTS && job_id == 0)
 	{
 		RollbackSlot *slot = &jobq_shared->rollbacks[(*position)++];
 
+		/* A count that reaches the limit after this look makes the scheduler search again. */
+		if (slot->job_id == 0)
+			continue;
+		SpinLockAcquire(&jobq_shared->rollback_mutex);
 		if (slot->job_id != 0 && slot->db_oid == db_oid && slot->count >= at_least)
 		{
 			job_id = slot->job_id;
 			*queue_id = slot->queue_id;
 		}
+		SpinLockRelease(&jobq_shared->rollback_mutex);
 	}
-	SpinLockRelease(&jobq_shared->rollback_mutex);
 	return job_id;
 }

@@ -36,7 +36,7 @@
 
 #define CURSOR_LOG 64
 #define CURSOR_OPEN_INTERVALS 32
-#define ROLLBACK_SLOTS 1024
+#define ROLLBACK_SLOTS 16384
 #define DONE_SLOTS 16384
 #define DONE_LOCKS 64
 #define LAUNCHER_PROBES 2
@@ -501,7 +501,7 @@ shmem_note_task(DbSlot *db, TaskId task, TimestampTz when)
 	return wake;
 }
 
-/* A job whose claim was rolled back this often in a row has failed an attempt. */
+/* A job whose claim was rolled back this often in a row has crashed. */
 #define ROLLBACK_LIMIT 3
 
 #endif /* JOBQ_SHMEM_H */

@@ -21,8 +21,9 @@ FROM jobq.dead_letter d
 WHERE jobq._may_read(d.queue_id);
 COMMENT ON VIEW jobq.dead_letters IS 'Dead letters: the whole job, and why it died.';
 COMMENT ON COLUMN jobq.dead_letters.reason IS
-'max_attempts, lease_expired (the last lease expired), rejected (fail with retry false) or
-claim_rolled_back (the transactions that took the job were rolled back three times in a row).';
+'max_attempts, rejected (fail with retry false), crashed (five crashes in a row), lease_expired (the
+last attempt timed out, or crashed where this uses up an attempt) or claim_rolled_back (the same
+for a crash in which the transactions that took the job were rolled back three times in a row).';
 COMMENT ON COLUMN jobq.dead_letters.failures IS
 'All failed attempts, as a JSON array of attempt, at and error.';
 COMMENT ON COLUMN jobq.dead_letters.error_kind IS
@@ -51,10 +52,11 @@ Arguments:
 - max_jobs: at most this many, 1 .. 1000000
 - to_queue: the queue that gets the jobs; NULL = the queue in which they died
 - keep_steps: with false, the jobs begin again at their first step
-The jobs keep their ids and earlier failures, have all their attempts again, and do not expire any
-more. Their header jobq_origin says where they died. A job of a group joins the end of the backlog,
-but one that blocks its group returns to its old place, and the group continues. The call skips dead
-letters that another transaction has locked, and those whose unique key another job has.
+The jobs keep their ids and earlier failures, have all their attempts again and no crashes, and do
+not expire any more. Their header jobq_origin says where they died. A job of a group joins the end
+of the backlog, but one that blocks its group returns to its old place, and the group continues. The
+call skips dead letters that another transaction has locked, and those whose unique key another job
+has.
 Errors: 42704 if a queue does not exist, 22004 if queue is NULL, 22023 if max_jobs is out of
 range.';
 

@@ -25,7 +25,8 @@ and token. attempt is the number of the attempt that starts now, lease_until the
 deadline the latest time to which the lease can be extended (NULL = no limit), steps the results of
 the finished steps of an earlier attempt (NULL = none).
 If the transaction is rolled back, the jobs are waiting again and no attempt is counted. The third
-rollback of a job in a row counts as a failed attempt.
+rollback of a job in a row counts as a crash. A worker gets only as many suspects (jobs that have
+crashed repeatedly) as it has room for; it is recognized by its role and by worker.
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if a value is out of range,
 0A000 above READ COMMITTED, 55000 also if jobq.enabled is off or the database is a copy that was not
 adopted.';

@@ -88,7 +88,7 @@ SELECT u.job_id, q.name AS queue, u.state, u.name, u.priority, u.group_key, u.at
 	u.max_attempts, u.run_at, u.lease_until, u.worker, u.progress, u.last_error, u.created,
 	u.started, u.finished, u.payload, u.headers, u.result, u.failures, u.deadline, u.reason,
 	u.cancel_requested, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
-	u.group_seq
+	u.group_seq, coalesce(u.crashes, 0) AS crashes
 FROM (
 	-- new jobs: no attempts, so no failures
 	SELECT j.id AS job_id, j.queue_id, 'ready'::text AS state, j.name, j.priority::int AS priority,
@@ -97,12 +97,13 @@ FROM (
 		NULL::text AS last_error, j.created, NULL::timestamptz AS started,
 		NULL::timestamptz AS finished, j.payload, j.headers, NULL::jsonb AS result,
 		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
-		false AS cancel_requested, j.unique_key, j.expires, j.enqueued_by, NULL::bigint AS group_seq
+		false AS cancel_requested, j.unique_key, j.expires, j.enqueued_by, NULL::bigint AS group_seq,
+		j.crashes
 	FROM jobq.job j
 		JOIN jobq.ready r ON r.queue_id = j.queue_id AND r.lane = 1 AND r.priority = j.priority
 			AND r.seq = j.id
 	UNION ALL
-	-- returned jobs
+	-- returned jobs and suspects
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
 		j.max_attempts, NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
@@ -110,9 +111,9 @@ FROM (
 		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
 				ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
-		JOIN jobq.ready r ON r.job_id = j.id AND r.lane = 0
+		JOIN jobq.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
 	UNION ALL
 	-- in the backlog of a group, whatever the group waits for
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, n.attempt,
@@ -122,7 +123,7 @@ FROM (
 		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
 				ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes
 	FROM jobq.job j
 		JOIN jobq.group_backlog n ON n.job_id = j.id
 	UNION ALL
@@ -135,7 +136,7 @@ FROM (
 		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
 				ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq._joining() g (job_id)
 		JOIN jobq.job j ON j.id = g.job_id
 	UNION ALL
@@ -146,7 +147,7 @@ FROM (
 		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
 				ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
 		JOIN jobq.delayed d ON d.job_id = j.id
 	WHERE d.visible_at < 'infinity'
@@ -159,7 +160,7 @@ FROM (
 		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
 				ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
 		JOIN jobq.delayed d ON d.job_id = j.id
 	WHERE d.visible_at = 'infinity'
@@ -180,7 +181,7 @@ FROM (
 		nullif(l.deadline, 'infinity'), NULL,
 		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1, j.unique_key, j.expires,
 		j.enqueued_by,
-		l.group_seqs[array_position(l.job_ids, j.id)]
+		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes
 	FROM jobq.lease l
 		JOIN jobq.job j ON j.id = ANY (l.job_ids)
 	UNION ALL
@@ -189,7 +190,7 @@ FROM (
 		h.max_attempts, NULL, NULL, h.worker, h.progress,
 		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
 		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
-		h.enqueued_by, NULL
+		h.enqueued_by, NULL, h.crashes
 	FROM jobq.history h
 		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'))
 			s (code, state) ON s.code = h.state
@@ -198,7 +199,7 @@ FROM (
 		d.max_attempts, NULL, NULL, NULL, NULL,
 		d.last_error, d.created, NULL, d.died, d.payload, d.headers,
 		NULL, d.failures, NULL, d.reason, false, d.unique_key, NULL,
-		d.enqueued_by, NULL
+		d.enqueued_by, NULL, d.crashes
 	FROM jobq.dead_letter d
 ) u
 	LEFT JOIN jobq.queue q ON q.id = u.queue_id;
@@ -209,7 +210,7 @@ job.';
 CREATE VIEW jobq.jobs WITH (security_barrier) AS
 SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j.max_attempts,
 	j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created, j.started, j.finished,
-	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq
+	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq, j.crashes
 FROM jobq.job_full j
 WHERE jobq._may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
@@ -221,6 +222,11 @@ COMMENT ON COLUMN jobq.jobs.state IS
 expired or dead.';
 COMMENT ON COLUMN jobq.jobs.attempt IS
 'Number of attempts so far, including the running one. Released attempts do not count.';
+COMMENT ON COLUMN jobq.jobs.max_attempts IS
+'The attempts that the job was given, and one more for each attempt that has crashed.';
+COMMENT ON COLUMN jobq.jobs.crashes IS
+'How often in a row a worker has lost the job without a result. With 2 the job is a suspect, and
+with 5 it is dead.';
 COMMENT ON COLUMN jobq.jobs.run_at IS
 'When a delayed job is due. For a pending job, its earliest start, if it has one.';
 COMMENT ON COLUMN jobq.jobs.lease_until IS 'End of an active job''s lease.';
@@ -242,7 +248,7 @@ CREATE FUNCTION jobq.job(job_id bigint)
 		attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text,
 		progress jsonb, last_error text, created timestamptz, started timestamptz,
 		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
-		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint)
+		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
 COMMENT ON FUNCTION jobq.job IS
 'Returns one job, whatever its state, with the columns of the view jobs and two more. No row means
@@ -264,7 +270,8 @@ is NULL.';
 CREATE VIEW jobq.newest_jobs WITH (security_barrier) AS
 SELECT q.name AS queue, j.job_id, j.state, j.name, j.priority, j.group_key, j.attempt,
 	j.max_attempts, j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created,
-	j.started, j.finished, j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq
+	j.started, j.finished, j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq,
+	j.crashes
 FROM jobq.queue q
 	CROSS JOIN LATERAL (
 		(SELECT o.id FROM jobq.job o WHERE o.queue_id = q.id ORDER BY o.id DESC LIMIT 100)
@@ -340,7 +347,8 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
 		attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text,
 		progress jsonb, last_error text, created timestamptz, started timestamptz,
 		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
-		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, next text)
+		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int,
+		next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
 'Returns the jobs of a queue in one state, page by page, with the columns of job() and next.

@@ -10,16 +10,16 @@ the first one of each queue.';
 -- The same as columns, for exporters that run queries.
 CREATE FUNCTION jobq.queue_metrics()
 	RETURNS TABLE (queue text, paused float8, exact float8, ready float8, delayed float8,
-		pending float8, active float8, dead float8, oldest_ready_age_seconds float8,
-		groups_ready float8, groups_waiting float8, groups_leased float8, groups_migrating float8,
-		groups_blocked float8, waiters float8, executors float8, dead_alert float8,
-		cursor_distance float8, cursor_intervals float8, enqueued_total float8,
-		completed_total float8, failed_total float8, retried_total float8, dead_total float8,
-		cancelled_total float8, expired_total float8, expired_leases_total float8,
-		claims_total float8, claim_buffers_total float8, wait_seconds float8[],
-		wait_seconds_bucket bigint[], wait_seconds_sum float8, wait_seconds_count bigint,
-		run_seconds float8[], run_seconds_bucket bigint[], run_seconds_sum float8,
-		run_seconds_count bigint)
+		pending float8, active float8, dead float8, suspects float8,
+		oldest_ready_age_seconds float8, groups_ready float8, groups_waiting float8,
+		groups_leased float8, groups_migrating float8, groups_blocked float8, waiters float8,
+		executors float8, dead_alert float8, cursor_distance float8, cursor_intervals float8,
+		enqueued_total float8, completed_total float8, failed_total float8, retried_total float8,
+		dead_total float8, cancelled_total float8, expired_total float8,
+		expired_leases_total float8, crashes_total float8, claims_total float8,
+		claim_buffers_total float8, wait_seconds float8[], wait_seconds_bucket bigint[],
+		wait_seconds_sum float8, wait_seconds_count bigint, run_seconds float8[],
+		run_seconds_bucket bigint[], run_seconds_sum float8, run_seconds_count bigint)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_metrics';
 COMMENT ON FUNCTION jobq.queue_metrics IS
 'Returns the metrics of each queue as columns, with the names of metrics() but without jobq_queue_.

@@ -12,13 +12,13 @@ CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT 3,
 	group_rate_interval interval DEFAULT '1 s', group_lease interval DEFAULT NULL,
 	isolate_above int DEFAULT NULL, events text[] DEFAULT NULL, alert_dead int DEFAULT NULL,
 	alert_dead_interval interval DEFAULT NULL, limit_name text DEFAULT NULL,
-	aging boolean DEFAULT false, on_conflict text DEFAULT 'keep')
+	aging boolean DEFAULT false, on_crash text DEFAULT 'retry', on_conflict text DEFAULT 'keep')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 COMMENT ON FUNCTION jobq.create_queue IS
 'Creates a queue. Returns true, or false if the queue already exists.
 Arguments:
 - name: 1 .. 128 bytes
-- max_attempts: attempts per job
+- max_attempts: attempts per job, not counting those that crash
 - lease: how long a worker has to finish a job or extend its lease
 - timeout: the longest run of one attempt; NULL = no limit
 - backoff: fixed, linear, exponential, exponential_jitter or function
@@ -43,6 +43,8 @@ Arguments:
   alert_dead_interval, when this many jobs died within the interval
 - limit_name: queues with the same name share concurrency and rate_limit
 - aging: whether one claim in eight takes a job from the priority whose next job is the oldest
+- on_crash: if a lease ends without a result, the job runs again without using up an attempt, until
+  it has crashed 5 times in a row (retry), or the attempt has failed (fail)
 - on_conflict: what to do if the queue exists: keep leaves it as it is; replace gives it these
   settings, and the defaults for all others, but it keeps its jobs; error raises 42710
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
@@ -60,7 +62,8 @@ CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	group_rate_limit int DEFAULT NULL, group_rate_interval interval DEFAULT NULL,
 	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
-	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, reset text[] DEFAULT '{}')
+	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, on_crash text DEFAULT NULL,
+	reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 COMMENT ON FUNCTION jobq.alter_queue IS
 'Changes settings of a queue. NULL leaves a setting as it is. reset names the settings to put back
@@ -116,10 +119,10 @@ than 1, 22004 if queue or a state is NULL.';
 -- are not known, as after a start of the server.
 CREATE FUNCTION jobq._queue_counts()
 	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, pending bigint, active bigint,
-		dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint,
-		retried_total bigint, dead_total bigint, cancelled_total bigint,
-		expired_leases_total bigint, expired_total bigint, oldest_ready timestamptz,
-		next_due timestamptz, exact boolean, totals_since timestamptz)
+		dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint,
+		failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint,
+		expired_leases_total bigint, expired_total bigint, crashes_total bigint,
+		oldest_ready timestamptz, next_due timestamptz, exact boolean, totals_since timestamptz)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
 COMMENT ON FUNCTION jobq._queue_counts IS
 'Internal: returns the counts and totals of each queue, for the view queues. exact is false until
@@ -134,6 +137,7 @@ SELECT q.name AS queue,
 	c.pending,
 	c.active,
 	c.dead,
+	c.suspects,
 	c.enqueued_total,
 	c.completed_total,
 	c.failed_total,
@@ -142,6 +146,7 @@ SELECT q.name AS queue,
 	c.cancelled_total,
 	c.expired_leases_total,
 	c.expired_total,
+	c.crashes_total,
 	CASE WHEN c.oldest_ready IS NOT NULL
 		THEN greatest(jobq.clock() - c.oldest_ready, interval '0') END AS oldest_ready_age,
 	c.next_due,
@@ -172,6 +177,7 @@ SELECT q.name AS queue,
 	q.rate_burst,
 	q.limit_name,
 	q.aging,
+	q.on_crash,
 	q.owner,
 	q.created,
 	c.exact,
@@ -196,6 +202,9 @@ COMMENT ON COLUMN jobq.queues.pending IS
 'Jobs that wait for other jobs, and batches that are open.';
 COMMENT ON COLUMN jobq.queues.active IS 'Jobs that a worker or handler has a lease on.';
 COMMENT ON COLUMN jobq.queues.dead IS 'Dead letters.';
+COMMENT ON COLUMN jobq.queues.suspects IS
+'Ready jobs that have crashed repeatedly, and wait for a worker with room for them. Of a group, only
+the first job counts.';
 COMMENT ON COLUMN jobq.queues.failed_total IS 'Failed attempts, including expired leases.';
 COMMENT ON COLUMN jobq.queues.retried_total IS 'Failed attempts after which the job runs again.';
 COMMENT ON COLUMN jobq.queues.dead_total IS
@@ -203,6 +212,7 @@ COMMENT ON COLUMN jobq.queues.dead_total IS
 COMMENT ON COLUMN jobq.queues.expired_leases_total IS
 'Leases that expired before their jobs ended.';
 COMMENT ON COLUMN jobq.queues.expired_total IS 'Jobs that expired while they waited.';
+COMMENT ON COLUMN jobq.queues.crashes_total IS 'Jobs that a worker has lost without a result.';
 COMMENT ON COLUMN jobq.queues.oldest_ready_age IS
 'Time since the next job was enqueued. For a group that can be taken, its first job counts.';
 COMMENT ON COLUMN jobq.queues.next_due IS 'When the next delayed job or waiting group is due.';

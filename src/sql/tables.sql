@@ -45,7 +45,8 @@ CREATE TABLE jobq.queue (
 	alert_dead          int,
 	alert_dead_interval interval,
 	limit_name          text COLLATE "C",
-	aging              boolean NOT NULL DEFAULT false
+	aging               boolean NOT NULL DEFAULT false,
+	on_crash            text NOT NULL DEFAULT 'retry'
 );
 COMMENT ON TABLE jobq.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,
@@ -80,26 +81,28 @@ Rows of roles that do not exist have no effect.';
 -- numbers from value * 256 on.
 CREATE SEQUENCE jobq.job_block_seq AS bigint CACHE 1;
 CREATE TABLE jobq.job (
-	id             bigint NOT NULL,
-	created        timestamptz NOT NULL,
-	queue_id       int NOT NULL,
-	max_attempts   int NOT NULL,
-	priority       smallint NOT NULL,
-	timeout        interval,
-	expires        timestamptz,
-	name           text COLLATE "C",
-	group_key      text COLLATE "C",
-	unique_key     text COLLATE "C",
-	payload        jsonb NOT NULL,
-	headers        jsonb,
-	unique_started boolean,
-	unique_until   timestamptz,
-	after_dead     "char",
-	run_at         timestamptz,
-	enqueued_by    text,
-	group_lease    interval,
-	batch          bigint,
-	returned       text
+	id               bigint NOT NULL,
+	created          timestamptz NOT NULL,
+	queue_id         int NOT NULL,
+	max_attempts     int NOT NULL,
+	priority         smallint NOT NULL,
+	timeout          interval,
+	expires          timestamptz,
+	name             text COLLATE "C",
+	group_key        text COLLATE "C",
+	unique_key       text COLLATE "C",
+	payload          jsonb NOT NULL,
+	headers          jsonb,
+	unique_started   boolean,
+	unique_until     timestamptz,
+	after_dead       "char",
+	run_at           timestamptz,
+	enqueued_by      text,
+	group_lease      interval,
+	batch            bigint,
+	returned         text,
+	crashes          int,
+	crashed_attempts int
 );
 CREATE UNIQUE INDEX job_pkey ON jobq.job (id);
 ALTER TABLE jobq.job ADD PRIMARY KEY USING INDEX job_pkey;
@@ -114,7 +117,9 @@ a dependency ends without completing: w wait, c cancel, r run. run_at: the earli
 that is pending, or has the column returned. enqueued_by: the role that has enqueued the job, if it
 does not manage the queue. group_lease: how long a lease on its group lasts that begins with this
 job. batch: the batch of which the job is a member. returned: the worker that has released the job,
-and why, if it said so. This is out of date if the ticket of the job has another time than run_at.';
+and why, if it said so. This is out of date if the ticket of the job has another time than run_at.
+crashes: how often the job has crashed in a row. crashed_attempts: how many attempts were added to
+max_attempts because they crashed. In both, NULL means 0.';
 
 CREATE TABLE jobq.ready (
 	seq            bigint NOT NULL,
@@ -134,9 +139,10 @@ CREATE INDEX ready_job ON jobq.ready (job_id) WHERE lane <> 1;
 ALTER TABLE jobq.ready REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.ready IS
 'One row per ticket that workers can take, of a job or of a group. lane: 0 returned jobs, 1 new
-jobs, 2 groups, 3 groups with a long backlog. The seq of a new job is its id. All other tickets get
-a new seq from the same numbers. The ticket of a group has the id of the group in job_id and in
-group_id. It has a negative seq while the group has turns left because of its weight.';
+jobs, 2 groups, 3 groups with a long backlog, 4 suspects, 5 groups that begin with a suspect. The
+seq of a new job is its id. All other tickets get a new seq from the same numbers. The ticket of a
+group has the id of the group in job_id and in group_id. It has a negative seq while the group has
+turns left because of its weight.';
 
 CREATE TABLE jobq.delayed (
 	visible_at     timestamptz NOT NULL,
@@ -158,28 +164,32 @@ of the group). infinity: the job is pending. group_id 0: the job joins the backl
 it is due.';
 
 CREATE TABLE jobq.lease (
-	token       bigint NOT NULL,
-	started     timestamptz NOT NULL,
-	lease_until timestamptz NOT NULL,
-	deadline    timestamptz,
-	cancel      bigint NOT NULL,
-	queue_id    int NOT NULL,
-	job_ids     bigint[] NOT NULL,
-	job_tids    tid[] NOT NULL,
-	attempts    int[] NOT NULL,
-	worker      text,
-	group_id    bigint,
-	group_seqs  bigint[],
-	draining    boolean NOT NULL DEFAULT false,
-	lane        smallint NOT NULL DEFAULT 1,
-	session     bigint,
-	return_seq  bigint,
-	length      bigint,
-	drain_told  boolean
+	token         bigint NOT NULL,
+	started       timestamptz NOT NULL,
+	lease_until   timestamptz NOT NULL,
+	deadline      timestamptz,
+	cancel        bigint NOT NULL,
+	queue_id      int NOT NULL,
+	job_ids       bigint[] NOT NULL,
+	job_tids      tid[] NOT NULL,
+	attempts      int[] NOT NULL,
+	worker        text,
+	group_id      bigint,
+	group_seqs    bigint[],
+	draining      boolean NOT NULL DEFAULT false,
+	lane          smallint NOT NULL DEFAULT 1,
+	session       bigint,
+	return_seq    bigint,
+	length        bigint,
+	drain_told    boolean,
+	extended_late boolean,
+	crashes       int,
+	holder        bigint
 );
 CREATE UNIQUE INDEX lease_pkey ON jobq.lease (token);
 ALTER TABLE jobq.lease ADD PRIMARY KEY USING INDEX lease_pkey;
 CREATE INDEX lease_until ON jobq.lease (lease_until);
+CREATE INDEX lease_holder ON jobq.lease (holder, lease_until) WHERE holder IS NOT NULL;
 COMMENT ON TABLE jobq.lease IS
 'One row per lease, on up to 64 jobs of one dequeue call, or on the next jobs of one group in the
 order of group_seqs. A job in job_ids is active as long as its row in jobq.job exists. Bit n of
@@ -187,7 +197,9 @@ cancel is set if cancel() was called for the n-th job. return_seq: the seq with 
 the group returns; NULL: a new one. length: how long a lease on a group lasts from an extend on, in
 microseconds. For other jobs, how long the lease lasted when its worker last extended it. NULL: as
 the queue sets it. draining: the worker must release the group. drain_told: extend() has told the
-worker so; NULL means no.';
+worker so; NULL means no. extended_late: the lease was extended up to its deadline in the second
+half of its time, so its end is a timeout and not a crash. The lease of a suspect has only this job,
+with its crashes, and in holder a hash of the worker and its role.';
 
 -- Unique keys. While a job has a key, its row in jobq.job shows this. If unique_for keeps the key
 -- taken for longer, a row here does.
@@ -248,14 +260,15 @@ CREATE TABLE jobq.group_backlog (
 	attempt   int NOT NULL,
 	priority  smallint NOT NULL,
 	job_tid   tid NOT NULL,
-	since     timestamptz
+	since     timestamptz,
+	crashes   int
 );
 CREATE INDEX group_backlog_order ON jobq.group_backlog (group_id, group_seq, version DESC);
 CREATE INDEX group_backlog_job ON jobq.group_backlog (job_id);
 ALTER TABLE jobq.group_backlog REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.group_backlog IS
 'One row per job that waits in the backlog of its group, in the order of group_seq. A job gets its
-group_seq at commit and keeps it.';
+group_seq at commit and keeps it. crashes is that of the job; NULL means 0.';
 
 CREATE TABLE jobq.blocked_group (
 	group_id       bigint NOT NULL,
@@ -355,31 +368,33 @@ the time when the wait ends. outcome s: the signal has come; t: the wait has tim
 The rows are deleted when the job ends. A dead letter keeps its rows of kind w.';
 
 CREATE TABLE jobq.dead_letter (
-	id             bigint NOT NULL,
-	created        timestamptz NOT NULL,
-	died           timestamptz NOT NULL,
-	queue_id       int NOT NULL,
-	attempt        int NOT NULL,
-	max_attempts   int NOT NULL,
-	priority       smallint NOT NULL,
-	timeout        interval,
-	expires        timestamptz,
-	reason         text NOT NULL,
-	last_error     text,
-	name           text COLLATE "C",
-	group_key      text COLLATE "C",
-	unique_key     text COLLATE "C",
-	payload        jsonb NOT NULL,
-	headers        jsonb,
-	failures       jsonb,
-	unique_started boolean,
-	enqueued_by    text,
-	token          bigint,
-	started        timestamptz,
-	worker         text,
-	group_lease    interval,
-	batch          bigint,
-	steps          jsonb
+	id               bigint NOT NULL,
+	created          timestamptz NOT NULL,
+	died             timestamptz NOT NULL,
+	queue_id         int NOT NULL,
+	attempt          int NOT NULL,
+	max_attempts     int NOT NULL,
+	priority         smallint NOT NULL,
+	timeout          interval,
+	expires          timestamptz,
+	reason           text NOT NULL,
+	last_error       text,
+	name             text COLLATE "C",
+	group_key        text COLLATE "C",
+	unique_key       text COLLATE "C",
+	payload          jsonb NOT NULL,
+	headers          jsonb,
+	failures         jsonb,
+	unique_started   boolean,
+	enqueued_by      text,
+	token            bigint,
+	started          timestamptz,
+	worker           text,
+	group_lease      interval,
+	batch            bigint,
+	steps            jsonb,
+	crashes          int,
+	crashed_attempts int
 );
 CREATE UNIQUE INDEX dead_letter_pkey ON jobq.dead_letter (id);
 ALTER TABLE jobq.dead_letter ADD PRIMARY KEY USING INDEX dead_letter_pkey;
@@ -426,7 +441,8 @@ BEGIN
 				failures     jsonb,
 				enqueued_by  text,
 				batch        bigint,
-				steps        jsonb
+				steps        jsonb,
+				crashes      int
 			)$ddl$, part);
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq.%I (id)', part || '_id', part);
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq.%I (batch) WHERE batch IS NOT NULL',

@@ -160,12 +160,42 @@ BEGIN ATOMIC
 		JOIN jobq.job j ON j.id = s.job_id
 	WHERE s.queue_id <> j.queue_id OR s.priority <> j.priority
 	UNION ALL
-	-- Jobs have lanes 0 and 1, groups 2 and 3. The seq of a new job is its id.
+	-- Jobs have lanes 0, 1 and 4, groups 2, 3 and 5. The seq of a new job is its id.
 	SELECT 'ticket_lane', format('Ready ticket %s has lane %s and job id %s, which do not match.',
 		r.seq, r.lane, coalesce(r.job_id::text, 'NULL'))
 	FROM jobq.ready r
-	WHERE CASE WHEN r.group_id IS NULL THEN r.lane NOT IN (0, 1) OR r.lane = 1 AND r.job_id <> r.seq
-		ELSE r.lane NOT IN (2, 3) END
+	WHERE CASE WHEN r.group_id IS NULL
+		THEN r.lane NOT IN (0, 1, 4) OR r.lane = 1 AND r.job_id <> r.seq
+		ELSE r.lane NOT IN (2, 3, 5) END
+	UNION ALL
+	-- A job keeps at least one attempt of its own, and is dead at its fifth crash in a row.
+	SELECT 'crashes', format('Job %s has %s crashes in a row, and %s of %s attempts have crashed.',
+		j.id, coalesce(j.crashes, 0), coalesce(j.crashed_attempts, 0), j.max_attempts)
+	FROM jobq.job j
+	WHERE j.crashes NOT BETWEEN 0 AND 4 OR j.crashed_attempts NOT BETWEEN 0 AND j.max_attempts - 1
+	UNION ALL
+	-- Claims recognize a suspect by its lane, or by its row in the backlog.
+	SELECT 'crashes', format('Job %s has %s crashes in a row, which its row in %s does not show.',
+		j.id, coalesce(j.crashes, 0), t.kind)
+	FROM (
+		SELECT 'ready' AS kind, r.job_id, r.lane = 4 AS suspect
+		FROM jobq.ready r WHERE r.lane IN (0, 4)
+		UNION ALL
+		SELECT 'group_backlog', n.job_id, coalesce(n.crashes, 0) >= 2 FROM jobq.group_backlog n) t
+		JOIN jobq.job j ON j.id = t.job_id
+	WHERE t.suspect <> (coalesce(j.crashes, 0) >= 2)
+	UNION ALL
+	-- A suspect has a lease of its own, unless a handler in the database runs it.
+	SELECT 'suspect_lease', format('Lease %s on %s jobs has %s crashes, but job %s has %s.',
+		h.token, h.jobs, coalesce(h.crashes, 0), j.id, coalesce(j.crashes, 0))
+	FROM (
+		SELECT l.token, l.crashes, l.holder, cardinality(l.job_ids) AS jobs,
+			unnest(l.job_ids) AS job_id
+		FROM jobq.lease l WHERE coalesce(l.session, 0) >= 0) h
+		JOIN jobq.job j ON j.id = h.job_id
+	WHERE CASE WHEN j.crashes >= 2
+		THEN h.jobs > 1 OR h.holder IS NULL OR h.crashes IS DISTINCT FROM j.crashes
+		ELSE h.holder IS NOT NULL END
 	UNION ALL
 	SELECT 'ticket_seq', format('%s ready tickets have the same seq %s.', count(*), r.seq)
 	FROM jobq.ready r
@@ -318,8 +348,8 @@ BEGIN ATOMIC
 		format('Lease %s of group %s has lane %s and draining %s, which do not match.',
 		l.token, coalesce(l.group_id::text, 'none'), l.lane, l.draining)
 	FROM jobq.lease l
-	WHERE CASE WHEN l.group_id IS NULL THEN l.lane NOT IN (0, 1) OR l.draining
-		ELSE l.lane NOT IN (2, 3) END
+	WHERE CASE WHEN l.group_id IS NULL THEN l.lane NOT IN (0, 1, 4) OR l.draining
+		ELSE l.lane NOT IN (2, 3, 5) END
 		OR l.drain_told AND NOT l.draining
 	UNION ALL
 	SELECT 'blocked_group',

@@ -33,6 +33,16 @@ slot_value(TupleTableSlot *slot, int attnum)
 	return slot->tts_values[attnum - 1];
 }
 
+/* Returns the value of an int column in which null means 0. */
+static inline int32
+slot_count(TupleTableSlot *slot, int attnum)
+{
+	bool isnull;
+	Datum value = slot_datum(slot, attnum, &isnull);
+
+	return isnull ? 0 : DatumGetInt32(value);
+}
+
 static inline void
 slot_set(TupleTableSlot *slot, int attnum, Datum value)
 {

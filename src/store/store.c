@@ -198,6 +198,8 @@ index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 		return !slot->tts_isnull[Anum_job_expires - 1];
 	if (t->which >= TABLE_HISTORY && n == INDEX_HISTORY_BATCH)
 		return !slot->tts_isnull[Anum_history_batch - 1];
+	if (t->which == TABLE_LEASE && n == INDEX_LEASE_HOLDER)
+		return !slot->tts_isnull[Anum_lease_holder - 1];
 	if (t->which == TABLE_READY && n == INDEX_READY_JOB)
 		return DatumGetInt16(slot->tts_values[Anum_ready_lane - 1]) != LANE_FRESH;
 	return true;

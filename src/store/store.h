@@ -45,7 +45,9 @@ enum
 	Anum_job_group_lease,
 	Anum_job_batch,
 	Anum_job_returned, /* only explain_job() reads this */
-	Natts_job = Anum_job_returned
+	Anum_job_crashes,
+	Anum_job_crashed_attempts,
+	Natts_job = Anum_job_crashed_attempts
 };
 enum
 {
@@ -100,7 +102,10 @@ enum
 	Anum_lease_return_seq,
 	Anum_lease_length,
 	Anum_lease_drain_told,
-	Natts_lease = Anum_lease_drain_told
+	Anum_lease_extended_late,
+	Anum_lease_crashes,
+	Anum_lease_holder,
+	Natts_lease = Anum_lease_holder
 };
 enum
 {
@@ -119,7 +124,8 @@ enum
 	Anum_group_backlog_priority,
 	Anum_group_backlog_job_tid,
 	Anum_group_backlog_since,
-	Natts_group_backlog = Anum_group_backlog_since
+	Anum_group_backlog_crashes,
+	Natts_group_backlog = Anum_group_backlog_crashes
 };
 enum
 {
@@ -209,7 +215,9 @@ enum
 	Anum_dead_letter_group_lease,
 	Anum_dead_letter_batch,
 	Anum_dead_letter_steps,
-	Natts_dead_letter = Anum_dead_letter_steps
+	Anum_dead_letter_crashes,
+	Anum_dead_letter_crashed_attempts,
+	Natts_dead_letter = Anum_dead_letter_crashed_attempts
 };
 enum
 {
@@ -236,7 +244,8 @@ enum
 	Anum_history_enqueued_by,
 	Anum_history_batch,
 	Anum_history_steps,
-	Natts_history = Anum_history_steps
+	Anum_history_crashes,
+	Natts_history = Anum_history_crashes
 };
 
 /* Index numbers, counted per table, in the order of table_names in installation.c. */
@@ -251,6 +260,7 @@ enum
 	INDEX_DELAYED_JOB,
 	INDEX_LEASE_PKEY = 0,
 	INDEX_LEASE_UNTIL,
+	INDEX_LEASE_HOLDER,
 	INDEX_FAILURE_JOB = 0,
 	INDEX_STEP_PKEY = 0,
 	INDEX_DEAD_LETTER_PKEY = 0,
@@ -364,6 +374,13 @@ JOBQ_NORETURN extern void store_damaged_job(int64 id, const char *how);
 extern bool store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 							TupleTableSlot *slot);
 
+/* store_job.c */
+extern void store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
+								   TimestampTz since);
+extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes,
+								  int more_attempts);
+extern int store_job_crashes(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint);
+
 /* A walk over index entries, whether their rows are visible or not. */
 typedef struct StoreWalk
 {
@@ -404,6 +421,7 @@ typedef struct Ticket
 	int64 group_id;          /* the group of this ticket or job; 0: none */
 	int64 from_group_seq;    /* of a group's ticket: no waiting job has a smaller group_seq */
 	TimestampTz since;       /* the job is ready since then; 0: since its creation */
+	int32 crashes; /* set by a claim if the job counts as a suspect of the worker, else 0 */
 
 	int64 group_seq;
 	int64 group_lease_length;      /* microseconds, if the group or the job sets it, else 0 */
@@ -460,12 +478,15 @@ typedef struct Lease
 	text *worker;
 	int64 group_id; /* 0: not a group lease */
 	int64 group_seqs[JOBQ_MAX_LEASE_JOBS];
-	bool draining;    /* the worker is to give up the group after its current job */
-	int16 lane;       /* the lane of the ticket that was taken */
-	int64 session;    /* liveness key of the worker's session; 0: none */
-	int64 return_seq; /* see group_turn_next(); 0: a new seq */
-	int64 length;     /* microseconds, if the group or its first job sets it, else 0 */
-	bool drain_told;  /* extend() has reported to the worker that it is draining */
+	bool draining;      /* the worker is to give up the group after its current job */
+	int16 lane;         /* the lane of the ticket that was taken */
+	int64 session;      /* liveness key of the worker's session; 0: none */
+	int64 return_seq;   /* see group_turn_next(); 0: a new seq */
+	int64 length;       /* microseconds, if the group or its first job sets it, else 0 */
+	bool drain_told;    /* extend() has reported to the worker that it is draining */
+	bool extended_late; /* it was extended up to its deadline, in the second half of its time */
+	int32 crashes;      /* of its only job, if that is a suspect, else 0 */
+	int64 holder;       /* if its job is a suspect, the worker's suspect_holder(), else 0 */
 } Lease;
 
 typedef enum LeaseLock
@@ -490,6 +511,8 @@ extern bool store_lease_of_job(StoreTable *lease, Snapshot snapshot, int64 job_i
 extern bool store_lease_of_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row);
 extern void store_lease_scan(StoreScan *scan, StoreTable *lease, Snapshot snapshot, TimestampTz lo,
 							 TimestampTz hi);
+extern void store_lease_scan_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot,
+									int64 holder, TimestampTz lo);
 extern JobqTable store_history_table(TimestampTz expiry, TimestampTz now);
 
 /* A job in the backlog of its group. */
@@ -502,6 +525,7 @@ typedef struct BacklogRow
 	int32 attempt; /* number of attempts counted so far */
 	int16 priority;
 	ItemPointerData job_tid; /* hint */
+	int32 crashes;           /* as in the job's row */
 	TimestampTz since;       /* only the group has held it back since then; 0: since its creation */
 } BacklogRow;
 

@@ -38,6 +38,8 @@ store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version)
 	slot_set(slot, Anum_group_backlog_job_tid, PointerGetDatum(&row->job_tid));
 	if (row->since != 0)
 		slot_set(slot, Anum_group_backlog_since, TimestampTzGetDatum(row->since));
+	if (row->crashes != 0)
+		slot_set(slot, Anum_group_backlog_crashes, Int32GetDatum(row->crashes));
 }
 
 void
@@ -54,6 +56,7 @@ store_backlog_read(TupleTableSlot *slot, BacklogRow *row)
 	row->attempt = DatumGetInt32(slot_value(slot, Anum_group_backlog_attempt));
 	row->priority = DatumGetInt16(slot_value(slot, Anum_group_backlog_priority));
 	row->job_tid = *(ItemPointer) DatumGetPointer(slot_value(slot, Anum_group_backlog_job_tid));
+	row->crashes = slot_count(slot, Anum_group_backlog_crashes);
 }
 
 /* Starts a scan of a group's backlog in its order, from from_group_seq on. */

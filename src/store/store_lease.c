@@ -92,6 +92,13 @@ store_lease_fill(TupleTableSlot *slot, const Lease *row)
 		slot_set(slot, Anum_lease_length, Int64GetDatum(row->length));
 	if (row->drain_told)
 		slot_set(slot, Anum_lease_drain_told, BoolGetDatum(true));
+	if (row->extended_late)
+		slot_set(slot, Anum_lease_extended_late, BoolGetDatum(true));
+	if (row->holder != 0)
+	{
+		slot_set(slot, Anum_lease_crashes, Int32GetDatum(row->crashes));
+		slot_set(slot, Anum_lease_holder, Int64GetDatum(row->holder));
+	}
 }
 
 void
@@ -141,6 +148,11 @@ store_lease_read(TupleTableSlot *slot, Lease *row)
 	row->length = isnull ? 0 : DatumGetInt64(datum);
 	datum = slot_datum(slot, Anum_lease_drain_told, &isnull);
 	row->drain_told = !isnull && DatumGetBool(datum);
+	datum = slot_datum(slot, Anum_lease_extended_late, &isnull);
+	row->extended_late = !isnull && DatumGetBool(datum);
+	row->crashes = slot_count(slot, Anum_lease_crashes);
+	datum = slot_datum(slot, Anum_lease_holder, &isnull);
+	row->holder = isnull ? 0 : DatumGetInt64(datum);
 }
 
 /* Finds the lease with a token. Returns false if the snapshot shows none. */
@@ -224,6 +236,19 @@ store_lease_scan(StoreScan *scan, StoreTable *lease, Snapshot snapshot, Timestam
 		ScanKeyInit(&keys[n++], 1, BTLessEqualStrategyNumber, F_TIMESTAMPTZ_LE,
 					TimestampTzGetDatum(hi));
 	store_scan_begin(scan, lease, INDEX_LEASE_UNTIL, snapshot, keys, n);
+}
+
+/* Starts a scan of the leases on the suspects of a worker that end at lo or later. */
+void
+store_lease_scan_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot, int64 holder,
+						TimestampTz lo)
+{
+	ScanKeyData keys[2];
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(holder));
+	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_TIMESTAMPTZ_GE,
+				TimestampTzGetDatum(lo));
+	store_scan_begin(scan, lease, INDEX_LEASE_HOLDER, snapshot, keys, 2);
 }
 
 /*

@@ -26,6 +26,7 @@
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
 #include "utils/datetime.h"
+#include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/json.h"
@@ -226,6 +227,36 @@ value_size(TupleTableSlot *row)
 	return isnull ? 0 : toast_raw_datum_size(value);
 }
 
+/* Returns true if a step has this result, which can be NULL. */
+static bool
+has_value(TupleTableSlot *row, const Jsonb *value)
+{
+	bool isnull;
+	Datum stored = slot_datum(row, Anum_step_value, &isnull);
+
+	if (isnull || value == NULL)
+		return isnull && value == NULL;
+	return datum_image_eq(stored, JsonbPGetDatum(value), false, -1);
+}
+
+/* Returns true if the attempt with this token has stored a new step, or changed the result of one. */
+bool
+store_steps_by_token(int64 job_id, int64 token)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	StoreScan scan;
+	bool found = false;
+
+	begin_steps(&scan, step, snapshot, job_id);
+	while (!found && store_scan_next(&scan))
+		found = DatumGetInt64(slot_value(scan.slot, Anum_step_token)) == token;
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	store_close(step);
+	return found;
+}
+
 /*
  * Checks whether the steps of a job may grow by so many bytes, and with adds also by one more step.
  */
@@ -269,6 +300,8 @@ store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value, bool
 		bool found = find_row(step, snapshot, job_id, KIND_STEP, PointerGetDatum(name));
 		int64 before = found ? value_size(step->read_slot) : -1;
 		ItemPointerData tid = step->read_slot->tts_tid;
+		/* The step keeps its token then, because an attempt that repeats it makes no progress. */
+		bool same = found && replace && has_value(step->read_slot, value);
 
 		CHECK_FOR_INTERRUPTS();
 		again = false;
@@ -279,9 +312,9 @@ store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value, bool
 			result = check_step_limits(step, snapshot, job_id, !found, found ? size - before : size,
 									   max_bytes);
 		store_snapshot_done(snapshot);
-		if (result == STEP_WRITTEN && found)
+		if (result == STEP_WRITTEN && found && !same)
 			again = store_update(step, &tid, slot) != TM_Ok; /* A user has changed it by hand. */
-		else if (result == STEP_WRITTEN)
+		else if (result == STEP_WRITTEN && !found)
 			store_insert(step, &slot, 1);
 	} while (again);
 	store_close(step);

@@ -40,6 +40,7 @@ extern void store_progress_write(int64 job_id, int64 token, const Jsonb *value);
 extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull);
 extern StepWrite store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value,
 								  bool replace, int64 max_bytes);
+extern bool store_steps_by_token(int64 job_id, int64 token);
 extern text *store_next_wait(Snapshot snapshot, int64 job_id, text *after, TimestampTz *until);
 extern Datum store_steps_read(int64 job_id, bool *isnull);
 extern void store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains);

@@ -101,6 +101,7 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 	ticket->since = 0;
 	if (ready && !slot->tts_isnull[Anum_ready_since - 1])
 		ticket->since = DatumGetTimestampTz(slot->tts_values[Anum_ready_since - 1]);
+	ticket->crashes = 0;
 	ticket->group_seq = ticket->group_lease_length = 0;
 	ticket->group_lease_start = DT_NOBEGIN;
 

@@ -11,10 +11,15 @@
 /* Numbers of tickets: for each choice, how many of them a worker with this choice takes. */
 typedef int TicketCounts[NUM_GROUP_CHOICES];
 
-/* Counts n more tickets of a lane. */
+/*
+ * Counts n more tickets of a lane. A suspect wakes all sessions, because a worker that has no room
+ * for it would use up a single wake-up.
+ */
 static inline void
 wake_count(TicketCounts counts, int lane, int n)
 {
+	if (lane_has_suspects(lane))
+		n = PG_INT32_MAX;
 	for (int choice = 0; choice < NUM_GROUP_CHOICES; choice++)
 		if (lane_is_chosen(choice, lane))
 			counts[choice] += Min(n, PG_INT32_MAX - counts[choice]);

@@ -272,7 +272,8 @@ xact_made_ready(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi, in
 	NotedQueue *p = xact_note_queue(queue);
 
 	wake_count(p->made, lane, n);
-	p->counts[COUNT_GROUPS_READY] += lane >= LANE_GROUP ? n : 0;
+	p->counts[COUNT_GROUPS_READY] += lane_has_groups(lane) ? n : 0;
+	p->counts[COUNT_SUSPECTS] += lane_has_suspects(lane) ? n : 0;
 	note_range(queue, lane, priority, false, lo, hi, n);
 }
 
@@ -313,8 +314,10 @@ void
 xact_took_ready(QueueInfo *queue, int lane, int priority, int64 seq)
 {
 	note_range(queue, lane, priority, true, seq, seq, 1);
-	if (lane >= LANE_GROUP)
+	if (lane_has_groups(lane))
 		xact_count(queue, COUNT_GROUPS_READY, -1);
+	if (lane_has_suspects(lane))
+		xact_count(queue, COUNT_SUSPECTS, -1);
 }
 
 /*

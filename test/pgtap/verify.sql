@@ -332,6 +332,12 @@ SELECT is(pg_temp.breaks('UPDATE jobq.job SET unique_key = ''u'' WHERE id = {b};
 SELECT is(pg_temp.breaks('UPDATE jobq.job SET unique_key = ''u'', unique_started = true WHERE id = {b} + 3; INSERT INTO jobq.unique_window VALUES ({q}, ''u'', {b} + 3, now())'), '', 'a job that has given it up');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.unique_window VALUES (0, ''u'', {b}, now())'), 'missing_queue', 'a window of no queue');
 
+-- crashes
+SELECT is(pg_temp.breaks('UPDATE jobq.job SET crashes = 5 WHERE id = {b} + 2'), 'crashes', 'a job that should be dead');
+SELECT is(pg_temp.breaks('UPDATE jobq.job SET crashes = 2 WHERE id = {b} + 1'), 'crashes', 'a suspect among the other jobs');
+SELECT is(pg_temp.breaks('UPDATE jobq.job SET crashes = 2 WHERE id = {b} + 11'), 'crashes', 'a suspect that its backlog does not show');
+SELECT is(pg_temp.breaks('UPDATE jobq.job SET crashes = 2 WHERE id = {b} + 3'), 'suspect_lease', 'a suspect that shares a lease');
+
 -- jobs that wait for others
 SELECT is(pg_temp.breaks('DELETE FROM jobq.delayed WHERE job_id = {b} + 40'), 'dependency_not_pending job_state', 'a pending job lost its ticket');
 SELECT is(pg_temp.breaks('DELETE FROM jobq.dependency WHERE job_id = {b} + 40'), 'pending_without_dependency', 'a pending job that waits for nobody');

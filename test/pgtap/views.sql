@@ -8,17 +8,17 @@ SELECT * FROM no_plan();
 CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(attname || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
 $$;
-SELECT is(pg_temp.columns('jobq.queues'), 'queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, '
+SELECT is(pg_temp.columns('jobq.queues'), 'queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, suspects bigint, '
 	'enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, '
-	'expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, '
+	'expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, '
 	'lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, '
 	'keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, '
-	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, owner text, created timestamp with time zone, '
+	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, owner text, created timestamp with time zone, '
 	'exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text', 'columns of queues');
 SELECT is(pg_temp.columns('jobq.jobs'), 'job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, '
 	'max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, '
 	'created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, '
-	'result jsonb, unique_key text, expires timestamp with time zone, group_seq bigint', 'columns of jobs');
+	'result jsonb, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer', 'columns of jobs');
 SELECT is(pg_temp.columns('jobq.dependencies'), 'job_id bigint, queue text, on_job bigint, state text, waits boolean, result jsonb', 'columns of dependencies');
 SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, '
 	'lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone', 'columns of workers');
@@ -176,7 +176,7 @@ UPDATE jobq.lease SET lease_until = now() - interval '1 hour' WHERE token = :tok
 SELECT expired, jobq.explain_job(:active) AS late FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
 SELECT is(:expired, 1, 'workers shows leases past their end');
-SELECT matches(:'late'::text, '\nIts lease expired at [^\n]+. The attempt fails unless the worker finishes it soon.', 'explained when the lease is over');
+SELECT matches(:'late'::text, '\nIts lease expired at [^\n]+. The attempt ends unless the worker finishes it soon.', 'explained when the lease is over');
 
 -- finished
 SELECT jobq.enqueue('v_done', name => 'sum') AS done \gset

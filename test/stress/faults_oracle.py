@@ -13,7 +13,7 @@ from itertools import pairwise
 
 from groups_oracle import ENDING, GroupOracle, GroupState
 from journal import INF
-from oracle import ENDS, TOLERANCE, Job
+from oracle import ENDS, MAX_CRASHES, TOLERANCE, Job
 
 GRACE = 30.0  # seconds: a lease from before a start does not end earlier after it, nor before its own length
 DEATHS = ("dead", "blocked", "cancelled")
@@ -233,10 +233,10 @@ class FaultOracle(GroupOracle):
         times += [row["died"] - TOLERANCE for row in job.dead]
         times += [c.t0 for c in self.revivals.get(job.id, ())]  # it was dead before that
         for h in job.history:
-            if h["attempt"] == h["max_attempts"] and any(
+            if h["attempt"] >= min(h["max_attempts"], MAX_CRASHES) and any(
                 f["attempt"] == h["attempt"] for f in h["failures"] or []
             ):
-                # The lease of its last attempt expired. So it was a dead letter when its worker completed it.
+                # The lease of its last attempt expired. So it may have been dead when its worker completed it.
                 times += [
                     self.lease_end(d.token, INF) - TOLERANCE
                     for d in job.deliveries

@@ -64,7 +64,18 @@ class GroupFake(Fake):
             token = self.tokens
         until = WALL + self.now + 0.01 + lease
         rows = [
-            [i, token, a, 3, 1000, None, self.u[i], until, None, group or self.group[i]]
+            [
+                i,
+                token,
+                a,
+                self.max_attempts(i, a),
+                1000,
+                None,
+                self.u[i],
+                until,
+                None,
+                group or self.group[i],
+            ]
             for i, a in zip(ids, attempts)
         ]
         self.call(

@@ -283,9 +283,10 @@ def run(conn, rng, rounds, parts=("claim", "share", "expire", "cancel")):
     """Yields (part, what is wrong, number of jobs). rounds: transactions that produce, over all. conn: autocommit."""
     cur = conn.cursor()
     cur.execute(SETUP)
+    # The short leases can end five times in a row, and no job may die of that.
     cur.execute(
         """SELECT jobq.create_queue(%s, max_attempts => 100000, keep_completed => '0', backoff => 'fixed',
-		backoff_base => '10 ms')""",
+		backoff_base => '10 ms', on_crash => 'fail')""",
         (QUEUE,),
     )
     cur.execute("SELECT current_setting('jobq.rescan_interval')")

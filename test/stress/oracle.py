@@ -21,6 +21,8 @@ TOLERANCE = 0.02  # seconds, between the two clocks
 SHORTEST_LEASE = 1.5  # seconds, of a queue in this test when the caller names none
 
 ENDS = ("complete", "fail", "release")
+LOST = ("lease_expired", "crashed")  # the reasons of jobs that die without a call
+MAX_CRASHES = 5
 
 
 class State:
@@ -508,7 +510,8 @@ class Oracle:
         a = job.enqueue.args
         limit = a["ma"] or self.state.max_attempts[job.queue]
         for d in job.deliveries:
-            if d.max_attempts != limit:
+            # Each earlier attempt can have crashed, which adds one.
+            if not limit <= d.max_attempts <= (limit + d.attempt - 1 if limit > 1 else 1):
                 self.bad(
                     "payload",
                     "%r says max_attempts %s, not %s" % (d.call, d.max_attempts, limit),
@@ -608,6 +611,8 @@ class Oracle:
                     "%r: attempt %d, expected %d to %d" % (d.call, d.attempt, lo, hi),
                     job,
                 )
+            if prev and not self.reborn(job, prev, d):
+                self.check_attempts_left(job, prev, d)
             if d.status == "c":
                 # The server counts a rollback after it has released the job, so perhaps after the next dequeue.
                 prev, rolled, maybe = d, [r for r in rolled if r.call.end >= d.call.t0], 0
@@ -616,6 +621,25 @@ class Oracle:
             else:
                 maybe += 1
         self.check_open_xacts(job)
+
+    def check_attempts_left(self, job, prev, d):
+        """A failure uses up an attempt, and so can a lease that was extended and has a deadline. A crash does not."""
+        used = (prev.max_attempts - prev.attempt) - (d.max_attempts - d.attempt)
+        least = any(
+            a.sure and a.call.end < d.call.t0 for a in self.acts_on(job, prev.token, ("fail",))
+        )
+        most = sum(
+            any(a.possible for a in self.acts_on(job, e.token, ("fail",)))
+            or (e.deadline < INF and e.token in self.extends)
+            for e in job.deliveries
+            if prev.token <= e.token < d.token
+        )
+        if not least <= used <= most:
+            self.bad(
+                "attempts",
+                "%r: %d attempts are used up, expected %d to %d" % (d.call, used, least, most),
+                job,
+            )
 
     def revived(self, job, prev, d):
         """When the job was redriven, if that was between these two deliveries."""
@@ -862,12 +886,14 @@ class Oracle:
                     job,
                 )
             self.check_failures(job, row)
-            if row["reason"] == "lease_expired" and deaths:
+            if row["reason"] in LOST and deaths:
                 self.bad(
                     "wrong_end",
-                    "dead by %r, but the reason says lease_expired" % deaths[0].call,
+                    "dead by %r, but the reason says %s" % (deaths[0].call, row["reason"]),
                     job,
                 )
+            if row["reason"] == "crashed" and row["attempt"] < MAX_CRASHES:
+                self.bad("wrong_end", "dead of crashes in attempt %d" % row["attempt"], job)
             if row["reason"] == "claim_rolled_back":
                 tries = [d for d in job.deliveries if d.status != "c"]
                 since = job.enqueue.t0 if job.enqueue else 0

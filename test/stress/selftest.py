@@ -6,6 +6,7 @@ import os
 import shutil
 import sys
 import tempfile
+from collections import Counter
 
 from journal import Journal, Journals
 from oracle import Oracle, State, story
@@ -33,6 +34,7 @@ class Fake:
         self.journals, self.ids, self.tokens = {}, 0, 1000
         self.u = {}
         self.queue = {}
+        self.failures = Counter()
         self.state = s = State()
         s.keep = {"keep", "dlq", "route"}
         s.max_attempts = {"keep": 3, "drop": 3, "route": 1, "dlq": 3, "purge": 3}
@@ -69,6 +71,9 @@ class Fake:
     def call(
         self, client, function, args, result=None, x=None, error=None, message="", answer=True
     ):
+        if function in ("fail", "fail_many"):
+            for job, status in [(args["j"], result)] if function == "fail" else result or ():
+                self.failures[job] += status in ("retry", "dead", "blocked")
         j = self.journal(client)
         j.calls += 1
         c = j.calls
@@ -105,7 +110,7 @@ class Fake:
                 i,
                 token,
                 attempt,
-                row.get("max_attempts", self.state.max_attempts[self.queue[i]]),
+                row.get("max_attempts", self.max_attempts(i, attempt)),
                 row.get("priority", 1000),
                 row.get("name"),
                 row.get("u", self.u[i]),
@@ -120,6 +125,11 @@ class Fake:
             self.state.taken.update((i, token) for i in ids)
         self.call(client, "dequeue", args, rows, x)
         return token
+
+    def max_attempts(self, job, attempt):
+        """That of the queue, and one more for each earlier attempt that has not failed, so has crashed."""
+        limit = self.state.max_attempts[self.queue[job]]
+        return limit + max(attempt - 1 - self.failures[job], 0) if limit > 1 else 1
 
     def chain(self, job, token, following):
         """A complete_and_dequeue that takes one job. Returns its token."""
@@ -1018,6 +1028,28 @@ def more_attempts_than_allowed(f):
     for n in (1, 2, 3):
         f.act("fail", z, f.take(z, attempt=n), "retry", err="x")
     f.complete(z, f.take(z, attempt=4), attempt=4, failures="x")
+
+
+@case("attempts")
+def crash_uses_up_an_attempt(f):
+    z = f.enqueue("z")
+    f.take(z)
+    f.now += 2.1
+    f.complete(z, f.take(z, attempt=2, max_attempts=3), attempt=2)
+
+
+@case("attempts")
+def failure_uses_up_no_attempt(f):
+    z = f.enqueue("z")
+    f.act("fail", z, f.take(z), "retry", err="x")
+    f.complete(z, f.take(z, attempt=2, max_attempts=4), attempt=2, failures="x")
+
+
+@case("wrong_end")
+def dead_of_its_first_crash(f):
+    z = f.enqueue("z")
+    f.take(z)
+    f.died(z, 1, "crashed")
 
 
 @case("attempts")

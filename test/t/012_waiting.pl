@@ -302,6 +302,30 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 	sql(q{SELECT jobq.drop_queue('paused', force => true)});
 };
 
+subtest 'suspects' => sub {
+	sql(q{SELECT jobq.create_queue('s', lease => '1 hour'); SELECT jobq.enqueue_many('s', '[1, 2]')});
+	my $other_pid = $other->pid;
+	my $end = sub { sql("SELECT jobq.$_[0](job_ids[1], token) FROM jobq.lease WHERE worker = '$_[1]'") };
+	sql(q{SELECT jobq.dequeue('s', 2, worker => 'dies'); SELECT jobq.end_leases('dies')}) for 1 .. 3;
+	my $begin = Time::HiRes::time();
+	is(sql(q{CALL jobq.wait('s', '1 hour')}), 't', 'CALL wait reports them');
+	cmp_ok(Time::HiRes::time() - $begin, '>=', 0.1, 'but not at once, since its worker may have no room');
+
+	# Each of the two has crashed three times, and fills a worker. The first waiter is next for a wake-up.
+	sql("SELECT jobq.dequeue('s', worker => '$_')") for 'full', 'b';
+	wait_with(q{SELECT payload FROM jobq.dequeue('s', worker => 'full', wait => '1 hour')});
+	$other->send(q{SELECT payload FROM jobq.dequeue('s', worker => 'idle', wait => '1 hour')});
+	poll_until('both sleep', "SELECT wait_event_type = 'Extension' FROM pg_stat_activity WHERE pid = $other_pid");
+	$end->('release', 'b');
+	is($other->result(limit => 50), '2', 'a worker without room does not use up the wake-up');
+	$end->('release', 'idle');
+	asleep();
+	ok(!$waiter->finished, 'and keeps waiting');
+	$end->('complete', 'full');
+	answers('2', 'until it has room');
+	sql(q{SELECT jobq.drop_queue('s', force => true)});
+};
+
 $_->close for $waiter, $other;
 verify_ok($node);
 $node->stop;

@@ -61,11 +61,14 @@ subtest 'rolled back claims, more than can be marked' => sub {
 		single => q{DO $$ BEGIN FOR i IN 1 .. 4500 LOOP PERFORM FROM jobq.dequeue('p single'); ROLLBACK; END LOOP; END $$},
 		# some of the first reach it; the others take their places among the marks
 		batched => join(';', map { "BEGIN; SELECT count(*) FROM jobq.dequeue('p batched', $_); ROLLBACK" } 1000, 1000, 1000, ($jobs) x 4));
+	sql(q{SELECT jobq.create_queue('filler')});
 	for my $how (sort keys %claims)
 	{
 		my $queue = "p $how";
 		sql("SELECT jobq.create_queue('$queue', backoff => 'fixed', backoff_base => '0', max_attempts => 1000)");
-		sql("SELECT count(*) FROM jobq.enqueue_many('$queue', (SELECT jsonb_agg(n) FROM generate_series(1, $jobs) n))");
+		# ids that differ by 16,384 have the same place among the marks, so the second half shares those of the first
+		sql("SELECT count(*) FROM jobq.enqueue_many('$_->[0]', (SELECT jsonb_agg(n) FROM generate_series(1, $_->[1]) n))")
+			for [ $queue, $jobs / 2 ], [ 'filler', 16384 - $jobs / 2 ], [ $queue, $jobs / 2 ];
 		hold('claim-rolled-back');
 		sql($claims{$how});
 		scheduler_stops("$how: jobs have reached the limit");
@@ -85,6 +88,7 @@ subtest 'rolled back claims, more than can be marked' => sub {
 		cmp_ok($again, '>', 0, "$how: some after a counted attempt");
 		is(sql("SELECT ready || ' ' || delayed || ' ' || active FROM jobq.queues WHERE queue = '$queue'"), '0 0 0', "$how: none is left");
 	}
+	sql(q{SELECT jobq.drop_queue('filler', force => true)});
 	verify_ok($node);
 };
 

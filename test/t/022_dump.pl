@@ -85,6 +85,10 @@ src(q{SELECT jobq.enqueue('flow')});
 src(q{INSERT INTO claimed SELECT job_id, token, 200 FROM jobq.dequeue('flow')});
 src(q{SELECT jobq.step(job_id, token, 'first', '1') FROM claimed WHERE n = 200});
 src(q{SELECT jobq.suspend(job_id, token, 'go', '1 hour') FROM claimed WHERE n = 200});
+# Two suspects, one of them with a lease.
+src(q{SELECT jobq.create_queue('crashing', lease => '1 hour'); SELECT count(*) FROM jobq.enqueue_many('crashing', '[1, 2]')});
+src(q{SELECT count(*) FROM jobq.dequeue('crashing', 2, worker => 'dies'); SELECT jobq.end_leases('dies')}) for 1 .. 2;
+src(q{SELECT count(*) FROM jobq.dequeue('crashing', worker => 'w')});
 my $states = q{SELECT string_agg(state || '=' || n, ' ' ORDER BY state) FROM (SELECT state, count(*) n FROM jobq.jobs WHERE queue = 'q' GROUP BY state) s};
 is(src($states), 'active=40 completed=10 dead=5 delayed=13 ready=38', 'jobs in every state');
 verify_ok($node, 'verify of the original', 'src');
@@ -162,6 +166,7 @@ sub check_copy
 	is(scalar @low, 0, "$what: under tokens greater than the original's");
 	is(sql("SELECT jobq.complete($jobs[0][0], $jobs[0][1])", $db, $where), 't', "$what: and completed");
 	is((sqlstate_of($where, "SELECT jobq.fence('disk', $fenced - 1)", $db))[0], 'JQ001', "$what: a fence outlives it");
+	is(sql(q{SELECT count(DISTINCT token), min(max_attempts) FROM jobq.dequeue('crashing', 2)}, $db, $where), '2|5', "$what: suspects stay suspects");
 	is(sql(q{SELECT jobq.redrive('q')}, $db, $where), '5', "$what: dead letters can be redriven");
 	poll_until("$what: the scheduler runs", "SELECT state = 'ready' FROM jobq.job($due_later)", node => $where, db => $db);
 	my $highest = sql('SELECT max(token) FROM jobq.lease', $db, $where);

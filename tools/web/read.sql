@@ -48,8 +48,8 @@ FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 
 
 --- job any
 SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt,
-	j.max_attempts, j.run_at, j.lease_until, j.worker, j.progress::text, j.created, j.started,
-	j.finished, j.deadline, j.unique_key, j.expires, j.failures,
+	j.max_attempts, j.crashes, j.run_at, j.lease_until, j.worker, j.progress::text, j.created,
+	j.started, j.finished, j.deadline, j.unique_key, j.expires, j.failures,
 	p.shown,
 	CASE WHEN p.shown THEN jsonb_pretty(j.payload) END AS payload,
 	CASE WHEN p.shown THEN jsonb_pretty(j.headers) END AS headers,

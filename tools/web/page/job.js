@@ -80,7 +80,8 @@ function payload(job, blocks) {
 function facts(job, at) {
 	const time = value => value && [clock(value), ' (', when(value, at), ')'];
 	const all = {
-		Name: job.name, Attempts: `${job.attempt} of ${job.max_attempts}`, Enqueued: time(job.created),
+		Name: job.name, Attempts: `${job.attempt} of ${job.max_attempts}`,
+		'Crashes in a row': job.crashes || null, Enqueued: time(job.created),
 		'Runs at': time(job.run_at), Started: time(job.started), Ended: time(job.finished), Worker: job.worker,
 		'Lease until': time(job.lease_until), 'Deadline': time(job.deadline), Expires: time(job.expires),
 		Group: job.group_key, 'Unique key': job.unique_key, Priority: job.priority, Progress: job.progress,

@@ -1,0 +1,85 @@
+/*-------------------------------------------------------------------------
+ *
+ * store_job.c
+ *		Changes the row of a job that stays alive.
+ *
+ * The caller owns the job. It passes a slot of store_read_slot() with the job's row, and the slot
+ * contains the new version and its address afterwards.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+
+#include "store/store.h"
+
+typedef struct NewValue
+{
+	int column;
+	Datum value;
+} NewValue;
+
+/* Gives n columns new values. Ends the command, so that the row can be changed again. */
+static void
+update_columns(StoreTable *t, TupleTableSlot *job, const NewValue *values, int n)
+{
+	TupleTableSlot *row;
+	TM_Result result;
+
+	do
+	{
+		row = store_slot_copy(t, job, Natts_job);
+		for (int i = 0; i < n; i++)
+			slot_set(row, values[i].column, values[i].value);
+		result = store_update(t, &job->tts_tid, row);
+		/* A user can have updated the row by hand. */
+	} while (result == TM_Updated && store_follow(t, job));
+	if (result != TM_Ok)
+		store_damaged_job(DatumGetInt64(slot_value(job, Anum_job_id)),
+						  "was deleted without its lease");
+	ExecMaterializeSlot(row); /* its values point into the old version */
+	ExecCopySlot(job, row);
+	job->tts_tid = row->tts_tid;
+	CommandCounterIncrement();
+}
+
+/* Stores which worker has returned the job and why, and the time that its ticket will have. */
+void
+store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned, TimestampTz since)
+{
+	NewValue values[] = {{Anum_job_run_at, TimestampTzGetDatum(since)},
+						 {Anum_job_returned, PointerGetDatum(returned)}};
+
+	update_columns(t, job, values, lengthof(values));
+}
+
+/*
+ * Sets the number of crashes in a row. more_attempts is added to the attempts that have crashed,
+ * and so to max_attempts. Writes nothing if nothing changes.
+ */
+void
+store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes, int more_attempts)
+{
+	NewValue values[] = {
+		{Anum_job_crashes, Int32GetDatum(crashes)},
+		{Anum_job_crashed_attempts,
+		 Int32GetDatum(slot_count(job, Anum_job_crashed_attempts) + more_attempts)},
+		{Anum_job_max_attempts,
+		 Int32GetDatum(DatumGetInt32(slot_value(job, Anum_job_max_attempts)) + more_attempts)}};
+
+	if (crashes != slot_count(job, Anum_job_crashes) || more_attempts != 0)
+		update_columns(t, job, values, lengthof(values));
+}
+
+/* Returns how often a job has crashed in a row, or 0 if the snapshot shows no such job. */
+int
+store_job_crashes(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint)
+{
+	TupleTableSlot *job = store_read_slot(t);
+	int crashes =
+		store_job_fetch(t, snapshot, id, hint, job) ? slot_count(job, Anum_job_crashes) : 0;
+
+	ExecDropSingleTupleTableSlot(job);
+	return crashes;
+}

@@ -1,0 +1,44 @@
+# Two connections of one worker ask for suspects at the same time.
+
+# Two jobs that have crashed three times. So a worker has room for one of them.
+setup { SELECT jobq.create_queue('q', lease => '1 h'); SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
+setup
+{
+	DO $$
+	BEGIN
+		FOR n IN 1 .. 3 LOOP
+			PERFORM jobq.dequeue('q', 2, worker => 'dies');
+			COMMIT;
+			PERFORM jobq.end_leases('dies');
+			COMMIT;
+		END LOOP;
+	END
+	$$;
+}
+teardown { SELECT jobq.drop_queue('q', force => true); }
+
+session s1
+setup          { SET jobq.debug_point = 'suspects-counted'; }
+step begin1    { BEGIN; }
+step take1     { SELECT payload FROM jobq.dequeue('q', 2, worker => 'a'); }
+step commit1   { COMMIT; }
+step rollback1 { ROLLBACK; }
+
+session s2
+step take2     { SELECT payload FROM jobq.dequeue('q', 2, worker => 'a'); }
+step other2    { SELECT payload FROM jobq.dequeue('q', 2, worker => 'b'); }
+
+session s3
+step hold      { SELECT pg_advisory_lock(hashtext('suspects-counted')) IS NOT NULL AS held; }
+step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
+step done_a    { SELECT jobq.complete(job_ids[1], token) FROM jobq.lease WHERE worker = 'a'; }
+step put       { SELECT jobq.enqueue('q', '3') > 0 AS job; }
+step verify    { SELECT * FROM jobq.verify(); }
+
+# The first connection has counted the leases, and has not taken its suspect yet. The second one gets other jobs.
+permutation put hold take1 take2 go take2 other2 verify
+# The room is used until the first transaction has ended, although no other one sees its lease.
+permutation begin1 take1 take2 commit1 take2 other2 verify
+permutation begin1 take1 take2 rollback1 take2 verify
+# A transaction that has taken no suspect does not keep the worker from taking one.
+permutation take2 begin1 take1 done_a take2 commit1 verify
