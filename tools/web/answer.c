@@ -104,16 +104,18 @@ answer_database_error(PGconn *conn, PGresult *result)
 {
 	const char *code = result ? PQresultErrorField(result, PG_DIAG_SQLSTATE) : NULL;
 	const char *message = result ? PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY) : NULL;
+	const char *detail = result ? PQresultErrorField(result, PG_DIAG_MESSAGE_DETAIL) : NULL;
 	Answer answer;
 
+	if (options.no_payloads)
+		detail = NULL; /* it can quote a row */
 	if (!code)
 		code = PQstatus(conn) == CONNECTION_OK ? "XX000" : "08006";
 	if (!message)
 		message = PQerrorMessage(conn);
 	answer =
 		answer_text(status_of(code),
-					error_json(code, message,
-							   result ? PQresultErrorField(result, PG_DIAG_MESSAGE_DETAIL) : NULL,
+					error_json(code, message, detail,
 							   result ? PQresultErrorField(result, PG_DIAG_MESSAGE_HINT) : NULL));
 	PQclear(result);
 	return answer;

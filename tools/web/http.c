@@ -9,12 +9,14 @@
 #include <string.h>
 #include <strings.h>
 #include <sys/socket.h>
+#include <unistd.h>
 
 #include <microhttpd.h>
 
 #include "web.h"
 
 #define MAX_HEADERS (32 * 1024)
+#define REFUSAL_SECONDS 2 /* slows down who guesses passwords */
 #define TOKEN_HEADER "Jobq-Token"
 
 /* A request whose body is still arriving. */
@@ -124,27 +126,69 @@ set_cookie(struct MHD_Response *response, const char *value)
 	MHD_add_response_header(response, "Set-Cookie", text);
 }
 
-/* The address of the browser. Behind a proxy, the last address that the proxy has added. */
+/* The address at the other end of the connection. */
 static void
-client_address(struct MHD_Connection *connection, char *address, size_t size)
+peer_address(struct MHD_Connection *connection, char address[NAME_SIZE])
 {
-	const union MHD_ConnectionInfo *info =
-		MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CLIENT_ADDRESS);
-	const char *forwarded = options.proxy ? header(connection, "X-Forwarded-For") : NULL;
+	const struct sockaddr *peer =
+		MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CLIENT_ADDRESS)->client_addr;
+	char text[INET6_ADDRSTRLEN] = "";
 
-	snprintf(address, size, "unknown");
-	if (forwarded)
-	{
-		const char *last = strrchr(forwarded, ',');
+	if (peer->sa_family == AF_INET6)
+		inet_ntop(AF_INET6, &((const struct sockaddr_in6 *) peer)->sin6_addr, text, sizeof(text));
+	else
+		inet_ntop(AF_INET, &((const struct sockaddr_in *) peer)->sin_addr, text, sizeof(text));
+	if (!address_normalize(text, address))
+		snprintf(address, NAME_SIZE, "unknown");
+}
 
-		last = last ? last + 1 : forwarded;
-		snprintf(address, size, "%.45s", last + strspn(last, " "));
-	}
-	else if (info && info->client_addr)
-		getnameinfo(info->client_addr,
-					info->client_addr->sa_family == AF_INET6 ? sizeof(struct sockaddr_in6)
-															 : sizeof(struct sockaddr_in),
-					address, (socklen_t) size, NULL, 0, NI_NUMERICHOST);
+static enum MHD_Result
+note_forwarded(void *last, enum MHD_ValueKind kind, const char *name, const char *value)
+{
+	(void) kind;
+	if (value && strcasecmp(name, "X-Forwarded-For") == 0)
+		*(const char **) last = strrchr(value, ',') ? strrchr(value, ',') + 1 : value;
+	return MHD_YES;
+}
+
+/*
+ * The address of the browser. A proxy adds it to the end of X-Forwarded-For, or as one more such
+ * header. The client has written all that comes before.
+ */
+static void
+browser_address(struct MHD_Connection *connection, char address[NAME_SIZE])
+{
+	const char *last = "";
+
+	peer_address(connection, address);
+	if (!address_is_proxy(address))
+		return;
+	MHD_get_connection_values(connection, MHD_HEADER_KIND, note_forwarded, &last);
+	(void) address_normalize(last + strspn(last, " \t"), address);
+}
+
+static Client *
+client_of(struct MHD_Connection *connection)
+{
+	return MHD_get_connection_info(connection, MHD_CONNECTION_INFO_SOCKET_CONTEXT)->socket_context;
+}
+
+static const char *
+cookie_of(struct MHD_Connection *connection)
+{
+	return MHD_lookup_connection_value(connection, MHD_COOKIE_KIND, cookie_name());
+}
+
+static enum MHD_Result
+refuse_stranger(struct MHD_Connection *connection)
+{
+	return send_answer(connection, answer_error(401, "28000", "Sign in first.", NULL));
+}
+
+static enum MHD_Result
+refuse_too_many(struct MHD_Connection *connection, const char *message)
+{
+	return send_answer(connection, answer_error(429, "53300", message, "Try again in a moment."));
 }
 
 /* Counts the headers on whose meaning a proxy and this server must agree. */
@@ -173,18 +217,27 @@ refused_early(struct MHD_Connection *connection, const char *method, const char 
 {
 	const char *length = header(connection, "Content-Length");
 	const char *site = header(connection, "Sec-Fetch-Site");
+	const char *host = header(connection, "Host");
+	char role[NAME_SIZE];
 	bool api = strncmp(url, "/api/", 5) == 0;
 	int counts[5] = {0};
 
 	MHD_get_connection_values(connection, MHD_HEADER_KIND, count_header, counts);
 	if (counts[4])
 		*sent = refuse(connection, 400, "The request has chunks or repeats a header.");
+	else if (!host || !address_is_our_host(host))
+		*sent = send_answer(connection,
+							answer_error(421, "08P01", "jobq-web does not know this host name.",
+										 "Start it with --host and this name."));
 	else if (!(strcmp(method, "POST") == 0 ? api : strcmp(method, "GET") == 0 && !api))
 		*sent = refuse(connection, 405, "This address does not know this method.");
-	else if (!api)
-		return false;
 	else if (length && (strlen(length) > 7 || atol(length) > MAX_BODY))
 		*sent = refuse(connection, 413, "The request is longer than 1 MB.");
+	else if (length && atol(length) > MAX_ANONYMOUS_BODY &&
+			 !session_find_role(cookie_of(connection), role))
+		*sent = refuse_stranger(connection);
+	else if (!api)
+		return false;
 	else if (site && strcmp(site, "same-origin") != 0)
 		*sent = refuse(connection, 403, "The request comes from another site.");
 	else if (!header(connection, TOKEN_HEADER))
@@ -221,14 +274,18 @@ sign_in(struct MHD_Connection *connection, char *body, bool by_link)
 {
 	const char *zone = header(connection, "Time-Zone");
 	char *password = strchr(body, '\n');
-	char address[64];
+	char address[NAME_SIZE];
+	char subscriber[NAME_SIZE];
 	Answer answer;
 	Session *session;
 	struct MHD_Response *response;
 
 	if (!password && !by_link)
 		return refuse(connection, 400, "The request has no password.");
-	client_address(connection, address, sizeof(address));
+	browser_address(connection, address);
+	address_of_subscriber(address, subscriber);
+	if (!client_begin(client_of(connection), TASK_SIGN_IN, subscriber))
+		return refuse_too_many(connection, "Too many users sign in from your address.");
 	zone = zone ? zone : "UTC";
 	if (by_link)
 		session = session_open_link(body, zone, address, &answer);
@@ -237,8 +294,17 @@ sign_in(struct MHD_Connection *connection, char *body, bool by_link)
 		*password++ = '\0';
 		session = session_open(body, password, zone, address, &answer);
 	}
+	/* The body of a link is a secret. */
+	log_request(session   ? session_role(session)
+				: by_link ? ""
+						  : body,
+				address, by_link ? "sign-in-by-link" : "sign-in", session ? 200 : answer.status,
+				NULL);
 	if (!session)
+	{
+		sleep(REFUSAL_SECONDS);
 		return send_answer(connection, answer);
+	}
 	answer = route_me(session);
 	response = answer_response(answer);
 	if (response)
@@ -264,6 +330,7 @@ static enum MHD_Result
 call(struct MHD_Connection *connection, const char *name, Request *request)
 {
 	const char *key = header(connection, "Idempotency-Key");
+	char role[NAME_SIZE];
 	Session *session;
 	enum MHD_Result sent;
 
@@ -272,9 +339,13 @@ call(struct MHD_Connection *connection, const char *name, Request *request)
 	if (strcmp(name, "sign-in") == 0 || strcmp(name, "sign-in-by-link") == 0)
 		return sign_in(connection, request->body, strcmp(name, "sign-in") != 0);
 
-	session = session_use(MHD_lookup_connection_value(connection, MHD_COOKIE_KIND, cookie_name()));
+	if (!session_find_role(cookie_of(connection), role))
+		return refuse_stranger(connection);
+	if (!client_begin(client_of(connection), TASK_CALL, role))
+		return refuse_too_many(connection, "Your role has too many requests at a time.");
+	session = session_use(cookie_of(connection));
 	if (!session)
-		return send_answer(connection, answer_error(401, "28000", "Sign in first.", NULL));
+		return refuse_stranger(connection);
 	if (strcmp(name, "me") == 0)
 		sent = send_answer(connection, route_me(session));
 	else if (!session_token_is(session, header(connection, TOKEN_HEADER)))
@@ -331,6 +402,8 @@ handle(void *cls, struct MHD_Connection *connection, const char *url, const char
 
 	(void) cls;
 	(void) version;
+	if (!client_of(connection))
+		return MHD_NO;
 	if (!request)
 	{
 		if (refused_early(connection, method, url, &sent))
@@ -350,7 +423,7 @@ handle(void *cls, struct MHD_Connection *connection, const char *url, const char
 	return call(connection, url + strlen("/api/"), request);
 }
 
-/* A body may be a password, so its memory is cleared. */
+/* Called when the answer was sent. A body may be a password, so its memory is cleared. */
 static void
 completed(void *cls, struct MHD_Connection *connection, void **state,
 		  enum MHD_RequestTerminationCode how)
@@ -358,15 +431,33 @@ completed(void *cls, struct MHD_Connection *connection, void **state,
 	Request *request = *state;
 
 	(void) cls;
-	(void) connection;
 	(void) how;
 	if (!request)
 		return;
+	client_end(client_of(connection));
 	if (request->body)
 		wipe(request->body, request->size);
 	free(request->body);
 	free(request);
 	*state = NULL;
+}
+
+static void
+connection_changed(void *cls, struct MHD_Connection *connection, void **client,
+				   enum MHD_ConnectionNotificationCode code)
+{
+	char address[NAME_SIZE];
+
+	(void) cls;
+	if (code == MHD_CONNECTION_NOTIFY_STARTED)
+	{
+		peer_address(connection, address);
+		*client = client_connected(
+			MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd,
+			address);
+	}
+	else if (*client)
+		client_closed(*client);
 }
 
 /* Returns NULL and sets errno if the address cannot be used. */
@@ -391,10 +482,12 @@ http_start(void)
 		flags |= MHD_USE_IPv6;
 	if (options.cert)
 		flags |= MHD_USE_TLS;
+	/* client.c keeps the limit of connections. Those that it has closed need a moment to end. */
 	daemon = MHD_start_daemon(
 		flags, (uint16_t) options.port, NULL, NULL, handle, NULL, MHD_OPTION_SOCK_ADDR,
-		address->ai_addr, MHD_OPTION_NOTIFY_COMPLETED, completed, NULL, MHD_OPTION_CONNECTION_LIMIT,
-		MAX_CONNECTIONS, MHD_OPTION_CONNECTION_TIMEOUT, 30u, MHD_OPTION_THREAD_STACK_SIZE,
+		address->ai_addr, MHD_OPTION_NOTIFY_COMPLETED, completed, NULL,
+		MHD_OPTION_NOTIFY_CONNECTION, connection_changed, NULL, MHD_OPTION_CONNECTION_LIMIT,
+		2 * MAX_CONNECTIONS, MHD_OPTION_CONNECTION_TIMEOUT, 30u, MHD_OPTION_THREAD_STACK_SIZE,
 		(size_t) 256 * 1024, MHD_OPTION_CONNECTION_MEMORY_LIMIT, (size_t) MAX_HEADERS,
 		MHD_OPTION_ARRAY, options.cert ? tls : &tls[2], MHD_OPTION_END);
 	freeaddrinfo(address);

@@ -26,11 +26,13 @@ static const char usage[] =
 	"                    that signs in once as this role is printed on the terminal\n"
 	"  --listen ADDRESS  address of this server (127.0.0.1)\n"
 	"  --port PORT       port of this server (8642)\n"
-	"  --proxy           a reverse proxy in front of this server has TLS\n"
+	"  --host NAME       a name by which browsers reach this server; can be repeated\n"
+	"  --proxy[=ADDRESS] a reverse proxy with TLS is in front of this server. It connects from this\n"
+	"                    address or network, such as 10.1.0.0/16; normally from 127.0.0.1\n"
 	"  --cert FILE       certificate of this server, in PEM format\n"
 	"  --key FILE        its key\n"
 	"  --read-only       show everything, change nothing\n"
-	"  --no-payloads     show no payloads, headers and results of jobs\n"
+	"  --no-payloads     show no payloads, headers, results, progress and errors of jobs\n"
 	"  --help            show this text\n";
 
 static void
@@ -59,12 +61,18 @@ read_file(const char *path)
 static void
 read_options(int argc, char **argv)
 {
-	static const struct option names[] = {
-		{"connect", required_argument, NULL, 'c'}, {"listen", required_argument, NULL, 'l'},
-		{"port", required_argument, NULL, 'p'},    {"proxy", no_argument, NULL, 'x'},
-		{"cert", required_argument, NULL, 's'},    {"key", required_argument, NULL, 'k'},
-		{"read-only", no_argument, NULL, 'r'},     {"no-payloads", no_argument, NULL, 'n'},
-		{"help", no_argument, NULL, 'h'},          {NULL, 0, NULL, 0}};
+	static const struct option names[] = {{"connect", required_argument, NULL, 'c'},
+										  {"listen", required_argument, NULL, 'l'},
+										  {"port", required_argument, NULL, 'p'},
+										  {"proxy", optional_argument, NULL, 'x'},
+										  {"host", required_argument, NULL, 'H'},
+										  {"cert", required_argument, NULL, 's'},
+										  {"key", required_argument, NULL, 'k'},
+										  {"read-only", no_argument, NULL, 'r'},
+										  {"no-payloads", no_argument, NULL, 'n'},
+										  {"help", no_argument, NULL, 'h'},
+										  {NULL, 0, NULL, 0}};
+	int n_hosts = 0;
 	int option;
 
 	while ((option = getopt_long(argc, argv, "", names, NULL)) != -1)
@@ -81,7 +89,12 @@ read_options(int argc, char **argv)
 				options.port = atoi(optarg);
 				break;
 			case 'x':
-				options.proxy = true;
+				options.proxy = optarg ? optarg : "";
+				break;
+			case 'H':
+				if (n_hosts == MAX_HOSTS || strpbrk(optarg, ":/"))
+					die("--host takes up to 16 names, each without a port: ", optarg);
+				options.hosts[n_hosts++] = optarg;
 				break;
 			case 's':
 				options.cert = read_file(optarg);
@@ -112,6 +125,7 @@ check_options(void)
 	char *error = NULL;
 	PQconninfoOption *parsed = PQconninfoParse(options.connect, &error);
 	char address[sizeof(struct in6_addr)];
+	bool local = strncmp(options.listen, "127.", 4) == 0 || strcmp(options.listen, "::1") == 0;
 
 	if (!parsed)
 		die("--connect: ", error ? error : "out of memory");
@@ -124,9 +138,17 @@ check_options(void)
 		inet_pton(AF_INET6, options.listen, address) != 1)
 		die("--listen must be an IP address, not ", options.listen);
 	/* Passwords must not cross a network in clear text. */
-	if (strncmp(options.listen, "127.", 4) != 0 && strcmp(options.listen, "::1") != 0 &&
-		!options.proxy && !options.cert)
+	if (!local && !options.proxy && !options.cert)
 		die("other computers can reach this address: give --cert and --key, or --proxy", "");
+	if (options.proxy && !options.proxy[0])
+	{
+		if (!local)
+			die("other computers can reach this address: give that of the proxy, as in ",
+				"--proxy=10.1.2.3");
+		options.proxy = strchr(options.listen, ':') ? "::1" : "127.0.0.1";
+	}
+	if (options.proxy && !address_is_network(options.proxy))
+		die("--proxy must be an IP address or a network, not ", options.proxy);
 }
 
 /* Returns the role of the connection string, or NULL. */

@@ -1,6 +1,10 @@
 -- What the dashboard reads. A line "--- NAME PRIVILEGE" begins each statement, and names the
 -- privilege on a queue that its rows need. $1 is the body of the request. Every row becomes a JSON
 -- object. Ids and payloads are text, because JavaScript rounds large numbers.
+--
+-- With --no-payloads, the setting jobq_web.payloads is not 'shown'. Then the statements also hide
+-- all that a worker has written, because an error or a progress can quote the payload. A kind of
+-- error is then known only by its hash. An unknown hash stands for the kind '0', which no error has.
 
 --- me none
 SELECT current_user AS role,
@@ -30,36 +34,50 @@ ORDER BY f.queue
 LIMIT 1000
 
 --- problems consume
-SELECT p.kind, p.queue, p.key, p.jobs, p.since, p.message, p.fix_function,
+SELECT p.kind, p.queue, p.key, p.jobs, p.since, p.fix_function,
+	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN p.message
+		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.') END AS message,
 	p.fix_arguments::text AS fix_arguments
 FROM jobq.problems() p
 WHERE $1::jsonb IS NOT NULL
 
 --- list_jobs consume
 SELECT j.job_id::text AS id, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at, j.worker,
-	j.lease_until, left(j.last_error, 300) AS error, j.state, j.created, j.started, j.finished,
+	j.lease_until, j.state, j.created, j.started, j.finished,
+	CASE current_setting('jobq_web.payloads')
+		WHEN 'shown' THEN left(j.last_error, 300) END AS error,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
 	j.next
 FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 'after',
 	$1::jsonb ->> 'name', $1::jsonb ->> 'group_key',
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN ($1::jsonb ->> 'has')::jsonb END, $1::jsonb ->> 'error_kind') j
+		WHEN 'shown' THEN ($1::jsonb ->> 'has')::jsonb END,
+	CASE WHEN current_setting('jobq_web.payloads') = 'shown' OR $1::jsonb ->> 'error_kind' IS NULL
+		THEN $1::jsonb ->> 'error_kind'
+		ELSE coalesce((SELECT e.error_kind FROM jobq.list_errors($1::jsonb ->> 'queue', NULL, 1000) e
+			WHERE 'error ' || to_hex(hashtext(e.error_kind)) = $1::jsonb ->> 'error_kind'), '0') END) j
 
 --- job any
 SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt,
-	j.max_attempts, j.crashes, j.run_at, j.lease_until, j.worker, j.progress::text, j.created,
-	j.started, j.finished, j.deadline, j.unique_key, j.expires, j.failures,
-	p.shown,
-	CASE WHEN p.shown THEN jsonb_pretty(j.payload) END AS payload,
-	CASE WHEN p.shown THEN jsonb_pretty(j.headers) END AS headers,
-	CASE WHEN p.shown THEN jsonb_pretty(j.result) END AS result
+	j.max_attempts, j.crashes, j.run_at, j.lease_until, j.worker, j.created, j.started,
+	j.finished, j.deadline, j.unique_key, j.expires,
+	p.shown, t.texts[1] AS payload, t.texts[2] AS headers, t.texts[3] AS result,
+	CASE WHEN p.shown THEN j.progress::text END AS progress,
+	CASE WHEN p.shown THEN j.failures
+		ELSE (SELECT jsonb_agg(f - 'error') FROM jsonb_array_elements(j.failures) f) END AS failures
 FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 	CROSS JOIN (SELECT current_setting('jobq_web.payloads') = 'shown') p (shown)
+	-- With indentation, a deep value would be a thousand times as long.
+	CROSS JOIN LATERAL (SELECT array_agg(
+			CASE WHEN v @? 'strict $.**{12}' THEN v::text ELSE jsonb_pretty(v) END ORDER BY n)
+		FROM unnest(ARRAY[j.payload, j.headers, j.result]) WITH ORDINALITY u (v, n)
+		WHERE p.shown) t (texts)
 
 --- job_reasons any
 SELECT r.message, r.fix_function, r.fix_arguments::text AS fix_arguments
 FROM jobq.job_reasons(($1::jsonb ->> 'job_id')::bigint) r
+WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
 --- queue_reasons consume
 SELECT r.message, r.fix_function, r.fix_arguments::text AS fix_arguments
@@ -112,8 +130,8 @@ LIMIT 1000
 
 --- events consume
 SELECT e.position::text AS position, e.at, e.queue_name AS queue, e.event, e.job_id::text AS id,
-	e.name, e.attempt, e.max_attempts, extract(epoch FROM e.delay) AS delay, e.group_key, e.error,
-	e.count
+	e.name, e.attempt, e.max_attempts, extract(epoch FROM e.delay) AS delay, e.group_key, e.count,
+	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error END AS error
 FROM (
 		SELECT *
 		FROM jobq.events(($1::jsonb ->> 'after')::bigint, $1::jsonb ->> 'queue', 10000)
@@ -123,7 +141,9 @@ FROM (
 ORDER BY e.position
 
 --- errors consume
-SELECT q.queue, e.error_kind, e.jobs, e.last_died,
+SELECT q.queue, e.jobs, e.last_died,
+	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error_kind
+		ELSE 'error ' || to_hex(hashtext(e.error_kind)) END AS error_kind,
 	count(*) OVER () > 200 OR bool_or(e.next IS NOT NULL) OVER () AS more
 FROM (
 		SELECT q.queue, greatest(50, 1000 / count(*) OVER ())::int AS share

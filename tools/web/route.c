@@ -173,26 +173,6 @@ not_changed(PGconn *conn, Answer answer)
 						"Sign in again.");
 }
 
-/* One line for each change. Control characters are replaced, so a name cannot forge a line. */
-static void
-log_change(Session *session, const Statement *s, const char *arguments, const Answer *answer)
-{
-	char now[40];
-	char line[2048];
-	time_t seconds = time(NULL);
-	struct tm tm;
-
-	strftime(now, sizeof(now), "%Y-%m-%dT%H:%M:%SZ", gmtime_r(&seconds, &tm));
-	snprintf(line, sizeof(line), "%s role=%s address=%s function=%s status=%d arguments=%s", now,
-			 session_role(session), session_address(session), s->name, answer->status, arguments);
-	for (char *p = line; *p; p++)
-	{
-		if ((unsigned char) *p < 0x20 || *p == 0x7f)
-			*p = '?';
-	}
-	fprintf(stderr, "%s\n", line);
-}
-
 /*
  * Runs a change in a transaction of its own and logs it, without the payload. The functions of jobq
  * choose their plans as in any other session.
@@ -217,7 +197,8 @@ change(Session *session, const Statement *s, const char *body)
 		run(conn, "ROLLBACK");
 		answer = not_changed(conn, answer);
 	}
-	log_change(session, s, arguments.status == 200 ? arguments.text : "invalid", &answer);
+	log_request(session_role(session), session_address(session), s->name, answer.status,
+				arguments.status == 200 ? arguments.text : "invalid");
 	if (arguments.status == 200)
 		answer_free(&arguments);
 	return answer;

@@ -4,8 +4,9 @@
  * session.
  *
  * A session has a fixed slot. Its lock allows one statement at a time and protects all its fields.
- * Only the cookie is also read by other threads: it changes only while a thread holds both this
- * lock and sessions_lock. A thread that holds sessions_lock waits for no other lock.
+ * The cookie, the role and the time of use are also read by other threads: they change only while a
+ * thread holds both this lock and sessions_lock. A thread that holds sessions_lock waits for no
+ * other lock.
  */
 #include <pthread.h>
 #include <stdio.h>
@@ -17,19 +18,19 @@
 #include "web.h"
 
 #define IDLE_SECONDS (2 * 60 * 60)
-#define SIGN_INS_AT_A_TIME 4
-#define WRONG_PASSWORD_SECONDS 2
+#define SIGN_INS_AT_A_TIME 16
 #define LINK_SECONDS (10 * 60)
 #define KEPT_KEYS 16
 
 struct Session
 {
 	pthread_mutex_t lock;
-	bool taken; /* protected by sessions_lock */
+	bool taken;    /* protected by sessions_lock */
+	bool promised; /* the same. A thread waits for the lock, to open another session here */
 	char cookie[SECRET_HEX];
 	char token[SECRET_HEX];
-	char role[256];
-	char address[64];
+	char role[NAME_SIZE];
+	char address[NAME_SIZE];
 	time_t used;
 	PGconn *conn;
 	bool prepared[MAX_STATEMENTS];
@@ -238,11 +239,7 @@ sign_in(const char *role, const char *password, const char *zone, const char *ad
 	PGconn *conn = connect_as(role, password, address);
 
 	if (PQstatus(conn) != CONNECTION_OK)
-	{
 		*error = connection_error(conn);
-		if (error->status == 401)
-			sleep(WRONG_PASSWORD_SECONDS);
-	}
 	else if (role && !PQconnectionUsedPassword(conn))
 		*error = answer_error(
 			401, "28000", "The database did not ask for a password, so it cannot tell who you are.",
@@ -255,8 +252,51 @@ sign_in(const char *role, const char *password, const char *zone, const char *ad
 	return NULL;
 }
 
+/* The next three functions need sessions_lock. */
+static bool
+is_open(const Session *session)
+{
+	return session->cookie[0] && !session->promised;
+}
+
+static int
+count_sessions(const char *role)
+{
+	int n = 0;
+
+	for (int i = 0; i < MAX_SESSIONS; i++)
+		n += is_open(&sessions[i]) && strcmp(sessions[i].role, role) == 0;
+	return n;
+}
+
+/*
+ * Chooses the session that must end for a new one of this role, or returns NULL. It is the longest
+ * unused one of the role that would have most. Another role never loses its only session.
+ */
 static Session *
-take_slot(void)
+choose_victim(const char *role)
+{
+	Session *victim = NULL;
+	int most = 0;
+
+	for (int i = 0; i < MAX_SESSIONS; i++)
+	{
+		Session *s = &sessions[i];
+		bool own = strcmp(s->role, role) == 0;
+		int n = is_open(s) ? count_sessions(s->role) + own : 0;
+
+		if (n > 1 && (n > most || (n == most && s->used < victim->used)))
+		{
+			victim = s;
+			most = n;
+		}
+	}
+	return victim;
+}
+
+/* Returns an empty slot with its lock, or NULL. If there is none, ends a session if it can. */
+static Session *
+take_slot(const char *role)
 {
 	Session *session = NULL;
 
@@ -266,9 +306,16 @@ take_slot(void)
 		if (!sessions[i].taken)
 			session = &sessions[i];
 	}
+	if (!session)
+		session = choose_victim(role);
 	if (session)
-		session->taken = true;
+		session->taken = session->promised = true;
 	pthread_mutex_unlock(&sessions_lock);
+	if (session)
+	{
+		pthread_mutex_lock(&session->lock);
+		session_end(session);
+	}
 	return session;
 }
 
@@ -277,6 +324,7 @@ static Session *
 open_session(const char *role, const char *password, const char *zone, const char *address,
 			 Answer *error)
 {
+	char name[NAME_SIZE]; /* the server, too, reads only so much of a role */
 	Session *session;
 	PGconn *conn;
 
@@ -289,7 +337,8 @@ open_session(const char *role, const char *password, const char *zone, const cha
 	sign_in_ended();
 	if (!conn)
 		return NULL;
-	session = take_slot();
+	snprintf(name, sizeof(name), "%s", PQuser(conn));
+	session = take_slot(name);
 	if (!session)
 	{
 		PQfinish(conn);
@@ -298,14 +347,14 @@ open_session(const char *role, const char *password, const char *zone, const cha
 							  "request.");
 		return NULL;
 	}
-	pthread_mutex_lock(&session->lock);
 	session->conn = conn;
 	memset(session->prepared, 0, sizeof(session->prepared));
-	session->used = seconds_now();
-	snprintf(session->role, sizeof(session->role), "%s", PQuser(conn));
 	snprintf(session->address, sizeof(session->address), "%s", address);
 	make_secret(session->token);
 	pthread_mutex_lock(&sessions_lock);
+	memcpy(session->role, name, sizeof(name));
+	session->used = seconds_now();
+	session->promised = false;
 	make_secret(session->cookie);
 	pthread_mutex_unlock(&sessions_lock);
 	return session;
@@ -354,31 +403,56 @@ session_open_link(const char *secret, const char *zone, const char *address, Ans
 	return NULL;
 }
 
+/* Returns the session of this cookie, or NULL. The caller holds sessions_lock. */
+static Session *
+find_session(const char *cookie)
+{
+	for (int i = 0; i < MAX_SESSIONS; i++)
+	{
+		if (is_open(&sessions[i]) && same_secret(sessions[i].cookie, cookie))
+			return &sessions[i];
+	}
+	return NULL;
+}
+
+/* Returns true if this cookie has a session, and copies its role. Does not wait for the session. */
+bool
+session_find_role(const char *cookie, char role[NAME_SIZE])
+{
+	Session *session;
+
+	pthread_mutex_lock(&sessions_lock);
+	session = find_session(cookie);
+	if (session)
+		memcpy(role, session->role, NAME_SIZE);
+	pthread_mutex_unlock(&sessions_lock);
+	return session != NULL;
+}
+
 /* Returns the session of this cookie, which the caller releases, or NULL. Waits for its turn. */
 Session *
 session_use(const char *cookie)
 {
-	Session *session = NULL;
+	Session *session;
+	bool still_open;
 
 	pthread_mutex_lock(&sessions_lock);
-	for (int i = 0; i < MAX_SESSIONS; i++)
-	{
-		if (same_secret(sessions[i].cookie, cookie))
-			session = &sessions[i];
-	}
+	session = find_session(cookie);
 	pthread_mutex_unlock(&sessions_lock);
 	if (!session)
 		return NULL;
 
 	pthread_mutex_lock(&session->lock);
 	/* It may have ended meanwhile, and the slot may belong to another session. */
-	if (!same_secret(session->cookie, cookie))
-	{
-		pthread_mutex_unlock(&session->lock);
-		return NULL;
-	}
-	session->used = seconds_now();
-	return session;
+	pthread_mutex_lock(&sessions_lock);
+	still_open = find_session(cookie) == session;
+	if (still_open)
+		session->used = seconds_now();
+	pthread_mutex_unlock(&sessions_lock);
+	if (still_open)
+		return session;
+	pthread_mutex_unlock(&session->lock);
+	return NULL;
 }
 
 /*
@@ -415,7 +489,7 @@ session_end(Session *session)
 	wipe(session->token, sizeof(session->token));
 	pthread_mutex_lock(&sessions_lock);
 	wipe(session->cookie, sizeof(session->cookie));
-	session->taken = false;
+	session->taken = session->promised;
 	pthread_mutex_unlock(&sessions_lock);
 }
 

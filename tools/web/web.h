@@ -14,6 +14,9 @@
 #define MAX_CONNECTIONS 256 /* a browser opens up to six */
 #define MAX_STATEMENTS 100
 #define MAX_BODY (1024 * 1024)
+#define MAX_ANONYMOUS_BODY 4096
+#define MAX_HOSTS 16
+#define NAME_SIZE 64 /* of an address or a role, with the final zero */
 #define MAX_ANSWER (8 * 1024 * 1024)
 #define SECRET_HEX 65 /* 256 random bits in hexadecimal, and the final zero */
 
@@ -23,7 +26,8 @@ typedef struct Options
 	const char *connect; /* connection string. Only the link on the terminal uses its role */
 	const char *listen;
 	int port;
-	bool proxy; /* a reverse proxy with TLS is in front of this server */
+	const char *hosts[MAX_HOSTS]; /* names of this server, besides localhost and addresses */
+	const char *proxy; /* addresses of a reverse proxy with TLS in front of this server, or NULL */
 	const char *cert;
 	const char *key;
 	bool read_only;
@@ -64,6 +68,32 @@ extern Answer answer_database_error(PGconn *conn, PGresult *result);
 extern char *json_string(const char *text);
 extern void answer_free(Answer *answer);
 
+/* address.c */
+extern bool address_is_network(const char *network);
+extern bool address_is_proxy(const char *address);
+extern bool address_normalize(const char *text, char address[NAME_SIZE]);
+extern void address_of_subscriber(const char *address, char subscriber[NAME_SIZE]);
+extern bool address_is_our_host(const char *host);
+
+/* client.c: a client is a connection to this server. */
+typedef struct Client Client;
+
+typedef enum Task
+{
+	TASK_NONE,
+	TASK_SIGN_IN, /* counts for an address */
+	TASK_CALL     /* counts for a role */
+} Task;
+
+extern Client *client_connected(int fd, const char *address);
+extern void client_closed(Client *client);
+extern bool client_begin(Client *client, Task task, const char *who);
+extern void client_end(Client *client);
+
+/* log.c */
+extern void log_request(const char *role, const char *address, const char *function, int status,
+						const char *arguments);
+
 /* session.c: a session is a connection to the database as the role that has signed in. */
 typedef struct Session Session;
 
@@ -74,6 +104,7 @@ extern Session *session_open(const char *role, const char *password, const char 
 extern const char *session_make_link(void);
 extern Session *session_open_link(const char *secret, const char *zone, const char *address,
 								  Answer *error);
+extern bool session_find_role(const char *cookie, char role[NAME_SIZE]);
 extern Session *session_use(const char *cookie);
 extern bool session_has_seen(Session *session, const char *key);
 extern void session_release(Session *session);

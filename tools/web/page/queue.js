@@ -64,7 +64,7 @@ function about(job, at) {
 	switch (job.state) {
 		case 'delayed': return ['runs ', when(job.run_at, at), job.error && `: ${job.error}`];
 		case 'active': return [`${job.worker ?? 'a worker'} has it since `, when(job.started, at)];
-		case 'dead': return ['died ', when(job.finished, at), `: ${job.error ?? ''}`];
+		case 'dead': return ['died ', when(job.finished, at), job.error && `: ${job.error}`];
 		case 'ready':
 		case 'pending': return ['enqueued ', when(job.created, at), job.error && `: ${job.error}`];
 		default: return [`${job.state} `, when(job.finished, at)];

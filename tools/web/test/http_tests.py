@@ -109,7 +109,7 @@ def raw(web, text):
 
 def test_odd_requests(web):
     web.queue("mail")
-    start = "POST /api/queues HTTP/1.1\r\nHost: x\r\nJobq-Token: x\r\n"
+    start = "POST /api/queues HTTP/1.1\r\nHost: localhost\r\nJobq-Token: x\r\n"
     assert " 400 " in raw(web, start + "Content-Length: 4\r\nContent-Length: 4\r\n\r\nnull")
     assert " 400 " in raw(web, start + "Transfer-Encoding: chunked\r\n\r\n0\r\n\r\n")
     assert " 413 " in raw(web, start + "Content-Length: 9999999\r\n\r\n")
@@ -168,7 +168,7 @@ def test_changes_are_logged(web):
     session = web.sign_in("ops")
     web.call("pause_queue", {"queue": "mail", "payload": "a secret"}, session)
     web.call("pause_queue", {"queue": "no\nsuch"}, session)
-    lines = [line for line in web.log().splitlines() if "function=" in line]
+    lines = [line for line in web.log().splitlines() if "arguments=" in line]
     assert len(lines) == 2, lines
     assert "role=ops address=127.0.0.1 function=pause_queue status=200" in lines[0], lines
     assert "a secret" not in web.log()
@@ -238,7 +238,7 @@ def test_slow_clients_do_not_stop_others(web):
     session = web.sign_in("ops")
     slow = [socket.create_connection(("127.0.0.1", web.port), 20) for _ in range(200)]
     for client in slow[:16]:
-        client.sendall(b"POST /api/queues HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n")
+        client.sendall(b"POST /api/queues HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n")
     assert web.call("queues", {}, session)[0] == 200
     for client in slow:
         client.close()

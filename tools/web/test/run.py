@@ -6,6 +6,7 @@ import sys
 import time
 import traceback
 
+import hostile_tests
 import http_tests
 import page_tests
 import psycopg
@@ -30,7 +31,7 @@ def main():
     passed = failed = 0
     with psycopg.connect("", autocommit=True) as admin:
         admin.execute(ROLES)
-        for module in (http_tests, page_tests):
+        for module in (http_tests, hostile_tests, page_tests):
             for name, test in list(vars(module).items()):
                 if not name.startswith("test_") or words and not any(w in name for w in words):
                     continue

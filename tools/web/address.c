@@ -1,0 +1,129 @@
+/*
+ * IP addresses and host names: which ones are of the proxy, of one subscriber, or of this server.
+ */
+#include <arpa/inet.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <strings.h>
+
+#include "web.h"
+
+#define IPV4_AT 12 /* the bytes of an IPv6 address before the IPv4 address that it stands for */
+
+/* Reads the first size bytes of a text as an IPv6 address. IPv4 becomes ::ffff:a.b.c.d. */
+static bool
+parse(const char *text, size_t size, struct in6_addr *address)
+{
+	char copy[NAME_SIZE];
+
+	if (size >= INET6_ADDRSTRLEN)
+		return false;
+	snprintf(copy, sizeof(copy), "%s%.*s", memchr(text, ':', size) ? "" : "::ffff:", (int) size,
+			 text);
+	return inet_pton(AF_INET6, copy, address) == 1 &&
+		   (memchr(text, ':', size) || IN6_IS_ADDR_V4MAPPED(address));
+}
+
+/* Reads ADDRESS or ADDRESS/BITS. Returns the number of bits that count, or -1 for another text. */
+static int
+parse_network(const char *text, struct in6_addr *address)
+{
+	size_t size = strcspn(text, "/");
+	char *end;
+	long bits;
+
+	if (!parse(text, size, address))
+		return -1;
+	if (!text[size])
+		return 128;
+	bits = strtol(text + size + 1, &end, 10);
+	if (*end || end == text + size + 1 || bits < 0 || bits > 128)
+		return -1;
+	bits += strchr(text, ':') ? 0 : 8 * IPV4_AT;
+	return bits <= 128 ? (int) bits : -1;
+}
+
+bool
+address_is_network(const char *network)
+{
+	struct in6_addr address;
+
+	return parse_network(network, &address) >= 0;
+}
+
+/* Returns true if the proxy has this address, so that its X-Forwarded-For is true. */
+bool
+address_is_proxy(const char *address)
+{
+	struct in6_addr proxy;
+	struct in6_addr other;
+	int bits = options.proxy ? parse_network(options.proxy, &proxy) : -1;
+
+	if (bits < 0 || !parse(address, strlen(address), &other))
+		return false;
+	for (int i = 0; i < bits; i++)
+	{
+		if ((proxy.s6_addr[i / 8] ^ other.s6_addr[i / 8]) & (0x80 >> i % 8))
+			return false;
+	}
+	return true;
+}
+
+static void
+print(const struct in6_addr *address, char text[NAME_SIZE])
+{
+	if (IN6_IS_ADDR_V4MAPPED(address))
+		inet_ntop(AF_INET, &address->s6_addr[IPV4_AT], text, NAME_SIZE);
+	else
+		inet_ntop(AF_INET6, address, text, NAME_SIZE);
+}
+
+/* Writes an address in its usual form. Returns false and writes nothing if the text is none. */
+bool
+address_normalize(const char *text, char address[NAME_SIZE])
+{
+	struct in6_addr parsed;
+
+	if (!parse(text, strlen(text), &parsed))
+		return false;
+	print(&parsed, address);
+	return true;
+}
+
+/* Writes what the limits count an address as. With IPv6, one subscriber has a whole /64. */
+void
+address_of_subscriber(const char *address, char subscriber[NAME_SIZE])
+{
+	struct in6_addr parsed = IN6ADDR_ANY_INIT;
+
+	if (parse(address, strlen(address), &parsed) && !IN6_IS_ADDR_V4MAPPED(&parsed))
+		memset(&parsed.s6_addr[8], 0, 8);
+	print(&parsed, subscriber);
+}
+
+static bool
+is_name(const char *host, size_t size, const char *name)
+{
+	return strlen(name) == size && strncasecmp(host, name, size) == 0;
+}
+
+/*
+ * Returns true if the header Host names this server. Another site can let its own name point here,
+ * and the browser would then let its pages send requests. It cannot do that with an IP address.
+ */
+bool
+address_is_our_host(const char *host)
+{
+	size_t size = strcspn(host, ":");
+	struct in6_addr address;
+
+	if (host[0] == '[')
+		return parse(host + 1, strcspn(host + 1, "]"), &address);
+	for (int i = 0; i < MAX_HOSTS && options.hosts[i]; i++)
+	{
+		if (is_name(host, size, options.hosts[i]))
+			return true;
+	}
+	return is_name(host, size, "localhost") || parse(host, size, &address);
+}

@@ -1,0 +1,42 @@
+/*
+ * The log on stderr, with one line for each change and each attempt to sign in.
+ */
+#include <stdio.h>
+#include <string.h>
+#include <time.h>
+
+#include "web.h"
+
+/* Replaces the control characters of a text, and those in also. */
+static void
+disarm(char *text, const char *also)
+{
+	for (; *text; text++)
+	{
+		if ((unsigned char) *text < 0x20 || *text == 0x7f || strchr(also, *text))
+			*text = '?';
+	}
+}
+
+/*
+ * Writes a line. arguments can be NULL. The client chooses the role and the arguments, so the role
+ * cannot forge a field, and neither can forge a line.
+ */
+void
+log_request(const char *role, const char *address, const char *function, int status,
+			const char *arguments)
+{
+	char now[40];
+	char name[NAME_SIZE];
+	char line[2048];
+	time_t seconds = time(NULL);
+	struct tm tm;
+
+	strftime(now, sizeof(now), "%Y-%m-%dT%H:%M:%SZ", gmtime_r(&seconds, &tm));
+	snprintf(name, sizeof(name), "%s", role);
+	disarm(name, " =");
+	snprintf(line, sizeof(line), "%s role=%s address=%s function=%s status=%d%s%s", now, name,
+			 address, function, status, arguments ? " arguments=" : "", arguments ? arguments : "");
+	disarm(line, "");
+	fprintf(stderr, "%s\n", line);
+}

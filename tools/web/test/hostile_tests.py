@@ -1,0 +1,153 @@
+"""Clients without a password, and roles without privileges, try to disturb the other users."""
+
+import socket
+import subprocess
+from concurrent.futures import ThreadPoolExecutor, as_completed
+
+from http_tests import FREE
+
+
+def connect(web, source="127.0.0.1"):
+    return socket.create_connection(("127.0.0.1", web.port), 20, source_address=(source, 0))
+
+
+def sign_in(web, body, *headers, source="127.0.0.1"):
+    """Returns the status. Unlike web.request(), it can repeat a header."""
+    lines = "Host: 127.0.0.1", "Jobq-Token: none", f"Content-Length: {len(body)}", *headers
+    with connect(web, source) as client:
+        client.sendall("\r\n".join(("POST /api/sign-in HTTP/1.1", *lines, "", body)).encode())
+        return int(client.makefile("rb").readline().split()[1])
+
+
+def test_one_address_takes_all_connections(web):
+    """It loses its own. If it is the address of the proxy, the oldest connections go."""
+    web.queue("mail")
+    session = web.sign_in("ops")
+    with connect(web, "127.0.0.2") as older:
+        slow = []
+        for _ in range(300):
+            slow.append(connect(web))
+            slow[-1].sendall(b"GET / HTTP/1.1\r\nX: ")
+        assert web.call("queues", {}, session)[0] == 200
+        older.sendall(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert b" 200 " in older.makefile("rb").readline()
+    for client in slow:
+        client.close()
+
+
+def test_one_address_guesses_passwords(web):
+    """All addresses of an IPv6 subscriber count as one."""
+    web.start("--proxy")
+    with ThreadPoolExecutor(40) as pool:
+        guesses = [
+            pool.submit(sign_in, web, "ops\nwrong", f"X-Forwarded-For: 2001:db8::{n}")
+            for n in range(40)
+        ]
+        assert sign_in(web, "ops\nsecret", "X-Forwarded-For: 198.51.100.1") == 200
+        assert {guess.result() for guess in guesses} == {401, 429}
+
+
+def test_one_role_takes_all_sessions(web):
+    web.queue("mail")
+    first = web.sign_in("ops")
+    strangers = [web.sign_in("stranger") for _ in range(33)]
+    second = web.sign_in("ops")
+    assert [web.call("queues", {}, s)[0] for s in (first, second)] == [200, 200]
+    assert [web.call("me", None, s)[0] for s in strangers].count(200) == 30
+
+
+def test_one_role_keeps_all_connections_busy(web):
+    web.queue("mail")
+    ops, app = web.sign_in("ops"), web.sign_in("app")
+    with ThreadPoolExecutor(40) as pool:
+        with web.connection.transaction():
+            web.sql("LOCK TABLE jobq.queue")
+            calls = [pool.submit(web.call, "queues", {}, app) for _ in range(40)]
+            assert any(call.result()[0] == 429 for call in as_completed(calls))
+            assert web.call("me", None, ops)[0] == 200
+    assert web.call("queues", {}, app)[0] == 200
+
+
+def test_a_stranger_sends_a_large_request(web):
+    """It is refused before it takes memory."""
+    for start in ("POST /api/sign-in", "GET /"):
+        with connect(web) as client:
+            headers = "Host: localhost\r\nJobq-Token: none\r\nContent-Length: 1000000"
+            client.sendall(f"{start} HTTP/1.1\r\n{headers}\r\n\r\n".encode())
+            assert b" 401 " in client.makefile("rb").readline()
+
+
+def test_another_site_lets_its_name_point_here(web):
+    web.start("--host", "jobs.example.org")
+    for host in ("localhost:1", "127.0.0.1", "[::1]:8642", "Jobs.example.org:443"):
+        assert web.request("/", headers={"Host": host})[0] == 200, host
+    for host in ("evil.example", "127.0.0.1.evil.example", "jobs.example.org.evil", "cafe", ""):
+        assert web.request("/", headers={"Host": host})[0] == 421, host
+        assert web.request("/api/sign-in", "ops\nsecret", {"Host": host, **FREE})[0] == 421, host
+
+
+def test_a_client_forges_the_log(web):
+    web.start("--proxy=127.0.0.0/31")
+    forged = "X-Forwarded-For: 10.0.0.1"
+    sign_in(web, "ops\nsecret", forged, "X-Forwarded-For: 10.0.0.2, 203.0.113.9")
+    sign_in(web, "ops\nsecret", forged, source="127.0.0.2")
+    sign_in(web, "ops\nsecret", forged + " role=boss")
+    sign_in(web, "x address=10.0.0.1\nguess", "X-Forwarded-For: 203.0.113.77")
+    assert [line.split(" ", 1)[1] for line in web.log().splitlines()[1:]] == [
+        "role=ops address=203.0.113.9 function=sign-in status=200",
+        "role=ops address=127.0.0.2 function=sign-in status=200",
+        "role=ops address=127.0.0.1 function=sign-in status=200",
+        "role=x?address?10.0.0.1 address=203.0.113.77 function=sign-in status=401",
+    ], web.log()
+    for words in (["--listen", "0.0.0.0", "--proxy"], ["--proxy=10.0.0.0/33"]):
+        refused = subprocess.run([web.process.args[0], *words], capture_output=True, timeout=20)
+        assert refused.returncode == 1 and b"--proxy" in refused.stderr, refused.stderr
+
+
+def test_a_user_looks_for_hidden_payloads(web):
+    """Workers quote them in all that they write."""
+    web.queue("mail", ", events => '{all}', on_dead => 'block', lease => '1 hour'")
+    jobs = []
+    for group, call in (
+        (None, "progress(job_id, token, payload), jobq.step(job_id, token, 's', payload)"),
+        (None, "complete(job_id, token, payload)"),
+        (None, "release(job_id, token, '1 hour', payload::text)"),
+        (None, "fail(job_id, token, payload::text, '1 hour')"),
+        (None, "fail(job_id, token, 'no: ' || payload::text, retry => false)"),
+        ("g", "fail(job_id, token, payload::text, retry => false)"),
+    ):
+        jobs += web.sql(
+            "SELECT jobq.enqueue('mail', '{\"to\": \"zelda\"}', group_key => %s)", group
+        )[0]
+        web.sql(f"SELECT jobq.{call} FROM jobq.dequeue('mail')")
+    states = "active", "completed", "delayed", "dead"
+    asked = [("list_jobs", {"queue": "mail", "state": state}) for state in states]
+    asked += [(name, {"job_id": job}) for name in ("job", "job_reasons", "steps") for job in jobs]
+    names = "problems", "errors", "groups", "queue_reasons", "workers"
+    asked += [(name, {"queue": "mail"}) for name in names] + [("events", {"after": 0})]
+
+    def telling(session):
+        answers = [(name, web.call(name, values, session)) for name, values in asked]
+        assert all(status == 200 for _, (status, _) in answers), answers
+        return {name for name, answer in answers if "zelda" in str(answer)}
+
+    shown = {"list_jobs", "job", "job_reasons", "steps", "problems", "errors", "events"}
+    assert telling(web.sign_in("ops")) == shown
+    kind = web.sql("SELECT error_kind FROM jobq.list_errors('mail')")[0][0]
+    web.start("--no-payloads")
+    session = web.sign_in("ops")
+    assert telling(session) == set()
+
+    # A kind of error is known by its hash. A guess of its text finds nothing.
+    hashed = web.call("errors", {}, session)[1]["rows"][0]["error_kind"]
+    for given, n in ((kind, 0), (hashed, 1)):
+        values = {"queue": "mail", "state": "dead", "error_kind": given}
+        assert len(web.call("list_jobs", values, session)[1]["rows"]) == n
+        assert web.call("redrive_errors", values, session)[1] == {"result": n}
+
+
+def test_a_payload_that_is_huge_with_indentation(web):
+    web.queue("mail")
+    deep = "[" * 999 + "null," * 20000 + "1" + "]" * 999
+    job = web.sql("SELECT jobq.enqueue('mail', %s::jsonb)", deep)[0][0]
+    assert web.call("job", {"job_id": job}, web.sign_in("ops"))[0] == 200
