@@ -11,7 +11,7 @@ $body$);
 
 -- A worker asks for the time in the statement that claims jobs, once for each job. A shard that
 -- does not answer must not cost it the jobs of another one.
-INSERT INTO body VALUES ('clock', 'sql', 'SELECT clock_timestamp()');
+INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');
 
 INSERT INTO body VALUES ('queue_reasons', 'plproxy', $body$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;

@@ -86,7 +86,7 @@ CREATE FUNCTION jobq_router.complete_and_take(
 	group_batch int,
 	groups text)
 	RETURNS SETOF jobq_router.taken
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	till timestamptz := clock_timestamp()

@@ -218,7 +218,9 @@ WHERE route = 'sets';
 SELECT format(E'CREATE %s @extschema@.%I(%s)%s\n\tLANGUAGE %s%s\nAS $$\n%s\n$$;',
 	CASE kind WHEN 'p' THEN 'PROCEDURE' ELSE 'FUNCTION' END, name, arguments,
 	E'\n\tRETURNS ' || result, language,
-	CASE WHEN route <> 'refused' AND 'timestamp with time zone' = ANY (types)
+	CASE WHEN language = 'plpgsql' OR route = 'all'
+		THEN ' SET search_path = pg_catalog, pg_temp' ELSE '' END
+	|| CASE WHEN route <> 'refused' AND 'timestamp with time zone' = ANY (types)
 		THEN ' SET datestyle = ''ISO''' ELSE '' END,
 	btrim(body, E'\n'))
 FROM f JOIN body USING (name)
@@ -235,7 +237,8 @@ WHERE c.relnamespace = 'jobq'::regnamespace
 
 SELECT format(E'CREATE FUNCTION jobq_router.%1$I(at int) RETURNS TABLE (%2$s)\n\tLANGUAGE plproxy\n'
 	'AS $$ CLUSTER ''jobq''; RUN ON $1; SELECT %3$s FROM jobq.%1$I v; $$;\n'
-	'CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s)\n\tLANGUAGE plpgsql\n'
+	'CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s)\n'
+	'\tLANGUAGE plpgsql SET search_path = pg_catalog, pg_temp\n'
 	'AS $$\n%4$s\n$$;', name,
 	string_agg(format('%I %s', v.column, type), ', ' ORDER BY n),
 	string_agg(format('v.%I', v.column), ', ' ORDER BY n),

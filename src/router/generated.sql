@@ -1,8 +1,8 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
 CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
-CREATE FUNCTION jobq_router.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, reset text[]) RETURNS void
+CREATE FUNCTION jobq_router.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, reset text[]) RETURNS void
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) x; $$;
 CREATE FUNCTION jobq_router.clock(at int) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.clock() x; $$;
@@ -12,9 +12,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.
 CREATE FUNCTION jobq_router.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.complete_many($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.create_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, on_conflict text) RETURNS boolean
+CREATE FUNCTION jobq_router.create_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_conflict text) RETURNS boolean
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.create_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.create_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) x; $$;
 CREATE FUNCTION jobq_router.delete_jobs(at int, job_ids bigint[]) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.delete_jobs($2) x; $$;
@@ -137,7 +137,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.ack;
 $$;
 CREATE FUNCTION @extschema@.adopt()
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('adopt'); END
 $$;
@@ -153,9 +153,9 @@ CREATE FUNCTION @extschema@.alter_job(job_id bigint, payload jsonb DEFAULT NULL:
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.alter_job;
 $$;
-CREATE FUNCTION @extschema@.alter_queue(name text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, on_crash text DEFAULT NULL::text, reset text[] DEFAULT '{}'::text[])
+CREATE FUNCTION @extschema@.alter_queue(name text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, reset text[] DEFAULT '{}'::text[])
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -163,13 +163,13 @@ DECLARE
 BEGIN
 	PERFORM jobq_router.check_names($1, dead_letter_queue, limit_name);
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_router.alter_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30);
+		PERFORM jobq_router.alter_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29);
 	END LOOP;
 END
 $$;
 CREATE FUNCTION @extschema@.assert_lease(job_id bigint, token bigint)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('assert_lease'); END
 $$;
@@ -183,7 +183,7 @@ CREATE FUNCTION @extschema@.clock()
 	RETURNS timestamp with time zone
 	LANGUAGE sql
 AS $$
-SELECT clock_timestamp()
+SELECT pg_catalog.clock_timestamp()
 $$;
 CREATE FUNCTION @extschema@.close_batch(batch bigint)
 	RETURNS boolean
@@ -205,7 +205,7 @@ SELECT * FROM jobq_router.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, 
 $$;
 CREATE FUNCTION @extschema@.complete_many(job_ids bigint[], tokens bigint[], results jsonb DEFAULT NULL::jsonb)
 	RETURNS TABLE(job_id bigint, status text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -238,9 +238,9 @@ BEGIN
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
 $$;
-CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT 3, lease interval DEFAULT '00:00:30'::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT 'exponential_jitter'::text, backoff_base interval DEFAULT '00:00:01'::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT '00:00:01'::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT '1 day'::interval, keep_dead interval DEFAULT '30 days'::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT 262144, notify boolean DEFAULT false, on_retry text DEFAULT 'hold'::text, on_dead text DEFAULT 'block'::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT '00:00:01'::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT false, on_crash text DEFAULT 'retry'::text, on_conflict text DEFAULT 'keep'::text)
+CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT 3, lease interval DEFAULT '00:00:30'::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT 'exponential_jitter'::text, backoff_base interval DEFAULT '00:00:01'::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT '00:00:01'::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT '1 day'::interval, keep_dead interval DEFAULT '30 days'::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT 262144, notify boolean DEFAULT false, on_retry text DEFAULT 'hold'::text, on_dead text DEFAULT 'block'::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT '00:00:01'::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT false, on_conflict text DEFAULT 'keep'::text)
 	RETURNS boolean
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -249,14 +249,14 @@ DECLARE
 BEGIN
 	PERFORM jobq_router.check_names($1, dead_letter_queue, limit_name);
 	FOR i IN 1 .. n LOOP
-		done := jobq_router.create_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30) OR coalesce(done, false);
+		done := jobq_router.create_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29) OR coalesce(done, false);
 	END LOOP;
 	RETURN done;
 END
 $$;
 CREATE FUNCTION @extschema@.delete_jobs(job_ids bigint[])
 	RETURNS bigint
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -287,7 +287,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.dequeue(queue text, max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
 	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -313,7 +313,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text, max_each integer[] DEFAULT NULL::integer[])
 	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	till timestamptz := clock_timestamp()
@@ -374,13 +374,13 @@ END
 $$;
 CREATE FUNCTION @extschema@.drain_worker(worker text, step integer DEFAULT 5, pause interval DEFAULT '00:00:01'::interval)
 	RETURNS bigint
-	LANGUAGE sql
+	LANGUAGE sql SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT sum(jobq_router.drain_worker(i, $1, $2, $3)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
 CREATE FUNCTION @extschema@.drop_handler(queue text, name text DEFAULT '*'::text)
 	RETURNS boolean
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -395,7 +395,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.drop_queue(name text, force boolean DEFAULT false)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -408,7 +408,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.end_leases(worker text, queue text DEFAULT NULL::text)
 	RETURNS bigint
-	LANGUAGE sql
+	LANGUAGE sql SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT sum(jobq_router.end_leases(i, $1, $2)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
@@ -421,7 +421,7 @@ TARGET jobq.enqueue;
 $$;
 CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_keys text[] DEFAULT NULL::text[], unique_keys text[] DEFAULT NULL::text[], max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval)
 	RETURNS TABLE(ord integer, job_id bigint, status text)
-	LANGUAGE plpgsql SET datestyle = 'ISO'
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -449,7 +449,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.error_kind(error text)
 	RETURNS text
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -470,7 +470,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.events(after bigint DEFAULT NULL::bigint, queue text DEFAULT NULL::text, max_events integer DEFAULT 1000)
 	RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 BEGIN
@@ -496,7 +496,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.extend;
 $$;
 CREATE FUNCTION @extschema@.extend_many(job_ids bigint[], tokens bigint[], lease interval DEFAULT NULL::interval)
 	RETURNS TABLE(job_id bigint, status text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -537,7 +537,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.fail;
 $$;
 CREATE FUNCTION @extschema@.fail_many(job_ids bigint[], tokens bigint[], error text DEFAULT NULL::text, retry_in interval DEFAULT NULL::interval, errors text[] DEFAULT NULL::text[], retry_ins interval[] DEFAULT NULL::interval[], retries boolean[] DEFAULT NULL::boolean[])
 	RETURNS TABLE(job_id bigint, status text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -572,13 +572,13 @@ END
 $$;
 CREATE FUNCTION @extschema@.fence(resource text, token bigint)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('fence'); END
 $$;
 CREATE FUNCTION @extschema@.find_job(queue text, unique_key text)
 	RETURNS bigint
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	p int;
@@ -593,7 +593,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.grant_queue(queue text, role text, privileges text[])
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -605,7 +605,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.job(job_id bigint)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job;
@@ -629,7 +629,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_groups;
 $$;
 CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, next text)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_jobs;
@@ -642,13 +642,13 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.nack;
 $$;
 CREATE FUNCTION @extschema@.once(key text, ttl interval DEFAULT '1 day'::interval)
 	RETURNS TABLE(first boolean, result jsonb)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('once'); END
 $$;
 CREATE FUNCTION @extschema@.once_done(key text, result jsonb)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('once_done'); END
 $$;
@@ -667,7 +667,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.pause_g
 $$;
 CREATE FUNCTION @extschema@.pause_queue(queue text, reason text DEFAULT NULL::text)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -686,7 +686,7 @@ SELECT jobq_router.pause_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.problems(min_wait interval DEFAULT '00:01:00'::interval)
 	RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -713,7 +713,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.progress;
 $$;
 CREATE FUNCTION @extschema@.purge_queue(queue text, states text[] DEFAULT '{ready,delayed}'::text[], max_jobs integer DEFAULT NULL::integer)
 	RETURNS bigint
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -729,7 +729,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.queue_flow(hours boolean DEFAULT false)
 	RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_seconds double precision[])
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -756,7 +756,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reas
 $$;
 CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT NULL::bigint[], max_jobs integer DEFAULT 1000, to_queue text DEFAULT NULL::text, keep_steps boolean DEFAULT true)
 	RETURNS bigint
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	p int;
@@ -775,7 +775,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.redrive_errors(queue text, error_kind text, max_jobs integer DEFAULT 1000, to_queue text DEFAULT NULL::text, keep_steps boolean DEFAULT true)
 	RETURNS bigint
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -797,7 +797,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.release;
 $$;
 CREATE FUNCTION @extschema@.release_many(job_ids bigint[], tokens bigint[], delay interval DEFAULT '00:00:00'::interval, reason text DEFAULT NULL::text)
 	RETURNS TABLE(job_id bigint, status text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -832,7 +832,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.rename_queue(name text, new_name text)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	p int;
@@ -857,7 +857,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.resume_
 $$;
 CREATE FUNCTION @extschema@.resume_queue(queue text)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -876,7 +876,7 @@ SELECT jobq_router.resume_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.revoke_queue(queue text, role text, privileges text[])
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -889,7 +889,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.run_now(job_ids bigint[])
 	RETURNS bigint
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -926,7 +926,7 @@ SELECT jobq_router.run_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}'::jsonb, timezone text DEFAULT 'UTC'::text, missed text DEFAULT 'skip'::text, overlap text DEFAULT 'allow'::text, job_name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace'::text)
 	RETURNS timestamp with time zone
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	p int := jobq_router.of_queue($3) % jobq_router.shards();
@@ -950,7 +950,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.schedule_next(cron text, timezone text DEFAULT 'UTC'::text, after timestamp with time zone DEFAULT now(), n integer DEFAULT 5)
 	RETURNS SETOF timestamp with time zone
-	LANGUAGE plpgsql SET datestyle = 'ISO'
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -971,7 +971,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.search(word text)
 	RETURNS TABLE(kind text, queue text, key text, job_id bigint)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -992,7 +992,7 @@ END
 $$;
 CREATE FUNCTION @extschema@.set_handler(queue text, handler text, name text DEFAULT '*'::text, concurrency integer DEFAULT 1, timeout interval DEFAULT '00:00:30'::interval)
 	RETURNS void
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	place int[] := jobq_router.place($1);
@@ -1011,7 +1011,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.signal;
 $$;
 CREATE FUNCTION @extschema@.start_handlers()
 	RETURNS boolean
-	LANGUAGE sql
+	LANGUAGE sql SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT bool_or(jobq_router.start_handlers(i)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
@@ -1029,7 +1029,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.suspend;
 $$;
 CREATE FUNCTION @extschema@.test_clock(ahead interval, local boolean DEFAULT false)
 	RETURNS timestamp with time zone
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('test_clock'); END
 $$;
@@ -1041,13 +1041,13 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.unblock
 $$;
 CREATE FUNCTION @extschema@.undrain_worker(worker text)
 	RETURNS boolean
-	LANGUAGE sql
+	LANGUAGE sql SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT bool_or(jobq_router.undrain_worker(i, $1)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
 CREATE FUNCTION @extschema@.unschedule(name text)
 	RETURNS boolean
-	LANGUAGE sql
+	LANGUAGE sql SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT bool_or(jobq_router.unschedule(i, $1)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
@@ -1058,22 +1058,22 @@ AS $$
 CLUSTER 'jobq'; RUN ON ALL; TARGET jobq.verify;
 $$;
 CREATE PROCEDURE @extschema@.wait(IN queue text, IN timeout interval DEFAULT '00:00:30'::interval, INOUT ready boolean DEFAULT NULL::boolean, IN groups text DEFAULT NULL::text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait'); END
 $$;
 CREATE PROCEDURE @extschema@.wait_any(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT queue text DEFAULT NULL::text, IN groups text DEFAULT NULL::text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait_any'); END
 $$;
 CREATE PROCEDURE @extschema@.wait_idle(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT idle boolean DEFAULT NULL::boolean)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait_idle'); END
 $$;
 CREATE PROCEDURE @extschema@.wait_job(IN job_id bigint, IN timeout interval DEFAULT '00:00:30'::interval, INOUT state text DEFAULT NULL::text, INOUT result jsonb DEFAULT NULL::jsonb)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	till timestamptz := clock_timestamp() + $2;
@@ -1092,7 +1092,7 @@ CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, gr
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_until, v.wake_at, v.blocked_reason, v.head_job_id, v.head_since, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval FROM jobq.biggest_groups v; $$;
 CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -1115,7 +1115,7 @@ CREATE FUNCTION jobq_router.grants(at int) RETURNS TABLE (queue text, role text,
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.role, v.privileges, v.grantor, v.usable FROM jobq.grants v; $$;
 CREATE FUNCTION jobq_router.grants() RETURNS TABLE (queue text, role text, privileges text[], grantor text, usable boolean)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -1138,7 +1138,7 @@ CREATE FUNCTION jobq_router.handlers(at int) RETURNS TABLE (queue text, name tex
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.name, v.handler, v.role, v.concurrency, v.timeout, v.search_path, v.usable FROM jobq.handlers v; $$;
 CREATE FUNCTION jobq_router.handlers() RETURNS TABLE (queue text, name text, handler text, role text, concurrency integer, timeout interval, search_path text, usable boolean)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -1157,11 +1157,11 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
+CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.pending, v.active, v.dead, v.suspects, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.crashes_total, v.oldest_ready_age, v.next_due, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.on_crash, v.owner, v.created, v.exact, v.totals_since, v.privileges, v.paused_since, v.paused_by, v.pause_reason FROM jobq.queues v; $$;
-CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
-	LANGUAGE plpgsql
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.pending, v.active, v.dead, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.oldest_ready_age, v.next_due, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.owner, v.created, v.exact, v.totals_since, v.privileges, v.paused_since, v.paused_by, v.pause_reason FROM jobq.queues v; $$;
+CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, pending bigint, active bigint, dead bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -1184,7 +1184,7 @@ CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, 
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.instant, v.outcome, v.job_id, v.at, v.detail FROM jobq.schedule_runs v; $$;
 CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -1207,7 +1207,7 @@ CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue te
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run, v.last_run, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created, v.changed FROM jobq.schedules v; $$;
 CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -1230,7 +1230,7 @@ CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue te
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started, v.lease_until, v.expired, v.draining, v.last_heartbeat FROM jobq.workers v; $$;
 CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -1259,7 +1259,7 @@ CREATE VIEW @extschema@.handlers AS
 SELECT DISTINCT v.* FROM jobq_router.handlers() v;
 GRANT SELECT ON @extschema@.handlers TO PUBLIC;
 CREATE VIEW @extschema@.queues AS
-SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.suspects)::bigint AS suspects, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, sum(v.crashes_total)::bigint AS crashes_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due) AS next_due, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.on_crash))[1] AS on_crash, (array_agg(v.owner))[1] AS owner, min(v.created) AS created, bool_and(v.exact) AS exact, min(v.totals_since) AS totals_since, min(v.privileges) AS privileges, min(v.paused_since) AS paused_since, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason FROM jobq_router.queues() v GROUP BY v.queue;
+SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due) AS next_due, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.owner))[1] AS owner, min(v.created) AS created, bool_and(v.exact) AS exact, min(v.totals_since) AS totals_since, min(v.privileges) AS privileges, min(v.paused_since) AS paused_since, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason FROM jobq_router.queues() v GROUP BY v.queue;
 GRANT SELECT ON @extschema@.queues TO PUBLIC;
 CREATE VIEW @extschema@.schedule_runs AS
 SELECT DISTINCT v.* FROM jobq_router.schedule_runs() v;

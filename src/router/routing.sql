@@ -12,11 +12,25 @@
 -- A function that runs for each call is either one expression in SQL, which the planner inlines, or
 -- PL/pgSQL, which keeps its plans. PostgreSQL would plan any other SQL function again in each
 -- transaction, and so it would a query over unnest() of an argument.
+--
+-- All functions run with the privileges of their caller. Those that look up names when they run
+-- have a search_path of their own, so that no function of another role takes the place of a
+-- built-in one.
+SET LOCAL search_path TO pg_catalog, pg_temp;
+
 DO $$
 BEGIN
 	IF '@extschema@' = 'public' THEN
 		RAISE EXCEPTION 'jobq_router needs a schema of its own'
 			USING HINT = 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq;';
+	END IF;
+	-- The owner of the schema could add functions that other roles call in place of ours.
+	IF NOT (SELECT r.rolsuper FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner
+		WHERE n.oid = '@extschema@'::regnamespace)
+	THEN
+		RAISE EXCEPTION 'schema @extschema@ belongs to a role that is not a superuser'
+			USING ERRCODE = 'insufficient_privilege',
+			HINT = 'Drop the schema or give it to a superuser, then create the extension again.';
 	END IF;
 END
 $$;
@@ -24,7 +38,6 @@ CREATE SCHEMA jobq_router;
 COMMENT ON SCHEMA jobq_router IS
 'set_shards(), check(), place() and relay() are for administrators. The other functions are
 internal.';
-GRANT USAGE ON SCHEMA @extschema@, jobq_router TO PUBLIC;
 
 CREATE FUNCTION jobq_router.of_id(id bigint) RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE

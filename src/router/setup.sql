@@ -20,6 +20,16 @@ BEGIN
 		RAISE EXCEPTION 'there must be 1, 2, 4, 8, .. or 256 shards, each with a connection string'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
+	-- PL/Proxy would connect all roles as this user, and each of them can read the strings.
+	IF EXISTS (SELECT FROM unnest(connections) c
+		WHERE c ~ 'user\s*=|password\s*=|^\s*postgres(ql)?://')
+	THEN
+		RAISE EXCEPTION 'the connection string of a shard must not be a URI, '
+			'or have a user or a password'
+			USING ERRCODE = 'invalid_parameter_value',
+			HINT = 'Write host=.. port=.. dbname=.. Each role connects under its own name, '
+				'with the password of its user mapping or of the password file.';
+	END IF;
 	IF known NOT IN (0, n) THEN
 		RAISE EXCEPTION 'the number of shards cannot change: there are %', known
 			USING ERRCODE = 'object_not_in_prerequisite_state',
@@ -35,8 +45,35 @@ BEGIN
 		|| options || ')';
 	CREATE USER MAPPING FOR PUBLIC SERVER jobq;
 	GRANT USAGE ON FOREIGN SERVER jobq TO PUBLIC;
+	-- Without the server, PL/Proxy takes the addresses from functions in a schema plproxy, which
+	-- any role with CREATE on the database can make. So roles can use the router only from now on.
+	GRANT USAGE ON SCHEMA @extschema@, jobq_router TO PUBLIC;
 END
 $$;
+
+-- PL/Proxy needs USAGE on the server, and with that privilege a role can write its own user
+-- mapping. The option user would make it another role on the shards.
+CREATE FUNCTION jobq_router.check_user_mapping() RETURNS event_trigger
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	IF NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) AND EXISTS (
+		SELECT FROM pg_event_trigger_ddl_commands() c
+			JOIN pg_user_mappings m ON m.umid = c.objid AND m.srvname = 'jobq',
+			pg_options_to_table(m.umoptions) o
+		WHERE o.option_name <> 'password')
+	THEN
+		RAISE EXCEPTION 'your user mapping for server jobq can have only a password'
+			USING ERRCODE = 'insufficient_privilege',
+			HINT = 'Each role connects to the shards under its own name. '
+				'Only a superuser can change that.';
+	END IF;
+END
+$$;
+CREATE EVENT TRIGGER jobq_router_user_mapping ON ddl_command_end
+	WHEN TAG IN ('CREATE USER MAPPING', 'ALTER USER MAPPING')
+	EXECUTE FUNCTION jobq_router.check_user_mapping();
+ALTER EVENT TRIGGER jobq_router_user_mapping ENABLE ALWAYS;
 
 CREATE FUNCTION jobq_router.inspect(at int)
 	RETURNS TABLE (version text, number int, system text, used boolean, datestyle text)
@@ -52,7 +89,7 @@ $$;
 
 -- Checks each shard, and returns one row per problem.
 CREATE FUNCTION jobq_router.check() RETURNS TABLE (shard int, problem text)
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
@@ -94,7 +131,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT EXISTS (SELECT FROM jobq.schedules s WHE
 -- The shard that has a schedule. If none has, one that the role may ask. Fails if one does not
 -- answer and may have it.
 CREATE FUNCTION jobq_router.of_schedule(schedule text) RETURNS int
-	LANGUAGE plpgsql
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	silent int;
