@@ -4,7 +4,7 @@
 --
 --	psql -d app -v ON_ERROR_STOP=1 -f jobq-outbox.sql
 --
--- Then call, on a server that has jobq: SELECT jobq.receive_outbox('host=.. dbname=app user=..');
+-- Then call, on a server that has jobq: SELECT jobq.receive_outbox('host=.. dbname=app user=..', 'ROLE');
 -- and after that, here:                 SELECT jobq.publish_outbox();
 --
 -- enqueue() writes a row in your transaction. If the transaction commits, the row goes to the other
@@ -96,6 +96,41 @@ EXCEPTION WHEN serialization_failure THEN
 END
 $$;
 
+-- Returns the value if the other server can read it. A row goes there as text, and one that the
+-- server cannot read would hold up all later ones. The text can be much longer than the value:
+-- 1e131071 has 131,072 digits. So this adds up the numbers before it makes the whole text.
+CREATE OR REPLACE FUNCTION jobq.sendable(value jsonb, what text) RETURNS jsonb
+	LANGUAGE plpgsql IMMUTABLE STRICT SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	max_bytes CONSTANT int := 16 * 1024 * 1024;
+	too_large boolean;
+BEGIN
+	-- So few bytes cannot reach either limit. The caller passes no compressed value.
+	IF pg_column_size(value) <= 1024 THEN
+		RETURN value;
+	END IF;
+	IF value @? 'strict $.**{1000} ? (@.type() == "array" || @.type() == "object")' THEN
+		RAISE EXCEPTION '% nests deeper than 1000 levels', what USING ERRCODE = 'invalid_parameter_value';
+	END IF;
+	too_large := EXISTS (
+		SELECT FROM (
+			SELECT sum(length(n::text)) OVER (ROWS UNBOUNDED PRECEDING) AS bytes
+			FROM jsonb_path_query(value, 'strict $.** ? (@.type() == "number")') n) numbers
+		WHERE bytes > max_bytes);
+	-- In one statement with the above, the planner would make the text first.
+	IF NOT too_large THEN
+		too_large := octet_length(value::text) > max_bytes;
+	END IF;
+	IF too_large THEN
+		RAISE EXCEPTION '% is too large for the outbox', what USING ERRCODE = 'JQ004',
+			DETAIL = format('Its text has more than %s bytes.', max_bytes),
+			HINT = 'Store the data elsewhere and enqueue a reference to it.';
+	END IF;
+	RETURN value;
+END
+$$;
+
 -- The arguments are those of enqueue_many() of the extension. job_id is the number of the job in this
 -- outbox. after expects such numbers, too.
 CREATE OR REPLACE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
@@ -127,6 +162,9 @@ BEGIN
 	IF queue IS NULL OR payloads IS NULL THEN
 		RAISE EXCEPTION 'the queue and the payload must not be NULL' USING ERRCODE = 'null_value_not_allowed';
 	END IF;
+	IF octet_length(queue) > 128 THEN
+		RAISE EXCEPTION 'the name of a queue has at most 128 bytes' USING ERRCODE = 'invalid_parameter_value';
+	END IF;
 	IF jsonb_typeof(payloads) <> 'array' OR jsonb_typeof(headers) <> 'array' THEN
 		RAISE EXCEPTION 'payloads and headers must be JSON arrays' USING ERRCODE = 'invalid_parameter_value';
 	END IF;
@@ -139,9 +177,10 @@ BEGIN
 	ord := 0;
 	FOR job_id IN
 		INSERT INTO jobq.outbox (queue, payload, headers, options)
-			SELECT queue, p.payload, nullif(headers -> (p.n::int - 1), 'null'),
-				options || jsonb_strip_nulls(jsonb_build_object(
-					'group_key', group_keys[p.n], 'unique_key', unique_keys[p.n]))
+			SELECT queue, jobq.sendable(p.payload, 'payload'),
+				jobq.sendable(nullif(headers -> (p.n::int - 1), 'null'), 'headers'),
+				jobq.sendable(options || jsonb_strip_nulls(jsonb_build_object(
+					'group_key', group_keys[p.n], 'unique_key', unique_keys[p.n])), 'an argument')
 			FROM jsonb_array_elements(payloads) WITH ORDINALITY p (payload, n)
 			ORDER BY p.n
 			RETURNING id

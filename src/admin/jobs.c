@@ -402,7 +402,7 @@ change_dead_letter(Work *w, int64 id, const Change *change)
 			for (int att = Anum_dead_letter_token; att <= Anum_dead_letter_worker; att++)
 				slot->tts_isnull[att - 1] = true;
 			if (change->payload && queue)
-				queue_check_payload(queue, change->payload);
+				queue_check_json(queue, change->payload, "payload");
 			if (change->priority)
 				slot_set(slot, Anum_dead_letter_priority, Int16GetDatum((int16) *change->priority));
 			if (change->max_attempts)
@@ -523,7 +523,7 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 	if (state == LIVE_WAITING)
 	{
 		if (change.payload)
-			queue_check_payload(w.queue, change.payload);
+			queue_check_json(w.queue, change.payload, "payload");
 		take_waiting_return(&w.tables, w.queue, change_row(&w, &change), &w.waited);
 	}
 	work_end(&w);

@@ -313,7 +313,7 @@ jobq_schedule(PG_FUNCTION_ARGS)
 	queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* so that the queue is not dropped */
 	queue = privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
 	values[ARG_QUEUE] = Int32GetDatum(queue->id);
-	queue_check_payload(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD));
+	queue_check_json(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD), "payload");
 
 	lock_schedule(PG_GETARG_TEXT_PP(ARG_NAME));
 	values[ARG_ENABLED + 1] = CStringGetTextDatum(GetUserNameFromId(GetUserId(), false));

@@ -329,7 +329,7 @@ insert_row(const JobTemplate *t, StoreTable *job, JobInput *input)
 }
 
 /* Does the work of enqueue() and, with opens, of open_batch(). */
-static Datum
+Datum
 enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens)
 {
 	JobTemplate t;
@@ -342,14 +342,14 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens)
 	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
 	input.payload = PG_GETARG_JSONB_P(ARG_PAYLOAD);
-	queue_check_payload(t.queue, input.payload);
+	queue_check_json(t.queue, input.payload, "payload");
 	if (!PG_ARGISNULL(ARG_HEADERS))
 	{
 		input.headers = PG_GETARG_JSONB_P(ARG_HEADERS);
 		if (!JB_ROOT_IS_OBJECT(input.headers))
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("headers must be a JSON object")));
-		queue_check_json_size(t.queue, input.headers, "headers");
+		queue_check_json(t.queue, input.headers, "headers");
 	}
 
 	xact_call_begin(t.db);

@@ -67,6 +67,7 @@ typedef struct JobInput
 
 extern void enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens,
 						 JobTemplate *t);
+extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens);
 extern void enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input);
 extern void enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,
 								  TupleTableSlot **jobs, int n);

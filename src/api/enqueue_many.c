@@ -31,6 +31,7 @@
 #include "api/enqueue.h"
 #include "base/args.h"
 #include "base/debug.h"
+#include "base/json_size.h"
 #include "base/subtransaction.h"
 #include "jobs/group_settings.h"
 #include "jobs/unique_key.h"
@@ -114,13 +115,13 @@ keys_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs)
 static const char *
 refusal(QueueInfo *queue, Jsonb *payload, Jsonb *headers)
 {
-	if (VARSIZE(payload) - VARHDRSZ > queue->max_payload_bytes)
-		return "payload_too_large";
-	if (jsonb_too_deep(payload))
-		return "payload_too_deep";
+	JsonFit fit = json_fit(payload, queue->max_payload_bytes);
+
+	if (fit != JSON_FITS)
+		return fit == JSON_TOO_DEEP ? "payload_too_deep" : "payload_too_large";
 	if (headers && !JB_ROOT_IS_OBJECT(headers))
 		return "headers_not_object";
-	if (headers && VARSIZE(headers) - VARHDRSZ > queue->max_payload_bytes)
+	if (headers && json_fit(headers, queue->max_payload_bytes) != JSON_FITS)
 		return "headers_too_large";
 	return NULL;
 }

@@ -379,7 +379,7 @@ jobq_progress(PG_FUNCTION_ARGS)
 	queue = queue_by_id(item.token_items->lease.queue_id);
 	if (queue == NULL)
 		lease_lost(item.job_id);
-	queue_check_json_size(queue, PG_GETARG_JSONB_P(2), "progress");
+	queue_check_json(queue, PG_GETARG_JSONB_P(2), "progress");
 	if (!step_write_progress(queue, &item.token_items->lease, item.position, PG_GETARG_JSONB_P(2)))
 		lease_lost(item.job_id);
 	executor_slot_set_progress(item.job_id, item.token, (struct varlena *) PG_GETARG_JSONB_P(2));
@@ -399,14 +399,14 @@ check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
 						errmsg("job " INT64_FORMAT " has %d steps already", job_id, JOBQ_MAX_STEPS),
 						errhint("Keep one step as a cursor, with on_conflict => 'replace'.")));
 	if (result == STEP_TOO_LARGE)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_JOBQ_PAYLOAD_TOO_LARGE),
-			 errmsg("the steps of job " INT64_FORMAT " are too large", job_id),
-			 errdetail("All results of a job may have " INT64_FORMAT
-					   " bytes together, %d times the max_payload_bytes of the queue.",
-					   (int64) queue->max_payload_bytes * STEPS_MAX_PAYLOADS, STEPS_MAX_PAYLOADS),
-			 errhint("Store large results in a table of your own, and their key here.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_JOBQ_PAYLOAD_TOO_LARGE),
+				 errmsg("the steps of job " INT64_FORMAT " are too large", job_id),
+				 errdetail("All results of a job may have " INT64_FORMAT
+						   " bytes together, %d times the max_payload_bytes of the queue"
+						   " and at most 128 MB.",
+						   steps_max_bytes(queue), STEPS_MAX_PAYLOADS),
+				 errhint("Store large results in a table of your own, and their key here.")));
 }
 
 /*
@@ -440,7 +440,7 @@ jobq_step(PG_FUNCTION_ARGS)
 	if (queue == NULL)
 		lease_lost(item.job_id);
 	if (result)
-		queue_check_json_size(queue, result, "result");
+		queue_check_json(queue, result, "result");
 	written = step_write(queue, &item.token_items->lease, item.position, name, result,
 						 on_conflict == CONFLICT_REPLACE);
 	check_step(written, item.job_id, queue);

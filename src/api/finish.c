@@ -53,8 +53,7 @@ finish_one(const FinishCall *call, LeaseItem *item)
 {
 	finish_list(call, item, 1);
 	if (item->status == ITEM_TOO_LARGE)
-		queue_check_json_size(queue_by_id(item->token_items->lease.queue_id), item->result,
-							  "result");
+		queue_check_json(queue_by_id(item->token_items->lease.queue_id), item->result, "result");
 	if (item->status == ITEM_LOST)
 		lease_lost(item->job_id);
 	if (item->status == ITEM_OUT_OF_ORDER)

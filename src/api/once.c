@@ -7,6 +7,9 @@
  * key, or that renews an expired one. Other transactions with the same key wait until it ends. Then
  * they see its record, or they are the first if it was rolled back.
  *
+ * All callers of once() share their keys. A relay has keys that belong to its role
+ * (enqueue_relayed.c).
+ *
  * The scheduler deletes expired records (delete_expired_keys.c). The commit announces when a new
  * record expires.
  *
@@ -23,8 +26,10 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
+#include "api/once.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/json_size.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
 #include "transaction/tell_scheduler.h"
@@ -32,6 +37,12 @@
 
 PG_FUNCTION_INFO_V1(jobq_once);
 PG_FUNCTION_INFO_V1(jobq_once_done);
+
+/* The role of the keys of once(). No real role has this name. */
+#define ALL_ROLES ""
+
+/* A record belongs to no queue, so its result has a limit of its own. */
+#define MAX_RESULT_BYTES (1024 * 1024)
 
 static text *
 key_arg(FunctionCallInfo fcinfo)
@@ -49,17 +60,17 @@ typedef enum Found
 } Found;
 
 /*
- * Reads the record of a key. values has the key and the current time. If the record is live, sets
+ * Reads the record of a key. values has the key, the role and the current time. If the record is live, sets
  * *result, which is valid until spi_end().
  */
 static Found
 look(Datum *values, Datum *result, bool *isnull)
 {
 	static SpiStatement find = {
-		.sql = "SELECT expires > $2, result FROM jobq.once_record WHERE key = $1",
+		.sql = "SELECT expires > $3, result FROM jobq.once_record WHERE key = $1 AND role = $2",
 		.result = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
+		.nargs = 3,
+		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID}};
 
 	if (spi_run(&find, values, NULL) == 0)
 		return FOUND_NONE;
@@ -70,27 +81,82 @@ look(Datum *values, Datum *result, bool *isnull)
 }
 
 /*
- * Creates the record, or renews an expired one. values has the key, the current time and the time
- * when the record expires. If another transaction is doing the same, waits for it, and returns
- * false if it commits.
+ * Creates the record, or renews an expired one. values has the key, the role, the current time and
+ * the time when the record expires. If another transaction is doing the same, waits for it, and
+ * returns false if it commits.
  */
 static bool
 make(Found found, Datum *values)
 {
 	static SpiStatement insert = {
-		.sql = "INSERT INTO jobq.once_record (key, created, expires) VALUES ($1, $2, $3)"
-			   " ON CONFLICT (key) DO NOTHING",
+		.sql = "INSERT INTO jobq.once_record (key, role, created, expires) VALUES ($1, $2, $3, $4)"
+			   " ON CONFLICT (key, role) DO NOTHING",
 		.result = SPI_OK_INSERT,
-		.nargs = 3,
-		.argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+		.nargs = 4,
+		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	static SpiStatement renew = {
-		.sql = "UPDATE jobq.once_record SET created = $2, expires = $3, done = NULL, result = NULL"
-			   " WHERE key = $1 AND expires <= $2",
+		.sql = "UPDATE jobq.once_record SET created = $3, expires = $4, done = NULL, result = NULL"
+			   " WHERE key = $1 AND role = $2 AND expires <= $3",
 		.result = SPI_OK_UPDATE,
-		.nargs = 3,
-		.argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+		.nargs = 4,
+		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 
 	return spi_run(found == FOUND_NONE ? &insert : &renew, values, NULL) > 0;
+}
+
+/*
+ * Returns true if this transaction is the first with this key of this role, and keeps the key for
+ * ttl microseconds. Otherwise sets *result to what once_store() has stored, or to NULL.
+ */
+bool
+once_begin(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **result)
+{
+	Datum args[4] = {PointerGetDatum(key), CStringGetTextDatum(role)};
+	SpiScope scope;
+	Datum stored = (Datum) 0;
+	bool isnull = true;
+	Found found;
+
+	xact_call_begin(db);
+	spi_begin(&scope);
+	do
+	{
+		TimestampTz now = clock_now();
+
+		CHECK_FOR_INTERRUPTS();
+		args[2] = TimestampTzGetDatum(now);
+		args[3] = TimestampTzGetDatum(timestamp_add(now, ttl));
+		found = look(args, &stored, &isnull);
+	} while (found != FOUND_LIVE && !make(found, args));
+	if (found != FOUND_LIVE)
+		tell_scheduler(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[3]));
+	MemoryContextSwitchTo(scope.caller);
+	*result = found == FOUND_LIVE && !isnull ? DatumGetJsonbPCopy(stored) : NULL;
+	spi_end(&scope);
+	xact_call_end(false);
+	return found != FOUND_LIVE;
+}
+
+/* Stores a result, which can be NULL. Raises 42704 if there is no live record of the key. */
+void
+once_store(DbSlot *db, const text *key, const char *role, const Jsonb *result)
+{
+	static SpiStatement store = {.sql = "UPDATE jobq.once_record SET done = $3, result = $4"
+										" WHERE key = $1 AND role = $2 AND expires > $3",
+								 .result = SPI_OK_UPDATE,
+								 .nargs = 4,
+								 .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, JSONBOID}};
+	Datum args[4] = {PointerGetDatum(key), CStringGetTextDatum(role),
+					 TimestampTzGetDatum(clock_now()), PointerGetDatum(result)};
+
+	xact_call_begin(db);
+	if (spi_run_alone(&store, args, result ? NULL : "   n") == 0)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_UNDEFINED_OBJECT),
+			 errmsg("there is no once() record \"%s\"", text_to_cstring(key)),
+			 errhint("Call jobq.once() with this key first. Its record expires after the ttl.")));
+	xact_call_end(false);
 }
 
 /*
@@ -106,70 +172,34 @@ jobq_once(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("once", CALL_WRITES);
 	text *key = key_arg(fcinfo);
 	int64 ttl = arg_interval(fcinfo, 1, "ttl", USECS_PER_DAY, 1000, JOBQ_MAX_DELAY_USECS);
-	ReturnSetInfo *rsinfo;
-	SpiScope scope;
-	Datum args[3];
-	Datum row[2] = {BoolGetDatum(false)};
-	bool nulls[2] = {false, true};
-	Found found;
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	Jsonb *result;
+	Datum row[2];
+	bool nulls[2] = {false};
 
 	InitMaterializedSRF(fcinfo, 0);
-	rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	xact_call_begin(db);
-	spi_begin(&scope);
-	args[0] = PointerGetDatum(key);
-	for (;;)
-	{
-		TimestampTz now = clock_now();
-
-		CHECK_FOR_INTERRUPTS();
-		args[1] = TimestampTzGetDatum(now);
-		args[2] = TimestampTzGetDatum(timestamp_add(now, ttl));
-		found = look(args, &row[1], &nulls[1]);
-		if (found == FOUND_LIVE)
-			break;
-		if (make(found, args))
-		{
-			row[0] = BoolGetDatum(true);
-			nulls[1] = true;
-			tell_scheduler(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[2]));
-			break;
-		}
-	}
+	row[0] = BoolGetDatum(once_begin(db, key, ALL_ROLES, ttl, &result));
+	row[1] = PointerGetDatum(result);
+	nulls[1] = result == NULL;
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, row, nulls);
-	spi_end(&scope);
-	xact_call_end(false);
 	return (Datum) 0;
 }
 
 /*
  * once_done(key, result): stores the result that later calls of once() return.
  *
- * Errors: 22004; 22023 if the key is not valid; 42704 if there is no live record of the key; 25006.
- * Above READ COMMITTED also 40001, as with once().
+ * Errors: 22004; 22023 if the key is not valid; 42704 if there is no live record of the key; JQ004;
+ * 25006. Above READ COMMITTED also 40001, as with once().
  */
 Datum
 jobq_once_done(PG_FUNCTION_ARGS)
 {
-	static SpiStatement store = {
-		.sql = "UPDATE jobq.once_record SET done = $2, result = $3 WHERE key = $1 AND expires > $2",
-		.result = SPI_OK_UPDATE,
-		.nargs = 3,
-		.argtypes = {TEXTOID, TIMESTAMPTZOID, JSONBOID}};
 	DbSlot *db = call_check("once_done", CALL_WRITES);
 	text *key = key_arg(fcinfo);
-	Datum args[3] = {PointerGetDatum(key), TimestampTzGetDatum(clock_now())};
-	const char *nulls = PG_ARGISNULL(1) ? "  n" : NULL;
+	Jsonb *result = PG_ARGISNULL(1) ? NULL : PG_GETARG_JSONB_P(1);
 
-	if (!PG_ARGISNULL(1))
-		args[2] = PG_GETARG_DATUM(1);
-	xact_call_begin(db);
-	if (spi_run_alone(&store, args, nulls) == 0)
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_UNDEFINED_OBJECT),
-			 errmsg("there is no once() record \"%s\"", text_to_cstring(key)),
-			 errhint("Call jobq.once() with this key first. Its record expires after the ttl.")));
-	xact_call_end(false);
+	if (result)
+		json_check(result, MAX_RESULT_BYTES, "result", NULL);
+	once_store(db, key, ALL_ROLES, result);
 	PG_RETURN_VOID();
 }

@@ -228,7 +228,7 @@ send_signal(Target *t, text *name, Jsonb *payload)
 	if (!find_target(t))
 		return "not_found";
 	if (payload)
-		queue_check_json_size(t->queue, payload, "payload");
+		queue_check_json(t->queue, payload, "payload");
 	signal_lock(t->queue, t->job_id, name, &row);
 	if (row.outcome != SIGNAL_OPEN)
 		return "already";

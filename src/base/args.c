@@ -296,34 +296,6 @@ arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise)
 }
 
 /*
- * Returns true if the value nests deeper than JOBQ_MAX_JSON_DEPTH. A level takes at least 8 bytes,
- * so small values need no search.
- */
-bool
-jsonb_too_deep(const Jsonb *json)
-{
-	JsonbIterator *it;
-	JsonbValue v;
-	JsonbIteratorToken token;
-	int depth = 0;
-
-	if (VARSIZE(json) < JOBQ_MAX_JSON_DEPTH * 8)
-		return false;
-	it = JsonbIteratorInit(unconstify(JsonbContainer *, &json->root));
-	while ((token = JsonbIteratorNext(&it, &v, false)) != WJB_DONE)
-	{
-		if (token == WJB_BEGIN_ARRAY || token == WJB_BEGIN_OBJECT)
-		{
-			if (++depth > JOBQ_MAX_JSON_DEPTH)
-				return true;
-		}
-		else if (token == WJB_END_ARRAY || token == WJB_END_OBJECT)
-			depth--;
-	}
-	return false;
-}
-
-/*
  * Returns where the arguments of a function begin in a text such as "f(integer)", or the end of the
  * text if it is only a name.
  */

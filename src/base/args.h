@@ -35,7 +35,6 @@ extern int64 *arg_bigints(FunctionCallInfo fcinfo, int argno, const char *what, 
 						  int *n);
 extern int64 *arg_id_set(FunctionCallInfo fcinfo, int argno, const char *what, int *n);
 extern OnConflict arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise);
-extern bool jsonb_too_deep(const Jsonb *json);
 extern const char *function_arguments(const char *signature);
 extern Oid function_by_signature(const char *signature, bool missing_ok);
 extern void function_check_owner(Oid function, Oid role);
@@ -57,8 +56,5 @@ same_text(const text *a, const text *b)
 	return VARSIZE_ANY_EXHDR(a) == VARSIZE_ANY_EXHDR(b) &&
 		   memcmp(VARDATA_ANY(a), VARDATA_ANY(b), VARSIZE_ANY_EXHDR(a)) == 0;
 }
-
-/* The deepest nesting of a payload. Many JSON parsers refuse values that nest deeper. */
-#define JOBQ_MAX_JSON_DEPTH 1000
 
 #endif

@@ -27,6 +27,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/event_kind.h"
+#include "base/json_size.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
@@ -362,25 +363,13 @@ queue_ids(MemoryContext context, int32 **ids)
 	return n;
 }
 
-/* Raises JQ004 if the value is larger than the queue allows. json can be NULL. */
+/*
+ * Raises JQ004 if a value is larger than the queue allows, and 22023 if it nests too deep. json can
+ * be NULL. what is the name of the argument.
+ */
 void
-queue_check_json_size(const QueueInfo *queue, const Jsonb *json, const char *what)
+queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *what)
 {
-	if (json && VARSIZE(json) - VARHDRSZ > queue->max_payload_bytes)
-		ereport(ERROR, (errcode(ERRCODE_JOBQ_PAYLOAD_TOO_LARGE),
-						errmsg("%s is too large for queue \"%s\"", what, queue->name),
-						errdetail("It takes %zu bytes; at most %d are allowed.",
-								  (Size) VARSIZE(json) - VARHDRSZ, queue->max_payload_bytes),
-						errhint("Store the data elsewhere and enqueue a reference to it, "
-								"or raise the queue's max_payload_bytes.")));
-}
-
-/* Raises JQ004 if a payload is larger than the queue allows, and 22023 if it nests too deep. */
-void
-queue_check_payload(const QueueInfo *queue, const Jsonb *payload)
-{
-	queue_check_json_size(queue, payload, "payload");
-	if (jsonb_too_deep(payload))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("payload nests deeper than %d levels", JOBQ_MAX_JSON_DEPTH)));
+	if (json)
+		json_check(json, queue->max_payload_bytes, what, queue->name);
 }

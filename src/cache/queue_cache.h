@@ -79,7 +79,6 @@ extern QueueInfo *queue_find(const text *name);
 extern QueueInfo *queue_by_id(int32 id);
 extern int queue_ids(MemoryContext context, int32 **ids);
 extern int queue_backoff_kind(const char *name);
-extern void queue_check_json_size(const QueueInfo *queue, const Jsonb *json, const char *what);
-extern void queue_check_payload(const QueueInfo *queue, const Jsonb *payload);
+extern void queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *what);
 
 #endif

@@ -23,6 +23,7 @@
 
 #include "base/args.h"
 #include "base/debug.h"
+#include "base/json_size.h"
 #include "cache/privileges.h"
 #include "jobs/lease.h"
 
@@ -182,13 +183,13 @@ lease_open(LeaseList *list, LeaseItem *items, int n)
 	}
 }
 
-/* Returns true if the queue of the lease does not allow a result of this size. */
+/* Returns true if the queue of the lease does not allow a result of this size or depth. */
 bool
 lease_result_too_large(const Lease *lease, const LeaseItem *item)
 {
 	QueueInfo *queue = item->result ? queue_by_id(lease->queue_id) : NULL;
 
-	return queue && VARSIZE(item->result) - VARHDRSZ > queue->max_payload_bytes;
+	return queue && json_fit(item->result, queue->max_payload_bytes) != JSON_FITS;
 }
 
 /*

@@ -116,7 +116,7 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	if (!lock_job(lease->job_ids[position], lease->job_tids[position]))
 		return STEP_NO_JOB;
 	return store_step_write(lease->job_ids[position], lease->token, name, result, replace,
-							(int64) queue->max_payload_bytes * STEPS_MAX_PAYLOADS);
+							steps_max_bytes(queue));
 }
 
 /*

@@ -13,6 +13,16 @@
 /* The results of all steps of a job may be as large together as this many payloads. */
 #define STEPS_MAX_PAYLOADS 16
 
+/* A job is delivered with all of its results in one jsonb value, which has less than 256 MB. */
+#define STEPS_MAX_BYTES (128 * 1024 * 1024)
+
+/* Returns how many bytes the results of all steps of a job may have together. */
+static inline int64
+steps_max_bytes(const QueueInfo *queue)
+{
+	return Min((int64) queue->max_payload_bytes * STEPS_MAX_PAYLOADS, STEPS_MAX_BYTES);
+}
+
 extern void steps_expect(QueueInfo *queue);
 extern bool step_write_progress(QueueInfo *queue, const Lease *lease, int position,
 								const Jsonb *value);

@@ -29,10 +29,11 @@ typedef struct Kind
 } Kind;
 
 static Kind once_records = {
-	.remove = {.sql =
-				   "WITH over AS MATERIALIZED (SELECT key FROM jobq.once_record WHERE expires <= $1"
-				   " ORDER BY expires LIMIT $2 FOR UPDATE SKIP LOCKED)"
-				   " DELETE FROM jobq.once_record r USING over WHERE r.key = over.key",
+	.remove = {.sql = "WITH over AS MATERIALIZED (SELECT key, role FROM jobq.once_record"
+					  " WHERE expires <= $1"
+					  " ORDER BY expires LIMIT $2 FOR UPDATE SKIP LOCKED)"
+					  " DELETE FROM jobq.once_record r USING over"
+					  " WHERE r.key = over.key AND r.role = over.role",
 			   .result = SPI_OK_DELETE,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},

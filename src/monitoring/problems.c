@@ -24,6 +24,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "monitoring/explain_outboxes.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
@@ -41,10 +42,10 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 
 /* All kinds of problems, the worst first. */
 static const char *const kinds[] = {
-	"disabled",        "not_adopted",         "standby",      "handlers_stopped", "no_executor",
-	"no_worker",       "group_blocked",       "dead_jobs",    "silent_worker",    "broken_schedule",
-	"failed_schedule", "stuck_jobs",          "queue_paused", "group_paused",     "rate_limit",
-	"concurrency",     "handler_concurrency", "lost_leases",
+	"disabled",       "not_adopted",     "standby",         "handlers_stopped",    "no_executor",
+	"outbox_stalled", "outbox_refused",  "no_worker",       "group_blocked",       "dead_jobs",
+	"silent_worker",  "broken_schedule", "failed_schedule", "stuck_jobs",          "queue_paused",
+	"group_paused",   "rate_limit",      "concurrency",     "handler_concurrency", "lost_leases",
 };
 
 /* The search for problems. */
@@ -485,6 +486,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 		search_queue(&search, &search.stats[i]);
 		search_lost_leases(&search, search.stats[i].queue);
 	}
+	explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
 	spi_begin(&search.scope);
 	search_groups(&search);
 	search_dead(&search);

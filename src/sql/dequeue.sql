@@ -261,8 +261,8 @@ CREATE FUNCTION jobq.once_done(key text, result jsonb)
 COMMENT ON FUNCTION jobq.once_done IS
 'Stores the result that later callers of once with the same key get.
 Errors: 42704 if there is no record of the key, or if its ttl has passed, 22004 if key is NULL,
-22023 if key is empty or too long, 40001, above READ COMMITTED, if another transaction has changed
-the record in the meantime.';
+22023 if key is empty or too long, JQ004 if result has more than 1 MB, 40001, above READ COMMITTED,
+if another transaction has changed the record in the meantime.';
 
 CREATE PROCEDURE jobq.wait(queue text, timeout interval DEFAULT '30 s',
 	INOUT ready boolean DEFAULT NULL, groups text DEFAULT NULL)

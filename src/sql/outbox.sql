@@ -1,6 +1,18 @@
 -- Jobs that other databases enqueue. An application whose server has no jobq writes them to a table
 -- of its own (tools/jobq-outbox.sql). They come here by logical replication, and a trigger
 -- enqueues them.
+--
+-- The other database decides what it publishes, and a superuser applies it here. So nothing that
+-- arrives is trusted. The subscription has no table but outbox, it can only insert there, and each
+-- job is enqueued by the role that receive_outbox() has named.
+
+CREATE TABLE jobq.outbox_sender (
+	name text PRIMARY KEY,
+	role text NOT NULL
+);
+SELECT pg_catalog.pg_extension_config_dump('jobq.outbox_sender', '');
+COMMENT ON TABLE jobq.outbox_sender IS
+'One row per subscription that receive_outbox() has made, with the role that enqueues its jobs.';
 
 CREATE TABLE jobq.outbox (
 	source   uuid NOT NULL,
@@ -13,7 +25,8 @@ CREATE TABLE jobq.outbox (
 	job_id   bigint,
 	received timestamptz,
 	error    text,
-	PRIMARY KEY (source, id, created)
+	sender   text NOT NULL,
+	PRIMARY KEY (source, id, created, sender)
 );
 CREATE INDEX outbox_error ON jobq.outbox (received) WHERE error IS NOT NULL;
 SELECT pg_catalog.pg_extension_config_dump('jobq.outbox', '');
@@ -21,14 +34,34 @@ COMMENT ON TABLE jobq.outbox IS
 'The jobs that have come from other databases: source is the database, id the number that it has
 given to the job, and job_id the job here. A database that is restored from a backup gives the same
 numbers again, so created belongs to the key. If a job was refused, error says why, and its payload
-is kept for retry_outbox(). Rows without an error are deleted after 30 days.';
+is kept for retry_outbox(). Rows without an error are deleted after 30 days. sender is the
+subscription by which the job has come.';
 
 -- Enqueues a job as the application has asked for it, and returns its row as it is to be stored.
 -- The times count from the call of the application.
+--
+-- A sender can claim any source. So here and below, it finds only the rows of senders with its own
+-- role.
 CREATE FUNCTION jobq._enqueue_received(o jobq.outbox) RETURNS jobq.outbox
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+	own_role text := current_setting('role');
+	sender_role text := (SELECT s.role FROM jobq.outbox_sender s WHERE s.name = o.sender);
+	after bigint[];
 BEGIN
+	IF sender_role IS NULL THEN
+		RAISE EXCEPTION 'outbox "%" has no role', o.sender USING ERRCODE = 'undefined_object';
+	END IF;
+	IF o.options ? 'after' THEN
+		SELECT array_agg(coalesce((
+			SELECT b.job_id FROM jobq.outbox b JOIN jobq.outbox_sender s ON s.name = b.sender
+			WHERE b.source = o.source AND b.id = a::bigint AND s.role = sender_role
+			ORDER BY b.created DESC LIMIT 1), 0))
+		INTO after
+		FROM jsonb_array_elements_text(o.options -> 'after') a;
+	END IF;
+	PERFORM set_config('role', sender_role, true);
 	o.job_id := jobq.enqueue(o.queue, o.payload,
 		name => o.options ->> 'name',
 		priority => (o.options ->> 'priority')::int,
@@ -44,13 +77,10 @@ BEGIN
 		on_conflict => coalesce(o.options ->> 'on_conflict', 'keep'),
 		unique_until => coalesce(o.options ->> 'unique_until', 'finished'),
 		unique_for => (o.options ->> 'unique_for')::interval,
-		after => (
-			SELECT array_agg(coalesce((
-				SELECT b.job_id FROM jobq.outbox b WHERE b.source = o.source AND b.id = a::bigint
-				ORDER BY b.created DESC LIMIT 1), 0))
-			FROM jsonb_array_elements_text(o.options -> 'after') a),
+		after => after,
 		after_dead => coalesce(o.options ->> 'after_dead', 'wait'),
 		group_lease => (o.options ->> 'group_lease')::interval);
+	PERFORM set_config('role', own_role, true);
 	o.payload := NULL;
 	o.headers := NULL;
 	o.options := NULL;
@@ -59,7 +89,7 @@ BEGIN
 EXCEPTION WHEN OTHERS THEN
 	-- A job that cannot be enqueued must not stop the others. But a server that is out of disk, for
 	-- example, tries again.
-	IF left(SQLSTATE, 2) NOT IN ('22', '23', '42', 'JQ') THEN
+	IF left(SQLSTATE, 2) NOT IN ('0A', '22', '23', '42', '54', 'JQ') THEN
 		RAISE;
 	END IF;
 	RAISE WARNING 'job % of database % was refused: %', o.id, o.source, SQLERRM
@@ -76,9 +106,26 @@ COMMENT ON FUNCTION jobq._enqueue_received IS
 CREATE FUNCTION jobq._receive_job() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
+DECLARE
+	subscription text := (
+		SELECT s.subname FROM pg_stat_get_subscription(NULL) w
+			JOIN pg_subscription s ON s.oid = w.subid
+		WHERE w.pid = pg_backend_pid() AND s.subpublications @> '{jobq_outbox}');
+	sender_role text;
 BEGIN
-	IF NEW.received IS NOT NULL THEN
-		RETURN NEW; -- it comes from a dump of this table
+	-- The change comes from a dump, from a replica of the whole database, or from jobq itself.
+	IF subscription IS NULL THEN
+		RETURN CASE TG_OP WHEN 'DELETE' THEN OLD ELSE NEW END;
+	END IF;
+	IF TG_OP <> 'INSERT' THEN
+		RAISE EXCEPTION 'outbox "%" has sent %, but it can only insert jobs', subscription, TG_OP
+			USING ERRCODE = 'insufficient_privilege',
+			HINT = 'Set publish = ''insert'' for its publication.';
+	END IF;
+	SELECT s.role INTO sender_role FROM jobq.outbox_sender s WHERE s.name = subscription;
+	IF NOT FOUND THEN
+		RAISE EXCEPTION 'outbox "%" has no role', subscription
+			USING ERRCODE = 'undefined_object', HINT = 'Call jobq.receive_outbox() for it.';
 	END IF;
 	-- A copy of this server must not take jobs away from the original.
 	IF NOT current_setting('jobq.enabled')::boolean THEN
@@ -86,12 +133,16 @@ BEGIN
 			USING ERRCODE = 'object_not_in_prerequisite_state';
 	END IF;
 	IF EXISTS (
-		SELECT FROM jobq.outbox o
-		WHERE o.source = NEW.source AND o.id = NEW.id AND o.created = NEW.created)
+		SELECT FROM jobq.outbox o JOIN jobq.outbox_sender s ON s.name = o.sender
+		WHERE o.source = NEW.source AND o.id = NEW.id AND o.created = NEW.created
+			AND s.role = sender_role)
 	THEN
 		RETURN NULL;
 	END IF;
+	-- The table of the sender can have these columns, too.
+	NEW.sender := subscription;
 	NEW.received := clock_timestamp();
+	NEW.job_id := NULL;
 	-- The scheduler deletes known rows after this time (trim_history.c).
 	IF NEW.created < NEW.received - interval '30 days' THEN
 		NEW.error := 'the job is older than 30 days, so it may have come before';
@@ -101,11 +152,48 @@ BEGIN
 END
 $$;
 COMMENT ON FUNCTION jobq._receive_job IS
-'Internal: the trigger that enqueues what arrives in the table outbox.';
+'Internal: the trigger that enqueues what arrives in the table outbox, and refuses all other changes
+of senders.';
 
 CREATE TRIGGER receive_job BEFORE INSERT ON jobq.outbox
 	FOR EACH ROW EXECUTE FUNCTION jobq._receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_job;
+CREATE TRIGGER receive_change BEFORE UPDATE OR DELETE ON jobq.outbox
+	FOR EACH ROW EXECUTE FUNCTION jobq._receive_job();
+ALTER TABLE jobq.outbox ENABLE REPLICA TRIGGER receive_change;
+CREATE TRIGGER receive_truncate BEFORE TRUNCATE ON jobq.outbox
+	EXECUTE FUNCTION jobq._receive_job();
+ALTER TABLE jobq.outbox ENABLE REPLICA TRIGGER receive_truncate;
+
+-- A subscription applies the changes of those tables that the publication had when the subscription
+-- was created or refreshed.
+CREATE FUNCTION jobq._check_subscription() RETURNS event_trigger
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	others text := (
+		SELECT string_agg(DISTINCT r.srrelid::regclass::text, ', ')
+		FROM pg_event_trigger_ddl_commands() c
+			JOIN pg_subscription s ON s.oid = c.objid AND s.subpublications @> '{jobq_outbox}'
+			JOIN pg_subscription_rel r ON r.srsubid = s.oid
+			JOIN pg_class t ON t.oid = r.srrelid
+		WHERE (t.relnamespace, t.relname) <> ('jobq'::regnamespace::oid, 'outbox'));
+BEGIN
+	IF others IS NOT NULL THEN
+		RAISE EXCEPTION 'publication jobq_outbox has other tables than jobq.outbox'
+			USING ERRCODE = 'insufficient_privilege',
+			DETAIL = format('The other database could write to %s.', others),
+			HINT = 'Run ALTER PUBLICATION jobq_outbox SET TABLE jobq.outbox there.';
+	END IF;
+END
+$$;
+COMMENT ON FUNCTION jobq._check_subscription IS
+'Internal: the event trigger that keeps other tables out of the subscription of an outbox.';
+
+CREATE EVENT TRIGGER jobq_outbox_subscription ON ddl_command_end
+	WHEN TAG IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION')
+	EXECUTE FUNCTION jobq._check_subscription();
+ALTER EVENT TRIGGER jobq_outbox_subscription ENABLE ALWAYS;
 
 CREATE FUNCTION jobq.retry_outbox() RETURNS bigint
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -119,7 +207,7 @@ BEGIN
 		UPDATE jobq.outbox
 			SET job_id = o.job_id, payload = o.payload, headers = o.headers, options = o.options,
 				error = o.error
-			WHERE source = o.source AND id = o.id AND created = o.created;
+			WHERE source = o.source AND id = o.id AND created = o.created AND sender = o.sender;
 		IF o.error IS NULL THEN
 			enqueued := enqueued + 1;
 		END IF;
@@ -145,11 +233,28 @@ COMMENT ON FUNCTION jobq.discard_outbox IS
 - source, ids: as in the table outbox
 It leaves out jobs that were not refused.';
 
-CREATE FUNCTION jobq.receive_outbox(connection text, name text DEFAULT 'jobq_outbox') RETURNS void
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+CREATE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAULT 'jobq_outbox')
+	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
 	PERFORM jobq.database_metrics(); -- raises an error if jobq cannot work here
+	IF connection IS NULL OR role IS NULL OR name IS NULL THEN
+		RAISE EXCEPTION 'connection, role and name must not be null'
+			USING ERRCODE = 'null_value_not_allowed';
+	END IF;
+	IF name !~ '^jobq_outbox[a-z0-9_]{0,52}$' THEN
+		RAISE EXCEPTION 'invalid name "%"', name
+			USING ERRCODE = 'invalid_parameter_value',
+			HINT = 'It begins with jobq_outbox, and has at most 63 lower-case letters, digits and '
+				'underscores.';
+	END IF;
+	IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname::text = role) THEN
+		RAISE EXCEPTION 'role "%" does not exist', role
+			USING ERRCODE = 'undefined_object',
+			HINT = 'Create a role for the application, and call jobq.grant_queue() for it.';
+	END IF;
+	DELETE FROM jobq.outbox_sender s WHERE s.name = receive_outbox.name;
+	INSERT INTO jobq.outbox_sender VALUES (name, role);
 	IF EXISTS (
 		SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
 		WHERE s.subname = name AND d.datname = current_database())
@@ -169,24 +274,44 @@ $$;
 COMMENT ON FUNCTION jobq.receive_outbox IS
 'Begins to enqueue the jobs that the application in another database writes to its outbox.
 - connection: how to reach that database, as in CREATE SUBSCRIPTION
+- role: enqueues the jobs here, so they reach only the queues on which it has the privilege enqueue
 - name: of the subscription here and of the replication slot there
 Then call publish_outbox() there. Call both again, in this order, if the slot was lost, or if the
 other database has moved or was restored. No job is lost or enqueued twice by that. Needs a
-superuser.';
+superuser.
+Errors: 42501 if the publication there has other tables, 42704 if the role does not exist, 22023 if
+name is not valid, 22004 for NULL.';
+
+CREATE FUNCTION jobq._outboxes()
+	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
+		started timestamptz, busy_since timestamptz)
+	LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
+AS $$
+SELECT s.subname::text, o.role, s.subenabled, w.pid IS NOT NULL, coalesce(e.apply_error_count, 0),
+	a.backend_start, CASE a.state WHEN 'active' THEN a.state_change END
+FROM pg_subscription s
+	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
+	LEFT JOIN jobq.outbox_sender o ON o.name = s.subname
+	-- Without this row, the subscription is connected, but leaves out the table.
+	LEFT JOIN pg_subscription_rel r
+		ON r.srsubid = s.oid AND r.srrelid = 'jobq.outbox'::regclass AND r.srsubstate = 'r'
+	LEFT JOIN pg_stat_subscription w
+		ON w.subid = r.srsubid AND w.relid IS NULL AND w.received_lsn IS NOT NULL
+	LEFT JOIN pg_stat_subscription_stats e ON e.subid = s.oid
+	LEFT JOIN pg_stat_activity a ON a.pid = w.pid
+WHERE s.subpublications @> '{jobq_outbox}'
+$$;
+COMMENT ON FUNCTION jobq._outboxes IS
+'Internal: returns the subscriptions of outboxes. started is when the process of one has started,
+and busy_since when this process began the transaction that it applies now.';
 
 CREATE FUNCTION jobq.outbox_metrics()
 	RETURNS TABLE (outboxes float8, outboxes_connected float8, outbox_refused float8)
 	LANGUAGE sql STABLE SECURITY DEFINER ROWS 1 SET search_path = pg_catalog, pg_temp
 AS $$
-SELECT count(s.oid), count(a.pid), (SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL)
-FROM pg_subscription s
-	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
-	-- Without this row, the subscription is connected, but leaves out the table.
-	LEFT JOIN pg_subscription_rel r
-		ON r.srsubid = s.oid AND r.srrelid = 'jobq.outbox'::regclass AND r.srsubstate = 'r'
-	LEFT JOIN pg_stat_subscription a
-		ON a.subid = r.srsubid AND a.relid IS NULL AND a.last_msg_receipt_time IS NOT NULL
-WHERE s.subpublications @> '{jobq_outbox}'
+SELECT count(*), count(*) FILTER (WHERE connected),
+	(SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL)
+FROM jobq._outboxes()
 $$;
 COMMENT ON FUNCTION jobq.outbox_metrics IS
 'Returns the metrics of the databases whose jobs are received, with the names of metrics() but

@@ -34,7 +34,7 @@ COMMENT ON FUNCTION jobq.problems IS
 Returns for each problem:
 - kind: a word for programs; doc/monitoring.md lists them
 - queue: NULL for a problem of the whole database
-- key: the group, worker, schedule or job that it is about
+- key: the group, worker, schedule, outbox or job that it is about
 - jobs: how many jobs wait or have died because of it
 - since: when it began, as far as this is known
 - message: a sentence that describes the problem

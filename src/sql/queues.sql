@@ -29,7 +29,7 @@ Arguments:
   after a pause
 - keep_completed, keep_dead: how long finished jobs and dead letters are kept; NULL = for ever
 - dead_letter_queue: the queue that gets dead letters as new jobs
-- max_payload_bytes: the largest payload, headers, result and progress
+- max_payload_bytes: the largest payload, headers, result, progress and signal, as jsonb and as text
 - notify: whether to send a NOTIFY when the queue has work
 - on_retry: while a failed job waits, its group waits too (hold) or continues (pass)
 - on_dead: after a job has become a dead letter, its group waits for unblock_group() (block) or

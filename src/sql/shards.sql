@@ -34,23 +34,7 @@ Errors: 55000 if the database has had jobs as another shard, 22023 if number is 
 CREATE FUNCTION jobq._enqueue_relayed(
 	key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text,
 	max_attempts int, expires_in interval, headers jsonb) RETURNS bigint
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-	o record;
-	id bigint;
-BEGIN
-	SELECT * INTO o FROM jobq.once(key, '3 days');
-	IF NOT o.first THEN
-		RETURN o.result::bigint;
-	END IF;
-	id := jobq.enqueue(queue, payload, name => name, priority => priority,
-		group_key => group_key, unique_key => unique_key, max_attempts => max_attempts,
-		expires_in => expires_in, headers => headers);
-	PERFORM jobq.once_done(key, to_jsonb(id));
-	RETURN id;
-END
-$$;
+	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_relayed';
 COMMENT ON FUNCTION jobq._enqueue_relayed IS
 'Internal: enqueues a job that a relay brings from another database. key names the job there, and a
-relay that repeats its call within three days gets the same id again.';
+role that repeats its call within three days gets the same id again.';

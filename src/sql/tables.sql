@@ -357,7 +357,8 @@ CREATE TABLE jobq.step (
 	at      timestamptz NOT NULL,
 	until   timestamptz,
 	outcome "char",
-	value   jsonb
+	value   jsonb,
+	bytes   int -- of the result of a step, as its limit counts them
 ) WITH (fillfactor = 70);
 CREATE UNIQUE INDEX step_pkey ON jobq.step (job_id, kind, name);
 ALTER TABLE jobq.step ADD PRIMARY KEY USING INDEX step_pkey;
@@ -508,15 +509,18 @@ COMMENT ON TABLE jobq.resource_fence IS
 'The highest token that fence() has seen for each resource.';
 
 CREATE TABLE jobq.once_record (
-	key     text COLLATE "C" PRIMARY KEY,
+	key     text COLLATE "C",
 	created timestamptz NOT NULL,
 	expires timestamptz NOT NULL,
 	done    timestamptz,
-	result  jsonb
+	result  jsonb,
+	role    text COLLATE "C",
+	PRIMARY KEY (key, role)
 );
 CREATE INDEX once_record_expires ON jobq.once_record (expires);
 COMMENT ON TABLE jobq.once_record IS
-'One row per key of once(), until expires. done and result are set by once_done().';
+'One row per key of once(), until expires. done and result are set by once_done(), and role is empty.
+A row with a role stands for a job that a relay has enqueued as this role.';
 
 -- Handlers: functions in this database that run the jobs of a queue. The table contains the names
 -- of roles and functions, not their oids, so that a dump can be restored before these exist.

@@ -186,7 +186,8 @@ enum
 	Anum_step_until,
 	Anum_step_outcome,
 	Anum_step_value,
-	Natts_step = Anum_step_value
+	Anum_step_bytes,
+	Natts_step = Anum_step_bytes
 };
 enum
 {

@@ -17,7 +17,6 @@
  */
 #include "postgres.h"
 
-#include "access/detoast.h"
 #include "access/stratnum.h"
 #include "catalog/pg_type_d.h"
 #include "catalog/pg_collation.h"
@@ -34,6 +33,7 @@
 #include "utils/numeric.h"
 
 #include "base/clock.h"
+#include "base/json_size.h"
 #include "base/jsonb_push.h"
 #include "store/store.h"
 #include "store/store_step.h"
@@ -120,6 +120,8 @@ fill_row(StoreTable *step, int64 job_id, char kind, Datum name, int64 token, con
 	slot_set(slot, Anum_step_at, TimestampTzGetDatum(clock_now()));
 	if (value)
 		slot_set(slot, Anum_step_value, JsonbPGetDatum(value));
+	if (value && kind == KIND_STEP)
+		slot_set(slot, Anum_step_bytes, Int32GetDatum((int32) json_size(value)));
 	return slot;
 }
 
@@ -217,14 +219,14 @@ store_next_wait(Snapshot snapshot, int64 job_id, text *after, TimestampTz *until
 	return name;
 }
 
-/* Returns the size of a result, also if it is stored out of line. */
+/* Returns the size of the result of a step, without reading the result. */
 static int64
 value_size(TupleTableSlot *row)
 {
 	bool isnull;
-	Datum value = slot_datum(row, Anum_step_value, &isnull);
+	Datum bytes = slot_datum(row, Anum_step_bytes, &isnull);
 
-	return isnull ? 0 : toast_raw_datum_size(value);
+	return isnull ? 0 : DatumGetInt32(bytes);
 }
 
 /* Returns true if a step has this result, which can be NULL. */
@@ -290,7 +292,7 @@ store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value, bool
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	TupleTableSlot *slot = fill_row(step, job_id, KIND_STEP, PointerGetDatum(name), token, value);
-	int64 size = value ? VARSIZE_ANY(value) : 0;
+	int64 size = value ? json_size(value) : 0;
 	bool again;
 	StepWrite result;
 

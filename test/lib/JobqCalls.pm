@@ -30,7 +30,7 @@ sub jobq_calls
 		SELECT p.proname, p.prokind, p.pronargs - p.pronargdefaults,
 			(SELECT string_agg(format_type(t, NULL), ',' ORDER BY n) FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY a (t, n))
 		FROM pg_proc p
-		WHERE p.pronamespace = 'jobq'::regnamespace AND p.prorettype <> 'trigger'::regtype
+		WHERE p.pronamespace = 'jobq'::regnamespace AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
 		ORDER BY p.proname});
 	my @calls;
 	for (split /\n/, $rows)

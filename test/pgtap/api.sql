@@ -87,7 +87,7 @@ INSERT INTO expected VALUES
 ('reschedule', 'job_id bigint, run_at timestamptz = NULL, priority int = NULL', 'void', 'f', 'v'),
 ('run_now', 'job_ids bigint[]', 'bigint', 'f', 'v'),
 ('delete_jobs', 'job_ids bigint[]', 'bigint', 'f', 'v'),
-('receive_outbox', 'connection text, name text = ''jobq_outbox''', 'void', 'f', 'v'),
+('receive_outbox', 'connection text, role text, name text = ''jobq_outbox''', 'void', 'f', 'v'),
 ('retry_outbox', '', 'bigint', 'f', 'v'),
 ('discard_outbox', 'source uuid, ids bigint[]', 'bigint', 'f', 'v'),
 ('set_shard', 'number int', 'void', 'f', 'v'),
@@ -137,6 +137,8 @@ INSERT INTO expected VALUES
 ('queue_rates', '', 'TABLE(queue text, seconds double precision, enqueued double precision, completed double precision, failed double precision, retried double precision, dead double precision, cancelled double precision, expired_leases double precision, wait_seconds double precision, run_seconds double precision)', 'f', 'v'),
 ('_settings_changed', '', 'trigger', 'f', 'v'),
 ('_receive_job', '', 'trigger', 'f', 'v'),
+('_check_subscription', '', 'event_trigger', 'f', 'v'),
+('_outboxes', '', 'TABLE(name text, role text, enabled boolean, connected boolean, errors bigint, started timestamptz, busy_since timestamptz)', 'f', 's'),
 ('_register_database', '', 'void', 'f', 'v');
 
 -- the catalog's words made short: "integer DEFAULT NULL::integer" reads "int = NULL"
@@ -217,7 +219,7 @@ SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') 
 	('queue_rate', 'queue_id used_until'),
 	('queue', 'id name owner paused max_attempts lease timeout backoff backoff_base backoff_cap backoff_function concurrency rate_limit rate_interval rate_burst keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead group_rate_limit group_rate_interval group_lease isolate_above created events alert_dead alert_dead_interval limit_name aging on_crash'),
 	('failure', 'job_id at attempt error token started worker'),
-	('step', 'job_id kind name token at until outcome value'),
+	('step', 'job_id kind name token at until outcome value bytes'),
 	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures unique_started enqueued_by token started worker group_lease batch steps crashes crashed_attempts'),
 	('history_far', 'id token created started finished expiry queue_id attempt max_attempts priority state name group_key unique_key worker payload headers result progress failures enqueued_by batch steps crashes')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1', 'the history tables are alike')

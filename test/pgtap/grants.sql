@@ -195,6 +195,8 @@ INSERT INTO expected VALUES
 	('verify', 'x', NULL, NULL),
 	('_settings_changed', 'x', NULL, NULL),
 	('_receive_job', 'x', NULL, NULL),
+	('_check_subscription', 'x', NULL, NULL),
+	('_outboxes', 'x', NULL, NULL),
 	('_handlers_changed', 'x', NULL, NULL),
 	('_grant_new_functions', 'x', NULL, NULL),
 	('_register_database', 'x', NULL, NULL);

@@ -275,7 +275,7 @@ sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
 sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");
 sql("INSERT INTO jobq.step SELECT 1, kind, name, token, at FROM jobq.step WHERE job_id = $gone"); # as a signal leaves it whose job has ended meanwhile
-sql(q{INSERT INTO jobq.outbox (source, id, created, received, error) SELECT gen_random_uuid(), n, now(), now() - n * interval '9 days', CASE n WHEN 5 THEN 'refused' END
+sql(q{INSERT INTO jobq.outbox (sender, source, id, created, received, error) SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days', CASE n WHEN 5 THEN 'refused' END
 	FROM generate_series(1, 5) n});
 sql(q{UPDATE jobq.step SET at = now() - interval '2 hours' WHERE kind = 'w'});
 $node->restart;

@@ -37,12 +37,20 @@ my $connection = $app->connstr('postgres') . ' user=receiver';
 
 sub connect_both
 {
-	sql("SELECT jobq.receive_outbox(\$c\$$connection\$c\$)");
+	sql("SELECT jobq.receive_outbox(\$c\$$connection\$c\$, 'shop')");
 	app('SELECT jobq.publish_outbox()');
 	return;
 }
 app(q{SELECT jobq.enqueue('orders', '"before"')});
-sql(q{SELECT jobq.create_queue('orders')});
+sql('CREATE ROLE shop');
+
+sub create_queue
+{
+	my ($name) = @_;
+	sql("SELECT jobq.create_queue('$name'); SELECT jobq.grant_queue('$name', 'shop', '{enqueue}')");
+	return;
+}
+create_queue('orders');
 connect_both();
 arrived('a job from before the setup', 1);
 my $open = JobqSession->new($app);
@@ -99,12 +107,12 @@ subtest 'the order of the commits' => sub {
 subtest 'a job that is refused' => sub {
 	app(q{SELECT jobq.enqueue('unknown', '"kept"'); SELECT jobq.enqueue('orders', '"after it"')});
 	arrived('does not stop the others', 2);
-	is(sql(q{SELECT queue, payload, error, job_id FROM jobq.outbox WHERE error IS NOT NULL}), 'unknown|"kept"|queue "unknown" does not exist|', 'is kept');
+	is(sql(q{SELECT queue, payload, error, job_id FROM jobq.outbox WHERE error IS NOT NULL}), 'unknown|"kept"|permission denied for queue "unknown"|', 'is kept');
 	like(sql('SELECT jobq.metrics()'), qr/^jobq_outbox_refused 1$/m, 'metrics() counts it');
 	app(q{SELECT jobq.enqueue('orders', '"never valid"', priority => 100000)});
 	arrived('nor does one that can never be enqueued', 1);
 	is(sql('SELECT jobq.retry_outbox()'), '0', 'cannot be enqueued yet');
-	sql(q{SELECT jobq.create_queue('unknown')});
+	create_queue('unknown');
 	is(sql('SELECT jobq.retry_outbox()'), '1', 'is enqueued again');
 	is(sql(q{SELECT payload FROM jobq.dequeue('unknown')}), '"kept"', 'as it was');
 	is(sql(q{SELECT payload FROM jobq.outbox WHERE error IS NOT NULL}), '"never valid"', 'and the other one is still there');
@@ -193,7 +201,7 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 	app(q{SELECT jobq.enqueue('restored', '"refused"')});
 	arrived('a job that is refused', 1);
 	is(sql('SELECT count(*) FROM jobq.outbox WHERE id = (SELECT id FROM jobq.outbox WHERE error IS NOT NULL)'), '2', 'has the number of an older one');
-	sql(q{SELECT jobq.create_queue('restored')});
+	create_queue('restored');
 	is(sql('SELECT jobq.retry_outbox()'), '1', 'and is enqueued again');
 	is(sql('SELECT job_id FROM jobq.outbox GROUP BY 1 HAVING count(job_id) > 1'), '', 'which leaves the older one as it is');
 	app(q{SELECT jobq.enqueue('orders', '"new second"', after => ARRAY[jobq.enqueue('orders', '"new first"')])});

@@ -22,7 +22,7 @@ my $at = join ', ', map { "'" . $far->connstr($_) =~ s/'/''/gr . "'" } @db;
 sql("CREATE SCHEMA jobq_far; CREATE EXTENSION jobq_router SCHEMA jobq_far CASCADE; SELECT jobq_router.set_shards(ARRAY[$at])");
 # The owner of the queue is no superuser.
 $_->safe_psql('postgres', 'CREATE ROLE seller LOGIN') for $app, $far;
-$far->safe_psql($_, q{SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue,consume}')}) for @db;
+$far->safe_psql($_, q{SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue}')}) for @db;
 sql(q{GRANT USAGE ON SCHEMA jobq TO seller; GRANT EXECUTE ON FUNCTION jobq.create_queue TO seller; GRANT CREATE ON SCHEMA public TO seller});
 sql(q{SET SESSION AUTHORIZATION seller; SELECT jobq.create_queue('orders/2'); SELECT jobq_router.relay('orders/2', 4)});
 sql('CREATE TABLE orders (id int)');
@@ -45,7 +45,7 @@ becomes("SELECT state = 'completed' FROM jobq.job($single)", 'a job with one att
 my ($there) = grep { $_ } map { $far->safe_psql($_, q{SELECT concat_ws(' ', payload, max_attempts) FROM jobq.dequeue('orders/2')}) } @db;
 is($there, '"single" 1', 'and still has one');
 $far->safe_psql($_, q{SELECT jobq.drop_queue('orders/2', force => true); SELECT jobq.create_queue('orders/2');
-	SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue,consume}')}) for @db;
+	SELECT jobq.grant_queue('orders/2', 'seller', '{enqueue}')}) for @db;
 
 sub arrived
 {

@@ -1,0 +1,77 @@
+-- The limits of JSON hold for its text, which is what a worker gets.
+\i sql/include/setup.sql
+
+SELECT jobq.create_queue('q', max_payload_bytes => 1000, lease => '1 hour');
+
+-- 1e2000 takes 12 bytes as jsonb.
+\set VERBOSITY default
+SELECT jobq.enqueue('q', '1e2000');
+\set VERBOSITY sqlstate
+
+-- Each function that stores JSON refuses a long text and a deep value.
+SELECT jobq.create_queue('roomy', lease => '1 hour');
+SELECT count(jobq.enqueue('roomy')) FROM generate_series(1, 2);
+SELECT job_id AS job, token FROM jobq.dequeue('roomy') \gset
+SELECT job_id AS waiting FROM jobq.jobs WHERE state = 'ready' \gset
+SELECT first FROM jobq.once('key');
+
+CREATE FUNCTION answer(statement text, value jsonb) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+	status text;
+BEGIN
+	EXECUTE 'SELECT ' || statement INTO status USING value;
+	RETURN status;
+EXCEPTION WHEN OTHERS THEN
+	RETURN SQLSTATE;
+END
+$$;
+SELECT left(statement, 64) AS statement,
+	answer(s, ('{"a": [' || repeat('1e131071,', 9000) || '0]}')::jsonb) AS large,
+	answer(s, ('{"a": "' || repeat('\u0001', 200000) || '"}')::jsonb) AS escaped,
+	answer(s, (repeat('{"a": ', 1001) || '0' || repeat('}', 1001))::jsonb) AS deep
+FROM unnest(ARRAY[
+		$$jobq.enqueue('roomy', $1)$$,
+		$$jobq.enqueue('roomy', headers => $1)$$,
+		$$jobq.open_batch('roomy', $1)$$,
+		$$status FROM jobq.enqueue_many('roomy', '[]' || $1)$$,
+		$$status FROM jobq.enqueue_many('roomy', '[1]', headers => '[]' || $1)$$,
+		$$jobq._enqueue_relayed('k', 'roomy', $1, NULL, NULL, NULL, NULL, NULL, NULL, NULL)$$,
+		$$jobq.schedule('s', '* * * * *', 'roomy', $1)$$,
+		$$jobq.alter_job(%3$s, $1)$$,
+		$$jobq.signal(%3$s, 'go', $1)$$,
+		$$jobq.progress(%1$s, %2$s, $1)$$,
+		$$jobq.step(%1$s, %2$s, 'one', $1)$$,
+		$$jobq.complete(%1$s, %2$s, $1)$$,
+		$$status FROM jobq.complete_many('{%1$s}', '{%2$s}', '[]' || $1)$$,
+		$$job_id FROM jobq.complete_and_dequeue(%1$s, %2$s, 'roomy', $1)$$,
+		$$jobq.once_done('key', $1)$$]) statement,
+	format(statement, :job, :token, :waiting) s;
+
+-- The results of steps count together with their text: 16 times 262,144 bytes hold 32 of these.
+SELECT answer(format($$jobq.step(%s, %s, 'n%s', $1)$$, :job, :token, n), '1e131070') AS answer,
+	count(*)
+FROM generate_series(1, 40) n GROUP BY 1 ORDER BY 1;
+
+-- The size is exact, whatever the value is made of. Each value here is padded, so that its text is
+-- longer than its jsonb. It fits into as many bytes as its text has, and not into one less.
+CREATE FUNCTION fits(value jsonb, bytes int) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM jobq.alter_queue('q', max_payload_bytes => bytes);
+	RETURN status = 'inserted' FROM jobq.enqueue_many('q', jsonb_build_array(value));
+END
+$$;
+SELECT count(*) AS values, string_agg(v, ' ') FILTER (
+	WHERE NOT fits(padded, octet_length(padded::text)) OR fits(padded, octet_length(padded::text) - 1)) AS wrong
+FROM (
+		SELECT sign || digits || 'e' || exponent
+		FROM unnest('{"",-}'::text[]) sign, unnest('{0,0.00,1,12.5,999,1000.0001}'::text[]) digits,
+			unnest('{-16000,-257,-64,-63,-4,-1,0,1,3,255,256,9000}'::int[]) exponent
+		UNION ALL SELECT to_jsonb(string_agg(chr(c), ''))::text FROM generate_series(1, 300) c
+		UNION ALL SELECT jsonb_object_agg(E'"\n' || n, jsonb_build_array(n, 'a', n / 7.0))::text
+			FROM generate_series(1, 100) n
+		UNION ALL VALUES ('[]'), ('{}'), ('""'), ('[[], {}, true, false, null, {"": [[1]]}]')
+	) a (v),
+	jsonb_build_array(v::jsonb, 1e9000) padded;
+SELECT fits('1e99', 100), fits('1e99', 99);
+
+SELECT * FROM jobq.verify();

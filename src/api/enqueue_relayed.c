@@ -1,0 +1,73 @@
+/*-------------------------------------------------------------------------
+ *
+ * enqueue_relayed.c
+ *		jobq._enqueue_relayed(): enqueues on a shard the job that a relay brings, once.
+ *
+ * A relay repeats its call if it does not know the outcome. So the shard keeps the key of each job,
+ * with the id that the job has got. A role that could write such a key would make the job vanish.
+ * So the keys belong to the role that calls, and once() cannot reach them.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "miscadmin.h"
+#include "utils/fmgrprotos.h"
+#include "utils/numeric.h"
+
+#include "api/enqueue.h"
+#include "api/once.h"
+#include "base/args.h"
+#include "cache/installation.h"
+
+PG_FUNCTION_INFO_V1(jobq_enqueue_relayed);
+
+#define KEEP_KEYS (3 * USECS_PER_DAY)
+
+/* The arguments of enqueue() that follow the key, in their order. */
+static const int relayed[] = {ARG_QUEUE,        ARG_PAYLOAD,    ARG_NAME,
+							  ARG_PRIORITY,     ARG_GROUP_KEY,  ARG_UNIQUE_KEY,
+							  ARG_MAX_ATTEMPTS, ARG_EXPIRES_IN, ARG_HEADERS};
+
+/* Calls enqueue() with the arguments of _enqueue_relayed(), and returns the id of the job. */
+static int64
+enqueue_as_asked(FunctionCallInfo fcinfo)
+{
+	LOCAL_FCINFO(call, ARG_GROUP_LEASE + 1);
+
+	InitFunctionCallInfoData(*call, NULL, ARG_GROUP_LEASE + 1, InvalidOid, NULL, NULL);
+	for (int i = 0; i < call->nargs; i++)
+		call->args[i] = (NullableDatum){.isnull = true};
+	for (int i = 0; i < lengthof(relayed); i++)
+		call->args[relayed[i]] = fcinfo->args[i + 1];
+	return DatumGetInt64(enqueue_one(call, "enqueue", false));
+}
+
+/*
+ * _enqueue_relayed(key, queue, ..): returns the id of the job. If the current user has passed this
+ * key in the last three days, enqueues nothing and returns the same id again.
+ *
+ * Errors: those of enqueue() and of once().
+ */
+Datum
+jobq_enqueue_relayed(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("_enqueue_relayed", CALL_WRITES);
+	text *key = arg_text(fcinfo, 0, "key", JOBQ_MAX_NAME);
+	const char *role = GetUserNameFromId(GetUserId(), false);
+	JsonbValue id = {.type = jbvNumeric};
+	Jsonb *known;
+	int64 job_id;
+
+	arg_not_null(fcinfo, 0, "key");
+	if (!once_begin(db, key, role, KEEP_KEYS, &known))
+	{
+		if (known == NULL)
+			elog(ERROR, "the key of a relayed job has no id");
+		return DirectFunctionCall1(jsonb_int8, JsonbPGetDatum(known));
+	}
+	job_id = enqueue_as_asked(fcinfo);
+	id.val.numeric = int64_to_numeric(job_id);
+	once_store(db, key, role, JsonbValueToJsonb(&id));
+	PG_RETURN_INT64(job_id);
+}

@@ -1,0 +1,173 @@
+/*-------------------------------------------------------------------------
+ *
+ * json_size.c
+ *		The limits of JSON values, which hold for their text, too.
+ *
+ * Clients get a value as text, which can be much longer than the jsonb. The number 1e131071 takes
+ * 12 bytes and has 131,072 digits. So the size of a value is that of its jsonb or that of its text,
+ * whichever is greater.
+ *
+ * Each enqueue measures its payload. So this file computes the length of the text without making
+ * it, from the format of jsonb and numeric on disk. This format cannot change, because pg_upgrade
+ * keeps the data files.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "base/compat.h"
+#include "base/json_size.h"
+
+/* The longest text of a byte in a string, as in \u0001. */
+#define ESCAPED_BYTES 6
+
+/* What the text of a value that nests too deep counts as. */
+#define TOO_DEEP PG_INT64_MAX
+
+/* Returns the nth word of a number, which need not be aligned. */
+static inline int16
+word_at(const char *data, int n)
+{
+	int16 word;
+
+	memcpy(&word, data + n * sizeof(word), sizeof(word));
+	return word;
+}
+
+/*
+ * Returns the length of the text of a number. Its first word has the sign and the number of decimal
+ * places. The weight follows, or is in that word, too (numeric.c). Then come the digits in base
+ * 10,000, of which weight + 1 are before the decimal point.
+ */
+static int64
+number_length(const char *numeric)
+{
+	const char *data = VARDATA_ANY(numeric);
+	int header = word_at(data, 0);
+	bool is_short = (header & 0x8000) != 0;
+	int places = is_short ? (header & 0x1F80) >> 7 : header & 0x3FFF;
+	int weight = is_short ? (header & 0x3F) - (header & 0x40) : word_at(data, 1);
+	int digits = is_short ? 1 : 2;
+	int64 length = 1;
+
+	/* Zero has no digits. */
+	if (weight >= 0 && VARSIZE_ANY_EXHDR(numeric) > digits * sizeof(int16))
+	{
+		int first = word_at(data, digits);
+
+		length += 4 * weight + (first >= 10) + (first >= 100) + (first >= 1000);
+	}
+	if (header & (is_short ? 0x2000 : 0x4000))
+		length++; /* the minus sign */
+	return places > 0 ? length + 1 + places : length;
+}
+
+/* Returns the length of the text of a string, as escape_json() writes it. */
+static int64
+string_length(const char *string, uint32 bytes)
+{
+	int64 length = (int64) bytes + 2;
+
+	for (uint32 i = 0; i < bytes; i++)
+	{
+		unsigned char c = (unsigned char) string[i];
+
+		if (c == '"' || c == '\\')
+			length++;
+		else if (c < ' ')
+			length += c >= '\b' && c <= '\r' && c != '\v' ? 1 : ESCAPED_BYTES - 1;
+	}
+	return length;
+}
+
+/*
+ * Returns the length of the text of an array or object at this level, or TOO_DEEP. Without exact,
+ * it does not read the strings, and returns the most that the length can be.
+ */
+static int64
+text_length(const JsonbContainer *container, int level, bool exact)
+{
+	uint32 entries = JsonContainerSize(container) * (JsonContainerIsObject(container) ? 2 : 1);
+	const char *data = (const char *) &container->children[entries];
+	uint32 end = 0;
+
+	/* Two brackets, and two bytes between the entries: a comma or a colon, and a space. */
+	int64 length = JsonContainerIsScalar(container) ? 0 : 2 * (int64) Max(entries, 1);
+
+	if (level > JOBQ_MAX_JSON_DEPTH)
+		return TOO_DEEP;
+	for (uint32 i = 0; i < entries; i++)
+	{
+		JEntry entry = container->children[i];
+		uint32 start = end;
+
+		JBE_ADVANCE_OFFSET(end, entry);
+		if (JBE_ISSTRING(entry))
+			length += exact ? string_length(data + start, end - start)
+							: 2 + ESCAPED_BYTES * (int64) (end - start);
+		else if (JBE_ISNUMERIC(entry))
+			length += number_length(data + INTALIGN(start));
+		else if (JBE_ISCONTAINER(entry))
+		{
+			int64 inner =
+				text_length((const JsonbContainer *) (data + INTALIGN(start)), level + 1, exact);
+
+			if (inner == TOO_DEEP)
+				return TOO_DEEP;
+			length += inner;
+		}
+		else
+			length += JBE_ISBOOL_FALSE(entry) ? strlen("false") : strlen("true");
+	}
+	return length;
+}
+
+/* Returns the size of a value in bytes. One that nests too deep has the size of its jsonb. */
+int64
+json_size(const Jsonb *json)
+{
+	int64 length = text_length(&json->root, 1, true);
+
+	return Max((int64) VARSIZE(json) - VARHDRSZ, length == TOO_DEEP ? 0 : length);
+}
+
+/* Returns whether a value has at most max_bytes, and at most JOBQ_MAX_JSON_DEPTH levels. */
+JsonFit
+json_fit(const Jsonb *json, int32 max_bytes)
+{
+	int64 most;
+
+	if (VARSIZE(json) - VARHDRSZ > max_bytes)
+		return JSON_TOO_LARGE;
+	most = text_length(&json->root, 1, false);
+	if (most <= max_bytes)
+		return JSON_FITS;
+	if (most == TOO_DEEP)
+		return JSON_TOO_DEEP;
+	return json_size(json) <= max_bytes ? JSON_FITS : JSON_TOO_LARGE;
+}
+
+/*
+ * Raises JQ004 if a value has more than max_bytes, and 22023 if it nests too deep. what is the name
+ * of the argument. queue is the name of the queue whose limit this is, or NULL.
+ */
+void
+json_check(const Jsonb *json, int32 max_bytes, const char *what, const char *queue)
+{
+	JsonFit fit = json_fit(json, max_bytes);
+
+	if (fit == JSON_TOO_DEEP)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s nests deeper than %d levels", what, JOBQ_MAX_JSON_DEPTH)));
+	if (fit == JSON_TOO_LARGE)
+		ereport(ERROR,
+				(errcode(ERRCODE_JOBQ_PAYLOAD_TOO_LARGE),
+				 queue ? errmsg("%s is too large for queue \"%s\"", what, queue)
+					   : errmsg("%s is too large", what),
+				 errdetail("It takes " INT64_FORMAT " bytes%s; at most %d are allowed.",
+						   json_size(json),
+						   json_size(json) > VARSIZE(json) - VARHDRSZ ? " as text" : "", max_bytes),
+				 queue ? errhint("Store the data elsewhere and enqueue a reference to it, "
+								 "or raise the queue's max_payload_bytes.")
+					   : errhint("Store the data elsewhere, and a reference to it here.")));
+}

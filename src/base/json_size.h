@@ -1,0 +1,23 @@
+/* json_size.h: the limits of JSON values, which hold for their text, too */
+#ifndef JOBQ_JSON_SIZE_H
+#define JOBQ_JSON_SIZE_H
+
+#include "jobq.h"
+
+#include "utils/jsonb.h"
+
+/* The deepest nesting of a value. Many JSON parsers refuse values that nest deeper. */
+#define JOBQ_MAX_JSON_DEPTH 1000
+
+typedef enum JsonFit
+{
+	JSON_FITS,
+	JSON_TOO_LARGE,
+	JSON_TOO_DEEP
+} JsonFit;
+
+extern int64 json_size(const Jsonb *json);
+extern JsonFit json_fit(const Jsonb *json, int32 max_bytes);
+extern void json_check(const Jsonb *json, int32 max_bytes, const char *what, const char *queue);
+
+#endif

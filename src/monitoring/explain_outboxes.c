@@ -1,0 +1,133 @@
+/*-------------------------------------------------------------------------
+ *
+ * explain_outboxes.c
+ *		The part of problems() about outboxes: those that stand still, and jobs that were refused.
+ *
+ * When the process of a subscription fails, the server starts it again, and it meets the same row.
+ * If it fails at once, it is hardly ever connected. If it takes long to fail, it is nearly always
+ * connected, but then it is young and in the middle of a transaction.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/timestamp.h"
+
+#include "cache/privileges.h"
+#include "cache/spi.h"
+#include "monitoring/explain_outboxes.h"
+
+/* The columns of the statement. */
+enum
+{
+	COLUMN_NAME = 1,
+	COLUMN_ROLE,
+	COLUMN_ENABLED,
+	COLUMN_CONNECTED,
+	COLUMN_ERRORS,
+	COLUMN_STARTED,
+	COLUMN_BUSY_SINCE,
+	COLUMN_REFUSED,
+	COLUMN_REFUSED_SINCE
+};
+
+/* Returns a column of an outbox, or 0 if it is null. */
+static Datum
+column(uint64 row, int number)
+{
+	bool isnull;
+	Datum value = spi_value(row, number, &isnull);
+
+	return isnull ? (Datum) 0 : value;
+}
+
+/* Returns true if the outbox can enqueue to one of these queues. */
+static bool
+feeds_queue(uint64 row, const QueueStats *readable, int n)
+{
+	Datum name = column(row, COLUMN_ROLE);
+	Oid role = name ? get_role_oid(TextDatumGetCString(name), true) : InvalidOid;
+
+	for (int i = 0; i < n && OidIsValid(role); i++)
+		if (privileges_of(readable[i].queue, role) & PRIVILEGE_ENQUEUE)
+			return true;
+	return false;
+}
+
+/* Returns why no jobs arrive from an outbox, or NULL if they do. */
+static const char *
+obstacle(uint64 row, int64 min_wait)
+{
+	TimestampTz now = GetCurrentTimestamp();
+	TimestampTz busy_since = DatumGetTimestampTz(column(row, COLUMN_BUSY_SINCE));
+	bool restarted = DatumGetInt64(column(row, COLUMN_ERRORS)) > 0 &&
+					 now - DatumGetTimestampTz(column(row, COLUMN_STARTED)) < min_wait;
+
+	if (!DatumGetBool(column(row, COLUMN_ENABLED)))
+		return "its subscription is disabled";
+	if (!DatumGetBool(column(row, COLUMN_CONNECTED)))
+		return "it is not connected, or it fails at a job. The log of the server says why";
+	if (busy_since == 0 || now - busy_since < USECS_PER_SEC)
+		return NULL;
+	if (restarted)
+		return "it has failed, and is trying a transaction again. The log of the server says why";
+	return now - busy_since >= min_wait ? "it has not finished a transaction for long" : NULL;
+}
+
+static void
+explain_outbox(ReasonList *list, uint64 row, int64 min_wait)
+{
+	char *name = TextDatumGetCString(column(row, COLUMN_NAME));
+	const char *why = obstacle(row, min_wait);
+	int64 refused = DatumGetInt64(column(row, COLUMN_REFUSED));
+
+	if (why)
+	{
+		reason_add(list, "outbox_stalled", "No jobs arrive from outbox \"%s\", because %s.", name,
+				   why);
+		list->reasons[list->n - 1].key = name;
+		list->reasons[list->n - 1].since = DatumGetTimestampTz(column(row, COLUMN_BUSY_SINCE));
+	}
+	if (refused > 0)
+	{
+		reason_add(list, "outbox_refused",
+				   INT64_FORMAT " job%s of outbox \"%s\" could not be enqueued. The table"
+								" jobq.outbox has the errors. Correct the cause, then call"
+								" jobq.retry_outbox().",
+				   refused, refused == 1 ? "" : "s", name);
+		list->reasons[list->n - 1].key = name;
+		list->reasons[list->n - 1].jobs = refused;
+		list->reasons[list->n - 1].since = DatumGetTimestampTz(column(row, COLUMN_REFUSED_SINCE));
+	}
+}
+
+/*
+ * Adds the problems of the outboxes that concern the current user, who may read these n queues.
+ * Counts 10,000 refused jobs at most. The caller is not in a scope of spi_begin().
+ */
+void
+explain_outboxes(ReasonList *list, const QueueStats *readable, int n, int64 min_wait)
+{
+	static SpiStatement find = {
+		.sql = "SELECT o.*, r.jobs, r.since FROM jobq._outboxes() o"
+			   " LEFT JOIN (SELECT r.sender, count(*) AS jobs, min(r.received) AS since"
+			   " FROM (SELECT r.sender, r.received FROM jobq.outbox r WHERE r.error IS NOT NULL"
+			   " ORDER BY r.received LIMIT 10000) r GROUP BY 1) r ON r.sender = o.name",
+		.result = SPI_OK_SELECT};
+	static SpiStatement any = {.sql = "SELECT FROM jobq.outbox_sender LIMIT 1",
+							   .result = SPI_OK_SELECT};
+	bool reads_all = privileges_has(NULL, PRIVILEGES_READ);
+	SpiScope scope;
+	uint64 outboxes;
+
+	spi_begin(&scope);
+	outboxes = spi_run(&any, NULL, NULL) > 0 ? spi_run(&find, NULL, NULL) : 0;
+	MemoryContextSwitchTo(scope.caller);
+	for (uint64 row = 0; row < outboxes; row++)
+		if (reads_all || feeds_queue(row, readable, n))
+			explain_outbox(list, row, min_wait);
+	spi_end(&scope);
+}

@@ -1,0 +1,10 @@
+/* explain_outboxes.h: the part of problems() about the jobs of other databases */
+#ifndef JOBQ_EXPLAIN_OUTBOXES_H
+#define JOBQ_EXPLAIN_OUTBOXES_H
+
+#include "monitoring/queue_stats.h"
+#include "monitoring/reason.h"
+
+extern void explain_outboxes(ReasonList *list, const QueueStats *readable, int n, int64 min_wait);
+
+#endif

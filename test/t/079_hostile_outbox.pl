@@ -1,0 +1,169 @@
+# The owner of an application's database sends what it likes by its outbox. It can enqueue to the
+# queues of its role, and can stop only its own jobs. The three databases stand for three servers.
+use strict;
+use warnings;
+
+use Jobq;
+use JobqSession;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('hostile', init => [ allows_streaming => 'logical' ], conf => "wal_retrieve_retry_interval = 200ms\n");
+
+# Each application has a database, a role and a queue with its name.
+for my $app (qw(shop evil))
+{
+	sql("CREATE ROLE $app LOGIN REPLICATION; SELECT jobq.create_queue('$app'); SELECT jobq.grant_queue('$app', '$app', '{enqueue}')");
+	sql("CREATE DATABASE $app OWNER $app");
+	app($app, slurp_file('tools/jobq-outbox.sql'));
+}
+
+sub app
+{
+	my ($app, $statements) = @_;
+	return sql("SET SESSION AUTHORIZATION $app; $statements", $app);
+}
+
+sub receive
+{
+	my ($app) = @_;
+	return "SELECT jobq.receive_outbox(\$c\$" . $node->connstr($app) . " user=$app\$c\$, '$app', 'jobq_outbox_$app')";
+}
+
+sub connect_both
+{
+	my ($app) = @_;
+	sql(receive($app));
+	app($app, "SELECT jobq.publish_outbox('jobq_outbox_$app')");
+	return;
+}
+
+sub state_of { return (sqlstate_of($node, @_))[0]; }
+
+# Waits until all that an application has sent so far was applied.
+my $marks = 0;
+sub applied
+{
+	my ($app) = @_;
+	$marks++;
+	app($app, "SELECT jobq.enqueue('$app', '$marks', 'mark')");
+	return poll_until("the jobs of $app arrive", "SELECT count(*) = 1 FROM jobq.jobs WHERE name = 'mark' AND payload = '$marks'");
+}
+
+my $stalled = q{SELECT coalesce(string_agg(key, ' '), '') FROM jobq.problems() WHERE kind = 'outbox_stalled'};
+
+# Follows the manual to get rid of what has stopped the outbox of evil.
+sub repair
+{
+	sql('ALTER SUBSCRIPTION jobq_outbox_evil DISABLE');
+	poll_until('the slot is dropped', sub { return state_of(q{SELECT pg_drop_replication_slot('jobq_outbox_evil')}, 'evil') eq '00000' });
+	app('evil', q{ALTER PUBLICATION jobq_outbox SET (publish = 'insert'); DELETE FROM jobq.outbox});
+	connect_both('evil');
+	return applied('evil');
+}
+
+connect_both('shop');
+applied('shop');
+my $source = app('shop', 'SELECT source FROM jobq.outbox');
+
+subtest 'to write to other tables' => sub {
+	sql('CREATE TABLE account (name text)');
+	app('evil', 'CREATE TABLE account (name text); ALTER PUBLICATION jobq_outbox ADD TABLE account');
+	is(state_of(receive('evil')), '42501', 'a publication with another table is refused');
+	is(sql(q{SELECT count(*) FROM pg_subscription WHERE subname = 'jobq_outbox_evil'}), 0, 'and leaves no subscription');
+	app('evil', 'ALTER PUBLICATION jobq_outbox DROP TABLE account');
+	connect_both('evil');
+	app('evil', q{ALTER PUBLICATION jobq_outbox ADD TABLE account});
+	is(state_of('ALTER SUBSCRIPTION jobq_outbox_evil REFRESH PUBLICATION'), '42501', 'a refresh does not add the table either');
+	app('evil', q{INSERT INTO account VALUES ('intruder'); ALTER PUBLICATION jobq_outbox DROP TABLE account});
+	applied('evil');
+	is(sql('SELECT count(*) FROM account'), 0, 'its rows do not arrive');
+};
+
+subtest 'to enqueue to the queue of another application' => sub {
+	sql(q{SELECT jobq.enqueue('shop', '"mine"', unique_key => 'k')});
+	app('evil', q{SELECT jobq.enqueue('shop', '"theirs"', unique_key => 'k', on_conflict => 'replace')});
+	applied('evil');
+	is(sql('SELECT error FROM jobq.outbox WHERE error IS NOT NULL'), 'permission denied for queue "shop"', 'the job is refused');
+	is(sql('SELECT jobq.retry_outbox(), current_user = session_user'), '0|t', 'also when a superuser retries it');
+	is(sql(q{SELECT payload FROM jobq.jobs WHERE unique_key = 'k'}), '"mine"', 'and replaces nothing');
+	is(sql(q{SELECT key, jobs FROM jobq.problems() WHERE kind = 'outbox_refused'}), 'jobq_outbox_evil|1', 'problems() shows it');
+	sql('SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL');
+};
+
+subtest 'to pass for another application' => sub {
+	app('evil', qq{ALTER TABLE jobq.outbox ADD sender text NOT NULL DEFAULT 'jobq_outbox_shop', ADD received timestamptz DEFAULT now(), ADD job_id bigint DEFAULT 1;
+		INSERT INTO jobq.outbox (source, id, created, queue, payload, options) OVERRIDING SYSTEM VALUE
+		VALUES ('$source', 100, date_trunc('day', now()), 'evil', '"forged"', '{}'), ('$source', 101, now(), 'evil', '"spy"', '{"after": [1]}')});
+	applied('evil');
+	is(sql('SELECT DISTINCT sender FROM jobq.outbox WHERE id >= 100'), 'jobq_outbox_evil', 'a row does not choose its sender');
+	like(sql('SELECT error FROM jobq.outbox WHERE id = 101'), qr/\b0\b/, 'it does not find the jobs of the other one');
+	my $created = app('evil', 'SELECT created FROM jobq.outbox WHERE id = 100');
+	app('shop', qq{INSERT INTO jobq.outbox (id, created, queue, payload, options) OVERRIDING SYSTEM VALUE VALUES (100, '$created', 'shop', '"real"', '{}');
+		SELECT jobq.enqueue('shop', '"next"', after => '{100}')});
+	applied('shop');
+	is( sql(q{SELECT f.payload FROM jobq.jobs s JOIN jobq.dependencies d USING (job_id) JOIN jobq.jobs f ON f.job_id = d.on_job WHERE s.payload = '"next"'}),
+		'"real"', 'the job whose key it has taken arrives, and is the one that others wait for');
+	sql('SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL');
+};
+
+subtest 'to change what the server knows of other applications' => sub {
+	my $known = q{SELECT md5(string_agg(o::text, '' ORDER BY id)) FROM jobq.outbox o WHERE sender = 'jobq_outbox_shop'};
+	my $before = sql($known);
+	my $created = app('shop', 'SELECT created FROM jobq.outbox WHERE id = 100');
+
+	app('evil', 'ALTER TABLE jobq.outbox DROP received, DROP CONSTRAINT outbox_pkey, ADD PRIMARY KEY (source, id, created, sender)');
+	for my $change ('UPDATE jobq.outbox SET job_id = 2', 'DELETE FROM jobq.outbox', 'TRUNCATE jobq.outbox')
+	{
+		my ($verb) = $change =~ /(\w+)/;
+		my $offset = -s $node->logfile;
+		app('evil', qq{DELETE FROM jobq.outbox;
+			INSERT INTO jobq.outbox (source, id, created, queue, payload, options) OVERRIDING SYSTEM VALUE VALUES ('$source', 100, '$created', 'evil', '0', '{}');
+			ALTER PUBLICATION jobq_outbox SET (publish = 'insert, $verb'); $change});
+		becomes(sub { return slurp_file($node->logfile, $offset) =~ /has sent $verb, but it can only insert jobs/ }, "$verb is refused");
+		repair();
+	}
+	is(sql($known), $before, 'the rows are as they were');
+};
+
+subtest 'to send what the server cannot read' => sub {
+	my $large = q{('{"a": [' || repeat('1e131071,', 9000) || '0]}')::jsonb};
+	my $deep = q{(repeat('[', 1001) || repeat(']', 1001))::jsonb};
+	my %refused = (
+		"'evil', $large" => 'JQ004',
+		"'evil', headers => $large" => 'JQ004',
+		q{'evil', to_jsonb(repeat(chr(1), 3000000))} => 'JQ004',
+		q{'evil', group_key => repeat(chr(1), 3000000)} => 'JQ004',
+		q{repeat('q', 129)} => '22023',
+		"'evil', $deep" => '22023',
+		"'evil', $deep -> 0" => '00000');
+	is(state_of("SELECT jobq.enqueue($_)", 'evil'), $refused{$_}, $_) for sort keys %refused;
+	app('evil', q{SELECT jobq.enqueue('evil', '[1e131071, 1e131071, 1e131071]')});
+	applied('evil');
+	like(sql('SELECT error FROM jobq.outbox WHERE error IS NOT NULL'), qr/^payload is too large/, 'the limit of the queue holds here');
+
+	is(sql($stalled), '', 'outboxes that work are no problem');
+	app('evil', q{ALTER TABLE jobq.outbox ALTER payload TYPE text; INSERT INTO jobq.outbox (queue, payload, options) VALUES ('evil', 'no JSON', '{}')});
+	becomes("SELECT ($stalled) = 'jobq_outbox_evil'", 'problems() shows the outbox that stands still');
+	ok(applied('shop'), 'the other one continues');
+	sql('ALTER SUBSCRIPTION jobq_outbox_evil DISABLE');
+	sql(qq{CREATE ROLE ${_}_worker; SELECT jobq.grant_queue('$_', '${_}_worker', '{consume}')}) for qw(shop evil);
+	is(sql("SET ROLE evil_worker; $stalled"), 'jobq_outbox_evil', 'the workers that wait for its jobs see it');
+	is(sql("SET ROLE shop_worker; $stalled"), '', 'and other tenants do not');
+	ok(repair(), 'it continues without the row');
+};
+
+subtest 'an outbox that is connected, but does not get on' => sub {
+	my $locker = JobqSession->new($node);
+	$locker->query(q{BEGIN; SELECT jobq.enqueue('shop', unique_key => 'held')});
+	app('shop', q{SELECT jobq.enqueue('shop', unique_key => 'held')});
+	becomes(q{SELECT array_agg(key) = '{jobq_outbox_shop}' FROM jobq.problems('0') WHERE kind = 'outbox_stalled'}, 'shows in problems(), too');
+	sql(q{SELECT pg_cancel_backend(pid) FROM pg_stat_subscription WHERE subname = 'jobq_outbox_shop'});
+	becomes(q{SELECT count(*) = 1 FROM jobq.problems('1 hour') WHERE key = 'jobq_outbox_shop' AND message LIKE '%it has failed%'},
+		'and before min_wait if it has failed there');
+	$locker->close;
+	applied('shop');
+};
+
+verify_ok($node);
+done_testing();

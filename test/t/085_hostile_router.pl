@@ -1,0 +1,94 @@
+# Roles without privileges try to become other roles through a router, and tenants try to make the
+# relayed jobs of others vanish. The shard trusts the router, as it does with peer or a certificate.
+use strict;
+use warnings;
+
+use Jobq;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('hostile', conf => "jobq.rescan_interval = 1s\n");
+need_extension('plproxy', $node);
+
+my $superuser = sql('SELECT current_user');
+my $shard = $node->connstr('shard') =~ s/'//gr;
+
+# Returns the SQLSTATE of statements that a role runs.
+sub state_as
+{
+	my ($role, $statements, $db) = @_;
+	return (sqlstate_of($node, "SET SESSION AUTHORIZATION $role; $statements", $db))[0];
+}
+
+# The database postgres is the router, and has jobq itself. mallory owns it.
+sql('CREATE DATABASE shard');
+sql(q{CREATE ROLE mallory LOGIN; CREATE ROLE seller LOGIN; ALTER DATABASE postgres OWNER TO mallory});
+sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('payroll'), jobq.create_queue('mail'), jobq.create_queue('other');
+	SELECT jobq.enqueue('payroll'); SELECT jobq.grant_queue('mail', 'seller', '{enqueue}');
+	SELECT jobq.grant_queue('other', 'mallory', '{enqueue,consume}')}, 'shard');
+
+subtest 'to prepare the installation' => sub {
+	sql('CREATE SCHEMA theirs AUTHORIZATION mallory');
+	is(state_as($superuser, 'CREATE EXTENSION jobq_router SCHEMA theirs CASCADE'), '42501', 'the schema of another role is refused');
+	sql('CREATE SCHEMA far; CREATE EXTENSION jobq_router SCHEMA far CASCADE');
+	is( state_as('mallory', qq{CREATE SCHEMA plproxy;
+			CREATE FUNCTION plproxy.get_cluster_version(text) RETURNS int RETURN 1;
+			CREATE FUNCTION plproxy.get_cluster_config(text, OUT key text, OUT val text) RETURNS SETOF record LANGUAGE sql AS 'SELECT NULL, NULL LIMIT 0';
+			CREATE FUNCTION plproxy.get_cluster_partitions(text) RETURNS SETOF text LANGUAGE sql AS \$\$SELECT '$shard user=$superuser'\$\$;
+			SELECT * FROM far.dequeue('payroll')}),
+		'42501', 'a role cannot name the shards before the administrator does');
+	is(state_as($superuser, "SELECT jobq_router.set_shards(ARRAY['$_'])"), '22023', 'an address that would be the same role for all, or tell a password')
+	  for "$shard user=$superuser", "$shard password = x", "postgresql://$superuser\@localhost/shard";
+	sql("SELECT jobq_router.set_shards(ARRAY['$shard'])");
+	is(state_as('mallory', "SELECT jobq_router.set_shards(ARRAY['$shard'])"), '42501', 'only a superuser sets the addresses');
+};
+
+subtest 'to connect as another role' => sub {
+	my $mapping = 'USER MAPPING FOR CURRENT_USER SERVER jobq';
+	my $take = q{SELECT * FROM far.dequeue('payroll')};
+
+	is(state_as('mallory', $take), '42501', 'the shard refuses the role');
+	is(state_as('mallory', qq{CREATE $mapping OPTIONS ($_ '$superuser')}), '42501', "a mapping with the option $_") for 'user', '"USER"';
+	is(state_as('mallory', "DO \$\$BEGIN CREATE $mapping OPTIONS (user '$superuser'); END\$\$"), '42501', 'also in a function');
+	is(state_as('mallory', "ALTER USER MAPPING FOR PUBLIC SERVER jobq OPTIONS (user '$superuser')"), '42501', 'the mapping of all roles');
+	is(state_as('mallory', "CREATE $mapping OPTIONS (password \$\$x' dbname='none\$\$); SELECT * FROM far.dequeue('other')"),
+		'00000', 'a role can set its password, and a quote in it changes nothing else');
+	is(state_as('mallory', "ALTER $mapping OPTIONS (ADD user '$superuser')"), '42501', 'but it cannot add a user later');
+	is(state_as('mallory', 'ALTER EVENT TRIGGER jobq_router_user_mapping DISABLE'), '42501', 'nor turn the check off');
+	is(state_as('mallory', $take), '42501', 'the shard still refuses the role');
+	is(state_as($superuser, "ALTER USER MAPPING FOR mallory SERVER jobq OPTIONS (user 'seller'); DROP USER MAPPING FOR mallory SERVER jobq"),
+		'00000', 'a superuser can map a role');
+};
+
+subtest 'to have a superuser run a function' => sub {
+	# These fit the arguments better than the built-in functions do.
+	sql(qq{SET SESSION AUTHORIZATION mallory; CREATE FUNCTION public.$_ LANGUAGE plpgsql AS 'BEGIN RAISE ''hijacked''; END'})
+	  for 'cardinality(int[]) RETURNS int', 'array_remove(int[], int) RETURNS int[]', 'format(text, text) RETURNS text';
+	is(state_as($superuser, "SELECT * FROM $_"), '00000', $_)
+	  for q{far.dequeue_any('{other}')}, q{far.resume_queue('other')}, 'jobq_router.check()';
+	is( sql(q{SELECT p.oid::regprocedure FROM pg_proc p JOIN pg_language l ON l.oid = p.prolang
+			WHERE p.pronamespace IN ('far'::regnamespace, 'jobq_router'::regnamespace) AND l.lanname = 'plpgsql'
+				AND (p.proconfig @> '{"search_path=pg_catalog, pg_temp"}') IS NOT TRUE}),
+		'', 'each function in PL/pgSQL has its own search_path');
+	sql('DROP FUNCTION public.cardinality, public.array_remove, public.format');
+};
+
+subtest 'to take the keys of a relay' => sub {
+	my $relayed = q{jobq._enqueue_relayed(%s, '%s', '0', NULL, NULL, NULL, NULL, NULL, NULL, NULL)};
+	my $source = sql('SET SESSION AUTHORIZATION mallory; SELECT jobq_router.source()');
+
+	sql(q{GRANT USAGE ON SCHEMA jobq TO seller; GRANT EXECUTE ON FUNCTION jobq.create_queue TO seller;
+		SET SESSION AUTHORIZATION seller; SELECT jobq.create_queue('mail')});
+	my $keys = sql(qq{SELECT array_agg('$source ' || jobq.enqueue('mail', to_jsonb(n))) FROM generate_series(1, 5) n});
+	is( state_as('mallory', "SELECT jobq.once(k), jobq.once_done(k, '1'), " . sprintf($relayed, 'k', 'other') . " FROM unnest('$keys'::text[]) k", 'shard'),
+		'00000', 'another tenant uses the same keys, with once() and as a relay');
+	sql(q{SET SESSION AUTHORIZATION seller; SELECT jobq_router.relay('mail')});
+	becomes(q{SELECT count(*) = 5 FROM jobq.jobs WHERE state = 'completed'}, 'the relay sends the jobs');
+	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'mail'}, 'shard'), 5, 'all of them have arrived');
+	is( sql("SET SESSION AUTHORIZATION seller; SELECT " . sprintf($relayed, 'k', 'mail') . " FROM unnest('$keys'::text[]) k", 'shard'),
+		sql('SELECT result FROM jobq.jobs ORDER BY job_id'), 'a relay that repeats its calls gets the same ids');
+	is(state_as('mallory', 'SELECT ' . sprintf($relayed, q{'new'}, 'mail'), 'shard'), '42501', 'a relay needs the privilege on the queue');
+};
+
+verify_ok($node, "jobq.verify() finds nothing in $_", $_) for 'postgres', 'shard';
+done_testing();
