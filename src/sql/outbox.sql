@@ -248,12 +248,12 @@ BEGIN
 			HINT = 'It begins with jobq_outbox, and has at most 63 lower-case letters, digits and '
 				'underscores.';
 	END IF;
+	DELETE FROM jobq.outbox_sender s WHERE s.name = receive_outbox.name;
 	IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname::text = role) THEN
 		RAISE EXCEPTION 'role "%" does not exist', role
 			USING ERRCODE = 'undefined_object',
 			HINT = 'Create a role for the application, and call jobq.grant_queue() for it.';
 	END IF;
-	DELETE FROM jobq.outbox_sender s WHERE s.name = receive_outbox.name;
 	INSERT INTO jobq.outbox_sender VALUES (name, role);
 	IF EXISTS (
 		SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid

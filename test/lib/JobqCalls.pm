@@ -19,10 +19,10 @@ my %value = (
 	'boolean' => 'true',
 	'interval' => "'1 s'",
 	'timestamp with time zone' => "'2100-01-01'",
-	'uuid' => "'00000000-0000-0000-0000-000000000000'",
-	'jobq.outbox' => 'NULL');
+	'uuid' => "'00000000-0000-0000-0000-000000000000'");
 
-# List of [ name, statement ], sorted by name, with the arguments that have no default. Trigger functions are left out.
+# List of [ name, statement ], sorted by name, with the arguments that have no default. Trigger functions are left out,
+# and so is the part of one that enqueues a row of the outbox.
 sub jobq_calls
 {
 	my ($node, $db) = @_;
@@ -30,7 +30,7 @@ sub jobq_calls
 		SELECT p.proname, p.prokind, p.pronargs - p.pronargdefaults,
 			(SELECT string_agg(format_type(t, NULL), ',' ORDER BY n) FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY a (t, n))
 		FROM pg_proc p
-		WHERE p.pronamespace = 'jobq'::regnamespace AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
+		WHERE p.pronamespace = 'jobq'::regnamespace AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype, 'jobq.outbox'::regtype)
 		ORDER BY p.proname});
 	my @calls;
 	for (split /\n/, $rows)
