@@ -60,8 +60,8 @@ typedef enum Found
 } Found;
 
 /*
- * Reads the record of a key. values has the key, the role and the current time. If the record is live, sets
- * *result, which is valid until spi_end().
+ * Reads the record of a key. values has the key, the role and the current time. If the record is
+ * live, sets *result, which is valid until spi_end().
  */
 static Found
 look(Datum *values, Datum *result, bool *isnull)

@@ -519,8 +519,8 @@ CREATE TABLE jobq.once_record (
 );
 CREATE INDEX once_record_expires ON jobq.once_record (expires);
 COMMENT ON TABLE jobq.once_record IS
-'One row per key of once(), until expires. done and result are set by once_done(), and role is empty.
-A row with a role stands for a job that a relay has enqueued as this role.';
+'One row per key of once(), until expires. done and result are set by once_done(), and role is
+empty. A row with a role stands for a job that a relay has enqueued as this role.';
 
 -- Handlers: functions in this database that run the jobs of a queue. The table contains the names
 -- of roles and functions, not their oids, so that a dump can be restored before these exist.
