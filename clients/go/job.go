@@ -26,6 +26,7 @@ type Job struct {
 	cancel         context.CancelFunc
 	reason         string // why the context has ended
 	ended          bool   // the handler has returned
+	begun          bool   // its handler was called
 	lost           bool   // the lease has ended before the handler
 	drain          bool   // no other job of the lease shall begin
 	claimed        time.Time

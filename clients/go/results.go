@@ -58,6 +58,7 @@ func (w *Worker) sendResults() {
 		w.out, w.sending = nil, len(out)
 		w.mu.Unlock()
 		if len(out) == 0 {
+			w.releaseRunning(w.giveUpRunning(), "1s")
 			return
 		}
 		var actions [nothing][]*op
@@ -69,6 +70,46 @@ func (w *Worker) sendResults() {
 				w.tell(ops)
 			}
 		}
+	}
+}
+
+// giveUpRunning returns the jobs whose handlers have not stopped when the worker ends. What these
+// still do does not count any more.
+func (w *Worker) giveUpRunning() (jobs []*Job) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for job := w.claimed.next; job != &w.claimed; job = job.next {
+		if job.begun && !job.ended && !job.lost {
+			job.lost = true
+			jobs = append(jobs, job)
+			w.log("jobq: job %d does not stop; it runs again in %v", job.ID, job.lease.Round(time.Second))
+		}
+	}
+	return jobs
+}
+
+// releaseRunning releases jobs whose handlers do not stop, so that the end of the worker is no
+// crash. Each waits for the length of its lease, so that it does not start beside its old run. If
+// the transaction of a handler has locked its lease, the others are released one by one.
+func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
+	if len(jobs) == 0 {
+		return
+	}
+	err := w.results.rows(5*time.Second, `SELECT set_config('lock_timeout', $4, true), (SELECT count(*)
+		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) x(j, t, d), jobq.release_many(ARRAY[j],
+			ARRAY[t], d::interval, 'the worker has stopped, but the handler has not'))`,
+		[]arg{
+			ids(len(jobs), func(i int) int64 { return jobs[i].ID }),
+			ids(len(jobs), func(i int) int64 { return jobs[i].Token }),
+			texts(len(jobs), func(i int) []byte { return []byte(interval(jobs[i].lease)) }),
+			{value: []byte(lockTimeout)},
+		}, nil)
+	if sqlState(err) != "" && len(jobs) > 1 {
+		for i := range jobs {
+			w.releaseRunning(jobs[i:i+1], "1ms")
+		}
+	} else if err != nil {
+		w.log("jobq: %d jobs are left to their leases: %v", len(jobs), err)
 	}
 }
 

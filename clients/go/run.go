@@ -56,6 +56,7 @@ func (w *Worker) runJob(job *Job) *Job {
 	if job.reason != "" || w.handlers[job.Name] == nil {
 		return w.end(job, nil, errNotBegun)
 	}
+	job.begun = true
 	w.mu.Unlock()
 	start := time.Now()
 	result, err := w.call(job)

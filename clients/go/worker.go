@@ -157,9 +157,7 @@ func (w *Worker) Run(ctx context.Context) error {
 			w.abort(job, "stop")
 		}
 		w.mu.Unlock()
-		if !within(idle, 3*time.Second, nil) {
-			w.log("jobq: some handlers have not stopped; their jobs run again when their leases end")
-		}
+		within(idle, 3*time.Second, nil)
 	}
 	w.mu.Lock()
 	w.last = true

@@ -146,8 +146,13 @@ class Worker:
                     job.abort("stop")
             self.renew()
             time.sleep(0.02)
-        for job in list(self.jobs.values()) if FAULT == "releases-running" else ():
-            self.results.ask("SELECT jobq.release(%s, %s)", job.id, job.token)
+        for job in list(self.jobs.values()) if FAULT not in ("hard-stop", "leaves-running") else ():
+            delay = "0" if FAULT == "releases-running" else "%f s" % job.lease
+            with contextlib.suppress(psycopg2.Error), connect(autocommit=False) as connection:
+                connection.cursor().execute("SET LOCAL lock_timeout = '1s'")
+                connection.cursor().execute(
+                    released().statement, ([job.id], [job.token], delay, None)
+                )
 
     def free(self, queue):
         slots = self.queues[queue] + {"one-more": 1, "hoards": 50}.get(FAULT, 0)

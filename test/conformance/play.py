@@ -305,6 +305,34 @@ class Play:
         if found not in [int(number) for number in status or [0]]:
             raise Failure("%s has ended with status %d" % (name, found))
 
+    def do_supervise(self, rest):
+        """supervise A QUEUE=SLOTS: starts the worker again whenever its process ends, until the
+        queue has no jobs left; its value is how often the process has ended"""
+        name, queue = rest.replace("=", " ").split()[:2]
+        left = "SELECT ready + delayed + active > 0 FROM jobq.queues WHERE queue = '%s'" % queue
+        end, deaths = time.monotonic() + self.limit, 0
+        members = {"queues": {queue: int(rest.split("=")[1])}, "options": {}}
+        # The process can end before it answers, so no answer is expected.
+        self.adapter(name).tell("start", members)
+        while self.database.run(left)[0][0]:
+            if time.monotonic() > end:
+                raise Failure("the queue still has jobs after %d restarts" % deaths)
+            if self.adapters[name].wait_exit(0.05) is None:
+                continue
+            deaths += 1
+            self.expire_leases()
+            begin = time.monotonic()
+            self.adapter(name).tell("start", members)
+            end += time.monotonic() - begin
+        return deaths
+
+    def expire_leases(self):
+        """Lets the leases of a dead worker expire, also that of a claim that was still under way."""
+        self.do_until("""SELECT count(*) = 0 FROM pg_stat_activity WHERE usename = 'app'
+            AND datname = current_database() AND state <> 'idle'""")
+        self.database.run("SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '1 hour')")
+        self.do_until("SELECT sum(active) = 0 FROM jobq.queues")
+
     def do_healthy(self, rest):
         """healthy A MEMBERS: asks for the health of the worker until it is like this"""
         name, members = rest.split(" ", 1)

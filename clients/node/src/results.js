@@ -22,6 +22,9 @@ const RELEASE = `SELECT e.ord::text, e.status
 	FROM jobq.release_many($1::text::bigint[], $2::text::bigint[], $3::text::interval,
 		$4::text) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order')`;
+const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SELECT count(*)::text
+	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),
+		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
 const PROGRESS = 'SELECT jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text';
 
 // True if the server will refuse the same call again, because of its data or of the privileges of
@@ -137,6 +140,26 @@ class Results {
 		}
 		for (const some of alike.values()) {
 			await this.#report(some, RELEASE, () => [some[0].delay, some[0].reason]);
+		}
+	}
+
+	// Releases jobs whose handlers do not stop, so that the end of the worker is no crash. Each
+	// waits for the length of its lease, so that it does not start beside its old run. If the
+	// transaction of a handler has locked its lease, the others are released one by one.
+	async releaseRunning(runs, lockTimeout = '1s') {
+		const values = [
+			arrayText(runs.map((run) => run.id)),
+			arrayText(runs.map((run) => run.token)),
+			arrayText(runs.map((run) => `${run.lease} ms`)),
+			'the worker has stopped, but the handler has not',
+			lockTimeout,
+		];
+		try {
+			await this.#connection.query(RELEASE_RUNNING, values, DEADLINE);
+		} catch (error) {
+			if (error.disconnected || runs.length === 1) {
+				this.#log(`${runs.length} jobs are left to their leases: ${error.message}`);
+			} else for (const run of runs) await this.releaseRunning([run], '1ms');
 		}
 	}
 

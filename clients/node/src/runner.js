@@ -227,6 +227,16 @@ class Runner {
 	abort(reason) {
 		for (const run of this.running) run.abort(reason);
 	}
+
+	// Gives up the handlers that do not stop. Returns when the server has their jobs back.
+	async releaseRunning() {
+		const runs = [...this.running].filter((run) => !run.over);
+		for (const run of runs) {
+			run.over = true;
+			this.#log(`${run} does not stop; it runs again in ${Math.round(run.lease / 1000)} s`);
+		}
+		if (runs.length > 0) await this.results.releaseRunning(runs);
+	}
 }
 
 module.exports = { Runner };

@@ -177,10 +177,8 @@ class Worker {
 		clearTimeout(this.#hurry);
 		this.#runner.abort('stop');
 		this.#hurry = setTimeout(() => {
-			for (const run of this.#runner.running) {
-				this.#log(`${run} does not stop; it is left to its lease`);
-			}
-			this.#leave();
+			this.#hurry = setTimeout(this.#leave, STOP_GRACE);
+			this.#runner.releaseRunning().then(this.#leave);
 		}, STOP_GRACE);
 	}
 

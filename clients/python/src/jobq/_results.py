@@ -35,6 +35,11 @@ _PROGRESS = (
     "SELECT set_config('lock_timeout', '100ms', true),"
     " jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text"
 )
+_RELEASE_RUNNING = (
+    "SELECT set_config('lock_timeout', $5, true), (SELECT count(*)"
+    f" FROM unnest({_ARRAYS}, $3::text::interval[]) x (job, token, delay),"
+    " jobq.release_many(ARRAY[job], ARRAY[token], delay, $4))"
+)
 
 
 class Call:
@@ -60,6 +65,7 @@ class Results(threading.Thread):
         self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
         self._progress: dict[Run, float] = {}  # when the next value may be sent
         self._hurry = threading.Event()
+        self._running: list[Run] = []  # jobs whose handlers have not stopped at the end
 
     def put(self, run: Run) -> None:
         self._inbox.put(run)
@@ -83,8 +89,11 @@ class Results(threading.Thread):
     def unsent(self) -> int:
         return self._inbox.qsize()
 
-    def close(self) -> None:
-        """Ends the thread when all is sent."""
+    def close(self, running: list[Run]) -> None:
+        """Ends the thread when all is sent, and these jobs are released although they still run."""
+        for run in running:
+            run.gone = True
+        self._running = running
         self._inbox.put("end")
 
     def abandon(self) -> None:
@@ -109,6 +118,8 @@ class Results(threading.Thread):
                     self._answer(call)
             if self._progress:
                 self._send_progress()
+        if self._running:
+            self._release_running(self._running, "1s")
         self.connection.close()
 
     def _take(self) -> list[Message]:
@@ -215,6 +226,23 @@ class Results(threading.Thread):
         outcome = runs[0].outcome
         assert type(outcome) is Release
         return self._query(_RELEASE, runs, outcome.delay, outcome.reason)
+
+    def _release_running(self, runs: list[Run], lock_timeout: str) -> None:
+        """Releases jobs whose handlers do not stop, so that the end of the worker is no crash.
+
+        Each waits for the length of its lease, so that it does not start beside its old run. If
+        the transaction of a handler has locked its lease, the others are released one by one.
+        """
+        delays = _text.array(f"{run.lease:.3f} s" for run in runs)
+        reason = "The worker has stopped, but the handler has not."
+        try:
+            self._query(_RELEASE_RUNNING, runs, delays, reason, lock_timeout)
+        except (Lost, ServerError) as error:
+            if isinstance(error, ServerError) and len(runs) > 1:
+                for run in runs:
+                    self._release_running([run], "1ms")
+            else:
+                log.error("%d jobs are left to their leases: %s", len(runs), error)
 
     def _answer(self, call: Call) -> None:
         try:

@@ -153,11 +153,12 @@ class Worker:
         for run in self._slots.running():
             self._slots.abort(run, "stop")
         await _until(lambda: not self._slots.running(), time.monotonic() + STOP_GRACE)
-        for run in self._slots.running():
-            log.error("%r does not stop; the server waits for the end of its lease", run)
+        running = [run for run in self._slots.running() if not run.gone]
+        for run in running:
+            log.error("%r does not stop; it runs again in %.0f s", run, run.lease)
         # Results are worth waiting for: without them, the jobs run again.
-        self._results.close()
-        await _until(lambda: not self._results.is_alive(), time.monotonic() + 1)
+        self._results.close(running)
+        await _until(lambda: not self._results.is_alive(), time.monotonic() + (3 if running else 1))
         await _until(lambda: not self._results.is_alive() or overdue(), limit)
         self._results.abandon()
         self._claims.end()
