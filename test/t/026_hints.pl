@@ -243,6 +243,7 @@ my %script = (
 	lost => [ 1, q{
 		SELECT count(*) FROM jobq.dequeue('l', 1, lease => '100 ms');} ]);
 # Few jobs and many rollbacks: every job reaches the number at which a rolled-back claim counts, again and again.
+# So most jobs become suspects, and some die.
 my %poison = (
 	poison_back => [ 8, q{
 		BEGIN;
@@ -272,7 +273,8 @@ sub load_ok
 	}
 	my $live = q{SELECT count(*) FROM jobq.job};
 	poll_until("$what: all jobs get done", sub {
-		$off->safe_psql('postgres', q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('l', 1000)) x});
+		# a dequeue can get as few as one suspect
+		$off->safe_psql('postgres', q{DO $$ BEGIN LOOP PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('l', 1000); EXIT WHEN NOT FOUND; COMMIT; END LOOP; END $$});
 		return $off->safe_psql('postgres', $live) == 0;
 	})
 	  or diag($off->safe_psql('postgres', q{SELECT state, priority, attempt, job_id FROM jobq.jobs WHERE state IN ('ready', 'delayed', 'active') LIMIT 20}));
@@ -283,7 +285,7 @@ load_ok('mixed', 200, %script);
 load_ok('rollbacks', 300, %poison);
 my @failed = grep { /ERROR:/ } split /\n/, slurp_file($off->logfile);
 is("@failed", '', 'no statement of them failed');
-is( $off->safe_psql('postgres', q{SELECT enqueued_total - completed_total FROM jobq.queues}), '0', 'as many were completed as were enqueued');
+is( $off->safe_psql('postgres', q{SELECT enqueued_total - completed_total - dead FROM jobq.queues}), '0', 'as many have ended as were enqueued');
 cmp_ok($off->safe_psql('postgres', q{SELECT completed_total FROM jobq.queues}), '>', 1000, 'there was work');
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues', node => $off);
 verify_ok($off, 'verify after the load');

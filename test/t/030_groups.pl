@@ -49,7 +49,8 @@ sub all_looked_at
 	my ($name) = @_;
 	my $key = 'probe ' . ++$probes;
 	my $s = live_worker();
-	fill('live', $key, 1);
+	# its priority puts it before the groups that have come back
+	sql("SELECT jobq.enqueue('live', group_key => '$key', priority => 0)");
 	my $token = $s->query("SELECT token FROM jobq.dequeue('live', 1, lease => '1 hour')");
 	terminate($s);
 	becomes("SELECT state = 'READY' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", $name);
