@@ -68,6 +68,18 @@ SELECT jobq.alter_job(:e, '"never"');
 ROLLBACK;
 SELECT left(payload #>> '{}', 12) AS payload FROM jobq.dequeue('work');
 
+-- A waiting job keeps at least one attempt.
+SELECT jobq.create_queue('tried', max_attempts => 5);
+SELECT jobq.enqueue('tried', group_key => 'g', group_lease => '7 s') AS t \gset
+SELECT jobq.step(job_id, token, 'paid', '1') IS NOT NULL AS stored, jobq.nack(job_id, token) FROM jobq.dequeue('tried');
+SELECT jobq.nack(job_id, token) FROM jobq.dequeue('tried');
+SELECT n, outcome(format('SELECT jobq.alter_job(%s, max_attempts => %s)', :t, n)) FROM generate_series(1, 3) n;
+SELECT attempt, max_attempts, jobq.fail(job_id, token) FROM jobq.dequeue('tried');
+-- For a dead letter, the number applies after a redrive. The change loses nothing else.
+SELECT jobq.alter_job(:t, max_attempts => 1);
+SELECT * FROM jobq.verify();
+SELECT group_lease, steps ? 'paid' AS has_step FROM jobq.dead_letter WHERE id = :t;
+
 -- What is refused
 SELECT jobq.enqueue('work', '1') AS r \gset
 SELECT outcome(format('SELECT jobq.alter_job(%s)', args)) FROM unnest(ARRAY[:'r', :'r' || ', max_attempts => 0', :'r' || ', priority => 40000',

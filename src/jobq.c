@@ -11,6 +11,7 @@
 
 #include "commit.h"
 #include "jobq.h"
+#include "admin/table_guard.h"
 #include "background/launcher.h"
 #include "base/guc.h"
 #include "cache/installation.h"
@@ -38,6 +39,7 @@ _PG_init(void)
 	shmem_init();
 	installation_init();
 	commit_init();
+	table_guard_init();
 	if (!IsBinaryUpgrade)
 		launcher_register();
 }

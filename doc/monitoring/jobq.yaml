@@ -37,6 +37,12 @@ jobq:
     - horizon_age_transactions:
         usage: "GAUGE"
         description: "Transactions since the oldest transaction or slot that keeps dead rows."
+    - multixacts_total:
+        usage: "COUNTER"
+        description: "MultiXacts used by transactions that locked a lease at the same time."
+    - multixact_age:
+        usage: "GAUGE"
+        description: "MultiXacts of the server since the oldest one that this database keeps."
     - totals_start_time_seconds:
         usage: "GAUGE"
         description: "Unix time at which all totals began at 0."

@@ -72,7 +72,7 @@ end_leases(void)
 	StoreTable *table = store_open(TABLE_LEASE);
 	TupleTableSlot *slot = store_read_slot(table);
 	Snapshot snapshot = store_snapshot();
-	TableScanDesc scan = store_heap_begin(table, snapshot);
+	StoreHeapScan *scan = store_heap_begin(table, snapshot);
 	Lease *lease = palloc(sizeof(Lease));
 	TupleTableSlot *job;
 	JobTables tables;
@@ -112,44 +112,6 @@ forget_lost_leases(void)
 	spi_begin(&scope);
 	spi_run(&live, NULL, NULL);
 	spi_run(&dead, NULL, NULL);
-	spi_end(&scope);
-}
-
-/*
- * Deletes tickets that should not exist. A logical subscriber can have them if it was made when the
- * tables of tickets had no replica identity, because it did not receive their deletions.
- *
- * A ticket belongs to a job, or to a group; their ids are different numbers. It is superfluous if
- * its owner does not exist, or is in a lease, a backlog or jobq.blocked_group. If an owner has more
- * than one ticket, the youngest one stays. A subscriber has inserted them in the order in which the
- * original did.
- */
-static void
-delete_surplus_tickets(void)
-{
-	static SpiStatement delete = {
-		.sql = "WITH ticket AS MATERIALIZED ("
-			   " SELECT true AS ready, r.ctid AS at, age(r.xmin) AS age, r.attempt, r.seq,"
-			   " CASE r.lane WHEN 1 THEN r.seq ELSE r.job_id END AS id FROM jobq.ready r"
-			   " UNION ALL"
-			   " SELECT false, d.ctid, age(d.xmin), d.attempt, 0, d.job_id FROM jobq.delayed d),"
-			   " elsewhere AS (SELECT b.job_id AS id FROM jobq.group_backlog b"
-			   " UNION ALL SELECT unnest(l.job_ids) FROM jobq.lease l"
-			   " UNION ALL SELECT l.group_id FROM jobq.lease l WHERE l.group_id > 0"
-			   " UNION ALL SELECT b.group_id FROM jobq.blocked_group b),"
-			   " owner AS (SELECT j.id FROM jobq.job j"
-			   " UNION ALL SELECT g.id FROM jobq.job_group g),"
-			   " surplus AS MATERIALIZED (SELECT t.ready, t.at FROM (SELECT *, row_number() OVER"
-			   " (PARTITION BY id ORDER BY age, attempt DESC, seq DESC) AS n FROM ticket) t"
-			   " WHERE t.n > 1 OR NOT EXISTS (SELECT FROM owner o WHERE o.id = t.id)"
-			   " OR EXISTS (SELECT FROM elsewhere e WHERE e.id = t.id)),"
-			   " gone AS (DELETE FROM jobq.ready r USING surplus s WHERE s.ready AND r.ctid = s.at)"
-			   " DELETE FROM jobq.delayed d USING surplus s WHERE NOT s.ready AND d.ctid = s.at",
-		.result = SPI_OK_DELETE};
-	SpiScope scope;
-
-	spi_begin(&scope);
-	spi_run(&delete, NULL, NULL);
 	spi_end(&scope);
 }
 
@@ -240,7 +202,6 @@ jobq_adopt(PG_FUNCTION_ARGS)
 	if (installation_is_adopted())
 		PG_RETURN_VOID();
 	xact_call_begin(db);
-	delete_surplus_tickets();
 	raise_numbers();
 	steps_were_restored();
 	end_leases();

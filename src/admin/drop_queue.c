@@ -202,6 +202,8 @@ queue_column(JobqTable which)
 			return Anum_lease_queue_id;
 		case TABLE_BLOCKED_GROUP:
 			return Anum_blocked_group_queue_id;
+		case TABLE_LOST_JOB:
+			return Anum_lost_job_queue_id;
 		default:
 			return Anum_history_queue_id;
 	}
@@ -218,7 +220,7 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
 	int column = queue_column(which);
 	StoreTable *table = store_open(which);
 	TupleTableSlot *slot = store_read_slot(table);
-	TableScanDesc scan = store_heap_begin(table, snapshot);
+	StoreHeapScan *scan = store_heap_begin(table, snapshot);
 	int64 n = 0;
 
 	while (n < max && store_heap_next(scan, slot))
@@ -308,6 +310,7 @@ delete_everything(QueueInfo *queue)
 	delete_from("unique_window", id);
 	delete_from("job", id);
 	delete_from("dead_letter", id);
+	delete_from("lost_job", id);
 	for (int i = 0; i < HISTORY_RING; i++)
 		delete_from(psprintf("history_%d", i), id);
 	delete_from("history_far", id);
@@ -383,6 +386,7 @@ typedef struct PurgeStates
 	bool pending;
 	bool dead;
 	bool completed;
+	bool lost;
 } PurgeStates;
 
 /*
@@ -412,6 +416,8 @@ read_states(FunctionCallInfo fcinfo, PurgeStates *states)
 			states->dead = true;
 		else if (strcmp(state, "completed") == 0)
 			states->completed = true;
+		else if (strcmp(state, "lost") == 0)
+			states->lost = true;
 		else if (strcmp(state, "active") == 0)
 			ereport(
 				ERROR,
@@ -421,7 +427,7 @@ read_states(FunctionCallInfo fcinfo, PurgeStates *states)
 			ereport(ERROR,
 					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 					 errmsg("there is no state \"%s\" to purge", state),
-					 errhint("The states are ready, delayed, pending, dead and completed.")));
+					 errhint("The states are ready, delayed, pending, dead, completed and lost.")));
 	}
 }
 
@@ -598,10 +604,21 @@ purge_dead(QueueInfo *queue, int64 max)
 	return deleted;
 }
 
+/* Does the same for the rows of a queue in a table of the history, or in jobq.lost_job. */
+static int64
+purge_table(QueueInfo *queue, JobqTable which, int64 max)
+{
+	Snapshot snapshot = store_snapshot();
+	int64 deleted = delete_visible(which, queue->id, snapshot, false, max);
+
+	store_snapshot_done(snapshot);
+	return deleted;
+}
+
 /*
  * purge_queue(queue, states, max_jobs): deletes the jobs of a queue that are in one of the states,
- * at most max_jobs, and returns their number. The states are ready, delayed, pending, dead, and
- * completed, which means the whole history. Skips jobs that another transaction has locked.
+ * at most max_jobs, and returns their number. The states are ready, delayed, pending, dead, lost,
+ * and completed, which means the whole history. Skips jobs that another transaction has locked.
  *
  * Errors: 42501, 42704 queue; 22023 unknown state, 'active', or max_jobs; 22004.
  */
@@ -630,14 +647,10 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 		left -= purge_waiting(queue, TABLE_DELAYED, true, left);
 	if (states.dead)
 		left -= purge_dead(queue, left);
-	for (JobqTable which = TABLE_HISTORY; left > 0 && states.completed && which < NUM_TABLES;
-		 which++)
-	{
-		Snapshot snapshot = store_snapshot();
-
-		left -= delete_visible(which, queue->id, snapshot, false, left);
-		store_snapshot_done(snapshot);
-	}
+	for (JobqTable which = TABLE_HISTORY; states.completed && which < NUM_TABLES; which++)
+		left -= purge_table(queue, which, left);
+	if (states.lost)
+		left -= purge_table(queue, TABLE_LOST_JOB, left);
 	xact_call_end(false);
 	PG_RETURN_INT64(max - left);
 }

@@ -56,7 +56,7 @@ jobq_end_leases(PG_FUNCTION_ARGS)
 	StoreTable *lease;
 	TupleTableSlot *slot;
 	Snapshot snapshot;
-	TableScanDesc scan;
+	StoreHeapScan *scan;
 	int64 jobs;
 	int n = 0;
 

@@ -522,6 +522,12 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 		refuse(&w, id, state);
 	if (state == LIVE_WAITING)
 	{
+		if (change.max_attempts && max_attempts <= w.waited.attempt)
+			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+							errmsg("max_attempts of job " INT64_FORMAT " must be at least %d", id,
+								   w.waited.attempt + 1),
+							errdetail("It includes the attempts that the job has made."),
+							errhint("To keep a job from running again, use jobq.cancel().")));
 		if (change.payload)
 			queue_check_json(w.queue, change.payload, "payload");
 		take_waiting_return(&w.tables, w.queue, change_row(&w, &change), &w.waited);

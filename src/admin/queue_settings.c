@@ -65,6 +65,7 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_LIMIT_NAME] = {"limit_name", TEXTOID, true, NULL, 0, 0},
 	[SETTING_AGING] = {"aging", BOOLOID, false, "false", 0, 0},
 	[SETTING_ON_CRASH] = {"on_crash", TEXTOID, false, "retry", 0, 0},
+	[SETTING_KEEP_PAYLOAD] = {"keep_payload", BOOLOID, false, "true", 0, 0},
 };
 
 /*

@@ -53,7 +53,7 @@ set_draining(StoreTable *lease, Lease *row, bool draining)
 
 /* Reads the next group lease of a worker that began no later than until. */
 static bool
-next_lease(TableScanDesc scan, TupleTableSlot *slot, const text *worker, TimestampTz until,
+next_lease(StoreHeapScan *scan, TupleTableSlot *slot, const text *worker, TimestampTz until,
 		   Lease *row)
 {
 	while (store_heap_next(scan, slot))
@@ -89,7 +89,7 @@ mark_leases(const text *worker, int step, TimestampTz until)
 	for (int pass = 0; pass < 2; pass++)
 	{
 		Snapshot snapshot = store_snapshot();
-		TableScanDesc scan = store_heap_begin(lease, snapshot);
+		StoreHeapScan *scan = store_heap_begin(lease, snapshot);
 
 		while ((pass == 0 || marked < step) && next_lease(scan, slot, worker, until, row))
 		{
@@ -146,7 +146,7 @@ unmark_leases(const text *worker)
 	StoreTable *lease = store_open(TABLE_LEASE);
 	TupleTableSlot *slot = store_read_slot(lease);
 	Snapshot snapshot = store_snapshot();
-	TableScanDesc scan = store_heap_begin(lease, snapshot);
+	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
 	Lease *row = palloc(sizeof(Lease));
 
 	while (next_lease(scan, slot, worker, DT_NOEND, row))

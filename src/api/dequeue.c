@@ -230,6 +230,16 @@ read_job(JobReader *reader, Ticket *ticket)
 						   reader->slot);
 }
 
+/* Reads the job of a ticket, and returns true if it can start. Otherwise the job is dealt with. */
+static bool
+read_to_start(Leasing *l, JobReader *reader, Ticket *ticket)
+{
+	if (read_job(reader, ticket))
+		return !end_expired(l, ticket, reader->slot);
+	store_job_is_lost(l->request->queue->id, ticket->job_id);
+	return false;
+}
+
 /*
  * Leases a job without a group. Returns the number of jobs leased, which is 0 if the job had
  * expired.
@@ -239,7 +249,7 @@ lease_one(Leasing *l, JobReader *reader, Ticket *ticket, ReturnSetInfo *rsinfo)
 {
 	int64 timeout;
 
-	if (!read_job(reader, ticket) || end_expired(l, ticket, reader->slot))
+	if (!read_to_start(l, reader, ticket))
 		return 0;
 	timeout = l->request->executor ? 0 : job_timeout(l, reader->slot);
 	if (l->row.njobs == 0 || l->row.njobs == JOBQ_MAX_LEASE_JOBS || l->timeout != timeout ||
@@ -274,7 +284,7 @@ lease_group(Leasing *l, JobReader *reader, Ticket *tickets, int n, ReturnSetInfo
 	}
 	for (int i = 0; i < n; i++)
 	{
-		if (!read_job(reader, &tickets[i]) || end_expired(l, &tickets[i], reader->slot))
+		if (!read_to_start(l, reader, &tickets[i]))
 			continue;
 		if (given++ == 0)
 		{

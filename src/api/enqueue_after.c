@@ -115,7 +115,6 @@ static bool
 is_unfinished(Look *look, int64 id, bool *own, int32 *live_in)
 {
 	QueueInfo *queue;
-	bool isnull;
 	Outcome outcome;
 
 	*own = false;
@@ -123,8 +122,7 @@ is_unfinished(Look *look, int64 id, bool *own, int32 *live_in)
 	if (store_job_fetch(look->job, look->snapshot, id, NULL, look->slot))
 	{
 		queue = check_privilege(id, DatumGetInt32(slot_value(look->slot, Anum_job_queue_id)));
-		*own = TransactionIdIsCurrentTransactionId(DatumGetTransactionId(
-			slot_getsysattr(look->slot, MinTransactionIdAttributeNumber, &isnull)));
+		*own = slot_is_mine(look->slot);
 		/*
 		 * Another transaction may have dropped the queue since the snapshot. The job was removed
 		 * then.

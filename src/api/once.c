@@ -32,6 +32,7 @@
 #include "base/json_size.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "store/store.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"
 
@@ -44,40 +45,19 @@ PG_FUNCTION_INFO_V1(jobq_once_done);
 /* A record belongs to no queue, so its result has a limit of its own. */
 #define MAX_RESULT_BYTES (1024 * 1024)
 
+/*
+ * Begins a statement that writes the record of key $1 and role $2, at time $3 and until $4. An UPDATE
+ * would search for the row, and so take predicate locks (store/store_scan.c).
+ */
+#define INSERT_RECORD                                                                         \
+	"INSERT INTO jobq.once_record AS r (key, role, created, expires) VALUES ($1, $2, $3, $4)" \
+	" ON CONFLICT (key, role) DO "
+
 static text *
 key_arg(FunctionCallInfo fcinfo)
 {
 	arg_not_null(fcinfo, 0, "key");
 	return arg_text(fcinfo, 0, "key", JOBQ_MAX_NAME);
-}
-
-/* What there is for a key: no record, a live one, or an expired one. */
-typedef enum Found
-{
-	FOUND_NONE,
-	FOUND_LIVE,
-	FOUND_EXPIRED
-} Found;
-
-/*
- * Reads the record of a key. values has the key, the role and the current time. If the record is
- * live, sets *result, which is valid until spi_end().
- */
-static Found
-look(Datum *values, Datum *result, bool *isnull)
-{
-	static SpiStatement find = {
-		.sql = "SELECT expires > $3, result FROM jobq.once_record WHERE key = $1 AND role = $2",
-		.result = SPI_OK_SELECT,
-		.nargs = 3,
-		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID}};
-
-	if (spi_run(&find, values, NULL) == 0)
-		return FOUND_NONE;
-	if (!DatumGetBool(spi_value(0, 1, isnull)))
-		return FOUND_EXPIRED;
-	*result = spi_value(0, 2, isnull);
-	return FOUND_LIVE;
 }
 
 /*
@@ -86,22 +66,20 @@ look(Datum *values, Datum *result, bool *isnull)
  * returns false if it commits.
  */
 static bool
-make(Found found, Datum *values)
+make(OnceRecord found, Datum *values)
 {
-	static SpiStatement insert = {
-		.sql = "INSERT INTO jobq.once_record (key, role, created, expires) VALUES ($1, $2, $3, $4)"
-			   " ON CONFLICT (key, role) DO NOTHING",
-		.result = SPI_OK_INSERT,
-		.nargs = 4,
-		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
-	static SpiStatement renew = {
-		.sql = "UPDATE jobq.once_record SET created = $3, expires = $4, done = NULL, result = NULL"
-			   " WHERE key = $1 AND role = $2 AND expires <= $3",
-		.result = SPI_OK_UPDATE,
-		.nargs = 4,
-		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+	static SpiStatement insert = {.sql = INSERT_RECORD "NOTHING",
+								  .result = SPI_OK_INSERT,
+								  .nargs = 4,
+								  .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
+	static SpiStatement renew = {.sql = INSERT_RECORD
+								 "UPDATE SET created = $3, expires = $4, done = NULL, result = NULL"
+								 " WHERE r.expires <= $3",
+								 .result = SPI_OK_INSERT,
+								 .nargs = 4,
+								 .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 
-	return spi_run(found == FOUND_NONE ? &insert : &renew, values, NULL) > 0;
+	return spi_run_alone(found == ONCE_NONE ? &insert : &renew, values, NULL) > 0;
 }
 
 /*
@@ -112,13 +90,10 @@ bool
 once_begin(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **result)
 {
 	Datum args[4] = {PointerGetDatum(key), CStringGetTextDatum(role)};
-	SpiScope scope;
-	Datum stored = (Datum) 0;
-	bool isnull = true;
-	Found found;
+	OnceRecord found;
 
+	*result = NULL;
 	xact_call_begin(db);
-	spi_begin(&scope);
 	do
 	{
 		TimestampTz now = clock_now();
@@ -126,36 +101,35 @@ once_begin(DbSlot *db, const text *key, const char *role, int64 ttl, Jsonb **res
 		CHECK_FOR_INTERRUPTS();
 		args[2] = TimestampTzGetDatum(now);
 		args[3] = TimestampTzGetDatum(timestamp_add(now, ttl));
-		found = look(args, &stored, &isnull);
-	} while (found != FOUND_LIVE && !make(found, args));
-	if (found != FOUND_LIVE)
+		found = store_once_find(key, role, now, result);
+	} while (found != ONCE_LIVE && !make(found, args));
+	if (found != ONCE_LIVE)
 		tell_scheduler(TASK_DELETE_EXPIRED_ONCE_RECORDS, DatumGetTimestampTz(args[3]));
-	MemoryContextSwitchTo(scope.caller);
-	*result = found == FOUND_LIVE && !isnull ? DatumGetJsonbPCopy(stored) : NULL;
-	spi_end(&scope);
 	xact_call_end(false);
-	return found != FOUND_LIVE;
+	return found != ONCE_LIVE;
 }
 
 /* Stores a result, which can be NULL. Raises 42704 if there is no live record of the key. */
 void
 once_store(DbSlot *db, const text *key, const char *role, const Jsonb *result)
 {
-	static SpiStatement store = {.sql = "UPDATE jobq.once_record SET done = $3, result = $4"
-										" WHERE key = $1 AND role = $2 AND expires > $3",
-								 .result = SPI_OK_UPDATE,
-								 .nargs = 4,
-								 .argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, JSONBOID}};
-	Datum args[4] = {PointerGetDatum(key), CStringGetTextDatum(role),
-					 TimestampTzGetDatum(clock_now()), PointerGetDatum(result)};
+	static SpiStatement store = {
+		.sql = INSERT_RECORD "UPDATE SET done = $3, result = $5",
+		.result = SPI_OK_INSERT,
+		.nargs = 5,
+		.argtypes = {TEXTOID, TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, JSONBOID}};
+	TimestampTz now = clock_now();
+	Datum args[5] = {PointerGetDatum(key), CStringGetTextDatum(role), TimestampTzGetDatum(now),
+					 TimestampTzGetDatum(now), PointerGetDatum(result)};
 
 	xact_call_begin(db);
-	if (spi_run_alone(&store, args, result ? NULL : "   n") == 0)
+	if (store_once_find(key, role, now, NULL) != ONCE_LIVE)
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_UNDEFINED_OBJECT),
 			 errmsg("there is no once() record \"%s\"", text_to_cstring(key)),
 			 errhint("Call jobq.once() with this key first. Its record expires after the ttl.")));
+	(void) spi_run_alone(&store, args, result ? NULL : "    n");
 	xact_call_end(false);
 }
 

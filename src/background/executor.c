@@ -198,8 +198,12 @@ read_deliveries(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 			Form_pg_attribute attr = TupleDescAttr(delivery_desc, a);
 
 			d->nulls[a] = slot->tts_isnull[a];
-			if (!d->nulls[a])
-				d->values[a] = datumCopy(slot->tts_values[a], attr->attbyval, attr->attlen);
+			if (d->nulls[a])
+				continue;
+			/* A pointer into the TOAST table is valid only in the transaction that has read it. */
+			d->values[a] = attr->attlen == -1
+							   ? PointerGetDatum(PG_DETOAST_DATUM_COPY(slot->tts_values[a]))
+							   : datumCopy(slot->tts_values[a], attr->attbyval, attr->attlen);
 		}
 		d->job_id = DatumGetInt64(d->values[DELIVERY_JOB_ID]);
 		d->token = DatumGetInt64(d->values[DELIVERY_TOKEN]);

@@ -71,6 +71,9 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_UNIQUE_WINDOW] = {"unique_window", {"unique_window_pkey", "unique_window_until"}},
 	[TABLE_QUEUE_ACL] = {"queue_acl", {"queue_acl_pkey"}},
 	[TABLE_DEPENDENCY] = {"dependency", {"dependency_pkey", "dependency_on"}},
+	[TABLE_ONCE_RECORD] = {"once_record", {"once_record_pkey", "once_record_expires"}},
+	[TABLE_LOST_JOB] = {"lost_job", {NULL}},
+	[TABLE_HISTORY_EXPIRY] = {"history_expiry", {NULL}},
 	[TABLE_OUTBOX] = {"outbox", {"outbox_pkey", "outbox_error"}},
 };
 
@@ -230,6 +233,54 @@ find_relation(const char *name)
 	return oid;
 }
 
+/* Writes the name of a table into a buffer of NAMEDATALEN bytes, and returns the buffer. */
+static char *
+table_name(JobqTable table, char *name)
+{
+	if (table < TABLE_HISTORY)
+		strlcpy(name, table_names[table].name, NAMEDATALEN);
+	else if (table == TABLE_HISTORY_FAR)
+		strlcpy(name, "history_far", NAMEDATALEN);
+	else
+		snprintf(name, NAMEDATALEN, "history_%d", (int) (table - TABLE_HISTORY));
+	return name;
+}
+
+/* Does the same for an index of a table. Returns NULL if jobq has no index with this number. */
+static char *
+index_name(JobqTable table, int n, char *name)
+{
+	static const char *const suffixes[] = {"_id", "_batch", "_expiry"};
+
+	if (table < TABLE_HISTORY && table_names[table].indexes[n] != NULL)
+		strlcpy(name, table_names[table].indexes[n], NAMEDATALEN);
+	else if (table >= TABLE_HISTORY && n < (table == TABLE_HISTORY_FAR ? 3 : 2))
+		strlcat(table_name(table, name), suffixes[n], NAMEDATALEN);
+	else
+		return NULL;
+	return name;
+}
+
+/*
+ * Returns the table that has this name, or an index of this name. Returns NUM_TABLES for relations
+ * that only SQL statements use. Reads no catalog.
+ */
+JobqTable
+installation_table_named(const char *relation)
+{
+	char name[NAMEDATALEN];
+
+	for (JobqTable table = 0; table < NUM_TABLES; table++)
+	{
+		if (strcmp(table_name(table, name), relation) == 0)
+			return table;
+		for (int n = 0; n < MAX_INDEXES && index_name(table, n, name); n++)
+			if (strcmp(name, relation) == 0)
+				return table;
+	}
+	return NUM_TABLES;
+}
+
 /*
  * Returns the oid of a table of jobq. The caller has called call_check() or another function that
  * finds the extension.
@@ -237,18 +288,10 @@ find_relation(const char *name)
 Oid
 installation_table_oid(JobqTable table)
 {
-	if (!OidIsValid(table_oids[table]))
-	{
-		char name[NAMEDATALEN];
+	char name[NAMEDATALEN];
 
-		if (table < TABLE_HISTORY)
-			strlcpy(name, table_names[table].name, sizeof(name));
-		else if (table == TABLE_HISTORY_FAR)
-			strlcpy(name, "history_far", sizeof(name));
-		else
-			snprintf(name, sizeof(name), "history_%d", (int) (table - TABLE_HISTORY));
-		table_oids[table] = find_relation(name);
-	}
+	if (!OidIsValid(table_oids[table]))
+		table_oids[table] = find_relation(table_name(table, name));
 	return table_oids[table];
 }
 
@@ -297,23 +340,9 @@ installation_index_oid(JobqTable table, int n)
 	(void) installation_table_oid(table);
 	if (!OidIsValid(index_oids[table][n]))
 	{
-		static const char *const history_indexes[MAX_INDEXES] = {"id", "batch", "expiry"};
 		char name[NAMEDATALEN];
 
-		if (table < TABLE_HISTORY)
-		{
-			if (table_names[table].indexes[n] == NULL)
-				return InvalidOid;
-			strlcpy(name, table_names[table].indexes[n], sizeof(name));
-		}
-		else if (history_indexes[n] == NULL)
-			return InvalidOid;
-		else if (table == TABLE_HISTORY_FAR)
-			snprintf(name, sizeof(name), "history_far_%s", history_indexes[n]);
-		else if (n < 2)
-			snprintf(name, sizeof(name), "history_%d_%s", (int) (table - TABLE_HISTORY),
-					 history_indexes[n]);
-		else
+		if (index_name(table, n, name) == NULL)
 			return InvalidOid;
 		index_oids[table][n] = find_relation(name);
 	}

@@ -11,7 +11,7 @@
 #include "base/compat.h"
 #include "shmem/shmem.h"
 
-/* Number of history tables in the ring. */
+/* Number of history tables in all rings together. */
 #define HISTORY_RING 32
 
 /* The most indexes that jobq has on a table. */
@@ -38,7 +38,10 @@ typedef enum JobqTable
 	TABLE_QUEUE_ACL,
 	TABLE_DEPENDENCY,
 	TABLE_OUTBOX,
-	TABLE_HISTORY, /* first table of the ring, which has one for each day */
+	TABLE_ONCE_RECORD,
+	TABLE_LOST_JOB,
+	TABLE_HISTORY_EXPIRY,
+	TABLE_HISTORY, /* first of the tables that are emptied as a whole; see store_history.c */
 	TABLE_HISTORY_FAR = TABLE_HISTORY + HISTORY_RING, /* for jobs that are kept longer than that */
 	NUM_TABLES
 } JobqTable;
@@ -84,6 +87,7 @@ extern DbSlot *installation_db(void);
 extern Oid installation_extension_oid(bool missing_ok);
 extern void installation_revalidate(void);
 extern bool installation_exists(Oid ext_oid);
+extern JobqTable installation_table_named(const char *relation);
 extern Oid installation_table_oid(JobqTable table);
 JOBQ_NORETURN extern void installation_dropped(void);
 extern Relation installation_open(JobqTable table, LOCKMODE lockmode);

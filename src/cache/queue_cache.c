@@ -68,7 +68,8 @@ enum
 	Anum_queue_limit_name,
 	Anum_queue_aging,
 	Anum_queue_on_crash,
-	Natts_queue = Anum_queue_on_crash
+	Anum_queue_keep_payload,
+	Natts_queue = Anum_queue_keep_payload
 };
 
 typedef struct QueueName
@@ -148,7 +149,7 @@ replace_string(char **string, const char *new)
 static QueueInfo *
 cache_queue(HeapTuple tuple, TupleDesc desc)
 {
-	Datum *v = palloc(desc->natts * sizeof(Datum)); /* an administrator may have added columns */
+	Datum *v = palloc(desc->natts * sizeof(Datum));
 	bool *n = palloc(desc->natts * sizeof(bool));
 	QueueInfo *queue;
 	QueueName *name;
@@ -176,6 +177,7 @@ cache_queue(HeapTuple tuple, TupleDesc desc)
 												 ? NULL
 												 : TextDatumGetCString(VALUE(backoff_function)));
 	queue->keep_completed = interval_or(COLUMN(keep_completed), KEEP_FOREVER);
+	queue->keep_payload = DatumGetBool(VALUE(keep_payload));
 	queue->dead_letter_queue =
 		n[Anum_queue_dead_letter_queue - 1] ? 0 : DatumGetInt32(VALUE(dead_letter_queue));
 	queue->max_payload_bytes = DatumGetInt32(VALUE(max_payload_bytes));

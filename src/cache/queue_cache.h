@@ -40,6 +40,7 @@ typedef struct QueueInfo
 	int64 backoff_cap; /* PG_INT64_MAX: none */
 	char *backoff_function;
 	int64 keep_completed;    /* 0: completed jobs are not kept */
+	bool keep_payload;       /* the history has the payloads, too */
 	int32 dead_letter_queue; /* 0: none */
 	int32 max_payload_bytes;
 	bool fail_on_crash; /* a crash is a failed attempt like any other */

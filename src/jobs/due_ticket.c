@@ -117,6 +117,8 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 			if (!isnull)
 				backlog_join(queue, DatumGetTextPP(key), &row);
 		}
+		else
+			store_job_is_lost(queue->id, ticket->job_id);
 	}
 	if (snapshot)
 		store_snapshot_done(snapshot);

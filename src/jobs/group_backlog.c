@@ -440,10 +440,8 @@ write_group(BacklogCommit *c, const int *order, int n, const bool *forgotten)
 	else if (g.known && (g.job_left || g.recheck))
 		move_ticket(c, &g);
 	else if (g.returned)
-		ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED),
-						errmsg("group " INT64_FORMAT " of queue \"%s\" has no row", returned_id,
-							   g.queue->name),
-						errhint("SELECT * FROM jobq.verify() tells what else is wrong.")));
+		store_damaged(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row", returned_id,
+							   g.queue->name));
 }
 
 static int

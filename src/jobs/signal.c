@@ -17,13 +17,22 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "catalog/pg_type.h"
-#include "miscadmin.h"
 
 #include "base/clock.h"
 #include "cache/spi.h"
 #include "jobs/signal.h"
 #include "jobs/step.h"
+#include "store/store_step.h"
+
+/*
+ * Begins a statement that changes the row of job $1 and name $2, or creates it at time $3. A SELECT
+ * or UPDATE would search for the row, and so take predicate locks (store/store_scan.c).
+ */
+#define INSERT_SIGNAL                                                                        \
+	"INSERT INTO jobq.step AS s (job_id, kind, name, token, at) VALUES ($1, 'w', $2, 0, $3)" \
+	" ON CONFLICT (job_id, kind, name) DO UPDATE SET "
 
 /* Reads the row that the last statement has returned. The payload belongs to the caller. */
 static void
@@ -49,21 +58,14 @@ read_row(SignalRow *row, MemoryContext caller)
 
 /* Raises JQ003 if the job has too many rows now. */
 static void
-check_number(Datum job_id)
+check_number(int64 job_id)
 {
-	static SpiStatement count = {
-		.sql = "SELECT count(*) FROM jobq.step WHERE job_id = $1 AND kind = 'w'",
-		.result = SPI_OK_SELECT,
-		.nargs = 1,
-		.argtypes = {INT8OID}};
-	bool isnull;
-
-	(void) spi_run(&count, &job_id, NULL);
-	if (DatumGetInt64(spi_value(0, 1, &isnull)) > JOBQ_MAX_STEPS)
-		ereport(ERROR, (errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
-						errmsg("job " INT64_FORMAT " has %d signals already", DatumGetInt64(job_id),
-							   JOBQ_MAX_STEPS),
-						errhint("Enqueue a job for each message if there are many.")));
+	CommandCounterIncrement();
+	if (store_signals_count(job_id) > JOBQ_MAX_STEPS)
+		ereport(ERROR,
+				(errcode(ERRCODE_JOBQ_TOO_MANY_STEPS),
+				 errmsg("job " INT64_FORMAT " has %d signals already", job_id, JOBQ_MAX_STEPS),
+				 errhint("Enqueue a job for each message if there are many.")));
 }
 
 /*
@@ -73,17 +75,11 @@ check_number(Datum job_id)
 void
 signal_lock(QueueInfo *queue, int64 job_id, text *name, SignalRow *row)
 {
-	static SpiStatement find = {.sql = "SELECT at, until, outcome, value FROM jobq.step"
-									   " WHERE job_id = $1 AND kind = 'w' AND name = $2 FOR UPDATE",
-								.result = SPI_OK_SELECT,
-								.nargs = 2,
-								.argtypes = {INT8OID, TEXTOID}};
-	static SpiStatement create = {
-		.sql = "INSERT INTO jobq.step (job_id, kind, name, token, at) VALUES ($1, 'w', $2, 0, $3)"
-			   " ON CONFLICT DO NOTHING",
-		.result = SPI_OK_INSERT,
-		.nargs = 3,
-		.argtypes = {INT8OID, TEXTOID, TIMESTAMPTZOID}};
+	static SpiStatement lock = {.sql = INSERT_SIGNAL
+								"token = s.token RETURNING at, until, outcome, value",
+								.result = SPI_OK_INSERT_RETURNING,
+								.nargs = 3,
+								.argtypes = {INT8OID, TEXTOID, TIMESTAMPTZOID}};
 	Datum values[3] = {Int64GetDatum(job_id), PointerGetDatum(name),
 					   TimestampTzGetDatum(clock_now())};
 	SpiScope scope;
@@ -92,21 +88,11 @@ signal_lock(QueueInfo *queue, int64 job_id, text *name, SignalRow *row)
 	row->until = DT_NOBEGIN;
 	steps_expect(queue);
 	spi_begin(&scope);
-	for (;;)
-	{
-		CHECK_FOR_INTERRUPTS();
-		if (spi_run(&find, values, NULL) > 0)
-		{
-			read_row(row, scope.caller);
-			break;
-		}
-		if (spi_run(&create, values, NULL) > 0)
-		{
-			check_number(values[0]);
-			break;
-		}
-	}
+	(void) spi_run(&lock, values, NULL);
+	read_row(row, scope.caller);
 	spi_end(&scope);
+	if (row->outcome == SIGNAL_OPEN && TIMESTAMP_IS_NOBEGIN(row->until))
+		check_number(job_id); /* the row is new */
 }
 
 /* Changes a row that signal_lock() has locked. token is that of the run that waits, or 0. */
@@ -114,16 +100,15 @@ void
 signal_write(int64 job_id, int64 token, text *name, const SignalRow *row)
 {
 	static SpiStatement change = {
-		.sql =
-			"UPDATE jobq.step SET token = greatest(token, $3), at = $4, until = $5, outcome = $6,"
-			" value = $7 WHERE job_id = $1 AND kind = 'w' AND name = $2",
-		.result = SPI_OK_UPDATE,
+		.sql = INSERT_SIGNAL "token = greatest(s.token, $4), at = $3, until = $5, outcome = $6,"
+							 " value = $7",
+		.result = SPI_OK_INSERT,
 		.nargs = 7,
-		.argtypes = {INT8OID, TEXTOID, INT8OID, TIMESTAMPTZOID, TIMESTAMPTZOID, CHAROID, JSONBOID}};
+		.argtypes = {INT8OID, TEXTOID, TIMESTAMPTZOID, INT8OID, TIMESTAMPTZOID, CHAROID, JSONBOID}};
 	Datum values[7] = {Int64GetDatum(job_id),
 					   PointerGetDatum(name),
-					   Int64GetDatum(token),
 					   TimestampTzGetDatum(clock_now()),
+					   Int64GetDatum(token),
 					   TimestampTzGetDatum(row->until),
 					   CharGetDatum((char) row->outcome),
 					   PointerGetDatum(row->payload)};

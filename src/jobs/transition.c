@@ -32,6 +32,7 @@
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
 #include "store/ids_and_tokens.h"
+#include "transaction/tell_scheduler.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
@@ -187,16 +188,17 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 	TimestampTz expiry = queue->keep_completed == KEEP_FOREVER
 							 ? DT_NOEND
 							 : timestamp_add(r->now, queue->keep_completed);
-	JobqTable which = store_history_table(expiry, r->now);
-	StoreTable *history;
+	TimestampTz trim_at = DT_NOEND;
+	StoreTable *history = store_history_open(r->history, expiry, r->now, &trim_at);
 	TupleTableSlot *slot;
 	StepRemains steps;
 	int64 job_id;
 
-	if (r->nhistory > 0 && which != r->history_table)
+	if (!TIMESTAMP_IS_NOEND(trim_at))
+		tell_scheduler(TASK_TRIM_HISTORY, trim_at);
+	if (r->nhistory > 0 && history->which != r->history_table)
 		flush_history(r);
-	r->history_table = which;
-	history = store_open_once(&r->history[which - TABLE_HISTORY], which);
+	r->history_table = history->which;
 	slot = store_slot(history, r->nhistory++);
 
 	slot_getsomeattrs(job, Anum_job_crashes);
@@ -209,7 +211,8 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 	slot_copy(slot, Anum_history_name, job, Anum_job_name);
 	slot_copy(slot, Anum_history_group_key, job, Anum_job_group_key);
 	slot_copy(slot, Anum_history_unique_key, job, Anum_job_unique_key);
-	slot_copy(slot, Anum_history_payload, job, Anum_job_payload);
+	if (queue->keep_payload)
+		slot_copy(slot, Anum_history_payload, job, Anum_job_payload);
 	slot_copy(slot, Anum_history_headers, job, Anum_job_headers);
 	slot_copy(slot, Anum_history_enqueued_by, job, Anum_job_enqueued_by);
 	slot_copy(slot, Anum_history_batch, job, Anum_job_batch);

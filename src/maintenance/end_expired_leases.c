@@ -145,7 +145,7 @@ lock_orphans(StoreTable *lease, Lease *rows)
 {
 	TupleTableSlot *slot = store_read_slot(lease);
 	Snapshot snapshot = store_snapshot();
-	TableScanDesc scan = store_heap_begin(lease, snapshot);
+	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
 	int n = 0;
 
 	while (n < EXPIRE_LEASES && store_heap_next(scan, slot))

@@ -4,26 +4,21 @@
  *		Deletes history that has expired, old dead letters, and other rows that
  *		are no longer needed.
  *
- * A pass goes through the ring of history tables, history_far, the rates and the dead letters. Each
+ * A pass goes through the rings of history tables, history_far, the rates and the dead letters. Each
  * transaction does a limited part of it. The pass finds out when the next one is needed, so that an
  * idle database needs no scheduler until then.
  *
- * The task empties a table of the ring with TRUNCATE. It takes the lock for this only if no other
- * transaction uses the table, so completions and pg_dump never wait for it. Usually all rows of the
- * table are of one day. But if no pass has run for a month, there can be newer rows, too. So the
- * task first checks every row, in many transactions. If current completions can write to the table,
- * the task checks it again with the lock.
+ * The task empties a table of a ring with TRUNCATE. It takes the lock for this only if no other
+ * transaction uses the table, so completions and pg_dump never wait for it. jobq.history_expiry says
+ * which tables have expired, so the task reads none of their rows.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
-#include "access/table.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
-#include "storage/bufmgr.h"
 #include "storage/lmgr.h"
-#include "utils/rel.h"
 
 #include "base/clock.h"
 #include "cache/installation.h"
@@ -33,16 +28,13 @@
 
 #define TRIM_PAUSE (60 * USECS_PER_SEC) /* the shortest time between two passes */
 #define TRIM_OFTEN USECS_PER_HOUR       /* between two passes while there is activity */
-#define TRIM_ROWS 1000     /* the limit of each DELETE; the statements contain it, too */
-#define CHECK_BLOCKS 1000  /* blocks to check in one transaction */
-#define LOCKED_BLOCKS 4096 /* blocks to check with the exclusive lock at most */
+#define TRIM_ROWS 1000 /* the limit of each DELETE; the statements contain it, too */
 #define KEEP_RECEIVED (30 * USECS_PER_DAY) /* how long jobs of other databases are known */
 
 typedef enum TrimStage
 {
 	STAGE_IDLE,
-	STAGE_RING,  /* find the tables of the ring that have expired */
-	STAGE_TABLE, /* check every row of one of them, then empty it */
+	STAGE_RING,  /* empty the tables of the rings that have expired */
 	STAGE_FAR,   /* delete from history_far */
 	STAGE_RATES, /* delete rates of groups */
 	STAGE_DAILY, /* see trim_daily() */
@@ -53,10 +45,8 @@ static TrimStage stage = STAGE_IDLE;
 static TimestampTz next_pass;   /* set at the end of a pass */
 static TimestampTz next_needed; /* when the next pass is needed, as far as this one has found out */
 static TimestampTz last_pass = 0;
-static uint64 last_activity = 0;   /* db->activity at the end of the last pass */
-static bool expired[HISTORY_RING]; /* tables of the ring whose first row has expired */
-static int table = 0;              /* the table of the ring that is checked or emptied */
-static BlockNumber checked;        /* number of its blocks that contain no row to keep */
+static uint64 last_activity = 0; /* db->activity at the end of the last pass */
+static int table; /* this pass has dealt with the tables of the rings up to this one */
 
 /*
  * This pass has deleted all rows up to this time from the dead letters of deleted_queue, or from
@@ -80,20 +70,6 @@ due(TaskRun *task)
 	return stage == STAGE_IDLE && activity != last_activity ? last_pass + TRIM_OFTEN : DT_NOEND;
 }
 
-/* Returns the number of the day that contains a time. */
-static int64
-day_of(TimestampTz t)
-{
-	return t / USECS_PER_DAY - (t % USECS_PER_DAY < 0 ? 1 : 0);
-}
-
-/* Returns when the current day began, in UTC. */
-static TimestampTz
-today(void)
-{
-	return (TimestampTz) day_of(clock_now()) * USECS_PER_DAY;
-}
-
 /* Notes that there is something to delete at a time. */
 static void
 need_pass_at(TimestampTz t)
@@ -112,159 +88,64 @@ end_pass(void)
 }
 
 /*
- * Returns the number of blocks of a table, and locks it until the end of the transaction. If
- * another transaction has locked the table exclusively, sets *busy and returns 0.
+ * Empties the current table, unless other transactions use it. One of them may just have written
+ * jobs of a new period, so the check whether the table has expired is repeated with the lock. The
+ * caller has called spi_begin().
  */
-static BlockNumber
-table_blocks(JobqTable which, bool *busy)
-{
-	Oid oid = installation_table_oid(which);
-	Relation rel;
-	BlockNumber blocks;
-
-	*busy = !ConditionalLockRelationOid(oid, AccessShareLock);
-	if (*busy)
-		return 0;
-	rel = table_open(oid, NoLock);
-	blocks = RelationGetNumberOfBlocks(rel);
-	table_close(rel, NoLock);
-	return blocks;
-}
-
-/* Finds the tables of the ring that have expired. Their first row shows this. */
 static void
-find_expired_tables(void)
+truncate_table(void)
 {
-	SpiScope scope;
+	static SpiStatement forget = {
+		.sql = "DELETE FROM jobq.history_expiry WHERE part = $1 AND NOT EXISTS"
+			   " (SELECT FROM jobq.history_expiry WHERE part = $1 AND expiry > $2)",
+		.result = SPI_OK_DELETE,
+		.nargs = 2,
+		.argtypes = {INT4OID, TIMESTAMPTZOID}};
+	Datum values[] = {Int32GetDatum(table), TimestampTzGetDatum(clock_now())};
 
-	for (int i = 0; i < HISTORY_RING; i++)
-	{
-		bool busy;
-		bool isnull;
-		char *sql = psprintf("SELECT expiry FROM jobq.history_%d LIMIT 1", i);
-
-		expired[i] = false;
-		if (table_blocks(TABLE_HISTORY + i, &busy) == 0)
-		{
-			if (busy)
-				need_pass_at(clock_now());
-			continue;
-		}
-		spi_begin(&scope);
-		/* The table has only dead rows, so it can be emptied, too. */
-		if (spi_run_once(sql, SPI_OK_SELECT, 0, NULL, NULL, NULL) == 0)
-			expired[i] = true;
-		else
-		{
-			TimestampTz expiry = DatumGetTimestampTz(spi_value(0, 1, &isnull));
-
-			expired[i] = expiry < today();
-			if (!expired[i])
-				need_pass_at((day_of(expiry) + 1) * USECS_PER_DAY);
-		}
-		spi_end(&scope);
-	}
-	table = -1;
-}
-
-/* Advances to the next table that has expired. If there is none, advances to the next stage. */
-static void
-next_table(void)
-{
-	checked = 0;
-	while (++table < HISTORY_RING)
-	{
-		if (expired[table])
-		{
-			stage = STAGE_TABLE;
-			return;
-		}
-	}
-	stage = STAGE_FAR;
-}
-
-/*
- * Returns true if the current table has a row to keep in the blocks from `from` up to `to`, without
- * `to`.
- */
-static bool
-has_unexpired(BlockNumber from, BlockNumber to)
-{
-	Oid types[3] = {TIDOID, TIDOID, TIMESTAMPTZOID};
-	ItemPointerData tids[2];
-	Datum values[3];
-	char *sql = psprintf(
-		"SELECT 1 FROM jobq.history_%d WHERE ctid >= $1 AND ctid < $2 AND expiry >= $3 LIMIT 1",
-		table);
-	SpiScope scope;
-	bool found;
-
-	ItemPointerSet(&tids[0], from, 0);
-	ItemPointerSet(&tids[1], to, 0);
-	values[0] = PointerGetDatum(&tids[0]);
-	values[1] = PointerGetDatum(&tids[1]);
-	values[2] = TimestampTzGetDatum(today());
-	spi_begin(&scope);
-	found = spi_run_once(sql, SPI_OK_SELECT, 3, types, values, NULL) > 0;
-	spi_end(&scope);
-	return found;
-}
-
-/*
- * Empties the current table. Returns false, and does nothing, if other transactions use it or if it
- * may have got a row to keep since it was checked.
- */
-static bool
-truncate_table(BlockNumber blocks)
-{
-	bool busy;
-	bool closed;
-	SpiScope scope;
-
-	if (!ConditionalLockRelationOid(installation_table_oid(TABLE_HISTORY + table),
-									AccessExclusiveLock))
-		return false;
-	/*
-	 * Completions can have written to every table of the ring but that of yesterday. This is
-	 * computed with the lock, because midnight may just have passed.
-	 */
-	closed = table == (day_of(clock_now()) + HISTORY_RING - 1) % HISTORY_RING;
-	if (table_blocks(TABLE_HISTORY + table, &busy) != blocks)
-		return false;
-	if (!closed && (blocks > LOCKED_BLOCKS || has_unexpired(0, blocks)))
-		return false;
-	spi_begin(&scope);
-	(void) spi_run_once(psprintf("TRUNCATE jobq.history_%d", table), SPI_OK_UTILITY, 0, NULL, NULL,
-						NULL);
-	spi_end(&scope);
-	return true;
-}
-
-/* Checks a part of the current table, and empties the table after its last part. */
-static void
-work_on_table(void)
-{
-	bool busy;
-	BlockNumber blocks = table_blocks(TABLE_HISTORY + table, &busy);
-	BlockNumber to = Min(blocks, checked + CHECK_BLOCKS);
-
-	if (busy)
-	{
+	if (ConditionalLockRelationOid(installation_table_oid(TABLE_HISTORY + table),
+								   AccessExclusiveLock) &&
+		spi_run(&forget, values, NULL) > 0)
+		(void) spi_run_once(psprintf("TRUNCATE jobq.history_%d", table), SPI_OK_UTILITY, 0, NULL,
+							NULL, NULL);
+	else
 		need_pass_at(clock_now());
-		next_table();
-	}
-	else if (checked < blocks && has_unexpired(checked, to))
+}
+
+/* Empties the next table of the rings that has expired. If there is none, begins the next stage. */
+static void
+trim_ring(void)
+{
+	static SpiStatement tables = {
+		.sql = "SELECT part, max(expiry) FROM jobq.history_expiry WHERE part > $1 AND part < 32"
+			   " GROUP BY part ORDER BY part",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	Datum after = Int32GetDatum(table);
+	bool expired = false;
+	SpiScope scope;
+	uint64 n;
+
+	table = HISTORY_RING; /* if the search fails, the stage ends */
+	spi_begin(&scope);
+	n = spi_run(&tables, &after, NULL);
+	for (uint64 i = 0; i < n && !expired; i++)
 	{
-		/* The table has rows of several days. It is emptied when the last one has expired. */
-		need_pass_at(today() + USECS_PER_DAY);
-		next_table();
+		bool isnull;
+		TimestampTz expiry = DatumGetTimestampTz(spi_value(i, 2, &isnull));
+
+		expired = expiry <= clock_now();
+		if (expired)
+			table = DatumGetInt16(spi_value(i, 1, &isnull));
+		else
+			need_pass_at(expiry);
 	}
-	else if ((checked = to) >= blocks)
-	{
-		if (!truncate_table(blocks))
-			need_pass_at(clock_now());
-		next_table();
-	}
+	if (expired)
+		truncate_table();
+	else
+		stage = STAGE_FAR;
+	spi_end(&scope);
 }
 
 /*
@@ -305,7 +186,7 @@ lock_to_delete(JobqTable which)
 
 /*
  * Deletes expired rows from history_far, which has the jobs whose history is kept for longer than
- * the ring covers.
+ * the rings cover.
  */
 static void
 trim_far(void)
@@ -529,14 +410,13 @@ trim_dead(void)
 static void
 run(TaskRun *task)
 {
-	TrimStage before = stage;
-
 	if (!task_begin(task))
 		return;
 	if (stage == STAGE_IDLE)
 	{
 		next_needed = DT_NOEND;
 		deleted_queue = -1;
+		table = -1;
 		stage = STAGE_RING;
 	}
 	/*
@@ -548,11 +428,7 @@ run(TaskRun *task)
 		switch (stage)
 		{
 			case STAGE_RING:
-				find_expired_tables();
-				next_table();
-				break;
-			case STAGE_TABLE:
-				work_on_table();
+				trim_ring();
 				break;
 			case STAGE_FAR:
 				trim_far();
@@ -571,14 +447,10 @@ run(TaskRun *task)
 	PG_CATCH();
 	{
 		need_pass_at(clock_now());
-		if (before == STAGE_TABLE)
-			next_table();
-		else if (stage == STAGE_FAR)
-			stage = STAGE_RATES;
-		else if (stage == STAGE_RATES || stage == STAGE_DAILY)
-			stage++;
-		else
+		if (stage == STAGE_DEAD)
 			end_pass();
+		else if (stage != STAGE_RING || table == HISTORY_RING)
+			stage++;
 		PG_RE_THROW();
 	}
 	PG_END_TRY();

@@ -250,7 +250,7 @@ find_live(JobInfo *info, Snapshot snapshot)
 	info->slot = store_read_slot(job);
 	found = store_job_fetch(job, snapshot, info->id, NULL, info->slot);
 	if (found)
-		ExecMaterializeSlot(info->slot);
+		store_slot_detach(info->slot);
 	store_close(job);
 	if (!found)
 		return false;
@@ -326,7 +326,7 @@ find_ended(JobInfo *info, Snapshot snapshot)
 	{
 		info->slot = store_read_slot(search.tables[search.table]);
 		ExecCopySlot(info->slot, search.row);
-		ExecMaterializeSlot(info->slot);
+		store_slot_detach(info->slot);
 		slot_getallattrs(info->slot);
 		set_state(info, JOB_HAS_ENDED, store_outcome_name(info->outcome));
 		if (info->outcome == OUTCOME_DEAD)

@@ -92,7 +92,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	StoreTable *job;
 	TupleTableSlot *lease_slot;
 	TupleTableSlot *job_slot;
-	TableScanDesc scan;
+	StoreHeapScan *scan;
 
 	(void) call_check("_lease_counts", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);

@@ -103,12 +103,13 @@ static void
 look_at_row(Listing *l, int64 id, TupleTableSlot *row, const JobColumns *columns)
 {
 	MemoryContext caller = MemoryContextSwitchTo(l->row);
+	bool no_payload;
+	Datum payload = slot_datum(row, columns->payload, &no_payload);
 
 	l->created = DatumGetTimestampTz(slot_value(row, columns->created));
 	if (has_text(row, columns->name, l->name) && has_text(row, columns->group_key, l->group_key) &&
-		(l->has == NULL ||
-		 DatumGetBool(DirectFunctionCall2(jsonb_contains, slot_value(row, columns->payload),
-										  JsonbPGetDatum(l->has)))))
+		(l->has == NULL || (!no_payload && DatumGetBool(DirectFunctionCall2(
+											   jsonb_contains, payload, JsonbPGetDatum(l->has))))))
 		add_job(l, id);
 	MemoryContextSwitchTo(caller);
 	MemoryContextReset(l->row);

@@ -65,6 +65,8 @@ enum
 	DB_QUEUES,
 	DB_HORIZON_SECONDS,
 	DB_HORIZON_TRANSACTIONS,
+	DB_MULTIXACTS,
+	DB_MULTIXACT_AGE,
 	DB_TOTALS_START,
 	NUM_DB_METRICS
 };
@@ -92,6 +94,11 @@ static const Metric db_metrics[NUM_DB_METRICS] = {
 	[DB_HORIZON_TRANSACTIONS] =
 		{"horizon_age_transactions", METRIC_GAUGE,
 		 "Transactions since the oldest transaction or slot that keeps dead rows."},
+	[DB_MULTIXACTS] = {"multixacts_total", METRIC_COUNTER,
+					   "MultiXacts used by transactions that locked a lease at the same time."},
+	[DB_MULTIXACT_AGE] =
+		{"multixact_age", METRIC_GAUGE,
+		 "MultiXacts of the server since the oldest one that this database keeps."},
 	[DB_TOTALS_START] = {"totals_start_time_seconds", METRIC_GAUGE,
 						 "Unix time at which all totals began at 0."},
 };
@@ -222,7 +229,7 @@ bucket_bound(int bucket)
 
 /*
  * Finds the age of the oldest transaction that keeps vacuum from removing dead rows of this
- * database. Also finds out whether stop_handlers() has stopped the handlers.
+ * database, and that of its oldest MultiXact. Also finds out whether stop_handlers() has stopped the handlers.
  *
  * A replication slot can keep dead rows, too. It has a transaction id, but no time.
  */
@@ -232,7 +239,8 @@ read_horizon(double *values)
 	static SpiStatement statement = {
 		.sql = "SELECT greatest(extract(epoch FROM clock_timestamp() - min(h.since)), 0)::float8,"
 			   " max(h.age)::float8,"
-			   " EXISTS (SELECT FROM jobq.handlers_stopped) FROM ("
+			   " EXISTS (SELECT FROM jobq.handlers_stopped),"
+			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1) FROM ("
 			   " SELECT a.xact_start AS since,"
 			   " greatest(age(a.backend_xmin), age(a.backend_xid)) AS age"
 			   " FROM pg_stat_get_activity(NULL) a"
@@ -258,6 +266,7 @@ read_horizon(double *values)
 	datum = spi_value(0, 2, &isnull);
 	values[DB_HORIZON_TRANSACTIONS] = isnull ? 0 : DatumGetFloat8(datum);
 	values[DB_STOPPED] = DatumGetBool(spi_value(0, 3, &isnull));
+	values[DB_MULTIXACT_AGE] = DatumGetInt32(spi_value(0, 4, &isnull));
 	spi_end(&scope);
 }
 
@@ -274,6 +283,7 @@ database_values(DbSlot *db, int queues, double *values)
 	values[DB_EXECUTORS_FREE] = db->worker_slots_full ? 0 : pool.free;
 	values[DB_EXECUTORS_MAX] = jobq_max_executors;
 	values[DB_QUEUES] = queues;
+	values[DB_MULTIXACTS] = (double) pg_atomic_read_u64(&db->multixacts);
 	values[DB_TOTALS_START] = (double) timestamptz_to_time_t(db->totals_since);
 }
 

@@ -26,6 +26,7 @@
 #include "cache/spi.h"
 #include "monitoring/explain_outboxes.h"
 #include "monitoring/explain_queue.h"
+#include "monitoring/explain_storage.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 #include "shmem/queue_flow.h"
@@ -42,10 +43,11 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 
 /* All kinds of problems, the worst first. */
 static const char *const kinds[] = {
-	"disabled",       "not_adopted",     "standby",         "handlers_stopped",    "no_executor",
-	"outbox_stalled", "outbox_refused",  "no_worker",       "group_blocked",       "dead_jobs",
-	"silent_worker",  "broken_schedule", "failed_schedule", "stuck_jobs",          "queue_paused",
-	"group_paused",   "rate_limit",      "concurrency",     "handler_concurrency", "lost_leases",
+	"lost_jobs",           "damage",       "disabled",        "not_adopted",     "standby",
+	"handlers_stopped",    "no_executor",  "outbox_stalled",  "outbox_refused",  "no_worker",
+	"group_blocked",       "dead_jobs",    "silent_worker",   "broken_schedule", "failed_schedule",
+	"stuck_jobs",          "queue_paused", "group_paused",    "rate_limit",      "concurrency",
+	"handler_concurrency", "lost_leases",  "overdue_history", "bloated_index",
 };
 
 /* The search for problems. */
@@ -392,6 +394,38 @@ search_stuck(Search *search)
 	}
 }
 
+/* Finds the jobs of which jobq has found only the tickets. Counts 10,000 of each queue at most. */
+static void
+search_lost(Search *search)
+{
+	static SpiStatement find = {
+		.sql = "SELECT q.name, l.first::text, l.jobs, l.since FROM jobq.queue q"
+			   " CROSS JOIN LATERAL (SELECT min(job_id) AS first, count(*) AS jobs,"
+			   " min(found) AS since FROM (SELECT * FROM jobq.lost_job"
+			   " WHERE queue_id = q.id LIMIT 10000) l) l"
+			   " WHERE q.id = ANY ($1) AND l.jobs > 0",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
+	uint64 n = search_tables(search, &find, search->now);
+
+	for (uint64 i = 0; i < n; i++)
+	{
+		int64 jobs = number_column(i, 3);
+
+		reason_add(&search->list, "lost_jobs",
+				   "Queue \"%s\" has lost " INT64_FORMAT " job%s, because a user or a tool has"
+				   " deleted rows of jobq.job. The table jobq.lost_job has their ids. Enqueue them"
+				   " again, then purge these records.",
+				   text_column(i, 1), jobs, jobs == 1 ? "" : "s");
+		reason_fix(&search->list, "purge_queue",
+				   reason_arguments("{\"queue\": %s, \"states\": [\"lost\"]}",
+									reason_quote(text_column(i, 1))),
+				   NULL);
+		set_details(search, i);
+	}
+}
+
 /* Leaves out the queues whose jobs the current user may not read, and lists the ids of the rest. */
 static void
 keep_readable(Search *search)
@@ -493,7 +527,9 @@ jobq_problems(PG_FUNCTION_ARGS)
 	search_silent(&search);
 	search_schedules(&search);
 	search_stuck(&search);
+	search_lost(&search);
 	spi_end(&search.scope);
+	explain_storage(&search.list, search.db);
 	if (search.list.n > 1)
 		qsort(search.list.reasons, search.list.n, sizeof(Reason), compare_problems);
 	for (int i = 0; i < search.list.n; i++)

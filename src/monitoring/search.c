@@ -142,7 +142,7 @@ find_workers(Search *s)
 {
 	StoreTable *lease = store_open_read(TABLE_LEASE);
 	TupleTableSlot *slot = store_read_slot(lease);
-	TableScanDesc scan = store_heap_begin(lease, s->snapshot);
+	StoreHeapScan *scan = store_heap_begin(lease, s->snapshot);
 	List *found = NIL;
 
 	while (list_length(found) < SEARCH_MATCHES && s->looked++ < SEARCH_LOOK &&

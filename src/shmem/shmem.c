@@ -93,6 +93,7 @@ init_shared(void)
 	for (int i = 0; i < jobq_max_databases; i++)
 	{
 		SpinLockInit(&jobq_dbs[i].mutex);
+		pg_atomic_init_u64(&jobq_dbs[i].multixacts, 0);
 		pg_atomic_init_u64(&jobq_dbs[i].clock_ahead, 0);
 		pg_atomic_init_u32(&jobq_dbs[i].clock_changes, 0);
 		LWLockInitialize(&jobq_dbs[i].count_lock, tranche);
@@ -395,6 +396,8 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->rescan_activity = db->activity;
 	db->next_rescan = DT_NOBEGIN;
 	db->totals_since = GetCurrentTimestamp();
+	db->last_damage = 0;
+	pg_atomic_write_u64(&db->multixacts, 0);
 	pg_atomic_write_u64(&db->clock_ahead, 0);
 	SpinLockRelease(&db->mutex);
 	/* new events must have greater positions than those from before a restart */

@@ -280,6 +280,9 @@ typedef struct DbSlot
 	uint64 rescan_activity;    /* value of activity when the last rescan began */
 	TimestampTz next_rescan;   /* the earliest time for it */
 	TimestampTz totals_since;
+	TimestampTz last_damage; /* when a call last failed because of damaged rows; 0: never */
+
+	pg_atomic_uint64 multixacts; /* locks on leases that were shared with another transaction */
 
 	/* How far the clock of a test database is ahead, in microseconds; see test_clock.c. */
 	pg_atomic_uint64 clock_ahead;

@@ -220,16 +220,15 @@ BEGIN
 	INSERT INTO jobq.resource_fence AS f (resource, token, at)
 		VALUES ($1, $2, clock_timestamp())
 		ON CONFLICT ON CONSTRAINT resource_fence_pkey
-			DO UPDATE SET token = EXCLUDED.token, at = EXCLUDED.at WHERE f.token < EXCLUDED.token;
-	IF NOT FOUND THEN
-		SELECT f.token INTO STRICT highest FROM jobq.resource_fence f WHERE f.resource = $1;
-		IF highest > $2 THEN
-			RAISE EXCEPTION 'token % for resource "%" is stale: token % has been there',
-				$2, $1, highest
-				USING ERRCODE = 'JQ001',
-					HINT = 'The job was taken over by another worker. '
-						'Stop working on it and write nothing.';
-		END IF;
+			DO UPDATE SET token = greatest(f.token, EXCLUDED.token), at = EXCLUDED.at
+			WHERE f.token <> EXCLUDED.token
+		RETURNING f.token INTO highest;
+	IF highest > $2 THEN
+		RAISE EXCEPTION 'token % for resource "%" is stale: token % has been there',
+			$2, $1, highest
+			USING ERRCODE = 'JQ001',
+				HINT = 'The job was taken over by another worker. '
+					'Stop working on it and write nothing.';
 	END IF;
 END
 $fn$;

@@ -12,7 +12,8 @@ CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT 3,
 	group_rate_interval interval DEFAULT '1 s', group_lease interval DEFAULT NULL,
 	isolate_above int DEFAULT NULL, events text[] DEFAULT NULL, alert_dead int DEFAULT NULL,
 	alert_dead_interval interval DEFAULT NULL, limit_name text DEFAULT NULL,
-	aging boolean DEFAULT false, on_crash text DEFAULT 'retry', on_conflict text DEFAULT 'keep')
+	aging boolean DEFAULT false, on_crash text DEFAULT 'retry', keep_payload boolean DEFAULT true,
+	on_conflict text DEFAULT 'keep')
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 COMMENT ON FUNCTION jobq.create_queue IS
 'Creates a queue. Returns true, or false if the queue already exists.
@@ -28,6 +29,7 @@ Arguments:
 - rate_limit, rate_interval: how many jobs may start per interval; rate_burst: how many at once
   after a pause
 - keep_completed, keep_dead: how long finished jobs and dead letters are kept; NULL = for ever
+- keep_payload: whether finished jobs are kept with their payloads; dead letters always are
 - dead_letter_queue: the queue that gets dead letters as new jobs
 - max_payload_bytes: the largest payload, headers, result, progress and signal, as jsonb and as text
 - notify: whether to send a NOTIFY when the queue has work
@@ -63,7 +65,7 @@ CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
 	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, on_crash text DEFAULT NULL,
-	reset text[] DEFAULT '{}')
+	keep_payload boolean DEFAULT NULL, reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 COMMENT ON FUNCTION jobq.alter_queue IS
 'Changes settings of a queue. NULL leaves a setting as it is. reset names the settings to put back
@@ -108,7 +110,8 @@ CREATE FUNCTION jobq.purge_queue(queue text, states text[] DEFAULT '{ready,delay
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_purge_queue';
 COMMENT ON FUNCTION jobq.purge_queue IS
 'Deletes the jobs of a queue that are in one of the states, and returns how many it has deleted.
-- states: ready, delayed, pending, dead, and completed, which stands for the whole history
+- states: ready, delayed, pending, dead; completed, which stands for the whole history; and lost,
+  for the records of jobs that problems() reports as lost
 - max_jobs: the most jobs to delete, in the order of these states; NULL deletes all
 The call skips jobs that another transaction has locked. If it deletes a dead letter that blocks a
 group, the group continues.
@@ -178,6 +181,7 @@ SELECT q.name AS queue,
 	q.limit_name,
 	q.aging,
 	q.on_crash,
+	q.keep_payload,
 	q.owner,
 	q.created,
 	c.exact,

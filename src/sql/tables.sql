@@ -46,7 +46,8 @@ CREATE TABLE jobq.queue (
 	alert_dead_interval interval,
 	limit_name          text COLLATE "C",
 	aging               boolean NOT NULL DEFAULT false,
-	on_crash            text NOT NULL DEFAULT 'retry'
+	on_crash            text NOT NULL DEFAULT 'retry',
+	keep_payload        boolean NOT NULL DEFAULT true
 );
 COMMENT ON TABLE jobq.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,
@@ -408,9 +409,9 @@ COMMENT ON TABLE jobq.dead_letter IS
 until keep_dead has passed. token, started and worker are those of a lease that has expired. Its
 worker can still end the job.';
 
--- Finished jobs are in a ring of 32 tables, by the day until which they are kept: day d, counted
--- from 2000-01-01, in history_(d % 32). When the day is over, TRUNCATE empties its table. Jobs that
--- are kept for more than 30 days are in history_far, from which they are deleted row by row.
+-- Finished jobs are in 32 tables, by the period in which they expire (src/store/store_history.c).
+-- When a period is over, TRUNCATE empties its table. Jobs that are kept for more than 35 days are in
+-- history_far, from which they are deleted row by row.
 DO $do$
 DECLARE
 	part text;
@@ -435,7 +436,7 @@ BEGIN
 				group_key    text COLLATE "C",
 				unique_key   text COLLATE "C",
 				worker       text,
-				payload      jsonb NOT NULL,
+				payload      jsonb,
 				headers      jsonb,
 				result       jsonb,
 				progress     jsonb,
@@ -451,13 +452,32 @@ BEGIN
 		-- a publication of all tables needs this to delete rows of a table without a key
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq.%I IS %L', part,
-			'Finished jobs by day of expiry. state: c completed, x cancelled, e expired.');
+			'Finished jobs by time of expiry. state: c completed, x cancelled, e expired.');
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq.' || part, '');
 	END LOOP;
 END
 $do$;
 CREATE INDEX history_far_expiry ON jobq.history_far (expiry);
+
+-- The rows have no key, so that no completion waits for another one. The latest time counts.
+CREATE TABLE jobq.history_expiry (
+	part   smallint NOT NULL,
+	expiry timestamptz NOT NULL
+);
+ALTER TABLE jobq.history_expiry REPLICA IDENTITY FULL;
+COMMENT ON TABLE jobq.history_expiry IS
+'When all jobs in the history table with the number part have expired.';
+
+CREATE TABLE jobq.lost_job (
+	job_id   bigint NOT NULL,
+	queue_id int NOT NULL,
+	found    timestamptz NOT NULL
+);
+ALTER TABLE jobq.lost_job REPLICA IDENTITY FULL;
+COMMENT ON TABLE jobq.lost_job IS
+'One row per job of which jobq has found only the ticket, because a user or a tool has deleted the
+row in jobq.job. problems() and verify() report it until purge_queue() deletes it.';
 
 -- All history tables as one. part is the number of the table; 32 stands for history_far.
 DO $do$
@@ -601,7 +621,7 @@ BEGIN
 		'group_setting', 'group_rate', 'queue_rate', 'draining_worker', 'origin', 'token_block_seq',
 		'token_base', 'token_generation', 'token_system', 'resource_fence', 'once_record',
 		'queue_acl', 'handler', 'schedule', 'schedule_run', 'unique_window', 'dependency',
-		'pause'] LOOP
+		'pause', 'history_expiry', 'lost_job'] LOOP
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq.' || obj, '');
 	END LOOP;

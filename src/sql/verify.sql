@@ -221,19 +221,23 @@ BEGIN ATOMIC
 	FROM jobq.history h
 	WHERE h.state NOT IN ('c', 'x', 'e') OR h.attempt NOT BETWEEN 0 AND h.max_attempts
 	UNION ALL
-	-- A finished job is in the table of its day, because these tables are emptied as a whole.
-	SELECT 'history_day', format('Job %s is in history_%s, the table of another day than %s.',
-		h.id, h.part, h.expiry)
+	-- A history table is emptied as a whole, at the latest of its times in history_expiry.
+	SELECT 'history_expiry', format('Job %s is kept until %s, but history_%s expires at %s.',
+		h.id, h.expiry, h.part, coalesce(e.expiry::text, 'no time'))
 	FROM jobq.history h
-	WHERE h.part < 32
-		AND (NOT isfinite(h.expiry)
-			OR floor(extract(epoch FROM h.expiry - timestamptz '2000-01-01 00:00:00+00') / 86400)
-				% 32 <> h.part)
+		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq.history_expiry e GROUP BY e.part) e
+			ON e.part = h.part
+	WHERE h.part < 32 AND coalesce(h.expiry > e.expiry, true)
 	UNION ALL
+	SELECT 'lost_job', format('Job %s of queue %s was found at %s to have no row in jobq.job.',
+		l.job_id, l.queue_id, l.found)
+	FROM jobq.lost_job l
+	UNION ALL
+	-- alter_job() can lower max_attempts, for the time after a redrive.
 	SELECT 'dead_letter',
 		format('Dead job %s has attempt %s of %s.', d.id, d.attempt, d.max_attempts)
 	FROM jobq.dead_letter d
-	WHERE d.attempt NOT BETWEEN 0 AND d.max_attempts
+	WHERE d.attempt < 0
 	UNION ALL
 	SELECT 'lease_arrays',
 		format('Lease %s lists %s jobs, %s addresses and %s attempts, with cancel bits %s.',
@@ -288,9 +292,8 @@ BEGIN ATOMIC
 		LEFT JOIN backlog b ON b.group_id = t.group_id
 		LEFT JOIN leased_group w ON w.group_id = t.group_id
 		LEFT JOIN jobq.blocked_group h ON h.group_id = t.group_id
-	WHERE b.group_id IS NULL AND w.group_id IS NULL AND t.kind <> 'delayed'
+	WHERE b.group_id IS NULL AND w.group_id IS NULL AND t.kind NOT IN ('delayed', 'ready')
 		AND h.reason IS DISTINCT FROM 'blocked'
-		AND NOT EXISTS (SELECT FROM jobq.ready r WHERE r.group_id = t.group_id AND r.xmax <> '0')
 	UNION ALL
 	SELECT 'group_backlog_job',
 		format('The backlog of group %s contains job %s, which belongs to queue %s and group %s.',

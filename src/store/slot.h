@@ -4,6 +4,7 @@
 
 #include "jobq.h"
 
+#include "access/xact.h"
 #include "executor/tuptable.h"
 
 /* Sets *isnull and returns the value of a column. */
@@ -41,6 +42,18 @@ slot_count(TupleTableSlot *slot, int attnum)
 	Datum value = slot_datum(slot, attnum, &isnull);
 
 	return isnull ? 0 : DatumGetInt32(value);
+}
+
+/*
+ * Returns true if the current transaction has inserted the row, which was read from its table. The
+ * system column xmin would not do: a frozen row keeps its id, which comes again after a wraparound.
+ */
+static inline bool
+slot_is_mine(TupleTableSlot *slot)
+{
+	HeapTupleHeader row = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
+
+	return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(row));
 }
 
 static inline void

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store.c
- *		Reads and writes tables and indexes through the server's interfaces for them.
+ *		Opens tables, and writes to them and their indexes through the server's interfaces.
  *
  * store_insert() writes to jobq's own indexes directly. Their predicates are known here, so no call
  * has to compile an expression. If a table has more indexes (one that a user has created, or the
@@ -15,12 +15,9 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/index.h"
-#include "catalog/pg_collation.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
-#include "storage/bufmgr.h"
 #include "storage/lmgr.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -69,9 +66,20 @@ known_columns(JobqTable which)
 			return Natts_unique_window;
 		case TABLE_DEPENDENCY:
 			return Natts_dependency;
+		case TABLE_LOST_JOB:
+			return Natts_lost_job;
+		case TABLE_HISTORY_EXPIRY:
+			return Natts_history_expiry;
 		default:
 			return which >= TABLE_HISTORY ? Natts_history : 0;
 	}
+}
+
+/* Returns true if jobq writes to the table without the executor, and so fires no triggers. */
+bool
+store_writes_directly(JobqTable which)
+{
+	return which < NUM_TABLES && which != TABLE_GROUP_SETTING && known_columns(which) > 0;
 }
 
 /*
@@ -122,7 +130,8 @@ store_open_once(StoreTable **t, JobqTable which)
 	return *t;
 }
 
-static Relation
+/* Returns an index of the table, by its number, and opens it if necessary. */
+Relation
 store_index(StoreTable *t, int n)
 {
 	if (t->indexes[n] == NULL)
@@ -463,160 +472,6 @@ store_delete_newest(StoreTable *t, TupleTableSlot *slot)
 }
 
 /*
- * Returns a registered snapshot that shows every commit until now, under any isolation level. The
- * caller passes it to store_snapshot_done().
- */
-Snapshot
-store_snapshot(void)
-{
-	return RegisterSnapshot(GetLatestSnapshot());
-}
-
-void
-store_snapshot_done(Snapshot snapshot)
-{
-	UnregisterSnapshot(snapshot);
-}
-
-/*
- * Creates the slot that the index scans of this table share. The slot lives in the memory context
- * of the first caller, so a caller that resets its context between scans calls this before.
- */
-void
-store_make_read_slot(StoreTable *t)
-{
-	if (t->read_slot == NULL)
-		t->read_slot = table_slot_create(t->rel, NULL);
-}
-
-/* Fills two scan keys for an index that begins with a queue's id and a text. */
-void
-store_keyed_by_queue(ScanKey keys, int32 queue_id, const text *key)
-{
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
-	ScanKeyEntryInitialize(&keys[1], 0, 2, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
-						   F_TEXTEQ, PointerGetDatum(key));
-}
-
-/*
- * Starts an index scan. The attribute numbers in the scan keys are those of the index, not of the
- * table. store_scan_end() ends the scan.
- */
-void
-store_scan_begin(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, ScanKey keys,
-				 int nkeys)
-{
-	scan->table = t;
-	store_make_read_slot(t);
-	scan->slot = t->read_slot;
-	scan->desc = index_beginscan_compat(t->rel, store_index(t, index), snapshot, nkeys);
-	index_rescan(scan->desc, keys, nkeys, NULL, 0);
-}
-
-/* Starts a scan of the rows with this id. The index has it in its first column. */
-void
-store_scan_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, int64 id)
-{
-	ScanKeyData key;
-
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(id));
-	store_scan_begin(scan, t, index, snapshot, &key, 1);
-}
-
-/* Reads the next visible row into scan->slot. Returns false at the end. */
-bool
-store_scan_next(StoreScan *scan)
-{
-	return index_getnext_slot(scan->desc, ForwardScanDirection, scan->slot);
-}
-
-void
-store_scan_end(StoreScan *scan)
-{
-	index_endscan(scan->desc);
-	ExecClearTuple(scan->slot);
-}
-
-/*
- * Reads the row with the given id into a slot of store_read_slot(), by an index on the id. Returns
- * false if the snapshot shows no such row.
- */
-bool
-store_fetch(StoreTable *t, int index, Snapshot snapshot, int64 id, TupleTableSlot *slot)
-{
-	IndexScanDesc desc = index_beginscan_compat(t->rel, store_index(t, index), snapshot, 1);
-	ScanKeyData key;
-	bool found;
-
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(id));
-	index_rescan(desc, &key, 1, NULL, 0);
-	found = index_getnext_slot(desc, ForwardScanDirection, slot);
-	index_endscan(desc);
-	if (!found)
-		ExecClearTuple(slot);
-	return found;
-}
-
-/*
- * Returns the highest id in a table whose first column is the id, by an index on it. Returns 0 if
- * the table is empty.
- */
-int64
-store_highest_id(JobqTable which, int index)
-{
-	StoreTable *t = store_open(which);
-	TupleTableSlot *slot = store_read_slot(t);
-	Snapshot snapshot = store_snapshot();
-	IndexScanDesc desc = index_beginscan_compat(t->rel, store_index(t, index), snapshot, 0);
-	int64 id = 0;
-
-	index_rescan(desc, NULL, 0, NULL, 0);
-	if (index_getnext_slot(desc, BackwardScanDirection, slot))
-		id = DatumGetInt64(slot_value(slot, 1));
-	index_endscan(desc);
-	store_snapshot_done(snapshot);
-	ExecDropSingleTupleTableSlot(slot);
-	store_close(t);
-	return id;
-}
-
-/*
- * Raises an error about a job whose rows do not fit together, because a user has changed them by
- * hand.
- */
-void
-store_damaged_job(int64 id, const char *how)
-{
-	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("job " INT64_FORMAT " %s", id, how),
-					errhint("Run SELECT * FROM jobq.verify() to find out what else is wrong.")));
-}
-
-/*
- * Reads the row of a job into a slot of store_read_slot(). Returns false if the snapshot shows no
- * such job.
- *
- * hint is the address where the row probably is, or NULL. It can be wrong, so the block is compared
- * with the size of the table and the id with that of the row. The primary key finds the row
- * otherwise.
- */
-bool
-store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
-				TupleTableSlot *slot)
-{
-	if (hint && ItemPointerIsValid(hint))
-	{
-		if (!BlockNumberIsValid(job->nblocks) ||
-			ItemPointerGetBlockNumberNoCheck(hint) >= job->nblocks)
-			job->nblocks = RelationGetNumberOfBlocks(job->rel);
-		if (ItemPointerGetBlockNumberNoCheck(hint) < job->nblocks &&
-			table_tuple_fetch_row_version(job->rel, hint, snapshot, slot) &&
-			DatumGetInt64(slot_value(slot, Anum_job_id)) == id)
-			return true;
-	}
-	return store_fetch(job, INDEX_JOB_PKEY, snapshot, id, slot);
-}
-
-/*
  * Locks a row. If the result is TM_Ok, the slot (of store_read_slot()) contains the locked version.
  * With wait = false, returns TM_WouldBlock if another transaction has a lock that conflicts.
  * A key-share lock also covers the version that an open transaction has written, for example to
@@ -670,33 +525,4 @@ store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot)
 	if (result == TM_Ok && new_entries)
 		enter_indexes(t, &slot, 1);
 	return result;
-}
-
-/*
- * Returns a new slot for reading rows of the table. The caller drops it with
- * ExecDropSingleTupleTableSlot().
- */
-TupleTableSlot *
-store_read_slot(StoreTable *t)
-{
-	return table_slot_create(t->rel, NULL);
-}
-
-/* Starts a scan of the whole table, which store_heap_end() ends. */
-TableScanDesc
-store_heap_begin(StoreTable *t, Snapshot snapshot)
-{
-	return table_beginscan_compat(t->rel, snapshot);
-}
-
-bool
-store_heap_next(TableScanDesc scan, TupleTableSlot *slot)
-{
-	return table_scan_getnextslot(scan, ForwardScanDirection, slot);
-}
-
-void
-store_heap_end(TableScanDesc scan)
-{
-	table_endscan(scan);
 }

@@ -167,6 +167,27 @@ enum
 };
 enum
 {
+	Anum_history_expiry_part = 1,
+	Anum_history_expiry_expiry,
+	Natts_history_expiry = Anum_history_expiry_expiry
+};
+enum
+{
+	Anum_lost_job_job_id = 1,
+	Anum_lost_job_queue_id,
+	Anum_lost_job_found,
+	Natts_lost_job = Anum_lost_job_found
+};
+enum
+{
+	Anum_once_record_key = 1,
+	Anum_once_record_created,
+	Anum_once_record_expires,
+	Anum_once_record_done,
+	Anum_once_record_result
+};
+enum
+{
 	Anum_failure_job_id = 1,
 	Anum_failure_at,
 	Anum_failure_attempt,
@@ -282,6 +303,7 @@ enum
 	INDEX_GROUP_RATE_KEY = 0,
 	INDEX_UNIQUE_WINDOW_PKEY = 0,
 	INDEX_UNIQUE_WINDOW_UNTIL,
+	INDEX_ONCE_RECORD_PKEY = 0,
 	INDEX_DEPENDENCY_PKEY = 0,
 	INDEX_DEPENDENCY_ON
 };
@@ -322,6 +344,7 @@ typedef struct StoreTable
 	Relation rel;
 	BlockNumber nblocks; /* size of the table when store_job_fetch() last asked for it */
 	LOCKMODE release;    /* the lock that store_close() releases; NoLock: keep all locks */
+	TimestampTz expiry;  /* of a history table: jobq.history_expiry has this time for it */
 	int nindexes;
 	int deferred; /* the index that store_insert() leaves out; -1: none */
 	Relation indexes[MAX_INDEXES];
@@ -336,9 +359,14 @@ typedef struct StoreScan
 	IndexScanDesc desc;
 	TupleTableSlot *slot;
 	StoreTable *table;
+	Snapshot filter; /* the snapshot, if the server does not apply it; see store_scan.c */
 } StoreScan;
 
+/* A scan of a whole table. */
+typedef struct StoreHeapScan StoreHeapScan;
+
 /* store.c */
+extern bool store_writes_directly(JobqTable which);
 extern StoreTable *store_open(JobqTable which);
 extern StoreTable *store_open_once(StoreTable **t, JobqTable which);
 extern void store_close(StoreTable *t);
@@ -355,6 +383,14 @@ extern bool store_take(StoreTable *t, ItemPointer tid, Snapshot snapshot);
 extern TM_Result store_lock(StoreTable *t, ItemPointer tid, Snapshot snapshot, TupleTableSlot *slot,
 							LockTupleMode mode, bool wait);
 extern TM_Result store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot);
+extern Relation store_index(StoreTable *t, int n);
+
+/* store_damage.c */
+JOBQ_NORETURN extern void store_damaged(const char *what);
+JOBQ_NORETURN extern void store_damaged_job(int64 id, const char *how);
+extern void store_job_is_lost(int32 queue_id, int64 job_id);
+
+/* store_scan.c */
 extern Snapshot store_snapshot(void);
 extern void store_snapshot_done(Snapshot snapshot);
 extern TupleTableSlot *store_read_slot(StoreTable *t);
@@ -364,14 +400,16 @@ extern void store_scan_begin(StoreScan *scan, StoreTable *t, int index, Snapshot
 							 ScanKey keys, int nkeys);
 extern void store_scan_id(StoreScan *scan, StoreTable *t, int index, Snapshot snapshot, int64 id);
 extern bool store_scan_next(StoreScan *scan);
+extern bool store_scan_back(StoreScan *scan);
+extern bool store_entry_fetch(IndexScanDesc desc, Snapshot filter, TupleTableSlot *slot);
 extern void store_scan_end(StoreScan *scan);
-extern TableScanDesc store_heap_begin(StoreTable *t, Snapshot snapshot);
-extern bool store_heap_next(TableScanDesc scan, TupleTableSlot *slot);
-extern void store_heap_end(TableScanDesc scan);
+extern StoreHeapScan *store_heap_begin(StoreTable *t, Snapshot snapshot);
+extern bool store_heap_next(StoreHeapScan *scan, TupleTableSlot *slot);
+extern void store_heap_end(StoreHeapScan *scan);
 extern bool store_fetch(StoreTable *t, int index, Snapshot snapshot, int64 id,
 						TupleTableSlot *slot);
 extern int64 store_highest_id(JobqTable which, int index);
-JOBQ_NORETURN extern void store_damaged_job(int64 id, const char *how);
+extern bool store_fetch_at(StoreTable *t, Snapshot snapshot, ItemPointer tid, TupleTableSlot *slot);
 extern bool store_job_fetch(StoreTable *job, Snapshot snapshot, int64 id, ItemPointer hint,
 							TupleTableSlot *slot);
 
@@ -387,11 +425,13 @@ typedef struct StoreWalk
 {
 	IndexScanDesc desc;
 	TupleTableSlot *slot;
-	int walked; /* number of entries so far */
+	Snapshot filter; /* as in StoreScan */
+	int walked;      /* number of entries so far */
 } StoreWalk;
 
 /* store_walk.c */
 extern StoreTable *store_open_read(JobqTable which);
+extern void store_slot_detach(TupleTableSlot *slot);
 extern bool store_slot_is_locked(TupleTableSlot *slot);
 extern bool store_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid);
 extern void store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot,
@@ -514,7 +554,10 @@ extern void store_lease_scan(StoreScan *scan, StoreTable *lease, Snapshot snapsh
 							 TimestampTz hi);
 extern void store_lease_scan_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot,
 									int64 holder, TimestampTz lo);
-extern JobqTable store_history_table(TimestampTz expiry, TimestampTz now);
+
+/* store_history.c */
+extern StoreTable *store_history_open(StoreTable **tables, TimestampTz expiry, TimestampTz now,
+									  TimestampTz *trim_at);
 
 /* A job in the backlog of its group. */
 typedef struct BacklogRow
@@ -616,6 +659,18 @@ extern bool store_window_find(StoreTable *window, Snapshot snapshot, int32 queue
 							  const text *key, UniqueWindow *row);
 extern void store_window_insert(StoreTable *window, int32 queue_id, const text *key, int64 job_id,
 								TimestampTz until);
+
+/* What there is for a key of once(). */
+typedef enum OnceRecord
+{
+	ONCE_NONE,
+	ONCE_LIVE,
+	ONCE_EXPIRED
+} OnceRecord;
+
+/* store_once.c */
+extern OnceRecord store_once_find(const text *key, const char *role, TimestampTz now,
+								  Jsonb **result);
 
 /* A dependency of a job. */
 typedef struct Dependency

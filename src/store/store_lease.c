@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_lease.c
- *		Leases: the rows of jobq.lease. Also decides which history table a finished job goes to.
+ *		Leases: the rows of jobq.lease.
  *
  *-------------------------------------------------------------------------
  */
@@ -17,7 +17,6 @@
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
-#include "base/clock.h"
 #include "store/store.h"
 
 /* Returns a one-dimensional array without nulls, with a copy of the elements. */
@@ -41,8 +40,7 @@ flat_array(const void *elements, int n, int size, Oid type)
 static void
 malformed(void)
 {
-	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("malformed row in jobq.lease"),
-					errhint("Run SELECT * FROM jobq.verify() to find other errors.")));
+	store_damaged("malformed row in jobq.lease");
 }
 
 /* Copies the elements of such an array and returns their number, 1 .. JOBQ_MAX_LEASE_JOBS. */
@@ -175,7 +173,7 @@ bool
 store_lease_of_job(StoreTable *lease, Snapshot snapshot, int64 job_id, Lease *row, int *position)
 {
 	TupleTableSlot *slot = store_read_slot(lease);
-	TableScanDesc scan = store_heap_begin(lease, snapshot);
+	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
 	bool found = false;
 
 	while (!found && store_heap_next(scan, slot))
@@ -201,7 +199,7 @@ bool
 store_lease_of_group(StoreTable *lease, Snapshot snapshot, int64 group_id, Lease *row)
 {
 	TupleTableSlot *slot = store_read_slot(lease);
-	TableScanDesc scan = store_heap_begin(lease, snapshot);
+	StoreHeapScan *scan = store_heap_begin(lease, snapshot);
 	bool found = false;
 
 	while (!found && store_heap_next(scan, slot))
@@ -249,17 +247,4 @@ store_lease_scan_holder(StoreScan *scan, StoreTable *lease, Snapshot snapshot, i
 	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_TIMESTAMPTZ_GE,
 				TimestampTzGetDatum(lo));
 	store_scan_begin(scan, lease, INDEX_LEASE_HOLDER, snapshot, keys, 2);
-}
-
-/*
- * Returns the history table for a finished job that is kept until expiry. Jobs that are kept for up
- * to 30 days go to the ring of tables, by the day of their expiry. The ring has more tables than
- * that, so the table of a day is empty again before another day uses it.
- */
-JobqTable
-store_history_table(TimestampTz expiry, TimestampTz now)
-{
-	if (TIMESTAMP_IS_NOEND(expiry) || expiry > timestamp_add(now, 30 * USECS_PER_DAY))
-		return TABLE_HISTORY_FAR;
-	return TABLE_HISTORY + (int) ((expiry / USECS_PER_DAY) % HISTORY_RING);
 }

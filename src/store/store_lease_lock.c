@@ -213,7 +213,11 @@ store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait)
 		result = lock_guarded(lease, row, snapshot, slot, lock, wait);
 	store_snapshot_done(snapshot);
 	if (result == TM_Ok)
+	{
 		store_lease_read(slot, row);
+		if (ExecFetchSlotHeapTuple(slot, false, NULL)->t_data->t_infomask & HEAP_XMAX_IS_MULTI)
+			pg_atomic_fetch_add_u64(&installation_db()->multixacts, 1);
+	}
 	ExecDropSingleTupleTableSlot(slot);
 	return result;
 }

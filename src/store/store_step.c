@@ -63,7 +63,7 @@ store_steps_exist(int32 queue_id, int64 ended)
 		TupleTableSlot *step_slot = store_read_slot(step);
 		TupleTableSlot *job_slot = store_read_slot(job);
 		Snapshot snapshot = store_snapshot();
-		TableScanDesc scan = store_heap_begin(step, SnapshotAny);
+		StoreHeapScan *scan = store_heap_begin(step, SnapshotAny);
 
 		while (!found && store_heap_next(scan, step_slot))
 		{
@@ -100,7 +100,7 @@ find_row(StoreTable *step, Snapshot snapshot, int64 job_id, char kind, Datum nam
 	ScanKeyEntryInitialize(&keys[2], 0, 3, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
 						   F_TEXTEQ, name);
 	store_scan_begin(&scan, step, INDEX_STEP_PKEY, snapshot, keys, lengthof(keys));
-	found = index_getnext_slot(scan.desc, BackwardScanDirection, scan.slot);
+	found = store_scan_back(&scan);
 	if (found)
 		ExecMaterializeSlot(scan.slot);
 	index_endscan(scan.desc);
@@ -410,7 +410,7 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 			if (kept == STEPS_KEEP_ALL)
 				remains->has_signals = true;
 			else
-				(void) store_delete(step, &scan.slot->tts_tid, false);
+				(void) store_take(step, &scan.slot->tts_tid, snapshot);
 			continue;
 		}
 		if (!store_delete_newest(step, scan.slot))
@@ -477,4 +477,22 @@ store_steps_restore(int64 job_id, Jsonb *steps)
 		if (token == WJB_KEY && JsonbIteratorNext(&it, &value, true) == WJB_VALUE)
 			restore_step(step, job_id, &name, &value);
 	store_close(step);
+}
+
+/* Returns the number of signals of a job, with those that it waits for. */
+int
+store_signals_count(int64 job_id)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	StoreScan scan;
+	int n = 0;
+
+	store_scan_id(&scan, step, INDEX_STEP_PKEY, snapshot, job_id);
+	while (store_scan_next(&scan))
+		n += DatumGetChar(slot_value(scan.slot, Anum_step_kind)) == KIND_SIGNAL;
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	store_close(step);
+	return n;
 }

@@ -45,5 +45,6 @@ extern text *store_next_wait(Snapshot snapshot, int64 job_id, text *after, Times
 extern Datum store_steps_read(int64 job_id, bool *isnull);
 extern void store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains);
 extern void store_steps_restore(int64 job_id, Jsonb *steps);
+extern int store_signals_count(int64 job_id);
 
 #endif

@@ -105,13 +105,7 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 	ticket->group_seq = ticket->group_lease_length = 0;
 	ticket->group_lease_start = DT_NOBEGIN;
 
-	ticket->mine = false;
-	if (TransactionIdIsValid(GetTopTransactionIdIfAny()))
-	{
-		Datum xmin = slot_getsysattr(slot, MinTransactionIdAttributeNumber, &isnull);
-
-		ticket->mine = TransactionIdIsCurrentTransactionId(DatumGetTransactionId(xmin));
-	}
+	ticket->mine = TransactionIdIsValid(GetTopTransactionIdIfAny()) && slot_is_mine(slot);
 }
 
 /*

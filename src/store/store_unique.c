@@ -30,9 +30,8 @@ static void
 read_holder(TupleTableSlot *slot, UniqueHolder *holder)
 {
 	bool isnull;
-	Datum xmin = slot_getsysattr(slot, MinTransactionIdAttributeNumber, &isnull);
 
-	holder->mine = TransactionIdIsCurrentTransactionId(DatumGetTransactionId(xmin));
+	holder->mine = slot_is_mine(slot);
 	holder->job_id = DatumGetInt64(slot_value(slot, Anum_job_id));
 	holder->priority = DatumGetInt16(slot_value(slot, Anum_job_priority));
 	(void) slot_datum(slot, Anum_job_unique_started, &isnull);

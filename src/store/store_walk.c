@@ -12,6 +12,7 @@
 #include "postgres.h"
 
 #include "access/genam.h"
+#include "access/heaptoast.h"
 #include "access/itup.h"
 #include "access/multixact.h"
 #include "access/table.h"
@@ -19,6 +20,7 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "executor/tuptable.h"
+#include "storage/bufmgr.h"
 #include "storage/procarray.h"
 #include "utils/rel.h"
 
@@ -49,17 +51,59 @@ store_open_read(JobqTable which)
 	return t;
 }
 
-/* Returns true if another transaction that has not ended yet has deleted or locked this row. */
+/*
+ * Copies the row in a slot into the slot's own memory, with the values that are in the TOAST table.
+ * A row needs this to outlive store_close(), because the table can then be emptied or rewritten.
+ */
+void
+store_slot_detach(TupleTableSlot *slot)
+{
+	HeapTuple row = ExecFetchSlotHeapTuple(slot, true, NULL);
+	ItemPointerData tid = slot->tts_tid;
+
+	if (!HeapTupleHasExternal(row))
+		return;
+	ExecForceStoreHeapTuple(toast_flatten_tuple(row, slot->tts_tupleDescriptor), slot, true);
+	slot->tts_tid = tid;
+}
+
+/*
+ * Returns the header of the row in a slot, and locks its page until unlock_header(). The ids and the
+ * flags in a header fit together only under this lock. An id without its flags is worthless: the
+ * server may have forgotten that transaction long ago, or have given its id to another one.
+ */
+static HeapTupleHeader
+lock_header(TupleTableSlot *slot)
+{
+	LockBuffer(((BufferHeapTupleTableSlot *) slot)->buffer, BUFFER_LOCK_SHARE);
+	return ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
+}
+
+static void
+unlock_header(TupleTableSlot *slot)
+{
+	LockBuffer(((BufferHeapTupleTableSlot *) slot)->buffer, BUFFER_LOCK_UNLOCK);
+}
+
+/*
+ * Returns true if another transaction that has not ended yet has deleted or locked this row. The
+ * slot comes from a scan, and was not materialized.
+ */
 bool
 store_slot_is_locked(TupleTableSlot *slot)
 {
-	HeapTupleHeader row = ExecFetchSlotHeapTuple(slot, false, NULL)->t_data;
+	HeapTupleHeader row = lock_header(slot);
 	TransactionId xmax = HeapTupleHeaderGetRawXmax(row);
+	bool locked;
 
-	if (row->t_infomask & HEAP_XMAX_IS_MULTI)
-		return MultiXactIdIsRunning(xmax, HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask));
-	return TransactionIdIsNormal(xmax) && !TransactionIdIsCurrentTransactionId(xmax) &&
-		   TransactionIdIsInProgress(xmax);
+	if (row->t_infomask & HEAP_XMAX_INVALID)
+		locked = false;
+	else if (row->t_infomask & HEAP_XMAX_IS_MULTI)
+		locked = MultiXactIdIsRunning(xmax, HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask));
+	else
+		locked = !TransactionIdIsCurrentTransactionId(xmax) && TransactionIdIsInProgress(xmax);
+	unlock_header(slot);
+	return locked;
 }
 
 /* The same for a row by its address. */
@@ -67,8 +111,7 @@ bool
 store_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid)
 {
 	TupleTableSlot *slot = store_read_slot(t);
-	bool locked =
-		table_tuple_fetch_row_version(t->rel, tid, snapshot, slot) && store_slot_is_locked(slot);
+	bool locked = store_fetch_at(t, snapshot, tid, slot) && store_slot_is_locked(slot);
 
 	ExecDropSingleTupleTableSlot(slot);
 	return locked;
@@ -86,6 +129,7 @@ store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot, S
 
 	store_scan_begin(&scan, t, index, snapshot, keys, nkeys);
 	walk->desc = scan.desc;
+	walk->filter = scan.filter;
 	walk->slot = store_read_slot(t);
 	walk->walked = 0;
 	/* The walk needs the keys. The scan returns them only if this is set before it starts. */
@@ -103,7 +147,7 @@ store_walk_next(StoreWalk *walk, bool *visible)
 	if (index_getnext_tid(walk->desc, ForwardScanDirection) == NULL)
 		return false;
 	walk->walked++;
-	*visible = index_fetch_heap(walk->desc, walk->slot);
+	*visible = store_entry_fetch(walk->desc, walk->filter, walk->slot);
 	return true;
 }
 
@@ -114,7 +158,7 @@ store_walk_back(StoreWalk *walk, bool *visible)
 	if (index_getnext_tid(walk->desc, BackwardScanDirection) == NULL)
 		return false;
 	walk->walked++;
-	*visible = index_fetch_heap(walk->desc, walk->slot);
+	*visible = store_entry_fetch(walk->desc, walk->filter, walk->slot);
 	return true;
 }
 
@@ -126,14 +170,18 @@ bool
 store_walk_was_committed(StoreWalk *walk)
 {
 	ItemPointerData tid = walk->desc->xs_heaptid;
-	bool isnull;
-	Datum xmin;
+	HeapTupleHeader row;
+	bool committed;
 
 	if (!table_tuple_fetch_row_version(walk->desc->heapRelation, &tid, SnapshotAny, walk->slot))
 		return false;
-	xmin = slot_getsysattr(walk->slot, MinTransactionIdAttributeNumber, &isnull);
+	row = lock_header(walk->slot);
+	committed = HeapTupleHeaderXminCommitted(row) ||
+				(!HeapTupleHeaderXminInvalid(row) &&
+				 TransactionIdDidCommit(HeapTupleHeaderGetRawXmin(row)));
+	unlock_header(walk->slot);
 	ExecClearTuple(walk->slot);
-	return TransactionIdDidCommit(DatumGetTransactionId(xmin));
+	return committed;
 }
 
 /* Returns a column, counted from 1, of the current entry's key. It must not be null. */

@@ -36,8 +36,6 @@ ON_TABLE = (
     "VACUUM jobq.%s",
     "ANALYZE jobq.%s",
     "ALTER TABLE jobq.%s SET (fillfactor = 70)",
-    "CREATE TRIGGER fuzz_t AFTER INSERT OR UPDATE OR DELETE ON jobq.%s FOR EACH ROW EXECUTE FUNCTION fuzz.watch()",
-    "DROP TRIGGER IF EXISTS fuzz_t ON jobq.%s",
 )
 PLAIN = (
     "CREATE INDEX CONCURRENTLY fuzz_id ON jobq.job (id, created)",

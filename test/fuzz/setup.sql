@@ -39,8 +39,6 @@ CREATE FUNCTION fuzz.slow(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT pg
 CREATE FUNCTION fuzz.fails(d jobq.delivery) RETURNS void LANGUAGE plpgsql AS $$ BEGIN RAISE 'job % fails', d.job_id; END $$;
 CREATE FUNCTION fuzz.adds(payload jsonb) RETURNS bigint LANGUAGE sql AS
 	$$ SELECT jobq.enqueue('a', group_key => 'g1') WHERE random() < 0.5 $$;
-CREATE FUNCTION fuzz.watch() RETURNS trigger LANGUAGE plpgsql AS
-	$$ BEGIN PERFORM count(*) FROM pg_class WHERE relname = TG_TABLE_NAME; RETURN coalesce(NEW, OLD); END $$;
 CREATE FUNCTION fuzz.indexed(bigint) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
 	$$ BEGIN RETURN (SELECT count(*) FROM public.delays) + $1 % 7; END $$;
 SET SESSION AUTHORIZATION fuzz_vault;

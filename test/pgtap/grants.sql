@@ -119,7 +119,7 @@ INSERT INTO expected VALUES
 	('purge_queue', 'm', 'm', $$SELECT jobq.purge_queue('{q}', '{ready,delayed,pending,dead,completed}')$$),
 	('signal', 'em', 'm', $$SELECT jobq.signal(j, 's') FROM unnest(ARRAY[{ready}, {delayed}, {active}, {dead}, {done}]) j$$),
 	('cancel', 'em', 'm', $$SELECT jobq.cancel(j) FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j$$),
-	('alter_job', 'm', 'm', $$SELECT jobq.alter_job(j, '1', max_attempts => 2) FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {dead}]) j$$),
+	('alter_job', 'm', 'm', $$SELECT jobq.alter_job(j, '1', max_attempts => 9) FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {dead}]) j$$),
 	('reschedule', 'm', 'm', $$SELECT jobq.reschedule({delayed}, priority => 5)$$),
 	('reschedule', 'm', 'm', $$SELECT jobq.reschedule({batch}, priority => 5)$$),
 	('reschedule', 'm', 'm', $$SELECT jobq.reschedule({ready}, run_at => now() + interval '1 hour')$$),

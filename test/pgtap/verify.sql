@@ -21,7 +21,7 @@ DECLARE
 	t bigint := nextval('jobq.token_block_seq') * 16384;
 	q int;
 	p int;
-	h text := 'jobq.history_' || floor(extract(epoch FROM now() + interval '1 day' - timestamptz '2000-01-01 00:00+00') / 86400)::int % 32;
+	h text := 'jobq.history_8';
 	before text;
 	rules text[];
 BEGIN
@@ -68,6 +68,7 @@ BEGIN
 		INSERT INTO jobq.ready (seq, job_id, queue_id, attempt, lane, priority) VALUES (b + 242, b + 42, q, 0, 0, 1000);
 		INSERT INTO jobq.dependency VALUES (b + 40, b + 1, NULL), (b + 40, b + 14, NULL), (b + 41, b + 41, NULL), (b + 41, b + 40, NULL),
 			(b + 41, b + 5, 'd'), (b + 42, b + 7, 'x'), (b + 43, b + 20, 'D');
+		INSERT INTO jobq.history_expiry VALUES (8, now() + interval '30 hours');
 		SELECT string_agg(v::text, ' ') INTO before FROM jobq.verify() v;
 		EXECUTE replace(replace(replace(replace(replace(change, '{b}', b::text), '{q}', q::text), '{p}', p::text), '{h}', h), '{t}', t::text);
 		rules := ARRAY(SELECT DISTINCT v.rule FROM jobq.verify() v ORDER BY 1);
@@ -116,11 +117,13 @@ SELECT is(pg_temp.breaks('UPDATE jobq.dead_letter SET id = {b} + 6 WHERE id = {b
 
 SELECT is(pg_temp.breaks('UPDATE {h} SET state = ''r'' WHERE id = {b} + 6'), 'history', 'an unknown final state');
 SELECT is(pg_temp.breaks('UPDATE {h} SET attempt = 4 WHERE id = {b} + 6'), 'history', 'a finished job with too many attempts');
-SELECT is(pg_temp.breaks('UPDATE {h} SET expiry = expiry + interval ''1 day'' WHERE id = {b} + 6'), 'history_day', 'a finished job in the table of another day');
-SELECT is(pg_temp.breaks('UPDATE {h} SET expiry = ''infinity'' WHERE id = {b} + 6'), 'history_day', 'a job kept for ever in a table that is emptied');
+SELECT is(pg_temp.breaks('UPDATE {h} SET expiry = expiry + interval ''1 day'' WHERE id = {b} + 6'), 'history_expiry', 'a finished job in a table that expires before it');
+SELECT is(pg_temp.breaks('DELETE FROM jobq.history_expiry'), 'history_expiry', 'or that never expires');
+SELECT is(pg_temp.breaks('INSERT INTO jobq.lost_job VALUES ({b} + 99, {q}, now())'), 'lost_job', 'a job that was lost');
+SELECT is(pg_temp.breaks('UPDATE {h} SET expiry = ''infinity'' WHERE id = {b} + 6'), 'history_expiry', 'a job kept for ever in a table that is emptied');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.history_far SELECT {b} + 7, h.token, h.created, h.started, h.finished, ''infinity'', h.queue_id, h.attempt, h.max_attempts,
 	h.priority, h.state, NULL, NULL, NULL, NULL, h.payload FROM {h} h WHERE h.id = {b} + 6'), '', 'where it does belong');
-SELECT is(pg_temp.breaks('UPDATE jobq.dead_letter SET attempt = 4 WHERE id = {b} + 5'), 'dead_letter', 'a dead job with too many attempts');
+SELECT is(pg_temp.breaks('UPDATE jobq.dead_letter SET attempt = 4 WHERE id = {b} + 5'), '', 'a dead job whose max_attempts was lowered');
 SELECT is(pg_temp.breaks('UPDATE jobq.dead_letter SET attempt = -1 WHERE id = {b} + 5'), 'dead_letter', 'a dead job with less than none');
 
 SELECT is(pg_temp.breaks($$UPDATE jobq.lease SET job_tids = '{"(0,1)"}' WHERE token = {t}$$), 'lease_arrays', 'a lease with an address too few');
@@ -197,7 +200,7 @@ SELECT is(pg_temp.breaks('INSERT INTO jobq.job_group SELECT {b} + 30, {q}, ''g13
 	'group_key', 'two groups of one key');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.job_group SELECT {b} + 30, {p}, ''g13''; INSERT INTO jobq.delayed SELECT now() + interval ''1 day'', {b} + 30, {p}, 0, 1000, NULL, {b} + 30, {b} + 130'),
 	'', 'the same key in another queue; a group without jobs that waits to be settled');
-SELECT is(pg_temp.breaks('DELETE FROM jobq.job WHERE group_key = ''g10''; DELETE FROM jobq.group_backlog WHERE group_id = {b} + 10'), 'group_empty', 'a ready group without jobs');
+SELECT is(pg_temp.breaks('DELETE FROM jobq.job WHERE group_key = ''g10''; DELETE FROM jobq.group_backlog WHERE group_id = {b} + 10'), '', 'a ready group without jobs, as after a claim that was rolled back');
 SELECT is(pg_temp.breaks('DELETE FROM jobq.job WHERE group_key = ''g22''; DELETE FROM jobq.group_backlog WHERE group_id = {b} + 22'), 'group_empty', 'a paused group without jobs');
 SELECT is(pg_temp.breaks('DELETE FROM jobq.job WHERE group_key = ''g15''; DELETE FROM jobq.group_backlog WHERE group_id = {b} + 15'), 'group_empty', 'a lease without jobs');
 SELECT is(pg_temp.breaks('DELETE FROM jobq.job WHERE id IN ({b} + 16, {b} + 17)'), '', 'a lease whose jobs have ended, others are in line');

@@ -201,9 +201,8 @@ subtest 'history and dead letters are trimmed' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.dead_letter WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'kept')}), '2', 'two dead letters');
 	sql(q{UPDATE jobq.dead_letter SET died = now() - interval '2 hours' WHERE id = (SELECT min(id) FROM jobq.dead_letter
 		WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'kept'))});
-	# finished jobs of yesterday, of two days in one table, and beyond the ring
-	my $day = sql(q{SELECT floor(extract(epoch FROM now() - '2000-01-01 00:00+00') / 86400)::int});
-	my ($old, $mixed, $busy) = map { ($day - $_) % 32 } 1, 2, 3;
+	# Finished jobs of one period, of two periods in one table, and beyond the rings.
+	my ($old, $mixed, $busy) = (25 .. 27);
 	my $row = q{(id, created, finished, expiry, queue_id, attempt, max_attempts, priority, state, payload)
 		SELECT %s, now(), now(), %s, 1, 1, 1, 1, 'c', '{}' FROM generate_series(1, %d) g};
 	my $past = "now() - interval '3 days'";
@@ -215,11 +214,13 @@ subtest 'history and dead letters are trimmed' => sub {
 	sql("INSERT INTO jobq.history_$busy " . sprintf($row, '-g', $past, 10));
 	sql('INSERT INTO jobq.history_far ' . sprintf($row, '-g', $past, 2500));
 	sql('INSERT INTO jobq.history_far ' . sprintf($row, '-g', "'infinity'", 5));
+	sql(qq{INSERT INTO jobq.history_expiry SELECT part, $past FROM generate_series($old, $busy) part
+		UNION ALL SELECT $mixed, now() + interval '30 days'});
 
 	# a new scheduler looks at once
 	sql(q{SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 	sql(q{SELECT jobq.enqueue('kept', delay => '10 ms')});
-	becomes("SELECT NOT EXISTS (SELECT FROM jobq.history_$old)", 'a table whose day is over is emptied');
+	becomes("SELECT NOT EXISTS (SELECT FROM jobq.history_$old)", 'a table whose period is over is emptied');
 	is(sql("SELECT pg_relation_size('jobq.history_$old')"), '0', 'whole');
 	becomes(q{SELECT count(*) = 5 FROM jobq.history_far}, 'what expired beyond the ring is deleted, and only that');
 	becomes(q{SELECT count(*) = 1 FROM jobq.dead_letter WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'kept')},
@@ -228,6 +229,7 @@ subtest 'history and dead letters are trimmed' => sub {
 	is(sql("SELECT count(*) FROM jobq.history_$mixed"), '11', 'a table that holds a row to be kept is left');
 	is($reader->query("SELECT count(*) FROM jobq.history_$busy"), '10', 'one that a session reads is left');
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND wait_event_type = 'Lock'}), '0', 'no process waits');
+	like(sql(qq{SELECT message FROM jobq.problems() WHERE key = 'jobq.history_$busy'}), qr/process @{[ $reader->pid ]}\b/, 'problems() names that session');
 	$reader->query('COMMIT');
 	$reader->close;
 	sql("DELETE FROM jobq.history_$mixed; DELETE FROM jobq.history_$busy; DELETE FROM jobq.history_far");

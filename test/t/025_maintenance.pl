@@ -1,4 +1,4 @@
-# Administrators change the tables: they rewrite and reindex them, and add columns, indexes and
+# Administrators change the tables: they rewrite and reindex them, and add indexes and
 # publications. Claims stay correct.
 use strict;
 use warnings;
@@ -111,23 +111,13 @@ $node->restart;
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node, 'TRUNCATE: verify');
 
-# Columns, indexes and triggers that are not ours.
+# Indexes that are not ours.
 sql(q{
-	ALTER TABLE jobq.job ADD COLUMN note text;
-	ALTER TABLE jobq.job ADD COLUMN gone int;
-	ALTER TABLE jobq.ready ADD COLUMN note text;
-	ALTER TABLE jobq.lease ADD COLUMN note text;
-	ALTER TABLE jobq.dead_letter ADD COLUMN note text;
-	ALTER TABLE jobq.queue ADD COLUMN note text;
-	ALTER TABLE jobq.job DROP COLUMN gone;
 	CREATE INDEX dba_expression ON jobq.job ((payload ->> 'n'), queue_id);
 	CREATE INDEX dba_partial ON jobq.job (created) WHERE priority < 0;
 	CREATE INDEX dba_gin ON jobq.job USING gin (payload);
 	CREATE INDEX dba_ready ON jobq.ready (attempt, job_id);
-	CREATE INDEX dba_lease ON jobq.lease (worker);
-	CREATE FUNCTION dba() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF TG_OP = 'DELETE' THEN RETURN OLD; END IF; RETURN NEW; END $$;
-	CREATE TRIGGER dba BEFORE INSERT OR UPDATE OR DELETE ON jobq.job FOR EACH ROW EXECUTE FUNCTION dba();
-	CREATE TRIGGER dba AFTER INSERT OR DELETE ON jobq.ready FOR EACH ROW EXECUTE FUNCTION dba()});
+	CREATE INDEX dba_lease ON jobq.lease (worker)});
 load('q', 300);
 sql(q{SELECT jobq.enqueue('q', '{"n": 0}', priority => -1)});
 sql(q{INSERT INTO sent SELECT max(job_id), 0, 'q' FROM jobq.jobs});
@@ -191,7 +181,6 @@ load('q', 20);
 my $token = sql(q{SET jobq.async_dequeue = off; SELECT max(token) FROM jobq.dequeue('q', 5)});
 my $id = sql('SELECT max(job_id) FROM jobq.jobs');
 $other->safe_psql('postgres', 'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
-$other->safe_psql('postgres', "ALTER TABLE jobq.$_ ADD COLUMN note text") for qw(job ready lease dead_letter queue);
 $other->safe_psql('postgres', q{CREATE SUBSCRIPTION sub CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything});
 poll_until('the subscriber has it all', q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')}, node => $other);
 is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq.job}), '20', 'the jobs are there');
@@ -214,13 +203,6 @@ $node->wait_for_catchup('sub');
 is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq.job}), sql('SELECT count(*) + 300 FROM jobq.job'), 'and its ids are no obstacle to those that come');
 $id = $other->safe_psql('postgres', 'SELECT max(id) FROM jobq.job');
 $other->safe_psql('postgres', q{ALTER SUBSCRIPTION sub DISABLE; ALTER SUBSCRIPTION sub SET (slot_name = NONE); DROP SUBSCRIPTION sub});
-# Tickets that a copy of an older version did not lose: of waiting, of active and of finished jobs.
-$other->safe_psql('postgres', q{
-	INSERT INTO jobq.ready SELECT * FROM jobq.ready;
-	INSERT INTO jobq.delayed SELECT * FROM jobq.delayed;
-	INSERT INTO jobq.ready (seq, job_id, queue_id, attempt, lane, priority)
-		SELECT job_id, job_id, queue_id, 0, 1, 1000 FROM jobq.lease, unnest(job_ids) job_id
-		UNION ALL SELECT 1, 1, min(id), 0, 1, 1000 FROM jobq.queue});
 $other->safe_psql('postgres', q{SELECT jobq.adopt()});
 verify_ok($other, 'subscriber: verify after adopt()');
 cmp_ok($other->safe_psql('postgres', q{SELECT jobq.enqueue('q')}), '>', $id, 'after adopt() ids continue');

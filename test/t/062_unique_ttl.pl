@@ -209,7 +209,7 @@ subtest 'windows are collected' => sub {
 };
 
 subtest 'administrators' => sub {
-	sql(q{SELECT jobq.create_queue('admin'); ALTER TABLE jobq.job ADD COLUMN note text; CREATE INDEX job_note ON jobq.job (name)});
+	sql(q{SELECT jobq.create_queue('admin'); CREATE INDEX job_note ON jobq.job (name)});
 	my $id = sql(q{SELECT jobq.enqueue('admin', unique_key => 'a', name => 'x')});
 	is(sql(q{SELECT jobq.enqueue('admin', unique_key => 'a')}), $id, 'with an index of theirs on the table');
 	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,b}')}), 'inserted duplicate duplicate', 'in bulk');
@@ -217,7 +217,7 @@ subtest 'administrators' => sub {
 	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,c}')}), 'duplicate duplicate inserted', 'after REINDEX and VACUUM FULL');
 	# Against a storm of producers of the same keys
 	my @sessions = map { JobqSession->new($node) } 1 .. 4;
-	sql('DROP INDEX jobq.job_note; ALTER TABLE jobq.job DROP COLUMN note');
+	sql('DROP INDEX jobq.job_note');
 	$_->send(q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP
 		PERFORM count(*) FROM jobq.enqueue_many('admin', '[1, 2, 3, 4, 5]', unique_keys => ARRAY(SELECT 's' || (random() * 20)::int FROM generate_series(1, 5)));
 		COMMIT;

@@ -1,0 +1,69 @@
+\i sql/include/setup.sql
+-- Finished jobs are deleted soon after their retention, without reading them.
+CREATE FUNCTION finish(queue text) RETURNS bigint LANGUAGE sql AS
+	$$SELECT count(jobq.complete(job_id, token, '"done"')) FROM jobq.dequeue(queue)$$;
+CREATE VIEW kept AS SELECT q.name, q.keep_completed AS keep, h.part, e.expiry - h.finished AS stays
+	FROM jobq.history h JOIN jobq.queue q ON q.id = h.queue_id
+		LEFT JOIN (SELECT part, max(expiry) AS expiry FROM jobq.history_expiry GROUP BY 1) e USING (part);
+-- Waits for the scheduler. To read the history meanwhile would keep it from emptying a table.
+CREATE PROCEDURE trimmed() LANGUAGE plpgsql AS
+	$$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.history_expiry WHERE expiry < jobq.clock())'); END$$;
+
+SELECT count(jobq.create_queue(keep, keep_completed => keep::interval)) FROM unnest(ARRAY['1 s', '5 min', '1 h', '6 h', '361 min', '1 day',
+	'36 h', '37 h', '7 days', '169 h', '35 days', '36 days']) keep;
+SELECT count(jobq.enqueue(queue)) FROM jobq.queues, generate_series(1, 3);
+SELECT sum(finish(queue)) FROM jobq.queues;
+SELECT name, stays BETWEEN keep AND greatest(2 * keep, keep + '1 hour') AS in_time, part = 32 AS row_by_row FROM kept ORDER BY keep;
+
+SELECT jobq.test_clock('66 min') > now() AS later;
+CALL trimmed();
+SELECT count(*) FILTER (WHERE keep <= '5 min') AS short, count(*) FILTER (WHERE keep >= '6 h') AS long FROM kept;
+-- It does not matter how many periods the scheduler has missed.
+SELECT jobq.test_clock('20 days') > now() AS later;
+CALL trimmed();
+SELECT name FROM kept ORDER BY keep;
+
+-- A table that a transaction has read must wait, and problems() shows it.
+SELECT finish('5 min');
+BEGIN;
+SELECT count(*) FROM jobq.history;
+SELECT jobq.test_clock('20 days 2 hours') > now() AS later;
+SELECT kind, regexp_replace(message, '\d+', 'N', 'g') AS message FROM jobq.problems() WHERE queue IS NULL;
+-- If the table is used again meanwhile, it keeps the new jobs.
+SELECT jobq.test_clock('20 days 8 hours') > now() AS later;
+SELECT finish('5 min');
+COMMIT;
+SELECT count(*) > 0 AS kept FROM kept WHERE name = '5 min';
+SELECT jobq.test_clock('21 days') > now() AS later;
+CALL trimmed();
+SELECT count(*) > 0 AS kept FROM kept WHERE name = '5 min';
+
+-- After the clock was set back, jobs do not go to a table that expires in the far future.
+INSERT INTO jobq.history_expiry SELECT part, '2100-01-01' FROM generate_series(0, 7) part;
+SELECT finish('1 h');
+SELECT part FROM kept WHERE name = '1 h';
+
+-- A rollback also undoes the note of when a table expires, so the next job writes it again.
+BEGIN;
+SELECT finish('1 day'), finish('1 day');
+ROLLBACK;
+SELECT finish('1 day');
+
+-- Outcomes without payloads. A dead letter keeps its payload, so that it can run again.
+SELECT jobq.create_queue('lean', keep_payload => false), jobq.enqueue('lean', '{"secret": 1}') > 0 AS enqueued;
+SELECT finish('lean');
+SELECT jobq.enqueue('lean', '"again"') > 0 AS enqueued;
+SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('lean');
+SELECT j.state, j.payload, j.result, (SELECT payload FROM jobq.job(j.job_id)) AS same FROM jobq.jobs j WHERE queue = 'lean' ORDER BY job_id;
+SELECT (SELECT count(*) FROM jobq.list_jobs('lean', 'completed')) AS listed, count(*) AS matching FROM jobq.list_jobs('lean', 'completed', has => '{}');
+
+-- An index that a backlog has left large and empty.
+SELECT count(*) FROM jobq.enqueue_many('lean', (SELECT jsonb_agg(0) FROM generate_series(1, 56000)),
+	unique_keys => ARRAY(SELECT rpad(n::text, 256) FROM generate_series(100001, 156000) n));
+SELECT jobq.purge_queue('lean');
+ANALYZE jobq.job;
+SELECT kind, regexp_replace(message, '\d+ MB', 'N MB') AS message FROM jobq.problems() WHERE queue IS NULL;
+REINDEX INDEX CONCURRENTLY jobq.job_unique_key;
+VACUUM jobq.job;
+SELECT kind FROM jobq.problems() WHERE queue IS NULL;
+SELECT * FROM jobq.verify();

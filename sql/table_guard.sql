@@ -1,0 +1,77 @@
+\i sql/include/setup.sql
+-- What jobq cannot honour on its tables is refused. Damage that it meets is reported.
+SELECT jobq.create_queue('q');
+CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE NOTICE '% %', TG_OP, TG_TABLE_NAME; RETURN NULL; END$$;
+CREATE TABLE orders (job_id bigint, queue text);
+CREATE TABLE alike (LIKE jobq.job);
+CREATE TABLE parted (LIKE jobq.job) PARTITION BY LIST (queue_id);
+SET timezone = 'UTC';
+SET datestyle = ISO;
+\pset format unaligned
+
+SELECT outcome('CREATE TRIGGER audit AFTER INSERT ON jobq.job FOR EACH ROW EXECUTE FUNCTION audit()');
+SELECT outcome('ALTER TABLE orders ADD FOREIGN KEY (job_id) REFERENCES jobq.job');
+SELECT outcome('ALTER TABLE jobq.job ADD CHECK (priority > 0)');
+SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
+	'CREATE TRIGGER audit BEFORE DELETE ON jobq.history_7 EXECUTE FUNCTION audit()',
+	'CREATE CONSTRAINT TRIGGER audit AFTER UPDATE ON jobq.lease FOR EACH ROW EXECUTE FUNCTION audit()',
+	'CREATE TABLE t (id bigint REFERENCES jobq.dead_letter ON DELETE CASCADE)',
+	'ALTER TABLE jobq.job ADD FOREIGN KEY (queue_id) REFERENCES jobq.queue',
+	'ALTER TABLE jobq.job SET (fillfactor = 90), ENABLE ROW LEVEL SECURITY',
+	'CREATE POLICY p ON jobq.job USING (false)',
+	'CREATE RULE r AS ON INSERT TO jobq.job DO INSTEAD NOTHING',
+	'ALTER TABLE jobq.job ADD tenant text DEFAULT current_user',
+	'ALTER TABLE jobq.job ALTER name SET NOT NULL',
+	'ALTER TABLE jobq.job ALTER priority TYPE bigint',
+	'ALTER TABLE jobq.job DROP returned',
+	'ALTER TABLE jobq.job DROP CONSTRAINT job_pkey',
+	'ALTER TABLE jobq.job SET UNLOGGED',
+	'ALTER SEQUENCE jobq.job_block_seq SET UNLOGGED',
+	'ALTER TABLE jobq.ready REPLICA IDENTITY NOTHING',
+	'ALTER TABLE jobq.job RENAME TO work',
+	'ALTER TABLE jobq.job RENAME payload TO data',
+	'ALTER INDEX jobq.ready_scan RENAME TO other',
+	'DROP INDEX jobq.job_expires',
+	'ALTER TABLE jobq.job SET SCHEMA public',
+	'CREATE TABLE child () INHERITS (jobq.job)',
+	'ALTER TABLE alike INHERIT jobq.job',
+	'ALTER TABLE jobq.job INHERIT alike',
+	'ALTER TABLE parted ATTACH PARTITION jobq.job DEFAULT']) statement;
+SET session_replication_role = replica;
+SELECT split_part(outcome('CREATE TRIGGER audit AFTER INSERT ON jobq.ready EXECUTE FUNCTION audit()'), ' | ', 1);
+RESET session_replication_role;
+
+-- What jobq honours is allowed. It writes settings with SQL, so their triggers and keys work.
+ALTER TABLE jobq.job SET (fillfactor = 90), ALTER payload SET STORAGE MAIN, REPLICA IDENTITY FULL, CLUSTER ON job_pkey;
+CREATE INDEX own ON jobq.job (name);
+ALTER INDEX jobq.own RENAME TO mine;
+DROP INDEX jobq.mine;
+VACUUM FULL jobq.job;
+REINDEX TABLE CONCURRENTLY jobq.ready;
+CREATE TRIGGER audit AFTER TRUNCATE ON jobq.job EXECUTE FUNCTION audit();
+CREATE TRIGGER audit AFTER UPDATE ON jobq.queue EXECUTE FUNCTION audit();
+ALTER TABLE orders ADD FOREIGN KEY (queue) REFERENCES jobq.queue (name);
+SELECT jobq.alter_queue('q', max_attempts => 2);
+
+-- Jobs whose rows are gone stay on record after their tickets have been taken.
+SELECT count(jobq.enqueue('q', '"lost"', group_key => g, delay => d)) FROM unnest('{NULL,g}'::text[]) g, unnest('{NULL,1 min}'::interval[]) d;
+SELECT jobq.enqueue('q', '"kept"') > 0 AS enqueued;
+DELETE FROM jobq.job WHERE payload = '"lost"';
+SELECT jobq.test_clock('2 min') > now() AS later;
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.delayed)');
+SET client_min_messages = error;
+SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('q', 10);
+RESET client_min_messages;
+SELECT kind, queue, jobs, message, fix_function, fix_arguments FROM jobq.problems();
+SELECT rule, count(*) FROM jobq.verify() GROUP BY 1;
+SELECT jobq.purge_queue('q', '{lost}');
+SELECT count(*) AS problems FROM jobq.problems();
+
+-- Damage that makes a call fail is a problem, too.
+SELECT jobq.enqueue('q') AS id \gset
+BEGIN;
+DELETE FROM jobq.ready;
+SELECT outcome(format('SELECT jobq.cancel(%s)', :id));
+ROLLBACK;
+SELECT kind, masked(message) FROM jobq.problems('1 day');
+SELECT * FROM jobq.verify();

@@ -1,0 +1,252 @@
+/*-------------------------------------------------------------------------
+ *
+ * table_guard.c
+ *		Refuses changes to jobq's tables that jobq cannot honour.
+ *
+ * jobq reads and writes its rows without the executor. So it would ignore a trigger, a constraint, a
+ * rule or a policy, and a tool that relies on one would lose jobs. It also finds its tables and
+ * indexes by their names, and the columns by their positions. An administrator can change how the
+ * rows are stored, and can add indexes. Only the scripts of the extension can change more.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/table.h"
+#include "catalog/dependency.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_trigger.h"
+#include "commands/extension.h"
+#include "tcop/utility.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+
+#include "admin/table_guard.h"
+#include "base/compat.h"
+#include "store/store.h"
+
+static ProcessUtility_hook_type next_utility_hook;
+static object_access_hook_type next_access_hook;
+
+static int utility_depth = 0; /* number of utility statements that are running */
+
+/*
+ * Returns true for a table, view or sequence of the extension, and for an index that jobq knows by
+ * its name. Returns false while a script of the extension or pg_upgrade makes them.
+ */
+static bool
+is_guarded(Oid relid)
+{
+	char *schema = OidIsValid(relid) ? get_namespace_name(get_rel_namespace(relid)) : NULL;
+	Oid extension;
+
+	if (schema == NULL || strcmp(schema, JOBQ_SCHEMA) != 0 || IsBinaryUpgrade)
+		return false;
+	extension = get_extension_oid("jobq", true);
+	if (!OidIsValid(extension) || (creating_extension && CurrentExtensionObject == extension))
+		return false;
+	if (get_rel_relkind(relid) == RELKIND_INDEX)
+		return installation_table_named(get_rel_name(relid)) != NUM_TABLES;
+	return getExtensionOfObject(RelationRelationId, relid) == extension;
+}
+
+/*
+ * Raises 0A000 if the relation is guarded. action continues "cannot". If the user does not own the
+ * relation, returns, because the server raises its own error then.
+ */
+static void
+refuse(const RangeVar *relation, const char *action)
+{
+	Oid relid = relation ? RangeVarGetRelid(relation, NoLock, true) : InvalidOid;
+
+	if (is_guarded(relid) && table_ownercheck_compat(relid, GetUserId()))
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+			 errmsg("cannot %s jobq.%s", action, get_rel_name(relid)),
+			 errdetail("jobq reads and writes its tables directly, and relies on their structure."),
+			 errhint("You can add indexes, and change storage parameters and tablespaces."
+					 " Control access to jobs with jobq.grant_queue().")));
+}
+
+/* Returns true if a part of ALTER TABLE changes only how or where the rows are stored. */
+static bool
+is_harmless(const AlterTableCmd *command)
+{
+	switch (command->subtype)
+	{
+		case AT_ChangeOwner:
+		case AT_ClusterOn:
+		case AT_DropCluster:
+		case AT_ResetOptions:
+		case AT_ResetRelOptions:
+		case AT_SetCompression:
+		case AT_SetOptions:
+		case AT_SetRelOptions:
+		case AT_SetStatistics:
+		case AT_SetStorage:
+		case AT_SetTableSpace:
+		/* pg_restore --disable-triggers uses these, and so do tools that empty test databases. */
+		case AT_DisableTrigAll:
+		case AT_DisableTrigUser:
+		case AT_EnableTrigAll:
+		case AT_EnableTrigUser:
+		/* These are for an administrator's own trigger, where one is allowed. */
+		case AT_DisableTrig:
+		case AT_EnableAlwaysTrig:
+		case AT_EnableReplicaTrig:
+		case AT_EnableTrig:
+			return true;
+		case AT_ReplicaIdentity:
+			return castNode(ReplicaIdentityStmt, command->def)->identity_type ==
+				   REPLICA_IDENTITY_FULL;
+		default:
+			return false;
+	}
+}
+
+static void
+check_alter_table(const AlterTableStmt *statement)
+{
+	ListCell *cell;
+
+	foreach (cell, statement->cmds)
+	{
+		AlterTableCmd *command = lfirst_node(AlterTableCmd, cell);
+
+		if (!is_harmless(command))
+			refuse(statement->relation, "change the structure of");
+		if (command->subtype == AT_AddInherit)
+			refuse((RangeVar *) command->def, "inherit from");
+		if (command->subtype == AT_AttachPartition)
+			refuse(castNode(PartitionCmd, command->def)->name, "make a partition of");
+	}
+}
+
+static void
+check_statement(Node *statement)
+{
+	ListCell *cell;
+
+	switch (nodeTag(statement))
+	{
+		case T_AlterTableStmt:
+			check_alter_table((AlterTableStmt *) statement);
+			break;
+		case T_CreateStmt:
+		case T_CreateForeignTableStmt:
+			foreach (cell, ((CreateStmt *) statement)->inhRelations)
+				refuse(lfirst(cell), "inherit from");
+			break;
+		case T_CreatePolicyStmt:
+			refuse(((CreatePolicyStmt *) statement)->table, "create a policy on");
+			break;
+		case T_RuleStmt:
+			refuse(((RuleStmt *) statement)->relation, "create a rule on");
+			break;
+		case T_RenameStmt:
+			refuse(((RenameStmt *) statement)->relation, "rename anything of");
+			break;
+		case T_AlterObjectSchemaStmt:
+			refuse(((AlterObjectSchemaStmt *) statement)->relation, "change the schema of");
+			break;
+		case T_DropStmt:
+			if (((DropStmt *) statement)->removeType == OBJECT_INDEX)
+				foreach (cell, ((DropStmt *) statement)->objects)
+					refuse(makeRangeVarFromNameList(lfirst(cell)), "drop the index");
+			break;
+		default:
+			break;
+	}
+}
+
+static void
+utility_hook(PlannedStmt *statement, const char *text, bool read_only,
+			 ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
+			 DestReceiver *dest, QueryCompletion *completion)
+{
+	check_statement(statement->utilityStmt);
+	utility_depth++;
+	PG_TRY();
+	{
+		(next_utility_hook ? next_utility_hook : standard_ProcessUtility)(
+			statement, text, read_only, context, params, environment, dest, completion);
+	}
+	PG_FINALLY();
+	{
+		utility_depth--;
+	}
+	PG_END_TRY();
+}
+
+/*
+ * Raises 0A000 if a new trigger would not fire. This also covers foreign keys, and tools that create
+ * their triggers without SQL. A trigger only for TRUNCATE does fire.
+ */
+static void
+check_trigger(Oid trigger)
+{
+	Relation catalog = table_open(TriggerRelationId, AccessShareLock);
+	FormData_pg_trigger row = {0};
+	ScanKeyData key;
+	SysScanDesc scan;
+	HeapTuple tuple;
+
+	ScanKeyInit(&key, Anum_pg_trigger_oid, BTEqualStrategyNumber, F_OIDEQ,
+				ObjectIdGetDatum(trigger));
+	scan = systable_beginscan(catalog, TriggerOidIndexId, true, SnapshotSelf, 1, &key);
+	if (HeapTupleIsValid(tuple = systable_getnext(scan)))
+		memcpy(&row, GETSTRUCT(tuple), offsetof(FormData_pg_trigger, tgattr));
+	systable_endscan(scan);
+	table_close(catalog, AccessShareLock);
+
+	if ((row.tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE ||
+		!is_guarded(row.tgrelid) ||
+		!store_writes_directly(installation_table_named(get_rel_name(row.tgrelid))))
+		return;
+	if (OidIsValid(row.tgconstrrelid))
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot create a foreign key to jobq.%s", get_rel_name(row.tgrelid)),
+						errdetail("jobq deletes rows of this table without checking foreign keys."),
+						errhint("Store the id of the job without a foreign key.")));
+	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+					errmsg("cannot create a trigger on jobq.%s", get_rel_name(row.tgrelid)),
+					errdetail("jobq writes to this table without firing triggers."),
+					errhint("Run pg_repack with --exclude-extension=jobq. To follow changes, use"
+							" jobq.events() or logical replication.")));
+}
+
+/*
+ * Raises 0A000 if a tool such as pg_squeeze replaces the files of a table. Its copies of the rows are
+ * invisible to older snapshots, so a call that is running would find the table empty.
+ */
+static void
+check_rewrite(Oid relid)
+{
+	if (utility_depth == 0 && is_guarded(relid))
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot rewrite jobq.%s while it is in use", get_rel_name(relid)),
+						errdetail("Calls that are running would not see the copied rows."),
+						errhint("Use VACUUM and REINDEX CONCURRENTLY, or VACUUM FULL.")));
+}
+
+static void
+access_hook(ObjectAccessType access, Oid catalog, Oid object, int column, void *arg)
+{
+	if (next_access_hook)
+		next_access_hook(access, catalog, object, column, arg);
+	if (access == OAT_POST_CREATE && catalog == TriggerRelationId)
+		check_trigger(object);
+	else if (access == OAT_POST_ALTER && catalog == RelationRelationId)
+		check_rewrite(object);
+}
+
+/* Installs the hooks. Called once, from _PG_init. */
+void
+table_guard_init(void)
+{
+	next_utility_hook = ProcessUtility_hook;
+	ProcessUtility_hook = utility_hook;
+	next_access_hook = object_access_hook;
+	object_access_hook = access_hook;
+}

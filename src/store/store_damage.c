@@ -1,0 +1,57 @@
+/*-------------------------------------------------------------------------
+ *
+ * store_damage.c
+ *		Reports rows that do not fit together, because a user or a tool has changed them.
+ *
+ * A call that meets damage either fails or continues without the job. In both cases the damage is
+ * in the log of the server, and problems() shows it.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/timestamp.h"
+
+#include "base/clock.h"
+#include "store/store.h"
+
+#define VERIFY_HINT "Run SELECT * FROM jobq.verify() to find out what else is wrong."
+
+/* Raises XX001. The rollback would undo a row, so only shared memory remembers the time. */
+void
+store_damaged(const char *what)
+{
+	DbSlot *db = installation_db();
+	TimestampTz now = clock_now();
+
+	SpinLockAcquire(&db->mutex);
+	db->last_damage = now;
+	SpinLockRelease(&db->mutex);
+	ereport(ERROR, (errcode(ERRCODE_DATA_CORRUPTED), errmsg("%s", what), errhint(VERIFY_HINT)));
+}
+
+void
+store_damaged_job(int64 id, const char *how)
+{
+	store_damaged(psprintf("job " INT64_FORMAT " %s", id, how));
+}
+
+/*
+ * Records a job that has no row, although this transaction has taken its ticket, and warns of it.
+ * The ticket cannot stay, because it would be in the way of each claim.
+ */
+void
+store_job_is_lost(int32 queue_id, int64 job_id)
+{
+	StoreTable *table = store_open(TABLE_LOST_JOB);
+	TupleTableSlot *row = store_slot(table, 0);
+
+	ereport(WARNING, (errcode(ERRCODE_DATA_CORRUPTED),
+					  errmsg("job " INT64_FORMAT " is lost: it has no row in jobq.job", job_id),
+					  errhint(VERIFY_HINT)));
+	slot_set(row, Anum_lost_job_job_id, Int64GetDatum(job_id));
+	slot_set(row, Anum_lost_job_queue_id, Int32GetDatum(queue_id));
+	slot_set(row, Anum_lost_job_found, TimestampTzGetDatum(clock_now()));
+	store_insert(table, &row, 1);
+	store_close(table);
+}

@@ -1,0 +1,53 @@
+/*-------------------------------------------------------------------------
+ *
+ * store_once.c
+ *		Reads the records of once().
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "catalog/pg_collation.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/timestamp.h"
+
+#include "store/store.h"
+
+/*
+ * Looks for the record of a key and role. If it is live and result is not NULL, sets *result to a copy of the
+ * record's result, or to NULL if it has none.
+ */
+OnceRecord
+store_once_find(const text *key, const char *role, TimestampTz now, Jsonb **result)
+{
+	StoreTable *table = store_open_read(TABLE_ONCE_RECORD);
+	Snapshot snapshot;
+	ScanKeyData keys[2];
+	StoreScan scan;
+	OnceRecord found = ONCE_NONE;
+
+	CommandCounterIncrement(); /* the same statement may have written the record */
+	snapshot = store_snapshot();
+	ScanKeyEntryInitialize(&keys[0], 0, 1, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
+						   F_TEXTEQ, PointerGetDatum(key));
+	ScanKeyEntryInitialize(&keys[1], 0, 2, BTEqualStrategyNumber, InvalidOid, C_COLLATION_OID,
+						   F_TEXTEQ, CStringGetTextDatum(role));
+	store_scan_begin(&scan, table, INDEX_ONCE_RECORD_PKEY, snapshot, keys, 2);
+	if (store_scan_next(&scan))
+		found = DatumGetTimestampTz(slot_value(scan.slot, Anum_once_record_expires)) > now
+					? ONCE_LIVE
+					: ONCE_EXPIRED;
+	if (found == ONCE_LIVE && result)
+	{
+		bool isnull;
+		Datum value = slot_datum(scan.slot, Anum_once_record_result, &isnull);
+
+		*result = isnull ? NULL : DatumGetJsonbPCopy(value);
+	}
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	store_close(table);
+	return found;
+}
