@@ -40,6 +40,8 @@ router          more   15     test       test/lib/installcheck.sh router
 drivers         more   20     drivers    test/drivers/run.sh
 stress          more   10     test       test/stress/run.sh
 groups_stress   more   10     test       test/stress/run.sh --groups
+old-server      more   15     test       test/stress/run.sh --old-server --pace 40
+tools           more   15     tools      test/stress/run.sh --tools --pace 40
 fuzz            more   10     test       test/fuzz/run.sh
 workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
 lint            more   10     lint       test/lint/lint.sh

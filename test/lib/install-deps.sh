@@ -54,11 +54,12 @@ need_module()
 	need "python3-$1" /usr/bin/python3 -c "import ${2:-$1}"
 }
 
+# need_extension NAME [PACKAGE]: the package is the end of its name, if that is not NAME.
 # A new version of PostgreSQL may have no package of an extension yet. Its tests are skipped then.
 need_extension()
 {
 	if [ -n "$v" ] && [ ! -e "/usr/share/postgresql/$v/extension/$1.control" ]; then
-		! offered "postgresql-$v-$1" || need "postgresql-$v-$1" false
+		! offered "postgresql-$v-${2:-$1}" || need "postgresql-$v-${2:-$1}" false
 	fi
 }
 
@@ -96,6 +97,13 @@ list_missing()
 		case $set in
 			demo) need_server ;;
 			test) need_tests ;;
+			tools)
+				need_tests
+				need_extension pg_repack repack
+				need_extension pg_squeeze squeeze
+				need_extension pg_cron cron
+				need_extension pgaudit
+				;;
 			lint)
 				need cppcheck command -v cppcheck
 				need_module venv ensurepip

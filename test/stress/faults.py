@@ -7,6 +7,7 @@ that a run may last for days. Every round has a seed of its own, which is that o
         --seed S --round N   begin with this round of an earlier run: --seconds 60 repeats it alone
         --judge DIRECTORY    ask the oracle again about a round whose journals were kept
         --faults away,disk   only these; see FAULTS
+        --old-server, --tools  one round, until each of these faults of faults_dba.py has happened
         --workers 4 --producers 2 --pace 80
 """
 
@@ -35,6 +36,7 @@ from faults_clients import (
     FaultProducer,
     FaultWorker,
 )
+from faults_dba import OLD_SERVER, TOOLS, Wrong
 from faults_oracle import FaultOracle, FaultState
 from groups import QUEUES as GROUPS
 from groups import GroupRun
@@ -104,20 +106,37 @@ class FaultRun(GroupRun):
 
     def more_harm(self, now):
         super().more_harm(now)
-        self.servers.tend()
+        if not self.args.once:
+            self.servers.tend()
         if now < self.next_fault:
             return
-        if not self.deck:
+        if not self.deck and self.args.once:
+            self.limit = now
+        elif not self.deck:
             self.deck += self.args.faults
             self.rng.shuffle(self.deck)
         for name in self.deck:
-            what, act = FAULTS[name]
-            if act(self) is not False:
+            what, act = (FAULTS | OLD_SERVER | TOOLS)[name][:2]
+            try:
+                happened = act(self) is not False
+            except Wrong as e:
+                happened = True
+                self.journal.write("wrong", e="%s: %s" % (name, e))
+            if happened:
                 self.deck.remove(name)
                 self.faults[what] += 1
                 self.verify("after the fault " + name)
                 break
         self.next_fault = time.monotonic() + self.rng.uniform(0.5, 2)
+
+    def keep_going(self):
+        """Lets the clients work for a moment, during a fault that takes a while."""
+        time.sleep(0.05)
+        now = time.monotonic()
+        super().more_harm(now)
+        self.tend()
+        self.resolve_prepared(1.0)
+        self.release_snapshot(now)
 
     def back(self, t, start, away=0, **fields):
         """Starts a server, `away` seconds after the last one stopped between t and now, and tells the oracle."""
@@ -415,7 +434,7 @@ class Soak:
     def round(self, servers, deck, n):
         a = argparse.Namespace(**vars(self.args))
         a.seed = "%s/%d" % (self.args.seed, n)
-        a.seconds = max(10, min(ROUND, self.left() - CALM))
+        a.seconds = a.seconds if a.once else max(10, min(ROUND, self.left() - CALM))
         a.jobs = int(a.pace * a.seconds * 2)  # more than there is time for
         a.journal = os.path.join(self.args.journal, "round%d" % n)
         os.mkdir(a.journal)
@@ -454,20 +473,24 @@ class Soak:
 
     def run(self):
         a = self.args
-        deck = []
+        deck = list(a.faults) if a.once else []
         servers = Servers(a.disks, os.environ["PGHOST"], a.log, os.path.dirname(a.log))
         if POOLER:
             servers.start_pooler()
         n = a.round
         try:
-            while n == a.round or self.left() > CALM + 10:
+            while n == a.round or (self.left() > CALM + 10 and not a.once):
                 self.round(servers, deck, n)
                 n += 1
         finally:
             servers.stop_pooler()
             servers.lose_standby()
-            self.figures()
-        if a.seconds >= 300:
+            if not a.once:
+                self.figures()
+        if a.once and deck:
+            print("not tested, for it never happened: " + " ".join(deck))
+            self.failed += 1
+        elif not a.once and a.seconds >= 300:
             for name in a.faults:
                 # A run in which one of them never happened has shown less than it says.
                 if not self.faults[FAULTS[name][0]]:
@@ -502,6 +525,18 @@ class Soak:
         print()
 
 
+def installed_tools():
+    """Returns the names of the tools that this server has."""
+    with psycopg2.connect() as conn, conn.cursor() as cur:
+        cur.execute("SELECT name FROM pg_available_extensions")
+        has = {None, *(row[0] for row in cur)}
+    conn.close()
+    for _, _, extension in TOOLS.values():
+        if extension not in has:
+            print("skipped: needs the extension " + extension)
+    return [name for name, (_, _, extension) in TOOLS.items() if extension in has]
+
+
 def main():
     p = argparse.ArgumentParser(prog="test/stress/run.sh --faults")
     p.add_argument(
@@ -511,6 +546,8 @@ def main():
         const="",
         help="names, with commas between them: " + ",".join(FAULTS),
     )
+    p.add_argument("--old-server", action="store_true")
+    p.add_argument("--tools", action="store_true")
     p.add_argument("--seed", type=int)
     p.add_argument("--round", type=int, default=1)
     p.add_argument("--seconds", type=float, default=3600)
@@ -544,6 +581,12 @@ def main():
         True,
         True,
     )
+    args.once = args.old_server or args.tools
+    if args.old_server:
+        args.faults = ["multixacts"] + 4 * ["age"]
+        args.rescan = False  # no prepared transactions, which would keep their ids in use
+    if args.tools:
+        args.faults = installed_tools()
     print(
         "fault soak: seed %d, %d s, %d workers, %d producers, faults: %s"
         % (args.seed, args.seconds, args.workers, args.producers, " ".join(args.faults)),

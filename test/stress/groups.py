@@ -50,6 +50,7 @@ class GroupRun(Run):
         self.control.backlog = args.backlog
         self.stopped = {}  # worker's process -> when it continues
         self.next_stop = 0
+        self.commit_times = {}
 
     def setup(self):
         self.connect()
@@ -181,6 +182,13 @@ class GroupRun(Run):
                 self.journal.write("note", e="never happened: " + what)
                 yield what
 
+    def note_commit_times(self):
+        """Reads when the transactions have committed. The server forgets this after freezing."""
+        for key, at in self.sql(
+            "SELECT id, (extract(epoch FROM pg_xact_commit_timestamp(xmin)) * 1000000)::bigint FROM stress.tx"
+        ):
+            self.commit_times.setdefault(key, at)
+
     def state(self):
         base = super().state()
         s = GroupState()
@@ -190,11 +198,8 @@ class GroupRun(Run):
         s.passing, s.blocking, s.gap = {PASS}, {BLOCK}, {RATE: 0.05}
         s.backoff = dict.fromkeys(GROUP_QUEUES, 0.1)
         s.lease = dict.fromkeys(GROUP_QUEUES, 2.0)
-        s.commit_ts = dict(
-            self.sql(
-                "SELECT id, (extract(epoch FROM pg_xact_commit_timestamp(xmin)) * 1000000)::bigint FROM stress.tx"
-            )
-        )
+        self.note_commit_times()
+        s.commit_ts = self.commit_times
         s.group_of = dict(
             self.sql(
                 "SELECT id, group_key FROM jobq.history UNION ALL SELECT id, group_key FROM jobq.dead_letter"

@@ -10,6 +10,8 @@
 #	test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
 #	                                      the long one: 64 clients
 #	test/stress/run.sh --faults           the fault soak: an hour; --seconds 60 for a minute; see faults.py for its other options
+#	test/stress/run.sh --old-server       its load, while rows are frozen and transaction ids wrap around
+#	test/stress/run.sh --tools            its load, beside the tools of a DBA
 #	test/stress/run.sh --workflows        10,000 workflows, while a standby takes over: ten minutes; --jobs 300 --seconds 20 is short
 #	test/stress/run.sh --pauses           processes pause in the middle of row locks and updates: five minutes, or --seconds S
 #	test/stress/run.sh --judge DIRECTORY  asks the oracle again about a round of it whose journals were kept
@@ -22,11 +24,13 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../lib/server.sh"
 export PYTHONDONTWRITEBYTECODE=1
 
-script=stress.py
+script=stress.py tools=
 for arg in "$@"; do
 	case $arg in
 		--groups) script=groups.py ;;
 		--faults | --faults=*) script=faults.py ;;
+		--old-server) script=faults.py ;;
+		--tools) script=faults.py tools=1 ;;
 		--workflows) script=workflows.py ;;
 		--pauses) script=pauses.py ;;
 		--self-test) exec "$PYTHON" "$here/selftest.py" ;;
@@ -39,7 +43,7 @@ done
 
 more=()
 # The fault soak runs for an hour, beside whatever else the machine has to do. The caller can choose another priority with nice.
-[ $script != faults.py ] || [ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null
+[[ $* != *--faults* ]] || [ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null
 if [ $script = faults.py ] || [ $script = workflows.py ]; then
 	# A small disk for the server and one for its standby: they are filled, and they bound what a run needs.
 	jobq_tmp
@@ -53,6 +57,14 @@ if [ $script = faults.py ] || [ $script = workflows.py ]; then
 	more=(min_wal_size=32MB max_wal_size=64MB wal_keep_size=64MB wal_recycle=off shared_buffers=32MB wal_retrieve_retry_interval=100ms
 		jobq.max_executors=2)
 	set -- "$@" --disks "$JOBQ_TMP/disk0,$JOBQ_TMP/disk1"
+fi
+
+if [ -n "$tools" ]; then
+	JOBQ_PRELOAD=jobq
+	for name in pg_stat_statements pgaudit pg_cron pg_squeeze; do
+		[ ! -e "$("$(jobq_pg_config)" --sharedir)/extension/$name.control" ] || JOBQ_PRELOAD+=,$name
+	done
+	more+=(wal_level=logical max_worker_processes=16 cron.use_background_workers=on pgaudit.log=ddl,write)
 fi
 
 if [ $script = pauses.py ]; then
