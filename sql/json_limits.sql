@@ -74,4 +74,10 @@ FROM (
 	jsonb_build_array(v::jsonb, 1e9000) padded;
 SELECT fits('1e99', 100), fits('1e99', 99);
 
+-- In a small value, a number is found at each position.
+SELECT count(*) FILTER (WHERE fits(jsonb_set(value, ARRAY[n::text], '[true, {"a": "b", "c": 1e99999}]'), 99999)) AS fit,
+	count(*) FILTER (WHERE fits(jsonb_set(value, ARRAY[n::text], '[true, {"a": "b", "c": 1e9}]'), 99999)) AS small
+FROM (SELECT jsonb_object_agg(n, repeat('x', n % 5)) AS value FROM generate_series(1, 70) n) o,
+	generate_series(1, 70) n;
+
 SELECT * FROM jobq.verify();

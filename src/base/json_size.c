@@ -39,7 +39,7 @@ word_at(const char *data, int n)
  * places. The weight follows, or is in that word, too (numeric.c). Then come the digits in base
  * 10,000, of which weight + 1 are before the decimal point.
  */
-static int64
+static inline int64
 number_length(const char *numeric)
 {
 	const char *data = VARDATA_ANY(numeric);
@@ -80,14 +80,18 @@ string_length(const char *string, uint32 bytes)
 	return length;
 }
 
-/*
- * Returns the length of the text of an array or object at this level, or TOO_DEEP. Without exact,
- * it does not read the strings, and returns the most that the length can be.
- */
-static int64
-text_length(const JsonbContainer *container, int level, bool exact)
+/* An object has an entry for each key and for each value. Their data follows the entries. */
+static inline uint32
+count_entries(const JsonbContainer *container)
 {
-	uint32 entries = JsonContainerSize(container) * (JsonContainerIsObject(container) ? 2 : 1);
+	return JsonContainerSize(container) * (JsonContainerIsObject(container) ? 2 : 1);
+}
+
+/* Returns the length of the text of an array or object at this level, or TOO_DEEP. */
+static int64
+text_length(const JsonbContainer *container, int level)
+{
+	uint32 entries = count_entries(container);
 	const char *data = (const char *) &container->children[entries];
 	uint32 end = 0;
 
@@ -103,14 +107,12 @@ text_length(const JsonbContainer *container, int level, bool exact)
 
 		JBE_ADVANCE_OFFSET(end, entry);
 		if (JBE_ISSTRING(entry))
-			length += exact ? string_length(data + start, end - start)
-							: 2 + ESCAPED_BYTES * (int64) (end - start);
+			length += string_length(data + start, end - start);
 		else if (JBE_ISNUMERIC(entry))
 			length += number_length(data + INTALIGN(start));
 		else if (JBE_ISCONTAINER(entry))
 		{
-			int64 inner =
-				text_length((const JsonbContainer *) (data + INTALIGN(start)), level + 1, exact);
+			int64 inner = text_length((const JsonbContainer *) (data + INTALIGN(start)), level + 1);
 
 			if (inner == TOO_DEEP)
 				return TOO_DEEP;
@@ -122,11 +124,38 @@ text_length(const JsonbContainer *container, int level, bool exact)
 	return length;
 }
 
+/* Returns the length of the text of all numbers in an array or object that is not deep. */
+static int64
+numbers_length(const JsonbContainer *container)
+{
+	const JEntry *data = container->children + count_entries(container);
+	const JEntry *passed = container->children;
+	uint32 offset = 0;
+	int64 length = 0;
+
+	/* This skips the keys of an object, and computes only the offsets that it needs. */
+	for (const JEntry *entry = data - JsonContainerSize(container); entry < data; entry++)
+	{
+		const void *value;
+
+		if (JBE_ISSTRING(*entry))
+			continue;
+		for (; passed < entry; passed++)
+			JBE_ADVANCE_OFFSET(offset, *passed);
+		value = (const char *) data + INTALIGN(offset);
+		if (JBE_ISNUMERIC(*entry))
+			length += number_length(value);
+		else if (JBE_ISCONTAINER(*entry))
+			length += numbers_length(value);
+	}
+	return length;
+}
+
 /* Returns the size of a value in bytes. One that nests too deep has the size of its jsonb. */
 int64
 json_size(const Jsonb *json)
 {
-	int64 length = text_length(&json->root, 1, true);
+	int64 length = text_length(&json->root, 1);
 
 	return Max((int64) VARSIZE(json) - VARHDRSZ, length == TOO_DEEP ? 0 : length);
 }
@@ -135,16 +164,20 @@ json_size(const Jsonb *json)
 JsonFit
 json_fit(const Jsonb *json, int32 max_bytes)
 {
-	int64 most;
+	int64 stored = VARSIZE(json) - VARHDRSZ;
+	int64 length;
 
-	if (VARSIZE(json) - VARHDRSZ > max_bytes)
-		return JSON_TOO_LARGE;
-	most = text_length(&json->root, 1, false);
-	if (most <= max_bytes)
+	/*
+	 * A small value needs only a look at its numbers. No other byte has a longer text than an
+	 * escaped one, and a level takes at least 8 bytes.
+	 */
+	if (stored < JOBQ_MAX_JSON_DEPTH * 8 &&
+		stored * ESCAPED_BYTES + numbers_length(&json->root) <= max_bytes)
 		return JSON_FITS;
-	if (most == TOO_DEEP)
-		return JSON_TOO_DEEP;
-	return json_size(json) <= max_bytes ? JSON_FITS : JSON_TOO_LARGE;
+	if (stored > max_bytes)
+		return JSON_TOO_LARGE;
+	length = text_length(&json->root, 1);
+	return length == TOO_DEEP ? JSON_TOO_DEEP : length > max_bytes ? JSON_TOO_LARGE : JSON_FITS;
 }
 
 /*
