@@ -16,6 +16,9 @@
 
 static const int at_a_time[] = {[TASK_SIGN_IN] = 4, [TASK_CALL] = 32};
 
+/* Many addresses together must leave connections for the users who have signed in. */
+#define ALL_SIGN_INS (MAX_CONNECTIONS / 2)
+
 struct Client
 {
 	Client *next;
@@ -101,22 +104,28 @@ client_closed(Client *client)
 	free(client);
 }
 
-/* Makes a connection busy until client_end(). Returns false if who has too many such tasks. */
+/* Makes a connection busy until client_end(). Returns false if there are too many such tasks. */
 bool
 client_begin(Client *client, Task task, const char *who)
 {
-	int busy = 0;
+	int all = 0;
+	int own = 0;
+	bool begins;
 
 	pthread_mutex_lock(&clients_lock);
 	for (Client *c = clients; c; c = c->next)
-		busy += c->task == task && strcmp(c->who, who) == 0;
-	if (busy < at_a_time[task])
+	{
+		all += c->task == task;
+		own += c->task == task && strcmp(c->who, who) == 0;
+	}
+	begins = own < at_a_time[task] && (task != TASK_SIGN_IN || all < ALL_SIGN_INS);
+	if (begins)
 	{
 		client->task = task;
 		snprintf(client->who, sizeof(client->who), "%s", who);
 	}
 	pthread_mutex_unlock(&clients_lock);
-	return busy < at_a_time[task];
+	return begins;
 }
 
 void

@@ -285,7 +285,7 @@ sign_in(struct MHD_Connection *connection, char *body, bool by_link)
 	browser_address(connection, address);
 	address_of_subscriber(address, subscriber);
 	if (!client_begin(client_of(connection), TASK_SIGN_IN, subscriber))
-		return refuse_too_many(connection, "Too many users sign in from your address.");
+		return refuse_too_many(connection, "Too many users sign in just now.");
 	zone = zone ? zone : "UTC";
 	if (by_link)
 		session = session_open_link(body, zone, address, &answer);

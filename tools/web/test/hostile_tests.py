@@ -47,6 +47,20 @@ def test_one_address_guesses_passwords(web):
         assert {guess.result() for guess in guesses} == {401, 429}
 
 
+def test_many_addresses_guess_passwords(web):
+    """Users who have signed in keep working. The link needs no database to be refused slowly."""
+    web.queue("mail")
+    session = web.sign_in("ops")
+    headers = "Host: localhost\r\nJobq-Token: none\r\nContent-Length: 1"
+    guesses = []
+    for n in range(300):
+        guesses.append(connect(web, f"127.0.1.{1 + n // 4}"))
+        guesses[-1].sendall(f"POST /api/sign-in-by-link HTTP/1.1\r\n{headers}\r\n\r\nx".encode())
+    assert web.call("queues", {}, session)[0] == 200
+    for client in guesses:
+        client.close()
+
+
 def test_one_role_takes_all_sessions(web):
     web.queue("mail")
     first = web.sign_in("ops")
