@@ -130,7 +130,7 @@ steps_read(QueueInfo *queue, int64 job_id, bool *isnull)
 	return may_have_steps(queue, 0) ? store_steps_read(job_id, isnull) : (Datum) 0;
 }
 
-/* Returns true if the attempt with this token has stored a new step, or changed the result of one. */
+/* Returns true if the attempt with this token has stored a new step, or a new result. */
 bool
 steps_stored_by(QueueInfo *queue, int64 job_id, int64 token)
 {

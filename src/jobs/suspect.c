@@ -108,7 +108,7 @@ suspect_taken(SuspectRoom *room, int crashes)
 	room->used = true;
 }
 
-/* Unlocks the worker if the claim has taken no suspect, because the session may now wait for long. */
+/* Unlocks the worker if the claim has taken no suspect, because the session may now wait. */
 void
 suspect_room_end(SuspectRoom *room)
 {

@@ -97,8 +97,8 @@ FROM (
 		NULL::text AS last_error, j.created, NULL::timestamptz AS started,
 		NULL::timestamptz AS finished, j.payload, j.headers, NULL::jsonb AS result,
 		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
-		false AS cancel_requested, j.unique_key, j.expires, j.enqueued_by, NULL::bigint AS group_seq,
-		j.crashes
+		false AS cancel_requested, j.unique_key, j.expires, j.enqueued_by,
+		NULL::bigint AS group_seq, j.crashes
 	FROM jobq.job j
 		JOIN jobq.ready r ON r.queue_id = j.queue_id AND r.lane = 1 AND r.priority = j.priority
 			AND r.seq = j.id

@@ -241,7 +241,7 @@ has_value(TupleTableSlot *row, const Jsonb *value)
 	return datum_image_eq(stored, JsonbPGetDatum(value), false, -1);
 }
 
-/* Returns true if the attempt with this token has stored a new step, or changed the result of one. */
+/* Returns true if the attempt with this token has stored a new step, or a new result. */
 bool
 store_steps_by_token(int64 job_id, int64 token)
 {

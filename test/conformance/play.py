@@ -327,7 +327,7 @@ class Play:
         return deaths
 
     def expire_leases(self):
-        """Lets the leases of a dead worker expire, also that of a claim that was still under way."""
+        """Lets the leases of a dead worker expire, also that of a claim that is still under way."""
         self.do_until("""SELECT count(*) = 0 FROM pg_stat_activity WHERE usename = 'app'
             AND datname = current_database() AND state <> 'idle'""")
         self.database.run("SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '1 hour')")
