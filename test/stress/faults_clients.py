@@ -101,5 +101,5 @@ class FaultDrainer(GroupDrainer):
 
 class FaultAdmin(GroupAdmin):
     def meet(self, which, params):
-        # The jobs of the schedule are in no journal.
-        return super().meet("q.name <> '%s' AND %s" % (TICKS, which), params)
+        # The jobs of the schedule and of pg_cron are in no journal.
+        return super().meet("q.name NOT IN ('%s', 'cron') AND %s" % (TICKS, which), params)

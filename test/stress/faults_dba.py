@@ -100,7 +100,7 @@ def get_old(run):
     servers.stop(servers.primary, "fast")
     run.back(t, start, loss=0)
     freeze(run, "pg_xact", before)
-    becomes(run, "SELECT WHERE txid_current() > %d" % (xid + 300))
+    becomes(run, "SELECT 1 WHERE txid_current() > %d" % (xid + 300))
 
 
 def forget_multixacts(run):
@@ -155,7 +155,7 @@ def amcheck(run):
 def statements(run):
     run.sql("CREATE EXTENSION IF NOT EXISTS pg_stat_statements")
     becomes(
-        run, "SELECT FROM pg_stat_statements WHERE query ~ 'jobq.dequeue' AND shared_blks_hit > 0"
+        run, "SELECT 1 FROM pg_stat_statements WHERE query ~ 'jobq.dequeue' AND shared_blks_hit > 0"
     )
 
 
@@ -170,12 +170,17 @@ def cron(run):
     run.sql("CREATE EXTENSION IF NOT EXISTS pg_cron; SELECT jobq.create_queue('cron')")
     run.sql("SELECT cron.schedule('once', '@reboot', $$SELECT jobq.enqueue('cron')$$)")
     run.restart("fast")
-    becomes(run, "SELECT FROM jobq.jobs WHERE queue = 'cron'")
+    becomes(run, "SELECT 1 FROM jobq.jobs WHERE queue = 'cron'")
     run.sql("SELECT cron.unschedule('once'), jobq.drop_queue('cron', force => true)")
 
 
 def squeeze(run):
     run.sql("CREATE EXTENSION IF NOT EXISTS pg_squeeze")
+    # Newer servers have a list of the output plugins that they allow.
+    if run.sql("SELECT 1 FROM pg_settings WHERE name = 'output_plugin_libraries'"):
+        run.sql("ALTER SYSTEM SET output_plugin_libraries = pg_squeeze")
+        run.sql("SELECT pg_reload_conf()")
+        becomes(run, "SELECT 1 WHERE current_setting('output_plugin_libraries') = 'pg_squeeze'")
     psql(
         run,
         """DO $$BEGIN PERFORM squeeze.squeeze_table('jobq', 'job');

@@ -53,6 +53,10 @@ export function fixButtons(p) {
 				done: answer => (answer === 'ok' ? 'The job has the signal.' : 'The job no longer waits for it.'),
 			});
 		}
+		case 'purge_queue': return button('Delete the records', {
+			...action(n => `${count(n, 'record')} deleted.`), keep: 'Keep them',
+			ask: `Delete the records of the lost jobs of ${queue}? Their ids are then gone.`,
+		});
 		case 'close_batch': return button('Close the batch', {
 			...action('The batch is closed.'), keep: 'Leave it open',
 			ask: 'Close the batch? After that, only its members can add jobs to it.',
