@@ -3,8 +3,8 @@
  * table_guard.c
  *		Refuses changes to jobq's tables that jobq cannot honour.
  *
- * jobq reads and writes its rows without the executor. So it would ignore a trigger, a constraint, a
- * rule or a policy, and a tool that relies on one would lose jobs. It also finds its tables and
+ * jobq reads and writes its rows without the executor. So it would ignore a trigger, a constraint,
+ * a rule or a policy, and a tool that relies on one would lose jobs. It also finds its tables and
  * indexes by their names, and the columns by their positions. An administrator can change how the
  * rows are stored, and can add indexes. Only the scripts of the extension can change more.
  *
@@ -180,8 +180,8 @@ utility_hook(PlannedStmt *statement, const char *text, bool read_only,
 }
 
 /*
- * Raises 0A000 if a new trigger would not fire. This also covers foreign keys, and tools that create
- * their triggers without SQL. A trigger only for TRUNCATE does fire.
+ * Raises 0A000 if a new trigger would not fire. This also covers foreign keys, and tools that
+ * create their triggers without SQL. A trigger only for TRUNCATE does fire.
  */
 static void
 check_trigger(Oid trigger)
@@ -217,8 +217,8 @@ check_trigger(Oid trigger)
 }
 
 /*
- * Raises 0A000 if a tool such as pg_squeeze replaces the files of a table. Its copies of the rows are
- * invisible to older snapshots, so a call that is running would find the table empty.
+ * Raises 0A000 if a tool such as pg_squeeze replaces the files of a table. Its copies of the rows
+ * are invisible to older snapshots, so a call that is running would find the table empty.
  */
 static void
 check_rewrite(Oid relid)

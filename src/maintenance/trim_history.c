@@ -4,13 +4,13 @@
  *		Deletes history that has expired, old dead letters, and other rows that
  *		are no longer needed.
  *
- * A pass goes through the rings of history tables, history_far, the rates and the dead letters. Each
- * transaction does a limited part of it. The pass finds out when the next one is needed, so that an
- * idle database needs no scheduler until then.
+ * A pass goes through the rings of history tables, history_far, the rates and the dead letters.
+ * Each transaction does a limited part of it. The pass finds out when the next one is needed, so
+ * that an idle database needs no scheduler until then.
  *
  * The task empties a table of a ring with TRUNCATE. It takes the lock for this only if no other
- * transaction uses the table, so completions and pg_dump never wait for it. jobq.history_expiry says
- * which tables have expired, so the task reads none of their rows.
+ * transaction uses the table, so completions and pg_dump never wait for it. jobq.history_expiry
+ * says which tables have expired, so the task reads none of their rows.
  *
  *-------------------------------------------------------------------------
  */

@@ -16,7 +16,9 @@
 #include "cache/spi.h"
 #include "monitoring/explain_storage.h"
 
-/* How long after its time history is overdue. Short transactions can delay the scheduler a little. */
+/*
+ * How long after its time history is overdue. Short transactions can delay the scheduler a little.
+ */
 #define OVERDUE_AFTER (10 * USECS_PER_MINUTE)
 
 /* Reports calls that have failed in the last day because of damaged rows. */

@@ -229,7 +229,8 @@ bucket_bound(int bucket)
 
 /*
  * Finds the age of the oldest transaction that keeps vacuum from removing dead rows of this
- * database, and that of its oldest MultiXact. Also finds out whether stop_handlers() has stopped the handlers.
+ * database, and that of its oldest MultiXact. Also finds out whether stop_handlers() has stopped
+ * the handlers.
  *
  * A replication slot can keep dead rows, too. It has a transaction id, but no time.
  */

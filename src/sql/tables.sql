@@ -410,8 +410,8 @@ until keep_dead has passed. token, started and worker are those of a lease that 
 worker can still end the job.';
 
 -- Finished jobs are in 32 tables, by the period in which they expire (src/store/store_history.c).
--- When a period is over, TRUNCATE empties its table. Jobs that are kept for more than 35 days are in
--- history_far, from which they are deleted row by row.
+-- When a period is over, TRUNCATE empties its table. Jobs that are kept for more than 35 days are
+-- in history_far, from which they are deleted row by row.
 DO $do$
 DECLARE
 	part text;

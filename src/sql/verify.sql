@@ -225,8 +225,8 @@ BEGIN ATOMIC
 	SELECT 'history_expiry', format('Job %s is kept until %s, but history_%s expires at %s.',
 		h.id, h.expiry, h.part, coalesce(e.expiry::text, 'no time'))
 	FROM jobq.history h
-		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq.history_expiry e GROUP BY e.part) e
-			ON e.part = h.part
+		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq.history_expiry e
+			GROUP BY e.part) e ON e.part = h.part
 	WHERE h.part < 32 AND coalesce(h.expiry > e.expiry, true)
 	UNION ALL
 	SELECT 'lost_job', format('Job %s of queue %s was found at %s to have no row in jobq.job.',

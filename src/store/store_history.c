@@ -50,8 +50,8 @@ static struct
  * Makes sure that jobq.history_expiry has the end of a period for a table, which the caller has
  * opened for writing. Sets *trim_at to it if the row is new.
  *
- * Returns false if the table has jobs of a later period, as after the clock was set back. It may not
- * be emptied for long, and must get no further jobs.
+ * Returns false if the table has jobs of a later period, as after the clock was set back. It may
+ * not be emptied for long, and must get no further jobs.
  */
 static bool
 note_expiry(StoreTable *history, TimestampTz end, TimestampTz *trim_at)
@@ -89,9 +89,9 @@ note_expiry(StoreTable *history, TimestampTz end, TimestampTz *trim_at)
 }
 
 /*
- * Returns the open table for a finished job that is kept from now until expiry. tables has an element
- * for each history table, in which the caller keeps those that are open. Sets *trim_at if the
- * scheduler must learn of a new time at which a table expires.
+ * Returns the open table for a finished job that is kept from now until expiry. tables has an
+ * element for each history table, in which the caller keeps those that are open. Sets *trim_at if
+ * the scheduler must learn of a new time at which a table expires.
  */
 StoreTable *
 store_history_open(StoreTable **tables, TimestampTz expiry, TimestampTz now, TimestampTz *trim_at)

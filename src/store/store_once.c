@@ -16,8 +16,8 @@
 #include "store/store.h"
 
 /*
- * Looks for the record of a key and role. If it is live and result is not NULL, sets *result to a copy of the
- * record's result, or to NULL if it has none.
+ * Looks for the record of a key and role. If it is live and result is not NULL, sets *result to a
+ * copy of the record's result, or to NULL if it has none.
  */
 OnceRecord
 store_once_find(const text *key, const char *role, TimestampTz now, Jsonb **result)

@@ -68,9 +68,9 @@ store_slot_detach(TupleTableSlot *slot)
 }
 
 /*
- * Returns the header of the row in a slot, and locks its page until unlock_header(). The ids and the
- * flags in a header fit together only under this lock. An id without its flags is worthless: the
- * server may have forgotten that transaction long ago, or have given its id to another one.
+ * Returns the header of the row in a slot, and locks its page until unlock_header(). The ids and
+ * the flags in a header fit together only under this lock. An id without its flags is worthless:
+ * the server may have forgotten that transaction long ago, or have given its id to another one.
  */
 static HeapTupleHeader
 lock_header(TupleTableSlot *slot)
