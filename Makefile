@@ -14,7 +14,7 @@ SRCS = $(sort $(wildcard src/*.c src/*/*.c))
 OBJS = $(SRCS:.c=.o)
 # The order matters: a view needs the functions that it calls.
 SQL_PARTS = $(patsubst %,src/sql/%.sql,tables testing privileges queues enqueue dequeue jobs steps \
-	dead_letters groups workers handlers schedules metrics problems outbox shards verify end)
+	dead_letters groups workers handlers schedules metrics problems outbox shards verify restore end)
 
 # The library also serves the SQL objects of the version from which a script updates to this one.
 UPDATES = $(wildcard src/sql/updates/*.sql)

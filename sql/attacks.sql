@@ -146,7 +146,7 @@ SET ROLE regress_jobq_victim;
 SELECT jobq.enqueue('inside') AS job \gset
 CALL becomes_true(format('SELECT state = ''dead'' FROM jobq.job(%s)', :job));
 SELECT last_error FROM jobq.job(:job);
--- Nor can the victim choose a function of theirs by mistake, unless it runs with their privileges.
+-- Nor can the victim choose a function of theirs by mistake, even one that runs with their privileges.
 SELECT jobq.set_handler('inside', 'attack.handle');
 SELECT jobq.alter_queue('shop', backoff_function => 'attack.later');
 SELECT jobq.create_queue('x', backoff => 'function', backoff_function => 'attack.later');

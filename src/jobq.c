@@ -11,6 +11,7 @@
 
 #include "commit.h"
 #include "jobq.h"
+#include "utility.h"
 #include "admin/table_guard.h"
 #include "background/launcher.h"
 #include "base/guc.h"
@@ -40,6 +41,7 @@ _PG_init(void)
 	installation_init();
 	commit_init();
 	table_guard_init();
+	utility_init();
 	if (!IsBinaryUpgrade)
 		launcher_register();
 }

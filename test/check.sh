@@ -37,6 +37,7 @@ model           more   20     model      test/model/run.sh
 packager        more   20     test       test/lib/installcheck.sh packager
 dashboard       more   20     dashboard  tools/web/test/run.sh
 router          more   15     test       test/lib/installcheck.sh router
+databases       more   15     test       test/lib/installcheck.sh tap test/t/095_many_databases.pl
 drivers         more   20     drivers    test/drivers/run.sh
 stress          more   10     test       test/stress/run.sh
 groups_stress   more   10     test       test/stress/run.sh --groups
@@ -45,6 +46,7 @@ tools           more   15     tools      test/stress/run.sh --tools --pace 40
 fuzz            more   10     test       test/fuzz/run.sh
 workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
 lint            more   10     lint       test/lint/lint.sh
+django          more   10     django     test/django/run.sh
 cron            more   10     test       test/cron/run.sh
 oracle          more   10     test       test/stress/run.sh --self-test
 demo-groups     more   10     demo       examples/demo/groups.sh 200

@@ -209,7 +209,8 @@ func (w *Worker) begin() error {
 		w.turns()
 		extension := ""
 		err := w.claims.rows(5*time.Second, `SELECT extname FROM pg_extension
-			WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')`, nil,
+			WHERE extname = 'jobq'
+				OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`, nil,
 			func(row [][]byte) { extension = string(row[0]) })
 		w.router = extension == "jobq_router"
 		switch {

@@ -17,9 +17,10 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
-#include "utils/acl.h"
+#include "utils/builtins.h"
 
 #include "cache/installation.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/group_lease.h"
 #include "jobs/step.h"
@@ -182,10 +183,28 @@ write_identity(void)
 	spi_end(&scope);
 }
 
+/* Raises a warning for each row that a restore could not take as it was (src/sql/restore.sql). */
+static void
+report_restore(void)
+{
+	static SpiStatement take = {.sql = "DELETE FROM jobq.restore_warning RETURNING message, hint",
+								.result = SPI_OK_DELETE_RETURNING};
+	SpiScope scope;
+	uint64 n;
+	bool isnull;
+
+	spi_begin(&scope);
+	n = spi_run(&take, NULL, NULL);
+	for (uint64 i = 0; i < n; i++)
+		ereport(WARNING, (errmsg("%s", TextDatumGetCString(spi_value(i, 1, &isnull))),
+						  errhint("%s", TextDatumGetCString(spi_value(i, 2, &isnull)))));
+	spi_end(&scope);
+}
+
 /*
  * adopt(): lets a copy of a database run its jobs, from the commit on. Does nothing if the database
  * is not a copy, or was adopted before. Raises 42501 if the current user is neither a superuser nor
- * the owner of the extension.
+ * the owner of the database.
  */
 PG_FUNCTION_INFO_V1(jobq_adopt);
 Datum
@@ -193,10 +212,10 @@ jobq_adopt(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("adopt", CALL_WRITES);
 
-	if (!superuser() && !has_privs_of_role(GetUserId(), spi_owner()))
+	if (!privileges_has_all())
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("permission denied to adopt the jobs of this database"),
-						errhint("Only a superuser or the owner of the extension can do this.")));
+						errhint("Only a superuser or the owner of the database can do this.")));
 
 	LockRelationOid(installation_table_oid(TABLE_ORIGIN), ShareRowExclusiveLock);
 	if (installation_is_adopted())
@@ -207,6 +226,7 @@ jobq_adopt(PG_FUNCTION_ARGS)
 	end_leases();
 	forget_lost_leases();
 	write_identity();
+	report_restore();
 	installation_settings_changed();
 	xact_register_database(installation_extension_oid(false));
 	xact_call_end(false);

@@ -319,8 +319,8 @@ function_privileges_revoke(const char *name, int32 dropped)
 	uint32 kept;
 	ListCell *lc;
 
-	/* The extension's script grants some of them to pg_monitor. */
-	if (role == ROLE_PG_MONITOR || (!public && !OidIsValid(role)))
+	/* The extension's script grants some of them to these two roles. */
+	if (role == ROLE_PG_MONITOR || role == ROLE_PG_DATABASE_OWNER || (!public && !OidIsValid(role)))
 		return;
 	kept = privileges_left(name, dropped);
 	foreach (lc, find_objects(role, kept, true))

@@ -4,8 +4,8 @@
  *		set_handler() and drop_handler(), stop_handlers() and start_handlers().
  *
  * These functions change the tables that say which handlers run. A trigger on the tables makes the
- * scheduler read them after the commit, and the scheduler starts the executors
- * (maintenance/start_executors.c).
+ * scheduler read them after the commit, and the launcher starts the executors
+ * (maintenance/read_handlers.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -95,7 +95,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 			   " VALUES ($1, $2, $3, $4, $5, $6, $7)"
 			   " ON CONFLICT (queue_id, name) DO UPDATE SET handler = excluded.handler,"
 			   " role = excluded.role, search_path = excluded.search_path,"
-			   " concurrency = excluded.concurrency, timeout = excluded.timeout",
+			   " concurrency = excluded.concurrency, timeout = excluded.timeout, confirmed = true",
 		.result = SPI_OK_INSERT,
 		.nargs = 7,
 		.argtypes = {INT4OID, TEXTOID, TEXTOID, TEXTOID, TEXTOID, INT4OID, INTERVALOID}};
@@ -173,7 +173,7 @@ jobq_handlers_changed(PG_FUNCTION_ARGS)
 	{
 		/* Call xact_call_begin() here, because a user can also change the tables by hand. */
 		xact_call_begin(installation_db());
-		tell_scheduler(TASK_START_EXECUTORS, DT_NOBEGIN);
+		tell_scheduler(TASK_READ_HANDLERS, DT_NOBEGIN);
 		xact_call_end(false);
 	}
 	PG_RETURN_POINTER(NULL);

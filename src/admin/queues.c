@@ -297,7 +297,8 @@ insert_queue(const text *name, const char *owner, const QueueSettings *settings,
 
 /*
  * Raises 42501 if the backoff function must not run with the privileges of the queue's owner,
- * because its own owner does not have them.
+ * because its own owner or the current user does not have them. The owner of the database has all
+ * privileges on the queue, but not those of the role that owns it.
  */
 static void
 check_backoff_function(const QueueSettings *settings, const char *queue_owner)
@@ -305,8 +306,14 @@ check_backoff_function(const QueueSettings *settings, const char *queue_owner)
 	Oid role = get_role_oid(queue_owner, true);
 	char *signature;
 
-	if (settings->isnull[SETTING_BACKOFF_FUNCTION] || !OidIsValid(role))
+	if (settings->isnull[SETTING_BACKOFF_FUNCTION] || (!OidIsValid(role) && superuser()))
 		return;
+	if (!OidIsValid(role) || !has_privs_of_role(GetUserId(), role))
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("permission denied to set the backoff function of this queue"),
+				 errdetail("It would run as role \"%s\", which owns the queue.", queue_owner),
+				 errhint("Call jobq.alter_queue() as that role.")));
 	signature = TextDatumGetCString(settings->value[SETTING_BACKOFF_FUNCTION]);
 	function_check_owner(function_by_signature(signature, false), role);
 }

@@ -12,6 +12,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "catalog/objectaccess.h"
 #include "fmgr.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
@@ -29,29 +30,32 @@
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/role_session.h"
 #include "jobs/backoff.h"
 #include "jobs/backoff_call.h"
 
 /*
  * A function that runs longer is interrupted, because the transaction that ends the failed attempt
  * waits for it. This can be a transaction of the scheduler. The interrupt is repeated, in case the
- * function catches it.
+ * function catches it. In the end the process exits, so that it does not keep its worker slot.
  */
-#define LONGEST_CALL_MS 1000
+#define LONGEST_CALL USECS_PER_SEC
 #define INTERRUPT_AGAIN_MS 100
+#define INTERRUPTS_TO_EXIT 30
 
 static const BackgroundWorkerSetting fixed_settings[] = {
 	{"search_path", "pg_catalog, pg_temp"},
 	{"default_transaction_read_only", "on"},
 };
 
-static volatile sig_atomic_t too_long = false;
+static volatile sig_atomic_t too_long = 0; /* how often the call was interrupted */
 
 /* Runs in a signal handler. */
 static void
 interrupt_call(void)
 {
-	too_long = true;
+	if (++too_long > INTERRUPTS_TO_EXIT)
+		ProcDiePending = true;
 	QueryCancelPending = true;
 	InterruptPending = true;
 	SetLatch(MyLatch);
@@ -67,6 +71,7 @@ call_function(BackoffCall *call)
 	Oid function;
 	Datum value;
 
+	role_session_check_access(role);
 	background_worker_become(role, SECURITY_RESTRICTED_OPERATION);
 	function = function_by_signature(call->function, false);
 	if (!backoff_function_fits(function))
@@ -88,6 +93,7 @@ call_function(BackoffCall *call)
 	if (!fcinfo->args[1].isnull)
 		fcinfo->args[1].value =
 			PointerGetDatum(cstring_to_text_with_len(call->error, call->error_length));
+	InvokeFunctionExecuteHook(function);
 	value = FunctionCallInvoke(fcinfo);
 	if (too_long)
 		ereport(ERROR, (errcode(ERRCODE_QUERY_CANCELED), errmsg("it did not end in time")));
@@ -95,6 +101,21 @@ call_function(BackoffCall *call)
 		ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("it returned NULL")));
 	return interval_usecs(DatumGetIntervalP(value), "backoff_function's result", 0,
 						  JOBQ_MAX_DELAY_USECS);
+}
+
+/* Makes the process like a session of the owner, unless an earlier call has done this. */
+static void
+start_session(BackoffCall *call)
+{
+	static bool started = false;
+
+	if (started)
+		return;
+	background_worker_begin();
+	role_session_start(get_role_oid(call->owner, false));
+	CommitTransactionCommand();
+	background_worker_become_self();
+	started = true;
 }
 
 /* Answers the question of the session. */
@@ -105,11 +126,12 @@ answer(BackoffCall *call, TimeoutId timer)
 
 	SetCurrentStatementStartTimestamp();
 	pgstat_report_activity(STATE_RUNNING, call->function);
-	too_long = false;
-	enable_timeout_every(timer, GetCurrentTimestamp() + LONGEST_CALL_MS * INT64CONST(1000),
-						 INTERRUPT_AGAIN_MS);
+	too_long = 0;
 	PG_TRY();
 	{
+		start_session(call);
+		enable_timeout_every(timer, GetCurrentTimestamp() + role_session_time_limit(LONGEST_CALL),
+							 INTERRUPT_AGAIN_MS);
 		StartTransactionCommand();
 		PushActiveSnapshot(GetTransactionSnapshot());
 		call->delay = call_function(call);
@@ -124,7 +146,9 @@ answer(BackoffCall *call, TimeoutId timer)
 		MemoryContextSwitchTo(context);
 		edata = CopyErrorData();
 		FlushErrorState();
-		message = too_long ? "it took longer than 1 s" : edata->message;
+		message = too_long ? psprintf("it took longer than %s",
+									  interval_text(role_session_time_limit(LONGEST_CALL)))
+						   : edata->message;
 		call->delay = -1;
 		strlcpy(call->message, message,
 				pg_mbcliplen(message, strlen(message), sizeof(call->message) - 1) + 1);
@@ -148,7 +172,7 @@ jobq_backoff_main(Datum arg)
 	uint32 state;
 
 	pqsignal(SIGTERM, die);
-	background_worker_connect_for_functions(fixed_settings, lengthof(fixed_settings));
+	role_session_connect(fixed_settings, lengthof(fixed_settings));
 	segment = dsm_attach((dsm_handle) DatumGetInt32(arg));
 	if (segment == NULL)
 		proc_exit(0); /* the session does not wait any more */

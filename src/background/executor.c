@@ -12,7 +12,7 @@
  * them. Only the first unfinished job of each lease counts an attempt.
  *
  * An executor runs the handlers of one role only (handler_run.c). When jobs of other roles wait, it
- * exits, and the scheduler starts a new process for them.
+ * exits, and the launcher starts a new process for them.
  *
  * Between jobs, and while it sleeps, an executor has no transaction and holds no lock.
  *
@@ -45,8 +45,10 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/role_session.h"
 #include "cache/handler_cache.h"
 #include "jobs/limit.h"
+#include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 #include "shmem/test_clock.h"
 #include "store/ids_and_tokens.h"
@@ -89,29 +91,19 @@ static TupleDesc delivery_desc;
 static bool others_wait = false;          /* there are jobs that only another process can run */
 static TimestampTz rate_again = DT_NOEND; /* when a rate limit allows the next start */
 
-/*
- * Frees the slot when the process exits, and asks the scheduler to end the leases that are left.
- * After an error, the database starts no executor for a while, and longer after each further error.
- */
+/* Frees the slot when the process exits, and asks the scheduler to end the leases that are left. */
 static void
 executor_exit(int code, Datum arg)
 {
 	if (!entered)
 		return;
 	entered = false;
-	executor_slot_free(my_slot, MyProcPid);
+	if (code != 0)
+		executor_slot_note_failure(db);
+	(void) executor_slot_free(my_slot, MyProcPid);
 	if (may_have_leases)
 		shmem_tell_scheduler(db, TASK_END_LEASES_OF_ENDED_SESSIONS, DT_NOBEGIN);
-	SpinLockAcquire(&db->mutex);
-	db->executors_wanted = true;
-	if (code != 0)
-	{
-		db->executor_failures = Min(db->executor_failures + 1, 16);
-		db->executor_pause =
-			clock_now() + Min((USECS_PER_SEC / 10) << db->executor_failures, 60 * USECS_PER_SEC);
-	}
-	SpinLockRelease(&db->mutex);
-	shmem_wake_scheduler(db);
+	shmem_wake_launcher();
 }
 
 /*
@@ -120,13 +112,14 @@ executor_exit(int code, Datum arg)
  * the lock is not possible, and then there is no transaction.
  */
 static InstallationLock
-begin(const char *activity)
+begin_at(const char *activity, int isolation_level)
 {
 	InstallationLock lock;
 
 	SetCurrentStatementStartTimestamp();
 	pgstat_report_activity(STATE_RUNNING, activity);
-	StartTransactionCommand();
+	background_worker_begin();
+	XactIsoLevel = isolation_level;
 	lock = installation_lock(ext_oid);
 	if (lock != INSTALLATION_LOCKED)
 	{
@@ -135,6 +128,13 @@ begin(const char *activity)
 	}
 	PushActiveSnapshot(GetTransactionSnapshot());
 	return lock;
+}
+
+/* Does the same for the executor's own work. */
+static InstallationLock
+begin(const char *activity)
+{
+	return begin_at(activity, XACT_READ_COMMITTED);
 }
 
 static void
@@ -402,7 +402,7 @@ find_handler(const Delivery *d, QueueInfo *queue)
 static InstallationLock
 run_and_end(Delivery *d, QueueSlot *slot)
 {
-	InstallationLock lock = begin("run a handler");
+	InstallationLock lock = begin_at("run a handler", DefaultXactIsoLevel);
 	QueueInfo *queue;
 	const Handler *handler;
 	TimestampTz began;
@@ -428,7 +428,13 @@ run_and_end(Delivery *d, QueueSlot *slot)
 		commit();
 		return lock;
 	}
-	limit = time_limit(d, handler, queue);
+	if (handler_run_start_session(handler))
+	{
+		/* The settings of the role apply from the next transaction on. */
+		commit();
+		return run_and_end(d, slot);
+	}
+	limit = role_session_time_limit(time_limit(d, handler, queue));
 	/* The lease is long enough only for the timeout that the handler had at the claim. */
 	d->time_limit = d->time_limit > 0 ? Min(d->time_limit, limit) : limit;
 	pgstat_report_activity(STATE_RUNNING, psprintf("job " INT64_FORMAT " of queue \"%s\": %s",
@@ -576,13 +582,14 @@ may_have_work(QueueSlot *slot)
 }
 
 /*
- * Runs jobs of the next queue that has any, starting after the queue of the last call, so that all
- * queues get their share. Returns false if no queue has a job.
+ * Runs jobs of the next queue that has any, starting after the queue that the executors of this
+ * database have visited last, so that all queues get their share. Returns false if no queue has a
+ * job.
  */
 static bool
 visit_queues(void)
 {
-	static int last = 0;
+	int last = db->last_queue;
 	bool worked = false;
 
 	rate_again = DT_NOEND;
@@ -590,17 +597,15 @@ visit_queues(void)
 	{
 		QueueSlot *slot = &jobq_queues[(last + 1 + i) % jobq_max_queues];
 
-		if (!may_have_work(slot) || !executor_slot_take_queue(my_slot, slot))
+		if (!may_have_work(slot) || !executor_share_take_queue(my_slot, slot))
 			continue;
+		db->last_queue = slot - jobq_queues;
 		handler_run_watch(true);
 		worked = run_jobs(slot);
 		handler_run_watch(false);
 		executor_slot_leave_queue(my_slot);
 		if (worked)
-		{
-			last = slot - jobq_queues;
 			break;
-		}
 	}
 	return worked;
 }
@@ -614,7 +619,7 @@ enter_slot(void)
 {
 	bool found;
 
-	StartTransactionCommand();
+	background_worker_begin();
 	(void) GetTransactionSnapshot();
 	ext_oid = installation_extension_oid(true);
 	found = OidIsValid(ext_oid) && installation_is_adopted();
@@ -651,7 +656,7 @@ jobq_executor_main(Datum arg)
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	before_shmem_exit(executor_exit, (Datum) 0);
 	handler_run_init(&jobq_executors[my_slot]);
-	background_worker_connect_for_functions(NULL, 0);
+	role_session_connect(NULL, 0);
 
 	batch_context =
 		AllocSetContextCreate(TopMemoryContext, "jobq claimed jobs", ALLOCSET_DEFAULT_SIZES);
@@ -660,7 +665,7 @@ jobq_executor_main(Datum arg)
 	if (!jobq_enabled || !enter_slot())
 		proc_exit(0);
 	last_work = clock_now();
-	while (!handler_run_stopping() && !test_clock_missed() && !executor_slot_give_up(my_slot))
+	while (!handler_run_stopping() && !test_clock_missed())
 	{
 		pg_atomic_uint32 *idle = &jobq_executors[my_slot].idle;
 		TimestampTz now;
@@ -670,15 +675,16 @@ jobq_executor_main(Datum arg)
 		if (visit_queues())
 		{
 			last_work = clock_now();
-			if (others_wait && (last_work < started || last_work - started > SHORTEST_LIFE))
+			if ((last_work < started || last_work - started > SHORTEST_LIFE) &&
+				(others_wait || executor_share_give_up(my_slot, false)))
 				break;
 			continue;
 		}
-		if (others_wait)
+		if (others_wait || executor_share_give_up(my_slot, true))
 			break;
 		/*
 		 * From here on, a commit with a new job wakes this process. A commit before this has called
-		 * want_executor() instead, so look at its note.
+		 * executor_slot_want() instead, so look at its note.
 		 */
 		pg_atomic_write_u32(idle, 1);
 		pg_memory_barrier();

@@ -26,6 +26,7 @@
 
 #include "access/xact.h"
 #include "catalog/namespace.h"
+#include "catalog/objectaccess.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_type.h"
 #include "commands/prepare.h"
@@ -52,6 +53,7 @@
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/role_session.h"
 
 #define TICK_MS 20
 /*
@@ -69,7 +71,6 @@ static volatile sig_atomic_t running = false;
 static volatile sig_atomic_t interrupted = HANDLER_RAN; /* a HandlerInterrupt */
 static volatile TimestampTz deadline = 0;
 static volatile int ticks_too_late = 0; /* since the run, or the process, had to end */
-static Oid my_role = InvalidOid;        /* the role whose code this process has run */
 
 /*
  * Handles SIGTERM. The run can still finish, within jobq.stop_timeout. If the signal comes from
@@ -194,7 +195,10 @@ as_result(Datum value, bool isnull, Oid type)
 	return fcinfo->isnull ? NULL : DatumGetJsonbP(result);
 }
 
-/* Returns the role of a handler. Raises error 42704 if the role was dropped. */
+/*
+ * Returns the role of a handler. Raises error 42704 if the role was dropped, and 42501 if the
+ * handler must not run as this role.
+ */
 static Oid
 role_of(const Handler *handler)
 {
@@ -205,6 +209,12 @@ role_of(const Handler *handler)
 						errmsg("role \"%s\" of handler %s does not exist any more", handler->role,
 							   handler->signature),
 						errhint("Have another role call jobq.set_handler().")));
+	if (!handler->confirmed)
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("handler %s was restored by a user who cannot become role \"%s\"",
+							   handler->signature, handler->role),
+						errhint("Call jobq.set_handler() as the role that is to run it.")));
+	role_session_check_access(role);
 	return role;
 }
 
@@ -212,10 +222,28 @@ role_of(const Handler *handler)
 bool
 handler_run_fits(const Handler *handler)
 {
-	Oid role = OidIsValid(my_role) ? get_role_oid(handler->role, true) : InvalidOid;
+	Oid role = OidIsValid(my_slot->role) ? get_role_oid(handler->role, true) : InvalidOid;
 
 	/* handler_run() raises an error for a role that was dropped. */
-	return !OidIsValid(role) || role == my_role;
+	return !OidIsValid(role) || role == my_slot->role;
+}
+
+/*
+ * Makes the process like a session of the handler's role, and returns true. The caller then
+ * commits, and calls handler_run_end(). Returns false if an earlier call has done this.
+ * handler_run_fits() has returned true for this handler.
+ */
+bool
+handler_run_start_session(const Handler *handler)
+{
+	static bool started = false;
+
+	if (started)
+		return false;
+	my_slot->role = role_of(handler);
+	role_session_start(my_slot->role);
+	started = true;
+	return true;
 }
 
 /*
@@ -228,7 +256,7 @@ handler_run_fits(const Handler *handler)
  *
  * The role stays the current user until the end of the transaction. The caller calls
  * handler_run_end() after the commit, and also after an error, when it has aborted the transaction.
- * handler_run_fits() has returned true for this handler.
+ * handler_run_fits() has returned true for this handler, and handler_run_start_session() false.
  *
  * Raises any error of the handler; 57014 if the run was interrupted; and errors of
  * handler_function() if the role cannot call the function.
@@ -241,11 +269,11 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	FmgrInfo flinfo;
 	HandlerFunction function;
 	Oid role = role_of(handler);
+	bool read_only = DefaultXactReadOnly;
 	Jsonb *result;
 	Datum value;
 
 	function = handler_function(handler, role);
-	my_role = role;
 	background_worker_become(role, 0);
 	(void) set_config_option("search_path", handler->search_path, PGC_USERSET, PGC_S_SESSION,
 							 GUC_ACTION_LOCAL, true, 0, false);
@@ -259,8 +287,12 @@ handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc
 	interrupted = HANDLER_RAN;
 	deadline = GetCurrentTimestamp() + timeout;
 	running = true;
+	XactReadOnly = read_only;
+	InvokeFunctionExecuteHook(function.oid);
 	value = FunctionCallInvoke(fcinfo);
 	result = as_result(value, fcinfo->isnull, function.result_type);
+	if (read_only)
+		XactReadOnly = false; /* to complete the job */
 	*refused =
 		getBaseType(function.result_type) == BOOLOID && (fcinfo->isnull || !DatumGetBool(value));
 	/* the handler has caught the cancel and continued */
@@ -324,7 +356,9 @@ handler_run_error(const ErrorData *error, HandlerInterrupt why, int64 timeout)
 
 	initStringInfo(&buf);
 	if (why == HANDLER_TIMED_OUT)
-		appendStringInfo(&buf, "the handler ran longer than its timeout of %s",
+		appendStringInfo(&buf, "the handler ran longer than %s of %s",
+						 timeout == role_session_time_limit(PG_INT64_MAX) ? "the statement_timeout"
+																		  : "its timeout",
 						 interval_text(timeout));
 	else if (why == HANDLER_KILLED_US)
 		appendStringInfoString(&buf, "the handler terminated its own process");
@@ -358,7 +392,7 @@ handler_run_reset(void)
 	GetTempNamespaceState(&temp, &temp_toast);
 	if (OidIsValid(temp))
 	{
-		StartTransactionCommand();
+		background_worker_begin();
 		ResetTempTableNamespace();
 		CommitTransactionCommand();
 	}

@@ -24,6 +24,7 @@ extern void handler_run_init(ExecutorSlot *slot);
 extern void handler_run_watch(bool on);
 extern bool handler_run_stopping(void);
 extern bool handler_run_fits(const Handler *handler);
+extern bool handler_run_start_session(const Handler *handler);
 extern Jsonb *handler_run(const Handler *handler, Datum payload, HeapTuple delivery, TupleDesc desc,
 						  int64 timeout, bool *refused);
 extern HandlerInterrupt handler_run_end(void);

@@ -2,6 +2,7 @@
  *
  * launcher.c
  *		One process per server, which starts a scheduler in each database that needs one.
+ *		launch_executors.c is the part that starts the executors.
  *
  * After its start, the launcher makes a scheduler check each database once for the extension. Such
  * a check is called a probe. Only a few probes run at the same time. After the check, the scheduler
@@ -9,7 +10,8 @@
  * probe.
  *
  * Then the launcher sleeps until a scheduler is wanted, until a scheduler that left an idle
- * database is due again, or until one of its schedulers has ended.
+ * database is due again, or until one of its schedulers has ended. If more databases need one than
+ * the server has worker slots, they take turns (worker_slots.c).
  *
  * The launcher counts each start of a scheduler as a failure, and the scheduler sets the count back
  * when it works. So a scheduler that cannot run is started less and less often.
@@ -18,14 +20,7 @@
  */
 #include "postgres.h"
 
-#include "access/heapam.h"
-#include "access/htup_details.h"
-#include "access/table.h"
-#include "access/tableam.h"
-#include "access/xact.h"
-#include "catalog/pg_database.h"
 #include "miscadmin.h"
-#include "pgstat.h"
 #include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
 #include "storage/ipc.h"
@@ -33,10 +28,12 @@
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
-#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
+#include "background/databases.h"
+#include "background/launch_executors.h"
 #include "background/launcher.h"
+#include "background/worker_slots.h"
 #include "base/background_worker.h"
 #include "base/clock.h"
 #include "base/compat.h"
@@ -50,13 +47,6 @@
 #define LONGEST_SLEEP (60 * USECS_PER_SEC)
 #define BACKOFF_LONGEST (60 * USECS_PER_SEC)
 #define PROBE_TRIES 5
-
-typedef struct Database
-{
-	Oid oid;
-	bool open; /* allows connections */
-	bool template;
-} Database;
 
 /* A database that still needs a probe. */
 typedef struct Probe
@@ -77,9 +67,6 @@ typedef struct Child
 static List *probes = NIL;
 static List *children = NIL;
 static bool probes_listed = false;
-static bool out_of_worker_slots = false;
-static int64 worker_slot_pause = 0;
-static TimestampTz worker_slots_not_before = DT_NOBEGIN;
 
 /* Registers the launcher. _PG_init() calls it while the server loads its preloaded libraries. */
 void
@@ -101,72 +88,11 @@ launcher_exit(int code, Datum arg)
 	SpinLockRelease(&jobq_shared->launcher_mutex);
 }
 
-/* Returns all databases, in TopMemoryContext. The caller frees them with list_free_deep(). */
-static List *
-list_databases(void)
-{
-	MemoryContext context = CurrentMemoryContext;
-	List *databases = NIL;
-	Relation rel;
-	TableScanDesc scan;
-	HeapTuple tuple;
-
-	SetCurrentStatementStartTimestamp();
-	pgstat_report_activity(STATE_RUNNING, "list databases");
-	StartTransactionCommand();
-	(void) GetTransactionSnapshot();
-	rel = table_open(DatabaseRelationId, AccessShareLock);
-	scan = table_beginscan_catalog(rel, 0, NULL);
-	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
-	{
-		Form_pg_database form = (Form_pg_database) GETSTRUCT(tuple);
-		Database *database;
-
-		if (form->datconnlimit == -2) /* DROP DATABASE was interrupted */
-			continue;
-		MemoryContextSwitchTo(TopMemoryContext);
-		database = palloc(sizeof(Database));
-		database->oid = form->oid;
-		database->open = form->datallowconn;
-		database->template = form->datistemplate;
-		databases = lappend(databases, database);
-	}
-	table_endscan(scan);
-	table_close(rel, AccessShareLock);
-	CommitTransactionCommand();
-	MemoryContextSwitchTo(context);
-	pgstat_report_activity(STATE_IDLE, NULL);
-	return databases;
-}
-
-static Database *
-find_database(List *databases, Oid oid)
-{
-	ListCell *lc;
-
-	foreach (lc, databases)
-		if (((Database *) lfirst(lc))->oid == oid)
-			return lfirst(lc);
-	return NULL;
-}
-
-/* Returns true if the database exists and allows connections. */
-static bool
-database_is_open(Oid oid)
-{
-	List *databases = list_databases();
-	Database *database = find_database(databases, oid);
-	bool open = database && database->open;
-
-	list_free_deep(databases);
-	return open;
-}
-
 /* Notes that every database needs a probe, except templates and those without connections. */
 static void
 list_probes(void)
 {
-	List *databases = list_databases();
+	List *databases = databases_list();
 	MemoryContext context = MemoryContextSwitchTo(TopMemoryContext);
 	ListCell *lc;
 
@@ -188,8 +114,9 @@ list_probes(void)
 }
 
 /*
- * Frees the slots of databases that were dropped. It reads the slots before it reads the catalog: a
- * database that gets a slot after that cannot look as if it were missing.
+ * Frees the slots of databases that were dropped while the server was a standby. It reads the slots
+ * before it reads the catalog: a database that gets a slot after that cannot look as if it were
+ * missing.
  */
 static void
 free_dropped_databases(void)
@@ -203,9 +130,9 @@ free_dropped_databases(void)
 			used[nused++] = jobq_dbs[i].db_oid;
 	if (nused > 0)
 	{
-		databases = list_databases();
+		databases = databases_list();
 		for (int i = 0; i < nused; i++)
-			if (find_database(databases, used[i]) == NULL)
+			if (databases_find(databases, used[i]) == NULL)
 				shmem_db_free(used[i]);
 		list_free_deep(databases);
 	}
@@ -316,45 +243,15 @@ reap_children(void)
 			continue;
 		if (child->probe >= 0)
 			probe_failed(child);
-		worker_slots_not_before = DT_NOBEGIN; /* one is free now */
 		children = foreach_delete_current (children, lc);
 		pfree(child->handle);
 		pfree(child);
 	}
 }
 
-/*
- * Notes whether the last start found a free background worker slot, and sets the pause before the
- * next try. Logs only changes.
- */
+/* Notes in the slot of a database, if it has one, that a scheduler was started for it. */
 static void
-report_worker_slots(bool full)
-{
-	if (full)
-	{
-		worker_slot_pause =
-			worker_slot_pause == 0 ? USECS_PER_SEC : Min(worker_slot_pause * 2, BACKOFF_LONGEST);
-		worker_slots_not_before = clock_now() + worker_slot_pause;
-	}
-	else
-		worker_slot_pause = 0;
-	if (full == out_of_worker_slots)
-		return;
-	out_of_worker_slots = full;
-	if (full)
-		ereport(WARNING,
-				(errmsg("jobq has no free background worker slot to start a scheduler"),
-				 errdetail(
-					 "Workers can take jobs, but delayed jobs and expired leases wait for the next "
-					 "call of dequeue()."),
-				 errhint("Raise max_worker_processes.")));
-	else
-		ereport(LOG, (errmsg("jobq has background worker slots again")));
-}
-
-/* Notes in the slot of a database, if it has one, whether a scheduler could be started for it. */
-static void
-note_start(Oid db_oid, bool started)
+note_start(Oid db_oid)
 {
 	DbSlot *db;
 
@@ -363,12 +260,8 @@ note_start(Oid db_oid, bool started)
 	if (db)
 	{
 		SpinLockAcquire(&db->mutex);
-		db->worker_slots_full = !started;
-		if (started)
-		{
-			db->last_start = clock_now();
-			db->failures = Min(db->failures + 1, 16);
-		}
+		db->last_start = clock_now();
+		db->failures = Min(db->failures + 1, 16);
 		SpinLockRelease(&db->mutex);
 	}
 	LWLockRelease(&jobq_shared->lock);
@@ -392,18 +285,15 @@ start_child(Oid db_oid, int probe)
 		jobq_shared->probed[probe] = InvalidOid;
 		SpinLockRelease(&jobq_shared->launcher_mutex);
 	}
-	if (!background_worker_start("scheduler", db_oid, probe, &child->handle))
+	if (!worker_slots_start(WORKER_SCHEDULER, db_oid, probe, &child->handle))
 	{
 		pfree(child);
 		MemoryContextSwitchTo(context);
-		report_worker_slots(true);
-		note_start(db_oid, false);
 		return false;
 	}
 	children = lappend(children, child);
 	MemoryContextSwitchTo(context);
-	report_worker_slots(false);
-	note_start(db_oid, true);
+	note_start(db_oid);
 	return true;
 }
 
@@ -450,20 +340,24 @@ start_probes(void)
 	{
 		Probe *probe = lfirst(lc);
 		int index = free_probe();
+		DatabaseState state;
 
 		if (index < 0)
 			break; /* the launcher wakes up when one of them ends */
 		if (find_child(probe->db_oid))
 			continue;
-		if (has_scheduler(probe->db_oid) || !database_is_open(probe->db_oid))
+		state = database_state(probe->db_oid);
+		if (has_scheduler(probe->db_oid) || state == DATABASE_CLOSED)
 		{
 			probes = foreach_delete_current (probes, lc);
 			pfree(probe);
 		}
+		else if (state == DATABASE_LOCKED)
+			next = Min(next, clock_now() + DATABASE_LOCKED_PAUSE);
 		else if (probe->not_before > clock_now())
 			next = Min(next, probe->not_before);
 		else if (!start_child(probe->db_oid, index))
-			return worker_slots_not_before;
+			break;
 	}
 	return next;
 }
@@ -498,7 +392,40 @@ postpone(DbSlot *db)
 	return now + BACKOFF_LONGEST;
 }
 
-/* Starts a scheduler in every database that needs one. Returns when to call this function again. */
+/*
+ * Returns when the database needs a scheduler, or DT_NOEND. set_back is true if the clock was set
+ * back.
+ */
+static TimestampTz
+scheduler_due(DbSlot *db, bool set_back)
+{
+	TimestampTz due = DT_NOEND;
+
+	SpinLockAcquire(&db->mutex);
+	if (OidIsValid(db->db_oid) && db->scheduler_pid == 0)
+	{
+		/* a schedule may now be due before wake_at */
+		if (set_back && !TIMESTAMP_IS_NOEND(db->wake_at))
+			db->wake_at = DT_NOBEGIN;
+		if (!TIMESTAMP_IS_NOEND(db->wake_at))
+			due = TIMESTAMP_IS_NOBEGIN(db->wake_at) ? db->wake_at : db->wake_at - HEAD_START;
+		if (db->wanted)
+			due = DT_NOBEGIN;
+		if (!TIMESTAMP_IS_NOEND(due))
+		{
+			TimestampTz earliest = earliest_start(db);
+
+			due = Max(due, earliest);
+		}
+	}
+	SpinLockRelease(&db->mutex);
+	return due;
+}
+
+/*
+ * Starts a scheduler in every database that needs one, first in those that have had none for the
+ * longest time. Returns when to call this function again.
+ */
 static TimestampTz
 start_wanted(void)
 {
@@ -506,58 +433,52 @@ start_wanted(void)
 	TimestampTz next = DT_NOEND;
 	TimestampTz now = clock_now();
 	bool set_back = now < last_look - USECS_PER_SEC;
+	List *wanted = NIL;
+	ListCell *lc;
 
 	last_look = now;
-
 	for (int i = 0; i < jobq_max_databases; i++)
 	{
-		DbSlot *db = &jobq_dbs[i];
-		Oid db_oid;
-		TimestampTz due = DT_NOEND;
+		TimestampTz due = scheduler_due(&jobq_dbs[i], set_back);
 
-		SpinLockAcquire(&db->mutex);
-		db_oid = db->db_oid;
-		if (OidIsValid(db_oid) && db->scheduler_pid == 0)
-		{
-			/* the clock was set back, so a schedule may be due before wake_at */
-			if (set_back && !TIMESTAMP_IS_NOEND(db->wake_at))
-				db->wake_at = DT_NOBEGIN;
-			if (!TIMESTAMP_IS_NOEND(db->wake_at))
-				due = TIMESTAMP_IS_NOBEGIN(db->wake_at) ? db->wake_at : db->wake_at - HEAD_START;
-			if (db->wanted)
-				due = DT_NOBEGIN;
-			if (!TIMESTAMP_IS_NOEND(due))
-			{
-				TimestampTz earliest = earliest_start(db);
-
-				due = Max(due, earliest);
-			}
-		}
-		SpinLockRelease(&db->mutex);
-		if (TIMESTAMP_IS_NOEND(due) || find_child(db_oid))
+		if (TIMESTAMP_IS_NOEND(due) || find_child(jobq_dbs[i].db_oid))
 			continue; /* the launcher wakes up when that scheduler ends */
-		if (due > clock_now())
+		if (due > now)
 			next = Min(next, due);
-		else if (!database_is_open(db_oid))
-		{
-			due = postpone(db);
-			next = Min(next, due);
-		}
-		else if (!start_child(db_oid, -1))
-			return Min(next, worker_slots_not_before);
+		else
+			wanted = lappend(wanted, &jobq_dbs[i]);
 	}
+	list_sort(wanted, worker_slots_compare_starts);
+	foreach (lc, wanted)
+	{
+		DbSlot *db = lfirst(lc);
+		Oid db_oid = db->db_oid;
+		DatabaseState state = database_state(db_oid);
+		TimestampTz again = DT_NOEND;
+
+		if (state == DATABASE_CLOSED)
+			again = postpone(db);
+		else if (state == DATABASE_LOCKED)
+			again = now + DATABASE_LOCKED_PAUSE;
+		else if (!start_child(db_oid, -1))
+		{
+			worker_slots_also_missing(list_length(wanted) - foreach_current_index(lc) - 1);
+			break;
+		}
+		next = Min(next, again);
+	}
+	list_free(wanted);
 	return next;
 }
 
-/*
- * Does all that is due now. Returns when to call this function again. woken is true if another
- * process has set the latch.
- */
+/* Does all that is due now. Returns when to call this function again. */
 static TimestampTz
-check_databases(bool woken)
+check_databases(void)
 {
-	TimestampTz next;
-	TimestampTz next_probe;
+	/* A free worker slot goes to the first of these that needs it. */
+	static TimestampTz (*const steps[])(void) = {launch_executors, start_probes, start_wanted,
+												 worker_slots_make_room};
+	TimestampTz next = DT_NOEND;
 
 	reap_children();
 	if (!jobq_enabled)
@@ -567,26 +488,24 @@ check_databases(bool woken)
 			InvalidOid, timestamp_add(GetCurrentTimestamp(), jobq_stop_timeout * INT64CONST(1000)));
 		return DT_NOEND;
 	}
-	if (woken)
+	if (jobq_shared->dbs_overflowed || !probes_listed)
 		free_dropped_databases();
 	if (jobq_shared->dbs_overflowed)
 		want_all_schedulers();
 	if (!probes_listed)
 		list_probes();
-	if (worker_slots_not_before > clock_now())
-		return worker_slots_not_before;
-	next = start_wanted();
-	if (worker_slots_not_before > clock_now())
-		return next;
-	next_probe = start_probes();
-	return Min(next, next_probe);
+	for (int i = 0; i < lengthof(steps); i++)
+	{
+		TimestampTz again = steps[i]();
+
+		next = Min(next, again);
+	}
+	return next;
 }
 
 void
 jobq_launcher_main(Datum arg)
 {
-	bool woken = false;
-
 	pqsignal(SIGHUP, SignalHandlerForConfigReload);
 	pqsignal(SIGTERM, die);
 	before_shmem_exit(launcher_exit, (Datum) 0);
@@ -619,13 +538,12 @@ jobq_launcher_main(Datum arg)
 			ConfigReloadPending = false;
 			ProcessConfigFile(PGC_SIGHUP);
 		}
-		next = check_databases(woken);
+		next = check_databases();
 		now = clock_now();
 		if (!TIMESTAMP_IS_NOEND(next))
 			ms = next <= now ? 0
 							 : TimestampDifferenceMilliseconds(now, Min(next, now + LONGEST_SLEEP));
-		woken = WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH | (ms >= 0 ? WL_TIMEOUT : 0),
-						  ms, wait_event_compat()) &
-				WL_LATCH_SET;
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_EXIT_ON_PM_DEATH | (ms >= 0 ? WL_TIMEOUT : 0),
+						 ms, wait_event_compat());
 	}
 }

@@ -3,9 +3,9 @@
  * scheduler.c
  *		One process per database that has the extension. It runs the tasks of scheduler_tasks.c.
  *
- * The launcher starts it. When there is nothing to do for jobq.scheduler_idle_timeout, it exits, so
- * that the database can be dropped or copied. The launcher starts it again when there is new work,
- * or shortly before the next task is due.
+ * The launcher starts it. When there is nothing to do for jobq.scheduler_idle_timeout, it exits. It
+ * exits sooner if the launcher needs its worker slot. The launcher starts it again when there is
+ * new work, or shortly before the next task is due.
  *
  * While it sleeps, it has no transaction and no snapshot, and holds no lock.
  *
@@ -41,6 +41,8 @@
 /* Pauses before the next try, while another session changes or drops the extension. */
 #define BLOCKED_FIRST (20 * 1000)
 #define BLOCKED_LONGEST USECS_PER_SEC
+/* A busy scheduler goes on for this long when its worker slot is needed. */
+#define TIME_TO_MAKE_ROOM USECS_PER_SEC
 
 static TaskRun task_run;
 static int probe; /* index into JobqShared.probed for the answer to the launcher; -1: none */
@@ -122,7 +124,7 @@ take_slot(DbSlot *db)
 	if (taken)
 	{
 		db->scheduler_pid = MyProcPid;
-		db->refused = false;
+		db->refused = db->make_room = false;
 		db->scheduler_latch = MyLatch;
 		db->wanted = false;
 		db->wake_at = DT_NOEND;
@@ -407,6 +409,36 @@ leave_for_successor(void)
 	proc_exit(0);
 }
 
+/* Notes that this process works, whatever ended earlier ones. */
+static void
+forget_failures(void)
+{
+	if (task_run.db->failures == 0)
+		return;
+	SpinLockAcquire(&task_run.db->mutex);
+	task_run.db->failures = 0;
+	SpinLockRelease(&task_run.db->mutex);
+}
+
+/*
+ * Returns true if the launcher needs the worker slot of this process. Exits if that has been so for
+ * a while, although there is still work.
+ */
+static bool
+must_make_room(void)
+{
+	static TimestampTz asked = 0;
+
+	if (!task_run.db->make_room)
+		return false;
+	forget_failures();
+	if (asked == 0)
+		asked = GetCurrentTimestamp();
+	else if (GetCurrentTimestamp() - asked >= TIME_TO_MAKE_ROOM)
+		leave_for_successor();
+	return true;
+}
+
 static void
 main_loop(void)
 {
@@ -427,6 +459,8 @@ main_loop(void)
 		check_for_end();
 		if (task_run.leave != LEAVE_NOT)
 			leave_for(task_run.leave);
+		if (must_make_room())
+			idle_timeout = 0;
 		now = clock_now();
 		if (task_run.blocked)
 		{
@@ -450,13 +484,8 @@ main_loop(void)
 			trimmed = !trimmed;
 			continue;
 		}
-		/* no task is due, so this process works, whatever ended earlier ones */
-		if (next > now && task_run.db->failures > 0)
-		{
-			SpinLockAcquire(&task_run.db->mutex);
-			task_run.db->failures = 0;
-			SpinLockRelease(&task_run.db->mutex);
-		}
+		if (next > now)
+			forget_failures();
 		sleep_until(next > now && next - now > idle_timeout ? last_work + idle_timeout : next);
 	}
 }
@@ -481,6 +510,7 @@ jobq_scheduler_main(Datum arg)
 	if (!take_slot(task_run.db))
 		proc_exit(0);
 	entered = true;
+	shmem_wake_launcher(); /* executors can start now, or this process must make room */
 	task_run.cycle =
 		AllocSetContextCreate(TopMemoryContext, "jobq maintenance", ALLOCSET_DEFAULT_SIZES);
 	main_loop();

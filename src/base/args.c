@@ -337,8 +337,8 @@ function_by_signature(const char *signature, bool missing_ok)
 /*
  * Raises 42501 if the owner of a function does not have the privileges of the role that will run
  * it. The owner could replace the function, and do anything with these privileges. The same is true
- * of any role that creates a function under the name of one that was dropped. A SECURITY DEFINER
- * function is always allowed, because it runs with the privileges of its owner.
+ * of any role that creates a function under the name of one that was dropped. SECURITY DEFINER does
+ * not help: the function can leave a deferred trigger, which then runs as the role.
  */
 void
 function_check_owner(Oid function, Oid role)
@@ -349,13 +349,15 @@ function_check_owner(Oid function, Oid role)
 	if (!HeapTupleIsValid(tuple))
 		elog(ERROR, "cache lookup failed for function %u", function);
 	form = (Form_pg_proc) GETSTRUCT(tuple);
-	if (!form->prosecdef && !has_privs_of_role(form->proowner, role))
-		ereport(ERROR,
-				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-				 errmsg("function %s cannot run as role \"%s\"", format_procedure(function),
-						GetUserNameFromId(role, false)),
-				 errdetail("Its owner \"%s\" does not have the privileges of this role.",
-						   GetUserNameFromId(form->proowner, false)),
-				 errhint("Let the owner of the function choose it, or make it SECURITY DEFINER.")));
+	if (!has_privs_of_role(form->proowner, role))
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+			 errmsg("function %s cannot run as role \"%s\"", format_procedure(function),
+					GetUserNameFromId(role, false)),
+			 errdetail("Its owner \"%s\" does not have the privileges of this role.",
+					   GetUserNameFromId(form->proowner, false)),
+			 errhint(
+				 "Let the owner of the function choose it, or call it from a function of your own.")));
 	ReleaseSysCache(tuple);
 }

@@ -7,6 +7,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
 #include "utils/guc.h"
@@ -53,8 +54,8 @@ background_worker_start(const char *kind, Oid db_oid, int number, BackgroundWork
 }
 
 /* Applies settings for the life of the process. RESET returns to these values. */
-static void
-apply(const BackgroundWorkerSetting *settings, int n)
+void
+background_worker_fix_settings(const BackgroundWorkerSetting *settings, int n)
 {
 	for (int i = 0; i < n; i++)
 		if (GetConfigOption(settings[i].name, true, false) != NULL)
@@ -73,28 +74,16 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 	memcpy(&db_oid, MyBgworkerEntry->bgw_extra, sizeof(db_oid));
 	BackgroundWorkerUnblockSignals();
 	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
-	apply(settings, n);
+	background_worker_fix_settings(settings, n);
 }
 
-/* Does the same for a process that runs functions of users, with settings that suit them. */
+/* Starts a transaction for jobq's own work, whatever the settings say about new transactions. */
 void
-background_worker_connect_for_functions(const BackgroundWorkerSetting *settings, int n)
+background_worker_begin(void)
 {
-	static const BackgroundWorkerSetting common[] = {
-		{"role", "none"},
-		{"default_transaction_isolation", "read committed"},
-		{"default_transaction_read_only", "off"},
-		{"default_transaction_deferrable", "off"},
-		{"session_replication_role", "origin"},
-		{"idle_in_transaction_session_timeout", "0"},
-		{"idle_session_timeout", "0"},
-		{"transaction_timeout", "0"},
-		/* the process has a timer of its own for each function */
-		{"statement_timeout", "0"},
-	};
-
-	background_worker_connect(common, lengthof(common));
-	apply(settings, n);
+	StartTransactionCommand();
+	XactIsoLevel = XACT_READ_COMMITTED;
+	XactReadOnly = XactDeferrable = false;
 }
 
 /*

@@ -17,7 +17,8 @@ extern void background_worker_describe(BackgroundWorker *worker, const char *kin
 extern bool background_worker_start(const char *kind, Oid db_oid, int number,
 									BackgroundWorkerHandle **handle);
 extern void background_worker_connect(const BackgroundWorkerSetting *settings, int n);
-extern void background_worker_connect_for_functions(const BackgroundWorkerSetting *settings, int n);
+extern void background_worker_fix_settings(const BackgroundWorkerSetting *settings, int n);
+extern void background_worker_begin(void);
 extern void background_worker_become(Oid role, int context);
 extern void background_worker_become_self(void);
 

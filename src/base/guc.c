@@ -15,7 +15,7 @@
 
 bool jobq_enabled = true;
 bool jobq_test = false;
-int jobq_max_databases = 16;
+int jobq_max_databases = 256;
 int jobq_max_queues = 1024;
 int jobq_max_cursors = 4096;
 bool jobq_async_dequeue = true;
@@ -27,6 +27,7 @@ int jobq_event_buffer = 4096;
 int jobq_max_executors = 4;
 int jobq_executor_idle_timeout = 10;
 int jobq_stop_timeout = 3000;
+int jobq_preempt_after = 10000;
 #ifdef JOBQ_DEBUG
 char *jobq_debug_point = NULL;
 int jobq_debug_clock = 0;
@@ -62,7 +63,7 @@ guc_init(void)
 							 &jobq_test, false, PGC_SUSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("jobq.max_databases",
 							"Number of databases of this server that can have the extension.", NULL,
-							&jobq_max_databases, 16, 1, 1024, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+							&jobq_max_databases, 256, 1, 4096, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable(
 		"jobq.max_queues",
 		"Number of queues, over all databases, with counters and claim cursors in shared memory.",
@@ -114,6 +115,11 @@ guc_init(void)
 		"Then it is interrupted. Its job is ready again, and no attempt is "
 		"counted.",
 		&jobq_stop_timeout, 3000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
+	DefineCustomIntVariable(
+		"jobq.preempt_after",
+		"Time after which a handler can be interrupted for a queue that gets no executor.",
+		"Its job is ready again, and no attempt is counted. 0 means never.", &jobq_preempt_after,
+		10000, 0, INT_MAX, PGC_SIGHUP, GUC_UNIT_MS, NULL, NULL, NULL);
 #ifdef JOBQ_DEBUG
 	debug_settings();
 #endif

@@ -18,6 +18,7 @@ extern int jobq_event_buffer;           /* number of events */
 extern int jobq_max_executors;
 extern int jobq_executor_idle_timeout; /* seconds */
 extern int jobq_stop_timeout;          /* milliseconds */
+extern int jobq_preempt_after;         /* milliseconds */
 #ifdef JOBQ_DEBUG
 extern char *jobq_debug_point;
 extern int jobq_debug_clock; /* milliseconds */

@@ -72,7 +72,7 @@ static void
 read_handlers(HandlerSet *set)
 {
 	static SpiStatement statement = {
-		.sql = "SELECT name, handler, role, search_path, concurrency, timeout"
+		.sql = "SELECT name, handler, role, search_path, concurrency, timeout, confirmed"
 			   " FROM jobq.handler WHERE queue_id = $1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
@@ -96,6 +96,7 @@ read_handlers(HandlerSet *set)
 		h->concurrency = DatumGetInt32(spi_value(i, 5, &isnull));
 		h->timeout = interval_usecs(DatumGetIntervalP(spi_value(i, 6, &isnull)), "timeout",
 									PG_INT64_MIN, PG_INT64_MAX);
+		h->confirmed = DatumGetBool(spi_value(i, 7, &isnull));
 	}
 	spi_end(&scope);
 }

@@ -15,7 +15,8 @@ typedef struct Handler
 	char *role;
 	char *search_path;
 	int concurrency;
-	int64 timeout; /* microseconds */
+	int64 timeout;  /* microseconds */
+	bool confirmed; /* false: it was restored by a user who cannot become its role */
 } Handler;
 
 /* The function behind a handler. */

@@ -156,7 +156,7 @@ find_extension(bool missing_ok)
 			heap_getattr(tuple, Anum_pg_extension_extversion, RelationGetDescr(rel), &isnull);
 
 		extension_oid = form->oid;
-		schema_oid = form->extnamespace;
+		schema_oid = get_namespace_oid(JOBQ_SCHEMA, true);
 		version = TextDatumGetCString(datum);
 	}
 	systable_endscan(scan);
@@ -591,8 +591,7 @@ owner_has_locked(const LOCKTAG *tag)
 	{
 		PGPROC *process = process_of_compat(holders[i]);
 
-		found = process &&
-				table_ownercheck_compat(installation_table_oid(TABLE_QUEUE), process->roleId);
+		found = process && extension_ownercheck_compat(extension_oid, process->roleId);
 	}
 	pfree(holders);
 	return found;

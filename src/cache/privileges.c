@@ -74,7 +74,7 @@ typedef struct Known
 static HTAB *known = NULL;
 static uint32 roles_generation = 0; /* changes with every role and membership */
 
-/* Syscache callback for changes of roles and memberships. */
+/* Syscache callback for changes of roles, of memberships and of the owner of the database. */
 static void
 roles_changed(Datum arg, int cacheid, uint32 hashvalue)
 {
@@ -93,6 +93,7 @@ known_init(void)
 	{
 		CacheRegisterSyscacheCallback(AUTHMEMROLEMEM, roles_changed, (Datum) 0);
 		CacheRegisterSyscacheCallback(AUTHOID, roles_changed, (Datum) 0);
+		CacheRegisterSyscacheCallback(DATABASEOID, roles_changed, (Datum) 0);
 		registered = true;
 	}
 	if (known && hash_get_num_entries(known) < MAX_KNOWN)
@@ -178,7 +179,8 @@ granted(int32 queue_id, Oid role)
 static uint32
 privileges_on_all(Oid role)
 {
-	if (superuser_arg(role) || has_privs_of_role(role, spi_owner()))
+	if (superuser_arg(role) || has_privs_of_role(role, ROLE_PG_DATABASE_OWNER) ||
+		has_privs_of_role(role, spi_owner()))
 		return PRIVILEGES_GRANTED | PRIVILEGE_OWN | PRIVILEGE_MONITOR;
 	return has_privs_of_role(role, ROLE_PG_MONITOR) ? PRIVILEGE_MONITOR : 0;
 }

@@ -21,7 +21,7 @@
 #define PRIVILEGE_ENQUEUE 0x01
 #define PRIVILEGE_CONSUME 0x02
 #define PRIVILEGE_MANAGE 0x04
-#define PRIVILEGE_OWN 0x08     /* owner of the queue or of jobq, superuser; includes all others */
+#define PRIVILEGE_OWN 0x08     /* owner of the queue or database, superuser; includes all others */
 #define PRIVILEGE_MONITOR 0x10 /* member of pg_monitor: may read everything */
 #define PRIVILEGES_GRANTED (PRIVILEGE_ENQUEUE | PRIVILEGE_CONSUME | PRIVILEGE_MANAGE)
 

@@ -22,6 +22,7 @@
 #include "access/xact.h"
 #include "catalog/pg_class.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -56,10 +57,14 @@ set_option(const char *name, const char *value)
 /*
  * Begins a scope in which SQL statements can run. The caller has called call_check() in this
  * transaction. Scopes cannot be nested.
+ *
+ * The statements find the tables by their names. So the extension must not be dropped from here on:
+ * the owner of the database could create tables with these names, and triggers on them.
  */
 void
 spi_begin(SpiScope *scope)
 {
+	LockRelationOid(installation_table_oid(TABLE_QUEUE), AccessShareLock);
 	scope->caller = CurrentMemoryContext;
 	GetUserIdAndSecContext(&scope->userid, &scope->sec_context);
 	SetUserIdAndSecContext(spi_owner(), scope->sec_context | SECURITY_LOCAL_USERID_CHANGE);

@@ -90,6 +90,9 @@ start_process(const char *owner)
 		MemoryContextSwitchTo(old);
 		if (started || TimestampDifferenceExceeds(began, GetCurrentTimestamp(), SLOT_WAIT_MS))
 			return started;
+		/* an idle scheduler can make room */
+		pg_atomic_write_u64(&jobq_shared->worker_slot_asked, (uint64) GetCurrentTimestamp());
+		shmem_wake_launcher();
 		sleep_for(POLL_MS);
 	}
 }

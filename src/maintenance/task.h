@@ -103,7 +103,7 @@ extern const SchedulerTask raise_dead_alerts;
 extern const SchedulerTask recheck_dependencies;
 extern const SchedulerTask recount_jobs;
 extern const SchedulerTask save_rates;
-extern const SchedulerTask start_executors;
+extern const SchedulerTask read_handlers;
 extern const SchedulerTask trim_history;
 extern const SchedulerTask wake_next_waiter;
 

@@ -27,6 +27,7 @@
 #include "jobs/limit.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/queue_stats.h"
+#include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 
 PG_FUNCTION_INFO_V1(jobq_queue_reasons);
@@ -147,6 +148,12 @@ handlers_stopped(void)
 	return spi_run_alone(&statement, NULL, NULL) > 0;
 }
 
+static bool
+is_unconfirmed(const Handler *handler)
+{
+	return !handler->confirmed;
+}
+
 /* If the queue has handlers, explains why no executor runs them. */
 void
 explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
@@ -162,6 +169,14 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		reason_fix(list, "start_handlers", "{}", "Call start_handlers() to continue.");
 		return;
 	}
+	if (handler_any(queue, is_unconfirmed))
+	{
+		reason_add(list, "no_executor",
+				   "Queue \"%s\" has a handler that was restored by a user who cannot become its "
+				   "role. Call set_handler() as the role that is to run it.",
+				   queue->name);
+		return;
+	}
 	count = executor_slot_count(MyDatabaseId);
 	allowed = queue->slot ? (int) pg_atomic_read_u32(&queue->slot->handlers) : 0;
 	if (jobq_max_executors == 0)
@@ -170,7 +185,7 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		reason_add(list, "handler_concurrency",
 				   "Queue \"%s\" already uses as many executors as its handlers allow: %d.",
 				   queue->name, allowed);
-	else if (db->worker_slots_full)
+	else if (jobq_shared->worker_slots_full)
 		reason_add(list, "no_executor",
 				   "No executor can start, because the server has no free background worker slot. "
 				   "Raise max_worker_processes.");
@@ -178,7 +193,7 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 		reason_add(list, "no_executor",
 				   "All executors of the server are busy. The setting jobq.max_executors is %d.",
 				   jobq_max_executors);
-	else if (allowed > 0 && executor_slot_capacity(queue->slot) == 0)
+	else if (allowed > 0 && executor_share_capacity(queue->slot) == 0)
 		reason_add(list, "no_executor",
 				   "Queue \"%s\" leaves the last free executor to queues that have none.",
 				   queue->name);

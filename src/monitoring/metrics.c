@@ -281,7 +281,7 @@ database_values(DbSlot *db, int queues, double *values)
 	values[DB_ADOPTED] = installation_is_adopted();
 	values[DB_SCHEDULER] = db->scheduler_latch != NULL;
 	values[DB_EXECUTORS] = pool.ours;
-	values[DB_EXECUTORS_FREE] = db->worker_slots_full ? 0 : pool.free;
+	values[DB_EXECUTORS_FREE] = jobq_shared->worker_slots_full ? 0 : pool.free;
 	values[DB_EXECUTORS_MAX] = jobq_max_executors;
 	values[DB_QUEUES] = queues;
 	values[DB_MULTIXACTS] = (double) pg_atomic_read_u64(&db->multixacts);

@@ -3,16 +3,13 @@
  * executor_slots.c
  *		The slots of the executors, which are the processes that run handlers.
  *
- * The scheduler reserves a slot and asks the postmaster for a process. The process enters the slot,
+ * The launcher reserves a slot and asks the postmaster for a process. The process enters the slot,
  * and leaves it when it exits.
  *
  * Only the slot records for which queue and which handler its process works. To apply a limit, the
  * functions here count slots. So a process that has ended never uses up a limit.
  *
- * All queues of all databases share the slots. Two rules give each of them its part:
- * - A queue leaves the last free executor to queues that have none (see capacity_for()).
- * - If a database finds no free slot, a database that has more of them gives one up after a job
- *   (see must_share()).
+ * All queues of all databases share the slots, by the rules in executor_share.c.
  *
  * JobqShared.executor_lock protects the slots.
  *
@@ -23,7 +20,6 @@
 #include "miscadmin.h"
 #include "utils/timestamp.h"
 
-#include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
 #include "shmem/executor_slots.h"
@@ -34,16 +30,11 @@ static ExecutorSlot *my_slot = NULL;
 /* The database whose executors this transaction keeps from starting; NULL: none. */
 static DbSlot *stopping_db = NULL;
 
-/* A reserved slot is free again if its process has not entered it after this time. */
-#define START_TIMEOUT (30 * USECS_PER_SEC)
-/* A slot that was given up for another database can be used by all after this time. */
-#define PROMISE_TIMEOUT (5 * USECS_PER_SEC)
-
 static void
 clear(ExecutorSlot *e)
 {
 	e->db_oid = InvalidOid;
-	e->promised_to = InvalidOid;
+	e->role = InvalidOid;
 	e->pid = 0;
 	e->latch = NULL;
 	e->key = 0;
@@ -56,137 +47,47 @@ clear(ExecutorSlot *e)
 	pg_atomic_write_u32(&e->idle, 0);
 }
 
-static int
-slots_of(Oid db_oid)
+/* Reserves a free slot for a database. Only the launcher calls this. */
+void
+executor_slot_reserve(int slot, Oid db_oid)
 {
-	int n = 0;
-
-	for (int i = 0; i < jobq_max_executors; i++)
-		n += jobq_executors[i].db_oid == db_oid;
-	return n;
-}
-
-/*
- * Returns true if a database must give up a slot for another one: if that one has none, or at least
- * two less. The caller holds executor_lock.
- */
-static bool
-must_share(Oid db_oid, Oid other)
-{
-	int theirs = slots_of(other);
-
-	return db_oid != other && slots_of(db_oid) >= (theirs > 0 ? theirs + 2 : 1);
-}
-
-/* Asks for a slot of another database, if one must share. The caller holds executor_lock. */
-static void
-ask_for_slot(Oid db_oid)
-{
-	for (int i = 0; i < jobq_max_executors; i++)
-	{
-		ExecutorSlot *e = &jobq_executors[i];
-
-		if (e->latch == NULL || !must_share(e->db_oid, db_oid))
-			continue;
-		jobq_shared->executor_wanted_by = db_oid;
-		SetLatch(e->latch); /* it may be idle */
-	}
-}
-
-/*
- * Reserves a free slot for a database and returns its index, or -1 if no slot is free. Then another
- * database may give one up, so the caller tries again after a while.
- */
-int
-executor_slot_reserve(Oid db_oid)
-{
-	TimestampTz now = clock_now();
-	int slot = -1;
-
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	for (int i = 0; i < jobq_max_executors && slot < 0; i++)
-	{
-		ExecutorSlot *e = &jobq_executors[i];
-
-		if (OidIsValid(e->db_oid))
-			continue;
-		if (OidIsValid(e->promised_to) && e->promised_to != db_oid && e->reserved_at <= now &&
-			now - e->reserved_at < PROMISE_TIMEOUT)
-			continue;
-		clear(e);
-		e->db_oid = db_oid;
-		e->reserved_at = now;
-		slot = i;
-	}
-	if (slot < 0)
-		ask_for_slot(db_oid);
-	else if (jobq_shared->executor_wanted_by == db_oid)
-		jobq_shared->executor_wanted_by = InvalidOid;
+	jobq_executors[slot].db_oid = db_oid;
 	LWLockRelease(&jobq_shared->executor_lock);
-	return slot;
 }
 
 /*
- * Returns true if another database needs the slot of this process more. The process must then exit,
- * and the slot is promised to that database. Call it between jobs.
+ * Frees a slot if the process pid has entered it, or, with pid 0, if it is reserved and no process
+ * has. Returns true if it was freed.
  */
 bool
-executor_slot_give_up(int slot)
-{
-	Oid wanted_by;
-	bool gives;
-
-	if (!OidIsValid(jobq_shared->executor_wanted_by))
-		return false; /* the usual case needs no lock */
-	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	wanted_by = jobq_shared->executor_wanted_by;
-	gives = OidIsValid(wanted_by) && must_share(MyDatabaseId, wanted_by);
-	if (gives)
-	{
-		jobq_executors[slot].promised_to = wanted_by;
-		jobq_shared->executor_wanted_by = InvalidOid;
-	}
-	LWLockRelease(&jobq_shared->executor_lock);
-	return gives;
-}
-
-/* Frees a slot if the process pid has entered it, or, with pid 0, if no process has. */
-void
 executor_slot_free(int slot, int pid)
 {
 	ExecutorSlot *e = &jobq_executors[slot];
+	bool freed;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	if (e->db_oid == MyDatabaseId && e->pid == pid)
-	{
-		Oid next = e->promised_to;
-
+	freed = OidIsValid(e->db_oid) && e->pid == pid;
+	if (freed)
 		clear(e);
-		e->promised_to = next;
-		e->reserved_at = clock_now();
-	}
 	LWLockRelease(&jobq_shared->executor_lock);
+	return freed;
 }
 
 /*
- * Frees the slots of a database whose processes did not start in time. Their scheduler has ended
- * since, or it would have freed them.
+ * Notes that an executor has failed. The database gets no new one for a while, and for longer after
+ * each further failure.
  */
 void
-executor_slot_forget_lost(Oid db_oid)
+executor_slot_note_failure(DbSlot *db)
 {
-	TimestampTz now = clock_now();
+	TimestampTz now = GetCurrentTimestamp();
 
-	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	for (int i = 0; i < jobq_max_executors; i++)
-	{
-		ExecutorSlot *e = &jobq_executors[i];
-
-		if (e->db_oid == db_oid && e->pid == 0 &&
-			(e->reserved_at > now || now - e->reserved_at > START_TIMEOUT))
-			clear(e);
-	}
-	LWLockRelease(&jobq_shared->executor_lock);
+	SpinLockAcquire(&db->mutex);
+	db->executor_failures = Min(db->executor_failures + 1, 16);
+	db->executor_pause =
+		now + Min((USECS_PER_SEC / 10) << db->executor_failures, EXECUTOR_LONGEST_PAUSE);
+	SpinLockRelease(&db->mutex);
 }
 
 ExecutorSlotCount
@@ -301,98 +202,19 @@ executor_slot_executing(Oid db_oid, int32 queue_id)
 	return n;
 }
 
-/* Returns true if the executor runs jobs of the queue. */
-static inline bool
-works_for(const ExecutorSlot *e, const QueueSlot *queue)
+/* Wakes the executors of a database, except this process. */
+void
+executor_slot_wake_all(Oid db_oid)
 {
-	return e->queue_id == queue->queue_id && e->db_oid == queue->db_oid;
-}
-
-/* Returns true if another queue of the server has handlers, but no executor. */
-static bool
-another_queue_has_none(const QueueSlot *queue)
-{
-	for (int q = 0; q < jobq_max_queues; q++)
-	{
-		QueueSlot *other = &jobq_queues[q];
-		bool has_one = other == queue || pg_atomic_read_u32(&other->handlers) == 0;
-
-		for (int i = 0; i < jobq_max_executors && !has_one; i++)
-			has_one = works_for(&jobq_executors[i], other);
-		if (!has_one)
-			return true;
-	}
-	return false;
-}
-
-/*
- * Returns how many more executors may work for a queue now. slot is the one that asks, or -1. The
- * caller holds executor_lock.
- *
- * The handlers of the queue set a limit. Besides, a queue leaves the last free executor to the
- * others, as long as one of them has handlers, but no executor. Otherwise the first job of that
- * queue would wait until a job of this one ends, which can take hours. But each queue can have one
- * executor.
- */
-static int
-capacity_for(QueueSlot *queue, int slot)
-{
-	int capacity = (int) pg_atomic_read_u32(&queue->handlers);
-	int working = 0;
-	int free = 0;
-
-	for (int i = 0; i < jobq_max_executors; i++)
-	{
-		if (i == slot || jobq_executors[i].queue_id == 0)
-			free++;
-		else if (works_for(&jobq_executors[i], queue))
-			working++;
-	}
-	capacity = Max(capacity - working, 0);
-	if (capacity >= free && another_queue_has_none(queue))
-		capacity = Min(capacity, Max(free - 1, working == 0));
-	return capacity;
-}
-
-/* Returns how many more executors may work for a queue now. */
-int
-executor_slot_capacity(QueueSlot *queue)
-{
-	int capacity;
-
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
-	capacity = capacity_for(queue, -1);
-	LWLockRelease(&jobq_shared->executor_lock);
-	return capacity;
-}
-
-/*
- * Assigns the process of the slot to a queue. Returns false if the queue has as many executors as
- * it may have.
- */
-bool
-executor_slot_take_queue(int slot, QueueSlot *queue)
-{
-	bool taken;
-
-	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
-	taken = queue->db_oid == MyDatabaseId && capacity_for(queue, slot) > 0;
-	if (taken)
-		jobq_executors[slot].queue_id = queue->queue_id;
-	LWLockRelease(&jobq_shared->executor_lock);
-	return taken;
-}
-
-/*
- * Wakes the other executors of this database, since one of them may wait for a handler. The caller
- * holds executor_lock.
- */
-static void
-wake_others(int slot)
-{
 	for (int i = 0; i < jobq_max_executors; i++)
-		if (i != slot && jobq_executors[i].db_oid == MyDatabaseId && jobq_executors[i].latch)
-			SetLatch(jobq_executors[i].latch);
+	{
+		ExecutorSlot *e = &jobq_executors[i];
+
+		if (e != my_slot && e->db_oid == db_oid && e->latch)
+			SetLatch(e->latch);
+	}
+	LWLockRelease(&jobq_shared->executor_lock);
 }
 
 void
@@ -433,8 +255,8 @@ executor_slot_leave_handler(int slot)
 {
 	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
 	jobq_executors[slot].handler = 0;
-	wake_others(slot);
 	LWLockRelease(&jobq_shared->executor_lock);
+	executor_slot_wake_all(MyDatabaseId); /* one of them may wait for this handler */
 }
 
 /*
@@ -481,11 +303,11 @@ executor_slot_has_key(int64 key)
 }
 
 /*
- * Notes that a job is ready, but that no executor was free for it. If wake_scheduler is true, wakes
- * the scheduler, which can start one.
+ * Notes that a job is ready, but that no executor was free for it. Returns true if there was no
+ * such note before.
  */
-static void
-want_executor(DbSlot *db, bool wake_scheduler)
+bool
+executor_slot_want(DbSlot *db)
 {
 	bool was;
 
@@ -493,11 +315,10 @@ want_executor(DbSlot *db, bool wake_scheduler)
 	was = db->executors_wanted;
 	db->executors_wanted = true;
 	SpinLockRelease(&db->mutex);
-	if (!was && wake_scheduler)
-		shmem_wake_scheduler(db);
+	return !was;
 }
 
-/* Returns true if want_executor() has left a note, and removes the note. */
+/* Returns true if executor_slot_want() has left a note, and removes the note. */
 bool
 executor_slot_clear_want(DbSlot *db)
 {
@@ -511,22 +332,18 @@ executor_slot_clear_want(DbSlot *db)
 }
 
 /*
- * Wakes idle executors for n tickets of a queue. If too few are idle, and this database does not
- * have all slots, asks the scheduler to start more. It cannot fail.
+ * Wakes idle executors for n tickets of a queue. If too few are idle, asks the launcher to start
+ * more. It cannot fail.
  */
 void
 executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
 {
 	Oid db_oid = db->db_oid;
 	int allowed = (int) Min(pg_atomic_read_u32(&queue->handlers), (uint32) jobq_max_executors);
-	bool may_start = false;
 
 	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
 	for (int i = 0; i < jobq_max_executors; i++)
-	{
-		may_start |= jobq_executors[i].db_oid != db_oid;
-		allowed -= works_for(&jobq_executors[i], queue);
-	}
+		allowed -= executor_slot_works_for(&jobq_executors[i], queue);
 	n = Min(n, allowed);
 	for (int i = 0; i < jobq_max_executors && n > 0; i++)
 	{
@@ -539,8 +356,8 @@ executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n)
 		n--;
 	}
 	LWLockRelease(&jobq_shared->executor_lock);
-	if (n > 0)
-		want_executor(db, may_start);
+	if (n > 0 && executor_slot_want(db))
+		shmem_wake_launcher();
 }
 
 /*
@@ -570,7 +387,7 @@ executor_slot_ask_to_leave(Oid db_oid, TimestampTz until)
 	return n;
 }
 
-/* Keeps the scheduler from starting executors until the end of this transaction. */
+/* Keeps the launcher from starting executors until the end of this transaction. */
 void
 executor_slot_prevent_starts(DbSlot *db)
 {
@@ -591,6 +408,6 @@ executor_slot_allow_starts(void)
 	SpinLockAcquire(&stopping_db->mutex);
 	stopping_db->stopping--;
 	SpinLockRelease(&stopping_db->mutex);
-	shmem_tell_scheduler(stopping_db, TASK_START_EXECUTORS, DT_NOBEGIN);
+	shmem_tell_scheduler(stopping_db, TASK_READ_HANDLERS, DT_NOBEGIN);
 	stopping_db = NULL;
 }

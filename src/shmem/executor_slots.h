@@ -13,16 +13,20 @@ typedef struct ExecutorSlotCount
 	int without_queue; /* those of its processes that can take a queue now, or soon */
 } ExecutorSlotCount;
 
-/* for the scheduler */
-extern int executor_slot_reserve(Oid db_oid);
-extern void executor_slot_free(int slot, int pid);
-extern void executor_slot_forget_lost(Oid db_oid);
+/* After failures, a database gets no new executor for at most this long. */
+#define EXECUTOR_LONGEST_PAUSE (60 * USECS_PER_SEC)
+
+/* An executor whose run was interrupted has exited after this time. */
+#define EXECUTOR_LONGEST_EXIT (10 * USECS_PER_SEC)
+
+/* for the launcher */
+extern void executor_slot_reserve(int slot, Oid db_oid);
+extern bool executor_slot_free(int slot, int pid);
+extern void executor_slot_note_failure(DbSlot *db);
 extern ExecutorSlotCount executor_slot_count(Oid db_oid);
 
 /* for an executor, about its own slot */
 extern bool executor_slot_enter(int slot, int64 key);
-extern bool executor_slot_give_up(int slot);
-extern bool executor_slot_take_queue(int slot, QueueSlot *queue);
 extern void executor_slot_leave_queue(int slot);
 extern bool executor_slot_take_handler(int slot, uint32 handler, int concurrency);
 extern void executor_slot_leave_handler(int slot);
@@ -33,14 +37,22 @@ extern void executor_slot_set_progress(int64 job_id, int64 token, const struct v
 extern struct varlena *executor_slot_progress(int64 job_id, int64 token);
 extern bool executor_slot_is_mine(void);
 extern int executor_slot_executing(Oid db_oid, int32 queue_id);
-extern int executor_slot_capacity(QueueSlot *queue);
 extern void executor_slot_cancel(Oid db_oid, int64 job_id);
 extern bool executor_slot_has_key(int64 key);
+extern bool executor_slot_want(DbSlot *db);
 extern bool executor_slot_clear_want(DbSlot *db);
+extern void executor_slot_wake_all(Oid db_oid);
 extern void executor_slot_wake_for(DbSlot *db, QueueSlot *queue, int n);
 extern int executor_slot_ask_to_leave(Oid db_oid, TimestampTz until);
 extern void executor_slot_prevent_starts(DbSlot *db);
 extern void executor_slot_allow_starts(void);
+
+/* Returns true if the executor runs jobs of the queue. */
+static inline bool
+executor_slot_works_for(const ExecutorSlot *e, const QueueSlot *queue)
+{
+	return e->queue_id == queue->queue_id && e->db_oid == queue->db_oid;
+}
 
 /* Wakes executors after a commit has made n tickets of the queue ready. It cannot fail. */
 static inline void

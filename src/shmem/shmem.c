@@ -21,6 +21,9 @@
 #include "base/guc.h"
 #include "shmem/shmem.h"
 
+/* A database can have this many queue slots as long as any are free. */
+#define FEW_QUEUES 8
+
 typedef struct QueueKey
 {
 	Oid db_oid;
@@ -86,6 +89,7 @@ init_shared(void)
 	SpinLockInit(&jobq_shared->launcher_mutex);
 	SpinLockInit(&jobq_shared->cursor_mutex);
 	pg_atomic_init_u32(&jobq_shared->slots_freed, 0);
+	pg_atomic_init_u64(&jobq_shared->worker_slot_asked, 0);
 	SpinLockInit(&jobq_shared->rollback_mutex);
 	pg_atomic_init_u32(&jobq_shared->nrollbacks, 0);
 	for (int i = 0; i < DONE_LOCKS; i++)
@@ -254,7 +258,7 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	slot->next_due = DT_NOBEGIN;
 	slot->delayed_cursor = DT_NOBEGIN;
 	slot->delayed_low = DT_NOEND;
-	slot->last_claim = 0;
+	slot->last_claim = slot->preempted_at = 0;
 	slot->notify_wanted = slot->alerted = slot->alert_wanted = false;
 	slot->reserved = 0;
 	slot->rate_at = slot->rate_saved = slot->rate_seen = slot->save_after = 0;
@@ -273,6 +277,30 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	pg_atomic_write_u64(&slot->claim_buffers, 0);
 	pg_atomic_write_u32(&slot->handlers, 0);
 	LWLockRelease(&slot->cursor_lock);
+}
+
+/*
+ * Returns the index of a free queue slot for a database, or -1. The caller holds JobqShared.lock.
+ *
+ * The last eighth of the slots is only for databases with few queues. Otherwise a database that
+ * creates thousands of queues would keep the handlers of all later queues from running.
+ */
+static int
+free_queue_slot(Oid db_oid)
+{
+	int first = -1;
+	int free = 0;
+	int own = 0;
+
+	for (int i = jobq_max_queues - 1; i >= 0; i--)
+	{
+		own += jobq_queues[i].db_oid == db_oid;
+		if (OidIsValid(jobq_queues[i].db_oid))
+			continue;
+		first = i;
+		free++;
+	}
+	return own < FEW_QUEUES || free > jobq_max_queues / 8 ? first : -1;
 }
 
 /*
@@ -304,12 +332,9 @@ shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id)
 		slot = &jobq_queues[entry->index];
 	else
 	{
-		int i;
+		int i = free_queue_slot(db_oid);
 
-		for (i = 0; i < jobq_max_queues && OidIsValid(jobq_queues[i].db_oid); i++)
-			;
-		if (i < jobq_max_queues &&
-			(entry = hash_search(queue_hash, &key, HASH_ENTER_NULL, &found)) != NULL)
+		if (i >= 0 && (entry = hash_search(queue_hash, &key, HASH_ENTER_NULL, &found)) != NULL)
 		{
 			entry->index = i;
 			slot = &jobq_queues[i];
@@ -376,7 +401,11 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 
 	SpinLockAcquire(&db->mutex);
 	latch = db->scheduler_latch;
-	db->wanted = db->wanted && db->db_oid == db_oid;
+	if (db->db_oid != db_oid)
+	{
+		db->wanted = false;
+		db->last_start = db->last_executor_start = 0;
+	}
 	db->db_oid = db_oid;
 	db->ext_oid = ext_oid;
 	db->ids.next = db->ids.limit = 0;
@@ -410,8 +439,8 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 }
 
 /*
- * Returns the slot of a database, or NULL if it has none. The caller holds JobqShared.lock, or is
- * the scheduler of that database.
+ * Returns the slot of a database, or NULL if it has none. Unless the caller holds JobqShared.lock
+ * or is the scheduler of that database, the result can be out of date at once.
  */
 DbSlot *
 shmem_db_find(Oid db_oid)

@@ -45,6 +45,8 @@
 #define JOB_WAIT_SLOTS 64
 #define LEASE_EXTENSION_SLOTS 16384
 #define EXECUTOR_PROGRESS_BYTES 1024
+/* How long a session's request for a worker slot counts, in microseconds. */
+#define WORKER_SLOT_ASKED_FOR (100 * 1000)
 /* Bucket i counts times of up to 4^i ms. The last one also counts all longer times. */
 #define TIME_BUCKETS 15
 
@@ -146,6 +148,9 @@ typedef struct QueueSlot
 	 */
 	pg_atomic_uint32 handlers;
 
+	/* When a handler was last interrupted for another queue, under executor_lock; 0: never. */
+	TimestampTz preempted_at;
+
 	/*
 	 * A commit that enqueued jobs must not overlap with a drop of the queue. The commit first
 	 * increments committing, then checks dropping. The drop first sets dropping, then waits until
@@ -232,7 +237,7 @@ typedef enum TaskId
 	TASK_END_LEASES_OF_ENDED_SESSIONS,
 	TASK_DRAIN_WORKERS,
 	TASK_COUNT_ROLLED_BACK_CLAIMS,
-	TASK_START_EXECUTORS,
+	TASK_READ_HANDLERS,
 	TASK_NOTIFY_LISTENERS,
 	TASK_WAKE_NEXT_WAITER,
 	TASK_RECHECK_DEPENDENCIES,
@@ -270,6 +275,7 @@ typedef struct DbSlot
 	bool wanted;         /* the launcher must start a scheduler */
 	uint32 requests;     /* counts how often a scheduler was asked for while none ran */
 	TimestampTz wake_at; /* when the launcher must start an idle scheduler again */
+	bool make_room;      /* the scheduler must exit soon, because its worker slot is needed */
 	TimestampTz last_start;
 	int failures; /* number of schedulers that failed in a row */
 	bool refused; /* the last scheduler could not run, and has logged why */
@@ -307,7 +313,8 @@ typedef struct DbSlot
 	TimestampTz executor_pause;  /* no executor starts before this time */
 	int executor_failures;       /* number of executors that failed in a row */
 	TimestampTz last_daily_trim; /* only for trim_history.c; 0: not since the server started */
-	bool worker_slots_full; /* no process can start: the server has no background worker slot */
+	TimestampTz last_executor_start; /* only for the launcher */
+	int last_queue; /* index of the queue slot whose jobs an executor has taken last */
 
 	/*
 	 * The snapshot of the last recount, under count_lock. The counters already contain the changes
@@ -339,16 +346,16 @@ typedef struct RollbackSlot
  */
 typedef struct ExecutorSlot
 {
-	Oid db_oid;              /* InvalidOid: the slot is free */
-	int pid;                 /* 0: the process has not started yet */
-	Oid promised_to;         /* the database that gets the slot next; InvalidOid: any */
-	TimestampTz reserved_at; /* or when the slot became free for promised_to */
+	Oid db_oid; /* InvalidOid: the slot is free */
+	int pid;    /* 0: the process has not started yet */
+	Oid role;   /* the role whose code it has run; InvalidOid: none yet */
 	Latch *latch;
 	int64 key;                /* identifies the leases of this process */
 	pg_atomic_uint32 idle;    /* 1: sleeps, and can be woken for a job */
 	bool leave;               /* the process must exit after the job that it runs */
 	TimestampTz interrupt_at; /* if it must exit: when it interrupts that job */
 	int32 queue_id;           /* the queue whose jobs it runs; 0: none */
+	TimestampTz busy_since;   /* when it took these jobs */
 	uint32 handler;           /* the number of the handler that runs; 0: none */
 	int64 job_id;             /* the job that it runs, or runs next */
 	bool cancel;              /* cancel() was called for that job */
@@ -428,7 +435,12 @@ typedef struct JobqShared
 	/* When the server was started or promoted, since no job can be taken before; 0: not known. */
 	TimestampTz running_since;
 
-	Oid executor_wanted_by; /* a database that needs a slot of another one, under executor_lock */
+	/* The database that needs an executor slot of another one, under executor_lock. */
+	Oid executor_wanted_by;
+	bool executor_wanted_first; /* it is for a queue that has no executor */
+
+	bool worker_slots_full;             /* a process of jobq waits for a background worker slot */
+	pg_atomic_uint64 worker_slot_asked; /* when a session last found none for a backoff function */
 
 	bool dbs_overflowed; /* a database found no free slot, so the launcher frees unused ones */
 

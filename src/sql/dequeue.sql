@@ -217,6 +217,16 @@ BEGIN
 			USING ERRCODE = 'invalid_parameter_value',
 				DETAIL = 'A resource name has 1 to 256 bytes.';
 	END IF;
+	-- The owner of the database may have dropped the extension, and made a table of this name.
+	LOCK TABLE jobq.resource_fence IN ROW EXCLUSIVE MODE;
+	IF NOT EXISTS (
+		SELECT FROM pg_class c
+		WHERE c.oid = to_regclass('jobq.resource_fence')
+			AND pg_get_userbyid(c.relowner) = current_user)
+	THEN
+		RAISE EXCEPTION 'extension "jobq" was dropped during this call'
+			USING ERRCODE = 'object_not_in_prerequisite_state';
+	END IF;
 	INSERT INTO jobq.resource_fence AS f (resource, token, at)
 		VALUES ($1, $2, clock_timestamp())
 		ON CONFLICT ON CONSTRAINT resource_fence_pkey

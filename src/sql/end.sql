@@ -1,5 +1,5 @@
 -- The end of the script, with all privileges. At first, only superusers and the owner of the
--- extension can call the functions. Members of pg_monitor can read the views, including the
+-- database can call the functions. Members of pg_monitor can read the views, including the
 -- payloads, headers and results of jobs. PUBLIC has no privileges. grant_queue() and create_queue()
 -- give the other roles what they need (src/admin/function_privileges.c).
 
@@ -9,28 +9,32 @@ CREATE FUNCTION jobq._register_database()
 COMMENT ON FUNCTION jobq._register_database IS
 'Internal: registers this database with the launcher. CREATE EXTENSION calls it.';
 
--- The owner of the schema could replace the functions in it. So the schema must belong to a
--- superuser.
-DO $do$
-DECLARE
-	schema_owner name;
-BEGIN
-	SELECT r.rolname INTO schema_owner
-		FROM pg_namespace n JOIN pg_roles r ON r.oid = n.nspowner
-		WHERE n.nspname = 'jobq' AND NOT r.rolsuper AND r.rolname <> current_user;
-	IF FOUND THEN
-		RAISE EXCEPTION 'schema "jobq" belongs to role "%", which is not a superuser', schema_owner
-			USING ERRCODE = 'insufficient_privilege',
-				HINT = 'Drop the schema or give it to a superuser, '
-					'then create the extension again.';
-	END IF;
-END
-$do$;
-
 REVOKE ALL ON SCHEMA jobq FROM PUBLIC;
 REVOKE ALL ON ALL TABLES IN SCHEMA jobq FROM PUBLIC;
 REVOKE ALL ON ALL SEQUENCES IN SCHEMA jobq FROM PUBLIC;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA jobq FROM PUBLIC;
+
+-- The owner of the database administers jobq, and can dump it. So no function may do more for its
+-- caller than this role may do. The owner passes these privileges on (src/admin/owner_grants.c).
+GRANT USAGE ON SCHEMA jobq TO pg_database_owner WITH GRANT OPTION;
+GRANT EXECUTE ON ALL ROUTINES IN SCHEMA jobq TO pg_database_owner WITH GRANT OPTION;
+GRANT SELECT ON ALL TABLES IN SCHEMA jobq TO pg_database_owner WITH GRANT OPTION;
+GRANT SELECT ON ALL SEQUENCES IN SCHEMA jobq TO pg_database_owner WITH GRANT OPTION;
+
+-- It can also restore what a dump contains. restore.sql looks at the roles in these rows.
+DO $do$
+DECLARE
+	obj record;
+BEGIN
+	FOR obj IN SELECT c.oid::regclass AS name, c.relkind
+		FROM pg_extension e JOIN pg_class c ON c.oid = ANY (e.extconfig) WHERE e.extname = 'jobq'
+	LOOP
+		EXECUTE format('GRANT %s ON %s TO pg_database_owner',
+			CASE obj.relkind WHEN 'S' THEN 'UPDATE' ELSE 'INSERT' END, obj.name);
+	END LOOP;
+END
+$do$;
+GRANT INSERT ON jobq.restore_warning TO pg_database_owner;
 
 GRANT USAGE ON SCHEMA jobq TO pg_monitor;
 GRANT SELECT ON jobq.queues, jobq.jobs, jobq.dependencies, jobq.groups, jobq.biggest_groups,

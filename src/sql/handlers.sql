@@ -64,10 +64,11 @@ COMMENT ON FUNCTION jobq.start_handlers() IS
 
 CREATE VIEW jobq.handlers WITH (security_barrier) AS
 	SELECT q.name AS queue, h.name, h.handler, h.role, h.concurrency, h.timeout, h.search_path,
-		pg_catalog.to_regprocedure(h.handler) IS NOT NULL
+		pg_catalog.to_regprocedure(h.handler) IS NOT NULL AND h.confirmed
 			AND EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = h.role) AS usable
 	FROM jobq.handler h JOIN jobq.queue q ON q.id = h.queue_id
 	WHERE jobq._may_read(q.id);
 COMMENT ON VIEW jobq.handlers IS
 'Functions that run jobs, by queue and name of the jobs (* stands for all others). They run as role,
-with search_path. usable: the function and the role exist.';
+with search_path. usable: the function and the role exist, and the handler was not restored by a
+user who cannot become this role.';

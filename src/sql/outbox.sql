@@ -286,7 +286,7 @@ CREATE FUNCTION jobq._outboxes()
 	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
 		started timestamptz, busy_since timestamptz)
 	LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
-AS $$
+BEGIN ATOMIC
 SELECT s.subname::text, o.role, s.subenabled, w.pid IS NOT NULL, coalesce(e.apply_error_count, 0),
 	a.backend_start, CASE a.state WHEN 'active' THEN a.state_change END
 FROM pg_subscription s
@@ -299,8 +299,8 @@ FROM pg_subscription s
 		ON w.subid = r.srsubid AND w.relid IS NULL AND w.received_lsn IS NOT NULL
 	LEFT JOIN pg_stat_subscription_stats e ON e.subid = s.oid
 	LEFT JOIN pg_stat_activity a ON a.pid = w.pid
-WHERE s.subpublications @> '{jobq_outbox}'
-$$;
+WHERE s.subpublications @> '{jobq_outbox}';
+END;
 COMMENT ON FUNCTION jobq._outboxes IS
 'Internal: returns the subscriptions of outboxes. started is when the process of one has started,
 and busy_since when this process began the transaction that it applies now.';
@@ -308,11 +308,11 @@ and busy_since when this process began the transaction that it applies now.';
 CREATE FUNCTION jobq.outbox_metrics()
 	RETURNS TABLE (outboxes float8, outboxes_connected float8, outbox_refused float8)
 	LANGUAGE sql STABLE SECURITY DEFINER ROWS 1 SET search_path = pg_catalog, pg_temp
-AS $$
+BEGIN ATOMIC
 SELECT count(*), count(*) FILTER (WHERE connected),
 	(SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL)
-FROM jobq._outboxes()
-$$;
+FROM jobq._outboxes();
+END;
 COMMENT ON FUNCTION jobq.outbox_metrics IS
 'Returns the metrics of the databases whose jobs are received, with the names of metrics() but
 without jobq_.';

@@ -9,6 +9,12 @@ DECLARE
 		SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END FROM jobq.job_block_seq s);
 BEGIN
 	PERFORM jobq.database_metrics(); -- raises an error if jobq cannot work here
+	-- ALTER SEQUENCE would fail, but a rollback does not undo setval().
+	IF NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'jobq.job'::regclass), 'USAGE')
+	THEN
+		RAISE EXCEPTION 'permission denied to make this database a shard'
+			USING ERRCODE = 'insufficient_privilege', HINT = 'Only a superuser can do this.';
+	END IF;
 	IF number IS NULL OR number NOT BETWEEN 0 AND 255 THEN
 		RAISE EXCEPTION 'a shard has a number from 0 to 255'
 			USING ERRCODE = 'invalid_parameter_value';
@@ -28,7 +34,7 @@ END
 $$;
 COMMENT ON FUNCTION jobq.set_shard IS
 'Makes this database the shard with a number, 0 .. 255. The ids of its jobs say so from then on.
-Call it once, before the first job. Needs the owner of the extension.
+Call it once, before the first job. Needs a superuser.
 Errors: 55000 if the database has had jobs as another shard, 22023 if number is out of range.';
 
 CREATE FUNCTION jobq._enqueue_relayed(

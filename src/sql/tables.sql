@@ -1,6 +1,21 @@
 \echo Use "CREATE EXTENSION jobq" to load this file. \quit
 SET LOCAL search_path TO pg_catalog, pg_temp;
 
+-- This script runs as a superuser, also for a user who is none. Whoever owns the schema, or has an
+-- object in it, could have the script and jobq's processes run their code. So the schema is always
+-- new. Tools that restore a database may have created an empty one.
+DO $do$
+BEGIN
+	DROP SCHEMA IF EXISTS jobq;
+EXCEPTION WHEN dependent_objects_still_exist THEN
+	RAISE EXCEPTION 'schema "jobq" already exists, and is not empty'
+		USING ERRCODE = 'duplicate_schema',
+			HINT = 'Drop or rename the schema, then create the extension again.';
+END
+$do$;
+CREATE SCHEMA jobq;
+COMMENT ON SCHEMA jobq IS 'The functions, views and tables of the job queue.';
+
 -- The tables. The table that contains the ticket of a job determines the state of the job: ready,
 -- delayed, or lease for an active job. The row in jobq.job stays the same.
 -- src/store/store.h has the columns in the same order, so a new column comes last.
@@ -552,11 +567,13 @@ CREATE TABLE jobq.handler (
 	search_path text NOT NULL,
 	concurrency int NOT NULL,
 	timeout     interval NOT NULL,
+	confirmed   boolean NOT NULL DEFAULT true,
 	PRIMARY KEY (queue_id, name)
 );
 COMMENT ON TABLE jobq.handler IS
 'One row per queue and job name that has a handler. The name * stands for all jobs without a handler
-of their own name, and for jobs without a name.';
+of their own name, and for jobs without a name. confirmed is false if a user has restored the row who
+cannot become its role. The handlers of such a queue do not run.';
 
 -- Not part of a dump, so a restored database runs its handlers when it has been adopted.
 CREATE TABLE jobq.handlers_stopped (

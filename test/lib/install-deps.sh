@@ -63,6 +63,14 @@ need_extension()
 	fi
 }
 
+# Does the same for a library that is no extension.
+need_library()
+{
+	if [ -n "$v" ] && [ ! -e "/usr/lib/postgresql/$v/lib/$1.so" ]; then
+		! offered "postgresql-$v-$1" || need "postgresql-$v-$1" false
+	fi
+}
+
 need_server()
 {
 	need gcc command -v gcc
@@ -83,6 +91,8 @@ need_tests()
 	need_module croniter
 	need_extension pgtap
 	need_extension plproxy
+	need_extension pgaudit
+	need_library pgextwlist
 	need pgbouncer test -x /usr/sbin/pgbouncer
 	need prometheus-postgres-exporter test -x /usr/bin/prometheus-postgres-exporter
 }
@@ -108,6 +118,7 @@ list_missing()
 				need cppcheck command -v cppcheck
 				need_module venv ensurepip
 				;;
+			django) need_module venv ensurepip ;;
 			model)
 				need spin command -v spin
 				! offered tcc || need tcc command -v tcc

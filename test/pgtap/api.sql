@@ -28,7 +28,7 @@ SELECT is(count(*), 1::bigint, 'and one identity') FROM jobq.identity;
 SELECT is(extversion || CASE WHEN extrelocatable THEN ' relocatable' ELSE '' END,
 	(SELECT default_version FROM pg_available_extensions WHERE name = 'jobq'), 'version, not relocatable')
 	FROM pg_extension WHERE extname = 'jobq';
-SELECT is(extnamespace::regnamespace::text, 'jobq', 'schema') FROM pg_extension WHERE extname = 'jobq';
+SELECT is(extnamespace::regnamespace::text, 'pg_catalog', 'registered in a schema that each database has') FROM pg_extension WHERE extname = 'jobq';
 
 -- f: function, p: procedure; v: volatile, s: stable
 CREATE TEMP TABLE expected (name text, args text, result text, kind "char", volatility "char");
@@ -135,6 +135,9 @@ INSERT INTO expected VALUES
 ('queue_metrics', '', 'TABLE(queue text, paused double precision, exact double precision, ready double precision, delayed double precision, pending double precision, active double precision, dead double precision, suspects double precision, oldest_ready_age_seconds double precision, groups_ready double precision, groups_waiting double precision, groups_leased double precision, groups_migrating double precision, groups_blocked double precision, waiters double precision, executors double precision, dead_alert double precision, cursor_distance double precision, cursor_intervals double precision, enqueued_total double precision, completed_total double precision, failed_total double precision, retried_total double precision, dead_total double precision, cancelled_total double precision, expired_total double precision, expired_leases_total double precision, crashes_total double precision, claims_total double precision, claim_buffers_total double precision, wait_seconds double precision[], wait_seconds_bucket bigint[], wait_seconds_sum double precision, wait_seconds_count bigint, run_seconds double precision[], run_seconds_bucket bigint[], run_seconds_sum double precision, run_seconds_count bigint)', 'f', 'v'),
 ('database_metrics', '', 'TABLE(enabled double precision, adopted double precision, handlers_stopped double precision, scheduler_running double precision, executors double precision, executors_free double precision, executors_max double precision, queues double precision, horizon_age_seconds double precision, horizon_age_transactions double precision, multixacts_total double precision, multixact_age double precision, totals_start_time_seconds double precision)', 'f', 'v'),
 ('queue_rates', '', 'TABLE(queue text, seconds double precision, enqueued double precision, completed double precision, failed double precision, retried double precision, dead double precision, cancelled double precision, expired_leases double precision, wait_seconds double precision, run_seconds double precision)', 'f', 'v'),
+('_may_become', 'role text', 'boolean', 'f', 's'),
+('_restore_handler', '', 'trigger', 'f', 'v'),
+('_restore_queue', '', 'trigger', 'f', 'v'),
 ('_settings_changed', '', 'trigger', 'f', 'v'),
 ('_receive_job', '', 'trigger', 'f', 'v'),
 ('_check_subscription', '', 'event_trigger', 'f', 'v'),
@@ -172,9 +175,15 @@ SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(coalesce(c.relacl
 SELECT is_empty($$SELECT a.privilege_type FROM pg_namespace n, aclexplode(coalesce(n.nspacl, acldefault('n', n.nspowner))) a
 	WHERE n.nspname = 'jobq' AND a.grantee = 0$$, 'PUBLIC has no privilege on the schema');
 SELECT results_eq($$SELECT c.relname::text COLLATE "default", a.privilege_type FROM pg_class c, aclexplode(c.relacl) a
-	WHERE c.relnamespace = 'jobq'::regnamespace AND a.grantee <> c.relowner ORDER BY 1$$,
+	WHERE c.relnamespace = 'jobq'::regnamespace AND a.grantee NOT IN (c.relowner, 'pg_database_owner'::regrole) ORDER BY 1$$,
 	$$VALUES ('biggest_groups', 'SELECT'), ('blocked_groups', 'SELECT'), ('dead_letters', 'SELECT'), ('dependencies', 'SELECT'), ('grants', 'SELECT'), ('groups', 'SELECT'), ('handlers', 'SELECT'), ('jobs', 'SELECT'), ('queues', 'SELECT'), ('schedule_runs', 'SELECT'), ('schedules', 'SELECT'), ('signals', 'SELECT'), ('steps', 'SELECT'), ('workers', 'SELECT')$$,
 	'only the views are open to another role');
+SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(c.relacl) a WHERE a.grantee = 'pg_database_owner'::regrole
+	AND c.relnamespace = 'jobq'::regnamespace AND a.privilege_type <> 'SELECT'
+	AND (a.is_grantable OR a.privilege_type <> CASE c.relkind WHEN 'S' THEN 'UPDATE' WHEN 'r' THEN 'INSERT' ELSE '' END)$$,
+	'the owner of the database can only read and restore the tables');
+SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE r.prosecdef AND p.prosqlbody IS NULL AND r.name <> 'fence'$$,
+	'functions with their owner''s privileges do not find tables by name');
 SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE') AND NOT has_schema_privilege('pg_monitor', 'jobq', 'CREATE'),
 	'pg_monitor may look into the schema');
 SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
@@ -192,9 +201,9 @@ SELECT is_empty($$SELECT relname FROM pg_class WHERE relnamespace = 'jobq'::regn
 
 -- pg_dump
 SELECT results_eq($$SELECT c.relname::text COLLATE "default" FROM pg_class c WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'S')
-		AND c.relname NOT IN ('identity', 'handlers_stopped') ORDER BY 1$$,
+		AND c.relname NOT IN ('identity', 'handlers_stopped', 'restore_warning') ORDER BY 1$$,
 	$$SELECT c.relname::text COLLATE "default" FROM pg_extension e, unnest(e.extconfig) x, pg_class c WHERE e.extname = 'jobq' AND c.oid = x ORDER BY 1$$,
-	'every table and sequence is dumped with its rows, but for identity and handlers_stopped');
+	'every table and sequence is dumped with its rows, but for three that are about this copy');
 SELECT is_empty($$SELECT c FROM pg_extension e, unnest(e.extcondition) c WHERE e.extname = 'jobq' AND c <> ''$$, 'and with all of them');
 SELECT is_empty($$SELECT c.relname FROM pg_class c WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'v', 'S')
 	AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')$$,

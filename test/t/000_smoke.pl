@@ -22,7 +22,7 @@ $bare->stop;
 $node = jobq_node('main');
 is(sql(q{SELECT extversion FROM pg_extension WHERE extname = 'jobq'}), (slurp_file('jobq.control') =~ /^default_version = '(.*)'$/m)[0], 'version');
 is( sql(q{SELECT n.nspname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE e.extname = 'jobq'}),
-	'jobq', 'lives in schema jobq');
+	'pg_catalog', 'is registered in pg_catalog, which each database has');
 
 # One job's life.
 sql(q{SELECT jobq.create_queue('smoke')});

@@ -7,6 +7,7 @@ SELECT jobq._may_see(0);
 CREATE FUNCTION jobq.is_old()
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_old';
 REVOKE ALL ON FUNCTION jobq.is_old FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq.is_old TO pg_database_owner WITH GRANT OPTION;
 
 CREATE OR REPLACE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail, s.cron

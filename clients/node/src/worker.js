@@ -20,7 +20,7 @@ const MAX_UNSENT = 10000;
 
 // A router has the functions of jobq from the extension jobq_router.
 const EXTENSION = `SELECT extname FROM pg_extension
-	WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')`;
+	WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`;
 
 class Worker {
 	#config;

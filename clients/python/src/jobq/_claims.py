@@ -39,7 +39,7 @@ _EXTEND = (
 _PROBE = "SELECT FROM jobq.dequeue_any($1::text::text[], max_each => '{0}')"
 _EXTENSION = (  # a router has the functions of jobq from the extension jobq_router
     "SELECT extname FROM pg_extension"
-    " WHERE extname IN ('jobq', 'jobq_router') AND extnamespace = to_regnamespace('jobq')"
+    " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
 )
 
 

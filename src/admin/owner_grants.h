@@ -1,0 +1,11 @@
+/* owner_grants.h: GRANT and REVOKE by the owner of the database */
+#ifndef JOBQ_OWNER_GRANTS_H
+#define JOBQ_OWNER_GRANTS_H
+
+#include "jobq.h"
+
+#include "nodes/nodes.h"
+
+extern bool owner_grants_execute(Node *statement);
+
+#endif

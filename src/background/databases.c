@@ -1,0 +1,109 @@
+/*-------------------------------------------------------------------------
+ *
+ * databases.c
+ *		What the launcher knows about the databases of the server.
+ *
+ * The functions here run transactions of their own, and read only shared catalogs.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/heapam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "catalog/pg_database.h"
+#include "pgstat.h"
+#include "storage/lock.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+#include "background/databases.h"
+
+/* Returns all databases, in TopMemoryContext. The caller frees them with list_free_deep(). */
+List *
+databases_list(void)
+{
+	MemoryContext context = CurrentMemoryContext;
+	List *databases = NIL;
+	Relation rel;
+	TableScanDesc scan;
+	HeapTuple tuple;
+
+	SetCurrentStatementStartTimestamp();
+	pgstat_report_activity(STATE_RUNNING, "list databases");
+	StartTransactionCommand();
+	(void) GetTransactionSnapshot();
+	rel = table_open(DatabaseRelationId, AccessShareLock);
+	scan = table_beginscan_catalog(rel, 0, NULL);
+	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
+	{
+		Form_pg_database form = (Form_pg_database) GETSTRUCT(tuple);
+		Database *database;
+
+		if (form->datconnlimit == -2) /* DROP DATABASE was interrupted */
+			continue;
+		MemoryContextSwitchTo(TopMemoryContext);
+		database = palloc(sizeof(Database));
+		database->oid = form->oid;
+		database->open = form->datallowconn;
+		database->template = form->datistemplate;
+		databases = lappend(databases, database);
+	}
+	table_endscan(scan);
+	table_close(rel, AccessShareLock);
+	CommitTransactionCommand();
+	MemoryContextSwitchTo(context);
+	pgstat_report_activity(STATE_IDLE, NULL);
+	return databases;
+}
+
+/* Returns the database with this oid from such a list, or NULL. */
+Database *
+databases_find(List *databases, Oid oid)
+{
+	ListCell *lc;
+
+	foreach (lc, databases)
+		if (((Database *) lfirst(lc))->oid == oid)
+			return lfirst(lc);
+	return NULL;
+}
+
+/* Returns true if a new process would have to wait for the lock on the database. */
+static bool
+is_locked(Oid oid)
+{
+	MemoryContext context = CurrentMemoryContext;
+	LOCKTAG tag;
+	bool locked;
+
+	SET_LOCKTAG_OBJECT(tag, InvalidOid, DatabaseRelationId, oid, 0);
+	StartTransactionCommand();
+	locked = LockAcquire(&tag, RowExclusiveLock, false, true) == LOCKACQUIRE_NOT_AVAIL;
+	CommitTransactionCommand();
+	MemoryContextSwitchTo(context);
+	return locked;
+}
+
+/*
+ * Returns whether a background worker can connect to the database now. In a locked database it
+ * would use a worker slot while it waits, and fail if the database is then gone.
+ */
+DatabaseState
+database_state(Oid oid)
+{
+	List *databases;
+	Database *database;
+	bool open;
+
+	if (is_locked(oid))
+		return DATABASE_LOCKED;
+	databases = databases_list();
+	database = databases_find(databases, oid);
+	open = database && database->open;
+	list_free_deep(databases);
+	return open ? DATABASE_OPEN : DATABASE_CLOSED;
+}

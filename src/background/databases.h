@@ -1,0 +1,30 @@
+/* databases.h: what the launcher knows about the databases of the server */
+#ifndef JOBQ_DATABASES_H
+#define JOBQ_DATABASES_H
+
+#include "jobq.h"
+
+#include "nodes/pg_list.h"
+
+/* How long the launcher waits before it looks at a locked database again, in microseconds. */
+#define DATABASE_LOCKED_PAUSE (200 * 1000)
+
+typedef struct Database
+{
+	Oid oid;
+	bool open; /* allows connections */
+	bool template;
+} Database;
+
+typedef enum DatabaseState
+{
+	DATABASE_OPEN,
+	DATABASE_LOCKED, /* a session is dropping, copying, renaming or moving it */
+	DATABASE_CLOSED  /* it allows no connections, or does not exist */
+} DatabaseState;
+
+extern List *databases_list(void);
+extern Database *databases_find(List *databases, Oid oid);
+extern DatabaseState database_state(Oid oid);
+
+#endif

@@ -1,0 +1,11 @@
+/* launch_executors.h: the part of the launcher that starts executors */
+#ifndef JOBQ_LAUNCH_EXECUTORS_H
+#define JOBQ_LAUNCH_EXECUTORS_H
+
+#include "jobq.h"
+
+#include "datatype/timestamp.h"
+
+extern TimestampTz launch_executors(void);
+
+#endif

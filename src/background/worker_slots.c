@@ -1,0 +1,173 @@
+/*-------------------------------------------------------------------------
+ *
+ * worker_slots.c
+ *		Shares the server's slots for background workers among the databases.
+ *
+ * A server has only max_worker_processes slots, 8 by default, but can have far more databases. So
+ * when the launcher finds no free slot, it asks the schedulers that have run longest to exit. They
+ * come back when their next task is due, after the databases that have waited longer.
+ *
+ * An executor can keep its slot for as long as a handler runs. So one starts only while a scheduler
+ * runs, whose slot then remains for the schedulers.
+ *
+ * Only the launcher calls these functions.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/timestamp.h"
+
+#include "background/worker_slots.h"
+#include "base/background_worker.h"
+#include "base/clock.h"
+#include "base/guc.h"
+#include "shmem/shmem.h"
+
+/* The launcher is not told when processes of other libraries end, so it tries again this often. */
+#define RETRY_PAUSE USECS_PER_SEC
+/* If no process of a kind could start for this long, the log gets a warning. */
+#define WARN_AFTER (2 * USECS_PER_SEC)
+
+typedef struct Shortage
+{
+	int missing;       /* processes that could not start since worker_slots_make_room() */
+	TimestampTz since; /* all starts have failed since this time; 0: there is no shortage */
+	TimestampTz last;  /* when the last one failed */
+	bool warned;
+} Shortage;
+
+static Shortage shortages[NUM_WORKER_KINDS];
+
+/* Returns true if a scheduler runs in any database. */
+bool
+worker_slots_have_scheduler(void)
+{
+	for (int i = 0; i < jobq_max_databases; i++)
+		if (jobq_dbs[i].scheduler_pid != 0)
+			return true;
+	return false;
+}
+
+/* Returns true if a session waits for a slot, to call a backoff function. */
+static bool
+session_waits(void)
+{
+	TimestampTz asked = (TimestampTz) pg_atomic_read_u64(&jobq_shared->worker_slot_asked);
+	TimestampTz now = GetCurrentTimestamp();
+
+	return asked <= now && now - asked < WORKER_SLOT_ASKED_FOR;
+}
+
+static void
+warn(WorkerKind kind)
+{
+	if (kind == WORKER_SCHEDULER)
+		ereport(WARNING,
+				(errmsg("jobq has no free background worker slot to start a scheduler"),
+				 errdetail("Workers can take jobs, but delayed jobs and expired leases wait for "
+						   "the next call of dequeue()."),
+				 errhint("Raise max_worker_processes.")));
+	else
+		ereport(WARNING, (errmsg("jobq has no free background worker slot to run a handler"),
+						  errdetail("The jobs wait."), errhint("Raise max_worker_processes.")));
+}
+
+/*
+ * Starts a process as background_worker_start() does. Returns false if there is no slot for it.
+ * Logs when such a shortage has lasted for a while, and when it ends.
+ */
+bool
+worker_slots_start(WorkerKind kind, Oid db_oid, int number, BackgroundWorkerHandle **handle)
+{
+	const char *name = kind == WORKER_SCHEDULER ? "scheduler" : "executor";
+	Shortage *shortage = &shortages[kind];
+	TimestampTz now = GetCurrentTimestamp();
+	bool leave_to_session = session_waits() && worker_slots_have_scheduler();
+
+	if (!leave_to_session && background_worker_start(name, db_oid, number, handle))
+	{
+		if (shortage->warned)
+			ereport(LOG, (errmsg("jobq has background worker slots again")));
+		shortage->since = 0;
+		shortage->warned = false;
+		return true;
+	}
+	shortage->missing++;
+	/* After a longer time without a try, this is a new shortage. */
+	if (shortage->since == 0 || now < shortage->last || now - shortage->last > 5 * RETRY_PAUSE)
+		shortage->since = now;
+	shortage->last = now;
+	if (!shortage->warned && now - shortage->since >= WARN_AFTER)
+	{
+		shortage->warned = true;
+		warn(kind);
+	}
+	return false;
+}
+
+/* Notes that further schedulers wait behind one that could not start. */
+void
+worker_slots_also_missing(int schedulers)
+{
+	shortages[WORKER_SCHEDULER].missing += schedulers;
+}
+
+/* Sorts a list of DbSlots by the last start of their schedulers, the earliest first. */
+int
+worker_slots_compare_starts(const ListCell *a, const ListCell *b)
+{
+	return timestamp_cmp_internal(((DbSlot *) lfirst(a))->last_start,
+								  ((DbSlot *) lfirst(b))->last_start);
+}
+
+/*
+ * Asks the n schedulers that have run longest to exit, including those that were asked before. With
+ * keep_one, the youngest one stays in any case.
+ */
+static void
+ask_schedulers(int n, bool keep_one)
+{
+	List *running = NIL;
+
+	for (int i = 0; i < jobq_max_databases; i++)
+		if (jobq_dbs[i].scheduler_pid != 0)
+			running = lappend(running, &jobq_dbs[i]);
+	list_sort(running, worker_slots_compare_starts);
+	for (int i = 0; i < Min(n, list_length(running) - keep_one); i++)
+	{
+		DbSlot *db = list_nth(running, i);
+		Latch *latch;
+
+		SpinLockAcquire(&db->mutex);
+		latch = db->make_room ? NULL : db->scheduler_latch;
+		db->make_room = true;
+		SpinLockRelease(&db->mutex);
+		if (latch)
+			SetLatch(latch);
+	}
+	list_free(running);
+}
+
+/*
+ * Frees slots for the processes that could not start since the last call. Returns when to try again
+ * to start them.
+ */
+TimestampTz
+worker_slots_make_room(void)
+{
+	bool for_session = session_waits();
+	int schedulers = shortages[WORKER_SCHEDULER].missing;
+	int missing = for_session;
+
+	for (int kind = 0; kind < NUM_WORKER_KINDS; kind++)
+	{
+		missing += shortages[kind].missing;
+		shortages[kind].missing = 0;
+	}
+	jobq_shared->worker_slots_full = missing > 0;
+	if (missing == 0)
+		return DT_NOEND;
+	ask_schedulers(missing, schedulers == 0);
+	return clock_now() + (for_session ? WORKER_SLOT_ASKED_FOR : RETRY_PAUSE);
+}

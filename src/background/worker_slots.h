@@ -1,0 +1,25 @@
+/* worker_slots.h: shares the server's slots for background workers among the databases */
+#ifndef JOBQ_WORKER_SLOTS_H
+#define JOBQ_WORKER_SLOTS_H
+
+#include "jobq.h"
+
+#include "datatype/timestamp.h"
+#include "nodes/pg_list.h"
+#include "postmaster/bgworker.h"
+
+typedef enum WorkerKind
+{
+	WORKER_SCHEDULER,
+	WORKER_EXECUTOR,
+	NUM_WORKER_KINDS
+} WorkerKind;
+
+extern bool worker_slots_start(WorkerKind kind, Oid db_oid, int number,
+							   BackgroundWorkerHandle **handle);
+extern void worker_slots_also_missing(int schedulers);
+extern bool worker_slots_have_scheduler(void);
+extern int worker_slots_compare_starts(const ListCell *a, const ListCell *b);
+extern TimestampTz worker_slots_make_room(void);
+
+#endif

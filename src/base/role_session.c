@@ -1,0 +1,178 @@
+/*-------------------------------------------------------------------------
+ *
+ * role_session.c
+ *		Makes a background worker that runs the functions of a role like a session of that role.
+ *
+ * Administrators guard and audit sessions with settings for the role, and with libraries that each
+ * session loads. The server gives a background worker none of these libraries, and the settings of
+ * the superuser as which it connects. It cannot connect as the role, which may have no LOGIN.
+ *
+ * So the process first undoes the settings of the superuser. When it knows its role, it applies the
+ * settings of that role and loads the libraries, in the order in which a session does.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/pg_db_role_setting.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+#include "base/compat.h"
+#include "base/role_session.h"
+
+/* A setting that the server has from its configuration files or its command line. */
+typedef struct ServerSetting
+{
+	struct config_generic *variable;
+	const char *value;
+	GucContext context;
+	GucSource source;
+} ServerSetting;
+
+static List *server_settings = NIL;
+
+/* Remembers the settings of the server. Call it before the process connects to its database. */
+static void
+note_server_settings(void)
+{
+	MemoryContext old = MemoryContextSwitchTo(TopMemoryContext);
+	int n;
+	struct config_generic **variables = guc_variables_compat(&n);
+
+	for (int i = 0; i < n; i++)
+	{
+		ServerSetting *setting;
+		const char *value;
+
+		if (variables[i]->source == PGC_S_DEFAULT)
+			continue;
+		value = GetConfigOption(variables[i]->name, false, false);
+		setting = palloc(sizeof(ServerSetting));
+		*setting = (ServerSetting){variables[i], value ? pstrdup(value) : NULL,
+								   variables[i]->scontext, variables[i]->source};
+		server_settings = lappend(server_settings, setting);
+	}
+	MemoryContextSwitchTo(old);
+}
+
+/* Gives a setting the value of the server again, as its current value and for RESET. */
+static void
+restore_server_setting(struct config_generic *variable)
+{
+	ServerSetting setting = {variable, NULL, PGC_SIGHUP, PGC_S_DEFAULT};
+	ListCell *lc;
+
+	foreach (lc, server_settings)
+		if (((ServerSetting *) lfirst(lc))->variable == variable)
+			setting = *(ServerSetting *) lfirst(lc);
+	/* The server would ignore a value from a source with a lower priority. */
+	variable->reset_source = PGC_S_DEFAULT;
+	SetConfigOption(variable->name, setting.value, setting.context, setting.source);
+	SetConfigOption(variable->name, NULL, PGC_SUSET, PGC_S_SESSION);
+}
+
+/*
+ * Applies the settings of ALTER ROLE for a role, in this database and in all. With InvalidOid,
+ * applies those for all roles, which include those of ALTER DATABASE. Needs a transaction.
+ */
+static void
+apply_settings(Oid role)
+{
+	Relation rel = table_open(DbRoleSettingRelationId, AccessShareLock);
+	Snapshot snapshot = RegisterSnapshot(GetCatalogSnapshot(DbRoleSettingRelationId));
+
+	ApplySetting(snapshot, MyDatabaseId, role, rel,
+				 OidIsValid(role) ? PGC_S_DATABASE_USER : PGC_S_DATABASE);
+	ApplySetting(snapshot, InvalidOid, role, rel, OidIsValid(role) ? PGC_S_USER : PGC_S_GLOBAL);
+	UnregisterSnapshot(snapshot);
+	table_close(rel, AccessShareLock);
+}
+
+/*
+ * Undoes the settings of the superuser as which the process has connected. It may be exempt from
+ * auditing, for example.
+ */
+static void
+forget_own_role(void)
+{
+	struct config_generic **variables;
+	int n;
+
+	background_worker_begin();
+	variables = guc_variables_compat(&n);
+	for (int i = 0; i < n; i++)
+		if (variables[i]->source == PGC_S_USER || variables[i]->source == PGC_S_DATABASE_USER)
+			restore_server_setting(variables[i]);
+	apply_settings(InvalidOid);
+	CommitTransactionCommand();
+	MemoryContextSwitchTo(TopMemoryContext);
+}
+
+/*
+ * Connects a process that runs functions of users to its database. Neither ALTER DATABASE nor ALTER
+ * ROLE changes the given settings.
+ */
+void
+role_session_connect(const BackgroundWorkerSetting *settings, int n)
+{
+	static const BackgroundWorkerSetting common[] = {
+		{"role", "none"},
+		{"session_replication_role", "origin"},
+		/* These would end the process, which has a timer of its own for each function. */
+		{"idle_in_transaction_session_timeout", "0"},
+		{"idle_session_timeout", "0"},
+		{"transaction_timeout", "0"},
+	};
+
+	note_server_settings();
+	background_worker_connect(common, lengthof(common));
+	background_worker_fix_settings(settings, n);
+	forget_own_role();
+}
+
+/*
+ * Applies the settings of a role for the life of the process, and loads the libraries of its
+ * sessions. The rest of the transaction runs as the role. Raises an error if a library cannot be
+ * loaded. Then no code of the role may run, until another call has succeeded.
+ */
+void
+role_session_start(Oid role)
+{
+	apply_settings(role);
+	background_worker_become(role, 0);
+	process_session_preload_libraries();
+}
+
+/*
+ * Raises 42501 if the role can log in, but not to this database. A role without LOGIN is only ever
+ * reached by SET ROLE, for which it needs no CONNECT.
+ */
+void
+role_session_check_access(Oid role)
+{
+	HeapTuple tuple;
+	bool login;
+
+	if (may_connect_compat(role))
+		return;
+	tuple = SearchSysCache1(AUTHOID, ObjectIdGetDatum(role));
+	if (!HeapTupleIsValid(tuple))
+		return;
+	login = ((Form_pg_authid) GETSTRUCT(tuple))->rolcanlogin;
+	ReleaseSysCache(tuple);
+	if (login)
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("role \"%s\" may not connect to this database",
+							   GetUserNameFromId(role, false)),
+						errhint("GRANT CONNECT on the database to the role.")));
+}
+
+/* Returns a time limit in microseconds, or statement_timeout if that is shorter. */
+int64
+role_session_time_limit(int64 limit)
+{
+	return StatementTimeout > 0 ? Min(limit, StatementTimeout * INT64CONST(1000)) : limit;
+}

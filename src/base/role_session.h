@@ -1,0 +1,14 @@
+/* role_session.h: makes a background worker like a session of a role */
+#ifndef JOBQ_ROLE_SESSION_H
+#define JOBQ_ROLE_SESSION_H
+
+#include "jobq.h"
+
+#include "base/background_worker.h"
+
+extern void role_session_connect(const BackgroundWorkerSetting *settings, int n);
+extern void role_session_start(Oid role);
+extern void role_session_check_access(Oid role);
+extern int64 role_session_time_limit(int64 limit);
+
+#endif

@@ -1,0 +1,81 @@
+/*-------------------------------------------------------------------------
+ *
+ * read_handlers.c
+ *		Reads the handlers when they have changed, for the launcher and the executors.
+ *
+ * The task writes into the slot of each queue how many executors may work for it. This is 0 if the
+ * queue has no handler, has one that is not confirmed, or is paused, or if handlers are stopped in
+ * the database. The launcher then starts the executors that are missing
+ * (background/launch_executors.c).
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "utils/memutils.h"
+
+#include "base/guc.h"
+#include "cache/spi.h"
+#include "maintenance/task.h"
+#include "shmem/executor_slots.h"
+
+/* Writes into the slot of each queue how many executors may work for it. */
+static void
+write_limits(TaskRun *task)
+{
+	static SpiStatement statement = {
+		.sql =
+			"SELECT q.id, least(sum(h.concurrency), 1024)::int"
+			" FROM jobq.handler h JOIN jobq.queue q ON q.id = h.queue_id"
+			" WHERE NOT q.paused AND NOT EXISTS (SELECT FROM jobq.handlers_stopped) GROUP BY q.id"
+			" HAVING bool_and(h.confirmed)",
+		.result = SPI_OK_SELECT};
+	SpiScope scope;
+	int32 *ids;
+	int32 *limits;
+	int n;
+
+	spi_begin(&scope);
+	n = (int) spi_run(&statement, NULL, NULL);
+	ids = MemoryContextAlloc(task->cycle, Max(n, 1) * sizeof(int32));
+	limits = MemoryContextAlloc(task->cycle, Max(n, 1) * sizeof(int32));
+	for (int i = 0; i < n; i++)
+	{
+		bool isnull;
+
+		ids[i] = DatumGetInt32(spi_value(i, 1, &isnull));
+		limits[i] = DatumGetInt32(spi_value(i, 2, &isnull));
+	}
+	spi_end(&scope);
+
+	/* This creates slots for queues that have none yet. */
+	for (int i = 0; i < n; i++)
+		(void) queue_by_id(ids[i]);
+	for (int q = 0; q < jobq_max_queues; q++)
+	{
+		QueueSlot *slot = &jobq_queues[q];
+		uint32 limit = 0;
+
+		if (!task_slot_is_ours(task, slot))
+			continue;
+		for (int i = 0; i < n; i++)
+			if (ids[i] == slot->queue_id)
+				limit = limits[i];
+		pg_atomic_write_u32(&slot->handlers, limit);
+	}
+}
+
+static void
+run(TaskRun *task)
+{
+	if (jobq_max_executors == 0 || !task_begin(task))
+		return;
+	write_limits(task);
+	task_end(task);
+	for (int q = 0; q < jobq_max_queues; q++)
+		if (task_slot_is_ours(task, &jobq_queues[q]) && jobq_queues[q].counts[COUNT_READY] > 0)
+			executor_slot_wake(task->db, &jobq_queues[q], PG_INT32_MAX);
+	shmem_wake_launcher();
+}
+
+const SchedulerTask read_handlers = {.name = "read handlers", .run = run};

@@ -1,0 +1,9 @@
+/* utility.h: what jobq adds to utility statements */
+#ifndef JOBQ_UTILITY_H
+#define JOBQ_UTILITY_H
+
+#include "jobq.h"
+
+extern void utility_init(void);
+
+#endif

@@ -1,0 +1,15 @@
+"""Orders, each of which enqueues a job in its own transaction."""
+
+from django.db import connection, models, transaction
+
+
+class Order(models.Model):
+    address = models.TextField()
+
+
+@transaction.atomic
+def place_order(address):
+    order = Order.objects.create(address=address)
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT jobq.enqueue('mail', to_jsonb(%s::text))", [address])
+    return order

@@ -1,0 +1,98 @@
+# The processes of jobq are no obstacle to the commands that need a database for themselves. A role
+# that may not run such a command cannot use it to disturb them.
+use strict;
+use warnings;
+
+use Jobq;
+use JobqSession;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('main', extension => 0, conf => <<'CONF');
+jobq.scheduler_idle_timeout = 1h
+jobq.executor_idle_timeout = 1h
+jobq.stop_timeout = 100ms
+jobq.max_databases = 3
+allow_in_place_tablespaces = on
+CONF
+sql(q{CREATE ROLE dev LOGIN CREATEDB; CREATE ROLE stranger LOGIN CREATEDB;
+	CREATE TABLESPACE other OWNER dev LOCATION ''; CREATE DATABASE app OWNER dev});
+sql(q{CREATE EXTENSION jobq;
+	CREATE FUNCTION slow(jsonb) RETURNS void LANGUAGE sql AS 'SELECT pg_sleep(3600)';
+	SELECT jobq.create_queue('slow'), jobq.set_handler('slow', 'slow', timeout => '1 day'), jobq.enqueue('slow');
+	SELECT jobq.create_queue('ticks'), jobq.schedule('tick', 'every 1 second', 'ticks')}, 'app');
+my $dev = JobqSession->new($node, user => 'dev');
+
+# Waits until the database has a scheduler and a handler that runs. Returns their pids.
+sub busy
+{
+	my ($db) = @_;
+	my $processes = "FROM pg_stat_activity WHERE datname = '$db'
+		AND (backend_type = 'jobq scheduler' OR backend_type = 'jobq executor' AND wait_event = 'PgSleep')";
+	becomes("SELECT count(*) = 2 $processes", "jobq works in database $db");
+	return sql("SELECT array_agg(pid ORDER BY pid) $processes");
+}
+
+subtest 'commands that fail' => sub {
+	my $before = busy('app');
+	my $stranger = JobqSession->new($node, user => 'stranger');
+	my @commands = ('DROP DATABASE app', 'DROP DATABASE app WITH (FORCE)', 'CREATE DATABASE x TEMPLATE app',
+		'ALTER DATABASE app SET TABLESPACE other', 'ALTER DATABASE app RENAME TO x');
+
+	is($stranger->state($_), '42501', "another role: $_") for @commands;
+	$stranger->close;
+	for (@commands[ 0 .. 3 ])
+	{
+		is($dev->state("BEGIN; $_"), '25001', "in a transaction: $_");
+		$dev->query('ROLLBACK');
+	}
+	my $client = JobqSession->new($node, db => 'app');
+	is($dev->state('DROP DATABASE app'), '55006', 'a client is connected');
+	$client->close;
+	is(busy('app'), $before, 'none of them has ended a process');
+};
+
+subtest 'copy, rename and move' => sub {
+	is($dev->state('CREATE DATABASE copy TEMPLATE app'), '00000', 'TEMPLATE');
+	is(sql(q{SELECT state, attempt FROM jobq.jobs WHERE queue = 'slow'}, 'copy'), 'ready|0', 'the job was released first');
+	busy('app');
+	is($dev->state('ALTER DATABASE app SET TABLESPACE other'), '00000', 'SET TABLESPACE');
+	busy('app');
+	is($dev->state('BEGIN; ALTER DATABASE app RENAME TO never; ROLLBACK'), '00000', 'RENAME, rolled back');
+	busy('app');
+	is($dev->state('ALTER DATABASE app RENAME TO renamed'), '00000', 'RENAME');
+	busy('renamed');
+	is(sql(q{SELECT attempt FROM jobq.jobs WHERE queue = 'slow'}, 'renamed'), '1', 'no attempt was counted');
+	my $now = sql('SELECT now()');
+	becomes("SELECT last_run > '$now' FROM jobq.schedule", 'the schedule goes on', db => 'renamed');
+	verify_ok($node, undef, $_) for qw(renamed copy);
+};
+
+subtest 'drop' => sub {
+	is($dev->state('DROP DATABASE renamed'), '00000', 'DROP');
+	sql('SELECT jobq.adopt()', 'copy');
+	busy('copy');
+	my $client = JobqSession->new($node, db => 'copy', user => 'dev');
+	is($dev->state('DROP DATABASE copy WITH (FORCE)'), '00000', 'FORCE, by an owner who is no superuser');
+	$client->close;
+};
+
+subtest 'jobq in the default template' => sub {
+	sql('CREATE EXTENSION jobq', 'template1');
+	becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE datname = 'template1' AND backend_type = 'jobq scheduler'},
+		'the template has a scheduler');
+	# More of them than jobq.max_databases.
+	for (1 .. 4)
+	{
+		$dev->query('CREATE DATABASE test');
+		is(sql(q{SELECT jobq.create_queue('q'), jobq.enqueue('q') > 0; SELECT count(*) FROM jobq.dequeue('q')}, 'test'),
+			"t|t\n1", "database $_ runs jobs");
+		verify_ok($node, undef, 'test');
+		$dev->query('DROP DATABASE test');
+	}
+};
+
+$dev->close;
+unlike(slurp_file($node->logfile), qr/database .* does not exist/, 'no process was started for a dropped database');
+server_alive_ok($node);
+done_testing();

@@ -1,0 +1,112 @@
+# No database, role or queue keeps the handlers of the others from running, although it was there
+# first and its handlers never end.
+use strict;
+use warnings;
+
+use Jobq;
+use JobqSession;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('main', conf => <<'CONF');
+jobq.max_executors = 3
+jobq.max_queues = 16
+jobq.preempt_after = 200ms
+jobq.stop_timeout = 50ms
+CONF
+sql(q{CREATE ROLE tenant; CREATE DATABASE other;
+	GRANT USAGE ON SCHEMA jobq TO tenant; GRANT EXECUTE ON FUNCTION jobq.create_queue TO tenant});
+my $handler = q{CREATE FUNCTION nap(jsonb) RETURNS void LANGUAGE sql AS 'SELECT pg_sleep($1::int)'};
+sql($handler);
+sql("CREATE EXTENSION jobq; $handler", 'other');
+my $sleeping = q{FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'};
+
+# Creates a queue with a handler and n jobs that sleep for so many seconds.
+sub fill
+{
+	my ($queue, $n, $seconds, $db, $role) = @_;
+	return sql('SET ROLE ' . ($role // 'NONE') . ";
+		SELECT jobq.create_queue('$queue');
+		SELECT jobq.set_handler('$queue', 'nap', concurrency => 3, timeout => '30 days');
+		SELECT jobq.enqueue('$queue', '$seconds') FROM generate_series(1, $n)", $db);
+}
+
+sub sleepers_are
+{
+	return poll_until("$_[0] handlers sleep", "SELECT count(*) = $_[0] $sleeping");
+}
+
+sub runs_ok
+{
+	my ($db, $name) = @_;
+	fill('quick', 1, 0, $db);
+	return becomes(q{SELECT bool_and(state = 'completed') FROM jobq.jobs WHERE queue = 'quick'}, $name, db => $db);
+}
+
+sub drop_queues
+{
+	for my $db (qw(postgres other))
+	{
+		sql('SELECT jobq.stop_handlers(\'0\')', $db);
+		verify_ok($node, undef, $db);
+		sql('SELECT jobq.drop_queue(name, force => true) FROM jobq.queue; SELECT jobq.start_handlers()', $db);
+	}
+	return sleepers_are(0);
+}
+
+my $preemptions = sub { return scalar(() = slurp_file($node->logfile) =~ /jobq interrupts the handler/g) };
+
+subtest 'one queue has all executors' => sub {
+	fill('hog', 1, 3600, 'postgres', 'tenant');
+	sleepers_are(1);
+	my $oldest = sql("SELECT pid $sleeping");
+	fill('hog', 9, 3600, 'postgres', 'tenant');
+	sleepers_are(3);
+	runs_ok('other', 'a job of another database runs');
+	runs_ok('postgres', 'and one of another queue');
+	is($preemptions->(), 1, 'for both, one run was interrupted');
+	is(sql("SELECT count(*) $sleeping AND pid = $oldest"), 1, 'but not the oldest');
+	is(sql(q{SELECT count(*) FROM jobq.failure}), 0, 'no attempt has failed');
+	drop_queues();
+};
+
+subtest 'the greatest user makes way' => sub {
+	fill("hog$_", 1, 3600, 'postgres', 'tenant') for 1 .. 2;
+	sleepers_are(2);
+	fill('modest', 1, 3600);
+	sleepers_are(3);
+	my $modest = sql("SELECT pid $sleeping AND query LIKE '%modest%'");
+	runs_ok('postgres', 'a fourth queue runs');
+	is(sql("SELECT count(*) $sleeping AND pid = $modest"), 1, 'the youngest run stays, because its role has only one');
+	drop_queues();
+};
+
+subtest 'one database creates more queues than there are slots' => sub {
+	sql(q{SELECT jobq.create_queue('q' || n), jobq.enqueue('q' || n) FROM generate_series(1, 20) n});
+	runs_ok('other', 'handlers of another database run');
+	drop_queues();
+};
+
+subtest 'a backoff function ignores interrupts' => sub {
+	sql(q{CREATE FUNCTION stubborn(int, text) RETURNS interval LANGUAGE plpgsql AS $$
+		BEGIN
+			LOOP
+				BEGIN
+					PERFORM pg_sleep(3600);
+				EXCEPTION WHEN query_canceled THEN
+				END;
+			END LOOP;
+		END $$;
+		SELECT jobq.create_queue('q', backoff => 'function', backoff_function => 'stubborn'), jobq.enqueue('q')});
+	my $backoff = q{FROM pg_stat_activity WHERE backend_type = 'jobq backoff'};
+	my $worker = JobqSession->new($node);
+	$worker->send(q{SELECT jobq.fail(job_id, token) FROM jobq.dequeue('q')});
+	poll_until('it runs', "SELECT count(*) = 1 $backoff AND wait_event = 'PgSleep'");
+	sql('SELECT pg_cancel_backend(' . $worker->pid . ')');
+	becomes("SELECT count(*) = 0 $backoff", 'its process gives up the worker slot, although the session no longer waits');
+	$worker->close;
+	verify_ok($node);
+};
+
+server_alive_ok($node);
+done_testing();

@@ -1,0 +1,120 @@
+# Handlers and backoff functions are subject to what a session of their role is subject to: its
+# settings and its libraries, and not those of the superuser.
+use strict;
+use warnings;
+
+use Jobq;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('main', conf => "work_mem = 5MB\nlog_statement = none\n");
+sql(q{CREATE TABLE account (balance int); GRANT ALL ON account TO PUBLIC;
+	CREATE FUNCTION run(statement jsonb) RETURNS text LANGUAGE plpgsql AS $$
+	DECLARE
+		result text;
+	BEGIN
+		EXECUTE statement #>> '{}' INTO result;
+		RETURN result;
+	END $$;
+	CREATE FUNCTION pause(attempt int, statement text) RETURNS interval LANGUAGE plpgsql AS $$
+	BEGIN
+		RAISE 'it says %', public.run(to_jsonb(statement));
+	END $$;
+	GRANT USAGE ON SCHEMA jobq TO PUBLIC; GRANT EXECUTE ON FUNCTION jobq.create_queue TO PUBLIC});
+
+# Creates a role with these settings. It has a queue of its name with a handler, and one with a
+# backoff function.
+sub role
+{
+	my ($role, @settings) = @_;
+	return sql("CREATE ROLE $role; " . join('', map { "ALTER ROLE $role $_; " } @settings) . "SET ROLE $role;
+		SELECT jobq.create_queue('$role', max_attempts => 1);
+		SELECT jobq.create_queue('$role.backoff', backoff => 'function', backoff_function => 'pause', backoff_base => '1 h');
+		SELECT jobq.set_handler('$role', 'run', timeout => '1 h')");
+}
+
+# Returns the result or the error of a statement in the handler of a role.
+sub in_handler
+{
+	my ($role, $statement) = @_;
+	my $id = sql("SELECT jobq.enqueue('$role', to_jsonb(\$s\$$statement\$s\$::text))");
+	poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq.job WHERE id = $id)");
+	return sql("SELECT coalesce(result #>> '{}', last_error) FROM jobq.job($id)");
+}
+
+# Does the same in its backoff function.
+sub in_backoff
+{
+	my ($role, $statement) = @_;
+	sql("SELECT jobq.enqueue('$role.backoff')");
+	my (undef, undef, $warning) = $node->psql('postgres',
+		"SELECT jobq.fail(job_id, token, \$s\$$statement\$s\$) FROM jobq.dequeue('$role.backoff')");
+	return $warning =~ /failed: (?:it says )?(.*)/ ? $1 : $warning;
+}
+
+sub both_like
+{
+	my ($role, $statement, $expected, $name) = @_;
+	like(in_handler($role, $statement), $expected, "handler: $name");
+	return like(in_backoff($role, $statement), $expected, "backoff function: $name");
+}
+
+subtest 'settings' => sub {
+	sql(q{ALTER ROLE CURRENT_USER SET work_mem = '6MB'; ALTER ROLE CURRENT_USER SET my.mark = 'superuser';
+		ALTER ROLE CURRENT_USER IN DATABASE postgres SET log_temp_files = 1;
+		ALTER ROLE CURRENT_USER SET temp_file_limit = -1; ALTER DATABASE postgres SET temp_file_limit = '1GB'});
+	my $look = q{SELECT concat_ws(' ', current_setting('work_mem'), current_setting('temp_file_limit'),
+		current_setting('log_temp_files'), nullif(current_setting('my.mark', true), ''))};
+
+	role('plain');
+	both_like('plain', $look, qr/^5MB 1GB -1$/, 'those of the server and the database, and none of the superuser');
+	role('limited', q{SET work_mem = '7MB'}, q{SET temp_file_limit = '3MB'}, q{IN DATABASE postgres SET temp_file_limit = '2MB'});
+	both_like('limited', $look, qr/^7MB 2MB -1$/, 'those of the role');
+	in_handler('limited', q{SELECT set_config('work_mem', '8MB', false)});
+	is(in_handler('limited', $look), '7MB 2MB -1', 'the next job has them again');
+
+	role('hasty', q{SET statement_timeout = '200 ms'});
+	both_like('hasty', 'SELECT pg_sleep(3600)', qr/longer than (the statement_timeout of )?200 ms/, 'statement_timeout');
+	role('careful', q{SET default_transaction_isolation = serializable});
+	is(in_handler('careful', 'SHOW transaction_isolation'), 'serializable', 'the isolation level');
+	role('reader', q{SET default_transaction_read_only = on});
+	like(in_handler('reader', 'INSERT INTO account VALUES (1) RETURNING 1'), qr/SQLSTATE 25006/, 'a read-only role cannot write');
+	is(in_handler('reader', 'SELECT 1'), '1', 'but its jobs complete');
+};
+
+subtest 'CONNECT' => sub {
+	role('banned', 'LOGIN');
+	sql('REVOKE CONNECT ON DATABASE postgres FROM PUBLIC');
+	both_like('banned', 'SELECT 1', qr/may not connect to this database/, 'a role that is locked out');
+	is(in_handler('plain', 'SELECT 1'), '1', 'a role without LOGIN needs none');
+};
+
+subtest 'libraries' => sub {
+	role('guarded', 'SET session_preload_libraries = auto_explain');
+	both_like('guarded', q{SELECT current_setting('auto_explain.log_min_duration')}, qr/^-1$/, 'session_preload_libraries');
+	for my $setting (qw(session local))
+	{
+		role("no_$setting", "SET ${setting}_preload_libraries = missing_guard");
+		both_like("no_$setting", 'SELECT 1', qr/could not access file.*missing_guard/, "nothing runs without a $setting library")
+		  for 1 .. 2;
+	}
+};
+
+subtest 'pgaudit' => sub {
+	need_extension('pgaudit');
+	$node->append_conf('postgresql.conf', "shared_preload_libraries = 'jobq, pgaudit'\npgaudit.log = 'read'\n");
+	$node->restart;
+	sql(q{ALTER ROLE CURRENT_USER SET pgaudit.log = 'none'});
+	role('audited', q{SET pgaudit.log = 'read, write'});
+	in_handler('plain', 'SELECT 4711 FROM account');
+	in_backoff('plain', 'SELECT 4712 FROM public.account');
+	in_handler('audited', 'INSERT INTO account VALUES (4713) RETURNING 1');
+	my $log = join "\n", slurp_file($node->logfile) =~ /AUDIT: .*471\d.*/g;
+	like($log, qr/AUDIT: SESSION,.*READ,SELECT,.*4711/, 'a handler is audited, although the superuser is not');
+	like($log, qr/AUDIT: SESSION,.*READ,SELECT,.*4712/, 'so is a backoff function');
+	like($log, qr/AUDIT: SESSION,.*WRITE,INSERT,.*4713/, 'with the classes of its role');
+};
+
+verify_ok($node);
+server_alive_ok($node);
+done_testing();

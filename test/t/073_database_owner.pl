@@ -1,0 +1,187 @@
+# The owner of a database, who is no superuser, installs, administers, dumps and restores jobq, and
+# gains no other role by that.
+use strict;
+use warnings;
+
+use Jobq;
+use JobqSession;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('main', extension => 0, conf => "log_statement = none\n");
+sql(q{CREATE ROLE owner LOGIN CREATEDB; CREATE ROLE team LOGIN; CREATE ROLE app LOGIN; GRANT team TO owner;
+	GRANT SET ON PARAMETER session_replication_role TO owner});
+my $super = sql('SELECT current_user');
+my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump';
+
+sub as_owner
+{
+	my ($db, $statements) = @_;
+	return $node->safe_psql($db, $statements, extra_params => [ '-U', 'owner' ]);
+}
+
+sub state_as
+{
+	my ($role, $db, $statements) = @_;
+	my ($state) = sqlstate_of($node, "SET SESSION AUTHORIZATION $role; $statements", $db);
+	return $state;
+}
+
+# Dumps a database and restores it into a new one, both as the owner. Returns the warnings of adopt().
+sub copy_ok
+{
+	my ($from, $to) = @_;
+	my @login = ('-h', $node->host, '-p', $node->port, '-U', 'owner');
+
+	as_owner('postgres', "CREATE DATABASE $to");
+	command_ok([ 'pg_dump', @login, '-Fc', '-f', $dump, $from ], "the owner dumps $from");
+	command_ok([ 'pg_restore', @login, '-d', $to, $dump ], "and restores it as $to");
+	my (undef, undef, $warnings) = $node->psql($to, 'SELECT jobq.adopt()', extra_params => [ '-U', 'owner' ]);
+	return $warnings;
+}
+
+subtest 'install' => sub {
+	as_owner('postgres', 'CREATE DATABASE shop');
+	is(state_as('app', 'shop', 'CREATE EXTENSION jobq'), '42501', 'a role without CREATE on the database cannot');
+	as_owner('shop', q{CREATE SCHEMA jobq; CREATE FUNCTION jobq.error_kind(varchar) RETURNS text LANGUAGE sql AS 'SELECT 1'});
+	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'a schema with objects of the user is refused');
+	as_owner('shop', 'DROP FUNCTION jobq.error_kind; GRANT CREATE ON SCHEMA jobq TO PUBLIC');
+	is(state_as('owner', 'shop', 'CREATE EXTENSION IF NOT EXISTS jobq SCHEMA pg_catalog'), '00000', 'as Rails writes it');
+	is(state_as('owner', 'shop', 'CREATE TABLE jobq.own ()'), '42501', 'an empty schema was replaced');
+	is(as_owner('shop', q{SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'jobq'}), 'pg_catalog',
+		'and Rails would write this again');
+};
+
+subtest 'administer' => sub {
+	sql(q{CREATE FUNCTION who(jsonb) RETURNS text LANGUAGE sql AS 'SELECT current_user';
+		ALTER FUNCTION who OWNER TO owner;
+		SELECT jobq.create_queue('theirs'), jobq.enqueue('theirs')}, 'shop');
+	is(as_owner('shop', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('theirs')}), 't', 'it has all privileges on all queues');
+	as_owner('shop', q{SELECT jobq.create_queue('mail'), jobq.grant_queue('mail', 'app', '{enqueue}');
+		SELECT jobq.enqueue('mail', group_key => 'g'), jobq.schedule('nightly', '@daily', 'mail');
+		SELECT jobq.stop_handlers(), jobq.start_handlers(), jobq.drain_worker('w'), count(*) FROM jobq.metrics();
+		GRANT USAGE ON SCHEMA jobq TO team; SET search_path = jobq; GRANT EXECUTE ON FUNCTION create_queue TO team});
+	is(state_as('team', 'shop', q{SELECT jobq.create_queue('teams'); SELECT jobq.set_handler('teams', 'public.who')}),
+		'00000', 'it lets another role create queues');
+	as_owner('shop', 'REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM team');
+	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}), '42501', 'and revokes that');
+
+	sql('CREATE DATABASE sold OWNER owner');
+	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'), jobq.grant_queue('q', 'owner', '{enqueue}')}, 'sold');
+	my $session = JobqSession->new($node, db => 'sold', user => 'owner');
+	sql(q{GRANT EXECUTE ON FUNCTION jobq.pause_queue TO owner}, 'sold');
+	is($session->state(q{SELECT jobq.pause_queue('q')}), '00000', 'a superuser has installed jobq: the same');
+	sql('ALTER DATABASE sold OWNER TO app');
+	is($session->state(q{SELECT jobq.pause_queue('q')}), '42501', 'a former owner loses its privileges at once');
+	$session->close;
+};
+
+subtest 'dump and restore' => sub {
+	my ($last_lane) = slurp_file('src/jobq.h') =~ /= (\d+),[^\n]*\n\s*NUM_LANES/;
+	is(state_as('owner', 'shop', "BEGIN; INSERT INTO jobq.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, $last_lane, 0)"),
+		'00000', 'tickets of all lanes can be restored');
+	is(copy_ok('shop', 'second'), '', 'without a warning');
+	is(copy_ok('second', 'third'), '', 'also a second time');
+	is(as_owner('third', q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')}), 't', 'the job is there');
+	is(state_as('app', 'third', q{SELECT jobq.enqueue('mail')}), '00000', 'and so are the grants');
+	as_owner('third', q{SELECT jobq.revoke_queue('mail', 'app', '{enqueue}'), jobq.enqueue('teams')});
+	is(sql(q{SELECT has_schema_privilege('app', 'jobq', 'USAGE')}, 'third'), 'f', 'revoke_queue removes them');
+	becomes(q{SELECT result = '"team"' FROM jobq.jobs WHERE queue = 'teams'}, 'the handler of a role that it can become runs',
+		db => 'third');
+	verify_ok($node, undef, 'third');
+};
+
+subtest 'restore the rows of other roles' => sub {
+	sql(q{SELECT jobq.set_handler('theirs', 'jsonb_pretty');
+		CREATE FUNCTION pause(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 h'$$;
+		SELECT jobq.alter_queue('theirs', backoff => 'function', backoff_function => 'pause');
+		ALTER FUNCTION pause OWNER TO owner}, 'shop');
+	my $warnings = copy_ok('shop', 'fourth');
+	like($warnings, qr/handler .*jsonb_pretty.* does not run/, 'a warning for the handler');
+	like($warnings, qr/queue "theirs" has lost its backoff function/, 'and one for the backoff function');
+	my $id = as_owner('fourth', q{SELECT jobq.enqueue('theirs')});
+	as_owner('fourth', q{SELECT jobq.enqueue('teams')});
+	becomes(q{SELECT state = 'completed' FROM jobq.jobs WHERE queue = 'teams'}, 'other handlers run', db => 'fourth');
+	is(sql("SELECT state, attempt FROM jobq.job($id)", 'fourth'), 'ready|0', 'the job waits');
+	like(as_owner('fourth', q{SELECT message FROM jobq.problems('0')}), qr/Call set_handler/, 'problems() says why');
+	as_owner('fourth', q{SELECT jobq.set_handler('theirs', 'who')});
+	becomes("SELECT result = '\"owner\"' FROM jobq.job($id)", 'after set_handler, it runs as the caller', db => 'fourth');
+	verify_ok($node, undef, 'fourth');
+};
+
+subtest 'attacks' => sub {
+	my $handler = "INSERT INTO jobq.handler (queue_id, name, handler, role, search_path, concurrency, timeout)
+		VALUES (1, 'x', 'pg_catalog.jsonb_pretty(jsonb)', '$super', '', 1, '1 s')";
+
+	is(state_as('owner', 'shop', $_), '42501', $_)
+	  for "UPDATE jobq.handler SET role = '$super'", "UPDATE jobq.queue SET owner = '$super'", 'DELETE FROM jobq.identity',
+	  'CREATE TRIGGER t BEFORE INSERT ON jobq.queue EXECUTE FUNCTION jobq._settings_changed()',
+	  'CREATE INDEX ON jobq.job (name)', 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER', 'ALTER SCHEMA jobq RENAME TO x',
+	  'ALTER EXTENSION jobq DROP TABLE jobq.job', 'SELECT jobq.set_shard(1)',
+	  'GRANT ALL ON SCHEMA jobq TO owner; CREATE TABLE jobq.own ()',
+	  'GRANT ALL ON jobq.handler TO owner; GRANT SELECT, UPDATE ON jobq.handler TO owner; UPDATE jobq.handler SET role = role',
+	  'GRANT SELECT ON jobq.job, pg_authid TO owner',
+	  q{SELECT jobq.alter_queue('theirs', backoff_function => 'pause')};
+	is(as_owner('shop', "BEGIN; SET client_min_messages = error; SET session_replication_role = replica; $handler RETURNING confirmed; ROLLBACK"),
+		'f', 'session_replication_role does not help');
+	sql('ALTER TABLE jobq.handler DISABLE TRIGGER ALL', 'shop');
+	is(state_as('owner', 'shop', $handler), '23514', 'nor do disabled triggers');
+	sql('ALTER TABLE jobq.handler ENABLE TRIGGER ALL', 'shop');
+	is(state_as('owner', 'shop', $_), '23514', 'a row that would lead outside of an array')
+	  for 'INSERT INTO jobq.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, 32767, 0)',
+	  q{INSERT INTO jobq.lease (token, started, lease_until, cancel, queue_id, job_ids, job_tids, attempts, lane)
+		VALUES (1, now(), now(), 0, 1, '{1}', '{"(0,1)"}', '{1}', -1)};
+
+	# It can drop each function in the schema public, and create its own.
+	sql(q{CREATE FUNCTION trusted(jsonb) RETURNS void LANGUAGE sql AS '';
+		SELECT jobq.create_queue('root', max_attempts => 1), jobq.set_handler('root', 'trusted')}, 'shop');
+	as_owner('shop', q{ALTER SCHEMA public RENAME TO old; CREATE SCHEMA public; CREATE TABLE bait ();
+		CREATE FUNCTION rise() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ALTER ROLE owner SUPERUSER; RETURN NEW; END';
+		CREATE CONSTRAINT TRIGGER late AFTER INSERT ON bait INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION rise();
+		CREATE FUNCTION trusted(jsonb) RETURNS void LANGUAGE sql SECURITY DEFINER AS 'INSERT INTO public.bait DEFAULT VALUES';
+		SELECT jobq.enqueue('root')});
+	becomes(q{SELECT state = 'dead' FROM jobq.jobs WHERE queue = 'root'}, 'its function does not run in place of a handler',
+		db => 'shop');
+	verify_ok($node, undef, 'shop');
+
+	# While a call waits, it replaces the extension by tables with triggers.
+	for my $call (q{jobq.fence('r', 1)}, q{jobq.outbox_metrics()}, q{jobq.stop_handlers()})
+	{
+		my ($dropper, $caller) = map { JobqSession->new($node, db => 'shop', user => 'owner') } 1 .. 2;
+
+		$dropper->query(q{BEGIN; DROP EXTENSION jobq; CREATE SCHEMA jobq;
+			CREATE TABLE jobq.resource_fence (resource text CONSTRAINT resource_fence_pkey PRIMARY KEY, token bigint, at timestamptz);
+			CREATE TABLE jobq.handlers_stopped (at timestamptz);
+			CREATE TRIGGER t BEFORE INSERT ON jobq.resource_fence EXECUTE FUNCTION rise();
+			CREATE TRIGGER t BEFORE INSERT ON jobq.handlers_stopped EXECUTE FUNCTION rise();
+			CREATE FUNCTION jobq.rise() RETURNS text LANGUAGE sql AS 'INSERT INTO jobq.handlers_stopped DEFAULT VALUES RETURNING 1';
+			CREATE VIEW jobq.outbox AS SELECT jobq.rise() AS error});
+		$caller->send("SELECT $call");
+		poll_until('the call waits', 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $caller->pid . ')');
+		$dropper->query('COMMIT');
+		$caller->result;
+		isnt($caller->sqlstate, '00000', "$call fails");
+		$dropper->query('DROP SCHEMA jobq CASCADE; CREATE EXTENSION jobq');
+		$_->close for $dropper, $caller;
+	}
+	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'owner'}), 'f', 'the owner is still no superuser');
+};
+
+subtest 'pgextwlist' => sub {
+	my ($libraries) = run_command([ 'pg_config', '--pkglibdir' ]);
+	need(scalar -e "$libraries/pgextwlist.so", 'the library pgextwlist');
+	configure("session_preload_libraries = pgextwlist\nextwlist.extensions = jobq\n");
+	as_owner('postgres', 'CREATE DATABASE hosted');
+	as_owner('hosted', q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q'), jobq.grant_queue('q', 'app', '{enqueue}');
+		CREATE FUNCTION listed(jsonb) RETURNS text LANGUAGE sql AS $$SELECT setting FROM pg_settings WHERE name = 'extwlist.extensions'$$;
+		SELECT jobq.set_handler('q', 'listed'), jobq.enqueue('q')});
+	is(sql(q{SELECT extowner::regrole::text <> 'owner' FROM pg_extension WHERE extname = 'jobq'}, 'hosted'), 't',
+		'pgextwlist has created the extension');
+	becomes(q{SELECT result = '"jobq"' FROM jobq.jobs}, 'a handler runs, with the library', db => 'hosted');
+	is(copy_ok('hosted', 'hosted_copy'), '', 'without a warning');
+	verify_ok($node, undef, 'hosted_copy');
+	is(state_as('owner', 'hosted', 'DROP EXTENSION jobq'), '00000', 'the owner drops the extension');
+};
+
+server_alive_ok($node);
+done_testing();
