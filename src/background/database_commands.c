@@ -54,7 +54,7 @@ typedef struct Request
 } Request;
 
 static DefElem *
-find_option(List *options, const char *name)
+option_named(List *options, const char *name)
 {
 	ListCell *lc;
 
@@ -72,11 +72,11 @@ read_statement(Node *statement)
 	{
 		DropdbStmt *drop = (DropdbStmt *) statement;
 
-		return (Request){COMMAND_DROP, drop->dbname, find_option(drop->options, "force") != NULL};
+		return (Request){COMMAND_DROP, drop->dbname, option_named(drop->options, "force") != NULL};
 	}
 	if (IsA(statement, CreatedbStmt))
 	{
-		DefElem *option = find_option(((CreatedbStmt *) statement)->options, "template");
+		DefElem *option = option_named(((CreatedbStmt *) statement)->options, "template");
 
 		return (Request){COMMAND_COPY, option && option->arg ? defGetString(option) : "template1",
 						 false};
@@ -84,7 +84,7 @@ read_statement(Node *statement)
 	if (IsA(statement, RenameStmt) && ((RenameStmt *) statement)->renameType == OBJECT_DATABASE)
 		return (Request){COMMAND_RENAME, ((RenameStmt *) statement)->subname, false};
 	if (IsA(statement, AlterDatabaseStmt) &&
-		find_option(((AlterDatabaseStmt *) statement)->options, "tablespace"))
+		option_named(((AlterDatabaseStmt *) statement)->options, "tablespace"))
 		return (Request){COMMAND_MOVE, ((AlterDatabaseStmt *) statement)->dbname, false};
 	return (Request){.database = NULL};
 }
