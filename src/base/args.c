@@ -357,7 +357,6 @@ function_check_owner(Oid function, Oid role)
 					GetUserNameFromId(role, false)),
 			 errdetail("Its owner \"%s\" does not have the privileges of this role.",
 					   GetUserNameFromId(form->proowner, false)),
-			 errhint(
-				 "Let the owner of the function choose it, or call it from a function of your own.")));
+			 errhint("Let the owner of the function choose it, or call it from one of your own.")));
 	ReleaseSysCache(tuple);
 }

@@ -572,8 +572,8 @@ CREATE TABLE jobq.handler (
 );
 COMMENT ON TABLE jobq.handler IS
 'One row per queue and job name that has a handler. The name * stands for all jobs without a handler
-of their own name, and for jobs without a name. confirmed is false if a user has restored the row who
-cannot become its role. The handlers of such a queue do not run.';
+of their own name, and for jobs without a name. confirmed is false if a user has restored the row
+who cannot become its role. The handlers of such a queue do not run.';
 
 -- Not part of a dump, so a restored database runs its handlers when it has been adopted.
 CREATE TABLE jobq.handlers_stopped (

@@ -9,9 +9,9 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
 requirements=test/django/requirements.txt
 venv=$JOBQ_CACHE/django
 if ! cmp -s $requirements "$venv/installed"; then
-	"$PYTHON" -m venv --clear "$venv" &&
-		"$venv/bin/pip" install --quiet --disable-pip-version-check -r $requirements &&
-		cp $requirements "$venv/installed" || jobq_die "could not install $requirements"
+	"$PYTHON" -m venv --clear "$venv" || exit 1
+	"$venv/bin/pip" install --quiet --disable-pip-version-check -r $requirements || exit 1
+	cp $requirements "$venv/installed"
 fi
 
 jobq_start fsync=off jobq.test=on
