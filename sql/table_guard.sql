@@ -33,6 +33,7 @@ SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 	'ALTER INDEX jobq.ready_scan RENAME TO other',
 	'DROP INDEX jobq.job_expires',
 	'ALTER TABLE jobq.job SET SCHEMA public',
+	'ALTER SCHEMA jobq RENAME TO queues',
 	'CREATE TABLE child () INHERITS (jobq.job)',
 	'ALTER TABLE alike INHERIT jobq.job',
 	'ALTER TABLE jobq.job INHERIT alike',
@@ -52,6 +53,10 @@ CREATE TRIGGER audit AFTER TRUNCATE ON jobq.job EXECUTE FUNCTION audit();
 CREATE TRIGGER audit AFTER UPDATE ON jobq.queue EXECUTE FUNCTION audit();
 ALTER TABLE orders ADD FOREIGN KEY (queue) REFERENCES jobq.queue (name);
 SELECT jobq.alter_queue('q', max_attempts => 2);
+-- After pg_restore --disable-triggers, those of jobq still fire for logical replication.
+ALTER TABLE jobq.outbox DISABLE TRIGGER ALL;
+ALTER TABLE jobq.outbox ENABLE TRIGGER ALL;
+SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgrelid::regclass::text ~ '^jobq' AND NOT tgisinternal AND tgname <> 'audit';
 
 -- Jobs whose rows are gone stay on record after their tickets have been taken.
 SELECT count(jobq.enqueue('q', '"lost"', group_key => g, delay => d)) FROM unnest('{NULL,g}'::text[]) g, unnest('{NULL,1 min}'::interval[]) d;

@@ -40,7 +40,7 @@
 
 /*
  * Raises 2BP01 if another queue sends its dead letters to this one. Needs spi_begin() and
- * queue_lock_routes().
+ * function_privileges_lock().
  */
 static void
 refuse_if_routed_to(const text *name, int32 id)
@@ -348,7 +348,6 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	xact_call_begin(db);
 	function_privileges_lock();
 	queue_lock_name(name, ExclusiveLock);
-	queue_lock_routes();
 	(void) privileges_queue(name, PRIVILEGE_OWN); /* the name may belong to another queue by now */
 	spi_begin(&scope);
 	id = queue_id_by_name(name);

@@ -231,7 +231,8 @@ grantee(Oid role)
 /*
  * Locks the SQL privileges on the functions and views until the transaction ends, because two
  * GRANTs on one object at the same time fail. The queue privileges of all roles also stay as they
- * are. To avoid deadlocks, take this lock before those on the names of queues.
+ * are, and so do the routes of dead letters. With a lock for each, two migrations that change both
+ * would deadlock. For the same reason, take this lock before those on the names of queues.
  */
 void
 function_privileges_lock(void)

@@ -35,9 +35,8 @@
 #include "cache/spi.h"
 #include "transaction/xact.h"
 
-/* Values of objsubid in locks on "objects" of jobq.queue. Other files use other numbers. */
-#define LOCK_NAME 1   /* objid is a hash of the name */
-#define LOCK_ROUTES 2 /* objid is 0 */
+/* The objsubid of locks on the names of queues. Other files use other numbers. */
+#define LOCK_NAME 1
 
 #define MAX_PAUSE_REASON 1000 /* bytes */
 
@@ -56,16 +55,6 @@ void
 queue_lock_name(const text *name, LOCKMODE mode)
 {
 	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), name_hash(name), LOCK_NAME, mode);
-}
-
-/*
- * Locks the routes of dead letters until the transaction ends, so that no other transaction can
- * change one. To avoid deadlocks, lock the names of queues before.
- */
-void
-queue_lock_routes(void)
-{
-	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), 0, LOCK_ROUTES, ExclusiveLock);
 }
 
 /* Returns the id of a queue, or 0 if there is none. Needs spi_begin(). */
@@ -120,7 +109,7 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
 	int32 target_id;
 	Datum values[2];
 
-	queue_lock_routes();
+	function_privileges_lock();
 	target_id = queue_id_by_name(target);
 	if (target_id == 0 && same_text(target, name))
 		target_id = id;
@@ -145,7 +134,8 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
 /*
  * Makes this database the origin of its jobs when it gets its first queue. So a copy of it can see
  * that the jobs belong to the original. If this database is itself a copy, made before there was a
- * queue, it first gets an identity of its own. Needs spi_begin().
+ * queue, or if a test tool has emptied all tables, it first gets an identity of its own. Needs
+ * spi_begin().
  */
 static void
 note_origin(void)
@@ -154,8 +144,10 @@ note_origin(void)
 		.sql = "SELECT 1 FROM jobq.origin UNION ALL SELECT 1 FROM jobq.queue LIMIT 1",
 		.result = SPI_OK_SELECT};
 	static SpiStatement own = {
-		.sql = "UPDATE jobq.identity SET id = gen_random_uuid(), db_oid = $1 WHERE db_oid <> $1",
-		.result = SPI_OK_UPDATE,
+		.sql = "WITH other AS (DELETE FROM jobq.identity WHERE db_oid <> $1)"
+			   " INSERT INTO jobq.identity SELECT gen_random_uuid(), $1"
+			   " WHERE NOT EXISTS (SELECT FROM jobq.identity WHERE db_oid = $1)",
+		.result = SPI_OK_INSERT,
 		.nargs = 1,
 		.argtypes = {OIDOID}};
 	static SpiStatement note = {.sql = "INSERT INTO jobq.origin SELECT id FROM jobq.identity",
@@ -355,6 +347,8 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	check_route(dead_letter_queue);
 
 	xact_call_begin(db);
+	if (dead_letter_queue && (on_conflict == CONFLICT_REPLACE || queue_find(name) == NULL))
+		function_privileges_lock();
 	queue_lock_name(name, ExclusiveLock);
 	replace = on_conflict == CONFLICT_REPLACE && queue_find(name) != NULL;
 	if (replace)
@@ -445,6 +439,8 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	check_change(name, &given);
 	check_route(dead_letter_queue);
 	xact_call_begin(db);
+	if (dead_letter_queue)
+		function_privileges_lock();
 	queue_lock_name(name, ExclusiveLock);
 	check_change(name, &given); /* the name may belong to another queue by now */
 	spi_begin(&scope);

@@ -9,7 +9,6 @@
 #include "storage/lockdefs.h"
 
 extern void queue_lock_name(const text *name, LOCKMODE mode);
-extern void queue_lock_routes(void);
 extern int32 queue_id_by_name(const text *name);
 extern void pause_note(int32 queue_id, const text *group_key, const char *role, const text *reason);
 extern void pause_forget(int32 queue_id, const text *group_key);

@@ -17,12 +17,14 @@
 #include "catalog/objectaccess.h"
 #include "catalog/pg_trigger.h"
 #include "commands/extension.h"
+#include "nodes/makefuncs.h"
 #include "tcop/utility.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
 #include "admin/table_guard.h"
 #include "base/compat.h"
+#include "cache/spi.h"
 #include "store/store.h"
 
 static ProcessUtility_hook_type next_utility_hook;
@@ -124,6 +126,18 @@ check_alter_table(const AlterTableStmt *statement)
 }
 
 static void
+check_rename(const RenameStmt *statement)
+{
+	bool is_schema =
+		statement->renameType == OBJECT_SCHEMA && strcmp(statement->subname, JOBQ_SCHEMA) == 0;
+
+	if (is_schema)
+		refuse(makeRangeVar(JOBQ_SCHEMA, "job", -1), "rename the schema of");
+	else
+		refuse(statement->relation, "rename anything of");
+}
+
+static void
 check_statement(Node *statement)
 {
 	ListCell *cell;
@@ -145,7 +159,7 @@ check_statement(Node *statement)
 			refuse(((RuleStmt *) statement)->relation, "create a rule on");
 			break;
 		case T_RenameStmt:
-			refuse(((RenameStmt *) statement)->relation, "rename anything of");
+			check_rename((RenameStmt *) statement);
 			break;
 		case T_AlterObjectSchemaStmt:
 			refuse(((AlterObjectSchemaStmt *) statement)->relation, "change the schema of");
@@ -158,6 +172,47 @@ check_statement(Node *statement)
 		default:
 			break;
 	}
+}
+
+static bool
+enables_triggers(const AlterTableStmt *statement)
+{
+	ListCell *cell;
+
+	foreach (cell, statement->cmds)
+	{
+		AlterTableType type = lfirst_node(AlterTableCmd, cell)->subtype;
+
+		if (type == AT_EnableTrigAll || type == AT_EnableTrigUser || type == AT_EnableTrig)
+			return true;
+	}
+	return false;
+}
+
+/*
+ * jobq's own triggers must also fire for changes of logical replication. ENABLE TRIGGER makes them
+ * ordinary ones, so this undoes that after the statement.
+ */
+static void
+keep_triggers_always(const AlterTableStmt *statement)
+{
+	Oid relid = RangeVarGetRelid(statement->relation, NoLock, true);
+	SpiScope scope;
+	char *sql;
+
+	if (!is_guarded(relid))
+		return;
+	sql =
+		psprintf("DO $$DECLARE t record; BEGIN FOR t IN SELECT g.tgrelid::regclass AS rel, g.tgname"
+				 " FROM pg_trigger g JOIN pg_proc p ON p.oid = g.tgfoid WHERE g.tgrelid = %u"
+				 " AND g.tgenabled = 'O' AND p.pronamespace = 'jobq'::regnamespace LOOP"
+				 " EXECUTE format('ALTER TABLE %%s ENABLE ALWAYS TRIGGER %%I', t.rel, t.tgname);"
+				 " END LOOP; END$$",
+				 relid);
+	(void) installation_extension_oid(false);
+	spi_begin(&scope);
+	(void) spi_run_once(sql, SPI_OK_UTILITY, 0, NULL, NULL, NULL);
+	spi_end(&scope);
 }
 
 static void
@@ -177,6 +232,9 @@ utility_hook(PlannedStmt *statement, const char *text, bool read_only,
 		utility_depth--;
 	}
 	PG_END_TRY();
+	if (IsA(statement->utilityStmt, AlterTableStmt) &&
+		enables_triggers((AlterTableStmt *) statement->utilityStmt))
+		keep_triggers_always((AlterTableStmt *) statement->utilityStmt);
 }
 
 /*

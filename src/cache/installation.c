@@ -495,7 +495,7 @@ call_check(const char *function_name, CallNeeds needs)
 
 /*
  * Reads the row of jobq.identity or jobq.origin with the latest snapshot. Sets *db_oid if it is not
- * NULL. Returns false if the table is empty.
+ * NULL. Returns false if the table is empty. If a restore has added a second row, the id is 0.
  */
 static bool
 read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
@@ -516,6 +516,8 @@ read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
 		*id = *DatumGetUUIDP(value);
 		if (db_oid)
 			*db_oid = DatumGetObjectId(heap_getattr(tuple, 2, RelationGetDescr(rel), &isnull));
+		if (HeapTupleIsValid(systable_getnext(scan)))
+			memset(id, 0, sizeof(*id));
 	}
 	systable_endscan(scan);
 	UnregisterSnapshot(snapshot);

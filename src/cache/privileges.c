@@ -182,7 +182,10 @@ privileges_on_all(Oid role)
 	if (superuser_arg(role) || has_privs_of_role(role, ROLE_PG_DATABASE_OWNER) ||
 		has_privs_of_role(role, spi_owner()))
 		return PRIVILEGES_GRANTED | PRIVILEGE_OWN | PRIVILEGE_MONITOR;
-	return has_privs_of_role(role, ROLE_PG_MONITOR) ? PRIVILEGE_MONITOR : 0;
+	return has_privs_of_role(role, ROLE_PG_MONITOR) ||
+				   has_privs_of_role(role, ROLE_PG_READ_ALL_DATA)
+			   ? PRIVILEGE_MONITOR
+			   : 0;
 }
 
 /*

@@ -509,6 +509,7 @@ static void
 lock_stripes(const int *order, int n)
 {
 	StripeSet stripes = {{0}};
+	int locked = 0;
 
 	for (int i = 0; i < n; i++)
 	{
@@ -517,7 +518,7 @@ lock_stripes(const int *order, int n)
 		stripe_add(&stripes, note->stripe);
 		if (i + 1 < n && NOTE(order[i + 1])->queue_id == note->queue_id)
 			continue;
-		stripes_lock(STRIPE_GROUP, note->queue_id, &stripes, NULL);
+		stripes_lock_groups(note->queue_id, &stripes, &locked);
 		memset(&stripes, 0, sizeof(stripes));
 	}
 }

@@ -29,6 +29,7 @@
 #include "cache/handler_cache.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "cache/spi.h"
 #include "jobs/group_settings.h"
 #include "monitoring/explain_dependencies.h"
 #include "monitoring/explain_queue.h"
@@ -599,6 +600,21 @@ say_claims(Explain *e)
 		say(e, "locked", "Another transaction has locked this job and has not ended yet.");
 }
 
+/*
+ * Looks for a function as the owner of jobq, since the user may not be allowed to use its schema.
+ */
+static bool
+function_exists(const char *signature)
+{
+	SpiScope scope;
+	bool exists;
+
+	spi_begin(&scope);
+	exists = OidIsValid(function_by_signature(signature, true));
+	spi_end(&scope);
+	return exists;
+}
+
 /* If the queue has handlers, explains why they cannot run the job. */
 static void
 say_handler(Explain *e)
@@ -613,7 +629,7 @@ say_handler(Explain *e)
 		say(e, "no_handler",
 			"Queue \"%s\" has no handler for jobs with this name, so each attempt will fail.",
 			queue->name);
-	else if (!OidIsValid(function_by_signature(handler->signature, true)))
+	else if (!function_exists(handler->signature))
 		say(e, "no_handler", "The handler %s does not exist any more, so each attempt will fail.",
 			handler->signature);
 	else if (!OidIsValid(get_role_oid(handler->role, true)))

@@ -9,10 +9,24 @@ CREATE FUNCTION jobq._register_database()
 COMMENT ON FUNCTION jobq._register_database IS
 'Internal: registers this database with the launcher. CREATE EXTENSION calls it.';
 
-REVOKE ALL ON SCHEMA jobq FROM PUBLIC;
-REVOKE ALL ON ALL TABLES IN SCHEMA jobq FROM PUBLIC;
-REVOKE ALL ON ALL SEQUENCES IN SCHEMA jobq FROM PUBLIC;
-REVOKE ALL ON ALL ROUTINES IN SCHEMA jobq FROM PUBLIC;
+-- ALTER DEFAULT PRIVILEGES is meant for the objects of the application. Here it would let a role
+-- read the jobs of all queues, and choose the roles that handlers run as.
+DO $do$
+DECLARE
+	role text;
+	objects text;
+BEGIN
+	FOR role IN SELECT 'PUBLIC' UNION SELECT a.grantee::regrole::text
+		FROM pg_default_acl d, aclexplode(d.defaclacl) a
+		WHERE pg_get_userbyid(d.defaclrole) = current_user AND a.grantee NOT IN (0, d.defaclrole)
+	LOOP
+		FOREACH objects IN ARRAY '{"", ALL TABLES IN, ALL SEQUENCES IN, ALL ROUTINES IN}'::text[]
+		LOOP
+			EXECUTE format('REVOKE ALL ON %s SCHEMA jobq FROM %s', objects, role);
+		END LOOP;
+	END LOOP;
+END
+$do$;
 
 -- The owner of the database administers jobq, and can dump it. So no function may do more for its
 -- caller than this role may do. The owner passes these privileges on (src/admin/owner_grants.c).
@@ -40,13 +54,14 @@ GRANT USAGE ON SCHEMA jobq TO pg_monitor;
 GRANT SELECT ON jobq.queues, jobq.jobs, jobq.dependencies, jobq.groups, jobq.biggest_groups,
 	jobq.blocked_groups, jobq.handlers, jobq.workers, jobq.dead_letters, jobq.schedules,
 	jobq.schedule_runs, jobq.steps, jobq.signals, jobq.grants TO pg_monitor;
-GRANT EXECUTE ON FUNCTION jobq.clock, jobq.job, jobq.list_jobs, jobq.search, jobq.list_errors,
+GRANT EXECUTE ON FUNCTION jobq.job, jobq.list_jobs, jobq.search, jobq.list_errors,
 	jobq.list_groups, jobq.metrics, jobq.queue_metrics, jobq.database_metrics, jobq.queue_rates,
 	jobq.queue_flow, jobq.events, jobq.explain_job, jobq.job_reasons, jobq.queue_reasons,
 	jobq.problems, jobq.outbox_metrics TO pg_monitor;
 -- The views call these functions with the privileges of the current user.
 GRANT EXECUTE ON FUNCTION jobq._may_read, jobq._may_see, jobq._queue_counts, jobq._joining,
-	jobq._lease_end, jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts TO pg_monitor;
+	jobq._lease_end, jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts, jobq.clock
+	TO pg_monitor, pg_read_all_data;
 
 -- An index and views call these functions for every role. The first one reads nothing, and the
 -- second one only says what the role itself may do.

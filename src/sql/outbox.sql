@@ -159,11 +159,12 @@ CREATE TRIGGER receive_job BEFORE INSERT ON jobq.outbox
 	FOR EACH ROW EXECUTE FUNCTION jobq._receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_job;
 CREATE TRIGGER receive_change BEFORE UPDATE OR DELETE ON jobq.outbox
-	FOR EACH ROW EXECUTE FUNCTION jobq._receive_job();
-ALTER TABLE jobq.outbox ENABLE REPLICA TRIGGER receive_change;
+	FOR EACH ROW WHEN (current_setting('session_replication_role') = 'replica')
+	EXECUTE FUNCTION jobq._receive_job();
+ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_change;
 CREATE TRIGGER receive_truncate BEFORE TRUNCATE ON jobq.outbox
 	EXECUTE FUNCTION jobq._receive_job();
-ALTER TABLE jobq.outbox ENABLE REPLICA TRIGGER receive_truncate;
+ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_truncate;
 
 -- A subscription applies the changes of those tables that the publication had when the subscription
 -- was created or refreshed.

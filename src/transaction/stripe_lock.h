@@ -53,7 +53,13 @@ stripe_has(const StripeSet *set, int stripe)
 extern void stripes_lock(StripeKind kind, int32 queue_id, const StripeSet *exclusive,
 						 const StripeSet *shared);
 
-/* Unlocks the same stripes before the transaction ends. */
+/*
+ * Does the same for stripes of the groups of a queue. *locked counts those of the transaction. If
+ * it has many, it takes one lock for all stripes of each further queue instead.
+ */
+extern void stripes_lock_groups(int32 queue_id, const StripeSet *stripes, int *locked);
+
+/* Unlocks the stripes of stripes_lock() before the transaction ends. */
 extern void stripes_unlock(StripeKind kind, int32 queue_id, const StripeSet *exclusive,
 						   const StripeSet *shared);
 

@@ -1,0 +1,20 @@
+# Two migrations grant privileges and set dead letter queues, in opposite orders. They take turns.
+
+setup { SELECT count(jobq.create_queue(name)) FROM unnest('{b,dead}'::text[]) name; }
+teardown { SELECT count(jobq.drop_queue(name)) FROM unnest('{a,b,dead}'::text[]) name; }
+
+session s1
+setup        { BEGIN; }
+step route1  { SELECT jobq.create_queue('a', dead_letter_queue => 'dead'); }
+step grant1  { SELECT jobq.grant_queue('a', 'pg_monitor', '{enqueue}'); }
+step commit1 { COMMIT; }
+
+session s2
+setup        { BEGIN; }
+step grant2  { SELECT jobq.grant_queue('b', 'pg_monitor', '{enqueue}'); }
+step route2  { SELECT jobq.alter_queue('b', dead_letter_queue => 'dead'); }
+step commit2 { COMMIT; }
+step verify  { SELECT * FROM jobq.verify(); }
+
+permutation route1 grant2 grant1 commit1 route2 commit2 verify
+permutation grant2 route1 route2 commit2 grant1 commit1 verify
