@@ -47,7 +47,7 @@ typedef enum JobqLane
 	LANE_BULK = 3,     /* groups with a long backlog (isolate_above) */
 	LANE_SUSPECT = 4,  /* suspects */
 	LANE_SUSPECT_GROUP = 5, /* groups whose first job is a suspect */
-	NUM_LANES /* src/sql/restore.sql also has this limit */
+	NUM_LANES               /* src/sql/restore.sql also has this limit */
 } JobqLane;
 
 static inline bool

@@ -18,7 +18,6 @@
 #include "catalog/pg_trigger.h"
 #include "commands/extension.h"
 #include "nodes/makefuncs.h"
-#include "tcop/utility.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 
@@ -27,7 +26,6 @@
 #include "cache/spi.h"
 #include "store/store.h"
 
-static ProcessUtility_hook_type next_utility_hook;
 static object_access_hook_type next_access_hook;
 
 static int utility_depth = 0; /* number of utility statements that are running */
@@ -194,14 +192,11 @@ enables_triggers(const AlterTableStmt *statement)
  * ordinary ones, so this undoes that after the statement.
  */
 static void
-keep_triggers_always(const AlterTableStmt *statement)
+keep_triggers_always(Oid relid)
 {
-	Oid relid = RangeVarGetRelid(statement->relation, NoLock, true);
 	SpiScope scope;
 	char *sql;
 
-	if (!is_guarded(relid))
-		return;
 	sql =
 		psprintf("DO $$DECLARE t record; BEGIN FOR t IN SELECT g.tgrelid::regclass AS rel, g.tgname"
 				 " FROM pg_trigger g JOIN pg_proc p ON p.oid = g.tgfoid WHERE g.tgrelid = %u"
@@ -215,26 +210,29 @@ keep_triggers_always(const AlterTableStmt *statement)
 	spi_end(&scope);
 }
 
-static void
-utility_hook(PlannedStmt *statement, const char *text, bool read_only,
-			 ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
-			 DestReceiver *dest, QueryCompletion *completion)
+/*
+ * Called before each utility statement. Raises 0A000 if it is refused. The result is for
+ * table_guard_end(), since the statement itself may be freed by then.
+ */
+Oid
+table_guard_begin(Node *statement)
 {
-	check_statement(statement->utilityStmt);
+	Oid relid = InvalidOid;
+
+	check_statement(statement);
+	if (IsA(statement, AlterTableStmt) && enables_triggers((AlterTableStmt *) statement))
+		relid = RangeVarGetRelid(((AlterTableStmt *) statement)->relation, NoLock, true);
 	utility_depth++;
-	PG_TRY();
-	{
-		(next_utility_hook ? next_utility_hook : standard_ProcessUtility)(
-			statement, text, read_only, context, params, environment, dest, completion);
-	}
-	PG_FINALLY();
-	{
-		utility_depth--;
-	}
-	PG_END_TRY();
-	if (IsA(statement->utilityStmt, AlterTableStmt) &&
-		enables_triggers((AlterTableStmt *) statement->utilityStmt))
-		keep_triggers_always((AlterTableStmt *) statement->utilityStmt);
+	return relid;
+}
+
+/* Called after the statement. If it has failed, the argument is InvalidOid. */
+void
+table_guard_end(Oid relid)
+{
+	utility_depth--;
+	if (is_guarded(relid))
+		keep_triggers_always(relid);
 }
 
 /*
@@ -299,12 +297,10 @@ access_hook(ObjectAccessType access, Oid catalog, Oid object, int column, void *
 		check_rewrite(object);
 }
 
-/* Installs the hooks. Called once, from _PG_init. */
+/* Installs the hook for changes of objects. Called once, from _PG_init. */
 void
 table_guard_init(void)
 {
-	next_utility_hook = ProcessUtility_hook;
-	ProcessUtility_hook = utility_hook;
 	next_access_hook = object_access_hook;
 	object_access_hook = access_hook;
 }

@@ -2,6 +2,12 @@
 #ifndef JOBQ_TABLE_GUARD_H
 #define JOBQ_TABLE_GUARD_H
 
+#include "postgres.h"
+
+#include "nodes/nodes.h"
+
 extern void table_guard_init(void);
+extern Oid table_guard_begin(Node *statement);
+extern void table_guard_end(Oid relid);
 
 #endif
