@@ -16,7 +16,9 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "miscadmin.h"
 
+#include "background/handler_run.h"
 #include "base/background_worker.h"
 #include "cache/installation.h"
 #include "commit.h"
@@ -88,10 +90,8 @@ forget_notes(void)
 }
 
 static void
-xact_callback(XactEvent event, void *arg)
+carry_out_notes(XactEvent event)
 {
-	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
-		background_worker_become_self();
 	if (!xact_used)
 	{
 		/*
@@ -129,6 +129,16 @@ xact_callback(XactEvent event, void *arg)
 		default:
 			break;
 	}
+}
+
+static void
+xact_callback(XactEvent event, void *arg)
+{
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
+		background_worker_become_self();
+	carry_out_notes(event);
+	if (IsBackgroundWorker)
+		handler_run_set_committing(event == XACT_EVENT_PRE_COMMIT);
 }
 
 static void

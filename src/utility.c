@@ -7,8 +7,12 @@
  */
 #include "postgres.h"
 
+#include "catalog/pg_authid.h"
+#include "commands/extension.h"
+#include "miscadmin.h"
 #include "tcop/utility.h"
 
+#include "admin/function_renames.h"
 #include "admin/owner_grants.h"
 #include "admin/table_guard.h"
 #include "background/database_commands.h"
@@ -17,6 +21,19 @@
 
 static ProcessUtility_hook_type next_hook = NULL;
 
+/*
+ * Returns true for a statement of the extension's scripts that another superuser than the bootstrap
+ * superuser runs. The owner of jobq's objects can make each role run its code. So they must not
+ * belong to a role that may later lose SUPERUSER, or whose objects may be reassigned.
+ */
+static bool
+needs_bootstrap_superuser(void)
+{
+	return creating_extension && !IsBinaryUpgrade && GetUserId() != BOOTSTRAP_SUPERUSERID &&
+		   superuser() && superuser_arg(BOOTSTRAP_SUPERUSERID) &&
+		   CurrentExtensionObject == get_extension_oid("jobq", true);
+}
+
 static void
 process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 				ProcessUtilityContext context, ParamListInfo params, QueryEnvironment *environment,
@@ -24,10 +41,25 @@ process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 {
 	Oid dropped;
 	Oid guarded;
+	List *functions;
 
+	if (needs_bootstrap_superuser())
+	{
+		Oid user;
+		int security;
+
+		/* After an error, the end of the transaction or subtransaction restores the user. */
+		GetUserIdAndSecContext(&user, &security);
+		SetUserIdAndSecContext(BOOTSTRAP_SUPERUSERID, security | SECURITY_LOCAL_USERID_CHANGE);
+		process_utility(planned, sql, read_only_tree, context, params, environment, dest,
+						completion);
+		SetUserIdAndSecContext(user, security);
+		return;
+	}
 	if (owner_grants_execute(planned->utilityStmt))
 		return;
 	dropped = database_commands_prepare(planned->utilityStmt, context == PROCESS_UTILITY_TOPLEVEL);
+	functions = function_renames_prepare(planned->utilityStmt);
 	guarded = table_guard_begin(planned->utilityStmt);
 	PG_TRY();
 	{
@@ -41,6 +73,7 @@ process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 	}
 	PG_END_TRY();
 	table_guard_end(guarded);
+	function_renames_follow(functions);
 	/* The files of the database are gone, so not even a rollback brings it back. */
 	if (OidIsValid(dropped))
 		shmem_db_free(dropped);

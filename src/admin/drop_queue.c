@@ -33,6 +33,7 @@
 #include "jobs/dependency.h"
 #include "jobs/group_lease.h"
 #include "jobs/transition.h"
+#include "shmem/executor_slots.h"
 #include "store/store.h"
 #include "transaction/wake.h"
 #include "transaction/queue_drop.h"
@@ -226,9 +227,18 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
 	while (n < max && store_heap_next(scan, slot))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (DatumGetInt32(slot_value(slot, column)) == id &&
-			(store_delete(table, &slot->tts_tid, wait) == TM_Ok || wait))
+		if (DatumGetInt32(slot_value(slot, column)) != id)
+			continue;
+		if (store_delete(table, &slot->tts_tid, false) == TM_Ok)
 			n++;
+		else if (wait)
+		{
+			/* A handler may have locked its lease, for example with progress(). */
+			if (which == TABLE_LEASE)
+				executor_slot_cancel_queue(MyDatabaseId, id);
+			(void) store_delete(table, &slot->tts_tid, true);
+			n++;
+		}
 	}
 	store_heap_end(scan);
 	ExecDropSingleTupleTableSlot(slot);
@@ -320,7 +330,8 @@ delete_everything(QueueInfo *queue)
 /*
  * drop_queue(name, force): drops a queue and its history. Raises an error if the queue has jobs or
  * dead letters, or if a schedule enqueues to it. With force, deletes these as well. Workers that
- * still run a job of the queue then get JQ001. Also removes the grants on the queue.
+ * still run a job of the queue then get JQ001, and handlers are interrupted. Also removes the
+ * grants on the queue.
  *
  * Errors: 42501, 42704 queue; 22004; 55006 it has jobs; 2BP01 a schedule enqueues to it, or, even
  * with force, another queue sends its dead letters there.

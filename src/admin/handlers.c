@@ -24,6 +24,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/guc.h"
+#include "base/role_session.h"
 #include "cache/handler_cache.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -114,6 +115,7 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 	given = text_to_cstring(check_text(PG_GETARG_TEXT_PP(1), "handler", 1024));
 	function = find_named(given);
 	(void) handler_check(function, GetUserId(), given);
+	role_session_check_access(GetUserId());
 	signature = format_procedure_qualified(function);
 
 	xact_call_begin(db);

@@ -30,6 +30,7 @@
 #include "admin/queues.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/role_session.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -290,7 +291,7 @@ insert_queue(const text *name, const char *owner, const QueueSettings *settings,
 /*
  * Raises 42501 if the backoff function must not run with the privileges of the queue's owner,
  * because its own owner or the current user does not have them. The owner of the database has all
- * privileges on the queue, but not those of the role that owns it.
+ * privileges on the queue, but not those of the role that owns it. That role also needs CONNECT.
  */
 static void
 check_backoff_function(const QueueSettings *settings, const char *queue_owner)
@@ -308,6 +309,7 @@ check_backoff_function(const QueueSettings *settings, const char *queue_owner)
 				 errhint("Call jobq.alter_queue() as that role.")));
 	signature = TextDatumGetCString(settings->value[SETTING_BACKOFF_FUNCTION]);
 	function_check_owner(function_by_signature(signature, false), role);
+	role_session_check_access(role);
 }
 
 /* Raises 42501 if the current user may not give a queue these settings. */

@@ -19,8 +19,13 @@
 #include "storage/lock.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/timestamp.h"
 
 #include "background/databases.h"
+
+/* The databases that allowed no connections at the last databases_list(), and the time of that. */
+static List *closed = NIL;
+static TimestampTz listed_at = 0;
 
 /* Returns all databases, in TopMemoryContext. The caller frees them with list_free_deep(). */
 List *
@@ -36,6 +41,9 @@ databases_list(void)
 	pgstat_report_activity(STATE_RUNNING, "list databases");
 	StartTransactionCommand();
 	(void) GetTransactionSnapshot();
+	list_free(closed);
+	closed = NIL;
+	listed_at = GetCurrentTimestamp();
 	rel = table_open(DatabaseRelationId, AccessShareLock);
 	scan = table_beginscan_catalog(rel, 0, NULL);
 	while (HeapTupleIsValid(tuple = heap_getnext(scan, ForwardScanDirection)))
@@ -51,6 +59,8 @@ databases_list(void)
 		database->open = form->datallowconn;
 		database->template = form->datistemplate;
 		databases = lappend(databases, database);
+		if (!database->open)
+			closed = lappend_oid(closed, database->oid);
 	}
 	table_endscan(scan);
 	table_close(rel, AccessShareLock);
@@ -95,15 +105,19 @@ is_locked(Oid oid)
 DatabaseState
 database_state(Oid oid)
 {
+	int64 age = GetCurrentTimestamp() - listed_at;
 	List *databases;
 	Database *database;
-	bool open;
+	DatabaseState state;
 
+	/* The launcher asks about each closed database again and again. One list answers for all. */
+	if (age >= 0 && age < DATABASE_CLOSED_PAUSE / 2 && list_member_oid(closed, oid))
+		return DATABASE_CLOSED;
 	if (is_locked(oid))
 		return DATABASE_LOCKED;
 	databases = databases_list();
 	database = databases_find(databases, oid);
-	open = database && database->open;
+	state = database == NULL ? DATABASE_GONE : database->open ? DATABASE_OPEN : DATABASE_CLOSED;
 	list_free_deep(databases);
-	return open ? DATABASE_OPEN : DATABASE_CLOSED;
+	return state;
 }

@@ -8,6 +8,8 @@
 
 /* How long the launcher waits before it looks at a locked database again, in microseconds. */
 #define DATABASE_LOCKED_PAUSE (200 * 1000)
+/* The same for a closed one. Nothing reports its opening, which can be an UPDATE of pg_database. */
+#define DATABASE_CLOSED_PAUSE (1000 * 1000)
 
 typedef struct Database
 {
@@ -20,7 +22,8 @@ typedef enum DatabaseState
 {
 	DATABASE_OPEN,
 	DATABASE_LOCKED, /* a session is dropping, copying, renaming or moving it */
-	DATABASE_CLOSED  /* it allows no connections, or does not exist */
+	DATABASE_CLOSED, /* it allows no connections */
+	DATABASE_GONE
 } DatabaseState;
 
 extern List *databases_list(void);

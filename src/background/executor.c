@@ -156,11 +156,7 @@ sleep_for(long ms)
 	ResetLatch(MyLatch);
 	QueryCancelPending = false; /* the cancel was meant for a handler that has ended */
 	CHECK_FOR_INTERRUPTS();
-	if (ConfigReloadPending)
-	{
-		ConfigReloadPending = false;
-		ProcessConfigFile(PGC_SIGHUP);
-	}
+	background_worker_reload();
 }
 
 /*
@@ -557,6 +553,7 @@ run_jobs(QueueSlot *slot)
 		if (d->handler)
 			executor_slot_leave_handler(my_slot);
 		pace_note_run(slot->queue_id, began);
+		background_worker_reload();
 	}
 	/* the process must exit: release the jobs that have not run */
 	for (int i = 0; i < n; i++)
@@ -600,9 +597,7 @@ visit_queues(void)
 		if (!may_have_work(slot) || !executor_share_take_queue(my_slot, slot))
 			continue;
 		db->last_queue = slot - jobq_queues;
-		handler_run_watch(true);
 		worked = run_jobs(slot);
-		handler_run_watch(false);
 		executor_slot_leave_queue(my_slot);
 		if (worked)
 			break;
@@ -657,6 +652,7 @@ jobq_executor_main(Datum arg)
 	before_shmem_exit(executor_exit, (Datum) 0);
 	handler_run_init(&jobq_executors[my_slot]);
 	role_session_connect(NULL, 0);
+	handler_run_watch(true);
 
 	batch_context =
 		AllocSetContextCreate(TopMemoryContext, "jobq claimed jobs", ALLOCSET_DEFAULT_SIZES);
@@ -703,7 +699,9 @@ jobq_executor_main(Datum arg)
 			break;
 		pgstat_report_activity(STATE_IDLE, NULL);
 		(void) pgstat_report_stat(true);
+		handler_run_watch(false);
 		sleep_for(left / 1000 + 1);
+		handler_run_watch(true);
 		pg_atomic_write_u32(idle, 0);
 	}
 	proc_exit(0);

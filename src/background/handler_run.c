@@ -18,6 +18,9 @@
  * query. A handler can catch that error and continue. Each tick then cancels it again, and in the
  * end the process exits.
  *
+ * A commit that waits for a synchronous standby is not cancelled, because other sessions would then
+ * see what a failover can still lose. Only SIGTERM ends that wait, and the process with it.
+ *
  * After a run, handler_run_reset() removes what the handler has left in the session.
  *
  *-------------------------------------------------------------------------
@@ -68,6 +71,7 @@ static volatile sig_atomic_t terminated = false; /* the process has received SIG
 static volatile TimestampTz terminated_at = 0;
 static volatile sig_atomic_t by_handler = false; /* the SIGTERM came from the handler that runs */
 static volatile sig_atomic_t running = false;
+static volatile sig_atomic_t committing = false; /* the transaction can no longer be cancelled */
 static volatile sig_atomic_t interrupted = HANDLER_RAN; /* a HandlerInterrupt */
 static volatile TimestampTz deadline = 0;
 static volatile int ticks_too_late = 0; /* since the run, or the process, had to end */
@@ -135,11 +139,13 @@ tick(void)
 		interrupted = reason_to_interrupt(now);
 		ticks_too_late = 0;
 	}
+	if (committing && !(terminated && must_interrupt(now)))
+		return;
 	if (running ? interrupted == HANDLER_RAN : !must_interrupt(now))
 		return;
 	if (ticks_too_late++ > TICKS_TO_EXIT)
 		ProcDiePending = true;
-	else if (!running)
+	else if (!running || committing)
 		return;
 	QueryCancelPending = true;
 	InterruptPending = true;
@@ -159,7 +165,10 @@ handler_run_init(ExecutorSlot *slot)
 	pqsignal(SIGINT, StatementCancelHandler);
 }
 
-/* Starts or stops the timer. It does not tick in an idle process, to save wake-ups. */
+/*
+ * Starts or stops the timer. Without it, SIGTERM ends no wait for a lock or a standby. So it stops
+ * only while the process is idle, to save wake-ups.
+ */
 void
 handler_run_watch(bool on)
 {
@@ -168,6 +177,20 @@ handler_run_watch(bool on)
 		enable_timeout_every(timer, GetCurrentTimestamp() + TICK_MS * 1000, TICK_MS);
 	else
 		disable_timeout(timer, false);
+}
+
+/*
+ * commit.c calls this function with true when a transaction has done all its work and is about to
+ * commit, and with false when it has ended. With true, raises the error of a pending interrupt.
+ */
+void
+handler_run_set_committing(bool on)
+{
+	if (my_slot == NULL)
+		return;
+	committing = on;
+	if (on)
+		CHECK_FOR_INTERRUPTS();
 }
 
 /* Converts the value that a handler returned to the result of its job. NULL: no result. */

@@ -22,6 +22,7 @@ typedef enum HandlerInterrupt
 
 extern void handler_run_init(ExecutorSlot *slot);
 extern void handler_run_watch(bool on);
+extern void handler_run_set_committing(bool on);
 extern bool handler_run_stopping(void);
 extern bool handler_run_fits(const Handler *handler);
 extern bool handler_run_start_session(const Handler *handler);

@@ -88,7 +88,7 @@ launcher_exit(int code, Datum arg)
 	SpinLockRelease(&jobq_shared->launcher_mutex);
 }
 
-/* Notes that every database needs a probe, except templates and those without connections. */
+/* Notes that every database needs a probe, except templates. */
 static void
 list_probes(void)
 {
@@ -101,7 +101,7 @@ list_probes(void)
 		Database *database = lfirst(lc);
 		Probe *probe;
 
-		if (!database->open || database->template)
+		if (database->template)
 			continue;
 		probe = palloc0(sizeof(Probe));
 		probe->db_oid = database->oid;
@@ -347,13 +347,15 @@ start_probes(void)
 		if (find_child(probe->db_oid))
 			continue;
 		state = database_state(probe->db_oid);
-		if (has_scheduler(probe->db_oid) || state == DATABASE_CLOSED)
+		if (has_scheduler(probe->db_oid) || state == DATABASE_GONE)
 		{
 			probes = foreach_delete_current (probes, lc);
 			pfree(probe);
 		}
 		else if (state == DATABASE_LOCKED)
 			next = Min(next, clock_now() + DATABASE_LOCKED_PAUSE);
+		else if (state == DATABASE_CLOSED)
+			next = Min(next, clock_now() + DATABASE_CLOSED_PAUSE);
 		else if (probe->not_before > clock_now())
 			next = Min(next, probe->not_before);
 		else if (!start_child(probe->db_oid, index))
@@ -379,7 +381,7 @@ earliest_start(DbSlot *db)
 	return db->last_start > clock_now() ? DT_NOBEGIN : db->last_start + pause;
 }
 
-/* Delays the scheduler of a database that allows no connections. Returns the new start time. */
+/* Delays the scheduler of a database that was dropped. Returns the new start time. */
 static TimestampTz
 postpone(DbSlot *db)
 {
@@ -456,8 +458,10 @@ start_wanted(void)
 		DatabaseState state = database_state(db_oid);
 		TimestampTz again = DT_NOEND;
 
-		if (state == DATABASE_CLOSED)
+		if (state == DATABASE_GONE)
 			again = postpone(db);
+		else if (state == DATABASE_CLOSED)
+			again = now + DATABASE_CLOSED_PAUSE;
 		else if (state == DATABASE_LOCKED)
 			again = now + DATABASE_LOCKED_PAUSE;
 		else if (!start_child(db_oid, -1))
@@ -533,11 +537,7 @@ jobq_launcher_main(Datum arg)
 			proc_exit(1);
 		}
 		CHECK_FOR_INTERRUPTS();
-		if (ConfigReloadPending)
-		{
-			ConfigReloadPending = false;
-			ProcessConfigFile(PGC_SIGHUP);
-		}
+		background_worker_reload();
 		next = check_databases();
 		now = clock_now();
 		if (!TIMESTAMP_IS_NOEND(next))

@@ -333,11 +333,7 @@ sleep_until(TimestampTz next)
 	}
 	ResetLatch(MyLatch);
 	check_for_end();
-	if (ConfigReloadPending)
-	{
-		ConfigReloadPending = false;
-		ProcessConfigFile(PGC_SIGHUP);
-	}
+	background_worker_reload();
 }
 
 /*

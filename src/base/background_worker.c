@@ -10,6 +10,7 @@
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
+#include "postmaster/interrupt.h"
 #include "utils/guc.h"
 
 #include "base/background_worker.h"
@@ -75,6 +76,16 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 	BackgroundWorkerUnblockSignals();
 	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
 	background_worker_fix_settings(settings, n);
+}
+
+/* Reads the configuration files again if SIGHUP has arrived. Call it outside of a transaction. */
+void
+background_worker_reload(void)
+{
+	if (!ConfigReloadPending)
+		return;
+	ConfigReloadPending = false;
+	ProcessConfigFile(PGC_SIGHUP);
 }
 
 /* Starts a transaction for jobq's own work, whatever the settings say about new transactions. */

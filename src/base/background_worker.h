@@ -18,6 +18,7 @@ extern bool background_worker_start(const char *kind, Oid db_oid, int number,
 									BackgroundWorkerHandle **handle);
 extern void background_worker_connect(const BackgroundWorkerSetting *settings, int n);
 extern void background_worker_fix_settings(const BackgroundWorkerSetting *settings, int n);
+extern void background_worker_reload(void);
 extern void background_worker_begin(void);
 extern void background_worker_become(Oid role, int context);
 extern void background_worker_become_self(void);

@@ -147,23 +147,13 @@ role_session_start(Oid role)
 }
 
 /*
- * Raises 42501 if the role can log in, but not to this database. A role without LOGIN is only ever
- * reached by SET ROLE, for which it needs no CONNECT.
+ * Raises 42501 if the role has no CONNECT on this database. LOGIN does not matter: a role for jobs
+ * often has none, and neither has a role that an administrator has locked out.
  */
 void
 role_session_check_access(Oid role)
 {
-	HeapTuple tuple;
-	bool login;
-
-	if (may_connect_compat(role))
-		return;
-	tuple = SearchSysCache1(AUTHOID, ObjectIdGetDatum(role));
-	if (!HeapTupleIsValid(tuple))
-		return;
-	login = ((Form_pg_authid) GETSTRUCT(tuple))->rolcanlogin;
-	ReleaseSysCache(tuple);
-	if (login)
+	if (!may_connect_compat(role))
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("role \"%s\" may not connect to this database",
 							   GetUserNameFromId(role, false)),

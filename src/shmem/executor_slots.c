@@ -289,6 +289,21 @@ executor_slot_cancel(Oid db_oid, int64 job_id)
 	LWLockRelease(&jobq_shared->executor_lock);
 }
 
+/* Does the same for all jobs of a queue, except the one that this process runs. */
+void
+executor_slot_cancel_queue(Oid db_oid, int32 queue_id)
+{
+	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
+	for (int i = 0; i < jobq_max_executors; i++)
+	{
+		ExecutorSlot *e = &jobq_executors[i];
+
+		if (e != my_slot && e->db_oid == db_oid && e->queue_id == queue_id)
+			e->cancel = true;
+	}
+	LWLockRelease(&jobq_shared->executor_lock);
+}
+
 /* Returns true if the executor that marks its leases with this key still exists. */
 bool
 executor_slot_has_key(int64 key)

@@ -38,6 +38,7 @@ extern struct varlena *executor_slot_progress(int64 job_id, int64 token);
 extern bool executor_slot_is_mine(void);
 extern int executor_slot_executing(Oid db_oid, int32 queue_id);
 extern void executor_slot_cancel(Oid db_oid, int64 job_id);
+extern void executor_slot_cancel_queue(Oid db_oid, int32 queue_id);
 extern bool executor_slot_has_key(int64 key);
 extern bool executor_slot_want(DbSlot *db);
 extern bool executor_slot_clear_want(DbSlot *db);

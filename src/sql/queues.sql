@@ -85,8 +85,8 @@ COMMENT ON FUNCTION jobq.drop_queue IS
 'Removes a queue and its history.
 Without force, the call fails if the queue has jobs or dead letters, or if a schedule enqueues to
 it. With force, it deletes these as well, and workers that still run a job of the queue get JQ001.
-The call waits for transactions that have locked jobs of the queue. It also removes the grants on
-the queue.
+Handlers are interrupted. The call waits for other transactions that have locked jobs of the queue.
+It also removes the grants on the queue.
 Errors: 42704 if the queue does not exist, 55006 if it has jobs, 2BP01 if a schedule enqueues to it,
 or, even with force, if another queue sends its dead letters here, 22004 if an argument is NULL.';
 

@@ -13,14 +13,16 @@ COMMENT ON TABLE jobq.restore_warning IS
 
 CREATE FUNCTION jobq._may_become(role text) RETURNS boolean LANGUAGE sql STABLE
 BEGIN ATOMIC
-	SELECT has_table_privilege('jobq.handler'::regclass, 'UPDATE') OR EXISTS (
+	SELECT pg_has_role(c.relowner, 'USAGE') OR EXISTS (
 		SELECT FROM pg_roles r
 		WHERE r.rolname::text = role AND pg_has_role(r.oid,
 			CASE WHEN current_setting('server_version_num')::int >= 160000
-				THEN 'SET' ELSE 'MEMBER' END));
+				THEN 'SET' ELSE 'MEMBER' END))
+	FROM pg_class c WHERE c.oid = 'jobq.handler'::regclass;
 END;
 COMMENT ON FUNCTION jobq._may_become IS
-'Internal: returns whether the current user can become the role, or can change the tables anyway.';
+'Internal: returns whether the current user can become the role, or owns the tables. With NULL, only
+the latter counts.';
 
 CREATE FUNCTION jobq._restore_handler() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -56,6 +58,7 @@ COMMENT ON FUNCTION jobq._restore_queue IS
 'Internal: the trigger that keeps a restored backoff function from running as another role.';
 
 -- Triggers can be switched off, for example with session_replication_role. The constraints cannot.
+-- They also hold for an UPDATE, which the members of pg_write_all_data may run.
 CREATE TRIGGER restore BEFORE INSERT ON jobq.handler FOR EACH ROW
 	WHEN (NEW.confirmed AND NOT jobq._may_become(NEW.role))
 	EXECUTE FUNCTION jobq._restore_handler();
@@ -68,11 +71,11 @@ ALTER TABLE jobq.queue ENABLE ALWAYS TRIGGER restore,
 	ADD CONSTRAINT own_role CHECK (backoff_function IS NULL OR jobq._may_become(owner));
 
 -- The C code uses these values as positions in arrays, so a restore must not choose them freely.
--- A user who can change the tables anyway can also restore a damaged one, to repair it.
+-- The owner of the tables can also restore a damaged one, to repair it.
 ALTER TABLE jobq.ready ADD CONSTRAINT well_formed CHECK (
-	lane BETWEEN 0 AND 5 OR has_table_privilege('jobq.ready'::regclass, 'UPDATE'));
+	lane BETWEEN 0 AND 5 OR jobq._may_become(NULL));
 ALTER TABLE jobq.lease ADD CONSTRAINT well_formed CHECK (
 	lane BETWEEN 0 AND 5
 		AND cardinality(job_tids) = cardinality(job_ids)
 		AND cardinality(attempts) = cardinality(job_ids)
-	OR has_table_privilege('jobq.lease'::regclass, 'UPDATE'));
+	OR jobq._may_become(NULL));

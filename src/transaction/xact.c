@@ -522,7 +522,10 @@ apply_all(void)
 
 	for (int i = 0; i < xact_queues.n; i++)
 		if (QUEUE(i)->dropped)
+		{
 			shmem_queue_free(MyDatabaseId, QUEUE(i)->queue_id);
+			executor_slot_cancel_queue(MyDatabaseId, QUEUE(i)->queue_id);
+		}
 	wake = apply_queues(GetTopFullTransactionIdIfAny());
 	/*
 	 * This comes before the tickets are announced. A claim skips jobs with too many rolled back
@@ -667,6 +670,9 @@ xact_aborted(void)
 {
 	if (db)
 		undo_claims(0, 0);
+	/* A dropped extension may be back now, and the new one has cleared the times in its slot. */
+	if (OidIsValid(register_ext) && db)
+		shmem_wake_scheduler(db);
 	forget_all();
 }
 

@@ -84,9 +84,14 @@ subtest 'settings' => sub {
 
 subtest 'CONNECT' => sub {
 	role('banned', 'LOGIN');
+	is(in_handler('plain', 'SELECT 1'), '1', 'a role needs no LOGIN');
 	sql('REVOKE CONNECT ON DATABASE postgres FROM PUBLIC');
 	both_like('banned', 'SELECT 1', qr/may not connect to this database/, 'a role that is locked out');
-	is(in_handler('plain', 'SELECT 1'), '1', 'a role without LOGIN needs none');
+	sql('ALTER ROLE banned NOLOGIN');
+	both_like('banned', 'SELECT 1', qr/may not connect to this database/, 'also without LOGIN');
+	like((sqlstate_of($node, "SET ROLE banned; SELECT jobq.$_"))[1], qr/may not connect to this database/, "$_ is refused")
+	  for q{set_handler('banned', 'run')}, q{alter_queue('banned.backoff', backoff_function => 'pause')};
+	sql('GRANT CONNECT ON DATABASE postgres TO PUBLIC');
 };
 
 subtest 'libraries' => sub {

@@ -135,7 +135,7 @@ subtest 'attacks' => sub {
 	# It can drop each function in the schema public, and create its own.
 	sql(q{CREATE FUNCTION trusted(jsonb) RETURNS void LANGUAGE sql AS '';
 		SELECT jobq.create_queue('root', max_attempts => 1), jobq.set_handler('root', 'trusted')}, 'shop');
-	as_owner('shop', q{ALTER SCHEMA public RENAME TO old; CREATE SCHEMA public; CREATE TABLE bait ();
+	as_owner('shop', q{DROP FUNCTION trusted; CREATE TABLE bait ();
 		CREATE FUNCTION rise() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN ALTER ROLE owner SUPERUSER; RETURN NEW; END';
 		CREATE CONSTRAINT TRIGGER late AFTER INSERT ON bait INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION rise();
 		CREATE FUNCTION trusted(jsonb) RETURNS void LANGUAGE sql SECURITY DEFINER AS 'INSERT INTO public.bait DEFAULT VALUES';
@@ -165,6 +165,31 @@ subtest 'attacks' => sub {
 		$_->close for $dropper, $caller;
 	}
 	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'owner'}), 'f', 'the owner is still no superuser');
+};
+
+subtest 'pg_write_all_data' => sub {
+	sql('CREATE ROLE admin IN ROLE pg_read_all_data, pg_write_all_data; CREATE DATABASE managed OWNER admin');
+	sql(q{CREATE EXTENSION jobq; CREATE FUNCTION pause(int, text) RETURNS interval LANGUAGE sql AS 'SELECT NULL::interval';
+		SELECT jobq.create_queue('root'), jobq.set_handler('root', 'jsonb_pretty');
+		SELECT jobq.create_queue('late'), jobq.enqueue('late');
+		SET ROLE admin; SELECT jobq.create_queue('own'), jobq.set_handler('own', 'jsonb_pretty')}, 'managed');
+	is(state_as('admin', 'managed', $_), '23514', $_)
+	  for "UPDATE jobq.handler SET role = '$super' WHERE role = 'admin'",
+	  "UPDATE jobq.handler SET search_path = 'public' WHERE role = '$super'",
+	  "UPDATE jobq.queue SET backoff = 'function', backoff_function = 'public.pause(int, text)' WHERE name = 'root'",
+	  'UPDATE jobq.ready SET lane = 32767';
+	verify_ok($node, undef, 'managed');
+};
+
+subtest 'a superuser only for the installation' => sub {
+	sql('CREATE ROLE installer SUPERUSER; CREATE DATABASE once');
+	is(sql('SET ROLE installer; BEGIN; CREATE EXTENSION jobq; SELECT current_user; COMMIT', 'once'), 'installer', 'it stays the current user');
+	sql('ALTER ROLE installer NOSUPERUSER');
+	is(sql(q{SELECT string_agg(DISTINCT classid::regclass::text, ' ') FROM pg_shdepend WHERE refobjid = 'installer'::regrole}, 'once'),
+		'pg_extension', 'it owns no object of the extension');
+	is(state_as('installer', 'once', $_), '42501', $_)
+	  for "UPDATE jobq.handler SET role = '$super'", 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER';
+	verify_ok($node, undef, 'once');
 };
 
 subtest 'pgextwlist' => sub {

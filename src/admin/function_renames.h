@@ -1,0 +1,12 @@
+/* function_renames.h: handlers and backoff functions follow a function that gets a new name */
+#ifndef JOBQ_FUNCTION_RENAMES_H
+#define JOBQ_FUNCTION_RENAMES_H
+
+#include "jobq.h"
+
+#include "nodes/pg_list.h"
+
+extern List *function_renames_prepare(Node *statement);
+extern void function_renames_follow(List *functions);
+
+#endif

@@ -1,0 +1,139 @@
+# What administrators do while handlers run: they rename functions, drop queues, reload the
+# configuration, close databases, and lose their synchronous standby.
+use strict;
+use warnings;
+
+use Jobq;
+use JobqSession;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('main', conf => <<'CONF');
+jobq.scheduler_idle_timeout = 1s
+jobq.stop_timeout = 100ms
+max_wal_senders = 2
+wal_level = replica
+CONF
+my $executors = q{pg_stat_activity WHERE backend_type = 'jobq executor'};
+my $note = q{CREATE TABLE ran (value text); CREATE FUNCTION note(jsonb) RETURNS void LANGUAGE sql AS
+	$$SELECT pg_advisory_xact_lock_shared(1); INSERT INTO ran VALUES (current_setting('work_mem'))$$};
+sql($note);
+
+# As long as this session has the advisory lock, note() waits.
+my $gate = JobqSession->new($node);
+
+sub at_gate
+{
+	return poll_until('a handler runs', "SELECT EXISTS (SELECT FROM $executors AND wait_event = 'advisory')");
+}
+
+subtest 'a function is renamed' => sub {
+	sql(q{CREATE SCHEMA app; CREATE FUNCTION one(jobq.delivery) RETURNS int LANGUAGE sql AS 'SELECT 1';
+		CREATE FUNCTION app.pause(int, text) RETURNS interval LANGUAGE sql AS $$SELECT interval '1 h'$$;
+		SELECT jobq.create_queue('renamed', max_attempts => 1, backoff => 'function', backoff_function => 'app.pause');
+		SELECT jobq.set_handler('renamed', 'one')});
+	for ('FUNCTION one RENAME TO "First"', 'ROUTINE "First" SET SCHEMA app', 'SCHEMA app RENAME TO shop')
+	{
+		like(($node->psql('postgres', "ALTER $_"))[2], qr/jobq now calls .*"First"/, "ALTER $_");
+		my $id = sql(q{SELECT jobq.enqueue('renamed')});
+		becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the handler follows');
+	}
+	is(sql(q{SELECT backoff_function FROM jobq.queues}), 'shop.pause(integer,pg_catalog.text)', 'so does the backoff function');
+	sql('BEGIN; ALTER SCHEMA shop RENAME TO never; ROLLBACK');
+	is(sql('SELECT usable FROM jobq.handlers'), 't', 'a rollback undoes it');
+	is(($node->psql('postgres', 'ALTER FUNCTION note RENAME TO x; ALTER FUNCTION x RENAME TO note'))[2], '', 'other functions');
+};
+
+subtest 'a queue is dropped' => sub {
+	for my $first ('NULL', 'jobq.extend((j).job_id, (j).token)')
+	{
+		sql(qq{CREATE OR REPLACE FUNCTION slow(j jobq.delivery) RETURNS void LANGUAGE sql AS 'SELECT $first; SELECT pg_sleep(3600)';
+			SELECT jobq.create_queue('doomed'), jobq.set_handler('doomed', 'slow', timeout => '1 day'), jobq.enqueue('doomed')});
+		my $sleeps = "EXISTS (SELECT FROM $executors AND wait_event = 'PgSleep')";
+		poll_until('the handler runs', "SELECT $sleeps");
+		sql(q{SELECT jobq.drop_queue('doomed', force => true)});
+		becomes("SELECT NOT $sleeps", "the handler is interrupted after SELECT $first");
+	}
+};
+
+subtest 'a reload' => sub {
+	$gate->query('SELECT pg_advisory_lock(1)');
+	sql(q{SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note', timeout => '1 h');
+		SELECT jobq.enqueue('work') FROM generate_series(1, 3)});
+	at_gate();
+	configure("work_mem = 7777kB\n");
+	$gate->query('SELECT pg_advisory_unlock(1)');
+	poll_until('the jobs have run', 'SELECT count(*) = 3 FROM ran');
+	is(sql(q{SELECT count(*) FROM ran WHERE value = '7777kB'}), 2, 'the next job has the new setting');
+};
+
+subtest 'a commit waits for the standby' => sub {
+	my $waits = "EXISTS (SELECT FROM $executors AND wait_event = 'SyncRep')";
+
+	$gate->query('TRUNCATE ran; SET synchronous_commit = local; SELECT pg_advisory_lock(1)');
+	my $id = sql(q{SELECT jobq.enqueue('work')});
+	at_gate();
+	configure("synchronous_standby_names = absent\n");
+	# The checkpointer publishes the setting.
+	$gate->query('CHECKPOINT; SELECT pg_advisory_unlock(1)');
+	poll_until('the commit waits', "SELECT $waits");
+	# This call interrupts the run as a timeout does, and then gives it two seconds to end.
+	is($gate->query(q{SELECT jobq.stop_handlers('0')}) > 0, 1, 'an interrupt does not end the executor');
+	is(sql("SELECT $waits, count(*) FROM ran"), 't|0', 'and nobody sees what the standby lacks');
+	configure("synchronous_standby_names = ''\n");
+	becomes("SELECT state = 'completed' FROM jobq.job($id)", 'the job completes when the wait is over');
+	$gate->close;
+};
+
+subtest 'a shutdown without the standby' => sub {
+	configure("jobq.enabled = off\n");
+	sql(q{SELECT jobq.start_handlers(), jobq.enqueue('work')});
+	$node->append_conf('postgresql.conf', "jobq.enabled = on\nsynchronous_standby_names = absent\n");
+	$node->restart;
+	poll_until('an executor waits', "SELECT EXISTS (SELECT FROM $executors AND wait_event = 'SyncRep')");
+	$node->adjust_conf('postgresql.conf', 'synchronous_standby_names', undef);
+	ok($node->stop('fast', fail_ok => 1), 'the server stops');
+	$node->start;
+	becomes('SELECT count(*) = 2 FROM ran', 'the job runs after the start');
+	verify_ok($node);
+};
+
+sql('CREATE DATABASE app');
+my $scheduler = q{EXISTS (SELECT FROM pg_stat_activity WHERE datname = 'app' AND backend_type = 'jobq scheduler')};
+sql("CREATE EXTENSION jobq; $note;" . q{SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note')}, 'app');
+
+# Checks that a job runs, without a call of jobq that would ask for a scheduler.
+sub goes_on_ok
+{
+	my $before = sql('SELECT count(*) FROM ran', 'app');
+	return becomes("SELECT count(*) > $before FROM ran", shift, db => 'app');
+}
+
+subtest 'a reinstallation that is rolled back' => sub {
+	sql(q{SELECT jobq.enqueue('work', delay => '5 s')}, 'app');
+	poll_until('the scheduler has exited', "SELECT NOT $scheduler OR now() > '" . sql(q{SELECT now() + '3 s'}) . "'");
+	sql('BEGIN; DROP EXTENSION jobq; CREATE EXTENSION jobq; ROLLBACK', 'app');
+	becomes('SELECT count(*) = 1 FROM ran', 'the delayed job runs', db => 'app');
+};
+
+subtest 'a closed database' => sub {
+	sql(q{SELECT jobq.schedule('tick', 'every 1 second', 'work')}, 'app');
+	sql('ALTER DATABASE app ALLOW_CONNECTIONS false');
+	my $since = sql('SELECT now()');
+	becomes(q{SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE datname = 'app'}, 'its processes stay away');
+	# The launcher would start the next scheduler a second after the last one.
+	poll_until('the launcher has tried', "SELECT now() > '$since'::timestamptz + '1.5 s'");
+	sql('ALTER DATABASE app ALLOW_CONNECTIONS true');
+	goes_on_ok('its schedule goes on when it is open again');
+
+	sql('ALTER DATABASE app ALLOW_CONNECTIONS false');
+	$node->restart;
+	poll_until('the launcher has listed the databases',
+		q{SELECT state = 'idle' FROM pg_stat_activity WHERE backend_type = 'jobq launcher'});
+	sql(q{UPDATE pg_database SET datallowconn = true WHERE datname = 'app'});
+	goes_on_ok('also if it was closed at the start of the server');
+	verify_ok($node, undef, 'app');
+};
+
+server_alive_ok($node);
+done_testing();
