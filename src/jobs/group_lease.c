@@ -440,8 +440,11 @@ group_lease_read_key(GroupLeaseEnd *e, TupleTableSlot *job)
 	if (e->key)
 		return;
 	datum = slot_datum(job, Anum_job_group_key, &isnull);
-	if (!isnull)
-		e->key = DatumGetTextPCopy(datum);
+	/* The row has a key, unless it comes from a damaged dump. */
+	e->key = isnull ? key_of_group(e->lease->group_id) : DatumGetTextPCopy(datum);
+	if (e->key == NULL)
+		store_damaged_job(DatumGetInt64(slot_value(job, Anum_job_id)),
+						  "is in the lease of a group, but has no group");
 }
 
 /* Notes that a job returns to its place. attempt is the number of attempts counted so far. */

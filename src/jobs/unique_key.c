@@ -269,6 +269,7 @@ unique_release(StoreTable **window, TupleTableSlot *job, TimestampTz now)
 	bool no_scope;
 	Datum until = slot_datum(job, Anum_job_unique_until, &isnull);
 	Datum started = slot_datum(job, Anum_job_unique_started, &no_scope);
+	text *key;
 
 	/*
 	 * Without a window, the key is free as soon as the index has no row with it. A job that gave up
@@ -276,9 +277,11 @@ unique_release(StoreTable **window, TupleTableSlot *job, TimestampTz now)
 	 */
 	if (isnull || DatumGetTimestampTz(until) <= now || (!no_scope && DatumGetBool(started)))
 		return;
+	key = slot_text(job, Anum_job_unique_key);
+	if (key == NULL)
+		return; /* only a row that jobq has not written has such a time without a key */
 	store_window_insert(store_open_once(window, TABLE_UNIQUE_WINDOW),
-						DatumGetInt32(slot_value(job, Anum_job_queue_id)),
-						DatumGetTextPP(slot_value(job, Anum_job_unique_key)),
+						DatumGetInt32(slot_value(job, Anum_job_queue_id)), key,
 						DatumGetInt64(slot_value(job, Anum_job_id)), DatumGetTimestampTz(until));
 	tell_scheduler(TASK_DELETE_EXPIRED_UNIQUE_KEYS, DatumGetTimestampTz(until));
 }

@@ -109,6 +109,14 @@ subtest 'restore the rows of other roles' => sub {
 	verify_ok($node, undef, 'fourth');
 };
 
+subtest 'restore rows that jobq would never write' => sub {
+	sql(q{SELECT jobq.create_queue('odd'), jobq.enqueue('odd', unique_key => 'k', unique_for => '1 day'), jobq.enqueue('odd', group_key => 'g');
+		UPDATE jobq.job SET unique_key = NULL, group_key = NULL WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'odd')}, 'third');
+	copy_ok('third', 'odd');
+	is(as_owner('odd', q{SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('odd', 2);
+		SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('odd', 2)}), "2\n2", 'jobs without their keys do not crash the server');
+};
+
 subtest 'attacks' => sub {
 	my $handler = "INSERT INTO jobq.handler (queue_id, name, handler, role, search_path, concurrency, timeout)
 		VALUES (1, 'x', 'pg_catalog.jsonb_pretty(jsonb)', '$super', '', 1, '1 s')";
