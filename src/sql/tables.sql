@@ -477,7 +477,7 @@ CREATE INDEX history_far_expiry ON jobq.history_far (expiry);
 
 -- The rows have no key, so that no completion waits for another one. The latest time counts.
 CREATE TABLE jobq.history_expiry (
-	part   smallint NOT NULL,
+	part   smallint NOT NULL CHECK (part BETWEEN 0 AND 31),
 	expiry timestamptz NOT NULL
 );
 ALTER TABLE jobq.history_expiry REPLICA IDENTITY FULL;
