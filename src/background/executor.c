@@ -88,8 +88,8 @@ static bool entered = false;
 static bool may_have_leases = false; /* run_jobs() has not ended all the jobs that it took */
 static MemoryContext batch_context;  /* for the jobs of one claim */
 static TupleDesc delivery_desc;
-static bool others_wait = false;          /* there are jobs that only another process can run */
-static TimestampTz rate_again = DT_NOEND; /* when a rate limit allows the next start */
+static bool others_wait = false;         /* there are jobs that only another process can run */
+static TimestampTz try_again = DT_NOEND; /* when a rate limit or a lock may allow a claim */
 
 /* Frees the slot when the process exits, and asks the scheduler to end the leases that are left. */
 static void
@@ -227,13 +227,21 @@ read_deliveries(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 static int
 claim_jobs(QueueSlot *slot, Delivery **deliveries)
 {
+	InstallationLock lock = begin("claim jobs");
 	ClaimRequest request;
 	Tuplestorestate *store;
 	MemoryContext old;
 	int n;
 
-	if (begin("claim jobs") != INSTALLATION_LOCKED)
+	if (lock != INSTALLATION_LOCKED)
+	{
+		/* The launcher counts on this process, so it must not sleep while the jobs wait. */
+		if (lock == INSTALLATION_BLOCKED)
+			try_again = Min(try_again, clock_now() + PAUSE_MS * 1000);
+		else
+			others_wait = true;
 		return 0;
+	}
 	/* a handler may crash the server, so the attempt must be on disk, but not on a standby */
 	if (synchronous_commit < SYNCHRONOUS_COMMIT_LOCAL_FLUSH)
 		(void) set_config_option("synchronous_commit", "local", PGC_USERSET, PGC_S_SESSION,
@@ -268,7 +276,7 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 		TimestampTz free = limit_free_at(request.queue);
 
 		if (!TIMESTAMP_IS_NOBEGIN(free))
-			rate_again = Min(rate_again, free);
+			try_again = Min(try_again, free);
 	}
 	if (n > 0)
 	{
@@ -589,7 +597,7 @@ visit_queues(void)
 	int last = db->last_queue;
 	bool worked = false;
 
-	rate_again = DT_NOEND;
+	try_again = DT_NOEND;
 	for (int i = 0; i < jobq_max_queues && !handler_run_stopping(); i++)
 	{
 		QueueSlot *slot = &jobq_queues[(last + 1 + i) % jobq_max_queues];
@@ -693,8 +701,8 @@ jobq_executor_main(Datum arg)
 		if (last_work > now)
 			last_work = now; /* the clock was set back */
 		left = last_work + jobq_executor_idle_timeout * USECS_PER_SEC - now;
-		if (!TIMESTAMP_IS_NOEND(rate_again))
-			left = Max(Min(rate_again - now, USECS_PER_SEC), 1000);
+		if (!TIMESTAMP_IS_NOEND(try_again))
+			left = Max(Min(try_again - now, USECS_PER_SEC), 1000);
 		if (left <= 0)
 			break;
 		pgstat_report_activity(STATE_IDLE, NULL);

@@ -10,6 +10,7 @@ use Test::More;
 
 $node = jobq_node('main', conf => <<'CONF');
 jobq.scheduler_idle_timeout = 1s
+jobq.executor_idle_timeout = 1h
 jobq.stop_timeout = 100ms
 max_wal_senders = 2
 wal_level = replica
@@ -114,6 +115,23 @@ subtest 'a reinstallation that is rolled back' => sub {
 	poll_until('the scheduler has exited', "SELECT NOT $scheduler OR now() > '" . sql(q{SELECT now() + '3 s'}) . "'");
 	sql('BEGIN; DROP EXTENSION jobq; CREATE EXTENSION jobq; ROLLBACK', 'app');
 	becomes('SELECT count(*) = 1 FROM ran', 'the delayed job runs', db => 'app');
+};
+
+subtest 'a reinstallation beside an idle executor' => sub {
+	my $migration = JobqSession->new($node, db => 'app');
+
+	$migration->query(q{DROP EXTENSION jobq; CREATE EXTENSION jobq;
+		SELECT jobq.create_queue('work'), jobq.set_handler('work', 'note'), jobq.enqueue('work')});
+	becomes('SELECT count(*) = 2 FROM ran', 'a new executor runs the new job', db => 'app');
+
+	poll_until('the executor is idle', "SELECT bool_and(state = 'idle') FROM $executors");
+	my $since = $migration->query('BEGIN; SELECT now()');
+	$migration->query('ALTER FUNCTION note DEPENDS ON EXTENSION jobq');
+	sql(q{SELECT jobq.enqueue('work')}, 'app');
+	poll_until('the executor has tried', "SELECT bool_or(query = 'claim jobs' AND query_start > '$since') FROM $executors");
+	$migration->query('ROLLBACK');
+	becomes('SELECT count(*) = 3 FROM ran', 'it tries again after a lock on the extension', db => 'app');
+	$migration->close;
 };
 
 subtest 'a closed database' => sub {
