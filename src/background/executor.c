@@ -605,6 +605,7 @@ visit_queues(void)
 		if (!may_have_work(slot) || !executor_share_take_queue(my_slot, slot))
 			continue;
 		db->last_queue = slot - jobq_queues;
+		handler_run_watch(true);
 		worked = run_jobs(slot);
 		executor_slot_leave_queue(my_slot);
 		if (worked)
@@ -709,8 +710,8 @@ jobq_executor_main(Datum arg)
 		(void) pgstat_report_stat(true);
 		handler_run_watch(false);
 		sleep_for(left / 1000 + 1);
-		handler_run_watch(true);
 		pg_atomic_write_u32(idle, 0);
 	}
+	handler_run_watch(true); /* the exit can commit, and so wait for a standby */
 	proc_exit(0);
 }

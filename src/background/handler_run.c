@@ -167,7 +167,8 @@ handler_run_init(ExecutorSlot *slot)
 
 /*
  * Starts or stops the timer. Without it, SIGTERM ends no wait for a lock or a standby. So it stops
- * only while the process is idle, to save wake-ups.
+ * only while the process is idle, to save wake-ups. A stopped timer still wakes the process once,
+ * so a wake-up alone must not start it again.
  */
 void
 handler_run_watch(bool on)
