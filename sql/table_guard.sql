@@ -32,6 +32,7 @@ SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 	'ALTER TABLE jobq.job RENAME payload TO data',
 	'ALTER INDEX jobq.ready_scan RENAME TO other',
 	'DROP INDEX jobq.job_expires',
+	'CREATE UNIQUE INDEX ON jobq.job (name)',
 	'ALTER TABLE jobq.job SET SCHEMA public',
 	'ALTER SCHEMA jobq RENAME TO queues',
 	'CREATE TABLE child () INHERITS (jobq.job)',
@@ -53,6 +54,20 @@ CREATE TRIGGER audit AFTER TRUNCATE ON jobq.job EXECUTE FUNCTION audit();
 CREATE TRIGGER audit AFTER UPDATE ON jobq.queue EXECUTE FUNCTION audit();
 ALTER TABLE orders ADD FOREIGN KEY (queue) REFERENCES jobq.queue (name);
 SELECT jobq.alter_queue('q', max_attempts => 2);
+-- Such a trigger runs as the owner of the tables, so the privilege TRIGGER is not enough.
+CREATE ROLE regress_jobq_app;
+GRANT USAGE ON SCHEMA jobq TO regress_jobq_app;
+GRANT ALL ON jobq.queue TO regress_jobq_app;
+GRANT EXECUTE ON FUNCTION jobq._may_become TO regress_jobq_app;
+SET ROLE regress_jobq_app;
+SELECT outcome('CREATE TRIGGER mine AFTER INSERT ON jobq.queue EXECUTE FUNCTION audit()');
+-- Nor can rows have ids or names that create_queue() would not give them.
+SELECT left(outcome(format('INSERT INTO jobq.queue (id, name, owner) VALUES (%s, %L, current_user) RETURNING id', id, name)), 5)
+	FROM (VALUES (0, 'zero'), (100, repeat('x', 129))) v (id, name);
+RESET ROLE;
+DROP OWNED BY regress_jobq_app;
+DROP ROLE regress_jobq_app;
+
 -- After pg_restore --disable-triggers, those of jobq still fire for logical replication.
 ALTER TABLE jobq.outbox DISABLE TRIGGER ALL;
 ALTER TABLE jobq.outbox ENABLE TRIGGER ALL;

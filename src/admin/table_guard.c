@@ -65,7 +65,7 @@ refuse(const RangeVar *relation, const char *action)
 			(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 			 errmsg("cannot %s jobq.%s", action, get_rel_name(relid)),
 			 errdetail("jobq reads and writes its tables directly, and relies on their structure."),
-			 errhint("You can add indexes, and change storage parameters and tablespaces."
+			 errhint("You can add ordinary indexes, and change storage parameters and tablespaces."
 					 " Control access to jobs with jobq.grant_queue().")));
 }
 
@@ -153,6 +153,11 @@ check_statement(Node *statement)
 		case T_CreatePolicyStmt:
 			refuse(((CreatePolicyStmt *) statement)->table, "create a policy on");
 			break;
+		case T_IndexStmt:
+			/* jobq would take a conflict there for one of a unique key. */
+			if (((IndexStmt *) statement)->unique)
+				refuse(((IndexStmt *) statement)->relation, "create a unique index on");
+			break;
 		case T_RuleStmt:
 			refuse(((RuleStmt *) statement)->relation, "create a rule on");
 			break;
@@ -237,7 +242,8 @@ table_guard_end(Oid relid)
 
 /*
  * Raises 0A000 if a new trigger would not fire. This also covers foreign keys, and tools that
- * create their triggers without SQL. A trigger only for TRUNCATE does fire.
+ * create their triggers without SQL. A trigger only for TRUNCATE does fire. Raises 42501 if the
+ * user does not own the table.
  */
 static void
 check_trigger(Oid trigger)
@@ -256,8 +262,17 @@ check_trigger(Oid trigger)
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
 
+	if (!is_guarded(row.tgrelid))
+		return;
+	if (!table_ownercheck_compat(row.tgrelid, GetUserId()))
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+			 errmsg("only the owner of jobq.%s can add a trigger or a foreign key",
+					get_rel_name(row.tgrelid)),
+			 errdetail(
+				 "jobq changes this table as its owner, so a trigger would run as that role.")));
 	if ((row.tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE ||
-		!is_guarded(row.tgrelid) ||
 		!store_writes_directly(installation_table_named(get_rel_name(row.tgrelid))))
 		return;
 	if (OidIsValid(row.tgconstrrelid))

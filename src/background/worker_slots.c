@@ -83,7 +83,8 @@ worker_slots_start(WorkerKind kind, Oid db_oid, int number, BackgroundWorkerHand
 	const char *name = kind == WORKER_SCHEDULER ? "scheduler" : "executor";
 	Shortage *shortage = &shortages[kind];
 	TimestampTz now = GetCurrentTimestamp();
-	bool leave_to_session = session_waits() && worker_slots_have_scheduler();
+	bool leave_to_session =
+		session_waits() && worker_slots_have_scheduler() && !shmem_is_launchers_turn();
 
 	if (!leave_to_session && background_worker_start(name, db_oid, number, handle))
 	{
@@ -166,6 +167,7 @@ worker_slots_make_room(void)
 		shortages[kind].missing = 0;
 	}
 	jobq_shared->worker_slots_full = missing > 0;
+	jobq_shared->launcher_lacks_slots = missing > (int) for_session;
 	if (missing == 0)
 		return DT_NOEND;
 	ask_schedulers(missing, schedulers == 0);

@@ -29,7 +29,7 @@
 #include "jobs/backoff_call.h"
 
 /* How long to wait for a free slot for background workers, and for the process and its answer. */
-#define SLOT_WAIT_MS 1000
+#define SLOT_WAIT_MS 1500
 #define ANSWER_WAIT_MS 10000
 #define POLL_MS 10
 
@@ -85,7 +85,8 @@ start_process(const char *owner)
 	for (;;)
 	{
 		old = MemoryContextSwitchTo(TopMemoryContext);
-		started = background_worker_start("backoff", MyDatabaseId,
+		started = !shmem_is_launchers_turn() &&
+				  background_worker_start("backoff", MyDatabaseId,
 										  (int) dsm_segment_handle(segment), &handle);
 		MemoryContextSwitchTo(old);
 		if (started || TimestampDifferenceExceeds(began, GetCurrentTimestamp(), SLOT_WAIT_MS))
@@ -161,7 +162,7 @@ backoff_call(QueueInfo *queue, int attempt, const text *error, const char **fail
 	volatile int64 delay = -1;
 
 	*failure = NULL;
-	if (segment && strcmp(call->owner, queue->owner) != 0)
+	if (segment && (strcmp(call->owner, queue->owner) != 0 || shmem_is_launchers_turn()))
 		backoff_call_end();
 	PG_TRY();
 	{

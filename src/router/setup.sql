@@ -59,9 +59,10 @@ AS $$
 BEGIN
 	IF NOT (SELECT r.rolsuper FROM pg_roles r WHERE r.rolname = current_user) AND EXISTS (
 		SELECT FROM pg_event_trigger_ddl_commands() c
-			JOIN pg_user_mappings m ON m.umid = c.objid AND m.srvname = 'jobq',
-			pg_options_to_table(m.umoptions) o
-		WHERE o.option_name <> 'password')
+			LEFT JOIN pg_user_mappings m ON m.umid = c.objid
+			LEFT JOIN pg_options_to_table(m.umoptions) o ON true
+		-- A snapshot that is older than the server does not show the mapping.
+		WHERE m.umid IS NULL OR m.srvname = 'jobq' AND o.option_name <> 'password')
 	THEN
 		RAISE EXCEPTION 'your user mapping for server jobq can have only a password'
 			USING ERRCODE = 'insufficient_privilege',
@@ -74,6 +75,17 @@ CREATE EVENT TRIGGER jobq_router_user_mapping ON ddl_command_end
 	WHEN TAG IN ('CREATE USER MAPPING', 'ALTER USER MAPPING')
 	EXECUTE FUNCTION jobq_router.check_user_mapping();
 ALTER EVENT TRIGGER jobq_router_user_mapping ENABLE ALWAYS;
+
+-- The server outlives DROP EXTENSION, and its mappings were not checked since then.
+DO $do$
+BEGIN
+	IF EXISTS (SELECT FROM pg_catalog.pg_foreign_server s WHERE s.srvname = 'jobq') THEN
+		RAISE EXCEPTION 'server "jobq" already exists' USING ERRCODE = 'duplicate_object',
+			HINT = 'Run DROP SERVER jobq CASCADE, create the extension, '
+				'and call set_shards() again.';
+	END IF;
+END
+$do$;
 
 CREATE FUNCTION jobq_router.inspect(at int)
 	RETURNS TABLE (version text, number int, system text, used boolean, datestyle text)

@@ -635,3 +635,14 @@ shmem_done_known(Oid db_oid, int64 job_id, int64 token, int32 *queue_id)
 	SpinLockRelease(mutex);
 	return known;
 }
+
+/*
+ * Returns true if sessions must leave the slots for background workers to the launcher now. If both
+ * lack slots, they take turns each half second, so that neither can keep the other from running.
+ */
+bool
+shmem_is_launchers_turn(void)
+{
+	return jobq_shared->launcher_lacks_slots &&
+		   GetCurrentTimestamp() / (USECS_PER_SEC / 2) % 2 == 0;
+}

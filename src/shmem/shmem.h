@@ -440,6 +440,7 @@ typedef struct JobqShared
 	bool executor_wanted_first; /* it is for a queue that has no executor */
 
 	bool worker_slots_full;             /* a process of jobq waits for a background worker slot */
+	bool launcher_lacks_slots;          /* it is a scheduler or an executor that waits */
 	pg_atomic_uint64 worker_slot_asked; /* when a session last found none for a backoff function */
 
 	bool dbs_overflowed; /* a database found no free slot, so the launcher frees unused ones */
@@ -479,6 +480,7 @@ extern pg_atomic_uint64 *jobq_sessions; /* liveness key of each backend; 0: none
 extern ExecutorSlot *jobq_executors;
 
 extern void shmem_init(void);
+extern bool shmem_is_launchers_turn(void);
 
 extern DbSlot *shmem_db(Oid db_oid, Oid ext_oid);
 extern DbSlot *shmem_db_find(Oid db_oid);

@@ -70,8 +70,11 @@ ALTER TABLE jobq.handler ENABLE ALWAYS TRIGGER restore,
 ALTER TABLE jobq.queue ENABLE ALWAYS TRIGGER restore,
 	ADD CONSTRAINT own_role CHECK (backoff_function IS NULL OR jobq._may_become(owner));
 
--- The C code uses these values as positions in arrays, so a restore must not choose them freely.
--- The owner of the tables can also restore a damaged one, to repair it.
+-- The C code uses these values as positions in arrays, or copies them into buffers, so a restore
+-- must not choose them freely. The owner of the tables can also restore a damaged one, to repair
+-- it.
+ALTER TABLE jobq.queue ADD CONSTRAINT well_formed CHECK (
+	id > 0 AND octet_length(name) BETWEEN 1 AND 128 AND octet_length(owner) < 64);
 ALTER TABLE jobq.ready ADD CONSTRAINT well_formed CHECK (
 	lane BETWEEN 0 AND 5 OR jobq._may_become(NULL));
 ALTER TABLE jobq.lease ADD CONSTRAINT well_formed CHECK (

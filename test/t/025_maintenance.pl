@@ -131,9 +131,9 @@ is( sql(q{SET enable_seqscan = on; SELECT count(*) FROM jobq.ready}), sql(q{SET 
 	'and one of ready');
 indexes_ok('extra objects');
 verify_ok($node, 'extra objects: verify');
-sql('CREATE UNIQUE INDEX dba_unique ON jobq.job (id, queue_id)');
+sql('CREATE INDEX dba_brief ON jobq.job (id, queue_id)');
 load('q', 10);
-sql('DROP INDEX jobq.dba_unique');
+sql('DROP INDEX jobq.dba_brief');
 take_ok('an index made and dropped', 'q', 1000, 161);
 complete_ok('an index made and dropped');
 

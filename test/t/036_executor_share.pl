@@ -108,5 +108,18 @@ subtest 'a backoff function ignores interrupts' => sub {
 	verify_ok($node);
 };
 
+subtest 'sessions call backoff functions without end' => sub {
+	sql(q{CREATE FUNCTION slow(int, text) RETURNS interval LANGUAGE sql AS $$SELECT pg_sleep(0.9); SELECT interval '1 h'$$;
+		SELECT jobq.create_queue('failing', backoff => 'function', backoff_function => 'slow', lease => '1 h');
+		SELECT count(jobq.enqueue('failing')) FROM generate_series(1, 1000)});
+	my @workers = map { JobqSession->new($node) } 1 .. 10;
+	$_->send(q{SELECT count(jobq.fail(job_id, token)) FROM jobq.dequeue('failing', 100)}) for @workers;
+	poll_until('they have the worker slots', q{SELECT count(*) >= 3 FROM pg_stat_activity WHERE backend_type = 'jobq backoff'});
+	runs_ok('other', 'a handler of another database runs');
+	sql('SELECT pg_cancel_backend(' . $_->pid . ')') for @workers;
+	$_->close for @workers;
+	verify_ok($node);
+};
+
 server_alive_ok($node);
 done_testing();

@@ -4,6 +4,7 @@ use strict;
 use warnings;
 
 use Jobq;
+use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
@@ -39,7 +40,14 @@ subtest 'to prepare the installation' => sub {
 		'42501', 'a role cannot name the shards before the administrator does');
 	is(state_as($superuser, "SELECT jobq_router.set_shards(ARRAY['$_'])"), '22023', 'an address that would be the same role for all, or tell a password')
 	  for "$shard user=$superuser", "$shard password = x", "postgresql://$superuser\@localhost/shard";
+	my $early = JobqSession->new($node, user => 'mallory');
+	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 	sql("SELECT jobq_router.set_shards(ARRAY['$shard'])");
+	is($early->state("CREATE USER MAPPING FOR CURRENT_USER SERVER jobq OPTIONS (user '$superuser')"),
+		'42501', 'a snapshot from before hides no mapping from the check');
+	$early->close;
+	is(state_as($superuser, 'BEGIN; DROP EXTENSION jobq_router CASCADE; CREATE EXTENSION jobq_router SCHEMA far'),
+		'42710', 'a new router does not take over the mappings of a dropped one');
 	is(state_as('mallory', "SELECT jobq_router.set_shards(ARRAY['$shard'])"), '42501', 'only a superuser sets the addresses');
 };
 
