@@ -50,7 +50,12 @@ SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');
 -- A dump is restored after migrations have created the queues. Its jobs belong to the original.
 INSERT INTO jobq.origin VALUES (gen_random_uuid());
 SELECT outcome($$SELECT jobq.dequeue('work')$$);
+-- It was restored without privileges. adopt() gives roles what they need for their queues.
+INSERT INTO jobq.queue_acl SELECT id, 'regress_jobq_app', '{enqueue}', owner FROM jobq.queue;
 SELECT jobq.adopt();
+SET ROLE regress_jobq_app;
+SELECT jobq.enqueue('work') > 0 AS enqueued;
+RESET ROLE;
 
 -- One transaction enqueues to many groups of many queues, and does not fill the table of locks.
 SELECT count(jobq.create_queue('tenant' || n)) FROM generate_series(1, 80) n;

@@ -2,7 +2,7 @@
 -- What jobq cannot honour on its tables is refused. Damage that it meets is reported.
 SELECT jobq.create_queue('q');
 CREATE FUNCTION audit() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE NOTICE '% %', TG_OP, TG_TABLE_NAME; RETURN NULL; END$$;
-CREATE TABLE orders (job_id bigint, queue text);
+CREATE TABLE orders (job_id bigint);
 CREATE TABLE alike (LIKE jobq.job);
 CREATE TABLE parted (LIKE jobq.job) PARTITION BY LIST (queue_id);
 SET timezone = 'UTC';
@@ -15,6 +15,8 @@ SELECT outcome('ALTER TABLE jobq.job ADD CHECK (priority > 0)');
 SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 	'CREATE TRIGGER audit BEFORE DELETE ON jobq.history_7 EXECUTE FUNCTION audit()',
 	'CREATE CONSTRAINT TRIGGER audit AFTER UPDATE ON jobq.lease FOR EACH ROW EXECUTE FUNCTION audit()',
+	'CREATE TRIGGER audit AFTER UPDATE ON jobq.queue EXECUTE FUNCTION audit()',
+	'CREATE TRIGGER audit AFTER TRUNCATE ON jobq.history_0 EXECUTE FUNCTION audit()',
 	'CREATE TABLE t (id bigint REFERENCES jobq.dead_letter ON DELETE CASCADE)',
 	'ALTER TABLE jobq.job ADD FOREIGN KEY (queue_id) REFERENCES jobq.queue',
 	'ALTER TABLE jobq.job SET (fillfactor = 90), ENABLE ROW LEVEL SECURITY',
@@ -43,35 +45,21 @@ SET session_replication_role = replica;
 SELECT split_part(outcome('CREATE TRIGGER audit AFTER INSERT ON jobq.ready EXECUTE FUNCTION audit()'), ' | ', 1);
 RESET session_replication_role;
 
--- What jobq honours is allowed. It writes settings with SQL, so their triggers and keys work.
+-- What jobq honours is allowed.
 ALTER TABLE jobq.job SET (fillfactor = 90), ALTER payload SET STORAGE MAIN, REPLICA IDENTITY FULL, CLUSTER ON job_pkey;
 CREATE INDEX own ON jobq.job (name);
 ALTER INDEX jobq.own RENAME TO mine;
 DROP INDEX jobq.mine;
 VACUUM FULL jobq.job;
 REINDEX TABLE CONCURRENTLY jobq.ready;
-CREATE TRIGGER audit AFTER TRUNCATE ON jobq.job EXECUTE FUNCTION audit();
-CREATE TRIGGER audit AFTER UPDATE ON jobq.queue EXECUTE FUNCTION audit();
-ALTER TABLE orders ADD FOREIGN KEY (queue) REFERENCES jobq.queue (name);
-SELECT jobq.alter_queue('q', max_attempts => 2);
--- Such a trigger runs as the owner of the tables, so the privilege TRIGGER is not enough.
-CREATE ROLE regress_jobq_app;
-GRANT USAGE ON SCHEMA jobq TO regress_jobq_app;
-GRANT ALL ON jobq.queue TO regress_jobq_app;
-GRANT EXECUTE ON FUNCTION jobq._may_become TO regress_jobq_app;
-SET ROLE regress_jobq_app;
-SELECT outcome('CREATE TRIGGER mine AFTER INSERT ON jobq.queue EXECUTE FUNCTION audit()');
--- Nor can rows have ids or names that create_queue() would not give them.
+-- A restore cannot bring queues with ids or names that create_queue() would not give them.
 SELECT left(outcome(format('INSERT INTO jobq.queue (id, name, owner) VALUES (%s, %L, current_user) RETURNING id', id, name)), 5)
 	FROM (VALUES (0, 'zero'), (100, repeat('x', 129))) v (id, name);
-RESET ROLE;
-DROP OWNED BY regress_jobq_app;
-DROP ROLE regress_jobq_app;
 
 -- After pg_restore --disable-triggers, those of jobq still fire for logical replication.
 ALTER TABLE jobq.outbox DISABLE TRIGGER ALL;
 ALTER TABLE jobq.outbox ENABLE TRIGGER ALL;
-SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgrelid::regclass::text ~ '^jobq' AND NOT tgisinternal AND tgname <> 'audit';
+SELECT DISTINCT tgenabled FROM pg_trigger WHERE tgrelid::regclass::text ~ '^jobq' AND NOT tgisinternal;
 
 -- Jobs whose rows are gone stay on record after their tickets have been taken.
 SELECT count(jobq.enqueue('q', '"lost"', group_key => g, delay => d)) FROM unnest('{NULL,g}'::text[]) g, unnest('{NULL,1 min}'::interval[]) d;

@@ -19,6 +19,7 @@
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 
+#include "admin/function_privileges.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -226,6 +227,7 @@ jobq_adopt(PG_FUNCTION_ARGS)
 	end_leases();
 	forget_lost_leases();
 	write_identity();
+	function_privileges_grant_all(); /* pg_restore --no-privileges has left them out */
 	report_restore();
 	installation_settings_changed();
 	xact_register_database(installation_extension_oid(false));

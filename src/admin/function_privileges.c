@@ -320,8 +320,9 @@ function_privileges_revoke(const char *name, int32 dropped)
 	uint32 kept;
 	ListCell *lc;
 
-	/* The extension's script grants some of them to these two roles. */
-	if (role == ROLE_PG_MONITOR || role == ROLE_PG_DATABASE_OWNER || (!public && !OidIsValid(role)))
+	/* The extension's script grants some of them to these roles. */
+	if (role == ROLE_PG_MONITOR || role == ROLE_PG_READ_ALL_DATA ||
+		role == ROLE_PG_DATABASE_OWNER || (!public && !OidIsValid(role)))
 		return;
 	kept = privileges_left(name, dropped);
 	foreach (lc, find_objects(role, kept, true))
@@ -330,13 +331,9 @@ function_privileges_revoke(const char *name, int32 dropped)
 		run_grant(psprintf("REVOKE USAGE ON SCHEMA jobq FROM %s", grantee(role)));
 }
 
-/*
- * _grant_new_functions(): gives the functions and views of a new version to the roles that have
- * privileges on queues. The update of the extension calls it at its end.
- */
-PG_FUNCTION_INFO_V1(jobq_grant_new_functions);
-Datum
-jobq_grant_new_functions(PG_FUNCTION_ARGS)
+/* Grants all roles that have privileges on queues the SQL privileges that they lack for these. */
+void
+function_privileges_grant_all(void)
 {
 	static SpiStatement find = {
 		.sql = "SELECT role FROM jobq.queue_acl UNION SELECT owner FROM jobq.queue ORDER BY 1",
@@ -345,7 +342,6 @@ jobq_grant_new_functions(PG_FUNCTION_ARGS)
 	char **roles;
 	int n;
 
-	(void) call_check("_grant_new_functions", CALL_WRITES);
 	spi_begin(&scope);
 	n = (int) spi_run(&find, NULL, NULL);
 	roles = palloc(Max(n, 1) * sizeof(char *));
@@ -364,5 +360,17 @@ jobq_grant_new_functions(PG_FUNCTION_ARGS)
 			function_privileges_grant(role, privileges_left(roles[i], 0));
 	}
 	spi_end(&scope);
+}
+
+/*
+ * _grant_new_functions(): gives the functions and views of a new version to the roles that have
+ * privileges on queues. The update of the extension calls it at its end.
+ */
+PG_FUNCTION_INFO_V1(jobq_grant_new_functions);
+Datum
+jobq_grant_new_functions(PG_FUNCTION_ARGS)
+{
+	(void) call_check("_grant_new_functions", CALL_WRITES);
+	function_privileges_grant_all();
 	PG_RETURN_VOID();
 }

@@ -5,6 +5,7 @@
 #include "jobq.h"
 
 extern void function_privileges_lock(void);
+extern void function_privileges_grant_all(void);
 
 /*
  * Both are called between spi_begin() and spi_end(). PUBLIC is InvalidOid for the first one, and

@@ -23,8 +23,8 @@
 
 #include "admin/table_guard.h"
 #include "base/compat.h"
+#include "cache/installation.h"
 #include "cache/spi.h"
-#include "store/store.h"
 
 static object_access_hook_type next_access_hook;
 
@@ -46,7 +46,7 @@ is_guarded(Oid relid)
 	if (!OidIsValid(extension) || (creating_extension && CurrentExtensionObject == extension))
 		return false;
 	if (get_rel_relkind(relid) == RELKIND_INDEX)
-		return installation_table_named(get_rel_name(relid)) != NUM_TABLES;
+		return installation_knows_index(get_rel_name(relid));
 	return getExtensionOfObject(RelationRelationId, relid) == extension;
 }
 
@@ -91,7 +91,6 @@ is_harmless(const AlterTableCmd *command)
 		case AT_DisableTrigUser:
 		case AT_EnableTrigAll:
 		case AT_EnableTrigUser:
-		/* These are for an administrator's own trigger, where one is allowed. */
 		case AT_DisableTrig:
 		case AT_EnableAlwaysTrig:
 		case AT_EnableReplicaTrig:
@@ -241,9 +240,9 @@ table_guard_end(Oid relid)
 }
 
 /*
- * Raises 0A000 if a new trigger would not fire. This also covers foreign keys, and tools that
- * create their triggers without SQL. A trigger only for TRUNCATE does fire. Raises 42501 if the
- * user does not own the table.
+ * Raises 0A000 for a new trigger. This also covers foreign keys, and tools that create their
+ * triggers without SQL. Where jobq writes with SQL, a trigger would fire, but as the owner of the
+ * tables. The exception is the internal trigger by which pglogical follows TRUNCATE.
  */
 static void
 check_trigger(Oid trigger)
@@ -262,29 +261,19 @@ check_trigger(Oid trigger)
 	systable_endscan(scan);
 	table_close(catalog, AccessShareLock);
 
-	if (!is_guarded(row.tgrelid))
-		return;
-	if (!table_ownercheck_compat(row.tgrelid, GetUserId()))
-		ereport(
-			ERROR,
-			(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
-			 errmsg("only the owner of jobq.%s can add a trigger or a foreign key",
-					get_rel_name(row.tgrelid)),
-			 errdetail(
-				 "jobq changes this table as its owner, so a trigger would run as that role.")));
-	if ((row.tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE ||
-		!store_writes_directly(installation_table_named(get_rel_name(row.tgrelid))))
+	if (!is_guarded(row.tgrelid) ||
+		(row.tgisinternal && (row.tgtype & TRIGGER_TYPE_EVENT_MASK) == TRIGGER_TYPE_TRUNCATE))
 		return;
 	if (OidIsValid(row.tgconstrrelid))
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot create a foreign key to jobq.%s", get_rel_name(row.tgrelid)),
-						errdetail("jobq deletes rows of this table without checking foreign keys."),
-						errhint("Store the id of the job without a foreign key.")));
+						errdetail("jobq deletes rows without checking foreign keys."),
+						errhint("Store the id or the name without a foreign key.")));
 	ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 					errmsg("cannot create a trigger on jobq.%s", get_rel_name(row.tgrelid)),
-					errdetail("jobq writes to this table without firing triggers."),
-					errhint("Run pg_repack with --exclude-extension=jobq. To follow changes, use"
-							" jobq.events() or logical replication.")));
+					errdetail("jobq writes to its tables without firing triggers."),
+					errhint("To follow changes, use jobq.events() or logical replication."
+							" If this is pg_repack, run it with --exclude-extension=jobq.")));
 }
 
 /*

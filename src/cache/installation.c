@@ -261,24 +261,17 @@ index_name(JobqTable table, int n, char *name)
 	return name;
 }
 
-/*
- * Returns the table that has this name, or an index of this name. Returns NUM_TABLES for relations
- * that only SQL statements use. Reads no catalog.
- */
-JobqTable
-installation_table_named(const char *relation)
+/* Returns true if the C code finds an index by this name. Reads no catalog. */
+bool
+installation_knows_index(const char *index)
 {
 	char name[NAMEDATALEN];
 
 	for (JobqTable table = 0; table < NUM_TABLES; table++)
-	{
-		if (strcmp(table_name(table, name), relation) == 0)
-			return table;
 		for (int n = 0; n < MAX_INDEXES && index_name(table, n, name); n++)
-			if (strcmp(name, relation) == 0)
-				return table;
-	}
-	return NUM_TABLES;
+			if (strcmp(name, index) == 0)
+				return true;
+	return false;
 }
 
 /*

@@ -87,7 +87,7 @@ extern DbSlot *installation_db(void);
 extern Oid installation_extension_oid(bool missing_ok);
 extern void installation_revalidate(void);
 extern bool installation_exists(Oid ext_oid);
-extern JobqTable installation_table_named(const char *relation);
+extern bool installation_knows_index(const char *index);
 extern Oid installation_table_oid(JobqTable table);
 JOBQ_NORETURN extern void installation_dropped(void);
 extern Relation installation_open(JobqTable table, LOCKMODE lockmode);

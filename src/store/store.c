@@ -75,13 +75,6 @@ known_columns(JobqTable which)
 	}
 }
 
-/* Returns true if jobq writes to the table without the executor, and so fires no triggers. */
-bool
-store_writes_directly(JobqTable which)
-{
-	return which < NUM_TABLES && which != TABLE_GROUP_SETTING && known_columns(which) > 0;
-}
-
 /*
  * Opens a table for reading and writing. The table stays locked in RowExclusiveLock until the
  * transaction ends. The result lives in the current memory context. Raises an error if the table

@@ -366,7 +366,6 @@ typedef struct StoreScan
 typedef struct StoreHeapScan StoreHeapScan;
 
 /* store.c */
-extern bool store_writes_directly(JobqTable which);
 extern StoreTable *store_open(JobqTable which);
 extern StoreTable *store_open_once(StoreTable **t, JobqTable which);
 extern void store_close(StoreTable *t);

@@ -158,8 +158,8 @@ sql(q{
 		IF NOT gently AND batch IS NOT NULL AND random() < 0.15 AND (SELECT state = 'pending' FROM jobq.job(batch)) THEN
 			BEGIN
 				PERFORM put(any_queue(), CASE WHEN random() < 0.2 THEN ARRAY[job] END, any_policy(), batch);
-			EXCEPTION WHEN object_not_in_prerequisite_state THEN
-				NULL;
+			EXCEPTION WHEN object_not_in_prerequisite_state OR undefined_object THEN
+				NULL; -- the administrator has started or deleted it meanwhile
 			END;
 		END IF;
 		IF jobq.complete(job, token) THEN

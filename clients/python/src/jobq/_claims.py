@@ -125,9 +125,7 @@ class Claims(threading.Thread):
     def _check_extension(self) -> None:
         rows = self.connection.query(_EXTENSION, timeout=5)
         if not rows:
-            raise Unusable(
-                "this database has no jobq. A superuser installs it with CREATE EXTENSION jobq"
-            )
+            raise Unusable("this database has no jobq: run CREATE EXTENSION jobq in it")
         self._at_router = rows[0][0] == "jobq_router"
 
     def _rest(self, seconds: float) -> None:
