@@ -16,7 +16,6 @@
 #include "postgres.h"
 
 #include "access/xact.h"
-#include "miscadmin.h"
 
 #include "background/handler_run.h"
 #include "base/background_worker.h"
@@ -137,8 +136,7 @@ xact_callback(XactEvent event, void *arg)
 	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT)
 		background_worker_become_self();
 	carry_out_notes(event);
-	if (IsBackgroundWorker)
-		handler_run_set_committing(event == XACT_EVENT_PRE_COMMIT);
+	handler_run_set_committing(event == XACT_EVENT_PRE_COMMIT);
 }
 
 static void

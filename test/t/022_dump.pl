@@ -100,6 +100,8 @@ my $hint = qr/HINT:.*jobq\.adopt\(\)/s;
 
 run_ok('pg_dump', $node, $pg_dump, '-Fc', '-f', "$dir/custom", 'src');
 run_ok('pg_dump, plain', $node, $pg_dump, '-f', "$dir/plain", 'src');
+run_ok('pg_dump --extension', $node, $pg_dump, '--schema=jobq', '--extension=jobq', '-f', "$dir/extension", 'src');
+like(slurp_file("$dir/extension"), qr/"of a producer"/, 'a dump of only the extension has the jobs');
 run_ok('pg_dump --schema-only', $node, $pg_dump, '--schema-only', '-f', "$dir/schema", 'src');
 my $plain = slurp_file("$dir/plain");
 unlike($plain, qr/^COPY jobq\.identity/m, 'the identity is not dumped');
