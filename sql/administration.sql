@@ -41,6 +41,18 @@ SELECT source FROM (SELECT viewname::text FROM pg_views WHERE schemaname = 'jobq
 	WHERE outcome(format('SELECT string_agg(r::text, %L) FROM jobq.%s r', '', source)) ~ 'secret';
 RESET ROLE;
 
+-- A worker that has found no job keeps no lock for which VACUUM FULL would wait.
+SELECT jobq.create_queue('idle');
+BEGIN;
+SELECT count(*) AS taken FROM jobq.dequeue('idle', wait => '1 ms');
+SELECT relation::regclass FROM pg_locks WHERE pid = pg_backend_pid() AND relation::regclass::text ~ '^jobq';
+COMMIT;
+
+-- The estimates of EXPLAIN would tell a role the names and keys in the queues of others.
+SELECT count(jobq.enqueue('idle', name => 'secret', group_key => 'secret', unique_key => 'secret' || n)) FROM generate_series(1, 20) n;
+ANALYZE;
+SELECT tablename, attname FROM pg_stats WHERE schemaname = 'jobq' AND concat(most_common_vals, histogram_bounds) ~ 'secret' AND attname !~ 'payload|result|value';
+
 -- A test tool empties all tables.
 SELECT format('TRUNCATE %s', string_agg('jobq.' || tablename, ', ')) AS empty_all FROM pg_tables WHERE schemaname = 'jobq' \gset
 :empty_all;

@@ -72,7 +72,17 @@ SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('q', 10);
 RESET client_min_messages;
 SELECT kind, queue, jobs, message, fix_function, fix_arguments FROM jobq.problems();
 SELECT rule, count(*) FROM jobq.verify() GROUP BY 1;
-SELECT jobq.purge_queue('q', '{lost}');
+-- A job that waits for a lost one does not run as if that had completed.
+SELECT jobq.enqueue('q', '"charge"') AS charge \gset
+SELECT jobq.enqueue('q', '"ship"', after => ARRAY[:charge]::bigint[]) > 0 AS enqueued;
+SET client_min_messages = error;
+BEGIN;
+DELETE FROM jobq.job WHERE id = :charge;
+SELECT count(*) AS taken FROM jobq.dequeue('q');
+COMMIT;
+RESET client_min_messages;
+SELECT state, waits FROM jobq.dependencies;
+SELECT jobq.purge_queue('q', '{lost,pending}');
 SELECT count(*) AS problems FROM jobq.problems();
 
 -- Damage that makes a call fail is a problem, too.

@@ -236,7 +236,7 @@ read_to_start(Leasing *l, JobReader *reader, Ticket *ticket)
 {
 	if (read_job(reader, ticket))
 		return !end_expired(l, ticket, reader->slot);
-	store_job_is_lost(l->request->queue->id, ticket->job_id);
+	transition_lost(l->request->queue, ticket->job_id);
 	return false;
 }
 

@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "jobs/due_ticket.h"
 #include "jobs/group_backlog.h"
+#include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
@@ -118,7 +119,7 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 				backlog_join(queue, DatumGetTextPP(key), &row);
 		}
 		else
-			store_job_is_lost(queue->id, ticket->job_id);
+			transition_lost(queue, ticket->job_id);
 	}
 	if (snapshot)
 		store_snapshot_done(snapshot);

@@ -368,6 +368,18 @@ transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
 }
 
 /*
+ * Records a job whose ticket this transaction has taken, but which has no row. For the jobs that
+ * wait for it, it was removed, and has not completed.
+ */
+void
+transition_lost(QueueInfo *queue, int64 job_id)
+{
+	store_job_is_lost(queue->id, job_id);
+	dependency_ended(queue, job_id, OUTCOME_REMOVED);
+	wake_note_job(job_id);
+}
+
+/*
  * Lets a job wait again, with the given number of counted attempts. Until visible_at the job is
  * delayed, and with DT_NOEND it is pending. If visible_at has passed, the job gets a new ticket in
  * ready, or joins the end of its group's backlog at commit.

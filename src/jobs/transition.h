@@ -134,6 +134,7 @@ transition_job_expired(TupleTableSlot *job, TimestampTz *now)
 	return DatumGetTimestampTz(expires) <= *now;
 }
 
+extern void transition_lost(QueueInfo *queue, int64 job_id);
 extern bool transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job);
 extern Datum transition_origin_headers(Datum headers, bool isnull, bool died_before,
 									   const Origin *from);

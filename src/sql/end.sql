@@ -1,7 +1,7 @@
 -- The end of the script, with all privileges. At first, only superusers and the owner of the
 -- database can call the functions. Members of pg_monitor can read the views, including the
--- payloads, headers and results of jobs. PUBLIC has no privileges. grant_queue() and create_queue()
--- give the other roles what they need (src/admin/function_privileges.c).
+-- payloads, headers and results of jobs. PUBLIC has no privileges. grant_queue() and
+-- create_queue() give the other roles what they need (src/admin/function_privileges.c).
 
 -- The launcher learns of this database when the transaction commits.
 CREATE FUNCTION jobq._register_database()
@@ -66,5 +66,23 @@ GRANT EXECUTE ON FUNCTION jobq._may_read, jobq._may_see, jobq._queue_counts, job
 -- An index and views call these functions for every role. The first one reads nothing, and the
 -- second one only says what the role itself may do.
 GRANT EXECUTE ON FUNCTION jobq.error_kind, jobq._queue_privileges TO PUBLIC;
+
+-- The planner would use statistics of these columns for a query on a view, and the estimates of
+-- EXPLAIN would show the values in the queues of other roles.
+DO $do$
+DECLARE
+	command text;
+BEGIN
+	FOR command IN SELECT format('ALTER TABLE %s %s', c.oid::regclass,
+			string_agg(format('ALTER %I SET STATISTICS 0', a.attname), ', '))
+		FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
+		WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'r' AND c.relname <> 'queue'
+			AND a.attname IN ('name', 'group_key', 'unique_key', 'worker', 'last_error')
+		GROUP BY c.oid
+	LOOP
+		EXECUTE command;
+	END LOOP;
+END
+$do$;
 
 SELECT jobq._register_database();

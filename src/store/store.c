@@ -133,14 +133,17 @@ store_index(StoreTable *t, int n)
 }
 
 /*
- * Closes a table and drops its slots. A table that was opened for writing stays locked until the
- * transaction ends. t can be NULL.
+ * Closes a table and drops its slots. t can be NULL. A table that was opened for writing stays
+ * locked until the transaction ends, unless the transaction has written nothing at all. Otherwise a
+ * dequeue that waits for a job would keep VACUUM FULL waiting, and all sessions behind it.
  */
 void
 store_close(StoreTable *t)
 {
 	if (t == NULL)
 		return;
+	if (t->release == NoLock && !TransactionIdIsValid(GetTopTransactionIdIfAny()))
+		t->release = RowExclusiveLock;
 	for (int i = 0; i < STORE_BATCH; i++)
 		if (t->slots[i])
 			ExecDropSingleTupleTableSlot(t->slots[i]);

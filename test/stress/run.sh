@@ -64,7 +64,7 @@ if [ -n "$tools" ]; then
 	for name in pg_stat_statements pgaudit pg_cron pg_squeeze; do
 		[ ! -e "$("$(jobq_pg_config)" --sharedir)/extension/$name.control" ] || JOBQ_PRELOAD+=,$name
 	done
-	more+=(wal_level=logical max_worker_processes=16 cron.use_background_workers=on pgaudit.log=ddl,write)
+	more+=(wal_level=logical max_worker_processes=16 cron.use_background_workers=on 'pgaudit.log=ddl,write')
 fi
 
 if [ $script = pauses.py ]; then
