@@ -21,6 +21,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "commands/dbcommands.h"
 #include "executor/tuptable.h"
 #include "funcapi.h"
 #include "miscadmin.h"
@@ -31,6 +32,7 @@
 #include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/guc.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -59,6 +61,8 @@
 /* Pause before the next try, while another session changes or drops the extension. */
 #define PAUSE_MS 200
 #define HANDLER_WAIT_MS 1000
+/* Pause before the next executor starts, while the database is read-only. */
+#define READ_ONLY_PAUSE USECS_PER_SEC
 /* As long as an executor has jobs of its role, it works at least this long before it exits. */
 #define SHORTEST_LIFE USECS_PER_SEC
 
@@ -75,7 +79,7 @@ typedef struct Delivery
 	int concurrency;  /* of the handler */
 	int64 time_limit; /* how long the run may take, in microseconds; the lease lasts longer */
 	bool recheck;     /* some time has passed since the claim, so check the lease before the run */
-	bool skipped;     /* the job must not run here: cancelled, lease lost, or another role's */
+	bool skipped;     /* the job must not run here and now, for example because it is cancelled */
 	bool done;        /* nothing is left to do for this job */
 } Delivery;
 
@@ -395,6 +399,23 @@ find_handler(const Delivery *d, QueueInfo *queue)
 }
 
 /*
+ * Returns true if the whole server or database is read-only, as when its disk is nearly full. That
+ * is not the fault of a job, so none may use an attempt. This process then exits, because only a
+ * new one sees a change by ALTER DATABASE.
+ */
+static bool
+pause_if_read_only(void)
+{
+	if (!role_session_database_is_read_only())
+		return false;
+	if (executor_slot_pause(db, READ_ONLY_PAUSE))
+		ereport(LOG, (errmsg("jobq runs no handlers in database \"%s\" while it is read-only",
+							 get_database_name(MyDatabaseId)),
+					  errdetail("The jobs wait until default_transaction_read_only is off.")));
+	return true;
+}
+
+/*
  * Calls the handler of a job, and ends the job in the same transaction. What the handler itself has
  * said of the job comes first: if it has completed, failed, released or cancelled the job, that
  * holds, and its return value does not matter. Otherwise the job is completed.
@@ -437,6 +458,12 @@ run_and_end(Delivery *d, QueueSlot *slot)
 		/* The settings of the role apply from the next transaction on. */
 		commit();
 		return run_and_end(d, slot);
+	}
+	if (pause_if_read_only())
+	{
+		d->skipped = true;
+		commit();
+		return lock;
 	}
 	limit = role_session_time_limit(time_limit(d, handler, queue));
 	/* The lease is long enough only for the timeout that the handler had at the claim. */

@@ -160,6 +160,25 @@ role_session_check_access(Oid role)
 						errhint("GRANT CONNECT on the database to the role.")));
 }
 
+/*
+ * Returns true if default_transaction_read_only is on for the whole server or database, and the
+ * role has no setting of its own. role_session_start() has been called.
+ */
+bool
+role_session_database_is_read_only(void)
+{
+	struct config_generic **variables;
+	int n;
+
+	if (!DefaultXactReadOnly)
+		return false;
+	variables = guc_variables_compat(&n);
+	for (int i = 0; i < n; i++)
+		if (strcmp(variables[i]->name, "default_transaction_read_only") == 0)
+			return variables[i]->source <= PGC_S_DATABASE;
+	return false;
+}
+
 /* Returns a time limit in microseconds, or statement_timeout if that is shorter. */
 int64
 role_session_time_limit(int64 limit)

@@ -9,6 +9,7 @@
 extern void role_session_connect(const BackgroundWorkerSetting *settings, int n);
 extern void role_session_start(Oid role);
 extern void role_session_check_access(Oid role);
+extern bool role_session_database_is_read_only(void);
 extern int64 role_session_time_limit(int64 limit);
 
 #endif

@@ -90,6 +90,28 @@ executor_slot_note_failure(DbSlot *db)
 	SpinLockRelease(&db->mutex);
 }
 
+/*
+ * Has this executor exit after it has released its jobs. Its database gets no new one for length
+ * microseconds. Returns false if the database had another pause within the last minute.
+ */
+bool
+executor_slot_pause(DbSlot *db, int64 length)
+{
+	TimestampTz now = GetCurrentTimestamp();
+	bool first;
+
+	SpinLockAcquire(&db->mutex);
+	first = db->executor_pause < now - USECS_PER_MINUTE;
+	db->executor_pause = now + length;
+	SpinLockRelease(&db->mutex);
+	LWLockAcquire(&jobq_shared->executor_lock, LW_EXCLUSIVE);
+	if (!my_slot->leave)
+		my_slot->interrupt_at = now + jobq_stop_timeout * INT64CONST(1000);
+	my_slot->leave = true;
+	LWLockRelease(&jobq_shared->executor_lock);
+	return first;
+}
+
 ExecutorSlotCount
 executor_slot_count(Oid db_oid)
 {

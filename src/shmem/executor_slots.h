@@ -23,6 +23,7 @@ typedef struct ExecutorSlotCount
 extern void executor_slot_reserve(int slot, Oid db_oid);
 extern bool executor_slot_free(int slot, int pid);
 extern void executor_slot_note_failure(DbSlot *db);
+extern bool executor_slot_pause(DbSlot *db, int64 length);
 extern ExecutorSlotCount executor_slot_count(Oid db_oid);
 
 /* for an executor, about its own slot */

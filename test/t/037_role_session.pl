@@ -82,6 +82,26 @@ subtest 'settings' => sub {
 	is(in_handler('reader', 'SELECT 1'), '1', 'but its jobs complete');
 };
 
+subtest 'a read-only database' => sub {
+	my $insert = 'INSERT INTO account VALUES (1) RETURNING 1';
+	local $ENV{PGOPTIONS} = '-c default_transaction_read_only=off';
+
+	role('writer', q{SET default_transaction_read_only = off});
+	for my $scope ('SYSTEM', 'DATABASE postgres')
+	{
+		sql("ALTER $scope SET default_transaction_read_only = on");
+		$node->restart;
+		my $offset = -s $node->logfile;
+		my $id = sql("SELECT jobq.enqueue('plain', to_jsonb('$insert'::text))");
+		$node->wait_for_log(qr/runs no handlers in database "postgres" while it is read-only/, $offset);
+		is(in_handler('writer', $insert), '1', "$scope: a role with a setting of its own can write");
+		sql("ALTER $scope RESET default_transaction_read_only");
+		$node->reload;
+		poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq.job WHERE id = $id)");
+		is(sql("SELECT state, attempt FROM jobq.job($id)"), 'completed|1', "$scope: the job of another role has waited");
+	}
+};
+
 subtest 'CONNECT' => sub {
 	role('banned', 'LOGIN');
 	is(in_handler('plain', 'SELECT 1'), '1', 'a role needs no LOGIN');
