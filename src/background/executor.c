@@ -643,7 +643,8 @@ visit_queues(void)
 
 /*
  * Enters the slot of this process. Returns false if the database has no extension or was not
- * adopted, or if the process started too late and the slot was freed.
+ * adopted, or if the process started too late and the slot was freed. Raises 55P03 if a table
+ * stays locked for START_LOCK_TIMEOUT.
  */
 static bool
 enter_slot(void)
@@ -651,6 +652,8 @@ enter_slot(void)
 	bool found;
 
 	background_worker_begin();
+	(void) set_config_option("lock_timeout", START_LOCK_TIMEOUT, PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_LOCAL, true, 0, false);
 	(void) GetTransactionSnapshot();
 	ext_oid = installation_extension_oid(true);
 	found = OidIsValid(ext_oid) && installation_is_adopted();

@@ -66,6 +66,7 @@ background_worker_fix_settings(const BackgroundWorkerSetting *settings, int n)
 /*
  * Connects a background worker to its database, and applies the settings, which ALTER ROLE or ALTER
  * DATABASE may have changed. Skips settings that this server version does not have.
+ * Raises 55P03 if a catalog stays locked for START_LOCK_TIMEOUT.
  */
 void
 background_worker_connect(const BackgroundWorkerSetting *settings, int n)
@@ -74,7 +75,9 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 
 	memcpy(&db_oid, MyBgworkerEntry->bgw_extra, sizeof(db_oid));
 	BackgroundWorkerUnblockSignals();
+	SetConfigOption("lock_timeout", START_LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION);
 	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
+	SetConfigOption("lock_timeout", NULL, PGC_SUSET, PGC_S_SESSION);
 	background_worker_fix_settings(settings, n);
 }
 

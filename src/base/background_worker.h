@@ -6,6 +6,12 @@
 
 #include "postmaster/bgworker.h"
 
+/*
+ * How long a process waits for a lock while it starts. It has a worker slot by then, but cannot yet
+ * be asked to give it up for another database.
+ */
+#define START_LOCK_TIMEOUT "2s"
+
 typedef struct BackgroundWorkerSetting
 {
 	const char *name;

@@ -94,6 +94,41 @@ subtest 'to use up the notes about leases whose rows are locked' => sub {
 	$_->close for $locker, $worker, $victim;
 };
 
+subtest 'to keep the slots of processes that start' => sub {
+	my $admin = JobqSession->new($node);
+
+	sql('CREATE DATABASE locked');
+	sql(q{CREATE EXTENSION jobq; CREATE FUNCTION nothing(jsonb) RETURNS void LANGUAGE sql AS '';
+		SELECT jobq.create_queue('work'), jobq.set_handler('work', 'nothing')}, 'locked');
+	my $locker = JobqSession->new($node, db => 'locked');
+	my $producer = JobqSession->new($node, db => 'locked');
+
+	# A scheduler that has connected has a lock_timeout of its own, so it does not count.
+	my $gives_up = sub {
+		my ($table, $name) = @_;
+		my $waiting = "SELECT pid FROM pg_locks WHERE relation = $table AND NOT granted
+			AND pid NOT IN (SELECT pid FROM pg_stat_activity WHERE datname = 'locked' AND backend_type = 'jobq scheduler')";
+		my $pid;
+
+		poll_until('a process waits', sub { return $pid = $admin->query("$waiting LIMIT 1"); });
+		becomes("SELECT $pid NOT IN ($waiting)", $name);
+		$locker->query('ROLLBACK');
+	};
+
+	$producer->query(q{SELECT jobq.enqueue('work', delay => '1 hour')});
+	my $identity = $locker->query(q{SELECT 'jobq.identity'::regclass::oid});
+	$locker->query('BEGIN; LOCK jobq.identity');
+	$producer->query(q{SELECT jobq.enqueue('work')});
+	$gives_up->($identity, 'an executor does not wait for a table of jobq for ever');
+	becomes(q{SELECT ready + active = 0 FROM jobq.queues}, 'its job runs later', db => 'locked');
+
+	$locker->query('BEGIN; LOCK pg_class');
+	$admin->query(q{SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'locked' AND backend_type = 'jobq scheduler'});
+	$gives_up->(q{'pg_class'::regclass}, 'nor does a scheduler wait for a catalog');
+	$_->close for $admin, $locker, $producer;
+	verify_ok($node, undef, 'locked');
+};
+
 verify_ok($node);
 server_alive_ok($node);
 $node->stop;
