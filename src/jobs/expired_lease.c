@@ -114,7 +114,8 @@ static text *
 failure_text(const Lease *row)
 {
 	if (row->session < 0)
-		return cstring_to_text("the process that ran the handler ended");
+		return cstring_to_text(
+			"the process that ran the handler ended; see the server log for the reason");
 	if (!reached_deadline(row))
 		return cstring_to_text("lease expired");
 	return cstring_to_text(psprintf("timed out after %s%s",

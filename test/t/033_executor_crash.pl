@@ -169,7 +169,7 @@ subtest 'killed and terminated' => sub {
 		ok(kill_process($pid), "kill -9 in attempt $attempt: the server comes back");
 	}
 	ends_as($ids[0], 'dead 2', 'the job dies after max_attempts');
-	is(sql("SELECT failures->-1->>'error' FROM jobq.job($ids[0])"), 'the process that ran the handler ended', 'the reason is said');
+	is(sql("SELECT failures->-1->>'error' FROM jobq.job($ids[0])"), 'the process that ran the handler ended; see the server log for the reason', 'the reason is said');
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'the others are done');
 	is(sql("SELECT string_agg(DISTINCT state || ' ' || attempt, ',') FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"),
 		'completed 1', 'with one attempt each');
