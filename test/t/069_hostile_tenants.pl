@@ -9,7 +9,7 @@ use JobqSession;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-$node = jobq_node('hostile', conf => "jobq.max_cursors = 64\nautovacuum = off\n");
+$node = jobq_node('hostile', conf => "jobq.max_cursors = 64\njobq.scheduler_idle_timeout = 1h\nautovacuum = off\n");
 
 sub session
 {
@@ -115,7 +115,11 @@ subtest 'to keep the slots of processes that start' => sub {
 		$locker->query('ROLLBACK');
 	};
 
-	$producer->query(q{SELECT jobq.enqueue('work', delay => '1 hour')});
+	# The scheduler must know the handler by then, and the next job must need a new executor.
+	$producer->query(q{SELECT jobq.enqueue('work')});
+	poll_until('the first job has run', q{SELECT ready + active = 0 AND exact FROM jobq.queues}, db => 'locked');
+	poll_until('no executor is left',
+		q{SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq executor'});
 	my $identity = $locker->query(q{SELECT 'jobq.identity'::regclass::oid});
 	$locker->query('BEGIN; LOCK jobq.identity');
 	$producer->query(q{SELECT jobq.enqueue('work')});
