@@ -71,6 +71,7 @@ SELECT wait_seconds_count, wait_seconds_sum < 24 AS not_the_delay FROM jobq.queu
 SELECT jobq.test_clock('0') \g /dev/null
 
 -- text and columns say the same
+CALL becomes_true('SELECT bool_and(exact = 1) FROM jobq.queue_metrics()');
 SELECT t.name, t.label FROM samples() t
 	JOIN (SELECT q.queue, c.key, c.value FROM jobq.queue_metrics() q, jsonb_each_text(to_jsonb(q) - 'queue') c) c
 		ON t.name = 'jobq_queue_' || c.key AND t.label = format('queue="%s"', replace(replace(c.queue, '\', '\\'), '"', '\"'))

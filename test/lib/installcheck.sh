@@ -68,6 +68,9 @@ log=$JOBQ_TMP/log
 "${run[@]}" 2>&1 | tee "$log"
 status=${PIPESTATUS[0]}
 
+# PostgreSQL 15 lets a test pass that has died, if that was accepted as its output.
+! grep -q 'test process exited' "$log" || status=1
+
 if [ "$status" != 0 ]; then
 	for diffs in "$work"/{,output_iso/}regression.diffs; do
 		[ ! -s "$diffs" ] || head -200 "$diffs"

@@ -1,17 +1,17 @@
 # Two migrations grant privileges and set dead letter queues, in opposite orders. They take turns.
 
-setup { SELECT count(jobq.create_queue(name)) FROM unnest('{b,dead}'::text[]) name; }
-teardown { SELECT count(jobq.drop_queue(name)) FROM unnest('{a,b,dead}'::text[]) name; }
+setup { SELECT count(jobq.create_queue(name)) FROM unnest(ARRAY['b', 'dead']) name; }
+teardown { SELECT count(jobq.drop_queue(name)) FROM unnest(ARRAY['a', 'b', 'dead']) name; }
 
 session s1
 setup        { BEGIN; }
 step route1  { SELECT jobq.create_queue('a', dead_letter_queue => 'dead'); }
-step grant1  { SELECT jobq.grant_queue('a', 'pg_monitor', '{enqueue}'); }
+step grant1  { SELECT jobq.grant_queue('a', 'pg_monitor', ARRAY['enqueue']); }
 step commit1 { COMMIT; }
 
 session s2
 setup        { BEGIN; }
-step grant2  { SELECT jobq.grant_queue('b', 'pg_monitor', '{enqueue}'); }
+step grant2  { SELECT jobq.grant_queue('b', 'pg_monitor', ARRAY['enqueue']); }
 step route2  { SELECT jobq.alter_queue('b', dead_letter_queue => 'dead'); }
 step commit2 { COMMIT; }
 step verify  { SELECT * FROM jobq.verify(); }
