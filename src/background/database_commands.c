@@ -127,16 +127,24 @@ find_processes(Oid db_oid, int *sessions)
 	for (int i = 1; i <= pgstat_fetch_stat_numbackends(); i++)
 	{
 		const PgBackendStatus *process = backend_status_compat(i);
-		const char *type;
 
-		if (process->st_databaseid != db_oid || process->st_procpid == MyProcPid)
-			continue;
-		*sessions += process->st_backendType == B_BACKEND;
-		type = GetBackgroundWorkerTypeByPid(process->st_procpid);
-		if (type && strncmp(type, "jobq ", strlen("jobq ")) == 0)
-			pids = lappend_int(pids, process->st_procpid);
+		*sessions += process->st_databaseid == db_oid && process->st_procpid != MyProcPid &&
+					 process->st_backendType == B_BACKEND;
 	}
 	pgstat_clear_backend_activity_snapshot();
+	/* A process that exits leaves pg_stat_activity before it stops being in the way. */
+	for (uint32 i = 0; i < ProcGlobal->allProcCount; i++)
+	{
+		const PGPROC *process = &ProcGlobal->allProcs[i];
+		int pid = process->pid;
+		const char *type;
+
+		if (pid == 0 || pid == MyProcPid || process->databaseId != db_oid)
+			continue;
+		type = GetBackgroundWorkerTypeByPid(pid);
+		if (type && strncmp(type, "jobq ", strlen("jobq ")) == 0)
+			pids = lappend_int(pids, pid);
+	}
 	return pids;
 }
 
