@@ -73,6 +73,7 @@ sub finish_load_ok
 	my %count = $out =~ /^(\w+): (\d+)$/mg;
 	is($count{wrong}, 0, 'no job is lost, doubled or out of order');
 	is($count{done}, $count{enqueued} // 'a number', 'all jobs are done');
+	$count{messages} = $err;
 	return \%count;
 }
 

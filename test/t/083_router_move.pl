@@ -110,7 +110,8 @@ continues_ok($new, "p$_") for 1, 3;
 is($old->safe_psql('postgres', $closed), 'p0 p1 p2 p3', 'the old server is empty');
 is($old->safe_psql('postgres', 'SELECT count(*) FROM pg_replication_slots'), 0, 'it keeps no WAL for the others');
 
-is(finish_load_ok()->{errors}, 0, 'no caller has seen an error');
+my $load = finish_load_ok();
+is($load->{errors}, 0, 'no caller has seen an error') or diag($load->{messages});
 verify_ok($third, "jobq.verify() finds nothing in p$_", "p$_") for 0, 2;
 verify_ok($new, "jobq.verify() finds nothing in p$_", "p$_") for 1, 3;
 done_testing();
