@@ -115,12 +115,12 @@ subtest 'to change what the server knows of other applications' => sub {
 	app('evil', 'ALTER TABLE jobq.outbox DROP received, DROP CONSTRAINT outbox_pkey, ADD PRIMARY KEY (source, id, created, sender)');
 	for my $change ('UPDATE jobq.outbox SET job_id = 2', 'DELETE FROM jobq.outbox', 'TRUNCATE jobq.outbox')
 	{
-		my ($verb) = $change =~ /(\w+)/;
+		my ($command) = $change =~ /(\w+)/;
 		my $offset = -s $node->logfile;
 		app('evil', qq{DELETE FROM jobq.outbox;
 			INSERT INTO jobq.outbox (source, id, created, queue, payload, options) OVERRIDING SYSTEM VALUE VALUES ('$source', 100, '$created', 'evil', '0', '{}');
-			ALTER PUBLICATION jobq_outbox SET (publish = 'insert, $verb'); $change});
-		becomes(sub { return slurp_file($node->logfile, $offset) =~ /has sent $verb, but it can only insert jobs/ }, "$verb is refused");
+			ALTER PUBLICATION jobq_outbox SET (publish = 'insert, $command'); $change});
+		becomes(sub { return slurp_file($node->logfile, $offset) =~ /has sent $command, but it can only insert jobs/ }, "$command is refused");
 		repair();
 	}
 	is(sql($known), $before, 'the rows are as they were');
