@@ -48,7 +48,7 @@ def test_commit_and_rollback(db, queue, jobs, driver):
 
 def test_every_option(db, queue, jobs):
     @jobq.job(queue=queue)
-    def send(payload): ...
+    def send(payload: int | datetime.date): ...
 
     first = send.enqueue(db, 1)
     send.enqueue(

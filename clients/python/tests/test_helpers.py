@@ -26,7 +26,7 @@ def test_perform(db, queue):
     def write(payload, job, tx):
         return tx
 
-    result = asyncio.run(order.perform({"n": (1, 2)}, signals={"paid": "yes"}))
+    result = asyncio.run(order.perform({"n": [1, 2]}, signals={"paid": "yes"}))
     assert result == [{"n": [1, 2]}, 17, "yes", None]
     assert write.perform(1, db) is db
     with pytest.raises(TypeError, match="needs a connection"):
@@ -102,3 +102,18 @@ def test_command_line(db, queue, jobs, tmp_path):
     _, log = worker.communicate(timeout=20)
     assert worker.returncode == 0
     assert "has started" in log
+
+
+def test_the_command_ends_by_itself(db, queue, jobs, tmp_path):
+    (tmp_path / "all.py").write_text(
+        f"import jobq\n\n@jobq.job(queue='{queue}', name='*')\ndef any_job(payload): ...\n"
+    )
+    db.execute("SELECT jobq.enqueue_many(%s, '[1, 2, 3, 4]', name => 'send')", (queue,))
+    for options, done in (
+        (["--max-jobs", "2"], 2),
+        (["--max-memory", "1MB", "--queue", f"{queue}=1"], 3),
+        (["--until-empty", "--queue", queue], 4),
+    ):
+        command = [sys.executable, "-m", "jobq", "all", *options]
+        subprocess.run(command, cwd=tmp_path, check=True, timeout=60)
+        assert jobs.column("state").count("completed") == done

@@ -104,7 +104,8 @@ def test_a_payload_that_does_not_fit_fails_only_its_job(db, queue, jobs):
     @jobq.job(queue=queue)
     def send(mail: Mail): ...
 
-    send.enqueue_many(db, [{"to": "ada"}, {"at": "bob"}, {"to": "cy"}], max_attempts=1)
+    older = jobq.job(queue=queue, name="send")(lambda payload: None)
+    older.enqueue_many(db, [{"to": "ada"}, {"at": "bob"}, {"to": "cy"}], max_attempts=1)
     sql = "SELECT jobq.enqueue(%s, %s::jsonb, name => 'send', max_attempts => 1)"
     db.execute(sql, (queue, "9" * 5000))  # more digits than Python reads
     db.execute(sql, (queue, "[" * 999 + "]" * 999))

@@ -1,7 +1,19 @@
 """Workers and producers for jobq, the job queue inside PostgreSQL."""
 
+from ._client import (
+    JobInfo,
+    cancel,
+    create_queue,
+    find_job,
+    get_job,
+    pause_queue,
+    resume_queue,
+    retry,
+    wait_job,
+)
 from ._definition import Definition, job
 from ._job import Job
+from ._middleware import NewJob, around_enqueue, around_job, remove_middleware
 from ._producer import close_batch, signal
 from ._worker import Worker
 from .errors import Discard, Refused, RetryIn, ServerError, Snooze
@@ -10,12 +22,25 @@ __all__ = [
     "Definition",
     "Discard",
     "Job",
+    "JobInfo",
+    "NewJob",
     "Refused",
     "RetryIn",
     "ServerError",
     "Snooze",
     "Worker",
+    "around_enqueue",
+    "around_job",
+    "cancel",
     "close_batch",
+    "create_queue",
+    "find_job",
+    "get_job",
     "job",
+    "pause_queue",
+    "remove_middleware",
+    "resume_queue",
+    "retry",
     "signal",
+    "wait_job",
 ]

@@ -9,33 +9,74 @@ import argparse
 import importlib
 import logging
 import os
+import re
 import sys
+from collections.abc import Mapping
+from typing import Any
 
-from ._worker import Worker
+from ._worker import CONCURRENCY, Worker
+
+
+def _positive(text: str) -> int:
+    if not text.isdigit() or int(text) < 1:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a number of 1 or more")
+    return int(text)
+
+
+def _queue(text: str) -> tuple[str, int]:
+    name, equals, jobs = text.rpartition("=")
+    return (name, _positive(jobs)) if equals else (text, CONCURRENCY)
+
+
+def _bytes(text: str) -> int:
+    size = re.fullmatch(r"([1-9]\d*) ?([kMG]B)?", text)
+    if size is None:
+        raise argparse.ArgumentTypeError(f"{text!r} is not a size such as 500MB")
+    return int(size[1]) << 10 * [None, "kB", "MB", "GB"].index(size[2])
+
+
+def _name(text: str) -> str:
+    if not 1 <= len(text.encode()) <= 256:
+        raise argparse.ArgumentTypeError("the name of a worker must have 1 to 256 bytes")
+    return text
+
+
+def add_worker_arguments(parser: argparse.ArgumentParser) -> None:
+    """The options of each command that starts a worker."""
+    add = parser.add_argument
+    add(
+        "-q",
+        "--queue",
+        action="append",
+        type=_queue,
+        metavar="NAME[=JOBS]",
+        help="work on this queue, on so many jobs at a time (10); NAME can end with *",
+    )
+    add("--name", type=_name, help="the name of the worker in the views of jobq")
+    add("--health", type=int, metavar="PORT", help="answer health checks here")
+    add("--stop-after", type=float, metavar="SECONDS", help="what jobs have after SIGTERM (25)")
+    add("--until-empty", action="store_true", help="exit when no job is ready")
+    add("--max-jobs", type=_positive, metavar="N", help="exit after so many jobs")
+    add("--max-memory", type=_bytes, metavar="SIZE", help="exit above this memory, such as 500MB")
+
+
+def worker_options(parsed: Mapping[str, Any]) -> dict[str, Any]:
+    """The arguments of `Worker` that the command line has given."""
+    names = ("name", "health", "stop_after", "until_empty", "max_jobs", "max_memory")
+    options = {name: parsed[name] for name in names if parsed[name] is not None}
+    return {**options, "queues": dict(parsed["queue"] or ()) or None}
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m jobq", description=__doc__)
     parser.add_argument("modules", nargs="+", metavar="MODULE")
-    parser.add_argument(
-        "-q",
-        "--queue",
-        action="append",
-        default=[],
-        metavar="NAME=JOBS",
-        help="work on this queue, on so many jobs at a time; the default is ten jobs of each queue",
-    )
-    parser.add_argument("--health", type=int, metavar="PORT", help="answer health checks here")
-    options = parser.parse_args()
-    try:
-        queues = {name: int(jobs) for name, jobs in (q.rsplit("=", 1) for q in options.queue)}
-    except ValueError:
-        parser.error("--queue needs a name and a number, such as mail=10")
+    add_worker_arguments(parser)
+    parsed = parser.parse_args()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     sys.path.insert(0, "")
-    modules = [importlib.import_module(name) for name in options.modules]
+    modules = [importlib.import_module(name) for name in parsed.modules]
     url = os.environ.get("DATABASE_URL", "")
-    Worker(url, jobs=modules, queues=queues or None, health=options.health).run()
+    Worker(url, jobs=modules, **worker_options(vars(parsed))).run()
 
 
 if __name__ == "__main__":

@@ -16,6 +16,7 @@ from typing import Any
 from . import _rows, _text
 from ._connection import Connection, Lost
 from ._definition import Definition
+from ._limits import Limits
 from ._lookout import Lookout
 from ._outcome import Release
 from ._results import Results
@@ -37,6 +38,12 @@ _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
 _PROBE = "SELECT FROM jobq.dequeue_any($1::text::text[], max_each => '{0}')"
+# Ready jobs that a claim does not get yet because of a rate limit.
+_HELD_BACK = (
+    "SELECT FROM jobq.queues, unnest($1::text::text[]) name"
+    " WHERE (queue = name OR right(name, 1) = '*' AND starts_with(queue, left(name, -1)))"
+    " AND ready > 0 AND NOT paused AND coalesce(rate_limit, group_rate_limit) IS NOT NULL"
+)
 _EXTENSION = (  # a router has the functions of jobq from the extension jobq_router
     "SELECT extname FROM pg_extension"
     " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
@@ -56,7 +63,8 @@ class Claims(threading.Thread):
         slots: Slots,
         results: Results,
         wait: bool,
-        on_error: Callable[[Exception], None],
+        limits: Limits,
+        finish: Callable[[Exception | None], None],
     ) -> None:
         super().__init__(name="jobq claims", daemon=True)
         self.connection = Connection(url, "claims")
@@ -69,7 +77,8 @@ class Claims(threading.Thread):
         self._slots = slots
         self._results = results
         self._may_wait = wait
-        self._on_error = on_error
+        self._limits = limits
+        self._finish = finish  # stops the worker, which then raises the error if there is one
         self.claiming = False  # a claim is under way, or a wait for jobs
         self._ending = False
         # A router refuses wait_any. And its claims are not cancelled, because the shard may just
@@ -109,7 +118,7 @@ class Claims(threading.Thread):
                 self._turn()
                 delay = 0.1
             except Unusable as error:
-                self._on_error(error)
+                self._finish(error)
                 return
             except Exception as error:
                 if self._slots.stopping and getattr(error, "sqlstate", "") == "57014":
@@ -159,6 +168,11 @@ class Claims(threading.Thread):
             return
         self._slots.wants_jobs.clear()
         self._measure(now)
+        if not self._limits.allow_claim():
+            if not self._slots.claimed and not self._slots.stopping:
+                self._finish(None)
+            time.sleep(0.01)
+            return
         queues = self._queues_with_capacity(now)
         if not queues:
             limit = STUCK if any(q.waiting for q in self._slots.queues.values()) else 1
@@ -169,10 +183,12 @@ class Claims(threading.Thread):
             if self._slots.stopping:  # it did not see the claim that begins here
                 return
             idle = not self._slots.claimed and now - self._last_job > 10
-            if idle and self._may_wait and not self._at_router:
+            if self._limits.until_empty and not self._slots.claimed:
+                self._claim_or_end(queues, now)
+            elif idle and self._may_wait and not self._at_router:
                 self._wait_long(queues)
             else:
-                self._claim(queues, now)
+                self._claim(queues, self._wait_timeout(queues, now), now)
         finally:
             self.claiming = False
 
@@ -214,7 +230,7 @@ class Claims(threading.Thread):
             return 0
         if len(queues) > WINDOW:  # the other queues are not seen meanwhile
             return 0.1 if self._empty_windows * WINDOW >= len(queues) else 0
-        wait_timeout = min(1.0, self._next_heartbeat - now)
+        wait_timeout = min(0.05 if self._limits.until_empty else 1.0, self._next_heartbeat - now)
         for q in self._slots.queues.values():
             if not q.has_capacity():  # it is not in this claim, but soon has a free slot
                 wait_timeout = min(wait_timeout, max(0.01, q.run_time / q.limit))
@@ -222,15 +238,30 @@ class Claims(threading.Thread):
                 wait_timeout = min(wait_timeout, STUCK)
         return max(0, wait_timeout)
 
-    def _claim(self, queues: list[Queue], now: float) -> None:
-        wait_timeout = self._wait_timeout(queues, now)
+    def _claim_or_end(self, queues: list[Queue], now: float) -> None:
+        """No job of this worker can enqueue another one now, so empty queues are its end."""
+        for first in range(0, len(queues), WINDOW):
+            self._answer = [], 0
+            self._claim(queues[first : first + WINDOW], 0, now)
+            if self._answer[1]:
+                return
+        names = _text.array(self._slots.queues)
+        if self.refused:
+            self._finish(Unusable(f"the queue {min(self.refused)} cannot be used: see the log"))
+        elif self.connection.query(_HELD_BACK, names, timeout=5):
+            time.sleep(0.1)
+        elif len(queues) == len(self._slots.queues):
+            self._limits.reach("its queues are empty")
+
+    def _claim(self, queues: list[Queue], wait_timeout: float, now: float) -> None:
         window = self._next_window(queues)
         capacities = [max(1, q.capacity()) for q in window]
         longest = max(q.run_time for q in window)
         group_batch = int(min(64, max(1, PREFETCH_TIME / longest))) if longest else 1
+        most = min(MAX_JOBS, self._limits.max_jobs - self._limits.taken)
         call = (
             _text.array(q.name for q in window),
-            str(int(min(sum(capacities), MAX_JOBS, max(1, MAX_BYTES / self._bytes)))),
+            str(int(min(sum(capacities), most, max(1, MAX_BYTES / self._bytes)))),
             self._worker,
             f"{wait_timeout:.3f} s",
             str(group_batch),
@@ -331,16 +362,17 @@ class Claims(threading.Thread):
             run.lease_end = now + run.lease
             shortest = min(shortest, run.lease)
             run.server = self._results
-            run.worker_queue = self._slots.queues[queue]
+            run.worker_queue = self._slots.queues.get(queue) or self._slots.matching(queue)
             if deadline is not None:
                 run.deadline = now + float(deadline)
             if headers is not None or steps is not None:
                 run.add(headers, steps)
-            definition = self._definitions.get(name or "")
+            definition = self._definitions.get(name or "") or self._definitions.get("*")
             if definition is None:
                 run.outcome = self.unknown.release(name, now)
             else:
                 run.definition = definition
+                self._limits.taken += 1
             if group_key is not None:
                 run.group_key = group_key
                 if before := last.get(run.token):

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import inspect
 import json
-import typing
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
 
-from . import _drivers, _text
+from . import _drivers, _middleware, _text
+from ._drivers import Rows, Steps
 from ._job import Job
+from ._middleware import NewJob
+from ._payload import Codec
 from ._producer import (
     AsyncConnection,
+    DefaultOptions,
     ManyOptions,
     Options,
     ScheduleOptions,
@@ -24,16 +27,35 @@ from ._producer import (
 from ._run import Run, Unreadable, WithoutServer
 
 P = TypeVar("P")
+T = TypeVar("T")
 Function = Callable[..., Any]
 
+_KEYS = ("group_key", "unique_key")
+_KINDS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
-def _payload_hint(function: Function) -> Any:
-    """The annotation of the first parameter, or None if there is none that can be read."""
-    first = next(iter(inspect.signature(function).parameters), None)
-    try:
-        return typing.get_type_hints(function).get(first or "")
-    except NameError:  # a name that exists only for the type checker
-        return None
+
+def _count_places(name: str, function: Function, has_tx: bool) -> int:
+    """How many arguments the function gets. Raises TypeError if it expects something else."""
+    parameters = inspect.signature(function).parameters.values()
+    places = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+    count = len(places)
+    if any(p.kind is p.VAR_POSITIONAL for p in parameters):
+        count = max(count, 3 if has_tx else 2)
+    others = [p for p in parameters if p.kind is p.KEYWORD_ONLY and p.default is p.empty]
+    others += [p for p in places[1:2] if not _is_job(p)] + places[3 if has_tx else 2 :]
+    if others or not count:
+        wrong = f"the parameter {others[0].name}" if others else "no parameters"
+        raise TypeError(
+            f"{name}() cannot have {wrong}: it takes one payload, then `job: jobq.Job` if it needs"
+            " it, and with tx the connection. Pass several values as one dataclass or dict"
+        )
+    return count
+
+
+def _is_job(parameter: inspect.Parameter) -> bool:
+    annotation = parameter.annotation
+    named = isinstance(annotation, str) and annotation.split(".")[-1] == "Job"
+    return annotation is Job or named or parameter.name.strip("_") in ("job", "")
 
 
 class _NoConnection:
@@ -53,21 +75,21 @@ class Definition(Generic[P]):
         name: str | None = None,
         tx: Callable[[], Any] | None = None,
         parse: Callable[[Any], P] | None = None,
+        **options: Unpack[DefaultOptions],
     ) -> None:
+        check_names("job", DefaultOptions, options)
         self.function = function
         self.queue = queue
         self.name: str = name or function.__name__
         self.tx = tx
-        self.parse = parse or _text.parser(_payload_hint(function))
+        self.codec = Codec(function, parse)
         self.is_async = inspect.iscoroutinefunction(function)
-        parameters = inspect.signature(function).parameters.values()
-        places = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
-        self.places = 3 if any(p.kind is p.VAR_POSITIONAL for p in parameters) else len(places)
-        if not 1 <= self.places <= (3 if tx else 2):
-            raise TypeError(
-                f"{self.name}() takes the payload, then the jobq.Job if it needs it, and with tx"
-                f" the connection: it cannot have {self.places} parameters"
-            )
+        self.places = _count_places(self.name, function, tx is not None)
+        self._defaults: dict[str, Any] = dict(options)
+        self._keys = {key: self._defaults.pop(key) for key in _KEYS if key in options}
+        for key, of_payload in self._keys.items():
+            if not callable(of_payload):
+                raise TypeError(f"{key} of {self.name}() must be a function of the payload")
         self.__doc__ = function.__doc__
         self.__wrapped__ = function
 
@@ -77,15 +99,50 @@ class Definition(Generic[P]):
     def __repr__(self) -> str:
         return f"<job {self.name} of queue {self.queue}>"
 
-    def _call(
-        self, function: str, payload: object, options: Mapping[str, Any]
-    ) -> tuple[str, list[Any]]:
-        check_names(function, options)
-        given = {"name": self.name, **options}
+    def _add(
+        self,
+        function: str,
+        payloads: list[P],
+        options: dict[str, Any],
+        read: Callable[[Rows], T],
+        **fixed: str,
+    ) -> Steps[T]:
+        """Checks a call of the SQL function at once, and returns the steps that make it."""
+        check_names(function, _KINDS.get(function, Options), options)
+        texts = [self.codec.write(payload) for payload in payloads]
+        given = {**self._default_options(function, payloads), **options, **fixed}
         queue = given.pop("queue", self.queue)
-        sql, values = arguments(given)
-        call = f"jobq.{function}({{}}, CAST({{}} AS text)::jsonb{sql})"
-        return call, [queue, _text.to_json(payload), *values]
+        headers = given.pop("headers", None)
+        headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
+        if len(headers) != len(texts):
+            raise ValueError("headers must have one element for each payload")
+        if function != "schedule" and (trace := with_trace(None)):
+            headers = [{**trace, **(own or {})} for own in headers]
+        if not _middleware.of_enqueues:
+            return _send(function, queue, texts, headers, given, read)
+        jobs = [
+            NewJob(self.name, queue, json.loads(text), dict(own or {}))
+            for text, own in zip(texts, headers, strict=True)
+        ]
+        return _send_in_middleware(function, queue, jobs, given, read)
+
+    def _default_options(self, function: str, payloads: list[P]) -> dict[str, Any]:
+        if function == "schedule":
+            return self._schedule_defaults()
+        keys = {key: [of(payload) for payload in payloads] for key, of in self._keys.items()}
+        if function == "enqueue_many":
+            return {**self._defaults, **{f"{key}s": values for key, values in keys.items()}}
+        return {**self._defaults, **{key: values[0] for key, values in keys.items()}}
+
+    def _schedule_defaults(self) -> dict[str, Any]:
+        """Raises TypeError if the jobs of a schedule would lack an option of the definition."""
+        for option in (*self._defaults, *self._keys):
+            if option not in ("priority", "max_attempts"):
+                raise TypeError(
+                    f"{self.name}() has the option {option}, which a schedule cannot give to its"
+                    " jobs: schedule another job that enqueues this one"
+                )
+        return self._defaults
 
     @overload
     def enqueue(  # type: ignore[overload-overlap]
@@ -98,9 +155,8 @@ class Definition(Generic[P]):
 
         The options are the arguments of the SQL function `jobq.enqueue`.
         """
-        options["headers"] = with_trace(options.get("headers"))
-        call, values = self._call("enqueue", payload, options)
-        return _drivers.run(db, f"SELECT {call}::text", values, one_id)
+        steps = self._add("enqueue", [payload], options, one_id, name=self.name)
+        return _drivers.run_steps(db, steps)
 
     @overload
     def enqueue_many(  # type: ignore[overload-overlap]
@@ -116,13 +172,8 @@ class Definition(Generic[P]):
         Raises `jobq.Refused` if the server does not accept all payloads, for example because one is
         too large.
         """
-        payloads = list(payloads)
-        if trace := with_trace(None):
-            headers = options.get("headers") or [None] * len(payloads)
-            options["headers"] = [{**trace, **(own or {})} for own in headers]
-        call, values = self._call("enqueue_many", payloads, options)
-        sql = f"SELECT ord::text, job_id::text, status FROM {call} ORDER BY ord"
-        return _drivers.run(db, sql, values, many_ids)
+        steps = self._add("enqueue_many", list(payloads), options, many_ids, name=self.name)
+        return _drivers.run_steps(db, steps)
 
     @overload
     def open_batch(  # type: ignore[overload-overlap]
@@ -135,9 +186,8 @@ class Definition(Generic[P]):
 
         Enqueue the members with the option `batch`, then call `jobq.close_batch`.
         """
-        options["headers"] = with_trace(options.get("headers"))
-        call, values = self._call("open_batch", payload, options)
-        return _drivers.run(db, f"SELECT {call}::text", values, one_id)
+        steps = self._add("open_batch", [payload], options, one_id, name=self.name)
+        return _drivers.run_steps(db, steps)
 
     @overload
     def schedule(  # type: ignore[overload-overlap]
@@ -165,12 +215,9 @@ class Definition(Generic[P]):
         `name` is the name of the schedule; a job with one schedule needs none. Calling this at
         each start of the application is fine.
         """
-        check_names("schedule", options)
-        queue = options.pop("queue", self.queue)
-        sql, values = arguments({"job_name": self.name, **options})
-        call = f"SELECT jobq.schedule({{}}, {{}}, {{}}, CAST({{}} AS text)::jsonb{sql})::text"
-        values = [name or self.name, cron, queue, _text.to_json(payload), *values]
-        return _drivers.run(db, call, values, lambda rows: None)
+        fixed = {"name": name or self.name, "cron": cron, "job_name": self.name}
+        steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
+        return _drivers.run_steps(db, steps)
 
     def perform(
         self, payload: P, db: object = None, signals: Mapping[str, Any] | None = None
@@ -180,7 +227,7 @@ class Definition(Generic[P]):
         The payload goes through JSON, as it does in real life. `db` is the connection for a job
         with `tx`, and `signals` has the payloads that `job.suspend` returns.
         """
-        run = Run(0, "0", self.name, self.queue, json.loads(_text.to_json(payload)))
+        run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
         run.definition = self
         run.server = WithoutServer(signals or {})
 
@@ -191,9 +238,45 @@ class Definition(Generic[P]):
         payload = run.payload
         if type(payload) is Unreadable:
             raise payload
-        if self.parse is not None:
-            payload = self.parse(payload)
+        payload = self.codec.read(payload)
         return (payload,) if self.places == 1 else (payload, Job(run), db)[: self.places]
+
+
+def _send(
+    function: str,
+    queue: str,
+    texts: list[str],
+    headers: list[Any],
+    options: dict[str, Any],
+    read: Callable[[Rows], T],
+) -> Steps[T]:
+    """Calls the SQL function with the JSON texts of the payloads."""
+    if not texts:
+        return read([])
+    many = function == "enqueue_many"
+    if any(headers) and function != "schedule":
+        options = {**options, "headers": [own or None for own in headers] if many else headers[0]}
+    named, values = arguments(options)
+    payload = "payloads" if many else "payload"
+    call = f"jobq.{function}(queue => {{}}, {payload} => CAST({{}} AS text)::jsonb{named})"
+    values = [queue, f"[{','.join(texts)}]" if many else texts[0], *values]
+    sql = f"SELECT ord::text, job_id::text, status FROM {call}" if many else f"SELECT {call}::text"
+    order = " ORDER BY ord" if many else ""
+    rows = yield sql + order, values
+    return read(rows)
+
+
+def _send_in_middleware(
+    function: str,
+    queue: str,
+    jobs: list[NewJob],
+    options: dict[str, Any],
+    read: Callable[[Rows], T],
+) -> Steps[T]:
+    with _middleware.around_statement(list(jobs)):
+        texts = [_text.to_json(job.payload) for job in jobs]
+        headers = [job.headers for job in jobs]
+        return (yield from _send(function, queue, texts, headers, options, read))
 
 
 class Decorator(Protocol):
@@ -208,6 +291,7 @@ def job(
     name: str | None = None,
     tx: Callable[[], Any] | None = None,
     parse: Callable[[Any], Any] | None = None,
+    **options: Unpack[DefaultOptions],
 ) -> Decorator:
     """Makes a function a job.
 
@@ -218,9 +302,14 @@ def job(
     function also gets the connection, and what it writes is committed with the job's completion.
 
     `parse` makes the first argument from the JSON value, in place of the annotation.
+
+    With the `name` "*", the function handles the jobs of all names that have no other function.
+
+    The other options apply to each enqueue that does not give its own. `group_key` and `unique_key`
+    are functions of the payload here.
     """
 
     def define(function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
-        return Definition(function, queue, name, tx, parse)
+        return Definition(function, queue, name, tx, parse, **options)
 
     return define

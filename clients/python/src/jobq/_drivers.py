@@ -5,13 +5,17 @@ The kinds are told apart by the methods that they have, so nothing needs to be i
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import inspect
-from collections.abc import Awaitable, Callable, Sequence
+import time
+from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
+# Yields a statement with its values and gets the rows, or yields a number of seconds to sleep.
+Steps = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
 
 
 @functools.lru_cache(maxsize=1000)
@@ -98,3 +102,44 @@ def run(
         return read(await _fetch_async(db, sql, values))
 
     return later()
+
+
+def run_steps(db: Any, steps: Steps[T]) -> T | Awaitable[T]:
+    """Runs the statements that the generator yields, raises their errors in it, and returns its
+    result. So one piece of code serves both kinds of connections.
+    """
+    if is_async(db):
+        return _run_steps_async(db, steps)
+    try:
+        step = next(steps)
+        while True:
+            rows: Rows = []
+            try:
+                if isinstance(step, tuple):
+                    rows = _fetch_now(db, *step)
+                else:
+                    time.sleep(step)
+            except BaseException as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(rows)
+    except StopIteration as end:
+        return end.value  # type: ignore[no-any-return]
+
+
+async def _run_steps_async(db: Any, steps: Steps[T]) -> T:
+    try:
+        step = next(steps)
+        while True:
+            rows: Rows = []
+            try:
+                if isinstance(step, tuple):
+                    rows = await _fetch_async(db, *step)
+                else:
+                    await asyncio.sleep(step)
+            except BaseException as error:
+                step = steps.throw(error)
+            else:
+                step = steps.send(rows)
+    except StopIteration as end:
+        return end.value  # type: ignore[no-any-return]

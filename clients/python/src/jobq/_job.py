@@ -41,7 +41,12 @@ class Job:
 
     @property
     def payload(self) -> Any:
+        """The payload as JSON values. A middleware can replace it before the handler runs."""
         return self._run.payload
+
+    @payload.setter
+    def payload(self, value: Any) -> None:
+        self._run.payload = value
 
     @property
     def attempt(self) -> int:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 import sys
 import uuid
-from collections.abc import Awaitable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypedDict, overload
 
 from . import _drivers, _text
@@ -33,6 +33,23 @@ class ScheduleOptions(TypedDict, total=False):
     max_attempts: int
     enabled: bool
     on_conflict: str
+
+
+class DefaultOptions(TypedDict, total=False):
+    """The options that `@jobq.job` gives to each job. Those of a call take precedence.
+
+    The two keys are functions of the payload.
+    """
+
+    priority: int
+    max_attempts: int
+    timeout: Interval
+    expires_in: Interval
+    group_key: Callable[[Any], Key | None]
+    unique_key: Callable[[Any], Key | None]
+    on_conflict: str
+    unique_until: str
+    unique_for: Interval
 
 
 class ManyOptions(TypedDict, total=False):
@@ -79,11 +96,14 @@ class Options(TypedDict, total=False):
     group_lease: Interval
 
 
-_INTERVALS = {"delay", "timeout", "expires_in", "unique_for", "group_lease"}
+_INTERVALS = {
+    *("delay", "timeout", "expires_in", "unique_for", "group_lease"),
+    *("lease", "backoff_base", "backoff_cap", "rate_interval", "keep_completed", "keep_dead"),
+}
 _TYPES = {
     "run_at": "timestamptz",
     "priority": "int",
-    "max_attempts": "int",
+    **dict.fromkeys(("max_attempts", "concurrency", "rate_limit", "max_payload_bytes"), "int"),
     "headers": "jsonb",
     "after": "bigint[]",
     "batch": "bigint",
@@ -104,12 +124,9 @@ def _as_text(name: str, value: Any) -> str:
     return _text.array(value) if _TYPES.get(name, "").endswith("[]") else str(value)
 
 
-_OPTIONS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
-
-
-def check_names(function: str, options: Mapping[str, Any]) -> None:
+def check_names(function: str, kind: type, options: Mapping[str, Any]) -> None:
     """Refuses a misspelt option here: an error of the server would abort the transaction."""
-    known = _OPTIONS.get(function, Options).__annotations__
+    known = kind.__annotations__
     for name in options:
         if name not in known:
             raise TypeError(f"{function} has no option {name}; its options are {', '.join(known)}")

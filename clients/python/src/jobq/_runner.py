@@ -8,7 +8,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any
 
-from . import _drivers, _trace
+from . import _drivers, _middleware, _trace
 from ._outcome import COMMITTED, DONE, Complete, Outcome, of_error, result_text
 from ._run import Run
 from .errors import Discard, sqlstate
@@ -24,7 +24,7 @@ class _AlreadyDone(Exception):
 async def in_loop(run: Run) -> Outcome | None:
     definition = run.definition
     try:
-        with _trace.span(run):
+        with _trace.span(run), _middleware.around_run(run):
             if definition.tx is not None:
                 return await _in_transaction_async(run)
             value = await definition.function(*definition.arguments(run))
@@ -36,7 +36,7 @@ async def in_loop(run: Run) -> Outcome | None:
 def in_thread(run: Run) -> Outcome | None:
     definition = run.definition
     try:
-        with _trace.span(run):
+        with _trace.span(run), _middleware.around_run(run):
             if definition.tx is not None:
                 return _in_transaction(run)
             value = definition.function(*definition.arguments(run))

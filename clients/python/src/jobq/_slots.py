@@ -57,6 +57,10 @@ class Queue:
 
 class Slots:
     def __init__(self, queues: dict[str, int], results: Results) -> None:
+        for pattern in (name for name in queues if name.endswith("*")):
+            for other in queues:
+                if other != pattern and other.startswith(pattern[:-1]):
+                    raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
         self.queues = {name: Queue(name, limit) for name, limit in queues.items()}
         self.results = results
         self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
@@ -73,6 +77,11 @@ class Slots:
     def open(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
         self._context = contextvars.copy_context()  # each job gets a copy, none that of another
+
+    def matching(self, name: str) -> Queue:
+        """The slots of the pattern that matches the name of a queue."""
+        patterns = (q for q in self.queues.values() if q.name.endswith("*"))
+        return next(q for q in patterns if name.startswith(q.name[:-1]))
 
     # Jobs come
 

@@ -6,17 +6,11 @@ types the driver of the application knows, or how the application has configured
 
 from __future__ import annotations
 
-import dataclasses
 import datetime
 import decimal
-import enum
-import functools
 import json
 import re
-import types
-import typing
-import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 Interval = str | datetime.timedelta
@@ -48,68 +42,34 @@ def _quoted(text: str) -> str:
 
 
 def _plain(value: object) -> Any:
-    """What `json` cannot write itself: dataclasses, pydantic models and the usual scalar types."""
-    if hasattr(value, "model_dump"):
-        return value.model_dump(mode="json")
-    if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        return {f.name: getattr(value, f.name) for f in dataclasses.fields(value)}
-    if isinstance(value, datetime.datetime | datetime.date | datetime.time):
-        return value.isoformat()
-    if isinstance(value, uuid.UUID | decimal.Decimal):
-        return str(value)
-    if isinstance(value, enum.Enum):
-        return value.value
-    if isinstance(value, set | frozenset):
-        return list(value)
-    raise TypeError(f"{type(value).__name__} has no JSON form")
+    """What `json` cannot write itself, such as dataclasses, pydantic models and times."""
+    import pydantic_core
+
+    def refuse(unknown: object) -> None:
+        raise TypeError(f"{type(unknown).__name__} has no JSON form")
+
+    if isinstance(value, Iterator):  # to write it would use it up
+        refuse(value)
+    return pydantic_core.to_jsonable_python(value, fallback=refuse)
 
 
 _encode = json.JSONEncoder(default=_plain, allow_nan=False, separators=(",", ":")).encode
+_STRING_OR_LARGE_FLOAT = re.compile(r'"(?:[^"\\]|\\.)*"|([\d.]+e\+\d+)')
+
+
+def _with_fraction(found: re.Match[str]) -> str:
+    return f"{decimal.Decimal(found[1]):.1f}" if found[1] else found[0]
 
 
 def to_json(value: object) -> str:
     """The JSON text of a payload, a result or the like."""
-    return _encode(value)
+    text = _encode(value)
+    # jsonb makes an integer of 1e+22, but keeps a number with a fraction.
+    return _STRING_OR_LARGE_FLOAT.sub(_with_fraction, text) if "e+" in text else text
 
 
 def from_json(text: str) -> Any:
     return json.loads(text)
-
-
-def parser(hint: Any) -> Callable[[Any], Any] | None:
-    """Returns a function that makes a value of the annotated type from JSON; None: it stays."""
-    if hint in (Any, object, None) or typing.get_origin(hint) in (dict, typing.Required):
-        return None
-    if hasattr(hint, "model_validate"):
-        return typing.cast(Callable[[Any], Any], hint.model_validate)
-    return None if hint in (dict, list, str, int, float, bool) else functools.partial(_read, hint)
-
-
-def _read(hint: Any, value: Any) -> Any:
-    origin, inner = typing.get_origin(hint), typing.get_args(hint)
-    if hasattr(hint, "model_validate"):
-        return hint.model_validate(value)
-    if origin in (typing.Union, types.UnionType):
-        if value is None and type(None) in inner:
-            return None
-        others = [h for h in inner if h is not type(None)]
-        return _read(others[0], value) if len(others) == 1 else value
-    if origin in (list, set, frozenset, tuple) and inner:
-        return origin(_read(inner[0], v) for v in value)
-    if origin is dict and len(inner) == 2:
-        return {k: _read(inner[1], v) for k, v in value.items()}
-    if not isinstance(hint, type):
-        return value
-    if dataclasses.is_dataclass(hint):
-        if not isinstance(value, dict):
-            raise TypeError(f"{hint.__name__} needs a JSON object, not {json.dumps(value)[:60]}")
-        hints = typing.get_type_hints(hint)
-        return hint(**{k: _read(hints.get(k, Any), v) for k, v in value.items()})
-    if issubclass(hint, datetime.datetime | datetime.date | datetime.time):
-        return hint.fromisoformat(value)
-    if issubclass(hint, uuid.UUID | decimal.Decimal | enum.Enum):
-        return hint(value)
-    return value
 
 
 def libpq_url(url: str) -> str:

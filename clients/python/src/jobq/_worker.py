@@ -18,6 +18,7 @@ from typing import Any
 from ._claims import Claims
 from ._definition import Definition
 from ._health import serve_health
+from ._limits import Limits
 from ._results import Results
 from ._slots import Slots
 
@@ -51,7 +52,12 @@ class Worker:
 
     `url` is a connection URL or string of PostgreSQL; empty: the PG variables of the environment.
     `jobs` are the modules with the jobs, or the jobs themselves. `queues` says how many jobs of
-    each queue run at a time; the default is ten of each queue that the jobs name.
+    each queue run at a time; the default is ten of each queue that the jobs name. A name that
+    ends with * stands for all queues that begin like it, also for those that are created later.
+
+    The worker ends by itself, once its jobs have ended: with `until_empty` when no job is ready,
+    with `max_jobs` when it has taken so many, and with `max_memory` when the process uses more
+    bytes than that.
     """
 
     def __init__(
@@ -64,6 +70,9 @@ class Worker:
         health: int | None = None,
         stop_after: float = 25,
         wait: bool = True,
+        until_empty: bool = False,
+        max_jobs: int | None = None,
+        max_memory: int | None = None,
     ) -> None:
         found = find_jobs(jobs)
         queues = queues or {definition.queue: CONCURRENCY for definition in found.values()}
@@ -75,7 +84,10 @@ class Worker:
         self._results = Results(url)
         self._slots = Slots(dict(queues), self._results)
         self._results.on_end = self._slots.claimed.difference_update
-        self._claims = Claims(url, self.name, found, self._slots, self._results, wait, self._failed)
+        limits = Limits(until_empty, max_jobs, max_memory)
+        self._claims = Claims(
+            url, self.name, found, self._slots, self._results, wait, limits, self._finish
+        )
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stopped = asyncio.Event()
         self._stops = 0
@@ -164,7 +176,7 @@ class Worker:
         self._claims.end()
         self._slots.end_threads()
 
-    def _failed(self, error: Exception) -> None:
+    def _finish(self, error: Exception | None) -> None:
         self._error = error
         self.stop()
 

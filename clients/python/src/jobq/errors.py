@@ -20,10 +20,13 @@ class Snooze(Exception):
 
 
 class RetryIn(Exception):
-    """Fails the attempt, and says when the next one begins, in place of the queue's backoff."""
+    """Fails the attempt, and says when the next one begins, in place of the queue's backoff.
 
-    def __init__(self, delay: Interval, error: object = "") -> None:
-        self.delay = interval(delay)
+    With the delay None, the backoff applies, and only the text of the error is the caller's.
+    """
+
+    def __init__(self, delay: Interval | None, error: object = "") -> None:
+        self.delay = None if delay is None else interval(delay)
         super().__init__(str(error) or f"again in {delay}")
 
 

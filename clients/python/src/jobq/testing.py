@@ -41,8 +41,7 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
     """
 
     def read(rows: _drivers.Rows) -> list[P]:
-        payloads = [_text.from_json(row[0]) for row in rows]
-        return [job.parse(payload) if job.parse else payload for payload in payloads]
+        return [job.codec.read(_text.from_json(row[0])) for row in rows]
 
     sql = (
         "SELECT payload::text FROM jobq.jobs WHERE queue = {} AND name = {}"

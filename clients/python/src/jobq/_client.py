@@ -1,0 +1,176 @@
+"""Looks at jobs and queues, and changes them, on the caller's connection and in its transaction.
+
+With an asynchronous connection, each function returns something to await.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import json
+import time
+from collections.abc import Awaitable, Callable
+from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
+
+from . import _drivers
+from ._drivers import Steps
+from ._producer import AsyncConnection, Key, arguments, check_names
+from ._text import Interval
+
+A = ParamSpec("A")
+T = TypeVar("T")
+
+
+class _OnConnection(Generic[A, T]):
+    """Makes of a generator of statements a function that takes a connection first."""
+
+    def __init__(self, steps: Callable[A, Steps[T]]) -> None:
+        self._steps = steps
+        self.__doc__ = steps.__doc__
+
+    @overload
+    def __call__(
+        self, db: AsyncConnection, /, *args: A.args, **kwargs: A.kwargs
+    ) -> Awaitable[T]: ...
+    @overload
+    def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> T: ...
+    def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> Any:
+        return _drivers.run_steps(db, self._steps(*args, **kwargs))
+
+
+@dataclasses.dataclass(frozen=True)
+class JobInfo:
+    """A job as the server has it. The fields are columns of the SQL function `jobq.job`."""
+
+    id: int
+    queue: str
+    name: str | None
+    state: str
+    payload: Any
+    headers: dict[str, Any] | None
+    priority: int | None
+    group_key: str | None
+    unique_key: str | None
+    attempt: int
+    max_attempts: int | None
+    worker: str | None
+    progress: Any
+    result: Any
+    last_error: str | None
+    failures: list[dict[str, Any]]
+    created: datetime.datetime
+    run_at: datetime.datetime | None
+    started: datetime.datetime | None
+    finished: datetime.datetime | None
+
+    @property
+    def ended(self) -> bool:
+        return self.state in ("completed", "dead", "cancelled", "expired")
+
+
+class QueueOptions(TypedDict, total=False):
+    """The options of `create_queue`, which are arguments of the SQL function."""
+
+    max_attempts: int
+    lease: Interval
+    timeout: Interval
+    backoff: str
+    backoff_base: Interval
+    backoff_cap: Interval
+    concurrency: int
+    rate_limit: int
+    rate_interval: Interval
+    keep_completed: Interval
+    keep_dead: Interval
+    dead_letter_queue: str
+    max_payload_bytes: int
+    on_dead: str
+    on_conflict: str
+
+
+_ID = "CAST({} AS text)::bigint"
+
+
+def _job(job_id: int) -> Steps[JobInfo | None]:
+    rows = yield f"SELECT to_json(j)::text FROM jobq.job({_ID}) j", [str(job_id)]
+    if not rows:
+        return None
+    row = json.loads(rows[0][0])
+    row.update(id=row["job_id"], failures=row["failures"] or [])
+    for name in ("created", "run_at", "started", "finished"):
+        row[name] = row[name] and datetime.datetime.fromisoformat(row[name])
+    return JobInfo(**{field.name: row[field.name] for field in dataclasses.fields(JobInfo)})
+
+
+@_OnConnection
+def get_job(job_id: int) -> Steps[JobInfo | None]:
+    """Returns the job, or None if it never existed or is no longer kept."""
+    return _job(job_id)
+
+
+@_OnConnection
+def find_job(queue: str, unique_key: Key) -> Steps[int | None]:
+    """Returns the id of the waiting or running job that has this unique key, or None."""
+    rows = yield "SELECT jobq.find_job({}, {})::text", [queue, str(unique_key)]
+    return None if rows[0][0] is None else int(rows[0][0])
+
+
+@_OnConnection
+def cancel(job_id: int) -> Steps[str]:
+    """Cancels a waiting job, or asks a running one to stop.
+
+    Returns "cancelled", "running", "finished" or "not_found".
+    """
+    rows = yield f"SELECT jobq.cancel({_ID})", [str(job_id)]
+    return str(rows[0][0])
+
+
+@_OnConnection
+def retry(job_id: int) -> Steps[bool]:
+    """Makes a dead letter or a delayed job ready. Returns False for any other job."""
+    sql = (
+        "SELECT (CASE state WHEN 'dead' THEN jobq.redrive(queue, ARRAY[job_id])"
+        f" WHEN 'delayed' THEN jobq.run_now(ARRAY[job_id]) END)::text FROM jobq.job({_ID})"
+    )
+    rows = yield sql, [str(job_id)]
+    return bool(rows) and rows[0][0] == "1"
+
+
+@_OnConnection
+def wait_job(job_id: int, timeout: float = 30) -> Steps[JobInfo | None]:
+    """Returns the job when it has ended, or None if there is none.
+
+    Raises TimeoutError after `timeout` seconds. It asks up to twice a second, because the procedure
+    `jobq.wait_job` cannot run in a transaction, which most drivers begin by themselves.
+    """
+    end, pause = time.monotonic() + timeout, 0.01
+    while (job := (yield from _job(job_id))) is not None and not job.ended:
+        if (left := end - time.monotonic()) <= 0:
+            raise TimeoutError(
+                f"job {job_id} is still {job.state} after {timeout} s. It cannot start before the"
+                " transaction that has enqueued it commits"
+            )
+        yield min(pause, left)
+        pause = min(pause * 2, 0.5)
+    return job
+
+
+@_OnConnection
+def create_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:
+    """Creates a queue. Returns False if it exists, and changes it only if on_conflict says so."""
+    check_names("create_queue", QueueOptions, options)
+    sql, values = arguments(options)
+    rows = yield f"SELECT jobq.create_queue({{}}{sql})::text", [name, *values]
+    return bool(rows[0][0] == "true")
+
+
+@_OnConnection
+def pause_queue(name: str, reason: str | None = None) -> Steps[None]:
+    """Keeps workers from taking jobs of the queue. Running jobs continue."""
+    yield "SELECT jobq.pause_queue({}, {})::text", [name, reason]
+
+
+@_OnConnection
+def resume_queue(name: str) -> Steps[None]:
+    """Lets workers take jobs of a paused queue again."""
+    yield "SELECT jobq.resume_queue({})::text", [name]

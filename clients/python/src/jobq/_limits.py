@@ -1,0 +1,45 @@
+"""What lets a worker end by itself: empty queues, a number of jobs, or its memory."""
+
+from __future__ import annotations
+
+import logging
+import resource
+import sys
+
+log = logging.getLogger("jobq")
+
+
+def resident_bytes() -> int:
+    """The memory of this process. Without /proc it is the most that the process has had."""
+    try:
+        with open("/proc/self/statm") as numbers:
+            return int(numbers.read().split()[1]) * resource.getpagesize()
+    except OSError:
+        most = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return most if sys.platform == "darwin" else most * 1024
+
+
+class Limits:
+    """Belongs to the thread of the claims. A worker at a limit lets its jobs end, and stops."""
+
+    def __init__(self, until_empty: bool, max_jobs: int | None, max_memory: int | None) -> None:
+        if any(limit is not None and limit < 1 for limit in (max_jobs, max_memory)):
+            raise ValueError("max_jobs and max_memory must be 1 or more")
+        self.until_empty = until_empty
+        self.max_jobs = max_jobs or sys.maxsize
+        self.taken = 0  # jobs that were claimed, and have a handler
+        self.reached: str | None = None  # why the worker takes no more jobs
+        self._max_memory = max_memory
+
+    def allow_claim(self) -> bool:
+        if self.taken >= self.max_jobs:
+            self.reach(f"it has taken {self.taken} jobs")
+        # A worker that is too large from its start still runs a job, so that the queue moves.
+        elif self._max_memory and self.taken and resident_bytes() > self._max_memory:
+            self.reach(f"it uses more than {self._max_memory} bytes of memory")
+        return self.reached is None
+
+    def reach(self, why: str) -> None:
+        if self.reached is None:
+            self.reached = why
+            log.info("the worker takes no more jobs: %s", why)

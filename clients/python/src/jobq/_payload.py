@@ -1,0 +1,98 @@
+"""Payloads as JSON, in both directions: a payload arrives as it was sent, or it is refused.
+
+pydantic writes and reads what the annotation of a handler describes. JSON's own types need none of
+that, so a program that uses only those never imports it.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import json
+import re
+import reprlib
+import types
+import typing
+from collections.abc import Callable
+from typing import Any
+
+from . import _text
+
+# PostgreSQL's jsonb has no NUL, and no half of a surrogate pair. The first alternatives skip the
+# escapes that are fine.
+_ESCAPES = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
+
+
+def storable(text: str) -> bool:
+    """Whether PostgreSQL takes this JSON text as jsonb."""
+    return "\\u" not in text or not any(_ESCAPES.findall(text))
+
+
+def _is_json(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
+    """Whether each value of the type is made of JSON's own types."""
+    if hint in (Any, object, None, type(None), dict, list, str, int, float, bool, *seen):
+        return True
+    origin, inner = typing.get_origin(hint), typing.get_args(hint)
+    if typing.is_typeddict(hint):
+        return all(_is_json(h, (*seen, hint)) for h in typing.get_type_hints(hint).values())
+    if origin is dict and inner and inner[0] not in (str, Any):
+        return False
+    is_container = origin in (dict, list, typing.Union, types.UnionType)
+    return is_container and all(_is_json(h, seen) for h in inner)
+
+
+class Codec:
+    """Writes and reads the payloads of one function."""
+
+    def __init__(self, function: Callable[..., Any], parse: Callable[[Any], Any] | None) -> None:
+        self._function = function
+        self._parse = parse
+
+    @functools.cached_property
+    def _adapter(self) -> Any:
+        """pydantic's TypeAdapter, or None. It is made late, when the module has all its names."""
+        first = next(iter(inspect.signature(self._function).parameters.values()))
+        if self._parse is not None or first.annotation is first.empty:
+            return None
+        # The other annotations are left out, because they can have names only for a type checker.
+        only_first = types.SimpleNamespace(__annotations__={"payload": first.annotation})
+        names = getattr(inspect.unwrap(self._function), "__globals__", {})
+        try:
+            hint = typing.get_type_hints(only_first, names, include_extras=True)["payload"]
+            if _is_json(hint):
+                return None
+        except NameError:  # so has this one, and only JSON's own types can arrive
+            return None
+        import pydantic
+
+        return pydantic.TypeAdapter(hint)
+
+    def read(self, value: Any) -> Any:
+        """Makes the first argument of the function from a JSON value."""
+        if self._adapter is not None:
+            return self._adapter.validate_json(json.dumps(value))
+        return value if self._parse is None else self._parse(value)
+
+    def write(self, payload: Any) -> str:
+        """Returns the JSON text. Raises TypeError or ValueError if the payload would not arrive.
+
+        What `parse` makes of a payload is the application's matter, so that is not compared.
+        """
+        if self._adapter is None:
+            text = _text.to_json(payload)
+            arrives = payload if self._parse else _text.from_json(text)
+        else:
+            written = self._adapter.dump_json(
+                payload, by_alias=True, round_trip=True, warnings=False
+            )
+            text = _text.to_json(json.loads(written))
+            arrives = self._adapter.validate_json(text)
+        if arrives is not payload and arrives != payload:
+            raise TypeError(
+                f"the payload {reprlib.repr(payload)} would arrive changed, as"
+                f" {reprlib.repr(arrives)}: annotate the first parameter of the function with the"
+                " exact type of the payload, or pass only dicts, lists, strings and numbers"
+            )
+        if not storable(text):
+            raise ValueError("PostgreSQL cannot store a string with a NUL or a lone surrogate")
+        return text

@@ -1,0 +1,184 @@
+"""What a definition accepts: parameters, payloads and options. And middleware."""
+
+import asyncio
+import dataclasses
+import datetime
+import decimal
+import enum
+import typing
+import uuid
+
+import psycopg
+import pydantic
+import pytest
+from conftest import working
+
+import jobq
+
+NOW = datetime.datetime(2026, 1, 2, 3, 4, tzinfo=datetime.UTC)
+
+
+@dataclasses.dataclass
+class Mail:
+    to: str
+
+
+@dataclasses.dataclass
+class UrgentMail(Mail):
+    within: int
+
+
+@dataclasses.dataclass
+class Sms:
+    number: str
+
+
+class Run(pydantic.BaseModel, strict=True):
+    dry_run: bool = pydantic.Field(False, alias="dryRun")
+    at: datetime.datetime = NOW
+
+
+class Login(pydantic.BaseModel):
+    password: pydantic.SecretStr
+
+
+class Color(enum.Enum):
+    RED = 1
+
+
+class Point(typing.TypedDict):
+    x: int
+
+
+def job_of(queue, hint, name, got):
+    def handler(payload, job):
+        got[job.name] = payload
+
+    handler.__annotations__ = {"payload": hint, "job": "OnlyForTheTypeChecker"}
+    return jobq.job(queue=queue, name=name)(handler)
+
+
+def test_a_payload_arrives_as_it_was_sent(db, queue, jobs):
+    cases = [
+        (Run, Run(dryRun=True)),
+        (dict[str, Mail], {"a": Mail("ada")}),
+        (Mail | Sms, Sms("1")),
+        (dict[int, Color], {7: Color.RED}),
+        (tuple[str, datetime.datetime], ("x", NOW)),
+        (set[uuid.UUID], {uuid.uuid4()}),
+        (decimal.Decimal, decimal.Decimal("1.10")),
+        (datetime.timedelta, datetime.timedelta(days=1, microseconds=1)),
+        (bytes, b"x"),
+        (Point, {"x": 2**70}),
+        (dict, {"a": 6.02e23, "b": "1e+22 \\u0000 😀"}),
+    ]
+    got = {}
+    definitions = [job_of(queue, hint, str(n), got) for n, (hint, _) in enumerate(cases)]
+    for definition, (_, value) in zip(definitions, cases, strict=True):
+        definition.enqueue(db, value)
+    with working(*definitions):
+        assert jobs.states() == ["completed"] * len(cases)
+    assert [repr(got[str(n)]) for n in range(len(cases)) if n not in (0, 4)] == [
+        repr(value) for n, (_, value) in enumerate(cases) if n not in (0, 4)
+    ]
+    assert (got["0"], got["4"]) == (cases[0][1], cases[4][1])  # the class of their zone differs
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        (Login, Login(password="secret")),
+        (Mail, UrgentMail("ada", 5)),
+        (Mail, {"name": "ada"}),
+        (dict, {"at": NOW}),
+        (dict, {7: "x"}),
+        (list, [(1, 2)]),
+        (typing.Any, Mail("ada")),
+        (float, float("nan")),
+        (str, "a\0b"),
+        (str, "\ud800"),
+    ],
+    ids=ascii,
+)
+def test_a_payload_that_would_change_is_refused(db, queue, jobs, hint, value):
+    definition = job_of(queue, hint, "any", {})
+    with db.transaction():
+        with pytest.raises((TypeError, ValueError)):
+            definition.enqueue(db, value)
+        with pytest.raises((TypeError, ValueError)):
+            definition.enqueue_many(db, [value])
+        assert jobs.column("job_id") == []  # the transaction is still usable
+
+
+def test_parameters_as_for_celery_are_refused():
+    def typed(user_id: int, reason: str): ...
+    def untyped(user_id, reason="none"): ...
+    def keyword(user_id, *, reason): ...
+
+    for function in (typed, untyped, keyword):
+        with pytest.raises(TypeError, match="cannot have the parameter reason"):
+            jobq.job(queue="q")(function)
+    with pytest.raises(TypeError, match="function of the payload"):
+        jobq.job(queue="q", group_key="user")(lambda payload: None)
+    with pytest.raises(TypeError, match="has no option attempts"):
+        jobq.job(queue="q", attempts=3)(lambda payload: None)
+
+
+def test_one_middleware_serves_all_kinds_of_jobs(db, queue, jobs):
+    seen = []
+
+    def note(job):
+        try:
+            yield
+        except Exception as error:
+            seen.append((job.name, str(error)))
+        else:
+            seen.append((job.name, None))
+
+    @jobq.job(queue=queue, max_attempts=1)
+    async def fails(payload):
+        raise RuntimeError("no")
+
+    @jobq.job(queue=queue, tx=psycopg.connect)
+    def writes(payload): ...
+
+    fails.enqueue(db, 1)
+    writes.enqueue(db, 1)
+    jobq.around_job(note)
+    try:
+        with working(fails, writes):
+            assert jobs.states() == ["dead", "completed"]
+    finally:
+        jobq.remove_middleware(note)
+    assert sorted(seen) == [("fails", "no"), ("writes", None)]
+    with pytest.raises(TypeError, match="a def with one yield"):
+        jobq.around_job(fails.function)
+
+
+def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
+    send = jobq.job(queue=queue, unique_key=str)(lambda payload: None)
+    errors = []
+
+    def note(jobs):
+        try:
+            yield
+        except psycopg.Error as error:
+            errors.append(error.sqlstate)
+
+    async def use():
+        async with await psycopg.AsyncConnection.connect(autocommit=True) as db:
+            job_id = await send.enqueue(db, 7)
+            assert await jobq.find_job(db, queue, 7) == job_id
+            with pytest.raises(TimeoutError, match="still ready"):
+                await jobq.wait_job(db, job_id, timeout=0.02)
+            assert await jobq.cancel(db, job_id) == "cancelled"
+            assert (await jobq.wait_job(db, job_id)).finished.tzinfo is not None
+            with pytest.raises(psycopg.DataError):
+                await send.enqueue(db, 7, max_attempts=-1)
+
+    jobq.around_enqueue(note)
+    try:
+        asyncio.run(use())
+    finally:
+        jobq.remove_middleware(note)
+    assert errors == ["22023"]
