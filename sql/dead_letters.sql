@@ -21,7 +21,7 @@ SELECT jobq.enqueue('work', '{"n": 1}', name => 'add', priority => 5, headers =>
 CALL kill('work', 'broken');
 SELECT job_id = :job AS it, queue, name, reason, last_error, attempt, max_attempts, priority, payload, headers, died >= created AS dates
 	FROM jobq.dead_letters;
-SELECT f.value - 'at' AS failure, (f.value ->> 'at')::timestamptz <= now() AS dated
+SELECT f.value - '{at,started}'::text[] AS failure, (f.value ->> 'at')::timestamptz <= now() AS dated
 	FROM jobq.dead_letters, jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq.failure;
 -- rejected: no attempt more
@@ -37,11 +37,11 @@ SELECT state, name, priority, attempt, max_attempts, payload, last_error, create
 	(headers -> 'jobq_origin') - '{job_id,died}'::text[] AS origin, (headers -> 'jobq_origin' ->> 'job_id')::bigint = job_id AS origin_job,
 	(headers -> 'jobq_origin' ->> 'died')::timestamptz <= now() AS died
 	FROM jobq.job(:job);
-SELECT f.value - 'at' AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT f.value - '{at,started}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT ready, dead FROM jobq.queues WHERE queue = 'work';
 -- its failures go along into history
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
-SELECT state, attempt, f.value - 'at' AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT state, attempt, f.value - '{at,started}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq.failure;
 SELECT outcome(format('SELECT jobq.redrive(''work'', ARRAY[%s])', :job));
 -- dies again, comes back again: the first origin stays
@@ -49,12 +49,22 @@ SELECT jobq.enqueue('work', '{"n": 3}') AS job \gset
 CALL kill('work', 'one');
 SELECT jobq.redrive('work', ARRAY[:job]);
 CALL kill('work', 'two');
-SELECT f.value - 'at' AS failure FROM jobq.dead_letters, jsonb_array_elements(failures) f WHERE job_id = :job;
+SELECT f.value - '{at,started}'::text[] AS failure FROM jobq.dead_letters, jsonb_array_elements(failures) f WHERE job_id = :job;
 SELECT jobq.redrive('work', ARRAY[:job]);
-SELECT last_error, f.value - 'at' AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT last_error, f.value - '{at,started}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT headers -> 'jobq_origin' ->> 'reason' AS reason FROM jobq.job(:job);
 SELECT jobq.cancel(:job);
 SELECT * FROM jobq.verify();
+
+-- Each failure says when and where its attempt ran, also after a redrive.
+SELECT jobq.enqueue('work') AS job \gset
+SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('work', worker => 'w1');
+SELECT jobq.redrive('work', ARRAY[:job]);
+SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('work', worker => 'w2');
+SELECT j.worker, d.worker, f ->> 'worker' AS failed_on, (f ->> 'started')::timestamptz = j.started AS last
+FROM jobq.job(:job) j JOIN jobq.dead_letters d USING (job_id, started), jsonb_array_elements(j.failures) f
+WHERE (f ->> 'started')::timestamptz <= (f ->> 'at')::timestamptz;
+SELECT jobq.delete_jobs(ARRAY[:job]);
 
 -- Oldest first, at most max_jobs, again and again until nothing is left.
 SELECT jobq.create_queue('many', max_attempts => 1, keep_completed => '0'), jobq.create_queue('other');

@@ -36,7 +36,6 @@ SELECT count(jobq.complete(j.job_id, l.token)) FROM jobq.jobs j JOIN jobq.lease 
 SELECT * FROM jobq.dequeue_any(NULL);
 SELECT * FROM jobq.dequeue_any('{}');
 SELECT * FROM jobq.dequeue_any('{a,NULL}');
-SELECT * FROM jobq.dequeue_any('{a,nowhere}');
 SELECT * FROM jobq.dequeue_any('{{a,b}}');
 SELECT * FROM jobq.dequeue_any(array_fill('a'::text, ARRAY[65]));
 SELECT * FROM jobq.dequeue_any('{a,b}', max_each => '{1}');

@@ -27,6 +27,7 @@
 #include "jobs/event_buffer.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_note.h"
+#include "jobs/test_transaction.h"
 #include "shmem/executor_slots.h"
 #include "shmem/test_clock.h"
 #include "transaction/async_commit.h"
@@ -44,6 +45,7 @@
 static void
 write_what_follows(bool prepare)
 {
+	test_transaction_check_commit();
 	if (xact_dropped_extension())
 	{
 		xact_closed = true;
@@ -81,6 +83,7 @@ after_abort(void)
 static void
 forget_notes(void)
 {
+	test_transaction_end();
 	dependency_forget();
 	group_note_forget_all();
 	executor_slot_allow_starts();
@@ -148,6 +151,7 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 		return;
 	if (!committed)
 		backoff_call_end();
+	test_transaction_end_subxact(subid, parent, committed);
 	xact_end_subxact(subid, parent, committed);
 	event_end_subxact(subid, parent, committed);
 	note_list_end_subxact(&dependency_notes, subid, parent, committed);

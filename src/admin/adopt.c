@@ -102,12 +102,10 @@ static void
 forget_lost_leases(void)
 {
 	static SpiStatement live = {
-		.sql = "UPDATE jobq.failure SET token = NULL, started = NULL, worker = NULL"
-			   " WHERE token IS NOT NULL",
+		.sql = "UPDATE jobq.failure SET token = NULL WHERE token IS NOT NULL",
 		.result = SPI_OK_UPDATE};
 	static SpiStatement dead = {
-		.sql = "UPDATE jobq.dead_letter SET token = NULL, started = NULL, worker = NULL"
-			   " WHERE token IS NOT NULL",
+		.sql = "UPDATE jobq.dead_letter SET token = NULL WHERE token IS NOT NULL",
 		.result = SPI_OK_UPDATE};
 	SpiScope scope;
 

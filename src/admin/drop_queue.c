@@ -24,6 +24,7 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 
+#include "admin/drop_queue.h"
 #include "admin/function_privileges.h"
 #include "admin/queues.h"
 #include "base/args.h"
@@ -158,8 +159,7 @@ delete_schedules(int32 id)
 
 /*
  * Deletes the grants on the queue. Its roles lose the SQL privileges on functions and views that
- * they do not need for other queues. The owner keeps them as long as it may create queues. Needs
- * spi_begin().
+ * they do not need for other queues. Needs spi_begin().
  *
  * This must happen before the drop begins, for the same reason: another transaction may have
  * granted something, and wait for the drop when it commits its jobs.
@@ -169,10 +169,7 @@ delete_grants(int32 id)
 {
 	static SpiStatement find = {
 		.sql = "SELECT role FROM jobq.queue_acl WHERE queue_id = $1"
-			   " UNION SELECT q.owner FROM jobq.queue q JOIN pg_roles r ON r.rolname = q.owner"
-			   " WHERE q.id = $1 AND NOT EXISTS (SELECT FROM pg_proc p"
-			   " WHERE p.pronamespace = 'jobq'::regnamespace AND p.proname = 'create_queue'"
-			   " AND has_function_privilege(r.oid, p.oid, 'EXECUTE')) ORDER BY role",
+			   " UNION SELECT owner FROM jobq.queue WHERE id = $1 ORDER BY role",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -251,8 +248,8 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
  * ticket or a lease. Needs spi_begin(). The drop must have begun, so that no transaction can commit
  * new jobs into the queue.
  */
-static void
-delete_everything(QueueInfo *queue)
+void
+drop_queue_jobs(QueueInfo *queue)
 {
 	int32 id = queue->id;
 	static SpiStatement failures = {
@@ -314,9 +311,7 @@ delete_everything(QueueInfo *queue)
 	spi_run(&steps, &value, NULL);
 	spi_run(&backlogs, &value, NULL);
 	delete_from("job_group", id);
-	delete_from("group_setting", id);
 	delete_from("group_rate", id);
-	delete_from("handler", id);
 	delete_from("unique_window", id);
 	delete_from("job", id);
 	delete_from("dead_letter", id);
@@ -376,7 +371,9 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	refuse_if_routed_to(name, id);
 	if (!PG_GETARG_BOOL(1))
 		refuse_if_in_use(name, id);
-	delete_everything(queue);
+	drop_queue_jobs(queue);
+	delete_from("group_setting", id);
+	delete_from("handler", id);
 	value = Int32GetDatum(id);
 	spi_run(&drop, &value, NULL);
 	delete_from("pause", id);

@@ -110,6 +110,7 @@ static const struct
 	{"_long_backlogs", READING},
 	{"_lease_counts", READING},
 	{"test_clock", PRIVILEGES_GRANTED},
+	{"test_settle", PRIVILEGES_GRANTED},
 	{"wait_idle", PRIVILEGES_GRANTED},
 	{"clock", PRIVILEGES_GRANTED},
 	{"find_job", PRIVILEGES_GRANTED},
@@ -261,12 +262,18 @@ run_grant(const char *sql)
 	CommandCounterIncrement();
 }
 
-/* Grants a role the missing SQL privileges that it needs for the given queue privileges. */
+/*
+ * Grants a role the missing SQL privileges that it needs for the given queue privileges. Locks them
+ * only if one is missing. So the caller has locked them already, unless the role may create queues
+ * and cannot lose them.
+ */
 void
 function_privileges_grant(Oid role, uint32 privileges)
 {
 	ListCell *lc;
 
+	if (uses_schema(role, false) && find_objects(role, privileges, false) == NIL)
+		return;
 	function_privileges_lock();
 	if (!uses_schema(role, false))
 		run_grant(psprintf("GRANT USAGE ON SCHEMA jobq TO %s", grantee(role)));
@@ -324,6 +331,9 @@ function_privileges_revoke(const char *name, int32 dropped)
 	if (role == ROLE_PG_MONITOR || role == ROLE_PG_READ_ALL_DATA ||
 		role == ROLE_PG_DATABASE_OWNER || (!public && !OidIsValid(role)))
 		return;
+	/* The role may be creating a queue right now. */
+	if (!public && privileges_may_create(role))
+		return;
 	kept = privileges_left(name, dropped);
 	foreach (lc, find_objects(role, kept, true))
 		run_grant(psprintf("REVOKE %s FROM %s", (char *) lfirst(lc), grantee(role)));
@@ -342,6 +352,7 @@ function_privileges_grant_all(void)
 	char **roles;
 	int n;
 
+	function_privileges_lock();
 	spi_begin(&scope);
 	n = (int) spi_run(&find, NULL, NULL);
 	roles = palloc(Max(n, 1) * sizeof(char *));

@@ -399,8 +399,7 @@ change_dead_letter(Work *w, int64 id, const Change *change)
 			TupleTableSlot *slot = store_slot_copy(table, row, Natts_dead_letter);
 
 			/* With its token, a late worker could complete the job as it was. */
-			for (int att = Anum_dead_letter_token; att <= Anum_dead_letter_worker; att++)
-				slot->tts_isnull[att - 1] = true;
+			slot->tts_isnull[Anum_dead_letter_token - 1] = true;
 			if (change->payload && queue)
 				queue_check_json(queue, change->payload, "payload");
 			if (change->priority)

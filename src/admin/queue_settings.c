@@ -88,6 +88,10 @@ queue_settings_check_name(text *name, const char *what)
 		if (*c < ' ' || *c == 0x7f)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("%s must not contain control characters", what)));
+	if (queue_is_pattern(name))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s must not end with an asterisk", what),
+						errhint("For dequeue_any(), such a name is a pattern.")));
 	return result;
 }
 

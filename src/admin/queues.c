@@ -348,8 +348,11 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	queue_settings_check(&settings);
 	check_route(dead_letter_queue);
 
+	/* Applications call this in their transactions, so it takes no lock if nothing changes. */
+	if (on_conflict == CONFLICT_KEEP && queue_find(name) != NULL)
+		PG_RETURN_BOOL(false);
 	xact_call_begin(db);
-	if (dead_letter_queue && (on_conflict == CONFLICT_REPLACE || queue_find(name) == NULL))
+	if (dead_letter_queue)
 		function_privileges_lock();
 	queue_lock_name(name, ExclusiveLock);
 	replace = on_conflict == CONFLICT_REPLACE && queue_find(name) != NULL;

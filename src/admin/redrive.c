@@ -63,6 +63,25 @@ member(JsonbContainer *object, const char *key)
 	return getKeyJsonValueFromContainer(object, key, strlen(key), NULL);
 }
 
+/* Returns a member that is a string, or NULL. */
+static text *
+text_member(JsonbContainer *object, const char *key)
+{
+	JsonbValue *value = member(object, key);
+
+	return value && value->type == jbvString
+			   ? cstring_to_text_with_len(value->val.string.val, value->val.string.len)
+			   : NULL;
+}
+
+static TimestampTz
+parse_time(const text *time)
+{
+	return DatumGetTimestampTz(DirectFunctionCall3(timestamptz_in,
+												   CStringGetDatum(text_to_cstring(time)),
+												   ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
+}
+
 /*
  * Inserts a failed attempt of a dead letter into jobq.failure. Ignores an element of another form.
  * The job has all its attempts again, so the earlier ones get numbers below 1: the last one gets 0.
@@ -72,29 +91,25 @@ restore_failure(const Origin *origin, JsonbValue *failure)
 {
 	JsonbContainer *object;
 	JsonbValue *attempt;
-	JsonbValue *at;
-	JsonbValue *error;
-	char *when;
-	text *message = NULL;
+	LostLease lease = {0};
+	text *at;
+	text *started;
 
 	if (failure->type != jbvBinary || !JsonContainerIsObject(failure->val.binary.data))
 		return;
 	object = failure->val.binary.data;
 	attempt = member(object, "attempt");
-	at = member(object, "at");
-	error = member(object, "error");
-	if (attempt == NULL || attempt->type != jbvNumeric || at == NULL || at->type != jbvString)
+	at = text_member(object, "at");
+	if (attempt == NULL || attempt->type != jbvNumeric || at == NULL)
 		return;
-	if (error && error->type == jbvString)
-		message = cstring_to_text_with_len(error->val.string.val, error->val.string.len);
-	when = pnstrdup(at->val.string.val, at->val.string.len);
+	started = text_member(object, "started");
+	lease.started = started ? parse_time(started) : 0;
+	lease.worker = text_member(object, "worker");
 	store_failure_insert(
 		origin->job_id,
 		DatumGetInt32(DirectFunctionCall1(numeric_int4, NumericGetDatum(attempt->val.numeric))) -
 			origin->attempts,
-		DatumGetTimestampTz(DirectFunctionCall3(timestamptz_in, CStringGetDatum(when),
-												ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1))),
-		message, NULL);
+		parse_time(at), text_member(object, "error"), started ? &lease : NULL);
 }
 
 /* Inserts all failed attempts of a dead letter into jobq.failure. */

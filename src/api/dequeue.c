@@ -33,6 +33,7 @@
 #include "jobs/session_liveness.h"
 #include "jobs/step.h"
 #include "jobs/suspect.h"
+#include "jobs/test_transaction.h"
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
 #include "store/ids_and_tokens.h"
@@ -487,6 +488,8 @@ take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 int
 dequeue_once(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost)
 {
+	if (unlikely(xact_is_test))
+		test_transaction_catch_up(request->db, request->queue);
 	return take_within_limits(request, rsinfo, may_be_lost, claim_by_turns);
 }
 
@@ -582,7 +585,7 @@ dequeue_check(void *arg)
 static void
 wait_and_dequeue(DequeueWait *w)
 {
-	if (wait_for_queues(&w->request.queue, 1, w->request.groups, w->wait, dequeue_check, w))
+	if (wait_for_queues(&w->request.queue, 1, false, w->request.groups, w->wait, dequeue_check, w))
 		return;
 	w->request.with_groups = true;
 	(void) dequeue_check(w);

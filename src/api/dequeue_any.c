@@ -12,10 +12,10 @@
 #include "utils/array.h"
 
 #include "api/dequeue.h"
+#include "api/queue_set.h"
 #include "api/wait.h"
 #include "base/args.h"
 #include "cache/installation.h"
-#include "cache/privileges.h"
 #include "jobs/drained_worker.h"
 #include "jobs/session_liveness.h"
 #include "transaction/xact.h"
@@ -26,9 +26,7 @@ PG_FUNCTION_INFO_V1(jobq_dequeue_any);
 typedef struct DequeueAny
 {
 	ClaimRequest request; /* max_jobs is for all queues together */
-	int nqueues;
-	text *names[JOBQ_MAX_ANY_QUEUES];
-	int max_each[JOBQ_MAX_ANY_QUEUES];
+	QueueSet set;
 	ReturnSetInfo *rsinfo;
 	bool may_be_lost;
 	int expired;
@@ -44,85 +42,83 @@ take(void *arg)
 {
 	DequeueAny *a = arg;
 	int taken = 0;
+	int taken_of_name = 0;
 
 	a->request.db = call_check("dequeue_any", CALL_TAKES);
 	if (worker_is_drained(a->request.db, a->request.worker))
 		return true;
-	for (int i = 0; i < a->nqueues && taken < a->request.max_jobs; i++)
+	queue_set_resolve(&a->set);
+	for (int i = 0; i < a->set.n && taken < a->request.max_jobs; i++)
 	{
 		ClaimRequest one = a->request;
+		int name = a->set.name_of[i];
+		int n;
 
-		one.queue = privileges_queue(a->names[i], PRIVILEGE_CONSUME);
-		one.max_jobs = Min(a->max_each[i], a->request.max_jobs - taken);
-		taken += dequeue_once(&one, a->rsinfo, &a->may_be_lost);
+		if (i > 0 && name != a->set.name_of[i - 1])
+			taken_of_name = 0;
+		one.queue = a->set.queues[i];
+		one.max_jobs = Min(a->set.max_jobs[name] - taken_of_name, a->request.max_jobs - taken);
+		n = one.max_jobs > 0 ? dequeue_once(&one, a->rsinfo, &a->may_be_lost) : 0;
+		taken += n;
+		taken_of_name += n;
 	}
 	return taken > 0 || a->expired > 0;
 }
 
-/*
- * Reads the argument max_each, and leaves out the queues of which the caller wants no job now. So
- * no wake-up for such a job reaches this session.
- */
-static void
-read_max_each(FunctionCallInfo fcinfo, int argno, DequeueAny *a)
+/* Reads the argument max_each. Returns false if the caller wants no job of any queue now. */
+static bool
+read_max_each(FunctionCallInfo fcinfo, int argno, QueueSet *set)
 {
+	ArrayType *array;
 	Datum *elements;
 	bool *nulls;
-	int wanted = 0;
-	int n = 0;
+	bool wanted = false;
+	int n;
 
-	if (!PG_ARGISNULL(argno))
+	if (PG_ARGISNULL(argno))
+		return true;
+	array = PG_GETARG_ARRAYTYPE_P(argno);
+	deconstruct_array(array, INT4OID, sizeof(int32), true, TYPALIGN_INT, &elements, &nulls, &n);
+	if (ARR_NDIM(array) != 1 || n != set->nnames)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("max_each must have as many elements as queues")));
+	for (int i = 0; i < n; i++)
 	{
-		ArrayType *array = PG_GETARG_ARRAYTYPE_P(argno);
-
-		deconstruct_array(array, INT4OID, sizeof(int32), true, TYPALIGN_INT, &elements, &nulls, &n);
-		if (ARR_NDIM(array) != 1 || n != a->nqueues)
-			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("max_each must have as many elements as queues")));
-	}
-	for (int i = 0; i < a->nqueues; i++)
-	{
-		int most = n == 0 || nulls[i] ? a->request.max_jobs : DatumGetInt32(elements[i]);
-
-		if (most < 0)
+		if (!nulls[i])
+			set->max_jobs[i] = DatumGetInt32(elements[i]);
+		if (set->max_jobs[i] < 0)
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("max_each must not contain negative numbers")));
-		if (most == 0)
-			continue;
-		a->names[wanted] = a->names[i];
-		a->max_each[wanted++] = most;
+		wanted |= set->max_jobs[i] > 0;
 	}
-	a->nqueues = wanted;
+	return wanted;
 }
 
 /*
  * jobq.dequeue_any(): takes up to max_jobs jobs of the queues, in the order of the array, and
  * returns them with the names of their queues. If there is none, waits for one.
  *
- * Errors: those of dequeue(), for each of the queues.
+ * Errors: those of dequeue() and of queue_set_resolve().
  */
 Datum
 jobq_dequeue_any(PG_FUNCTION_ARGS)
 {
-	QueueInfo *queues[JOBQ_MAX_ANY_QUEUES];
 	DequeueAny a = {.may_be_lost = true};
 	int64 wait;
+	bool wanted;
 
 	a.request.db = call_check("dequeue_any", CALL_TAKES);
-	a.nqueues = arg_queues(fcinfo, 0, a.names);
+	queue_set_of_arg(&a.set, fcinfo, 0);
 	a.request.expired = &a.expired;
 	wait = dequeue_read_args(fcinfo, 1, &a.request);
-	for (int i = 0; i < a.nqueues; i++)
-		(void) privileges_queue(a.names[i], PRIVILEGE_CONSUME);
-	read_max_each(fcinfo, 7, &a);
-	for (int i = 0; i < a.nqueues; i++)
-		queues[i] = privileges_queue(a.names[i], PRIVILEGE_CONSUME);
+	wanted = read_max_each(fcinfo, 7, &a.set);
+	queue_set_resolve(&a.set);
 	InitMaterializedSRF(fcinfo, 0);
 	a.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	liveness_watch_client();
 	xact_call_begin(a.request.db);
-	if (!dequeue_is_drained(&a.request, NULL, &wait) && !take(&a) && wait > 0 && a.nqueues > 0 &&
-		!wait_for_queues(queues, a.nqueues, a.request.groups, wait, take, &a))
+	if (!dequeue_is_drained(&a.request, NULL, &wait) && !take(&a) && wait > 0 && wanted &&
+		!wait_for_set(&a.set, a.request.groups, wait, take, &a))
 	{
 		/* The session does not wait any longer, so it may lock tickets of groups. */
 		a.request.with_groups = true;

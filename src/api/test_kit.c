@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * test_kit.c
- *		jobq.test_clock() and CALL jobq.wait_idle(), for the tests of applications.
+ *		test_clock(), test_settle() and CALL wait_idle(), for the tests of applications.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,54 +24,53 @@
 #include "base/guc.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "jobs/test_transaction.h"
 #include "shmem/test_clock.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_test_clock);
+PG_FUNCTION_INFO_V1(jobq_test_settle);
 PG_FUNCTION_INFO_V1(jobq_wait_idle);
 PG_FUNCTION_INFO_V1(jobq_clock_time);
 
 /* Time between two looks of wait_idle(), in milliseconds. */
 #define IDLE_SLEEP_MS 10
 
-/* Has the scheduler and all waiting sessions look at the clock again. */
-static void
-tell_new_time(DbSlot *db)
-{
-	for (int i = 0; i < jobq_max_queues; i++)
-		if (jobq_queues[i].db_oid == MyDatabaseId)
-			queue_waits_wake_all(&jobq_queues[i].waits);
-	shmem_wake_scheduler(db);
-}
-
 /*
  * test_clock(ahead, local): sets how far the clock of jobq is ahead of the server's clock, and
  * returns its time. Takes effect at once, also if the transaction is rolled back. With local, only
  * this transaction is ahead, until it ends.
  *
- * Errors: 42501 without privileges on all queues; 55000 if the database is not marked as a test;
- * 22004; 22023.
+ * Errors: 55000 if the database is not marked as a test; 22004; 22023.
  */
 Datum
 jobq_test_clock(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("test_clock", CALL_WRITES);
+	DbSlot *db = call_check("test_clock", CALL_TESTS);
 	int64 ahead;
 
-	if (!jobq_test)
-		ereport(ERROR,
-				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-				 errmsg("this database is not marked as a test"),
-				 errhint("A superuser can run ALTER DATABASE .. SET jobq.test = on. It applies to "
-						 "new connections.")));
 	arg_not_null(fcinfo, 0, "ahead");
 	ahead = arg_interval(fcinfo, 0, "ahead", 0, 0, JOBQ_MAX_DELAY_USECS);
 	xact_call_begin(db);
 	test_clock_use(db);
 	test_clock_set(ahead, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
-	tell_new_time(db);
 	xact_call_end(false);
 	PG_RETURN_TIMESTAMPTZ(clock_now());
+}
+
+/*
+ * test_settle(): does what COMMIT would do for groups and dependencies. From then on, dequeue takes
+ * the jobs of this transaction, which can only be rolled back.
+ *
+ * Errors: 55000 if the database is not marked as a test; those of a commit.
+ */
+Datum
+jobq_test_settle(PG_FUNCTION_ARGS)
+{
+	xact_call_begin(call_check("test_settle", CALL_TESTS));
+	test_transaction_settle();
+	xact_call_end(false);
+	PG_RETURN_VOID();
 }
 
 /*

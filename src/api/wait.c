@@ -19,6 +19,7 @@
 #include "storage/condition_variable.h"
 #include "storage/ipc.h"
 #include "tcop/pquery.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -28,7 +29,6 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "cache/installation.h"
-#include "cache/privileges.h"
 #include "jobs/claim.h"
 #include "jobs/limit.h"
 #include "transaction/wake.h"
@@ -209,13 +209,20 @@ compare_pointers(const void *a, const void *b)
 	return x < y ? -1 : x > y;
 }
 
-/* Joins the wait set of the queues that have a slot. Returns NULL if there is none. */
+/*
+ * Joins the wait set of the queues that have a slot. With open, a change of any queue of the
+ * database wakes the session, too. Returns NULL if there is no such set.
+ */
 static WaitSet *
-join_set(QueueInfo **queues, int n, GroupChoice groups)
+join_set(QueueInfo **queues, int n, bool open, GroupChoice groups)
 {
-	QueueWaits *waits[JOBQ_MAX_ANY_QUEUES];
+	QueueWaits *waits[MAX_SET_QUEUES];
 	int nwaits = 0;
 
+	if (n >= MAX_SET_QUEUES)
+		return NULL;
+	if (open)
+		waits[nwaits++] = &installation_db()->settings_waits;
 	for (int i = 0; i < n; i++)
 		if (queues[i]->slot)
 			waits[nwaits++] = &queues[i]->slot->waits;
@@ -227,19 +234,19 @@ join_set(QueueInfo **queues, int n, GroupChoice groups)
 }
 
 /*
- * Waits until check() returns true. The session is woken when one of the n queues, at most
- * JOBQ_MAX_ANY_QUEUES, has a new job that a worker with this choice takes.
+ * Waits until check() returns true. The session is woken when one of the n queues has a new job
+ * that a worker with this choice takes. With open, it is also woken when a queue is created.
  */
 bool
-wait_for_queues(QueueInfo **queues, int n, GroupChoice groups, int64 usecs, WaitCheck check,
-				void *arg)
+wait_for_queues(QueueInfo **queues, int n, bool open, GroupChoice groups, int64 usecs,
+				WaitCheck check, void *arg)
 {
 	WaitList private_list;
 	WaitPoint point = {.queues = queues, .nqueues = n, .longest_sleep = LONG_MAX};
 
-	if (n == 1 && queues[0]->slot)
+	if (n == 1 && queues[0]->slot && !open)
 		point.list = &queues[0]->slot->waits.lists[groups];
-	else if ((point.set = join_set(queues, n, groups)) != NULL)
+	else if ((point.set = join_set(queues, n, open, groups)) != NULL)
 		point.list = &point.set->list;
 	else
 	{
@@ -250,6 +257,49 @@ wait_for_queues(QueueInfo **queues, int n, GroupChoice groups, int64 usecs, Wait
 	if (point.set == NULL)
 		pg_atomic_fetch_add_u32(&point.list->waiters, 1);
 	return wait_at(&point, usecs, check, arg);
+}
+
+/* A wait for the queues that belonged to a set when the wait began. */
+typedef struct SetWait
+{
+	QueueSet *set;
+	uint32 changes; /* set->changes at that time */
+	WaitCheck check;
+	void *arg;
+	bool done; /* the last result of check() */
+} SetWait;
+
+static bool
+done_or_changed(void *arg)
+{
+	SetWait *w = arg;
+
+	w->done = w->check(w->arg);
+	return w->done || w->set->changes != w->changes;
+}
+
+/*
+ * Does the same as wait_for_queues() for the queues of a set, which is resolved. check() resolves
+ * it again. If the set may have other queues then, the session waits for these.
+ */
+bool
+wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check, void *arg)
+{
+	SetWait w = {.set = set, .check = check, .arg = arg};
+	int64 left = usecs;
+	instr_time begin;
+
+	INSTR_TIME_SET_CURRENT(begin);
+	do
+	{
+		Size size = set->n * sizeof(QueueInfo *);
+		QueueInfo **queues = memcpy(palloc(size), set->queues, size);
+
+		w.changes = set->changes;
+		(void) wait_for_queues(queues, set->n, set->open, groups, left, done_or_changed, &w);
+		pfree(queues);
+	} while (!w.done && (left = wait_left(begin, usecs) * INT64CONST(1000)) > 0);
+	return w.done;
 }
 
 /*
@@ -321,11 +371,10 @@ wait_end_call(void)
 /* What CALL jobq.wait() or CALL jobq.wait_any() waits for. */
 typedef struct WantedJob
 {
-	text *names[JOBQ_MAX_ANY_QUEUES];
-	int n;
+	QueueSet set;
 	GroupChoice groups;
 	bool suspects; /* suspects count as jobs that the worker can take */
-	int found;     /* number of the first queue that probably has a job */
+	QueueInfo *found; /* the first queue that probably has a job */
 } WantedJob;
 
 /*
@@ -343,13 +392,14 @@ job_is_possible(void *arg)
 	bool possible = false;
 
 	PushActiveSnapshot(GetTransactionSnapshot());
-	for (int i = 0; i < wanted->n && !possible; i++)
+	queue_set_resolve(&wanted->set);
+	for (int i = 0; i < wanted->set.n && !possible; i++)
 	{
-		QueueInfo *queue = privileges_queue(wanted->names[i], PRIVILEGE_CONSUME);
+		QueueInfo *queue = wanted->set.queues[i];
 
 		possible = !queue->paused && limit_is_free(queue) &&
 				   claim_possible(db, queue, wanted->groups, wanted->suspects);
-		wanted->found = i;
+		wanted->found = queue;
 	}
 	wanted->suspects = true;
 	PopActiveSnapshot();
@@ -384,7 +434,7 @@ never(void *arg)
 static Datum
 wait_for_job_to_take(FunctionCallInfo fcinfo, WantedJob *wanted, bool any)
 {
-	QueueInfo *queues[JOBQ_MAX_ANY_QUEUES];
+	MemoryContext old = MemoryContextSwitchTo(PortalContext);
 	int64 timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
 	TupleDesc desc;
 	Datum value;
@@ -393,23 +443,23 @@ wait_for_job_to_take(FunctionCallInfo fcinfo, WantedJob *wanted, bool any)
 
 	wanted->groups = arg_groups(fcinfo, 3);
 	wanted->suspects = timeout == 0;
-	for (int i = 0; i < wanted->n; i++)
-	{
-		MemoryContext old = MemoryContextSwitchTo(PortalContext);
-
-		queues[i] = privileges_queue(wanted->names[i], PRIVILEGE_CONSUME);
-		wanted->names[i] = (text *) pg_detoast_datum_copy((struct varlena *) wanted->names[i]);
-		MemoryContextSwitchTo(old);
-	}
+	if (any)
+		queue_set_of_arg(&wanted->set, fcinfo, 0);
+	else
+		queue_set_of_name(&wanted->set, PG_GETARG_TEXT_PP(0));
+	for (int i = 0; i < wanted->set.nnames; i++)
+		wanted->set.names[i] = DatumGetTextPCopy(PointerGetDatum(wanted->set.names[i]));
+	MemoryContextSwitchTo(old);
+	queue_set_resolve(&wanted->set);
 	desc = wait_begin_call(fcinfo);
 	if (wait_after_drain)
 		(void) wait_unwoken(Min(timeout, USECS_PER_SEC), never, NULL);
-	possible = wait_for_queues(queues, wanted->n, wanted->groups, timeout, job_is_possible, wanted);
+	possible = wait_for_set(&wanted->set, wanted->groups, timeout, job_is_possible, wanted);
 	if (possible)
-		watch_job(queues[wanted->found]);
+		watch_job(wanted->found);
 	wait_end_call();
 	isnull = any && !possible;
-	value = any ? PointerGetDatum(wanted->names[wanted->found]) : BoolGetDatum(possible);
+	value = any && possible ? CStringGetTextDatum(wanted->found->name) : BoolGetDatum(possible);
 	return HeapTupleGetDatum(heap_form_tuple(desc, &value, &isnull));
 }
 
@@ -422,13 +472,12 @@ wait_for_job_to_take(FunctionCallInfo fcinfo, WantedJob *wanted, bool any)
 Datum
 jobq_wait(PG_FUNCTION_ARGS)
 {
-	WantedJob wanted = {.n = 1};
+	WantedJob wanted;
 
 	(void) call_check("wait", CALL_WAITS);
 	wait_check_call(fcinfo, "wait",
 					"Call it outside BEGIN, or use jobq.dequeue(queue, wait => ...).");
 	arg_not_null(fcinfo, 0, "queue");
-	wanted.names[0] = PG_GETARG_TEXT_PP(0);
 	PG_RETURN_DATUM(wait_for_job_to_take(fcinfo, &wanted, false));
 }
 
@@ -447,6 +496,5 @@ jobq_wait_any(PG_FUNCTION_ARGS)
 	(void) call_check("wait_any", CALL_WAITS);
 	wait_check_call(fcinfo, "wait_any",
 					"Call it outside BEGIN, or use jobq.dequeue_any(queues, wait => ...).");
-	wanted.n = arg_queues(fcinfo, 0, wanted.names);
 	PG_RETURN_DATUM(wait_for_job_to_take(fcinfo, &wanted, true));
 }

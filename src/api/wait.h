@@ -7,7 +7,7 @@
 #include "access/tupdesc.h"
 #include "datatype/timestamp.h"
 
-#include "cache/queue_cache.h"
+#include "api/queue_set.h"
 
 #define WAIT_MAX_USECS (INT64CONST(24) * USECS_PER_HOUR)
 
@@ -17,8 +17,10 @@ extern bool wait_after_drain;
 /* Returns true if the session need not wait any longer. */
 typedef bool (*WaitCheck)(void *arg);
 
-extern bool wait_for_queues(QueueInfo **queues, int n, GroupChoice groups, int64 usecs,
+extern bool wait_for_queues(QueueInfo **queues, int n, bool open, GroupChoice groups, int64 usecs,
 							WaitCheck check, void *arg);
+extern bool wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check,
+						 void *arg);
 extern bool wait_unwoken(int64 usecs, WaitCheck check, void *arg);
 extern bool wait_for_job(int64 job_id, int64 usecs, WaitCheck check, void *arg);
 

@@ -58,8 +58,8 @@ guc_init(void)
 							 "that must not run the jobs of the original.",
 							 &jobq_enabled, true, PGC_SIGHUP, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable("jobq.test",
-							 "Marks a database as a test, in which jobq.test_clock() works.",
-							 "Set it with ALTER DATABASE, and never for a single session.",
+							 "Marks databases as tests, in which the functions for tests work.",
+							 "Set it for a server or a database, and never for a single session.",
 							 &jobq_test, false, PGC_SUSET, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("jobq.max_databases",
 							"Number of databases of this server that can have the extension.", NULL,

@@ -85,6 +85,7 @@ static const char *const sequence_names[NUM_SEQUENCES] = {
 
 static bool installation_stale = true;
 static bool adopted = false;
+static bool is_clone = false;      /* the identity was made for another database */
 static uint32 adopted_changes = 0; /* installation_changes when `adopted` was determined */
 static Oid extension_oid = InvalidOid;
 static Oid schema_oid = InvalidOid;
@@ -438,7 +439,7 @@ installation_db(void)
  *
  * Raises 25006 if the transaction is read-only or on a standby, and 0A000 for the isolation level.
  * Raises 55000 if the library was not preloaded, if the extension does not exist or has another
- * version, if jobq.enabled is off, or if the database was not adopted.
+ * version, if jobq.enabled is off, if the database was not adopted, or if it is not a test.
  */
 DbSlot *
 call_check(const char *function_name, CallNeeds needs)
@@ -476,6 +477,12 @@ call_check(const char *function_name, CallNeeds needs)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("jobq is disabled on this server"),
 						errhint("Set jobq.enabled to on if this server should run jobs.")));
+	if ((needs & NEEDS_TEST) && !jobq_test)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("this database is not marked as a test"),
+				 errhint("A superuser can run ALTER DATABASE .. SET jobq.test = on. It applies to "
+						 "new connections.")));
 	/* In a copy, tokens are invalid: the leases belong to workers of the original database. */
 	if ((needs & NEEDS_ADOPTED) && !installation_is_adopted())
 		ereport(
@@ -544,7 +551,8 @@ installation_has_row(JobqTable table, int32 queue_id)
 
 /*
  * Returns true if this database may run its jobs: they were created in it, or adopt() was called. A
- * copy must not run them, because the original database does.
+ * copy must not run them, because the original database does. The exception is a test database that
+ * was cloned from another one, as test runners do with CREATE DATABASE ... TEMPLATE.
  *
  * jobq.identity identifies this database, and jobq.origin the one in which the jobs were created.
  * The latter is empty as long as there are no queues, and while a dump is being restored.
@@ -558,8 +566,9 @@ installation_is_adopted(void)
 	uint32 changes = installation_changes; /* from before the tables are read */
 
 	if (adopted_changes == changes)
-		return adopted;
-	adopted = read_identity(TABLE_IDENTITY, &identity, &db_oid) && db_oid == MyDatabaseId;
+		return adopted && (!is_clone || jobq_test);
+	adopted = read_identity(TABLE_IDENTITY, &identity, &db_oid);
+	is_clone = db_oid != MyDatabaseId;
 	if (adopted && read_identity(TABLE_ORIGIN, &origin, NULL))
 		adopted = memcmp(&identity, &origin, sizeof(origin)) == 0;
 	else if (adopted)
@@ -569,10 +578,10 @@ installation_is_adopted(void)
 			!installation_has_row(TABLE_QUEUE, 0) && !installation_has_row(TABLE_JOB, 0) &&
 			!installation_has_row(TABLE_READY, 0) && !installation_has_row(TABLE_DELAYED, 0) &&
 			!installation_has_row(TABLE_LEASE, 0) && !installation_has_row(TABLE_DEAD_LETTER, 0);
-		return adopted; /* not cached, because the next row can change it */
+		changes = 0; /* not cached, because the next row can change it */
 	}
 	adopted_changes = changes;
-	return adopted;
+	return adopted && (!is_clone || jobq_test);
 }
 
 /* Returns true if a user who may drop the extension has locked it. */
@@ -633,7 +642,8 @@ installation_settings_changed(void)
 /*
  * Called when a transaction has ended, before it wakes other sessions. The server invalidates their
  * cached queues only after that. A session that waits for a job would then take one from a queue
- * that this transaction has paused. So this function invalidates the caches first.
+ * that this transaction has paused. So this function invalidates the caches first. Then it wakes
+ * the sessions that wait for new queues.
  */
 void
 installation_end_xact(bool committed)
@@ -647,6 +657,9 @@ installation_end_xact(bool committed)
 		message.rc.dbId = MyDatabaseId;
 		message.rc.relId = table_oids[TABLE_QUEUE];
 		SendSharedInvalidMessages(&message, 1);
+		pg_memory_barrier(); /* a session joins the waiters before it reads the queues */
+		if (db_slot)
+			queue_waits_wake_all(&db_slot->settings_waits);
 	}
 	settings_changed = false;
 }

@@ -60,11 +60,13 @@ typedef enum JobqSequence
 #define NEEDS_WRITES 0x01  /* the transaction is not read-only, parallel or on a standby */
 #define NEEDS_ADOPTED 0x02 /* the database is not a copy, or was adopted */
 #define NEEDS_TAKES 0x04   /* jobq.enabled is on, and the isolation level READ COMMITTED */
+#define NEEDS_TEST 0x08    /* jobq.test is on */
 
 typedef enum CallNeeds
 {
 	CALL_READS = 0,
 	CALL_WRITES = NEEDS_WRITES,
+	CALL_TESTS = NEEDS_WRITES | NEEDS_TEST,
 	CALL_USES_TOKEN = NEEDS_WRITES | NEEDS_ADOPTED,
 	CALL_WAITS = NEEDS_ADOPTED | NEEDS_TAKES,
 	CALL_TAKES = NEEDS_WRITES | NEEDS_ADOPTED | NEEDS_TAKES

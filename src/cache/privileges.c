@@ -259,26 +259,21 @@ privileges_has_all(void)
 	return (privileges_on_all(GetUserId()) & PRIVILEGE_OWN) != 0;
 }
 
-/*
- * Returns true if the current user may know which queues exist. This includes users who may create
- * queues, as they can find it out by trying to create one.
- */
-static bool
-may_know_queues(void)
+/* Returns true if a role may create queues. */
+bool
+privileges_may_create(Oid role)
 {
 	CatCList *list;
 	Oid schema = get_namespace_oid(JOBQ_SCHEMA, true);
 	bool may = false;
 
-	if (privileges_on_all(GetUserId()) != 0)
-		return true;
 	list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("create_queue"));
 	for (int i = 0; i < list->n_members && !may; i++)
 	{
 		Form_pg_proc form = (Form_pg_proc) GETSTRUCT(&list->members[i]->tuple);
 
 		may = form->pronamespace == schema &&
-			  function_aclcheck_compat(form->oid, GetUserId()) == ACLCHECK_OK;
+			  function_aclcheck_compat(form->oid, role) == ACLCHECK_OK;
 	}
 	ReleaseSysCacheList(list);
 	return may;
@@ -308,7 +303,9 @@ privileges_queue(const text *name, uint32 privileges)
 
 	if (queue && privileges_has(queue, privileges))
 		return queue;
-	if (queue == NULL && may_know_queues())
+	/* A user who may create queues could find it out by trying. */
+	if (queue == NULL &&
+		(privileges_on_all(GetUserId()) != 0 || privileges_may_create(GetUserId())))
 		(void) queue_by_name(name); /* raises 42704 */
 	length = pg_mbcliplen(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
 

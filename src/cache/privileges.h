@@ -38,6 +38,7 @@ extern bool privileges_has(QueueInfo *queue, uint32 privileges);
 extern bool privileges_has_job(QueueInfo *queue, uint32 privileges, const text *enqueued_by);
 extern bool privileges_has_id(int32 queue_id, uint32 privileges);
 extern bool privileges_has_all(void);
+extern bool privileges_may_create(Oid role);
 extern QueueInfo *privileges_queue(const text *name, uint32 privileges);
 extern QueueInfo *privileges_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 privileges);
 extern uint32 privileges_named(const char *privilege);

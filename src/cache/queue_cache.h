@@ -74,6 +74,15 @@ typedef struct QueueInfo
 	uint32 loads;       /* changes with each reading, for caches that depend on the settings */
 } QueueInfo;
 
+/* Returns true if a name is a pattern for the names of queues, which ends with an asterisk. */
+static inline bool
+queue_is_pattern(const text *name)
+{
+	int length = VARSIZE_ANY_EXHDR(name);
+
+	return length > 0 && VARDATA_ANY(name)[length - 1] == '*';
+}
+
 JOBQ_NORETURN extern void queue_not_found(const text *name);
 extern QueueInfo *queue_by_name(const text *name);
 extern QueueInfo *queue_find(const text *name);

@@ -399,7 +399,7 @@ static void
 scan_and_note(Claim *claim, int lane, CursorScan *scan)
 {
 	scan_lane(claim, lane, scan);
-	if (!claim->probe && claim->queue->slot)
+	if (!claim->probe && claim->queue->slot && !xact_is_test)
 		claim_cursor_finish(claim->queue->slot, scan);
 }
 
@@ -512,7 +512,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.db = request->db;
 	claim.queue = request->queue;
 	claim.scheduler = scheduler_running(request->db);
-	claim.own_from = PG_INT64_MAX;
+	claim.own_from = xact_is_test ? PG_INT64_MIN : PG_INT64_MAX;
 	claim.max = request->max_jobs;
 	claim.group_batch = request->group_batch;
 	claim.groups = request->groups;

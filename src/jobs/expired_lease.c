@@ -345,7 +345,9 @@ expired_lease_end_some(DbSlot *db, QueueInfo *queue, int max, bool groups, int64
 	next = db->tasks[TASK_END_EXPIRED_LEASES].next;
 	some.from = Min(db->lease_cursor, db->tasks[TASK_END_EXPIRED_LEASES].announced);
 	SpinLockRelease(&db->mutex);
-	if (next > now || (now < not_before && not_before - now <= FAILURE_PAUSE))
+	if (xact_is_test)
+		some.from = DT_NOBEGIN; /* the scheduler knows nothing of this transaction's leases */
+	else if (next > now || (now < not_before && not_before - now <= FAILURE_PAUSE))
 		return 0;
 	not_before = now + LOOK_PAUSE;
 	*first_seq = Min(*first_seq, id_allocate(db));

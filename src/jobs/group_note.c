@@ -217,6 +217,13 @@ group_note_forgotten(void)
 	return forgotten;
 }
 
+/* Empties the chains, because the list of notes is replaced. Cannot fail. */
+void
+group_note_unchain(void)
+{
+	unchain_notes(0);
+}
+
 void
 group_note_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed)
 {

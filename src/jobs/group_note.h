@@ -47,6 +47,7 @@ extern int group_note_of_job(int64 job_id);
 extern int group_note_of_ticket(int32 queue_id, const text *key);
 extern bool group_note_has_put_back(const Note *note);
 extern bool *group_note_forgotten(void);
+extern void group_note_unchain(void);
 extern void group_note_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed);
 extern void group_note_forget_all(void);
 

@@ -218,7 +218,7 @@ fail_dead(TupleTableSlot *dead, LeaseItem *item)
 			   " FOR UPDATE SKIP LOCKED)"
 			   " UPDATE jobq.dead_letter d SET reason = $3, last_error = $4,"
 			   " failures = jsonb_set(d.failures, '{-1,error}', coalesce(to_jsonb($4), 'null')),"
-			   " token = NULL, started = NULL, worker = NULL"
+			   " token = NULL"
 			   " FROM dead WHERE d.id = dead.id RETURNING EXISTS"
 			   " (SELECT FROM jobq.job_group g JOIN jobq.blocked_group b ON b.group_id = g.id"
 			   " WHERE g.queue_id = d.queue_id AND g.group_key = d.group_key"
@@ -254,8 +254,7 @@ void
 late_completion_forget(int64 job_id)
 {
 	static SpiStatement forget = {
-		.sql = "UPDATE jobq.failure SET token = NULL, started = NULL, worker = NULL"
-			   " WHERE job_id = $1 AND token IS NOT NULL",
+		.sql = "UPDATE jobq.failure SET token = NULL WHERE job_id = $1 AND token IS NOT NULL",
 		.result = SPI_OK_UPDATE,
 		.nargs = 1,
 		.argtypes = {INT8OID}};

@@ -345,3 +345,15 @@ limit_free_at(QueueInfo *queue)
 		return DT_NOBEGIN;
 	return use.rate_at - saturating_mul(queue->rate_gap, queue->rate_burst - 1);
 }
+
+/* Forgets all starts of a queue, so that its rate limit allows a whole burst. For tests. */
+void
+limit_forget_starts(QueueInfo *queue)
+{
+	if (queue->slot == NULL)
+		return;
+	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
+	queue->slot->rate_at = 0;
+	queue->slot->rate_known = true;
+	LWLockRelease(&jobq_shared->limit_lock);
+}

@@ -23,6 +23,7 @@ limit_applies(const QueueInfo *queue)
 
 extern int limit_reserve(QueueInfo *queue, int wanted);
 extern void limit_return(QueueInfo *queue, int reserved, int taken);
+extern void limit_forget_starts(QueueInfo *queue);
 extern bool limit_is_free(QueueInfo *queue);
 extern TimestampTz limit_free_at(QueueInfo *queue);
 

@@ -538,7 +538,7 @@ move_to_queue(JobTables *r, QueueInfo *from, QueueInfo *to, TupleTableSlot *job,
 	return id;
 }
 
-/* Makes a job a dead letter of its own queue. lease is NULL if no token can end it any more. */
+/* Makes a job a dead letter of its own queue. lease is that of its last attempt, or NULL. */
 static void
 add_dead_letter(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int attempts,
 				const char *reason, const text *error, const StepRemains *steps,
@@ -623,8 +623,9 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	int32 max_attempts = DatumGetInt32(slot_value(job, Anum_job_max_attempts));
 	bool dies = !failure->retry || attempt->attempt >= max_attempts;
-	LostLease lease = {attempt->token, attempt->started, attempt->worker};
 	bool late = may_complete_late(queue, job, attempt, dies, retry_at != NULL);
+	LostLease lost = {late ? attempt->token : 0, attempt->started, attempt->worker};
+	const LostLease *lease = attempt->token != 0 ? &lost : NULL;
 	const text *error = transition_cut_error(failure->error);
 	QueueInfo *target = NULL;
 	StepRemains steps;
@@ -633,7 +634,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	if (!failure->crashed)
 		store_job_set_crashes(r->job, job, 0, 0);
 	xact_count(queue, TOTAL_FAILED, 1);
-	store_failure_insert(job_id, attempt->attempt, r->now, error, late && !dies ? &lease : NULL);
+	store_failure_insert(job_id, attempt->attempt, r->now, error, lease);
 	event_job_end(queue, EVENT_FAILED, job, attempt->attempt, run_time(r, attempt), error, NULL);
 	if (!dies)
 	{
@@ -672,7 +673,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	else
 	{
 		add_dead_letter(r, queue, job, attempt->attempt, failure->reason, error, &steps,
-						late ? &lease : NULL);
+						lease);
 		dependency_ended(queue, job_id, OUTCOME_DEAD);
 	}
 	xact_count(queue, TOTAL_DEAD, 1);

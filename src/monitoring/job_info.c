@@ -291,6 +291,8 @@ set_dead(JobInfo *info)
 	info->enqueued_by = slot_text(info->slot, Anum_dead_letter_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_dead_letter_attempt);
 	copy_column(info, JOB_LAST_ERROR, Anum_dead_letter_last_error);
+	copy_column(info, JOB_WORKER, Anum_dead_letter_worker);
+	copy_column(info, JOB_STARTED, Anum_dead_letter_started);
 	copy_column(info, JOB_FINISHED, Anum_dead_letter_died);
 	copy_column(info, JOB_FAILURES, Anum_dead_letter_failures);
 	info->reason = TextDatumGetCString(slot_value(info->slot, Anum_dead_letter_reason));

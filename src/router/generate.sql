@@ -40,7 +40,8 @@ INSERT INTO route VALUES
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{clock,complete_and_dequeue,dequeue,dequeue_any,enqueue,enqueue_many,events,find_job,
 		open_batch,queue_reasons,redrive,rename_queue,schedule,wait_job}'),
-	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,wait,wait_any,wait_idle}'),
+	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
+		wait_any,wait_idle}'),
 	('absent', '{database_metrics,discard_outbox,metrics,outbox_metrics,queue_metrics,queue_rates,
 		receive_outbox,retry_outbox,set_shard,stop_handlers}');
 INSERT INTO route

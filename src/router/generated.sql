@@ -1033,6 +1033,18 @@ CREATE FUNCTION @extschema@.test_clock(ahead interval, local boolean DEFAULT fal
 AS $$
 BEGIN PERFORM jobq_router.refuse('test_clock'); END
 $$;
+CREATE FUNCTION @extschema@.test_reset()
+	RETURNS void
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN PERFORM jobq_router.refuse('test_reset'); END
+$$;
+CREATE FUNCTION @extschema@.test_settle()
+	RETURNS void
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN PERFORM jobq_router.refuse('test_settle'); END
+$$;
 CREATE FUNCTION @extschema@.unblock_group(queue text, group_key text, head text DEFAULT 'retry'::text)
 	RETURNS void
 	LANGUAGE plproxy

@@ -82,7 +82,9 @@ DECLARE
 	first int := jobq_router.of_queue(queue);
 	places int[];
 BEGIN
-	IF n > shards THEN
+	IF right(queue, 1) = '*' THEN
+		n := shards; -- a pattern of dequeue_any() can match queues on all of them
+	ELSIF n > shards THEN
 		RAISE EXCEPTION 'queue "%" cannot be spread over % shards', queue, n
 			USING ERRCODE = 'invalid_parameter_value', HINT = format('There are %s.', shards);
 	END IF;

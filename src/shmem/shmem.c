@@ -102,6 +102,7 @@ init_shared(void)
 		pg_atomic_init_u32(&jobq_dbs[i].clock_changes, 0);
 		LWLockInitialize(&jobq_dbs[i].count_lock, tranche);
 		pg_atomic_init_u32(&jobq_dbs[i].drains, 0);
+		queue_waits_init(&jobq_dbs[i].settings_waits);
 	}
 	for (int i = 0; i < jobq_max_queues; i++)
 	{

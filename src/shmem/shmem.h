@@ -300,6 +300,8 @@ typedef struct DbSlot
 	 */
 	pg_atomic_uint32 drains;
 
+	QueueWaits settings_waits; /* the sessions that also wait for queues that do not exist yet */
+
 	/*
 	 * Positions of events, under JobqShared.event_lock. After a restart, the first one is greater
 	 * than all positions from before.

@@ -11,6 +11,8 @@
  */
 #include "postgres.h"
 
+#include "miscadmin.h"
+
 #include "base/clock.h"
 #include "base/guc.h"
 #include "shmem/test_clock.h"
@@ -69,6 +71,11 @@ test_clock_set(int64 ahead, bool local)
 	}
 	pg_atomic_write_u64(&slot->clock_ahead, (uint64) ahead);
 	pg_atomic_fetch_add_u32(&slot->clock_changes, 1);
+	/* The scheduler and all waiting sessions must look at the clock again. */
+	for (int i = 0; i < jobq_max_queues; i++)
+		if (jobq_queues[i].db_oid == MyDatabaseId)
+			queue_waits_wake_all(&jobq_queues[i].waits);
+	shmem_wake_scheduler(slot);
 }
 
 /* Called at the end of a transaction. */

@@ -128,7 +128,7 @@ wait_set_join(QueueWaits **queues, int n, GroupChoice choice)
 	WaitSet *found = NULL;
 	bool same = false;
 
-	Assert(n <= JOBQ_MAX_ANY_QUEUES);
+	Assert(n <= MAX_SET_QUEUES);
 	LWLockAcquire(&jobq_wait_sets->lock, LW_EXCLUSIVE);
 	for (int i = 0; i < NUM_WAIT_SETS && !same; i++)
 	{

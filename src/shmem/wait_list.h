@@ -28,6 +28,7 @@ typedef struct QueueWaits
 } QueueWaits;
 
 #define NUM_WAIT_SETS 64 /* one bit each */
+#define MAX_SET_QUEUES 1024
 
 /*
  * The sessions that wait for a job of any of the same queues, with the same choice of groups. A
@@ -39,7 +40,7 @@ typedef struct WaitSet
 	WaitList list;
 	GroupChoice choice;
 	int nqueues;
-	QueueWaits *queues[JOBQ_MAX_ANY_QUEUES]; /* in ascending order */
+	QueueWaits *queues[MAX_SET_QUEUES]; /* in ascending order */
 } WaitSet;
 
 typedef struct WaitSets

@@ -15,7 +15,9 @@ SELECT d.id AS job_id,
 	d.died,
 	d.failures,
 	d.group_key,
-	jobq.error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind
+	jobq.error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind,
+	d.started,
+	d.worker
 FROM jobq.dead_letter d
 	LEFT JOIN jobq.queue q ON q.id = d.queue_id
 WHERE jobq._may_read(d.queue_id);
@@ -25,7 +27,7 @@ COMMENT ON COLUMN jobq.dead_letters.reason IS
 last attempt timed out, or crashed where this uses up an attempt) or claim_rolled_back (the same
 for a crash in which the transactions that took the job were rolled back three times in a row).';
 COMMENT ON COLUMN jobq.dead_letters.failures IS
-'All failed attempts, as a JSON array of attempt, at and error.';
+'All failed attempts, as a JSON array of attempt, started, at, worker and error.';
 COMMENT ON COLUMN jobq.dead_letters.error_kind IS
 'What last_error has in common with the errors of other jobs. See list_errors().';
 

@@ -42,9 +42,10 @@ COMMENT ON FUNCTION jobq.dequeue_any IS
 'Takes up to max_jobs jobs of several queues, in the order of the array: from the second queue only
 if the first one has too few. If there is none, waits for a job of any of them.
 Arguments:
-- queues: 1 .. 64 names
-- max_each: for each queue, how many jobs to take at most; 0 = none now, NULL = as many as max_jobs
-  allows
+- queues: 1 .. 64 names, or patterns such as mail* and *; a name without a queue counts as empty if
+  the user may create queues
+- max_each: for each of these, how many jobs to take at most; 0 = none now, NULL = as many as
+  max_jobs allows
 - the others as in dequeue
 Returns the rows of dequeue, with the name of the queue.
 Errors: those of dequeue, for each of the queues.';
@@ -289,7 +290,7 @@ CREATE PROCEDURE jobq.wait_any(queues text[], timeout interval DEFAULT '30 s',
 	INOUT queue text DEFAULT NULL, groups text DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_any';
 COMMENT ON PROCEDURE jobq.wait_any IS
-'Waits until one of the queues (1 .. 64 names) has a job that can be taken, for at most timeout
+'Waits until one of the queues (as in dequeue_any) has a job that can be taken, for at most timeout
 (0 .. 24 hours). queue is the first one that has, or NULL if the time has passed without that.
 Otherwise like wait.
 Errors: those of wait, for each of the queues.';

@@ -108,8 +108,7 @@ FROM (
 		j.max_attempts, NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
-				ORDER BY f.attempt)
+		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
@@ -120,8 +119,7 @@ FROM (
 		j.max_attempts, NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
-				ORDER BY f.attempt)
+		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes
 	FROM jobq.job j
@@ -133,8 +131,7 @@ FROM (
 		j.max_attempts, NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
-				ORDER BY f.attempt)
+		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq._joining() g (job_id)
@@ -144,8 +141,7 @@ FROM (
 		j.max_attempts, d.visible_at, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
-				ORDER BY f.attempt)
+		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
@@ -157,8 +153,7 @@ FROM (
 		j.max_attempts, j.run_at, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
-				ORDER BY f.attempt)
+		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
@@ -175,8 +170,7 @@ FROM (
 				WHERE p.job_id = j.id AND p.kind = 'p' AND p.name = '' AND p.token = l.token)),
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, l.started, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'at', f.at, 'error', f.error)
-				ORDER BY f.attempt)
+		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
 		nullif(l.deadline, 'infinity'), NULL,
 		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1, j.unique_key, j.expires,
@@ -196,8 +190,8 @@ FROM (
 			s (code, state) ON s.code = h.state
 	UNION ALL
 	SELECT d.id, d.queue_id, 'dead', d.name, d.priority::int, d.group_key, d.attempt,
-		d.max_attempts, NULL, NULL, NULL, NULL,
-		d.last_error, d.created, NULL, d.died, d.payload, d.headers,
+		d.max_attempts, NULL, NULL, d.worker, NULL,
+		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
 		NULL, d.failures, NULL, d.reason, false, d.unique_key, NULL,
 		d.enqueued_by, NULL, d.crashes
 	FROM jobq.dead_letter d

@@ -361,8 +361,8 @@ CREATE INDEX failure_job ON jobq.failure (job_id, attempt);
 ALTER TABLE jobq.failure REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.failure IS
 'One row per failed attempt of a live job. When the job ends, they move into its history or dead
-letter. attempt is 0 or less for attempts from before a redrive. token, started and worker are those
-of a lease that has expired. Its worker can still end the job until the job is taken again.';
+letter. attempt is 0 or less for attempts from before a redrive. token is that of a lease that has
+expired. Its worker can still end the job until the job is taken again.';
 
 -- A row is updated in place, so pages keep some space for new versions of their rows.
 CREATE TABLE jobq.step (
@@ -421,8 +421,8 @@ CREATE INDEX dead_letter_error ON jobq.dead_letter
 	(queue_id, (jobq.error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
 COMMENT ON TABLE jobq.dead_letter IS
 'One row per dead letter: the whole job, and why it died. Kept until it is redriven or deleted, or
-until keep_dead has passed. token, started and worker are those of a lease that has expired. Its
-worker can still end the job.';
+until keep_dead has passed. started and worker are those of the last attempt. token is set if its
+lease has expired. Its worker can still end the job.';
 
 -- Finished jobs are in 32 tables, by the period in which they expire (src/store/store_history.c).
 -- When a period is over, TRUNCATE empties its table. Jobs that are kept for more than 35 days are

@@ -18,6 +18,18 @@ Arguments:
 Errors: 55000 if the database is not marked as a test, 22004 if ahead is NULL, 22023 if it is out of
 range.';
 
+CREATE FUNCTION jobq.test_settle() RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_settle';
+COMMENT ON FUNCTION jobq.test_settle IS
+'Does what COMMIT would do for groups and dependencies. From then on, dequeue takes the jobs of this
+transaction, and the transaction can only be rolled back: COMMIT raises 2D000.
+Errors: 55000 if the database is not marked as a test.';
+
+CREATE FUNCTION jobq.test_reset() RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_reset';
+COMMENT ON FUNCTION jobq.test_reset IS
+'Deletes all jobs, groups, unique keys and records of once() and fence(), and sets the clock back.
+Queues, handlers and schedules stay, with their settings.
+Errors: 55000 if the database is not marked as a test, 42501 for other roles than its owner.';
+
 CREATE PROCEDURE jobq.wait_idle(queues text[], timeout interval DEFAULT '30 s',
 	INOUT idle boolean DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_idle';

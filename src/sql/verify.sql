@@ -437,7 +437,7 @@ BEGIN ATOMIC
 		UNION ALL
 		SELECT 'dead_letter', d.id, d.attempt, d.token, d.started, d.worker
 		FROM jobq.dead_letter d) f
-	WHERE (f.token IS NULL) <> (f.started IS NULL) OR f.token IS NULL AND f.worker IS NOT NULL
+	WHERE f.started IS NULL AND (f.token IS NOT NULL OR f.worker IS NOT NULL)
 	UNION ALL
 	SELECT 'failure',
 		format('There are %s failures of attempt %s of job %s.', count(*), f.attempt, f.job_id)

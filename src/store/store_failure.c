@@ -20,11 +20,12 @@
 #include "base/jsonb_push.h"
 #include "store/store.h"
 
-/* Sets the three columns of a lost lease. token_att is the number of the first one. */
+/* Sets the three columns of the lease of an attempt. token_att is the number of the first one. */
 void
 store_lost_lease_fill(TupleTableSlot *slot, int token_att, const LostLease *lease)
 {
-	slot_set(slot, token_att, Int64GetDatum(lease->token));
+	if (lease->token != 0)
+		slot_set(slot, token_att, Int64GetDatum(lease->token));
 	slot_set(slot, token_att + 1, TimestampTzGetDatum(lease->started));
 	if (lease->worker)
 		slot_set(slot, token_att + 2, PointerGetDatum(lease->worker));
@@ -47,8 +48,8 @@ store_lost_lease_read(TupleTableSlot *slot, int token_att, LostLease *lease)
 }
 
 /*
- * Adds a failed attempt. The error text is already checked and cut, or NULL. lease is not NULL if
- * the lease of the attempt has expired, and its token can still complete the job.
+ * Adds a failed attempt. The error text is already checked and cut, or NULL. lease is NULL if the
+ * attempt had none. Its token is 0 unless it has expired, and can still complete the job.
  */
 void
 store_failure_insert(int64 job_id, int attempt, TimestampTz at, const text *error,
@@ -101,19 +102,37 @@ store_failure_delete(const LastFailure *failure)
 	store_close(table);
 }
 
+/* Adds a time from a row of jobq.failure to the object that is being built. */
+static void
+push_time(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
+{
+	bool isnull;
+	Datum time = slot_datum(slot, attnum, &isnull);
+
+	jsonb_push_string(state, key,
+					  isnull ? NULL : JsonEncodeDateTime(NULL, time, TIMESTAMPTZOID, NULL));
+}
+
+/* Does the same for a text. */
+static void
+push_text(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
+{
+	bool isnull;
+	Datum value = slot_datum(slot, attnum, &isnull);
+
+	jsonb_push_string(state, key, isnull ? NULL : TextDatumGetCString(value));
+}
+
 /* Adds a row of jobq.failure to the array that is being built. */
 static void
 push_failure(JsonbInState *state, TupleTableSlot *slot)
 {
-	char at[MAXDATELEN + 1];
-	bool isnull;
-	Datum error = slot_datum(slot, Anum_failure_error, &isnull);
-
 	jsonb_push(state, WJB_BEGIN_OBJECT);
 	jsonb_push_number(state, "attempt", DatumGetInt32(slot_value(slot, Anum_failure_attempt)));
-	JsonEncodeDateTime(at, slot_value(slot, Anum_failure_at), TIMESTAMPTZOID, NULL);
-	jsonb_push_string(state, "at", pstrdup(at));
-	jsonb_push_string(state, "error", isnull ? NULL : text_to_cstring(DatumGetTextPP(error)));
+	push_time(state, "at", slot, Anum_failure_at);
+	push_text(state, "error", slot, Anum_failure_error);
+	push_time(state, "started", slot, Anum_failure_started);
+	push_text(state, "worker", slot, Anum_failure_worker);
 	jsonb_push(state, WJB_END_OBJECT);
 }
 
@@ -235,15 +254,15 @@ store_failures_move(int64 from, int64 to, int shift)
 	{
 		TupleTableSlot *copy = store_slot(failure, 0);
 		ItemPointerData tid = scan.slot->tts_tid;
-		bool isnull;
-		Datum error = slot_datum(scan.slot, Anum_failure_error, &isnull);
 
+		slot_getallattrs(scan.slot);
 		slot_set(copy, Anum_failure_job_id, Int64GetDatum(to));
 		slot_set(copy, Anum_failure_at, slot_value(scan.slot, Anum_failure_at));
 		slot_set(copy, Anum_failure_attempt,
 				 Int32GetDatum(DatumGetInt32(slot_value(scan.slot, Anum_failure_attempt)) - shift));
-		if (!isnull)
-			slot_set(copy, Anum_failure_error, error);
+		slot_copy(copy, Anum_failure_error, scan.slot, Anum_failure_error);
+		slot_copy(copy, Anum_failure_started, scan.slot, Anum_failure_started);
+		slot_copy(copy, Anum_failure_worker, scan.slot, Anum_failure_worker);
 		store_insert(failure, &copy, 1);
 		(void) store_delete(failure, &tid, true);
 	}

@@ -50,6 +50,7 @@ note_list_add(NoteList *list)
 /*
  * Ends a subtransaction for a list whose items begin with their SubTransactionId. Its items are at
  * the end of the list. After a commit they belong to the parent, after a rollback they are removed.
+ * Items with a higher number are from subtransactions that it has begun and committed.
  */
 static inline void
 note_list_end_subxact(NoteList *list, SubTransactionId subid, SubTransactionId parent,
@@ -57,10 +58,29 @@ note_list_end_subxact(NoteList *list, SubTransactionId subid, SubTransactionId p
 {
 	int n = list->n;
 
-	while (n > 0 && *(SubTransactionId *) (list->items + (n - 1) * list->item_size) == subid)
+	while (n > 0 && *(SubTransactionId *) (list->items + (n - 1) * list->item_size) >= subid)
 		*(SubTransactionId *) (list->items + --n * list->item_size) = parent;
 	if (!committed)
 		list->n = n;
+}
+
+/* Returns a list with all items and their memory, and leaves this one empty. */
+static inline NoteList
+note_list_take(NoteList *list)
+{
+	NoteList taken = *list;
+
+	*list = (NoteList){NULL, taken.item_size, 0, 0};
+	return taken;
+}
+
+/* Frees the items of a list, and gives it those of note_list_take(). Cannot fail. */
+static inline void
+note_list_replace(NoteList *list, const NoteList *taken)
+{
+	if (list->items)
+		pfree(list->items);
+	*list = *taken;
 }
 
 /* Removes all items. Frees the memory if the list has grown large. */

@@ -87,6 +87,7 @@ static NoteList jobs = {NULL, sizeof(NotedJob), 0, 0};
 
 bool xact_used = false;
 bool xact_closed = false;
+bool xact_is_test = false;
 static DbSlot *db = NULL;
 
 static bool dequeued = false;         /* the transaction has taken a job */
@@ -322,12 +323,13 @@ xact_took_ready(QueueInfo *queue, int lane, int priority, int64 seq)
 
 /*
  * Notes that this transaction has claimed a job. A rollback counts one more rolled back claim of
- * the job, and a commit forgets them.
+ * the job, and a commit forgets them. The rollback of a test is no crash, so it counts none.
  */
 void
 xact_claimed(QueueInfo *queue, int64 job_id)
 {
-	note_job(queue->id, JOB_CLAIMED, job_id, 0);
+	if (likely(!xact_is_test))
+		note_job(queue->id, JOB_CLAIMED, job_id, 0);
 	dequeued = true;
 }
 

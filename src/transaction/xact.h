@@ -23,6 +23,9 @@ extern bool xact_used;
 /* True if the commit has begun. What a call notes from now on would be lost. */
 extern bool xact_closed;
 
+/* The transaction takes its own jobs, and cannot commit; see jobs/test_transaction.c. */
+extern bool xact_is_test;
+
 /* Raises 55000 if the commit has begun. */
 extern void xact_check_open(void);
 

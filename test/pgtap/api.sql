@@ -117,6 +117,8 @@ INSERT INTO expected VALUES
 ('revoke_queue', 'queue text, role text, privileges text[]', 'void', 'f', 'v'),
 ('_may_read', 'queue_id int, enqueued_by text = NULL', 'boolean', 'f', 's'),
 ('test_clock', 'ahead interval, local boolean = false', 'timestamptz', 'f', 'v'),
+('test_reset', '', 'void', 'f', 'v'),
+('test_settle', '', 'void', 'f', 'v'),
 ('wait_idle', 'IN queues text[], IN timeout interval = ''00:00:30'', INOUT idle boolean = NULL', '', 'p', 'v'),
 ('clock', '', 'timestamptz', 'f', 'v'),
 ('_may_see', 'queue_id int', 'boolean', 'f', 's'),

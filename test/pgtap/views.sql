@@ -27,7 +27,7 @@ SELECT is(pg_temp.columns('jobq.groups'), 'queue text, group_key text, state tex
 	'head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval', 'columns of groups');
 SELECT is(pg_temp.columns('jobq.dead_letters'), 'job_id bigint, queue text, name text, reason text, last_error text, attempt integer, '
 	'max_attempts integer, priority integer, payload jsonb, headers jsonb, created timestamp with time zone, died timestamp with time zone, '
-	'failures jsonb, group_key text, error_kind text', 'columns of dead_letters');
+	'failures jsonb, group_key text, error_kind text, started timestamp with time zone, worker text', 'columns of dead_letters');
 SELECT is(pg_temp.columns('jobq.schedules'), 'name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, '
 	'last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, '
 	'max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone', 'columns of schedules');
@@ -89,7 +89,7 @@ SELECT jobq.fail(:returned, :token, 'no route', retry_in => '0') \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, last_error, started FROM jobq.jobs WHERE job_id = %s', :returned),
 	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$, 'a returned job');
 SELECT matches(jobq.explain_job(:returned), '^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explained');
-SELECT is((SELECT failures #- '{0,at}' FROM jobq.job(:returned)), '[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
+SELECT is((SELECT failures #- '{0,at}' #- '{0,started}' #- '{0,worker}' FROM jobq.job(:returned)), '[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
 SELECT ok((SELECT (failures #>> '{0,at}')::timestamptz BETWEEN created AND clock_timestamp() FROM jobq.job(:returned)), 'and when');
 
 -- delayed: a late start, a backoff

@@ -326,6 +326,22 @@ subtest 'suspects' => sub {
 	sql(q{SELECT jobq.drop_queue('s', force => true)});
 };
 
+subtest 'a queue that is created during the wait' => sub {
+	for my $queues ('new*', 'new')
+	{
+		wait_with(qq{CALL jobq.wait_any('{empty,$queues}', '1 hour')});
+		sql(q{SELECT jobq.create_queue('new'), jobq.enqueue('new')});
+		answers('new', "$queues: together with its first job");
+		sql(q{SELECT jobq.drop_queue('new', force => true)});
+		wait_with(qq{SELECT queue FROM jobq.dequeue_any('{$queues}', wait => '1 hour')});
+		sql(q{SELECT jobq.create_queue('new')});
+		becomes(q{SELECT waiters = 1 FROM jobq.queue_metrics() WHERE queue = 'new'}, "$queues: the session waits for it");
+		sql(q{SELECT jobq.enqueue('new')});
+		answers('new', "$queues: and gets its job");
+		sql(q{SELECT jobq.drop_queue('new', force => true)});
+	}
+};
+
 $_->close for $waiter, $other;
 verify_ok($node);
 $node->stop;

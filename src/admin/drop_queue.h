@@ -1,0 +1,11 @@
+/* drop_queue.h: deletes all jobs of a queue */
+#ifndef JOBQ_DROP_QUEUE_H
+#define JOBQ_DROP_QUEUE_H
+
+#include "jobq.h"
+
+#include "cache/queue_cache.h"
+
+extern void drop_queue_jobs(QueueInfo *queue);
+
+#endif

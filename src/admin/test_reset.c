@@ -1,0 +1,81 @@
+/*-------------------------------------------------------------------------
+ *
+ * test_reset.c
+ *		jobq.test_reset(): gives the next test of an application a database without jobs.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "admin/drop_queue.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "cache/spi.h"
+#include "jobs/limit.h"
+#include "jobs/test_transaction.h"
+#include "shmem/test_clock.h"
+#include "transaction/queue_drop.h"
+#include "transaction/tell_scheduler.h"
+#include "transaction/xact.h"
+
+/*
+ * Deletes the jobs of a queue. Commits into the queue wait until the transaction ends. Needs
+ * spi_begin().
+ */
+static void
+reset_queue(QueueInfo *queue)
+{
+	int64 reserved;
+
+	queue_drop_begin(queue);
+	drop_queue_jobs(queue);
+	limit_forget_starts(queue);
+	/* The scheduler counts all jobs again, but a limit must not have to wait for that. */
+	if (queue->slot)
+		xact_count(queue, COUNT_ACTIVE,
+				   -(queue->slot->counts[COUNT_ACTIVE] + xact_active(queue, &reserved)));
+}
+
+/*
+ * test_reset(): deletes all jobs and what belongs to them, and sets the clock back. Queues,
+ * handlers and schedules stay. A rollback does not undo the change of the clock and of rates.
+ *
+ * Errors: 55000 if the database is not marked as a test; 42501 for other roles than its owner.
+ */
+PG_FUNCTION_INFO_V1(jobq_test_reset);
+Datum
+jobq_test_reset(PG_FUNCTION_ARGS)
+{
+	static SpiStatement forget = {.sql = "WITH o AS (DELETE FROM jobq.once_record),"
+										 " f AS (DELETE FROM jobq.resource_fence)"
+										 " DELETE FROM jobq.dependency",
+								  .result = SPI_OK_DELETE};
+	DbSlot *db = call_check("test_reset", CALL_TESTS);
+	SpiScope scope;
+	int32 *ids;
+	int n;
+
+	if (!privileges_has_all())
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("permission denied to delete the jobs of all queues"),
+						errhint("Only a superuser or the owner of the database can do this.")));
+	xact_call_begin(db);
+	test_clock_use(db);
+	test_clock_end_local();
+	test_clock_set(0, false);
+	n = queue_ids(CurrentMemoryContext, &ids);
+	spi_begin(&scope);
+	for (int i = 0; i < n; i++)
+	{
+		QueueInfo *queue = queue_by_id(ids[i]);
+
+		if (queue)
+			reset_queue(queue);
+	}
+	(void) spi_run(&forget, NULL, NULL);
+	spi_end(&scope);
+	test_transaction_drop_notes(); /* they are about jobs that are gone */
+	tell_scheduler(TASK_RECOUNT_JOBS, DT_NOBEGIN);
+	xact_call_end(false);
+	PG_RETURN_VOID();
+}

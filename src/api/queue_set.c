@@ -1,0 +1,174 @@
+/*-------------------------------------------------------------------------
+ *
+ * queue_set.c
+ *		Finds the queues for the names and patterns of dequeue_any() and wait_any().
+ *
+ * A pattern is a prefix with an asterisk. It matches the queues from which the user may take jobs.
+ * It leaves out dead letter queues and queues with handlers, because their jobs are not meant for
+ * any worker. A queue that several elements match belongs to the most specific one.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "common/pg_prng.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+#include "api/queue_set.h"
+#include "base/args.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "cache/spi.h"
+
+/* The ids of the queues that patterns can match, and installation_changes when they were read. */
+static int32 *candidates = NULL;
+static int ncandidates = 0;
+static uint32 candidates_changes = 0;
+
+static void
+begin_set(QueueSet *set, int nnames, bool literal)
+{
+	set->nnames = set->capacity = nnames;
+	set->literal = literal;
+	set->n = 0;
+	set->queues = palloc(nnames * sizeof(QueueInfo *));
+	set->name_of = palloc(nnames * sizeof(int));
+	for (int i = 0; i < nnames; i++)
+		set->max_jobs[i] = PG_INT32_MAX;
+}
+
+/* Makes a set of one queue, in the current memory context. */
+void
+queue_set_of_name(QueueSet *set, text *name)
+{
+	set->names[0] = name;
+	begin_set(set, 1, true);
+}
+
+/* Does the same for an array of names and patterns. Raises the errors of arg_queues(). */
+void
+queue_set_of_arg(QueueSet *set, FunctionCallInfo fcinfo, int argno)
+{
+	begin_set(set, arg_queues(fcinfo, argno, set->names), false);
+}
+
+static void
+add_queue(QueueSet *set, QueueInfo *queue, int name)
+{
+	if (set->max_jobs[name] == 0)
+		return;
+	if (set->n == set->capacity)
+	{
+		set->capacity *= 2;
+		set->queues = repalloc(set->queues, set->capacity * sizeof(QueueInfo *));
+		set->name_of = repalloc(set->name_of, set->capacity * sizeof(int));
+	}
+	set->queues[set->n] = queue;
+	set->name_of[set->n++] = name;
+}
+
+static void
+read_candidates(void)
+{
+	static SpiStatement statement = {
+		.sql = "SELECT id FROM jobq.queue EXCEPT SELECT dead_letter_queue FROM jobq.queue"
+			   " EXCEPT SELECT queue_id FROM jobq.handler ORDER BY 1",
+		.result = SPI_OK_SELECT};
+	uint32 changes = installation_changes; /* from before the table is read */
+	int32 *old = candidates;
+	SpiScope scope;
+	bool isnull;
+	int n;
+
+	if (candidates_changes == changes)
+		return;
+	spi_begin(&scope);
+	n = (int) spi_run(&statement, NULL, NULL);
+	candidates = MemoryContextAlloc(CacheMemoryContext, Max(n, 1) * sizeof(int32));
+	for (ncandidates = 0; ncandidates < n; ncandidates++)
+		candidates[ncandidates] = DatumGetInt32(spi_value(ncandidates, 1, &isnull));
+	spi_end(&scope);
+	if (old)
+		pfree(old);
+	candidates_changes = changes;
+}
+
+/* Returns the position of the most specific element that matches a queue, or -1 if none does. */
+static int
+best_match(const QueueSet *set, const char *queue)
+{
+	int best = -1;
+	int longest = -1;
+
+	for (int i = 0; i < set->nnames; i++)
+	{
+		bool pattern = queue_is_pattern(set->names[i]);
+		int length = VARSIZE_ANY_EXHDR(set->names[i]) - pattern;
+
+		if (strncmp(queue, VARDATA_ANY(set->names[i]), length) != 0)
+			continue;
+		if (!pattern && queue[length] == '\0')
+			return i;
+		if (pattern && length > longest)
+		{
+			best = i;
+			longest = length;
+		}
+	}
+	return best;
+}
+
+/* Adds the queues of the pattern at this position, in a random order so that none has to wait. */
+static void
+add_matches(QueueSet *set, int name)
+{
+	int first = set->n;
+
+	read_candidates();
+	for (int i = 0; i < ncandidates; i++)
+	{
+		QueueInfo *queue = queue_by_id(candidates[i]);
+
+		if (queue && best_match(set, queue->name) == name &&
+			privileges_has(queue, PRIVILEGE_CONSUME))
+			add_queue(set, queue, name);
+	}
+	for (int i = set->n - 1; i > first; i--)
+	{
+		int other = (int) pg_prng_uint64_range(&pg_global_prng_state, first, i);
+		QueueInfo *queue = set->queues[i];
+
+		set->queues[i] = set->queues[other];
+		set->queues[other] = queue;
+	}
+}
+
+/*
+ * Finds the queues that belong to the set now. The caller has called call_check().
+ *
+ * Raises 42501 if the user may not take jobs from a queue that the set names. A name without a
+ * queue counts as an empty queue if the user may create it. Otherwise, and in a literal set, this
+ * raises 42501 or 42704.
+ */
+void
+queue_set_resolve(QueueSet *set)
+{
+	set->n = 0;
+	set->open = false;
+	set->changes = installation_changes;
+	for (int i = 0; i < set->nnames; i++)
+	{
+		text *name = set->names[i];
+
+		if (!set->literal && queue_is_pattern(name))
+		{
+			add_matches(set, i);
+			set->open = true;
+		}
+		else if (!set->literal && queue_find(name) == NULL && privileges_may_create(GetUserId()))
+			set->open = true;
+		else
+			add_queue(set, privileges_queue(name, PRIVILEGE_CONSUME), i);
+	}
+}

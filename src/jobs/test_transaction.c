@@ -1,0 +1,123 @@
+/*-------------------------------------------------------------------------
+ *
+ * test_transaction.c
+ *		Lets a test run the jobs of its own transaction, which it rolls back in the end.
+ *
+ * Jobs join their groups, and dependents become ready, only just before a commit. To settle a
+ * transaction is to do this work early. It breaks the protocols of groups and dependencies, which
+ * need one turn for each transaction. So a transaction that was settled cannot commit.
+ *
+ * A settlement sets aside the notes that it has carried out. If a savepoint undoes its rows, the
+ * notes come back, because those from before the savepoint must be carried out again.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+
+#include "jobs/dependency.h"
+#include "jobs/dependency_resolve.h"
+#include "jobs/due_ticket.h"
+#include "jobs/expired_lease.h"
+#include "jobs/group_backlog.h"
+#include "jobs/group_note.h"
+#include "jobs/test_transaction.h"
+#include "transaction/xact.h"
+
+/* Notes that were set aside. */
+typedef struct OldNotes
+{
+	SubTransactionId subid; /* that has set them aside */
+	bool was_test;          /* xact_is_test before that */
+	NoteList groups;
+	NoteList dependencies;
+} OldNotes;
+
+static NoteList old_notes = {NULL, sizeof(OldNotes), 0, 0};
+
+#define OLD_NOTES(i) (&((OldNotes *) old_notes.items)[i])
+
+/* Sets aside all notes about groups and dependencies, so that no commit carries them out. */
+void
+test_transaction_drop_notes(void)
+{
+	OldNotes *old = note_list_add(&old_notes);
+
+	old->subid = GetCurrentSubTransactionId();
+	old->was_test = xact_is_test;
+	group_note_unchain();
+	old->groups = note_list_take(&group_notes);
+	old->dependencies = note_list_take(&dependency_notes);
+	dependency_forget();
+}
+
+/* Puts the latest notes that were set aside in the place of the present ones. Cannot fail. */
+static void
+restore_notes(void)
+{
+	OldNotes *old = OLD_NOTES(--old_notes.n);
+
+	xact_is_test = old->was_test;
+	group_note_unchain();
+	note_list_replace(&group_notes, &old->groups);
+	note_list_replace(&dependency_notes, &old->dependencies);
+}
+
+/*
+ * Does what a commit would do for groups and dependencies. The stripes stay locked until the
+ * transaction ends. Call this between xact_call_begin() and xact_call_end().
+ */
+void
+test_transaction_settle(void)
+{
+	if (xact_is_test && group_notes.n == 0 && dependency_notes.n == 0)
+		return;
+	dependency_resolve(false);
+	backlog_write(false);
+	test_transaction_drop_notes();
+	xact_is_test = true;
+}
+
+/*
+ * Called before each claim of a settled transaction. Settles it again, and does for the queue what
+ * the scheduler would do if it could see the rows of this transaction.
+ */
+void
+test_transaction_catch_up(DbSlot *db, QueueInfo *queue)
+{
+	int64 first_seq = PG_INT64_MAX;
+
+	test_transaction_settle();
+	(void) expired_lease_end_some(db, queue, JOBQ_MAX_BATCH, true, &first_seq);
+	due_ticket_make_some_ready(db, queue, JOBQ_MAX_BATCH, DT_NOBEGIN, true, &first_seq);
+	test_transaction_settle();
+}
+
+/* Raises 2D000 if the transaction was settled. Called before a commit. */
+void
+test_transaction_check_commit(void)
+{
+	if (xact_is_test)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_TRANSACTION_TERMINATION),
+						errmsg("cannot commit a transaction that has called jobq.test_settle()"),
+						errhint("Call it between BEGIN and ROLLBACK. A transaction that commits "
+								"does not need it.")));
+}
+
+/* Ends a subtransaction. Call this before the lists of notes learn of the end. Cannot fail. */
+void
+test_transaction_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed)
+{
+	while (!committed && old_notes.n > 0 && OLD_NOTES(old_notes.n - 1)->subid >= subid)
+		restore_notes();
+	note_list_end_subxact(&old_notes, subid, parent, committed);
+}
+
+/* Called when the transaction is over, before the lists of notes are emptied. Cannot fail. */
+void
+test_transaction_end(void)
+{
+	while (old_notes.n > 0)
+		restore_notes();
+}

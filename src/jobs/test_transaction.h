@@ -1,0 +1,17 @@
+/* test_transaction.h: lets a test run the jobs of its own transaction */
+#ifndef JOBQ_TEST_TRANSACTION_H
+#define JOBQ_TEST_TRANSACTION_H
+
+#include "jobq.h"
+
+#include "cache/queue_cache.h"
+
+extern void test_transaction_settle(void);
+extern void test_transaction_catch_up(DbSlot *db, QueueInfo *queue);
+extern void test_transaction_drop_notes(void);
+extern void test_transaction_check_commit(void);
+extern void test_transaction_end_subxact(SubTransactionId subid, SubTransactionId parent,
+										 bool committed);
+extern void test_transaction_end(void);
+
+#endif
