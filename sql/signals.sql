@@ -32,7 +32,7 @@ SELECT take('work'), done('a');
 SELECT count(*) AS left FROM jobq.step;
 SELECT jobq.signal(id('a'), 'more');
 
--- A wait that is over stays so. A signal after that comes too late, but one before the next run does not.
+-- A wait that is over stays so. A signal after that comes too late, also before the next run.
 SELECT jobq.enqueue('work', '"b"') > 0 AS enqueued;
 SELECT take('work');
 SELECT suspended('b', 'now', '0'), suspended('b', 'now', '1 h'), jobq.signal(id('b'), 'now');

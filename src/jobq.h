@@ -32,6 +32,12 @@
 #define JOBQ_MAX_LEASE_USECS (INT64CONST(30) * 86400 * 1000000)    /* 30 days */
 #define JOBQ_MAX_DELAY_USECS (INT64CONST(36525) * 86400 * 1000000) /* 100 years */
 
+/*
+ * The end of a wait for a signal that has no timeout: 9999-01-01 UTC, which the views also know. It
+ * is not infinity, because that marks a pending job.
+ */
+#define JOBQ_NO_TIMEOUT (INT64CONST(2921575) * 86400 * 1000000)
+
 /* What follows from so many crashes of a job in a row. jobs/crash.c explains them. */
 #define JOBQ_SUSPECT_CRASHES 2 /* the job is a suspect */
 #define JOBQ_ALONE_CRASHES 3   /* it must be the only suspect of its worker */
@@ -90,8 +96,9 @@ typedef enum JobqCounter
 	COUNT_GROUPS_LEASED, /* including those that are migrating */
 	COUNT_GROUPS_MIGRATING,
 	COUNT_GROUPS_BLOCKED,
-	COUNT_PENDING,  /* not included in COUNT_DELAYED */
-	COUNT_SUSPECTS, /* tickets in the lanes of suspects */
+	COUNT_PENDING,   /* not included in COUNT_DELAYED */
+	COUNT_SUSPECTS,  /* tickets in the lanes of suspects */
+	COUNT_SUSPENDED, /* without those in the backlog of a group, which count as ready */
 	NUM_GAUGES,
 	TOTAL_ENQUEUED = NUM_GAUGES,
 	TOTAL_COMPLETED,

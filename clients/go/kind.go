@@ -91,7 +91,8 @@ func (k Kind[T]) Schedule(ctx context.Context, db DB, cron string, payload T, op
 func (k Kind[T]) Enqueued(ctx context.Context, db DB) (payloads []T, err error) {
 	var answer string
 	err = db.QueryRow(ctx, `SELECT coalesce(json_agg(payload ORDER BY job_id), '[]')::text FROM jobq.jobs
-		WHERE queue = $1 AND coalesce(name, '') = $2 AND state IN ('ready', 'delayed', 'pending', 'active')`,
+		WHERE queue = $1 AND coalesce(name, '') = $2
+		AND state IN ('ready', 'delayed', 'suspended', 'pending', 'active')`,
 		k.queue, k.name).Scan(&answer)
 	if err == nil {
 		err = json.Unmarshal([]byte(answer), &payloads)

@@ -93,7 +93,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 			return nil
 		}
 		err := conn.QueryRow(ctx, `SELECT min(at) FROM (
-			SELECT run_at FROM jobq.jobs WHERE queue = ANY($1) AND state = 'delayed'
+			SELECT run_at FROM jobq.jobs WHERE queue = ANY($1) AND state IN ('delayed', 'suspended')
 			UNION ALL SELECT next_run FROM jobq.schedules WHERE queue = ANY($1)) t(at)`, names).Scan(&next)
 		if err != nil {
 			return err

@@ -73,6 +73,9 @@ jobq_queue:
     - delayed:
         usage: "GAUGE"
         description: "Jobs that wait for their start time or for a retry."
+    - suspended:
+        usage: "GAUGE"
+        description: "Jobs that have started and wait for a signal."
     - pending:
         usage: "GAUGE"
         description: "Jobs that wait for other jobs, and open batches."

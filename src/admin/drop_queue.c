@@ -78,7 +78,9 @@ refuse_if_in_use(const text *name, int32 id)
 			" OR EXISTS (SELECT 1 FROM jobq.job_group g"
 			" JOIN jobq.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1),"
 			" EXISTS (SELECT 1 FROM jobq.delayed"
-			" WHERE queue_id = $1 AND coalesce(group_id, 0) = 0 AND visible_at < 'infinity'),"
+			" WHERE queue_id = $1 AND coalesce(group_id, 0) = 0 AND visible_at < 'infinity'"
+			" AND suspended IS NOT TRUE),"
+			" EXISTS (SELECT 1 FROM jobq.delayed WHERE queue_id = $1 AND suspended),"
 			" EXISTS (SELECT 1 FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity'),"
 			" EXISTS (SELECT 1 FROM jobq.lease l"
 			" JOIN jobq.job j ON j.id = ANY (l.job_ids) WHERE l.queue_id = $1),"
@@ -86,8 +88,8 @@ refuse_if_in_use(const text *name, int32 id)
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	static const char *const states[] = {"ready jobs", "delayed jobs", "pending jobs",
-										 "active jobs", "dead letters"};
+	static const char *const states[] = {"ready jobs",   "delayed jobs", "suspended jobs",
+										 "pending jobs", "active jobs",  "dead letters"};
 	Datum value = Int32GetDatum(id);
 	StringInfoData has;
 	bool isnull;
@@ -390,6 +392,7 @@ typedef struct PurgeStates
 {
 	bool ready;
 	bool delayed;
+	bool suspended;
 	bool pending;
 	bool dead;
 	bool completed;
@@ -417,6 +420,8 @@ read_states(FunctionCallInfo fcinfo, PurgeStates *states)
 			states->ready = true;
 		else if (strcmp(state, "delayed") == 0)
 			states->delayed = true;
+		else if (strcmp(state, "suspended") == 0)
+			states->suspended = true;
 		else if (strcmp(state, "pending") == 0)
 			states->pending = true;
 		else if (strcmp(state, "dead") == 0)
@@ -431,10 +436,10 @@ read_states(FunctionCallInfo fcinfo, PurgeStates *states)
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("active jobs cannot be purged"),
 				 errhint("Cancel them with jobq.cancel(), or drop the queue with force => true.")));
 		else
-			ereport(ERROR,
-					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					 errmsg("there is no state \"%s\" to purge", state),
-					 errhint("The states are ready, delayed, pending, dead, completed and lost.")));
+			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+							errmsg("there is no state \"%s\" to purge", state),
+							errhint("The states are ready, delayed, suspended, pending, dead, "
+									"completed and lost.")));
 	}
 }
 
@@ -458,13 +463,14 @@ delete_jobs_of(JobTables *tables, QueueInfo *queue, TupleTableSlot *slot, Ticket
 }
 
 /*
- * Deletes the jobs of a queue that have a ticket in ready or delayed. With pending = true, deletes
- * only pending jobs, otherwise only the others. Skips tickets that another transaction has locked.
- * Returns how many jobs it has deleted, which is max at most.
+ * Deletes the jobs of a queue that have a ticket, and are in the state of this counter. Skips
+ * tickets that another transaction has locked. Returns how many jobs it has deleted, which is max
+ * at most.
  */
 static int64
-purge_waiting(QueueInfo *queue, JobqTable which, bool pending, int64 max)
+purge_waiting(QueueInfo *queue, JobqCounter state, int64 max)
 {
+	JobqTable which = state == COUNT_READY ? TABLE_READY : TABLE_DELAYED;
 	StoreTable *table = store_open(which);
 	Snapshot snapshot = store_snapshot();
 	Ticket *tickets = palloc(STORE_BATCH * sizeof(Ticket));
@@ -486,11 +492,11 @@ purge_waiting(QueueInfo *queue, JobqTable which, bool pending, int64 max)
 
 		CHECK_FOR_INTERRUPTS();
 		store_ticket_read(which, scan.slot, ticket);
-		if (TIMESTAMP_IS_NOEND(ticket->visible_at) != pending)
+		if (ticket_counter(which, ticket) != state)
 			continue;
 		if (ticket->group_id > 0 || store_delete(table, &ticket->tid, false) != TM_Ok)
 			continue; /* The commit deletes the ticket of a group that has no jobs left. */
-		xact_count(queue, ticket_counter(which, ticket), -1);
+		xact_count(queue, state, -1);
 		if (which == TABLE_READY)
 			xact_took_ready(queue, ticket->lane, ticket->priority, ticket->seq);
 		if (++n == STORE_BATCH)
@@ -509,12 +515,12 @@ purge_waiting(QueueInfo *queue, JobqTable which, bool pending, int64 max)
 }
 
 /*
- * Deletes the jobs in the backlog of a group. Skips those that another transaction has locked.
- * Returns how many jobs it has deleted, which is max at most.
+ * Deletes the ready jobs in the backlog of a group, or the suspended one. Skips those that another
+ * transaction has locked. Returns how many jobs it has deleted, which is max at most.
  */
 static int64
 purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot snapshot,
-			  int64 group_id, const text *key, int64 max)
+			  int64 group_id, const text *key, bool suspended, int64 max)
 {
 	TupleTableSlot *job = store_read_slot(tables->job);
 	StoreScan scan;
@@ -528,7 +534,8 @@ purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot
 
 		CHECK_FOR_INTERRUPTS();
 		store_backlog_read(scan.slot, &row);
-		if (store_delete(backlog, &row.tid, false) != TM_Ok)
+		if ((row.suspended_until > tables->now) != suspended ||
+			store_delete(backlog, &row.tid, false) != TM_Ok)
 			continue;
 		xact_count(queue, COUNT_READY, -1);
 		backlog_left(queue, key, row.group_seq);
@@ -545,7 +552,7 @@ purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot
 
 /* Does the same for all groups of a queue. */
 static int64
-purge_backlogs(QueueInfo *queue, int64 max)
+purge_backlogs(QueueInfo *queue, bool suspended, int64 max)
 {
 	StoreTable *job_group = store_open(TABLE_JOB_GROUP);
 	StoreTable *backlog = store_open(TABLE_GROUP_BACKLOG);
@@ -562,7 +569,7 @@ purge_backlogs(QueueInfo *queue, int64 max)
 		deleted += purge_backlog(queue, backlog, &tables, snapshot,
 								 DatumGetInt64(slot_value(scan.slot, Anum_job_group_id)),
 								 DatumGetTextPP(slot_value(scan.slot, Anum_job_group_group_key)),
-								 max - deleted);
+								 suspended, max - deleted);
 	store_scan_end(&scan);
 	transition_end(&tables);
 	store_snapshot_done(snapshot);
@@ -624,8 +631,9 @@ purge_table(QueueInfo *queue, JobqTable which, int64 max)
 
 /*
  * purge_queue(queue, states, max_jobs): deletes the jobs of a queue that are in one of the states,
- * at most max_jobs, and returns their number. The states are ready, delayed, pending, dead, lost,
- * and completed, which means the whole history. Skips jobs that another transaction has locked.
+ * at most max_jobs, and returns their number. The states are ready, delayed, suspended, pending,
+ * dead, lost, and completed, which means the whole history. Skips jobs that another transaction has
+ * locked.
  *
  * Errors: 42501, 42704 queue; 22023 unknown state, 'active', or max_jobs; 22004.
  */
@@ -645,13 +653,19 @@ jobq_purge_queue(PG_FUNCTION_ARGS)
 	max = left;
 	xact_call_begin(db);
 	if (states.ready)
-		left -= purge_waiting(queue, TABLE_READY, false, left);
-	if (states.ready)
-		left -= purge_backlogs(queue, left);
+	{
+		left -= purge_waiting(queue, COUNT_READY, left);
+		left -= purge_backlogs(queue, false, left);
+	}
 	if (states.delayed)
-		left -= purge_waiting(queue, TABLE_DELAYED, false, left);
+		left -= purge_waiting(queue, COUNT_DELAYED, left);
+	if (states.suspended)
+	{
+		left -= purge_waiting(queue, COUNT_SUSPENDED, left);
+		left -= purge_backlogs(queue, true, left);
+	}
 	if (states.pending)
-		left -= purge_waiting(queue, TABLE_DELAYED, true, left);
+		left -= purge_waiting(queue, COUNT_PENDING, left);
 	if (states.dead)
 		left -= purge_dead(queue, left);
 	for (JobqTable which = TABLE_HISTORY; states.completed && which < NUM_TABLES; which++)

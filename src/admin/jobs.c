@@ -475,11 +475,15 @@ jobq_reschedule(PG_FUNCTION_ARGS)
 	if (is_pending(&w))
 		transition_requeue(&w.tables, w.queue, job, w.waited.attempt, DT_NOEND);
 	else if (w.waited.has_group_seq && (PG_ARGISNULL(1) || run_at <= w.tables.now))
+	{
+		if (!PG_ARGISNULL(1))
+			w.waited.row.suspended_until = 0;
 		take_waiting_put_back(w.queue, job, &w.waited);
+	}
 	else
-		transition_requeue(&w.tables, w.queue, job, w.waited.attempt,
-						   PG_ARGISNULL(1) ? w.waited.visible_at : run_at);
-	if (!PG_ARGISNULL(1) && !is_pending(&w))
+		transition_wait(&w.tables, w.queue, job, w.waited.attempt,
+						PG_ARGISNULL(1) ? w.waited.visible_at : run_at, w.waited.suspended);
+	if (!PG_ARGISNULL(1) && !is_pending(&w) && (!w.waited.suspended || run_at <= w.tables.now))
 		event_job(w.queue, EVENT_WAITING, job, w.waited.attempt,
 				  run_at > w.tables.now ? run_at - w.tables.now : EVENT_NO_DELAY, NULL);
 	work_end(&w);
@@ -537,8 +541,8 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 }
 
 /*
- * Makes a delayed or pending job ready, or ends the backoff for which its group waits. Returns
- * false if the job is in another state, or if another transaction has locked it.
+ * Makes a delayed, suspended or pending job ready, or ends the backoff for which its group waits.
+ * Returns false if the job is in another state, or if another transaction has locked it.
  */
 static bool
 run_now(Work *w, int64 id)
@@ -547,10 +551,11 @@ run_now(Work *w, int64 id)
 	bool found = read_job(w, snapshot, id) && may_change(w);
 	text *key = found ? group_key(w) : NULL;
 	BacklogRow row;
-	bool ended = key &&
-				 store_backlog_of_job(store_open_once(&w->tables.backlog, TABLE_GROUP_BACKLOG),
-									  snapshot, id, &row) &&
-				 group_lease_end_backoff(&w->tables, w->queue, key, &row, false) == WAITING_TAKEN;
+	bool ended =
+		key &&
+		store_backlog_of_job(store_open_once(&w->tables.backlog, TABLE_GROUP_BACKLOG), snapshot, id,
+							 &row) &&
+		group_lease_wake(&w->tables, w->queue, w->job, snapshot, &row, false) == WAITING_TAKEN;
 	bool taken = found && !ended &&
 				 take_waiting_ticket(&w->tables, w->queue, w->job, TABLE_DELAYED, snapshot, false,
 									 &w->waited) == WAITING_TAKEN;
@@ -614,8 +619,8 @@ change_jobs(FunctionCallInfo fcinfo, const char *function_name, bool (*change)(W
 }
 
 /*
- * run_now(job_ids): makes delayed and pending jobs ready, and returns how many. Skips other jobs,
- * and those that another transaction has locked.
+ * run_now(job_ids): makes delayed, suspended and pending jobs ready, and returns how many. Skips
+ * other jobs, and those that another transaction has locked.
  */
 PG_FUNCTION_INFO_V1(jobq_run_now);
 Datum

@@ -25,6 +25,7 @@
 #include "base/debug.h"
 #include "cache/privileges.h"
 #include "jobs/dependency.h"
+#include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
 #include "transaction/xact.h"
@@ -168,13 +169,16 @@ read_after(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
 	}
 }
 
-/* Returns true if a job is pending. */
+/* Returns true if a job is pending, and its time to live is not over. */
 static bool
 is_pending(Look *look, int64 id, int32 queue_id)
 {
+	TimestampTz now = 0;
 	Ticket ticket;
 
-	return store_ticket_find(TABLE_DELAYED, look->delayed, look->snapshot, id, queue_id, 0,
+	return store_job_fetch(look->job, look->snapshot, id, NULL, look->slot) &&
+		   !transition_job_expired(look->slot, &now) &&
+		   store_ticket_find(TABLE_DELAYED, look->delayed, look->snapshot, id, queue_id, 0,
 							 &ticket) &&
 		   TIMESTAMP_IS_NOEND(ticket.visible_at);
 }

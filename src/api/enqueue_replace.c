@@ -39,6 +39,7 @@ put_back(JobTables *r, QueueInfo *queue, TupleTableSlot *row, const text *old_gr
 		same_key(DatumGetTextPP(key), old_group))
 	{
 		w->row.attempt = 0;
+		w->row.suspended_until = 0;
 		w->row.since = r->now;
 		take_waiting_put_back(queue, row, w);
 	}

@@ -42,8 +42,6 @@
 static TimestampTz
 release_time(const FinishCall *call, TimestampTz now)
 {
-	if (call->until != 0)
-		return call->until;
 	return call->delay == 0 ? DT_NOBEGIN : timestamp_add(now, call->delay);
 }
 
@@ -70,6 +68,22 @@ release_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSl
 	transition_requeue(r, queue, job, attempt->attempt - 1, at);
 	event_job(queue, EVENT_WAITING, job, attempt->attempt - 1,
 			  at > r->now ? at - r->now : EVENT_NO_DELAY, NULL);
+}
+
+/*
+ * Suspends a job, without counting the attempt. e is the end of its group's lease, or NULL. The
+ * next jobs of the group wait for the job, unless on_retry is pass.
+ */
+static void
+suspend_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSlot *job,
+			const Attempt *attempt, GroupLeaseEnd *e, int position)
+{
+	if (e && !queue->pass_on_retry)
+		group_lease_suspend(e, position, job, attempt, call->until);
+	else
+		transition_wait(r, queue, job, attempt->attempt - 1, call->until, true);
+	event_job(queue, EVENT_SUSPENDED, job, attempt->attempt - 1,
+			  call->until == JOBQ_NO_TIMEOUT ? EVENT_NO_DELAY : Max(call->until - r->now, 0), NULL);
 }
 
 static int
@@ -130,7 +144,10 @@ finish_job(const FinishCall *call, JobTables *r, TupleTableSlot *job, LeaseItem 
 	else if (call->function == FINISH_RELEASE)
 	{
 		forget_crashes(call, r, job);
-		release_job(call, r, queue, job, &attempt);
+		if (call->until != 0)
+			suspend_job(call, r, queue, job, &attempt, NULL, 0);
+		else
+			release_job(call, r, queue, job, &attempt);
 		status = ITEM_OK;
 	}
 	else
@@ -160,10 +177,9 @@ finish_group_job(const FinishCall *call, GroupLeaseEnd *e, TupleTableSlot *job, 
 	if (call->function == FINISH_RELEASE)
 	{
 		forget_crashes(call, e->tables, job);
-		/* The next jobs of the group need not wait for a suspended one if on_retry is pass. */
-		if (call->until != 0 && e->queue->pass_on_retry)
+		if (call->until != 0)
 		{
-			release_job(call, e->tables, e->queue, job, &attempt);
+			suspend_job(call, e->tables, e->queue, job, &attempt, e, item->position);
 			return ITEM_OK;
 		}
 		if (call->reason)

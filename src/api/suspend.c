@@ -3,9 +3,9 @@
  * suspend.c
  *		suspend() and signal(): a job waits for a message, and another session sends it.
  *
- * While a job waits, it has no lease. Its ticket is in jobq.delayed and is due when the wait ends
- * without a signal. So a job that waits costs nothing, and everything else treats it like any
- * delayed job.
+ * A suspended job has no lease. Its ticket is in jobq.delayed, has a flag, and is due when the wait
+ * ends without a signal. So the job costs nothing while it waits. If its group waits for it, the
+ * job is in the backlog, and its row there has the end of the wait.
  *
  * Both functions first lock the row of the name (jobs/signal.c). Then suspend() ends the lease, and
  * signal() takes the ticket.
@@ -50,9 +50,11 @@ until_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 {
 	TimestampTz now = clock_now();
 
+	if (PG_ARGISNULL(run_at_argno) && PG_ARGISNULL(timeout_argno))
+		return JOBQ_NO_TIMEOUT;
 	if (PG_ARGISNULL(run_at_argno))
-		return timestamp_add(now, arg_interval(fcinfo, timeout_argno, "timeout",
-											   JOBQ_MAX_DELAY_USECS, 0, JOBQ_MAX_DELAY_USECS));
+		return timestamp_add(
+			now, arg_interval(fcinfo, timeout_argno, "timeout", 0, 0, JOBQ_MAX_DELAY_USECS));
 	if (!PG_ARGISNULL(timeout_argno))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("timeout and run_at exclude each other")));
@@ -149,6 +151,27 @@ typedef struct Target
 } Target;
 
 /*
+ * Returns true if the job that was read waits, and can only expire, because its time to live is
+ * over.
+ */
+static bool
+has_expired(Target *t, Snapshot snapshot)
+{
+	StoreTable *leases;
+	TimestampTz now = 0;
+	Lease lease;
+	int position;
+	bool active;
+
+	if (!transition_job_expired(t->job, &now))
+		return false;
+	leases = store_open_read(TABLE_LEASE);
+	active = store_lease_of_job(leases, snapshot, t->job_id, &lease, &position);
+	store_close(leases);
+	return !active;
+}
+
+/*
  * Looks for a live job or a dead letter to which the current user may send signals. Sets its queue.
  */
 static bool
@@ -160,7 +183,8 @@ find_target(Target *t)
 	t->queue = NULL;
 	if (store_job_fetch(t->tables.job, snapshot, t->job_id, NULL, t->job))
 	{
-		t->queue = queue_by_id(DatumGetInt32(slot_value(t->job, Anum_job_queue_id)));
+		if (!has_expired(t, snapshot))
+			t->queue = queue_by_id(DatumGetInt32(slot_value(t->job, Anum_job_queue_id)));
 		enqueued_by = slot_text(t->job, Anum_job_enqueued_by);
 	}
 	else if (store_ended_find(&t->ended, snapshot, t->job_id) == OUTCOME_DEAD)
@@ -173,24 +197,27 @@ find_target(Target *t)
 }
 
 /*
- * Makes a job ready that is suspended since the given time. But if it has run since then and
- * failed, it waits for its backoff, and this leaves it there. Returns WAITING_BUSY if another
- * transaction has moved its ticket, so that the caller must look again.
+ * Makes the job ready if it is suspended. Returns WAITING_BUSY if another transaction has moved it,
+ * so that the caller must look again.
  */
 static WaitingResult
-end_wait(Target *t, Snapshot snapshot, TimestampTz since)
+end_wait(Target *t, Snapshot snapshot)
 {
-	text *key = slot_text(t->job, Anum_job_group_key);
 	WaitingResult result;
-	LastFailure failure;
 	BacklogRow row;
+	Ticket ticket;
 	Waited waited;
 
-	if (store_failure_last(snapshot, t->job_id, &failure) && failure.at > since)
+	if (slot_text(t->job, Anum_job_group_key) &&
+		backlog_find(store_open_once(&t->tables.backlog, TABLE_GROUP_BACKLOG), snapshot, t->job_id,
+					 &row))
+		return row.suspended_until == 0
+				   ? WAITING_NOT
+				   : group_lease_wake(&t->tables, t->queue, t->job, snapshot, &row, true);
+	if (!store_ticket_find(TABLE_DELAYED, store_open_once(&t->tables.delayed, TABLE_DELAYED),
+						   snapshot, t->job_id, 0, 0, &ticket) ||
+		!ticket.suspended)
 		return WAITING_NOT;
-	if (key && store_backlog_of_job(store_open_once(&t->tables.backlog, TABLE_GROUP_BACKLOG),
-									snapshot, t->job_id, &row))
-		return group_lease_end_backoff(&t->tables, t->queue, key, &row, true);
 	result =
 		take_waiting_ticket(&t->tables, t->queue, t->job, TABLE_DELAYED, snapshot, true, &waited);
 	if (result == WAITING_TAKEN)
@@ -203,7 +230,7 @@ end_wait(Target *t, Snapshot snapshot, TimestampTz since)
 
 /* Does the same, and waits for other transactions that have locked the ticket. */
 static void
-wake_target(Target *t, TimestampTz since)
+wake_target(Target *t)
 {
 	WaitingResult result = WAITING_BUSY;
 
@@ -213,7 +240,7 @@ wake_target(Target *t, TimestampTz since)
 
 		CHECK_FOR_INTERRUPTS();
 		result = store_job_fetch(t->tables.job, snapshot, t->job_id, NULL, t->job)
-					 ? end_wait(t, snapshot, since)
+					 ? end_wait(t, snapshot)
 					 : WAITING_NOT;
 		store_snapshot_done(snapshot);
 	}
@@ -230,7 +257,9 @@ send_signal(Target *t, text *name, Jsonb *payload)
 	if (payload)
 		queue_check_json(t->queue, payload, "payload");
 	signal_lock(t->queue, t->job_id, name, &row);
-	if (row.outcome != SIGNAL_OPEN)
+	/* The wait can be over although no worker has run the job again. */
+	if (row.outcome != SIGNAL_OPEN ||
+		(!TIMESTAMP_IS_NOBEGIN(row.until) && row.until <= clock_now()))
 		return "already";
 	/* The job may have ended before this transaction had the row. */
 	if (!find_target(t))
@@ -242,7 +271,7 @@ send_signal(Target *t, text *name, Jsonb *payload)
 	row.payload = payload;
 	signal_write(t->job_id, 0, name, &row);
 	if (!TIMESTAMP_IS_NOBEGIN(row.until))
-		wake_target(t, row.at);
+		wake_target(t);
 	return "ok";
 }
 

@@ -20,6 +20,7 @@
 
 #include "api/wait.h"
 #include "base/args.h"
+#include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "store/store.h"
@@ -75,15 +76,21 @@ live_state(int64 job_id, Snapshot snapshot)
 {
 	StoreTable *lease = store_open_read(TABLE_LEASE);
 	StoreTable *delayed = store_open_read(TABLE_DELAYED);
+	StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	const char *state = "ready";
 	Lease *row = palloc(sizeof(Lease));
+	BacklogRow place;
 	Ticket ticket;
 	int position;
 
 	if (store_lease_of_job(lease, snapshot, job_id, row, &position))
 		state = "active";
 	else if (store_ticket_find(TABLE_DELAYED, delayed, snapshot, job_id, 0, 0, &ticket))
-		state = TIMESTAMP_IS_NOEND(ticket.visible_at) ? "pending" : "delayed";
+		state = ticket_delayed_state(&ticket);
+	else if (store_backlog_of_job(backlog, snapshot, job_id, &place) &&
+			 place.suspended_until > clock_now())
+		state = "suspended";
+	store_close(backlog);
 	store_close(delayed);
 	store_close(lease);
 	pfree(row);
@@ -134,8 +141,8 @@ has_ended(void *arg)
  * CALL jobq.wait_job(job_id, timeout): waits until a job has ended.
  *
  * Returns its state: completed, cancelled, expired or dead. If the time has passed before that, it
- * is ready, delayed, pending or active. If there is no such job, if the user may not read it, or if
- * job_id is null, it is null.
+ * is ready, delayed, suspended, pending or active. If there is no such job, if the user may not
+ * read it, or if job_id is null, it is null.
  *
  * Errors: 25001 in a transaction block; 22023; 0A000 isolation level; 25006 on a standby;
  * 55000 disabled or not adopted.

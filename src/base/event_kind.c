@@ -16,6 +16,7 @@
 const char *const event_names[NUM_EVENTS] = {
 	[EVENT_WAITING] = "waiting",
 	[EVENT_ACTIVE] = "active",
+	[EVENT_SUSPENDED] = "suspended",
 	[EVENT_COMPLETED] = "completed",
 	[EVENT_FAILED] = "failed",
 	[EVENT_RETRYING] = "retrying",

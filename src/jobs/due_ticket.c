@@ -59,13 +59,12 @@ note_ready(QueueInfo *queue, Ticket *tickets, int n)
 		xact_made_ready(queue, ranges[r].lane, ranges[r].priority, ranges[r].lo, ranges[r].hi,
 						ranges[r].n);
 	xact_count(queue, COUNT_READY, n);
-	xact_count(queue, COUNT_DELAYED, -n);
 }
 
 /*
  * Removes the tickets of groups, and of jobs that join a group, from a list of due tickets. The
- * commit returns the tickets of groups and adds the jobs to the backlogs. Returns how many tickets
- * are left.
+ * commit returns the tickets of groups and adds the jobs to the backlogs. Notes the counter of the
+ * old state for all jobs. Returns how many tickets are left.
  */
 static int
 defer_groups(QueueInfo *queue, Ticket *tickets, int n)
@@ -81,6 +80,8 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 		Ticket *ticket = &tickets[i];
 		bool isnull;
 
+		if (ticket->group_id <= 0)
+			xact_count(queue, ticket_counter(TABLE_DELAYED, ticket), -1);
 		if (ticket->group_id == 0 && !ticket->joins)
 		{
 			tickets[kept++] = *ticket;
@@ -104,7 +105,6 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 			job = store_open(TABLE_JOB);
 			slot = store_read_slot(job);
 		}
-		xact_count(queue, COUNT_DELAYED, -1);
 		if (store_job_fetch(job, snapshot, ticket->job_id, &ticket->job_tid, slot))
 		{
 			BacklogRow row = {.job_id = ticket->job_id,

@@ -91,6 +91,21 @@ backlog_joins(int64 job_id)
 }
 
 /*
+ * Finds the row of a job in the backlog of its group, or the one that this transaction will write
+ * at commit. Returns false if there is neither.
+ */
+bool
+backlog_find(StoreTable *backlog, Snapshot snapshot, int64 job_id, BacklogRow *row)
+{
+	int i = group_note_of_job(job_id);
+
+	if (i < 0)
+		return store_backlog_of_job(backlog, snapshot, job_id, row);
+	*row = NOTE(i)->u.row;
+	return true;
+}
+
+/*
  * Forgets the note that a job joins the backlog of its group or returns to it, because the
  * transaction does something else with the job. Sets *row to what was noted. *has_group_seq is true
  * if the job was to return to its place. Returns false if there is no such note.
@@ -271,16 +286,19 @@ static void
 return_ticket(BacklogCommit *c, GroupWork *g)
 {
 	const TicketReturn *how = g->returned;
+	bool waits;
 
 	group_ticket_find_head(c, g, how->from_group_seq);
 	/*
 	 * how->not_before says how long the group waits for a job that returns to its place. If this
-	 * job was cancelled or moved later in the same transaction, the group does not wait.
+	 * job was cancelled, moved or woken later in the same transaction, the group does not wait.
 	 */
+	waits = g->withdrawn_group_seq >= g->head.group_seq &&
+			(!how->suspended || g->head.suspended_until != 0);
 	if (how->dead_job != 0 && !g->unblocked)
 		group_ticket_block(c, g, how);
 	else if (g->have_head)
-		group_ticket_put(c, g, g->withdrawn_group_seq < g->head.group_seq ? NULL : how);
+		group_ticket_put(c, g, waits ? how : NULL);
 	else
 		group_ticket_idle(c, g, how->from_group_seq);
 }

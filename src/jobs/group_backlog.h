@@ -18,6 +18,7 @@ extern bool backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, B
 extern void backlog_left(QueueInfo *queue, const text *key, int64 group_seq);
 extern void backlog_recheck(QueueInfo *queue, const text *key);
 extern bool backlog_forget(int64 job_id, BacklogRow *row, bool *has_group_seq);
+extern bool backlog_find(StoreTable *backlog, Snapshot snapshot, int64 job_id, BacklogRow *row);
 extern bool backlog_joins(int64 job_id);
 extern int backlog_joining(int64 **job_ids);
 extern void backlog_write(bool prepare);

@@ -447,9 +447,10 @@ group_lease_read_key(GroupLeaseEnd *e, TupleTableSlot *job)
 						  "is in the lease of a group, but has no group");
 }
 
-/* Notes that a job returns to its place. attempt is the number of attempts counted so far. */
+/* Notes that a job returns to its place. For the last two arguments, see BacklogRow. */
 static void
-put_back(GroupLeaseEnd *e, int position, TupleTableSlot *job, int32 attempt)
+put_back(GroupLeaseEnd *e, int position, TupleTableSlot *job, int32 attempt,
+		 TimestampTz suspended_until)
 {
 	BacklogRow row = {0};
 
@@ -461,6 +462,7 @@ put_back(GroupLeaseEnd *e, int position, TupleTableSlot *job, int32 attempt)
 	row.job_tid = job->tts_tid;
 	row.crashes = slot_count(job, Anum_job_crashes);
 	row.since = e->tables->now;
+	row.suspended_until = suspended_until;
 	backlog_put_back(e->queue, e->key, &row);
 	transition_note_expiry(job);
 }
@@ -482,7 +484,7 @@ group_lease_fail(GroupLeaseEnd *e, int position, TupleTableSlot *job, const Atte
 							 e->queue->pass_on_retry ? NULL : &not_before);
 	if (result == FAIL_RETRY && !e->queue->pass_on_retry)
 	{
-		put_back(e, position, job, attempt->attempt);
+		put_back(e, position, job, attempt->attempt, 0);
 		e->how.not_before = not_before;
 	}
 	else if (result == FAIL_DEAD && !e->queue->skip_on_dead)
@@ -511,10 +513,50 @@ group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job, const At
 		(void) transition_finish(e->tables, e->queue, job, OUTCOME_CANCELLED, &untouched);
 		return;
 	}
-	put_back(e, position, job, attempt->attempt - 1);
+	put_back(e, position, job, attempt->attempt - 1, 0);
 	event_job(e->queue, EVENT_WAITING, job, attempt->attempt - 1,
 			  not_before > e->tables->now ? not_before - e->tables->now : EVENT_NO_DELAY, NULL);
 	e->how.not_before = Max(e->how.not_before, not_before);
+}
+
+/* Returns a suspended job to its place in the backlog. The group waits with it. */
+void
+group_lease_suspend(GroupLeaseEnd *e, int position, TupleTableSlot *job, const Attempt *attempt,
+					TimestampTz until)
+{
+	group_lease_read_key(e, job);
+	put_back(e, position, job, attempt->attempt - 1, until);
+	e->how.not_before = until;
+	e->how.suspended = true;
+}
+
+/*
+ * Ends the wait of a job in the backlog of its group: for a signal, or for the end of its backoff.
+ * If another transaction has locked the job or the ticket of the group, this waits for it if wait
+ * is true. Returns WAITING_BUSY if the caller must look again, and WAITING_NOT if there is no such
+ * wait. first is the place of the job, as the snapshot shows it or this transaction has noted it.
+ */
+WaitingResult
+group_lease_wake(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot snapshot,
+				 const BacklogRow *first, bool wait)
+{
+	text *key = slot_text(job, Anum_job_group_key);
+	WaitingResult result;
+	Waited waited;
+
+	if (first->suspended_until <= tables->now)
+		return group_lease_end_backoff(tables, queue, key, first, wait);
+	result = take_waiting(tables, queue, job, snapshot, wait, &waited);
+	if (result != WAITING_TAKEN)
+		return result;
+	/* The transaction that has taken the ticket may write it to jobq.delayed again. */
+	while (group_lease_end_backoff(tables, queue, key, first, true) == WAITING_BUSY)
+		CHECK_FOR_INTERRUPTS();
+	waited.row.suspended_until = 0;
+	waited.row.since = tables->now;
+	take_waiting_return(tables, queue, job, &waited);
+	event_job(queue, EVENT_WAITING, job, waited.attempt, EVENT_NO_DELAY, NULL);
+	return WAITING_TAKEN;
 }
 
 /* Ends the lease: the ticket of the group returns at commit. */

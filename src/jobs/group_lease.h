@@ -50,6 +50,8 @@ extern bool group_lease_unblock(QueueInfo *queue, const text *key, int64 dead_jo
 extern bool group_lease_unpause(QueueInfo *queue, const text *key);
 extern WaitingResult group_lease_end_backoff(JobTables *tables, QueueInfo *queue, const text *key,
 											 const BacklogRow *first, bool wait);
+extern WaitingResult group_lease_wake(JobTables *tables, QueueInfo *queue, TupleTableSlot *job,
+									  Snapshot snapshot, const BacklogRow *first, bool wait);
 extern void group_lease_end_begin(GroupLeaseEnd *e, JobTables *tables, QueueInfo *queue,
 								  const Lease *lease);
 extern WaitingResult group_lease_take_head(GroupLeaseEnd *e, JobTables *tables, QueueInfo *queue,
@@ -59,6 +61,8 @@ extern FailResult group_lease_fail(GroupLeaseEnd *e, int position, TupleTableSlo
 								   const Attempt *attempt, const Failure *failure);
 extern void group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job,
 							   const Attempt *attempt, TimestampTz not_before);
+extern void group_lease_suspend(GroupLeaseEnd *e, int position, TupleTableSlot *job,
+								const Attempt *attempt, TimestampTz until);
 extern void group_lease_end(GroupLeaseEnd *e);
 
 #endif

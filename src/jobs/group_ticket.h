@@ -17,6 +17,7 @@ typedef struct TicketReturn
 	TimestampTz not_before; /* the group waits until then; DT_NOBEGIN: it does not wait */
 	int64 dead_job;         /* this dead job blocks the group; 0: none */
 	bool draining;          /* the worker gives up the group, so it must not take the next jobs */
+	bool suspended;         /* not_before holds only if the first job is still suspended */
 	int64 dead_group_seq;   /* the group_seq of dead_job */
 	int64 return_seq;       /* see group_turn_next(); 0: a new seq */
 } TicketReturn;

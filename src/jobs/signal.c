@@ -41,12 +41,11 @@ read_row(SignalRow *row, MemoryContext caller)
 	bool isnull;
 	Datum value;
 
-	row->at = DatumGetTimestampTz(spi_value(0, 1, &isnull));
-	value = spi_value(0, 2, &isnull);
+	value = spi_value(0, 1, &isnull);
 	row->until = isnull ? DT_NOBEGIN : DatumGetTimestampTz(value);
-	value = spi_value(0, 3, &isnull);
+	value = spi_value(0, 2, &isnull);
 	row->outcome = isnull ? SIGNAL_OPEN : (SignalOutcome) DatumGetChar(value);
-	value = spi_value(0, 4, &isnull);
+	value = spi_value(0, 3, &isnull);
 	if (!isnull)
 	{
 		MemoryContext old = MemoryContextSwitchTo(caller);
@@ -75,8 +74,8 @@ check_number(int64 job_id)
 void
 signal_lock(QueueInfo *queue, int64 job_id, text *name, SignalRow *row)
 {
-	static SpiStatement lock = {.sql = INSERT_SIGNAL
-								"token = s.token RETURNING at, until, outcome, value",
+	static SpiStatement lock = {.sql =
+									INSERT_SIGNAL "token = s.token RETURNING until, outcome, value",
 								.result = SPI_OK_INSERT_RETURNING,
 								.nargs = 3,
 								.argtypes = {INT8OID, TEXTOID, TIMESTAMPTZOID}};

@@ -19,7 +19,6 @@ typedef enum SignalOutcome
 
 typedef struct SignalRow
 {
-	TimestampTz at; /* when the row was last changed */
 	TimestampTz
 		until; /* when the wait is over without a signal; DT_NOBEGIN: the job has not waited */
 	SignalOutcome outcome;

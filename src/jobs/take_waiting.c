@@ -55,6 +55,7 @@ take_waiting_ticket(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Jo
 	w->ticket = ticket;
 	w->attempt = ticket.attempt;
 	w->visible_at = ticket.visible_at;
+	w->suspended = ticket.suspended;
 	w->has_group_seq = false;
 	return WAITING_TAKEN;
 }
@@ -86,6 +87,7 @@ leave_backlog(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, const te
 		w->has_group_seq = true;
 	}
 	w->attempt = w->row.attempt;
+	w->suspended = w->row.suspended_until > tables->now;
 	return result;
 }
 
@@ -158,5 +160,5 @@ take_waiting_return(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Wa
 	else if (w->ticket.seq != 0)
 		write_ticket_again(tables, queue, job, &w->ticket);
 	else
-		transition_requeue(tables, queue, job, w->attempt, w->visible_at);
+		transition_wait(tables, queue, job, w->attempt, w->visible_at, w->suspended);
 }

@@ -381,12 +381,12 @@ transition_lost(QueueInfo *queue, int64 job_id)
 
 /*
  * Lets a job wait again, with the given number of counted attempts. Until visible_at the job is
- * delayed, and with DT_NOEND it is pending. If visible_at has passed, the job gets a new ticket in
- * ready, or joins the end of its group's backlog at commit.
+ * delayed, or suspended, and with DT_NOEND it is pending. If visible_at has passed, the job gets a
+ * new ticket in ready, or joins the end of its group's backlog at commit.
  */
 void
-transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
-				   TimestampTz visible_at)
+transition_wait(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
+				TimestampTz visible_at, bool suspended)
 {
 	Ticket ticket;
 	TupleTableSlot *slot;
@@ -403,6 +403,7 @@ transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 at
 	ticket.priority = DatumGetInt16(slot_value(job, Anum_job_priority));
 	ticket.job_tid = job->tts_tid;
 	ticket.visible_at = visible_at;
+	ticket.suspended = suspended;
 	transition_note_expiry(job);
 	if (visible_at > r->now)
 	{

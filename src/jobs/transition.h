@@ -102,8 +102,16 @@ extern FailResult transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot
 								  TimestampTz *retry_at);
 extern void transition_write_reason(JobTables *r, TupleTableSlot *job, const Attempt *attempt,
 									const text *reason, TimestampTz since);
-extern void transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
-							   TimestampTz visible_at);
+extern void transition_wait(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
+							TimestampTz visible_at, bool suspended);
+
+/* Does the same for a job that is not suspended. */
+static inline void
+transition_requeue(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attempt,
+				   TimestampTz visible_at)
+{
+	transition_wait(r, queue, job, attempt, visible_at, false);
+}
 
 /* For a job that waits again: announces to the scheduler when its time to live ends. */
 static inline void

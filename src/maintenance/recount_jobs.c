@@ -50,7 +50,8 @@ typedef struct Count
 static const char *const counted_rows[NUM_GAUGES] = {
 	[COUNT_READY] = "jobq.ready WHERE group_id IS NULL UNION ALL SELECT g.queue_id"
 					" FROM jobq.job_group g JOIN jobq.group_backlog b ON b.group_id = g.id",
-	[COUNT_DELAYED] = "jobq.delayed WHERE coalesce(group_id, 0) = 0 AND visible_at < 'infinity'",
+	[COUNT_DELAYED] = "jobq.delayed WHERE coalesce(group_id, 0) = 0 AND visible_at < 'infinity'"
+					  " AND suspended IS NOT TRUE",
 	[COUNT_ACTIVE] = "jobq.lease CROSS JOIN LATERAL unnest(job_ids) u(id)"
 					 " WHERE EXISTS (SELECT FROM jobq.job j WHERE j.id = u.id)",
 	[COUNT_DEAD] = "jobq.dead_letter",
@@ -61,6 +62,7 @@ static const char *const counted_rows[NUM_GAUGES] = {
 	[COUNT_GROUPS_BLOCKED] = "jobq.blocked_group",
 	[COUNT_PENDING] = "jobq.delayed WHERE visible_at = 'infinity'",
 	[COUNT_SUSPECTS] = "jobq.ready WHERE lane IN (4, 5)",
+	[COUNT_SUSPENDED] = "jobq.delayed WHERE suspended",
 };
 
 static bool slots_made = false;              /* this process has called make_slots() */

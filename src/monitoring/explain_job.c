@@ -100,7 +100,7 @@ is_waiting(const Explain *e)
 static bool
 is_ready(const Explain *e)
 {
-	return e->job->location <= JOB_JOINS;
+	return e->job->location <= JOB_JOINS && !e->job->suspended;
 }
 
 /* Explains how a job has ended. */
@@ -143,6 +143,11 @@ say_state(Explain *e, const GroupInfo *g)
 	int32 attempt = column_int(e, JOB_ATTEMPT);
 	int32 max_attempts = column_int(e, JOB_MAX_ATTEMPTS);
 
+	if (job->suspended)
+	{
+		say(e, "state", "The job is suspended.");
+		return;
+	}
 	switch (job->location)
 	{
 		case JOB_IN_READY:
@@ -221,7 +226,8 @@ say_details(Explain *e)
 				? "Its lease ends at %s."
 				: "Its lease expired at %s. The attempt ends unless the worker finishes it soon.",
 			reason_time(job->lease.lease_until));
-	else if (job->location == JOB_IN_DELAYED && column_int(e, JOB_ATTEMPT) == 0 && !returned)
+	else if (job->location == JOB_IN_DELAYED && column_int(e, JOB_ATTEMPT) == 0 && !returned &&
+			 !job->suspended)
 		say(e, "attempts", "It has not started yet.");
 	else if (is_waiting(e) && column_int(e, JOB_ATTEMPT) > 0)
 		say(e, "attempts", "It has used %d of %d attempts.", column_int(e, JOB_ATTEMPT),
@@ -270,7 +276,7 @@ say_crashes(Explain *e)
 			JOBQ_MAX_SUSPECTS, JOBQ_ALONE_CRASHES);
 }
 
-/* Explains for which signals a waiting job is suspended. */
+/* Explains for which signals a job waits. */
 static void
 say_signals(Explain *e)
 {
@@ -281,13 +287,16 @@ say_signals(Explain *e)
 	{
 		char *shown = text_to_cstring(name);
 
-		if (until > timestamp_add(e->now, JOBQ_MAX_DELAY_USECS / 2))
-			say(e, "suspended", "It is suspended until signal() is called with the name \"%s\".",
-				shown);
+		if (until <= e->now)
+		{
+			say(e, "signal", "Its wait for the signal \"%s\" has timed out at %s.", shown,
+				reason_time(until));
+			continue;
+		}
+		if (until == JOBQ_NO_TIMEOUT)
+			say(e, "signal", "It waits for the signal \"%s\".", shown);
 		else
-			say(e, "suspended",
-				"It is suspended until signal() is called with the name \"%s\", or until %s.",
-				shown, reason_time(until));
+			say(e, "signal", "It waits for the signal \"%s\" until %s.", shown, reason_time(until));
 		reason_fix(&e->list, "signal",
 				   reason_arguments("{\"job_id\": " INT64_FORMAT ", \"name\": %s}", e->job->id,
 									reason_quote(shown)),
@@ -508,6 +517,8 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 	{
 		StoreTable *rate = store_open_read(TABLE_GROUP_RATE);
 		StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
+		bool has_head =
+			store_backlog_head(backlog, e->snapshot, g->id, g->ticket.from_group_seq, &head);
 		ItemPointerData tid;
 
 		if (!store_group_rate(rate, e->snapshot, job->queue->id,
@@ -516,8 +527,12 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 		if (g->ticket.visible_at <= next_at)
 			say(e, "group_waits", "Group \"%s\" has reached its rate limit and waits until %s.",
 				key, reason_time(next_at));
-		else if (store_backlog_head(backlog, e->snapshot, g->id, g->ticket.from_group_seq, &head) &&
-				 head.attempt > 0)
+		else if (has_head && head.suspended_until != 0)
+			say(e, "group_waits", "Group \"%s\" waits while %s is suspended.", key,
+				head.job_id == job->id ? "this job"
+				: e->reads_queue       ? psprintf("job " INT64_FORMAT, head.job_id)
+									   : "another job");
+		else if (has_head && head.attempt > 0)
 			say(e, "group_waits", "Group \"%s\" waits until %s for the next attempt of %s.", key,
 				reason_time(g->ticket.visible_at),
 				e->reads_queue ? psprintf("job " INT64_FORMAT, head.job_id) : "another job");

@@ -26,6 +26,7 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
+#include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/group_backlog.h"
@@ -220,6 +221,26 @@ find_lease(JobInfo *info, Snapshot snapshot)
 	return true;
 }
 
+/* Sets the state of a job that waits for a signal until the given time. */
+static void
+set_suspended(JobInfo *info, JobLocation location, TimestampTz until)
+{
+	set_state(info, location, "suspended");
+	info->suspended = true;
+	if (until != JOBQ_NO_TIMEOUT)
+		set_time(info, JOB_RUN_AT, until);
+}
+
+/* Sets the state of a job in the backlog of its group. */
+static void
+set_in_backlog(JobInfo *info)
+{
+	if (info->row.suspended_until > clock_now())
+		set_suspended(info, JOB_IN_BACKLOG, info->row.suspended_until);
+	else
+		set_state(info, JOB_IN_BACKLOG, "ready");
+}
+
 /*
  * Sets the state of a job with a ticket in delayed. The ticket of a pending job has no time, so its
  * run_at is the time that the producer gave, if any.
@@ -227,7 +248,9 @@ find_lease(JobInfo *info, Snapshot snapshot)
 static void
 set_delayed(JobInfo *info)
 {
-	if (TIMESTAMP_IS_NOEND(info->ticket.visible_at))
+	if (info->ticket.suspended)
+		set_suspended(info, JOB_IN_DELAYED, info->ticket.visible_at);
+	else if (TIMESTAMP_IS_NOEND(info->ticket.visible_at))
 	{
 		set_state(info, JOB_IN_PENDING, "pending");
 		copy_column(info, JOB_RUN_AT, Anum_job_run_at);
@@ -264,7 +287,7 @@ find_live(JobInfo *info, Snapshot snapshot)
 	if (find_ticket(info, snapshot, TABLE_READY))
 		set_state(info, JOB_IN_READY, "ready");
 	else if (find_in_backlog(info, snapshot))
-		set_state(info, JOB_IN_BACKLOG, "ready");
+		set_in_backlog(info);
 	else if (find_ticket(info, snapshot, TABLE_DELAYED))
 		set_delayed(info);
 	else if (backlog_joins(info->id))

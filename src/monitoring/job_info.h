@@ -58,6 +58,7 @@ typedef struct JobInfo
 	int64 id;
 	int64 token; /* of its lease, if the caller knows it; else 0 */
 	JobLocation location;
+	bool suspended; /* it is in delayed or in a backlog, and waits for a signal */
 	Outcome outcome;
 	int32 queue_id;
 	QueueInfo *queue;        /* NULL: the queue was dropped */

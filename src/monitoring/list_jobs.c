@@ -21,6 +21,7 @@
 #include "utils/tuplestore.h"
 
 #include "base/args.h"
+#include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 #include "monitoring/job_info.h"
@@ -49,6 +50,7 @@ typedef struct Listing
 	const text *name;
 	const text *group_key;
 	Jsonb *has;
+	bool suspended; /* the jobs must be suspended; false: they must not */
 
 	StoreTable *job;
 	TupleTableSlot *slot; /* for rows of job */
@@ -151,7 +153,7 @@ walk_tickets(Listing *l, JobqTable which, ScanKey keys, int nkeys)
 			Ticket ticket;
 
 			store_ticket_read(which, walk.slot, &ticket);
-			if (ticket.group_id <= 0)
+			if (ticket.group_id <= 0 && ticket.suspended == l->suspended)
 				look_at_job(l, ticket.job_id, &ticket.job_tid);
 		}
 		if (!page_continue(&l->p))
@@ -184,7 +186,10 @@ list_lane(Listing *l, int lane)
 		walk_tickets(l, TABLE_READY, keys, n);
 }
 
-/* Lists the jobs in the backlog of a group by group_seq (b), beginning behind `behind`. */
+/*
+ * Lists the jobs in the backlog of a group by group_seq (b), beginning behind `behind`. Only the
+ * first one can be suspended.
+ */
 static void
 list_backlog(Listing *l, int64 group_id, int64 behind)
 {
@@ -204,9 +209,10 @@ list_backlog(Listing *l, int64 group_id, int64 behind)
 			BacklogRow row;
 
 			store_backlog_read(walk.slot, &row);
-			look_at_job(l, row.job_id, &row.job_tid);
+			if ((row.suspended_until > clock_now()) == l->suspended)
+				look_at_job(l, row.job_id, &row.job_tid);
 		}
-		if (!page_continue(&l->p))
+		if (!page_continue(&l->p) || (visible && l->suspended))
 			break;
 	}
 	store_walk_end(&walk);
@@ -310,6 +316,17 @@ list_delayed(Listing *l, bool pending)
 		ScanKeyInit(&keys[n++], 2, BTLessStrategyNumber, F_TIMESTAMPTZ_LT, never);
 	if (!l->p.more)
 		walk_tickets(l, TABLE_DELAYED, keys, n);
+}
+
+/* Lists the suspended jobs by the end of their wait, and then those for which their groups wait. */
+static void
+list_suspended(Listing *l)
+{
+	l->suspended = true;
+	if (!l->p.resuming || l->p.from.part != LANE_GROUP)
+		list_delayed(l, false);
+	if (!l->p.more)
+		list_groups(l);
 }
 
 /* Lists the active jobs by the token of their lease (a) and their place in it (b). */
@@ -506,6 +523,8 @@ list_state(Listing *l, const char *state)
 		list_ready(l);
 	else if (strcmp(state, "delayed") == 0)
 		list_delayed(l, false);
+	else if (strcmp(state, "suspended") == 0)
+		list_suspended(l);
 	else if (strcmp(state, "pending") == 0)
 		list_delayed(l, true);
 	else if (strcmp(state, "active") == 0)
@@ -524,8 +543,8 @@ list_state(Listing *l, const char *state)
 			}
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid state \"%s\"", state),
-				 errhint("Use ready, delayed, pending, active, dead, completed, cancelled,"
-						 " expired or finished.")));
+				 errhint("Use ready, delayed, suspended, pending, active, dead, completed,"
+						 " cancelled, expired or finished.")));
 	}
 }
 

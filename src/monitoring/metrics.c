@@ -117,6 +117,7 @@ enum
 	QUEUE_EXACT,
 	QUEUE_READY,
 	QUEUE_DELAYED,
+	QUEUE_SUSPENDED,
 	QUEUE_PENDING,
 	QUEUE_ACTIVE,
 	QUEUE_DEAD,
@@ -158,6 +159,8 @@ static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
 					 "Jobs that are ready, including the backlogs of groups."},
 	[QUEUE_DELAYED] = {"delayed", METRIC_GAUGE,
 					   "Jobs that wait for their start time or for a retry."},
+	[QUEUE_SUSPENDED] = {"suspended", METRIC_GAUGE,
+						 "Jobs that have started and wait for a signal."},
 	[QUEUE_PENDING] = {"pending", METRIC_GAUGE, "Jobs that wait for other jobs, and open batches."},
 	[QUEUE_ACTIVE] = {"active", METRIC_GAUGE, "Jobs that a worker has taken."},
 	[QUEUE_DEAD] = {"dead", METRIC_GAUGE, "Dead letters."},
@@ -308,6 +311,7 @@ queue_values(const QueueStats *stats, TimestampTz now, double *values)
 	values[QUEUE_EXACT] = stats->exact;
 	values[QUEUE_READY] = level(c[COUNT_READY]);
 	values[QUEUE_DELAYED] = level(c[COUNT_DELAYED]);
+	values[QUEUE_SUSPENDED] = level(c[COUNT_SUSPENDED]);
 	values[QUEUE_PENDING] = level(c[COUNT_PENDING]);
 	values[QUEUE_ACTIVE] = level(c[COUNT_ACTIVE]);
 	values[QUEUE_DEAD] = level(c[COUNT_DEAD]);

@@ -33,7 +33,7 @@
 PG_FUNCTION_INFO_V1(jobq_queue_counts);
 
 /* Columns of _queue_counts(). It returns all counters but those of groups. */
-#define COUNTS_COLUMNS 20
+#define COUNTS_COLUMNS 21
 
 /* Rates are averages over at least this time, in microseconds. */
 #define SHORTEST_SAMPLE (USECS_PER_SEC / 2)
@@ -105,7 +105,7 @@ complete(QueueStats *stats)
 			" + (SELECT count(*) FROM jobq.job_group g"
 			" JOIN jobq.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1),"
 			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1"
-			" AND coalesce(group_id, 0) = 0 AND visible_at < 'infinity'),"
+			" AND coalesce(group_id, 0) = 0 AND visible_at < 'infinity' AND suspended IS NOT TRUE),"
 			" (SELECT count(*) FROM jobq.lease l"
 			" CROSS JOIN LATERAL unnest(l.job_ids) u(id)"
 			" JOIN jobq.job j ON j.id = u.id"
@@ -117,7 +117,8 @@ complete(QueueStats *stats)
 			" (SELECT count(*) FROM jobq.lease WHERE queue_id = $1 AND group_id > 0 AND draining),"
 			" (SELECT count(*) FROM jobq.blocked_group WHERE queue_id = $1),"
 			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity'),"
-			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (4, 5))",
+			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (4, 5)),"
+			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND suspended)",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -320,8 +321,9 @@ queue_stats_collect(DbSlot *db, TimestampTz now, int *n)
 static void
 put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 {
-	static const JobqCounter states[] = {COUNT_READY,  COUNT_DELAYED, COUNT_PENDING,
-										 COUNT_ACTIVE, COUNT_DEAD,    COUNT_SUSPECTS};
+	static const JobqCounter states[] = {COUNT_READY,   COUNT_DELAYED, COUNT_SUSPENDED,
+										 COUNT_PENDING, COUNT_ACTIVE,  COUNT_DEAD,
+										 COUNT_SUSPECTS};
 	Datum values[COUNTS_COLUMNS];
 	bool nulls[COUNTS_COLUMNS] = {false};
 	int n = 0;
@@ -333,7 +335,7 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 		values[n++] = Int64GetDatum(stats->counts[i]);
 	nulls[n] = TIMESTAMP_IS_NOEND(stats->oldest_ready);
 	values[n++] = TimestampTzGetDatum(stats->oldest_ready);
-	nulls[n] = TIMESTAMP_NOT_FINITE(stats->next_due);
+	nulls[n] = TIMESTAMP_IS_NOBEGIN(stats->next_due) || stats->next_due >= JOBQ_NO_TIMEOUT;
 	values[n++] = TimestampTzGetDatum(stats->next_due);
 	values[n++] = BoolGetDatum(stats->exact);
 	values[n++] = TimestampTzGetDatum(totals_since);

@@ -42,8 +42,8 @@ both are NULL.';
 CREATE FUNCTION jobq.run_now(job_ids bigint[])
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_now';
 COMMENT ON FUNCTION jobq.run_now IS
-'Makes the delayed and pending jobs among job_ids (up to 1000000) ready, and returns how many it has
-changed.
+'Makes the delayed, suspended and pending jobs among job_ids (up to 1000000) ready, and returns how
+many it has changed.
 A pending job no longer waits for its dependencies, and a group no longer waits for the backoff of
 such a job. The call skips jobs that another transaction has locked.
 Errors: 22023 if there are too many ids.';
@@ -115,8 +115,9 @@ FROM (
 		JOIN jobq.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
 	UNION ALL
 	-- in the backlog of a group, whatever the group waits for
-	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, n.attempt,
-		j.max_attempts, NULL, NULL, NULL, NULL,
+	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, n.attempt,
+		j.max_attempts, CASE WHEN s.suspended THEN nullif(n.suspended_until, '9999-01-01Z') END,
+		NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
@@ -124,6 +125,8 @@ FROM (
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes
 	FROM jobq.job j
 		JOIN jobq.group_backlog n ON n.job_id = j.id
+		JOIN (VALUES (false, 'ready'::text), (true, 'suspended')) s (suspended, state)
+			ON s.suspended = coalesce(n.suspended_until > (SELECT jobq.clock()), false)
 	UNION ALL
 	-- about to join a backlog at commit; each counted attempt has left a failure
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
@@ -137,8 +140,8 @@ FROM (
 	FROM jobq._joining() g (job_id)
 		JOIN jobq.job j ON j.id = g.job_id
 	UNION ALL
-	SELECT j.id, j.queue_id, 'delayed', j.name, j.priority::int, j.group_key, d.attempt,
-		j.max_attempts, d.visible_at, NULL, NULL, NULL,
+	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, d.attempt,
+		j.max_attempts, nullif(d.visible_at, '9999-01-01Z'), NULL, NULL, NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
@@ -146,6 +149,8 @@ FROM (
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
 		JOIN jobq.delayed d ON d.job_id = j.id
+		JOIN (VALUES (false, 'delayed'::text), (true, 'suspended')) s (suspended, state)
+			ON s.suspended = coalesce(d.suspended, false)
 	WHERE d.visible_at < 'infinity'
 	UNION ALL
 	-- separate from the delayed jobs, so that a query for one state does not read the other
@@ -212,8 +217,8 @@ COMMENT ON VIEW jobq.jobs IS
 has enqueued. A query by job_id reads a few index pages. To count jobs, use queues.';
 COMMENT ON COLUMN jobq.jobs.queue IS 'NULL if the queue was dropped.';
 COMMENT ON COLUMN jobq.jobs.state IS
-'ready, delayed, pending (waits for other jobs, see dependencies), active, completed, cancelled,
-expired or dead.';
+'ready, delayed, suspended (waits for a signal, see signals), pending (waits for other jobs, see
+dependencies), active, completed, cancelled, expired or dead.';
 COMMENT ON COLUMN jobq.jobs.attempt IS
 'Number of attempts so far, including the running one. Released attempts do not count.';
 COMMENT ON COLUMN jobq.jobs.max_attempts IS
@@ -222,7 +227,8 @@ COMMENT ON COLUMN jobq.jobs.crashes IS
 'How often in a row a worker has lost the job without a result. With 2 the job is a suspect, and
 with 5 it is dead.';
 COMMENT ON COLUMN jobq.jobs.run_at IS
-'When a delayed job is due. For a pending job, its earliest start, if it has one.';
+'When a delayed job is due, or the wait of a suspended job times out. For a pending job, its
+earliest start, if it has one.';
 COMMENT ON COLUMN jobq.jobs.lease_until IS 'End of an active job''s lease.';
 COMMENT ON COLUMN jobq.jobs.last_error IS 'Error of the latest failed attempt.';
 COMMENT ON COLUMN jobq.jobs.started IS
@@ -346,8 +352,8 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
 'Returns the jobs of a queue in one state, page by page, with the columns of job() and next.
-- state: ready, delayed, pending, active, dead, completed, cancelled, expired, or finished for the
-  last three
+- state: ready, delayed, suspended, pending, active, dead, completed, cancelled, expired, or
+  finished for the last three
 - after: next of the last row of the page before; NULL: the first page
 - name, group_key: only jobs with this name, or in this group
 - has: only jobs whose payload contains this value
@@ -369,8 +375,9 @@ CREATE PROCEDURE jobq.wait_job(job_id bigint, timeout interval DEFAULT '30 s',
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_job';
 COMMENT ON PROCEDURE jobq.wait_job IS
 'Waits until a job has ended, for at most timeout (0 .. 24 hours).
-state is completed, cancelled, expired or dead; ready, delayed, pending or active if the job has not
-ended in time; NULL if the job never existed or is no longer kept, or if job_id is NULL. result is
-that of a completed job. While the call waits, it holds no snapshot, no transaction id and no lock.
+state is completed, cancelled, expired or dead; ready, delayed, suspended, pending or active if the
+job has not ended in time; NULL if the job never existed or is no longer kept, or if job_id is NULL.
+result is that of a completed job.
+While the call waits, it holds no snapshot, no transaction id and no lock.
 Errors: 25001 in a transaction block or a function, 22023 if timeout is out of range, 0A000 and
 55000 as in dequeue.';

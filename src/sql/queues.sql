@@ -39,8 +39,8 @@ Arguments:
 - group_rate_limit, group_rate_interval: how many jobs of each group may start per interval
 - group_lease: the lease for jobs of groups; NULL = lease
 - isolate_above: groups with a larger backlog get a lane of their own
-- events: the events to publish, of waiting, active, completed, failed, retrying, dead, cancelled,
-  expired, deleted, group_blocked, group_unblocked, or all; NULL = none
+- events: the events to publish, of waiting, active, suspended, completed, failed, retrying, dead,
+  cancelled, expired, deleted, group_blocked, group_unblocked, or all; NULL = none
 - alert_dead: raises an alert when the queue has this many dead letters or, with
   alert_dead_interval, when this many jobs died within the interval
 - limit_name: queues with the same name share concurrency and rate_limit
@@ -110,8 +110,8 @@ CREATE FUNCTION jobq.purge_queue(queue text, states text[] DEFAULT '{ready,delay
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_purge_queue';
 COMMENT ON FUNCTION jobq.purge_queue IS
 'Deletes the jobs of a queue that are in one of the states, and returns how many it has deleted.
-- states: ready, delayed, pending, dead; completed, which stands for the whole history; and lost,
-  for the records of jobs that problems() reports as lost
+- states: ready, delayed, suspended, pending, dead; completed, which stands for the whole history;
+  and lost, for the records of jobs that problems() reports as lost
 - max_jobs: the most jobs to delete, in the order of these states; NULL deletes all
 The call skips jobs that another transaction has locked. If it deletes a dead letter that blocks a
 group, the group continues.
@@ -121,8 +121,8 @@ than 1, 22004 if queue or a state is NULL.';
 -- Returns the counts of all queues from shared memory. Counts the rows of the tables only if these
 -- are not known, as after a start of the server.
 CREATE FUNCTION jobq._queue_counts()
-	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, pending bigint, active bigint,
-		dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint,
+	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, suspended bigint, pending bigint,
+		active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint,
 		failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint,
 		expired_leases_total bigint, expired_total bigint, crashes_total bigint,
 		oldest_ready timestamptz, next_due timestamptz, exact boolean, totals_since timestamptz)
@@ -137,6 +137,7 @@ SELECT q.name AS queue,
 	q.paused,
 	c.ready,
 	c.delayed,
+	c.suspended,
 	c.pending,
 	c.active,
 	c.dead,
@@ -202,6 +203,8 @@ COMMENT ON COLUMN jobq.queues.ready IS
 'Jobs that can be taken now, and all jobs in the backlogs of groups.';
 COMMENT ON COLUMN jobq.queues.delayed IS
 'Jobs that wait for their start time or for the next attempt.';
+COMMENT ON COLUMN jobq.queues.suspended IS
+'Jobs that have started and wait for a signal. Those for which their groups wait count as ready.';
 COMMENT ON COLUMN jobq.queues.pending IS
 'Jobs that wait for other jobs, and batches that are open.';
 COMMENT ON COLUMN jobq.queues.active IS 'Jobs that a worker or handler has a lease on.';
@@ -219,7 +222,7 @@ COMMENT ON COLUMN jobq.queues.expired_total IS 'Jobs that expired while they wai
 COMMENT ON COLUMN jobq.queues.crashes_total IS 'Jobs that a worker has lost without a result.';
 COMMENT ON COLUMN jobq.queues.oldest_ready_age IS
 'Time since the next job was enqueued. For a group that can be taken, its first job counts.';
-COMMENT ON COLUMN jobq.queues.next_due IS 'When the next delayed job or waiting group is due.';
+COMMENT ON COLUMN jobq.queues.next_due IS 'When the next delay, backoff or timeout of a wait ends.';
 COMMENT ON COLUMN jobq.queues.exact IS
 'False for a moment after the server has started: then the view counts the jobs in the tables.';
 COMMENT ON COLUMN jobq.queues.totals_since IS

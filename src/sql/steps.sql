@@ -53,9 +53,13 @@ COMMENT ON COLUMN jobq.steps.at IS 'When the result was stored.';
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name,
-	CASE s.outcome WHEN 's' THEN 'signal' WHEN 't' THEN 'timeout' ELSE 'waiting' END AS status,
-	s.at, s.until, s.value AS payload
+	CASE WHEN s.outcome = 's' THEN 'signal' WHEN t.timed_out THEN 'timeout' ELSE 'waiting' END
+		AS status,
+	CASE WHEN t.timed_out THEN s.until ELSE s.at END AS at,
+	nullif(s.until, '9999-01-01Z') AS until, s.value AS payload
 FROM jobq.step s
+	CROSS JOIN LATERAL (
+		SELECT coalesce(s.outcome = 't', s.until <= (SELECT jobq.clock())) AS timed_out) t
 	JOIN (
 		SELECT j.id, j.queue_id, j.enqueued_by FROM jobq.job j
 		UNION ALL
@@ -69,4 +73,5 @@ COMMENT ON COLUMN jobq.signals.status IS
 over without it.';
 COMMENT ON COLUMN jobq.signals.at IS 'When the status last changed.';
 COMMENT ON COLUMN jobq.signals.until IS
-'When the wait ends without a signal. NULL if the job has not asked for the signal yet.';
+'When the wait ends without a signal. NULL if it has no timeout, or if the job has not asked for the
+signal yet.';

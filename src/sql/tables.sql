@@ -168,7 +168,8 @@ CREATE TABLE jobq.delayed (
 	priority       smallint NOT NULL,
 	job_tid        tid,
 	group_id       bigint,
-	from_group_seq bigint
+	from_group_seq bigint,
+	suspended      boolean
 );
 CREATE INDEX delayed_due ON jobq.delayed (queue_id, visible_at, job_id);
 CREATE INDEX delayed_job ON jobq.delayed (job_id);
@@ -177,7 +178,8 @@ COMMENT ON TABLE jobq.delayed IS
 'One row per ticket that workers cannot take before visible_at. It belongs to a delayed job, to a
 job that waits for its next attempt, or to a group that waits (job_id and group_id are then the id
 of the group). infinity: the job is pending. group_id 0: the job joins the backlog of its group when
-it is due.';
+it is due. suspended: the job waits for a signal, and visible_at is the end of this wait, or the
+year 9999 if it has none. NULL means false.';
 
 CREATE TABLE jobq.lease (
 	token         bigint NOT NULL,
@@ -269,22 +271,24 @@ gets a new, higher id.';
 -- version. The index has the newest version first. So a search for the first job reads one entry,
 -- even if an old snapshot keeps vacuum from removing the dead ones.
 CREATE TABLE jobq.group_backlog (
-	group_id  bigint NOT NULL,
-	group_seq bigint NOT NULL,
-	version   bigint NOT NULL,
-	job_id    bigint NOT NULL,
-	attempt   int NOT NULL,
-	priority  smallint NOT NULL,
-	job_tid   tid NOT NULL,
-	since     timestamptz,
-	crashes   int
+	group_id        bigint NOT NULL,
+	group_seq       bigint NOT NULL,
+	version         bigint NOT NULL,
+	job_id          bigint NOT NULL,
+	attempt         int NOT NULL,
+	priority        smallint NOT NULL,
+	job_tid         tid NOT NULL,
+	since           timestamptz,
+	crashes         int,
+	suspended_until timestamptz
 );
 CREATE INDEX group_backlog_order ON jobq.group_backlog (group_id, group_seq, version DESC);
 CREATE INDEX group_backlog_job ON jobq.group_backlog (job_id);
 ALTER TABLE jobq.group_backlog REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.group_backlog IS
 'One row per job that waits in the backlog of its group, in the order of group_seq. A job gets its
-group_seq at commit and keeps it. crashes is that of the job; NULL means 0.';
+group_seq at commit and keeps it. crashes is that of the job; NULL means 0. The job is suspended
+while suspended_until is in the future.';
 
 CREATE TABLE jobq.blocked_group (
 	group_id       bigint NOT NULL,

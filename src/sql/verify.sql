@@ -31,8 +31,9 @@ BEGIN ATOMIC
 			r.queue_id, r.priority, r.attempt
 		FROM jobq.ready r WHERE r.group_id IS NULL
 		UNION ALL
-		SELECT CASE WHEN d.visible_at = 'infinity' THEN 'pending' ELSE 'delayed' END, d.job_id,
-			d.queue_id, d.priority, d.attempt
+		SELECT CASE WHEN d.suspended THEN 'suspended' WHEN d.visible_at = 'infinity' THEN 'pending'
+				ELSE 'delayed' END,
+			d.job_id, d.queue_id, d.priority, d.attempt
 		FROM jobq.delayed d WHERE coalesce(d.group_id, 0) = 0
 		UNION ALL
 		SELECT 'group_backlog', n.job_id, g.queue_id, n.priority, n.attempt
@@ -81,7 +82,7 @@ BEGIN ATOMIC
 	state_count AS (
 		SELECT s.job_id, count(*) AS n,
 			count(*) FILTER (WHERE s.kind = 'ready') AS ready,
-			count(*) FILTER (WHERE s.kind = 'delayed') AS delayed,
+			count(*) FILTER (WHERE s.kind IN ('delayed', 'suspended')) AS delayed,
 			count(*) FILTER (WHERE s.kind = 'pending') AS pending,
 			count(*) FILTER (WHERE s.kind = 'lease') AS lease,
 			count(*) FILTER (WHERE s.kind = 'group_backlog') AS backlog
@@ -104,13 +105,14 @@ BEGIN ATOMIC
 	true_counts AS (
 		SELECT q.id AS queue_id, coalesce(s.ready, 0) AS ready, coalesce(s.delayed, 0) AS delayed,
 			coalesce(s.pending, 0) AS pending, coalesce(s.active, 0) AS active,
-			coalesce(d.dead, 0) AS dead
+			coalesce(s.suspended, 0) AS suspended, coalesce(d.dead, 0) AS dead
 		FROM jobq.queue q
 			LEFT JOIN (
 				SELECT s.queue_id,
 					count(*) FILTER (WHERE s.kind IN ('ready', 'group_backlog')) AS ready,
 					count(*) FILTER (WHERE s.kind = 'delayed') AS delayed,
 					count(*) FILTER (WHERE s.kind = 'pending') AS pending,
+					count(*) FILTER (WHERE s.kind = 'suspended') AS suspended,
 					count(*) FILTER (WHERE s.kind = 'lease') AS active
 				FROM job_state s
 				GROUP BY s.queue_id) s ON s.queue_id = q.id
@@ -456,6 +458,16 @@ BEGIN ATOMIC
 		OR (p.kind <> 'w' AND (p.until IS NOT NULL OR p.outcome IS NOT NULL))
 		OR (p.kind = 'w' AND coalesce(p.outcome NOT IN ('s', 't'), p.until IS NULL))
 	UNION ALL
+	-- A suspended job has asked for a signal. Only a ticket that can be due has this state.
+	SELECT 'suspended', format('Job %s is suspended, but waits for no signal.', u.job_id)
+	FROM (
+		SELECT d.job_id, d.visible_at AS until FROM jobq.delayed d WHERE d.suspended
+		UNION ALL
+		SELECT n.job_id, n.suspended_until FROM jobq.group_backlog n
+		WHERE n.suspended_until IS NOT NULL) u
+	WHERE u.until = 'infinity' OR NOT EXISTS (SELECT FROM jobq.step p
+		WHERE p.job_id = u.job_id AND p.kind = 'w' AND p.until IS NOT NULL)
+	UNION ALL
 	SELECT 'missing_queue',
 		format('The %s %s refers to queue %s, which does not exist.', u.kind, u.id, u.queue_id)
 	FROM (
@@ -606,15 +618,16 @@ BEGIN ATOMIC
 		CROSS JOIN jobq.token_block_seq t
 	WHERE l.token >= (g.last_value << 40) + (t.last_value + 1) * 16384
 	UNION ALL
-	SELECT 'counters', format('Queue %s has ready %s, delayed %s, pending %s, active %s, dead %s, '
-		'but its counters are %s, %s, %s, %s, %s.',
-		t.queue_id, t.ready, t.delayed, t.pending, t.active, t.dead,
-		(c.c).ready, (c.c).delayed, (c.c).pending, (c.c).active, (c.c).dead)
+	SELECT 'counters',
+		format('Queue %s has ready %s, delayed %s, suspended %s, pending %s, active %s, dead %s, '
+		'but its counters are %s, %s, %s, %s, %s, %s.',
+		t.queue_id, t.ready, t.delayed, t.suspended, t.pending, t.active, t.dead,
+		(c.c).ready, (c.c).delayed, (c.c).suspended, (c.c).pending, (c.c).active, (c.c).dead)
 	FROM counts c
 		JOIN true_counts t ON t.queue_id = (c.c).queue_id
 	WHERE (c.c).exact
-		AND ((c.c).ready, (c.c).delayed, (c.c).pending, (c.c).active, (c.c).dead)
-			IS DISTINCT FROM (t.ready, t.delayed, t.pending, t.active, t.dead)
+		AND ((c.c).ready, (c.c).delayed, (c.c).suspended, (c.c).pending, (c.c).active, (c.c).dead)
+			IS DISTINCT FROM (t.ready, t.delayed, t.suspended, t.pending, t.active, t.dead)
 		AND age(c.next_xid) = 0;
 END;
 COMMENT ON FUNCTION jobq.verify IS

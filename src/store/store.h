@@ -80,7 +80,8 @@ enum
 	Anum_delayed_job_tid,
 	Anum_delayed_group_id,
 	Anum_delayed_from_group_seq,
-	Natts_delayed = Anum_delayed_from_group_seq
+	Anum_delayed_suspended,
+	Natts_delayed = Anum_delayed_suspended
 };
 enum
 {
@@ -125,7 +126,8 @@ enum
 	Anum_group_backlog_job_tid,
 	Anum_group_backlog_since,
 	Anum_group_backlog_crashes,
-	Natts_group_backlog = Anum_group_backlog_crashes
+	Anum_group_backlog_suspended_until,
+	Natts_group_backlog = Anum_group_backlog_suspended_until
 };
 enum
 {
@@ -458,6 +460,7 @@ typedef struct Ticket
 	ItemPointerData job_tid; /* hint: where the job's row probably is */
 	bool mine;               /* the current transaction has inserted the ticket */
 	bool joins;              /* delayed only: the job joins the backlog of its group when due */
+	bool suspended;          /* delayed only: the job waits for a signal until it is due */
 	int64 group_id;          /* the group of this ticket or job; 0: none */
 	int64 from_group_seq;    /* of a group's ticket: no waiting job has a smaller group_seq */
 	TimestampTz since;       /* the job is ready since then; 0: since its creation */
@@ -475,7 +478,20 @@ ticket_counter(JobqTable which, const Ticket *ticket)
 {
 	if (which == TABLE_READY)
 		return COUNT_READY;
+	if (ticket->suspended)
+		return COUNT_SUSPENDED;
 	return TIMESTAMP_IS_NOEND(ticket->visible_at) ? COUNT_PENDING : COUNT_DELAYED;
+}
+
+/* Returns the state of a job whose ticket is in delayed. */
+static inline const char *
+ticket_delayed_state(const Ticket *ticket)
+{
+	JobqCounter counter = ticket_counter(TABLE_DELAYED, ticket);
+
+	if (counter == COUNT_SUSPENDED)
+		return "suspended";
+	return counter == COUNT_PENDING ? "pending" : "delayed";
 }
 
 /* Returns the time since which the job of a ticket has been ready. */
@@ -570,6 +586,7 @@ typedef struct BacklogRow
 	ItemPointerData job_tid; /* hint */
 	int32 crashes;           /* as in the job's row */
 	TimestampTz since;       /* only the group has held it back since then; 0: since its creation */
+	TimestampTz suspended_until; /* the job waits for a signal until then; 0: it does not */
 } BacklogRow;
 
 /* The ticket of a blocked group, which no worker can take. */

@@ -40,6 +40,9 @@ store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version)
 		slot_set(slot, Anum_group_backlog_since, TimestampTzGetDatum(row->since));
 	if (row->crashes != 0)
 		slot_set(slot, Anum_group_backlog_crashes, Int32GetDatum(row->crashes));
+	if (row->suspended_until != 0)
+		slot_set(slot, Anum_group_backlog_suspended_until,
+				 TimestampTzGetDatum(row->suspended_until));
 }
 
 void
@@ -49,6 +52,10 @@ store_backlog_read(TupleTableSlot *slot, BacklogRow *row)
 	row->since = slot->tts_isnull[Anum_group_backlog_since - 1]
 					 ? 0
 					 : DatumGetTimestampTz(slot->tts_values[Anum_group_backlog_since - 1]);
+	row->suspended_until =
+		slot->tts_isnull[Anum_group_backlog_suspended_until - 1]
+			? 0
+			: DatumGetTimestampTz(slot->tts_values[Anum_group_backlog_suspended_until - 1]);
 	row->tid = slot->tts_tid;
 	row->group_id = DatumGetInt64(slot_value(slot, Anum_group_backlog_group_id));
 	row->group_seq = DatumGetInt64(slot_value(slot, Anum_group_backlog_group_seq));

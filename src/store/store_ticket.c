@@ -58,6 +58,8 @@ store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket)
 	/* A group_id of 0 means that the job joins its group when it is due. */
 	if (ticket->joins)
 		slot_set(slot, Anum_delayed_group_id, Int64GetDatum(0));
+	if (ticket->suspended)
+		slot_set(slot, Anum_delayed_suspended, BoolGetDatum(true));
 	slot_set(slot, Anum_delayed_job_tid, PointerGetDatum(&ticket->job_tid));
 }
 
@@ -101,6 +103,8 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 	ticket->since = 0;
 	if (ready && !slot->tts_isnull[Anum_ready_since - 1])
 		ticket->since = DatumGetTimestampTz(slot->tts_values[Anum_ready_since - 1]);
+	ticket->suspended = !ready && !slot->tts_isnull[Anum_delayed_suspended - 1] &&
+						DatumGetBool(slot->tts_values[Anum_delayed_suspended - 1]);
 	ticket->crashes = 0;
 	ticket->group_seq = ticket->group_lease_length = 0;
 	ticket->group_lease_start = DT_NOBEGIN;

@@ -24,7 +24,8 @@ WORDS = {
     "head": "retry skip",
     "missed": "skip last all",
     "overlap": "allow skip",
-    "state": "ready delayed pending active dead completed finished READY WAIT LEASED BLOCKED IDLE",
+    "state": "ready delayed suspended pending active dead completed finished"
+    " READY WAIT LEASED BLOCKED IDLE",
     "backoff": "exponential_jitter exponential linear fixed function",
     "backoff_function": "fuzz.backoff",
     "handler": "fuzz.good fuzz.slow fuzz.fails fuzz.adds",
@@ -38,7 +39,7 @@ ARRAYS = {  # and arrays, and others with blanks in them
         "{dead}",
         "{completed}",
         "{pending}",
-        "{ready,delayed,pending,dead,completed}",
+        "{ready,delayed,suspended,pending,dead,completed}",
     ),
     "privileges": ("{enqueue}", "{consume}", "{manage,enqueue}"),
     "events": ("{all}", "{completed,dead}", "{enqueued,failed}"),

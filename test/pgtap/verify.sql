@@ -313,7 +313,7 @@ SELECT count(*) AS n FROM jobq.verify() WHERE rule = 'counters' \gset later_
 COMMIT;
 DELETE FROM jobq.dead_letter WHERE id = 0;
 SELECT ok(:a_n + :b_n + :c_n > 0, 'a counter that is wrong');
-SELECT matches(concat(:'a_detail', :'b_detail', :'c_detail'), 'ready 0, delayed 0, pending 0, active 0, dead 1, but its counters are 0, 0, 0, 0, 0', 'and by how much');
+SELECT matches(concat(:'a_detail', :'b_detail', :'c_detail'), 'ready 0, delayed 0, suspended 0, pending 0, active 0, dead 1, but its counters are 0, 0, 0, 0, 0, 0', 'and by how much');
 SELECT is(:later_n, 0, 'counters are not compared later in a transaction');
 INSERT INTO jobq.delayed (visible_at, job_id, queue_id, attempt, priority)
 	SELECT 'infinity', 0, q.id, 0, 1000 FROM jobq.queue q WHERE q.name = 'verify-counters';
@@ -321,7 +321,7 @@ SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHE
 SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset b_
 SELECT count(*) AS n, coalesce(min(detail), '') AS detail FROM jobq.verify() WHERE rule = 'counters' \gset c_
 DELETE FROM jobq.delayed WHERE job_id = 0;
-SELECT matches(concat(:'a_detail', :'b_detail', :'c_detail'), 'ready 0, delayed 0, pending 1, active 0, dead 0, but its counters are 0, 0, 0, 0, 0', 'a pending one');
+SELECT matches(concat(:'a_detail', :'b_detail', :'c_detail'), 'ready 0, delayed 0, suspended 0, pending 1, active 0, dead 0, but its counters are 0, 0, 0, 0, 0, 0', 'a pending one');
 INSERT INTO rule_seen VALUES ('counters');
 SELECT jobq.drop_queue('verify-counters', true) \g /dev/null
 
@@ -352,6 +352,7 @@ SELECT is(pg_temp.breaks('UPDATE jobq.delayed SET visible_at = now() + interval 
 SELECT is(pg_temp.breaks('UPDATE jobq.dependency SET ended = NULL, on_job = {b} WHERE job_id = {b} + 42'), 'dependency_not_pending', 'a ready one');
 SELECT is(pg_temp.breaks('UPDATE jobq.dependency SET job_id = {b} + 2 WHERE job_id = {b} + 43; UPDATE jobq.job SET after_dead = ''w'' WHERE id = {b} + 2; DELETE FROM jobq.delayed WHERE job_id = {b} + 43;
 	DELETE FROM jobq.job WHERE id = {b} + 43'), 'dependency_not_pending', 'one that waits for an ended one');
+SELECT is(pg_temp.breaks('UPDATE jobq.delayed SET suspended = true WHERE job_id = {b} + 2'), 'suspended', 'a suspended job that has asked for no signal');
 SELECT is(pg_temp.breaks('UPDATE jobq.delayed SET visible_at = ''infinity'' WHERE job_id = {b} + 2'), 'after_dead pending_without_dependency', 'a delayed job that is never due');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.dependency VALUES ({b} + 5, {b}, NULL), ({b} + 6, {b}, ''d'')'), 'dependency_without_job', 'finished jobs that wait');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.dependency VALUES ({b} + 40, {b} + 6, NULL)'), 'dependency_unresolved', 'a job waits for one that has completed');

@@ -285,7 +285,7 @@ sql(q{SELECT jobq.enqueue('flow')});
 sql(q{TRUNCATE claimed; INSERT INTO claimed SELECT job_id, token, 1 FROM jobq.dequeue('flow', lease => '1 hour')});
 for (
 	[ q{SELECT jobq.step(job_id, token, 'first', '1') FROM claimed}, q{SELECT result FROM jobq.steps}, '1' ],
-	[ q{SELECT (jobq.suspend(job_id, token, 'go', '1 hour')).status FROM claimed}, q{SELECT state, status FROM jobq.jobs JOIN jobq.signals USING (job_id)}, 'delayed|waiting' ],
+	[ q{SELECT (jobq.suspend(job_id, token, 'go', '1 hour')).status FROM claimed}, q{SELECT state, status FROM jobq.jobs JOIN jobq.signals USING (job_id)}, 'suspended|waiting' ],
 	[ q{SELECT jobq.signal(job_id, 'go', '2') FROM claimed}, q{SELECT state, status, s.payload FROM jobq.jobs JOIN jobq.signals s USING (job_id)}, 'ready|signal|2' ])
 {
 	my ($call, $look, $wanted) = @$_;

@@ -49,7 +49,7 @@ sql(qq{
 			COMMIT;
 		END LOOP;
 	END\$\$});
-is(sql(q{SELECT ready, delayed, active FROM jobq.queues}), "0|$suspended|0", 'all jobs are suspended');
+is(sql(q{SELECT ready, suspended, active FROM jobq.queues}), "0|$suspended|0", 'all jobs are suspended');
 # What the test itself has left behind.
 sql('VACUUM');
 my $after = pages();

@@ -16,7 +16,7 @@ SELECT current_user AS role,
 WHERE $1::jsonb IS NOT NULL
 
 --- queues any
-SELECT q.queue, q.paused, q.ready, q.delayed, q.pending, q.active, q.dead,
+SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, q.dead,
 	extract(epoch FROM q.oldest_ready_age) AS oldest,
 	q.events, q.concurrency, q.rate_limit, q.rate_interval,
 	'manage' = ANY (q.privileges) AS manage

@@ -24,7 +24,7 @@ async function enqueued(db, definition) {
 	const rows = await rowsOf(
 		db,
 		`SELECT payload::text AS payload FROM jobq.jobs
-		WHERE queue = $1::text AND name = $2::text AND state IN ('ready', 'delayed', 'pending')
+		WHERE queue = $1::text AND name = $2::text AND state IN ('ready', 'delayed', 'suspended', 'pending')
 		ORDER BY job_id`,
 		[definition.queue, definition.name],
 	);

@@ -19,11 +19,11 @@ let revealed = null; // the job whose secrets are shown
 function buttons(job, blocks, at) {
 	const { id, queue, state } = job;
 	const job_ids = [id];
-	const waits = ['ready', 'delayed', 'pending'].includes(state);
+	const waits = ['ready', 'delayed', 'suspended', 'pending'].includes(state);
 	return [
 		state === 'dead' && !blocks && editing !== id
 			&& button('Run it again', { call: 'redrive', values: { queue, job_ids }, queue, done: 'The job runs again.' }),
-		['delayed', 'pending'].includes(state)
+		['delayed', 'suspended', 'pending'].includes(state)
 			&& button('Run now', { call: 'run_now', values: { job_ids }, queue, done: 'The job can run now.' }),
 		waits && button('Reschedule', {
 			call: 'reschedule', values: { job_id: id }, queue, ask: `Reschedule job ${id}`, done: 'The job is rescheduled.',
@@ -56,7 +56,7 @@ function payload(job, blocks) {
 	if (!job.shown)
 		return h('p', { class: 'quiet' }, 'This dashboard shows no payloads.');
 	if (editing !== job.id) {
-		const editable = needs.alter_job && ['ready', 'delayed', 'pending', 'dead'].includes(job.state) && mayManage(job.queue);
+		const editable = needs.alter_job && ['ready', 'delayed', 'suspended', 'pending', 'dead'].includes(job.state) && mayManage(job.queue);
 		return [json('Payload', job.payload, job) ?? h('h2', null, 'Payload: empty'),
 			editable && h('p', null, h('button', {
 				type: 'button', act: () => { editing = job.id; return 'new-payload'; },

@@ -7,8 +7,8 @@ import { flow, flowOf } from './flow.js';
 import { fixButtons } from './fixes.js';
 
 const states = {
-	ready: 'Ready', delayed: 'Delayed', pending: 'Pending', active: 'Running', dead: 'Dead',
-	finished: 'Finished',
+	ready: 'Ready', delayed: 'Delayed', suspended: 'Suspended', pending: 'Pending', active: 'Running',
+	dead: 'Dead', finished: 'Finished',
 };
 const filters = { name: 'Name', group_key: 'Group', has: 'Payload has', error_kind: 'Error' };
 const marked = new Set();
@@ -63,6 +63,7 @@ function limits(q) {
 function about(job, at) {
 	switch (job.state) {
 		case 'delayed': return ['runs ', when(job.run_at, at), job.error && `: ${job.error}`];
+		case 'suspended': return ['waits for a signal', job.run_at && [', times out ', when(job.run_at, at)]];
 		case 'active': return [`${job.worker ?? 'a worker'} has it since `, when(job.started, at)];
 		case 'dead': return ['died ', when(job.finished, at), job.error && `: ${job.error}`];
 		case 'ready':
@@ -92,8 +93,8 @@ function markedButtons(queue, state) {
 		return h('p', { class: 'quiet' }, 'Mark jobs to act on them.');
 	return h('p', null, `${number(job_ids.length)} marked `,
 		state === 'dead' && button(`Run ${jobs} again`, action('redrive', { queue, job_ids }, 'Runs again:')),
-		['delayed', 'pending'].includes(state) && button('Run now', action('run_now', { job_ids }, 'Runs now:')),
-		['ready', 'delayed', 'pending', 'active'].includes(state) && button(`Cancel ${jobs}`,
+		['delayed', 'suspended', 'pending'].includes(state) && button('Run now', action('run_now', { job_ids }, 'Runs now:')),
+		['ready', 'delayed', 'suspended', 'pending', 'active'].includes(state) && button(`Cancel ${jobs}`,
 			action('cancel', { job_ids }, 'Cancelled', `Cancel ${jobs} of ${queue}? They never run then.`, 'Keep them')),
 		state !== 'active' && button(`Delete ${jobs}`,
 			action('delete_jobs', { job_ids }, 'Deleted', `Delete ${jobs} of ${queue}? Nothing of them is left then.`, 'Keep them')));

@@ -45,7 +45,7 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
 
     sql = (
         "SELECT payload::text FROM jobq.jobs WHERE queue = {} AND name = {}"
-        " AND state IN ('ready', 'delayed', 'pending') ORDER BY job_id"
+        " AND state IN ('ready', 'delayed', 'suspended', 'pending') ORDER BY job_id"
     )
     return _drivers.run(db, sql, [queue or job.queue, job.name], read)
 
