@@ -2,13 +2,10 @@ package jobq
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"strings"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Jobs that will start within this time are claimed before a slot is free.
@@ -123,20 +120,18 @@ func (w *Worker) nextRequest(now time.Time) *request {
 func (w *Worker) claimJobs() {
 	defer w.claims.close()
 	last := time.Now() // when the last jobs came
-	looked := false    // a long wait has just ended, so it is time for a claim
+	looked := false    // it is time for a claim that does not wait
 	for {
 		if within(w.over, 0, nil) {
 			return
 		}
-		if w.claims.pg == nil {
-			w.turns()
-			if w.claims.connect() != nil {
-				continue
-			}
+		if w.claims.pg == nil && w.claims.connect() != nil {
+			continue
 		}
+		// After trouble, the answer shall soon show whether it is over.
+		looked = looked || w.claims.pause > 0
 		w.mu.Lock()
 		now := time.Now()
-		w.health.turned = now
 		wait := 30 * time.Second
 		if !w.nextHeartbeat.IsZero() {
 			wait = min(wait, w.nextHeartbeat.Sub(now))
@@ -144,6 +139,8 @@ func (w *Worker) claimJobs() {
 		for _, q := range w.queues {
 			if now.Before(q.again) {
 				wait = min(wait, q.again.Sub(now))
+			} else if q.problem != "" && q.capacity() > 0 {
+				looked = true
 			}
 			if len(q.ready) > 0 {
 				if left := q.ready[0].claimed.Add(maxWait).Sub(now); left > 0 {
@@ -367,16 +364,12 @@ func (w *Worker) refused(r *request, err error) {
 
 // avoid asks for no jobs of the queue for a second, and logs why.
 func (w *Worker) avoid(q *queue, err error) {
-	problem := err.Error()
-	var e *pgconn.PgError
-	if errors.As(err, &e) {
-		problem = strings.TrimSpace(e.Message + ". " + e.Hint)
-	}
+	problem := fmt.Sprintf("no jobs from queue %q: %s", q.name, reasonOf(err))
 	w.mu.Lock()
 	said := q.problem == problem
 	q.problem, q.again = problem, time.Now().Add(time.Second)
 	w.mu.Unlock()
 	if !said {
-		w.log("jobq: no jobs of queue %q: %s", q.name, problem)
+		w.log.Error(problem, "queue", q.name)
 	}
 }

@@ -4,6 +4,12 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"math/rand"
+	"net"
+	"os"
+	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,19 +20,59 @@ import (
 // necessary. It works behind PgBouncer in transaction mode, because it names no statement and sets
 // nothing.
 type connection struct {
-	w     *Worker
-	pause time.Duration // before the next attempt to connect
-	mutex sync.Mutex    // protects pg against interrupt, which runs in another goroutine
-	pg    *pgconn.PgConn
-	down  bool // the log says that there is no connection
+	w       *Worker
+	role    string        // says in the log what the connection is for
+	pause   time.Duration // before the next attempt
+	mutex   sync.Mutex    // protects pg and problem against other goroutines
+	pg      *pgconn.PgConn
+	problem string // why calls fail, until one succeeds
 }
+
+const (
+	firstPause     = 50 * time.Millisecond
+	longestPause   = 500 * time.Millisecond
+	connectTimeout = 5 * time.Second // for each host
+)
 
 var errStopped = errors.New("the worker has stopped")
 
+// These errors are about the session or its server, not about the statement: it is read-only, has
+// another isolation level, or has no jobq that works. A new connection may reach a better one.
+var sessionFault = regexp.MustCompile("^(08|0A000|25006|3F000|42883|55000|57P)")
+
+// parseURL reads a URL, and adds what a worker needs unless the URL or the PG variables choose
+// otherwise.
+func parseURL(url, worker string) (*pgconn.Config, error) {
+	config, err := pgconn.ParseConfig(url)
+	if err != nil {
+		return nil, err
+	}
+	if config.RuntimeParams["application_name"] == "" {
+		config.RuntimeParams["application_name"] = worker
+	}
+	if config.ConnectTimeout == 0 {
+		config.ConnectTimeout = connectTimeout
+	}
+	// After a failover that moves the address, the next keepalive tells that the connection is dead.
+	config.DialFunc = (&net.Dialer{KeepAlive: time.Second}).DialContext
+	if !strings.Contains(url, "target_session_attrs") && os.Getenv("PGTARGETSESSIONATTRS") == "" {
+		config.ValidateConnect = isWritable
+	}
+	return config, nil
+}
+
+func isWritable(ctx context.Context, pg *pgconn.PgConn) error {
+	r := pg.ExecParams(ctx, "SHOW transaction_read_only", nil, nil, nil, nil).Read()
+	if r.Err == nil && string(r.Rows[0][0]) != "off" {
+		return errors.New("the server is read-only")
+	}
+	return r.Err
+}
+
 // rows runs a statement and calls row for each row of its result, whose values are in PostgreSQL's
 // binary format. If the answer does not come within the limit, it closes the connection.
-// An error of the server is a *pgconn.PgError. After all other errors it is unknown whether the
-// statement has run.
+// If the server refuses the statement, the error is a *pgconn.PgError. After all other errors it is
+// unknown whether the statement has run, and the connection is closed.
 func (c *connection) rows(limit time.Duration, sql string, args []arg, row func([][]byte)) error {
 	if c.pg == nil {
 		if err := c.connect(); err != nil {
@@ -46,50 +92,79 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 		}
 	}
 	_, err := r.Close()
-	if err != nil && c.pg.IsClosed() {
+	if err != nil && (c.pg.IsClosed() || sessionFault.MatchString(sqlState(err))) {
 		c.close()
-		c.trouble(err)
-	} else {
-		c.pause = 0
+		return c.failed(err)
+	}
+	if err == nil {
+		c.works()
 	}
 	return err
 }
 
-// trouble logs the first error since there was a connection.
-func (c *connection) trouble(err error) {
-	if !c.down && err != errStopped {
-		c.down = true
-		c.w.log("jobq: no connection, trying again: %v", err)
+// failed notes why a call has failed, and logs a new reason. It returns the error without its
+// SQLSTATE, which says nothing about a statement.
+func (c *connection) failed(err error) error {
+	c.pause = min(max(2*c.pause, firstPause), longestPause)
+	err = errors.New(reasonOf(err))
+	problem := fmt.Sprintf("the connection for %s does not work: %v", c.role, err)
+	if c.setProblem(problem) {
+		c.w.log.Warn(problem)
 	}
+	return err
 }
 
-// connect connects, after a pause that grows with each attempt since the last success. It returns
-// an error if that fails or if the worker ends.
+// works notes that the server has answered.
+func (c *connection) works() {
+	if c.pause > 0 && c.setProblem("") {
+		c.w.log.Info("the connection for " + c.role + " works again")
+	}
+	c.pause = 0
+}
+
+func (c *connection) setProblem(problem string) (changed bool) {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	changed, c.problem = c.problem != problem, problem
+	return changed
+}
+
+// trouble returns why calls fail, or "".
+func (c *connection) trouble() string {
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	return c.problem
+}
+
+// rest waits for a time that grows with each failure since the last success. It returns false if
+// the worker has ended.
+func (c *connection) rest() bool {
+	return !within(c.w.over, c.pause/2+time.Duration(rand.Int63n(int64(c.pause/2)+1)), nil)
+}
+
+// connect tries each host once, after a rest. It reads the URL each time, and with it the password
+// file. It returns an error if that fails or if the worker ends.
 func (c *connection) connect() error {
-	select {
-	case <-time.After(c.pause):
-	case <-c.w.over:
+	if !c.rest() {
 		return errStopped
 	}
-	if c.pause *= 2; c.pause < 100*time.Millisecond {
-		c.pause = 100 * time.Millisecond
-	} else if c.pause > 5*time.Second {
-		c.pause = 5 * time.Second
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	pg, err := pgconn.ConnectConfig(ctx, c.w.config)
+	url, err := c.w.url(ctx)
 	if err != nil {
-		c.trouble(err)
-		return errors.New(err.Error()) // without its SQLSTATE, which says nothing about a statement
+		return c.failed(err)
+	}
+	config, err := parseURL(url, c.w.name)
+	if err != nil {
+		return c.failed(err)
+	}
+	pg, err := pgconn.ConnectConfig(ctx, config)
+	if err != nil {
+		return c.failed(err)
 	}
 	if within(c.w.over, 0, nil) {
 		_ = pg.Close(ctx)
 		return errStopped
-	}
-	if c.down {
-		c.down = false
-		c.w.log("jobq: connected again")
 	}
 	c.mutex.Lock()
 	c.pg = pg

@@ -48,8 +48,8 @@ func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload
 		served = served || q.name == kind.queue
 	}
 	if !served {
-		w.log("jobq: %q has a handler, but its queue %q is not among the queues of this worker",
-			kind.name, kind.queue)
+		w.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
+			kind.name, kind.queue))
 	}
 	w.handlers[kind.name] = func(ctx context.Context, job *Job) ([]byte, error) {
 		var payload T
@@ -166,7 +166,7 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 func (w *Worker) encode(job *Job, value any) []byte {
 	text, err := json.Marshal(value)
 	if err != nil {
-		w.log("jobq: job %d is completed without its result: %v", job.ID, err)
+		job.log(w.log.Error, "is completed without its result: "+err.Error())
 		return nil
 	}
 	return text

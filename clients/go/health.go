@@ -2,49 +2,109 @@ package jobq
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net/http"
+	"sort"
+	"strings"
 	"time"
 )
 
 // Health is what a worker tells about itself.
 type Health struct {
-	Connected bool              `json:"connected"`
-	Running   int               `json:"running"`              // jobs whose handlers run
-	Stopping  bool              `json:"stopping"`             // it takes no more jobs
-	LastClaim *time.Time        `json:"last_claim,omitempty"` // when the latest jobs came
-	Lost      int               `json:"lost"`                 // leases that ended before their jobs
-	Unknown   []string          `json:"unknown,omitempty"`    // names of jobs that have no handler
-	Problems  map[string]string `json:"problems,omitempty"`   // by queue
-	turned    time.Time         // when the loop that takes jobs has turned
+	Healthy   bool       `json:"healthy"`  // false while the worker cannot work
+	Problems  []string   `json:"problems"` // what keeps it from working, wholly or in part
+	Connected bool       `json:"connected"`
+	Running   int        `json:"running"`              // jobs whose handlers run
+	Stopping  bool       `json:"stopping"`             // it takes no more jobs
+	LastClaim *time.Time `json:"last_claim,omitempty"` // when the latest jobs came
+	Lost      int        `json:"lost"`                 // leases that ended before their jobs
+	Unknown   []string   `json:"unknown"`              // names of jobs that have no handler
 }
 
-// Health returns how the worker is. It is healthy as long as its loop turns. A database that is
-// down is no reason to restart a worker.
-func (w *Worker) Health() (h Health, healthy bool) {
+// ErrStuck is in the error of Run if the worker has stopped by itself, because handlers that ignore
+// the end of their context had all slots of a queue. They still run, so let the process end and be
+// restarted.
+var ErrStuck = errors.New("stuck")
+
+// Health returns whether the worker can work, and what keeps it from that.
+func (w *Worker) Health() Health {
+	problems := []string{}
+	for _, c := range []*connection{&w.claims, &w.results} {
+		if problem := c.trouble(); problem != "" {
+			problems = append(problems, problem)
+		}
+	}
 	connected := w.claims.connected()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	h = w.health
-	h.Connected, h.Stopping, h.Problems = connected, w.stops > 0, map[string]string{}
+	if w.err != nil {
+		problems = append(problems, w.err.Error())
+	} else if len(problems) == 0 && !w.checked {
+		problems = append(problems, "the worker has not connected yet")
+	}
+	h, usable := w.health, len(problems) == 0
+	h.Connected, h.Stopping, h.Unknown = connected, w.stops > 0, []string{}
 	for _, q := range w.queues {
 		h.Running += q.running
-		if q.problem != "" {
-			h.Problems[q.name] = q.problem
+		if q.problem == "" {
+			h.Healthy = usable
+		} else {
+			problems = append(problems, q.problem)
+		}
+	}
+	for job := w.claimed.next; job != &w.claimed; job = job.next {
+		if job.stuck && !job.ended {
+			problems = append(problems, job.String()+" is stuck")
 		}
 	}
 	for name := range w.unknown {
 		h.Unknown = append(h.Unknown, name)
 	}
-	return h, time.Since(h.turned) < time.Minute
+	sort.Strings(h.Unknown)
+	h.Problems = problems
+	return h
 }
 
 // ServeHTTP answers with the health of the worker as JSON, and with status 503 if it is not
-// healthy.
-func (w *Worker) ServeHTTP(response http.ResponseWriter, _ *http.Request) {
-	h, healthy := w.Health()
+// healthy. A restart does not bring a database back, so a path that ends with /live always has the
+// status 200.
+func (w *Worker) ServeHTTP(response http.ResponseWriter, request *http.Request) {
+	h := w.Health()
 	response.Header().Set("Content-Type", "application/json")
-	if !healthy {
+	if !h.Healthy && !strings.HasSuffix(request.URL.Path, "/live") {
 		response.WriteHeader(http.StatusServiceUnavailable)
 	}
 	_ = json.NewEncoder(response).Encode(h)
+}
+
+// watchSlots logs handlers that ignore their abort, and ends the worker if a queue has no slot left
+// that works. No stop waits for such handlers.
+func (w *Worker) watchSlots() {
+	for !within(w.over, 250*time.Millisecond, nil) {
+		w.mu.Lock()
+		stuck, others := map[*queue]int{}, 0
+		for job := w.claimed.next; job != &w.claimed; job = job.next {
+			if !job.begun || job.ended {
+				continue
+			}
+			if job.reason == "" || job.reason == "stop" || time.Since(job.aborted) < w.stuckAfter {
+				others++
+				continue
+			}
+			if !job.stuck {
+				job.stuck = true
+				job.log(w.log.Error, "is stuck: its handler ignores the abort ("+job.reason+")")
+			}
+			if stuck[job.q]++; stuck[job.q] == job.q.slots && w.stops == 0 {
+				w.err = fmt.Errorf("all slots of queue %q are %w", job.Queue, ErrStuck)
+				w.log.Error("the worker stops: "+w.err.Error(), "worker", w.name)
+				w.stop()
+			}
+		}
+		if w.stops == 1 && len(stuck) > 0 && others == 0 {
+			w.stop()
+		}
+		w.mu.Unlock()
+	}
 }

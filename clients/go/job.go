@@ -24,11 +24,13 @@ type Job struct {
 	q              *queue
 	ctx            context.Context
 	cancel         context.CancelFunc
-	reason         string // why the context has ended
-	ended          bool   // the handler has returned
-	begun          bool   // its handler was called
-	lost           bool   // the lease has ended before the handler
-	drain          bool   // no other job of the lease shall begin
+	reason         string    // why the context has ended
+	aborted        time.Time // when it has ended
+	stuck          bool      // the handler still runs long after that
+	ended          bool      // the handler has returned
+	begun          bool      // its handler was called
+	lost           bool      // the lease has ended before the handler
+	drain          bool      // no other job of the lease shall begin
 	claimed        time.Time
 	lease          time.Duration // its length
 	until          time.Time     // its end, by the clock of this machine

@@ -48,7 +48,7 @@ func (w *Worker) abort(job *Job, reason string) {
 		if reason == "lost" && !job.deadline.IsZero() && !time.Now().Before(job.deadline) {
 			reason = "timeout" // and the server has noticed it first
 		}
-		job.reason = reason
+		job.reason, job.aborted = reason, time.Now()
 		job.cancel()
 	}
 }
@@ -79,6 +79,9 @@ func (w *Worker) extendLeases() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if err != nil {
+		if state := sqlState(err); state != "" && state != "57014" {
+			_ = w.claims.failed(err)
+		}
 		w.nextHeartbeat = time.Now().Add(100 * time.Millisecond)
 		return
 	}
@@ -89,7 +92,7 @@ func (w *Worker) extendLeases() {
 				job.lost = true
 				w.health.Lost++
 				w.abort(job, "lost")
-				w.log("jobq: job %d has lost its lease before the end of its handler, which does not count any more", job.ID)
+				job.log(w.log.Warn, "has lost its lease, so its end does not count")
 			}
 			continue
 		}

@@ -169,11 +169,14 @@ func logged(t *testing.T) *journal {
 	return log
 }
 
-func (j *journal) printf(format string, args ...any) {
+func (j *journal) Info(message string, args ...any) {
 	j.Lock()
 	defer j.Unlock()
-	j.text += time.Now().Format("05.000 ") + fmt.Sprintf(format, args...) + "\n"
+	j.text += fmt.Sprintln(time.Now().Format("05.000"), message, args)
 }
+
+func (j *journal) Warn(message string, args ...any)  { j.Info(message, args...) }
+func (j *journal) Error(message string, args ...any) { j.Info(message, args...) }
 
 func (j *journal) has(text string) bool {
 	j.Lock()
@@ -206,5 +209,5 @@ func start(t *testing.T, w *jobq.Worker) (stop func()) {
 
 // worker makes a worker whose log is shown if the test fails.
 func worker(t *testing.T, queues jobq.Queues, options ...jobq.WorkerOption) *jobq.Worker {
-	return jobq.NewWorker("", queues, append([]jobq.WorkerOption{jobq.Log(logged(t).printf)}, options...)...)
+	return jobq.NewWorker("", queues, append([]jobq.WorkerOption{jobq.Log(logged(t))}, options...)...)
 }

@@ -25,6 +25,9 @@ func Snooze(d time.Duration) error {
 // RetryIn is an error for a handler to return: the attempt has failed by err, and the next one
 // starts after d, whatever the backoff of the queue.
 func RetryIn(d time.Duration, err error) error {
+	if err == nil {
+		err = errors.New("the handler asked for another attempt")
+	}
 	return outcome{error: err, action: fail, delay: interval(d)}
 }
 

@@ -2,6 +2,7 @@ package jobq
 
 import (
 	"fmt"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -14,6 +15,7 @@ const (
 	complete
 	fail
 	release
+	releaseUnknown // of a job for which the worker has no handler
 	step
 	suspend
 	flush   // asks for nothing but the answer that everything before it was sent
@@ -66,10 +68,29 @@ func (w *Worker) sendResults() {
 			actions[o.action] = append(actions[o.action], o)
 		}
 		for _, ops := range actions {
-			if len(ops) > 0 {
+			if len(ops) > 0 && ops[0].action == releaseUnknown {
+				w.tellUnknown(ops)
+			} else if len(ops) > 0 {
 				w.tell(ops)
 			}
 		}
+	}
+}
+
+// tellUnknown releases jobs without a handler, with one call for each name. They come back one
+// millisecond apart, lest they occupy the worker.
+func (w *Worker) tellUnknown(ops []*op) {
+	byName := map[string][]*op{}
+	for _, o := range ops {
+		byName[o.job.Name] = append(byName[o.job.Name], o)
+	}
+	for _, some := range byName {
+		delay := max(time.Until(w.unknownDue), 0) + time.Duration(len(some))*time.Millisecond
+		w.unknownDue = time.Now().Add(delay)
+		for _, o := range some {
+			o.delay = interval(delay)
+		}
+		w.tell(some)
 	}
 }
 
@@ -82,7 +103,7 @@ func (w *Worker) giveUpRunning() (jobs []*Job) {
 		if job.begun && !job.ended && !job.lost {
 			job.lost = true
 			jobs = append(jobs, job)
-			w.log("jobq: job %d does not stop; it runs again in %v", job.ID, job.lease.Round(time.Second))
+			job.log(w.log.Error, fmt.Sprintf("does not stop; it runs again in %.0f s", job.lease.Seconds()))
 		}
 	}
 	return jobs
@@ -109,7 +130,7 @@ func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
 			w.releaseRunning(jobs[i:i+1], "1ms")
 		}
 	} else if err != nil {
-		w.log("jobq: %d jobs are left to their leases: %v", len(jobs), err)
+		w.log.Error(fmt.Sprintf("%d jobs are left to their leases: %s", len(jobs), reasonOf(err)))
 	}
 }
 
@@ -125,11 +146,18 @@ var calls = [...]struct{ sql, args string }{
 	fail: {`SELECT n, status, NULL
 		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
 			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
-		WHERE status IN ('lost', 'out_of_order', 'retry', 'dead', 'blocked')`, "tdf"},
+		WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`, "tdf"},
 	release: {`SELECT n, status, NULL
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
 			WITH ORDINALITY x(j, t, why, d, n),
 		LATERAL jobq.release_many(ARRAY[j], ARRAY[t], coalesce(d, '0')::interval, why)
+		WHERE status <> 'ok'`, "td"},
+	// These jobs come back soon, for a newer worker may be waiting for them. Their delay grows with
+	// the age of the youngest, so that those with a misspelt name come to rest.
+	releaseUnknown: {`SELECT n, status, NULL
+		FROM jobq.release_many($1, $2, ($4::text[])[1]::interval + (1 + random()) * least(greatest(
+			(SELECT jobq.clock() - created FROM jobq.job((SELECT max(j) FROM unnest($1::bigint[]) j)))
+				/ 100, '0.25 s'), '10 s'), ($3::text[])[1]) WITH ORDINALITY r(j, status, n)
 		WHERE status <> 'ok'`, "td"},
 	step: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
@@ -222,7 +250,10 @@ func (w *Worker) tell(ops []*op) {
 			strings.Contains(err.Error(), ": PL/Proxy function"):
 			// The connection or the server has a problem, not the data. Or a router does not reach
 			// a shard.
-			if within(w.over, 100*time.Millisecond, nil) {
+			if state != "" {
+				_ = w.results.failed(err)
+			}
+			if err == errStopped || state != "" && !w.results.rest() {
 				return
 			}
 		case len(ops) > 1:
@@ -230,15 +261,42 @@ func (w *Worker) tell(ops []*op) {
 			w.tell(ops[len(ops)/2:])
 			return
 		case ops[0].action == complete && ops[0].value != nil:
-			w.log("jobq: job %d is completed without its result: %v", ops[0].job.ID, err)
+			ops[0].job.log(w.log.Error, "is completed without its result: "+reasonOf(err))
 			ops[0].value = nil
+		case state[:2] == "22" && ops[0].repair(err):
 		default:
+			w.results.works()
 			w.mu.Lock()
 			w.told(ops[0], answer{status: "lost", err: err})
 			w.mu.Unlock()
 			return
 		}
 	}
+}
+
+// repair takes from a failure or a release what the server may have objected to: characters that
+// the encoding of the database lacks, or else a delay that is out of range. It returns false if
+// there is nothing left to take.
+func (o *op) repair(refusal error) bool {
+	ascii := &strings.Builder{}
+	for _, c := range o.text {
+		if c < 128 {
+			ascii.WriteRune(c)
+		} else {
+			ascii.WriteString(strings.Trim(strconv.QuoteRuneToASCII(c), "'"))
+		}
+	}
+	switch {
+	case o.action != fail && o.action != release:
+		return false
+	case ascii.String() != o.text:
+		o.text = fit(ascii.String())
+	case o.delay != "":
+		o.action, o.text, o.delay = fail, fit(reasonOf(refusal), o.text), ""
+	default:
+		return false
+	}
+	return true
 }
 
 // told takes the answer of the server to one op. The caller has locked the worker.
@@ -250,7 +308,7 @@ func (w *Worker) told(o *op, a answer) {
 	case o.action == progress:
 		return
 	case a.status == "result_too_large":
-		w.log("jobq: job %d is completed without its result, which is larger than the queue allows", o.job.ID)
+		o.job.log(w.log.Error, "is completed without its result: it is larger than max_payload_bytes")
 		o.value = nil
 		w.send(o)
 		return
@@ -258,19 +316,15 @@ func (w *Worker) told(o *op, a answer) {
 		o.tries++
 		w.send(o)
 		return
+	case a.err != nil:
+		o.job.log(w.log.Error, "has ended, but the server refuses to store that: "+reasonOf(a.err))
 	case a.status == "lost":
 		w.health.Lost++
-		w.log("jobq: job %d: another worker has it, or it has ended: %v", o.job.ID, a.err)
-	case a.status == "retry" || a.status == "dead" || a.status == "blocked":
-		what := "become a dead letter"
-		if a.status == "retry" {
-			what = fmt.Sprintf("failed in attempt %d of %d", o.job.Attempt, o.job.MaxAttempts)
-		}
-		why, _, _ := strings.Cut(o.text, "\n")
-		if a.status == "blocked" {
-			why = fmt.Sprintf("%s; its group %s waits", why, o.job.GroupKey)
-		}
-		w.log("jobq: job %d has %s: %s", o.job.ID, what, why)
+		o.job.log(w.log.Warn, "has lost its lease, so its end does not count")
+	case a.status == "dead":
+		o.job.log(w.log.Error, "has become a dead letter")
+	case a.status == "blocked":
+		o.job.log(w.log.Error, "has become a dead letter, and group "+o.job.GroupKey+" waits")
 	}
 	w.forget(o.job)
 }

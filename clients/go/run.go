@@ -8,11 +8,7 @@ import (
 	"time"
 )
 
-// unknown is a name of jobs for which the worker has no handler.
-type unknown struct {
-	delay time.Duration // how long it returns them for
-	until time.Time     // after that, the delay doubles
-}
+const maxUnknown = 100 // names of jobs without a handler that are logged
 
 var (
 	errNotBegun  = errors.New("no handler has begun the job")
@@ -59,7 +55,19 @@ func (w *Worker) runJob(job *Job) *Job {
 	job.begun = true
 	w.mu.Unlock()
 	start := time.Now()
-	result, err := w.call(job)
+	var result []byte
+	var err error
+	returned := false
+	defer func() {
+		if !returned { // runtime.Goexit ends this goroutine, so another one gets its slot
+			w.mu.Lock()
+			w.end(job, nil, err)
+			w.slots.Add(1)
+			go w.serveSlots(job.q)
+		}
+	}()
+	w.call(job, &result, &err)
+	returned = true
 	took := time.Since(start)
 	w.mu.Lock()
 	if job.q.mean == 0 {
@@ -69,32 +77,37 @@ func (w *Worker) runJob(job *Job) *Job {
 	return w.end(job, result, err)
 }
 
-// call calls the handler, and makes an error of a panic.
-func (w *Worker) call(job *Job) (result []byte, err error) {
+// call calls the handler, and makes an error of a panic. It also sets the error if it does not
+// return, because the handler has called runtime.Goexit.
+func (w *Worker) call(job *Job, result *[]byte, err *error) {
 	ctx := job.ctx
 	if t := tracer.Load(); t != nil {
 		var end func(error)
 		ctx, end = (*t).Start(ctx, job)
 		defer func() {
-			if err == errCommitted || errors.Is(err, ErrSuspended) {
+			if *err == errCommitted || errors.Is(*err, ErrSuspended) {
 				end(nil)
 			} else {
-				end(err)
+				end(*err)
 			}
 		}()
 	}
+	returned := false
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("panic: %v\n%s", p, debug.Stack())
+			*err = errors.New(fit(fmt.Sprint("panic: ", p), string(debug.Stack())))
+		} else if !returned {
+			*err = errors.New(fit("runtime.Goexit or panic(nil) in the handler", string(debug.Stack())))
 		}
 	}()
-	return w.handlers[job.Name](ctx, job)
+	*result, *err = w.handlers[job.Name](ctx, job)
+	returned = true
 }
 
 // end sends what has become of a job. It returns the next job of the same group lease, if that may
 // begin. The caller has locked the worker.
 func (w *Worker) end(job *Job, result []byte, err error) *Job {
-	job.ended = true
+	job.ended, job.payload = true, nil // the outcome may have to wait for the server
 	job.cancel()
 	job.sendProgress()
 	next, last := job.follower, &job.last
@@ -106,8 +119,11 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	case err == nil:
 		last.action, last.value = complete, result
 	case errors.As(err, &wish):
-		last.action, last.text = wish.action, message(wish.error)
+		last.action, last.text = wish.action, errorText(err)
 		last.delay, last.final = wish.delay, wish.final
+		if wish.action == fail {
+			w.logFailure(job)
+		}
 	case job.reason == "cancelled":
 		last.text = "cancelled"
 	case job.reason == "timeout":
@@ -115,10 +131,15 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	case job.reason != "":
 		last.action = release
 	case err == errNotBegun:
-		last.action, last.text = release, "no handler for this name: "+job.Name
-		last.delay = interval(w.unknownDelay(job.Name))
+		// problems() looks for these words.
+		last.action, last.text = releaseUnknown, `no handler for jobs named "`+job.Name+`"`
+		if !w.unknown[job.Name] && len(w.unknown) < maxUnknown {
+			w.unknown[job.Name] = true
+			job.log(w.log.Warn, "is left to other workers: "+last.text)
+		}
 	default:
-		last.text = message(err)
+		last.text = errorText(err)
+		w.logFailure(job, "err", err)
 	}
 	if last.action == nothing {
 		w.forget(job)
@@ -160,25 +181,11 @@ func (w *Worker) releaseWaiting(q *queue) {
 	}
 }
 
-// message is what is stored of an error. It includes the stack if the error has one.
-func message(err error) string {
-	return strings.ReplaceAll(strings.ToValidUTF8(fmt.Sprintf("%+v", err), "?"), "\x00", "?")
-}
-
-// unknownDelay returns for how long to return jobs of a name that has no handler. In a rolling
-// deploy, a newer worker takes them.
-func (w *Worker) unknownDelay(name string) time.Duration {
-	u, now := w.unknown[name], time.Now()
-	if u == nil {
-		u = &unknown{}
-		w.unknown[name] = u
-	}
-	if now.After(u.until) {
-		u.delay = min(max(2*u.delay, 5*time.Second), 5*time.Minute)
-		u.until = now.Add(u.delay)
-		w.log("jobq: no handler for jobs of the name %q: they are returned for %v", name, u.delay)
-	}
-	return u.delay
+// logFailure logs the first line of the error with which a job is about to fail.
+func (w *Worker) logFailure(job *Job, fields ...any) {
+	why, _, _ := strings.Cut(job.last.text, "\n")
+	sentence := fmt.Sprintf("has failed in attempt %d of %d: %s", job.Attempt, job.MaxAttempts, why)
+	job.log(w.log.Warn, sentence, fields...)
 }
 
 func min[N int | time.Duration](a, b N) N {

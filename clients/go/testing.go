@@ -30,7 +30,9 @@ func Perform[T any](ctx context.Context, w *Worker, kind Kind[T], payload T, sig
 			job.signals[name] = sent
 		}
 	}
-	return w.call(job)
+	var result []byte
+	w.call(job, &result, &err)
+	return result, err
 }
 
 // wait is Job.Suspend in Perform.
@@ -59,7 +61,11 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 		queues[q.name] = q.slots
 		names = append(names, q.name)
 	}
-	config, err := pgx.ParseConfig(w.url)
+	url, err := w.url(ctx)
+	if err != nil {
+		return err
+	}
+	config, err := pgx.ParseConfig(url)
 	if err != nil {
 		return err
 	}
@@ -71,7 +77,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	defer func() { _ = conn.Close(context.Background()) }()
 
 	// A worker runs only once, so another one with the same handlers does it.
-	runner := NewWorker(w.url, queues, Name(w.name), Log(w.log))
+	runner := NewWorker(url, queues, Name(w.name), Log(w.log))
 	runner.handlers = w.handlers
 	ended := make(chan error, 1)
 	go func() { ended <- runner.Run(ctx) }()

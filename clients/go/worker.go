@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log"
 	"os"
 	"os/signal"
 	"sync"
@@ -20,21 +19,22 @@ type Queues map[string]int
 // Worker takes jobs and runs them with its handlers. It holds two connections, whatever the number
 // of its queues and jobs. It is also an http.Handler that tells its health.
 type Worker struct {
-	url       string
-	name      string
-	stopAfter time.Duration
-	poll      bool
-	router    bool // the server is a router, whose shards commit each call by themselves
-	log       func(format string, args ...any)
-	handlers  map[string]handler
-	config    *pgconn.Config
-	base      context.Context // what the contexts of handlers inherit
-	claims    connection      // takes jobs, waits for them and extends leases
-	results   connection      // tells the server how jobs have ended
-	soft      chan struct{}   // closed by the first Stop: no new jobs
-	hard      chan struct{}   // closed by the second Stop: handlers have no time any more
-	over      chan struct{}   // closed when the connections shall end
-	slots     sync.WaitGroup  // the goroutines that run handlers
+	url        func(context.Context) (string, error)
+	badURL     error // what is wrong with the argument of NewWorker
+	name       string
+	stopAfter  time.Duration
+	stuckAfter time.Duration
+	poll       bool
+	router     bool // the server is a router, whose shards commit each call by themselves
+	log        Logger
+	handlers   map[string]handler
+	base       context.Context // what the contexts of handlers inherit
+	claims     connection      // takes jobs, waits for them and extends leases
+	results    connection      // tells the server how jobs have ended
+	soft       chan struct{}   // closed by the first Stop: no new jobs
+	hard       chan struct{}   // closed by the second Stop: handlers have no time any more
+	over       chan struct{}   // closed when the connections shall end
+	slots      sync.WaitGroup  // the goroutines that run handlers
 
 	mu            sync.Mutex
 	queues        []*queue
@@ -51,8 +51,11 @@ type Worker struct {
 	spare         chan *queue // goroutines without a slot wait here for one
 	nextHeartbeat time.Time   // when the leases are to be extended; zero: no job is claimed
 	alarm         *time.Timer
-	alarmAt       time.Time // when a lease or the time of a job ends; zero: no job is claimed
-	unknown       map[string]*unknown
+	alarmAt       time.Time       // when a lease or the time of a job ends; zero: no job is claimed
+	unknown       map[string]bool // names of jobs for which the worker has no handler
+	unknownDue    time.Time       // when the last of these jobs comes back; only sendResults uses it
+	checked       bool            // the server has answered that it has jobq
+	err           error           // why the worker has stopped by itself
 	health        Health
 }
 
@@ -70,9 +73,14 @@ func StopAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stopAf
 // server connections than there are workers.
 func Poll() WorkerOption { return func(w *Worker) { w.poll = true } }
 
-// Log replaces log.Printf for what the worker has to say.
-func Log(printf func(format string, args ...any)) WorkerOption {
-	return func(w *Worker) { w.log = printf }
+// StuckAfter is the time after which a handler that ignores the end of its context is stuck. The
+// default is 10 s. If all slots of a queue are stuck, the worker stops, and Run returns ErrStuck.
+func StuckAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stuckAfter = d } }
+
+// URLFrom replaces the url of NewWorker by a function, which is called before each attempt to
+// connect. It is for credentials that change.
+func URLFrom(url func(context.Context) (string, error)) WorkerOption {
+	return func(w *Worker) { w.url, w.badURL = url, nil }
 }
 
 // NewWorker makes a worker. The url is a connection URL, or a list such as "host=db user=app".
@@ -80,8 +88,10 @@ func Log(printf func(format string, args ...any)) WorkerOption {
 func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 	host, _ := os.Hostname()
 	w := &Worker{
-		url: url, name: fmt.Sprintf("%s-%d", host, os.Getpid()), stopAfter: 25 * time.Second, log: log.Printf,
-		handlers: map[string]handler{}, unknown: map[string]*unknown{}, wake: make(chan struct{}, 1),
+		url:  func(context.Context) (string, error) { return url, nil },
+		name: fmt.Sprintf("%s-%d", host, os.Getpid()), log: defaultLogger(),
+		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second,
+		handlers: map[string]handler{}, unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
 		spare: make(chan *queue),
 	}
@@ -90,6 +100,8 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 	}
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w
+	w.claims.role, w.results.role = "claims", "results"
+	_, w.badURL = pgconn.ParseConfig(url)
 	w.claimed.next, w.claimed.previous = &w.claimed, &w.claimed
 	for _, option := range options {
 		option(w)
@@ -99,24 +111,20 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 
 // Run runs jobs until ctx ends or Stop is called. Then it takes no more jobs, releases those that
 // no handler has begun, and waits for the handlers. It continues when the server is away. It
-// returns an error only if it cannot begin at all.
+// returns an error only if it cannot begin at all, or if it is stuck (ErrStuck).
 func (w *Worker) Run(ctx context.Context) error {
 	for _, q := range w.queues {
 		if q.slots < 1 {
 			return fmt.Errorf("jobq: queue %q has %d jobs at a time: give it at least 1", q.name, q.slots)
 		}
 	}
-	config, err := pgconn.ParseConfig(w.url)
-	if err != nil {
-		return fmt.Errorf("jobq: %w", err)
+	if w.badURL != nil {
+		return fmt.Errorf("jobq: %w", w.badURL)
 	}
-	if config.RuntimeParams["application_name"] == "" {
-		config.RuntimeParams["application_name"] = w.name
-	}
-	if w.config != nil {
+	if w.base != nil {
 		return errors.New("jobq: a worker runs only once: make a new one")
 	}
-	w.config, w.base = config, inherited{ctx}
+	w.base = inherited{ctx}
 	ended := make(chan struct{})
 	defer close(ended)
 	go func() {
@@ -142,6 +150,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	results.Add(1)
 	go func() { defer claims.Done(); w.claimJobs() }()
 	go func() { defer results.Done(); w.sendResults() }()
+	go w.watchSlots()
 
 	<-w.soft
 	w.endClaim()
@@ -166,7 +175,9 @@ func (w *Worker) Run(ctx context.Context) error {
 	within(after(&results), 5*time.Second, nil)
 	close(w.over)
 	within(after(&claims), time.Second, nil)
-	return nil
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.err
 }
 
 // RunUntilSignal runs jobs until the process gets SIGTERM or SIGINT. A second signal ends the
@@ -187,6 +198,11 @@ func (w *Worker) RunUntilSignal() error {
 func (w *Worker) Stop() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.stop()
+}
+
+// stop is Stop for a caller that has locked the worker.
+func (w *Worker) stop() {
 	w.stops++
 	switch w.stops {
 	case 1:
@@ -196,17 +212,9 @@ func (w *Worker) Stop() {
 	}
 }
 
-// turns notes that the loop that takes jobs turns, for the health of the worker.
-func (w *Worker) turns() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.health.turned = time.Now()
-}
-
 // begin connects and looks whether the server has jobq. It waits for a server that is away.
 func (w *Worker) begin() error {
 	for {
-		w.turns()
 		extension := ""
 		err := w.claims.rows(5*time.Second, `SELECT extname FROM pg_extension
 			WHERE extname = 'jobq'
@@ -215,9 +223,16 @@ func (w *Worker) begin() error {
 		w.router = extension == "jobq_router"
 		switch {
 		case err == nil && extension == "":
-			return fmt.Errorf("jobq: database %q has no jobq: run CREATE EXTENSION jobq there", w.config.Database)
+			w.claims.close()
+			return errors.New("jobq: this database has no jobq: run CREATE EXTENSION jobq in it")
 		case err == nil || err == errStopped:
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.checked = err == nil
 			return nil
+		case sqlState(err) != "":
+			w.claims.close()
+			_ = w.claims.failed(err)
 		}
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http/httptest"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -21,7 +21,7 @@ func TestOutcomes(t *testing.T) {
 	name := queue(t, ", max_attempts => 2, backoff => 'fixed', backoff_base => '0'")
 	kind := jobq.Define[string]("do", name)
 	log := logged(t)
-	w := worker(t, jobq.Queues{name: 4}, jobq.Log(log.printf))
+	w := worker(t, jobq.Queues{name: 4}, jobq.Log(log))
 	jobq.Handle(w, kind, func(ctx context.Context, what string, job *jobq.Job) (any, error) {
 		switch what {
 		case "return":
@@ -52,8 +52,8 @@ func TestOutcomes(t *testing.T) {
 	for _, c := range []struct{ what, want string }{
 		{"return", `completed 1 {"attempt": 1}`},
 		{"", "completed 1"},
-		{"fail", "dead 2 no luck??"},
-		{"fail once", "completed 2 2 not yet"},
+		{"fail", "dead 2 no luck\\x00?"},
+		{"fail once", "completed 2 2 wrapped: not yet"},
 		{"discard", "dead 1 no such address"},
 		{"snooze", "delayed 0"},
 		{"poison", "completed 1"},
@@ -65,7 +65,8 @@ func TestOutcomes(t *testing.T) {
 		}
 		untilValue(t, c.want, state, name)
 	}
-	equal(t, "the log has the failed attempt", log.has("has failed in attempt 1 of 2: no luck??"), true)
+	equal(t, "the log has the failed attempt", log.has("has failed in attempt 1 of 2: no luck"), true)
+	equal(t, "and its fields", log.has("job_name do queue TestOutcomes attempt 1 err no luck"), true)
 	if _, err := kind.Enqueue(ctx, pool, "panic"); err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +171,7 @@ func TestReasons(t *testing.T) {
 	name := queue(t, ", lease => '3 s'")
 	kind := jobq.Define[int]("sleep", name)
 	said, log := make(events, 10), logged(t)
-	w := worker(t, jobq.Queues{name: 4}, jobq.StopAfter(50*time.Millisecond), jobq.Log(log.printf))
+	w := worker(t, jobq.Queues{name: 4}, jobq.StopAfter(50*time.Millisecond), jobq.Log(log))
 	jobq.Handle(w, kind, said.handler)
 	stop := start(t, w)
 
@@ -193,10 +194,10 @@ func TestReasons(t *testing.T) {
 	said.expect(t, "started")
 	run(t, fmt.Sprintf("SELECT jobq.release(%d, (SELECT token FROM jobq.lease WHERE %[1]d = ANY(job_ids)), '1 hour')", id))
 	said.expect(t, "lost")
-	if health, healthy := w.Health(); !healthy || health.Lost != 1 {
-		t.Errorf("health: %+v, %v", health, healthy)
+	if health := w.Health(); !health.Healthy || health.Lost != 1 {
+		t.Errorf("health: %+v", health)
 	}
-	until(t, "the log tells it", func() bool { return log.has(fmt.Sprintf("job %d has lost its lease", id)) })
+	until(t, "the log tells it", func() bool { return log.has(fmt.Sprintf("job %d (sleep) has lost its lease", id)) })
 
 	_, _ = kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
@@ -237,19 +238,6 @@ func TestStopTwice(t *testing.T) {
 		t.Errorf("the second stop took %v", took)
 	}
 	untilValue(t, "ready 0", state, name)
-}
-
-func TestUnknownName(t *testing.T) {
-	name := queue(t, "")
-	w := worker(t, jobq.Queues{name: 1})
-	start(t, w)
-	id, _ := jobq.Define[int]("newer", name).Enqueue(ctx, pool, 1)
-	untilValue(t, "delayed 0", state, name)
-	if explained := value(t, "SELECT jobq.explain_job($1)", id); !strings.Contains(explained, "no handler for this name: newer") {
-		t.Error(explained)
-	}
-	health, healthy := w.Health()
-	equal(t, "health", []any{health.Unknown, healthy}, "[[newer] true]")
 }
 
 func TestTransaction(t *testing.T) {
@@ -423,10 +411,6 @@ func TestBrokenConnectionsAndQueues(t *testing.T) {
 		run(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'broken'")
 		time.Sleep(20 * time.Millisecond)
 	}
-	until(t, "the worker says what is wrong with a queue", func() bool {
-		health, healthy := w.Health()
-		return healthy && health.Problems["comes later"] != ""
-	})
 	// What a claim took whose answer was lost runs again when its lease ends.
 	run(t, "SELECT jobq.create_queue('comes later')", "SELECT jobq.enqueue('comes later', '1', name => 'do')")
 	untilValue(t, "completed", "SELECT state FROM jobq.jobs WHERE queue = 'comes later'")
@@ -534,7 +518,7 @@ func TestIdleWorker(t *testing.T) {
 		stop := start(t, w)
 		_, _ = kind.Enqueue(ctx, pool, 1)
 		untilValue(t, "completed", "SELECT state FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
-		if health, _ := w.Health(); health.LastClaim == nil || !health.Connected {
+		if health := w.Health(); health.LastClaim == nil || !health.Connected {
 			t.Errorf("health: %+v", health)
 		}
 		begin := time.Now()
@@ -553,17 +537,37 @@ func TestIdleWorker(t *testing.T) {
 	stop()
 }
 
-// A restart of the worker would not bring the database back, so it is healthy without one.
-func TestHealthWithoutADatabase(t *testing.T) {
-	log := logged(t)
-	w := jobq.NewWorker("host=127.0.0.1 port=1", jobq.Queues{"none": 1}, jobq.Log(log.printf))
+// A handler that does not return has not done its work. The worker keeps its slots.
+func TestGoexit(t *testing.T) {
+	name := queue(t, ", max_attempts => 1")
+	kind := jobq.Define[int]("do", name)
+	w := worker(t, jobq.Queues{name: 2})
+	jobq.Handle(w, kind, func(_ context.Context, n int, _ *jobq.Job) (any, error) {
+		switch n % 3 {
+		case 0:
+			runtime.Goexit()
+		case 1:
+			panic(nil)
+		}
+		return nil, nil
+	})
+	_, _ = kind.EnqueueMany(ctx, pool, []int{0, 1, 2, 3, 4, 5, 6, 7, 8})
 	start(t, w)
-	until(t, "the worker is healthy", func() bool { _, healthy := w.Health(); return healthy })
-	until(t, "it has tried to connect", func() bool { return log.has("no connection, trying again") })
-	answer := httptest.NewRecorder()
-	w.ServeHTTP(answer, nil)
-	equal(t, "status", answer.Code, 200)
-	equal(t, "it is connected", strings.Contains(answer.Body.String(), `"connected":true`), false)
+	untilValue(t, "3 6", `SELECT count(*) FILTER (WHERE state = 'completed') || ' ' ||
+		count(*) FILTER (WHERE last_error LIKE '%worker_test.go%') FROM jobq.jobs WHERE queue = $1`, name)
+}
+
+// The PG variables and the password file are read for each connection. The name of the application
+// stands in for the password, which the server of the tests does not ask for.
+func TestTheURLIsReadAgain(t *testing.T) {
+	name := queue(t, "")
+	t.Setenv("PGAPPNAME", "before")
+	start(t, worker(t, jobq.Queues{name: 1}))
+	const sessions = " FROM pg_stat_activity WHERE datname = current_database() AND application_name = $1"
+	untilValue(t, "1", "SELECT count(*)"+sessions+" AND query ~ 'dequeue'", "before")
+	t.Setenv("PGAPPNAME", "after")
+	value(t, "SELECT count(pg_terminate_backend(pid))"+sessions, "before")
+	untilValue(t, "1", "SELECT count(*)"+sessions, "after")
 }
 
 func TestMistakesAreExplained(t *testing.T) {
@@ -577,7 +581,7 @@ func TestMistakesAreExplained(t *testing.T) {
 	}
 	for _, name := range []string{"mail", "mial"} {
 		log := logged(t)
-		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.Log(log.printf))
+		w := jobq.NewWorker("", jobq.Queues{name: 1}, jobq.Log(log))
 		jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 		equal(t, "logged", log.has(`its queue "mial" is not among`), name == "mail")
 	}

@@ -187,15 +187,41 @@ export interface WorkerOptions {
 	/** How many milliseconds running jobs have after a stop; the default is 25000. */
 	stopAfter?: number;
 	/**
+	 * A handler that still runs so many milliseconds after its abort is stuck; the default is
+	 * 10000. If all slots of a queue are stuck, the worker stops, and run() throws Stuck.
+	 */
+	stuckAfter?: number;
+	/** False leaves SIGTERM and SIGINT to the program, which then calls stop(). */
+	signals?: boolean;
+	/**
 	 * False asks for jobs once a second instead of waiting. For more workers than a pooler has
 	 * server connections.
 	 */
 	wait?: boolean;
-	/** Gets what the worker has to say; the default is console.error. */
-	log?: (message: string) => void;
+	/** Gets what the worker has to say; the default writes to standard error. */
+	logger?: Logger;
 }
 
+/**
+ * A logger such as that of pino. A message about a job has the fields job_id, job_name, queue and
+ * attempt, and err if its handler has thrown an error.
+ */
+export type Logger = Record<
+	'info' | 'warn' | 'error',
+	(fields: Record<string, unknown>, message: string) => void
+>;
+
+/**
+ * A connection URL, which can list several hosts, or the configuration of a pg client. A function
+ * that returns one is called before each attempt to connect. Undefined means the PG variables.
+ */
+export type Database = string | object | undefined | (() => string | object | Promise<unknown>);
+
 export interface Health {
+	/** False while the worker cannot work. */
+	healthy: boolean;
+	/** What keeps it from working, wholly or in part. */
+	problems: string[];
 	connected: boolean;
 	stopping: boolean;
 	/** The number of running handlers. */
@@ -209,11 +235,8 @@ export interface Health {
 }
 
 export class Worker {
-	/**
-	 * Takes a connection URL or the configuration of a pg client. Without one, it uses the PG
-	 * variables of the environment. It connects when run() is called.
-	 */
-	constructor(database: string | object | undefined, options: WorkerOptions);
+	/** It connects when run() is called. */
+	constructor(database: Database, options: WorkerOptions);
 	handle<Payload>(
 		job: JobDefinition<Payload>,
 		handler: (payload: Payload, job: Job) => unknown,
@@ -250,13 +273,19 @@ export class Snooze extends Error {
 
 /** Thrown by a handler: the job has failed and becomes a dead letter, without further attempts. */
 export class Discard extends Error {
-	constructor(reason: string);
+	constructor(reason: string | Error);
 }
 
 /** Thrown by a handler: the attempt has failed, and the next one begins after this time. */
 export class RetryIn extends Error {
 	constructor(delay: Interval, error?: unknown);
 }
+
+/**
+ * Thrown by run(): handlers that ignore their abort had all slots of a queue. They still run, so
+ * let the process end and be restarted.
+ */
+export class Stuck extends Error {}
 
 /** The payloads of the waiting jobs of this definition; in a transaction, its own jobs too. */
 export function enqueued<Payload>(db: Connection, job: JobDefinition<Payload>): Promise<Payload[]>;

@@ -2,7 +2,7 @@
 
 const { defineJob, closeBatch, signal } = require('./src/define');
 const { Worker } = require('./src/worker');
-const { Snooze, Discard, RetryIn } = require('./src/outcomes');
+const { Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
 const { enqueued, runAll } = require('./src/testing');
 
 module.exports = {
@@ -13,6 +13,7 @@ module.exports = {
 	Snooze,
 	Discard,
 	RetryIn,
+	Stuck,
 	enqueued,
 	runAll,
 };

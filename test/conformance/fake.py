@@ -7,6 +7,7 @@ worker: it is written to be short.
 """
 
 import contextlib
+import http.server
 import json
 import os
 import select
@@ -14,7 +15,6 @@ import signal
 import sys
 import threading
 import time
-import traceback
 
 import psycopg2
 import psycopg2.extensions
@@ -22,6 +22,7 @@ import psycopg2.extensions
 URL, NAME, FAULT = os.environ["JOBQ_URL"], os.environ["JOBQ_WORKER"], os.environ.get("JOBQ_FAULT")
 DEADLINE = 5  # seconds that the server may take for an answer
 output = threading.Lock()
+urls = [URL]
 
 
 def say(**message):
@@ -43,7 +44,7 @@ psycopg2.extensions.set_wait_callback(wait_for_answer)
 
 
 def connect(autocommit=True):
-    connection = psycopg2.connect(URL)
+    connection = psycopg2.connect(urls.pop(0) if len(urls) > 1 and FAULT != "one-url" else urls[0])
     connection.autocommit = autocommit
     return connection
 
@@ -52,7 +53,7 @@ class Line:
     """A connection that is made again when it is lost. Calls wait for each other."""
 
     def __init__(self):
-        self.connection, self.lock = None, threading.Lock()
+        self.connection, self.lock, self.problem = None, threading.Lock(), None
 
     def ask(self, statement, *values):
         with self.lock:
@@ -61,16 +62,19 @@ class Line:
                     self.connection = self.connection or connect()
                     cursor = self.connection.cursor()
                     cursor.execute(statement, values)
+                    self.problem = None
                     return cursor.fetchall() if cursor.description else []
                 except (
                     psycopg2.OperationalError,
                     psycopg2.InterfaceError,
+                    psycopg2.NotSupportedError,
                     psycopg2.InternalError,
                 ) as error:  # The last one is a router's.
-                    if self.connection:
+                    if self.connection and (FAULT != "keeps-session" or self.connection.closed):
                         self.connection.close()
-                    self.connection = None
-                    print(repr(error), file=sys.stderr)
+                        self.connection = None
+                    self.problem = str(error).partition("HINT" if FAULT == "no-hint" else "\0")[0]
+                    print(self.problem, file=sys.stderr)
                     if FAULT == "no-reconnect":
                         os._exit(3)
                     time.sleep(0.1)
@@ -108,11 +112,11 @@ class Job:
         ) = row
         self.until = time.monotonic() + self.lease
         self.stop = threading.Event()
-        self.reason = None
+        self.reason = self.aborted = None
 
     def abort(self, reason):
         if self.reason is None:
-            self.reason = reason
+            self.aborted, self.reason = time.monotonic(), reason
             say(event="aborted", job=str(self.id), reason=reason)
             self.stop.set()
 
@@ -124,7 +128,7 @@ class Worker:
             self.queues = dict(list(queues.items())[:64])
         self.claims, self.results = Line(), Line()
         self.jobs, self.unknown = {}, set()
-        self.stops = self.taken = 0
+        self.stops = self.taken = self.due = 0
         self.only_slot = threading.Lock() if FAULT == "hoards" else contextlib.nullcontext()
         self.thread = threading.Thread(target=self.run, daemon=True)
         self.thread.start()
@@ -133,6 +137,15 @@ class Worker:
         while not self.stops:
             self.claim()
             self.renew()
+            self.watch()
+
+    def watch(self):
+        before = time.monotonic() - self.options.get("stuck_after", 10000) / 1000
+        stuck = [job for job in list(self.jobs.values()) if job.reason and job.aborted < before]
+        for job in stuck if FAULT != "hides-stuck" else ():
+            print("job %d is stuck" % job.id, file=sys.stderr)
+            if len(stuck) >= self.queues[job.queue] and FAULT != "stays-stuck":
+                os._exit(1)
 
     def stop(self):
         """Returns when all jobs have ended, or have been given up."""
@@ -244,11 +257,11 @@ class Worker:
 
     def outcome(self, job):
         """Runs the handler, and returns how the attempt ends."""
-        if job.name not in ("do", "tx", "strict"):
+        if job.name not in ("do", "tx", "strict", self.options.get("also")):
             self.unknown.add(job.name)
             if FAULT == "unknown-fails":
                 return fails("unknown")
-            return released("5 s", "there is no handler for " + job.name)
+            return self.release_unknown(job)
         if job.name == "strict" and not isinstance(job.payload, list):
             if FAULT == "poison":
                 os._exit(4)
@@ -261,6 +274,16 @@ class Worker:
         say(event="ended", job=number, how="returned" if completes else "raised")
         return end
 
+    def release_unknown(self, job):
+        sql = "SELECT extract(epoch FROM jobq.clock() - created)::float8 FROM jobq.job(%s)"
+        age = 0 if FAULT == "unknown-circles" else self.results.ask(sql, job.id)[0][0]
+        delay = 300 if FAULT == "unknown-waits" else min(max(age / 100, 0.25), 10)
+        if FAULT != "unknown-circles":
+            # This worker is so slow that it needs a wider gap than a library.
+            self.due = min(max(self.due, time.monotonic()) + 0.02, time.monotonic() + 1)
+            delay += self.due - time.monotonic()
+        return released("%f s" % delay, 'no handler for jobs named "%s"' % job.name)
+
     def handle(self, job):
         try:
             if job.name == "tx":
@@ -270,8 +293,13 @@ class Worker:
             return Ends("SELECT jobq.complete_many(%s, %s, %s)", json.dumps(results))
         except Ends as end:
             return end
-        except Exception:
-            return fails(None if FAULT == "no-error" else traceback.format_exc())
+        except Exception as error:
+            if FAULT != "no-fields":
+                fields = job.id, job.name, job.queue, job.attempt
+                print("job_id=%d job_name=%s queue=%s attempt=%d" % fields, file=sys.stderr)
+            cause = None if FAULT == "no-cause" else error.__cause__
+            text = "%s\n%s" % (str(error)[:1000], cause)
+            return fails(None if FAULT == "no-error" else text)
 
 
 def in_transaction(worker, job):
@@ -344,17 +372,24 @@ class Handler:
     def do_fail(self, text):
         raise RuntimeError(text)
 
+    def do_cause(self, text):
+        raise RuntimeError("no invoice") from ValueError(text)
+
     def do_fail_until(self, attempt):
         if self.job.attempt < attempt:
             raise RuntimeError("too early")
 
     def do_retry_in(self, interval):
+        if interval.startswith("-") and FAULT != "bad-delay":
+            raise fails("retry_in is out of range")
         raise fails("later", None if FAULT == "no-delay" else interval)
 
     def do_discard(self, text):
         raise fails(text, retry=FAULT == "retries-all")
 
     def do_snooze(self, interval):
+        if interval.startswith("-"):
+            raise fails("delay is out of range")
         raise fails("snoozed") if FAULT == "snooze-fails" else released(interval)
 
     def do_progress(self, value):
@@ -458,15 +493,29 @@ class Commands:
     def start(self, queues, options=()):
         if FAULT == "more-connections":
             self.others = [connect() for _ in range(3)]
+        urls[:] = dict(options).get("urls", urls)
         self.worker = Worker(queues, dict(options))
+        if "health" in options:
+            server = http.server.HTTPServer(("127.0.0.1", options["health"]), Health)
+            threading.Thread(target=server.serve_forever, daemon=True).start()
 
     def health(self):
-        unknown = sorted(self.worker.unknown)
-        return {"connected": FAULT != "ill", "stopping": self.worker.stops > 0, "unknown": unknown}
+        return {
+            "healthy": self.worker.claims.problem is None or FAULT == "always-healthy",
+            "connected": FAULT != "ill",
+            "stopping": self.worker.stops > 0,
+            "unknown": sorted(self.worker.unknown),
+        }
 
     def stop(self):
         self.worker.stops += 1
         self.worker.stop()
+
+
+class Health(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        self.send_response(200 if commands.health()["healthy"] or self.path == "/live" else 503)
+        self.end_headers()
 
 
 commands = Commands()

@@ -1,9 +1,11 @@
 """Plays one scenario. README.md describes the steps."""
 
+import http.client
 import json
 import os
 import re
 import shlex
+import socket
 import time
 
 import psycopg2
@@ -342,7 +344,38 @@ class Play:
                 raise Failure("its health is " + json.dumps(health))
             time.sleep(0.02)
 
+    def do_port(self, rest):
+        """port: its value is a port that is free"""
+        with socket.create_server(("", 0)) as listener:
+            return listener.getsockname()[1]
+
+    def do_status(self, rest):
+        """status PORT PATH STATUS: waits until a GET request is answered with this status"""
+        port, path, wanted = rest.split()
+        end = time.monotonic() + self.limit
+        while True:
+            connection = http.client.HTTPConnection("127.0.0.1", int(port), timeout=self.limit)
+            try:
+                connection.request("GET", path)
+                found = connection.getresponse().status
+            except OSError as error:
+                found = error
+            connection.close()
+            if found == int(wanted):
+                return
+            if time.monotonic() > end:
+                raise Failure("the answer is %s" % found)
+            time.sleep(0.02)
+
+    def do_url(self, rest):
+        """url PATTERN TEXT: its value is the URL of the programs, with the text for the pattern"""
+        return re.sub(*rest.split(), self.server.url(self.database.for_programs, self.port))
+
     # -- harm --------------------------------------------------------------
+
+    def do_sessions(self, rest):
+        """sessions SET .. | RESET ..: changes a setting for new sessions of the programs"""
+        self.database.run("ALTER ROLE app IN DATABASE %s %s" % (self.database.name, rest))
 
     def do_server(self, rest):
         """server stop fast|immediate, server start"""

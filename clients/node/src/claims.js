@@ -5,6 +5,7 @@
 
 const { Run } = require('./job');
 const { arrayText } = require('./database');
+const { reasonOf } = require('./error-text');
 
 const MAX_QUEUES = 64; // of one call
 const MAX_JOBS = 1000;
@@ -13,7 +14,7 @@ const LONG_WAIT = 30000;
 const IDLE_AFTER = 10000; // without a job for so long, the worker waits without a snapshot
 const LONGEST_RENEWAL = 10000;
 const GRACE = 5000;
-const LONGEST_PAUSE = 5000;
+const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
 // All jobs arrive as one JSON text, for it takes Node.js less time to read one text than thousands
 // of columns. What most jobs do not have is only there if a job has it. No part may be NULL, or the
@@ -86,7 +87,7 @@ class Claims {
 					this.#nextHeartbeat = performance.now() + WAIT;
 				}
 				if (error.disconnected || error.code === '57014') continue;
-				this.#log(`the server refuses to renew leases: ${error.message}`);
+				this.#connection.failed(error);
 				this.#nextHeartbeat = now + WAIT;
 			}
 		}
@@ -130,7 +131,10 @@ class Claims {
 		// free.
 		for (const slots of this.#queues) {
 			if (slots.capacity === 0) wait = Math.min(wait, slots.nextFree(now));
+			else if (slots.retryAt > now) wait = Math.min(wait, slots.retryAt - now);
 		}
+		// After trouble, the answer shall soon show whether it is over.
+		if (this.#connection.problem || some.some((slots) => slots.problem)) wait = 1;
 		if (!this.#mayWait) wait = 0;
 		if (this.claimed.size > 0) wait = Math.min(wait, Math.max(this.#nextHeartbeat - now, 0));
 		else if (wait === WAIT && !this.atRouter && now - this.#idleSince > IDLE_AFTER) {
@@ -191,7 +195,7 @@ class Claims {
 	#answered(text, some) {
 		const now = performance.now();
 		this.lastClaim = now;
-		for (const slots of some) slots.pause = 0;
+		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
 		const rows = JSON.parse(text);
 		this.#take(rows, text.length / rows.length, some, now);
@@ -205,12 +209,10 @@ class Claims {
 			return;
 		}
 		const [slots] = some;
-		if (slots.pause === 0) {
-			const hint = error.hint ? ` (${error.hint})` : '';
-			this.#log(`no jobs from queue "${slots.name}": ${error.message}${hint}`);
-		}
-		slots.pause = Math.min(Math.max(slots.pause * 2, WAIT), LONGEST_PAUSE);
-		slots.retryAt = performance.now() + slots.pause;
+		const problem = `no jobs from queue "${slots.name}": ${reasonOf(error)}`;
+		if (problem !== slots.problem) this.#log.write('error', problem, { queue: slots.name });
+		slots.problem = problem;
+		slots.retryAt = performance.now() + RETRY_QUEUE;
 	}
 
 	#take(rows, size, some, now) {

@@ -3,41 +3,50 @@
 'use strict';
 
 const { Client } = require('pg');
+const { reasonOf } = require('./error-text');
+const { hostsOf } = require('./hosts');
 const { ask } = require('./statement');
 
-const FIRST_PAUSE = 100;
-const LONGEST_PAUSE = 5000;
+const FIRST_PAUSE = 50;
+const LONGEST_PAUSE = 500;
+const CONNECT_TIMEOUT = 5000; // for each host
 const CLOSE_GRACE = 1000; // what the server has to answer the end of the connection
+
+// These errors are about the session or its server, not about the statement: it is read-only, has
+// another isolation level, or has no jobq that works. A new connection may reach a better one.
+const SESSION_FAULTS = /^(08|0A000|25006|3F000|42883|55000|57P)/;
 
 const sleep = (ms) =>
 	new Promise((resolve) => {
 		setTimeout(resolve, ms);
 	});
 
-// True for errors after which the connection is useless: those without a SQLSTATE, and those that
-// end the session.
+const isOff = ([[value]]) => value === 'off';
+
+// True for errors after which the connection is useless.
 function brokeConnection(error) {
 	return (
-		!error.severity || /^(FATAL|PANIC)$/.test(error.severity) || /^(08|57P0)/.test(error.code)
+		!error.severity || /^(FATAL|PANIC)$/.test(error.severity) || SESSION_FAULTS.test(error.code)
 	);
 }
 
 class Connection {
-	#config;
+	problem = null; // why calls fail, until one succeeds
+	#database;
+	#role;
 	#log;
 	#client = null;
 	#pause = 0;
 	#last = Promise.resolve();
 	#closed = false;
+	#cut = null; // the client that cut() has closed
 	#giveUp = null; // ends the attempt to connect that is under way
 
-	constructor(config, log) {
-		this.#config = {
-			...config,
-			keepAlive: true,
-			connectionTimeoutMillis: 10000,
-			pipeline: false, // in that mode, pg refuses a Statement
-		};
+	// The database is a URL, the configuration of a pg client, or a function that returns one. The
+	// role says in the log what the connection is for.
+	constructor(database, role, log) {
+		this.#database = database;
+		this.#role = role;
 		this.#log = log;
 	}
 
@@ -62,14 +71,16 @@ class Connection {
 			client.connection.stream.destroy();
 		}, deadline);
 		try {
-			return await ask(client, text, values, read);
+			const result = await ask(client, text, values, read);
+			this.#answered();
+			return result;
 		} catch (error) {
 			if (late || brokeConnection(error)) {
 				error.disconnected = true;
-				this.#drop(
-					client,
-					late ? new Error(`the server has not answered for ${deadline} ms`) : error,
-				);
+				if (client !== this.#cut) {
+					this.failed(late ? `the server has not answered for ${deadline} ms` : error);
+				}
+				this.#drop(client);
 			}
 			throw error;
 		} finally {
@@ -77,60 +88,101 @@ class Connection {
 		}
 	}
 
-	// Connects once. After a failure the next call waits, each time twice as long.
-	async #connect() {
-		if (this.#pause > 0 && !this.#closed) {
-			await new Promise((resolve) => {
-				const timer = setTimeout(resolve, this.#pause);
-				this.#giveUp = () => {
-					clearTimeout(timer);
-					resolve();
-				};
-			});
-		}
-		if (this.#closed) {
-			throw Object.assign(new Error('the worker has stopped'), { disconnected: true });
-		}
-		const client = new Client(this.#config);
-		this.#giveUp = () => client.connection.stream.destroy();
-		client.on('error', (error) => this.#drop(client, error));
-		client.on('end', () =>
-			this.#drop(client, new Error('the server has closed the connection')),
-		);
-		try {
-			await client.connect();
-		} catch (error) {
-			this.#failed(error);
-			client.connection.stream.destroy();
-			throw Object.assign(error, { disconnected: true });
-		} finally {
-			this.#giveUp = null;
-		}
-		if (this.#pause > 0) this.#log('connected again');
+	#answered() {
+		if (this.problem === null) return;
+		this.#log.write('info', `the connection for ${this.#role} works again`);
+		this.problem = null;
 		this.#pause = 0;
+	}
+
+	// Notes why a call has failed, and logs a new reason. Returns the pause before the next call.
+	failed(error) {
+		const problem = `the connection for ${this.#role} does not work: ${reasonOf(error)}`;
+		if (problem !== this.problem && !this.#closed) this.#log.write('warn', problem);
+		this.problem = problem;
+		this.#pause = Math.min(Math.max(this.#pause * 2, FIRST_PAUSE), LONGEST_PAUSE);
+		return this.#pause;
+	}
+
+	// Tries each host once. After a failure the next call waits, each time twice as long.
+	async #connect() {
+		try {
+			if (this.#pause > 0) await this.#within(this.#pause * (0.5 + Math.random() / 2));
+			const { configs, mayBeReadOnly } = hostsOf(await this.#address());
+			const errors = [];
+			for (const config of configs) {
+				try {
+					return await this.#open(config, mayBeReadOnly);
+				} catch (error) {
+					errors.push(error);
+				}
+			}
+			throw errors.length === 1 ? errors[0] : new AggregateError(errors);
+		} catch (error) {
+			this.failed(error);
+			throw Object.assign(new Error(reasonOf(error)), { disconnected: true });
+		}
+	}
+
+	async #address() {
+		if (typeof this.#database !== 'function') return this.#database;
+		const answer = await this.#within(CONNECT_TIMEOUT * 2, this.#database());
+		if (answer == null) throw new Error('the function for the database has returned no URL');
+		return answer;
+	}
+
+	// Returns what the promise returns, or undefined after this time or at close().
+	#within(ms, promise = new Promise(() => {})) {
+		let timer;
+		const over = new Promise((resolve) => {
+			timer = setTimeout(resolve, this.#closed ? 0 : ms);
+			this.#giveUp = resolve;
+		});
+		return Promise.race([promise, over]).finally(() => clearTimeout(timer));
+	}
+
+	async #open(config, mayBeReadOnly) {
+		if (this.#closed) throw new Error('the worker has stopped');
+		const client = new Client({
+			// After a failover that moves the address, the next keepalive tells that the
+			// connection is dead.
+			keepAlive: true,
+			keepAliveInitialDelayMillis: 1000,
+			...config,
+			pipeline: false, // in that mode, pg refuses a Statement
+		});
+		client.on('error', () => this.#drop(client)).on('end', () => this.#drop(client));
+		const begin = async () => {
+			await client.connect();
+			return mayBeReadOnly || ask(client, 'SHOW transaction_read_only', [], isOff);
+		};
+		try {
+			const limit = config.connectionTimeoutMillis || CONNECT_TIMEOUT;
+			const usable = await this.#within(limit, begin());
+			if (!usable || this.#closed) {
+				const why = usable === false ? 'is read-only' : 'has not answered in time';
+				throw new Error(`the server at ${client.host}, port ${client.port} ${why}`);
+			}
+		} catch (error) {
+			client.connection.stream.destroy();
+			throw error;
+		}
 		this.#client = client;
 		return client;
 	}
 
-	#failed(error) {
-		if (this.#closed) return;
-		if (this.#pause === 0) this.#log(`no connection, it tries again: ${error.message}`);
-		this.#pause = Math.min(Math.max(this.#pause * 2, FIRST_PAUSE), LONGEST_PAUSE);
-	}
-
-	#drop(client, error) {
+	#drop(client) {
 		if (this.#client !== client) return;
 		this.#client = null;
-		this.#failed(error);
 		client.connection.stream.destroy();
 	}
 
 	// Ends the running statement by closing the connection. A cancel request would be kinder, but
 	// it can crash the PgBouncer of Debian 12.
 	cut() {
-		const client = this.#client;
-		this.#client = null;
-		client?.connection.stream.destroy();
+		if (this.#client === null) return;
+		this.#cut = this.#client;
+		this.#drop(this.#client);
 	}
 
 	async close() {

@@ -1,5 +1,5 @@
-// Tells an orchestrator that the event loop turns. A database that is down is no reason to restart
-// a worker.
+// The health endpoint. Its status is 503 while the worker cannot work. A restart does not bring a
+// database back, so the path /live has the status 200 as long as the event loop turns.
 'use strict';
 
 const http = require('http');
@@ -8,8 +8,10 @@ const http = require('http');
 async function serveHealth(port, health) {
 	if (port === undefined) return () => {};
 	const server = http.createServer((request, response) => {
-		response.writeHead(200, { 'content-type': 'application/json' });
-		response.end(`${JSON.stringify(health())}\n`);
+		const state = health();
+		const good = state.healthy || request.url.endsWith('/live');
+		response.writeHead(good ? 200 : 503, { 'content-type': 'application/json' });
+		response.end(`${JSON.stringify(state)}\n`);
 	});
 	await new Promise((resolve, reject) => {
 		server.once('error', reject).listen(port, resolve);

@@ -28,6 +28,7 @@ class Run {
 		this.next = null; // the next job of the same group lease
 		this.previous = null;
 		this.reason = null; // why the handler was asked to stop
+		this.abortedAt = Infinity;
 		this.over = false; // nothing that the handler still does counts
 		this.ended = false; // the handler has returned
 		this.draining = false;
@@ -63,6 +64,7 @@ class Run {
 	abort(reason) {
 		if (this.reason !== null) return;
 		this.reason = reason;
+		this.abortedAt = performance.now();
 		if (this.controller) this.controller.abort(reason);
 	}
 }

@@ -6,6 +6,12 @@ function interval(value) {
 	return typeof value === 'number' ? `${value} ms` : value;
 }
 
+// The arguments of Error for a reason, which can be a text or anything that was thrown.
+function because(reason) {
+	if (typeof reason !== 'object' || reason === null) return [reason];
+	return [reason.message ?? 'the handler has given up', { cause: reason }];
+}
+
 // Gives the job back. It runs again after the delay, and this attempt does not count.
 class Snooze extends Error {
 	constructor(delay, reason = 'snoozed') {
@@ -18,7 +24,7 @@ class Snooze extends Error {
 // The job has failed, and shall not run again. It becomes a dead letter.
 class Discard extends Error {
 	constructor(reason) {
-		super(reason);
+		super(...because(reason));
 		this.name = 'Discard';
 	}
 }
@@ -27,7 +33,7 @@ class Discard extends Error {
 // says.
 class RetryIn extends Error {
 	constructor(delay, error = 'the handler asked for another attempt') {
-		super(error instanceof Error ? error.message : String(error), { cause: error });
+		super(...because(error));
 		this.name = 'RetryIn';
 		this.delay = interval(delay);
 	}
@@ -42,15 +48,12 @@ class LeaseEnded extends Error {
 	}
 }
 
-// The text that is stored with a failed attempt.
-function errorText(error) {
-	if (error instanceof RetryIn && error.cause instanceof Error) return errorText(error.cause);
-	if (error instanceof Discard || error instanceof RetryIn) return error.message;
-	try {
-		return String((error instanceof Error && error.stack) || error).replaceAll('\0', '');
-	} catch {
-		return 'the handler has thrown a value that has no text';
+// The worker has ended, because handlers that ignore their abort had all slots of a queue.
+class Stuck extends Error {
+	constructor(queue) {
+		super(`all slots of queue "${queue}" are stuck`);
+		this.name = 'Stuck';
 	}
 }
 
-module.exports = { Snooze, Discard, RetryIn, LeaseEnded, errorText, interval };
+module.exports = { Snooze, Discard, RetryIn, LeaseEnded, Stuck, interval };

@@ -6,9 +6,11 @@
 const { sleep } = require('./connection');
 const { LeaseEnded } = require('./outcomes');
 const { arrayText } = require('./database');
+const { fit, reasonOf } = require('./error-text');
 
 const DEADLINE = 30000;
 const PROGRESS_PAUSE = 1000;
+const UNKNOWN_GAP = 1; // between the returns of jobs without a handler, lest they occupy the worker
 
 const ANSWERS = 'WITH ORDINALITY AS e (job_id, status, ord)';
 const COMPLETE = `SELECT e.ord::text, e.status
@@ -22,6 +24,13 @@ const RELEASE = `SELECT e.ord::text, e.status
 	FROM jobq.release_many($1::text::bigint[], $2::text::bigint[], $3::text::interval,
 		$4::text) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order')`;
+// Jobs without a handler here come back soon, for a newer worker may be waiting for them. Their
+// delay grows with the age of the youngest, so that those with a misspelt name come to rest.
+const RELEASE_UNKNOWN = RELEASE.replace(
+	'$3::text::interval',
+	`$& + (1 + random()) * least(greatest(
+		(SELECT jobq.clock() - created FROM jobq.job($5::text::bigint)) / 100, '0.25 s'), '10 s')`,
+);
 const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SELECT count(*)::text
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),
 		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
@@ -32,6 +41,17 @@ const PROGRESS = 'SELECT jobq.progress($1::text::bigint, $2::text::bigint, $3::t
 function refused(error) {
 	if (error.disconnected || /^PL\/Proxy/.test(error.message)) return false;
 	return /^(22|42|54|JQ|P0|XX)/.test(error.code);
+}
+
+// Takes from a failure what the server may have objected to: characters that the encoding of the
+// database lacks, or else a delay that is none. Returns false if there is nothing left to take.
+function repairFailure(item, error) {
+	if (!/^22/.test(error.code)) return false;
+	const ascii = item.error.replace(/[^\0-\x7f]/gu, (c) => `\\u{${c.codePointAt().toString(16)}}`);
+	if (ascii !== item.error) item.error = fit([ascii]);
+	else if (item.retryIn === null) return false;
+	else Object.assign(item, { error: fit([reasonOf(error), ascii]), retryIn: null });
+	return true;
 }
 
 class Results {
@@ -45,6 +65,7 @@ class Results {
 	#progressTimer = null;
 	#sending = false;
 	#closed = false;
+	#unknownDue = 0; // when the last job without a handler comes back
 	unsent = 0;
 
 	// settled(run) is called when the server knows how the job has ended, or when it will never
@@ -60,7 +81,7 @@ class Results {
 		try {
 			return value === undefined ? null : (JSON.stringify(value) ?? null);
 		} catch (error) {
-			this.#log(`${run} is completed without its result: ${error.message}`);
+			this.#log.job('error', run, `is completed without its result: ${error.message}`);
 			return null;
 		}
 	}
@@ -77,6 +98,12 @@ class Results {
 
 	release(run, delay, reason) {
 		this.#released.push({ run, delay, reason });
+		this.#begin();
+	}
+
+	// Releases a job for which the worker has no handler.
+	releaseUnknown(run, reason) {
+		this.#released.push({ run, unknown: true, reason });
 		this.#begin();
 	}
 
@@ -113,9 +140,9 @@ class Results {
 				? `[${some.map((item) => item.result).join()}]`
 				: null,
 		];
-		const withoutResult = (item, why) => {
+		const withoutResult = (item, error) => {
 			if (item.result === 'null') return false;
-			this.#log(`${item.run} is completed without its result: ${why}`);
+			this.#log.job('error', item.run, `is completed without its result: ${reasonOf(error)}`);
 			item.result = 'null';
 			return true;
 		};
@@ -124,23 +151,37 @@ class Results {
 
 	#fail(items) {
 		const column = (some, name) => arrayText(some.map((item) => item[name]));
-		return this.#report(items, FAIL, (some) => [
-			column(some, 'error'),
-			column(some, 'retryIn'),
-			column(some, 'retry'),
-		]);
+		const values = (some) => ['error', 'retryIn', 'retry'].map((name) => column(some, name));
+		return this.#report(items, FAIL, values, repairFailure);
 	}
 
 	async #release(items) {
 		const alike = new Map();
 		for (const item of items) {
-			const key = JSON.stringify([item.delay, item.reason]);
+			const key = JSON.stringify([item.delay, item.reason, item.unknown]);
 			if (!alike.has(key)) alike.set(key, []);
 			alike.get(key).push(item);
 		}
+		const values = ([item]) => [item.delay, item.reason];
+		const repairRelease = (item, error) => {
+			if (!/^22/.test(error.code)) return false;
+			if (item.reason !== null) item.reason = null;
+			else item.instead = () => this.fail(item.run, fit([reasonOf(error)]));
+			return !item.instead;
+		};
+		const paced = (some) => this.#pace(some);
 		for (const some of alike.values()) {
-			await this.#report(some, RELEASE, () => [some[0].delay, some[0].reason]);
+			if (some[0].unknown) await this.#report(some, RELEASE_UNKNOWN, paced);
+			else await this.#report(some, RELEASE, values, repairRelease);
 		}
+	}
+
+	// The arguments of RELEASE_UNKNOWN for these jobs.
+	#pace(items) {
+		const now = performance.now();
+		this.#unknownDue = Math.max(this.#unknownDue, now) + items.length * UNKNOWN_GAP;
+		const youngest = items.map((item) => BigInt(item.run.id)).reduce((a, b) => (a > b ? a : b));
+		return [`${Math.round(this.#unknownDue - now)} ms`, items[0].reason, youngest];
 	}
 
 	// Releases jobs whose handlers do not stop, so that the end of the worker is no crash. Each
@@ -158,14 +199,15 @@ class Results {
 			await this.#connection.query(RELEASE_RUNNING, values, DEADLINE);
 		} catch (error) {
 			if (error.disconnected || runs.length === 1) {
-				this.#log(`${runs.length} jobs are left to their leases: ${error.message}`);
+				const left = `${runs.length} jobs are left to their leases`;
+				this.#log.write('error', `${left}: ${reasonOf(error)}`);
 			} else for (const run of runs) await this.releaseRunning([run], '1ms');
 		}
 	}
 
 	// Sends one call for all items. If the server refuses it, each half is sent alone, until the
 	// culprit is found. The function repair then changes the culprit so that it can be sent again,
-	// or returns false.
+	// or returns false. It can also give the culprit a function instead, which ends it otherwise.
 	async #report(items, text, values, repair = () => false) {
 		const ids = `{${items.map((item) => item.run.id).join()}}`;
 		const tokens = `{${items.map((item) => item.run.token).join()}}`;
@@ -179,11 +221,17 @@ class Results {
 				await this.#report(items.slice(half), text, values, repair);
 				return;
 			}
-			if (repair(items[0], error.message)) {
+			if (repair(items[0], error)) {
 				await this.#report(items, text, values, repair);
 				return;
 			}
-			this.#log(`the end of ${items[0].run} is not stored: ${error.message}`);
+			if (items[0].instead) {
+				this.unsent--;
+				items[0].instead();
+				return;
+			}
+			const refusal = `has ended, but the server refuses to store that: ${reasonOf(error)}`;
+			this.#log.job('error', items[0].run, refusal);
 			rows = [];
 		}
 		const again = new Set(); // repaired ones, and later jobs of their groups
@@ -197,9 +245,9 @@ class Results {
 				again.add(item);
 			} else if (status === 'dead' || status === 'blocked') {
 				const waits = status === 'blocked' ? `, and group ${item.run.groupKey} waits` : '';
-				this.#log(`${item.run} has become a dead letter${waits}`);
+				this.#log.job('error', item.run, `has become a dead letter${waits}`);
 			} else if (status !== 'already' && !item.run.over) {
-				this.#log(`${item.run}: the lease was lost before its end was stored (${status})`);
+				this.#log.job('warn', item.run, 'has lost its lease, so its end does not count');
 			}
 		}
 		if (again.size > 0) await this.#report([...again], text, values, repair);
@@ -212,15 +260,13 @@ class Results {
 
 	// Repeats a call until the server has answered it or refuses it.
 	async #query(text, values) {
-		for (let pause = 100; ; pause = Math.min(pause * 2, 5000)) {
+		for (;;) {
 			try {
 				return await this.#connection.query(text, values, DEADLINE);
 			} catch (error) {
+				if (refused(error)) this.#connection.problem = null; // the server has answered
 				if (refused(error) || this.#closed) throw error;
-				if (!error.disconnected) {
-					this.#log(`results have to wait: ${error.message}`);
-					await sleep(pause);
-				}
+				if (!error.disconnected) await sleep(this.#connection.failed(error));
 			}
 		}
 	}
@@ -272,7 +318,7 @@ class Results {
 				await call;
 			} catch (error) {
 				if (!(error instanceof LeaseEnded)) {
-					this.#log(`the progress of ${run} is not stored: ${error.message}`);
+					this.#log.job('info', run, `could not store its progress: ${reasonOf(error)}`);
 				}
 			}
 		}

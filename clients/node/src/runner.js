@@ -2,21 +2,23 @@
 'use strict';
 
 const { AsyncResource } = require('async_hooks');
+const { finished } = require('./finished');
 const { Job } = require('./job');
 const { runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
-const { Snooze, Discard, RetryIn, errorText } = require('./outcomes');
+const { errorText, fit } = require('./error-text');
+const { Snooze, Discard, RetryIn } = require('./outcomes');
 
 const FEW = 16; // so few jobs start before the next claim is sent
-const STUCK = 200; // claimed jobs are released if no slot has become free within this time
-const FIRST_RELEASE = 5000;
-const LONGEST_RELEASE = 300000;
+const MAX_WAIT = 200; // claimed jobs are released if no slot has become free within this time
+const MAX_UNKNOWN = 100; // names of jobs without a handler that are logged
 const LONGEST_TIMER = 2 ** 31 - 1;
 const COMMITTED = Symbol('the transaction of the handler has completed the job');
 
 class Runner {
 	running = new Set();
-	unknown = new Map(); // names without a handler: for how long their jobs are released
+	stuck = new Set(); // handlers that still run long after their abort
+	unknown = new Set(); // names of jobs for which this worker has no handler
 	lost = 0;
 	stopping = false;
 	#definitions;
@@ -68,13 +70,7 @@ class Runner {
 		const definition = this.#definitions.get(run.name);
 		if (run.reason === 'cancelled' || !definition) {
 			if (definition) this.results.fail(run, 'cancelled');
-			else {
-				this.results.release(
-					run,
-					`${this.#unknownPause(run)} ms`,
-					`the worker has no handler for "${run.name}"`,
-				);
-			}
+			else this.#releaseUnknown(run);
 			this.#leave(run, false);
 			return;
 		}
@@ -101,11 +97,11 @@ class Runner {
 	#call(run, { parse, handler }) {
 		const job = new Job(run, this.results);
 		const value = parse ? parse(run.payload) : run.payload;
-		if (!handler.tx) return traced(job, () => handler.run(value, job));
+		if (!handler.tx) return traced(job, () => finished(handler.run(value, job)));
 		return traced(job, async () => {
 			await run.previous?.settled();
 			await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
-				handler.run(value, new Job(run, transaction), tx),
+				finished(handler.run(value, new Job(run, transaction), tx)),
 			);
 			return COMMITTED;
 		});
@@ -129,6 +125,8 @@ class Runner {
 		const now = performance.now();
 		clearTimeout(run.timer);
 		this.running.delete(run);
+		if (run.reason !== null) this.stuck.delete(run);
+		run.payload = null; // the outcome may have to wait for the server
 		run.queue.count(now, now - run.started);
 		if (value === COMMITTED) this.settled(run);
 		else if (run.over) this.claims.claimed.delete(run);
@@ -139,14 +137,17 @@ class Runner {
 
 	#report(run, error) {
 		if (error instanceof Snooze) {
-			this.results.release(run, error.delay, error.message);
+			this.results.release(run, error.delay, fit([error.message]));
 		} else if (run.reason === 'cancelled') {
 			this.results.fail(run, 'cancelled');
 		} else if (run.reason === 'stop') {
 			this.results.release(run, '0', 'the worker has stopped');
 		} else {
 			const text = errorText(error);
-			this.#log(`${run} has failed in attempt ${run.attempt} of ${run.maxAttempts}: ${text}`);
+			const failed = `has failed in attempt ${run.attempt} of ${run.maxAttempts}`;
+			const deliberate = error instanceof RetryIn || error instanceof Discard;
+			const fields = deliberate ? {} : { err: error };
+			this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)}`, fields);
 			this.results.fail(run, text, {
 				retryIn: error instanceof RetryIn ? error.delay : null,
 				retry: !(error instanceof Discard),
@@ -180,7 +181,7 @@ class Runner {
 		this.claims.claimed.delete(run);
 		if (run.over) return;
 		this.lost++;
-		this.#log(`${run}: the lease is lost`);
+		this.#log.job('warn', run, 'has lost its lease, so its end does not count');
 		// If its time is over, the server has only noticed it first.
 		run.abort(performance.now() >= run.deadline ? 'timeout' : 'lost');
 		run.over = true;
@@ -188,20 +189,14 @@ class Runner {
 
 	// Jobs of a name that no handler is for wait for another worker, perhaps one of a newer
 	// version.
-	#unknownPause(run) {
-		const now = performance.now();
-		const seen = this.unknown.get(run.name) ?? { pause: FIRST_RELEASE / 2, until: 0 };
-		if (now >= seen.until) {
-			seen.pause = Math.min(seen.pause * 2, LONGEST_RELEASE);
-			seen.until = now + seen.pause;
-			this.unknown.set(run.name, seen);
-			const which = run.name === null ? 'without a name' : `of the name "${run.name}"`;
-			this.#log(
-				`no handler for jobs ${which}; they go back to queue "${run.queue.name}" ` +
-					`for ${seen.pause / 1000} s`,
-			);
+	#releaseUnknown(run) {
+		const name = run.name ?? '';
+		const reason = `no handler for jobs named "${name}"`; // problems() looks for these words
+		if (!this.unknown.has(name) && this.unknown.size < MAX_UNKNOWN) {
+			this.unknown.add(name);
+			this.#log.job('warn', run, `is left to other workers: ${reason}`);
 		}
-		return seen.pause;
+		this.results.releaseUnknown(run, reason);
 	}
 
 	// Releases a job that has not started. The later jobs of its group lease go back with it. If
@@ -219,9 +214,27 @@ class Runner {
 	}
 
 	// Slow jobs occupy all slots: what waits behind them is for other workers.
-	releaseStuck(queues, now) {
-		const stuck = (slots) => slots.waiting > 0 && now - slots.lastStart > STUCK;
-		this.releaseWaiting(queues.filter(stuck));
+	releaseOverdue(queues, now) {
+		const overdue = (slots) => slots.waiting > 0 && now - slots.lastStart > MAX_WAIT;
+		this.releaseWaiting(queues.filter(overdue));
+	}
+
+	// Logs handlers that were aborted before this time and still run. Returns a queue whose slots
+	// they all have, or undefined.
+	findStuck(before) {
+		let full;
+		const counts = new Map();
+		for (const run of this.running) {
+			if (run.abortedAt > before || run.reason === 'stop') continue;
+			if (!this.stuck.has(run)) {
+				const why = `its handler ignores the abort (${run.reason})`;
+				this.#log.job('error', run, `is stuck: ${why}`);
+			}
+			this.stuck.add(run);
+			counts.set(run.queue, (counts.get(run.queue) ?? 0) + 1);
+			if (counts.get(run.queue) === run.queue.limit) full = run.queue;
+		}
+		return full;
 	}
 
 	abort(reason) {
@@ -233,7 +246,8 @@ class Runner {
 		const runs = [...this.running].filter((run) => !run.over);
 		for (const run of runs) {
 			run.over = true;
-			this.#log(`${run} does not stop; it runs again in ${Math.round(run.lease / 1000)} s`);
+			const seconds = Math.round(run.lease / 1000);
+			this.#log.job('error', run, `does not stop; it runs again in ${seconds} s`);
 		}
 		if (runs.length > 0) await this.results.releaseRunning(runs);
 	}

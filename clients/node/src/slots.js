@@ -28,7 +28,11 @@ class Slots {
 		this.name = name;
 		this.#limit = limit;
 		this.retryAt = 0; // the queue has refused a claim and is left alone until then
-		this.pause = 0;
+		this.problem = null; // why it has refused
+	}
+
+	get limit() {
+		return this.#limit;
 	}
 
 	get waiting() {

@@ -5,6 +5,7 @@
 const { rowsOf, arrayText } = require('./database');
 const { interval } = require('./outcomes');
 const { Connection } = require('./connection');
+const { Log } = require('./log');
 const { handlerOf } = require('./perform');
 const { Worker } = require('./worker');
 
@@ -35,20 +36,18 @@ async function enqueued(db, definition) {
 // the clock of jobq goes from one to the next. The database has to be marked as a test for that.
 async function runAll(database, definitions, { ahead = 0 } = {}) {
 	const queues = [...new Set(definitions.map((definition) => definition.queue))];
-	const log = () => {};
+	const logger = { info() {}, warn() {}, error() {} };
 	const worker = new Worker(database, {
 		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
 		name: 'runAll',
-		log,
+		signals: false,
+		logger,
 	});
 	for (const definition of definitions) {
 		const handler = handlerOf(definition);
 		worker.handle(definition, { tx: handler.tx }, handler.run);
 	}
-	const connection = new Connection(
-		typeof database === 'string' ? { connectionString: database } : database,
-		log,
-	);
+	const connection = new Connection(database, 'runAll', new Log(logger));
 	const first = async (text, values) =>
 		(await connection.query(text, values, WAIT_TIMEOUT * 2))[0]?.[0];
 	const running = worker.run();

@@ -10,8 +10,13 @@ const { Results } = require('./results');
 const { Runner } = require('./runner');
 const { Slots } = require('./slots');
 const { serveHealth } = require('./health');
+const { Log } = require('./log');
+const { Stuck } = require('./outcomes');
+const { takeSignals } = require('./signals');
 
+const OPTIONS = 'queues, name, health, stopAfter, stuckAfter, wait, signals, logger';
 const STOP_AFTER = 25000;
+const STUCK_AFTER = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
 const TICK = 100;
 const BLOCKED = 3000;
@@ -23,7 +28,7 @@ const EXTENSION = `SELECT extname FROM pg_extension
 	WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')`;
 
 class Worker {
-	#config;
+	#database;
 	#options;
 	#definitions = new Map();
 	#queues;
@@ -32,6 +37,8 @@ class Worker {
 	#claims = null;
 	#runner;
 	#stops = 0;
+	#checked = false; // the server has answered that it has jobq
+	#error = null; // why the worker has stopped by itself
 	#hurry = null;
 	#leave = null;
 	#ticker = null;
@@ -45,12 +52,14 @@ class Worker {
 			name = `${os.hostname()}:${process.pid}`,
 			health,
 			stopAfter = STOP_AFTER,
+			stuckAfter = STUCK_AFTER,
 			wait = true,
-			log,
+			signals = true,
+			logger,
 			...unknown
 		} = {},
 	) {
-		refuseUnknown(unknown, 'queues, name, health, stopAfter, wait, log');
+		refuseUnknown(unknown, OPTIONS);
 		if (isConnection(database)) {
 			throw new TypeError(
 				'a worker opens its own connections: pass a URL or the configuration of a pg ' +
@@ -63,10 +72,10 @@ class Worker {
 					'new Worker(url, { queues: { mail: 10 } })',
 			);
 		}
-		this.#config = typeof database === 'string' ? { connectionString: database } : database;
-		this.#options = { name, health, stopAfter, wait };
+		this.#database = database;
+		this.#options = { name, health, stopAfter, stuckAfter, wait, signals };
 		this.#queues = Object.entries(queues).map(([queue, limit]) => new Slots(queue, limit));
-		this.#log = log ?? ((message) => console.error(`jobq: ${message}`));
+		this.#log = new Log(logger);
 		this.#runner = new Runner(this.#definitions, this.#log);
 	}
 
@@ -79,7 +88,8 @@ class Worker {
 		const { tx, ...unknown } = run === options ? {} : options;
 		refuseUnknown(unknown, 'tx');
 		if (!this.#queues.some((slots) => slots.name === definition.queue)) {
-			this.#log(
+			this.#log.write(
+				'warn',
 				`"${definition.name}" has a handler, but its queue "${definition.queue}" is not ` +
 					'among the queues of this worker',
 			);
@@ -89,25 +99,25 @@ class Worker {
 		return this;
 	}
 
-	// Works until SIGTERM, SIGINT or stop().
+	// Works until SIGTERM, SIGINT or stop(). Throws Stuck if the worker has stopped by itself.
 	async run() {
-		const stop = () => this.stop();
+		const giveSignalsBack = this.#options.signals ? takeSignals(() => this.stop()) : null;
 		let endHealth;
-		process.on('SIGTERM', stop).on('SIGINT', stop);
 		try {
 			endHealth = await serveHealth(this.#options.health, () => this.health());
 			await this.#work();
 		} finally {
-			process.off('SIGTERM', stop).off('SIGINT', stop);
+			giveSignalsBack?.();
 			endHealth?.();
 		}
+		if (this.#error !== null) throw this.#error;
 	}
 
 	async #work() {
 		const runner = this.#runner;
 		const connections = [
-			new Connection(this.#config, this.#log),
-			new Connection(this.#config, this.#log),
+			new Connection(this.#database, 'claims', this.#log),
+			new Connection(this.#database, 'results', this.#log),
 		];
 		const results = new Results(connections[1], this.#log, (run) => runner.settled(run));
 		const claims = new Claims(connections[0], {
@@ -152,6 +162,7 @@ class Worker {
 				throw new Error('this database has no jobq: run CREATE EXTENSION jobq in it');
 			}
 			this.#claims.atRouter = rows[0][0] === 'jobq_router';
+			this.#checked = true;
 			return;
 		}
 	}
@@ -188,7 +199,8 @@ class Worker {
 		this.#lastTick = now;
 		if (late > BLOCKED) {
 			const names = [...this.#runner.running].slice(0, 5).map((run) => String(run));
-			this.#log(
+			this.#log.write(
+				'error',
 				`the event loop stood still for ${Math.round(late)} ms, so no lease could be ` +
 					`renewed; these jobs run: ${names.join(', ')}`,
 			);
@@ -196,22 +208,42 @@ class Worker {
 		// After a pause of the process, the server first gets time to tell which leases are lost.
 		if (late > 5 * TICK) this.#pausedAt = now;
 		if (now - this.#pausedAt > PAUSE) this.#claims.expire(now);
-		this.#runner.releaseStuck(this.#queues, now);
+		this.#runner.releaseOverdue(this.#queues, now);
+		this.#watchSlots(now);
 		if (!this.#runner.stopping) return;
 		this.#claims.changed();
 		if (this.#claims.claimed.size === 0 && !this.#connections[0].connected) this.#leave();
 	}
 
+	// Ends the worker if a queue has no slot left that works. No stop waits for stuck handlers.
+	#watchSlots(now) {
+		const { running, stuck } = this.#runner;
+		const queue = this.#runner.findStuck(now - this.#options.stuckAfter);
+		if (queue !== undefined && this.#stops === 0) {
+			this.#error = new Stuck(queue.name);
+			const fields = { worker: this.#options.name };
+			this.#log.write('error', `the worker stops: ${this.#error.message}`, fields);
+			this.stop();
+		}
+		if (this.#stops === 1 && stuck.size > 0 && stuck.size === running.size) this.stop();
+	}
+
 	health() {
-		const { running, lost, unknown } = this.#runner;
+		const { running, stuck, lost, unknown } = this.#runner;
+		const causes = [this.#error?.message, ...this.#connections.map((one) => one.problem)];
+		const fatal = causes.filter(Boolean);
+		if (fatal.length === 0 && !this.#checked) fatal.push('the worker has not connected yet');
+		const refused = this.#queues.map((slots) => slots.problem).filter(Boolean);
 		const lastClaim = this.#claims?.lastClaim ?? null;
 		return {
+			healthy: fatal.length === 0 && refused.length < this.#queues.length,
+			problems: [...fatal, ...refused, ...[...stuck].map((run) => `${run} is stuck`)],
 			connected: this.#connections.length > 0 && this.#connections[0].connected,
 			stopping: this.#stops > 0,
 			running: running.size,
 			lastClaim: lastClaim === null ? null : Math.round(performance.now() - lastClaim),
 			lost,
-			unknown: [...unknown.keys()],
+			unknown: [...unknown].sort(),
 		};
 	}
 }

@@ -43,6 +43,7 @@ async function within({ driver = 'pg', end = 'commit' }, work) {
 // What the handlers do
 
 const signed = (text) => text.replaceAll('{worker}', me);
+const odd = (text) => text.replace('{nul}', '\0').replace('{long}', 'é'.repeat(20000));
 
 const actions = {
 	sleep: (ms, { job }) => sleep(ms, undefined, { signal: job.signal }),
@@ -51,7 +52,10 @@ const actions = {
 		Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
 	},
 	fail: (text) => {
-		throw new Error(text);
+		throw new Error(odd(text));
+	},
+	cause: (text) => {
+		throw new Error(`no invoice ${'x'.repeat(20000)}`, { cause: new Error(odd(text)) });
 	},
 	fail_until: (attempt, { job }) => {
 		if (job.attempt < attempt) throw new Error('too early');
@@ -60,7 +64,7 @@ const actions = {
 		throw new jobq.RetryIn(delay);
 	},
 	discard: (reason) => {
-		throw new jobq.Discard(reason);
+		throw new jobq.Discard(odd(reason));
 	},
 	snooze: (delay) => {
 		throw new jobq.Snooze(delay);
@@ -123,6 +127,11 @@ function strict(payload) {
 
 // What the commands do
 
+function write(fields, message) {
+	console.error(message, ...Object.entries(fields).map((field) => field.join('=')));
+}
+
+const logger = { info: write, warn: write, error: write };
 const jobOf = ({ name, queue }) => jobq.defineJob(name ?? 'do', { queue });
 
 const commands = {
@@ -146,8 +155,10 @@ const commands = {
 	signal: (c) => within(c, (tx) => jobq.signal(tx, c.job, c.name, c.payload)),
 	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
 	health: () => worker.health(),
-	start: ({ queues, options }) => {
-		worker = new jobq.Worker(url, { queues, name: me, ...camel(options) });
+	start: ({ queues, options: { urls, also, ...options } }) => {
+		const database = urls ? async () => (urls.length > 1 ? urls.shift() : urls[0]) : url;
+		worker = new jobq.Worker(database, { queues, name: me, logger, ...camel(options) });
+		if (also) worker.handle(jobq.defineJob(also, { queue: 'any' }), handler);
 		worker.handle(jobq.defineJob('do', { queue: 'any' }), handler);
 		worker.handle(jobq.defineJob('tx', { queue: 'any' }), { tx: pool }, handler);
 		worker.handle(jobq.defineJob('strict', { queue: 'any', parse: strict }), handler);

@@ -6,7 +6,7 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { defineJob, closeBatch, signal, enqueued, Worker } = require('..');
 const drivers = require('./drivers');
-const { url, sql, queue, verify, untilJobs } = require('./support');
+const { url, sql, queue, verify, untilJobs, quiet } = require('./support');
 
 for (const [name, connect] of Object.entries(drivers)) {
 	test(name, async (t) => {
@@ -98,7 +98,7 @@ for (const [name, connect] of Object.entries(drivers)) {
 		await t.test('a handler in a transaction of this kind', async () => {
 			const book = defineJob('book', { queue: mail.queue });
 			await sql("SELECT jobq.purge_queue($1, '{ready,delayed,pending}')", [mail.queue]);
-			const worker = new Worker(url, { queues: { [mail.queue]: 1 }, log: () => {} });
+			const worker = new Worker(url, { queues: { [mail.queue]: 1 }, logger: quiet });
 			worker.handle(book, { tx: driver.begin }, async (amount, job, tx) => {
 				await mail.enqueue(tx, { amount, attempt: job.attempt }, { delay: '1 hour' });
 				if (job.attempt === 1) throw new Error('undone');

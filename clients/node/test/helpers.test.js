@@ -8,7 +8,7 @@ const fs = require('fs');
 const os = require('os');
 const path = require('path');
 const { defineJob, Worker, enqueued, runAll, Snooze } = require('..');
-const { url, sql, queue, untilJobs, verify } = require('./support');
+const { url, sql, queue, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
 
@@ -96,7 +96,7 @@ test('the span of a handler is linked to the one that has enqueued its job', asy
 	provider.register({ contextManager: new AsyncLocalStorageContextManager().enable() });
 	t.after(() => api.trace.disable());
 	const job = defineJob('traced', { queue: await queue(t) });
-	const worker = new Worker(url, { queues: { [job.queue]: 1 }, log: () => {} });
+	const worker = new Worker(url, { queues: { [job.queue]: 1 }, logger: quiet });
 	worker.handle(job, (n) => {
 		if (n === 2) throw new Error('no');
 	});

@@ -9,7 +9,7 @@ const os = require('os');
 const path = require('path');
 const jobq = require('..');
 const drivers = require('./drivers');
-const { url, sql, until, untilJobs, freePort, verify } = require('./support');
+const { url, sql, until, untilJobs, freePort, verify, quiet } = require('./support');
 
 const sections = fs
 	.readFileSync(path.join(__dirname, '..', 'README.md'), 'utf8')
@@ -98,7 +98,7 @@ test('the README', async (t) => {
 		prisma: prisma.db,
 		pool,
 		sendMail,
-		worker: new jobq.Worker(url, { queues: { mail: 2, billing: 2 }, log: () => {} }),
+		worker: new jobq.Worker(url, { queues: { mail: 2, billing: 2 }, logger: quiet }),
 	};
 
 	await play(next('Add jobs in your transaction'), scope);

@@ -100,4 +100,12 @@ async function freePort() {
 	return port;
 }
 
-module.exports = { url, sql, queue, until, untilJobs, freePort, verify };
+// A logger that adds its messages to the array.
+function loggerInto(lines) {
+	const write = (fields, message) => lines.push(message);
+	return { info: write, warn: write, error: write };
+}
+
+const quiet = loggerInto([]);
+
+module.exports = { url, sql, queue, until, untilJobs, freePort, verify, loggerInto, quiet };

@@ -7,7 +7,7 @@ const { once } = require('events');
 const { defineJob, enqueued, signal, Worker } = require('..');
 const { rowsOf } = require('../src/database');
 const drivers = require('./drivers');
-const { url, sql, queue, until, untilJobs } = require('./support');
+const { url, sql, queue, until, untilJobs, quiet } = require('./support');
 
 const db = { query: sql };
 const CONFLICT = "DO 'BEGIN RAISE serialization_failure; END'";
@@ -17,7 +17,7 @@ async function start(t, kind, handler, options) {
 	const driver = await drivers[kind === 'pool' ? 'pg' : kind](url);
 	const job = defineJob('book', { queue: await queue(t) });
 	const entry = defineJob('entry', { queue: await queue(t) });
-	const worker = new Worker(url, { queues: { [job.queue]: 2 }, log: () => {} });
+	const worker = new Worker(url, { queues: { [job.queue]: 2 }, logger: quiet });
 	worker.handle(job, { tx: kind === 'pool' ? driver.db : driver.begin }, (_, me, tx) =>
 		handler(me, tx, (value) => entry.enqueue(tx, value)),
 	);

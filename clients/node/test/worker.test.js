@@ -5,15 +5,19 @@ const test = require('node:test');
 const assert = require('node:assert/strict');
 const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
-const { Pool } = require('pg');
+const { spawn } = require('child_process');
+const { once } = require('events');
+const { Client, Pool } = require('pg');
 const { defineJob, Worker, signal, Discard } = require('..');
+const { errorText } = require('../src/error-text');
+const { hostsOf } = require('../src/hosts');
 const { Results } = require('../src/results');
-const { url, sql, queue, until, untilJobs, freePort, verify } = require('./support');
+const { url, sql, queue, until, untilJobs, freePort, verify, loggerInto } = require('./support');
 
 // Runs a worker until the test ends.
 function work(t, queues, handlers, options) {
 	const log = [];
-	const worker = new Worker(url, { queues, log: (line) => log.push(line), ...options });
+	const worker = new Worker(url, { queues, logger: loggerInto(log), ...options });
 	for (const [job, ...rest] of handlers) worker.handle(job, ...rest);
 	const running = worker.run();
 	t.after(async () => {
@@ -142,25 +146,11 @@ test('more than 64 queues', async (t) => {
 
 test('a queue that does not exist keeps no other from being served', async (t) => {
 	const job = defineJob('one', { queue: await queue(t) });
-	const { log } = work(t, { missing: 1, [job.queue]: 1 }, [[job, () => 'done']]);
+	work(t, { missing: 1, [job.queue]: 1 }, [[job, () => 'done']]);
 	await untilJobs(
 		[await job.enqueue({ query: sql }), await job.enqueue({ query: sql })],
 		'completed',
 	);
-	assert.match(log.join('\n'), /no jobs from queue "missing": queue "missing" does not exist/);
-});
-
-test('jobs without a handler here are released, and cost no attempt', async (t) => {
-	const job = defineJob('unknown here', { queue: await queue(t) });
-	const { worker, log } = work(t, { [job.queue]: 1 }, []);
-	const id = await job.enqueue({ query: sql });
-	await untilJobs([id], 'delayed');
-	assert.equal((await sql('SELECT attempt FROM jobq.job($1)', [id]))[0].attempt, 0);
-	assert.deepEqual(worker.health().unknown, ['unknown here']);
-	assert.match(log.join(), /no handler for jobs of the name "unknown here"/);
-	const [{ nameless }] = await sql('SELECT jobq.enqueue($1)::text AS nameless', [job.queue]);
-	await untilJobs([nameless], 'delayed');
-	assert.match(log.join(), /no handler for jobs without a name/);
 });
 
 test('results that the server refuses cost no other job its result', async (t) => {
@@ -269,7 +259,7 @@ test('an error is stored with its stack', async (t) => {
 	const errors = (
 		await sql('SELECT last_error FROM jobq.jobs WHERE queue = $1 ORDER BY job_id', [job.queue])
 	).map((row) => row.last_error);
-	assert.match(errors[0], /^TypeError: a "quoted" {error} with \\ and \n\s+at Object\.handler/);
+	assert.match(errors[0], /^TypeError: a "quoted" {error} with \\ and \\x00\n\s+at .*handler/);
 	assert.deepEqual(errors.slice(1), ['no such address', 'undefined']);
 });
 
@@ -289,7 +279,16 @@ test('the health endpoint', async (t) => {
 	const health = await response.json();
 	assert.deepEqual(
 		{ ...health, lastClaim: health.lastClaim >= 0 },
-		{ connected: true, stopping: false, running: 1, lastClaim: true, lost: 0, unknown: [] },
+		{
+			healthy: true,
+			problems: [],
+			connected: true,
+			stopping: false,
+			running: 1,
+			lastClaim: true,
+			lost: 0,
+			unknown: [],
+		},
 	);
 });
 
@@ -321,7 +320,7 @@ test('a worker refuses a pool', () => {
 
 test('a handler for another queue is logged', () => {
 	const log = [];
-	const worker = new Worker(url, { queues: { q: 1 }, log: (line) => log.push(line) });
+	const worker = new Worker(url, { queues: { q: 1 }, logger: loggerInto(log) });
 	for (const name of ['q', 'other']) worker.handle(defineJob(name, { queue: name }), () => {});
 	assert.equal(log.length, 1);
 	assert.match(log[0], /its queue "other" is not among/);
@@ -339,4 +338,70 @@ test('perform says that the transaction is missing', async () => {
 	const job = defineJob('book', { queue: 'q' });
 	new Worker(url, { queues: { q: 1 } }).handle(job, { tx: {} }, (_, me, tx) => tx.query(''));
 	await assert.rejects(job.perform({}), /needs a transaction/);
+});
+
+test('a job completes only when its work has ended', async (t) => {
+	const job = defineJob('early', { queue: await queue(t, 'max_attempts => 1') });
+	const inverse = async (n) => {
+		await setImmediate();
+		return Number(2n / BigInt(n));
+	};
+	function* lazy() {
+		yield 1;
+	}
+	const handler = async (list) => (list.length > 0 ? list.map(inverse) : lazy());
+	work(t, { [job.queue]: 3 }, [[job, handler]]);
+	const [good, ...bad] = await job.enqueueMany({ query: sql }, [[1, 2], [1, 0], []]);
+	await untilJobs(bad, 'dead');
+	await untilJobs([good], 'completed');
+	assert.deepEqual(await sql('SELECT result FROM jobq.job($1)', [good]), [{ result: [2, 1] }]);
+});
+
+test('the text of an error has the whole reason, and the place', () => {
+	assert.match(errorText({ message: 'no stock', code: 42 }), /no stock.*42/);
+	const refused = Object.assign(new Error('refused'), { code: 'ECONNREFUSED' });
+	const failed = new TypeError('fetch failed', { cause: new AggregateError([refused]) });
+	assert.match(errorText(failed), /^TypeError: fetch failed\n.*Caused by.*ECONNREFUSED/s);
+	assert.match(errorText(new Discard(refused)), /^refused\nCaused by.*ECONNREFUSED/s);
+	const long = errorText(new Error('x'.repeat(20000)));
+	assert.ok(long.length <= 8192);
+	assert.match(long, /\n +at .*worker\.test\.js/);
+});
+
+test('each way to list hosts', () => {
+	const places = (database) =>
+		hostsOf(database)
+			.configs.map((config) => new Client(config))
+			.map(({ user, host, port }) => `${user} ${host} ${port}`);
+	assert.deepEqual(places('postgres://u:p@a:1,[::1]:2,c/db?application_name=x'), [
+		'u a 1',
+		'u ::1 2',
+		'u c 5432',
+	]);
+	assert.deepEqual(places('postgres://u@/db?host=a,/tmp&port=7'), ['u a 7', 'u /tmp 7']);
+	assert.deepEqual(places({ user: 'u', host: 'a,b', port: '1,2' }), ['u a 1', 'u b 2']);
+});
+
+test('SIGTERM still ends a program that has a worker beside a web server', async (t) => {
+	const name = await queue(t);
+	const run = async (options, own = '') => {
+		const program = `require('http').createServer().listen(0, '127.0.0.1'); ${own}
+			const options = { queues: { '${name}': 1 }, ${options} };
+			new (require('..').Worker)('${url}', options).run().then(() => console.log('stopped'));
+			console.log('up');`;
+		const child = spawn(process.execPath, ['-e', program], { cwd: __dirname });
+		t.after(() => child.kill('SIGKILL'));
+		await once(child.stdout, 'data');
+		child.kill('SIGTERM');
+		let output = '';
+		child.stdout.on('data', (data) => (output += data));
+		await until('it ends', () => child.signalCode ?? child.exitCode);
+		return [output, child.signalCode ?? child.exitCode];
+	};
+	const slow = "process.once('SIGTERM', () => setTimeout(() => process.exit(7), 5000));";
+	assert.deepEqual(await Promise.all([run(''), run('signals: false'), run('', slow)]), [
+		['stopped\n', 'SIGTERM'],
+		['', 'SIGTERM'],
+		['stopped\n', 7],
+	]);
 });

@@ -82,6 +82,10 @@ def named(value: Any) -> Any:
     return json.loads(json.dumps(value).replace("{worker}", NAME))
 
 
+def odd(text: str) -> str:
+    return text.replace("{nul}", "\0").replace("{long}", "é" * 20000)
+
+
 async def sleep(seconds: float, job: jobq.Job) -> None:
     end = time.monotonic() + seconds
     try:
@@ -125,13 +129,15 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "return":
         return named(value)
     elif kind == "fail":
-        raise RuntimeError(value)
+        raise RuntimeError(odd(value))
+    elif kind == "cause":
+        raise RuntimeError("no invoice " + "x" * 20000) from ValueError(odd(value))
     elif kind == "fail_until" and job.attempt < value:
         raise RuntimeError("too early")
     elif kind == "retry_in":
         raise jobq.RetryIn(value)
     elif kind == "discard":
-        raise jobq.Discard(value)
+        raise jobq.Discard(odd(value))
     elif kind == "snooze":
         raise jobq.Snooze(value)
     elif kind == "progress":
@@ -217,9 +223,14 @@ def job_named(name: str | None) -> Any:
 
 def new_worker(command: dict[str, Any]) -> jobq.Worker:
     options = command.get("options") or {}
-    if "stop_after" in options:
-        options["stop_after"] /= 1000
-    worker = jobq.Worker(URL, jobs=JOBS.values(), queues=command["queues"], name=NAME, **options)
+    for option in {"stop_after", "stuck_after"} & options.keys():
+        options[option] /= 1000
+    jobs = list(JOBS.values())
+    if "also" in options:
+        jobs.append(jobq.job(queue="unused", name=options.pop("also"))(do.function))
+    urls = options.pop("urls", None)
+    url = (lambda: urls.pop(0) if len(urls) > 1 else urls[0]) if urls else URL
+    worker = jobq.Worker(url, jobs=jobs, queues=command["queues"], name=NAME, **options)
     workers.append(worker)
     return worker
 
@@ -282,13 +293,20 @@ def listen(starts: queue.Queue[jobq.Worker]) -> None:
 
 
 def main() -> None:
-    logging.basicConfig(level=logging.INFO, format=f"{NAME} %(relativeCreated)d %(message)s")
+    fields = ("job_id", "job_name", "queue", "attempt")
+    line = " ".join(["%(relativeCreated)d %(message)s", *(f"{f}=%({f})s" for f in fields)])
+    handler = logging.StreamHandler()
+    handler.setFormatter(logging.Formatter(line, defaults=dict.fromkeys(fields)))
+    logging.basicConfig(level=logging.INFO, handlers=[handler])
     tell(event="up", drivers=list(TRANSACTIONS))
     # The runner may send SIGTERM before the worker has its own handler.
     signal.signal(signal.SIGTERM, lambda *_: [worker.stop() for worker in workers])
     starts: queue.Queue[jobq.Worker] = queue.Queue()
     threading.Thread(target=listen, args=(starts,), daemon=True).start()
-    starts.get().run()
+    try:
+        starts.get().run()
+    except jobq.Stuck:
+        os._exit(1)
     for command in stops:
         tell(id=command, result=None)
     tell(event="exit")

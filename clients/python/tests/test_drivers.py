@@ -291,3 +291,18 @@ def test_a_deadlock_is_tried_again_at_once(db, queue, jobs):
         until(jobs.ended)
     assert tries == [1, 1, 1]
     assert jobs.column("attempt") == [1]
+
+
+def test_async_jobs_get_over_a_broken_connection_of_django(db, queue, jobs):
+    set_up_django(URL)
+    from asgiref.sync import sync_to_async
+    from django.db import connection
+
+    @jobq.job(queue=queue)
+    async def ask(sql):
+        await sync_to_async(lambda: connection.cursor().execute(sql))()
+
+    kill = "SELECT pg_terminate_backend(pg_backend_pid())"
+    ask.enqueue_many(db, [kill] + ["SELECT 1"] * 10, max_attempts=1)
+    with working(ask, queues={queue: 3}):
+        assert jobs.states() == ["dead"] + ["completed"] * 10

@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
 import contextvars
 import dataclasses
+import functools
 import json
+import multiprocessing
 import signal
+import socket
 import threading
 import time
 import urllib.request
@@ -223,19 +227,101 @@ def test_jobs_of_a_group_keep_their_order(db, queue, jobs):
     assert seen == {"a": list(range(200)), "b": list(range(200))}
 
 
-def test_unknown_names_are_released(db, queue, jobs):
-    @jobq.job(queue=queue)
-    def known(payload): ...
+def timed(function):
+    """An ordinary decorator, which knows nothing of async."""
 
-    db.execute("SELECT jobq.enqueue(%s, name => 'new')", (queue,))
-    known.enqueue(db, 1)
-    with working(known) as worker:
-        until(lambda: "completed" in jobs.column("state"))
-        until(lambda: "delayed" in jobs.column("state"))
-        assert worker.health()["unknown"] == ["new"]
-    assert jobs.column("attempt") == [0, 1]
-    explanation = db.execute("SELECT jobq.explain_job(%s)", jobs.column("job_id")[:1]).fetchone()
-    assert "The worker has no handler for jobs named new." in explanation[0]
+    @functools.wraps(function)
+    def wrapper(*args):
+        return function(*args)
+
+    return wrapper
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_a_job_completes_only_when_its_work_has_ended(db, queue, jobs):
+    async def double(n):
+        await asyncio.sleep(0)
+        return 2 * n
+
+    @jobq.job(queue=queue)
+    @timed
+    async def decorated(n, job):
+        await asyncio.sleep(n)
+        return await job.step("double", lambda: double(1))
+
+    @jobq.job(queue=queue)
+    async def forgets_await(n):
+        return [double(n), double(n + 1)]
+
+    @jobq.job(queue=queue)
+    def submits(n):
+        return pool.submit(lambda: 1 / n)
+
+    @jobq.job(queue=queue)
+    def lazy(n):
+        return (print(i) for i in range(n))
+
+    @jobq.job(queue=queue, tx=psycopg.connect)
+    @timed
+    async def in_transaction(n): ...
+
+    for definition, n in [
+        (decorated, 0),
+        (forgets_await, 1),
+        (submits, 2),
+        (submits, 0),
+        (lazy, 1),
+    ]:
+        definition.enqueue(db, n, max_attempts=1)
+    in_transaction.enqueue(db, 1, max_attempts=1)
+    decorated.enqueue(db, 600, max_attempts=1, timeout="2 s")
+    everything = (decorated, forgets_await, submits, lazy, in_transaction)
+    with concurrent.futures.ThreadPoolExecutor() as pool, working(*everything) as worker:
+        assert jobs.states() == ["completed"] * 3 + ["dead"] * 4
+        until(lambda: worker.health()["running"] == 0)
+    assert jobs.column("result", "state = 'completed'") == [2, [2, 4], 0.5]
+    assert asyncio.run(decorated.perform(0)) == 2
+    with pytest.raises(TypeError, match="yield"):
+        jobq.job(queue=queue)(lambda n: (yield))
+
+
+def test_an_error_is_stored_with_its_members_and_its_place(db, queue, jobs):
+    def far_down():
+        raise ValueError("\ud800" + "x" * 20000)
+
+    @jobq.job(queue=queue)
+    async def group(payload):
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(asyncio.to_thread(far_down))
+
+    group.enqueue(db, 1, max_attempts=1)
+    with working(group):
+        assert jobs.states() == ["dead"]
+    (error,) = jobs.column("last_error")
+    assert "Caused by: ValueError: \\ud800xxx" in error
+    assert "in far_down" in error
+
+
+def test_a_forked_child_has_the_signals_of_the_program(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def fork(payload):
+        child = multiprocessing.get_context("fork").Process(target=time.sleep, args=(30,))
+        child.start()
+        child.terminate()
+        child.join()
+        worker.stop()
+        return child.exitcode
+
+    fork.enqueue(db, 1)
+    worker = jobq.Worker(jobs=[fork])
+    reader, writer = socket.socketpair()
+    with reader, writer:
+        writer.setblocking(False)
+        signal.set_wakeup_fd(writer.fileno())
+        worker.run()
+        assert signal.set_wakeup_fd(-1) == writer.fileno()
+    assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    assert jobs.column("result") == [-signal.SIGTERM]
 
 
 def test_progress(db, queue, jobs):

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -75,6 +76,12 @@ func must(err error) {
 
 // What the handlers do
 
+// wrapper is an error whose text leaves out its cause.
+type wrapper struct{ cause error }
+
+func (wrapper) Error() string   { return "no invoice " + strings.Repeat("x", 20000) }
+func (w wrapper) Unwrap() error { return w.cause }
+
 func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.RawMessage, result *any) error {
 	var text string
 	var number int
@@ -82,6 +89,7 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 	switch value[0] {
 	case '"':
 		must(json.Unmarshal(value, &text))
+		text = strings.NewReplacer("{nul}", "\x00", "{long}", strings.Repeat("é", 20000)).Replace(text)
 	case '[':
 		must(json.Unmarshal(value, &list))
 	default:
@@ -113,6 +121,8 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		*result = "a\x00b"
 	case "fail":
 		return errors.New(text)
+	case "cause":
+		return wrapper{errors.New(text)}
 	case "fail_until":
 		if job.Attempt < number {
 			return errors.New("too early")
@@ -332,8 +342,7 @@ func execute(c command) (result any, err error) {
 	case "start":
 		return nil, startWorker(c)
 	case "health":
-		health, _ := worker.Health()
-		return health, nil
+		return worker.Health(), nil
 	case "stop":
 		worker.Stop()
 		<-ended
@@ -361,10 +370,25 @@ func startWorker(c command) error {
 	if ms, ok := c.Options["stop_after"].(float64); ok {
 		list = append(list, jobq.StopAfter(time.Duration(ms)*time.Millisecond))
 	}
+	if ms, ok := c.Options["stuck_after"].(float64); ok {
+		list = append(list, jobq.StuckAfter(time.Duration(ms)*time.Millisecond))
+	}
+	if urls, ok := c.Options["urls"].([]any); ok {
+		var calls atomic.Int32
+		list = append(list, jobq.URLFrom(func(context.Context) (string, error) {
+			if n := int(calls.Add(1)); n < len(urls) {
+				return urls[n-1].(string), nil
+			}
+			return urls[len(urls)-1].(string), nil
+		}))
+	}
 	worker = jobq.NewWorker(url, c.Queues, list...)
 	plain := func(ctx context.Context, p payload, job *jobq.Job) (any, error) { return play(ctx, p, job, nil) }
 	jobq.Handle(worker, jobq.Define[payload]("do", ""), plain)
 	jobq.Handle(worker, jobq.Define[payload]("strict", ""), plain)
+	if name, ok := c.Options["also"].(string); ok {
+		jobq.Handle(worker, jobq.Define[payload](name, ""), plain)
+	}
 	jobq.HandleTx(worker, jobq.Define[payload]("tx", ""), pool, play)
 	if port, ok := c.Options["health"].(float64); ok {
 		go func() { must(http.ListenAndServe(fmt.Sprintf("127.0.0.1:%d", int(port)), worker)) }()

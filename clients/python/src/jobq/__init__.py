@@ -16,7 +16,7 @@ from ._job import Job
 from ._middleware import NewJob, around_enqueue, around_job, remove_middleware
 from ._producer import close_batch, signal
 from ._worker import Worker
-from .errors import Discard, Refused, RetryIn, ServerError, Snooze
+from .errors import Discard, Refused, RetryIn, ServerError, Snooze, Stuck
 
 __all__ = [
     "Definition",
@@ -28,6 +28,7 @@ __all__ = [
     "RetryIn",
     "ServerError",
     "Snooze",
+    "Stuck",
     "Worker",
     "around_enqueue",
     "around_job",

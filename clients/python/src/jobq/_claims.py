@@ -14,15 +14,15 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from . import _rows, _text
-from ._connection import Connection, Lost
+from ._connection import Connection, Url
 from ._definition import Definition
 from ._limits import Limits
 from ._lookout import Lookout
 from ._outcome import Release
 from ._results import Results
 from ._run import Rows, Run
-from ._slots import STUCK, Queue, Slots, Spare
-from .errors import ServerError
+from ._slots import MAX_WAIT, Queue, Slots, Spare
+from .errors import ServerError, Stuck
 
 log = logging.getLogger("jobq")
 
@@ -32,6 +32,8 @@ MAX_JOBS = 1000
 MAX_UNSENT = 10_000  # results
 MAX_BYTES = 4_000_000
 PREFETCH_TIME = 0.02  # seconds: the worker prefetches the jobs that start within this time
+MAX_UNKNOWN = 100  # names of jobs without a handler that are logged
+RETRY_QUEUE = 1.0  # seconds until a queue that the server has refused is tried again
 AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
 
 _EXTEND = (
@@ -57,20 +59,23 @@ class Unusable(Exception):
 class Claims(threading.Thread):
     def __init__(
         self,
-        url: str,
+        url: Url,
         worker: str,
         definitions: Mapping[str, Definition[Any]],
         slots: Slots,
         results: Results,
         wait: bool,
+        stuck_after: float,
         limits: Limits,
         finish: Callable[[Exception | None], None],
     ) -> None:
         super().__init__(name="jobq claims", daemon=True)
         self.connection = Connection(url, "claims")
         self.last_claim: float | None = None
-        self.unknown = _Unknown()
-        self.refused: dict[str, float] = {}  # queues that cannot be used, until the next try
+        self.unknown: set[str] = set()  # names of jobs for which this worker has no handler
+        self.checked = False  # the server has answered that it has jobq
+        self._stuck_after = stuck_after
+        self._next_watch = 0.0  # when to look for handlers that are stuck
         self._worker = worker
         self._definitions = definitions
         self._all_async = all(definition.is_async for definition in definitions.values())
@@ -108,27 +113,19 @@ class Claims(threading.Thread):
     # The thread
 
     def run(self) -> None:
-        delay = 0.1
-        checked = False
         while not self._ending:
             try:
-                if not checked:
+                if not self.checked:
                     self._check_extension()
-                    checked = True
+                    self.checked = True
+                self._watch(time.monotonic())
                 self._turn()
-                delay = 0.1
             except Unusable as error:
                 self._finish(error)
                 return
             except Exception as error:
-                if self._slots.stopping and getattr(error, "sqlstate", "") == "57014":
-                    continue
-                known = isinstance(error, Lost | ServerError)
-                log.warning(
-                    "claims: %s; the next try is in %.1f s", error, delay, exc_info=not known
-                )
-                self._rest(delay)
-                delay = min(delay * 2, 5)
+                if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
+                    self._rest(self.connection.failed(error))
         self.connection.close()
 
     def _check_extension(self) -> None:
@@ -136,6 +133,15 @@ class Claims(threading.Thread):
         if not rows:
             raise Unusable("this database has no jobq: run CREATE EXTENSION jobq in it")
         self._at_router = rows[0][0] == "jobq_router"
+
+    def _watch(self, now: float) -> None:
+        """Ends the worker if a queue has no slot left that works."""
+        if now < self._next_watch:
+            return
+        self._next_watch = now + 0.5
+        queue = self._slots.find_stuck(now, self._stuck_after)
+        if queue is not None and not self._slots.stopping:
+            self._finish(Stuck(f'all slots of queue "{queue.name}" are stuck'))
 
     def _rest(self, seconds: float) -> None:
         """After an error: the leases may run out before the server answers again."""
@@ -175,7 +181,7 @@ class Claims(threading.Thread):
             return
         queues = self._queues_with_capacity(now)
         if not queues:
-            limit = STUCK if any(q.waiting for q in self._slots.queues.values()) else 1
+            limit = MAX_WAIT if any(q.waiting for q in self._slots.queues.values()) else 1
             self._slots.wants_jobs.wait(max(0.0, min(self._next_heartbeat - now, limit)))
             return
         self.claiming = True
@@ -185,7 +191,7 @@ class Claims(threading.Thread):
             idle = not self._slots.claimed and now - self._last_job > 10
             if self._limits.until_empty and not self._slots.claimed:
                 self._claim_or_end(queues, now)
-            elif idle and self._may_wait and not self._at_router:
+            elif idle and self._may_wait and not self._at_router and not self._in_trouble(queues):
                 self._wait_long(queues)
             else:
                 self._claim(queues, self._wait_timeout(queues, now), now)
@@ -204,17 +210,17 @@ class Claims(threading.Thread):
             slots.prefetch = int(min(limit, ended * PREFETCH_TIME / (now - self._measured)))
             self._ended[slots] = slots.ended
             if slots.waiting:
-                self._slots.release_stuck(slots, now)
+                self._slots.release_overdue(slots, now)
         self._measured = now
 
     def _queues_with_capacity(self, now: float) -> list[Queue]:
         if self._slots.stopping:
             return []
-        queues = [q for q in self._slots.queues.values() if q.has_capacity()]
-        if self.refused:
-            self.refused = {name: due for name, due in self.refused.items() if due > now}
-            queues = [q for q in queues if q.name not in self.refused]
-        return queues
+        return [q for q in self._slots.queues.values() if q.has_capacity() and q.retry_at <= now]
+
+    def _in_trouble(self, queues: list[Queue]) -> bool:
+        """Then a claim does not wait, so that its answer soon shows whether the trouble is over."""
+        return self.connection.problem is not None or any(q.problem for q in queues)
 
     def _next_window(self, queues: list[Queue]) -> list[Queue]:
         """At most 64 queues, in random order, so that each gets its share of the worker."""
@@ -226,7 +232,7 @@ class Claims(threading.Thread):
 
     def _wait_timeout(self, queues: list[Queue], now: float) -> float:
         """How long a claim may wait for a job, in seconds."""
-        if not self._may_wait:
+        if not self._may_wait or self._in_trouble(queues):
             return 0
         if len(queues) > WINDOW:  # the other queues are not seen meanwhile
             return 0.1 if self._empty_windows * WINDOW >= len(queues) else 0
@@ -235,7 +241,7 @@ class Claims(threading.Thread):
             if not q.has_capacity():  # it is not in this claim, but soon has a free slot
                 wait_timeout = min(wait_timeout, max(0.01, q.run_time / q.limit))
             elif q.waiting:
-                wait_timeout = min(wait_timeout, STUCK)
+                wait_timeout = min(wait_timeout, MAX_WAIT)
         return max(0, wait_timeout)
 
     def _claim_or_end(self, queues: list[Queue], now: float) -> None:
@@ -246,8 +252,8 @@ class Claims(threading.Thread):
             if self._answer[1]:
                 return
         names = _text.array(self._slots.queues)
-        if self.refused:
-            self._finish(Unusable(f"the queue {min(self.refused)} cannot be used: see the log"))
+        if refused := [q.problem for q in self._slots.queues.values() if q.problem]:
+            self._finish(Unusable(refused[0]))
         elif self.connection.query(_HELD_BACK, names, timeout=5):
             time.sleep(0.1)
         elif len(queues) == len(self._slots.queues):
@@ -278,6 +284,8 @@ class Claims(threading.Thread):
             return
         rows, count = self._answer
         self.last_claim = now = time.monotonic()
+        for q in window:
+            q.problem = None
         if not count:
             self._empty_windows += 1
             if not self._may_wait:
@@ -313,7 +321,8 @@ class Claims(threading.Thread):
     def _wait_long(self, queues: list[Queue]) -> None:
         """Waits without a snapshot, so that VACUUM can do its work."""
         window = self._next_window(queues)
-        seconds = 0.1 if len(queues) > WINDOW else 5 if self.refused else 30
+        refused = len(queues) < len(self._slots.queues)
+        seconds = 0.1 if len(queues) > WINDOW else RETRY_QUEUE if refused else 30
         try:
             rows = self.connection.query(
                 "CALL jobq.wait_any($1::text::text[], $2::text::interval)",
@@ -342,8 +351,10 @@ class Claims(threading.Thread):
                     continue
                 except ServerError as own:
                     error = own
-            log.error("queue %s cannot be used: %s", q.name, error)
-            self.refused[q.name] = now + 5
+            problem = f'no jobs from queue "{q.name}": {error}'
+            if problem != q.problem:
+                log.error("%s", problem, extra={"queue": q.name})
+            q.problem, q.retry_at = problem, now + RETRY_QUEUE
 
     # What was claimed
 
@@ -369,7 +380,7 @@ class Claims(threading.Thread):
                 run.add(headers, steps)
             definition = self._definitions.get(name or "") or self._definitions.get("*")
             if definition is None:
-                run.outcome = self.unknown.release(name, now)
+                run.outcome = self._release_unknown(run)
             else:
                 run.definition = definition
                 self._limits.taken += 1
@@ -386,6 +397,15 @@ class Claims(threading.Thread):
         self._next_heartbeat = min(self._next_heartbeat, now + shortest / 3)
         self._first_end = min(self._first_end, now + shortest)
         return heads
+
+    def _release_unknown(self, run: Run) -> Release:
+        """The outcome of a job without a handler. A newer version of the worker may have one."""
+        name = run.name or ""
+        reason = f'no handler for jobs named "{name}"'  # problems() looks for these words
+        if name not in self.unknown and len(self.unknown) < MAX_UNKNOWN:
+            self.unknown.add(name)
+            run.log(logging.WARNING, "is left to other workers: %s", reason)
+        return Release(reason=reason, unknown=True)
 
     # Leases
 
@@ -411,18 +431,3 @@ class Claims(threading.Thread):
             elif status == "drain" and not run.started:
                 # The server takes the group back when the job that runs has ended.
                 self._slots.abort(run, "stop")
-
-
-class _Unknown:
-    """Names of jobs for which this worker has no handler. A newer version of it may have one."""
-
-    def __init__(self) -> None:
-        self.delays: dict[str | None, tuple[float, float]] = {}
-
-    def release(self, name: str | None, now: float) -> Release:
-        delay, since = self.delays.get(name, (0.0, now))
-        if delay == 0 or now - since > delay:
-            delay = min(300.0, max(5.0, delay * 2))
-            self.delays[name] = (delay, now)
-            log.error("this worker has no job named %s; it releases such jobs", name)
-        return Release(f"{delay} s", f"The worker has no handler for jobs named {name}.")

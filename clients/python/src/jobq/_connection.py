@@ -8,12 +8,15 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import os
+import random
 import select
 import time
 from collections.abc import Callable
-from typing import TypeVar
+from typing import Any, TypeVar
 
 import psycopg
+from psycopg.conninfo import conninfo_to_dict
 from psycopg.pq import ConnStatus, DiagnosticField, ExecStatus
 from psycopg.pq.abc import PGresult
 
@@ -24,24 +27,58 @@ from .errors import ServerError
 T = TypeVar("T")
 log = logging.getLogger("jobq")
 
+Url = str | Callable[[], str]
+
 _BROKEN = int(ConnStatus.BAD)
 _REFUSED = int(ExecStatus.FATAL_ERROR)
+_TEXTS = (
+    DiagnosticField.MESSAGE_PRIMARY,
+    DiagnosticField.MESSAGE_DETAIL,
+    DiagnosticField.MESSAGE_HINT,
+)
+
+# These errors are about the session or its server, not about the statement: it is read-only, has
+# another isolation level, or has no jobq that works. A new connection may reach a better one.
+_SESSION_FAULTS = ("08", "0A000", "25006", "3F000", "42883", "55000", "57P")
+
+# The URL and the PG variables can choose otherwise. After a failover that moves the address, the
+# next keepalive tells that the connection is dead.
+_DEFAULTS = {
+    "connect_timeout": "5",
+    "target_session_attrs": "read-write",
+    "keepalives_idle": "1",
+    "keepalives_interval": "1",
+    "keepalives_count": "10",
+}
+_VARIABLES = {
+    "connect_timeout": "PGCONNECT_TIMEOUT",
+    "target_session_attrs": "PGTARGETSESSIONATTRS",
+}
+
+FIRST_PAUSE = 0.05  # seconds
+LONGEST_PAUSE = 0.5
 
 
 class Lost(Exception):
-    """The connection has broken, or an answer did not come in time."""
+    """The connection has broken or is of no use, or an answer did not come in time."""
+
+
+def conninfo(url: Url) -> str:
+    """The connection string for libpq. If `url` is a function, this calls it."""
+    return _text.libpq_url(url() if callable(url) else url)
 
 
 class Connection:
-    def __init__(self, url: str, role: str) -> None:
-        self._url = _text.libpq_url(url)
+    def __init__(self, url: Url, role: str) -> None:
+        self._url = url
         self._role = role
         self._connection: psycopg.Connection | None = None
         self._socket = -1
         self._end = 0.0  # when the answer to the running statement is overdue
         self._rows: Rows = []  # what has come of that answer
         self._refused: ServerError | None = None
-        self.server: str | None = None  # what it said at the first connect
+        self._pause = 0.0
+        self.problem: str | None = None  # why calls fail, until one succeeds
 
     @property
     def connected(self) -> bool:
@@ -49,11 +86,15 @@ class Connection:
 
     def _connect(self) -> psycopg.Connection:
         try:
-            connection = psycopg.connect(
-                self._url, autocommit=True, connect_timeout=5, client_encoding="utf8"
-            )
-        except psycopg.Error as error:
-            raise Lost(str(error).strip()) from None
+            given = conninfo_to_dict(conninfo(self._url))
+            options: dict[str, Any] = {
+                name: os.environ.get(_VARIABLES.get(name, ""), value)
+                for name, value in _DEFAULTS.items()
+            }
+            options |= given | {"client_encoding": "utf8"}
+            connection = psycopg.connect(autocommit=True, **options)
+        except Exception as error:  # also of the function that returns the URL
+            raise Lost(str(error).strip() or repr(error)) from None
         self._connection = connection
         self._socket = connection.fileno()
         return connection
@@ -126,16 +167,21 @@ class Connection:
         if pg.status == _BROKEN:
             raise self._lost(self._refused or "the connection has broken")
         if self._refused is not None:
+            if self._refused.sqlstate.startswith(_SESSION_FAULTS):
+                raise self._lost(self._refused)
             raise self._refused
+        if self.problem is not None:
+            log.info("the connection for %s works again", self._role)
+            self.problem, self._pause = None, 0
         rows, self._rows = self._rows, []
         return rows
 
     def _note(self, result: PGresult) -> None:
         if result.status == _REFUSED:
             state = result.error_field(DiagnosticField.SQLSTATE) or b"08006"
-            message = result.error_field(DiagnosticField.MESSAGE_PRIMARY)
-            text = (message or result.error_message).decode(errors="replace").strip()
-            self._refused = ServerError(state.decode(), text)
+            message, *more = [result.error_field(field) for field in _TEXTS]
+            text = b"\n".join(filter(None, [message or result.error_message, *more]))
+            self._refused = ServerError(state.decode(), text.decode(errors="replace").strip())
         for row in range(result.ntuples):
             cells = [result.get_value(row, column) for column in range(result.nfields)]
             self._rows.append(tuple([None if cell is None else cell.decode() for cell in cells]))
@@ -149,19 +195,26 @@ class Connection:
         self.close()
         return Lost(str(why).strip())
 
+    def failed(self, error: Exception) -> float:
+        """Notes why a call has failed, and logs a new reason. Returns the pause in seconds."""
+        problem = f"the connection for {self._role} does not work: {error}"
+        if problem != self.problem:
+            log.warning("%s", problem, exc_info=not isinstance(error, Lost | ServerError))
+        self.problem = problem
+        self._pause = min(max(self._pause * 2, FIRST_PAUSE), LONGEST_PAUSE)
+        return self._pause * random.uniform(0.5, 1)
+
     def insist(self, call: Callable[[], T], pause: Callable[[float], bool]) -> T:
         """Repeats a call until the server has answered it, connecting again as often as needed.
 
         `pause` waits for some seconds, and returns False when the caller gives up.
         """
-        delay = 0.1
         while True:
             try:
                 return call()
             except (Lost, ServerError) as error:
                 if isinstance(error, ServerError) and not error.transient:
+                    self.problem = None  # the server has answered
                     raise
-                log.warning("%s: %s; the next try is in %.1f s", self._role, error, delay)
-                if not pause(delay):
+                if not pause(self.failed(error)):
                     raise
-            delay = min(delay * 2, 5)

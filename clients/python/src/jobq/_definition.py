@@ -78,6 +78,8 @@ class Definition(Generic[P]):
         **options: Unpack[DefaultOptions],
     ) -> None:
         check_names("job", DefaultOptions, options)
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError("a job must not contain yield: a call of it would not run its code")
         self.function = function
         self.queue = queue
         self.name: str = name or function.__name__
@@ -230,8 +232,9 @@ class Definition(Generic[P]):
         run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
         run.definition = self
         run.server = WithoutServer(signals or {})
-
-        return self.function(*self.arguments(run, _NoConnection() if db is None else db))
+        value = self.function(*self.arguments(run, _NoConnection() if db is None else db))
+        run.awaits = inspect.isawaitable(value)
+        return value
 
     def arguments(self, run: Run, db: object = None) -> tuple[Any, ...]:
         """What the function is called with."""

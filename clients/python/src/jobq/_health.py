@@ -1,6 +1,7 @@
 """The health endpoint. The event loop of the worker answers, so a loop that stands still does not.
 
-A database that is down is no reason to restart a worker, so that is only part of the text.
+The status is 503 while the worker cannot work. A restart does not bring a database back, so the
+path /live always has the status 200.
 """
 
 from __future__ import annotations
@@ -20,11 +21,14 @@ async def serve_health(
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            await reader.readuntil(b"\r\n\r\n")
-            body = json.dumps(health()).encode()
+            request = await reader.readuntil(b"\r\n\r\n")
+            state = health()
+            good = state["healthy"] or request.partition(b" HTTP/")[0].endswith(b"/live")
+            body = json.dumps(state).encode()
             writer.write(
-                b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\nConnection: close\r\n"
-                b"Content-Length: %d\r\n\r\n%s" % (len(body), body)
+                b"HTTP/1.1 %s\r\nContent-Type: application/json\r\nConnection: close\r\n"
+                b"Content-Length: %d\r\n\r\n%s"
+                % (b"200 OK" if good else b"503 Service Unavailable", len(body), body)
             )
             await writer.drain()
         writer.close()

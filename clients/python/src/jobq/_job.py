@@ -93,7 +93,7 @@ class Job:
         """
         self._no_tx("step")
         steps = self._run.steps = self._run.steps or {}
-        if self._run.definition.is_async:
+        if self._run.definition.is_async or self._run.awaits:
             return self._step_async(steps, name, function)
         if name not in steps:
             text = _text.to_json(function())
@@ -129,7 +129,7 @@ class Job:
         )
         limit = None if timeout is None else _text.interval(timeout)
         answer = self._run.server.call(sql, str(self.id), self._run.token, name, limit)
-        if self._run.definition.is_async:
+        if self._run.definition.is_async or self._run.awaits:
             return self._suspend_async(answer)
         return self._signal(self._answer(answer))
 

@@ -3,16 +3,12 @@
 from __future__ import annotations
 
 import logging
-import os
-import traceback
 from typing import NamedTuple
 
 from . import _text
+from ._error_text import error_text, fit, stack
 from ._run import Run
 from .errors import Discard, RetryIn, Snooze
-
-log = logging.getLogger("jobq")
-HERE = os.path.dirname(__file__)
 
 
 class Complete(NamedTuple):
@@ -28,6 +24,7 @@ class Fail(NamedTuple):
 class Release(NamedTuple):
     delay: str = "0"
     reason: str | None = None
+    unknown: bool = False  # the worker has no handler for the job; the delay is chosen later
 
 
 Outcome = Complete | Fail | Release
@@ -42,17 +39,8 @@ def result_text(run: Run, value: object) -> str | None:
     try:
         return _text.to_json(value)
     except (TypeError, ValueError, RecursionError) as error:
-        log.error("%r has completed, but its result cannot be stored: %s", run, error)
+        run.log(logging.ERROR, "is completed without its result: %s", error)
         return None
-
-
-def error_text(error: BaseException) -> str:
-    """The error and where it was raised. The library's own part of the stack is left out."""
-    head = "".join(traceback.format_exception_only(error)).strip()
-    stack_frames = traceback.extract_tb(error.__traceback__)
-    frames = [f for f in stack_frames if os.path.dirname(f.filename) != HERE]
-    stack = "".join(traceback.format_list(frames[-20:]))
-    return f"{head}\n{stack}".strip().replace("\x00", "\\x00").encode(errors="replace").decode()
 
 
 def of_error(run: Run, error: BaseException) -> Outcome | None:
@@ -64,20 +52,17 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     if run.reason == "cancelled":
         return Fail("cancelled")
     if run.reason == "timeout":
-        return Fail("timed out")
+        return Fail(fit(["timed out", stack(error)]))
     if isinstance(error, Snooze):
         return Release(error.delay)
-    known = isinstance(error, RetryIn | Discard)
-    log.warning(
-        "%r failed in attempt %d of %d: %s",
-        run,
+    text = error_text(error)
+    run.log(
+        logging.WARNING,
+        "has failed in attempt %d of %d: %s",
         run.attempt,
         run.max_attempts,
-        error,
-        exc_info=None if known else error,
+        text.partition("\n")[0],
+        exc_info=None if isinstance(error, RetryIn | Discard) else error,
     )
-    if isinstance(error, RetryIn):
-        return Fail(str(error), error.delay)
-    if isinstance(error, Discard):
-        return Fail(str(error), None, False)
-    return Fail(error_text(error))
+    retry_in = error.delay if isinstance(error, RetryIn) else None
+    return Fail(text, retry_in, retry=not isinstance(error, Discard))

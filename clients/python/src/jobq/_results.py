@@ -15,7 +15,8 @@ from collections.abc import Callable, Sequence
 from typing import Literal
 
 from . import _text
-from ._connection import Connection, Lost
+from ._connection import Connection, Lost, Url
+from ._error_text import fit
 from ._outcome import Complete, Fail, Release
 from ._run import Rows, Run
 from .errors import ServerError
@@ -30,6 +31,12 @@ _FAIL = (
     " retry_ins => $4::text::interval[], retries => $5::text::boolean[])"
 )
 _RELEASE = f"{_STATUSES}release_many({_ARRAYS}, $3::text::interval, $4)"
+# Jobs without a handler here come back soon, for a newer worker may be waiting for them. Their
+# delay grows with the age of the youngest, so that those with a misspelt name come to rest.
+_RELEASE_UNKNOWN = f"""{_STATUSES}release_many({_ARRAYS}, $3::text::interval + (1 + random())
+  * least(greatest((SELECT jobq.clock() - created FROM jobq.job($5::text::bigint)) / 100,
+    '0.25 s'), '10 s'), $4)"""
+UNKNOWN_GAP = 0.001  # seconds between the returns of such jobs, or they would keep the worker busy
 # A transaction of the handler may have locked the lease. Then progress is not worth waiting for.
 _PROGRESS = (
     "SELECT set_config('lock_timeout', '100ms', true),"
@@ -57,7 +64,7 @@ Message = Run | Call | Literal["progress", "end"]
 
 
 class Results(threading.Thread):
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: Url) -> None:
         super().__init__(name="jobq results", daemon=True)
         self.connection = Connection(url, "results")
         self.on_end: Callable[[Sequence[Run]], None] = lambda runs: None
@@ -65,6 +72,7 @@ class Results(threading.Thread):
         self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
         self._progress: dict[Run, float] = {}  # when the next value may be sent
         self._hurry = threading.Event()
+        self._unknown_due = 0.0  # when the last job without a handler comes back
         self._running: list[Run] = []  # jobs whose handlers have not stopped at the end
 
     def put(self, run: Run) -> None:
@@ -84,7 +92,7 @@ class Results(threading.Thread):
     def lose(self, run: Run) -> None:
         """Notes that another worker has the job, or can have it."""
         self.lost += 1
-        log.warning("%r has lost its lease, so its end counts for nothing", run)
+        run.log(logging.WARNING, "has lost its lease, so its end does not count")
 
     def unsent(self) -> int:
         return self._inbox.qsize()
@@ -159,7 +167,7 @@ class Results(threading.Thread):
                 self._deliver(runs[: len(runs) // 2], send)
                 self._deliver(runs[len(runs) // 2 :], send)
             else:
-                self._refused(runs[0], str(error))
+                self._refused(runs[0], error)
             return
         except Lost:  # given up at the end of the worker; the lease will tell
             return
@@ -177,24 +185,35 @@ class Results(threading.Thread):
             elif status in ("lost", "out_of_order"):
                 self.lose(run)
             elif status == "dead":
-                log.error("%r has become a dead letter", run)
+                run.log(logging.ERROR, "has become a dead letter")
             elif status == "blocked":
-                log.error("%r has become a dead letter, and group %s waits", run, run.group_key)
+                run.log(
+                    logging.ERROR, "has become a dead letter, and group %s waits", run.group_key
+                )
         if again:
             self._deliver(again, send)
 
-    def _refused(self, run: Run, why: str) -> None:
-        if type(run.outcome) is Complete and run.outcome.result is not None:
-            self._drop_result(run, why)
-            self._deliver([run], self._complete)
-        elif type(run.outcome) is Fail and run.outcome.retry_in is None:
-            log.error("the server refused the end of %r: %s", run, why)
-        else:  # a delay that PostgreSQL cannot read
-            run.outcome = Fail(why)
-            self._deliver([run], self._fail)
+    def _refused(self, run: Run, error: ServerError) -> None:
+        """Sends the outcome again without what the server may have objected to."""
+        outcome = run.outcome
+        bad_data = error.sqlstate.startswith("22")
+        if type(outcome) is Complete and outcome.result is not None:
+            self._drop_result(run, str(error))
+        elif bad_data and type(outcome) is Fail and not outcome.error.isascii():
+            # The encoding of the database may lack a character.
+            text = outcome.error.encode("ascii", "backslashreplace").decode()
+            run.outcome = outcome._replace(error=fit([text]))
+        elif bad_data and type(outcome) is Fail and outcome.retry_in is not None:
+            run.outcome = Fail(fit([str(error), outcome.error]))
+        elif bad_data and type(outcome) is Release:
+            run.outcome = Fail(fit([str(error)]))
+        else:
+            run.log(logging.ERROR, "has ended, but the server refuses to store that: %s", error)
+            return
+        self._tell([run])
 
     def _drop_result(self, run: Run, why: str) -> None:
-        log.error("%r has completed, but its result cannot be stored: %s", run, why)
+        run.log(logging.ERROR, "is completed without its result: %s", why)
         run.outcome = Complete(None)
 
     def _insist(self, call: Callable[[], Rows]) -> Rows:
@@ -225,7 +244,13 @@ class Results(threading.Thread):
     def _release(self, runs: list[Run]) -> Rows:
         outcome = runs[0].outcome
         assert type(outcome) is Release
-        return self._query(_RELEASE, runs, outcome.delay, outcome.reason)
+        if not outcome.unknown:
+            return self._query(_RELEASE, runs, outcome.delay, outcome.reason)
+        now = time.monotonic()
+        self._unknown_due = max(self._unknown_due, now) + len(runs) * UNKNOWN_GAP
+        delay = f"{self._unknown_due - now:.3f} s"
+        youngest = str(max(run.id for run in runs))
+        return self._query(_RELEASE_UNKNOWN, runs, delay, outcome.reason, youngest)
 
     def _release_running(self, runs: list[Run], lock_timeout: str) -> None:
         """Releases jobs whose handlers do not stop, so that the end of the worker is no crash.
@@ -267,4 +292,4 @@ class Results(threading.Thread):
         try:
             self.connection.query(_PROGRESS, str(run.id), run.token, value, timeout=30)
         except (Lost, ServerError) as error:
-            log.info("the progress of %r was not stored: %s", run, error)
+            run.log(logging.INFO, "could not store its progress: %s", error)

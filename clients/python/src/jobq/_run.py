@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import concurrent.futures
+import logging
 import types
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 Reason = Literal["cancelled", "lost", "timeout", "stop"]
 Rows = list[tuple[str | None, ...]]
 
+_log = logging.getLogger("jobq")
 _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
 
@@ -56,7 +58,9 @@ class Run:
     """One attempt of a job. All times are those of the monotonic clock."""
 
     __slots__ = (
+        "aborted",
         "attempt",
+        "awaits",
         "deadline",
         "definition",
         "follows",
@@ -105,6 +109,8 @@ class Run:
         self.headers: Mapping[str, Any] = _NO_HEADERS
         self.group_key: str | None = None
         self.reason: Reason | None = None  # why the job is to stop, or None
+        self.aborted = 0.0  # when the worker has first seen that the handler has not stopped yet
+        self.awaits = False  # the handler is no async def, but has returned something to await
         self.token = token
         self.steps: dict[str, Any] | None = None
         self.lease = 0.0  # its length in seconds
@@ -120,6 +126,16 @@ class Run:
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.name})"
+
+    def log(self, level: int, message: str, *args: object, **options: Any) -> None:
+        """Logs a sentence about this job, which begins with it. The record gets its fields."""
+        fields = {
+            "job_id": self.id,
+            "job_name": self.name,
+            "queue": self.queue,
+            "attempt": self.attempt,
+        }
+        _log.log(level, "%s " + message, repr(self), *args, extra=fields, stacklevel=2, **options)
 
     def add(self, headers: Any, steps: Any) -> None:
         """What only some jobs have."""

@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
+import inspect
 import sys
+import types
 from collections.abc import Iterator
 from typing import Any
 
-from . import _drivers, _middleware, _trace
+from . import _django_orm, _drivers, _middleware, _trace
 from ._outcome import COMMITTED, DONE, Complete, Outcome, of_error, result_text
 from ._run import Run
 from .errors import Discard, sqlstate
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
 TRY_AGAIN = {"40001", "40P01", "55P03"}
+_NOTHING = contextlib.nullcontext()
 
 
 class _AlreadyDone(Exception):
@@ -22,37 +26,99 @@ class _AlreadyDone(Exception):
 
 
 async def in_loop(run: Run) -> Outcome | None:
-    definition = run.definition
     try:
-        with _trace.span(run), _middleware.around_run(run):
-            if definition.tx is not None:
-                return await _in_transaction_async(run)
-            value = await definition.function(*definition.arguments(run))
-        return DONE if value is None else Complete(result_text(run, value))
+        if not _django_orm.in_use():
+            return await _call_async(run)
+        async with _django_orm.own_thread():
+            return await _call_async(run)
     except BaseException as error:
         return of_error(run, error)
 
 
-def in_thread(run: Run) -> Outcome | None:
+async def _call_async(run: Run) -> Outcome:
     definition = run.definition
+    with _trace.span(run), _middleware.around_run(run):
+        if definition.tx is not None:
+            return await _in_transaction_async(run)
+        value = await definition.function(*definition.arguments(run))
+        if value is not None and _is_unfinished(value):
+            value = await _finish(value)
+    return DONE if value is None else Complete(result_text(run, value))
+
+
+def in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
+    """If the handler returns something to await, it runs in `loop`, which has another thread."""
+    definition = run.definition
+    if with_django := _django_orm.in_use():
+        _django_orm.clean()
     try:
         with _trace.span(run), _middleware.around_run(run):
             if definition.tx is not None:
                 return _in_transaction(run)
             value = definition.function(*definition.arguments(run))
+            if value is not None and _is_unfinished(value):
+                value = _finish_in(loop, run, value)
         return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
         return of_error(run, error)
     finally:
-        _close_old_django_connections()
+        if with_django:
+            _django_orm.clean()
 
 
-def _close_old_django_connections() -> None:
-    """As after a request: else a job would get a connection that has broken in the meantime."""
-    django_db: Any = sys.modules.get("django.db")
-    if django_db is not None:
-        with contextlib.suppress(Exception):  # it is imported, but not used
-            django_db.close_old_connections()
+# A job completes only if its work has ended. But an async def under an ordinary decorator returns
+# before its work has begun.
+
+_GENERATORS = (types.GeneratorType, types.AsyncGeneratorType, map)
+_PLAIN = frozenset((dict, str, int, float, bool))
+
+
+def _is_unfinished(value: Any) -> bool:
+    """Whether a handler has returned work instead of a result, or a list of such work."""
+    if type(value) in _PLAIN:
+        return False
+    if type(value) in (list, tuple):
+        return any(_is_work(item) for item in value if type(item) not in _PLAIN)
+    return _is_work(value)
+
+
+def _is_work(value: Any) -> bool:
+    return inspect.isawaitable(value) or isinstance(
+        value, (concurrent.futures.Future, *_GENERATORS)
+    )
+
+
+async def _finish(value: Any) -> Any:
+    """Waits for the work that a handler has returned, and returns its result."""
+    while _is_unfinished(value):
+        if isinstance(value, concurrent.futures.Future):
+            value = await asyncio.wrap_future(value)
+        elif inspect.isawaitable(value):
+            value = await value
+        elif isinstance(value, _GENERATORS):
+            raise TypeError("the handler has returned a generator, whose code has not run")
+        else:
+            value = [await _finish(item) for item in value]
+    return value
+
+
+def _finish_in(loop: asyncio.AbstractEventLoop, run: Run, value: Any) -> Any:
+    """The same from a thread. An abort of the job cancels the work."""
+
+    async def finish() -> tuple[Any, BaseException | None]:
+        run.task, run.awaits = asyncio.current_task(), True
+        try:
+            if run.reason is not None:
+                raise asyncio.CancelledError(run.reason)
+            async with _django_orm.own_thread() if _django_orm.in_use() else _NOTHING:
+                return await _finish(value), None
+        except BaseException as error:  # a SystemExit would end the event loop
+            return None, error
+
+    result, error = asyncio.run_coroutine_threadsafe(finish(), loop).result()
+    if error is not None:
+        raise error
+    return result
 
 
 # A job with tx: the function, the completion and the commit succeed or fail together.
@@ -67,6 +133,11 @@ _COMPLETE = (
 def _completion(run: Run, value: object) -> list[str | None]:
     if run.reason is not None:
         raise asyncio.CancelledError(run.reason)
+    if _is_unfinished(value):
+        raise TypeError(
+            f"a job with tx has returned a {type(value).__name__} instead of doing its work in the"
+            " transaction. If a decorator wraps an async def, its wrapper must be one, too"
+        )
     return [str(run.id), run.token, result_text(run, value)]
 
 
@@ -147,7 +218,7 @@ async def _in_transaction_async(run: Run) -> Outcome:
                 db = _connection(transaction, entered)
                 async with _block(db, is_async=True):
                     with _kept_open(db):
-                        value = await definition.function(*definition.arguments(run, db))
+                        value = await _finish(definition.function(*definition.arguments(run, db)))
                     done: Any = _drivers.run(db, _COMPLETE, _completion(run, value), _first_time)
                     if done is not None:
                         await done

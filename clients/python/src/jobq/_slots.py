@@ -26,9 +26,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("jobq")
 
-STUCK = (
-    0.2  # seconds: claimed jobs are released if no slot has become free for them within this time
-)
+MAX_WAIT = 0.2  # seconds: claimed jobs are released if no slot has become free within this time
 
 Spare = asyncio.Future[Run | None]  # gives a task its job; None ends it
 
@@ -46,6 +44,8 @@ class Queue:
         self.next_since = 0.0
         self.ended = 0
         self.run_time = 0.0  # of a job, in seconds, on average
+        self.problem: str | None = None  # why the server refuses to give jobs of this queue
+        self.retry_at = 0.0  # when to ask it again
 
     def has_capacity(self) -> bool:
         """Whether to claim jobs: a slot is free, or half of the prefetched jobs have started."""
@@ -66,6 +66,7 @@ class Slots:
         self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
         self.wants_jobs = threading.Event()  # set when a queue may have capacity
         self.stopping = False  # then no job begins
+        self.stuck: list[Run] = []  # handlers that still run long after their abort
         self.loop: asyncio.AbstractEventLoop | None = None
         self._context = contextvars.copy_context()
         self._alarm = float("inf")  # when to look at the deadlines
@@ -168,6 +169,7 @@ class Slots:
             threading.Thread(target=self._run_thread, name="jobq handler", daemon=True).start()
 
     def _run_thread(self) -> None:
+        assert self.loop is not None
         while (run := self._inbox.get()) is not None:
             follower: Run | None = run
             while follower is not None:
@@ -176,7 +178,7 @@ class Slots:
                 if run.reason is None:
                     if run.deadline is not None and run.deadline < self._alarm:
                         self._in_loop(self._set_alarm, run.deadline)
-                    run.outcome = self._context.copy().run(_runner.in_thread, run)
+                    run.outcome = self._context.copy().run(_runner.in_thread, run, self.loop)
                 follower = self._end(run)
                 if follower is not None and follower.definition.is_async:
                     self._in_loop(self._start_tasks, [follower])
@@ -212,6 +214,7 @@ class Slots:
             self.claimed.discard(run)
         else:
             self.results.put(run)
+        run.payload = None  # the outcome may have to wait for the server
         follower, slots = run.successor, run.worker_queue
         continues = type(outcome) is Complete and not run.gone
         if follower and (self.stopping or not continues or follower.outcome is not None):
@@ -269,14 +272,26 @@ class Slots:
         for run in waiting:
             self._drop(run, release=True)
 
-    def release_stuck(self, slots: Queue, now: float) -> None:
+    def release_overdue(self, slots: Queue, now: float) -> None:
         """Slow jobs occupy all slots: what waits behind them is for other workers."""
         with self._lock:
             first = slots.waiting[0] if slots.waiting else None
         if first is not slots.next:
             slots.next, slots.next_since = first, now
-        elif first is not None and now - slots.next_since >= STUCK:
+        elif first is not None and now - slots.next_since >= MAX_WAIT:
             self._release_queue(slots)
+
+    def find_stuck(self, now: float, stuck_after: float) -> Queue | None:
+        """Logs handlers that ignore their abort. Returns a queue whose slots they all have."""
+        aborted = [run for run in self.running() if run.reason not in (None, "stop")]
+        for run in aborted:
+            run.aborted = run.aborted or now
+        stuck = [run for run in aborted if now - run.aborted >= stuck_after]
+        for run in set(stuck).difference(self.stuck):
+            run.log(logging.ERROR, "is stuck: its handler ignores the abort (%s)", run.reason)
+        self.stuck = stuck
+        counts = collections.Counter(run.worker_queue for run in stuck)
+        return next((slots for slots, count in counts.items() if count >= slots.limit), None)
 
     def running(self) -> list[Run]:
         return [run for run in list(self.claimed) if run.started and run.outcome is None]

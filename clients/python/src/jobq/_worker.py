@@ -6,16 +6,16 @@ import asyncio
 import contextlib
 import logging
 import os
-import signal
 import socket
-import threading
 import time
 import types
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
+from . import _signals
 from ._claims import Claims
+from ._connection import Url
 from ._definition import Definition
 from ._health import serve_health
 from ._limits import Limits
@@ -51,6 +51,7 @@ class Worker:
     """Runs the jobs of some queues until it is stopped.
 
     `url` is a connection URL or string of PostgreSQL; empty: the PG variables of the environment.
+    It can be a function that returns one, which is called before each attempt to connect.
     `jobs` are the modules with the jobs, or the jobs themselves. `queues` says how many jobs of
     each queue run at a time; the default is ten of each queue that the jobs name. A name that
     ends with * stands for all queues that begin like it, also for those that are created later.
@@ -58,17 +59,21 @@ class Worker:
     The worker ends by itself, once its jobs have ended: with `until_empty` when no job is ready,
     with `max_jobs` when it has taken so many, and with `max_memory` when the process uses more
     bytes than that.
+
+    A handler that still runs `stuck_after` seconds after its abort is stuck. If all slots of a
+    queue are stuck, the worker stops, and `run` raises `jobq.Stuck`.
     """
 
     def __init__(
         self,
-        url: str = "",
+        url: Url = "",
         *,
         jobs: Iterable[types.ModuleType | Definition[Any]],
         queues: Mapping[str, int] | None = None,
         name: str | None = None,
         health: int | None = None,
         stop_after: float = 25,
+        stuck_after: float = 10,
         wait: bool = True,
         until_empty: bool = False,
         max_jobs: int | None = None,
@@ -86,7 +91,15 @@ class Worker:
         self._results.on_end = self._slots.claimed.difference_update
         limits = Limits(until_empty, max_jobs, max_memory)
         self._claims = Claims(
-            url, self.name, found, self._slots, self._results, wait, limits, self._finish
+            url,
+            self.name,
+            found,
+            self._slots,
+            self._results,
+            wait,
+            stuck_after,
+            limits,
+            self._finish,
         )
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stopped = asyncio.Event()
@@ -97,22 +110,9 @@ class Worker:
     def run(self) -> None:
         """Runs until SIGTERM, SIGINT or `stop()`."""
         # Not asyncio.run: it would wait for handlers that ignore the end.
-        loop = asyncio.new_event_loop()
-        previous = {}
-        if threading.current_thread() is threading.main_thread():
-            for number in (signal.SIGTERM, signal.SIGINT):
-                previous[number] = signal.getsignal(number)
-                # The first wakes the event loop if another thread gets the signal. The second works
-                # also while the event loop is blocked.
-                loop.add_signal_handler(number, lambda: None)
-                signal.signal(number, lambda *_: self.stop())
-        try:
+        with contextlib.closing(asyncio.new_event_loop()) as loop, _signals.taken(loop, self.stop):
             loop.run_until_complete(self.serve())
             loop.run_until_complete(loop.shutdown_asyncgens())
-        finally:
-            loop.close()
-            for number, handler in previous.items():
-                signal.signal(number, handler)
 
     def stop(self) -> None:
         """Lets the worker end: from any thread, or from a signal handler.
@@ -137,7 +137,7 @@ class Worker:
         health = await serve_health(self._health_port, self.health)
         self._results.start()
         self._claims.start()
-        log.info("worker %s has started", self.name)
+        log.info("worker %s has started", self.name, extra={"worker": self.name})
         try:
             if not self._stops:
                 await self._stopped.wait()
@@ -146,7 +146,7 @@ class Worker:
         await self._end()
         if health is not None:
             health.close()
-        log.info("worker %s has ended", self.name)
+        log.info("worker %s has ended", self.name, extra={"worker": self.name})
         if self._error is not None:
             raise self._error
 
@@ -157,17 +157,20 @@ class Worker:
             """Whether the server has had its time to answer."""
             return time.monotonic() >= min(limit, self._hurried) + STOP_GRACE
 
+        def only_stuck() -> bool:
+            return set(self._slots.running()) <= set(self._slots.stuck)
+
         self._slots.release_waiting()
         while self._claims.claiming and not overdue():  # its jobs are released, too
             self._claims.interrupt()
             await _until(lambda: not self._claims.claiming, time.monotonic() + 1)
-        await _until(lambda: not self._slots.running() or self._stops > 1, limit)
+        await _until(lambda: only_stuck() or self._stops > 1, limit)
         for run in self._slots.running():
             self._slots.abort(run, "stop")
-        await _until(lambda: not self._slots.running(), time.monotonic() + STOP_GRACE)
+        await _until(only_stuck, time.monotonic() + STOP_GRACE)
         running = [run for run in self._slots.running() if not run.gone]
         for run in running:
-            log.error("%r does not stop; it runs again in %.0f s", run, run.lease)
+            run.log(logging.ERROR, "does not stop; it runs again in %.0f s", run.lease)
         # Results are worth waiting for: without them, the jobs run again.
         self._results.close(running)
         await _until(lambda: not self._results.is_alive(), time.monotonic() + (3 if running else 1))
@@ -177,19 +180,27 @@ class Worker:
         self._slots.end_threads()
 
     def _finish(self, error: Exception | None) -> None:
+        if error is not None:
+            log.error("the worker stops: %s", error, extra={"worker": self.name})
         self._error = error
         self.stop()
 
     def health(self) -> dict[str, Any]:
-        """What the health endpoint says."""
+        """Whether the worker can work, and what keeps it from that: `healthy` and `problems`."""
         claim = self._claims.last_claim
+        causes = [self._error, self._claims.connection.problem, self._results.connection.problem]
+        fatal = [str(cause) for cause in causes if cause]
+        if not fatal and not self._claims.checked:
+            fatal.append("the worker has not connected yet")
+        refused = [problem for q in self._slots.queues.values() if (problem := q.problem)]
         return {
+            "healthy": not fatal and len(refused) < len(self._slots.queues),
+            "problems": fatal + refused + [f"{run!r} is stuck" for run in self._slots.stuck],
             "worker": self.name,
             "connected": self._claims.connection.connected,
             "stopping": self._stops > 0,
             "running": sum(q.running for q in self._slots.queues.values()),
             "last_claim_seconds": None if claim is None else round(time.monotonic() - claim, 3),
             "lost": self._results.lost,
-            "unknown": sorted(map(str, list(self._claims.unknown.delays))),
-            "refused_queues": sorted(self._claims.refused),
+            "unknown": sorted(self._claims.unknown.copy()),
         }

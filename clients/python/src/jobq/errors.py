@@ -28,6 +28,8 @@ class RetryIn(Exception):
     def __init__(self, delay: Interval | None, error: object = "") -> None:
         self.delay = None if delay is None else interval(delay)
         super().__init__(str(error) or f"again in {delay}")
+        if isinstance(error, BaseException):
+            self.__cause__ = error
 
 
 class Discard(Exception):
@@ -46,8 +48,15 @@ class Refused(ValueError):
         super().__init__(f"{message}; the others are enqueued unless you roll back")
 
 
-# The server or the pooler stops, starts, is a standby now, or is full: another try may succeed.
-TRANSIENT = ("08", "53", "57", "25006", "40001", "40P01", "55P03")
+class Stuck(RuntimeError):
+    """The worker has ended, because handlers that ignore their abort had all slots of a queue.
+
+    They still run. Let the process end, so that it is restarted.
+    """
+
+
+# The server is busy or full: another try may succeed.
+TRANSIENT = ("53", "57", "40001", "40P01", "55P03")
 
 
 class ServerError(Exception):

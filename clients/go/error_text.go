@@ -1,0 +1,63 @@
+package jobq
+
+import (
+	"fmt"
+	"sort"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+const (
+	maxErrorBytes = 8000 // the server cuts an error after 8,192 bytes
+	maxErrors     = 100  // of a chain, which may be a circle
+)
+
+// errorText is what is stored of an error: its text, with the stack if it has one, and what that
+// text leaves out of its causes. The server accepts it, and does not cut it.
+func errorText(err error) (text string) {
+	parts := []string{fmt.Sprintf("%+v", err)}
+	defer func() {
+		_ = recover() // Unwrap can panic, for example on a nil pointer
+		text = fit(parts...)
+	}()
+	add := func(label, more string) {
+		if !strings.Contains(strings.Join(parts, "\n"), more) && len(parts) < 10 {
+			parts = append(parts, label+more)
+		}
+	}
+	for causes, i := []error{err}, 0; i < len(causes) && i < maxErrors; i++ {
+		if causes[i] != nil && i > 0 {
+			add("Caused by: ", fmt.Sprintf("%+v", causes[i]))
+		}
+		switch e := causes[i].(type) {
+		case *pgconn.PgError:
+			add("", e.Detail)
+			add("", e.Hint)
+		case interface{ Unwrap() error }:
+			causes = append(causes, e.Unwrap())
+		case interface{ Unwrap() []error }:
+			causes = append(causes, e.Unwrap()...)
+		}
+	}
+	return text
+}
+
+// fit joins the parts as lines. The longest lose their middle, so that none pushes out another.
+func fit(parts ...string) string {
+	const gap = " [...] "
+	order := make([]int, len(parts))
+	for i, part := range parts {
+		order[i], parts[i] = i, strings.ReplaceAll(strings.ToValidUTF8(part, "?"), "\x00", `\x00`)
+	}
+	sort.Slice(order, func(a, b int) bool { return len(parts[order[a]]) < len(parts[order[b]]) })
+	room := maxErrorBytes
+	for done, i := range order {
+		if share := room / (len(parts) - done); len(parts[i]) > share {
+			half := (share - len(gap)) / 2
+			parts[i] = strings.ToValidUTF8(parts[i][:half]+gap+parts[i][len(parts[i])-half:], "")
+		}
+		room -= len(parts[i])
+	}
+	return strings.Join(parts, "\n")
+}

@@ -1,0 +1,45 @@
+package jobq
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgconn"
+)
+
+// Logger gets what a worker has to say. A *slog.Logger is one. The args are names and values in
+// turn. A message about a job has job_id, job_name, queue and attempt, and err if its handler has
+// failed.
+type Logger interface {
+	Info(message string, args ...any)
+	Warn(message string, args ...any)
+	Error(message string, args ...any)
+}
+
+// Log gives the worker a logger. The default is slog.Default(), or package log before Go 1.21.
+func Log(logger Logger) WorkerOption { return func(w *Worker) { w.log = logger } }
+
+// String names the job as the log does.
+func (j *Job) String() string { return fmt.Sprintf("job %d (%s)", j.ID, j.Name) }
+
+// log logs a sentence about the job, which begins with that job. level is a method of the Logger.
+func (j *Job) log(level func(string, ...any), sentence string, more ...any) {
+	fields := []any{"job_id", j.ID, "job_name", j.Name, "queue", j.Queue, "attempt", j.Attempt}
+	level(j.String()+" "+sentence, append(fields, more...)...)
+}
+
+// reasonOf returns the text of an error with the detail and the hint of the server, which pgx
+// leaves out.
+func reasonOf(err error) string {
+	text := fmt.Sprint(err)
+	var e *pgconn.PgError
+	if errors.As(err, &e) {
+		for _, more := range []string{e.Detail, e.Hint} {
+			if !strings.Contains(text, more) {
+				text += "\n" + more
+			}
+		}
+	}
+	return text
+}
