@@ -267,5 +267,10 @@ BEGIN
 END
 $$;
 
+-- The libraries ask this with each enqueue. The queues are on the other server.
+CREATE OR REPLACE FUNCTION jobq.can_create_queue(name text) RETURNS boolean
+	LANGUAGE sql IMMUTABLE RETURN false;
+
 REVOKE ALL ON ALL ROUTINES IN SCHEMA jobq FROM PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq.can_create_queue TO PUBLIC;
 COMMIT;

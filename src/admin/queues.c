@@ -320,6 +320,20 @@ check_change(const text *name, const QueueSettings *given)
 }
 
 /*
+ * can_create_queue(name): returns true if there is no such queue, and the user may create queues.
+ * Every role may call it, because it tells a role only what it could find out by trying.
+ *
+ * The libraries call it with each enqueue, so the usual case only looks into the cache.
+ */
+PG_FUNCTION_INFO_V1(jobq_can_create_queue);
+Datum
+jobq_can_create_queue(PG_FUNCTION_ARGS)
+{
+	(void) call_check("can_create_queue", CALL_READS);
+	PG_RETURN_BOOL(queue_find(text_arg(fcinfo, 0)) == NULL && privileges_may_create(GetUserId()));
+}
+
+/*
  * create_queue(name, settings, on_conflict): creates a queue. Returns false if the queue exists
  * already. It then keeps its settings, or with on_conflict => 'replace' gets the given ones, and
  * the defaults for all others. Its jobs, its owner and whether it is paused stay.

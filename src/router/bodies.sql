@@ -13,6 +13,9 @@ $body$);
 -- does not answer must not cost it the jobs of another one.
 INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');
 
+-- A shard would commit the new queue by itself, and the question would cost each enqueue a call.
+INSERT INTO body VALUES ('can_create_queue', 'sql', 'SELECT false');
+
 INSERT INTO body VALUES ('queue_reasons', 'plproxy', $body$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
 $body$);

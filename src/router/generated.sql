@@ -3,6 +3,9 @@ CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payloa
 CREATE FUNCTION jobq_router.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, reset text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32) x; $$;
+CREATE FUNCTION jobq_router.can_create_queue(at int, name text) RETURNS boolean
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.can_create_queue($2) x; $$;
 CREATE FUNCTION jobq_router.clock(at int) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.clock() x; $$;
@@ -172,6 +175,12 @@ CREATE FUNCTION @extschema@.assert_lease(job_id bigint, token bigint)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('assert_lease'); END
+$$;
+CREATE FUNCTION @extschema@.can_create_queue(name text)
+	RETURNS boolean
+	LANGUAGE sql
+AS $$
+SELECT false
 $$;
 CREATE FUNCTION @extschema@.cancel(job_id bigint)
 	RETURNS text

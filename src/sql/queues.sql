@@ -53,6 +53,13 @@ Errors: 22023 if a value is out of range, settings do not fit together, or dead 
 loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
 a value that is required is NULL.';
 
+CREATE FUNCTION jobq.can_create_queue(name text)
+	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_create_queue';
+COMMENT ON FUNCTION jobq.can_create_queue IS
+'Returns true if no queue has this name, and the user may create queues. As the condition of an
+enqueue, it lets a program create queues on demand without an error that aborts its transaction.
+Errors: 22004 if name is NULL.';
+
 CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
 	backoff_base interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,

@@ -65,6 +65,7 @@ INSERT INTO expected VALUES
 ('fence', 'resource text, token bigint', 'void', 'f', 'v'),
 ('cancel', 'job_id bigint', 'text', 'f', 'v'),
 ('job', 'job_id bigint', 'TABLE(job_id bigint, queue text, state text, name text, priority int, group_key text, attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text, progress jsonb, last_error text, created timestamptz, started timestamptz, finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int)', 'f', 's'),
+('can_create_queue', 'name text', 'boolean', 'f', 's'),
 ('find_job', 'queue text, unique_key text', 'bigint', 'f', 's'),
 ('explain_job', 'job_id bigint', 'text', 'f', 's'),
 ('list_groups', 'queue text, state text = NULL, after text = NULL, begins text = NULL, max_groups int = 50', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval, next text)', 'f', 's'),
@@ -170,7 +171,7 @@ SELECT is_empty($$SELECT name FROM routine WHERE prosecdef AND NOT coalesce('sea
 	'each of them has its search_path set');
 
 -- privileges
-SELECT is_empty($$SELECT r.name FROM routine r, aclexplode(coalesce(r.proacl, acldefault('f', r.proowner))) a WHERE a.grantee = 0 AND r.name NOT IN ('error_kind', '_queue_privileges')$$,
+SELECT is_empty($$SELECT r.name FROM routine r, aclexplode(coalesce(r.proacl, acldefault('f', r.proowner))) a WHERE a.grantee = 0 AND r.name NOT IN ('can_create_queue', 'error_kind', '_queue_privileges')$$,
 	'PUBLIC executes nothing but what tells it nothing');
 SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(coalesce(c.relacl, acldefault(CASE c.relkind WHEN 'S' THEN 's' ELSE 'r' END::"char", c.relowner))) a
 	WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'v', 'S') AND a.grantee = 0$$, 'PUBLIC reads and writes nothing');
@@ -188,7 +189,7 @@ SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE 
 	'functions with their owner''s privileges do not find tables by name');
 SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE') AND NOT has_schema_privilege('pg_monitor', 'jobq', 'CREATE'),
 	'pg_monitor may look into the schema');
-SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
+SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('can_create_queue'), ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
 	'pg_monitor executes what the views are made of, and reads jobs');
 SELECT ok(has_table_privilege('pg_monitor', 'jobq.' || v, 'SELECT'), 'pg_monitor may read ' || v)
 	FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;

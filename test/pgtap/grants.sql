@@ -145,6 +145,7 @@ INSERT INTO expected VALUES
 	('job', 'ecm', 'cm', $$SELECT g FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job(j) g$$),
 	('explain_job', 'ecm', 'cm', $$SELECT jobq.explain_job(j) FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j$$),
 	('error_kind', 'ecmno', NULL, NULL),
+	('can_create_queue', 'ecmno', NULL, NULL),
 	('_queue_privileges', 'ecmno', 'ecm', $$SELECT nullif(jobq._queue_privileges({id}), '{}')$$),
 	('list_errors', 'cm', 'cm', $$SELECT e FROM jobq.list_errors('{q}') e$$),
 	('redrive_errors', 'm', 'm', $$SELECT jobq.redrive_errors('{q}', '{q} error')$$),
@@ -405,7 +406,7 @@ SELECT jobq.revoke_queue('garden', 'public', '{enqueue,consume,manage}') \g /dev
 SELECT matches(attempt('jobq_grants_n', $$SELECT jobq.enqueue('garden') > 0$$, 'garden'), '^ERROR 42501', 'no longer');
 
 -- what comes with a grant goes with the last one
-SELECT is((SELECT count(*) FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = 'jobq'::regnamespace AND a.grantee = 0 AND p.proname NOT IN ('error_kind', '_queue_privileges')), 0::bigint,
+SELECT is((SELECT count(*) FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = 'jobq'::regnamespace AND a.grantee = 0 AND p.proname NOT IN ('can_create_queue', 'error_kind', '_queue_privileges')), 0::bigint,
 	'PUBLIC executes nothing again');
 SELECT jobq.grant_queue('secret', 'jobq_grants_c', '{consume,manage}') \g /dev/null
 SELECT jobq.revoke_queue('garden', 'jobq_grants_c', '{consume}') \g /dev/null

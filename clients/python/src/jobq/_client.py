@@ -25,7 +25,7 @@ class _OnConnection(Generic[A, T]):
     """Makes of a generator of statements a function that takes a connection first."""
 
     def __init__(self, steps: Callable[A, Steps[T]]) -> None:
-        self._steps = steps
+        self.steps = steps
         self.__doc__ = steps.__doc__
 
     @overload
@@ -35,7 +35,7 @@ class _OnConnection(Generic[A, T]):
     @overload
     def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> T: ...
     def __call__(self, db: object, /, *args: A.args, **kwargs: A.kwargs) -> Any:
-        return _drivers.run_steps(db, self._steps(*args, **kwargs))
+        return _drivers.run_steps(db, self.steps(*args, **kwargs))
 
 
 @dataclasses.dataclass(frozen=True)

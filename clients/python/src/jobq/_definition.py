@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
 
 from . import _drivers, _middleware, _text
+from ._client import QueueOptions, create_queue
 from ._drivers import Rows, Steps
 from ._job import Job
 from ._middleware import NewJob
@@ -87,6 +88,7 @@ class Definition(Generic[P]):
         self.codec = Codec(function, parse)
         self.is_async = inspect.iscoroutinefunction(function)
         self.places = _count_places(self.name, function, tx is not None)
+        self.queue_options: QueueOptions = {}  # for a queue that an enqueue creates
         self._defaults: dict[str, Any] = dict(options)
         self._keys = {key: self._defaults.pop(key) for key in _KEYS if key in options}
         for key, of_payload in self._keys.items():
@@ -121,12 +123,12 @@ class Definition(Generic[P]):
         if function != "schedule" and (trace := with_trace(None)):
             headers = [{**trace, **(own or {})} for own in headers]
         if not _middleware.of_enqueues:
-            return _send(function, queue, texts, headers, given, read)
+            return _send(function, queue, self.queue_options, texts, headers, given, read)
         jobs = [
             NewJob(self.name, queue, json.loads(text), dict(own or {}))
             for text, own in zip(texts, headers, strict=True)
         ]
-        return _send_in_middleware(function, queue, jobs, given, read)
+        return _send_in_middleware(function, queue, self.queue_options, jobs, given, read)
 
     def _default_options(self, function: str, payloads: list[P]) -> dict[str, Any]:
         if function == "schedule":
@@ -248,6 +250,7 @@ class Definition(Generic[P]):
 def _send(
     function: str,
     queue: str,
+    queue_options: QueueOptions,
     texts: list[str],
     headers: list[Any],
     options: dict[str, Any],
@@ -265,13 +268,18 @@ def _send(
     values = [queue, f"[{','.join(texts)}]" if many else texts[0], *values]
     sql = f"SELECT ord::text, job_id::text, status FROM {call}" if many else f"SELECT {call}::text"
     order = " ORDER BY ord" if many else ""
-    rows = yield sql + order, values
+    # An error for a missing queue would abort the transaction of the application.
+    rows = yield f"{sql} WHERE NOT jobq.can_create_queue({{}}){order}", [*values, queue]
+    if not rows:
+        yield from create_queue.steps(queue, **queue_options)
+        rows = yield sql + order, values
     return read(rows)
 
 
 def _send_in_middleware(
     function: str,
     queue: str,
+    queue_options: QueueOptions,
     jobs: list[NewJob],
     options: dict[str, Any],
     read: Callable[[Rows], T],
@@ -279,7 +287,7 @@ def _send_in_middleware(
     with _middleware.around_statement(list(jobs)):
         texts = [_text.to_json(job.payload) for job in jobs]
         headers = [job.headers for job in jobs]
-        return (yield from _send(function, queue, texts, headers, options, read))
+        return (yield from _send(function, queue, queue_options, texts, headers, options, read))
 
 
 class Decorator(Protocol):
