@@ -30,6 +30,20 @@ SELECT payload, queue FROM jobq.dequeue_any('{a}', wait => '10 s', max_each => '
 -- every job is completed as ever
 SELECT count(jobq.complete(j.job_id, l.token)) FROM jobq.jobs j JOIN jobq.lease l ON j.job_id = ANY (l.job_ids);
 
+-- max_bytes ends a claim with the job that reaches it, over all queues and also within a group
+SELECT jobq.create_queue(q) FROM unnest('{large,more}'::text[]) q;
+SELECT count(jobq.enqueue(q, to_jsonb(repeat('x', 10000)))) FROM unnest('{large,more}'::text[]) q, generate_series(1, 4);
+SELECT count(*) AS one FROM jobq.dequeue_any('{large,more}', 100, max_bytes => 1);
+SELECT queue, count(*) FROM jobq.dequeue_any('{large,more}', 100, max_bytes => 45000) GROUP BY 1 ORDER BY 1;
+SELECT count(jobq.enqueue('large', headers => jsonb_build_object('h', repeat('x', 10000)), group_key => 'g' || n % 2)) FROM generate_series(1, 8) n;
+SELECT group_key, count(*) FROM jobq.dequeue_any('{large}', 100, group_batch => 64, max_bytes => 25000) GROUP BY 1;
+-- the text of a number counts, and so do steps
+SELECT jobq.purge_queue('more');
+SELECT count(jobq.enqueue('more', '[1e10000]')) FROM generate_series(1, 5);
+SELECT count(*) AS numbers FROM jobq.dequeue_any('{more}', 100, max_bytes => 15000);
+SELECT count(jobq.step(job_id, token, 'big', to_jsonb(repeat('x', 50000)))), count(jobq.nack(job_id, token)) FROM jobq.dequeue('more', 100);
+SELECT count(*) AS with_steps FROM jobq.dequeue_any('{more}', 100, max_bytes => 50000);
+
 -- errors
 \set VERBOSITY sqlstate
 \set SHOW_CONTEXT never
@@ -41,6 +55,7 @@ SELECT * FROM jobq.dequeue_any(array_fill('a'::text, ARRAY[65]));
 SELECT * FROM jobq.dequeue_any('{a,b}', max_each => '{1}');
 SELECT * FROM jobq.dequeue_any('{a,b}', max_each => '{1,-1}');
 SELECT * FROM jobq.dequeue_any('{a,b}', 0);
+SELECT * FROM jobq.dequeue_any('{a,b}', max_bytes => 0);
 CALL jobq.wait_any('{}');
 BEGIN;
 CALL jobq.wait_any('{a}');

@@ -105,6 +105,17 @@ SELECT * FROM trouble();
 SELECT fix('stuck_jobs');
 SELECT pending FROM jobq.queues WHERE queue = 'orders';
 
+-- old jobs for which a worker has no handler, with and without a group; other releases do not count
+SELECT jobq.create_queue('typos');
+SELECT count(jobq.enqueue('typos', name => n, group_key => g))
+	FROM (VALUES ('sned', NULL), ('sned', 'g'), ('sned', 'g'), (NULL, NULL), ('busy', NULL)) x (n, g);
+SELECT count(jobq.release(job_id, token, '1 hour', CASE name WHEN 'busy' THEN 'snoozed' ELSE format('no handler for jobs named "%s"', name) END))
+	FROM jobq.dequeue('typos', 9);
+SELECT * FROM trouble() WHERE queue = 'typos';
+UPDATE jobq.job SET created = created - interval '10 min' WHERE returned IS NOT NULL;
+SELECT * FROM trouble() WHERE queue = 'typos' ORDER BY key;
+SELECT jobq.drop_queue('typos', force => true);
+
 -- nobody asks for jobs
 SELECT jobq.complete_many(array_agg(job_id), array_agg(token)) IS NOT NULL AS done FROM jobq.dequeue('orders', 9, group_batch => 9);
 SELECT jobq.purge_queue('mail');

@@ -370,8 +370,9 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 	memset(&tables, 0, sizeof(tables));
 	n = group_lease_take(&tables, request->queue, &ticket, request->group_batch,
 						 Min(request->max_jobs, lengthof(jobs)), request->executor ? NULL : &room,
-						 jobs);
+						 request->bytes, jobs);
 	suspect_room_end(&room);
+	claim_bytes_end(request->bytes);
 	group_lease_close(&tables);
 	return lease_tickets(request, jobs, n, rsinfo, may_be_lost);
 }
@@ -380,7 +381,8 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 static bool
 wants_more(const ClaimRequest *request, int given)
 {
-	return given == 0 || (given < request->max_jobs && request->executor == 0);
+	return !claim_bytes_reached(request->bytes) &&
+		   (given == 0 || (given < request->max_jobs && request->executor == 0));
 }
 
 /*

@@ -26,6 +26,8 @@ PG_FUNCTION_INFO_V1(jobq_dequeue_any);
 typedef struct DequeueAny
 {
 	ClaimRequest request; /* max_jobs is for all queues together */
+	int32 max_bytes;      /* 0: no limit */
+	ClaimBytes bytes;
 	QueueSet set;
 	ReturnSetInfo *rsinfo;
 	bool may_be_lost;
@@ -48,12 +50,15 @@ take(void *arg)
 	if (worker_is_drained(a->request.db, a->request.worker))
 		return true;
 	queue_set_resolve(&a->set);
+	a->bytes.left = a->max_bytes;
 	for (int i = 0; i < a->set.n && taken < a->request.max_jobs; i++)
 	{
 		ClaimRequest one = a->request;
 		int name = a->set.name_of[i];
 		int n;
 
+		if (claim_bytes_reached(a->request.bytes))
+			break;
 		if (i > 0 && name != a->set.name_of[i - 1])
 			taken_of_name = 0;
 		one.queue = a->set.queues[i];
@@ -112,6 +117,8 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	a.request.expired = &a.expired;
 	wait = dequeue_read_args(fcinfo, 1, &a.request);
 	wanted = read_max_each(fcinfo, 7, &a.set);
+	a.max_bytes = arg_int32_range(fcinfo, 8, "max_bytes", 0, 1, PG_INT32_MAX);
+	a.request.bytes = a.max_bytes > 0 ? &a.bytes : NULL;
 	queue_set_resolve(&a.set);
 	InitMaterializedSRF(fcinfo, 0);
 	a.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;

@@ -24,6 +24,7 @@
 #include "base/guc.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "jobs/limit.h"
 #include "jobs/test_transaction.h"
 #include "shmem/test_clock.h"
 #include "transaction/xact.h"
@@ -34,7 +35,19 @@ PG_FUNCTION_INFO_V1(jobq_wait_idle);
 PG_FUNCTION_INFO_V1(jobq_clock_time);
 
 /* Time between two looks of wait_idle(), in milliseconds. */
-#define IDLE_SLEEP_MS 10
+#define IDLE_SLEEP_MS 5
+
+/* If it does not move the clock, wait_idle() waits so long for a rate limit. */
+#define RATE_PATIENCE USECS_PER_SEC
+
+static void
+set_clock(DbSlot *db, int64 ahead, bool local)
+{
+	xact_call_begin(db);
+	test_clock_use(db);
+	test_clock_set(ahead, local);
+	xact_call_end(false);
+}
 
 /*
  * test_clock(ahead, local): sets how far the clock of jobq is ahead of the server's clock, and
@@ -51,10 +64,7 @@ jobq_test_clock(PG_FUNCTION_ARGS)
 
 	arg_not_null(fcinfo, 0, "ahead");
 	ahead = arg_interval(fcinfo, 0, "ahead", 0, 0, JOBQ_MAX_DELAY_USECS);
-	xact_call_begin(db);
-	test_clock_use(db);
-	test_clock_set(ahead, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
-	xact_call_end(false);
+	set_clock(db, ahead, !PG_ARGISNULL(1) && PG_GETARG_BOOL(1));
 	PG_RETURN_TIMESTAMPTZ(clock_now());
 }
 
@@ -74,64 +84,93 @@ jobq_test_settle(PG_FUNCTION_ARGS)
 }
 
 /*
- * Returns true if no job of the queues is ready, due or active, and no schedule of them is due. A
- * single snapshot decides, because a job can enqueue another one in the transaction that ends it.
+ * Returns when the queues have something to do next. This is not later than now if a job is active,
+ * ready or due, or if a schedule is due. Ready jobs count from the time at which the rate limit
+ * lets them start, and not at all in a paused queue. Unless the clock is to move, they count at
+ * once if this time is near.
+ *
+ * A single snapshot decides, because a job can enqueue another one in the transaction that ends it.
  */
-static bool
-queues_are_idle(Datum queues)
+static TimestampTz
+next_work(char **names, int n, bool clock_moves)
 {
-	static SpiStatement busy = {
-		.sql = "SELECT WHERE EXISTS (SELECT FROM jobq.ready WHERE queue_id = ANY ($1))"
-			   " OR EXISTS (SELECT FROM jobq.lease WHERE queue_id = ANY ($1))"
-			   " OR EXISTS (SELECT FROM jobq.delayed WHERE queue_id = ANY ($1)"
-			   " AND visible_at <= $2)"
-			   " OR EXISTS (SELECT FROM jobq.schedule WHERE queue_id = ANY ($1)"
-			   " AND next_run <= $2)",
+	static SpiStatement find = {
+		.sql = "SELECT min(least("
+			   "(SELECT q.free FROM jobq.ready WHERE queue_id = q.id LIMIT 1),"
+			   " (SELECT timestamptz '-infinity' FROM jobq.lease WHERE queue_id = q.id LIMIT 1),"
+			   " (SELECT min(visible_at) FROM jobq.delayed WHERE queue_id = q.id),"
+			   " (SELECT min(next_run) FROM jobq.schedule WHERE queue_id = q.id)))"
+			   " FROM unnest($1, $2) q (id, free)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
-		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	Datum values[2] = {queues, TimestampTzGetDatum(clock_now())};
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZARRAYOID}};
+	Datum *ids = palloc(Max(n, 1) * sizeof(Datum));
+	Datum *times = palloc(Max(n, 1) * sizeof(Datum));
+	Datum values[2];
 	SpiScope scope;
-	bool idle;
+	TimestampTz next;
+	bool isnull;
 
+	for (int i = 0; i < n; i++)
+	{
+		QueueInfo *queue = privileges_queue(cstring_to_text(names[i]), PRIVILEGES_SEE);
+		TimestampTz free;
+
+		ids[i] = Int32GetDatum(queue->id);
+		free = queue->paused ? DT_NOEND : limit_settled_free_at(queue);
+		if (!clock_moves && free <= clock_now() + RATE_PATIENCE)
+			free = DT_NOBEGIN;
+		times[i] = TimestampTzGetDatum(free);
+	}
+	values[0] =
+		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT));
+	values[1] = PointerGetDatum(construct_array(times, n, TIMESTAMPTZOID, sizeof(TimestampTz),
+												FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
 	spi_begin(&scope);
-	idle = spi_run(&busy, values, NULL) == 0;
+	(void) spi_run(&find, values, NULL);
+	values[0] = spi_value(0, 1, &isnull);
+	next = isnull ? DT_NOEND : DatumGetTimestampTz(values[0]);
 	spi_end(&scope);
-	return idle;
+	return next;
 }
 
 /*
- * Finds the queues, of which the user may see each, and looks whether they are idle. Then ends the
- * transaction, so that the session sleeps without a snapshot or a lock.
+ * Looks whether the queues, of which the user must see each, have nothing to do up to the time
+ * until, or now if this is DT_NOBEGIN. If they have nothing to do now, moves the clock to their
+ * next work, but not beyond until. Then ends the transaction, so that the session sleeps without a
+ * snapshot or a lock.
  */
 static bool
-look(char **names, int n)
+look(char **names, int n, TimestampTz until)
 {
-	Datum *ids = palloc(Max(n, 1) * sizeof(Datum));
-	bool idle;
+	bool clock_moves = !TIMESTAMP_IS_NOBEGIN(until);
+	DbSlot *db = call_check("wait_idle", clock_moves ? CALL_TESTS : CALL_WAITS);
+	TimestampTz now = clock_now();
+	TimestampTz next;
 
-	(void) call_check("wait_idle", CALL_WAITS);
 	PushActiveSnapshot(GetTransactionSnapshot());
-	for (int i = 0; i < n; i++)
-		ids[i] = Int32GetDatum(privileges_queue(cstring_to_text(names[i]), PRIVILEGES_SEE)->id);
-	idle = queues_are_idle(
-		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT)));
+	next = next_work(names, n, clock_moves);
+	if (Min(next, until) > clock_now())
+		set_clock(db, Min(next, until) - GetCurrentTimestamp(), false);
 	PopActiveSnapshot();
 	SPI_commit();
-	return idle;
+	return next > Max(now, until);
 }
 
 /*
- * CALL jobq.wait_idle(queues, timeout): waits until no job of the queues is ready, due or active.
- * The result is false if the time has passed before that.
+ * CALL jobq.wait_idle(queues, timeout, idle, until): waits until the queues have nothing to do.
+ * With until, moves the clock from one job to the next, up to this time. The result is false if the
+ * timeout has passed before that.
  *
- * Errors: 25001 in a transaction block; 42501, 42704 queue; 22004; 22023.
+ * Errors: 25001 in a transaction block; 42501, 42704 queue; 22004; 22023; with until, 55000 if the
+ * database is not marked as a test.
  */
 Datum
 jobq_wait_idle(PG_FUNCTION_ARGS)
 {
 	MemoryContext context;
 	MemoryContext old;
+	TimestampTz until = PG_ARGISNULL(3) ? DT_NOBEGIN : PG_GETARG_TIMESTAMPTZ(3);
 	TimestampTz end;
 	char **names;
 	int64 timeout;
@@ -145,6 +184,9 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 	wait_check_call(fcinfo, "wait_idle", "Call it outside BEGIN.");
 	arg_not_null(fcinfo, 0, "queues");
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
+	if (until > timestamp_add(GetCurrentTimestamp(), JOBQ_MAX_DELAY_USECS))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("until must not be more than 100 years ahead")));
 	old = MemoryContextSwitchTo(PortalContext);
 	names = array_words(PG_GETARG_ARRAYTYPE_P_COPY(0), "queues", &n);
 	MemoryContextSwitchTo(old);
@@ -155,7 +197,7 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 	{
 		MemoryContextReset(context);
 		MemoryContextSwitchTo(context);
-		idle = look(names, n);
+		idle = look(names, n, until);
 		if (idle || GetCurrentTimestamp() >= end)
 			break;
 		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, IDLE_SLEEP_MS,

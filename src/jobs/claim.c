@@ -73,6 +73,7 @@ typedef struct Claim
 	int max;
 	int n;
 	Ticket *tickets;
+	ClaimBytes *bytes;
 	int group_batch;
 	GroupChoice groups;
 	const int16 *below;
@@ -162,16 +163,20 @@ take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
 		{
 			Ticket group_ticket = *ticket;
 
-			claim->n +=
-				group_lease_take(&claim->group_tables, claim->queue, &group_ticket,
-								 claim->group_batch, claim->max - claim->n, claim->room, ticket);
-			if (claim->one_lease && claim->n > 0)
+			claim->n += group_lease_take(&claim->group_tables, claim->queue, &group_ticket,
+										 claim->group_batch, claim->max - claim->n, claim->room,
+										 claim->bytes, ticket);
+			if ((claim->one_lease && claim->n > 0) || claim_bytes_reached(claim->bytes))
 				claim->max = claim->n;
 			return claim->n == claim->max;
 		}
 		if (ticket->crashes > 0)
 			suspect_taken(claim->room, ticket->crashes);
 		xact_count(claim->queue, COUNT_READY, -1);
+		if (claim->bytes)
+			claim_bytes_add(claim->bytes, claim->queue, snapshot, ticket);
+		if (claim_bytes_reached(claim->bytes))
+			claim->max = claim->n + 1;
 	}
 	claim->n++;
 	return claim->n == claim->max;
@@ -520,6 +525,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.one_lease = request->executor != 0;
 	claim.room = request->executor ? NULL : &room;
 	claim.tickets = tickets;
+	claim.bytes = request->bytes;
 	if (due_left(&claim, &from))
 		due_ticket_make_some_ready(claim.db, claim.queue, Max(claim.max, DUE_TICKETS), from,
 								   request->with_groups, &claim.own_from);
@@ -529,6 +535,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.ready = store_open(TABLE_READY);
 	take_ready(&claim);
 	suspect_room_end(&room);
+	claim_bytes_end(claim.bytes);
 	group_lease_close(&claim.group_tables);
 	store_close(claim.ready);
 	if (claim.queue->slot)

@@ -127,7 +127,8 @@ may_start(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, const tex
 /*
  * Takes the next jobs of a group for a worker. The transaction has deleted the group's ticket from
  * jobq.ready. Deletes the jobs from the backlog, writes them to jobs[] and returns their number,
- * which is at most capacity. group_batch is the number of jobs for a group of weight 1.
+ * which is at most capacity. group_batch is the number of jobs for a group of weight 1. Unless
+ * bytes is NULL, the jobs count against it, and the one that reaches it is the last.
  *
  * A suspect gets a lease of its own, and only if the worker has room for it. The lane of the ticket
  * does not decide this, because the first job can have changed. room NULL: there are no suspects.
@@ -136,7 +137,7 @@ may_start(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, const tex
  */
 int
 group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, int group_batch,
-				 int capacity, SuspectRoom *room, Ticket *jobs)
+				 int capacity, SuspectRoom *room, ClaimBytes *bytes, Ticket *jobs)
 {
 	StoreTable *backlog = store_open_once(&t->backlog, TABLE_GROUP_BACKLOG);
 	Snapshot snapshot;
@@ -154,7 +155,7 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 	settings.weight = 1;
 	snapshot = store_snapshot();
 	store_backlog_scan(&scan, backlog, snapshot, ticket->group_id, ticket->from_group_seq);
-	while (n < max && store_scan_next(&scan))
+	while (n < max && !claim_bytes_reached(bytes) && store_scan_next(&scan))
 	{
 		BacklogRow row;
 		bool suspect;
@@ -198,6 +199,8 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 			suspect_taken(room, row.crashes);
 			max = 1;
 		}
+		if (bytes)
+			claim_bytes_add(bytes, queue, snapshot, &jobs[n]);
 		n++;
 	}
 	store_scan_end(&scan);

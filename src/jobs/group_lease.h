@@ -5,6 +5,7 @@
 #include "jobq.h"
 
 #include "cache/queue_cache.h"
+#include "jobs/claim_bytes.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_settings.h"
 #include "jobs/suspect.h"
@@ -23,7 +24,8 @@ typedef struct GroupLeaseTables
 extern bool group_lease_rolled_back_too_often(GroupLeaseTables *t, const Ticket *ticket);
 extern int group_lease_next_crashes(GroupLeaseTables *t, Snapshot snapshot, const Ticket *ticket);
 extern int group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket,
-							int group_batch, int capacity, SuspectRoom *room, Ticket *jobs);
+							int group_batch, int capacity, SuspectRoom *room, ClaimBytes *bytes,
+							Ticket *jobs);
 extern void group_lease_close(GroupLeaseTables *t);
 extern void group_lease_return_unused(QueueInfo *queue, const Ticket *last);
 

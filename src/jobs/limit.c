@@ -357,3 +357,22 @@ limit_forget_starts(QueueInfo *queue)
 	queue->slot->rate_known = true;
 	LWLockRelease(&jobq_shared->limit_lock);
 }
+
+/*
+ * Like limit_free_at(), but returns DT_NOBEGIN while a claim is under way. So if the result is a
+ * time, a new snapshot shows the leases of all jobs that have used up the rate. Needs a transaction.
+ */
+TimestampTz
+limit_settled_free_at(QueueInfo *queue)
+{
+	TimestampTz free = limit_is_free(queue) ? DT_NOBEGIN : limit_free_at(queue);
+	LimitUse use;
+
+	if (TIMESTAMP_IS_NOBEGIN(free))
+		return free;
+	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
+	use = read_use(queue);
+	LWLockRelease(&jobq_shared->limit_lock);
+	/* A claim that has found no job has given its share back meanwhile. */
+	return use.reserved == 0 && limit_free_at(queue) == free ? free : DT_NOBEGIN;
+}

@@ -26,5 +26,6 @@ extern void limit_return(QueueInfo *queue, int reserved, int taken);
 extern void limit_forget_starts(QueueInfo *queue);
 extern bool limit_is_free(QueueInfo *queue);
 extern TimestampTz limit_free_at(QueueInfo *queue);
+extern TimestampTz limit_settled_free_at(QueueInfo *queue);
 
 #endif

@@ -38,16 +38,23 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 /* How long ago jobs died that still are a problem. */
 #define DEATHS_OF USECS_PER_HOUR
 
+/* A deployment may take so long, during which old workers release jobs of new names. */
+#define NO_HANDLER_FOR (10 * USECS_PER_MINUTE)
+
 /* Fewer leases than this can expire in an hour because a worker was restarted. */
 #define LOST_LEASES 10
 
 /* All kinds of problems, the worst first. */
 static const char *const kinds[] = {
-	"lost_jobs",           "damage",       "disabled",        "not_adopted",     "standby",
-	"handlers_stopped",    "no_executor",  "outbox_stalled",  "outbox_refused",  "no_worker",
-	"group_blocked",       "dead_jobs",    "silent_worker",   "broken_schedule", "failed_schedule",
-	"stuck_jobs",          "queue_paused", "group_paused",    "rate_limit",      "concurrency",
-	"handler_concurrency", "lost_leases",  "overdue_history", "bloated_index",
+	"lost_jobs",           "damage",         "disabled",
+	"not_adopted",         "standby",        "handlers_stopped",
+	"no_executor",         "outbox_stalled", "outbox_refused",
+	"no_worker",           "no_handler",     "group_blocked",
+	"dead_jobs",           "silent_worker",  "broken_schedule",
+	"failed_schedule",     "stuck_jobs",     "queue_paused",
+	"group_paused",        "rate_limit",     "concurrency",
+	"handler_concurrency", "lost_leases",    "overdue_history",
+	"bloated_index",
 };
 
 /* The search for problems. */
@@ -394,6 +401,46 @@ search_stuck(Search *search)
 	}
 }
 
+/*
+ * Finds old jobs that a worker has just released because it has no handler for their name. The
+ * libraries give this reason. Such jobs are due within seconds, so this looks at the next 200
+ * delayed tickets of each queue, and for that of a group at its first job.
+ *
+ * The reason is out of date if the ticket has another time than run_at, as in explain_job().
+ */
+static void
+search_no_handler(Search *search)
+{
+	static SpiStatement find = {
+		.sql = "SELECT q.name, n.name, n.jobs, n.since FROM jobq.queue q"
+			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since"
+			   " FROM (SELECT * FROM jobq.delayed d WHERE d.queue_id = q.id"
+			   " AND d.visible_at < 'infinity' ORDER BY d.visible_at LIMIT 200) d"
+			   " LEFT JOIN LATERAL (SELECT b.job_id, b.since FROM jobq.group_backlog b"
+			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
+			   " CROSS JOIN LATERAL (SELECT j.name, j.created, j.run_at, j.returned FROM jobq.job j"
+			   " WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
+			   " WHERE j.created <= $2 AND j.run_at = coalesce(b.since, d.visible_at)"
+			   " AND j.returned LIKE '%: no handler for jobs named %'"
+			   " GROUP BY j.name ORDER BY j.name LIMIT 10) n"
+			   " WHERE q.id = ANY ($1)",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
+	uint64 n = search_tables(search, &find, search->now - NO_HANDLER_FOR);
+
+	for (uint64 i = 0; i < n; i++)
+	{
+		const char *name = text_column(i, 2);
+
+		reason_add(&search->list, "no_handler",
+				   "Workers of queue \"%s\" have no handler for jobs %s. Start a worker that has"
+				   " one, or cancel these jobs.",
+				   text_column(i, 1), name ? psprintf("named \"%s\"", name) : "without a name");
+		set_details(search, i);
+	}
+}
+
 /* Finds the jobs of which jobq has found only the tickets. Counts 10,000 of each queue at most. */
 static void
 search_lost(Search *search)
@@ -527,6 +574,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	search_silent(&search);
 	search_schedules(&search);
 	search_stuck(&search);
+	search_no_handler(&search);
 	search_lost(&search);
 	spi_end(&search.scope);
 	explain_storage(&search.list, search.db);

@@ -116,7 +116,7 @@ BEGIN
 				ELSE '0' END) END;
 		BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease,
-				worker, wait_here, group_batch, groups, max_here);
+				worker, wait_here, group_batch, groups, max_here, max_bytes);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
