@@ -13,23 +13,24 @@ const prefetchTime = 20 * time.Millisecond
 
 const (
 	maxWait     = 200 * time.Millisecond // of a claimed job for a slot, before it is released
-	maxPrefetch = 1000                   // claimed jobs that wait for a slot
-	maxBytes    = 4 << 20                // and their payloads
+	maxPrefetch = 1000                   // claimed jobs that wait for a slot, unless the option Prefetch says otherwise
+	maxBytes    = 4000000                // of one claim, and of the jobs of a queue that wait for a slot
 	maxUnsent   = 10000                  // results; above that, the worker takes no jobs
 	maxQueues   = 64                     // in one call of dequeue_any
 )
 
 // queue is what the worker knows about one of its queues.
 type queue struct {
-	name    string
-	slots   int
-	running int           // slots that are in use
-	ready   []*Job        // claimed jobs that wait for a slot
-	mean    time.Duration // of the run time of the jobs
-	size    int           // the mean size of their payloads
-	fed     time.Time     // when the latest jobs came
-	problem string        // why the server refuses to give jobs of this queue
-	again   time.Time     // when to ask it again
+	name     string
+	slots    int
+	prefetch int           // the most claimed jobs that may wait for a slot
+	running  int           // slots that are in use
+	ready    []*Job        // claimed jobs that wait for a slot
+	mean     time.Duration // of the run time of the jobs
+	size     int           // their mean size; it rises at once, and falls slowly
+	fed      time.Time     // when the latest jobs came
+	problem  string        // why the server refuses to give jobs of this queue
+	again    time.Time     // when to ask it again
 }
 
 // capacity returns how many jobs the queue can take now. As long as claimed jobs wait for a slot,
@@ -38,9 +39,7 @@ type queue struct {
 func (q *queue) capacity() int {
 	prefetch := 0
 	if q.mean > 0 {
-		if prefetch = maxPrefetch; q.mean > prefetchTime*time.Duration(q.slots)/maxPrefetch {
-			prefetch = int(prefetchTime * time.Duration(q.slots) / q.mean)
-		}
+		prefetch = min(int(prefetchTime*time.Duration(q.slots)/q.mean), q.prefetch)
 		if prefetch*q.size > maxBytes {
 			prefetch = maxBytes / q.size
 		}
@@ -80,7 +79,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 	if w.stops > 0 || len(w.out)+w.sending > maxUnsent {
 		return nil
 	}
-	most := maxPrefetch
+	most := w.prefetch
 	for _, q := range w.queues {
 		most += q.slots - q.running - len(q.ready)
 	}
@@ -99,7 +98,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 		if q.mean > 0 && q.mean < prefetchTime {
 			groupBatch = int(prefetchTime / q.mean)
 		}
-		r.groupBatch = min(r.groupBatch, groupBatch)
+		r.groupBatch = min(r.groupBatch, min(groupBatch, w.prefetch+1))
 		r.total = min(r.total+capacity, most)
 		r.queues = append(r.queues, q)
 		each = append(each, fmt.Sprint(capacity))
@@ -256,10 +255,11 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 	err = w.claims.rows(wait+5*time.Second,
 		`SELECT job_id, token, attempt, max_attempts, queue, name, payload, headers, steps, group_key,
 			jobq.clock(), lease_until, deadline
-		FROM jobq.dequeue_any($1, $2, worker => $3, wait => $4, group_batch => $5, max_each => $6)`,
+		FROM jobq.dequeue_any($1, $2, worker => $3, wait => $4, group_batch => $5, max_each => $6,
+			max_bytes => $7)`,
 		[]arg{
 			r.names, text(fmt.Sprint(r.total)), text(w.name), text(interval(wait)),
-			text(fmt.Sprint(r.groupBatch)), text(r.each),
+			text(fmt.Sprint(r.groupBatch)), text(r.each), text(fmt.Sprint(maxBytes)),
 		},
 		func(row [][]byte) {
 			if len(jobs) == 0 {
@@ -312,13 +312,14 @@ func (w *Worker) accept(jobs []*Job) {
 		job.previous, job.next = w.claimed.previous, &w.claimed
 		job.previous.next, job.next.previous = job, job
 		w.watch(job)
+		size := len(job.payload) + len(job.headers) + len(job.steps)
+		job.q.size = max(size, job.q.size+(size-job.q.size)/16)
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
 			jobs[i-1].follower, job.follows = job, true
 			continue
 		}
 		q := job.q
 		q.fed = job.claimed
-		q.size += (len(job.payload) - q.size) / 16
 		q.ready = append(q.ready, job)
 		if w.stops == 0 && q.running < q.slots {
 			q.running++

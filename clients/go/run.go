@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"runtime/debug"
@@ -128,6 +129,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		last.text = "cancelled"
 	case job.reason == "timeout":
 		last.text = "timed out"
+		w.logFailure(job, "err", context.DeadlineExceeded)
 	case job.reason != "":
 		last.action = release
 	case err == errNotBegun:

@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -51,10 +53,40 @@ func (s Signals) wait(name string, value any) (bool, error) {
 	return true, err
 }
 
+// HandlerError is what RunAll returns if a handler has failed.
+type HandlerError struct {
+	message string
+	err     error
+}
+
+func (e *HandlerError) Error() string { return e.message }
+
+// Unwrap returns the error of the handler.
+func (e *HandlerError) Unwrap() error { return e.err }
+
+// firstError is a Logger that keeps the first error of a handler.
+type firstError struct {
+	Logger
+	found chan error
+}
+
+func (f firstError) Warn(message string, args ...any) {
+	if n := len(args); n >= 2 && args[n-2] == "err" {
+		select {
+		case f.found <- &HandlerError{message, args[n-1].(error)}:
+		default:
+		}
+	}
+	f.Logger.Warn(message, args...)
+}
+
 // RunAll runs the jobs of the worker's queues until none is left, with those that these jobs
 // enqueue. It is for tests. With ahead, it also moves the clock of jobq forward by this time, and
-// runs the delayed jobs, retries and schedules that become due, each at its time. This needs a
-// database that is marked as a test.
+// runs what becomes due: delayed jobs, retries, schedules and jobs that wait for a rate limit, each
+// at its time. This needs a database that is marked as a test.
+//
+// At the end, it returns the first error of a handler as a *HandlerError, unless that is RetryIn or
+// Discard. A test of retries ignores this error.
 func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	queues, names := Queues{}, []string{}
 	for _, q := range w.queues {
@@ -77,40 +109,37 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	defer func() { _ = conn.Close(context.Background()) }()
 
 	// A worker runs only once, so another one with the same handlers does it.
-	runner := NewWorker(url, queues, Name(w.name), Log(w.log))
+	log := firstError{w.log, make(chan error, 1)}
+	runner := NewWorker(url, queues, Name(w.name), Log(log))
 	runner.handlers = w.handlers
 	ended := make(chan error, 1)
 	go func() { ended <- runner.Run(ctx) }()
 	defer func() { runner.Stop(); <-ended }()
 
-	var end time.Time
-	if err := conn.QueryRow(ctx, "SELECT jobq.clock() + $1::text::interval", interval(ahead)).Scan(&end); err != nil {
-		return err
-	}
-	for {
-		idle := false
-		for !idle {
-			if err := conn.QueryRow(ctx, "CALL jobq.wait_idle($1, '10 s')", names).Scan(&idle); err != nil {
-				return err
-			}
-		}
-		var next *time.Time
-		if ahead == 0 {
-			return nil
-		}
-		err := conn.QueryRow(ctx, `SELECT min(at) FROM (
-			SELECT run_at FROM jobq.jobs WHERE queue = ANY($1) AND state IN ('delayed', 'suspended')
-			UNION ALL SELECT next_run FROM jobq.schedules WHERE queue = ANY($1)) t(at)`, names).Scan(&next)
-		if err != nil {
-			return err
-		}
-		last := next == nil || next.After(end)
-		if last {
-			next = &end
-		}
-		_, err = conn.Exec(ctx, "SELECT jobq.test_clock(greatest($1, jobq.clock()) - clock_timestamp())", *next)
-		if err != nil || last {
+	var until *time.Time
+	if ahead != 0 {
+		const later = "SELECT jobq.clock() + $1::text::interval"
+		if err := conn.QueryRow(ctx, later, interval(ahead)).Scan(&until); err != nil {
 			return err
 		}
 	}
+	for idle, limit := false, time.Now().Add(time.Minute); !idle; {
+		const wait = "CALL jobq.wait_idle($1, '200 ms', until => $2)"
+		if err := conn.QueryRow(ctx, wait, names, until).Scan(&idle); err != nil {
+			return withHint(err)
+		}
+		health := runner.Health()
+		if until != nil && len(health.Unknown) > 0 { // they would come back again and again
+			return fmt.Errorf("jobq: no handler for jobs named %s", strings.Join(health.Unknown, ", "))
+		}
+		if !idle && time.Now().After(limit) {
+			still := "jobq: after 60 s, there are still jobs to run"
+			return errors.New(strings.Join(append([]string{still}, health.Problems...), "; "))
+		}
+	}
+	select {
+	case err = <-log.found:
+	default:
+	}
+	return err
 }

@@ -24,6 +24,7 @@ type Worker struct {
 	name       string
 	stopAfter  time.Duration
 	stuckAfter time.Duration
+	prefetch   int
 	poll       bool
 	router     bool // the server is a router, whose shards commit each call by themselves
 	log        Logger
@@ -77,6 +78,10 @@ func Poll() WorkerOption { return func(w *Worker) { w.poll = true } }
 // default is 10 s. If all slots of a queue are stuck, the worker stops, and Run returns ErrStuck.
 func StuckAfter(d time.Duration) WorkerOption { return func(w *Worker) { w.stuckAfter = d } }
 
+// Prefetch is how many jobs of each queue are claimed at most before a slot is free, if jobs are
+// quick. The default is 1000.
+func Prefetch(jobs int) WorkerOption { return func(w *Worker) { w.prefetch = jobs } }
+
 // URLFrom replaces the url of NewWorker by a function, which is called before each attempt to
 // connect. It is for credentials that change.
 func URLFrom(url func(context.Context) (string, error)) WorkerOption {
@@ -90,13 +95,10 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 	w := &Worker{
 		url:  func(context.Context) (string, error) { return url, nil },
 		name: fmt.Sprintf("%s-%d", host, os.Getpid()), log: defaultLogger(),
-		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second,
+		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second, prefetch: maxPrefetch,
 		handlers: map[string]handler{}, unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
 		spare: make(chan *queue),
-	}
-	for name, slots := range queues {
-		w.queues = append(w.queues, &queue{name: name, slots: slots})
 	}
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w
@@ -105,6 +107,9 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 	w.claimed.next, w.claimed.previous = &w.claimed, &w.claimed
 	for _, option := range options {
 		option(w)
+	}
+	for name, slots := range queues {
+		w.queues = append(w.queues, &queue{name: name, slots: slots, prefetch: w.prefetch})
 	}
 	return w
 }
@@ -117,6 +122,9 @@ func (w *Worker) Run(ctx context.Context) error {
 		if q.slots < 1 {
 			return fmt.Errorf("jobq: queue %q has %d jobs at a time: give it at least 1", q.name, q.slots)
 		}
+	}
+	if w.prefetch < 0 {
+		return fmt.Errorf("jobq: prefetch must be 0 or more, not %d", w.prefetch)
 	}
 	if w.badURL != nil {
 		return fmt.Errorf("jobq: %w", w.badURL)

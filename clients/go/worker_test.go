@@ -570,6 +570,27 @@ func TestTheURLIsReadAgain(t *testing.T) {
 	untilValue(t, "1", "SELECT count(*)"+sessions, "after")
 }
 
+func TestRunAllWithARateLimitAndWithErrors(t *testing.T) {
+	name := queue(t, ", rate_limit => 1, rate_interval => '1 hour'")
+	defer run(t, "SELECT jobq.test_clock('0')")
+	kind := jobq.Define[int]("call", name)
+	w := worker(t, jobq.Queues{name: 1})
+	jobq.Handle(w, kind, func(_ context.Context, n int, _ *jobq.Job) (any, error) {
+		if n == 0 {
+			return nil, errRollback
+		}
+		return nil, nil
+	})
+	const completed = "SELECT completed_total FROM jobq.queues WHERE queue = $1"
+	_, _ = kind.EnqueueMany(ctx, pool, []int{1, 2, 3})
+	equal(t, "now", []any{w.RunAll(ctx, 0), value(t, completed, name)}, "[<nil> 1]")
+	equal(t, "later", []any{w.RunAll(ctx, 24*time.Hour), value(t, completed, name)}, "[<nil> 3]")
+	_, _ = kind.Enqueue(ctx, pool, 0, jobq.MaxAttempts(1))
+	equal(t, "the error of the handler", errors.Is(w.RunAll(ctx, 0), errRollback), true)
+	_, _ = jobq.Define[int]("other", name).Enqueue(ctx, pool, 0)
+	equal(t, "unknown", w.RunAll(ctx, 24*time.Hour), "jobq: no handler for jobs named other")
+}
+
 func TestMistakesAreExplained(t *testing.T) {
 	kind := jobq.Define[int]("do", "mial")
 	_, err := kind.Enqueue(ctx, pool, 1, jobq.Timezone("UTC"))

@@ -191,6 +191,11 @@ export interface WorkerOptions {
 	 * 10000. If all slots of a queue are stuck, the worker stops, and run() throws Stuck.
 	 */
 	stuckAfter?: number;
+	/**
+	 * If jobs are quick, up to so many of each queue are claimed before a slot is free; the default
+	 * is 1000.
+	 */
+	prefetch?: number;
 	/** False leaves SIGTERM and SIGINT to the program, which then calls stop(). */
 	signals?: boolean;
 	/**
@@ -264,6 +269,13 @@ export class Worker {
 }
 
 /**
+ * Returns a handler that runs the default export of a module in a child process. module is a path
+ * or a file URL. The process is killed if the handler ignores an abort for 2 seconds. The payload
+ * arrives as a structured clone. The option tx does not work with it.
+ */
+export function inProcess(module: string | { href: string }): (payload: any, job: Job) => unknown;
+
+/**
  * Thrown by a handler: the job goes back to its queue for this time, and the attempt does not
  * count.
  */
@@ -292,10 +304,11 @@ export function enqueued<Payload>(db: Connection, job: JobDefinition<Payload>): 
 
 /**
  * Runs all jobs of these definitions that are ready, and those that become due within the time
- * ahead.
+ * ahead. At the end, it throws the first error of a handler, unless that is RetryIn or Discard. A
+ * test of retries passes ignoreErrors.
  */
 export function runAll(
-	database: string | object | undefined,
+	database: Database,
 	jobs: JobDefinition[],
-	options?: { ahead?: Interval },
+	options?: { ahead?: Interval; ignoreErrors?: boolean },
 ): Promise<void>;

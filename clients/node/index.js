@@ -3,6 +3,7 @@
 const { defineJob, closeBatch, signal } = require('./src/define');
 const { Worker } = require('./src/worker');
 const { Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
+const { inProcess } = require('./src/processes');
 const { enqueued, runAll } = require('./src/testing');
 
 module.exports = {
@@ -10,6 +11,7 @@ module.exports = {
 	closeBatch,
 	signal,
 	Worker,
+	inProcess,
 	Snooze,
 	Discard,
 	RetryIn,

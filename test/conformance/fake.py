@@ -134,6 +134,8 @@ class Worker:
         self.thread.start()
 
     def run(self):
+        if FAULT == "prefetches":
+            self.claims.ask("SELECT jobq.release(job_id, token) FROM jobq.dequeue('q', 10000)")
         while not self.stops:
             self.claim()
             self.renew()

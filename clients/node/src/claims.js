@@ -6,6 +6,7 @@
 const { Run } = require('./job');
 const { arrayText } = require('./database');
 const { reasonOf } = require('./error-text');
+const { MAX_BYTES } = require('./slots');
 
 const MAX_QUEUES = 64; // of one call
 const MAX_JOBS = 1000;
@@ -30,7 +31,8 @@ const CLAIM = `SELECT '[' || string_agg('["' || job_id || '","' || token || '",'
 				'headers', headers, 'steps', steps)::text || ']'
 			END, ',') || ']'
 	FROM jobq.dequeue_any($1::text::text[], $2::text::int, worker => $3::text,
-		wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[])`;
+		wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[],
+		max_bytes => ${MAX_BYTES})`;
 
 const RENEW = `SELECT e.ord::text, e.status
 	FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])
@@ -135,7 +137,8 @@ class Claims {
 		}
 		// After trouble, the answer shall soon show whether it is over.
 		if (this.#connection.problem || some.some((slots) => slots.problem)) wait = 1;
-		if (!this.#mayWait) wait = 0;
+		// runAll() passes a number of milliseconds, so that its worker stops sooner.
+		if (this.#mayWait !== true) wait = Math.min(wait, Number(this.#mayWait));
 		if (this.claimed.size > 0) wait = Math.min(wait, Math.max(this.#nextHeartbeat - now, 0));
 		else if (wait === WAIT && !this.atRouter && now - this.#idleSince > IDLE_AFTER) {
 			return this.#longWait(some);

@@ -73,4 +73,4 @@ function reasonOf(error) {
 	return [message, error?.detail, error?.hint].filter(Boolean).join('\n');
 }
 
-module.exports = { errorText, fit, reasonOf };
+module.exports = { DETAILS, errorText, fit, reasonOf };

@@ -115,6 +115,7 @@ class Runner {
 			if (run.over) return;
 			run.abort('timeout');
 			run.over = true;
+			this.#logFailure(run, 'timed out', { err: new Error(`${run} has timed out`) });
 			const fail = () => this.results.fail(run, 'timed out');
 			if (run.locked) run.onUnlocked = fail;
 			else fail();
@@ -144,15 +145,18 @@ class Runner {
 			this.results.release(run, '0', 'the worker has stopped');
 		} else {
 			const text = errorText(error);
-			const failed = `has failed in attempt ${run.attempt} of ${run.maxAttempts}`;
 			const deliberate = error instanceof RetryIn || error instanceof Discard;
-			const fields = deliberate ? {} : { err: error };
-			this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)}`, fields);
+			this.#logFailure(run, text, deliberate ? {} : { err: error });
 			this.results.fail(run, text, {
 				retryIn: error instanceof RetryIn ? error.delay : null,
 				retry: !(error instanceof Discard),
 			});
 		}
+	}
+
+	#logFailure(run, text, fields) {
+		const failed = `has failed in attempt ${run.attempt} of ${run.maxAttempts}`;
+		this.#log.job('warn', run, `${failed}: ${text.split('\n', 1)}`, fields);
 	}
 
 	// The slot goes to the next job of the same group lease, or becomes free.

@@ -2,24 +2,27 @@
 'use strict';
 
 const PREFETCH_MS = 20; // jobs are claimed that will start within this time
-const MAX_PREFETCH = 1000;
-const MAX_BYTES = 4 << 20;
+const MAX_BYTES = 4e6; // of one claim, and of the jobs of a queue that wait for a slot
 const SAMPLE_MS = 5;
 const SHORTEST_WAIT = 20;
 
 class Slots {
 	busy = 0;
 	#limit;
+	#maxPrefetch;
 	#ready = []; // claimed jobs that have no slot yet; of a group lease, only the first
 	#first = 0;
 	#rate = 0; // jobs per millisecond that have ended lately
 	#ended = 0;
 	#since = 0;
-	#bytes = 1; // of a job, the mean
+	#bytes = 1; // of a job, the mean; it rises at once, and falls slowly
 	#runTime = null; // of a job, the mean in milliseconds
 	lastStart = 0;
 
-	constructor(name, limit) {
+	constructor(name, limit, maxPrefetch) {
+		if (!Number.isInteger(maxPrefetch) || maxPrefetch < 0) {
+			throw new RangeError(`prefetch must be 0 or more, not ${maxPrefetch}`);
+		}
 		if (!Number.isInteger(limit) || limit < 1) {
 			throw new RangeError(
 				`queue "${name}": the number of jobs at a time must be 1 or more, not ${limit}`,
@@ -27,6 +30,7 @@ class Slots {
 		}
 		this.name = name;
 		this.#limit = limit;
+		this.#maxPrefetch = maxPrefetch;
 		this.retryAt = 0; // the queue has refused a claim and is left alone until then
 		this.problem = null; // why it has refused
 	}
@@ -40,7 +44,7 @@ class Slots {
 	}
 
 	get prefetch() {
-		const limit = Math.min(MAX_PREFETCH, MAX_BYTES / this.#bytes);
+		const limit = Math.min(this.#maxPrefetch, MAX_BYTES / this.#bytes);
 		return Math.floor(Math.min(this.#rate * PREFETCH_MS, limit));
 	}
 
@@ -66,15 +70,16 @@ class Slots {
 	add(run, size, now) {
 		if (this.waiting === 0) this.lastStart = now;
 		this.#ready.push(run);
-		this.#bytes += (size - this.#bytes) / 16;
+		this.#bytes = Math.max(size, this.#bytes + (size - this.#bytes) / 16);
 	}
 
 	// The next job that gets a slot, or undefined.
 	take(now) {
 		if (this.busy >= this.#limit || this.#first === this.#ready.length) return undefined;
 		const run = this.#ready[this.#first++];
-		if (this.#first === this.#ready.length) {
-			this.#ready = [];
+		// Under load, the array is never used up.
+		if (this.#first * 2 >= this.#ready.length) {
+			this.#ready = this.#ready.slice(this.#first);
 			this.#first = 0;
 		}
 		this.busy++;
@@ -104,4 +109,4 @@ class Slots {
 	}
 }
 
-module.exports = { Slots };
+module.exports = { Slots, MAX_BYTES };

@@ -9,15 +9,10 @@ const { Log } = require('./log');
 const { handlerOf } = require('./perform');
 const { Worker } = require('./worker');
 
-const WAIT_TIMEOUT = 30000;
+const LONGEST = 60000;
 
-const NEXT_DUE = `SELECT due::text
-	FROM (SELECT min(next_due) FROM jobq.queues WHERE queue = ANY ($1::text::text[])
-		UNION ALL
-		SELECT min(next_run) FROM jobq.schedules WHERE queue = ANY ($1::text::text[])) AS x (due)
-	WHERE due <= $2::text::timestamptz ORDER BY due LIMIT 1`;
-const SET_CLOCK = `SELECT jobq.test_clock(
-	greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp())::text`;
+const UNTIL = 'SELECT (jobq.clock() + $1::text::interval)::text';
+const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', until => $2::text::timestamptz)";
 
 // The payloads of the waiting jobs of this definition, in the order in which they were enqueued. In
 // a transaction, its own jobs are there before it commits.
@@ -25,7 +20,8 @@ async function enqueued(db, definition) {
 	const rows = await rowsOf(
 		db,
 		`SELECT payload::text AS payload FROM jobq.jobs
-		WHERE queue = $1::text AND name = $2::text AND state IN ('ready', 'delayed', 'suspended', 'pending')
+		WHERE queue = $1::text AND name = $2::text
+			AND state IN ('ready', 'delayed', 'suspended', 'pending')
 		ORDER BY job_id`,
 		[definition.queue, definition.name],
 	);
@@ -34,12 +30,16 @@ async function enqueued(db, definition) {
 
 // Runs all jobs that are ready, and those that become due within the time ahead, each at its time:
 // the clock of jobq goes from one to the next. The database has to be marked as a test for that.
-async function runAll(database, definitions, { ahead = 0 } = {}) {
+// At the end, it throws the first error of a handler.
+async function runAll(database, definitions, { ahead, ignoreErrors = false } = {}) {
 	const queues = [...new Set(definitions.map((definition) => definition.queue))];
-	const logger = { info() {}, warn() {}, error() {} };
+	const errors = [];
+	const warn = (fields) => 'err' in fields && errors.push(fields.err);
+	const logger = { info() {}, warn, error() {} };
 	const worker = new Worker(database, {
 		queues: Object.fromEntries(queues.map((queue) => [queue, 10])),
 		name: 'runAll',
+		wait: 20,
 		signals: false,
 		logger,
 	});
@@ -48,30 +48,29 @@ async function runAll(database, definitions, { ahead = 0 } = {}) {
 		worker.handle(definition, { tx: handler.tx }, handler.run);
 	}
 	const connection = new Connection(database, 'runAll', new Log(logger));
-	const first = async (text, values) =>
-		(await connection.query(text, values, WAIT_TIMEOUT * 2))[0]?.[0];
 	const running = worker.run();
 	try {
-		const end = await first('SELECT (jobq.clock() + $1::text::interval)::text', [
-			interval(ahead),
-		]);
-		for (let due = true; due;) {
-			const idle = await first('CALL jobq.wait_idle($1::text::text[], $2::text::interval)', [
-				arrayText(queues),
-				`${WAIT_TIMEOUT} ms`,
-			]);
-			if (idle !== 't') {
-				throw new Error(
-					`after ${WAIT_TIMEOUT / 1000} s, ${queues.join(', ')} still have jobs to run`,
-				);
-			}
-			if (ahead === 0) return;
-			due = await first(NEXT_DUE, [arrayText(queues), end]);
-			await first(SET_CLOCK, [due ?? end]);
-		}
+		await Promise.race([running, waitIdle(connection, worker, queues, ahead)]);
 	} finally {
 		worker.stop();
-		await Promise.all([running, connection.close()]);
+		await Promise.allSettled([running, connection.close()]);
+	}
+	if (errors.length > 0 && !ignoreErrors) throw errors[0];
+}
+
+async function waitIdle(connection, worker, queues, ahead) {
+	const first = async (text, values) => (await connection.query(text, values, LONGEST))[0][0];
+	const until = ahead ? await first(UNTIL, [interval(ahead)]) : null;
+	for (const limit = performance.now() + LONGEST; ; ) {
+		const idle = await first(WAIT, [arrayText(queues), until]);
+		const { unknown, problems } = worker.health();
+		// They would come back again and again.
+		if (until && unknown.length > 0) throw new Error(`no handler for jobs named ${unknown}`);
+		if (idle === 't') return;
+		if (performance.now() > limit) {
+			const still = `after ${LONGEST / 1000} s, there are still jobs to run`;
+			throw new Error([still, ...problems].join('; '));
+		}
 	}
 }
 

@@ -14,7 +14,7 @@ const { Log } = require('./log');
 const { Stuck } = require('./outcomes');
 const { takeSignals } = require('./signals');
 
-const OPTIONS = 'queues, name, health, stopAfter, stuckAfter, wait, signals, logger';
+const OPTIONS = 'queues, name, health, stopAfter, stuckAfter, prefetch, wait, signals, logger';
 const STOP_AFTER = 25000;
 const STUCK_AFTER = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
@@ -53,6 +53,7 @@ class Worker {
 			health,
 			stopAfter = STOP_AFTER,
 			stuckAfter = STUCK_AFTER,
+			prefetch = 1000,
 			wait = true,
 			signals = true,
 			logger,
@@ -74,7 +75,7 @@ class Worker {
 		}
 		this.#database = database;
 		this.#options = { name, health, stopAfter, stuckAfter, wait, signals };
-		this.#queues = Object.entries(queues).map(([queue, limit]) => new Slots(queue, limit));
+		this.#queues = Object.entries(queues).map((entry) => new Slots(...entry, prefetch));
 		this.#log = new Log(logger);
 		this.#runner = new Runner(this.#definitions, this.#log);
 	}

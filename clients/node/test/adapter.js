@@ -155,11 +155,12 @@ const commands = {
 	signal: (c) => within(c, (tx) => jobq.signal(tx, c.job, c.name, c.payload)),
 	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
 	health: () => worker.health(),
-	start: ({ queues, options: { urls, also, ...options } }) => {
+	start: ({ queues, options: { urls, also, processes, ...options } }) => {
 		const database = urls ? async () => (urls.length > 1 ? urls.shift() : urls[0]) : url;
 		worker = new jobq.Worker(database, { queues, name: me, logger, ...camel(options) });
 		if (also) worker.handle(jobq.defineJob(also, { queue: 'any' }), handler);
-		worker.handle(jobq.defineJob('do', { queue: 'any' }), handler);
+		const apart = processes && jobq.inProcess(module.filename);
+		worker.handle(jobq.defineJob('do', { queue: 'any' }), apart || handler);
 		worker.handle(jobq.defineJob('tx', { queue: 'any' }), { tx: pool }, handler);
 		worker.handle(jobq.defineJob('strict', { queue: 'any', parse: strict }), handler);
 		worker.done = worker.run().then(() => tell({ event: 'exit' }));
@@ -177,15 +178,21 @@ const commands = {
 	},
 };
 
-readline
-	.createInterface({ input: process.stdin })
-	.on('line', async (line) => {
-		const command = JSON.parse(line);
-		try {
-			tell({ id: command.id, result: (await commands[command.cmd](command)) ?? null });
-		} catch (error) {
-			tell({ id: command.id, error: { sqlstate: error.code, message: error.message } });
-		}
-	})
-	.on('close', () => process.exit(0));
-tell({ event: 'up', drivers: Object.keys(drivers) });
+async function obey(line) {
+	const command = JSON.parse(line);
+	try {
+		tell({ id: command.id, result: (await commands[command.cmd](command)) ?? null });
+	} catch (error) {
+		tell({ id: command.id, error: { sqlstate: error.code, message: error.message } });
+	}
+}
+
+// With the option processes, this file is also the module of the handler.
+module.exports = handler;
+if (require.main === module) {
+	readline
+		.createInterface({ input: process.stdin })
+		.on('line', obey)
+		.on('close', () => process.exit(0));
+	tell({ event: 'up', drivers: Object.keys(drivers) });
+}

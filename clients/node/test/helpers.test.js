@@ -81,6 +81,26 @@ test('runAll() runs everything that is due within the time ahead', async (t) => 
 	await verify();
 });
 
+test('runAll() with a rate limit, and with errors', async (t) => {
+	const name = await queue(t, "rate_limit => 1, rate_interval => '1 hour'");
+	const call = defineJob('call', { queue: name });
+	const seen = [];
+	new Worker(url, { queues: { [name]: 1 } }).handle(call, (n) => {
+		seen.push(Number(6n / BigInt(n)));
+	});
+	await call.enqueueMany(db, [1, 2, 3]);
+	await runAll(url, [call]);
+	assert.deepEqual(seen, [6]);
+	await runAll(url, [call], { ahead: '1 day' });
+	assert.deepEqual(seen, [6, 3, 2]);
+	await call.enqueue(db, 0, { maxAttempts: 2 });
+	await assert.rejects(runAll(url, [call]), /Division by zero/);
+	await runAll(url, [call], { ahead: '1 day', ignoreErrors: true });
+	await defineJob('other', { queue: name }).enqueue(db);
+	await assert.rejects(runAll(url, [call], { ahead: '1 day' }), /no handler .* other/);
+	await sql("SELECT jobq.test_clock('0')");
+});
+
 test('the span of a handler is linked to the one that has enqueued its job', async (t) => {
 	const api = require('@opentelemetry/api');
 	const {

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
 import functools
 import inspect
 import json
@@ -31,6 +32,10 @@ URL = os.environ["JOBQ_URL"]
 NAME = os.environ["JOBQ_WORKER"]
 THREADS = "JOBQ_THREADS" in os.environ
 output = threading.Lock()
+# With the option processes, the worker forks while another thread may be writing.
+os.register_at_fork(
+    before=output.acquire, after_in_parent=output.release, after_in_child=output.release
+)
 workers: list[jobq.Worker] = []
 stops: list[Any] = []  # ids of the stop commands
 
@@ -125,7 +130,7 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "deaf":
         await deaf(value / 1000, job)
     elif kind == "block":
-        time.sleep(value / 1000)  # noqa: ASYNC251
+        ctypes.PyDLL(None).usleep(value * 1000)  # it keeps the GIL
     elif kind == "return":
         return named(value)
     elif kind == "fail":

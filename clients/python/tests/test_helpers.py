@@ -57,6 +57,29 @@ def test_run_all(db, queue):
     db.execute("SELECT jobq.unschedule(%s), jobq.test_clock('0')", (queue,))
 
 
+def test_run_all_with_a_rate_limit_and_with_errors(db, queue):
+    seen = []
+
+    @jobq.job(queue=queue)
+    def call(n):
+        seen.append(6 // n)
+
+    db.execute("SELECT jobq.alter_queue(%s, rate_limit => 1, rate_interval => '1 hour')", (queue,))
+    call.enqueue_many(db, [1, 2, 3])
+    run_all("", [call])
+    assert seen == [6]
+    run_all("", [call], ahead="1 day")
+    assert seen == [6, 3, 2]
+    call.enqueue(db, 0, max_attempts=2)
+    with pytest.raises(ZeroDivisionError):
+        run_all("", [call])
+    run_all("", [call], ahead="1 day", ignore_errors=True)
+    db.execute("SELECT jobq.enqueue(%s, name => 'other')", (queue,))
+    with pytest.raises(LookupError, match="no handler for jobs named other"):
+        run_all("", [call], ahead="1 day")
+    db.execute("SELECT jobq.drop_queue(%s, force => true), jobq.test_clock('0')", (queue,))
+
+
 def test_tracing(db, queue, jobs):
     from opentelemetry import trace
     from opentelemetry.sdk.trace import TracerProvider

@@ -373,6 +373,9 @@ func startWorker(c command) error {
 	if ms, ok := c.Options["stuck_after"].(float64); ok {
 		list = append(list, jobq.StuckAfter(time.Duration(ms)*time.Millisecond))
 	}
+	if jobs, ok := c.Options["prefetch"].(float64); ok {
+		list = append(list, jobq.Prefetch(int(jobs)))
+	}
 	if urls, ok := c.Options["urls"].([]any); ok {
 		var calls atomic.Int32
 		list = append(list, jobq.URLFrom(func(context.Context) (string, error) {

@@ -30,7 +30,6 @@ WINDOW = 64  # dequeue_any takes no more queues than that
 FEW_JOBS = 50
 MAX_JOBS = 1000
 MAX_UNSENT = 10_000  # results
-MAX_BYTES = 4_000_000
 PREFETCH_TIME = 0.02  # seconds: the worker prefetches the jobs that start within this time
 MAX_UNKNOWN = 100  # names of jobs without a handler that are logged
 RETRY_QUEUE = 1.0  # seconds until a queue that the server has refused is tried again
@@ -94,7 +93,7 @@ class Claims(threading.Thread):
         self._last_job = time.monotonic()
         self._measured = self._last_job
         self._ended: dict[Queue, int] = {}
-        self._bytes = 100.0  # of a payload, on average
+        self._bytes = 100.0  # of a job, on average; it rises at once, and falls slowly
         self._many = False  # the last claim has brought so many jobs that lists are cheaper
         self._answer: tuple[Rows, int] = [], 0  # of the last claim, and the slots that it needs
         self._window = 0
@@ -204,7 +203,7 @@ class Claims(threading.Thread):
         """Lets as many jobs wait as the handlers end in a moment. For slow jobs that is none."""
         if now - self._measured < PREFETCH_TIME:
             return
-        limit = min(MAX_JOBS, MAX_BYTES / self._bytes)
+        limit = min(self._slots.max_prefetch, _rows.MAX_BYTES / self._bytes)
         for slots in self._slots.queues.values():
             ended = slots.ended - self._ended.get(slots, 0)
             slots.prefetch = int(min(limit, ended * PREFETCH_TIME / (now - self._measured)))
@@ -214,7 +213,7 @@ class Claims(threading.Thread):
         self._measured = now
 
     def _queues_with_capacity(self, now: float) -> list[Queue]:
-        if self._slots.stopping:
+        if self._slots.stopping or self._slots.room() < 1:
             return []
         return [q for q in self._slots.queues.values() if q.has_capacity() and q.retry_at <= now]
 
@@ -264,13 +263,13 @@ class Claims(threading.Thread):
         capacities = [max(1, q.capacity()) for q in window]
         longest = max(q.run_time for q in window)
         group_batch = int(min(64, max(1, PREFETCH_TIME / longest))) if longest else 1
-        most = min(MAX_JOBS, self._limits.max_jobs - self._limits.taken)
+        most = min(MAX_JOBS, self._limits.max_jobs - self._limits.taken, self._slots.room())
         call = (
             _text.array(q.name for q in window),
-            str(int(min(sum(capacities), most, max(1, MAX_BYTES / self._bytes)))),
+            str(min(sum(capacities), most)),
             self._worker,
             f"{wait_timeout:.3f} s",
-            str(group_batch),
+            str(min(group_batch, self._slots.max_prefetch + 1)),
             _text.array(capacities),
         )
         sql = _rows.MANY if self._many else _rows.FEW
@@ -294,7 +293,9 @@ class Claims(threading.Thread):
         self._empty_windows = 0
         self._last_job = now
         size = sum(len(cell or "") for row in rows for cell in row)
-        self._bytes += (size / count - self._bytes) / 8
+        self._bytes = max(size / count, self._bytes + (size / count - self._bytes) / 8)
+        for q in window:
+            q.prefetch = min(q.prefetch, int(_rows.MAX_BYTES / self._bytes))
 
     def _await_jobs(self) -> None:
         """Returns when the claim has been answered, and its jobs are with the slots."""

@@ -23,6 +23,12 @@ def clean() -> None:
         db.close_old_connections()
 
 
+def close() -> None:
+    """Closes all connections of this thread."""
+    with contextlib.suppress(Exception):
+        sys.modules["django.db"].connections.close_all()
+
+
 @contextlib.asynccontextmanager
 async def own_thread() -> AsyncIterator[None]:
     """Gives the queries of an `async def` a thread and connections of their own, as under ASGI.
@@ -31,11 +37,9 @@ async def own_thread() -> AsyncIterator[None]:
     none of them could close while the others use it.
     """
     sync: Any = sys.modules["asgiref.sync"]
-    db: Any = sys.modules["django.db"]
     async with sync.ThreadSensitiveContext() as context:
         try:
             yield
         finally:
             if context in sync.SyncToAsync.context_to_thread_executor:
-                with contextlib.suppress(Exception):
-                    await sync.sync_to_async(db.connections.close_all)()
+                await sync.sync_to_async(close)()

@@ -52,10 +52,12 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     if run.reason == "cancelled":
         return Fail("cancelled")
     if run.reason == "timeout":
-        return Fail(fit(["timed out", stack(error)]))
-    if isinstance(error, Snooze):
+        error = TimeoutError("timed out").with_traceback(error.__traceback__)
+        text = fit(["timed out", stack(error)])
+    elif isinstance(error, Snooze):
         return Release(error.delay)
-    text = error_text(error)
+    else:
+        text = error_text(error)
     run.log(
         logging.WARNING,
         "has failed in attempt %d of %d: %s",

@@ -12,9 +12,12 @@ from typing import Any
 
 from ._run import Rows, Unreadable
 
+MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for a slot
+
 _CLAIM = (
     " FROM jobq.dequeue_any($1::text::text[], $2::text::int, worker => $3,"
-    " wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[])"
+    " wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[],"
+    f" max_bytes => {MAX_BYTES})"
 )
 FEW = f"""
 SELECT job_id, token, name, queue, attempt, max_attempts,

@@ -12,6 +12,7 @@ import collections
 import contextvars
 import logging
 import queue
+import sys
 import threading
 import time
 from collections.abc import Iterable
@@ -56,13 +57,16 @@ class Queue:
 
 
 class Slots:
-    def __init__(self, queues: dict[str, int], results: Results) -> None:
+    def __init__(self, queues: dict[str, int], results: Results, max_prefetch: int) -> None:
         for pattern in (name for name in queues if name.endswith("*")):
             for other in queues:
                 if other != pattern and other.startswith(pattern[:-1]):
                     raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
         self.queues = {name: Queue(name, limit) for name, limit in queues.items()}
         self.results = results
+        self.max_prefetch = max_prefetch  # jobs of each queue
+        self.limit: int | None = None  # of the running jobs of all queues together
+        self.in_thread = _runner.in_thread
         self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
         self.wants_jobs = threading.Event()  # set when a queue may have capacity
         self.stopping = False  # then no job begins
@@ -83,6 +87,12 @@ class Slots:
         """The slots of the pattern that matches the name of a queue."""
         patterns = (q for q in self.queues.values() if q.name.endswith("*"))
         return next(q for q in patterns if name.startswith(q.name[:-1]))
+
+    def room(self) -> int:
+        """How many more jobs the limit for all queues allows."""
+        if self.limit is None:
+            return sys.maxsize
+        return self.limit - sum(q.running for q in self.queues.values())
 
     # Jobs come
 
@@ -178,7 +188,7 @@ class Slots:
                 if run.reason is None:
                     if run.deadline is not None and run.deadline < self._alarm:
                         self._in_loop(self._set_alarm, run.deadline)
-                    run.outcome = self._context.copy().run(_runner.in_thread, run, self.loop)
+                    run.outcome = self._context.copy().run(self.in_thread, run, self.loop)
                 follower = self._end(run)
                 if follower is not None and follower.definition.is_async:
                     self._in_loop(self._start_tasks, [follower])

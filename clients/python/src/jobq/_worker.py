@@ -19,6 +19,7 @@ from ._connection import Url
 from ._definition import Definition
 from ._health import serve_health
 from ._limits import Limits
+from ._processes import Processes
 from ._results import Results
 from ._slots import Slots
 
@@ -62,6 +63,11 @@ class Worker:
 
     A handler that still runs `stuck_after` seconds after its abort is stuck. If all slots of a
     queue are stuck, the worker stops, and `run` raises `jobq.Stuck`.
+
+    If jobs are quick, up to `prefetch` of each queue are claimed before a slot is free.
+
+    With `processes`, handlers run in so many child processes, one job at a time in each. A process
+    is killed if its handler ignores an abort for 2 seconds, and replaced above `max_memory`.
     """
 
     def __init__(
@@ -74,20 +80,30 @@ class Worker:
         health: int | None = None,
         stop_after: float = 25,
         stuck_after: float = 10,
+        prefetch: int = 1000,
+        processes: int | None = None,
         wait: bool = True,
         until_empty: bool = False,
         max_jobs: int | None = None,
         max_memory: int | None = None,
     ) -> None:
         found = find_jobs(jobs)
-        queues = queues or {definition.queue: CONCURRENCY for definition in found.values()}
+        if prefetch < 0 or (processes is not None and processes < 1):
+            raise ValueError("prefetch must be 0 or more, and processes 1 or more")
+        queues = queues or {
+            definition.queue: processes or CONCURRENCY for definition in found.values()
+        }
         if any(limit < 1 for limit in queues.values()):
             raise ValueError("each queue needs a concurrency of 1 or more")
         self.name = name or f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
         self._health_port = health
         self._stop_after = stop_after
         self._results = Results(url)
-        self._slots = Slots(dict(queues), self._results)
+        self._slots = Slots(dict(queues), self._results, 0 if processes else prefetch)
+        self._processes = Processes(found, max_memory, self._finish) if processes else None
+        if self._processes is not None:
+            found = self._processes.stand_ins
+            self._slots.limit, self._slots.in_thread = processes, self._processes.run
         self._results.on_end = self._slots.claimed.difference_update
         limits = Limits(until_empty, max_jobs, max_memory)
         self._claims = Claims(
@@ -132,6 +148,14 @@ class Worker:
 
     async def serve(self) -> None:
         """Runs in an event loop that the application already has."""
+        if self._processes is None:
+            await self._serve()
+            return
+        self._processes.start()
+        with contextlib.closing(self._processes):
+            await self._serve()
+
+    async def _serve(self) -> None:
         self._loop = asyncio.get_running_loop()
         self._slots.open(self._loop)
         health = await serve_health(self._health_port, self.health)

@@ -2,30 +2,30 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
+import time
 import types
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Iterable, Iterator
 from typing import Any, TypeVar, overload
 
 import psycopg
 
 from . import _drivers, _text
+from ._connection import Url, conninfo
 from ._definition import Definition
+from ._job import Job
+from ._middleware import around_job, remove_middleware
 from ._producer import AsyncConnection
 from ._text import Interval
 from ._worker import Worker, find_jobs
+from .errors import Discard, RetryIn
 
 P = TypeVar("P")
 
-# When something happens next: a delayed job, a retry or a schedule.
-_NEXT = """
-SELECT min(at)::text FROM (SELECT next_due AS at FROM jobq.queues WHERE queue = ANY (%(queues)s)
-  UNION ALL SELECT next_run FROM jobq.schedules WHERE queue = ANY (%(queues)s)) due
-WHERE at > jobq.clock() AND at <= %(end)s::text::timestamptz
-"""
-_SET_CLOCK = """
-SELECT jobq.test_clock(greatest(%s::text::timestamptz, jobq.clock()) - clock_timestamp())
-"""
+LONGEST = 60  # seconds
+
+_WAIT = "CALL jobq.wait_idle(%s, '200 ms', until => %s::text::timestamptz)"
 
 
 @overload
@@ -51,37 +51,60 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
 
 
 def run_all(
-    url: str, jobs: Iterable[types.ModuleType | Definition[Any]], ahead: Interval | None = None
+    url: Url,
+    jobs: Iterable[types.ModuleType | Definition[Any]],
+    ahead: Interval | None = None,
+    *,
+    ignore_errors: bool = False,
 ) -> None:
     """Runs all jobs that are ready, and those that they enqueue, and returns when none is left.
 
     With `ahead`, it also moves the clock of jobq forward by this time, and runs what becomes due:
-    delayed jobs, retries and schedules, each at its time. This needs a database that is marked as
-    a test: `ALTER DATABASE .. SET jobq.test = on`.
+    delayed jobs, retries, schedules and jobs that wait for a rate limit, each at its time. This
+    needs a database that is marked as a test: `ALTER DATABASE .. SET jobq.test = on`.
+
+    At the end, it raises the first error of a handler, unless that is `RetryIn` or `Discard`. A
+    test of retries passes `ignore_errors`.
     """
     found = find_jobs(jobs)
-    queues = sorted({definition.queue for definition in found.values()})
+    errors: list[BaseException] = []
+
+    def note_errors(job: Job) -> Iterator[None]:
+        try:
+            yield
+        except BaseException as error:
+            if job.reason == "timeout":
+                errors.append(TimeoutError(f"{job!r} has timed out"))
+            elif not isinstance(error, RetryIn | Discard):
+                errors.append(error)
+            raise
+
     worker = Worker(url, jobs=found.values())
     thread = threading.Thread(target=worker.run, daemon=True)
-    thread.start()
-    try:
-        with psycopg.connect(_text.libpq_url(url), autocommit=True) as db:
-            sql = "SELECT (jobq.clock() + %s::text::interval)::text"
-            (end,) = db.execute(sql, [_text.interval(ahead or "0")]).fetchone() or ("",)
-            _wait_idle(db, queues)
-            if ahead is None:
-                return
-            limits = {"queues": queues, "end": end}
-            while (due := db.execute(_NEXT, limits).fetchone()) and due[0]:
-                db.execute(_SET_CLOCK, due)
-                _wait_idle(db, queues)
-            db.execute(_SET_CLOCK, [end])
-    finally:
-        worker.stop()
-        thread.join()
+    with contextlib.ExitStack() as at_end:
+        db = at_end.enter_context(psycopg.connect(conninfo(url), autocommit=True))
+        at_end.callback(remove_middleware, around_job(note_errors))
+        thread.start()
+        at_end.callback(thread.join)
+        at_end.callback(worker.stop)
+        _wait_idle(db, worker, sorted({one.queue for one in found.values()}), ahead)
+    if errors and not ignore_errors:
+        raise errors[0]
 
 
-def _wait_idle(db: psycopg.Connection[Any], queues: list[str]) -> None:
-    row = db.execute("CALL jobq.wait_idle(%s, '60 s')", (queues,)).fetchone()
-    if row is None or not row[0]:
-        raise TimeoutError("after a minute, there are still jobs to run")
+def _wait_idle(
+    db: psycopg.Connection[Any], worker: Worker, queues: list[str], ahead: Interval | None
+) -> None:
+    sql = "SELECT (jobq.clock() + %s::text::interval)::text"
+    (until,) = db.execute(sql, [None if ahead is None else _text.interval(ahead)]).fetchall()[0]
+    limit = time.monotonic() + LONGEST
+    while True:
+        (idle,) = db.execute(_WAIT, (queues, until)).fetchall()[0]
+        health = worker.health()
+        if until is not None and health["unknown"]:  # they would come back again and again
+            raise LookupError(f"no handler for jobs named {', '.join(health['unknown'])}")
+        if idle:
+            return
+        if time.monotonic() > limit:
+            problems = "".join(f"; {problem}" for problem in health["problems"])
+            raise TimeoutError(f"after {LONGEST} s, there are still jobs to run{problems}")

@@ -1,0 +1,87 @@
+// The program of the processes of processes.js. Its arguments are the module with the handler, and
+// the id of the worker's process.
+'use strict';
+
+const { AsyncResource } = require('async_hooks');
+const { pathToFileURL } = require('url');
+const { Worker: Thread } = require('worker_threads');
+const { pack, unpack } = require('./error-copy');
+const { finished } = require('./finished');
+
+const [file, worker] = process.argv.slice(2);
+
+// Ends this process after the worker. It is a thread, because the handler may block the event loop.
+const WATCHDOG = `setInterval(() => {
+	if (process.ppid !== ${Number(worker)}) process.kill(0, 'SIGKILL');
+}, 500)`;
+
+const calls = new Map(); // that wait for their answer, by number
+let lastNumber = 0;
+let controller; // of the job that runs
+
+// The value as the worker would store it. If it has no JSON form, the worker says so.
+function plain(value) {
+	try {
+		return JSON.parse(JSON.stringify(value));
+	} catch {
+		return value;
+	}
+}
+
+function jobOf(fields) {
+	const call = (name, ...args) =>
+		new Promise((resolve, reject) => {
+			process.send({ job: fields.id, call: name, args, number: ++lastNumber });
+			calls.set(lastNumber, { resolve, reject });
+		});
+	return {
+		...fields,
+		signal: controller.signal,
+		progress(value) {
+			call('progress', plain(value)).catch(() => {});
+		},
+		suspend: (name, options) => call('suspend', name, options),
+		async step(name, run) {
+			const stored = await call('stored', name);
+			return stored.length > 0 ? stored[0] : call('store', name, plain(await run()));
+		},
+	};
+}
+
+async function perform(fields, payload) {
+	controller = new AbortController();
+	const job = jobOf(fields);
+	let result;
+	try {
+		const { default: exported } = await import(pathToFileURL(file));
+		const handler = exported?.default ?? exported; // as TypeScript writes it for CommonJS
+		if (typeof handler !== 'function') {
+			throw new TypeError(`the default export of ${file} is not a function`);
+		}
+		result = await finished(handler(payload, job));
+	} catch (error) {
+		process.send({ job: job.id, error: pack(error) });
+		return;
+	}
+	try {
+		process.send({ job: job.id, result: plain(result) });
+	} catch {
+		process.send({ job: job.id, result: undefined }); // the work is done all the same
+	}
+}
+
+process.on('message', (message) => {
+	if (message.run) {
+		new AsyncResource('jobq').runInAsyncScope(perform, null, message.run, message.payload);
+	} else if (message.abort) controller.abort(message.abort);
+	else {
+		const { resolve, reject } = calls.get(message.number);
+		calls.delete(message.number);
+		if ('error' in message) reject(unpack(message.error));
+		else resolve(message.value);
+	}
+});
+// A service manager may send these to all processes. Only the worker decides when a handler ends.
+process.on('SIGTERM', () => {}).on('SIGINT', () => {});
+process.on('disconnect', () => process.exit());
+new Thread(WATCHDOG, { eval: true, execArgv: [] }).unref();

@@ -1,0 +1,33 @@
+// Carries a thrown value from one process to another. A structured clone would lose its class, its
+// name and its code.
+'use strict';
+
+const { inspect } = require('util');
+const { DETAILS } = require('./error-text');
+const { Snooze, Discard, RetryIn, LeaseEnded } = require('./outcomes');
+
+const CLASSES = [Snooze, Discard, RetryIn, LeaseEnded];
+const MEMBERS = ['name', 'message', 'stack', 'delay', ...DETAILS];
+const MAX_DEPTH = 10; // causes can form a circle
+
+function pack(error, depth = 0) {
+	if (typeof error?.stack !== 'string') return typeof error === 'string' ? error : inspect(error);
+	const names = MEMBERS.filter((name) => ['string', 'number'].includes(typeof error[name]));
+	const inner = depth < MAX_DEPTH ? [error.cause, error.errors].flat().filter(Boolean) : [];
+	return {
+		kind: CLASSES.findIndex((kind) => error instanceof kind),
+		members: Object.fromEntries(names.map((name) => [name, error[name]])),
+		causes: inner.map((cause) => pack(cause, depth + inner.length)),
+	};
+}
+
+function unpack(packed) {
+	if (typeof packed === 'string') return packed;
+	const error = Object.assign(new (CLASSES[packed.kind] ?? Error)(), packed.members);
+	const causes = packed.causes.map(unpack);
+	if (causes.length > 1) error.errors = causes;
+	else [error.cause] = causes;
+	return error;
+}
+
+module.exports = { pack, unpack };

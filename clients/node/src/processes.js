@@ -1,0 +1,142 @@
+// Runs a handler in child processes, one job at a time in each. child.js is their side.
+//
+// The worker keeps the connections and the leases. So a handler can block its event loop or crash
+// without harm to other jobs, and the worker can kill one that ignores its abort.
+'use strict';
+
+const { fork } = require('child_process');
+const { accessSync } = require('fs');
+const path = require('path');
+const { fileURLToPath } = require('url');
+const { pack, unpack } = require('./error-copy');
+
+const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
+const LONGEST_IDLE = 60000;
+const NOT_STORED = Symbol('the step has no result yet');
+
+// What a child can ask of its job.
+const CALLS = {
+	progress: (job, value) => job.progress(value),
+	suspend: (job, name, options) => job.suspend(name, options),
+	store: (job, name, result) => job.step(name, () => result),
+	async stored(job, name) {
+		try {
+			return [await job.step(name, () => Promise.reject(NOT_STORED))];
+		} catch (error) {
+			if (error === NOT_STORED) return [];
+			throw error;
+		}
+	},
+};
+
+class Child {
+	alive = true;
+	idleTimer = null;
+	#process;
+	#job = null;
+	#settle = null; // of the promise of run()
+
+	constructor(file) {
+		// In a process group of its own, so that kill() also ends what the handler has started.
+		const options = { serialization: 'advanced', detached: process.platform !== 'win32' };
+		this.#process = fork(path.join(__dirname, 'child.js'), [file, process.pid], options)
+			.on('message', (message) => this.#hear(message))
+			.on('error', (error) => this.#ended(error))
+			.on('exit', (status, signal) => {
+				const how = signal ? `by signal ${signal}` : `with status ${status}`;
+				this.#ended(new Error(`the process of the handler has ended ${how}`));
+			});
+	}
+
+	async run(payload, job) {
+		let timer;
+		const abort = () => {
+			this.#send({ abort: job.signal.reason });
+			timer = setTimeout(() => this.kill(), KILL_AFTER);
+		};
+		try {
+			this.#keepProgramAlive(true);
+			this.#job = job;
+			return await new Promise((resolve, reject) => {
+				this.#settle = { resolve, reject };
+				const { id, token, name, queue, attempt, maxAttempts, groupKey, headers } = job;
+				const fields = { id, token, name, queue, attempt, maxAttempts, groupKey, headers };
+				this.#send({ run: fields, payload });
+				if (job.signal.aborted) abort();
+				else job.signal.addEventListener('abort', abort);
+			});
+		} finally {
+			job.signal.removeEventListener('abort', abort);
+			clearTimeout(timer);
+			this.#job = this.#settle = null;
+			this.#keepProgramAlive(false);
+		}
+	}
+
+	kill() {
+		if (!this.alive) return;
+		this.alive = false;
+		try {
+			process.kill(-this.#process.pid, 'SIGKILL');
+		} catch {
+			this.#process.kill('SIGKILL'); // it has no process group
+		}
+	}
+
+	#keepProgramAlive(keep) {
+		for (const handle of [this.#process, this.#process.channel]) {
+			if (keep) handle?.ref();
+			else handle?.unref();
+		}
+	}
+
+	#send(message) {
+		this.#process.send(message, () => {}); // if it fails, the event exit tells why
+	}
+
+	#ended(error) {
+		this.kill();
+		this.#settle?.reject(error);
+	}
+
+	// A handler can still call after the end of its job, and its libraries can send messages, too.
+	async #hear(message) {
+		if (this.#job === null || message?.job !== this.#job.id) return;
+		if ('result' in message) this.#settle.resolve(message.result);
+		else if ('error' in message) this.#settle.reject(unpack(message.error));
+		else {
+			const { call, args, number } = message;
+			try {
+				this.#send({ number, value: await CALLS[call](this.#job, ...args) });
+			} catch (error) {
+				this.#send({ number, error: pack(error) });
+			}
+		}
+	}
+}
+
+// Returns a handler that runs the default export of a module in a child process. There is one
+// process for each running job, and it serves later jobs, too.
+function inProcess(module) {
+	const file = /^file:/.test(module) ? fileURLToPath(module) : path.resolve(module);
+	accessSync(file);
+	const idle = [];
+	return async (payload, job, tx) => {
+		if (tx !== undefined) throw new TypeError('inProcess() does not work with the option tx');
+		while (idle.length > 0 && !idle.at(-1).alive) idle.pop();
+		const child = idle.pop() ?? new Child(file);
+		clearTimeout(child.idleTimer);
+		try {
+			return await child.run(payload, job);
+		} finally {
+			if (child.alive) {
+				idle.push(child);
+				child.idleTimer = setTimeout(() => {
+					idle.splice(0, idle.indexOf(child) + 1).forEach((old) => old.kill());
+				}, LONGEST_IDLE).unref();
+			}
+		}
+	};
+}
+
+module.exports = { inProcess };
