@@ -19,8 +19,13 @@ BEGIN
 	COMMIT;
 	FOREACH step IN ARRAY CASE "when" WHEN 'before' THEN steps[:1] || ARRAY['others'] || steps[2:] ELSE steps || ARRAY['others'] END LOOP
 		IF step = 'others' THEN
-			PERFORM jobq.enqueue('others', to_jsonb(p), after => ARRAY[x], after_dead => p) FROM unnest('{wait,cancel,run}'::text[]) p;
-			PERFORM jobq.enqueue('others', to_jsonb(p), after => ids('cancel'), after_dead => substr(p, 2)) FROM unnest('{ccancel,crun}'::text[]) p;
+			BEGIN
+				PERFORM jobq.enqueue('others', to_jsonb(p), after => ARRAY[x], after_dead => p) FROM unnest('{wait,cancel,run}'::text[]) p;
+				PERFORM jobq.enqueue('others', to_jsonb(p), after => ids('cancel'), after_dead => substr(p, 2)) FROM unnest('{ccancel,crun}'::text[]) p;
+			EXCEPTION WHEN undefined_object THEN
+				-- If x is forgotten, only the job that runs in any case is accepted.
+				PERFORM jobq.enqueue('others', '"run"', after => ARRAY[x], after_dead => 'run');
+			END;
 		ELSIF step ~ '^CALL' THEN
 			-- while nobody waits for the last one
 			CALL becomes_true(substr(step, 6));
@@ -170,6 +175,7 @@ $$;
 CALL chain(1000, 'cancel');
 SELECT pending, ready FROM pending;
 SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE payload = '0';
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 SELECT pending, ready, cancelled FROM pending;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
@@ -178,6 +184,7 @@ BEGIN;
 CALL chain(1000, 'cancel');
 SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE payload = '0';
 COMMIT;
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 -- one after the other
 CALL chain(200, 'wait');

@@ -97,7 +97,7 @@ SELECT jobq.enqueue('ward', '{"n": 4}', name => 'operate', headers => '{"trace":
 CALL kill('ward', 'lost');
 SELECT queue, ready, dead, dead_total FROM jobq.queues WHERE queue IN ('ward', 'morgue') ORDER BY queue;
 SELECT name, payload, attempt, max_attempts, headers -> 'trace' AS trace, (headers -> 'jobq_origin') - '{job_id,died}'::text[] AS origin,
-	(headers -> 'jobq_origin' ->> 'job_id')::bigint = :job AS origin_job, job_id <> :job AS new_id
+	(headers -> 'jobq_origin' ->> 'job_id')::bigint = :job AS origin_job, job_id = :job AS same_id
 	FROM jobq.dequeue('morgue');
 -- dead there, too, and redriven: it is still known where it came from
 SELECT jobq.enqueue('ward', '{"n": 5}') AS job \gset

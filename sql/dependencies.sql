@@ -94,11 +94,11 @@ SELECT jobq.enqueue('work', '"g"', after => ids('a', 'b')) > 0 AS job;
 SELECT jobq.enqueue('work', '"h"', after => ids('a', 'c', 'b')) > 0 AS job;
 SELECT states(), waits();
 SELECT done('c'), take('work', 10), done_all('g', 'd', 'e', 'f');
--- or was rolled back, or deleted: its id was given out
+-- one that was rolled back is not known, so only a job that runs in any case can name it
 BEGIN;
 SELECT jobq.enqueue('work', '"undone"') AS undone \gset
 ROLLBACK;
-SELECT jobq.enqueue('work', '"i"', after => ARRAY[:undone]) > 0 AS job;
+SELECT jobq.enqueue('work', '"i"', after => ARRAY[:undone], after_dead => 'run') > 0 AS job;
 SELECT states();
 SELECT take('work', 10), done_all('h', 'i');
 -- What is refused.

@@ -160,15 +160,15 @@ SELECT count(*) FROM jobq.enqueue_many('skip', '["l1", "l2"]', group_keys => '{l
 SELECT take('skip'), failed('l1');
 SELECT queue, job, state, group_key FROM jobs WHERE queue = 'letters' OR state <> 'completed';
 CALL drain('skip', NULL);
--- and a group that is blocked by one has nothing to retry
+-- and a group that is blocked by one has nothing to retry after that job has ended there
 SELECT count(*) FROM jobq.enqueue_many('hold', '["m1", "m2"]', group_keys => '{m,m}', max_attempts => 1);
 SELECT take('hold'), failed('m1');
 SELECT * FROM groups;
+CALL drain('letters', NULL);
 SELECT outcome($$SELECT jobq.unblock_group('hold', 'm')$$);
 SELECT group_key, state FROM groups;
 SELECT jobq.unblock_group('hold', 'm', 'skip');
 CALL drain('hold', NULL);
-CALL drain('letters', NULL);
 SELECT jobq.alter_queue('skip', reset => '{dead_letter_queue}'), jobq.alter_queue('hold', reset => '{dead_letter_queue}');
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();

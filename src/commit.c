@@ -52,7 +52,7 @@ write_what_follows(bool prepare)
 		return;
 	}
 	queue_drop_hold_off(prepare);
-	dependency_resolve(prepare);
+	dependency_resolve(prepare, false);
 	xact_closed = true;
 	backlog_write(prepare);
 }

@@ -101,9 +101,9 @@ end_leases(void)
 static void
 forget_lost_leases(void)
 {
-	static SpiStatement live = {
-		.sql = "UPDATE jobq.failure SET token = NULL WHERE token IS NOT NULL",
-		.result = SPI_OK_UPDATE};
+	static SpiStatement live = {.sql =
+									"UPDATE jobq.failure SET token = NULL WHERE token IS NOT NULL",
+								.result = SPI_OK_UPDATE};
 	static SpiStatement dead = {
 		.sql = "UPDATE jobq.dead_letter SET token = NULL WHERE token IS NOT NULL",
 		.result = SPI_OK_UPDATE};

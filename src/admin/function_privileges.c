@@ -96,6 +96,8 @@ static const struct
 	{"resume_schedule", PRIVILEGE_MANAGE},
 	{"end_leases", PRIVILEGE_MANAGE},
 	{"job", PRIVILEGES_GRANTED},
+	{"batch", PRIVILEGES_GRANTED},
+	{"members", PRIVILEGES_GRANTED},
 	{"explain_job", PRIVILEGES_GRANTED},
 	{"list_jobs", READING},
 	{"list_groups", READING},

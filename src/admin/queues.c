@@ -330,7 +330,8 @@ Datum
 jobq_can_create_queue(PG_FUNCTION_ARGS)
 {
 	(void) call_check("can_create_queue", CALL_READS);
-	PG_RETURN_BOOL(queue_find(text_arg(fcinfo, 0)) == NULL && privileges_may_create(GetUserId()));
+	PG_RETURN_BOOL(queue_find(name_arg(fcinfo, 0, "name")) == NULL &&
+				   privileges_may_create(GetUserId()));
 }
 
 /*

@@ -46,10 +46,13 @@ PG_FUNCTION_INFO_V1(jobq_test_reset);
 Datum
 jobq_test_reset(PG_FUNCTION_ARGS)
 {
-	static SpiStatement forget = {.sql = "WITH o AS (DELETE FROM jobq.once_record),"
-										 " f AS (DELETE FROM jobq.resource_fence)"
-										 " DELETE FROM jobq.dependency",
-								  .result = SPI_OK_DELETE};
+	static SpiStatement forget = {
+		.sql = "WITH o AS (DELETE FROM jobq.once_record),"
+			   " f AS (DELETE FROM jobq.resource_fence),"
+			   " m AS (DELETE FROM jobq.member), c AS (DELETE FROM jobq.outcome),"
+			   " u AS (DELETE FROM jobq.unresolved)"
+			   " DELETE FROM jobq.dependency",
+		.result = SPI_OK_DELETE};
 	DbSlot *db = call_check("test_reset", CALL_TESTS);
 	SpiScope scope;
 	int32 *ids;

@@ -25,6 +25,7 @@
 #include "base/debug.h"
 #include "cache/privileges.h"
 #include "jobs/dependency.h"
+#include "jobs/outcome.h"
 #include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
@@ -49,6 +50,7 @@ typedef struct Look
 	StoreTable *dependency;
 	TupleTableSlot *slot; /* for rows of job */
 	EndedSearch ended;
+	OutcomeSearch found;
 } Look;
 
 static void
@@ -65,6 +67,7 @@ look_begin(Look *look)
 static void
 look_end(Look *look)
 {
+	outcome_close(&look->found);
 	store_ended_close(&look->ended);
 	ExecDropSingleTupleTableSlot(look->slot);
 	store_close(look->dependency);
@@ -106,66 +109,75 @@ check_privilege(int64 id, int32 queue_id)
 }
 
 /*
- * Returns true if a new job has to wait for this one, because it has not completed. Sets *own and
- * *live_in like own and queues in After. From now on, commits that end jobs of its queue look for
- * dependents (dependency.c).
- *
- * Errors: 42501; 22023 if there was never such a job.
+ * Raises the error for a dependency of which nothing is known: 22023 if there was never such a job,
+ * else 42704. But with the policy to run, it does not matter how the job has ended.
  */
-static bool
-is_unfinished(Look *look, int64 id, bool *own, int32 *live_in)
+static void
+refuse_unknown(int64 id, AfterDead policy)
 {
-	QueueInfo *queue;
-	Outcome outcome;
-
-	*own = false;
-	*live_in = 0;
-	if (store_job_fetch(look->job, look->snapshot, id, NULL, look->slot))
-	{
-		queue = check_privilege(id, DatumGetInt32(slot_value(look->slot, Anum_job_queue_id)));
-		*own = slot_is_mine(look->slot);
-		/*
-		 * Another transaction may have dropped the queue since the snapshot. The job was removed
-		 * then.
-		 */
-		if (queue)
-			dependency_watch(queue, !*own);
-		*live_in = DatumGetInt32(slot_value(look->slot, Anum_job_queue_id));
-		return true;
-	}
-	outcome = store_ended_find(&look->ended, look->snapshot, id);
-	if (outcome == OUTCOME_NONE && !id_was_allocated(installation_db(), id))
+	if (!id_was_allocated(installation_db(), id))
 		ereport(
 			ERROR,
 			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 			 errmsg("there was never a job " INT64_FORMAT, id),
 			 errhint("Pass ids that jobq.enqueue() returned, of jobs that were not rolled back.")));
-	if (outcome != OUTCOME_NONE)
-	{
-		queue = check_privilege(id, look->ended.queue_id);
-		/* A dead job may be redriven, and complete then. */
-		if (queue && outcome == OUTCOME_DEAD)
-			dependency_watch(queue, true);
-	}
-	/* A job that jobq no longer knows counts as completed. */
-	return outcome != OUTCOME_NONE && outcome != OUTCOME_COMPLETED;
+	if (policy != AFTER_DEAD_RUN)
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_UNDEFINED_OBJECT),
+			 errmsg("it is not known whether job " INT64_FORMAT " has completed", id),
+			 errdetail("It is no longer kept, it was deleted, or its enqueue has not committed."),
+			 errhint("Enqueue the dependent earlier, or raise keep_completed. "
+					 "With after_dead => 'run', the outcome does not matter.")));
 }
 
-/* Reads the argument after. Leaves out jobs that have completed. */
+/*
+ * Returns true if a new job has to wait for this one, because it has not completed. Sets *own as in
+ * After. From now on, commits that end jobs of its queue look for dependents (dependency.c).
+ *
+ * Errors: 42501; those of refuse_unknown().
+ */
+static bool
+is_unfinished(Look *look, int64 id, AfterDead policy, bool *own)
+{
+	OutcomeSearch *found = &look->found;
+	const DependencyNote *ended;
+	QueueInfo *queue;
+
+	*own = false;
+	if (outcome_find(found, look->snapshot, id))
+	{
+		/* Another transaction may have dropped the queue since the snapshot. */
+		queue = check_privilege(id, found->queue_id);
+		*own = found->mine;
+		/* A dead job may be redriven, and complete then. */
+		if (queue && (found->outcome == OUTCOME_NONE || found->outcome == OUTCOME_DEAD))
+			dependency_watch(queue, !*own);
+		return found->outcome != OUTCOME_COMPLETED;
+	}
+	ended = dependency_ended_here(id);
+	if (ended == NULL)
+	{
+		refuse_unknown(id, policy);
+		return true;
+	}
+	(void) check_privilege(id, ended->queue_id);
+	outcome_keep(&found->kept, ended);
+	return ended->outcome != OUTCOME_COMPLETED;
+}
+
+/* Reads the argument after. */
 static void
 read_after(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
 {
-	int given;
-	int64 *ids = arg_id_set(fcinfo, argno, "after", &given);
-
-	a->on_jobs = MemoryContextAllocHuge(CurrentMemoryContext, Max(given, 1) * sizeof(int64));
-	a->own = palloc(Max(given, 1) * sizeof(bool));
-	a->queues = palloc(Max(given, 1) * sizeof(int32));
-	for (int i = 0; i < given; i++)
+	a->named = arg_id_set(fcinfo, argno, "after", &a->nnamed);
+	a->on_jobs = MemoryContextAllocHuge(CurrentMemoryContext, Max(a->nnamed, 1) * sizeof(int64));
+	a->own = palloc(Max(a->nnamed, 1) * sizeof(bool));
+	for (int i = 0; i < a->nnamed; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (is_unfinished(look, ids[i], &a->own[a->n], &a->queues[a->n]))
-			a->on_jobs[a->n++] = ids[i];
+		if (is_unfinished(look, a->named[i], a->policy, &a->own[a->n]))
+			a->on_jobs[a->n++] = a->named[i];
 	}
 }
 
@@ -222,6 +234,7 @@ read_batch(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
 				 errmsg("batch " INT64_FORMAT " does not wait for members any more", a->batch),
 				 errhint("Add members before jobq.close_batch(), "
 						 "or from a member that has not ended yet.")));
+	a->own_batch = slot_is_mine(look->slot);
 }
 
 /*
@@ -274,7 +287,8 @@ refuse_cycle(Look *look, const After *a)
  *
  * Errors: 22023 for an unknown word, for an id that was never allocated, or if a member would wait
  * for its own batch; 42501 if the current user has no privilege on the queue of a dependency; 42704
- * if there is no such batch; 55000 if the batch accepts no members any more.
+ * if a dependency is not known any more, or if there is no such batch; 55000 if the batch accepts
+ * no members any more.
  */
 void
 enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
@@ -297,10 +311,10 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 	a->given = true;
 }
 
-/* Rows that are inserted together. */
+/* Rows of one table that are inserted together. */
 typedef struct Rows
 {
-	StoreTable *dependency;
+	StoreTable *table;
 	int n;
 } Rows;
 
@@ -308,57 +322,86 @@ static void
 flush_rows(Rows *rows)
 {
 	if (rows->n > 0)
-		store_insert(rows->dependency, rows->dependency->slots, rows->n);
+		store_insert(rows->table, rows->table->slots, rows->n);
 	rows->n = 0;
 }
 
-/* Adds a row that keeps job_id pending until on_job has ended. */
-static void
-add_row(Rows *rows, int64 job_id, int64 on_job)
+/* Returns the slot for the next row. */
+static TupleTableSlot *
+next_row(Rows *rows)
 {
-	store_dependency_fill(store_slot(rows->dependency, rows->n++), job_id, on_job, OUTCOME_NONE,
-						  true);
 	if (rows->n == STORE_BATCH)
 		flush_rows(rows);
+	return store_slot(rows->table, rows->n++);
 }
 
-/*
- * Writes into jobq.dependency what the new jobs wait for, and that their batch waits for them. The
- * caller has inserted the rows of the jobs. Raises 22023 if there would be too many dependencies.
- */
-void
-enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
+/* Writes the rows that keep the new jobs, and their batch, pending. */
+static void
+write_dependencies(const After *a, const int64 *ids, int n)
 {
-	Rows rows = {0};
+	Rows rows = {.table = store_open(TABLE_DEPENDENCY)};
 
-	if (n == 0 || (!a->waits && a->batch == 0))
-		return;
-	if ((int64) n * a->n > JOBQ_MAX_MANY)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%d jobs cannot wait for %d others each", n, a->n),
-						errhint("Let them wait for one job, which waits for the others.")));
-	rows.dependency = store_open(TABLE_DEPENDENCY);
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		for (int k = 0; k < a->n; k++)
-		{
-			add_row(&rows, ids[i], a->on_jobs[k]);
-			if (!a->own[k])
-				dependency_unsure(ids[i], a->on_jobs[k], a->queues[k]);
-		}
+			store_dependency_fill(next_row(&rows), ids[i], a->on_jobs[k], OUTCOME_NONE, true);
 		if (a->opens)
-			add_row(&rows, ids[i], ids[i]);
+			store_dependency_fill(next_row(&rows), ids[i], ids[i], OUTCOME_NONE, true);
 		if (a->batch != 0)
-			add_row(&rows, a->batch, ids[i]);
+			store_dependency_fill(next_row(&rows), a->batch, ids[i], OUTCOME_NONE, true);
 	}
 	flush_rows(&rows);
-	store_close(rows.dependency);
-	if (a->batch != 0)
+	store_close(rows.table);
+}
+
+/* Writes the rows that keep the outcomes for the new jobs, and for their batch. */
+static void
+write_members(const After *a, const int64 *ids, int n)
+{
+	Rows rows = {.table = store_open(TABLE_MEMBER)};
+	TimestampTz check_at = outcome_check_at(TASK_DELETE_UNUSED_MEMBERS);
+
+	for (int i = 0; i < n; i++)
 	{
-		dependency_watch(queue, false);
-		dependency_note(DEPENDENCY_MEMBER, a->batch, ids[0]);
+		CHECK_FOR_INTERRUPTS();
+		for (int k = 0; k < a->nnamed; k++)
+			store_member_fill(next_row(&rows), ids[i], a->named[k], true, check_at);
+		if (a->batch != 0)
+			store_member_fill(next_row(&rows), a->batch, ids[i], false, check_at);
 	}
+	flush_rows(&rows);
+	store_close(rows.table);
+}
+
+/*
+ * Writes what the new jobs wait for, and that their batch waits for them. The caller has inserted
+ * the rows of the jobs. Raises 22023 if there would be too many dependencies.
+ */
+void
+enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
+{
+	int64 first = PG_INT64_MAX;
+
+	if (n == 0 || !a->given)
+		return;
+	if ((int64) n * a->nnamed > JOBQ_MAX_MANY)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%d jobs cannot wait for %d others each", n, a->nnamed),
+						errhint("Let them wait for one job, which waits for the others.")));
+	write_dependencies(a, ids, n);
+	if (a->nnamed > 0 || a->batch != 0)
+		write_members(a, ids, n);
+	for (int i = 0; i < n; i++)
+		first = Min(first, ids[i]);
+	for (int k = 0; k < a->n; k++)
+		if (!a->own[k])
+			dependency_note(DEPENDENCY_UNSURE, first, a->on_jobs[k]);
+	if (a->batch != 0)
+		dependency_watch(queue, false);
+	/* No other transaction can end a batch whose row this one has written. */
+	if (a->batch != 0 && !a->own_batch)
+		dependency_note(DEPENDENCY_MEMBER, a->batch, ids[0]);
 }
 
 /*
@@ -390,26 +433,6 @@ is_closed_here(int64 batch, int *closed)
 	return false;
 }
 
-/* Returns true if no transaction that has committed has closed the batch. */
-static bool
-is_open(Look *look, int64 batch)
-{
-	StoreScan scan;
-	bool open = false;
-
-	store_dependencies_of(&scan, look->dependency, look->snapshot, batch);
-	while (!open && store_scan_next(&scan))
-	{
-		Dependency row;
-
-		CHECK_FOR_INTERRUPTS();
-		store_dependency_read(scan.slot, &row);
-		open = row.on_job == batch;
-	}
-	store_scan_end(&scan);
-	return open;
-}
-
 /*
  * close_batch(batch): closes a batch. After that, only its members can add jobs to it. Returns
  * false if the batch was closed before, or if its callback does not wait any more.
@@ -429,13 +452,14 @@ jobq_close_batch(PG_FUNCTION_ARGS)
 	xact_call_begin(db);
 	look_begin(&look);
 	(void) batch_queue(&look, batch);
-	open = !is_closed_here(batch, &closed) && is_open(&look, batch);
+	open = !is_closed_here(batch, &closed) &&
+		   store_batch_is_open(look.dependency, look.snapshot, batch, NULL);
 	look_end(&look);
 	if (open && closed < MAX_CLOSE_LOCKS)
 	{
 		lock_for_close(batch);
 		look_begin(&look);
-		open = is_open(&look, batch);
+		open = store_batch_is_open(look.dependency, look.snapshot, batch, NULL);
 		look_end(&look);
 	}
 	if (open)

@@ -14,11 +14,13 @@ typedef struct After
 	bool opens; /* each job is the callback of a new batch */
 	bool given; /* after, batch or opens was given */
 	AfterDead policy;
-	int n;          /* number of dependencies */
-	int64 *on_jobs; /* their ids, in ascending order */
+	int nnamed;     /* number of jobs in after */
+	int64 *named;   /* their ids, in ascending order */
+	int n;          /* number of those that have not completed */
+	int64 *on_jobs; /* their ids */
 	bool *own;      /* this transaction has enqueued it, so no other one can have ended it */
-	int32 *queues;  /* queue of a dependency that is live; else 0 */
 	int64 batch;    /* the jobs become members of this batch; 0: none */
+	bool own_batch; /* this transaction has written the row of its callback */
 } After;
 
 extern void enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a);

@@ -14,7 +14,7 @@ typedef struct QueueSet
 	bool literal;                      /* each name must be that of a queue */
 
 	/* Set by queue_set_resolve(). */
-	bool open; /* a queue that is created later can belong to the set */
+	bool open;      /* a queue that is created later can belong to the set */
 	uint32 changes; /* installation_changes at that time */
 	int n;
 	int capacity;

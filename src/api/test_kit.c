@@ -85,9 +85,9 @@ jobq_test_settle(PG_FUNCTION_ARGS)
 
 /*
  * Returns when the queues have something to do next. This is not later than now if a job is active,
- * ready or due, or if a schedule is due. Ready jobs count from the time at which the rate limit
- * lets them start, and not at all in a paused queue. Unless the clock is to move, they count at
- * once if this time is near.
+ * ready or due, if a schedule is due, or if the scheduler has dependents to resolve. Ready jobs
+ * count from the time at which the rate limit lets them start, and not at all in a paused queue.
+ * Unless the clock is to move, they count at once if this time is near.
  *
  * A single snapshot decides, because a job can enqueue another one in the transaction that ends it.
  */
@@ -98,6 +98,7 @@ next_work(char **names, int n, bool clock_moves)
 		.sql = "SELECT min(least("
 			   "(SELECT q.free FROM jobq.ready WHERE queue_id = q.id LIMIT 1),"
 			   " (SELECT timestamptz '-infinity' FROM jobq.lease WHERE queue_id = q.id LIMIT 1),"
+			   " (SELECT timestamptz '-infinity' FROM jobq.unresolved LIMIT 1),"
 			   " (SELECT min(visible_at) FROM jobq.delayed WHERE queue_id = q.id),"
 			   " (SELECT min(next_run) FROM jobq.schedule WHERE queue_id = q.id)))"
 			   " FROM unnest($1, $2) q (id, free)",

@@ -373,7 +373,7 @@ typedef struct WantedJob
 {
 	QueueSet set;
 	GroupChoice groups;
-	bool suspects; /* suspects count as jobs that the worker can take */
+	bool suspects;    /* suspects count as jobs that the worker can take */
 	QueueInfo *found; /* the first queue that probably has a job */
 } WantedJob;
 

@@ -24,6 +24,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "store/store.h"
+#include "store/store_moved.h"
 
 PG_FUNCTION_INFO_V1(jobq_wait_job);
 
@@ -40,33 +41,58 @@ typedef struct JobState
 	MemoryContext context; /* outlives the transactions of look() */
 } JobState;
 
+/* Sets the end of a job, if the user may read it. Otherwise its state stays NULL. */
+static void
+set_ended(JobState *job, const OutcomeRow *row)
+{
+	MemoryContext old;
+
+	job->ended = true;
+	if (row->outcome == OUTCOME_NONE ||
+		!privileges_has_job(queue_by_id(row->queue_id), PRIVILEGES_READ, row->enqueued_by))
+		return;
+	job->state = store_outcome_name(row->outcome);
+	old = MemoryContextSwitchTo(job->context);
+	job->result = row->result ? DatumGetJsonbPCopy(JsonbPGetDatum(row->result)) : NULL;
+	MemoryContextSwitchTo(old);
+}
+
 /*
- * Looks for the job among those that have ended. If it is not there, or if the user may not read
- * it, its state stays NULL.
+ * Returns true if a job that is live or a dead letter in the given queue has moved there when it
+ * died. The caller waits for its work, so the job is dead, whatever happens to it there.
  */
+static bool
+has_moved(JobState *job, Snapshot snapshot, int32 queue_id, const text *enqueued_by)
+{
+	OutcomeRow row = {.outcome = OUTCOME_DEAD,
+					  .queue_id = store_moved_from(snapshot, job->job_id),
+					  .enqueued_by = enqueued_by};
+
+	if (row.queue_id == 0)
+		return false;
+	set_ended(job, &row);
+	row.queue_id = queue_id; /* the privilege on either queue is enough */
+	set_ended(job, &row);
+	return true;
+}
+
+/* Looks for the job among those that have ended. */
 static void
 find_ended(JobState *job, Snapshot snapshot)
 {
 	EndedSearch search = {0};
-	Outcome outcome = store_ended_find(&search, snapshot, job->job_id);
-	bool isnull = true;
-	Datum result = (Datum) 0;
+	OutcomeRow row = {.outcome = store_ended_find(&search, snapshot, job->job_id)};
 
-	job->ended = true;
-	if (outcome != OUTCOME_NONE &&
-		privileges_has_job(queue_by_id(search.queue_id), PRIVILEGES_READ, search.enqueued_by))
-	{
-		job->state = store_outcome_name(outcome);
-		if (outcome != OUTCOME_DEAD)
-			result = slot_datum(search.row, Anum_history_result, &isnull);
-	}
-	if (!isnull)
-	{
-		MemoryContext old = MemoryContextSwitchTo(job->context);
-
-		job->result = DatumGetJsonbPCopy(result);
-		MemoryContextSwitchTo(old);
-	}
+	row.queue_id = search.queue_id;
+	row.enqueued_by = search.enqueued_by;
+	if (search.moved)
+		row.outcome = OUTCOME_DEAD;
+	else if (row.outcome == OUTCOME_NONE)
+		(void) store_awaited_find(snapshot, job->job_id, &row);
+	else if (row.outcome != OUTCOME_DEAD && !slot_attisnull(search.row, Anum_history_result))
+		row.result = DatumGetJsonbP(slot_value(search.row, Anum_history_result));
+	if (row.outcome != OUTCOME_DEAD || !has_moved(job, snapshot, row.queue_id, row.enqueued_by))
+		set_ended(job, &row);
 	store_ended_close(&search);
 }
 
@@ -97,6 +123,21 @@ live_state(int64 job_id, Snapshot snapshot)
 	return state;
 }
 
+/* Does the work of look() for a live job. */
+static void
+look_at_live(JobState *job, Snapshot snapshot, TupleTableSlot *row, bool live)
+{
+	int32 queue_id = DatumGetInt32(slot_value(row, Anum_job_queue_id));
+	text *enqueued_by = slot_text(row, Anum_job_enqueued_by);
+
+	if (!slot_attisnull(row, Anum_job_headers) && has_moved(job, snapshot, queue_id, enqueued_by))
+		return;
+	if (!privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ, enqueued_by))
+		job->ended = true; /* as if there were no such job */
+	else if (live)
+		job->state = live_state(job->job_id, snapshot);
+}
+
 /*
  * Looks at the job and ends the transaction, so that the session then sleeps without a snapshot or
  * a lock. With live = true, also finds out the state of a live job. Call it after
@@ -116,11 +157,8 @@ look(JobState *job, bool live)
 	slot = store_read_slot(table);
 	if (!store_job_fetch(table, snapshot, job->job_id, NULL, slot))
 		find_ended(job, snapshot);
-	else if (!privileges_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
-								 PRIVILEGES_READ, slot_text(slot, Anum_job_enqueued_by)))
-		job->ended = true; /* as if there were no such job */
-	else if (live)
-		job->state = live_state(job->job_id, snapshot);
+	else
+		look_at_live(job, snapshot, slot, live);
 	ExecDropSingleTupleTableSlot(slot);
 	store_snapshot_done(snapshot);
 	store_close(table);

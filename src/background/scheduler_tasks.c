@@ -36,6 +36,7 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_READ_HANDLERS] = &read_handlers,
 	[TASK_NOTIFY_LISTENERS] = &notify_listeners,
 	[TASK_WAKE_NEXT_WAITER] = &wake_next_waiter,
+	[TASK_RESOLVE_DEPENDENTS] = &resolve_dependents,
 	[TASK_RECHECK_DEPENDENCIES] = &recheck_dependencies,
 	[TASK_RAISE_DEAD_ALERTS] = &raise_dead_alerts,
 	[TASK_SEND_EVENTS] = &send_events,
@@ -45,6 +46,8 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_TRIM_HISTORY] = &trim_history,
 	[TASK_DELETE_EXPIRED_ONCE_RECORDS] = &delete_expired_once_records,
 	[TASK_DELETE_EXPIRED_UNIQUE_KEYS] = &delete_expired_unique_keys,
+	[TASK_DELETE_UNUSED_MEMBERS] = &delete_unused_members,
+	[TASK_DELETE_UNUSED_OUTCOMES] = &delete_unused_outcomes,
 };
 
 static TaskState states[NUM_TASKS];

@@ -71,6 +71,10 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_UNIQUE_WINDOW] = {"unique_window", {"unique_window_pkey", "unique_window_until"}},
 	[TABLE_QUEUE_ACL] = {"queue_acl", {"queue_acl_pkey"}},
 	[TABLE_DEPENDENCY] = {"dependency", {"dependency_pkey", "dependency_on"}},
+	[TABLE_UNRESOLVED] = {"unresolved", {"unresolved_seq"}},
+	[TABLE_MEMBER] = {"member", {"member_pkey", "member_job", "member_check_at"}},
+	[TABLE_OUTCOME] = {"outcome", {"outcome_job", "outcome_check_at"}},
+	[TABLE_MOVED_JOB] = {"moved_job", {"moved_job_pkey", "moved_job_from", "moved_job_to"}},
 	[TABLE_ONCE_RECORD] = {"once_record", {"once_record_pkey", "once_record_expires"}},
 	[TABLE_LOST_JOB] = {"lost_job", {NULL}},
 	[TABLE_HISTORY_EXPIRY] = {"history_expiry", {NULL}},
@@ -251,11 +255,11 @@ table_name(JobqTable table, char *name)
 static char *
 index_name(JobqTable table, int n, char *name)
 {
-	static const char *const suffixes[] = {"_id", "_batch", "_expiry"};
+	static const char *const suffixes[] = {"_id", "_expiry"};
 
 	if (table < TABLE_HISTORY && table_names[table].indexes[n] != NULL)
 		strlcpy(name, table_names[table].indexes[n], NAMEDATALEN);
-	else if (table >= TABLE_HISTORY && n < (table == TABLE_HISTORY_FAR ? 3 : 2))
+	else if (table >= TABLE_HISTORY && n < (table == TABLE_HISTORY_FAR ? 2 : 1))
 		strlcat(table_name(table, name), suffixes[n], NAMEDATALEN);
 	else
 		return NULL;

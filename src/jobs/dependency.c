@@ -65,21 +65,8 @@ dependency_note(DependencyKind kind, int64 job, int64 other)
 	new_note(kind, job)->other = other;
 }
 
-/*
- * Notes that a job waits for a job of another transaction, which may end before the commit.
- * queue_id is the queue of other, if it was live at the call; otherwise 0.
- */
-void
-dependency_unsure(int64 job, int64 other, int32 queue_id)
-{
-	DependencyNote *note = new_note(DEPENDENCY_UNSURE, job);
-
-	note->other = other;
-	note->queue_id = queue_id;
-}
-
-/* Notes that a job has ended. */
-void
+/* Notes that a job has ended. The note is valid until the next one is added. */
+DependencyNote *
 dependency_ended(QueueInfo *queue, int64 job, Outcome outcome)
 {
 	DependencyNote *note = new_note(DEPENDENCY_ENDED, job);
@@ -87,19 +74,17 @@ dependency_ended(QueueInfo *queue, int64 job, Outcome outcome)
 	note->queue_id = queue->id;
 	note->slot = queue->slot;
 	note->outcome = outcome;
+	return note;
 }
 
-/* Notes that a job has died, and continues as the job continues_as of the queue to. */
-void
-dependency_moved(QueueInfo *queue, int64 job, QueueInfo *to, int64 continues_as)
+/* Returns the last note that this transaction has ended a job, or NULL. */
+const DependencyNote *
+dependency_ended_here(int64 job)
 {
-	DependencyNote *note = new_note(DEPENDENCY_MOVED, job);
-
-	note->queue_id = queue->id;
-	note->slot = queue->slot;
-	note->outcome = OUTCOME_DEAD;
-	note->other = continues_as;
-	note->other_queue = to->id;
+	for (int i = dependency_notes.n - 1; i >= 0; i--)
+		if (DEPENDENCY_NOTE(i)->job == job && DEPENDENCY_NOTE(i)->kind == DEPENDENCY_ENDED)
+			return DEPENDENCY_NOTE(i);
+	return NULL;
 }
 
 /*
@@ -179,6 +164,16 @@ dependency_is_watched(const DependencyNote *note)
 }
 
 /*
+ * Returns true if a transaction that has not committed yet may have named the job of the note in
+ * after. Called just before the commit, for a job that is watched.
+ */
+bool
+dependency_may_be_named(const DependencyNote *note)
+{
+	return note->slot == NULL || pg_atomic_read_u32(&note->slot->watched) == WATCHED_YES;
+}
+
+/*
  * Returns true if the notes are only about jobs that have ended and that are not watched. Called
  * just before the commit.
  */
@@ -191,7 +186,7 @@ dependency_nothing_to_do(void)
 	{
 		DependencyNote *note = DEPENDENCY_NOTE(i);
 
-		if (note->kind > DEPENDENCY_MOVED)
+		if (note->kind != DEPENDENCY_ENDED)
 			return false;
 		if (note->queue_id != queue_id && dependency_is_watched(note))
 			return false;
@@ -217,7 +212,7 @@ dependency_may_prepare(void)
 	{
 		StoreScan scan;
 
-		may = DEPENDENCY_NOTE(i)->kind <= DEPENDENCY_MOVED;
+		may = DEPENDENCY_NOTE(i)->kind == DEPENDENCY_ENDED;
 		if (!may)
 			break;
 		store_dependencies_on(&scan, dependency, snapshot, DEPENDENCY_NOTE(i)->job);

@@ -12,11 +12,10 @@
 typedef enum DependencyKind
 {
 	DEPENDENCY_ENDED,  /* job has ended: see outcome */
-	DEPENDENCY_MOVED,  /* job has died and continues as other */
 	DEPENDENCY_LEFT,   /* job does not wait any more, so its rows must be deleted */
 	DEPENDENCY_CHECK,  /* job may have no dependency left */
 	DEPENDENCY_CANCEL, /* job must be cancelled, because a dependency did not complete */
-	DEPENDENCY_UNSURE, /* job waits for other, which may have ended since the call */
+	DEPENDENCY_UNSURE, /* other may have ended, unknown to its dependents from job on */
 	DEPENDENCY_MEMBER, /* other was added to the batch job, which must still be pending at commit */
 	DEPENDENCY_CLOSE   /* the batch job was closed */
 } DependencyKind;
@@ -25,12 +24,16 @@ typedef struct DependencyNote
 {
 	SubTransactionId subid;
 	int16 kind;
-	int16 outcome;     /* ENDED, MOVED */
-	int32 queue_id;    /* ENDED, MOVED: of job. UNSURE: of other; 0: it was not live */
-	int32 other_queue; /* MOVED: of other */
-	QueueSlot *slot;   /* ENDED, MOVED: of queue_id. NULL: the queue has none */
+	int16 outcome;     /* ENDED */
+	int32 queue_id;    /* ENDED: of job */
+	bool outcome_kept; /* ENDED: jobq.outcome has this end already */
+	QueueSlot *slot;   /* ENDED: of queue_id. NULL: the queue has none */
 	int64 job;
-	int64 other;
+	union
+	{
+		int64 other;
+		const OutcomeRow *row; /* ENDED: what to keep if the job has a result; else NULL */
+	};
 } DependencyNote;
 
 extern NoteList dependency_notes;
@@ -38,9 +41,8 @@ extern NoteList dependency_notes;
 #define DEPENDENCY_NOTE(i) (&((DependencyNote *) dependency_notes.items)[i])
 
 extern void dependency_note(DependencyKind kind, int64 job, int64 other);
-extern void dependency_unsure(int64 job, int64 other, int32 queue_id);
-extern void dependency_ended(QueueInfo *queue, int64 job, Outcome outcome);
-extern void dependency_moved(QueueInfo *queue, int64 job, QueueInfo *to, int64 continues_as);
+extern DependencyNote *dependency_ended(QueueInfo *queue, int64 job, Outcome outcome);
+extern const DependencyNote *dependency_ended_here(int64 job);
 
 /* Notes that a job does not wait for others any more. Does nothing if it never did. */
 static inline void
@@ -55,6 +57,7 @@ dependency_left(TupleTableSlot *job)
 
 extern void dependency_watch(QueueInfo *queue, bool wait);
 extern bool dependency_is_watched(const DependencyNote *note);
+extern bool dependency_may_be_named(const DependencyNote *note);
 extern bool dependency_nothing_to_do(void);
 extern bool dependency_may_prepare(void);
 extern void dependency_forget(void);

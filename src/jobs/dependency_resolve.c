@@ -17,6 +17,9 @@
  * between. When nothing new comes up, resolve_all() makes the jobs ready that have no dependency
  * left.
  *
+ * Other commits wait for the stripes, so the work of one commit is limited. What exceeds a limit
+ * goes into jobq.unresolved, and commits of the scheduler do it (resolve_dependents.c).
+ *
  * dependencies.md in this directory has the steps of a round, and the rules of this protocol with
  * the reason for each one.
  *
@@ -36,18 +39,31 @@
 #include "jobs/dependency.h"
 #include "jobs/dependency_resolve.h"
 #include "jobs/event_buffer.h"
+#include "jobs/outcome.h"
 #include "jobs/transition.h"
+#include "store/ids_and_tokens.h"
 #include "transaction/stripe_lock.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"
+
+/* The limits of one commit. Each allows some tens of milliseconds of work. */
+#define MAX_ENDED 10000     /* jobs whose dependents it searches */
+#define MAX_UNSURE 1000     /* dependencies that it looks up */
+#define MAX_DEPENDENTS 1000 /* jobs that it may resolve */
+#define MAX_ROWS 10000      /* rows of jobq.dependency that it changes */
+#define MAX_LOOKS 10000 /* looks at a job in all rounds; after that, a cascade does not continue */
+
+/* The id from which on all dependents of a job are meant. */
+#define FIRST_JOB 1
 
 /* A job that has ended. Other jobs may wait for it. */
 typedef struct Ended
 {
 	int64 id;
-	int64 continues_as; /* a dead job continues as this one; 0: it does not */
-	int32 continues_in; /* the queue of that job */
-	Outcome outcome;    /* OUTCOME_NONE: the job is live again after a redrive */
+	int64 from_job;  /* dependents with smaller ids know of the end already */
+	int64 rest;      /* the last round has reached a limit at this dependent; 0: it has not */
+	int note;        /* the note whose outcome is to be kept if there are dependents; or -1 */
+	Outcome outcome; /* OUTCOME_NONE: the job is live again after a redrive */
 } Ended;
 
 /*
@@ -57,7 +73,7 @@ typedef struct Ended
 typedef struct Unsure
 {
 	int64 id;       /* hash key */
-	int32 queue_id; /* its queue, if it was live at the call; 0: not known */
+	int64 from_job; /* as in Ended */
 	bool has_ended; /* at the last look; it is in the list "ended" then */
 	int ended_index;
 } Unsure;
@@ -88,14 +104,19 @@ typedef struct Resolution
 	HTAB *dependents;
 	HTAB *unsure;
 	int notes_read;      /* number of notes read so far */
+	int rows;            /* number of rows changed so far */
+	int unprocessed;     /* number of rows that this round has left for the next one */
+	int64 looks;         /* see MAX_LOOKS */
 	StripeSet exclusive; /* the stripes that are locked */
 	StripeSet shared;
-	bool stable; /* no other round is needed */
+	bool unlimited; /* nothing may be left to the scheduler */
+	bool stable;    /* no other round is needed */
 	JobTables tables;
 	StoreTable *dependency;
 	Snapshot snapshot;   /* of this round */
 	TupleTableSlot *job; /* for the row of a job */
-	EndedSearch search;
+	StoreTable *unresolved;
+	OutcomeSearch search;
 } Resolution;
 
 static int
@@ -130,15 +151,130 @@ get_dependent(Resolution *res, int64 id)
 	return d;
 }
 
-static Ended *
-add_ended(Resolution *res, int64 id, Outcome outcome)
+/* Returns true if an amount of work is below its limit. */
+static bool
+below(const Resolution *res, int64 amount, int64 limit)
 {
-	Ended *e = note_list_add(&ended);
+	return amount < limit || res->unlimited;
+}
 
-	e->id = id;
-	e->outcome = outcome;
+/* Returns true if the commit has an entry for a dependent, or may add one. */
+static bool
+has_room_for(Resolution *res, int64 id)
+{
+	return below(res, hash_get_num_entries(res->dependents), MAX_DEPENDENTS) ||
+		   hash_search(res->dependents, &id, HASH_FIND, NULL) != NULL;
+}
+
+/*
+ * Leaves a job to the scheduler: its dependents from the id from_job on, or with 0 the job as a
+ * dependent. This needs no stripe, because the scheduler locks them when this commit is visible.
+ */
+static void
+leave_unresolved(Resolution *res, int64 id, int64 from_job)
+{
+	store_unresolved_insert(store_open_once(&res->unresolved, TABLE_UNRESOLVED),
+							id_allocate(installation_db()), id, from_job);
+	tell_scheduler(TASK_RESOLVE_DEPENDENTS, DT_NOBEGIN);
+}
+
+/*
+ * Deletes a row, unless it is locked: by another transaction that has ended the same job, or by
+ * hand. Then the scheduler checks the job after this commit, and the result is false.
+ */
+static bool
+delete_row(Resolution *res, const Dependency *row)
+{
+	ItemPointerData tid = row->tid;
+
+	if (store_delete(res->dependency, &tid, false) == TM_Ok)
+		return true;
+	tell_scheduler(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
+	return false;
+}
+
+static void
+add_ended(Resolution *res, int64 id, Outcome outcome, int64 from_job, int note)
+{
+	*(Ended *) note_list_add(&ended) =
+		(Ended){.id = id, .from_job = from_job, .note = note, .outcome = outcome};
 	res->stable = false;
-	return e;
+}
+
+/* Reads the note that a job has ended, whose queue is watched. */
+static void
+read_ended(Resolution *res, DependencyNote *note)
+{
+	QueueInfo *queue = queue_by_id(note->queue_id);
+	bool now = below(res, ended.n, MAX_ENDED) && below(res, res->looks, MAX_LOOKS);
+	bool forgotten = queue == NULL || queue->keep_completed == 0;
+	/*
+	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
+	 */
+	bool keep =
+		note->outcome != OUTCOME_REMOVED && (!now || (forgotten && dependency_may_be_named(note)));
+
+	if (keep)
+		outcome_keep(&res->search.kept, note);
+	if (now)
+		add_ended(res, note->job, note->outcome, FIRST_JOB, keep ? -1 : res->notes_read);
+	else
+		leave_unresolved(res, note->job, FIRST_JOB);
+}
+
+/* Reads the note that a job may have ended. If it has, process_ended() finds its dependents. */
+static void
+read_unsure(Resolution *res, const DependencyNote *note)
+{
+	bool room = below(res, hash_get_num_entries(res->unsure), MAX_UNSURE);
+	bool known;
+	Unsure *u = hash_search(res->unsure, &note->other, room ? HASH_ENTER : HASH_FIND, &known);
+
+	if (u == NULL)
+		leave_unresolved(res, note->other, note->job);
+	else if (known)
+		u->from_job = Min(u->from_job, note->job);
+	else
+		*u = (Unsure){.id = note->other, .from_job = note->job};
+}
+
+/* Deletes the row that keeps a batch open. */
+static void
+close_batch(Resolution *res, int64 id)
+{
+	Snapshot snapshot = store_snapshot();
+	Dependency row;
+
+	if (store_batch_is_open(res->dependency, snapshot, id, &row))
+		(void) delete_row(res, &row);
+	store_snapshot_done(snapshot);
+}
+
+/*
+ * Reads a note about a dependent. The scheduler cannot check whether a batch has accepted a member,
+ * and it is the scheduler that notes cancellations. So these are never left to it.
+ */
+static void
+read_dependent(Resolution *res, const DependencyNote *note)
+{
+	Dependent *d;
+
+	if (note->kind != DEPENDENCY_MEMBER && note->kind != DEPENDENCY_CANCEL &&
+		!has_room_for(res, note->job))
+	{
+		if (note->kind == DEPENDENCY_CLOSE)
+			close_batch(res, note->job);
+		leave_unresolved(res, note->job, 0);
+		return;
+	}
+	d = get_dependent(res, note->job);
+	if (note->other != 0)
+		d->near = note->other;
+	d->left |= note->kind == DEPENDENCY_LEFT;
+	d->cancel |= note->kind == DEPENDENCY_CANCEL;
+	d->joined |= note->kind == DEPENDENCY_MEMBER;
+	d->close |= note->kind == DEPENDENCY_CLOSE;
+	d->exclusive |= d->left || d->cancel || d->close;
 }
 
 /* Reads the notes that were added since the last round. */
@@ -151,40 +287,20 @@ read_notes(Resolution *res)
 	for (; res->notes_read < dependency_notes.n; res->notes_read++)
 	{
 		DependencyNote *note = DEPENDENCY_NOTE(res->notes_read);
-		Dependent *d;
-		bool known;
 
-		if (note->kind <= DEPENDENCY_MOVED)
+		CHECK_FOR_INTERRUPTS();
+		if (note->kind == DEPENDENCY_UNSURE)
+			read_unsure(res, note);
+		else if (note->kind != DEPENDENCY_ENDED)
+			read_dependent(res, note);
+		else
 		{
 			if (note->queue_id != queue_id)
 				watched = dependency_is_watched(note);
 			queue_id = note->queue_id;
 			if (watched)
-			{
-				Ended *e = add_ended(res, note->job, note->outcome);
-
-				e->continues_as = note->other;
-				e->continues_in = note->other_queue;
-			}
-			continue;
+				read_ended(res, note);
 		}
-		if (note->kind == DEPENDENCY_UNSURE)
-		{
-			/* If it has ended, process_ended() finds the jobs that wait for it, however many. */
-			Unsure *u = hash_search(res->unsure, &note->other, HASH_ENTER, &known);
-
-			if (!known)
-				*u = (Unsure){.id = note->other, .queue_id = note->queue_id};
-			continue;
-		}
-		d = get_dependent(res, note->job);
-		if (note->other != 0)
-			d->near = note->other;
-		d->left |= note->kind == DEPENDENCY_LEFT;
-		d->cancel |= note->kind == DEPENDENCY_CANCEL;
-		d->joined |= note->kind == DEPENDENCY_MEMBER;
-		d->close |= note->kind == DEPENDENCY_CLOSE;
-		d->exclusive |= d->left || d->cancel || d->close;
 	}
 }
 
@@ -251,32 +367,16 @@ policy_of(Resolution *res, Dependent *d)
 	return d->policy;
 }
 
-/*
- * Deletes a row, unless it is locked: by another transaction that has ended the same job, or by
- * hand. Then the scheduler checks the job after this commit, and the result is false.
- */
-static bool
-delete_row(Resolution *res, const Dependency *row)
-{
-	ItemPointerData tid = row->tid;
-
-	if (store_delete(res->dependency, &tid, false) == TM_Ok)
-		return true;
-	tell_scheduler(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
-	return false;
-}
-
 /* Replaces a row. For the new values, see Dependency. */
 static void
-replace_row(Resolution *res, const Dependency *row, int64 on_job, Outcome outcome,
-			bool keeps_pending)
+replace_row(Resolution *res, const Dependency *row, Outcome outcome, bool keeps_pending)
 {
 	TupleTableSlot *slot;
 
 	if (!delete_row(res, row))
 		return;
 	slot = store_slot(res->dependency, 0);
-	store_dependency_fill(slot, row->job_id, on_job, outcome, keeps_pending);
+	store_dependency_fill(slot, row->job_id, row->on_job, outcome, keeps_pending);
 	store_insert(res->dependency, &slot, 1);
 }
 
@@ -291,18 +391,8 @@ process_row(Resolution *res, Dependent *d, const Dependency *row, const Ended *e
 
 	if (policy == AFTER_DEAD_NONE)
 		(void) delete_row(res, row);
-	else if (policy == AFTER_DEAD_RUN)
-		replace_row(res, row, row->on_job, e->outcome, false);
-	else if (policy == AFTER_DEAD_WAIT && e->continues_as != 0)
-	{
-		QueueInfo *queue = queue_by_id(e->continues_in);
-
-		if (queue)
-			dependency_watch(queue, false);
-		replace_row(res, row, e->continues_as, OUTCOME_NONE, true);
-	}
-	else if (row->outcome != e->outcome)
-		replace_row(res, row, row->on_job, e->outcome, true);
+	else
+		replace_row(res, row, e->outcome, policy != AFTER_DEAD_RUN);
 	/*
 	 * The row is still there, and says how the dependency ended. If the ticket is locked, the
 	 * scheduler reads in the row that the job must be cancelled.
@@ -314,13 +404,16 @@ process_row(Resolution *res, Dependent *d, const Dependency *row, const Ended *e
 	}
 }
 
-/* Goes through the dependents of a job that has ended. scan is used for all ended jobs in turn. */
+/*
+ * Goes through the dependents of a job that has ended, as far as the limits allow. scan is used for
+ * all ended jobs in turn.
+ */
 static void
-process_ended(Resolution *res, StoreScan *scan, const Ended *e)
+process_ended(Resolution *res, StoreScan *scan, Ended *e)
 {
 	if (!has_stripe(res, e->id, false))
 		res->stable = false;
-	store_dependencies_on_next(scan, e->id);
+	store_dependencies_on_next(scan, e->id, e->from_job);
 	while (store_scan_next(scan))
 	{
 		Dependency row;
@@ -329,33 +422,34 @@ process_ended(Resolution *res, StoreScan *scan, const Ended *e)
 		CHECK_FOR_INTERRUPTS();
 		store_dependency_read(scan->slot, &row);
 		/* The row of an open batch on itself does not wait for an end. */
-		if (!row.keeps_pending || row.job_id == row.on_job)
+		if (row.job_id == row.on_job)
 			continue;
+		if (e->note >= 0)
+			outcome_keep(&res->search.kept, DEPENDENCY_NOTE(e->note));
+		e->note = -1;
+		if (!row.keeps_pending || row.outcome == e->outcome)
+			continue;
+		if (!below(res, res->rows + res->unprocessed, MAX_ROWS) || !has_room_for(res, row.job_id))
+		{
+			e->rest = row.job_id;
+			return;
+		}
 		d = get_dependent(res, row.job_id);
 		d->near = row.on_job;
 		if (d->left)
 			continue;
 		if (has_stripe(res, d->id, false))
+		{
 			process_row(res, d, &row, e);
+			res->rows++;
+		}
 		else
 		{
 			d->unprocessed++;
+			res->unprocessed++;
 			res->stable = false;
 		}
 	}
-}
-
-/*
- * Returns true if a job was removed, of which nothing is known any more. This is so if it was live
- * at the call, and its queue keeps completed jobs or was dropped. Otherwise the job is taken for
- * completed.
- */
-static bool
-was_removed(const Unsure *u)
-{
-	QueueInfo *queue = u->queue_id != 0 ? queue_by_id(u->queue_id) : NULL;
-
-	return u->queue_id != 0 && (queue == NULL || queue->keep_completed != 0);
 }
 
 /*
@@ -365,32 +459,29 @@ was_removed(const Unsure *u)
 static void
 check_unsure(Resolution *res, Unsure *u)
 {
-	Outcome outcome = OUTCOME_NONE;
+	Outcome outcome;
 
 	if (!has_stripe(res, u->id, true))
 	{
 		res->stable = false;
 		return;
 	}
-	if (!store_job_fetch(res->tables.job, res->snapshot, u->id, NULL, res->job))
-	{
-		outcome = store_ended_find(&res->search, res->snapshot, u->id);
-		if (outcome == OUTCOME_NONE)
-			outcome = was_removed(u) ? OUTCOME_REMOVED : OUTCOME_COMPLETED;
-	}
+	/* A job of which nothing is known never counts as completed. */
+	outcome =
+		outcome_find(&res->search, res->snapshot, u->id) ? res->search.outcome : OUTCOME_REMOVED;
 	if (outcome != OUTCOME_NONE && !u->has_ended)
 	{
 		u->ended_index = ended.n;
 		u->has_ended = true;
-		(void) add_ended(res, u->id, outcome);
+		add_ended(res, u->id, outcome, u->from_job, -1);
 	}
 	else if (u->has_ended)
 		ENDED(u->ended_index)->outcome = outcome;
 }
 
-/* Deletes the rows of a job. With on_itself, deletes only the row that keeps its batch open. */
+/* Deletes the rows of a job that does not wait any more, as far as the limit allows. */
 static void
-delete_rows(Resolution *res, int64 id, bool on_itself)
+delete_rows(Resolution *res, int64 id)
 {
 	StoreScan scan;
 
@@ -400,9 +491,13 @@ delete_rows(Resolution *res, int64 id, bool on_itself)
 		Dependency row;
 
 		CHECK_FOR_INTERRUPTS();
+		if (!below(res, res->rows++, MAX_ROWS))
+		{
+			leave_unresolved(res, id, 0);
+			break;
+		}
 		store_dependency_read(scan.slot, &row);
-		if (!on_itself || row.on_job == id)
-			(void) delete_row(res, &row);
+		(void) delete_row(res, &row);
 	}
 	store_scan_end(&scan);
 }
@@ -499,7 +594,9 @@ do_round(Resolution *res)
 
 	CommandCounterIncrement();
 	res->stable = true;
+	res->unprocessed = 0;
 	read_notes(res);
+	res->looks += ended.n + hash_get_num_entries(res->dependents);
 	res->snapshot = store_snapshot();
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
@@ -512,8 +609,11 @@ do_round(Resolution *res)
 		check_unsure(res, u);
 	store_dependencies_on(&scan, res->dependency, res->snapshot, 0);
 	for (int i = 0; i < ended.n; i++)
+	{
+		ENDED(i)->rest = 0;
 		if (ENDED(i)->outcome != OUTCOME_NONE)
 			process_ended(res, &scan, ENDED(i));
+	}
 	store_scan_end(&scan);
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
@@ -600,8 +700,10 @@ resolve_all(Resolution *res)
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
 	{
-		if (d->left || d->close)
-			delete_rows(res, d->id, !d->left);
+		if (d->left)
+			delete_rows(res, d->id);
+		else if (d->close)
+			close_batch(res, d->id);
 		if (d->exclusive && !d->left)
 			ids[n++] = d->id;
 	}
@@ -637,6 +739,9 @@ do_rounds(Resolution *res)
 		memset(&res->shared, 0, sizeof(res->shared));
 		DEBUG_POINT("depend-looked");
 	}
+	for (int i = 0; i < ended.n; i++)
+		if (ENDED(i)->rest != 0)
+			leave_unresolved(res, ENDED(i)->id, ENDED(i)->rest);
 	resolve_all(res);
 }
 
@@ -651,18 +756,19 @@ create_job_hash(const char *name, Size entrysize)
 
 /*
  * Resolves the dependents of jobs that the transaction has ended. Called just before the commit.
- * Locks the stripes of jobs until the transaction is over.
+ * Locks the stripes of jobs until the transaction is over. With unlimited, leaves nothing to the
+ * scheduler, which does not see the rows of a test that is rolled back.
  *
  * Errors: 55P03 if the wait for a stripe takes too long; 55000 if a batch to which the transaction
  * has added a member is not pending any more; 0A000 if there is work to do and the transaction is
  * to be prepared.
  */
 void
-dependency_resolve(bool prepare)
+dependency_resolve(bool prepare, bool unlimited)
 {
 	MemoryContext context;
 	MemoryContext old;
-	Resolution res = {0};
+	Resolution res = {.unlimited = unlimited};
 
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
 		return;
@@ -685,7 +791,8 @@ dependency_resolve(bool prepare)
 	do_rounds(&res);
 	transition_end(&res.tables);
 	ExecDropSingleTupleTableSlot(res.job);
-	store_ended_close(&res.search);
+	outcome_close(&res.search);
+	store_close(res.unresolved);
 	store_close(res.dependency);
 	xact_call_end(true);
 	MemoryContextSwitchTo(old);

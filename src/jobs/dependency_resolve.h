@@ -4,6 +4,6 @@
 
 #include "jobq.h"
 
-extern void dependency_resolve(bool prepare);
+extern void dependency_resolve(bool prepare, bool unlimited);
 
 #endif

@@ -215,7 +215,8 @@ due_ticket_make_some_ready(DbSlot *db, QueueInfo *queue, int max, TimestampTz fr
 		if (!groups && (tickets[n].group_id > 0 || tickets[n].joins))
 			continue;
 		/* The transaction does not take jobs that it has itself enqueued, unless it is a test. */
-		if ((!tickets[n].mine || xact_is_test) && store_delete(delayed, &tickets[n].tid, false) == TM_Ok)
+		if ((!tickets[n].mine || xact_is_test) &&
+			store_delete(delayed, &tickets[n].tid, false) == TM_Ok)
 			n++;
 	}
 	store_scan_end(&scan);

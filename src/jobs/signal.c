@@ -148,21 +148,3 @@ signals_forget(int64 job_id)
 
 	(void) spi_run_alone(&delete, &value, NULL);
 }
-
-/*
- * Gives the rows of a job that dies to the job that continues it in the dead letter queue. Does not
- * wait: a signal whose transaction is still open stays with the old job.
- */
-void
-signals_move(int64 from_job, int64 to_job)
-{
-	static SpiStatement move = {
-		.sql = "UPDATE jobq.step SET job_id = $2 WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.step"
-			   " WHERE job_id = $1 AND kind = 'w' FOR UPDATE SKIP LOCKED))",
-		.result = SPI_OK_UPDATE,
-		.nargs = 2,
-		.argtypes = {INT8OID, INT8OID}};
-	Datum values[2] = {Int64GetDatum(from_job), Int64GetDatum(to_job)};
-
-	(void) spi_run_alone(&move, values, NULL);
-}

@@ -29,6 +29,5 @@ extern void signal_lock(QueueInfo *queue, int64 job_id, text *name, SignalRow *r
 extern void signal_write(int64 job_id, int64 token, text *name, const SignalRow *row);
 extern void signal_delete(int64 job_id, text *name);
 extern void signals_forget(int64 job_id);
-extern void signals_move(int64 from_job, int64 to_job);
 
 #endif

@@ -73,7 +73,7 @@ test_transaction_settle(void)
 {
 	if (xact_is_test && group_notes.n == 0 && dependency_notes.n == 0)
 		return;
-	dependency_resolve(false);
+	dependency_resolve(false, true);
 	backlog_write(false);
 	test_transaction_drop_notes();
 	xact_is_test = true;

@@ -27,16 +27,17 @@
 #include "jobs/dependency.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_backlog.h"
-#include "jobs/signal.h"
+#include "jobs/outcome.h"
 #include "jobs/step.h"
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
 #include "store/ids_and_tokens.h"
+#include "store/store_moved.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
-/* The key in the headers of a job that continues a dead one. */
+/* The key in the headers of a job that has died before. */
 #define ORIGIN_KEY "jobq_origin"
 
 static void flush_history(JobTables *r);
@@ -138,29 +139,31 @@ delete_row(JobTables *r, TupleTableSlot *job)
 	return true;
 }
 
-/*
- * Returns true if jobq.failure can have failed attempts of a job that ends. This is so if attempts
- * were counted before. It is also so after a redrive, which resets the count but keeps the
- * failures.
- */
-static bool
-may_have_failed(TupleTableSlot *job, Outcome outcome, const Attempt *a)
+/* Returns true if a job may have died before: it was redriven, or is in a dead letter queue. */
+static inline bool
+has_origin(TupleTableSlot *job)
 {
 	bool isnull;
-	Datum headers;
+	Datum headers = slot_datum(job, Anum_job_headers, &isnull);
 	JsonbValue buffer;
 
+	return !isnull && JB_ROOT_IS_OBJECT(DatumGetJsonbP(headers)) &&
+		   getKeyJsonValueFromContainer(&DatumGetJsonbP(headers)->root, ORIGIN_KEY,
+										strlen(ORIGIN_KEY), &buffer) != NULL;
+}
+
+/*
+ * Returns true if jobq.failure can have failed attempts of a job that ends, since its last redrive.
+ */
+static bool
+may_have_failed(Outcome outcome, const Attempt *a)
+{
 	/*
 	 * The attempt that completes a job has not failed, unless its lease had expired before, but
 	 * those before it have. If the job was waiting when it was cancelled, this is the number of its
 	 * last attempt, which has failed.
 	 */
-	if (a->expired || a->attempt > (outcome == OUTCOME_COMPLETED ? 1 : 0))
-		return true;
-	headers = slot_datum(job, Anum_job_headers, &isnull);
-	return !isnull && JB_ROOT_IS_OBJECT(DatumGetJsonbP(headers)) &&
-		   getKeyJsonValueFromContainer(&DatumGetJsonbP(headers)->root, ORIGIN_KEY,
-										strlen(ORIGIN_KEY), &buffer) != NULL;
+	return a->expired || a->attempt > (outcome == OUTCOME_COMPLETED ? 1 : 0);
 }
 
 /*
@@ -179,10 +182,10 @@ move_failures(TupleTableSlot *to, int attnum, int64 job_id, bool any)
 
 /*
  * Prepares a row of the history, without the failed attempts. end_history() must follow. The slot
- * of the job must not change until the row is written.
+ * of the job must not change until the row is written. moved: it ends in a dead letter queue.
  */
 static TupleTableSlot *
-begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
+begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outcome, bool moved,
 			  const Attempt *a)
 {
 	TimestampTz expiry = queue->keep_completed == KEEP_FOREVER
@@ -220,7 +223,7 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 	slot_set(slot, Anum_history_finished, TimestampTzGetDatum(r->now));
 	slot_set(slot, Anum_history_expiry, TimestampTzGetDatum(expiry));
 	slot_set(slot, Anum_history_attempt, Int32GetDatum(a->attempt));
-	slot_set(slot, Anum_history_state, store_outcome_letter(outcome));
+	slot_set(slot, Anum_history_state, store_history_letter(outcome, moved));
 	if (a->token != 0)
 	{
 		slot_set(slot, Anum_history_token, Int64GetDatum(a->token));
@@ -267,9 +270,12 @@ static const EventKind events[] = {
 	[OUTCOME_EXPIRED] = EVENT_EXPIRED,
 };
 
-/* Counts a job that has ended, and notes what follows from that for others. */
+/*
+ * Counts a job that has ended, and notes what follows from that for others. moved: it ends in a
+ * dead letter queue, so for its dependents it has ended before.
+ */
 static void
-note_end(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
+note_end(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outcome, bool moved,
 		 const Attempt *attempt)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
@@ -277,7 +283,8 @@ note_end(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
 	xact_count(queue, totals[outcome], 1);
 	event_job_end(queue, events[outcome], job, attempt->attempt, run_time(r, attempt), NULL,
 				  attempt->result);
-	dependency_ended(queue, job_id, outcome);
+	if (!moved)
+		outcome_note(queue, job, outcome, attempt->result, NULL);
 	wake_note_job(job_id);
 	if (outcome == OUTCOME_COMPLETED)
 		xact_time(queue, TIME_RUN, run_time(r, attempt));
@@ -292,24 +299,27 @@ transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome o
 				  const Attempt *attempt)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
+	bool died_before = has_origin(job);
+	bool failed = died_before || may_have_failed(outcome, attempt);
+	bool moved;
 
 	if (!delete_row(r, job))
 		return false;
+	moved = died_before && store_moved_delete(job_id);
 	if (queue->keep_completed != 0)
 	{
-		TupleTableSlot *history = begin_history(r, queue, job, outcome, attempt);
+		TupleTableSlot *history = begin_history(r, queue, job, outcome, moved, attempt);
 
-		move_failures(history, Anum_history_failures, job_id,
-					  may_have_failed(job, outcome, attempt));
+		move_failures(history, Anum_history_failures, job_id, failed);
 		end_history(r);
 	}
 	else
 	{
 		(void) steps_take(queue, job_id, 0, STEPS_FORGET);
-		if (may_have_failed(job, outcome, attempt))
+		if (failed)
 			store_failures_delete(job_id);
 	}
-	note_end(r, queue, job, outcome, attempt);
+	note_end(r, queue, job, outcome, moved, attempt);
 	return true;
 }
 
@@ -322,6 +332,7 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 						 const Attempt *attempt)
 {
 	TupleTableSlot *job = store_slot(r->job, 0);
+	bool moved = store_moved_delete(DatumGetInt64(slot_value(dead, Anum_dead_letter_id)));
 
 	slot_getallattrs(dead);
 	slot_copy(job, Anum_job_id, dead, Anum_dead_letter_id);
@@ -341,11 +352,11 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 	xact_count(queue, COUNT_DEAD, -1);
 	if (queue->keep_completed != 0)
 	{
-		slot_copy(begin_history(r, queue, job, OUTCOME_COMPLETED, attempt), Anum_history_failures,
-				  dead, Anum_dead_letter_failures);
+		slot_copy(begin_history(r, queue, job, OUTCOME_COMPLETED, moved, attempt),
+				  Anum_history_failures, dead, Anum_dead_letter_failures);
 		flush_history(r); /* the slots are used again */
 	}
-	note_end(r, queue, job, OUTCOME_COMPLETED, attempt);
+	note_end(r, queue, job, OUTCOME_COMPLETED, moved, attempt);
 }
 
 /*
@@ -362,7 +373,8 @@ transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
 	(void) steps_take(queue, job_id, 0, STEPS_FORGET);
 	store_failures_delete(job_id);
 	event_job(queue, EVENT_DELETED, job, -1, EVENT_NO_DELAY, NULL);
-	dependency_ended(queue, job_id, OUTCOME_REMOVED);
+	if (!has_origin(job) || !store_moved_delete(job_id))
+		outcome_note(queue, job, OUTCOME_REMOVED, NULL, NULL);
 	wake_note_job(job_id);
 	return true;
 }
@@ -506,22 +518,24 @@ transition_origin_headers(Datum headers, bool isnull, bool died_before, const Or
 	return DirectFunctionCall2(jsonb_concat, headers, JsonbPGetDatum(origin));
 }
 
-/* Moves a dead job to the dead letter queue, where it is a new job. Returns the new id. */
-static int64
+/*
+ * Moves a dead job, whose row the caller has deleted, to the dead letter queue. There it is ready,
+ * with its id, its failures, its steps and its signals.
+ */
+static void
 move_to_queue(JobTables *r, QueueInfo *from, QueueInfo *to, TupleTableSlot *job, int attempts,
 			  const char *reason, const text *error)
 {
 	TupleTableSlot *slot = store_slot(r->job, 0);
-	int64 id = id_allocate(installation_db());
-	Origin origin = {
-		from->name, DatumGetInt64(slot_value(job, Anum_job_id)), attempts, reason, error, r->now};
+	int64 id = DatumGetInt64(slot_value(job, Anum_job_id));
+	Origin origin = {from->name, id, attempts, reason, error, r->now};
 	bool isnull;
 	Datum headers = slot_datum(job, Anum_job_headers, &isnull);
 	bool died_before = !isnull && store_failures_from_before(origin.job_id);
 
 	slot_getallattrs(job);
 	slot_set(slot, Anum_job_id, Int64GetDatum(id));
-	slot_set(slot, Anum_job_created, TimestampTzGetDatum(r->now));
+	slot_copy(slot, Anum_job_created, job, Anum_job_created);
 	slot_set(slot, Anum_job_queue_id, Int32GetDatum(to->id));
 	slot_set(slot, Anum_job_max_attempts, Int32GetDatum(to->max_attempts));
 	slot_copy(slot, Anum_job_priority, job, Anum_job_priority);
@@ -535,8 +549,9 @@ move_to_queue(JobTables *r, QueueInfo *from, QueueInfo *to, TupleTableSlot *job,
 	xact_count(to, TOTAL_ENQUEUED, 1);
 	event_job(to, EVENT_WAITING, slot, 0, EVENT_NO_DELAY, NULL);
 	transition_requeue(r, to, slot, 0, r->now);
-	store_failures_move(DatumGetInt64(slot_value(job, Anum_job_id)), id, attempts);
-	return id;
+	store_failures_shift(id, attempts);
+	store_moved_write(job, to->id);
+	steps_move(from, to, id);
 }
 
 /* Makes a job a dead letter of its own queue. lease is that of its last attempt, or NULL. */
@@ -629,7 +644,6 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	const LostLease *lease = attempt->token != 0 ? &lost : NULL;
 	const text *error = transition_cut_error(failure->error);
 	QueueInfo *target = NULL;
-	StepRemains steps;
 	TimestampTz again;
 
 	if (!failure->crashed)
@@ -656,26 +670,19 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 
 	/* First of all, because this reads what a user may have changed in the row by hand. */
 	(void) delete_row(r, job);
-	steps = steps_take(queue, job_id, 0, STEPS_KEEP_ALL);
+	if (!has_origin(job) || store_moved_from(NULL, job_id) == 0)
+		outcome_note(queue, job, OUTCOME_DEAD, NULL, error);
 	/* Makes the failure visible that was written above, so that it moves with the others. */
 	CommandCounterIncrement();
 	if (queue->dead_letter_queue != 0)
 		target = queue_by_id(queue->dead_letter_queue);
 	if (target)
-	{
-		int64 id = move_to_queue(r, queue, target, job, attempt->attempt, failure->reason, error);
-
-		if (!steps.no_steps)
-			steps_restore(target, id, steps.steps);
-		if (steps.has_signals)
-			signals_move(job_id, id);
-		dependency_moved(queue, job_id, target, id);
-	}
+		move_to_queue(r, queue, target, job, attempt->attempt, failure->reason, error);
 	else
 	{
-		add_dead_letter(r, queue, job, attempt->attempt, failure->reason, error, &steps,
-						lease);
-		dependency_ended(queue, job_id, OUTCOME_DEAD);
+		StepRemains steps = steps_take(queue, job_id, 0, STEPS_KEEP_ALL);
+
+		add_dead_letter(r, queue, job, attempt->attempt, failure->reason, error, &steps, lease);
 	}
 	xact_count(queue, TOTAL_DEAD, 1);
 	event_job_end(queue, EVENT_DEAD, job, attempt->attempt, run_time(r, attempt), error, NULL);

@@ -69,7 +69,7 @@ typedef struct Failure
 	bool crashed;       /* crash_count() has counted the attempt as a crash */
 } Failure;
 
-/* Where a dead job came from. The job that continues it has this in its headers. */
+/* Where a dead job came from. It has this in its headers when it waits again. */
 typedef struct Origin
 {
 	const char *queue;

@@ -51,15 +51,6 @@ unique_begin(UniqueWork *u, QueueInfo *queue, StoreTable *job, bool wait)
 	store_make_read_slot(u->window);
 }
 
-/*
- * Closes the index scans. Call it before you reset the memory context in which you looked up keys.
- */
-void
-unique_close_scans(UniqueWork *u)
-{
-	store_unique_end(&u->lookup);
-}
-
 void
 unique_end(UniqueWork *u)
 {

@@ -30,7 +30,6 @@ typedef struct UniqueWork
 } UniqueWork;
 
 extern void unique_begin(UniqueWork *u, QueueInfo *queue, StoreTable *job, bool wait);
-extern void unique_close_scans(UniqueWork *u);
 extern void unique_end(UniqueWork *u);
 extern bool unique_is_free(UniqueWork *u, const text *key, int64 for_job, int64 *holder);
 extern bool unique_has_window(UniqueWork *u, const text *key, int64 for_job, int64 *holder);

@@ -39,22 +39,6 @@ typedef struct Dependencies
 	int64 ids[CHECKED + NAMED]; /* the jobs to look up */
 } Dependencies;
 
-/* Returns true if the job is the callback of an open batch: then it has a dependency on itself. */
-static bool
-batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 id)
-{
-	ScanKeyData keys[2];
-	StoreScan scan;
-	bool found;
-
-	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(id));
-	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(id));
-	store_scan_begin(&scan, dependency, INDEX_DEPENDENCY_PKEY, snapshot, keys, 2);
-	found = store_scan_next(&scan);
-	store_scan_end(&scan);
-	return found;
-}
-
 /*
  * Finds the dependencies that keep a job pending. step is store_walk_next() or store_walk_back(),
  * which determines the end of the index from which the search starts.
@@ -181,7 +165,7 @@ static void
 say_dead(ReasonList *list, const char *name, const JobInfo *dependency)
 {
 	reason_add(list, "dependency", "%s %s", name, ends[OUTCOME_DEAD]);
-	if (dependency->queue)
+	if (dependency->queue && (dependency->outcome == OUTCOME_DEAD || dependency->died_in != 0))
 		reason_fix(list, "redrive",
 				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
 									reason_quote(dependency->queue->name), dependency->id),
@@ -212,11 +196,11 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, Snapshot snapshot
 	}
 	if (dependency->queue && dependency->queue != job->queue)
 		name = psprintf("%s of queue \"%s\"", name, dependency->queue->name);
-	switch (dependency->location)
+	switch (dependency->moved ? JOB_HAS_ENDED : dependency->location)
 	{
 		case JOB_HAS_ENDED:
-			stuck = dependency->outcome != OUTCOME_COMPLETED;
-			if (dependency->outcome == OUTCOME_DEAD)
+			stuck = dependency->moved || dependency->outcome != OUTCOME_COMPLETED;
+			if (dependency->moved || dependency->outcome == OUTCOME_DEAD)
 				say_dead(list, name, dependency);
 			else
 				reason_add(list, "dependency", "%s %s", name, ends[dependency->outcome]);
@@ -259,7 +243,7 @@ void
 explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
-	bool open = batch_is_open(dependency, snapshot, job->id);
+	bool open = store_batch_is_open(dependency, snapshot, job->id, NULL);
 	bool stuck = false;
 	int budget = CYCLE_WALKED;
 	int64 named[NAMED];

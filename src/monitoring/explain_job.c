@@ -114,8 +114,11 @@ say_outcome(Explain *e)
 	switch (job->outcome)
 	{
 		case OUTCOME_COMPLETED:
-			say(e, "state", "The job was completed at %s in attempt %d of %d.",
-				column_time(e, JOB_FINISHED), attempt, max_attempts);
+			if (job->nulls[JOB_ATTEMPT])
+				say(e, "state", "The job was completed at %s.", column_time(e, JOB_FINISHED));
+			else
+				say(e, "state", "The job was completed at %s in attempt %d of %d.",
+					column_time(e, JOB_FINISHED), attempt, max_attempts);
 			break;
 		case OUTCOME_CANCELLED:
 			say(e, "state", "The job was cancelled at %s.", column_time(e, JOB_FINISHED));
@@ -238,9 +241,13 @@ say_details(Explain *e)
 	if (error && job->outcome != OUTCOME_COMPLETED)
 		say(e, "last_error", "Last error: %.*s",
 			pg_mbcharcliplen(error, (int) strlen(error), ERROR_CHARS), error);
-	if (job->outcome == OUTCOME_DEAD)
+	if (job->moved)
+		say(e, "moved", "It has died before, and was moved to this dead letter queue.");
+	if (job->outcome == OUTCOME_DEAD || (job->moved && is_waiting(e)))
 	{
-		say(e, "dead", "Call redrive() to run the job again.");
+		say(e, "dead",
+			job->moved ? "Call redrive() to return it to the queue in which it has died."
+					   : "Call redrive() to run the job again.");
 		if (job->queue)
 			reason_fix(&e->list, "redrive",
 					   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",

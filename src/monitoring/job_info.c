@@ -34,6 +34,7 @@
 #include "monitoring/job_info.h"
 #include "shmem/executor_slots.h"
 #include "shmem/lease_extension.h"
+#include "store/store_moved.h"
 #include "store/store_sample.h"
 #include "store/store_step.h"
 
@@ -347,6 +348,7 @@ find_ended(JobInfo *info, Snapshot snapshot)
 	EndedSearch search = {0};
 
 	info->outcome = store_ended_find(&search, snapshot, info->id);
+	info->moved = search.moved;
 	if (info->outcome != OUTCOME_NONE)
 	{
 		info->slot = store_read_slot(search.tables[search.table]);
@@ -361,6 +363,31 @@ find_ended(JobInfo *info, Snapshot snapshot)
 	}
 	store_ended_close(&search);
 	return info->outcome != OUTCOME_NONE;
+}
+
+/*
+ * Reads a job that is only known because a live job has waited for it. Most columns stay null.
+ * Returns false if there is no such job.
+ */
+static bool
+find_awaited(JobInfo *info, Snapshot snapshot)
+{
+	OutcomeRow row;
+
+	if (!store_awaited_find(snapshot, info->id, &row))
+		return false;
+	info->outcome = row.outcome;
+	info->queue_id = row.queue_id;
+	info->queue = queue_by_id(row.queue_id);
+	info->enqueued_by = row.enqueued_by;
+	set_state(info, JOB_HAS_ENDED, store_outcome_name(row.outcome));
+	set_value(info, JOB_JOB_ID, Int64GetDatum(info->id));
+	set_time(info, JOB_FINISHED, row.ended);
+	if (info->queue)
+		set_value(info, JOB_QUEUE, CStringGetTextDatum(info->queue->name));
+	if (row.result)
+		set_value(info, JOB_RESULT, JsonbPGetDatum(row.result));
+	return true;
 }
 
 /*
@@ -383,8 +410,15 @@ job_info_find_any(int64 id, int64 token, Snapshot snapshot)
 	{
 		ExecDropSingleTupleTableSlot(info->slot);
 		info->slot = NULL;
-		if (!find_ended(info, snapshot))
+		if (!find_ended(info, snapshot) && !find_awaited(info, snapshot))
 			return NULL;
+	}
+	/* A job that has moved has its origin in its headers. */
+	if (!info->nulls[JOB_HEADERS] &&
+		(info->outcome == OUTCOME_NONE || info->outcome == OUTCOME_DEAD))
+	{
+		info->died_in = store_moved_from(snapshot, id);
+		info->moved = info->died_in != 0;
 	}
 	if (info->nulls[JOB_FAILURES])
 		set_value(info, JOB_FAILURES, DirectFunctionCall1(jsonb_in, CStringGetDatum("[]")));
@@ -415,7 +449,8 @@ job_info_find(int64 id, Snapshot snapshot)
 void
 job_info_end(JobInfo *info)
 {
-	ExecDropSingleTupleTableSlot(info->slot);
+	if (info->slot)
+		ExecDropSingleTupleTableSlot(info->slot);
 	pfree(info);
 }
 

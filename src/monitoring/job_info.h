@@ -60,12 +60,14 @@ typedef struct JobInfo
 	JobLocation location;
 	bool suspended; /* it is in delayed or in a backlog, and waits for a signal */
 	Outcome outcome;
+	bool moved;    /* it is in a dead letter queue, or has completed there */
+	int32 died_in; /* if redrive() can bring it back from there, its former queue; else 0 */
 	int32 queue_id;
 	QueueInfo *queue;        /* NULL: the queue was dropped */
 	const text *enqueued_by; /* NULL: a role that manages the queue, or jobq */
 	Datum values[NUM_JOB_COLUMNS];
 	bool nulls[NUM_JOB_COLUMNS];
-	TupleTableSlot *slot; /* the job's row; the values point into it */
+	TupleTableSlot *slot; /* the job's row, or NULL; the values point into it */
 	Ticket ticket;        /* if it is ready, delayed or pending */
 	BacklogRow row;       /* if it is in the backlog of its group */
 	bool locked;          /* another transaction has locked its ticket or its row in the backlog */

@@ -26,8 +26,8 @@ BEGIN;
 -- absent: it is internal, or only useful on a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
-	('id', '{ack,alter_job,cancel,close_batch,complete,explain_job,extend,fail,job,job_reasons,nack,
-		progress,release,reschedule,signal,step,suspend}'),
+	('id', '{ack,alter_job,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
+		job_reasons,members,nack,progress,release,reschedule,signal,step,suspend}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{error_kind,schedule_next}'),
 	('every', '{verify}'),

@@ -176,6 +176,12 @@ CREATE FUNCTION @extschema@.assert_lease(job_id bigint, token bigint)
 AS $$
 BEGIN PERFORM jobq_router.refuse('assert_lease'); END
 $$;
+CREATE FUNCTION @extschema@.batch(id bigint)
+	RETURNS TABLE(open boolean, total bigint, waiting bigint, completed bigint, dead bigint, cancelled bigint)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(id); TARGET jobq.batch;
+$$;
 CREATE FUNCTION @extschema@.can_create_queue(name text)
 	RETURNS boolean
 	LANGUAGE sql
@@ -643,6 +649,12 @@ CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_jobs;
 $$;
+CREATE FUNCTION @extschema@.members(batch bigint, after bigint DEFAULT 0, max_jobs integer DEFAULT 1000)
+	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(batch); TARGET jobq.members;
+$$;
 CREATE FUNCTION @extschema@.nack(job_id bigint, token bigint)
 	RETURNS text
 	LANGUAGE plproxy
@@ -1099,9 +1111,16 @@ AS $$
 DECLARE
 	till timestamptz := clock_timestamp() + $2;
 	pause float8 := 0.01;
+	died_before boolean;
 BEGIN
 	LOOP
-		SELECT j.state, j.result INTO $3, $4 FROM @extschema@.job($1) j;
+		SELECT j.state, j.result, j.headers ? 'jobq_origin' INTO $3, $4, died_before
+		FROM @extschema@.job($1) j;
+		-- A job that has moved to a dead letter queue is dead, whatever happens to it there.
+		IF died_before
+			AND EXISTS (SELECT FROM @extschema@.job_reasons($1) r WHERE r.kind = 'moved') THEN
+			SELECT 'dead', NULL INTO $3, $4;
+		END IF;
 		EXIT WHEN $3 IS NULL OR $3 IN ('completed', 'dead', 'cancelled', 'expired')
 			OR clock_timestamp() >= till;
 		PERFORM pg_sleep(pause);

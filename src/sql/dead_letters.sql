@@ -48,7 +48,8 @@ CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT NULL, max_jobs
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive';
 COMMENT ON FUNCTION jobq.redrive IS
 'Turns dead letters of a queue into ready jobs again, and returns how many. Repeat the call until it
-returns 0.
+returns 0. Also takes the jobs that have moved from or to this queue by dead_letter_queue, and that
+wait or are dead there. For these, the user needs enqueue or manage on the other queue, too.
 Arguments:
 - job_ids: the dead letters to redrive; NULL = the oldest ones
 - max_jobs: at most this many, 1 .. 1000000

@@ -191,8 +191,8 @@ FROM (
 		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
 		h.enqueued_by, NULL, h.crashes
 	FROM jobq.history h
-		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'))
-			s (code, state) ON s.code = h.state
+		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'),
+			('C', 'completed')) s (code, state) ON s.code = h.state
 	UNION ALL
 	SELECT d.id, d.queue_id, 'dead', d.name, d.priority::int, d.group_key, d.attempt,
 		d.max_attempts, NULL, NULL, d.worker, NULL,
@@ -252,7 +252,8 @@ CREATE FUNCTION jobq.job(job_id bigint)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
 COMMENT ON FUNCTION jobq.job IS
 'Returns one job, whatever its state, with the columns of the view jobs and two more. No row means
-that the job never existed or is no longer kept.
+that the job never existed or is no longer kept. While a job lives that has waited for it, a
+completed job is kept at least with queue, state, finished and result.
 failures is a JSON array of the failed attempts, each with attempt, at and error; attempts from
 before a redrive have the numbers 0, -1 and so on. deadline is when the running attempt reaches its
 timeout.';
@@ -292,54 +293,6 @@ COMMENT ON VIEW jobq.newest_jobs IS
 'The last 100 jobs of each queue, with the columns of the view jobs. Add a condition on queue. Jobs
 that have ended are only searched among the last 10,000 of all queues.';
 
--- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. This
--- has happened if on_job has a row in jobq.job. When on_job completes, its row here is deleted. But
--- the history knows the batch of each member, so the second part finds those that have completed.
-CREATE VIEW jobq.dependencies WITH (security_barrier) AS
-SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
-FROM (
-	SELECT d.job_id,
-		j.queue_id,
-		d.on_job,
-		CASE
-			WHEN d.on_job = d.job_id THEN 'open'
-			WHEN d.ended IS NULL THEN 'waiting'
-			WHEN d.ended IN ('D', 'X', 'E', 'R')
-				AND EXISTS (SELECT FROM jobq.job o WHERE o.id = d.on_job) THEN 'waiting'
-			WHEN d.ended IN ('d', 'D') THEN 'dead'
-			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
-			WHEN d.ended IN ('e', 'E') THEN 'expired'
-			ELSE 'removed'
-		END AS state,
-		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
-		NULL::jsonb AS result
-	FROM jobq.dependency d
-		JOIN jobq.job j ON j.id = d.job_id
-	UNION ALL
-	SELECT h.batch, j.queue_id, h.id, 'completed', false,
-		CASE WHEN jobq._may_read(h.queue_id, h.enqueued_by) THEN h.result END
-	FROM jobq.history h
-		JOIN jobq.job j ON j.id = h.batch
-	WHERE h.batch IS NOT NULL AND h.state = 'c'
-) u
-	LEFT JOIN jobq.queue q ON q.id = u.queue_id
-WHERE jobq._may_read(u.queue_id);
-COMMENT ON VIEW jobq.dependencies IS
-'Which jobs wait for which others, one row per pair. For a batch, also which of its members have
-completed, with their results. A query by job_id or on_job reads a few index pages.';
-COMMENT ON COLUMN jobq.dependencies.queue IS 'Queue of the job that waits.';
-COMMENT ON COLUMN jobq.dependencies.on_job IS
-'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
-COMMENT ON COLUMN jobq.dependencies.state IS
-'waiting; open for a batch that close_batch() has not closed; or how on_job ended: dead, cancelled,
-expired, removed, or for a member of a batch completed.';
-COMMENT ON COLUMN jobq.dependencies.waits IS
-'False if the job does not wait for on_job any more, because it has completed, or because after_dead
-is run. Such a row is kept until the job ends.';
-COMMENT ON COLUMN jobq.dependencies.result IS
-'Result of a member of a batch that has completed. It is there as long as the history keeps the
-member (keep_completed). NULL if the user may not read the member.';
-
 CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
@@ -377,7 +330,7 @@ COMMENT ON PROCEDURE jobq.wait_job IS
 'Waits until a job has ended, for at most timeout (0 .. 24 hours).
 state is completed, cancelled, expired or dead; ready, delayed, suspended, pending or active if the
 job has not ended in time; NULL if the job never existed or is no longer kept, or if job_id is NULL.
-result is that of a completed job.
+result is that of a completed job. A job that has moved to a dead letter queue is dead.
 While the call waits, it holds no snapshot, no transaction id and no lock.
 Errors: 25001 in a transaction block or a function, 22023 if timeout is out of range, 0A000 and
 55000 as in dequeue.';

@@ -30,7 +30,7 @@ Arguments:
   after a pause
 - keep_completed, keep_dead: how long finished jobs and dead letters are kept; NULL = for ever
 - keep_payload: whether finished jobs are kept with their payloads; dead letters always are
-- dead_letter_queue: the queue that gets dead letters as new jobs
+- dead_letter_queue: the queue to which dead jobs move, to be ready there
 - max_payload_bytes: the largest payload, headers, result, progress and signal, as jsonb and as text
 - notify: whether to send a NOTIFY when the queue has work
 - on_retry: while a failed job waits, its group waits too (hold) or continues (pass)

@@ -250,6 +250,75 @@ callback pending. A row is deleted when its dependency completes. ended is set i
 ended in another way: d dead, x cancelled, e expired, r removed. Upper case: the job stays pending,
 because the dependency may be redriven. Lower case: the job does not wait for it any more.';
 
+-- A commit resolves a limited number of dependents, and leaves the rest to the scheduler.
+CREATE TABLE jobq.unresolved (
+	seq      bigint NOT NULL,
+	job_id   bigint NOT NULL,
+	from_job bigint
+);
+CREATE INDEX unresolved_seq ON jobq.unresolved (seq);
+ALTER TABLE jobq.unresolved REPLICA IDENTITY FULL;
+COMMENT ON TABLE jobq.unresolved IS
+'One row per job whose rows in jobq.dependency may be out of date. The scheduler takes them in the
+order of seq. With from_job, the job may have ended, and its dependents from this id on do not know
+that yet. Without it, the job itself is a dependent, and may have nothing left to wait for.';
+
+-- A row of jobq.dependency is deleted as soon as possible, because commits search these rows. What
+-- a dependent learns about its dependencies comes from the next two tables. No commit deletes their
+-- rows. At check_at the scheduler deletes a row, or sets a later time if it is still needed.
+CREATE TABLE jobq.member (
+	batch    bigint NOT NULL,
+	job_id   bigint NOT NULL,
+	check_at timestamptz NOT NULL,
+	in_after boolean NOT NULL
+);
+CREATE UNIQUE INDEX member_pkey ON jobq.member (batch, job_id);
+ALTER TABLE jobq.member ADD PRIMARY KEY USING INDEX member_pkey;
+CREATE INDEX member_job ON jobq.member (job_id);
+CREATE INDEX member_check_at ON jobq.member (check_at);
+COMMENT ON TABLE jobq.member IS
+'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
+after it. A row is kept while the job batch is live, a dead letter or in the history.';
+
+CREATE TABLE jobq.outcome (
+	job_id      bigint NOT NULL,
+	ended       timestamptz NOT NULL,
+	check_at    timestamptz NOT NULL,
+	queue_id    int NOT NULL,
+	state       "char" NOT NULL,
+	enqueued_by text,
+	name        text COLLATE "C",
+	result      jsonb,
+	error       text
+);
+CREATE INDEX outcome_job ON jobq.outcome (job_id);
+CREATE INDEX outcome_check_at ON jobq.outcome (check_at);
+ALTER TABLE jobq.outcome REPLICA IDENTITY FULL;
+COMMENT ON TABLE jobq.outcome IS
+'How a job has ended, while jobq.member names it. state: c completed, x cancelled, e expired, d
+dead, r removed. A job can have several rows, for example after a redrive. Then its completion
+counts, or else the latest end.';
+
+CREATE TABLE jobq.moved_job (
+	job_id         bigint NOT NULL,
+	from_queue     int NOT NULL,
+	to_queue       int NOT NULL,
+	max_attempts   int NOT NULL,
+	timeout        interval,
+	group_key      text COLLATE "C",
+	group_lease    interval,
+	unique_key     text COLLATE "C",
+	unique_started boolean
+);
+CREATE UNIQUE INDEX moved_job_pkey ON jobq.moved_job (job_id);
+ALTER TABLE jobq.moved_job ADD PRIMARY KEY USING INDEX moved_job_pkey;
+CREATE INDEX moved_job_from ON jobq.moved_job (from_queue, job_id);
+CREATE INDEX moved_job_to ON jobq.moved_job (to_queue, job_id);
+COMMENT ON TABLE jobq.moved_job IS
+'One row per job that has died in from_queue, and is live or a dead letter in the dead letter queue
+to_queue. The other columns are those that the job had before, for redrive(). If the dead letter is
+deleted, the row stays for up to a day.';
+
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
 -- group_seq, which they get at commit. A transaction adds jobs to the backlog, and creates or
@@ -466,12 +535,11 @@ BEGIN
 				crashes      int
 			)$ddl$, part);
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq.%I (id)', part || '_id', part);
-		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq.%I (batch) WHERE batch IS NOT NULL',
-			part || '_batch', part);
 		-- a publication of all tables needs this to delete rows of a table without a key
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I REPLICA IDENTITY FULL', part);
 		EXECUTE pg_catalog.format('COMMENT ON TABLE jobq.%I IS %L', part,
-			'Finished jobs by time of expiry. state: c completed, x cancelled, e expired.');
+			'Finished jobs by time of expiry. state: c completed, x cancelled, e expired, '
+			'C completed in a dead letter queue.');
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq.' || part, '');
 	END LOOP;
@@ -642,13 +710,14 @@ BEGIN
 		'group_setting', 'group_rate', 'queue_rate', 'draining_worker', 'origin', 'token_block_seq',
 		'token_base', 'token_generation', 'token_system', 'resource_fence', 'once_record',
 		'queue_acl', 'handler', 'schedule', 'schedule_run', 'unique_window', 'dependency',
-		'pause', 'history_expiry', 'lost_job'] LOOP
+		'pause', 'history_expiry', 'lost_job', 'unresolved', 'member', 'outcome', 'moved_job'] LOOP
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq.' || obj, '');
 	END LOOP;
 	-- Each job writes and deletes rows here, so vacuum starts early and runs at full speed.
 	FOREACH obj IN ARRAY ARRAY['job', 'ready', 'delayed', 'lease', 'step', 'job_group',
-		'group_backlog', 'blocked_group', 'group_rate', 'unique_window', 'dependency'] LOOP
+		'group_backlog', 'blocked_group', 'group_rate', 'unique_window', 'dependency',
+		'unresolved'] LOOP
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I SET (autovacuum_vacuum_scale_factor = 0.02,
 			autovacuum_vacuum_threshold = 5000, autovacuum_vacuum_cost_delay = 0,
 			autovacuum_vacuum_insert_scale_factor = 0.2)', obj);

@@ -46,6 +46,10 @@ BEGIN ATOMIC
 			FROM jobq.lease l) h
 			JOIN jobq.job j ON j.id = h.job_id
 	),
+	-- The scheduler has yet to bring the rows of these jobs in jobq.dependency up to date.
+	unresolved AS MATERIALIZED (
+		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq.unresolved u
+	),
 	-- dependencies that keep a job pending
 	awaited AS MATERIALIZED (
 		SELECT d.job_id, d.on_job, d.ended FROM jobq.dependency d
@@ -221,7 +225,7 @@ BEGIN ATOMIC
 	SELECT 'history', format('Job %s in the history has state %s and attempt %s of %s.',
 		h.id, h.state, h.attempt, h.max_attempts)
 	FROM jobq.history h
-	WHERE h.state NOT IN ('c', 'x', 'e') OR h.attempt NOT BETWEEN 0 AND h.max_attempts
+	WHERE h.state NOT IN ('c', 'C', 'x', 'e') OR h.attempt NOT BETWEEN 0 AND h.max_attempts
 	UNION ALL
 	-- A history table is emptied as a whole, at the latest of its times in history_expiry.
 	SELECT 'history_expiry', format('Job %s is kept until %s, but history_%s expires at %s.',
@@ -377,7 +381,7 @@ BEGIN ATOMIC
 	SELECT 'blocked_group', format('Group %s is blocked by job %s, which is not dead.',
 		h.group_id, h.dead_job)
 	FROM jobq.blocked_group h
-		JOIN jobq.job j ON j.id = h.dead_job
+		JOIN jobq.job j ON j.id = h.dead_job AND j.queue_id = h.queue_id
 	UNION ALL
 	-- The dead job comes before all jobs in the backlog.
 	SELECT 'group_backlog_order',
@@ -512,6 +516,7 @@ BEGIN ATOMIC
 	FROM job_state s
 		LEFT JOIN awaited a ON a.job_id = s.job_id
 	WHERE s.kind = 'pending' AND a.job_id IS NULL
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = s.job_id AND u.dependent)
 		AND NOT EXISTS (SELECT FROM jobq.delayed d WHERE d.job_id = s.job_id AND d.xmax <> '0')
 	UNION ALL
 	SELECT 'dependency_not_pending', format('Job %s waits for job %s, but is not pending.',
@@ -520,6 +525,7 @@ BEGIN ATOMIC
 		JOIN jobq.job j ON j.id = a.job_id
 		LEFT JOIN job_state s ON s.job_id = a.job_id AND s.kind = 'pending'
 	WHERE s.job_id IS NULL
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
 	UNION ALL
 	SELECT 'dependency_without_job',
 		format('Job %s has a dependency on job %s, but does not exist any more.',
@@ -527,6 +533,7 @@ BEGIN ATOMIC
 	FROM jobq.dependency d
 		LEFT JOIN jobq.job j ON j.id = d.job_id
 	WHERE j.id IS NULL
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
 	UNION ALL
 	-- ended agrees with the after_dead of the job.
 	SELECT 'dependency_ended',
@@ -538,6 +545,7 @@ BEGIN ATOMIC
 		OR CASE WHEN d.ended IN ('d', 'x', 'e', 'r') THEN j.after_dead IS DISTINCT FROM 'r'
 			WHEN d.ended IN ('D', 'X', 'E', 'R') THEN coalesce(j.after_dead, 'r') = 'r'
 			ELSE true END)
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
 	UNION ALL
 	-- Nothing would ever resolve such a dependency.
 	SELECT 'dependency_unresolved', format('Job %s still waits for job %s, which %s.',
@@ -547,7 +555,36 @@ BEGIN ATOMIC
 		LEFT JOIN (
 			SELECT h.id, 'has completed' AS state FROM jobq.history h WHERE h.state = 'c') e
 			ON e.id = a.on_job
-	WHERE j.id IS NULL AND (a.ended IS NULL OR e.id IS NOT NULL)
+		LEFT JOIN jobq.moved_job m ON m.job_id = a.on_job
+	WHERE (j.id IS NULL OR m.job_id IS NOT NULL) AND (a.ended IS NULL OR e.id IS NOT NULL)
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.on_job AND NOT u.dependent)
+		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
+	UNION ALL
+	-- Otherwise the outcome of the dependency would be deleted while the job needs it.
+	SELECT 'member', format('Job %s waits for job %s, but has no row for it in jobq.member.',
+		d.job_id, d.on_job)
+	FROM jobq.dependency d
+		JOIN jobq.job j ON j.id = d.job_id
+		LEFT JOIN jobq.member m ON m.batch = d.job_id AND m.job_id = d.on_job
+	WHERE m.batch IS NULL AND d.on_job <> d.job_id
+	UNION ALL
+	-- A completion is the last end of a job.
+	SELECT 'outcome', format('Job %s has an outcome with state %s%s.', o.job_id, o.state,
+		CASE WHEN j.id IS NOT NULL THEN ', but is live' END)
+	FROM jobq.outcome o
+		LEFT JOIN jobq.job j ON j.id = o.job_id
+	WHERE o.state NOT IN ('c', 'x', 'e', 'd', 'r') OR o.state = 'c' AND j.id IS NOT NULL
+	UNION ALL
+	-- The row is only searched for a job that has its origin in its headers.
+	SELECT 'moved_job', format('Job %s has moved to queue %s, but is in queue %s%s.',
+		m.job_id, m.to_queue, j.queue_id, CASE WHEN NOT j.has_origin THEN ' without an origin' END)
+	FROM jobq.moved_job m
+		JOIN (
+			SELECT j.id, j.queue_id, coalesce(j.headers ? 'jobq_origin', false) AS has_origin
+			FROM jobq.job j
+			UNION ALL
+			SELECT d.id, d.queue_id, true FROM jobq.dead_letter d) j ON j.id = m.job_id
+	WHERE j.queue_id <> m.to_queue OR NOT j.has_origin
 	UNION ALL
 	SELECT 'after_dead', format('Job %s, which is %s, has after_dead %s.', j.id,
 		CASE WHEN s.job_id IS NULL THEN 'not pending' ELSE 'pending' END,
@@ -600,6 +637,10 @@ BEGIN ATOMIC
 		SELECT 'lease', (SELECT max(l.group_seqs[cardinality(l.group_seqs)]) FROM jobq.lease l)
 		UNION ALL
 		SELECT 'dependency', (SELECT max(d.on_job) FROM jobq.dependency d)
+		UNION ALL
+		SELECT 'member', (SELECT max(m.job_id) FROM jobq.member m)
+		UNION ALL
+		SELECT 'outcome', (SELECT max(o.job_id) FROM jobq.outcome o)
 		UNION ALL
 		SELECT 'dead_letter', (SELECT max(d.id) FROM jobq.dead_letter d)
 		UNION ALL

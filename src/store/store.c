@@ -66,6 +66,14 @@ known_columns(JobqTable which)
 			return Natts_unique_window;
 		case TABLE_DEPENDENCY:
 			return Natts_dependency;
+		case TABLE_UNRESOLVED:
+			return Natts_unresolved;
+		case TABLE_MEMBER:
+			return Natts_member;
+		case TABLE_OUTCOME:
+			return Natts_outcome;
+		case TABLE_MOVED_JOB:
+			return Natts_moved_job;
 		case TABLE_LOST_JOB:
 			return Natts_lost_job;
 		case TABLE_HISTORY_EXPIRY:
@@ -201,8 +209,6 @@ index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 				!DatumGetBool(slot->tts_values[Anum_job_unique_started - 1]));
 	if (t->which == TABLE_JOB && n == INDEX_JOB_EXPIRES)
 		return !slot->tts_isnull[Anum_job_expires - 1];
-	if (t->which >= TABLE_HISTORY && n == INDEX_HISTORY_BATCH)
-		return !slot->tts_isnull[Anum_history_batch - 1];
 	if (t->which == TABLE_LEASE && n == INDEX_LEASE_HOLDER)
 		return !slot->tts_isnull[Anum_lease_holder - 1];
 	if (t->which == TABLE_READY && n == INDEX_READY_JOB)

@@ -58,6 +58,47 @@ enum
 };
 enum
 {
+	Anum_unresolved_seq = 1,
+	Anum_unresolved_job_id,
+	Anum_unresolved_from_job,
+	Natts_unresolved = Anum_unresolved_from_job
+};
+enum
+{
+	Anum_member_batch = 1,
+	Anum_member_job_id,
+	Anum_member_check_at,
+	Anum_member_in_after,
+	Natts_member = Anum_member_in_after
+};
+enum
+{
+	Anum_outcome_job_id = 1,
+	Anum_outcome_ended,
+	Anum_outcome_check_at,
+	Anum_outcome_queue_id,
+	Anum_outcome_state,
+	Anum_outcome_enqueued_by,
+	Anum_outcome_name,
+	Anum_outcome_result,
+	Anum_outcome_error,
+	Natts_outcome = Anum_outcome_error
+};
+enum
+{
+	Anum_moved_job_job_id = 1,
+	Anum_moved_job_from_queue,
+	Anum_moved_job_to_queue,
+	Anum_moved_job_max_attempts,
+	Anum_moved_job_timeout,
+	Anum_moved_job_group_key,
+	Anum_moved_job_group_lease,
+	Anum_moved_job_unique_key,
+	Anum_moved_job_unique_started,
+	Natts_moved_job = Anum_moved_job_unique_started
+};
+enum
+{
 	Anum_ready_seq = 1,
 	Anum_ready_job_id,
 	Anum_ready_queue_id,
@@ -292,7 +333,6 @@ enum
 	INDEX_DEAD_LETTER_DIED,
 	INDEX_DEAD_LETTER_ERROR,
 	INDEX_HISTORY_ID = 0,
-	INDEX_HISTORY_BATCH,
 	INDEX_QUEUE_PKEY = 0,
 	INDEX_QUEUE_NAME,
 	INDEX_JOB_GROUP_PKEY = 0,
@@ -307,7 +347,13 @@ enum
 	INDEX_UNIQUE_WINDOW_UNTIL,
 	INDEX_ONCE_RECORD_PKEY = 0,
 	INDEX_DEPENDENCY_PKEY = 0,
-	INDEX_DEPENDENCY_ON
+	INDEX_DEPENDENCY_ON,
+	INDEX_MEMBER_PKEY = 0,
+	INDEX_MEMBER_JOB,
+	INDEX_OUTCOME_JOB = 0,
+	INDEX_MOVED_JOB_PKEY = 0,
+	INDEX_MOVED_JOB_FROM,
+	INDEX_MOVED_JOB_TO
 };
 
 /*
@@ -707,7 +753,11 @@ extern void store_dependencies_of(StoreScan *scan, StoreTable *dependency, Snaps
 								  int64 job_id);
 extern void store_dependencies_on(StoreScan *scan, StoreTable *dependency, Snapshot snapshot,
 								  int64 on_job);
-extern void store_dependencies_on_next(StoreScan *scan, int64 on_job);
+extern void store_dependencies_on_next(StoreScan *scan, int64 on_job, int64 from_job);
+extern bool store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch,
+								Dependency *row);
+extern void store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id,
+									int64 from_job);
 extern bool store_dependencies_keep_pending(StoreTable *dependency, int64 job_id, int64 near,
 											int n);
 
@@ -743,7 +793,7 @@ extern Datum store_failures_read(Snapshot snapshot, int64 job_id, bool *isnull, 
 								 int32 *last_attempt);
 extern bool store_failures_from_before(int64 job_id);
 extern void store_failures_delete(int64 job_id);
-extern void store_failures_move(int64 from, int64 to, int shift);
+extern void store_failures_shift(int64 job_id, int shift);
 
 /* error_kind.c */
 extern text *store_error_kind(const text *error);
@@ -752,6 +802,7 @@ extern text *store_error_kind(const text *error);
 typedef struct EndedSearch
 {
 	Outcome outcome;
+	bool moved; /* it has completed in a dead letter queue */
 	int32 queue_id;
 	text *enqueued_by; /* or NULL; valid until the next search */
 	JobqTable table;
@@ -761,9 +812,31 @@ typedef struct EndedSearch
 
 /* store_ended.c */
 extern Datum store_outcome_letter(Outcome outcome);
+extern Datum store_history_letter(Outcome outcome, bool moved);
 extern Outcome store_outcome_read(Datum letter);
 extern const char *store_outcome_name(Outcome outcome);
 extern Outcome store_ended_find(EndedSearch *search, Snapshot snapshot, int64 job_id);
 extern void store_ended_close(EndedSearch *search);
+
+/* How a job has ended, as it is kept for the jobs that wait for it. The pointers can be NULL. */
+typedef struct OutcomeRow
+{
+	int64 job_id;
+	TimestampTz ended;
+	TimestampTz check_at; /* the row exists at least until then */
+	int32 queue_id;
+	Outcome outcome;
+	const text *enqueued_by;
+	const text *name;
+	const Jsonb *result;
+	const text *error;
+} OutcomeRow;
+
+/* store_outcome.c */
+extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after,
+							  TimestampTz check_at);
+extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
+extern bool store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
+extern bool store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 
 #endif

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_dependency.c
- *		Dependencies between jobs: the rows of jobq.dependency.
+ *		Dependencies between jobs: the rows of jobq.dependency and jobq.unresolved.
  *
  *-------------------------------------------------------------------------
  */
@@ -63,22 +63,62 @@ store_dependencies_of(StoreScan *scan, StoreTable *dependency, Snapshot snapshot
 	store_scan_id(scan, dependency, INDEX_DEPENDENCY_PKEY, snapshot, job_id);
 }
 
-/* Starts a scan of the dependents of a job. */
+static void
+keyed_by_dependency(ScanKey keys, int64 on_job, int64 from_job)
+{
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(on_job));
+	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(from_job));
+}
+
+/* Starts a scan of the dependents of a job, in the order of their ids. */
 void
 store_dependencies_on(StoreScan *scan, StoreTable *dependency, Snapshot snapshot, int64 on_job)
 {
+	ScanKeyData keys[2];
 
-	store_scan_id(scan, dependency, INDEX_DEPENDENCY_ON, snapshot, on_job);
+	keyed_by_dependency(keys, on_job, PG_INT64_MIN);
+	store_scan_begin(scan, dependency, INDEX_DEPENDENCY_ON, snapshot, keys, 2);
 }
 
-/* Continues with another job in the same scan, which is cheaper than a new scan. */
+/* Continues with the dependents of another job, from an id on. This is cheaper than a new scan. */
 void
-store_dependencies_on_next(StoreScan *scan, int64 on_job)
+store_dependencies_on_next(StoreScan *scan, int64 on_job, int64 from_job)
 {
-	ScanKeyData key;
+	ScanKeyData keys[2];
 
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(on_job));
-	index_rescan(scan->desc, &key, 1, NULL, 0);
+	keyed_by_dependency(keys, on_job, from_job);
+	index_rescan(scan->desc, keys, 2, NULL, 0);
+}
+
+/* Finds the row of a batch on itself. Returns false if there is none, so the batch is not open. */
+bool
+store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, Dependency *row)
+{
+	ScanKeyData keys[2];
+	StoreScan scan;
+	bool found;
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(batch));
+	ScanKeyInit(&keys[1], 2, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(batch));
+	store_scan_begin(&scan, dependency, INDEX_DEPENDENCY_PKEY, snapshot, keys, 2);
+	found = store_scan_next(&scan);
+	if (found && row)
+		store_dependency_read(scan.slot, row);
+	store_scan_end(&scan);
+	return found;
+}
+
+/* Inserts a row into jobq.unresolved. from_job is 0 if the job is the dependent. */
+void
+store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job)
+{
+	TupleTableSlot *slot = store_slot(unresolved, 0);
+
+	slot_set(slot, Anum_unresolved_seq, Int64GetDatum(seq));
+	slot_set(slot, Anum_unresolved_job_id, Int64GetDatum(job_id));
+	if (from_job != 0)
+		slot_set(slot, Anum_unresolved_from_job, Int64GetDatum(from_job));
+	store_insert(unresolved, &slot, 1);
 }
 
 /* A search for the dependencies that keep a job pending. */

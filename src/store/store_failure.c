@@ -241,22 +241,22 @@ store_failures_delete(int64 job_id)
 	store_close(failure);
 }
 
-/* Moves the failures of a job to another job and subtracts shift from their attempt numbers. */
+/* Subtracts shift from the attempt numbers of the failures of a job, and forgets their leases. */
 void
-store_failures_move(int64 from, int64 to, int shift)
+store_failures_shift(int64 job_id, int shift)
 {
 	StoreTable *failure = store_open(TABLE_FAILURE);
 	Snapshot snapshot = store_snapshot();
 	StoreScan scan;
 
-	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, from);
+	store_scan_id(&scan, failure, INDEX_FAILURE_JOB, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
 		TupleTableSlot *copy = store_slot(failure, 0);
 		ItemPointerData tid = scan.slot->tts_tid;
 
 		slot_getallattrs(scan.slot);
-		slot_set(copy, Anum_failure_job_id, Int64GetDatum(to));
+		slot_set(copy, Anum_failure_job_id, Int64GetDatum(job_id));
 		slot_set(copy, Anum_failure_at, slot_value(scan.slot, Anum_failure_at));
 		slot_set(copy, Anum_failure_attempt,
 				 Int32GetDatum(DatumGetInt32(slot_value(scan.slot, Anum_failure_attempt)) - shift));

@@ -407,9 +407,7 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 		if (kind == KIND_SIGNAL)
 		{
 			/* see signal.c */
-			if (kept == STEPS_KEEP_ALL)
-				remains->has_signals = true;
-			else
+			if (kept != STEPS_KEEP_ALL)
 				(void) store_take(step, &scan.slot->tts_tid, snapshot);
 			continue;
 		}

@@ -30,9 +30,8 @@ typedef struct StepRemains
 {
 	bool no_progress;
 	bool no_steps;
-	bool has_signals; /* the dead letter keeps them */
-	Datum progress;   /* jsonb */
-	Datum steps;      /* jsonb */
+	Datum progress; /* jsonb */
+	Datum steps;    /* jsonb */
 } StepRemains;
 
 extern bool store_steps_exist(int32 queue_id, int64 ended);

@@ -42,6 +42,8 @@ INSERT INTO expected VALUES
 ('purge_queue', 'queue text, states text[] = ''{ready,delayed}'', max_jobs int = NULL', 'bigint', 'f', 'v'),
 ('enqueue', 'queue text, payload jsonb = ''{}'', name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_key text = NULL, unique_key text = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''keep'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL', 'bigint', 'f', 'v'),
 ('open_batch', 'queue text, payload jsonb = ''{}'', name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_key text = NULL, unique_key text = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''keep'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL', 'bigint', 'f', 'v'),
+('batch', 'id bigint', 'TABLE(open boolean, total bigint, waiting bigint, completed bigint, dead bigint, cancelled bigint)', 'f', 's'),
+('members', 'batch bigint, after bigint = 0, max_jobs int = 1000', 'TABLE(job_id bigint, name text, state text, result jsonb, error text)', 'f', 's'),
 ('close_batch', 'batch bigint', 'boolean', 'f', 'v'),
 ('enqueue_many', 'queue text, payloads jsonb, name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_keys text[] = NULL, unique_keys text[] = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''keep'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL', 'TABLE(ord int, job_id bigint, status text)', 'f', 'v'),
 ('dequeue', 'queue text, max_jobs int = 1, lease interval = NULL, worker text = NULL, wait interval = ''00:00:00'', group_batch int = 1, groups text = NULL', 'TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz, lease_until timestamptz, deadline timestamptz, steps jsonb)', 'f', 'v'),
@@ -189,7 +191,7 @@ SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE 
 	'functions with their owner''s privileges do not find tables by name');
 SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE') AND NOT has_schema_privilege('pg_monitor', 'jobq', 'CREATE'),
 	'pg_monitor may look into the schema');
-SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('can_create_queue'), ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
+SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('batch'), ('members'), ('can_create_queue'), ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
 	'pg_monitor executes what the views are made of, and reads jobs');
 SELECT ok(has_table_privilege('pg_monitor', 'jobq.' || v, 'SELECT'), 'pg_monitor may read ' || v)
 	FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;
@@ -219,6 +221,10 @@ $$;
 SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
 	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers unique_started unique_until after_dead run_at enqueued_by group_lease batch returned crashes crashed_attempts'),
 	('dependency', 'job_id on_job ended'),
+	('unresolved', 'seq job_id from_job'),
+	('member', 'batch job_id check_at in_after'),
+	('outcome', 'job_id ended check_at queue_id state enqueued_by name result error'),
+	('moved_job', 'job_id from_queue to_queue max_attempts timeout group_key group_lease unique_key unique_started'),
 	('unique_window', 'queue_id unique_key job_id until'),
 	('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since'),
 	('delayed', 'visible_at job_id queue_id attempt priority job_tid group_id from_group_seq suspended'),

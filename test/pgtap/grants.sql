@@ -154,6 +154,8 @@ INSERT INTO expected VALUES
 	('_group_rows', 'x', NULL, NULL),
 	('search', 'cm', 'cm', $$SELECT key FROM unnest(ARRAY['{ready}', '{q} ']) w, jobq.search(w) WHERE kind <> 'queue'$$),
 	('list_jobs', 'cm', 'cm', $$SELECT j FROM unnest('{ready,delayed,pending,active,dead,finished}'::text[]) s, jobq.list_jobs('{q}', s) j$$),
+	('batch', 'ecm', 'cm', $$SELECT total FROM jobq.batch({batch})$$),
+	('members', 'ecm', 'cm', $$SELECT count(*) FROM jobq.members({batch})$$),
 	('job_reasons', 'ecm', 'cm', $$SELECT r.message FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job_reasons(j) r$$),
 	('queue_reasons', 'cm', 'cm', $$SELECT kind FROM jobq.queue_reasons('{q}')$$),
 	('problems', 'cm', 'cm', $$SELECT kind, key, jobs, message FROM jobq.problems('0') WHERE queue = '{q}'$$),

@@ -68,6 +68,7 @@ BEGIN
 		INSERT INTO jobq.ready (seq, job_id, queue_id, attempt, lane, priority) VALUES (b + 242, b + 42, q, 0, 0, 1000);
 		INSERT INTO jobq.dependency VALUES (b + 40, b + 1, NULL), (b + 40, b + 14, NULL), (b + 41, b + 41, NULL), (b + 41, b + 40, NULL),
 			(b + 41, b + 5, 'd'), (b + 42, b + 7, 'x'), (b + 43, b + 20, 'D');
+		INSERT INTO jobq.member SELECT b + j, b + n, now(), true FROM unnest('{2,40,41,42,43}'::int[]) j, generate_series(0, 43) n;
 		INSERT INTO jobq.history_expiry VALUES (8, now() + interval '30 hours');
 		SELECT string_agg(v::text, ' ') INTO before FROM jobq.verify() v;
 		EXECUTE replace(replace(replace(replace(replace(change, '{b}', b::text), '{q}', q::text), '{p}', p::text), '{h}', h), '{t}', t::text);
@@ -363,7 +364,11 @@ SELECT is(pg_temp.breaks('UPDATE jobq.dependency SET ended = ''c'' WHERE job_id 
 SELECT is(pg_temp.breaks('INSERT INTO jobq.dependency VALUES ({b} + 40, {b} + 5, ''d'')'), 'dependency_ended', 'an end that the job does not run after');
 SELECT is(pg_temp.breaks('UPDATE jobq.dependency SET ended = ''D'' WHERE job_id = {b} + 41 AND ended = ''d'''), 'dependency_ended', 'one that it does not wait after');
 SELECT is(pg_temp.breaks('UPDATE jobq.dependency SET ended = ''r'' WHERE on_job = job_id'), 'dependency_ended', 'a batch that has ended as its own member');
-SELECT is(pg_temp.breaks('UPDATE jobq.dependency SET on_job = 1::bigint << 60 WHERE on_job = {b} + 1'), 'dependency_unresolved id_sequence', 'a job waits for one that is still to come');
+SELECT is(pg_temp.breaks('UPDATE jobq.dependency SET on_job = 1::bigint << 60 WHERE on_job = {b} + 1'), 'dependency_unresolved id_sequence member', 'a job waits for one that is still to come');
+SELECT is(pg_temp.breaks('INSERT INTO jobq.dependency VALUES ({b} + 40, {b} + 6, NULL); INSERT INTO jobq.unresolved VALUES ({b}, {b} + 6, 1)'), '', 'the scheduler has yet to resolve it');
+SELECT is(pg_temp.breaks('DELETE FROM jobq.member WHERE batch = {b} + 40'), 'member', 'nothing keeps the outcome of a dependency');
+SELECT is(pg_temp.breaks('INSERT INTO jobq.outcome VALUES ({b}, now(), now(), {q}, ''c'')'), 'outcome', 'a live job that has completed');
+SELECT is(pg_temp.breaks('INSERT INTO jobq.moved_job VALUES ({b} + 5, {q}, {p}, 3)'), 'moved_job', 'a job that is not where it has moved to');
 SELECT is(pg_temp.breaks('UPDATE jobq.job SET after_dead = NULL WHERE id = {b} + 40'), 'after_dead', 'a pending job that does not know what to do');
 SELECT is(pg_temp.breaks('UPDATE jobq.job SET after_dead = ''k'' WHERE id = {b}'), 'after_dead', 'an unknown word');
 SELECT is(pg_temp.breaks('UPDATE jobq.delayed SET group_id = NULL WHERE job_id = {b} + 41'), 'delayed_group', 'a pending job that will not join its group');

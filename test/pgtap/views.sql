@@ -126,12 +126,12 @@ SELECT jobq.run_now(ARRAY[:p2]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_pending') \gset
 SELECT jobq.fail(:p2, :token, 'no', retry => false) \g /dev/null
 SELECT jobq.cancel(:p3) \g /dev/null
-SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'dead cancelled waiting; dead (done) cancelled (done) waiting', 'one completed, one died, one was cancelled');
+SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'completed (done) dead cancelled waiting; completed (done) dead (done) cancelled (done) waiting', 'one completed, one died, one was cancelled');
 SELECT jobq.delete_jobs(ARRAY[:p4]) \g /dev/null
-SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'dead cancelled removed; dead (done) cancelled (done) removed (done)', 'one was deleted');
+SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'completed (done) dead cancelled removed; completed (done) dead (done) cancelled (done) removed (done)', 'one was deleted');
 SELECT is((SELECT string_agg(state, ' ' ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:pending, :waits_on)), 'pending delayed', 'which lets one go');
 SELECT jobq.redrive('v_pending', ARRAY[:p2]) \g /dev/null
-SELECT is(pg_temp.waits(:pending), 'waiting cancelled removed', 'one is redriven');
+SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled removed', 'one is redriven');
 SELECT jobq.open_batch('v_pending') AS batch \gset
 SELECT jobq.enqueue('v_pending', delay => '1 hour', batch => :batch) AS member \gset
 SELECT is(pg_temp.waits(:batch), 'open waiting', 'an open batch');

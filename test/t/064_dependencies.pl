@@ -367,6 +367,8 @@ subtest 'wide' => sub {
 	query_cpu_ok(q{SELECT jobq.enqueue('wide', '"last"', priority => 2000, after => (SELECT array_agg(id ORDER BY random()) FROM jobq.job WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'wide')))},
 		10, 'one that waits for fifty thousand');
 	is(sql(q{SELECT count(*) FROM jobq.dependencies WHERE queue = 'wide'}), '50000', 'it does');
+	my $resolved = sub { becomes('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)', 'the scheduler has done the rest', long => 1) };
+	$resolved->();
 	my $done = 0;
 	while (1)
 	{
@@ -380,12 +382,17 @@ subtest 'wide' => sub {
 	my $one = sql(q{SELECT jobq.enqueue('wide', '"first"')});
 	sql(qq{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n), after => '{$one}')});
 	is(query_cpu_ok(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('wide')}, 10, 'quickly'), 't', 'one completion makes fifty thousand ready');
-	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|50000', 'all of them');
+	$node->stop('immediate');
+	close_sessions();
+	$node->start;
+	$resolved->();
+	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|50000', 'all of them, also after a crash');
 	is(sql(q{SELECT jobq.purge_queue('wide')}), '50000', 'and can be purged');
 	# cancelled with it
 	$one = sql(q{SELECT jobq.enqueue('wide', '"first"')});
 	sql(qq{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n), after => '{$one}', after_dead => 'cancel')});
 	is(query_cpu_ok("SELECT jobq.cancel($one)", 10, 'quickly'), 'cancelled', 'fifty thousand are cancelled by one');
+	$resolved->();
 	is(sql(q{SELECT pending, ready FROM jobq.queues WHERE queue = 'wide'}), '0|0', 'all of them');
 	verify_ok($node);
 };

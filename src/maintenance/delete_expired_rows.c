@@ -1,8 +1,8 @@
 /*-------------------------------------------------------------------------
  *
- * delete_expired_keys.c
- *		Deletes records of once() that have expired, and unique keys that are
- *		reserved without a job.
+ * delete_expired_rows.c
+ *		Deletes records of once() that have expired, unique keys that are reserved without a job,
+ *		and what was kept for jobs that have waited for others.
  *
  * No session waits for this task, because a session that needs such a key replaces the row. So the
  * task waits until it can delete many rows together.
@@ -24,7 +24,7 @@
 /* The statements for one kind of rows. */
 typedef struct Kind
 {
-	SpiStatement remove; /* deletes at most $2 rows that have expired by $1 */
+	SpiStatement remove; /* deletes or renews at most $2 rows that have expired by $1 */
 	SpiStatement find;   /* returns when the earliest row expires */
 } Kind;
 
@@ -48,6 +48,45 @@ static Kind windows = {
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
 	.find = {.sql = "SELECT until FROM jobq.unique_window ORDER BY until LIMIT 1",
+			 .result = SPI_OK_SELECT}};
+
+/*
+ * A statement for a table with the column check_at. until is an expression about a row r: when to
+ * look at it again, or null if it is not needed any more. The statement returns a row for each one.
+ */
+#define DELETE_OR_RENEW(table, until)                                                             \
+	"WITH due AS MATERIALIZED (SELECT r.tid, " until " AS until FROM (SELECT ctid AS tid, *"      \
+	" FROM " table " WHERE check_at <= $1 ORDER BY check_at LIMIT $2 FOR UPDATE SKIP LOCKED) r)," \
+	" renewed AS (UPDATE " table " t SET check_at = due.until FROM due"                           \
+	" WHERE t.ctid = ANY (ARRAY(SELECT tid FROM due WHERE until IS NOT NULL))"                    \
+	" AND t.ctid = due.tid),"                                                                     \
+	" deleted AS (DELETE FROM " table                                                             \
+	" WHERE ctid = ANY (ARRAY(SELECT tid FROM due WHERE until IS NULL)))"                         \
+	" SELECT FROM due"
+
+static Kind members = {
+	.remove = {.sql = DELETE_OR_RENEW(
+				   "jobq.member",
+				   "CASE WHEN (SELECT true FROM jobq.job WHERE id = r.batch)"
+				   " OR (SELECT true FROM jobq.dead_letter WHERE id = r.batch)"
+				   " THEN $1 + interval '24 h'"
+				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h') FROM jobq.history h"
+				   " WHERE h.id = r.batch AND h.expiry > $1 LIMIT 1) END"),
+			   .result = SPI_OK_SELECT,
+			   .nargs = 2,
+			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
+	.find = {.sql = "SELECT check_at FROM jobq.member ORDER BY check_at LIMIT 1",
+			 .result = SPI_OK_SELECT}};
+
+static Kind outcomes = {
+	.remove = {.sql = DELETE_OR_RENEW(
+				   "jobq.outcome",
+				   "(SELECT greatest(m.check_at, $1) + interval '2 min' FROM jobq.member m"
+				   " WHERE m.job_id = r.job_id LIMIT 1)"),
+			   .result = SPI_OK_SELECT,
+			   .nargs = 2,
+			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
+	.find = {.sql = "SELECT check_at FROM jobq.outcome ORDER BY check_at LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
 /* Deletes at most DELETE_ROWS rows that have expired, and sets when the task runs next. */
@@ -86,6 +125,18 @@ delete_windows(TaskRun *task)
 	delete_expired(task, &windows);
 }
 
+static void
+delete_members(TaskRun *task)
+{
+	delete_expired(task, &members);
+}
+
+static void
+delete_outcomes(TaskRun *task)
+{
+	delete_expired(task, &outcomes);
+}
+
 const SchedulerTask delete_expired_once_records = {.name = "delete expired once records",
 												   .run = delete_once_records,
 												   .delay = DELETE_DELAY};
@@ -93,3 +144,11 @@ const SchedulerTask delete_expired_once_records = {.name = "delete expired once 
 const SchedulerTask delete_expired_unique_keys = {.name = "delete expired unique keys",
 												  .run = delete_windows,
 												  .delay = DELETE_DELAY};
+
+const SchedulerTask delete_unused_members = {.name = "delete unused members",
+											 .run = delete_members,
+											 .delay = DELETE_DELAY};
+
+const SchedulerTask delete_unused_outcomes = {.name = "delete unused outcomes",
+											  .run = delete_outcomes,
+											  .delay = DELETE_DELAY};

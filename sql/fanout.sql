@@ -1,0 +1,76 @@
+-- One commit does a limited amount of work for dependencies, and the scheduler does the rest.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+\i sql/include/dependencies.sql
+CREATE FUNCTION payloads(n int) RETURNS jsonb LANGUAGE sql AS $$SELECT jsonb_agg(i) FROM generate_series(1, n) i$$;
+CREATE PROCEDURE resolved() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); END$$;
+-- Whether several transactions have written the rows of a table.
+CREATE FUNCTION in_parts(rows regclass) RETURNS text LANGUAGE sql AS
+	$$SELECT outcome(format('SELECT format(''%%s rows, in parts: %%s'', count(*), count(DISTINCT xmin::text) > 1) FROM %s', rows))$$;
+SELECT jobq.create_queue('root', keep_completed => '0'), jobq.create_queue('big', keep_completed => '1000 days');
+
+-- Many jobs wait for one, which leaves no history.
+SELECT jobq.enqueue('root', '"wide"') AS wide \gset
+SELECT count(*) FROM jobq.enqueue_many('big', payloads(2500), after => ARRAY[:wide]);
+SELECT take('root'), done('wide');
+CALL resolved();
+SELECT in_parts('jobq.ready');
+SELECT jobq.purge_queue('big');
+
+-- It dies, and completes after a redrive. verify() finds no fault while the scheduler works.
+SELECT jobq.enqueue('root', '"dies"') AS dies \gset
+SELECT count(*) FROM unnest('{wait,cancel,run}'::text[]) policy, jobq.enqueue_many('big', payloads(1200), after => ARRAY[:dies], after_dead => policy);
+SELECT take('root'), failed('dies', retry => false);
+SELECT * FROM jobq.verify();
+CALL resolved();
+SELECT pending, ready, cancelled FROM pending WHERE queue = 'big';
+SELECT jobq.redrive('root');
+SELECT take('root'), done('dies');
+CALL resolved();
+SELECT pending, ready, cancelled FROM pending WHERE queue = 'big';
+SELECT jobq.purge_queue('big', '{ready,completed}');
+CALL resolved();
+
+-- A long chain is cancelled.
+DO $$
+DECLARE
+	last bigint := jobq.enqueue('root', '"deep"');
+BEGIN
+	FOR i IN 1 .. 400 LOOP
+		last := jobq.enqueue('big', after => ARRAY[last], after_dead => 'cancel');
+	END LOOP;
+END
+$$;
+SELECT jobq.cancel(id('deep'));
+CALL resolved();
+SELECT in_parts('jobq.history_far');
+
+-- One job waits for many of other transactions, which are then purged.
+SELECT count(*) FROM jobq.enqueue_many('big', payloads(10500));
+SELECT jobq.enqueue('root', '"join"', after => array_agg(job_id), after_dead => 'run') AS join FROM jobq.jobs WHERE state = 'ready' \gset
+SELECT jobq.purge_queue('big');
+CALL resolved();
+SELECT state, count(*) FROM jobq.dependencies WHERE job_id = :join GROUP BY state;
+SELECT take('root'), done('join');
+CALL resolved();
+
+-- Many batches are closed in one transaction, and many pending jobs are started or dropped.
+SELECT count(jobq.close_batch(jobq.open_batch('big'))) FROM generate_series(1, 1200);
+CALL resolved();
+SELECT in_parts('jobq.ready');
+SELECT jobq.enqueue('root', '"never"') AS never \gset
+SELECT jobq.run_now(array_agg(job_id)) FROM jobq.enqueue_many('big', payloads(1200), after => ARRAY[:never]);
+SELECT count(*) FROM jobq.enqueue_many('big', payloads(1200), after => ARRAY[:never]);
+SELECT jobq.drop_queue('big', force => true);
+SELECT * FROM jobq.verify();
+CALL resolved();
+SELECT count(*) AS left FROM jobq.dependency;
+
+-- The scheduler does not see the transaction of a test, so that leaves nothing to it.
+BEGIN;
+SELECT count(*) FROM jobq.enqueue_many('root', payloads(1200), after => ARRAY[:never], after_dead => 'run');
+SELECT jobq.cancel(:never), jobq.test_settle();
+SELECT count(*) AS ready FROM jobq.ready;
+ROLLBACK;
+
+SELECT * FROM jobq.verify();

@@ -1,0 +1,100 @@
+-- No job runs as if a failed one had completed, and results stay while a job lives that has waited for them.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+\i sql/include/dependencies.sql
+SELECT jobq.create_queue('next'), jobq.create_queue('brief', keep_completed => '0'), jobq.create_queue('kept', keep_dead => '1 h'),
+	jobq.create_queue('dropped');
+
+-- Moves the clock, and waits. The scheduler cannot empty the history while a question reads it, and tries again a minute later.
+CREATE FUNCTION skip(ahead interval) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + ahead) IS NOT NULL$$;
+CREATE PROCEDURE later(ahead interval, question text) LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM skip(ahead);
+	COMMIT;
+	CALL becomes_true(format('SELECT skip(''2 min'') AND (%s)', question));
+END
+$$;
+
+-- after refuses a job that is forgotten, in whatever way, unless its outcome does not matter.
+CREATE TABLE forgotten (how text, id bigint);
+INSERT INTO forgotten SELECT how, jobq.enqueue(queue, to_jsonb(how), expires_in => CASE how WHEN 'expired' THEN interval '1 h' END)
+	FROM (VALUES ('keep_dead', 'kept'), ('deleted dead', 'kept'), ('keep_completed', 'kept'), ('cancelled', 'brief'), ('expired', 'brief'),
+		('deleted', 'kept'), ('purged', 'kept'), ('dropped', 'dropped')) v (how, queue);
+SELECT take('kept', 2), failed('keep_dead', retry => false), failed('deleted dead', retry => false);
+SELECT jobq.cancel(id('keep_completed')), jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted', 'deleted dead')), jobq.purge_queue('kept'),
+	jobq.drop_queue('dropped', force => true);
+BEGIN;
+SELECT jobq.enqueue('kept') AS rolled_back \gset
+ROLLBACK;
+INSERT INTO forgotten VALUES ('rolled back', :rolled_back);
+CALL later('3 days', 'SELECT NOT EXISTS (SELECT FROM jobq.jobs)');
+SELECT how, left(outcome(format($$SELECT jobq.enqueue('next', after => '{%s}', after_dead => 'cancel')$$, id)), 5) FROM forgotten;
+SELECT outcome(format($$SELECT jobq.enqueue('next', after => '{%s}')$$, :rolled_back));
+SELECT jobq.enqueue('next', '"anyway"', after => ARRAY[:rolled_back], after_dead => 'run') > 0 AS enqueued;
+SELECT waits(), take('next'), done('anyway');
+
+-- A transaction knows how it has ended a job itself, also without a history.
+SELECT count(*) FROM jobq.enqueue_many('brief', '["good", "bad"]');
+SELECT id('good') AS good, id('bad') AS bad, take('brief') \gset
+BEGIN;
+SELECT done('good'), jobq.cancel(:bad);
+SELECT jobq.enqueue('next', '"after good"', after => ARRAY[:good]) > 0 AS enqueued,
+	jobq.enqueue('next', '"after bad"', after => ARRAY[:bad], after_dead => 'cancel') > 0 AS enqueued;
+COMMIT;
+SELECT states('next'), take('next'), done('after good');
+
+-- Three jobs wait: the callback of a batch, a job enqueued before its dependencies have ended, and one enqueued later.
+CREATE FUNCTION finish(job text) RETURNS boolean LANGUAGE sql AS
+	$$SELECT jobq.complete(job_id, token, to_jsonb('result of ' || $1)) FROM hand WHERE n = (SELECT max(n) FROM hand WHERE job = $1)$$;
+SELECT jobq.alter_queue('kept', keep_dead => '30 days');
+SELECT jobq.open_batch('next', '"callback"') AS batch \gset
+SELECT count(*) FROM jobq.enqueue_many('brief', '["m1", "m2"]', name => 'part', batch => :batch);
+SELECT count(*) FROM jobq.enqueue_many('kept', '["m3", "m4"]', batch => :batch);
+SELECT jobq.enqueue('brief', '"d1"') AS d1, jobq.enqueue('kept', '"d2"') AS d2, jobq.enqueue('kept', '"d3"') AS d3 \gset
+SELECT jobq.enqueue('next', '"early"', after => ARRAY[:d1, :d2]) AS early \gset
+SELECT take('brief', 10), take('kept', 10);
+SELECT finish('m1'), finish('m3'), failed('m4', retry => false), finish('d1'), finish('d2'), finish('d3');
+SELECT jobq.enqueue('next', '"late"', after => ARRAY[:d3]) AS late \gset
+SELECT * FROM jobq.batch(:batch);
+SELECT name, state, result, error FROM jobq.members(:batch);
+SELECT finish('m2'), jobq.close_batch(:batch);
+
+-- The history forgets them all, and the scheduler has looked at what is kept.
+CALL later('9 days', $$SELECT NOT EXISTS (SELECT FROM jobq.history) AND NOT EXISTS (SELECT FROM jobq.member WHERE check_at < jobq.clock() - interval '1 day')
+	AND NOT EXISTS (SELECT FROM jobq.outcome WHERE check_at < jobq.clock() - interval '1 day')$$);
+SELECT jobq.redrive('kept');
+SELECT * FROM jobq.batch(:batch);
+SELECT take('kept'), finish('m4');
+SELECT j.payload, j.state, d.state, d.waits, d.result FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id) ORDER BY job_id, on_job;
+SELECT queue, state, result, masked(jobq.explain_job(:d1)) ~ '^The job was completed at' AS explained FROM jobq.job(:d1);
+CALL jobq.wait_job(:d3);
+SELECT result FROM jobq.members(:batch, (SELECT job_id FROM jobq.members(:batch, max_jobs => 1)), 2);
+
+-- They outlive the death of the callback, and its end as long as its history.
+SELECT take('next', 10), finish('early'), finish('late'), failed('callback', retry => false);
+CALL later('8 days', 'SELECT count(*) = 4 FROM jobq.member');
+SELECT jobq.redrive('next');
+SELECT take('next'), finish('callback');
+SELECT * FROM jobq.batch(:batch);
+CALL later('10 days', 'SELECT NOT EXISTS (SELECT FROM jobq.member) AND NOT EXISTS (SELECT FROM jobq.history)');
+CALL later('1 day', 'SELECT NOT EXISTS (SELECT FROM jobq.outcome)');
+SELECT outcome(format('SELECT jobq.batch(%s)', :batch)), outcome('SELECT jobq.members(NULL)');
+
+-- Members that were cancelled, deleted, or dropped with their queue. A role sees only the ends of those that it may not read.
+SELECT jobq.create_queue('dropped');
+SELECT jobq.open_batch('next', '"summary"', after_dead => 'run') AS batch \gset
+SELECT count(jobq.enqueue(queue, to_jsonb(job), job, batch => :batch))
+	FROM (VALUES ('brief', 'done'), ('next', 'visible'), ('brief', 'cancelled'), ('brief', 'deleted'), ('dropped', 'dropped')) v (queue, job);
+SELECT take('brief'), finish('done'), take('next'), finish('visible');
+SELECT jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted')), jobq.drop_queue('dropped', force => true);
+CREATE ROLE regress_jobq_merger;
+CREATE ROLE regress_jobq_stranger;
+SELECT jobq.grant_queue('next', 'regress_jobq_merger', '{consume}'), jobq.grant_queue('brief', 'regress_jobq_stranger', '{consume}');
+SET ROLE regress_jobq_merger;
+SELECT * FROM jobq.batch(:batch);
+SELECT name, state, result FROM jobq.members(:batch);
+SET ROLE regress_jobq_stranger;
+SELECT outcome(format('SELECT jobq.members(%s)', :batch));
+RESET ROLE;
+
+SELECT * FROM jobq.verify();

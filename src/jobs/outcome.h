@@ -1,0 +1,29 @@
+/* outcome.h: keeps how jobs have ended, for the jobs that wait for them */
+#ifndef JOBQ_OUTCOME_H
+#define JOBQ_OUTCOME_H
+
+#include "jobq.h"
+
+#include "cache/queue_cache.h"
+#include "jobs/dependency.h"
+#include "store/store.h"
+
+/* Searches for dependencies, and the one found last. Start with zeros, end with outcome_close(). */
+typedef struct OutcomeSearch
+{
+	Outcome outcome; /* OUTCOME_NONE: the job is live, and has not died */
+	int32 queue_id;
+	bool mine; /* it is live, and the current transaction has written its row */
+	StoreTable *job;
+	StoreTable *kept;
+	EndedSearch ended;
+} OutcomeSearch;
+
+extern TimestampTz outcome_check_at(TaskId task);
+extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
+						 const Jsonb *result, const text *error);
+extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
+extern bool outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id);
+extern void outcome_close(OutcomeSearch *search);
+
+#endif

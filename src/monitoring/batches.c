@@ -1,0 +1,158 @@
+/*-------------------------------------------------------------------------
+ *
+ * batches.c
+ *		jobq.batch() and jobq.members(): how far a batch has come, and how its members have ended.
+ *
+ * There is no counter, because members would wait for each other's commits. Both functions read the
+ * view member_full, with one snapshot.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/snapmgr.h"
+#include "utils/tuplestore.h"
+
+#include "base/args.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "cache/spi.h"
+#include "monitoring/job_info.h"
+
+PG_FUNCTION_INFO_V1(jobq_batch);
+PG_FUNCTION_INFO_V1(jobq_members);
+
+#define BATCH_COLUMNS 6
+
+/* The columns of members(). Two more follow in its statement. */
+enum
+{
+	MEMBER_JOB_ID,
+	MEMBER_NAME,
+	MEMBER_STATE,
+	MEMBER_RESULT,
+	MEMBER_ERROR,
+	NUM_MEMBER_COLUMNS
+};
+
+/*
+ * Begins a call, and returns its first argument. Raises 22004 if that is null, and 42704 if it is
+ * no job that the current user may read.
+ */
+static int64
+batch_arg(FunctionCallInfo fcinfo, const char *function_name, const char *argument)
+{
+	JobInfo *callback;
+	int64 id;
+
+	(void) call_check(function_name, CALL_READS);
+	id = arg_int64(fcinfo, 0, argument);
+	callback = job_info_find(id, GetActiveSnapshot());
+	if (callback == NULL)
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("batch " INT64_FORMAT " does not exist", id),
+						errhint("Pass the id that jobq.open_batch() returned. "
+								"A batch is kept as long as its callback.")));
+	job_info_end(callback);
+	InitMaterializedSRF(fcinfo, 0);
+	return id;
+}
+
+/* Reads the first n columns of a row of the last statement. */
+static void
+read_row(uint64 row, int n, Datum *values, bool *nulls)
+{
+	for (int i = 0; i < n; i++)
+		values[i] = spi_value(row, i + 1, &nulls[i]);
+}
+
+/* batch(id): returns whether a batch is open, and the numbers of its members by state. */
+Datum
+jobq_batch(PG_FUNCTION_ARGS)
+{
+	static SpiStatement count = {
+		.sql = "SELECT EXISTS (SELECT FROM jobq.dependency WHERE job_id = $1 AND on_job = $1),"
+			   " count(*), count(*) FILTER (WHERE state = 'waiting'),"
+			   " count(*) FILTER (WHERE state = 'completed'),"
+			   " count(*) FILTER (WHERE state = 'dead'),"
+			   " count(*) FILTER (WHERE state IN ('cancelled', 'expired', 'removed'))"
+			   " FROM jobq.member_full WHERE batch = $1 AND NOT in_after",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT8OID}};
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	Datum id = Int64GetDatum(batch_arg(fcinfo, "batch", "id"));
+	Datum values[BATCH_COLUMNS];
+	bool nulls[BATCH_COLUMNS];
+	SpiScope scope;
+
+	spi_begin(&scope);
+	(void) spi_run(&count, &id, NULL);
+	read_row(0, BATCH_COLUMNS, values, nulls);
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+	spi_end(&scope);
+	return (Datum) 0;
+}
+
+/* Returns true if the user who has begun the scope may read the member in a row of members(). */
+static bool
+may_read_member(const SpiScope *scope, uint64 row)
+{
+	bool no_queue;
+	bool no_role;
+	int32 queue_id = DatumGetInt32(spi_value(row, NUM_MEMBER_COLUMNS + 1, &no_queue));
+	Datum role = spi_value(row, NUM_MEMBER_COLUMNS + 2, &no_role);
+	Oid owner;
+	int context;
+	bool may;
+
+	GetUserIdAndSecContext(&owner, &context);
+	SetUserIdAndSecContext(scope->userid, context);
+	may = !no_queue && privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ,
+										  no_role ? NULL : DatumGetTextPP(role));
+	SetUserIdAndSecContext(owner, context);
+	return may;
+}
+
+/*
+ * members(batch, after, max_jobs): returns the members of a batch whose ids are greater than after.
+ * Of those that the current user may not read, it returns only the id and the state.
+ *
+ * Errors: those of batch_arg(); 22023 if max_jobs is out of range.
+ */
+Datum
+jobq_members(PG_FUNCTION_ARGS)
+{
+	static SpiStatement list = {
+		.sql = "SELECT job_id, name, state, result, error, queue_id, enqueued_by"
+			   " FROM jobq.member_full WHERE batch = $1 AND job_id > $2 AND NOT in_after"
+			   " ORDER BY job_id LIMIT $3",
+		.result = SPI_OK_SELECT,
+		.nargs = 3,
+		.argtypes = {INT8OID, INT8OID, INT4OID}};
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	Datum args[] = {Int64GetDatum(batch_arg(fcinfo, "members", "batch")),
+					Int64GetDatum(PG_ARGISNULL(1) ? 0 : PG_GETARG_INT64(1)),
+					Int32GetDatum(arg_int32_range(fcinfo, 2, "max_jobs", 1000, 1, JOBQ_MAX_MANY))};
+	SpiScope scope;
+	uint64 n;
+
+	spi_begin(&scope);
+	n = spi_run(&list, args, NULL);
+	for (uint64 row = 0; row < n; row++)
+	{
+		Datum values[NUM_MEMBER_COLUMNS];
+		bool nulls[NUM_MEMBER_COLUMNS];
+
+		CHECK_FOR_INTERRUPTS();
+		read_row(row, NUM_MEMBER_COLUMNS, values, nulls);
+		if (!may_read_member(&scope, row))
+			nulls[MEMBER_NAME] = nulls[MEMBER_RESULT] = nulls[MEMBER_ERROR] = true;
+		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+	}
+	spi_end(&scope);
+	return (Datum) 0;
+}

@@ -1,0 +1,95 @@
+-- The views and functions that show what jobs wait for, and how their dependencies have ended.
+
+-- A job in jobq.job has not ended for its dependents, unless it is in a dead letter queue. A job
+-- that is neither live nor has an outcome was deleted by hand, or with its queue.
+CREATE VIEW jobq.member_full AS
+SELECT m.batch, m.job_id, m.in_after,
+	coalesce(j.queue_id, o.queue_id) AS queue_id,
+	coalesce(j.enqueued_by, o.enqueued_by) AS enqueued_by,
+	coalesce(j.name, o.name) AS name,
+	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
+		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
+			WHEN 'e' THEN 'expired' ELSE 'removed' END END AS state,
+	o.result, o.error
+FROM jobq.member m
+	LEFT JOIN LATERAL (
+		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq.job j
+		WHERE j.id = m.job_id AND NOT EXISTS (SELECT FROM jobq.moved_job v WHERE v.job_id = j.id)
+		LIMIT 1) j ON true
+	LEFT JOIN LATERAL (
+		SELECT o.* FROM jobq.outcome o WHERE o.job_id = m.job_id AND j.queue_id IS NULL
+		ORDER BY o.state = 'c' DESC, o.ended DESC
+		LIMIT 1) o ON true;
+COMMENT ON VIEW jobq.member_full IS
+'The rows of jobq.member with the state of each job, for the view dependencies, batch() and
+members().';
+
+-- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. When
+-- on_job completes, its row is deleted, and the second part finds it.
+CREATE VIEW jobq.dependencies WITH (security_barrier) AS
+SELECT u.job_id, q.name AS queue, u.on_job, u.state, u.waits, u.result
+FROM (
+	SELECT d.job_id,
+		j.queue_id,
+		d.on_job,
+		CASE
+			WHEN d.on_job = d.job_id THEN 'open'
+			WHEN d.ended IS NULL THEN 'waiting'
+			WHEN d.ended IN ('D', 'X', 'E', 'R')
+				AND EXISTS (SELECT FROM jobq.job o WHERE o.id = d.on_job)
+				AND NOT EXISTS (SELECT FROM jobq.moved_job v WHERE v.job_id = d.on_job)
+				THEN 'waiting'
+			WHEN d.ended IN ('d', 'D') THEN 'dead'
+			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
+			WHEN d.ended IN ('e', 'E') THEN 'expired'
+			ELSE 'removed'
+		END AS state,
+		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
+		NULL::jsonb AS result
+	FROM jobq.dependency d
+		JOIN jobq.job j ON j.id = d.job_id
+	UNION ALL
+	SELECT m.batch, j.queue_id, m.job_id, m.state, false,
+		CASE WHEN jobq._may_read(m.queue_id, m.enqueued_by) THEN m.result END
+	FROM jobq.member_full m
+		JOIN jobq.job j ON j.id = m.batch
+	WHERE m.state <> 'waiting' AND m.queue_id IS NOT NULL AND NOT EXISTS (
+		SELECT FROM jobq.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
+) u
+	LEFT JOIN jobq.queue q ON q.id = u.queue_id
+WHERE jobq._may_read(u.queue_id);
+COMMENT ON VIEW jobq.dependencies IS
+'For which jobs each live job waits or has waited, one row per pair, with their results. A query by
+job_id or on_job reads a few index pages.';
+COMMENT ON COLUMN jobq.dependencies.queue IS 'Queue of the job that waits.';
+COMMENT ON COLUMN jobq.dependencies.on_job IS
+'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
+COMMENT ON COLUMN jobq.dependencies.state IS
+'waiting; open for a batch that close_batch() has not closed; or how on_job ended: completed, dead,
+cancelled, expired or removed.';
+COMMENT ON COLUMN jobq.dependencies.waits IS
+'False if the job does not wait for on_job any more, for example because it has completed, or
+because after_dead is run.';
+COMMENT ON COLUMN jobq.dependencies.result IS
+'Result of on_job if it has completed, whatever keep_completed says. NULL if the user may not read
+on_job.';
+
+CREATE FUNCTION jobq.batch(id bigint)
+	RETURNS TABLE (open boolean, total bigint, waiting bigint, completed bigint, dead bigint,
+		cancelled bigint)
+	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_batch';
+COMMENT ON FUNCTION jobq.batch IS
+'Returns whether a batch is open, and how many members it has: in total, those that have not ended,
+and by their ends. cancelled includes expired and deleted members. The call reads all members.
+Errors: 42704 if the callback of the batch is no job that the user may read, 22004 if id is NULL.';
+
+CREATE FUNCTION jobq.members(batch bigint, after bigint DEFAULT 0, max_jobs int DEFAULT 1000)
+	RETURNS TABLE (job_id bigint, name text, state text, result jsonb, error text)
+	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_members';
+COMMENT ON FUNCTION jobq.members IS
+'Returns the members of a batch in the order of their ids. They are kept as long as the callback.
+- after: job_id of the last row of the page before
+- max_jobs: size of a page, 1 .. 1000000
+state is waiting, completed, dead, cancelled, expired or removed. error is that of a dead member.
+name, result and error are NULL if the user may not read the member.
+Errors: as in batch, and 22023 if max_jobs is out of range.';

@@ -1,0 +1,143 @@
+/*-------------------------------------------------------------------------
+ *
+ * store_outcome.c
+ *		What is kept for jobs that wait for others: the rows of jobq.member and jobq.outcome.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "utils/timestamp.h"
+
+#include "store/store.h"
+
+/* Fills an empty slot of store_slot(member, ..). */
+void
+store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after,
+				  TimestampTz check_at)
+{
+	slot_set(slot, Anum_member_batch, Int64GetDatum(batch));
+	slot_set(slot, Anum_member_job_id, Int64GetDatum(job_id));
+	slot_set(slot, Anum_member_check_at, TimestampTzGetDatum(check_at));
+	slot_set(slot, Anum_member_in_after, BoolGetDatum(in_after));
+}
+
+/* Returns true if a live job was enqueued after this one, or is the callback of its batch. */
+static bool
+is_awaited(Snapshot snapshot, int64 job_id)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	StoreTable *job = store_open_read(TABLE_JOB);
+	TupleTableSlot *slot = store_read_slot(job);
+	StoreScan scan;
+	bool found = false;
+
+	store_scan_id(&scan, member, INDEX_MEMBER_JOB, snapshot, job_id);
+	while (!found && store_scan_next(&scan))
+	{
+		CHECK_FOR_INTERRUPTS();
+		found = store_job_fetch(
+			job, snapshot, DatumGetInt64(slot_value(scan.slot, Anum_member_batch)), NULL, slot);
+	}
+	store_scan_end(&scan);
+	ExecDropSingleTupleTableSlot(slot);
+	store_close(job);
+	store_close(member);
+	return found;
+}
+
+static void
+set_pointer(TupleTableSlot *slot, int attnum, const void *value)
+{
+	if (value)
+		slot_set(slot, attnum, PointerGetDatum(value));
+}
+
+void
+store_outcome_insert(StoreTable *outcome, const OutcomeRow *row)
+{
+	TupleTableSlot *slot = store_slot(outcome, 0);
+
+	slot_set(slot, Anum_outcome_job_id, Int64GetDatum(row->job_id));
+	slot_set(slot, Anum_outcome_ended, TimestampTzGetDatum(row->ended));
+	slot_set(slot, Anum_outcome_check_at, TimestampTzGetDatum(row->check_at));
+	slot_set(slot, Anum_outcome_queue_id, Int32GetDatum(row->queue_id));
+	slot_set(slot, Anum_outcome_state, store_outcome_letter(row->outcome));
+	set_pointer(slot, Anum_outcome_enqueued_by, row->enqueued_by);
+	set_pointer(slot, Anum_outcome_name, row->name);
+	set_pointer(slot, Anum_outcome_result, row->result);
+	set_pointer(slot, Anum_outcome_error, row->error);
+	store_insert(outcome, &slot, 1);
+}
+
+/* Returns a copy of a value of variable length, or NULL. */
+static void *
+copy_pointer(TupleTableSlot *slot, int attnum)
+{
+	bool isnull;
+	Datum value = slot_datum(slot, attnum, &isnull);
+
+	return isnull ? NULL : PG_DETOAST_DATUM_COPY(value);
+}
+
+/*
+ * Returns true if a counts rather than b: a completion, else the later end, else the longer kept.
+ */
+static bool
+counts_before(const OutcomeRow *a, const OutcomeRow *b)
+{
+	if ((a->outcome == OUTCOME_COMPLETED) != (b->outcome == OUTCOME_COMPLETED))
+		return a->outcome == OUTCOME_COMPLETED;
+	return a->ended != b->ended ? a->ended > b->ended : a->check_at > b->check_at;
+}
+
+/*
+ * Finds the row of a job that counts, and copies it to the current memory context. Returns false if
+ * the job has none.
+ */
+bool
+store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
+{
+	StoreTable *outcome = store_open_read(TABLE_OUTCOME);
+	StoreScan scan;
+	bool found = false;
+
+	store_scan_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
+	while (store_scan_next(&scan))
+	{
+		OutcomeRow next = {
+			.job_id = job_id,
+			.ended = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_ended)),
+			.check_at = DatumGetTimestampTz(slot_value(scan.slot, Anum_outcome_check_at)),
+			.queue_id = DatumGetInt32(slot_value(scan.slot, Anum_outcome_queue_id)),
+			.outcome = store_outcome_read(slot_value(scan.slot, Anum_outcome_state))};
+
+		CHECK_FOR_INTERRUPTS();
+		if (next.outcome == OUTCOME_NONE || (found && !counts_before(&next, row)))
+			continue;
+		*row = next;
+		row->enqueued_by = copy_pointer(scan.slot, Anum_outcome_enqueued_by);
+		row->name = copy_pointer(scan.slot, Anum_outcome_name);
+		row->result = copy_pointer(scan.slot, Anum_outcome_result);
+		row->error = copy_pointer(scan.slot, Anum_outcome_error);
+		found = true;
+	}
+	store_scan_end(&scan);
+	store_close(outcome);
+	return found;
+}
+
+/* Does the same, but only if the job has completed, and a job that has waited for it is live. */
+bool
+store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
+{
+	OutcomeRow found;
+
+	if (!store_outcome_find(snapshot, job_id, &found) || found.outcome != OUTCOME_COMPLETED ||
+		!is_awaited(snapshot, job_id))
+		return false;
+	*row = found;
+	return true;
+}
