@@ -131,6 +131,13 @@ SELECT outcome, job_id IS NOT NULL AS job, regexp_replace(detail, '\d+', 'N') AS
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('slow');
 CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'slow' AND state = 'ready'$$);
 SELECT jobq.unschedule('slowly');
+-- A job in a dead letter queue is finished.
+SELECT jobq.create_queue('letters'), jobq.create_queue('dying', dead_letter_queue => 'letters');
+SELECT jobq.schedule('dies', 'every 1 second', 'dying', overlap => 'skip') IS NOT NULL;
+CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'dying'$$);
+SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('dying');
+CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'dying' AND state = 'ready'$$);
+SELECT jobq.unschedule('dies'), jobq.drop_queue('dying', force => true), jobq.drop_queue('letters', force => true);
 
 -- The queue may be paused: jobs wait. It may be renamed. It cannot be dropped while schedules enqueue to it, but with them.
 SELECT jobq.rename_queue('slow', 'slower');

@@ -256,7 +256,8 @@ static void
 fire_instant(Due *d, TimestampTz instant)
 {
 	static SpiStatement look = {
-		.sql = "SELECT EXISTS (SELECT 1 FROM jobq.job WHERE id = $1),"
+		.sql = "SELECT EXISTS (SELECT 1 FROM jobq.job WHERE id = $1)"
+			   " AND NOT EXISTS (SELECT 1 FROM jobq.moved_job WHERE job_id = $1),"
 			   " EXISTS (SELECT 1 FROM jobq.schedule_run WHERE schedule = $2 AND instant = $3)",
 		.result = SPI_OK_SELECT,
 		.nargs = 3,
