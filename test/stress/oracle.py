@@ -23,6 +23,7 @@ SHORTEST_LEASE = 1.5  # seconds, of a queue in this test when the caller names n
 ENDS = ("complete", "fail", "release")
 LOST = ("lease_expired", "crashed")  # the reasons of jobs that die without a call
 MAX_CRASHES = 5
+MOVED = 10**15  # is added to the id of a job in a dead letter queue
 
 
 class State:
@@ -148,6 +149,7 @@ class Oracle:
             (e["t"] - e.get("loss", LOSS), e.get("t1", e["t"] + 60))
             for e in self.j.events_of("crash")
         ]
+        self.rename_moved()
         self.collect_enqueues()
         self.collect_deliveries()
         self.collect_rows()
@@ -163,6 +165,49 @@ class Oracle:
         return self.violations
 
     # -- collecting ------------------------------------------------------
+
+    def rename_moved(self):
+        """A job keeps its id in a dead letter queue, but starts a new life: it gets another id here."""
+        state, targets = self.state, set(self.state.route.values())
+        leases, met = set(), set()  # (id, token) and id, in dead letter queues
+
+        def in_queue(job_id, queue):
+            return job_id % MOVED + MOVED if queue in targets else job_id
+
+        def of_lease(job_id, token):
+            return job_id + MOVED if (job_id, token) in leases else job_id
+
+        for c in self.j.calls:
+            if c.function in ("dequeue", "complete_and_dequeue") and c.args["q"] in targets:
+                for row in c.result or ():
+                    leases.add((row[0], row[1]))
+                    row[0] = in_queue(row[0], c.args["q"])
+        for _, e in self.j.events:
+            for row in e["jobs"] if e["k"] == "met" else ():
+                if row[2] in targets:
+                    met.add(row[0])
+                    row[0] = in_queue(row[0], row[2])
+        for c in self.j.calls:
+            a = c.args
+            if c.function in ("cancel", "delete_jobs", "run_now", "reschedule"):
+                # The administrator leaves jobs alone that could still move.
+                if "js" in a:
+                    a["js"] = [j + MOVED if j in met else j for j in a["js"]]
+                elif a["j"] in met:
+                    a["j"] += MOVED
+            elif "js" in a and "ts" in a:
+                renamed = {j: of_lease(j, t) for j, t in zip(a["js"], a["ts"])}
+                a["js"] = [of_lease(j, t) for j, t in zip(a["js"], a["ts"])]
+                if c.answered:
+                    c.result = [(renamed.get(j, j), answer) for j, answer in c.result]
+            elif "j" in a and "t" in a:
+                a["j"] = of_lease(a["j"], a["t"])
+        for row in state.history + state.dead:
+            row["id"] = in_queue(row["id"], row["queue"])
+        state.live = {in_queue(j, row["queue"]): row for j, row in state.live.items()}
+        state.effects = [(of_lease(j, t), t, x) for j, t, x in state.effects]
+        # The answer of a dequeue that noted its jobs may be lost, so its leases need not be known.
+        state.taken |= {(of_lease(j, t), t) for j, t in state.taken}
 
     def collect_enqueues(self):
         for c in self.j.calls:

@@ -379,9 +379,8 @@ def good(f):
     f.call("admin", "purge", dict(q="purge"), 1)
     n = f.enqueue("routed", "route")
     f.act("fail", n, f.take(n), "dead", err="no")
-    f.ids += 1
-    f.u[f.ids], f.queue[f.ids] = "routed", "dlq"
-    f.complete(f.ids, f.take(f.ids))
+    f.queue[n] = "dlq"
+    f.complete(n, f.take(n))
     # dead, redriven, completed
     n = f.enqueue("redriven")
     for a in (1, 2, 3):
@@ -402,9 +401,8 @@ def good(f):
     # dead letter passed on, and deleted there before anybody else saw it
     n = f.enqueue("routed, deleted", "route")
     f.act("fail", n, f.take(n), "dead", err="no")
-    f.ids += 1
-    f.journal("admin").write("met", jobs=[[f.ids, "routed, deleted", "dlq"]])
-    f.call("admin", "delete_jobs", dict(js=[f.ids]), 1)
+    f.journal("admin").write("met", jobs=[[n, "routed, deleted", "dlq"]])
+    f.call("admin", "delete_jobs", dict(js=[n]), 1)
     # paused in between
     f.call("admin", "pause", dict(q="keep"))
     f.call("w", "dequeue", dict(q="keep", n=1, l=1, w=0), [])
