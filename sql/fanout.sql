@@ -66,6 +66,20 @@ SELECT * FROM jobq.verify();
 CALL resolved();
 SELECT count(*) AS left FROM jobq.dependency;
 
+-- A commit that writes many groups would hold its locks for long, so the scheduler does all.
+SELECT jobq.create_queue('grouped'), jobq.purge_queue('root');
+SELECT jobq.enqueue('root', '"first"') AS first \gset
+SELECT jobq.enqueue('grouped', '"second"', after => ARRAY[:first]) AS second \gset
+BEGIN;
+SELECT take('root'), done('first');
+SELECT count(jobq.enqueue('root', group_key => 'g' || i)) FROM generate_series(1, 2100) i;
+SELECT xid(pg_current_xact_id()) AS wrote_groups \gset
+COMMIT;
+CALL resolved();
+SELECT xmin <> :'wrote_groups' AS later FROM jobq.ready WHERE job_id = :second;
+SELECT jobq.purge_queue('root'), jobq.purge_queue('grouped');
+SELECT jobq.enqueue('root', '"never again"') AS never \gset
+
 -- The scheduler does not see the transaction of a test, so that leaves nothing to it.
 BEGIN;
 SELECT count(*) FROM jobq.enqueue_many('root', payloads(1200), after => ARRAY[:never], after_dead => 'run');

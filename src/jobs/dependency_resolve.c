@@ -39,6 +39,7 @@
 #include "jobs/dependency.h"
 #include "jobs/dependency_resolve.h"
 #include "jobs/event_buffer.h"
+#include "jobs/group_note.h"
 #include "jobs/outcome.h"
 #include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
@@ -52,6 +53,8 @@
 #define MAX_DEPENDENTS 1000 /* jobs that it may resolve */
 #define MAX_ROWS 10000      /* rows of jobq.dependency that it changes */
 #define MAX_LOOKS 10000 /* looks at a job in all rounds; after that, a cascade does not continue */
+/* The stripes stay locked while groups are written. With more notes on them, all limits are 0. */
+#define MAX_GROUP_NOTES 2000
 
 /* The id from which on all dependents of a job are meant. */
 #define FIRST_JOB 1
@@ -110,6 +113,7 @@ typedef struct Resolution
 	StripeSet exclusive; /* the stripes that are locked */
 	StripeSet shared;
 	bool unlimited; /* nothing may be left to the scheduler */
+	bool no_time;   /* see MAX_GROUP_NOTES */
 	bool stable;    /* no other round is needed */
 	JobTables tables;
 	StoreTable *dependency;
@@ -155,7 +159,7 @@ get_dependent(Resolution *res, int64 id)
 static bool
 below(const Resolution *res, int64 amount, int64 limit)
 {
-	return amount < limit || res->unlimited;
+	return res->unlimited || (amount < limit && !res->no_time);
 }
 
 /* Returns true if the commit has an entry for a dependent, or may add one. */
@@ -768,7 +772,7 @@ dependency_resolve(bool prepare, bool unlimited)
 {
 	MemoryContext context;
 	MemoryContext old;
-	Resolution res = {.unlimited = unlimited};
+	Resolution res = {.unlimited = unlimited, .no_time = group_notes.n > MAX_GROUP_NOTES};
 
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
 		return;

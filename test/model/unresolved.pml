@@ -102,7 +102,7 @@ proctype Scheduler()
 		}
 	:: atomic { over == 2 && !unresolved[0] && !unresolved[1] && !unresolved[2] -> break }
 	od;
-	assert(LOST || !ended || (!waits[0] && !waits[1] && !waits[2]))
+	assert(LOST || (!ended || (!waits[0] && !waits[1] && !waits[2])))
 }
 
 init
