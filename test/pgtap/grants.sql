@@ -211,7 +211,7 @@ INSERT INTO expected VALUES
 -- The same for SELECT on views, and whose privilege shows it the jobs of others.
 CREATE TEMP TABLE expected_view (name text, may text, select_ text);
 INSERT INTO expected_view VALUES ('queues', 'ecm'), ('grants', 'ecm'), ('jobs', 'cm'), ('dependencies', 'cm'), ('newest_jobs', 'cm'), ('groups', 'cm'), ('biggest_groups', 'cm'), ('workers', 'cm'), ('dead_letters', 'cm'),
-	('handlers', 'cm'), ('schedules', 'cm'), ('schedule_runs', 'cm'), ('signals', 'cm'), ('steps', 'cm'), ('blocked_groups', 'cm'), ('history', ''), ('job_full', '');
+	('handlers', 'cm'), ('schedules', 'cm'), ('schedule_runs', 'cm'), ('signals', 'cm'), ('steps', 'cm'), ('blocked_groups', 'cm'), ('history', ''), ('job_full', ''), ('member_full', '');
 UPDATE expected_view SET select_ = CASE name WHEN 'jobs' THEN 'ecm' ELSE may END;
 
 -- who has EXECUTE and SELECT
