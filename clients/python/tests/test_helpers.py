@@ -140,3 +140,19 @@ def test_the_command_ends_by_itself(db, queue, jobs, tmp_path):
         command = [sys.executable, "-m", "jobq", "all", *options]
         subprocess.run(command, cwd=tmp_path, check=True, timeout=60)
         assert jobs.column("state").count("completed") == done
+
+
+def test_the_process_of_a_stuck_worker_ends(db, queue):
+    program = f"""
+import concurrent.futures, jobq, time
+
+@jobq.job(queue="{queue}")
+def hang(payload):
+    concurrent.futures.ThreadPoolExecutor().submit(time.sleep, 600).result()
+
+jobq.Worker(jobs=[hang], queues={{"{queue}": 1}}, stuck_after=0).run()
+"""
+    db.execute("SELECT jobq.enqueue(%s, name => 'hang', timeout => '1 s')", (queue,))
+    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, timeout=60)
+    assert ended.returncode == 1
+    assert b"Stuck: all slots" in ended.stderr

@@ -7,6 +7,7 @@ import contextlib
 import logging
 import os
 import socket
+import threading
 import time
 import types
 import uuid
@@ -22,6 +23,7 @@ from ._limits import Limits
 from ._processes import Processes
 from ._results import Results
 from ._slots import Slots
+from .errors import Stuck
 
 log = logging.getLogger("jobq")
 
@@ -46,6 +48,20 @@ async def _until(done: Callable[[], bool], limit: float) -> None:
     """Polls, because it waits for threads, and only at the end."""
     while not done() and time.monotonic() < limit:  # noqa: ASYNC110
         await asyncio.sleep(0.005)
+
+
+def _limit_exit() -> None:
+    """At its exit, Python waits for the threads of executors, in which a stuck handler may hang."""
+    exiting = threading.Event()
+
+    def end_process() -> None:
+        exiting.wait()
+        time.sleep(STOP_GRACE)
+        os._exit(1)
+
+    threading.Thread(target=end_process, daemon=True).start()
+    # The functions of atexit are called only after that wait.
+    threading._register_atexit(exiting.set)  # type: ignore[attr-defined]
 
 
 class Worker:
@@ -171,6 +187,8 @@ class Worker:
         if health is not None:
             health.close()
         log.info("worker %s has ended", self.name, extra={"worker": self.name})
+        if isinstance(self._error, Stuck):
+            _limit_exit()
         if self._error is not None:
             raise self._error
 
