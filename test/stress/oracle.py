@@ -202,6 +202,9 @@ class Oracle:
                     c.result = [(renamed.get(j, j), answer) for j, answer in c.result]
             elif "j" in a and "t" in a:
                 a["j"] = of_lease(a["j"], a["t"])
+        for row in state.history:
+            if row["queue"] in targets and row["state"] == "C":  # completed after a move
+                row["state"] = "c"
         for row in state.history + state.dead:
             row["id"] = in_queue(row["id"], row["queue"])
         state.live = {in_queue(j, row["queue"]): row for j, row in state.live.items()}
