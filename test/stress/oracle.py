@@ -182,6 +182,10 @@ class Oracle:
                 for row in c.result or ():
                     leases.add((row[0], row[1]))
                     row[0] = in_queue(row[0], c.args["q"])
+            elif c.function == "enqueue" and c.result:
+                c.result = in_queue(c.result, c.args["q"])
+            elif c.function == "enqueue_many" and c.result:
+                c.result = [[r[0] and in_queue(r[0], c.args["q"]), *r[1:]] for r in c.result]
         for _, e in self.j.events:
             for row in e["jobs"] if e["k"] == "met" else ():
                 if row[2] in targets:

@@ -58,6 +58,8 @@ for my $view (qw(queues jobs dependencies groups workers dead_letters))
 my %reads = map { $_ => 1 } qw(batch members can_create_queue job job_reasons queue_reasons problems queue_flow _queue_privileges error_kind list_errors list_jobs list_groups _group_rows search find_job explain_job verify _queue_counts _joining events _may_become _may_read _may_see clock _lease_counts _lease_end _long_backlogs _handler_progress metrics queue_metrics database_metrics outbox_metrics _outboxes queue_rates schedule_next);
 # set_shard() first says that the database has had jobs.
 my @calls = grep { $_->[0] ne 'set_shard' } jobq_calls($first);
+my $batch = $first->safe_psql('postgres', 'SELECT job_id FROM jobq.member WHERE in_after');
+$_->[1] = "SELECT jobq.$_->[0]($batch)" for grep { $_->[0] =~ /^(batch|members)$/ } @calls;
 my $reader = JobqSession->new($second);
 for (@calls)
 {
@@ -148,7 +150,8 @@ $second->stop('immediate');
 $third->promote;
 poll_until('the third server takes writes', q{SELECT NOT pg_is_in_recovery()}, node => $third);
 # The second server gave out this id, and the third one has not given out any yet.
-is((sqlstate_of($third, "SELECT jobq.enqueue('chain', after => ARRAY[$lost])"))[0], '00000', 'a job can wait for one that the standby never saw');
+is((sqlstate_of($third, "SELECT jobq.enqueue('chain', after => ARRAY[$lost])"))[0], '42704', 'no job runs after one that the standby never saw');
+is((sqlstate_of($third, "SELECT jobq.enqueue('chain', after => ARRAY[$lost], after_dead => 'run')"))[0], '00000', 'unless it is to run in any case');
 my @jobs = split /\n/, $third->safe_psql('postgres', q{SELECT token FROM jobq.dequeue('q', 5)});
 cmp_ok($jobs[0], '>', $highest, 'two failovers in a row: the token is greater again');
 poll_until('its scheduler runs', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, node => $third);
