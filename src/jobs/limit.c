@@ -360,7 +360,8 @@ limit_forget_starts(QueueInfo *queue)
 
 /*
  * Like limit_free_at(), but returns DT_NOBEGIN while a claim is under way. So if the result is a
- * time, a new snapshot shows the leases of all jobs that have used up the rate. Needs a transaction.
+ * time, a new snapshot shows the leases of all jobs that have used up the rate. Needs a
+ * transaction.
  */
 TimestampTz
 limit_settled_free_at(QueueInfo *queue)

@@ -88,6 +88,7 @@ copy_pointer(TupleTableSlot *slot, int attnum)
 static bool
 counts_before(const OutcomeRow *a, const OutcomeRow *b)
 {
+	/* cppcheck-suppress ctuuninitvar ; it does not see that b is only read after it was found */
 	if ((a->outcome == OUTCOME_COMPLETED) != (b->outcome == OUTCOME_COMPLETED))
 		return a->outcome == OUTCOME_COMPLETED;
 	return a->ended != b->ended ? a->ended > b->ended : a->check_at > b->check_at;
