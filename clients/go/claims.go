@@ -73,10 +73,20 @@ type request struct {
 	wait       time.Duration // until a queue that it leaves out may have capacity
 }
 
+// matching returns the pattern of the request that stands for the queue of this name.
+func (r *request) matching(name string) *queue {
+	for _, q := range r.queues {
+		if q.matches(name) {
+			return q
+		}
+	}
+	return nil
+}
+
 // nextRequest returns what to ask for now, or nil if there is capacity for nothing. The queues take
 // turns to be the first. The caller has locked the worker.
 func (w *Worker) nextRequest(now time.Time) *request {
-	if w.stops > 0 || len(w.out)+w.sending > maxUnsent {
+	if w.stops > 0 || w.limits.reached || len(w.out)+w.sending > maxUnsent {
 		return nil
 	}
 	most := w.prefetch
@@ -109,7 +119,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 	if r.total < 1 {
 		return nil
 	}
-	r.total = min(r.total, 10000)
+	r.total = min(min(r.total, 10000), w.limits.maxJobs-w.limits.taken)
 	r.names = texts(len(r.queues), func(i int) []byte { return []byte(r.queues[i].name) })
 	r.each = "{" + strings.Join(each, ",") + "}"
 	return r
@@ -118,8 +128,9 @@ func (w *Worker) nextRequest(now time.Time) *request {
 // claimJobs takes jobs, waits for them and extends leases until the worker is over.
 func (w *Worker) claimJobs() {
 	defer w.claims.close()
-	last := time.Now() // when the last jobs came
-	looked := false    // it is time for a claim that does not wait
+	last := time.Now()         // when the last jobs came
+	empty := map[*queue]bool{} // for UntilEmpty: where claims found nothing since the last job ended
+	looked := false            // it is time for a claim that does not wait
 	for {
 		if within(w.over, 0, nil) {
 			return
@@ -129,7 +140,17 @@ func (w *Worker) claimJobs() {
 		}
 		// After trouble, the answer shall soon show whether it is over.
 		looked = looked || w.claims.pause > 0
+		allowed := w.allowClaim()
 		w.mu.Lock()
+		idle := w.claimed.next == &w.claimed
+		if idle && !allowed && w.stops == 0 {
+			w.stop()
+		}
+		mayEnd := idle && w.limits.untilEmpty
+		if mayEnd {
+			w.endIfRefused()
+			looked = true
+		}
 		now := time.Now()
 		wait := 30 * time.Second
 		if !w.nextHeartbeat.IsZero() {
@@ -178,6 +199,9 @@ func (w *Worker) claimJobs() {
 			if len(w.queues) > maxQueues {
 				wait = min(wait, 100*time.Millisecond) // the other queues have their turn, too
 			}
+			if w.limits.untilEmpty {
+				wait = min(wait, 50*time.Millisecond)
+			}
 			if w.poll || looked {
 				wait = 0
 			}
@@ -190,6 +214,9 @@ func (w *Worker) claimJobs() {
 		if err == nil {
 			for _, q := range r.queues {
 				q.problem = ""
+				if mayEnd {
+					empty[q] = true
+				}
 			}
 		}
 		w.mu.Unlock()
@@ -199,7 +226,11 @@ func (w *Worker) claimJobs() {
 		if err != nil {
 			w.refused(r, err)
 		} else if len(jobs) > 0 {
-			last = time.Now()
+			if last = time.Now(); len(empty) > 0 {
+				empty = map[*queue]bool{}
+			}
+		} else if len(empty) == len(w.queues) {
+			w.endIfEmpty()
 		} else if w.poll {
 			w.sleep(time.Second)
 		}
@@ -235,11 +266,16 @@ func (w *Worker) endClaim() {
 // The caller has locked the worker.
 func (w *Worker) capacityFreed(q *queue) {
 	if w.asleep && q.capacity() > 0 {
-		w.asleep = false
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+		w.wakeClaims()
+	}
+}
+
+// wakeClaims ends the sleep of claimJobs. The caller has locked the worker.
+func (w *Worker) wakeClaims() {
+	w.asleep = false
+	select {
+	case w.wake <- struct{}{}:
+	default:
 	}
 }
 
@@ -273,10 +309,15 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 			if name != string(row[5]) {
 				name = string(row[5])
 			}
-			job.w, job.q = w, queues[string(row[4])]
+			if job.w, job.q = w, queues[string(row[4])]; job.q != nil {
+				job.Queue = job.q.name
+			} else {
+				job.Queue = string(row[4])
+				job.q = r.matching(job.Queue)
+			}
 			job.ID, job.Token = number(row[0]), number(row[1])
 			job.Attempt, job.MaxAttempts = int(number(row[2])), int(number(row[3]))
-			job.Queue, job.Name, job.GroupKey = job.q.name, name, string(row[9])
+			job.Name, job.GroupKey = name, string(row[9])
 			job.payload, job.headers = document(row[6]), document(row[7])
 			job.steps = document(row[8])
 			job.ctx, job.cancel = context.WithCancel(w.base)
@@ -314,6 +355,9 @@ func (w *Worker) accept(jobs []*Job) {
 		w.watch(job)
 		size := len(job.payload) + len(job.headers) + len(job.steps)
 		job.q.size = max(size, job.q.size+(size-job.q.size)/16)
+		if w.handlerOf(job.Name) != nil {
+			w.limits.taken++
+		}
 		if i > 0 && job.GroupKey != "" && job.Token == jobs[i-1].Token {
 			jobs[i-1].follower, job.follows = job, true
 			continue

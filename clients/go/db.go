@@ -46,3 +46,11 @@ type standard struct {
 func (s standard) QueryRow(ctx context.Context, query string, args ...any) pgx.Row {
 	return s.db.QueryRowContext(ctx, query, args...)
 }
+
+// driverOf returns the connection or transaction that the application has passed.
+func driverOf(db DB) any {
+	if s, ok := db.(standard); ok {
+		return s.db
+	}
+	return db
+}

@@ -45,15 +45,15 @@ type handler func(ctx context.Context, job *Job) ([]byte, error)
 func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
 	served := false
 	for _, q := range w.queues {
-		served = served || q.name == kind.queue
+		served = served || q.matches(kind.queue)
 	}
 	if !served {
 		w.log.Warn(fmt.Sprintf("%q has a handler, but its queue %q is not among the queues of this worker",
 			kind.name, kind.queue))
 	}
 	w.handlers[kind.name] = func(ctx context.Context, job *Job) ([]byte, error) {
-		var payload T
-		if err := json.Unmarshal(job.payload, &payload); err != nil {
+		payload, err := readPayload[T](job.payload)
+		if err != nil {
 			return nil, fmt.Errorf("the payload does not fit: %w", err)
 		}
 		value, err := fn(ctx, payload, job)
@@ -101,7 +101,12 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 				job.lock(false)
 			}
 		}()
-		suspended := false
+		suspended, begin := false, begin
+		if tx, ok := driverOf(job.db).(Tx); ok { // RunAllIn has the transaction of a test
+			db := job.db
+			begin = func(_ context.Context, run func(Tx, DB) error) error { return run(tx, db) }
+		}
+		job.hasTx = true
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
 			job.db = db
 			value, err = fn(ctx, payload, job, tx)

@@ -42,6 +42,7 @@ type Job struct {
 	progress       []byte        // the latest value, if it has not been sent
 	progressed     time.Time     // when one was sent
 	db             DB            // the transaction of a handler that has one
+	hasTx          bool          // its handler has begun one
 	locked         bool          // that transaction has locked the job, so progress would wait for it
 }
 

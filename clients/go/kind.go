@@ -5,6 +5,7 @@
 package jobq
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -15,18 +16,36 @@ import (
 // Kind is a kind of job: its name, the queue of its jobs, and the type of their payload.
 type Kind[T any] struct {
 	name, queue string
+	options     []Option
+	keys        map[string]func(T) string // by the names of their SQL arguments
 }
 
 // Define returns the kind of job that has this name. The payload is T as encoding/json writes it.
-// Jobs that were enqueued without a name have the name "".
-func Define[T any](name, queue string) Kind[T] {
-	return Kind[T]{name, queue}
+// Jobs that were enqueued without a name have the name "". A handler for the name "*" gets the jobs
+// that have no other one. The options apply to each enqueue that does not give its own.
+func Define[T any](name, queue string, options ...Option) Kind[T] {
+	return Kind[T]{name: name, queue: queue, options: options}
+}
+
+// WithGroupKey returns the kind with a function that gives each job its group key, or none by "".
+func (k Kind[T]) WithGroupKey(key func(T) string) Kind[T] { return k.withKey("group_key", key) }
+
+// WithUniqueKey returns the kind with a function that gives each job its unique key, or none by "".
+func (k Kind[T]) WithUniqueKey(key func(T) string) Kind[T] { return k.withKey("unique_key", key) }
+
+func (k Kind[T]) withKey(name string, key func(T) string) Kind[T] {
+	keys := map[string]func(T) string{}
+	for other, function := range k.keys {
+		keys[other] = function
+	}
+	keys[name], k.keys = key, keys
+	return k
 }
 
 // Enqueue adds a job in the transaction of db and returns its id. If another job has the same
 // unique key, it returns the id of that job.
 func (k Kind[T]) Enqueue(ctx context.Context, db DB, payload T, options ...Option) (id int64, err error) {
-	err = call(ctx, db, &id, "SELECT jobq.enqueue", k.queue, payload, k.named(options))
+	err = k.call(ctx, db, &id, "enqueue", []T{payload}, options)
 	return id, err
 }
 
@@ -38,9 +57,7 @@ func (k Kind[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options .
 		return nil, nil
 	}
 	var answer string
-	err := call(ctx, db, &answer,
-		"SELECT string_agg(coalesce(job_id::text, status), ',' ORDER BY ord) FROM jobq.enqueue_many",
-		k.queue, payloads, append([]Option{forEach(len(payloads))}, k.named(options)...))
+	err := k.call(ctx, db, &answer, "enqueue_many", payloads, options)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +74,7 @@ func (k Kind[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options .
 // OpenBatch adds the job that runs when all members of a batch have completed. Its id is also the
 // id of the batch, for the option Batch and for CloseBatch.
 func (k Kind[T]) OpenBatch(ctx context.Context, db DB, payload T, options ...Option) (batch int64, err error) {
-	err = call(ctx, db, &batch, "SELECT jobq.open_batch", k.queue, payload, k.named(options))
+	err = k.call(ctx, db, &batch, "open_batch", []T{payload}, options)
 	return batch, err
 }
 
@@ -72,18 +89,16 @@ func CloseBatch(ctx context.Context, db DB, batch int64) error {
 // "30 2 * * mon-fri". The schedule has the name of the kind, unless the option ScheduleName gives
 // another one, and replaces an earlier schedule of that name.
 func (k Kind[T]) Schedule(ctx context.Context, db DB, cron string, payload T, options ...Option) error {
-	own := []Option{set("cron", "text", cron), func(a *arguments) {
-		if a.schedule == "" {
-			a.schedule = k.name
+	own, _ := collect("enqueue", 0, k.defaults([]T{payload}, false))
+	for name := range own.named {
+		if name != "priority" && name != "max_attempts" {
+			return fmt.Errorf("jobq: %q has the option %s, which a schedule cannot give to its jobs: "+
+				"schedule another job that enqueues this one", k.name, name)
 		}
-		a.add("name", "text", a.schedule)
-	}}
-	if k.name != "" {
-		own = append(own, set("job_name", "text", k.name))
 	}
 	var next *string
-	return call(ctx, db, &next, "SELECT schedule::text FROM jobq.schedule", k.queue, payload,
-		append(options[:len(options):len(options)], own...))
+	options = append([]Option{set("cron", "text", cron), ScheduleName(k.name)}, options...)
+	return k.call(ctx, db, &next, "schedule", []T{payload}, options)
 }
 
 // Enqueued returns the payloads of the jobs of this kind that have not ended, in the order in which
@@ -110,10 +125,104 @@ func Signal(ctx context.Context, db DB, job int64, name string, payload any) (st
 	return status, err
 }
 
-// named adds the name of the kind to the options.
-func (k Kind[T]) named(options []Option) []Option {
-	if k.name == "" {
-		return options
+// defaults returns the options of the kind for these payloads.
+func (k Kind[T]) defaults(payloads []T, many bool) []Option {
+	options := k.options[:len(k.options):len(k.options)]
+	for name, key := range k.keys {
+		keys := make([]string, len(payloads))
+		for i, payload := range payloads {
+			keys[i] = key(payload)
+		}
+		if many {
+			options = append(options, setKeys(name+"s", keys))
+		} else if keys[0] != "" {
+			options = append(options, set(name, "text", keys[0]))
+		}
 	}
-	return append(options[:len(options):len(options)], set("name", "text", k.name))
+	return options
+}
+
+// call calls an SQL function that adds jobs, inside the middleware, and scans its answer.
+func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, payloads []T, options []Option) error {
+	many := 0
+	if function == "enqueue_many" {
+		many = len(payloads)
+	}
+	a, err := collect(function, many, k.defaults(payloads, many > 0), options)
+	if err != nil {
+		return err
+	}
+	if k.name != "" && function == "schedule" {
+		a.add("job_name", "text", k.name)
+	} else if k.name != "" {
+		a.add("name", "text", k.name)
+	}
+	if t := tracer.Load(); t != nil {
+		carrier := map[string]string{}
+		(*t).Inject(ctx, carrier)
+		for name, value := range carrier {
+			a.headers[name] = value
+		}
+	}
+	jobs := make([]NewJob, len(payloads))
+	for i, payload := range payloads {
+		jobs[i] = NewJob{Name: k.name, Queue: k.queue, Headers: a.headers}
+		if jobs[i].Payload, err = writePayload(payload); err != nil {
+			return err
+		}
+	}
+	send := func(ctx context.Context) error { return a.send(ctx, db, answer, k.queue, jobs) }
+	if !ofEnqueues.used() {
+		return send(ctx)
+	}
+	shown := make([]*NewJob, len(jobs))
+	for i := range jobs {
+		shown[i], jobs[i].Headers = &jobs[i], map[string]any{}
+		for name, value := range a.headers {
+			jobs[i].Headers[name] = value
+		}
+	}
+	return ofEnqueues.run(ctx, shown, send, func(error) bool { return true })
+}
+
+// send runs the statement. It creates the queue if it is missing and the role may, without an error
+// that would abort the transaction of the application.
+func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, jobs []NewJob) error {
+	payloads, headers, hasHeaders := make([][]byte, len(jobs)), make([]map[string]any, len(jobs)), false
+	for i, job := range jobs {
+		if payloads[i] = job.Payload; len(job.Headers) > 0 && a.function != "schedule" {
+			headers[i], hasHeaders = job.Headers, true
+		}
+	}
+	var allHeaders any = headers[0]
+	selected := "SELECT %s"
+	if a.function == "schedule" {
+		selected += "::text"
+	}
+	if a.many > 0 {
+		allHeaders = headers
+		a.add("payloads", "jsonb", "["+string(bytes.Join(payloads, []byte(",")))+"]")
+		selected = "SELECT (SELECT string_agg(coalesce(job_id::text, status), ',' ORDER BY ord) FROM %s)"
+	} else {
+		a.add("payload", "jsonb", string(payloads[0]))
+	}
+	if hasHeaders {
+		text, err := json.Marshal(allHeaders)
+		if err != nil {
+			return fmt.Errorf("jobq: the headers cannot be written as JSON: %w", err)
+		}
+		a.add("headers", "jsonb", string(text))
+	}
+	a.add("queue", "text", queue)
+	call, values := a.call()
+	query := fmt.Sprintf(selected, call)
+	guarded := fmt.Sprintf("%s WHERE NOT jobq.can_create_queue($%d::text)", query, len(values)+1)
+	err := db.QueryRow(ctx, guarded, append(values, queue)...).Scan(answer)
+	if noRows(err) {
+		if _, err = CreateQueue(ctx, db, queue); err != nil {
+			return err
+		}
+		err = db.QueryRow(ctx, query, values...).Scan(answer)
+	}
+	return withHint(err)
 }

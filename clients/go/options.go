@@ -1,18 +1,18 @@
 package jobq
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sort"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// Option is an optional argument of Enqueue and its sisters. It has the name and the meaning of the
-// argument of jobq.enqueue or jobq.schedule.
+// Option is an optional argument of Define, Enqueue and its sisters, or CreateQueue. It has the name
+// and the meaning of the argument of the SQL function. A later option replaces an earlier one.
 type Option func(*arguments)
 
 // Delay starts the job this much later.
@@ -80,43 +80,79 @@ func Headers(headers map[string]any) Option {
 }
 
 // ScheduleName is the name of a schedule.
-func ScheduleName(name string) Option { return func(a *arguments) { a.schedule = name } }
+func ScheduleName(name string) Option { return only("schedule", "name", "text", name) }
 
 // Timezone is the time zone of a schedule, such as "Europe/Berlin". The default is UTC.
-func Timezone(name string) Option { return ofSchedule("Timezone", name) }
+func Timezone(name string) Option { return only("schedule", "timezone", "text", name) }
 
 // Missed says what a schedule does about times at which no scheduler was running: "skip", "last"
 // or "all".
-func Missed(policy string) Option { return ofSchedule("Missed", policy) }
+func Missed(policy string) Option { return only("schedule", "missed", "text", policy) }
 
 // Overlap says what a schedule does while its previous job is not finished: "allow" or "skip".
-func Overlap(policy string) Option { return ofSchedule("Overlap", policy) }
+func Overlap(policy string) Option { return only("schedule", "overlap", "text", policy) }
 
 // arguments collects the arguments of one call. Every value goes to the server as text, so no
 // driver's idea of types matters.
 type arguments struct {
-	text     strings.Builder
-	values   []any
+	function string
+	many     int // the number of jobs of enqueue_many, else 0
+	named    map[string]argument
 	headers  map[string]any
-	schedule string
-	periodic string // an option that only Schedule takes, if one was given
-	many     int    // the number of jobs of enqueue_many, else 0
+	err      error
 }
 
-func (a *arguments) add(name, kind string, value string) {
-	a.values = append(a.values, value)
-	fmt.Fprintf(&a.text, "%s => $%d::text::%s, ", name, len(a.values), kind)
+// argument is a value, and the SQL expression for it, in which %s stands for its placeholder.
+type argument struct{ expression, value string }
+
+// collect applies the options for a call of the SQL function.
+func collect(function string, many int, lists ...[]Option) (*arguments, error) {
+	a := &arguments{function: function, many: many, named: map[string]argument{}, headers: map[string]any{}}
+	for _, options := range lists {
+		for _, option := range options {
+			option(a)
+		}
+	}
+	return a, a.err
+}
+
+func (a *arguments) add(name, kind, value string) {
+	a.named[name] = argument{"%s::text::" + kind, value}
+}
+
+// call returns the call of the function, and its values.
+func (a *arguments) call() (call string, values []any) {
+	names := make([]string, 0, len(a.named))
+	for name := range a.named {
+		names = append(names, name)
+	}
+	sort.Strings(names) // drivers prepare each text once
+	for i, name := range names {
+		values = append(values, a.named[name].value)
+		names[i] = name + " => " + fmt.Sprintf(a.named[name].expression, fmt.Sprint("$", i+1))
+	}
+	return "jobq." + a.function + "(" + strings.Join(names, ", ") + ")", values
 }
 
 func set(name, kind, value string) Option {
 	return func(a *arguments) { a.add(name, kind, value) }
 }
 
-func ofSchedule(option, value string) Option {
+// only is an option that only one SQL function takes.
+func only(function, name, kind, value string) Option {
 	return func(a *arguments) {
-		a.periodic = option
-		a.add(strings.ToLower(option), "text", value)
+		if a.add(name, kind, value); a.function != function {
+			a.err = fmt.Errorf("jobq: the option %s is only for %s", goName(name), goName(function))
+		}
 	}
+}
+
+// goName makes CreateQueue of create_queue.
+func goName(name string) (camel string) {
+	for _, word := range strings.Split(name, "_") {
+		camel += strings.ToUpper(word[:1]) + word[1:]
+	}
+	return camel
 }
 
 // setEach sets a text that enqueue_many takes as an array with one element per job.
@@ -124,70 +160,21 @@ func setEach(name, value string) Option {
 	return func(a *arguments) {
 		if a.many == 0 {
 			a.add(name, "text", value)
-			return
+		} else {
+			a.named[name+"s"] = argument{fmt.Sprintf("array_fill(%%s::text, ARRAY[%d])", a.many), value}
 		}
-		a.values = append(a.values, value)
-		fmt.Fprintf(&a.text, "%ss => array_fill($%d::text, ARRAY[%d]), ", name, len(a.values), a.many)
 	}
 }
 
 func setKeys(name string, keys []string) Option {
 	return func(a *arguments) {
 		list, _ := json.Marshal(keys)
-		a.values = append(a.values, string(list))
-		elements := fmt.Sprintf("jsonb_array_elements_text($%d::text::jsonb)", len(a.values))
-		fmt.Fprintf(&a.text, "%s => ARRAY(SELECT nullif(k, '') FROM %s k), ", name, elements)
+		elements := "ARRAY(SELECT nullif(k, '') FROM jsonb_array_elements_text(%s::text::jsonb) k)"
+		a.named[name] = argument{elements, string(list)}
 	}
 }
-
-func forEach(n int) Option { return func(a *arguments) { a.many = n } }
 
 func interval(d time.Duration) string { return fmt.Sprintf("%d us", d.Microseconds()) }
-
-// call runs a function of jobq that takes a queue, a payload and options, and scans its answer.
-func call(ctx context.Context, db DB, answer any, function, queue string, payload any, options []Option) error {
-	value, err := json.Marshal(payload)
-	if err != nil {
-		return fmt.Errorf("jobq: the payload cannot be written as JSON: %w", err)
-	}
-	a := arguments{headers: map[string]any{}}
-	for _, option := range options {
-		option(&a)
-	}
-	if a.periodic != "" && !strings.Contains(function, "schedule") {
-		return fmt.Errorf("jobq: the option %s is only for Schedule", a.periodic)
-	}
-	if t := tracer.Load(); t != nil {
-		carrier := map[string]string{}
-		(*t).Inject(ctx, carrier)
-		for name, value := range carrier {
-			a.headers[name] = value
-		}
-	}
-	if len(a.headers) > 0 && !strings.Contains(function, "schedule") {
-		headers, err := json.Marshal(a.headers)
-		if err != nil {
-			return fmt.Errorf("jobq: the headers cannot be written as JSON: %w", err)
-		}
-		a.values = append(a.values, string(headers))
-		each := fmt.Sprintf("$%d::text::jsonb", len(a.values))
-		if a.many > 0 {
-			each = fmt.Sprintf("to_jsonb(array_fill(%s, ARRAY[%d]))", each, a.many)
-		}
-		a.text.WriteString("headers => " + each + ", ")
-	}
-	a.add("queue", "text", queue)
-	field := "payload"
-	if a.many > 0 {
-		field = "payloads"
-	}
-	a.add(field, "jsonb", string(value))
-	query := function + "(" + strings.TrimSuffix(a.text.String(), ", ") + ")"
-	if err := db.QueryRow(ctx, query, a.values...).Scan(answer); err != nil {
-		return withHint(err)
-	}
-	return nil
-}
 
 // withHint adds the hint of the server, which pgx leaves out of the text of an error.
 func withHint(err error) error {

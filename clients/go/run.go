@@ -50,7 +50,7 @@ func (w *Worker) runJobs(q *queue) {
 // runJob runs a job. It returns the next job of the same group lease, if that may begin. The caller
 // has locked the worker.
 func (w *Worker) runJob(job *Job) *Job {
-	if job.reason != "" || w.handlers[job.Name] == nil {
+	if job.reason != "" || w.handlerOf(job.Name) == nil {
 		return w.end(job, nil, errNotBegun)
 	}
 	job.begun = true
@@ -96,13 +96,41 @@ func (w *Worker) call(job *Job, result *[]byte, err *error) {
 	returned := false
 	defer func() {
 		if p := recover(); p != nil {
-			*err = errors.New(fit(fmt.Sprint("panic: ", p), string(debug.Stack())))
+			*err = panicked(p)
 		} else if !returned {
 			*err = errors.New(fit("runtime.Goexit or panic(nil) in the handler", string(debug.Stack())))
 		}
 	}()
-	*result, *err = w.handlers[job.Name](ctx, job)
+	if ofJobs.used() && job.w != nil {
+		*result, *err = w.callInMiddleware(ctx, job)
+	} else {
+		*result, *err = w.handlerOf(job.Name)(ctx, job)
+	}
 	returned = true
+}
+
+// callInMiddleware gives the middleware a panic of the handler as an error.
+func (w *Worker) callInMiddleware(ctx context.Context, job *Job) (result []byte, err error) {
+	err = ofJobs.run(ctx, job, func(ctx context.Context) (err error) {
+		defer func() {
+			if p := recover(); p != nil {
+				err = panicked(p)
+			}
+		}()
+		result, err = w.handlerOf(job.Name)(ctx, job)
+		return err
+	}, job.fails)
+	return result, err
+}
+
+func panicked(p any) error { return errors.New(fit(fmt.Sprint("panic: ", p), string(debug.Stack()))) }
+
+// handlerOf returns the handler for jobs of this name, or nil.
+func (w *Worker) handlerOf(name string) handler {
+	if handler := w.handlers[name]; handler != nil {
+		return handler
+	}
+	return w.handlers["*"]
 }
 
 // end sends what has become of a job. It returns the next job of the same group lease, if that may
@@ -169,6 +197,9 @@ func (w *Worker) forget(job *Job) {
 	if job.next != nil {
 		job.previous.next, job.next.previous = job.next, job.previous
 		job.previous, job.next = nil, nil
+		if w.asleep && w.claimed.next == &w.claimed {
+			w.wakeClaims() // the worker may be at a limit
+		}
 	}
 }
 

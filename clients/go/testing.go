@@ -19,7 +19,7 @@ type Signals map[string]any
 // tests, and needs no database, unless the handler uses one. Each call is a first attempt, and all
 // steps run. Job.Suspend returns ErrSuspended if the signals do not have its name.
 func Perform[T any](ctx context.Context, w *Worker, kind Kind[T], payload T, signals ...Signals) (json.RawMessage, error) {
-	value, err := json.Marshal(payload)
+	value, err := writePayload(payload)
 	if err != nil {
 		return nil, err
 	}
@@ -116,6 +116,10 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	go func() { ended <- runner.Run(ctx) }()
 	defer func() { runner.Stop(); <-ended }()
 
+	const create = "SELECT jobq.create_queue(q) FROM unnest($1::text[]) q WHERE jobq.can_create_queue(q)"
+	if _, err := conn.Exec(ctx, create, names); err != nil {
+		return withHint(err)
+	}
 	var until *time.Time
 	if ahead != 0 {
 		const later = "SELECT jobq.clock() + $1::text::interval"

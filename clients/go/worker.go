@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"os/signal"
 	"sync"
@@ -14,6 +15,7 @@ import (
 )
 
 // Queues says from which queues a worker takes jobs, and how many of each queue it runs at a time.
+// A name that ends with * stands for all queues that begin like it, also for those created later.
 type Queues map[string]int
 
 // Worker takes jobs and runs them with its handlers. It holds two connections, whatever the number
@@ -28,6 +30,7 @@ type Worker struct {
 	poll       bool
 	router     bool // the server is a router, whose shards commit each call by themselves
 	log        Logger
+	limits     limits
 	handlers   map[string]handler
 	base       context.Context // what the contexts of handlers inherit
 	claims     connection      // takes jobs, waits for them and extends leases
@@ -98,7 +101,7 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second, prefetch: maxPrefetch,
 		handlers: map[string]handler{}, unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
-		spare: make(chan *queue),
+		spare: make(chan *queue), limits: limits{maxJobs: math.MaxInt},
 	}
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w
@@ -122,6 +125,14 @@ func (w *Worker) Run(ctx context.Context) error {
 		if q.slots < 1 {
 			return fmt.Errorf("jobq: queue %q has %d jobs at a time: give it at least 1", q.name, q.slots)
 		}
+		for _, other := range w.queues {
+			if other != q && q.matches(other.name) {
+				return fmt.Errorf("jobq: the queues %q and %q overlap", q.name, other.name)
+			}
+		}
+	}
+	if w.limits.maxJobs < 1 {
+		return errors.New("jobq: MaxJobs must be 1 or more")
 	}
 	if w.prefetch < 0 {
 		return fmt.Errorf("jobq: prefetch must be 0 or more, not %d", w.prefetch)

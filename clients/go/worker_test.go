@@ -312,7 +312,7 @@ func TestStepsAndSignals(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		untilValue(t, "delayed 0", state, name)
+		untilValue(t, "suspended 0", state, name)
 		if status, err := jobq.Signal(ctx, pool, id, "paid", map[string]int{"euro": 30}); status != "ok" || err != nil {
 			t.Error(status, err)
 		}
@@ -595,7 +595,7 @@ func TestMistakesAreExplained(t *testing.T) {
 	kind := jobq.Define[int]("do", "mial")
 	_, err := kind.Enqueue(ctx, pool, 1, jobq.Timezone("UTC"))
 	equal(t, "option", err, "jobq: the option Timezone is only for Schedule")
-	_, err = kind.Enqueue(ctx, pool, 1)
+	_, err = jobq.Define[int]("do", "mail*").Enqueue(ctx, pool, 1)
 	var e *pgconn.PgError
 	if !errors.As(err, &e) || e.Hint == "" || !strings.Contains(err.Error(), e.Hint) {
 		t.Errorf("no hint: %v", err)

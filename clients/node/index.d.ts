@@ -107,8 +107,20 @@ export interface JobDefinition<Payload = any> {
 	perform(payload: Payload, options?: PerformOptions): Promise<unknown>;
 }
 
-export interface DefineOptions<Payload> {
+/** The options of enqueue apply to each job of the definition, unless the call gives its own. */
+export interface DefineOptions<Payload> extends Pick<
+	EnqueueOptions,
+	| 'priority'
+	| 'maxAttempts'
+	| 'timeout'
+	| 'expiresIn'
+	| 'onConflict'
+	| 'uniqueUntil'
+	| 'uniqueFor'
+> {
 	queue: string;
+	groupKey?: (payload: Payload) => string | number | null | undefined;
+	uniqueKey?: (payload: Payload) => string | number | null | undefined;
 	/**
 	 * Checks the payload before the handler gets it, for example the parse function of a zod
 	 * schema.
@@ -116,6 +128,7 @@ export interface DefineOptions<Payload> {
 	parse?: (payload: any) => Payload;
 }
 
+/** A handler for the name '*' gets the jobs that have no other one. */
 export function defineJob<Payload = any>(
 	name: string,
 	options: DefineOptions<Payload>,
@@ -135,6 +148,104 @@ export function signal(
 	payload?: unknown,
 ): Promise<'ok' | 'already' | 'not_found'>;
 
+/** A job as the server has it. The members are columns of jobq.job(). */
+export interface JobInfo {
+	id: string;
+	queue: string;
+	name: string | null;
+	state: string;
+	/** Whether it is completed, dead, cancelled or expired. */
+	ended: boolean;
+	payload: any;
+	headers: Record<string, unknown> | null;
+	priority: number | null;
+	groupKey: string | null;
+	uniqueKey: string | null;
+	attempt: number;
+	maxAttempts: number | null;
+	worker: string | null;
+	progress: any;
+	result: any;
+	lastError: string | null;
+	failures: { attempt: number; error: string; worker: string; started: string; at: string }[];
+	created: Date;
+	runAt: Date | null;
+	started: Date | null;
+	finished: Date | null;
+}
+
+/** Returns null if the job never existed or is no longer kept. */
+export function getJob(db: Connection, id: string): Promise<JobInfo | null>;
+
+/** Returns the id of the waiting or running job that has this unique key. */
+export function findJob(db: Connection, queue: string, uniqueKey: string): Promise<string | null>;
+
+/** Cancels a waiting job, or asks a running one to stop. */
+export function cancel(
+	db: Connection,
+	id: string,
+): Promise<'cancelled' | 'running' | 'finished' | 'not_found'>;
+
+/** Makes a dead letter or a delayed job ready. Returns false for any other job. */
+export function retry(db: Connection, id: string): Promise<boolean>;
+
+/**
+ * Returns the job when it has ended, or null if there is none. After the timeout, by default 30000
+ * milliseconds, it throws an error with the name TimeoutError.
+ */
+export function waitJob(
+	db: Connection,
+	id: string,
+	options?: { timeout?: number },
+): Promise<JobInfo | null>;
+
+/** Arguments of jobq.create_queue(). */
+export interface QueueOptions {
+	maxAttempts?: number;
+	lease?: Interval;
+	timeout?: Interval;
+	backoff?: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter';
+	backoffBase?: Interval;
+	backoffCap?: Interval;
+	concurrency?: number;
+	rateLimit?: number;
+	rateInterval?: Interval;
+	keepCompleted?: Interval;
+	keepDead?: Interval;
+	deadLetterQueue?: string;
+	maxPayloadBytes?: number;
+	onDead?: 'block' | 'skip';
+	onConflict?: 'keep' | 'replace' | 'error';
+}
+
+/** Creates a queue. Returns false if it exists, and changes it only if onConflict says so. */
+export function createQueue(db: Connection, name: string, options?: QueueOptions): Promise<boolean>;
+
+/** Keeps workers from taking jobs of the queue. Running jobs continue. */
+export function pauseQueue(db: Connection, name: string, reason?: string): Promise<void>;
+
+export function resumeQueue(db: Connection, name: string): Promise<void>;
+
+/** A job that is about to be enqueued. A middleware can change its payload and its headers. */
+export interface NewJob {
+	readonly name: string;
+	readonly queue: string;
+	payload: any;
+	headers: Record<string, unknown>;
+}
+
+/**
+ * Runs the middleware around each handler in this process, until the returned function is called.
+ * The one that was added first is the outermost. next() throws if the attempt has failed. A
+ * middleware can throw an error of its own, but cannot turn a failure into a success.
+ */
+export function aroundJob(middleware: (job: Job, next: () => Promise<void>) => unknown): () => void;
+
+/** The same around each call that enqueues or schedules. There is a job for each payload. */
+export function aroundEnqueue(
+	middleware: (jobs: NewJob[], next: () => Promise<void>) => unknown,
+): () => void;
+
 /** Why a handler is asked to stop; the reason of its signal. */
 export type StopReason = 'cancelled' | 'lost' | 'timeout' | 'stop';
 
@@ -143,6 +254,8 @@ export interface Job {
 	readonly id: string;
 	readonly name: string;
 	readonly queue: string;
+	/** The payload before parse. A middleware can replace it. */
+	payload: any;
 	/** The number of this attempt, beginning with 1. */
 	readonly attempt: number;
 	readonly maxAttempts: number;
@@ -176,8 +289,17 @@ export interface Pool<Tx> {
 }
 
 export interface WorkerOptions {
-	/** The queues, and how many of their jobs run at a time. */
+	/**
+	 * The queues, and how many of their jobs run at a time. A name that ends with * stands for all
+	 * queues that begin like it, also for those that are created later.
+	 */
 	queues: Record<string, number>;
+	/** run() returns when no job is ready, and the worker's own jobs have ended. */
+	untilEmpty?: boolean;
+	/** run() returns when the worker has taken so many jobs, and they have ended. */
+	maxJobs?: number;
+	/** run() returns when the process uses more bytes than this, and the jobs have ended. */
+	maxMemory?: number;
 	/**
 	 * What jobq.workers shows; the default is the name of the host and the number of the process.
 	 */
@@ -306,9 +428,12 @@ export function enqueued<Payload>(db: Connection, job: JobDefinition<Payload>): 
  * Runs all jobs of these definitions that are ready, and those that become due within the time
  * ahead. At the end, it throws the first error of a handler, unless that is RetryIn or Discard. A
  * test of retries passes ignoreErrors.
+ *
+ * On a connection, the jobs run one after the other, in its transaction, which can then only be
+ * rolled back. A handler with tx gets this connection, and schedules do not fire.
  */
 export function runAll(
-	database: Database,
+	database: Connection | Database,
 	jobs: JobDefinition[],
 	options?: { ahead?: Interval; ignoreErrors?: boolean },
 ): Promise<void>;

@@ -1,6 +1,9 @@
 'use strict';
 
 const { defineJob, closeBatch, signal } = require('./src/define');
+const { getJob, findJob, cancel, retry, waitJob } = require('./src/client');
+const { createQueue, pauseQueue, resumeQueue } = require('./src/client');
+const { aroundJob, aroundEnqueue } = require('./src/middleware');
 const { Worker } = require('./src/worker');
 const { Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
 const { inProcess } = require('./src/processes');
@@ -10,6 +13,16 @@ module.exports = {
 	defineJob,
 	closeBatch,
 	signal,
+	getJob,
+	findJob,
+	cancel,
+	retry,
+	waitJob,
+	createQueue,
+	pauseQueue,
+	resumeQueue,
+	aroundJob,
+	aroundEnqueue,
 	Worker,
 	inProcess,
 	Snooze,

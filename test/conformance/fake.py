@@ -7,6 +7,7 @@ worker: it is written to be short.
 """
 
 import contextlib
+import fnmatch
 import http.server
 import json
 import os
@@ -21,6 +22,10 @@ import psycopg2.extensions
 
 URL, NAME, FAULT = os.environ["JOBQ_URL"], os.environ["JOBQ_WORKER"], os.environ.get("JOBQ_FAULT")
 DEADLINE = 5  # seconds that the server may take for an answer
+CLAIM = """SELECT job_id, token, name, payload, attempt, group_key, steps, queue,
+    extract(epoch FROM lease_until - jobq.clock())::float8,
+    extract(epoch FROM deadline - jobq.clock())::float8
+    FROM jobq.dequeue_any(%s, %s, worker => %s, wait => %s, max_each => %s)"""
 output = threading.Lock()
 urls = [URL]
 
@@ -126,6 +131,8 @@ class Worker:
         self.queues, self.options = queues, options
         if FAULT == "first-queues-only":
             self.queues = dict(list(queues.items())[:64])
+        if FAULT == "no-patterns":
+            self.queues = {name.rstrip("*"): slots for name, slots in queues.items()}
         self.claims, self.results = Line(), Line()
         self.jobs, self.unknown = {}, set()
         self.stops = self.taken = self.due = 0
@@ -137,9 +144,24 @@ class Worker:
         if FAULT == "prefetches":
             self.claims.ask("SELECT jobq.release(job_id, token) FROM jobq.dequeue('q', 10000)")
         while not self.stops:
+            idle, before = not self.jobs, self.taken
             self.claim()
             self.renew()
             self.watch()
+            if idle and self.taken == before and self.is_done():
+                say(event="exit")
+                os._exit(0)
+
+    def jobs_left(self):
+        most = 1 if "max_memory" in self.options else self.options.get("max_jobs", sys.maxsize)
+        return most - self.taken + (FAULT == "no-max-jobs")
+
+    def is_done(self):
+        if not self.options.get("until_empty"):
+            return self.jobs_left() <= 0
+        return FAULT == "ends-early" or not self.claims.ask(
+            "SELECT FROM jobq.queues WHERE ready > 0"
+        )
 
     def watch(self):
         before = time.monotonic() - self.options.get("stuck_after", 10000) / 1000
@@ -173,7 +195,8 @@ class Worker:
         slots = self.queues[queue] + {"one-more": 1, "hoards": 50}.get(FAULT, 0)
         if FAULT == "no-jobs-after-first":
             slots = slots if self.taken < 1 else 0
-        return slots - sum(job.queue == queue for job in list(self.jobs.values()))
+        busy = sum(fnmatch.fnmatchcase(job.queue, queue) for job in list(self.jobs.values()))
+        return min(slots - busy, self.jobs_left())
 
     def claim(self):
         free = {queue: count for queue in self.queues if (count := self.free(queue)) > 0}
@@ -198,17 +221,7 @@ class Worker:
                         pass  # It may come back.
 
     def take(self, queues, free):
-        rows = self.claims.ask(
-            """
-				SELECT job_id, token, name, payload, attempt, group_key, steps, queue,
-				extract(epoch FROM lease_until - jobq.clock())::float8,
-				extract(epoch FROM deadline - jobq.clock())::float8
-				FROM jobq.dequeue_any(%s, %s, worker => %s, wait => '100 ms', max_each => %s)""",
-            queues,
-            sum(free),
-            NAME,
-            free,
-        )
+        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free)
         if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
             self.queues.pop("q", None)
         for row in rows:
@@ -259,7 +272,8 @@ class Worker:
 
     def outcome(self, job):
         """Runs the handler, and returns how the attempt ends."""
-        if job.name not in ("do", "tx", "strict", self.options.get("also")):
+        also = self.options.get("also")
+        if job.name not in ("do", "tx", "strict", also) and also != "*":
             self.unknown.add(job.name)
             if FAULT == "unknown-fails":
                 return fails("unknown")
@@ -269,9 +283,15 @@ class Worker:
                 os._exit(4)
             return fails("the payload is not an array")
         number = job.id if FAULT == "ids-as-numbers" else str(job.id)
+        if commands.seals:
+            say(event="entered", job=number, tenant="shop")
+            job.payload = job.payload["sealed"]
         for _ in range(2 if FAULT == "twice" else 1):
             say(event="started", job=number, attempt=job.attempt, name=job.name, group=job.group)
             end = self.handle(job)
+        if commands.seals:
+            failed = "fail" in end.statement
+            say(event="left", job=number, error=end.values[0].split("\n")[0] if failed else None)
         completes = end.statement and "complete" in end.statement
         say(event="ended", job=number, how="returned" if completes else "raised")
         return end
@@ -431,8 +451,30 @@ class Handler:
         os._exit(status)
 
 
+class InTest:
+    """Takes the place of the worker in the transaction of a test."""
+
+    def __init__(self, cursor):
+        self.cursor, self.results = cursor, self
+
+    def ask(self, statement, *values):
+        self.cursor.execute(statement, values)
+        return self.cursor.fetchall() if self.cursor.description else []
+
+    def run(self, job):
+        self.ask("SAVEPOINT job")
+        try:
+            Handler(self, job, self.cursor).run()
+            self.ask("SELECT jobq.complete(%s, %s)", job.id, job.token)
+        except (RuntimeError, psycopg2.Error):
+            if job.name == "tx" and FAULT != "no-savepoint":
+                self.ask("ROLLBACK TO job")
+            self.ask("SELECT jobq.fail(%s, %s)", job.id, job.token)
+
+
 class Commands:
     worker = None
+    seals = False
 
     def ask(self, statement, values=(), end="commit"):
         connection = connect(autocommit=False)
@@ -454,15 +496,62 @@ class Commands:
         self, queue, payload, name="do", options=(), driver=None, end="commit", call="enqueue"
     ):
         options = {} if FAULT == "no-options" else {**dict(options)}
+        if name == "keyed" and FAULT != "no-defaults":
+            keys = {"group_key": "g%d" % len(payload), "unique_key": "u%d" % len(payload)}
+            options = {"priority": 7, "max_attempts": 9, **keys, **options}
+        if self.seals:
+            payload, options["headers"] = {"sealed": payload}, {"tenant": "shop"}
         if "headers" in options:
             options["headers"] = json.dumps(options["headers"])
         named = "".join(", %s => %%s" % option for option in options)
         ((job,),) = self.ask(
-            "SELECT jobq." + call + "(%s, %s, name => %s" + named + ")",
+            self.create(queue) + "SELECT jobq." + call + "(%s, %s, name => %s" + named + ")",
             (queue, json.dumps(payload), name, *options.values()),
             end,
         )
         return job if FAULT == "ids-as-numbers" else str(job)
+
+    def create(self, queue):
+        """The statement that creates the queue, if it is missing and the role may."""
+        missing = (
+            FAULT != "no-create" and self.ask("SELECT jobq.can_create_queue(%s)", [queue])[0][0]
+        )
+        return "SELECT jobq.create_queue('%s'); " % queue if missing else ""
+
+    def middleware(self):
+        self.seals = FAULT != "no-middleware"
+
+    def client(self, call, job=None, queue=None, key=None, options=(), timeout=0):
+        if call == "retry":
+            sql = "SELECT jobq.redrive(queue, ARRAY[job_id]) = 1 FROM jobq.job(%s)"
+            return self.ask(sql, [job])[0][0]
+        if call not in ("get_job", "wait_job"):
+            named = "".join(", %s => '%s'" % option for option in dict(options).items())
+            given = ", ".join("'%s'" % value for value in (job, queue, key) if value)
+            ((value,),) = self.ask("SELECT jobq.%s(%s%s)" % (call, given, named))
+            return str(value) if call == "find_job" else value
+        end = time.monotonic() + timeout / 1000
+        while rows := self.ask("SELECT to_json(j) FROM jobq.job(%s) j", [job]):
+            info = {**rows[0][0], "id": job, "ended": rows[0][0]["finished"] is not None}
+            if info["ended"] or call == "get_job" or FAULT == "no-wait":
+                return info
+            if time.monotonic() > end:
+                raise TimeoutError
+            time.sleep(0.02)
+
+    def run_all(self, queue, jobs, ahead):
+        with contextlib.closing(connect(autocommit=False)) as connection:
+            test = InTest(connection.cursor())
+            for one in jobs:
+                named = "".join(", %s => '%s'" % option for option in one["options"].items())
+                sql = "SELECT jobq.enqueue(%s, %s, %s" + named + ")"
+                test.ask(sql, queue, json.dumps(one["payload"]), one["name"])
+            test.ask("SELECT jobq.test_settle()")
+            for part in (0, 0.25, 0.75, 1):
+                test.ask("SELECT jobq.test_clock(%s * %s::interval, local => true)", part, ahead)
+                while rows := test.ask(CLAIM, [queue], 1, NAME, "0", None):
+                    test.run(Job(rows[0]))
+            return [state for (state,) in test.ask("SELECT state FROM jobq.jobs ORDER BY job_id")]
 
     def enqueue_many(self, queue, payloads, name="do", options=()):
         return [self.enqueue(queue, payload, name, options) for payload in payloads]
@@ -474,10 +563,12 @@ class Commands:
         self.ask("SELECT jobq.close_batch(%s)", [batch])
         return batch
 
-    def schedule(self, queue, payload, cron):
+    def schedule(self, queue, payload, cron, name="do"):
+        if name == "keyed":
+            raise TypeError("a schedule cannot give keys to its jobs")
         payload = [{"return": "late"}] if FAULT == "no-schedule" else payload
         self.ask(
-            "SELECT jobq.schedule('do', %s, %s, %s, job_name => 'do')",
+            self.create(queue) + "SELECT jobq.schedule('do', %s, %s, %s, job_name => 'do')",
             (cron, queue, json.dumps(payload)),
         )
 

@@ -36,9 +36,12 @@ case $library in
 		;;
 	python)
 		install_venv "$cache" tests/requirements.txt
+		# The tests get what a release would publish.
+		"$cache/bin/pip" install --quiet --no-index --no-deps --no-build-isolation --no-compile \
+			--disable-pip-version-check --root-user-action ignore --target "$directory/site" .
 		# Without its compiled modules, each of some hundred adapters would take seconds to start.
 		program python env -u PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX="$cache/compiled" \
-			PYTHONPATH="$PWD/src" MYPY_CACHE_DIR="$cache/mypy" "$cache/bin/python"
+			PYTHONPATH="$directory/site" MYPY_CACHE_DIR="$cache/mypy" "$cache/bin/python"
 		program adapter "$directory/python" "$PWD/tests/adapter.py"
 		;;
 	go)

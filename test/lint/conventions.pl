@@ -220,7 +220,7 @@ sub versions
 		'src/router/jobq_router.control' => qr/^default_version = '([^']+)'/m,
 		'debian/changelog' => qr/\Ajobq \(([^-)]+)/,
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
-		'clients/node/package-lock.json' => qr/"name": "jobq",\s*"version": "([^"]+)"/,
+		'clients/node/package-lock.json' => qr/"name": "jobq-client",\s*"version": "([^"]+)"/,
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
 		'META.json' => qr/^\t+"version": "([^"]+)"/m,
 	);

@@ -3,6 +3,7 @@ module jobq/test
 go 1.19
 
 require (
+	github.com/getsentry/sentry-go v0.27.0
 	github.com/jackc/pgx/v5 v5.5.5
 	github.com/jmoiron/sqlx v1.3.5
 	github.com/lib/pq v1.10.9

@@ -3,6 +3,7 @@ module jobq/test
 go 1.25.0
 
 require (
+	github.com/getsentry/sentry-go v0.27.0
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/jmoiron/sqlx v1.4.0
 	github.com/lib/pq v1.12.3

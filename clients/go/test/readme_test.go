@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/getsentry/sentry-go"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 	"go.opentelemetry.io/otel"
@@ -253,12 +254,69 @@ func TestReadmeLongJobs(t *testing.T) {
 	start(t, worker)
 	db := pool
 	jobID, _ := Ship.Enqueue(ctx, db, 7)
-	untilValue(t, "delayed 0", state, "orders")
+	untilValue(t, "suspended 0", state, "orders")
 	func() {
 		status, err := jobq.Signal(ctx, db, jobID, "paid", map[string]int{"euro": 30}) // "ok"
 		equal(t, "signal", []any{status, err}, "[ok <nil>]")
 	}()
 	untilValue(t, `completed 1 "order 7 was paid with 30 euro"`, state, "orders")
+}
+
+var SendInOrder = jobq.Define[Mail]("send_in_order", "mail", jobq.Timeout(time.Minute)).
+	WithGroupKey(func(m Mail) string { return m.To })
+
+func TestReadmeClient(t *testing.T) {
+	queues(t, "mail")
+	db := pool
+	_, _ = SendInOrder.Enqueue(ctx, db, Mail{"bob"}, jobq.UniqueKey("welcome bob"), jobq.Delay(time.Hour))
+	created, err := jobq.CreateQueue(ctx, db, "reports", jobq.BackoffCap(5*time.Minute))
+	err = jobq.PauseQueue(ctx, db, "reports", "the printer is broken")
+	err = jobq.ResumeQueue(ctx, db, "reports")
+	id, err := jobq.FindJob(ctx, db, "mail", "welcome bob") // by its unique key, or ErrNotFound
+	job, err := jobq.GetJob(ctx, db, id)
+	retried, err := jobq.Retry(ctx, db, id) // a dead letter or a delayed job becomes ready
+	status, err := jobq.Cancel(ctx, db, id)
+	job, err = jobq.WaitJob(ctx, db, id) // when it has ended, or when ctx ends
+	equal(t, "answers", []any{retried, status, job.State, job.GroupKey, err}, "[true cancelled cancelled bob <nil>]")
+	t.Log("another test may have created the queue:", !created)
+}
+
+func reportToSentry(ctx context.Context, job *jobq.Job, next jobq.Next) error {
+	hub := sentry.CurrentHub().Clone()
+	hub.Scope().SetTags(map[string]string{"job": job.Name, "queue": job.Queue})
+	err := next(sentry.SetHubOnContext(ctx, hub))
+	if err != nil {
+		hub.CaptureException(err)
+	}
+	return err
+}
+
+// recorder is a transport of Sentry that sends nothing.
+type recorder struct{ events chan *sentry.Event }
+
+func (recorder) Configure(sentry.ClientOptions)  {}
+func (recorder) Flush(time.Duration) bool        { return true }
+func (r recorder) SendEvent(event *sentry.Event) { r.events <- event }
+
+func TestReadmeMiddleware(t *testing.T) {
+	queues(t, "mail")
+	sent := recorder{make(chan *sentry.Event, 10)}
+	equal(t, "error", sentry.Init(sentry.ClientOptions{Dsn: "http://key@127.0.0.1/1", Transport: sent}), nil)
+	defer jobq.AroundJob(reportToSentry)()
+	worker := jobq.NewWorker("", jobq.Queues{"mail": 1}, jobq.UntilEmpty())
+	jobq.Handle(worker, SendMail, func(_ context.Context, m Mail, _ *jobq.Job) (any, error) {
+		if m.To == "busy" {
+			return nil, jobq.Snooze(time.Hour)
+		}
+		panic("no paper")
+	})
+	_, _ = SendMail.EnqueueMany(ctx, pool, []Mail{{"busy"}, {"ada"}}, jobq.MaxAttempts(1))
+	equal(t, "error", worker.Run(ctx), nil)
+	if len(sent.events) != 1 {
+		t.Fatalf("%d events", len(sent.events))
+	}
+	event := <-sent.events
+	equal(t, "event", []any{event.Tags["job"], event.Exception[0].Value[:15]}, "[send_mail panic: no paper]")
 }
 
 type tracer struct{}

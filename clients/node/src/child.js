@@ -2,6 +2,7 @@
 // the id of the worker's process.
 'use strict';
 
+const json = require('./json');
 const { AsyncResource } = require('async_hooks');
 const { pathToFileURL } = require('url');
 const { Worker: Thread } = require('worker_threads');
@@ -22,7 +23,7 @@ let controller; // of the job that runs
 // The value as the worker would store it. If it has no JSON form, the worker says so.
 function plain(value) {
 	try {
-		return JSON.parse(JSON.stringify(value));
+		return json.parse(json.stringify(value));
 	} catch {
 		return value;
 	}

@@ -3,6 +3,8 @@
 // time whatever the results have to wait for.
 'use strict';
 
+const { setTimeout: sleep } = require('timers/promises');
+const json = require('./json');
 const { Run } = require('./job');
 const { arrayText } = require('./database');
 const { reasonOf } = require('./error-text');
@@ -26,7 +28,8 @@ const CLAIM = `SELECT '[' || string_agg('["' || job_id || '","' || token || '",'
 		|| (date_part('epoch', lease_until - (SELECT jobq.clock())) * 1000)::bigint || ','
 		|| coalesce((date_part('epoch', deadline - (SELECT jobq.clock())) * 1000)::text, 'null')
 		|| CASE WHEN headers IS NULL AND steps IS NULL AND group_key IS NULL
-				AND (SELECT cardinality($1::text::text[]) = 1) THEN ']'
+				AND queue = (SELECT q[1] FROM CAST($1::text AS text[]) q WHERE cardinality(q) = 1)
+			THEN ']'
 			ELSE ',' || json_build_object('queue', queue, 'groupKey', group_key,
 				'headers', headers, 'steps', steps)::text || ']'
 			END, ',') || ']'
@@ -38,6 +41,11 @@ const RENEW = `SELECT e.ord::text, e.status
 	FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])
 		WITH ORDINALITY AS e (job_id, status, ord)
 	WHERE e.status <> 'ok'`;
+
+// Ready jobs that a claim does not get yet because of a rate limit.
+const HELD_BACK = `SELECT 1 FROM jobq.queues, unnest($1::text::text[]) name
+	WHERE (queue = name OR right(name, 1) = '*' AND starts_with(queue, left(name, -1)))
+		AND ready > 0 AND NOT paused AND coalesce(rate_limit, group_rate_limit) IS NOT NULL`;
 
 class Claims {
 	claimed = new Set(); // all claimed jobs whose end the server does not know yet
@@ -53,6 +61,9 @@ class Claims {
 	#log;
 	#received;
 	#lost;
+	#limits;
+	#handles;
+	#finish;
 	#turn = 0;
 	#nextHeartbeat = Infinity;
 	#idleSince = performance.now();
@@ -60,7 +71,11 @@ class Claims {
 	#wake = null;
 	#changed = false; // since the loop has last looked
 
-	constructor(connection, { name, queues, mayWait, mayClaim, log, received, lost }) {
+	// finish(error) stops the worker, which then throws the error if there is one.
+	constructor(
+		connection,
+		{ name, queues, mayWait, mayClaim, log, received, lost, limits, handles, finish },
+	) {
 		this.#connection = connection;
 		this.#name = name;
 		this.#queues = queues;
@@ -70,6 +85,9 @@ class Claims {
 		this.#log = log;
 		this.#received = received;
 		this.#lost = lost;
+		this.#limits = limits;
+		this.#handles = handles;
+		this.#finish = finish;
 	}
 
 	// Runs until there is nothing more to claim and no claimed job is left.
@@ -121,6 +139,11 @@ class Claims {
 
 	// Claims as many jobs as the queues have capacity for. Returns false if they have none.
 	async #claim(now) {
+		if (!this.#limits.allowClaim()) {
+			if (this.claimed.size === 0) this.#finish(null);
+			return false;
+		}
+		if (this.#limits.untilEmpty && this.claimed.size === 0) return this.#claimOrEnd();
 		const open = this.#queues.filter((slots) => slots.capacity > 0 && slots.retryAt <= now);
 		if (open.length === 0) return false;
 		this.#turn = (this.#turn + 1) % open.length;
@@ -137,6 +160,7 @@ class Claims {
 		}
 		// After trouble, the answer shall soon show whether it is over.
 		if (this.#connection.problem || some.some((slots) => slots.problem)) wait = 1;
+		if (this.#limits.untilEmpty) wait = Math.min(wait, WAIT / 20);
 		// runAll() passes a number of milliseconds, so that its worker stops sooner.
 		if (this.#mayWait !== true) wait = Math.min(wait, Number(this.#mayWait));
 		if (this.claimed.size > 0) wait = Math.min(wait, Math.max(this.#nextHeartbeat - now, 0));
@@ -145,6 +169,22 @@ class Claims {
 		}
 		const found = await this.#ask(some, wait);
 		if (found === 0 && wait === 0) await this.#rest(performance.now());
+		return true;
+	}
+
+	// No job of this worker can enqueue another one now, so empty queues are its end.
+	async #claimOrEnd() {
+		const open = this.#queues.filter((slots) => slots.capacity > 0);
+		for (let first = 0; first < open.length; first += MAX_QUEUES) {
+			const found = await this.#ask(open.slice(first, first + MAX_QUEUES), 0);
+			if (found > 0 || this.claimed.size > 0) return true;
+		}
+		const refused = open.find((slots) => slots.problem);
+		if (refused) this.#finish(new Error(refused.problem));
+		if (refused || open.length < this.#queues.length) return false;
+		const names = arrayText(open.map((slots) => slots.name));
+		if ((await this.#connection.query(HELD_BACK, [names], GRACE)).length > 0) await sleep(100);
+		else this.#limits.reach('its queues are empty');
 		return true;
 	}
 
@@ -171,6 +211,7 @@ class Claims {
 		const most = Math.min(
 			capacities.reduce((sum, capacity) => sum + capacity, 0),
 			MAX_JOBS,
+			this.#limits.jobsLeft,
 		);
 		const groupBatch = Math.min(...some.map((slots) => slots.groupBatch));
 		try {
@@ -200,7 +241,7 @@ class Claims {
 		this.lastClaim = now;
 		for (const slots of some) slots.problem = null;
 		if (text === null) return 0;
-		const rows = JSON.parse(text);
+		const rows = json.parse(text);
 		this.#take(rows, text.length / rows.length, some, now);
 		return rows.length;
 	}
@@ -208,7 +249,7 @@ class Claims {
 	// One refused queue, for example a dropped one, must not keep the others from being served.
 	async #findRefused(some, error) {
 		if (some.length > 1) {
-			for (const slots of some) await this.#ask([slots], 0);
+			for (const slots of some) if (this.#limits.jobsLeft > 0) await this.#ask([slots], 0);
 			return;
 		}
 		const [slots] = some;
@@ -223,7 +264,8 @@ class Claims {
 		let last = null;
 		for (const row of rows) {
 			const run = new Run(row, now);
-			run.queue = some.length === 1 ? some[0] : this.#byName.get(run.extra.queue);
+			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.extra.queue);
+			if (this.#handles(run.name)) this.#limits.taken++;
 			this.claimed.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
 				last.next = run;
@@ -236,6 +278,10 @@ class Claims {
 		}
 		this.#idleSince = now;
 		this.#received(runs, size, now);
+	}
+
+	#slotsOf(queue) {
+		return this.#byName.get(queue) ?? this.#queues.find((slots) => slots.matches(queue));
 	}
 
 	#renewal(run) {

@@ -1,77 +1,49 @@
 // Job definitions, and everything that adds jobs in the transactions of the user.
 'use strict';
 
-const { rowsOf, arrayText } = require('./database');
-const { interval } = require('./outcomes');
+const { createQueue } = require('./client');
+const { rowsOf } = require('./database');
+const json = require('./json');
+const { ofEnqueues, inside } = require('./middleware');
+const { ENQUEUE, SCHEDULE, callWith, refuseUnknown } = require('./options');
 const { perform } = require('./perform');
 const tracing = require('./tracing');
 
-// JSON would make {} of a promise.
-function awaited(value) {
-	if (typeof value?.then !== 'function') return value;
-	throw new TypeError('a promise has no JSON form: await it first');
-}
+// The options that a definition gives to each job. The keys are functions of the payload there.
+const KEYS = ['groupKey', 'uniqueKey'];
+const FOR_SCHEDULES = ['priority', 'maxAttempts'];
+const DEFAULTS = [
+	...FOR_SCHEDULES,
+	...KEYS,
+	...['timeout', 'expiresIn', 'onConflict', 'uniqueUntil', 'uniqueFor'],
+];
 
-function refuseUnknown(options, known) {
-	const [option] = Object.keys(options);
-	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
-}
+const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, name => $3::text';
 
-const json = (value) => JSON.stringify(value === undefined ? {} : awaited(value));
-const time = (value) => (value instanceof Date ? value.toISOString() : value);
-
-// The options of enqueue: the name of the SQL argument, its type, and how a value becomes text.
-const OPTIONS = {
-	priority: ['priority', 'int', String],
-	delay: ['delay', 'interval', interval],
-	runAt: ['run_at', 'timestamptz', time],
-	groupKey: ['group_key', 'text', String],
-	groupKeys: ['group_keys', 'text[]', arrayText],
-	uniqueKey: ['unique_key', 'text', String],
-	uniqueKeys: ['unique_keys', 'text[]', arrayText],
-	maxAttempts: ['max_attempts', 'int', String],
-	timeout: ['timeout', 'interval', interval],
-	expiresIn: ['expires_in', 'interval', interval],
-	headers: ['headers', 'jsonb', json],
-	onConflict: ['on_conflict', 'text', String],
-	uniqueUntil: ['unique_until', 'text', String],
-	uniqueFor: ['unique_for', 'interval', interval],
-	after: ['after', 'bigint[]', arrayText],
-	afterDead: ['after_dead', 'text', String],
-	batch: ['batch', 'bigint', String],
-	groupLease: ['group_lease', 'interval', interval],
-};
-
-const SCHEDULE_OPTIONS = {
-	timezone: ['timezone', 'text', String],
-	missed: ['missed', 'text', String],
-	overlap: ['overlap', 'text', String],
-	priority: OPTIONS.priority,
-	maxAttempts: OPTIONS.maxAttempts,
-	enabled: ['enabled', 'boolean', String],
-	onConflict: OPTIONS.onConflict,
-};
-
-// Appends the options that are given to the arguments of a call, as "name => $n".
-function callWith(args, values, options, known) {
-	let text = args;
-	for (const [option, value] of Object.entries(options)) {
-		if (value == null) continue;
-		if (!Object.hasOwn(known, option)) {
-			throw new TypeError(
-				`unknown option "${option}"; known are ${Object.keys(known).join(', ')}`,
-			);
-		}
-		const [name, type, toText] = known[option];
-		values.push(toText(value));
-		text += `, ${name} => $${values.length}::text::${type}`;
-	}
-	return text;
+// Runs a statement whose first value is the name of a queue, and creates the queue if it is missing
+// and the role may. An error of the server would abort the transaction of the application.
+async function inQueue(db, text, values, order = '') {
+	const guarded = `${text} WHERE NOT jobq.can_create_queue($1::text)${order}`;
+	const rows = await rowsOf(db, guarded, values);
+	if (rows.length > 0) return rows;
+	await createQueue(db, values[0]);
+	return rowsOf(db, text + order, values);
 }
 
 class JobDefinition {
-	constructor(name, { queue, parse, ...unknown }) {
-		refuseUnknown(unknown, 'queue, parse');
+	#defaults = {};
+
+	constructor(name, { queue, parse, ...options }) {
+		for (const [option, value] of Object.entries(options)) {
+			if (!DEFAULTS.includes(option)) {
+				refuseUnknown({ [option]: value }, ['queue', 'parse', ...DEFAULTS].join(', '));
+			}
+			if (value == null) continue;
+			if (KEYS.includes(option) && typeof value !== 'function') {
+				throw new TypeError(`${option} of "${name}" must be a function of the payload`);
+			}
+			this.#defaults[option] = value;
+		}
 		if (typeof name !== 'string' || name === '') {
 			throw new TypeError('a job needs a name: defineJob("send_mail", { queue: "mail" })');
 		}
@@ -85,6 +57,35 @@ class JobDefinition {
 		this.parse = parse;
 	}
 
+	// Adds the options of the definition to those of a call, which take precedence.
+	#withDefaults(options, payloads, many) {
+		const all = { ...options };
+		for (const [option, value] of Object.entries(this.#defaults)) {
+			if (!KEYS.includes(option)) all[option] ??= value;
+			else if (many) all[`${option}s`] ??= payloads.map((payload) => value(payload));
+			else all[option] ??= value(payloads[0]);
+		}
+		return all;
+	}
+
+	// Calls send(texts, headers) with an element for each payload, inside the middleware.
+	#send(payloads, headers, send) {
+		const texts = payloads.map((payload) => json.payloadText(this, payload));
+		if (ofEnqueues.length === 0) return send(texts, headers);
+		const jobs = texts.map((text, i) => ({
+			name: this.name,
+			queue: this.queue,
+			payload: json.parse(text),
+			headers: { ...headers?.[i] },
+		}));
+		return inside(ofEnqueues, [...jobs], () =>
+			send(
+				jobs.map((job) => json.payloadText(this, job.payload)),
+				jobs.map((job) => (Object.keys(job.headers).length > 0 ? job.headers : null)),
+			),
+		);
+	}
+
 	// Adds one job and returns its id.
 	async enqueue(db, payload, options = {}) {
 		return this.#add(db, 'enqueue', payload, options);
@@ -96,33 +97,29 @@ class JobDefinition {
 		return this.#add(db, 'open_batch', payload, options);
 	}
 
-	async #add(db, call, payload, options) {
-		const values = [this.queue, json(payload), this.name];
-		const args = callWith(
-			'$1::text, $2::text::jsonb, name => $3::text',
-			values,
-			tracing.inject(options),
-			OPTIONS,
-		);
-		const rows = await rowsOf(db, `SELECT jobq.${call}(${args})::text AS id`, values);
+	async #add(db, call, payload, given) {
+		const options = tracing.inject(this.#withDefaults(given, [payload], false));
+		const rows = await this.#send([payload], [options.headers], ([text], [headers]) => {
+			const values = [this.queue, text, this.name];
+			const args = callWith(FIRST_ARGUMENTS, values, { ...options, headers }, ENQUEUE);
+			return inQueue(db, `SELECT jobq.${call}(${args})::text AS id`, values);
+		});
 		return rows[0].id;
 	}
 
 	// Adds one job for each payload and returns their ids. If the server refuses some payloads, the
 	// others are added, and the error has the ids: null for each refused one.
-	async enqueueMany(db, payloads, options = {}) {
-		const values = [this.queue, JSON.stringify(awaited(payloads).map(awaited)), this.name];
-		const args = callWith(
-			'$1::text, $2::text::jsonb, name => $3::text',
-			values,
-			tracing.injectMany(options, payloads.length),
-			OPTIONS,
-		);
-		const rows = await rowsOf(
-			db,
-			`SELECT job_id::text AS id, status FROM jobq.enqueue_many(${args}) ORDER BY ord`,
-			values,
-		);
+	async enqueueMany(db, payloads, given = {}) {
+		if (!Array.isArray(payloads)) throw new TypeError('enqueueMany needs an array: await it');
+		if (payloads.length === 0) return [];
+		const all = this.#withDefaults(given, payloads, true);
+		const options = tracing.injectMany(all, payloads.length);
+		const rows = await this.#send(payloads, options.headers, (texts, headers) => {
+			const values = [this.queue, `[${texts.join()}]`, this.name];
+			const args = callWith(FIRST_ARGUMENTS, values, { ...options, headers }, ENQUEUE);
+			const text = `SELECT job_id::text AS id, status FROM jobq.enqueue_many(${args})`;
+			return inQueue(db, text, values, ' ORDER BY ord');
+		});
 		const refused = rows.findIndex((row) => row.id === null);
 		if (refused >= 0) {
 			const error = new RangeError(
@@ -136,15 +133,26 @@ class JobDefinition {
 
 	// Adds a job at each time of the cron expression. The schedule is called like the job, if it
 	// has no other name.
-	async schedule(db, cron, payload, { name = this.name, ...options } = {}) {
-		const values = [name, cron, this.queue, json(payload), this.name];
-		const args = callWith(
-			'$1::text, $2::text, $3::text, $4::text::jsonb, job_name => $5::text',
-			values,
-			options,
-			SCHEDULE_OPTIONS,
-		);
-		await rowsOf(db, `SELECT jobq.schedule(${args})::text AS next`, values);
+	async schedule(db, cron, payload, given = {}) {
+		const lost = Object.keys(this.#defaults).find((option) => !FOR_SCHEDULES.includes(option));
+		if (lost !== undefined) {
+			throw new TypeError(
+				`"${this.name}" has the option ${lost}, which a schedule cannot give to its ` +
+					'jobs: schedule another job that enqueues this one',
+			);
+		}
+		const options = { ...this.#withDefaults(given), name: given.name ?? this.name };
+		await this.#send([payload], null, ([text]) => {
+			const values = [this.queue, text, this.name, cron];
+			const args = callWith(
+				'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, ' +
+					'cron => $4::text',
+				values,
+				options,
+				SCHEDULE,
+			);
+			return inQueue(db, `SELECT jobq.schedule(${args})::text AS next`, values);
+		});
 	}
 
 	// Runs the handler without a database, for a test.
@@ -169,12 +177,13 @@ async function closeBatch(db, batch) {
 // Sends a signal to a job that waits for it in job.suspend(), or will. Without a payload, suspend()
 // returns true, because null means a timeout.
 async function signal(db, job, name, payload = true) {
+	const text = json.payloadText({ parse: true }, payload ?? true);
 	const rows = await rowsOf(
 		db,
 		'SELECT jobq.signal($1::text::bigint, $2::text, $3::text::jsonb) AS answer',
-		[job == null ? null : String(job), name, json(payload ?? true)],
+		[job == null ? null : String(job), name, text],
 	);
 	return rows[0].answer;
 }
 
-module.exports = { defineJob, closeBatch, signal, refuseUnknown };
+module.exports = { defineJob, closeBatch, signal };

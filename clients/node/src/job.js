@@ -2,6 +2,7 @@
 // it.
 'use strict';
 
+const json = require('./json');
 const { LeaseEnded, interval } = require('./outcomes');
 
 const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
@@ -39,6 +40,11 @@ class Run {
 		this.timer = null;
 		this.isSettled = false;
 		this.onSettled = null;
+	}
+
+	// The name of its Slots can be a pattern.
+	get queueName() {
+		return this.extra.queue ?? this.queue.name;
 	}
 
 	toString() {
@@ -79,11 +85,20 @@ class Job {
 		this.#results = results;
 		this.id = run.id;
 		this.name = run.name;
-		this.queue = run.queue.name;
+		this.queue = run.queueName;
 		this.attempt = run.attempt;
 		this.maxAttempts = run.maxAttempts;
 		this.groupKey = run.groupKey;
 		this.headers = run.extra.headers ?? null;
+	}
+
+	get payload() {
+		return this.#run.payload;
+	}
+
+	// A middleware can replace the payload before the handler gets it.
+	set payload(value) {
+		this.#run.payload = value;
 	}
 
 	// The fencing token of the lease, for jobq.fence() and jobq.assert_lease().
@@ -110,9 +125,9 @@ class Job {
 		const done = this.#run.extra.steps;
 		if (done && Object.hasOwn(done, name)) return done[name];
 		const result = await run();
-		const text = JSON.stringify(result === undefined ? null : result);
+		const text = json.stringify(result === undefined ? null : result);
 		await this.#results.call(this.#run, STEP, [name, text]);
-		return JSON.parse(text);
+		return json.parse(text);
 	}
 
 	// Returns the payload of the signal, or null at the timeout. While there is neither, it ends
@@ -125,7 +140,7 @@ class Job {
 			interval(timeout),
 			until,
 		]);
-		if (status === 'signal') return payload === null ? true : JSON.parse(payload);
+		if (status === 'signal') return payload === null ? true : json.parse(payload);
 		if (status === 'timeout') return null;
 		this.#results.suspended(this.#run);
 		throw new LeaseEnded(status);

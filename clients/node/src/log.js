@@ -31,7 +31,7 @@ class Log {
 
 	// Logs a sentence about a job, which begins with that job.
 	job(level, run, message, more) {
-		const fields = { job_id: run.id, job_name: run.name, queue: run.queue.name };
+		const fields = { job_id: run.id, job_name: run.name, queue: run.queueName };
 		this.write(level, `${run} ${message}`, { ...fields, attempt: run.attempt, ...more });
 	}
 }

@@ -1,6 +1,8 @@
 // Runs a handler without a database.
 'use strict';
 
+const json = require('./json');
+
 function missingTx() {
 	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
 }
@@ -39,7 +41,7 @@ class TestJob {
 
 	async step(name, run) {
 		if (!Object.hasOwn(this.#steps, name)) {
-			this.#steps[name] = JSON.parse(JSON.stringify((await run()) ?? null));
+			this.#steps[name] = json.parse(json.stringify((await run()) ?? null));
 		}
 		return this.#steps[name];
 	}
@@ -60,7 +62,7 @@ function handlerOf(definition) {
 
 async function perform(definition, payload, options = {}) {
 	const handler = handlerOf(definition);
-	const sent = JSON.parse(JSON.stringify(payload ?? {}));
+	const sent = json.parse(json.payloadText(definition, payload));
 	const value = definition.parse ? definition.parse(sent) : sent;
 	const tx = options.tx ?? (handler.tx && new Proxy(missingTx, { get: missingTx }));
 	return handler.run(value, new TestJob(definition, options), tx);

@@ -3,6 +3,7 @@
 // single job never waits.
 'use strict';
 
+const json = require('./json');
 const { sleep } = require('./connection');
 const { LeaseEnded } = require('./outcomes');
 const { arrayText } = require('./database');
@@ -79,7 +80,7 @@ class Results {
 	// The work is done, so a result without a JSON form is no reason to do it again.
 	encode(run, value) {
 		try {
-			return value === undefined ? null : (JSON.stringify(value) ?? null);
+			return value === undefined ? null : (json.stringify(value) ?? null);
 		} catch (error) {
 			this.#log.job('error', run, `is completed without its result: ${error.message}`);
 			return null;
@@ -313,7 +314,7 @@ class Results {
 				continue;
 			}
 			try {
-				const call = this.call(run, PROGRESS, [JSON.stringify(values[n])]);
+				const call = this.call(run, PROGRESS, [json.stringify(values[n])]);
 				run.progressing = call.catch(() => {});
 				await call;
 			} catch (error) {

@@ -4,6 +4,7 @@
 const { AsyncResource } = require('async_hooks');
 const { finished } = require('./finished');
 const { Job } = require('./job');
+const { insideJobMiddleware } = require('./middleware');
 const { runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
 const { errorText, fit } = require('./error-text');
@@ -33,6 +34,10 @@ class Runner {
 	connect(claims, results) {
 		this.claims = claims;
 		this.results = results;
+	}
+
+	definitionOf(name) {
+		return this.#definitions.get(name) ?? this.#definitions.get('*');
 	}
 
 	// Jobs have been claimed. Of the jobs of one group lease, these are the first.
@@ -67,7 +72,7 @@ class Runner {
 			this.#leave(run, false);
 			return;
 		}
-		const definition = this.#definitions.get(run.name);
+		const definition = this.definitionOf(run.name);
 		if (run.reason === 'cancelled' || !definition) {
 			if (definition) this.results.fail(run, 'cancelled');
 			else this.#releaseUnknown(run);
@@ -96,15 +101,20 @@ class Runner {
 
 	#call(run, { parse, handler }) {
 		const job = new Job(run, this.results);
-		const value = parse ? parse(run.payload) : run.payload;
-		if (!handler.tx) return traced(job, () => finished(handler.run(value, job)));
-		return traced(job, async () => {
-			await run.previous?.settled();
-			await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
-				finished(handler.run(value, new Job(run, transaction), tx)),
-			);
-			return COMMITTED;
-		});
+		const work = () => {
+			const value = parse ? parse(run.payload) : run.payload;
+			if (handler.tx) return this.#callInTransaction(run, handler, value);
+			return finished(handler.run(value, job));
+		};
+		return traced(job, () => insideJobMiddleware(run, job, work));
+	}
+
+	async #callInTransaction(run, handler, value) {
+		await run.previous?.settled();
+		await runInTransaction(handler.tx, run, this.results, (tx, transaction) =>
+			finished(handler.run(value, new Job(run, transaction), tx)),
+		);
+		return COMMITTED;
 	}
 
 	// The attempt has failed when its time is over, whatever the handler does.
@@ -177,7 +187,7 @@ class Runner {
 	settled(run) {
 		this.claims.claimed.delete(run);
 		run.settle();
-		if (this.stopping) this.claims.changed();
+		if (this.stopping || this.claims.claimed.size === 0) this.claims.changed();
 	}
 
 	// Another worker has the job, or can have it. Nothing that its handler still does counts.

@@ -39,6 +39,11 @@ class Slots {
 		return this.#limit;
 	}
 
+	// Whether the name of these slots is a pattern that stands for the queue.
+	matches(queue) {
+		return this.name.endsWith('*') && queue.startsWith(this.name.slice(0, -1));
+	}
+
 	get waiting() {
 		return this.#ready.length - this.#first;
 	}

@@ -2,7 +2,9 @@
 // happens in the next days.
 'use strict';
 
-const { rowsOf, arrayText } = require('./database');
+const { isConnection, rowsOf, arrayText } = require('./database');
+const { runInline } = require('./inline');
+const json = require('./json');
 const { interval } = require('./outcomes');
 const { Connection } = require('./connection');
 const { Log } = require('./log');
@@ -11,6 +13,8 @@ const { Worker } = require('./worker');
 
 const LONGEST = 60000;
 
+const CREATE = `SELECT jobq.create_queue(q) FROM unnest($1::text::text[]) q
+	WHERE jobq.can_create_queue(q)`;
 const UNTIL = 'SELECT (jobq.clock() + $1::text::interval)::text';
 const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', until => $2::text::timestamptz)";
 
@@ -25,7 +29,7 @@ async function enqueued(db, definition) {
 		ORDER BY job_id`,
 		[definition.queue, definition.name],
 	);
-	return rows.map((row) => JSON.parse(row.payload));
+	return rows.map((row) => json.parse(row.payload));
 }
 
 // Runs all jobs that are ready, and those that become due within the time ahead, each at its time:
@@ -33,6 +37,13 @@ async function enqueued(db, definition) {
 // At the end, it throws the first error of a handler.
 async function runAll(database, definitions, { ahead, ignoreErrors = false } = {}) {
 	const queues = [...new Set(definitions.map((definition) => definition.queue))];
+	const run = isConnection(database) ? runInline : runInWorker;
+	const errors = await run(database, definitions, queues, ahead);
+	if (errors.length > 0 && !ignoreErrors) throw errors[0];
+}
+
+// Returns the errors of the handlers.
+async function runInWorker(database, definitions, queues, ahead) {
 	const errors = [];
 	const warn = (fields) => 'err' in fields && errors.push(fields.err);
 	const logger = { info() {}, warn, error() {} };
@@ -55,11 +66,12 @@ async function runAll(database, definitions, { ahead, ignoreErrors = false } = {
 		worker.stop();
 		await Promise.allSettled([running, connection.close()]);
 	}
-	if (errors.length > 0 && !ignoreErrors) throw errors[0];
+	return errors;
 }
 
 async function waitIdle(connection, worker, queues, ahead) {
 	const first = async (text, values) => (await connection.query(text, values, LONGEST))[0][0];
+	await connection.query(CREATE, [arrayText(queues)], LONGEST);
 	const until = ahead ? await first(UNTIL, [interval(ahead)]) : null;
 	for (const limit = performance.now() + LONGEST; ; ) {
 		const idle = await first(WAIT, [arrayText(queues), until]);

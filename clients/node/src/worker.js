@@ -3,18 +3,21 @@
 
 const os = require('os');
 const { isConnection } = require('./database');
-const { refuseUnknown } = require('./define');
+const { refuseUnknown } = require('./options');
 const { Connection } = require('./connection');
 const { Claims } = require('./claims');
 const { Results } = require('./results');
 const { Runner } = require('./runner');
 const { Slots } = require('./slots');
 const { serveHealth } = require('./health');
+const { Limits } = require('./limits');
 const { Log } = require('./log');
 const { Stuck } = require('./outcomes');
 const { takeSignals } = require('./signals');
 
-const OPTIONS = 'queues, name, health, stopAfter, stuckAfter, prefetch, wait, signals, logger';
+const OPTIONS =
+	'queues, name, health, stopAfter, stuckAfter, prefetch, wait, signals, logger, untilEmpty, ' +
+	'maxJobs, maxMemory';
 const STOP_AFTER = 25000;
 const STUCK_AFTER = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
@@ -33,6 +36,7 @@ class Worker {
 	#definitions = new Map();
 	#queues;
 	#log;
+	#limits;
 	#connections = [];
 	#claims = null;
 	#runner;
@@ -57,6 +61,9 @@ class Worker {
 			wait = true,
 			signals = true,
 			logger,
+			untilEmpty,
+			maxJobs,
+			maxMemory,
 			...unknown
 		} = {},
 	) {
@@ -76,7 +83,14 @@ class Worker {
 		this.#database = database;
 		this.#options = { name, health, stopAfter, stuckAfter, wait, signals };
 		this.#queues = Object.entries(queues).map((entry) => new Slots(...entry, prefetch));
+		for (const slots of this.#queues) {
+			const other = this.#queues.find((one) => one !== slots && slots.matches(one.name));
+			if (other) {
+				throw new TypeError(`the queues "${slots.name}" and "${other.name}" overlap`);
+			}
+		}
 		this.#log = new Log(logger);
+		this.#limits = new Limits({ untilEmpty, maxJobs, maxMemory }, this.#log);
 		this.#runner = new Runner(this.#definitions, this.#log);
 	}
 
@@ -88,7 +102,8 @@ class Worker {
 		}
 		const { tx, ...unknown } = run === options ? {} : options;
 		refuseUnknown(unknown, 'tx');
-		if (!this.#queues.some((slots) => slots.name === definition.queue)) {
+		const { queue } = definition;
+		if (!this.#queues.some((slots) => slots.name === queue || slots.matches(queue))) {
 			this.#log.write(
 				'warn',
 				`"${definition.name}" has a handler, but its queue "${definition.queue}" is not ` +
@@ -129,6 +144,12 @@ class Worker {
 			log: this.#log,
 			received: (runs, size, now) => runner.receive(runs, size, now),
 			lost: (run) => runner.lose(run),
+			limits: this.#limits,
+			handles: (name) => runner.definitionOf(name) !== undefined,
+			finish: (error) => {
+				this.#error ??= error;
+				if (this.#stops === 0) this.stop();
+			},
 		});
 		this.#connections = connections;
 		this.#claims = claims;

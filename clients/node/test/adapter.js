@@ -132,7 +132,56 @@ function write(fields, message) {
 }
 
 const logger = { info: write, warn: write, error: write };
-const jobOf = ({ name, queue }) => jobq.defineJob(name ?? 'do', { queue });
+const keyed = {
+	priority: 7,
+	maxAttempts: 9,
+	timeout: '1 hour',
+	groupKey: (payload) => `g${payload.length}`,
+	uniqueKey: (payload) => `u${payload.length}`,
+};
+const jobOf = ({ name, queue }) =>
+	jobq.defineJob(name ?? 'do', { queue, ...(name === 'keyed' && keyed) });
+
+function addMiddleware() {
+	jobq.aroundEnqueue((jobs, next) => {
+		for (const job of jobs) {
+			job.payload = { sealed: job.payload };
+			job.headers.tenant = 'shop';
+		}
+		return next();
+	});
+	jobq.aroundJob(async (job, next) => {
+		tell({ event: 'entered', job: job.id, tenant: job.headers.tenant });
+		const error = await next().catch((thrown) => thrown.message);
+		tell({ event: 'left', job: job.id, error: error ?? null });
+	});
+	jobq.aroundJob((job, next) => {
+		job.payload = job.payload.sealed;
+		return next();
+	});
+}
+
+async function useClient(db, { call, job, queue, key, options, timeout }) {
+	const last = key ?? (timeout ? { timeout } : options && camel(options));
+	const [name] = Object.keys(camel({ [call]: true }));
+	const value = await jobq[name](db, job ?? queue, last);
+	return value?.state ? { ...value, payload: null, last_error: value.lastError } : value;
+}
+
+async function runInTransaction(tx, { queue, jobs, ahead }) {
+	const kinds = { do: jobq.defineJob('do', { queue }), tx: jobq.defineJob('tx', { queue }) };
+	new jobq.Worker(url, { queues: { [queue]: 1 } })
+		.handle(kinds.do, handler)
+		.handle(kinds.tx, { tx: pool }, handler);
+	const ids = [];
+	for (const one of jobs) {
+		ids.push(await kinds[one.name].enqueue(tx, one.payload, camel(one.options)));
+	}
+	await jobq.runAll(tx, Object.values(kinds), { ahead, ignoreErrors: true });
+	const states = [];
+	for (const id of ids) states.push((await jobq.getJob(tx, id)).state);
+	return states;
+}
 
 const commands = {
 	enqueue: (c) =>
@@ -151,9 +200,12 @@ const commands = {
 			await jobq.closeBatch(tx, batch);
 			return batch;
 		}),
-	schedule: (c) => within(c, (tx) => jobOf({ queue: c.queue }).schedule(tx, c.cron, c.payload)),
+	schedule: (c) => within(c, (tx) => jobOf(c).schedule(tx, c.cron, c.payload)),
 	signal: (c) => within(c, (tx) => jobq.signal(tx, c.job, c.name, c.payload)),
 	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
+	client: (c) => within(c, (tx) => useClient(tx, c)),
+	run_all: (c) => within({ end: 'rollback' }, (tx) => runInTransaction(tx, c)),
+	middleware: addMiddleware,
 	health: () => worker.health(),
 	start: ({ queues, options: { urls, also, processes, ...options } }) => {
 		const database = urls ? async () => (urls.length > 1 ? urls.shift() : urls[0]) : url;

@@ -42,12 +42,13 @@ test('perform() runs a handler without a database', async () => {
 
 test('in perform(), the result of a step goes through JSON, as it does in a worker', async () => {
 	const job = defineJob('reserve', { queue: 'q' });
+	const big = () => 2n ** 64n;
 	new Worker(url, { queues: { q: 1 } }).handle(job, (make, me) =>
-		me.step('part', { date: () => ({ at: new Date(0) }), none: () => {}, big: () => 1n }[make]),
+		me.step('part', { date: () => ({ at: new Date(0) }), none: () => {}, big }[make]),
 	);
 	assert.deepEqual(await job.perform('date'), { at: '1970-01-01T00:00:00.000Z' });
 	assert.strictEqual(await job.perform('none'), null);
-	await assert.rejects(job.perform('big'), /BigInt/);
+	assert.strictEqual(await job.perform('big'), 2n ** 64n);
 });
 
 test('runAll() runs everything that is due within the time ahead', async (t) => {

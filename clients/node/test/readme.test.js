@@ -7,6 +7,7 @@ const { spawn } = require('child_process');
 const fs = require('fs');
 const os = require('os');
 const path = require('path');
+const Sentry = require('@sentry/node');
 const jobq = require('..');
 const drivers = require('./drivers');
 const { url, sql, until, untilJobs, freePort, verify, quiet } = require('./support');
@@ -74,7 +75,6 @@ test('the README', async (t) => {
 		`CREATE TABLE "User" (id int PRIMARY KEY, mail text);
 		CREATE TABLE "Ledger" (id int PRIMARY KEY, amount int)`,
 	);
-	for (const name of ['mail', 'billing']) await sql('SELECT jobq.create_queue($1)', [name]);
 	const rest = [...examples];
 	const next = (title) => {
 		assert.equal(rest[0]?.title, title);
@@ -111,6 +111,9 @@ test('the README', async (t) => {
 		(await ready()).map((job) => job.state),
 		['ready', 'delayed', 'ready', 'ready'],
 	);
+	await play(next('Add jobs in your transaction'), scope);
+	await scope.ship.enqueue(pool, { to: 'dee' });
+	assert.equal((await ready()).at(-1).group_key, 'dee');
 	await empty();
 
 	await play(next('Write a handler'), scope);
@@ -148,7 +151,7 @@ test('the README', async (t) => {
 
 	await play(next('Long jobs'), scope);
 	scope.jobId = await scope.order.enqueue(pool, { number: 7 });
-	await untilJobs([scope.jobId], 'delayed');
+	await untilJobs([scope.jobId], 'suspended');
 	await play(next('Long jobs'), scope);
 	await untilJobs([scope.jobId], 'completed');
 	assert.deepEqual((await sql('SELECT result FROM jobq.job($1)', [scope.jobId]))[0].result, {
@@ -179,6 +182,29 @@ test('the README', async (t) => {
 	await sql("SELECT jobq.unschedule('report')");
 	await empty();
 
+	await play(next('Look at jobs and queues'), scope);
+	assert.equal(scope.ended.state, 'cancelled');
+
+	const events = [];
+	const send = async (envelope) => events.push(envelope[1][0][1]);
+	Sentry.init({
+		dsn: 'http://key@127.0.0.1/1',
+		defaultIntegrations: false,
+		transport: () => ({ send, flush: async () => true }),
+	});
+	await play(next('Middleware'), scope);
+	const failed = await sendMail.enqueue(pool, { to: 'nobody' });
+	await sendMail.enqueue(pool, { to: 'later' });
+	await jobq.runAll(url, [sendMail]);
+	await Sentry.flush();
+	assert.deepEqual(
+		events.map((event) => [event.tags, event.exception.values[0].value]),
+		[[{ job: 'send_mail', queue: 'mail' }, 'no such address']],
+	);
+	const { state, headers } = await jobq.getJob(pool, failed);
+	assert.deepEqual([state, headers.tenant], ['dead', 'shop']);
+	await empty();
+
 	const delivered = [];
 	scope.deliver = (mail) => {
 		delivered.push(mail.to);
@@ -207,7 +233,7 @@ test('the README', async (t) => {
 	assert.deepEqual(await ready(), []);
 	await play(next('Test your application'), scope);
 	await sql("SELECT jobq.test_clock('0')");
-	assert.deepEqual(delivered, ['ada', 'ada', 'ada']);
+	assert.deepEqual(delivered, ['ada', 'ada', 'ada', 'ada']);
 	assert.deepEqual(rest, []);
 	await verify();
 });

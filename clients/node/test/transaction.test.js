@@ -50,7 +50,7 @@ for (const kind of ['pool', ...Object.keys(drivers)]) {
 			await write(await me.suspend('paid'));
 		});
 		await until('the third run', () => runs >= 3);
-		await untilJobs([id], 'delayed');
+		await untilJobs([id], 'suspended');
 		await signal(db, id, 'paid', 'euro');
 		await ends('completed', 2, [3, 'euro']);
 	});

@@ -155,7 +155,8 @@ test('a queue that does not exist keeps no other from being served', async (t) =
 
 test('results that the server refuses cost no other job its result', async (t) => {
 	const job = defineJob('result', { queue: await queue(t, 'max_payload_bytes => 100') });
-	const bad = { 3: 'a\0b', 7: 'x'.repeat(200), 11: '\ud800', 12: 10n };
+	const bad = { 3: 'a\0b', 7: 'x'.repeat(200), 11: '\ud800', 12: {} };
+	bad[12].itself = bad[12];
 	const tokens = new Set();
 	const { log } = work(t, { [job.queue]: 20 }, [
 		[
@@ -202,7 +203,7 @@ test('steps, a signal and progress', async (t) => {
 		],
 	]);
 	const id = await job.enqueue({ query: sql });
-	await untilJobs([id], 'delayed');
+	await untilJobs([id], 'suspended');
 	assert.equal(await signal({ query: sql }, id, 'paid', { euro: 30 }), 'ok');
 	await untilJobs([id], 'completed');
 	const [{ result, progress }] = await sql('SELECT result, progress FROM jobq.job($1)', [id]);

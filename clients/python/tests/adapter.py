@@ -26,7 +26,7 @@ from drivers import TRANSACTIONS, transact
 
 import jobq
 from jobq.errors import sqlstate
-from jobq.testing import enqueued
+from jobq.testing import enqueued, run_all
 
 URL = os.environ["JOBQ_URL"]
 NAME = os.environ["JOBQ_WORKER"]
@@ -216,14 +216,50 @@ async def strict(actions: Any, job: jobq.Job) -> Any:
     return await play(actions, job)
 
 
+@jobq.job(
+    queue="unused",
+    priority=7,
+    max_attempts=9,
+    timeout="1 hour",
+    group_key=lambda payload: f"g{len(payload)}",
+    unique_key=lambda payload: f"u{len(payload)}",
+)
+def keyed(payload: list[Any]) -> None: ...
+
+
 JOBS = {"do": do, "tx": tx, "strict": strict}
+
+
+# The middleware
+
+
+def seal(jobs: list[jobq.NewJob]) -> Any:
+    for job in jobs:
+        job.payload, job.headers["tenant"] = {"sealed": job.payload}, "shop"
+    yield
+
+
+def watch(job: jobq.Job) -> Any:
+    tell(event="entered", job=str(job.id), tenant=job.headers["tenant"])
+    try:
+        yield
+    except Exception as error:
+        tell(event="left", job=str(job.id), error=str(error))
+    else:
+        tell(event="left", job=str(job.id), error=None)
+
+
+def unseal(job: jobq.Job) -> Any:
+    job.payload = job.payload["sealed"]
+    yield
 
 
 # The commands
 
 
 def job_named(name: str | None) -> Any:
-    return JOBS.get(name or "do") or jobq.Definition(lambda payload: None, "unused", name)
+    known = {**JOBS, "keyed": keyed}
+    return known.get(name or "do") or jobq.Definition(lambda payload: None, "unused", name)
 
 
 def new_worker(command: dict[str, Any]) -> jobq.Worker:
@@ -238,6 +274,30 @@ def new_worker(command: dict[str, Any]) -> jobq.Worker:
     worker = jobq.Worker(url, jobs=jobs, queues=command["queues"], name=NAME, **options)
     workers.append(worker)
     return worker
+
+
+def use_client(db: Any, call: str, job: str | None = None, **members: Any) -> Any:
+    given = [int(job)] if job else [members[name] for name in ("queue", "key") if name in members]
+    options = members.get("options", {})
+    if "timeout" in members:
+        options = {"timeout": members["timeout"] / 1000}
+    value = getattr(jobq, call)(db, *given, **options)
+    if isinstance(value, jobq.JobInfo):
+        names = ("queue", "name", "state", "ended", "attempt", "result", "last_error")
+        return {"id": str(value.id), **{name: getattr(value, name) for name in names}}
+    return str(value) if call == "find_job" and value else value
+
+
+def run_in_transaction(db: Any, command: dict[str, Any]) -> list[str]:
+    jobs = {
+        name: jobq.job(queue=command["queue"], name=name, tx=job.tx)(job.function)
+        for name, job in JOBS.items()
+    }
+    ids = [
+        jobs[one["name"]].enqueue(db, one["payload"], **one["options"]) for one in command["jobs"]
+    ]
+    run_all(db, jobs.values(), command["ahead"], ignore_errors=True)
+    return [jobq.get_job(db, job_id).state for job_id in ids]
 
 
 def perform(command: dict[str, Any]) -> Any:
@@ -271,6 +331,15 @@ def perform(command: dict[str, Any]) -> Any:
         return transact(driver, URL, lambda db: jobq.signal(db, job_id, command["name"], payload))
     if cmd == "enqueued":
         return transact(driver, URL, lambda db: enqueued(db, job, name))
+    if cmd == "client":
+        return transact(driver, URL, lambda db: use_client(db, **command))
+    if cmd == "run_all":
+        return transact(driver, URL, lambda db: run_in_transaction(db, command), True)
+    if cmd == "middleware":
+        jobq.around_enqueue(seal)
+        jobq.around_job(watch)
+        jobq.around_job(unseal)
+        return None
     if cmd == "health":
         return workers[-1].health()
     raise ValueError(f"no command {cmd}")

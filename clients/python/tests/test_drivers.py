@@ -15,7 +15,8 @@ from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import sessionmaker
 
 import jobq
-from jobq.testing import enqueued
+from jobq import _drivers
+from jobq.testing import enqueued, run_all
 
 URL = f"postgresql:///{DATABASE}"  # the rest comes from the PG variables
 
@@ -306,3 +307,35 @@ def test_async_jobs_get_over_a_broken_connection_of_django(db, queue, jobs):
     ask.enqueue_many(db, [kill] + ["SELECT 1"] * 10, max_attempts=1)
     with working(ask, queues={queue: 3}):
         assert jobs.states() == ["dead"] + ["completed"] * 10
+
+
+@pytest.mark.parametrize("driver", TRANSACTIONS)
+def test_run_all_in_a_transaction_that_is_rolled_back(db, queue, driver):
+    seen = []
+
+    @jobq.job(queue=f"{queue} new")
+    async def later(payload):
+        seen.append(payload)
+
+    @jobq.job(queue=f"{queue} new")
+    def now(payload, job):
+        seen.append(job.step("once", lambda: payload))
+        raise KeyError("for the test")
+
+    async def use_async(tx):
+        await later.enqueue(tx, "later", delay="1 hour")
+        await now.enqueue(tx, "now")
+        with pytest.raises(KeyError):
+            await run_all(tx, [now, later], ahead="2 hours")
+
+    def use(tx):
+        if _drivers.is_async(tx):
+            return use_async(tx)
+        later.enqueue(tx, "later", delay="1 hour")
+        now.enqueue(tx, "now")
+        with pytest.raises(KeyError):
+            run_all(tx, [now, later], ahead="2 hours")
+
+    transact(driver, URL, use, True)
+    assert seen == ["now", "now", "now", "later"]
+    assert db.execute("SELECT jobq.can_create_queue(%s)", [now.queue]).fetchone() == (True,)

@@ -97,7 +97,8 @@ def test_all_queues_share_the_processes_but_no_connection(db, queue, jobs):
     db.execute("SELECT jobq.create_queue(%s)", (queue + "b",))
     for name in (queue + "b", queue):
         work.enqueue_many(db, [0] * 30, queue=name, max_attempts=1)
-    with working(work, processes=2, queues={queue: 5, queue + "b": 5}):
+    with working(work, processes=2, queues={queue: 5, queue + "b": 5}) as worker:
+        until(lambda: worker.health()["connected"])  # the lock of db must be free at the fork
         assert jobs.states() == ["completed"] * 30
     pairs = {tuple(pair) for pair in jobs.column("result")}
     assert len(pairs) <= 2

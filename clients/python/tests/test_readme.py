@@ -9,12 +9,14 @@ import signal
 import subprocess
 import sys
 
+import sentry_sdk
 from conftest import Jobs, free_port, until, working
 from drivers import with_driver
 from sqlalchemy import create_engine, text
 from test_drivers import URL
 
 import jobq
+from jobq import _middleware
 
 README = (pathlib.Path(__file__).parent.parent / "README.md").read_text()
 FILES = dict(re.findall(r"^```python (\S+)\n(.*?)^```", README, re.S | re.M))
@@ -22,7 +24,6 @@ EXAMPLES = re.findall(r"^```python\n(.*?)^```", README, re.S | re.M)
 
 
 def test_the_first_job(db, tmp_path):
-    db.execute("SELECT jobq.create_queue('mail')")
     (tmp_path / "first.py").write_text(FILES["first.py"])
     program = subprocess.Popen(
         [sys.executable, "-u", "first.py"], cwd=tmp_path, stdout=subprocess.PIPE, text=True
@@ -34,7 +35,20 @@ def test_the_first_job(db, tmp_path):
     assert len(FILES["first.py"].strip().split("\n")) == 10
 
 
+class Recorder(sentry_sdk.Transport):
+    def __init__(self):
+        super().__init__()
+        self.events = []
+
+    def capture_envelope(self, envelope):
+        self.events += filter(None, [envelope.get_event()])
+
+
 def test_the_examples(db, tmp_path, monkeypatch, capsys):
+    monkeypatch.setattr(_middleware, "of_jobs", [])
+    monkeypatch.setattr(_middleware, "of_enqueues", [])
+    sentry = Recorder()
+    sentry_sdk.init("http://key@127.0.0.1/1", transport=sentry, default_integrations=False)
     (tmp_path / "mails.py").write_text(FILES["mails.py"])
     monkeypatch.syspath_prepend(tmp_path)
     engine = create_engine(with_driver(URL, "psycopg"))
@@ -65,6 +79,9 @@ def test_the_examples(db, tmp_path, monkeypatch, capsys):
     with working(names["newsletter"], names["send_sms"]):
         until(lambda: mail.column("state", "name = 'send_sms'") == ["delayed", "delayed", "dead"])
         until(lambda: mail.column("progress", "name = 'newsletter'") == [{"sent": 1}])
+    reported = {(e["tags"]["job"], e["exception"]["values"][-1]["type"]) for e in sentry.events}
+    assert reported == {("send_sms", "RetryIn"), ("send_sms", "Discard")}
+    assert mail.column("headers ->> 'tenant'", "name = 'newsletter'") == ["shop"]
     db.execute("SELECT jobq.unschedule('send_mail')")
     engine.dispose()
 

@@ -221,19 +221,22 @@ func play(ctx context.Context, actions payload, job *jobq.Job, tx pgx.Tx) (resul
 // What the commands do
 
 type command struct {
-	ID       any
-	Cmd      string
-	Queue    string
-	Name     *string
-	Payload  json.RawMessage
-	Payloads []json.RawMessage
-	Members  []json.RawMessage
-	Options  map[string]any
-	Driver   string
-	End      string
-	Cron     string
-	Job      string
-	Queues   jobq.Queues
+	ID               any
+	Cmd              string
+	Queue            string
+	Name             *string
+	Payload          json.RawMessage
+	Payloads         []json.RawMessage
+	Members          []json.RawMessage
+	Options          map[string]any
+	Driver           string
+	End              string
+	Cron             string
+	Job              string
+	Queues           jobq.Queues
+	Call, Key, Ahead string
+	Timeout          int
+	Jobs             []command
 }
 
 func options(given map[string]any) (list []jobq.Option) {
@@ -255,6 +258,8 @@ func options(given map[string]any) (list []jobq.Option) {
 			list = append(list, jobq.Timeout(interval(text)))
 		case "expires_in":
 			list = append(list, jobq.ExpiresIn(interval(text)))
+		case "lease":
+			list = append(list, jobq.Lease(interval(text)))
 		case "on_conflict":
 			list = append(list, jobq.OnConflict(text))
 		case "headers":
@@ -301,6 +306,9 @@ func execute(c command) (result any, err error) {
 		name = *c.Name
 	}
 	kind := jobq.Define[json.RawMessage](name, c.Queue)
+	if name == "keyed" {
+		kind = keyed(c.Queue)
+	}
 	var do func(db jobq.DB) error
 	switch c.Cmd {
 	case "enqueue":
@@ -339,6 +347,14 @@ func execute(c command) (result any, err error) {
 		}
 	case "enqueued":
 		do = func(db jobq.DB) error { result, err = kind.Enqueued(ctx, db); return err }
+	case "client":
+		do = func(db jobq.DB) error { result, err = useClient(db, c); return err }
+	case "run_all":
+		c.End = "rollback"
+		do = func(db jobq.DB) error { result, err = runInTransaction(db, c); return err }
+	case "middleware":
+		addMiddleware()
+		return nil, nil
 	case "start":
 		return nil, startWorker(c)
 	case "health":
@@ -384,6 +400,15 @@ func startWorker(c command) error {
 			}
 			return urls[len(urls)-1].(string), nil
 		}))
+	}
+	if c.Options["until_empty"] == true {
+		list = append(list, jobq.UntilEmpty())
+	}
+	if jobs, ok := c.Options["max_jobs"].(float64); ok {
+		list = append(list, jobq.MaxJobs(int(jobs)))
+	}
+	if bytes, ok := c.Options["max_memory"].(float64); ok {
+		list = append(list, jobq.MaxMemory(int64(bytes)))
 	}
 	worker = jobq.NewWorker(url, c.Queues, list...)
 	plain := func(ctx context.Context, p payload, job *jobq.Job) (any, error) { return play(ctx, p, job, nil) }

@@ -89,10 +89,14 @@ class QueueOptions(TypedDict, total=False):
 
 
 _ID = "CAST({} AS text)::bigint"
+JOB = f"SELECT to_json(j)::text FROM jobq.job({_ID}) j"
 
 
 def _job(job_id: int) -> Steps[JobInfo | None]:
-    rows = yield f"SELECT to_json(j)::text FROM jobq.job({_ID}) j", [str(job_id)]
+    return read_job((yield JOB, [str(job_id)]))
+
+
+def read_job(rows: _drivers.Rows) -> JobInfo | None:
     if not rows:
         return None
     row = json.loads(rows[0][0])

@@ -89,6 +89,10 @@ class Definition(Generic[P]):
         self.is_async = inspect.iscoroutinefunction(function)
         self.places = _count_places(self.name, function, tx is not None)
         self.queue_options: QueueOptions = {}  # for a queue that an enqueue creates
+        # For the adapters of frameworks, in the thread of a handler that is no async def: what runs
+        # the job in place of this definition, and what is called when its outcome is on its way.
+        self.choose: Callable[[Run], Definition[Any]] | None = None
+        self.after: Callable[[Run], None] | None = None
         self._defaults: dict[str, Any] = dict(options)
         self._keys = {key: self._defaults.pop(key) for key in _KEYS if key in options}
         for key, of_payload in self._keys.items():

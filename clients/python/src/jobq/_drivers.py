@@ -19,7 +19,7 @@ Steps = Generator[tuple[str, Sequence[str | None]] | float, Rows, T]
 
 
 @functools.lru_cache(maxsize=1000)
-def _numbered(sql: str, style: str) -> str:
+def numbered(sql: str, style: str) -> str:
     """Replaces each `{}` by the placeholder of a driver."""
     parts = sql.split("{}")
     marks = [style.replace("#", str(n)) for n in range(1, len(parts))]
@@ -30,7 +30,7 @@ def _numbered(sql: str, style: str) -> str:
 def _sqlalchemy_text(sql: str) -> Any:
     from sqlalchemy import text
 
-    return text(_numbered(sql, ":p#"))
+    return text(numbered(sql, ":p#"))
 
 
 def _named(values: Sequence[str | None]) -> dict[str, str | None]:
@@ -67,25 +67,27 @@ def _plain_cursor(db: Any) -> Any:
 
 async def _fetch_async(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if _is_sqlalchemy(db):
-        return (await db.execute(_sqlalchemy_text(sql), _named(values))).all()
+        result = await db.execute(_sqlalchemy_text(sql), _named(values))
+        return result.all() if result.returns_rows else []
     if hasattr(db, "fetchrow"):  # asyncpg
-        return await db.fetch(_numbered(sql, "$#"), *values)
+        return await db.fetch(numbered(sql, "$#"), *values)
     async with _plain_cursor(db) as cursor:
-        await cursor.execute(_numbered(sql, "%s"), values)
-        return await cursor.fetchall()
+        await cursor.execute(numbered(sql, "%s"), values)
+        return await cursor.fetchall() if cursor.description else []
 
 
 def _fetch_now(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if _is_sqlalchemy(db):
-        return db.execute(_sqlalchemy_text(sql), _named(values)).all()
+        result = db.execute(_sqlalchemy_text(sql), _named(values))
+        return result.all() if result.returns_rows else []
     if not hasattr(db, "cursor"):  # psycopg and Django have it, and other drivers that take %s
         raise TypeError(
             f"{type(db).__name__} is no connection that jobq knows. Pass a connection of psycopg or"
             " asyncpg, a connection or session of SQLAlchemy, or django.db.connection"
         )
     with _plain_cursor(db) as cursor:
-        cursor.execute(_numbered(sql, "%s"), values)
-        return cursor.fetchall()
+        cursor.execute(numbered(sql, "%s"), values)
+        return cursor.fetchall() if cursor.description else []
 
 
 def run(

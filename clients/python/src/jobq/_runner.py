@@ -26,33 +26,48 @@ class _AlreadyDone(Exception):
 
 
 async def in_loop(run: Run) -> Outcome | None:
-    try:
-        if not _django_orm.in_use():
-            return await _call_async(run)
+    if not _django_orm.in_use():
+        return await call_in_loop(run)
+    outcome = None
+    with contextlib.suppress(asyncio.CancelledError):  # an abort while the connections are closed
         async with _django_orm.own_thread():
-            return await _call_async(run)
+            outcome = await call_in_loop(run)
+    return outcome
+
+
+async def call_in_loop(run: Run) -> Outcome | None:
+    """`in_loop` without the care for Django's connections."""
+    definition = run.definition
+    try:
+        with _trace.span(run), _middleware.around_run(run):
+            if definition.tx is not None:
+                return await _in_transaction_async(run)
+            value = await definition.function(*definition.arguments(run))
+            if value is not None and _is_unfinished(value):
+                value = await _finish(value)
+        return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
         return of_error(run, error)
 
 
-async def _call_async(run: Run) -> Outcome:
-    definition = run.definition
-    with _trace.span(run), _middleware.around_run(run):
-        if definition.tx is not None:
-            return await _in_transaction_async(run)
-        value = await definition.function(*definition.arguments(run))
-        if value is not None and _is_unfinished(value):
-            value = await _finish(value)
-    return DONE if value is None else Complete(result_text(run, value))
-
-
 def in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     """If the handler returns something to await, it runs in `loop`, which has another thread."""
-    definition = run.definition
-    if with_django := _django_orm.in_use():
+    if not _django_orm.in_use():
+        return call_in_thread(run, loop)
+    _django_orm.clean()
+    try:
+        return call_in_thread(run, loop)
+    finally:
         _django_orm.clean()
+
+
+def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
+    """`in_thread` without the care for Django's connections."""
+    definition = run.definition
     try:
         with _trace.span(run), _middleware.around_run(run):
+            if definition.choose is not None:
+                definition = run.definition = definition.choose(run)
             if definition.tx is not None:
                 return _in_transaction(run)
             value = definition.function(*definition.arguments(run))
@@ -61,9 +76,6 @@ def in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
         return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
         return of_error(run, error)
-    finally:
-        if with_django:
-            _django_orm.clean()
 
 
 # A job completes only if its work has ended. But an async def under an ordinary decorator returns

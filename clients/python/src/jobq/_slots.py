@@ -224,6 +224,8 @@ class Slots:
             self.claimed.discard(run)
         else:
             self.results.put(run)
+        if run.definition.after is not None:
+            run.definition.after(run)
         run.payload = None  # the outcome may have to wait for the server
         follower, slots = run.successor, run.worker_queue
         continues = type(outcome) is Complete and not run.gone

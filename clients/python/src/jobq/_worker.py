@@ -200,7 +200,8 @@ class Worker:
             return time.monotonic() >= min(limit, self._hurried) + STOP_GRACE
 
         def only_stuck() -> bool:
-            return set(self._slots.running()) <= set(self._slots.stuck)
+            busy = sum(q.running for q in self._slots.queues.values())
+            return busy <= len(set(self._slots.running()) & set(self._slots.stuck))
 
         self._slots.release_waiting()
         while self._claims.claiming and not overdue():  # its jobs are released, too

@@ -14,6 +14,7 @@ import psycopg
 from . import _drivers, _text
 from ._connection import Url, conninfo
 from ._definition import Definition
+from ._inline import run_inline
 from ._job import Job
 from ._middleware import around_job, remove_middleware
 from ._producer import AsyncConnection
@@ -22,9 +23,11 @@ from ._worker import Worker, find_jobs
 from .errors import Discard, RetryIn
 
 P = TypeVar("P")
+Jobs = Iterable[types.ModuleType | Definition[Any]]
 
 LONGEST = 60  # seconds
 
+_CREATE = "SELECT jobq.create_queue(q) FROM unnest(%s::text[]) q WHERE jobq.can_create_queue(q)"
 _WAIT = "CALL jobq.wait_idle(%s, '200 ms', until => %s::text::timestamptz)"
 
 
@@ -50,13 +53,17 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
     return _drivers.run(db, sql, [queue or job.queue, job.name], read)
 
 
+@overload
+def run_all(  # type: ignore[overload-overlap]
+    db: AsyncConnection, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+) -> Awaitable[None]: ...
+@overload
 def run_all(
-    url: Url,
-    jobs: Iterable[types.ModuleType | Definition[Any]],
-    ahead: Interval | None = None,
-    *,
-    ignore_errors: bool = False,
-) -> None:
+    db: object, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+) -> None: ...
+def run_all(
+    db: Any, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+) -> Any:
     """Runs all jobs that are ready, and those that they enqueue, and returns when none is left.
 
     With `ahead`, it also moves the clock of jobq forward by this time, and runs what becomes due:
@@ -65,8 +72,29 @@ def run_all(
 
     At the end, it raises the first error of a handler, unless that is `RetryIn` or `Discard`. A
     test of retries passes `ignore_errors`.
+
+    `db` is a URL for a worker, or the connection of the test. On a connection, the jobs run one
+    after the other, in its transaction, which can then only be rolled back. A job with `tx` gets
+    this connection, and schedules do not fire.
     """
     found = find_jobs(jobs)
+    queues = sorted({one.queue for one in found.values()})
+    raising = contextlib.nullcontext() if ignore_errors else _raising_errors()
+
+    async def later() -> None:
+        with raising:
+            await run_inline(db, found, queues, ahead)
+
+    if _drivers.is_async(db):
+        return later()
+    with raising:
+        if isinstance(db, str) or callable(db):
+            return _run_in_worker(db, found, queues, ahead)
+        return run_inline(db, found, queues, ahead)
+
+
+@contextlib.contextmanager
+def _raising_errors() -> Iterator[None]:
     errors: list[BaseException] = []
 
     def note_errors(job: Job) -> Iterator[None]:
@@ -79,22 +107,32 @@ def run_all(
                 errors.append(error)
             raise
 
+    around_job(note_errors)
+    try:
+        yield
+    finally:
+        remove_middleware(note_errors)
+    if errors:
+        raise errors[0]
+
+
+def _run_in_worker(
+    url: Url, found: dict[str, Definition[Any]], queues: list[str], ahead: Interval | None
+) -> None:
     worker = Worker(url, jobs=found.values())
     thread = threading.Thread(target=worker.run, daemon=True)
     with contextlib.ExitStack() as at_end:
         db = at_end.enter_context(psycopg.connect(conninfo(url), autocommit=True))
-        at_end.callback(remove_middleware, around_job(note_errors))
         thread.start()
         at_end.callback(thread.join)
         at_end.callback(worker.stop)
-        _wait_idle(db, worker, sorted({one.queue for one in found.values()}), ahead)
-    if errors and not ignore_errors:
-        raise errors[0]
+        _wait_idle(db, worker, queues, ahead)
 
 
 def _wait_idle(
     db: psycopg.Connection[Any], worker: Worker, queues: list[str], ahead: Interval | None
 ) -> None:
+    db.execute(_CREATE, [queues])
     sql = "SELECT (jobq.clock() + %s::text::interval)::text"
     (until,) = db.execute(sql, [None if ahead is None else _text.interval(ahead)]).fetchall()[0]
     limit = time.monotonic() + LONGEST

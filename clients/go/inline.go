@@ -1,0 +1,138 @@
+package jobq
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"time"
+)
+
+// RunAllIn is RunAll inside the transaction of a test, which can then only be rolled back. The jobs
+// run one after the other, and schedules do not fire. A handler of HandleTx or HandleSQL gets this
+// transaction. One of HandleIn must begin its own inside of it, as GORM does with a savepoint.
+func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error {
+	// Another worker has the same handlers, so that this one keeps no trace of the jobs.
+	in := &inline{ctx: ctx, db: tx, w: NewWorker("", nil, Log(w.log))}
+	in.w.handlers = w.handlers
+	names := []string{}
+	for _, q := range w.queues {
+		names = append(names, q.name)
+	}
+	queues, _ := json.Marshal(names)
+	if in.ask("SAVEPOINT jobq_job"); in.err != nil {
+		return fmt.Errorf("jobq: RunAllIn needs a transaction: %w", in.err)
+	}
+	in.ask("RELEASE jobq_job")
+	in.ask("SELECT jobq.test_settle()::text")
+	end := in.ask("SELECT (jobq.clock() + $1::text::interval)::text", interval(ahead))
+	before := in.ask("SELECT jobq.clock()::text") // the claims see all that was due by then
+	in.runReady(string(queues))
+	for due := ""; due != end && in.err == nil; in.runReady(string(queues)) {
+		// The counts of the view jobq.queues do not have what a transaction has not committed.
+		due = in.ask(`SELECT least(min(at), $1::text::timestamptz)::text
+			FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
+				UNION ALL SELECT wake_at FROM jobq.groups) due (at) WHERE at > $2::text::timestamptz`,
+			end, before)
+		before = in.ask(`SELECT jobq.test_clock(
+			greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'), local => true)::text`, due)
+	}
+	if in.err != nil {
+		return withHint(in.err)
+	}
+	return in.failed
+}
+
+// inline takes the place of a worker's connections. After an error, it runs no more statements.
+type inline struct {
+	ctx    context.Context
+	db     DB
+	w      *Worker
+	err    error
+	failed error // the first error of a handler
+}
+
+// ask returns the only value of the answer, or "".
+func (in *inline) ask(query string, args ...any) string {
+	var value *string
+	if in.err == nil {
+		if err := in.db.QueryRow(in.ctx, query, args...).Scan(&value); !noRows(err) {
+			in.err = err
+		}
+	}
+	if value == nil {
+		return ""
+	}
+	return *value
+}
+
+func (in *inline) runReady(queues string) {
+	var unknown []*Job // they stay claimed until the end, so that they do not come again
+	for job := in.claim(queues); job != nil; job = in.claim(queues) {
+		if in.w.handlerOf(job.Name) == nil {
+			unknown = append(unknown, job)
+		} else {
+			in.run(job)
+		}
+	}
+	for _, job := range unknown {
+		in.ask("SELECT jobq.release($1, $2)::text", job.ID, job.Token)
+	}
+}
+
+func (in *inline) claim(queues string) *Job {
+	text := in.ask(`SELECT to_json(j)::text FROM jobq.dequeue_any(
+		ARRAY(SELECT jsonb_array_elements_text($1::text::jsonb)), lease => '1 hour', worker => 'RunAll') j`, queues)
+	var row struct {
+		JobInfo
+		Token int64
+		Steps json.RawMessage
+	}
+	if text == "" {
+		return nil
+	}
+	if in.err = json.Unmarshal([]byte(text), &row); in.err != nil {
+		return nil
+	}
+	return &Job{
+		ID: row.ID, Token: row.Token, Queue: row.Queue, Name: row.Name, GroupKey: row.GroupKey,
+		Attempt: row.Attempt, MaxAttempts: row.MaxAttempts,
+		payload: row.Payload, headers: row.Headers, steps: row.Steps, w: in.w, ctx: in.ctx, db: in.db,
+	}
+}
+
+// run runs a job in a savepoint, which stands for the transaction of a handler that has one, and
+// outlasts a failed query.
+func (in *inline) run(job *Job) {
+	if in.ask("SAVEPOINT jobq_job"); in.err != nil {
+		return
+	}
+	var result []byte
+	var err error
+	in.w.call(job, &result, &err)
+	ended := err == errCommitted || errors.Is(err, ErrSuspended)
+	undo := job.hasTx && !ended
+	if !undo {
+		in.ask("RELEASE jobq_job")
+		undo, in.err = in.err != nil, nil
+	}
+	if undo {
+		in.ask("ROLLBACK TO jobq_job")
+		in.ask("RELEASE jobq_job")
+	}
+	wish := outcome{action: fail}
+	deliberate := errors.As(err, &wish)
+	switch {
+	case ended:
+	case err == nil:
+		in.ask("SELECT jobq.complete($1, $2, nullif($3, '')::jsonb)::text", job.ID, job.Token, string(result))
+	case wish.action == release:
+		in.ask("SELECT jobq.release($1, $2, $3::text::interval)::text", job.ID, job.Token, wish.delay)
+	default:
+		if !deliberate && in.failed == nil {
+			in.failed = &HandlerError{fmt.Sprintf("%v has failed: %v", job, err), err}
+		}
+		in.ask("SELECT jobq.fail($1, $2, $3, nullif($4, '')::interval, retry => $5)::text",
+			job.ID, job.Token, errorText(err), wish.delay, !wish.final)
+	}
+}

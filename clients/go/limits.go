@@ -1,0 +1,92 @@
+package jobq
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"time"
+)
+
+// UntilEmpty lets Run return when no job is ready, and the worker's own jobs have ended.
+func UntilEmpty() WorkerOption { return func(w *Worker) { w.limits.untilEmpty = true } }
+
+// MaxJobs lets Run return when the worker has taken so many jobs, and they have ended.
+func MaxJobs(n int) WorkerOption { return func(w *Worker) { w.limits.maxJobs = n } }
+
+// MaxMemory lets Run return when the process uses more bytes than this, and the jobs have ended.
+func MaxMemory(bytes int64) WorkerOption { return func(w *Worker) { w.limits.maxMemory = bytes } }
+
+// limits let a worker end by itself. Only the goroutine of the claims uses them.
+type limits struct {
+	untilEmpty bool
+	maxJobs    int
+	maxMemory  int64 // 0: no limit
+	taken      int   // jobs that were claimed, and have a handler
+	reached    bool
+}
+
+// allowClaim tells whether the worker is within its limits.
+func (w *Worker) allowClaim() bool {
+	l := &w.limits
+	switch {
+	case l.reached:
+	case l.taken >= l.maxJobs:
+		w.reach(fmt.Sprintf("it has taken %d jobs", l.taken))
+	// A worker that is too large from its start still runs a job, so that the queue moves.
+	case l.maxMemory > 0 && l.taken > 0 && residentBytes() > l.maxMemory:
+		w.reach(fmt.Sprintf("it uses more than %d bytes of memory", l.maxMemory))
+	}
+	return !l.reached
+}
+
+func (w *Worker) reach(why string) {
+	w.limits.reached = true
+	w.log.Info("the worker takes no more jobs: " + why)
+}
+
+// residentBytes returns the memory of this process. Without /proc it is what Go holds.
+func residentBytes() int64 {
+	var size, pages int64
+	if text, err := os.ReadFile("/proc/self/statm"); err == nil {
+		_, _ = fmt.Sscan(string(text), &size, &pages)
+		return pages * int64(os.Getpagesize())
+	}
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int64(stats.Sys - stats.HeapReleased)
+}
+
+// endIfEmpty is called when the worker has no job, and its claims have found none in any queue.
+// Jobs that only wait for a rate limit keep it running.
+func (w *Worker) endIfEmpty() {
+	heldBack := false
+	names := texts(len(w.queues), func(i int) []byte { return []byte(w.queues[i].name) })
+	err := w.claims.rows(5*time.Second, `SELECT 1 FROM jobq.queues, unnest($1::text[]) name
+		WHERE (queue = name OR right(name, 1) = '*' AND starts_with(queue, left(name, -1)))
+			AND ready > 0 AND NOT paused AND coalesce(rate_limit, group_rate_limit) IS NOT NULL`,
+		[]arg{names}, func([][]byte) { heldBack = true })
+	if err != nil || heldBack {
+		w.sleep(100 * time.Millisecond)
+	} else {
+		w.reach("its queues are empty")
+	}
+}
+
+// endIfRefused stops a worker with UntilEmpty that has no job, if the server refuses one of its
+// queues, because that one would never become empty. The caller has locked the worker.
+func (w *Worker) endIfRefused() {
+	for _, q := range w.queues {
+		if q.problem != "" && w.stops == 0 {
+			w.err = errors.New("jobq: " + q.problem)
+			w.stop()
+		}
+	}
+}
+
+// matches tells whether the name of a queue is this one, or begins like this pattern.
+func (q *queue) matches(name string) bool {
+	prefix := strings.TrimSuffix(q.name, "*")
+	return name == q.name || prefix != q.name && strings.HasPrefix(name, prefix)
+}

@@ -1,0 +1,82 @@
+package jobq
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"reflect"
+	"regexp"
+	"strconv"
+)
+
+// writePayload returns the JSON of a payload, or an error if the handler would get something else.
+func writePayload[T any](payload T) (json.RawMessage, error) {
+	text, err := json.Marshal(payload)
+	switch {
+	case err != nil:
+	case hasReplacement(text):
+		err = errors.New("a string is not valid UTF-8: use []byte")
+	case string(text) == "{}" && hasOnlyUnexported(payload):
+		err = fmt.Errorf("%T has no exported field", payload)
+	case hasLongNumber(text):
+		_, err = readPayload[T](text)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("jobq: the payload cannot be written as JSON: %w", err)
+	}
+	return text, nil
+}
+
+var stringOrNumber = regexp.MustCompile(`"(?:[^"\\]|\\.)*"|\d[\d.eE+-]*`)
+
+// readPayload is json.Unmarshal, but refuses to round an integer for a field of the type any.
+func readPayload[T any](text []byte) (payload T, err error) {
+	if err = json.Unmarshal(text, &payload); err != nil || !hasLongNumber(text) {
+		return payload, err
+	}
+	again, _ := json.Marshal(payload)
+	for _, token := range stringOrNumber.FindAll(text, -1) {
+		if _, err := strconv.ParseUint(string(token), 10, 64); err != nil {
+			continue
+		}
+		number, _ := strconv.ParseFloat(string(token), 64)
+		rounded, _ := json.Marshal(number)
+		if !bytes.Contains(again, token) && bytes.Contains(again, rounded) {
+			return payload, fmt.Errorf("a float64 cannot hold %s: give the field an integer type", token)
+		}
+	}
+	return payload, nil
+}
+
+// hasLongNumber tells whether the text has more digits in a row than a float64 always keeps.
+func hasLongNumber(text []byte) bool {
+	digits := 0
+	for _, c := range text {
+		if digits++; c < '0' || c > '9' {
+			digits = 0
+		} else if digits == 16 {
+			return true
+		}
+	}
+	return false
+}
+
+// hasReplacement finds the escape that encoding/json writes for a byte that is not UTF-8.
+func hasReplacement(text []byte) bool {
+	escape := []byte(`\ufffd`)
+	return bytes.Contains(text, escape) && bytes.Contains(bytes.ReplaceAll(text, []byte(`\\`), nil), escape)
+}
+
+func hasOnlyUnexported(payload any) bool {
+	value := reflect.Indirect(reflect.ValueOf(payload))
+	if value.Kind() != reflect.Struct || value.IsZero() {
+		return false
+	}
+	for _, field := range reflect.VisibleFields(value.Type()) {
+		if field.IsExported() {
+			return false
+		}
+	}
+	return true
+}

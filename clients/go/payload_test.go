@@ -1,0 +1,29 @@
+package jobq
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestAPayloadThatWouldChangeIsRefused(t *testing.T) {
+	type hidden struct{ to string }
+	for why, payload := range map[string]any{
+		"cannot hold 9007199254740993": map[string]any{"id": int64(9007199254740993)},
+		"not valid UTF-8":              []string{"a\xffb"},
+		"no exported field":            hidden{"ada"},
+	} {
+		if _, err := writePayload(payload); err == nil || !strings.Contains(err.Error(), why) {
+			t.Errorf("%v: the error is %v", payload, err)
+		}
+	}
+	if _, err := writePayload[any]([]any{"\ufffd \\ufffd 9007199254740993", int64(1) << 52, 6.02e23}); err != nil {
+		t.Error(err)
+	}
+	text := []byte(`{"ID": 9007199254740993, "Other": 9007199254740995}`)
+	if got, err := readPayload[struct{ ID int64 }](text); err != nil || got.ID != 9007199254740993 {
+		t.Error(got, err)
+	}
+	if got, err := readPayload[struct{ ID any }](text); err == nil {
+		t.Error("it has arrived as", got)
+	}
+}

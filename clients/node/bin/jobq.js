@@ -1,0 +1,117 @@
+#!/usr/bin/env node
+// The command that starts a worker.
+'use strict';
+
+const { resolve } = require('path');
+const { pathToFileURL } = require('url');
+const { parseArgs } = require('util');
+const { Worker } = require('..');
+
+const USAGE = `usage: jobq [OPTION ..] MODULE ..
+
+Runs a worker. The default export of each module is a function that gets the worker, and calls its
+method handle(). The server is the one of DATABASE_URL, or of the PG variables of the environment.
+
+  -q, --queue NAME[=JOBS]  work on this queue, on so many jobs at a time (10); NAME can end with *;
+                           the default is the queues of the handlers
+  --name NAME              the name of the worker in the views of jobq
+  --health PORT            answer health checks here
+  --stop-after SECONDS     what jobs have after SIGTERM (25)
+  --prefetch N             claim at most so many jobs ahead (1000)
+  --until-empty            exit when no job is ready
+  --max-jobs N             exit after so many jobs
+  --max-memory SIZE        exit above this memory, such as 500MB`;
+const CONCURRENCY = 10;
+
+function refuse(message) {
+	console.error(`jobq: ${message}\nTry "jobq --help".`);
+	process.exit(2);
+}
+
+function number(text, pattern = /^[1-9]\d*$/) {
+	if (text !== undefined && !pattern.test(text)) refuse(`"${text}" is not a valid number`);
+	return text && Number(text);
+}
+
+function bytes(text) {
+	const size = /^([1-9]\d*) ?([kMG]B)?$/.exec(text) ?? refuse(`"${text}" is no size like 500MB`);
+	return size[1] * 1024 ** [undefined, 'kB', 'MB', 'GB'].indexOf(size[2]);
+}
+
+function queue(text) {
+	const [, name = text, jobs] = /^(.*)=(.*)$/.exec(text) ?? [];
+	return [name, jobs === undefined ? CONCURRENCY : number(jobs)];
+}
+
+function readArguments() {
+	const string = { type: 'string' };
+	const options = {
+		queue: { type: 'string', short: 'q', multiple: true },
+		name: string,
+		health: string,
+		'stop-after': string,
+		prefetch: string,
+		'until-empty': { type: 'boolean' },
+		'max-jobs': string,
+		'max-memory': string,
+		help: { type: 'boolean', short: 'h' },
+	};
+	try {
+		return parseArgs({ options, allowPositionals: true });
+	} catch (error) {
+		return refuse(error.message);
+	}
+}
+
+// Returns the arguments of the calls of handle(). The worker is made later, when its queues are
+// known.
+async function handlersOf(modules) {
+	const calls = [];
+	const recorder = {
+		handle(...args) {
+			calls.push(args);
+			return recorder;
+		},
+	};
+	for (const name of modules) {
+		const loaded = (await import(pathToFileURL(resolve(name)))).default;
+		const register = loaded?.default ?? loaded; // TypeScript's output for CommonJS
+		if (typeof register !== 'function') {
+			refuse(`${name} must export a function such as (worker) => worker.handle(job, run)`);
+		}
+		await register(recorder);
+	}
+	if (calls.length === 0) refuse('there is no job to run: no module has called handle()');
+	return calls;
+}
+
+async function main() {
+	const { values, positionals } = readArguments();
+	if (values.help) return console.log(USAGE);
+	if (positionals.length === 0) refuse('name a module with the handlers');
+	const stopAfter = number(values['stop-after'], /^\d+(\.\d+)?$/);
+	const options = {
+		name: values.name,
+		health: number(values.health),
+		stopAfter: stopAfter && stopAfter * 1000,
+		prefetch: number(values.prefetch, /^\d+$/),
+		untilEmpty: values['until-empty'],
+		maxJobs: number(values['max-jobs']),
+		maxMemory: values['max-memory'] && bytes(values['max-memory']),
+	};
+	const given = values.queue?.map(queue);
+	const calls = await handlersOf(positionals);
+	const queues = Object.fromEntries(given ?? calls.map(([job]) => [job.queue, CONCURRENCY]));
+	const worker = new Worker(process.env.DATABASE_URL, { queues, ...options });
+	for (const args of calls) worker.handle(...args);
+	return worker.run();
+}
+
+// The pools and timers of the application would keep the process alive.
+main().then(
+	() => process.exit(0),
+	(error) => {
+		console.error(error);
+		process.exit(1);
+	},
+);

@@ -1,0 +1,117 @@
+// Runs jobs one after the other on the connection of a test, inside its transaction.
+'use strict';
+
+const { rowsOf, arrayText } = require('./database');
+const { errorText } = require('./error-text');
+const { finished } = require('./finished');
+const { Job, Run } = require('./job');
+const json = require('./json');
+const { insideJobMiddleware } = require('./middleware');
+const { Snooze, Discard, RetryIn, LeaseEnded, interval } = require('./outcomes');
+const { handlerOf } = require('./perform');
+
+const JOB = '$1::text::bigint, $2::text::bigint';
+const CLAIM = `SELECT json_build_array(job_id::text, token::text, name, payload, attempt,
+		max_attempts, 0, NULL, json_build_object('queue', queue, 'groupKey', group_key,
+			'headers', headers, 'steps', steps))::text AS value
+	FROM jobq.dequeue_any($1::text::text[], lease => '1 hour', worker => 'runAll')`;
+const COMPLETE = `SELECT jobq.complete(${JOB}, $3::text::jsonb)::text`;
+const FAIL = `SELECT jobq.fail(${JOB}, $3::text, $4::text::interval,
+	retry => $5::text::boolean)::text`;
+const RELEASE = `SELECT jobq.release(${JOB}, $3::text::interval)::text`;
+// The counts of the view jobq.queues do not have what a transaction has not committed.
+const NEXT_DUE = `SELECT min(at)::text AS value
+	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
+		UNION ALL SELECT wake_at FROM jobq.groups) due (at)
+	WHERE at > $1::text::timestamptz AND at <= $2::text::timestamptz`;
+const LATER = 'SELECT (jobq.clock() + $1::text::interval)::text AS value';
+const SET_CLOCK = `SELECT jobq.test_clock(
+	greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'),
+	local => true)::text AS value`;
+
+// Takes the place of the worker, and of its Results for the Job of a handler.
+class Inline {
+	errors = [];
+	#db;
+	#definitions;
+
+	constructor(db, definitions) {
+		this.#db = db;
+		this.#definitions = new Map(definitions.map((definition) => [definition.name, definition]));
+	}
+
+	async call(run, text, values) {
+		const rows = await rowsOf(this.#db, text, [run.id, run.token, ...values]);
+		return rows.map((row) => [row.status, row.payload]);
+	}
+
+	progress() {}
+
+	suspended() {}
+
+	async ask(text, ...values) {
+		return (await rowsOf(this.#db, text, values))?.[0]?.value;
+	}
+
+	async runReady(queues) {
+		const unknown = []; // they stay claimed until the end, so that they do not come again
+		for (let text; (text = await this.ask(CLAIM, arrayText(queues))); ) {
+			const run = new Run(json.parse(text), 0);
+			const definition = this.#definitions.get(run.name) ?? this.#definitions.get('*');
+			if (definition) await this.#run(run, definition);
+			else unknown.push(run);
+		}
+		for (const run of unknown) await this.call(run, RELEASE, ['0']);
+	}
+
+	// A savepoint stands for the transaction of a handler with tx, and outlasts a failed query.
+	async #run(run, definition) {
+		const { parse = (payload) => payload } = definition;
+		const handler = handlerOf(definition);
+		const job = new Job(run, this);
+		const work = () => finished(handler.run(parse(run.payload), job, handler.tx && this.#db));
+		const release = () => this.ask('RELEASE jobq_job');
+		const undo = () => this.ask('ROLLBACK TO jobq_job').then(release);
+		await this.ask('SAVEPOINT jobq_job');
+		let result;
+		try {
+			result = await insideJobMiddleware(run, job, work);
+		} catch (error) {
+			await (handler.tx && !(error instanceof LeaseEnded) ? undo() : release().catch(undo));
+			await this.#report(run, error);
+			return;
+		}
+		await release().catch(undo);
+		await this.call(run, COMPLETE, [json.stringify(result) ?? null]);
+	}
+
+	async #report(run, error) {
+		if (error instanceof Snooze) await this.call(run, RELEASE, [error.delay]);
+		else if (!(error instanceof LeaseEnded)) {
+			if (!(error instanceof RetryIn || error instanceof Discard)) this.errors.push(error);
+			const delay = error instanceof RetryIn ? error.delay : null;
+			await this.call(run, FAIL, [errorText(error), delay, `${!(error instanceof Discard)}`]);
+		}
+	}
+}
+
+// Returns the errors of the handlers.
+async function runInline(db, definitions, queues, ahead = 0) {
+	const inline = new Inline(db, definitions);
+	await inline.ask('SAVEPOINT jobq_job').catch((cause) => {
+		throw new TypeError('runAll needs a URL, or a connection in a transaction', { cause });
+	});
+	await inline.ask('RELEASE jobq_job');
+	await inline.ask('SELECT jobq.test_settle()::text');
+	const end = await inline.ask(LATER, interval(ahead));
+	let before = await inline.ask(LATER, '0'); // the claims see all that was due by then
+	await inline.runReady(queues);
+	for (let due = true; due; ) {
+		due = await inline.ask(NEXT_DUE, before, end);
+		before = await inline.ask(SET_CLOCK, due ?? end);
+		await inline.runReady(queues);
+	}
+	return inline.errors;
+}
+
+module.exports = { runInline };

@@ -1,0 +1,93 @@
+// JSON in both directions. A payload arrives as it was sent, or it is refused.
+//
+// An integer that a number cannot hold exactly is a bigint. So that a large number does not come
+// back as one, it is written with a fraction, which PostgreSQL keeps.
+'use strict';
+
+const { randomUUID } = require('crypto');
+
+const MAY_BE_LARGE = /(?:^|[ ,:[])-?(?:\d{16}|[\d.]+e\+)/;
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.e+-]*/g;
+const BIGINT = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
+const QUOTED_BIGINT = new RegExp(`"${BIGINT}(-?\\d+)"`, 'g');
+
+const isLarge = (token) => Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
+
+function parse(text) {
+	if (!MAY_BE_LARGE.test(text)) return JSON.parse(text);
+	const marked = text.replace(STRING_OR_NUMBER, (token) =>
+		/^-?\d+$/.test(token) && isLarge(token) ? `"${BIGINT}${token}"` : token,
+	);
+	return JSON.parse(marked, (_, value) =>
+		typeof value === 'string' && value.startsWith(BIGINT)
+			? BigInt(value.slice(BIGINT.length))
+			: value,
+	);
+}
+
+function withFractions(text) {
+	if (text === undefined || !MAY_BE_LARGE.test(text)) return text;
+	return text.replace(STRING_OR_NUMBER, (token) =>
+		isLarge(token) ? `${BigInt(Number(token))}.0` : token,
+	);
+}
+
+function stringify(value) {
+	try {
+		return withFractions(JSON.stringify(value));
+	} catch {
+		const mark = (_, part) => (typeof part === 'bigint' ? `${BIGINT}${part}` : part);
+		return withFractions(JSON.stringify(value, mark)).replace(QUOTED_BIGINT, '$1');
+	}
+}
+
+// Says what JSON would change in the value, as [path, what], or returns null. A parse function can
+// restore what has a JSON form, such as a date or an instance of a class.
+function findChange(value, parsed) {
+	switch (typeof value) {
+		case 'string':
+		case 'boolean':
+			return null;
+		case 'number':
+			return Number.isFinite(value) ? null : ['', String(value)];
+		case 'bigint':
+			return parsed || isLarge(value) ? null : ['', 'a bigint'];
+		case 'object':
+			return value === null ? null : findChangeInside(value, parsed);
+		default:
+			return ['', value === undefined ? 'undefined' : `a ${typeof value}`];
+	}
+}
+
+function findChangeInside(value, parsed) {
+	if (typeof value.then === 'function') return ['', 'a promise: await it first'];
+	const hasForm = typeof value.toJSON === 'function';
+	if (hasForm && parsed) return null;
+	const isArray = Array.isArray(value);
+	// The test does not compare with Object.prototype, because a test runner can have its own.
+	const prototype = Object.getPrototypeOf(value);
+	const isPlain = prototype === null || Object.getPrototypeOf(prototype) === null;
+	const isRecord = Object.prototype.toString.call(value) === '[object Object]';
+	if (hasForm || !(isArray || (isRecord && (isPlain || parsed)))) {
+		return ['', `an instance of ${value.constructor?.name}`];
+	}
+	for (const key of isArray ? value.keys() : Object.keys(value)) {
+		if (value[key] === undefined && !isArray) continue; // a missing member reads the same
+		const change = findChange(value[key], parsed);
+		if (change !== null) return [`${isArray ? `[${key}]` : `.${key}`}${change[0]}`, change[1]];
+	}
+	return null;
+}
+
+// Returns the JSON text of a payload of this definition. Throws a TypeError if it would change.
+function payloadText(definition, payload = {}) {
+	const text = stringify(payload); // this also refuses a circular value
+	const change = findChange(payload, definition.parse !== undefined);
+	if (change === null) return text;
+	throw new TypeError(
+		`payload${change[0]} would not arrive as it is, because it is ${change[1]}. Pass plain ` +
+			'JSON values, or give the job a function parse that restores the value',
+	);
+}
+
+module.exports = { parse, stringify, payloadText };

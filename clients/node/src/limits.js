@@ -1,0 +1,42 @@
+// What lets a worker end by itself: empty queues, a number of jobs, or its memory. A worker at a
+// limit lets its jobs end, and stops.
+'use strict';
+
+class Limits {
+	taken = 0; // jobs that were claimed, and have a handler
+	reached = null; // why the worker takes no more jobs
+	#maxJobs;
+	#maxMemory;
+	#log;
+
+	constructor({ untilEmpty = false, maxJobs = Infinity, maxMemory = Infinity }, log) {
+		if (!(maxJobs >= 1 && maxMemory >= 1)) {
+			throw new RangeError('maxJobs and maxMemory must be numbers of 1 or more');
+		}
+		this.untilEmpty = untilEmpty;
+		this.#maxJobs = Math.floor(maxJobs);
+		this.#maxMemory = maxMemory;
+		this.#log = log;
+	}
+
+	get jobsLeft() {
+		return this.#maxJobs - this.taken;
+	}
+
+	allowClaim() {
+		// A worker that is too large from its start still runs a job, so that the queue moves.
+		const checksMemory = this.#maxMemory < Infinity && this.taken > 0;
+		if (this.jobsLeft <= 0) this.reach(`it has taken ${this.taken} jobs`);
+		else if (checksMemory && process.memoryUsage.rss() > this.#maxMemory) {
+			this.reach(`it uses more than ${this.#maxMemory} bytes of memory`);
+		}
+		return this.reached === null;
+	}
+
+	reach(why) {
+		if (this.reached === null) this.#log.write('info', `the worker takes no more jobs: ${why}`);
+		this.reached ??= why;
+	}
+}
+
+module.exports = { Limits };

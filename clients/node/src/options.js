@@ -1,0 +1,82 @@
+// The options of calls, and how they become named arguments of SQL functions.
+'use strict';
+
+const { arrayText } = require('./database');
+const { stringify } = require('./json');
+const { interval } = require('./outcomes');
+
+const time = (value) => (value instanceof Date ? value.toISOString() : value);
+
+// Each option has the name of the SQL argument, its type, and how a value becomes text.
+const ENQUEUE = {
+	priority: ['priority', 'int', String],
+	delay: ['delay', 'interval', interval],
+	runAt: ['run_at', 'timestamptz', time],
+	groupKey: ['group_key', 'text', String],
+	groupKeys: ['group_keys', 'text[]', arrayText],
+	uniqueKey: ['unique_key', 'text', String],
+	uniqueKeys: ['unique_keys', 'text[]', arrayText],
+	maxAttempts: ['max_attempts', 'int', String],
+	timeout: ['timeout', 'interval', interval],
+	expiresIn: ['expires_in', 'interval', interval],
+	headers: ['headers', 'jsonb', stringify],
+	onConflict: ['on_conflict', 'text', String],
+	uniqueUntil: ['unique_until', 'text', String],
+	uniqueFor: ['unique_for', 'interval', interval],
+	after: ['after', 'bigint[]', arrayText],
+	afterDead: ['after_dead', 'text', String],
+	batch: ['batch', 'bigint', String],
+	groupLease: ['group_lease', 'interval', interval],
+};
+
+const SCHEDULE = {
+	name: ['name', 'text', String],
+	timezone: ['timezone', 'text', String],
+	missed: ['missed', 'text', String],
+	overlap: ['overlap', 'text', String],
+	priority: ENQUEUE.priority,
+	maxAttempts: ENQUEUE.maxAttempts,
+	enabled: ['enabled', 'boolean', String],
+	onConflict: ENQUEUE.onConflict,
+};
+
+const QUEUE = {
+	maxAttempts: ENQUEUE.maxAttempts,
+	lease: ['lease', 'interval', interval],
+	timeout: ENQUEUE.timeout,
+	backoff: ['backoff', 'text', String],
+	backoffBase: ['backoff_base', 'interval', interval],
+	backoffCap: ['backoff_cap', 'interval', interval],
+	concurrency: ['concurrency', 'int', String],
+	rateLimit: ['rate_limit', 'int', String],
+	rateInterval: ['rate_interval', 'interval', interval],
+	keepCompleted: ['keep_completed', 'interval', interval],
+	keepDead: ['keep_dead', 'interval', interval],
+	deadLetterQueue: ['dead_letter_queue', 'text', String],
+	maxPayloadBytes: ['max_payload_bytes', 'int', String],
+	onDead: ['on_dead', 'text', String],
+	onConflict: ENQUEUE.onConflict,
+};
+
+// Throws if there is an option in the object. known lists the right names.
+function refuseUnknown(options, known) {
+	const [option] = Object.keys(options);
+	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
+}
+
+// Appends the options that are given to the arguments of a call, as "name => $n".
+function callWith(args, values, options, known) {
+	let text = args;
+	for (const [option, value] of Object.entries(options)) {
+		if (value == null) continue;
+		if (!Object.hasOwn(known, option)) {
+			refuseUnknown({ [option]: value }, Object.keys(known).join(', '));
+		}
+		const [name, type, toText] = known[option];
+		values.push(toText(value));
+		text += `, ${name} => $${values.length}::text::${type}`;
+	}
+	return text;
+}
+
+module.exports = { ENQUEUE, SCHEDULE, QUEUE, callWith, refuseUnknown };

@@ -1,0 +1,59 @@
+// A payload arrives as it was sent, or it is refused. And what only JavaScript's middleware can do.
+'use strict';
+
+const test = require('node:test');
+const assert = require('node:assert/strict');
+const { setImmediate: nextTurn } = require('timers/promises');
+const jobq = require('..');
+const { url, sql, queue, verify, quiet } = require('./support');
+
+const db = { query: sql };
+
+function work(job, handler) {
+	const options = { queues: { [job.queue]: 1 }, untilEmpty: true, logger: quiet };
+	return new jobq.Worker(url, options).handle(job, handler).run();
+}
+
+test('large numbers keep their value and their type', async (t) => {
+	const job = jobq.defineJob('echo', { queue: await queue(t) });
+	const sent = [9007199254740993n, -(2n ** 70n), 6.02e23, 2 ** 53, 1 / 3, ' 9007199254740993'];
+	const id = await job.enqueue(db, sent);
+	await sql("SELECT jobq.enqueue($1, '9007199254740993', 'echo')", [job.queue]);
+	const got = [];
+	await work(job, (payload) => got.push(payload) && payload);
+	assert.deepEqual(got, [sent, 9007199254740993n]);
+	assert.deepEqual((await jobq.getJob(db, id)).result, sent);
+	await verify();
+});
+
+test('a payload that would change is refused, unless parse can restore it', async (t) => {
+	const job = jobq.defineJob('any', { queue: await queue(t) });
+	const parsed = jobq.defineJob('any', { queue: job.queue, parse: (payload) => payload });
+	const refused = { name: 'TypeError', message: /^payload\.a\[0\] would not arrive as it is/ };
+	for (const value of [NaN, undefined, new Map([[1, 2]]), new Set(), () => {}, new Error('no')]) {
+		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
+		await assert.rejects(parsed.enqueueMany(db, [{ a: [value] }]), refused);
+	}
+	for (const value of [new Date(), 5n, Buffer.from('x'), new (class Mail {})()]) {
+		await assert.rejects(job.enqueue(db, { a: [value] }), refused);
+		await parsed.enqueue(db, { a: [value], missing: undefined });
+	}
+	assert.equal((await jobq.enqueued(db, job)).length, 4);
+});
+
+test('a middleware that leaves out next() or its await completes no job', async (t) => {
+	const job = jobq.defineJob('any', { queue: await queue(t), maxAttempts: 1 });
+	const ids = await job.enqueueMany(db, ['skip', 'hurry']);
+	t.after(
+		jobq.aroundJob(({ payload }, next) => {
+			if (payload === 'hurry') next();
+		}),
+	);
+	await work(job, async () => {
+		await nextTurn();
+		throw new Error('too late');
+	});
+	assert.match((await jobq.getJob(db, ids[0])).lastError, /without calling next/);
+	assert.match((await jobq.getJob(db, ids[1])).lastError, /too late/);
+	await verify();
+});

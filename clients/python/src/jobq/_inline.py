@@ -1,0 +1,176 @@
+"""Runs jobs one after the other on the connection of a test, inside its transaction."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import copy
+import json
+import re
+import sys
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from . import _drivers, _runner, _text
+from ._definition import Definition
+from ._outcome import COMMITTED, Complete, Fail, Outcome, Release
+from ._run import Rows, Run
+from ._text import Interval
+
+_JOB = "$1::bigint, $2::bigint"
+_CLAIM = (
+    "SELECT to_json(j)::text FROM jobq.dequeue_any($1::text[], lease => '1 hour',"
+    " worker => 'run_all') j"
+)
+# The counts of the view jobq.queues do not have what a transaction has not committed.
+_DUE = (
+    "SELECT min(at)::text FROM (SELECT run_at FROM jobq.jobs"
+    " WHERE state IN ('delayed', 'suspended') UNION ALL SELECT wake_at FROM jobq.groups) due (at)"
+)
+_NEXT_DUE = f"{_DUE} WHERE at > $1::timestamptz AND at <= $2::timestamptz"
+_OVERDUE = f"{_DUE} WHERE at <= jobq.clock()"
+_SET_CLOCK = (
+    "SELECT jobq.test_clock(greatest(greatest($1::timestamptz, jobq.clock()) - clock_timestamp(),"
+    " '0'), local => $2::boolean)::text"
+)
+
+
+def run_inline(
+    db: Any, definitions: Mapping[str, Definition[Any]], queues: list[str], ahead: Interval | None
+) -> Any:
+    """With an asynchronous connection, the result is to be awaited."""
+
+    async def later() -> None:
+        inline = _Inline(db, definitions, asyncio.get_running_loop())
+        await asyncio.to_thread(inline.run_all, queues, ahead)
+
+    if _drivers.is_async(db):
+        return later()
+    with _loop_in_thread() as loop:
+        return _Inline(db, definitions, loop).run_all(queues, ahead)
+
+
+@contextlib.contextmanager
+def _loop_in_thread() -> Iterator[asyncio.AbstractEventLoop]:
+    with contextlib.closing(asyncio.new_event_loop()) as loop:
+        thread = threading.Thread(target=loop.run_forever, daemon=True)
+        thread.start()
+        try:
+            yield loop
+        finally:
+            loop.call_soon_threadsafe(loop.stop)
+            thread.join()
+
+
+class _Inline:
+    """Takes the place of the worker. What is asynchronous runs in `loop`, in another thread."""
+
+    def __init__(
+        self, db: Any, definitions: Mapping[str, Definition[Any]], loop: asyncio.AbstractEventLoop
+    ) -> None:
+        self._db = db
+        self._definitions = definitions
+        self._loop = loop
+        self._in_transaction = False
+        self._is_django = hasattr(db, "needs_rollback")
+
+    # What a running job needs of the worker
+
+    def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
+        ordered = [values[int(n) - 1] for n in re.findall(r"\$(\d+)", sql)]
+        sql = re.sub(r"\$\d+", "CAST({} AS text)", sql)
+        rows: Any = _drivers.run(self._db, sql, ordered, lambda rows: [tuple(r) for r in rows])
+        if asyncio.iscoroutine(rows):
+            return asyncio.run_coroutine_threadsafe(rows, self._loop)
+        answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
+        answer.set_result(rows)
+        return answer
+
+    def report(self, run: Run) -> None: ...
+
+    def lose(self, run: Run) -> None: ...
+
+    def _ask(self, sql: str, *values: str | None) -> str | None:
+        rows = self.call(sql, *values).result()
+        return rows[0][0] if rows else None
+
+    # The loop
+
+    def run_all(self, queues: list[str], ahead: Interval | None) -> None:
+        end = self._ask("SELECT (jobq.clock() + $1::interval)::text", _text.interval(ahead or "0"))
+        self._in_transaction = _drivers.in_transaction(self._db)
+        if self._in_transaction:
+            self._ask("SELECT jobq.test_settle()::text")
+        before = self._ask("SELECT jobq.clock()::text")  # the claims see all that was due by then
+        self._run_ready(queues)
+        due = end if ahead else None
+        while due:
+            due = self._ask(_NEXT_DUE, before, end)
+            before = self._ask(_SET_CLOCK, due or end, str(self._in_transaction))
+            # Outside of a transaction, the scheduler can have locked what has become due.
+            limit = time.monotonic() + 5
+            while not self._in_transaction and time.monotonic() < limit and self._ask(_OVERDUE):
+                time.sleep(0.002)
+            self._run_ready(queues)
+
+    def _run_ready(self, queues: list[str]) -> None:
+        unknown = []  # they stay claimed until the end, so that they do not come again
+        while text := self._ask(_CLAIM, _text.array(queues)):
+            job = json.loads(text)
+            columns = ("name", "queue", "payload", "attempt", "max_attempts")
+            run = Run(job["job_id"], str(job["token"]), *(job[name] for name in columns))
+            run.add(job["headers"], job["steps"])
+            run.group_key, run.server = job["group_key"], self
+            definition = self._definitions.get(run.name or "") or self._definitions.get("*")
+            if definition is None:
+                unknown.append(run)
+                continue
+            run.definition = definition
+            self._tell(run, self._run_isolated(run) if self._in_transaction else self._run(run))
+            if run.definition.after is not None:
+                run.definition.after(run)
+        for run in unknown:
+            self._tell(run, Release())
+
+    def _run(self, run: Run) -> Outcome | None:
+        if not run.definition.is_async:
+            return _runner.call_in_thread(run, self._loop)
+        if self._is_django:  # then the queries of the ORM come back to the thread of the test
+            sync: Any = sys.modules["asgiref.sync"]
+            return sync.async_to_sync(_runner.call_in_loop)(run)  # type: ignore[no-any-return]
+        return asyncio.run_coroutine_threadsafe(_runner.call_in_loop(run), self._loop).result()
+
+    def _run_isolated(self, run: Run) -> Outcome | None:
+        """A savepoint stands for the transaction of a job with tx, and outlasts a failed query."""
+        has_tx = run.definition.tx is not None
+        if has_tx:
+            run.definition = copy.copy(run.definition)
+            run.definition.tx = lambda: contextlib.nullcontext(self._db)
+        self._ask("SAVEPOINT jobq_job")
+        outcome = self._run(run)
+        if outcome is COMMITTED or not has_tx:
+            with contextlib.suppress(Exception):
+                self._ask("RELEASE jobq_job")
+                return outcome
+        if self._is_django:
+            self._db.needs_rollback = False
+        self._ask("ROLLBACK TO jobq_job")
+        self._ask("RELEASE jobq_job")
+        return outcome
+
+    def _tell(self, run: Run, outcome: Outcome | None) -> None:
+        if outcome is None or outcome is COMMITTED:
+            return
+        job = str(run.id), run.token
+        if run.latest_progress is not None:
+            self._ask(f"SELECT jobq.progress({_JOB}, $3::jsonb)::text", *job, run.latest_progress)
+        if isinstance(outcome, Complete):
+            self._ask(f"SELECT jobq.complete({_JOB}, $3::jsonb)::text", *job, outcome.result)
+        elif isinstance(outcome, Fail):
+            sql = f"SELECT jobq.fail({_JOB}, $3, $4::interval, retry => $5::boolean)::text"
+            self._ask(sql, *job, outcome.error, outcome.retry_in, str(outcome.retry))
+        else:
+            self._ask(f"SELECT jobq.release({_JOB}, $3::interval)::text", *job, outcome.delay)
