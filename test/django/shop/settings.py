@@ -1,5 +1,38 @@
 """The settings of the project. The PG variables name the server and the role."""
 
-DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "shop"}}
+import os
+
+NAME = os.environ.get("SHOP_DATABASE", "shop")  # a test gives its database to a worker by this
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": NAME}}
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
-INSTALLED_APPS = ["shop"]
+SECRET_KEY = "only for tests"
+ROOT_URLCONF = "shop.urls"
+STATIC_URL = "static/"
+
+INSTALLED_APPS = [
+    "shop",
+    *(f"django.contrib.{name}" for name in ("admin", "auth", "contenttypes", "sessions")),
+    *("django.contrib.messages", "django.contrib.staticfiles"),
+]
+MIDDLEWARE = [
+    "django.contrib.sessions.middleware.SessionMiddleware",
+    "django.contrib.auth.middleware.AuthenticationMiddleware",
+    "django.contrib.messages.middleware.MessageMiddleware",
+]
+PROCESSORS = [
+    "django.template.context_processors.request",
+    "django.contrib.auth.context_processors.auth",
+    "django.contrib.messages.context_processors.messages",
+]
+TEMPLATES = [
+    {
+        "BACKEND": "django.template.backends.django.DjangoTemplates",
+        "APP_DIRS": True,
+        "OPTIONS": {"context_processors": PROCESSORS},
+    }
+]
+
+INSTALLED_APPS += ["jobq.django"]
+TASKS = {"default": {"BACKEND": "jobq.django.Backend"}}
+
+TASKS["default"] |= {"QUEUES": ["default", "billing"], "OPTIONS": {"keep_completed": "7 days"}}

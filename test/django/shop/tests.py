@@ -32,7 +32,6 @@ class Rollback(TestCase):
 
 class Work(TransactionTestCase):
     def test_a_worker_completes_the_job(self):
-        rows("SELECT jobq.adopt()")
         place_order("cy")
         done = rows("SELECT jobq.complete(job_id, token) FROM jobq.dequeue('mail')")
         self.assertEqual(done, [(True,)])
@@ -41,7 +40,6 @@ class Work(TransactionTestCase):
 
 class Later(TransactionTestCase):
     def test_a_delayed_job_runs_when_its_time_has_come(self):
-        rows("SELECT jobq.adopt()")
         rows("SELECT jobq.enqueue('mail', delay => '1 hour')")
         rows("SELECT jobq.test_clock('1 hour')")
         done = rows(

@@ -1,12 +1,11 @@
-"""Creates the extension, a queue, and a schedule that keeps the scheduler busy."""
+"""Creates a queue, and a schedule that keeps the scheduler busy."""
 
-from django.contrib.postgres.operations import CreateExtension
 from django.db import migrations, models
 
 
 class Migration(migrations.Migration):
+    dependencies = (("jobq", "0001_initial"),)
     operations = (
-        CreateExtension("jobq"),
         migrations.RunSQL("SELECT jobq.create_queue('mail'), jobq.create_queue('ticks')"),
         migrations.RunSQL("SELECT jobq.schedule('tick', 'every 1 second', 'ticks')"),
         migrations.CreateModel(

@@ -1,0 +1,187 @@
+"""The backend: enqueues tasks on Django's connection, and reads their results."""
+
+from __future__ import annotations
+
+import dataclasses
+import datetime
+import re
+from collections.abc import Callable, Iterator
+from typing import Any
+
+from django.apps import apps
+from django.conf import settings
+from django.core import checks
+from django.core.exceptions import SuspiciousOperation
+from django.db import DEFAULT_DB_ALIAS, connections
+from django.utils import timezone
+from django.utils.module_loading import import_string
+
+from .._client import JobInfo, QueueOptions, get_job
+from .._definition import Definition
+from .._producer import Key
+from .._text import Interval
+from . import _interface, _stored
+from ._interface import TaskResult, TaskResultStatus, normalize_json
+
+USUAL_PRIORITY = 1000  # in jobq, where a smaller number starts first
+# Django does not retry, and its users do not expect that a failed task stops others.
+QUEUE_DEFAULTS = {"max_attempts": 1, "on_dead": "skip"}
+
+
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
+class Task(_interface.Task):
+    """A task with the further arguments of `@task`. The keys are functions of its arguments."""
+
+    max_attempts: int | None = None
+    timeout: Interval | None = None
+    group_key: Callable[..., Key | None] | None = None
+    unique_key: Callable[..., Key | None] | None = None
+    atomic: bool = False
+
+
+def import_task(path: str | None) -> _interface.Task:
+    """Raises ImportError, or SuspiciousOperation if the path leads to anything but a task."""
+    task = import_string(path or "")
+    if not isinstance(task, _interface.Task):
+        raise SuspiciousOperation(f"{path} is not a task")
+    return task
+
+
+def _time(value: datetime.datetime | str | None) -> datetime.datetime | None:
+    """A time as the setting USE_TZ wants it."""
+    time = datetime.datetime.fromisoformat(value) if isinstance(value, str) else value
+    if time is None or settings.USE_TZ or timezone.is_naive(time):
+        return time
+    return time.astimezone(timezone.get_default_timezone()).replace(tzinfo=None)
+
+
+def _status(job: JobInfo) -> TaskResultStatus:
+    if job.ended:
+        return TaskResultStatus.SUCCESSFUL if job.state == "completed" else TaskResultStatus.FAILED
+    return TaskResultStatus.RUNNING if job.state == "active" else TaskResultStatus.READY
+
+
+class Backend(_interface.BaseTaskBackend):
+    """OPTIONS has `database`, an alias of DATABASES, and options of `jobq.create_queue`."""
+
+    task_class = Task
+    supports_async_task = True
+    supports_defer = True
+    supports_get_result = True
+    supports_priority = True
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        self.queue_options = dict(self.options)
+        self.database: str = self.queue_options.pop("database", DEFAULT_DB_ALIAS)
+        self.new_queue_options: Any = {**QUEUE_DEFAULTS, **self.queue_options}
+
+    def validate_task(self, task: Task) -> None:
+        super().validate_task(task)
+        for name in ("group_key", "unique_key"):
+            key = getattr(task, name, None)
+            if key is not None and not callable(key):
+                raise _interface.InvalidTask(f"{name} must be a function of the task's arguments.")
+
+    def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
+        """Adds a job in the current transaction of the database."""
+        self.validate_task(task)
+        now = timezone.now()
+        call = normalize_json({"args": args, "kwargs": kwargs})
+        # A job forgets its run_at when it starts.
+        times = {"enqueued_at": now, "run_after": task.run_after}
+        options: dict[str, Any] = {
+            "priority": USUAL_PRIORITY - int(task.priority),
+            "run_at": task.run_after,
+            "headers": {"django": {name: at.isoformat() for name, at in times.items() if at}},
+            "max_attempts": getattr(task, "max_attempts", None),
+            "timeout": getattr(task, "timeout", None),
+        }
+        for name in ("group_key", "unique_key"):
+            if key := getattr(task, name, None):
+                options[name] = key(*args, **kwargs)
+        job: Definition[Any] = Definition(lambda payload: None, task.queue_name, task.module_path)
+        job.queue_options = self.new_queue_options
+        job_id = job.enqueue(connections[self.database], _stored.pack(call), **options)
+        if options.get("unique_key") is not None:  # the id can be that of an earlier job
+            result = self.get_result(str(job_id))
+        else:
+            result = TaskResult(
+                task=task,
+                id=str(job_id),
+                status=TaskResultStatus.READY,
+                enqueued_at=now,
+                started_at=None,
+                finished_at=None,
+                last_attempted_at=None,
+                backend=self.alias,
+                errors=[],
+                worker_ids=[],
+                **call,
+            )
+        _interface.signals.task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> TaskResult:
+        is_id = re.fullmatch(r"[1-9][0-9]{0,18}", str(result_id)) and int(result_id) < 2**63
+        job = get_job(connections[self.database], int(result_id)) if is_id else None
+        try:
+            if job is not None:
+                return self.result_of(job, job.payload)
+        except (ImportError, SuspiciousOperation, _interface.InvalidTask) as error:
+            raise _interface.TaskResultDoesNotExist(result_id) from error
+        raise _interface.TaskResultDoesNotExist(result_id)
+
+    def result_of(self, job: JobInfo, payload: Any) -> TaskResult:
+        """Raises the errors of `import_task`."""
+        call = _stored.unpack(payload)
+        call = call if isinstance(call, dict) else {}
+        times = (job.headers or {}).get("django", {})
+        priority = USUAL_PRIORITY - (USUAL_PRIORITY if job.priority is None else job.priority)
+        attempts = [(failure.get("worker"), failure.get("started")) for failure in job.failures]
+        if job.state in ("active", "completed"):
+            attempts.append((job.worker, job.started))
+        errors = [failure["error"] or "" for failure in job.failures]
+        if job.state in ("cancelled", "expired"):
+            errors.append(f"the job is {job.state}")
+        result = TaskResult(
+            task=import_task(job.name).using(
+                priority=max(-100, min(priority, 100)),
+                queue_name=job.queue,
+                run_after=_time(times.get("run_after")),
+                backend=self.alias,
+            ),
+            id=str(job.id),
+            status=_status(job),
+            enqueued_at=_time(times.get("enqueued_at", job.created)),
+            started_at=_time(attempts[0][1]) if attempts else None,
+            finished_at=_time(job.finished),
+            last_attempted_at=_time(attempts[-1][1]) if attempts else None,
+            args=call.get("args", []),
+            kwargs=call.get("kwargs", {}),
+            backend=self.alias,
+            errors=[_stored.task_error(text) for text in errors],
+            worker_ids=[worker or "" for worker, _ in attempts],
+        )
+        object.__setattr__(result, "_return_value", _stored.unpack(job.result))
+        return result
+
+    def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:
+        yield from super().check(**kwargs)
+        name = f"TASKS[{self.alias!r}]"
+        if not apps.is_installed("jobq.django"):
+            hint = "Add 'jobq.django' to INSTALLED_APPS."
+            yield checks.Error(f"{name} needs its application.", hint=hint, id="jobq.E001")
+        if self.database not in connections or connections[self.database].vendor != "postgresql":
+            message = f"{name} needs PostgreSQL as the database {self.database!r}."
+            yield checks.Error(message, id="jobq.E002")
+        known = QueueOptions.__annotations__.keys() - {"on_conflict"}
+        for option in self.queue_options.keys() - known:
+            hint = f"The options are database, {', '.join(sorted(known))}."
+            yield checks.Error(f"{name} has no option {option!r}.", hint=hint, id="jobq.E003")
+
+
+def backends_of(database: str) -> list[Backend]:
+    """The backends of the setting TASKS that keep their jobs in this database."""
+    backends = _interface.task_backends.all()
+    return [one for one in backends if isinstance(one, Backend) and one.database == database]

@@ -1,0 +1,128 @@
+"""Runs tasks: one handler for the jobs of all names, and the signals around each task."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import json
+import logging
+from typing import Any
+
+from django.db import connections, transaction
+from psycopg.conninfo import make_conninfo
+
+from .._client import JOB, read_job
+from .._definition import Definition
+from .._drivers import numbered
+from .._job import Job
+from .._run import Run
+from ..errors import Discard, RetryIn, Snooze
+from . import _stored
+from ._backend import Backend, import_task
+from ._interface import TaskContext, TaskResult, normalize_json, signals
+
+_FITS = (
+    "SELECT (greatest(pg_column_size(value), octet_length(value::text)) <= max_payload_bytes)::text"
+    " FROM jobq.queues, CAST($2::text AS jsonb) value WHERE queue = $1"
+)
+SURELY_FITS = 1000  # bytes of a result
+
+
+def url_of(database: str) -> str:
+    """The connection string for the worker's own connections, from the setting DATABASES."""
+    connection = connections[database]
+    given = connection.get_connection_params()
+    given = {name: value for name, value in given.items() if type(value) in (str, int)}
+    given.pop("prepare_threshold", None)  # an argument of psycopg, not of libpq
+    if role := connection.settings_dict["OPTIONS"].get("assume_role"):
+        role = role.replace("\\", "\\\\").replace(" ", "\\ ")
+        given["options"] = f"{given.get('options', '')} -c role={role}"
+    return make_conninfo(**given)
+
+
+def handler_of(backend: Backend) -> Definition[Any]:
+    """The definition for all jobs in the queues of the backend."""
+    handler: Definition[Any] = Definition(lambda payload: None, "*", "*")
+    handler.choose = lambda run: _Attempt(backend, run).definition()
+
+    def after(run: Run) -> None:
+        """The task has run in a child process, or there is no such task."""
+        with contextlib.suppress(Discard):
+            _Attempt(backend, run).finished(run)
+
+    handler.after = after
+    return handler
+
+
+class _Attempt:
+    """One run of a task, in a thread of the worker."""
+
+    def __init__(self, backend: Backend, run: Run) -> None:
+        self._backend = backend
+        self._run = run
+        self._error: BaseException | None = None
+        try:
+            self._task = import_task(run.name)
+        except Exception as error:
+            raise Discard(_stored.error_text(error)) from None
+
+    def definition(self) -> Definition[Any]:
+        atomic = functools.partial(transaction.atomic, self._backend.database)
+        tx = atomic if getattr(self._task, "atomic", False) else None
+        definition: Definition[Any] = Definition(self._call, self._run.queue, self._run.name, tx)
+        definition.after = self.finished
+        return definition
+
+    def _result(self) -> TaskResult:
+        """The worker sends this statement after the outcome of the job, if there is one."""
+        job = read_job(self._run.server.call(numbered(JOB, "$#"), str(self._run.id)).result())
+        if job is None:
+            raise Discard("the job is no longer kept")
+        return self._backend.result_of(job, self._run.payload)
+
+    def _call(self, payload: Any, job: Job) -> Any:
+        try:
+            result = self._result()
+            signals.task_started.send(type(self._backend), task_result=result)
+            context = [TaskContext(task_result=result)] if self._task.takes_context else []
+            return self._pack(self._task.call(*context, *result.args, **result.kwargs))
+        except (Snooze, asyncio.CancelledError):
+            raise
+        except BaseException as error:
+            self._error = error
+            if isinstance(error, Discard):
+                raise Discard(_stored.error_text(error)) from None
+            delay = error.delay if isinstance(error, RetryIn) else None
+            raise RetryIn(delay, _stored.error_text(error)) from None
+
+    def _pack(self, value: Any) -> Any:
+        """Django expects a task to fail if its return value cannot be stored."""
+        try:
+            packed = _stored.pack(normalize_json(value))
+        except (TypeError, ValueError) as error:
+            raise TypeError(f"the return value is not JSON serializable: {error}") from error
+        text = json.dumps(packed)
+        if len(text) > SURELY_FITS:
+            fits = self._run.server.call(_FITS, self._run.queue, text).result()
+            if fits and fits[0][0] == "false":
+                raise ValueError("the return value is larger than the queue's max_payload_bytes")
+        return packed
+
+    def finished(self, run: Run) -> None:
+        """Sends task_finished now that the server has the outcome, unless the job runs again."""
+        try:
+            result = self._result()
+        except Exception as error:
+            run.log(logging.WARNING, "gets no signal task_finished: %s", error)
+            return
+        if not result.is_finished:
+            return
+        send = functools.partial(signals.task_finished.send_robust, type(self._backend))
+        if self._error is None:
+            send(task_result=result)
+            return
+        try:
+            raise self._error
+        except BaseException:  # receivers find the error with sys.exc_info()
+            send(task_result=result)

@@ -1,0 +1,128 @@
+"""Read-only pages for the admin site. They page with `jobq.list_jobs`, and count no rows."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from django.contrib import admin
+from django.core.exceptions import BadRequest, PermissionDenied
+from django.db import DataError, connections, transaction
+from django.http import Http404
+from django.template.response import TemplateResponse
+from django.urls import path
+
+from .._client import get_job
+from . import _stored
+from ._backend import Backend
+from ._interface import task_backends
+from .models import Job
+
+COUNTED = ("ready", "delayed", "active", "dead")  # the view jobq.queues has their numbers
+STATES = (*COUNTED, "pending", "suspended", "completed", "cancelled", "expired")
+
+
+def _rows(database: str, sql: str, *values: str | None) -> list[dict[str, Any]]:
+    with transaction.atomic(database), connections[database].cursor() as cursor:
+        cursor.execute(sql, values)
+        names = [column.name for column in cursor.description]
+        return [dict(zip(names, row, strict=True)) for row in cursor.fetchall()]
+
+
+def _databases() -> list[str]:
+    backends = task_backends.all()
+    return list(dict.fromkeys(one.database for one in backends if isinstance(one, Backend)))
+
+
+def _readable(stored: Any) -> str:
+    return json.dumps(_stored.unpack(stored), indent=2, ensure_ascii=False)
+
+
+@admin.register(Job)
+class JobAdmin(admin.ModelAdmin):
+    def has_add_permission(self, request: Any) -> bool:
+        return False
+
+    def has_change_permission(self, request: Any, obj: Any = None) -> bool:
+        return False
+
+    def has_delete_permission(self, request: Any, obj: Any = None) -> bool:
+        return False
+
+    def get_urls(self) -> list[Any]:
+        view = self.admin_site.admin_view
+        return [
+            path("", view(self._list), name="jobq_job_changelist"),
+            path("<int:job_id>/", view(self._detail), name="jobq_job_change"),
+        ]
+
+    def _database(self, request: Any) -> str:
+        """Checks the permission, and returns the database that the request is about."""
+        if not self.has_view_permission(request):
+            raise PermissionDenied
+        databases = _databases()
+        database: str = request.GET.get("database", databases[0] if databases else "")
+        if database not in databases:
+            raise Http404("No backend of jobq uses this database.")
+        return database
+
+    def _page(self, request: Any, template: str, **context: Any) -> TemplateResponse:
+        request.current_app = self.admin_site.name
+        context = {**self.admin_site.each_context(request), "opts": self.opts, **context}
+        return TemplateResponse(request, f"admin/jobq/{template}.html", context)
+
+    def _list(self, request: Any) -> TemplateResponse:
+        database = self._database(request)
+        queues = _rows(
+            database,
+            f"SELECT queue, paused, {', '.join(COUNTED)} FROM jobq.queues"
+            " WHERE privileges && '{consume,manage}' ORDER BY queue",
+        )
+        names = [row["queue"] for row in queues]
+        queue = request.GET.get("queue", names[0] if names else None)
+        state = request.GET.get("state", "ready")
+        if state not in STATES or (names and queue not in names):
+            raise Http404("There is no such queue or state.")
+        jobs = []
+        if names:
+            sql = (
+                "SELECT job_id, name, attempt, created, finished, next,"
+                " split_part(last_error, E'\\n', 1) AS error FROM jobq.list_jobs(%s, %s, %s)"
+            )
+            try:
+                jobs = _rows(database, sql, queue, state, request.GET.get("after"))
+            except DataError:
+                raise BadRequest("The parameter after is not valid.") from None
+        return self._page(
+            request,
+            "jobs",
+            title=f"{state.capitalize()} jobs of the queue {queue}" if names else "Jobs",
+            databases=_databases(),
+            database=database,
+            queues=queues,
+            queue=queue,
+            states=STATES,
+            state=state,
+            jobs=[job for job in jobs if job["job_id"] is not None],
+            next=jobs[-1]["next"] if jobs else None,
+        )
+
+    def _detail(self, request: Any, job_id: int) -> TemplateResponse:
+        connection = connections[self._database(request)]
+        job = get_job(connection, job_id) if job_id < 2**63 else None
+        if job is None:
+            raise Http404("The job never existed, or is no longer kept.")
+        facts = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
+        facts += ["unique_key", "created", "run_at", "started", "finished"]
+        texts = {"Arguments": _readable(job.payload)}
+        if job.state == "completed":
+            texts["Return value"] = _readable(job.result)
+        for failure in job.failures:
+            texts[f"Error of attempt {failure['attempt']}"] = failure["error"]
+        return self._page(
+            request,
+            "job",
+            title=f"Job {job.id}",
+            facts={name.replace("_", " "): getattr(job, name) for name in facts},
+            texts=texts,
+        )

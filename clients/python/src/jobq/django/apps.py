@@ -1,0 +1,82 @@
+"""The application: creates the queues after `migrate`, and empties them after `flush` in tests."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from django.apps import AppConfig
+from django.db import DatabaseError, connections, transaction
+from django.db.migrations.loader import MigrationLoader
+from django.db.models.signals import post_migrate
+
+from .. import _drivers
+from .._client import create_queue
+from .._producer import arguments
+from ._backend import Backend, backends_of
+
+
+class JobqConfig(AppConfig):
+    name = "jobq.django"
+    label = "jobq"
+    verbose_name = "jobq"
+
+    def ready(self) -> None:
+        post_migrate.connect(_after_migrate, sender=self)
+
+
+def _is_true(connection: Any, condition: str) -> bool:
+    with connection.cursor() as cursor:
+        cursor.execute(f"SELECT {condition}")
+        return bool(cursor.fetchone()[0])
+
+
+def _has_jobq(connection: Any) -> bool:
+    return _is_true(connection, "to_regproc('jobq.create_queue') IS NOT NULL")
+
+
+def create_extension(connection: Any) -> None:
+    """Creates the extension if a backend uses this database, and if it is missing."""
+    if not backends_of(connection.alias) or _has_jobq(connection):
+        return
+    try:
+        with transaction.atomic(connection.alias), connection.cursor() as cursor:
+            cursor.execute("CREATE EXTENSION jobq")
+    except DatabaseError as error:
+        raise type(error)(
+            f"{error}\nThe server needs jobq installed and in shared_preload_libraries. If this"
+            " role may not create extensions, let the owner of the database or a superuser run"
+            " CREATE EXTENSION jobq there, and migrate again."
+        ) from error
+
+
+def reset(connection: Any) -> None:
+    """Deletes all jobs, and sets the clock of jobq back. Raises an error outside of tests."""
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT jobq.test_reset()")
+
+
+def _after_migrate(using: str, **details: Any) -> None:
+    connection = connections[using]
+    backends = backends_of(using)
+    if MigrationLoader.migrations_module("jobq")[0] is None:  # tests can turn migrations off
+        create_extension(connection)
+    if not backends or not _has_jobq(connection):
+        return
+    # flush sends this signal too, but without a plan. migrate must keep the jobs of a developer.
+    if "plan" in details:
+        for backend in backends:
+            _create_queues(connection, backend)
+    elif _is_true(connection, "current_setting('jobq.test')::boolean"):
+        reset(connection)
+
+
+def _create_queues(connection: Any, backend: Backend) -> None:
+    """A queue that exists gets the options of the setting TASKS, and keeps its other settings."""
+    if not _is_true(connection, "has_function_privilege('jobq.create_queue'::regproc, 'EXECUTE')"):
+        return  # an administrator creates them
+    for name in sorted(backend.queues):
+        created = create_queue(connection, name, **backend.new_queue_options)
+        if not created and backend.queue_options:
+            named, values = arguments(backend.queue_options)
+            sql = f"SELECT jobq.alter_queue({{}}{named})::text"
+            _drivers.run(connection, sql, [name, *values], lambda rows: None)

@@ -1,0 +1,60 @@
+"""The tasks of the project. The first two are the examples of doc/django.md."""
+
+import pathlib
+
+import django
+from django.db import connection
+
+from shop.models import Order
+
+if django.VERSION >= (6, 0):
+    from django.tasks import signals, task
+else:
+    from django_tasks import signals, task
+
+
+@task
+def confirm(address):
+    return f"confirmed to {address}"
+
+
+@task(queue_name="billing", max_attempts=5, atomic=True, group_key=lambda address, euro: address)
+def charge(address, euro):
+    Order.objects.create(address=address)
+    if euro < 0:
+        raise ValueError("no refunds")
+
+
+@task
+def echo(value):
+    return value
+
+
+@task(takes_context=True, max_attempts=2)
+async def second_try(context):
+    if context.attempt == 1:
+        raise OSError("not\0yet " + "x" * 20_000)
+    return await Order.objects.acount()
+
+
+@task(unique_key=lambda kind: kind)
+def misbehave(kind):
+    if kind == "sql":
+        connection.cursor().execute("SELECT 1 / 0")
+    if kind == "exit":
+        raise SystemExit(1)
+    return "x" * 300_000 if kind == "large" else object()
+
+
+@task
+def note_finish(path):
+    """Its receiver writes into the file what a reload of the result says."""
+
+
+def write_status(task_result, **details):
+    if task_result.task.func is note_finish.func:
+        task_result.refresh()
+        pathlib.Path(task_result.args[0]).write_text(task_result.status)
+
+
+signals.task_finished.connect(write_status)

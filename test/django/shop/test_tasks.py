@@ -1,0 +1,218 @@
+"""The backend for tasks, its worker, its mixin for tests and its pages in the admin site."""
+
+import datetime
+import io
+import logging
+import os
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+import textwrap
+
+import jobq
+from django.contrib.auth.models import User
+from django.core import checks
+from django.core.management import CommandError, call_command
+from django.db import connection, transaction
+from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings, tag
+from django.utils import timezone
+from jobq.django import JobError
+from jobq.django._interface import TaskResultDoesNotExist
+from jobq.django.testing import TasksMixin
+
+from shop.models import Order
+from shop.tasks import charge, confirm, echo, misbehave, note_finish, second_try
+from shop.tests import rows
+
+HERE = pathlib.Path(__file__).parent
+logging.disable()
+
+
+def reloaded(result):
+    result.refresh()
+    return result
+
+
+class ConfirmTest(TasksMixin, TestCase):
+    def test_confirm(self):
+        result = confirm.enqueue("ada@example.org")
+        self.run_tasks()
+        result.refresh()
+        self.assertEqual(result.return_value, "confirmed to ada@example.org")
+
+
+class RunTasks(TasksMixin):
+    """What holds both inside the transaction of a test and without one."""
+
+    def test_values_come_back_unchanged(self):
+        values = [{"bb": 1, "a": 2}, {"text": "1"}, "a\0b", 1e22, float("inf"), 2**70, [None]]
+        results = [echo.enqueue(value) for value in values]
+        self.assertEqual(results, [echo.get_result(result.id) for result in results])
+        self.run_tasks()
+        self.assertEqual(repr([reloaded(result).return_value for result in results]), repr(values))
+        self.assertEqual(jobq.get_job(connection, int(results[-1].id)).payload["args"], [[None]])
+
+    def test_each_attempt_is_in_the_result(self):
+        result = second_try.enqueue()
+        self.run_tasks()
+        self.assertEqual((reloaded(result).status, result.attempts), ("READY", 1))
+        self.run_tasks(ahead="1 min")
+        self.assertEqual((reloaded(result).return_value, result.attempts), (0, 2))
+        self.assertLess(result.started_at, result.last_attempted_at)
+        self.assertIs(result.errors[0].exception_class, OSError)
+        self.assertRegex(
+            result.errors[0].traceback, r"(?s)^Traceback.*second_try.*\[\.\.\.\].*x\n$"
+        )
+
+    def test_a_task_that_misbehaves_fails_alone(self):
+        results = [misbehave.enqueue(kind) for kind in ("sql", "exit", "large", "object")]
+        ((other,),) = rows("SELECT jobq.enqueue('default', name => 'os.getpid')")
+        last = echo.enqueue(1)
+        self.run_tasks()
+        classes = [reloaded(result).errors[0].exception_class.__name__ for result in results]
+        self.assertEqual(classes, ["DataError", "SystemExit", "ValueError", "TypeError"])
+        self.assertEqual({(result.status, result.attempts) for result in results}, {("FAILED", 1)})
+        self.assertIn("os.getpid is not a task", jobq.get_job(connection, other).last_error)
+        self.assertEqual(reloaded(last).status, "SUCCESSFUL")
+
+    def test_an_atomic_task_writes_once_and_its_group_goes_on(self):
+        refund, payment = charge.enqueue("ada", -1), charge.enqueue("ada", euro=1)
+        self.run_tasks()
+        self.assertEqual(reloaded(payment).attempts, 0)
+        self.run_tasks(ahead="1 hour")
+        self.assertEqual((reloaded(refund).status, refund.attempts), ("FAILED", 5))
+        self.assertEqual((reloaded(payment).status, Order.objects.count()), ("SUCCESSFUL", 1))
+        self.assertEqual(rows("SELECT * FROM jobq.verify()"), [])
+
+    def test_priority_and_run_after(self):
+        tomorrow = timezone.now() + datetime.timedelta(days=1)
+        later = echo.using(run_after=tomorrow, priority=100).enqueue(0)
+        low, high = echo.using(priority=-1).enqueue(1), echo.using(priority=1).enqueue(2)
+        self.run_tasks()
+        self.assertLess(reloaded(high).started_at, reloaded(low).started_at)
+        self.assertEqual(reloaded(later).status, "READY")
+        self.run_tasks(ahead="25 hours")
+        self.assertEqual(echo.get_result(later.id).task, later.task)
+        self.assertEqual(reloaded(later).status, "SUCCESSFUL")
+
+
+class InTransaction(RunTasks, TestCase):
+    def test_a_rollback_removes_the_task(self):
+        with transaction.atomic():
+            result = confirm.enqueue("ada")
+            transaction.set_rollback(True)
+        for result_id in (result.id, "no number", "9" * 19, "-1", "١"):
+            self.assertRaises(TaskResultDoesNotExist, confirm.get_result, result_id)
+
+    def test_a_unique_key_and_a_cancel(self):
+        first, second = misbehave.enqueue("x"), misbehave.enqueue("x")
+        self.assertEqual(first, second)
+        jobq.cancel(connection, int(first.id))
+        self.assertIs(reloaded(first).errors[0].exception_class, JobError)
+
+    def test_queues_come_from_migrate_and_on_demand(self):
+        backend = {"BACKEND": "jobq.django.Backend", "QUEUES": [], "OPTIONS": {"lease": "1 min"}}
+        with override_settings(TASKS={"default": backend}):
+            result = echo.using(queue_name="new").enqueue(1)
+            self.assertEqual(reloaded(result).task.queue_name, "new")
+        self.assertEqual(
+            rows(
+                "SELECT queue, on_dead, lease::text, keep_completed::text FROM jobq.queues"
+                " WHERE max_attempts = 1 ORDER BY queue"
+            ),
+            [
+                ("billing", "skip", "00:00:30", "7 days"),
+                ("default", "skip", "00:00:30", "7 days"),
+                ("new", "skip", "00:01:00", "1 day"),
+            ],
+        )
+
+    def test_the_models_have_their_migrations_and_no_rows_to_dump(self):
+        confirm.enqueue("ada")
+        call_command("makemigrations", "jobq", check=True, dry_run=True, verbosity=0)
+        call_command("dumpdata", "jobq", stdout=(dump := io.StringIO()))
+        self.assertEqual(dump.getvalue().strip(), "[]")
+
+
+class Committed(RunTasks, TransactionTestCase):
+    available_apps = ("shop", "jobq.django")  # then a flush sends no signal
+
+
+class Flush(TransactionTestCase):
+    def test_migrate_keeps_jobs_and_flush_deletes_them(self):
+        result = confirm.enqueue("ada")
+        call_command("migrate", verbosity=0)
+        result.refresh()
+        call_command("flush", interactive=False, verbosity=0)
+        self.assertRaises(TaskResultDoesNotExist, result.refresh)
+
+
+class Worker(TransactionTestCase):
+    def test_the_options_choose_the_queues(self):
+        mail, payment = confirm.enqueue("ada"), charge.enqueue("ada", 1)
+        call_command("jobq_worker", "--until-empty", "--exclude=default", verbosity=0)
+        self.assertEqual((reloaded(mail).status, reloaded(payment).status), ("READY", "SUCCESSFUL"))
+        with self.assertRaisesMessage(CommandError, "'mial' is not in QUEUES"):
+            call_command("jobq_worker", "--queue=mial")
+
+    @tag("slow")
+    def test_the_command_runs_tasks_and_sends_task_finished_last(self):
+        self.assertRegex(self.run_command("--queue=default=1"), r"state=FAILED\nTraceback")
+
+    @tag("slow")
+    def test_the_same_in_child_processes(self):
+        self.run_command("--processes=1")
+
+    def run_command(self, option):
+        with tempfile.NamedTemporaryFile("r") as note:
+            failed, noted = misbehave.enqueue("sql"), note_finish.enqueue(note.name)
+            options = ["--max-jobs=2", "--name=w", option]
+            output = subprocess.check_output(
+                [sys.executable, HERE.parent / "manage.py", "jobq_worker", *options],
+                env={**os.environ, "SHOP_DATABASE": connection.settings_dict["NAME"]},
+                text=True,
+                timeout=120,
+            )
+            self.assertEqual(note.read(), "SUCCESSFUL")
+        self.assertEqual((reloaded(failed).status, failed.worker_ids), ("FAILED", ["w"]))
+        self.assertIn(f"Task id={noted.id} path=shop.tasks.note_finish state=SUCCESSFUL", output)
+        return output
+
+
+class Admin(TasksMixin, TestCase):
+    def test_the_pages_need_the_permission(self):
+        self.client.force_login(User.objects.create(username="staff", is_staff=True))
+        for page in ("", f"{echo.enqueue(1).id}/"):
+            self.assertEqual(self.client.get(f"/admin/jobq/job/{page}").status_code, 403)
+
+    def test_the_pages_show_jobs_and_change_nothing(self):
+        self.client.force_login(User.objects.create_superuser("root"))
+        dead = misbehave.enqueue("sql")
+        self.run_tasks()
+        last = [echo.enqueue("<b>") for _ in range(51)][-1]
+        self.assertContains(self.client.get("/admin/"), "/admin/jobq/job/")
+        first = self.client.get("/admin/jobq/job/?queue=default")
+        link = re.search(r'href="([^"]+)">Next page', first.text)[1].replace("&amp;", "&")
+        second = self.client.get(f"/admin/jobq/job/{link}")
+        self.assertEqual([len(page.context["jobs"]) for page in (first, second)], [50, 1])
+        self.assertContains(self.client.get(f"/admin/jobq/job/{last.id}/"), "&lt;b&gt;")
+        self.assertContains(self.client.get("/admin/jobq/job/?queue=default&state=dead"), "by zero")
+        self.assertContains(self.client.get(f"/admin/jobq/job/{dead.id}/"), "Traceback")
+        for page in ("add/", f"{dead.id}/delete/", "?state=x", "?queue=x", "?after=x", "0/"):
+            self.assertIn(self.client.get(f"/admin/jobq/job/{page}").status_code, (400, 404))
+
+
+class Setup(SimpleTestCase):
+    def test_a_wrong_option_is_an_error_of_the_checks(self):
+        backend = {"BACKEND": "jobq.django.Backend", "OPTIONS": {"keep": "1 day"}}
+        with override_settings(TASKS={"default": backend}):
+            self.assertIn("jobq.E003", [message.id for message in checks.run_checks()])
+
+    def test_the_examples_of_the_manual_are_in_this_project(self):
+        manual = (HERE.parents[2] / "doc/django.md").read_text()
+        project = "".join(path.read_text() for path in HERE.glob("*.py"))
+        for example in re.findall(r"^```python\n(.*?)^```", manual, re.S | re.M):
+            for part in example.split("\n\n\n"):
+                self.assertTrue(part in project or textwrap.indent(part, "    ") in project, part)
