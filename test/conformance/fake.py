@@ -160,7 +160,7 @@ class Worker:
         if not self.options.get("until_empty"):
             return self.jobs_left() <= 0
         return FAULT == "ends-early" or not self.claims.ask(
-            "SELECT FROM jobq.queues WHERE ready > 0"
+            "SELECT 1 FROM jobq.queues WHERE ready > 0"
         )
 
     def watch(self):
