@@ -220,6 +220,7 @@ test('the README', async (t) => {
 			),
 		);
 		await until('the job runs', () => delivered.length === 1);
+		process.once('SIGTERM', () => {}); // otherwise the signal would also end this test
 		process.kill(process.pid, 'SIGTERM');
 	}, 0);
 	await play(next('Run a worker').replace('8081', port), scope);
