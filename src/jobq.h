@@ -112,6 +112,14 @@ typedef enum JobqCounter
 	NUM_COUNTERS
 } JobqCounter;
 
+/* The rates that the start of a job must find room in, and uses. */
+typedef enum RateKind
+{
+	RATE_OWN,    /* that of its queue */
+	RATE_SHARED, /* that of all queues with the same limit_name */
+	NUM_RATES
+} RateKind;
+
 /* Times of jobs. Each queue has a histogram for each. */
 typedef enum JobqTime
 {

@@ -14,6 +14,7 @@
 
 #include "admin/function_renames.h"
 #include "admin/owner_grants.h"
+#include "admin/role_commands.h"
 #include "admin/table_guard.h"
 #include "background/database_commands.h"
 #include "shmem/shmem.h"
@@ -74,6 +75,7 @@ process_utility(PlannedStmt *planned, const char *sql, bool read_only_tree,
 	PG_END_TRY();
 	table_guard_end(guarded);
 	function_renames_follow(functions);
+	role_commands_follow(planned->utilityStmt);
 	/* The files of the database are gone, so not even a rollback brings it back. */
 	if (OidIsValid(dropped))
 		shmem_db_free(dropped);

@@ -139,7 +139,7 @@ CREATE OR REPLACE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name te
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -150,11 +150,15 @@ DECLARE
 		'run_at', coalesce(run_at, clock_timestamp() + delay), 'max_attempts', max_attempts,
 		'timeout', timeout, 'expires_at', clock_timestamp() + expires_in, 'on_conflict', on_conflict,
 		'unique_until', unique_until, 'unique_for', unique_for, 'after', after,
-		'after_dead', after_dead, 'group_lease', group_lease));
+		'after_dead', after_dead, 'group_lease', group_lease, 'max_delay', max_delay));
 BEGIN
 	IF batch IS NOT NULL THEN
 		RAISE EXCEPTION 'an outbox has no batches'
 			USING ERRCODE = 'feature_not_supported', HINT = 'Use after, or enqueue the jobs on the server that has jobq.';
+	END IF;
+	IF on_conflict = 'skip' THEN
+		RAISE EXCEPTION 'an outbox cannot tell whether a unique key is taken'
+			USING ERRCODE = 'feature_not_supported', HINT = 'Use on_conflict => ''keep''.';
 	END IF;
 	IF delay IS NOT NULL AND run_at IS NOT NULL THEN
 		RAISE EXCEPTION 'delay and run_at exclude each other' USING ERRCODE = 'invalid_parameter_value';
@@ -203,13 +207,13 @@ CREATE OR REPLACE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', 
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
 	RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT job_id FROM jobq.enqueue_many(queue, CASE WHEN payload IS NOT NULL THEN jsonb_build_array(payload) END,
 	name, priority, delay, run_at, ARRAY[group_key], ARRAY[unique_key], max_attempts, timeout, expires_in,
 	CASE WHEN headers IS NOT NULL THEN jsonb_build_array(headers) END,
-	on_conflict, unique_until, unique_for, after, after_dead, batch, group_lease)
+	on_conflict, unique_until, unique_for, after, after_dead, batch, group_lease, max_delay)
 $$;
 
 -- Begins to send the jobs to the other server, and sends all again that are still here. That server

@@ -46,6 +46,9 @@ jobq:
     - totals_start_time_seconds:
         usage: "GAUGE"
         description: "Unix time at which all totals began at 0."
+    - schedules_behind:
+        usage: "GAUGE"
+        description: "Schedules that are broken or overdue, or have failed, missed or skipped a run."
     - outboxes:
         usage: "GAUGE"
         description: "Other databases whose jobs this one receives."
@@ -90,7 +93,7 @@ jobq_queue:
         description: "Ready jobs that have crashed repeatedly, and wait for a worker with room for them."
     - oldest_ready_age_seconds:
         usage: "GAUGE"
-        description: "Age of the oldest job among the first ones of each priority; 0 if none is ready."
+        description: "How long the oldest ready job has waited for a worker; 0 if none is ready."
     - groups_ready:
         usage: "GAUGE"
         description: "Groups whose next job is ready for a worker."

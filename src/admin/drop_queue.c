@@ -170,8 +170,8 @@ static void
 delete_grants(int32 id)
 {
 	static SpiStatement find = {
-		.sql = "SELECT role FROM jobq.queue_acl WHERE queue_id = $1"
-			   " UNION SELECT owner FROM jobq.queue WHERE id = $1 ORDER BY role",
+		.sql = "SELECT role::text FROM jobq.queue_acl WHERE queue_id = $1"
+			   " UNION SELECT owner::text FROM jobq.queue WHERE id = $1 ORDER BY role",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};

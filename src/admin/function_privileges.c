@@ -347,9 +347,9 @@ function_privileges_revoke(const char *name, int32 dropped)
 void
 function_privileges_grant_all(void)
 {
-	static SpiStatement find = {
-		.sql = "SELECT role FROM jobq.queue_acl UNION SELECT owner FROM jobq.queue ORDER BY 1",
-		.result = SPI_OK_SELECT};
+	static SpiStatement find = {.sql = "SELECT role::text FROM jobq.queue_acl"
+									   " UNION SELECT owner::text FROM jobq.queue ORDER BY 1",
+								.result = SPI_OK_SELECT};
 	SpiScope scope;
 	char **roles;
 	int n;

@@ -11,9 +11,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
-#include "catalog/namespace.h"
 #include "catalog/pg_type.h"
-#include "commands/extension.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/regproc.h"
@@ -46,18 +44,6 @@ can_rename(Node *statement)
 	return type == OBJECT_FUNCTION || type == OBJECT_ROUTINE || type == OBJECT_EXTENSION;
 }
 
-/* Returns true if the tables of jobq exist, and no script of jobq and no pg_upgrade is running. */
-static bool
-is_installed(void)
-{
-	Oid extension = get_extension_oid("jobq", true);
-
-	return OidIsValid(extension) && !IsBinaryUpgrade &&
-		   !(creating_extension && CurrentExtensionObject == extension) &&
-		   OidIsValid(get_namespace_oid(JOBQ_SCHEMA, true)) &&
-		   OidIsValid(installation_extension_oid(true));
-}
-
 /*
  * Called before the server executes a utility statement. Returns the functions of jobq's handlers
  * and queues if the statement can rename one, otherwise NIL.
@@ -78,7 +64,7 @@ function_renames_prepare(Node *statement)
 	SpiScope scope;
 	uint64 n;
 
-	if (!can_rename(statement) || !is_installed())
+	if (!can_rename(statement) || !installation_is_complete())
 		return NIL;
 	spi_begin(&scope);
 	n = spi_run(&look, NULL, NULL);

@@ -221,8 +221,8 @@ report_schedules(const GrantArgs *args, Datum *values)
 /*
  * revoke_queue(queue, role, privileges): takes privileges on a queue away from a role. Revoking a
  * privilege that was never granted is not an error. If the role was dropped, its grants can still
- * be revoked under its old name. The role also loses the SQL privileges on functions and views that
- * its remaining queue privileges do not need.
+ * be revoked under the name that the view grants shows. The role also loses the SQL privileges on
+ * functions and views that its remaining queue privileges do not need.
  *
  * Errors: those of grant_queue().
  */

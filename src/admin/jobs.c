@@ -30,6 +30,7 @@
 #include "jobs/late_completion.h"
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
+#include "jobs/unique_key.h"
 #include "shmem/executor_slots.h"
 #include "store/store.h"
 #include "transaction/xact.h"
@@ -225,6 +226,9 @@ ask_worker_to_stop(Work *w, int64 id)
 		return true;
 	w->lease_row.cancel |= bit;
 	xact_cancelled(id);
+	/* A new job with its key must not count as a duplicate of one that will not do the work. */
+	if (slot_text(w->job, Anum_job_unique_key))
+		unique_release_early(w->tables.job, &w->tables.window, w->job, w->tables.now);
 	return store_lease_update(w->lease, &w->lease_row) == TM_Ok;
 }
 

@@ -34,6 +34,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "jobs/group_backlog.h"
 #include "transaction/xact.h"
 
 /* The objsubid of locks on the names of queues. Other files use other numbers. */
@@ -247,16 +248,45 @@ change_settings(QueueSettings *settings, const text *dead_letter_queue, const te
 }
 
 /*
- * Makes the commit check the number of dead letters. The queue may already have more than its new
- * alert_dead. Call this after change_settings() and spi_end().
+ * Makes the commit apply the new settings of a queue to what waits already. Call this after
+ * change_settings() and spi_end().
  */
 static void
-check_alert(const QueueSettings *settings, const text *name)
+apply_change(const text *name)
 {
-	if (settings->isnull[SETTING_ALERT_DEAD])
-		return;
+	static SpiStatement sharers = {.sql = "SELECT id FROM jobq.queue WHERE limit_name IS NOT NULL",
+								   .result = SPI_OK_SELECT};
+	static SpiStatement slow_groups = {
+		.sql =
+			"SELECT DISTINCT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4OID, TIMESTAMPTZOID}};
+	QueueInfo *queue;
+	Datum values[2];
+	SpiScope scope;
+	int64 gap;
+	bool isnull;
+
 	CommandCounterIncrement();
-	xact_count(queue_by_name(name), COUNT_DEAD, 0);
+	queue = queue_by_name(name);
+	xact_count(queue, COUNT_DEAD, 0); /* it may already have more than its new alert_dead */
+	xact_wake_all(queue);             /* a limit may have room now, also in other queues */
+	spi_begin(&scope);
+	for (uint64 i = spi_run(&sharers, NULL, NULL); i > 0; i--)
+	{
+		QueueInfo *other = queue_by_id(DatumGetInt32(spi_value(i - 1, 1, &isnull)));
+
+		if (other)
+			xact_wake_all(other);
+	}
+	/* No group waits longer than the new rate of groups demands. */
+	gap = queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
+	values[0] = Int32GetDatum(queue->id);
+	values[1] = TimestampTzGetDatum(timestamp_add(clock_now(), gap));
+	for (uint64 i = spi_run(&slow_groups, values, NULL); i > 0; i--)
+		backlog_recheck(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
+	spi_end(&scope);
 }
 
 /* Returns the privileges of which a role needs one to change these settings of a queue. */
@@ -316,7 +346,8 @@ check_backoff_function(const QueueSettings *settings, const char *queue_owner)
 static void
 check_change(const text *name, const QueueSettings *given)
 {
-	check_backoff_function(given, privileges_queue(name, privileges_to_change(given))->owner);
+	check_backoff_function(
+		given, role_ref_name(privileges_queue(name, privileges_to_change(given))->owner));
 }
 
 /*
@@ -350,7 +381,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("create_queue", CALL_WRITES);
 	text *name = text_arg(fcinfo, 0);
 	char *owner = GetUserNameFromId(GetUserId(), false);
-	OnConflict on_conflict = arg_on_conflict(fcinfo, NUM_SETTINGS + 1, CONFLICT_KEEP);
+	OnConflict on_conflict = arg_on_conflict(fcinfo, NUM_SETTINGS + 1, CONFLICT_KEEP, false);
 	QueueSettings settings;
 	text *dead_letter_queue;
 	SpiScope scope;
@@ -395,7 +426,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	}
 	spi_end(&scope);
 	if (replace)
-		check_alert(&settings, name);
+		apply_change(name);
 	xact_call_end(false);
 	PG_RETURN_BOOL(made);
 }
@@ -478,7 +509,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	queue_settings_check(&settings);
 	change_settings(&settings, dead_letter_queue, name, id);
 	spi_end(&scope);
-	check_alert(&settings, name);
+	apply_change(name);
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

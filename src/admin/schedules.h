@@ -6,25 +6,33 @@
 
 #include "datatype/timestamp.h"
 
+#include "base/compat.h"
 #include "base/cron.h"
 
 /*
- * How many times of a schedule the view schedule_runs shows, and for how many missed ones missed =>
- * 'all' enqueues a job.
+ * How many times of a schedule the view schedule_runs shows, and for how many late or missed
+ * ones the scheduler enqueues a job.
  */
 #define SCHEDULE_RUNS_KEPT 100
 #define SCHEDULE_MAX_MISSED 100
 
 /*
- * A time that the scheduler processes later than this counts as missed. If the last time of a
- * schedule is further in the future than SCHEDULE_CLOCK_ERROR, the clock was wrong then, and the
- * schedule ignores that time.
+ * A missed time still gets its job if it is the latest one, and not longer ago than SCHEDULE_GRACE.
+ * If the last time of a schedule is further in the future than SCHEDULE_CLOCK_ERROR, the clock was
+ * wrong then, and the schedule ignores that time.
  */
 #define SCHEDULE_GRACE (60 * USECS_PER_SEC)
 #define SCHEDULE_CLOCK_ERROR (3 * USECS_PER_HOUR)
 
 extern bool schedule_plan(const CronExpr *expr, pg_tz *tz, TimestampTz now, TimestampTz last_run,
 						  TimestampTz *next);
-extern int64 schedule_enqueue(Datum name, int64 version, TimestampTz instant);
+extern bool schedule_overlaps(Datum name, int64 version, int64 *job_id);
+extern int64 schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter);
+
+extern void schedule_lock(const text *name);
+extern void schedule_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg,
+							   CronExpr *expr, pg_tz **tz);
+extern uint32 schedule_privileges(Datum name, Oid role);
+JOBQ_NORETURN extern void schedule_denied(Datum name, const char *hint);
 
 #endif

@@ -53,6 +53,12 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 			   " u AS (DELETE FROM jobq.unresolved)"
 			   " DELETE FROM jobq.dependency",
 		.result = SPI_OK_DELETE};
+	/* The times that have passed only on the test's clock come again. */
+	static SpiStatement rewind = {
+		.sql = "WITH r AS (DELETE FROM jobq.schedule_run) UPDATE jobq.schedule"
+			   " SET last_run = NULL, last_job = NULL, last_outcome = NULL, finished = false,"
+			   " version = version + 1 WHERE last_run > clock_timestamp()",
+		.result = SPI_OK_UPDATE};
 	DbSlot *db = call_check("test_reset", CALL_TESTS);
 	SpiScope scope;
 	int32 *ids;
@@ -68,6 +74,9 @@ jobq_test_reset(PG_FUNCTION_ARGS)
 	test_clock_set(0, false);
 	n = queue_ids(CurrentMemoryContext, &ids);
 	spi_begin(&scope);
+	/* This comes first, because the scheduler enqueues while it has locked a schedule. */
+	if (spi_run(&rewind, NULL, NULL) > 0)
+		tell_scheduler(TASK_FIRE_SCHEDULES, DT_NOBEGIN);
 	for (int i = 0; i < n; i++)
 	{
 		QueueInfo *queue = queue_by_id(ids[i]);

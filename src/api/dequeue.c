@@ -173,7 +173,7 @@ lease_job(Leasing *l, const Ticket *ticket, TupleTableSlot *job, ReturnSetInfo *
 
 	slot_getsomeattrs(job, Anum_job_batch);
 	if (unlikely(!job->tts_isnull[Anum_job_unique_started - 1]))
-		unique_start(l->job, &l->window, job, clock_now());
+		unique_release_early(l->job, &l->window, job, clock_now());
 	l->row.job_ids[l->row.njobs] = ticket->job_id;
 	l->row.job_tids[l->row.njobs] = job->tts_tid;
 	l->row.attempts[l->row.njobs] = ticket->attempt + 1;

@@ -1,77 +1,9 @@
-/* enqueue.h: what enqueue(), open_batch() and enqueue_many() have in common */
+/* enqueue.h: enqueues one job */
 #ifndef JOBQ_ENQUEUE_H
 #define JOBQ_ENQUEUE_H
 
 #include "jobq.h"
 
-#include "datatype/timestamp.h"
-#include "utils/jsonb.h"
-
-#include "api/enqueue_after.h"
-#include "base/args.h"
-#include "cache/queue_cache.h"
-#include "store/store.h"
-
-/* The positions of the arguments. They are the same in all three functions. */
-enum
-{
-	ARG_QUEUE,
-	ARG_PAYLOAD,
-	ARG_NAME,
-	ARG_PRIORITY,
-	ARG_DELAY,
-	ARG_RUN_AT,
-	ARG_GROUP_KEY,
-	ARG_UNIQUE_KEY,
-	ARG_MAX_ATTEMPTS,
-	ARG_TIMEOUT,
-	ARG_EXPIRES_IN,
-	ARG_HEADERS,
-	ARG_ON_CONFLICT,
-	ARG_UNIQUE_UNTIL,
-	ARG_UNIQUE_FOR,
-	ARG_AFTER, /* followed by after_dead and batch */
-	ARG_GROUP_LEASE = ARG_AFTER + 3
-};
-
-/* What all jobs of a call have in common. */
-typedef struct JobTemplate
-{
-	DbSlot *db;
-	QueueInfo *queue;
-	TimestampTz now;
-	TimestampTz visible_at; /* if not after now, the jobs are ready; DT_NOEND: they are pending */
-	int16 priority;
-	int32 max_attempts;
-	TimestampTz expires; /* DT_NOEND: never */
-	text *name;
-	Interval *timeout;
-	Interval *group_lease;
-	OnConflict on_conflict;   /* only a job that still waits is replaced */
-	bool until_started;       /* the job gives up its unique key when it first starts */
-	TimestampTz unique_until; /* the key stays taken until then; DT_NOBEGIN: no such time */
-	After after;
-	TimestampTz run_at; /* start time that the caller asked for, also for pending jobs */
-	text *enqueued_by;  /* the current user, or NULL if it manages the queue */
-} JobTemplate;
-
-/* What is different for each job. */
-typedef struct JobInput
-{
-	Jsonb *payload;
-	Jsonb *headers;   /* NULL: none */
-	text *group_key;  /* NULL: no group */
-	text *unique_key; /* NULL: none */
-	int64 id;
-} JobInput;
-
-extern void enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens,
-						 JobTemplate *t);
 extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens);
-extern void enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input);
-extern void enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,
-								  TupleTableSlot **jobs, int n);
-extern bool enqueue_replace(const JobTemplate *t, StoreTable *job, JobInput *input, int64 holder);
-extern void enqueue_key_taken(const JobTemplate *t, const text *key, int64 holder);
 
 #endif

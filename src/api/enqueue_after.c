@@ -166,11 +166,10 @@ is_unfinished(Look *look, int64 id, AfterDead policy, bool *own)
 	return ended->outcome != OUTCOME_COMPLETED;
 }
 
-/* Reads the argument after. */
+/* Finds those of the named jobs that the new jobs have to wait for. */
 static void
-read_after(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
+find_unfinished(Look *look, After *a)
 {
-	a->named = arg_id_set(fcinfo, argno, "after", &a->nnamed);
 	a->on_jobs = MemoryContextAllocHuge(CurrentMemoryContext, Max(a->nnamed, 1) * sizeof(int64));
 	a->own = palloc(Max(a->nnamed, 1) * sizeof(bool));
 	for (int i = 0; i < a->nnamed; i++)
@@ -300,15 +299,32 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 	a->policy = policy_arg(fcinfo, argno + 1);
 	if (PG_ARGISNULL(argno) && PG_ARGISNULL(argno + 2))
 		return;
+	a->named = arg_id_set(fcinfo, argno, "after", &a->nnamed);
 	look_begin(&look);
 	DEBUG_POINT("after-snapshot");
-	read_after(fcinfo, argno, &look, a);
+	find_unfinished(&look, a);
 	read_batch(fcinfo, argno + 2, &look, a);
 	if (a->batch != 0 && a->n > 0)
 		refuse_cycle(&look, a);
 	look_end(&look);
 	a->waits = opens || a->n > 0;
 	a->given = true;
+}
+
+/* Lets a new job wait until a live one has ended, in whatever way. */
+void
+enqueue_after_end_of(int64 id, After *a)
+{
+	Look look;
+
+	a->named = palloc(sizeof(int64));
+	a->named[0] = id;
+	a->nnamed = 1;
+	a->policy = AFTER_DEAD_RUN;
+	look_begin(&look);
+	find_unfinished(&look, a);
+	look_end(&look);
+	a->waits = a->n > 0;
 }
 
 /* Rows of one table that are inserted together. */

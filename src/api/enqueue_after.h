@@ -24,7 +24,7 @@ typedef struct After
 } After;
 
 extern void enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a);
-
+extern void enqueue_after_end_of(int64 id, After *a);
 extern void enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n);
 
 #endif

@@ -28,7 +28,8 @@
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
-#include "api/enqueue.h"
+#include "api/enqueue_replace.h"
+#include "api/enqueue_template.h"
 #include "base/args.h"
 #include "base/debug.h"
 #include "base/json_size.h"
@@ -131,6 +132,7 @@ typedef struct KeyOrder
 {
 	const text *key;
 	int job;
+	int rank; /* of the jobs with the same key, that with the lowest rank counts */
 } KeyOrder;
 
 /* A call of enqueue_many(). Jobs are numbered by their position in the call, from 0. */
@@ -157,6 +159,7 @@ typedef struct Many
 
 static const char duplicate[] = "duplicate";
 static const char replaced[] = "replaced";
+static const char added[] = "inserted"; /* by enqueue_replace() */
 
 /* Goes through the payloads and headers of the jobs. */
 typedef struct ManyWalk
@@ -242,7 +245,7 @@ by_key(const void *a, const void *b)
 	const KeyOrder *y = b;
 	int result = compare_keys(x->key, y->key);
 
-	return result != 0 ? result : x->job - y->job;
+	return result != 0 ? result : x->rank - y->rank;
 }
 
 /* Sorts the unique keys of the jobs that are not left out. */
@@ -257,6 +260,7 @@ order_keys(Many *m)
 		if (m->status[i] || m->unique_keys[i] == NULL)
 			continue;
 		m->order[m->nkeys].key = m->unique_keys[i];
+		m->order[m->nkeys].rank = m->t.on_conflict == CONFLICT_REPLACE ? -i : i;
 		m->order[m->nkeys++].job = i;
 	}
 	qsort(m->order, m->nkeys, sizeof(KeyOrder), by_key);
@@ -310,45 +314,69 @@ may_be_used(UniqueWork *u, UsedKey *used, const text *key, const text *last)
 	return !used->none && same_key(used->key, key);
 }
 
+/* Enqueues a job by itself, because its key may be taken, and it is to replace the other job. */
+static void
+replace(Many *m, int job)
+{
+	MemoryContext context =
+		AllocSetContextCreate(CurrentMemoryContext, "jobq replace", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext old = MemoryContextSwitchTo(context);
+	JobInput input = {.group_key = m->group_keys ? m->group_keys[job] : NULL,
+					  .unique_key = m->unique_keys[job]};
+	JsonbValue *headers =
+		m->with_headers ? getIthJsonbValueFromContainer(&DatumGetJsonbP(m->headers)->root, job)
+						: NULL;
+
+	input.payload =
+		JsonbValueToJsonb(getIthJsonbValueFromContainer(&DatumGetJsonbP(m->payloads)->root, job));
+	input.headers = headers && headers->type != jbvNull ? JsonbValueToJsonb(headers) : NULL;
+	m->status[job] = enqueue_replace(&m->t, &input) ? added : replaced;
+	m->ids[job] = input.id;
+	MemoryContextSwitchTo(old);
+	MemoryContextDelete(context);
+}
+
 /*
  * Looks up all unique keys. If a key is taken, sets the status of its job, and its id to that of
- * the job that has the key. If two jobs of the call have the same key, the first one gets it. With
- * on_conflict => 'error', raises 42710 if a key is taken.
+ * the job that has the key. If two jobs of the call have the same key, the first one gets it, or
+ * with on_conflict 'replace' the last one. Raises the error of enqueue_check_duplicate().
  */
 static void
 look_up_keys(Many *m)
 {
+	bool replaces = m->t.on_conflict == CONFLICT_REPLACE;
 	UsedKey used = {0};
 	UniqueWork u;
 
-	unique_begin(&u, m->t.queue, m->job, true);
+	/* A lookup that waits also locks, and enqueue_replace() needs a stronger lock. */
+	unique_begin(&u, m->t.queue, m->job, !replaces);
 	for (int i = 0; i < m->nkeys; i++)
 	{
 		KeyOrder *key = &m->order[i];
 		int64 holder;
 
+		if (m->status[key->job] == replaced || m->status[key->job] == added)
+			continue; /* in an earlier round */
 		if (i > 0 && same_key(key[-1].key, key->key))
-		{
 			holder = m->ids[key[-1].job];
-			m->status[key->job] = duplicate;
-		}
 		else if (may_be_used(&u, &used, key->key, m->order[m->nkeys - 1].key)
 					 ? unique_is_free(&u, key->key, 0, &holder)
 					 : !unique_has_window(&u, key->key, 0, &holder))
 			continue;
-		else
-			m->status[key->job] = m->t.on_conflict == CONFLICT_REPLACE ? replaced : duplicate;
-		if (m->t.on_conflict == CONFLICT_ERROR)
-			enqueue_key_taken(&m->t, key->key, holder);
+		else if (replaces)
+		{
+			store_unique_end(&u.lookup);
+			replace(m, key->job);
+			continue;
+		}
+		enqueue_check_duplicate(&m->t, &u, key->key, holder);
+		m->status[key->job] = duplicate;
 		m->ids[key->job] = holder;
 	}
 	unique_end(&u);
 }
 
-/*
- * Inserts the next n jobs, from position first on, with their tickets. Gives new content to the
- * jobs that are to be replaced.
- */
+/* Inserts the next n jobs, from position first on, with their tickets. */
 static void
 insert_batch(Many *m, ManyWalk *walk, int first, int n)
 {
@@ -366,8 +394,6 @@ insert_batch(Many *m, ManyWalk *walk, int first, int n)
 			*status = refusal(m->t.queue, input->payload, input->headers);
 		if (*status == NULL)
 			positions[kept++] = first + i;
-		else if (*status == replaced && !enqueue_replace(&m->t, m->job, input, input->id))
-			*status = duplicate;
 	}
 	if (kept == 0)
 		return;
@@ -511,9 +537,13 @@ enqueue_unique(Many *m)
 		if (insert_unique(m))
 			break;
 		/* The results of the lookups may be out of date, so forget them. */
-		id_allocate_many(m->t.db, m->ids, m->n);
-		for (int i = 0; i < m->nkeys; i++)
-			m->status[m->order[i].job] = NULL;
+		for (int i = 0; i < m->n; i++)
+		{
+			if (m->status[i] == duplicate)
+				m->status[i] = NULL;
+			if (m->status[i] == NULL)
+				m->ids[i] = id_allocate(m->t.db);
+		}
 	}
 }
 
@@ -540,7 +570,8 @@ return_rows(Many *m, ReturnSetInfo *rsinfo)
 	for (int i = 0; i < m->n; i++)
 	{
 		const char *status = m->status[i];
-		bool has_id = status == NULL || status == duplicate || status == replaced;
+		bool has_id = status == NULL || status == added || status == replaced ||
+					  (status == duplicate && m->t.on_conflict != CONFLICT_SKIP);
 		Datum values[3] = {Int32GetDatum(i + 1), Int64GetDatum(m->ids[i]), inserted};
 		bool nulls[3] = {false, !has_id, false};
 

@@ -16,6 +16,7 @@
 #include "utils/numeric.h"
 
 #include "api/enqueue.h"
+#include "api/enqueue_template.h"
 #include "api/once.h"
 #include "base/args.h"
 #include "cache/installation.h"
@@ -25,17 +26,18 @@ PG_FUNCTION_INFO_V1(jobq_enqueue_relayed);
 #define KEEP_KEYS (3 * USECS_PER_DAY)
 
 /* The arguments of enqueue() that follow the key, in their order. */
-static const int relayed[] = {ARG_QUEUE,        ARG_PAYLOAD,    ARG_NAME,
-							  ARG_PRIORITY,     ARG_GROUP_KEY,  ARG_UNIQUE_KEY,
-							  ARG_MAX_ATTEMPTS, ARG_EXPIRES_IN, ARG_HEADERS};
+static const int relayed[] = {ARG_QUEUE,        ARG_PAYLOAD,    ARG_NAME,         ARG_PRIORITY,
+							  ARG_GROUP_KEY,    ARG_UNIQUE_KEY, ARG_MAX_ATTEMPTS, ARG_EXPIRES_IN,
+							  ARG_HEADERS,      ARG_TIMEOUT,    ARG_GROUP_LEASE,  ARG_ON_CONFLICT,
+							  ARG_UNIQUE_UNTIL, ARG_UNIQUE_FOR};
 
 /* Calls enqueue() with the arguments of _enqueue_relayed(), and returns the id of the job. */
 static int64
 enqueue_as_asked(FunctionCallInfo fcinfo)
 {
-	LOCAL_FCINFO(call, ARG_GROUP_LEASE + 1);
+	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
 
-	InitFunctionCallInfoData(*call, NULL, ARG_GROUP_LEASE + 1, InvalidOid, NULL, NULL);
+	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
 	for (int i = 0; i < call->nargs; i++)
 		call->args[i] = (NullableDatum){.isnull = true};
 	for (int i = 0; i < lengthof(relayed); i++)

@@ -427,7 +427,7 @@ jobq_step(PG_FUNCTION_ARGS)
 	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
 	text *name = arg_text(fcinfo, 2, "name", JOBQ_MAX_NAME);
 	Jsonb *result = PG_ARGISNULL(3) ? NULL : PG_GETARG_JSONB_P(3);
-	OnConflict on_conflict = arg_on_conflict(fcinfo, 4, CONFLICT_KEEP);
+	OnConflict on_conflict = arg_on_conflict(fcinfo, 4, CONFLICT_KEEP, false);
 	StepWrite written;
 	LeaseList list;
 	QueueInfo *queue;

@@ -53,8 +53,13 @@ until_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 	if (PG_ARGISNULL(run_at_argno) && PG_ARGISNULL(timeout_argno))
 		return JOBQ_NO_TIMEOUT;
 	if (PG_ARGISNULL(run_at_argno))
-		return timestamp_add(
-			now, arg_interval(fcinfo, timeout_argno, "timeout", 0, 0, JOBQ_MAX_DELAY_USECS));
+	{
+		/* A timeout that is computed from a deadline is negative in a run after that deadline. */
+		int64 timeout = arg_interval(fcinfo, timeout_argno, "timeout", 0, -JOBQ_MAX_DELAY_USECS,
+									 JOBQ_MAX_DELAY_USECS);
+
+		return timestamp_add(now, Max(timeout, 0));
+	}
 	if (!PG_ARGISNULL(timeout_argno))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("timeout and run_at exclude each other")));

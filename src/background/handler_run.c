@@ -226,17 +226,17 @@ as_result(Datum value, bool isnull, Oid type)
 static Oid
 role_of(const Handler *handler)
 {
-	Oid role = get_role_oid(handler->role, true);
+	Oid role = role_ref_oid(handler->role);
 
 	if (!OidIsValid(role))
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("role \"%s\" of handler %s does not exist any more", handler->role,
-							   handler->signature),
+						errmsg("role \"%s\" of handler %s does not exist any more",
+							   role_ref_name(handler->role), handler->signature),
 						errhint("Have another role call jobq.set_handler().")));
 	if (!handler->confirmed)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("handler %s was restored by a user who cannot become role \"%s\"",
-							   handler->signature, handler->role),
+							   handler->signature, role_ref_name(handler->role)),
 						errhint("Call jobq.set_handler() as the role that is to run it.")));
 	role_session_check_access(role);
 	return role;
@@ -246,7 +246,7 @@ role_of(const Handler *handler)
 bool
 handler_run_fits(const Handler *handler)
 {
-	Oid role = OidIsValid(my_slot->role) ? get_role_oid(handler->role, true) : InvalidOid;
+	Oid role = OidIsValid(my_slot->role) ? role_ref_oid(handler->role) : InvalidOid;
 
 	/* handler_run() raises an error for a role that was dropped. */
 	return !OidIsValid(role) || role == my_slot->role;

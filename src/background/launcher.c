@@ -522,6 +522,8 @@ jobq_launcher_main(Datum arg)
 	/* it is already set if the launcher was restarted while the server ran on */
 	if (jobq_shared->running_since == 0)
 		jobq_shared->running_since = clock_now();
+	if (jobq_shared->enabled_since == 0)
+		jobq_shared->enabled_since = clock_now();
 	SpinLockRelease(&jobq_shared->launcher_mutex);
 
 	for (;;)
@@ -529,6 +531,7 @@ jobq_launcher_main(Datum arg)
 		TimestampTz next;
 		TimestampTz now;
 		long ms = -1;
+		bool was_enabled = jobq_enabled;
 
 		ResetLatch(MyLatch);
 		if (ProcDiePending)
@@ -538,6 +541,8 @@ jobq_launcher_main(Datum arg)
 		}
 		CHECK_FOR_INTERRUPTS();
 		background_worker_reload();
+		if (jobq_enabled && !was_enabled)
+			jobq_shared->enabled_since = clock_now();
 		next = check_databases();
 		now = clock_now();
 		if (!TIMESTAMP_IS_NOEND(next))

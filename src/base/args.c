@@ -277,7 +277,7 @@ arg_id_set(FunctionCallInfo fcinfo, int argno, const char *what, int *n)
  * not valid.
  */
 OnConflict
-arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise)
+arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise, bool may_skip)
 {
 	char *value;
 
@@ -288,11 +288,26 @@ arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise)
 		return CONFLICT_KEEP;
 	if (strcmp(value, "replace") == 0)
 		return CONFLICT_REPLACE;
+	if (may_skip && strcmp(value, "skip") == 0)
+		return CONFLICT_SKIP;
 	if (strcmp(value, "error") != 0)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("invalid on_conflict \"%s\"", value),
-						errhint("Use keep, replace or error.")));
+						errhint(may_skip ? "Use keep, skip, replace or error."
+										 : "Use keep, replace or error.")));
 	return CONFLICT_ERROR;
+}
+
+/* Returns an argument that is a JSON object, or NULL. Raises 22023 for another JSON value. */
+Jsonb *
+arg_object(FunctionCallInfo fcinfo, int argno, const char *what)
+{
+	Jsonb *object = PG_ARGISNULL(argno) ? NULL : PG_GETARG_JSONB_P(argno);
+
+	if (object && !JB_ROOT_IS_OBJECT(object))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s must be a JSON object", what)));
+	return object;
 }
 
 /*

@@ -7,6 +7,7 @@
 #include "datatype/timestamp.h"
 #include "utils/array.h"
 #include "utils/jsonb.h"
+#include "utils/jsonb.h"
 
 #include "base/compat.h"
 
@@ -14,6 +15,7 @@
 typedef enum OnConflict
 {
 	CONFLICT_KEEP,    /* the existing object stays as it is */
+	CONFLICT_SKIP,    /* the same, and the call returns no id */
 	CONFLICT_REPLACE, /* it gets the new content */
 	CONFLICT_ERROR
 } OnConflict;
@@ -34,7 +36,9 @@ extern Datum *arg_each(FunctionCallInfo fcinfo, int argno, const char *what, int
 extern int64 *arg_bigints(FunctionCallInfo fcinfo, int argno, const char *what, int64 null_value,
 						  int *n);
 extern int64 *arg_id_set(FunctionCallInfo fcinfo, int argno, const char *what, int *n);
-extern OnConflict arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise);
+extern Jsonb *arg_object(FunctionCallInfo fcinfo, int argno, const char *what);
+extern OnConflict arg_on_conflict(FunctionCallInfo fcinfo, int argno, OnConflict otherwise,
+								  bool may_skip);
 extern const char *function_arguments(const char *signature);
 extern Oid function_by_signature(const char *signature, bool missing_ok);
 extern void function_check_owner(Oid function, Oid role);

@@ -423,15 +423,71 @@ cron_parse(const char *text, CronExpr *e)
 	pfree(copy);
 }
 
-/* Returns the time zone with a name. Raises 22023 if there is none. */
+/*
+ * Reads an offset such as +03:00, -0530 or UTC+3, and sets *seconds to how far it is east of UTC.
+ * Returns false for any other text.
+ */
+static bool
+read_zone_offset(const char *name, int *seconds)
+{
+	const char *digits = "0123456789";
+	int hour_digits;
+	int minutes = 0;
+	int hours = 0;
+	char sign;
+
+	if (pg_strncasecmp(name, "UTC", 3) == 0 || pg_strncasecmp(name, "GMT", 3) == 0)
+		name += 3;
+	sign = *name++;
+	if (sign != '+' && sign != '-')
+		return false;
+	hour_digits = (int) Min(strspn(name, digits), 2);
+	for (int i = 0; i < hour_digits; i++)
+		hours = 10 * hours + *name++ - '0';
+	if (*name != '\0')
+	{
+		name += *name == ':';
+		if (strspn(name, digits) != 2 || name[2] != '\0')
+			return false;
+		minutes = atoi(name);
+	}
+	*seconds = (sign == '-' ? -1 : 1) * (hours * SECS_PER_HOUR + minutes * SECS_PER_MINUTE);
+	return hour_digits > 0 && hours <= MAX_TZDISP_HOUR && minutes < MINS_PER_HOUR;
+}
+
+/*
+ * Returns true if the server may read a name as a POSIX specification, whose offsets count to the
+ * west. Each of these has a digit, and so have only a few names of the time zone database.
+ */
+static bool
+is_posix_zone(const char *name)
+{
+	static const char *const known[] = {"CST6CDT", "EST5EDT", "GMT0", "MST7MDT", "PST8PDT"};
+
+	for (int i = 0; i < lengthof(known); i++)
+		if (pg_strcasecmp(name, known[i]) == 0)
+			return false;
+	return strpbrk(name, "0123456789") != NULL && pg_strncasecmp(name, "Etc/GMT", 7) != 0;
+}
+
+/*
+ * Returns the time zone with a name, or with an offset that has the sign of ISO 8601. Raises 22023
+ * if there is none.
+ */
 pg_tz *
 cron_timezone(const char *name)
 {
-	pg_tz *tz = pg_tzset(name);
+	pg_tz *tz = NULL;
+	int east;
 
+	if (read_zone_offset(name, &east))
+		tz = pg_tzset_offset(-east);
+	else if (!is_posix_zone(name))
+		tz = pg_tzset(name);
 	if (tz == NULL || !pg_tz_acceptable(tz))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("time zone \"%s\" is not known", name),
-						errhint("Use a name of pg_timezone_names, as UTC or Europe/Berlin.")));
+						errhint("Use a name of pg_timezone_names, as UTC or Europe/Berlin, or an "
+								"offset, as +03:00.")));
 	return tz;
 }

@@ -87,11 +87,14 @@ read_handlers(HandlerSet *set)
 	for (int i = 0; i < set->n; i++)
 	{
 		Handler *h = &set->handlers[i];
+		MemoryContext caller;
 
 		h->name = text_column(i, 1, set->context);
 		h->number = Max(string_hash(h->name, strlen(h->name) + 1), 1);
 		h->signature = text_column(i, 2, set->context);
-		h->role = text_column(i, 3, set->context);
+		caller = MemoryContextSwitchTo(set->context);
+		h->role = PG_DETOAST_DATUM_COPY(spi_value(i, 3, &isnull));
+		MemoryContextSwitchTo(caller);
 		h->search_path = text_column(i, 4, set->context);
 		h->concurrency = DatumGetInt32(spi_value(i, 5, &isnull));
 		h->timeout = interval_usecs(DatumGetIntervalP(spi_value(i, 6, &isnull)), "timeout",

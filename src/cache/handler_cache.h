@@ -12,7 +12,7 @@ typedef struct Handler
 	char *name;      /* name of the jobs; "*": for all names without a handler of their own */
 	uint32 number;   /* hash of the name, which identifies the handler within its queue; never 0 */
 	char *signature; /* signature of the function */
-	char *role;
+	RoleRef *role;
 	char *search_path;
 	int concurrency;
 	int64 timeout;  /* microseconds */

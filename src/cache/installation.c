@@ -20,6 +20,7 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_extension.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
@@ -666,4 +667,16 @@ installation_end_xact(bool committed)
 			queue_waits_wake_all(&db_slot->settings_waits);
 	}
 	settings_changed = false;
+}
+
+/* Returns true if the tables of jobq exist, and no script of jobq and no pg_upgrade is running. */
+bool
+installation_is_complete(void)
+{
+	Oid extension = get_extension_oid("jobq", true);
+
+	return OidIsValid(extension) && !IsBinaryUpgrade &&
+		   !(creating_extension && CurrentExtensionObject == extension) &&
+		   OidIsValid(get_namespace_oid(JOBQ_SCHEMA, true)) &&
+		   OidIsValid(installation_extension_oid(true));
 }

@@ -7,10 +7,9 @@
  * privilege (enqueue, consume or manage). The server checks the first, and this file the second.
  * jobq.grant_queue() grants both.
  *
- * jobq.queue_acl stores the names of roles, so a dump can be restored in any order. The session
- * caches the privileges of a role on a queue. It computes them again after a change of any role or
- * membership, and after a change of the queue's settings or grants. Triggers on both tables report
- * such a change to all sessions.
+ * The session caches the privileges of a role on a queue. It computes them again after a change of
+ * any role or membership, and after a change of the queue's settings or grants. Triggers on both
+ * tables report such a change to all sessions.
  *
  * A user without privileges on a queue cannot find out whether it exists: the error is the same. A
  * job of such a queue looks like one that does not exist.
@@ -104,11 +103,11 @@ known_init(void)
 	known = hash_create("jobq privileges", 64, &info, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
-/* Returns true if the role has the privileges of the role with this name, if that exists. */
+/* Returns true if the role has the privileges of another one, if that exists. */
 static bool
-is_member(Oid role, const char *name)
+is_member(Oid role, const RoleRef *other)
 {
-	Oid oid = get_role_oid(name, true);
+	Oid oid = role_ref_oid(other);
 
 	return OidIsValid(oid) && has_privs_of_role(role, oid);
 }
@@ -162,10 +161,10 @@ granted(int32 queue_id, Oid role)
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
 		bool isnull;
-		char *name =
-			TextDatumGetCString(heap_getattr(tuple, Anum_acl_role, RelationGetDescr(rel), &isnull));
+		RoleRef *grantee = PG_DETOAST_DATUM_PACKED(
+			heap_getattr(tuple, Anum_acl_role, RelationGetDescr(rel), &isnull));
 
-		if (strcmp(name, "public") == 0 || is_member(role, name))
+		if (strcmp(role_ref_name(grantee), "public") == 0 || is_member(role, grantee))
 			privileges |= privileges_of_array(DatumGetArrayTypeP(
 				heap_getattr(tuple, Anum_acl_privileges, RelationGetDescr(rel), &isnull)));
 	}
@@ -237,12 +236,12 @@ privileges_has(QueueInfo *queue, uint32 privileges)
  * NULL if the queue was dropped.
  */
 bool
-privileges_has_job(QueueInfo *queue, uint32 privileges, const text *enqueued_by)
+privileges_has_job(QueueInfo *queue, uint32 privileges, const RoleRef *enqueued_by)
 {
 	if (privileges_has(queue, privileges))
 		return true;
 	return enqueued_by && privileges_has(queue, PRIVILEGE_ENQUEUE) &&
-		   is_member(GetUserId(), text_to_cstring(enqueued_by));
+		   is_member(GetUserId(), enqueued_by);
 }
 
 /* Does the same as privileges_has() for the id of a queue, which may have been dropped. */

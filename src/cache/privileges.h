@@ -35,7 +35,7 @@
 
 extern uint32 privileges_of(QueueInfo *queue, Oid role);
 extern bool privileges_has(QueueInfo *queue, uint32 privileges);
-extern bool privileges_has_job(QueueInfo *queue, uint32 privileges, const text *enqueued_by);
+extern bool privileges_has_job(QueueInfo *queue, uint32 privileges, const RoleRef *enqueued_by);
 extern bool privileges_has_id(int32 queue_id, uint32 privileges);
 extern bool privileges_has_all(void);
 extern bool privileges_may_create(Oid role);

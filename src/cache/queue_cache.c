@@ -72,6 +72,10 @@ enum
 	Natts_queue = Anum_queue_keep_payload
 };
 
+/* A column of a row whose values and null flags are in v and n. */
+#define COLUMN(col) v[Anum_queue_##col - 1], n[Anum_queue_##col - 1]
+#define VALUE(col) v[Anum_queue_##col - 1]
+
 typedef struct QueueName
 {
 	char name[JOBQ_MAX_QUEUE_NAME + 1]; /* hash key */
@@ -134,6 +138,54 @@ limit_group(const text *name)
 			   1);
 }
 
+/* Returns the rate that a row of jobq.queue sets. */
+static Rate
+rate_of(const Datum *v, const bool *n)
+{
+	int32 limit = n[Anum_queue_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(rate_limit));
+
+	if (limit <= 0)
+		return (Rate){0};
+	return (Rate){.gap = Max(interval_or(COLUMN(rate_interval), USECS_PER_SEC) / limit, 1),
+				  .burst = n[Anum_queue_rate_burst - 1] ? 1 : DatumGetInt32(VALUE(rate_burst))};
+}
+
+/*
+ * Returns the rate that the queues of a limit share: the highest of their rates, with the largest
+ * of their bursts. There is none if group is 0.
+ */
+static Rate
+shared_rate(Relation rel, Snapshot snapshot, uint64 group)
+{
+	Rate shared = {0};
+	SysScanDesc scan;
+	HeapTuple tuple;
+	Datum *v;
+	bool *n;
+
+	if (group == 0)
+		return shared;
+	v = palloc(RelationGetDescr(rel)->natts * sizeof(Datum));
+	n = palloc(RelationGetDescr(rel)->natts * sizeof(bool));
+	scan = systable_beginscan(rel, InvalidOid, false, snapshot, 0, NULL);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Rate rate;
+
+		heap_deform_tuple(tuple, RelationGetDescr(rel), v, n);
+		rate = rate_of(v, n);
+		if (rate.gap == 0 || n[Anum_queue_limit_name - 1] ||
+			limit_group(DatumGetTextPP(VALUE(limit_name))) != group)
+			continue;
+		shared.gap = shared.gap == 0 ? rate.gap : Min(shared.gap, rate.gap);
+		shared.burst = Max(shared.burst, rate.burst);
+	}
+	systable_endscan(scan);
+	pfree(v);
+	pfree(n);
+	return shared;
+}
+
 /* Replaces a string of the cache by a copy of the new one. Each can be NULL. */
 static void
 replace_string(char **string, const char *new)
@@ -145,10 +197,22 @@ replace_string(char **string, const char *new)
 		pfree(old);
 }
 
+static void
+set_owner(QueueInfo *queue, const RoleRef *owner)
+{
+	RoleRef *old = queue->owner;
+
+	queue->owner = memcpy(MemoryContextAlloc(CacheMemoryContext, VARSIZE_ANY(owner)), owner,
+						  VARSIZE_ANY(owner));
+	if (old)
+		pfree(old);
+}
+
 /* Puts a row of jobq.queue into the cache and replaces what the cache knew about that queue. */
 static QueueInfo *
-cache_queue(HeapTuple tuple, TupleDesc desc)
+cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 {
+	TupleDesc desc = RelationGetDescr(rel);
 	Datum *v = palloc(desc->natts * sizeof(Datum));
 	bool *n = palloc(desc->natts * sizeof(bool));
 	QueueInfo *queue;
@@ -156,15 +220,13 @@ cache_queue(HeapTuple tuple, TupleDesc desc)
 	bool found;
 	int32 id;
 
-#define COLUMN(col) v[Anum_queue_##col - 1], n[Anum_queue_##col - 1]
-#define VALUE(col) v[Anum_queue_##col - 1]
 	heap_deform_tuple(tuple, desc, v, n);
 	id = DatumGetInt32(VALUE(id));
 	queue = hash_search(queues_by_id, &id, HASH_ENTER, &found);
 	if (!found)
 		memset((char *) queue + sizeof(int32), 0, sizeof(QueueInfo) - sizeof(int32));
 	text_to_cstring_buffer(DatumGetTextPP(VALUE(name)), queue->name, sizeof(queue->name));
-	text_to_cstring_buffer(DatumGetTextPP(VALUE(owner)), queue->owner, sizeof(queue->owner));
+	set_owner(queue, PG_DETOAST_DATUM_PACKED(VALUE(owner)));
 	queue->paused = DatumGetBool(VALUE(paused));
 	queue->notify = DatumGetBool(VALUE(notify));
 	queue->max_attempts = DatumGetInt32(VALUE(max_attempts));
@@ -194,11 +256,10 @@ cache_queue(HeapTuple tuple, TupleDesc desc)
 	queue->alert_dead_interval = interval_or(COLUMN(alert_dead_interval), 0);
 	queue->concurrency = n[Anum_queue_concurrency - 1] ? 0 : DatumGetInt32(VALUE(concurrency));
 	queue->rate_limit = n[Anum_queue_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(rate_limit));
-	queue->rate_gap =
-		Max(interval_or(COLUMN(rate_interval), USECS_PER_SEC) / Max(queue->rate_limit, 1), 1);
-	queue->rate_burst = n[Anum_queue_rate_burst - 1] ? 1 : DatumGetInt32(VALUE(rate_burst));
+	queue->rates[RATE_OWN] = rate_of(v, n);
 	queue->limit_group =
 		n[Anum_queue_limit_name - 1] ? 0 : limit_group(DatumGetTextPP(VALUE(limit_name)));
+	queue->rates[RATE_SHARED] = shared_rate(rel, snapshot, queue->limit_group);
 	queue->aging = DatumGetBool(VALUE(aging));
 	queue->fail_on_crash = strcmp(TextDatumGetCString(VALUE(on_crash)), "fail") == 0;
 	queue->group_settings = installation_has_row(TABLE_GROUP_SETTING, id);
@@ -208,15 +269,12 @@ cache_queue(HeapTuple tuple, TupleDesc desc)
 	{
 		queue->slot->limited = queue->concurrency > 0;
 		queue->slot->limit_group = queue->limit_group;
-		queue->slot->rate_reach = saturating_mul(queue->rate_gap, (int64) queue->rate_burst + 1);
 	}
 	queue->exists = true;
 	queue->loads++;
 
 	name = hash_search(queues_by_name, queue->name, HASH_ENTER, &found);
 	name->queue = queue;
-#undef COLUMN
-#undef VALUE
 	pfree(v);
 	pfree(n);
 	return queue;
@@ -259,7 +317,7 @@ load_queue(int index, int attnum, RegProcedure procedure, Datum value)
 							  &key);
 	tuple = systable_getnext(scan);
 	if (HeapTupleIsValid(tuple))
-		queue = cache_queue(tuple, RelationGetDescr(rel));
+		queue = cache_queue(rel, snapshot, tuple);
 	systable_endscan(scan);
 	UnregisterSnapshot(snapshot);
 	table_close(rel, AccessShareLock);

@@ -7,6 +7,7 @@
 #include "utils/jsonb.h"
 
 #include "base/compat.h"
+#include "base/role_ref.h"
 #include "shmem/shmem.h"
 
 typedef enum BackoffKind
@@ -20,6 +21,12 @@ typedef enum BackoffKind
 
 #define KEEP_FOREVER PG_INT64_MAX
 
+typedef struct Rate
+{
+	int64 gap;   /* microseconds between two starts; 0: no limit */
+	int32 burst; /* jobs that start at once */
+} Rate;
+
 /*
  * A queue as this session remembers it. The address stays valid for the life of the session, while
  * the content is replaced when the queue is read again. Times are in microseconds.
@@ -31,7 +38,7 @@ typedef struct QueueInfo
 	bool paused;
 	bool notify;
 	char name[JOBQ_MAX_QUEUE_NAME + 1];
-	char owner[NAMEDATALEN];
+	RoleRef *owner;
 	int32 max_attempts;
 	int64 lease;
 	int64 timeout; /* 0: none */
@@ -55,10 +62,9 @@ typedef struct QueueInfo
 	int32 isolate_above; /* backlog from which a group moves to LANE_BULK; 0: never */
 
 	/* limits of the queue */
-	int32 concurrency;  /* jobs that run at the same time; 0: no limit */
-	int32 rate_limit;   /* jobs that start in an interval; 0: no limit */
-	int64 rate_gap;     /* time between two starts */
-	int32 rate_burst;   /* jobs that start at once */
+	int32 concurrency; /* jobs that run at the same time; 0: no limit */
+	int32 rate_limit;  /* jobs that start in an interval; 0: no limit */
+	Rate rates[NUM_RATES];
 	uint64 limit_group; /* hash of the limit's name, if queues share these limits; 0: they do not */
 
 	bool aging;                /* old jobs of low priority sometimes come before new urgent ones */

@@ -125,7 +125,7 @@ wait_for_answer(void)
 static int64
 ask(QueueInfo *queue, int attempt, const text *error, const char **failure)
 {
-	if (segment == NULL && !start_process(queue->owner))
+	if (segment == NULL && !start_process(role_ref_name(queue->owner)))
 	{
 		backoff_call_end();
 		*failure = "the server has no free slot for a background worker to call it";
@@ -162,7 +162,8 @@ backoff_call(QueueInfo *queue, int attempt, const text *error, const char **fail
 	volatile int64 delay = -1;
 
 	*failure = NULL;
-	if (segment && (strcmp(call->owner, queue->owner) != 0 || shmem_is_launchers_turn()))
+	if (segment &&
+		(strcmp(call->owner, role_ref_name(queue->owner)) != 0 || shmem_is_launchers_turn()))
 		backoff_call_end();
 	PG_TRY();
 	{

@@ -73,9 +73,12 @@ group_lease_next_crashes(GroupLeaseTables *t, Snapshot snapshot, const Ticket *t
 	return found ? head.crashes : 0;
 }
 
-/* Returns a job's group key, copied to the current memory context. NULL: the job has no row. */
+/*
+ * Returns a job's group key, copied to the current memory context, or NULL if the job has no row.
+ * Sets *expired if its time to live is over at the time now.
+ */
 static text *
-key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row)
+key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now, bool *expired)
 {
 	TupleTableSlot *slot = store_read_slot(job);
 	text *key = NULL;
@@ -87,6 +90,7 @@ key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row)
 		datum = slot_datum(slot, Anum_job_group_key, &isnull);
 		if (!isnull)
 			key = DatumGetTextPCopy(datum);
+		*expired = transition_job_expired(slot, &now);
 	}
 	ExecDropSingleTupleTableSlot(slot);
 	return key;
@@ -147,6 +151,7 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 	bool special = group_is_special(queue);
 	text *key = NULL;
 	int max = Min(group_batch, capacity);
+	bool expired = false; /* the first job will not start, so it uses no rate */
 	int turns = 1;
 	int n = 0;
 
@@ -166,7 +171,8 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 		if (suspect && (n > 0 || !suspect_fits(room, row.crashes)))
 			break;
 		if (n == 0 && special &&
-			(key = key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row)) != NULL)
+			(key = key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row, now,
+							  &expired)) != NULL)
 		{
 			if (!may_start(t, queue, ticket, key, now, &settings))
 			{
@@ -179,7 +185,7 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 		}
 		if (store_delete(backlog, &row.tid, false) != TM_Ok)
 			break;
-		if (settings.gap > 0)
+		if (settings.gap > 0 && !expired)
 			group_rate_use(&t->group, queue, key, timestamp_add(now, settings.gap));
 		memset(&jobs[n], 0, sizeof(Ticket));
 		jobs[n].job_id = row.job_id;

@@ -13,13 +13,14 @@
  * tables. Until then, a claim counts the jobs in the leases, with a snapshot that it takes after it
  * has reserved. So each other claim is in the snapshot, or still reserved, or both.
  *
- * Rate: this is the generic cell rate algorithm. Each start moves the time rate_at by the interval
- * between two starts. A start is allowed while rate_at is not further ahead of the clock than the
- * burst. As rate_at is only in shared memory, the scheduler saves it in jobq.queue_rate
+ * Rate: this is the generic cell rate algorithm. Each start moves the time RateUse.at by the
+ * interval between two starts. A start is allowed while this time is not further ahead of the clock
+ * than the burst. As it is only in shared memory, the scheduler saves it in jobq.queue_rate
  * (maintenance/save_rates.c), and the first claim after a start of the server reads it there.
  *
- * Queues with the same limit_name share both limits. Jobs that run or start in any of them count
- * for all, and each queue compares the sum with its own limits.
+ * Queues with the same limit_name share both limits. Jobs that run in any of them count for all,
+ * and each queue compares the sum with its own concurrency. A job that starts needs room in the
+ * rate of its queue and in the shared one, and uses both. Each slot has a copy of the shared time.
  *
  *-------------------------------------------------------------------------
  */
@@ -46,36 +47,88 @@ typedef struct LimitUse
 	bool exact;
 	int64 active;
 	int64 reserved;
-	TimestampTz rate_at;
-	int64 rate_reach;
+	TimestampTz rate_at[NUM_RATES];
+	bool others_wait; /* a worker waits for a ready job of another one of these queues */
 } LimitUse;
 
-static void
-add_use(LimitUse *use, QueueSlot *slot)
+/*
+ * Returns the next slot of the queues that share the limit, or NULL. *position begins at 0. The
+ * caller holds limit_lock.
+ */
+static QueueSlot *
+next_member(const QueueInfo *queue, int *position)
 {
-	SpinLockAcquire(&slot->mutex);
-	use->exact &= slot->exact;
-	use->active += slot->counts[COUNT_ACTIVE];
-	use->reserved += slot->reserved;
-	use->rate_at = Max(use->rate_at, slot->rate_at);
-	use->rate_reach = Max(use->rate_reach, slot->rate_reach);
-	SpinLockRelease(&slot->mutex);
+	if (queue->limit_group == 0)
+		return (*position)++ == 0 ? queue->slot : NULL;
+	while (*position < jobq_max_queues)
+	{
+		QueueSlot *slot = &jobq_queues[(*position)++];
+
+		if (slot->db_oid == MyDatabaseId && slot->limit_group == queue->limit_group)
+			return slot;
+	}
+	return NULL;
+}
+
+/*
+ * Returns up to when a rate is used, or now if it is free. Ignores a time that is further ahead
+ * than starts can move it, as after the clock was set back or the rate was raised.
+ */
+static TimestampTz
+used_until(const Rate *rate, TimestampTz at, TimestampTz now)
+{
+	return at - now > saturating_mul(rate->gap, (int64) rate->burst + 1) ? now : Max(at, now);
 }
 
 /* Adds up the slots of all queues that share the limit. The caller holds limit_lock. */
 static LimitUse
-read_use(QueueInfo *queue)
+read_use(QueueInfo *queue, TimestampTz now)
 {
 	LimitUse use = {.exact = true};
+	QueueSlot *slot;
 
-	if (queue->limit_group == 0)
-		add_use(&use, queue->slot);
-	else
-		for (int i = 0; i < jobq_max_queues; i++)
-			if (jobq_queues[i].db_oid == MyDatabaseId &&
-				jobq_queues[i].limit_group == queue->limit_group)
-				add_use(&use, &jobq_queues[i]);
+	use.rate_at[RATE_OWN] =
+		used_until(&queue->rates[RATE_OWN], queue->slot->rates[RATE_OWN].at, now);
+	for (int i = 0; (slot = next_member(queue, &i)) != NULL;)
+	{
+		TimestampTz at = used_until(&queue->rates[RATE_SHARED], slot->rates[RATE_SHARED].at, now);
+		bool waits = slot != queue->slot && queue_waits_count(&slot->waits) > 0;
+
+		use.rate_at[RATE_SHARED] = Max(use.rate_at[RATE_SHARED], at);
+		SpinLockAcquire(&slot->mutex);
+		use.exact &= slot->exact;
+		use.active += slot->counts[COUNT_ACTIVE];
+		use.reserved += slot->reserved;
+		use.others_wait |= waits && slot->counts[COUNT_READY] > 0;
+		SpinLockRelease(&slot->mutex);
+	}
 	return use;
+}
+
+/* Does the same, and takes limit_lock itself. */
+static LimitUse
+look_at_use(QueueInfo *queue)
+{
+	LimitUse use;
+
+	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
+	use = read_use(queue, clock_now());
+	LWLockRelease(&jobq_shared->limit_lock);
+	return use;
+}
+
+/*
+ * Uses the rates of a queue for n starts, or gives them back if n is negative. The caller holds
+ * limit_lock exclusively, and has read the use under it.
+ */
+static void
+use_rates(QueueInfo *queue, const LimitUse *use, int64 n)
+{
+	QueueSlot *slot;
+
+	queue->slot->rates[RATE_OWN].at = use->rate_at[RATE_OWN] + n * queue->rates[RATE_OWN].gap;
+	for (int i = 0; queue->rates[RATE_SHARED].gap > 0 && (slot = next_member(queue, &i)) != NULL;)
+		slot->rates[RATE_SHARED].at = use->rate_at[RATE_SHARED] + n * queue->rates[RATE_SHARED].gap;
 }
 
 /* Counts the active jobs of all queues that share the limit, in the tables. */
@@ -103,15 +156,13 @@ count_active(QueueInfo *queue)
 	return n;
 }
 
-/*
- * Reads the starts before the last start of the server, if no session has done this. Those of all
- * queues that share the limit count. Needs a transaction.
- */
+/* Reads the starts before the last start of the server, if no session has done this. */
 static void
-know_rate(QueueInfo *queue)
+know_rates(QueueInfo *queue)
 {
 	static SpiStatement statement = {
-		.sql = "SELECT max(r.used_until) FROM jobq.queue_rate r"
+		.sql = "SELECT max(r.used_until) FILTER (WHERE NOT r.shared AND r.queue_id = $1),"
+			   " max(r.used_until) FILTER (WHERE r.shared) FROM jobq.queue_rate r"
 			   " WHERE r.queue_id = $1 OR r.queue_id IN"
 			   " (SELECT q.id FROM jobq.queue q JOIN jobq.queue me ON me.limit_name = q.limit_name"
 			   " WHERE me.id = $1)",
@@ -120,38 +171,42 @@ know_rate(QueueInfo *queue)
 		.argtypes = {INT4OID}};
 	QueueSlot *slot = queue->slot;
 	Datum value = Int32GetDatum(queue->id);
-	TimestampTz saved;
+	TimestampTz saved[NUM_RATES];
 	SpiScope scope;
 	bool isnull;
 
-	if (slot->rate_known || queue->rate_limit == 0)
+	if (slot->rates_known || !limit_has_rate(queue))
 		return;
 	spi_begin(&scope);
 	(void) spi_run(&statement, &value, NULL);
-	saved = DatumGetTimestampTz(spi_value(0, 1, &isnull));
+	for (int r = 0; r < NUM_RATES; r++)
+	{
+		Datum time = spi_value(0, r + 1, &isnull);
+
+		saved[r] = isnull ? 0 : DatumGetTimestampTz(time);
+	}
 	spi_end(&scope);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
-	if (!slot->rate_known)
-		slot->rate_at = isnull ? 0 : saved;
-	/* On a standby, jobs start only after its promotion. Until then, the row can change. */
-	slot->rate_known = !RecoveryInProgress();
+	for (int r = 0; r < NUM_RATES && !slot->rates_known; r++)
+		slot->rates[r].at = saved[r];
+	/* On a standby, jobs start only after its promotion. Until then, the rows can change. */
+	slot->rates_known = !RecoveryInProgress();
 	LWLockRelease(&jobq_shared->limit_lock);
 }
 
-/*
- * Returns how many jobs may start now. Returns -1 if rate_at is further ahead than starts can move
- * it, as after the clock was set back. The caller then counts from the current time again.
- */
+/* Returns for how many starts the rates have room now, at most max. */
 static int64
-rate_capacity(const QueueInfo *queue, const LimitUse *use, TimestampTz now)
+rate_capacity(const QueueInfo *queue, const LimitUse *use, TimestampTz now, int64 max)
 {
-	int64 burst = saturating_mul(queue->rate_gap, queue->rate_burst);
-	int64 ahead = Max(use->rate_at - now, 0);
+	for (int r = 0; r < NUM_RATES; r++)
+	{
+		const Rate *rate = &queue->rates[r];
+		int64 room = saturating_mul(rate->gap, rate->burst) - (use->rate_at[r] - now);
 
-	/* A clock that was set back must not stop the queue for long. */
-	if (ahead > use->rate_reach)
-		return -1;
-	return Max(burst - ahead, 0) / queue->rate_gap;
+		if (rate->gap > 0)
+			max = Min(max, Max(room, 0) / rate->gap);
+	}
+	return max;
 }
 
 static void
@@ -189,7 +244,7 @@ int
 limit_reserve(QueueInfo *queue, int wanted)
 {
 	QueueSlot *slot = queue->slot;
-	TimestampTz now = clock_now();
+	TimestampTz now;
 	int64 allowed = wanted;
 	LimitUse use;
 	int64 mine;
@@ -197,38 +252,32 @@ limit_reserve(QueueInfo *queue, int wanted)
 
 	if (slot == NULL)
 		return reserve_without_slot(queue, wanted);
-	know_rate(queue);
+	know_rates(queue);
 	own = xact_active(queue, &mine);
 	/* Makes the note now, because this can fail, and after the reservation nothing may fail. */
 	xact_reserved(queue, 0);
 
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
-	use = read_use(queue);
+	now = clock_now(); /* not before the start that has last moved the rates */
+	use = read_use(queue, now);
 	if (queue->concurrency > 0)
 	{
 		/*
 		 * For its own share, this transaction does not count what it has reserved, but the jobs
-		 * that it has taken minus those that it has ended.
+		 * that it has taken minus those that it has ended. But it leaves the places of ended jobs
+		 * to other queues that wait for them, or else it could keep them for its whole backlog.
 		 */
-		int64 used = use.reserved - mine + own + (use.exact ? use.active : 0);
+		int64 used = use.reserved - mine + (use.others_wait ? Max(own, 0) : own) +
+					 (use.exact ? use.active : 0);
 
 		allowed = Min(allowed, queue->concurrency - used);
 	}
-	if (queue->rate_limit > 0)
-	{
-		int64 capacity = rate_capacity(queue, &use, now);
-
-		if (capacity < 0)
-		{
-			use.rate_at = now;
-			capacity = queue->rate_burst;
-		}
-		allowed = Min(allowed, capacity);
-		if (allowed > 0)
-			slot->rate_at = Max(use.rate_at, now) + allowed * queue->rate_gap;
-	}
+	allowed = rate_capacity(queue, &use, now, allowed);
 	if (allowed > 0)
+	{
+		use_rates(queue, &use, allowed);
 		change_reserved(queue, (int) allowed);
+	}
 	LWLockRelease(&jobq_shared->limit_lock);
 	if (allowed <= 0)
 		return 0;
@@ -253,33 +302,29 @@ limit_reserve(QueueInfo *queue, int wanted)
  * moments after a start of the server, the transaction saves them itself.
  */
 static void
-save_starts(QueueInfo *queue)
+save_starts(QueueInfo *queue, RateKind kind)
 {
-	static SpiStatement insert = {.sql = "INSERT INTO jobq.queue_rate VALUES ($1, $2)",
+	static SpiStatement insert = {.sql = "INSERT INTO jobq.queue_rate VALUES ($1, $2, $3)",
 								  .result = SPI_OK_INSERT,
-								  .nargs = 2,
-								  .argtypes = {INT4OID, TIMESTAMPTZOID}};
-	QueueSlot *slot = queue->slot;
+								  .nargs = 3,
+								  .argtypes = {INT4OID, TIMESTAMPTZOID, BOOLOID}};
 	DbSlot *db = installation_db();
 	TimestampTz now = clock_now();
-	TimestampTz save_after;
-	TimestampTz at;
-	bool saved;
+	RateUse rate;
 
 	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	at = slot->rate_at;
-	saved = at <= slot->rate_saved;
-	save_after = slot->save_after;
+	rate = queue->slot->rates[kind];
 	LWLockRelease(&jobq_shared->limit_lock);
-	if (saved || at - now <= RATE_SAVE_GAP)
+	if (rate.at <= rate.saved || rate.at - now <= RATE_SAVE_GAP)
 		return;
 	if (db->scheduler_latch == NULL)
 	{
-		Datum values[] = {Int32GetDatum(queue->id), TimestampTzGetDatum(at)};
+		Datum values[] = {Int32GetDatum(queue->id), TimestampTzGetDatum(rate.at),
+						  BoolGetDatum(kind == RATE_SHARED)};
 
 		(void) spi_run_alone(&insert, values, NULL);
 	}
-	shmem_tell_scheduler(db, TASK_SAVE_RATES, Min(Max(save_after, now), now + RATE_SAVE_GAP));
+	shmem_tell_scheduler(db, TASK_SAVE_RATES, Min(Max(rate.save_after, now), now + RATE_SAVE_GAP));
 }
 
 /*
@@ -296,15 +341,18 @@ limit_return(QueueInfo *queue, int reserved, int taken)
 		return;
 	if (left > 0)
 	{
+		LimitUse use;
+
 		LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 		change_reserved(queue, -left);
-		if (queue->rate_limit > 0)
-			slot->rate_at -= left * queue->rate_gap;
+		use = read_use(queue, clock_now());
+		use_rates(queue, &use, -left);
 		LWLockRelease(&jobq_shared->limit_lock);
 		xact_reserved(queue, -left);
 	}
-	if (queue->rate_limit > 0 && taken > 0)
-		save_starts(queue);
+	for (RateKind r = 0; r < NUM_RATES && taken > 0; r++)
+		if (queue->rates[r].gap > 0)
+			save_starts(queue, r);
 }
 
 /*
@@ -317,13 +365,11 @@ limit_is_free(QueueInfo *queue)
 
 	if (!limit_applies(queue) || queue->slot == NULL)
 		return true;
-	know_rate(queue);
-	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	use = read_use(queue);
-	LWLockRelease(&jobq_shared->limit_lock);
+	know_rates(queue);
+	use = look_at_use(queue);
 	if (queue->concurrency > 0 && use.exact && use.active + use.reserved >= queue->concurrency)
 		return false;
-	return queue->rate_limit == 0 || rate_capacity(queue, &use, clock_now()) != 0;
+	return rate_capacity(queue, &use, clock_now(), 1) > 0;
 }
 
 /*
@@ -333,17 +379,17 @@ limit_is_free(QueueInfo *queue)
 TimestampTz
 limit_free_at(QueueInfo *queue)
 {
+	TimestampTz free = DT_NOBEGIN;
 	LimitUse use;
-	TimestampTz now = clock_now();
 
-	if (queue->rate_limit == 0 || queue->slot == NULL)
+	if (!limit_has_rate(queue) || queue->slot == NULL)
 		return DT_NOBEGIN;
-	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	use = read_use(queue);
-	LWLockRelease(&jobq_shared->limit_lock);
-	if (rate_capacity(queue, &use, now) != 0)
-		return DT_NOBEGIN;
-	return use.rate_at - saturating_mul(queue->rate_gap, queue->rate_burst - 1);
+	use = look_at_use(queue);
+	for (int r = 0; r < NUM_RATES; r++)
+		if (queue->rates[r].gap > 0)
+			free = Max(free, use.rate_at[r] -
+								 saturating_mul(queue->rates[r].gap, queue->rates[r].burst - 1));
+	return free > clock_now() ? free : DT_NOBEGIN;
 }
 
 /* Forgets all starts of a queue, so that its rate limit allows a whole burst. For tests. */
@@ -353,8 +399,9 @@ limit_forget_starts(QueueInfo *queue)
 	if (queue->slot == NULL)
 		return;
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
-	queue->slot->rate_at = 0;
-	queue->slot->rate_known = true;
+	for (int r = 0; r < NUM_RATES; r++)
+		queue->slot->rates[r].at = 0;
+	queue->slot->rates_known = true;
 	LWLockRelease(&jobq_shared->limit_lock);
 }
 
@@ -371,9 +418,7 @@ limit_settled_free_at(QueueInfo *queue)
 
 	if (TIMESTAMP_IS_NOBEGIN(free))
 		return free;
-	LWLockAcquire(&jobq_shared->limit_lock, LW_SHARED);
-	use = read_use(queue);
-	LWLockRelease(&jobq_shared->limit_lock);
+	use = look_at_use(queue);
 	/* A claim that has found no job has given its share back meanwhile. */
 	return use.reserved == 0 && limit_free_at(queue) == free ? free : DT_NOBEGIN;
 }

@@ -14,11 +14,17 @@
  */
 #define RATE_SAVE_GAP USECS_PER_SEC
 
+static inline bool
+limit_has_rate(const QueueInfo *queue)
+{
+	return queue->rates[RATE_OWN].gap > 0 || queue->rates[RATE_SHARED].gap > 0;
+}
+
 /* Returns true if a claim must call limit_reserve(). */
 static inline bool
 limit_applies(const QueueInfo *queue)
 {
-	return queue->concurrency > 0 || queue->rate_limit > 0;
+	return queue->concurrency > 0 || limit_has_rate(queue);
 }
 
 extern int limit_reserve(QueueInfo *queue, int wanted);

@@ -122,19 +122,21 @@ transition_read_job(JobTables *r, Snapshot snapshot, int64 job_id, ItemPointer h
 }
 
 /*
- * Deletes a job's row, and releases its unique key. Returns false if the row was gone already. If a
- * user has updated the row by hand, the slot contains the new version afterwards.
+ * Deletes a job's row, and releases its unique key. With keeps_window, unique_for still applies.
+ * Returns false if the row was gone already. If another transaction has updated the row, the slot
+ * contains the new version afterwards.
  */
 static bool
-delete_row(JobTables *r, TupleTableSlot *job)
+delete_row(JobTables *r, TupleTableSlot *job, bool keeps_window)
 {
 	/*
-	 * This transaction owns the job. So this waits only if one of a user's own statements has
-	 * locked the row.
+	 * This transaction owns the job. So this waits only if a user's own statement has locked
+	 * the row, or an enqueue that takes over its unique key.
 	 */
 	if (!store_delete_newest(r->job, job))
 		return false;
-	unique_release(&r->window, job, r->now);
+	if (keeps_window)
+		unique_release(&r->window, job, r->now);
 	dependency_left(job);
 	return true;
 }
@@ -303,7 +305,7 @@ transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome o
 	bool failed = died_before || may_have_failed(outcome, attempt);
 	bool moved;
 
-	if (!delete_row(r, job))
+	if (!delete_row(r, job, true))
 		return false;
 	moved = died_before && store_moved_delete(job_id);
 	if (queue->keep_completed != 0)
@@ -360,15 +362,15 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 }
 
 /*
- * Deletes a job with its failed attempts, and keeps no history. Returns false if the job's row was
- * gone.
+ * Deletes a job with its failed attempts, and keeps no history. Its unique key is free at once.
+ * Returns false if the job's row was gone.
  */
 bool
 transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 
-	if (!delete_row(r, job))
+	if (!delete_row(r, job, false))
 		return false;
 	(void) steps_take(queue, job_id, 0, STEPS_FORGET);
 	store_failures_delete(job_id);
@@ -669,7 +671,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 	}
 
 	/* First of all, because this reads what a user may have changed in the row by hand. */
-	(void) delete_row(r, job);
+	(void) delete_row(r, job, true);
 	if (!has_origin(job) || store_moved_from(NULL, job_id) == 0)
 		outcome_note(queue, job, OUTCOME_DEAD, NULL, error);
 	/* Makes the failure visible that was written above, so that it moves with the others. */

@@ -40,6 +40,7 @@ unique_begin(UniqueWork *u, QueueInfo *queue, StoreTable *job, bool wait)
 {
 	u->queue = queue;
 	u->wait = wait;
+	u->found.job_id = u->replaces_window = 0;
 	store_unique_begin(&u->lookup, job);
 	u->window = store_open(TABLE_UNIQUE_WINDOW);
 	u->windows = store_windows_exist(u->window);
@@ -137,26 +138,33 @@ unique_next(UniqueWork *u, const text *from, const text *to)
 }
 
 /*
- * Returns true if the key has a window that has not expired, and sets *holder to the last job that
- * had the key. Ignores the window of the job for_job. The answer is a hint: only unique_insert()
- * and unique_has_new_window() find out for certain.
+ * Returns when the window of a key ends, and sets *holder to the last job that had the key. Returns
+ * DT_NOBEGIN if there is no window, or if it has expired. The answer is a hint: only
+ * unique_insert() and unique_has_new_window() find out for certain.
  */
-bool
-unique_has_window(UniqueWork *u, const text *key, int64 for_job, int64 *holder)
+TimestampTz
+unique_window_end(UniqueWork *u, const text *key, int64 *holder)
 {
 	Snapshot snapshot;
 	UniqueWindow row;
 	bool found;
 
 	if (!u->windows)
-		return false;
+		return DT_NOBEGIN;
 	snapshot = store_snapshot();
 	found = store_window_find(u->window, snapshot, u->queue->id, key, &row);
 	store_snapshot_done(snapshot);
-	if (!found || row.job_id == for_job || row.until <= clock_now())
-		return false;
+	if (!found || row.until <= clock_now())
+		return DT_NOBEGIN;
 	*holder = row.job_id;
-	return true;
+	return row.until;
+}
+
+/* Returns true if unique_window_end() finds a window of another job than for_job. */
+bool
+unique_has_window(UniqueWork *u, const text *key, int64 for_job, int64 *holder)
+{
+	return !TIMESTAMP_IS_NOBEGIN(unique_window_end(u, key, holder)) && *holder != for_job;
 }
 
 /*
@@ -172,19 +180,20 @@ unique_is_free(UniqueWork *u, const text *key, int64 for_job, int64 *holder)
 {
 	for (int searches = 1;; searches++)
 	{
-		UniqueHolder found;
+		UniqueHolder *found = &u->found;
 
-		switch (store_unique_find(&u->lookup, u->queue->id, key, u->wait, &found))
+		switch (store_unique_find(&u->lookup, u->queue->id, key, u->wait, found))
 		{
 			case UNIQUE_KEY_BUSY:
 				*holder = 0;
 				return false;
 			case UNIQUE_KEY_FREE:
+				found->job_id = 0;
 				return !unique_has_window(u, key, for_job, holder);
 			case UNIQUE_KEY_TAKEN:
-				*holder = found.job_id;
-				if (found.mine || !found.until_started || !u->wait || searches > MAX_SEARCHES ||
-					lock_waiting_job(u->queue, &found))
+				*holder = found->job_id;
+				if (found->mine || !found->until_started || !u->wait || searches > MAX_SEARCHES ||
+					lock_waiting_job(u->queue, found))
 					return false;
 				break;
 		}
@@ -209,7 +218,7 @@ has_new_window(UniqueWork *u, const text *key, int64 for_job)
 	snapshot = store_snapshot();
 	if (store_window_find(u->window, snapshot, u->queue->id, key, &row))
 	{
-		came = row.job_id != for_job && row.until > clock_now();
+		came = row.job_id != for_job && row.job_id != u->replaces_window && row.until > clock_now();
 		/* Does nothing if the scheduler has deleted it already. */
 		if (!came)
 			(void) store_delete(u->window, &row.tid, true);
@@ -278,20 +287,15 @@ unique_release(StoreTable **window, TupleTableSlot *job, TimestampTz now)
 }
 
 /*
- * Releases the key of a job that starts, if it gives up its key then. Writes a new version of the
- * job's row, and sets job->tts_tid to its address. Does nothing for later attempts. All columns of
- * the slot are read afterwards.
+ * Takes a job that stays alive out of the index of keys, without a window. Writes a new version of
+ * the job's row, and sets job->tts_tid to its address. All columns of the slot are read afterwards.
  */
 void
-unique_start(StoreTable *table, StoreTable **window, TupleTableSlot *job, TimestampTz now)
+unique_give_up(StoreTable *table, TupleTableSlot *job)
 {
 	TupleTableSlot *row;
 	TM_Result result;
-	bool isnull;
 
-	if (DatumGetBool(slot_datum(job, Anum_job_unique_started, &isnull)))
-		return;
-	unique_release(window, job, now);
 	do
 	{
 		row = store_slot_copy(table, job, Natts_job);
@@ -303,4 +307,20 @@ unique_start(StoreTable *table, StoreTable **window, TupleTableSlot *job, Timest
 		store_damaged_job(DatumGetInt64(slot_value(job, Anum_job_id)),
 						  "was deleted without its ticket");
 	job->tts_tid = row->tts_tid;
+}
+
+/*
+ * Releases the key of a job before its end: because it starts and gives up its key then, or because
+ * it is cancelled while it runs. Does nothing if this has happened before. See unique_give_up().
+ */
+void
+unique_release_early(StoreTable *table, StoreTable **window, TupleTableSlot *job, TimestampTz now)
+{
+	bool isnull;
+	Datum started = slot_datum(job, Anum_job_unique_started, &isnull);
+
+	if (!isnull && DatumGetBool(started))
+		return;
+	unique_release(window, job, now);
+	unique_give_up(table, job);
 }

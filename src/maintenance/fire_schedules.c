@@ -114,8 +114,8 @@ copy_text(uint64 row, int column)
 /*
  * Returns the n rows of the last statement, which selects COLUMNS, in memory of the given context.
  */
-#define COLUMNS                                                                     \
-	"name, cron, timezone, owner, last_error, missed, overlap, next_run, last_run," \
+#define COLUMNS                                                                           \
+	"name, cron, timezone, owner::text, last_error, missed, overlap, next_run, last_run," \
 	" last_job, queue_id, version"
 static Due *
 read_rows(int n, MemoryContext context)
@@ -249,33 +249,30 @@ set_next_run(Due *d, const char *error)
 }
 
 /*
- * Enqueues the job for one time of the schedule. If the schedule must not overlap and its last job
- * has not ended, records the time as skipped instead. The caller has called spi_begin().
+ * Enqueues the job for one time of the schedule. If the schedule must not overlap and one of its
+ * jobs has not ended, records the time as skipped instead. The caller has called spi_begin().
  */
 static void
 fire_instant(Due *d, TimestampTz instant)
 {
 	static SpiStatement look = {
-		.sql = "SELECT EXISTS (SELECT 1 FROM jobq.job WHERE id = $1)"
-			   " AND NOT EXISTS (SELECT 1 FROM jobq.moved_job WHERE job_id = $1),"
-			   " EXISTS (SELECT 1 FROM jobq.schedule_run WHERE schedule = $2 AND instant = $3)",
+		.sql = "SELECT FROM jobq.schedule_run WHERE schedule = $1 AND instant = $2",
 		.result = SPI_OK_SELECT,
-		.nargs = 3,
-		.argtypes = {INT8OID, TEXTOID, TIMESTAMPTZOID}};
-	Datum look_values[] = {Int64GetDatum(d->last_job), PointerGetDatum(d->name),
-						   TimestampTzGetDatum(instant)};
-	bool isnull;
+		.nargs = 2,
+		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
+	Datum values[] = {PointerGetDatum(d->name), TimestampTzGetDatum(instant)};
+	int64 live;
 
-	(void) spi_run(&look, look_values, NULL);
-	if (DatumGetBool(spi_value(0, 2, &isnull)))
+	if (spi_run(&look, values, NULL) > 0)
 		return; /* the job exists already: the clock was set back */
-	if (d->skip_overlap && d->last_job != 0 && DatumGetBool(spi_value(0, 1, &isnull)))
+	if (d->skip_overlap && schedule_overlaps(values[0], d->version, &live))
 	{
 		note_run(d, instant, "skipped", 0,
-				 psprintf("job " INT64_FORMAT " is not finished", d->last_job));
+				 live != 0 ? psprintf("job " INT64_FORMAT " is not finished", live)
+						   : "an open transaction is ending or adding a job of the schedule");
 		return;
 	}
-	d->last_job = schedule_enqueue(PointerGetDatum(d->name), d->version, instant);
+	d->last_job = schedule_enqueue(values[0], d->version, instant, true);
 	d->njobs++;
 	note_run(d, instant, "enqueued", d->last_job, NULL);
 }
@@ -315,6 +312,25 @@ note_missed(Due *d, TimestampTz latest)
 }
 
 /*
+ * Returns the position of the first of n due times that gets a job. A time is missed if the
+ * database could not run jobs then. Other times are only late, however long a lock or other work
+ * has held up the scheduler.
+ */
+static int
+first_to_fire(const Due *d, const CronExpr *expr, const TimestampTz *instants, int n)
+{
+	TimestampTz running_since = Max(jobq_shared->enabled_since, installation_db()->adopted_at);
+	int first = Max(n - SCHEDULE_MAX_MISSED, 0);
+
+	while (first < n && instants[first] < running_since && !d->all_missed)
+		first++;
+	/* A schedule with a single time ("at") never misses it. */
+	if (!d->skip_missed || expr->kind == CRON_AT || instants[n - 1] >= clock_now() - SCHEDULE_GRACE)
+		first = Min(first, n - 1);
+	return first;
+}
+
+/*
  * Processes a schedule that is due: enqueues its jobs, records the times that it has missed, and
  * sets its next time.
  */
@@ -324,7 +340,6 @@ fire(void *arg)
 	Due *d = arg;
 	TimestampTz instants[SCHEDULE_MAX_MISSED + 1];
 	TimestampTz now = clock_now();
-	int want = d->all_missed ? SCHEDULE_MAX_MISSED : 1;
 	CronExpr expr;
 	SpiScope scope;
 	pg_tz *tz;
@@ -333,7 +348,7 @@ fire(void *arg)
 
 	cron_parse(d->cron, &expr);
 	tz = cron_timezone(d->timezone);
-	n = cron_latest(&expr, tz, d->next_run, now, instants, want + 1);
+	n = cron_latest(&expr, tz, d->next_run, now, instants, lengthof(instants));
 	if (n == 0)
 		instants[n++] = d->next_run; /* the rules of the time zone have changed */
 	d->instant = instants[n - 1];
@@ -341,10 +356,7 @@ fire(void *arg)
 	d->planned = true;
 
 	check_owner(d);
-	first = Max(n - want, 0);
-	/* A schedule with a single time ("at") never misses it, but is late. */
-	if (d->skip_missed && expr.kind != CRON_AT && d->instant < now - SCHEDULE_GRACE)
-		first = n;
+	first = first_to_fire(d, &expr, instants, n);
 	begin_statements(&scope);
 	if (first > 0)
 		note_missed(d, instants[first - 1]);

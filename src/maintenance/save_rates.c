@@ -34,55 +34,58 @@ typedef struct SavedRate
 {
 	QueueSlot *slot;
 	int32 queue_id;
+	RateKind kind;
 	TimestampTz at;
 } SavedRate;
 
 /*
- * Returns what the row of a queue must contain, or 0 if it can stay as it is. Sets *next to a time
+ * Returns what the row of a rate must contain, or 0 if it can stay as it is. Sets *next to a time
  * for another look, if that is earlier. With is_last, no job starts any more.
  */
 static TimestampTz
-rate_to_save(QueueSlot *slot, QueueInfo *queue, TimestampTz now, bool is_last, TimestampTz *next)
+rate_to_save(RateUse *use, const Rate *rate, TimestampTz now, bool is_last, TimestampTz *next)
 {
-	TimestampTz bound = timestamp_add(now, saturating_mul(queue->rate_gap, queue->rate_burst));
+	TimestampTz bound = timestamp_add(now, saturating_mul(rate->gap, rate->burst));
 	TimestampTz result = 0;
 	TimestampTz at;
 
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
-	at = slot->rate_at;
-	if (at == slot->rate_saved || Max(at, slot->rate_saved) <= now)
+	at = use->at;
+	if (at == use->saved || Max(at, use->saved) <= now)
 		result = 0;
 	else if (is_last)
 		result = at;
-	else if (slot->save_after > now && slot->save_after <= now + RATE_SAVE_GAP)
-		*next = Min(*next, slot->save_after);
-	else if (at == slot->rate_seen || at > bound - queue->rate_gap)
+	else if (use->save_after > now && use->save_after <= now + RATE_SAVE_GAP)
+		*next = Min(*next, use->save_after);
+	else if (at == use->seen || at > bound - rate->gap)
 		result = at; /* no job has started for a while, or none can start now */
 	else
 	{
-		result = at > slot->rate_saved ? bound : 0;
+		result = at > use->saved ? bound : 0;
 		*next = Min(*next, now + RATE_SAVE_GAP);
-		slot->rate_seen = at;
+		use->seen = at;
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
 	return result;
 }
 
 /*
- * Replaces the rows of a queue. Returns false if another transaction drops or renames the queue.
+ * Replaces the rows of a rate. Returns false if another transaction drops or renames the queue.
  */
 static bool
-write_row(int32 queue_id, TimestampTz at)
+write_row(int32 queue_id, RateKind kind, TimestampTz at)
 {
 	static SpiStatement write = {
 		.sql = "WITH q AS MATERIALIZED"
 			   " (SELECT id FROM jobq.queue WHERE id = $1 FOR KEY SHARE SKIP LOCKED),"
-			   " old AS (DELETE FROM jobq.queue_rate r USING q WHERE r.queue_id = q.id)"
-			   " INSERT INTO jobq.queue_rate SELECT q.id, $2 FROM q",
+			   " old AS (DELETE FROM jobq.queue_rate r USING q"
+			   " WHERE r.queue_id = q.id AND r.shared = $3)"
+			   " INSERT INTO jobq.queue_rate SELECT q.id, $2, $3 FROM q",
 		.result = SPI_OK_INSERT,
-		.nargs = 2,
-		.argtypes = {INT4OID, TIMESTAMPTZOID}};
-	Datum values[] = {Int32GetDatum(queue_id), TimestampTzGetDatum(at)};
+		.nargs = 3,
+		.argtypes = {INT4OID, TIMESTAMPTZOID, BOOLOID}};
+	Datum values[] = {Int32GetDatum(queue_id), TimestampTzGetDatum(at),
+					  BoolGetDatum(kind == RATE_SHARED)};
 
 	return spi_run_alone(&write, values, NULL) > 0;
 }
@@ -97,18 +100,19 @@ note_saved(TaskRun *task, const SavedRate *saved, int n)
 	for (int i = 0; i < n; i++)
 		if (task_slot_is_ours(task, saved[i].slot) && saved[i].slot->queue_id == saved[i].queue_id)
 		{
-			saved[i].slot->rate_saved = saved[i].at;
-			saved[i].slot->save_after = now + RATE_SAVE_GAP;
+			saved[i].slot->rates[saved[i].kind].saved = saved[i].at;
+			saved[i].slot->rates[saved[i].kind].save_after = now + RATE_SAVE_GAP;
 		}
 	LWLockRelease(&jobq_shared->limit_lock);
 }
 
-/* Returns true if the slot belongs to a queue with a rate limit that has started jobs. */
+/* Returns true if the row of a rate is out of date, and one of the two times is still to come. */
 static bool
-has_rate(TaskRun *task, const QueueSlot *slot)
+needs_saving(TaskRun *task, QueueSlot *slot, RateKind kind, TimestampTz now)
 {
-	return (slot->rate_at != 0 || slot->rate_saved != 0) &&
-		   task_slot_is_ours(task, (QueueSlot *) slot);
+	const RateUse *use = &slot->rates[kind];
+
+	return use->at != use->saved && Max(use->at, use->saved) > now && task_slot_is_ours(task, slot);
 }
 
 static void
@@ -121,20 +125,21 @@ save(TaskRun *task, bool is_last)
 
 	if (!task_begin(task))
 		return;
-	saved = MemoryContextAlloc(task->cycle, jobq_max_queues * sizeof(SavedRate));
-	for (int i = 0; i < jobq_max_queues; i++)
+	saved = MemoryContextAlloc(task->cycle, jobq_max_queues * NUM_RATES * sizeof(SavedRate));
+	for (int i = 0; i < jobq_max_queues * NUM_RATES; i++)
 	{
-		QueueSlot *slot = &jobq_queues[i];
-		QueueInfo *queue = has_rate(task, slot) ? queue_by_id(slot->queue_id) : NULL;
+		QueueSlot *slot = &jobq_queues[i / NUM_RATES];
+		RateKind kind = i % NUM_RATES;
+		QueueInfo *queue = needs_saving(task, slot, kind, now) ? queue_by_id(slot->queue_id) : NULL;
 		TimestampTz at;
 
-		if (queue == NULL || queue->rate_limit == 0 || queue->slot != slot)
+		if (queue == NULL || queue->rates[kind].gap == 0 || queue->slot != slot)
 			continue;
-		at = rate_to_save(slot, queue, now, is_last, &next);
+		at = rate_to_save(&slot->rates[kind], &queue->rates[kind], now, is_last, &next);
 		if (at == 0)
 			continue;
-		if (write_row(queue->id, at))
-			saved[n++] = (SavedRate){slot, queue->id, at};
+		if (write_row(queue->id, kind, at))
+			saved[n++] = (SavedRate){slot, queue->id, kind, at};
 		else
 			next = now + RATE_SAVE_GAP;
 	}
@@ -158,12 +163,9 @@ save_last_rates(TaskRun *task)
 {
 	TimestampTz now = clock_now();
 
-	for (int i = 0; i < jobq_max_queues; i++)
+	for (int i = 0; i < jobq_max_queues * NUM_RATES; i++)
 	{
-		const QueueSlot *slot = &jobq_queues[i];
-
-		if (has_rate(task, slot) && slot->rate_at != slot->rate_saved &&
-			Max(slot->rate_at, slot->rate_saved) > now)
+		if (needs_saving(task, &jobq_queues[i / NUM_RATES], i % NUM_RATES, now))
 		{
 			task_prepare(task, TASK_SAVE_RATES, save_rates.name, false);
 			save(task, true);

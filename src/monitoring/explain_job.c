@@ -654,10 +654,10 @@ say_handler(Explain *e)
 	else if (!function_exists(handler->signature))
 		say(e, "no_handler", "The handler %s does not exist any more, so each attempt will fail.",
 			handler->signature);
-	else if (!OidIsValid(get_role_oid(handler->role, true)))
+	else if (!OidIsValid(role_ref_oid(handler->role)))
 		say(e, "no_handler",
 			"Role \"%s\" of the handler does not exist any more, so each attempt will fail.",
-			handler->role);
+			role_ref_name(handler->role));
 	explain_executors(&e->list, e->db, queue);
 }
 

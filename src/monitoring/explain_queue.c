@@ -121,10 +121,11 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 		reason_add(list, "rate_limit",
 				   "Queue \"%s\" has reached its rate limit and waits until %s.", queue->name,
 				   reason_time(free));
-		reason_fix(list, "alter_queue",
-				   reason_arguments("{\"name\": %s, \"rate_limit\": %d}", reason_quote(queue->name),
-									queue->rate_limit),
-				   NULL);
+		if (queue->rate_limit > 0)
+			reason_fix(list, "alter_queue",
+					   reason_arguments("{\"name\": %s, \"rate_limit\": %d}",
+										reason_quote(queue->name), queue->rate_limit),
+					   NULL);
 	}
 	else
 	{

@@ -30,6 +30,7 @@
 #include "base/guc.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "monitoring/oldest_job.h"
 #include "monitoring/queue_stats.h"
 #include "shmem/executor_slots.h"
 
@@ -68,6 +69,7 @@ enum
 	DB_MULTIXACTS,
 	DB_MULTIXACT_AGE,
 	DB_TOTALS_START,
+	DB_SCHEDULES_BEHIND,
 	NUM_DB_METRICS
 };
 
@@ -101,6 +103,9 @@ static const Metric db_metrics[NUM_DB_METRICS] = {
 		 "MultiXacts of the server since the oldest one that this database keeps."},
 	[DB_TOTALS_START] = {"totals_start_time_seconds", METRIC_GAUGE,
 						 "Unix time at which all totals began at 0."},
+	[DB_SCHEDULES_BEHIND] =
+		{"schedules_behind", METRIC_GAUGE,
+		 "Schedules that are broken or overdue, or have failed, missed or skipped a run."},
 };
 
 /* In the order of the columns of outbox_metrics(). */
@@ -169,7 +174,7 @@ static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
 		 "Ready jobs that have crashed repeatedly, and wait for a worker with room for them."},
 	[QUEUE_OLDEST_READY] =
 		{"oldest_ready_age_seconds", METRIC_GAUGE,
-		 "Age of the oldest job among the first ones of each priority; 0 if none is ready."},
+		 "How long the oldest ready job has waited for a worker; 0 if none is ready."},
 	[QUEUE_GROUPS_READY] = {"groups_ready", METRIC_GAUGE,
 							"Groups whose next job is ready for a worker."},
 	[QUEUE_GROUPS_WAITING] = {"groups_waiting", METRIC_GAUGE,
@@ -233,7 +238,7 @@ bucket_bound(int bucket)
 /*
  * Finds the age of the oldest transaction that keeps vacuum from removing dead rows of this
  * database, and that of its oldest MultiXact. Also finds out whether stop_handlers() has stopped
- * the handlers.
+ * the handlers, and counts the schedules that are behind.
  *
  * A replication slot can keep dead rows, too. It has a transaction id, but no time.
  */
@@ -244,7 +249,8 @@ read_horizon(double *values)
 		.sql = "SELECT greatest(extract(epoch FROM clock_timestamp() - min(h.since)), 0)::float8,"
 			   " max(h.age)::float8,"
 			   " EXISTS (SELECT FROM jobq.handlers_stopped),"
-			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1) FROM ("
+			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1),"
+			   " (SELECT count(*) FROM jobq.schedule_problem) FROM ("
 			   " SELECT a.xact_start AS since,"
 			   " greatest(age(a.backend_xmin), age(a.backend_xid)) AS age"
 			   " FROM pg_stat_get_activity(NULL) a"
@@ -271,6 +277,7 @@ read_horizon(double *values)
 	values[DB_HORIZON_TRANSACTIONS] = isnull ? 0 : DatumGetFloat8(datum);
 	values[DB_STOPPED] = DatumGetBool(spi_value(0, 3, &isnull));
 	values[DB_MULTIXACT_AGE] = DatumGetInt32(spi_value(0, 4, &isnull));
+	values[DB_SCHEDULES_BEHIND] = (double) DatumGetInt64(spi_value(0, 5, &isnull));
 	spi_end(&scope);
 }
 
@@ -439,7 +446,7 @@ jobq_metrics(PG_FUNCTION_ARGS)
 	int n;
 
 	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	queue_stats_heads(stats, n);
+	oldest_job_find(stats, n);
 	labels = palloc(Max(n, 1) * sizeof(char *));
 	queues = palloc(Max(n, 1) * sizeof(*queues));
 	for (int i = 0; i < n; i++)
@@ -513,7 +520,7 @@ jobq_queue_metrics(PG_FUNCTION_ARGS)
 	if (rsinfo->setDesc->natts != QUEUE_COLUMNS)
 		elog(ERROR, "queue_metrics() must return %d columns", QUEUE_COLUMNS);
 	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	queue_stats_heads(stats, n);
+	oldest_job_find(stats, n);
 	for (int i = 0; i < n; i++)
 	{
 		double numbers[NUM_QUEUE_VALUES];

@@ -27,6 +27,7 @@
 #include "monitoring/explain_outboxes.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/explain_storage.h"
+#include "monitoring/oldest_job.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 #include "shmem/queue_flow.h"
@@ -46,14 +47,13 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 
 /* All kinds of problems, the worst first. */
 static const char *const kinds[] = {
-	"lost_jobs",           "damage",         "disabled",
-	"not_adopted",         "standby",        "handlers_stopped",
-	"no_executor",         "outbox_stalled", "outbox_refused",
-	"no_worker",           "no_handler",     "group_blocked",
-	"dead_jobs",           "silent_worker",  "broken_schedule",
-	"failed_schedule",     "stuck_jobs",     "queue_paused",
-	"group_paused",        "rate_limit",     "concurrency",
-	"handler_concurrency", "lost_leases",    "overdue_history",
+	"lost_jobs",      "damage",           "disabled",        "not_adopted",
+	"standby",        "handlers_stopped", "no_executor",     "outbox_stalled",
+	"outbox_refused", "no_worker",        "no_handler",      "group_blocked",
+	"dead_jobs",      "silent_worker",    "broken_schedule", "failed_schedule",
+	"late_schedule",  "missed_schedule",  "stuck_jobs",      "queue_paused",
+	"group_paused",   "rate_limit",       "concurrency",     "handler_concurrency",
+	"backlog",        "skipped_schedule", "lost_leases",     "overdue_history",
 	"bloated_index",
 };
 
@@ -77,6 +77,22 @@ last_problem(Search *search)
 	return &search->list.reasons[search->list.n - 1];
 }
 
+/* Reports that jobs wait for long although nothing keeps them from starting. */
+static void
+explain_backlog(Search *search, const QueueStats *stats)
+{
+	if (stats->oldest_group)
+		reason_add(&search->list, "backlog",
+				   "The oldest job of queue \"%s\" waits since %s in group \"%s\", whose jobs run"
+				   " one at a time.",
+				   stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group);
+	else
+		reason_add(&search->list, "backlog",
+				   "The workers of queue \"%s\" do not keep up. Its oldest job waits since %s.",
+				   stats->queue->name, reason_time(stats->oldest_ready));
+	last_problem(search)->key = stats->oldest_group;
+}
+
 /* Explains why the ready jobs of a queue wait, if a worker could take one of them. */
 static void
 search_queue(Search *search, const QueueStats *stats)
@@ -97,6 +113,8 @@ search_queue(Search *search, const QueueStats *stats)
 			explain_executors(list, search->db, queue);
 		if (list->n == before)
 			explain_workers(list, search->db, queue, search->min_wait);
+		if (list->n == before)
+			explain_backlog(search, stats);
 	}
 	if (list->n == before)
 		return;
@@ -313,20 +331,15 @@ search_silent(Search *search)
 	}
 }
 
-/*
- * Finds schedules that have no next time although they should, or whose last run has failed. The
- * suggested call computes the next time again, or repeats that run.
- */
+/* Finds schedules of which a run has not happened. */
 static void
 search_schedules(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, s.name, NULL::bigint, s.last_run, s.next_run IS NULL,"
-			   " left(split_part(s.last_error, E'\\n', 1), 200)"
-			   " FROM jobq.schedule s JOIN jobq.queue q ON q.id = s.queue_id"
-			   " WHERE s.queue_id = ANY ($1) AND s.enabled AND s.created <= $2"
-			   " AND (s.next_run IS NULL AND NOT s.finished OR s.last_outcome = 'failed')"
-			   " ORDER BY s.last_run LIMIT 100",
+		.sql = "SELECT q.name, s.name, NULL::bigint, s.since, s.kind || '_schedule',"
+			   " coalesce(': ' || left(split_part(s.detail, E'\\n', 1), 200), '')"
+			   " FROM jobq.schedule_problem s JOIN jobq.queue q ON q.id = s.queue_id"
+			   " WHERE s.queue_id = ANY ($1) ORDER BY s.kind, s.since LIMIT 100",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
@@ -334,18 +347,40 @@ search_schedules(Search *search)
 
 	for (uint64 i = 0; i < n; i++)
 	{
-		const char *error = text_column(i, 6);
-		bool isnull;
-		bool broken = DatumGetBool(spi_value(i, 5, &isnull));
+		ReasonList *list = &search->list;
+		const char *name = text_column(i, 2);
+		const char *kind = text_column(i, 5);
+		const char *detail = text_column(i, 6);
+		const char *fix = NULL;
 
-		reason_add(
-			&search->list, broken ? "broken_schedule" : "failed_schedule",
-			broken ? "Schedule \"%s\" is broken and has no next time%s%s. If this stays so, call"
-					 " schedule() with another time zone."
-				   : "The last run of schedule \"%s\" failed%s%s.",
-			text_column(i, 2), error ? ": " : "", error ? error : "");
-		reason_fix(&search->list, broken ? "resume_schedule" : "run_schedule",
-				   reason_arguments("{\"name\": %s}", reason_quote(text_column(i, 2))), NULL);
+		if (strcmp(kind, "broken_schedule") == 0)
+		{
+			reason_add(list, kind,
+					   "Schedule \"%s\" is broken and has no next time%s. If this stays so, call"
+					   " schedule() with another time zone.",
+					   name, detail);
+			fix = "resume_schedule";
+		}
+		else if (strcmp(kind, "failed_schedule") == 0)
+		{
+			reason_add(list, kind, "The last run of schedule \"%s\" failed%s.", name, detail);
+			fix = "run_schedule";
+		}
+		else if (strcmp(kind, "missed_schedule") == 0)
+		{
+			reason_add(list, kind, "Schedule \"%s\" has missed its run at %s%s.", name,
+					   reason_time(number_column(i, 4)), detail);
+			fix = "run_schedule";
+		}
+		else if (strcmp(kind, "late_schedule") == 0)
+			reason_add(list, kind,
+					   "Schedule \"%s\" is overdue since %s. An open transaction has changed it,"
+					   " or the scheduler is busy or cannot run.",
+					   name, reason_time(number_column(i, 4)));
+		else
+			reason_add(list, kind, "Schedule \"%s\" has skipped its last run%s.", name, detail);
+		if (fix)
+			reason_fix(list, fix, reason_arguments("{\"name\": %s}", reason_quote(name)), NULL);
 		set_details(search, i);
 	}
 }
@@ -565,7 +600,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	keep_readable(&search);
 	if (search.n == 0)
 		return (Datum) 0;
-	queue_stats_heads(search.stats, search.n);
+	oldest_job_find(search.stats, search.n);
 	explain_server(&search.list);
 	for (int i = 0; i < search.n; i++)
 	{

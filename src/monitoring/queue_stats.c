@@ -1,11 +1,10 @@
 /*-------------------------------------------------------------------------
  *
  * queue_stats.c
- *		The counters of each queue and its oldest job, for the view jobq.queues and the metrics.
+ *		The counters of each queue, for the view jobq.queues and the metrics.
  *
  * The counters come from shared memory if they are exact there. Otherwise, the jobs are counted in
- * the tables. The oldest ready job is one of the first tickets of the priorities, which the claim
- * cursors help to find. So the search does not depend on the number of waiting jobs.
+ * the tables.
  *
  * These functions write no rows and take only AccessShareLock, so they also work on a standby.
  *
@@ -15,11 +14,9 @@
 
 #include "access/xlog.h"
 #include "catalog/pg_type.h"
-#include "funcapi.h"
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "utils/tuplestore.h"
 
 #include "base/clock.h"
 #include "base/guc.h"
@@ -27,13 +24,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/queue_stats.h"
-#include "shmem/claim_cursor.h"
 #include "store/store.h"
-
-PG_FUNCTION_INFO_V1(jobq_queue_counts);
-
-/* Columns of _queue_counts(). It returns all counters but those of groups. */
-#define COUNTS_COLUMNS 21
 
 /* Rates are averages over at least this time, in microseconds. */
 #define SHORTEST_SAMPLE (USECS_PER_SEC / 2)
@@ -150,132 +141,7 @@ complete(QueueStats *stats)
 	spi_end(&scope);
 }
 
-/* The search for the first tickets. It opens the tables once for all queues. */
-typedef struct HeadSearch
-{
-	StoreTable *ready;
-	StoreTable *backlog; /* NULL: not opened yet */
-	StoreTable *job;
-	TupleTableSlot *slot; /* for rows of job */
-	Snapshot snapshot;
-	QueueStats *stats;
-} HeadSearch;
-
-/*
- * Replaces the job in the ticket of a group by the first job in the backlog of the group. Returns
- * false if the backlog is empty.
- */
-static bool
-take_group_head(HeadSearch *search, Ticket *ticket)
-{
-	BacklogRow head;
-	bool found;
-
-	if (search->backlog == NULL)
-		search->backlog = store_open_read(TABLE_GROUP_BACKLOG);
-	found = store_backlog_head(search->backlog, search->snapshot, ticket->group_id,
-							   ticket->from_group_seq, &head);
-	ticket->job_id = head.job_id;
-	ticket->job_tid = head.job_tid;
-	return found;
-}
-
-/*
- * Finds the first visible ticket with a sequence number from lo to hi, and updates the statistics
- * of the queue. start is the start of the claim cursor. If it is negative, the distance from it is
- * not measured: only tickets of groups with turns left have negative numbers (jobs/group_turn.c).
- */
-static void
-search_range(HeadSearch *search, int lane, int priority, int64 lo, int64 hi, int64 start)
-{
-	QueueStats *stats = search->stats;
-	StoreScan scan;
-	Ticket ticket = {.job_id = 0};
-	bool found;
-
-	store_ready_scan(&scan, search->ready, search->snapshot, stats->queue->id, lane, priority, lo,
-					 hi);
-	found = store_scan_next(&scan);
-	if (found)
-		store_ticket_read(TABLE_READY, scan.slot, &ticket);
-	store_scan_end(&scan);
-	if (found && start >= 0)
-		stats->cursor_distance = Max(stats->cursor_distance, ticket.seq - start);
-	if (found && ticket.group_id > 0)
-		found = take_group_head(search, &ticket);
-	if (found && store_job_fetch(search->job, search->snapshot, ticket.job_id, &ticket.job_tid,
-								 search->slot))
-	{
-		TimestampTz created = DatumGetTimestampTz(slot_value(search->slot, Anum_job_created));
-
-		stats->oldest_ready = Min(stats->oldest_ready, created);
-	}
-}
-
-/* Finds the first tickets of each priority of a lane. */
-static void
-search_lane(HeadSearch *search, int lane)
-{
-	QueueInfo *queue = search->stats->queue;
-	uint32 lost;
-	bool known = queue->slot && claim_cursor_lane_known(queue->slot, lane, &lost);
-	int above = PG_INT16_MIN - 1;
-	int16 priority;
-	CursorScan scan;
-
-	for (;;)
-	{
-		int64 start = PG_INT64_MIN;
-
-		CHECK_FOR_INTERRUPTS();
-		if (known)
-		{
-			if (!claim_cursor_first(queue->slot, queue->id, lane, above, &scan))
-				break;
-			priority = scan.priority;
-			start = scan.start;
-			search->stats->cursor_intervals += scan.nopen;
-			for (int i = 0; i < scan.nopen; i++)
-				search_range(search, lane, priority, scan.open[i].lo, scan.open[i].hi,
-							 PG_INT64_MIN);
-		}
-		else if (!store_ready_next_priority(search->ready, search->snapshot, queue->id, lane, above,
-											&priority))
-			break;
-		search_range(search, lane, priority, start, PG_INT64_MAX, start);
-		above = priority;
-	}
-}
-
-/*
- * Finds the first tickets of n queues. Sets the last fields of their QueueStats: the creation time
- * of the oldest ready job, and how much of the index a claim must scan before it finds a ticket.
- */
-void
-queue_stats_heads(QueueStats *stats, int n)
-{
-	HeadSearch search = {0};
-
-	search.ready = store_open_read(TABLE_READY);
-	search.job = store_open_read(TABLE_JOB);
-	search.slot = store_read_slot(search.job);
-	for (int i = 0; i < n; i++)
-	{
-		search.stats = &stats[i];
-		if (search.stats->counts[COUNT_READY] == 0)
-			continue;
-		search.snapshot = store_snapshot();
-		for (int lane = 0; lane < NUM_LANES; lane++)
-			search_lane(&search, lane);
-		store_snapshot_done(search.snapshot);
-	}
-	ExecDropSingleTupleTableSlot(search.slot);
-	store_close(search.backlog);
-	store_close(search.job);
-	store_close(search.ready);
-}
-
-/* Returns the counters of a queue in *stats. Leaves out what queue_stats_heads() finds. */
+/* Returns the counters of a queue in *stats. Leaves out what oldest_job_find() finds. */
 void
 queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 {
@@ -286,7 +152,7 @@ queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 /*
  * Returns the counters of all queues that the current user may see, in the order of their ids. The
  * result is a new array of *n elements in the current memory context. Leaves out what
- * queue_stats_heads() finds.
+ * oldest_job_find() finds.
  *
  * If now is not DT_NOBEGIN, also returns an earlier sample of the totals, and may take a new one.
  */
@@ -316,53 +182,4 @@ queue_stats_collect(DbSlot *db, TimestampTz now, int *n)
 	if (!all_exact && jobq_enabled && !RecoveryInProgress() && installation_is_adopted())
 		shmem_wake_scheduler(db);
 	return stats;
-}
-
-static void
-put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
-{
-	static const JobqCounter states[] = {COUNT_READY,   COUNT_DELAYED, COUNT_SUSPENDED,
-										 COUNT_PENDING, COUNT_ACTIVE,  COUNT_DEAD,
-										 COUNT_SUSPECTS};
-	Datum values[COUNTS_COLUMNS];
-	bool nulls[COUNTS_COLUMNS] = {false};
-	int n = 0;
-
-	values[n++] = Int32GetDatum(stats->queue->id);
-	for (int i = 0; i < lengthof(states); i++)
-		values[n++] = Int64GetDatum(stats->counts[states[i]]);
-	for (int i = TOTAL_ENQUEUED; i < NUM_COUNTERS; i++)
-		values[n++] = Int64GetDatum(stats->counts[i]);
-	nulls[n] = TIMESTAMP_IS_NOEND(stats->oldest_ready);
-	values[n++] = TimestampTzGetDatum(stats->oldest_ready);
-	nulls[n] = TIMESTAMP_IS_NOBEGIN(stats->next_due) || stats->next_due >= JOBQ_NO_TIMEOUT;
-	values[n++] = TimestampTzGetDatum(stats->next_due);
-	values[n++] = BoolGetDatum(stats->exact);
-	values[n++] = TimestampTzGetDatum(totals_since);
-	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-}
-
-/*
- * _queue_counts(): returns a row for each queue that the current user may see: its id, the number
- * of jobs in each state, the totals, the creation time of the oldest ready job, and when the next
- * delayed job is due. exact shows whether the counters come from shared memory. The totals count
- * from totals_since.
- */
-Datum
-jobq_queue_counts(PG_FUNCTION_ARGS)
-{
-	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("_queue_counts", CALL_READS);
-	QueueStats *stats;
-	int n;
-
-	InitMaterializedSRF(fcinfo, 0);
-	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
-		elog(ERROR, "_queue_counts() must return %d columns", COUNTS_COLUMNS);
-	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	queue_stats_heads(stats, n);
-	for (int i = 0; i < n; i++)
-		put_row(rsinfo, &stats[i], db->totals_since);
-	pfree(stats);
-	return (Datum) 0;
 }

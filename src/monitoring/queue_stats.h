@@ -21,14 +21,14 @@ typedef struct QueueStats
 	int64 claims;
 	int64 claim_buffers;
 	TotalsSample sample; /* the totals at an earlier time */
-	/* Only queue_stats_heads() sets these. */
+	/* Only oldest_job_find() sets these. */
 	TimestampTz oldest_ready; /* DT_NOEND: none */
+	char *oldest_group;       /* the key of its group; NULL: none */
 	int64 cursor_distance;    /* longest distance from a claim cursor to its first ticket */
 	int cursor_intervals;     /* number of open intervals of the claim cursors */
 } QueueStats;
 
 extern QueueStats *queue_stats_collect(DbSlot *db, TimestampTz now, int *n);
 extern void queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats);
-extern void queue_stats_heads(QueueStats *stats, int n);
 
 #endif

@@ -31,7 +31,8 @@ BEGIN
 	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
 		RETURN QUERY SELECT *
 			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
-			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19);
+			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19,
+			$20);
 		RETURN;
 	END IF;
 	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
@@ -43,7 +44,7 @@ BEGIN
 				$3, $4, $5, $6, jobq_router.pick('group_keys', $7, n, p.positions),
 				jobq_router.pick('unique_keys', $8, n, p.positions),
 				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions),
-				$13, $14, $15, $16, $17, $18, $19) r
+				$13, $14, $15, $16, $17, $18, $19, $20) r
 		ORDER BY 1;
 END
 $body$);
@@ -178,7 +179,8 @@ BEGIN
 END
 $body$), ('schedule', 'plpgsql', $body$
 DECLARE
-	p int := jobq_router.of_queue($3) % jobq_router.shards();
+	p int := CASE WHEN $13 IS NULL THEN jobq_router.of_queue($3)
+		ELSE jobq_router.of_key($3, $13) END % jobq_router.shards();
 	old int := jobq_router.of_schedule($1);
 	due timestamptz;
 BEGIN
@@ -190,8 +192,13 @@ BEGIN
 			USING ERRCODE = 'duplicate_object',
 			HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
-	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12);
+	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
+		$15, $16, $17);
 	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
+		IF EXISTS (SELECT FROM jobq_router.schedules(old) s WHERE s.name = $1 AND s.paused) THEN
+			PERFORM jobq_router.pause_schedule(p, $1);
+			due := NULL;
+		END IF;
 		PERFORM jobq_router.unschedule(old, $1);
 	END IF;
 	RETURN due;

@@ -182,10 +182,12 @@ REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.inspect, jobq_router.
 -- jobs of a group come in the order of their commits, as the handler gets them one after the other.
 CREATE FUNCTION jobq_router.enqueue_relayed(
 	at int, key text, queue text, payload jsonb, name text, priority int, group_key text,
-	unique_key text, max_attempts int, expires_in interval, headers jsonb) RETURNS bigint
+	unique_key text, max_attempts int, expires_in interval, headers jsonb, timeout interval,
+	group_lease interval, on_conflict text, unique_until text, unique_for interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
-	SELECT * FROM jobq._enqueue_relayed($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x;
+	SELECT * FROM jobq._enqueue_relayed($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
+		$15, $16) x;
 $$;
 
 DO $do$
@@ -199,7 +201,7 @@ BEGIN
 	DECLARE
 		j record;
 	BEGIN
-		SELECT * INTO j FROM jobq.job(d.job_id);
+		SELECT * INTO j FROM jobq.job(d.job_id), jobq_router.options(d.job_id, d.token);
 		RETURN to_jsonb(jobq_router.enqueue_relayed(
 			CASE WHEN d.group_key IS NULL AND j.unique_key IS NULL
 				THEN jobq_router.of_queue(j.queue) + (d.job_id % jobq_router.spread(j.queue))::int
@@ -207,7 +209,8 @@ BEGIN
 			format('%s %s', jobq_router.source(), d.job_id),
 			j.queue, d.payload, d.name, d.priority, d.group_key, j.unique_key, d.max_attempts,
 			CASE WHEN j.expires IS NOT NULL
-				THEN greatest(j.expires - clock_timestamp(), '1 ms') END, d.headers));
+				THEN greatest(j.expires - clock_timestamp(), '1 ms') END, d.headers,
+			j.timeout, j.group_lease, j.on_conflict, j.unique_until, j.unique_for));
 	EXCEPTION WHEN OTHERS THEN
 		IF NOT jobq_router.unreachable(SQLSTATE) THEN
 			RAISE;
@@ -216,6 +219,20 @@ BEGIN
 		PERFORM jobq.release(d.job_id, d.token, '15 s', SQLERRM);
 		RETURN NULL;
 	END
+	$$;
+
+	-- The arguments of enqueue() that job() does not return, for the worker that has the job.
+	CREATE FUNCTION jobq_router.options(job_id bigint, token bigint, OUT timeout interval,
+		OUT group_lease interval, OUT on_conflict text, OUT unique_until text,
+		OUT unique_for interval)
+		LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+	AS $$
+		SELECT j.timeout, j.group_lease, CASE WHEN j.replaces THEN 'replace' END,
+			CASE WHEN j.unique_started AND j.replaces IS NULL THEN 'started' END,
+			CASE WHEN j.unique_until > statement_timestamp() + '1 ms'
+				THEN j.unique_until - statement_timestamp() END
+		FROM jobq.job j JOIN jobq.lease l ON l.token = $2 AND j.id = ANY (l.job_ids)
+		WHERE j.id = $1
 	$$;
 
 	-- Names this database in the keys of relayed jobs. The owner of the queue may not read the

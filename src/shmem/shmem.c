@@ -262,9 +262,8 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	slot->last_claim = slot->preempted_at = 0;
 	slot->notify_wanted = slot->alerted = slot->alert_wanted = false;
 	slot->reserved = 0;
-	slot->rate_at = slot->rate_saved = slot->rate_seen = slot->save_after = 0;
-	slot->rate_known = false;
-	slot->rate_reach = 0;
+	memset(slot->rates, 0, sizeof(slot->rates));
+	slot->rates_known = false;
 	slot->limited = false;
 	slot->limit_group = 0;
 	slot->alert_width = 0;
@@ -425,6 +424,7 @@ db_slot_reset(DbSlot *db, Oid db_oid, Oid ext_oid)
 	db->executor_failures = 0;
 	db->rescan_activity = db->activity;
 	db->next_rescan = DT_NOBEGIN;
+	db->adopted_at = 0;
 	db->totals_since = GetCurrentTimestamp();
 	db->last_damage = 0;
 	pg_atomic_write_u64(&db->multixacts, 0);

@@ -122,6 +122,15 @@ typedef struct FlowSample
 	uint32 values[NUM_FLOW_VALUES]; /* only their differences count, so they may overflow */
 } FlowSample;
 
+/* How far starts have used a rate, and what its row in jobq.queue_rate says about that. */
+typedef struct RateUse
+{
+	TimestampTz at;         /* each start moves it by the time between two starts */
+	TimestampTz saved;      /* what the row contains; 0: not known */
+	TimestampTz seen;       /* at, when the scheduler last compared the two */
+	TimestampTz save_after; /* the scheduler does not write the row before this time */
+} RateUse;
+
 typedef struct QueueSlot
 {
 	slock_t mutex;
@@ -195,22 +204,16 @@ typedef struct QueueSlot
 	int64 alert_deaths[ALERT_BUCKETS];
 
 	/*
-	 * reserved counts the jobs that open transactions have taken, or may still take, if the queue
-	 * has a limit. mutex protects it. rate_at, under JobqShared.limit_lock, is the time up to which
-	 * earlier starts have used the rate. Each start moves it by the interval between two starts.
+	 * Jobs that open transactions have taken, or may still take, if there is a limit; under mutex.
 	 */
 	int64 reserved;
-	TimestampTz rate_at;
 
-	/* The row of the queue in jobq.queue_rate, under JobqShared.limit_lock. See jobs/limit.c. */
-	bool rate_known;        /* rate_at contains the starts before the last start of the server */
-	TimestampTz rate_saved; /* what the row contains; 0: not known */
-	TimestampTz rate_seen;  /* rate_at when the scheduler last compared the two */
-	TimestampTz save_after; /* the scheduler does not write the row before this time */
+	/* The use of the rates, under JobqShared.limit_lock. See jobs/limit.c. */
+	RateUse rates[NUM_RATES];
+	bool rates_known; /* they contain the starts before the last start of the server */
 
 	/* Copied from the settings of the queue by each session that reads them. */
 	bool limited;       /* the queue has a limit of concurrency */
-	int64 rate_reach;   /* microseconds that starts can move rate_at ahead of the clock */
 	uint64 limit_group; /* hash of the limit's name, if queues share it; else 0 */
 
 	/* Position of the queue's newest event that the buffer has overwritten, under event_lock. */
@@ -289,6 +292,7 @@ typedef struct DbSlot
 	uint64 rescan_activity;    /* value of activity when the last rescan began */
 	TimestampTz next_rescan;   /* the earliest time for it */
 	TimestampTz totals_since;
+	TimestampTz adopted_at;  /* when the extension was created or adopted; 0: before the start */
 	TimestampTz last_damage; /* when a call last failed because of damaged rows; 0: never */
 
 	pg_atomic_uint64 multixacts; /* locks on leases that were shared with another transaction */
@@ -439,6 +443,7 @@ typedef struct JobqShared
 
 	/* When the server was started or promoted, since no job can be taken before; 0: not known. */
 	TimestampTz running_since;
+	TimestampTz enabled_since; /* when the launcher has last begun to start schedulers */
 
 	/* The database that needs an executor slot of another one, under executor_lock. */
 	Oid executor_wanted_by;

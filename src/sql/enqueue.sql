@@ -6,7 +6,7 @@ CREATE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text D
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue';
 COMMENT ON FUNCTION jobq.enqueue IS
 'Adds a job to a queue and returns its id. If another job has the same unique key, returns the id of
@@ -22,8 +22,10 @@ Arguments:
 - expires_in: the job expires if it still waits after this time, 1 ms .. 100 years. It must be
   longer than delay
 - headers: a JSON object that the worker gets beside the payload
-- on_conflict: if another job has the unique key, keep leaves that job as it is, replace gives it
-  the new content and start if it still waits, error raises 42710
+- on_conflict: if another job has the unique key, keep returns its id, skip returns NULL, and error
+  raises 42710. replace gives that job the new content and start if it still waits, and otherwise
+  adds a job that runs after it
+- max_delay: with replace, the job starts at most so long after it was first enqueued
 - unique_until: the job keeps its unique key until it is finished, or until it is started for the
   first time
 - unique_for: the unique key stays taken for at least this long, 1 ms .. 100 years
@@ -35,11 +37,11 @@ Arguments:
 - group_lease: how long a lease on the group lasts that begins with this job, 1 ms .. 30 days
 If another transaction has locked the unique key, the call waits for it.
 Errors: 42704 if the queue or batch does not exist, 22004 if queue or payload is NULL, JQ004 if
-payload or headers are too large, 42710 if the unique key is taken and on_conflict is error, 42501
-also if after names a job of a queue on which the current user has no privilege, 55000 if the batch
-does not accept members any more, 22023 if a value is out of range, if both delay and run_at are
-given, if after contains an id that was never allocated, if a member would wait for its own batch,
-or if replace is combined with after or batch.
+payload or headers are too large, 42710 if the unique key is taken and on_conflict is error or the
+job that has it is no member of the batch, 42501 also if after names a job of a queue on which the
+current user has no privilege, 55000 if the batch does not accept members any more, 22023 if a value
+is out of range, if both delay and run_at are given, if after contains an id that was never
+allocated, if a member would wait for its own batch, or if replace is combined with after or batch.
 PREPARE TRANSACTION can raise 0A000 after a call with group_key, after or batch.';
 
 CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
@@ -48,7 +50,7 @@ CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT 
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_enqueue_many';
 COMMENT ON FUNCTION jobq.enqueue_many IS
@@ -71,16 +73,16 @@ CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name tex
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
 	group_key text DEFAULT NULL, unique_key text DEFAULT NULL, max_attempts int DEFAULT NULL,
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
+	on_conflict text DEFAULT 'error', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_open_batch';
 COMMENT ON FUNCTION jobq.open_batch IS
 'Opens a batch: adds its callback and returns the id of this job, which is also the id of the batch.
 The callback is pending until the batch is closed and all members have completed. Members are jobs
 that are enqueued with this id as batch, in any queue. A member can add more members.
-Arguments: as in enqueue. on_conflict is keep or error. after_dead says what happens if a member
-does not complete.
+Arguments: as in enqueue. on_conflict is error, keep or skip. after_dead says what happens if a
+member does not complete.
 Errors: as in enqueue.';
 
 CREATE FUNCTION jobq.close_batch(batch bigint)

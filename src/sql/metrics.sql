@@ -30,7 +30,8 @@ CREATE FUNCTION jobq.database_metrics()
 	RETURNS TABLE (enabled float8, adopted float8, handlers_stopped float8,
 		scheduler_running float8, executors float8, executors_free float8, executors_max float8,
 		queues float8, horizon_age_seconds float8, horizon_age_transactions float8,
-		multixacts_total float8, multixact_age float8, totals_start_time_seconds float8)
+		multixacts_total float8, multixact_age float8, totals_start_time_seconds float8,
+		schedules_behind float8)
 	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_database_metrics';
 COMMENT ON FUNCTION jobq.database_metrics IS
 'Returns the metrics of the database as columns, with the names of metrics() but without jobq_.';

@@ -8,7 +8,7 @@
 
 CREATE TABLE jobq.outbox_sender (
 	name text PRIMARY KEY,
-	role text NOT NULL
+	role jobq.role NOT NULL
 );
 SELECT pg_catalog.pg_extension_config_dump('jobq.outbox_sender', '');
 COMMENT ON TABLE jobq.outbox_sender IS
@@ -29,16 +29,54 @@ CREATE TABLE jobq.outbox (
 	PRIMARY KEY (source, id, created, sender)
 );
 CREATE INDEX outbox_error ON jobq.outbox (received) WHERE error IS NOT NULL;
+-- A sender chooses how long its keys are, so these indexes have their hashes.
+CREATE INDEX outbox_refused_group ON jobq.outbox (hashtext(options ->> 'group_key'), received)
+	WHERE error IS NOT NULL;
+CREATE INDEX outbox_refused_key ON jobq.outbox (hashtext(options ->> 'unique_key'), received)
+	WHERE error IS NOT NULL;
+CREATE INDEX outbox_window ON jobq.outbox (hashtext(options ->> 'unique_key'), created)
+	WHERE error IS NULL AND options IS NOT NULL;
 SELECT pg_catalog.pg_extension_config_dump('jobq.outbox', '');
 COMMENT ON TABLE jobq.outbox IS
 'The jobs that have come from other databases: source is the database, id the number that it has
 given to the job, and job_id the job here. A database that is restored from a backup gives the same
 numbers again, so created belongs to the key. If a job was refused, error says why, and its payload
 is kept for retry_outbox(). Rows without an error are deleted after 30 days. sender is the
-subscription by which the job has come.';
+subscription by which the job has come. A job that has reserved its key by unique_for keeps these
+two options.';
+
+-- Raises 23000 if a job would overtake a refused one with the same group or unique key.
+CREATE FUNCTION jobq._check_received_order(o jobq.outbox, sender_role text) RETURNS void
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	earlier bigint := (
+		SELECT e.id
+		FROM (
+			SELECT * FROM jobq.outbox
+			WHERE hashtext(options ->> 'group_key') = hashtext(o.options ->> 'group_key')
+				AND options -> 'group_key' = o.options -> 'group_key' AND error IS NOT NULL
+			UNION ALL
+			SELECT * FROM jobq.outbox
+			WHERE hashtext(options ->> 'unique_key') = hashtext(o.options ->> 'unique_key')
+				AND options -> 'unique_key' = o.options -> 'unique_key' AND error IS NOT NULL) e
+		WHERE e.source = o.source AND e.queue = o.queue AND (e.received, e.id) < (o.received, o.id)
+			AND e.sender IN (SELECT s.name FROM jobq.outbox_sender s WHERE s.role = sender_role)
+		LIMIT 1);
+BEGIN
+	IF earlier IS NOT NULL THEN
+		RAISE EXCEPTION 'it must not overtake job %, which was refused', earlier
+			USING ERRCODE = 'integrity_constraint_violation';
+	END IF;
+END
+$$;
+COMMENT ON FUNCTION jobq._check_received_order IS
+'Internal: refuses a job that would overtake a refused one with the same group or unique key.';
 
 -- Enqueues a job as the application has asked for it, and returns its row as it is to be stored.
--- The times count from the call of the application.
+-- The times count from the call of the application. So does unique_for, however late or close
+-- together the calls arrive. A duplicate is no mistake that could be corrected, so it is dropped
+-- even with on_conflict 'error'.
 --
 -- A sender can claim any source. So here and below, it finds only the rows of senders with its own
 -- role.
@@ -48,10 +86,37 @@ AS $$
 DECLARE
 	own_role text := current_setting('role');
 	sender_role text := (SELECT s.role FROM jobq.outbox_sender s WHERE s.name = o.sender);
+	on_conflict text := coalesce(nullif(o.options ->> 'on_conflict', 'error'), 'keep');
+	has_window boolean := o.options ?& '{unique_key,unique_for}' AND on_conflict = 'keep';
+	unique_for interval;
 	after bigint[];
+	began timestamptz := jobq.clock();
 BEGIN
 	IF sender_role IS NULL THEN
 		RAISE EXCEPTION 'outbox "%" has no role', o.sender USING ERRCODE = 'undefined_object';
+	END IF;
+	IF o.options ?| '{group_key,unique_key}' THEN
+		PERFORM jobq._check_received_order(o, sender_role);
+	END IF;
+	unique_for := o.options ->> 'unique_for';
+	IF has_window THEN
+		SELECT w.job_id INTO o.job_id
+		FROM (
+			SELECT * FROM jobq.outbox w
+			WHERE hashtext(w.options ->> 'unique_key') = hashtext(o.options ->> 'unique_key')
+				AND w.error IS NULL AND w.options IS NOT NULL
+				AND w.options -> 'unique_key' = o.options -> 'unique_key' AND w.queue = o.queue
+				AND w.sender IN (SELECT s.name FROM jobq.outbox_sender s WHERE s.role = sender_role)
+			ORDER BY w.created DESC LIMIT 1) w
+		WHERE w.created + (w.options ->> 'unique_for')::interval > o.created;
+		IF FOUND THEN
+			SELECT NULL, NULL, NULL, NULL INTO o.payload, o.headers, o.options, o.error;
+			RETURN o;
+		END IF;
+		IF unique_for > '0' THEN
+			unique_for := o.created + unique_for - clock_timestamp();
+			unique_for := CASE WHEN unique_for >= '1 ms' THEN unique_for END;
+		END IF;
 	END IF;
 	IF o.options ? 'after' THEN
 		SELECT array_agg(coalesce((
@@ -74,17 +139,19 @@ BEGIN
 		expires_in => CASE WHEN o.options ? 'expires_at' THEN
 			greatest((o.options ->> 'expires_at')::timestamptz - clock_timestamp(), '1 ms') END,
 		headers => o.headers,
-		on_conflict => coalesce(o.options ->> 'on_conflict', 'keep'),
+		on_conflict => on_conflict,
 		unique_until => coalesce(o.options ->> 'unique_until', 'finished'),
-		unique_for => (o.options ->> 'unique_for')::interval,
+		unique_for => unique_for,
 		after => after,
 		after_dead => coalesce(o.options ->> 'after_dead', 'wait'),
-		group_lease => (o.options ->> 'group_lease')::interval);
+		group_lease => (o.options ->> 'group_lease')::interval,
+		max_delay => (o.options ->> 'max_delay')::interval);
 	PERFORM set_config('role', own_role, true);
-	o.payload := NULL;
-	o.headers := NULL;
-	o.options := NULL;
-	o.error := NULL;
+	o.options := (
+		SELECT jsonb_build_object('unique_key', j.unique_key,
+			'unique_for', o.options -> 'unique_for')
+		FROM jobq.job j WHERE has_window AND j.id = o.job_id AND j.created >= began);
+	SELECT NULL, NULL, NULL INTO o.payload, o.headers, o.error;
 	RETURN o;
 EXCEPTION WHEN OTHERS THEN
 	-- A job that cannot be enqueued must not stop the others. But a server that is out of disk, for
@@ -288,8 +355,9 @@ CREATE FUNCTION jobq._outboxes()
 		started timestamptz, busy_since timestamptz)
 	LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
 BEGIN ATOMIC
-SELECT s.subname::text, o.role, s.subenabled, w.pid IS NOT NULL, coalesce(e.apply_error_count, 0),
-	a.backend_start, CASE a.state WHEN 'active' THEN a.state_change END
+SELECT s.subname::text, o.role::text, s.subenabled, w.pid IS NOT NULL,
+	coalesce(e.apply_error_count, 0), a.backend_start,
+	CASE a.state WHEN 'active' THEN a.state_change END
 FROM pg_subscription s
 	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
 	LEFT JOIN jobq.outbox_sender o ON o.name = s.subname

@@ -24,7 +24,7 @@ Arguments and errors: as in grant_queue.';
 -- The views read with the privileges of their owner. These functions limit them to what the current
 -- user has privileges on. With enqueued_by, _may_read() is also true for the jobs that this user
 -- has enqueued.
-CREATE FUNCTION jobq._may_read(queue_id int, enqueued_by text DEFAULT NULL)
+CREATE FUNCTION jobq._may_read(queue_id int, enqueued_by jobq.role DEFAULT NULL)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
 COMMENT ON FUNCTION jobq._may_read IS
 'Internal: returns whether the current user can read the jobs of the queue with this id: as its
@@ -45,11 +45,11 @@ COMMENT ON FUNCTION jobq._queue_privileges IS
 'Internal: returns what the current user may do on a queue, for the view queues.';
 
 CREATE VIEW jobq.grants WITH (security_barrier) AS
-	SELECT q.name AS queue, a.role, a.privileges, a.grantor,
+	SELECT q.name AS queue, a.role::text COLLATE "C" AS role, a.privileges, a.grantor::text,
 		a.role = 'public'
-			OR EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = a.role) AS usable
+			OR EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = a.role::text) AS usable
 	FROM jobq.queue_acl a JOIN jobq.queue q ON q.id = a.queue_id
-	WHERE jobq._may_read(q.id) OR jobq._may_see(q.id) AND a.role IN ('public', current_user);
+	WHERE jobq._may_read(q.id) OR jobq._may_see(q.id) AND a.role::text IN ('public', current_user);
 COMMENT ON VIEW jobq.grants IS
 'The privileges that grant_queue() has given on queues. usable: the role exists. A user who may not
 read a queue sees only their own privileges and those of public.';

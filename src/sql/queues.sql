@@ -190,7 +190,7 @@ SELECT q.name AS queue,
 	q.aging,
 	q.on_crash,
 	q.keep_payload,
-	q.owner,
+	q.owner::text,
 	q.created,
 	c.exact,
 	c.totals_since,
@@ -228,7 +228,8 @@ COMMENT ON COLUMN jobq.queues.expired_leases_total IS
 COMMENT ON COLUMN jobq.queues.expired_total IS 'Jobs that expired while they waited.';
 COMMENT ON COLUMN jobq.queues.crashes_total IS 'Jobs that a worker has lost without a result.';
 COMMENT ON COLUMN jobq.queues.oldest_ready_age IS
-'Time since the next job was enqueued. For a group that can be taken, its first job counts.';
+'How long the oldest ready job has waited for a worker. Jobs of groups count, unless the group is
+paused or blocked, or waits for a retry or a signal.';
 COMMENT ON COLUMN jobq.queues.next_due IS 'When the next delay, backoff or timeout of a wait ends.';
 COMMENT ON COLUMN jobq.queues.exact IS
 'False for a moment after the server has started: then the view counts the jobs in the tables.';

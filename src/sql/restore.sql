@@ -74,7 +74,7 @@ ALTER TABLE jobq.queue ENABLE ALWAYS TRIGGER restore,
 -- must not choose them freely. The owner of the tables can also restore a damaged one, to repair
 -- it.
 ALTER TABLE jobq.queue ADD CONSTRAINT well_formed CHECK (
-	id > 0 AND octet_length(name) BETWEEN 1 AND 128 AND octet_length(owner) < 64);
+	id > 0 AND octet_length(name) BETWEEN 1 AND 128);
 ALTER TABLE jobq.ready ADD CONSTRAINT well_formed CHECK (
 	lane BETWEEN 0 AND 5 OR jobq._may_become(NULL));
 ALTER TABLE jobq.lease ADD CONSTRAINT well_formed CHECK (

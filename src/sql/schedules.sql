@@ -3,7 +3,9 @@
 CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}',
 	timezone text DEFAULT 'UTC', missed text DEFAULT 'skip', overlap text DEFAULT 'allow',
 	job_name text DEFAULT NULL, priority int DEFAULT NULL, max_attempts int DEFAULT NULL,
-	enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace')
+	enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace', group_key text DEFAULT NULL,
+	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
+	jitter interval DEFAULT NULL)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule';
 COMMENT ON FUNCTION jobq.schedule IS
 'Creates a schedule, which enqueues a job at the times given by cron. Returns the first of these
@@ -12,13 +14,14 @@ Arguments:
 - name: 1 .. 256 bytes. If an existing schedule gets new settings, but the same cron and timezone,
   it keeps its next time
 - cron: five fields, or for example @hourly, every 30 seconds, at 2027-01-01 10:00
-- timezone: a name that PostgreSQL knows
-- queue, payload, job_name, priority, max_attempts: the job, as for enqueue. Its headers get
-  schedule and scheduled_for
-- missed: what to do about times at which no scheduler was running, if they are a minute late or
-  more: skip them, enqueue one job for the last, or one for each of all (at most the latest 100)
-- overlap: allow a new job while the previous one is not finished, or skip it
-- enabled: false = keep the schedule, but enqueue nothing
+- timezone: a name that PostgreSQL knows, or an offset such as +03:00
+- queue, payload, job_name, priority, max_attempts, group_key, timeout, expires_in, headers: the
+  job, as for enqueue. Its headers also get schedule and scheduled_for
+- jitter: each job is delayed by a random time of up to this length, 0 .. 30 days
+- missed: what to do about times at which the server was down or jobq was off: skip them, enqueue
+  one job for the last, or one for each of all (at most the latest 100)
+- overlap: allow a new job while an earlier one is not finished, or skip it
+- enabled: false = keep the schedule, but enqueue nothing. It never ends a pause
 - on_conflict: what to do if a schedule of that name exists: replace gives it the new settings; keep
   leaves it as it is, and the call returns NULL; error raises 42710
 Errors: 22023 if a value is not valid, or if the only time is in the past, 42704 if the queue does
@@ -47,7 +50,8 @@ CREATE FUNCTION jobq.run_schedule(name text)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_schedule';
 COMMENT ON FUNCTION jobq.run_schedule IS
 'Enqueues the job of a schedule now, and returns its id. Also works for a paused schedule. The next
-time of the schedule stays the same.';
+time of the schedule stays the same.
+Errors: 55006 if the jobs of the schedule must not overlap, and one has not finished.';
 
 CREATE FUNCTION jobq.pause_schedule(name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_schedule';
@@ -82,9 +86,15 @@ SELECT s.name,
 	s.priority,
 	s.max_attempts,
 	CASE WHEN has_table_privilege('jobq.jobs'::regclass, 'SELECT') THEN s.payload END AS payload,
-	s.owner,
+	s.owner::text,
 	s.created,
-	s.changed
+	s.changed,
+	s.paused,
+	s.group_key,
+	s.timeout,
+	s.expires_in,
+	CASE WHEN has_table_privilege('jobq.jobs'::regclass, 'SELECT') THEN s.headers END AS headers,
+	s.jitter
 FROM jobq.schedule s
 	LEFT JOIN jobq.queue q ON q.id = s.queue_id
 WHERE jobq._may_read(s.queue_id);
@@ -93,6 +103,7 @@ COMMENT ON VIEW jobq.schedules IS
 COMMENT ON COLUMN jobq.schedules.state IS
 'active; disabled; finished: its only time has passed; broken: its time zone or expression is no
 longer valid, see last_error.';
+COMMENT ON COLUMN jobq.schedules.paused IS 'Whether pause_schedule() has disabled the schedule.';
 COMMENT ON COLUMN jobq.schedules.payload IS
 'The payload of its jobs. NULL for a user without SELECT on the view jobs.';
 COMMENT ON COLUMN jobq.schedules.last_run IS
@@ -113,9 +124,35 @@ COMMENT ON VIEW jobq.schedule_runs IS
 COMMENT ON COLUMN jobq.schedule_runs.instant IS 'When the time was due.';
 COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the scheduler processed it.';
 COMMENT ON COLUMN jobq.schedule_runs.outcome IS
-'enqueued; skipped: the previous job was not finished; missed: no scheduler was running, and the
+'enqueued; skipped: an earlier job was not finished; missed: jobq was not running, and the
 schedule''s setting missed does not ask for this job; failed: the job could not be enqueued; paused,
 resumed: pause_schedule() or resume_schedule() was called.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'If failed, the error. If skipped, the job that was not finished. If missed, since when all times
 were missed. If a user has paused, resumed or run the schedule, the role of that user.';
+
+-- A run by hand after a missed time makes up for it.
+CREATE VIEW jobq.schedule_problem AS
+SELECT s.name, s.queue_id, p.kind, p.since, p.detail
+FROM jobq.schedule s
+	CROSS JOIN LATERAL (
+		SELECT 'broken' AS kind, s.last_run AS since, s.last_error AS detail
+		WHERE s.next_run IS NULL AND NOT s.finished
+		UNION ALL
+		SELECT 'failed', s.last_run, s.last_error WHERE s.last_outcome = 'failed'
+		UNION ALL
+		SELECT 'late', s.next_run, NULL WHERE s.next_run < jobq.clock() - interval '1 min'
+		UNION ALL
+		SELECT 'missed', r.instant, r.detail
+		FROM (
+			SELECT * FROM jobq.schedule_run r
+			WHERE r.schedule = s.name AND (r.outcome = 'missed' OR r.detail LIKE 'run by %')
+			ORDER BY r.instant DESC LIMIT 1) r
+		WHERE r.outcome = 'missed' AND r.at > jobq.clock() - interval '1 day'
+		UNION ALL
+		SELECT 'skipped', r.instant, r.detail FROM jobq.schedule_run r
+		WHERE s.last_outcome = 'skipped' AND r.schedule = s.name AND r.instant = s.last_run
+		LIMIT 1) p
+WHERE s.enabled;
+COMMENT ON VIEW jobq.schedule_problem IS
+'One row per schedule of which a run has not happened, for problems() and the metrics.';

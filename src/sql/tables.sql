@@ -27,11 +27,27 @@ COMMENT ON FUNCTION jobq.error_kind IS
 'Returns what the errors of many jobs have in common: the first line, with a question mark in place
 of each word that has a digit or an @.';
 
+-- The tables refer to roles by this type (src/base/role_ref.c). Statements use a value as its text.
+-- The cast to bytea lends it the operators that indexes and logical replication need.
+CREATE TYPE jobq.role;
+CREATE FUNCTION jobq._role_in(cstring)
+	RETURNS jobq.role LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_in';
+COMMENT ON FUNCTION jobq._role_in IS 'Internal: the input function of the type role.';
+CREATE FUNCTION jobq._role_out(jobq.role)
+	RETURNS cstring LANGUAGE C STABLE STRICT AS 'MODULE_PATHNAME', 'jobq_role_out';
+COMMENT ON FUNCTION jobq._role_out IS 'Internal: the output function of the type role.';
+CREATE TYPE jobq.role (INPUT = jobq._role_in, OUTPUT = jobq._role_out, LIKE = bytea);
+COMMENT ON TYPE jobq.role IS
+'A role, which may be renamed. Like regrole, but also accepts the name of a role that is missing.';
+CREATE CAST (jobq.role AS text) WITH INOUT AS IMPLICIT;
+CREATE CAST (text AS jobq.role) WITH INOUT AS ASSIGNMENT;
+CREATE CAST (jobq.role AS bytea) WITHOUT FUNCTION AS IMPLICIT;
+
 CREATE SEQUENCE jobq.queue_id_seq AS int;
 CREATE TABLE jobq.queue (
 	id                  int PRIMARY KEY DEFAULT nextval('jobq.queue_id_seq'),
 	name                text COLLATE "C" NOT NULL UNIQUE,
-	owner               text NOT NULL,
+	owner               jobq.role NOT NULL,
 	paused              boolean NOT NULL DEFAULT false,
 	max_attempts        int NOT NULL DEFAULT 3,
 	lease               interval NOT NULL DEFAULT '30 s',
@@ -80,13 +96,11 @@ COMMENT ON TABLE jobq.pause IS
 'One row per paused queue or group: who has paused it, when and why. For a queue, group_key is
 empty.';
 
--- The privileges of roles on queues. The tables contain the names of roles, not their oids, so that
--- a dump can be restored before the roles exist.
 CREATE TABLE jobq.queue_acl (
 	queue_id   int NOT NULL,
-	role       text COLLATE "C" NOT NULL,
+	role       jobq.role NOT NULL,
 	privileges text[] NOT NULL,
-	grantor    text NOT NULL,
+	grantor    jobq.role NOT NULL,
 	PRIMARY KEY (queue_id, role)
 );
 COMMENT ON TABLE jobq.queue_acl IS
@@ -113,12 +127,13 @@ CREATE TABLE jobq.job (
 	unique_until     timestamptz,
 	after_dead       "char",
 	run_at           timestamptz,
-	enqueued_by      text,
+	enqueued_by      jobq.role,
 	group_lease      interval,
 	batch            bigint,
 	returned         text,
 	crashes          int,
-	crashed_attempts int
+	crashed_attempts int,
+	replaces         boolean
 );
 CREATE UNIQUE INDEX job_pkey ON jobq.job (id);
 ALTER TABLE jobq.job ADD PRIMARY KEY USING INDEX job_pkey;
@@ -128,14 +143,15 @@ CREATE INDEX job_expires ON jobq.job (expires, id) WHERE expires IS NOT NULL;
 COMMENT ON TABLE jobq.job IS
 'One row per live job. enqueue writes it, and it is deleted when the job ends. unique_started: NULL
 if the job keeps its unique_key until it ends, false if it will give up the key at its first start,
-true if it has. after_dead: NULL if the job has never waited for others; otherwise what happens if
-a dependency ends without completing: w wait, c cancel, r run. run_at: the earliest start of a job
-that is pending, or has the column returned. enqueued_by: the role that has enqueued the job, if it
-does not manage the queue. group_lease: how long a lease on its group lasts that begins with this
-job. batch: the batch of which the job is a member. returned: the worker that has released the job,
-and why, if it said so. This is out of date if the ticket of the job has another time than run_at.
-crashes: how often the job has crashed in a row. crashed_attempts: how many attempts were added to
-max_attempts because they crashed. In both, NULL means 0.';
+true if it has given it up. after_dead: NULL if the job has never waited for others; otherwise what
+happens if a dependency ends without completing: w wait, c cancel, r run. run_at: the earliest start
+of a job that is pending, or has the column returned. enqueued_by: the role that has enqueued the
+job, if it does not manage the queue. group_lease: how long a lease on its group lasts that begins
+with this job. batch: the batch of which the job is a member. returned: the worker that has released
+the job, and why, if it said so. This is out of date if the ticket of the job has another time than
+run_at. crashes: how often the job has crashed in a row. crashed_attempts: how many attempts were
+added to max_attempts because they crashed. In both, NULL means 0. replaces: it was enqueued with
+on_conflict replace, which a relay passes on.';
 
 CREATE TABLE jobq.ready (
 	seq            bigint NOT NULL,
@@ -286,7 +302,7 @@ CREATE TABLE jobq.outcome (
 	check_at    timestamptz NOT NULL,
 	queue_id    int NOT NULL,
 	state       "char" NOT NULL,
-	enqueued_by text,
+	enqueued_by jobq.role,
 	name        text COLLATE "C",
 	result      jsonb,
 	error       text
@@ -404,12 +420,13 @@ COMMENT ON TABLE jobq.group_rate IS 'When a group with a rate limit can start it
 -- counts.
 CREATE TABLE jobq.queue_rate (
 	queue_id   int NOT NULL,
-	used_until timestamptz NOT NULL
+	used_until timestamptz NOT NULL,
+	shared     boolean NOT NULL DEFAULT false
 );
 ALTER TABLE jobq.queue_rate REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.queue_rate IS
-'Up to which time the starts of jobs have used the rate limit of a queue. Only read after a start of
-the server.';
+'Up to which time the starts of jobs have used the rate limit of a queue, or the one that it shares
+by its limit_name. Only read after a start of the server.';
 
 CREATE TABLE jobq.draining_worker (
 	worker    text COLLATE "C" PRIMARY KEY,
@@ -476,7 +493,7 @@ CREATE TABLE jobq.dead_letter (
 	headers          jsonb,
 	failures         jsonb,
 	unique_started   boolean,
-	enqueued_by      text,
+	enqueued_by      jobq.role,
 	token            bigint,
 	started          timestamptz,
 	worker           text,
@@ -529,7 +546,7 @@ BEGIN
 				result       jsonb,
 				progress     jsonb,
 				failures     jsonb,
-				enqueued_by  text,
+				enqueued_by  jobq.role,
 				batch        bigint,
 				steps        jsonb,
 				crashes      int
@@ -630,12 +647,12 @@ COMMENT ON TABLE jobq.once_record IS
 empty. A row with a role stands for a job that a relay has enqueued as this role.';
 
 -- Handlers: functions in this database that run the jobs of a queue. The table contains the names
--- of roles and functions, not their oids, so that a dump can be restored before these exist.
+-- of functions, not their oids, so that a dump can be restored before these exist.
 CREATE TABLE jobq.handler (
 	queue_id    int NOT NULL,
 	name        text COLLATE "C" NOT NULL,
 	handler     text NOT NULL,
-	role        text NOT NULL,
+	role        jobq.role NOT NULL,
 	search_path text NOT NULL,
 	concurrency int NOT NULL,
 	timeout     interval NOT NULL,
@@ -659,34 +676,44 @@ COMMENT ON TABLE jobq.handlers_stopped IS
 -- index entry, even if an old snapshot keeps vacuum from removing the dead ones. schedule() makes
 -- sure that a name has only one row.
 CREATE TABLE jobq.schedule (
-	name         text COLLATE "C" NOT NULL,
-	queue_id     int NOT NULL,
-	cron         text NOT NULL,
-	timezone     text NOT NULL,
-	payload      jsonb NOT NULL,
-	missed       text NOT NULL,
-	overlap      text NOT NULL,
-	job_name     text COLLATE "C",
-	priority     int,
-	max_attempts int,
-	enabled      boolean NOT NULL,
-	owner        text NOT NULL,
-	created      timestamptz NOT NULL,
-	changed      timestamptz NOT NULL,
-	next_run     timestamptz,
-	last_run     timestamptz,
-	last_job     bigint,
-	last_outcome text,
-	last_error   text,
-	finished     boolean NOT NULL,
-	version      bigint NOT NULL DEFAULT 0,
+	name             text COLLATE "C" NOT NULL,
+	queue_id         int NOT NULL,
+	cron             text NOT NULL,
+	timezone         text NOT NULL,
+	payload          jsonb NOT NULL,
+	missed           text NOT NULL,
+	overlap          text NOT NULL,
+	job_name         text COLLATE "C",
+	priority         int,
+	max_attempts     int,
+	enabled          boolean NOT NULL,
+	owner            jobq.role NOT NULL,
+	created          timestamptz NOT NULL,
+	changed          timestamptz NOT NULL,
+	next_run         timestamptz,
+	last_run         timestamptz,
+	last_job         bigint,
+	last_outcome     text,
+	last_error       text,
+	finished         boolean NOT NULL,
+	version          bigint NOT NULL DEFAULT 0,
+	declared_enabled boolean NOT NULL DEFAULT true,
+	paused           boolean NOT NULL DEFAULT false,
+	group_key        text COLLATE "C",
+	timeout          interval,
+	expires_in       interval,
+	headers          jsonb,
+	jitter           interval,
+	earlier_jobs     bigint[],
 	PRIMARY KEY (name, version)
 );
 CREATE INDEX schedule_due ON jobq.schedule (next_run) WHERE next_run IS NOT NULL;
 CREATE INDEX schedule_queue ON jobq.schedule (queue_id);
 COMMENT ON TABLE jobq.schedule IS
 'One row per schedule: its settings, its next time and its latest time. next_run is NULL if the
-schedule is disabled, finished or broken.';
+schedule is disabled, finished or broken. enabled follows from declared_enabled, which schedule()
+has set, and from pause_schedule() and resume_schedule(). earlier_jobs: jobs that were live when
+overlap became skip or the queue changed, and so lack the unique key of the schedule.';
 
 CREATE TABLE jobq.schedule_run (
 	schedule text COLLATE "C" NOT NULL,

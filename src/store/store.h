@@ -47,7 +47,8 @@ enum
 	Anum_job_returned, /* only explain_job() reads this */
 	Anum_job_crashes,
 	Anum_job_crashed_attempts,
-	Natts_job = Anum_job_crashed_attempts
+	Anum_job_replaces,
+	Natts_job = Anum_job_replaces
 };
 enum
 {
@@ -677,6 +678,7 @@ extern void store_group_rate_insert(StoreTable *t, int32 queue_id, const text *k
 typedef struct UniqueHolder
 {
 	int64 job_id;
+	int64 batch; /* of which the job is a member; 0: none */
 	int16 priority;
 	bool until_started; /* the job gives up the key when it starts */
 	bool mine;          /* the current transaction has inserted the job */

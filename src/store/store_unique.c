@@ -30,7 +30,9 @@ static void
 read_holder(TupleTableSlot *slot, UniqueHolder *holder)
 {
 	bool isnull;
+	Datum batch = slot_datum(slot, Anum_job_batch, &isnull);
 
+	holder->batch = isnull ? 0 : DatumGetInt64(batch);
 	holder->mine = slot_is_mine(slot);
 	holder->job_id = DatumGetInt64(slot_value(slot, Anum_job_id));
 	holder->priority = DatumGetInt16(slot_value(slot, Anum_job_priority));

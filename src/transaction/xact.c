@@ -556,8 +556,11 @@ apply_all(void)
 	if (OidIsValid(register_ext))
 	{
 		/* The extension is new, or the database was adopted. Earlier failures do not count. */
+		TimestampTz now = clock_now();
+
 		SpinLockAcquire(&db->mutex);
 		db->failures = 0;
+		db->adopted_at = now;
 		SpinLockRelease(&db->mutex);
 	}
 	if (wake || OidIsValid(register_ext))

@@ -192,6 +192,9 @@ INSERT INTO expected VALUES
 	('set_shard', 'x', NULL, NULL),
 	('_enqueue_received', 'x', NULL, NULL),
 	('adopt', 'x', NULL, NULL),
+	('_role_in', 'x', NULL, NULL),
+	('_role_out', 'x', NULL, NULL),
+	('_check_received_order', 'x', NULL, NULL),
 	('test_reset', 'x', NULL, NULL),
 	('stop_handlers', 'x', NULL, NULL),
 	('start_handlers', 'x', NULL, NULL),
@@ -211,7 +214,7 @@ INSERT INTO expected VALUES
 -- The same for SELECT on views, and whose privilege shows it the jobs of others.
 CREATE TEMP TABLE expected_view (name text, may text, select_ text);
 INSERT INTO expected_view VALUES ('queues', 'ecm'), ('grants', 'ecm'), ('jobs', 'cm'), ('dependencies', 'cm'), ('newest_jobs', 'cm'), ('groups', 'cm'), ('biggest_groups', 'cm'), ('workers', 'cm'), ('dead_letters', 'cm'),
-	('handlers', 'cm'), ('schedules', 'cm'), ('schedule_runs', 'cm'), ('signals', 'cm'), ('steps', 'cm'), ('blocked_groups', 'cm'), ('history', ''), ('job_full', ''), ('member_full', '');
+	('handlers', 'cm'), ('schedules', 'cm'), ('schedule_runs', 'cm'), ('signals', 'cm'), ('steps', 'cm'), ('blocked_groups', 'cm'), ('history', ''), ('job_full', ''), ('member_full', ''), ('schedule_problem', '');
 UPDATE expected_view SET select_ = CASE name WHEN 'jobs' THEN 'ecm' ELSE may END;
 
 -- who has EXECUTE and SELECT

@@ -30,7 +30,8 @@ SELECT is(pg_temp.columns('jobq.dead_letters'), 'job_id bigint, queue text, name
 	'failures jsonb, group_key text, error_kind text, started timestamp with time zone, worker text', 'columns of dead_letters');
 SELECT is(pg_temp.columns('jobq.schedules'), 'name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, '
 	'last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, '
-	'max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone', 'columns of schedules');
+	'max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, '
+	'paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval', 'columns of schedules');
 SELECT is(pg_temp.columns('jobq.schedule_runs'), 'schedule text, instant timestamp with time zone, outcome text, job_id bigint, '
 	'at timestamp with time zone, detail text', 'columns of schedule_runs');
 SELECT is(pg_temp.columns('jobq.signals'), 'job_id bigint, queue text, name text, status text, at timestamp with time zone, until timestamp with time zone, payload jsonb', 'columns of signals');

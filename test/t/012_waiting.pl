@@ -326,6 +326,20 @@ subtest 'suspects' => sub {
 	sql(q{SELECT jobq.drop_queue('s', force => true)});
 };
 
+subtest 'a limit that is raised or becomes free during the wait' => sub {
+	sql(q{SELECT jobq.create_queue(name, concurrency => 1, limit_name => 'api', lease => '1 h'), jobq.enqueue_many(name, '[1, 2, 3]')
+		FROM unnest('{bulk,urgent}'::text[]) name});
+	my ($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('bulk')});
+	my $urgent = q{SELECT payload FROM jobq.dequeue('urgent', wait => '1 hour')};
+	wait_with($urgent);
+	is(sql("SELECT count(*) FROM jobq.complete_and_dequeue($job, $token, 'bulk')"), '0', 'one queue does not keep the shared place');
+	answers('1', 'the other one gets it');
+	wait_with($urgent);
+	sql(q{SELECT jobq.alter_queue('urgent', concurrency => 2)});
+	answers('2', 'alter_queue wakes the worker');
+	sql(q{SELECT jobq.drop_queue(name, force => true) FROM unnest('{bulk,urgent}'::text[]) name});
+};
+
 subtest 'a queue that is created during the wait' => sub {
 	for my $queues ('new*', 'new')
 	{

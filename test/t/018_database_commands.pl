@@ -70,8 +70,8 @@ subtest 'copy, rename and move' => sub {
 
 subtest 'drop' => sub {
 	is($dev->state('DROP DATABASE renamed'), '00000', 'DROP');
-	is(sqlstate_of("SELECT jobq.dequeue('ticks')", 'copy'), '55000', 'a clone takes no jobs');
-	is(sqlstate_of("SET jobq.test = on; SELECT jobq.dequeue('ticks'); RESET jobq.test", 'copy'), '00000', 'unless it is a test');
+	is((sqlstate_of($node, "SELECT jobq.dequeue('ticks')", 'copy'))[0], '55000', 'a clone takes no jobs');
+	is((sqlstate_of($node, "SET jobq.test = on; SELECT jobq.dequeue('ticks')", 'copy'))[0], '00000', 'unless it is a test');
 	sql('SELECT jobq.adopt()', 'copy');
 	busy('copy');
 	my $client = JobqSession->new($node, db => 'copy', user => 'dev');

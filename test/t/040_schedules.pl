@@ -85,6 +85,9 @@ my @ticks = map { $tick + 300 * $_ } 0 .. 3;
 is(runs('m-skip'), "missed $ticks[2]", 'skip: none is made up for');
 is(sql(q{SELECT extract(epoch FROM split_part(detail, 'since ', 2)::timestamptz)::bigint FROM jobq.schedule_runs WHERE schedule = 'm-skip'}),
 	$tick, 'and it says since when');
+is(sql(q{SELECT string_agg(key || ' ' || fix_function, ', ' ORDER BY key) FROM jobq.problems() WHERE kind = 'missed_schedule'}),
+	'm-last run_schedule, m-skip run_schedule', 'problems() shows what was missed');
+is(sql('SELECT schedules_behind FROM jobq.database_metrics()'), '2', 'and so does a metric');
 is(runs('m-last'), "missed $ticks[1], enqueued $ticks[2]", 'last: the last one is');
 is(runs('m-all'), "enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]", 'all: each one is');
 is(runs('m-once'), "enqueued $tick", 'a one-shot is late rather than never');
@@ -118,6 +121,18 @@ $node->reload;
 poll_until('it is on', q{SELECT count(*) > 0 FROM jobq.schedule_runs WHERE outcome = 'enqueued'});
 is(runs('off'), "missed $tick, enqueued " . ($tick + 60), 'and then what was missed counts as that');
 sql(q{SELECT jobq.unschedule('off')});
+
+# ---- a migration changes a schedule, and stays open long after the next time
+$tick = next_tick(3600);
+sql(q{SELECT jobq.schedule('held', '@hourly', 'q')});
+my $migration = JobqSession->new($node);
+$migration->query(q{BEGIN; SELECT jobq.schedule('held', '@hourly', 'q', '"new"')});
+set_clock($tick + 600);
+becomes(q{SELECT count(*) = 1 FROM jobq.problems() WHERE kind = 'late_schedule'}, 'problems() shows that it is overdue');
+$migration->query('COMMIT');
+$migration->close;
+becomes(q{SELECT last_outcome = 'enqueued' FROM jobq.schedules}, 'the run happens late');
+sql(q{SELECT jobq.unschedule('held')});
 
 # ---- changes of the zone's clock: a zone that jumps tomorrow at 2:00, and back the day after at 3:00
 # From noon on, whatever the hour is in which the test runs: today's 2:30 is over.

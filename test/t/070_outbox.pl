@@ -120,6 +120,30 @@ subtest 'a job that is refused' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL}), '0', 'and no alarm remains');
 };
 
+subtest 'groups and unique keys keep their meaning' => sub {
+	my $queued = q{SELECT string_agg(payload::text, ' ' ORDER BY job_id) FROM jobq.jobs WHERE queue = 'late'};
+	app(q{SELECT jobq.enqueue('late', '1', group_key => 'g'), jobq.enqueue('late', '2', unique_key => 'k', on_conflict => 'replace')});
+	arrived('two jobs are refused', 2);
+	create_queue('late');
+	app(q{SELECT jobq.enqueue('late', '3', group_key => 'g'), jobq.enqueue('late', '4', unique_key => 'k', on_conflict => 'replace');
+		SELECT jobq.enqueue('late', '5', group_key => 'other', unique_key => 'once', on_conflict => 'error') FROM generate_series(1, 2)});
+	arrived('later ones come', 4);
+	is(sql($queued), '5', 'none of which overtakes them');
+	is(sql('SELECT jobq.retry_outbox()'), '4', 'the duplicate is not among those that are enqueued again');
+	is(sql($queued), '5 1 4 3', 'and the last content has replaced the first');
+	sql(q{SELECT jobq.purge_queue('late')});
+
+	# Three calls, 0, 1 and 3 hours after the first, arrive long after their unique_for.
+	for my $hours (0, 1, 3)
+	{
+		app(qq{INSERT INTO jobq.outbox (created, queue, payload, options)
+			VALUES (now() - interval '9 h' + '$hours h', 'late', '$hours', '{"unique_key": "w", "unique_for": "2 h"}')});
+		arrived("the call after $hours hours", 1);
+		sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('late')});
+	}
+	is(sql($queued), '0 3', 'unique_for counts from the calls');
+};
+
 # Producers continue while both servers are restarted in any way, and once the slot is lost.
 subtest 'restarts and a lost slot' => sub {
 	my $each = 300;

@@ -1,0 +1,33 @@
+\i sql/include/setup.sql
+-- The age of the oldest ready job sees each job that waits for a worker.
+\pset tuples_only on
+\pset format unaligned
+CREATE VIEW hours AS
+SELECT round(extract(epoch FROM oldest_ready_age) / 3600) AS age,
+	(SELECT round(oldest_ready_age_seconds / 3600) FROM jobq.queue_metrics()) AS metric,
+	(SELECT string_agg(concat_ws(' ', kind, key), ', ') FROM jobq.problems()) AS problems
+FROM jobq.queues;
+SELECT jobq.create_queue('q', lease => '1 day');
+SELECT count(jobq.enqueue('q', group_key => 'acme')) FROM generate_series(1, 10);
+SELECT jobq.test_clock('1 h') > now();
+
+-- The group is leased, so it has no ticket.
+SELECT job_id, token FROM jobq.dequeue('q') \gset
+TABLE hours;
+
+-- Its ticket returns behind those of many younger groups.
+SELECT count(jobq.enqueue('q', group_key => 'g' || n)) FROM generate_series(1, 1100) n;
+SELECT jobq.release(:job_id, :token);
+TABLE hours;
+
+-- The jobs of a paused group wait for no worker.
+SELECT jobq.pause_group('q', 'acme');
+TABLE hours;
+SELECT jobq.purge_queue('q'), jobq.resume_group('q', 'acme');
+
+-- Nor has a delayed job waited for one before it was due.
+SELECT jobq.enqueue('q', delay => '5 h') > 0;
+SELECT jobq.test_clock('8 h') > now();
+CALL becomes_true('SELECT ready = 1 FROM jobq.queues');
+TABLE hours;
+SELECT * FROM jobq.verify();

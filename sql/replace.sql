@@ -1,0 +1,103 @@
+\i sql/include/setup.sql
+-- After on_conflict => 'replace', a job with this content or a later one runs.
+\pset tuples_only on
+\pset format unaligned
+SELECT jobq.create_queue('q', lease => '1 day');
+CREATE FUNCTION put(payload jsonb, delay interval DEFAULT NULL, max_delay interval DEFAULT NULL,
+	unique_for interval DEFAULT NULL) RETURNS bigint LANGUAGE sql AS $$
+	SELECT jobq.enqueue('q', payload, unique_key => 'k', on_conflict => 'replace', delay => delay,
+		max_delay => max_delay, unique_for => unique_for)
+$$;
+CREATE FUNCTION work() RETURNS text LANGUAGE sql AS $$
+	SELECT string_agg(payload::text, ' ') FROM jobq.dequeue('q', 10) WHERE jobq.complete(job_id, token)
+$$;
+-- Shows the jobs that have not ended, and in how many hours they are due.
+CREATE VIEW live AS
+SELECT payload, state, round(extract(epoch FROM run_at - jobq.clock()) / 3600) AS hours
+FROM jobq.jobs WHERE finished IS NULL ORDER BY job_id;
+
+-- While the job runs, a new job takes over the key. It starts after the last attempt of the old one.
+SELECT put('1') AS old \gset
+SELECT token FROM jobq.dequeue('q') \gset
+SELECT put('2') AS new \gset
+SELECT put('3') = :new AS replaced, jobq.find_job('q', 'k') = :new AS has_key;
+TABLE live;
+SELECT work() AS beside_the_old_job;
+SELECT jobq.fail(:old, :token, 'once more', retry_in => '0');
+SELECT work();
+SELECT work();
+
+-- It also starts if the old job dies, and a suspended job keeps its steps.
+SELECT put('4') AS old \gset
+SELECT jobq.suspend(job_id, token, 'approval') FROM jobq.dequeue('q') WHERE jobq.step(job_id, token, 'charged');
+SELECT put('5') <> :old AS added;
+TABLE live;
+SELECT jobq.signal(:old, 'approval');
+SELECT payload, steps, jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q', wait => '1 min');
+SELECT work();
+
+-- A pending job keeps waiting for its dependencies.
+SELECT jobq.enqueue('q', '"charge"', delay => '1 h') AS charge \gset
+SELECT jobq.enqueue('q', '"ship"', unique_key => 'k', after => ARRAY[:charge]) AS ship \gset
+SELECT put('"ship express"') = :ship AS replaced;
+TABLE live;
+SELECT jobq.run_now(ARRAY[:charge]);
+SELECT work();
+SELECT work();
+
+-- A debounce can have a longest wait, which counts from its first call.
+SELECT put('1', '3 h', max_delay => '4 h') > 0;
+SELECT jobq.test_clock('2 h') > now();
+SELECT put('2', '3 h', max_delay => '4 h') > 0;
+TABLE live;
+SELECT jobq.cancel(jobq.find_job('q', 'k'));
+SELECT jobq.enqueue('q', unique_key => 'k', max_delay => '1 min');
+
+-- With unique_for, one job starts in each interval, and has the last content.
+SELECT put('1', unique_for => '5 h') > 0;
+SELECT work();
+SELECT put(to_jsonb(n), unique_for => '5 h') > 0 FROM generate_series(2, 3) n;
+TABLE live;
+SELECT jobq.test_clock('7 h') > now();
+SELECT job_id, token FROM jobq.dequeue('q', wait => '1 min') \gset
+SELECT put(to_jsonb(n), unique_for => '5 h') > 0 FROM generate_series(4, 5) n;
+SELECT jobq.complete(:job_id, :token);
+TABLE live;
+
+-- A job that is deleted frees its key at once.
+SELECT jobq.purge_queue('q');
+SELECT jobq.enqueue('q', '6', unique_key => 'k', on_conflict => 'error') > 0;
+
+-- In enqueue_many, the last element with a key counts.
+SELECT job_id, token FROM jobq.dequeue('q') \gset
+SELECT jobq.enqueue('q', '0', unique_key => 'waits') > 0;
+SELECT ord, status, job_id = first_value(job_id) OVER (PARTITION BY ord % 3)
+FROM jobq.enqueue_many('q', '[1, 2, 3, 4, 5, 6]', unique_keys => '{k,waits,free,k,waits,free}',
+	on_conflict => 'replace') ORDER BY ord;
+TABLE live;
+SELECT jobq.complete(:job_id, :token);
+SELECT count(*) FROM jobq.dequeue('q', 10) WHERE jobq.complete(job_id, token);
+
+-- A job that is cancelled while it runs does not swallow the next one.
+SELECT jobq.enqueue('q', '1', unique_key => 'k') AS old \gset
+SELECT token FROM jobq.dequeue('q') \gset
+SELECT jobq.cancel(:old);
+SELECT jobq.enqueue('q', '2', unique_key => 'k') <> :old AS added;
+SELECT jobq.release(:old, :token);
+
+-- With skip, the caller learns whether its job was added.
+SELECT jobq.enqueue('q', unique_key => 'k', on_conflict => 'skip') IS NULL;
+SELECT job_id IS NULL, status FROM jobq.enqueue_many('q', '[1, 2]', unique_keys => '{k,other}', on_conflict => 'skip');
+
+-- A workflow that is submitted twice does not get its members twice.
+\set VERBOSITY sqlstate
+SELECT jobq.open_batch('q', unique_key => 'flow') AS batch \gset
+SELECT jobq.open_batch('q', unique_key => 'flow');
+SELECT jobq.open_batch('q', unique_key => 'flow', on_conflict => 'skip') IS NULL;
+
+-- A batch does not silently go without a member whose key another job has.
+SELECT jobq.enqueue('q', unique_key => 'k', batch => :batch);
+SELECT status FROM jobq.enqueue_many('q', '[1]', unique_keys => '{k}', batch => :batch);
+SELECT jobq.enqueue('q', unique_key => 'k', batch => :batch, on_conflict => 'skip') IS NULL;
+SELECT count(DISTINCT jobq.enqueue('q', unique_key => 'member', batch => :batch)) FROM generate_series(1, 2);
+SELECT * FROM jobq.verify();

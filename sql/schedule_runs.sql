@@ -1,0 +1,84 @@
+\i sql/include/setup.sql
+-- A schedule runs when its user expects it, or says why not.
+\pset tuples_only on
+\pset format unaligned
+SELECT jobq.create_queue('q', lease => '30 days'), jobq.create_queue('other');
+SELECT jobq.test_clock(date_trunc('hour', now(), 'UTC') + '70 min' - now()) > now();
+-- Sets the clock to some time after the next time of the schedule, and waits for the scheduler.
+CREATE PROCEDURE tick(late interval DEFAULT '1 s') LANGUAGE plpgsql AS $$
+DECLARE
+	due timestamptz := (SELECT next_run FROM jobq.schedules);
+BEGIN
+	PERFORM jobq.test_clock(due + late - clock_timestamp());
+	CALL becomes_true(format('SELECT next_run > %L FROM jobq.schedules', due + late));
+END
+$$;
+CREATE VIEW live AS SELECT count(*) FROM jobq.jobs WHERE finished IS NULL;
+CREATE VIEW behind AS
+SELECT (SELECT string_agg(kind, ' ') FROM jobq.problems() WHERE key = 's'), schedules_behind
+FROM jobq.database_metrics();
+
+-- What the application declares does not undo what an operator has switched.
+SELECT jobq.schedule('s', '@hourly', 'q') > now();
+SELECT jobq.pause_schedule('s');
+SELECT jobq.schedule('s', '@hourly', 'q'), jobq.schedule('s', '@daily', 'q', '1');
+SELECT jobq.schedule('s', '@daily', 'q', enabled => false), jobq.schedule('s', '@daily', 'q');
+SELECT state, paused, cron FROM jobq.schedules;
+SELECT jobq.schedule('s', '@daily', 'q', enabled => false);
+SELECT jobq.resume_schedule('s') > now();
+SELECT jobq.schedule('s', '@hourly', 'q', enabled => false) > now() AS still_resumed;
+SELECT jobq.schedule('s', '@hourly', 'q') > now(), jobq.schedule('s', '@hourly', 'q', enabled => false);
+
+-- A call that changes nothing writes nothing, so the scheduler need not wait for its transaction.
+SELECT jobq.schedule('s', '@hourly', 'q') > now();
+BEGIN;
+SELECT jobq.schedule('s', '@hourly', 'q') > now(), pg_current_xact_id_if_assigned() IS NULL;
+COMMIT;
+
+-- Times that are only late get their jobs.
+CALL tick('2 h 30 min');
+TABLE live;
+TABLE behind;
+
+-- With overlap skip, no job is added beside a live one, whichever way that one came.
+SELECT jobq.schedule('s', '@hourly', 'q', overlap => 'skip') > now();
+SELECT jobq.cancel(last_job_id) FROM jobq.schedules;
+CALL tick();
+TABLE live;
+TABLE behind;
+SELECT jobq.purge_queue('q');
+CALL tick();
+TABLE behind;
+\set VERBOSITY sqlstate
+SELECT jobq.run_schedule('s');
+SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q');
+SELECT jobq.run_schedule('s') > 0;
+SELECT jobq.redrive('q');
+SELECT jobq.unschedule('s'), jobq.schedule('s', '@hourly', 'q', overlap => 'skip') > now();
+CALL tick();
+SELECT jobq.schedule('s', '@hourly', 'other', overlap => 'skip') > now();
+CALL tick();
+TABLE live;
+SELECT jobq.test_reset();
+
+-- A schedule passes on the options of enqueue, and spreads its jobs.
+SELECT jobq.unschedule('s');
+SELECT jobq.test_clock(date_trunc('hour', now(), 'UTC') + '70 min' - now()) > now();
+SELECT jobq.schedule('s', '@hourly', 'q', group_key => 'g', timeout => '1 min', expires_in => '1 h',
+	headers => '{"tenant": 7}', jitter => '30 days') > now();
+CALL tick('9 h 1 s');
+SELECT count(*), count(DISTINCT coalesce(d.visible_at, j.created)) AS starts, min(j.group_key),
+	min(j.timeout), min(j.headers ->> 'tenant'), min(j.headers ->> 'schedule'),
+	bool_and(j.expires - d.visible_at = '1 h')
+FROM jobq.job j LEFT JOIN jobq.delayed d ON d.job_id = j.id;
+SELECT jobq.schedule('t', '@hourly', 'q', headers => '[]');
+SELECT jobq.schedule('t', '@hourly', 'q', jitter => '-1 s');
+
+-- An offset has the sign of ISO 8601. What only POSIX understands is refused.
+SELECT zone, to_char(jobq.schedule_next('0 9 * * *', zone, '2027-07-01', 1) AT TIME ZONE 'UTC', 'HH24:MI')
+FROM unnest('{+03:00,+3,-0530,UTC+3,gmt-11,+00,EST5EDT,Etc/GMT+3}'::text[]) zone;
+SELECT zone, outcome(format('SELECT jobq.schedule_next(''@daily'', %L)', zone))
+FROM unnest('{3,UTC3,CET-1CEST,Europe/Berlin+1,<+03>-3,+16,+03:60,+,+3:0}'::text[]) zone;
+SELECT jobq.schedule('t', '@daily', 'q', timezone => '+03:00') > now();
+SELECT timezone, extract(hour FROM next_run AT TIME ZONE 'UTC') FROM jobq.schedules WHERE name = 't';
+SELECT * FROM jobq.verify();

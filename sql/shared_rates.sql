@@ -1,0 +1,40 @@
+\i sql/include/setup.sql
+-- Queues with one limit_name share the highest of their rates, and each keeps to its own.
+\pset tuples_only on
+\pset format unaligned
+CREATE FUNCTION starts(queue text) RETURNS bigint LANGUAGE sql AS $$
+	SELECT count(*) FROM jobq.dequeue(queue, 100) WHERE jobq.complete(job_id, token)
+$$;
+SELECT jobq.create_queue('fast', rate_limit => 1, rate_interval => '1 h', rate_burst => 3, limit_name => 'api'),
+	jobq.create_queue('slow', rate_limit => 1, rate_interval => '1 day', limit_name => 'api'),
+	jobq.create_queue('none', concurrency => 10, limit_name => 'api');
+SELECT count(jobq.enqueue(queue)) FROM jobq.queues, generate_series(1, 20);
+
+-- A start of the slow queue costs the others one start, and not a day.
+SELECT starts('slow'), starts('fast'), starts('none');
+SELECT jobq.test_clock('1 h') > now();
+SELECT starts('slow'), starts('none'), starts('fast');
+
+-- The queue with the smaller burst gets a start as soon as the shared rate has one.
+SELECT jobq.test_clock('25 h') > now();
+SELECT starts('fast');
+SELECT jobq.test_clock('26 h') > now();
+SELECT starts('slow'), starts('fast');
+
+-- A rate that is raised applies at once, also to groups that wait.
+SELECT jobq.alter_queue('fast', rate_interval => '1 min');
+SELECT starts('none');
+SELECT jobq.create_queue('g', group_rate_limit => 1, group_rate_interval => '1 day');
+SELECT count(jobq.enqueue('g', group_key => 'a')) FROM generate_series(1, 2);
+SELECT starts('g');
+SELECT jobq.alter_queue('g', group_rate_interval => '1 ms');
+SELECT count(*) FROM jobq.dequeue('g', wait => '1 min');
+
+-- A job that has expired uses none of its group's rate.
+SELECT jobq.alter_queue('g', group_rate_interval => '1 day');
+SELECT jobq.enqueue('g', group_key => 'b', expires_in => '1 h') > 0, jobq.enqueue('g', '"useful"', group_key => 'b') > 0;
+BEGIN;
+SELECT jobq.test_clock('28 h', local => true) > now();
+SELECT payload FROM jobq.dequeue('g');
+COMMIT;
+SELECT * FROM jobq.verify();

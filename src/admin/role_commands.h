@@ -1,0 +1,11 @@
+/* role_commands.h: REASSIGN OWNED and DROP OWNED */
+#ifndef JOBQ_ROLE_COMMANDS_H
+#define JOBQ_ROLE_COMMANDS_H
+
+#include "jobq.h"
+
+#include "nodes/nodes.h"
+
+extern void role_commands_follow(Node *statement);
+
+#endif

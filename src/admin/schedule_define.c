@@ -1,0 +1,322 @@
+/*-------------------------------------------------------------------------
+ *
+ * schedule_define.c
+ *		jobq.schedule(): creates a schedule, or changes its settings.
+ *
+ * Applications call it at each start, often in the transaction of a migration. So a call that
+ * changes nothing writes and locks nothing, and no call undoes what an operator has switched with
+ * pause_schedule() or resume_schedule().
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_type.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/timestamp.h"
+
+#include "admin/queues.h"
+#include "admin/schedules.h"
+#include "base/args.h"
+#include "base/clock.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "cache/spi.h"
+#include "transaction/tell_scheduler.h"
+#include "transaction/xact.h"
+
+/*
+ * The arguments of schedule(), which are also the parameters of the statements here, followed by
+ * the values that the call computes.
+ */
+enum
+{
+	ARG_NAME,
+	ARG_CRON,
+	ARG_QUEUE,
+	ARG_PAYLOAD,
+	ARG_TIMEZONE,
+	ARG_MISSED,
+	ARG_OVERLAP,
+	ARG_JOB_NAME,
+	ARG_PRIORITY,
+	ARG_MAX_ATTEMPTS,
+	ARG_ENABLED,
+	ARG_ON_CONFLICT,
+	VALUE_OWNER = ARG_ON_CONFLICT, /* the statements do not need that argument */
+	ARG_GROUP_KEY,
+	ARG_TIMEOUT,
+	ARG_EXPIRES_IN,
+	ARG_HEADERS,
+	ARG_JITTER,
+	NUM_ARGS,
+	VALUE_ENABLED = NUM_ARGS,
+	VALUE_NEXT_RUN,
+	VALUE_NOW,
+	VALUE_VERSION,
+	NUM_VALUES
+};
+
+/* The columns that the arguments set, and their parameters. */
+#define COLUMNS                                                                        \
+	"name, cron, queue_id, payload, timezone, missed, overlap, job_name, priority,"    \
+	" max_attempts, declared_enabled, owner, group_key, timeout, expires_in, headers," \
+	" jitter"
+#define PARAMETERS "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17"
+
+/* A call of schedule(). */
+typedef struct Definition
+{
+	Datum values[NUM_VALUES];
+	char nulls[NUM_VALUES];
+	CronExpr expr;
+	pg_tz *tz;
+	OnConflict on_conflict;
+} Definition;
+
+/* The schedule that has the name already. */
+typedef struct OldSchedule
+{
+	bool unchanged;       /* it has the settings of the call, and is not broken */
+	bool enabled;         /* after the call */
+	bool same_times;      /* it is enabled and not broken, and its times stay the same */
+	TimestampTz next_run; /* DT_NOEND: none */
+	TimestampTz last_run; /* DT_NOBEGIN: none */
+	int64 version;
+} OldSchedule;
+
+/* Runs a statement with the values of the call. Needs spi_begin(). */
+static uint64
+run(Definition *d, const char *sql, int result)
+{
+	static Oid types[NUM_VALUES] = {
+		TEXTOID,     TEXTOID,  INT4OID,     JSONBOID, TEXTOID,        TEXTOID,        TEXTOID,
+		TEXTOID,     INT4OID,  INT4OID,     BOOLOID,  TEXTOID,        TEXTOID,        INTERVALOID,
+		INTERVALOID, JSONBOID, INTERVALOID, BOOLOID,  TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID};
+
+	return spi_run_once(sql, result, NUM_VALUES, types, d->values, d->nulls);
+}
+
+static void
+set_value(Definition *d, int position, Datum value)
+{
+	d->values[position] = value;
+	d->nulls[position] = ' ';
+}
+
+/*
+ * Returns an argument that must be one of some words. null means the first one. Raises 22023 for
+ * any other word.
+ */
+static const char *
+word_arg(FunctionCallInfo fcinfo, int argno, const char *what, const char *const *words,
+		 const char *hint)
+{
+	char *given;
+
+	if (PG_ARGISNULL(argno))
+		return words[0];
+	given = text_to_cstring(PG_GETARG_TEXT_PP(argno));
+	for (int i = 0; words[i]; i++)
+		if (strcmp(given, words[i]) == 0)
+			return words[i];
+	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					errmsg("invalid %s \"%s\"", what, given), errhint("%s", hint)));
+}
+
+/* Checks the arguments that describe the job. Raises 22004, 22023 or JQ004. */
+static void
+check_job(FunctionCallInfo fcinfo, QueueInfo *queue)
+{
+	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
+	queue_check_json(queue, PG_GETARG_JSONB_P(ARG_PAYLOAD), "payload");
+	(void) arg_text(fcinfo, ARG_JOB_NAME, "job_name", JOBQ_MAX_NAME);
+	(void) arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
+	(void) arg_int32_range(fcinfo, ARG_PRIORITY, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
+	(void) arg_int32_range(fcinfo, ARG_MAX_ATTEMPTS, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
+	(void) arg_interval(fcinfo, ARG_TIMEOUT, "timeout", 0, 1000, JOBQ_MAX_DELAY_USECS);
+	(void) arg_interval(fcinfo, ARG_EXPIRES_IN, "expires_in", 0, 1000, JOBQ_MAX_DELAY_USECS);
+	(void) arg_interval(fcinfo, ARG_JITTER, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
+	queue_check_json(queue, arg_object(fcinfo, ARG_HEADERS, "headers"), "headers");
+}
+
+/* Checks all arguments, and fills in *d. */
+static void
+read_definition(FunctionCallInfo fcinfo, Definition *d)
+{
+	static const char *const missed_words[] = {"skip", "last", "all", NULL};
+	static const char *const overlap_words[] = {"allow", "skip", NULL};
+	QueueInfo *queue;
+
+	memset(d->nulls, 'n', sizeof(d->nulls));
+	for (int i = 0; i < NUM_ARGS; i++)
+		if (!PG_ARGISNULL(i))
+			set_value(d, i, PG_GETARG_DATUM(i));
+	d->on_conflict = arg_on_conflict(fcinfo, ARG_ON_CONFLICT, CONFLICT_REPLACE, false);
+	arg_not_null(fcinfo, ARG_NAME, "name");
+	(void) arg_text(fcinfo, ARG_NAME, "name", JOBQ_MAX_NAME);
+	schedule_cron_args(fcinfo, ARG_CRON, ARG_TIMEZONE, &d->expr, &d->tz);
+	/* The server's name for an offset has both signs, so such a zone stays as it was given. */
+	if (pg_get_timezone_name(d->tz)[0] != '<')
+		set_value(d, ARG_TIMEZONE, CStringGetTextDatum(pg_get_timezone_name(d->tz)));
+	set_value(d, ARG_MISSED,
+			  CStringGetTextDatum(
+				  word_arg(fcinfo, ARG_MISSED, "missed", missed_words, "Use skip, last or all.")));
+	set_value(d, ARG_OVERLAP,
+			  CStringGetTextDatum(
+				  word_arg(fcinfo, ARG_OVERLAP, "overlap", overlap_words, "Use allow or skip.")));
+	set_value(d, ARG_ENABLED,
+			  BoolGetDatum(PG_ARGISNULL(ARG_ENABLED) || PG_GETARG_BOOL(ARG_ENABLED)));
+	set_value(d, VALUE_OWNER, CStringGetTextDatum(GetUserNameFromId(GetUserId(), false)));
+	queue = privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_MANAGE);
+	set_value(d, ARG_QUEUE, Int32GetDatum(queue->id));
+	check_job(fcinfo, queue);
+}
+
+/*
+ * Reads the schedule that has the name already, and returns false if there is none. With lock,
+ * locks its row.
+ *
+ * Raises 42501 if the current user does not manage it, and 42710 if on_conflict is 'error'.
+ */
+static bool
+find_old(Definition *d, bool lock, OldSchedule *old)
+{
+	/* The argument enabled counts only when it changes, and never ends a pause. */
+	static const char sql[] =
+		"SELECT (" COLUMNS ") IS NOT DISTINCT FROM (" PARAMETERS ")"
+		" AND (next_run IS NOT NULL OR finished OR NOT enabled),"
+		" NOT paused AND CASE declared_enabled WHEN $11 THEN enabled ELSE $11 END,"
+		" enabled AND cron = $2 AND timezone = $5 AND (next_run IS NOT NULL OR finished),"
+		" coalesce(next_run, 'infinity'), coalesce(last_run, '-infinity'), version"
+		" FROM jobq.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1";
+	Datum name = d->values[ARG_NAME];
+	SpiScope scope;
+	bool isnull;
+	bool exists;
+
+	*old = (OldSchedule){.enabled = DatumGetBool(d->values[ARG_ENABLED]), .last_run = DT_NOBEGIN};
+	spi_begin(&scope);
+	if ((schedule_privileges(name, scope.userid) & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
+		schedule_denied(name, "Another queue, which you do not manage, has a schedule of this "
+							  "name. Choose another name.");
+	exists = run(d, lock ? psprintf("%s FOR UPDATE", sql) : sql, SPI_OK_SELECT) > 0;
+	if (exists)
+	{
+		old->unchanged = DatumGetBool(spi_value(0, 1, &isnull));
+		old->enabled = DatumGetBool(spi_value(0, 2, &isnull));
+		old->same_times = DatumGetBool(spi_value(0, 3, &isnull));
+		old->next_run = DatumGetTimestampTz(spi_value(0, 4, &isnull));
+		old->last_run = DatumGetTimestampTz(spi_value(0, 5, &isnull));
+		old->version = DatumGetInt64(spi_value(0, 6, &isnull));
+	}
+	spi_end(&scope);
+	if (exists && d->on_conflict == CONFLICT_ERROR)
+		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+						errmsg("schedule \"%s\" already exists", TextDatumGetCString(name)),
+						errhint("Use on_conflict => 'keep' to leave it as it is, "
+								"or 'replace' to give it the new settings.")));
+	return exists;
+}
+
+/*
+ * Returns the time when the schedule is due next. That is DT_NOEND if it is disabled, or if it
+ * keeps its times and the only one has passed. Raises 22023 if a new time has already passed.
+ */
+static TimestampTz
+plan(const Definition *d, const OldSchedule *old)
+{
+	TimestampTz next;
+
+	if (!old->enabled)
+		return DT_NOEND;
+	/*
+	 * A schedule whose times stay the same keeps its next time. So no due time is lost, and the
+	 * only time of "at" does not come twice.
+	 */
+	if (old->same_times)
+		return old->next_run;
+	if (schedule_plan(&d->expr, d->tz, clock_now(), old->last_run, &next))
+		return next;
+	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					errmsg("\"%s\" is in the past", TextDatumGetCString(d->values[ARG_CRON])),
+					errdetail("The time zone is %s.", TextDatumGetCString(d->values[ARG_TIMEZONE])),
+					errhint("For a job that runs at once use jobq.enqueue().")));
+}
+
+/*
+ * Inserts or updates the row of the schedule.
+ *
+ * A unique key keeps the jobs of a schedule from overlapping. Jobs from before a change of overlap
+ * or of the queue lack it, so the row lists them.
+ */
+static void
+write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
+{
+	SpiScope scope;
+
+	set_value(d, VALUE_ENABLED, BoolGetDatum(old->enabled));
+	set_value(d, VALUE_NEXT_RUN, TimestampTzGetDatum(next));
+	set_value(d, VALUE_NOW, TimestampTzGetDatum(clock_now()));
+	set_value(d, VALUE_VERSION, Int64GetDatum(old->version));
+	spi_begin(&scope);
+	(void) run(d,
+			   "INSERT INTO jobq.schedule AS s"
+			   " (" COLUMNS ", enabled, next_run, finished, created, changed, version)"
+			   " VALUES (" PARAMETERS ", $18, nullif($19, 'infinity'), $18 AND $19 = 'infinity',"
+			   " $20, $20, $21)"
+			   " ON CONFLICT (name, version) DO UPDATE SET (" COLUMNS ") = (" PARAMETERS "),"
+			   " enabled = $18, next_run = excluded.next_run, finished = excluded.finished,"
+			   " changed = $20, version = s.version + 1, last_error = NULL,"
+			   " earlier_jobs = CASE WHEN $7 = 'skip' AND (s.overlap, s.queue_id) <> ($7, $3)"
+			   " THEN ARRAY(SELECT j.id FROM jobq.job j WHERE j.id = ANY (s.earlier_jobs)"
+			   " OR j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
+			   " ELSE s.earlier_jobs END",
+			   SPI_OK_INSERT);
+	spi_end(&scope);
+	if (!TIMESTAMP_IS_NOEND(next))
+		tell_scheduler(TASK_FIRE_SCHEDULES, next);
+}
+
+/*
+ * schedule(name, cron, queue, ...): creates a schedule. An existing one gets the new settings, or
+ * with on_conflict => 'keep' stays as it is. Returns the time when the schedule is due next. This
+ * is null if an existing schedule was kept, if the schedule is disabled, or if it existed before
+ * with the same only time, and that time has passed.
+ *
+ * Errors: 22004, 22023 bad argument, or a new schedule in the past; 42501, 42704 queue; 42501 if
+ * the name belongs to a schedule that the current user does not manage; 42710 the name is taken,
+ * with on_conflict => 'error'; JQ004 payload or headers too large.
+ */
+PG_FUNCTION_INFO_V1(jobq_schedule);
+Datum
+jobq_schedule(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("schedule", CALL_WRITES);
+	Definition d;
+	OldSchedule old;
+	TimestampTz next;
+
+	read_definition(fcinfo, &d);
+	if (find_old(&d, false, &old) && d.on_conflict == CONFLICT_KEEP)
+		PG_RETURN_NULL();
+	next = old.next_run;
+	if (!old.unchanged)
+	{
+		xact_call_begin(db);
+		queue_lock_name(PG_GETARG_TEXT_PP(ARG_QUEUE), ShareLock); /* so that it is not dropped */
+		read_definition(fcinfo, &d); /* the name may belong to another queue by now */
+		schedule_lock(PG_GETARG_TEXT_PP(ARG_NAME));
+		next = DT_NOEND;
+		if (!find_old(&d, true, &old) || d.on_conflict == CONFLICT_REPLACE)
+		{
+			next = plan(&d, &old);
+			write_schedule(&d, &old, next);
+		}
+		xact_call_end(false);
+	}
+	if (TIMESTAMP_IS_NOEND(next))
+		PG_RETURN_NULL();
+	PG_RETURN_TIMESTAMPTZ(next);
+}

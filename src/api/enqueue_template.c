@@ -1,0 +1,291 @@
+/*-------------------------------------------------------------------------
+ *
+ * enqueue_template.c
+ *		Reads the arguments that all functions of producers have, and makes rows and tickets of
+ *		them.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/jsonb.h"
+#include "utils/timestamp.h"
+
+#include "api/enqueue_template.h"
+#include "base/args.h"
+#include "base/clock.h"
+#include "cache/privileges.h"
+#include "jobs/event_buffer.h"
+#include "jobs/group_backlog.h"
+#include "jobs/unique_key.h"
+#include "store/store.h"
+#include "transaction/tell_scheduler.h"
+#include "transaction/xact.h"
+
+/*
+ * Returns the start time that delay or run_at asks for, or else now. Raises 22023 if both are
+ * given, or if the time is infinite or too far away.
+ */
+static TimestampTz
+start_time(FunctionCallInfo fcinfo, TimestampTz now)
+{
+	if (!PG_ARGISNULL(ARG_DELAY) && !PG_ARGISNULL(ARG_RUN_AT))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("delay and run_at cannot both be given"),
+						errhint("Use only one of them.")));
+	if (!PG_ARGISNULL(ARG_DELAY))
+		return timestamp_add(now,
+							 arg_interval(fcinfo, ARG_DELAY, "delay", 0, 0, JOBQ_MAX_DELAY_USECS));
+	return PG_ARGISNULL(ARG_RUN_AT) ? now : arg_run_at(fcinfo, ARG_RUN_AT, now);
+}
+
+/*
+ * Reads on_conflict and max_delay. A batch whose key is taken is an error by default, because the
+ * caller would go on to add its members to the other batch.
+ */
+static void
+read_conflict(FunctionCallInfo fcinfo, bool opens, JobTemplate *t)
+{
+	t->on_conflict =
+		arg_on_conflict(fcinfo, ARG_ON_CONFLICT, opens ? CONFLICT_ERROR : CONFLICT_KEEP, true);
+	t->max_delay = JOBQ_MAX_DELAY_USECS;
+	if (PG_ARGISNULL(ARG_MAX_DELAY))
+		return;
+	if (t->on_conflict != CONFLICT_REPLACE)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("max_delay needs on_conflict 'replace'")));
+	t->max_delay = arg_interval(fcinfo, ARG_MAX_DELAY, "max_delay", 0, 0, JOBQ_MAX_DELAY_USECS);
+	t->visible_at = Min(t->visible_at, timestamp_add(t->now, t->max_delay));
+}
+
+/* Reads how long the jobs keep their unique keys: the arguments unique_for and unique_until. */
+static void
+read_scope(FunctionCallInfo fcinfo, JobTemplate *t)
+{
+	char *until;
+
+	t->unique_for =
+		arg_interval(fcinfo, ARG_UNIQUE_FOR, "unique_for", 0, 1000, JOBQ_MAX_DELAY_USECS);
+	t->unique_until = t->unique_for > 0 ? timestamp_add(t->now, t->unique_for) : DT_NOBEGIN;
+	t->until_started = false;
+	if (PG_ARGISNULL(ARG_UNIQUE_UNTIL))
+		return;
+	until = text_to_cstring(PG_GETARG_TEXT_PP(ARG_UNIQUE_UNTIL));
+	t->until_started = strcmp(until, "started") == 0;
+	if (!t->until_started && strcmp(until, "finished") != 0)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("invalid unique_until \"%s\"", until),
+						errhint("Use started or finished.")));
+}
+
+/*
+ * Reads what the jobs wait for. If they are pending, moves their start time from visible_at to
+ * run_at.
+ */
+static void
+read_after(FunctionCallInfo fcinfo, bool opens, JobTemplate *t)
+{
+	enqueue_after_read(fcinfo, ARG_AFTER, opens, &t->after);
+	if (t->on_conflict == CONFLICT_REPLACE && t->after.given)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("on_conflict 'replace' cannot be combined with after, batch or open_batch"),
+				 errhint("Cancel the job that has the key, and enqueue a new one.")));
+	t->run_at = t->visible_at;
+	if (t->after.waits)
+		t->visible_at = DT_NOEND;
+}
+
+/* Raises 22023 if the jobs would expire before they can start. */
+void
+enqueue_check_start(const JobTemplate *t)
+{
+	if (t->run_at >= t->expires)
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("the job would expire before it can start"),
+				 errhint("expires_in counts from now, so it must be longer than the delay.")));
+}
+
+/*
+ * Checks the arguments that all three functions have, and fills in *t. With opens, each job is the
+ * callback of a new batch.
+ *
+ * Errors: 42501, 42704 queue; 22004, 22023 bad argument; those of enqueue_after_read().
+ */
+void
+enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens, JobTemplate *t)
+{
+	int64 expires_in;
+
+	t->db = call_check(function_name, CALL_WRITES);
+	t->queue = privileges_queue_arg(fcinfo, ARG_QUEUE, PRIVILEGE_ENQUEUE);
+	/* A role that manages the queue can see and cancel all of its jobs in any case. */
+	t->enqueued_by = privileges_has(t->queue, PRIVILEGE_MANAGE) ? NULL : role_ref_make(GetUserId());
+	t->now = clock_now();
+	t->visible_at = start_time(fcinfo, t->now);
+	t->name = arg_text(fcinfo, ARG_NAME, "name", JOBQ_MAX_NAME);
+	t->priority = arg_int32_range(fcinfo, ARG_PRIORITY, "priority", JOBQ_DEFAULT_PRIORITY,
+								  PG_INT16_MIN, PG_INT16_MAX);
+	t->max_attempts = arg_int32_range(fcinfo, ARG_MAX_ATTEMPTS, "max_attempts",
+									  t->queue->max_attempts, 1, JOBQ_MAX_ATTEMPTS);
+	(void) arg_interval(fcinfo, ARG_TIMEOUT, "timeout", 0, 1000, JOBQ_MAX_DELAY_USECS);
+	t->timeout = PG_ARGISNULL(ARG_TIMEOUT) ? NULL : PG_GETARG_INTERVAL_P(ARG_TIMEOUT);
+	(void) arg_interval(fcinfo, ARG_GROUP_LEASE, "group_lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
+	t->group_lease = PG_ARGISNULL(ARG_GROUP_LEASE) ? NULL : PG_GETARG_INTERVAL_P(ARG_GROUP_LEASE);
+	t->expires = DT_NOEND;
+	expires_in = arg_interval(fcinfo, ARG_EXPIRES_IN, "expires_in", 0, 1000, JOBQ_MAX_DELAY_USECS);
+	if (expires_in > 0)
+		t->expires = timestamp_add(t->now, expires_in);
+	read_conflict(fcinfo, opens, t);
+	read_scope(fcinfo, t);
+	read_after(fcinfo, opens, t);
+	enqueue_check_start(t);
+}
+
+/*
+ * Sets the columns of a job's row. The slot comes from store_slot(), so the other columns are null.
+ */
+void
+enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input)
+{
+	slot_set(slot, Anum_job_id, Int64GetDatum(input->id));
+	slot_set(slot, Anum_job_created, TimestampTzGetDatum(t->now));
+	slot_set(slot, Anum_job_queue_id, Int32GetDatum(t->queue->id));
+	slot_set(slot, Anum_job_max_attempts, Int32GetDatum(t->max_attempts));
+	slot_set(slot, Anum_job_priority, Int16GetDatum(t->priority));
+	if (t->timeout)
+		slot_set(slot, Anum_job_timeout, IntervalPGetDatum(t->timeout));
+	if (t->name)
+		slot_set(slot, Anum_job_name, PointerGetDatum(t->name));
+	if (input->group_key)
+	{
+		slot_set(slot, Anum_job_group_key, PointerGetDatum(input->group_key));
+		if (t->group_lease)
+			slot_set(slot, Anum_job_group_lease, IntervalPGetDatum(t->group_lease));
+	}
+	if (!TIMESTAMP_IS_NOEND(t->expires))
+		slot_set(slot, Anum_job_expires, TimestampTzGetDatum(t->expires));
+	if (input->unique_key)
+	{
+		slot_set(slot, Anum_job_unique_key, PointerGetDatum(input->unique_key));
+		if (t->on_conflict == CONFLICT_REPLACE)
+			slot_set(slot, Anum_job_replaces, BoolGetDatum(true));
+		if (t->until_started)
+			slot_set(slot, Anum_job_unique_started, BoolGetDatum(false));
+		if (!TIMESTAMP_IS_NOBEGIN(t->unique_until))
+			slot_set(slot, Anum_job_unique_until, TimestampTzGetDatum(t->unique_until));
+	}
+	if (t->after.waits)
+	{
+		slot_set(slot, Anum_job_after_dead, CharGetDatum(t->after.policy));
+		if (t->run_at > t->now)
+			slot_set(slot, Anum_job_run_at, TimestampTzGetDatum(t->run_at));
+	}
+	if (t->after.batch != 0)
+		slot_set(slot, Anum_job_batch, Int64GetDatum(t->after.batch));
+	if (t->enqueued_by)
+		slot_set(slot, Anum_job_enqueued_by, PointerGetDatum(t->enqueued_by));
+	slot_set(slot, Anum_job_payload, JsonbPGetDatum(input->payload));
+	if (input->headers)
+		slot_set(slot, Anum_job_headers, JsonbPGetDatum(input->headers));
+}
+
+/*
+ * Writes the tickets of up to STORE_BATCH jobs, whose rows the caller has just inserted from the
+ * slots jobs[]. The table is jobq.delayed if the jobs start later or are pending, else jobq.ready.
+ * A job of a group gets no ticket in jobq.ready. Instead, this function notes that the job joins
+ * the backlog of its group.
+ */
+void
+enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,
+					  TupleTableSlot **jobs, int n)
+{
+	bool delayed = table->which == TABLE_DELAYED;
+	Ticket tickets[STORE_BATCH];
+	TupleTableSlot *slots[STORE_BATCH];
+	int ntickets = 0;
+	int64 lo = 0;
+	int64 hi = 0;
+
+	if (event_wanted(t->queue, EVENT_WAITING) && !t->after.waits)
+		for (int i = 0; i < n; i++)
+			event_job(t->queue, EVENT_WAITING, jobs[i], 0,
+					  delayed ? t->visible_at - t->now : EVENT_NO_DELAY, NULL);
+	for (int i = 0; i < n; i++)
+	{
+		Ticket *ticket = &tickets[ntickets];
+
+		if (inputs[i].group_key && !delayed)
+		{
+			BacklogRow row = {
+				.job_id = inputs[i].id, .priority = t->priority, .job_tid = jobs[i]->tts_tid};
+
+			backlog_join(t->queue, inputs[i].group_key, &row);
+			continue;
+		}
+		memset(ticket, 0, sizeof(Ticket));
+		ticket->seq = ticket->job_id = inputs[i].id;
+		ticket->joins = inputs[i].group_key != NULL;
+		ticket->visible_at = t->visible_at;
+		ticket->queue_id = t->queue->id;
+		ticket->lane = LANE_FRESH;
+		ticket->priority = t->priority;
+		ticket->job_tid = jobs[i]->tts_tid;
+		slots[ntickets] = store_slot(table, ntickets);
+		if (delayed)
+			store_delayed_fill(slots[ntickets], ticket);
+		else
+			store_ready_fill(slots[ntickets], ticket);
+		if (ntickets++ == 0)
+			lo = inputs[i].id;
+		hi = inputs[i].id;
+	}
+	xact_count(t->queue, TOTAL_ENQUEUED, n);
+	if (!TIMESTAMP_IS_NOEND(t->expires))
+		tell_scheduler(TASK_EXPIRE_JOBS, t->expires);
+	if (ntickets == 0)
+		return;
+	store_insert(table, slots, ntickets);
+	xact_count(t->queue, ticket_counter(table->which, &tickets[0]), ntickets);
+	if (delayed)
+		xact_made_delayed(t->queue, t->visible_at);
+	else
+		xact_made_ready(t->queue, LANE_FRESH, t->priority, lo, hi, ntickets);
+}
+
+/*
+ * Raises 42710 if a job must not be left out because the job holder has its unique key: with
+ * on_conflict 'error', or if its batch would not wait for the work. u has looked up the key.
+ */
+void
+enqueue_check_duplicate(const JobTemplate *t, const UniqueWork *u, const text *key, int64 holder)
+{
+	bool escapes = t->on_conflict == CONFLICT_KEEP && t->after.batch != 0 &&
+				   u->found.job_id == holder && u->found.batch != t->after.batch;
+
+	if (t->on_conflict == CONFLICT_ERROR || escapes)
+		ereport(ERROR,
+				(errcode(ERRCODE_DUPLICATE_OBJECT),
+				 errmsg("unique key \"%s\" of queue \"%s\" is taken by job " INT64_FORMAT,
+						text_to_cstring(key), t->queue->name, holder),
+				 escapes ? errdetail("The batch would not wait for that job.") : 0,
+				 escapes ? errhint("Use another key, or on_conflict => 'skip' to leave "
+								   "the job out of the batch.")
+						 : errhint("Use on_conflict => 'keep' to get that job's id, 'skip' "
+								   "to get NULL, or 'replace' to give it the new content.")));
+}
+
+/* Writes the ticket and the dependencies of one job, whose row the caller has just inserted. */
+void
+enqueue_complete_job(const JobTemplate *t, const JobInput *input, TupleTableSlot *row)
+{
+	StoreTable *tickets = store_open(t->visible_at > t->now ? TABLE_DELAYED : TABLE_READY);
+
+	enqueue_write_tickets(t, tickets, input, &row, 1);
+	store_close(tickets);
+	enqueue_after_attach(&t->after, t->queue, &input->id, 1);
+}

@@ -1,0 +1,83 @@
+/* enqueue_template.h: what enqueue(), open_batch() and enqueue_many() have in common */
+#ifndef JOBQ_ENQUEUE_TEMPLATE_H
+#define JOBQ_ENQUEUE_TEMPLATE_H
+
+#include "jobq.h"
+
+#include "datatype/timestamp.h"
+#include "utils/jsonb.h"
+
+#include "api/enqueue_after.h"
+#include "base/args.h"
+#include "cache/queue_cache.h"
+#include "jobs/unique_key.h"
+#include "store/store.h"
+
+/* The positions of the arguments. They are the same in all three functions. */
+enum
+{
+	ARG_QUEUE,
+	ARG_PAYLOAD,
+	ARG_NAME,
+	ARG_PRIORITY,
+	ARG_DELAY,
+	ARG_RUN_AT,
+	ARG_GROUP_KEY,
+	ARG_UNIQUE_KEY,
+	ARG_MAX_ATTEMPTS,
+	ARG_TIMEOUT,
+	ARG_EXPIRES_IN,
+	ARG_HEADERS,
+	ARG_ON_CONFLICT,
+	ARG_UNIQUE_UNTIL,
+	ARG_UNIQUE_FOR,
+	ARG_AFTER, /* followed by after_dead and batch */
+	ARG_GROUP_LEASE = ARG_AFTER + 3,
+	ARG_MAX_DELAY,
+	NUM_ENQUEUE_ARGS
+};
+
+/* What all jobs of a call have in common. */
+typedef struct JobTemplate
+{
+	DbSlot *db;
+	QueueInfo *queue;
+	TimestampTz now;
+	TimestampTz visible_at; /* if not after now, the jobs are ready; DT_NOEND: they are pending */
+	int16 priority;
+	int32 max_attempts;
+	TimestampTz expires; /* DT_NOEND: never */
+	text *name;
+	Interval *timeout;
+	Interval *group_lease;
+	OnConflict on_conflict;
+	int64 max_delay;          /* how long after the first call a job that is replaced must start */
+	int64 unique_for;         /* 0: not given */
+	bool until_started;       /* the job gives up its unique key when it first starts */
+	TimestampTz unique_until; /* the key stays taken until then; DT_NOBEGIN: no such time */
+	After after;
+	TimestampTz run_at;   /* start time that the caller asked for, also for pending jobs */
+	RoleRef *enqueued_by; /* the current user, or NULL if it manages the queue */
+} JobTemplate;
+
+/* What is different for each job. */
+typedef struct JobInput
+{
+	Jsonb *payload;
+	Jsonb *headers;   /* NULL: none */
+	text *group_key;  /* NULL: no group */
+	text *unique_key; /* NULL: none */
+	int64 id;
+} JobInput;
+
+extern void enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens,
+						 JobTemplate *t);
+extern void enqueue_check_start(const JobTemplate *t);
+extern void enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input);
+extern void enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,
+								  TupleTableSlot **jobs, int n);
+extern void enqueue_complete_job(const JobTemplate *t, const JobInput *input, TupleTableSlot *row);
+extern void enqueue_check_duplicate(const JobTemplate *t, const UniqueWork *u, const text *key,
+									int64 holder);
+
+#endif

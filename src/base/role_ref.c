@@ -1,0 +1,88 @@
+/*-------------------------------------------------------------------------
+ *
+ * role_ref.c
+ *		The type jobq.role, by which the tables refer to roles.
+ *
+ * A value contains the oid of a role, so it follows a role that is renamed, and never means another
+ * role that gets its name. Its text is the name, so a dump can be restored on any server. This is
+ * what regrole does, too. But regrole refuses the name of a role that does not exist, and so a
+ * restore would lose whole tables. This type keeps such a name, and looks it up each time.
+ *
+ * A value with an oid begins with a zero byte, which no name can have.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "miscadmin.h"
+#include "utils/acl.h"
+#include "utils/builtins.h"
+#include "utils/syscache.h"
+
+#include "base/role_ref.h"
+
+PG_FUNCTION_INFO_V1(jobq_role_in);
+PG_FUNCTION_INFO_V1(jobq_role_out);
+
+#define OID_BYTES (1 + sizeof(Oid))
+
+/* Returns a new value for a role. */
+RoleRef *
+role_ref_make(Oid role)
+{
+	char bytes[OID_BYTES] = {0};
+
+	memcpy(bytes + 1, &role, sizeof(Oid));
+	return cstring_to_text_with_len(bytes, OID_BYTES);
+}
+
+/* Returns the oid in a value, or InvalidOid if it contains a name. */
+static Oid
+stored_oid(const RoleRef *ref)
+{
+	Oid role = InvalidOid;
+
+	if (VARSIZE_ANY_EXHDR(ref) == OID_BYTES && VARDATA_ANY(ref)[0] == '\0')
+		memcpy(&role, VARDATA_ANY(ref) + 1, sizeof(Oid));
+	return role;
+}
+
+/* Returns the role that a value means now, or InvalidOid if there is no such role. */
+Oid
+role_ref_oid(const RoleRef *ref)
+{
+	Oid role = stored_oid(ref);
+
+	if (!OidIsValid(role))
+		return get_role_oid(text_to_cstring(ref), true);
+	return SearchSysCacheExists1(AUTHOID, ObjectIdGetDatum(role)) ? role : InvalidOid;
+}
+
+/* Returns the present name of the role. A role that was dropped gets a name that none can have. */
+char *
+role_ref_name(const RoleRef *ref)
+{
+	Oid role = stored_oid(ref);
+	char *name = OidIsValid(role) ? GetUserNameFromId(role, true) : text_to_cstring(ref);
+
+	return name ? name : psprintf("pg_dropped_%u", role);
+}
+
+/* The input function. Raises 42622 for a text that is too long for the name of a role. */
+Datum
+jobq_role_in(PG_FUNCTION_ARGS)
+{
+	const char *name = PG_GETARG_CSTRING(0);
+	Oid role;
+
+	if (strlen(name) >= NAMEDATALEN)
+		ereport(ERROR, (errcode(ERRCODE_NAME_TOO_LONG), errmsg("the name of a role is too long")));
+	role = get_role_oid(name, true);
+	PG_RETURN_POINTER(OidIsValid(role) ? role_ref_make(role) : cstring_to_text(name));
+}
+
+Datum
+jobq_role_out(PG_FUNCTION_ARGS)
+{
+	PG_RETURN_CSTRING(role_ref_name(PG_GETARG_VARLENA_PP(0)));
+}

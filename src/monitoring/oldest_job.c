@@ -1,0 +1,238 @@
+/*-------------------------------------------------------------------------
+ *
+ * oldest_job.c
+ *		Finds the job of a queue that has waited longest for a worker.
+ *
+ * Among jobs without a group, it has the first ticket of a lane and priority. The ticket of a group
+ * says little, because it goes to the end of its lane after each turn, and a leased group has none.
+ * So this file also looks at the groups themselves. Jobs and groups draw their numbers from the
+ * same source, and no job has joined a group before the group got its id. So only groups whose id
+ * is below the smallest group_seq found so far can have an older job.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/stratnum.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/timestamp.h"
+
+#include "jobs/group_settings.h"
+#include "monitoring/oldest_job.h"
+#include "shmem/claim_cursor.h"
+#include "store/store.h"
+
+/* If a queue has more groups, the search reads those that have had jobs for the longest time. */
+#define MAX_GROUPS 1000
+
+/* The search. It opens the tables once for all queues. */
+typedef struct HeadSearch
+{
+	StoreTable *ready;
+	StoreTable *delayed;
+	StoreTable *job_group;
+	StoreTable *blocked_group;
+	StoreTable *backlog;
+	StoreTable *job;
+	TupleTableSlot *slot; /* for rows of job */
+	Snapshot snapshot;
+	QueueStats *stats;
+	int64 oldest_seq; /* the smallest group_seq found in the queue so far */
+} HeadSearch;
+
+/* Takes a ready job into account. ticket has its job_id, job_tid and since. */
+static void
+note_job(HeadSearch *search, Ticket *ticket)
+{
+	QueueStats *stats = search->stats;
+	text *group_key;
+
+	if (!store_job_fetch(search->job, search->snapshot, ticket->job_id, &ticket->job_tid,
+						 search->slot) ||
+		store_ready_since(ticket, search->slot) >= stats->oldest_ready)
+		return;
+	stats->oldest_ready = store_ready_since(ticket, search->slot);
+	group_key = slot_text(search->slot, Anum_job_group_key);
+	stats->oldest_group = group_key ? text_to_cstring(group_key) : NULL;
+}
+
+/*
+ * Takes the backlog of a group into account. Its first jobs may have returned from a lease a moment
+ * ago, so this reads on to one that has never left.
+ */
+static void
+note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
+{
+	StoreScan scan;
+
+	store_backlog_scan(&scan, search->backlog, search->snapshot, group_id, from_group_seq);
+	for (int n = 0; n <= JOBQ_MAX_LEASE_JOBS && store_scan_next(&scan); n++)
+	{
+		BacklogRow row;
+
+		store_backlog_read(scan.slot, &row);
+		note_job(search,
+				 &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
+		if (row.since == 0)
+		{
+			search->oldest_seq = Min(search->oldest_seq, row.group_seq);
+			break;
+		}
+	}
+	store_scan_end(&scan);
+}
+
+/*
+ * Returns true if a group is paused or blocked, or waits for its first job. Its jobs do not wait
+ * for a worker then. Those of a group that waits for its rate count, as with the rate of a queue.
+ */
+static bool
+is_held(HeadSearch *search, int64 group_id, const text *key)
+{
+	GroupTables tables = {0};
+	BlockedGroup blocked;
+	Ticket ticket;
+	bool held;
+
+	if (store_blocked_group_find(search->blocked_group, search->snapshot, group_id, &blocked))
+		return true;
+	if (!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
+		return false;
+	tables.rate = store_open_read(TABLE_GROUP_RATE);
+	held = group_rate_free(&tables, search->stats->queue, key) < ticket.visible_at;
+	group_close(&tables);
+	return held;
+}
+
+/* Searches the groups of the queue that can have an older job than those found so far. */
+static void
+search_groups(HeadSearch *search)
+{
+	int32 queue_id = search->stats->queue->id;
+	bool by_id = search->stats->counts[COUNT_GROUPS] > MAX_GROUPS;
+	ScanKeyData key;
+	StoreScan scan;
+	int n = 0;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	store_scan_begin(&scan, search->job_group, by_id ? INDEX_JOB_GROUP_PKEY : INDEX_JOB_GROUP_KEY,
+					 search->snapshot, &key, by_id ? 0 : 1);
+	while (n < MAX_GROUPS && store_scan_next(&scan))
+	{
+		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_job_group_id));
+
+		CHECK_FOR_INTERRUPTS();
+		if (id > search->oldest_seq && by_id)
+			break;
+		if (id > search->oldest_seq ||
+			DatumGetInt32(slot_value(scan.slot, Anum_job_group_queue_id)) != queue_id)
+			continue;
+		n++;
+		if (!is_held(search, id, slot_text(scan.slot, Anum_job_group_group_key)))
+			note_backlog(search, id, PG_INT64_MIN);
+	}
+	store_scan_end(&scan);
+}
+
+/*
+ * Finds the first visible ticket with a sequence number from lo to hi, and updates the statistics
+ * of the queue. start is the start of the claim cursor. If it is negative, the distance from it is
+ * not measured: only tickets of groups with turns left have negative numbers (jobs/group_turn.c).
+ */
+static void
+search_range(HeadSearch *search, int lane, int priority, int64 lo, int64 hi, int64 start)
+{
+	QueueStats *stats = search->stats;
+	StoreScan scan;
+	Ticket ticket = {.job_id = 0};
+	bool found;
+
+	store_ready_scan(&scan, search->ready, search->snapshot, stats->queue->id, lane, priority, lo,
+					 hi);
+	found = store_scan_next(&scan);
+	if (found)
+		store_ticket_read(TABLE_READY, scan.slot, &ticket);
+	store_scan_end(&scan);
+	if (found && start >= 0)
+		stats->cursor_distance = Max(stats->cursor_distance, ticket.seq - start);
+	if (found && ticket.group_id > 0)
+		note_backlog(search, ticket.group_id, ticket.from_group_seq);
+	else if (found)
+		note_job(search, &ticket);
+}
+
+/* Finds the first tickets of each priority of a lane. */
+static void
+search_lane(HeadSearch *search, int lane)
+{
+	QueueInfo *queue = search->stats->queue;
+	uint32 lost;
+	bool known = queue->slot && claim_cursor_lane_known(queue->slot, lane, &lost);
+	int above = PG_INT16_MIN - 1;
+	int16 priority;
+	CursorScan scan;
+
+	for (;;)
+	{
+		int64 start = PG_INT64_MIN;
+
+		CHECK_FOR_INTERRUPTS();
+		if (known)
+		{
+			if (!claim_cursor_first(queue->slot, queue->id, lane, above, &scan))
+				break;
+			priority = scan.priority;
+			start = scan.start;
+			search->stats->cursor_intervals += scan.nopen;
+			for (int i = 0; i < scan.nopen; i++)
+				search_range(search, lane, priority, scan.open[i].lo, scan.open[i].hi,
+							 PG_INT64_MIN);
+		}
+		else if (!store_ready_next_priority(search->ready, search->snapshot, queue->id, lane, above,
+											&priority))
+			break;
+		search_range(search, lane, priority, start, PG_INT64_MAX, start);
+		above = priority;
+	}
+}
+
+/*
+ * Searches n queues, and sets the last fields of their QueueStats: since when the oldest job has
+ * been ready, and how much of the index a claim must scan before it finds a ticket.
+ */
+void
+oldest_job_find(QueueStats *stats, int n)
+{
+	HeadSearch search = {0};
+
+	search.ready = store_open_read(TABLE_READY);
+	search.delayed = store_open_read(TABLE_DELAYED);
+	search.job_group = store_open_read(TABLE_JOB_GROUP);
+	search.blocked_group = store_open_read(TABLE_BLOCKED_GROUP);
+	search.backlog = store_open_read(TABLE_GROUP_BACKLOG);
+	search.job = store_open_read(TABLE_JOB);
+	search.slot = store_read_slot(search.job);
+	for (int i = 0; i < n; i++)
+	{
+		search.stats = &stats[i];
+		if (search.stats->counts[COUNT_READY] == 0)
+			continue;
+		search.snapshot = store_snapshot();
+		search.oldest_seq = PG_INT64_MAX;
+		for (int lane = 0; lane < NUM_LANES; lane++)
+			search_lane(&search, lane);
+		if (search.stats->counts[COUNT_GROUPS] > 0)
+			search_groups(&search);
+		store_snapshot_done(search.snapshot);
+	}
+	ExecDropSingleTupleTableSlot(search.slot);
+	store_close(search.job);
+	store_close(search.backlog);
+	store_close(search.blocked_group);
+	store_close(search.job_group);
+	store_close(search.delayed);
+	store_close(search.ready);
+}
