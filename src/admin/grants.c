@@ -3,7 +3,7 @@
  * grants.c
  *		grant_queue and revoke_queue, and which rows the views show.
  *
- * A grant is a row of jobq.queue_acl with the name of the role. The role also gets the SQL
+ * A grant is a row of jobq.queue_acl with the role (role_ref.h). The role also gets the SQL
  * privileges that the server checks: on the schema, functions and views (function_privileges.c).
  * The owner of the extension grants these, and pg_dump dumps them like any others.
  *
@@ -258,6 +258,13 @@ jobq_revoke_queue(PG_FUNCTION_ARGS)
 	report_schedules(&args, values);
 	function_privileges_revoke(args.role, 0);
 	spi_end(&scope);
+	if (OidIsValid(args.oid) && !superuser_arg(args.oid) &&
+		(privileges_of(queue_by_id(args.queue->id), args.oid) & args.privileges) != 0)
+		ereport(WARNING,
+				(errmsg("role \"%s\" still has such a privilege on queue \"%s\"", args.role,
+						args.queue->name),
+				 errhint("It has it as an owner, by a membership or by a grant to public. See the "
+						 "view jobq.grants.")));
 	xact_call_end(false);
 	PG_RETURN_VOID();
 }

@@ -437,6 +437,19 @@ job_id_arg(FunctionCallInfo fcinfo)
 	return PG_GETARG_INT64(0);
 }
 
+/* Raises 22023 if a job expires before the time run_at. */
+static void
+check_not_expired(TupleTableSlot *job, TimestampTz run_at)
+{
+	bool never;
+	Datum expires = slot_datum(job, Anum_job_expires, &never);
+
+	if (!never && run_at >= DatumGetTimestampTz(expires))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("the job would expire before it can start"),
+						errhint("Choose an earlier time, or enqueue a new job.")));
+}
+
 /*
  * reschedule(job_id, run_at, priority): gives a waiting job another start time or another priority.
  * null leaves the value as it is. A time in the past means now. Waits for other transactions that
@@ -470,6 +483,7 @@ jobq_reschedule(PG_FUNCTION_ARGS)
 	while ((state = find_job(&w, id, PG_ARGISNULL(1))) != LIVE_WAITING)
 		refuse(&w, id, state);
 	job = w.job;
+	check_not_expired(job, run_at);
 	if (!PG_ARGISNULL(2))
 		change.priority = &priority;
 	if (!PG_ARGISNULL(1) && is_pending(&w))
@@ -590,6 +604,8 @@ delete_job(Work *w, int64 id)
 			case LIVE_WAITING:
 				return transition_delete(&w->tables, w->queue, w->job);
 			case LIVE_ACTIVE:
+				ereport(WARNING, (errmsg("job " INT64_FORMAT " is active, and is not deleted", id),
+								  errhint("Cancel it with jobq.cancel().")));
 				return false;
 			case LIVE_NONE:
 				finished = find_finished(w, id, true);
@@ -635,7 +651,7 @@ jobq_run_now(PG_FUNCTION_ARGS)
 
 /*
  * delete_jobs(job_ids): deletes waiting and finished jobs and dead letters, and returns how many.
- * Skips active jobs. Waits for other transactions that have locked one of the others.
+ * Skips active jobs, with a warning. Waits for other transactions that have locked one of the others.
  */
 PG_FUNCTION_INFO_V1(jobq_delete_jobs);
 Datum

@@ -14,6 +14,7 @@
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
 #include "utils/builtins.h"
+#include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/regproc.h"
@@ -262,6 +263,47 @@ check_events(const QueueSettings *settings)
 				 errmsg("alert_dead of a queue with a dead_letter_queue needs alert_dead_interval"),
 				 errhint("Its dead letters go to another queue, "
 						 "so jobq can only count how many jobs die within an interval.")));
+}
+
+/* Returns true if two lists have the same value for a setting. */
+bool
+queue_settings_agree(const QueueSettings *a, const QueueSettings *b, Setting s)
+{
+	int16 length;
+	bool byval;
+
+	if (a->isnull[s] || b->isnull[s])
+		return a->isnull[s] && b->isnull[s];
+	get_typlenbyval(setting_info[s].type, &length, &byval);
+	return datum_image_eq(a->value[s], b->value[s], byval, length);
+}
+
+/* Returns true if a setting has its default. */
+bool
+queue_settings_is_default(const QueueSettings *settings, Setting s)
+{
+	QueueSettings standard;
+
+	standard.value[s] = standard_value(s, &standard.isnull[s]);
+	return queue_settings_agree(settings, &standard, s);
+}
+
+/*
+ * Raises 22023 if a call gives the interval of a rate, but the queue has no number of jobs for it.
+ * given has the settings of the call, and settings those that the queue has afterwards.
+ */
+void
+queue_settings_check_rates(const QueueSettings *given, const QueueSettings *settings)
+{
+	static const Setting rates[][2] = {{SETTING_RATE_INTERVAL, SETTING_RATE_LIMIT},
+									   {SETTING_GROUP_RATE_INTERVAL, SETTING_GROUP_RATE_LIMIT}};
+
+	for (size_t i = 0; i < lengthof(rates); i++)
+		if (!given->isnull[rates[i][0]] && !queue_settings_is_default(given, rates[i][0]) &&
+			settings->isnull[rates[i][1]])
+			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+							errmsg("%s needs %s", setting_info[rates[i][0]].name,
+								   setting_info[rates[i][1]].name)));
 }
 
 static void

@@ -69,6 +69,9 @@ extern void queue_settings_from_args(FunctionCallInfo fcinfo, QueueSettings *set
 									 text **dead_letter_queue);
 extern void queue_settings_reset(QueueSettings *settings, const QueueSettings *given,
 								 ArrayType *names);
+extern bool queue_settings_agree(const QueueSettings *a, const QueueSettings *b, Setting s);
+extern bool queue_settings_is_default(const QueueSettings *settings, Setting s);
+extern void queue_settings_check_rates(const QueueSettings *given, const QueueSettings *settings);
 extern void queue_settings_check(const QueueSettings *settings);
 
 #endif

@@ -366,9 +366,86 @@ jobq_can_create_queue(PG_FUNCTION_ARGS)
 }
 
 /*
+ * Reads the settings of a queue and, with lock, locks its row. Returns the id. Raises 42704 if there is no such
+ * queue. Needs spi_begin().
+ */
+static int32
+load_queue_row(const text *name, bool lock, QueueSettings *settings)
+{
+	StringInfoData sql;
+	Oid type = TEXTOID;
+	Datum value = PointerGetDatum(name);
+	bool isnull;
+	int32 id;
+
+	initStringInfo(&sql);
+	appendStringInfoString(&sql, "SELECT id");
+	for (Setting s = 0; s < NUM_SETTINGS; s++)
+		appendStringInfo(&sql, ", %s", setting_info[s].name);
+	appendStringInfo(&sql, " FROM jobq.queue WHERE name = $1%s", lock ? " FOR UPDATE" : "");
+	if (spi_run_once(sql.data, SPI_OK_SELECT, 1, &type, &value, NULL) == 0)
+		queue_not_found(name);
+	id = DatumGetInt32(spi_value(0, 1, &isnull));
+	for (Setting s = 0; s < NUM_SETTINGS; s++)
+	{
+		int16 length;
+		bool byval;
+
+		settings->value[s] = spi_value(0, s + 2, &settings->isnull[s]);
+		get_typlenbyval(setting_info[s].type, &length, &byval);
+		if (!settings->isnull[s])
+			settings->value[s] = datumCopy(settings->value[s], byval, length);
+	}
+	return id;
+}
+
+static bool
+has_only_defaults(const QueueSettings *settings)
+{
+	for (Setting s = 0; s < NUM_SETTINGS; s++)
+		if (!queue_settings_is_default(settings, s))
+			return false;
+	return true;
+}
+
+/*
+ * Decides what create_queue() does with an existing queue if on_conflict is null. A queue that
+ * nobody has given a setting, such as one that a library has created on demand, gets those of the
+ * call. Any other queue keeps its own, with a warning for each one that the call wants otherwise.
+ */
+static OnConflict
+choose_on_conflict(const text *name, const QueueSettings *given)
+{
+	QueueInfo *queue = queue_find(name);
+	QueueSettings stored;
+	SpiScope scope;
+	bool replace;
+
+	if (queue == NULL || has_only_defaults(given) || !privileges_has(queue, PRIVILEGE_OWN))
+		return CONFLICT_KEEP;
+	spi_begin(&scope);
+	(void) load_queue_row(name, false, &stored);
+	replace = has_only_defaults(&stored);
+	for (Setting s = 0; s < NUM_SETTINGS && !replace; s++)
+	{
+		/* given does not have the id of the dead letter queue. */
+		bool agree = s == SETTING_DEAD_LETTER_QUEUE ? !stored.isnull[s]
+													: queue_settings_agree(given, &stored, s);
+
+		if (!agree && !queue_settings_is_default(given, s))
+			ereport(WARNING, (errmsg("queue \"%s\" exists, and keeps its %s", queue->name,
+									 setting_info[s].name),
+							  errhint("Use jobq.alter_queue(), or on_conflict => 'replace'.")));
+	}
+	spi_end(&scope);
+	return replace ? CONFLICT_REPLACE : CONFLICT_KEEP;
+}
+
+/*
  * create_queue(name, settings, on_conflict): creates a queue. Returns false if the queue exists
  * already. It then keeps its settings, or with on_conflict => 'replace' gets the given ones, and
- * the defaults for all others. Its jobs, its owner and whether it is paused stay.
+ * the defaults for all others. Its jobs, its owner and whether it is paused stay. For on_conflict
+ * null, see choose_on_conflict().
  *
  * Errors: 22004, 22023 bad argument; 42704 unknown dead_letter_queue; 42883 unknown
  * backoff_function; 42501 backoff_function, dead_letter_queue, limit_name or the queue to replace;
@@ -392,7 +469,10 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	(void) queue_settings_check_name(name, "name");
 	queue_settings_from_args(fcinfo, &settings, &dead_letter_queue);
 	queue_settings_check(&settings);
+	queue_settings_check_rates(&settings, &settings);
 	check_route(dead_letter_queue);
+	if (PG_ARGISNULL(NUM_SETTINGS + 1))
+		on_conflict = choose_on_conflict(name, &settings);
 
 	/* Applications call this in their transactions, so it takes no lock if nothing changes. */
 	if (on_conflict == CONFLICT_KEEP && queue_find(name) != NULL)
@@ -432,40 +512,6 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * Reads the settings of a queue and locks its row. Returns the id. Raises 42704 if there is no such
- * queue. Needs spi_begin().
- */
-static int32
-load_queue_row(const text *name, QueueSettings *settings)
-{
-	StringInfoData sql;
-	Oid type = TEXTOID;
-	Datum value = PointerGetDatum(name);
-	bool isnull;
-	int32 id;
-
-	initStringInfo(&sql);
-	appendStringInfoString(&sql, "SELECT id");
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
-		appendStringInfo(&sql, ", %s", setting_info[s].name);
-	appendStringInfoString(&sql, " FROM jobq.queue WHERE name = $1 FOR UPDATE");
-	if (spi_run_once(sql.data, SPI_OK_SELECT, 1, &type, &value, NULL) == 0)
-		queue_not_found(name);
-	id = DatumGetInt32(spi_value(0, 1, &isnull));
-	for (Setting s = 0; s < NUM_SETTINGS; s++)
-	{
-		int16 length;
-		bool byval;
-
-		settings->value[s] = spi_value(0, s + 2, &settings->isnull[s]);
-		get_typlenbyval(setting_info[s].type, &length, &byval);
-		if (!settings->isnull[s])
-			settings->value[s] = datumCopy(settings->value[s], byval, length);
-	}
-	return id;
-}
-
-/*
  * alter_queue(name, settings, reset): changes settings of a queue. null leaves a setting as it is.
  * reset names the settings to put back to their defaults.
  *
@@ -488,6 +534,12 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 
 	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
 	check_change(name, &given);
+	if (memchr(given.isnull, false, sizeof(given.isnull)) == NULL &&
+		(reset == NULL || ARR_NDIM(reset) == 0))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("nothing to change for queue \"%s\"", text_to_cstring(name)),
+						errhint("NULL leaves a setting as it is. To remove a limit, use for "
+								"example reset => '{concurrency}'.")));
 	check_route(dead_letter_queue);
 	xact_call_begin(db);
 	if (dead_letter_queue)
@@ -496,7 +548,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	check_change(name, &given); /* the name may belong to another queue by now */
 	spi_begin(&scope);
 	check_limit(&given, scope.userid);
-	id = load_queue_row(name, &settings);
+	id = load_queue_row(name, true, &settings);
 	for (Setting s = 0; s < NUM_SETTINGS; s++)
 	{
 		if (given.isnull[s])
@@ -507,6 +559,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	if (reset)
 		queue_settings_reset(&settings, &given, reset);
 	queue_settings_check(&settings);
+	queue_settings_check_rates(&given, &settings);
 	change_settings(&settings, dead_letter_queue, name, id);
 	spi_end(&scope);
 	apply_change(name);

@@ -56,6 +56,7 @@ typedef struct Redrive
 	int64 count;
 	int64 limit;
 	bool forget_steps;
+	int nkeys_taken; /* number of dead letters that were skipped for their unique keys */
 	int64 holder;                /* job that has the unique key of a skipped dead letter; 0: none */
 	TupleTableSlot *locked;      /* for store_lock() */
 	Snapshot snapshot;           /* the one in which the dead letters were found */
@@ -308,6 +309,7 @@ insert_job(Redrive *r, const Route *route, TupleTableSlot *job)
 	while (!inserted && unique_is_free(&unique, key, id, &r->holder))
 		inserted = unique_insert(&unique, r->tables.job, job);
 	unique_end(&unique);
+	r->nkeys_taken += !inserted;
 	return inserted;
 }
 
@@ -535,6 +537,8 @@ redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked, int64 *hold
 	return r.count > 0;
 }
 
+#define DEFAULT_MAX_JOBS 1000
+
 /*
  * Does the work of redrive() and redrive_errors(). Their arguments are the same but for the second
  * one, from which the caller has read n ids, or error_kind. n is -1 if there are no ids.
@@ -544,13 +548,11 @@ redrive_call(FunctionCallInfo fcinfo, DbSlot *db, int64 *ids, int n, const text 
 {
 	QueueInfo *from;
 	QueueInfo *to;
+	int32 max_jobs;
 	Redrive r;
 
 	arg_not_null(fcinfo, 0, "queue");
-	if (PG_ARGISNULL(2) || PG_GETARG_INT32(2) < 1 || PG_GETARG_INT32(2) > JOBQ_MAX_MANY)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("max_jobs must be between 1 and %d", JOBQ_MAX_MANY)));
-
+	max_jobs = arg_int32_range(fcinfo, 2, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_MANY);
 	from = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
 	to = PG_ARGISNULL(3) ? from
 						 : privileges_queue_arg(fcinfo, 3, PRIVILEGE_ENQUEUE | PRIVILEGE_MANAGE);
@@ -560,7 +562,7 @@ redrive_call(FunctionCallInfo fcinfo, DbSlot *db, int64 *ids, int n, const text 
 	queue_drop_lock(to->id, ShareLock);
 	if (queue_by_id(to->id) == NULL)
 		queue_not_found(PG_GETARG_TEXT_PP(PG_ARGISNULL(3) ? 0 : 3));
-	redrive_begin(&r, from, PG_ARGISNULL(3) ? NULL : to, PG_GETARG_INT32(2), NULL);
+	redrive_begin(&r, from, PG_ARGISNULL(3) ? NULL : to, max_jobs, NULL);
 	r.forget_steps = !PG_ARGISNULL(4) && !PG_GETARG_BOOL(4);
 	for (int i = 0; i < n && r.count < r.limit; i++)
 	{
@@ -575,6 +577,11 @@ redrive_call(FunctionCallInfo fcinfo, DbSlot *db, int64 *ids, int n, const text 
 		redrive_moved(&r, INDEX_MOVED_JOB_TO);
 	}
 	redrive_end(&r);
+	if (r.nkeys_taken > 0)
+		ereport(WARNING,
+				(errmsg("dead letters that stay because another job has their unique key: %d",
+						r.nkeys_taken),
+				 errhint("Redrive them after that job has ended, or delete them.")));
 	xact_call_end(false);
 	return r.count;
 }

@@ -299,6 +299,10 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 	a->policy = policy_arg(fcinfo, argno + 1);
 	if (PG_ARGISNULL(argno) && PG_ARGISNULL(argno + 2))
 		return;
+	if (!PG_ARGISNULL(argno) && array_contains_nulls(PG_GETARG_ARRAYTYPE_P(argno)))
+		ereport(ERROR,
+				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("after must not contain null"),
+				 errhint("If the job need not wait, use array_remove(ids, NULL).")));
 	a->named = arg_id_set(fcinfo, argno, "after", &a->nnamed);
 	look_begin(&look);
 	DEBUG_POINT("after-snapshot");

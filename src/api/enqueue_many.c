@@ -109,22 +109,19 @@ keys_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs)
 	return keys;
 }
 
-/*
- * Returns the status of a job that must be left out, because its payload or headers are not
- * allowed. Returns NULL for all others.
- */
-static const char *
-refusal(QueueInfo *queue, Jsonb *payload, Jsonb *headers)
+/* Raises the errors of enqueue() for the payload and the headers of the job at a position. */
+static void
+check_input(const QueueInfo *queue, const JobInput *input, int job)
 {
-	JsonFit fit = json_fit(payload, queue->max_payload_bytes);
-
-	if (fit != JSON_FITS)
-		return fit == JSON_TOO_DEEP ? "payload_too_deep" : "payload_too_large";
-	if (headers && !JB_ROOT_IS_OBJECT(headers))
-		return "headers_not_object";
-	if (headers && json_fit(headers, queue->max_payload_bytes) != JSON_FITS)
-		return "headers_too_large";
-	return NULL;
+	if (json_fit(input->payload, queue->max_payload_bytes) != JSON_FITS)
+		queue_check_json(queue, input->payload, psprintf("payload of element %d", job + 1));
+	if (input->headers == NULL)
+		return;
+	if (!JB_ROOT_IS_OBJECT(input->headers))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("headers of element %d must be a JSON object or null", job + 1)));
+	if (json_fit(input->headers, queue->max_payload_bytes) != JSON_FITS)
+		queue_check_json(queue, input->headers, psprintf("headers of element %d", job + 1));
 }
 
 /* A unique key, and the position in the call of a job that asks for it. */
@@ -199,35 +196,6 @@ next_input(const Many *m, ManyWalk *walk, int job, JobInput *input)
 	input->id = m->ids[job];
 }
 
-/*
- * Sets the status of jobs that must be left out. These jobs take no unique key, so the call must
- * know them before it looks up keys.
- */
-static void
-find_refused(Many *m)
-{
-	MemoryContext context =
-		AllocSetContextCreate(CurrentMemoryContext, "jobq enqueue look", ALLOCSET_DEFAULT_SIZES);
-	ManyWalk walk;
-	JobInput input;
-	MemoryContext old;
-
-	(void) open_walk(m, &walk);
-	old = MemoryContextSwitchTo(context);
-	for (int i = 0; i < m->n; i++)
-	{
-		next_input(m, &walk, i, &input);
-		m->status[i] = refusal(m->t.queue, input.payload, input.headers);
-		if (i % STORE_BATCH == STORE_BATCH - 1)
-		{
-			CHECK_FOR_INTERRUPTS();
-			MemoryContextReset(context);
-		}
-	}
-	MemoryContextSwitchTo(old);
-	MemoryContextDelete(context);
-}
-
 static int
 compare_keys(const text *x, const text *y)
 {
@@ -248,16 +216,15 @@ by_key(const void *a, const void *b)
 	return result != 0 ? result : x->rank - y->rank;
 }
 
-/* Sorts the unique keys of the jobs that are not left out. */
+/* Sorts the unique keys of the jobs. */
 static void
 order_keys(Many *m)
 {
 	m->tids = palloc(Max(m->n, 1) * sizeof(ItemPointerData));
 	m->order = palloc(Max(m->n, 1) * sizeof(KeyOrder));
-	find_refused(m);
 	for (int i = 0; i < m->n; i++)
 	{
-		if (m->status[i] || m->unique_keys[i] == NULL)
+		if (m->unique_keys[i] == NULL)
 			continue;
 		m->order[m->nkeys].key = m->unique_keys[i];
 		m->order[m->nkeys].rank = m->t.on_conflict == CONFLICT_REPLACE ? -i : i;
@@ -330,6 +297,7 @@ replace(Many *m, int job)
 	input.payload =
 		JsonbValueToJsonb(getIthJsonbValueFromContainer(&DatumGetJsonbP(m->payloads)->root, job));
 	input.headers = headers && headers->type != jbvNull ? JsonbValueToJsonb(headers) : NULL;
+	check_input(m->t.queue, &input, job);
 	m->status[job] = enqueue_replace(&m->t, &input) ? added : replaced;
 	m->ids[job] = input.id;
 	MemoryContextSwitchTo(old);
@@ -387,12 +355,10 @@ insert_batch(Many *m, ManyWalk *walk, int first, int n)
 	for (int i = 0; i < n; i++)
 	{
 		JobInput *input = &inputs[kept];
-		const char **status = &m->status[first + i];
 
 		next_input(m, walk, first + i, input);
-		if (m->unique_keys == NULL)
-			*status = refusal(m->t.queue, input->payload, input->headers);
-		if (*status == NULL)
+		check_input(m->t.queue, input, first + i);
+		if (m->status[first + i] == NULL)
 			positions[kept++] = first + i;
 	}
 	if (kept == 0)
@@ -570,8 +536,7 @@ return_rows(Many *m, ReturnSetInfo *rsinfo)
 	for (int i = 0; i < m->n; i++)
 	{
 		const char *status = m->status[i];
-		bool has_id = status == NULL || status == added || status == replaced ||
-					  (status == duplicate && m->t.on_conflict != CONFLICT_SKIP);
+		bool has_id = status != duplicate || m->t.on_conflict != CONFLICT_SKIP;
 		Datum values[3] = {Int32GetDatum(i + 1), Int64GetDatum(m->ids[i]), inserted};
 		bool nulls[3] = {false, !has_id, false};
 
@@ -585,11 +550,10 @@ return_rows(Many *m, ReturnSetInfo *rsinfo)
 
 /*
  * jobq.enqueue_many(): enqueues one job for each element of a JSON array, in the order of the
- * array. Returns a row (ord, job_id, status) for each. The status is 'inserted'; 'duplicate' or
- * 'replaced', with the id of the job that has the unique key; or the reason why the job was left
- * out.
+ * array. Returns a row (ord, job_id, status) for each. The status is 'inserted', or else
+ * 'duplicate' or 'replaced', with the id of the job that has the unique key.
  *
- * Errors: those of enqueue(), but not JQ004; 22023 if the arrays differ in length.
+ * Errors: those of enqueue(); 22023 if the arrays differ in length.
  */
 Datum
 jobq_enqueue_many(PG_FUNCTION_ARGS)

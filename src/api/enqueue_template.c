@@ -81,6 +81,18 @@ read_scope(FunctionCallInfo fcinfo, JobTemplate *t)
 						errhint("Use started or finished.")));
 }
 
+/* Raises 22023 if the call says how to treat a unique key, but has none. */
+static void
+check_has_key(FunctionCallInfo fcinfo, const JobTemplate *t)
+{
+	if (PG_ARGISNULL(ARG_UNIQUE_KEY) &&
+		(t->on_conflict == CONFLICT_REPLACE || t->on_conflict == CONFLICT_SKIP ||
+		 t->unique_for > 0 || t->until_started))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("on_conflict, unique_for and unique_until need a unique key"),
+						errhint("Jobs are compared by their unique_key, not by their payloads.")));
+}
+
 /*
  * Reads what the jobs wait for. If they are pending, moves their start time from visible_at to
  * run_at.
@@ -142,6 +154,7 @@ enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens, Job
 		t->expires = timestamp_add(t->now, expires_in);
 	read_conflict(fcinfo, opens, t);
 	read_scope(fcinfo, t);
+	check_has_key(fcinfo, t);
 	read_after(fcinfo, opens, t);
 	enqueue_check_start(t);
 }

@@ -145,7 +145,7 @@ jobq_once(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("once", CALL_WRITES);
 	text *key = key_arg(fcinfo);
-	int64 ttl = arg_interval(fcinfo, 1, "ttl", USECS_PER_DAY, 1000, JOBQ_MAX_DELAY_USECS);
+	int64 ttl = arg_interval(fcinfo, 1, "ttl", 30 * USECS_PER_DAY, 1000, JOBQ_MAX_DELAY_USECS);
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Jsonb *result;
 	Datum row[2];

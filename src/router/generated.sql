@@ -253,7 +253,7 @@ BEGIN
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
 $$;
-CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT 3, lease interval DEFAULT '00:00:30'::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT 'exponential_jitter'::text, backoff_base interval DEFAULT '00:00:01'::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT '00:00:01'::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT '1 day'::interval, keep_dead interval DEFAULT '30 days'::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT 262144, notify boolean DEFAULT false, on_retry text DEFAULT 'hold'::text, on_dead text DEFAULT 'block'::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT '00:00:01'::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT false, on_crash text DEFAULT 'retry'::text, keep_payload boolean DEFAULT true, on_conflict text DEFAULT 'keep'::text)
+CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT 3, lease interval DEFAULT '00:00:30'::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT 'exponential_jitter'::text, backoff_base interval DEFAULT '00:00:01'::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT '00:00:01'::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT '1 day'::interval, keep_dead interval DEFAULT '30 days'::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT 262144, notify boolean DEFAULT false, on_retry text DEFAULT 'hold'::text, on_dead text DEFAULT 'block'::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT '00:00:01'::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT false, on_crash text DEFAULT 'retry'::text, keep_payload boolean DEFAULT true, on_conflict text DEFAULT NULL::text)
 	RETURNS boolean
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -662,7 +662,7 @@ CREATE FUNCTION @extschema@.nack(job_id bigint, token bigint)
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.nack;
 $$;
-CREATE FUNCTION @extschema@.once(key text, ttl interval DEFAULT '1 day'::interval)
+CREATE FUNCTION @extschema@.once(key text, ttl interval DEFAULT '30 days'::interval)
 	RETURNS TABLE(first boolean, result jsonb)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -776,7 +776,7 @@ CREATE FUNCTION @extschema@.queue_reasons(queue text)
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
 $$;
-CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT NULL::bigint[], max_jobs integer DEFAULT 1000, to_queue text DEFAULT NULL::text, keep_steps boolean DEFAULT true)
+CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT NULL::bigint[], max_jobs integer DEFAULT NULL::integer, to_queue text DEFAULT NULL::text, keep_steps boolean DEFAULT true)
 	RETURNS bigint
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$

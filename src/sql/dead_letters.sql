@@ -43,7 +43,7 @@ more count as 1,000.
 - max_errors: size of a page, at most 1,000
 next is not NULL in the last row if there may be more. The last row can have next alone.';
 
-CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT NULL, max_jobs int DEFAULT 1000,
+CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT NULL, max_jobs int DEFAULT NULL,
 	to_queue text DEFAULT NULL, keep_steps boolean DEFAULT true)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive';
 COMMENT ON FUNCTION jobq.redrive IS
@@ -52,14 +52,14 @@ returns 0. Also takes the jobs that have moved from or to this queue by dead_let
 wait or are dead there. For these, the user needs enqueue or manage on the other queue, too.
 Arguments:
 - job_ids: the dead letters to redrive; NULL = the oldest ones
-- max_jobs: at most this many, 1 .. 1000000
+- max_jobs: at most this many, 1 .. 1000000; NULL = all of job_ids, or else 1000
 - to_queue: the queue that gets the jobs; NULL = the queue in which they died
 - keep_steps: with false, the jobs begin again at their first step
 The jobs keep their ids and earlier failures, have all their attempts again and no crashes, and do
 not expire any more. Their header jobq_origin says where they died. A job of a group joins the end
 of the backlog, but one that blocks its group returns to its old place, and the group continues. The
-call skips dead letters that another transaction has locked, and those whose unique key another job
-has.
+call skips dead letters that another transaction has locked, and, with a warning, those whose
+unique key another job has.
 Errors: 42704 if a queue does not exist, 22004 if queue is NULL, 22023 if max_jobs is out of
 range.';
 

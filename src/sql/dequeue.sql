@@ -256,7 +256,7 @@ Errors: JQ001 if the resource has seen a higher token, 22004 if an argument is N
 resource is empty or too long, 40001, above READ COMMITTED, if another transaction changed the token
 in the meantime.';
 
-CREATE FUNCTION jobq.once(key text, ttl interval DEFAULT '1 day')
+CREATE FUNCTION jobq.once(key text, ttl interval DEFAULT '30 days')
 	RETURNS TABLE (first boolean, result jsonb) LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_once';
 COMMENT ON FUNCTION jobq.once IS
 'Says whether the caller is the first to do what key stands for. Use it for work that must not

@@ -9,8 +9,8 @@ CREATE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text D
 	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue';
 COMMENT ON FUNCTION jobq.enqueue IS
-'Adds a job to a queue and returns its id. If another job has the same unique key, returns the id of
-that job. Workers can take the job after the transaction has committed.
+'Adds a job to a queue and returns its id. If another job has the same unique key, on_conflict says
+what happens. Workers can take the job after the transaction has committed.
 Arguments:
 - payload: any JSON value up to the queue''s max_payload_bytes
 - name: the kind of job, for views and handlers, 1 .. 256 bytes
@@ -29,8 +29,8 @@ Arguments:
 - unique_until: the job keeps its unique key until it is finished, or until it is started for the
   first time
 - unique_for: the unique key stays taken for at least this long, 1 ms .. 100 years
-- after: ids of up to 1000000 jobs; the new job is pending until all of them have completed. Jobs
-  that are no longer known count as completed
+- after: ids of up to 1000000 jobs; the new job is pending until all of them have completed. An
+  id that jobq does not know raises 42704, unless after_dead is run
 - after_dead: if one of these jobs ends without completing, wait keeps the new job pending, cancel
   cancels it, run counts that dependency as completed
 - batch: the id of a batch that the job becomes a member of, see open_batch
@@ -62,12 +62,10 @@ Arguments:
 - all others: as in enqueue; they apply to every job
 Returns one row per element: ord (from 1), job_id and status. The status is
 - inserted
-- duplicate or replaced: another job or an earlier element has the unique key; job_id is the id of
-  that job
-- payload_too_large, payload_too_deep, headers_too_large or headers_not_object: the element was left
-  out
-Errors: as in enqueue, but no JQ004. 22023 also if payloads is not an array or the arrays differ in
-length.';
+- duplicate or replaced: another job or element has the unique key; job_id is the id of that job, or
+  NULL with skip
+Errors: as in enqueue; then no job is added. 22023 also if payloads is not an array or the arrays
+differ in length.';
 
 CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,

@@ -13,12 +13,12 @@ CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT 3,
 	isolate_above int DEFAULT NULL, events text[] DEFAULT NULL, alert_dead int DEFAULT NULL,
 	alert_dead_interval interval DEFAULT NULL, limit_name text DEFAULT NULL,
 	aging boolean DEFAULT false, on_crash text DEFAULT 'retry', keep_payload boolean DEFAULT true,
-	on_conflict text DEFAULT 'keep')
+	on_conflict text DEFAULT NULL)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 COMMENT ON FUNCTION jobq.create_queue IS
 'Creates a queue. Returns true, or false if the queue already exists.
 Arguments:
-- name: 1 .. 128 bytes
+- name: 1 .. 128 bytes, without * at the end
 - max_attempts: attempts per job, not counting those that crash
 - lease: how long a worker has to finish a job or extend its lease
 - timeout: the longest run of one attempt; NULL = no limit
@@ -48,7 +48,8 @@ Arguments:
 - on_crash: if a lease ends without a result, the job runs again without using up an attempt, until
   it has crashed 5 times in a row (retry), or the attempt has failed (fail)
 - on_conflict: what to do if the queue exists: keep leaves it as it is; replace gives it these
-  settings, and the defaults for all others, but it keeps its jobs; error raises 42710
+  settings, and the defaults for all others, but it keeps its jobs; error raises 42710; NULL is
+  replace if the queue has only default settings, else keep, with a warning if settings differ
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
 loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
 a value that is required is NULL.';

@@ -1,0 +1,56 @@
+\i sql/include/setup.sql
+-- A call that cannot do what its caller means fails, or says what it has left undone.
+\pset tuples_only on
+\pset format unaligned
+SELECT jobq.create_queue('q', max_attempts => 1, max_payload_bytes => 100);
+
+-- One bad element fails all of enqueue_many, also if it is a duplicate.
+SELECT count(*) FROM jobq.enqueue_many('q', jsonb_build_array(1, repeat('x', 200)));
+SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]', headers => '[{}, 7]', unique_keys => '{k,k}');
+SELECT count(*) FROM jobq.jobs;
+
+-- Options for unique keys need a key, and a job cannot wait for NULL.
+SELECT jobq.enqueue('q', '1', unique_for => '1 hour');
+SELECT jobq.enqueue('q', '1', on_conflict => 'replace');
+SELECT count(*) FROM jobq.enqueue_many('q', '[1]', unique_until => 'started');
+SELECT jobq.enqueue('q', '1', after => ARRAY[jobq.find_job('q', 'no such key')]);
+
+-- A queue that was created on demand gets its settings later. Other queues keep theirs.
+SELECT jobq.create_queue('on_demand');
+SELECT jobq.create_queue('on_demand', concurrency => 2, dead_letter_queue => 'q');
+SELECT jobq.create_queue('on_demand', concurrency => 2, dead_letter_queue => 'q');
+SELECT jobq.create_queue('on_demand', concurrency => 3);
+SELECT jobq.create_queue('on_demand', concurrency => 3, on_conflict => 'keep');
+SELECT concurrency FROM jobq.queue WHERE name = 'on_demand';
+
+-- Settings that would have no effect.
+SELECT jobq.alter_queue('on_demand', concurrency => NULL);
+SELECT jobq.alter_queue('on_demand', group_rate_interval => '1 min');
+SELECT jobq.create_queue('slow', rate_interval => '1 min');
+
+-- A job cannot be moved past its time to live.
+SELECT jobq.enqueue('q', '1', expires_in => '1 hour', unique_key => 'k') AS id \gset
+SELECT jobq.reschedule(:id, now() + interval '2 hours');
+
+-- delete_jobs and redrive say what they skip.
+SELECT token FROM jobq.dequeue('q', lease => '1 hour') \gset
+SELECT jobq.delete_jobs(ARRAY[:id]);
+SELECT jobq.fail(:id, :token, 'no');
+SELECT jobq.enqueue('q', '2', unique_key => 'k') > 0;
+SELECT jobq.redrive('q');
+SELECT jobq.purge_queue('q', '{ready,dead}');
+
+-- redrive takes all dead letters that it is given.
+SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(i) FROM generate_series(1, 1001) i));
+SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('q', 1000, lease => '1 hour');
+SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue('q', 1000, lease => '1 hour');
+SELECT jobq.redrive('q', ARRAY(SELECT job_id FROM jobq.dead_letters));
+
+-- A privilege that a role has in two ways stays if one is revoked.
+CREATE ROLE regress_jobq_producer;
+SELECT jobq.grant_queue('q', r, '{enqueue}') FROM unnest('{public,regress_jobq_producer}'::text[]) r;
+SELECT jobq.revoke_queue('q', 'regress_jobq_producer', '{enqueue}');
+SELECT jobq.revoke_queue('q', 'public', '{enqueue}');
+DROP OWNED BY regress_jobq_producer;
+DROP ROLE regress_jobq_producer;
+SELECT * FROM jobq.verify();
