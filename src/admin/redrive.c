@@ -56,10 +56,10 @@ typedef struct Redrive
 	int64 count;
 	int64 limit;
 	bool forget_steps;
-	int nkeys_taken; /* number of dead letters that were skipped for their unique keys */
-	int64 holder;                /* job that has the unique key of a skipped dead letter; 0: none */
-	TupleTableSlot *locked;      /* for store_lock() */
-	Snapshot snapshot;           /* the one in which the dead letters were found */
+	int nkeys_taken;        /* number of dead letters that were skipped for their unique keys */
+	int64 holder;           /* job that has the unique key of a skipped dead letter; 0: none */
+	TupleTableSlot *locked; /* for store_lock() */
+	Snapshot snapshot;      /* the one in which the dead letters were found */
 	const BlockedGroup *blocked; /* for unblock_group(): the ticket of the group; else NULL */
 } Redrive;
 
