@@ -156,7 +156,7 @@ BEGIN
 		RAISE EXCEPTION 'an outbox has no batches'
 			USING ERRCODE = 'feature_not_supported', HINT = 'Use after, or enqueue the jobs on the server that has jobq.';
 	END IF;
-	IF on_conflict IN ('skip', 'error') THEN
+	IF on_conflict = 'skip' THEN
 		RAISE EXCEPTION 'an outbox cannot tell whether a unique key is taken'
 			USING ERRCODE = 'feature_not_supported', HINT = 'Use on_conflict => ''keep''.';
 	END IF;
