@@ -9,8 +9,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"strconv"
-	"strings"
 )
 
 // Kind is a kind of job: its name, the queue of its jobs, and the type of their payload.
@@ -49,9 +47,8 @@ func (k Kind[T]) Enqueue(ctx context.Context, db DB, payload T, options ...Optio
 	return id, err
 }
 
-// EnqueueMany adds one job for each payload and returns their ids in the same order. If the server
-// refuses some of them, for example because they are too large, their ids are 0, and the error
-// names the first of them. The others are enqueued.
+// EnqueueMany adds one job for each payload and returns their ids in the same order. It adds all
+// jobs or none.
 func (k Kind[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options ...Option) ([]int64, error) {
 	if len(payloads) == 0 {
 		return nil, nil
@@ -61,13 +58,8 @@ func (k Kind[T]) EnqueueMany(ctx context.Context, db DB, payloads []T, options .
 	if err != nil {
 		return nil, err
 	}
-	ids := make([]int64, len(payloads))
-	for i, word := range strings.Split(answer, ",") {
-		var refused error
-		if ids[i], refused = strconv.ParseInt(word, 10, 64); refused != nil && err == nil {
-			err = fmt.Errorf("jobq: payloads[%d] was not enqueued: %s", i, word)
-		}
-	}
+	var ids []int64
+	err = json.Unmarshal([]byte(answer), &ids)
 	return ids, err
 }
 
@@ -85,13 +77,17 @@ func CloseBatch(ctx context.Context, db DB, batch int64) error {
 	return db.QueryRow(ctx, "SELECT jobq.close_batch($1)", batch).Scan(&closed)
 }
 
+var forSchedules = map[string]bool{
+	"priority": true, "max_attempts": true, "timeout": true, "expires_in": true, "group_key": true,
+}
+
 // Schedule enqueues a job with this payload at the times of a cron expression, such as
 // "30 2 * * mon-fri". The schedule has the name of the kind, unless the option ScheduleName gives
 // another one, and replaces an earlier schedule of that name.
 func (k Kind[T]) Schedule(ctx context.Context, db DB, cron string, payload T, options ...Option) error {
 	own, _ := collect("enqueue", 0, k.defaults([]T{payload}, false))
 	for name := range own.named {
-		if name != "priority" && name != "max_attempts" {
+		if !forSchedules[name] {
 			return fmt.Errorf("jobq: %q has the option %s, which a schedule cannot give to its jobs: "+
 				"schedule another job that enqueues this one", k.name, name)
 		}
@@ -157,7 +153,13 @@ func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, p
 	} else if k.name != "" {
 		a.add("name", "text", k.name)
 	}
-	if t := tracer.Load(); t != nil {
+	if _, has := a.named["unique_key"]; many == 0 && !has && k.keys["unique_key"] != nil {
+		// The function of the kind says that this job is not unique.
+		for _, name := range []string{"on_conflict", "unique_until", "unique_for", "max_delay"} {
+			delete(a.named, name)
+		}
+	}
+	if t := tracer.Load(); t != nil && function != "schedule" {
 		carrier := map[string]string{}
 		(*t).Inject(ctx, carrier)
 		for name, value := range carrier {
@@ -190,19 +192,19 @@ func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, p
 func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, jobs []NewJob) error {
 	payloads, headers, hasHeaders := make([][]byte, len(jobs)), make([]map[string]any, len(jobs)), false
 	for i, job := range jobs {
-		if payloads[i] = job.Payload; len(job.Headers) > 0 && a.function != "schedule" {
+		if payloads[i] = job.Payload; len(job.Headers) > 0 {
 			headers[i], hasHeaders = job.Headers, true
 		}
 	}
 	var allHeaders any = headers[0]
-	selected := "SELECT %s"
+	selected := "SELECT coalesce(%s, 0)"
 	if a.function == "schedule" {
-		selected += "::text"
+		selected = "SELECT %s::text"
 	}
 	if a.many > 0 {
 		allHeaders = headers
 		a.add("payloads", "jsonb", "["+string(bytes.Join(payloads, []byte(",")))+"]")
-		selected = "SELECT (SELECT string_agg(coalesce(job_id::text, status), ',' ORDER BY ord) FROM %s)"
+		selected = "SELECT (SELECT json_agg(job_id ORDER BY ord)::text FROM %s)"
 	} else {
 		a.add("payload", "jsonb", string(payloads[0]))
 	}

@@ -16,10 +16,10 @@ import (
 type Option func(*arguments)
 
 // Delay starts the job this much later.
-func Delay(d time.Duration) Option { return set("delay", "interval", interval(d)) }
+func Delay(d time.Duration) Option { return start("delay", "interval", interval(d)) }
 
 // RunAt starts the job at this time.
-func RunAt(t time.Time) Option { return set("run_at", "timestamptz", t.Format(time.RFC3339Nano)) }
+func RunAt(t time.Time) Option { return start("run_at", "timestamptz", t.Format(time.RFC3339Nano)) }
 
 // Priority lets jobs with smaller numbers start first. The default is 1000.
 func Priority(n int) Option { return set("priority", "int", fmt.Sprint(n)) }
@@ -42,8 +42,11 @@ func UniqueUntil(state string) Option { return set("unique_until", "text", state
 // UniqueFor keeps the unique key for at least this time.
 func UniqueFor(d time.Duration) Option { return set("unique_for", "interval", interval(d)) }
 
+// MaxDelay is the longest wait of a job with OnConflict("replace") since its first enqueue.
+func MaxDelay(d time.Duration) Option { return set("max_delay", "interval", interval(d)) }
+
 // OnConflict says what to do if another job has the unique key, or another schedule the name:
-// "keep", "replace" or "error".
+// "keep", "replace" or "error". A job can also have "skip": then its id is 0 if it is left out.
 func OnConflict(policy string) Option { return set("on_conflict", "text", policy) }
 
 // MaxAttempts overrides the setting of the queue.
@@ -92,6 +95,9 @@ func Missed(policy string) Option { return only("schedule", "missed", "text", po
 // Overlap says what a schedule does while its previous job is not finished: "allow" or "skip".
 func Overlap(policy string) Option { return only("schedule", "overlap", "text", policy) }
 
+// Jitter delays each job of a schedule by a part of this time.
+func Jitter(d time.Duration) Option { return only("schedule", "jitter", "interval", interval(d)) }
+
 // arguments collects the arguments of one call. Every value goes to the server as text, so no
 // driver's idea of types matters.
 type arguments struct {
@@ -136,6 +142,15 @@ func (a *arguments) call() (call string, values []any) {
 
 func set(name, kind, value string) Option {
 	return func(a *arguments) { a.add(name, kind, value) }
+}
+
+// start is an option for the start of the job. It replaces an earlier one of either kind.
+func start(name, kind, value string) Option {
+	return func(a *arguments) {
+		delete(a.named, "delay")
+		delete(a.named, "run_at")
+		a.add(name, kind, value)
+	}
 }
 
 // only is an option that only one SQL function takes.

@@ -1,6 +1,8 @@
 package jobq_test
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -34,8 +36,16 @@ func TestOptions(t *testing.T) {
 		big[i] = 'x'
 	}
 	ids, err = kind.EnqueueMany(ctx, pool, []mail{{"d"}, {string(big)}, {"e"}}, jobq.UniqueKeys("x", "y", "z"), jobq.Headers(map[string]any{"h": 1}))
-	equal(t, "error", err, "jobq: payloads[1] was not enqueued: payload_too_large")
-	equal(t, "ids", []bool{ids[0] > 0, ids[1] > 0, ids[2] > 0}, "[true false true]")
+	equal(t, "the error names the payload", strings.Contains(fmt.Sprint(err), "element 2 is too large"), true)
+	equal(t, "ids", ids, "[]")
+	debounced := jobq.Define[mail]("", name, jobq.OnConflict("replace"), jobq.Delay(time.Hour), jobq.MaxDelay(time.Hour)).
+		WithUniqueKey(func(m mail) string { return m.To })
+	for _, to := range []string{"x", ""} {
+		_, err = debounced.Enqueue(ctx, pool, mail{to}, jobq.RunAt(time.Now()))
+		equal(t, "error", err, nil)
+	}
+	skipped, err := kind.Enqueue(ctx, pool, mail{}, jobq.UniqueKey("x"), jobq.OnConflict("skip"))
+	equal(t, "id and error of a job that is skipped", []any{skipped, err}, "[0 <nil>]")
 	_, err = jobq.Define[func()]("", name).Enqueue(ctx, pool, nil)
 	if err == nil {
 		t.Error("no error for a payload that is no JSON")

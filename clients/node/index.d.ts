@@ -26,6 +26,8 @@ export interface EnqueueOptions {
 	onConflict?: 'keep' | 'replace' | 'error';
 	uniqueUntil?: 'finished' | 'started';
 	uniqueFor?: Interval;
+	/** With 'replace': the longest wait of the job since its first enqueue. */
+	maxDelay?: Interval;
 	maxAttempts?: number;
 	/** The longest run of one attempt. */
 	timeout?: Interval;
@@ -49,14 +51,20 @@ export interface EnqueueManyOptions extends Omit<
 	headers?: (Record<string, unknown> | null)[];
 }
 
-export interface ScheduleOptions {
+/** Options with which a job whose unique key is taken is left out, and has null as its id. */
+export type Skipping<Options> = Omit<Options, 'onConflict'> & { onConflict: 'skip' };
+
+export interface ScheduleOptions extends Pick<
+	EnqueueOptions,
+	'priority' | 'maxAttempts' | 'groupKey' | 'timeout' | 'expiresIn' | 'headers'
+> {
 	/** The name of the schedule; the default is the name of the job. */
 	name?: string;
 	timezone?: string;
 	missed?: 'skip' | 'last' | 'all';
 	overlap?: 'allow' | 'skip';
-	priority?: number;
-	maxAttempts?: number;
+	/** Each job is delayed by a part of this time. */
+	jitter?: Interval;
 	enabled?: boolean;
 	onConflict?: 'replace' | 'keep' | 'error';
 }
@@ -81,16 +89,14 @@ export interface JobDefinition<Payload = any> {
 	readonly queue: string;
 	/** Adds a job in the transaction of the connection, and returns its id. */
 	enqueue(db: Connection, payload: Payload, options?: EnqueueOptions): Promise<string>;
-	/**
-	 * Adds a job for each payload, and returns their ids. If the server refuses some payloads, for
-	 * example because they are too large, the others are added, and it throws a RangeError whose
-	 * member `ids` has null for each refused one. Roll back if you want all jobs or none.
-	 */
+	enqueue(db: Connection, payload: Payload, options: Skipping<EnqueueOptions>): Promise<string | null>;
+	/** Adds a job for each payload, all or none, and returns their ids. */
 	enqueueMany(
 		db: Connection,
 		payloads: Payload[],
 		options?: EnqueueManyOptions,
 	): Promise<string[]>;
+	enqueueMany(db: Connection, payloads: Payload[], options: Skipping<EnqueueManyOptions>): Promise<(string | null)[]>;
 	/**
 	 * Adds a job that starts when all members of its batch have completed, and returns the id of
 	 * the batch.
@@ -117,6 +123,8 @@ export interface DefineOptions<Payload> extends Pick<
 	| 'onConflict'
 	| 'uniqueUntil'
 	| 'uniqueFor'
+	| 'delay'
+	| 'maxDelay'
 > {
 	queue: string;
 	groupKey?: (payload: Payload) => string | number | null | undefined;

@@ -11,12 +11,9 @@ const tracing = require('./tracing');
 
 // The options that a definition gives to each job. The keys are functions of the payload there.
 const KEYS = ['groupKey', 'uniqueKey'];
-const FOR_SCHEDULES = ['priority', 'maxAttempts'];
-const DEFAULTS = [
-	...FOR_SCHEDULES,
-	...KEYS,
-	...['timeout', 'expiresIn', 'onConflict', 'uniqueUntil', 'uniqueFor'],
-];
+const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey'];
+const FOR_UNIQUE_KEYS = ['onConflict', 'uniqueUntil', 'uniqueFor', 'maxDelay'];
+const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
 
 const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, name => $3::text';
 
@@ -61,9 +58,14 @@ class JobDefinition {
 	#withDefaults(options, payloads, many) {
 		const all = { ...options };
 		for (const [option, value] of Object.entries(this.#defaults)) {
+			if (option === 'delay' && all.runAt != null) continue;
 			if (!KEYS.includes(option)) all[option] ??= value;
 			else if (many) all[`${option}s`] ??= payloads.map((payload) => value(payload));
 			else all[option] ??= value(payloads[0]);
+		}
+		// The function of the definition may say that this job is not unique.
+		if (!many && this.#defaults.uniqueKey && all.uniqueKey == null) {
+			for (const option of FOR_UNIQUE_KEYS) delete all[option];
 		}
 		return all;
 	}
@@ -86,7 +88,7 @@ class JobDefinition {
 		);
 	}
 
-	// Adds one job and returns its id.
+	// Adds one job and returns its id, or null if onConflict 'skip' has left it out.
 	async enqueue(db, payload, options = {}) {
 		return this.#add(db, 'enqueue', payload, options);
 	}
@@ -107,8 +109,7 @@ class JobDefinition {
 		return rows[0].id;
 	}
 
-	// Adds one job for each payload and returns their ids. If the server refuses some payloads, the
-	// others are added, and the error has the ids: null for each refused one.
+	// Adds one job for each payload and returns their ids.
 	async enqueueMany(db, payloads, given = {}) {
 		if (!Array.isArray(payloads)) throw new TypeError('enqueueMany needs an array: await it');
 		if (payloads.length === 0) return [];
@@ -117,17 +118,9 @@ class JobDefinition {
 		const rows = await this.#send(payloads, options.headers, (texts, headers) => {
 			const values = [this.queue, `[${texts.join()}]`, this.name];
 			const args = callWith(FIRST_ARGUMENTS, values, { ...options, headers }, ENQUEUE);
-			const text = `SELECT job_id::text AS id, status FROM jobq.enqueue_many(${args})`;
+			const text = `SELECT job_id::text AS id FROM jobq.enqueue_many(${args})`;
 			return inQueue(db, text, values, ' ORDER BY ord');
 		});
-		const refused = rows.findIndex((row) => row.id === null);
-		if (refused >= 0) {
-			const error = new RangeError(
-				`the payload at index ${refused} was refused: ${rows[refused].status}; ` +
-					'the others are added unless you roll back',
-			);
-			throw Object.assign(error, { ids: rows.map((row) => row.id) });
-		}
 		return rows.map((row) => row.id);
 	}
 
@@ -141,14 +134,14 @@ class JobDefinition {
 					'jobs: schedule another job that enqueues this one',
 			);
 		}
-		const options = { ...this.#withDefaults(given), name: given.name ?? this.name };
-		await this.#send([payload], null, ([text]) => {
+		const options = { ...this.#withDefaults(given, [payload]), name: given.name ?? this.name };
+		await this.#send([payload], [options.headers], ([text], [headers]) => {
 			const values = [this.queue, text, this.name, cron];
 			const args = callWith(
 				'queue => $1::text, payload => $2::text::jsonb, job_name => $3::text, ' +
 					'cron => $4::text',
 				values,
-				options,
+				{ ...options, headers },
 				SCHEDULE,
 			);
 			return inQueue(db, `SELECT jobq.schedule(${args})::text AS next`, values);

@@ -229,16 +229,36 @@ test('the progress of a job is written before its own end, not that of others', 
 	assert.deepEqual(calls, ['complete_many', 'progress', 'complete_many']);
 });
 
-test('the ids of the payloads that were not refused are not lost', async (t) => {
+test('enqueueMany adds all jobs or none', async (t) => {
 	const job = defineJob('some', { queue: await queue(t) });
 	const payloads = ['a', 'b'.repeat(300000), 'c'];
-	const error = await job.enqueueMany({ query: sql }, payloads).catch((e) => e);
-	assert.match(error.message, /^the payload at index 1 was refused: payload_too_large/);
-	assert.equal(error.ids[1], null);
-	assert.deepEqual(
-		await sql('SELECT job_id AS id FROM jobq.jobs WHERE queue = $1 ORDER BY 1', [job.queue]),
-		[{ id: error.ids[0] }, { id: error.ids[2] }],
-	);
+	await assert.rejects(job.enqueueMany({ query: sql }, payloads), /element 2 is too large/);
+	assert.deepEqual(await sql('SELECT FROM jobq.jobs WHERE queue = $1', [job.queue]), []);
+});
+
+test('a definition debounces the jobs that have a key, and skip tells of a duplicate', async (t) => {
+	const db = { query: sql };
+	const job = defineJob('index', {
+		queue: await queue(t),
+		uniqueKey: (payload) => payload.key,
+		onConflict: 'replace',
+		delay: '1 hour',
+		maxDelay: '1 day',
+	});
+	assert.equal(await job.enqueue(db, { key: 1 }), await job.enqueue(db, { key: 1 }));
+	assert.notEqual(await job.enqueue(db, {}), await job.enqueue(db, {}, { runAt: new Date() }));
+	const plain = defineJob('index', { queue: job.queue });
+	assert.equal(await plain.enqueue(db, {}, { uniqueKey: '1', onConflict: 'skip' }), null);
+});
+
+test('a schedule gets the options of the definition', async (t) => {
+	const job = defineJob('each', { queue: await queue(t), groupKey: String, timeout: '1 min' });
+	await job.schedule({ query: sql }, '@yearly', 7, { headers: { a: 1 }, jitter: '1 min' });
+	const text = 'SELECT group_key, timeout::text, headers FROM jobq.schedules WHERE queue = $1';
+	assert.deepEqual(await sql(text, [job.queue]), [
+		{ group_key: '7', timeout: '00:01:00', headers: { a: 1 } },
+	]);
+	await sql("SELECT jobq.unschedule('each')");
 });
 
 test('an error is stored with its stack', async (t) => {

@@ -79,19 +79,34 @@ def test_every_option(db, queue, jobs):
     assert row == ("2026-12-24", 5, "2050-01-01", key, "7", 2, {"a": "b"})
 
 
-def test_many_jobs_of_which_one_is_refused(db, queue, jobs):
+def test_many_jobs_are_added_all_or_none(db, queue, jobs):
     @jobq.job(queue=queue)
     def send(payload): ...
 
-    refused = pytest.raises(jobq.Refused, match=r"payload 1 was refused \(payload_too_large\)")
-    with refused, db.transaction():
-        send.enqueue_many(db, [1, "x" * 300_000])
-    assert jobs.column("payload") == []
-    with refused as error:
+    with pytest.raises(psycopg.Error, match="element 2 is too large"):
         send.enqueue_many(db, [1, "x" * 300_000, 3])
-    ids = error.value.ids
-    assert ids[1] is None
-    assert jobs.column("job_id") == [ids[0], ids[2]]
+    assert jobs.column("payload") == []
+
+
+def test_a_definition_debounces_the_jobs_that_have_a_key(db, queue):
+    def index(payload): ...
+
+    debounced = jobq.job(
+        queue=queue, unique_key=lambda key: key, on_conflict="replace", delay=3600, max_delay=7200
+    )(index)
+    assert debounced.enqueue(db, 1) == debounced.enqueue(db, 1)
+    assert debounced.enqueue(db, None) != debounced.enqueue(db, None, run_at="2050-01-01 0:00+0")
+    assert jobq.job(queue=queue)(index).enqueue(db, 1, unique_key=1, on_conflict="skip") == 0
+
+
+def test_a_schedule_gets_the_options_of_the_definition(db, queue):
+    @jobq.job(queue=queue, group_key=str, timeout=60)
+    def each(payload): ...
+
+    each.schedule(db, "@yearly", 7, headers={"a": 1}, jitter=60)
+    sql = "SELECT group_key, timeout::text, headers FROM jobq.schedules WHERE queue = %s"
+    assert db.execute(sql, (queue,)).fetchall() == [("7", "00:01:00", {"a": 1})]
+    db.execute("SELECT jobq.unschedule('each')")
 
 
 def test_a_misspelt_option_does_not_abort_the_transaction(db, queue, jobs):

@@ -16,7 +16,7 @@ from ._job import Job
 from ._middleware import NewJob, around_enqueue, around_job, remove_middleware
 from ._producer import close_batch, signal
 from ._worker import Worker
-from .errors import Discard, Refused, RetryIn, ServerError, Snooze, Stuck
+from .errors import Discard, RetryIn, ServerError, Snooze, Stuck
 
 __all__ = [
     "Definition",
@@ -24,7 +24,6 @@ __all__ = [
     "Job",
     "JobInfo",
     "NewJob",
-    "Refused",
     "RetryIn",
     "ServerError",
     "Snooze",

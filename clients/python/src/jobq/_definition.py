@@ -32,6 +32,8 @@ T = TypeVar("T")
 Function = Callable[..., Any]
 
 _KEYS = ("group_key", "unique_key")
+_FOR_SCHEDULES = ("priority", "max_attempts", "timeout", "expires_in", "group_key")
+_FOR_UNIQUE_KEYS = ("on_conflict", "unique_until", "unique_for", "max_delay")
 _KINDS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
 
@@ -119,6 +121,11 @@ class Definition(Generic[P]):
         check_names(function, _KINDS.get(function, Options), options)
         texts = [self.codec.write(payload) for payload in payloads]
         given = {**self._default_options(function, payloads), **options, **fixed}
+        if options.get("run_at") is not None and "delay" not in options:
+            given.pop("delay", None)
+        if given.get("unique_key", "") is None and "unique_key" in self._keys:
+            # The function of the definition says that this job is not unique.
+            given = {name: value for name, value in given.items() if name not in _FOR_UNIQUE_KEYS}
         queue = given.pop("queue", self.queue)
         headers = given.pop("headers", None)
         headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
@@ -136,21 +143,20 @@ class Definition(Generic[P]):
 
     def _default_options(self, function: str, payloads: list[P]) -> dict[str, Any]:
         if function == "schedule":
-            return self._schedule_defaults()
+            self._check_schedule()
         keys = {key: [of(payload) for payload in payloads] for key, of in self._keys.items()}
         if function == "enqueue_many":
             return {**self._defaults, **{f"{key}s": values for key, values in keys.items()}}
         return {**self._defaults, **{key: values[0] for key, values in keys.items()}}
 
-    def _schedule_defaults(self) -> dict[str, Any]:
+    def _check_schedule(self) -> None:
         """Raises TypeError if the jobs of a schedule would lack an option of the definition."""
         for option in (*self._defaults, *self._keys):
-            if option not in ("priority", "max_attempts"):
+            if option not in _FOR_SCHEDULES:
                 raise TypeError(
                     f"{self.name}() has the option {option}, which a schedule cannot give to its"
                     " jobs: schedule another job that enqueues this one"
                 )
-        return self._defaults
 
     @overload
     def enqueue(  # type: ignore[overload-overlap]
@@ -161,7 +167,8 @@ class Definition(Generic[P]):
     def enqueue(self, db: object, payload: P, **options: Any) -> Any:
         """Enqueues the job in the transaction of `db`, and returns its id.
 
-        The options are the arguments of the SQL function `jobq.enqueue`.
+        The options are the arguments of the SQL function `jobq.enqueue`. The id is 0 if
+        `on_conflict="skip"` has left the job out.
         """
         steps = self._add("enqueue", [payload], options, one_id, name=self.name)
         return _drivers.run_steps(db, steps)
@@ -175,11 +182,7 @@ class Definition(Generic[P]):
         self, db: object, payloads: Iterable[P], **options: Unpack[ManyOptions]
     ) -> list[int]: ...
     def enqueue_many(self, db: object, payloads: Iterable[P], **options: Any) -> Any:
-        """Enqueues one job for each payload with one statement, and returns their ids.
-
-        Raises `jobq.Refused` if the server does not accept all payloads, for example because one is
-        too large.
-        """
+        """Enqueues one job for each payload, all or none, and returns their ids."""
         steps = self._add("enqueue_many", list(payloads), options, many_ids, name=self.name)
         return _drivers.run_steps(db, steps)
 
@@ -264,13 +267,13 @@ def _send(
     if not texts:
         return read([])
     many = function == "enqueue_many"
-    if any(headers) and function != "schedule":
+    if any(headers):
         options = {**options, "headers": [own or None for own in headers] if many else headers[0]}
     named, values = arguments(options)
     payload = "payloads" if many else "payload"
     call = f"jobq.{function}(queue => {{}}, {payload} => CAST({{}} AS text)::jsonb{named})"
     values = [queue, f"[{','.join(texts)}]" if many else texts[0], *values]
-    sql = f"SELECT ord::text, job_id::text, status FROM {call}" if many else f"SELECT {call}::text"
+    sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
     order = " ORDER BY ord" if many else ""
     # An error for a missing queue would abort the transaction of the application.
     rows = yield f"{sql} WHERE NOT jobq.can_create_queue({{}}){order}", [*values, queue]

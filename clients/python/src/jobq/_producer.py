@@ -10,7 +10,6 @@ from typing import Any, Protocol, TypedDict, overload
 
 from . import _drivers, _text
 from ._text import Interval
-from .errors import Refused
 
 Time = datetime.datetime | str
 Key = str | int | uuid.UUID
@@ -31,6 +30,11 @@ class ScheduleOptions(TypedDict, total=False):
     overlap: str
     priority: int
     max_attempts: int
+    group_key: Key
+    timeout: Interval
+    expires_in: Interval
+    headers: Mapping[str, Any]
+    jitter: Interval
     enabled: bool
     on_conflict: str
 
@@ -42,6 +46,7 @@ class DefaultOptions(TypedDict, total=False):
     """
 
     priority: int
+    delay: Interval
     max_attempts: int
     timeout: Interval
     expires_in: Interval
@@ -50,6 +55,7 @@ class DefaultOptions(TypedDict, total=False):
     on_conflict: str
     unique_until: str
     unique_for: Interval
+    max_delay: Interval
 
 
 class ManyOptions(TypedDict, total=False):
@@ -68,6 +74,7 @@ class ManyOptions(TypedDict, total=False):
     on_conflict: str
     unique_until: str
     unique_for: Interval
+    max_delay: Interval
     after: Iterable[int]
     after_dead: str
     batch: int
@@ -90,6 +97,7 @@ class Options(TypedDict, total=False):
     on_conflict: str
     unique_until: str
     unique_for: Interval
+    max_delay: Interval
     after: Iterable[int]
     after_dead: str
     batch: int
@@ -97,7 +105,7 @@ class Options(TypedDict, total=False):
 
 
 _INTERVALS = {
-    *("delay", "timeout", "expires_in", "unique_for", "group_lease"),
+    *("delay", "timeout", "expires_in", "unique_for", "max_delay", "group_lease", "jitter"),
     *("lease", "backoff_base", "backoff_cap", "rate_interval", "keep_completed", "keep_dead"),
 }
 _TYPES = {
@@ -151,15 +159,11 @@ def with_trace(headers: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
 
 
 def one_id(rows: _drivers.Rows) -> int:
-    return int(rows[0][0])
+    return many_ids(rows)[0]
 
 
 def many_ids(rows: _drivers.Rows) -> list[int]:
-    ids = [None if job is None else int(job) for _, job, _ in rows]
-    for position, job, status in rows:
-        if job is None:
-            raise Refused(f"payload {int(position) - 1} was refused ({status})", ids)
-    return [job for job in ids if job is not None]
+    return [int(job or 0) for (job,) in rows]
 
 
 @overload

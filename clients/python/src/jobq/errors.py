@@ -36,18 +36,6 @@ class Discard(Exception):
     """Fails the job for good: it becomes a dead letter, whatever attempts it has left."""
 
 
-class Refused(ValueError):
-    """The server has refused some payloads of `enqueue_many`, and has enqueued the others.
-
-    `ids` has the ids in the order of the payloads, with None for each refused one. Roll back the
-    transaction if you want all jobs or none.
-    """
-
-    def __init__(self, message: str, ids: list[int | None]) -> None:
-        self.ids = ids
-        super().__init__(f"{message}; the others are enqueued unless you roll back")
-
-
 class Stuck(RuntimeError):
     """The worker has ended, because handlers that ignore their abort had all slots of a queue.
 
