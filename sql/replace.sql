@@ -85,6 +85,17 @@ SELECT jobq.cancel(:old);
 SELECT jobq.enqueue('q', '2', unique_key => 'k') <> :old AS added;
 SELECT jobq.release(:old, :token);
 
+-- Nor does a job that has expired, also before the scheduler has seen it.
+SELECT jobq.create_queue('stale');
+BEGIN;
+SELECT count(*) FROM jobq.enqueue_many('stale', '[1, 2]', unique_keys => '{a,b}', expires_in => '1 min');
+SELECT jobq.test_clock(jobq.clock() - now() + '1 hour') IS NOT NULL;
+SELECT jobq.enqueue('stale', '3', unique_key => 'a', on_conflict => 'error') > 0;
+SELECT status FROM jobq.enqueue_many('stale', '[4]', unique_keys => '{b}');
+SELECT payload, state FROM jobq.jobs WHERE queue = 'stale' ORDER BY 1;
+COMMIT;
+SELECT jobq.drop_queue('stale', force => true);
+
 -- With skip, the caller learns whether its job was added.
 SELECT jobq.enqueue('q', unique_key => 'k', on_conflict => 'skip') IS NULL;
 SELECT job_id IS NULL, status FROM jobq.enqueue_many('q', '[1, 2]', unique_keys => '{k,other}', on_conflict => 'skip');

@@ -44,7 +44,7 @@ insert_unique(const JobTemplate *t, StoreTable *job, JobInput *input)
 	UniqueWork u;
 
 	unique_begin(&u, t->queue, job, true);
-	while (!inserted && unique_is_free(&u, input->unique_key, 0, &holder))
+	while (!inserted && enqueue_key_is_free(t, &u, input->unique_key, &holder))
 	{
 		TupleTableSlot *row;
 

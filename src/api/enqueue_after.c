@@ -328,7 +328,8 @@ enqueue_after_end_of(int64 id, After *a)
 	look_begin(&look);
 	find_unfinished(&look, a);
 	look_end(&look);
-	a->waits = a->n > 0;
+	a->nnamed = 0; /* the new job does not read the outcome */
+	a->waits = a->given = a->n > 0;
 }
 
 /* Rows of one table that are inserted together. */

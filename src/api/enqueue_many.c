@@ -328,7 +328,7 @@ look_up_keys(Many *m)
 		if (i > 0 && same_key(key[-1].key, key->key))
 			holder = m->ids[key[-1].job];
 		else if (may_be_used(&u, &used, key->key, m->order[m->nkeys - 1].key)
-					 ? unique_is_free(&u, key->key, 0, &holder)
+					 ? enqueue_key_is_free(&m->t, &u, key->key, &holder)
 					 : !unique_has_window(&u, key->key, 0, &holder))
 			continue;
 		else if (replaces)

@@ -20,6 +20,7 @@
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_backlog.h"
+#include "jobs/take_waiting.h"
 #include "jobs/unique_key.h"
 #include "store/store.h"
 #include "transaction/tell_scheduler.h"
@@ -268,6 +269,52 @@ enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *i
 		xact_made_delayed(t->queue, t->visible_at);
 	else
 		xact_made_ready(t->queue, LANE_FRESH, t->priority, lo, hi, ntickets);
+}
+
+/* Ends a job whose time to live is over. Returns false if it is active, and so keeps running. */
+static bool
+expire_job(QueueInfo *queue, int64 id, TimestampTz now)
+{
+	Snapshot snapshot = store_snapshot();
+	WaitingResult taken = WAITING_BUSY;
+	TupleTableSlot *job;
+	JobTables tables;
+	Waited waited;
+
+	transition_begin(&tables);
+	job = store_read_slot(tables.job);
+	if (store_job_fetch(tables.job, snapshot, id, NULL, job) && transition_job_expired(job, &now) &&
+ DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue->id)
+		taken = take_waiting(&tables, queue, job, snapshot, true, &waited);
+	store_snapshot_done(snapshot);
+	if (taken == WAITING_TAKEN)
+	{
+		Attempt attempt = {.attempt = waited.attempt};
+
+		(void) transition_finish(&tables, queue, job, OUTCOME_EXPIRED, &attempt);
+	}
+	ExecDropSingleTupleTableSlot(job);
+	transition_end(&tables);
+	return taken != WAITING_NOT;
+}
+
+/*
+ * Does what unique_is_free() does. If the job that has the key has expired, and the scheduler has
+ * not ended it yet, ends it first: a job that will never run must not make others duplicates.
+ */
+bool
+enqueue_key_is_free(const JobTemplate *t, UniqueWork *u, const text *key, int64 *holder)
+{
+	while (!unique_is_free(u, key, 0, holder))
+	{
+		if (*holder == 0 || u->found.job_id != *holder || u->found.expires > t->now || !u->wait)
+			return false;
+		CHECK_FOR_INTERRUPTS();
+		store_unique_end(&u->lookup);
+		if (!expire_job(t->queue, *holder, t->now))
+			return false;
+	}
+	return true;
 }
 
 /*

@@ -679,6 +679,7 @@ typedef struct UniqueHolder
 {
 	int64 job_id;
 	int64 batch; /* of which the job is a member; 0: none */
+	TimestampTz expires; /* DT_NOEND: never */
 	int16 priority;
 	bool until_started; /* the job gives up the key when it starts */
 	bool mine;          /* the current transaction has inserted the job */

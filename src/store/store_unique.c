@@ -30,8 +30,11 @@ static void
 read_holder(TupleTableSlot *slot, UniqueHolder *holder)
 {
 	bool isnull;
+	bool never;
 	Datum batch = slot_datum(slot, Anum_job_batch, &isnull);
+	Datum expires = slot_datum(slot, Anum_job_expires, &never);
 
+	holder->expires = never ? DT_NOEND : DatumGetTimestampTz(expires);
 	holder->batch = isnull ? 0 : DatumGetInt64(batch);
 	holder->mine = slot_is_mine(slot);
 	holder->job_id = DatumGetInt64(slot_value(slot, Anum_job_id));

@@ -33,7 +33,7 @@ SELECT is(extnamespace::regnamespace::text, 'pg_catalog', 'registered in a schem
 -- f: function, p: procedure; v: volatile, s: stable
 CREATE TEMP TABLE expected (name text, args text, result text, kind "char", volatility "char");
 INSERT INTO expected VALUES
-('create_queue', 'name text, max_attempts int = 3, lease interval = ''00:00:30'', timeout interval = NULL, backoff text = ''exponential_jitter'', backoff_base interval = ''00:00:01'', backoff_cap interval = NULL, backoff_function text = NULL, concurrency int = NULL, rate_limit int = NULL, rate_interval interval = ''00:00:01'', rate_burst int = NULL, keep_completed interval = ''1 day'', keep_dead interval = ''30 days'', dead_letter_queue text = NULL, max_payload_bytes int = 262144, notify boolean = false, on_retry text = ''hold'', on_dead text = ''block'', group_rate_limit int = NULL, group_rate_interval interval = ''00:00:01'', group_lease interval = NULL, isolate_above int = NULL, events text[] = NULL, alert_dead int = NULL, alert_dead_interval interval = NULL, limit_name text = NULL, aging boolean = false, on_crash text = ''retry'', keep_payload boolean = true, on_conflict text = ''keep''', 'boolean', 'f', 'v'),
+('create_queue', 'name text, max_attempts int = 3, lease interval = ''00:00:30'', timeout interval = NULL, backoff text = ''exponential_jitter'', backoff_base interval = ''00:00:01'', backoff_cap interval = NULL, backoff_function text = NULL, concurrency int = NULL, rate_limit int = NULL, rate_interval interval = ''00:00:01'', rate_burst int = NULL, keep_completed interval = ''1 day'', keep_dead interval = ''30 days'', dead_letter_queue text = NULL, max_payload_bytes int = 262144, notify boolean = false, on_retry text = ''hold'', on_dead text = ''block'', group_rate_limit int = NULL, group_rate_interval interval = ''00:00:01'', group_lease interval = NULL, isolate_above int = NULL, events text[] = NULL, alert_dead int = NULL, alert_dead_interval interval = NULL, limit_name text = NULL, aging boolean = false, on_crash text = ''retry'', keep_payload boolean = true, on_conflict text = NULL', 'boolean', 'f', 'v'),
 ('alter_queue', 'name text, max_attempts int = NULL, lease interval = NULL, timeout interval = NULL, backoff text = NULL, backoff_base interval = NULL, backoff_cap interval = NULL, backoff_function text = NULL, concurrency int = NULL, rate_limit int = NULL, rate_interval interval = NULL, rate_burst int = NULL, keep_completed interval = NULL, keep_dead interval = NULL, dead_letter_queue text = NULL, max_payload_bytes int = NULL, notify boolean = NULL, on_retry text = NULL, on_dead text = NULL, group_rate_limit int = NULL, group_rate_interval interval = NULL, group_lease interval = NULL, isolate_above int = NULL, events text[] = NULL, alert_dead int = NULL, alert_dead_interval interval = NULL, limit_name text = NULL, aging boolean = NULL, on_crash text = NULL, keep_payload boolean = NULL, reset text[] = ''{}''', 'void', 'f', 'v'),
 ('rename_queue', 'name text, new_name text', 'void', 'f', 'v'),
 ('drop_queue', 'name text, force boolean = false', 'void', 'f', 'v'),
@@ -97,7 +97,7 @@ INSERT INTO expected VALUES
 ('_enqueue_relayed', 'key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text, max_attempts int, expires_in interval, headers jsonb, timeout interval = NULL, group_lease interval = NULL, on_conflict text = NULL, unique_until text = NULL, unique_for interval = NULL', 'bigint', 'f', 'v'),
 ('_enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
 ('outbox_metrics', '', 'TABLE(outboxes double precision, outboxes_connected double precision, outbox_refused double precision)', 'f', 's'),
-('redrive', 'queue text, job_ids bigint[] = NULL, max_jobs int = 1000, to_queue text = NULL, keep_steps boolean = true', 'bigint', 'f', 'v'),
+('redrive', 'queue text, job_ids bigint[] = NULL, max_jobs int = NULL, to_queue text = NULL, keep_steps boolean = true', 'bigint', 'f', 'v'),
 ('wait', 'IN queue text, IN timeout interval = ''00:00:30'', INOUT ready boolean = NULL, IN groups text = NULL', '', 'p', 'v'),
 ('wait_any', 'IN queues text[], IN timeout interval = ''00:00:30'', INOUT queue text = NULL, IN groups text = NULL', '', 'p', 'v'),
 ('alter_group', 'queue text, group_key text, weight int = NULL, lease interval = NULL, rate_limit int = NULL, rate_interval interval = NULL, reset text[] = ''{}''', 'void', 'f', 'v'),
@@ -107,7 +107,7 @@ INSERT INTO expected VALUES
 ('drain_worker', 'worker text, step int = 5, pause interval = ''00:00:01''', 'bigint', 'f', 'v'),
 ('undrain_worker', 'worker text', 'boolean', 'f', 'v'),
 ('events', 'after bigint = NULL, queue text = NULL, max_events int = 1000', 'TABLE("position" bigint, at timestamptz, queue_name text, event text, job_id bigint, name text, attempt int, max_attempts int, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)', 'f', 'v'),
-('once', 'key text, ttl interval = ''1 day''', 'TABLE(first boolean, result jsonb)', 'f', 'v'),
+('once', 'key text, ttl interval = ''30 days''', 'TABLE(first boolean, result jsonb)', 'f', 'v'),
 ('once_done', 'key text, result jsonb', 'void', 'f', 'v'),
 ('wait_job', 'IN job_id bigint, IN timeout interval = ''00:00:30'', INOUT state text = NULL, INOUT result jsonb = NULL', '', 'p', 'v'),
 ('_joining', '', 'SETOF bigint', 'f', 's'),
@@ -155,7 +155,7 @@ INSERT INTO expected VALUES
 -- the catalog's words made short: "integer DEFAULT NULL::integer" reads "int = NULL"
 CREATE FUNCTION pg_temp.short(words text) RETURNS text LANGUAGE sql AS $$
 	SELECT regexp_replace(replace(replace(replace(words, ' DEFAULT ', ' = '), 'timestamp with time zone', 'timestamptz'), 'integer', 'int'),
-		'::[a-z]+(\[\])?', '', 'g')
+		'::[a-z.]+(\[\])?', '', 'g')
 $$;
 CREATE TEMP VIEW routine AS
 	SELECT p.oid, p.proname::text COLLATE "default" AS name, pg_temp.short(pg_get_function_arguments(p.oid)) AS args,
@@ -169,7 +169,8 @@ SELECT is(r.result, e.result, e.name || ': result') FROM expected e LEFT JOIN ro
 SELECT results_eq('SELECT name, kind, volatility FROM routine ORDER BY 1', 'SELECT name, kind, volatility FROM expected ORDER BY 1',
 	'these routines, without overloads, of these kinds and volatilities, and no others');
 SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all are parallel unsafe');
-SELECT is_empty($$SELECT name FROM routine WHERE proisstrict$$, 'none is strict: a NULL is answered by the function');
+SELECT is_empty($$SELECT name FROM routine WHERE proisstrict AND name NOT IN ('_role_in', '_role_out')$$,
+	'only those of a type are strict: a NULL is answered by the function');
 SELECT results_eq($$SELECT name FROM routine WHERE prosecdef ORDER BY 1$$, $$VALUES ('fence'), ('outbox_metrics'), ('verify')$$,
 	'these run with their owner''s privileges');
 SELECT is_empty($$SELECT name FROM routine WHERE prosecdef AND NOT coalesce('search_path=pg_catalog, pg_temp' = ANY (proconfig), false)$$,

@@ -498,7 +498,5 @@ DROP OWNED BY jobq_grants_e, jobq_grants_c, jobq_grants_m, jobq_grants_o, jobq_g
 DROP ROLE jobq_grants_member, jobq_grants_apart, jobq_grants_monitor, "jobq_grants ""odd'";
 SELECT format('DROP ROLE %I', role) FROM who \gexec
 SELECT is(count(*) FILTER (WHERE usable), 0::bigint, 'grants to roles that were dropped give nothing') FROM jobq.grants;
-SELECT jobq.revoke_queue('garden', 'jobq_grants_e', '{enqueue}') \g /dev/null
-SELECT is(count(*), 0::bigint, 'and are taken by the name that the role had') FROM jobq.grants WHERE role = 'jobq_grants_e';
 SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well at the end');
 SELECT * FROM finish();

@@ -26,8 +26,8 @@ DECLARE
 	rules text[];
 BEGIN
 	BEGIN
-		INSERT INTO jobq.queue (name, owner) VALUES ('verify-q', current_user) RETURNING id INTO q;
-		INSERT INTO jobq.queue (name, owner) VALUES ('verify-p', current_user) RETURNING id INTO p;
+		INSERT INTO jobq.queue (name, owner) VALUES ('verify-q', current_user::text::jobq.role) RETURNING id INTO q;
+		INSERT INTO jobq.queue (name, owner) VALUES ('verify-p', current_user::text::jobq.role) RETURNING id INTO p;
 		INSERT INTO jobq.job (id, created, queue_id, max_attempts, priority, payload)
 			SELECT b + n, now(), q, 3, 1000, '{}' FROM generate_series(0, 4) n;
 		INSERT INTO jobq.ready (seq, queue_id, attempt, lane, priority) VALUES (b, q, 0, 1, 1000);
