@@ -20,7 +20,7 @@ FROM jobq.jobs WHERE finished IS NULL ORDER BY job_id;
 SELECT put('1') AS old \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT put('2') AS new \gset
-SELECT put('3') = :new AS replaced, jobq.find_job('q', 'k') = :new AS has_key;
+SELECT put('3') = :new AS replaced, jobq.find_job('q', 'k') = :old AS finds_the_old_job;
 TABLE live;
 SELECT work() AS beside_the_old_job;
 SELECT jobq.fail(:old, :token, 'once more', retry_in => '0');
@@ -34,6 +34,23 @@ SELECT put('5') <> :old AS added;
 TABLE live;
 SELECT jobq.signal(:old, 'approval');
 SELECT payload, steps, jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q', wait => '1 min');
+SELECT work();
+
+-- A workflow that its signal has woken is not replaced either.
+SELECT put('6') AS old \gset
+SELECT jobq.suspend(job_id, token, 'paid') FROM jobq.dequeue('q');
+SELECT jobq.signal(jobq.find_job('q', 'k'), 'paid');
+SELECT put('7') <> :old AS added;
+SELECT work();
+SELECT work();
+
+-- A job that stays ready keeps its place, and so its age. After a cancel, the next one still waits.
+SELECT put('1') > 0, jobq.enqueue('q', '"later"') > 0;
+SELECT put('2') > 0;
+SELECT job_id, token, payload AS first FROM jobq.dequeue('q') \gset
+SELECT :first, jobq.cancel(:job_id), put('3') > 0;
+SELECT work();
+SELECT jobq.release(:job_id, :token);
 SELECT work();
 
 -- A pending job keeps waiting for its dependencies.

@@ -74,6 +74,24 @@ FROM jobq.job j LEFT JOIN jobq.delayed d ON d.job_id = j.id;
 SELECT jobq.schedule('t', '@hourly', 'q', headers => '[]');
 SELECT jobq.schedule('t', '@hourly', 'q', jitter => '-1 s');
 
+-- A dead letter from before overlap skip does not come back beside a live job.
+SELECT jobq.create_queue('report'), jobq.schedule('report', '@yearly', 'report') > now();
+SELECT jobq.run_schedule('report') > 0;
+SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('report');
+SELECT jobq.schedule('report', '@yearly', 'report', overlap => 'skip') > now();
+SELECT jobq.run_schedule('report') > 0;
+SELECT jobq.redrive('report');
+
+-- A time that is due gets its job, also after a change of the times, and after a pause of "at".
+BEGIN;
+SELECT jobq.create_queue('due'), jobq.schedule('changed', 'every 1 hour', 'due') > now();
+SELECT jobq.schedule('single', 'at ' || to_char((jobq.clock() + '5 min') AT TIME ZONE 'UTC', 'YYYY-MM-DD HH24:MI'),
+	'due') > now();
+SELECT jobq.pause_schedule('single');
+SELECT jobq.test_clock(jobq.clock() - now() + '61 min') > now();
+SELECT jobq.schedule('changed', '@yearly', 'due') < jobq.clock(), jobq.resume_schedule('single') < jobq.clock();
+ROLLBACK;
+
 -- An offset has the sign of ISO 8601. What only POSIX understands is refused.
 SELECT zone, to_char(jobq.schedule_next('0 9 * * *', zone, '2027-07-01', 1) AT TIME ZONE 'UTC', 'HH24:MI')
 FROM unnest('{+03:00,+3,-0530,UTC+3,gmt-11,+00,EST5EDT,Etc/GMT+3}'::text[]) zone;
@@ -81,4 +99,5 @@ SELECT zone, outcome(format('SELECT jobq.schedule_next(''@daily'', %L)', zone))
 FROM unnest('{3,UTC3,CET-1CEST,Europe/Berlin+1,<+03>-3,+16,+03:60,+,+3:0}'::text[]) zone;
 SELECT jobq.schedule('t', '@daily', 'q', timezone => '+03:00') > now();
 SELECT timezone, extract(hour FROM next_run AT TIME ZONE 'UTC') FROM jobq.schedules WHERE name = 't';
+SELECT jobq.schedule('zone', '@daily', 'report', timezone => 'Etc/GMT+3:30');
 SELECT * FROM jobq.verify();

@@ -17,6 +17,9 @@
 
 #define JOBQ_SCHEMA "jobq"
 
+/* The start of the unique key of the jobs of a schedule that must not overlap. */
+#define JOBQ_SCHEDULE_KEY "schedule:"
+
 /* Limits for users. README.md lists them. */
 #define JOBQ_MAX_QUEUE_NAME 128   /* bytes */
 #define JOBQ_MAX_NAME 256         /* bytes of a job name, worker name or key */

@@ -195,6 +195,20 @@ find_finished(Work *w, int64 id, bool delete)
 }
 
 /*
+ * Returns true if an active job that is cancelled frees its unique key at once. A new job must not
+ * be dropped as the duplicate of one that will not do the work. But after "replace" a new job waits
+ * instead, and the jobs of a schedule have their key so that they never overlap.
+ */
+static bool
+gives_up_key_at_cancel(TupleTableSlot *job)
+{
+	text *key = slot_text(job, Anum_job_unique_key);
+
+	return key && slot_attisnull(job, Anum_job_replaces) &&
+		   strncmp(text_to_cstring(key), JOBQ_SCHEDULE_KEY, strlen(JOBQ_SCHEDULE_KEY)) != 0;
+}
+
+/*
  * Notes in the lease of a job that it was cancelled. The worker learns of it at its next extend().
  * If a handler runs the job, the commit interrupts it. Returns false if the lease or the job has
  * changed in the meantime. The caller then searches again.
@@ -226,8 +240,7 @@ ask_worker_to_stop(Work *w, int64 id)
 		return true;
 	w->lease_row.cancel |= bit;
 	xact_cancelled(id);
-	/* A new job with its key must not count as a duplicate of one that will not do the work. */
-	if (slot_text(w->job, Anum_job_unique_key))
+	if (gives_up_key_at_cancel(w->job))
 		unique_release_early(w->tables.job, &w->tables.window, w->job, w->tables.now);
 	return store_lease_update(w->lease, &w->lease_row) == TM_Ok;
 }

@@ -243,7 +243,7 @@ change_settings(QueueSettings *settings, const text *dead_letter_queue, const te
 {
 	if (dead_letter_queue)
 		set_dead_letter_queue(settings, dead_letter_queue, name, id);
-	(void) write_queue("UPDATE jobq.queue SET (name%s) = ROW($1%s) WHERE name = $1", SPI_OK_UPDATE,
+	(void) write_queue("UPDATE jobq.queue SET (name%s) = ROW($1%s), altered = true WHERE name = $1", SPI_OK_UPDATE,
 					   name, "", settings);
 }
 
@@ -408,6 +408,19 @@ has_only_defaults(const QueueSettings *settings)
 	return true;
 }
 
+/* Returns true if the settings of a queue were ever changed. Needs spi_begin(). */
+static bool
+was_altered(const text *name)
+{
+	static SpiStatement look = {.sql = "SELECT FROM jobq.queue WHERE name = $1 AND altered",
+								.result = SPI_OK_SELECT,
+								.nargs = 1,
+								.argtypes = {TEXTOID}};
+	Datum value = PointerGetDatum(name);
+
+	return spi_run(&look, &value, NULL) > 0;
+}
+
 /*
  * Decides what create_queue() does with an existing queue if on_conflict is null. A queue that
  * nobody has given a setting, such as one that a library has created on demand, gets those of the
@@ -425,7 +438,7 @@ choose_on_conflict(const text *name, const QueueSettings *given)
 		return CONFLICT_KEEP;
 	spi_begin(&scope);
 	(void) load_queue_row(name, false, &stored);
-	replace = has_only_defaults(&stored);
+	replace = has_only_defaults(&stored) && !was_altered(name);
 	for (Setting s = 0; s < NUM_SETTINGS && !replace; s++)
 	{
 		/* given does not have the id of the dead letter queue. */

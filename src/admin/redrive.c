@@ -95,6 +95,11 @@ find_route(Redrive *r, int64 job_id, int32 queue_id, Route *route)
 		return false;
 	route->to = r->to_queue ? r->to_queue : may_use(route->died_in) ? route->died_in : route->from;
 	route->returns = died_in != 0 && route->to->id != queue_id;
+	/* Its completion there would release its dependents, as if it had never died. */
+	if (route->returns && route->died_in && !may_use(route->died_in))
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("permission denied to move job " INT64_FORMAT, job_id),
+						errhint("This needs enqueue or manage on the queue in which it died.")));
 	if (route->to->id != r->held && r->blocked == NULL)
 	{
 		queue_drop_lock(route->to->id, ShareLock);
@@ -260,7 +265,7 @@ return_to_backlog(Redrive *r, const Route *route, TupleTableSlot *job)
 	BlockedGroup blocked = {0};
 	BacklogRow row = {0};
 
-	if (isnull || route->died_in == NULL)
+	if (isnull || route->died_in == NULL || (route->died_in != route->from && !route->returns))
 		return false;
 	if (r->blocked)
 		blocked = *r->blocked;

@@ -36,6 +36,12 @@ reassign(const ReassignOwnedStmt *statement)
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TEXTOID}};
+	static SpiStatement functions = {
+		.sql = "SELECT FROM jobq.handler WHERE role = $1 UNION ALL"
+			   " SELECT FROM jobq.queue WHERE owner = $1 AND backoff_function IS NOT NULL",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {TEXTOID}};
 	uint64 queues = 0;
 	ListCell *lc;
 
@@ -43,6 +49,14 @@ reassign(const ReassignOwnedStmt *statement)
 	{
 		Datum values[] = {name_of(lfirst(lc)), name_of(statement->newrole)};
 
+		if (superuser_arg(get_rolespec_oid(statement->newrole, false)) &&
+			!superuser_arg(get_rolespec_oid(lfirst(lc), false)) &&
+			spi_run_alone(&functions, values, NULL) > 0)
+			ereport(WARNING,
+					(errmsg("handlers or backoff functions of role \"%s\" will run as a superuser",
+							TextDatumGetCString(values[0])),
+					 errhint("If you do not trust them, roll back, or remove them with "
+							 "jobq.drop_handler() and jobq.alter_queue().")));
 		queues += spi_run_alone(&update, values, NULL);
 	}
 	if (queues > 0)

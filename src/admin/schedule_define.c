@@ -222,7 +222,7 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 
 /*
  * Returns the time when the schedule is due next. That is DT_NOEND if it is disabled, or if it
- * keeps its times and the only one has passed. Raises 22023 if a new time has already passed.
+ * keeps its times and the only one has passed. An old time that is due still gets its job. Raises 22023 if a new time has already passed.
  */
 static TimestampTz
 plan(const Definition *d, const OldSchedule *old)
@@ -238,7 +238,7 @@ plan(const Definition *d, const OldSchedule *old)
 	if (old->same_times)
 		return old->next_run;
 	if (schedule_plan(&d->expr, d->tz, clock_now(), old->last_run, &next))
-		return next;
+		return old->next_run <= clock_now() ? old->next_run : next;
 	ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 					errmsg("\"%s\" is in the past", TextDatumGetCString(d->values[ARG_CRON])),
 					errdetail("The time zone is %s.", TextDatumGetCString(d->values[ARG_TIMEZONE])),
@@ -249,7 +249,7 @@ plan(const Definition *d, const OldSchedule *old)
  * Inserts or updates the row of the schedule.
  *
  * A unique key keeps the jobs of a schedule from overlapping. Jobs from before a change of overlap
- * or of the queue lack it, so the row lists them.
+ * or of the queue lack it, so the row lists them. Dead letters get it.
  */
 static void
 write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
@@ -274,6 +274,10 @@ write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
 			   " OR j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
 			   " ELSE s.earlier_jobs END",
 			   SPI_OK_INSERT);
+	(void) run(d,
+			   "UPDATE jobq.dead_letter SET unique_key = " SCHEDULE_KEY("$1") " WHERE $7 = 'skip'"
+			   " AND queue_id = $3 AND unique_key IS NULL AND headers ->> 'schedule' = $1",
+			   SPI_OK_UPDATE);
 	spi_end(&scope);
 	if (!TIMESTAMP_IS_NOEND(next))
 		tell_scheduler(TASK_FIRE_SCHEDULES, next);

@@ -238,9 +238,7 @@ note_change(const LockedSchedule *s, const SpiScope *scope, TimestampTz now, con
 }
 
 /* The unique key of the jobs of the schedule s, if they must not overlap. */
-#define UNIQUE_KEY                                                                        \
-	"CASE s.overlap WHEN 'skip' THEN 'schedule:' || CASE WHEN octet_length(s.name) < 200" \
-	" THEN s.name ELSE encode(sha256(convert_to(s.name, 'UTF8')), 'hex') END END"
+#define UNIQUE_KEY "CASE s.overlap WHEN 'skip' THEN " SCHEDULE_KEY("s.name") " END"
 
 /*
  * Returns true if a new job would overlap with a live one, and the schedule does not allow this.
@@ -416,7 +414,8 @@ jobq_resume_schedule(PG_FUNCTION_ARGS)
 		CronExpr expr;
 
 		cron_parse(s.cron, &expr);
-		s.has_next =
+		/* The only time of "at" gets its job, however late. */
+		s.has_next = expr.kind == CRON_AT ? cron_next(&expr, cron_timezone(s.timezone), s.last_run, &s.next_run) :
 			schedule_plan(&expr, cron_timezone(s.timezone), clock_now(), s.last_run, &s.next_run);
 		enable_schedule(&s, &scope, true, s.has_next ? s.next_run : DT_NOEND);
 	}

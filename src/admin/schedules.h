@@ -24,6 +24,11 @@
 #define SCHEDULE_GRACE (60 * USECS_PER_SEC)
 #define SCHEDULE_CLOCK_ERROR (3 * USECS_PER_HOUR)
 
+/* The SQL expression for the unique key of the jobs of a schedule, given that for its name. */
+#define SCHEDULE_KEY(name) \
+	"'" JOBQ_SCHEDULE_KEY "' || CASE WHEN octet_length(" name ") < 200 THEN " name \
+	" ELSE encode(sha256(convert_to(" name ", 'UTF8')), 'hex') END"
+
 extern bool schedule_plan(const CronExpr *expr, pg_tz *tz, TimestampTz now, TimestampTz last_run,
 						  TimestampTz *next);
 extern bool schedule_overlaps(Datum name, int64 version, int64 *job_id);

@@ -5,11 +5,11 @@
  *
  * If the job that has the key still waits, it gets the new content. It keeps its id, the time when
  * it was first enqueued, and the jobs that it waits for. Its failed attempts are forgotten, because
- * they were attempts with the old content. In the same group it keeps its place, unless it is to
- * start later.
+ * they were attempts with the old content. It keeps its place and its age, unless it is to start
+ * later or in another group.
  *
- * If that job is active or suspended, a new job takes over the key, and waits for the end of the
- * old one. So two jobs with the key never run at the same time, and no retry of the old content
+ * If that job is active, or has steps or signals, a new job takes over the key, and waits for the
+ * end of the old one. So two jobs with the key never run at the same time, and no retry of the old content
  * comes after the new one.
  *
  * With unique_for, the new content waits until the time of the job before it is over.
@@ -88,14 +88,14 @@ put_back(JobTables *r, QueueInfo *queue, TupleTableSlot *row, const text *old_gr
 {
 	bool isnull;
 	Datum key = slot_datum(row, Anum_job_group_key, &isnull);
+	bool same_place = w->has_group_seq
+						  ? !isnull && old_group && same_key(DatumGetTextPP(key), old_group)
+						  : isnull && !old_group && w->ticket.seq != 0 && w->ticket.lane != LANE_SUSPECT;
 
-	if (w->has_group_seq && visible_at <= r->now && !isnull && old_group &&
-		same_key(DatumGetTextPP(key), old_group))
+	if (same_place && visible_at <= r->now)
 	{
-		w->row.attempt = 0;
-		w->row.suspended_until = 0;
-		w->row.since = r->now;
-		take_waiting_put_back(queue, row, w);
+		w->row.attempt = w->ticket.attempt = 0;
+		take_waiting_return(r, queue, row, w);
 	}
 	else
 		transition_requeue(r, queue, row, 0, visible_at);
@@ -204,7 +204,7 @@ meet_holder(Replacing *r, Snapshot snapshot, int64 holder)
 	taken = take_waiting(&r->tables, queue, r->old, snapshot, true, &waited);
 	if (taken == WAITING_BUSY || (taken == WAITING_NOT && !lock_active(r, snapshot)))
 		return KEY_CHANGED;
-	if (taken == WAITING_TAKEN && !waited.suspended)
+	if (taken == WAITING_TAKEN && !steps_or_signals_exist(queue, holder))
 		return replace_content(r, &waited);
 	if (taken == WAITING_TAKEN)
 		take_waiting_return(&r->tables, queue, r->old, &waited);

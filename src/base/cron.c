@@ -462,12 +462,17 @@ read_zone_offset(const char *name, int *seconds)
 static bool
 is_posix_zone(const char *name)
 {
-	static const char *const known[] = {"CST6CDT", "EST5EDT", "GMT0", "MST7MDT", "PST8PDT"};
+	static const char *const known[] = {"CST6CDT", "EST5EDT", "Etc/GMT-0", "Etc/GMT0", "GMT0", "MST7MDT", "PST8PDT"};
 
+	if (strpbrk(name, "0123456789") == NULL)
+		return false;
 	for (int i = 0; i < lengthof(known); i++)
 		if (pg_strcasecmp(name, known[i]) == 0)
 			return false;
-	return strpbrk(name, "0123456789") != NULL && pg_strncasecmp(name, "Etc/GMT", 7) != 0;
+	for (int hours = -14; hours <= 12; hours++)
+		if (pg_strcasecmp(name, psprintf("Etc/GMT%+d", hours)) == 0)
+			return false;
+	return true;
 }
 
 /*

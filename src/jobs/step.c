@@ -119,6 +119,18 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 							steps_max_bytes(queue));
 }
 
+/* Returns true if a live job has finished a step, has got a signal, or has waited for one. */
+bool
+steps_or_signals_exist(QueueInfo *queue, int64 job_id)
+{
+	bool no_steps;
+
+	if (!may_have_steps(queue, 0))
+		return false;
+	(void) store_steps_read(job_id, &no_steps);
+	return !no_steps || store_signals_count(job_id) > 0;
+}
+
 /*
  * Returns the results of the finished steps of a live job as an object with their names as keys.
  * Sets *isnull if it has none.

@@ -29,6 +29,7 @@ extern bool step_write_progress(QueueInfo *queue, const Lease *lease, int positi
 extern StepWrite step_write(QueueInfo *queue, const Lease *lease, int position, text *name,
 							const Jsonb *result, bool replace);
 extern Datum steps_read(QueueInfo *queue, int64 job_id, bool *isnull);
+extern bool steps_or_signals_exist(QueueInfo *queue, int64 job_id);
 extern bool steps_stored_by(QueueInfo *queue, int64 job_id, int64 token);
 extern StepRemains steps_take(QueueInfo *queue, int64 job_id, int64 token, StepsKept kept);
 extern void steps_move(const QueueInfo *from, QueueInfo *to, int64 job_id);

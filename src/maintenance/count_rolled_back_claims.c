@@ -77,7 +77,7 @@ count_in_backlog(JobTables *tables, QueueInfo *queue, Snapshot snapshot, TupleTa
 	return result == WAITING_NOT ? count_follower(tables, queue, snapshot, job) : result;
 }
 
-/* Counts a crash for a job, if it still waits. */
+/* Counts a crash for a job, if it still waits in this queue. */
 static WaitingResult
 count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
 {
@@ -87,7 +87,8 @@ count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
 	WaitingResult result = WAITING_NOT;
 	Waited waited;
 
-	if (queue && store_job_fetch(tables->job, snapshot, job_id, NULL, job))
+	if (queue && store_job_fetch(tables->job, snapshot, job_id, NULL, job) &&
+ DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue_id)
 	{
 		result = take_waiting_ticket(tables, queue, job, TABLE_READY, snapshot, false, &waited);
 		if (result == WAITING_NOT)

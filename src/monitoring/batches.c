@@ -136,7 +136,7 @@ jobq_members(PG_FUNCTION_ARGS)
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Datum args[] = {Int64GetDatum(batch_arg(fcinfo, "members", "batch")),
 					Int64GetDatum(PG_ARGISNULL(1) ? 0 : PG_GETARG_INT64(1)),
-					Int32GetDatum(arg_int32_range(fcinfo, 2, "max_jobs", 1000, 1, JOBQ_MAX_MANY))};
+					Int32GetDatum(arg_int32_range(fcinfo, 2, "max_jobs", PG_INT32_MAX, 1, PG_INT32_MAX))};
 	SpiScope scope;
 	uint64 n;
 

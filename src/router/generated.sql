@@ -650,7 +650,7 @@ CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_jobs;
 $$;
-CREATE FUNCTION @extschema@.members(batch bigint, after bigint DEFAULT 0, max_jobs integer DEFAULT 1000)
+CREATE FUNCTION @extschema@.members(batch bigint, after bigint DEFAULT 0, max_jobs integer DEFAULT NULL::integer)
 	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text)
 	LANGUAGE plproxy
 AS $$

@@ -44,7 +44,7 @@ shmem_rollback_add(Oid db_oid, int32 queue_id, int64 job_id, DbSlot *db)
 		SpinLockRelease(&jobq_shared->rollback_mutex);
 		return;
 	}
-	if (slot->job_id != job_id || slot->db_oid != db_oid)
+	if (slot->job_id != job_id || slot->db_oid != db_oid || slot->queue_id != queue_id)
 	{
 		if (slot->job_id == 0)
 			pg_atomic_fetch_add_u32(&jobq_shared->nrollbacks, 1);

@@ -261,7 +261,8 @@ timeout.';
 CREATE FUNCTION jobq.find_job(queue text, unique_key text)
 	RETURNS bigint LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_find_job';
 COMMENT ON FUNCTION jobq.find_job IS
-'Returns the id of the live job that has this unique key, or NULL if there is none.
+'Returns the id of the live job that has this unique key, or NULL if there is none. If that job
+waits for one that it has replaced, returns that one.
 You can pass the result to cancel, job, alter_job, reschedule, run_now and delete_jobs.
 Errors: 42704 if the queue does not exist, 22023 if unique_key is empty or too long, 22004 if queue
 is NULL.';

@@ -49,7 +49,7 @@ Arguments:
   it has crashed 5 times in a row (retry), or the attempt has failed (fail)
 - on_conflict: what to do if the queue exists: keep leaves it as it is; replace gives it these
   settings, and the defaults for all others, but it keeps its jobs; error raises 42710; NULL is
-  replace if the queue has only default settings, else keep, with a warning if settings differ
+  replace if the queue was never given a setting, else keep, with a warning if settings differ
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
 loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
 a value that is required is NULL.';

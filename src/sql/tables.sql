@@ -78,7 +78,8 @@ CREATE TABLE jobq.queue (
 	limit_name          text COLLATE "C",
 	aging               boolean NOT NULL DEFAULT false,
 	on_crash            text NOT NULL DEFAULT 'retry',
-	keep_payload        boolean NOT NULL DEFAULT true
+	keep_payload        boolean NOT NULL DEFAULT true,
+	altered             boolean NOT NULL DEFAULT false -- its settings were changed after its creation
 );
 COMMENT ON TABLE jobq.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,
