@@ -46,7 +46,9 @@ tools           more   15     tools      test/stress/run.sh --tools --pace 40
 fuzz            more   10     test       test/fuzz/run.sh
 workflows       more   10     test       test/stress/run.sh --workflows --jobs 300 --seconds 20
 lint            more   10     lint       test/lint/lint.sh
-django          more   30     django     test/django/run.sh
+django          more   30     venv       test/django/run.sh
+celery          more   10     venv       test/celery/run.sh
+recipes         more   10     recipes    test/recipes/run.sh
 cron            more   10     test       test/cron/run.sh
 oracle          more   10     test       test/stress/run.sh --self-test
 demo-groups     more   10     demo       examples/demo/groups.sh 200

@@ -100,7 +100,7 @@ need_tests()
 # Sets "missing" to the packages that the sets need and the machine does not have.
 list_missing()
 {
-	local set
+	local set gem
 	v=$(debian_version)
 	missing=()
 	for set in "${sets[@]}"; do
@@ -118,7 +118,15 @@ list_missing()
 				need cppcheck command -v cppcheck
 				need_module venv ensurepip
 				;;
-			django) need_module venv ensurepip ;;
+			venv) need_module venv ensurepip ;;
+			recipes)
+				for gem in railties activejob activerecord pg; do
+					need "ruby-$gem" gem list --installed --exact "$gem"
+				done
+				need php-cli command -v php
+				need php-pgsql php --re pdo_pgsql
+				need php-laravel-framework test -e /usr/share/php/Illuminate/autoload.php
+				;;
 			model)
 				need spin command -v spin
 				! offered tcc || need tcc command -v tcc

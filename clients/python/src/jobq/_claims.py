@@ -10,7 +10,7 @@ import logging
 import random
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any
 
 from . import _rows, _text
@@ -38,7 +38,7 @@ AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting 
 _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
-_PROBE = "SELECT FROM jobq.dequeue_any($1::text::text[], max_each => '{0}')"
+PROBE = "SELECT FROM jobq.dequeue_any($1::text::text[], max_each => '{0}')"
 # Ready jobs that a claim does not get yet because of a rate limit.
 _HELD_BACK = (
     "SELECT FROM jobq.queues, unnest($1::text::text[]) name"
@@ -53,6 +53,20 @@ _EXTENSION = (  # a router has the functions of jobq from the extension jobq_rou
 
 class Unusable(Exception):
     """The database cannot be used by a worker, now or later."""
+
+
+def extend_leases(
+    connection: Connection, runs: Sequence[Run], now: float, timeout: float
+) -> list[tuple[Run, str]]:
+    """Extends the leases with one call, and notes their new ends. Returns the status of each."""
+    ids, tokens = _text.array(run.id for run in runs), _text.array(run.token for run in runs)
+    rows = connection.query(_EXTEND, ids, tokens, timeout=timeout)
+    # In the order of the call, because an earlier run of the same job can still be here.
+    statuses = list(zip(runs, (rows[0][0] or "").split(","), strict=True))
+    for run, status in statuses:
+        if status in ("ok", "drain"):
+            run.lease_end = now + run.lease
+    return statuses
 
 
 class Claims(threading.Thread):
@@ -348,7 +362,7 @@ class Claims(threading.Thread):
         for q in window:
             if len(window) > 1:
                 try:
-                    self.connection.query(_PROBE, _text.array([q.name]), timeout=5)
+                    self.connection.query(PROBE, _text.array([q.name]), timeout=5)
                     continue
                 except ServerError as own:
                     error = own
@@ -416,15 +430,11 @@ class Claims(threading.Thread):
         if not runs:
             self._next_heartbeat = self._first_end = float("inf")
             return
-        ids, tokens = _text.array(run.id for run in runs), _text.array(run.token for run in runs)
-        rows = self.connection.query(_EXTEND, ids, tokens, timeout=self._time_for_answer(0))
+        statuses = extend_leases(self.connection, runs, now, self._time_for_answer(0))
         shortest = min(run.lease for run in runs)
         self._next_heartbeat = now + min(10, shortest / 3)
         self._first_end = now + shortest
-        # In the order of the call, because an earlier run of the same job can still be here.
-        for run, status in zip(runs, (rows[0][0] or "").split(","), strict=True):
-            if status in ("ok", "drain"):
-                run.lease_end = now + run.lease
+        for run, status in statuses:
             if status == "lost":
                 self._slots.abort(run, "lost")
             elif status == "cancel":

@@ -134,7 +134,7 @@ class Definition(Generic[P]):
         if function != "schedule" and (trace := with_trace(None)):
             headers = [{**trace, **(own or {})} for own in headers]
         if not _middleware.of_enqueues:
-            return _send(function, queue, self.queue_options, texts, headers, given, read)
+            return send(function, queue, self.queue_options, texts, headers, given, read)
         jobs = [
             NewJob(self.name, queue, json.loads(text), dict(own or {}))
             for text, own in zip(texts, headers, strict=True)
@@ -254,7 +254,7 @@ class Definition(Generic[P]):
         return (payload,) if self.places == 1 else (payload, Job(run), db)[: self.places]
 
 
-def _send(
+def send(
     function: str,
     queue: str,
     queue_options: QueueOptions,
@@ -294,7 +294,7 @@ def _send_in_middleware(
     with _middleware.around_statement(list(jobs)):
         texts = [_text.to_json(job.payload) for job in jobs]
         headers = [job.headers for job in jobs]
-        return (yield from _send(function, queue, queue_options, texts, headers, options, read))
+        return (yield from send(function, queue, queue_options, texts, headers, options, read))
 
 
 class Decorator(Protocol):

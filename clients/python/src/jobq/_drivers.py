@@ -12,6 +12,8 @@ import time
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import Any, TypeVar
 
+from ._connection import Connection
+
 T = TypeVar("T")
 Rows = Sequence[Sequence[Any]]
 # Yields a statement with its values and gets the rows, or yields a number of seconds to sleep.
@@ -80,6 +82,8 @@ def _fetch_now(db: Any, sql: str, values: Sequence[str | None]) -> Any:
     if _is_sqlalchemy(db):
         result = db.execute(_sqlalchemy_text(sql), _named(values))
         return result.all() if result.returns_rows else []
+    if isinstance(db, Connection):  # one of the library's own
+        return db.query(numbered(sql, "$#"), *values, timeout=30)
     if not hasattr(db, "cursor"):  # psycopg and Django have it, and other drivers that take %s
         raise TypeError(
             f"{type(db).__name__} is no connection that jobq knows. Pass a connection of psycopg or"

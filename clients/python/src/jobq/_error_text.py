@@ -20,9 +20,14 @@ def error_text(error: BaseException) -> str:
         if cause is error and isinstance(error, RetryIn | Discard):
             parts.append(_message(error))
         else:
-            head = "".join(traceback.format_exception_only(cause)).strip()
+            head = headline(cause)
             parts += [head if cause is error else f"Caused by: {head}", stack(cause)]
     return fit(parts)
+
+
+def headline(error: BaseException) -> str:
+    """The class and the message."""
+    return "".join(traceback.format_exception_only(error)).strip()
 
 
 def stack(error: BaseException) -> str:

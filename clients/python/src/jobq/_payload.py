@@ -9,6 +9,7 @@ from __future__ import annotations
 import functools
 import inspect
 import json
+import math
 import re
 import reprlib
 import types
@@ -26,6 +27,33 @@ _ESCAPES = re.compile(r"\\\\|\\ud[89ab]..\\ud[c-f]..|(\\u0000|\\ud[89a-f]..)")
 def storable(text: str) -> bool:
     """Whether PostgreSQL takes this JSON text as jsonb."""
     return "\\u" not in text or not any(_ESCAPES.findall(text))
+
+
+def pack(value: Any, dumps: Callable[[Any], str] = json.dumps) -> Any:
+    """The value itself, so that people can search it, or its text if jsonb would change it."""
+    text = dumps(value)
+    return value if storable(text) and _stays(value) and not _is_text(value) else {"text": text}
+
+
+def unpack(stored: Any, loads: Callable[[str], Any] = json.loads) -> Any:
+    return loads(stored["text"]) if _is_text(stored) else stored
+
+
+def _is_text(value: Any) -> bool:
+    return isinstance(value, dict) and list(value) == ["text"]
+
+
+def _stays(value: Any) -> bool:
+    """jsonb sorts keys by their length and then by their bytes, and has only finite numbers."""
+    if isinstance(value, dict):
+        keys = [key.encode() for key in value if isinstance(key, str)]
+        in_order = len(keys) == len(value) and keys == sorted(keys, key=lambda k: (len(k), k))
+        return in_order and all(map(_stays, value.values()))
+    if isinstance(value, list):
+        return all(map(_stays, value))
+    if isinstance(value, float):
+        return math.isfinite(value)
+    return value is None or isinstance(value, str | int)
 
 
 def _is_json(hint: Any, seen: tuple[Any, ...] = ()) -> bool:

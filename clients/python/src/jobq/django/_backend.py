@@ -16,6 +16,7 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.utils import timezone
 from django.utils.module_loading import import_string
 
+from .. import _payload
 from .._client import JobInfo, QueueOptions, get_job
 from .._definition import Definition
 from .._producer import Key
@@ -102,7 +103,7 @@ class Backend(_interface.BaseTaskBackend):
                 options[name] = key(*args, **kwargs)
         job: Definition[Any] = Definition(lambda payload: None, task.queue_name, task.module_path)
         job.queue_options = self.new_queue_options
-        job_id = job.enqueue(connections[self.database], _stored.pack(call), **options)
+        job_id = job.enqueue(connections[self.database], _payload.pack(call), **options)
         if options.get("unique_key") is not None:  # the id can be that of an earlier job
             result = self.get_result(str(job_id))
         else:
@@ -134,7 +135,7 @@ class Backend(_interface.BaseTaskBackend):
 
     def result_of(self, job: JobInfo, payload: Any) -> TaskResult:
         """Raises the errors of `import_task`."""
-        call = _stored.unpack(payload)
+        call = _payload.unpack(payload)
         call = call if isinstance(call, dict) else {}
         times = (job.headers or {}).get("django", {})
         priority = USUAL_PRIORITY - (USUAL_PRIORITY if job.priority is None else job.priority)
@@ -163,7 +164,7 @@ class Backend(_interface.BaseTaskBackend):
             errors=[_stored.task_error(text) for text in errors],
             worker_ids=[worker or "" for worker, _ in attempts],
         )
-        object.__setattr__(result, "_return_value", _stored.unpack(job.result))
+        object.__setattr__(result, "_return_value", _payload.unpack(job.result))
         return result
 
     def check(self, **kwargs: Any) -> Iterator[checks.CheckMessage]:

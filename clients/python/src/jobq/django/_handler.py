@@ -12,6 +12,7 @@ from typing import Any
 from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
 
+from .. import _payload
 from .._client import JOB, read_job
 from .._definition import Definition
 from .._drivers import numbered
@@ -99,7 +100,7 @@ class _Attempt:
     def _pack(self, value: Any) -> Any:
         """Django expects a task to fail if its return value cannot be stored."""
         try:
-            packed = _stored.pack(normalize_json(value))
+            packed = _payload.pack(normalize_json(value))
         except (TypeError, ValueError) as error:
             raise TypeError(f"the return value is not JSON serializable: {error}") from error
         text = json.dumps(packed)

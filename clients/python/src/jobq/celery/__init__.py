@@ -1,0 +1,12 @@
+"""jobq as the broker of Celery. Importing this module makes `broker_url = "jobq://.."` work."""
+
+from kombu.transport import TRANSPORT_ALIASES
+
+from . import _requests
+from ._transaction import using
+from ._transport import Transport
+
+__all__ = ["Transport", "using"]
+
+TRANSPORT_ALIASES["jobq"] = "jobq.celery:Transport"
+_requests.connect_signals()

@@ -1,0 +1,106 @@
+"""The bindings of queues to exchanges, and the end of temporary queues.
+
+All processes must know the bindings. Each is a delayed job in the queue `celery.bindings`, so they
+need no table and no migration. A binding is valid until its job is due. The consumers of a
+temporary queue postpone its bindings again and again, and clear away those of others that are due.
+One binding of each temporary queue has the exchange without a name, and the queue ends with it.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import json
+from collections.abc import Iterable
+
+from .. import _text
+from .._client import QueueOptions, create_queue
+from .._definition import send
+from .._drivers import Steps
+from .._producer import one_id
+
+QUEUE = "celery.bindings"
+SHORTEST_LIFE = 60.0  # seconds
+RENEW_AFTER = SHORTEST_LIFE / 3
+
+_FOR_EVER = "99 years"
+SETTINGS: QueueOptions = {"keep_completed": "0"}
+_NO_HISTORY: QueueOptions = {"keep_completed": "0", "keep_dead": "0"}
+
+_PAGE = (
+    f"SELECT payload::text, next FROM jobq.list_jobs('{QUEUE}', 'delayed', after => {{}},"
+    f" name => {{}}, max_jobs => 1000) WHERE NOT jobq.can_create_queue('{QUEUE}')"
+)
+# Each role that may add bindings can name any queue. So only one without a history is dropped.
+_DROP = (
+    "SELECT count(jobq.drop_queue(queue, force => true)::text) FROM jobq.queues WHERE queue = {}"
+    " AND keep_completed = '0' AND keep_dead = '0' AND 'own' = ANY (privileges)"
+)
+_SWEEP = f"""
+SELECT jobq.complete(job_id, token), CASE WHEN payload->>'exchange' = ''
+  THEN ({_DROP.format("payload->>'queue'")}) END
+FROM jobq.dequeue('{QUEUE}', 100)
+"""
+_REMOVE = (
+    f"SELECT jobq.cancel(jobq.find_job('{QUEUE}', key)) FROM unnest(CAST({{}} AS text)::text[]) key"
+    f" WHERE NOT jobq.can_create_queue('{QUEUE}')"
+)
+
+
+@dataclasses.dataclass(frozen=True)
+class Binding:
+    queue: str
+    exchange: str = ""
+    routing_key: str = ""
+    type: str = "direct"  # of the exchange
+    life: float | None = None  # seconds after the last renewal; None: the queue is not temporary
+    message_ttl: float | None = None  # seconds
+
+    @property
+    def key(self) -> str:
+        names = json.dumps([self.queue, self.exchange, self.routing_key])
+        return hashlib.sha256(names.encode()).hexdigest()
+
+
+def temporary_settings(settings: QueueOptions) -> QueueOptions:
+    """The settings of a temporary queue, given those of the others."""
+    return {**settings, **_NO_HISTORY}
+
+
+def store(binding: Binding) -> Steps[int]:
+    """Adds the binding, or renews it."""
+    options = {
+        "name": binding.exchange or None,
+        "delay": _FOR_EVER if binding.life is None else f"{binding.life} s",
+        "unique_key": binding.key,
+        "on_conflict": "replace",
+    }
+    payload = _text.to_json(dataclasses.asdict(binding))
+    return send("enqueue", QUEUE, SETTINGS, [payload], [None], options, one_id)
+
+
+def renew(bindings: Iterable[Binding], settings: QueueOptions) -> Steps[None]:
+    """Keeps temporary queues, or brings them back after an outage. Drops those that nobody uses."""
+    for binding in bindings:
+        yield from store(binding)
+        if not binding.exchange:
+            yield from create_queue.steps(binding.queue, **temporary_settings(settings))
+    yield _SWEEP, []
+
+
+def remove(bindings: Iterable[Binding]) -> Steps[None]:
+    yield _REMOVE, [_text.array(binding.key for binding in bindings)]
+
+
+def drop_temporary(queue: str) -> Steps[None]:
+    yield _DROP, [queue]
+
+
+def of_exchange(exchange: str) -> Steps[list[Binding]]:
+    found: list[Binding] = []
+    after = None
+    while True:
+        rows = yield _PAGE, [after, exchange]
+        found += [Binding(**json.loads(payload)) for payload, _ in rows if payload]
+        if not rows or (after := rows[-1][1]) is None:
+            return found

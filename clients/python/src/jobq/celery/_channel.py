@@ -1,0 +1,347 @@
+"""A channel of kombu: declares queues, publishes messages, and gives them to consumers."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import functools
+import logging
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar, cast
+
+from amqp.protocol import queue_declare_ok_t
+from kombu import serialization
+from kombu.exceptions import ChannelError
+from kombu.transport import base, virtual
+from kombu.utils.functional import maybe_list
+from kombu.utils.uuid import uuid
+
+from .. import _drivers, _text
+from .._claims import PROBE
+from .._client import QueueOptions, create_queue
+from .._connection import Connection, Lost
+from .._outcome import Fail
+from .._producer import arguments
+from ..errors import ServerError
+from . import _bindings, _messages
+from ._bindings import Binding
+from ._messages import Message
+from ._receiver import Receiver
+from ._requests import Delivery
+from ._transaction import connection_for_task
+
+T = TypeVar("T")
+log = logging.getLogger("jobq")
+
+USUAL_PRIORITY = 1000  # in jobq, where a smaller number starts first
+DURABLE_LIFE = 86400.0  # seconds that a durable queue with auto_delete outlasts its last use
+CLOSE_TIME = 5.0  # seconds
+
+
+@dataclasses.dataclass
+class _Consumer:
+    queue: str
+    no_ack: bool
+    callback: Callable[[Any], Any]
+
+
+@dataclasses.dataclass
+class Temporary:
+    """A queue that ends when nobody uses it, such as that of a worker for remote control."""
+
+    durable: bool
+    life: float  # seconds
+    message_ttl: float | None
+    bindings: set[Binding] = dataclasses.field(default_factory=set)
+
+
+@contextlib.contextmanager
+def _ignoring(*sqlstates: str) -> Iterator[None]:
+    try:
+        yield
+    except ServerError as error:
+        if error.sqlstate not in sqlstates:
+            raise
+
+
+class Channel(virtual.Channel):
+    """kombu's virtual channel contributes the exchanges and the encoding of messages."""
+
+    max_priority = 255
+
+    def __init__(self, connection: Any, **kwargs: Any) -> None:
+        super().__init__(connection, **kwargs)
+        self._receiver: Receiver | None = None
+        self._by_tag: dict[str, _Consumer] = {}
+        self._by_queue: dict[str, _Consumer] = {}
+        self._consumed: set[str] = set()  # all queues that have had a consumer
+        self._prefetch_count = 0
+
+    def _run(self, steps: _drivers.Steps[T], db: object = None) -> T:
+        return cast(T, _drivers.run_steps(db or self.connection.session, steps))
+
+    def _value(self, sql: str, *values: str | None) -> str | None:
+        rows = self.connection.session.query(sql, *values)
+        return rows[0][0] if rows else None
+
+    # Queues and bindings
+
+    def prepare_queue_arguments(self, arguments: Any, **options: Any) -> Any:
+        return base.to_rabbitmq_queue_arguments(arguments, **options)
+
+    def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
+        """Creates the queue if it is missing. Raises ChannelError if the role may not."""
+        queue = queue or f"amq.gen-{uuid()}"
+        settings = self.connection.queue_settings
+        if not passive and (temporary := self._note_temporary(queue, **options)):
+            life = max(temporary.life, DURABLE_LIFE * temporary.durable)
+            # A role gets the privilege to enqueue with the first queue that it creates.
+            self._create_if_missing(_bindings.QUEUE, _bindings.SETTINGS)
+            self._bind(Binding(queue, life=life))
+            settings = _bindings.temporary_settings(settings)
+        if not passive:
+            self._create_if_missing(queue, settings)
+        ready = self._value("SELECT ready FROM jobq.queues WHERE queue = $1", queue)
+        if ready is None:
+            hint = "" if passive else ", and it may not create one: see create_queue, grant_queue"
+            text = f'NOT_FOUND - this role has no queue "{queue}"{hint}'
+            raise ChannelError(text, (50, 10), "Channel.queue_declare", "404")
+        return queue_declare_ok_t(queue, int(ready), 0)
+
+    def _create_if_missing(self, queue: str, settings: QueueOptions) -> None:
+        if self._value("SELECT jobq.can_create_queue($1)", queue) == "t":
+            self._run(create_queue.steps(queue, **settings))
+
+    def _note_temporary(self, queue: str, **options: Any) -> Temporary | None:
+        given = options.get("arguments") or {}
+        expires, ttl = given.get("x-expires"), given.get("x-message-ttl")
+        if not (expires or options.get("auto_delete") or options.get("exclusive")):
+            return None
+        life = max((expires or 0) / 1000, _bindings.SHORTEST_LIFE)
+        new = Temporary(bool(options.get("durable")), life, ttl / 1000 if ttl else None)
+        return cast(Temporary, self.connection.temporary.setdefault(queue, new))
+
+    def _bind(self, binding: Binding) -> None:
+        temporary = self.connection.temporary.get(binding.queue)
+        if temporary is None:
+            # A role that only enqueues needs no bindings, and the workers store the same ones.
+            with _ignoring("42501"):
+                self._run(_bindings.store(binding))
+            return
+        try:
+            self._run(_bindings.store(binding))
+        except ServerError as error:
+            if error.sqlstate != "42501":
+                raise
+            raise ChannelError(
+                f'the temporary queue "{binding.queue}" needs a role that may create queues and use'
+                f' "{_bindings.QUEUE}". A worker needs none with worker_enable_remote_control ='
+                f" False. The server said: {error}"
+            ) from error
+        temporary.bindings.add(binding)
+
+    def _binding(self, queue: str, exchange: str | None, routing_key: str | None) -> Binding:
+        exchange = exchange or "amq.direct"
+        binding = Binding(queue, exchange, routing_key or "", self.typeof(exchange).type)
+        temporary = self.connection.temporary.get(queue)
+        if temporary is None:
+            return binding
+        return dataclasses.replace(binding, life=temporary.life, message_ttl=temporary.message_ttl)
+
+    def queue_bind(
+        self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
+    ) -> None:
+        self._bind(self._binding(queue, exchange, routing_key))
+
+    def queue_unbind(
+        self, queue: str, exchange: str | None = None, routing_key: str = "", **options: Any
+    ) -> None:
+        binding = self._binding(queue, exchange, routing_key)
+        if queue in self.connection.temporary:
+            self.connection.temporary[queue].bindings.discard(binding)
+        self._run(_bindings.remove([binding]))
+
+    def get_table(self, exchange: str) -> list[tuple[str, str | None, str]]:
+        return [self._table_row(one) for one in self._run(_bindings.of_exchange(exchange))]
+
+    def _table_row(self, one: Binding) -> Any:
+        kind = self.exchange_types[one.type]
+        return kind.prepare_bind(one.queue, one.exchange, one.routing_key, None)
+
+    def queue_delete(
+        self, queue: str, if_unused: bool = False, if_empty: bool = False, **options: Any
+    ) -> None:
+        """Drops a temporary queue. Any other is only emptied, and keeps its settings and grants."""
+        if if_empty and self.queue_declare(queue, passive=True).message_count:
+            return
+        temporary = self.connection.temporary.pop(queue, None)
+        with _ignoring("42704"):
+            if temporary is None:
+                self._purge(queue)
+            else:
+                self._run(_bindings.drop_temporary(queue))
+                self._run(_bindings.remove(temporary.bindings))
+
+    def _purge(self, queue: str) -> int:
+        return int(self._value("SELECT jobq.purge_queue($1)", queue) or 0)
+
+    def _renew(self, transport: Any, connection: Connection) -> None:
+        """Keeps the temporary queues that have a consumer. The receiver's thread calls it."""
+        used = filter(None, map(transport.temporary.get, list(self._by_queue)))
+        if bindings := [one for temporary in used for one in list(temporary.bindings)]:
+            self._run(_bindings.renew(bindings, transport.queue_settings), connection)
+
+    # Publishing
+
+    def basic_publish(self, message: Message, exchange: str, routing_key: str, **_: Any) -> None:
+        if exchange and exchange.endswith(".pidbox") and not exchange.startswith("reply."):
+            self._cancel_revoked(message)
+        self._inplace_augment_message(message, exchange, routing_key)
+        is_task = "task" in message["headers"]
+        targets = self._route(exchange, routing_key) if exchange else [Binding(routing_key)]
+        if is_task and not targets and self.typeof(exchange).type != "fanout":
+            raise ChannelError(
+                f'no queue is bound to the exchange "{exchange}" for the routing key'
+                f' "{routing_key}", so the task would be lost'
+            )
+        priority = self._get_message_priority(message)
+        priority = USUAL_PRIORITY + (priority if self.connection.low_priority_first else -priority)
+        for target in targets:
+            if is_task and target.life is None:
+                transport = self.connection
+                db = connection_for_task(transport.session, transport.url)
+                settings = transport.queue_settings
+                self._run(_messages.enqueue_task(target.queue, settings, message, priority), db)
+            else:
+                self._put_if_queue_exists(target, message, priority)
+
+    def _next_delivery_tag(self) -> None:
+        """The consumer makes the tag, from the job and its token."""
+
+    def _route(self, exchange: str, routing_key: str) -> list[Binding]:
+        """One binding for each queue that gets the message."""
+        found = {}
+        for one in self._run(_bindings.of_exchange(exchange)):
+            kind = self.exchange_types[one.type]
+            if kind.lookup([self._table_row(one)], exchange, routing_key or "", None):
+                found[one.queue] = one
+        return list(found.values())
+
+    def _put_if_queue_exists(self, target: Binding, message: Message, priority: int) -> None:
+        """A reply, an event or a broadcast is dropped if its receiver has gone."""
+        ttl = target.message_ttl and f"{target.message_ttl} s"
+        options = {"name": message["headers"].get("task"), "priority": priority, "expires_in": ttl}
+        named, values = arguments(options)
+        sql = (
+            f"SELECT jobq.enqueue({{}}, CAST({{}} AS text)::jsonb{named})"
+            " WHERE NOT jobq.can_create_queue({})"
+        )
+        values = [target.queue, _messages.to_payload(message), *values, target.queue]
+        with _ignoring("42704"):
+            _drivers.run(self.connection.session, sql, values, len)
+
+    def _cancel_revoked(self, message: Message) -> None:
+        """Workers remember a revoke only until they restart, and a job can wait much longer."""
+        kind, encoding = message["content-type"], message["content-encoding"]
+        if message["headers"].get("compression"):
+            return
+        command = serialization.loads(message["body"], kind, encoding, accept={kind})
+        if command.get("method") == "revoke" and not command.get("destination"):
+            self._run(_messages.revoke(maybe_list(command["arguments"]["task_id"]) or []))
+
+    # Consuming
+
+    def _started_receiver(self) -> Receiver:
+        if self._receiver is None:
+            transport = self.connection
+            renew = functools.partial(self._renew, transport)
+            results, wake = transport.started_results(), transport.alarm().ring
+            self._receiver = Receiver(transport.url, transport.worker, results, wake, renew)
+            self._receiver.start()
+        return self._receiver
+
+    def _consumers_changed(self) -> None:
+        self._by_queue = {consumer.queue: consumer for consumer in self._by_tag.values()}
+        if self._by_queue or self._receiver is not None:
+            self._started_receiver().consume(self._by_queue, self._prefetch_count)
+
+    def basic_consume(
+        self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **options: Any
+    ) -> None:
+        """Raises ServerError if the role may not take jobs of the queue."""
+        if queue.endswith("*"):
+            raise ChannelError(f'jobq would take the name of the queue "{queue}" for a pattern')
+        self._value(PROBE, _text.array([queue]))
+        self._by_tag[consumer_tag] = _Consumer(queue, no_ack, callback)
+        self._consumed.add(queue)
+        self._consumers_changed()
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        if self._by_tag.pop(consumer_tag, None):
+            self._consumers_changed()
+
+    def basic_qos(
+        self, prefetch_size: int = 0, prefetch_count: int = 0, *_: Any, **__: Any
+    ) -> None:
+        self._prefetch_count = prefetch_count
+        self._consumers_changed()
+
+    def deliver(self) -> bool:
+        """Calls a consumer with the next message. Returns False if there is none for now."""
+        taken = self._receiver and self._receiver.take()
+        if not taken:
+            return False
+        consumer = self._by_queue.get(taken[1].queue)
+        if consumer is None:  # a signal handler has just cancelled it
+            self.basic_reject(taken[0], requeue=True)
+        elif (message := self._message(*taken, consumer.no_ack)) is not None:
+            consumer.callback(message)
+        return True
+
+    def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
+        taken = self._started_receiver().get(self.connection.session, queue)
+        return taken and self._message(*taken, no_ack)
+
+    def _message(self, tag: str, delivery: Delivery, no_ack: bool) -> Any:
+        """The message of a job. A job that is none becomes a dead letter."""
+        try:
+            raw = _messages.from_payload(delivery.payload)
+            raw["properties"]["delivery_tag"] = tag
+            raw["properties"]["delivery_info"]["redelivered"] = delivery.attempt > 1
+            message = self.Message(raw, channel=self)
+        except Exception as error:
+            failure = Fail(f"The payload is no message of Celery: {error!r}", retry=False)
+            self._started_receiver().settle(tag, lambda _: failure)
+            return None
+        message.delivery = delivery
+        if delivery.name == _messages.NOTICE:
+            delivery.revoke()
+        if no_ack:
+            self.basic_ack(tag)
+        return message
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
+        if multiple:
+            raise NotImplementedError("jobq acknowledges one message at a time")
+        if self._receiver is not None:
+            self._receiver.settle(delivery_tag, Delivery.acknowledged)
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:
+        if self._receiver is not None:
+            self._receiver.settle(delivery_tag, lambda one: one.rejected(requeue))
+
+    def basic_recover(self, requeue: bool = False) -> None:
+        if self._receiver is not None:
+            self._receiver.settle_all(Delivery.abandoned)
+
+    def close(self) -> None:
+        """Gives back what is not acknowledged, and drops the consumed queues that are transient."""
+        receiver, self._receiver = self._receiver, None
+        self._by_tag, self._by_queue = {}, {}
+        if receiver is not None and self.connection.has_threads:
+            receiver.close(CLOSE_TIME)
+            with contextlib.suppress(Lost, ServerError):  # then they end with their bindings
+                for queue in self._consumed & self.connection.temporary.keys():
+                    if not self.connection.temporary[queue].durable:
+                        self.queue_delete(queue)
+        super().close()

@@ -1,0 +1,264 @@
+"""The thread of a channel that consumes: it claims jobs, and extends their leases.
+
+Celery can block its main thread for as long as a task runs, so the leases need a thread. Like the
+library's own worker, it connects again by itself. So a restart of the server does not restart
+Celery's consumer, and the tasks that run keep their leases.
+"""
+
+from __future__ import annotations
+
+import collections
+import logging
+import random
+import threading
+import time
+from collections.abc import Callable, Iterable, Sequence
+
+from .. import _rows, _text
+from .._claims import MAX_JOBS, PREFETCH_TIME, WINDOW, extend_leases
+from .._connection import Connection
+from .._outcome import Outcome, Release
+from .._results import Results
+from .._run import Rows, Run
+from .._slots import MAX_WAIT
+from ._bindings import RENEW_AFTER
+from ._requests import Delivery
+
+NO_LIMIT = 100  # jobs that are claimed at a time for a consumer without a prefetch count
+
+
+def forget(runs: Sequence[Run]) -> None:
+    """The server knows how these jobs have ended, so their leases need no more extension."""
+    for run in runs:
+        assert isinstance(run, Delivery)
+        run.claimed.discard(run)
+
+
+class Receiver(threading.Thread):
+    """`wake` says that `take` has a job. `renew` is called now and then, with a connection."""
+
+    def __init__(
+        self,
+        url: str,
+        worker: str,
+        results: Results,
+        wake: Callable[[], None],
+        renew: Callable[[Connection], None],
+    ) -> None:
+        super().__init__(name="jobq claims", daemon=True)
+        self._connection = Connection(url, "claims")
+        self._worker = worker
+        self._results = results
+        self._wake = wake
+        self._renew = renew
+        self._queues: frozenset[str] = frozenset()
+        self._limit = 0  # Celery's prefetch count; 0: none
+        self._extra = 0  # further jobs that may wait here, because tasks end quickly
+        # A signal handler of Celery cancels consumers, whatever the main thread is doing.
+        self._lock = threading.RLock()
+        self._claimed: set[Delivery] = set()  # until the server knows their end
+        self._waiting: collections.deque[Delivery] = collections.deque()
+        self._delivered: dict[str, Delivery] = {}  # by delivery tag, until they are settled
+        self._settled: list[Delivery] = []  # not yet passed to the thread of the results
+        self._wants_turn = threading.Event()
+        self._claiming = False
+        self._ending = False
+        self._taken = 0  # since the last measurement
+        self._measured = self._last_take = time.monotonic()
+        self._next_heartbeat = float("inf")
+        self._next_renewal = 0.0
+        self._window = 0
+
+    # For the consumer
+
+    def consume(self, queues: Iterable[str], limit: int) -> None:
+        """Sets the queues and the prefetch count."""
+        with self._lock:
+            before, self._queues, self._limit = self._queues, frozenset(queues), limit
+            self._release([one for one in self._waiting if one.queue not in self._queues])
+        self._wants_turn.set()
+        self._wake()
+        if self._claiming and before != self._queues:
+            threading.Thread(target=self._connection.cancel, daemon=True).start()
+
+    def take(self) -> tuple[str, Delivery] | None:
+        """The next job with its delivery tag, if the prefetch count allows another one."""
+        with self._lock:
+            while self._waiting and self._free() > 0:
+                one = self._waiting.popleft()
+                self._last_take = now = time.monotonic()
+                self._taken += 1
+                self._ask_for_turn()
+                if one.gone:
+                    self._claimed.discard(one)
+                elif one.lease_end < now:  # another worker may have it
+                    self._end(one, Release())
+                else:
+                    return self._deliver(one), one
+        return None
+
+    def get(self, session: Connection, queue: str) -> tuple[str, Delivery] | None:
+        """Claims one job at once, on the connection of the caller."""
+        rows = self._claim(session, [queue], 1, 0)
+        with self._lock:
+            for one in self._hold(rows):
+                self._wants_turn.set()
+                return self._deliver(one), one
+        return None
+
+    def settle(self, tag: str, outcome: Callable[[Delivery], Outcome]) -> None:
+        """Ends a job that was delivered. Does nothing if it has ended already."""
+        with self._lock:
+            one = self._delivered.pop(tag, None)
+            if one is not None:
+                self._end(one, outcome(one))
+                one.forget_request()
+                self._ask_for_turn()
+        if self._waiting:
+            self._wake()
+
+    def settle_all(self, outcome: Callable[[Delivery], Outcome]) -> None:
+        for tag in list(self._delivered):
+            self.settle(tag, outcome)
+
+    def close(self, seconds: float) -> None:
+        """Gives all jobs back. Waits up to `seconds` for a claim that is under way."""
+        self._ending = True
+        self.consume((), 0)
+        end = time.monotonic() + seconds
+        self.join(0.05)
+        while self.is_alive() and time.monotonic() < end:
+            self._connection.cancel()  # the server ignores a request that comes too early
+            self.join(0.05)
+        self.settle_all(Delivery.abandoned)
+        self._send_settled()
+
+    def _deliver(self, one: Delivery) -> str:
+        tag = f"{one.id}.{one.token}"
+        self._delivered[tag] = one
+        return tag
+
+    def _free(self) -> int:
+        return self._limit - len(self._delivered) if self._limit else NO_LIMIT
+
+    def _wanted(self) -> int:
+        """How many jobs to claim. None until half of the extra ones are taken, to claim many."""
+        if not self._queues or len(self._waiting) * 2 > self._extra:
+            return 0
+        return min(self._free() + self._extra - len(self._waiting), MAX_JOBS)
+
+    def _ask_for_turn(self) -> None:
+        if not self._wants_turn.is_set() and self._wanted() > 0:
+            self._wants_turn.set()
+
+    def _end(self, one: Delivery, outcome: Outcome) -> None:
+        """While jobs wait here, the thread has a turn in a moment, and sends many ends at once."""
+        one.outcome = outcome
+        self._settled.append(one)
+        if not self._waiting or not self._extra or one.group_key is not None:
+            self._send_settled()
+
+    def _send_settled(self) -> None:
+        with self._lock:
+            settled, self._settled = self._settled, []
+            for one in settled:
+                self._results.put(one)
+
+    def _release(self, waiting: list[Delivery]) -> None:
+        for one in waiting:
+            self._waiting.remove(one)
+            one.outcome = Release()
+        self._settled += waiting
+        self._send_settled()
+
+    # The thread
+
+    def run(self) -> None:
+        while not self._ending:
+            try:
+                self._turn()
+            except Exception as error:
+                if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
+                    self._next_heartbeat = 0
+                    time.sleep(self._connection.failed(error))
+        self._connection.close()
+
+    def _turn(self) -> None:
+        self._wants_turn.clear()
+        self._send_settled()
+        now = time.monotonic()
+        if now >= self._next_heartbeat:
+            self._extend(now)
+        if now >= self._next_renewal:
+            self._next_renewal = now + RENEW_AFTER / 4  # if it fails, claims still get their turn
+            self._renew(self._connection)
+            self._next_renewal = now + RENEW_AFTER
+        with self._lock:
+            self._measure(now)
+            wanted, queues = self._wanted(), sorted(self._queues)
+            surplus = self._waiting and (self._extra or len(self._waiting) > self._free())
+            pause = PREFETCH_TIME if surplus else 1.0
+        pause = max(0, min(pause, self._next_heartbeat - now))
+        if wanted <= 0:
+            self._wants_turn.wait(pause)
+            return
+        if len(queues) > WINDOW:  # the other queues are not seen meanwhile
+            self._window = (self._window + WINDOW) % len(queues)
+            queues, pause = (queues * 2)[self._window :][:WINDOW], min(pause, 0.05)
+        random.shuffle(queues)
+        self._claiming = True
+        try:
+            rows = self._claim(self._connection, queues, wanted, pause)
+        finally:
+            self._claiming = False
+        with self._lock:
+            jobs = self._hold(rows)
+            self._waiting += jobs
+            self._release([one for one in jobs if one.queue not in self._queues])
+        if jobs:
+            self._wake()
+
+    def _measure(self, now: float) -> None:
+        """Lets as many further jobs wait as are taken in a moment. For slow tasks that is none."""
+        if now - self._measured < PREFETCH_TIME:
+            return
+        rate = self._taken / (now - self._measured)
+        self._taken, self._measured = 0, now
+        if now - self._last_take > MAX_WAIT:
+            self._extra = 0
+            self._release(list(self._waiting)[max(0, self._free()) :])
+        elif rate:
+            self._extra = int(rate * PREFETCH_TIME)
+
+    def _claim(self, connection: Connection, queues: list[str], most: int, wait: float) -> Rows:
+        call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", "1", None)
+        return connection.query(_rows.FEW, *call, timeout=wait + 5)
+
+    def _hold(self, rows: Rows) -> list[Delivery]:
+        """Makes the records of claimed jobs, whose leases are extended from now on."""
+        now = time.monotonic()
+        jobs = []
+        for row in _rows.read_few(rows):
+            job_id, token, name, queue, attempt, most, lease, _, group_key, payload = row[:10]
+            one = Delivery(int(job_id), token, name, queue, payload, int(attempt), int(most))
+            one.group_key, one.lease, one.claimed = group_key, float(lease), self._claimed
+            one.lease_end = now + one.lease
+            self._next_heartbeat = min(self._next_heartbeat, now + min(10, one.lease / 3))
+            self._claimed.add(one)
+            jobs.append(one)
+        return jobs
+
+    def _extend(self, now: float) -> None:
+        with self._lock:
+            jobs = [one for one in list(self._claimed) if not one.gone]
+            pauses = [min(10, one.lease / 3) for one in jobs]
+            self._next_heartbeat = now + min(pauses, default=float("inf"))
+        for one, status in extend_leases(self._connection, jobs, now, 5) if jobs else ():
+            assert isinstance(one, Delivery)
+            if status == "lost":
+                one.gone = True
+                if one.outcome is None:
+                    one.log(logging.WARNING, "has lost its lease, so it may run twice")
+            elif status == "cancel" and one.reason is None:
+                one.reason = "cancelled"
+                one.revoke()

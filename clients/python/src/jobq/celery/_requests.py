@@ -1,0 +1,100 @@
+"""What the transport must know of Celery's worker, and kombu's interface does not tell."""
+
+from __future__ import annotations
+
+import functools
+import logging
+from collections.abc import Callable
+from typing import Any
+
+from billiard.einfo import ExceptionWithTraceback
+from celery import signals
+
+from .._error_text import fit, headline
+from .._outcome import DONE, Fail, Outcome, Release
+from .._run import Run
+
+log = logging.getLogger("jobq")
+
+
+class Delivery(Run):
+    """A job whose message is with a consumer, or waits for one."""
+
+    __slots__ = ("claimed", "error", "request")
+
+    def __init__(self, *columns: Any) -> None:
+        super().__init__(*columns)
+        self.claimed: set[Delivery]  # the jobs whose leases are extended together with this one
+        self.request: Any = None  # Celery's record of the task
+        self.error: str | None = None  # what the task has raised
+
+    def revoke(self) -> None:
+        """Lets this worker discard the task, unless it has started."""
+        from celery.worker import state
+
+        try:
+            state.revoked.add(self.payload["headers"]["id"])
+        except (KeyError, TypeError):
+            self.log(logging.INFO, "is cancelled, but it is no task that Celery can revoke")
+
+    def acknowledged(self) -> Outcome:
+        ran = self.request is not None and self.request.time_start
+        return Fail("cancelled") if self.reason == "cancelled" and not ran else DONE
+
+    def rejected(self, requeue: bool) -> Outcome:
+        """A requeue counts as an attempt. Otherwise the message would lack `redelivered`."""
+        return Fail(self.error or "The consumer has rejected the message.", "0", retry=requeue)
+
+    def abandoned(self) -> Outcome:
+        """The channel is closed. A task that was only prefetched loses no attempt by that."""
+        if self.request is not None and not self.request.time_start:
+            return Release()
+        return Fail("The consumer has stopped before it acknowledged the message.", "0")
+
+    def forget_request(self) -> None:
+        """Ends the cycles of references, which would keep the garbage collector busy."""
+        if self.request is not None:
+            vars(self.request).pop("on_failure", None)
+            self.request = None
+
+
+def connect_signals() -> None:
+    signals.worker_init.connect(_enable_mingle)
+    signals.task_received.connect(_follow)
+
+
+def _enable_mingle(**details: Any) -> None:
+    """Lets a new worker ask the others which tasks are revoked, as it does with Redis."""
+    from celery.worker.consumer.mingle import Mingle
+
+    Mingle.compatible_transports.add("jobq")
+
+
+def _follow(request: Any, **details: Any) -> None:
+    delivery = getattr(request.message, "delivery", None)
+    if not isinstance(delivery, Delivery):  # the message comes from another broker
+        return
+    delivery.request = request
+    if request.task.acks_late:
+        # The signal task_failure is sent in the child process, which does not have the job.
+        request.on_failure = functools.partial(_note_failure, delivery, request.on_failure)
+    elif delivery.group_key is not None:
+        _warn_of_early_ack(request.task_name)
+
+
+def _note_failure(
+    delivery: Delivery, on_failure: Callable[..., Any], info: Any, *args: Any, **kwargs: Any
+) -> Any:
+    error = info.exception
+    error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+    delivery.error = fit([headline(error), str(info.traceback)])
+    return on_failure(info, *args, **kwargs)
+
+
+@functools.cache
+def _warn_of_early_ack(task: str) -> None:
+    log.warning(
+        "task %s has a group, but Celery acknowledges it before it runs. So the next task of the"
+        " group does not wait for it: set task_acks_late",
+        task,
+    )

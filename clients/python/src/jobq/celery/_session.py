@@ -1,0 +1,41 @@
+"""The connection on which a transport declares and publishes, for callers that wait for it."""
+
+from __future__ import annotations
+
+import os
+import threading
+
+from .._connection import Connection, Lost
+from .._run import Rows
+from ..errors import ServerError
+
+
+class Session(Connection):
+    """Raises `Lost` for all that another try can cure, so that kombu's retry policy applies."""
+
+    def __init__(self, url: str) -> None:
+        super().__init__(url, "messages")
+        self._pid = os.getpid()
+        self._lock = threading.RLock()
+
+    @property
+    def inherited(self) -> bool:
+        """Whether this process is a fork of the one that has opened the connection."""
+        return self._pid != os.getpid()
+
+    def query(self, sql: str, *values: str | None, timeout: float = 30) -> Rows:
+        if self.inherited:
+            # The socket belongs to the parent. psycopg knows that, and does not close it.
+            self._connection, self._pid, self._lock = None, os.getpid(), threading.RLock()
+        with self._lock:
+            if self.connected and self.readable(0):  # the server has ended the idle session
+                self.close()
+            try:
+                return super().query(sql, *values, timeout=timeout)
+            except ServerError as error:
+                if error.transient:
+                    raise Lost(str(error)) from error
+                raise
+            except BaseException:  # after a time limit of Celery, the answer is still to come
+                self.close()
+                raise

@@ -1,0 +1,74 @@
+"""Finds the connection of the application on which a task is to be enqueued."""
+
+from __future__ import annotations
+
+import contextlib
+import contextvars
+import sys
+import traceback
+from collections.abc import Iterator
+from typing import Any
+
+from celery import Task, current_task
+
+from .. import _django_orm, _drivers
+
+# This tells databases apart, whatever address or pooler leads to them, and needs no privilege.
+_IDENTITY = "SELECT current_database() || extract(epoch FROM pg_postmaster_start_time())"
+# These methods send what continues the running task, and then raise an exception. That rolls back
+# the transaction around them, while Celery acknowledges the old message.
+_CONTINUATIONS = (Task.retry.__code__, Task.replace.__code__)
+
+_chosen: contextvars.ContextVar[Any] = contextvars.ContextVar("jobq.celery.using")
+_is_broker: dict[tuple[Any, ...], bool] = {}
+
+
+@contextlib.contextmanager
+def using(db: object) -> Iterator[None]:
+    """Lets the tasks that the block sends join the transaction of `db`.
+
+    `db` is a connection of psycopg or Django, or a connection or session of SQLAlchemy. With None,
+    the tasks are sent at once, also in a transaction of Django. Raises TypeError for an
+    asynchronous connection.
+    """
+    if _drivers.is_async(db):
+        raise TypeError(
+            "Celery sends tasks without await, so it cannot use an asynchronous connection."
+            " With SQLAlchemy, send them in a function that you pass to run_sync"
+        )
+    before = _chosen.set(db)
+    try:
+        yield
+    finally:
+        _chosen.reset(before)
+
+
+def connection_for_task(session: object, url: str) -> object:
+    """The connection whose transaction a task joins, or else `session`, which leads to `url`."""
+    try:
+        db = _chosen.get()
+    except LookupError:
+        db = _django_transaction(session, url) if _django_orm.in_use() else None
+    return session if db is None or _continues_task() else db
+
+
+def _continues_task() -> bool:
+    frames = traceback.walk_stack(None) if current_task else ()
+    return any(frame.f_code in _CONTINUATIONS for frame, _ in frames)
+
+
+def _django_transaction(session: object, url: str) -> object:
+    """A connection of Django that has an open transaction in the database of the broker."""
+    for db in sys.modules["django.db"].connections.all(initialized_only=True):
+        if db.vendor == "postgresql" and db.in_atomic_block:
+            key = (url, db.alias, db.settings_dict["NAME"])
+            if key not in _is_broker:
+                # If the server restarts between the two calls, the second one fails.
+                _is_broker[key] = _identity(session) == _identity(db)
+            if _is_broker[key]:
+                return db
+    return None
+
+
+def _identity(db: object) -> object:
+    return _drivers.run(db, _IDENTITY, [], lambda rows: rows[0][0])

@@ -1,0 +1,187 @@
+"""The transport: one connection of kombu, and what its channels share."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import select
+import socket
+import time
+import urllib.parse
+import uuid
+from typing import Any
+
+import psycopg
+from kombu.exceptions import ChannelError
+from kombu.transport import virtual
+from psycopg.conninfo import make_conninfo
+
+from .._client import QueueOptions
+from .._connection import Lost
+from .._producer import check_names
+from .._results import Results
+from ..errors import ServerError
+from ._channel import CLOSE_TIME, Channel, Temporary
+from ._receiver import forget
+from ._session import Session
+
+QUEUE_DEFAULTS: QueueOptions = {
+    "max_attempts": 5,  # only a requeue uses one up
+    "on_dead": "skip",
+    "max_payload_bytes": 128 * 1024 * 1024,  # a message carries the rest of its chain
+}
+TURN = 0.01  # seconds that the event loop spends on messages before it does something else
+
+_PASSWORD = re.compile(r"^(\w+://[^:@/]*):([^@/]*)(?=@)")
+_HAS_JOBQ = "SELECT to_regnamespace('jobq') IS NOT NULL"
+
+
+class Alarm:
+    """Lets a thread wake an event loop, or another thread."""
+
+    def __init__(self) -> None:
+        self._ours, self._theirs = socket.socketpair()
+        self._ours.setblocking(False)
+        self._rung = False
+
+    def fileno(self) -> int:
+        return self._ours.fileno()
+
+    def ring(self) -> None:
+        if not self._rung:
+            self._rung = True
+            with contextlib.suppress(OSError):  # it is closed
+                self._theirs.send(b"!")
+
+    def reset(self) -> None:
+        """The caller looks for work afterwards, so it misses no ring."""
+        with contextlib.suppress(BlockingIOError):
+            self._ours.recv(100)
+        self._rung = False
+
+    def wait(self, seconds: float | None) -> None:
+        poll = select.poll()
+        poll.register(self._ours, select.POLLIN)
+        poll.poll(None if seconds is None else seconds * 1000)
+
+    def close(self) -> None:
+        self._ours.close()
+        self._theirs.close()
+
+
+def _conninfo(client: Any) -> str:
+    """The connection string for libpq. What the URL leaves out comes from the PG variables."""
+    if found := _PASSWORD.match(client.hostname or ""):
+        # `inspect stats` and the log show the host name, which is the whole URL, but no password.
+        client.password = urllib.parse.unquote(found[2])
+        client.hostname = found[1] + client.hostname[found.end() :]
+    password = client.password or None
+    if "://" in (client.hostname or ""):
+        return make_conninfo(re.sub(r"^\w+:", "postgresql:", client.hostname), password=password)
+    # kombu takes the URLs of a list apart when it fails over.
+    parts = {"host": client.hostname, "port": client.port, "user": client.userid}
+    return make_conninfo(dbname=client.virtual_host.strip("/") or None, password=password, **parts)
+
+
+class Transport(virtual.Transport):
+    """Its options are `queue_settings`, those of `create_queue`, and `low_priority_first`."""
+
+    Channel = Channel
+    can_parse_url = True
+    driver_type = "jobq"
+    driver_name = "psycopg"
+    implements = virtual.Transport.implements.extend(
+        asynchronous=True, exchange_type=frozenset(["direct", "topic", "fanout"])
+    )
+    connection_errors = recoverable_connection_errors = (Lost,)
+    channel_errors = (ChannelError, ServerError)
+
+    def __init__(self, client: Any, **kwargs: Any) -> None:
+        super().__init__(client, **kwargs)
+        settings = client.transport_options.get("queue_settings", {})
+        check_names("queue_settings", QueueOptions, settings)
+        self.queue_settings = QUEUE_DEFAULTS | settings
+        self.low_priority_first = bool(client.transport_options.get("low_priority_first"))
+        self.url = _conninfo(client)
+        self.session = Session(self.url)
+        self.worker = f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
+        self.temporary: dict[str, Temporary] = {}  # the temporary queues that it has declared
+        self._results: Results | None = None
+        self._alarm: Alarm | None = None
+        self._hub: Any = None
+
+    @property
+    def default_connection_params(self) -> dict[str, Any]:
+        return {}
+
+    def driver_version(self) -> str:
+        return psycopg.__version__
+
+    def as_uri(self, uri: str, include_password: bool = False, mask: str = "**") -> str:
+        return re.sub(r"(?<=[?&]password=)[^&]*", mask, _PASSWORD.sub(r"\1", uri or ""))
+
+    def establish_connection(self) -> Any:
+        if self.session.query(_HAS_JOBQ)[0][0] != "t":
+            raise ChannelError("this database has no jobq: run CREATE EXTENSION jobq in it")
+        return super().establish_connection()
+
+    def close_connection(self, connection: Any) -> None:
+        """Waits a moment until the server has the last acknowledgements."""
+        super().close_connection(connection)
+        if self._results is not None and self.has_threads:
+            self._results.close([])
+            self._results.join(CLOSE_TIME)
+            self._results.abandon()
+        if not self.session.inherited:
+            self.session.close()
+            if self._hub is not None:
+                self._hub.remove(self.alarm())
+        if self._alarm is not None:
+            self._alarm.close()
+        self._results = self._alarm = self._hub = None
+
+    # What the consumers share
+
+    @property
+    def has_threads(self) -> bool:
+        """False in a child process, where the jobs and the temporary queues are the parent's."""
+        return self._results is not None and self._results.is_alive()
+
+    def started_results(self) -> Results:
+        if self._results is None or not self.has_threads:
+            self._results = Results(self.url)
+            self._results.on_end = forget
+            self._results.start()
+        return self._results
+
+    def alarm(self) -> Alarm:
+        if self._alarm is None:
+            self._alarm = Alarm()
+        return self._alarm
+
+    def _deliver_one(self) -> bool:
+        """The last channel goes first. It is that of remote control, which must not starve."""
+        return any(channel.deliver() for channel in reversed(self.channels))
+
+    def drain_events(self, connection: Any, timeout: float | None = None) -> None:
+        """Delivers one message. Raises socket.timeout if none comes within `timeout` seconds."""
+        end = None if timeout is None else time.monotonic() + timeout
+        while not self._deliver_one():
+            left = None if end is None else end - time.monotonic()
+            if left is not None and left <= 0:
+                raise TimeoutError
+            self.alarm().wait(left)
+            self.alarm().reset()
+
+    def register_with_event_loop(self, connection: Any, loop: Any) -> None:
+        self._hub = loop
+        loop.add_reader(self.alarm(), self._on_alarm)
+
+    def _on_alarm(self) -> None:
+        self.alarm().reset()
+        end = time.monotonic() + TURN
+        while self._deliver_one():
+            if time.monotonic() > end:
+                self.alarm().ring()
+                break

@@ -1,0 +1,84 @@
+"""The database, its owner `shop` who is no superuser, and workers as processes of their own."""
+
+import contextlib
+import os
+import pathlib
+import re
+import signal
+import subprocess
+import sys
+import time
+
+import psycopg
+import pytest
+
+HERE = pathlib.Path(__file__).parent
+LIMIT = 60 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))  # seconds
+
+
+def sql(statement, *values, to="dbname=shop user=shop"):
+    with psycopg.connect(to, autocommit=True) as db:
+        cursor = db.execute(statement, values or None)
+        return cursor.fetchall() if cursor.description is not None else None
+
+
+def as_superuser(statement, database="shop"):
+    return sql(statement, to=f"dbname={database} user=postgres")
+
+
+def until(condition):
+    end = time.monotonic() + LIMIT
+    while not (value := condition()):
+        assert time.monotonic() < end, "the condition has not become true"
+        time.sleep(0.03)
+    return value
+
+
+def pytest_sessionstart(session):
+    """Makes the module `shop` of the examples of the page, before the tests import it."""
+    as_superuser("CREATE ROLE shop LOGIN", "postgres")
+    as_superuser("CREATE DATABASE shop OWNER shop", "postgres")
+    sql("CREATE EXTENSION jobq; CREATE TABLE orders (address text)")
+    sql("CREATE TABLE marks (id serial, mark text)")
+    page = (HERE.parent.parent / "doc/celery.md").read_text()
+    code = "\n".join(re.findall(r"```python\n(.*?)```", page, re.S))
+    directory = pathlib.Path(os.environ["JOBQ_TMP"]) / "application"
+    directory.mkdir()
+    (directory / "shop.py").write_text(code.replace("@db.example.org", "@"))
+    sys.path.append(str(directory))
+    os.environ["PYTHONPATH"] += f":{directory}:{HERE}"
+    os.environ["PGUSER"] = "shop"
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # then the workers are killed, too
+
+
+@pytest.fixture(scope="session")
+def start(tmp_path_factory):
+    """Starts a command of Celery. All are killed at the end, with their children."""
+    directory = tmp_path_factory.mktemp("processes")
+    started = []
+
+    def start(*arguments, **environment):
+        process = subprocess.Popen(
+            [sys.executable, "-m", "celery", "--quiet", "-A", "tasks", *arguments],
+            cwd=directory,
+            env=os.environ | environment,
+            start_new_session=True,
+        )
+        started.append(process)
+        return process
+
+    yield start
+    for process in started:
+        kill(process)
+
+
+def kill(process):
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
+
+
+@pytest.fixture(autouse=True)
+def verify():
+    yield
+    assert as_superuser("SELECT * FROM jobq.verify()") == []

@@ -1,0 +1,84 @@
+"""The application of the tests: that of doc/celery.md, with more tasks. They write to `marks`."""
+
+import os
+import signal
+import time
+
+import jobq.celery
+import psycopg
+from celery.exceptions import Reject
+from kombu import Exchange, Queue
+from kombu.common import Broadcast
+from shop import app
+
+app.conf.broker_transport_options["queue_settings"]["lease"] = "3 s"
+app.conf.result_chord_retry_interval = 0.1
+app.conf.task_queues = [
+    Queue("celery"),
+    Queue("logs", Exchange("logs", "topic"), routing_key="error.#"),
+    Broadcast("everybody"),
+]
+app.conf.worker_enable_remote_control = "NO_CONTROL" not in os.environ
+app.conf.beat_schedule = {"tick": {"task": "tasks.mark", "schedule": 0.2, "args": ["tick"]}}
+
+
+def sql(statement, *values):
+    with psycopg.connect("dbname=shop user=shop", autocommit=True) as db:
+        return db.execute(statement, values).fetchall()
+
+
+@app.task
+def mark(text):
+    sql("INSERT INTO marks (mark) VALUES (%s) RETURNING id", text)
+
+
+@app.task
+def add(a, b):
+    return a + b
+
+
+@app.task
+def total(numbers):
+    return sum(numbers)
+
+
+@app.task(bind=True)
+def hold(self, name):
+    """Runs until the test has written the mark "NAME go"."""
+    mark(f"{name} {'again' if self.request.delivery_info['redelivered'] else 'started'}")
+    while True:
+        try:
+            if sql("SELECT FROM marks WHERE mark = %s", f"{name} go"):
+                return
+        except psycopg.OperationalError:  # the server restarts
+            pass
+        time.sleep(0.05)
+
+
+@app.task(bind=True)
+def header(self, name):
+    return repr(self.request.headers[name])
+
+
+@app.task
+def fail():
+    raise KeyError("no luck")
+
+
+@app.task(bind=True)
+def unlucky(self, how):
+    """Ends its first delivery in a bad way."""
+    if self.request.delivery_info["redelivered"] and how != "always":
+        return "redelivered"
+    if how == "killed":
+        os.kill(os.getpid(), signal.SIGKILL)
+    raise Reject(requeue=True)
+
+
+@app.task(bind=True)
+def continued(self, how):
+    """Sends what continues it in a transaction, which its exception rolls back."""
+    if self.request.retries == 2:
+        return 3
+    with psycopg.connect("dbname=shop") as db, jobq.celery.using(db):
+        raise self.retry(countdown=0.01) if how == "retry" else self.replace(add.s(1, 2))

@@ -1,0 +1,380 @@
+"""Celery with jobq as its broker. Most tests share one worker with two child processes."""
+
+import datetime
+import os
+import signal
+import subprocess
+import sys
+
+import jobq.celery
+import kombu
+import psycopg
+import pytest
+import shop
+import sqlalchemy.orm
+import tasks
+from celery import chain, chord
+from celery.exceptions import TaskRevokedError
+from conftest import LIMIT, as_superuser, kill, sql, until
+from jobq.celery import _bindings
+from kombu.exceptions import ChannelError
+from tasks import app
+
+URL = app.conf.broker_url
+MAIN = "main@test"
+
+
+@pytest.fixture(scope="session", autouse=True)
+def main_worker(start):
+    shop.confirm.AsyncResult("none").forget()  # creates the tables of the result backend
+    worker = start("worker", "-n", MAIN, "-c", "2", "-E", "--without-mingle")
+    until(lambda: app.control.ping([MAIN], timeout=0.2))
+    return worker
+
+
+def worker_of(start, queue, *arguments, **environment):
+    options = ("-n", f"{queue}@test", "-Q", queue, "-c", "1", "--without-mingle")
+    return start("worker", *options, *arguments, **environment)
+
+
+def value(result):
+    return result.get(timeout=LIMIT, interval=0.03)
+
+
+def marks(prefix):
+    rows = sql("SELECT mark FROM marks WHERE starts_with(mark, %s) ORDER BY id", prefix)
+    return [mark.removeprefix(prefix).strip() for (mark,) in rows]
+
+
+def jobs(result, columns="state"):
+    where = "payload->'headers'->>'id' = %s AND name <> 'celery.revoked'"
+    return sql(f"SELECT {columns} FROM jobq.jobs WHERE {where} ORDER BY job_id", result.id)
+
+
+def becomes(result, state):
+    until(lambda: jobs(result) == [(state,)])
+
+
+def queues():
+    return {name for (name,) in sql("SELECT queue FROM jobq.queues")}
+
+
+# Tasks
+
+
+def test_a_task_is_a_job():
+    result = shop.confirm.delay("ada@example.org")
+    assert value(result) == "confirmed to ada@example.org"
+    becomes(result, "completed")
+    assert jobs(result, "queue, name") == [("celery", "shop.confirm")]
+    settings = sql("SELECT on_dead, keep_completed FROM jobq.queues WHERE queue = 'celery'")
+    assert settings == [("skip", datetime.timedelta(hours=1))]
+
+
+def test_headers_and_large_messages_arrive_unchanged():
+    noon = datetime.datetime(2030, 1, 2, 12, tzinfo=datetime.UTC)
+    for sent in ({"longer": 1, "a": 2}, "a\0b", 1e22, noon, {"text": "1"}, [float("inf")]):
+        assert value(tasks.header.apply_async(["x"], headers={"x": sent})) == repr(sent)
+    assert value(tasks.total.delay([1] * 300_000)) == 300_000
+
+
+def test_canvas():
+    flow = chain(tasks.add.s(1, 1), chord([tasks.add.s(n) for n in range(3)], tasks.total.s()))
+    assert value(flow.delay()) == 9
+
+
+def test_a_failed_task_is_a_dead_letter_with_its_error():
+    result = tasks.fail.delay()
+    becomes(result, "dead")
+    [(error, attempt)] = jobs(result, "last_error, attempt")
+    assert error.startswith("KeyError: 'no luck'\n") and "tasks.py" in error
+    assert (attempt, result.state) == (1, "FAILURE")
+
+
+@pytest.mark.parametrize("how", ["rejected", "killed"])
+def test_a_requeued_task_is_redelivered(how):
+    assert value(tasks.unlucky.delay(how)) == "redelivered"
+
+
+def test_requeues_end():
+    result = tasks.unlucky.delay("always")
+    becomes(result, "dead")
+    assert jobs(result, "attempt") == [(5,)]
+
+
+def test_a_job_that_is_no_message_dies_alone():
+    [(job,)] = sql("SELECT jobq.enqueue('celery', '[1]')")
+    until(lambda: sql("SELECT FROM jobq.job(%s) WHERE last_error ~ 'no message of Celery'", job))
+    assert value(tasks.add.delay(1, 1)) == 2
+
+
+def test_a_group_runs_in_order_beside_other_tasks():
+    headers = {"jobq_group": "ada"}
+    tasks.hold.apply_async(["group"], headers=headers)
+    tasks.fail.apply_async(headers=headers)
+    last = tasks.mark.apply_async(["group last"], headers=headers)
+    until(lambda: marks("group"))
+    assert value(shop.confirm_in_order("bob")) == "confirmed to bob"
+    assert jobs(last) == [("ready",)]
+    tasks.mark("group go")
+    value(last)
+    assert marks("group") == ["started", "go", "last"]
+
+
+def test_beat(start):
+    beat = start("beat")
+    until(lambda: len(marks("tick")) >= 2)
+    kill(beat)
+
+
+# Transactions
+
+
+def test_a_task_joins_the_transaction():
+    with psycopg.connect("dbname=shop", autocommit=True) as db:
+        with db.transaction(force_rollback=True):
+            lost = shop.order(db, "lost")
+        with db.transaction():
+            kept = shop.order(db, "kept")
+            assert jobs(kept) == []
+    assert value(kept) == "confirmed to kept"
+    assert (jobs(lost), sql("TABLE orders")) == ([], [("kept",)])
+
+
+def test_a_session_of_sqlalchemy_sends_a_first_task_with_a_countdown():
+    engine = sqlalchemy.create_engine("postgresql+psycopg:///shop", poolclass=sqlalchemy.NullPool)
+    for end, expected in (("rollback", []), ("commit", [("delayed",)])):
+        with sqlalchemy.orm.Session(engine) as session, jobq.celery.using(session):
+            result = tasks.add.apply_async([1, 2], queue="new", countdown=3600)
+            getattr(session, end)()
+        assert jobs(result) == expected
+
+
+@pytest.mark.parametrize("how", ["retry", "replace"])
+def test_what_continues_a_task_is_not_rolled_back(how):
+    assert value(tasks.continued.delay(how)) == 3
+
+
+def test_django_joins_its_transaction_in_the_database_of_the_broker():
+    program = """if True:
+        import django.conf, django.db.transaction, jobq.celery, tasks
+        engine = {"ENGINE": "django.db.backends.postgresql"}
+        databases = {"default": engine | {"NAME": "shop"}, "other": engine | {"NAME": "postgres"}}
+        django.conf.settings.configure(DATABASES=databases)
+        for alias in databases:
+            for end in "commit", "rollback":
+                with django.db.transaction.atomic(alias):
+                    tasks.mark.delay(f"django {alias}-{end}")
+                    with jobq.celery.using(None):
+                        tasks.mark.delay(f"django {alias}-{end}-at-once")
+                    django.db.transaction.set_rollback(end == "rollback", alias)
+        """
+    subprocess.run([sys.executable, "-c", program], check=True)
+    until(lambda: len(marks("django")) >= 7)
+    sent = {f"{alias}-{end}" for alias in ("default", "other") for end in ("commit", "rollback")}
+    assert set(marks("django")) == sent - {"default-rollback"} | {f"{s}-at-once" for s in sent}
+
+
+# Times and revokes
+
+
+def test_the_server_holds_a_task_until_it_is_due():
+    eta = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
+    result = tasks.add.apply_async([1, 2], eta=eta)
+    tasks.add.apply_async([3, 4], eta=eta, task_id=result.id)  # the same id is no duplicate
+    assert jobs(result, "state, run_at") == [("delayed", eta)] * 2
+    assert value(tasks.add.apply_async([1, 2], countdown=0.2)) == 3
+
+
+def test_a_task_that_is_cancelled_in_jobq_does_not_start():
+    held = [tasks.hold.delay("busy") for _ in range(2)]
+    result = tasks.mark.delay("busy cancelled")
+    becomes(result, "active")
+    sql("SELECT jobq.cancel(%s)", jobs(result, "job_id")[0][0])
+    until(lambda: result.id in app.control.inspect([MAIN], LIMIT).revoked()[MAIN])
+    # Remote control works although all processes are busy.
+    assert len(app.control.inspect([MAIN], LIMIT).active()[MAIN]) == 2
+    tasks.mark("busy go")
+    becomes(result, "cancelled")
+    assert [value(one) for one in held] and "cancelled" not in marks("busy")
+
+
+def test_priorities_and_a_revoke_that_no_worker_has_heard(start, main_worker):
+    for priority in (3, 0, 9):
+        tasks.mark.apply_async([f"rank {priority}"], queue="later", priority=priority)
+    revoked = tasks.mark.apply_async(["rank revoked"], queue="later", countdown=3600)
+    main_worker.send_signal(signal.SIGSTOP)  # it would store the state
+    try:
+        revoked.revoke()
+        assert jobs(revoked) == [("cancelled",)]
+        worker = worker_of(start, "later", "-P", "solo")
+        with pytest.raises(TaskRevokedError):
+            value(revoked)
+    finally:
+        main_worker.send_signal(signal.SIGCONT)
+    until(lambda: len(marks("rank")) == 3)
+    assert marks("rank") == ["9", "3", "0"]
+    worker.terminate()
+    assert worker.wait(LIMIT) == 0
+    assert "later@test.celery.pidbox" not in queues()
+
+
+# Failures of workers and of the server
+
+
+def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
+    first = worker_of(start, "long", "-P", "solo")  # the task blocks its main thread
+    result = tasks.hold.apply_async(["long"], queue="long")
+    until(lambda: jobs(result, "started < now() - interval '4 s'") == [(True,)])
+    assert jobs(result, "state, attempt") == [("active", 1)]
+    kill(first)
+    assert app.control.add_consumer("long", destination=[MAIN], reply=True, timeout=LIMIT)
+    until(lambda: marks("long") == ["started", "again"])
+    tasks.mark("long go")
+    becomes(result, "completed")
+
+    # Its queue for remote control is dropped when its bindings are due, but no other queue.
+    with app.connection_for_write() as connection:
+        run = connection.default_channel._run
+        run(_bindings.store(_bindings.Binding("celery", life=3600)))
+        sql(
+            "SELECT jobq.run_now(array_agg(job_id)) FROM jobq.jobs WHERE queue = 'celery.bindings'"
+            " AND payload->>'queue' IN ('long@test.celery.pidbox', 'celery')"
+            " AND payload->>'life' IS NOT NULL"
+        )
+        before = queues()
+        run(_bindings.renew([], {}))
+    assert "long@test.celery.pidbox" not in queues() and "celery" in before & queues()
+
+
+def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
+    app.amqp.queues["stop"](app.connection_for_write().default_channel).declare()
+    sql("SELECT jobq.alter_queue('stop', lease => '1 hour')")
+    running = tasks.hold.apply_async(["stop"], queue="stop")
+    prefetched = tasks.add.apply_async([1, 2], queue="stop")
+    worker = worker_of(start, "stop")
+    until(lambda: marks("stop"))
+    worker.send_signal(signal.SIGQUIT)
+    worker.wait(LIMIT)
+    states = jobs(running, "state, attempt") + jobs(prefetched, "state, attempt")
+    assert states == [("ready", 1), ("ready", 0)]
+
+    worker = worker_of(start, "stop", "-P", "gevent")
+    until(lambda: marks("stop") == ["started", "again"])
+    worker.terminate()
+    tasks.mark("stop go")
+    assert worker.wait(LIMIT) == 0
+    assert jobs(running) == [("completed",)]
+
+
+def test_a_restart_of_the_server(main_worker):
+    sql("SELECT jobq.alter_queue('celery', lease => '1 hour')")  # a restart can take long
+    result = tasks.hold.apply_async(["restart"], ignore_result=True)
+    until(lambda: marks("restart"))
+    subprocess.run(["bash", "-c", "jobq_restart"], check=True)
+    tasks.mark("restart go")
+    becomes(result, "completed")
+    assert marks("restart") == ["started", "go"]
+    becomes(tasks.add.apply_async([1, 2], ignore_result=True), "completed")
+    assert app.control.inspect([MAIN], LIMIT).stats()[MAIN]["pid"] == main_worker.pid
+    sql("SELECT jobq.alter_queue('celery', lease => '3 s')")
+
+
+# Exchanges
+
+
+def test_inspect_leaves_no_queue_and_shows_no_password():
+    assert app.control.inspect([MAIN], LIMIT).ping() == {MAIN: {"ok": "pong"}}
+    assert not [name for name in queues() if ".reply." in name]
+    connection = kombu.Connection("jobq://shop:s%40cret@a:1,b:2/shop?sslmode=disable").clone()
+    shown = {**connection.info(), "password": None}
+    assert "cret" not in f"{shown} {connection.as_uri()}"
+    assert "password=s@cret" in connection.transport.url and "host=a,b" in connection.transport.url
+
+
+def test_topics_and_broadcasts():
+    tasks.mark.apply_async(["routed topic"], exchange="logs", routing_key="error.disk")
+    tasks.mark.apply_async(["routed broadcast"], queue="everybody")
+    until(lambda: sorted(marks("routed")) == ["broadcast", "topic"])
+    with pytest.raises(ChannelError, match="no queue is bound"):
+        tasks.mark.apply_async(["routed nowhere"], exchange="logs", routing_key="info.disk")
+
+
+def test_events():
+    seen = []
+    with app.connection_for_read() as connection:
+        receiver = app.events.Receiver(connection, {"task-succeeded": seen.append})
+        receiver.on_consume_ready = lambda *_, **__: seen.append(tasks.add.delay(20, 22))
+        for _ in receiver.consume(timeout=LIMIT):
+            if any(event["uuid"] == seen[0].id and event["result"] == "42" for event in seen[1:]):
+                break
+
+
+def test_quick_tasks_that_were_claimed_ahead_return_if_the_consumer_stalls():
+    with kombu.Connection(URL) as connection:
+        queue = connection.SimpleQueue("quick")
+        queue.consumer.qos(prefetch_count=1)
+        queue.put("first")
+        sql(
+            "SELECT count(jobq.enqueue(queue, payload))"
+            " FROM (SELECT * FROM jobq.jobs WHERE queue = 'quick') job, generate_series(1, 3000)"
+        )
+        for _ in range(1000):
+            queue.get(timeout=LIMIT).ack()
+        queue.get(timeout=LIMIT)
+        counts = "SELECT ready, active, completed_total FROM jobq.queues WHERE queue = 'quick'"
+        until(lambda: sql(counts) == [(2000, 1, 1000)])
+    assert sql(counts) == [(2001, 0, 1000)]
+
+
+def test_a_child_process_leaves_the_connections_of_its_parent_alone():
+    with kombu.Connection(URL, transport_options={"low_priority_first": True}) as connection:
+        queue = connection.SimpleQueue("forked")
+        for priority in (9, 1):
+            queue.put(priority, priority=priority)
+        message = queue.get_nowait()
+        backend = connection.transport.session.query("SELECT pg_backend_pid()")
+        if (child := os.fork()) == 0:
+            try:
+                queue.put("from the child")
+                connection.collect()
+            finally:
+                os._exit(0)
+        os.waitpid(child, 0)
+        assert connection.transport.session.query("SELECT pg_backend_pid()") == backend
+        assert (message.payload, queue.qsize()) == (1, 2)
+
+
+# Privileges
+
+
+def test_roles_with_the_least_privileges(start):
+    as_superuser("CREATE ROLE sender LOGIN; CREATE ROLE runner LOGIN")
+    sql("SELECT jobq.create_queue('least')")
+    sql("SELECT jobq.grant_queue('least', 'sender', '{enqueue}')")
+    sql("SELECT jobq.grant_queue('least', 'runner', '{consume}')")
+    with app.connection_for_write("jobq://sender@/shop") as connection:
+        result = tasks.add.apply_async([1, 2], queue="least", connection=connection)
+        with pytest.raises(ChannelError, match="may not create"):
+            tasks.add.apply_async([1, 2], queue="missing", connection=connection)
+        with pytest.raises(ChannelError, match="worker_enable_remote_control"):
+            app.control.ping(connection=connection)
+    environment = {"CELERY_BROKER_URL": "jobq://runner@/shop", "NO_CONTROL": "1"}
+    worker = worker_of(start, "least", "-P", "threads", "--without-heartbeat", **environment)
+    assert value(result) == 3
+    becomes(result, "completed")
+    kill(worker)
+
+
+def test_a_role_that_may_create_queues_needs_nothing_else():
+    as_superuser("CREATE DATABASE team", "postgres")
+    as_superuser("CREATE ROLE team LOGIN", "team")
+    with pytest.raises(ChannelError, match="CREATE EXTENSION jobq"):
+        kombu.Connection("jobq://team@/team").connect()
+    as_superuser("CREATE EXTENSION jobq; GRANT USAGE ON SCHEMA jobq TO team", "team")
+    as_superuser("GRANT EXECUTE ON FUNCTION jobq.create_queue TO team", "team")
+    with kombu.Connection("jobq://team@/team") as connection:
+        queue = connection.SimpleBuffer("temporary")
+        queue.put("hello")
+        assert queue.get(timeout=LIMIT).payload == "hello"
+    assert as_superuser("SELECT queue FROM jobq.queues", "team") == [("celery.bindings",)]

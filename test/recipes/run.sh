@@ -1,0 +1,94 @@
+#!/bin/bash
+# Runs the code of doc/rails.md and doc/laravel.md in a small application each, with Debian's
+# packages and a role that is no superuser. The last line is "N passed, N failed".
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+. test/lib/server.sh
+. test/lib/checks.sh
+
+if ! { ruby -e 'require "rails"' && [ -e /usr/share/php/Illuminate/autoload.php ]; } 2>/dev/null; then
+	echo "Debian's packages of Rails and Laravel are missing"
+	exit 77
+fi
+
+# block PAGE N: prints the Nth block of code of the page.
+block()
+{
+	awk -v wanted="$2" '/^```/ { count += !inside; inside = !inside; next }
+		inside && count == wanted' "$1"
+}
+
+# becomes QUERY: waits until the query returns true.
+becomes()
+{
+	local end=$((SECONDS + 60))
+	until [ "$(jobq_sql "$1")" = t ]; do
+		((SECONDS < end)) || { jobq_sql 'TABLE marks' && jobq_sql 'TABLE jobq.jobs'; return 1; }
+		sleep 0.1
+	done
+}
+
+marked()
+{
+	becomes "SELECT string_agg(mark, ' ' ORDER BY id) = '$2' FROM marks WHERE mark ~ '^$1'"
+}
+
+new_database()
+{
+	PGUSER=postgres PGDATABASE=postgres jobq_sql "CREATE DATABASE $1 OWNER shop" || exit 1
+	export PGUSER=shop PGDATABASE=$1
+	jobq_sql 'CREATE EXTENSION jobq; CREATE TABLE marks (id serial, mark text)' || exit 1
+}
+
+# The applications enqueue the same jobs, and each of these writes a mark.
+# check_jobs NAME COMMAND...: the command is a worker.
+check_jobs()
+{
+	local name=$1 worker
+	shift
+	check "$name: a rollback removes its job" becomes \
+		"SELECT count(*) = 0 FROM jobq.jobs WHERE payload::text ~ 'rolled-back'"
+	"$@" >>"$JOBQ_TMP/$name.log" 2>&1 &
+	worker=$!
+	check "$name: arguments arrive unchanged" marked exact exact
+	check "$name: the framework retries an error" marked retry 'retry-1 retry-2'
+	check "$name: a job that it gives up on is a dead letter" becomes "SELECT count(*) = 1
+		FROM jobq.jobs WHERE state = 'dead' AND name = 'Mark' AND last_error ~ '^Runtime\w+: no luck'"
+	check "$name: a delayed job waits on the server" becomes "SELECT count(*) = 1 FROM jobq.jobs
+		WHERE state = 'delayed' AND run_at - now() BETWEEN '50 min' AND '61 min'"
+	check "$name: the last job runs" marked hang hang-1
+	{ kill -KILL $worker && wait $worker; } 2>/dev/null
+	"$@" >>"$JOBQ_TMP/$name.log" 2>&1 &
+	worker=$!
+	check "$name: the job of a killed worker runs again" marked hang 'hang-1 hang-2'
+	check "$name: all other jobs are completed" becomes \
+		'SELECT sum(ready + active) = 0 AND sum(crashes_total) = 1 FROM jobq.queues'
+	kill $worker
+	wait $worker
+	result $? "$name: SIGTERM ends the worker"
+	check "$name: jobq.verify() finds nothing" becomes 'SELECT count(*) = 0 FROM jobq.verify()'
+	[ "$failed" = 0 ] || cat "$JOBQ_TMP/$name.log"
+}
+
+jobq_start fsync=off
+jobq_sql 'CREATE ROLE shop LOGIN' || exit 1
+export RECIPE=$JOBQ_TMP/recipe
+mkdir "$RECIPE"
+
+new_database rails
+block doc/rails.md 1 >"$RECIPE/jobq_adapter.rb"
+block doc/rails.md 2 >"$RECIPE/jobq_worker.rb"
+check 'Rails: jobs are enqueued' ruby test/recipes/rails.rb enqueue
+jobq_sql "SELECT jobq.alter_queue('default', lease => '3 s')" >/dev/null
+check_jobs Rails ruby test/recipes/rails.rb work default other
+check 'Rails: a smaller priority starts first' marked rank 'rank-a rank-b rank-c'
+
+new_database laravel
+block doc/laravel.md 1 >"$RECIPE/JobqQueue.php"
+{ echo '<?php' && block doc/laravel.md 2; } >"$RECIPE/boot.php"
+{ echo '<?php return [' && block doc/laravel.md 3 && echo '];'; } >"$RECIPE/connections.php"
+check 'Laravel: jobs are enqueued' php test/recipes/laravel.php enqueue
+check_jobs Laravel php test/recipes/laravel.php queue:work --sleep=1
+
+echo "$passed passed, $failed failed"
+[ "$failed" = 0 ]
