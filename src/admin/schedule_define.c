@@ -196,7 +196,7 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 	bool isnull;
 	bool exists;
 
-	*old = (OldSchedule){.enabled = DatumGetBool(d->values[ARG_ENABLED]), .last_run = DT_NOBEGIN};
+	*old = (OldSchedule){.enabled = DatumGetBool(d->values[ARG_ENABLED]), .next_run = DT_NOEND, .last_run = DT_NOBEGIN};
 	spi_begin(&scope);
 	if ((schedule_privileges(name, scope.userid) & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
 		schedule_denied(name, "Another queue, which you do not manage, has a schedule of this "
