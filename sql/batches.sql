@@ -98,7 +98,7 @@ SELECT args, outcome('SELECT jobq.open_batch(' || args || ') > 0')
 	FROM unnest(ARRAY[$$'no such'$$, 'NULL', $$'back', unique_key => 'u', on_conflict => 'replace'$$, $$'back', after_dead => 'perhaps'$$, $$'back', after_dead => NULL$$,
 		$$'back', after => '{9223372036854775807}'$$, $$'back', batch => 9223372036854775807$$, $$'back', delay => '-1 s'$$, $$'back', priority => 32768$$]) args;
 -- the same arguments, in the same order
-SELECT pg_get_function_arguments('jobq.open_batch'::regproc) = pg_get_function_arguments('jobq.enqueue'::regproc) AS the_same;
+SELECT pg_get_function_identity_arguments('jobq.open_batch'::regproc) = pg_get_function_identity_arguments('jobq.enqueue'::regproc) AS the_same;
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
 -- after_dead of the batch: what a member does that does not complete.
@@ -178,7 +178,7 @@ SELECT jobq.enqueue('work', '"other"') > 0 AS job;
 SELECT jobq.open_batch('back', '"later"', delay => '1 h') > 0, jobq.open_batch('back', '"past"', delay => '1 ms') > 0, jobq.open_batch('back', '"grouped"', group_key => 'g') > 0,
 	jobq.open_batch('back', '"after other"', after => ids('other')) > 0;
 SELECT jobq.open_batch('back', '"keyed"', unique_key => 'k') AS keyed \gset
-SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k') = :keyed AS the_same, jobq.enqueue('back', '"keyed 3"', unique_key => 'k') = :keyed AS the_same;
+SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k', on_conflict => 'keep') = :keyed AS the_same, jobq.enqueue('back', '"keyed 3"', unique_key => 'k') = :keyed AS the_same;
 SELECT outcome($$SELECT jobq.open_batch('back', '"keyed 2"', unique_key => 'k', on_conflict => 'error')$$);
 SELECT payload, state, run_at > now() AS waits FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
 SELECT payload, jobq.close_batch(job_id) FROM jobq.jobs WHERE queue = 'back' ORDER BY job_id;
@@ -191,11 +191,11 @@ SELECT take('work'), done('other');
 SELECT take('back', 10), done_all('past', 'grouped', 'after other', 'keyed');
 SELECT jobq.run_now(ids('later'));
 SELECT take('back'), done('later');
--- a duplicate of a job elsewhere is no member
+-- with skip, a duplicate of a job elsewhere is no member
 SELECT jobq.enqueue('work', '"a"', unique_key => 'u') AS a \gset
 SELECT jobq.open_batch('back', '"batch"') AS batch \gset
-SELECT jobq.enqueue('work', '"b"', unique_key => 'u', batch => :batch) = :a AS the_same;
-SELECT ord, status, job_id = :a AS is_a FROM jobq.enqueue_many('work', '["c", "d", "e"]', unique_keys => '{u,v,v}', batch => :batch);
+SELECT jobq.enqueue('work', '"b"', unique_key => 'u', on_conflict => 'skip', batch => :batch) IS NULL AS skipped;
+SELECT ord, status, job_id = :a AS is_a FROM jobq.enqueue_many('work', '["c", "d", "e"]', unique_keys => '{u,v,v}', on_conflict => 'skip', batch => :batch);
 SELECT waits();
 -- members of every kind, in several queues
 SELECT jobq.enqueue('back', '"other queue"', batch => :batch) > 0, jobq.enqueue('work', '"in a group"', group_key => 'h', batch => :batch) > 0,

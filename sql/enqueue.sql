@@ -79,11 +79,12 @@ SELECT ready, delayed, enqueued_total FROM jobq.queues WHERE queue = 'bulk';
 SELECT jobq.create_queue('headed');
 SELECT count(*) FROM jobq.enqueue_many('headed', '[1, 2, 3]', headers => '[{"a": 1}, null, {}]');
 SELECT payload, headers FROM jobq.dequeue('headed', 3);
--- one element that cannot be a job says so; the rest of the batch is unharmed
+-- one element that cannot be a job fails the call
 SELECT jobq.create_queue('strict', max_payload_bytes => 100);
 SELECT ord, status, job_id IS NOT NULL AS job FROM jobq.enqueue_many('strict', jsonb_build_array(1, repeat('x', 100), 2, 3, 4),
 	headers => jsonb_build_array(NULL, NULL, 5, jsonb_build_object('h', repeat('x', 100)), '{"h": 1}'::jsonb));
 SELECT ready, enqueued_total FROM jobq.queues WHERE queue = 'strict';
+SELECT count(*) FROM jobq.enqueue_many('strict', '[1, 4]', headers => '[null, {"h": 1}]');
 SELECT payload, headers FROM jobq.dequeue('strict', 10);
 -- not an array, arrays of different length, no queue
 SELECT rows_of('SELECT * FROM jobq.enqueue_many(' || args || ')')

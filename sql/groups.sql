@@ -245,7 +245,7 @@ SELECT count(*) FROM jobq.jobs WHERE state = 'ready';
 SELECT ord, status FROM jobq.enqueue_many('work', '["m1", "m2", "m3", "m4"]', group_keys => '{m,NULL,m,n}');
 SELECT take('work', 10, 10);
 SELECT done(job) FROM unnest('{m1,m3,m2,m4}'::text[]) job;
--- one that cannot be a job is left out, and its place in the group with it
+-- a call that fails leaves nothing in the group
 SELECT jobq.alter_queue('work', max_payload_bytes => 100);
 SELECT ord, status FROM jobq.enqueue_many('work', jsonb_build_array('m1', repeat('x', 100), 'm3'), group_keys => '{m,m,m}');
 CALL drain('work', NULL);

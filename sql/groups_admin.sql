@@ -264,7 +264,9 @@ SELECT * FROM left_over;
 -- delete_jobs
 SELECT count(*) FROM jobq.enqueue_many('work', '["i1", "i2", "i3"]', group_keys => '{i,i,i}');
 SELECT take('work');
+\set VERBOSITY sqlstate
 SELECT jobq.delete_jobs(ARRAY[id('i1'), id('i2')]);
+\set VERBOSITY default
 SELECT done('i1');
 SELECT take('work'), failed('i3');
 SELECT group_key, state, jobs, waits FROM groups;
@@ -573,7 +575,7 @@ SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minut
 -- made stricter, it holds from the next start on
 SELECT jobq.alter_group('rate', 's', rate_interval => '1 day');
 SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute FROM jobq.groups WHERE group_key = 's';
--- eased for the queue: who waits continues waiting, until its settings are looked at
+-- eased for the queue: who waits is ready at once
 SELECT jobq.alter_group('rate', 's', reset => '{rate_interval}');
 SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
 SELECT group_key, state FROM groups WHERE state <> 'IDLE';

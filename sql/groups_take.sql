@@ -51,6 +51,7 @@ SELECT state, waits FROM groups WHERE group_key = 'r';
 SELECT jobq.drop_queue('own', force => true);
 SELECT count(*) FROM rates WHERE queue = 'own';
 -- the longer one counts: backoff or rate
+SELECT jobq.purge_queue('rate');
 SELECT jobq.alter_queue('rate', group_rate_interval => '1 ms');
 SELECT jobq.enqueue('rate', '"c1"', group_key => 'c') > 0 AS job;
 SELECT take('rate'), failed('c1');

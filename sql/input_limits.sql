@@ -48,7 +48,7 @@ SELECT levels, CASE WHEN levels < 5000 THEN short(format('SELECT jobq.enqueue(''
 		ELSE (short(format('SELECT jobq.enqueue(''deep'', %L)', nested(levels))) ~ '^(22023|54001) ')::text END
 	FROM unnest('{1,999,1000,1001,2000,10000,100000}'::int[]) levels;
 SELECT length(payload::text) FROM jobq.dequeue('deep', 10);
--- as one of many, it is the only one left out
+-- as one of many, it fails the call
 SELECT ord, status FROM jobq.enqueue_many('deep', ('[1, ' || nested(1001) || ', 2]')::jsonb);
 SELECT payload FROM jobq.dequeue('deep', 10);
 

@@ -130,11 +130,15 @@ SELECT jobq.cancel(:cancelled);
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del' ORDER BY job_id;
 SELECT jobq.delete_jobs(NULL), jobq.delete_jobs('{}'), jobq.delete_jobs('{NULL,1}');
 BEGIN;
+\set VERBOSITY sqlstate
 SELECT jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled, :ready, 1, NULL]);
+\set VERBOSITY default
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del';
 ROLLBACK;
 SELECT jobq.delete_jobs(ARRAY[:ready, :ready]);
+\set VERBOSITY sqlstate
 SELECT jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled]);
+\set VERBOSITY default
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del';
 SELECT count(*) FROM jobq.failure f WHERE f.job_id IN (:retry, :dead);
 SELECT jobq.complete(:active, :token);

@@ -58,6 +58,8 @@ CREATE FUNCTION fits(value jsonb, bytes int) RETURNS boolean LANGUAGE plpgsql AS
 BEGIN
 	PERFORM jobq.alter_queue('q', max_payload_bytes => bytes);
 	RETURN status = 'inserted' FROM jobq.enqueue_many('q', jsonb_build_array(value));
+EXCEPTION WHEN SQLSTATE 'JQ004' THEN
+	RETURN false;
 END
 $$;
 SELECT count(*) AS values, string_agg(v, ' ') FILTER (

@@ -8,7 +8,7 @@ CREATE VIEW settings AS
 
 -- A queue is made once; the second time nothing changes.
 SELECT jobq.create_queue('mail');
-SELECT jobq.create_queue('mail', max_attempts => 9);
+SELECT jobq.create_queue('mail', max_attempts => 9, on_conflict => 'keep');
 \x on
 SELECT * FROM settings WHERE name = 'mail';
 \x off
@@ -33,7 +33,7 @@ SELECT jobq.drop_queue('again', force => true);
 
 -- Its defaults are those of the table.
 INSERT INTO jobq.queue (name, owner) VALUES ('by hand', 'nobody');
-SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq.queue q;
+SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created,altered}'::text[]) AS kinds FROM jobq.queue q;
 SELECT jobq.drop_queue('by hand');
 
 -- The first queue made this database the origin of its jobs.
@@ -107,8 +107,8 @@ SELECT backoff, backoff_function FROM settings WHERE name = 'mail';
 SELECT jobq.alter_queue('mail', reset => '{backoff,backoff_function}');
 -- all of them at once: as if it were new
 SELECT jobq.alter_queue('mail', reset => ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = 'jobq.queue'::regclass AND attnum > 4
-	AND attname <> 'created'));
-SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq.queue q WHERE name IN ('mail', 'Mail');
+	AND attname NOT IN ('created', 'altered')));
+SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created,altered}'::text[]) AS kinds FROM jobq.queue q WHERE name IN ('mail', 'Mail');
 SELECT jobq.alter_queue('mail', reset => NULL);
 
 -- Dead letters cannot go round in a circle.

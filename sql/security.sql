@@ -91,7 +91,7 @@ RESET search_path;
 SELECT * FROM sprung;
 DROP TABLE pg_temp.queue, pg_temp.job, pg_temp.pg_extension;
 
--- PUBLIC may do nothing: not even look into the schema.
+-- PUBLIC may only ask whether it can create a queue.
 CREATE ROLE regress_jobq_nobody;
 CREATE FUNCTION outcome(statement text) RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
@@ -107,13 +107,7 @@ CREATE TABLE calls AS SELECT p.oid::regprocedure::text AS call, p.prokind, CASE 
 CREATE TABLE relations AS SELECT oid::regclass::text AS name FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind IN ('r', 'v', 'S');
 GRANT SELECT ON calls, relations TO PUBLIC;
 SET ROLE regress_jobq_nobody;
-SELECT count(*) > 30 AS all_calls, outcome(statement) FROM calls GROUP BY outcome(statement);
-SELECT count(*) > 50 AS all_relations, outcome('SELECT * FROM ' || name) FROM relations GROUP BY outcome('SELECT * FROM ' || name);
-RESET ROLE;
--- with a look into it, still nothing
-GRANT USAGE ON SCHEMA jobq TO regress_jobq_nobody;
-SET ROLE regress_jobq_nobody;
-SELECT count(*) > 30 AS all_calls, left(outcome(statement), 23) AS outcome FROM calls GROUP BY 2;
+SELECT count(*) > 30 AS all_calls, left(outcome(statement), 23) AS outcome FROM calls GROUP BY 2 ORDER BY 2;
 SELECT count(*) > 50 AS all_relations, left(outcome(statement), 23) AS outcome FROM relations, LATERAL (SELECT 'SELECT * FROM ' || name AS statement) s GROUP BY 2;
 SELECT left(outcome(statement), 40) FROM unnest(ARRAY['INSERT INTO jobq.queue (name, owner) VALUES (''x'', ''y'')', 'DELETE FROM jobq.job', 'UPDATE jobq.lease SET lease_until = now()',
 	'TRUNCATE jobq.ready', 'DROP TABLE jobq.job', 'CREATE FUNCTION jobq.enqueue(text) RETURNS int LANGUAGE sql AS ''SELECT 1''', 'CREATE TABLE jobq.x ()', 'ALTER EXTENSION jobq UPDATE',

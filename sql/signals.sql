@@ -90,7 +90,7 @@ SELECT take('passing'), suspended('passing1'), done('passing1');
 SELECT jobq.enqueue('work', '"e"') > 0 AS enqueued;
 SELECT take('work');
 SELECT outcome(format('SELECT jobq.suspend(%s, %s)', h.job_id, args)) FROM hand h, unnest(ARRAY[
-	format('%s, NULL', h.token), format('%s, repeat(''x'', 2000)', h.token), '7, ''go''', 'NULL, ''go''', format('%s, ''go'', ''-1 s''', h.token),
+	format('%s, NULL', h.token), format('%s, repeat(''x'', 2000)', h.token), '7, ''go''', 'NULL, ''go''',
 	format('%s, ''go'', ''1 s'', now()', h.token), format('%s, ''go'', run_at => ''infinity''', h.token)]) args WHERE h.job = 'e';
 SELECT outcome('SELECT jobq.suspend(1, 1, ''go'')'), outcome('SELECT jobq.suspend(NULL, 1, ''go'')');
 SELECT outcome(format('SELECT jobq.signal(%s, %s)', id('e'), args)) FROM unnest(ARRAY[
@@ -127,4 +127,7 @@ CALL jobq.wait_job(:flow, '30 s');
 SELECT state, attempt, result FROM jobq.job(:flow);
 SELECT * FROM done_parts;
 
+-- A timeout that was computed from a deadline can be negative. Then the wait is over at once.
+SELECT jobq.create_queue('overdue'), jobq.enqueue('overdue') > 0 AS enqueued;
+SELECT s.status FROM jobq.dequeue('overdue') d, jobq.suspend(d.job_id, d.token, 'go', '-1 s') s;
 SELECT * FROM jobq.verify();

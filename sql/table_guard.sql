@@ -53,7 +53,7 @@ DROP INDEX jobq.mine;
 VACUUM FULL jobq.job;
 REINDEX TABLE CONCURRENTLY jobq.ready;
 -- A restore cannot bring queues with ids or names that create_queue() would not give them.
-SELECT left(outcome(format('INSERT INTO jobq.queue (id, name, owner) VALUES (%s, %L, current_user) RETURNING id', id, name)), 5)
+SELECT left(outcome(format('INSERT INTO jobq.queue (id, name, owner) VALUES (%s, %L, current_user::text::jobq.role) RETURNING id', id, name)), 5)
 	FROM (VALUES (0, 'zero'), (100, repeat('x', 129))) v (id, name);
 
 -- After pg_restore --disable-triggers, those of jobq still fire for logical replication.

@@ -91,9 +91,11 @@ SELECT name, state, payload, priority, max_attempts, headers, run_at - created >
 SELECT jobq.enqueue('work', '3', name => 'third', priority => 1, unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT job_id = :d AS now, payload, attempt, max_attempts, token AS t FROM jobq.dequeue('work') \gset
 SELECT :'now', :'payload', :attempt, :max_attempts;
--- One that runs stays as it is.
+-- One that runs stays as it is, and gets a successor.
+BEGIN;
 SELECT jobq.enqueue('work', '4', name => 'fourth', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT name, state, payload FROM jobq.job(:d);
+ROLLBACK;
 -- Earlier attempts were at something else.
 SELECT jobq.fail(:d, :t, 'no', '1 h');
 SELECT jobq.enqueue('work', '5', name => 'fifth', unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
@@ -126,7 +128,7 @@ SELECT jobq.enqueue('work', '1', unique_key => 'w', unique_for => '1 min') AS w 
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '2', unique_key => 'w', unique_for => '1 min') = :w AS too_soon;
 SELECT outcome($$SELECT jobq.enqueue('work', '2', unique_key => 'w', on_conflict => 'error')$$);
-SELECT ord, job_id = :w AS is_w, status FROM jobq.enqueue_many('work', '[2, 3]', unique_keys => '{w, x}', on_conflict => 'replace');
+SELECT ord, job_id = :w AS is_w, status FROM jobq.enqueue_many('work', '[2, 3]', unique_keys => '{w, x}');
 SELECT unique_key, job_id = :w AS is_w, until > now() AS open FROM jobq.unique_window;
 SELECT jobq.test_clock('2 min') \g /dev/null
 SELECT jobq.enqueue('work', '4', unique_key => 'w') > :w AS time_is_up;
@@ -156,7 +158,7 @@ SELECT ord, status, job_id = :x AS is_x, job_id - min(job_id) FILTER (WHERE stat
 SELECT payload FROM job;
 SELECT ord, status, job_id = :x AS is_x FROM jobq.enqueue_many('work', '[11, 12, 13]', unique_keys => '{x, x, new}', on_conflict => 'replace', priority => 3);
 SELECT payload, priority FROM job;
--- What is left out takes no key.
+-- A call that fails takes no key.
 SELECT jobq.alter_queue('work', max_payload_bytes => 30);
 SELECT ord, status, job_id IS NULL AS none FROM jobq.enqueue_many('work', jsonb_build_array(repeat('x', 100), 1, 2), unique_keys => '{k, k, k}');
 SELECT jobq.alter_queue('work', reset => '{max_payload_bytes}');

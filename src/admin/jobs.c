@@ -664,7 +664,8 @@ jobq_run_now(PG_FUNCTION_ARGS)
 
 /*
  * delete_jobs(job_ids): deletes waiting and finished jobs and dead letters, and returns how many.
- * Skips active jobs, with a warning. Waits for other transactions that have locked one of the others.
+ * Skips active jobs, with a warning. Waits for other transactions that have locked one of the
+ * others.
  */
 PG_FUNCTION_INFO_V1(jobq_delete_jobs);
 Datum

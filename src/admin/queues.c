@@ -243,8 +243,8 @@ change_settings(QueueSettings *settings, const text *dead_letter_queue, const te
 {
 	if (dead_letter_queue)
 		set_dead_letter_queue(settings, dead_letter_queue, name, id);
-	(void) write_queue("UPDATE jobq.queue SET (name%s) = ROW($1%s), altered = true WHERE name = $1", SPI_OK_UPDATE,
-					   name, "", settings);
+	(void) write_queue("UPDATE jobq.queue SET (name%s) = ROW($1%s), altered = true WHERE name = $1",
+					   SPI_OK_UPDATE, name, "", settings);
 }
 
 /*
@@ -366,8 +366,8 @@ jobq_can_create_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * Reads the settings of a queue and, with lock, locks its row. Returns the id. Raises 42704 if there is no such
- * queue. Needs spi_begin().
+ * Reads the settings of a queue and, with lock, locks its row. Returns the id. Raises 42704 if
+ * there is no such queue. Needs spi_begin().
  */
 static int32
 load_queue_row(const text *name, bool lock, QueueSettings *settings)

@@ -196,7 +196,9 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 	bool isnull;
 	bool exists;
 
-	*old = (OldSchedule){.enabled = DatumGetBool(d->values[ARG_ENABLED]), .next_run = DT_NOEND, .last_run = DT_NOBEGIN};
+	*old = (OldSchedule){.enabled = DatumGetBool(d->values[ARG_ENABLED]),
+						 .next_run = DT_NOEND,
+						 .last_run = DT_NOBEGIN};
 	spi_begin(&scope);
 	if ((schedule_privileges(name, scope.userid) & (PRIVILEGE_MANAGE | PRIVILEGE_OWN)) == 0)
 		schedule_denied(name, "Another queue, which you do not manage, has a schedule of this "
@@ -222,7 +224,8 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 
 /*
  * Returns the time when the schedule is due next. That is DT_NOEND if it is disabled, or if it
- * keeps its times and the only one has passed. An old time that is due still gets its job. Raises 22023 if a new time has already passed.
+ * keeps its times and the only one has passed. An old time that is due still gets its job. Raises
+ * 22023 if a new time has already passed.
  */
 static TimestampTz
 plan(const Definition *d, const OldSchedule *old)
@@ -274,10 +277,12 @@ write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
 			   " OR j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
 			   " ELSE s.earlier_jobs END",
 			   SPI_OK_INSERT);
-	(void) run(d,
-			   "UPDATE jobq.dead_letter SET unique_key = " SCHEDULE_KEY("$1") " WHERE $7 = 'skip'"
-			   " AND queue_id = $3 AND unique_key IS NULL AND headers ->> 'schedule' = $1",
-			   SPI_OK_UPDATE);
+	(void) run(
+		d,
+		"UPDATE jobq.dead_letter SET unique_key = " SCHEDULE_KEY(
+			"$1") " WHERE $7 = 'skip'"
+				  " AND queue_id = $3 AND unique_key IS NULL AND headers ->> 'schedule' = $1",
+		SPI_OK_UPDATE);
 	spi_end(&scope);
 	if (!TIMESTAMP_IS_NOEND(next))
 		tell_scheduler(TASK_FIRE_SCHEDULES, next);

@@ -415,8 +415,9 @@ jobq_resume_schedule(PG_FUNCTION_ARGS)
 
 		cron_parse(s.cron, &expr);
 		/* The only time of "at" gets its job, however late. */
-		s.has_next = expr.kind == CRON_AT ? cron_next(&expr, cron_timezone(s.timezone), s.last_run, &s.next_run) :
-			schedule_plan(&expr, cron_timezone(s.timezone), clock_now(), s.last_run, &s.next_run);
+		s.has_next = schedule_plan(&expr, cron_timezone(s.timezone),
+								   expr.kind == CRON_AT ? Max(s.last_run, 0) : clock_now(),
+								   s.last_run, &s.next_run);
 		enable_schedule(&s, &scope, true, s.has_next ? s.next_run : DT_NOEND);
 	}
 	spi_end(&scope);

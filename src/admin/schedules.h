@@ -25,7 +25,7 @@
 #define SCHEDULE_CLOCK_ERROR (3 * USECS_PER_HOUR)
 
 /* The SQL expression for the unique key of the jobs of a schedule, given that for its name. */
-#define SCHEDULE_KEY(name) \
+#define SCHEDULE_KEY(name)                                                         \
 	"'" JOBQ_SCHEDULE_KEY "' || CASE WHEN octet_length(" name ") < 200 THEN " name \
 	" ELSE encode(sha256(convert_to(" name ", 'UTF8')), 'hex') END"
 

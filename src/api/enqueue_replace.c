@@ -9,8 +9,8 @@
  * later or in another group.
  *
  * If that job is active, or has steps or signals, a new job takes over the key, and waits for the
- * end of the old one. So two jobs with the key never run at the same time, and no retry of the old content
- * comes after the new one.
+ * end of the old one. So two jobs with the key never run at the same time, and no retry of the old
+ * content comes after the new one.
  *
  * With unique_for, the new content waits until the time of the job before it is over.
  *
@@ -88,9 +88,10 @@ put_back(JobTables *r, QueueInfo *queue, TupleTableSlot *row, const text *old_gr
 {
 	bool isnull;
 	Datum key = slot_datum(row, Anum_job_group_key, &isnull);
-	bool same_place = w->has_group_seq
-						  ? !isnull && old_group && same_key(DatumGetTextPP(key), old_group)
-						  : isnull && !old_group && w->ticket.seq != 0 && w->ticket.lane != LANE_SUSPECT;
+	bool same_place =
+		w->has_group_seq
+			? !isnull && old_group && same_key(DatumGetTextPP(key), old_group)
+			: isnull && !old_group && w->ticket.seq != 0 && w->ticket.lane != LANE_SUSPECT;
 
 	if (same_place && visible_at <= r->now)
 	{

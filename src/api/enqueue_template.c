@@ -284,7 +284,7 @@ expire_job(QueueInfo *queue, int64 id, TimestampTz now)
 	transition_begin(&tables);
 	job = store_read_slot(tables.job);
 	if (store_job_fetch(tables.job, snapshot, id, NULL, job) && transition_job_expired(job, &now) &&
- DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue->id)
+		DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue->id)
 		taken = take_waiting(&tables, queue, job, snapshot, true, &waited);
 	store_snapshot_done(snapshot);
 	if (taken == WAITING_TAKEN)

@@ -77,7 +77,8 @@ extern void enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobIn
 extern void enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,
 								  TupleTableSlot **jobs, int n);
 extern void enqueue_complete_job(const JobTemplate *t, const JobInput *input, TupleTableSlot *row);
-extern bool enqueue_key_is_free(const JobTemplate *t, UniqueWork *u, const text *key, int64 *holder);
+extern bool enqueue_key_is_free(const JobTemplate *t, UniqueWork *u, const text *key,
+								int64 *holder);
 extern void enqueue_check_duplicate(const JobTemplate *t, const UniqueWork *u, const text *key,
 									int64 holder);
 

@@ -22,7 +22,8 @@
  * is a slot for the rows of jobs.
  */
 static int64
-predecessor(StoreTable *job, TupleTableSlot *slot, int64 id, const QueueInfo *queue, const text *key)
+predecessor(StoreTable *job, TupleTableSlot *slot, int64 id, const QueueInfo *queue,
+			const text *key)
 {
 	Snapshot snapshot = GetActiveSnapshot();
 	Dependency row = {0};
@@ -30,8 +31,8 @@ predecessor(StoreTable *job, TupleTableSlot *slot, int64 id, const QueueInfo *qu
 	StoreScan scan;
 	text *its_key;
 
-	if (!store_job_fetch(job, snapshot, id, NULL, slot) || slot_attisnull(slot, Anum_job_replaces) ||
-		slot_attisnull(slot, Anum_job_after_dead))
+	if (!store_job_fetch(job, snapshot, id, NULL, slot) ||
+		slot_attisnull(slot, Anum_job_replaces) || slot_attisnull(slot, Anum_job_after_dead))
 		return 0;
 	dependency = store_open_read(TABLE_DEPENDENCY);
 	store_dependencies_of(&scan, dependency, snapshot, id);
@@ -39,7 +40,8 @@ predecessor(StoreTable *job, TupleTableSlot *slot, int64 id, const QueueInfo *qu
 		store_dependency_read(scan.slot, &row);
 	store_scan_end(&scan);
 	store_close(dependency);
-	if (row.on_job == 0 || row.on_job == id || !store_job_fetch(job, snapshot, row.on_job, NULL, slot) ||
+	if (row.on_job == 0 || row.on_job == id ||
+		!store_job_fetch(job, snapshot, row.on_job, NULL, slot) ||
 		DatumGetInt32(slot_value(slot, Anum_job_queue_id)) != queue->id)
 		return 0;
 	its_key = slot_text(slot, Anum_job_unique_key);

@@ -61,13 +61,25 @@ interrupt_call(void)
 	SetLatch(MyLatch);
 }
 
+/* Returns the role that owns the queue. Raises 42704 if it was dropped. */
+static Oid
+owner_of(const BackoffCall *call)
+{
+	Oid role = get_role_oid(call->owner, true);
+
+	if (!OidIsValid(role))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("the owner of the queue does not exist any more")));
+	return role;
+}
+
 /* Calls the function with the privileges of the owner. Returns microseconds. Raises any error. */
 static int64
 call_function(BackoffCall *call)
 {
 	LOCAL_FCINFO(fcinfo, 2);
 	FmgrInfo flinfo;
-	Oid role = get_role_oid(call->owner, false);
+	Oid role = owner_of(call);
 	Oid function;
 	Datum value;
 
@@ -112,7 +124,7 @@ start_session(BackoffCall *call)
 	if (started)
 		return;
 	background_worker_begin();
-	role_session_start(get_role_oid(call->owner, false));
+	role_session_start(owner_of(call));
 	CommitTransactionCommand();
 	background_worker_become_self();
 	started = true;

@@ -229,10 +229,10 @@ role_of(const Handler *handler)
 	Oid role = role_ref_oid(handler->role);
 
 	if (!OidIsValid(role))
-		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
-						errmsg("role \"%s\" of handler %s does not exist any more",
-							   role_ref_name(handler->role), handler->signature),
-						errhint("Have another role call jobq.set_handler().")));
+		ereport(ERROR,
+				(errcode(ERRCODE_UNDEFINED_OBJECT),
+				 errmsg("the role of handler %s does not exist any more", handler->signature),
+				 errhint("Have another role call jobq.set_handler().")));
 	if (!handler->confirmed)
 		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 						errmsg("handler %s was restored by a user who cannot become role \"%s\"",

@@ -462,7 +462,8 @@ read_zone_offset(const char *name, int *seconds)
 static bool
 is_posix_zone(const char *name)
 {
-	static const char *const known[] = {"CST6CDT", "EST5EDT", "Etc/GMT-0", "Etc/GMT0", "GMT0", "MST7MDT", "PST8PDT"};
+	static const char *const known[] = {"CST6CDT", "EST5EDT", "Etc/GMT-0", "Etc/GMT0",
+										"GMT0",    "MST7MDT", "PST8PDT"};
 
 	if (strpbrk(name, "0123456789") == NULL)
 		return false;

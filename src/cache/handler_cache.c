@@ -4,8 +4,8 @@
  *		The handlers of queues: functions in this database that run jobs.
  *
  * The table jobq.handler stores the signature of the function as text, and the role as a jobq.role,
- * so a dump can be restored in any order. The executor looks up the function and the role when it runs
- * a job. If one of them does not exist, the attempt fails with this error.
+ * so a dump can be restored in any order. The executor looks up the function and the role when it
+ * runs a job. If one of them does not exist, the attempt fails with this error.
  *
  *-------------------------------------------------------------------------
  */

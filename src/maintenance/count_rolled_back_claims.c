@@ -88,7 +88,7 @@ count_attempt(JobTables *tables, int32 queue_id, int64 job_id)
 	Waited waited;
 
 	if (queue && store_job_fetch(tables->job, snapshot, job_id, NULL, job) &&
- DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue_id)
+		DatumGetInt32(slot_value(job, Anum_job_queue_id)) == queue_id)
 	{
 		result = take_waiting_ticket(tables, queue, job, TABLE_READY, snapshot, false, &waited);
 		if (result == WAITING_NOT)

@@ -134,9 +134,10 @@ jobq_members(PG_FUNCTION_ARGS)
 		.nargs = 3,
 		.argtypes = {INT8OID, INT8OID, INT4OID}};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Datum args[] = {Int64GetDatum(batch_arg(fcinfo, "members", "batch")),
-					Int64GetDatum(PG_ARGISNULL(1) ? 0 : PG_GETARG_INT64(1)),
-					Int32GetDatum(arg_int32_range(fcinfo, 2, "max_jobs", PG_INT32_MAX, 1, PG_INT32_MAX))};
+	Datum args[] = {
+		Int64GetDatum(batch_arg(fcinfo, "members", "batch")),
+		Int64GetDatum(PG_ARGISNULL(1) ? 0 : PG_GETARG_INT64(1)),
+		Int32GetDatum(arg_int32_range(fcinfo, 2, "max_jobs", PG_INT32_MAX, 1, PG_INT32_MAX))};
 	SpiScope scope;
 	uint64 n;
 

@@ -678,7 +678,7 @@ extern void store_group_rate_insert(StoreTable *t, int32 queue_id, const text *k
 typedef struct UniqueHolder
 {
 	int64 job_id;
-	int64 batch; /* of which the job is a member; 0: none */
+	int64 batch;         /* of which the job is a member; 0: none */
 	TimestampTz expires; /* DT_NOEND: never */
 	int16 priority;
 	bool until_started; /* the job gives up the key when it starts */

@@ -22,7 +22,7 @@ my %value = (
 	'uuid' => "'00000000-0000-0000-0000-000000000000'");
 
 # List of [ name, statement ], sorted by name, with the arguments that have no default. Trigger functions are left out,
-# and so is the part of one that enqueues a row of the outbox.
+# and so are their parts, which take a row of the outbox, and the input and output functions of types.
 sub jobq_calls
 {
 	my ($node, $db) = @_;
@@ -30,7 +30,8 @@ sub jobq_calls
 		SELECT p.proname, p.prokind, p.pronargs - p.pronargdefaults,
 			(SELECT string_agg(format_type(t, NULL), ',' ORDER BY n) FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY a (t, n))
 		FROM pg_proc p
-		WHERE p.pronamespace = 'jobq'::regnamespace AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype, 'jobq.outbox'::regtype)
+		WHERE p.pronamespace = 'jobq'::regnamespace AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
+			AND NOT p.proargtypes::oid[] && ARRAY['jobq.outbox'::regtype, 'cstring'::regtype]::oid[] AND p.prorettype <> 'cstring'::regtype
 		ORDER BY p.proname});
 	my @calls;
 	for (split /\n/, $rows)

@@ -123,7 +123,7 @@ my $ended = old(q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue(
 poll_until('the schedule works', 'SELECT count(*) > 0 FROM jobq.schedule_run', node => $old);
 disable($old);
 my $states = q{SELECT string_agg(DISTINCT state, ' ' ORDER BY state) FROM jobq.jobs};
-is(old($states), 'active completed dead delayed pending ready', 'jobs in every state');
+is(old($states), 'active completed dead delayed pending ready suspended', 'jobs in every state');
 # Each row of each table, and what the sequences have given out.
 my $rows = old(q{
 	SELECT string_agg(format('SELECT %L || row_to_json(t)::text AS row FROM jobq.%I t', relname || ' ', relname), ' UNION ALL ') FROM pg_class

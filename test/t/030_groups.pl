@@ -326,6 +326,7 @@ subtest '20,000 groups in a transaction' => sub {
 		is($_->sqlstate, '00000', "$round: no deadlock, no lack of memory") for $up, $down;
 		$_->close for $up, $down;
 		# which came first is the same in all groups
+		sql('ANALYZE jobq.job, jobq.group_backlog');    # autovacuum may have seen them empty
 		like(sql(q{SELECT count(DISTINCT orders) || ' ' || max(orders) FROM (SELECT string_agg(j.payload #>> '{}', ' ' ORDER BY n.group_seq) orders
 				FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id GROUP BY n.group_id) x}),
 			qr/^1 (?:one )?(?:up down|down up)$/, "$round: one transaction is before the other in all groups");

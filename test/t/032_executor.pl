@@ -361,7 +361,7 @@ subtest 'roles and functions that go' => sub {
 	$gate->query('SELECT pg_advisory_unlock(99)');
 	my @got = outcomes($running, $queued);
 	is("$got[1]{state} $got[1]{attempt}", 'dead 2', 'a dropped role\'s jobs fail');
-	like($got[1]{error}, qr/^role "carol" of handler public\.run\(pg_catalog\.jsonb\) does not exist any more \(SQLSTATE 42704\)\nHINT: /, 'with that reason');
+	like($got[1]{error}, qr/^the role of handler public\.run\(pg_catalog\.jsonb\) does not exist any more \(SQLSTATE 42704\)\nHINT: /, 'with that reason');
 	isnt($got[0]{state}, 'none', 'the one that ran has ended: ' . $got[0]{state});
 	is(sql(q{SELECT usable FROM jobq.handlers WHERE queue = 'carol'}), 'f', 'the view shows it');
 	is(run_one('bob', $harmless)->{state}, 'completed', 'other handlers continue');

@@ -134,31 +134,6 @@ $migration->close;
 becomes(q{SELECT last_outcome = 'enqueued' FROM jobq.schedules}, 'the run happens late');
 sql(q{SELECT jobq.unschedule('held')});
 
-# ---- changes of the zone's clock: a zone that jumps tomorrow at 2:00, and back the day after at 3:00
-# From noon on, whatever the hour is in which the test runs: today's 2:30 is over.
-my $noon = int(now() / 86400) * 86400 + 43200;
-set_clock($noon < now() ? $noon + 86400 : $noon);
-my @day = gmtime(now() + 86400);
-my $julian = $day[7] + 1;    # without 29 February
-$julian-- if $julian > 59 && $day[5] % 4 == 0;
-my $back = $julian % 365 + 1;
-my $zone = "XST0XDT,J$julian/2,J$back/3";
-my $jump = int((now() + 86400) / 86400) * 86400 + 7200;
-is(sql(qq{SELECT jobq.schedule('dst', '30 2 * * *', 'q', timezone => '$zone', missed => 'all') = to_timestamp($jump)}), 't',
-	'2:30 that is left out is due at the jump');
-is(sql(qq{SELECT jobq.schedule('dst-hourly', '30 * * * *', 'q', timezone => '$zone', missed => 'all') IS NOT NULL}), 't');
-set_clock($jump - 1);
-poll_until('the jump', q{SELECT count(*) = 1 FROM jobq.schedule_runs WHERE schedule = 'dst'});
-is(runs('dst'), "enqueued $jump", 'it fires at the jump');
-set_clock($jump + 86400 + 3 * 3600);    # back at 3:00 summer time, 2:00 UTC: 2:30 was at 1:30 and at 2:30 UTC
-poll_until('the day after', qq{SELECT last_run >= to_timestamp($jump + 86400 - 1800) FROM jobq.schedules WHERE name = 'dst'});
-is(runs('dst'), "enqueued $jump, enqueued " . ($jump + 86400 - 1800), 'and the first time only where it comes twice');
-poll_until('hourly', qq{SELECT last_run >= to_timestamp($jump + 86400 + 9000) FROM jobq.schedules WHERE name = 'dst-hourly'});
-is(sql(qq{SELECT count(*) FROM jobq.schedule_runs WHERE schedule = 'dst-hourly' AND outcome = 'enqueued' AND instant BETWEEN to_timestamp($jump - 3600) AND to_timestamp($jump + 86400 + 9000)}),
-	'28', 'an hourly one goes by elapsed time');
-once_each('changes of the clock');
-sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
-
 # ---- a clock that is set back: no instant twice; one that was wrong by more than three hours is forgotten
 $tick = next_tick(60);
 sql(q{SELECT jobq.schedule('back', '* * * * *', 'q')});

@@ -1,0 +1,31 @@
+\i sql/include/setup.sql
+-- The scheduler on the days when the clocks of a time zone change. In Berlin, that is at 1:00 UTC.
+\pset tuples_only on
+\pset format unaligned
+SET timezone = 'UTC';
+SET datestyle = 'ISO';
+SELECT jobq.create_queue('q');
+-- Runs two schedules from 23:00 to 3:00 UTC, in the night before a day.
+CREATE PROCEDURE night(day timestamptz) LANGUAGE plpgsql AS $$
+BEGIN
+	PERFORM jobq.test_clock(day - '1 hour'::interval - clock_timestamp());
+	PERFORM jobq.schedule('daily', '30 2 * * *', 'q', timezone => 'Europe/Berlin', missed => 'all');
+	PERFORM jobq.schedule('hourly', '30 * * * *', 'q', timezone => 'Europe/Berlin', missed => 'all');
+	COMMIT;
+	PERFORM jobq.test_clock(day + '3 hours' - clock_timestamp());
+	CALL becomes_true('SELECT bool_and(next_run > jobq.clock()) FROM jobq.schedules');
+END
+$$;
+CREATE VIEW runs AS
+SELECT schedule, string_agg(to_char(instant, 'HH24:MI'), ' ' ORDER BY instant)
+FROM jobq.schedule_runs WHERE outcome = 'enqueued' GROUP BY 1 ORDER BY 1;
+
+-- A time that is left out gets its job at the jump. An hourly schedule goes by elapsed time.
+CALL night('2060-03-28');
+TABLE runs;
+SELECT jobq.unschedule(name) FROM jobq.schedules;
+
+-- A time that comes twice gets its job only the first time.
+CALL night('2060-10-31');
+TABLE runs;
+SELECT * FROM jobq.verify();
