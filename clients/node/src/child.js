@@ -44,7 +44,8 @@ function jobOf(fields) {
 		suspend: (name, options) => call('suspend', name, options),
 		async step(name, run) {
 			const stored = await call('stored', name);
-			return stored.length > 0 ? stored[0] : call('store', name, plain(await run()));
+			if (stored.length > 0) return stored[0];
+			return call('store', name, plain(await finished(run())));
 		},
 	};
 }

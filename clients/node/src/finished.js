@@ -3,21 +3,37 @@
 
 const { isGeneratorObject } = require('util').types;
 
+const DEPTH = 4; // of the arrays and objects that are searched, which can form a circle
+
 const isPromise = (value) => typeof value?.then === 'function';
 
-// Takes what a handler has returned, and returns its result or a promise of it. It waits for an
-// array of promises, as from items.map(async ..), and refuses a generator.
-function finished(value) {
-	if (typeof value !== 'object' || value === null) return value;
-	if (isPromise(value)) return Promise.resolve(value).then(finished);
-	if (Array.isArray(value) && value.some(isPromise)) {
-		// After a failure, the next attempt must not begin beside the rest of this one.
-		return Promise.allSettled(value).then(() => Promise.all(value));
-	}
+// The members of an array or a plain object. A test runner can have its own Object.prototype.
+function membersOf(value) {
+	if (Array.isArray(value)) return value;
+	const prototype = Object.getPrototypeOf(value);
+	return prototype && Object.getPrototypeOf(prototype) ? [] : Object.values(value);
+}
+
+function hasWork(value, depth) {
+	if (typeof value !== 'object' || value === null) return false;
+	if (isPromise(value) || isGeneratorObject(value)) return true;
+	return depth > 0 && membersOf(value).some((member) => hasWork(member, depth - 1));
+}
+
+// Takes what a handler or a step has returned, and returns its result or a promise of it. It waits
+// for promises in arrays and objects, as from items.map(async ..), and refuses a generator.
+function finished(value, depth = DEPTH) {
+	if (!hasWork(value, depth)) return value;
+	if (isPromise(value)) return Promise.resolve(value).then((result) => finished(result, depth));
 	if (isGeneratorObject(value)) {
 		throw new TypeError('the handler has returned a generator, whose code has not run');
 	}
-	return value;
+	const members = membersOf(value).map(async (member) => finished(member, depth - 1));
+	// After a failure, the next attempt must not begin beside the rest of this one.
+	const all = Promise.allSettled(members).then(() => Promise.all(members));
+	if (Array.isArray(value)) return all;
+	const keys = Object.keys(value);
+	return all.then((results) => Object.fromEntries(keys.map((key, i) => [key, results[i]])));
 }
 
 module.exports = { finished };

@@ -2,6 +2,7 @@
 // it.
 'use strict';
 
+const { finished } = require('./finished');
 const json = require('./json');
 const { LeaseEnded, interval } = require('./outcomes');
 
@@ -124,7 +125,7 @@ class Job {
 	async step(name, run) {
 		const done = this.#run.extra.steps;
 		if (done && Object.hasOwn(done, name)) return done[name];
-		const result = await run();
+		const result = await finished(run());
 		const text = json.stringify(result === undefined ? null : result);
 		await this.#results.call(this.#run, STEP, [name, text]);
 		return json.parse(text);

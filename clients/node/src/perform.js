@@ -1,6 +1,7 @@
 // Runs a handler without a database.
 'use strict';
 
+const { finished } = require('./finished');
 const json = require('./json');
 
 function missingTx() {
@@ -41,7 +42,7 @@ class TestJob {
 
 	async step(name, run) {
 		if (!Object.hasOwn(this.#steps, name)) {
-			this.#steps[name] = json.parse(json.stringify((await run()) ?? null));
+			this.#steps[name] = json.parse(json.stringify((await finished(run())) ?? null));
 		}
 		return this.#steps[name];
 	}
@@ -65,7 +66,7 @@ async function perform(definition, payload, options = {}) {
 	const sent = json.parse(json.payloadText(definition, payload));
 	const value = definition.parse ? definition.parse(sent) : sent;
 	const tx = options.tx ?? (handler.tx && new Proxy(missingTx, { get: missingTx }));
-	return handler.run(value, new TestJob(definition, options), tx);
+	return finished(handler.run(value, new TestJob(definition, options), tx));
 }
 
 module.exports = { perform, handlerOf };

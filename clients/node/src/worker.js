@@ -102,7 +102,7 @@ class Worker {
 		}
 		const { tx, ...unknown } = run === options ? {} : options;
 		refuseUnknown(unknown, 'tx');
-		const { queue } = definition;
+		const { name, queue, parse } = definition;
 		if (!this.#queues.some((slots) => slots.name === queue || slots.matches(queue))) {
 			this.#log.write(
 				'warn',
@@ -110,8 +110,16 @@ class Worker {
 					'among the queues of this worker',
 			);
 		}
-		definition.handler = { run, tx };
-		this.#definitions.set(definition.name, definition);
+		const other = this.#definitions.get(name);
+		if (other && other.queue !== queue && other.handler.run !== run) {
+			throw new TypeError(
+				`the jobs named "${name}" of the queues "${other.queue}" and "${queue}" have ` +
+					'different handlers, but a worker chooses by the name alone: rename one of them',
+			);
+		}
+		const handler = { run, tx };
+		this.#definitions.set(name, { queue, parse, handler });
+		definition.handler = handler; // for tests; another worker can have another one
 		return this;
 	}
 

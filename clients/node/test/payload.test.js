@@ -57,3 +57,25 @@ test('a middleware that leaves out next() or its await completes no job', async 
 	assert.match((await jobq.getJob(db, ids[1])).lastError, /too late/);
 	await verify();
 });
+
+test('promises inside of a result and of a step are awaited', async (t) => {
+	const job = jobq.defineJob('any', { queue: await queue(t) });
+	const id = await job.enqueue(db, [1, 2]);
+	const later = (items) => items.map((item) => nextTurn(item));
+	await work(job, (items, run) => ({ a: [later(items)], b: run.step('b', () => later(items)) }));
+	assert.deepEqual((await jobq.getJob(db, id)).result, { a: [[1, 2]], b: [1, 2] });
+	await verify();
+});
+
+test('a job never gets the handler of another worker or of another queue', async (t) => {
+	const job = jobq.defineJob('any', { queue: await queue(t) });
+	const id = await job.enqueue(db, {});
+	const options = { queues: { [job.queue]: 1 }, untilEmpty: true, logger: quiet };
+	const worker = new jobq.Worker(url, options).handle(job, () => 'own');
+	new jobq.Worker(url, options).handle(job, () => 'other');
+	const namesake = jobq.defineJob('any', { queue: 'other' });
+	assert.throws(() => worker.handle(namesake, () => 'namesake'), /rename one of them/);
+	await worker.run();
+	assert.equal((await jobq.getJob(db, id)).result, 'own');
+	await verify();
+});
