@@ -7,6 +7,7 @@ import decimal
 import enum
 import typing
 import uuid
+import zoneinfo
 
 import psycopg
 import pydantic
@@ -108,6 +109,24 @@ def test_a_payload_that_would_change_is_refused(db, queue, jobs, hint, value):
         with pytest.raises((TypeError, ValueError)):
             definition.enqueue_many(db, [value])
         assert jobs.column("job_id") == []  # the transaction is still usable
+
+
+def test_a_time_in_the_hour_that_comes_twice_is_accepted():
+    at = datetime.datetime(2026, 10, 25, 2, 30, fold=1, tzinfo=zoneinfo.ZoneInfo("Europe/Berlin"))
+    got = {}
+    job_of("q", dict[str, list[Run]], "any", got).perform({"a": [Run(at=at)]})
+    assert got["any"]["a"][0].at.timestamp() == at.timestamp()
+
+
+def test_work_inside_of_a_result_is_awaited(db, queue, jobs):
+    @jobq.job(queue=queue)
+    def nested(payload):
+        return {"sent": [[asyncio.sleep(0, payload)]], "more": {asyncio.sleep(0, 2)}}
+
+    nested.enqueue(db, 1)
+    with working(nested):
+        assert jobs.states() == ["completed"]
+    assert jobs.column("result") == [{"sent": [[1]], "more": [2]}]
 
 
 def test_parameters_as_for_celery_are_refused():

@@ -79,6 +79,20 @@ def test_a_crash_and_the_time_limit_end_only_their_own_job(db, queue, jobs, tmp_
     assert "has ended by signal 9" in jobs.column("last_error")[0]
 
 
+def test_an_exit_in_a_task_of_the_handler_fails_its_job(db, queue, jobs):
+    async def leave():
+        sys.exit(2)
+
+    @jobq.job(queue=queue, max_attempts=1)
+    async def work(payload):
+        await asyncio.gather(leave())
+
+    work.enqueue(db, 0)
+    with working(work, processes=1):
+        assert jobs.states() == ["dead"]
+    assert jobs.column("last_error")[0].startswith("SystemExit: 2")
+
+
 def test_all_queues_share_the_processes_but_no_connection(db, queue, jobs):
     engine = sqlalchemy.create_engine("postgresql+psycopg://")
 

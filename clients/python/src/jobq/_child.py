@@ -139,7 +139,7 @@ class _Child:
     def serve(self) -> None:
         # Otherwise a child of a handler would hide the end of this process from the worker.
         os.register_at_fork(after_in_child=self._pipe.close)
-        threading.Thread(target=self._loop.run_forever, daemon=True).start()
+        threading.Thread(target=_runner.run_forever, args=[self._loop], daemon=True).start()
         threading.Thread(target=self._listen, daemon=True).start()
         while True:
             run = self._runs.get()

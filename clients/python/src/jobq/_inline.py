@@ -56,7 +56,7 @@ def run_inline(
 @contextlib.contextmanager
 def _loop_in_thread() -> Iterator[asyncio.AbstractEventLoop]:
     with contextlib.closing(asyncio.new_event_loop()) as loop:
-        thread = threading.Thread(target=loop.run_forever, daemon=True)
+        thread = threading.Thread(target=_runner.run_forever, args=[loop], daemon=True)
         thread.start()
         try:
             yield loop

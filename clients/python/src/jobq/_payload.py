@@ -6,6 +6,8 @@ that, so a program that uses only those never imports it.
 
 from __future__ import annotations
 
+import dataclasses
+import datetime
 import functools
 import inspect
 import json
@@ -69,6 +71,27 @@ def _is_json(hint: Any, seen: tuple[Any, ...] = ()) -> bool:
     return is_container and all(_is_json(h, seen) for h in inner)
 
 
+def _same(sent: Any, arrives: Any) -> bool:
+    """Like `==`, but that finds no time equal to one of another zone while clocks are changed."""
+    if sent is arrives or sent == arrives:
+        return True
+    if type(sent) is not type(arrives):
+        return False
+    if isinstance(sent, datetime.datetime):
+        return bool(sent.isoformat() == arrives.isoformat())
+    if isinstance(sent, dict):
+        return sent.keys() == arrives.keys() and all(_same(sent[k], arrives[k]) for k in sent)
+    if isinstance(sent, list | tuple):
+        return len(sent) == len(arrives) and all(map(_same, sent, arrives))
+    if dataclasses.is_dataclass(sent):
+        names = [field.name for field in dataclasses.fields(sent)]
+    elif hasattr(sent, "__pydantic_private__"):
+        names = ["__dict__", "__pydantic_extra__", "__pydantic_private__"]
+    else:
+        return False
+    return all(_same(getattr(sent, name), getattr(arrives, name)) for name in names)
+
+
 class Codec:
     """Writes and reads the payloads of one function."""
 
@@ -115,7 +138,7 @@ class Codec:
             )
             text = _text.to_json(json.loads(written))
             arrives = self._adapter.validate_json(text)
-        if arrives is not payload and arrives != payload:
+        if not _same(payload, arrives):
             raise TypeError(
                 f"the payload {reprlib.repr(payload)} would arrive changed, as"
                 f" {reprlib.repr(arrives)}: annotate the first parameter of the function with the"

@@ -25,6 +25,17 @@ class _AlreadyDone(Exception):
     """An earlier try has committed, so this one must not."""
 
 
+def run_forever(loop: asyncio.AbstractEventLoop) -> None:
+    """Runs the event loop of handlers, in a thread of its own, until it is stopped.
+
+    asyncio ends a loop if a task calls `sys.exit`. The handler that awaits this task would never
+    get the error, and its job would never end.
+    """
+    while True:
+        with contextlib.suppress(SystemExit, KeyboardInterrupt):
+            return loop.run_forever()
+
+
 async def in_loop(run: Run) -> Outcome | None:
     if not _django_orm.in_use():
         return await call_in_loop(run)
@@ -82,22 +93,22 @@ def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
 # before its work has begun.
 
 _GENERATORS = (types.GeneratorType, types.AsyncGeneratorType, map)
-_PLAIN = frozenset((dict, str, int, float, bool))
+_PLAIN = frozenset((str, int, float, bool, type(None)))
+_DEPTH = 4  # of the containers that are searched, which can form a circle
 
 
-def _is_unfinished(value: Any) -> bool:
-    """Whether a handler has returned work instead of a result, or a list of such work."""
+def _is_unfinished(value: Any, depth: int = _DEPTH) -> bool:
+    """Whether a handler has returned work instead of a result, or a container with such work."""
     if type(value) in _PLAIN:
         return False
-    if type(value) in (list, tuple):
-        return any(_is_work(item) for item in value if type(item) not in _PLAIN)
-    return _is_work(value)
-
-
-def _is_work(value: Any) -> bool:
-    return inspect.isawaitable(value) or isinstance(
-        value, (concurrent.futures.Future, *_GENERATORS)
-    )
+    if type(value) not in (dict, list, tuple, set):
+        return inspect.isawaitable(value) or isinstance(
+            value, (concurrent.futures.Future, *_GENERATORS)
+        )
+    items = value.values() if type(value) is dict else value
+    if depth == 0 or _PLAIN.issuperset(map(type, items)):
+        return False
+    return any(_is_unfinished(item, depth - 1) for item in items)
 
 
 async def _finish(value: Any) -> Any:
@@ -109,6 +120,8 @@ async def _finish(value: Any) -> Any:
             value = await value
         elif isinstance(value, _GENERATORS):
             raise TypeError("the handler has returned a generator, whose code has not run")
+        elif type(value) is dict:
+            value = {key: await _finish(item) for key, item in value.items()}
         else:
             value = [await _finish(item) for item in value]
     return value
