@@ -93,6 +93,17 @@ def test_an_exit_in_a_task_of_the_handler_fails_its_job(db, queue, jobs):
     assert jobs.column("last_error")[0].startswith("SystemExit: 2")
 
 
+def test_a_pool_of_psycopg_is_refused_as_tx():
+    class Pool:
+        __module__ = "psycopg_pool.pool"
+
+        def connection(self): ...
+
+    work = jobq.job(queue="q", tx=Pool().connection)(lambda payload: None)
+    with pytest.raises(ValueError, match="does not work in child processes"):
+        jobq.Worker(jobs=[work], processes=1)
+
+
 def test_all_queues_share_the_processes_but_no_connection(db, queue, jobs):
     engine = sqlalchemy.create_engine("postgresql+psycopg://")
 

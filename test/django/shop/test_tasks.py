@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import textwrap
+from unittest import mock
 
 import jobq
 from django.contrib.auth.models import User
@@ -18,7 +19,9 @@ from django.core.management import CommandError, call_command
 from django.db import connection, transaction
 from django.test import SimpleTestCase, TestCase, TransactionTestCase, override_settings, tag
 from django.utils import timezone
+from jobq import _django_orm
 from jobq.django import JobError
+from jobq.django._handler import url_of
 from jobq.django._interface import TaskResultDoesNotExist
 from jobq.django.testing import TasksMixin
 
@@ -209,6 +212,16 @@ class Setup(SimpleTestCase):
         backend = {"BACKEND": "jobq.django.Backend", "OPTIONS": {"keep": "1 day"}}
         with override_settings(TASKS={"default": backend}):
             self.assertIn("jobq.E003", [message.id for message in checks.run_checks()])
+
+    def test_the_worker_gets_options_that_are_paths(self):
+        with mock.patch.dict(connection.settings_dict["OPTIONS"], sslrootcert=pathlib.Path("/ca")):
+            self.assertIn("sslrootcert=/ca", url_of("default"))
+
+    def test_a_child_process_forgets_the_pools(self):
+        with mock.patch.dict(connection._connection_pools, other=None) as pools:
+            with mock.patch.object(_django_orm, "close"):
+                _django_orm.forget()
+            self.assertEqual(pools, {})
 
     def test_the_examples_of_the_manual_are_in_this_project(self):
         manual = (HERE.parents[2] / "doc/django.md").read_text()

@@ -112,7 +112,7 @@ def _drop_connections(keep: int) -> None:
                     if kind == socket.SOCK_STREAM:
                         os.dup2(broken.fileno(), number, inheritable=False)
     if _django_orm.in_use():
-        _django_orm.close()
+        _django_orm.forget()
     if engines := sys.modules.get("sqlalchemy.engine"):
         for one in gc.get_objects():
             if issubclass(type(one), engines.Engine):

@@ -97,6 +97,12 @@ class Processes:
         max_memory: int | None,
         finish: Callable[[Exception], None],
     ) -> None:
+        for one in definitions.values():
+            if type(getattr(one.tx, "__self__", None)).__module__.startswith("psycopg_pool"):
+                raise ValueError(
+                    f"{one.name}() takes its tx from a pool of psycopg, which does not work in"
+                    " child processes: pass tx=lambda: psycopg.connect(url), or engine.begin"
+                )
         self._definitions = definitions
         self._max_memory = max_memory
         self._finish = finish  # stops the worker with an error

@@ -11,6 +11,7 @@ from typing import Any
 
 from django.db import connections, transaction
 from psycopg.conninfo import make_conninfo
+from psycopg.pq import Conninfo
 
 from .. import _payload
 from .._client import JOB, read_job
@@ -33,9 +34,9 @@ SURELY_FITS = 1000  # bytes of a result
 def url_of(database: str) -> str:
     """The connection string for the worker's own connections, from the setting DATABASES."""
     connection = connections[database]
-    given = connection.get_connection_params()
-    given = {name: value for name, value in given.items() if type(value) in (str, int)}
-    given.pop("prepare_threshold", None)  # an argument of psycopg, not of libpq
+    # The other parameters are arguments of psycopg, not of libpq.
+    known = {option.keyword.decode() for option in Conninfo.get_defaults()}
+    given = {name: v for name, v in connection.get_connection_params().items() if name in known}
     if role := connection.settings_dict["OPTIONS"].get("assume_role"):
         role = role.replace("\\", "\\\\").replace(" ", "\\ ")
         given["options"] = f"{given.get('options', '')} -c role={role}"
