@@ -13,7 +13,7 @@ import pytest
 import shop
 import sqlalchemy.orm
 import tasks
-from celery import chain, chord
+from celery import Celery, chain, chord
 from celery.exceptions import TaskRevokedError
 from conftest import LIMIT, as_superuser, kill, sql, until
 from jobq.celery import _bindings
@@ -308,6 +308,15 @@ def test_events():
         for _ in receiver.consume(timeout=LIMIT):
             if any(event["uuid"] == seen[0].id and event["result"] == "42" for event in seen[1:]):
                 break
+
+
+def test_results_by_rpc(start):
+    worker = worker_of(start, "rpc", "-P", "solo", CELERY_RESULT_BACKEND="rpc://")
+    client = Celery(broker=URL, backend="rpc://", set_as_current=False)
+    polled = client.send_task("tasks.add", [3, 4], queue="rpc")
+    until(lambda: polled.state == "SUCCESS")
+    assert value(client.send_task("tasks.add", [polled.result, 2], queue="rpc")) == 9
+    kill(worker)
 
 
 def test_quick_tasks_that_were_claimed_ahead_return_if_the_consumer_stalls():

@@ -25,7 +25,8 @@ RENEW_AFTER = SHORTEST_LIFE / 3
 
 _FOR_EVER = "99 years"
 SETTINGS: QueueOptions = {"keep_completed": "0"}
-_NO_HISTORY: QueueOptions = {"keep_completed": "0", "keep_dead": "0"}
+# The result backend rpc requeues a result each time that the application asks for its state.
+_TEMPORARY: QueueOptions = {"keep_completed": "0", "keep_dead": "0", "max_attempts": 1_000_000}
 
 _PAGE = (
     f"SELECT payload::text, next FROM jobq.list_jobs('{QUEUE}', 'delayed', after => {{}},"
@@ -64,7 +65,7 @@ class Binding:
 
 def temporary_settings(settings: QueueOptions) -> QueueOptions:
     """The settings of a temporary queue, given those of the others."""
-    return {**settings, **_NO_HISTORY}
+    return {**settings, **_TEMPORARY}
 
 
 def store(binding: Binding) -> Steps[int]:

@@ -27,7 +27,20 @@ from ._requests import Delivery
 NO_LIMIT = 100  # jobs that are claimed at a time for a consumer without a prefetch count
 
 
-def forget(runs: Sequence[Run]) -> None:
+class Acknowledgements(Results):
+    """The thread that tells the server how the jobs of all channels have ended."""
+
+    def __init__(self, url: str) -> None:
+        super().__init__(url)
+        self.on_end = _forget
+
+    def lose(self, run: Run) -> None:
+        """Only a task is worth a warning. The queue of a reply is often dropped before its end."""
+        if run.name is not None:
+            super().lose(run)
+
+
+def _forget(runs: Sequence[Run]) -> None:
     """The server knows how these jobs have ended, so their leases need no more extension."""
     for run in runs:
         assert isinstance(run, Delivery)
@@ -98,7 +111,13 @@ class Receiver(threading.Thread):
         return None
 
     def get(self, session: Connection, queue: str) -> tuple[str, Delivery] | None:
-        """Claims one job at once, on the connection of the caller."""
+        """Takes a job that waits here, or else claims one on the connection of the caller."""
+        with self._lock:
+            for one in self._waiting:
+                if one.queue == queue and not one.gone:
+                    self._waiting.remove(one)
+                    self._ask_for_turn()
+                    return self._deliver(one), one
         rows = self._claim(session, [queue], 1, 0)
         with self._lock:
             for one in self._hold(rows):

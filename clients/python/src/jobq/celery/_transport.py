@@ -23,7 +23,7 @@ from .._producer import check_names
 from .._results import Results
 from ..errors import ServerError
 from ._channel import CLOSE_TIME, Channel, Temporary
-from ._receiver import forget
+from ._receiver import Acknowledgements
 from ._session import Session
 
 QUEUE_DEFAULTS: QueueOptions = {
@@ -150,8 +150,7 @@ class Transport(virtual.Transport):
 
     def started_results(self) -> Results:
         if self._results is None or not self.has_threads:
-            self._results = Results(self.url)
-            self._results.on_end = forget
+            self._results = Acknowledgements(self.url)
             self._results.start()
         return self._results
 
