@@ -72,17 +72,18 @@ def enqueue_task(queue: str, settings: QueueOptions, message: Message, priority:
     """Adds the job of a task, and creates its queue with `settings` if that is missing."""
     headers = message["headers"]
     payloads = [to_payload(message)]
-    group_key = headers.get(GROUP_HEADER)
-    options = {"name": headers["task"], "priority": priority, "run_at": _eta(headers)}
-    if options["run_at"] is not None:
+    options = {
+        "name": headers["task"],
+        "priority": priority,
+        "run_at": _eta(headers),
+        "group_key": headers.get(GROUP_HEADER),
+    }
+    if options["run_at"] is not None and (key := _key(headers.get("id"))):
         # The key lets `revoke` find the job. It ends at the start, so that a retry can have it.
-        keys = {"unique_keys": [_key(headers.get("id"))], "group_keys": [group_key]}
-        keyed = {**options, **keys, "unique_until": "started"}
-        rows = yield from send("enqueue_many", queue, settings, payloads, [None], keyed, list)
-        if rows[0][2] == "inserted":
+        keyed = {**options, "unique_key": key, "unique_until": "started", "on_conflict": "skip"}
+        if (yield from send("enqueue", queue, settings, payloads, [None], keyed, one_id)):
             return
         # Celery runs both of two messages with the same id, so the second one goes without a key.
-    options["group_key"] = group_key
     yield from send("enqueue", queue, settings, payloads, [None], options, one_id)
 
 
