@@ -8,6 +8,7 @@ const { fork } = require('child_process');
 const { accessSync } = require('fs');
 const path = require('path');
 const { fileURLToPath } = require('url');
+const { serialize, deserialize } = require('v8');
 const { pack, unpack } = require('./error-copy');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
@@ -115,6 +116,21 @@ class Child {
 	}
 }
 
+// Throws if a part of what parse has made would reach the child without its class.
+function checkClasses(value, copy, seen = new Set()) {
+	if (typeof value !== 'object' || value === null || seen.has(value)) return;
+	seen.add(value);
+	const name = value.constructor?.name;
+	if (name !== undefined && name !== copy?.constructor?.name) {
+		throw new TypeError(
+			`an instance of ${name} cannot go to the process of the handler: make it there, ` +
+				'and not in parse',
+		);
+	}
+	if (ArrayBuffer.isView(value)) return;
+	for (const key of Object.keys(value)) checkClasses(value[key], copy[key], seen);
+}
+
 // Returns a handler that runs the default export of a module in a child process. There is one
 // process for each running job, and it serves later jobs, too.
 function inProcess(module) {
@@ -123,6 +139,7 @@ function inProcess(module) {
 	const idle = [];
 	return async (payload, job, tx) => {
 		if (tx !== undefined) throw new TypeError('inProcess() does not work with the option tx');
+		if (payload !== job.payload) checkClasses(payload, deserialize(serialize(payload)));
 		while (idle.length > 0 && !idle.at(-1).alive) idle.pop();
 		const child = idle.pop() ?? new Child(file);
 		clearTimeout(child.idleTimer);

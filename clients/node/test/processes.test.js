@@ -47,3 +47,11 @@ test('a handler in a process has all of its job, and harms no other', async (t) 
 	assert.deepEqual(processes.map(isAlive), [false, true]);
 	await verify();
 });
+
+test('a payload that would lose its class on the way to the process is refused', async () => {
+	const parse = (to) => ({ at: new Date(), to: [new (class Address {})(), to] });
+	const job = defineJob('apart', { queue: 'any', parse });
+	const worker = new Worker(url, { queues: { any: 1 }, logger: quiet });
+	worker.handle(job, inProcess(require.resolve('./in-process')));
+	await assert.rejects(job.perform('ada'), /an instance of Address cannot go/);
+});

@@ -79,7 +79,8 @@ def test_a_crash_and_the_time_limit_end_only_their_own_job(db, queue, jobs, tmp_
     assert "has ended by signal 9" in jobs.column("last_error")[0]
 
 
-def test_an_exit_in_a_task_of_the_handler_fails_its_job(db, queue, jobs):
+@pytest.mark.parametrize("processes", [None, 1])
+def test_an_exit_in_a_task_of_the_handler_fails_its_job(db, queue, jobs, processes):
     async def leave():
         sys.exit(2)
 
@@ -88,7 +89,7 @@ def test_an_exit_in_a_task_of_the_handler_fails_its_job(db, queue, jobs):
         await asyncio.gather(leave())
 
     work.enqueue(db, 0)
-    with working(work, processes=1):
+    with working(work, processes=processes):
         assert jobs.states() == ["dead"]
     assert jobs.column("last_error")[0].startswith("SystemExit: 2")
 

@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import inspect
 import sys
+import traceback
 import types
 from collections.abc import Iterator
 from typing import Any
@@ -26,14 +27,18 @@ class _AlreadyDone(Exception):
 
 
 def run_forever(loop: asyncio.AbstractEventLoop) -> None:
-    """Runs the event loop of handlers, in a thread of its own, until it is stopped.
+    """Runs the event loop of handlers until it is stopped.
 
     asyncio ends a loop if a task calls `sys.exit`. The handler that awaits this task would never
-    get the error, and its job would never end.
+    get the error, and its job would never end. The exit of a signal handler still ends the loop.
     """
     while True:
-        with contextlib.suppress(SystemExit, KeyboardInterrupt):
+        try:
             return loop.run_forever()
+        except (SystemExit, KeyboardInterrupt) as error:
+            frames = traceback.walk_tb(error.__traceback__)
+            if not any(frame.f_code.co_flags & inspect.CO_COROUTINE for frame, _ in frames):
+                raise
 
 
 async def in_loop(run: Run) -> Outcome | None:

@@ -14,7 +14,7 @@ import uuid
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
-from . import _signals
+from . import _runner, _signals
 from ._claims import Claims
 from ._connection import Url
 from ._definition import Definition
@@ -143,7 +143,10 @@ class Worker:
         """Runs until SIGTERM, SIGINT or `stop()`."""
         # Not asyncio.run: it would wait for handlers that ignore the end.
         with contextlib.closing(asyncio.new_event_loop()) as loop, _signals.taken(loop, self.stop):
-            loop.run_until_complete(self.serve())
+            serving = loop.create_task(self.serve())
+            serving.add_done_callback(lambda _: loop.stop())
+            _runner.run_forever(loop)
+            serving.result()
             loop.run_until_complete(loop.shutdown_asyncgens())
 
     def stop(self) -> None:
