@@ -79,7 +79,7 @@ CREATE TABLE jobq.queue (
 	aging               boolean NOT NULL DEFAULT false,
 	on_crash            text NOT NULL DEFAULT 'retry',
 	keep_payload        boolean NOT NULL DEFAULT true,
-	altered             boolean NOT NULL DEFAULT false -- its settings were changed after its creation
+	altered             boolean NOT NULL DEFAULT false -- its settings were ever changed
 );
 COMMENT ON TABLE jobq.queue IS
 'One row per queue, with its settings. To change them, use alter_queue(). After any change,
