@@ -328,7 +328,6 @@ enqueue_after_end_of(int64 id, After *a)
 	look_begin(&look);
 	find_unfinished(&look, a);
 	look_end(&look);
-	a->nnamed = 0; /* the new job does not read the outcome */
 	a->waits = a->given = a->n > 0;
 }
 
