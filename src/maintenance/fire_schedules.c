@@ -287,7 +287,7 @@ check_owner(Due *d)
 	if (!OidIsValid(role))
 		ereport(ERROR,
 				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("role \"%s\", which created the schedule, does not exist", d->owner)));
+				 errmsg("the role that created the schedule does not exist")));
 	if (queue == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("the queue of the schedule does not exist")));

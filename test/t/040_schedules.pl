@@ -191,7 +191,7 @@ set_clock($tick - 1);
 poll_until('the others', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_outcome IS NOT NULL});
 is(runs('b-z'), "enqueued $tick", 'the last one fires');
 is(sql(q{SELECT string_agg(name || ': ' || state || ', ' || last_error, '; ' ORDER BY name) FROM jobq.schedules WHERE last_outcome = 'failed'}),
-	'b-queue: active, the queue of the schedule does not exist; b-role: active, role "gone", which created the schedule, does not exist; b-zone: broken, time zone "Gone/Zone" is not known', 'the others say why not');
+	'b-queue: active, the queue of the schedule does not exist; b-role: active, the role that created the schedule does not exist; b-zone: broken, time zone "Gone/Zone" is not known', 'the others say why not');
 is(runs('b-locked'), '', 'one that is locked waits');
 $holder->query('ROLLBACK');
 poll_until('the locked one', q{SELECT last_outcome = 'enqueued' FROM jobq.schedules WHERE name = 'b-locked'});

@@ -160,6 +160,13 @@ class Worker(TransactionTestCase):
         with self.assertRaisesMessage(CommandError, "'mial' is not in QUEUES"):
             call_command("jobq_worker", "--queue=mial")
 
+    def test_a_new_task_is_left_to_newer_workers(self):
+        ((new,),) = rows("SELECT jobq.enqueue('default', name => 'shop.tasks.of_next_version')")
+        known = echo.enqueue(1)
+        call_command("jobq_worker", "--queue=default=1", "--max-jobs=2", verbosity=0)
+        self.assertIn(jobq.get_job(connection, new).state, ("ready", "delayed"))
+        self.assertEqual(reloaded(known).status, "SUCCESSFUL")
+
     @tag("slow")
     def test_the_command_runs_tasks_and_sends_task_finished_last(self):
         self.assertRegex(self.run_command("--queue=default=1"), r"state=FAILED\nTraceback")

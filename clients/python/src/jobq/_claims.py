@@ -18,7 +18,7 @@ from ._connection import Connection, Url
 from ._definition import Definition
 from ._limits import Limits
 from ._lookout import Lookout
-from ._outcome import Release
+from ._outcome import Release, without_handler
 from ._results import Results
 from ._run import Rows, Run
 from ._slots import MAX_WAIT, Queue, Slots, Spare
@@ -414,13 +414,12 @@ class Claims(threading.Thread):
         return heads
 
     def _release_unknown(self, run: Run) -> Release:
-        """The outcome of a job without a handler. A newer version of the worker may have one."""
-        name = run.name or ""
-        reason = f'no handler for jobs named "{name}"'  # problems() looks for these words
+        """Returns the outcome of a job without a handler, and logs each name once."""
+        name, outcome = run.name or "", without_handler(run)
         if name not in self.unknown and len(self.unknown) < MAX_UNKNOWN:
             self.unknown.add(name)
-            run.log(logging.WARNING, "is left to other workers: %s", reason)
-        return Release(reason=reason, unknown=True)
+            run.log(logging.WARNING, "is left to other workers: %s", outcome.reason)
+        return outcome
 
     # Leases
 

@@ -27,6 +27,16 @@ class Release(NamedTuple):
     unknown: bool = False  # the worker has no handler for the job; the delay is chosen later
 
 
+class NoHandler(Exception):
+    """Raised by the adapter of a framework that finds no code for a job."""
+
+
+def without_handler(run: Run) -> Release:
+    """The outcome of a job without a handler. A newer version of the worker may have one."""
+    # problems() looks for these words.
+    return Release(reason=f'no handler for jobs named "{run.name or ""}"', unknown=True)
+
+
 Outcome = Complete | Fail | Release
 DONE = Complete(None)
 COMMITTED = Complete(None)  # by the transaction of the handler, so the server knows it
@@ -56,6 +66,8 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
         text = fit(["timed out", stack(error)])
     elif isinstance(error, Snooze):
         return Release(error.delay)
+    elif isinstance(error, NoHandler):
+        return without_handler(run)
     else:
         text = error_text(error)
     run.log(

@@ -14,10 +14,12 @@ from psycopg.conninfo import make_conninfo
 from psycopg.pq import Conninfo
 
 from .. import _payload
+from .._claims import MAX_UNKNOWN
 from .._client import JOB, read_job
 from .._definition import Definition
 from .._drivers import numbered
 from .._job import Job
+from .._outcome import NoHandler
 from .._run import Run
 from ..errors import Discard, RetryIn, Snooze
 from . import _stored
@@ -43,16 +45,32 @@ def url_of(database: str) -> str:
     return make_conninfo(**given)
 
 
-def handler_of(backend: Backend) -> Definition[Any]:
-    """The definition for all jobs in the queues of the backend."""
+def handler_of(backend: Backend, release_unknown: bool = False) -> Definition[Any]:
+    """The definition for all jobs in the queues of the backend.
+
+    A job whose task cannot be imported fails. With `release_unknown` it is left to other workers,
+    which may have newer code.
+    """
     handler: Definition[Any] = Definition(lambda payload: None, "*", "*")
-    handler.choose = lambda run: _Attempt(backend, run).definition()
+    logged: set[str | None] = set()
+
+    def choose(run: Run) -> Definition[Any]:
+        try:
+            return _Attempt(backend, run).definition()
+        except Discard as discard:
+            if not release_unknown or not isinstance(discard.__context__, ImportError):
+                raise
+            if run.name not in logged and len(logged) < MAX_UNKNOWN:
+                logged.add(run.name)
+                run.log(logging.WARNING, "is left to other workers: %s", discard.__context__)
+            raise NoHandler from None
 
     def after(run: Run) -> None:
         """The task has run in a child process, or there is no such task."""
         with contextlib.suppress(Discard):
             _Attempt(backend, run).finished(run)
 
+    handler.choose = choose
     handler.after = after
     return handler
 

@@ -68,7 +68,8 @@ class Command(BaseCommand):
         self._show_logs(parsed["verbosity"])
 
         def work() -> None:
-            Worker(lambda: url_of(backend.database), jobs=[handler_of(backend)], **options).run()
+            handler = handler_of(backend, release_unknown=not options.get("until_empty"))
+            Worker(lambda: url_of(backend.database), jobs=[handler], **options).run()
 
         for connection in connections.all(initialized_only=True):
             if not connection.in_atomic_block:
