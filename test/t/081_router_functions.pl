@@ -65,7 +65,7 @@ SELECT format('CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s) LANGUAGE 
 	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$; CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_router.%1$I();',
 	relname, string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum),
 	string_agg(format('v.%I', attname), ', ' ORDER BY attnum))
-FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0
+FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND atttypid <> 'jobq.role'::regtype
 WHERE relnamespace = 'jobq'::regnamespace AND relname IN ('dead_letters', 'dependencies', 'groups', 'history', 'jobs', 'signals', 'steps')
 GROUP BY relname
 SQL
