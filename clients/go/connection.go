@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
@@ -40,10 +41,29 @@ var errStopped = errors.New("the worker has stopped")
 // another isolation level, or has no jobq that works. A new connection may reach a better one.
 var sessionFault = regexp.MustCompile("^(08|0A000|25006|3F000|42883|55000|57P)")
 
+// parseConfig reads a URL as a pool of pgx does, so that one URL serves the pool and the worker.
+// The server would refuse the parameters that are meant for pgx.
+func parseConfig(url string) (*pgx.ConnConfig, error) {
+	config, err := pgx.ParseConfig(url)
+	if err != nil && strings.Contains(err.Error(), "failed to parse as URL") {
+		// That error can quote the password, or a part of it.
+		err = errors.New("the URL is malformed: check its port, and percent-encode its password")
+	}
+	if err != nil {
+		return nil, err
+	}
+	for name := range config.RuntimeParams {
+		if strings.HasPrefix(name, "pool_") {
+			delete(config.RuntimeParams, name)
+		}
+	}
+	return config, nil
+}
+
 // parseURL reads a URL, and adds what a worker needs unless the URL or the PG variables choose
 // otherwise.
 func parseURL(url, worker string) (*pgconn.Config, error) {
-	config, err := pgconn.ParseConfig(url)
+	config, err := parseConfig(url)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +78,7 @@ func parseURL(url, worker string) (*pgconn.Config, error) {
 	if !strings.Contains(url, "target_session_attrs") && os.Getenv("PGTARGETSESSIONATTRS") == "" {
 		config.ValidateConnect = isWritable
 	}
-	return config, nil
+	return &config.Config, nil
 }
 
 func isWritable(ctx context.Context, pg *pgconn.PgConn) error {

@@ -41,8 +41,12 @@ func hasEnded(ctx context.Context, db DB) bool {
 type handler func(ctx context.Context, job *Job) ([]byte, error)
 
 // Handle lets the worker run the jobs of this kind with fn. What fn returns is the result of the
-// job. If it returns an error, the attempt has failed.
+// job. If it returns an error, the attempt has failed. Handle panics if the worker already has a
+// handler for jobs of this name.
 func Handle[T any](w *Worker, kind Kind[T], fn func(ctx context.Context, payload T, job *Job) (any, error)) {
+	if w.handlers[kind.name] != nil {
+		panic(fmt.Sprintf("jobq: the worker already has a handler for jobs named %q", kind.name))
+	}
 	served := false
 	for _, q := range w.queues {
 		served = served || q.matches(kind.queue)

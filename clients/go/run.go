@@ -106,7 +106,23 @@ func (w *Worker) call(job *Job, result *[]byte, err *error) {
 	} else {
 		*result, *err = w.handlerOf(job.Name)(ctx, job)
 	}
+	if *err != nil {
+		*err = unwrappable(*err)
+	}
 	returned = true
+}
+
+// unwrappable returns an error that errors.Is and errors.As can examine. That is err itself, unless
+// its method Unwrap panics, as it usually does for a nil pointer.
+func unwrappable(err error) (safe error) {
+	defer func() {
+		if p := recover(); p != nil {
+			safe = fmt.Errorf("the handler has returned a %T that cannot be unwrapped (%v): %s",
+				err, p, errorText(err))
+		}
+	}()
+	_ = errors.Is(err, errNotBegun) // no handler returns that one, so this visits the whole chain
+	return err
 }
 
 // callInMiddleware gives the middleware a panic of the handler as an error.

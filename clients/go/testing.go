@@ -97,7 +97,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	if err != nil {
 		return err
 	}
-	config, err := pgx.ParseConfig(url)
+	config, err := parseConfig(url)
 	if err != nil {
 		return err
 	}

@@ -10,8 +10,6 @@ import (
 	"sync"
 	"syscall"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgconn"
 )
 
 // Queues says from which queues a worker takes jobs, and how many of each queue it runs at a time.
@@ -106,7 +104,7 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w
 	w.claims.role, w.results.role = "claims", "results"
-	_, w.badURL = pgconn.ParseConfig(url)
+	_, w.badURL = parseConfig(url)
 	w.claimed.next, w.claimed.previous = &w.claimed, &w.claimed
 	for _, option := range options {
 		option(w)

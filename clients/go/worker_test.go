@@ -557,6 +557,55 @@ func TestGoexit(t *testing.T) {
 		count(*) FILTER (WHERE last_error LIKE '%worker_test.go%') FROM jobq.jobs WHERE queue = $1`, name)
 }
 
+type wrapper struct{ inner error }
+
+func (e *wrapper) Error() string { return e.inner.Error() }
+func (e *wrapper) Unwrap() error { return e.inner }
+
+func TestANilPointerAsAnError(t *testing.T) {
+	name := queue(t, ", max_attempts => 1")
+	kind := jobq.Define[int]("do", name)
+	w := worker(t, jobq.Queues{name: 1})
+	var none *wrapper
+	jobq.Handle(w, kind, func(_ context.Context, n int, _ *jobq.Job) (any, error) {
+		return nil, []error{none, fmt.Errorf("outer: %w", none)}[n]
+	})
+	_, _ = kind.EnqueueMany(ctx, pool, []int{0, 1})
+	start(t, w)
+	untilValue(t, "2", `SELECT count(*) FROM jobq.jobs
+		WHERE queue = $1 AND state = 'dead' AND last_error ~ 'cannot be unwrapped'`, name)
+}
+
+func TestTheURLOfAPool(t *testing.T) {
+	name := queue(t, "")
+	kind := jobq.Define[int]("do", name)
+	url := "postgres:///?pool_max_conns=4&default_query_exec_mode=simple_protocol"
+	w := jobq.NewWorker(url, jobq.Queues{name: 1}, jobq.Log(logged(t)))
+	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
+	_, _ = kind.Enqueue(ctx, pool, 0)
+	equal(t, "RunAll", w.RunAll(ctx, 0), nil)
+	equal(t, "job", value(t, state, name), "completed 1")
+}
+
+func TestAMalformedURLShowsNoPassword(t *testing.T) {
+	for _, password := range []string{"secret%zz", "secret#1"} {
+		err := jobq.NewWorker("postgres://app:"+password+"@db/shop", jobq.Queues{"mail": 1}).Run(ctx)
+		if err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("Run: %v", err)
+		}
+	}
+}
+
+func TestASecondHandlerIsRefused(t *testing.T) {
+	w := worker(t, jobq.Queues{"mail": 1, "sms": 1})
+	send := func(context.Context, int, *jobq.Job) (any, error) { return nil, nil }
+	jobq.Handle(w, jobq.Define[int]("send", "mail"), send)
+	defer func() {
+		equal(t, "panic", recover(), `jobq: the worker already has a handler for jobs named "send"`)
+	}()
+	jobq.Handle(w, jobq.Define[int]("send", "sms"), send)
+}
+
 // The PG variables and the password file are read for each connection. The name of the application
 // stands in for the password, which the server of the tests does not ask for.
 func TestTheURLIsReadAgain(t *testing.T) {
