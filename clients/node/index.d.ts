@@ -314,7 +314,7 @@ export interface WorkerOptions {
 	name?: string;
 	/** The port of the health endpoint; the default is none. */
 	health?: number;
-	/** How many milliseconds running jobs have after a stop; the default is 25000. */
+	/** The milliseconds that running jobs have after a stop, or Infinity; the default is 25000. */
 	stopAfter?: number;
 	/**
 	 * A handler that still runs so many milliseconds after its abort is stuck; the default is

@@ -53,16 +53,18 @@ function jobOf(fields) {
 async function perform(fields, payload) {
 	controller = new AbortController();
 	const job = jobOf(fields);
+	let handler;
 	let result;
 	try {
 		const { default: exported } = await import(pathToFileURL(file));
-		const handler = exported?.default ?? exported; // as TypeScript writes it for CommonJS
+		handler = exported?.default ?? exported; // as TypeScript writes it for CommonJS
 		if (typeof handler !== 'function') {
 			throw new TypeError(`the default export of ${file} is not a function`);
 		}
 		result = await finished(handler(payload, job));
 	} catch (error) {
-		process.send({ job: job.id, error: pack(error) });
+		// Node.js remembers an import that has failed, so only another process can try it again.
+		process.send({ job: job.id, error: pack(error), unusable: typeof handler !== 'function' });
 		return;
 	}
 	try {

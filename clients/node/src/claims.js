@@ -3,6 +3,7 @@
 // time whatever the results have to wait for.
 'use strict';
 
+const { setTimeout, clearTimeout } = require('timers');
 const { setTimeout: sleep } = require('timers/promises');
 const json = require('./json');
 const { Run } = require('./job');

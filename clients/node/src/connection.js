@@ -2,6 +2,7 @@
 // order of the calls.
 'use strict';
 
+const { setTimeout, clearTimeout } = require('timers');
 const { Client } = require('pg');
 const { reasonOf } = require('./error-text');
 const { hostsOf } = require('./hosts');

@@ -27,7 +27,8 @@ function send(db, text, values) {
 	if (db && typeof db.$queryRawUnsafe === 'function') return db.$queryRawUnsafe(text, ...values);
 	if (db && typeof db.unsafe === 'function') return db.unsafe(text, values);
 	if (db && typeof db.executeQuery === 'function') {
-		return db.executeQuery(kyselyStatement(text, values));
+		// A plugin such as ParseJSONResultsPlugin would change the columns.
+		return (db.withoutPlugins?.() ?? db).executeQuery(kyselyStatement(text, values));
 	}
 	if (db && typeof db.raw === 'function') return db.raw(...withQuestionMarks(text, values));
 	if (db && typeof db.execute === 'function') return db.execute(drizzleStatement(text, values));

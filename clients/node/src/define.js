@@ -113,6 +113,10 @@ class JobDefinition {
 	async enqueueMany(db, payloads, given = {}) {
 		if (!Array.isArray(payloads)) throw new TypeError('enqueueMany needs an array: await it');
 		if (payloads.length === 0) return [];
+		const each = given.headers ?? payloads;
+		if (!Array.isArray(each) || each.length !== payloads.length) {
+			throw new TypeError('headers must be an array with one element for each payload');
+		}
 		const all = this.#withDefaults(given, payloads, true);
 		const options = tracing.injectMany(all, payloads.length);
 		const rows = await this.#send(payloads, options.headers, (texts, headers) => {

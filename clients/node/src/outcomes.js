@@ -3,6 +3,10 @@
 
 // A number is a number of milliseconds, a string is an interval of PostgreSQL.
 function interval(value) {
+	// PostgreSQL would take such a string, for example from the environment, as seconds.
+	if (typeof value === 'string' && Number(value)) {
+		throw new TypeError(`the interval '${value}' has no unit: add one, or pass a number of ms`);
+	}
 	return typeof value === 'number' ? `${value} ms` : value;
 }
 

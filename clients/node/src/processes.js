@@ -103,6 +103,7 @@ class Child {
 	// A handler can still call after the end of its job, and its libraries can send messages, too.
 	async #hear(message) {
 		if (this.#job === null || message?.job !== this.#job.id) return;
+		if (message.unusable) this.kill();
 		if ('result' in message) this.#settle.resolve(message.result);
 		else if ('error' in message) this.#settle.reject(unpack(message.error));
 		else {

@@ -3,6 +3,7 @@
 // single job never waits.
 'use strict';
 
+const { setImmediate } = require('timers');
 const json = require('./json');
 const { sleep } = require('./connection');
 const { LeaseEnded } = require('./outcomes');

@@ -2,6 +2,7 @@
 'use strict';
 
 const { AsyncResource } = require('async_hooks');
+const { setImmediate, setTimeout, clearTimeout } = require('timers');
 const { finished } = require('./finished');
 const { Job } = require('./job');
 const { insideJobMiddleware } = require('./middleware');
@@ -267,4 +268,4 @@ class Runner {
 	}
 }
 
-module.exports = { Runner };
+module.exports = { Runner, LONGEST_TIMER };

@@ -4,27 +4,33 @@
 const SIGNALS = ['SIGTERM', 'SIGINT'];
 const CLEAN_UP = 3000; // what the program has for the code after run()
 
-const ours = new WeakSet(); // the listeners of all workers
+// All workers share one listener, because Node.js warns of more than ten.
+const stops = new Set();
+let unheard = null; // a signal for which the program had no listener
+
+function listener(signal) {
+	if (process.listenerCount(signal) === 1) unheard = signal;
+	for (const stop of stops) stop();
+}
 
 // Calls stop() at each signal. Returns the function that gives the signals back.
 //
 // A listener keeps the signal from ending the process. So if the program has no listener of its
-// own, and something like a web server keeps it alive, it gets the signal again after the worker
-// has ended.
+// own, and something like a web server keeps it alive, it gets the signal again after the last
+// worker has ended.
 function takeSignals(stop) {
-	let unheard = null;
-	const listener = (signal) => {
-		if (process.listeners(signal).every((other) => ours.has(other))) unheard = signal;
-		stop();
-	};
-	ours.add(listener);
 	// A listener that was added by once() is gone when it has been called, so this one is first.
-	for (const signal of SIGNALS) process.prependListener(signal, listener);
+	if (stops.size === 0) for (const signal of SIGNALS) process.prependListener(signal, listener);
+	stops.add(stop);
 	return () => {
+		stops.delete(stop);
+		if (stops.size > 0) return;
 		for (const signal of SIGNALS) process.off(signal, listener);
-		if (unheard === null) return;
+		const again = unheard;
+		unheard = null;
+		if (again === null) return;
 		setTimeout(() => {
-			if (process.listenerCount(unheard) === 0) process.kill(process.pid, unheard);
+			if (process.listenerCount(again) === 0) process.kill(process.pid, again);
 		}, CLEAN_UP).unref();
 	};
 }

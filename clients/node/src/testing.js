@@ -36,6 +36,12 @@ async function enqueued(db, definition) {
 // the clock of jobq goes from one to the next. The database has to be marked as a test for that.
 // At the end, it throws the first error of a handler.
 async function runAll(database, definitions, { ahead, ignoreErrors = false } = {}) {
+	for (const definition of definitions) {
+		const first = definitions.find(({ name }) => name === definition.name);
+		if (handlerOf(first).run !== handlerOf(definition).run) {
+			throw new TypeError(`the jobs named "${definition.name}" have different handlers`);
+		}
+	}
 	const queues = [...new Set(definitions.map((definition) => definition.queue))];
 	const run = isConnection(database) ? runInline : runInWorker;
 	const errors = await run(database, definitions, queues, ahead);

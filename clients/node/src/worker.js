@@ -2,12 +2,14 @@
 'use strict';
 
 const os = require('os');
+// No part of a worker depends on the global timers, which the test of an application can fake.
+const { setTimeout, clearTimeout, setInterval, clearInterval } = require('timers');
 const { isConnection } = require('./database');
 const { refuseUnknown } = require('./options');
 const { Connection } = require('./connection');
 const { Claims } = require('./claims');
 const { Results } = require('./results');
-const { Runner } = require('./runner');
+const { Runner, LONGEST_TIMER } = require('./runner');
 const { Slots } = require('./slots');
 const { serveHealth } = require('./health');
 const { Limits } = require('./limits');
@@ -80,6 +82,9 @@ class Worker {
 					'new Worker(url, { queues: { mail: 10 } })',
 			);
 		}
+		if (![stopAfter, stuckAfter].every((ms) => typeof ms === 'number' && ms >= 0)) {
+			throw new RangeError('stopAfter and stuckAfter are numbers of milliseconds, 0 or more');
+		}
 		this.#database = database;
 		this.#options = { name, health, stopAfter, stuckAfter, wait, signals };
 		this.#queues = Object.entries(queues).map((entry) => new Slots(...entry, prefetch));
@@ -111,10 +116,10 @@ class Worker {
 			);
 		}
 		const other = this.#definitions.get(name);
-		if (other && other.queue !== queue && other.handler.run !== run) {
+		if (other && other.handler.run !== run) {
 			throw new TypeError(
-				`the jobs named "${name}" of the queues "${other.queue}" and "${queue}" have ` +
-					'different handlers, but a worker chooses by the name alone: rename one of them',
+				`the jobs named "${name}" would have different handlers, but a worker chooses by ` +
+					'the name alone: rename one of them',
 			);
 		}
 		const handler = { run, tx };
@@ -211,7 +216,8 @@ class Worker {
 		this.#claims.claiming = false;
 		this.#runner.releaseWaiting(this.#queues);
 		this.#claims.changed();
-		this.#hurry = setTimeout(() => this.#abort(), this.#options.stopAfter);
+		const { stopAfter } = this.#options;
+		if (stopAfter <= LONGEST_TIMER) this.#hurry = setTimeout(() => this.#abort(), stopAfter);
 	}
 
 	#abort() {

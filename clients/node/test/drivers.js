@@ -73,10 +73,11 @@ async function knex(url) {
 }
 
 async function kysely(url) {
-	const { Kysely, PostgresDialect } = require('kysely');
+	const { Kysely, PostgresDialect, CamelCasePlugin, ParseJSONResultsPlugin } = require('kysely');
 	const { Pool } = require('pg');
 	const db = new Kysely({
 		dialect: new PostgresDialect({ pool: new Pool({ connectionString: url, max: 2 }) }),
+		plugins: [new ParseJSONResultsPlugin(), new CamelCasePlugin()], // they must not affect jobq
 	});
 	return { begin: (work) => db.transaction().execute(work), db, close: () => db.destroy() };
 }

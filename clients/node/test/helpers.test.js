@@ -82,6 +82,18 @@ test('runAll() runs everything that is due within the time ahead', async (t) => 
 	await verify();
 });
 
+test('runAll() works while a test has faked the timers', { timeout: 60000 }, async (t) => {
+	const job = defineJob('timeless', { queue: await queue(t) });
+	new Worker(url, { queues: { [job.queue]: 1 } }).handle(job, () => {});
+	await job.enqueueMany({ query: sql }, [1, 2]);
+	for (const name of ['setImmediate', 'setTimeout', 'setInterval']) {
+		t.mock.method(globalThis, name, () => {});
+	}
+	await runAll(url, [job]).finally(() => t.mock.restoreAll());
+	const states = await sql('SELECT DISTINCT state FROM jobq.jobs WHERE queue = $1', [job.queue]);
+	assert.deepEqual(states, [{ state: 'completed' }]);
+});
+
 test('runAll() with a rate limit, and with errors', async (t) => {
 	const name = await queue(t, "rate_limit => 1, rate_interval => '1 hour'");
 	const call = defineJob('call', { queue: name });

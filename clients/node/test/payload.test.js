@@ -41,6 +41,15 @@ test('a payload that would change is refused, unless parse can restore it', asyn
 	assert.equal((await jobq.enqueued(db, job)).length, 4);
 });
 
+test('headers that do not fit the payloads are refused, also with a middleware', async (t) => {
+	const job = jobq.defineJob('any', { queue: await queue(t) });
+	t.after(jobq.aroundEnqueue((jobs, next) => next()));
+	for (const headers of [{ tenant: 7 }, [{ tenant: 7 }]]) {
+		await assert.rejects(job.enqueueMany(db, [1, 2], { headers }), /one element for each/);
+	}
+	assert.deepEqual(await jobq.enqueued(db, job), []);
+});
+
 test('a middleware that leaves out next() or its await completes no job', async (t) => {
 	const job = jobq.defineJob('any', { queue: await queue(t), maxAttempts: 1 });
 	const ids = await job.enqueueMany(db, ['skip', 'hurry']);

@@ -3,6 +3,9 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
+const fs = require('fs');
+const os = require('os');
+const path = require('path');
 const { defineJob, Worker, inProcess, signal } = require('..');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
@@ -54,4 +57,22 @@ test('a payload that would lose its class on the way to the process is refused',
 	const worker = new Worker(url, { queues: { any: 1 }, logger: quiet });
 	worker.handle(job, inProcess(require.resolve('./in-process')));
 	await assert.rejects(job.perform('ada'), /an instance of Address cannot go/);
+});
+
+test('an import that fails once fails only one job', async (t) => {
+	const dir = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-import-'));
+	t.after(() => fs.rmSync(dir, { recursive: true }));
+	const file = path.join(dir, 'handler.js');
+	fs.writeFileSync(
+		file,
+		`require('fs').writeFileSync(__filename, 'module.exports = () => {};');
+		throw new Error('out of memory');`,
+	);
+	const job = defineJob('apart', { queue: await queue(t, 'max_attempts => 1') });
+	const [first, second] = await job.enqueueMany(db, [1, 2]);
+	const worker = new Worker(url, { queues: { [job.queue]: 1 }, untilEmpty: true, logger: quiet });
+	await worker.handle(job, inProcess(file)).run();
+	assert.match(await column('last_error', first), /out of memory/);
+	assert.equal(await column('state', second), 'completed');
+	await verify();
 });

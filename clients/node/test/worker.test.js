@@ -8,7 +8,7 @@ const { AsyncLocalStorage } = require('async_hooks');
 const { spawn } = require('child_process');
 const { once } = require('events');
 const { Client, Pool } = require('pg');
-const { defineJob, Worker, signal, Discard } = require('..');
+const { defineJob, Worker, signal, Discard, runAll } = require('..');
 const { errorText } = require('../src/error-text');
 const { hostsOf } = require('../src/hosts');
 const { Results } = require('../src/results');
@@ -333,6 +333,49 @@ test('unknown options are refused', () => {
 	assert.throws(() => defineJob('mail', { queue: 'q', delay: 1 }), /unknown option "delay"/);
 	assert.throws(() => new Worker(url, { queues: { q: 1 }, port: 1 }), /unknown option "port"/);
 	assert.throws(() => worker.handle(job, { transaction: {} }, () => {}), /"transaction"/);
+});
+
+test('a second handler for a name is refused', async () => {
+	const jobs = [1, 2].map(() => defineJob('send', { queue: 'mail' }));
+	const options = { queues: { mail: 1 } };
+	const workers = jobs.map((job) => new Worker(url, options).handle(job, () => {}));
+	assert.throws(() => workers[0].handle(jobs[1], () => {}), /"send" .*different handlers/);
+	await assert.rejects(runAll({ query: sql }, jobs), /"send" .*different handlers/);
+});
+
+test('a stopAfter beyond the range of timers aborts no job', async (t) => {
+	const job = defineJob('long', { queue: await queue(t) });
+	const { worker } = work(t, { [job.queue]: 1 }, [], { stopAfter: Infinity });
+	worker.handle(job, async (_, me) => {
+		worker.stop();
+		await sleep(20); // a timer that has overflowed fires before this one
+		return me.signal.aborted;
+	});
+	const id = await job.enqueue({ query: sql }, {});
+	await untilJobs([id], 'completed');
+	assert.deepEqual(await sql('SELECT result FROM jobq.job($1)', [id]), [{ result: false }]);
+	for (const options of [{ stopAfter: NaN }, { stopAfter: '25 s' }, { stuckAfter: -1 }]) {
+		assert.throws(() => new Worker(url, { queues: { q: 1 }, ...options }), /milliseconds/);
+	}
+});
+
+test('an interval without a unit is refused', async () => {
+	const job = defineJob('mail', { queue: 'q' });
+	await assert.rejects(job.enqueue({ query: sql }, {}, { delay: '1200' }), /has no unit/);
+});
+
+test('all workers of a process share one listener for SIGTERM', async (t) => {
+	const queues = { [await queue(t)]: 1 };
+	const before = process.listenerCount('SIGTERM');
+	const workers = [1, 2].map(() => new Worker(url, { queues, logger: loggerInto([]) }));
+	const runs = workers.map((worker) => worker.run());
+	const counts = [];
+	for (const [i, worker] of workers.entries()) {
+		counts.push(process.listenerCount('SIGTERM') - before);
+		worker.stop();
+		await runs[i];
+	}
+	assert.deepEqual([...counts, process.listenerCount('SIGTERM') - before], [1, 1, 0]);
 });
 
 test('a worker refuses a pool', () => {
