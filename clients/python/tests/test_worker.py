@@ -161,6 +161,31 @@ def test_how_a_handler_ends(db, queue, jobs):
     assert "in end" in failures[0]["error"]
 
 
+def test_a_task_group_keeps_the_meaning_of_errors(db, queue, jobs):
+    errors = {"snooze": jobq.Snooze(hours=1), "discard": jobq.Discard("gone"), "other": KeyError()}
+
+    async def part(name):
+        raise errors[name]
+
+    @jobq.job(queue=queue)
+    async def parts(names):
+        async with asyncio.TaskGroup() as tasks:
+            for name in names:
+                tasks.create_task(part(name))
+
+    parts.enqueue_many(db, [["snooze"], ["snooze", "discard"], ["snooze", "other"]], max_attempts=2)
+    with working(parts):
+        until(lambda: jobs.column("state")[1:] == ["dead", "dead"])
+    assert jobs.column("attempt") == [0, 1, 2]
+
+
+def test_options_that_are_no_numbers_are_refused():
+    job = jobq.job(queue="mail", name="send")(lambda payload: None)
+    for options in ({"stop_after": "25"}, {"stuck_after": float("nan")}, {"queues": {"mail": 1.5}}):
+        with pytest.raises(ValueError, match="or more"):
+            jobq.Worker(jobs=[job], **options)
+
+
 def test_a_delay_that_cannot_be_read(db, queue, jobs):
     @jobq.job(queue=queue)
     def snooze(payload):
@@ -609,6 +634,14 @@ def test_more_queues_than_one_call_takes(db):
             nothing.enqueue(db, 0, queue=name)
         done = "SELECT sum(completed_total) FROM jobq.queues WHERE queue LIKE 'wide%'"
         until(lambda: db.execute(done).fetchone()[0] == 150)
+
+
+@pytest.mark.parametrize("url", ["postgresql://app:secret%zz@db/shop", "postgis://app:secret@db/x"])
+def test_a_malformed_url_shows_no_password(url, caplog):
+    job = jobq.job(queue="mail", name="send")(lambda payload: None)
+    with working(job, url=url, stop_after=0) as worker:
+        until(lambda: "does not work" in caplog.text)
+        assert "secret" not in f"{worker.health()} {caplog.text}"
 
 
 def test_a_database_without_jobq(db):

@@ -68,6 +68,18 @@ def conninfo(url: Url) -> str:
     return _text.libpq_url(url() if callable(url) else url)
 
 
+def _parse(text: str) -> dict[str, Any]:
+    """Most errors of libpq quote the password, which would reach the log and the health page."""
+    try:
+        return conninfo_to_dict(text)
+    except psycopg.ProgrammingError as error:
+        if "invalid URI query parameter" in str(error):
+            raise
+        raise ValueError(
+            "the URL is malformed: check its scheme, and percent-encode its password"
+        ) from None
+
+
 class Connection:
     def __init__(self, url: Url, role: str) -> None:
         self._url = url
@@ -86,7 +98,7 @@ class Connection:
 
     def _connect(self) -> psycopg.Connection:
         try:
-            given = conninfo_to_dict(conninfo(self._url))
+            given = _parse(conninfo(self._url))
             options: dict[str, Any] = {
                 name: os.environ.get(_VARIABLES.get(name, ""), value)
                 for name, value in _DEFAULTS.items()

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from ._job import Job
 from ._run import Run
-from .errors import Snooze
+from .errors import Snooze, ungrouped
 
 Manager = contextlib.AbstractContextManager[Any]
 Around = Iterator[None] | Manager
@@ -100,7 +100,7 @@ def around_run(run: Run) -> Manager:
 
     def fails(error: BaseException) -> bool:
         interrupted = run.gone or run.reason in ("stop", "cancelled")
-        return run.reason == "timeout" or not (interrupted or isinstance(error, Snooze))
+        return run.reason == "timeout" or not (interrupted or isinstance(ungrouped(error), Snooze))
 
     return _inside(of_jobs, Job(run), fails)
 

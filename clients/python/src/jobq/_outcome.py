@@ -8,7 +8,7 @@ from typing import NamedTuple
 from . import _text
 from ._error_text import error_text, fit, stack
 from ._run import Run
-from .errors import Discard, RetryIn, Snooze
+from .errors import Discard, RetryIn, Snooze, ungrouped
 
 
 class Complete(NamedTuple):
@@ -61,6 +61,7 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
         return Release()
     if run.reason == "cancelled":
         return Fail("cancelled")
+    error = ungrouped(error)
     if run.reason == "timeout":
         error = TimeoutError("timed out").with_traceback(error.__traceback__)
         text = fit(["timed out", stack(error)])

@@ -109,8 +109,10 @@ class Worker:
         queues = queues or {
             definition.queue: processes or CONCURRENCY for definition in found.values()
         }
-        if any(limit < 1 for limit in queues.values()):
-            raise ValueError("each queue needs a concurrency of 1 or more")
+        if not all(isinstance(limit, int) and limit >= 1 for limit in queues.values()):
+            raise ValueError("each queue needs a concurrency of 1 or more, as an int")
+        if not all(isinstance(s, int | float) and s >= 0 for s in (stop_after, stuck_after)):
+            raise ValueError("stop_after and stuck_after are numbers of seconds, 0 or more")
         self.name = name or f"{socket.gethostname()}-{os.getpid()}-{uuid.uuid4().hex[:4]}"
         self._health_port = health
         self._stop_after = stop_after

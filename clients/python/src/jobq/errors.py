@@ -36,6 +36,21 @@ class Discard(Exception):
     """Fails the job for good: it becomes a dead letter, whatever attempts it has left."""
 
 
+def ungrouped(error: BaseException) -> BaseException:
+    """The error that decides how a job continues, since a `TaskGroup` wraps what its tasks raise.
+
+    Of a group that has only `Discard`, `RetryIn` and `Snooze`, it is the first in this order. Every
+    other error stands for itself.
+    """
+    if not isinstance(error, BaseExceptionGroup):
+        return error
+    members = [ungrouped(member) for member in error.exceptions]
+    kinds = (Discard, RetryIn, Snooze)
+    if not all(isinstance(member, kinds) for member in members):
+        return error
+    return next(member for kind in kinds for member in members if isinstance(member, kind))
+
+
 class Stuck(RuntimeError):
     """The worker has ended, because handlers that ignore their abort had all slots of a queue.
 

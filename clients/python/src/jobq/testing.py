@@ -20,7 +20,7 @@ from ._middleware import around_job, remove_middleware
 from ._producer import AsyncConnection
 from ._text import Interval
 from ._worker import Worker, find_jobs
-from .errors import Discard, RetryIn
+from .errors import Discard, RetryIn, ungrouped
 
 P = TypeVar("P")
 Jobs = Iterable[types.ModuleType | Definition[Any]]
@@ -103,7 +103,7 @@ def _raising_errors() -> Iterator[None]:
         except BaseException as error:
             if job.reason == "timeout":
                 errors.append(TimeoutError(f"{job!r} has timed out"))
-            elif not isinstance(error, RetryIn | Discard):
+            elif not isinstance(ungrouped(error), RetryIn | Discard):
                 errors.append(error)
             raise
 

@@ -21,7 +21,7 @@ from .._drivers import numbered
 from .._job import Job
 from .._outcome import NoHandler
 from .._run import Run
-from ..errors import Discard, RetryIn, Snooze
+from ..errors import Discard, RetryIn, Snooze, ungrouped
 from . import _stored
 from ._backend import Backend, import_task
 from ._interface import TaskContext, TaskResult, normalize_json, signals
@@ -107,9 +107,10 @@ class _Attempt:
             signals.task_started.send(type(self._backend), task_result=result)
             context = [TaskContext(task_result=result)] if self._task.takes_context else []
             return self._pack(self._task.call(*context, *result.args, **result.kwargs))
-        except (Snooze, asyncio.CancelledError):
-            raise
-        except BaseException as error:
+        except BaseException as raised:
+            error = ungrouped(raised)
+            if isinstance(error, Snooze | asyncio.CancelledError):
+                raise
             self._error = error
             if isinstance(error, Discard):
                 raise Discard(_stored.error_text(error)) from None
