@@ -38,7 +38,7 @@ async function enqueued(db, definition) {
 async function runAll(database, definitions, { ahead, ignoreErrors = false } = {}) {
 	for (const definition of definitions) {
 		const first = definitions.find(({ name }) => name === definition.name);
-		if (handlerOf(first).run !== handlerOf(definition).run) {
+		if (first.handler?.run !== definition.handler?.run) {
 			throw new TypeError(`the jobs named "${definition.name}" have different handlers`);
 		}
 	}
