@@ -236,7 +236,7 @@ test('enqueueMany adds all jobs or none', async (t) => {
 	assert.deepEqual(await sql('SELECT FROM jobq.jobs WHERE queue = $1', [job.queue]), []);
 });
 
-test('a definition debounces the jobs that have a key, and skip tells of a duplicate', async (t) => {
+test('a definition debounces jobs that have a key, and skip tells of a duplicate', async (t) => {
 	const db = { query: sql };
 	const job = defineJob('index', {
 		queue: await queue(t),
@@ -330,7 +330,7 @@ test('mistakes are explained', async () => {
 test('unknown options are refused', () => {
 	const job = defineJob('mail', { queue: 'q' });
 	const worker = new Worker(url, { queues: { q: 1 } });
-	assert.throws(() => defineJob('mail', { queue: 'q', delay: 1 }), /unknown option "delay"/);
+	assert.throws(() => defineJob('mail', { queue: 'q', runAt: 1 }), /unknown option "runAt"/);
 	assert.throws(() => new Worker(url, { queues: { q: 1 }, port: 1 }), /unknown option "port"/);
 	assert.throws(() => worker.handle(job, { transaction: {} }, () => {}), /"transaction"/);
 });
