@@ -11,7 +11,7 @@ from kombu import Exchange, Queue
 from kombu.common import Broadcast
 from shop import app
 
-app.conf.broker_transport_options["queue_settings"]["lease"] = "3 s"
+app.conf.broker_transport_options["queue_settings"]["lease"] = "1 hour"  # a slow machine loses none
 app.conf.result_chord_retry_interval = 0.1
 app.conf.task_queues = [
     Queue("celery"),

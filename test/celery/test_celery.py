@@ -55,6 +55,12 @@ def becomes(result, state):
     until(lambda: jobs(result) == [(state,)])
 
 
+def set_lease(queue, lease):
+    with app.connection_for_write() as connection:
+        app.amqp.queues[queue](connection.default_channel).declare()
+    sql("SELECT jobq.alter_queue(%s, lease => %s::interval)", queue, lease)
+
+
 def queues():
     return {name for (name,) in sql("SELECT queue FROM jobq.queues")}
 
@@ -161,6 +167,7 @@ def test_django_joins_its_transaction_in_the_database_of_the_broker():
         engine = {"ENGINE": "django.db.backends.postgresql"}
         databases = {"default": engine | {"NAME": "shop"}, "other": engine | {"NAME": "postgres"}}
         django.conf.settings.configure(DATABASES=databases)
+        django.setup()
         for alias in databases:
             for end in "commit", "rollback":
                 with django.db.transaction.atomic(alias):
@@ -187,6 +194,7 @@ def test_the_server_holds_a_task_until_it_is_due():
 
 
 def test_a_task_that_is_cancelled_in_jobq_does_not_start():
+    set_lease("celery", "9 s")  # the worker learns of a cancel when it extends its leases
     held = [tasks.hold.delay("busy") for _ in range(2)]
     result = tasks.mark.delay("busy cancelled")
     becomes(result, "active")
@@ -197,6 +205,7 @@ def test_a_task_that_is_cancelled_in_jobq_does_not_start():
     tasks.mark("busy go")
     becomes(result, "cancelled")
     assert [value(one) for one in held] and "cancelled" not in marks("busy")
+    set_lease("celery", "1 hour")
 
 
 def test_priorities_and_a_revoke_that_no_worker_has_heard(start, main_worker):
@@ -223,9 +232,10 @@ def test_priorities_and_a_revoke_that_no_worker_has_heard(start, main_worker):
 
 
 def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
+    set_lease("long", "5 s")
     first = worker_of(start, "long", "-P", "solo")  # the task blocks its main thread
     result = tasks.hold.apply_async(["long"], queue="long")
-    until(lambda: jobs(result, "started < now() - interval '4 s'") == [(True,)])
+    until(lambda: jobs(result, "started < now() - interval '6 s'") == [(True,)])
     assert jobs(result, "state, attempt") == [("active", 1)]
     kill(first)
     assert app.control.add_consumer("long", destination=[MAIN], reply=True, timeout=LIMIT)
@@ -248,8 +258,6 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
 
 
 def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
-    app.amqp.queues["stop"](app.connection_for_write().default_channel).declare()
-    sql("SELECT jobq.alter_queue('stop', lease => '1 hour')")
     running = tasks.hold.apply_async(["stop"], queue="stop")
     prefetched = tasks.add.apply_async([1, 2], queue="stop")
     worker = worker_of(start, "stop")
@@ -268,7 +276,6 @@ def test_a_cold_shutdown_returns_tasks_at_once_and_a_warm_one_waits(start):
 
 
 def test_a_restart_of_the_server(main_worker):
-    sql("SELECT jobq.alter_queue('celery', lease => '1 hour')")  # a restart can take long
     result = tasks.hold.apply_async(["restart"], ignore_result=True)
     until(lambda: marks("restart"))
     subprocess.run(["bash", "-c", "jobq_restart"], check=True)
@@ -277,7 +284,6 @@ def test_a_restart_of_the_server(main_worker):
     assert marks("restart") == ["started", "go"]
     becomes(tasks.add.apply_async([1, 2], ignore_result=True), "completed")
     assert app.control.inspect([MAIN], LIMIT).stats()[MAIN]["pid"] == main_worker.pid
-    sql("SELECT jobq.alter_queue('celery', lease => '3 s')")
 
 
 # Exchanges
