@@ -135,6 +135,7 @@ delete_row(JobTables *r, TupleTableSlot *job, bool keeps_window)
 	 */
 	if (!store_delete_newest(r->job, job))
 		return false;
+	slot_getallattrs(job); /* cheaper at once than column by column */
 	if (keeps_window)
 		unique_release(&r->window, job, r->now);
 	dependency_left(job);
@@ -301,12 +302,14 @@ transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome o
 				  const Attempt *attempt)
 {
 	int64 job_id = DatumGetInt64(slot_value(job, Anum_job_id));
-	bool died_before = has_origin(job);
-	bool failed = died_before || may_have_failed(outcome, attempt);
+	bool died_before;
+	bool failed;
 	bool moved;
 
 	if (!delete_row(r, job, true))
 		return false;
+	died_before = has_origin(job);
+	failed = died_before || may_have_failed(outcome, attempt);
 	moved = died_before && store_moved_delete(job_id);
 	if (queue->keep_completed != 0)
 	{
