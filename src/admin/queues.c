@@ -524,6 +524,15 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	PG_RETURN_BOOL(made);
 }
 
+static bool
+has_any(const QueueSettings *given)
+{
+	for (Setting s = 0; s < NUM_SETTINGS; s++)
+		if (!given->isnull[s])
+			return true;
+	return false;
+}
+
 /*
  * alter_queue(name, settings, reset): changes settings of a queue. null leaves a setting as it is.
  * reset names the settings to put back to their defaults.
@@ -547,8 +556,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 
 	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
 	check_change(name, &given);
-	if (memchr(given.isnull, false, sizeof(given.isnull)) == NULL &&
-		(reset == NULL || ARR_NDIM(reset) == 0))
+	if (!has_any(&given) && (reset == NULL || ARR_NDIM(reset) == 0))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("nothing to change for queue \"%s\"", text_to_cstring(name)),
 						errhint("NULL leaves a setting as it is. To remove a limit, use for "

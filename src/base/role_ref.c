@@ -21,9 +21,6 @@
 
 #include "base/role_ref.h"
 
-PG_FUNCTION_INFO_V1(jobq_role_in);
-PG_FUNCTION_INFO_V1(jobq_role_out);
-
 #define OID_BYTES (1 + sizeof(Oid))
 
 /* Returns a new value for a role. */
@@ -66,23 +63,4 @@ role_ref_name(const RoleRef *ref)
 	char *name = OidIsValid(role) ? GetUserNameFromId(role, true) : text_to_cstring(ref);
 
 	return name ? name : psprintf("pg_dropped_%u", role);
-}
-
-/* The input function. Raises 42622 for a text that is too long for the name of a role. */
-Datum
-jobq_role_in(PG_FUNCTION_ARGS)
-{
-	const char *name = PG_GETARG_CSTRING(0);
-	Oid role;
-
-	if (strlen(name) >= NAMEDATALEN)
-		ereport(ERROR, (errcode(ERRCODE_NAME_TOO_LONG), errmsg("the name of a role is too long")));
-	role = get_role_oid(name, true);
-	PG_RETURN_POINTER(OidIsValid(role) ? role_ref_make(role) : cstring_to_text(name));
-}
-
-Datum
-jobq_role_out(PG_FUNCTION_ARGS)
-{
-	PG_RETURN_CSTRING(role_ref_name(PG_GETARG_VARLENA_PP(0)));
 }

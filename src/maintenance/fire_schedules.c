@@ -285,9 +285,8 @@ check_owner(Due *d)
 	QueueInfo *queue = queue_by_id(d->queue_id);
 
 	if (!OidIsValid(role))
-		ereport(ERROR,
-				(errcode(ERRCODE_UNDEFINED_OBJECT),
-				 errmsg("the role that created the schedule does not exist")));
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("the role that created the schedule does not exist")));
 	if (queue == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 						errmsg("the queue of the schedule does not exist")));
