@@ -487,7 +487,8 @@ call_check(const char *function_name, CallNeeds needs)
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("this database is not marked as a test"),
 				 errhint("A superuser can run ALTER DATABASE .. SET jobq.test = on. It applies to "
-						 "new connections.")));
+						 "new connections. If tests create their own databases, set it in "
+						 "postgresql.conf of a server for tests.")));
 	/* In a copy, tokens are invalid: the leases belong to workers of the original database. */
 	if ((needs & NEEDS_ADOPTED) && !installation_is_adopted())
 		ereport(

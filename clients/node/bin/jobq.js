@@ -22,6 +22,7 @@ method handle(). The server is the one of DATABASE_URL, or of the PG variables o
   --max-jobs N             exit after so many jobs
   --max-memory SIZE        exit above this memory, such as 500MB`;
 const CONCURRENCY = 10;
+const PARENT = process.ppid;
 
 function refuse(message) {
 	console.error(`jobq: ${message}\nTry "jobq --help".`);
@@ -85,6 +86,18 @@ async function handlersOf(modules) {
 	return calls;
 }
 
+// npx and npm start the command in a shell, which SIGTERM ends without passing it on. The worker
+// would then run for ever, with the code of an old deployment.
+function stopWithShell(worker) {
+	if (!/^['"]?jobq\b[^&]*$/.test(process.env.npm_lifecycle_script ?? '')) return;
+	const timer = setInterval(() => {
+		if (process.ppid === PARENT) return;
+		clearInterval(timer);
+		// The same signal can be on its way to the worker, and a second stop would abort the jobs.
+		setTimeout(() => worker.health().stopping || worker.stop(), 200);
+	}, 200).unref();
+}
+
 async function main() {
 	const { values, positionals } = readArguments();
 	if (values.help) return console.log(USAGE);
@@ -104,6 +117,7 @@ async function main() {
 	const queues = Object.fromEntries(given ?? calls.map(([job]) => [job.queue, CONCURRENCY]));
 	const worker = new Worker(process.env.DATABASE_URL, { queues, ...options });
 	for (const args of calls) worker.handle(...args);
+	stopWithShell(worker);
 	return worker.run();
 }
 

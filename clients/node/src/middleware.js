@@ -50,12 +50,27 @@ async function inside([...list], argument, work, fails = () => true) {
 }
 
 // To snooze, to suspend, to be cancelled and to be stopped are no failures.
-function insideJobMiddleware(run, job, work) {
+function insideJobMiddleware(run, job, work, hasTx) {
 	if (ofJobs.length === 0) return work();
 	const fails = (error) =>
 		run.reason === 'timeout' ||
 		!(run.reason !== null || error instanceof Snooze || error instanceof LeaseEnded);
-	return inside(ofJobs, job, work, fails);
+	// After a timeout, the attempt has failed however the handler ends.
+	const throwIfTimedOut = (options) => {
+		if (run.reason === 'timeout') throw new Error(`${job.name} has timed out`, options);
+	};
+	const limited = async () => {
+		let value;
+		try {
+			value = await work();
+		} catch (cause) {
+			throwIfTimedOut({ cause });
+			throw cause;
+		}
+		if (!hasTx) throwIfTimedOut(); // a transaction that has committed has completed the job
+		return value;
+	};
+	return inside(ofJobs, job, limited, fails);
 }
 
 module.exports = { aroundJob, aroundEnqueue, ofEnqueues, inside, insideJobMiddleware };

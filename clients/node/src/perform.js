@@ -57,7 +57,7 @@ function handlerOf(definition) {
 	if (definition.handler) return definition.handler;
 	throw new Error(
 		`"${definition.name}" has no handler yet: ` +
-			'the test has to load the module that calls worker.handle()',
+			'call worker.handle() in the test, on a Worker that need not run',
 	);
 }
 

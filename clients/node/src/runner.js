@@ -107,7 +107,7 @@ class Runner {
 			if (handler.tx) return this.#callInTransaction(run, handler, value);
 			return finished(handler.run(value, job));
 		};
-		return traced(job, () => insideJobMiddleware(run, job, work));
+		return traced(job, () => insideJobMiddleware(run, job, work, Boolean(handler.tx)));
 	}
 
 	async #callInTransaction(run, handler, value) {

@@ -3,14 +3,31 @@
 
 const test = require('node:test');
 const assert = require('node:assert/strict');
-const { execFileSync } = require('child_process');
+const { execFileSync, spawn } = require('child_process');
+const { once } = require('events');
 const fs = require('fs');
 const os = require('os');
 const path = require('path');
-const { defineJob, Worker, enqueued, runAll, Snooze } = require('..');
-const { url, sql, queue, untilJobs, verify, quiet } = require('./support');
+const { defineJob, Worker, enqueued, runAll, aroundJob, Snooze } = require('..');
+const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
+
+test('a middleware sees a timeout as such, also if the handler returns', async (t) => {
+	const name = await queue(t);
+	const errors = [];
+	t.after(aroundJob((job, next) => next().catch((error) => errors.push(error.message))));
+	const job = defineJob('hang', { queue: name, timeout: '1 s', maxAttempts: 1 });
+	const worker = new Worker(url, { queues: { [name]: 2 }, maxJobs: 2, logger: quiet });
+	worker.handle(job, async (throws, { signal }) => {
+		await once(signal, 'abort');
+		if (throws) signal.throwIfAborted();
+	});
+	await job.enqueueMany(db, [true, false]);
+	await worker.run();
+	assert.deepEqual(errors, ['hang has timed out', 'hang has timed out']);
+	await verify();
+});
 
 test('perform() runs a handler without a database', async () => {
 	const job = defineJob('greet', { queue: 'q', parse: ({ name }) => ({ name: String(name) }) });
@@ -174,4 +191,25 @@ test('import reads all names of the module', (t) => {
 		execFileSync(process.execPath, [path.join(dir, 'test.mjs')], { encoding: 'utf8' }),
 		'function\n',
 	);
+});
+
+test('the command stops with the shell in which npx has started it', async (t) => {
+	const name = await queue(t);
+	const cwd = fs.mkdtempSync(path.join(os.tmpdir(), 'jobq-'));
+	t.after(() => fs.rmSync(cwd, { recursive: true }));
+	const library = JSON.stringify(path.join(__dirname, '..'));
+	const job = `require(${library}).defineJob('a', { queue: '${name}' })`;
+	fs.writeFileSync(path.join(cwd, 'jobs.js'), `module.exports = (w) => w.handle(${job}, () => {})`);
+	const command = [process.execPath, require.resolve('../bin/jobq.js'), 'jobs.js'];
+	const env = { ...process.env, DATABASE_URL: url, npm_lifecycle_script: "'jobq'" };
+	const shell = spawn('sh', ['-c', '"$@"; :', 'sh', ...command], { cwd, env, detached: true });
+	let closed = false; // when the worker, too, has closed the pipes
+	shell.on('close', () => (closed = true));
+	t.after(() => closed || process.kill(-shell.pid, 'SIGKILL'));
+	await defineJob('a', { queue: name }).enqueue(db, {});
+	const done = "SELECT FROM jobq.jobs WHERE queue = $1 AND state = 'completed'";
+	await until('the job has run', async () => (await sql(done, [name])).length > 0);
+	shell.kill();
+	await until('the worker has ended', () => closed);
+	await verify();
 });

@@ -8,11 +8,12 @@ import signal
 import subprocess
 import sys
 
+import psycopg
 import pytest
 from conftest import until, working
 
 import jobq
-from jobq.testing import enqueued, run_all
+from jobq.testing import enqueued, run_all, run_all_async
 
 
 def test_perform(db, queue):
@@ -31,6 +32,58 @@ def test_perform(db, queue):
     assert write.perform(1, db) is db
     with pytest.raises(TypeError, match="needs a connection"):
         write.perform(1).execute("SELECT 1")
+
+
+def test_an_async_test_runs_jobs_in_its_own_loop(db, queue):
+    loops = []
+
+    @jobq.job(queue=queue, max_attempts=1)
+    async def note(payload):
+        loops.append(asyncio.get_running_loop())
+        raise KeyError(payload)
+
+    async def test():
+        with pytest.raises(RuntimeError, match="await run_all_async"):
+            run_all("", [note])
+        with pytest.raises(KeyError):
+            await run_all_async("", [note])
+        assert loops == [asyncio.get_running_loop()]
+
+    note.enqueue(db, 1)
+    asyncio.run(test())
+
+
+def test_a_forgotten_await_names_jobq(db, queue):
+    async def test():
+        async with await psycopg.AsyncConnection.connect() as connection:
+            with pytest.warns(RuntimeWarning, match="'call of jobq' was never awaited"):
+                jobq.job(queue=queue, name="forgotten")(lambda payload: None).enqueue(connection, 1)
+
+    asyncio.run(test())
+
+
+def test_a_middleware_sees_a_timeout_as_such(db, queue):
+    errors = []
+
+    def note(job):
+        try:
+            yield
+        except BaseException as error:
+            errors.append(error)
+            raise
+
+    @jobq.job(queue=queue, max_attempts=1, timeout="1 s")
+    async def hang(payload):
+        await asyncio.Event().wait()
+
+    hang.enqueue(db, 1)
+    jobq.around_job(note)
+    try:
+        with working(hang):
+            until(lambda: errors)
+    finally:
+        jobq.remove_middleware(note)
+    assert repr(errors) == "[TimeoutError('hang has timed out')]"
 
 
 def test_run_all(db, queue):

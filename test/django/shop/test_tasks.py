@@ -69,6 +69,21 @@ class RunTasks(TasksMixin):
             result.errors[0].traceback, r"(?s)^Traceback.*second_try.*\[\.\.\.\].*x\n$"
         )
 
+    def test_a_middleware_sees_the_error_of_the_task(self):
+        errors = []
+
+        @jobq.around_job
+        def note(job):
+            try:
+                yield
+            except BaseException as error:
+                errors.append(error)
+
+        self.addCleanup(jobq.remove_middleware, note)
+        charge.enqueue("ada@example.org", -1)
+        self.run_tasks()
+        self.assertEqual(repr(errors), "[ValueError('no refunds')]")
+
     def test_a_task_that_misbehaves_fails_alone(self):
         results = [misbehave.enqueue(kind) for kind in ("sql", "exit", "large", "object")]
         ((other,),) = rows("SELECT jobq.enqueue('default', name => 'os.getpid')")

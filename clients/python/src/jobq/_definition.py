@@ -95,6 +95,8 @@ class Definition(Generic[P]):
         # the job in place of this definition, and what is called when its outcome is on its way.
         self.choose: Callable[[Run], Definition[Any]] | None = None
         self.after: Callable[[Run], None] | None = None
+        # The text to store for an error, if the framework has a format of its own, or else None.
+        self.describe: Callable[[BaseException], str | None] = lambda error: None
         self._defaults: dict[str, Any] = dict(options)
         self._keys = {key: self._defaults.pop(key) for key in _KEYS if key in options}
         for key, of_payload in self._keys.items():

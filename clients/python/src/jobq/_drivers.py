@@ -107,7 +107,13 @@ def run(
     async def later() -> T:
         return read(await _fetch_async(db, sql, values))
 
-    return later()
+    return _labelled(later())
+
+
+def _labelled(call: Awaitable[T]) -> Awaitable[T]:
+    """Python's warning about a forgotten await shows this name."""
+    call.__qualname__ = "call of jobq"  # type: ignore[attr-defined]
+    return call
 
 
 def run_steps(db: Any, steps: Steps[T]) -> T | Awaitable[T]:
@@ -115,7 +121,7 @@ def run_steps(db: Any, steps: Steps[T]) -> T | Awaitable[T]:
     result. So one piece of code serves both kinds of connections.
     """
     if is_async(db):
-        return _run_steps_async(db, steps)
+        return _labelled(_run_steps_async(db, steps))
     try:
         step = next(steps)
         while True:

@@ -95,14 +95,24 @@ _NOTHING = contextlib.nullcontext()
 
 def around_run(run: Run) -> Manager:
     """To snooze, to suspend, to be cancelled and to be stopped are no failures."""
-    if not of_jobs:
-        return _NOTHING
+    return _around_run(run) if of_jobs else _NOTHING
 
+
+@contextlib.contextmanager
+def _around_run(run: Run) -> Iterator[None]:
     def fails(error: BaseException) -> bool:
         interrupted = run.gone or run.reason in ("stop", "cancelled")
         return run.reason == "timeout" or not (interrupted or isinstance(ungrouped(error), Snooze))
 
-    return _inside(of_jobs, Job(run), fails)
+    with _inside(of_jobs, Job(run), fails):
+        try:
+            yield
+        except BaseException as error:
+            if run.reason != "timeout":
+                raise
+            # The handler's error only tells of the abort, but its stack shows where it was.
+            timeout = TimeoutError(f"{run.name} has timed out")
+            raise timeout.with_traceback(error.__traceback__) from None
 
 
 def around_statement(jobs: list[NewJob]) -> Manager:

@@ -70,7 +70,7 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     elif isinstance(error, NoHandler):
         return without_handler(run)
     else:
-        text = error_text(error)
+        text = run.definition.describe(error) or error_text(error)
     run.log(
         logging.WARNING,
         "has failed in attempt %d of %d: %s",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import threading
 import time
@@ -75,7 +76,7 @@ def run_all(
 
     `db` is a URL for a worker, or the connection of the test. On a connection, the jobs run one
     after the other, in its transaction, which can then only be rolled back. A job with `tx` gets
-    this connection, and schedules do not fire.
+    this connection, and schedules do not fire. With a URL, an async test uses `run_all_async`.
     """
     found = find_jobs(jobs)
     queues = sorted({one.queue for one in found.values()})
@@ -93,6 +94,36 @@ def run_all(
         return run_inline(db, found, queues, ahead)
 
 
+async def run_all_async(
+    url: Url, jobs: Jobs, ahead: Interval | None = None, *, ignore_errors: bool = False
+) -> None:
+    """`run_all` with a URL, whose worker runs in the event loop of the test.
+
+    So the jobs can use connections and clients that belong to this loop.
+    """
+    found = find_jobs(jobs)
+    queues = sorted({one.queue for one in found.values()})
+    worker = Worker(url, jobs=found.values())
+    with (
+        contextlib.nullcontext() if ignore_errors else _raising_errors(),
+        psycopg.connect(conninfo(url), autocommit=True) as db,
+    ):
+        serving = asyncio.create_task(worker.serve())
+        try:
+            await asyncio.to_thread(_wait_idle, db, worker, queues, ahead)
+        finally:
+            worker.stop()
+            await serving
+
+
+def _in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
 @contextlib.contextmanager
 def _raising_errors() -> Iterator[None]:
     errors: list[BaseException] = []
@@ -101,9 +132,7 @@ def _raising_errors() -> Iterator[None]:
         try:
             yield
         except BaseException as error:
-            if job.reason == "timeout":
-                errors.append(TimeoutError(f"{job!r} has timed out"))
-            elif not isinstance(ungrouped(error), RetryIn | Discard):
+            if not isinstance(ungrouped(error), RetryIn | Discard):
                 errors.append(error)
             raise
 
@@ -119,6 +148,11 @@ def _raising_errors() -> Iterator[None]:
 def _run_in_worker(
     url: Url, found: dict[str, Definition[Any]], queues: list[str], ahead: Interval | None
 ) -> None:
+    if _in_event_loop() and any(one.is_async for one in found.values()):
+        raise RuntimeError(
+            "run_all(url) would run async jobs in another event loop than that of this test:"
+            " use await run_all_async(url, jobs)"
+        )
     worker = Worker(url, jobs=found.values())
     thread = threading.Thread(target=worker.run, daemon=True)
     with contextlib.ExitStack() as at_end:

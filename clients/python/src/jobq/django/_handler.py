@@ -21,7 +21,7 @@ from .._drivers import numbered
 from .._job import Job
 from .._outcome import NoHandler
 from .._run import Run
-from ..errors import Discard, RetryIn, Snooze, ungrouped
+from ..errors import Discard, Snooze, ungrouped
 from . import _stored
 from ._backend import Backend, import_task
 from ._interface import TaskContext, TaskResult, normalize_json, signals
@@ -92,7 +92,11 @@ class _Attempt:
         tx = atomic if getattr(self._task, "atomic", False) else None
         definition: Definition[Any] = Definition(self._call, self._run.queue, self._run.name, tx)
         definition.after = self.finished
+        definition.describe = self._describe
         return definition
+
+    def _describe(self, error: BaseException) -> str | None:
+        return _stored.error_text(error) if error is self._error else None
 
     def _result(self) -> TaskResult:
         """The worker sends this statement after the outcome of the job, if there is one."""
@@ -102,6 +106,7 @@ class _Attempt:
         return self._backend.result_of(job, self._run.payload)
 
     def _call(self, payload: Any, job: Job) -> Any:
+        self._error = None  # an atomic task runs again after a conflict
         try:
             result = self._result()
             signals.task_started.send(type(self._backend), task_result=result)
@@ -112,10 +117,7 @@ class _Attempt:
             if isinstance(error, Snooze | asyncio.CancelledError):
                 raise
             self._error = error
-            if isinstance(error, Discard):
-                raise Discard(_stored.error_text(error)) from None
-            delay = error.delay if isinstance(error, RetryIn) else None
-            raise RetryIn(delay, _stored.error_text(error)) from None
+            raise
 
     def _pack(self, value: Any) -> Any:
         """Django expects a task to fail if its return value cannot be stored."""
