@@ -92,27 +92,20 @@ subtest 'roles that change' => sub {
 	$session->query('SET ROLE worker');
 	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'a worker');
 	src('ALTER ROLE worker RENAME TO drudge');
-	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '42501', 'a role that was renamed has lost its privileges, at the next call');
-	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\nworker|f", 'the view shows what is in vain');
-	src(q{SELECT jobq.grant_queue('mail', 'drudge', '{consume}'), jobq.revoke_queue('mail', 'worker', '{enqueue,consume,manage}')});
-	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'granted under the new name');
-	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\ndrudge|t", 'and taken from the old one');
+	is($session->state(q{SELECT count(*) FROM jobq.dequeue('mail')}), '00000', 'a role that was renamed keeps its privileges');
+	is(src(q{SELECT role, usable FROM jobq.grants WHERE queue = 'mail' ORDER BY 1}), "app|t\nboss|t\ndrudge|t", 'the view shows its new name');
 
 	src('ALTER ROLE maker RENAME TO builder');
-	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '42501', 'an owner that was renamed is none');
-	src(q{UPDATE jobq.queue SET owner = 'builder' WHERE owner = 'maker'});
-	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '00000', 'until the queue is given to the new name');
+	is(state_as('builder', q{SELECT jobq.enqueue('made')}), '00000', 'an owner that was renamed keeps its queue');
 
 	is((sqlstate_of($node, 'DROP ROLE drudge', 'src'))[0], '2BP01', 'a role with privileges in the schema is not dropped');
 	src(q{SELECT jobq.revoke_queue('mail', 'drudge', '{consume}'); DROP ROLE drudge});
 	is(state_as('boss', q{SELECT jobq.resume_queue('mail')}), '00000', 'another one continues');
 	src('DROP OWNED BY boss; DROP ROLE boss');
-	is(src(q{SELECT role, usable FROM jobq.grants WHERE role = 'boss'}), 'boss|f', 'the privilege of a dropped role has no effect');
-	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'and harms nothing');
+	is(src(q{SELECT count(*) FROM jobq.grants WHERE NOT usable}), '0', 'DROP OWNED has revoked the privileges of a dropped role');
+	is(src(q{SELECT count(*) FROM jobq.queues}), '3', 'and has left the queues');
 	src('CREATE ROLE boss');
-	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}), '42501', 'a new role of that name may not even look into the schema');
-	src(q{SELECT jobq.revoke_queue('mail', 'boss', '{manage}')});
-	is(src(q{SELECT count(*) FROM jobq.grants WHERE role = 'boss'}), '0', 'it is taken');
+	is(state_as('boss', q{SELECT jobq.pause_queue('mail')}), '42501', 'a new role of that name gets nothing');
 	verify_ok($node, 'verify', 'src');
 };
 
