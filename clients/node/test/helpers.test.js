@@ -199,7 +199,8 @@ test('the command stops with the shell in which npx has started it', async (t) =
 	t.after(() => fs.rmSync(cwd, { recursive: true }));
 	const library = JSON.stringify(path.join(__dirname, '..'));
 	const job = `require(${library}).defineJob('a', { queue: '${name}' })`;
-	fs.writeFileSync(path.join(cwd, 'jobs.js'), `module.exports = (w) => w.handle(${job}, () => {})`);
+	const source = `module.exports = (w) => w.handle(${job}, () => {})`;
+	fs.writeFileSync(path.join(cwd, 'jobs.js'), source);
 	const command = [process.execPath, require.resolve('../bin/jobq.js'), 'jobs.js'];
 	const env = { ...process.env, DATABASE_URL: url, npm_lifecycle_script: "'jobq'" };
 	const shell = spawn('sh', ['-c', '"$@"; :', 'sh', ...command], { cwd, env, detached: true });
