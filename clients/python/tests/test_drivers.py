@@ -92,7 +92,7 @@ def test_a_definition_debounces_the_jobs_that_have_a_key(db, queue):
     def index(payload): ...
 
     debounced = jobq.job(
-        queue=queue, unique_key=lambda key: key, on_conflict="replace", delay=3600, max_delay=7200
+        queue=queue, unique_key=lambda key: key, on_conflict="replace", delay="1 h", max_delay="2 h"
     )(index)
     assert debounced.enqueue(db, 1) == debounced.enqueue(db, 1)
     assert debounced.enqueue(db, None) != debounced.enqueue(db, None, run_at="2050-01-01 0:00+0")
@@ -100,10 +100,10 @@ def test_a_definition_debounces_the_jobs_that_have_a_key(db, queue):
 
 
 def test_a_schedule_gets_the_options_of_the_definition(db, queue):
-    @jobq.job(queue=queue, group_key=str, timeout=60)
+    @jobq.job(queue=queue, group_key=str, timeout="1 min")
     def each(payload): ...
 
-    each.schedule(db, "@yearly", 7, headers={"a": 1}, jitter=60)
+    each.schedule(db, "@yearly", 7, headers={"a": 1}, jitter="1 min")
     sql = "SELECT group_key, timeout::text, headers FROM jobq.schedules WHERE queue = %s"
     assert db.execute(sql, (queue,)).fetchall() == [("7", "00:01:00", {"a": 1})]
     db.execute("SELECT jobq.unschedule('each')")
