@@ -19,5 +19,5 @@ redis=$!
 trap 'kill $redis; wait $redis; jobq_cleanup' EXIT
 
 export PYTHONWARNINGS=ignore # Celery warns if it runs as root
-PYTHONPATH+=:$PWD/test/bench "$celery_python" -P -m celery_tasks "redis+socket://$JOBQ_TMP/redis" \
+PYTHONPATH+=:$PWD/test/bench "$celery_python" -m celery_tasks "redis+socket://$JOBQ_TMP/redis" \
 	$redis "$(head -n 1 "$JOBQ_DATA/postmaster.pid")"

@@ -15,3 +15,5 @@ fill_celery()
 install_once "$CLIENTS_DIR/celery" "$("$PYTHON" -VV && cat "$celery_requirements")" fill_celery ||
 	exit 1
 export PYTHONPATH=$JOBQ_SRC/clients/python/src PYTHONDONTWRITEBYTECODE=1
+# Otherwise Python would take the extension's jobq.so in the working directory for the library.
+export PYTHONSAFEPATH=1

@@ -11,8 +11,7 @@ jobq_start fsync=off max_connections=200
 export -f as_pg jobq_restart jobq_stop jobq_up jobq_die
 export JOBQ_BIN JOBQ_DATA JOBQ_TMP JOBQ_OS_USER
 
-# Without -P, Python would take the extension's jobq.so in this directory for the library.
-"$celery_python" -P -m pytest -q -rfE --tb=short -p no:cacheprovider --basetemp="$JOBQ_TMP/pytest" \
+"$celery_python" -m pytest -q -rfE --tb=short -p no:cacheprovider --basetemp="$JOBQ_TMP/pytest" \
 	test/celery "$@" | tee "$JOBQ_TMP/log"
 status=${PIPESTATUS[0]}
 passed=$(tail -n 1 "$JOBQ_TMP/log" | grep -oP '\d+(?= passed)')
