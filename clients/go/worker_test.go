@@ -588,9 +588,12 @@ func TestTheURLOfAPool(t *testing.T) {
 }
 
 func TestAMalformedURLShowsNoPassword(t *testing.T) {
+	// Newer versions of pgx accept some of these. The worker then tries to connect until it is stopped.
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
 	for _, password := range []string{"secret%zz", "secret#1"} {
-		err := jobq.NewWorker("postgres://app:"+password+"@db/shop", jobq.Queues{"mail": 1}).Run(ctx)
-		if err == nil || strings.Contains(err.Error(), "secret") {
+		err := jobq.NewWorker("postgres://app:"+password+"@127.0.0.1:1/shop", jobq.Queues{"mail": 1}).Run(ctx)
+		if err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("Run: %v", err)
 		}
 	}

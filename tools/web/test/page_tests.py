@@ -119,7 +119,7 @@ def test_what_the_queues_have_done_lately(web):
     web.sql("SELECT jobq.test_clock('10 min')")
     web.sql("SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('mail', 500)")
     page = open_page(web)
-    row = page.get("row", "mail")
+    row = page.get("row", "Pause")  # the backlog also has a row among the problems
     page.get("img", "last 500, highest 1,000", row)
     assert 60 <= int(re.search(r"(\d+) s\s+Pause", row.text)[1]) < 120, row.text
     web.sql("SELECT jobq.test_clock('3 hours')")
