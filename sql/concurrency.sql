@@ -70,7 +70,7 @@ SELECT count(*), bool_and(started - :'began' >= (n - 1) * interval '99 ms') AS s
 SELECT jobq.alter_queue('slow', reset => '{rate_limit,rate_burst,rate_interval}');
 SELECT take('slow', 3);
 
--- queues that share a rate, each with its own burst: the starts of one count for the other
+-- queues that share a rate also share the largest burst, and each keeps to its own
 SELECT jobq.create_queue('wide', rate_limit => 1, rate_interval => '1 h', rate_burst => 10, limit_name => 'rate'),
 	jobq.create_queue('narrow', rate_limit => 1, rate_interval => '1 h', rate_burst => 1, limit_name => 'rate');
 SELECT fill('wide', 6), fill('narrow', 2);
