@@ -106,7 +106,7 @@ best_match(const QueueSet *set, const char *queue)
 		bool pattern = queue_is_pattern(set->names[i]);
 		int length = VARSIZE_ANY_EXHDR(set->names[i]) - pattern;
 
-		if (strncmp(queue, VARDATA_ANY(set->names[i]), length) != 0)
+		if (length > 0 && strncmp(queue, VARDATA_ANY(set->names[i]), length) != 0)
 			continue;
 		if (!pattern && queue[length] == '\0')
 			return i;
