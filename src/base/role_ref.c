@@ -19,6 +19,7 @@
 #include "utils/builtins.h"
 #include "utils/syscache.h"
 
+#include "base/compat.h"
 #include "base/role_ref.h"
 
 #define OID_BYTES (1 + sizeof(Oid))
