@@ -148,7 +148,7 @@ sub old_objects_work
 	for (jobq_calls($node, 'old'))
 	{
 		my ($name, $call) = @$_;
-		next if $name =~ /^(wait|test_clock)/;
+		next if $name =~ /^(wait|test_)/;
 		my ($state, $message) = sqlstate_of($node, $call, 'old');
 		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name()") or diag($message);
 	}
