@@ -195,7 +195,7 @@ $watch->kill_kill;
 is($top_err, '', 'without an error');
 my ($orders) = $top =~ /^(orders .*)$/m;
 my @columns = split ' ', $orders // '';
-is_deeply([ @columns[ 1 .. 5 ] ], [ split /\|/, sql(q{SELECT ready, delayed, pending, active, dead FROM jobq.queues WHERE queue = 'orders'}) ], 'with the right numbers') or diag($top);
+is_deeply([ @columns[ 1 .. 6 ] ], [ split /\|/, sql(q{SELECT ready, delayed, suspended, pending, active, dead FROM jobq.queues WHERE queue = 'orders'}) ], 'with the right numbers') or diag($top);
 like($top, qr/^pass \(paused\)/m, 'a paused queue');
 like($top, qr/^needs attention\n(  .*\n)+\nqueue /m, 'what needs attention comes first');
 my ($call) = $top =~ /^needs attention\n  .*\n      (SELECT .*;)$/m;
