@@ -66,7 +66,7 @@ SELECT count(*) FROM jobq.steps;
 SELECT count(*), min(s.value::timestamptz) > now() - interval '1 hour' AS times FROM jobq.history h, jsonb_each_text(h.steps) s WHERE h.id = :job;
 SELECT count(*) FROM jobq.step;
 
--- a job that gets new content begins again
+-- a job with steps keeps its content, and gets a successor
 SELECT jobq.enqueue('work', '"a"', unique_key => 'k') AS job \gset
 SELECT token FROM jobq.dequeue('work') \gset
 SELECT jobq.step(:job, :token, 'one'), jobq.release(:job, :token);
