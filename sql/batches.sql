@@ -208,19 +208,20 @@ SELECT states(), waits();
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 SELECT * FROM jobq.verify();
 
--- The callback withdrawn, moved, started while its batch is open; the members do not mind.
+-- The callback withdrawn, moved, started while its batch is open. Only cancel() reaches the members.
 SELECT jobq.open_batch('back', to_jsonb(n), expires_in => CASE n WHEN 'expires' THEN '50 ms' END::interval) > 0 AS job FROM unnest('{cancelled,deleted,purged,started,moved,expires}'::text[]) n;
 SELECT jobq.enqueue('work', to_jsonb('m ' || n), batch => id(n)) > 0 AS job FROM unnest('{cancelled,deleted,purged,started,moved}'::text[]) n;
 SELECT jobq.enqueue('work', to_jsonb('after ' || n), after => ids(n), after_dead => 'run') > 0 AS job FROM unnest('{cancelled,deleted,purged,started,moved}'::text[]) n;
 CREATE TEMP TABLE gone AS SELECT payload #>> '{}' AS name, job_id FROM jobq.jobs WHERE queue = 'back';
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'back'$$);
 SELECT jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted'));
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)');
 SELECT jobq.run_now(ids('started')), jobq.reschedule(id('moved'), now() + interval '1 h', 5);
 SELECT states('back'), states('work'), waits();
 SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add, outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close
 	FROM gone WHERE name IN ('cancelled', 'deleted', 'started', 'expires') ORDER BY job_id;
 SELECT jobq.close_batch(id('moved'));
-SELECT take('work', 10), done('m moved'), done('m started'), done('m cancelled');
+SELECT take('work', 10), done('m moved'), done('m started');
 SELECT states('back'), run_at > now() AS waits, priority FROM jobq.jobs WHERE payload = '"moved"';
 SELECT jobq.purge_queue('back', '{pending}');
 SELECT states('back'), waits();

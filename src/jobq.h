@@ -28,6 +28,8 @@
 #define JOBQ_MAX_BATCH 10000      /* jobs that one dequeue() can take */
 #define JOBQ_MAX_ANY_QUEUES 64    /* queues that one dequeue_any() can name */
 #define JOBQ_MAX_STEPS 1000       /* finished steps of a job */
+#define JOBQ_MAX_ANY_OF 16        /* signals of one wait */
+#define JOBQ_MAX_SPAWN 10000      /* children of one call */
 #define JOBQ_MAX_MANY 1000000     /* elements of an array that is an argument */
 #define JOBQ_MAX_ERROR_BYTES 8192 /* longest error text that is stored */
 #define JOBQ_MAX_ATTEMPTS 1000000

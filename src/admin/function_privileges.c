@@ -64,6 +64,8 @@ static const struct
 	{"progress", PRIVILEGE_CONSUME},
 	{"step", PRIVILEGE_CONSUME},
 	{"suspend", PRIVILEGE_CONSUME},
+	{"spawn", PRIVILEGE_CONSUME},
+	{"await", PRIVILEGE_CONSUME},
 	{"assert_lease", PRIVILEGE_CONSUME},
 	{"wait", PRIVILEGE_CONSUME},
 	{"wait_any", PRIVILEGE_CONSUME},

@@ -24,14 +24,13 @@
 #include "base/clock.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
+#include "jobs/cancel.h"
 #include "jobs/dependency.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"
 #include "jobs/late_completion.h"
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
-#include "jobs/unique_key.h"
-#include "shmem/executor_slots.h"
 #include "store/store.h"
 #include "transaction/xact.h"
 
@@ -195,59 +194,8 @@ find_finished(Work *w, int64 id, bool delete)
 }
 
 /*
- * Returns true if an active job that is cancelled frees its unique key at once. A new job must not
- * be dropped as the duplicate of one that will not do the work. But after "replace" a new job waits
- * instead, and the jobs of a schedule have their key so that they never overlap.
- */
-static bool
-gives_up_key_at_cancel(TupleTableSlot *job)
-{
-	text *key = slot_text(job, Anum_job_unique_key);
-
-	return key && slot_attisnull(job, Anum_job_replaces) &&
-		   strncmp(text_to_cstring(key), JOBQ_SCHEDULE_KEY, strlen(JOBQ_SCHEDULE_KEY)) != 0;
-}
-
-/*
- * Notes in the lease of a job that it was cancelled. The worker learns of it at its next extend().
- * If a handler runs the job, the commit interrupts it. Returns false if the lease or the job has
- * changed in the meantime. The caller then searches again.
- */
-static bool
-ask_worker_to_stop(Work *w, int64 id)
-{
-	uint64 bit = UINT64CONST(1) << w->position;
-	Snapshot snapshot;
-	TM_Result locked;
-	bool live;
-
-	locked = store_lease_lock(w->lease, &w->lease_row, LEASE_NO_KEY, false);
-	if (locked == TM_WouldBlock)
-	{
-		/* The handler itself may have locked its lease, for example with extend(). */
-		executor_slot_cancel(MyDatabaseId, id);
-		locked = store_lease_lock(w->lease, &w->lease_row, LEASE_NO_KEY, true);
-	}
-	if (locked != TM_Ok)
-		return false;
-	/* The lease is locked now, but the job may have ended before that. */
-	snapshot = store_snapshot();
-	live = read_job(w, snapshot, id);
-	store_snapshot_done(snapshot);
-	if (!live)
-		return false;
-	if (w->lease_row.cancel & bit)
-		return true;
-	w->lease_row.cancel |= bit;
-	xact_cancelled(id);
-	if (gives_up_key_at_cancel(w->job))
-		unique_release_early(w->tables.job, &w->tables.window, w->job, w->tables.now);
-	return store_lease_update(w->lease, &w->lease_row) == TM_Ok;
-}
-
-/*
  * cancel(job_id): cancels a waiting job, or asks the worker of an active job to stop. Waits for
- * other transactions that have locked the job.
+ * other transactions that have locked the job. The scheduler then cancels its members or children.
  *
  * Returns 'cancelled' if the job was waiting, so that it never starts; 'running' if it is active;
  * 'finished' if it has ended or is dead; or 'not_found'. There is no job with the id null, which
@@ -281,7 +229,7 @@ jobq_cancel(PG_FUNCTION_ARGS)
 				answer = "cancelled";
 				break;
 			case LIVE_ACTIVE:
-				if (ask_worker_to_stop(&w, id))
+				if (cancel_active(&w.tables, w.lease, &w.lease_row, w.position, w.job, true))
 					answer = "running";
 				break;
 			case LIVE_NONE:
@@ -504,7 +452,7 @@ jobq_reschedule(PG_FUNCTION_ARGS)
 	if (change.priority || is_pending(&w))
 		job = change_row(&w, &change);
 	if (is_pending(&w))
-		transition_requeue(&w.tables, w.queue, job, w.waited.attempt, DT_NOEND);
+		transition_wait(&w.tables, w.queue, job, w.waited.attempt, DT_NOEND, w.waited.suspended);
 	else if (w.waited.has_group_seq && (PG_ARGISNULL(1) || run_at <= w.tables.now))
 	{
 		if (!PG_ARGISNULL(1))

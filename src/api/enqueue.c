@@ -95,14 +95,19 @@ add_job(const JobTemplate *t, JobInput *input)
 	return added;
 }
 
-/* Does the work of enqueue() and, with opens, of open_batch(). */
+/*
+ * Does the work of enqueue() and, with opens, of open_batch(). The job is a child of the job
+ * parent, unless this is 0.
+ */
 Datum
-enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens)
+enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, int64 parent)
 {
 	JobTemplate t;
 	JobInput input = {0};
 
 	enqueue_read(fcinfo, function_name, opens, &t);
+	if (parent != 0)
+		t.after = (After){.given = true, .children = true, .batch = parent};
 	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
 	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
@@ -130,7 +135,7 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens)
 Datum
 jobq_enqueue(PG_FUNCTION_ARGS)
 {
-	return enqueue_one(fcinfo, "enqueue", false);
+	return enqueue_one(fcinfo, "enqueue", false, 0);
 }
 
 /*
@@ -141,5 +146,5 @@ jobq_enqueue(PG_FUNCTION_ARGS)
 Datum
 jobq_open_batch(PG_FUNCTION_ARGS)
 {
-	return enqueue_one(fcinfo, "open_batch", true);
+	return enqueue_one(fcinfo, "open_batch", true, 0);
 }

@@ -4,6 +4,7 @@
 
 #include "jobq.h"
 
-extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens);
+extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens,
+						 int64 parent);
 
 #endif

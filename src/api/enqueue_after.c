@@ -237,33 +237,28 @@ read_batch(FunctionCallInfo fcinfo, int argno, Look *look, After *a)
 }
 
 /*
- * Raises 22023 if the new jobs would wait for their own batch, directly or through other jobs. Does
+ * Returns true if one of n jobs is target, or waits for it, directly or through other jobs. Does
  * not see a cycle that two transactions create together at the same time. Its jobs stay pending,
  * and explain_job() shows the cycle.
  */
-static void
-refuse_cycle(Look *look, const After *a)
+static bool
+leads_to(Snapshot snapshot, int64 *ids, int n, int64 target)
 {
+	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
 	HASHCTL ctl = {
 		.keysize = sizeof(int64), .entrysize = sizeof(int64), .hcxt = CurrentMemoryContext};
 	HTAB *seen = hash_create("jobq dependencies", 256, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 	List *todo = NIL;
 
-	for (int i = 0; i < a->n; i++)
-		todo = lappend(todo, &a->on_jobs[i]);
-	while (todo != NIL)
+	for (int i = 0; i < n; i++)
+		todo = lappend(todo, &ids[i]);
+	while (todo != NIL && *(int64 *) llast(todo) != target)
 	{
-		int64 id = *(int64 *) llast(todo);
 		StoreScan scan;
 
 		CHECK_FOR_INTERRUPTS();
+		store_dependencies_of(&scan, dependency, snapshot, *(int64 *) llast(todo));
 		todo = list_delete_last(todo);
-		if (id == a->batch)
-			ereport(ERROR,
-					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					 errmsg("a member of batch " INT64_FORMAT " cannot wait for the batch itself",
-							a->batch)));
-		store_dependencies_of(&scan, look->dependency, look->snapshot, id);
 		while (store_scan_next(&scan))
 		{
 			Dependency row;
@@ -278,6 +273,8 @@ refuse_cycle(Look *look, const After *a)
 		store_scan_end(&scan);
 	}
 	hash_destroy(seen);
+	store_close(dependency);
+	return todo != NIL;
 }
 
 /*
@@ -308,8 +305,11 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 	DEBUG_POINT("after-snapshot");
 	find_unfinished(&look, a);
 	read_batch(fcinfo, argno + 2, &look, a);
-	if (a->batch != 0 && a->n > 0)
-		refuse_cycle(&look, a);
+	if (a->batch != 0 && a->n > 0 && leads_to(look.snapshot, a->on_jobs, a->n, a->batch))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("a member of batch " INT64_FORMAT " cannot wait for the batch itself",
+						a->batch)));
 	look_end(&look);
 	a->waits = opens || a->n > 0;
 	a->given = true;
@@ -329,6 +329,48 @@ enqueue_after_end_of(int64 id, After *a)
 	find_unfinished(&look, a);
 	look_end(&look);
 	a->waits = a->given = a->n > 0;
+}
+
+/*
+ * Looks up jobs for await(), as enqueue_after_read() does for after, but a dead job has ended.
+ * a->named gets only the jobs that are known, and for which waiter has no row in jobq.member yet.
+ *
+ * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501.
+ */
+void
+enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, After *a)
+{
+	OutcomeSearch found = {0};
+
+	*a = (After){.named = palloc(Max(n, 1) * sizeof(int64)),
+				 .on_jobs = palloc(Max(n, 1) * sizeof(int64)),
+				 .own = palloc(Max(n, 1) * sizeof(bool))};
+	for (int i = 0; i < n; i++)
+	{
+		QueueInfo *queue;
+
+		CHECK_FOR_INTERRUPTS();
+		if (!outcome_find(&found, snapshot, ids[i]))
+		{
+			refuse_unknown(ids[i], AFTER_DEAD_RUN);
+			continue;
+		}
+		queue = check_privilege(ids[i], found.queue_id);
+		if (store_member_next(snapshot, waiter, ids[i]) != ids[i])
+			a->named[a->nnamed++] = ids[i];
+		if (found.outcome != OUTCOME_NONE)
+			continue;
+		if (queue)
+			dependency_watch(queue, !found.mine);
+		a->own[a->n] = found.mine;
+		a->on_jobs[a->n++] = ids[i];
+	}
+	outcome_close(&found);
+	a->given = true;
+	if (a->n > 0 && leads_to(snapshot, a->on_jobs, a->n, waiter))
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("job " INT64_FORMAT " would wait for itself", waiter),
+						errdetail("One of the jobs is this job, or waits for it.")));
 }
 
 /* Rows of one table that are inserted together. */
@@ -409,9 +451,11 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("%d jobs cannot wait for %d others each", n, a->nnamed),
 						errhint("Let them wait for one job, which waits for the others.")));
-	write_dependencies(a, ids, n);
 	if (a->nnamed > 0 || a->batch != 0)
 		write_members(a, ids, n);
+	if (a->children)
+		return;
+	write_dependencies(a, ids, n);
 	for (int i = 0; i < n; i++)
 		first = Min(first, ids[i]);
 	for (int k = 0; k < a->n; k++)

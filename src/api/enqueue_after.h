@@ -20,11 +20,13 @@ typedef struct After
 	int64 *on_jobs; /* their ids */
 	bool *own;      /* this transaction has enqueued it, so no other one can have ended it */
 	int64 batch;    /* the jobs become members of this batch; 0: none */
+	bool children;  /* batch is their parent, which does not wait for them before its await() */
 	bool own_batch; /* this transaction has written the row of its callback */
 } After;
 
 extern void enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a);
 extern void enqueue_after_end_of(int64 id, After *a);
+extern void enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, After *a);
 extern void enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n);
 
 #endif

@@ -42,7 +42,7 @@ enqueue_as_asked(FunctionCallInfo fcinfo)
 		call->args[i] = (NullableDatum){.isnull = true};
 	for (int i = 0; i < lengthof(relayed); i++)
 		call->args[relayed[i]] = fcinfo->args[i + 1];
-	return DatumGetInt64(enqueue_one(call, "enqueue", false));
+	return DatumGetInt64(enqueue_one(call, "enqueue", false, 0));
 }
 
 /*

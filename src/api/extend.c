@@ -389,8 +389,8 @@ jobq_progress(PG_FUNCTION_ARGS)
 }
 
 /* Raises an error if a step was not stored, unless the job has one of this name. */
-static void
-check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
+void
+extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
 {
 	if (result == STEP_NO_JOB)
 		lease_lost(job_id);
@@ -443,7 +443,7 @@ jobq_step(PG_FUNCTION_ARGS)
 		queue_check_json(queue, result, "result");
 	written = step_write(queue, &item.token_items->lease, item.position, name, result,
 						 on_conflict == CONFLICT_REPLACE);
-	check_step(written, item.job_id, queue);
+	extend_check_step(written, item.job_id, queue);
 	if (written == STEP_EXISTS && on_conflict == CONFLICT_ERROR)
 		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
 						errmsg("job " INT64_FORMAT " has a step \"%s\" already", item.job_id,

@@ -5,9 +5,11 @@
 #include "jobq.h"
 
 #include "jobs/lease.h"
+#include "store/store_step.h"
 
 extern TimestampTz extend_one(int64 job_id, int64 token, int64 lease);
 extern ItemStatus extend_look(int64 job_id, int64 token);
 extern void extend_assert(LeaseList *list, LeaseItem *item);
+extern void extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue);
 
 #endif

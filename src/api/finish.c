@@ -122,8 +122,8 @@ finish_release_one(int64 job_id, int64 token)
 }
 
 /*
- * Returns a job to its queue until a time, for suspend(). Returns false if cancel() was called for
- * the job, which has ended now. Errors: JQ001, JQ002.
+ * Returns a job to its queue until a time, for suspend(), or with DT_NOEND for await(). Returns
+ * false if cancel() was called for the job, which has ended now. Errors: JQ001, JQ002.
  */
 bool
 finish_suspend_one(int64 job_id, int64 token, TimestampTz until)

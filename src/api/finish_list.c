@@ -72,18 +72,21 @@ release_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSl
 
 /*
  * Suspends a job, without counting the attempt. e is the end of its group's lease, or NULL. The
- * next jobs of the group wait for the job, unless on_retry is pass.
+ * next jobs of the group wait for the job, unless on_retry is pass. With DT_NOEND as its time, the
+ * job waits for other jobs, which await() does not allow if the group would wait.
  */
 static void
 suspend_job(const FinishCall *call, JobTables *r, QueueInfo *queue, TupleTableSlot *job,
 			const Attempt *attempt, GroupLeaseEnd *e, int position)
 {
+	if (TIMESTAMP_IS_NOEND(call->until))
+		store_job_set_awaiting(r->job, job, r->now);
 	if (e && !queue->pass_on_retry)
 		group_lease_suspend(e, position, job, attempt, call->until);
 	else
 		transition_wait(r, queue, job, attempt->attempt - 1, call->until, true);
 	event_job(queue, EVENT_SUSPENDED, job, attempt->attempt - 1,
-			  call->until == JOBQ_NO_TIMEOUT ? EVENT_NO_DELAY : Max(call->until - r->now, 0), NULL);
+			  call->until >= JOBQ_NO_TIMEOUT ? EVENT_NO_DELAY : Max(call->until - r->now, 0), NULL);
 }
 
 static int

@@ -66,6 +66,34 @@ until_arg(FunctionCallInfo fcinfo, int timeout_argno, int run_at_argno)
 	return arg_run_at(fcinfo, run_at_argno, now);
 }
 
+static int
+by_name(const void *a, const void *b)
+{
+	return strcmp(*(char *const *) a, *(char *const *) b);
+}
+
+/*
+ * Reads the argument any_of into names, sorted and without duplicates, and returns their number.
+ * Raises 22023 if it has no name or too many, and 22004 if one is null.
+ */
+static int
+any_of_arg(FunctionCallInfo fcinfo, int argno, text **names)
+{
+	int given;
+	char **words = array_words(PG_GETARG_ARRAYTYPE_P(argno), "any_of", &given);
+	int n = 0;
+
+	if (given < 1 || given > JOBQ_MAX_ANY_OF)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("any_of must have 1 to %d names", JOBQ_MAX_ANY_OF),
+						errhint("One signal can say in its payload what has happened.")));
+	qsort(words, given, sizeof(char *), by_name);
+	for (int i = 0; i < given; i++)
+		if (i == 0 || strcmp(words[i - 1], words[i]) != 0)
+			names[n++] = check_text(cstring_to_text(words[i]), "any_of", JOBQ_MAX_NAME);
+	return n;
+}
+
 /*
  * Returns the queue of a live job. Raises JQ001 if there is no such job, or if the current user may
  * not finish jobs of its queue. The user could otherwise lock the signals of other jobs for a
@@ -89,10 +117,77 @@ queue_of_job(int64 job_id)
 	return queue;
 }
 
+/* Returns true if a wait has timed out, also if no worker has seen that yet. */
+static bool
+has_timed_out(const SignalRow *row)
+{
+	return row->outcome == SIGNAL_TIMED_OUT ||
+		   (row->outcome == SIGNAL_OPEN && !TIMESTAMP_IS_NOBEGIN(row->until) &&
+			row->until <= clock_now());
+}
+
+/* Writes a wait that has no outcome yet. until counts only if this is its first call. */
+static void
+write_wait(SignalRow *row, int64 token, TimestampTz until)
+{
+	if (TIMESTAMP_IS_NOBEGIN(row->until))
+		row->until = until;
+	if (has_timed_out(row))
+		row->outcome = SIGNAL_TIMED_OUT;
+	signal_write(row, token);
+}
+
+/* Returns the signal that has come first, or NULL if none has come. */
+static const SignalRow *
+first_signal(const SignalRow *signals, int n)
+{
+	const SignalRow *first = NULL;
+
+	for (int i = 0; i < n; i++)
+		if (signals[i].outcome == SIGNAL_CAME && (first == NULL || signals[i].at < first->at))
+			first = &signals[i];
+	return first;
+}
+
 /*
- * suspend(job_id, token, name, timeout, run_at): ends the lease of a job until signal() is called
- * for it with this name, or until the time is over. Then the job runs again, with its steps. The
- * attempt is not counted. The first call for a name sets the time; both times null: no limit.
+ * Writes a wait with any_of, and the rows of its signals. If the wait times out, so do they.
+ * Otherwise those that have not come stay open for later waits.
+ */
+static void
+write_any_of(SignalRow *wait, SignalRow *signals, int n, int64 token, TimestampTz until)
+{
+	const SignalRow *first = first_signal(signals, n);
+	bool was_open = wait->outcome == SIGNAL_OPEN;
+	int open = 0;
+
+	for (int i = 0; i < n; i++)
+		open += signals[i].outcome == SIGNAL_OPEN;
+	if (was_open && first)
+		signal_end_wait(wait, first);
+	else if (was_open && open == 0)
+		wait->outcome = SIGNAL_TIMED_OUT; /* All of them have timed out before. */
+	if (was_open)
+		write_wait(wait, token, until);
+	for (int i = 0; i < n; i++)
+	{
+		/* A run that repeats an earlier wait must not take a signal away from a later one. */
+		if (signals[i].outcome != SIGNAL_OPEN || (!was_open && !signal_is_new(&signals[i])))
+			continue;
+		signals[i].wait = wait->name;
+		if (wait->outcome == SIGNAL_TIMED_OUT)
+		{
+			signals[i].outcome = SIGNAL_TIMED_OUT;
+			signals[i].until = wait->until;
+		}
+		signal_write(&signals[i], token);
+	}
+}
+
+/*
+ * suspend(job_id, token, name, timeout, run_at, any_of): ends the lease of a job until signal() is
+ * called for it with this name, or until the time is over. Then the job runs again, with its steps.
+ * The attempt is not counted. The first call for a name sets the time; both times null: no limit.
+ * With any_of, the job waits for the first of these signals, and name is only that of the wait.
  *
  * Returns the status 'suspended' if the worker must stop; 'cancelled' if cancel() was called for
  * the job, which has ended now; 'signal' with the payload if the signal has come before; or
@@ -110,6 +205,10 @@ jobq_suspend(PG_FUNCTION_ARGS)
 	text *name = name_arg(fcinfo, 2);
 	TimestampTz until = until_arg(fcinfo, 3, 4);
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	text *names[JOBQ_MAX_ANY_OF];
+	int n = PG_ARGISNULL(5) ? 0 : any_of_arg(fcinfo, 5, names);
+	SignalRow signals[JOBQ_MAX_ANY_OF];
+	QueueInfo *queue;
 	const char *status;
 	Datum values[2];
 	bool nulls[2] = {false, false};
@@ -117,15 +216,14 @@ jobq_suspend(PG_FUNCTION_ARGS)
 
 	InitMaterializedSRF(fcinfo, 0);
 	xact_call_begin(db);
-	signal_lock(queue_of_job(job_id), job_id, name, &row);
-	if (row.outcome == SIGNAL_OPEN)
-	{
-		if (TIMESTAMP_IS_NOBEGIN(row.until))
-			row.until = until;
-		if (row.until <= clock_now())
-			row.outcome = SIGNAL_TIMED_OUT;
-		signal_write(job_id, token, name, &row);
-	}
+	queue = queue_of_job(job_id);
+	for (int i = 0; i < n; i++)
+		signal_lock(queue, job_id, KIND_SIGNAL, names[i], &signals[i]);
+	signal_lock(queue, job_id, n > 0 ? KIND_ANY_OF : KIND_SIGNAL, name, &row);
+	if (n > 0)
+		write_any_of(&row, signals, n, token, until);
+	else if (row.outcome == SIGNAL_OPEN)
+		write_wait(&row, token, until);
 	if (row.outcome == SIGNAL_OPEN)
 		status = finish_suspend_one(job_id, token, row.until) ? "suspended" : "cancelled";
 	else
@@ -202,8 +300,8 @@ find_target(Target *t)
 }
 
 /*
- * Makes the job ready if it is suspended. Returns WAITING_BUSY if another transaction has moved it,
- * so that the caller must look again.
+ * Makes the job ready if it waits for a signal. Returns WAITING_BUSY if another transaction has
+ * moved it, so that the caller must look again.
  */
 static WaitingResult
 end_wait(Target *t, Snapshot snapshot)
@@ -221,7 +319,7 @@ end_wait(Target *t, Snapshot snapshot)
 				   : group_lease_wake(&t->tables, t->queue, t->job, snapshot, &row, true);
 	if (!store_ticket_find(TABLE_DELAYED, store_open_once(&t->tables.delayed, TABLE_DELAYED),
 						   snapshot, t->job_id, 0, 0, &ticket) ||
-		!ticket.suspended)
+		!ticket.suspended || TIMESTAMP_IS_NOEND(ticket.visible_at))
 		return WAITING_NOT;
 	result =
 		take_waiting_ticket(&t->tables, t->queue, t->job, TABLE_DELAYED, snapshot, true, &waited);
@@ -255,27 +353,41 @@ wake_target(Target *t)
 static const char *
 send_signal(Target *t, text *name, Jsonb *payload)
 {
+	SignalRow wait = {.until = DT_NOBEGIN};
 	SignalRow row;
+	bool ends_wait;
 
 	if (!find_target(t))
 		return "not_found";
 	if (payload)
 		queue_check_json(t->queue, payload, "payload");
-	signal_lock(t->queue, t->job_id, name, &row);
-	/* The wait can be over although no worker has run the job again. */
-	if (row.outcome != SIGNAL_OPEN ||
-		(!TIMESTAMP_IS_NOBEGIN(row.until) && row.until <= clock_now()))
+	signal_lock(t->queue, t->job_id, KIND_SIGNAL, name, &row);
+	if (row.outcome != SIGNAL_OPEN || has_timed_out(&row))
 		return "already";
+	if (row.wait)
+	{
+		signal_lock(t->queue, t->job_id, KIND_ANY_OF, row.wait, &wait);
+		if (signal_is_new(&wait))
+			signal_delete(&wait); /* The job has ended, or begins again. */
+		if (has_timed_out(&wait))
+			return "already";
+	}
 	/* The job may have ended before this transaction had the row. */
 	if (!find_target(t))
 	{
-		signal_delete(t->job_id, name);
+		signal_delete(&row);
 		return "not_found";
 	}
 	row.outcome = SIGNAL_CAME;
 	row.payload = payload;
-	signal_write(t->job_id, 0, name, &row);
-	if (!TIMESTAMP_IS_NOBEGIN(row.until))
+	signal_write(&row, 0);
+	ends_wait = wait.outcome == SIGNAL_OPEN && !TIMESTAMP_IS_NOBEGIN(wait.until);
+	if (ends_wait)
+	{
+		signal_end_wait(&wait, &row);
+		signal_write(&wait, 0);
+	}
+	if (ends_wait || !TIMESTAMP_IS_NOBEGIN(row.until))
 		wake_target(t);
 	return "ok";
 }

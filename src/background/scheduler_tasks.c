@@ -36,6 +36,7 @@ static const SchedulerTask *const tasks[NUM_TASKS] = {
 	[TASK_READ_HANDLERS] = &read_handlers,
 	[TASK_NOTIFY_LISTENERS] = &notify_listeners,
 	[TASK_WAKE_NEXT_WAITER] = &wake_next_waiter,
+	[TASK_CANCEL_MEMBERS] = &cancel_members,
 	[TASK_RESOLVE_DEPENDENTS] = &resolve_dependents,
 	[TASK_RECHECK_DEPENDENCIES] = &recheck_dependencies,
 	[TASK_RAISE_DEAD_ALERTS] = &raise_dead_alerts,

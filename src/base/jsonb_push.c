@@ -89,3 +89,12 @@ jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value)
 	}
 	push_jsonb_value_compat(state, WJB_VALUE, &v);
 }
+
+/* Adds a number to an array. */
+void
+jsonb_push_element(JsonbInState *state, int64 value)
+{
+	JsonbValue v = {.type = jbvNumeric, .val.numeric = int64_to_numeric(value)};
+
+	push_jsonb_value_compat(state, WJB_ELEM, &v);
+}

@@ -12,5 +12,6 @@ extern void jsonb_push_key(JsonbInState *state, const char *key);
 extern void jsonb_push_string(JsonbInState *state, const char *key, const char *value);
 extern void jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value);
 extern void jsonb_push_number(JsonbInState *state, const char *key, int64 value);
+extern void jsonb_push_element(JsonbInState *state, int64 value);
 
 #endif

@@ -6,7 +6,7 @@
 
 #include "executor/spi.h"
 
-#define SPI_MAX_ARGS 8
+#define SPI_MAX_ARGS 9
 
 /* A statement whose plan the session keeps. Declare it static. */
 typedef struct SpiStatement

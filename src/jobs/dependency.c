@@ -28,7 +28,9 @@
 #include "miscadmin.h"
 
 #include "jobs/dependency.h"
+#include "store/ids_and_tokens.h"
 #include "transaction/queue_drop.h"
+#include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"
 
 /* Values of QueueSlot.watched, in the order in which it can take them. */
@@ -85,6 +87,35 @@ dependency_ended_here(int64 job)
 		if (DEPENDENCY_NOTE(i)->job == job && DEPENDENCY_NOTE(i)->kind == DEPENDENCY_ENDED)
 			return DEPENDENCY_NOTE(i);
 	return NULL;
+}
+
+/* Leaves the members of a job from an id on to be cancelled, or with 0 the job itself. */
+void
+dependency_cancel_later(int64 job, int64 from_job)
+{
+	StoreTable *unresolved = store_open(TABLE_UNRESOLVED);
+
+	store_unresolved_insert(unresolved, id_allocate(installation_db()), job, from_job, true);
+	store_close(unresolved);
+}
+
+/*
+ * Has the scheduler cancel the members or children of a job (cancel.c). may_be_batch is true if
+ * members can be on their way that this transaction does not see yet. Their commits either come
+ * before this one, or fail.
+ */
+void
+dependency_cancel_members(int64 job, bool may_be_batch)
+{
+	Snapshot snapshot = store_snapshot();
+
+	/* A member is younger than its batch. */
+	if (may_be_batch || store_member_next(snapshot, job, job + 1) != 0)
+	{
+		dependency_cancel_later(job, job + 1);
+		tell_scheduler(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
+	}
+	store_snapshot_done(snapshot);
 }
 
 /*

@@ -178,7 +178,7 @@ static void
 leave_unresolved(Resolution *res, int64 id, int64 from_job)
 {
 	store_unresolved_insert(store_open_once(&res->unresolved, TABLE_UNRESOLVED),
-							id_allocate(installation_db()), id, from_job);
+							id_allocate(installation_db()), id, from_job, false);
 	tell_scheduler(TASK_RESOLVE_DEPENDENTS, DT_NOBEGIN);
 }
 
@@ -343,6 +343,20 @@ find_pending(Resolution *res, int64 id, QueueInfo **queue, Ticket *ticket)
 	return *queue &&
 		   store_ticket_find(TABLE_DELAYED, delayed, res->snapshot, id, (*queue)->id, 0, ticket) &&
 		   TIMESTAMP_IS_NOEND(ticket->visible_at);
+}
+
+/*
+ * Forgets that a job has stopped waiting, if it waits again because of await(). Its rows are new
+ * then, and must not be deleted.
+ */
+static void
+check_left(Resolution *res, Dependent *d)
+{
+	QueueInfo *queue;
+	Ticket ticket;
+
+	if (d->left && find_pending(res, d->id, &queue, &ticket))
+		d->left = false;
 }
 
 /*
@@ -521,7 +535,7 @@ take_pending(Resolution *res, int64 id, QueueInfo **queue, Ticket *ticket)
 		tell_scheduler(TASK_RECHECK_DEPENDENCIES, DT_NOBEGIN);
 		return false;
 	}
-	xact_count(*queue, COUNT_PENDING, -1);
+	xact_count(*queue, ticket_counter(TABLE_DELAYED, ticket), -1);
 	return true;
 }
 
@@ -531,7 +545,7 @@ cancel_dependent(Resolution *res, Dependent *d)
 {
 	QueueInfo *queue;
 	Ticket ticket;
-	Attempt attempt = {0};
+	Attempt attempt = {.spares_members = true};
 
 	d->cancel = false;
 	if (!take_pending(res, d->id, &queue, &ticket))
@@ -607,6 +621,7 @@ do_round(Resolution *res)
 	{
 		d->unprocessed = 0;
 		d->policy_read = false;
+		check_left(res, d);
 	}
 	hash_seq_init(&seq, res->unsure);
 	while ((u = hash_seq_search(&seq)) != NULL)
@@ -704,6 +719,7 @@ resolve_all(Resolution *res)
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
 	{
+		check_left(res, d);
 		if (d->left)
 			delete_rows(res, d->id);
 		else if (d->close)

@@ -153,10 +153,11 @@ find_finished(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 	}
 	else if (!kept)
 		return false;
-	if (copy)
+	if (copy && !search->only_reads)
 		insert_row(&search->kept, row);
 	search->outcome = row.outcome;
 	search->queue_id = row.queue_id;
+	search->row = row;
 	return true;
 }
 
@@ -175,6 +176,7 @@ outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 	store_make_read_slot(store_open_once(&search->job, TABLE_JOB));
 	job = search->job->read_slot;
 	search->mine = false;
+	search->row = (OutcomeRow){0};
 	if (store_job_fetch(search->job, snapshot, job_id, NULL, job))
 	{
 		search->outcome = OUTCOME_NONE;
@@ -186,6 +188,8 @@ outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 	{
 		search->outcome = OUTCOME_DEAD;
 		search->queue_id = search->ended.queue_id;
+		search->row.enqueued_by = search->ended.enqueued_by;
+		search->row.error = slot_text(search->ended.row, Anum_dead_letter_last_error);
 	}
 	else
 		return find_finished(search, snapshot, job_id);
@@ -197,6 +201,21 @@ outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 		search->mine = false;
 	}
 	return true;
+}
+
+/*
+ * Returns the result and the error of the job that outcome_find() has just found ended. If a job
+ * has moved to a dead letter queue, only jobq.outcome has the error with which it has died.
+ */
+OutcomeRow
+outcome_details(const OutcomeSearch *search, Snapshot snapshot, int64 job_id)
+{
+	OutcomeRow kept = {0};
+
+	if (search->outcome == OUTCOME_DEAD && store_outcome_find(snapshot, job_id, &kept) &&
+		kept.outcome == OUTCOME_DEAD && kept.error)
+		return kept;
+	return search->row;
 }
 
 void

@@ -13,7 +13,9 @@ typedef struct OutcomeSearch
 {
 	Outcome outcome; /* OUTCOME_NONE: the job is live, and has not died */
 	int32 queue_id;
-	bool mine; /* it is live, and the current transaction has written its row */
+	bool mine;       /* it is live, and the current transaction has written its row */
+	OutcomeRow row;  /* for outcome_details(); valid until the next search */
+	bool only_reads; /* set by a caller that has had the outcomes kept before */
 	StoreTable *job;
 	StoreTable *kept;
 	EndedSearch ended;
@@ -24,6 +26,7 @@ extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
 						 const Jsonb *result, const text *error);
 extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
 extern bool outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id);
+extern OutcomeRow outcome_details(const OutcomeSearch *search, Snapshot snapshot, int64 job_id);
 extern void outcome_close(OutcomeSearch *search);
 
 #endif

@@ -60,12 +60,14 @@ steps_expect(QueueInfo *queue)
 }
 
 /*
- * Locks the row of an active job, so that no other transaction ends the job before this transaction
- * is over. Waits for other transactions that have locked it. Returns false if the job has ended.
+ * Locks the row of the job at this position of a lease, so that no other transaction ends the job
+ * before this transaction is over. Waits for other transactions that have locked it. Returns false
+ * if the job has ended.
  */
-static bool
-lock_job(int64 job_id, ItemPointerData hint)
+bool
+step_lock_job(const Lease *lease, int position)
 {
+	ItemPointerData hint = lease->job_tids[position];
 	StoreTable *job = store_open(TABLE_JOB);
 	TupleTableSlot *slot = store_read_slot(job);
 	TM_Result result;
@@ -75,7 +77,7 @@ lock_job(int64 job_id, ItemPointerData hint)
 		Snapshot snapshot = store_snapshot();
 
 		CHECK_FOR_INTERRUPTS();
-		if (store_job_fetch(job, snapshot, job_id, &hint, slot))
+		if (store_job_fetch(job, snapshot, lease->job_ids[position], &hint, slot))
 		{
 			ItemPointerData tid = slot->tts_tid;
 
@@ -98,7 +100,7 @@ bool
 step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Jsonb *value)
 {
 	steps_expect(queue);
-	if (!lock_job(lease->job_ids[position], lease->job_tids[position]))
+	if (!step_lock_job(lease, position))
 		return false;
 	store_progress_write(lease->job_ids[position], lease->token, value);
 	return true;
@@ -113,7 +115,7 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 		   bool replace)
 {
 	steps_expect(queue);
-	if (!lock_job(lease->job_ids[position], lease->job_tids[position]))
+	if (!step_lock_job(lease, position))
 		return STEP_NO_JOB;
 	return store_step_write(lease->job_ids[position], lease->token, name, result, replace,
 							steps_max_bytes(queue));

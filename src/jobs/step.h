@@ -28,6 +28,7 @@ extern bool step_write_progress(QueueInfo *queue, const Lease *lease, int positi
 								const Jsonb *value);
 extern StepWrite step_write(QueueInfo *queue, const Lease *lease, int position, text *name,
 							const Jsonb *result, bool replace);
+extern bool step_lock_job(const Lease *lease, int position);
 extern Datum steps_read(QueueInfo *queue, int64 job_id, bool *isnull);
 extern bool steps_or_signals_exist(QueueInfo *queue, int64 job_id);
 extern bool steps_stored_by(QueueInfo *queue, int64 job_id, int64 token);

@@ -13,7 +13,7 @@ typedef struct Waited
 {
 	int32 attempt;          /* number of attempts counted so far */
 	TimestampTz visible_at; /* when a delayed job is due; DT_NOEND: pending; DT_NOBEGIN: neither */
-	bool suspended;         /* it waited for a signal */
+	bool suspended;         /* it waited for a signal, or in await() */
 	bool has_group_seq;     /* row has the place of the job in the backlog of its group */
 	BacklogRow row;
 	Ticket ticket; /* its ticket, if the job was in ready or delayed; seq 0: not in ready */

@@ -324,6 +324,8 @@ transition_finish(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome o
 		if (failed)
 			store_failures_delete(job_id);
 	}
+	if (outcome == OUTCOME_CANCELLED && !attempt->spares_members)
+		dependency_cancel_members(job_id, !slot_attisnull(job, Anum_job_after_dead));
 	note_end(r, queue, job, outcome, moved, attempt);
 	return true;
 }

@@ -69,6 +69,7 @@ static Kind members = {
 				   "jobq.member",
 				   "CASE WHEN (SELECT true FROM jobq.job WHERE id = r.batch)"
 				   " OR (SELECT true FROM jobq.dead_letter WHERE id = r.batch)"
+				   " OR r.batch IN (SELECT job_id FROM jobq.unresolved WHERE cancels)"
 				   " THEN $1 + interval '24 h'"
 				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h') FROM jobq.history h"
 				   " WHERE h.id = r.batch AND h.expiry > $1 LIMIT 1) END"),

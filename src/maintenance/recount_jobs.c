@@ -60,7 +60,7 @@ static const char *const counted_rows[NUM_GAUGES] = {
 	[COUNT_GROUPS_LEASED] = "jobq.lease WHERE group_id > 0",
 	[COUNT_GROUPS_MIGRATING] = "jobq.lease WHERE group_id > 0 AND draining",
 	[COUNT_GROUPS_BLOCKED] = "jobq.blocked_group",
-	[COUNT_PENDING] = "jobq.delayed WHERE visible_at = 'infinity'",
+	[COUNT_PENDING] = "jobq.delayed WHERE visible_at = 'infinity' AND suspended IS NOT TRUE",
 	[COUNT_SUSPECTS] = "jobq.ready WHERE lane IN (4, 5)",
 	[COUNT_SUSPENDED] = "jobq.delayed WHERE suspended",
 };

@@ -26,7 +26,8 @@ take_rows(void)
 {
 	static SpiStatement take = {
 		.sql = "DELETE FROM jobq.unresolved u WHERE ctid = ANY (ARRAY("
-			   "SELECT ctid FROM jobq.unresolved ORDER BY seq LIMIT $1 FOR UPDATE SKIP LOCKED))"
+			   "SELECT ctid FROM jobq.unresolved WHERE NOT cancels"
+			   " ORDER BY seq LIMIT $1 FOR UPDATE SKIP LOCKED))"
 			   " RETURNING job_id, from_job, EXISTS (SELECT FROM jobq.delayed d"
 			   " WHERE d.job_id = u.job_id AND d.visible_at = 'infinity')",
 		.result = SPI_OK_DELETE_RETURNING,

@@ -87,6 +87,7 @@ extern QueueInfo *task_take_flag(TaskRun *task, QueueSlot *slot, bool *flag);
 extern void save_last_rates(TaskRun *task);
 
 /* The tasks, by the names of their files; background/scheduler_tasks.c lists them. */
+extern const SchedulerTask cancel_members;
 extern const SchedulerTask count_rolled_back_claims;
 extern const SchedulerTask delete_expired_once_records;
 extern const SchedulerTask delete_expired_unique_keys;

@@ -208,8 +208,8 @@ say_dependency(ReasonList *list, const JobInfo *job, int64 id, Snapshot snapshot
 		case JOB_IN_PENDING:
 			stuck = is_behind(snapshot, id, job->id, budget);
 			reason_add(list, "dependency",
-					   stuck ? "%s is pending and itself waits for this job." : "%s is pending.",
-					   name);
+					   stuck ? "%s is %s and itself waits for this job." : "%s is %s.", name,
+					   job_info_string(dependency, JOB_STATE));
 			break;
 		case JOB_IS_LOST:
 			reason_add(list, "dependency", "%s cannot run, because its ticket is missing.", name);
@@ -244,6 +244,7 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 {
 	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
 	bool open = store_batch_is_open(dependency, snapshot, job->id, NULL);
+	const char *state = job_info_string(job, JOB_STATE);
 	bool stuck = false;
 	int budget = CYCLE_WALKED;
 	int64 named[NAMED];
@@ -260,19 +261,20 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	store_close(dependency);
 
 	if (found.n > 0)
-		reason_add(list, "state", "The job is pending: it waits for %s%d other job%s.",
+		reason_add(list, "state", "The job is %s: it waits for %s%d other job%s.", state,
 				   found.n > COUNTED ? "more than "
 				   : found.more      ? "at least "
 									 : "",
 				   Min(found.n, COUNTED), found.n == 1 ? "" : "s");
 	else if (found.more)
-		reason_add(list, "state", "The job is pending: it waits for other jobs.");
+		reason_add(list, "state", "The job is %s: it waits for other jobs.", state);
 	else if (open)
 		reason_add(list, "state", "The job is pending.");
 	else
-		reason_add(list, "state",
-				   "The job is pending, but its dependencies have ended. The scheduler will make it"
-				   " ready.");
+		reason_add(
+			list, "state",
+			"The job is %s, but its dependencies have ended. The scheduler will make it ready.",
+			state);
 	if (open)
 	{
 		reason_add(list, "open_batch", "Its batch is open.");

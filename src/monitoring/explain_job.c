@@ -146,7 +146,7 @@ say_state(Explain *e, const GroupInfo *g)
 	int32 attempt = column_int(e, JOB_ATTEMPT);
 	int32 max_attempts = column_int(e, JOB_MAX_ATTEMPTS);
 
-	if (job->suspended)
+	if (job->suspended && job->location != JOB_IN_PENDING)
 	{
 		say(e, "state", "The job is suspended.");
 		return;

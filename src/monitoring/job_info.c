@@ -228,7 +228,7 @@ set_suspended(JobInfo *info, JobLocation location, TimestampTz until)
 {
 	set_state(info, location, "suspended");
 	info->suspended = true;
-	if (until != JOBQ_NO_TIMEOUT)
+	if (until < JOBQ_NO_TIMEOUT)
 		set_time(info, JOB_RUN_AT, until);
 }
 
@@ -250,7 +250,9 @@ static void
 set_delayed(JobInfo *info)
 {
 	if (info->ticket.suspended)
-		set_suspended(info, JOB_IN_DELAYED, info->ticket.visible_at);
+		set_suspended(info,
+					  TIMESTAMP_IS_NOEND(info->ticket.visible_at) ? JOB_IN_PENDING : JOB_IN_DELAYED,
+					  info->ticket.visible_at);
 	else if (TIMESTAMP_IS_NOEND(info->ticket.visible_at))
 	{
 		set_state(info, JOB_IN_PENDING, "pending");

@@ -58,7 +58,7 @@ typedef struct JobInfo
 	int64 id;
 	int64 token; /* of its lease, if the caller knows it; else 0 */
 	JobLocation location;
-	bool suspended; /* it is in delayed or in a backlog, and waits for a signal */
+	bool suspended; /* it waits for a signal, or with JOB_IN_PENDING in await() */
 	Outcome outcome;
 	bool moved;    /* it is in a dead letter queue, or has completed there */
 	int32 died_in; /* if redrive() can bring it back from there, its former queue; else 0 */

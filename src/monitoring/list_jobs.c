@@ -312,7 +312,7 @@ list_delayed(Listing *l, bool pending)
 	}
 	if (pending)
 		ScanKeyInit(&keys[n++], 2, BTEqualStrategyNumber, F_TIMESTAMPTZ_EQ, never);
-	else
+	else if (!l->suspended)
 		ScanKeyInit(&keys[n++], 2, BTLessStrategyNumber, F_TIMESTAMPTZ_LT, never);
 	if (!l->p.more)
 		walk_tickets(l, TABLE_DELAYED, keys, n);

@@ -165,7 +165,7 @@ static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
 	[QUEUE_DELAYED] = {"delayed", METRIC_GAUGE,
 					   "Jobs that wait for their start time or for a retry."},
 	[QUEUE_SUSPENDED] = {"suspended", METRIC_GAUGE,
-						 "Jobs that have started and wait for a signal."},
+						 "Jobs that have started and wait for a signal or for their children."},
 	[QUEUE_PENDING] = {"pending", METRIC_GAUGE, "Jobs that wait for other jobs, and open batches."},
 	[QUEUE_ACTIVE] = {"active", METRIC_GAUGE, "Jobs that a worker has taken."},
 	[QUEUE_DEAD] = {"dead", METRIC_GAUGE, "Dead letters."},

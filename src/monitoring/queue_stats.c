@@ -107,7 +107,8 @@ complete(QueueStats *stats)
 			" (SELECT count(*) FROM jobq.lease WHERE queue_id = $1 AND group_id > 0),"
 			" (SELECT count(*) FROM jobq.lease WHERE queue_id = $1 AND group_id > 0 AND draining),"
 			" (SELECT count(*) FROM jobq.blocked_group WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity'),"
+			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity'"
+			" AND suspended IS NOT TRUE),"
 			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (4, 5)),"
 			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND suspended)",
 		.result = SPI_OK_SELECT,

@@ -9,6 +9,36 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, b
 TARGET jobq.open_batch;
 $body$);
 
+-- Children stay on the shard of their parent. The shard refuses elements that are not valid.
+INSERT INTO body VALUES ('spawn', 'plpgsql', $body$
+DECLARE
+	at int := jobq_router.of_id($1);
+	child record;
+	home text;
+BEGIN
+	FOR child IN
+		SELECT DISTINCT e ->> 'queue' AS queue, e ->> 'group_key' AS group_key
+		FROM jsonb_array_elements(CASE jsonb_typeof($4) WHEN 'array' THEN $4 END) e
+	LOOP
+		IF child.queue IS NULL AND child.group_key IS NOT NULL THEN
+			home := coalesce(home, (SELECT j.queue FROM @extschema@.job($1) j));
+			child.queue := home;
+		END IF;
+		CONTINUE WHEN child.queue IS NULL;
+		IF at <> ALL (jobq_router.place(child.queue)) OR child.group_key IS NOT NULL
+			AND at <> jobq_router.of_key(child.queue, child.group_key) % jobq_router.shards()
+		THEN
+			RAISE EXCEPTION 'a child in queue "%" would be on another shard than its parent',
+				child.queue
+				USING ERRCODE = 'feature_not_supported',
+				HINT = 'Use queues whose names are equal up to the first dot. If they are spread, '
+					'give the child the group key of its parent, or none.';
+		END IF;
+	END LOOP;
+	RETURN jobq_router.spawn(at, $1, $2, $3, $4);
+END
+$body$);
+
 -- A worker asks for the time in the statement that claims jobs, once for each job. A shard that
 -- does not answer must not cost it the jobs of another one.
 INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');

@@ -26,7 +26,7 @@ BEGIN;
 -- absent: it is internal, or only useful on a shard
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
-	('id', '{ack,alter_job,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
+	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
 		job_reasons,members,nack,progress,release,reschedule,signal,step,suspend}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{error_kind,schedule_next}'),
@@ -39,7 +39,7 @@ INSERT INTO route VALUES
 	('all', '{drain_worker,end_leases,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{can_create_queue,clock,complete_and_dequeue,dequeue,dequeue_any,enqueue,enqueue_many,
-		events,find_job,open_batch,queue_reasons,redrive,rename_queue,schedule,wait_job}'),
+		events,find_job,open_batch,queue_reasons,redrive,rename_queue,schedule,spawn,wait_job}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
 		wait_any,wait_idle}'),
 	('absent', '{database_metrics,discard_outbox,metrics,outbox_metrics,queue_metrics,queue_rates,

@@ -123,6 +123,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.job_id FROM jo
 CREATE FUNCTION jobq_router.set_handler(at int, queue text, handler text, name text, concurrency integer, timeout interval) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.set_handler($2, $3, $4, $5, $6) x; $$;
+CREATE FUNCTION jobq_router.spawn(at int, job_id bigint, token bigint, step text, jobs jsonb) RETURNS bigint[]
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.spawn($2, $3, $4, $5) x; $$;
 CREATE FUNCTION jobq_router.start_handlers(at int) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.start_handlers() x; $$;
@@ -175,6 +178,12 @@ CREATE FUNCTION @extschema@.assert_lease(job_id bigint, token bigint)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('assert_lease'); END
+$$;
+CREATE FUNCTION @extschema@.await(job_id bigint, token bigint, job_ids bigint[])
+	RETURNS TABLE(status text, job_id bigint, state text, result jsonb, error text)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.await;
 $$;
 CREATE FUNCTION @extschema@.batch(id bigint)
 	RETURNS TABLE(open boolean, total bigint, waiting bigint, completed bigint, dead bigint, cancelled bigint)
@@ -1037,6 +1046,37 @@ CREATE FUNCTION @extschema@.signal(job_id bigint, name text, payload jsonb DEFAU
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.signal;
 $$;
+CREATE FUNCTION @extschema@.spawn(job_id bigint, token bigint, step text, jobs jsonb)
+	RETURNS bigint[]
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	at int := jobq_router.of_id($1);
+	child record;
+	home text;
+BEGIN
+	FOR child IN
+		SELECT DISTINCT e ->> 'queue' AS queue, e ->> 'group_key' AS group_key
+		FROM jsonb_array_elements(CASE jsonb_typeof($4) WHEN 'array' THEN $4 END) e
+	LOOP
+		IF child.queue IS NULL AND child.group_key IS NOT NULL THEN
+			home := coalesce(home, (SELECT j.queue FROM @extschema@.job($1) j));
+			child.queue := home;
+		END IF;
+		CONTINUE WHEN child.queue IS NULL;
+		IF at <> ALL (jobq_router.place(child.queue)) OR child.group_key IS NOT NULL
+			AND at <> jobq_router.of_key(child.queue, child.group_key) % jobq_router.shards()
+		THEN
+			RAISE EXCEPTION 'a child in queue "%" would be on another shard than its parent',
+				child.queue
+				USING ERRCODE = 'feature_not_supported',
+				HINT = 'Use queues whose names are equal up to the first dot. If they are spread, '
+					'give the child the group key of its parent, or none.';
+		END IF;
+	END LOOP;
+	RETURN jobq_router.spawn(at, $1, $2, $3, $4);
+END
+$$;
 CREATE FUNCTION @extschema@.start_handlers()
 	RETURNS boolean
 	LANGUAGE sql SET search_path = pg_catalog, pg_temp
@@ -1049,7 +1089,7 @@ CREATE FUNCTION @extschema@.step(job_id bigint, token bigint, name text, result 
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.step;
 $$;
-CREATE FUNCTION @extschema@.suspend(job_id bigint, token bigint, name text, timeout interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE FUNCTION @extschema@.suspend(job_id bigint, token bigint, name text, timeout interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, any_of text[] DEFAULT NULL::text[])
 	RETURNS TABLE(status text, payload jsonb)
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$

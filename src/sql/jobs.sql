@@ -3,7 +3,8 @@
 CREATE FUNCTION jobq.cancel(job_id bigint)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_cancel';
 COMMENT ON FUNCTION jobq.cancel IS
-'Cancels a waiting job, or asks the worker of an active job to stop.
+'Cancels a waiting job, or asks the worker of an active job to stop. After the commit, the scheduler
+also cancels its children, or the members of its batch, and theirs.
 Returns
 - cancelled: the job was waiting, and will never start
 - running: its worker learns of the request at its next extend; unless the worker completes the job,
@@ -141,7 +142,8 @@ FROM (
 		JOIN jobq.job j ON j.id = g.job_id
 	UNION ALL
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, d.attempt,
-		j.max_attempts, nullif(d.visible_at, '9999-01-01Z'), NULL, NULL, NULL,
+		j.max_attempts, CASE WHEN d.visible_at < '9999-01-01Z' THEN d.visible_at END, NULL, NULL,
+		NULL,
 		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
@@ -151,7 +153,7 @@ FROM (
 		JOIN jobq.delayed d ON d.job_id = j.id
 		JOIN (VALUES (false, 'delayed'::text), (true, 'suspended')) s (suspended, state)
 			ON s.suspended = coalesce(d.suspended, false)
-	WHERE d.visible_at < 'infinity'
+	WHERE d.visible_at < 'infinity' OR d.suspended
 	UNION ALL
 	-- separate from the delayed jobs, so that a query for one state does not read the other
 	SELECT j.id, j.queue_id, 'pending', j.name, j.priority::int, j.group_key, d.attempt,
@@ -163,7 +165,7 @@ FROM (
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
 	FROM jobq.job j
 		JOIN jobq.delayed d ON d.job_id = j.id
-	WHERE d.visible_at = 'infinity'
+	WHERE d.visible_at = 'infinity' AND d.suspended IS NOT TRUE
 	UNION ALL
 	-- a job in a lease is active as long as its own row exists
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
@@ -217,8 +219,9 @@ COMMENT ON VIEW jobq.jobs IS
 has enqueued. A query by job_id reads a few index pages. To count jobs, use queues.';
 COMMENT ON COLUMN jobq.jobs.queue IS 'NULL if the queue was dropped.';
 COMMENT ON COLUMN jobq.jobs.state IS
-'ready, delayed, suspended (waits for a signal, see signals), pending (waits for other jobs, see
-dependencies), active, completed, cancelled, expired or dead.';
+'ready, delayed, suspended (has started, and waits for a signal or for its children), pending
+(waits for other jobs before it starts, see dependencies), active, completed, cancelled, expired or
+dead.';
 COMMENT ON COLUMN jobq.jobs.attempt IS
 'Number of attempts so far, including the running one. Released attempts do not count.';
 COMMENT ON COLUMN jobq.jobs.max_attempts IS

@@ -212,7 +212,8 @@ COMMENT ON COLUMN jobq.queues.ready IS
 COMMENT ON COLUMN jobq.queues.delayed IS
 'Jobs that wait for their start time or for the next attempt.';
 COMMENT ON COLUMN jobq.queues.suspended IS
-'Jobs that have started and wait for a signal. Those for which their groups wait count as ready.';
+'Jobs that have started and wait for a signal or for their children. Those for which their groups
+wait count as ready.';
 COMMENT ON COLUMN jobq.queues.pending IS
 'Jobs that wait for other jobs, and batches that are open.';
 COMMENT ON COLUMN jobq.queues.active IS 'Jobs that a worker or handler has a lease on.';

@@ -1,4 +1,4 @@
--- Durable workflows: the steps of a job, and the signals for which it waits.
+-- Durable workflows: the steps of a job, the signals for which it waits, and its children.
 
 CREATE FUNCTION jobq.step(job_id bigint, token bigint, name text, result jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep')
@@ -15,7 +15,7 @@ of the job together are 16 times as large, 22004 if job_id or name is NULL, 2202
 long.';
 
 CREATE FUNCTION jobq.suspend(job_id bigint, token bigint, name text, timeout interval DEFAULT NULL,
-	run_at timestamptz DEFAULT NULL)
+	run_at timestamptz DEFAULT NULL, any_of text[] DEFAULT NULL)
 	RETURNS TABLE (status text, payload jsonb)
 	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_suspend';
 COMMENT ON FUNCTION jobq.suspend IS
@@ -24,6 +24,9 @@ is over. Then the job runs again, with its steps. The attempt is not counted, an
 needs no worker.
 - timeout, run_at: how long the job waits, or until when (both NULL = without end). The first call
 for a name decides; later calls do not change it.
+- any_of: 1 .. 16 names. The job waits for the first of these signals, and name is only that of the
+wait. The payload is then {"name": .., "payload": ..}. The other signals can come later, for another
+wait. If the wait times out, all of them come too late.
 Returns the status suspended if the worker must stop now; signal with its payload if the signal has
 come before; timeout if the time is over; cancelled if cancel() was called for the job, which has
 ended now. After signal and timeout the worker keeps the lease, and later runs get the same answer.
@@ -41,6 +44,31 @@ cancel.
 Errors: JQ003 above 1000 names, JQ004 if payload is too large, 22004 if name is NULL, 22023 if name
 is too long, 40001 above READ COMMITTED.';
 
+CREATE FUNCTION jobq.spawn(job_id bigint, token bigint, step text, jobs jsonb)
+	RETURNS bigint[] LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_spawn';
+COMMENT ON FUNCTION jobq.spawn IS
+'Enqueues children of a running job, stores their ids as a step, and returns the ids. If the job has
+this step already, it only returns the ids. So no retry or crash enqueues a child twice. The
+children are the members of a batch with the id of the job, and are cancelled with it.
+- jobs: a JSON array of up to 10000 objects. Their keys are arguments of enqueue, except for those
+about unique keys, after, after_dead and batch. Without queue, the child is in that of the job.
+Errors: those of step and of enqueue, 22023 if an element is no object or has another key, 42710 if
+the job has a step of this name with another result than ids.';
+
+CREATE FUNCTION jobq.await(job_id bigint, token bigint, job_ids bigint[])
+	RETURNS TABLE (status text, job_id bigint, state text, result jsonb, error text)
+	LANGUAGE C ROWS 10 AS 'MODULE_PATHNAME', 'jobq_await';
+COMMENT ON FUNCTION jobq.await IS
+'Ends the lease of a running job until other jobs have ended in any way, usually its children. Then
+the job runs again, with its steps. The attempt is not counted.
+Returns one row with the status suspended or cancelled, as suspend does. If all jobs have ended, the
+worker keeps the lease, and gets a row with the status ended for each element of job_ids, in their
+order. state is completed, dead, cancelled, expired, removed, or unknown if the job is no longer
+kept. error is that of a dead job. Results are kept as long as the job that has waited.
+Errors: JQ001 and JQ002 as in complete, 22004 if an id is NULL, 22023 if there was never such a job
+or if it waits for this one, 42501 if the user may not read it, 0A000 if the group of the job would
+have to wait, too.';
+
 CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
 FROM jobq.step s
@@ -55,17 +83,23 @@ CREATE VIEW jobq.signals WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name,
 	CASE WHEN s.outcome = 's' THEN 'signal' WHEN t.timed_out THEN 'timeout' ELSE 'waiting' END
 		AS status,
-	CASE WHEN t.timed_out THEN s.until ELSE s.at END AS at,
-	nullif(s.until, '9999-01-01Z') AS until, s.value AS payload
+	CASE WHEN t.timed_out THEN u.until ELSE s.at END AS at,
+	nullif(u.until, '9999-01-01Z') AS until, s.value AS payload
 FROM jobq.step s
 	CROSS JOIN LATERAL (
-		SELECT coalesce(s.outcome = 't', s.until <= (SELECT jobq.clock())) AS timed_out) t
+		SELECT coalesce(s.until, (
+			SELECT w.until FROM jobq.step w
+			WHERE w.job_id = s.job_id AND w.kind = 'a' AND w.name = s.wait AND w.outcome IS NULL))
+			AS until) u
+	CROSS JOIN LATERAL (
+		SELECT coalesce(s.outcome = 't', u.until <= (SELECT jobq.clock())) AS timed_out) t
 	JOIN (
 		SELECT j.id, j.queue_id, j.enqueued_by FROM jobq.job j
 		UNION ALL
 		SELECT d.id, d.queue_id, d.enqueued_by FROM jobq.dead_letter d) j ON j.id = s.job_id
 	LEFT JOIN jobq.queue q ON q.id = j.queue_id
-WHERE s.kind = 'w' AND jobq._may_read(j.queue_id, j.enqueued_by);
+WHERE s.kind = 'w' AND (s.outcome IS NOT NULL OR u.until IS NOT NULL)
+	AND jobq._may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.signals IS
 'The signals for which live jobs wait, and those that jobs and dead letters have got.';
 COMMENT ON COLUMN jobq.signals.status IS

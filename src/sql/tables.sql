@@ -196,7 +196,7 @@ COMMENT ON TABLE jobq.delayed IS
 job that waits for its next attempt, or to a group that waits (job_id and group_id are then the id
 of the group). infinity: the job is pending. group_id 0: the job joins the backlog of its group when
 it is due. suspended: the job waits for a signal, and visible_at is the end of this wait, or the
-year 9999 if it has none. NULL means false.';
+year 9999 if it has none. With infinity, the job has called await(). NULL means false.';
 
 CREATE TABLE jobq.lease (
 	token         bigint NOT NULL,
@@ -271,14 +271,17 @@ because the dependency may be redriven. Lower case: the job does not wait for it
 CREATE TABLE jobq.unresolved (
 	seq      bigint NOT NULL,
 	job_id   bigint NOT NULL,
-	from_job bigint
+	from_job bigint,
+	cancels  boolean NOT NULL DEFAULT false
 );
-CREATE INDEX unresolved_seq ON jobq.unresolved (seq);
+CREATE INDEX unresolved_seq ON jobq.unresolved (cancels, seq);
 ALTER TABLE jobq.unresolved REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.unresolved IS
 'One row per job whose rows in jobq.dependency may be out of date. The scheduler takes them in the
 order of seq. With from_job, the job may have ended, and its dependents from this id on do not know
-that yet. Without it, the job itself is a dependent, and may have nothing left to wait for.';
+that yet. Without it, the job itself is a dependent, and may have nothing left to wait for.
+With cancels, the scheduler has yet to cancel the members of the job from the id from_job on, or
+without from_job the job itself.';
 
 -- A row of jobq.dependency is deleted as soon as possible, because commits search these rows. What
 -- a dependent learns about its dependencies comes from the next two tables. No commit deletes their
@@ -465,7 +468,8 @@ CREATE TABLE jobq.step (
 	until   timestamptz,
 	outcome "char",
 	value   jsonb,
-	bytes   int -- of the result of a step, as its limit counts them
+	bytes   int, -- of the result of a step, as its limit counts them
+	wait    text COLLATE "C"
 ) WITH (fillfactor = 70);
 CREATE UNIQUE INDEX step_pkey ON jobq.step (job_id, kind, name);
 ALTER TABLE jobq.step ADD PRIMARY KEY USING INDEX step_pkey;
@@ -473,7 +477,9 @@ COMMENT ON TABLE jobq.step IS
 'What the workers of a live job have stored for it. kind p: the progress of the attempt with this
 token, with an empty name; s: a finished step with its result; w: a signal, or a wait for one, with
 the time when the wait ends. outcome s: the signal has come; t: the wait has timed out.
-The rows are deleted when the job ends. A dead letter keeps its rows of kind w.';
+a: a wait for any of several signals, with the first of them. wait is set in the rows of these
+signals, and is the name of the last such wait that has asked for them.
+The rows are deleted when the job ends. A dead letter keeps its rows of the kinds w and a.';
 
 CREATE TABLE jobq.dead_letter (
 	id               bigint NOT NULL,

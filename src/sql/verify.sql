@@ -49,6 +49,12 @@ BEGIN ATOMIC
 	-- The scheduler has yet to bring the rows of these jobs in jobq.dependency up to date.
 	unresolved AS MATERIALIZED (
 		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq.unresolved u
+		WHERE NOT u.cancels
+	),
+	-- the jobs that wait for other jobs: pending ones, and those that await() has suspended
+	waiter AS MATERIALIZED (
+		SELECT d.job_id FROM jobq.delayed d
+		WHERE d.visible_at = 'infinity' AND coalesce(d.group_id, 0) = 0
 	),
 	-- dependencies that keep a job pending
 	awaited AS MATERIALIZED (
@@ -457,20 +463,23 @@ BEGIN ATOMIC
 	FROM jobq.step p
 		LEFT JOIN jobq.job j ON j.id = p.job_id
 	-- A signal that comes while its job ends leaves a row behind, for some time.
-	WHERE (j.id IS NULL AND p.kind <> 'w') OR p.kind NOT IN ('p', 's', 'w')
+	WHERE (j.id IS NULL AND p.kind NOT IN ('w', 'a')) OR p.kind NOT IN ('p', 's', 'w', 'a')
 		OR (p.kind = 'p') <> (p.name = '') OR (p.kind = 'p' AND p.value IS NULL)
-		OR (p.kind <> 'w' AND (p.until IS NOT NULL OR p.outcome IS NOT NULL))
-		OR (p.kind = 'w' AND coalesce(p.outcome NOT IN ('s', 't'), p.until IS NULL))
+		OR (p.kind NOT IN ('w', 'a') AND (p.until IS NOT NULL OR p.outcome IS NOT NULL))
+		OR (p.kind IN ('w', 'a')
+			AND coalesce(p.outcome NOT IN ('s', 't'), p.until IS NULL AND p.wait IS NULL))
+		OR (p.kind <> 'w' AND p.wait IS NOT NULL)
 	UNION ALL
-	-- A suspended job has asked for a signal. Only a ticket that can be due has this state.
+	-- A suspended job has asked for a signal, unless it waits for other jobs.
 	SELECT 'suspended', format('Job %s is suspended, but waits for no signal.', u.job_id)
 	FROM (
-		SELECT d.job_id, d.visible_at AS until FROM jobq.delayed d WHERE d.suspended
+		SELECT d.job_id, d.visible_at AS until FROM jobq.delayed d
+		WHERE d.suspended AND d.visible_at < 'infinity'
 		UNION ALL
 		SELECT n.job_id, n.suspended_until FROM jobq.group_backlog n
 		WHERE n.suspended_until IS NOT NULL) u
 	WHERE u.until = 'infinity' OR NOT EXISTS (SELECT FROM jobq.step p
-		WHERE p.job_id = u.job_id AND p.kind = 'w' AND p.until IS NOT NULL)
+		WHERE p.job_id = u.job_id AND p.kind IN ('w', 'a') AND p.until IS NOT NULL)
 	UNION ALL
 	SELECT 'missing_queue',
 		format('The %s %s refers to queue %s, which does not exist.', u.kind, u.id, u.queue_id)
@@ -513,9 +522,9 @@ BEGIN ATOMIC
 	-- its ticket, the scheduler checks the job again later.
 	SELECT 'pending_without_dependency',
 		format('Job %s is pending, but has no dependency.', s.job_id)
-	FROM job_state s
+	FROM waiter s
 		LEFT JOIN awaited a ON a.job_id = s.job_id
-	WHERE s.kind = 'pending' AND a.job_id IS NULL
+	WHERE a.job_id IS NULL
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = s.job_id AND u.dependent)
 		AND NOT EXISTS (SELECT FROM jobq.delayed d WHERE d.job_id = s.job_id AND d.xmax <> '0')
 	UNION ALL
@@ -523,7 +532,7 @@ BEGIN ATOMIC
 		a.job_id, a.on_job)
 	FROM awaited a
 		JOIN jobq.job j ON j.id = a.job_id
-		LEFT JOIN job_state s ON s.job_id = a.job_id AND s.kind = 'pending'
+		LEFT JOIN waiter s ON s.job_id = a.job_id
 	WHERE s.job_id IS NULL
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
 	UNION ALL
@@ -590,7 +599,7 @@ BEGIN ATOMIC
 		CASE WHEN s.job_id IS NULL THEN 'not pending' ELSE 'pending' END,
 		coalesce(j.after_dead::text, 'none'))
 	FROM jobq.job j
-		LEFT JOIN job_state s ON s.job_id = j.id AND s.kind = 'pending'
+		LEFT JOIN waiter s ON s.job_id = j.id
 	WHERE j.after_dead NOT IN ('w', 'c', 'r') OR s.job_id IS NOT NULL AND j.after_dead IS NULL
 	UNION ALL
 	-- The index ensures that only one job has a unique key.

@@ -62,7 +62,8 @@ enum
 	Anum_unresolved_seq = 1,
 	Anum_unresolved_job_id,
 	Anum_unresolved_from_job,
-	Natts_unresolved = Anum_unresolved_from_job
+	Anum_unresolved_cancels,
+	Natts_unresolved = Anum_unresolved_cancels
 };
 enum
 {
@@ -252,7 +253,8 @@ enum
 	Anum_step_outcome,
 	Anum_step_value,
 	Anum_step_bytes,
-	Natts_step = Anum_step_bytes
+	Anum_step_wait,
+	Natts_step = Anum_step_wait
 };
 enum
 {
@@ -349,6 +351,7 @@ enum
 	INDEX_ONCE_RECORD_PKEY = 0,
 	INDEX_DEPENDENCY_PKEY = 0,
 	INDEX_DEPENDENCY_ON,
+	INDEX_UNRESOLVED_SEQ = 0,
 	INDEX_MEMBER_PKEY = 0,
 	INDEX_MEMBER_JOB,
 	INDEX_OUTCOME_JOB = 0,
@@ -466,6 +469,7 @@ extern void store_job_set_returned(StoreTable *t, TupleTableSlot *job, const tex
 								   TimestampTz since);
 extern void store_job_set_crashes(StoreTable *t, TupleTableSlot *job, int crashes,
 								  int more_attempts);
+extern void store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now);
 extern int store_job_crashes(StoreTable *t, Snapshot snapshot, int64 id, ItemPointer hint);
 
 /* A walk over index entries, whether their rows are visible or not. */
@@ -507,7 +511,7 @@ typedef struct Ticket
 	ItemPointerData job_tid; /* hint: where the job's row probably is */
 	bool mine;               /* the current transaction has inserted the ticket */
 	bool joins;              /* delayed only: the job joins the backlog of its group when due */
-	bool suspended;          /* delayed only: the job waits for a signal until it is due */
+	bool suspended;          /* delayed only: the job is in suspend(), or if never due in await() */
 	int64 group_id;          /* the group of this ticket or job; 0: none */
 	int64 from_group_seq;    /* of a group's ticket: no waiting job has a smaller group_seq */
 	TimestampTz since;       /* the job is ready since then; 0: since its creation */
@@ -759,8 +763,8 @@ extern void store_dependencies_on(StoreScan *scan, StoreTable *dependency, Snaps
 extern void store_dependencies_on_next(StoreScan *scan, int64 on_job, int64 from_job);
 extern bool store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch,
 								Dependency *row);
-extern void store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id,
-									int64 from_job);
+extern void store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
+									bool cancels);
 extern bool store_dependencies_keep_pending(StoreTable *dependency, int64 job_id, int64 near,
 											int n);
 
@@ -838,6 +842,9 @@ typedef struct OutcomeRow
 /* store_outcome.c */
 extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after,
 							  TimestampTz check_at);
+extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
+							   int64 from_job);
+extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
 extern bool store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 extern bool store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);

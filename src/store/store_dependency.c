@@ -108,9 +108,10 @@ store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, Depe
 	return found;
 }
 
-/* Inserts a row into jobq.unresolved. from_job is 0 if the job is the dependent. */
+/* Inserts a row into jobq.unresolved. from_job is 0 if the row is about the job itself. */
 void
-store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job)
+store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
+						bool cancels)
 {
 	TupleTableSlot *slot = store_slot(unresolved, 0);
 
@@ -118,6 +119,7 @@ store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 f
 	slot_set(slot, Anum_unresolved_job_id, Int64GetDatum(job_id));
 	if (from_job != 0)
 		slot_set(slot, Anum_unresolved_from_job, Int64GetDatum(from_job));
+	slot_set(slot, Anum_unresolved_cancels, BoolGetDatum(cancels));
 	store_insert(unresolved, &slot, 1);
 }
 

@@ -54,6 +54,22 @@ store_job_set_returned(StoreTable *t, TupleTableSlot *job, const text *returned,
 	update_columns(t, job, values, lengthof(values));
 }
 
+/* Makes a job a dependent that runs when its dependencies have ended in any way, without delay. */
+void
+store_job_set_awaiting(StoreTable *t, TupleTableSlot *job, TimestampTz now)
+{
+	NewValue values[] = {{Anum_job_after_dead, CharGetDatum(AFTER_DEAD_RUN)},
+						 {Anum_job_run_at, TimestampTzGetDatum(now)}};
+	bool no_policy;
+	bool no_start;
+	Datum policy = slot_datum(job, Anum_job_after_dead, &no_policy);
+	Datum start = slot_datum(job, Anum_job_run_at, &no_start);
+	bool delays = !no_start && DatumGetTimestampTz(start) > now;
+
+	if (delays || no_policy || DatumGetChar(policy) != AFTER_DEAD_RUN)
+		update_columns(t, job, values, delays ? 2 : 1);
+}
+
 /*
  * Sets the number of crashes in a row. more_attempts is added to the attempts that have crashed,
  * and so to max_attempts. Writes nothing if nothing changes.

@@ -7,8 +7,10 @@
  */
 #include "postgres.h"
 
+#include "access/stratnum.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "utils/fmgroids.h"
 #include "utils/timestamp.h"
 
 #include "store/store.h"
@@ -22,6 +24,34 @@ store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after
 	slot_set(slot, Anum_member_job_id, Int64GetDatum(job_id));
 	slot_set(slot, Anum_member_check_at, TimestampTzGetDatum(check_at));
 	slot_set(slot, Anum_member_in_after, BoolGetDatum(in_after));
+}
+
+/* Begins a scan of the rows of jobq.member for a batch, in the order of the jobs from an id on. */
+void
+store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
+				   int64 from_job)
+{
+	ScanKeyData keys[2];
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(batch));
+	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(from_job));
+	store_scan_begin(scan, member, INDEX_MEMBER_PKEY, snapshot, keys, 2);
+}
+
+/* Returns the smallest id from from_job on that has a row for the batch, or 0 if there is none. */
+int64
+store_member_next(Snapshot snapshot, int64 batch, int64 from_job)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	StoreScan scan;
+	int64 id = 0;
+
+	store_members_scan(&scan, member, snapshot, batch, from_job);
+	if (store_scan_next(&scan))
+		id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
+	store_scan_end(&scan);
+	store_close(member);
+	return id;
 }
 
 /* Returns true if a live job was enqueued after this one, or is the callback of its batch. */

@@ -40,7 +40,6 @@
 
 #define KIND_PROGRESS 'p'
 #define KIND_STEP 's'
-#define KIND_SIGNAL 'w'
 #define PROGRESS_NAME ""
 #define SEARCHED_BLOCKS 64 /* store_steps_exist() searches a table of at most this size */
 
@@ -186,10 +185,53 @@ begin_steps(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_id)
 	store_scan_begin(scan, step, INDEX_STEP_PKEY, snapshot, keys, lengthof(keys));
 }
 
+/* Finds a finished step, and sets *value to a copy of its result, or to NULL if it has none. */
+bool
+store_step_find(int64 job_id, text *name, Jsonb **value)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	Snapshot snapshot = store_snapshot();
+	bool found = find_row(step, snapshot, job_id, KIND_STEP, PointerGetDatum(name));
+
+	*value = NULL;
+	if (found && !slot_attisnull(step->read_slot, Anum_step_value))
+		*value = DatumGetJsonbPCopy(slot_value(step->read_slot, Anum_step_value));
+	store_snapshot_done(snapshot);
+	store_close(step);
+	return found;
+}
+
+/* Returns true if a row is a wait that has no outcome, and sets *until to the time when it ends. */
+static bool
+is_open_wait(TupleTableSlot *row, TimestampTz *until)
+{
+	bool no_until;
+
+	*until = DatumGetTimestampTz(slot_datum(row, Anum_step_until, &no_until));
+	return !no_until && slot_attisnull(row, Anum_step_outcome);
+}
+
+/* Does the same for the wait with any_of that has asked for a signal which has not come. */
+static bool
+is_in_open_wait(TupleTableSlot *signal, Snapshot snapshot, int64 job_id, TimestampTz *until)
+{
+	text *wait = slot_text(signal, Anum_step_wait);
+	StoreTable *step;
+	bool open;
+
+	if (wait == NULL || !slot_attisnull(signal, Anum_step_outcome))
+		return false;
+	step = store_open_read(TABLE_STEP);
+	open = find_row(step, snapshot, job_id, KIND_ANY_OF, PointerGetDatum(wait)) &&
+		   is_open_wait(step->read_slot, until);
+	store_close(step);
+	return open;
+}
+
 /*
- * Reads the next wait of a job for a signal that has not ended, in the order of the names. after is
- * the name where the last call has ended; NULL: begin. Returns NULL if there is none, otherwise the
- * name, and sets *until to the time when the wait ends.
+ * Reads the next signal for which a job waits, in the order of the names. after is the name where
+ * the last call has ended; NULL: begin. Returns NULL if there is none, otherwise the name, and sets
+ * *until to the time when the wait ends.
  */
 text *
 store_next_wait(Snapshot snapshot, int64 job_id, text *after, TimestampTz *until)
@@ -205,18 +247,18 @@ store_next_wait(Snapshot snapshot, int64 job_id, text *after, TimestampTz *until
 						   F_TEXT_GT, PointerGetDatum(after));
 	store_scan_begin(&scan, step, INDEX_STEP_PKEY, snapshot, keys, after ? 3 : 2);
 	while (name == NULL && store_scan_next(&scan))
-	{
-		bool no_outcome;
-		bool no_until;
-
-		(void) slot_datum(scan.slot, Anum_step_outcome, &no_outcome);
-		*until = DatumGetTimestampTz(slot_datum(scan.slot, Anum_step_until, &no_until));
-		if (no_outcome && !no_until)
+		if (is_open_wait(scan.slot, until) || is_in_open_wait(scan.slot, snapshot, job_id, until))
 			name = DatumGetTextPCopy(slot_value(scan.slot, Anum_step_name));
-	}
 	store_scan_end(&scan);
 	store_close(step);
 	return name;
+}
+
+/* Returns true for the kinds of rows that belong to signals. */
+static bool
+is_signal(char kind)
+{
+	return kind == KIND_SIGNAL || kind == KIND_ANY_OF;
 }
 
 /* Returns the size of the result of a step, without reading the result. */
@@ -404,7 +446,7 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 
 		ExecMaterializeSlot(scan.slot);
 		kind = DatumGetChar(slot_value(scan.slot, Anum_step_kind));
-		if (kind == KIND_SIGNAL)
+		if (is_signal(kind))
 		{
 			/* see signal.c */
 			if (kept != STEPS_KEEP_ALL)
@@ -477,7 +519,7 @@ store_steps_restore(int64 job_id, Jsonb *steps)
 	store_close(step);
 }
 
-/* Returns the number of signals of a job, with those that it waits for. */
+/* Returns the number of signals of a job, with those that it waits for, and of its waits. */
 int
 store_signals_count(int64 job_id)
 {
@@ -488,7 +530,7 @@ store_signals_count(int64 job_id)
 
 	store_scan_id(&scan, step, INDEX_STEP_PKEY, snapshot, job_id);
 	while (store_scan_next(&scan))
-		n += DatumGetChar(slot_value(scan.slot, Anum_step_kind)) == KIND_SIGNAL;
+		n += is_signal(DatumGetChar(slot_value(scan.slot, Anum_step_kind)));
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);
 	store_close(step);

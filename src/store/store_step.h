@@ -7,6 +7,13 @@
 #include "utils/jsonb.h"
 #include "utils/snapshot.h"
 
+/* The kinds of rows that jobs/signal.c writes. */
+typedef enum SignalKind
+{
+	KIND_SIGNAL = 'w', /* a signal, or a wait for it */
+	KIND_ANY_OF = 'a'  /* a wait for the first of several signals */
+} SignalKind;
+
 /* What has become of a step that a worker wanted to store. */
 typedef enum StepWrite
 {
@@ -40,6 +47,7 @@ extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int64 token, b
 extern StepWrite store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value,
 								  bool replace, int64 max_bytes);
 extern bool store_steps_by_token(int64 job_id, int64 token);
+extern bool store_step_find(int64 job_id, text *name, Jsonb **value);
 extern text *store_next_wait(Snapshot snapshot, int64 job_id, text *after, TimestampTz *until);
 extern Datum store_steps_read(int64 job_id, bool *isnull);
 extern void store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains);

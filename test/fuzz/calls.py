@@ -41,6 +41,7 @@ ARRAYS = {  # and arrays, and others with blanks in them
         "{pending}",
         "{ready,delayed,suspended,pending,dead,completed}",
     ),
+    "any_of": ("{n0,n1}", "{n1,n2,n3}", "{n4}"),
     "privileges": ("{enqueue}", "{consume}", "{manage,enqueue}"),
     "events": ("{all}", "{completed,dead}", "{enqueued,failed}"),
     "reset": (
@@ -167,6 +168,12 @@ class Values:
     def plausible(self, name, kind):
         if kind.startswith("timestamp"):
             return "now() + '%d ms'" % self.rng.randrange(-1000, 3000)
+        if name == "jobs":
+            child = '{"queue": "%s", "payload": %s}'
+            queue, payload = self.one("queue", "text", None), self.one("payload", kind, None)
+            return "'[%s]'" % ", ".join([child % (queue, payload)] * self.rng.choice((0, 1, 3)))
+        if self.function == "await" and name == "job_ids":
+            return "ARRAY(SELECT job_id FROM jobq.members(%s))" % marked(self.jobs[0][0])
         if kind.endswith("[]") and name not in ARRAYS:
             return "'{%s}'" % ",".join(self.one(name[:-1], kind[:-2], job) for job in self.jobs)
         if kind == "jsonb" and (name in ("payloads", "results") or self.function == "enqueue_many"):
@@ -236,6 +243,8 @@ OFTEN = {
     "release": 3,
     "extend": 3,
     "progress": 3,
+    "spawn": 3,
+    "await": 3,
 }
 SELDOM = {
     "drop_queue": 0.5,

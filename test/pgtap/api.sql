@@ -61,7 +61,9 @@ INSERT INTO expected VALUES
 ('complete_and_dequeue', 'job_id bigint, token bigint, queue text, result jsonb = NULL, max_jobs int = 1, lease interval = NULL, worker text = NULL, wait interval = ''00:00:00'', group_batch int = 1, groups text = NULL', 'TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz, lease_until timestamptz, deadline timestamptz, steps jsonb)', 'f', 'v'),
 ('progress', 'job_id bigint, token bigint, value jsonb', 'void', 'f', 'v'),
 ('step', 'job_id bigint, token bigint, name text, result jsonb = NULL, on_conflict text = ''keep''', 'boolean', 'f', 'v'),
-('suspend', 'job_id bigint, token bigint, name text, timeout interval = NULL, run_at timestamptz = NULL', 'TABLE(status text, payload jsonb)', 'f', 'v'),
+('suspend', 'job_id bigint, token bigint, name text, timeout interval = NULL, run_at timestamptz = NULL, any_of text[] = NULL', 'TABLE(status text, payload jsonb)', 'f', 'v'),
+('spawn', 'job_id bigint, token bigint, step text, jobs jsonb', 'bigint[]', 'f', 'v'),
+('await', 'job_id bigint, token bigint, job_ids bigint[]', 'TABLE(status text, job_id bigint, state text, result jsonb, error text)', 'f', 'v'),
 ('signal', 'job_id bigint, name text, payload jsonb = NULL', 'text', 'f', 'v'),
 ('assert_lease', 'job_id bigint, token bigint', 'void', 'f', 'v'),
 ('fence', 'resource text, token bigint', 'void', 'f', 'v'),
@@ -225,7 +227,7 @@ $$;
 SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
 	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers unique_started unique_until after_dead run_at enqueued_by group_lease batch returned crashes crashed_attempts replaces'),
 	('dependency', 'job_id on_job ended'),
-	('unresolved', 'seq job_id from_job'),
+	('unresolved', 'seq job_id from_job cancels'),
 	('member', 'batch job_id check_at in_after'),
 	('outcome', 'job_id ended check_at queue_id state enqueued_by name result error'),
 	('moved_job', 'job_id from_queue to_queue max_attempts timeout group_key group_lease unique_key unique_started'),
@@ -241,7 +243,7 @@ SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') 
 	('queue_rate', 'queue_id used_until shared'),
 	('queue', 'id name owner paused max_attempts lease timeout backoff backoff_base backoff_cap backoff_function concurrency rate_limit rate_interval rate_burst keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead group_rate_limit group_rate_interval group_lease isolate_above created events alert_dead alert_dead_interval limit_name aging on_crash keep_payload altered'),
 	('failure', 'job_id at attempt error token started worker'),
-	('step', 'job_id kind name token at until outcome value bytes'),
+	('step', 'job_id kind name token at until outcome value bytes wait'),
 	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures unique_started enqueued_by token started worker group_lease batch steps crashes crashed_attempts'),
 	('history_far', 'id token created started finished expiry queue_id attempt max_attempts priority state name group_key unique_key worker payload headers result progress failures enqueued_by batch steps crashes')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1', 'the history tables are alike')

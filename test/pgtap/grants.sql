@@ -103,6 +103,8 @@ INSERT INTO expected VALUES
 	('complete_and_dequeue', 'c', 'c', $$SELECT count(*) FROM jobq.complete_and_dequeue({active}, {token}, 'garden')$$),
 	('progress', 'c', 'c', $$SELECT jobq.progress({active}, {token}, '1')$$),
 	('step', 'c', 'c', $$SELECT jobq.step({active}, {token}, 's')$$),
+	('spawn', 'c', 'c', $$SELECT jobq.spawn({active}, {token}, 'children', '[]')$$),
+	('await', 'c', 'c', $$SELECT count(*) FROM jobq.await({active}, {token}, '{}')$$),
 	('suspend', 'c', 'c', $$SELECT status FROM jobq.suspend({active}, {token}, 's')$$),
 	('assert_lease', 'c', 'c', $$SELECT jobq.assert_lease({active}, {token})$$),
 	('fence', 'c', 'x', $$SELECT jobq.fence('r', 1)$$),

@@ -79,6 +79,7 @@ step commit4   { COMMIT; }
 
 session s5
 step states    { SELECT states(), waits(); }
+step settled   { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); }
 step take      { SELECT payload FROM jobq.dequeue('back', 20) ORDER BY job_id; }
 step all       { WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 20)) SELECT payload, jobq.complete(job_id, token) FROM d ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
@@ -121,7 +122,7 @@ permutation begin3 cancelc3 donen1 commit3 states verify
 permutation begin3 nowc3 begin1 donen1 commit1 commit3 states verify
 permutation begin3 nowc3 begin1 donen1 commit3 commit1 states verify
 permutation begin3 cancelc3 begin2 addn2 commit3 commit2 states verify
-permutation begin3 cancelc3 begin2 addn2 commit2 commit3 states verify
+permutation begin3 cancelc3 begin2 addn2 commit2 commit3 settled states verify
 permutation begin3 nowc3 begin2 addn2 commit3 commit2 states verify
 permutation begin2 addn2 nowc3 commit2 states verify
 permutation begin3 cancel3 begin2 close2 commit3 commit2 states verify

@@ -1,7 +1,7 @@
-"""Workflows of five steps and two waits, while workers are killed and a synchronous standby takes over.
+"""Workflows of five steps, two waits and children, while workers are killed and a synchronous standby takes over.
 
 Each step writes an effect in the transaction that stores the step. Senders send each job two signals, before it waits or afterwards. At
-the end each effect is there once, each signal that was answered with ok was seen by its job, and no job is left.
+the end each effect is there once, each child was enqueued and completed once, each signal that was answered with ok was seen by its job, and no job is left.
 
         --jobs 10000 --seconds 600    how many workflows, and how long there is harm at most
         --workers 12 --senders 2 --seed S
@@ -23,6 +23,7 @@ from servers import Servers
 
 STEPS = ("reserve", "charge", "pack", "ship", "mail")
 WAITS = {"pack": "paid", "mail": "arrived"}  # a wait before each of these steps
+CHILDREN = 2  # of each workflow, before its step "ship"
 SHORT = 10  # one job in so many waits only for a moment, so that some signals are late
 LIMIT = 300  # seconds in which the last jobs must end when the harm is over
 GONE = ("57P01", "57P02", "57P03", "57P05", "25006")  # the server stops, starts, or is a standby
@@ -66,7 +67,7 @@ class LeaseLost(Exception):
     """Another worker has the job, or the connection is gone: its work is not this worker's any more."""
 
 
-def work(client, job, token, steps):
+def work(client, job, token, payload, steps):
     """Resumes a workflow after its last step. Returns False if it waits."""
 
     def call(*statements):
@@ -80,23 +81,41 @@ def work(client, job, token, steps):
             raise LeaseLost()
         return rows
 
+    if isinstance(payload, list):  # a child, whose payload is its parent and its number
+        call(
+            ("INSERT INTO child VALUES (%s, %s, %s)", job, *payload),
+            ("SELECT jobq.complete(%s, %s, %s)", job, token, json.dumps(payload)),
+        )
+        return True
     came = {}
     for step in STEPS:
+        if step == "ship":
+            # Two transactions, so that a worker can die between them.
+            children = json.dumps([{"payload": [job, n]} for n in range(CHILDREN)])
+            ((ids,),) = call(("SELECT jobq.spawn(%s, %s, 'children', %s)", job, token, children))
+            ends = call(
+                ("SELECT status, result FROM jobq.await(%s, %s, %s::bigint[])", job, token, ids)
+            )
+            if ends[0][0] == "suspended":
+                return False
+            came["children"] = [result for _, result in ends]
         name = WAITS.get(step)
         if name:
             timeout = "20 ms" if job % SHORT == 0 and name == "arrived" else "1 hour"
-            status, payload = call(
+            any_of = [name, "withdrawn"] if job % 4 < 2 else None
+            status, sent = call(
                 (
-                    "SELECT status, payload FROM jobq.suspend(%s, %s, %s, %s)",
+                    "SELECT status, payload FROM jobq.suspend(%s, %s, %s, %s, any_of => %s)",
                     job,
                     token,
                     name,
                     timeout,
+                    any_of,
                 )
             )[0]
             if status == "suspended":
                 return False
-            came[name] = [status, payload]
+            came[name] = [status, sent["payload"] if any_of and sent else sent]
         if step not in steps:
             call(
                 ("INSERT INTO effect VALUES (%s, %s)", job, step),
@@ -109,14 +128,16 @@ def work(client, job, token, steps):
 def worker():
     client = Client()
     while True:
-        for job, token, steps in (
+        for job, token, payload, steps in (
             client.transaction(
-                ("SELECT job_id, token, steps FROM jobq.dequeue('flow', 4, '3 s', wait => '1 s')",)
+                (
+                    "SELECT job_id, token, payload, steps FROM jobq.dequeue('flow', 4, '3 s', wait => '1 s')",
+                )
             )
             or []
         ):
             try:
-                work(client, job, token, steps or {})
+                work(client, job, token, payload, steps or {})
             except LeaseLost:
                 pass
 
@@ -230,6 +251,7 @@ class Run:
         a = self.args
         self.sql(
             "SET LOCAL statement_timeout = 0; CREATE EXTENSION jobq; CREATE TABLE effect (job_id bigint, step text);"
+            " CREATE TABLE child (job_id bigint, parent bigint, n int);"
             " SELECT jobq.create_queue('flow', max_attempts => 1000, backoff => 'fixed', backoff_base => '0')"
         )
         jobs = [
@@ -299,6 +321,20 @@ class Run:
             + self.sql(
                 "SELECT job_id, count(*) FROM effect GROUP BY 1 HAVING count(*) <> %s", len(STEPS)
             ),
+        )
+        check(
+            "each child ran once",
+            self.sql("SELECT parent, n, count(*) FROM child GROUP BY 1, 2 HAVING count(*) > 1")
+            + self.sql("SELECT count(*) FROM child HAVING count(*) <> %s", len(jobs) * CHILDREN)
+            + self.sql("SELECT id FROM jobq.job"),
+        )
+        check(
+            "each parent got the results of its children",
+            [
+                j
+                for j in jobs
+                if results.get(j, {}).get("children") != [[j, n] for n in range(CHILDREN)]
+            ],
         )
         check("every signal was answered", len(signals) != len(jobs) * len(WAITS) and len(signals))
         wrong, late = [], 0

@@ -1,0 +1,82 @@
+-- A wait for the first of several signals.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+\i sql/include/dependencies.sql
+CREATE FUNCTION any_of(job text, wait text, names text[], timeout interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
+	SELECT concat_ws(' ', s.status, s.payload)
+	FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, $2, $4, any_of => $3) s$$;
+CREATE FUNCTION signals(job text) RETURNS text LANGUAGE sql AS
+	$$SELECT string_agg(name || ' ' || status, ', ' ORDER BY name) FROM jobq.signals WHERE job_id = id($1)$$;
+SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0');
+
+-- Either signal wakes the job. The first one counts, also in later runs.
+SELECT jobq.enqueue('q', '"order"') > 0 AS enqueued;
+SELECT take('q');
+SELECT any_of('order', 'payment', '{withdrawn,paid,paid}', '1 h'), signals('order');
+SET timezone = UTC;
+SELECT explained('order');
+SELECT jobq.signal(id('order'), 'other'), states();
+SELECT jobq.signal(id('order'), 'paid', '30'), states(), signals('order');
+SELECT take('q');
+SELECT any_of('order', 'payment', '{withdrawn,paid}');
+
+-- The other name stays open, also after the time of the wait, but the job does not wait for it.
+SELECT s.status FROM hand h, jobq.suspend(h.job_id, h.token, 'packed') s WHERE h.n = 2;
+SELECT jobq.test_clock('2 h') IS NOT NULL AS moved;
+BEGIN;
+SELECT jobq.signal(id('order'), 'withdrawn'), states();
+ROLLBACK;
+SELECT jobq.signal(id('order'), 'packed');
+SELECT take('q');
+SELECT any_of('order', 'payment', '{withdrawn,paid}'), any_of('order', 'shipping', '{shipped,withdrawn}');
+SELECT jobq.signal(id('order'), 'withdrawn', '"too slow"'), jobq.signal(id('order'), 'shipped');
+SELECT take('q');
+SELECT any_of('order', 'payment', '{withdrawn,paid}'), any_of('order', 'shipping', '{shipped,withdrawn}');
+
+-- A dead letter keeps the answers, unless it begins again.
+SELECT failed('order', retry => false), jobq.redrive('q');
+SELECT take('q');
+SELECT any_of('order', 'shipping', '{shipped,withdrawn}');
+SELECT failed('order', retry => false), jobq.redrive('q', keep_steps => false);
+SELECT take('q');
+SELECT any_of('order', 'shipping', '{shipped,withdrawn}');
+SELECT jobq.cancel(id('order'));
+SELECT count(*) FROM jobq.step;
+
+-- Of signals that have come before the wait, the earliest counts.
+SELECT jobq.enqueue('q', '"early"') > 0 AS enqueued;
+SELECT jobq.signal(id('early'), 'b', '1');
+SELECT jobq.signal(id('early'), 'c', '2'), jobq.signal(id('early'), 'a', '3');
+SELECT take('q');
+SELECT any_of('early', 'a', '{a,b,c,d}'), signals('early'), done('early');
+
+-- When the time is over, all signals come too late, whether or not a worker has seen that.
+SELECT jobq.enqueue('q', '"late"') > 0 AS enqueued;
+SELECT jobq.signal(id('late'), 'first');
+SELECT take('q');
+SELECT any_of('late', 'one', '{first,no}'), any_of('late', 'two', '{yes,no}', '1 h');
+SELECT jobq.run_now(ids('late'));
+SELECT take('q');
+SELECT any_of('late', 'one', '{first,no}'); -- This leaves the signal to the later wait.
+SELECT jobq.test_clock('4 h') IS NOT NULL AS moved;
+SELECT jobq.signal(id('late'), 'no'), signals('late');
+SELECT any_of('late', 'two', '{yes,no}', '1 h'), jobq.signal(id('late'), 'yes'), signals('late');
+SELECT any_of('late', 'three', '{yes,no}'), any_of('late', 'four', '{yes,maybe}');
+SELECT jobq.signal(id('late'), 'maybe');
+SELECT take('q');
+
+-- Errors change nothing.
+SELECT outcome(format($$SELECT any_of('late', 'bad', %s)$$, names))
+	FROM (VALUES ($$'{}'$$), ($$'{a,NULL}'$$), ($$'{""}'$$), ('ARRAY(SELECT generate_series(1, 17)::text)')) v (names);
+SELECT done('late');
+
+-- A group waits with the job.
+SELECT count(*) FROM jobq.enqueue_many('q', '["first", "second"]', group_keys => '{g,g}');
+SELECT take('q');
+SELECT any_of('first', 'decision', '{yes,no}');
+SELECT take('q');
+SELECT * FROM jobq.verify();
+SELECT jobq.signal(id('first'), 'no');
+SELECT take('q', wait => '30 s');
+SELECT any_of('first', 'decision', '{yes,no}');
+SELECT * FROM jobq.verify();

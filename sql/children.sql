@@ -1,0 +1,206 @@
+-- Child jobs: spawn(), await(), and cancellation that reaches children and members.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+\i sql/include/dependencies.sql
+CREATE VIEW held AS SELECT DISTINCT ON (job) * FROM hand ORDER BY job, n DESC;
+CREATE FUNCTION spawned(job text, step text, jobs jsonb) RETURNS bigint[] LANGUAGE sql AS
+	$$SELECT jobq.spawn(job_id, token, $2, $3) FROM held WHERE job = $1$$;
+-- Spawns children in the queue "kids", with their names as payloads, and returns their ids.
+CREATE FUNCTION kids(job text, VARIADIC names text[]) RETURNS bigint[] LANGUAGE sql AS
+	$$SELECT spawned($1, $2[1], jsonb_agg(jsonb_build_object('queue', 'kids', 'payload', n))) FROM unnest($2) n$$;
+CREATE FUNCTION awaited(job text, ids bigint[]) RETURNS text LANGUAGE sql AS $$
+	SELECT string_agg(concat_ws(' ', a.status, a.state, a.result, a.error), ', ')
+	FROM held h, jobq.await(h.job_id, h.token, $2) a WHERE h.job = $1$$;
+CREATE FUNCTION done(job text, result jsonb) RETURNS boolean LANGUAGE sql AS
+	$$SELECT jobq.complete(job_id, token, $2) FROM held WHERE job = $1$$;
+CREATE PROCEDURE start(job text, queue text DEFAULT 'q') LANGUAGE plpgsql AS
+	$$BEGIN PERFORM jobq.enqueue(queue, to_jsonb(job)); COMMIT; ASSERT take(queue) = job; END$$;
+CREATE FUNCTION live() RETURNS text LANGUAGE sql AS
+	$$SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs WHERE finished IS NULL$$;
+CREATE PROCEDURE settled() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); END$$;
+SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0', events => '{suspended}'),
+	jobq.create_queue('kids', lease => '30 days', keep_completed => '0', keep_dead => '30 days');
+
+-- The children and their step are one call, and a second call only returns their ids.
+CALL start('parent');
+BEGIN;
+SELECT cardinality(kids('parent', 'a', 'b'));
+ROLLBACK;
+SELECT kids('parent', 'a', 'b') AS ab \gset
+SELECT kids('parent', 'a', 'other') = :'ab' AS same, result = to_jsonb(:'ab'::bigint[]) AS step, live() FROM jobq.steps;
+
+-- The parent is suspended, wherever states are shown. No signal wakes it.
+SELECT s.status FROM held h, jobq.suspend(h.job_id, h.token, 'go') s;
+SELECT jobq.run_now(ids('parent'));
+SELECT take('q');
+SELECT awaited('parent', :'ab');
+SELECT jobq.signal(id('parent'), 'go'), jobq.reschedule(id('parent'), priority => 5), jobq.alter_job(id('parent'), max_attempts => 3);
+SELECT v.state, v.run_at, v.attempt, (j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
+	FROM jobq.jobs v, jobq.job(v.job_id) j WHERE v.queue = 'q';
+SELECT s, (SELECT count(*) FROM jobq.list_jobs('q', s)) AS listed FROM unnest('{suspended,pending,delayed}'::text[]) s;
+SELECT suspended, pending, next_due FROM jobq.queues WHERE queue = 'q';
+SELECT event, delay FROM jobq.events();
+SELECT id('parent') AS parent \gset
+CALL jobq.wait_job(:parent, '0');
+SELECT explained('parent');
+SELECT outcome($$SELECT jobq.drop_queue('q')$$), jobq.purge_queue('q'), jobq.purge_queue('q', '{pending}');
+SELECT * FROM jobq.verify();
+
+-- run_now() removes its dependencies, and the next await() writes them again.
+SELECT jobq.run_now(ids('parent'));
+SELECT take('q');
+SELECT awaited('parent', :'ab');
+
+-- It runs again when all children have ended in any way: in its first attempt, and with its steps.
+SELECT take('kids', 2);
+SELECT done('b', '20');
+SELECT live();
+SELECT failed('a', retry => false);
+WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q')), h AS (INSERT INTO hand (job, job_id, token) SELECT 'parent', job_id, token FROM d)
+	SELECT attempt, steps ? 'a' AS has_step FROM d;
+SELECT awaited('parent', :'ab'), awaited('parent', ARRAY[(:'ab'::bigint[])[2], (:'ab'::bigint[])[1]]) AS reversed, awaited('parent', '{}') AS none;
+SELECT * FROM jobq.batch(:parent);
+
+-- Results last as long as the parent. A child that is redriven after 9 days is waited for again.
+SELECT failed('parent', retry => false), jobq.alter_queue('q', keep_dead => '30 days');
+SELECT jobq.test_clock('9 days') IS NOT NULL AS moved;
+CALL becomes_true('SELECT min(check_at) > jobq.clock() FROM (SELECT check_at FROM jobq.outcome UNION ALL SELECT check_at FROM jobq.member) c');
+SELECT jobq.redrive('q'), jobq.redrive('kids');
+SELECT take('q');
+SELECT awaited('parent', :'ab');
+SELECT take('kids');
+SELECT done('a', '10');
+SELECT take('q');
+SELECT awaited('parent', :'ab'), done('parent');
+
+-- The parent takes no place of a limit. Without a queue, children are in that of their parent.
+SELECT jobq.create_queue('one', concurrency => 1);
+CALL start('narrow', 'one');
+SELECT spawned('narrow', 's', '[{"payload": "inner", "name": "n", "priority": 7, "max_attempts": 2, "headers": {"h": 1}, "group_key": "g",
+	"expires_in": "1 day", "timeout": null}, {"delay": "1 h", "expires_in": "2 h"}, {"payload": null, "delay": "1 h"}]') AS inner \gset
+SELECT payload, state, name, priority, max_attempts, headers, group_key, expires IS NOT NULL AS expires
+	FROM jobq.jobs WHERE job_id = ANY (:'inner') ORDER BY job_id;
+SELECT awaited('narrow', :'inner');
+SELECT take('one');
+SELECT jobq.cancel((:'inner'::bigint[])[2]), jobq.delete_jobs((:'inner'::bigint[])[3:3]), done('inner');
+SELECT take('one');
+SELECT awaited('narrow', :'inner'), done('narrow');
+
+-- await() takes other jobs, too, and keeps their results.
+CALL start('gone', 'kids');
+CALL start('stranger', 'kids');
+CALL start('waiter');
+SELECT id('gone') AS gone, id('stranger') AS stranger \gset
+SELECT done('gone');
+DELETE FROM jobq.outcome WHERE job_id = :gone;
+SELECT awaited('waiter', ARRAY[:stranger, :gone]);
+SELECT done('stranger', '5');
+SELECT take('q');
+SELECT awaited('waiter', ARRAY[:stranger, :gone]);
+
+-- Errors change nothing.
+SELECT outcome(format($$SELECT spawned('waiter', 'bad', %L)$$, jobs)) FROM (VALUES ('{}'), ('[1]'), ('[{}, {"unique_key": "k"}]'),
+	('[{"after": [1]}]'), ('[{"priorty": 1}]'), ('[{"name": []}]'), ('[{"priority": 99999}]'), ('[{"delay": "soon"}]'),
+	('[{}, {"queue": "none"}]'), (NULL), ((SELECT jsonb_agg('{}'::jsonb)::text FROM generate_series(0, 10000)))) v (jobs);
+SELECT jobq.step(job_id, token, 'plain', '"text"') FROM held WHERE job = 'waiter';
+SELECT jobq.enqueue('q', '"later"', after => ids('waiter')) > 0 AS enqueued;
+SELECT outcome(s) FROM unnest(ARRAY[$$SELECT spawned('waiter', 'plain', '[{}]')$$, $$SELECT spawned('narrow', 'lost', '[{}]')$$,
+	$$SELECT awaited('narrow', '{}')$$, $$SELECT awaited('waiter', '{NULL}')$$, $$SELECT awaited('waiter', NULL)$$,
+	$$SELECT awaited('waiter', '{9000000000000}')$$, $$SELECT awaited('waiter', ids('waiter'))$$, $$SELECT awaited('waiter', ids('later'))$$]) s;
+SELECT live();
+SELECT jobq.cancel(id('later')), done('waiter');
+
+-- An ordered group cannot wait for a parent, but it can pass it.
+SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS enqueued;
+SELECT take('q');
+SELECT outcome($$SELECT awaited('grouped', '{}')$$), jobq.alter_queue('q', on_retry => 'pass');
+SELECT awaited('grouped', kids('grouped', 'c'));
+SELECT take('kids');
+SELECT done('c', '3');
+SELECT take('q');
+SELECT awaited('grouped', kids('grouped', 'c')), done('grouped');
+
+-- A role needs enqueue for its children, and gets no results of jobs that it may not read.
+CREATE ROLE regress_jobq_worker;
+GRANT ALL ON hand, held, hand_n_seq TO regress_jobq_worker;
+SELECT jobq.grant_queue('q', 'regress_jobq_worker', '{consume}');
+CALL start('limited');
+CALL start('secret', 'one');
+SELECT id('secret') AS secret, done('secret', '"hidden"') \gset
+SET ROLE regress_jobq_worker;
+SELECT outcome($$SELECT spawned('limited', 's', '[{}]')$$) UNION ALL SELECT outcome(format($$SELECT awaited('limited', '{%s}')$$, :secret));
+RESET ROLE;
+SELECT jobq.grant_queue('one', 'regress_jobq_worker', '{enqueue}');
+SET ROLE regress_jobq_worker;
+SELECT outcome(format($$SELECT awaited('limited', '{%s}')$$, :secret));
+SELECT awaited('limited', spawned('limited', 's', '[{"queue": "one", "payload": "own"}]'));
+RESET ROLE;
+SELECT take('one');
+SELECT done('own', '"mine"');
+SET ROLE regress_jobq_worker;
+SELECT take('q');
+SELECT awaited('limited', spawned('limited', 's', '[]')), done('limited');
+RESET ROLE;
+
+-- cancel() reaches all descendants, also below a child that has ended, but no job that was only waited for.
+CALL start('root');
+CALL start('bystander', 'one');
+SELECT kids('root', 'waits', 'runs', 'finished', 'ready') AS children \gset
+SELECT awaited('root', :'children' || ids('bystander'));
+SELECT take('kids', 3);
+SELECT awaited('waits', kids('waits', 'x')), cardinality(kids('runs', 'y')), cardinality(kids('finished', 'z')), done('finished');
+SELECT jobq.cancel(id('root'));
+CALL settled();
+SELECT live(), extended('runs');
+SELECT cardinality(kids('runs', 'last'));
+SELECT awaited('runs', kids('runs', 'last'));
+CALL settled();
+SELECT live(), done('bystander');
+
+-- It reaches the members of a batch. No other end of a parent or a callback does.
+SELECT jobq.open_batch('q', '"callback"') AS callback, jobq.open_batch('q', '"by policy"', after_dead => 'cancel') AS policy \gset
+SELECT count(*) FROM jobq.enqueue_many('kids', (SELECT jsonb_agg('many'::text) FROM generate_series(1, 1200)), batch => :callback,
+	group_keys => ARRAY(SELECT nullif(n % 3, 0)::text FROM generate_series(1, 1200) n));
+SELECT count(*) FROM jobq.enqueue_many('kids', '["first", "second"]', batch => :policy);
+CALL start('dies');
+SELECT cardinality(kids('dies', 'orphan')), failed('dies', retry => false);
+SELECT jobq.cancel(:callback), jobq.cancel(id('first'));
+CALL settled();
+SELECT live(), cancelled FROM jobq.batch(:callback);
+SELECT jobq.purge_queue('kids');
+
+-- In a test that is rolled back, one transaction does all of it.
+BEGIN;
+SELECT jobq.test_settle(), jobq.enqueue('q', '"tested"') > 0 AS enqueued;
+SELECT take('q');
+SELECT awaited('tested', kids('tested', 'd'));
+SELECT jobq.run_now(ids('tested'));
+SELECT take('q');
+SELECT awaited('tested', kids('tested', 'd'));
+SELECT take('q'), take('kids');
+SELECT done('d', '4');
+SELECT take('q');
+SELECT awaited('tested', kids('tested', 'd')), awaited('tested', kids('tested', 'e'));
+SELECT jobq.cancel(id('tested')), take('kids'), live();
+ROLLBACK;
+
+-- A handler is a workflow: it sums a range by halves.
+CREATE FUNCTION total(d jobq.delivery) RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+	low int := d.payload -> 0;
+	high int := d.payload -> 1;
+	middle int := (low + high) / 2;
+BEGIN
+	IF low = high THEN
+		RETURN low;
+	END IF;
+	RETURN sum(result::int) FROM jobq.await(d.job_id, d.token, jobq.spawn(d.job_id, d.token, 'halves',
+		format('[{"payload": [%s, %s]}, {"payload": [%s, %s]}]', low, middle, middle + 1, high)::jsonb));
+END
+$$;
+SELECT jobq.create_queue('sums', keep_completed => '1 h'), jobq.set_handler('sums', 'total', concurrency => 2);
+SELECT jobq.enqueue('sums', '[1, 16]') AS sum \gset
+CALL jobq.wait_job(:sum, '60 s');
+SELECT count(*) AS jobs, max(attempt) AS attempts FROM jobq.jobs WHERE queue = 'sums';
+SELECT jobq.drop_handler('sums');
+SELECT * FROM jobq.verify();

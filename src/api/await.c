@@ -1,0 +1,214 @@
+/*-------------------------------------------------------------------------
+ *
+ * await.c
+ *		jobq.await(): a running job waits for other jobs, usually for its children.
+ *
+ * The job becomes a dependent with the policy to run, as if it had been enqueued with after. Its
+ * ticket is that of a pending job, with the flag that shows it as suspended. So the commit that
+ * ends the last of the jobs makes it ready (jobs/dependencies.md), and it calls await() again.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/xact.h"
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/memutils.h"
+#include "utils/tuplestore.h"
+
+#include "api/enqueue_after.h"
+#include "api/extend.h"
+#include "api/finish.h"
+#include "base/args.h"
+#include "cache/privileges.h"
+#include "jobs/outcome.h"
+#include "jobs/step.h"
+#include "transaction/xact.h"
+
+PG_FUNCTION_INFO_V1(jobq_await);
+
+/* The columns of the result. */
+enum
+{
+	AWAIT_STATUS,
+	AWAIT_JOB_ID,
+	AWAIT_STATE,
+	AWAIT_RESULT,
+	AWAIT_ERROR,
+	NUM_AWAIT_COLUMNS
+};
+
+/*
+ * Checks the lease, and locks the job, so that a second call with the same token waits for this
+ * one. Raises 0A000 if the group of the job would wait with it. It does so also if the jobs have
+ * ended already, because the error must not depend on how fast they are.
+ */
+static void
+lock_waiter(int64 job_id, int64 token)
+{
+	LeaseItem item = {.job_id = job_id, .token = token};
+	const QueueInfo *queue;
+	const Lease *lease;
+	LeaseList list;
+
+	extend_assert(&list, &item);
+	lease = &item.token_items->lease;
+	queue = queue_by_id(lease->queue_id);
+	if (queue == NULL || !step_lock_job(lease, item.position))
+		lease_lost(job_id);
+	if (lease->group_id > 0 && !queue->pass_on_retry)
+		ereport(ERROR,
+				(errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+				 errmsg("job " INT64_FORMAT " cannot wait for other jobs in its group", job_id),
+				 errdetail("The later jobs of the group would have to wait for it."),
+				 errhint("Enqueue it without group_key, or into a queue with on_retry => 'pass' or "
+						 "group_concurrency.")));
+	lease_close(&list);
+}
+
+/*
+ * Deletes the rows that earlier waits of the job have left in jobq.dependency. Waits for commits
+ * that are changing one of them.
+ */
+static void
+delete_old_rows(int64 job_id)
+{
+	StoreTable *dependency = store_open(TABLE_DEPENDENCY);
+	bool again = true;
+
+	while (again)
+	{
+		Snapshot snapshot = store_snapshot();
+		StoreScan scan;
+
+		again = false;
+		store_dependencies_of(&scan, dependency, snapshot, job_id);
+		while (store_scan_next(&scan))
+		{
+			CHECK_FOR_INTERRUPTS();
+			again |= store_delete(dependency, &scan.slot->tts_tid, true) != TM_Ok;
+		}
+		store_scan_end(&scan);
+		store_snapshot_done(snapshot);
+		CommandCounterIncrement();
+	}
+	store_close(dependency);
+}
+
+static void
+return_status(ReturnSetInfo *rsinfo, const char *status)
+{
+	Datum values[NUM_AWAIT_COLUMNS] = {CStringGetTextDatum(status)};
+	bool nulls[NUM_AWAIT_COLUMNS] = {false, true, true, true, true};
+
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+}
+
+/*
+ * Returns the row of a job that has ended. Raises 42501 if it has a result or an error that the
+ * current user may not read, because the caller would take a null for the result.
+ */
+static void
+return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, int64 waiter,
+			   int64 id)
+{
+	Datum values[NUM_AWAIT_COLUMNS] = {CStringGetTextDatum("ended"), Int64GetDatum(id)};
+	bool nulls[NUM_AWAIT_COLUMNS] = {false};
+	OutcomeRow row = {0};
+	const char *state;
+
+	if (outcome_find(search, snapshot, id))
+	{
+		state = store_outcome_name(search->outcome);
+		row = outcome_details(search, snapshot, id);
+	}
+	else
+		state = store_member_next(snapshot, waiter, id) == id ? "removed" : "unknown";
+	if ((row.result || row.error) &&
+		!privileges_has_job(queue_by_id(search->queue_id), PRIVILEGES_READ, row.enqueued_by))
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("permission denied for the result of job " INT64_FORMAT, id),
+				 errhint("A role can read the jobs that it has enqueued, and those of queues "
+						 "on which it has the privilege consume.")));
+	values[AWAIT_STATE] = CStringGetTextDatum(state);
+	values[AWAIT_RESULT] = PointerGetDatum(row.result);
+	nulls[AWAIT_RESULT] = row.result == NULL;
+	values[AWAIT_ERROR] = PointerGetDatum(row.error);
+	nulls[AWAIT_ERROR] = row.error == NULL;
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+}
+
+/* Returns a row for each job. Results can be large, so only some are in memory at a time. */
+static void
+return_outcomes(ReturnSetInfo *rsinfo, Snapshot snapshot, int64 waiter, const int64 *ids, int n)
+{
+	MemoryContext context =
+		AllocSetContextCreate(CurrentMemoryContext, "jobq outcomes", ALLOCSET_DEFAULT_SIZES);
+	MemoryContext caller = MemoryContextSwitchTo(context);
+
+	for (int first = 0; first < n; first += STORE_BATCH)
+	{
+		OutcomeSearch search = {.only_reads = true};
+
+		CHECK_FOR_INTERRUPTS();
+		for (int i = first; i < Min(n, first + STORE_BATCH); i++)
+			return_outcome(rsinfo, &search, snapshot, waiter, ids[i]);
+		outcome_close(&search);
+		MemoryContextReset(context);
+	}
+	MemoryContextSwitchTo(caller);
+	MemoryContextDelete(context);
+}
+
+/*
+ * await(job_id, token, job_ids): ends the lease of a job until the other jobs have ended in any
+ * way. Then the job runs again, with its steps. The attempt is not counted.
+ *
+ * Returns one row 'suspended' or 'cancelled', as suspend() does. If all jobs have ended, the worker
+ * keeps the lease, and gets a row 'ended' for each element of job_ids.
+ *
+ * Errors: 22004; 22023; 42501; 0A000; JQ001; JQ002; 25006.
+ */
+Datum
+jobq_await(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("await", CALL_USES_TOKEN);
+	int64 job_id = arg_int64(fcinfo, 0, "job_id");
+	int64 token = token_arg(fcinfo, 1);
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	Snapshot snapshot;
+	After after;
+	int64 *ids;
+	int n;
+
+	arg_not_null(fcinfo, 2, "job_ids");
+	if (array_contains_nulls(PG_GETARG_ARRAYTYPE_P(2)))
+		ereport(ERROR,
+				(errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("job_ids must not contain null")));
+	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
+	InitMaterializedSRF(fcinfo, 0);
+	xact_call_begin(db);
+	lock_waiter(job_id, token);
+	snapshot = store_snapshot();
+	enqueue_after_find_live(snapshot, job_id, ids, n, &after);
+	if (after.n == 0)
+	{
+		ids = arg_bigints(fcinfo, 2, "job_ids", 0, &n);
+		return_outcomes(rsinfo, snapshot, job_id, ids, n);
+		enqueue_after_attach(&after, NULL, &job_id, 1);
+	}
+	else if (finish_suspend_one(job_id, token, DT_NOEND))
+	{
+		delete_old_rows(job_id);
+		enqueue_after_attach(&after, NULL, &job_id, 1);
+		return_status(rsinfo, "suspended");
+	}
+	else
+		return_status(rsinfo, "cancelled");
+	store_snapshot_done(snapshot);
+	xact_call_end(false);
+	return (Datum) 0;
+}

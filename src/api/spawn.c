@@ -1,0 +1,259 @@
+/*-------------------------------------------------------------------------
+ *
+ * spawn.c
+ *		jobq.spawn(): a running job enqueues its children, once.
+ *
+ * A child is a member of a batch whose id is that of its parent. The ids of the children are a step
+ * of the parent, which the same call stores. So a later run finds either both or neither.
+ *
+ * The row of the parent stays locked until the transaction ends. A second call with the same token
+ * waits for the first one, and a transaction that cancels the parent sees all of its children.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/catcache.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/numeric.h"
+#include "utils/syscache.h"
+
+#include "api/enqueue.h"
+#include "api/enqueue_template.h"
+#include "api/extend.h"
+#include "base/args.h"
+#include "base/jsonb_push.h"
+#include "cache/spi.h"
+#include "jobs/step.h"
+#include "transaction/xact.h"
+
+PG_FUNCTION_INFO_V1(jobq_spawn);
+
+/* The arguments of enqueue() that a child cannot have: it must be a new job, of this batch. */
+static const int refused[] = {ARG_UNIQUE_KEY, ARG_ON_CONFLICT, ARG_UNIQUE_UNTIL, ARG_UNIQUE_FOR,
+							  ARG_MAX_DELAY,  ARG_AFTER,       ARG_AFTER + 1,    ARG_AFTER + 2};
+
+/* What the call works with. */
+typedef struct Spawn
+{
+	int64 parent;
+	Datum queue;  /* the name of the parent's queue */
+	char **names; /* of the arguments of enqueue(); NULL for those that are refused */
+	Oid *types;
+	int element; /* the number of the element that is being read, from 1 */
+} Spawn;
+
+/* Reads the names and types of the arguments of enqueue(), which is in the schema of spawn(). */
+static void
+read_signature(Spawn *s, Oid spawn)
+{
+	Oid schema = get_func_namespace(spawn);
+	CatCList *list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("enqueue"));
+	char *modes;
+
+	for (int i = 0; i < list->n_members && s->names == NULL; i++)
+	{
+		HeapTuple row = &list->members[i]->tuple;
+		Form_pg_proc function = (Form_pg_proc) GETSTRUCT(row);
+
+		if (function->pronamespace == schema && function->pronargs == NUM_ENQUEUE_ARGS &&
+			function->proowner == spi_owner())
+			(void) get_func_arg_info(row, &s->types, &s->names, &modes);
+	}
+	ReleaseSysCacheList(list);
+	if (s->names == NULL)
+		elog(ERROR, "function jobq.enqueue is missing");
+	for (int i = 0; i < lengthof(refused); i++)
+		s->names[refused[i]] = NULL;
+}
+
+/* Returns the position of an argument of enqueue(). Raises 22023 if a child cannot have it. */
+static int
+argument_of(const Spawn *s, const JsonbValue *key)
+{
+	char *name = pnstrdup(key->val.string.val, key->val.string.len);
+
+	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
+		if (s->names[i] && strcmp(s->names[i], name) == 0)
+			return i;
+	ereport(ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("a child cannot have \"%s\"", name),
+			 errhint("Use arguments of jobq.enqueue(), such as payload and name. A child has "
+					 "no unique key, no batch and no dependencies.")));
+	return -1; /* not reached */
+}
+
+/* Converts a JSON value to an argument. A JSON null is a null, except as the payload. */
+static NullableDatum
+convert(const Spawn *s, int argno, JsonbValue *value)
+{
+	NullableDatum result = {.isnull = value->type == jbvNull && argno != ARG_PAYLOAD};
+	Oid input;
+	Oid parameter;
+	char *string;
+
+	if (result.isnull || s->types[argno] == JSONBOID)
+	{
+		result.value = JsonbPGetDatum(JsonbValueToJsonb(value));
+		return result;
+	}
+	if (value->type == jbvString)
+		string = pnstrdup(value->val.string.val, value->val.string.len);
+	else if (value->type == jbvNumeric)
+		string = numeric_normalize(value->val.numeric);
+	else
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s must be a string or a number", s->names[argno])));
+	getTypeInputInfo(s->types[argno], &input, &parameter);
+	result.value = OidInputFunctionCall(input, string, parameter, -1);
+	return result;
+}
+
+/* Enqueues the child that an element of the argument jobs describes, and returns its id. */
+static int64
+enqueue_child(const Spawn *s, JsonbValue *element)
+{
+	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
+	JsonbIteratorToken token;
+	JsonbIterator *it;
+	JsonbValue key;
+	JsonbValue value;
+
+	if (element->type != jbvBinary || !JsonContainerIsObject(element->val.binary.data))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("a child must be a JSON object"),
+				 errhint("For example: {\"name\": \"page\", \"payload\": 1}.")));
+	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
+	for (int i = 0; i < call->nargs; i++)
+		call->args[i] = (NullableDatum){.isnull = true};
+	it = JsonbIteratorInit(element->val.binary.data);
+	while ((token = JsonbIteratorNext(&it, &key, true)) != WJB_DONE)
+		if (token == WJB_KEY && JsonbIteratorNext(&it, &value, true) == WJB_VALUE)
+		{
+			int argno = argument_of(s, &key);
+
+			call->args[argno] = convert(s, argno, &value);
+		}
+	if (call->args[ARG_QUEUE].isnull)
+		call->args[ARG_QUEUE] = (NullableDatum){.value = s->queue};
+	if (call->args[ARG_PAYLOAD].isnull)
+		call->args[ARG_PAYLOAD] =
+			(NullableDatum){.value = DirectFunctionCall1(jsonb_in, CStringGetDatum("{}"))};
+	return DatumGetInt64(enqueue_one(call, "spawn", false, s->parent));
+}
+
+static void
+name_element(void *arg)
+{
+	errcontext("element %d of jobs", ((Spawn *) arg)->element);
+}
+
+/* Enqueues the children, and returns their ids as a JSON array. */
+static Jsonb *
+enqueue_children(Spawn *s, Jsonb *jobs)
+{
+	MemoryContext context =
+		AllocSetContextCreate(CurrentMemoryContext, "jobq child", ALLOCSET_DEFAULT_SIZES);
+	ErrorContextCallback callback = {error_context_stack, name_element, s};
+	JsonbInState state = {0};
+
+	error_context_stack = &callback;
+	jsonb_push(&state, WJB_BEGIN_ARRAY);
+	for (s->element = 1; s->element <= JB_ROOT_COUNT(jobs); s->element++)
+	{
+		MemoryContext caller = MemoryContextSwitchTo(context);
+		int64 id = enqueue_child(s, getIthJsonbValueFromContainer(&jobs->root, s->element - 1));
+
+		MemoryContextSwitchTo(caller);
+		MemoryContextReset(context);
+		jsonb_push_element(&state, id);
+		CHECK_FOR_INTERRUPTS();
+	}
+	error_context_stack = callback.previous;
+	MemoryContextDelete(context);
+	return jsonb_push_last(&state, WJB_END_ARRAY);
+}
+
+static bool
+is_array(const Jsonb *value)
+{
+	return value && JB_ROOT_IS_ARRAY(value) && !JB_ROOT_IS_SCALAR(value);
+}
+
+/* Converts the result of the step to a bigint[]. Raises 42710 if it is no array of numbers. */
+static ArrayType *
+ids_of_step(Jsonb *ids, int64 job_id, const text *step)
+{
+	bool valid = is_array(ids);
+	int n = valid ? JB_ROOT_COUNT(ids) : 0;
+	Datum *elements = palloc(Max(n, 1) * sizeof(Datum));
+
+	for (int i = 0; i < n && valid; i++)
+	{
+		JsonbValue *id = getIthJsonbValueFromContainer(&ids->root, i);
+
+		valid = id->type == jbvNumeric;
+		if (valid)
+			elements[i] = DirectFunctionCall1(numeric_int8, NumericGetDatum(id->val.numeric));
+	}
+	if (!valid)
+		ereport(ERROR, (errcode(ERRCODE_DUPLICATE_OBJECT),
+						errmsg("job " INT64_FORMAT " has a step \"%s\" that is no spawn", job_id,
+							   text_to_cstring(step)),
+						errhint("Give each step of a job a name of its own.")));
+	return construct_array(elements, n, INT8OID, sizeof(int64), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE);
+}
+
+/*
+ * spawn(job_id, token, step, jobs): enqueues a child for each element of a JSON array, and stores
+ * their ids as a step. If the job has this step, enqueues nothing. Returns the ids. Locks the lease
+ * like step().
+ *
+ * Errors: those of step() and of enqueue(); 22023 for a bad element; 42710 for another kind of
+ * step.
+ */
+Datum
+jobq_spawn(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("spawn", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	text *step = arg_text(fcinfo, 2, "step", JOBQ_MAX_NAME);
+	Spawn s = {.parent = item.job_id};
+	LeaseList list;
+	QueueInfo *queue;
+	Lease *lease;
+	Jsonb *jobs;
+	Jsonb *ids = NULL;
+
+	arg_not_null(fcinfo, 2, "step");
+	arg_not_null(fcinfo, 3, "jobs");
+	jobs = PG_GETARG_JSONB_P(3);
+	if (!is_array(jobs) || JB_ROOT_COUNT(jobs) > JOBQ_MAX_SPAWN)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("jobs must be a JSON array of at most %d objects", JOBQ_MAX_SPAWN),
+						errhint("Spawn more children with further calls, or from the children.")));
+	xact_call_begin(db);
+	extend_assert(&list, &item);
+	lease = &item.token_items->lease;
+	queue = queue_by_id(lease->queue_id);
+	if (queue == NULL || !step_lock_job(lease, item.position))
+		lease_lost(item.job_id);
+	if (!store_step_find(item.job_id, step, &ids))
+	{
+		s.queue = CStringGetTextDatum(queue->name);
+		read_signature(&s, fcinfo->flinfo->fn_oid);
+		ids = enqueue_children(&s, jobs);
+		xact_call_begin(db); /* Each child was a call of its own. */
+		extend_check_step(step_write(queue, lease, item.position, step, ids, false), item.job_id,
+						  queue);
+	}
+	lease_close(&list);
+	xact_call_end(false);
+	PG_RETURN_ARRAYTYPE_P(ids_of_step(ids, item.job_id, step));
+}

@@ -1,0 +1,238 @@
+/*-------------------------------------------------------------------------
+ *
+ * cancel.c
+ *		Cancels active jobs, and the members and children of cancelled jobs.
+ *
+ * A job can have any number of members. So the transaction that cancels it only writes one row into
+ * jobq.unresolved, and the scheduler cancels them in small transactions. Each of these replaces the
+ * row by one that says where to continue. A member that is locked gets a row of its own, and so
+ * does one that has members itself. The rows are the whole state, so a crash loses nothing.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/stratnum.h"
+#include "access/xact.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+
+#include "jobs/cancel.h"
+#include "jobs/dependency.h"
+#include "jobs/group_lease.h"
+#include "jobs/take_waiting.h"
+#include "jobs/unique_key.h"
+#include "shmem/executor_slots.h"
+#include "store/store_moved.h"
+#include "transaction/xact.h"
+
+/*
+ * Returns true if an active job that is cancelled frees its unique key at once. A new job must not
+ * be dropped as the duplicate of one that will not do the work. But after "replace" a new job waits
+ * instead, and the jobs of a schedule have their key so that they never overlap.
+ */
+static bool
+gives_up_key_at_cancel(TupleTableSlot *job)
+{
+	text *key = slot_text(job, Anum_job_unique_key);
+
+	return key && slot_attisnull(job, Anum_job_replaces) &&
+		   strncmp(text_to_cstring(key), JOBQ_SCHEDULE_KEY, strlen(JOBQ_SCHEDULE_KEY)) != 0;
+}
+
+/*
+ * Notes in a lease that the job at a position was cancelled. The worker learns of it at its next
+ * extend(). If a handler runs the job, the commit interrupts it. job is a slot for its row.
+ *
+ * Returns false if the lease or the job has changed in the meantime, or without wait if another
+ * transaction has locked one of them. The caller then searches again.
+ */
+bool
+cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
+			  TupleTableSlot *job, bool wait)
+{
+	int64 id = lease->job_ids[position];
+	uint64 bit = UINT64CONST(1) << position;
+	TM_Result locked = store_lease_lock(leases, lease, LEASE_NO_KEY, false);
+	Snapshot snapshot;
+	bool free;
+
+	if (locked == TM_WouldBlock && wait)
+	{
+		/* The handler itself may have locked its lease, for example with extend(). */
+		executor_slot_cancel(MyDatabaseId, id);
+		locked = store_lease_lock(leases, lease, LEASE_NO_KEY, true);
+	}
+	if (locked != TM_Ok)
+		return false;
+	/* The lease is locked now, but the job may have ended before that. */
+	snapshot = store_snapshot();
+	free = store_job_fetch(tables->job, snapshot, id, NULL, job) &&
+		   (wait || !gives_up_key_at_cancel(job) ||
+			!store_is_locked(tables->job, snapshot, &job->tts_tid));
+	store_snapshot_done(snapshot);
+	if (!free)
+		return false;
+	if (lease->cancel & bit)
+		return true;
+	lease->cancel |= bit;
+	xact_cancelled(id);
+	if (gives_up_key_at_cancel(job))
+		unique_release_early(tables->job, &tables->window, job, tables->now);
+	if (store_lease_update(leases, lease) != TM_Ok)
+		return false;
+	dependency_cancel_members(id, false);
+	return true;
+}
+
+/* What cancel_some_members() works with. */
+typedef struct Cancelling
+{
+	CancelWork *work;
+	JobTables tables;
+	StoreTable *leases;
+	TupleTableSlot *job;
+} Cancelling;
+
+/* Cancels the live job that the snapshot has shown. Returns false if it is locked. */
+static bool
+cancel_live(Cancelling *c, QueueInfo *queue, Snapshot snapshot, int64 id)
+{
+	Attempt attempt = {0};
+	Waited waited;
+	Lease lease;
+	int position;
+
+	switch (take_waiting(&c->tables, queue, c->job, snapshot, false, &waited))
+	{
+		case WAITING_BUSY:
+			return false;
+		case WAITING_NOT:
+			/* A job that has no lease either is damaged, and verify() reports it. */
+			return !store_lease_of_job(store_open_once(&c->leases, TABLE_LEASE), snapshot, id,
+									   &lease, &position) ||
+				   cancel_active(&c->tables, c->leases, &lease, position, c->job, false);
+		case WAITING_TAKEN:
+			break;
+	}
+	if (waited.has_group_seq)
+		(void) group_lease_end_backoff(&c->tables, queue, slot_text(c->job, Anum_job_group_key),
+									   &waited.row, false);
+	attempt.attempt = waited.attempt;
+	(void) transition_finish(&c->tables, queue, c->job, OUTCOME_CANCELLED, &attempt);
+	return true;
+}
+
+/*
+ * Cancels a member. Returns false if it is locked. A member that has ended, also by a move to a
+ * dead letter queue, can still have members of its own.
+ */
+static bool
+cancel_unless_locked(Cancelling *c, int64 id)
+{
+	Snapshot snapshot = store_snapshot();
+	QueueInfo *queue = NULL;
+	bool done = true;
+
+	if (store_job_fetch(c->tables.job, snapshot, id, NULL, c->job) &&
+		(slot_attisnull(c->job, Anum_job_headers) || store_moved_from(snapshot, id) == 0))
+		queue = queue_by_id(DatumGetInt32(slot_value(c->job, Anum_job_queue_id)));
+	if (queue)
+		done = cancel_live(c, queue, snapshot, id);
+	else
+		dependency_cancel_members(id, false);
+	store_snapshot_done(snapshot);
+	CommandCounterIncrement(); /* The next job can be in the same lease. */
+	return done;
+}
+
+/* Cancels a member, or leaves it for later. Returns true in the first case. */
+static bool
+cancel_member(Cancelling *c, int64 id)
+{
+	if ((c->work->begin_job == NULL || c->work->begin_job(id)) && cancel_unless_locked(c, id))
+		return true;
+	dependency_cancel_later(id, 0);
+	c->work->locked = true;
+	return false;
+}
+
+/* Cancels the members of a batch from an id on, as far as the capacity allows. */
+static void
+cancel_batch(Cancelling *c, Snapshot snapshot, int64 batch, int64 from_job)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	StoreScan scan;
+	int seen = 0;
+
+	store_members_scan(&scan, member, snapshot, batch, from_job);
+	while (store_scan_next(&scan))
+	{
+		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
+
+		CHECK_FOR_INTERRUPTS();
+		/* The caller has counted the first one. */
+		if (seen++ > 0 && c->work->capacity-- <= 0)
+		{
+			dependency_cancel_later(batch, id);
+			break;
+		}
+		if (!DatumGetBool(slot_value(scan.slot, Anum_member_in_after)))
+			(void) cancel_member(c, id);
+	}
+	store_scan_end(&scan);
+	store_close(member);
+}
+
+/* Does what a row of jobq.unresolved asks for, which this transaction has deleted. */
+static void
+carry_out(Cancelling *c, Snapshot snapshot, TupleTableSlot *row)
+{
+	int64 id = DatumGetInt64(slot_value(row, Anum_unresolved_job_id));
+	bool itself;
+	int64 from_job = DatumGetInt64(slot_datum(row, Anum_unresolved_from_job, &itself));
+
+	c->work->capacity--;
+	if (!itself)
+		cancel_batch(c, snapshot, id, from_job);
+	if (!itself || cancel_member(c, id))
+		c->work->advanced = true;
+}
+
+/*
+ * Cancels members that earlier calls or transactions have left, the oldest rows first. Never waits
+ * for a locked job. Call it again as long as work->advanced or work->locked is set afterwards.
+ */
+void
+cancel_some_members(CancelWork *work)
+{
+	StoreTable *unresolved = store_open(TABLE_UNRESOLVED);
+	Snapshot snapshot = store_snapshot();
+	Cancelling c = {.work = work};
+	ScanKeyData key;
+	StoreScan scan;
+
+	transition_begin(&c.tables);
+	c.job = store_read_slot(c.tables.job);
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_BOOLEQ, BoolGetDatum(true));
+	store_scan_begin(&scan, unresolved, INDEX_UNRESOLVED_SEQ, snapshot, &key, 1);
+	while (work->capacity > 0 && store_scan_next(&scan))
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (work->only_own && !slot_is_mine(scan.slot))
+			continue;
+		if (store_take(unresolved, &scan.slot->tts_tid, snapshot))
+			carry_out(&c, snapshot, scan.slot);
+		else
+			work->locked = true;
+	}
+	store_scan_end(&scan);
+	transition_end(&c.tables);
+	ExecDropSingleTupleTableSlot(c.job);
+	store_close(c.leases);
+	store_snapshot_done(snapshot);
+	store_close(unresolved);
+	CommandCounterIncrement();
+}

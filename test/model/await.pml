@@ -1,0 +1,89 @@
+/*
+ * A running job calls await() for a child, which ends at any moment. With LEFT, the job has waited for this child before and was
+ * woken by run_now(), whose commit has left the deletion of its row in jobq.dependency to the scheduler.
+ *
+ * dependencies.pml has the rounds and stripes of a commit. Here one lock stands for the stripes.
+ *
+ * The rules, each with the option that drops it:
+ *	- the commit of await looks at the child again, with the stripe (NO_SECOND_LOOK)
+ *	- await writes the row itself; one from spawn would be gone after run_now() or a redrive (ROW_FROM_SPAWN)
+ *	- the rows of a job that has stopped waiting are not deleted if it waits again (LEFT_NOT_CHECKED)
+ */
+
+/* place of the parent */
+#define LEASED 0
+#define SUSPENDED 1
+#define READY 2
+
+byte place = LEASED, over;
+bit ended, row, stripe;
+hidden byte LOST, EARLY;
+
+#define lock() atomic { !stripe -> stripe = 1 }
+
+/* Makes the parent ready if it has no row. */
+inline resolve()
+{
+	if
+	:: place == SUSPENDED && !row -> assert(EARLY || ended); place = READY
+	:: else
+	fi
+}
+
+proctype Parent()
+{
+	bit seen;
+
+	if
+	:: ended -> place = READY	/* It keeps its lease, and continues. */
+	:: else ->
+		lock();
+#ifndef NO_SECOND_LOOK
+		seen = ended;
+#endif
+		d_step {
+#ifndef ROW_FROM_SPAWN
+			row = 1;
+#endif
+			row = row && !seen; place = SUSPENDED; resolve(); stripe = 0
+		}
+	fi;
+	over++
+}
+
+proctype Child()
+{
+	bit seen;
+
+	lock();
+	seen = row;
+	d_step { ended = 1; if :: seen -> row = 0; resolve() :: else fi; stripe = 0 };
+	over++
+}
+
+proctype Scheduler()
+{
+#ifdef LEFT
+	bit left;
+
+	/* The task finds out whether the job waits, and its commit does the work. */
+	left = place != SUSPENDED;
+	lock();
+#ifndef LEFT_NOT_CHECKED
+	left = left && place != SUSPENDED;
+#endif
+	d_step { if :: left -> row = 0 :: else fi; stripe = 0 };
+#endif
+	over++
+}
+
+init
+{
+	atomic {
+#if defined(LEFT) || defined(ROW_FROM_SPAWN)
+		row = 1;
+#endif
+		run Parent(); run Child(); run Scheduler()
+	};
+	over == 3 -> assert(LOST || place == READY)
+}

@@ -1,0 +1,119 @@
+/*
+ * The cancellation of a parent reaches its child and its grandchild. Job 0 spawns job 1, which may spawn job 2. Each of them can end by
+ * itself, and other transactions lock them. The scheduler can crash between any two steps.
+ *
+ *	- locked[i] says who has locked the row or the ticket of job i.
+ *	- members[i] and itself[i] are the committed rows of jobq.unresolved with cancels, with and without from_job.
+ *
+ * The rules, each with the option that drops it:
+ *	- spawn keeps the parent locked until its commit (SPAWN_DOES_NOT_LOCK), and a job that is cancelled looks for children only after it
+ *	  has the lock (LOOKS_FIRST)
+ *	- the scheduler deletes a row in the commit that does its work (DELETES_EARLY)
+ *	- a member that is locked gets a row of its own (FORGETS_LOCKED)
+ *	- the scheduler also looks for the children of a member that has ended (STOPS_AT_ENDED)
+ */
+#define N 3
+
+/* state */
+#define NOT_YET 0
+#define LIVE 1
+#define ENDED 2
+#define CANCELLED 3
+
+byte state[N], over;
+bit locked[N], members[N], itself[N];
+bit crashes = 1;
+hidden byte LOST;
+
+#define lock(i) atomic { !locked[i] -> locked[i] = 1 }
+#define HAS_CHILD(i) ((i) + 1 < N -> state[(i) + 1] != NOT_YET : 0)
+#define WORK (members[0] || members[1] || itself[1] || itself[2])
+
+/* The worker of a job spawns the next one or not, and then may complete the job. */
+proctype Worker(byte i)
+{
+	bit live;
+
+	if
+	:: state[i] != NOT_YET ->
+#ifndef SPAWN_DOES_NOT_LOCK
+		lock(i);
+#endif
+		live = state[i] == LIVE;
+		d_step {
+			if :: live -> state[i + 1] = LIVE :: else fi;
+#ifndef SPAWN_DOES_NOT_LOCK
+			locked[i] = 0
+#endif
+		};
+		if
+		:: atomic { i > 0 && !locked[i] && state[i] == LIVE -> state[i] = ENDED }
+		:: skip
+		fi
+	:: skip
+	fi;
+	over++
+}
+
+proctype Canceller()
+{
+	bit has_child;
+
+#ifdef LOOKS_FIRST
+	has_child = HAS_CHILD(0);
+	lock(0);
+#else
+	lock(0);
+	has_child = HAS_CHILD(0);
+#endif
+	d_step { state[0] = CANCELLED; members[0] = has_child; locked[0] = 0 };
+	over++
+}
+
+proctype Scheduler()
+{
+	byte i;
+	bit by_parent, has_child, got;
+
+	do
+	:: atomic {
+			if
+			:: members[0] -> i = 1; by_parent = 1
+			:: members[1] -> i = 2; by_parent = 1
+			:: itself[1] -> i = 1; by_parent = 0
+			:: itself[2] -> i = 2; by_parent = 0
+			fi;
+#ifdef DELETES_EARLY
+			if :: by_parent -> members[i - 1] = 0 :: else -> itself[i] = 0 fi
+#endif
+		};
+		d_step { got = !locked[i]; locked[i] = 1 };
+		has_child = HAS_CHILD(i);
+#ifdef STOPS_AT_ENDED
+		has_child = has_child && state[i] == LIVE;
+#endif
+		if
+		:: d_step { crashes -> crashes = 0; if :: got -> locked[i] = 0 :: else fi }
+		:: d_step {
+				if :: by_parent -> members[i - 1] = 0 :: else -> itself[i] = 0 fi;
+				if
+				:: got ->
+					if :: state[i] == LIVE -> state[i] = CANCELLED :: else fi;
+					members[i] = members[i] || has_child;
+					locked[i] = 0
+				:: else ->
+#ifndef FORGETS_LOCKED
+					itself[i] = 1
+#endif
+				fi
+			}
+		fi
+	:: atomic { over == 3 && !WORK -> break }
+	od;
+	assert(LOST || (state[1] != LIVE && state[2] != LIVE))
+}
+
+init
+{
+	atomic { state[0] = LIVE; run Worker(0); run Worker(1); run Canceller(); run Scheduler() }
+}
