@@ -125,9 +125,11 @@ raise_numbers(void)
 	static SpiStatement look = {
 		.sql = "SELECT greatest((SELECT max(id) FROM jobq.job), (SELECT max(seq) FROM jobq.ready),"
 			   " (SELECT max(id) FROM jobq.dead_letter), (SELECT max(id) FROM jobq.job_group),"
-			   " (SELECT max(greatest(group_seq, version)) FROM jobq.group_backlog),"
+			   " (SELECT max(version) FROM jobq.group_use),"
+			   " (SELECT max(version) FROM jobq.group_backlog),"
 			   " (SELECT max(dead_group_seq) FROM jobq.blocked_group),"
-			   " (SELECT max(group_seqs[cardinality(group_seqs)]) FROM jobq.lease),"
+			   " (SELECT max(group_seqs[cardinality(group_seqs)] % (1::bigint << 45))"
+			   " FROM jobq.lease),"
 			   " (SELECT max(id) FROM jobq.history), 0),"
 			   " greatest((SELECT max(token) FROM jobq.lease),"
 			   " (SELECT max(token) FROM jobq.step),"

@@ -318,6 +318,7 @@ drop_queue_jobs(QueueInfo *queue)
 	spi_run(&backlogs, &value, NULL);
 	spi_run(&moved, &value, NULL);
 	delete_from("job_group", id);
+	delete_from("group_use", id);
 	delete_from("group_rate", id);
 	delete_from("unique_window", id);
 	delete_from("job", id);

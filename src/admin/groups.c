@@ -63,10 +63,11 @@ enum
 	GROUP_LEASE,
 	GROUP_RATE_LIMIT,
 	GROUP_RATE_INTERVAL,
+	GROUP_CONCURRENCY,
 	NUM_GROUP_SETTINGS
 };
 static const char *const setting_names[NUM_GROUP_SETTINGS] = {"weight", "lease", "rate_limit",
-															  "rate_interval"};
+															  "rate_interval", "concurrency"};
 
 /*
  * Reads the argument reset. Sets reset[s] to true if the group is to use the queue's setting again.
@@ -95,7 +96,8 @@ read_reset(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *reset)
 			ereport(ERROR,
 					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 					 errmsg("there is no group setting \"%s\"", name),
-					 errhint("The settings are weight, lease, rate_limit and rate_interval.")));
+					 errhint("The settings are weight, lease, rate_limit, rate_interval and "
+"concurrency.")));
 		if (nulls[s] == ' ')
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("setting \"%s\" is both given and reset", name)));
@@ -113,7 +115,7 @@ drop_empty_settings(Datum *group)
 	static SpiStatement forget = {
 		.sql = "DELETE FROM jobq.group_setting WHERE queue_id = $1 AND group_key = $2"
 			   " AND NOT paused AND weight IS NULL AND lease IS NULL"
-			   " AND rate_limit IS NULL AND rate_interval IS NULL",
+			   " AND rate_limit IS NULL AND rate_interval IS NULL AND concurrency IS NULL",
 		.result = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
@@ -122,9 +124,9 @@ drop_empty_settings(Datum *group)
 }
 
 /*
- * alter_group(queue, group_key, weight, lease, rate_limit, rate_interval, reset): changes settings
- * of a group. null leaves a setting as it is. reset names the settings for which the group uses
- * those of the queue again.
+ * alter_group(queue, group_key, weight, lease, rate_limit, rate_interval, concurrency, reset):
+ * changes settings of a group. null leaves a setting as it is. reset names the settings for which
+ * the group uses those of the queue again.
  *
  * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
  */
@@ -133,9 +135,8 @@ Datum
 jobq_alter_group(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("alter_group", CALL_WRITES);
-	static Oid types[2 + 2 * NUM_GROUP_SETTINGS] = {INT4OID, TEXTOID,     INT4OID, INTERVALOID,
-													INT4OID, INTERVALOID, BOOLOID, BOOLOID,
-													BOOLOID, BOOLOID};
+	static Oid types[2 + 2 * NUM_GROUP_SETTINGS] = {INT4OID, TEXTOID, INT4OID, INTERVALOID, INT4OID,
+		INTERVALOID, INT4OID, BOOLOID, BOOLOID, BOOLOID, BOOLOID, BOOLOID};
 	Datum values[2 + 2 * NUM_GROUP_SETTINGS];
 	char nulls[2 + 2 * NUM_GROUP_SETTINGS];
 	GroupArg group = group_arg(fcinfo, db);
@@ -147,6 +148,12 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 	(void) arg_int32_range(fcinfo, 2 + GROUP_RATE_LIMIT, "rate_limit", 1, 1, 1000000);
 	(void) arg_interval(fcinfo, 2 + GROUP_RATE_INTERVAL, "rate_interval", 0, 1000,
 						JOBQ_MAX_DELAY_USECS);
+	if (arg_int32_range(fcinfo, 2 + GROUP_CONCURRENCY, "concurrency", 0, 1, JOBQ_MAX_CONCURRENCY) > 0 &&
+		!queue_is_parallel(group.queue))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("the groups of queue \"%s\" are ordered, and have no concurrency", group.queue->name),
+				 errhint("Give the queue a group_concurrency first.")));
 	values[0] = Int32GetDatum(group.queue->id);
 	values[1] = PointerGetDatum(group.key);
 	for (int s = 0; s < NUM_GROUP_SETTINGS; s++)
@@ -159,14 +166,16 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 	spi_begin(&scope);
 	(void) spi_run_once(
 		"INSERT INTO jobq.group_setting AS s"
-		" (queue_id, group_key, weight, lease, rate_limit, rate_interval)"
-		" VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (queue_id, group_key) DO UPDATE SET"
-		" weight = CASE WHEN $7 THEN NULL ELSE coalesce(excluded.weight, s.weight) END,"
-		" lease = CASE WHEN $8 THEN NULL ELSE coalesce(excluded.lease, s.lease) END,"
-		" rate_limit = CASE WHEN $9 THEN NULL"
+		" (queue_id, group_key, weight, lease, rate_limit, rate_interval, concurrency)"
+		" VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (queue_id, group_key) DO UPDATE SET"
+		" weight = CASE WHEN $8 THEN NULL ELSE coalesce(excluded.weight, s.weight) END,"
+		" lease = CASE WHEN $9 THEN NULL ELSE coalesce(excluded.lease, s.lease) END,"
+		" rate_limit = CASE WHEN $10 THEN NULL"
 		" ELSE coalesce(excluded.rate_limit, s.rate_limit) END,"
-		" rate_interval = CASE WHEN $10 THEN NULL"
-		" ELSE coalesce(excluded.rate_interval, s.rate_interval) END",
+		" rate_interval = CASE WHEN $11 THEN NULL"
+		" ELSE coalesce(excluded.rate_interval, s.rate_interval) END,"
+		" concurrency = CASE WHEN $12 THEN NULL"
+		" ELSE coalesce(excluded.concurrency, s.concurrency) END",
 		SPI_OK_INSERT, lengthof(types), types, values, nulls);
 	drop_empty_settings(values);
 	spi_end(&scope);

@@ -41,7 +41,7 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_BACKOFF_BASE] = {"backoff_base", INTERVALOID, false, "1 s", 0, JOBQ_MAX_DELAY_USECS},
 	[SETTING_BACKOFF_CAP] = {"backoff_cap", INTERVALOID, true, NULL, 0, JOBQ_MAX_DELAY_USECS},
 	[SETTING_BACKOFF_FUNCTION] = {"backoff_function", TEXTOID, true, NULL, 0, 0},
-	[SETTING_CONCURRENCY] = {"concurrency", INT4OID, true, NULL, 1, 1000000},
+	[SETTING_CONCURRENCY] = {"concurrency", INT4OID, true, NULL, 1, JOBQ_MAX_CONCURRENCY},
 	[SETTING_RATE_LIMIT] = {"rate_limit", INT4OID, true, NULL, 1, 1000000},
 	[SETTING_RATE_INTERVAL] = {"rate_interval", INTERVALOID, false, "1 s", 1000,
 							   JOBQ_MAX_DELAY_USECS},
@@ -67,6 +67,8 @@ const SettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_AGING] = {"aging", BOOLOID, false, "false", 0, 0},
 	[SETTING_ON_CRASH] = {"on_crash", TEXTOID, false, "retry", 0, 0},
 	[SETTING_KEEP_PAYLOAD] = {"keep_payload", BOOLOID, false, "true", 0, 0},
+	[SETTING_GROUP_CONCURRENCY] = {"group_concurrency", INT4OID, true, NULL, 1,
+								   JOBQ_MAX_CONCURRENCY},
 };
 
 /*
@@ -288,12 +290,25 @@ queue_settings_is_default(const QueueSettings *settings, Setting s)
 	return queue_settings_agree(settings, &standard, s);
 }
 
+/* Raises 22023 if the groups are parallel, because setting s would have no effect on them. */
+static void
+check_ordered(const QueueSettings *settings, Setting s)
+{
+	if (!settings->isnull[SETTING_GROUP_CONCURRENCY])
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+				 errmsg("%s does not apply to a queue with group_concurrency", setting_info[s].name),
+				 errhint("Its groups take turns, and their jobs do not wait for each other.")));
+}
+
 /*
- * Raises 22023 if a call gives the interval of a rate, but the queue has no number of jobs for it.
- * given has the settings of the call, and settings those that the queue has afterwards.
+ * Raises 22023 if a call gives a setting that would have no effect, such as the interval of a rate
+ * without a number of jobs. given has the settings of the call, and settings those that the queue
+ * has afterwards. For create_queue(), both are the same, and a default cannot be told from a value
+ * that was given.
  */
 void
-queue_settings_check_rates(const QueueSettings *given, const QueueSettings *settings)
+queue_settings_check_given(const QueueSettings *given, const QueueSettings *settings)
 {
 	static const Setting rates[][2] = {{SETTING_RATE_INTERVAL, SETTING_RATE_LIMIT},
 									   {SETTING_GROUP_RATE_INTERVAL, SETTING_GROUP_RATE_LIMIT}};
@@ -304,6 +319,9 @@ queue_settings_check_rates(const QueueSettings *given, const QueueSettings *sett
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("%s needs %s", setting_info[rates[i][0]].name,
 								   setting_info[rates[i][1]].name)));
+	for (Setting s = SETTING_ON_RETRY; s <= SETTING_ON_DEAD && given != settings; s++)
+		if (!given->isnull[s] && queue_settings_is_default(given, s))
+			check_ordered(settings, s);
 }
 
 static void
@@ -336,6 +354,8 @@ queue_settings_check(const QueueSettings *settings)
 	for (Setting s = 0; s < NUM_SETTINGS; s++)
 		check_range(settings, s);
 	check_limits(settings);
+	if (!settings->isnull[SETTING_ISOLATE_ABOVE])
+		check_ordered(settings, SETTING_ISOLATE_ABOVE);
 	check_events(settings);
 	check_choice(settings, SETTING_ON_RETRY, "hold", "pass");
 	check_choice(settings, SETTING_ON_DEAD, "block", "skip");

@@ -40,6 +40,7 @@ typedef enum Setting
 	SETTING_AGING,
 	SETTING_ON_CRASH,
 	SETTING_KEEP_PAYLOAD,
+	SETTING_GROUP_CONCURRENCY,
 	NUM_SETTINGS
 } Setting;
 
@@ -71,7 +72,7 @@ extern void queue_settings_reset(QueueSettings *settings, const QueueSettings *g
 								 ArrayType *names);
 extern bool queue_settings_agree(const QueueSettings *a, const QueueSettings *b, Setting s);
 extern bool queue_settings_is_default(const QueueSettings *settings, Setting s);
-extern void queue_settings_check_rates(const QueueSettings *given, const QueueSettings *settings);
+extern void queue_settings_check_given(const QueueSettings *given, const QueueSettings *settings);
 extern void queue_settings_check(const QueueSettings *settings);
 
 #endif

@@ -35,6 +35,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/group_backlog.h"
+#include "transaction/stripe_lock.h"
 #include "transaction/xact.h"
 
 /* The objsubid of locks on the names of queues. Other files use other numbers. */
@@ -234,13 +235,43 @@ write_queue(const char *format, int result, const text *name, const char *owner,
 }
 
 /*
+ * Raises 55000 if the settings make the groups of a queue parallel, or ordered, while it has some.
+ * Their rows would not fit. Until the transaction ends, commits that add the first job of a group
+ * wait. Needs spi_begin().
+ */
+static void
+check_group_kind(const QueueSettings *settings, int32 id)
+{
+	static SpiStatement look = {
+		.sql = "SELECT group_key FROM jobq.job_group WHERE queue_id = $1 LIMIT 1",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT4OID}};
+	QueueInfo *queue = queue_by_id(id);
+	Datum value = Int32GetDatum(id);
+	bool isnull;
+
+	if (queue == NULL || queue_is_parallel(queue) != settings->isnull[SETTING_GROUP_CONCURRENCY])
+		return;
+	stripes_lock_all_groups(id);
+	if (spi_run(&look, &value, NULL) > 0)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("cannot %s group_concurrency while groups of queue \"%s\" have jobs",
+							   queue_is_parallel(queue) ? "remove" : "add", queue->name),
+						errdetail("Group \"%s\" has jobs.",
+								  TextDatumGetCString(spi_value(0, 1, &isnull))),
+						errhint("Wait until they have ended, or create another queue.")));
+}
+
+/*
  * Gives an existing queue other settings, which the caller has checked. name and id are those of
  * the queue. dead_letter_queue is the name of the new one, or NULL if the settings contain its id
- * already. Needs spi_begin(). Raises the errors of set_dead_letter_queue().
+ * already. Needs spi_begin(). Raises the errors of set_dead_letter_queue() and check_group_kind().
  */
 static void
 change_settings(QueueSettings *settings, const text *dead_letter_queue, const text *name, int32 id)
 {
+	check_group_kind(settings, id);
 	if (dead_letter_queue)
 		set_dead_letter_queue(settings, dead_letter_queue, name, id);
 	(void) write_queue("UPDATE jobq.queue SET (name%s) = ROW($1%s), altered = true WHERE name = $1",
@@ -257,8 +288,10 @@ apply_change(const text *name)
 	static SpiStatement sharers = {.sql = "SELECT id FROM jobq.queue WHERE limit_name IS NOT NULL",
 								   .result = SPI_OK_SELECT};
 	static SpiStatement slow_groups = {
-		.sql =
-			"SELECT DISTINCT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2",
+		.sql = "SELECT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2"
+			   " UNION SELECT g.group_key FROM jobq.job_group g"
+			   " JOIN jobq.group_use u ON u.group_id = g.id"
+			   " WHERE g.queue_id = $1 AND u.parked AND u.heads IS NOT NULL",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TIMESTAMPTZOID}};
@@ -280,7 +313,7 @@ apply_change(const text *name)
 		if (other)
 			xact_wake_all(other);
 	}
-	/* No group waits longer than the new rate of groups demands. */
+	/* No group waits longer than the new rate and the new concurrency of groups demand. */
 	gap = queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = TimestampTzGetDatum(timestamp_add(clock_now(), gap));
@@ -482,7 +515,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	(void) queue_settings_check_name(name, "name");
 	queue_settings_from_args(fcinfo, &settings, &dead_letter_queue);
 	queue_settings_check(&settings);
-	queue_settings_check_rates(&settings, &settings);
+	queue_settings_check_given(&settings, &settings);
 	check_route(dead_letter_queue);
 	if (PG_ARGISNULL(NUM_SETTINGS + 1))
 		on_conflict = choose_on_conflict(name, &settings);
@@ -580,7 +613,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	if (reset)
 		queue_settings_reset(&settings, &given, reset);
 	queue_settings_check(&settings);
-	queue_settings_check_rates(&given, &settings);
+	queue_settings_check_given(&given, &settings);
 	change_settings(&settings, dead_letter_queue, name, id);
 	spi_end(&scope);
 	apply_change(name);

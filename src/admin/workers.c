@@ -51,7 +51,16 @@ set_draining(StoreTable *lease, Lease *row, bool draining)
 	return true;
 }
 
-/* Reads the next group lease of a worker that began no later than until. */
+/* Returns true if a lease keeps other workers from its group. */
+static bool
+holds_group(const Lease *row)
+{
+	QueueInfo *queue = row->group_id != 0 ? queue_by_id(row->queue_id) : NULL;
+
+	return queue && !queue_is_parallel(queue);
+}
+
+/* Reads the next lease of a worker on an ordered group that began no later than until. */
 static bool
 next_lease(StoreHeapScan *scan, TupleTableSlot *slot, const text *worker, TimestampTz until,
 		   Lease *row)
@@ -60,7 +69,7 @@ next_lease(StoreHeapScan *scan, TupleTableSlot *slot, const text *worker, Timest
 	{
 		CHECK_FOR_INTERRUPTS();
 		store_lease_read(slot, row);
-		if (row->group_id != 0 && row->started <= until && row->worker != NULL &&
+		if (holds_group(row) && row->started <= until && row->worker != NULL &&
 			VARSIZE(row->worker) == VARSIZE_ANY_EXHDR(worker) + VARHDRSZ &&
 			memcmp(VARDATA(row->worker), VARDATA_ANY(worker), VARSIZE_ANY_EXHDR(worker)) == 0)
 			return true;

@@ -66,7 +66,7 @@ write_lease(Leasing *l)
 	if (l->row.njobs == 0)
 		return;
 	store_lease_insert(l->lease, &l->row);
-	if (l->row.group_id > 0)
+	if (l->row.group_id > 0 && !queue_is_parallel(l->request->queue))
 		xact_count(l->request->queue, COUNT_GROUPS_LEASED, 1);
 	tell_scheduler(TASK_END_EXPIRED_LEASES, l->row.lease_until);
 	l->row.njobs = 0;
@@ -263,8 +263,7 @@ lease_one(Leasing *l, JobReader *reader, Ticket *ticket, ReturnSetInfo *rsinfo)
 /*
  * Leases the jobs that were taken from a group, in a lease of their own. They run one after the
  * other, so the deadline of the lease is the sum of their timeouts. If one of them has no timeout,
- * the lease has no deadline. Returns the number of jobs leased. If it is 0, the ticket of the group
- * returns at commit.
+ * the lease has no deadline. Returns the number of jobs leased. If it is 0, the lease ends at once.
  */
 static int
 lease_group(Leasing *l, JobReader *reader, Ticket *tickets, int n, ReturnSetInfo *rsinfo)
@@ -330,7 +329,7 @@ lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, ReturnSetInfo
 			given += lease_one(&l, &reader, &tickets[i], rsinfo);
 			continue;
 		}
-		while (i + run < n && tickets[i + run].group_id == tickets[i].group_id)
+		while (i + run < n && tickets[i + run].group_id > 0 && !tickets[i + run].starts_lease)
 			run++;
 		given += lease_group(&l, &reader, &tickets[i], run, rsinfo);
 	}
@@ -359,21 +358,21 @@ lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, ReturnSetInfo
 static int
 dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost)
 {
-	GroupLeaseTables tables;
 	Ticket jobs[JOBQ_MAX_LEASE_JOBS];
 	SuspectRoom room = {.db = request->db, .worker = request->worker};
+	GroupClaim claim = {.queue = request->queue,
+						.group_batch = request->group_batch,
+						.room = request->executor ? NULL : &room,
+						.bytes = request->bytes};
 	Ticket ticket;
 	int n;
 
 	if (!backlog_reclaim_ticket(request->queue, request->groups, &ticket))
 		return 0;
-	memset(&tables, 0, sizeof(tables));
-	n = group_lease_take(&tables, request->queue, &ticket, request->group_batch,
-						 Min(request->max_jobs, lengthof(jobs)), request->executor ? NULL : &room,
-						 request->bytes, jobs);
+	n = group_lease_take(&claim, &ticket, Min(request->max_jobs, lengthof(jobs)), jobs);
 	suspect_room_end(&room);
 	claim_bytes_end(request->bytes);
-	group_lease_close(&tables);
+	group_lease_close(&claim.tables);
 	return lease_tickets(request, jobs, n, rsinfo, may_be_lost);
 }
 
@@ -560,7 +559,15 @@ typedef struct DequeueWait
 	ReturnSetInfo *rsinfo;
 	bool may_be_lost;
 	int expired;
+	bool held_back;
 } DequeueWait;
+
+/* Returns true if the call has changed something that the caller should commit soon. */
+static bool
+must_commit(const DequeueWait *w)
+{
+	return w->expired > 0 || w->held_back;
+}
 
 /* Called by wait_for_queue() after each wake-up. Returns true if the wait is over. */
 static bool
@@ -573,11 +580,7 @@ dequeue_check(void *arg)
 	/* The commit that drains the worker wakes all sessions, so this one uses up no wake-up. */
 	if (worker_is_drained(w->request.db, w->request.worker))
 		return true;
-	/*
-	 * If this has ended expired jobs, the wait is over as well, so that the caller can commit this
-	 * soon.
-	 */
-	return dequeue_once(&w->request, w->rsinfo, &w->may_be_lost) > 0 || w->expired > 0;
+	return dequeue_once(&w->request, w->rsinfo, &w->may_be_lost) > 0 || must_commit(w);
 }
 
 /*
@@ -633,6 +636,7 @@ begin(FunctionCallInfo fcinfo, DequeueWait *w, const char *function_name, int qu
 	w->queue_name = PG_GETARG_TEXT_PP(queue_arg);
 	request->queue = privileges_queue(w->queue_name, PRIVILEGE_CONSUME);
 	request->expired = &w->expired;
+	request->held_back = &w->held_back;
 	w->wait = dequeue_read_args(fcinfo, first_arg, request);
 	InitMaterializedSRF(fcinfo, 0);
 	w->rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
@@ -655,7 +659,7 @@ jobq_dequeue(PG_FUNCTION_ARGS)
 
 	begin(fcinfo, &w, "dequeue", 0, 1);
 	if (!dequeue_is_drained(&w.request, w.queue_name, &w.wait) &&
-		dequeue_once(&w.request, w.rsinfo, &w.may_be_lost) == 0 && w.wait > 0 && w.expired == 0)
+		dequeue_once(&w.request, w.rsinfo, &w.may_be_lost) == 0 && w.wait > 0 && !must_commit(&w))
 		wait_and_dequeue(&w);
 	xact_call_end(w.may_be_lost);
 	dequeue_tell_drained(&w.request);
@@ -692,7 +696,7 @@ jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 	{
 		if (completed)
 			(void) take_within_limits(&w.request, w.rsinfo, &w.may_be_lost, dequeue_same_group);
-		else if (w.wait > 0 && w.expired == 0)
+		else if (w.wait > 0 && !must_commit(&w))
 			wait_and_dequeue(&w);
 	}
 	xact_call_end(w.may_be_lost && !completed);

@@ -32,12 +32,13 @@ typedef struct DequeueAny
 	ReturnSetInfo *rsinfo;
 	bool may_be_lost;
 	int expired;
+	bool held_back;
 } DequeueAny;
 
 /*
  * Takes jobs of one queue after the other, until the call has as many as it wants. Returns true if
- * it has taken any, or has ended jobs that had expired, or if the worker is drained. Also called
- * after each wake-up.
+ * it has taken any, or has changed something else that should be committed soon, or if the worker
+ * is drained. Also called after each wake-up.
  */
 static bool
 take(void *arg)
@@ -67,7 +68,7 @@ take(void *arg)
 		taken += n;
 		taken_of_name += n;
 	}
-	return taken > 0 || a->expired > 0;
+	return taken > 0 || a->expired > 0 || a->held_back;
 }
 
 /* Reads the argument max_each. Returns false if the caller wants no job of any queue now. */
@@ -115,6 +116,7 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	a.request.db = call_check("dequeue_any", CALL_TAKES);
 	queue_set_of_arg(&a.set, fcinfo, 0);
 	a.request.expired = &a.expired;
+	a.request.held_back = &a.held_back;
 	wait = dequeue_read_args(fcinfo, 1, &a.request);
 	wanted = read_max_each(fcinfo, 7, &a.set);
 	a.max_bytes = arg_int32_range(fcinfo, 8, "max_bytes", 0, 1, PG_INT32_MAX);

@@ -185,6 +185,11 @@ finish_group_job(const FinishCall *call, GroupLeaseEnd *e, TupleTableSlot *job, 
 			suspend_job(call, e->tables, e->queue, job, &attempt, e, item->position);
 			return ITEM_OK;
 		}
+		if (queue_is_parallel(e->queue))
+		{
+			release_job(call, e->tables, e->queue, job, &attempt);
+			return ITEM_OK;
+		}
 		if (call->reason)
 			transition_write_reason(e->tables, job, &attempt, call->reason, e->tables->now);
 		group_lease_return(e, item->position, job, &attempt, release_time(call, e->tables->now));

@@ -67,6 +67,7 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_JOB_GROUP] = {"job_group", {"job_group_pkey", "job_group_key"}},
 	[TABLE_GROUP_BACKLOG] = {"group_backlog", {"group_backlog_order", "group_backlog_job"}},
 	[TABLE_BLOCKED_GROUP] = {"blocked_group", {"blocked_group_pkey", "blocked_group_since"}},
+	[TABLE_GROUP_USE] = {"group_use", {"group_use_version"}},
 	[TABLE_GROUP_SETTING] = {"group_setting", {"group_setting_pkey"}},
 	[TABLE_GROUP_RATE] = {"group_rate", {"group_rate_key"}},
 	[TABLE_UNIQUE_WINDOW] = {"unique_window", {"unique_window_pkey", "unique_window_until"}},

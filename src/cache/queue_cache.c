@@ -69,7 +69,8 @@ enum
 	Anum_queue_aging,
 	Anum_queue_on_crash,
 	Anum_queue_keep_payload,
-	Natts_queue = Anum_queue_keep_payload
+	Anum_queue_group_concurrency,
+	Natts_queue = Anum_queue_group_concurrency
 };
 
 /* A column of a row whose values and null flags are in v and n. */
@@ -243,8 +244,10 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->dead_letter_queue =
 		n[Anum_queue_dead_letter_queue - 1] ? 0 : DatumGetInt32(VALUE(dead_letter_queue));
 	queue->max_payload_bytes = DatumGetInt32(VALUE(max_payload_bytes));
-	queue->pass_on_retry = strcmp(TextDatumGetCString(VALUE(on_retry)), "pass") == 0;
-	queue->skip_on_dead = strcmp(TextDatumGetCString(VALUE(on_dead)), "skip") == 0;
+	queue->group_concurrency =
+		n[Anum_queue_group_concurrency - 1] ? 0 : DatumGetInt32(VALUE(group_concurrency));
+	queue->pass_on_retry = queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_retry)), "pass") == 0;
+	queue->skip_on_dead = queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_dead)), "skip") == 0;
 	queue->group_rate_interval = interval_or(COLUMN(group_rate_interval), USECS_PER_SEC);
 	queue->group_rate_limit =
 		n[Anum_queue_group_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(group_rate_limit));

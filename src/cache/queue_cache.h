@@ -53,6 +53,7 @@ typedef struct QueueInfo
 	bool fail_on_crash; /* a crash is a failed attempt like any other */
 
 	/* groups */
+	int32 group_concurrency; /* leases that a group can have; 0: the groups are ordered */
 	bool pass_on_retry;     /* the group continues while a failed job waits for its next attempt */
 	bool skip_on_dead;      /* a dead job does not block its group */
 	bool group_settings;    /* some groups have settings of their own */
@@ -79,6 +80,13 @@ typedef struct QueueInfo
 	uint32 slots_freed; /* jobq_shared->slots_freed at that time */
 	uint32 loads;       /* changes with each reading, for caches that depend on the settings */
 } QueueInfo;
+
+/* Returns true if the groups of a queue are parallel, and false if they are ordered. */
+static inline bool
+queue_is_parallel(const QueueInfo *queue)
+{
+	return queue->group_concurrency > 0;
+}
 
 /* Returns true if a name is a pattern for the names of queues, which ends with an asterisk. */
 static inline bool

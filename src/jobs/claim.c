@@ -30,6 +30,7 @@
 #include "jobs/due_ticket.h"
 #include "jobs/expired_lease.h"
 #include "jobs/group_lease.h"
+#include "jobs/parallel_claim.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
 #include "transaction/xact.h"
@@ -74,11 +75,12 @@ typedef struct Claim
 	int n;
 	Ticket *tickets;
 	ClaimBytes *bytes;
-	int group_batch;
 	GroupChoice groups;
 	const int16 *below;
 	bool one_lease; /* take the jobs of one group, or only jobs without a group */
-	GroupLeaseTables group_tables;
+	GroupClaim group;
+	ParallelClaim parallel;
+	bool held_back; /* a group got no job, and its ticket is locked */
 	SuspectRoom *room; /* NULL: suspects are taken like other jobs */
 	bool no_room;      /* the claim has met a suspect that it may not take */
 } Claim;
@@ -99,7 +101,7 @@ rolled_back_too_often(Claim *claim, const Ticket *ticket)
 	if (!claim->scheduler)
 		return false;
 	if (ticket->group_id > 0)
-		return group_lease_rolled_back_too_often(&claim->group_tables, ticket);
+		return group_lease_rolled_back_too_often(&claim->group.tables, ticket);
 	return shmem_rollback_count(MyDatabaseId, ticket->job_id) >= ROLLBACK_LIMIT;
 }
 
@@ -110,7 +112,7 @@ rolled_back_too_often(Claim *claim, const Ticket *ticket)
 static bool
 has_room(Claim *claim, Snapshot snapshot, Ticket *ticket)
 {
-	GroupLeaseTables *t = &claim->group_tables;
+	GroupLeaseTables *t = &claim->group.tables;
 	int crashes = ticket->group_id > 0
 					  ? group_lease_next_crashes(t, snapshot, ticket)
 					  : store_job_crashes(store_open_once(&t->job, TABLE_JOB), snapshot,
@@ -120,6 +122,35 @@ has_room(Claim *claim, Snapshot snapshot, Ticket *ticket)
 		return true;
 	ticket->crashes = crashes;
 	return suspect_fits(claim->room, crashes);
+}
+
+/* Counts n jobs that were taken from groups. Returns true if the claim has all that it needs. */
+static bool
+count_group_jobs(Claim *claim, int n)
+{
+	claim->n += n;
+	if ((claim->one_lease && claim->n > 0) || claim_bytes_reached(claim->bytes))
+		claim->max = claim->n;
+	return claim->n == claim->max;
+}
+
+/*
+ * Takes the jobs of one turn of a group. They overwrite its ticket, which the claim has deleted.
+ * Returns true if the claim has all that it needs.
+ */
+static bool
+take_group(Claim *claim, Ticket *ticket)
+{
+	int capacity = claim->max - claim->n;
+	int n;
+
+	if (!queue_is_parallel(claim->queue))
+		n = group_lease_take(&claim->group, ticket, capacity, ticket);
+	else
+		n = parallel_claim_first_turn(&claim->parallel, &claim->group, ticket,
+									  claim->one_lease ? Min(capacity, claim->group.group_batch) : capacity, ticket);
+	claim->held_back |= n == 0;
+	return count_group_jobs(claim, n);
 }
 
 /*
@@ -160,16 +191,7 @@ take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
 		DEBUG_POINT("claim-took");
 		xact_took_ready(claim->queue, ticket->lane, ticket->priority, ticket->seq);
 		if (ticket->group_id > 0)
-		{
-			Ticket group_ticket = *ticket;
-
-			claim->n += group_lease_take(&claim->group_tables, claim->queue, &group_ticket,
-										 claim->group_batch, claim->max - claim->n, claim->room,
-										 claim->bytes, ticket);
-			if ((claim->one_lease && claim->n > 0) || claim_bytes_reached(claim->bytes))
-				claim->max = claim->n;
-			return claim->n == claim->max;
-		}
+			return take_group(claim, ticket);
 		if (ticket->crashes > 0)
 			suspect_taken(claim->room, ticket->crashes);
 		xact_count(claim->queue, COUNT_READY, -1);
@@ -483,6 +505,12 @@ take_ready(Claim *claim)
 				(best < 0 || scans[lane].priority < scans[best].priority))
 				best = lane;
 		}
+		/* No ticket of their priority is left, so the parallel groups can have more turns. */
+		if (claim->parallel.groups != NIL &&
+			count_group_jobs(claim, parallel_claim_more_turns(&claim->parallel, &claim->group,
+										  best < 0 ? PG_INT32_MAX : scans[best].priority,
+										  claim->max - claim->n, &claim->tickets[claim->n])))
+			break;
 		if (best < 0 || (claim->below && scans[best].priority >= *claim->below))
 			break;
 		priority = scans[best].priority;
@@ -519,13 +547,16 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.scheduler = scheduler_running(request->db);
 	claim.own_from = xact_is_test ? PG_INT64_MIN : PG_INT64_MAX;
 	claim.max = request->max_jobs;
-	claim.group_batch = request->group_batch;
 	claim.groups = request->groups;
 	claim.below = request->below;
 	claim.one_lease = request->executor != 0;
 	claim.room = request->executor ? NULL : &room;
 	claim.tickets = tickets;
 	claim.bytes = request->bytes;
+	claim.group.queue = claim.queue;
+	claim.group.group_batch = request->group_batch;
+	claim.group.room = claim.room;
+	claim.group.bytes = claim.bytes;
 	if (due_left(&claim, &from))
 		due_ticket_make_some_ready(claim.db, claim.queue, Max(claim.max, DUE_TICKETS), from,
 								   request->with_groups, &claim.own_from);
@@ -534,9 +565,13 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 									  &claim.own_from);
 	claim.ready = store_open(TABLE_READY);
 	take_ready(&claim);
+	if (claim.parallel.groups != NIL)
+		parallel_claim_end(&claim.parallel, claim.queue, claim.ready);
+	if (claim.held_back && request->held_back)
+		*request->held_back = true;
 	suspect_room_end(&room);
 	claim_bytes_end(claim.bytes);
-	group_lease_close(&claim.group_tables);
+	group_lease_close(&claim.group.tables);
 	store_close(claim.ready);
 	if (claim.queue->slot)
 	{
@@ -589,7 +624,7 @@ claim_possible(DbSlot *db, QueueInfo *queue, GroupChoice groups, bool suspects)
 		return true;
 	claim.ready = store_open(TABLE_READY);
 	take_ready(&claim);
-	group_lease_close(&claim.group_tables);
+	group_lease_close(&claim.group.tables);
 	store_close(claim.ready);
 	return claim.n > 0;
 }

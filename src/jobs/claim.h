@@ -28,6 +28,11 @@ typedef struct ClaimRequest
 	text *worker;
 	int *expired; /* counts jobs that had expired and were ended; or NULL */
 	/*
+	 * Unless NULL, this is set if the claim has taken the ticket of a group, but none of its jobs.
+	 * The group cannot continue before the commit, so the session must not wait.
+	 */
+	bool *held_back;
+	/*
 	 * If an executor asks, the key that marks its leases, else 0. An executor gets the jobs of one
 	 * lease, and runs them in their order.
 	 */

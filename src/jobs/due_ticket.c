@@ -62,9 +62,9 @@ note_ready(QueueInfo *queue, Ticket *tickets, int n)
 }
 
 /*
- * Removes the tickets of groups, and of jobs that join a group, from a list of due tickets. The
- * commit returns the tickets of groups and adds the jobs to the backlogs. Notes the counter of the
- * old state for all jobs. Returns how many tickets are left.
+ * Removes the tickets and receipts of groups, and the tickets of jobs that join a group, from a list
+ * of due tickets. The commit returns the tickets of groups and adds the jobs to the backlogs. Notes
+ * the counter of the old state for all jobs. Returns how many tickets are left.
  */
 static int
 defer_groups(QueueInfo *queue, Ticket *tickets, int n)
@@ -93,10 +93,14 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 		{
 			TicketReturn how = {.from_group_seq = ticket->from_group_seq,
 								.lane = LANE_GROUP,
-								.not_before = DT_NOBEGIN};
+								.not_before = DT_NOBEGIN,
+								.leases = ticket->leases};
 			text *key = store_group_key(store_open_once(&job_group, TABLE_JOB_GROUP), snapshot,
 										ticket->group_id);
-			if (key)
+
+			if (key && ticket_is_receipt(ticket))
+				backlog_take_receipt(queue, key, ticket->group_id, ticket->leases);
+			else if (key)
 				backlog_return_ticket(queue, key, ticket->group_id, &how);
 			continue;
 		}

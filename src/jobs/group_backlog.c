@@ -24,6 +24,7 @@
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
@@ -32,6 +33,7 @@
 #include "jobs/group_backlog.h"
 #include "jobs/group_note.h"
 #include "jobs/group_settings.h"
+#include "jobs/parallel_settle.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/stripe_lock.h"
 #include "transaction/xact.h"
@@ -46,11 +48,17 @@ backlog_join(QueueInfo *queue, const text *key, const BacklogRow *row)
 	group_note_add(NOTE_JOIN, queue, key)->u.row = *row;
 }
 
-/* Notes that a job returns to its place in the backlog, given by group_id and group_seq. */
+/*
+ * Notes that a job returns to its place in the backlog, given by group_id and group_seq. In a
+ * parallel group, a job whose priority has changed joins the end of its new priority instead.
+ */
 void
 backlog_put_back(QueueInfo *queue, const text *key, const BacklogRow *row)
 {
-	group_note_add(NOTE_PUT_BACK, queue, key)->u.row = *row;
+	bool moves = queue_is_parallel(queue) &&
+				 !group_seq_same_priority(row->group_seq, group_seq_make(row->priority, 0));
+
+	group_note_add(moves ? NOTE_JOIN : NOTE_PUT_BACK, queue, key)->u.row = *row;
 }
 
 /* Notes that the ticket of a group returns, which this transaction has deleted. */
@@ -61,6 +69,40 @@ backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id, const T
 
 	note->group_id = group_id;
 	note->u.how = *how;
+}
+
+/*
+ * Does the same for the ticket of a parallel group that a claim has used. The commit does not wait
+ * for the stripe because of this.
+ */
+void
+backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket, TimestampTz not_before)
+{
+	TicketReturn how = {.from_group_seq = ticket->from_group_seq,
+						.lane = LANE_GROUP,
+						.not_before = not_before,
+						.leases = ticket->leases};
+
+	backlog_return_ticket(queue, key, ticket->group_id, &how);
+	NOTE(group_notes.n - 1)->may_defer = true;
+}
+
+/* Notes that leases of a parallel group have ended, as a receipt says that was deleted. */
+void
+backlog_take_receipt(QueueInfo *queue, const text *key, int64 group_id, int64 leases)
+{
+	Note *note = group_note_add(NOTE_ENDED, queue, key);
+
+	note->group_id = group_id;
+	note->u.leases = leases;
+}
+
+/* Notes that a lease of a parallel group ends. The commit does not wait for the stripe for this. */
+void
+backlog_end_lease(QueueInfo *queue, const text *key, int64 group_id)
+{
+	backlog_take_receipt(queue, key, group_id, 1);
+	NOTE(group_notes.n - 1)->may_defer = true;
 }
 
 /*
@@ -138,9 +180,10 @@ returned_ticket(QueueInfo *queue, GroupChoice groups, Ticket *ticket)
 	bool found;
 
 	if (note == NULL || note->kind != NOTE_RETURN_TICKET || note->queue_id != queue->id ||
+		queue_is_parallel(queue) ||
 		note->subid != GetCurrentSubTransactionId() || note->u.how.dead_job != 0 ||
 		note->u.how.draining || !lane_is_chosen(groups, note->u.how.lane) ||
-		!TIMESTAMP_IS_NOBEGIN(note->u.how.not_before) || group_note_has_put_back(note))
+		!TIMESTAMP_IS_NOBEGIN(note->u.how.not_before) || group_note_has_put_back(queue->id, note->key))
 		return NULL;
 	backlog = store_open(TABLE_GROUP_BACKLOG);
 	snapshot = store_snapshot();
@@ -277,6 +320,8 @@ join(BacklogCommit *c, GroupWork *g, const Note *note)
 	row.group_id = g->id;
 	/* The stripe is locked, so these numbers are in the order of the commits. */
 	row.group_seq = id_allocate(installation_db());
+	if (queue_is_parallel(g->queue))
+		row.group_seq = group_seq_make(row.priority, row.group_seq);
 	group_ticket_add_job(c, g, &row);
 	g->njoins++;
 }
@@ -300,25 +345,7 @@ return_ticket(BacklogCommit *c, GroupWork *g)
 	else if (g->have_head)
 		group_ticket_put(c, g, waits ? how : NULL);
 	else
-		group_ticket_idle(c, g, how->from_group_seq);
-}
-
-/*
- * Deletes the ticket of a group without waiting. Returns false if another transaction has locked
- * it. Then there is nothing to do: the transaction that takes or writes the ticket later reads the
- * backlog and the settings again.
- */
-static bool
-take_ticket(BacklogCommit *c, GroupWork *g, JobqTable which, Ticket *ticket)
-{
-	StoreTable *t = which == TABLE_READY ? c->ready : c->delayed;
-
-	xact_reserve();
-	if (store_delete(t, &ticket->tid, false) != TM_Ok)
-		return false;
-	if (which == TABLE_READY)
-		xact_took_ready(g->queue, ticket->lane, ticket->priority, ticket->seq);
-	return true;
+		(void) group_ticket_idle(c, g, how->from_group_seq);
 }
 
 /*
@@ -343,7 +370,7 @@ put_or_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 	if (g->have_head)
 		group_ticket_put(c, g, NULL);
 	else
-		group_ticket_idle(c, g, from_group_seq);
+		(void) group_ticket_idle(c, g, from_group_seq);
 }
 
 /* Does the work of move_ticket() for a group that has no ticket in ready or delayed. */
@@ -356,10 +383,8 @@ move_blocked_ticket(BacklogCommit *c, GroupWork *g, bool paused)
 	if (!store_blocked_group_find(blocked_group, c->snapshot, g->id, &row) || row.blocked)
 		return; /* leased, or blocked until unblock_group() */
 	group_ticket_find_head(c, g, row.from_group_seq);
-	if ((g->have_head && paused) || store_delete(blocked_group, &row.tid, false) != TM_Ok)
-		return;
-	xact_count(g->queue, COUNT_GROUPS_BLOCKED, -1);
-	put_or_idle(c, g, row.from_group_seq);
+	if (group_ticket_take_paused(c, g, &row, paused))
+		put_or_idle(c, g, row.from_group_seq);
 }
 
 /*
@@ -370,23 +395,17 @@ move_blocked_ticket(BacklogCommit *c, GroupWork *g, bool paused)
 static void
 move_ticket(BacklogCommit *c, GroupWork *g)
 {
-	JobqTable which = TABLE_READY;
+	JobqTable which;
 	GroupSettings settings = {0};
 	Ticket ticket;
 	bool move;
 
 	if (group_is_special(g->queue))
 		group_settings(&c->tables, g->queue, g->key, &settings);
-	if (!store_ticket_of_group(which, store_open_once(&c->ready, which), c->snapshot, g->id,
-							   &ticket))
+	if (!group_ticket_find(c, g, &which, &ticket))
 	{
-		which = TABLE_DELAYED;
-		if (!store_ticket_of_group(which, store_open_once(&c->delayed, which), c->snapshot, g->id,
-								   &ticket))
-		{
-			move_blocked_ticket(c, g, settings.paused);
-			return;
-		}
+		move_blocked_ticket(c, g, settings.paused);
+		return;
 	}
 	group_ticket_find_head(c, g, ticket.from_group_seq);
 	move = !g->have_head || settings.paused;
@@ -394,7 +413,7 @@ move_ticket(BacklogCommit *c, GroupWork *g)
 	if (which == TABLE_DELAYED)
 		move |= (g->recheck && ticket.visible_at == g->old_next_at) ||
 				(g->job_left && g->left_group_seq < g->head.group_seq);
-	if (move && take_ticket(c, g, which, &ticket))
+	if (move && group_ticket_take(c, g, which, &ticket))
 		put_or_idle(c, g, ticket.from_group_seq);
 }
 
@@ -404,6 +423,7 @@ write_group(BacklogCommit *c, const int *order, int n, const bool *forgotten)
 {
 	Note *first = NOTE(order[0]);
 	GroupWork g;
+	GroupHeads added;
 	int64 returned_id = 0;
 
 	memset(&g, 0, sizeof(g));
@@ -414,6 +434,8 @@ write_group(BacklogCommit *c, const int *order, int n, const bool *forgotten)
 	g.first_note = order[0];
 	g.known = store_group_find(c->job_group, c->snapshot, g.queue->id, g.key, &g.id, &g.tid);
 	g.left_group_seq = g.withdrawn_group_seq = PG_INT64_MAX;
+	if (queue_is_parallel(g.queue))
+		g.added = group_heads_init(&added);
 	for (int i = 0; i < n; i++)
 	{
 		Note *note = NOTE(order[i]);
@@ -434,6 +456,11 @@ write_group(BacklogCommit *c, const int *order, int n, const bool *forgotten)
 				returned_id = note->group_id;
 				g.unblocked = false;
 				break;
+			case NOTE_ENDED:
+				/* Only a receipt for no lease can outlive its group. */
+				g.ended += note->group_id == g.id ? note->u.leases : 0;
+				g.look_again |= note->u.leases == 0;
+				break;
 			case NOTE_UNBLOCK:
 				g.unblocked = true;
 				break;
@@ -451,15 +478,17 @@ write_group(BacklogCommit *c, const int *order, int n, const bool *forgotten)
 	}
 	if (g.recheck)
 		shorten_rate(c, &g);
-	if (g.returned && returned_id == g.id)
+	if (g.added && (g.known || g.created))
+		parallel_settle(c, &g);
+	else if (g.returned && returned_id == g.id)
 		return_ticket(c, &g);
-	else if (g.created)
-		c->created[c->ncreated++] = g;
 	else if (g.known && (g.job_left || g.recheck))
 		move_ticket(c, &g);
-	else if (g.returned)
+	else if (g.returned && !g.created)
 		store_damaged(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row", returned_id,
 							   g.queue->name));
+	if (g.created)
+		c->created[c->ncreated++] = g;
 }
 
 static int
@@ -484,14 +513,26 @@ write_first_tickets(BacklogCommit *c)
 		group_ticket_put(c, &c->created[i], NULL);
 }
 
+/* Returns how many notes, from the first one on, are about the same group. n is at least 1. */
+static int
+notes_of_group(const int *order, int n)
+{
+	const Note *first = NOTE(order[0]);
+	int i = 1;
+
+	while (i < n && NOTE(order[i])->queue_id == first->queue_id &&
+		   same_key(NOTE(order[i])->key, first->key))
+		i++;
+	return i;
+}
+
 static int
 count_groups(const int *order, int n)
 {
-	int groups = 1;
+	int groups = 0;
 
-	for (int i = 1; i < n; i++)
-		groups += NOTE(order[i])->queue_id != NOTE(order[i - 1])->queue_id ||
-				  !same_key(NOTE(order[i])->key, NOTE(order[i - 1])->key);
+	for (int i = 0; i < n; i += notes_of_group(&order[i], n - i))
+		groups++;
 	return groups;
 }
 
@@ -500,45 +541,105 @@ static void
 write_groups(const int *order, int n, const bool *forgotten)
 {
 	BacklogCommit *c = palloc0(sizeof(BacklogCommit));
-	int from = 0;
 
 	c->snapshot = store_snapshot();
 	c->job_group = store_open(TABLE_JOB_GROUP);
 	c->backlog = store_open(TABLE_GROUP_BACKLOG);
 	c->created =
 		MemoryContextAllocHuge(CurrentMemoryContext, count_groups(order, n) * sizeof(GroupWork));
-	for (int i = 1; i <= n; i++)
+	for (int i = 0, run; i < n; i += run)
 	{
-		Note *note = NOTE(order[from]);
-
-		if (i < n && NOTE(order[i])->queue_id == note->queue_id &&
-			same_key(NOTE(order[i])->key, note->key))
-			continue;
 		CHECK_FOR_INTERRUPTS();
-		write_group(c, &order[from], i - from, forgotten);
-		from = i;
+		run = notes_of_group(&order[i], n - i);
+		write_group(c, &order[i], run, forgotten);
 	}
 	write_first_tickets(c);
 	group_ticket_end(c);
 }
 
-/* Locks the stripes of all groups. order has the indexes of n notes, sorted by by_group(). */
-static void
+/*
+ * Locks the stripes for all notes that cannot be deferred, and returns how many it has locked.
+ * order has the indexes of n notes, sorted by by_group().
+ */
+static int
 lock_stripes(const int *order, int n)
 {
 	StripeSet stripes = {{0}};
+	bool any = false;
 	int locked = 0;
 
 	for (int i = 0; i < n; i++)
 	{
 		Note *note = NOTE(order[i]);
 
-		stripe_add(&stripes, note->stripe);
-		if (i + 1 < n && NOTE(order[i + 1])->queue_id == note->queue_id)
+		if (!note->may_defer)
+			stripe_add(&stripes, note->stripe);
+		any |= !note->may_defer;
+		if (!any || (i + 1 < n && NOTE(order[i + 1])->queue_id == note->queue_id))
 			continue;
 		stripes_lock_groups(note->queue_id, &stripes, &locked);
 		memset(&stripes, 0, sizeof(stripes));
+		any = false;
 	}
+	return locked;
+}
+
+/* Leaves the n notes about a parallel group to the scheduler, as rows of jobq.delayed. */
+static void
+defer_group(const int *order, int n)
+{
+	const Note *first = NOTE(order[0]);
+	QueueInfo *queue = queue_by_id(first->queue_id);
+	TimestampTz now = clock_now();
+	int64 ended = 0;
+
+	for (int i = 0; i < n && queue; i++)
+	{
+		const Note *note = NOTE(order[i]);
+
+		if (note->kind == NOTE_ENDED)
+			ended += note->u.leases;
+		else
+			group_ticket_delay(queue,
+							   &(Ticket){.job_id = note->group_id,
+										 .group_id = note->group_id,
+										 .from_group_seq = note->u.how.from_group_seq,
+										 .leases = note->u.how.leases},
+							   Max(note->u.how.not_before, now));
+	}
+	if (ended > 0)
+		group_ticket_receipt(queue, first->group_id, ended, now);
+}
+
+/*
+ * Tries to lock the stripes that lock_stripes() has left out. Defers the groups whose stripes are
+ * busy, and removes their notes from order. Returns how many notes are left.
+ *
+ * A stripe stays locked until the commit is on disk. If workers waited for it, all those of one
+ * group would flush one after the other.
+ */
+static int
+try_stripes(int *order, int n, int locked)
+{
+	int kept = 0;
+
+	for (int i = 0, run; i < n; i += run)
+	{
+		const Note *first = NOTE(order[i]);
+		bool may_defer = true;
+
+		run = notes_of_group(&order[i], n - i);
+		for (int j = i; j < i + run && may_defer; j++)
+			may_defer = NOTE(order[j])->may_defer;
+		if (may_defer && !stripe_try_group(first->queue_id, first->stripe, &locked))
+			defer_group(&order[i], run);
+		else
+		{
+			memmove(&order[kept], &order[i], run * sizeof(int));
+			kept += run;
+		}
+	}
+	return kept;
 }
 
 /*
@@ -597,12 +698,18 @@ backlog_write(bool prepare)
 				 "one phase.")));
 	if (n > 0)
 	{
+		int locked;
+
 		qsort(order, n, sizeof(int), by_group);
-		lock_stripes(order, n);
-		DEBUG_POINT("backlog-locked");
+		locked = lock_stripes(order, n);
 		xact_call_begin(installation_db());
+		n = try_stripes(order, n, locked);
+		DEBUG_POINT("backlog-locked");
+		/* alter_queue() may have had the stripes, and changed group_concurrency. */
+		AcceptInvalidationMessages();
 		CommandCounterIncrement();
-		write_groups(order, n, forgotten);
+		if (n > 0)
+			write_groups(order, n, forgotten);
 		xact_call_end(true);
 	}
 	MemoryContextSwitchTo(old);

@@ -38,7 +38,8 @@ group_lease_close(GroupLeaseTables *t)
 	group_close(&t->group);
 	store_close(t->backlog);
 	store_close(t->job);
-	t->backlog = t->job = NULL;
+	store_close(t->use);
+	t->backlog = t->job = t->use = NULL;
 }
 
 /*
@@ -97,96 +98,104 @@ key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now,
 }
 
 /*
- * Reads the settings of a group whose ticket the caller has deleted. Returns true if the group may
- * start a job now. Otherwise moves the ticket to jobq.delayed and returns false.
- *
- * The ticket of a paused group goes to jobq.delayed too, not to jobq.blocked_group, because the
- * caller does not hold the stripe. A resume_group() at the same time still sees the ticket in
- * jobq.ready and does nothing. So the ticket would stay in jobq.blocked_group forever. The
- * scheduler moves it there from jobq.delayed, while it holds the stripe.
+ * Reads the settings of a group. Returns true if it may start a job now. Otherwise sets
+ * turn->not_before.
  */
 static bool
-may_start(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, const text *key,
-		  TimestampTz now, GroupSettings *settings)
+may_start(GroupLeaseTables *t, QueueInfo *queue, GroupTurn *turn, TimestampTz now)
 {
-	group_settings(&t->group, queue, key, settings);
-	if (settings->paused)
-	{
-		group_ticket_delay(queue, ticket, now);
-		return false;
-	}
-	if (settings->gap > 0)
-	{
-		TimestampTz free = group_rate_free(&t->group, queue, key);
+	TimestampTz free = DT_NOBEGIN;
 
-		if (free > now)
-		{
-			group_ticket_delay(queue, ticket, free);
-			return false;
-		}
-	}
-	return true;
+	group_settings(&t->group, queue, turn->key, &turn->settings);
+	if (turn->settings.gap > 0)
+		free = group_rate_free(&t->group, queue, turn->key);
+	if (!turn->settings.paused && free <= now)
+		return true;
+	turn->not_before = turn->settings.paused ? now : free;
+	return false;
 }
 
 /*
- * Takes the next jobs of a group for a worker. The transaction has deleted the group's ticket from
- * jobq.ready. Deletes the jobs from the backlog, writes them to jobs[] and returns their number,
- * which is at most capacity. group_batch is the number of jobs for a group of weight 1. Unless
- * bytes is NULL, the jobs count against it, and the one that reaches it is the last.
+ * Returns how many jobs a group gets in a turn. An ordered group gets them in one lease. A parallel
+ * one gets a lease for each turn, as far as it has room.
+ */
+static int
+jobs_in_turn(QueueInfo *queue, GroupTurn *turn, int group_batch)
+{
+	const GroupSettings *settings = &turn->settings;
+	int64 leases;
+
+	if (turn->turns == 0)
+		turn->turns = group_turns_left(turn->ticket.seq, settings->weight);
+	if (!queue_is_parallel(queue))
+		return settings->gap > 0 ? 1 : Min(group_batch * turn->turns, JOBQ_MAX_LEASE_JOBS);
+	leases = Min(turn->turns, settings->concurrency - (turn->ticket.leases - turn->ended));
+	if (leases > 0)
+		return settings->gap > 0 ? 1 : (int) leases * group_batch;
+	turn->not_before = DT_NOBEGIN;
+	return 0;
+}
+
+/* Returns true if the scan of a backlog finds another job, and this is no suspect. */
+static bool
+has_plain_job(StoreScan *scan)
+{
+	return store_scan_next(scan) &&
+		   slot_count(scan->slot, Anum_group_backlog_crashes) < JOBQ_SUSPECT_CRASHES;
+}
+
+/*
+ * Takes the next jobs of a group whose ticket the transaction has deleted. Deletes the jobs from
+ * the backlog, writes them to jobs[] and returns their number, which is at most capacity. Does not
+ * write the ticket. Unless claim->bytes is NULL, the jobs count against it, and the one that reaches
+ * it is the last.
  *
  * A suspect gets a lease of its own, and only if the worker has room for it. The lane of the ticket
- * does not decide this, because the first job can have changed. room NULL: there are no suspects.
- *
- * Returns 0 if the group cannot start a job now. Its ticket is in jobq.delayed then.
+ * does not decide this, because the first job can have changed.
  */
 int
-group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, int group_batch,
-				 int capacity, SuspectRoom *room, ClaimBytes *bytes, Ticket *jobs)
+group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *jobs)
 {
+	GroupLeaseTables *t = &claim->tables;
+	QueueInfo *queue = claim->queue;
 	StoreTable *backlog = store_open_once(&t->backlog, TABLE_GROUP_BACKLOG);
+	Ticket *ticket = &turn->ticket;
+	const GroupSettings *settings = &turn->settings;
+	bool parallel = queue_is_parallel(queue);
 	Snapshot snapshot;
 	StoreScan scan;
-	GroupSettings settings;
 	TimestampTz now = clock_now();
-	bool special = group_is_special(queue);
-	text *key = NULL;
-	int max = Min(group_batch, capacity);
 	bool expired = false; /* the first job will not start, so it uses no rate */
-	int turns = 1;
+	int max = 1;
 	int n = 0;
 
 	DEBUG_POINT("group-took");
-	settings.lease = settings.gap = 0;
-	settings.weight = 1;
+	turn->settings = (GroupSettings){.concurrency = queue->group_concurrency, .weight = 1};
+	turn->not_before = DT_NOBEGIN;
 	snapshot = store_snapshot();
 	store_backlog_scan(&scan, backlog, snapshot, ticket->group_id, ticket->from_group_seq);
-	while (n < max && !claim_bytes_reached(bytes) && store_scan_next(&scan))
+	while (n < max && !claim_bytes_reached(claim->bytes) && store_scan_next(&scan))
 	{
 		BacklogRow row;
 		bool suspect;
 
 		CHECK_FOR_INTERRUPTS();
 		store_backlog_read(scan.slot, &row);
-		suspect = room && row.crashes >= JOBQ_SUSPECT_CRASHES;
-		if (suspect && (n > 0 || !suspect_fits(room, row.crashes)))
+		suspect = claim->room && row.crashes >= JOBQ_SUSPECT_CRASHES;
+		turn->not_before = timestamp_add(now, LOCKED_PAUSE);
+		if (suspect && (n > 0 || !suspect_fits(claim->room, row.crashes)))
 			break;
-		if (n == 0 && special &&
-			(key = key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row, now,
-							  &expired)) != NULL)
-		{
-			if (!may_start(t, queue, ticket, key, now, &settings))
-			{
-				n = -1;
-				break;
-			}
-			turns = group_turns_left(ticket->seq, settings.weight);
-			max =
-				settings.gap > 0 ? 1 : Min(Min(group_batch * turns, JOBQ_MAX_LEASE_JOBS), capacity);
-		}
-		if (store_delete(backlog, &row.tid, false) != TM_Ok)
+		if (n == 0 && (parallel || group_is_special(queue)))
+			turn->key = key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row, now, &expired);
+		if (n == 0 && turn->key && !may_start(t, queue, turn, now))
 			break;
-		if (settings.gap > 0 && !expired)
-			group_rate_use(&t->group, queue, key, timestamp_add(now, settings.gap));
+		if (n == 0)
+			max = jobs_in_turn(queue, turn, claim->group_batch);
+		max = Min(max, capacity);
+		if (max == 0 || store_delete(backlog, &row.tid, false) != TM_Ok)
+			break;
+		if (settings->gap > 0 && !expired)
+			group_rate_use(&t->group, queue, turn->key, timestamp_add(now, settings->gap));
 		memset(&jobs[n], 0, sizeof(Ticket));
 		jobs[n].job_id = row.job_id;
 		jobs[n].queue_id = queue->id;
@@ -197,38 +206,61 @@ group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket, in
 		jobs[n].group_id = ticket->group_id;
 		jobs[n].group_seq = row.group_seq;
 		jobs[n].since = row.since;
-		jobs[n].group_lease_length = settings.lease;
-		jobs[n].group_lease_start = settings.gap > 0 ? now : DT_NOBEGIN;
+		jobs[n].group_lease_length = settings->lease;
+		jobs[n].group_lease_start = settings->gap > 0 ? now : DT_NOBEGIN;
+		jobs[n].starts_lease = parallel ? n % claim->group_batch == 0 : n == 0;
 		if (suspect)
 		{
 			jobs[n].crashes = row.crashes;
-			suspect_taken(room, row.crashes);
+			suspect_taken(claim->room, row.crashes);
 			max = 1;
 		}
-		if (bytes)
-			claim_bytes_add(bytes, queue, snapshot, &jobs[n]);
+		if (claim->bytes)
+			claim_bytes_add(claim->bytes, queue, snapshot, &jobs[n]);
 		n++;
 	}
+	/* Only in these cases has the loop ended before it has read the next row. */
+	turn->has_next = parallel && n > 0 && (n == max || claim_bytes_reached(claim->bytes)) &&
+					 has_plain_job(&scan);
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);
-	if (n > 0 && settings.weight > 1 && settings.gap == 0)
-	{
-		int used = (n + group_batch - 1) / group_batch;
-
-		jobs[0].return_seq = group_turn_next(ticket->seq, turns - used);
-		for (int i = 1; i < n; i++)
-			jobs[i].return_seq = jobs[0].return_seq;
-	}
 	if (n > 0)
 		xact_count(queue, COUNT_READY, -n);
-	else if (n == 0)
-		group_ticket_delay(queue, ticket, timestamp_add(now, LOCKED_PAUSE));
-	return Max(n, 0);
+	return n;
+}
+
+/*
+ * Takes the next jobs of an ordered group, as group_lease_take_turn() does. Returns 0 if the group
+ * cannot start a job now. Its ticket is in jobq.delayed then.
+ *
+ * The ticket of a paused group goes to jobq.delayed too, not to jobq.blocked_group, because the
+ * caller does not hold the stripe. A resume_group() at the same time still sees the ticket in
+ * jobq.ready and does nothing. So the ticket would stay in jobq.blocked_group forever. The
+ * scheduler moves it there from jobq.delayed, while it holds the stripe.
+ */
+int
+group_lease_take(GroupClaim *claim, const Ticket *ticket, int capacity, Ticket *jobs)
+{
+	GroupTurn turn = {.ticket = *ticket};
+	int n = group_lease_take_turn(claim, &turn, capacity, jobs);
+
+	if (n == 0)
+		group_ticket_delay(claim->queue, &turn.ticket,
+						   TIMESTAMP_IS_NOBEGIN(turn.not_before) ? clock_now() + LOCKED_PAUSE : turn.not_before);
+	else if (turn.settings.weight > 1 && turn.settings.gap == 0)
+	{
+		int used = (n + claim->group_batch - 1) / claim->group_batch;
+		int64 return_seq = group_turn_next(turn.ticket.seq, turn.turns - used);
+
+		for (int i = 0; i < n; i++)
+			jobs[i].return_seq = return_seq;
+	}
+	return n;
 }
 
 /* Returns a group's key, copied to the current memory context. NULL: the group has no row. */
-static text *
-key_of_group(int64 group_id)
+text *
+group_lease_key(int64 group_id)
 {
 	StoreTable *job_group = store_open(TABLE_JOB_GROUP);
 	Snapshot snapshot = store_snapshot();
@@ -356,14 +388,14 @@ group_lease_end_backoff(JobTables *tables, QueueInfo *queue, const text *key,
 	if (store_delete(delayed, &ticket.tid, wait) != TM_Ok)
 		return WAITING_BUSY;
 	how.from_group_seq = ticket.from_group_seq;
+	how.leases = ticket.leases;
 	backlog_return_ticket(queue, key, first->group_id, &how);
 	return WAITING_TAKEN;
 }
 
 /*
- * Returns the ticket of a group at commit if the worker got none of the jobs that
- * group_lease_take() has taken, because all of them had expired or were deleted by hand. last is
- * the last of these jobs.
+ * Ends a lease that is not written, because all jobs that were taken for it had expired or were
+ * deleted by hand. last is the last of these jobs.
  */
 void
 group_lease_return_unused(QueueInfo *queue, const Ticket *last)
@@ -372,9 +404,11 @@ group_lease_return_unused(QueueInfo *queue, const Ticket *last)
 						.lane = last->lane,
 						.not_before = DT_NOBEGIN,
 						.return_seq = last->return_seq};
-	text *key = key_of_group(last->group_id);
+	text *key = group_lease_key(last->group_id);
 
-	if (key)
+	if (key && queue_is_parallel(queue))
+		backlog_end_lease(queue, key, last->group_id);
+	else if (key)
 		backlog_return_ticket(queue, key, last->group_id, &how);
 }
 
@@ -429,6 +463,7 @@ group_lease_take_head(GroupLeaseEnd *e, JobTables *tables, QueueInfo *queue, Sna
 	lease->group_seqs[0] = row.group_seq;
 	group_lease_end_begin(e, tables, queue, lease);
 	e->how.from_group_seq = ticket.from_group_seq;
+	e->how.leases = ticket.leases;
 	/* this transaction has the ticket, so the row can only be locked by a cancel() */
 	if (store_delete(backlog, &row.tid, false) != TM_Ok)
 	{
@@ -450,7 +485,7 @@ group_lease_read_key(GroupLeaseEnd *e, TupleTableSlot *job)
 		return;
 	datum = slot_datum(job, Anum_job_group_key, &isnull);
 	/* The row has a key, unless it comes from a damaged dump. */
-	e->key = isnull ? key_of_group(e->lease->group_id) : DatumGetTextPCopy(datum);
+	e->key = isnull ? group_lease_key(e->lease->group_id) : DatumGetTextPCopy(datum);
 	if (e->key == NULL)
 		store_damaged_job(DatumGetInt64(slot_value(job, Anum_job_id)),
 						  "is in the lease of a group, but has no group");
@@ -507,7 +542,8 @@ group_lease_fail(GroupLeaseEnd *e, int position, TupleTableSlot *job, const Atte
 
 /*
  * Returns a job to its place in the backlog, without counting the attempt. The group waits until
- * not_before. If cancel() was called for the job, cancels it instead.
+ * not_before. In a parallel group, only the job waits, and then joins the end of its priority. If
+ * cancel() was called for the job, cancels it instead.
  */
 void
 group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job, const Attempt *attempt,
@@ -522,7 +558,10 @@ group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job, const At
 		(void) transition_finish(e->tables, e->queue, job, OUTCOME_CANCELLED, &untouched);
 		return;
 	}
-	put_back(e, position, job, attempt->attempt - 1, 0);
+	if (queue_is_parallel(e->queue))
+		transition_requeue(e->tables, e->queue, job, attempt->attempt - 1, not_before);
+	else
+		put_back(e, position, job, attempt->attempt - 1, 0);
 	event_job(e->queue, EVENT_WAITING, job, attempt->attempt - 1,
 			  not_before > e->tables->now ? not_before - e->tables->now : EVENT_NO_DELAY, NULL);
 	e->how.not_before = Max(e->how.not_before, not_before);
@@ -568,17 +607,25 @@ group_lease_wake(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snaps
 	return WAITING_TAKEN;
 }
 
-/* Ends the lease: the ticket of the group returns at commit. */
+/* Ends the lease. At commit, the ticket of an ordered group returns, and a parallel one has room. */
 void
 group_lease_end(GroupLeaseEnd *e)
 {
 	/* The lease of group_lease_take_head() was never written and has no token. */
-	if (e->lease->token != 0)
-		xact_count(e->queue, COUNT_GROUPS_LEASED, -1);
-	if (e->lease->token != 0 && e->lease->draining)
-		xact_count(e->queue, COUNT_GROUPS_MIGRATING, -1);
+	bool written = e->lease->token != 0;
+
 	if (e->key == NULL)
-		e->key = key_of_group(e->lease->group_id); /* all jobs were deleted by hand */
+		e->key = group_lease_key(e->lease->group_id); /* all jobs were deleted by hand */
+	if (written && queue_is_parallel(e->queue))
+	{
+		if (e->key)
+			backlog_end_lease(e->queue, e->key, e->lease->group_id);
+		return;
+	}
+	if (written)
+		xact_count(e->queue, COUNT_GROUPS_LEASED, -1);
+	if (written && e->lease->draining)
+		xact_count(e->queue, COUNT_GROUPS_MIGRATING, -1);
 	if (e->key)
 		backlog_return_ticket(e->queue, e->key, e->lease->group_id, &e->how);
 }

@@ -19,13 +19,37 @@ typedef struct GroupLeaseTables
 	GroupTables group;
 	StoreTable *backlog;
 	StoreTable *job;
+	StoreTable *use;
 } GroupLeaseTables;
+
+/* What a claim takes the jobs of groups with. */
+typedef struct GroupClaim
+{
+	GroupLeaseTables tables;
+	QueueInfo *queue;
+	int group_batch;   /* most jobs for each turn of a group */
+	SuspectRoom *room; /* NULL: suspects are taken like other jobs */
+	ClaimBytes *bytes; /* NULL: no limit */
+} GroupClaim;
+
+/* A group whose ticket a claim has deleted. The caller sets the first three fields. */
+typedef struct GroupTurn
+{
+	Ticket ticket;
+	int turns;   /* how many it gets now; 0: those that are left of its round, and is set to them */
+	int64 ended; /* leases of a parallel group that are known to have ended */
+
+	text *key; /* NULL: not read */
+	GroupSettings settings;
+	TimestampTz not_before; /* if it got no job: when to try again; DT_NOBEGIN: no job, or no room */
+	bool has_next;          /* a parallel group has another job that a claim could take at once */
+} GroupTurn;
 
 extern bool group_lease_rolled_back_too_often(GroupLeaseTables *t, const Ticket *ticket);
 extern int group_lease_next_crashes(GroupLeaseTables *t, Snapshot snapshot, const Ticket *ticket);
-extern int group_lease_take(GroupLeaseTables *t, QueueInfo *queue, const Ticket *ticket,
-							int group_batch, int capacity, SuspectRoom *room, ClaimBytes *bytes,
-							Ticket *jobs);
+extern int group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *jobs);
+extern int group_lease_take(GroupClaim *claim, const Ticket *ticket, int capacity, Ticket *jobs);
+extern text *group_lease_key(int64 group_id);
 extern void group_lease_close(GroupLeaseTables *t);
 extern void group_lease_return_unused(QueueInfo *queue, const Ticket *last);
 

@@ -96,6 +96,7 @@ subject_of(const Note *note)
 		case NOTE_UNBLOCK:
 		case NOTE_VOID:
 			return group_subject(note->queue_id, note->key);
+		case NOTE_ENDED:
 		case NOTE_LEFT:
 		case NOTE_RECHECK:
 			break;
@@ -181,13 +182,13 @@ group_note_of_job(int64 job_id)
 	return i >= 0 && NOTE(i)->kind != NOTE_FORGET ? i : -1;
 }
 
-/* Returns true if a job returns to its place in the group of the note. */
+/* Returns true if a job returns to its place in this group. */
 bool
-group_note_has_put_back(const Note *note)
+group_note_has_put_back(int32 queue_id, const text *key)
 {
 	for (int i = 0; has_put_backs && i < group_notes.n; i++)
-		if (NOTE(i)->kind == NOTE_PUT_BACK && NOTE(i)->queue_id == note->queue_id &&
-			same_key(NOTE(i)->key, note->key))
+		if (NOTE(i)->kind == NOTE_PUT_BACK && NOTE(i)->queue_id == queue_id &&
+			same_key(NOTE(i)->key, key))
 			return true;
 	return false;
 }

@@ -14,6 +14,7 @@ typedef enum NoteKind
 	NOTE_JOIN,          /* the job of row joins the backlog at the end */
 	NOTE_PUT_BACK,      /* the job of row returns to its place in the backlog */
 	NOTE_RETURN_TICKET, /* the ticket of the group returns; how says where to */
+	NOTE_ENDED,         /* leases of a parallel group have ended; 0: check its ticket again */
 	NOTE_LEFT,          /* a job has left the backlog; only row.group_seq is set */
 	NOTE_RECHECK,       /* the settings of the group have changed */
 	NOTE_UNBLOCK,       /* the dead job of the last NOTE_RETURN_TICKET does not block the group */
@@ -25,16 +26,18 @@ typedef enum NoteKind
 typedef struct Note
 {
 	SubTransactionId subid;
-	int16 kind;
+	int8 kind;
+	bool may_defer; /* the commit leaves this to the scheduler rather than wait for the stripe */
 	int16 stripe;
 	int32 queue_id;
 	int32 previous; /* the note before it in its chain, or -1; set when notes are searched */
 	text *key;      /* in notes_context */
-	int64 group_id; /* NOTE_RETURN_TICKET */
+	int64 group_id; /* NOTE_RETURN_TICKET, NOTE_ENDED */
 	union
 	{
 		BacklogRow row;
 		TicketReturn how; /* NOTE_RETURN_TICKET */
+		int64 leases;     /* NOTE_ENDED */
 	} u;
 } Note;
 
@@ -45,7 +48,7 @@ extern NoteList group_notes; /* of Note */
 extern Note *group_note_add(NoteKind kind, QueueInfo *queue, const text *key);
 extern int group_note_of_job(int64 job_id);
 extern int group_note_of_ticket(int32 queue_id, const text *key);
-extern bool group_note_has_put_back(const Note *note);
+extern bool group_note_has_put_back(int32 queue_id, const text *key);
 extern bool *group_note_forgotten(void);
 extern void group_note_unchain(void);
 extern void group_note_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed);

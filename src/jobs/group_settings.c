@@ -76,6 +76,7 @@ group_settings(GroupTables *t, QueueInfo *queue, const text *key, GroupSettings 
 	TupleTableSlot *slot;
 
 	settings->paused = false;
+	settings->concurrency = queue->group_concurrency;
 	settings->weight = 1;
 	settings->lease = 0;
 	if (queue->group_settings)
@@ -86,6 +87,8 @@ group_settings(GroupTables *t, QueueInfo *queue, const text *key, GroupSettings 
 								queue->id, key, &slot))
 		{
 			settings->paused = DatumGetBool(slot_value(slot, Anum_group_setting_paused));
+			settings->concurrency =
+				(int) setting_int(slot, Anum_group_setting_concurrency, settings->concurrency);
 			settings->weight = (int) setting_int(slot, Anum_group_setting_weight, 1);
 			settings->lease = setting_interval(slot, Anum_group_setting_lease, 0);
 			limit = setting_int(slot, Anum_group_setting_rate_limit, limit);

@@ -19,6 +19,7 @@ typedef struct GroupTables
 typedef struct GroupSettings
 {
 	bool paused;
+	int concurrency; /* leases that a parallel group can have */
 	int weight;  /* a lease can have this many times the jobs that the worker asks for */
 	int64 lease; /* length in microseconds, if the group sets it, else 0 */
 	int64 gap;   /* shortest time between the starts of two jobs, in microseconds; 0: no limit */

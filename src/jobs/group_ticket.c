@@ -8,7 +8,7 @@
  * transaction writes a ticket for the same group. Rows of several groups are collected and inserted
  * together.
  *
- * Only group_ticket_delay() is called by workers, without a stripe.
+ * Only group_ticket_delay() and group_ticket_receipt() are also called without a stripe.
  *
  *-------------------------------------------------------------------------
  */
@@ -50,6 +50,15 @@ flush_rows(BacklogCommit *c)
 	c->nrows = 0;
 }
 
+/* Makes a job the head of its group, unless an earlier one is known. */
+void
+group_ticket_offer_head(GroupWork *g, const BacklogRow *row)
+{
+	if (!g->have_head || row->group_seq < g->head.group_seq)
+		g->head = *row;
+	g->have_head = true;
+}
+
 /* Adds a job to the backlog. row has the group_id and the group_seq. */
 void
 group_ticket_add_job(BacklogCommit *c, GroupWork *g, const BacklogRow *row)
@@ -57,9 +66,9 @@ group_ticket_add_job(BacklogCommit *c, GroupWork *g, const BacklogRow *row)
 	if (c->nrows == STORE_BATCH)
 		flush_rows(c);
 	c->rows[c->nrows++] = *row;
-	if (!g->have_head || row->group_seq < g->head.group_seq)
-		g->head = *row;
-	g->have_head = true;
+	group_ticket_offer_head(g, row);
+	if (g->added)
+		group_heads_add(g->added, row->group_seq);
 	xact_count(g->queue, COUNT_READY, 1);
 }
 
@@ -72,12 +81,8 @@ group_ticket_find_head(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
 	BacklogRow row;
 
-	if (store_backlog_head(c->backlog, c->snapshot, g->id, from_group_seq, &row) &&
-		(!g->have_head || row.group_seq < g->head.group_seq))
-	{
-		g->head = row;
-		g->have_head = true;
-	}
+	if (store_backlog_head(c->backlog, c->snapshot, g->id, from_group_seq, &row))
+		group_ticket_offer_head(g, &row);
 }
 
 /* Returns true if the backlog is longer than the queue's isolate_above. */
@@ -110,21 +115,27 @@ choose_lane(BacklogCommit *c, GroupWork *g, int64 seq, const TicketReturn *how)
 }
 
 static void
-insert_delayed(StoreTable *delayed, QueueInfo *queue, int64 group_id, int16 priority,
-			   int64 from_group_seq, TimestampTz visible_at)
+insert_delayed(StoreTable *delayed, QueueInfo *queue, Ticket ticket, TimestampTz visible_at)
 {
 	TupleTableSlot *slot = store_slot(delayed, 0);
-	Ticket ticket;
 
-	memset(&ticket, 0, sizeof(ticket));
-	ticket.job_id = ticket.group_id = group_id;
 	ticket.queue_id = queue->id;
-	ticket.priority = priority;
-	ticket.from_group_seq = from_group_seq;
 	ticket.visible_at = visible_at;
 	store_delayed_fill(slot, &ticket);
 	store_insert(delayed, &slot, 1);
 	xact_made_delayed(queue, visible_at);
+}
+
+/* Returns a ticket of the group, without what only a ready or a delayed one has. */
+static Ticket
+ticket_of(const GroupWork *g, int16 priority, int64 from_group_seq)
+{
+	return (Ticket){.job_id = g->id,
+					.group_id = g->id,
+					.queue_id = g->queue->id,
+					.priority = priority,
+					.from_group_seq = from_group_seq,
+					.leases = g->leases};
 }
 
 /*
@@ -202,41 +213,83 @@ group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
 	}
 	if (not_before > clock_now())
 	{
-		insert_delayed(store_open_once(&c->delayed, TABLE_DELAYED), g->queue, g->id,
-					   g->head.priority, g->head.group_seq, not_before);
+		insert_delayed(store_open_once(&c->delayed, TABLE_DELAYED), g->queue,
+					   ticket_of(g, g->head.priority, g->head.group_seq), not_before);
 		return;
 	}
 	if (c->ntickets == STORE_BATCH)
 		flush_tickets(c);
 	ticket = &c->tickets[c->ntickets++];
-	memset(ticket, 0, sizeof(*ticket));
+	*ticket = ticket_of(g, g->head.priority, g->head.group_seq);
 	ticket->seq = group_turn_seq(how ? how->return_seq : 0);
-	ticket->job_id = ticket->group_id = g->id;
-	ticket->queue_id = g->queue->id;
-	ticket->priority = g->head.priority;
-	ticket->from_group_seq = g->head.group_seq;
 	ticket->lane = choose_lane(c, g, ticket->seq, how);
 	xact_made_ready(g->queue, ticket->lane, ticket->priority, ticket->seq, ticket->seq, 1);
 }
 
 /*
  * Makes a group idle that has no job left, by deleting its row. The caller has deleted the ticket
- * of the group.
+ * of the group. Returns false if the row is locked, so that the group has a ticket again.
  */
-void
+bool
 group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
 	if (store_delete(c->job_group, &g->tid, false) == TM_Ok)
 	{
 		xact_count(g->queue, COUNT_GROUPS, -1);
-		return;
+		return true;
 	}
 	/*
 	 * Only a session that locks rows by hand can have locked this one. Do not wait for it while the
 	 * stripe is locked, but write a ticket, so that the scheduler tries again.
 	 */
-	insert_delayed(store_open_once(&c->delayed, TABLE_DELAYED), g->queue, g->id,
-				   JOBQ_DEFAULT_PRIORITY, from_group_seq, clock_now() + LOCKED_PAUSE);
+	insert_delayed(store_open_once(&c->delayed, TABLE_DELAYED), g->queue,
+				   ticket_of(g, JOBQ_DEFAULT_PRIORITY, from_group_seq), clock_now() + LOCKED_PAUSE);
+	return false;
+}
+
+/*
+ * Finds the ticket of a group, and sets *which to its table. Returns false if it is neither in
+ * jobq.ready nor in jobq.delayed.
+ */
+bool
+group_ticket_find(BacklogCommit *c, GroupWork *g, JobqTable *which, Ticket *ticket)
+{
+	*which = TABLE_READY;
+	if (store_ticket_of_group(*which, store_open_once(&c->ready, *which), c->snapshot, g->id, ticket))
+		return true;
+	*which = TABLE_DELAYED;
+	return store_ticket_of_group(*which, store_open_once(&c->delayed, *which), c->snapshot, g->id, ticket);
+}
+
+/*
+ * Deletes a ticket that group_ticket_find() has found. Returns false if another transaction has
+ * locked it. The transaction that takes or writes the ticket later reads the backlog and the
+ * settings again.
+ */
+bool
+group_ticket_take(BacklogCommit *c, GroupWork *g, JobqTable which, Ticket *ticket)
+{
+	StoreTable *t = which == TABLE_READY ? c->ready : c->delayed;
+
+	xact_reserve();
+	if (store_delete(t, &ticket->tid, false) != TM_Ok)
+		return false;
+	if (which == TABLE_READY)
+		xact_took_ready(g->queue, ticket->lane, ticket->priority, ticket->seq);
+	return true;
+}
+
+/*
+ * Does the same for the ticket of a group that was paused, unless the group is still paused and has
+ * a job.
+ */
+bool
+group_ticket_take_paused(BacklogCommit *c, GroupWork *g, BlockedGroup *row, bool paused)
+{
+	if ((g->have_head && paused) || store_delete(c->blocked_group, &row->tid, false) != TM_Ok)
+		return false;
+	xact_count(g->queue, COUNT_GROUPS_BLOCKED, -1);
+	return true;
 }
 
 /*
@@ -248,9 +301,22 @@ group_ticket_delay(QueueInfo *queue, const Ticket *ticket, TimestampTz until)
 {
 	StoreTable *delayed = store_open(TABLE_DELAYED);
 
-	insert_delayed(delayed, queue, ticket->group_id, ticket->priority, ticket->from_group_seq,
-				   until);
+	insert_delayed(delayed, queue, *ticket, until);
 	store_close(delayed);
+}
+
+/*
+ * Writes a receipt for leases of a parallel group that have ended. When it is due, the scheduler
+ * counts them and settles the group. A receipt has an id of its own, so that no search for the
+ * ticket finds it.
+ */
+void
+group_ticket_receipt(QueueInfo *queue, int64 group_id, int64 leases, TimestampTz due)
+{
+	Ticket receipt = {
+		.job_id = id_allocate(installation_db()), .group_id = group_id, .leases = leases};
+
+	group_ticket_delay(queue, &receipt, due);
 }
 
 /* Inserts all collected rows, and closes the tables. */
@@ -261,6 +327,7 @@ group_ticket_end(BacklogCommit *c)
 	flush_tickets(c);
 	store_snapshot_done(c->snapshot);
 	group_close(&c->tables);
+	store_close(c->use);
 	store_close(c->blocked_group);
 	store_close(c->delayed);
 	store_close(c->ready);

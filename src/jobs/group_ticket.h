@@ -7,6 +7,7 @@
 #include "cache/queue_cache.h"
 #include "jobs/group_settings.h"
 #include "store/store.h"
+#include "store/store_group_use.h"
 
 /* How a transaction returns the ticket of a group that it owns. */
 typedef struct TicketReturn
@@ -20,6 +21,7 @@ typedef struct TicketReturn
 	bool suspended;         /* not_before holds only if the first job is still suspended */
 	int64 dead_group_seq;   /* the group_seq of dead_job */
 	int64 return_seq;       /* see group_turn_next(); 0: a new seq */
+	int64 leases;           /* that a parallel group has had; 0: as its row of group_use says */
 } TicketReturn;
 
 /* What backlog_write() works with. */
@@ -32,6 +34,7 @@ typedef struct BacklogCommit
 	StoreTable *ready;
 	StoreTable *delayed;
 	StoreTable *blocked_group;
+	StoreTable *use;
 	int nrows; /* of the backlog, not inserted yet */
 	BacklogRow rows[STORE_BATCH];
 	int ntickets; /* of ready, not inserted yet */
@@ -63,13 +66,24 @@ typedef struct GroupWork
 	int64 left_group_seq;      /* first job that has left the backlog */
 	bool have_head;            /* the backlog has a job; head is the first one */
 	BacklogRow head;
+
+	/* Only for a parallel group: */
+	GroupHeads *added; /* the first jobs that this commit adds to the backlog */
+	int64 leases;      /* for its ticket: how many leases it has had */
+	int64 ended;       /* leases whose end this commit counts */
+	bool look_again;   /* an earlier commit could not give the ticket the right priority */
 } GroupWork;
 
+extern void group_ticket_offer_head(GroupWork *g, const BacklogRow *row);
 extern void group_ticket_add_job(BacklogCommit *c, GroupWork *g, const BacklogRow *row);
 extern void group_ticket_find_head(BacklogCommit *c, GroupWork *g, int64 from_group_seq);
 extern void group_ticket_block(BacklogCommit *c, GroupWork *g, const TicketReturn *blocked);
 extern void group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how);
-extern void group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq);
+extern bool group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq);
+extern bool group_ticket_find(BacklogCommit *c, GroupWork *g, JobqTable *which, Ticket *ticket);
+extern bool group_ticket_take(BacklogCommit *c, GroupWork *g, JobqTable which, Ticket *ticket);
+extern bool group_ticket_take_paused(BacklogCommit *c, GroupWork *g, BlockedGroup *row, bool paused);
+extern void group_ticket_receipt(QueueInfo *queue, int64 group_id, int64 leases, TimestampTz due);
 extern void group_ticket_delay(QueueInfo *queue, const Ticket *ticket, TimestampTz until);
 extern void group_ticket_end(BacklogCommit *c);
 

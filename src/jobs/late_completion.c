@@ -157,9 +157,9 @@ fail_waiting(JobTables *r, Snapshot snapshot, TupleTableSlot *job, LeaseItem *it
 }
 
 /*
- * Deletes a dead letter. If its job belongs to a group, the group must still be blocked by it, and
- * continues. Returns false if the group has continued before, or if another transaction has locked
- * the dead letter.
+ * Deletes a dead letter. If its job belongs to an ordered group, the group must still be blocked by
+ * it, and continues. Returns false if the group has continued before, or if another transaction has
+ * locked the dead letter.
  */
 static bool
 take_dead(JobTables *r, Snapshot snapshot, QueueInfo *queue, TupleTableSlot *dead)
@@ -173,7 +173,7 @@ take_dead(JobTables *r, Snapshot snapshot, QueueInfo *queue, TupleTableSlot *dea
 
 	ExecDropSingleTupleTableSlot(locked);
 	return taken &&
-		   (no_group ||
+		   (no_group || queue_is_parallel(queue) ||
 			group_lease_unblock(queue, DatumGetTextPP(key),
 								DatumGetInt64(slot_value(dead, Anum_dead_letter_id)), &blocked)) &&
 		   store_delete(r->dead, &tid, true) == TM_Ok;

@@ -606,8 +606,8 @@ add_dead_letter(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int attempt
 
 /*
  * Returns true if the token of a failed attempt can still complete the job: the lease has expired,
- * and if the job belongs to a group, the group waits for it. Otherwise a late completion could come
- * after the start of the next job.
+ * and if the job belongs to an ordered group, the group waits for it. Otherwise a late completion
+ * could come after the start of the next job.
  */
 static bool
 may_complete_late(QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt, bool dies,
@@ -618,7 +618,7 @@ may_complete_late(QueueInfo *queue, TupleTableSlot *job, const Attempt *attempt,
 	if (!attempt->expired || attempt->token == 0)
 		return false;
 	(void) slot_datum(job, Anum_job_group_key, &no_group);
-	return no_group || (dies ? !queue->skip_on_dead : keeps_place);
+	return no_group || queue_is_parallel(queue) || (dies ? !queue->skip_on_dead : keeps_place);
 }
 
 /* Returns the number by which the backoff grows. Crashes and other failures count separately. */

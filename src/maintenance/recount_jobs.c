@@ -57,7 +57,9 @@ static const char *const counted_rows[NUM_GAUGES] = {
 	[COUNT_DEAD] = "jobq.dead_letter",
 	[COUNT_GROUPS] = "jobq.job_group",
 	[COUNT_GROUPS_READY] = "jobq.ready WHERE lane IN (2, 3, 5)",
-	[COUNT_GROUPS_LEASED] = "jobq.lease WHERE group_id > 0",
+	[COUNT_GROUPS_LEASED] = "jobq.group_use WHERE parked UNION ALL SELECT l.queue_id"
+							" FROM jobq.lease l JOIN jobq.queue q ON q.id = l.queue_id"
+							" WHERE l.group_id > 0 AND q.group_concurrency IS NULL",
 	[COUNT_GROUPS_MIGRATING] = "jobq.lease WHERE group_id > 0 AND draining",
 	[COUNT_GROUPS_BLOCKED] = "jobq.blocked_group",
 	[COUNT_PENDING] = "jobq.delayed WHERE visible_at = 'infinity' AND suspended IS NOT TRUE",

@@ -36,6 +36,7 @@
 #include "monitoring/job_info.h"
 #include "monitoring/reason.h"
 #include "shmem/claim_cursor.h"
+#include "store/store_group_use.h"
 #include "store/store_step.h"
 
 PG_FUNCTION_INFO_V1(jobq_explain_job);
@@ -68,6 +69,7 @@ typedef struct GroupInfo
 	Ticket ticket; /* if ready or delayed */
 	bool delayed;
 	bool paused;
+	int64 running; /* leases of a parallel group that has no room for more; else 0 */
 } GroupInfo;
 
 /* Adds a sentence of a kind to the answer. */
@@ -397,6 +399,15 @@ find_group_ticket(Explain *e, GroupInfo *g)
 		g->paused = !row.blocked;
 		g->dead_job = row.blocked ? row.dead_job : 0;
 	}
+	else if (queue_is_parallel(e->job->queue))
+	{
+		StoreTable *t = store_open_read(TABLE_GROUP_USE);
+		GroupUse use;
+
+		(void) store_group_use_find(t, e->snapshot, g->id, &use);
+		g->running = use.started - use.ended;
+		store_close(t);
+	}
 	else
 		g->leased = store_lease_of_group(lease, e->snapshot, g->id, &g->lease);
 	store_close(lease);
@@ -539,7 +550,7 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 				head.job_id == job->id ? "this job"
 				: e->reads_queue       ? psprintf("job " INT64_FORMAT, head.job_id)
 									   : "another job");
-		else if (has_head && head.attempt > 0)
+		else if (has_head && head.attempt > 0 && !queue_is_parallel(job->queue))
 			say(e, "group_waits", "Group \"%s\" waits until %s for the next attempt of %s.", key,
 				reason_time(g->ticket.visible_at),
 				e->reads_queue ? psprintf("job " INT64_FORMAT, head.job_id) : "another job");
@@ -549,6 +560,9 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 		store_close(backlog);
 		store_close(rate);
 	}
+	else if (g->running > 0)
+		say(e, "group_full", "Group \"%s\" runs " INT64_FORMAT " job%s, and its concurrency allows no more.",
+			key, g->running, g->running == 1 ? "" : "s");
 	else if (g->leased && !e->reads_queue)
 		say(e, "group_leased", "Group \"%s\" is leased to a worker.", key);
 	else if (g->leased)

@@ -24,10 +24,12 @@
 #include "base/args.h"
 #include "cache/installation.h"
 #include "cache/spi.h"
+#include "jobs/group_settings.h"
 #include "monitoring/page.h"
 #include "store/store.h"
+#include "store/store_group_use.h"
 
-#define GROUP_COLUMNS 16 /* of _group_rows(); the column next follows them */
+#define GROUP_COLUMNS 18 /* of _group_rows(); the column next follows them */
 
 /* The arguments of list_groups(). */
 enum
@@ -45,6 +47,7 @@ typedef struct GroupListing
 	const text *begins; /* how the keys must begin; NULL: anyhow */
 	Datum keys[PAGE_MAX];
 	StoreTable *job_group;
+	const char *parked; /* only parked groups in this state, FULL or LEASED; NULL: all groups */
 } GroupListing;
 
 /* Returns true if a key begins as the caller asks for. */
@@ -72,6 +75,24 @@ add_id(GroupListing *l, int64 id)
 		add_key(l, text_to_cstring(key));
 }
 
+/* Returns true if the ticket of a parallel group is parked, and its state is the one asked for. */
+static bool
+is_parked(GroupListing *l, int64 id, const char *key)
+{
+	GroupTables tables = {.setting = store_open_read(TABLE_GROUP_SETTING)};
+	StoreTable *t = store_open_read(TABLE_GROUP_USE);
+	GroupSettings settings;
+	GroupUse use;
+
+	(void) store_group_use_find(t, l->p.snapshot, id, &use);
+	if (use.parked)
+		group_settings(&tables, l->p.queue, cstring_to_text(key), &settings);
+	store_close(t);
+	group_close(&tables);
+	return use.parked &&
+		   strcmp(l->parked, use.started - use.ended >= settings.concurrency ? "FULL" : "LEASED") == 0;
+}
+
 /* Lists the groups that match the keys: those with jobs, or with `idle` those without. */
 static void
 walk_keys(GroupListing *l, StoreTable *t, ScanKey keys, int nkeys, bool idle)
@@ -90,7 +111,7 @@ walk_keys(GroupListing *l, StoreTable *t, ScanKey keys, int nkeys, bool idle)
 		l->p.at.a = idle ? 0 : DatumGetInt64(store_walk_key(&walk, 3));
 		if (!begins(l, l->p.at.key))
 			break;
-		if (visible && !(idle && store_group_find(l->job_group, l->p.snapshot, l->p.queue->id,
+		if (visible && (l->parked == NULL || is_parked(l, l->p.at.a, l->p.at.key)) && !(idle && store_group_find(l->job_group, l->p.snapshot, l->p.queue->id,
 												  cstring_to_text(l->p.at.key), &id, &tid)))
 			add_key(l, l->p.at.key);
 		/* Settings rarely change. So there are few dead rows, and all of them have the same key. */
@@ -157,7 +178,7 @@ walk_tickets(GroupListing *l, JobqTable which, int index, ScanKey keys, int nkey
 			Ticket ticket;
 
 			store_ticket_read(which, walk.slot, &ticket);
-			if (ticket.group_id > 0)
+			if (ticket.group_id > 0 && !ticket_is_receipt(&ticket))
 				add_id(l, ticket.group_id);
 		}
 		(void) page_continue(&l->p);
@@ -257,6 +278,13 @@ list_state(GroupListing *l, const char *state)
 		list_by_time(l, TABLE_DELAYED, INDEX_DELAYED_DUE);
 	else if (strcmp(state, "BLOCKED") == 0)
 		list_by_time(l, TABLE_BLOCKED_GROUP, INDEX_BLOCKED_GROUP_SINCE);
+	else if (strcmp(state, "FULL") == 0 ||
+			 (strcmp(state, "LEASED") == 0 && queue_is_parallel(l->p.queue)))
+	{
+		l->parked = state;
+		if (queue_is_parallel(l->p.queue))
+			list_by_key(l, false);
+	}
 	else if (strcmp(state, "LEASED") == 0 || strcmp(state, "MIGRATING") == 0)
 		list_leased(l, strcmp(state, "MIGRATING") == 0);
 	else if (strcmp(state, "IDLE") == 0)
@@ -264,7 +292,7 @@ list_state(GroupListing *l, const char *state)
 	else
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid state \"%s\"", state),
-				 errhint("Use READY, WAIT, LEASED, MIGRATING, BLOCKED or IDLE.")));
+				 errhint("Use READY, WAIT, LEASED, MIGRATING, FULL, BLOCKED or IDLE.")));
 }
 
 /* Reads the groups whose keys were collected, and adds their rows to the result. */

@@ -24,6 +24,7 @@
 #include "monitoring/oldest_job.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
+#include "store/store_group_use.h"
 
 /* If a queue has more groups, the search reads those that have had jobs for the longest time. */
 #define MAX_GROUPS 1000
@@ -35,6 +36,7 @@ typedef struct HeadSearch
 	StoreTable *delayed;
 	StoreTable *job_group;
 	StoreTable *blocked_group;
+	StoreTable *use;
 	StoreTable *backlog;
 	StoreTable *job;
 	TupleTableSlot *slot; /* for rows of job */
@@ -78,11 +80,27 @@ note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
 				 &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
 		if (row.since == 0)
 		{
-			search->oldest_seq = Min(search->oldest_seq, row.group_seq);
+			search->oldest_seq = Min(search->oldest_seq, row.group_seq % GROUP_SEQ_IDS);
 			break;
 		}
 	}
 	store_scan_end(&scan);
+}
+
+/* Takes a group into account. Each priority of a parallel group can have the oldest job. */
+static void
+note_group(HeadSearch *search, int64 group_id)
+{
+	GroupUse use;
+
+	if (!queue_is_parallel(search->stats->queue) ||
+		!store_group_use_find(search->use, search->snapshot, group_id, &use))
+	{
+		note_backlog(search, group_id, PG_INT64_MIN);
+		return;
+	}
+	for (int i = 0; i < use.heads.n; i++)
+		note_backlog(search, group_id, use.heads.seqs[i]);
 }
 
 /*
@@ -99,7 +117,7 @@ is_held(HeadSearch *search, int64 group_id, const text *key)
 
 	if (store_blocked_group_find(search->blocked_group, search->snapshot, group_id, &blocked))
 		return true;
-	if (!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
+	if (queue_is_parallel(search->stats->queue) || !store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
 		return false;
 	tables.rate = store_open_read(TABLE_GROUP_RATE);
 	held = group_rate_free(&tables, search->stats->queue, key) < ticket.visible_at;
@@ -132,7 +150,7 @@ search_groups(HeadSearch *search)
 			continue;
 		n++;
 		if (!is_held(search, id, slot_text(scan.slot, Anum_job_group_group_key)))
-			note_backlog(search, id, PG_INT64_MIN);
+			note_group(search, id);
 	}
 	store_scan_end(&scan);
 }
@@ -212,6 +230,7 @@ oldest_job_find(QueueStats *stats, int n)
 	search.delayed = store_open_read(TABLE_DELAYED);
 	search.job_group = store_open_read(TABLE_JOB_GROUP);
 	search.blocked_group = store_open_read(TABLE_BLOCKED_GROUP);
+	search.use = store_open_read(TABLE_GROUP_USE);
 	search.backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	search.job = store_open_read(TABLE_JOB);
 	search.slot = store_read_slot(search.job);
@@ -231,6 +250,7 @@ oldest_job_find(QueueStats *stats, int n)
 	ExecDropSingleTupleTableSlot(search.slot);
 	store_close(search.job);
 	store_close(search.backlog);
+	store_close(search.use);
 	store_close(search.blocked_group);
 	store_close(search.job_group);
 	store_close(search.delayed);

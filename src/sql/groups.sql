@@ -1,8 +1,8 @@
--- The functions and views of ordered groups.
+-- The functions and views of groups.
 
 CREATE FUNCTION jobq.alter_group(queue text, group_key text, weight int DEFAULT NULL,
 	lease interval DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT NULL,
-	reset text[] DEFAULT '{}')
+	concurrency int DEFAULT NULL, reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_group';
 COMMENT ON FUNCTION jobq.alter_group IS
 'Changes settings of one group, even if it has no jobs. NULL leaves a setting as it is. reset names
@@ -12,8 +12,9 @@ Arguments:
 - lease: overrides the queue''s group_lease, 1 ms .. 30 days
 - rate_limit (1 .. 1000000), rate_interval (1 ms .. 100 years): how many jobs may start per
   interval, evenly spaced; with a rate limit, a worker takes one job at a time
-Errors: 42704 if the queue does not exist, 22023 if a value is out of range, or a setting is both
-given and reset, 22004 if queue or group_key is NULL.';
+- concurrency: overrides the queue''s group_concurrency, 1 .. 1000000; a lower one stops no job
+Errors: 42704 if the queue does not exist, 22023 if a value is out of range, a setting is both given
+and reset, or concurrency is given for an ordered group, 22004 if queue or group_key is NULL.';
 
 CREATE FUNCTION jobq.pause_group(queue text, group_key text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_pause_group';
@@ -42,6 +43,16 @@ Errors: 55000 if the group is not blocked, or, with retry, if the dead letter no
 another job has its unique key, 42704 if the queue does not exist, 22023 if group_key or head is not
 valid, 22004 if queue or group_key is NULL.';
 
+CREATE VIEW jobq._parallel_leases AS
+SELECT l.group_id, count(*)::int AS leases,
+	sum((SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)))::bigint AS jobs
+FROM jobq.lease l
+	JOIN jobq.queue q ON q.id = l.queue_id
+WHERE l.group_id IS NOT NULL AND q.group_concurrency IS NOT NULL
+GROUP BY l.group_id;
+COMMENT ON VIEW jobq._parallel_leases IS
+'Internal: the leases of each parallel group, and their unfinished jobs.';
+
 -- The table that contains the ticket of a group determines its state. A query by key uses indexes,
 -- except for the leases, which are few. Idle groups have no row in job_group, so those with
 -- settings come from group_setting. security_barrier has no effect on a view that is a UNION, so
@@ -52,7 +63,8 @@ valid, 22004 if queue or group_key is NULL.';
 CREATE VIEW jobq.groups WITH (security_barrier) AS
 SELECT u.queue, u.group_key, u.state, u.jobs, u.worker, u.token, u.lease_until, u.wake_at,
 	u.blocked_reason, u.head_job_id, u.head_since, u.priority, u.turn, u.weight, u.lease,
-	u.rate_limit, CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval
+	u.rate_limit, CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval,
+	u.concurrency, u.running
 FROM (
 	SELECT q.id AS queue_id,
 		q.name AS queue,
@@ -61,11 +73,13 @@ FROM (
 			WHEN l.draining THEN 'MIGRATING'
 			WHEN l.token IS NOT NULL THEN 'LEASED'
 			WHEN h.group_id IS NOT NULL THEN 'BLOCKED'
+			WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'FULL'
+			WHEN p.leases > 0 AND r.seq IS NULL AND d.group_id IS NULL THEN 'LEASED'
 			WHEN d.group_id IS NOT NULL THEN 'WAIT'
 			ELSE 'READY'
 		END AS state,
 		(SELECT count(*) FROM jobq.group_backlog n WHERE n.group_id = g.id)
-			+ CASE WHEN l.token IS NULL THEN 0
+			+ CASE WHEN l.token IS NULL THEN coalesce(p.jobs, 0)
 				ELSE (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)) END AS jobs,
 		l.worker,
 		l.token,
@@ -96,14 +110,18 @@ FROM (
 				WHERE n.group_id = g.id ORDER BY n.group_seq, n.version DESC LIMIT 1),
 			q.group_lease, q.lease) AS lease,
 		coalesce(s.rate_limit, q.group_rate_limit) AS rate_limit,
-		coalesce(s.rate_interval, q.group_rate_interval) AS rate_interval
+		coalesce(s.rate_interval, q.group_rate_interval) AS rate_interval,
+		CASE WHEN q.group_concurrency IS NOT NULL
+			THEN coalesce(s.concurrency, q.group_concurrency) END AS concurrency,
+		coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END) AS running
 	FROM jobq.queue q
 		JOIN jobq.job_group g ON g.queue_id = q.id
 		LEFT JOIN LATERAL (SELECT r.priority, r.seq
 			FROM jobq.ready r
 			WHERE r.job_id = g.id AND r.lane > 1
 			OFFSET 0) r ON true
-		LEFT JOIN jobq.lease l ON l.group_id = g.id
+		LEFT JOIN jobq.lease l ON l.group_id = g.id AND q.group_concurrency IS NULL
+		LEFT JOIN jobq._parallel_leases p ON p.group_id = g.id
 		LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
 			FROM jobq.blocked_group h
 			WHERE h.group_id = g.id
@@ -118,7 +136,10 @@ FROM (
 		NULL::timestamptz, CASE WHEN s.paused THEN 'paused' END, NULL::bigint, NULL::timestamptz,
 		NULL::int, NULL::bigint, coalesce(s.weight, 1), coalesce(s.lease, q.group_lease, q.lease),
 		coalesce(s.rate_limit, q.group_rate_limit),
-		coalesce(s.rate_interval, q.group_rate_interval)
+		coalesce(s.rate_interval, q.group_rate_interval),
+		CASE WHEN q.group_concurrency IS NOT NULL
+			THEN coalesce(s.concurrency, q.group_concurrency) END,
+		0
 	FROM jobq.queue q
 		JOIN jobq.group_setting s ON s.queue_id = q.id
 	WHERE NOT EXISTS (SELECT FROM jobq.job_group g
@@ -131,11 +152,18 @@ group_key reads a few index pages and the leases.';
 COMMENT ON COLUMN jobq.groups.state IS
 'IDLE: no jobs. READY: can be taken. WAIT: waits for a backoff, a release with delay or its rate
 limit. LEASED: a worker has it. MIGRATING: the same, and the worker is asked to release it. BLOCKED:
-a dead letter blocks it, or it is paused.';
+a dead letter blocks it, or it is paused. FULL: a parallel group runs as many jobs as it may. A
+parallel group is LEASED if it could run more, but has no waiting job.';
+COMMENT ON COLUMN jobq.groups.concurrency IS
+'How many leases a parallel group can have, whether it or its queue sets this. NULL if the group is
+ordered.';
+COMMENT ON COLUMN jobq.groups.running IS
+'How many leases the group has. The jobs of one lease run one after the other.';
 COMMENT ON COLUMN jobq.groups.jobs IS
 'Jobs in the backlog, plus unfinished jobs of the lease. Computed only if the query uses this
 column.';
-COMMENT ON COLUMN jobq.groups.worker IS 'The worker that has the lease, as named in dequeue.';
+COMMENT ON COLUMN jobq.groups.worker IS
+'The worker that has the lease of an ordered group, as named in dequeue.';
 COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state WAIT can continue.';
 COMMENT ON COLUMN jobq.groups.head_job_id IS
 'The job that the others of the group wait for: the dead job that blocks the group, the job that
@@ -194,7 +222,7 @@ FROM jobq.queue q
 	CROSS JOIN LATERAL (
 		SELECT v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_until, v.wake_at,
 			v.blocked_reason, v.head_job_id, v.head_since, v.priority, v.turn, v.weight, v.lease,
-			v.rate_limit, v.rate_interval
+			v.rate_limit, v.rate_interval, v.concurrency, v.running
 		FROM jobq.groups v
 		WHERE v.queue = q.name AND v.group_key = k.group_key
 		OFFSET 0
@@ -229,7 +257,7 @@ CREATE FUNCTION jobq._group_rows(queue_id int, keys text[])
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
-		rate_limit int, rate_interval interval)
+		rate_limit int, rate_interval interval, concurrency int, running int)
 	LANGUAGE sql STABLE ROWS 50
 AS $$
 WITH k AS MATERIALIZED (
@@ -242,6 +270,8 @@ WITH k AS MATERIALIZED (
 			LIMIT 1) g ON true
 ), l AS MATERIALIZED (
 	SELECT l.* FROM jobq.lease l WHERE l.group_id IN (SELECT k.id FROM k)
+), p AS MATERIALIZED (
+	SELECT p.* FROM jobq._parallel_leases p WHERE p.group_id IN (SELECT k.id FROM k)
 )
 SELECT k.group_key,
 	CASE
@@ -249,11 +279,13 @@ SELECT k.group_key,
 		WHEN l.draining THEN 'MIGRATING'
 		WHEN l.token IS NOT NULL THEN 'LEASED'
 		WHEN h.group_id IS NOT NULL THEN 'BLOCKED'
+		WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'FULL'
+		WHEN p.leases > 0 AND r.seq IS NULL AND d.group_id IS NULL THEN 'LEASED'
 		WHEN d.group_id IS NOT NULL THEN 'WAIT'
 		ELSE 'READY'
 	END,
 	(SELECT count(*) FROM (SELECT FROM jobq.group_backlog n WHERE n.group_id = k.id LIMIT 1000) n)
-		+ (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)),
+		+ coalesce(p.jobs, (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids))),
 	l.worker,
 	l.token,
 	jobq._lease_end(l.token, l.lease_until),
@@ -273,10 +305,13 @@ SELECT k.group_key,
 	coalesce(s.lease, j.group_lease, q.group_lease, q.lease),
 	coalesce(s.rate_limit, q.group_rate_limit),
 	CASE WHEN coalesce(s.rate_limit, q.group_rate_limit) IS NOT NULL
-		THEN coalesce(s.rate_interval, q.group_rate_interval) END
+		THEN coalesce(s.rate_interval, q.group_rate_interval) END,
+	CASE WHEN q.group_concurrency IS NOT NULL THEN coalesce(s.concurrency, q.group_concurrency) END,
+	coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END)
 FROM jobq.queue q
 	CROSS JOIN k
-	LEFT JOIN l ON l.group_id = k.id
+	LEFT JOIN l ON l.group_id = k.id AND q.group_concurrency IS NULL
+	LEFT JOIN p ON p.group_id = k.id
 	LEFT JOIN LATERAL (SELECT r.priority, r.seq
 		FROM jobq.ready r
 		WHERE r.job_id = k.id AND r.lane > 1
@@ -319,13 +354,13 @@ CREATE FUNCTION jobq.list_groups(queue text, state text DEFAULT NULL, after text
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
-		rate_limit int, rate_interval interval, next text)
+		rate_limit int, rate_interval interval, concurrency int, running int, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
 COMMENT ON FUNCTION jobq.list_groups IS
 'Returns the groups of a queue page by page, with the columns of the view groups and next. A backlog
 of 1,000 jobs or more counts as 1,000.
 - state: NULL: groups that have jobs, by their key; BLOCKED: those that have waited longest first;
-  READY, WAIT, LEASED, MIGRATING; IDLE: groups that have settings and no jobs
+  READY, WAIT, LEASED, MIGRATING, FULL; IDLE: groups that have settings and no jobs
 - after: next of the last row of the page before; NULL: the first page
 - begins: only groups whose keys begin with this text
 - max_groups: size of a page, at most 1,000

@@ -13,7 +13,7 @@ CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT 3,
 	isolate_above int DEFAULT NULL, events text[] DEFAULT NULL, alert_dead int DEFAULT NULL,
 	alert_dead_interval interval DEFAULT NULL, limit_name text DEFAULT NULL,
 	aging boolean DEFAULT false, on_crash text DEFAULT 'retry', keep_payload boolean DEFAULT true,
-	on_conflict text DEFAULT NULL)
+	group_concurrency int DEFAULT NULL, on_conflict text DEFAULT NULL)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 COMMENT ON FUNCTION jobq.create_queue IS
 'Creates a queue. Returns true, or false if the queue already exists.
@@ -47,12 +47,15 @@ Arguments:
 - aging: whether one claim in eight takes a job from the priority whose next job is the oldest
 - on_crash: if a lease ends without a result, the job runs again without using up an attempt, until
   it has crashed 5 times in a row (retry), or the attempt has failed (fail)
+- group_concurrency: how many jobs of each group may run at the same time, by their priority;
+  on_retry is then pass, and on_dead is skip; NULL = one after the other, in their order
 - on_conflict: what to do if the queue exists: keep leaves it as it is; replace gives it these
   settings, and the defaults for all others, but it keeps its jobs; error raises 42710; NULL is
   replace if the queue was never given a setting, else keep, with a warning if settings differ
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
 loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
-a value that is required is NULL.';
+a value that is required is NULL, 55000 if group_concurrency changes from or to NULL while a group
+has jobs.';
 
 CREATE FUNCTION jobq.can_create_queue(name text)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_create_queue';
@@ -73,7 +76,8 @@ CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
 	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
 	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, on_crash text DEFAULT NULL,
-	keep_payload boolean DEFAULT NULL, reset text[] DEFAULT '{}')
+	keep_payload boolean DEFAULT NULL, group_concurrency int DEFAULT NULL,
+	reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 COMMENT ON FUNCTION jobq.alter_queue IS
 'Changes settings of a queue. NULL leaves a setting as it is. reset names the settings to put back
@@ -174,8 +178,9 @@ SELECT q.name AS queue,
 	q.keep_dead,
 	q.max_payload_bytes,
 	q.notify,
-	q.on_retry,
-	q.on_dead,
+	CASE WHEN q.group_concurrency IS NULL THEN q.on_retry ELSE 'pass' END AS on_retry,
+	CASE WHEN q.group_concurrency IS NULL THEN q.on_dead ELSE 'skip' END AS on_dead,
+	q.group_concurrency,
 	q.group_rate_limit,
 	q.group_rate_interval,
 	q.group_lease,

@@ -79,6 +79,7 @@ CREATE TABLE jobq.queue (
 	aging               boolean NOT NULL DEFAULT false,
 	on_crash            text NOT NULL DEFAULT 'retry',
 	keep_payload        boolean NOT NULL DEFAULT true,
+	group_concurrency   int,
 	altered             boolean NOT NULL DEFAULT false -- its settings were ever changed
 );
 COMMENT ON TABLE jobq.queue IS
@@ -164,7 +165,8 @@ CREATE TABLE jobq.ready (
 	job_tid        tid,
 	group_id       bigint,
 	from_group_seq bigint,
-	since          timestamptz
+	since          timestamptz,
+	leases         bigint
 );
 CREATE INDEX ready_scan ON jobq.ready (queue_id, lane, priority, seq);
 CREATE INDEX ready_job ON jobq.ready (job_id) WHERE lane <> 1;
@@ -175,7 +177,7 @@ COMMENT ON TABLE jobq.ready IS
 jobs, 2 groups, 3 groups with a long backlog, 4 suspects, 5 groups that begin with a suspect. The
 seq of a new job is its id. All other tickets get a new seq from the same numbers. The ticket of a
 group has the id of the group in job_id and in group_id. It has a negative seq while the group has
-turns left because of its weight.';
+turns left because of its weight. leases: how many leases a parallel group has had; NULL means 0.';
 
 CREATE TABLE jobq.delayed (
 	visible_at     timestamptz NOT NULL,
@@ -186,7 +188,8 @@ CREATE TABLE jobq.delayed (
 	job_tid        tid,
 	group_id       bigint,
 	from_group_seq bigint,
-	suspended      boolean
+	suspended      boolean,
+	leases         bigint
 );
 CREATE INDEX delayed_due ON jobq.delayed (queue_id, visible_at, job_id);
 CREATE INDEX delayed_job ON jobq.delayed (job_id);
@@ -196,7 +199,9 @@ COMMENT ON TABLE jobq.delayed IS
 job that waits for its next attempt, or to a group that waits (job_id and group_id are then the id
 of the group). infinity: the job is pending. group_id 0: the job joins the backlog of its group when
 it is due. suspended: the job waits for a signal, and visible_at is the end of this wait, or the
-year 9999 if it has none. With infinity, the job has called await(). NULL means false.';
+year 9999 if it has none. With infinity, the job has called await(). NULL means false. leases: as in
+jobq.ready. A row with a group_id and another job_id is no ticket, but a receipt: so many leases of
+this parallel group have ended.';
 
 CREATE TABLE jobq.lease (
 	token         bigint NOT NULL,
@@ -376,8 +381,9 @@ CREATE INDEX group_backlog_job ON jobq.group_backlog (job_id);
 ALTER TABLE jobq.group_backlog REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.group_backlog IS
 'One row per job that waits in the backlog of its group, in the order of group_seq. A job gets its
-group_seq at commit and keeps it. crashes is that of the job; NULL means 0. The job is suspended
-while suspended_until is in the future.';
+group_seq at commit and keeps it. In a parallel group, the bits above the lowest 45 stand for its
+priority. crashes is that of the job; NULL means 0. The job is suspended while suspended_until is in
+the future.';
 
 CREATE TABLE jobq.blocked_group (
 	group_id       bigint NOT NULL,
@@ -396,6 +402,26 @@ COMMENT ON TABLE jobq.blocked_group IS
 'One row per ticket of a group that workers cannot take, because the group is paused or a dead job
 blocks it.';
 
+-- Each change writes a new row with a higher version, for the same reason as in group_backlog.
+CREATE TABLE jobq.group_use (
+	group_id bigint NOT NULL,
+	version  bigint NOT NULL,
+	started  bigint NOT NULL,
+	ended    bigint NOT NULL,
+	queue_id int NOT NULL,
+	parked   boolean NOT NULL,
+	partial  boolean NOT NULL,
+	heads    bigint[]
+);
+CREATE INDEX group_use_version ON jobq.group_use (group_id, version DESC);
+ALTER TABLE jobq.group_use REPLICA IDENTITY FULL;
+COMMENT ON TABLE jobq.group_use IS
+'One row per parallel group that has a row in job_group. started: how many leases it has had, unless
+its ticket is in ready or delayed and knows of more. ended: how many of them have ended, without the
+receipts in delayed. parked: this row stands for the ticket, because the group has no job or no room
+for one. heads: for each priority that may have waiting jobs, a group_seq that none of them is
+before. partial: there were too many priorities, so heads has only the first one.';
+
 CREATE TABLE jobq.group_setting (
 	queue_id      int NOT NULL,
 	group_key     text COLLATE "C" NOT NULL,
@@ -404,6 +430,7 @@ CREATE TABLE jobq.group_setting (
 	rate_limit    int,
 	rate_interval interval,
 	paused        boolean NOT NULL DEFAULT false,
+	concurrency   int,
 	PRIMARY KEY (queue_id, group_key)
 );
 COMMENT ON TABLE jobq.group_setting IS
@@ -744,14 +771,15 @@ BEGIN
 		'group_setting', 'group_rate', 'queue_rate', 'draining_worker', 'origin', 'token_block_seq',
 		'token_base', 'token_generation', 'token_system', 'resource_fence', 'once_record',
 		'queue_acl', 'handler', 'schedule', 'schedule_run', 'unique_window', 'dependency',
-		'pause', 'history_expiry', 'lost_job', 'unresolved', 'member', 'outcome', 'moved_job'] LOOP
+		'pause', 'history_expiry', 'lost_job', 'unresolved', 'member', 'outcome', 'moved_job',
+		'group_use'] LOOP
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq.' || obj, '');
 	END LOOP;
 	-- Each job writes and deletes rows here, so vacuum starts early and runs at full speed.
 	FOREACH obj IN ARRAY ARRAY['job', 'ready', 'delayed', 'lease', 'step', 'job_group',
 		'group_backlog', 'blocked_group', 'group_rate', 'unique_window', 'dependency',
-		'unresolved'] LOOP
+		'unresolved', 'group_use'] LOOP
 		EXECUTE pg_catalog.format('ALTER TABLE jobq.%I SET (autovacuum_vacuum_scale_factor = 0.02,
 			autovacuum_vacuum_threshold = 5000, autovacuum_vacuum_cost_delay = 0,
 			autovacuum_vacuum_insert_scale_factor = 0.2)', obj);

@@ -61,19 +61,47 @@ BEGIN ATOMIC
 		SELECT d.job_id, d.on_job, d.ended FROM jobq.dependency d
 		WHERE d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R')
 	),
-	-- the ticket of each group, or its lease
+	parallel AS MATERIALIZED (
+		SELECT g.id AS group_id
+		FROM jobq.job_group g
+			JOIN jobq.queue q ON q.id = g.queue_id
+		WHERE q.group_concurrency IS NOT NULL
+	),
+	-- the ticket of each group, or what stands for it
 	group_ticket AS MATERIALIZED (
-		SELECT 'ready' AS kind, r.group_id, r.job_id, r.queue_id, r.from_group_seq
+		SELECT 'ready' AS kind, r.group_id, r.job_id, r.queue_id, r.from_group_seq, r.leases
 		FROM jobq.ready r WHERE r.group_id IS NOT NULL
 		UNION ALL
-		SELECT 'delayed', d.group_id, d.job_id, d.queue_id, d.from_group_seq
-		FROM jobq.delayed d WHERE d.group_id <> 0
+		SELECT 'delayed', d.group_id, d.job_id, d.queue_id, d.from_group_seq, d.leases
+		FROM jobq.delayed d
+		WHERE d.group_id = d.job_id OR d.group_id <> 0 AND d.from_group_seq <> 0
 		UNION ALL
-		SELECT 'blocked_group', h.group_id, h.group_id, h.queue_id, h.from_group_seq
+		SELECT 'blocked_group', h.group_id, h.group_id, h.queue_id, h.from_group_seq, NULL
 		FROM jobq.blocked_group h
 		UNION ALL
-		SELECT 'lease', l.group_id, l.group_id, l.queue_id, NULL
-		FROM jobq.lease l WHERE l.group_id IS NOT NULL
+		SELECT 'lease', l.group_id, l.group_id, l.queue_id, NULL, NULL
+		FROM jobq.lease l
+		WHERE l.group_id IS NOT NULL
+			AND NOT EXISTS (SELECT FROM parallel p WHERE p.group_id = l.group_id)
+		UNION ALL
+		SELECT 'group_use', u.group_id, u.group_id, u.queue_id, NULL, NULL
+		FROM jobq.group_use u WHERE u.parked
+	),
+	-- the leases of each parallel group: those that exist, and those that its counters show
+	parallel_use AS MATERIALIZED (
+		SELECT u.group_id, u.parked, u.partial, u.heads, coalesce(l.leases, 0) AS leases,
+			coalesce(r.leases, 0) AS receipts,
+			greatest(u.started, t.leases) - u.ended AS counted,
+			coalesce(s.concurrency, q.group_concurrency) AS concurrency
+		FROM jobq.group_use u
+			JOIN jobq.job_group g ON g.id = u.group_id
+			JOIN jobq.queue q ON q.id = g.queue_id
+			LEFT JOIN jobq.group_setting s ON s.queue_id = g.queue_id AND s.group_key = g.group_key
+			LEFT JOIN group_ticket t ON t.group_id = u.group_id
+			LEFT JOIN (SELECT l.group_id, count(*) AS leases FROM jobq.lease l
+				GROUP BY l.group_id) l ON l.group_id = u.group_id
+			LEFT JOIN (SELECT d.group_id, sum(d.leases) AS leases FROM jobq.delayed d
+				WHERE d.group_id <> d.job_id GROUP BY d.group_id) r ON r.group_id = u.group_id
 	),
 	-- unfinished jobs of group leases
 	leased AS MATERIALIZED (
@@ -304,8 +332,38 @@ BEGIN ATOMIC
 		LEFT JOIN backlog b ON b.group_id = t.group_id
 		LEFT JOIN leased_group w ON w.group_id = t.group_id
 		LEFT JOIN jobq.blocked_group h ON h.group_id = t.group_id
-	WHERE b.group_id IS NULL AND w.group_id IS NULL AND t.kind NOT IN ('delayed', 'ready')
+	WHERE b.group_id IS NULL AND w.group_id IS NULL
+		AND t.kind NOT IN ('delayed', 'ready', 'group_use')
 		AND h.reason IS DISTINCT FROM 'blocked'
+	UNION ALL
+	SELECT 'group_use', format('Group %s has %s rows in group_use, and is %s.',
+		coalesce(p.group_id, u.group_id), coalesce(u.n, 0),
+		CASE WHEN p.group_id IS NULL THEN 'not parallel' ELSE 'parallel' END)
+	FROM parallel p
+		FULL JOIN (SELECT u.group_id, count(*) AS n FROM jobq.group_use u GROUP BY u.group_id) u
+			ON u.group_id = p.group_id
+	WHERE p.group_id IS NULL OR u.n IS DISTINCT FROM 1
+	UNION ALL
+	SELECT 'group_leases', format('Group %s has %s leases and receipts for %s, but counts %s.',
+		u.group_id, u.leases, u.receipts, u.counted)
+	FROM parallel_use u
+	WHERE u.counted <> u.leases + u.receipts
+	UNION ALL
+	-- Only the end of a lease would let such a group continue.
+	SELECT 'group_parked', format('Group %s is parked with %s of %s leases, and has %s.',
+		u.group_id, u.counted, u.concurrency,
+		CASE WHEN b.group_id IS NULL THEN 'no waiting job' ELSE 'a waiting job' END)
+	FROM parallel_use u
+		LEFT JOIN backlog b ON b.group_id = u.group_id
+	WHERE u.parked AND u.counted < CASE WHEN b.group_id IS NULL THEN 1 ELSE u.concurrency END
+	UNION ALL
+	-- A search finds each job of a parallel group, among those of its priority.
+	SELECT 'group_heads', format('Job %s of group %s has priority %s and group_seq %s, '
+		'but the searches begin at %s.', n.job_id, n.group_id, n.priority, n.group_seq, u.heads)
+	FROM jobq.group_backlog n
+		JOIN parallel_use u ON u.group_id = n.group_id
+	WHERE n.group_seq >> 45 <> n.priority + 32769 OR NOT EXISTS (SELECT FROM unnest(u.heads) h
+		WHERE h <= n.group_seq AND (u.partial OR h >> 45 = n.group_seq >> 45))
 	UNION ALL
 	SELECT 'group_backlog_job',
 		format('The backlog of group %s contains job %s, which belongs to queue %s and group %s.',
@@ -332,20 +390,21 @@ BEGIN ATOMIC
 	GROUP BY n.group_id, n.group_seq
 	HAVING count(*) > 1
 	UNION ALL
-	-- Leased jobs come before all jobs in the backlog.
+	-- The leased jobs of an ordered group come before all jobs in its backlog.
 	SELECT 'group_backlog_order',
 		format('Group %s has a leased job with group_seq %s, but its backlog begins at %s.',
 		w.group_id, w.last, b.first)
 	FROM leased_group w
 		JOIN backlog b ON b.group_id = w.group_id
-	WHERE w.last > b.first
+	WHERE w.last > b.first AND NOT EXISTS (SELECT FROM parallel p WHERE p.group_id = w.group_id)
 	UNION ALL
 	SELECT 'group_backlog_from',
 		format('The ticket in %s of group %s starts at group_seq %s, but the backlog begins at %s.',
 		t.kind, t.group_id, t.from_group_seq, b.first)
 	FROM group_ticket t
-		JOIN backlog b ON b.group_id = t.group_id
-	WHERE t.from_group_seq > b.first
+		JOIN (SELECT n.group_id, min(n.group_seq) AS first FROM jobq.group_backlog n
+			GROUP BY n.group_id, n.group_seq >> 45) b ON b.group_id = t.group_id
+	WHERE t.from_group_seq > b.first AND t.from_group_seq >> 45 = b.first >> 45
 	UNION ALL
 	SELECT 'lease_group_seqs', format('Lease %s of group %s has group_seqs %s for jobs %s.',
 		l.token, coalesce(l.group_id::text, 'none'), coalesce(l.group_seqs::text, 'none'),
@@ -639,11 +698,15 @@ BEGIN ATOMIC
 		SELECT 'group', (SELECT max(g.id) FROM jobq.job_group g)
 		UNION ALL
 		SELECT 'group_backlog',
-			(SELECT max(greatest(n.group_seq, n.version)) FROM jobq.group_backlog n)
+			(SELECT max(greatest(n.group_seq % (1::bigint << 45), n.version))
+				FROM jobq.group_backlog n)
 		UNION ALL
 		SELECT 'blocked_group', (SELECT max(h.dead_group_seq) FROM jobq.blocked_group h)
 		UNION ALL
-		SELECT 'lease', (SELECT max(l.group_seqs[cardinality(l.group_seqs)]) FROM jobq.lease l)
+		SELECT 'group_use', (SELECT max(u.version) FROM jobq.group_use u)
+		UNION ALL
+		SELECT 'lease', (SELECT max(l.group_seqs[cardinality(l.group_seqs)] % (1::bigint << 45))
+			FROM jobq.lease l)
 		UNION ALL
 		SELECT 'dependency', (SELECT max(d.on_job) FROM jobq.dependency d)
 		UNION ALL

@@ -58,6 +58,8 @@ known_columns(JobqTable which)
 			return Natts_group_backlog;
 		case TABLE_BLOCKED_GROUP:
 			return Natts_blocked_group;
+		case TABLE_GROUP_USE:
+			return Natts_group_use;
 		case TABLE_GROUP_SETTING:
 			return Natts_group_setting;
 		case TABLE_GROUP_RATE:

@@ -111,7 +111,8 @@ enum
 	Anum_ready_group_id,
 	Anum_ready_from_group_seq,
 	Anum_ready_since,
-	Natts_ready = Anum_ready_since
+	Anum_ready_leases,
+	Natts_ready = Anum_ready_leases
 };
 enum
 {
@@ -124,7 +125,8 @@ enum
 	Anum_delayed_group_id,
 	Anum_delayed_from_group_seq,
 	Anum_delayed_suspended,
-	Natts_delayed = Anum_delayed_suspended
+	Anum_delayed_leases,
+	Natts_delayed = Anum_delayed_leases
 };
 enum
 {
@@ -186,6 +188,18 @@ enum
 };
 enum
 {
+	Anum_group_use_group_id = 1,
+	Anum_group_use_version,
+	Anum_group_use_started,
+	Anum_group_use_ended,
+	Anum_group_use_queue_id,
+	Anum_group_use_parked,
+	Anum_group_use_partial,
+	Anum_group_use_heads,
+	Natts_group_use = Anum_group_use_heads
+};
+enum
+{
 	Anum_group_setting_queue_id = 1,
 	Anum_group_setting_group_key,
 	Anum_group_setting_weight,
@@ -193,7 +207,8 @@ enum
 	Anum_group_setting_rate_limit,
 	Anum_group_setting_rate_interval,
 	Anum_group_setting_paused,
-	Natts_group_setting = Anum_group_setting_paused
+	Anum_group_setting_concurrency,
+	Natts_group_setting = Anum_group_setting_concurrency
 };
 enum
 {
@@ -344,6 +359,7 @@ enum
 	INDEX_GROUP_BACKLOG_JOB,
 	INDEX_BLOCKED_GROUP_PKEY = 0,
 	INDEX_BLOCKED_GROUP_SINCE,
+	INDEX_GROUP_USE_VERSION = 0,
 	INDEX_GROUP_SETTING_PKEY = 0,
 	INDEX_GROUP_RATE_KEY = 0,
 	INDEX_UNIQUE_WINDOW_PKEY = 0,
@@ -496,7 +512,7 @@ extern void store_walk_end(StoreWalk *walk);
 
 /*
  * A ticket of ready or delayed. A claim also returns the jobs that it took from the backlog of a
- * group in this form; only those have the last three fields.
+ * group in this form; only those have the fields from group_seq on.
  */
 typedef struct Ticket
 {
@@ -515,13 +531,22 @@ typedef struct Ticket
 	int64 group_id;          /* the group of this ticket or job; 0: none */
 	int64 from_group_seq;    /* of a group's ticket: no waiting job has a smaller group_seq */
 	TimestampTz since;       /* the job is ready since then; 0: since its creation */
+	int64 leases;           /* of a parallel group: how many it has had, or have ended (receipt) */
 	int32 crashes; /* set by a claim if the job counts as a suspect of the worker, else 0 */
 
 	int64 group_seq;
 	int64 group_lease_length;      /* microseconds, if the group or the job sets it, else 0 */
 	TimestampTz group_lease_start; /* the start that the group's rate counts; DT_NOBEGIN: none */
 	int64 return_seq;              /* see group_turn_next(); 0: a new seq */
+	bool starts_lease;             /* the job is the first one of a lease */
 } Ticket;
+
+/* Returns true if a row of delayed is no ticket, but says that leases of a group have ended. */
+static inline bool
+ticket_is_receipt(const Ticket *ticket)
+{
+	return ticket->group_id > 0 && ticket->job_id != ticket->group_id;
+}
 
 /* Returns the counter that counts the job of a ticket. */
 static inline JobqCounter
@@ -624,6 +649,26 @@ extern void store_lease_scan_holder(StoreScan *scan, StoreTable *lease, Snapshot
 /* store_history.c */
 extern StoreTable *store_history_open(StoreTable **tables, TimestampTz expiry, TimestampTz now,
 									  TimestampTz *trim_at);
+
+/*
+ * In a parallel group, a group_seq has the priority of the job above the bits of an id. So the
+ * index has the backlog in the order of the priorities, and the jobs of each in the order of their
+ * commits. Such a number is greater than any id.
+ */
+#define GROUP_SEQ_IDS (INT64CONST(1) << 45)
+
+static inline int64
+group_seq_make(int16 priority, int64 id)
+{
+	return (priority - PG_INT16_MIN + 1) * GROUP_SEQ_IDS + id;
+}
+
+/* Returns true if two jobs of a parallel group have the same priority. */
+static inline bool
+group_seq_same_priority(int64 a, int64 b)
+{
+	return a / GROUP_SEQ_IDS == b / GROUP_SEQ_IDS;
+}
 
 /* A job in the backlog of its group. */
 typedef struct BacklogRow

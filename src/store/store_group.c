@@ -66,16 +66,23 @@ store_backlog_read(TupleTableSlot *slot, BacklogRow *row)
 	row->crashes = slot_count(slot, Anum_group_backlog_crashes);
 }
 
-/* Starts a scan of a group's backlog in its order, from from_group_seq on. */
+/*
+ * Starts a scan of a group's backlog in its order, from from_group_seq on. If this number has a
+ * priority, the scan ends with that priority, and so does not read dead entries of the next one.
+ */
 void
 store_backlog_scan(StoreScan *scan, StoreTable *backlog, Snapshot snapshot, int64 group_id,
 				   int64 from_group_seq)
 {
-	ScanKeyData keys[2];
+	ScanKeyData keys[3];
+	int n = 2;
 
 	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT8EQ, Int64GetDatum(group_id));
 	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_INT8GE, Int64GetDatum(from_group_seq));
-	store_scan_begin(scan, backlog, INDEX_GROUP_BACKLOG_ORDER, snapshot, keys, 2);
+	if (from_group_seq >= GROUP_SEQ_IDS)
+		ScanKeyInit(&keys[n++], 2, BTLessEqualStrategyNumber, F_INT8LE,
+					Int64GetDatum(from_group_seq | (GROUP_SEQ_IDS - 1)));
+	store_scan_begin(scan, backlog, INDEX_GROUP_BACKLOG_ORDER, snapshot, keys, n);
 }
 
 /* Finds the first job in a group's backlog. Returns false if the backlog is empty. */

@@ -18,23 +18,7 @@
 #include "utils/timestamp.h"
 
 #include "store/store.h"
-
-/* Returns a one-dimensional array without nulls, with a copy of the elements. */
-static Datum
-flat_array(const void *elements, int n, int size, Oid type)
-{
-	int bytes = ARR_OVERHEAD_NONULLS(1) + n * size;
-	ArrayType *array = palloc0(bytes);
-
-	SET_VARSIZE(array, bytes);
-	array->ndim = 1;
-	array->dataoffset = 0;
-	array->elemtype = type;
-	ARR_DIMS(array)[0] = n;
-	ARR_LBOUND(array)[0] = 1;
-	memcpy(ARR_DATA_PTR(array), elements, n * size);
-	return PointerGetDatum(array);
-}
+#include "store/store_array.h"
 
 /* Raises an error for a row that cannot come from jobq. */
 static void
@@ -43,17 +27,11 @@ malformed(void)
 	store_damaged("malformed row in jobq.lease");
 }
 
-/* Copies the elements of such an array and returns their number, 1 .. JOBQ_MAX_LEASE_JOBS. */
+/* Copies the elements of an array of a lease, and returns their number. */
 static int
 flat_elements(Datum datum, void *elements, int size)
 {
-	ArrayType *array = DatumGetArrayTypeP(datum);
-	int n = ARR_NDIM(array) == 1 ? ARR_DIMS(array)[0] : 0;
-
-	if (n < 1 || n > JOBQ_MAX_LEASE_JOBS || ARR_HASNULL(array))
-		malformed();
-	memcpy(elements, ARR_DATA_PTR(array), n * size);
-	return n;
+	return store_array_read(datum, elements, size, JOBQ_MAX_LEASE_JOBS, "lease");
 }
 
 void
@@ -67,18 +45,18 @@ store_lease_fill(TupleTableSlot *slot, const Lease *row)
 	slot_set(slot, Anum_lease_cancel, Int64GetDatum((int64) row->cancel));
 	slot_set(slot, Anum_lease_queue_id, Int32GetDatum(row->queue_id));
 	slot_set(slot, Anum_lease_job_ids,
-			 flat_array(row->job_ids, row->njobs, sizeof(int64), INT8OID));
+			 store_array_make(row->job_ids, row->njobs, sizeof(int64), INT8OID));
 	slot_set(slot, Anum_lease_job_tids,
-			 flat_array(row->job_tids, row->njobs, sizeof(ItemPointerData), TIDOID));
+			 store_array_make(row->job_tids, row->njobs, sizeof(ItemPointerData), TIDOID));
 	slot_set(slot, Anum_lease_attempts,
-			 flat_array(row->attempts, row->njobs, sizeof(int32), INT4OID));
+			 store_array_make(row->attempts, row->njobs, sizeof(int32), INT4OID));
 	if (row->worker)
 		slot_set(slot, Anum_lease_worker, PointerGetDatum(row->worker));
 	if (row->group_id > 0)
 	{
 		slot_set(slot, Anum_lease_group_id, Int64GetDatum(row->group_id));
 		slot_set(slot, Anum_lease_group_seqs,
-				 flat_array(row->group_seqs, row->njobs, sizeof(int64), INT8OID));
+				 store_array_make(row->group_seqs, row->njobs, sizeof(int64), INT8OID));
 	}
 	slot_set(slot, Anum_lease_draining, BoolGetDatum(row->draining));
 	slot_set(slot, Anum_lease_lane, Int16GetDatum(row->lane));

@@ -33,6 +33,8 @@ store_ready_fill(TupleTableSlot *slot, const Ticket *ticket)
 	{
 		slot_set(slot, Anum_ready_group_id, Int64GetDatum(ticket->group_id));
 		slot_set(slot, Anum_ready_from_group_seq, Int64GetDatum(ticket->from_group_seq));
+		if (ticket->leases != 0)
+			slot_set(slot, Anum_ready_leases, Int64GetDatum(ticket->leases));
 	}
 	else
 		slot_set(slot, Anum_ready_job_tid, PointerGetDatum(&ticket->job_tid));
@@ -53,6 +55,8 @@ store_delayed_fill(TupleTableSlot *slot, const Ticket *ticket)
 	{
 		slot_set(slot, Anum_delayed_group_id, Int64GetDatum(ticket->group_id));
 		slot_set(slot, Anum_delayed_from_group_seq, Int64GetDatum(ticket->from_group_seq));
+		if (ticket->leases != 0)
+			slot_set(slot, Anum_delayed_leases, Int64GetDatum(ticket->leases));
 		return;
 	}
 	/* A group_id of 0 means that the job joins its group when it is due. */
@@ -105,6 +109,13 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 		ticket->since = DatumGetTimestampTz(slot->tts_values[Anum_ready_since - 1]);
 	ticket->suspended = !ready && !slot->tts_isnull[Anum_delayed_suspended - 1] &&
 						DatumGetBool(slot->tts_values[Anum_delayed_suspended - 1]);
+	ticket->leases = 0;
+	if (ticket->group_id > 0)
+	{
+		Datum leases = slot_datum(slot, ready ? Anum_ready_leases : Anum_delayed_leases, &isnull);
+
+		ticket->leases = isnull ? 0 : DatumGetInt64(leases);
+	}
 	ticket->crashes = 0;
 	ticket->group_seq = ticket->group_lease_length = 0;
 	ticket->group_lease_start = DT_NOBEGIN;

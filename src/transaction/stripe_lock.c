@@ -67,11 +67,34 @@ stripes_lock(StripeKind kind, int32 queue_id, const StripeSet *exclusive, const 
 }
 
 void
+stripes_lock_all_groups(int32 queue_id)
+{
+	lock_one(STRIPE_GROUP, queue_id, ALL_STRIPES, ExclusiveLock);
+}
+
+/* Takes one lock of the groups of a queue, unless it would have to wait. */
+static bool
+try_one(int32 queue_id, int stripe, LOCKMODE mode)
+{
+	LOCKTAG tag;
+
+	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, queue_id, stripe, lock_classes[STRIPE_GROUP]);
+	return LockAcquire(&tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL;
+}
+
+bool
+stripe_try_group(int32 queue_id, int stripe, int *locked)
+{
+	return (*locked)++ < MAX_GROUP_STRIPES && try_one(queue_id, ALL_STRIPES, RowExclusiveLock) &&
+		   try_one(queue_id, stripe, ExclusiveLock);
+}
+
+void
 stripes_lock_groups(int32 queue_id, const StripeSet *stripes, int *locked)
 {
 	if (*locked >= MAX_GROUP_STRIPES)
 	{
-		lock_one(STRIPE_GROUP, queue_id, ALL_STRIPES, ExclusiveLock);
+		stripes_lock_all_groups(queue_id);
 		return;
 	}
 	lock_one(STRIPE_GROUP, queue_id, ALL_STRIPES, RowExclusiveLock);

@@ -59,6 +59,15 @@ extern void stripes_lock(StripeKind kind, int32 queue_id, const StripeSet *exclu
  */
 extern void stripes_lock_groups(int32 queue_id, const StripeSet *stripes, int *locked);
 
+/*
+ * Locks one stripe of the groups of a queue like stripes_lock_groups(), but returns false instead
+ * of waiting, and if the transaction has many stripes. So the order of such calls does not matter.
+ */
+extern bool stripe_try_group(int32 queue_id, int stripe, int *locked);
+
+/* Locks all stripes of the groups of a queue, with one lock. Errors: as in stripes_lock(). */
+extern void stripes_lock_all_groups(int32 queue_id);
+
 /* Unlocks the stripes of stripes_lock() before the transaction ends. */
 extern void stripes_unlock(StripeKind kind, int32 queue_id, const StripeSet *exclusive,
 						   const StripeSet *shared);

@@ -1,0 +1,177 @@
+-- Parallel groups: a limit for each key, fair turns, and priorities within a group.
+\i sql/include/setup.sql
+\i sql/include/groups.sql
+-- Adds the jobs KEY1 .. KEYn to a group.
+CREATE FUNCTION fill(queue text, key text, n int, priority int DEFAULT NULL, prefix text DEFAULT NULL) RETURNS bigint LANGUAGE sql AS $$
+	SELECT count(*) FROM jobq.enqueue_many($1, (SELECT jsonb_agg(coalesce($5, $2) || i) FROM generate_series(1, $3) i),
+		priority => $4, group_keys => array_fill($2, ARRAY[$3]))$$;
+CREATE VIEW tenants AS SELECT group_key, state, jobs, running, concurrency FROM jobq.groups ORDER BY 1;
+CREATE FUNCTION fresh(settings text) RETURNS SETOF text LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN QUERY SELECT rule || ': ' || detail FROM jobq.verify();
+	DELETE FROM hand;
+	PERFORM jobq.drop_queue(queue, force => true) FROM jobq.queues;
+	EXECUTE format('SELECT jobq.create_queue(''q'', lease => ''1 h'', backoff => ''fixed'', backoff_base => ''1 h'', %s)', settings);
+END
+$$;
+
+-- A group has at most so many leases, and the end of one makes room at once.
+SELECT fresh('group_concurrency => 2');
+SELECT group_concurrency, on_retry, on_dead FROM jobq.queues;
+SELECT fill('q', 'a', 5), fill('q', 'b', 1);
+SELECT take('q', 10);
+SELECT take('q', 10);
+SELECT * FROM tenants;
+SELECT group_key, state, jobs, running, concurrency FROM jobq.list_groups('q', 'FULL')
+UNION ALL SELECT group_key, state, jobs, running, concurrency FROM jobq.list_groups('q', 'LEASED');
+SELECT explained('a3');
+SELECT done('a2');
+SELECT * FROM tenants;
+SELECT take('q', 10);
+-- a job that joins a group with room does not wait for the end of another one
+SELECT fill('q', 'b', 2, prefix => 'more');
+SELECT take('q', 10);
+-- the limit changes at once, and a lower one stops no job
+SELECT jobq.alter_group('q', 'a', concurrency => 3);
+SELECT take('q', 10);
+SELECT jobq.alter_group('q', 'a', concurrency => 1);
+SELECT done('a1'), done('a3');
+SELECT take('q', 10);
+SELECT jobq.alter_queue('q', group_concurrency => 3);
+SELECT take('q', 10);
+SELECT jobq.alter_group('q', 'a', reset => '{concurrency}');
+SELECT take('q', 10);
+SELECT done('a4'), done('a5'), done('b1'), done('more1'), done('more2');
+SELECT * FROM left_over, (SELECT count(*) AS uses FROM jobq.group_use) u;
+
+-- Turns: one tenant can fill a call, two share it, and a weight gives more turns.
+SELECT fresh('group_concurrency => 100');
+SELECT fill('q', 'a', 90);
+SELECT take('q', 4);
+SELECT fill('q', 'b', 90);
+SELECT group_key, count(*), count(DISTINCT token) AS leases FROM jobq.dequeue('q', 50) GROUP BY 1 ORDER BY 1;
+SELECT take('q', 3);
+SELECT take('q', 3);
+SELECT jobq.alter_group('q', 'b', weight => 3);
+SELECT group_key, count(*) FROM jobq.dequeue('q', 40) GROUP BY 1 ORDER BY 1;
+SELECT 'SELECT take(''q'')' FROM generate_series(1, 8) \gexec
+-- the jobs of one lease take one place, and end in their order
+SELECT fresh('group_concurrency => 2');
+SELECT fill('q', 'a', 9);
+SELECT take('q', 10, 3);
+SELECT * FROM tenants;
+SELECT done('a1');
+SELECT released('a2');
+SELECT * FROM backlogs;
+SELECT take('q', 10, 3);
+
+-- Priorities: the most urgent job comes first, and its group has its priority.
+SELECT fresh('group_concurrency => 10');
+SELECT fill('q', 'a', 4), fill('q', 'b', 4);
+SELECT take('q', 2);
+SELECT fill('q', 'b', 1, 2000, 'late'), fill('q', 'b', 2, -5, 'urgent');
+SELECT take('q');
+SELECT jobq.alter_job(id('a4'), priority => -10) \g /dev/null
+SELECT jobq.cancel(id('urgent2'));
+CALL drain('q');
+-- more priorities than the row of a group has room for
+SELECT fresh('group_concurrency => 1');
+SELECT count(jobq.enqueue('q', to_jsonb(i * 37 % 101), priority => i * 37 % 101, group_key => 'a')) FROM generate_series(1, 100) i;
+SELECT partial FROM jobq.group_use;
+SELECT take('q');
+SELECT jobq.enqueue('q', '50.5', priority => 50, group_key => 'a') > 0 AS enqueued;
+SELECT done('1');
+SELECT * FROM jobq.verify();
+CALL drain('q', NULL) \gset
+SELECT :'jobs' = string_agg(i::text, ' ' ORDER BY i) AS in_order FROM (SELECT generate_series(2, 100) UNION SELECT 50.5) s (i);
+-- a job that is changed keeps its place, also if the same transaction takes later jobs
+SELECT fresh('group_concurrency => 10');
+SELECT fill('q', 'a', 4);
+BEGIN;
+SELECT jobq.alter_job(id('a1'), max_attempts => 7) \g /dev/null
+SELECT take('q');
+COMMIT;
+CALL drain('q');
+
+-- A job that fails, is released, waits or dies holds up no other job, and takes no place.
+SELECT fresh('group_concurrency => 1');
+SELECT fill('q', 'a', 6);
+SELECT take('q'), failed('a1');
+SELECT take('q'), failed('a2', retry => false);
+SELECT take('q'), released('a3');
+SELECT take('q'), released('a4', '1 h');
+SELECT take('q');
+SELECT status FROM hand, jobq.suspend(job_id, token, 'approved') WHERE job = 'a5';
+SELECT * FROM backlogs;
+SELECT jobq.signal(id('a5'), 'approved');
+SELECT jobq.run_now(ARRAY[id('a1'), id('a4')]), jobq.redrive('q');
+CALL drain('q');
+-- a lease that expires makes room, and its worker can still complete the job
+SELECT fill('q', 'a', 2, prefix => 'slow');
+SELECT take('q', lease => '1 ms');
+CALL becomes_true($$SELECT state = 'READY' FROM jobq.groups$$);
+SELECT take('q');
+SELECT done('slow1');
+-- so does a job that has expired before its start
+SELECT done('slow2');
+SELECT jobq.pause_queue('q');
+SELECT jobq.enqueue('q', '"stale"', group_key => 'b', expires_in => '1 h') > 0, jobq.enqueue('q', '"good"', group_key => 'b') > 0;
+UPDATE jobq.job SET expires = created WHERE expires IS NOT NULL; -- the scheduler does not learn of this
+SELECT jobq.resume_queue('q');
+SELECT take('q');
+SELECT take('q');
+
+-- A pause keeps the count of the leases, and a rate limit spaces the starts.
+SELECT fresh('group_concurrency => 2');
+SELECT fill('q', 'a', 4);
+SELECT take('q');
+SELECT jobq.pause_group('q', 'a');
+SELECT take('q', 10);
+SELECT * FROM tenants;
+SELECT jobq.resume_group('q', 'a');
+SELECT take('q', 10);
+SELECT jobq.alter_group('q', 'a', concurrency => 9, rate_limit => 1, rate_interval => '1 h');
+SELECT take('q', 10);
+SELECT * FROM tenants;
+SELECT jobq.alter_group('q', 'a', reset => '{rate_limit}');
+SELECT take('q', 10);
+-- a drained worker has no group to give up
+SELECT fill('q', 'b', 1);
+SELECT take('q', worker => 'w');
+SELECT jobq.drain_worker('w'), extended('b1');
+SELECT jobq.undrain_worker('w');
+
+-- Savepoints, and the transaction of a test.
+SELECT fresh('group_concurrency => 2');
+SELECT fill('q', 'a', 3);
+BEGIN;
+SAVEPOINT s;
+SELECT take('q', 10), done('a1');
+ROLLBACK TO s;
+SELECT take('q');
+COMMIT;
+SELECT take('q', 10);
+BEGIN;
+SELECT fill('q', 'b', 3);
+SELECT jobq.test_settle();
+SELECT take('q', 10);
+SELECT done('b1');
+SELECT take('q', 10);
+ROLLBACK;
+SELECT jobq.purge_queue('q');
+SELECT * FROM tenants;
+
+-- Settings that do not fit.
+SELECT jobq.alter_queue('q', reset => '{group_concurrency}');
+SELECT jobq.create_queue('q', on_conflict => 'replace');
+SELECT jobq.alter_queue('q', on_retry => 'hold');
+SELECT jobq.alter_queue('q', isolate_above => 5);
+SELECT jobq.alter_queue('q', group_concurrency => 0);
+SELECT jobq.alter_group('q', 'a', concurrency => 1000001);
+SELECT done('a1'), done('a2');
+SELECT jobq.alter_queue('q', reset => '{group_concurrency}');
+SELECT group_concurrency, on_retry, on_dead FROM jobq.queues;
+SELECT jobq.alter_group('q', 'a', concurrency => 2);
+SELECT fill('q', 'a', 1);
+SELECT jobq.alter_queue('q', group_concurrency => 2);
+SELECT * FROM jobq.verify();

@@ -1,0 +1,169 @@
+/*-------------------------------------------------------------------------
+ *
+ * parallel_claim.c
+ *		Takes jobs of parallel groups, in turns.
+ *
+ * The ticket of a parallel group does not go into a lease. If the group has another job and room
+ * for it, the claim holds the ticket. When the claim finds no other ticket of that priority, the
+ * groups that it holds get more turns. In the end, it writes their tickets to the end of the lane.
+ * For all other groups, the commit decides where the ticket belongs (parallel_settle.c).
+ *
+ * parallel_groups.md in this directory has the rules, with the reason for each one.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "jobs/group_note.h"
+#include "jobs/group_turn.h"
+#include "jobs/parallel_claim.h"
+#include "store/store_group_use.h"
+#include "transaction/xact.h"
+
+typedef struct HeldGroup
+{
+	GroupTurn turn;
+	int64 return_seq; /* see group_turn_next() */
+} HeldGroup;
+
+static HeldGroup *
+held(const ParallelClaim *p, int i)
+{
+	return list_nth(p->groups, i);
+}
+
+/* Leaves the ticket of a group to the commit. */
+static void
+return_ticket(QueueInfo *queue, GroupTurn *turn, TimestampTz not_before)
+{
+	text *key = turn->key ? turn->key : group_lease_key(turn->ticket.group_id);
+
+	if (key)
+		backlog_return_used_ticket(queue, key, &turn->ticket, not_before);
+}
+
+/*
+ * Returns true if the next claim can take a job of the group with the same ticket. A job that this
+ * transaction puts back may come before the position of the ticket.
+ */
+static bool
+can_continue(QueueInfo *queue, const GroupTurn *turn)
+{
+	return turn->has_next && turn->key && turn->settings.gap == 0 &&
+		   turn->ticket.leases - turn->ended < turn->settings.concurrency &&
+		   !group_note_has_put_back(queue->id, turn->key);
+}
+
+/*
+ * Gives a group its turns, and returns the number of jobs. Then the group is the last one of those
+ * that the claim holds, or its ticket is left to the commit.
+ */
+static int
+take_turns(ParallelClaim *p, GroupClaim *claim, HeldGroup *group, int capacity, Ticket *jobs)
+{
+	GroupTurn *turn = &group->turn;
+	int n = group_lease_take_turn(claim, turn, capacity, jobs);
+	int leases = (n + claim->group_batch - 1) / claim->group_batch;
+
+	turn->ticket.leases += leases;
+	if (n > 0)
+		turn->ticket.from_group_seq = jobs[n - 1].group_seq + 1;
+	if (!can_continue(claim->queue, turn))
+	{
+		return_ticket(claim->queue, turn, n > 0 ? DT_NOBEGIN : turn->not_before);
+		return n;
+	}
+	group->return_seq =
+		group_turn_next(turn->ticket.seq, (turn->turns - leases) % turn->settings.weight);
+	turn->ticket.seq = 0; /* the next turn begins a new round */
+	p->groups = lappend(p->groups, group);
+	return n;
+}
+
+/*
+ * Takes the next jobs of a group, like group_lease_take_turn(), for the turns that are left of its
+ * round. The transaction has deleted the ticket from jobq.ready. jobs may overwrite it.
+ */
+int
+parallel_claim_first_turn(ParallelClaim *p, GroupClaim *claim, const Ticket *ticket, int capacity,
+						  Ticket *jobs)
+{
+	HeldGroup *group = palloc0(sizeof(HeldGroup));
+	Snapshot snapshot = store_snapshot();
+	GroupUse use;
+
+	(void) store_group_use_find(store_open_once(&claim->tables.use, TABLE_GROUP_USE), snapshot,
+								ticket->group_id, &use);
+	store_snapshot_done(snapshot);
+	group->turn.ticket = *ticket;
+	group->turn.ended = use.ended;
+	if (use.heads.n > 0 && use.heads.seqs[0] < group_seq_make(ticket->priority, 0))
+	{
+		/* A more urgent job has joined, while another transaction had locked the ticket. */
+		return_ticket(claim->queue, &group->turn, DT_NOBEGIN);
+		return 0;
+	}
+	return take_turns(p, claim, group, capacity, jobs);
+}
+
+/* Returns the sum of the weights of the held groups with a priority number below the given one. */
+static int
+total_weight(const ParallelClaim *p, int below)
+{
+	int weight = 0;
+
+	for (int i = 0; i < list_length(p->groups); i++)
+		if (held(p, i)->turn.ticket.priority < below)
+			weight += held(p, i)->turn.settings.weight;
+	return weight;
+}
+
+/*
+ * Lets the held groups with a priority number below the given one take turns, until they have
+ * capacity jobs or can have no more. Returns the number of jobs.
+ */
+int
+parallel_claim_more_turns(ParallelClaim *p, GroupClaim *claim, int below, int capacity,
+						  Ticket *jobs)
+{
+	int weight;
+	int n = 0;
+
+	while (n < capacity && !claim_bytes_reached(claim->bytes) &&
+		   (weight = total_weight(p, below)) > 0)
+	{
+		/* A group takes the turns of all whole rounds at once, with one search in the index. */
+		int rounds = Max((capacity - n) / (weight * claim->group_batch), 1);
+
+		for (int left = list_length(p->groups);
+			 left > 0 && n < capacity && !claim_bytes_reached(claim->bytes); left--)
+		{
+			HeldGroup *group = linitial(p->groups);
+
+			p->groups = list_delete_first(p->groups);
+			group->turn.turns = rounds * group->turn.settings.weight;
+			if (group->turn.ticket.priority < below)
+				n += take_turns(p, claim, group, capacity - n, &jobs[n]);
+			else
+				p->groups = lappend(p->groups, group);
+		}
+	}
+	return n;
+}
+
+/* Writes the tickets of the held groups to jobq.ready, in the order of their next turns. */
+void
+parallel_claim_end(ParallelClaim *p, QueueInfo *queue, StoreTable *ready)
+{
+	for (int i = 0; i < list_length(p->groups); i++)
+	{
+		Ticket *ticket = &held(p, i)->turn.ticket;
+		TupleTableSlot *slot = store_slot(ready, 0);
+
+		ticket->seq = group_turn_seq(held(p, i)->return_seq);
+		ticket->lane = LANE_GROUP;
+		store_ready_fill(slot, ticket);
+		store_insert(ready, &slot, 1);
+		xact_made_ready(queue, ticket->lane, ticket->priority, ticket->seq, ticket->seq, 1);
+	}
+}

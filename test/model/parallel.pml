@@ -1,0 +1,350 @@
+/*
+ * One parallel group with a limit and two priorities, of which 0 is the urgent one. Producers add
+ * jobs, two claims take them, workers end their leases, and the scheduler takes what is due. An
+ * administrator cancels a job, or pauses and resumes the group. Workers can stop claiming, and jobs
+ * can run for ever, at any moment. Claims, cancels and the scheduler can be rolled back. A commit
+ * is one step. src/jobs/parallel_groups.md has the rules.
+ *
+ * A job is a bit in the backlog of its priority. The number of the bit is its group_seq.
+ */
+#ifndef LIMIT
+#define LIMIT 2
+#endif
+#ifndef JOBS
+#define JOBS 3
+#endif
+#ifndef CLAIMS
+#define CLAIMS 2
+#endif
+#ifndef CANCELS
+#define CANCELS 0
+#endif
+#ifndef PAUSES
+#define PAUSES 0
+#endif
+#ifndef RATE_WAITS
+#define RATE_WAITS 0 /* how often a rate limit sends the ticket to jobq.delayed */
+#endif
+
+/* The invariants. Their names are in the assertions, so that run.sh can tell which one fails. */
+bool OVER;		/* more leases than the limit */
+bool STUCK;		/* a waiting job and a free place, but no ready ticket */
+bool LOST;		/* a waiting job is before the position where its search begins */
+bool PRIORITY;	/* the ready ticket has not the priority of the most urgent job */
+bool OVERTAKEN;	/* a claim that began after the commit of an urgent job took another */
+bool PAUSE;		/* a claim that began after the commit of a pause took a job */
+bool LEFTOVER;	/* an empty group has rows */
+bool COUNT;		/* started - ended - receipts is not the number of leases */
+
+#define NO 7 /* no position, or no priority */
+#define FROM(jobs, seq) ((jobs) >> (seq) << (seq))
+#define FIRST(jobs) ((jobs) & 1 -> 0 : ((jobs) & 2 -> 1 : ((jobs) & 4 -> 2 : ((jobs) & 8 -> 3 : NO))))
+
+mtype = {NONE, READY, DELAYED, BLOCKED, PARKED};
+mtype ticket = NONE;
+bool locked;						/* the row of the ticket */
+byte prio, from, started;		/* in a ticket that is ready or delayed */
+byte use_started, ended;			/* in the row of jobq.group_use */
+byte heads[2] = NO;					/* in the same row */
+byte backlog[2], cancelling;		/* cancelling: the jobs whose rows are locked */
+byte leases, receipts;				/* receipts: the ended leases in jobq.delayed */
+bool retry;							/* a receipt for no lease */
+bool ending;						/* a worker is ending its lease, with the stripe */
+bool paused, stripe;
+bool stopped;						/* the group has been paused since a claim took the ticket */
+byte drawn, rate_waits;
+
+/*
+ * What a transaction brings to its settlement: the ticket (mine, with t_*), a job that joins, jobs
+ * that it has taken or cancelled (gone), ended leases, and whether it looks at the ticket (look).
+ */
+#define LOCALS \
+	bool mine, look, again, s_paused; mtype s_ticket; \
+	byte t_priority, t_from, t_started, joins = NO, gone, ends; \
+	byte s_priority, s_started, s_use_started, s_ended, s_backlog[2], s_heads[2]
+
+inline forget()
+{
+	mine = false; look = false; again = false; s_paused = false; s_ticket = 0;
+	t_priority = 0; t_from = 0; t_started = 0; joins = NO; gone = 0; ends = 0;
+	s_priority = 0; s_started = 0; s_use_started = 0; s_ended = 0;
+	s_backlog[0] = 0; s_backlog[1] = 0; s_heads[0] = 0; s_heads[1] = 0
+}
+
+inline lock_ticket()
+{
+	locked = true; mine = true; t_priority = prio; t_from = from; t_started = started
+}
+
+inline snapshot()
+{
+	s_ticket = ticket; s_priority = prio; s_started = started; s_paused = paused;
+	s_use_started = use_started; s_ended = ended; s_heads[0] = heads[0]; s_heads[1] = heads[1];
+	s_backlog[0] = backlog[0] & ~gone; s_backlog[1] = backlog[1] & ~gone
+}
+
+/* Moves the position of a priority to its first job. The ticket knows how far claims have come. */
+inline advance(p)
+{
+	if
+#ifdef ADVANCE_ANY_PRIORITY
+	:: mine && s_heads[p] != NO && t_from > s_heads[p] -> s_heads[p] = t_from
+#else
+	:: mine && t_priority == p && s_heads[p] != NO && t_from > s_heads[p] -> s_heads[p] = t_from
+#endif
+	:: else
+	fi;
+	s_heads[p] = FIRST(FROM(s_backlog[p], s_heads[p]))
+}
+
+#define HEAD (s_heads[0] != NO -> 0 : (s_heads[1] != NO -> 1 : NO))
+
+/* After the snapshot: finds the first job, and takes the ticket if it is to move. */
+inline decide()
+{
+	look = look || joins == 0 && s_heads[0] == NO;
+	if :: mine || look || s_ticket == PARKED -> advance(0); advance(1) :: else fi;
+	if :: joins != NO && s_heads[joins] == NO -> s_heads[joins] = drawn :: else fi;
+	if
+	:: mine
+#ifdef JOIN_LEAVES_PARKED
+	:: !mine && (s_ticket == NONE || s_ticket == PARKED && joins == NO) -> mine = true
+#else
+	:: !mine && (s_ticket == NONE || s_ticket == PARKED) -> mine = true
+#endif
+	:: !mine && look && s_ticket == BLOCKED && (HEAD == NO || !s_paused) -> mine = true
+	:: !mine && look && s_ticket == READY && (HEAD != s_priority || s_paused) ->
+		if
+		:: !locked && ticket == READY && started == s_started -> lock_ticket()
+#ifdef NO_RETRY
+		:: else
+#else
+		:: else -> again = HEAD < s_priority
+#endif
+		fi
+	:: else
+	fi
+}
+
+inline commit_jobs()
+{
+	backlog[0] = backlog[0] & ~gone; backlog[1] = backlog[1] & ~gone;
+	if :: joins != NO -> backlog[joins] = backlog[joins] | 1 << drawn; drawn++ :: else fi
+}
+
+inline commit_settlement()
+{
+	commit_jobs();
+	ended = s_ended + ends; heads[0] = s_heads[0]; heads[1] = s_heads[1];
+	retry = retry || again;
+	if
+	:: mine ->
+		locked = false; prio = 0; from = 0; started = 0;
+		use_started = (t_started > s_use_started -> t_started : s_use_started);
+		if
+		:: HEAD != NO && s_paused ->
+#ifdef PAUSE_FORGETS_STARTED
+			use_started = s_use_started;
+#endif
+			ticket = BLOCKED
+		:: HEAD != NO && !s_paused && use_started - ended < LIMIT ->
+			prio = HEAD; from = heads[prio]; started = use_started;
+			if
+			:: ticket = READY
+			:: rate_waits < RATE_WAITS -> rate_waits++; ticket = DELAYED
+			fi
+#ifdef IDLE_WITH_LEASES
+		:: HEAD == NO ->
+#else
+		:: HEAD == NO && use_started == ended ->
+#endif
+			ticket = NONE; use_started = 0; ended = 0
+		:: else -> ticket = PARKED
+		fi
+	:: else
+	fi
+}
+
+/* The work before a commit, with the stripe. The commit follows. */
+inline settle()
+{
+	atomic { snapshot() };
+	atomic { decide() }
+}
+
+active proctype Producer()
+{
+	LOCALS;
+end: do
+	:: atomic { drawn < JOBS && !stripe -> stripe = true; if :: joins = 0 :: joins = 1 fi };
+	   settle();
+	   atomic { commit_settlement(); forget(); stripe = false }
+	od
+}
+
+/* Takes the ticket or receipts from jobq.delayed. A claim does the same if the scheduler is late. */
+active proctype Scheduler()
+{
+	LOCALS;
+end: do
+	:: atomic {
+		if
+		:: ticket == DELAYED && !locked -> lock_ticket(); if :: ends = receipts :: skip fi
+		:: receipts > 0 -> if :: ends = 1 :: ends = receipts fi
+		:: retry -> retry = false; look = true
+		fi;
+#ifdef EARLY_SNAPSHOT
+		snapshot()
+#endif
+	   };
+#if defined(NO_STRIPE)
+	   settle();
+#elif defined(EARLY_SNAPSHOT)
+	   atomic { !stripe -> stripe = true; decide() };
+#else
+	   atomic { !stripe -> stripe = true };
+	   settle();
+#endif
+	   atomic {
+		if
+		:: receipts = receipts - ends; commit_settlement()
+		:: retry = retry || look; /* rolled back */
+			if :: mine && s_ticket != PARKED && s_ticket != BLOCKED -> locked = false :: else fi
+		fi;
+#ifndef NO_STRIPE
+		stripe = false;
+#endif
+		forget()
+	   }
+	od
+}
+
+/* A claim never waits for the stripe. */
+active [CLAIMS] proctype Claim()
+{
+	LOCALS; byte free, jobs, n, next; bool urgent;
+	do
+#ifdef CLAIMS_SHARE_TICKET
+	:: atomic { ticket == READY ->
+#else
+	:: atomic { ticket == READY && !locked ->
+#endif
+		lock_ticket(); urgent = (backlog[0] & ~cancelling) != 0; stopped = paused };
+	   atomic {
+		free = (t_started - ended < LIMIT -> LIMIT - (t_started - ended) : 0);
+		jobs = FROM(backlog[t_priority], t_from);
+#ifndef CLAIM_IGNORES_URGENT
+		if :: t_priority == 1 && heads[0] != NO -> jobs = 0 :: else fi;
+#endif
+#ifndef CLAIM_IGNORES_PAUSE
+		if :: paused -> jobs = 0 :: else fi
+#endif
+	   };
+	   atomic {
+		do
+		:: n < free && jobs != 0 ->
+			next = FIRST(jobs);
+			if
+			:: (backlog[t_priority] & ~cancelling) >> next & 1 ->
+				gone = gone | 1 << next; cancelling = cancelling | 1 << next; n++
+#ifdef CLAIM_PASSES_LOCKED
+			:: else
+#else
+			:: else -> break
+#endif
+			fi;
+			jobs = jobs & ~(1 << next); t_from = next + 1;
+			if :: break :: skip fi /* the worker has enough, or not */
+		:: else -> break
+		od;
+		next = 0; t_started = t_started + n;
+		assert(OVERTAKEN || !(n > 0 && t_priority == 1 && urgent && backlog[0] != 0));
+		assert(PAUSE || !(n > 0 && stopped));
+		urgent = false; stopped = false
+	   };
+	   if
+	   :: atomic { n > 0 && n < free && jobs != 0 -> ticket = READY; goto write }
+	   :: atomic { !(n > 0 && n < free && jobs != 0) && !stripe -> stripe = true };
+		  settle();
+		  atomic { commit_settlement(); stripe = false; goto lease }
+#ifdef CLAIM_PARKS
+	   :: atomic { !(n > 0 && n < free && jobs != 0) -> ticket = PARKED; use_started = t_started;
+#else
+	   :: atomic { !(n > 0 && n < free && jobs != 0) -> ticket = DELAYED;
+#endif
+write:		commit_jobs(); locked = false; from = t_from; started = t_started;
+lease:		leases = leases + n; assert(OVER || leases <= LIMIT);
+done:		cancelling = cancelling & ~gone; free = 0; jobs = 0; n = 0; forget() }
+	   :: atomic { locked = false; goto done } /* rolled back */
+	   fi
+	:: break
+	od
+}
+
+/* The end of a lease never waits for the stripe. A job that returns joins like a new one. */
+active proctype Worker()
+{
+	LOCALS;
+	do
+	:: atomic { leases > 0 && !stripe -> stripe = true; ending = true; ends = 1 };
+	   settle();
+	   atomic { leases--; commit_settlement(); forget(); ending = false; stripe = false }
+	:: break
+	od
+}
+
+active proctype WorkerWithoutStripe()
+{
+	do
+	:: atomic {
+		leases > ending -> leases--;
+#ifdef END_WITHOUT_RECEIPT
+		ended++
+#else
+		receipts++
+#endif
+	   }
+	:: break
+	od
+}
+
+active proctype Administrator()
+{
+	LOCALS; byte cancels, pauses;
+	do
+	:: atomic {
+		cancels < CANCELS && (backlog[0] | backlog[1]) & ~cancelling -> cancels++;
+		gone = 1 << FIRST((backlog[0] | backlog[1]) & ~cancelling); cancelling = cancelling | gone
+	   };
+	   if
+	   :: atomic { !stripe -> stripe = true; look = true };
+		  settle();
+		  atomic { commit_settlement(); cancelling = cancelling & ~gone; forget(); stripe = false }
+	   :: atomic { cancelling = cancelling & ~gone; forget() } /* rolled back */
+	   fi
+	:: atomic { pauses < 2 * PAUSES && !stripe -> pauses++; stripe = true; look = true };
+	   atomic { snapshot(); s_paused = !s_paused };
+	   atomic { decide() };
+	   atomic { paused = s_paused; stopped = stopped && paused; commit_settlement(); forget(); stripe = false }
+	:: break
+	od
+}
+
+#define WAITING (backlog[0] | backlog[1])
+
+#ifndef CLAIMS_SHARE_TICKET /* which breaks the counters, too */
+active proctype AtRest()
+{
+	atomic {
+		timeout ->
+		assert(LOST || (FROM(backlog[0], heads[0]) == backlog[0] &&
+			FROM(backlog[1], heads[1]) == backlog[1] &&
+			(ticket != READY || FROM(backlog[prio], from) == backlog[prio])));
+		assert(STUCK || (WAITING == 0 || paused || leases == LIMIT || ticket == READY));
+		assert(COUNT || (ticket == READY -> started : use_started) - ended - receipts == leases);
+		assert(PRIORITY || (ticket != READY || backlog[0] == 0 || prio == 0));
+		/* A ready ticket can outlive a job that was cancelled beside a claim. */
+		assert(LEFTOVER || (WAITING + leases > 0 || ticket == NONE || CANCELS && ticket == READY))
+	}
+}
+#endif

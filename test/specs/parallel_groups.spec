@@ -1,0 +1,76 @@
+# Claims and the ends of leases never wait for the stripe of a parallel group, and nothing is lost by that.
+
+setup
+{
+	SELECT jobq.create_queue('q', lease => '1 h', group_concurrency => 3);
+	CREATE TABLE hand (job text, job_id bigint, token bigint);
+	CREATE FUNCTION put(job text, priority int DEFAULT NULL) RETURNS boolean LANGUAGE sql AS
+	$$ SELECT jobq.enqueue('q', to_jsonb(job), group_key => left(job, 1), priority => priority) > 0 $$;
+	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
+	CREATE FUNCTION take(n int DEFAULT 1, wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
+		WITH h AS (INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', n, wait => wait) RETURNING job)
+		SELECT coalesce(string_agg(job, ' '), 'nothing') FROM h $$;
+	CREATE FUNCTION done(text) RETURNS boolean LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM hand WHERE job = $1 $$;
+	SELECT count(put('a' || i)) FROM generate_series(1, 5) i;
+}
+teardown
+{
+	SELECT jobq.drop_queue('q', force => true);
+	DROP FUNCTION put, id, take, done;
+	DROP TABLE hand;
+}
+
+session s1
+step begin1    { BEGIN; }
+step one1      { SELECT take(); }
+step all1      { SELECT take(10); }
+step cancel1   { SELECT jobq.cancel(id('a2')); }
+step ordered1  { SELECT jobq.alter_queue('q', reset => ARRAY['group_concurrency']); }
+step purge1    { SELECT jobq.purge_queue('q'); }
+step commit1   { COMMIT; }
+step rollback1 { ROLLBACK; }
+
+session s2
+step all2      { SELECT take(10); }
+step wait2     { SELECT take(10, '30 s'); }
+step done2     { SELECT done('a1'), done('a2'); }
+step other2    { SELECT put('b1'); }
+step urgent2   { SELECT put('a0', 1); }
+step lower2    { SELECT jobq.alter_group('q', 'a', concurrency => 1); }
+step pause2    { SELECT jobq.pause_group('q', 'a'); }
+step resume2   { SELECT jobq.resume_group('q', 'a'); }
+
+# This session stops before its commit, with the stripe and before its snapshot.
+session s3
+setup          { SET jobq.debug_point = 'backlog-locked'; }
+step join3     { SELECT put('a6'); }
+teardown       { RESET jobq.debug_point; }
+
+session s4
+step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
+step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
+step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
+step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups WHERE group_key = 'a'$$); }
+step deferred  { SELECT job_id <> group_id AS receipt, leases FROM jobq.delayed ORDER BY 1; }
+step groups    { SELECT group_key, state, jobs, running FROM jobq.groups ORDER BY 1; }
+step verify    { SELECT * FROM jobq.verify(); }
+
+# Until a claim commits, its group starts nothing else. Other groups do. A rollback gives all places back.
+permutation begin1 one1 all2 other2 all2 commit1 all2 groups verify
+permutation begin1 all1 all2 rollback1 all2 groups verify
+# A lease that ends beside a claim: the claim's commit finds the places that the claim did not see.
+permutation all2 begin1 one1 done2 commit1 all2 groups verify
+permutation one1 one1 begin1 all1 done2 commit1 all2 groups verify
+# A producer has the stripe. The ticket and the receipts go to the scheduler, which wakes a worker.
+permutation hold join3 all1 done2 deferred verify go settled wait2 groups verify
+# A more urgent job joins while a claim has the ticket. Its group gets its priority all the same.
+permutation begin1 one1 urgent2 commit1 urgent all2 verify
+permutation begin1 one1 urgent2 rollback1 urgent all2 verify
+# A claim does not pass a job that a cancel has locked, because the cancel can be rolled back.
+permutation begin1 cancel1 all2 rollback1 wait2 groups verify
+permutation begin1 cancel1 all2 commit1 wait2 groups verify
+# Settings change while a claim has the ticket. A claim that gets nothing does not keep it and wait.
+permutation begin1 one1 lower2 commit1 wait2 groups verify
+permutation begin1 one1 pause2 commit1 wait2 groups resume2 all2 groups verify
+# The groups become ordered while the first job of a group joins.
+permutation purge1 begin1 ordered1 other2 commit1 all2 groups verify
