@@ -112,7 +112,7 @@ SELECT take('q', lease => '1 ms');
 CALL becomes_true($$SELECT state = 'READY' FROM jobq.groups$$);
 SELECT take('q');
 SELECT done('slow1');
--- so does a job that has expired before its start
+-- so does a job that has expired before its start, when the claim commits
 SELECT done('slow2');
 SELECT jobq.pause_queue('q');
 SELECT jobq.enqueue('q', '"stale"', group_key => 'b', expires_in => '1 h') > 0, jobq.enqueue('q', '"good"', group_key => 'b') > 0;

@@ -2,6 +2,7 @@
 # Counts the instructions of the hot functions, per job. Unlike times they repeat, so this shows what a change costs on any machine.
 #
 #	bash test/bench/instructions.sh [CHECKOUT [CHECKOUT]]
+#	CASES=groups bash test/bench/instructions.sh      ordered and parallel groups, 10,000 of each
 #
 # Without an argument it counts this checkout; with two it also prints by how many per cent the second differs from the first.
 #
@@ -39,6 +40,25 @@ cases=(
 	"complete_many, 100|jobq_complete_many|100|SELECT count(*) FROM taken, jobq.complete_many(ids, tokens) WHERE n = <n>"
 )
 
+setup=()
+if [ "${CASES:-}" = groups ]; then
+	cases=()
+	for kind in ordered parallel; do
+		setup+=(-c "SELECT jobq.create_queue('$kind', lease => '1 day', keep_completed => '0',
+			group_concurrency => CASE '$kind' WHEN 'parallel' THEN 3 END)"
+			-c "SELECT count(jobq.enqueue('$kind', '$PAYLOAD', group_key => (n % 10000)::text)) FROM generate_series(1, 40000) n")
+		keys="ARRAY(SELECT (<n> * 100 + n)::text FROM generate_series(1, 100) n)"
+		for n in 1 100; do
+			row="$((${#cases[@]} + 1))000 + <n>"
+			cases+=(
+				"$kind: enqueue_many, $n|jobq_enqueue_many|$n|SELECT count(*) FROM jobq.enqueue_many('$kind', (SELECT jsonb_path_query_array(list, '\$[0 to $((n - 1))]') FROM payloads WHERE n = 100), group_keys => ($keys)[1:$n])"
+				"$kind: dequeue, $n|jobq_dequeue|$n|INSERT INTO taken SELECT $row, array_agg(job_id), array_agg(token) FROM jobq.dequeue('$kind', $n)"
+				"$kind: complete_many, $n|jobq_complete_many|$n|SELECT count(*) FROM taken, jobq.complete_many(ids, tokens) WHERE n = $row"
+			)
+		done
+	done
+fi
+
 # The input of the single-user server, a statement a line. Each pg_backend_pid() ends a part of the counts: the even parts are
 # the cases.
 statements()
@@ -67,7 +87,7 @@ count()
 	export PGDATABASE=bench
 	data=$JOBQ_DATA
 	fresh jobq
-	sql -c 'CREATE TABLE taken (n int, ids bigint[], tokens bigint[])' \
+	sql -c 'CREATE TABLE taken (n int, ids bigint[], tokens bigint[])' "${setup[@]}" \
 		-c "SELECT jobq.alter_queue('q', lease => '1 day')" \
 		-c "SELECT count(*) FROM jobq.enqueue_many('q',
 			(SELECT jsonb_agg(list -> 0) FROM payloads, generate_series(1, 20000) WHERE n = 100))" >/dev/null
