@@ -21,9 +21,9 @@
 #define JOBQ_SCHEDULE_KEY "schedule:"
 
 /* Limits for users. README.md lists them. */
-#define JOBQ_MAX_QUEUE_NAME 128   /* bytes */
-#define JOBQ_MAX_NAME 256         /* bytes of a job name, worker name or key */
-#define JOBQ_MAX_LEASE_JOBS 64    /* jobs in a lease, which has 64 bits for cancel() */
+#define JOBQ_MAX_QUEUE_NAME 128 /* bytes */
+#define JOBQ_MAX_NAME 256       /* bytes of a job name, worker name or key */
+#define JOBQ_MAX_LEASE_JOBS 64  /* jobs in a lease, which has 64 bits for cancel() */
 #define JOBQ_MAX_CONCURRENCY 1000000
 #define JOBQ_MAX_WEIGHT 64        /* weight of a group */
 #define JOBQ_MAX_BATCH 10000      /* jobs that one dequeue() can take */

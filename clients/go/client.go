@@ -148,6 +148,10 @@ func BackoffCap(d time.Duration) Option { return ofQueue("backoff_cap", "interva
 // Concurrency limits how many jobs of the queue run at a time, in all workers together.
 func Concurrency(n int) Option { return ofQueue("concurrency", "int", fmt.Sprint(n)) }
 
+// GroupConcurrency limits how many jobs of each GroupKey run at a time, in all workers together. The
+// keys take turns. Without it, the jobs of a key run one after the other, in their order.
+func GroupConcurrency(n int) Option { return ofQueue("group_concurrency", "int", fmt.Sprint(n)) }
+
 // RateLimit limits how many jobs of the queue start in each RateInterval.
 func RateLimit(n int) Option { return ofQueue("rate_limit", "int", fmt.Sprint(n)) }
 

@@ -222,6 +222,8 @@ export interface QueueOptions {
 	keepDead?: Interval;
 	deadLetterQueue?: string;
 	maxPayloadBytes?: number;
+	/** How many jobs of each `groupKey` run at a time. Without it, they run in their order. */
+	groupConcurrency?: number;
 	onDead?: 'block' | 'skip';
 	onConflict?: 'keep' | 'replace' | 'error';
 }

@@ -93,11 +93,10 @@ read_reset(FunctionCallInfo fcinfo, int argno, const char *nulls, Datum *reset)
 		while (s < NUM_GROUP_SETTINGS && strcmp(setting_names[s], name) != 0)
 			s++;
 		if (s == NUM_GROUP_SETTINGS)
-			ereport(ERROR,
-					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-					 errmsg("there is no group setting \"%s\"", name),
-					 errhint("The settings are weight, lease, rate_limit, rate_interval and "
-"concurrency.")));
+			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+							errmsg("there is no group setting \"%s\"", name),
+							errhint("The settings are weight, lease, rate_limit, rate_interval and "
+									"concurrency.")));
 		if (nulls[s] == ' ')
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 							errmsg("setting \"%s\" is both given and reset", name)));
@@ -135,8 +134,9 @@ Datum
 jobq_alter_group(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("alter_group", CALL_WRITES);
-	static Oid types[2 + 2 * NUM_GROUP_SETTINGS] = {INT4OID, TEXTOID, INT4OID, INTERVALOID, INT4OID,
-		INTERVALOID, INT4OID, BOOLOID, BOOLOID, BOOLOID, BOOLOID, BOOLOID};
+	static Oid types[2 + 2 * NUM_GROUP_SETTINGS] = {INT4OID, TEXTOID,     INT4OID, INTERVALOID,
+													INT4OID, INTERVALOID, INT4OID, BOOLOID,
+													BOOLOID, BOOLOID,     BOOLOID, BOOLOID};
 	Datum values[2 + 2 * NUM_GROUP_SETTINGS];
 	char nulls[2 + 2 * NUM_GROUP_SETTINGS];
 	GroupArg group = group_arg(fcinfo, db);
@@ -148,12 +148,13 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 	(void) arg_int32_range(fcinfo, 2 + GROUP_RATE_LIMIT, "rate_limit", 1, 1, 1000000);
 	(void) arg_interval(fcinfo, 2 + GROUP_RATE_INTERVAL, "rate_interval", 0, 1000,
 						JOBQ_MAX_DELAY_USECS);
-	if (arg_int32_range(fcinfo, 2 + GROUP_CONCURRENCY, "concurrency", 0, 1, JOBQ_MAX_CONCURRENCY) > 0 &&
+	if (arg_int32_range(fcinfo, 2 + GROUP_CONCURRENCY, "concurrency", 0, 1, JOBQ_MAX_CONCURRENCY) >
+			0 &&
 		!queue_is_parallel(group.queue))
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("the groups of queue \"%s\" are ordered, and have no concurrency", group.queue->name),
-				 errhint("Give the queue a group_concurrency first.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("the groups of queue \"%s\" are ordered, and have no concurrency",
+							   group.queue->name),
+						errhint("Give the queue a group_concurrency first.")));
 	values[0] = Int32GetDatum(group.queue->id);
 	values[1] = PointerGetDatum(group.key);
 	for (int s = 0; s < NUM_GROUP_SETTINGS; s++)

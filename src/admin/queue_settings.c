@@ -295,10 +295,11 @@ static void
 check_ordered(const QueueSettings *settings, Setting s)
 {
 	if (!settings->isnull[SETTING_GROUP_CONCURRENCY])
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-				 errmsg("%s does not apply to a queue with group_concurrency", setting_info[s].name),
-				 errhint("Its groups take turns, and their jobs do not wait for each other.")));
+		ereport(
+			ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("%s does not apply to a queue with group_concurrency", setting_info[s].name),
+			 errhint("Its groups take turns, and their jobs do not wait for each other.")));
 }
 
 /*

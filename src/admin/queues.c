@@ -255,12 +255,12 @@ check_group_kind(const QueueSettings *settings, int32 id)
 		return;
 	stripes_lock_all_groups(id);
 	if (spi_run(&look, &value, NULL) > 0)
-		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("cannot %s group_concurrency while groups of queue \"%s\" have jobs",
-							   queue_is_parallel(queue) ? "remove" : "add", queue->name),
-						errdetail("Group \"%s\" has jobs.",
-								  TextDatumGetCString(spi_value(0, 1, &isnull))),
-						errhint("Wait until they have ended, or create another queue.")));
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("cannot %s group_concurrency while groups of queue \"%s\" have jobs",
+						queue_is_parallel(queue) ? "remove" : "add", queue->name),
+				 errdetail("Group \"%s\" has jobs.", TextDatumGetCString(spi_value(0, 1, &isnull))),
+				 errhint("Wait until they have ended, or create another queue.")));
 }
 
 /*

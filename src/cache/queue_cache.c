@@ -246,8 +246,10 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->max_payload_bytes = DatumGetInt32(VALUE(max_payload_bytes));
 	queue->group_concurrency =
 		n[Anum_queue_group_concurrency - 1] ? 0 : DatumGetInt32(VALUE(group_concurrency));
-	queue->pass_on_retry = queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_retry)), "pass") == 0;
-	queue->skip_on_dead = queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_dead)), "skip") == 0;
+	queue->pass_on_retry =
+		queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_retry)), "pass") == 0;
+	queue->skip_on_dead =
+		queue_is_parallel(queue) || strcmp(TextDatumGetCString(VALUE(on_dead)), "skip") == 0;
 	queue->group_rate_interval = interval_or(COLUMN(group_rate_interval), USECS_PER_SEC);
 	queue->group_rate_limit =
 		n[Anum_queue_group_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(group_rate_limit));

@@ -54,10 +54,10 @@ typedef struct QueueInfo
 
 	/* groups */
 	int32 group_concurrency; /* leases that a group can have; 0: the groups are ordered */
-	bool pass_on_retry;     /* the group continues while a failed job waits for its next attempt */
-	bool skip_on_dead;      /* a dead job does not block its group */
-	bool group_settings;    /* some groups have settings of their own */
-	int32 group_rate_limit; /* jobs of a group that start in group_rate_interval; 0: no limit */
+	bool pass_on_retry;      /* the group continues while a failed job waits for its next attempt */
+	bool skip_on_dead;       /* a dead job does not block its group */
+	bool group_settings;     /* some groups have settings of their own */
+	int32 group_rate_limit;  /* jobs of a group that start in group_rate_interval; 0: no limit */
 	int64 group_rate_interval;
 	int64 group_lease;   /* 0: the same as lease */
 	int32 isolate_above; /* backlog from which a group moves to LANE_BULK; 0: never */

@@ -80,7 +80,7 @@ typedef struct Claim
 	bool one_lease; /* take the jobs of one group, or only jobs without a group */
 	GroupClaim group;
 	ParallelClaim parallel;
-	bool held_back; /* a group got no job, and its ticket is locked */
+	bool held_back;    /* a group got no job, and its ticket is locked */
 	SuspectRoom *room; /* NULL: suspects are taken like other jobs */
 	bool no_room;      /* the claim has met a suspect that it may not take */
 } Claim;
@@ -147,8 +147,9 @@ take_group(Claim *claim, Ticket *ticket)
 	if (!queue_is_parallel(claim->queue))
 		n = group_lease_take(&claim->group, ticket, capacity, ticket);
 	else
-		n = parallel_claim_first_turn(&claim->parallel, &claim->group, ticket,
-									  claim->one_lease ? Min(capacity, claim->group.group_batch) : capacity, ticket);
+		n = parallel_claim_first_turn(
+			&claim->parallel, &claim->group, ticket,
+			claim->one_lease ? Min(capacity, claim->group.group_batch) : capacity, ticket);
 	claim->held_back |= n == 0;
 	return count_group_jobs(claim, n);
 }
@@ -507,9 +508,10 @@ take_ready(Claim *claim)
 		}
 		/* No ticket of their priority is left, so the parallel groups can have more turns. */
 		if (claim->parallel.groups != NIL &&
-			count_group_jobs(claim, parallel_claim_more_turns(&claim->parallel, &claim->group,
-										  best < 0 ? PG_INT32_MAX : scans[best].priority,
-										  claim->max - claim->n, &claim->tickets[claim->n])))
+			count_group_jobs(
+				claim, parallel_claim_more_turns(&claim->parallel, &claim->group,
+												 best < 0 ? PG_INT32_MAX : scans[best].priority,
+												 claim->max - claim->n, &claim->tickets[claim->n])))
 			break;
 		if (best < 0 || (claim->below && scans[best].priority >= *claim->below))
 			break;

@@ -76,7 +76,8 @@ backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id, const T
  * for the stripe because of this.
  */
 void
-backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket, TimestampTz not_before)
+backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket,
+						   TimestampTz not_before)
 {
 	TicketReturn how = {.from_group_seq = ticket->from_group_seq,
 						.lane = LANE_GROUP,
@@ -180,10 +181,11 @@ returned_ticket(QueueInfo *queue, GroupChoice groups, Ticket *ticket)
 	bool found;
 
 	if (note == NULL || note->kind != NOTE_RETURN_TICKET || note->queue_id != queue->id ||
-		queue_is_parallel(queue) ||
-		note->subid != GetCurrentSubTransactionId() || note->u.how.dead_job != 0 ||
-		note->u.how.draining || !lane_is_chosen(groups, note->u.how.lane) ||
-		!TIMESTAMP_IS_NOBEGIN(note->u.how.not_before) || group_note_has_put_back(queue->id, note->key))
+		queue_is_parallel(queue) || note->subid != GetCurrentSubTransactionId() ||
+		note->u.how.dead_job != 0 || note->u.how.draining ||
+		!lane_is_chosen(groups, note->u.how.lane) ||
+		!TIMESTAMP_IS_NOBEGIN(note->u.how.not_before) ||
+		group_note_has_put_back(queue->id, note->key))
 		return NULL;
 	backlog = store_open(TABLE_GROUP_BACKLOG);
 	snapshot = store_snapshot();

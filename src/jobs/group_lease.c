@@ -186,7 +186,8 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 		if (suspect && (n > 0 || !suspect_fits(claim->room, row.crashes)))
 			break;
 		if (n == 0 && (parallel || group_is_special(queue)))
-			turn->key = key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row, now, &expired);
+			turn->key =
+				key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row, now, &expired);
 		if (n == 0 && turn->key && !may_start(t, queue, turn, now))
 			break;
 		if (n == 0)
@@ -246,7 +247,8 @@ group_lease_take(GroupClaim *claim, const Ticket *ticket, int capacity, Ticket *
 
 	if (n == 0)
 		group_ticket_delay(claim->queue, &turn.ticket,
-						   TIMESTAMP_IS_NOBEGIN(turn.not_before) ? clock_now() + LOCKED_PAUSE : turn.not_before);
+						   TIMESTAMP_IS_NOBEGIN(turn.not_before) ? clock_now() + LOCKED_PAUSE
+																 : turn.not_before);
 	else if (turn.settings.weight > 1 && turn.settings.gap == 0)
 	{
 		int used = (n + claim->group_batch - 1) / claim->group_batch;

@@ -41,8 +41,9 @@ typedef struct GroupTurn
 
 	text *key; /* NULL: not read */
 	GroupSettings settings;
-	TimestampTz not_before; /* if it got no job: when to try again; DT_NOBEGIN: no job, or no room */
-	bool has_next;          /* a parallel group has another job that a claim could take at once */
+	TimestampTz
+		not_before; /* if it got no job: when to try again; DT_NOBEGIN: no job, or no room */
+	bool has_next;  /* a parallel group has another job that a claim could take at once */
 } GroupTurn;
 
 extern bool group_lease_rolled_back_too_often(GroupLeaseTables *t, const Ticket *ticket);

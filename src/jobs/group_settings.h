@@ -20,9 +20,9 @@ typedef struct GroupSettings
 {
 	bool paused;
 	int concurrency; /* leases that a parallel group can have */
-	int weight;  /* a lease can have this many times the jobs that the worker asks for */
-	int64 lease; /* length in microseconds, if the group sets it, else 0 */
-	int64 gap;   /* shortest time between the starts of two jobs, in microseconds; 0: no limit */
+	int weight;      /* a lease can have this many times the jobs that the worker asks for */
+	int64 lease;     /* length in microseconds, if the group sets it, else 0 */
+	int64 gap; /* shortest time between the starts of two jobs, in microseconds; 0: no limit */
 } GroupSettings;
 
 extern int group_stripe(int32 queue_id, const text *key);

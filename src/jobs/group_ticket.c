@@ -255,10 +255,12 @@ bool
 group_ticket_find(BacklogCommit *c, GroupWork *g, JobqTable *which, Ticket *ticket)
 {
 	*which = TABLE_READY;
-	if (store_ticket_of_group(*which, store_open_once(&c->ready, *which), c->snapshot, g->id, ticket))
+	if (store_ticket_of_group(*which, store_open_once(&c->ready, *which), c->snapshot, g->id,
+							  ticket))
 		return true;
 	*which = TABLE_DELAYED;
-	return store_ticket_of_group(*which, store_open_once(&c->delayed, *which), c->snapshot, g->id, ticket);
+	return store_ticket_of_group(*which, store_open_once(&c->delayed, *which), c->snapshot, g->id,
+								 ticket);
 }
 
 /*

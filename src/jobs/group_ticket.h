@@ -82,7 +82,8 @@ extern void group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn 
 extern bool group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq);
 extern bool group_ticket_find(BacklogCommit *c, GroupWork *g, JobqTable *which, Ticket *ticket);
 extern bool group_ticket_take(BacklogCommit *c, GroupWork *g, JobqTable which, Ticket *ticket);
-extern bool group_ticket_take_paused(BacklogCommit *c, GroupWork *g, BlockedGroup *row, bool paused);
+extern bool group_ticket_take_paused(BacklogCommit *c, GroupWork *g, BlockedGroup *row,
+									 bool paused);
 extern void group_ticket_receipt(QueueInfo *queue, int64 group_id, int64 leases, TimestampTz due);
 extern void group_ticket_delay(QueueInfo *queue, const Ticket *ticket, TimestampTz until);
 extern void group_ticket_end(BacklogCommit *c);

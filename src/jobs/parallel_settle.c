@@ -47,7 +47,8 @@ find_head(BacklogCommit *c, GroupWork *g, GroupHeads *heads)
 		memmove(&heads->seqs[0], &heads->seqs[1], --heads->n * sizeof(int64));
 	if (!found && heads->partial)
 	{
-		found = heads->partial = store_backlog_head(c->backlog, c->snapshot, g->id, PG_INT64_MIN, &row);
+		found = heads->partial =
+			store_backlog_head(c->backlog, c->snapshot, g->id, PG_INT64_MIN, &row);
 		heads->n = found;
 	}
 	if (!found)
@@ -107,7 +108,8 @@ place_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, const GroupSettings 
 	int64 running = use->started - use->ended;
 
 	g->leases = use->started;
-	use->parked = g->have_head ? running >= settings->concurrency && !settings->paused : running > 0;
+	use->parked =
+		g->have_head ? running >= settings->concurrency && !settings->paused : running > 0;
 	if (use->parked)
 		return true;
 	if (g->have_head)
@@ -157,7 +159,8 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 
 	(void) store_open_once(&c->use, TABLE_GROUP_USE);
 	if (g->known && !store_group_use_find(c->use, c->snapshot, g->id, &old))
-		store_damaged(psprintf("group " INT64_FORMAT " of queue \"%s\" has no row in jobq.group_use",
+		store_damaged(psprintf("group " INT64_FORMAT
+							   " of queue \"%s\" has no row in jobq.group_use",
 							   g->id, g->queue->name));
 	use = old;
 	use.ended += g->ended;
@@ -167,7 +170,8 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 		skip_claimed(&use.heads, g->returned->from_group_seq);
 	}
 	has_ticket = g->returned || use.parked;
-	looks = g->known && (g->job_left || g->recheck || g->look_again || adds_urgent_job(g, &use.heads));
+	looks =
+		g->known && (g->job_left || g->recheck || g->look_again || adds_urgent_job(g, &use.heads));
 	if (has_ticket || looks)
 		group_settings(&c->tables, g->queue, g->key, &settings);
 	if (has_ticket)

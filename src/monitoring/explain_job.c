@@ -561,8 +561,9 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 		store_close(rate);
 	}
 	else if (g->running > 0)
-		say(e, "group_full", "Group \"%s\" runs " INT64_FORMAT " job%s, and its concurrency allows no more.",
-			key, g->running, g->running == 1 ? "" : "s");
+		say(e, "group_full",
+			"Group \"%s\" runs " INT64_FORMAT " job%s, and its concurrency allows no more.", key,
+			g->running, g->running == 1 ? "" : "s");
 	else if (g->leased && !e->reads_queue)
 		say(e, "group_leased", "Group \"%s\" is leased to a worker.", key);
 	else if (g->leased)

@@ -90,7 +90,8 @@ is_parked(GroupListing *l, int64 id, const char *key)
 	store_close(t);
 	group_close(&tables);
 	return use.parked &&
-		   strcmp(l->parked, use.started - use.ended >= settings.concurrency ? "FULL" : "LEASED") == 0;
+		   strcmp(l->parked, use.started - use.ended >= settings.concurrency ? "FULL" : "LEASED") ==
+			   0;
 }
 
 /* Lists the groups that match the keys: those with jobs, or with `idle` those without. */
@@ -111,8 +112,9 @@ walk_keys(GroupListing *l, StoreTable *t, ScanKey keys, int nkeys, bool idle)
 		l->p.at.a = idle ? 0 : DatumGetInt64(store_walk_key(&walk, 3));
 		if (!begins(l, l->p.at.key))
 			break;
-		if (visible && (l->parked == NULL || is_parked(l, l->p.at.a, l->p.at.key)) && !(idle && store_group_find(l->job_group, l->p.snapshot, l->p.queue->id,
-												  cstring_to_text(l->p.at.key), &id, &tid)))
+		if (visible && (l->parked == NULL || is_parked(l, l->p.at.a, l->p.at.key)) &&
+			!(idle && store_group_find(l->job_group, l->p.snapshot, l->p.queue->id,
+									   cstring_to_text(l->p.at.key), &id, &tid)))
 			add_key(l, l->p.at.key);
 		/* Settings rarely change. So there are few dead rows, and all of them have the same key. */
 		if (visible || !idle)

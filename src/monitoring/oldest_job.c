@@ -117,7 +117,8 @@ is_held(HeadSearch *search, int64 group_id, const text *key)
 
 	if (store_blocked_group_find(search->blocked_group, search->snapshot, group_id, &blocked))
 		return true;
-	if (queue_is_parallel(search->stats->queue) || !store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
+	if (queue_is_parallel(search->stats->queue) ||
+		!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
 		return false;
 	tables.rate = store_open_read(TABLE_GROUP_RATE);
 	held = group_rate_free(&tables, search->stats->queue, key) < ticket.visible_at;

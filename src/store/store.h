@@ -531,7 +531,7 @@ typedef struct Ticket
 	int64 group_id;          /* the group of this ticket or job; 0: none */
 	int64 from_group_seq;    /* of a group's ticket: no waiting job has a smaller group_seq */
 	TimestampTz since;       /* the job is ready since then; 0: since its creation */
-	int64 leases;           /* of a parallel group: how many it has had, or have ended (receipt) */
+	int64 leases;            /* of a parallel group: how many it has had, or have ended (receipt) */
 	int32 crashes; /* set by a claim if the job counts as a suspect of the worker, else 0 */
 
 	int64 group_seq;

@@ -87,7 +87,8 @@ store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUse 
 		use->parked = DatumGetBool(slot_value(scan.slot, Anum_group_use_parked));
 		use->heads.partial = DatumGetBool(slot_value(scan.slot, Anum_group_use_partial));
 		if (!isnull)
-			use->heads.n = store_array_read(heads, use->heads.seqs, sizeof(int64), MAX_GROUP_HEADS, "group_use");
+			use->heads.n = store_array_read(heads, use->heads.seqs, sizeof(int64), MAX_GROUP_HEADS,
+											"group_use");
 	}
 	store_scan_end(&scan);
 	return found;

@@ -11,14 +11,14 @@
 # Environment:
 #	RUNS=3       rounds of the part "rate", which also measures the latency; the median counts
 #	SECS=2       length of a measurement; six times that with an old snapshot
-#	PARTS="rate groups snapshot delayed"
+#	PARTS="rate groups limits snapshot delayed"
 #	DELAYED=1000000
 #	             delayed jobs in the last part, at most
 #	PEERS_DIR    where the peers are installed; by default in the user's cache
 #	OUT=doc      where the page and its plots are written
 set -euo pipefail
 
-export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-rate groups snapshot delayed} DELAYED=${DELAYED:-1000000}
+export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-rate groups limits snapshot delayed} DELAYED=${DELAYED:-1000000}
 export PEERS=${*:-graphile-worker pg-boss bullmq procrastinate pgmq river}
 
 cd "$(dirname "$0")/../.."

@@ -25,7 +25,7 @@ WORDS = {
     "missed": "skip last all",
     "overlap": "allow skip",
     "state": "ready delayed suspended pending active dead completed finished"
-    " READY WAIT LEASED BLOCKED IDLE",
+    " READY WAIT LEASED FULL BLOCKED IDLE",
     "backoff": "exponential_jitter exponential linear fixed function",
     "backoff_function": "fuzz.backoff",
     "handler": "fuzz.good fuzz.slow fuzz.fails fuzz.adds",
@@ -49,6 +49,7 @@ ARRAYS = {  # and arrays, and others with blanks in them
         "{rate_limit,rate_interval}",
         "{backoff_cap}",
         "{weight}",
+        "{group_concurrency}",
         "{concurrency,limit_name}",
         "{dead_letter_queue}",
     ),

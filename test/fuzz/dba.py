@@ -30,6 +30,7 @@ TABLES = (
     "resource_fence",
     "queue_acl",
     "blocked_group",
+    "group_use",
 )
 ON_TABLE = (
     "REINDEX TABLE CONCURRENTLY jobq.%s",

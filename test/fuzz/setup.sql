@@ -44,7 +44,7 @@ CREATE FUNCTION fuzz.indexed(bigint) RETURNS int IMMUTABLE LANGUAGE plpgsql AS
 SET SESSION AUTHORIZATION fuzz_vault;
 SELECT jobq.create_queue('vault', keep_completed => '1 hour');
 SET SESSION AUTHORIZATION fuzz_owner;
-SELECT jobq.create_queue('b', max_attempts => 2, lease => '300 ms', on_dead => 'skip', keep_completed => '1 s');
+SELECT jobq.create_queue('b', max_attempts => 2, lease => '300 ms', group_concurrency => 2, keep_completed => '1 s');
 SELECT jobq.create_queue('a', backoff => 'function', backoff_function => 'fuzz.backoff', dead_letter_queue => NULL);
 SELECT jobq.grant_queue('a', 'fuzz_' || p, ARRAY[p]) FROM unnest('{enqueue,consume,manage}'::text[]) p;
 RESET SESSION AUTHORIZATION;

@@ -54,6 +54,7 @@ const QUEUE = {
 	backoffBase: ['backoff_base', 'interval', interval],
 	backoffCap: ['backoff_cap', 'interval', interval],
 	concurrency: ['concurrency', 'int', String],
+	groupConcurrency: ['group_concurrency', 'int', String],
 	rateLimit: ['rate_limit', 'int', String],
 	rateInterval: ['rate_interval', 'interval', interval],
 	keepCompleted: ['keep_completed', 'interval', interval],

@@ -23,9 +23,9 @@ PARTS = os.environ["PARTS"].split()
 
 # The language, the peer, the name in the tables, its variants beside default and tuned, and the server if not PostgreSQL.
 PEERS = [
-    ("node", "jobq", "jobq", ["default"]),
+    ("node", "jobq", "jobq", ["default", "limits"]),
     ("node", "graphile-worker", "Graphile Worker", ["default", "tuned", "groups"]),
-    ("node", "pg-boss", "pg-boss", ["default", "tuned", "groups"]),
+    ("node", "pg-boss", "pg-boss", ["default", "tuned", "groups", "limits"]),
     ("node", "bullmq", "BullMQ on Redis", ["default", "tuned"]),
     ("node", "bullmq", "BullMQ on PostgreSQL", ["default", "tuned"]),
     ("python", "jobq", "jobq", ["default"]),
@@ -242,6 +242,16 @@ def part_groups(peer):
         peer.keep("groups", **result, disorder=pair.disorder)
 
 
+def part_limits(peer):
+    """The same with few keys and with many, each of which may run three jobs at a time."""
+    rates = {}
+    for name, keys in ("few", 10), ("many", GROUPS):
+        peer.prepare()
+        with peer.start() as pair:
+            rates[name] = measure_rate(peer, pair, keys)["rate"]
+    peer.keep("limits", **rates)
+
+
 def main():
     wanted = os.environ["PEERS"].split()
     peers = [
@@ -256,14 +266,14 @@ def main():
     fast = [
         peer for peer in peers if peer.variant == ("default" if peer.peer == "jobq" else "tuned")
     ]
+
+    def having(*variants):
+        return [peer for peer in peers if peer.variant in variants]
+
     plan = [
-        ("rate", part_rate, [peer for peer in peers if peer.variant != "groups"], RUNS),
-        (
-            "groups",
-            part_groups,
-            [peer for peer in peers if peer.variant == "groups" or peer.peer == "jobq"],
-            1,
-        ),
+        ("rate", part_rate, having("default", "tuned"), RUNS),
+        ("groups", part_groups, [p for p in fast if p.peer == "jobq"] + having("groups"), 1),
+        ("limits", part_limits, having("limits"), RUNS),
         ("snapshot", part_snapshot, [peer for peer in fast if not peer.redis], 1),
         ("delayed", part_delayed, fast, 1),
     ]

@@ -77,6 +77,8 @@ MERITS = [
     ("delayed", "rate", True, "runs more jobs beside delayed ones"),
     ("delayed", "filled", True, "enqueues delayed jobs faster"),
     ("groups", "rate", True, "runs more jobs of ordered groups"),
+    ("limits", "few", True, "runs more jobs with a limit on few keys"),
+    ("limits", "many", True, "runs more jobs with a limit on many keys"),
 ]
 
 
@@ -84,13 +86,17 @@ def better(results):
     """The measurements in which a peer has beaten jobq's library of the same language."""
     lines = []
     for one in results:
-        ours = next(
-            other
-            for other in results
-            if other["name"] == "jobq" and other["language"] == one["language"]
-        )
         merits = []
         for part, name, more, words in MERITS:
+            ours = next(
+                (
+                    other
+                    for other in results
+                    if (other["name"], other["language"]) == ("jobq", one["language"])
+                    and part in other
+                ),
+                one,
+            )
             theirs, own = median(one, part, name), median(ours, part, name)
             if (
                 one is not ours
@@ -115,6 +121,7 @@ SECTIONS = {
     "An old snapshot": "snapshot",
     "A million delayed jobs": "delayed",
     "Ordered groups": "groups",
+    "Limits per key": "limits",
 }
 
 
@@ -186,7 +193,7 @@ def machine():
 def main():
     results = json.loads(pathlib.Path(sys.argv[1]).read_text())
     out = pathlib.Path(sys.argv[2])
-    done = [one for one in results if set(one) & {"rate", "groups", "snapshot", "delayed"}]
+    done = [one for one in results if set(one) & set(SECTIONS.values())]
     runs = max((len(one.get("rate", [])) for one in done), default=0)
     missing = (pathlib.Path(os.environ["PEERS_DIR"]) / "missing").read_text().splitlines()
     missing += [f"{label(one)}, {error}" for one in results for error in one.get("errors", [])]
@@ -248,6 +255,12 @@ def main():
         ),
         "delayed": f"{int(os.environ['DELAYED']):,}",
         "groups_table": by_language(done, "groups", groups, variants=False),
+        "limits_table": by_language(
+            done,
+            "limits",
+            {"10 keys": column("limits", "few"), "10,000 keys": column("limits", "many")},
+            variants=False,
+        ),
         "better": better(done),
         "machine": machine(),
         "seconds": f"{float(os.environ['SECS']):g}",

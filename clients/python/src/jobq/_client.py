@@ -78,6 +78,7 @@ class QueueOptions(TypedDict, total=False):
     backoff_base: Interval
     backoff_cap: Interval
     concurrency: int
+    group_concurrency: int
     rate_limit: int
     rate_interval: Interval
     keep_completed: Interval

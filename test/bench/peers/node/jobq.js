@@ -9,13 +9,14 @@ const job = defineJob('compare', { queue: 'q' });
 
 exports.version = 'of this checkout';
 
-exports.setup = async () => {
+exports.setup = async (variant) => {
+	const settings = variant === 'limits' ? { groupConcurrency: 3 } : {};
 	const db = new Client(url);
 	await db.connect();
 	await db.query('CREATE EXTENSION jobq');
-	await db.query("SELECT jobq.create_queue('q')");
+	await db.query("SELECT jobq.create_queue('q', group_concurrency => $1)", [settings.groupConcurrency]);
 	await db.end();
-	return { queues: { q: 10 } };
+	return { queues: { q: 10 }, ...settings };
 };
 
 exports.producer = async () => {

@@ -9,6 +9,7 @@ const settings = {
 	default: { boss: {}, queue: {}, work: {} },
 	tuned: { boss: { useListenNotify: true }, queue: { notify: true }, work: batches },
 	groups: { boss: { useListenNotify: true }, queue: { notify: true, policy: 'key_strict_fifo' }, work: batches },
+	limits: { boss: { useListenNotify: true }, queue: { notify: true }, work: { ...batches, groupConcurrency: 3 } },
 };
 
 async function boss(variant, more) {
@@ -32,7 +33,7 @@ exports.producer = async (variant) => {
 		many: (jobs, delayed) =>
 			it.insert('q', jobs.map(({ data, group }) => ({
 				data,
-				...(group !== undefined && { singletonKey: group }),
+				...(group !== undefined && (variant === 'limits' ? { group: { id: group } } : { singletonKey: group })),
 				...(delayed && { startAfter: tomorrow }),
 			}))),
 	};
