@@ -13,6 +13,7 @@
 #	JOBQ_ACCEPT=1             makes the output of regression and isolation tests the expected one
 #	JOBQ_JOBS=1               the number of suites that run at a time; by default the cores plus one
 #	JOBQ_KEEP=1               keeps the temporary directories
+#	JOBQ_TMP_PARENT=/tmp      where they are; by default in /dev/shm, if it has 8 GB free
 #	JOBQ_TIMEOUT_SCALE=4      multiplies the time limits, for a slow machine
 set -u
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit 1
@@ -168,6 +169,11 @@ done
 bash test/lib/install-deps.sh "${packages[@]}" || { echo '0 passed, 1 failed'; exit 1; }
 . test/lib/server.sh
 SECONDS=0
+# The tests create and delete hundreds of databases and servers, which is much faster in memory.
+if [ "$(df -Pm /dev/shm 2>/dev/null | awk 'NR == 2 { print $4 }')" -ge 8000 ] 2>/dev/null &&
+	! findmnt -no OPTIONS /dev/shm | grep -q noexec; then
+	: "${JOBQ_TMP_PARENT:=/dev/shm}"
+fi
 jobq_tmp
 touch "$JOBQ_TMP/counts"
 trap finish EXIT

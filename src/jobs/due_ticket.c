@@ -62,9 +62,9 @@ note_ready(QueueInfo *queue, Ticket *tickets, int n)
 }
 
 /*
- * Removes the tickets and receipts of groups, and the tickets of jobs that join a group, from a list
- * of due tickets. The commit returns the tickets of groups and adds the jobs to the backlogs. Notes
- * the counter of the old state for all jobs. Returns how many tickets are left.
+ * Removes the tickets and receipts of groups, and the tickets of jobs that join a group, from a
+ * list of due tickets. The commit returns the tickets of groups and adds the jobs to the backlogs.
+ * Notes the counter of the old state for all jobs. Returns how many tickets are left.
  */
 static int
 defer_groups(QueueInfo *queue, Ticket *tickets, int n)

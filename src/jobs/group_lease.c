@@ -147,8 +147,8 @@ has_plain_job(StoreScan *scan)
 /*
  * Takes the next jobs of a group whose ticket the transaction has deleted. Deletes the jobs from
  * the backlog, writes them to jobs[] and returns their number, which is at most capacity. Does not
- * write the ticket. Unless claim->bytes is NULL, the jobs count against it, and the one that reaches
- * it is the last.
+ * write the ticket. Unless claim->bytes is NULL, the jobs count against it, and the one that
+ * reaches it is the last.
  *
  * A suspect gets a lease of its own, and only if the worker has room for it. The lane of the ticket
  * does not decide this, because the first job can have changed.
@@ -609,7 +609,7 @@ group_lease_wake(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snaps
 	return WAITING_TAKEN;
 }
 
-/* Ends the lease. At commit, the ticket of an ordered group returns, and a parallel one has room. */
+/* Ends the lease. At commit, an ordered group gets its ticket back, and a parallel one room. */
 void
 group_lease_end(GroupLeaseEnd *e)
 {

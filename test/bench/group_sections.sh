@@ -1,5 +1,5 @@
 # shellcheck shell=bash disable=SC2034 # lib.sh reads RATE
-# The sections of the benchmark that are about ordered groups.
+# The sections of the benchmark that are about groups.
 
 # ---- group_enqueue: one job a transaction into one of many groups, against one without a group
 
@@ -158,4 +158,69 @@ small_alone() { small_groups 0; }
 section_group_fair()
 {
 	pairs '1,000 groups of 10 beside one of 100,000 / alone: s' '<=1.2' small_beside_giant small_alone
+}
+
+# ---- parallel: one tenant with 100,000 jobs and a limit of 200, on a disk whose flush takes 4 ms
+
+# tenant_setup KEY: the jobs have this group key; NULL: none.
+tenant_setup()
+{
+	fresh jobq
+	sql -c "SELECT jobq.create_queue('g', keep_completed => '0', lease => '1 h', group_concurrency => 200)" \
+		-c "SELECT count(*) FROM jobq.enqueue_many('g', (SELECT jsonb_agg(list -> 0) FROM payloads, generate_series(1, $GROUP_JOBS) WHERE n = 100),
+			group_keys => array_fill($1::text, ARRAY[$GROUP_JOBS]))" >/dev/null
+	settle
+}
+
+# 20 workers, each of which runs 10 jobs of 20 ms at a time.
+tenant_work() { measure jobq "$BENCH/sql/work_10_for_20ms.sql" 20 0 -T "$SECS"; }
+one_tenant() { tenant_setup "'a'"; tenant_work; }
+no_tenant() { tenant_setup NULL; tenant_work; }
+
+# The producers have the stripe most of the time, so the scheduler counts the ends of the leases.
+tenant_beside_producers()
+{
+	tenant_setup "'a'"
+	pgbench -n -M prepared -c 20 -f "$BENCH/sql/enqueue_tenant_1.sql" -T "$SECS" >/dev/null 2>&1 &
+	pgb 20 "$BENCH/sql/work_10_for_20ms.sql" -T "$SECS"
+	wait $!
+	RATE=$(sql -c "SELECT completed_total / $SECS FROM jobq.queues WHERE queue = 'g'")
+}
+
+# Prints how many other jobs start before one that is enqueued with these arguments.
+jobs_before()
+{
+	local n job
+	job=$(sql -c "SELECT jobq.enqueue('g', '{}', $1)")
+	for ((n = 0; n < 100; n++)); do
+		[ "$(sql -c "SELECT job_id FROM jobq.dequeue('g')")" != "$job" ] || break
+	done
+	echo "$n"
+}
+
+tenant_buffers()
+{
+	sql -c "SELECT buffers_of(\$\$SELECT jobq.complete(job_id, token) FROM jobq.dequeue('g')\$\$)"
+}
+
+section_parallel()
+{
+	local first last
+	PGOPTIONS='-c commit_delay=4000 -c commit_siblings=0' \
+		pairs 'one tenant, limit 200 / no groups' '>=0.5' one_tenant no_tenant
+	PGOPTIONS='-c commit_delay=4000 -c commit_siblings=0' \
+		pairs 'one tenant beside 20 of its producers / alone' - tenant_beside_producers one_tenant
+
+	tenant_setup "'a'"
+	result 'jobs before that of another tenant' "$(jobs_before "group_key => 'b'")" '' '' '<=1'
+	result 'jobs before an urgent one' "$(jobs_before "group_key => 'a', priority => 1")" '' '' '<=0'
+
+	sql -f "$BENCH/sql/buffers_of.sql"
+	session_begin snapshot 'BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class;'
+	pgb 1 "$BENCH/sql/take_1_or_none_of.sql" -t 100 -D queue=g
+	first=$(tenant_buffers)
+	pgb 1 "$BENCH/sql/take_1_or_none_of.sql" -t 10000 -D queue=g
+	last=$(tenant_buffers)
+	session_end snapshot
+	result '10,000 jobs of a tenant under a snapshot: buffers of a job' "$last" "$first" "$(divide "$last" "$first")" '<=2'
 }

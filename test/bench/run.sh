@@ -5,7 +5,7 @@
 #
 # Sections, all of them when none is named:
 #	enqueue enqueue_many drain life one_by_one snapshot claim latency waiters one_transaction queues limits
-#	group_enqueue groups group_claim group_cycles group_fair
+#	group_enqueue groups group_claim group_cycles group_fair parallel
 #
 # Environment:
 #	RUNS=5             runs, or pairs of runs; the median counts
@@ -35,7 +35,7 @@ unset PROFILE # the server's build rules take it for compiler flags
 PROFILE_DIR=$(realpath "${PROFILE_DIR:-.}")
 [ -z "${OUT:-}" ] || OUT=$(realpath "$OUT")
 sections=(enqueue enqueue_many drain life one_by_one snapshot claim latency waiters one_transaction queues limits
-	group_enqueue groups group_claim group_cycles group_fair)
+	group_enqueue groups group_claim group_cycles group_fair parallel)
 chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
 

@@ -1,0 +1,1 @@
+SELECT jobq.enqueue('g', '{}', group_key => 'a');
