@@ -32,7 +32,7 @@ step rollback1 { ROLLBACK; }
 
 session s2
 step all2      { SELECT take(10); }
-step wait2     { SELECT take(10, '30 s'); }
+step wait2     { SELECT take(10, '1 h'); }
 step done2     { SELECT done('a1'), done('a2'); }
 step other2    { SELECT put('b1'); }
 step urgent2   { SELECT put('a0', 1); }
