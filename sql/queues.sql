@@ -65,7 +65,7 @@ SELECT args, outcome('SELECT jobq.create_queue(''bad'', ' || args || ')')
 		$$dead_letter_queue => 'no such'$$, $$dead_letter_queue => 'bad'$$, $$dead_letter_queue => ''$$]) AS args;
 
 SELECT args, outcome('SELECT jobq.create_queue(''bad'', ' || args || ')')
-	FROM unnest(ARRAY['concurrency => 0', 'rate_limit => 0', 'rate_limit => 1000001', $$rate_limit => 5, rate_interval => '0'$$, 'rate_interval => NULL',
+	FROM unnest(ARRAY['concurrency => 0', 'rate_limit => 0', 'rate_limit => -1', $$rate_limit => 5, rate_interval => '0'$$, 'rate_interval => NULL',
 		'rate_burst => 5', 'rate_limit => 5, rate_burst => 0', $$limit_name => 'api'$$, $$concurrency => 1, limit_name => ''$$, 'aging => NULL']) AS args;
 SELECT jobq.create_queue('plain', rate_interval => '1000 ms', on_retry => 'hold', on_dead => 'block', concurrency => NULL);
 SELECT count(*) FROM jobq.queue WHERE name = 'bad';

@@ -27,6 +27,7 @@
 #include "jobs/event_buffer.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_note.h"
+#include "jobs/rate.h"
 #include "jobs/test_transaction.h"
 #include "shmem/executor_slots.h"
 #include "shmem/test_clock.h"
@@ -62,6 +63,7 @@ after_commit(void)
 {
 	installation_end_xact(true);
 	async_commit_restore();
+	rate_committed();
 	xact_committed(); /* the jobs first, then the events about them */
 	event_end(true);
 	wake_job_waiters();
@@ -86,6 +88,7 @@ forget_notes(void)
 	test_transaction_end();
 	dependency_forget();
 	group_note_forget_all();
+	note_list_empty(&rate_notes);
 	executor_slot_allow_starts();
 	test_clock_end_local();
 	xact_closed = false;
@@ -112,6 +115,7 @@ carry_out_notes(XactEvent event)
 			break;
 		case XACT_EVENT_PRE_PREPARE:
 			xact_check_prepare();
+			rate_check_prepare();
 			write_what_follows(true);
 			break;
 		case XACT_EVENT_COMMIT:
@@ -155,6 +159,7 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 	xact_end_subxact(subid, parent, committed);
 	event_end_subxact(subid, parent, committed);
 	note_list_end_subxact(&dependency_notes, subid, parent, committed);
+	note_list_end_subxact(&rate_notes, subid, parent, committed);
 	group_note_end_subxact(subid, parent, committed);
 }
 

@@ -139,7 +139,8 @@ CREATE OR REPLACE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name te
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
+	costs int[] DEFAULT NULL)
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
@@ -173,8 +174,9 @@ BEGIN
 		RAISE EXCEPTION 'payloads and headers must be JSON arrays' USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 	jobs := jsonb_array_length(payloads);
-	IF jsonb_array_length(headers) <> jobs OR cardinality(group_keys) <> jobs OR cardinality(unique_keys) <> jobs THEN
-		RAISE EXCEPTION 'headers, group_keys and unique_keys need one element for each job'
+	IF jsonb_array_length(headers) <> jobs OR cardinality(group_keys) <> jobs OR cardinality(unique_keys) <> jobs
+		OR cardinality(costs) <> jobs THEN
+		RAISE EXCEPTION 'headers, group_keys, unique_keys and costs need one element for each job'
 			USING ERRCODE = 'invalid_parameter_value';
 	END IF;
 
@@ -184,7 +186,7 @@ BEGIN
 			SELECT queue, jobq.sendable(p.payload, 'payload'),
 				jobq.sendable(nullif(headers -> (p.n::int - 1), 'null'), 'headers'),
 				jobq.sendable(options || jsonb_strip_nulls(jsonb_build_object(
-					'group_key', group_keys[p.n], 'unique_key', unique_keys[p.n])), 'an argument')
+					'group_key', group_keys[p.n], 'unique_key', unique_keys[p.n], 'cost', costs[p.n])), 'an argument')
 			FROM jsonb_array_elements(payloads) WITH ORDINALITY p (payload, n)
 			ORDER BY p.n
 			RETURNING id
@@ -207,13 +209,14 @@ CREATE OR REPLACE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', 
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
+	cost int DEFAULT NULL)
 	RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT job_id FROM jobq.enqueue_many(queue, CASE WHEN payload IS NOT NULL THEN jsonb_build_array(payload) END,
 	name, priority, delay, run_at, ARRAY[group_key], ARRAY[unique_key], max_attempts, timeout, expires_in,
 	CASE WHEN headers IS NOT NULL THEN jsonb_build_array(headers) END,
-	on_conflict, unique_until, unique_for, after, after_dead, batch, group_lease, max_delay)
+	on_conflict, unique_until, unique_for, after, after_dead, batch, group_lease, max_delay, ARRAY[cost])
 $$;
 
 -- Begins to send the jobs to the other server, and sends all again that are still here. That server

@@ -320,6 +320,7 @@ drop_queue_jobs(QueueInfo *queue)
 	delete_from("job_group", id);
 	delete_from("group_use", id);
 	delete_from("group_rate", id);
+	delete_from("cool_down", id);
 	delete_from("unique_window", id);
 	delete_from("job", id);
 	delete_from("dead_letter", id);

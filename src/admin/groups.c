@@ -23,6 +23,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "jobs/cool_down.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_lease.h"
 #include "transaction/queue_drop.h"
@@ -145,7 +146,7 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 	memset(nulls, ' ', sizeof(nulls));
 	(void) arg_int32_range(fcinfo, 2 + GROUP_WEIGHT, "weight", 1, 1, JOBQ_MAX_WEIGHT);
 	(void) arg_interval(fcinfo, 2 + GROUP_LEASE, "lease", 0, 1000, JOBQ_MAX_LEASE_USECS);
-	(void) arg_int32_range(fcinfo, 2 + GROUP_RATE_LIMIT, "rate_limit", 1, 1, 1000000);
+	(void) arg_int32_range(fcinfo, 2 + GROUP_RATE_LIMIT, "rate_limit", 1, 1, PG_INT32_MAX);
 	(void) arg_interval(fcinfo, 2 + GROUP_RATE_INTERVAL, "rate_interval", 0, 1000,
 						JOBQ_MAX_DELAY_USECS);
 	if (arg_int32_range(fcinfo, 2 + GROUP_CONCURRENCY, "concurrency", 0, 1, JOBQ_MAX_CONCURRENCY) >
@@ -216,6 +217,8 @@ set_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 	if (!paused)
 		drop_empty_settings(values);
 	spi_end(&scope);
+	if (!paused)
+		cool_down_end(group.queue, group.key);
 	if (paused || !group_lease_unpause(group.queue, group.key))
 		backlog_recheck(group.queue, group.key);
 	xact_call_end(false);
@@ -234,7 +237,7 @@ jobq_pause_group(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* resume_group(queue, group_key): lets workers take jobs of a paused group again. */
+/* resume_group(queue, group_key): ends the pause and the cool-down of a group. */
 PG_FUNCTION_INFO_V1(jobq_resume_group);
 Datum
 jobq_resume_group(PG_FUNCTION_ARGS)

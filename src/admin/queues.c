@@ -34,6 +34,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
+#include "jobs/cool_down.h"
 #include "jobs/group_backlog.h"
 #include "transaction/stripe_lock.h"
 #include "transaction/xact.h"
@@ -732,7 +733,10 @@ set_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 		pause_forget(id, NULL);
 	spi_end(&scope);
 	if (!paused)
+	{
+		cool_down_end(queue_by_name(name), NULL);
 		xact_wake_all(queue_by_name(name));
+	}
 	xact_call_end(false);
 }
 
@@ -752,7 +756,7 @@ jobq_pause_queue(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* resume_queue(queue): lets workers take jobs of a paused queue again. */
+/* resume_queue(queue): ends the pause and the cool-down of a queue. */
 PG_FUNCTION_INFO_V1(jobq_resume_queue);
 Datum
 jobq_resume_queue(PG_FUNCTION_ARGS)

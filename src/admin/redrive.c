@@ -238,6 +238,7 @@ revive(Redrive *r, const Route *route, TupleTableSlot *dead, Origin *origin)
 	slot_copy(job, Anum_job_payload, dead, Anum_dead_letter_payload);
 	slot_copy(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
 	slot_copy(job, Anum_job_batch, dead, Anum_dead_letter_batch);
+	slot_copy(job, Anum_job_cost, dead, Anum_dead_letter_cost);
 
 	origin->queue = route->from->name;
 	origin->job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id));
@@ -346,6 +347,8 @@ take_dead(Redrive *r, const Route *route, TupleTableSlot *dead)
 	steps = slot_datum(dead, Anum_dead_letter_steps, &no_steps);
 	if (!no_steps && !r->forget_steps)
 		steps_restore(route->to, origin.job_id, steps);
+	if (!slot_attisnull(dead, Anum_dead_letter_log))
+		steps_restore_log(route->to, origin.job_id, slot_value(dead, Anum_dead_letter_log));
 	if (r->forget_steps)
 		signals_forget(origin.job_id);
 	return job;
@@ -379,9 +382,8 @@ take_moved(Redrive *r, const Route *route, TupleTableSlot *old)
 	}
 	store_failures_shift(id, waited.attempt);
 	if (r->forget_steps)
-		(void) steps_take(route->from, id, 0, STEPS_FORGET);
-	else
-		steps_move(route->from, route->to, id);
+		(void) steps_take(route->from, id, 0, STEPS_KEEP_LOG);
+	steps_move(route->from, route->to, id);
 	return job;
 }
 

@@ -50,6 +50,7 @@ enum
 	ARG_EXPIRES_IN,
 	ARG_HEADERS,
 	ARG_JITTER,
+	ARG_COST,
 	NUM_ARGS,
 	VALUE_ENABLED = NUM_ARGS,
 	VALUE_NEXT_RUN,
@@ -62,8 +63,8 @@ enum
 #define COLUMNS                                                                        \
 	"name, cron, queue_id, payload, timezone, missed, overlap, job_name, priority,"    \
 	" max_attempts, declared_enabled, owner, group_key, timeout, expires_in, headers," \
-	" jitter"
-#define PARAMETERS "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17"
+	" jitter, cost"
+#define PARAMETERS "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18"
 
 /* A call of schedule(). */
 typedef struct Definition
@@ -91,9 +92,10 @@ static uint64
 run(Definition *d, const char *sql, int result)
 {
 	static Oid types[NUM_VALUES] = {
-		TEXTOID,     TEXTOID,  INT4OID,     JSONBOID, TEXTOID,        TEXTOID,        TEXTOID,
-		TEXTOID,     INT4OID,  INT4OID,     BOOLOID,  TEXTOID,        TEXTOID,        INTERVALOID,
-		INTERVALOID, JSONBOID, INTERVALOID, BOOLOID,  TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID};
+		TEXTOID, TEXTOID,        INT4OID,        JSONBOID, TEXTOID,     TEXTOID,
+		TEXTOID, TEXTOID,        INT4OID,        INT4OID,  BOOLOID,     TEXTOID,
+		TEXTOID, INTERVALOID,    INTERVALOID,    JSONBOID, INTERVALOID, INT4OID,
+		BOOLOID, TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID};
 
 	return spi_run_once(sql, result, NUM_VALUES, types, d->values, d->nulls);
 }
@@ -137,6 +139,7 @@ check_job(FunctionCallInfo fcinfo, QueueInfo *queue)
 	(void) arg_int32_range(fcinfo, ARG_MAX_ATTEMPTS, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
 	(void) arg_interval(fcinfo, ARG_TIMEOUT, "timeout", 0, 1000, JOBQ_MAX_DELAY_USECS);
 	(void) arg_interval(fcinfo, ARG_EXPIRES_IN, "expires_in", 0, 1000, JOBQ_MAX_DELAY_USECS);
+	(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
 	(void) arg_interval(fcinfo, ARG_JITTER, "jitter", 0, 0, JOBQ_MAX_LEASE_USECS);
 	queue_check_json(queue, arg_object(fcinfo, ARG_HEADERS, "headers"), "headers");
 }
@@ -267,11 +270,11 @@ write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
 	(void) run(d,
 			   "INSERT INTO jobq.schedule AS s"
 			   " (" COLUMNS ", enabled, next_run, finished, created, changed, version)"
-			   " VALUES (" PARAMETERS ", $18, nullif($19, 'infinity'), $18 AND $19 = 'infinity',"
-			   " $20, $20, $21)"
+			   " VALUES (" PARAMETERS ", $19, nullif($20, 'infinity'), $19 AND $20 = 'infinity',"
+			   " $21, $21, $22)"
 			   " ON CONFLICT (name, version) DO UPDATE SET (" COLUMNS ") = (" PARAMETERS "),"
-			   " enabled = $18, next_run = excluded.next_run, finished = excluded.finished,"
-			   " changed = $20, version = s.version + 1, last_error = NULL,"
+			   " enabled = $19, next_run = excluded.next_run, finished = excluded.finished,"
+			   " changed = $21, version = s.version + 1, last_error = NULL,"
 			   " earlier_jobs = CASE WHEN $7 = 'skip' AND (s.overlap, s.queue_id) <> ($7, $3)"
 			   " THEN ARRAY(SELECT j.id FROM jobq.job j WHERE j.id = ANY (s.earlier_jobs)"
 			   " OR j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"

@@ -289,7 +289,7 @@ schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter)
 		.sql = "SELECT jobq.enqueue(q.name, s.payload, name => s.job_name,"
 			   " priority => s.priority, max_attempts => s.max_attempts, group_key => s.group_key,"
 			   " timeout => s.timeout, delay => d.delay, expires_in => s.expires_in + d.delay,"
-			   " unique_key => " UNIQUE_KEY ", on_conflict => 'error',"
+			   " unique_key => " UNIQUE_KEY ", on_conflict => 'error', cost => s.cost,"
 			   " headers => coalesce(s.headers, '{}')"
 			   " || jsonb_build_object('schedule', s.name, 'scheduled_for', $3))"
 			   " FROM jobq.schedule s JOIN jobq.queue q ON q.id = s.queue_id,"

@@ -11,7 +11,7 @@
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
-#include "jobs/limit.h"
+#include "jobs/rate.h"
 #include "jobs/test_transaction.h"
 #include "shmem/test_clock.h"
 #include "transaction/queue_drop.h"
@@ -29,7 +29,7 @@ reset_queue(QueueInfo *queue)
 
 	queue_drop_begin(queue);
 	drop_queue_jobs(queue);
-	limit_forget_starts(queue);
+	rate_forget_starts(queue);
 	/* The scheduler counts all jobs again, but a limit must not have to wait for that. */
 	if (queue->slot)
 		xact_count(queue, COUNT_ACTIVE,

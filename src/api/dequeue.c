@@ -456,21 +456,16 @@ claim_by_turns(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_
 typedef int (*Take)(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost);
 
 /*
- * Calls a function that takes jobs, for as many as the limits of the queue allow. Returns their
- * number.
+ * Calls a function that takes jobs, for as many as the concurrency of the queue allows. Returns
+ * their number.
  */
 static int
-take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
+take_reserved(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
 {
 	ClaimRequest allowed = *request;
 	int given;
 
-	if (request->queue->paused)
-		allowed.max_jobs = 0;
-	else if (limit_applies(request->queue))
-		allowed.max_jobs = limit_reserve(request->queue, request->max_jobs);
-	else
-		return take(request, rsinfo, may_be_lost);
+	allowed.max_jobs = limit_reserve(request->queue, request->max_jobs);
 	if (allowed.max_jobs == 0)
 	{
 		claim_refused(request->queue);
@@ -479,6 +474,48 @@ take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 	given = take(&allowed, rsinfo, may_be_lost);
 	limit_return(request->queue, allowed.max_jobs, given);
 	return given;
+}
+
+/* Does the same, but only until the jobs cost as much as the rates of the queue allow. */
+static int
+take_within_rates(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
+{
+	ClaimBytes any_size = {.left = CLAIM_ANY_SIZE};
+	ClaimRequest allowed = *request;
+	int given;
+
+	if (allowed.bytes == NULL)
+		allowed.bytes = &any_size;
+	allowed.bytes->cost = 0;
+	allowed.bytes->max_cost = rate_begin_claim(request->queue);
+	if (allowed.bytes->max_cost == 0)
+	{
+		claim_refused(request->queue);
+		return 0;
+	}
+	given = take_reserved(&allowed, rsinfo, may_be_lost, take);
+	allowed.bytes->max_cost = 0; /* dequeue_any() continues with other queues */
+	if (rate_end_claim(request->queue, allowed.bytes->cost))
+		*may_be_lost = false;
+	return given;
+}
+
+/* Does the same within all limits of the queue. */
+static int
+take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
+{
+	QueueInfo *queue = request->queue;
+
+	if (queue->paused || limit_cools_down(queue))
+	{
+		claim_refused(queue);
+		return 0;
+	}
+	if (rate_applies(queue))
+		return take_within_rates(request, rsinfo, may_be_lost, take);
+	if (queue->concurrency > 0)
+		return take_reserved(request, rsinfo, may_be_lost, take);
+	return take(request, rsinfo, may_be_lost);
 }
 
 /*

@@ -110,6 +110,9 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, int6
 		t.after = (After){.given = true, .children = true, .batch = parent};
 	input.group_key = arg_text(fcinfo, ARG_GROUP_KEY, "group_key", JOBQ_MAX_NAME);
 	input.unique_key = arg_text(fcinfo, ARG_UNIQUE_KEY, "unique_key", JOBQ_MAX_NAME);
+	input.cost = fcinfo->args[ARG_COST];
+	if (!input.cost.isnull)
+		(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
 	input.payload = PG_GETARG_JSONB_P(ARG_PAYLOAD);
 	queue_check_json(t.queue, input.payload, "payload");

@@ -16,7 +16,6 @@
  */
 #include "postgres.h"
 
-#include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "funcapi.h"
 #include "miscadmin.h"
@@ -84,27 +83,43 @@ walk_next(ArrayWalk *walk, bool null_is_none)
 }
 
 /*
+ * Returns the elements of an array that has one for each job, and sets *nulls. Raises 22023 if it
+ * does not have njobs elements. The argument is not null.
+ */
+static Datum *
+elements_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs, bool **nulls)
+{
+	ArrayType *array = PG_GETARG_ARRAYTYPE_P(argno);
+	Datum *elements;
+	int16 typlen;
+	bool typbyval;
+	char typalign;
+	int n;
+
+	get_typlenbyvalalign(ARR_ELEMTYPE(array), &typlen, &typbyval, &typalign);
+	deconstruct_array(array, ARR_ELEMTYPE(array), typlen, typbyval, typalign, &elements, nulls, &n);
+	if (ARR_NDIM(array) > 1 || n != njobs)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("%s has %d elements but payloads has %d", what, n, njobs)));
+	return elements;
+}
+
+/*
  * Returns an array with the key of each job, NULL for a job without a key. If the argument is null,
  * returns NULL. Raises 22023 if it does not have njobs elements, or if a key is empty or too long.
  */
 static text **
 keys_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs)
 {
-	ArrayType *array;
 	Datum *elements;
 	bool *nulls;
 	text **keys;
-	int n;
 
 	if (PG_ARGISNULL(argno))
 		return NULL;
-	array = PG_GETARG_ARRAYTYPE_P(argno);
-	deconstruct_array(array, TEXTOID, -1, false, TYPALIGN_INT, &elements, &nulls, &n);
-	if (ARR_NDIM(array) > 1 || n != njobs)
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s has %d elements but payloads has %d", what, n, njobs)));
-	keys = palloc(Max(n, 1) * sizeof(text *));
-	for (int i = 0; i < n; i++)
+	elements = elements_arg(fcinfo, argno, what, njobs, &nulls);
+	keys = palloc(Max(njobs, 1) * sizeof(text *));
+	for (int i = 0; i < njobs; i++)
 		keys[i] = nulls[i] ? NULL : check_text(DatumGetTextPP(elements[i]), what, JOBQ_MAX_NAME);
 	return keys;
 }
@@ -140,6 +155,8 @@ typedef struct Many
 	Datum payloads;
 	Datum headers; /* only if with_headers is true */
 	bool with_headers;
+	Datum *costs; /* NULL: no job has one */
+	bool *no_costs;
 	text **group_keys;
 	text **unique_keys; /* NULL: none. Then the fields from order to deadlocks are not used */
 	int64 *ids;
@@ -185,6 +202,27 @@ open_walk(const Many *m, ManyWalk *walk)
 	return walk->payloads.n;
 }
 
+/* Reads the argument costs. Raises 22023 if it has a wrong length or a negative element. */
+static void
+read_costs(FunctionCallInfo fcinfo, Many *m)
+{
+	if (PG_ARGISNULL(ARG_COST))
+		return;
+	m->costs = elements_arg(fcinfo, ARG_COST, "costs", m->n, &m->no_costs);
+	for (int i = 0; i < m->n; i++)
+		if (!m->no_costs[i] && DatumGetInt32(m->costs[i]) < 0)
+			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+							errmsg("cost of element %d must not be negative", i + 1)));
+}
+
+static NullableDatum
+cost_of(const Many *m, int job)
+{
+	if (m->costs == NULL)
+		return (NullableDatum){.isnull = true};
+	return (NullableDatum){.value = m->costs[job], .isnull = m->no_costs[job]};
+}
+
 /* Reads the next job. job is its position. */
 static void
 next_input(const Many *m, ManyWalk *walk, int job, JobInput *input)
@@ -193,6 +231,7 @@ next_input(const Many *m, ManyWalk *walk, int job, JobInput *input)
 	input->headers = walk->with_headers ? walk_next(&walk->headers, true) : NULL;
 	input->group_key = m->group_keys ? m->group_keys[job] : NULL;
 	input->unique_key = m->unique_keys ? m->unique_keys[job] : NULL;
+	input->cost = cost_of(m, job);
 	input->id = m->ids[job];
 }
 
@@ -289,7 +328,8 @@ replace(Many *m, int job)
 		AllocSetContextCreate(CurrentMemoryContext, "jobq replace", ALLOCSET_DEFAULT_SIZES);
 	MemoryContext old = MemoryContextSwitchTo(context);
 	JobInput input = {.group_key = m->group_keys ? m->group_keys[job] : NULL,
-					  .unique_key = m->unique_keys[job]};
+					  .unique_key = m->unique_keys[job],
+					  .cost = cost_of(m, job)};
 	JsonbValue *headers =
 		m->with_headers ? getIthJsonbValueFromContainer(&DatumGetJsonbP(m->headers)->root, job)
 						: NULL;
@@ -571,6 +611,7 @@ jobq_enqueue_many(PG_FUNCTION_ARGS)
 	m.n = open_walk(&m, &walk);
 	m.group_keys = keys_arg(fcinfo, ARG_GROUP_KEY, "group_keys", m.n);
 	m.unique_keys = keys_arg(fcinfo, ARG_UNIQUE_KEY, "unique_keys", m.n);
+	read_costs(fcinfo, &m);
 	InitMaterializedSRF(fcinfo, 0);
 
 	xact_call_begin(m.t.db);

@@ -29,7 +29,7 @@ PG_FUNCTION_INFO_V1(jobq_enqueue_relayed);
 static const int relayed[] = {ARG_QUEUE,        ARG_PAYLOAD,    ARG_NAME,         ARG_PRIORITY,
 							  ARG_GROUP_KEY,    ARG_UNIQUE_KEY, ARG_MAX_ATTEMPTS, ARG_EXPIRES_IN,
 							  ARG_HEADERS,      ARG_TIMEOUT,    ARG_GROUP_LEASE,  ARG_ON_CONFLICT,
-							  ARG_UNIQUE_UNTIL, ARG_UNIQUE_FOR};
+							  ARG_UNIQUE_UNTIL, ARG_UNIQUE_FOR, ARG_COST};
 
 /* Calls enqueue() with the arguments of _enqueue_relayed(), and returns the id of the job. */
 static int64

@@ -127,7 +127,7 @@ replace_content(Replacing *r, Waited *waited)
 	slot_copy(row, Anum_job_batch, r->old, Anum_job_batch);
 	store_insert(r->tables.job, &row, 1);
 	store_failures_delete(r->input->id);
-	(void) steps_take(t.queue, r->input->id, 0, STEPS_FORGET);
+	(void) steps_take(t.queue, r->input->id, 0, STEPS_KEEP_LOG);
 	put_back(&r->tables, t.queue, row, slot_text(r->old, Anum_job_group_key), waited, t.visible_at);
 	if (!t.after.waits)
 		event_job(t.queue, EVENT_WAITING, row, 0,

@@ -203,6 +203,8 @@ enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input)
 		slot_set(slot, Anum_job_batch, Int64GetDatum(t->after.batch));
 	if (t->enqueued_by)
 		slot_set(slot, Anum_job_enqueued_by, PointerGetDatum(t->enqueued_by));
+	if (!input->cost.isnull)
+		slot_set(slot, Anum_job_cost, input->cost.value);
 	slot_set(slot, Anum_job_payload, JsonbPGetDatum(input->payload));
 	if (input->headers)
 		slot_set(slot, Anum_job_headers, JsonbPGetDatum(input->headers));

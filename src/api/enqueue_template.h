@@ -34,6 +34,7 @@ enum
 	ARG_AFTER, /* followed by after_dead and batch */
 	ARG_GROUP_LEASE = ARG_AFTER + 3,
 	ARG_MAX_DELAY,
+	ARG_COST,
 	NUM_ENQUEUE_ARGS
 };
 
@@ -67,6 +68,7 @@ typedef struct JobInput
 	Jsonb *headers;   /* NULL: none */
 	text *group_key;  /* NULL: no group */
 	text *unique_key; /* NULL: none */
+	NullableDatum cost;
 	int64 id;
 } JobInput;
 

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * extend.c
- *		The functions that need a lease and keep it: extend, progress, step and assert_lease.
+ *		The functions that need a lease and keep it, such as extend, progress, log and step.
  *
  *-------------------------------------------------------------------------
  */
@@ -25,6 +25,7 @@
 #include "jobs/step.h"
 #include "shmem/executor_slots.h"
 #include "shmem/lease_extension.h"
+#include "store/store_log.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"
 
@@ -38,6 +39,8 @@
 PG_FUNCTION_INFO_V1(jobq_extend);
 PG_FUNCTION_INFO_V1(jobq_extend_many);
 PG_FUNCTION_INFO_V1(jobq_progress);
+PG_FUNCTION_INFO_V1(jobq_set_cost);
+PG_FUNCTION_INFO_V1(jobq_log);
 PG_FUNCTION_INFO_V1(jobq_step);
 PG_FUNCTION_INFO_V1(jobq_assert_lease);
 
@@ -357,6 +360,19 @@ extend_assert(LeaseList *list, LeaseItem *item)
 	store_close(job);
 }
 
+/* Does the same, and returns the queue of the job. */
+static QueueInfo *
+assert_queue(LeaseList *list, LeaseItem *item)
+{
+	QueueInfo *queue;
+
+	extend_assert(list, item);
+	queue = queue_by_id(item->token_items->lease.queue_id);
+	if (queue == NULL)
+		lease_lost(item->job_id);
+	return queue;
+}
+
 /*
  * progress(job_id, token, value): stores a value that job() and the view jobs show for a running
  * job. It stays in the history of the job. Locks the lease only like assert_lease(), so extend()
@@ -375,16 +391,72 @@ jobq_progress(PG_FUNCTION_ARGS)
 
 	arg_not_null(fcinfo, 2, "value");
 	xact_call_begin(db);
-	extend_assert(&list, &item);
-	queue = queue_by_id(item.token_items->lease.queue_id);
-	if (queue == NULL)
-		lease_lost(item.job_id);
+	queue = assert_queue(&list, &item);
 	queue_check_json(queue, PG_GETARG_JSONB_P(2), "progress");
 	if (!step_write_progress(queue, &item.token_items->lease, item.position, PG_GETARG_JSONB_P(2)))
 		lease_lost(item.job_id);
 	executor_slot_set_progress(item.job_id, item.token, (struct varlena *) PG_GETARG_JSONB_P(2));
 	lease_close(&list);
 	xact_call_end(true);
+	PG_RETURN_VOID();
+}
+
+/*
+ * set_cost(job_id, token, cost): stores what the attempt has really cost. The commit corrects the
+ * rates of the queue. Locks like progress().
+ *
+ * Errors: 22004; 22023; JQ001; 25006.
+ */
+Datum
+jobq_set_cost(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("set_cost", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	int32 cost = arg_int32_range(fcinfo, 2, "cost", 0, 0, PG_INT32_MAX);
+	LeaseList list;
+	QueueInfo *queue;
+
+	arg_not_null(fcinfo, 2, "cost");
+	xact_call_begin(db);
+	queue = assert_queue(&list, &item);
+	if (!step_write_cost(queue, &item.token_items->lease, item.position, cost))
+		lease_lost(item.job_id);
+	lease_close(&list);
+	xact_call_end(false);
+	PG_RETURN_VOID();
+}
+
+/*
+ * log(job_id, token, lines, seq): adds the elements of a JSON array to the log of a running job.
+ * Does nothing if seq is not above the last one of this token. Locks like progress(). The commit
+ * waits for the disk, because after a crash other lines would get numbers that a reader has seen.
+ *
+ * Errors: 22004; 22023; JQ001; JQ004 lines too large; 25006.
+ */
+Datum
+jobq_log(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("log", CALL_USES_TOKEN);
+	LeaseItem item = {.job_id = arg_int64(fcinfo, 0, "job_id"), .token = token_arg(fcinfo, 1)};
+	int64 seq = arg_int32_range(fcinfo, 3, "seq", LOG_NO_SEQ, 0, PG_INT32_MAX);
+	LeaseList list;
+	QueueInfo *queue;
+	Jsonb *lines;
+
+	arg_not_null(fcinfo, 2, "lines");
+	lines = PG_GETARG_JSONB_P(2);
+	if (!JB_ROOT_IS_ARRAY(lines) || JB_ROOT_IS_SCALAR(lines))
+		ereport(ERROR,
+				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("lines must be a JSON array"),
+				 errhint("Pass one element per line.")));
+	xact_call_begin(db);
+	queue = assert_queue(&list, &item);
+	queue_check_json(queue, lines, "lines");
+	if (JB_ROOT_COUNT(lines) > 0 &&
+		!step_write_log(queue, &item.token_items->lease, item.position, lines, seq))
+		lease_lost(item.job_id);
+	lease_close(&list);
+	xact_call_end(false);
 	PG_RETURN_VOID();
 }
 
@@ -435,10 +507,7 @@ jobq_step(PG_FUNCTION_ARGS)
 	if (name == NULL)
 		arg_null_error("name");
 	xact_call_begin(db);
-	extend_assert(&list, &item);
-	queue = queue_by_id(item.token_items->lease.queue_id);
-	if (queue == NULL)
-		lease_lost(item.job_id);
+	queue = assert_queue(&list, &item);
 	if (result)
 		queue_check_json(queue, result, "result");
 	written = step_write(queue, &item.token_items->lease, item.position, name, result,

@@ -106,7 +106,7 @@ queue_sleep(QueueInfo *queue)
 	due = queue->slot->next_due;
 	SpinLockRelease(&queue->slot->mutex);
 	/* resume_queue() wakes this session shortly before it can see the change, so look again soon */
-	if (TIMESTAMP_IS_NOBEGIN(due) || queue->paused)
+	if (TIMESTAMP_IS_NOBEGIN(due) || queue->paused || limit_cools_down(queue))
 		ms = UNKNOWN_SLEEP_MS;
 	else if (due <= now)
 		ms = DUE_SLEEP_MS;

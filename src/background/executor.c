@@ -49,6 +49,7 @@
 #include "base/guc.h"
 #include "base/role_session.h"
 #include "cache/handler_cache.h"
+#include "jobs/cool_down.h"
 #include "jobs/limit.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
@@ -415,6 +416,12 @@ pause_if_read_only(void)
 	return true;
 }
 
+static text *
+group_key_of(const Delivery *d)
+{
+	return d->nulls[DELIVERY_GROUP_KEY] ? NULL : DatumGetTextPP(d->values[DELIVERY_GROUP_KEY]);
+}
+
 /*
  * Calls the handler of a job, and ends the job in the same transaction. What the handler itself has
  * said of the job comes first: if it has completed, failed, released or cancelled the job, that
@@ -438,14 +445,15 @@ run_and_end(Delivery *d, QueueSlot *slot)
 	if (lock != INSTALLATION_LOCKED)
 		return lock;
 	(void) call_check("executor", CALL_WRITES);
-	/* the job may be cancelled, or an earlier job of its group lease may have failed */
-	if (d->recheck && extend_look(d->job_id, d->token) != ITEM_OK)
+	queue = queue_by_id(slot->queue_id);
+	/* The job may be cancelled, or an earlier one may have failed or begun a cool-down. */
+	if (d->recheck && (extend_look(d->job_id, d->token) != ITEM_OK ||
+					   (queue && cool_down_applies(queue, group_key_of(d)))))
 	{
 		d->skipped = true;
 		commit();
 		return lock;
 	}
-	queue = queue_by_id(slot->queue_id);
 	handler = find_handler(d, queue);
 	if (!handler_run_fits(handler))
 	{

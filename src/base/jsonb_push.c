@@ -70,13 +70,11 @@ jsonb_push_number(JsonbInState *state, const char *key, int64 value)
 	push_jsonb_value_compat(state, WJB_VALUE, &v);
 }
 
-/* Adds a key with any jsonb value, or with null if value is NULL. */
-void
-jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value)
+static void
+push_json(JsonbInState *state, JsonbIteratorToken token, Jsonb *value)
 {
 	JsonbValue v;
 
-	jsonb_push_key(state, key);
 	if (value == NULL)
 		v.type = jbvNull;
 	else if (JB_ROOT_IS_SCALAR(value))
@@ -87,7 +85,22 @@ jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value)
 		v.val.binary.data = &value->root;
 		v.val.binary.len = VARSIZE_ANY_EXHDR(value);
 	}
-	push_jsonb_value_compat(state, WJB_VALUE, &v);
+	push_jsonb_value_compat(state, token, &v);
+}
+
+/* Adds a key with any jsonb value, or with null if value is NULL. */
+void
+jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value)
+{
+	jsonb_push_key(state, key);
+	push_json(state, WJB_VALUE, value);
+}
+
+/* Adds any jsonb value to an array. */
+void
+jsonb_push_json_element(JsonbInState *state, Jsonb *value)
+{
+	push_json(state, WJB_ELEM, value);
 }
 
 /* Adds a number to an array. */

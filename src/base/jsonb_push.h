@@ -13,5 +13,6 @@ extern void jsonb_push_string(JsonbInState *state, const char *key, const char *
 extern void jsonb_push_json(JsonbInState *state, const char *key, Jsonb *value);
 extern void jsonb_push_number(JsonbInState *state, const char *key, int64 value);
 extern void jsonb_push_element(JsonbInState *state, int64 value);
+extern void jsonb_push_json_element(JsonbInState *state, Jsonb *value);
 
 #endif

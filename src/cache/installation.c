@@ -70,6 +70,7 @@ static const TableName table_names[TABLE_HISTORY] = {
 	[TABLE_GROUP_USE] = {"group_use", {"group_use_version"}},
 	[TABLE_GROUP_SETTING] = {"group_setting", {"group_setting_pkey"}},
 	[TABLE_GROUP_RATE] = {"group_rate", {"group_rate_key"}},
+	[TABLE_COOL_DOWN] = {"cool_down", {"cool_down_key"}},
 	[TABLE_UNIQUE_WINDOW] = {"unique_window", {"unique_window_pkey", "unique_window_until"}},
 	[TABLE_QUEUE_ACL] = {"queue_acl", {"queue_acl_pkey"}},
 	[TABLE_DEPENDENCY] = {"dependency", {"dependency_pkey", "dependency_on"}},

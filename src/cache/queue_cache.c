@@ -145,10 +145,8 @@ rate_of(const Datum *v, const bool *n)
 {
 	int32 limit = n[Anum_queue_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(rate_limit));
 
-	if (limit <= 0)
-		return (Rate){0};
-	return (Rate){.gap = Max(interval_or(COLUMN(rate_interval), USECS_PER_SEC) / limit, 1),
-				  .burst = n[Anum_queue_rate_burst - 1] ? 1 : DatumGetInt32(VALUE(rate_burst))};
+	return rate_make(limit, interval_or(COLUMN(rate_interval), USECS_PER_SEC),
+					 n[Anum_queue_rate_burst - 1] ? 1 : DatumGetInt32(VALUE(rate_burst)));
 }
 
 /*
@@ -185,6 +183,41 @@ shared_rate(Relation rel, Snapshot snapshot, uint64 group)
 	pfree(v);
 	pfree(n);
 	return shared;
+}
+
+/*
+ * Reads the cool-downs of a queue. The index has those of the whole queue first, so the scan ends
+ * at the first one of a group.
+ */
+static void
+read_cool_downs(QueueInfo *queue, Snapshot snapshot)
+{
+	Relation rel = installation_open(TABLE_COOL_DOWN, AccessShareLock);
+	TimestampTz until = 0;
+	bool of_group = false;
+	SysScanDesc scan;
+	ScanKeyData key;
+	HeapTuple tuple;
+
+	ScanKeyInit(&key, Anum_cool_down_queue_id, BTEqualStrategyNumber, F_INT4EQ,
+				Int32GetDatum(queue->id));
+	scan = systable_beginscan(rel, installation_index_oid(TABLE_COOL_DOWN, 0), true, snapshot, 1,
+							  &key);
+	while (!of_group && HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		TupleDesc desc = RelationGetDescr(rel);
+		bool isnull;
+		Datum group_key = heap_getattr(tuple, Anum_cool_down_group_key, desc, &isnull);
+		Datum time = heap_getattr(tuple, Anum_cool_down_until, desc, &isnull);
+
+		of_group = VARSIZE_ANY_EXHDR(DatumGetTextPP(group_key)) > 0;
+		if (!of_group)
+			until = Max(until, DatumGetTimestampTz(time));
+	}
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+	queue->cool_down_until = until;
+	queue->group_cool_downs = of_group;
 }
 
 /* Replaces a string of the cache by a copy of the new one. Each can be NULL. */
@@ -268,6 +301,7 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->aging = DatumGetBool(VALUE(aging));
 	queue->fail_on_crash = strcmp(TextDatumGetCString(VALUE(on_crash)), "fail") == 0;
 	queue->group_settings = installation_has_row(TABLE_GROUP_SETTING, id);
+	read_cool_downs(queue, snapshot);
 	queue->slots_freed = pg_atomic_read_u32(&jobq_shared->slots_freed);
 	queue->slot = shmem_queue(MyDatabaseId, installation_extension_oid(false), id);
 	if (queue->slot)

@@ -4,6 +4,8 @@
 
 #include "jobq.h"
 
+#include <math.h>
+
 #include "utils/jsonb.h"
 
 #include "base/compat.h"
@@ -21,11 +23,34 @@ typedef enum BackoffKind
 
 #define KEEP_FOREVER PG_INT64_MAX
 
+/* The columns of jobq.cool_down. */
+enum
+{
+	Anum_cool_down_queue_id = 1,
+	Anum_cool_down_group_key,
+	Anum_cool_down_until,
+	Natts_cool_down = Anum_cool_down_until
+};
+
 typedef struct Rate
 {
-	int64 gap;   /* microseconds between two starts; 0: no limit */
-	int32 burst; /* jobs that start at once */
+	double gap;  /* microseconds for each unit of cost; 0: no limit */
+	int32 burst; /* cost that can start at once */
 } Rate;
+
+/* Returns the rate that allows a cost of limit in each interval. With 0, there is no limit. */
+static inline Rate
+rate_make(int64 limit, int64 interval, int32 burst)
+{
+	return limit > 0 ? (Rate){.gap = (double) Max(interval, 1) / limit, .burst = burst} : (Rate){0};
+}
+
+/* Returns how many microseconds a rate needs for a cost. Rounds up, so that no cost is lost. */
+static inline int64
+rate_usecs(const Rate *rate, double cost)
+{
+	return (int64) fmin(ceil(cost * rate->gap), (double) (PG_INT64_MAX / 2));
+}
 
 /*
  * A queue as this session remembers it. The address stays valid for the life of the session, while
@@ -57,15 +82,17 @@ typedef struct QueueInfo
 	bool pass_on_retry;      /* the group continues while a failed job waits for its next attempt */
 	bool skip_on_dead;       /* a dead job does not block its group */
 	bool group_settings;     /* some groups have settings of their own */
-	int32 group_rate_limit;  /* jobs of a group that start in group_rate_interval; 0: no limit */
+	bool group_cool_downs;   /* some groups may be cooling down */
+	int32 group_rate_limit;  /* cost of a group that starts in group_rate_interval; 0: no limit */
 	int64 group_rate_interval;
 	int64 group_lease;   /* 0: the same as lease */
 	int32 isolate_above; /* backlog from which a group moves to LANE_BULK; 0: never */
 
 	/* limits of the queue */
 	int32 concurrency; /* jobs that run at the same time; 0: no limit */
-	int32 rate_limit;  /* jobs that start in an interval; 0: no limit */
+	int32 rate_limit;  /* cost that starts in an interval; 0: no limit */
 	Rate rates[NUM_RATES];
+	TimestampTz cool_down_until; /* end of the latest cool-down, which may be over; 0: none */
 	uint64 limit_group; /* hash of the limit's name, if queues share these limits; 0: they do not */
 
 	bool aging;                /* old jobs of low priority sometimes come before new urgent ones */

@@ -1,10 +1,11 @@
 /*-------------------------------------------------------------------------
  *
  * claim_bytes.c
- *		Limits the size of what one call delivers.
+ *		Limits the size and the cost of what one call delivers.
  *
- * A worker that asks for a thousand jobs cannot know that the next ones are large. The claim
- * measures each job when it takes its ticket, because a ticket cannot be put back in its place.
+ * A worker that asks for a thousand jobs cannot know that the next ones are large or expensive.
+ * The claim measures each job when it takes its ticket, because a ticket cannot be put back in its
+ * place.
  *
  *-------------------------------------------------------------------------
  */
@@ -15,6 +16,7 @@
 #include "base/json_size.h"
 #include "jobs/claim_bytes.h"
 #include "jobs/step.h"
+#include "jobs/transition.h"
 
 /* Returns the size of a jsonb value, as max_payload_bytes counts it. */
 static int64
@@ -32,16 +34,24 @@ size_of(Datum datum, bool isnull)
 	return size;
 }
 
-/* Counts the payload, the headers and the steps of a job whose ticket the claim has taken. */
+/*
+ * Counts the cost, the payload, the headers and the steps of a job whose ticket the claim has
+ * taken. A job that has expired will not start, so it costs nothing.
+ */
 void
 claim_bytes_add(ClaimBytes *bytes, QueueInfo *queue, Snapshot snapshot, Ticket *ticket)
 {
+	TimestampTz now = 0;
 	Datum datum;
 	bool isnull;
 
 	if (bytes->slot == NULL)
 		bytes->slot = store_read_slot(store_open_once(&bytes->job, TABLE_JOB));
 	if (!store_job_fetch(bytes->job, snapshot, ticket->job_id, &ticket->job_tid, bytes->slot))
+		return;
+	if (bytes->max_cost > 0 && !transition_job_expired(bytes->slot, &now))
+		bytes->cost += slot_cost(bytes->slot, Anum_job_cost);
+	if (bytes->left == CLAIM_ANY_SIZE)
 		return;
 	datum = slot_datum(bytes->slot, Anum_job_headers, &isnull);
 	bytes->left -= size_of(datum, isnull);

@@ -120,7 +120,14 @@ backlog_left(QueueInfo *queue, const text *key, int64 group_seq)
 void
 backlog_recheck(QueueInfo *queue, const text *key)
 {
-	(void) group_note_add(NOTE_RECHECK, queue, key);
+	backlog_end_cool_down(queue, key, 0);
+}
+
+/* Does the same, and notes that the group need not wait for a cool-down that lasted until then. */
+void
+backlog_end_cool_down(QueueInfo *queue, const text *key, TimestampTz until)
+{
+	group_note_add(NOTE_RECHECK, queue, key)->u.how.not_before = until;
 }
 
 /*
@@ -361,8 +368,7 @@ shorten_rate(BacklogCommit *c, GroupWork *g)
 
 	if (group_is_special(g->queue))
 		group_settings(&c->tables, g->queue, g->key, &settings);
-	g->old_next_at =
-		group_rate_shorten(&c->tables, g->queue, g->key, timestamp_add(clock_now(), settings.gap));
+	g->old_next_at = group_rate_shorten(&c->tables, g->queue, g->key, &settings.rate);
 }
 
 /* Writes the ticket of a group that this transaction has just deleted to where it belongs now. */
@@ -410,10 +416,12 @@ move_ticket(BacklogCommit *c, GroupWork *g)
 		return;
 	}
 	group_ticket_find_head(c, g, ticket.from_group_seq);
-	move = !g->have_head || settings.paused;
-	/* The group may have waited for the old rate limit, or for a job that has left the backlog. */
+	move =
+		!g->have_head || settings.paused || (which == TABLE_READY && settings.cool_down_until != 0);
+	/* The group may have waited for the old rate, a cool-down, or a job that has left. */
 	if (which == TABLE_DELAYED)
 		move |= (g->recheck && ticket.visible_at == g->old_next_at) ||
+				ticket.visible_at <= g->ended_cool_down ||
 				(g->job_left && g->left_group_seq < g->head.group_seq);
 	if (move && group_ticket_take(c, g, which, &ticket))
 		put_or_idle(c, g, ticket.from_group_seq);
@@ -472,6 +480,7 @@ write_group(BacklogCommit *c, const int *order, int n, const bool *forgotten)
 				break;
 			case NOTE_RECHECK:
 				g.recheck = true;
+				g.ended_cool_down = Max(g.ended_cool_down, note->u.how.not_before);
 				break;
 			case NOTE_FORGET:
 			case NOTE_VOID:

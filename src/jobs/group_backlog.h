@@ -21,6 +21,7 @@ extern void backlog_take_receipt(QueueInfo *queue, const text *key, int64 group_
 extern void backlog_end_lease(QueueInfo *queue, const text *key, int64 group_id);
 extern void backlog_left(QueueInfo *queue, const text *key, int64 group_seq);
 extern void backlog_recheck(QueueInfo *queue, const text *key);
+extern void backlog_end_cool_down(QueueInfo *queue, const text *key, TimestampTz until);
 extern bool backlog_forget(int64 job_id, BacklogRow *row, bool *has_group_seq);
 extern bool backlog_find(StoreTable *backlog, Snapshot snapshot, int64 job_id, BacklogRow *row);
 extern bool backlog_joins(int64 job_id);

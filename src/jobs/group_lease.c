@@ -76,10 +76,10 @@ group_lease_next_crashes(GroupLeaseTables *t, Snapshot snapshot, const Ticket *t
 
 /*
  * Returns a job's group key, copied to the current memory context, or NULL if the job has no row.
- * Sets *expired if its time to live is over at the time now.
+ * Sets *cost to its cost, or to 0 if it will not start, because its time to live is over.
  */
 static text *
-key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now, bool *expired)
+key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now, int32 *cost)
 {
 	TupleTableSlot *slot = store_read_slot(job);
 	text *key = NULL;
@@ -91,7 +91,7 @@ key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now,
 		datum = slot_datum(slot, Anum_job_group_key, &isnull);
 		if (!isnull)
 			key = DatumGetTextPCopy(datum);
-		*expired = transition_job_expired(slot, &now);
+		*cost = transition_job_expired(slot, &now) ? 0 : slot_cost(slot, Anum_job_cost);
 	}
 	ExecDropSingleTupleTableSlot(slot);
 	return key;
@@ -104,14 +104,15 @@ key_of_job(StoreTable *job, Snapshot snapshot, BacklogRow *row, TimestampTz now,
 static bool
 may_start(GroupLeaseTables *t, QueueInfo *queue, GroupTurn *turn, TimestampTz now)
 {
-	TimestampTz free = DT_NOBEGIN;
+	const GroupSettings *settings = &turn->settings;
+	TimestampTz free;
 
 	group_settings(&t->group, queue, turn->key, &turn->settings);
-	if (turn->settings.gap > 0)
-		free = group_rate_free(&t->group, queue, turn->key);
-	if (!turn->settings.paused && free <= now)
+	free = group_free_at(&t->group, queue, turn->key, settings);
+	if (!settings->paused && free <= now)
 		return true;
-	turn->not_before = turn->settings.paused ? now : free;
+	/* A pause or a cool-down may be ending at this moment, so the scheduler looks again. */
+	turn->not_before = settings->paused || settings->cool_down_until != 0 ? now : free;
 	return false;
 }
 
@@ -128,10 +129,10 @@ jobs_in_turn(QueueInfo *queue, GroupTurn *turn, int group_batch)
 	if (turn->turns == 0)
 		turn->turns = group_turns_left(turn->ticket.seq, settings->weight);
 	if (!queue_is_parallel(queue))
-		return settings->gap > 0 ? 1 : Min(group_batch * turn->turns, JOBQ_MAX_LEASE_JOBS);
+		return settings->rate.gap > 0 ? 1 : Min(group_batch * turn->turns, JOBQ_MAX_LEASE_JOBS);
 	leases = Min(turn->turns, settings->concurrency - (turn->ticket.leases - turn->ended));
 	if (leases > 0)
-		return settings->gap > 0 ? 1 : (int) leases * group_batch;
+		return settings->rate.gap > 0 ? 1 : (int) leases * group_batch;
 	turn->not_before = DT_NOBEGIN;
 	return 0;
 }
@@ -165,7 +166,7 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 	Snapshot snapshot;
 	StoreScan scan;
 	TimestampTz now = clock_now();
-	bool expired = false; /* the first job will not start, so it uses no rate */
+	int32 cost = 0; /* of the first job */
 	int max = 1;
 	int n = 0;
 
@@ -186,8 +187,7 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 		if (suspect && (n > 0 || !suspect_fits(claim->room, row.crashes)))
 			break;
 		if (n == 0 && (parallel || group_is_special(queue)))
-			turn->key =
-				key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row, now, &expired);
+			turn->key = key_of_job(store_open_once(&t->job, TABLE_JOB), snapshot, &row, now, &cost);
 		if (n == 0 && turn->key && !may_start(t, queue, turn, now))
 			break;
 		if (n == 0)
@@ -195,8 +195,8 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 		max = Min(max, capacity);
 		if (max == 0 || store_delete(backlog, &row.tid, false) != TM_Ok)
 			break;
-		if (settings->gap > 0 && !expired)
-			group_rate_use(&t->group, queue, turn->key, timestamp_add(now, settings->gap));
+		if (settings->rate.gap > 0 && cost > 0)
+			group_rate_use(&t->group, queue, turn->key, &settings->rate, now, cost);
 		memset(&jobs[n], 0, sizeof(Ticket));
 		jobs[n].job_id = row.job_id;
 		jobs[n].queue_id = queue->id;
@@ -208,7 +208,7 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 		jobs[n].group_seq = row.group_seq;
 		jobs[n].since = row.since;
 		jobs[n].group_lease_length = settings->lease;
-		jobs[n].group_lease_start = settings->gap > 0 ? now : DT_NOBEGIN;
+		jobs[n].group_lease_start = settings->rate.gap > 0 ? now : DT_NOBEGIN;
 		jobs[n].starts_lease = parallel ? n % claim->group_batch == 0 : n == 0;
 		if (suspect)
 		{
@@ -249,7 +249,7 @@ group_lease_take(GroupClaim *claim, const Ticket *ticket, int capacity, Ticket *
 		group_ticket_delay(claim->queue, &turn.ticket,
 						   TIMESTAMP_IS_NOBEGIN(turn.not_before) ? clock_now() + LOCKED_PAUSE
 																 : turn.not_before);
-	else if (turn.settings.weight > 1 && turn.settings.gap == 0)
+	else if (turn.settings.weight > 1 && turn.settings.rate.gap == 0)
 	{
 		int used = (n + claim->group_batch - 1) / claim->group_batch;
 		int64 return_seq = group_turn_next(turn.ticket.seq, turn.turns - used);
@@ -342,7 +342,7 @@ group_lease_unpause(QueueInfo *queue, const text *key)
 	return taken;
 }
 
-/* Returns true if the rate of a group keeps it from starting a job before the given time. */
+/* Returns true if its rate or a cool-down keeps a group from starting a job before a time. */
 static bool
 waits_for_rate(QueueInfo *queue, const text *key, TimestampTz until)
 {
@@ -353,7 +353,7 @@ waits_for_rate(QueueInfo *queue, const text *key, TimestampTz until)
 	if (group_is_special(queue))
 	{
 		group_settings(&tables, queue, key, &settings);
-		waits = settings.gap > 0 && group_rate_free(&tables, queue, key) >= until;
+		waits = group_free_at(&tables, queue, key, &settings) >= until;
 		group_close(&tables);
 	}
 	return waits;

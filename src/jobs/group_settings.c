@@ -34,13 +34,13 @@ group_stripe(int32 queue_id, const text *key)
 }
 
 /*
- * Returns true if groups of the queue can have settings or a rate limit. If not, a claim need not
- * look for them.
+ * Returns true if groups of the queue can have settings, a rate limit or a cool-down. If not, a
+ * claim need not look for them.
  */
 bool
 group_is_special(QueueInfo *queue)
 {
-	return queue->group_settings || queue->group_rate_limit > 0;
+	return queue->group_settings || queue->group_rate_limit > 0 || queue->group_cool_downs;
 }
 
 /* Returns the value of a column of jobq.group_setting, or otherwise if the column is null. */
@@ -97,16 +97,25 @@ group_settings(GroupTables *t, QueueInfo *queue, const text *key, GroupSettings 
 		}
 		store_snapshot_done(snapshot);
 	}
-	settings->gap = limit > 0 ? Max(interval / limit, 1) : 0;
+	settings->rate = rate_make(limit, interval, 1);
+	settings->cool_down_until = 0;
+	if (queue->group_cool_downs)
+	{
+		Snapshot snapshot = store_snapshot();
+
+		settings->cool_down_until = store_group_cool_down(
+			store_open_once(&t->cool_down, TABLE_COOL_DOWN), snapshot, queue->id, key);
+		store_snapshot_done(snapshot);
+	}
 }
 
 /* Finds the time from which on the rate limit allows the group to start its next job. */
 static bool
-find_rate(GroupTables *t, QueueInfo *queue, const text *key, TimestampTz *next_at, ItemPointer tid)
+find_rate(GroupTables *t, QueueInfo *queue, const text *key, GroupRate *row)
 {
 	StoreTable *rate = store_open_once(&t->rate, TABLE_GROUP_RATE);
 	Snapshot snapshot = store_snapshot();
-	bool found = store_group_rate(rate, snapshot, queue->id, key, next_at, tid);
+	bool found = store_group_rate(rate, snapshot, queue->id, key, row);
 
 	store_snapshot_done(snapshot);
 	return found;
@@ -119,52 +128,63 @@ find_rate(GroupTables *t, QueueInfo *queue, const text *key, TimestampTz *next_a
 TimestampTz
 group_rate_free(GroupTables *t, QueueInfo *queue, const text *key)
 {
-	TimestampTz next_at;
-	ItemPointerData tid;
+	GroupRate row;
 
-	return find_rate(t, queue, key, &next_at, &tid) ? next_at : DT_NOBEGIN;
+	return find_rate(t, queue, key, &row) ? row.next_at : DT_NOBEGIN;
+}
+
+/* Does the same for a group with these settings, but also considers its cool-down. */
+TimestampTz
+group_free_at(GroupTables *t, QueueInfo *queue, const text *key, const GroupSettings *settings)
+{
+	TimestampTz free = settings->rate.gap > 0 ? group_rate_free(t, queue, key) : DT_NOBEGIN;
+
+	return settings->cool_down_until != 0 ? Max(free, settings->cool_down_until) : free;
 }
 
 /*
- * Lowers the time that group_rate_free() returns to the given one, if it is later. Returns the time
- * before that. The caller holds the stripe of the group.
+ * Lowers the time that group_rate_free() returns, if a new rate would demand less for the group's
+ * last job, counted from now. Returns the time before that. The caller holds the stripe of the
+ * group.
  *
  * If a worker starts a job of the group at this moment, its start still counts: it notes a later
  * time in a row of its own, and the latest row decides.
  */
 TimestampTz
-group_rate_shorten(GroupTables *t, QueueInfo *queue, const text *key, TimestampTz latest)
+group_rate_shorten(GroupTables *t, QueueInfo *queue, const text *key, const Rate *rate)
 {
-	TimestampTz before;
-	ItemPointerData tid;
+	TimestampTz latest;
+	GroupRate row;
 
-	if (!find_rate(t, queue, key, &before, &tid))
+	if (!find_rate(t, queue, key, &row))
 		return DT_NOBEGIN;
-	if (before > latest && store_delete(t->rate, &tid, false) == TM_Ok)
+	latest = timestamp_add(clock_now(), rate_usecs(rate, row.cost));
+	if (row.next_at > latest && store_delete(t->rate, &row.tid, false) == TM_Ok)
 	{
-		store_group_rate_insert(t->rate, queue->id, key, latest);
+		store_group_rate_insert(t->rate, queue->id, key, latest, row.cost);
 		CommandCounterIncrement();
 	}
-	return before;
+	return row.next_at;
 }
 
 /*
- * Notes that the group starts a job, and the time from which on it may start the next one. The
- * caller owns the ticket of the group.
+ * Notes that the group starts a job of this cost now, and the time from which on it may start the
+ * next one. The caller owns the ticket of the group.
  */
 void
-group_rate_use(GroupTables *t, QueueInfo *queue, const text *key, TimestampTz next_at)
+group_rate_use(GroupTables *t, QueueInfo *queue, const text *key, const Rate *rate, TimestampTz now,
+			   int32 cost)
 {
-	TimestampTz before;
-	ItemPointerData tid;
+	GroupRate old;
 
 	/*
 	 * If another transaction has locked the old row, both rows stay, and the later time counts. It
 	 * can be the scheduler, which deletes old rows, or alter_group().
 	 */
-	if (find_rate(t, queue, key, &before, &tid))
-		(void) store_delete(t->rate, &tid, false);
-	store_group_rate_insert(t->rate, queue->id, key, next_at);
+	if (find_rate(t, queue, key, &old))
+		(void) store_delete(t->rate, &old.tid, false);
+	store_group_rate_insert(t->rate, queue->id, key, timestamp_add(now, rate_usecs(rate, cost)),
+							cost);
 }
 
 void
@@ -172,5 +192,6 @@ group_close(GroupTables *t)
 {
 	store_close(t->setting);
 	store_close(t->rate);
-	t->setting = t->rate = NULL;
+	store_close(t->cool_down);
+	t->setting = t->rate = t->cool_down = NULL;
 }

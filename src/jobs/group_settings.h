@@ -14,6 +14,7 @@ typedef struct GroupTables
 {
 	StoreTable *setting;
 	StoreTable *rate;
+	StoreTable *cool_down;
 } GroupTables;
 
 typedef struct GroupSettings
@@ -22,7 +23,8 @@ typedef struct GroupSettings
 	int concurrency; /* leases that a parallel group can have */
 	int weight;      /* a lease can have this many times the jobs that the worker asks for */
 	int64 lease;     /* length in microseconds, if the group sets it, else 0 */
-	int64 gap; /* shortest time between the starts of two jobs, in microseconds; 0: no limit */
+	Rate rate;       /* gap 0: no limit */
+	TimestampTz cool_down_until; /* end of a cool-down that is not over; 0: none */
 } GroupSettings;
 
 extern int group_stripe(int32 queue_id, const text *key);
@@ -30,9 +32,12 @@ extern void group_settings(GroupTables *t, QueueInfo *queue, const text *key,
 						   GroupSettings *settings);
 extern bool group_is_special(QueueInfo *queue);
 extern TimestampTz group_rate_free(GroupTables *t, QueueInfo *queue, const text *key);
+extern TimestampTz group_free_at(GroupTables *t, QueueInfo *queue, const text *key,
+								 const GroupSettings *settings);
 extern TimestampTz group_rate_shorten(GroupTables *t, QueueInfo *queue, const text *key,
-									  TimestampTz latest);
-extern void group_rate_use(GroupTables *t, QueueInfo *queue, const text *key, TimestampTz next_at);
+									  const Rate *rate);
+extern void group_rate_use(GroupTables *t, QueueInfo *queue, const text *key, const Rate *rate,
+						   TimestampTz now, int32 cost);
 extern void group_close(GroupTables *t);
 
 static inline bool

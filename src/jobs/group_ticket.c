@@ -197,6 +197,7 @@ group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
 	if (group_is_special(g->queue))
 	{
 		GroupSettings settings;
+		TimestampTz free;
 
 		group_settings(&c->tables, g->queue, g->key, &settings);
 		if (settings.paused)
@@ -204,12 +205,8 @@ group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
 			group_ticket_block(c, g, NULL);
 			return;
 		}
-		if (settings.gap > 0)
-		{
-			TimestampTz free = group_rate_free(&c->tables, g->queue, g->key);
-
-			not_before = Max(not_before, free);
-		}
+		free = group_free_at(&c->tables, g->queue, g->key, &settings);
+		not_before = Max(not_before, free);
 	}
 	if (not_before > clock_now())
 	{

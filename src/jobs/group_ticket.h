@@ -61,10 +61,11 @@ typedef struct GroupWork
 	bool recheck;   /* the settings have changed */
 	bool unblocked; /* returned->dead_job does not block the group any more */
 
-	TimestampTz old_next_at;   /* if recheck: the old rate limit made the group wait until then */
-	int64 withdrawn_group_seq; /* first job that was noted to return, but does not return */
-	int64 left_group_seq;      /* first job that has left the backlog */
-	bool have_head;            /* the backlog has a job; head is the first one */
+	TimestampTz old_next_at;     /* if recheck: the old rate limit made the group wait until then */
+	TimestampTz ended_cool_down; /* if recheck: a cool-down until then was ended; or 0 */
+	int64 withdrawn_group_seq;   /* first job that was noted to return, but does not return */
+	int64 left_group_seq;        /* first job that has left the backlog */
+	bool have_head;              /* the backlog has a job; head is the first one */
 	BacklogRow head;
 
 	/* Only for a parallel group: */

@@ -49,7 +49,7 @@ return_ticket(QueueInfo *queue, GroupTurn *turn, TimestampTz not_before)
 static bool
 can_continue(QueueInfo *queue, const GroupTurn *turn)
 {
-	return turn->has_next && turn->key && turn->settings.gap == 0 &&
+	return turn->has_next && turn->key && turn->settings.rate.gap == 0 &&
 		   turn->ticket.leases - turn->ended < turn->settings.concurrency &&
 		   !group_note_has_put_back(queue->id, turn->key);
 }

@@ -21,7 +21,9 @@
 #include "miscadmin.h"
 
 #include "base/guc.h"
+#include "jobs/rate.h"
 #include "jobs/step.h"
+#include "store/store_log.h"
 
 /* Values of QueueSlot.steps, in the order in which it can take them. */
 typedef enum StepState
@@ -62,10 +64,10 @@ steps_expect(QueueInfo *queue)
 /*
  * Locks the row of the job at this position of a lease, so that no other transaction ends the job
  * before this transaction is over. Waits for other transactions that have locked it. Returns false
- * if the job has ended.
+ * if the job has ended. Unless cost is NULL, sets it to the cost with which the job was enqueued.
  */
-bool
-step_lock_job(const Lease *lease, int position)
+static bool
+lock_job(const Lease *lease, int position, int32 *cost)
 {
 	ItemPointerData hint = lease->job_tids[position];
 	StoreTable *job = store_open(TABLE_JOB);
@@ -87,9 +89,18 @@ step_lock_job(const Lease *lease, int position)
 			result = TM_Deleted;
 		store_snapshot_done(snapshot);
 	} while (result == TM_Updated); /* by a user, by hand */
+	if (cost && result == TM_Ok)
+		*cost = slot_cost(slot, Anum_job_cost);
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
 	return result == TM_Ok;
+}
+
+/* Does the same without the cost. */
+bool
+step_lock_job(const Lease *lease, int position)
+{
+	return lock_job(lease, position, NULL);
 }
 
 /*
@@ -103,6 +114,35 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 	if (!step_lock_job(lease, position))
 		return false;
 	store_progress_write(lease->job_ids[position], lease->token, value);
+	return true;
+}
+
+/*
+ * Does the same for the true cost of the attempt. The commit pays the difference to what the
+ * attempt has paid so far, so a call that is repeated pays nothing.
+ */
+bool
+step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
+{
+	int32 paid;
+
+	steps_expect(queue);
+	if (!lock_job(lease, position, &paid))
+		return false;
+	paid = store_cost_replace(lease->job_ids[position], lease->token, cost, paid);
+	rate_correct(queue, (int64) cost - paid);
+	return true;
+}
+
+/* Does the same for lines of the log. See store_log_append(). */
+bool
+step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines, int64 seq)
+{
+	steps_expect(queue);
+	if (!step_lock_job(lease, position))
+		return false;
+	store_log_append(lease->job_ids[position], lease->token, lease->attempts[position], seq, lines,
+					 Min((int64) queue->max_payload_bytes * LOG_MAX_PAYLOADS, LOG_MAX_BYTES));
 	return true;
 }
 
@@ -181,6 +221,14 @@ steps_restore(QueueInfo *queue, int64 job_id, Datum steps)
 {
 	steps_expect(queue);
 	store_steps_restore(job_id, DatumGetJsonbP(steps));
+}
+
+/* Does the same for its log. */
+void
+steps_restore_log(QueueInfo *queue, int64 job_id, Datum log)
+{
+	steps_expect(queue);
+	store_log_restore(job_id, DatumGetJsonbP(log));
 }
 
 /*

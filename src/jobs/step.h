@@ -16,6 +16,10 @@
 /* A job is delivered with all of its results in one jsonb value, which has less than 256 MB. */
 #define STEPS_MAX_BYTES (128 * 1024 * 1024)
 
+/* A job keeps as much of its log as this many payloads. All of it moves into one jsonb value. */
+#define LOG_MAX_PAYLOADS 4
+#define LOG_MAX_BYTES (32 * 1024 * 1024)
+
 /* Returns how many bytes the results of all steps of a job may have together. */
 static inline int64
 steps_max_bytes(const QueueInfo *queue)
@@ -26,6 +30,9 @@ steps_max_bytes(const QueueInfo *queue)
 extern void steps_expect(QueueInfo *queue);
 extern bool step_write_progress(QueueInfo *queue, const Lease *lease, int position,
 								const Jsonb *value);
+extern bool step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost);
+extern bool step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines,
+						   int64 seq);
 extern StepWrite step_write(QueueInfo *queue, const Lease *lease, int position, text *name,
 							const Jsonb *result, bool replace);
 extern bool step_lock_job(const Lease *lease, int position);
@@ -35,6 +42,7 @@ extern bool steps_stored_by(QueueInfo *queue, int64 job_id, int64 token);
 extern StepRemains steps_take(QueueInfo *queue, int64 job_id, int64 token, StepsKept kept);
 extern void steps_move(const QueueInfo *from, QueueInfo *to, int64 job_id);
 extern void steps_restore(QueueInfo *queue, int64 job_id, Datum steps);
+extern void steps_restore_log(QueueInfo *queue, int64 job_id, Datum log);
 extern void steps_were_restored(void);
 
 #endif

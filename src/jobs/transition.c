@@ -207,7 +207,7 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 	r->history_table = history->which;
 	slot = store_slot(history, r->nhistory++);
 
-	slot_getsomeattrs(job, Anum_job_crashes);
+	slot_getsomeattrs(job, Anum_job_cost);
 	job_id = DatumGetInt64(slot_value(job, Anum_job_id));
 	slot_copy(slot, Anum_history_id, job, Anum_job_id);
 	slot_copy(slot, Anum_history_created, job, Anum_job_created);
@@ -223,6 +223,7 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 	slot_copy(slot, Anum_history_enqueued_by, job, Anum_job_enqueued_by);
 	slot_copy(slot, Anum_history_batch, job, Anum_job_batch);
 	slot_copy(slot, Anum_history_crashes, job, Anum_job_crashes);
+	slot_copy(slot, Anum_history_cost, job, Anum_job_cost);
 	slot_set(slot, Anum_history_finished, TimestampTzGetDatum(r->now));
 	slot_set(slot, Anum_history_expiry, TimestampTzGetDatum(expiry));
 	slot_set(slot, Anum_history_attempt, Int32GetDatum(a->attempt));
@@ -241,6 +242,10 @@ begin_history(JobTables *r, QueueInfo *queue, TupleTableSlot *job, Outcome outco
 		slot_set(slot, Anum_history_progress, steps.progress);
 	if (!steps.no_steps)
 		slot_set(slot, Anum_history_steps, steps.steps);
+	if (steps.has_cost)
+		slot_set(slot, Anum_history_cost, Int32GetDatum(steps.cost));
+	if (steps.log)
+		slot_set(slot, Anum_history_log, JsonbPGetDatum(steps.log));
 	return slot;
 }
 
@@ -355,12 +360,15 @@ transition_complete_dead(JobTables *r, QueueInfo *queue, TupleTableSlot *dead,
 	slot_copy(job, Anum_job_enqueued_by, dead, Anum_dead_letter_enqueued_by);
 	slot_copy(job, Anum_job_batch, dead, Anum_dead_letter_batch);
 	slot_copy(job, Anum_job_crashes, dead, Anum_dead_letter_crashes);
+	slot_copy(job, Anum_job_cost, dead, Anum_dead_letter_cost);
 	ExecStoreVirtualTuple(job);
 	xact_count(queue, COUNT_DEAD, -1);
 	if (queue->keep_completed != 0)
 	{
-		slot_copy(begin_history(r, queue, job, OUTCOME_COMPLETED, moved, attempt),
-				  Anum_history_failures, dead, Anum_dead_letter_failures);
+		TupleTableSlot *history = begin_history(r, queue, job, OUTCOME_COMPLETED, moved, attempt);
+
+		slot_copy(history, Anum_history_failures, dead, Anum_dead_letter_failures);
+		slot_copy(history, Anum_history_log, dead, Anum_dead_letter_log);
 		flush_history(r); /* the slots are used again */
 	}
 	note_end(r, queue, job, OUTCOME_COMPLETED, moved, attempt);
@@ -550,6 +558,7 @@ move_to_queue(JobTables *r, QueueInfo *from, QueueInfo *to, TupleTableSlot *job,
 	slot_copy(slot, Anum_job_payload, job, Anum_job_payload);
 	slot_copy(slot, Anum_job_enqueued_by, job, Anum_job_enqueued_by);
 	slot_copy(slot, Anum_job_batch, job, Anum_job_batch);
+	slot_copy(slot, Anum_job_cost, job, Anum_job_cost);
 	slot_set(slot, Anum_job_headers,
 			 transition_origin_headers(headers, isnull, died_before, &origin));
 	store_insert(r->job, &slot, 1);
@@ -594,10 +603,13 @@ add_dead_letter(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int attempt
 	slot_copy(slot, Anum_dead_letter_batch, job, Anum_job_batch);
 	slot_copy(slot, Anum_dead_letter_crashes, job, Anum_job_crashes);
 	slot_copy(slot, Anum_dead_letter_crashed_attempts, job, Anum_job_crashed_attempts);
+	slot_copy(slot, Anum_dead_letter_cost, job, Anum_job_cost);
 	move_failures(slot, Anum_dead_letter_failures, DatumGetInt64(slot_value(job, Anum_job_id)),
 				  true);
 	if (!steps->no_steps)
 		slot_set(slot, Anum_dead_letter_steps, steps->steps);
+	if (steps->log)
+		slot_set(slot, Anum_dead_letter_log, JsonbPGetDatum(steps->log));
 	if (lease)
 		store_lost_lease_fill(slot, Anum_dead_letter_token, lease);
 	store_insert(dead, &slot, 1);

@@ -222,25 +222,29 @@ trim_far(void)
 
 /*
  * Deletes the rates of groups whose next job may start at any time. Without a row, it may do so,
- * too.
+ * too. Also deletes their cool-downs that are over.
  */
 static void
 trim_rates(void)
 {
 	static SpiStatement delete_rates = {
 		.sql =
-			"DELETE FROM jobq.group_rate WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.group_rate"
+			"WITH c AS (DELETE FROM jobq.cool_down WHERE ctid = ANY (ARRAY(SELECT ctid"
+			" FROM jobq.cool_down WHERE group_key <> '' AND until < $1 FOR UPDATE SKIP LOCKED)))"
+			" DELETE FROM jobq.group_rate WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.group_rate"
 			" WHERE next_at < $1 LIMIT 1000 FOR UPDATE SKIP LOCKED))",
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
-	static SpiStatement first_rate = {.sql = "SELECT min(next_at) FROM jobq.group_rate",
-									  .result = SPI_OK_SELECT};
+	static SpiStatement first_rate = {
+		.sql = "SELECT least((SELECT min(next_at) FROM jobq.group_rate),"
+			   " (SELECT min(until) FROM jobq.cool_down WHERE group_key <> ''))",
+		.result = SPI_OK_SELECT};
 	Datum now = TimestampTzGetDatum(clock_now());
 	SpiScope scope;
 	bool isnull;
 
-	if (!lock_to_delete(TABLE_GROUP_RATE))
+	if (!lock_to_delete(TABLE_GROUP_RATE) || !lock_to_delete(TABLE_COOL_DOWN))
 	{
 		stage = STAGE_DAILY;
 		return;

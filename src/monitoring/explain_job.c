@@ -515,13 +515,29 @@ advise_group(Explain *e, const char *fix_function, const char *advice)
 			   advice);
 }
 
+/* Returns until when the group of a waiting job cools down, or 0. */
+static TimestampTz
+cool_down_of_group(Explain *e)
+{
+	StoreTable *table;
+	TimestampTz until;
+
+	if (e->job->location == JOB_IN_LEASE)
+		return 0;
+	table = store_open_read(TABLE_COOL_DOWN);
+	until = store_group_cool_down(table, e->snapshot, e->job->queue->id,
+								  DatumGetTextPP(e->job->values[JOB_GROUP_KEY]));
+	store_close(table);
+	return until;
+}
+
 /* Explains why no worker can take the next jobs of the group, or which worker has taken them. */
 static void
 say_group_ticket(Explain *e, const GroupInfo *g)
 {
 	const JobInfo *job = e->job;
 	const char *key = e->group_key;
-	TimestampTz next_at = DT_NOBEGIN;
+	TimestampTz cool_down = cool_down_of_group(e);
 	BacklogRow head;
 	int before;
 
@@ -531,20 +547,21 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 			e->reads_queue ? psprintf("job " INT64_FORMAT, g->dead_job) : "another job");
 		advise_group(e, "unblock_group", "Call unblock_group() to continue.");
 	}
+	else if (cool_down != 0 && (!g->delayed || g->ticket.visible_at <= cool_down))
+		explain_group_cool_down(&e->list, job->queue->name, key, cool_down);
 	else if (g->delayed)
 	{
 		StoreTable *rate = store_open_read(TABLE_GROUP_RATE);
 		StoreTable *backlog = store_open_read(TABLE_GROUP_BACKLOG);
 		bool has_head =
 			store_backlog_head(backlog, e->snapshot, g->id, g->ticket.from_group_seq, &head);
-		ItemPointerData tid;
+		GroupRate row;
 
-		if (!store_group_rate(rate, e->snapshot, job->queue->id,
-							  DatumGetTextPP(job->values[JOB_GROUP_KEY]), &next_at, &tid))
-			next_at = DT_NOBEGIN;
-		if (g->ticket.visible_at <= next_at)
+		if (store_group_rate(rate, e->snapshot, job->queue->id,
+							 DatumGetTextPP(job->values[JOB_GROUP_KEY]), &row) &&
+			g->ticket.visible_at <= row.next_at)
 			say(e, "group_waits", "Group \"%s\" has reached its rate limit and waits until %s.",
-				key, reason_time(next_at));
+				key, reason_time(row.next_at));
 		else if (has_head && head.suspended_until != 0)
 			say(e, "group_waits", "Group \"%s\" waits while %s is suspended.", key,
 				head.job_id == job->id ? "this job"

@@ -107,6 +107,19 @@ explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const c
 			   "Call resume_group() to continue.");
 }
 
+/* Reports that cool_down() lets no job of a group start. */
+void
+explain_group_cool_down(ReasonList *list, const char *queue, const char *group_key,
+						TimestampTz until)
+{
+	reason_add(list, "group_cool_down", "Group \"%s\" cools down until %s.", group_key,
+			   reason_time(until));
+	reason_fix(list, "resume_group",
+			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
+								reason_quote(group_key)),
+			   "Call resume_group() to continue earlier.");
+}
+
 /* Explains which limit of the queue keeps more jobs from starting now. */
 void
 explain_limits(ReasonList *list, QueueInfo *queue)
@@ -116,7 +129,15 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 	if (limit_is_free(queue))
 		return;
 	free = limit_free_at(queue);
-	if (free > clock_now())
+	if (limit_cools_down(queue))
+	{
+		reason_add(list, "cool_down", "Queue \"%s\" cools down until %s.", queue->name,
+				   reason_time(queue->cool_down_until));
+		reason_fix(list, "resume_queue",
+				   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)),
+				   "Call resume_queue() to continue earlier.");
+	}
+	else if (free > clock_now())
 	{
 		reason_add(list, "rate_limit",
 				   "Queue \"%s\" has reached its rate limit and waits until %s.", queue->name,

@@ -127,7 +127,7 @@ last_of_failures(JobInfo *info)
  */
 static void
 set_common(JobInfo *info, int queue_id, int created, int max_attempts, int priority, int name,
-		   int group_key, int unique_key, int payload, int headers, int crashes)
+		   int group_key, int unique_key, int payload, int headers, int crashes, int cost)
 {
 	info->queue_id = DatumGetInt32(info->slot->tts_values[queue_id - 1]);
 	info->queue = queue_by_id(info->queue_id);
@@ -144,6 +144,7 @@ set_common(JobInfo *info, int queue_id, int created, int max_attempts, int prior
 	copy_column(info, JOB_PAYLOAD, payload);
 	copy_column(info, JOB_HEADERS, headers);
 	set_value(info, JOB_CRASHES, Int32GetDatum(slot_count(info->slot, crashes)));
+	set_value(info, JOB_COST, Int32GetDatum(slot_cost(info->slot, cost)));
 }
 
 /* Finds the ticket of the job in ready or delayed. Returns false if it has none there. */
@@ -283,7 +284,7 @@ find_live(JobInfo *info, Snapshot snapshot)
 	slot_getallattrs(info->slot);
 	set_common(info, Anum_job_queue_id, Anum_job_created, Anum_job_max_attempts, Anum_job_priority,
 			   Anum_job_name, Anum_job_group_key, Anum_job_unique_key, Anum_job_payload,
-			   Anum_job_headers, Anum_job_crashes);
+			   Anum_job_headers, Anum_job_crashes, Anum_job_cost);
 	info->enqueued_by = slot_text(info->slot, Anum_job_enqueued_by);
 	copy_column(info, JOB_EXPIRES, Anum_job_expires);
 	failed = read_failures(info, snapshot);
@@ -313,7 +314,7 @@ set_dead(JobInfo *info)
 	set_common(info, Anum_dead_letter_queue_id, Anum_dead_letter_created,
 			   Anum_dead_letter_max_attempts, Anum_dead_letter_priority, Anum_dead_letter_name,
 			   Anum_dead_letter_group_key, Anum_dead_letter_unique_key, Anum_dead_letter_payload,
-			   Anum_dead_letter_headers, Anum_dead_letter_crashes);
+			   Anum_dead_letter_headers, Anum_dead_letter_crashes, Anum_dead_letter_cost);
 	info->enqueued_by = slot_text(info->slot, Anum_dead_letter_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_dead_letter_attempt);
 	copy_column(info, JOB_LAST_ERROR, Anum_dead_letter_last_error);
@@ -331,7 +332,7 @@ set_finished(JobInfo *info)
 	set_common(info, Anum_history_queue_id, Anum_history_created, Anum_history_max_attempts,
 			   Anum_history_priority, Anum_history_name, Anum_history_group_key,
 			   Anum_history_unique_key, Anum_history_payload, Anum_history_headers,
-			   Anum_history_crashes);
+			   Anum_history_crashes, Anum_history_cost);
 	info->enqueued_by = slot_text(info->slot, Anum_history_enqueued_by);
 	copy_column(info, JOB_ATTEMPT, Anum_history_attempt);
 	copy_column(info, JOB_WORKER, Anum_history_worker);

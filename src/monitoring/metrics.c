@@ -119,6 +119,7 @@ static const Metric outbox_metrics[] = {
 enum
 {
 	QUEUE_PAUSED,
+	QUEUE_COOL_DOWN,
 	QUEUE_EXACT,
 	QUEUE_READY,
 	QUEUE_DELAYED,
@@ -157,6 +158,8 @@ enum
 
 static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
 	[QUEUE_PAUSED] = {"paused", METRIC_GAUGE, "1 if the queue is paused."},
+	[QUEUE_COOL_DOWN] = {"cool_down_seconds", METRIC_GAUGE,
+						 "How much longer cool_down() lets no job of the queue start."},
 	[QUEUE_EXACT] =
 		{"exact", METRIC_GAUGE,
 		 "1 if the counters are exact; 0 soon after a restart, while queries count the jobs."},
@@ -315,6 +318,7 @@ queue_values(const QueueStats *stats, TimestampTz now, double *values)
 	int64 owned = c[COUNT_GROUPS_READY] + c[COUNT_GROUPS_LEASED] + c[COUNT_GROUPS_BLOCKED];
 
 	values[QUEUE_PAUSED] = stats->queue->paused;
+	values[QUEUE_COOL_DOWN] = seconds(Max(stats->queue->cool_down_until, now) - now);
 	values[QUEUE_EXACT] = stats->exact;
 	values[QUEUE_READY] = level(c[COUNT_READY]);
 	values[QUEUE_DELAYED] = level(c[COUNT_DELAYED]);

@@ -47,13 +47,12 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 
 /* All kinds of problems, the worst first. */
 static const char *const kinds[] = {
-	"lost_jobs",      "damage",           "disabled",        "not_adopted",
-	"standby",        "handlers_stopped", "no_executor",     "outbox_stalled",
-	"outbox_refused", "no_worker",        "no_handler",      "group_blocked",
-	"dead_jobs",      "silent_worker",    "broken_schedule", "failed_schedule",
-	"late_schedule",  "missed_schedule",  "stuck_jobs",      "queue_paused",
-	"group_paused",   "rate_limit",       "concurrency",     "handler_concurrency",
-	"backlog",        "skipped_schedule", "lost_leases",     "overdue_history",
+	"lost_jobs",           "damage",        "disabled",         "not_adopted",    "standby",
+	"handlers_stopped",    "no_executor",   "outbox_stalled",   "outbox_refused", "no_worker",
+	"no_handler",          "group_blocked", "dead_jobs",        "silent_worker",  "broken_schedule",
+	"failed_schedule",     "late_schedule", "missed_schedule",  "stuck_jobs",     "queue_paused",
+	"group_paused",        "cool_down",     "group_cool_down",  "rate_limit",     "concurrency",
+	"handler_concurrency", "backlog",       "skipped_schedule", "lost_leases",    "overdue_history",
 	"bloated_index",
 };
 
@@ -252,6 +251,35 @@ search_groups(Search *search)
 		}
 		else
 			explain_group_pause(&search->list, DatumGetInt32(spi_value(i, 8, &isnull)), queue, key);
+		set_details(search, i);
+	}
+}
+
+/* Finds up to 100 groups that cool down, and whose first job has waited for long. */
+static void
+search_cool_downs(Search *search)
+{
+	static SpiStatement find = {
+		.sql = "SELECT q.name, c.group_key, (SELECT count(*) FROM (SELECT FROM jobq.group_backlog l"
+			   " WHERE l.group_id = g.id LIMIT 1000) l), h.since, c.until"
+			   " FROM (SELECT queue_id, group_key, max(until) AS until FROM jobq.cool_down"
+			   " WHERE queue_id = ANY ($1) AND group_key <> '' AND until > jobq.clock()"
+			   " GROUP BY 1, 2) c JOIN jobq.queue q ON q.id = c.queue_id"
+			   " CROSS JOIN LATERAL (SELECT g.id FROM jobq.job_group g"
+			   " WHERE g.queue_id = c.queue_id AND g.group_key = c.group_key OFFSET 0) g"
+			   " CROSS JOIN LATERAL (SELECT coalesce(l.since, j.created) AS since"
+			   " FROM jobq.group_backlog l JOIN jobq.job j ON j.id = l.job_id"
+			   " WHERE l.group_id = g.id ORDER BY l.group_seq LIMIT 1) h"
+			   " WHERE h.since <= $2 LIMIT 100",
+		.result = SPI_OK_SELECT,
+		.nargs = 2,
+		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
+	uint64 n = search_tables(search, &find, search->now - search->min_wait);
+
+	for (uint64 i = 0; i < n; i++)
+	{
+		explain_group_cool_down(&search->list, text_column(i, 1), text_column(i, 2),
+								number_column(i, 5));
 		set_details(search, i);
 	}
 }
@@ -610,6 +638,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
 	spi_begin(&search.scope);
 	search_groups(&search);
+	search_cool_downs(&search);
 	search_dead(&search);
 	search_silent(&search);
 	search_schedules(&search);

@@ -62,7 +62,7 @@ BEGIN
 		RETURN QUERY SELECT *
 			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19,
-			$20);
+			$20, $21);
 		RETURN;
 	END IF;
 	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
@@ -74,7 +74,8 @@ BEGIN
 				$3, $4, $5, $6, jobq_router.pick('group_keys', $7, n, p.positions),
 				jobq_router.pick('unique_keys', $8, n, p.positions),
 				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions),
-				$13, $14, $15, $16, $17, $18, $19, $20) r
+				$13, $14, $15, $16, $17, $18, $19, $20,
+				jobq_router.pick('costs', $21, n, p.positions)) r
 		ORDER BY 1;
 END
 $body$);
@@ -198,6 +199,15 @@ BEGIN
 	END LOOP;
 	RETURN done;
 END
+$body$), ('cool_down', 'plpgsql', $body$
+DECLARE
+	p int;
+BEGIN
+	FOREACH p IN ARRAY CASE WHEN $3 IS NULL THEN jobq_router.place($1)
+		ELSE ARRAY[jobq_router.of_key($1, $3)] END LOOP
+		PERFORM jobq_router.cool_down(p, $1, $2, $3);
+	END LOOP;
+END
 $body$), ('rename_queue', 'plpgsql', $body$
 DECLARE
 	p int;
@@ -223,7 +233,7 @@ BEGIN
 			HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
 	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
-		$15, $16, $17);
+		$15, $16, $17, $18);
 	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
 		IF EXISTS (SELECT FROM jobq_router.schedules(old) s WHERE s.name = $1 AND s.paused) THEN
 			PERFORM jobq_router.pause_schedule(p, $1);

@@ -27,7 +27,8 @@ BEGIN;
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
 	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
-		job_reasons,members,nack,progress,release,reschedule,signal,step,suspend}'),
+		job_log,job_reasons,log,members,nack,progress,release,reschedule,set_cost,
+		signal,step,suspend}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{error_kind,schedule_next}'),
 	('every', '{verify}'),
@@ -38,8 +39,9 @@ INSERT INTO route VALUES
 		purge_queue,redrive_errors,resume_queue,revoke_queue,set_handler}'),
 	('all', '{drain_worker,end_leases,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
-	('own', '{can_create_queue,clock,complete_and_dequeue,dequeue,dequeue_any,enqueue,enqueue_many,
-		events,find_job,open_batch,queue_reasons,redrive,rename_queue,schedule,spawn,wait_job}'),
+	('own', '{can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,
+		enqueue_many,events,find_job,open_batch,queue_reasons,redrive,rename_queue,schedule,spawn,
+		wait_job}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
 		wait_any,wait_idle}'),
 	('absent', '{database_metrics,discard_outbox,metrics,outbox_metrics,queue_metrics,queue_rates,
@@ -254,6 +256,7 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 			WHEN type = 'bigint' OR v.column IN ('concurrency', 'rate_limit', 'rate_burst')
 				THEN format('sum(v.%1$I)::%2$s AS %1$I', v.column, type)
 			WHEN type = 'boolean' THEN format('bool_and(v.%1$I) AS %1$I', v.column)
+			WHEN v.column = 'cool_down_until' THEN 'max(v.cool_down_until) AS cool_down_until'
 			WHEN type = 'timestamp with time zone' THEN format('min(v.%1$I) AS %1$I', v.column)
 			WHEN v.column = 'oldest_ready_age' THEN 'max(v.oldest_ready_age) AS oldest_ready_age'
 			WHEN type LIKE '%[]' THEN format('min(v.%1$I) AS %1$I', v.column)

@@ -15,6 +15,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.
 CREATE FUNCTION jobq_router.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.complete_many($2, $3, $4) x; $$;
+CREATE FUNCTION jobq_router.cool_down(at int, queue text, delay interval, group_key text) RETURNS void
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.cool_down($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.create_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, on_conflict text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.create_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33) x; $$;
@@ -39,12 +42,12 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drop_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.end_leases(at int, worker text, queue text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.end_leases($2, $3) x; $$;
-CREATE FUNCTION jobq_router.enqueue(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval) RETURNS bigint
+CREATE FUNCTION jobq_router.enqueue(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, cost integer) RETURNS bigint
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.enqueue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
-CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval) RETURNS TABLE(ord integer, job_id bigint, status text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.enqueue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22) x; $$;
+CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, costs integer[]) RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqueue_many($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqueue_many($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22) x; $$;
 CREATE FUNCTION jobq_router.error_kind(at int, error text) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.error_kind($2) x; $$;
@@ -63,9 +66,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.find_job($2, $3) x; $$;
 CREATE FUNCTION jobq_router.grant_queue(at int, queue text, role text, privileges text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.grant_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval) RETURNS bigint
+CREATE FUNCTION jobq_router.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, cost integer) RETURNS bigint
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.open_batch($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.open_batch($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22) x; $$;
 CREATE FUNCTION jobq_router.pause_queue(at int, queue text, reason text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_queue($2, $3) x; $$;
@@ -111,9 +114,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_now($2) x; $$;
 CREATE FUNCTION jobq_router.run_schedule(at int, name text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_schedule($2) x; $$;
-CREATE FUNCTION jobq_router.schedule(at int, name text, cron text, queue text, payload jsonb, timezone text, missed text, overlap text, job_name text, priority integer, max_attempts integer, enabled boolean, on_conflict text, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval) RETURNS timestamp with time zone
+CREATE FUNCTION jobq_router.schedule(at int, name text, cron text, queue text, payload jsonb, timezone text, missed text, overlap text, job_name text, priority integer, max_attempts integer, enabled boolean, on_conflict text, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer) RETURNS timestamp with time zone
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19) x; $$;
 CREATE FUNCTION jobq_router.schedule_next(at int, cron text, timezone text, after timestamp with time zone, n integer) RETURNS SETOF timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule_next($2, $3, $4, $5) x; $$;
@@ -260,6 +263,19 @@ BEGIN
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
+END
+$$;
+CREATE FUNCTION @extschema@.cool_down(queue text, delay interval, group_key text DEFAULT NULL::text)
+	RETURNS void
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	p int;
+BEGIN
+	FOREACH p IN ARRAY CASE WHEN $3 IS NULL THEN jobq_router.place($1)
+		ELSE ARRAY[jobq_router.of_key($1, $3)] END LOOP
+		PERFORM jobq_router.cool_down(p, $1, $2, $3);
+	END LOOP;
 END
 $$;
 CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT 3, lease interval DEFAULT '00:00:30'::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT 'exponential_jitter'::text, backoff_base interval DEFAULT '00:00:01'::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT '00:00:01'::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT '1 day'::interval, keep_dead interval DEFAULT '30 days'::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT 262144, notify boolean DEFAULT false, on_retry text DEFAULT 'hold'::text, on_dead text DEFAULT 'block'::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT '00:00:01'::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT false, on_crash text DEFAULT 'retry'::text, keep_payload boolean DEFAULT true, group_concurrency integer DEFAULT NULL::integer, on_conflict text DEFAULT NULL::text)
@@ -436,14 +452,14 @@ CREATE FUNCTION @extschema@.end_leases(worker text, queue text DEFAULT NULL::tex
 AS $$
 SELECT sum(jobq_router.end_leases(i, $1, $2)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
-CREATE FUNCTION @extschema@.enqueue(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval)
+CREATE FUNCTION @extschema@.enqueue(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer)
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch);
 TARGET jobq.enqueue;
 $$;
-CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_keys text[] DEFAULT NULL::text[], unique_keys text[] DEFAULT NULL::text[], max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval)
+CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_keys text[] DEFAULT NULL::text[], unique_keys text[] DEFAULT NULL::text[], max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval, costs integer[] DEFAULT NULL::integer[])
 	RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
 AS $$
@@ -456,7 +472,7 @@ BEGIN
 		RETURN QUERY SELECT *
 			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $16, $18),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19,
-			$20);
+			$20, $21);
 		RETURN;
 	END IF;
 	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
@@ -468,7 +484,8 @@ BEGIN
 				$3, $4, $5, $6, jobq_router.pick('group_keys', $7, n, p.positions),
 				jobq_router.pick('unique_keys', $8, n, p.positions),
 				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions),
-				$13, $14, $15, $16, $17, $18, $19, $20) r
+				$13, $14, $15, $16, $17, $18, $19, $20,
+				jobq_router.pick('costs', $21, n, p.positions)) r
 		ORDER BY 1;
 END
 $$;
@@ -630,10 +647,16 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.job(job_id bigint)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job;
+$$;
+CREATE FUNCTION @extschema@.job_log(job_id bigint, after bigint DEFAULT 0, max_lines integer DEFAULT 1000)
+	RETURNS TABLE(line_no bigint, attempt integer, at timestamp with time zone, line jsonb)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_log;
 $$;
 CREATE FUNCTION @extschema@.job_reasons(job_id bigint)
 	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
@@ -654,10 +677,16 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_groups;
 $$;
 CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, next text)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_jobs;
+$$;
+CREATE FUNCTION @extschema@.log(job_id bigint, token bigint, lines jsonb, seq integer DEFAULT NULL::integer)
+	RETURNS void
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.log;
 $$;
 CREATE FUNCTION @extschema@.members(batch bigint, after bigint DEFAULT 0, max_jobs integer DEFAULT NULL::integer)
 	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text)
@@ -683,7 +712,7 @@ CREATE FUNCTION @extschema@.once_done(key text, result jsonb)
 AS $$
 BEGIN PERFORM jobq_router.refuse('once_done'); END
 $$;
-CREATE FUNCTION @extschema@.open_batch(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'error'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval)
+CREATE FUNCTION @extschema@.open_batch(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'error'::text, unique_until text DEFAULT 'finished'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer)
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
@@ -955,7 +984,7 @@ CREATE FUNCTION @extschema@.run_schedule(name text)
 AS $$
 SELECT jobq_router.run_schedule(jobq_router.of_schedule($1), $1)
 $$;
-CREATE FUNCTION @extschema@.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}'::jsonb, timezone text DEFAULT 'UTC'::text, missed text DEFAULT 'skip'::text, overlap text DEFAULT 'allow'::text, job_name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace'::text, group_key text DEFAULT NULL::text, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, jitter interval DEFAULT NULL::interval)
+CREATE FUNCTION @extschema@.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}'::jsonb, timezone text DEFAULT 'UTC'::text, missed text DEFAULT 'skip'::text, overlap text DEFAULT 'allow'::text, job_name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace'::text, group_key text DEFAULT NULL::text, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, jitter interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer)
 	RETURNS timestamp with time zone
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -974,7 +1003,7 @@ BEGIN
 			HINT = 'Pass on_conflict => ''replace'' to move it.';
 	END IF;
 	due := jobq_router.schedule(p, $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
-		$15, $16, $17);
+		$15, $16, $17, $18);
 	IF old <> p AND jobq_router.has_schedule(old, $1) THEN
 		IF EXISTS (SELECT FROM jobq_router.schedules(old) s WHERE s.name = $1 AND s.paused) THEN
 			PERFORM jobq_router.pause_schedule(p, $1);
@@ -1026,6 +1055,12 @@ BEGIN
 		END;
 	END LOOP;
 END
+$$;
+CREATE FUNCTION @extschema@.set_cost(job_id bigint, token bigint, cost integer)
+	RETURNS void
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.set_cost;
 $$;
 CREATE FUNCTION @extschema@.set_handler(queue text, handler text, name text DEFAULT '*'::text, concurrency integer DEFAULT 1, timeout interval DEFAULT '00:00:30'::interval)
 	RETURNS void
@@ -1244,10 +1279,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
+CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text, cool_down_until timestamp with time zone)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.suspended, v.pending, v.active, v.dead, v.suspects, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.crashes_total, v.oldest_ready_age, v.next_due, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_concurrency, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.on_crash, v.keep_payload, v.owner, v.created, v.exact, v.totals_since, v.privileges, v.paused_since, v.paused_by, v.pause_reason FROM jobq.queues v; $$;
-CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.suspended, v.pending, v.active, v.dead, v.suspects, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.crashes_total, v.oldest_ready_age, v.next_due, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_concurrency, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.on_crash, v.keep_payload, v.owner, v.created, v.exact, v.totals_since, v.privileges, v.paused_since, v.paused_by, v.pause_reason, v.cool_down_until FROM jobq.queues v; $$;
+CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text, cool_down_until timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1290,10 +1325,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval)
+CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run, v.last_run, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created, v.changed, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter FROM jobq.schedules v; $$;
-CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run, v.last_run, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created, v.changed, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost FROM jobq.schedules v; $$;
+CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1346,7 +1381,7 @@ CREATE VIEW @extschema@.handlers AS
 SELECT DISTINCT v.* FROM jobq_router.handlers() v;
 GRANT SELECT ON @extschema@.handlers TO PUBLIC;
 CREATE VIEW @extschema@.queues AS
-SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.suspended)::bigint AS suspended, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.suspects)::bigint AS suspects, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, sum(v.crashes_total)::bigint AS crashes_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due) AS next_due, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_concurrency))[1] AS group_concurrency, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.on_crash))[1] AS on_crash, bool_and(v.keep_payload) AS keep_payload, (array_agg(v.owner))[1] AS owner, min(v.created) AS created, bool_and(v.exact) AS exact, min(v.totals_since) AS totals_since, min(v.privileges) AS privileges, min(v.paused_since) AS paused_since, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason FROM jobq_router.queues() v GROUP BY v.queue;
+SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.suspended)::bigint AS suspended, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.suspects)::bigint AS suspects, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, sum(v.crashes_total)::bigint AS crashes_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due) AS next_due, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_concurrency))[1] AS group_concurrency, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.on_crash))[1] AS on_crash, bool_and(v.keep_payload) AS keep_payload, (array_agg(v.owner))[1] AS owner, min(v.created) AS created, bool_and(v.exact) AS exact, min(v.totals_since) AS totals_since, min(v.privileges) AS privileges, min(v.paused_since) AS paused_since, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason, max(v.cool_down_until) AS cool_down_until FROM jobq_router.queues() v GROUP BY v.queue;
 GRANT SELECT ON @extschema@.queues TO PUBLIC;
 CREATE VIEW @extschema@.schedule_runs AS
 SELECT DISTINCT v.* FROM jobq_router.schedule_runs() v;

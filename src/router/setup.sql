@@ -183,11 +183,11 @@ REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.inspect, jobq_router.
 CREATE FUNCTION jobq_router.enqueue_relayed(
 	at int, key text, queue text, payload jsonb, name text, priority int, group_key text,
 	unique_key text, max_attempts int, expires_in interval, headers jsonb, timeout interval,
-	group_lease interval, on_conflict text, unique_until text, unique_for interval) RETURNS bigint
-	LANGUAGE plproxy
+	group_lease interval, on_conflict text, unique_until text, unique_for interval, cost int)
+	RETURNS bigint LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT * FROM jobq._enqueue_relayed($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
-		$15, $16) x;
+		$15, $16, $17) x;
 $$;
 
 DO $do$
@@ -210,7 +210,7 @@ BEGIN
 			j.queue, d.payload, d.name, d.priority, d.group_key, j.unique_key, d.max_attempts,
 			CASE WHEN j.expires IS NOT NULL
 				THEN greatest(j.expires - clock_timestamp(), '1 ms') END, d.headers,
-			j.timeout, j.group_lease, j.on_conflict, j.unique_until, j.unique_for));
+			j.timeout, j.group_lease, j.on_conflict, j.unique_until, j.unique_for, j.cost));
 	EXCEPTION WHEN OTHERS THEN
 		IF NOT jobq_router.unreachable(SQLSTATE) THEN
 			RAISE;

@@ -122,13 +122,19 @@ typedef struct FlowSample
 	uint32 values[NUM_FLOW_VALUES]; /* only their differences count, so they may overflow */
 } FlowSample;
 
-/* How far starts have used a rate, and what its row in jobq.queue_rate says about that. */
+/* Up to when starts have used a rate. */
+typedef struct RateTime
+{
+	TimestampTz until;
+	double reach; /* until is wrong if it is further ahead than this cost can move it */
+} RateTime;
+
+/* How far starts have used a rate, and what jobq.queue_rate says about that. */
 typedef struct RateUse
 {
-	TimestampTz at;         /* each start moves it by the time between two starts */
-	TimestampTz saved;      /* what the row contains; 0: not known */
-	TimestampTz seen;       /* at, when the scheduler last compared the two */
-	TimestampTz save_after; /* the scheduler does not write the row before this time */
+	RateTime at;       /* each start moves it by the cost of the job */
+	RateTime saved;    /* a committed row has at least this time; until 0: not known */
+	bool has_new_rows; /* the scheduler must replace the rows by a single one */
 } RateUse;
 
 typedef struct QueueSlot
@@ -208,7 +214,7 @@ typedef struct QueueSlot
 	 */
 	int64 reserved;
 
-	/* The use of the rates, under JobqShared.limit_lock. See jobs/limit.c. */
+	/* The use of the rates, under JobqShared.limit_lock. See jobs/rate.c. */
 	RateUse rates[NUM_RATES];
 	bool rates_known; /* they contain the starts before the last start of the server */
 

@@ -195,6 +195,36 @@ history if the job is completed or cancelled. If a handler calls this, other ses
 up to 1 kB immediately, and not only after the commit.
 Errors: JQ001 as in complete, JQ004 if value is too large, 22004 if job_id or value is NULL.';
 
+CREATE FUNCTION jobq.log(job_id bigint, token bigint, lines jsonb, seq int DEFAULT NULL)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_log';
+COMMENT ON FUNCTION jobq.log IS
+'Adds lines to the log of a running job, for job_log(). They appear at the commit. A job keeps its
+newest lines, up to four times the max_payload_bytes of its queue.
+- lines: a JSON array with one value for each line
+- seq: the number of this call, 0 or more. The call does nothing if an earlier one with this token
+  had the same or a higher number, so a worker can repeat it after it has lost its connection
+Errors: JQ001 as in complete, JQ004 if lines is larger than max_payload_bytes, 22023 if it is not an
+array or seq is negative, 22004 if job_id or lines is NULL.';
+
+CREATE FUNCTION jobq.set_cost(job_id bigint, token bigint, cost int)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_set_cost';
+COMMENT ON FUNCTION jobq.set_cost IS
+'Says what the running attempt of a job has really cost. The commit pays the difference to the rates
+of the queue, or refunds it. It does not correct the rate of a group. Repeating the call pays
+nothing more. If the attempt ends the job, the history shows this cost.
+Errors: JQ001 as in complete, 22023 if cost is negative, 22004 if job_id or cost is NULL. PREPARE
+TRANSACTION raises 0A000 after a call that changes a rate.';
+
+CREATE FUNCTION jobq.cool_down(queue text, delay interval, group_key text DEFAULT NULL)
+	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_cool_down';
+COMMENT ON FUNCTION jobq.cool_down IS
+'Lets no job start for delay (0 .. 1 day), for example because a service has answered that it gets
+too many requests. This applies to the group, or without group_key to the queue and to all queues
+with its limit_name, from the commit on. Of several cool-downs, the latest end counts. resume_queue
+or resume_group ends it earlier. Needs the privilege consume.
+Errors: 42704 if the queue does not exist, 22023 if a value is out of range, 22004 if queue or delay
+is NULL.';
+
 CREATE FUNCTION jobq.assert_lease(job_id bigint, token bigint)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_assert_lease';
 COMMENT ON FUNCTION jobq.assert_lease IS

@@ -57,7 +57,7 @@ GRANT SELECT ON jobq.queues, jobq.jobs, jobq.dependencies, jobq.groups, jobq.big
 GRANT EXECUTE ON FUNCTION jobq.job, jobq.list_jobs, jobq.search, jobq.list_errors,
 	jobq.list_groups, jobq.metrics, jobq.queue_metrics, jobq.database_metrics, jobq.queue_rates,
 	jobq.queue_flow, jobq.events, jobq.explain_job, jobq.job_reasons, jobq.queue_reasons,
-	jobq.batch, jobq.members, jobq.problems, jobq.outbox_metrics TO pg_monitor;
+	jobq.job_log, jobq.batch, jobq.members, jobq.problems, jobq.outbox_metrics TO pg_monitor;
 -- The views call these functions with the privileges of the current user.
 GRANT EXECUTE ON FUNCTION jobq._may_read, jobq._may_see, jobq._queue_counts, jobq._joining,
 	jobq._lease_end, jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts, jobq.clock

@@ -6,7 +6,8 @@ CREATE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text D
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
+	cost int DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue';
 COMMENT ON FUNCTION jobq.enqueue IS
 'Adds a job to a queue and returns its id. If another job has the same unique key, on_conflict says
@@ -35,6 +36,7 @@ Arguments:
   cancels it, run counts that dependency as completed
 - batch: the id of a batch that the job becomes a member of, see open_batch
 - group_lease: how long a lease on the group lasts that begins with this job, 1 ms .. 30 days
+- cost: what each attempt counts against the rate limits, 0 or more; NULL = 1
 If another transaction has locked the unique key, the call waits for it.
 Errors: 42704 if the queue or batch does not exist, 22004 if queue or payload is NULL, JQ004 if
 payload or headers are too large, 42710 if the unique key is taken and on_conflict is error or the
@@ -50,7 +52,8 @@ CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT 
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'keep', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
+	costs int[] DEFAULT NULL)
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_enqueue_many';
 COMMENT ON FUNCTION jobq.enqueue_many IS
@@ -59,6 +62,7 @@ the array.
 Arguments:
 - headers: NULL, or a JSON array with one object or null per job
 - group_keys, unique_keys: NULL, or one key or NULL per job
+- costs: NULL, or one cost or NULL per job
 - all others: as in enqueue; they apply to every job
 Returns one row per element: ord (from 1), job_id and status. The status is
 - inserted
@@ -73,7 +77,8 @@ CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name tex
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
 	on_conflict text DEFAULT 'error', unique_until text DEFAULT 'finished',
 	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL)
+	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
+	cost int DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_open_batch';
 COMMENT ON FUNCTION jobq.open_batch IS
 'Opens a batch: adds its callback and returns the id of this job, which is also the id of the batch.

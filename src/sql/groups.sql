@@ -10,8 +10,9 @@ the settings for which the group uses those of the queue again.
 Arguments:
 - weight: how many turns the group gets while every other group gets one, 1 .. 64
 - lease: overrides the queue''s group_lease, 1 ms .. 30 days
-- rate_limit (1 .. 1000000), rate_interval (1 ms .. 100 years): how many jobs may start per
-  interval, evenly spaced; with a rate limit, a worker takes one job at a time
+- rate_limit (1 or more), rate_interval (1 ms .. 100 years): how many jobs may start per interval,
+  evenly spaced. A job with a cost counts as so many jobs. With a rate limit, a worker takes one job
+  at a time
 - concurrency: overrides the queue''s group_concurrency, 1 .. 1000000; a lower one stops no job
 Errors: 42704 if the queue does not exist, 22023 if a value is out of range, a setting is both given
 and reset, or concurrency is given for an ordered group, 22004 if queue or group_key is NULL.';
@@ -30,7 +31,7 @@ CREATE FUNCTION jobq.resume_group(queue text, group_key text)
 COMMENT ON FUNCTION jobq.resume_group IS
 'Lets workers take jobs of a paused group again. The group does not wait for the rest of its first
 job''s backoff, but keeps to its rate limit. If a dead letter blocks it, it stays blocked. Resuming
-a group that is not paused is not an error.
+a group that is not paused is not an error. Also ends a cool-down of the group.
 Errors: as in pause_group.';
 
 CREATE FUNCTION jobq.unblock_group(queue text, group_key text, head text DEFAULT 'retry')
@@ -150,10 +151,10 @@ COMMENT ON VIEW jobq.groups IS
 'Groups that have waiting or active jobs, are blocked, or have settings. A query by queue and
 group_key reads a few index pages and the leases.';
 COMMENT ON COLUMN jobq.groups.state IS
-'IDLE: no jobs. READY: can be taken. WAIT: waits for a backoff, a release with delay or its rate
-limit. LEASED: a worker has it. MIGRATING: the same, and the worker is asked to release it. BLOCKED:
-a dead letter blocks it, or it is paused. FULL: a parallel group runs as many jobs as it may. A
-parallel group is LEASED if it could run more, but has no waiting job.';
+'IDLE: no jobs. READY: can be taken. WAIT: waits for a backoff, a release with delay, a cool-down or
+its rate limit. LEASED: a worker has it. MIGRATING: the same, and the worker is asked to release it.
+BLOCKED: a dead letter blocks it, or it is paused. FULL: a parallel group runs as many jobs as it
+may. A parallel group is LEASED if it could run more, but has no waiting job.';
 COMMENT ON COLUMN jobq.groups.concurrency IS
 'How many leases a parallel group can have, whether it or its queue sets this. NULL if the group is
 ordered.';

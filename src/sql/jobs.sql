@@ -89,7 +89,7 @@ SELECT u.job_id, q.name AS queue, u.state, u.name, u.priority, u.group_key, u.at
 	u.max_attempts, u.run_at, u.lease_until, u.worker, u.progress, u.last_error, u.created,
 	u.started, u.finished, u.payload, u.headers, u.result, u.failures, u.deadline, u.reason,
 	u.cancel_requested, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
-	u.group_seq, coalesce(u.crashes, 0) AS crashes
+	u.group_seq, coalesce(u.crashes, 0) AS crashes, coalesce(u.cost, 1) AS cost
 FROM (
 	-- new jobs: no attempts, so no failures
 	SELECT j.id AS job_id, j.queue_id, 'ready'::text AS state, j.name, j.priority::int AS priority,
@@ -99,7 +99,7 @@ FROM (
 		NULL::timestamptz AS finished, j.payload, j.headers, NULL::jsonb AS result,
 		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
 		false AS cancel_requested, j.unique_key, j.expires, j.enqueued_by,
-		NULL::bigint AS group_seq, j.crashes
+		NULL::bigint AS group_seq, j.crashes, j.cost
 	FROM jobq.job j
 		JOIN jobq.ready r ON r.queue_id = j.queue_id AND r.lane = 1 AND r.priority = j.priority
 			AND r.seq = j.id
@@ -111,7 +111,7 @@ FROM (
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq.job j
 		JOIN jobq.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
 	UNION ALL
@@ -123,7 +123,7 @@ FROM (
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost
 	FROM jobq.job j
 		JOIN jobq.group_backlog n ON n.job_id = j.id
 		JOIN (VALUES (false, 'ready'::text), (true, 'suspended')) s (suspended, state)
@@ -137,7 +137,7 @@ FROM (
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq._joining() g (job_id)
 		JOIN jobq.job j ON j.id = g.job_id
 	UNION ALL
@@ -148,7 +148,7 @@ FROM (
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq.job j
 		JOIN jobq.delayed d ON d.job_id = j.id
 		JOIN (VALUES (false, 'delayed'::text), (true, 'suspended')) s (suspended, state)
@@ -162,7 +162,7 @@ FROM (
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token}'::text[] ORDER BY f.attempt)
 			FROM jobq.failure f WHERE f.job_id = j.id),
-		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes
+		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq.job j
 		JOIN jobq.delayed d ON d.job_id = j.id
 	WHERE d.visible_at = 'infinity' AND d.suspended IS NOT TRUE
@@ -182,7 +182,7 @@ FROM (
 		nullif(l.deadline, 'infinity'), NULL,
 		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1, j.unique_key, j.expires,
 		j.enqueued_by,
-		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes
+		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost
 	FROM jobq.lease l
 		JOIN jobq.job j ON j.id = ANY (l.job_ids)
 	UNION ALL
@@ -191,7 +191,7 @@ FROM (
 		h.max_attempts, NULL, NULL, h.worker, h.progress,
 		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
 		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
-		h.enqueued_by, NULL, h.crashes
+		h.enqueued_by, NULL, h.crashes, h.cost
 	FROM jobq.history h
 		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'),
 			('C', 'completed')) s (code, state) ON s.code = h.state
@@ -200,7 +200,7 @@ FROM (
 		d.max_attempts, NULL, NULL, d.worker, NULL,
 		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
 		NULL, d.failures, NULL, d.reason, false, d.unique_key, NULL,
-		d.enqueued_by, NULL, d.crashes
+		d.enqueued_by, NULL, d.crashes, d.cost
 	FROM jobq.dead_letter d
 ) u
 	LEFT JOIN jobq.queue q ON q.id = u.queue_id;
@@ -211,7 +211,7 @@ job.';
 CREATE VIEW jobq.jobs WITH (security_barrier) AS
 SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j.max_attempts,
 	j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created, j.started, j.finished,
-	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq, j.crashes
+	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq, j.crashes, j.cost
 FROM jobq.job_full j
 WHERE jobq._may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
@@ -229,6 +229,9 @@ COMMENT ON COLUMN jobq.jobs.max_attempts IS
 COMMENT ON COLUMN jobq.jobs.crashes IS
 'How often in a row a worker has lost the job without a result. With 2 the job is a suspect, and
 with 5 it is dead.';
+COMMENT ON COLUMN jobq.jobs.cost IS
+'What each attempt counts against the rate limits. For a finished job, what its last attempt has
+passed to set_cost(), if it has called it.';
 COMMENT ON COLUMN jobq.jobs.run_at IS
 'When a delayed job is due, or the wait of a suspended job times out. For a pending job, its
 earliest start, if it has one.';
@@ -251,7 +254,8 @@ CREATE FUNCTION jobq.job(job_id bigint)
 		attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text,
 		progress jsonb, last_error text, created timestamptz, started timestamptz,
 		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
-		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int)
+		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int,
+		cost int)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
 COMMENT ON FUNCTION jobq.job IS
 'Returns one job, whatever its state, with the columns of the view jobs and two more. No row means
@@ -260,6 +264,17 @@ completed job is kept at least with queue, state, finished and result.
 failures is a JSON array of the failed attempts, each with attempt, at and error; attempts from
 before a redrive have the numbers 0, -1 and so on. deadline is when the running attempt reaches its
 timeout.';
+
+CREATE FUNCTION jobq.job_log(job_id bigint, after bigint DEFAULT 0, max_lines int DEFAULT 1000)
+	RETURNS TABLE (line_no bigint, attempt int, at timestamptz, line jsonb)
+	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_job_log';
+COMMENT ON FUNCTION jobq.job_log IS
+'Returns the lines that workers have written for a job with log(), in their order. The log is kept
+as long as the job. No row also means that job() does not return the job.
+- after: only lines with a higher line_no. The first line of a job has 1, and the numbers continue
+  in later attempts. A gap shows that old lines were deleted
+- max_lines: 1 .. 100000
+Errors: 22023 if max_lines is out of range.';
 
 CREATE FUNCTION jobq.find_job(queue text, unique_key text)
 	RETURNS bigint LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_find_job';
@@ -276,7 +291,7 @@ CREATE VIEW jobq.newest_jobs WITH (security_barrier) AS
 SELECT q.name AS queue, j.job_id, j.state, j.name, j.priority, j.group_key, j.attempt,
 	j.max_attempts, j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created,
 	j.started, j.finished, j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq,
-	j.crashes
+	j.crashes, j.cost
 FROM jobq.queue q
 	CROSS JOIN LATERAL (
 		(SELECT o.id FROM jobq.job o WHERE o.queue_id = q.id ORDER BY o.id DESC LIMIT 100)
@@ -305,7 +320,7 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
 		progress jsonb, last_error text, created timestamptz, started timestamptz,
 		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
 		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int,
-		next text)
+		cost int, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
 'Returns the jobs of a queue in one state, page by page, with the columns of job() and next.

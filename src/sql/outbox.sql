@@ -145,7 +145,8 @@ BEGIN
 		after => after,
 		after_dead => coalesce(o.options ->> 'after_dead', 'wait'),
 		group_lease => (o.options ->> 'group_lease')::interval,
-		max_delay => (o.options ->> 'max_delay')::interval);
+		max_delay => (o.options ->> 'max_delay')::interval,
+		cost => (o.options ->> 'cost')::int);
 	PERFORM set_config('role', own_role, true);
 	o.options := (
 		SELECT jsonb_build_object('unique_key', j.unique_key,

@@ -26,7 +26,8 @@ Arguments:
 - backoff_base, backoff_cap: the first and the longest wait between attempts
 - backoff_function: f(attempt int, error text) returns interval
 - concurrency: how many jobs may run at the same time; NULL = no limit
-- rate_limit, rate_interval: how many jobs may start per interval; rate_burst: how many at once
+- rate_limit, rate_interval: how many jobs may start per interval; rate_burst: how many at once.
+  A job with a cost counts as so many jobs
   after a pause
 - keep_completed, keep_dead: how long finished jobs and dead letters are kept; NULL = for ever
 - keep_payload: whether finished jobs are kept with their payloads; dead letters always are
@@ -114,7 +115,8 @@ long.';
 CREATE FUNCTION jobq.resume_queue(queue text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_resume_queue';
 COMMENT ON FUNCTION jobq.resume_queue IS
-'Lets workers and handlers take jobs of a paused queue again.
+'Lets workers and handlers take jobs of a paused queue again. Also ends a cool-down of the queue and
+of all queues with its limit_name.
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
 
 CREATE FUNCTION jobq.purge_queue(queue text, states text[] DEFAULT '{ready,delayed}',
@@ -203,7 +205,9 @@ SELECT q.name AS queue,
 	jobq._queue_privileges(q.id) AS privileges,
 	p.since AS paused_since,
 	p.paused_by,
-	p.reason AS pause_reason
+	p.reason AS pause_reason,
+	(SELECT max(w.until) FROM jobq.cool_down w
+		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock()) AS cool_down_until
 FROM jobq.queue q
 	LEFT JOIN jobq._queue_counts() c ON c.queue_id = q.id
 	LEFT JOIN jobq.queue d ON d.id = q.dead_letter_queue
@@ -248,6 +252,8 @@ COMMENT ON COLUMN jobq.queues.paused_since IS
 'When the queue was paused. NULL if it is not paused, or if this is not known.';
 COMMENT ON COLUMN jobq.queues.paused_by IS 'The role that has paused it.';
 COMMENT ON COLUMN jobq.queues.pause_reason IS 'The reason that this role has given, or NULL.';
+COMMENT ON COLUMN jobq.queues.cool_down_until IS
+'Until when cool_down() lets no job of the queue start. NULL if it does not cool down.';
 
 CREATE FUNCTION jobq.adopt()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_adopt';

@@ -5,7 +5,7 @@ CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DE
 	job_name text DEFAULT NULL, priority int DEFAULT NULL, max_attempts int DEFAULT NULL,
 	enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace', group_key text DEFAULT NULL,
 	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	jitter interval DEFAULT NULL)
+	jitter interval DEFAULT NULL, cost int DEFAULT NULL)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule';
 COMMENT ON FUNCTION jobq.schedule IS
 'Creates a schedule, which enqueues a job at the times given by cron. Returns the first of these
@@ -15,8 +15,8 @@ Arguments:
   it keeps its next time
 - cron: five fields, or for example @hourly, every 30 seconds, at 2027-01-01 10:00
 - timezone: a name that PostgreSQL knows, or an offset such as +03:00
-- queue, payload, job_name, priority, max_attempts, group_key, timeout, expires_in, headers: the
-  job, as for enqueue. Its headers also get schedule and scheduled_for
+- queue, payload, job_name, priority, max_attempts, group_key, timeout, expires_in, headers, cost:
+  the job, as for enqueue. Its headers also get schedule and scheduled_for
 - jitter: each job is delayed by a random time of up to this length, 0 .. 30 days
 - missed: what to do about times at which the server was down or jobq was off: skip them, enqueue
   one job for the last, or one for each of all (at most the latest 100)
@@ -94,7 +94,8 @@ SELECT s.name,
 	s.timeout,
 	s.expires_in,
 	CASE WHEN has_table_privilege('jobq.jobs'::regclass, 'SELECT') THEN s.headers END AS headers,
-	s.jitter
+	s.jitter,
+	s.cost
 FROM jobq.schedule s
 	LEFT JOIN jobq.queue q ON q.id = s.queue_id
 WHERE jobq._may_read(s.queue_id);

@@ -135,7 +135,8 @@ CREATE TABLE jobq.job (
 	returned         text,
 	crashes          int,
 	crashed_attempts int,
-	replaces         boolean
+	replaces         boolean,
+	cost             int
 );
 CREATE UNIQUE INDEX job_pkey ON jobq.job (id);
 ALTER TABLE jobq.job ADD PRIMARY KEY USING INDEX job_pkey;
@@ -153,7 +154,8 @@ with this job. batch: the batch of which the job is a member. returned: the work
 the job, and why, if it said so. This is out of date if the ticket of the job has another time than
 run_at. crashes: how often the job has crashed in a row. crashed_attempts: how many attempts were
 added to max_attempts because they crashed. In both, NULL means 0. replaces: it was enqueued with
-on_conflict replace, which a relay passes on.';
+on_conflict replace, which a relay passes on. cost: what each attempt pays to the rates; NULL means
+1.';
 
 CREATE TABLE jobq.ready (
 	seq            bigint NOT NULL,
@@ -441,23 +443,37 @@ COMMENT ON TABLE jobq.group_setting IS
 CREATE TABLE jobq.group_rate (
 	queue_id  int NOT NULL,
 	group_key text COLLATE "C" NOT NULL,
-	next_at   timestamptz NOT NULL
+	next_at   timestamptz NOT NULL,
+	cost      int
 );
 CREATE INDEX group_rate_key ON jobq.group_rate (queue_id, group_key, next_at);
 ALTER TABLE jobq.group_rate REPLICA IDENTITY FULL;
-COMMENT ON TABLE jobq.group_rate IS 'When a group with a rate limit can start its next job.';
+COMMENT ON TABLE jobq.group_rate IS
+'When a group with a rate limit can start its next job. cost is that of its last job; NULL is 1.';
 
--- A queue can have several rows, because workers add some while no scheduler runs. The latest time
--- counts.
+CREATE TABLE jobq.cool_down (
+	queue_id  int NOT NULL,
+	group_key text COLLATE "C" NOT NULL,
+	until     timestamptz NOT NULL
+);
+CREATE INDEX cool_down_key ON jobq.cool_down (queue_id, group_key, until);
+ALTER TABLE jobq.cool_down REPLICA IDENTITY FULL;
+COMMENT ON TABLE jobq.cool_down IS
+'Until when cool_down() lets no job of a queue or group start. For a queue, group_key is empty. If
+there are several rows, the latest time counts.';
+
+-- A queue can have several rows, because workers only add rows. The latest time counts.
 CREATE TABLE jobq.queue_rate (
 	queue_id   int NOT NULL,
 	used_until timestamptz NOT NULL,
-	shared     boolean NOT NULL DEFAULT false
+	shared     boolean NOT NULL DEFAULT false,
+	reach      float8 NOT NULL DEFAULT 0
 );
 ALTER TABLE jobq.queue_rate REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.queue_rate IS
 'Up to which time the starts of jobs have used the rate limit of a queue, or the one that it shares
-by its limit_name. Only read after a start of the server.';
+by its limit_name. Only read after a start of the server. A time is ignored if it is further ahead
+than a cost of reach can move it, as after the clock was set back.';
 
 CREATE TABLE jobq.draining_worker (
 	worker    text COLLATE "C" PRIMARY KEY,
@@ -506,6 +522,7 @@ token, with an empty name; s: a finished step with its result; w: a signal, or a
 the time when the wait ends. outcome s: the signal has come; t: the wait has timed out.
 a: a wait for any of several signals, with the first of them. wait is set in the rows of these
 signals, and is the name of the last such wait that has asked for them.
+c: the cost of the attempt with this token; l: lines of the log, named by the number of the last.
 The rows are deleted when the job ends. A dead letter keeps its rows of the kinds w and a.';
 
 CREATE TABLE jobq.dead_letter (
@@ -535,7 +552,9 @@ CREATE TABLE jobq.dead_letter (
 	batch            bigint,
 	steps            jsonb,
 	crashes          int,
-	crashed_attempts int
+	crashed_attempts int,
+	cost             int,
+	log              jsonb
 );
 CREATE UNIQUE INDEX dead_letter_pkey ON jobq.dead_letter (id);
 ALTER TABLE jobq.dead_letter ADD PRIMARY KEY USING INDEX dead_letter_pkey;
@@ -583,7 +602,9 @@ BEGIN
 				enqueued_by  jobq.role,
 				batch        bigint,
 				steps        jsonb,
-				crashes      int
+				crashes      int,
+				cost         int,
+				log          jsonb
 			)$ddl$, part);
 		EXECUTE pg_catalog.format('CREATE INDEX %I ON jobq.%I (id)', part || '_id', part);
 		-- a publication of all tables needs this to delete rows of a table without a key
@@ -739,6 +760,7 @@ CREATE TABLE jobq.schedule (
 	headers          jsonb,
 	jitter           interval,
 	earlier_jobs     bigint[],
+	cost             int,
 	PRIMARY KEY (name, version)
 );
 CREATE INDEX schedule_due ON jobq.schedule (next_run) WHERE next_run IS NOT NULL;
@@ -772,7 +794,7 @@ BEGIN
 		'token_base', 'token_generation', 'token_system', 'resource_fence', 'once_record',
 		'queue_acl', 'handler', 'schedule', 'schedule_run', 'unique_window', 'dependency',
 		'pause', 'history_expiry', 'lost_job', 'unresolved', 'member', 'outcome', 'moved_job',
-		'group_use'] LOOP
+		'group_use', 'cool_down'] LOOP
 		EXECUTE pg_catalog.format('SELECT pg_catalog.pg_extension_config_dump(%L, %L)',
 			'jobq.' || obj, '');
 	END LOOP;
@@ -799,7 +821,7 @@ DO $do$
 DECLARE
 	obj text;
 BEGIN
-	FOREACH obj IN ARRAY ARRAY['queue', 'origin', 'identity', 'group_setting'] LOOP
+	FOREACH obj IN ARRAY ARRAY['queue', 'origin', 'identity', 'group_setting', 'cool_down'] LOOP
 		EXECUTE pg_catalog.format('CREATE TRIGGER settings_changed
 			AFTER INSERT OR UPDATE OR DELETE ON jobq.%I
 			FOR EACH ROW EXECUTE FUNCTION jobq._settings_changed()', obj);

@@ -522,8 +522,12 @@ BEGIN ATOMIC
 	FROM jobq.step p
 		LEFT JOIN jobq.job j ON j.id = p.job_id
 	-- A signal that comes while its job ends leaves a row behind, for some time.
-	WHERE (j.id IS NULL AND p.kind NOT IN ('w', 'a')) OR p.kind NOT IN ('p', 's', 'w', 'a')
-		OR (p.kind = 'p') <> (p.name = '') OR (p.kind = 'p' AND p.value IS NULL)
+	WHERE (j.id IS NULL AND p.kind NOT IN ('w', 'a'))
+		OR p.kind NOT IN ('p', 's', 'w', 'a', 'c', 'l')
+		OR (p.kind IN ('c', 'p')) <> (p.name = '')
+		OR (p.kind IN ('c', 'l', 'p') AND p.value IS NULL)
+		OR (p.kind = 'c' AND jsonb_typeof(p.value) <> 'number')
+		OR (p.kind = 'l' AND p.name IS DISTINCT FROM lpad(p.value ->> 'last_line', 19, '0'))
 		OR (p.kind NOT IN ('w', 'a') AND (p.until IS NOT NULL OR p.outcome IS NOT NULL))
 		OR (p.kind IN ('w', 'a')
 			AND coalesce(p.outcome NOT IN ('s', 't'), p.until IS NULL AND p.wait IS NULL))
@@ -555,7 +559,7 @@ BEGIN ATOMIC
 		UNION ALL
 		SELECT DISTINCT 'rates of groups of queue', r.queue_id, r.queue_id FROM jobq.group_rate r
 		UNION ALL
-		SELECT 'rate of queue', r.queue_id, r.queue_id FROM jobq.queue_rate r
+		SELECT DISTINCT 'cool-down in queue', w.queue_id, w.queue_id FROM jobq.cool_down w
 		UNION ALL
 		SELECT 'window of the unique key of job', w.job_id, w.queue_id FROM jobq.unique_window w
 		UNION ALL

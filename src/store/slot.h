@@ -44,6 +44,16 @@ slot_count(TupleTableSlot *slot, int attnum)
 	return isnull ? 0 : DatumGetInt32(value);
 }
 
+/* Returns the cost of a job. null means 1. A restored row can have any value. */
+static inline int32
+slot_cost(TupleTableSlot *slot, int attnum)
+{
+	bool isnull;
+	Datum value = slot_datum(slot, attnum, &isnull);
+
+	return isnull ? 1 : Max(DatumGetInt32(value), 0);
+}
+
 /*
  * Returns true if the current transaction has inserted the row, which was read from its table. The
  * system column xmin would not do: a frozen row keeps its id, which comes again after a wraparound.

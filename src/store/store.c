@@ -23,6 +23,7 @@
 #include "utils/snapmgr.h"
 
 #include "base/compat.h"
+#include "cache/queue_cache.h"
 #include "store/store.h"
 
 /* What the executor needs to write to indexes that are not jobq's own. */
@@ -64,6 +65,8 @@ known_columns(JobqTable which)
 			return Natts_group_setting;
 		case TABLE_GROUP_RATE:
 			return Natts_group_rate;
+		case TABLE_COOL_DOWN:
+			return Natts_cool_down;
 		case TABLE_UNIQUE_WINDOW:
 			return Natts_unique_window;
 		case TABLE_DEPENDENCY:

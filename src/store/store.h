@@ -48,7 +48,8 @@ enum
 	Anum_job_crashes,
 	Anum_job_crashed_attempts,
 	Anum_job_replaces,
-	Natts_job = Anum_job_replaces
+	Anum_job_cost,
+	Natts_job = Anum_job_cost
 };
 enum
 {
@@ -215,7 +216,8 @@ enum
 	Anum_group_rate_queue_id = 1,
 	Anum_group_rate_group_key,
 	Anum_group_rate_next_at,
-	Natts_group_rate = Anum_group_rate_next_at
+	Anum_group_rate_cost,
+	Natts_group_rate = Anum_group_rate_cost
 };
 enum
 {
@@ -300,7 +302,9 @@ enum
 	Anum_dead_letter_steps,
 	Anum_dead_letter_crashes,
 	Anum_dead_letter_crashed_attempts,
-	Natts_dead_letter = Anum_dead_letter_crashed_attempts
+	Anum_dead_letter_cost,
+	Anum_dead_letter_log,
+	Natts_dead_letter = Anum_dead_letter_log
 };
 enum
 {
@@ -328,7 +332,9 @@ enum
 	Anum_history_batch,
 	Anum_history_steps,
 	Anum_history_crashes,
-	Natts_history = Anum_history_crashes
+	Anum_history_cost,
+	Anum_history_log,
+	Natts_history = Anum_history_log
 };
 
 /* Index numbers, counted per table, in the order of table_names in installation.c. */
@@ -362,6 +368,7 @@ enum
 	INDEX_GROUP_USE_VERSION = 0,
 	INDEX_GROUP_SETTING_PKEY = 0,
 	INDEX_GROUP_RATE_KEY = 0,
+	INDEX_COOL_DOWN_KEY = 0,
 	INDEX_UNIQUE_WINDOW_PKEY = 0,
 	INDEX_UNIQUE_WINDOW_UNTIL,
 	INDEX_ONCE_RECORD_PKEY = 0,
@@ -699,6 +706,14 @@ typedef struct BlockedGroup
 	int64 dead_group_seq;
 } BlockedGroup;
 
+/* When the rate of a group allows its next job. */
+typedef struct GroupRate
+{
+	ItemPointerData tid;
+	TimestampTz next_at;
+	int32 cost; /* of the job that has started last */
+} GroupRate;
+
 /* store_group.c */
 extern void store_backlog_fill(TupleTableSlot *slot, const BacklogRow *row, int64 version);
 extern void store_backlog_read(TupleTableSlot *slot, BacklogRow *row);
@@ -719,9 +734,11 @@ extern void store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, 
 extern bool store_group_setting(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
 								TupleTableSlot **slot);
 extern bool store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
-							 TimestampTz *next_at, ItemPointer tid);
+							 GroupRate *row);
 extern void store_group_rate_insert(StoreTable *t, int32 queue_id, const text *key,
-									TimestampTz next_at);
+									TimestampTz next_at, int32 cost);
+extern TimestampTz store_group_cool_down(StoreTable *t, Snapshot snapshot, int32 queue_id,
+										 const text *key);
 
 /* The job that has a unique key. */
 typedef struct UniqueHolder

@@ -20,6 +20,7 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "cache/queue_cache.h"
 #include "store/store.h"
 
 /*
@@ -264,12 +265,11 @@ store_group_setting(StoreTable *t, Snapshot snapshot, int32 queue_id, const text
 }
 
 /*
- * Finds the time from which on the rate of a group allows its next job, and the address of the row
- * with this time. Returns false if no time is noted.
+ * Finds the time from which on the rate of a group allows its next job. Returns false if no time
+ * is noted.
  */
 bool
-store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
-				 TimestampTz *next_at, ItemPointer tid)
+store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key, GroupRate *row)
 {
 	ScanKeyData keys[2];
 	StoreWalk walk;
@@ -281,8 +281,9 @@ store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *k
 	{
 		if (visible)
 		{
-			*next_at = DatumGetTimestampTz(slot_value(walk.slot, Anum_group_rate_next_at));
-			*tid = walk.slot->tts_tid;
+			row->next_at = DatumGetTimestampTz(slot_value(walk.slot, Anum_group_rate_next_at));
+			row->cost = slot_cost(walk.slot, Anum_group_rate_cost);
+			row->tid = walk.slot->tts_tid;
 		}
 		else if (DatumGetTimestampTz(store_walk_key(&walk, 3)) <= clock_now() &&
 				 store_walk_was_committed(&walk))
@@ -298,12 +299,33 @@ store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *k
 }
 
 void
-store_group_rate_insert(StoreTable *t, int32 queue_id, const text *key, TimestampTz next_at)
+store_group_rate_insert(StoreTable *t, int32 queue_id, const text *key, TimestampTz next_at,
+						int32 cost)
 {
 	TupleTableSlot *slot = store_slot(t, 0);
 
 	slot_set(slot, Anum_group_rate_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_group_rate_group_key, PointerGetDatum(key));
 	slot_set(slot, Anum_group_rate_next_at, TimestampTzGetDatum(next_at));
+	if (cost != 1)
+		slot_set(slot, Anum_group_rate_cost, Int32GetDatum(cost));
 	store_insert(t, &slot, 1);
+}
+
+/* Returns the latest end of the cool-downs of a group, or 0 if it has none that is not over. */
+TimestampTz
+store_group_cool_down(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key)
+{
+	TimestampTz until = 0;
+	ScanKeyData keys[3];
+	StoreScan scan;
+
+	store_keyed_by_queue(keys, queue_id, key);
+	ScanKeyInit(&keys[2], 3, BTGreaterStrategyNumber, F_TIMESTAMPTZ_GT,
+				TimestampTzGetDatum(clock_now()));
+	store_scan_begin(&scan, t, INDEX_COOL_DOWN_KEY, snapshot, keys, lengthof(keys));
+	if (store_scan_back(&scan))
+		until = DatumGetTimestampTz(slot_value(scan.slot, Anum_cool_down_until));
+	store_scan_end(&scan);
+	return until;
 }

@@ -8,6 +8,7 @@
  * The progress of a job is one row, which each call of progress() updates. It belongs to the
  * attempt with its token. The row of an earlier attempt stays until the job ends or the next
  * attempt overwrites it, and is never read. So a job that returns to its queue costs nothing here.
+ * The same holds for the row of set_cost(). store_log.c has the rows of the log.
  *
  * While an old snapshot exists, vacuum cannot remove the old versions of a row that is updated
  * again and again. New versions usually have higher addresses, and an index has equal keys in the
@@ -36,9 +37,11 @@
 #include "base/json_size.h"
 #include "base/jsonb_push.h"
 #include "store/store.h"
+#include "store/store_log.h"
 #include "store/store_step.h"
 
 #define KIND_PROGRESS 'p'
+#define KIND_COST 'c'
 #define KIND_STEP 's'
 #define PROGRESS_NAME ""
 #define SEARCHED_BLOCKS 64 /* store_steps_exist() searches a table of at most this size */
@@ -125,21 +128,21 @@ fill_row(StoreTable *step, int64 job_id, char kind, Datum name, int64 token, con
 }
 
 /*
- * Stores the progress of a job. The caller has locked the row of the job, so that no other call
- * does this at the same time, and the job does not end.
+ * Stores the only row of its kind for a job. The caller has locked the row of the job, so that no
+ * other call does this at the same time, and the job does not end.
  */
-void
-store_progress_write(int64 job_id, int64 token, const Jsonb *value)
+static void
+write_of_attempt(char kind, int64 job_id, int64 token, const Jsonb *value)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Datum name = CStringGetTextDatum(PROGRESS_NAME);
-	TupleTableSlot *slot = fill_row(step, job_id, KIND_PROGRESS, name, token, value);
+	TupleTableSlot *slot = fill_row(step, job_id, kind, name, token, value);
 	TM_Result result;
 
 	do
 	{
 		Snapshot snapshot = store_snapshot();
-		bool found = find_row(step, snapshot, job_id, KIND_PROGRESS, name);
+		bool found = find_row(step, snapshot, job_id, kind, name);
 
 		store_snapshot_done(snapshot);
 		CHECK_FOR_INTERRUPTS();
@@ -155,23 +158,54 @@ store_progress_write(int64 job_id, int64 token, const Jsonb *value)
 }
 
 /*
- * Returns a copy of the progress that the attempt with this token has stored, as far as the
- * snapshot shows it. Sets *isnull if there is none.
+ * Returns a copy of the value that the attempt with this token has stored with write_of_attempt(),
+ * as far as the snapshot shows it. Sets *isnull if there is none.
  */
-Datum
-store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull)
+static Datum
+read_of_attempt(char kind, Snapshot snapshot, int64 job_id, int64 token, bool *isnull)
 {
 	StoreTable *step = store_open_read(TABLE_STEP);
 	Datum value = (Datum) 0;
 
 	*isnull = true;
-	if (find_row(step, snapshot, job_id, KIND_PROGRESS, CStringGetTextDatum(PROGRESS_NAME)) &&
+	if (find_row(step, snapshot, job_id, kind, CStringGetTextDatum(PROGRESS_NAME)) &&
 		DatumGetInt64(slot_value(step->read_slot, Anum_step_token)) == token)
 		value = slot_datum(step->read_slot, Anum_step_value, isnull);
 	if (!*isnull)
 		value = JsonbPGetDatum(DatumGetJsonbPCopy(value));
 	store_close(step);
 	return value;
+}
+
+/* Stores the progress of an attempt. The caller has locked the row of the job. */
+void
+store_progress_write(int64 job_id, int64 token, const Jsonb *value)
+{
+	write_of_attempt(KIND_PROGRESS, job_id, token, value);
+}
+
+/* Returns a copy of the progress of an attempt. Sets *isnull if the snapshot shows none. */
+Datum
+store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull)
+{
+	return read_of_attempt(KIND_PROGRESS, snapshot, job_id, token, isnull);
+}
+
+/*
+ * Stores the cost of an attempt, and returns the one that was stored for it before, or otherwise.
+ * The caller has locked the row of the job.
+ */
+int32
+store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise)
+{
+	JsonbValue number = {.type = jbvNumeric, .val.numeric = int64_to_numeric(cost)};
+	Snapshot snapshot = store_snapshot();
+	bool isnull;
+	Datum before = read_of_attempt(KIND_COST, snapshot, job_id, token, &isnull);
+
+	store_snapshot_done(snapshot);
+	write_of_attempt(KIND_COST, job_id, token, JsonbValueToJsonb(&number));
+	return isnull ? otherwise : DatumGetInt32(DirectFunctionCall1(jsonb_int4, before));
 }
 
 /* Begins a scan of the finished steps of a job, in the order of their names. */
@@ -425,10 +459,29 @@ push_step(JsonbInState *state, TupleTableSlot *row, StepsKept kept)
 	jsonb_push(state, WJB_END_OBJECT);
 }
 
+/* Keeps the progress or the cost that the last attempt of a job has stored in this row. */
+static void
+keep_of_attempt(StepRemains *remains, char kind, TupleTableSlot *row)
+{
+	bool isnull;
+	Datum value = slot_datum(row, Anum_step_value, &isnull);
+
+	if (kind == KIND_PROGRESS && !isnull)
+	{
+		remains->no_progress = false;
+		remains->progress = JsonbPGetDatum(DatumGetJsonbPCopy(value));
+	}
+	else if (kind == KIND_COST && !isnull)
+	{
+		remains->has_cost = true;
+		remains->cost = DatumGetInt32(DirectFunctionCall1(jsonb_int4, value));
+	}
+}
+
 /*
  * Deletes the rows of a job that ends, but a dead letter keeps its signals. This transaction has
- * deleted the row of the job. Sets *remains to the progress of the attempt with this token, and to
- * what is kept of the steps.
+ * deleted the row of the job. Sets *remains to the progress and the cost of the attempt with this
+ * token, and to what is kept of the steps and the log.
  */
 void
 store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains)
@@ -436,12 +489,12 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 	StoreTable *step = store_open(TABLE_STEP);
 	Snapshot snapshot = store_snapshot();
 	JsonbInState state = {0};
+	JsonbInState log = {0};
 	StoreScan scan;
 
 	store_scan_id(&scan, step, INDEX_STEP_PKEY, snapshot, job_id);
 	while (store_scan_next(&scan))
 	{
-		bool isnull;
 		char kind;
 
 		ExecMaterializeSlot(scan.slot);
@@ -453,20 +506,21 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 				(void) store_take(step, &scan.slot->tts_tid, snapshot);
 			continue;
 		}
-		if (!store_delete_newest(step, scan.slot))
+		if ((kind == KIND_LOG && kept == STEPS_KEEP_LOG) || !store_delete_newest(step, scan.slot) ||
+			kept == STEPS_FORGET || kept == STEPS_KEEP_LOG)
 			continue;
-		if (kind == KIND_STEP && kept != STEPS_FORGET)
+		if (kind == KIND_STEP)
 			push_step(&state, scan.slot, kept);
-		if (kind != KIND_PROGRESS || DatumGetInt64(slot_value(scan.slot, Anum_step_token)) != token)
-			continue;
-		remains->progress = slot_datum(scan.slot, Anum_step_value, &isnull);
-		remains->no_progress = isnull;
-		if (!isnull)
-			remains->progress = JsonbPGetDatum(DatumGetJsonbPCopy(remains->progress));
+		else if (kind == KIND_LOG)
+			store_log_push(&log, scan.slot);
+		else if (DatumGetInt64(slot_value(scan.slot, Anum_step_token)) == token)
+			keep_of_attempt(remains, kind, scan.slot);
 	}
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);
 	store_close(step);
+	if (jsonb_is_begun_compat(&log))
+		remains->log = jsonb_push_last(&log, WJB_END_ARRAY);
 	if (!jsonb_is_begun_compat(&state))
 		return;
 	remains->no_steps = false;

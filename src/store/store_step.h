@@ -28,6 +28,7 @@ typedef enum StepWrite
 typedef enum StepsKept
 {
 	STEPS_FORGET,
+	STEPS_KEEP_LOG,   /* nothing, but the job begins again, and the rows of its log stay */
 	STEPS_KEEP_TIMES, /* {name: time}, for the history */
 	STEPS_KEEP_ALL    /* {name: {at, token, result}}, for a dead letter */
 } StepsKept;
@@ -37,6 +38,9 @@ typedef struct StepRemains
 {
 	bool no_progress;
 	bool no_steps;
+	bool has_cost;
+	int32 cost;     /* what set_cost() has stored for the last attempt */
+	Jsonb *log;     /* see store_log.c; NULL: none */
 	Datum progress; /* jsonb */
 	Datum steps;    /* jsonb */
 } StepRemains;
@@ -44,6 +48,7 @@ typedef struct StepRemains
 extern bool store_steps_exist(int32 queue_id, int64 ended);
 extern void store_progress_write(int64 job_id, int64 token, const Jsonb *value);
 extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull);
+extern int32 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise);
 extern StepWrite store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value,
 								  bool replace, int64 max_bytes);
 extern bool store_steps_by_token(int64 job_id, int64 token);

@@ -246,11 +246,14 @@ OFTEN = {
     "progress": 3,
     "spawn": 3,
     "await": 3,
+    "log": 3,
+    "set_cost": 3,
 }
 SELDOM = {
     "drop_queue": 0.5,
     "rename_queue": 0.5,
     "pause_queue": 0.3,
+    "cool_down": 0.3,
     "stop_handlers": 0.1,
     "adopt": 0.2,
     "verify": 0.2,

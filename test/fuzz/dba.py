@@ -25,6 +25,7 @@ TABLES = (
     "history_0",
     "schedule",
     "group_rate",
+    "cool_down",
     "queue_rate",
     "once_record",
     "resource_fence",

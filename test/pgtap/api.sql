@@ -40,12 +40,12 @@ INSERT INTO expected VALUES
 ('pause_queue', 'queue text, reason text = NULL', 'void', 'f', 'v'),
 ('resume_queue', 'queue text', 'void', 'f', 'v'),
 ('purge_queue', 'queue text, states text[] = ''{ready,delayed}'', max_jobs int = NULL', 'bigint', 'f', 'v'),
-('enqueue', 'queue text, payload jsonb = ''{}'', name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_key text = NULL, unique_key text = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''keep'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL, max_delay interval = NULL', 'bigint', 'f', 'v'),
-('open_batch', 'queue text, payload jsonb = ''{}'', name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_key text = NULL, unique_key text = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''error'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL, max_delay interval = NULL', 'bigint', 'f', 'v'),
+('enqueue', 'queue text, payload jsonb = ''{}'', name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_key text = NULL, unique_key text = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''keep'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL, max_delay interval = NULL, cost int = NULL', 'bigint', 'f', 'v'),
+('open_batch', 'queue text, payload jsonb = ''{}'', name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_key text = NULL, unique_key text = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''error'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL, max_delay interval = NULL, cost int = NULL', 'bigint', 'f', 'v'),
 ('batch', 'id bigint', 'TABLE(open boolean, total bigint, waiting bigint, completed bigint, dead bigint, cancelled bigint)', 'f', 's'),
 ('members', 'batch bigint, after bigint = 0, max_jobs int = NULL', 'TABLE(job_id bigint, name text, state text, result jsonb, error text)', 'f', 's'),
 ('close_batch', 'batch bigint', 'boolean', 'f', 'v'),
-('enqueue_many', 'queue text, payloads jsonb, name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_keys text[] = NULL, unique_keys text[] = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''keep'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL, max_delay interval = NULL', 'TABLE(ord int, job_id bigint, status text)', 'f', 'v'),
+('enqueue_many', 'queue text, payloads jsonb, name text = NULL, priority int = NULL, delay interval = NULL, run_at timestamptz = NULL, group_keys text[] = NULL, unique_keys text[] = NULL, max_attempts int = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, on_conflict text = ''keep'', unique_until text = ''finished'', unique_for interval = NULL, after bigint[] = NULL, after_dead text = ''wait'', batch bigint = NULL, group_lease interval = NULL, max_delay interval = NULL, costs int[] = NULL', 'TABLE(ord int, job_id bigint, status text)', 'f', 'v'),
 ('dequeue', 'queue text, max_jobs int = 1, lease interval = NULL, worker text = NULL, wait interval = ''00:00:00'', group_batch int = 1, groups text = NULL', 'TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz, lease_until timestamptz, deadline timestamptz, steps jsonb)', 'f', 'v'),
 ('dequeue_any', 'queues text[], max_jobs int = 1, lease interval = NULL, worker text = NULL, wait interval = ''00:00:00'', group_batch int = 1, groups text = NULL, max_each int[] = NULL, max_bytes int = NULL', 'TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz, lease_until timestamptz, deadline timestamptz, steps jsonb, queue text)', 'f', 'v'),
 ('complete', 'job_id bigint, token bigint, result jsonb = NULL', 'boolean', 'f', 'v'),
@@ -65,10 +65,14 @@ INSERT INTO expected VALUES
 ('spawn', 'job_id bigint, token bigint, step text, jobs jsonb', 'bigint[]', 'f', 'v'),
 ('await', 'job_id bigint, token bigint, job_ids bigint[]', 'TABLE(status text, job_id bigint, state text, result jsonb, error text)', 'f', 'v'),
 ('signal', 'job_id bigint, name text, payload jsonb = NULL', 'text', 'f', 'v'),
+('log', 'job_id bigint, token bigint, lines jsonb, seq int = NULL', 'void', 'f', 'v'),
+('job_log', 'job_id bigint, after bigint = 0, max_lines int = 1000', 'TABLE(line_no bigint, attempt int, at timestamptz, line jsonb)', 'f', 's'),
+('set_cost', 'job_id bigint, token bigint, cost int', 'void', 'f', 'v'),
+('cool_down', 'queue text, delay interval, group_key text = NULL', 'void', 'f', 'v'),
 ('assert_lease', 'job_id bigint, token bigint', 'void', 'f', 'v'),
 ('fence', 'resource text, token bigint', 'void', 'f', 'v'),
 ('cancel', 'job_id bigint', 'text', 'f', 'v'),
-('job', 'job_id bigint', 'TABLE(job_id bigint, queue text, state text, name text, priority int, group_key text, attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text, progress jsonb, last_error text, created timestamptz, started timestamptz, finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int)', 'f', 's'),
+('job', 'job_id bigint', 'TABLE(job_id bigint, queue text, state text, name text, priority int, group_key text, attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text, progress jsonb, last_error text, created timestamptz, started timestamptz, finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int, cost int)', 'f', 's'),
 ('can_create_queue', 'name text', 'boolean', 'f', 's'),
 ('find_job', 'queue text, unique_key text', 'bigint', 'f', 's'),
 ('explain_job', 'job_id bigint', 'text', 'f', 's'),
@@ -83,7 +87,7 @@ INSERT INTO expected VALUES
 ('resume_schedule', 'name text', 'timestamptz', 'f', 'v'),
 ('_queue_privileges', 'queue_id int', 'text[]', 'f', 's'),
 ('search', 'word text', 'TABLE(kind text, queue text, key text, job_id bigint)', 'f', 's'),
-('list_jobs', 'queue text, state text, after text = NULL, name text = NULL, group_key text = NULL, has jsonb = NULL, error_kind text = NULL, max_jobs int = 50', 'TABLE(job_id bigint, queue text, state text, name text, priority int, group_key text, attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text, progress jsonb, last_error text, created timestamptz, started timestamptz, finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int, next text)', 'f', 's'),
+('list_jobs', 'queue text, state text, after text = NULL, name text = NULL, group_key text = NULL, has jsonb = NULL, error_kind text = NULL, max_jobs int = 50', 'TABLE(job_id bigint, queue text, state text, name text, priority int, group_key text, attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text, progress jsonb, last_error text, created timestamptz, started timestamptz, finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int, cost int, next text)', 'f', 's'),
 ('job_reasons', 'job_id bigint', 'TABLE(kind text, message text, fix_function text, fix_arguments jsonb)', 'f', 's'),
 ('queue_reasons', 'queue text', 'TABLE(kind text, message text, fix_function text, fix_arguments jsonb)', 'f', 'v'),
 ('problems', 'min_wait interval = ''00:01:00''', 'TABLE(kind text, queue text, key text, jobs bigint, since timestamptz, message text, fix_function text, fix_arguments jsonb)', 'f', 'v'),
@@ -96,7 +100,7 @@ INSERT INTO expected VALUES
 ('retry_outbox', '', 'bigint', 'f', 'v'),
 ('discard_outbox', 'source uuid, ids bigint[]', 'bigint', 'f', 'v'),
 ('set_shard', 'number int', 'void', 'f', 'v'),
-('_enqueue_relayed', 'key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text, max_attempts int, expires_in interval, headers jsonb, timeout interval = NULL, group_lease interval = NULL, on_conflict text = NULL, unique_until text = NULL, unique_for interval = NULL', 'bigint', 'f', 'v'),
+('_enqueue_relayed', 'key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text, max_attempts int, expires_in interval, headers jsonb, timeout interval = NULL, group_lease interval = NULL, on_conflict text = NULL, unique_until text = NULL, unique_for interval = NULL, cost int = NULL', 'bigint', 'f', 'v'),
 ('_enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
 ('outbox_metrics', '', 'TABLE(outboxes double precision, outboxes_connected double precision, outbox_refused double precision)', 'f', 's'),
 ('redrive', 'queue text, job_ids bigint[] = NULL, max_jobs int = NULL, to_queue text = NULL, keep_steps boolean = true', 'bigint', 'f', 'v'),
@@ -114,7 +118,7 @@ INSERT INTO expected VALUES
 ('wait_job', 'IN job_id bigint, IN timeout interval = ''00:00:30'', INOUT state text = NULL, INOUT result jsonb = NULL', '', 'p', 'v'),
 ('_joining', '', 'SETOF bigint', 'f', 's'),
 ('_long_backlogs', '', 'TABLE(group_id bigint, pages bigint)', 'f', 's'),
-('schedule', 'name text, cron text, queue text, payload jsonb = ''{}'', timezone text = ''UTC'', missed text = ''skip'', overlap text = ''allow'', job_name text = NULL, priority int = NULL, max_attempts int = NULL, enabled boolean = true, on_conflict text = ''replace'', group_key text = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, jitter interval = NULL', 'timestamptz', 'f', 'v'),
+('schedule', 'name text, cron text, queue text, payload jsonb = ''{}'', timezone text = ''UTC'', missed text = ''skip'', overlap text = ''allow'', job_name text = NULL, priority int = NULL, max_attempts int = NULL, enabled boolean = true, on_conflict text = ''replace'', group_key text = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, jitter interval = NULL, cost int = NULL', 'timestamptz', 'f', 'v'),
 ('unschedule', 'name text', 'boolean', 'f', 'v'),
 ('schedule_next', 'cron text, timezone text = ''UTC'', after timestamptz = now(), n int = 5', 'SETOF timestamptz', 'f', 's'),
 ('set_handler', 'queue text, handler text, name text = ''*'', concurrency int = 1, timeout interval = ''00:00:30''', 'void', 'f', 'v'),
@@ -142,7 +146,7 @@ INSERT INTO expected VALUES
 ('_handler_progress', 'job_id bigint, token bigint', 'jsonb', 'f', 's'),
 ('metrics', '', 'text', 'f', 'v'),
 ('queue_flow', 'hours boolean = false', 'TABLE(queue text, since timestamptz, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_seconds double precision[])', 'f', 'v'),
-('queue_metrics', '', 'TABLE(queue text, paused double precision, exact double precision, ready double precision, delayed double precision, suspended double precision, pending double precision, active double precision, dead double precision, suspects double precision, oldest_ready_age_seconds double precision, groups_ready double precision, groups_waiting double precision, groups_leased double precision, groups_migrating double precision, groups_blocked double precision, waiters double precision, executors double precision, dead_alert double precision, cursor_distance double precision, cursor_intervals double precision, enqueued_total double precision, completed_total double precision, failed_total double precision, retried_total double precision, dead_total double precision, cancelled_total double precision, expired_total double precision, expired_leases_total double precision, crashes_total double precision, claims_total double precision, claim_buffers_total double precision, wait_seconds double precision[], wait_seconds_bucket bigint[], wait_seconds_sum double precision, wait_seconds_count bigint, run_seconds double precision[], run_seconds_bucket bigint[], run_seconds_sum double precision, run_seconds_count bigint)', 'f', 'v'),
+('queue_metrics', '', 'TABLE(queue text, paused double precision, cool_down_seconds double precision, exact double precision, ready double precision, delayed double precision, suspended double precision, pending double precision, active double precision, dead double precision, suspects double precision, oldest_ready_age_seconds double precision, groups_ready double precision, groups_waiting double precision, groups_leased double precision, groups_migrating double precision, groups_blocked double precision, waiters double precision, executors double precision, dead_alert double precision, cursor_distance double precision, cursor_intervals double precision, enqueued_total double precision, completed_total double precision, failed_total double precision, retried_total double precision, dead_total double precision, cancelled_total double precision, expired_total double precision, expired_leases_total double precision, crashes_total double precision, claims_total double precision, claim_buffers_total double precision, wait_seconds double precision[], wait_seconds_bucket bigint[], wait_seconds_sum double precision, wait_seconds_count bigint, run_seconds double precision[], run_seconds_bucket bigint[], run_seconds_sum double precision, run_seconds_count bigint)', 'f', 'v'),
 ('database_metrics', '', 'TABLE(enabled double precision, adopted double precision, handlers_stopped double precision, scheduler_running double precision, executors double precision, executors_free double precision, executors_max double precision, queues double precision, horizon_age_seconds double precision, horizon_age_transactions double precision, multixacts_total double precision, multixact_age double precision, totals_start_time_seconds double precision, schedules_behind double precision)', 'f', 'v'),
 ('queue_rates', '', 'TABLE(queue text, seconds double precision, enqueued double precision, completed double precision, failed double precision, retried double precision, dead double precision, cancelled double precision, expired_leases double precision, wait_seconds double precision, run_seconds double precision)', 'f', 'v'),
 ('_may_become', 'role text', 'boolean', 'f', 's'),
@@ -197,7 +201,7 @@ SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE 
 	'functions with their owner''s privileges do not find tables by name');
 SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE') AND NOT has_schema_privilege('pg_monitor', 'jobq', 'CREATE'),
 	'pg_monitor may look into the schema');
-SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('batch'), ('members'), ('can_create_queue'), ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
+SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('batch'), ('members'), ('can_create_queue'), ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_log'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
 	'pg_monitor executes what the views are made of, and reads jobs');
 SELECT ok(has_table_privilege('pg_monitor', 'jobq.' || v, 'SELECT'), 'pg_monitor may read ' || v)
 	FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;
@@ -225,7 +229,7 @@ CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(attname, ' ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
 $$;
 SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
-	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers unique_started unique_until after_dead run_at enqueued_by group_lease batch returned crashes crashed_attempts replaces'),
+	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers unique_started unique_until after_dead run_at enqueued_by group_lease batch returned crashes crashed_attempts replaces cost'),
 	('dependency', 'job_id on_job ended'),
 	('unresolved', 'seq job_id from_job cancels'),
 	('member', 'batch job_id check_at in_after'),
@@ -240,13 +244,14 @@ SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') 
 	('blocked_group', 'group_id queue_id priority reason since from_group_seq dead_job dead_group_seq'),
 	('group_setting', 'queue_id group_key weight lease rate_limit rate_interval paused concurrency'),
 	('group_use', 'group_id version started ended queue_id parked partial heads'),
-	('group_rate', 'queue_id group_key next_at'),
-	('queue_rate', 'queue_id used_until shared'),
+	('group_rate', 'queue_id group_key next_at cost'),
+	('cool_down', 'queue_id group_key until'),
+	('queue_rate', 'queue_id used_until shared reach'),
 	('queue', 'id name owner paused max_attempts lease timeout backoff backoff_base backoff_cap backoff_function concurrency rate_limit rate_interval rate_burst keep_completed keep_dead dead_letter_queue max_payload_bytes notify on_retry on_dead group_rate_limit group_rate_interval group_lease isolate_above created events alert_dead alert_dead_interval limit_name aging on_crash keep_payload group_concurrency altered'),
 	('failure', 'job_id at attempt error token started worker'),
 	('step', 'job_id kind name token at until outcome value bytes wait'),
-	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures unique_started enqueued_by token started worker group_lease batch steps crashes crashed_attempts'),
-	('history_far', 'id token created started finished expiry queue_id attempt max_attempts priority state name group_key unique_key worker payload headers result progress failures enqueued_by batch steps crashes')) t (name, columns);
+	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures unique_started enqueued_by token started worker group_lease batch steps crashes crashed_attempts cost log'),
+	('history_far', 'id token created started finished expiry queue_id attempt max_attempts priority state name group_key unique_key worker payload headers result progress failures enqueued_by batch steps crashes cost log')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1', 'the history tables are alike')
 	FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'r' AND relname ~ '^history_(\d|far)';
 

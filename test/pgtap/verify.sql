@@ -254,7 +254,8 @@ SELECT is(pg_temp.breaks('INSERT INTO jobq.group_setting (queue_id, group_key, p
 SELECT is(pg_temp.breaks('INSERT INTO jobq.group_setting SELECT 0, ''g'', 2'), 'missing_queue', 'settings of a group of no queue');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.queue_acl VALUES (0, ''r'', ''{consume}'', ''r'')'), 'missing_queue', 'a grant on no queue');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.group_rate SELECT 0, ''g'', now()'), 'missing_queue', 'a rate of a group of no queue');
-SELECT is(pg_temp.breaks('INSERT INTO jobq.queue_rate SELECT 0, now()'), 'missing_queue', 'a rate of no queue');
+SELECT is(pg_temp.breaks('INSERT INTO jobq.cool_down SELECT 0, '''', now()'), 'missing_queue', 'a cool-down of no queue');
+SELECT is(pg_temp.breaks('INSERT INTO jobq.step (job_id, kind, name, token, at, value) SELECT {b} + 1, ''l'', ''7'', 0, now(), ''{}'''), 'step', 'lines of a log under another number');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.pause VALUES (0, now(), ''r'')'), 'missing_queue', 'a pause of no queue');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.pause VALUES ({q}, now(), ''r'')'), 'pause', 'a pause that is over');
 SELECT is(pg_temp.breaks('INSERT INTO jobq.pause VALUES ({q}, now(), ''r''); UPDATE jobq.queue SET paused = true WHERE id = {q}'), '', 'one that is not');

@@ -14,11 +14,11 @@ SELECT is(pg_temp.columns('jobq.queues'), 'queue text, paused boolean, ready big
 	'lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, '
 	'keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, '
 	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, '
-	'exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text', 'columns of queues');
+	'exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text, cool_down_until timestamp with time zone', 'columns of queues');
 SELECT is(pg_temp.columns('jobq.jobs'), 'job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, '
 	'max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, '
 	'created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, '
-	'result jsonb, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer', 'columns of jobs');
+	'result jsonb, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer', 'columns of jobs');
 SELECT is(pg_temp.columns('jobq.dependencies'), 'job_id bigint, queue text, on_job bigint, state text, waits boolean, result jsonb', 'columns of dependencies');
 SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, '
 	'lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone', 'columns of workers');
@@ -31,7 +31,7 @@ SELECT is(pg_temp.columns('jobq.dead_letters'), 'job_id bigint, queue text, name
 SELECT is(pg_temp.columns('jobq.schedules'), 'name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, '
 	'last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, '
 	'max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, '
-	'paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval', 'columns of schedules');
+	'paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer', 'columns of schedules');
 SELECT is(pg_temp.columns('jobq.schedule_runs'), 'schedule text, instant timestamp with time zone, outcome text, job_id bigint, '
 	'at timestamp with time zone, detail text', 'columns of schedule_runs');
 SELECT is(pg_temp.columns('jobq.signals'), 'job_id bigint, queue text, name text, status text, at timestamp with time zone, until timestamp with time zone, payload jsonb', 'columns of signals');

@@ -1,0 +1,96 @@
+-- Costs: rates count what jobs cost, and set_cost corrects it.
+\i sql/include/setup.sql
+\set ECHO none
+\i sql/include/rates.sql
+\set ECHO all
+
+-- A job starts if the rate has any room, and pays in full. Cheap jobs do not overtake it.
+SELECT jobq.create_queue('q', rate_limit => 1, rate_interval => '1 h', rate_burst => 10, lease => '30 days');
+SELECT fill('q', '{4,0,5,20,1,1}');
+SELECT starts('q'), starts('q');
+SELECT pass('19.5 h'), starts('q');
+SELECT pass('1 h'), starts('q');
+SELECT pass('1 h'), starts('q');
+
+-- A unit of cost can take less than a microsecond.
+SELECT jobq.create_queue('fine', rate_limit => 2000000000, rate_interval => '1 min');
+SELECT fill('fine', '{2000000000,2000000000}');
+SELECT starts('fine'), starts('fine');
+SELECT pass('61 s'), starts('fine');
+
+-- set_cost pays the difference once, at the commit.
+SELECT pass('1 day'), fill('q', '{10,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1}');
+SELECT job_id AS job, token FROM jobq.dequeue('q', 5) \gset
+BEGIN;
+SELECT jobq.set_cost(:job, :token, 0), starts('q');
+ROLLBACK;
+BEGIN;
+SAVEPOINT s;
+SELECT jobq.set_cost(:job, :token, 0);
+ROLLBACK TO s;
+COMMIT;
+SELECT starts('q');
+SELECT jobq.set_cost(:job, :token, 8);
+SELECT jobq.set_cost(:job, :token, 8);
+SELECT starts('q');
+SELECT jobq.set_cost(:job, :token, 108);
+SELECT pass('100 h'), starts('q');
+SELECT pass('1 h'), starts('q');
+-- A refund fills no more than the burst.
+SELECT jobq.set_cost(:job, :token, 3);
+SELECT starts('q');
+SELECT cost FROM jobq.job(:job);
+SELECT jobq.complete(:job, :token);
+SELECT j.cost, v.cost FROM jobq.job(:job) j JOIN jobq.jobs v USING (job_id);
+SELECT outcome(format('SELECT jobq.set_cost(%s, %s, %s)', :job, :token, cost)) FROM unnest('{1,-1,"NULL"}'::text[]) cost;
+
+-- Each attempt pays the job's own cost, also after a redrive.
+SELECT jobq.create_queue('again', max_attempts => 2, rate_limit => 1, rate_interval => '1 h', rate_burst => 16);
+SELECT jobq.enqueue('again', '5', cost => 5) AS job \gset
+SELECT jobq.set_cost(job_id, token, 6), jobq.fail(job_id, token, retry_in => '0') FROM jobq.dequeue('again');
+SELECT jobq.set_cost(job_id, token, 5), jobq.fail(job_id, token) FROM jobq.dequeue('again');
+SELECT jobq.redrive('again');
+SELECT starts('again');
+SELECT fill('again', '{1}');
+SELECT starts('again');
+
+-- Jobs of groups pay to the rate of the queue, and to that of their group.
+SELECT jobq.create_queue('g', rate_limit => 1, rate_interval => '1 h', rate_burst => 10);
+SELECT fill('g', '{6,7,8}', 'a');
+SELECT starts('g');
+SELECT jobq.create_queue('each', group_rate_limit => 1, group_rate_interval => '1 h');
+SELECT fill('each', '{10,1}', 'a'), fill('each', '{0,2,3}', 'b');
+SELECT starts('each');
+SELECT starts('each');
+-- Another change of the group does not forgive its debt.
+SELECT jobq.alter_group('each', 'a', weight => 2);
+BEGIN;
+SELECT jobq.test_settle();
+SELECT pass('3 h', local => true), starts('each');
+SELECT pass('8 h', local => true), starts('each');
+ROLLBACK;
+
+-- Queues that share a rate pay to it, also with set_cost. dequeue_any keeps to each rate.
+SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 10, limit_name => 'api')
+	FROM unnest('{one,two}'::text[]) name;
+SELECT jobq.create_queue('free');
+SELECT fill('one', '{50}'), fill('two', '{6,6,6}'), fill('free', '{9,9,9}');
+SELECT job_id AS job, token FROM jobq.dequeue('one') \gset
+SELECT starts('two');
+SELECT jobq.set_cost(:job, :token, 1);
+SELECT queue, count(*) FROM jobq.dequeue_any('{two,free}', 10, max_bytes => 1000) GROUP BY 1 ORDER BY 1;
+
+-- Other ways to enqueue
+SELECT jobq.enqueue('free', unique_key => 'k', cost => 2) AS job \gset
+SELECT cost FROM jobq.job(:job);
+SELECT status FROM jobq.enqueue_many('free', '[1]', unique_keys => '{k}', on_conflict => 'replace', costs => '{3}');
+SELECT cost FROM jobq.job(:job);
+SELECT jobq.schedule('s', '@yearly', 'free', cost => 7) IS NOT NULL;
+SELECT jobq.run_schedule('s') AS job \gset
+SELECT j.cost, s.cost FROM jobq.job(:job) j, jobq.schedules s;
+SELECT outcome('SELECT jobq.' || call) FROM unnest(ARRAY[
+	$$enqueue('q', cost => -1)$$,
+	$$enqueue_many('q', '[1, 2]', costs => '{NULL,-1}')$$,
+	$$enqueue_many('q', '[1, 2]', costs => '{1}')$$,
+	$$schedule('s', '@yearly', 'q', cost => -1)$$]) call;
+SELECT * FROM jobq.verify();

@@ -1,0 +1,39 @@
+/*-------------------------------------------------------------------------
+ *
+ * cool_down.c
+ *		jobq.cool_down(): a service has asked a worker to come back later.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "base/args.h"
+#include "base/clock.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "jobs/cool_down.h"
+#include "transaction/xact.h"
+
+PG_FUNCTION_INFO_V1(jobq_cool_down);
+
+/*
+ * cool_down(queue, delay, group_key): lets no job start for some time, of the group or else of all
+ * queues that share their limits with this one. Never shortens an earlier cool-down.
+ *
+ * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
+ */
+Datum
+jobq_cool_down(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("cool_down", CALL_WRITES);
+	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_CONSUME);
+	int64 delay = arg_interval(fcinfo, 1, "delay", 0, 0, COOL_DOWN_MAX_USECS);
+	text *key = arg_text(fcinfo, 2, "group_key", JOBQ_MAX_NAME);
+
+	arg_not_null(fcinfo, 1, "delay");
+	xact_call_begin(db);
+	if (delay > 0)
+		cool_down_begin(queue, key, timestamp_add(clock_now(), delay));
+	xact_call_end(false);
+	PG_RETURN_VOID();
+}

@@ -1,0 +1,15 @@
+/* cool_down.h: times in which no job of a queue or of a group starts */
+#ifndef JOBQ_COOL_DOWN_H
+#define JOBQ_COOL_DOWN_H
+
+#include "jobq.h"
+
+#include "cache/queue_cache.h"
+
+#define COOL_DOWN_MAX_USECS USECS_PER_DAY
+
+extern void cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until);
+extern void cool_down_end(QueueInfo *queue, const text *key);
+extern bool cool_down_applies(QueueInfo *queue, const text *key);
+
+#endif

@@ -1,0 +1,32 @@
+/* rate.h: limits the cost of the jobs of a queue that start in an interval */
+#ifndef JOBQ_RATE_H
+#define JOBQ_RATE_H
+
+#include "jobq.h"
+
+#include "datatype/timestamp.h"
+
+#include "cache/queue_cache.h"
+#include "transaction/note_list.h"
+
+/* What this transaction changes in the rates when it commits. */
+extern NoteList rate_notes;
+
+static inline bool
+rate_applies(const QueueInfo *queue)
+{
+	return queue->slot && (queue->rates[RATE_OWN].gap > 0 || queue->rates[RATE_SHARED].gap > 0);
+}
+
+extern QueueSlot *rate_next_member(QueueSlot *slot, uint64 limit_group, int *position);
+extern void rate_load(QueueInfo *queue);
+extern TimestampTz rate_free_at(QueueInfo *queue);
+extern int64 rate_begin_claim(QueueInfo *queue);
+extern bool rate_end_claim(QueueInfo *queue, int64 cost);
+extern void rate_correct(QueueInfo *queue, int64 more);
+extern void rate_check_prepare(void);
+extern void rate_committed(void);
+extern void rate_replace_rows(QueueInfo *queue, RateKind kind, bool exact);
+extern void rate_forget_starts(QueueInfo *queue);
+
+#endif

@@ -1,0 +1,112 @@
+/*-------------------------------------------------------------------------
+ *
+ * job_log.c
+ *		jobq.job_log(): reads the log of a job.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "executor/executor.h"
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+#include "utils/tuplestore.h"
+
+#include "base/args.h"
+#include "cache/privileges.h"
+#include "store/store_log.h"
+
+PG_FUNCTION_INFO_V1(jobq_job_log);
+
+#define DEFAULT_LINES 1000
+#define MAX_LINES 100000
+
+/* A call of job_log(). */
+typedef struct LogPage
+{
+	ReturnSetInfo *rsinfo;
+	int64 job_id;
+	int64 after;
+	int left; /* lines that it may still return */
+} LogPage;
+
+/* A LogReader that adds the lines of an entry to the result. */
+static bool
+put_lines(const LogEntry *entry, void *arg)
+{
+	LogPage *page = arg;
+	int64 n = JsonContainerSize(entry->lines);
+	int64 before = entry->last_line - n;
+
+	for (int64 i = page->after > before ? Min(page->after, entry->last_line) - before : 0;
+		 i < n && page->left > 0; i++)
+	{
+		Jsonb *line = JsonbValueToJsonb(getIthJsonbValueFromContainer(entry->lines, (uint32) i));
+		Datum values[] = {Int64GetDatum(before + i + 1), Int32GetDatum(entry->attempt),
+						  TimestampTzGetDatum(entry->at), JsonbPGetDatum(line)};
+		bool nulls[lengthof(values)] = {false};
+
+		CHECK_FOR_INTERRUPTS();
+		tuplestore_putvalues(page->rsinfo->setResult, page->rsinfo->setDesc, values, nulls);
+		pfree(line);
+		page->left--;
+	}
+	return page->left > 0;
+}
+
+/* Reads the log of a live job, if the current user may. Returns false if there is no such job. */
+static bool
+read_live(LogPage *page, Snapshot snapshot)
+{
+	StoreTable *job = store_open_read(TABLE_JOB);
+	TupleTableSlot *slot = store_read_slot(job);
+	bool found = store_job_fetch(job, snapshot, page->job_id, NULL, slot);
+
+	if (found && privileges_has_job(queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id))),
+									PRIVILEGES_READ, slot_text(slot, Anum_job_enqueued_by)))
+		store_log_read_live(snapshot, page->job_id, page->after, put_lines, page);
+	ExecDropSingleTupleTableSlot(slot);
+	store_close(job);
+	return found;
+}
+
+/* Reads the log of a dead letter or of a job in the history, if the current user may. */
+static void
+read_ended(LogPage *page, Snapshot snapshot)
+{
+	EndedSearch search = {0};
+	Outcome outcome = store_ended_find(&search, snapshot, page->job_id);
+	int column = outcome == OUTCOME_DEAD ? Anum_dead_letter_log : Anum_history_log;
+
+	if (outcome != OUTCOME_NONE && !slot_attisnull(search.row, column) &&
+		privileges_has_job(queue_by_id(search.queue_id), PRIVILEGES_READ, search.enqueued_by))
+		store_log_read_ended(DatumGetJsonbP(slot_value(search.row, column)), page->after, put_lines,
+							 page);
+	store_ended_close(&search);
+}
+
+/*
+ * job_log(job_id, after, max_lines): returns the lines of a job's log that have a number above
+ * after. Returns no row if there is no such job that the current user may read. Uses one snapshot,
+ * so it finds the log also while the job ends.
+ *
+ * Errors: 22023.
+ */
+Datum
+jobq_job_log(PG_FUNCTION_ARGS)
+{
+	LogPage page = {.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo};
+
+	(void) call_check("job_log", CALL_READS);
+	page.after = PG_ARGISNULL(1) ? 0 : Max(PG_GETARG_INT64(1), 0);
+	page.left = arg_int32_range(fcinfo, 2, "max_lines", DEFAULT_LINES, 1, MAX_LINES);
+	InitMaterializedSRF(fcinfo, 0);
+	if (PG_ARGISNULL(0))
+		return (Datum) 0;
+	page.job_id = PG_GETARG_INT64(0);
+	if (!read_live(&page, GetActiveSnapshot()))
+		read_ended(&page, GetActiveSnapshot());
+	return (Datum) 0;
+}

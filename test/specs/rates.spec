@@ -1,0 +1,42 @@
+# Claims of a queue with a rate beside each other, and beside cool-downs.
+setup
+{
+	SELECT jobq.create_queue('q', rate_limit => 1, rate_interval => '1 day', rate_burst => 10), jobq.create_queue('g');
+}
+setup
+{
+	SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]', costs => ARRAY[50, 50]);
+	SELECT count(*) FROM jobq.enqueue_many('g', '[1, 2]', group_keys => ARRAY['a', 'a']);
+}
+teardown { SELECT jobq.drop_queue(name, force => true) FROM jobq.queue; }
+
+session s1
+step begin1  { BEGIN; }
+step stop1   { SET jobq.debug_point = 'rate-looked-at'; }
+step take1   { SELECT payload FROM jobq.dequeue('q'); }
+step group1  { SELECT payload FROM jobq.dequeue('g'); }
+step cool1   { SELECT jobq.cool_down('g', '1 h', 'a'); }
+step commit1 { COMMIT; }
+step undo1   { ROLLBACK; }
+teardown { RESET jobq.debug_point; }
+
+session s2
+step take2   { SELECT payload FROM jobq.dequeue('q'); }
+step cool2   { SELECT jobq.cool_down('g', '2 h', 'a'); }
+step resume2 { SELECT jobq.resume_group('g', 'a'); }
+step group2  { SELECT payload FROM jobq.dequeue('g'); }
+step wait2   { SELECT payload FROM jobq.dequeue('g', wait => '1 min'); }
+
+session s3
+step lock    { SELECT pg_advisory_lock(hashtext('rate-looked-at')); }
+step unlock  { SELECT pg_advisory_unlock_all(); }
+step verify  { SELECT * FROM jobq.verify(); }
+
+# Both claims see room, but only one may overdraw.
+permutation lock stop1 take1 take2(take1) unlock verify
+# A claim does not wait for the commit of another one.
+permutation begin1 take1 take2 commit1 verify
+# Two workers do not wait for each other's cool-downs.
+permutation begin1 cool1 cool2 commit1 group2 resume2 group2 verify
+# A claim has the ticket while the cool-down begins. The next claim finds the ticket ready.
+permutation begin1 group1 cool2 undo1 group2 resume2 wait2 verify

@@ -1,0 +1,95 @@
+# Twenty workers at a rate with random costs, through crashes and restarts: no interval has more
+# than the rate, the burst and one job. Debts, cool-downs and logs also outlast them.
+use strict;
+use warnings;
+
+use Jobq;
+use PostgreSQL::Test::Cluster;
+use PostgreSQL::Test::Utils;
+use Test::More;
+
+$node = jobq_node('costs', conf => "max_connections = 40\nrestart_after_crash = on\nlog_statement = none\n"
+	  . "wal_writer_delay = 10s\nmax_prepared_transactions = 1\n");
+
+# The burst is worth more time than a restart takes, so a rate that is forgotten shows.
+my ($rate, $burst) = (20_000, 200_000);
+sql(qq{
+	SELECT jobq.create_queue('q', rate_limit => $rate, rate_burst => $burst, lease => '1 hour');
+	CREATE TABLE start (at timestamptz, lease bigint, n bigint, cost int);
+	SELECT count(*) FROM (SELECT array_agg((CASE WHEN random() < 0.02 THEN 8000 ELSE 600 END * random())::int) AS costs
+		FROM generate_series(1, 20000)) c, jobq.enqueue_many('q', to_jsonb(costs), costs => costs);
+});
+my $script = PostgreSQL::Test::Utils::tempdir() . '/worker.sql';
+append_to_file($script, q{
+\set jobs random(1, 3)
+INSERT INTO start SELECT lease_until - interval '1 hour', token, ordinality, payload::int
+	FROM jobq.dequeue('q', :jobs, wait => '100 ms') WITH ORDINALITY;
+});
+
+# The oracle. "ahead" is the cost of all jobs before a start, less what the rate has allowed until
+# then. Between two starts it must not grow by as much as the burst.
+my $most = qq{
+	SELECT round(max(ahead - lowest)) FROM (
+		SELECT ahead, min(ahead) OVER (ORDER BY at, lease, n) AS lowest FROM (
+			SELECT *, sum(cost) OVER (ORDER BY at, lease, n) - cost - $rate * extract(epoch FROM at) AS ahead
+			FROM start) s) s};
+
+sub work_for
+{
+	my ($cost) = @_;
+	my $before = sql('SELECT coalesce(sum(cost), 0) FROM start');
+	my $pgbench = start_pgbench('-c', 20, '-f', $script);
+	poll_until('the workers go on', "SELECT sum(cost) >= $before + $cost FROM start");
+	return $pgbench;
+}
+
+my $pgbench = work_for($burst + $rate);
+becomes("SELECT sum(cost) - $burst >= 0.95 * $rate * extract(epoch FROM clock_timestamp() - min(at)) FROM start",
+	'the workers use 95 % of the limit');
+for my $end (sub { kill_process(sql(q{SELECT min(pid) FROM pg_stat_activity WHERE query LIKE 'INSERT%'})) },
+	sub { $node->restart }, sub { $node->stop('immediate'); $node->start })
+{
+	$end->();
+	$pgbench->{run}->finish;
+	$pgbench = work_for($rate);
+}
+stop_pgbench_ok($pgbench, '20 workers');
+cmp_ok(sql($most), '<', $burst, 'no interval has more than the rate, the burst and one job');
+cmp_ok(sql($most), '>', 0.95 * $burst, 'and the oracle sees the burst');
+
+# Each of these commits just before the crash.
+sql(q{
+	SELECT jobq.create_queue(name, rate_limit => 1000, rate_burst => 1000, lease => '1 hour')
+		FROM unnest('{debt,corrected,cool,group,log}'::text[]) name;
+	SELECT count(jobq.enqueue(name, cost => CASE name WHEN 'debt' THEN 10000000 END, group_key => CASE name WHEN 'group' THEN 'a' END))
+		FROM jobq.queue, generate_series(1, 2) WHERE name <> 'q';
+});
+my $starts = q{SELECT count(*) FROM unnest('{debt,corrected,cool,group}'::text[]) name, jobq.dequeue(name)};
+my $corrected = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('corrected')});
+my $logging = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('log')});
+my ($job) = split /,/, $logging;
+is(sqlstate_of("BEGIN; SELECT jobq.set_cost($corrected, 5); PREPARE TRANSACTION 'p'"), '0A000', 'set_cost cannot be prepared');
+for my $last (q{SELECT count(*) FROM jobq.dequeue('debt')}, "SELECT jobq.log($logging, '[1]', 1)")
+{
+	sql("SELECT jobq.set_cost($corrected, 10000000), jobq.cool_down('cool', '1 hour'), jobq.cool_down('group', '1 hour', 'a')");
+	sql($last);
+	$node->stop('immediate');
+	$node->start;
+	is(sql($starts), 0, 'debts and cool-downs outlast a crash');
+}
+is(sql("SELECT count(*) FROM jobq.job_log($job)"), 1, 'and so does a line that a reader may have seen');
+$node->restart;
+is(sql($starts), 0, 'they also outlast a restart');
+
+# A refund wakes a worker that sleeps for hours.
+my $waiter = start_pgbench('-f', do {
+	append_to_file("$script.wait", q{SELECT count(*) FROM jobq.dequeue('corrected', wait => '1 hour');});
+	"$script.wait";
+});
+poll_until('the worker waits', q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'client backend' AND wait_event_type = 'Extension'});
+sql("SELECT jobq.set_cost($corrected, 1)");
+becomes(q{SELECT active = 2 FROM jobq.queues WHERE queue = 'corrected'}, 'a refund wakes a waiter');
+$waiter->{run}->kill_kill;
+
+is(sql('SELECT * FROM jobq.verify()'), '', 'verify');
+done_testing();
