@@ -43,6 +43,12 @@ SELECT count(jobq.enqueue('more', '[1e10000]')) FROM generate_series(1, 5);
 SELECT count(*) AS numbers FROM jobq.dequeue_any('{more}', 100, max_bytes => 15000);
 SELECT count(jobq.step(job_id, token, 'big', to_jsonb(repeat('x', 50000)))), count(jobq.nack(job_id, token)) FROM jobq.dequeue('more', 100);
 SELECT count(*) AS with_steps FROM jobq.dequeue_any('{more}', 100, max_bytes => 50000);
+-- a small job whose row the claim does not read counts, too, and one that has grown is read
+SELECT jobq.create_queue('small');
+SELECT count(jobq.enqueue('small', '1', unique_key => n::text)) FROM generate_series(1, 12) n;
+SELECT count(*) AS all_ten FROM jobq.dequeue_any('{small}', 10, max_bytes => 2000);
+SELECT jobq.enqueue('small', to_jsonb(repeat('x', 3000)), unique_key => '11', on_conflict => 'replace') > 0 AS replaced;
+SELECT count(*) AS grown FROM jobq.dequeue_any('{small}', 10, max_bytes => 2000);
 
 -- errors
 \set VERBOSITY sqlstate

@@ -120,6 +120,7 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	wait = dequeue_read_args(fcinfo, 1, &a.request);
 	wanted = read_max_each(fcinfo, 7, &a.set);
 	a.max_bytes = arg_int32_range(fcinfo, 8, "max_bytes", 0, 1, PG_INT32_MAX);
+	a.bytes.share = a.max_bytes / a.request.max_jobs;
 	a.request.bytes = a.max_bytes > 0 ? &a.bytes : NULL;
 	queue_set_resolve(&a.set);
 	InitMaterializedSRF(fcinfo, 0);

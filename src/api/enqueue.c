@@ -115,9 +115,12 @@ enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens, int6
 		(void) arg_int32_range(fcinfo, ARG_COST, "cost", 1, 0, PG_INT32_MAX);
 	arg_not_null(fcinfo, ARG_PAYLOAD, "payload");
 	input.payload = PG_GETARG_JSONB_P(ARG_PAYLOAD);
-	queue_check_json(t.queue, input.payload, "payload");
 	input.headers = arg_object(fcinfo, ARG_HEADERS, "headers");
-	queue_check_json(t.queue, input.headers, "headers");
+	if (!enqueue_measure(t.queue, &input))
+	{
+		queue_check_json(t.queue, input.payload, "payload");
+		queue_check_json(t.queue, input.headers, "headers");
+	}
 
 	xact_call_begin(t.db);
 	if (t.on_conflict == CONFLICT_REPLACE && input.unique_key)

@@ -126,16 +126,16 @@ keys_arg(FunctionCallInfo fcinfo, int argno, const char *what, int njobs)
 
 /* Raises the errors of enqueue() for the payload and the headers of the job at a position. */
 static void
-check_input(const QueueInfo *queue, const JobInput *input, int job)
+check_input(const QueueInfo *queue, JobInput *input, int job)
 {
-	if (json_fit(input->payload, queue->max_payload_bytes) != JSON_FITS)
-		queue_check_json(queue, input->payload, psprintf("payload of element %d", job + 1));
-	if (input->headers == NULL)
-		return;
-	if (!JB_ROOT_IS_OBJECT(input->headers))
+	if (input->headers && !JB_ROOT_IS_OBJECT(input->headers))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("headers of element %d must be a JSON object or null", job + 1)));
-	if (json_fit(input->headers, queue->max_payload_bytes) != JSON_FITS)
+	if (enqueue_measure(queue, input))
+		return;
+	if (json_fit(input->payload, queue->max_payload_bytes) != JSON_FITS)
+		queue_check_json(queue, input->payload, psprintf("payload of element %d", job + 1));
+	if (input->headers && json_fit(input->headers, queue->max_payload_bytes) != JSON_FITS)
 		queue_check_json(queue, input->headers, psprintf("headers of element %d", job + 1));
 }
 
@@ -233,6 +233,7 @@ next_input(const Many *m, ManyWalk *walk, int job, JobInput *input)
 	input->unique_key = m->unique_keys ? m->unique_keys[job] : NULL;
 	input->cost = cost_of(m, job);
 	input->id = m->ids[job];
+	input->bytes = 0;
 }
 
 static int

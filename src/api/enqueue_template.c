@@ -249,6 +249,7 @@ enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *i
 		ticket->visible_at = t->visible_at;
 		ticket->queue_id = t->queue->id;
 		ticket->lane = LANE_FRESH;
+		ticket->bytes = inputs[i].bytes <= PG_INT16_MAX ? (int16) inputs[i].bytes : 0;
 		ticket->priority = t->priority;
 		ticket->job_tid = jobs[i]->tts_tid;
 		slots[ntickets] = store_slot(table, ntickets);

@@ -9,6 +9,7 @@
 
 #include "api/enqueue_after.h"
 #include "base/args.h"
+#include "base/json_size.h"
 #include "cache/queue_cache.h"
 #include "jobs/unique_key.h"
 #include "store/store.h"
@@ -70,11 +71,24 @@ typedef struct JobInput
 	text *unique_key; /* NULL: none */
 	NullableDatum cost;
 	int64 id;
+	int64 bytes; /* payload and headers together have no more; 0: unknown */
 } JobInput;
 
 extern void enqueue_read(FunctionCallInfo fcinfo, const char *function_name, bool opens,
 						 JobTemplate *t);
 extern void enqueue_check_start(const JobTemplate *t);
+/*
+ * Sets input->bytes. Returns true if that shows the payload and the headers to be within the limits
+ * of the queue, so that they need no other check.
+ */
+static inline bool
+enqueue_measure(const QueueInfo *queue, JobInput *input)
+{
+	input->bytes =
+		json_size_bound(input->payload) + (input->headers ? json_size_bound(input->headers) : 0);
+	return input->bytes < queue->max_payload_bytes;
+}
+
 extern void enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input);
 extern void enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,
 								  TupleTableSlot **jobs, int n);

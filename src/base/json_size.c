@@ -160,6 +160,21 @@ json_size(const Jsonb *json)
 	return Max((int64) VARSIZE(json) - VARHDRSZ, length == TOO_DEEP ? 0 : length);
 }
 
+/*
+ * Returns a number that the size of a value does not exceed, after a look at its numbers only. No
+ * other byte has a longer text than an escaped one. Returns more than any limit if the value could
+ * nest too deep: a level takes at least 8 bytes.
+ */
+int64
+json_size_bound(const Jsonb *json)
+{
+	int64 stored = VARSIZE(json) - VARHDRSZ;
+
+	if (stored >= JOBQ_MAX_JSON_DEPTH * 8)
+		return PG_INT32_MAX;
+	return stored * ESCAPED_BYTES + numbers_length(&json->root);
+}
+
 /* Returns whether a value has at most max_bytes, and at most JOBQ_MAX_JSON_DEPTH levels. */
 JsonFit
 json_fit(const Jsonb *json, int32 max_bytes)
@@ -167,12 +182,7 @@ json_fit(const Jsonb *json, int32 max_bytes)
 	int64 stored = VARSIZE(json) - VARHDRSZ;
 	int64 length;
 
-	/*
-	 * A small value needs only a look at its numbers. No other byte has a longer text than an
-	 * escaped one, and a level takes at least 8 bytes.
-	 */
-	if (stored < JOBQ_MAX_JSON_DEPTH * 8 &&
-		stored * ESCAPED_BYTES + numbers_length(&json->root) <= max_bytes)
+	if (json_size_bound(json) < max_bytes)
 		return JSON_FITS;
 	if (stored > max_bytes)
 		return JSON_TOO_LARGE;

@@ -17,6 +17,7 @@ typedef enum JsonFit
 } JsonFit;
 
 extern int64 json_size(const Jsonb *json);
+extern int64 json_size_bound(const Jsonb *json);
 extern JsonFit json_fit(const Jsonb *json, int32 max_bytes);
 extern void json_check(const Jsonb *json, int32 max_bytes, const char *what, const char *queue);
 

@@ -45,6 +45,12 @@ claim_bytes_add(ClaimBytes *bytes, QueueInfo *queue, Snapshot snapshot, Ticket *
 	Datum datum;
 	bool isnull;
 
+	/* To read the row would make a claim of many small jobs a tenth slower. */
+	if (ticket->bytes > 0 && ticket->bytes <= bytes->share && bytes->max_cost == 0)
+	{
+		bytes->left -= ticket->bytes;
+		return;
+	}
 	if (bytes->slot == NULL)
 		bytes->slot = store_read_slot(store_open_once(&bytes->job, TABLE_JOB));
 	if (!store_job_fetch(bytes->job, snapshot, ticket->job_id, &ticket->job_tid, bytes->slot))

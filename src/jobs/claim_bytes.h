@@ -13,6 +13,7 @@
 typedef struct ClaimBytes
 {
 	int64 left;      /* bytes; CLAIM_ANY_SIZE: no limit */
+	int64 share;     /* this limit is not reached if all jobs have so many bytes */
 	int64 max_cost;  /* for which the rates of the queue have room; 0: no limit */
 	int64 cost;      /* of the jobs so far, if there is a limit */
 	StoreTable *job; /* opened when it is first needed */

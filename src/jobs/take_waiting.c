@@ -139,6 +139,7 @@ write_ticket_again(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Tic
 
 	ticket->priority = DatumGetInt16(slot_value(job, Anum_job_priority));
 	ticket->job_tid = job->tts_tid;
+	ticket->bytes = 0; /* the payload may have changed */
 	store_ready_fill(slot, ticket);
 	store_insert(tables->ready, &slot, 1);
 	xact_count(queue, COUNT_READY, 1);

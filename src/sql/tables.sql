@@ -168,7 +168,8 @@ CREATE TABLE jobq.ready (
 	group_id       bigint,
 	from_group_seq bigint,
 	since          timestamptz,
-	leases         bigint
+	leases         bigint,
+	bytes          smallint
 );
 CREATE INDEX ready_scan ON jobq.ready (queue_id, lane, priority, seq);
 CREATE INDEX ready_job ON jobq.ready (job_id) WHERE lane <> 1;
@@ -179,7 +180,8 @@ COMMENT ON TABLE jobq.ready IS
 jobs, 2 groups, 3 groups with a long backlog, 4 suspects, 5 groups that begin with a suspect. The
 seq of a new job is its id. All other tickets get a new seq from the same numbers. The ticket of a
 group has the id of the group in job_id and in group_id. It has a negative seq while the group has
-turns left because of its weight. leases: how many leases a parallel group has had; NULL means 0.';
+turns left because of its weight. leases: how many leases a parallel group has had; NULL means 0.
+bytes: the payload and the headers of a small new job are not larger, as text.';
 
 CREATE TABLE jobq.delayed (
 	visible_at     timestamptz NOT NULL,

@@ -113,7 +113,8 @@ enum
 	Anum_ready_from_group_seq,
 	Anum_ready_since,
 	Anum_ready_leases,
-	Natts_ready = Anum_ready_leases
+	Anum_ready_bytes,
+	Natts_ready = Anum_ready_bytes
 };
 enum
 {
@@ -535,11 +536,12 @@ typedef struct Ticket
 	bool mine;               /* the current transaction has inserted the ticket */
 	bool joins;              /* delayed only: the job joins the backlog of its group when due */
 	bool suspended;          /* delayed only: the job is in suspend(), or if never due in await() */
-	int64 group_id;          /* the group of this ticket or job; 0: none */
-	int64 from_group_seq;    /* of a group's ticket: no waiting job has a smaller group_seq */
-	TimestampTz since;       /* the job is ready since then; 0: since its creation */
-	int64 leases;            /* of a parallel group: how many it has had, or have ended (receipt) */
-	int32 crashes; /* set by a claim if the job counts as a suspect of the worker, else 0 */
+	int16 bytes;    /* ready only: payload and headers of a new job have no more; 0: unknown */
+	int64 group_id; /* the group of this ticket or job; 0: none */
+	int64 from_group_seq; /* of a group's ticket: no waiting job has a smaller group_seq */
+	TimestampTz since;    /* the job is ready since then; 0: since its creation */
+	int64 leases;         /* of a parallel group: how many it has had, or have ended (receipt) */
+	int32 crashes;        /* set by a claim if the job counts as a suspect of the worker, else 0 */
 
 	int64 group_seq;
 	int64 group_lease_length;      /* microseconds, if the group or the job sets it, else 0 */

@@ -38,6 +38,8 @@ store_ready_fill(TupleTableSlot *slot, const Ticket *ticket)
 	}
 	else
 		slot_set(slot, Anum_ready_job_tid, PointerGetDatum(&ticket->job_tid));
+	if (ticket->bytes != 0)
+		slot_set(slot, Anum_ready_bytes, Int16GetDatum(ticket->bytes));
 	if (ticket->since != 0)
 		slot_set(slot, Anum_ready_since, TimestampTzGetDatum(ticket->since));
 }
@@ -109,6 +111,9 @@ store_ticket_read(JobqTable which, TupleTableSlot *slot, Ticket *ticket)
 		ticket->since = DatumGetTimestampTz(slot->tts_values[Anum_ready_since - 1]);
 	ticket->suspended = !ready && !slot->tts_isnull[Anum_delayed_suspended - 1] &&
 						DatumGetBool(slot->tts_values[Anum_delayed_suspended - 1]);
+	ticket->bytes = ready && !slot->tts_isnull[Anum_ready_bytes - 1]
+						? DatumGetInt16(slot->tts_values[Anum_ready_bytes - 1])
+						: 0;
 	ticket->leases = 0;
 	if (ticket->group_id > 0)
 	{

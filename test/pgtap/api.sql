@@ -236,7 +236,7 @@ SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') 
 	('outcome', 'job_id ended check_at queue_id state enqueued_by name result error'),
 	('moved_job', 'job_id from_queue to_queue max_attempts timeout group_key group_lease unique_key unique_started'),
 	('unique_window', 'queue_id unique_key job_id until'),
-	('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases'),
+	('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases bytes'),
 	('delayed', 'visible_at job_id queue_id attempt priority job_tid group_id from_group_seq suspended leases'),
 	('lease', 'token started lease_until deadline cancel queue_id job_ids job_tids attempts worker group_id group_seqs draining lane session return_seq length drain_told extended_late crashes holder'),
 	('job_group', 'id queue_id group_key'),
