@@ -120,6 +120,19 @@ SELECT done('c', '3');
 SELECT take('q');
 SELECT awaited('grouped', kids('grouped', 'c')), done('grouped');
 
+-- In a parallel group, the parent leaves its place to its children. Cancelled children leave theirs.
+SELECT jobq.create_queue('tenants', group_concurrency => 1);
+SELECT jobq.enqueue('tenants', '"tenant"', group_key => 't') > 0 AS enqueued;
+SELECT take('tenants');
+SELECT awaited('tenant', spawned('tenant', 's', '[{"payload": "page", "group_key": "t"}]'));
+SELECT take('tenants', wait => '30 s');
+SELECT done('page', '6');
+SELECT take('tenants', wait => '30 s');
+SELECT awaited('tenant', spawned('tenant', 's', '[]')), awaited('tenant', spawned('tenant', 'more', '[{"group_key": "t"}, {"group_key": "t"}]'));
+SELECT jobq.cancel(id('tenant'));
+CALL settled();
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.job_group)');
+
 -- A role needs enqueue for its children, and gets no results of jobs that it may not read.
 CREATE ROLE regress_jobq_worker;
 GRANT ALL ON hand, held, hand_n_seq TO regress_jobq_worker;

@@ -64,3 +64,32 @@ func ExamplePerform() {
 	// "order 7 from shelf 12 for 30 euro" <nil>
 	// "not paid" <nil>
 }
+
+// A job runs children, and then waits for the first of two signals.
+func ExampleRunMany() {
+	price := jobq.Define[string]("price", "orders")
+	offer := jobq.Define[[]string]("offer", "orders")
+	worker := jobq.NewWorker("", jobq.Queues{"orders": 1})
+	jobq.Handle(worker, price, func(ctx context.Context, item string, job *jobq.Job) (any, error) {
+		if item == "" {
+			return nil, jobq.Discard("no such item")
+		}
+		return len(item), nil
+	})
+	jobq.Handle(worker, offer, func(ctx context.Context, items []string, job *jobq.Job) (any, error) {
+		prices, err := jobq.RunMany[int](ctx, job, "prices", price, items)
+		if err != nil {
+			return nil, err
+		}
+		answer, err := job.SuspendAny(ctx, "answer", []string{"accepted", "declined"}, 0, nil)
+		return fmt.Sprint(prices, " ", answer), err
+	})
+
+	for _, items := range [][]string{{"tea", "milk"}, {"tea", ""}} {
+		result, err := jobq.Perform(ctx, worker, offer, items, jobq.Signals{"declined": true})
+		fmt.Printf("%s, %v\n", result, err)
+	}
+	// Output:
+	// "[3 4] declined", <nil>
+	// , child 0 (price) is dead: no such item
+}

@@ -18,6 +18,7 @@ type Job struct {
 
 	payload, headers, steps []byte  // JSON, or nil
 	signals                 Signals // only in Perform
+	performer               *Worker // only in Perform: it has the handlers of children
 
 	// The rest belongs to the worker, and its mutex protects it. In Perform, w is nil.
 	w              *Worker
@@ -98,9 +99,7 @@ func (j *Job) sendProgress() {
 // together with what the handler writes. If the worker dies before the result is stored, do runs
 // again.
 func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (result T, err error) {
-	steps := map[string]json.RawMessage{}
-	_ = json.Unmarshal(job.steps, &steps)
-	if stored, ok := steps[name]; ok {
+	if stored, ok := job.stored(name); ok {
 		if err = json.Unmarshal(stored, &result); err != nil {
 			err = fmt.Errorf("the stored result of step %q: %w", name, err)
 		}
@@ -118,6 +117,14 @@ func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error
 	return result, err
 }
 
+// stored returns the result of a step that an earlier run has finished.
+func (j *Job) stored(step string) (result json.RawMessage, ok bool) {
+	steps := map[string]json.RawMessage{}
+	_ = json.Unmarshal(j.steps, &steps)
+	result, ok = steps[step]
+	return result, ok
+}
+
 // Suspend waits until Signal is called for this job and name, or for at most timeout if that
 // is not 0. While there is no signal, it ends the lease and returns ErrSuspended. The handler
 // returns that error at once. When the signal has come, the handler runs again from its start, and
@@ -127,33 +134,65 @@ func (j *Job) Suspend(ctx context.Context, name string, timeout time.Duration, v
 	if j.w == nil {
 		return j.signals.wait(name, value)
 	}
-	var limit *string
-	if timeout != 0 {
-		text := interval(timeout)
-		limit = &text
-	}
-	request := &op{action: suspend, text: name}
-	if limit != nil {
-		request.delay = *limit
-	}
-	a, err := j.ask(ctx, j.db, request,
-		"SELECT status, payload::text FROM jobq.suspend($1, $2, $3, $4::text::interval)", name, limit)
-	if err != nil {
+	a, err := j.suspend(ctx, name, nil, timeout)
+	if err != nil || a.status == "timeout" {
 		return false, err
 	}
-	switch a.status {
-	case "signal":
-		if a.value != nil && value != nil {
-			err = json.Unmarshal(a.value, value)
-		}
-		return true, err
-	case "timeout":
-		return false, nil
+	if a.value != nil && value != nil {
+		err = json.Unmarshal(a.value, value)
+	}
+	return true, err
+}
+
+// SuspendAny is Suspend for the first of several signals, and returns its name, or "" after the
+// timeout. The argument wait is only the name of the wait.
+func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeout time.Duration,
+	value any) (string, error) {
+	if j.w == nil {
+		return j.signals.waitAny(names, value)
+	}
+	anyOf, _ := json.Marshal(append([]string{}, names...))
+	a, err := j.suspend(ctx, wait, anyOf, timeout)
+	if err != nil || a.status == "timeout" {
+		return "", err
+	}
+	var first struct {
+		Name    string
+		Payload json.RawMessage
+	}
+	if err = json.Unmarshal(a.value, &first); err == nil && value != nil {
+		err = json.Unmarshal(first.Payload, value)
+	}
+	return first.Name, err
+}
+
+// suspendJob calls suspend for the job j with the token t. names is a JSON array, or null.
+const suspendJob = `LATERAL jobq.suspend(j, t, name, d::interval,
+	any_of => CASE WHEN names IS NOT NULL THEN ARRAY(SELECT jsonb_array_elements_text(names::jsonb)) END)`
+
+func (j *Job) suspend(ctx context.Context, name string, anyOf []byte, timeout time.Duration) (answer, error) {
+	request := &op{action: suspend, text: name, value: anyOf}
+	if timeout != 0 {
+		request.delay = interval(timeout)
+	}
+	a, err := j.ask(ctx, j.db, request, `SELECT status, payload::text
+		FROM (VALUES ($1::bigint, $2::bigint, $3::text, nullif($4::text, ''), nullif($5::text, '')))
+			x(j, t, name, d, names), `+suspendJob, name, request.delay, string(anyOf))
+	if err == nil {
+		err = j.endIfSuspended(a)
+	}
+	return a, err
+}
+
+// endIfSuspended returns ErrSuspended if the answer says that the lease has ended.
+func (j *Job) endIfSuspended(a answer) error {
+	if a.status != "suspended" && a.status != "cancelled" {
+		return nil
 	}
 	if j.db == nil {
 		j.leave()
 	}
-	return false, ErrSuspended
+	return ErrSuspended
 }
 
 // leave notes that the job is suspended, so that nothing is left to say about this attempt.

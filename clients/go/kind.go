@@ -138,15 +138,15 @@ func (k Kind[T]) defaults(payloads []T, many bool) []Option {
 	return options
 }
 
-// call calls an SQL function that adds jobs, inside the middleware, and scans its answer.
-func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, payloads []T, options []Option) error {
+// arguments returns those of an SQL function that adds jobs, except for the queue and the payloads.
+func (k Kind[T]) arguments(ctx context.Context, function string, payloads []T, options []Option) (*arguments, error) {
 	many := 0
 	if function == "enqueue_many" {
 		many = len(payloads)
 	}
 	a, err := collect(function, many, k.defaults(payloads, many > 0), options)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if k.name != "" && function == "schedule" {
 		a.add("job_name", "text", k.name)
@@ -165,6 +165,15 @@ func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, p
 		for name, value := range carrier {
 			a.headers[name] = value
 		}
+	}
+	return a, nil
+}
+
+// call calls an SQL function that adds jobs, inside the middleware, and scans its answer.
+func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, payloads []T, options []Option) error {
+	a, err := k.arguments(ctx, function, payloads, options)
+	if err != nil {
+		return err
 	}
 	jobs := make([]NewJob, len(payloads))
 	for i, payload := range payloads {

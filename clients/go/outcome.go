@@ -36,8 +36,9 @@ func Discard(reason string) error {
 	return outcome{error: errors.New(reason), action: fail, final: true}
 }
 
-// ErrSuspended is what Job.Suspend returns while there is no signal. The handler returns it, too.
-var ErrSuspended = errors.New("the job is suspended until its signal comes: return this error")
+// ErrSuspended is what Job.Suspend returns while there is no signal, and RunMany while the children
+// run. The handler returns it, too.
+var ErrSuspended = errors.New("the job is suspended: return this error")
 
 // ErrLost is what the methods of Job return when another worker has got the job.
 var ErrLost = errors.New("the lease of the job is lost")

@@ -18,8 +18,10 @@ const (
 	releaseUnknown // of a job for which the worker has no handler
 	step
 	suspend
-	flush   // asks for nothing but the answer that everything before it was sent
-	nothing // is never sent
+	await
+	createQueue // for children
+	flush       // asks for nothing but the answer that everything before it was sent
+	nothing     // is never sent
 )
 
 // op is one thing to tell the server about a job.
@@ -29,6 +31,7 @@ type op struct {
 	text   string // an error or a reason, or the name of a step or signal
 	value  []byte // JSON, or nil
 	delay  string // an interval, or ""
+	queue  string // of children
 	final  bool   // fail: there is no further attempt
 	tries  int
 	reply  chan answer // for the actions from step on
@@ -135,7 +138,7 @@ func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
 }
 
 // calls has the statement of each action, and what it gets beside the jobs and their tokens. Each
-// row of an answer has the number of the job in the call, a status, and for suspend a payload.
+// row of an answer has the number of the job in the call, a status, and for suspend and await a value.
 var calls = [...]struct{ sql, args string }{
 	// A transaction of the handler may have locked the job. Progress is not worth waiting for that.
 	progress: {`SELECT n, set_config('lock_timeout', '100ms', true), jobq.progress(j, t, v::jsonb)::text
@@ -163,9 +166,13 @@ var calls = [...]struct{ sql, args string }{
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
 			WITH ORDINALITY x(j, t, name, v, n)`, "tv"},
 	suspend: {`SELECT n, status, payload::text
-		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
-			WITH ORDINALITY x(j, t, name, d, n),
-		LATERAL jobq.suspend(j, t, name, d::interval)`, "td"},
+		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
+			WITH ORDINALITY x(j, t, name, d, names, n), ` + suspendJob, "tdv"},
+	await: {`SELECT n, status, children
+		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
+			WITH ORDINALITY x(j, t, step, jobs, q, n), ` + awaitChildren, "tvq"},
+	createQueue: {`SELECT n, jobq.create_queue(q)::text, NULL
+		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, q, n)`, "q"},
 }
 
 // ask sends ops of one action in one call.
@@ -193,6 +200,8 @@ func (w *Worker) ask(ops []*op) (answers map[int]answer, err error) {
 			args = append(args, column(func(o *op) string { return o.text }))
 		case 'v':
 			args = append(args, column(func(o *op) string { return string(o.value) }))
+		case 'q':
+			args = append(args, column(func(o *op) string { return o.queue }))
 		case 'd':
 			args = append(args, column(func(o *op) string { return o.delay }))
 		case 'f':

@@ -17,16 +17,17 @@ type Signals map[string]any
 
 // Perform runs the handler of this kind with a payload and returns its result as JSON. It is for
 // tests, and needs no database, unless the handler uses one. Each call is a first attempt, and all
-// steps run. Job.Suspend returns ErrSuspended if the signals do not have its name.
+// steps run. Job.Suspend returns ErrSuspended if the signals do not have its name. Children are
+// performed, too.
 func Perform[T any](ctx context.Context, w *Worker, kind Kind[T], payload T, signals ...Signals) (json.RawMessage, error) {
 	value, err := writePayload(payload)
 	if err != nil {
 		return nil, err
 	}
 	if w.handlers[kind.name] == nil {
-		return nil, errors.New("jobq: the worker has no handler for " + kind.name)
+		return nil, errNoHandler(kind.name)
 	}
-	job := &Job{Queue: kind.queue, Name: kind.name, Attempt: 1, MaxAttempts: 1, payload: value, ctx: ctx, signals: Signals{}}
+	job := &Job{Queue: kind.queue, Name: kind.name, Attempt: 1, MaxAttempts: 1, payload: value, ctx: ctx, signals: Signals{}, performer: w}
 	for _, some := range signals {
 		for name, sent := range some {
 			job.signals[name] = sent
@@ -35,6 +36,25 @@ func Perform[T any](ctx context.Context, w *Worker, kind Kind[T], payload T, sig
 	var result []byte
 	w.call(job, &result, &err)
 	return result, err
+}
+
+func errNoHandler(name string) error {
+	return errors.New("jobq: the worker has no handler for " + name)
+}
+
+// waitAny is Job.SuspendAny in Perform. The first of the names counts that has a payload. The wait is
+// over if there is none, but one of them is nil.
+func (s Signals) waitAny(names []string, value any) (string, error) {
+	end := ErrSuspended
+	for _, name := range names {
+		came, err := s.wait(name, value)
+		if came {
+			return name, err
+		} else if err == nil {
+			end = nil
+		}
+	}
+	return "", end
 }
 
 // wait is Job.Suspend in Perform.

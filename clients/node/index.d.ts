@@ -42,6 +42,12 @@ export interface EnqueueOptions {
 	groupLease?: Interval;
 }
 
+/** The options of job.run() and job.runMany(), which apply to each child. */
+export type ChildOptions = Omit<
+	EnqueueOptions,
+	`unique${string}` | `after${string}` | 'onConflict' | 'maxDelay' | 'batch'
+>;
+
 export interface EnqueueManyOptions extends Omit<
 	EnqueueOptions,
 	'groupKey' | 'uniqueKey' | 'headers'
@@ -284,6 +290,29 @@ export interface Job {
 	 * over.
 	 */
 	suspend(name: string, options?: { timeout?: Interval; runAt?: Date | string }): Promise<any>;
+	/** Waits for the first of several signals. The name is only that of the wait. */
+	suspend<Name extends string>(
+		name: string,
+		options: { anyOf: readonly Name[]; timeout?: Interval; runAt?: Date | string },
+	): Promise<{ name: Name; payload: any } | null>;
+	/** Runs another job as a child of this one, and returns its result. See runMany(). */
+	run<Payload>(
+		step: string,
+		child: JobDefinition<Payload>,
+		payload: Payload,
+		options?: ChildOptions,
+	): Promise<any>;
+	/**
+	 * Runs a child for each payload, in parallel, and returns their results in the same order. The
+	 * children are enqueued once, as the step with this name, and are cancelled with this job. It
+	 * waits as in suspend(). Throws ChildFailed when all have ended, unless all have completed.
+	 */
+	runMany<Payload>(
+		step: string,
+		child: JobDefinition<Payload>,
+		payloads: Payload[],
+		options?: ChildOptions,
+	): Promise<any[]>;
 }
 
 /**
@@ -430,6 +459,17 @@ export class RetryIn extends Error {
  * let the process end and be restarted.
  */
 export class Stuck extends Error {}
+
+/** Thrown by job.run() and job.runMany() if a child has ended without completing. */
+export class ChildFailed extends Error {
+	/** How each child has ended, in the order of the payloads. */
+	children: {
+		id: string;
+		state: 'completed' | 'dead' | 'cancelled' | 'expired' | 'removed';
+		result: any;
+		error: string | null;
+	}[];
+}
 
 /** The payloads of the waiting jobs of this definition; in a transaction, its own jobs too. */
 export function enqueued<Payload>(db: Connection, job: JobDefinition<Payload>): Promise<Payload[]>;

@@ -5,7 +5,7 @@ const { getJob, findJob, cancel, retry, waitJob } = require('./src/client');
 const { createQueue, pauseQueue, resumeQueue } = require('./src/client');
 const { aroundJob, aroundEnqueue } = require('./src/middleware');
 const { Worker } = require('./src/worker');
-const { Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
+const { ChildFailed, Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
 const { inProcess } = require('./src/processes');
 const { enqueued, runAll } = require('./src/testing');
 
@@ -25,6 +25,7 @@ module.exports = {
 	aroundEnqueue,
 	Worker,
 	inProcess,
+	ChildFailed,
 	Snooze,
 	Discard,
 	RetryIn,

@@ -434,6 +434,35 @@ class Handler:
         payload = "?" if FAULT == "no-signal" else payload
         say(event="signal", job=str(self.job.id), name=wait[0], payload=payload)
 
+    def do_any_of(self, wait):
+        sql = "SELECT * FROM jobq.suspend(%s, %s, %s, any_of => %s, timeout => %s)"
+        ((status, first),) = self.ask(sql, *wait)
+        if status in ("suspended", "cancelled"):
+            raise Ends()
+        first = None if FAULT == "no-signal" else first
+        say(event="signal", job=str(self.job.id), **(first or {"name": None, "payload": None}))
+
+    def children(self, step, queue, payloads, options):
+        if commands.seals:
+            payloads = [{"sealed": payload} for payload in payloads]
+            options = {"headers": {"tenant": "shop"}}
+        jobs = [{"queue": queue, "name": "do", "payload": p, **options} for p in payloads]
+        ((ids,),) = self.ask("SELECT jobq.spawn(%s, %s, %s, %s)", step, json.dumps(jobs))
+        ends = self.ask("SELECT * FROM jobq.await(%s, %s, %s::bigint[])", ids)
+        for status, job, state, _, error in ends:
+            if status != "ended":
+                raise Ends()
+            if state != "completed" and FAULT != "ignores-children":
+                raise RuntimeError(f"child {job} (do) is {state}: {error}")
+        return [None if FAULT == "ignores-children" else end[3] for end in ends]
+
+    def do_run_many(self, call):
+        say(event="stepped", job=str(self.job.id), name=call[0], value=self.children(*call))
+
+    def do_run(self, call):
+        (value,) = self.children(call[0], call[1], [call[2]], call[3])
+        say(event="stepped", job=str(self.job.id), name=call[0], value=value)
+
     def do_sql(self, text):
         text = text.replace("{worker}", NAME)
         if self.cursor:
@@ -466,6 +495,8 @@ class InTest:
         try:
             Handler(self, job, self.cursor).run()
             self.ask("SELECT jobq.complete(%s, %s)", job.id, job.token)
+        except Ends:
+            pass  # It is suspended.
         except (RuntimeError, psycopg2.Error):
             if job.name == "tx" and FAULT != "no-savepoint":
                 self.ask("ROLLBACK TO job")

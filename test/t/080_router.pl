@@ -64,6 +64,16 @@ my $other = sql(q{SELECT min(q) FROM (SELECT 'other' || n AS q FROM generate_ser
 sql("SELECT jobq.create_queue('$other')");
 is(state_of("SELECT jobq.enqueue('$other', after => '{$id}')"), '0A000', 'a job cannot wait for one of another shard');
 is(state_of("SELECT jobq.enqueue('mail.dead', after => '{$id}')"), '00000', 'but for one of a queue beside it');
+sql(q{SELECT jobq.create_queue('parents/4'), jobq.create_queue('parents/4.children')});
+my $parent = sql(q{SELECT jobq.enqueue('parents/4')});
+my $lease = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('parents/4')});
+my ($near, $far) = map { sql("SELECT min(k) FROM generate_series(1, 50) k WHERE jobq_router.of_key('parents/4', k::text) % 4 $_ ($parent\::bigint >> 45)") } '=', '<>';
+is(state_of(qq{SELECT jobq.spawn($lease, 'far', '[{"group_key": "$far"}]')}), '0A000', 'a child cannot have the key of another shard');
+my $away = sql("SELECT min('away' || n) FROM generate_series(1, 20) n WHERE (jobq_router.place('away' || n))[1] <> $parent\::bigint >> 45");
+is(state_of(qq{SELECT jobq.spawn($lease, 'away', '[{"queue": "$away"}]')}), '0A000', 'or a queue of another one');
+is(sql(qq{SELECT status FROM jobq.await($lease, jobq.spawn($lease, 'near', '[{"group_key": "$near"}, {"queue": "parents/4.children"}]'))}),
+	'suspended', 'children stay on the shard of their parent');
+sql(q{SELECT jobq.drop_queue('parents/4', force => true), jobq.drop_queue('parents/4.children', force => true)});
 is((sqlstate_of($server[1], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q', after => '{5}')}, 'p1'))[0], '22023',
 	'a shard knows that it never gave out an id of another one');
 is((sqlstate_of($server[0], q{SELECT jobq.create_queue('q'); SELECT jobq.enqueue('q'); SELECT jobq.set_shard(0)}, 'p0'))[0], '00000',

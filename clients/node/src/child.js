@@ -6,6 +6,7 @@ const json = require('./json');
 const { AsyncResource } = require('async_hooks');
 const { pathToFileURL } = require('url');
 const { Worker: Thread } = require('worker_threads');
+const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { pack, unpack } = require('./error-copy');
 const { finished } = require('./finished');
 
@@ -35,7 +36,7 @@ function jobOf(fields) {
 			process.send({ job: fields.id, call: name, args, number: ++lastNumber });
 			calls.set(lastNumber, { resolve, reject });
 		});
-	return {
+	const job = {
 		...fields,
 		signal: controller.signal,
 		progress(value) {
@@ -43,11 +44,16 @@ function jobOf(fields) {
 		},
 		suspend: (name, options) => call('suspend', name, options),
 		async step(name, run) {
-			const stored = await call('stored', name);
-			if (stored.length > 0) return stored[0];
-			return call('store', name, plain(await finished(run())));
+			if (await call('hasStep', name)) return call('step', name);
+			return call('step', name, plain(await finished(run())));
 		},
+		run: async (step, child, payload, options) =>
+			(await runMany(job, step, child, [payload], options))[0],
+		runMany: (...args) => runMany(job, ...args),
+		[HAS_STEP]: (name) => call('hasStep', name),
+		[AWAIT]: (...args) => call('await', ...args),
 	};
+	return job;
 }
 
 async function perform(fields, payload) {

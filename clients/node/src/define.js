@@ -1,11 +1,12 @@
 // Job definitions, and everything that adds jobs in the transactions of the user.
 'use strict';
 
+const { AS_CHILDREN } = require('./children');
 const { createQueue } = require('./client');
 const { rowsOf } = require('./database');
 const json = require('./json');
 const { ofEnqueues, inside } = require('./middleware');
-const { ENQUEUE, SCHEDULE, callWith, refuseUnknown } = require('./options');
+const { ENQUEUE, SCHEDULE, asChild, callWith, refuseUnknown } = require('./options');
 const { perform } = require('./perform');
 const tracing = require('./tracing');
 
@@ -126,6 +127,20 @@ class JobDefinition {
 			return inQueue(db, text, values, ' ORDER BY ord');
 		});
 		return rows.map((row) => row.id);
+	}
+
+	[AS_CHILDREN](payloads, given, send) {
+		const options = tracing.inject(given);
+		const each = payloads.map((payload) => this.#withDefaults(options, [payload], false));
+		const headers = payloads.map(() => options.headers);
+		return this.#send(payloads, headers, (texts, sent) => {
+			const jobs = texts.map((text, i) => {
+				const members = asChild({ ...each[i], headers: null });
+				const child = { ...members, queue: this.queue, name: this.name, headers: sent[i] };
+				return `{"payload":${text},${json.stringify(child).slice(1)}`;
+			});
+			return send(`[${jobs.join()}]`);
+		});
 	}
 
 	// Adds a job at each time of the cron expression. The schedule is called like the job, if it

@@ -2,6 +2,8 @@
 // it.
 'use strict';
 
+const { HAS_STEP, AWAIT, runMany } = require('./children');
+const { arrayText } = require('./database');
 const { finished } = require('./finished');
 const json = require('./json');
 const { LeaseEnded, interval } = require('./outcomes');
@@ -10,7 +12,18 @@ const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
 	$4::text::jsonb)::text AS status`;
 const SUSPEND = `SELECT status, payload::text
 	FROM jobq.suspend($1::text::bigint, $2::text::bigint, $3::text,
-		timeout => $4::text::interval, run_at => $5::text::timestamptz)`;
+		timeout => $4::text::interval, run_at => $5::text::timestamptz,
+		any_of => $6::text::text[])`;
+// The status is null if the queue of the children has to be created first.
+const CHILDREN = `SELECT * FROM (
+	SELECT min(status) AS status, json_agg(json_build_object('id', job_id::text, 'state', state,
+		'result', result, 'error', error) ORDER BY n)::text AS payload
+	FROM jobq.await($1::text::bigint, $2::text::bigint,
+			jobq.spawn($1::text::bigint, $2::text::bigint, $3::text, $4::text::jsonb))
+		WITH ORDINALITY a (status, job_id, state, result, error, n)
+	WHERE NOT jobq.can_create_queue($5::text)) children`;
+const CREATE_QUEUE = `SELECT jobq.create_queue($3::text)::text AS status
+	FROM (VALUES ($1::text, $2::text)) unused`;
 
 // What the worker keeps for each claimed job.
 class Run {
@@ -123,28 +136,54 @@ class Job {
 	// Runs the function once, and stores what it has returned. Later attempts get that without
 	// running it.
 	async step(name, run) {
-		const done = this.#run.extra.steps;
-		if (done && Object.hasOwn(done, name)) return done[name];
+		if (this[HAS_STEP](name)) return this.#run.extra.steps[name];
 		const result = await finished(run());
 		const text = json.stringify(result === undefined ? null : result);
 		await this.#results.call(this.#run, STEP, [name, text]);
 		return json.parse(text);
 	}
 
+	[HAS_STEP](name) {
+		return Object.hasOwn(this.#run.extra.steps ?? {}, name);
+	}
+
 	// Returns the payload of the signal, or null at the timeout. While there is neither, it ends
-	// the handler.
-	async suspend(name, { timeout = null, runAt = null } = {}) {
-		await this.#run.previous?.settled();
+	// the handler. With anyOf, it returns { name, payload } of the first of these signals.
+	async suspend(name, { timeout = null, runAt = null, anyOf = null } = {}) {
+		if (anyOf !== null && !Array.isArray(anyOf)) throw new TypeError('anyOf must be an array');
 		const until = runAt instanceof Date ? runAt.toISOString() : runAt;
-		const [[status, payload]] = await this.#results.call(this.#run, SUSPEND, [
-			name,
-			interval(timeout),
-			until,
-		]);
-		if (status === 'signal') return payload === null ? true : json.parse(payload);
+		const values = [name, interval(timeout), until, anyOf && arrayText(anyOf)];
+		const [status, payload] = await this.#wait(SUSPEND, values);
 		if (status === 'timeout') return null;
+		const sent = payload === null ? true : json.parse(payload);
+		return anyOf ? { name: sent.name, payload: sent.payload ?? true } : sent;
+	}
+
+	async run(step, child, payload, options) {
+		return (await runMany(this, step, child, [payload], options))[0];
+	}
+
+	async runMany(step, child, payloads, options) {
+		return runMany(this, step, child, payloads, options);
+	}
+
+	async [AWAIT](step, jobs, queue) {
+		const send = () => this.#wait(CHILDREN, [step, jobs, queue]);
+		let [status, children] = await send();
+		if (status === null) {
+			await this.#results.call(this.#run, CREATE_QUEUE, [queue]);
+			[status, children] = await send();
+		}
+		return status === null ? [] : json.parse(children);
+	}
+
+	// Runs a statement that can suspend the job, and returns its row. Ends the handler if it has.
+	async #wait(text, values) {
+		await this.#run.previous?.settled();
+		const [row] = await this.#results.call(this.#run, text, values);
+		if (row[0] !== 'suspended' && row[0] !== 'cancelled') return row;
 		this.#results.suspended(this.#run);
-		throw new LeaseEnded(status);
+		throw new LeaseEnded(row[0]);
 	}
 }
 

@@ -71,19 +71,31 @@ function refuseUnknown(options, known) {
 	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
 }
 
-// Appends the options that are given to the arguments of a call, as "name => $n".
-function callWith(args, values, options, known) {
-	let text = args;
-	for (const [option, value] of Object.entries(options)) {
-		if (value == null) continue;
+// Returns the options that are given, each as [the name of the SQL argument, its type, its text].
+function argumentsOf(options, known) {
+	const given = Object.entries(options).filter(([, value]) => value != null);
+	return given.map(([option, value]) => {
 		if (!Object.hasOwn(known, option)) {
 			refuseUnknown({ [option]: value }, Object.keys(known).join(', '));
 		}
 		const [name, type, toText] = known[option];
-		values.push(toText(value));
-		text += `, ${name} => $${values.length}::text::${type}`;
-	}
-	return text;
+		return [name, type, toText(value)];
+	});
 }
 
-module.exports = { ENQUEUE, SCHEDULE, QUEUE, callWith, refuseUnknown };
+// Appends the options that are given to the arguments of a call, as "name => $n".
+function callWith(args, values, options, known) {
+	let call = args;
+	for (const [name, type, text] of argumentsOf(options, known)) {
+		values.push(text);
+		call += `, ${name} => $${values.length}::text::${type}`;
+	}
+	return call;
+}
+
+// Returns the options that are given as members of an element of jobq.spawn().
+function asChild(options) {
+	return Object.fromEntries(argumentsOf(options, ENQUEUE).map(([name, , text]) => [name, text]));
+}
+
+module.exports = { ENQUEUE, SCHEDULE, QUEUE, asChild, callWith, refuseUnknown };

@@ -43,7 +43,20 @@ class RetryIn extends Error {
 	}
 }
 
-// Ends the handler of a job whose lease has ended, because the job waits for a signal or belongs to
+// A child of job.run() or job.runMany() has ended without completing. children has { id, state,
+// result, error } for each payload.
+class ChildFailed extends Error {
+	constructor(name, children) {
+		const [first, ...others] = children.filter(({ state }) => state !== 'completed');
+		const why = first.error ? `: ${first.error.split('\n')[0]}` : '';
+		const more = others.length > 0 ? ` (and ${others.length} more)` : '';
+		super(`child ${first.id} (${name}) is ${first.state}${why}${more}`);
+		this.name = 'ChildFailed';
+		this.children = children;
+	}
+}
+
+// Ends the handler of a job whose lease has ended, because the job is suspended or belongs to
 // another worker.
 class LeaseEnded extends Error {
 	constructor(reason) {
@@ -60,4 +73,4 @@ class Stuck extends Error {
 	}
 }
 
-module.exports = { Snooze, Discard, RetryIn, LeaseEnded, Stuck, interval };
+module.exports = { ChildFailed, Snooze, Discard, RetryIn, LeaseEnded, Stuck, interval };

@@ -1,6 +1,7 @@
 // Runs a handler without a database.
 'use strict';
 
+const { resultsOf, checkChildren } = require('./children');
 const { finished } = require('./finished');
 const json = require('./json');
 
@@ -11,6 +12,7 @@ function missingTx() {
 class TestJob {
 	#steps;
 	#signals;
+	#tx;
 
 	constructor(
 		definition,
@@ -21,6 +23,7 @@ class TestJob {
 			steps = {},
 			signals = {},
 			signal = new AbortController().signal,
+			tx,
 		},
 	) {
 		Object.assign(this, {
@@ -36,6 +39,7 @@ class TestJob {
 		});
 		this.#steps = { ...steps };
 		this.#signals = signals;
+		this.#tx = tx;
 	}
 
 	progress() {}
@@ -47,8 +51,31 @@ class TestJob {
 		return this.#steps[name];
 	}
 
-	async suspend(name) {
-		return this.#signals[name] ?? null;
+	// The signals have come in the order of their object.
+	async suspend(name, { anyOf } = {}) {
+		if (!anyOf) return this.#signals[name] ?? null;
+		const first = Object.keys(this.#signals).find((signal) => anyOf.includes(signal));
+		return first === undefined ? null : { name: first, payload: this.#signals[first] };
+	}
+
+	async run(step, child, payload) {
+		return (await this.runMany(step, child, [payload]))[0];
+	}
+
+	// Performs the children one after the other, with one attempt.
+	async runMany(step, child, payloads) {
+		checkChildren(child, payloads);
+		handlerOf(child);
+		const options = { signals: this.#signals, tx: this.#tx };
+		const children = [];
+		for (const payload of payloads) {
+			const end = await perform(child, payload, options).then(
+				(value) => ({ result: json.parse(json.stringify(value ?? null)) }),
+				(error) => ({ state: 'dead', error: String(error) }),
+			);
+			children.push({ id: '0', state: 'completed', result: null, error: null, ...end });
+		}
+		return resultsOf(child, children);
 	}
 }
 

@@ -9,25 +9,19 @@ const { accessSync } = require('fs');
 const path = require('path');
 const { fileURLToPath } = require('url');
 const { serialize, deserialize } = require('v8');
+const { HAS_STEP, AWAIT } = require('./children');
 const { pack, unpack } = require('./error-copy');
 
 const KILL_AFTER = 2000; // what a handler has after its abort; less than a stopping worker waits
 const LONGEST_IDLE = 60000;
-const NOT_STORED = Symbol('the step has no result yet');
 
 // What a child can ask of its job.
 const CALLS = {
 	progress: (job, value) => job.progress(value),
 	suspend: (job, name, options) => job.suspend(name, options),
-	store: (job, name, result) => job.step(name, () => result),
-	async stored(job, name) {
-		try {
-			return [await job.step(name, () => Promise.reject(NOT_STORED))];
-		} catch (error) {
-			if (error === NOT_STORED) return [];
-			throw error;
-		}
-	},
+	step: (job, name, result) => job.step(name, () => result),
+	hasStep: (job, name) => job[HAS_STEP](name),
+	await: (job, ...args) => job[AWAIT](...args),
 };
 
 class Child {

@@ -45,6 +45,12 @@ async function within({ driver = 'pg', end = 'commit' }, work) {
 const signed = (text) => text.replaceAll('{worker}', me);
 const odd = (text) => text.replace('{nul}', '\0').replace('{long}', 'é'.repeat(20000));
 
+async function runChildren(job, method, [name, queue, payloads, options]) {
+	const child = jobq.defineJob('do', { queue });
+	const value = await job[method](name, child, payloads, camel(options));
+	tell({ event: 'stepped', job: job.id, name, value });
+}
+
 const actions = {
 	sleep: (ms, { job }) => sleep(ms, undefined, { signal: job.signal }),
 	deaf: (ms) => sleep(ms),
@@ -82,6 +88,12 @@ const actions = {
 		const payload = await job.suspend(name, { timeout });
 		tell({ event: 'signal', job: job.id, name, payload });
 	},
+	any_of: async ([wait, anyOf, timeout], { job }) => {
+		const first = await job.suspend(wait, { anyOf, timeout });
+		tell({ event: 'signal', job: job.id, name: null, payload: null, ...first });
+	},
+	run: (value, { job }) => runChildren(job, 'run', value),
+	run_many: (value, { job }) => runChildren(job, 'runMany', value),
 	sql: (text, { tx }) => (tx ?? pool).query(signed(text)),
 	swallow: (text, { tx }) => (tx ?? pool).query(signed(text)).catch(() => {}),
 	return: (value, context) => {

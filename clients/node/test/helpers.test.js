@@ -8,7 +8,8 @@ const { once } = require('events');
 const fs = require('fs');
 const os = require('os');
 const path = require('path');
-const { defineJob, Worker, enqueued, runAll, aroundJob, Snooze } = require('..');
+const { Pool } = require('pg');
+const { defineJob, Worker, enqueued, getJob, runAll, aroundJob, Snooze } = require('..');
 const { url, sql, queue, until, untilJobs, verify, quiet } = require('./support');
 
 const db = { query: sql };
@@ -212,5 +213,42 @@ test('the command stops with the shell in which npx has started it', async (t) =
 	await until('the job has run', async () => (await sql(done, [name])).length > 0);
 	shell.kill();
 	await until('the worker has ended', () => closed);
+	await verify();
+});
+
+test('perform() runs children, and finds the first of several signals', async () => {
+	const check = defineJob('check', { queue: 'q' });
+	const parent = defineJob('parent', { queue: 'q' });
+	new Worker(url, { queues: { q: 1 } })
+		.handle(check, (number) => (number > 0 ? number : Promise.reject(new Error('too small'))))
+		.handle(parent, async (numbers, job) => [
+			await job.runMany('all', check, numbers),
+			await job.suspend('decision', { anyOf: ['yes', 'no'] }),
+		]);
+	assert.deepEqual(await parent.perform([1, 2], { signals: { other: 0, no: 1, yes: 2 } }), [
+		[1, 2],
+		{ name: 'no', payload: 1 },
+	]);
+	await assert.rejects(parent.perform([1, 0]), (error) => {
+		assert.equal(error.message, 'child 0 (check) is dead: Error: too small');
+		return error.children[0].result === 1;
+	});
+});
+
+test('a parent with tx runs a child, and creates its queue', async (t) => {
+	const name = await queue(t);
+	const pool = new Pool({ connectionString: url });
+	t.after(() => pool.end());
+	t.after(() => sql('SELECT jobq.drop_queue($1, force => true)', [`${name}.children`]));
+	const double = defineJob('double', { queue: `${name}.children` });
+	const parent = defineJob('parent', { queue: name });
+	new Worker(url, { queues: { [name]: 1, [double.queue]: 1 } })
+		.handle(parent, { tx: pool }, (number, job) => job.run('one', double, number))
+		.handle(double, (number) => 2 * number);
+	const id = await parent.enqueue(db, 21);
+	await runAll(url, [parent]);
+	assert.deepEqual(await enqueued(db, double), [21]);
+	await runAll(url, [parent, double]);
+	assert.equal((await getJob(db, id)).result, 42);
 	await verify();
 });

@@ -159,6 +159,11 @@ test('the README', async (t) => {
 		shelf: 12,
 		euro: 30,
 	});
+	await play(next('Long jobs'), scope);
+	const offer = await scope.offer.enqueue(pool, { items: [{ item: 'tea' }, { item: 'milk' }] });
+	await jobq.signal(pool, offer, 'accepted');
+	await untilJobs([offer], 'completed');
+	assert.deepEqual((await jobq.getJob(pool, offer)).result, [3, 4]);
 	scope.worker.stop();
 	await running;
 

@@ -153,6 +153,13 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     elif kind == "suspend":
         payload = await answer_of(job.suspend(*value))
         tell(event="signal", job=str(job.id), name=value[0], payload=payload)
+    elif kind == "any_of":
+        first = await answer_of(job.suspend(value[0], value[2], any_of=value[1]))
+        tell(event="signal", job=str(job.id), **(first or {"name": None, "payload": None}))
+    elif kind in ("run", "run_many"):
+        step, queue, payloads, options = value
+        result = await answer_of(getattr(job, kind)(step, do, payloads, queue=queue, **options))
+        tell(event="stepped", job=str(job.id), name=step, value=result)
     elif kind == "sql":
         await statement(named(value), db)
     elif kind == "swallow":

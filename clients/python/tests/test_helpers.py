@@ -34,6 +34,44 @@ def test_perform(db, queue):
         write.perform(1).execute("SELECT 1")
 
 
+def test_perform_with_children_and_any_of():
+    @jobq.job(queue="q")
+    async def invert(number):
+        return 1 / number
+
+    @jobq.job(queue="q")
+    async def parent(numbers, job):
+        try:
+            results = await job.run_many("all", invert, numbers)
+        except jobq.ChildFailed as error:
+            results = [str(error), *(child.result for child in error.children)]
+        return results, await job.suspend("decision", any_of=["yes", "no"])
+
+    assert asyncio.run(parent.perform([2, 4], signals={"other": 0, "no": 1, "yes": 2})) == (
+        [0.5, 0.25],
+        {"name": "no", "payload": 1},
+    )
+    failed = "child 0 (invert) is dead: ZeroDivisionError: division by zero"
+    assert asyncio.run(parent.perform([2, 0])) == ([failed, 0.5, None], None)
+
+
+def test_the_queue_of_a_child_is_created(db, queue):
+    @jobq.job(queue=f"{queue}.children")
+    def double(number):
+        return 2 * number
+
+    @jobq.job(queue=queue)
+    def parent(number, job):
+        return [job.run("one", double, number), job.run_many("none", double, [])]
+
+    with db.transaction(force_rollback=True):
+        job_id = parent.enqueue(db, 21)
+        run_all(db, [parent])
+        assert enqueued(db, double) == [21]
+        run_all(db, [parent, double])
+        assert jobq.get_job(db, job_id).result == [42, []]
+
+
 def test_an_async_test_runs_jobs_in_its_own_loop(db, queue):
     loops = []
 

@@ -159,6 +159,20 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 			tell(object{"event": "signal", "job": fmt.Sprint(job.ID), "name": text, "payload": sent})
 		}
 		return err
+	case "any_of":
+		var names []string
+		var limit string
+		var sent any
+		must(json.Unmarshal(list[0], &text))
+		must(json.Unmarshal(list[1], &names))
+		must(json.Unmarshal(list[2], &limit))
+		first, err := job.SuspendAny(ctx, text, names, interval(limit), &sent)
+		if err == nil {
+			tell(object{"event": "signal", "job": fmt.Sprint(job.ID), "name": map[bool]any{true: first}[first != ""], "payload": sent})
+		}
+		return err
+	case "run", "run_many":
+		return runChildren(ctx, job, name == "run_many", list)
 	case "sql", "swallow":
 		var err error
 		text = strings.ReplaceAll(text, "{worker}", me)
@@ -176,6 +190,27 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		return fmt.Errorf("unknown action %q", name)
 	}
 	return nil
+}
+
+func runChildren(ctx context.Context, job *jobq.Job, many bool, list []json.RawMessage) (err error) {
+	var step, queue string
+	var given object
+	var value any
+	must(json.Unmarshal(list[0], &step))
+	must(json.Unmarshal(list[1], &queue))
+	must(json.Unmarshal(list[3], &given))
+	child := jobq.Define[json.RawMessage]("do", queue)
+	if many {
+		var payloads []json.RawMessage
+		must(json.Unmarshal(list[2], &payloads))
+		value, err = jobq.RunMany[any](ctx, job, step, child, payloads, options(given)...)
+	} else {
+		value, err = jobq.Run[any](ctx, job, step, child, list[2], options(given)...)
+	}
+	if err == nil {
+		tell(object{"event": "stepped", "job": fmt.Sprint(job.ID), "name": step, "value": value})
+	}
+	return err
 }
 
 func play(ctx context.Context, actions payload, job *jobq.Job, tx pgx.Tx) (result any, err error) {

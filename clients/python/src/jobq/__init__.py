@@ -16,9 +16,11 @@ from ._job import Job
 from ._middleware import NewJob, around_enqueue, around_job, remove_middleware
 from ._producer import close_batch, signal
 from ._worker import Worker
-from .errors import Discard, RetryIn, ServerError, Snooze, Stuck
+from .errors import Child, ChildFailed, Discard, RetryIn, ServerError, Snooze, Stuck
 
 __all__ = [
+    "Child",
+    "ChildFailed",
     "Definition",
     "Discard",
     "Job",

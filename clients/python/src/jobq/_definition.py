@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import json
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
 
 from . import _drivers, _middleware, _text
@@ -15,11 +16,13 @@ from ._middleware import NewJob
 from ._payload import Codec
 from ._producer import (
     AsyncConnection,
+    ChildOptions,
     DefaultOptions,
     ManyOptions,
     Options,
     ScheduleOptions,
     arguments,
+    as_child,
     check_names,
     many_ids,
     one_id,
@@ -122,12 +125,7 @@ class Definition(Generic[P]):
         """Checks a call of the SQL function at once, and returns the steps that make it."""
         check_names(function, _KINDS.get(function, Options), options)
         texts = [self.codec.write(payload) for payload in payloads]
-        given = {**self._default_options(function, payloads), **options, **fixed}
-        if options.get("run_at") is not None and "delay" not in options:
-            given.pop("delay", None)
-        if given.get("unique_key", "") is None and "unique_key" in self._keys:
-            # The function of the definition says that this job is not unique.
-            given = {name: value for name, value in given.items() if name not in _FOR_UNIQUE_KEYS}
+        given = self._with_defaults(function, payloads, {**options, **fixed})
         queue = given.pop("queue", self.queue)
         headers = given.pop("headers", None)
         headers = (headers if function == "enqueue_many" else [headers]) or [None] * len(texts)
@@ -142,6 +140,36 @@ class Definition(Generic[P]):
             for text, own in zip(texts, headers, strict=True)
         ]
         return _send_in_middleware(function, queue, self.queue_options, jobs, given, read)
+
+    @contextlib.contextmanager
+    def as_children(self, payloads: list[P], options: dict[str, Any]) -> Iterator[str]:
+        """Gives the argument `jobs` of `jobq.spawn`, inside the middleware. For `job.run_many`."""
+        check_names("run_many", ChildOptions, options)
+        queue = options.get("queue", self.queue)
+        headers = with_trace(options.get("headers")) or {}
+        jobs = [
+            NewJob(self.name, queue, json.loads(self.codec.write(payload)), dict(headers))
+            for payload in payloads
+        ]
+        given = [self._with_defaults("enqueue", [payload], options) for payload in payloads]
+        with _middleware.around_statement(list(jobs)):
+            yield _text.to_json(
+                [
+                    {**as_child(own), **vars(job), "headers": job.headers or None}
+                    for job, own in zip(jobs, given, strict=True)
+                ]
+            )
+
+    def _with_defaults(
+        self, function: str, payloads: list[P], options: dict[str, Any]
+    ) -> dict[str, Any]:
+        given = {**self._default_options(function, payloads), **options}
+        if options.get("run_at") is not None and "delay" not in options:
+            given.pop("delay", None)
+        if given.get("unique_key", "") is None and "unique_key" in self._keys:
+            # The function of the definition says that this job is not unique.
+            given = {name: value for name, value in given.items() if name not in _FOR_UNIQUE_KEYS}
+        return given
 
     def _default_options(self, function: str, payloads: list[P]) -> dict[str, Any]:
         if function == "schedule":
@@ -238,11 +266,12 @@ class Definition(Generic[P]):
         """Runs the function without a database, for tests. Await it if the function is async.
 
         The payload goes through JSON, as it does in real life. `db` is the connection for a job
-        with `tx`, and `signals` has the payloads that `job.suspend` returns.
+        with `tx`, and `signals` has the payloads that `job.suspend` returns. Children are
+        performed, too, one after the other.
         """
         run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))
         run.definition = self
-        run.server = WithoutServer(signals or {})
+        run.server = WithoutServer(signals or {}, db)
         value = self.function(*self.arguments(run, _NoConnection() if db is None else db))
         run.awaits = inspect.isawaitable(value)
         return value

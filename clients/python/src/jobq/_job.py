@@ -7,13 +7,20 @@ import concurrent.futures
 import inspect
 import json
 import time
-from collections.abc import Callable, Mapping
-from typing import Any, NoReturn
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, Unpack
 
-from . import _text
+from . import _text, _waits
+from ._producer import ChildOptions
 from ._run import Reason, Rows, Run
 from ._text import Interval
+from ._waits import Wait
 from .errors import ServerError
+
+if TYPE_CHECKING:
+    from ._definition import Definition
+
+P = TypeVar("P")
 
 
 class Job:
@@ -115,35 +122,73 @@ class Job:
         sql = "SELECT jobq.step($1::text::bigint, $2::text::bigint, $3, $4::text::jsonb)::text"
         return self._run.server.call(sql, str(self.id), self._run.token, name, text)
 
-    def suspend(self, name: str, timeout: Interval | None = None) -> Any:
+    def suspend(
+        self, name: str, timeout: Interval | None = None, *, any_of: Iterable[str] | None = None
+    ) -> Any:
         """Waits until `jobq.signal` is called for this job with this name, and returns the payload.
 
         Returns None if the timeout is over before that. While the job waits, it takes no slot and
         no connection: the handler ends here, and runs again from its start when the signal has
         come. So do what comes before in `step`. Await `suspend` in an `async def`.
+
+        With `any_of`, it waits for the first of these signals, and `name` is only that of the wait.
+        It then returns `{"name": .., "payload": ..}`.
         """
-        self._no_tx("suspend")
-        sql = (
-            "SELECT status, payload::text FROM jobq.suspend($1::text::bigint, $2::text::bigint,"
-            " $3, timeout => $4::text::interval)"
-        )
-        limit = None if timeout is None else _text.interval(timeout)
-        answer = self._run.server.call(sql, str(self.id), self._run.token, name, limit)
+        if isinstance(any_of, str):
+            raise TypeError("any_of is a list of names")
+        names = None if any_of is None else list(any_of)
+        return self._wait("suspend", _waits.for_signal(self._run, name, timeout, names))
+
+    def run(
+        self, step: str, child: Definition[P], payload: P, **options: Unpack[ChildOptions]
+    ) -> Any:
+        """Runs another job as a child of this one, and returns its result. See `run_many`."""
+        return self._wait("run", _waits.for_child(self._run, step, child, payload, dict(options)))
+
+    def run_many(
+        self,
+        step: str,
+        child: Definition[P],
+        payloads: Iterable[P],
+        **options: Unpack[ChildOptions],
+    ) -> Any:
+        """Runs a child for each payload, in parallel, and returns their results in the same order.
+
+        The children are enqueued once, as the step with this name, and are cancelled with this job.
+        It waits for them as in `suspend`. Raises `ChildFailed` when all have ended, unless all have
+        completed. Await `run_many` in an `async def`.
+        """
+        wait = _waits.for_children(self._run, step, child, list(payloads), dict(options))
+        return self._wait("run_many", wait)
+
+    def _wait(self, what: str, wait: Wait[Any]) -> Any:
+        self._no_tx(what)
         if self._run.definition.is_async or self._run.awaits:
-            return self._suspend_async(answer)
-        return self._signal(self._answer(answer))
+            return self._wait_async(wait)
+        try:
+            answer = next(wait)
+            while True:
+                try:
+                    rows = self._answer(answer)
+                except BaseException as error:  # a middleware is around the statement
+                    answer = wait.throw(error)
+                else:
+                    answer = wait.send(rows)
+        except StopIteration as end:
+            return end.value
 
-    async def _suspend_async(self, answer: concurrent.futures.Future[Rows]) -> Any:
-        return self._signal(await self._answer_async(answer))
-
-    def _signal(self, rows: Rows) -> Any:
-        status, payload = rows[0]
-        if status in ("suspended", "cancelled"):
-            self._run.gone = True
-            raise asyncio.CancelledError(status)
-        if status == "timeout":
-            return None
-        return True if payload is None else json.loads(payload)
+    async def _wait_async(self, wait: Wait[Any]) -> Any:
+        try:
+            answer = next(wait)
+            while True:
+                try:
+                    rows = await self._answer_async(answer)
+                except BaseException as error:
+                    answer = wait.throw(error)
+                else:
+                    answer = wait.send(rows)
+        except StopIteration as end:
+            return end.value
 
     def _no_tx(self, what: str) -> None:
         if self._run.definition.tx is not None:

@@ -81,19 +81,25 @@ class ManyOptions(TypedDict, total=False):
     group_lease: Interval
 
 
-class Options(TypedDict, total=False):
-    """The options of `enqueue` and `open_batch`, which are the arguments of the SQL function."""
+class ChildOptions(TypedDict, total=False):
+    """The options of `job.run` and `job.run_many`, which apply to each child."""
 
     queue: str
     priority: int
     delay: Interval
     run_at: Time
     group_key: Key
-    unique_key: Key
     max_attempts: int
     timeout: Interval
     expires_in: Interval
     headers: Mapping[str, Any]
+    group_lease: Interval
+
+
+class Options(ChildOptions, total=False):
+    """The options of `enqueue` and `open_batch`, which are the arguments of the SQL function."""
+
+    unique_key: Key
     on_conflict: str
     unique_until: str
     unique_for: Interval
@@ -101,7 +107,6 @@ class Options(TypedDict, total=False):
     after: Iterable[int]
     after_dead: str
     batch: int
-    group_lease: Interval
 
 
 _INTERVALS = {
@@ -145,6 +150,11 @@ def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
     given = {name: value for name, value in options.items() if value is not None}
     sql = "".join(f", {name} => CAST({{}} AS text)::{_TYPES.get(name, 'text')}" for name in given)
     return sql, [_as_text(name, value) for name, value in given.items()]
+
+
+def as_child(options: Mapping[str, Any]) -> dict[str, str]:
+    """The options as members of an element of `jobq.spawn`."""
+    return {name: _as_text(name, value) for name, value in options.items() if value is not None}
 
 
 def with_trace(headers: Mapping[str, Any] | None) -> Mapping[str, Any] | None:

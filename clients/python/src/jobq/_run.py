@@ -40,13 +40,19 @@ class Server(Protocol):
 class WithoutServer:
     """Takes the place of the server when a test calls `perform`."""
 
-    def __init__(self, signals: Mapping[str, Any]) -> None:
+    def __init__(self, signals: Mapping[str, Any], db: object) -> None:
         self.signals = signals
+        self.db = db
+
+    def signal(self, name: str, any_of: list[str] | None) -> Any:
+        """What `job.suspend` returns. The signals have come in the order of the mapping."""
+        came = ({"name": n, "payload": p} for n, p in self.signals.items() if n in (any_of or ()))
+        sent = self.signals.get(name) if any_of is None else next(came, None)
+        return _text.from_json(_text.to_json(sent))
 
     def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
         answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
-        name = values[2] if len(values) > 2 else None
-        answer.set_result([("signal", _text.to_json(self.signals.get(name or "")))])
+        answer.set_result([])
         return answer
 
     def report(self, run: Run) -> None: ...

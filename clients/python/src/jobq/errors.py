@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 from ._text import Interval, interval
 
@@ -34,6 +34,29 @@ class RetryIn(Exception):
 
 class Discard(Exception):
     """Fails the job for good: it becomes a dead letter, whatever attempts it has left."""
+
+
+class Child(NamedTuple):
+    """How a child has ended. `state` is completed, dead, cancelled, expired or removed."""
+
+    id: int
+    state: str
+    result: Any
+    error: str | None
+
+
+class ChildFailed(Exception):
+    """Raised by `job.run` and `job.run_many` if a child has ended without completing.
+
+    `children` has a `Child` for each payload, so also the results of those that have completed.
+    """
+
+    def __init__(self, name: str, children: list[Child]) -> None:
+        self.children = children
+        first, *others = (child for child in children if child.state != "completed")
+        why = ": " + first.error.partition("\n")[0] if first.error else ""
+        more = f" (and {len(others)} more)" if others else ""
+        super().__init__(f"child {first.id} ({name}) is {first.state}{why}{more}")
 
 
 def ungrouped(error: BaseException) -> BaseException:

@@ -1,0 +1,177 @@
+package jobq
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// Child says how a child has ended.
+type Child struct {
+	ID     int64
+	State  string // "completed", "dead", "cancelled", "expired" or "removed"
+	Result json.RawMessage
+	Error  string // of a dead child
+}
+
+// ChildFailed is the error of Run and RunMany if a child has ended without completing.
+type ChildFailed struct {
+	Name     string
+	Children []Child // one for each payload
+}
+
+func (e *ChildFailed) Error() string {
+	var failed []Child
+	for _, child := range e.Children {
+		if child.State != "completed" {
+			failed = append(failed, child)
+		}
+	}
+	text := fmt.Sprintf("child %d (%s) is %s", failed[0].ID, e.Name, failed[0].State)
+	if why, _, _ := strings.Cut(failed[0].Error, "\n"); why != "" {
+		text += ": " + why
+	}
+	if len(failed) > 1 {
+		text += fmt.Sprintf(" (and %d more)", len(failed)-1)
+	}
+	return text
+}
+
+// Run runs another job as a child of this one, and returns its result. See RunMany.
+func Run[R, T any](ctx context.Context, job *Job, step string, child Kind[T], payload T,
+	options ...Option) (result R, err error) {
+	results, err := RunMany[R](ctx, job, step, child, []T{payload}, options...)
+	if err == nil {
+		result = results[0]
+	}
+	return result, err
+}
+
+// RunMany runs a child for each payload, in parallel, and returns their results in the same order.
+// The children are enqueued once, as the step with this name, and are cancelled with this job.
+//
+// While they run, it returns ErrSuspended, as Job.Suspend does. When all have ended, the error is a
+// *ChildFailed unless all have completed. The results of the others are returned all the same.
+func RunMany[R, T any](ctx context.Context, job *Job, step string, child Kind[T], payloads []T,
+	options ...Option) ([]R, error) {
+	children, err := child.runChildren(ctx, job, step, payloads, options)
+	if err != nil {
+		return nil, err
+	}
+	results := make([]R, len(children))
+	for i, one := range children {
+		if one.State != "completed" {
+			err = &ChildFailed{child.name, children}
+		} else if err := json.Unmarshal(either(one.Result, []byte("null")), &results[i]); err != nil {
+			return nil, fmt.Errorf("the result of child %d: %w", one.ID, err)
+		}
+	}
+	return results, err
+}
+
+// runChildren spawns the children unless the job has this step, and returns how they have ended.
+func (k Kind[T]) runChildren(ctx context.Context, job *Job, step string, payloads []T,
+	options []Option) (children []Child, err error) {
+	if job.w == nil {
+		return k.perform(ctx, job, payloads)
+	}
+	var a answer
+	if _, spawned := job.stored(step); spawned {
+		a, err = job.await(ctx, step, []byte("[]"), k.queue)
+	} else if len(payloads) > 0 {
+		err = k.asChildren(ctx, payloads, options, func(ctx context.Context, jobs []byte) (err error) {
+			a, err = job.await(ctx, step, jobs, k.queue)
+			return err
+		})
+	}
+	if err == nil {
+		err = job.endIfSuspended(a)
+	}
+	if err == nil && a.status != "" {
+		err = json.Unmarshal(a.value, &children)
+	}
+	return children, err
+}
+
+// asChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
+func (k Kind[T]) asChildren(ctx context.Context, payloads []T, options []Option,
+	send func(context.Context, []byte) error) error {
+	elements, jobs := make([]map[string]any, len(payloads)), make([]*NewJob, len(payloads))
+	for i, payload := range payloads {
+		a, err := k.arguments(ctx, "enqueue", []T{payload}, options)
+		if err != nil {
+			return err
+		}
+		elements[i], jobs[i] = map[string]any{}, &NewJob{Name: k.name, Queue: k.queue, Headers: a.headers}
+		for name, argument := range a.named {
+			elements[i][name] = argument.value
+		}
+		if jobs[i].Payload, err = writePayload(payload); err != nil {
+			return err
+		}
+	}
+	return ofEnqueues.run(ctx, append([]*NewJob{}, jobs...), func(ctx context.Context) error {
+		for i, job := range jobs {
+			elements[i]["queue"], elements[i]["payload"] = k.queue, job.Payload
+			if len(job.Headers) > 0 {
+				elements[i]["headers"] = job.Headers
+			}
+		}
+		text, err := json.Marshal(elements)
+		if err != nil {
+			return fmt.Errorf("jobq: the children cannot be written as JSON: %w", err)
+		}
+		return send(ctx, text)
+	}, func(error) bool { return true })
+}
+
+// awaitChildren is a query with the columns status and children, for the job j with the token t. The
+// status is null if the queue q has to be created first.
+const awaitChildren = `LATERAL (
+	SELECT min(status) AS status, json_agg(json_build_object('ID', job_id, 'State', state,
+		'Result', result, 'Error', error) ORDER BY i)::text AS children
+	FROM jobq.await(j, t, jobq.spawn(j, t, step, jobs::jsonb))
+		WITH ORDINALITY a(status, job_id, state, result, error, i)
+	WHERE NOT jobq.can_create_queue(q)) c`
+
+// await calls spawn and await. It creates the queue of the children if it is missing and the role may.
+func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string) (answer, error) {
+	send := func() (answer, error) {
+		return j.ask(ctx, j.db, &op{action: await, text: step, value: jobs, queue: queue},
+			`SELECT status, children
+			FROM (VALUES ($1::bigint, $2::bigint, $3::text, $4::text, $5::text)) x(j, t, step, jobs, q), `+awaitChildren,
+			step, string(jobs), queue)
+	}
+	a, err := send()
+	if err != nil || a.status != "" {
+		return a, withHint(err)
+	}
+	if j.db != nil {
+		_, err = CreateQueue(ctx, j.db, queue)
+	} else {
+		_, err = j.ask(ctx, nil, &op{action: createQueue, queue: queue}, "")
+	}
+	if err != nil {
+		return a, err
+	}
+	return send()
+}
+
+// perform runs the children of a job in Perform, one after the other, with one attempt.
+func (k Kind[T]) perform(ctx context.Context, parent *Job, payloads []T) (children []Child, err error) {
+	if parent.performer.handlers[k.name] == nil {
+		return nil, errNoHandler(k.name)
+	}
+	for _, payload := range payloads {
+		child := Child{State: "completed"}
+		if child.Result, err = Perform(ctx, parent.performer, k, payload, parent.signals); errors.Is(err, ErrSuspended) {
+			return nil, err
+		} else if err != nil {
+			child = Child{State: "dead", Error: err.Error()}
+		}
+		children = append(children, child)
+	}
+	return children, nil
+}

@@ -1,0 +1,42 @@
+// job.run() and job.runMany(), for the job of a worker, of another process and of perform().
+'use strict';
+
+const { ChildFailed } = require('./outcomes');
+
+// The method of a definition that calls send(jobs) with the argument of jobq.spawn(), inside the
+// middleware.
+const AS_CHILDREN = Symbol('asChildren');
+// The methods of a job that say whether it has a step, and that spawn children and wait for them.
+const HAS_STEP = Symbol('hasStep');
+const AWAIT = Symbol('await');
+
+// Returns the results of children that have ended, or throws ChildFailed.
+function resultsOf(definition, children) {
+	if (children.some(({ state }) => state !== 'completed')) {
+		throw new ChildFailed(definition.name, children);
+	}
+	return children.map(({ result }) => result);
+}
+
+function checkChildren(definition, payloads) {
+	if (!definition?.[AS_CHILDREN]) throw new TypeError('a child needs a job from defineJob()');
+	if (!Array.isArray(payloads)) throw new TypeError('runMany needs an array: await it');
+}
+
+async function runMany(job, step, definition, payloads, options = {}) {
+	checkChildren(definition, payloads);
+	const send = (jobs) => job[AWAIT](step, jobs, definition.queue);
+	if (await job[HAS_STEP](step)) return resultsOf(definition, await send('[]'));
+	if (payloads.length === 0) return [];
+	// To be suspended is no failure of the statement that the middleware is around.
+	const answer = await definition[AS_CHILDREN](payloads, options, (jobs) => {
+		const sent = send(jobs);
+		return sent.then(
+			() => ({ sent }),
+			(error) => (error.name === 'LeaseEnded' ? { sent } : sent),
+		);
+	});
+	return resultsOf(definition, await answer.sent);
+}
+
+module.exports = { AS_CHILDREN, HAS_STEP, AWAIT, runMany, resultsOf, checkChildren };

@@ -1,0 +1,121 @@
+"""How a running job waits for a signal or for its children.
+
+Each wait is a generator that yields the future of a statement and gets its rows. So the same code
+serves `def` and `async def`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import inspect
+import json
+from collections.abc import Generator
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from . import _drivers, _text
+from ._client import create_queue
+from ._run import Rows, Run, WithoutServer
+from ._text import Interval
+from .errors import Child, ChildFailed
+
+if TYPE_CHECKING:
+    from ._definition import Definition
+
+T = TypeVar("T")
+Wait = Generator[concurrent.futures.Future[Rows], Rows, T]
+
+_JOB = "$1::text::bigint, $2::text::bigint"
+_SUSPEND = (
+    f"SELECT status, payload::text FROM jobq.suspend({_JOB}, $3, timeout => $4::text::interval,"
+    " any_of => $5::text::text[])"
+)
+# The status is null if the queue of the children has to be created first.
+_AWAIT = (
+    "SELECT min(status), json_agg(json_build_array(job_id, state, result, error) ORDER BY n)::text"
+    f" FROM jobq.await({_JOB}, jobq.spawn({_JOB}, $3, $4::text::jsonb))"
+    " WITH ORDINALITY a (status, job_id, state, result, error, n)"
+    " WHERE NOT jobq.can_create_queue($5)"
+)
+
+
+def _end_if_suspended(run: Run, status: str | None) -> None:
+    if status in ("suspended", "cancelled"):
+        run.gone = True
+        raise asyncio.CancelledError(status)
+
+
+def for_signal(
+    run: Run, name: str, timeout: Interval | None, any_of: list[str] | None
+) -> Wait[Any]:
+    if isinstance(run.server, WithoutServer):
+        return run.server.signal(name, any_of)
+    limit = None if timeout is None else _text.interval(timeout)
+    names = None if any_of is None else _text.array(any_of)
+    ((status, text),) = yield run.server.call(_SUSPEND, str(run.id), run.token, name, limit, names)
+    _end_if_suspended(run, status)
+    if status == "timeout":
+        return None
+    sent = True if text is None else json.loads(text)
+    if any_of is not None and isinstance(sent, dict) and sent["payload"] is None:
+        sent["payload"] = True
+    return sent
+
+
+def for_child(
+    run: Run, step: str, child: Definition[Any], payload: Any, options: dict[str, Any]
+) -> Wait[Any]:
+    return (yield from for_children(run, step, child, [payload], options))[0]
+
+
+def for_children(
+    run: Run, step: str, child: Definition[Any], payloads: list[Any], options: dict[str, Any]
+) -> Wait[list[Any]]:
+    queue = options.get("queue", child.queue)
+    if isinstance(run.server, WithoutServer):
+        with child.as_children(payloads, options):  # this checks the options
+            return _results(child, [_perform(child, payload, run.server) for payload in payloads])
+    if step in (run.steps or {}):
+        status, text = yield from _await(run, step, "[]", child, queue)
+    elif not payloads:
+        return []
+    else:
+        with child.as_children(payloads, options) as jobs:
+            status, text = yield from _await(run, step, jobs, child, queue)
+    _end_if_suspended(run, status)
+    return _results(child, [Child(*row) for row in json.loads(text or "[]")])
+
+
+def _await(
+    run: Run, step: str, jobs: str, child: Definition[Any], queue: str
+) -> Wait[tuple[str | None, ...]]:
+    arguments = str(run.id), run.token, step, jobs, queue
+    (row,) = yield run.server.call(_AWAIT, *arguments)
+    if row[0] is None:
+        statement = next(create_queue.steps(queue, **child.queue_options))
+        assert isinstance(statement, tuple)
+        yield run.server.call(_drivers.numbered(statement[0], "$#"), *statement[1])
+        (row,) = yield run.server.call(_AWAIT, *arguments)
+    return row
+
+
+def _results(child: Definition[Any], children: list[Child]) -> list[Any]:
+    if any(one.state != "completed" for one in children):
+        raise ChildFailed(child.name, children)
+    return [one.result for one in children]
+
+
+def _perform(child: Definition[Any], payload: Any, server: WithoutServer) -> Child:
+    """Runs a child for `perform`, with one attempt. The parent may be in an event loop."""
+
+    async def finish(call: Any) -> Any:
+        return await call
+
+    try:
+        value = child.perform(payload, server.db, server.signals)
+        if inspect.isawaitable(value):
+            with concurrent.futures.ThreadPoolExecutor(1) as thread:
+                value = thread.submit(asyncio.run, finish(value)).result()
+    except Exception as error:
+        return Child(0, "dead", None, f"{type(error).__name__}: {error}")
+    return Child(0, "completed", json.loads(_text.to_json(value)), None)
