@@ -15,7 +15,7 @@ SELECT kind, message, fix_function FROM jobq.job_reasons(:charge) WHERE kind IN 
 SELECT jobq.enqueue('next', '"mail"', after => ARRAY[:charge], after_dead => 'cancel') > 0 AS enqueued;
 SELECT states('next'), waits();
 SELECT explained('ship');
-SELECT masked(message), fix_function FROM jobq.problems() WHERE kind = 'stuck_jobs';
+SELECT masked(message), waiting, fix_function FROM jobq.problems() WHERE waiting > 0;
 
 -- It stays where it is while it is active, or while another job has its unique key.
 SELECT take('dlq'), jobq.redrive('q'), failed('charge');

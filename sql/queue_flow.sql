@@ -13,7 +13,7 @@ CREATE FUNCTION at(start timestamptz, after interval) RETURNS boolean LANGUAGE s
 CREATE FUNCTION flow(hours boolean, n int, OUT queue text, OUT enqueued bigint[], OUT completed bigint[], OUT failed bigint[], OUT dead bigint[], OUT expired_leases bigint[], OUT ready bigint[], OUT waited boolean[])
 	RETURNS SETOF record LANGUAGE sql AS $$
 	SELECT f.queue, f.enqueued[c - n + 1:], f.completed[c - n + 1:], f.failed[c - n + 1:], f.dead[c - n + 1:], f.expired_leases[c - n + 1:], f.ready[c - n + 1:],
-		ARRAY(SELECT w >= 0 FROM unnest(f.wait_seconds[c - n + 1:]) w)
+		ARRAY(SELECT w >= 0 FROM unnest(f.wait_p50[c - n + 1:]) w)
 	FROM jobq.queue_flow(hours) f, cardinality(f.enqueued) c ORDER BY 1
 $$;
 SELECT jobq.create_queue(q, max_attempts => 1) FROM unnest('{busy,idle}'::text[]) q;
@@ -29,7 +29,7 @@ SELECT at(:'start', '4 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 5);
 SELECT * FROM flow(true, 2);
-SELECT since = :'start'::timestamptz - interval '55 min' AS since, cardinality(enqueued) AS minutes, cardinality(wait_seconds) AS waits FROM jobq.queue_flow();
+SELECT since = :'start'::timestamptz - interval '55 min' AS since, cardinality(enqueued) AS minutes, cardinality(wait_p50) AS waits FROM jobq.queue_flow();
 SELECT since = :'start'::timestamptz - interval '47 hours' AS since, cardinality(enqueued) AS hours, enqueued[1] AS before_the_server FROM jobq.queue_flow(true);
 
 -- an hour later, the minutes are others, and so are the samples in their places

@@ -63,7 +63,7 @@ SELECT jobq.step(NULL, :token, 'x');
 -- the history keeps names and times
 SELECT jobq.complete(:job, :token);
 SELECT count(*) FROM jobq.steps;
-SELECT count(*), min(s.value::timestamptz) > now() - interval '1 hour' AS times FROM jobq.history h, jsonb_each_text(h.steps) s WHERE h.id = :job;
+SELECT count(*), min(ended) > now() - interval '1 hour' AS times FROM jobq.timeline(:job) WHERE kind = 'step';
 SELECT count(*) FROM jobq.step;
 
 -- a job with steps keeps its content, and gets a successor

@@ -131,11 +131,21 @@ func (w *Worker) claimJobs() {
 	last := time.Now()         // when the last jobs came
 	empty := map[*queue]bool{} // for UntilEmpty: where claims found nothing since the last job ended
 	looked := false            // it is time for a claim that does not wait
+	started, reported := last, time.Time{}
 	for {
 		if within(w.over, 0, nil) {
+			if w.claims.pg != nil {
+				w.report(started, true, time.Second)
+			}
 			return
 		}
 		if w.claims.pg == nil && w.claims.connect() != nil {
+			continue
+		}
+		// During trouble there is no report, because its success would count as the end of it.
+		if time.Since(reported) >= reportEvery && w.claims.pause == 0 {
+			reported = time.Now()
+			w.report(started, false, 5*time.Second)
 			continue
 		}
 		// After trouble, the answer shall soon show whether it is over.

@@ -22,6 +22,7 @@ type Worker struct {
 	url        func(context.Context) (string, error)
 	badURL     error // what is wrong with the argument of NewWorker
 	name       string
+	version    string
 	stopAfter  time.Duration
 	stuckAfter time.Duration
 	prefetch   int
@@ -100,6 +101,7 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 		handlers: map[string]handler{}, unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
 		spare: make(chan *queue), limits: limits{maxJobs: math.MaxInt},
+		version: os.Getenv("JOBQ_APP_VERSION"),
 	}
 	w.news = sync.NewCond(&w.mu)
 	w.claims.w, w.results.w = w, w

@@ -343,6 +343,8 @@ export interface WorkerOptions {
 	 * What jobq.workers shows; the default is the name of the host and the number of the process.
 	 */
 	name?: string;
+	/** The version of the application, for the view workers; the default is JOBQ_APP_VERSION. */
+	version?: string;
 	/** The port of the health endpoint; the default is none. */
 	health?: number;
 	/** The milliseconds that running jobs have after a stop, or Infinity; the default is 25000. */

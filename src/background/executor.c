@@ -703,7 +703,7 @@ jobq_executor_main(Datum arg)
 
 	batch_context =
 		AllocSetContextCreate(TopMemoryContext, "jobq claimed jobs", ALLOCSET_DEFAULT_SIZES);
-	snprintf(name, sizeof(name), "executor %d", MyProcPid);
+	snprintf(name, sizeof(name), EXECUTOR_NAME, MyProcPid);
 	my_name = cstring_to_text(name);
 	if (!jobq_enabled || !enter_slot())
 		proc_exit(0);

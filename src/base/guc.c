@@ -18,6 +18,7 @@ bool jobq_test = false;
 int jobq_max_databases = 256;
 int jobq_max_queues = 1024;
 int jobq_max_cursors = 4096;
+int jobq_max_workers = 2048;
 bool jobq_async_dequeue = true;
 int jobq_rescan_interval = 60;
 int jobq_commit_timeout = 10000;
@@ -73,6 +74,10 @@ guc_init(void)
 							"Each queue needs one for each lane and priority in use.",
 							&jobq_max_cursors, 4096, 16, 4000000, PGC_POSTMASTER, 0, NULL, NULL,
 							NULL);
+	DefineCustomIntVariable(
+		"jobq.max_workers", "Number of workers, over all databases, whose reports are kept.",
+		"Further workers work, but are only shown while they have jobs.", &jobq_max_workers, 2048,
+		0, 100000, PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomIntVariable("jobq.event_buffer",
 							"Number of events, over all databases, that are kept for late readers.",
 							"Each takes about 1,400 bytes of shared memory.", &jobq_event_buffer,

@@ -9,6 +9,7 @@ extern bool jobq_test;
 extern int jobq_max_databases;
 extern int jobq_max_queues;
 extern int jobq_max_cursors;
+extern int jobq_max_workers;
 extern bool jobq_async_dequeue;
 extern int jobq_rescan_interval; /* seconds */
 extern int jobq_commit_timeout;  /* milliseconds */

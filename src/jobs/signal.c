@@ -113,7 +113,8 @@ signal_write(const SignalRow *row, int64 token)
 {
 	static SpiStatement change = {
 		.sql = INSERT_SIGNAL "token = greatest(s.token, $5), at = $4, until = $6, outcome = $7,"
-							 " value = $8, wait = $9",
+							 " value = $8, wait = $9,"
+							 " started = coalesce(s.started, CASE WHEN $5 <> 0 THEN $4 END)",
 		.result = SPI_OK_INSERT,
 		.nargs = 9,
 		.argtypes = {INT8OID, CHAROID, TEXTOID, TIMESTAMPTZOID, INT8OID, TIMESTAMPTZOID, CHAROID,

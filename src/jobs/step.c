@@ -157,8 +157,8 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	steps_expect(queue);
 	if (!step_lock_job(lease, position))
 		return STEP_NO_JOB;
-	return store_step_write(lease->job_ids[position], lease->token, name, result, replace,
-							steps_max_bytes(queue));
+	return store_step_write(lease->job_ids[position], lease->token, lease->started, name, result,
+							replace, steps_max_bytes(queue));
 }
 
 /* Returns true if a live job has finished a step, has got a signal, or has waited for one. */

@@ -24,35 +24,55 @@
 
 PG_FUNCTION_INFO_V1(jobq_queue_flow);
 
-/* queue and since, a column for each value but FLOW_STARTED, and wait_seconds. */
-#define FLOW_COLUMNS (2 + NUM_FLOW_VALUES)
+/* queue and since, a column for each value, and two for each kind of time. */
+#define FLOW_COLUMNS (2 + NUM_FLOW_VALUES + 2 * NUM_TIMES)
 
-/* Returns a value of all steps as an array. Before the first step, the elements are null. */
-static Datum
-value_array(const FlowStep *steps, int n, int first, FlowValue value)
+/* Returns the columns of a step that follow queue and since. */
+static void
+step_columns(const FlowStep *step, Datum *values, bool *nulls)
 {
-	Datum elements[FLOW_MINUTES];
-	bool nulls[FLOW_MINUTES];
+	int n = 0;
+
+	for (; n < NUM_FLOW_VALUES; n++)
+	{
+		values[n] = Int64GetDatum((int64) step->values[n]);
+		nulls[n] = false;
+	}
+	for (int t = 0; t < NUM_TIMES; t++, n += 2)
+	{
+		values[n] = Float4GetDatum(step->times.p50[t]);
+		values[n + 1] = Float4GetDatum(step->times.p95[t]);
+		nulls[n] = nulls[n + 1] = step->times.p50[t] < 0;
+	}
+}
+
+/* Makes an array of each column of the steps. Before the first step, the elements are null. */
+static void
+make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
+{
+	Datum values[FLOW_MINUTES][FLOW_COLUMNS - 2];
+	bool missing[FLOW_MINUTES][FLOW_COLUMNS - 2];
 	int lower = 1;
 
 	for (int i = 0; i < n; i++)
+		step_columns(&steps[i], values[i], missing[i]);
+	for (int column = 0; column < FLOW_COLUMNS - 2; column++)
 	{
-		uint32 number = steps[i].values[value];
+		Datum elements[FLOW_MINUTES];
+		bool nulls[FLOW_MINUTES];
 
-		nulls[i] = i < first;
-		/* For FLOW_STARTED: how long these jobs have waited on average, in seconds. */
-		if (value != FLOW_STARTED)
-			elements[i] = Int64GetDatum((int64) number);
-		else
+		for (int i = 0; i < n; i++)
 		{
-			nulls[i] |= number == 0;
-			elements[i] =
-				Float8GetDatum(number == 0 ? 0 : (double) steps[i].waited / number / USECS_PER_SEC);
+			elements[i] = values[i][column];
+			nulls[i] = i < first || missing[i][column];
 		}
+		arrays[column] = PointerGetDatum(
+			column < NUM_FLOW_VALUES
+				? construct_md_array(elements, nulls, 1, &n, &lower, INT8OID, sizeof(int64),
+									 FLOAT8PASSBYVAL, TYPALIGN_DOUBLE)
+				: construct_md_array(elements, nulls, 1, &n, &lower, FLOAT4OID, sizeof(float4),
+									 true, TYPALIGN_INT));
 	}
-	return PointerGetDatum(construct_md_array(elements, nulls, 1, &n, &lower,
-											  value == FLOW_STARTED ? FLOAT8OID : INT8OID, 8,
-											  FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
 }
 
 /*
@@ -65,8 +85,6 @@ value_array(const FlowStep *steps, int n, int first, FlowValue value)
 Datum
 jobq_queue_flow(PG_FUNCTION_ARGS)
 {
-	static const FlowValue order[] = {FLOW_ENQUEUED,       FLOW_COMPLETED, FLOW_FAILED, FLOW_DEAD,
-									  FLOW_EXPIRED_LEASES, FLOW_READY,     FLOW_STARTED};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	DbSlot *db = call_check("queue_flow", CALL_READS);
 	TimestampTz now = clock_now();
@@ -102,8 +120,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 		queue_flow_read(queue->slot, now, hours, steps);
 		values[0] = CStringGetTextDatum(queue->name);
 		values[1] = TimestampTzGetDatum(since);
-		for (int i = 0; i < lengthof(order); i++)
-			values[2 + i] = value_array(steps, n, first, order[i]);
+		make_arrays(steps, n, first, &values[2]);
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	return (Datum) 0;

@@ -4,6 +4,7 @@
 
 #include "jobq.h"
 
+#include "cache/queue_cache.h"
 #include "store/store.h"
 
 /* The columns of job(). */

@@ -396,13 +396,13 @@ append_histogram(StringInfo buf, const char *name, const char *label, const Time
 {
 	int64 count = 0;
 
-	for (int i = 0; i < TIME_BUCKETS - 1; i++)
+	for (int i = 0; i < METRIC_BUCKETS - 1; i++)
 	{
-		count += h->buckets[i];
+		count += histogram_metric_bucket(h, i);
 		appendStringInfo(buf, "jobq_queue_%s_bucket{queue=\"%s\",le=\"%.3f\"} " INT64_FORMAT "\n",
 						 name, label, bucket_bound(i), count);
 	}
-	count += h->buckets[TIME_BUCKETS - 1];
+	count = h->count;
 	appendStringInfo(buf, "jobq_queue_%s_bucket{queue=\"%s\",le=\"+Inf\"} " INT64_FORMAT "\n", name,
 					 label, count);
 	appendStringInfo(buf, "jobq_queue_%s_sum{queue=\"%s\"} %.6f\n", name, label, seconds(h->sum));
@@ -492,13 +492,13 @@ jobq_metrics(PG_FUNCTION_ARGS)
 static void
 put_histogram(Datum *values, const TimeHistogram *h)
 {
-	Datum bounds[TIME_BUCKETS - 1];
-	Datum counts[TIME_BUCKETS - 1];
+	Datum bounds[METRIC_BUCKETS - 1];
+	Datum counts[METRIC_BUCKETS - 1];
 	int64 count = 0;
 
-	for (int i = 0; i < TIME_BUCKETS - 1; i++)
+	for (int i = 0; i < METRIC_BUCKETS - 1; i++)
 	{
-		count += h->buckets[i];
+		count += histogram_metric_bucket(h, i);
 		bounds[i] = Float8GetDatum(bucket_bound(i));
 		counts[i] = Int64GetDatum(count);
 	}
@@ -507,7 +507,7 @@ put_histogram(Datum *values, const TimeHistogram *h)
 	values[1] = PointerGetDatum(construct_array(counts, lengthof(counts), INT8OID, sizeof(int64),
 												FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
 	values[2] = Float8GetDatum(seconds(h->sum));
-	values[3] = Int64GetDatum(count + h->buckets[TIME_BUCKETS - 1]);
+	values[3] = Int64GetDatum(h->count);
 }
 
 /* queue_metrics(): returns a row for each queue, with its name and its metrics as columns. */
@@ -601,7 +601,7 @@ jobq_queue_rates(PG_FUNCTION_ARGS)
 		for (int t = 0; t < NUM_TIMES; t++)
 		{
 			const TimeHistogram *h = &stats[i].times[t];
-			int64 jobs = histogram_count(h) - sample->time_counts[t];
+			int64 jobs = h->count - sample->time_counts[t];
 
 			nulls[RATE_COLUMNS - NUM_TIMES + t] |= jobs == 0;
 			values[RATE_COLUMNS - NUM_TIMES + t] =

@@ -7,6 +7,9 @@
  * memory and from the first ticket of each queue. The others come from a few statements, each of
  * which reads a limited number of rows. So the cost does not depend on the number of jobs.
  *
+ * A problem that only follows from another one gets no row. Its jobs count as waiting for the
+ * cause.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -34,7 +37,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_problems);
 
-#define PROBLEM_COLUMNS 8
+#define PROBLEM_COLUMNS 12
 
 /* How long ago jobs died that still are a problem. */
 #define DEATHS_OF USECS_PER_HOUR
@@ -45,16 +48,46 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 /* Fewer leases than this can expire in an hour because a worker was restarted. */
 #define LOST_LEASES 10
 
+typedef enum Severity
+{
+	SEVERITY_CRITICAL, /* jobs are lost, or do not run until a user acts */
+	SEVERITY_WARNING,  /* jobs fail or are late */
+	SEVERITY_NOTICE    /* a user or a setting has asked for it, or it does no harm yet */
+} Severity;
+
+typedef struct Kind
+{
+	const char *name;
+	Severity severity;
+	bool jobs_wait; /* the jobs that it is about wait because of it */
+} Kind;
+
 /* All kinds of problems, the worst first. */
-static const char *const kinds[] = {
-	"lost_jobs",           "damage",        "disabled",         "not_adopted",    "standby",
-	"handlers_stopped",    "no_executor",   "outbox_stalled",   "outbox_refused", "no_worker",
-	"no_handler",          "group_blocked", "dead_jobs",        "silent_worker",  "broken_schedule",
-	"failed_schedule",     "late_schedule", "missed_schedule",  "stuck_jobs",     "queue_paused",
-	"group_paused",        "cool_down",     "group_cool_down",  "rate_limit",     "concurrency",
-	"handler_concurrency", "backlog",       "skipped_schedule", "lost_leases",    "overdue_history",
-	"bloated_index",
+static const Kind kinds[] = {
+	{"lost_jobs", SEVERITY_CRITICAL, false},       {"damage", SEVERITY_CRITICAL, false},
+	{"disabled", SEVERITY_CRITICAL, false},        {"not_adopted", SEVERITY_CRITICAL, false},
+	{"handlers_stopped", SEVERITY_CRITICAL, true}, {"no_executor", SEVERITY_CRITICAL, true},
+	{"outbox_stalled", SEVERITY_CRITICAL, true},   {"outbox_refused", SEVERITY_CRITICAL, true},
+	{"silent_worker", SEVERITY_CRITICAL, false},   {"no_worker", SEVERITY_CRITICAL, true},
+	{"no_handler", SEVERITY_CRITICAL, true},       {"group_blocked", SEVERITY_CRITICAL, true},
+	{"broken_schedule", SEVERITY_CRITICAL, false}, {"dead_jobs", SEVERITY_WARNING, false},
+	{"failed_schedule", SEVERITY_WARNING, false},  {"late_schedule", SEVERITY_WARNING, false},
+	{"missed_schedule", SEVERITY_WARNING, false},  {"stuck_jobs", SEVERITY_WARNING, true},
+	{"backlog", SEVERITY_WARNING, true},           {"lost_leases", SEVERITY_WARNING, false},
+	{"standby", SEVERITY_NOTICE, false},           {"queue_paused", SEVERITY_NOTICE, true},
+	{"group_paused", SEVERITY_NOTICE, true},       {"cool_down", SEVERITY_NOTICE, true},
+	{"group_cool_down", SEVERITY_NOTICE, true},    {"rate_limit", SEVERITY_NOTICE, true},
+	{"concurrency", SEVERITY_NOTICE, true},        {"handler_concurrency", SEVERITY_NOTICE, true},
+	{"skipped_schedule", SEVERITY_NOTICE, false},  {"overdue_history", SEVERITY_NOTICE, false},
+	{"bloated_index", SEVERITY_NOTICE, false},
 };
+
+/* A job, and a problem that it belongs to. */
+typedef struct Involved
+{
+	int64 job_id;
+	int problem; /* position in the list */
+} Involved;
 
 /* The search for problems. */
 typedef struct Search
@@ -67,6 +100,8 @@ typedef struct Search
 	Datum queue_ids; /* the ids of these queues, as an array */
 	SpiScope scope;
 	ReasonList list;
+	List *dead; /* the dead jobs that the problems are about, as Involved */
+	List *held; /* the pending jobs that are counted as waiting for them */
 } Search;
 
 /* The last problem that was added. */
@@ -74,6 +109,63 @@ static Reason *
 last_problem(Search *search)
 {
 	return &search->list.reasons[search->list.n - 1];
+}
+
+static List *
+involve(List *jobs, int64 job_id, int problem)
+{
+	Involved *job = palloc(sizeof(Involved));
+
+	*job = (Involved){job_id, problem};
+	return lappend(jobs, job);
+}
+
+/* Returns the problem to which a job belongs, or -1. With problem >= 0, only that one counts. */
+static int
+find_involved(const List *jobs, int64 job_id, int problem)
+{
+	ListCell *lc;
+
+	foreach (lc, jobs)
+	{
+		const Involved *job = lfirst(lc);
+
+		if (job->job_id == job_id && (problem < 0 || job->problem == problem))
+			return job->problem;
+	}
+	return -1;
+}
+
+/*
+ * Returns the silent worker with most jobs of a queue, if silent workers have at least half of its
+ * active jobs. Otherwise returns NULL.
+ */
+static Reason *
+silent_cause(Search *search, const QueueStats *stats)
+{
+	Reason *cause = NULL;
+	int64 jobs = 0;
+
+	for (int i = 0; i < search->list.n; i++)
+	{
+		Reason *problem = &search->list.reasons[i];
+
+		if (strcmp(problem->kind, "silent_worker") != 0 ||
+			strcmp(problem->queue, stats->queue->name) != 0)
+			continue;
+		jobs += problem->jobs;
+		if (cause == NULL || problem->jobs > cause->jobs)
+			cause = problem;
+	}
+	return 2 * jobs >= stats->counts[COUNT_ACTIVE] ? cause : NULL;
+}
+
+/* Says in the message of a problem how many jobs wait. */
+static void
+say_waiting(Reason *problem, int64 jobs)
+{
+	problem->message = psprintf("%s " INT64_FORMAT " job%s wait%s.", problem->message, jobs,
+								jobs == 1 ? "" : "s", jobs == 1 ? "s" : "");
 }
 
 /* Reports that jobs wait for long although nothing keeps them from starting. */
@@ -100,6 +192,7 @@ search_queue(Search *search, const QueueStats *stats)
 	QueueInfo *queue = stats->queue;
 	int before = list->n;
 	Reason *problem;
+	Reason *cause;
 
 	if (stats->counts[COUNT_READY] <= 0)
 		return;
@@ -118,11 +211,18 @@ search_queue(Search *search, const QueueStats *stats)
 	if (list->n == before)
 		return;
 	problem = last_problem(search);
+	cause = silent_cause(search, stats);
+	if (cause &&
+		(strcmp(problem->kind, "concurrency") == 0 || strcmp(problem->kind, "backlog") == 0))
+	{
+		cause->waiting = stats->counts[COUNT_READY];
+		say_waiting(cause, cause->waiting);
+		list->n--;
+		return;
+	}
 	problem->queue = queue->name;
 	problem->jobs = stats->counts[COUNT_READY];
-	problem->message =
-		psprintf("%s " INT64_FORMAT " job%s wait%s.", problem->message, problem->jobs,
-				 problem->jobs == 1 ? "" : "s", problem->jobs == 1 ? "s" : "");
+	say_waiting(problem, problem->jobs);
 	/* For a pause, explain_pause() has set it. */
 	if (!TIMESTAMP_IS_NOEND(stats->oldest_ready) && !queue->paused)
 		problem->since = stats->oldest_ready;
@@ -174,6 +274,31 @@ number_column(uint64 row, int column)
 	Datum datum = spi_value(row, column, &isnull);
 
 	return isnull ? 0 : DatumGetInt64(datum);
+}
+
+/* Returns the elements of a column that is an array of bigints without nulls. */
+static const int64 *
+ids_column(uint64 row, int column, int *n)
+{
+	bool isnull;
+	ArrayType *array = DatumGetArrayTypeP(spi_value(row, column, &isnull));
+
+	*n = ArrayGetNItems(ARR_NDIM(array), ARR_DIMS(array));
+	return (const int64 *) ARR_DATA_PTR(array);
+}
+
+/* Notes that the last problem is about a dead job. The first such job is its example. */
+static void
+note_dead(Search *search, int64 job_id, const char *error)
+{
+	Reason *problem = last_problem(search);
+
+	if (problem->job_id == 0)
+	{
+		problem->job_id = job_id;
+		problem->error = error;
+	}
+	search->dead = involve(search->dead, job_id, search->list.n - 1);
 }
 
 /*
@@ -248,6 +373,7 @@ search_groups(Search *search)
 					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
 										reason_quote(key)),
 					   NULL);
+			note_dead(search, number_column(i, 6), error);
 		}
 		else
 			explain_group_pause(&search->list, DatumGetInt32(spi_value(i, 8, &isnull)), queue, key);
@@ -287,24 +413,32 @@ search_cool_downs(Search *search)
 /*
  * Finds the jobs that have died in the last hour, except for those that block a group. Reads the
  * last 100 of each queue, as the suggested call names no more, and 10,000 blocked groups at most.
+ *
+ * Each kind of error is a problem of its own. If a queue has more than three, the rarer ones are
+ * one problem together.
  */
 static void
 search_dead(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, d.ids[1]::text, d.jobs, d.since, to_json(d.ids)::text,"
-			   " (SELECT left(split_part(coalesce(l.last_error, l.reason), E'\\n', 1), 200)"
-			   " FROM jobq.dead_letter l WHERE l.id = d.ids[1])"
-			   " FROM jobq.queue q"
+		.sql = "SELECT q.name, d.ids[1]::text, d.jobs, d.since, to_json(d.ids)::text, d.error,"
+			   " d.ids, d.kinds, d.found FROM jobq.queue q"
 			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs, min(l.died) AS since,"
-			   " array_agg(l.id) AS ids"
-			   " FROM (SELECT l.id, l.died FROM jobq.dead_letter l"
+			   " array_agg(l.id ORDER BY l.died DESC) AS ids, count(DISTINCT l.kind) AS kinds,"
+			   " (array_agg(l.error ORDER BY l.died DESC))[1] AS error, max(l.found) AS found"
+			   " FROM (SELECT l.*, dense_rank() OVER (ORDER BY l.alike DESC, l.kind) AS rank"
+			   " FROM (SELECT l.*, count(*) OVER (PARTITION BY l.kind) AS alike,"
+			   " count(*) OVER () AS found"
+			   " FROM (SELECT l.id, l.died,"
+			   " jobq.error_kind(coalesce(l.last_error, l.reason)) COLLATE \"C\" AS kind,"
+			   " left(split_part(coalesce(l.last_error, l.reason), E'\\n', 1), 200) AS error"
+			   " FROM jobq.dead_letter l"
 			   " WHERE l.queue_id = q.id AND l.died > $2 AND (l.group_key IS NULL"
 			   " OR l.id NOT IN (SELECT b.dead_job"
 			   " FROM (SELECT b.dead_job FROM jobq.blocked_group b LIMIT 10000) b"
 			   " WHERE b.dead_job IS NOT NULL))"
-			   " ORDER BY l.died DESC LIMIT 100) l) d"
-			   " WHERE q.id = ANY ($1) AND d.jobs > 0",
+			   " ORDER BY l.died DESC LIMIT 100) l) l) l GROUP BY least(l.rank, 3)) d"
+			   " WHERE q.id = ANY ($1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
@@ -314,11 +448,17 @@ search_dead(Search *search)
 	{
 		const char *queue = text_column(i, 1);
 		int64 jobs = number_column(i, 3);
+		const char *error = text_column(i, 6);
+		int nids;
+		const int64 *ids = ids_column(i, 7, &nids);
 
 		reason_add(&search->list, "dead_jobs",
-				   "%s" INT64_FORMAT " job%s of queue \"%s\" died in the last hour. Last error: %s",
-				   jobs == 100 ? "At least " : "", jobs, jobs == 1 ? "" : "s", queue,
-				   text_column(i, 6));
+				   "%s" INT64_FORMAT
+				   " job%s of queue \"%s\" died in the last hour%s. Last error: %s",
+				   number_column(i, 9) == 100 ? "At least " : "", jobs, jobs == 1 ? "" : "s", queue,
+				   number_column(i, 8) > 1 ? ", of various errors" : "", error);
+		for (int j = 0; j < nids; j++)
+			note_dead(search, ids[j], number_column(i, 8) > 1 ? NULL : error);
 		reason_fix(&search->list, "redrive",
 				   reason_arguments("{\"queue\": %s, \"job_ids\": %s}", reason_quote(queue),
 									text_column(i, 5)),
@@ -414,6 +554,28 @@ search_schedules(Search *search)
 }
 
 /*
+ * Counts the pending jobs of a row of search_stuck() as waiting for another problem, if that is
+ * about the dead job for which they wait. Returns false if there is no such problem.
+ */
+static bool
+count_for_cause(Search *search, uint64 row)
+{
+	int cause = find_involved(search->dead, number_column(row, 7), -1);
+	int n;
+	const int64 *ids = ids_column(row, 8, &n);
+
+	for (int i = 0; i < n && cause >= 0; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (find_involved(search->held, ids[i], cause) >= 0)
+			continue;
+		search->held = involve(search->held, ids[i], cause);
+		search->list.reasons[cause].waiting++;
+	}
+	return cause >= 0;
+}
+
+/*
  * Finds pending jobs whose dependencies have ended without completing. Looks at the first 200
  * pending jobs of each queue, and at 50 dependencies of each of them.
  *
@@ -427,10 +589,11 @@ search_stuck(Search *search)
 		.sql = "SELECT q.name, s.on_job::text, s.jobs, NULL::timestamptz,"
 			   " (SELECT o.name FROM jobq.queue o WHERE o.id = ANY ($1) AND o.id = coalesce("
 			   "(SELECT d.queue_id FROM jobq.dead_letter d WHERE d.id = s.on_job),"
-			   " (SELECT j.queue_id FROM jobq.job j WHERE j.id = s.on_job))), s.job_ids"
+			   " (SELECT j.queue_id FROM jobq.job j WHERE j.id = s.on_job))),"
+			   " to_json(s.job_ids)::text, s.on_job, s.job_ids"
 			   " FROM jobq.queue q"
 			   " CROSS JOIN LATERAL (SELECT x.on_job, count(*) AS jobs,"
-			   " to_json(array_agg(t.job_id))::text AS job_ids"
+			   " array_agg(t.job_id) AS job_ids"
 			   " FROM (SELECT d.job_id FROM jobq.delayed d"
 			   " WHERE d.queue_id = q.id AND d.visible_at = 'infinity'"
 			   " ORDER BY d.job_id LIMIT 200) t"
@@ -453,6 +616,11 @@ search_stuck(Search *search)
 		const char *dead = text_column(i, 5);
 		int64 jobs = number_column(i, 3);
 
+		/* The rows of a queue follow each other, and no other queue has the same pending jobs. */
+		if (i > 0 && strcmp(text_column(i, 1), text_column(i - 1, 1)) != 0)
+			search->held = NIL;
+		if (count_for_cause(search, i))
+			continue;
 		reason_add(&search->list, "stuck_jobs",
 				   INT64_FORMAT " job%s of queue \"%s\" wait%s for job %s, which %s.", jobs,
 				   jobs == 1 ? "" : "s", text_column(i, 1), jobs == 1 ? "s" : "", text_column(i, 2),
@@ -560,14 +728,13 @@ keep_readable(Search *search)
 		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT));
 }
 
-static int
-severity(const Reason *problem)
+static const Kind *
+kind_of(const Reason *problem)
 {
-	int i = 0;
-
-	while (i < lengthof(kinds) && strcmp(kinds[i], problem->kind) != 0)
-		i++;
-	return i;
+	for (int i = 0; i < lengthof(kinds); i++)
+		if (strcmp(kinds[i].name, problem->kind) == 0)
+			return &kinds[i];
+	elog(ERROR, "problem \"%s\" has no severity", problem->kind);
 }
 
 /* The worst problems come first, then those that last longest. */
@@ -576,7 +743,7 @@ compare_problems(const void *a, const void *b)
 {
 	const Reason *x = a;
 	const Reason *y = b;
-	int result = severity(x) - severity(y);
+	int result = (int) (kind_of(x) - kind_of(y));
 
 	if (result == 0)
 		result = (x->since > y->since) - (x->since < y->since);
@@ -588,6 +755,9 @@ compare_problems(const void *a, const void *b)
 static void
 put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 {
+	static const char *const severities[] = {"critical", "warning", "notice"};
+	const Kind *kind = kind_of(problem);
+	int64 waiting = problem->waiting + (kind->jobs_wait ? problem->jobs : 0);
 	Datum values[PROBLEM_COLUMNS];
 	bool nulls[PROBLEM_COLUMNS] = {false};
 
@@ -602,6 +772,13 @@ put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 	values[4] = TimestampTzGetDatum(problem->since);
 	values[5] = CStringGetTextDatum(problem->message);
 	reason_put_fix(problem, &values[6], &nulls[6]);
+	values[8] = CStringGetTextDatum(severities[kind->severity]);
+	nulls[9] = waiting == 0;
+	values[9] = Int64GetDatum(waiting);
+	nulls[10] = problem->job_id == 0;
+	values[10] = Int64GetDatum(problem->job_id);
+	nulls[11] = problem->error == NULL;
+	values[11] = nulls[11] ? (Datum) 0 : CStringGetTextDatum(problem->error);
 	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 }
 
@@ -630,11 +807,6 @@ jobq_problems(PG_FUNCTION_ARGS)
 		return (Datum) 0;
 	oldest_job_find(search.stats, search.n);
 	explain_server(&search.list);
-	for (int i = 0; i < search.n; i++)
-	{
-		search_queue(&search, &search.stats[i]);
-		search_lost_leases(&search, search.stats[i].queue);
-	}
 	explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
 	spi_begin(&search.scope);
 	search_groups(&search);
@@ -646,6 +818,11 @@ jobq_problems(PG_FUNCTION_ARGS)
 	search_no_handler(&search);
 	search_lost(&search);
 	spi_end(&search.scope);
+	for (int i = 0; i < search.n; i++)
+	{
+		search_queue(&search, &search.stats[i]);
+		search_lost_leases(&search, search.stats[i].queue);
+	}
 	explain_storage(&search.list, search.db);
 	if (search.list.n > 1)
 		qsort(search.list.reasons, search.list.n, sizeof(Reason), compare_problems);

@@ -48,7 +48,7 @@ take_sample(QueueSlot *slot, TimestampTz now, TotalsSample *sample)
 		memcpy(newest->totals, &slot->counts[NUM_GAUGES], sizeof(newest->totals));
 		for (int i = 0; i < NUM_TIMES; i++)
 		{
-			newest->time_counts[i] = histogram_count(&slot->times[i]);
+			newest->time_counts[i] = slot->times[i].count;
 			newest->time_sums[i] = slot->times[i].sum;
 		}
 	}

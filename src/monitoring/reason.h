@@ -19,6 +19,9 @@ typedef struct Reason
 	const char *key;   /* the group, job, worker or schedule; NULL: none */
 	int64 jobs;        /* jobs that wait because of it, or that it is about */
 	TimestampTz since; /* 0: not known */
+	int64 waiting;     /* jobs that wait because of it, if they are others than `jobs` */
+	int64 job_id;      /* the dead job that it is about, or the last one; 0: none */
+	const char *error; /* the first line of its error; NULL: none */
 } Reason;
 
 typedef struct ReasonList

@@ -173,6 +173,32 @@ BEGIN
 END
 $body$);
 
+-- A shard that does not answer must not keep a worker from the others.
+INSERT INTO body VALUES ('report_worker', 'plpgsql', $body$
+DECLARE
+	places int[] := jobq_router.shard_order($2, NULL, jobq_router.shards());
+	shown boolean := false;
+	p int;
+BEGIN
+	-- Without a queue, a shard says what is wrong.
+	FOREACH p IN ARRAY jobq_router.reachable(coalesce(nullif(places, '{}'), '{0}')) LOOP
+		BEGIN
+			shown := jobq_router.report_worker(p, $1, $2, $3, $4, $5, $6, $7) OR shown;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) AND SQLSTATE <> '42501' THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+	RETURN shown;
+END
+$body$);
+
+-- Percentiles do not add up, so each shard of a spread queue has rows of its own.
+INSERT INTO body VALUES ('job_stats', 'plproxy', $body$
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq.job_stats;
+$body$);
+
 INSERT INTO body VALUES ('find_job', 'plpgsql', $body$
 DECLARE
 	p int;

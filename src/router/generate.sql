@@ -27,8 +27,8 @@ BEGIN;
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
 	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
-		job_log,job_reasons,log,members,nack,progress,release,reschedule,set_cost,
-		signal,step,suspend}'),
+		job_log,job_reasons,log,members,nack,progress,release,rerun,reschedule,set_cost,
+		signal,step,suspend,timeline}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{error_kind,schedule_next}'),
 	('every', '{verify}'),
@@ -40,8 +40,8 @@ INSERT INTO route VALUES
 	('all', '{drain_worker,end_leases,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,
-		enqueue_many,events,find_job,open_batch,queue_reasons,redrive,rename_queue,schedule,spawn,
-		wait_job}'),
+		enqueue_many,events,find_job,job_stats,open_batch,queue_reasons,redrive,rename_queue,
+		report_worker,schedule,spawn,wait_job}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
 		wait_any,wait_idle}'),
 	('absent', '{database_metrics,discard_outbox,metrics,outbox_metrics,queue_metrics,queue_rates,
@@ -261,6 +261,13 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 			WHEN v.column = 'oldest_ready_age' THEN 'max(v.oldest_ready_age) AS oldest_ready_age'
 			WHEN type LIKE '%[]' THEN format('min(v.%1$I) AS %1$I', v.column)
 			ELSE format('(array_agg(v.%1$I))[1] AS %1$I', v.column) END, ', ' ORDER BY n)
+		WHEN 'workers' THEN string_agg(format(CASE
+			WHEN v.column IN ('worker', 'queue') THEN 'v.%1$I'
+			WHEN type = 'bigint' THEN 'sum(v.%1$I)::bigint AS %1$I'
+			WHEN v.column = 'last_heartbeat' THEN 'max(v.%1$I) AS %1$I'
+			-- Of the states, busy is the first and silent the last.
+			ELSE 'min(v.%1$I) AS %1$I' END, v.column), ', ' ORDER BY n)
 		ELSE 'DISTINCT v.*' END,
-	CASE name WHEN 'queues' THEN ' GROUP BY v.queue' ELSE '' END)
+	CASE name WHEN 'queues' THEN ' GROUP BY v.queue'
+		WHEN 'workers' THEN ' GROUP BY v.worker, v.queue' ELSE '' END)
 FROM v GROUP BY name ORDER BY name;

@@ -66,6 +66,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.find_job($2, $3) x; $$;
 CREATE FUNCTION jobq_router.grant_queue(at int, queue text, role text, privileges text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.grant_queue($2, $3, $4) x; $$;
+CREATE FUNCTION jobq_router.job_stats(at int, queue text, per text, period interval) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact FROM jobq.job_stats($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_until text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, cost integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.open_batch($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22) x; $$;
@@ -75,15 +78,15 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.pause_schedule(at int, name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_schedule($2) x; $$;
-CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb)
+CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.since, x.message, x.fix_function, x.fix_arguments FROM jobq.problems($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.since, x.message, x.fix_function, x.fix_arguments, x.severity, x.waiting, x.job_id, x.error FROM jobq.problems($2) x; $$;
 CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.queue_flow(at int, hours boolean) RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_seconds double precision[])
+CREATE FUNCTION jobq_router.queue_flow(at int, hours boolean) RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.since, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_seconds FROM jobq.queue_flow($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.since, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq.queue_flow($2) x; $$;
 CREATE FUNCTION jobq_router.queue_reasons(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.queue_reasons($2) x; $$;
@@ -99,6 +102,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_man
 CREATE FUNCTION jobq_router.rename_queue(at int, name text, new_name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.rename_queue($2, $3) x; $$;
+CREATE FUNCTION jobq_router.report_worker(at int, worker text, queues text[], slots integer[], library text, version text, uptime interval, stopped boolean) RETURNS boolean
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.report_worker($2, $3, $4, $5, $6, $7, $8) x; $$;
 CREATE FUNCTION jobq_router.resume_queue(at int, queue text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.resume_queue($2) x; $$;
@@ -664,6 +670,12 @@ CREATE FUNCTION @extschema@.job_reasons(job_id bigint)
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_reasons;
 $$;
+CREATE FUNCTION @extschema@.job_stats(queue text DEFAULT NULL::text, per text DEFAULT 'name'::text, period interval DEFAULT '01:00:00'::interval)
+	RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq.job_stats;
+$$;
 CREATE FUNCTION @extschema@.list_errors(queue text, after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
 	RETURNS TABLE(error_kind text, jobs bigint, first_died timestamp with time zone, last_died timestamp with time zone, last_job_id bigint, last_error text, next text)
 	LANGUAGE plproxy
@@ -745,7 +757,7 @@ AS $$
 SELECT jobq_router.pause_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.problems(min_wait interval DEFAULT '00:01:00'::interval)
-	RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb)
+	RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -788,7 +800,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.queue_flow(hours boolean DEFAULT false)
-	RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_seconds double precision[])
+	RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -902,6 +914,34 @@ BEGIN
 		PERFORM jobq_router.rename_queue(p, $1, $2);
 	END LOOP;
 END
+$$;
+CREATE FUNCTION @extschema@.report_worker(worker text, queues text[], slots integer[] DEFAULT NULL::integer[], library text DEFAULT NULL::text, version text DEFAULT NULL::text, uptime interval DEFAULT NULL::interval, stopped boolean DEFAULT false)
+	RETURNS boolean
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	places int[] := jobq_router.shard_order($2, NULL, jobq_router.shards());
+	shown boolean := false;
+	p int;
+BEGIN
+	-- Without a queue, a shard says what is wrong.
+	FOREACH p IN ARRAY jobq_router.reachable(coalesce(nullif(places, '{}'), '{0}')) LOOP
+		BEGIN
+			shown := jobq_router.report_worker(p, $1, $2, $3, $4, $5, $6, $7) OR shown;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.unreachable(SQLSTATE) AND SQLSTATE <> '42501' THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+	RETURN shown;
+END
+$$;
+CREATE FUNCTION @extschema@.rerun(job_id bigint, payload jsonb DEFAULT NULL::jsonb)
+	RETURNS bigint
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.rerun;
 $$;
 CREATE FUNCTION @extschema@.reschedule(job_id bigint, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT NULL::integer)
 	RETURNS void
@@ -1148,6 +1188,12 @@ CREATE FUNCTION @extschema@.test_settle()
 AS $$
 BEGIN PERFORM jobq_router.refuse('test_settle'); END
 $$;
+CREATE FUNCTION @extschema@.timeline(job_id bigint)
+	RETURNS TABLE(kind text, name text, attempt integer, started timestamp with time zone, ended timestamp with time zone, state text, worker text, error text, result jsonb)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.timeline;
+$$;
 CREATE FUNCTION @extschema@.unblock_group(queue text, group_key text, head text DEFAULT 'retry'::text)
 	RETURNS void
 	LANGUAGE plproxy
@@ -1302,10 +1348,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text)
+CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.instant, v.outcome, v.job_id, v.at, v.detail FROM jobq.schedule_runs v; $$;
-CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.instant, v.outcome, v.job_id, v.at, v.detail, v.job_state FROM jobq.schedule_runs v; $$;
+CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1325,10 +1371,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer)
+CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run, v.last_run, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created, v.changed, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost FROM jobq.schedules v; $$;
-CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run, v.last_run, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created, v.changed, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost, v.last_job_state FROM jobq.schedules v; $$;
+CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1348,10 +1394,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone)
+CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started timestamp with time zone)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started, v.lease_until, v.expired, v.draining, v.last_heartbeat FROM jobq.workers v; $$;
-CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started, v.lease_until, v.expired, v.draining, v.last_heartbeat, v.state, v.slots, v.total_slots, v.library, v.version, v.started FROM jobq.workers v; $$;
+CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1390,5 +1436,5 @@ CREATE VIEW @extschema@.schedules AS
 SELECT DISTINCT v.* FROM jobq_router.schedules() v;
 GRANT SELECT ON @extschema@.schedules TO PUBLIC;
 CREATE VIEW @extschema@.workers AS
-SELECT DISTINCT v.* FROM jobq_router.workers() v;
+SELECT v.worker, v.queue, sum(v.leases)::bigint AS leases, sum(v.jobs)::bigint AS jobs, min(v.oldest_started) AS oldest_started, min(v.lease_until) AS lease_until, sum(v.expired)::bigint AS expired, sum(v.draining)::bigint AS draining, max(v.last_heartbeat) AS last_heartbeat, min(v.state) AS state, min(v.slots) AS slots, min(v.total_slots) AS total_slots, min(v.library) AS library, min(v.version) AS version, min(v.started) AS started FROM jobq_router.workers() v GROUP BY v.worker, v.queue;
 GRANT SELECT ON @extschema@.workers TO PUBLIC;

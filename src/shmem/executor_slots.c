@@ -448,3 +448,15 @@ executor_slot_allow_starts(void)
 	shmem_tell_scheduler(stopping_db, TASK_READ_HANDLERS, DT_NOBEGIN);
 	stopping_db = NULL;
 }
+
+/* Returns the id of the process in a slot, or 0 if no executor of this database has the slot. */
+int
+executor_slot_pid(int slot)
+{
+	int pid;
+
+	LWLockAcquire(&jobq_shared->executor_lock, LW_SHARED);
+	pid = jobq_executors[slot].db_oid == MyDatabaseId ? jobq_executors[slot].pid : 0;
+	LWLockRelease(&jobq_shared->executor_lock);
+	return pid;
+}

@@ -6,6 +6,9 @@
 
 #include "shmem/shmem.h"
 
+/* The name of an executor as a worker, with its process id. */
+#define EXECUTOR_NAME "executor %d"
+
 typedef struct ExecutorSlotCount
 {
 	int free;          /* free slots of the server */
@@ -37,6 +40,7 @@ extern void executor_slot_begin_job(int slot, int64 job_id);
 extern void executor_slot_set_progress(int64 job_id, int64 token, const struct varlena *value);
 extern struct varlena *executor_slot_progress(int64 job_id, int64 token);
 extern bool executor_slot_is_mine(void);
+extern int executor_slot_pid(int slot);
 extern int executor_slot_executing(Oid db_oid, int32 queue_id);
 extern void executor_slot_cancel(Oid db_oid, int64 job_id);
 extern void executor_slot_cancel_queue(Oid db_oid, int32 queue_id);

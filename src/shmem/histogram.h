@@ -1,6 +1,10 @@
 /*
  * histogram.h: histograms of how long jobs wait and run. A transaction collects its times, and its
  * commit adds them to the histogram of the queue.
+ *
+ * The first eight buckets divide the first millisecond evenly. After that, each doubling of the
+ * time has four buckets of equal width. So the buckets are fine enough for percentiles, and eight
+ * of them make one bucket of the metrics, whose bounds grow by a factor of 4.
  */
 #ifndef JOBQ_HISTOGRAM_H
 #define JOBQ_HISTOGRAM_H
@@ -11,30 +15,60 @@
 
 #include "shmem/shmem.h"
 
+#define HISTOGRAM_UNIT 125 /* the width of the first buckets, in microseconds */
+
 /* The times that a transaction has collected. */
 typedef struct NotedTimes
 {
-	uint32 used; /* bit i is set if bucket i is not 0 */
-	int32 buckets[TIME_BUCKETS];
 	int64 sum;
+	int nused;
+	uint64 seen[2];              /* bit i is set if bucket i is in used */
+	uint8 used[TIME_BUCKETS];    /* the numbers of the buckets that have a time */
+	int32 buckets[TIME_BUCKETS]; /* the others are not initialized */
 } NotedTimes;
 
-/* Returns the bucket for a time: the first one i with usecs <= 4^i ms, or the last one. */
+static inline void
+histogram_begin(NotedTimes *p)
+{
+	StaticAssertStmt(TIME_BUCKETS <= 128, "seen must have a bit for each bucket");
+	p->sum = p->nused = 0;
+	p->seen[0] = p->seen[1] = 0;
+}
+
+/* Returns the first bucket whose upper bound is not below a time, or the last one. */
 static inline int
 histogram_bucket(int64 usecs)
 {
-	uint64 ms = (uint64) (usecs + 999) / 1000;
+	uint64 units = (uint64) Max(usecs - 1, 0) / HISTOGRAM_UNIT;
+	int shift = pg_leftmost_one_pos64(units | 4) - 2;
 
-	return ms <= 1 ? 0 : Min(pg_leftmost_one_pos64(ms - 1) / 2 + 1, TIME_BUCKETS - 1);
+	return Min(4 * shift + (int) (units >> shift), TIME_BUCKETS - 1);
+}
+
+/*
+ * Returns the lower bound of a bucket in microseconds, which is the upper bound of the one before.
+ */
+static inline int64
+histogram_bound(int bucket)
+{
+	int shift = Max(bucket / 4 - 1, 0);
+
+	return ((int64) (bucket - 4 * shift) << shift) * HISTOGRAM_UNIT;
 }
 
 /* Adds a time. A negative time counts as 0: the clock was set back while it was measured. */
 static inline void
 histogram_add(NotedTimes *p, int64 usecs)
 {
-	int bucket = histogram_bucket(Max(usecs, 0));
+	unsigned bucket = histogram_bucket(usecs);
+	uint64 bit = UINT64CONST(1) << (bucket % 64);
 
-	p->used |= 1U << bucket;
+	if ((p->seen[bucket / 64] & bit) == 0)
+	{
+		p->seen[bucket / 64] |= bit;
+		p->used[p->nused++] = (uint8) bucket;
+		p->buckets[bucket] = 0;
+	}
 	p->buckets[bucket]++;
 	p->sum += Max(usecs, 0);
 }
@@ -43,23 +77,23 @@ histogram_add(NotedTimes *p, int64 usecs)
 static inline void
 histogram_apply(TimeHistogram *h, const NotedTimes *p)
 {
-	for (uint32 used = p->used; used != 0; used &= used - 1)
+	for (int i = 0; i < p->nused; i++)
 	{
-		int bucket = pg_rightmost_one_pos32(used);
-
-		h->buckets[bucket] += p->buckets[bucket];
+		h->buckets[p->used[i]] += p->buckets[p->used[i]];
+		h->count += p->buckets[p->used[i]];
 	}
 	h->sum += p->sum;
 }
 
-/* Returns how many times a histogram contains. */
+/* Returns how many times a histogram has in a bucket of the metrics. */
 static inline int64
-histogram_count(const TimeHistogram *h)
+histogram_metric_bucket(const TimeHistogram *h, int bucket)
 {
+	int width = TIME_BUCKETS / METRIC_BUCKETS;
 	int64 n = 0;
 
-	for (int i = 0; i < TIME_BUCKETS; i++)
-		n += h->buckets[i];
+	for (int i = 0; i < width; i++)
+		n += h->buckets[bucket * width + i];
 	return n;
 }
 

@@ -28,10 +28,60 @@ fill_sample(const QueueSlot *slot, int64 number, FlowSample *sample)
 
 	for (int i = 0; i < NUM_FLOW_VALUES; i++)
 		sample->values[i] = (uint32) slot->counts[counters[i]];
-	sample->values[FLOW_STARTED] = (uint32) histogram_count(&slot->times[TIME_WAIT]);
 	sample->values[FLOW_READY] = (uint32) Max(slot->counts[COUNT_READY], 0);
-	sample->waited = slot->times[TIME_WAIT].sum;
 	sample->number = number;
+}
+
+/*
+ * Returns a percentile of the times that a histogram has got since it had the given buckets, in
+ * seconds. Returns -1 if it has got none. The times of a bucket count as evenly spread over it.
+ */
+static float4
+percentile(const TimeHistogram *h, const uint32 *before, double part)
+{
+	int64 total = 0;
+	double rank;
+
+	for (int i = 0; i < TIME_BUCKETS; i++)
+		total += (uint32) h->buckets[i] - before[i];
+	rank = total * part;
+	for (int i = 0; i < TIME_BUCKETS && total > 0; i++)
+	{
+		uint32 n = (uint32) h->buckets[i] - before[i];
+		int64 low = histogram_bound(i);
+
+		if (n >= rank)
+			return (float4) ((low + (histogram_bound(i + 1) - low) * rank / n) / USECS_PER_SEC);
+		rank -= n;
+	}
+	return -1;
+}
+
+/* Sets the percentiles of the latest sample of a series, as far as its times are known. */
+static void
+update_times(FlowSeries *series, const TimeHistogram *times)
+{
+	FlowTimes *latest = &series->samples[series->latest % FLOW_MINUTES].times;
+
+	for (int t = 0; t < NUM_TIMES; t++)
+	{
+		latest->p50[t] = percentile(&times[t], series->buckets[t], 0.5);
+		latest->p95[t] = percentile(&times[t], series->buckets[t], 0.95);
+	}
+}
+
+/* Stores the sample with this number, unless the series has it. */
+static void
+begin_step(QueueSlot *slot, FlowSeries *series, int64 number)
+{
+	if (series->samples[number % FLOW_MINUTES].number == number)
+		return;
+	update_times(series, slot->times);
+	for (int t = 0; t < NUM_TIMES; t++)
+		for (int i = 0; i < TIME_BUCKETS; i++)
+			series->buckets[t][i] = (uint32) slot->times[t].buckets[i];
+	fill_sample(slot, number, &series->samples[number % FLOW_MINUTES]);
+	series->latest = number;
 }
 
 /* Begins a new minute, and perhaps a new hour. The caller holds the mutex of the slot. */
@@ -39,12 +89,9 @@ void
 queue_flow_sample(QueueSlot *slot, TimestampTz now)
 {
 	int64 minute = now / USECS_PER_MINUTE;
-	int64 hour = now / USECS_PER_HOUR;
 
-	if (slot->minutes[minute % FLOW_MINUTES].number != minute)
-		fill_sample(slot, minute, &slot->minutes[minute % FLOW_MINUTES]);
-	if (slot->hours[hour % FLOW_HOURS].number != hour)
-		fill_sample(slot, hour, &slot->hours[hour % FLOW_HOURS]);
+	begin_step(slot, &slot->minutes, minute);
+	begin_step(slot, &slot->hours, now / USECS_PER_HOUR);
 	slot->flow_next = (minute + 1) * USECS_PER_MINUTE;
 }
 
@@ -57,25 +104,31 @@ queue_flow_read(QueueSlot *slot, TimestampTz now, bool hours, FlowStep *steps)
 {
 	int n = hours ? FLOW_HOURS : FLOW_MINUTES;
 	int64 last = now / (hours ? USECS_PER_HOUR : USECS_PER_MINUTE);
-	FlowSample samples[FLOW_MINUTES];
+	TimeHistogram times[NUM_TIMES];
+	FlowSeries series;
 	FlowSample end;
 
 	StaticAssertStmt(FLOW_HOURS <= FLOW_MINUTES, "samples[] must have room for the hours");
 	SpinLockAcquire(&slot->mutex);
-	memcpy(samples, hours ? slot->hours : slot->minutes, n * sizeof(FlowSample));
+	series = hours ? slot->hours : slot->minutes;
+	memcpy(times, slot->times, sizeof(times));
 	fill_sample(slot, last + 1, &end);
 	SpinLockRelease(&slot->mutex);
+	update_times(&series, times);
 	for (int i = n - 1; i >= 0; i--)
 	{
 		int64 number = last - (n - 1 - i);
-		const FlowSample *start = &samples[number % n];
+		const FlowSample *start = &series.samples[number % FLOW_MINUTES];
 
-		if (start->number != number)
+		for (int t = 0; t < NUM_TIMES; t++)
+			steps[i].times.p50[t] = steps[i].times.p95[t] = -1;
+		if (start->number == number)
+			steps[i].times = start->times;
+		else
 			start = &end;
 		for (int v = 0; v < NUM_FLOW_VALUES; v++)
 			steps[i].values[v] = end.values[v] - start->values[v];
 		steps[i].values[FLOW_READY] = end.values[FLOW_READY];
-		steps[i].waited = end.waited - start->waited;
 		end = *start;
 	}
 }

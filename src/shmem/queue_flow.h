@@ -4,6 +4,9 @@
  * The first commit of a minute or hour stores a sample of the totals, before it adds its own
  * numbers. All other commits only compare two times. So what happened in a minute is the difference
  * between its sample and the next one.
+ *
+ * A histogram for each minute would take too much memory. So only the latest sample has one, and
+ * the others keep their percentiles.
  */
 #ifndef JOBQ_QUEUE_FLOW_H
 #define JOBQ_QUEUE_FLOW_H
@@ -17,7 +20,7 @@
 /* What happened in one minute or hour. */
 typedef struct FlowStep
 {
-	int64 waited;
+	FlowTimes times;
 	uint32 values[NUM_FLOW_VALUES]; /* that of FLOW_READY is the number at the end */
 } FlowStep;
 

@@ -43,6 +43,7 @@ ClaimCursor *jobq_cursors = NULL;
 EventRecord *jobq_event_ring = NULL;
 pg_atomic_uint64 *jobq_sessions = NULL;
 ExecutorSlot *jobq_executors = NULL;
+WorkerReport *jobq_workers = NULL;
 
 static HTAB *queue_hash = NULL;
 static shmem_request_hook_type prev_shmem_request_hook = NULL;
@@ -59,6 +60,7 @@ shared_size(void)
 	size = add_size(size, MAXALIGN(mul_size(jobq_max_cursors, sizeof(ClaimCursor))));
 	size = add_size(size, MAXALIGN(mul_size(MaxBackends, sizeof(pg_atomic_uint64))));
 	size = add_size(size, MAXALIGN(mul_size(jobq_max_executors, sizeof(ExecutorSlot))));
+	size = add_size(size, MAXALIGN(mul_size(jobq_max_workers, sizeof(WorkerReport))));
 	return size;
 }
 
@@ -86,6 +88,7 @@ init_shared(void)
 	LWLockInitialize(&jobq_shared->lock, tranche);
 	LWLockInitialize(&jobq_shared->executor_lock, tranche);
 	LWLockInitialize(&jobq_shared->limit_lock, tranche);
+	LWLockInitialize(&jobq_shared->worker_lock, tranche);
 	SpinLockInit(&jobq_shared->launcher_mutex);
 	SpinLockInit(&jobq_shared->cursor_mutex);
 	pg_atomic_init_u32(&jobq_shared->slots_freed, 0);
@@ -154,6 +157,8 @@ startup_shmem(void)
 										  MAXALIGN(jobq_event_buffer * sizeof(EventRecord)));
 	jobq_executors = (ExecutorSlot *) ((char *) jobq_sessions +
 									   MAXALIGN(MaxBackends * sizeof(pg_atomic_uint64)));
+	jobq_workers = (WorkerReport *) ((char *) jobq_executors +
+									 MAXALIGN(jobq_max_executors * sizeof(ExecutorSlot)));
 	if (!found)
 		init_shared();
 
@@ -251,8 +256,8 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	memset(slot->counts, 0, sizeof(slot->counts));
 	memset(slot->times, 0, sizeof(slot->times));
 	memset(slot->samples, 0, sizeof(slot->samples));
-	memset(slot->minutes, 0, sizeof(slot->minutes));
-	memset(slot->hours, 0, sizeof(slot->hours));
+	memset(&slot->minutes, 0, sizeof(slot->minutes));
+	memset(&slot->hours, 0, sizeof(slot->hours));
 	slot->flow_next = DT_NOBEGIN;
 	slot->counted_by = 0;
 	memset(slot->recount, 0, sizeof(slot->recount));

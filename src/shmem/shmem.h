@@ -11,6 +11,7 @@
  *		JobqShared.limit_lock		LWLock: how much of their limits the queues use
  *		JobqShared.executor_lock	LWLock: executor slots
  *		JobqShared.extension_lock	LWLock: leases that were extended while their rows were locked
+ *		JobqShared.worker_lock		LWLock: the reports of workers
  *		DbSlot.count_lock			LWLock: a recount against the commits that change counters
  *		QueueSlot.cursor_lock		LWLock: claim cursors of a queue
  *		JobqShared.event_lock		LWLock: the event buffer
@@ -47,8 +48,10 @@
 #define EXECUTOR_PROGRESS_BYTES 1024
 /* How long a session's request for a worker slot counts, in microseconds. */
 #define WORKER_SLOT_ASKED_FOR (100 * 1000)
-/* Bucket i counts times of up to 4^i ms. The last one also counts all longer times. */
-#define TIME_BUCKETS 15
+/* Bucket i of the metrics counts times of up to 4^i ms. The last one also counts longer times. */
+#define METRIC_BUCKETS 15
+#define TIME_BUCKETS (8 * METRIC_BUCKETS) /* see histogram.h */
+#define REPORT_QUEUES_MAX 128
 
 /* An open interval: sequence numbers below the start of a cursor that a claim must scan again. */
 typedef struct CursorInterval
@@ -84,6 +87,7 @@ typedef struct ClaimCursor
 typedef struct TimeHistogram
 {
 	int64 buckets[TIME_BUCKETS];
+	int64 count;
 	int64 sum; /* microseconds */
 } TimeHistogram;
 
@@ -110,17 +114,31 @@ typedef enum FlowValue
 	FLOW_FAILED,
 	FLOW_DEAD,
 	FLOW_EXPIRED_LEASES,
-	FLOW_STARTED, /* jobs that started for the first time */
-	FLOW_READY,   /* no total, but the number of ready jobs */
+	FLOW_READY, /* no total, but the number of ready jobs */
 	NUM_FLOW_VALUES
 } FlowValue;
+
+/* The median and the 95th percentile of each kind of time, in seconds. -1: there was no time. */
+typedef struct FlowTimes
+{
+	float4 p50[NUM_TIMES];
+	float4 p95[NUM_TIMES];
+} FlowTimes;
 
 typedef struct FlowSample
 {
 	int64 number;                   /* of the minute or hour, counted from time 0; 0: none */
-	int64 waited;                   /* how long all started jobs have waited, in microseconds */
 	uint32 values[NUM_FLOW_VALUES]; /* only their differences count, so they may overflow */
+	FlowTimes times;                /* set when the next sample is stored */
 } FlowSample;
+
+/* The samples of the minutes, or those of the hours. */
+typedef struct FlowSeries
+{
+	int64 latest;                            /* number of the latest sample; 0: none */
+	uint32 buckets[NUM_TIMES][TIME_BUCKETS]; /* the histograms when it was stored */
+	FlowSample samples[FLOW_MINUTES];        /* that of number n is at n % FLOW_MINUTES */
+} FlowSeries;
 
 /* Up to when starts have used a rate. */
 typedef struct RateTime
@@ -190,10 +208,10 @@ typedef struct QueueSlot
 	int64 counts[NUM_COUNTERS];
 	uint64 counted_by; /* DbSlot.recount_id of the recount that set the gauges */
 	TimeHistogram times[NUM_TIMES];
-	TotalsSample samples[2];          /* older one first */
-	TimestampTz flow_next;            /* the commits from this time on begin a new sample */
-	FlowSample minutes[FLOW_MINUTES]; /* that of number n is at n % FLOW_MINUTES */
-	FlowSample hours[FLOW_HOURS];
+	TotalsSample samples[2]; /* older one first */
+	TimestampTz flow_next;   /* the commits from this time on begin a new sample */
+	FlowSeries minutes;
+	FlowSeries hours;
 	int64 recount[NUM_GAUGES];  /* changes that the running recount does not see */
 	TimestampTz next_due;       /* when the next delayed ticket is due; DT_NOBEGIN: not known */
 	TimestampTz delayed_cursor; /* no ticket is due before it, unless delayed_low is earlier */
@@ -429,6 +447,27 @@ typedef struct LeaseExtension
 	TimestampTz free_from; /* the same time by the server's clock: then the slot is free */
 } LeaseExtension;
 
+/* What a worker has said in its latest call of report_worker(); see worker_reports.c. */
+typedef struct WorkerReport
+{
+	Oid db_oid;
+	Oid ext_oid;
+	Oid role;
+	TimestampTz free_from; /* by the server's clock: then the slot is free */
+	TimestampTz heartbeat;
+	TimestampTz started; /* by the server's clock; DT_NOBEGIN: not known */
+	char name[JOBQ_MAX_NAME + 1];
+	char library[64 + 1]; /* empty: not known */
+	char version[64 + 1]; /* the same */
+	int32 slots;          /* of all its queues; 0: not known */
+	int nqueues;
+	struct
+	{
+		int32 id;
+		int32 slots;
+	} queues[REPORT_QUEUES_MAX];
+} WorkerReport;
+
 /* A job that was completed, with the token of its lease. */
 typedef struct DoneSlot
 {
@@ -443,6 +482,7 @@ typedef struct JobqShared
 	LWLock lock;
 	LWLock executor_lock;
 	LWLock limit_lock;
+	LWLock worker_lock;
 
 	slock_t launcher_mutex;
 	Latch *launcher_latch;
@@ -495,6 +535,7 @@ extern ClaimCursor *jobq_cursors;
 extern EventRecord *jobq_event_ring;    /* has jobq.event_buffer records */
 extern pg_atomic_uint64 *jobq_sessions; /* liveness key of each backend; 0: none */
 extern ExecutorSlot *jobq_executors;
+extern WorkerReport *jobq_workers; /* has jobq.max_workers slots, under worker_lock */
 
 extern void shmem_init(void);
 extern bool shmem_is_launchers_turn(void);

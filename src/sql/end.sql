@@ -54,13 +54,15 @@ GRANT USAGE ON SCHEMA jobq TO pg_monitor;
 GRANT SELECT ON jobq.queues, jobq.jobs, jobq.dependencies, jobq.groups, jobq.biggest_groups,
 	jobq.blocked_groups, jobq.handlers, jobq.workers, jobq.dead_letters, jobq.schedules,
 	jobq.schedule_runs, jobq.steps, jobq.signals, jobq.grants TO pg_monitor;
-GRANT EXECUTE ON FUNCTION jobq.job, jobq.list_jobs, jobq.search, jobq.list_errors,
+GRANT EXECUTE ON FUNCTION jobq.list_jobs, jobq.job_stats, jobq.timeline, jobq.search,
+	jobq.list_errors,
 	jobq.list_groups, jobq.metrics, jobq.queue_metrics, jobq.database_metrics, jobq.queue_rates,
 	jobq.queue_flow, jobq.events, jobq.explain_job, jobq.job_reasons, jobq.queue_reasons,
 	jobq.job_log, jobq.batch, jobq.members, jobq.problems, jobq.outbox_metrics TO pg_monitor;
 -- The views call these functions with the privileges of the current user.
 GRANT EXECUTE ON FUNCTION jobq._may_read, jobq._may_see, jobq._queue_counts, jobq._joining,
-	jobq._lease_end, jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts, jobq.clock
+	jobq._lease_end, jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts, jobq.clock,
+	jobq._reported_workers, jobq._state_in_queue, jobq.job
 	TO pg_monitor, pg_read_all_data;
 
 -- An index and views call these functions for every role. The first one reads nothing, and the

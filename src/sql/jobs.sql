@@ -49,6 +49,16 @@ A pending job no longer waits for its dependencies, and a group no longer waits 
 such a job. The call skips jobs that another transaction has locked.
 Errors: 22023 if there are too many ids.';
 
+CREATE FUNCTION jobq.rerun(job_id bigint, payload jsonb DEFAULT NULL)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rerun';
+COMMENT ON FUNCTION jobq.rerun IS
+'Enqueues a copy of a job that was completed, was cancelled or has expired, and returns the id of
+the copy. It has the same queue, name, priority, group, unique key, max_attempts, cost and headers.
+It starts at once, begins at its first step, belongs to no batch, and has the timeout of its queue.
+- payload: NULL = that of the finished job
+Errors: 42704 if the job does not exist or is no longer kept, 55000 if it is live or a dead letter,
+or if its payload was not kept, 42710 if another job has its unique key, and those of enqueue.';
+
 CREATE FUNCTION jobq.delete_jobs(job_ids bigint[])
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_delete_jobs';
 COMMENT ON FUNCTION jobq.delete_jobs IS

@@ -1,5 +1,5 @@
--- Metrics and events, for monitoring systems. The functions read shared memory, and the first
--- ticket of each queue.
+-- Metrics and events, for monitoring systems. The functions read shared memory, and a limited
+-- number of rows.
 
 CREATE FUNCTION jobq.metrics()
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_metrics';
@@ -50,7 +50,7 @@ times that the jobs since then have waited and run.';
 CREATE FUNCTION jobq.queue_flow(hours boolean DEFAULT false)
 	RETURNS TABLE (queue text, since timestamptz, enqueued bigint[], completed bigint[],
 		failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[],
-		wait_seconds float8[])
+		wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_flow';
 COMMENT ON FUNCTION jobq.queue_flow IS
 'Returns what each queue has done in the last 60 minutes, or with hours => true in the last 48
@@ -58,10 +58,32 @@ hours. Each array has an element per minute or hour, the oldest first. since is 
 began; the last one has not ended yet.
 - enqueued, completed, failed, dead, expired_leases: how many in this time, as in the view queues
 - ready: ready jobs at its end
-- wait_seconds: how long the jobs that started for the first time had waited on average
-An element is NULL if the server started later, and in wait_seconds if no job started.
+- wait_p50, wait_p95: the median and the 95th percentile of the seconds that jobs had waited when
+  they started for the first time, with an error of at most a quarter, or 0.125 ms
+- run_p50, run_p95: the same of the seconds that completed jobs have run
+An element is NULL if the server started later, and a percentile also if there was no such job.
 The numbers come from shared memory, so the call reads no table.
 Errors: 22004 if hours is NULL.';
+
+CREATE FUNCTION jobq.job_stats(queue text DEFAULT NULL, per text DEFAULT 'name',
+	period interval DEFAULT '1 hour')
+	RETURNS TABLE (queue text, key text, completed bigint, failed bigint, dead bigint,
+		cost float8, run_seconds float8, run_p50 float8, run_p95 float8, run_trend float8[],
+		sampled bigint, exact boolean)
+	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_job_stats';
+COMMENT ON FUNCTION jobq.job_stats IS
+'Returns statistics of the jobs that have completed or died lately, from the history and the dead
+letters. There is a row for each queue and key.
+- queue: NULL: all queues whose jobs you may read
+- per: what the key is: name, group or worker
+- period: how far back to look, 1 s .. 100 years
+Result: completed and dead count jobs, and failed their failed attempts. cost is the sum of the
+costs of the completed jobs. run_seconds is the sum,
+run_p50 the median and run_p95 the 95th percentile of the seconds that the completed jobs have run.
+run_trend has the median of each thirtieth of the period, the oldest first. sampled is how many jobs
+were read. If exact is false, these were a sample, and the numbers are estimates.
+Errors: 42704 if the queue does not exist, 22023 if per or period is not valid, 22004 if one of them
+is NULL.';
 
 CREATE FUNCTION jobq.events(after bigint DEFAULT NULL, queue text DEFAULT NULL,
 	max_events int DEFAULT 1000)

@@ -25,10 +25,11 @@ Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
 
 CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
 	RETURNS TABLE (kind text, queue text, key text, jobs bigint, since timestamptz, message text,
-		fix_function text, fix_arguments jsonb)
+		fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint,
+		error text)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
 COMMENT ON FUNCTION jobq.problems IS
-'Returns what keeps jobs from running and needs attention, the worst problem first.
+'Returns what keeps jobs from running and needs attention: a row per cause, the worst first.
 - min_wait: how long the oldest job of a queue must have waited before a limit or missing workers
   count as a problem (0 .. 100 years)
 Returns for each problem:
@@ -40,5 +41,9 @@ Returns for each problem:
 - message: a sentence that describes the problem
 - fix_function, fix_arguments: the function of schema jobq that fixes it, and its arguments by name.
   NULL if no function can
+- severity: critical, warning or notice
+- waiting: how many jobs wait because of it, also in other queues
+- job_id, error: the dead job that it is about, or the last one, and the first line of its error.
+  error is NULL if the jobs died of various errors
 Shows only queues whose jobs you may read. The cost does not depend on the number of jobs.
 Errors: 22004 if min_wait is NULL, 22023 if it is out of range.';

@@ -65,6 +65,16 @@ COMMENT ON FUNCTION jobq.resume_schedule IS
 time, which has passed. Times during the pause do not count as missed. Also works for a broken
 schedule if its time zone is known again.';
 
+-- A job that has moved to a dead letter queue is dead, whatever happens to it there.
+CREATE FUNCTION jobq._state_in_queue(job_id bigint)
+	RETURNS text LANGUAGE sql STABLE
+BEGIN ATOMIC
+	SELECT CASE WHEN j.headers -> 'jobq_origin' ->> 'queue' <> j.queue THEN 'dead' ELSE j.state END
+	FROM jobq.job(_state_in_queue.job_id) j;
+END;
+COMMENT ON FUNCTION jobq._state_in_queue IS
+'Internal: returns the state of a job as its first queue sees it, for the views of schedules.';
+
 -- A user who may not read the view jobs sees no payloads here either.
 CREATE VIEW jobq.schedules WITH (security_barrier) AS
 SELECT s.name,
@@ -95,7 +105,8 @@ SELECT s.name,
 	s.expires_in,
 	CASE WHEN has_table_privilege('jobq.jobs'::regclass, 'SELECT') THEN s.headers END AS headers,
 	s.jitter,
-	s.cost
+	s.cost,
+	jobq._state_in_queue(s.last_job) AS last_job_state
 FROM jobq.schedule s
 	LEFT JOIN jobq.queue q ON q.id = s.queue_id
 WHERE jobq._may_read(s.queue_id);
@@ -110,13 +121,16 @@ COMMENT ON COLUMN jobq.schedules.payload IS
 COMMENT ON COLUMN jobq.schedules.last_run IS
 'The latest time that the scheduler has processed, whatever the outcome.';
 COMMENT ON COLUMN jobq.schedules.last_job_id IS 'The last job that was enqueued.';
+COMMENT ON COLUMN jobq.schedules.last_job_state IS
+'The state of that job, as in the view jobs. NULL if it is no longer kept.';
 COMMENT ON COLUMN jobq.schedules.last_outcome IS
 'enqueued, skipped, missed or failed, as in schedule_runs.';
 COMMENT ON COLUMN jobq.schedules.last_error IS
 'Why the schedule could not enqueue its job. NULL after it has succeeded again.';
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
-SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail
+SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail,
+	jobq._state_in_queue(r.job_id) AS job_state
 FROM jobq.schedule_run r
 	JOIN jobq.schedule s ON s.name = r.schedule
 WHERE jobq._may_read(s.queue_id);
@@ -128,6 +142,8 @@ COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 'enqueued; skipped: an earlier job was not finished; missed: jobq was not running, and the
 schedule''s setting missed does not ask for this job; failed: the job could not be enqueued; paused,
 resumed: pause_schedule() or resume_schedule() was called.';
+COMMENT ON COLUMN jobq.schedule_runs.job_state IS
+'The state of the job, as in the view jobs. NULL if there is no job, or if it is no longer kept.';
 COMMENT ON COLUMN jobq.schedule_runs.detail IS
 'If failed, the error. If skipped, the job that was not finished. If missed, since when all times
 were missed. If a user has paused, resumed or run the schedule, the role of that user.';

@@ -109,3 +109,91 @@ COMMENT ON COLUMN jobq.signals.at IS 'When the status last changed.';
 COMMENT ON COLUMN jobq.signals.until IS
 'When the wait ends without a signal. NULL if it has no timeout, or if the job has not asked for the
 signal yet.';
+
+-- The steps and waits of a job are rows of jobq.step. When it ends, they move into its dead letter
+-- or into the history (store_steps_take). No row says when a run began that ended in a wait, except
+-- for the steps that it has stored.
+CREATE FUNCTION jobq._timeline(job_id bigint)
+	RETURNS TABLE (kind text, name text, attempt int, started timestamptz, ended timestamptz,
+		state text, worker text, error text, result jsonb)
+	LANGUAGE sql STABLE ROWS 10
+AS $$
+WITH job AS MATERIALIZED (
+	SELECT * FROM jobq.job($1)
+), failed AS (
+	SELECT f.*
+	FROM job, jsonb_to_recordset(job.failures)
+		f (attempt int, started timestamptz, at timestamptz, worker text, error text)
+), stored AS (
+	SELECT s.kind::text, s.name, s.started, s.at, s.until, s.outcome::text, s.value
+	FROM jobq.step s, job
+	WHERE s.job_id = $1 AND s.kind IN ('s', 'w', 'a')
+		AND (job.finished IS NULL OR job.state = 'dead')
+	UNION ALL
+	SELECT 's', s.key, (s.value ->> 'started')::timestamptz, (s.value ->> 'at')::timestamptz, NULL,
+		NULL, s.value -> 'result'
+	FROM jobq.dead_letter d, jsonb_each(d.steps) s
+	WHERE d.id = $1
+	UNION ALL
+	SELECT s.*, NULL
+	FROM jobq.history h, jsonb_to_recordset(h.steps) s (kind text, name text, started timestamptz,
+		at timestamptz, until timestamptz, outcome text)
+	WHERE h.id = $1
+), part AS (
+	SELECT 'step' AS kind, s.name, greatest(s.started, lag(s.at) OVER (ORDER BY s.at)) AS started,
+		s.at AS ended, 'completed' AS state, s.value
+	FROM stored s
+	WHERE s.kind = 's'
+	UNION ALL
+	SELECT 'wait', s.name, coalesce(s.started, s.at),
+		CASE w.state WHEN 'signal' THEN s.at WHEN 'timeout' THEN s.until ELSE job.finished END,
+		w.state, s.value
+	FROM stored s, job, LATERAL (SELECT CASE WHEN s.outcome = 's' THEN 'signal'
+		WHEN s.outcome = 't' OR s.until <= coalesce(job.finished, jobq.clock()) THEN 'timeout'
+		ELSE 'waiting' END) w (state)
+	-- The signals of a wait for any of several have no time of their own.
+	WHERE s.kind <> 's' AND (s.until IS NOT NULL OR s.outcome = 's')
+), numbered AS (
+	SELECT p.*, coalesce((SELECT min(f.attempt) FROM failed f WHERE f.at >= p.started),
+		(SELECT max(f.attempt) + 1 FROM failed f), 1) AS attempt
+	FROM part p
+), attempt AS (
+	SELECT f.attempt, f.started, f.at AS ended, 'failed' AS state, f.worker, f.error
+	FROM failed f
+	UNION ALL
+	SELECT coalesce((SELECT max(f.attempt) + 1 FROM failed f), 1), started, finished, state, worker,
+		NULL
+	FROM job
+	WHERE state <> 'dead' AND (started IS NULL OR started NOT IN (
+		SELECT f.started FROM failed f WHERE f.started IS NOT NULL))
+)
+SELECT * FROM (
+	SELECT 'attempt' AS kind, NULL, a.attempt, least(a.started, p.started) AS started, a.ended,
+		a.state, a.worker, a.error, NULL::jsonb
+	FROM attempt a
+		LEFT JOIN (SELECT n.attempt, min(n.started) AS started FROM numbered n
+			WHERE n.started <> n.ended IS NOT FALSE GROUP BY n.attempt) p USING (attempt)
+	WHERE a.state = 'failed' OR least(a.started, p.started) IS NOT NULL
+	UNION ALL
+	SELECT n.kind, n.name, n.attempt, n.started, n.ended, n.state, NULL, NULL, n.value
+	FROM numbered n
+) t
+ORDER BY t.attempt, t.kind <> 'attempt', t.started, t.ended
+$$;
+COMMENT ON FUNCTION jobq._timeline IS 'Internal: reads the timeline of a job, for timeline().';
+
+CREATE FUNCTION jobq.timeline(job_id bigint)
+	RETURNS TABLE (kind text, name text, attempt int, started timestamptz, ended timestamptz,
+		state text, worker text, error text, result jsonb)
+	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_timeline';
+COMMENT ON FUNCTION jobq.timeline IS
+'Returns what a job has done and when, also after it has ended: each attempt, followed by its steps
+and its waits for signals. No row means that the job has not started, or is not known.
+- kind: attempt, step or wait
+- name: of the step or the signal
+- started, ended: a step begins with its run, or when the step before it ends. ended is NULL while
+  an attempt or a wait lasts
+- state: of an attempt, failed or the state of the job; of a step, completed; of a wait, as the
+  status in the view signals
+- worker, error: of an attempt
+- result: of a step, or the payload of a signal. The history does not keep them';

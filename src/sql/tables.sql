@@ -514,7 +514,8 @@ CREATE TABLE jobq.step (
 	outcome "char",
 	value   jsonb,
 	bytes   int, -- of the result of a step, as its limit counts them
-	wait    text COLLATE "C"
+	wait    text COLLATE "C",
+	started timestamptz -- of the run that has stored a step, or of a wait
 ) WITH (fillfactor = 70);
 CREATE UNIQUE INDEX step_pkey ON jobq.step (job_id, kind, name);
 ALTER TABLE jobq.step ADD PRIMARY KEY USING INDEX step_pkey;

@@ -1,5 +1,22 @@
 -- The functions that manage workers, and the view workers.
 
+CREATE FUNCTION jobq.report_worker(worker text, queues text[], slots int[] DEFAULT NULL,
+	library text DEFAULT NULL, version text DEFAULT NULL, uptime interval DEFAULT NULL,
+	stopped boolean DEFAULT false)
+	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_report_worker';
+COMMENT ON FUNCTION jobq.report_worker IS
+'Tells the view workers that a worker is alive, also if it has no job. Call it every 10 to 30
+seconds. Returns true if the view shows the worker now. A rollback does not undo the call.
+- worker: the name that it gives to dequeue
+- queues: up to 10000 names and patterns, as in dequeue_any. The view shows 128 queues of a worker,
+  and leaves out those that do not exist or whose jobs the user may not take
+- slots: for each of these names, how many jobs the worker runs at a time
+- library, version: its library, and the version of its application; cut to 64 bytes
+- uptime: how long it has been running
+- stopped: true in its last call, which removes the worker from the view
+Errors: 22023 if a value is out of range or the arrays differ in length, 22004 if worker, queues or
+stopped is NULL.';
+
 CREATE FUNCTION jobq.drain_worker(worker text, step int DEFAULT 5, pause interval DEFAULT '1 s')
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drain_worker';
 COMMENT ON FUNCTION jobq.drain_worker IS
@@ -40,23 +57,58 @@ COMMENT ON FUNCTION jobq._lease_counts(boolean) IS
 unfinished jobs in each, and the last heartbeat of its worker. silent: only leases that their
 workers have not extended for long. For the view workers and for problems().';
 
+CREATE FUNCTION jobq._reported_workers()
+	RETURNS TABLE (queue_id int, worker text, slots int, total_slots int, library text,
+		version text, started timestamptz, last_heartbeat timestamptz)
+	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_reported_workers';
+COMMENT ON FUNCTION jobq._reported_workers IS
+'Internal: returns the reports of workers, and the executors, for each queue whose jobs the current
+user can read. For the view workers.';
+
+-- Two roles can report the same name for a queue. The later report counts. A worker that does not
+-- report itself may extend a long lease seldom, so only problems() can tell whether it is silent.
 CREATE VIEW jobq.workers WITH (security_barrier) AS
-SELECT l.worker,
+SELECT worker,
 	q.name AS queue,
-	count(*) AS leases,
-	sum(l.jobs) AS jobs,
-	min(l.started) AS oldest_started,
-	min(l.lease_until) AS lease_until,
-	count(*) FILTER (WHERE l.lease_until < jobq.clock()) AS expired,
-	count(*) FILTER (WHERE l.draining) AS draining,
-	max(l.last_heartbeat) AS last_heartbeat
-FROM jobq._lease_counts(false) l
-	LEFT JOIN jobq.queue q ON q.id = l.queue_id
-WHERE l.jobs > 0
-GROUP BY l.worker, q.name;
+	coalesce(l.leases, 0) AS leases,
+	coalesce(l.jobs, 0) AS jobs,
+	l.oldest_started,
+	l.lease_until,
+	coalesce(l.expired, 0) AS expired,
+	coalesce(l.draining, 0) AS draining,
+	greatest(l.last_heartbeat, r.last_heartbeat) AS last_heartbeat,
+	CASE
+		WHEN r.last_heartbeat IS NOT NULL
+			AND greatest(l.last_heartbeat, r.last_heartbeat) < jobq.clock() - interval '1 min'
+			THEN 'silent'
+		WHEN d.requested >= coalesce(r.started, l.oldest_started, '-infinity') THEN 'draining'
+		WHEN l.jobs > 0 THEN 'busy'
+		ELSE 'idle'
+	END AS state,
+	r.slots,
+	r.total_slots,
+	r.library,
+	r.version,
+	r.started
+FROM (
+		SELECT queue_id, worker, count(*) AS leases, sum(jobs) AS jobs,
+			min(started) AS oldest_started, min(lease_until) AS lease_until,
+			count(*) FILTER (WHERE lease_until < jobq.clock()) AS expired,
+			count(*) FILTER (WHERE draining) AS draining, max(last_heartbeat) AS last_heartbeat
+		FROM jobq._lease_counts(false)
+		WHERE jobs > 0
+		GROUP BY queue_id, worker
+	) l
+	FULL JOIN (
+		SELECT DISTINCT ON (queue_id, worker) *
+		FROM jobq._reported_workers()
+		ORDER BY queue_id, worker, last_heartbeat DESC
+	) r USING (queue_id, worker)
+	LEFT JOIN jobq.queue q ON q.id = queue_id
+	LEFT JOIN (SELECT worker AS name, requested FROM jobq.draining_worker) d ON d.name = worker;
 COMMENT ON VIEW jobq.workers IS
-'Leases by worker and queue, including those on groups. A lease counts as long as one of its jobs is
-unfinished.';
+'One row per worker and queue: the workers that have leases, those that have called report_worker()
+in the last hour, and the executors. A lease counts as long as one of its jobs is unfinished.';
 COMMENT ON COLUMN jobq.workers.worker IS
 'The name given to dequeue. NULL stands for all workers without a name.';
 COMMENT ON COLUMN jobq.workers.lease_until IS 'End of the lease that ends first.';
@@ -64,5 +116,13 @@ COMMENT ON COLUMN jobq.workers.expired IS
 'Leases that have expired but whose jobs have not been returned yet.';
 COMMENT ON COLUMN jobq.workers.draining IS 'Leases on groups that the worker is asked to release.';
 COMMENT ON COLUMN jobq.workers.last_heartbeat IS
-'When the worker last took or extended a lease. For a running handler, it is the current time. NULL
-if this is not known, because the lease of a group has an unusual length.';
+'When the worker last reported itself, or took or extended a lease. For an executor, it is the
+current time. NULL if this is not known, because the lease of a group has an unusual length.';
+COMMENT ON COLUMN jobq.workers.state IS
+'busy: it has jobs of this queue; idle; draining: drain_worker() keeps it from getting jobs; silent:
+it has reported itself before, but has sent no heartbeat for a minute.';
+COMMENT ON COLUMN jobq.workers.slots IS
+'How many jobs of this queue it can run at a time. The queues of a pattern share their slots. This
+column and those after it are NULL unless the worker has reported them.';
+COMMENT ON COLUMN jobq.workers.total_slots IS 'The slots of all its queues together.';
+COMMENT ON COLUMN jobq.workers.version IS 'The version of its application.';

@@ -272,7 +272,8 @@ enum
 	Anum_step_value,
 	Anum_step_bytes,
 	Anum_step_wait,
-	Natts_step = Anum_step_wait
+	Anum_step_started,
+	Natts_step = Anum_step_started
 };
 enum
 {
@@ -855,6 +856,7 @@ typedef struct LastFailure
 /* store_failure.c */
 extern void store_lost_lease_fill(TupleTableSlot *slot, int token_att, const LostLease *lease);
 extern void store_lost_lease_read(TupleTableSlot *slot, int token_att, LostLease *lease);
+extern void store_push_time(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum);
 extern void store_failure_insert(int64 job_id, int attempt, TimestampTz at, const text *error,
 								 const LostLease *lease);
 extern bool store_failure_last(Snapshot snapshot, int64 job_id, LastFailure *last);

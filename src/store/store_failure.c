@@ -102,9 +102,9 @@ store_failure_delete(const LastFailure *failure)
 	store_close(table);
 }
 
-/* Adds a time from a row of jobq.failure to the object that is being built. */
-static void
-push_time(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
+/* Adds a time from a row, which can be null, to the object that is being built. */
+void
+store_push_time(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum)
 {
 	bool isnull;
 	Datum time = slot_datum(slot, attnum, &isnull);
@@ -129,9 +129,9 @@ push_failure(JsonbInState *state, TupleTableSlot *slot)
 {
 	jsonb_push(state, WJB_BEGIN_OBJECT);
 	jsonb_push_number(state, "attempt", DatumGetInt32(slot_value(slot, Anum_failure_attempt)));
-	push_time(state, "at", slot, Anum_failure_at);
+	store_push_time(state, "at", slot, Anum_failure_at);
 	push_text(state, "error", slot, Anum_failure_error);
-	push_time(state, "started", slot, Anum_failure_started);
+	store_push_time(state, "started", slot, Anum_failure_started);
 	push_text(state, "worker", slot, Anum_failure_worker);
 	jsonb_push(state, WJB_END_OBJECT);
 }

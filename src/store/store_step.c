@@ -25,13 +25,12 @@
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "utils/builtins.h"
-#include "utils/datetime.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
-#include "utils/json.h"
 #include "utils/jsonb.h"
 #include "utils/numeric.h"
+#include "utils/timestamp.h"
 
 #include "base/clock.h"
 #include "base/json_size.h"
@@ -360,11 +359,11 @@ check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool adds, 
 /*
  * Stores a finished step. If the job has one of this name, leaves it as it is, or with replace
  * gives it the new result. All results of the job may have max_bytes together. The caller has
- * locked the row of the job, as for store_progress_write().
+ * locked the row of the job, as for store_progress_write(). started is when its run began.
  */
 StepWrite
-store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value, bool replace,
-				 int64 max_bytes)
+store_step_write(int64 job_id, int64 token, TimestampTz started, text *name, const Jsonb *value,
+				 bool replace, int64 max_bytes)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	TupleTableSlot *slot = fill_row(step, job_id, KIND_STEP, PointerGetDatum(name), token, value);
@@ -372,6 +371,7 @@ store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value, bool
 	bool again;
 	StepWrite result;
 
+	slot_set(slot, Anum_step_started, TimestampTzGetDatum(started));
 	do
 	{
 		Snapshot snapshot = store_snapshot();
@@ -432,26 +432,38 @@ store_steps_read(int64 job_id, bool *isnull)
 	return result;
 }
 
-/* Adds a finished step to the object that store_steps_take() builds. */
+/* Adds the times of a step or a wait to the array for the history. */
 static void
-push_step(JsonbInState *state, TupleTableSlot *row, StepsKept kept)
+push_times(JsonbInState *state, TupleTableSlot *row)
 {
-	char *name = TextDatumGetCString(slot_value(row, Anum_step_name));
-	char at[MAXDATELEN + 1];
+	bool open;
+	Datum outcome = slot_datum(row, Anum_step_outcome, &open);
+
+	if (!jsonb_is_begun_compat(state))
+		jsonb_push(state, WJB_BEGIN_ARRAY);
+	jsonb_push(state, WJB_BEGIN_OBJECT);
+	jsonb_push_string(state, "kind", psprintf("%c", DatumGetChar(slot_value(row, Anum_step_kind))));
+	jsonb_push_string(state, "name", TextDatumGetCString(slot_value(row, Anum_step_name)));
+	store_push_time(state, "started", row, Anum_step_started);
+	store_push_time(state, "at", row, Anum_step_at);
+	store_push_time(state, "until", row, Anum_step_until);
+	jsonb_push_string(state, "outcome", open ? NULL : psprintf("%c", DatumGetChar(outcome)));
+	jsonb_push(state, WJB_END_OBJECT);
+}
+
+/* Adds a finished step to the object for a dead letter. */
+static void
+push_step(JsonbInState *state, TupleTableSlot *row)
+{
 	bool isnull;
 	Datum value;
 
-	JsonEncodeDateTime(at, slot_value(row, Anum_step_at), TIMESTAMPTZOID, NULL);
 	if (!jsonb_is_begun_compat(state))
 		jsonb_push(state, WJB_BEGIN_OBJECT);
-	if (kept == STEPS_KEEP_TIMES)
-	{
-		jsonb_push_string(state, name, pstrdup(at));
-		return;
-	}
-	jsonb_push_key(state, name);
+	jsonb_push_key(state, TextDatumGetCString(slot_value(row, Anum_step_name)));
 	jsonb_push(state, WJB_BEGIN_OBJECT);
-	jsonb_push_string(state, "at", pstrdup(at));
+	store_push_time(state, "started", row, Anum_step_started);
+	store_push_time(state, "at", row, Anum_step_at);
 	jsonb_push_number(state, "token", DatumGetInt64(slot_value(row, Anum_step_token)));
 	value = slot_datum(row, Anum_step_value, &isnull);
 	if (!isnull)
@@ -501,6 +513,8 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 		kind = DatumGetChar(slot_value(scan.slot, Anum_step_kind));
 		if (is_signal(kind))
 		{
+			if (kept == STEPS_KEEP_TIMES)
+				push_times(&state, scan.slot);
 			/* see signal.c */
 			if (kept != STEPS_KEEP_ALL)
 				(void) store_take(step, &scan.slot->tts_tid, snapshot);
@@ -509,8 +523,10 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 		if ((kind == KIND_LOG && kept == STEPS_KEEP_LOG) || !store_delete_newest(step, scan.slot) ||
 			kept == STEPS_FORGET || kept == STEPS_KEEP_LOG)
 			continue;
-		if (kind == KIND_STEP)
-			push_step(&state, scan.slot, kept);
+		if (kind == KIND_STEP && kept == STEPS_KEEP_TIMES)
+			push_times(&state, scan.slot);
+		else if (kind == KIND_STEP)
+			push_step(&state, scan.slot);
 		else if (kind == KIND_LOG)
 			store_log_push(&log, scan.slot);
 		else if (DatumGetInt64(slot_value(scan.slot, Anum_step_token)) == token)
@@ -524,7 +540,22 @@ store_steps_take(int64 job_id, int64 token, StepsKept kept, StepRemains *remains
 	if (!jsonb_is_begun_compat(&state))
 		return;
 	remains->no_steps = false;
-	remains->steps = JsonbPGetDatum(jsonb_push_last(&state, WJB_END_OBJECT));
+	remains->steps = JsonbPGetDatum(
+		jsonb_push_last(&state, kept == STEPS_KEEP_ALL ? WJB_END_OBJECT : WJB_END_ARRAY));
+}
+
+/* Sets a column to the time that an object has under a key, if it has one. */
+static void
+restore_time(TupleTableSlot *slot, int attnum, JsonbContainer *object, const char *key)
+{
+	JsonbValue *time = getKeyJsonValueFromContainer(object, key, strlen(key), NULL);
+
+	if (time && time->type == jbvString)
+		slot_set(slot, attnum,
+				 DirectFunctionCall3(
+					 timestamptz_in,
+					 CStringGetDatum(pnstrdup(time->val.string.val, time->val.string.len)),
+					 ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
 }
 
 /* Inserts one of the steps that store_steps_take() has returned. Ignores one of another form. */
@@ -533,27 +564,22 @@ restore_step(StoreTable *step, int64 job_id, JsonbValue *name, JsonbValue *value
 {
 	JsonbContainer *object = value->val.binary.data;
 	TupleTableSlot *slot;
-	JsonbValue *at;
 	JsonbValue *token;
 	JsonbValue *result;
-	char *when;
 
 	if (value->type != jbvBinary || !JsonContainerIsObject(object))
 		return;
-	at = getKeyJsonValueFromContainer(object, "at", strlen("at"), NULL);
 	token = getKeyJsonValueFromContainer(object, "token", strlen("token"), NULL);
 	result = getKeyJsonValueFromContainer(object, "result", strlen("result"), NULL);
-	if (at == NULL || at->type != jbvString || token == NULL || token->type != jbvNumeric)
+	if (token == NULL || token->type != jbvNumeric)
 		return;
 	slot = fill_row(
 		step, job_id, KIND_STEP,
 		PointerGetDatum(cstring_to_text_with_len(name->val.string.val, name->val.string.len)),
 		DatumGetInt64(DirectFunctionCall1(numeric_int8, NumericGetDatum(token->val.numeric))),
 		result ? JsonbValueToJsonb(result) : NULL);
-	when = pnstrdup(at->val.string.val, at->val.string.len);
-	slot_set(slot, Anum_step_at,
-			 DirectFunctionCall3(timestamptz_in, CStringGetDatum(when),
-								 ObjectIdGetDatum(InvalidOid), Int32GetDatum(-1)));
+	restore_time(slot, Anum_step_started, object, "started");
+	restore_time(slot, Anum_step_at, object, "at");
 	store_insert(step, &slot, 1);
 }
 

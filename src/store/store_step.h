@@ -29,8 +29,8 @@ typedef enum StepsKept
 {
 	STEPS_FORGET,
 	STEPS_KEEP_LOG,   /* nothing, but the job begins again, and the rows of its log stay */
-	STEPS_KEEP_TIMES, /* {name: time}, for the history */
-	STEPS_KEEP_ALL    /* {name: {at, token, result}}, for a dead letter */
+	STEPS_KEEP_TIMES, /* [{kind, name, started, at, until, outcome}], for the history */
+	STEPS_KEEP_ALL    /* {name: {started, at, token, result}}, for a dead letter */
 } StepsKept;
 
 /* What a job that ended leaves behind from jobq.step. */
@@ -49,8 +49,8 @@ extern bool store_steps_exist(int32 queue_id, int64 ended);
 extern void store_progress_write(int64 job_id, int64 token, const Jsonb *value);
 extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull);
 extern int32 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise);
-extern StepWrite store_step_write(int64 job_id, int64 token, text *name, const Jsonb *value,
-								  bool replace, int64 max_bytes);
+extern StepWrite store_step_write(int64 job_id, int64 token, TimestampTz started, text *name,
+								  const Jsonb *value, bool replace, int64 max_bytes);
 extern bool store_steps_by_token(int64 job_id, int64 token);
 extern bool store_step_find(int64 job_id, text *name, Jsonb **value);
 extern text *store_next_wait(Snapshot snapshot, int64 job_id, text *after, TimestampTz *until);

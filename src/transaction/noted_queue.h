@@ -29,7 +29,7 @@ typedef struct NotedQueue
 	int reserved;      /* share of this transaction in slot->reserved */
 	TimestampTz due;   /* when the earliest new ticket in delayed is due */
 	int64 counts[NUM_COUNTERS];
-	NotedTimes times[NUM_TIMES];
+	NotedTimes *times[NUM_TIMES]; /* in the memory of the transaction; NULL: none */
 } NotedQueue;
 
 /* One for each queue and subtransaction, in the order in which they were made. */

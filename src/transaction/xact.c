@@ -263,7 +263,14 @@ xact_active(QueueInfo *queue, int64 *reserved)
 void
 xact_time(QueueInfo *queue, JobqTime what, int64 usecs)
 {
-	histogram_add(&xact_note_queue(queue)->times[what], usecs);
+	NotedTimes **times = &xact_note_queue(queue)->times[what];
+
+	if (*times == NULL)
+	{
+		*times = MemoryContextAlloc(TopTransactionContext, sizeof(NotedTimes));
+		histogram_begin(*times);
+	}
+	histogram_add(*times, usecs);
 }
 
 /* Notes n new tickets in ready. Their sequence numbers are from lo to hi. */
@@ -442,7 +449,8 @@ apply_queue(NotedQueue *p, bool seen)
 		for (int i = counted ? NUM_GAUGES : 0; i < NUM_COUNTERS; i++)
 			slot->counts[i] += p->counts[i];
 		for (int i = 0; i < NUM_TIMES; i++)
-			histogram_apply(&slot->times[i], &p->times[i]);
+			if (p->times[i])
+				histogram_apply(&slot->times[i], p->times[i]);
 		slot->reserved -= p->reserved;
 		p->reserved = 0;
 		if (db->recounting && !seen)

@@ -143,6 +143,7 @@ class Worker:
     def run(self):
         if FAULT == "prefetches":
             self.claims.ask("SELECT jobq.release(job_id, token) FROM jobq.dequeue('q', 10000)")
+        self.report(False)
         while not self.stops:
             idle, before = not self.jobs, self.taken
             self.claim()
@@ -151,6 +152,13 @@ class Worker:
             if idle and self.taken == before and self.is_done():
                 say(event="exit")
                 os._exit(0)
+
+    def report(self, stopped):
+        if FAULT == ("no-last-report" if stopped else "no-report") or "version" not in self.options:
+            return
+        sql = "SELECT jobq.report_worker(%s, %s, %s, 'fake 0.2.0', %s, '0', %s)"
+        slots = list(self.queues.values())
+        self.results.ask(sql, NAME, list(self.queues), slots, self.options["version"], stopped)
 
     def jobs_left(self):
         most = 1 if "max_memory" in self.options else self.options.get("max_jobs", sys.maxsize)
@@ -174,6 +182,7 @@ class Worker:
     def stop(self):
         """Returns when all jobs have ended, or have been given up."""
         self.thread.join(2)
+        self.report(True)
         end = time.monotonic() + self.options.get("stop_after", 25000) / 1000
         grace = 2 + len(self.jobs) / 20
         while self.jobs and FAULT != "hard-stop" and time.monotonic() < end + grace:

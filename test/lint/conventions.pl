@@ -222,6 +222,8 @@ sub versions
 		'clients/node/package.json' => qr/"version"\s*:\s*"([^"]+)"/,
 		'clients/node/package-lock.json' => qr/"name": "jobq-client",\s*"version": "([^"]+)"/,
 		'clients/python/pyproject.toml' => qr/^version = "([^"]+)"/m,
+		'clients/python/src/jobq/_report.py' => qr/^LIBRARY_VERSION = "([^"]+)"/m,
+		'clients/go/report.go' => qr/libraryVersion = "([^"]+)"/,
 		'META.json' => qr/^\t+"version": "([^"]+)"/m,
 	);
 	for my $file (sort keys %others)

@@ -21,7 +21,8 @@ SELECT is(pg_temp.columns('jobq.jobs'), 'job_id bigint, queue text, state text, 
 	'result jsonb, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer', 'columns of jobs');
 SELECT is(pg_temp.columns('jobq.dependencies'), 'job_id bigint, queue text, on_job bigint, state text, waits boolean, result jsonb', 'columns of dependencies');
 SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, '
-	'lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone', 'columns of workers');
+	'lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone, '
+	'state text, slots integer, total_slots integer, library text, version text, started timestamp with time zone', 'columns of workers');
 SELECT is(pg_temp.columns('jobq.groups'), 'queue text, group_key text, state text, jobs bigint, worker text, token bigint, '
 	'lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, '
 	'head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer', 'columns of groups');
@@ -31,9 +32,9 @@ SELECT is(pg_temp.columns('jobq.dead_letters'), 'job_id bigint, queue text, name
 SELECT is(pg_temp.columns('jobq.schedules'), 'name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, '
 	'last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, '
 	'max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, '
-	'paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer', 'columns of schedules');
+	'paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text', 'columns of schedules');
 SELECT is(pg_temp.columns('jobq.schedule_runs'), 'schedule text, instant timestamp with time zone, outcome text, job_id bigint, '
-	'at timestamp with time zone, detail text', 'columns of schedule_runs');
+	'at timestamp with time zone, detail text, job_state text', 'columns of schedule_runs');
 SELECT is(pg_temp.columns('jobq.signals'), 'job_id bigint, queue text, name text, status text, at timestamp with time zone, until timestamp with time zone, payload jsonb', 'columns of signals');
 SELECT is(pg_temp.columns('jobq.steps'), 'job_id bigint, queue text, name text, at timestamp with time zone, result jsonb', 'columns of steps');
 SELECT throws_ok(format('DELETE FROM jobq.%I', v), '55000', NULL, v || ' is read-only') FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;

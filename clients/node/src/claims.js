@@ -55,6 +55,7 @@ class Claims {
 	atRouter = false; // there, only a claim can wait for jobs
 	#connection;
 	#name;
+	#report;
 	#queues;
 	#byName;
 	#mayWait;
@@ -75,10 +76,11 @@ class Claims {
 	// finish(error) stops the worker, which then throws the error if there is one.
 	constructor(
 		connection,
-		{ name, queues, mayWait, mayClaim, log, received, lost, limits, handles, finish },
+		{ name, report, queues, mayWait, mayClaim, log, received, lost, limits, handles, finish },
 	) {
 		this.#connection = connection;
 		this.#name = name;
+		this.#report = report;
 		this.#queues = queues;
 		this.#byName = new Map(queues.map((slots) => [slots.name, slots]));
 		this.#mayWait = mayWait;
@@ -99,6 +101,7 @@ class Claims {
 			if (this.claimed.size === 0) this.#nextHeartbeat = Infinity;
 			try {
 				if (now >= this.#nextHeartbeat) await this.#renew(now);
+				else if (this.#report.isDue(now)) await this.#report.send();
 				else if (!this.claiming || !this.#mayClaim() || !(await this.#claim(now))) {
 					await this.#rest(now);
 				}

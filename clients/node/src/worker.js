@@ -8,6 +8,7 @@ const { isConnection } = require('./database');
 const { refuseUnknown } = require('./options');
 const { Connection } = require('./connection');
 const { Claims } = require('./claims');
+const { Report } = require('./report');
 const { Results } = require('./results');
 const { Runner, LONGEST_TIMER } = require('./runner');
 const { Slots } = require('./slots');
@@ -19,7 +20,7 @@ const { takeSignals } = require('./signals');
 
 const OPTIONS =
 	'queues, name, health, stopAfter, stuckAfter, prefetch, wait, signals, logger, untilEmpty, ' +
-	'maxJobs, maxMemory';
+	'maxJobs, maxMemory, version';
 const STOP_AFTER = 25000;
 const STUCK_AFTER = 10000;
 const STOP_GRACE = 3000; // what handlers have after the abort signal
@@ -56,6 +57,7 @@ class Worker {
 		{
 			queues,
 			name = `${os.hostname()}:${process.pid}`,
+			version = process.env.JOBQ_APP_VERSION,
 			health,
 			stopAfter = STOP_AFTER,
 			stuckAfter = STUCK_AFTER,
@@ -86,7 +88,7 @@ class Worker {
 			throw new RangeError('stopAfter and stuckAfter are numbers of milliseconds, 0 or more');
 		}
 		this.#database = database;
-		this.#options = { name, health, stopAfter, stuckAfter, wait, signals };
+		this.#options = { name, version, health, stopAfter, stuckAfter, wait, signals };
 		this.#queues = Object.entries(queues).map((entry) => new Slots(...entry, prefetch));
 		for (const slots of this.#queues) {
 			const other = this.#queues.find((one) => one !== slots && slots.matches(one.name));
@@ -149,8 +151,11 @@ class Worker {
 			new Connection(this.#database, 'results', this.#log),
 		];
 		const results = new Results(connections[1], this.#log, (run) => runner.settled(run));
+		const { name, version } = this.#options;
+		const report = new Report(connections[0], name, this.#queues, version);
 		const claims = new Claims(connections[0], {
-			name: this.#options.name,
+			name,
+			report,
 			queues: this.#queues,
 			mayWait: this.#options.wait,
 			mayClaim: () => results.unsent < MAX_UNSENT,
@@ -158,7 +163,7 @@ class Worker {
 			received: (runs, size, now) => runner.receive(runs, size, now),
 			lost: (run) => runner.lose(run),
 			limits: this.#limits,
-			handles: (name) => runner.definitionOf(name) !== undefined,
+			handles: (job) => runner.definitionOf(job) !== undefined,
 			finish: (error) => {
 				this.#error ??= error;
 				if (this.#stops === 0) this.stop();
@@ -180,6 +185,7 @@ class Worker {
 			clearTimeout(this.#hurry);
 			claims.close();
 			results.close();
+			await report.sendLast();
 			await Promise.all(connections.map((connection) => connection.close()));
 		}
 	}

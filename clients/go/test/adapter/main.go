@@ -421,6 +421,9 @@ func startWorker(c command) error {
 	if ms, ok := c.Options["stop_after"].(float64); ok {
 		list = append(list, jobq.StopAfter(time.Duration(ms)*time.Millisecond))
 	}
+	if version, ok := c.Options["version"].(string); ok {
+		list = append(list, jobq.Version(version))
+	}
 	if ms, ok := c.Options["stuck_after"].(float64); ok {
 		list = append(list, jobq.StuckAfter(time.Duration(ms)*time.Millisecond))
 	}

@@ -19,6 +19,7 @@ from ._definition import Definition
 from ._limits import Limits
 from ._lookout import Lookout
 from ._outcome import Release, without_handler
+from ._report import Report
 from ._results import Results
 from ._run import Rows, Run
 from ._slots import MAX_WAIT, Queue, Slots, Spare
@@ -74,6 +75,7 @@ class Claims(threading.Thread):
         self,
         url: Url,
         worker: str,
+        report: Report,
         definitions: Mapping[str, Definition[Any]],
         slots: Slots,
         results: Results,
@@ -90,6 +92,8 @@ class Claims(threading.Thread):
         self._stuck_after = stuck_after
         self._next_watch = 0.0  # when to look for handlers that are stuck
         self._worker = worker
+        self._report = report
+        self._slots_by_queue = {name: queue.limit for name, queue in slots.queues.items()}
         self._definitions = definitions
         self._all_async = all(definition.is_async for definition in definitions.values())
         self._slots = slots
@@ -132,6 +136,7 @@ class Claims(threading.Thread):
                     self._check_extension()
                     self.checked = True
                 self._watch(time.monotonic())
+                self._report.send_if_due(self.connection, self._slots_by_queue)
                 self._turn()
             except Unusable as error:
                 self._finish(error)
@@ -139,6 +144,7 @@ class Claims(threading.Thread):
             except Exception as error:
                 if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
                     self._rest(self.connection.failed(error))
+        self._report.send_last(self.connection)
         self.connection.close()
 
     def _check_extension(self) -> None:

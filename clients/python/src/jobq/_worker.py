@@ -21,6 +21,7 @@ from ._definition import Definition
 from ._health import serve_health
 from ._limits import Limits
 from ._processes import Processes
+from ._report import LAST_WITHIN, Report
 from ._results import Results
 from ._slots import Slots
 from .errors import Stuck
@@ -80,6 +81,9 @@ class Worker:
     A handler that still runs `stuck_after` seconds after its abort is stuck. If all slots of a
     queue are stuck, the worker stops, and `run` raises `jobq.Stuck`.
 
+    The view `jobq.workers` shows `version`, that of the application. The default is the value of
+    the environment variable JOBQ_APP_VERSION.
+
     If jobs are quick, up to `prefetch` of each queue are claimed before a slot is free.
 
     With `processes`, handlers run in so many child processes, one job at a time in each. A process
@@ -93,6 +97,7 @@ class Worker:
         jobs: Iterable[types.ModuleType | Definition[Any]],
         queues: Mapping[str, int] | None = None,
         name: str | None = None,
+        version: str | None = None,
         health: int | None = None,
         stop_after: float = 25,
         stuck_after: float = 10,
@@ -127,6 +132,7 @@ class Worker:
         self._claims = Claims(
             url,
             self.name,
+            Report(self.name, "Python", version),
             found,
             self._slots,
             self._results,
@@ -226,6 +232,7 @@ class Worker:
         self._results.abandon()
         self._claims.end()
         self._slots.end_threads()
+        await _until(lambda: not self._claims.is_alive(), time.monotonic() + LAST_WITHIN)
 
     def _finish(self, error: Exception | None) -> None:
         if error is not None:

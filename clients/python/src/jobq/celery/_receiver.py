@@ -18,6 +18,7 @@ from .. import _rows, _text
 from .._claims import MAX_JOBS, PREFETCH_TIME, WINDOW, extend_leases
 from .._connection import Connection
 from .._outcome import Outcome, Release
+from .._report import Report
 from .._results import Results
 from .._run import Rows, Run
 from .._slots import MAX_WAIT
@@ -61,6 +62,7 @@ class Receiver(threading.Thread):
         super().__init__(name="jobq claims", daemon=True)
         self._connection = Connection(url, "claims")
         self._worker = worker
+        self._report = Report(worker, "Celery")
         self._results = results
         self._wake = wake
         self._renew = renew
@@ -200,6 +202,7 @@ class Receiver(threading.Thread):
                 if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
                     self._next_heartbeat = 0
                     time.sleep(self._connection.failed(error))
+        self._report.send_last(self._connection)
         self._connection.close()
 
     def _turn(self) -> None:
@@ -208,6 +211,8 @@ class Receiver(threading.Thread):
         now = time.monotonic()
         if now >= self._next_heartbeat:
             self._extend(now)
+        # Celery does not tell its transport how many tasks it runs at a time.
+        self._report.send_if_due(self._connection, dict.fromkeys(self._queues))
         if now >= self._next_renewal:
             self._next_renewal = now + RENEW_AFTER / 4  # if it fails, claims still get their turn
             self._renew(self._connection)

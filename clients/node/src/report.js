@@ -1,0 +1,52 @@
+// What the worker tells the view jobq.workers about itself, so that it is also seen without a job.
+'use strict';
+
+const { setTimeout: sleep } = require('timers/promises');
+const { arrayText } = require('./database');
+const { version: LIBRARY_VERSION } = require('../package.json');
+
+const EVERY = 10000;
+const ANSWER_WITHIN = 5000;
+const LAST_WITHIN = 1000; // the end of the worker waits no longer for its last report
+
+const REPORT = `SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[], $4::text,
+	$5::text, $6::text::interval, $7::text::boolean)`;
+
+class Report {
+	#connection;
+	#values;
+	#started = performance.now();
+	#last = -Infinity;
+
+	constructor(connection, name, queues, version) {
+		this.#connection = connection;
+		this.#values = [
+			name,
+			arrayText(queues.map((slots) => slots.name)),
+			`{${queues.map((slots) => slots.limit).join()}}`,
+			`Node.js ${LIBRARY_VERSION}`,
+			version || null,
+		];
+	}
+
+	// During trouble there is no report, because its success would count as the end of the trouble.
+	isDue(now) {
+		return now - this.#last >= EVERY && this.#connection.problem === null;
+	}
+
+	// Never throws: the next claim finds out what is wrong.
+	async send(stopped = false) {
+		this.#last = performance.now();
+		const uptime = `${Math.round((this.#last - this.#started) / 1000)} s`;
+		const values = [...this.#values, uptime, String(stopped)];
+		await this.#connection.query(REPORT, values, ANSWER_WITHIN).catch(() => {});
+	}
+
+	// Removes the worker from the view, if the server answers soon.
+	async sendLast() {
+		if (this.#last === -Infinity || this.#connection.problem !== null) return;
+		await Promise.race([this.send(true), sleep(LAST_WITHIN, null, { ref: false })]);
+	}
+}
+
+module.exports = { Report };

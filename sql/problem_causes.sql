@@ -1,0 +1,30 @@
+-- problems() has one row for each cause, with its severity and the jobs that wait because of it.
+\i sql/include/setup.sql
+
+SET client_min_messages = warning;
+SET timezone = 'UTC';
+SET datestyle = 'ISO';
+\pset null '(null)'
+SELECT jobq.create_queue('hooks', concurrency => 2, lease => '20 min'), jobq.create_queue('llm', max_attempts => 1), jobq.create_queue('docs'), jobq.create_queue('reports');
+CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
+CREATE VIEW shown AS SELECT severity, kind, queue, jobs, waiting, job_id IS NOT NULL AS job, error, masked(message) AS message FROM jobq.problems();
+
+-- A silent worker has all slots, so the limit is no problem of its own.
+SELECT count(*) FROM jobq.enqueue_many('hooks', '[1, 2, 3, 4, 5]');
+SELECT count(*) FROM jobq.dequeue('hooks', 2, worker => 'gone');
+SELECT jobq.test_clock('2 min') > now() AS later;
+SELECT * FROM shown;
+SELECT jobq.test_clock('10 min') > now() AS later;
+SELECT * FROM shown;
+
+-- Deaths are told apart by their errors. Two pending jobs wait for the same two of them, and count once.
+SELECT jobq.pause_queue('reports'), jobq.enqueue('reports') > 0 AS waits;
+SELECT array_agg(jobq.enqueue('llm', to_jsonb('overloaded ' || i))) AS pages FROM generate_series(1, 3) i \gset
+SELECT count(jobq.enqueue('llm', to_jsonb(e))) FROM unnest('{refused,refused,torn,wet}'::text[]) e;
+SELECT count(jobq.enqueue('docs', after => (:'pages'::bigint[])[:2])) FROM generate_series(1, 2);
+SELECT count(jobq.fail(job_id, token, payload #>> '{}')) FROM jobq.dequeue('llm', 10);
+CALL becomes_true($$SELECT count(*) = 4 FROM jobq.dependencies WHERE state = 'dead'$$);
+SELECT * FROM shown;
+SELECT jobq.redrive(queue, translate(fix_arguments ->> 'job_ids', '[]', '{}')::bigint[]) FROM jobq.problems() WHERE error LIKE 'overloaded%';
+SELECT kind, jobs, waiting FROM shown WHERE queue IN ('llm', 'docs');
+SELECT * FROM jobq.verify();

@@ -1,0 +1,60 @@
+-- report_worker() makes a worker known to the view workers, also while it has no job.
+\i sql/include/setup.sql
+
+SET client_min_messages = warning;
+\pset null '(null)'
+SELECT count(jobq.create_queue(q, lease => '1 day')) FROM unnest('{mail,img.small,img.large,secret}'::text[]) q;
+CREATE ROLE regress_jobq_app;
+CREATE ROLE regress_jobq_other;
+SELECT count(jobq.grant_queue(q, 'regress_jobq_app', '{enqueue,consume}')) FROM unnest('{mail,img.small,img.large}'::text[]) q;
+SELECT jobq.grant_queue('secret', 'regress_jobq_other', '{consume}');
+CREATE VIEW shown AS SELECT worker, queue, state, jobs, slots, total_slots, library, version FROM jobq.workers ORDER BY 1, 2;
+GRANT SELECT ON shown TO PUBLIC;
+
+-- Patterns count, and queues that are missing or forbidden do not.
+SET ROLE regress_jobq_app;
+SELECT jobq.report_worker('w1', '{mail,img.*,secret,nowhere}', '{4,2,1,1}', 'C 1.0', repeat('é', 40), '2 hours');
+SELECT jobq.report_worker('w2', '{mail}');
+SELECT jobq.report_worker('w3', '{secret}');
+SELECT jobq.enqueue('mail') > 0 AS enqueued FROM generate_series(1, 2);
+SELECT count(*) FROM jobq.dequeue('mail', worker => 'w1');
+SELECT count(*) FROM jobq.dequeue('mail', worker => 'unreported');
+SELECT * FROM shown;
+SELECT worker, clock_timestamp() - started BETWEEN '2 hours' AND '3 hours' AS up FROM jobq.workers WHERE queue = 'mail' ORDER BY 1;
+
+-- Another role neither sees these workers nor removes them.
+SET ROLE regress_jobq_other;
+SELECT jobq.report_worker('w1', '{mail}', stopped => true);
+SELECT jobq.report_worker('w2', '{secret,mail}', '{9,9}');
+SELECT * FROM shown;
+-- It cannot crowd them out, and its latest worker is always shown.
+SELECT bool_and(jobq.report_worker('many ' || i, '{secret}')) FROM generate_series(1, 3000) i;
+SELECT count(*) BETWEEN 500 AND 1024 AS bounded, bool_or(worker = 'many 3000') AS latest FROM jobq.workers;
+SELECT count(jobq.report_worker('many ' || i, '{secret}', stopped => true)) FROM generate_series(1, 3000) i;
+RESET ROLE;
+SELECT worker, queue, slots FROM shown;
+
+-- draining, silent, stopped, and forgotten after an hour
+SELECT jobq.drain_worker('w2');
+SELECT worker, state FROM shown WHERE queue = 'mail';
+SELECT jobq.undrain_worker('w2');
+SELECT jobq.test_clock('2 min') > now() AS later;
+SET ROLE regress_jobq_app;
+SELECT jobq.report_worker('w2', '{mail}');
+SELECT worker, state FROM shown WHERE queue = 'mail';
+SELECT jobq.report_worker('w2', '{mail}', stopped => true);
+RESET ROLE;
+SELECT worker, state FROM shown WHERE queue = 'mail';
+SELECT jobq.test_clock('2 hours') > now() AS later;
+SELECT * FROM shown;
+
+-- An executor is shown for each queue with a handler, also for one without jobs.
+CREATE FUNCTION handle(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
+SELECT count(jobq.set_handler(q, 'public.handle')) FROM unnest('{img.small,img.large}'::text[]) q;
+CALL becomes_true($$SELECT jobq.enqueue('img.small') > 0 AND EXISTS (SELECT FROM jobq.workers
+	WHERE queue = 'img.large' AND worker LIKE 'executor %' AND (state, slots, library) = ('idle', 1, 'executor'))$$);
+
+SELECT outcome('SELECT jobq.report_worker(' || arguments || ')') FROM unnest(ARRAY[
+	$$NULL, '{mail}'$$, $$'', '{mail}'$$, $$'w', NULL$$, $$'w', '{NULL}'$$, $$'w', '{mail}', '{1,2}'$$, $$'w', '{mail}', '{0}'$$,
+	$$'w', '{mail}', '{NULL}'$$, $$'w', array_fill('q'::text, '{10001}')$$, $$'w', '{mail}', uptime => '-1 s'$$, $$'w', '{mail}', stopped => NULL$$]) arguments;
+SELECT * FROM jobq.verify();

@@ -1,0 +1,129 @@
+/*-------------------------------------------------------------------------
+ *
+ * rerun.c
+ *		jobq.rerun(): enqueues a copy of a job that has finished.
+ *
+ * The finished job stays in the history as it is, because other jobs may have read its result. The
+ * copy goes through enqueue(), with all of its checks.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "executor/executor.h"
+#include "utils/builtins.h"
+#include "utils/fmgrprotos.h"
+
+#include "api/enqueue.h"
+#include "api/enqueue_template.h"
+#include "base/args.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "store/store.h"
+
+PG_FUNCTION_INFO_V1(jobq_rerun);
+
+/* The arguments of enqueue() that are columns of the history. */
+static const struct
+{
+	int argument;
+	int column;
+} copied[] = {
+	{ARG_PAYLOAD, Anum_history_payload},
+	{ARG_NAME, Anum_history_name},
+	{ARG_GROUP_KEY, Anum_history_group_key},
+	{ARG_UNIQUE_KEY, Anum_history_unique_key},
+	{ARG_MAX_ATTEMPTS, Anum_history_max_attempts},
+	{ARG_HEADERS, Anum_history_headers},
+	{ARG_COST, Anum_history_cost},
+};
+
+/* Returns true if there is a live job with this id that the current user may read. */
+static bool
+is_live(Snapshot snapshot, int64 job_id)
+{
+	StoreTable *table = store_open_read(TABLE_JOB);
+	TupleTableSlot *job = store_read_slot(table);
+	bool live = store_job_fetch(table, snapshot, job_id, NULL, job) &&
+				privileges_has_job(queue_by_id(DatumGetInt32(slot_value(job, Anum_job_queue_id))),
+								   PRIVILEGES_READ, slot_text(job, Anum_job_enqueued_by));
+
+	ExecDropSingleTupleTableSlot(job);
+	store_close(table);
+	return live;
+}
+
+/*
+ * Finds a job in the history, and returns its queue. Raises 55000 if the job is live or dead, and
+ * 42704 if there is no such job that the current user may read.
+ */
+static QueueInfo *
+find_finished(EndedSearch *search, int64 job_id)
+{
+	Snapshot snapshot = store_snapshot();
+	bool live = is_live(snapshot, job_id);
+	Outcome outcome = store_ended_find(search, snapshot, job_id);
+	QueueInfo *queue = outcome != OUTCOME_NONE ? queue_by_id(search->queue_id) : NULL;
+
+	store_snapshot_done(snapshot);
+	if (live)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("job " INT64_FORMAT " has not finished", job_id),
+						errhint("To start a waiting job at once, call jobq.run_now().")));
+	if (queue == NULL || !privileges_has_job(queue, PRIVILEGES_READ, search->enqueued_by))
+		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
+						errmsg("job " INT64_FORMAT " does not exist", job_id),
+						errhint("A finished job is kept as long as keep_completed says.")));
+	if (outcome == OUTCOME_DEAD)
+		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+						errmsg("job " INT64_FORMAT " is a dead letter", job_id),
+						errhint("Call jobq.redrive() to retry it.")));
+	return queue;
+}
+
+/*
+ * rerun(job_id, payload): enqueues a new job like one that was completed, cancelled or has expired,
+ * and returns its id. payload null: that of the finished job.
+ *
+ * Errors: those of find_finished() and of enqueue(); 55000 also if the payload was not kept.
+ */
+Datum
+jobq_rerun(PG_FUNCTION_ARGS)
+{
+	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
+	NullableDatum *headers = &call->args[ARG_HEADERS];
+	EndedSearch search = {0};
+	QueueInfo *queue;
+	Datum new_id;
+
+	(void) call_check("rerun", CALL_WRITES);
+	queue = find_finished(&search, arg_int64(fcinfo, 0, "job_id"));
+	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
+	for (int i = 0; i < call->nargs; i++)
+		call->args[i] = (NullableDatum){.isnull = true};
+	for (int i = 0; i < lengthof(copied); i++)
+	{
+		NullableDatum *argument = &call->args[copied[i].argument];
+
+		argument->value = slot_datum(search.row, copied[i].column, &argument->isnull);
+	}
+	call->args[ARG_QUEUE] = (NullableDatum){.value = CStringGetTextDatum(queue->name)};
+	call->args[ARG_ON_CONFLICT] = (NullableDatum){.value = CStringGetTextDatum("error")};
+	call->args[ARG_PRIORITY] = (NullableDatum){
+		.value = Int32GetDatum(DatumGetInt16(slot_value(search.row, Anum_history_priority)))};
+	/* The copy has never died. */
+	if (!headers->isnull)
+		headers->value =
+			DirectFunctionCall2(jsonb_delete, headers->value, CStringGetTextDatum("jobq_origin"));
+	if (!PG_ARGISNULL(1))
+		call->args[ARG_PAYLOAD] = fcinfo->args[1];
+	if (call->args[ARG_PAYLOAD].isnull)
+		ereport(ERROR,
+				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+				 errmsg("the payload of job " INT64_FORMAT " was not kept", PG_GETARG_INT64(0)),
+				 errdetail("Its queue has keep_payload false."),
+				 errhint("Pass the payload as the second argument.")));
+	new_id = enqueue_one(call, "rerun", false, 0);
+	store_ended_close(&search);
+	return new_id;
+}

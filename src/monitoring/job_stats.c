@@ -1,0 +1,322 @@
+/*-------------------------------------------------------------------------
+ *
+ * job_stats.c
+ *		jobq.job_stats(): how many jobs have ended lately and how long they ran, by name, group or
+ *		worker.
+ *
+ * Counters for each name would cost every completion time, and there is no limit to the number of
+ * names. So the numbers come from the history and the dead letters, when a user asks for them. A
+ * call reads a limited number of rows. If there are more, the result is an estimate, and says so.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include <math.h>
+
+#include "access/stratnum.h"
+#include "catalog/pg_type.h"
+#include "funcapi.h"
+#include "miscadmin.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+#include "utils/tuplestore.h"
+
+#include "base/args.h"
+#include "base/clock.h"
+#include "cache/installation.h"
+#include "cache/privileges.h"
+#include "store/store_recent.h"
+
+PG_FUNCTION_INFO_V1(jobq_job_stats);
+
+#define HISTORY_PAGES 300
+#define DEAD_LETTERS 5000 /* of all queues together */
+#define STEPS 30          /* into which the period is divided */
+
+/* The columns of job_stats(). */
+enum
+{
+	STATS_QUEUE,
+	STATS_KEY,
+	STATS_COMPLETED,
+	STATS_FAILED,
+	STATS_DEAD,
+	STATS_COST,
+	STATS_RUN_SECONDS,
+	STATS_RUN_P50,
+	STATS_RUN_P95,
+	STATS_RUN_TREND,
+	STATS_SAMPLED,
+	STATS_EXACT,
+	NUM_STATS_COLUMNS
+};
+
+/* What jobs can be counted by, and its columns in the history and in the dead letters. */
+typedef struct Dimension
+{
+	const char *name;
+	int history;
+	int dead;
+} Dimension;
+
+static const Dimension dimensions[] = {
+	{"name", Anum_history_name, Anum_dead_letter_name},
+	{"group", Anum_history_group_key, Anum_dead_letter_group_key},
+	{"worker", Anum_history_worker, Anum_dead_letter_worker},
+};
+
+/* A job that has completed or died. */
+typedef struct Ended
+{
+	int32 queue_id;
+	char *key; /* NULL: it has none */
+	bool dead;
+	bool exact; /* no job like it was left out */
+	int32 failures;
+	int32 cost; /* 0 for a dead job */
+	int step;
+	double run; /* seconds; 0 for a dead job */
+	double weight;
+} Ended;
+
+typedef struct Collection
+{
+	int32 queue_id; /* 0: all queues that the user may read */
+	const Dimension *per;
+	TimestampTz since;
+	int64 period;
+	Ended *jobs;
+	int n;
+	int capacity;
+} Collection;
+
+static Ended *
+add_job(Collection *c, int32 queue_id, const text *key)
+{
+	if (c->n == c->capacity)
+	{
+		c->capacity *= 2;
+		c->jobs = repalloc(c->jobs, c->capacity * sizeof(Ended));
+	}
+	c->jobs[c->n] = (Ended){
+		.queue_id = queue_id, .key = key ? text_to_cstring(key) : NULL, .exact = true, .weight = 1};
+	return &c->jobs[c->n++];
+}
+
+/* Adds a row of the history, if it is a completed job of a queue that the caller asks for. */
+static void
+add_finished(TupleTableSlot *row, double weight, void *arg)
+{
+	Collection *c = arg;
+	int32 queue_id = DatumGetInt32(slot_value(row, Anum_history_queue_id));
+	double finished = (double) DatumGetTimestampTz(slot_value(row, Anum_history_finished));
+	bool never_started;
+	Datum started = slot_datum(row, Anum_history_started, &never_started);
+	bool no_cost;
+	Datum cost;
+	Ended *job;
+
+	if ((c->queue_id != 0 && queue_id != c->queue_id) || never_started ||
+		store_outcome_read(slot_value(row, Anum_history_state)) != OUTCOME_COMPLETED)
+		return;
+	job = add_job(c, queue_id, slot_text(row, c->per->history));
+	job->failures = Max(DatumGetInt32(slot_value(row, Anum_history_attempt)), 1) - 1;
+	cost = slot_datum(row, Anum_history_cost, &no_cost);
+	job->cost = no_cost ? 1 : DatumGetInt32(cost);
+	job->step = (int) Min(Max(finished - c->since, 0) * STEPS / c->period, STEPS - 1);
+	job->run = Max(finished - DatumGetTimestampTz(started), 0) / USECS_PER_SEC;
+	job->weight = weight;
+	job->exact = weight == 1;
+}
+
+/* Adds the dead letters of a queue, but looks at no more than the latest `limit`. */
+static void
+add_dead(Collection *c, StoreTable *dead, int32 queue_id, int limit)
+{
+	int first = c->n;
+	ScanKeyData keys[2];
+	StoreWalk walk;
+	bool visible;
+
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	ScanKeyInit(&keys[1], 2, BTGreaterEqualStrategyNumber, F_TIMESTAMPTZ_GE,
+				TimestampTzGetDatum(c->since));
+	store_walk_begin(&walk, dead, INDEX_DEAD_LETTER_DIED, GetActiveSnapshot(), keys, 2);
+	while (walk.walked < limit && store_walk_back(&walk, &visible))
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (visible)
+		{
+			Ended *job = add_job(c, queue_id, slot_text(walk.slot, c->per->dead));
+
+			job->dead = true;
+			job->failures = DatumGetInt32(slot_value(walk.slot, Anum_dead_letter_attempt));
+		}
+	}
+	for (int i = first; i < c->n; i++)
+		c->jobs[i].exact = walk.walked < limit;
+	store_walk_end(&walk);
+}
+
+static void
+collect(Collection *c)
+{
+	StoreTable *dead = store_open_read(TABLE_DEAD_LETTER);
+	int32 *ids = &c->queue_id;
+	int n = c->queue_id != 0 ? 1 : queue_ids(CurrentMemoryContext, &ids);
+
+	c->capacity = 1024;
+	c->jobs = palloc(c->capacity * sizeof(Ended));
+	for (int i = 0; i < n; i++)
+		add_dead(c, dead, ids[i], Max(DEAD_LETTERS / n, 20));
+	store_close(dead);
+	store_recent_visit(GetActiveSnapshot(), c->since, HISTORY_PAGES, add_finished, c);
+}
+
+/* Compares the rows of the result to which two jobs belong. */
+static int
+compare_keys(const Ended *a, const Ended *b)
+{
+	if (a->queue_id != b->queue_id)
+		return a->queue_id < b->queue_id ? -1 : 1;
+	return a->key && b->key ? strcmp(a->key, b->key) : (a->key != NULL) - (b->key != NULL);
+}
+
+/* Within a row, the completed jobs come first, the quickest of them first. */
+static int
+compare_jobs(const void *x, const void *y)
+{
+	const Ended *a = x;
+	const Ended *b = y;
+	int result = compare_keys(a, b);
+
+	if (result == 0)
+		result = a->dead - b->dead;
+	return result != 0 ? result : (a->run > b->run) - (a->run < b->run);
+}
+
+/* Returns the run time that this part of n sorted jobs does not exceed. */
+static Datum
+percentile(const Ended *jobs, int n, double part)
+{
+	return Float8GetDatum(n > 0 ? jobs[(int) ceil(n * part) - 1].run : 0);
+}
+
+/* Returns the median run time in each step of the period, as an array. The jobs are sorted. */
+static Datum
+trend(const Ended *jobs, int n)
+{
+	Datum medians[STEPS] = {0};
+	bool nulls[STEPS];
+	int total[STEPS] = {0};
+	int seen[STEPS] = {0};
+	int length = STEPS;
+	int lower = 1;
+
+	for (int i = 0; i < n; i++)
+		total[jobs[i].step]++;
+	for (int i = 0; i < n; i++)
+		if (++seen[jobs[i].step] == (total[jobs[i].step] + 1) / 2)
+			medians[jobs[i].step] = Float8GetDatum(jobs[i].run);
+	for (int i = 0; i < STEPS; i++)
+		nulls[i] = total[i] == 0;
+	return PointerGetDatum(construct_md_array(medians, nulls, 1, &length, &lower, FLOAT8OID,
+											  sizeof(float8), FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
+}
+
+/* Adds the row for n sorted jobs with the same queue and key, if the user may read the queue. */
+static void
+put_row(ReturnSetInfo *rsinfo, const Ended *jobs, int n)
+{
+	QueueInfo *queue = queue_by_id(jobs->queue_id);
+	Datum values[NUM_STATS_COLUMNS];
+	bool nulls[NUM_STATS_COLUMNS] = {false};
+	double completed = 0;
+	double failed = 0;
+	double cost = 0;
+	double run = 0;
+	bool exact = true;
+	int dead = 0;
+
+	if (queue == NULL || !privileges_has(queue, PRIVILEGES_READ))
+		return;
+	for (int i = 0; i < n; i++)
+	{
+		dead += jobs[i].dead;
+		completed += jobs[i].dead ? 0 : jobs[i].weight;
+		failed += jobs[i].failures * jobs[i].weight;
+		cost += jobs[i].cost * jobs[i].weight;
+		run += jobs[i].run * jobs[i].weight;
+		exact = exact && jobs[i].exact;
+	}
+	values[STATS_QUEUE] = CStringGetTextDatum(queue->name);
+	values[STATS_KEY] = CStringGetTextDatum(jobs->key ? jobs->key : "");
+	nulls[STATS_KEY] = jobs->key == NULL;
+	values[STATS_COMPLETED] = Int64GetDatum((int64) rint(completed));
+	values[STATS_FAILED] = Int64GetDatum((int64) rint(failed));
+	values[STATS_DEAD] = Int64GetDatum(dead);
+	values[STATS_COST] = Float8GetDatum(rint(cost));
+	values[STATS_RUN_SECONDS] = Float8GetDatum(run);
+	values[STATS_RUN_P50] = percentile(jobs, n - dead, 0.5);
+	values[STATS_RUN_P95] = percentile(jobs, n - dead, 0.95);
+	nulls[STATS_RUN_P50] = nulls[STATS_RUN_P95] = n == dead;
+	values[STATS_RUN_TREND] = trend(jobs, n - dead);
+	values[STATS_SAMPLED] = Int64GetDatum(n);
+	values[STATS_EXACT] = BoolGetDatum(exact);
+	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+}
+
+/* Returns what the argument per names. Raises 22004 or 22023 if it names nothing. */
+static const Dimension *
+dimension_arg(FunctionCallInfo fcinfo, int argno)
+{
+	char *name;
+
+	arg_not_null(fcinfo, argno, "per");
+	name = text_to_cstring(PG_GETARG_TEXT_PP(argno));
+	for (int i = 0; i < lengthof(dimensions); i++)
+		if (strcmp(name, dimensions[i].name) == 0)
+			return &dimensions[i];
+	ereport(ERROR,
+			(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+			 errmsg("invalid value for per: \"%s\"", name), errhint("Use name, group or worker.")));
+}
+
+/*
+ * job_stats(queue, per, period): returns a row for each name, group or worker of the jobs that have
+ * completed or died in the last period. queue null: of all queues that the user may read.
+ *
+ * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
+ */
+Datum
+jobq_job_stats(PG_FUNCTION_ARGS)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	Collection c = {0};
+	int first = 0;
+
+	(void) call_check("job_stats", CALL_READS);
+	if (!PG_ARGISNULL(0))
+		c.queue_id = privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ)->id;
+	c.per = dimension_arg(fcinfo, 1);
+	arg_not_null(fcinfo, 2, "period");
+	c.period = arg_interval(fcinfo, 2, "period", 0, USECS_PER_SEC, JOBQ_MAX_DELAY_USECS);
+	c.since = clock_now() - c.period;
+	InitMaterializedSRF(fcinfo, 0);
+	if (rsinfo->setDesc->natts != NUM_STATS_COLUMNS)
+		elog(ERROR, "job_stats() must return %d columns", NUM_STATS_COLUMNS);
+	collect(&c);
+	qsort(c.jobs, c.n, sizeof(Ended), compare_jobs);
+	for (int i = 1; i <= c.n; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (i < c.n && compare_keys(&c.jobs[first], &c.jobs[i]) == 0)
+			continue;
+		put_row(rsinfo, &c.jobs[first], i - first);
+		first = i;
+	}
+	return (Datum) 0;
+}

@@ -1,0 +1,107 @@
+/*-------------------------------------------------------------------------
+ *
+ * worker_reports.c
+ *		What workers have reported about themselves, for the view workers.
+ *
+ * A worker without a job has no lease, so no table knows of it. pg_stat_activity does not help,
+ * because poolers and privileges hide the workers. So each worker calls report_worker() a few times
+ * a minute, and its latest report is kept here. The calls are rare, so they search all slots.
+ *
+ * A report belongs to the role that has made it. No other role can change it or take its slot.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "miscadmin.h"
+#include "utils/timestamp.h"
+
+#include "base/guc.h"
+#include "shmem/worker_reports.h"
+
+/* A worker that has not reported for so long is forgotten. */
+#define KEEP_REPORTS USECS_PER_HOUR
+
+/*
+ * Returns the slot for a report, or NULL. The caller holds worker_lock exclusively.
+ *
+ * A role leaves at least as many slots free as it has in its database. Beyond that, it replaces its
+ * own oldest report. So a role that invents names cannot hide the workers of other roles.
+ */
+static WorkerReport *
+find_slot(const WorkerReport *report, TimestampTz real_now)
+{
+	WorkerReport *unused = NULL;
+	WorkerReport *oldest = NULL;
+	int nunused = 0;
+	int own = 0;
+
+	for (int i = 0; i < jobq_max_workers; i++)
+	{
+		WorkerReport *slot = &jobq_workers[i];
+
+		if (slot->free_from <= real_now)
+		{
+			unused = slot;
+			nunused++;
+		}
+		else if (slot->db_oid == report->db_oid && slot->role == report->role)
+		{
+			if (strcmp(slot->name, report->name) == 0)
+				return slot;
+			if (oldest == NULL || slot->free_from < oldest->free_from)
+				oldest = slot;
+			own++;
+		}
+	}
+	if (report->nqueues == 0)
+		return NULL;
+	return own < nunused ? unused : oldest;
+}
+
+/*
+ * Keeps a report in place of the last one of its worker. A report without queues only removes that
+ * one. Returns true if the report is kept.
+ */
+bool
+worker_report_store(const WorkerReport *report)
+{
+	TimestampTz real_now = GetCurrentTimestamp();
+	WorkerReport *slot;
+
+	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
+	slot = find_slot(report, real_now);
+	if (slot)
+	{
+		*slot = *report;
+		slot->free_from = report->nqueues > 0 ? real_now + KEEP_REPORTS : 0;
+	}
+	LWLockRelease(&jobq_shared->worker_lock);
+	return slot && report->nqueues > 0;
+}
+
+static bool
+is_current(const WorkerReport *slot, const DbSlot *db, TimestampTz now)
+{
+	return slot->free_from != 0 && slot->db_oid == MyDatabaseId && slot->ext_oid == db->ext_oid &&
+		   now - slot->heartbeat < KEEP_REPORTS;
+}
+
+/* Returns copies of the reports of this database, in the current memory context. */
+WorkerReport *
+worker_reports_read(DbSlot *db, TimestampTz now, int *n)
+{
+	WorkerReport *copies;
+	int capacity = 16; /* for workers that begin before the lock is taken */
+
+	for (int i = 0; i < jobq_max_workers; i++)
+		capacity += is_current(&jobq_workers[i], db, now);
+	copies = palloc(capacity * sizeof(WorkerReport));
+	*n = 0;
+	LWLockAcquire(&jobq_shared->worker_lock, LW_SHARED);
+	for (int i = 0; i < jobq_max_workers && *n < capacity; i++)
+		if (is_current(&jobq_workers[i], db, now))
+			copies[(*n)++] = jobq_workers[i];
+	LWLockRelease(&jobq_shared->worker_lock);
+	return copies;
+}
