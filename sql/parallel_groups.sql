@@ -25,6 +25,8 @@ SELECT * FROM tenants;
 SELECT group_key, state, jobs, running, concurrency FROM jobq.list_groups('q', 'FULL')
 UNION ALL SELECT group_key, state, jobs, running, concurrency FROM jobq.list_groups('q', 'LEASED');
 SELECT explained('a3');
+SELECT kind, key, substring(message FROM 'in group.*') FROM jobq.problems('0');
+SELECT unnest(regexp_matches(jobq.metrics(), '^jobq_queue_groups_\w+{.*} [1-9]', 'gn'));
 SELECT done('a2');
 SELECT * FROM tenants;
 SELECT take('q', 10);
@@ -140,6 +142,30 @@ SELECT fill('q', 'b', 1);
 SELECT take('q', worker => 'w');
 SELECT jobq.drain_worker('w'), extended('b1');
 SELECT jobq.undrain_worker('w');
+
+-- Handlers in the database keep the limit.
+SELECT fresh('group_concurrency => 2');
+CREATE TABLE seen (running int);
+CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS $$INSERT INTO seen SELECT running FROM jobq.groups$$;
+SELECT jobq.set_handler('q', 'look', concurrency => 4), fill('q', 'a', 200);
+CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.job_group)$$);
+SELECT count(*), max(running) <= 2 AS within_limit FROM seen;
+
+-- verify() finds damage. Group a is parked, and group b is ready.
+SELECT fresh('group_concurrency => 2');
+SELECT fill('q', 'a', 3), fill('q', 'b', 2, 2000);
+SELECT take('q', 2);
+CREATE FUNCTION breaks(statement text) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+	EXECUTE statement;
+	RAISE '%', (SELECT string_agg(DISTINCT rule, ' ') FROM jobq.verify());
+EXCEPTION WHEN raise_exception THEN
+	RETURN SQLERRM;
+END
+$$;
+SELECT statement, breaks(statement) FROM unnest(ARRAY['DELETE FROM jobq.group_use WHERE NOT parked', 'UPDATE jobq.group_use SET parked = NOT parked',
+	'UPDATE jobq.group_use SET ended = 1 WHERE parked', 'UPDATE jobq.ready SET leases = 1', 'UPDATE jobq.group_use SET heads[1] = heads[1] + 1',
+	'UPDATE jobq.ready SET from_group_seq = from_group_seq + 1']) statement;
 
 -- Savepoints, and the transaction of a test.
 SELECT fresh('group_concurrency => 2');

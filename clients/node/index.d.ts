@@ -50,7 +50,7 @@ export type ChildOptions = Omit<
 
 export interface EnqueueManyOptions extends Omit<
 	EnqueueOptions,
-	'groupKey' | 'uniqueKey' | 'headers'
+	'uniqueKey' | 'headers'
 > {
 	groupKeys?: (string | null)[];
 	uniqueKeys?: (string | null)[];

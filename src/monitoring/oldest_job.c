@@ -42,6 +42,7 @@ typedef struct HeadSearch
 	TupleTableSlot *slot; /* for rows of job */
 	Snapshot snapshot;
 	QueueStats *stats;
+	bool by_group;    /* the job that is read waits for its group, and not only for a worker */
 	int64 oldest_seq; /* the smallest group_seq found in the queue so far */
 } HeadSearch;
 
@@ -58,7 +59,7 @@ note_job(HeadSearch *search, Ticket *ticket)
 		return;
 	stats->oldest_ready = store_ready_since(ticket, search->slot);
 	group_key = slot_text(search->slot, Anum_job_group_key);
-	stats->oldest_group = group_key ? text_to_cstring(group_key) : NULL;
+	stats->oldest_group = group_key && search->by_group ? text_to_cstring(group_key) : NULL;
 }
 
 /*
@@ -99,6 +100,7 @@ note_group(HeadSearch *search, int64 group_id)
 		note_backlog(search, group_id, PG_INT64_MIN);
 		return;
 	}
+	search->by_group = use.parked;
 	for (int i = 0; i < use.heads.n; i++)
 		note_backlog(search, group_id, use.heads.seqs[i]);
 }
@@ -242,6 +244,7 @@ oldest_job_find(QueueStats *stats, int n)
 			continue;
 		search.snapshot = store_snapshot();
 		search.oldest_seq = PG_INT64_MAX;
+		search.by_group = !queue_is_parallel(search.stats->queue);
 		for (int lane = 0; lane < NUM_LANES; lane++)
 			search_lane(&search, lane);
 		if (search.stats->counts[COUNT_GROUPS] > 0)

@@ -174,9 +174,11 @@ explain_backlog(Search *search, const QueueStats *stats)
 {
 	if (stats->oldest_group)
 		reason_add(&search->list, "backlog",
-				   "The oldest job of queue \"%s\" waits since %s in group \"%s\", whose jobs run"
-				   " one at a time.",
-				   stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group);
+				   "The oldest job of queue \"%s\" waits since %s in group \"%s\", %s.",
+				   stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group,
+				   queue_is_parallel(stats->queue)
+					   ? "which runs as many jobs as its concurrency allows"
+					   : "whose jobs run one at a time");
 	else
 		reason_add(&search->list, "backlog",
 				   "The workers of queue \"%s\" do not keep up. Its oldest job waits since %s.",

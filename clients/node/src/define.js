@@ -58,6 +58,11 @@ class JobDefinition {
 	// Adds the options of the definition to those of a call, which take precedence.
 	#withDefaults(options, payloads, many) {
 		const all = { ...options };
+		if (many && all.groupKey != null) {
+			if (all.groupKeys != null) throw new TypeError('give groupKey or groupKeys, not both');
+			all.groupKeys = payloads.map(() => all.groupKey);
+			delete all.groupKey;
+		}
 		for (const [option, value] of Object.entries(this.#defaults)) {
 			if (option === 'delay' && all.runAt != null) continue;
 			if (!KEYS.includes(option)) all[option] ??= value;

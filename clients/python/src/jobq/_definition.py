@@ -125,6 +125,10 @@ class Definition(Generic[P]):
         """Checks a call of the SQL function at once, and returns the steps that make it."""
         check_names(function, _KINDS.get(function, Options), options)
         texts = [self.codec.write(payload) for payload in payloads]
+        if function == "enqueue_many" and (key := options.pop("group_key", None)) is not None:
+            if options.get("group_keys") is not None:
+                raise TypeError("give group_key or group_keys, not both")
+            options["group_keys"] = [key] * len(texts)
         given = self._with_defaults(function, payloads, {**options, **fixed})
         queue = given.pop("queue", self.queue)
         headers = given.pop("headers", None)

@@ -65,6 +65,7 @@ class ManyOptions(TypedDict, total=False):
     priority: int
     delay: Interval
     run_at: Time
+    group_key: Key  # for all jobs
     group_keys: Sequence[Key | None]
     unique_keys: Sequence[Key | None]
     max_attempts: int
