@@ -22,10 +22,10 @@ import psycopg2.extensions
 
 URL, NAME, FAULT = os.environ["JOBQ_URL"], os.environ["JOBQ_WORKER"], os.environ.get("JOBQ_FAULT")
 DEADLINE = 5  # seconds that the server may take for an answer
-CLAIM = """SELECT job_id, token, name, payload, attempt, group_key, steps, queue,
+CLAIM = """SELECT job_id, token, name, payload, attempt, group_key, steps, queue, max_attempts,
     extract(epoch FROM lease_until - jobq.clock())::float8,
     extract(epoch FROM deadline - jobq.clock())::float8
-    FROM jobq.dequeue_any(%s, %s, worker => %s, wait => %s, max_each => %s)"""
+    FROM jobq.dequeue_any(%s, %s, worker => %s, wait => %s, max_each => %s, group_batch => %s)"""
 output = threading.Lock()
 urls = [URL]
 
@@ -112,12 +112,14 @@ class Job:
             self.group,
             self.steps,
             self.queue,
+            self.max_attempts,
             self.lease,
             self.limit,
         ) = row
         self.until = time.monotonic() + self.lease
         self.stop = threading.Event()
         self.reason = self.aborted = None
+        self.seq = 0
 
     def abort(self, reason):
         if self.reason is None:
@@ -135,6 +137,8 @@ class Worker:
             self.queues = {name.rstrip("*"): slots for name, slots in queues.items()}
         self.claims, self.results = Line(), Line()
         self.jobs, self.unknown = {}, set()
+        self.chunk_size, self.chunk_wait = options.get("chunk", (1, 0))
+        self.gathered, self.gathered_at = [], 0
         self.stops = self.taken = self.due = 0
         self.only_slot = threading.Lock() if FAULT == "hoards" else contextlib.nullcontext()
         self.thread = threading.Thread(target=self.run, daemon=True)
@@ -149,6 +153,7 @@ class Worker:
             self.claim()
             self.renew()
             self.watch()
+            self.run_chunk()
             if idle and self.taken == before and self.is_done():
                 say(event="exit")
                 os._exit(0)
@@ -159,6 +164,27 @@ class Worker:
         sql = "SELECT jobq.report_worker(%s, %s, %s, 'fake 0.2.0', %s, '0', %s)"
         slots = list(self.queues.values())
         self.results.ask(sql, NAME, list(self.queues), slots, self.options["version"], stopped)
+
+    def gather(self, job):
+        if not self.gathered:
+            self.gathered_at = time.monotonic()
+        self.gathered.append(job)
+        alone = 1 < job.attempt == job.max_attempts and FAULT != "never-alone"
+        self.run_chunk(alone or FAULT == "no-chunks")
+
+    def run_chunk(self, now=False):
+        waited = time.monotonic() > self.gathered_at + self.chunk_wait / 1000
+        if not self.gathered or not (now or waited or len(self.gathered) == self.chunk_size):
+            return
+        gathered, self.gathered = self.gathered, []
+        jobs = [job for job in gathered if job.reason is None]
+        say(event="chunk", size=len(jobs))
+        for job in jobs:
+            poisoned = any(other.payload == [{"poison": True}] for other in jobs)
+            end = fails("poison") if poisoned else self.handle(job)
+            self.results.ask(end.statement, [job.id], [job.token], *end.values)
+        for job in gathered:
+            del self.jobs[job.id, job.token]
 
     def jobs_left(self):
         most = 1 if "max_memory" in self.options else self.options.get("max_jobs", sys.maxsize)
@@ -183,6 +209,9 @@ class Worker:
         """Returns when all jobs have ended, or have been given up."""
         self.thread.join(2)
         self.report(True)
+        for job in self.gathered:
+            self.results.ask(released().statement, [job.id], [job.token], "0", None)
+            del self.jobs[job.id, job.token]
         end = time.monotonic() + self.options.get("stop_after", 25000) / 1000
         grace = 2 + len(self.jobs) / 20
         while self.jobs and FAULT != "hard-stop" and time.monotonic() < end + grace:
@@ -201,7 +230,7 @@ class Worker:
                 )
 
     def free(self, queue):
-        slots = self.queues[queue] + {"one-more": 1, "hoards": 50}.get(FAULT, 0)
+        slots = self.queues[queue] * self.chunk_size + {"one-more": 1, "hoards": 50}.get(FAULT, 0)
         if FAULT == "no-jobs-after-first":
             slots = slots if self.taken < 1 else 0
         busy = sum(fnmatch.fnmatchcase(job.queue, queue) for job in list(self.jobs.values()))
@@ -230,14 +259,17 @@ class Worker:
                         pass  # It may come back.
 
     def take(self, queues, free):
-        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free)
+        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free, self.chunk_size)
         if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
             self.queues.pop("q", None)
         for row in rows:
             job = Job(row)
             self.taken += 1
             self.jobs[job.id, job.token] = job
-            threading.Thread(target=self.work, args=(job,), daemon=True).start()
+            if job.name == "many":
+                self.gather(job)
+            else:
+                threading.Thread(target=self.work, args=(job,), daemon=True).start()
 
     def renew(self):
         now = time.monotonic()
@@ -252,6 +284,7 @@ class Worker:
         for job, (status,) in zip(due, answers):
             job.until = time.monotonic() + job.lease
             if status == "lost" and FAULT != "ignores-lost":
+                print("job %d has lost its lease" % job.id, file=sys.stderr)
                 job.abort("lost")
             elif status == "cancel" and FAULT != "ignores-cancel":
                 job.abort("cancelled")
@@ -427,6 +460,33 @@ class Handler:
         if FAULT != "no-progress":
             self.ask("SELECT jobq.progress(%s, %s, %s)", json.dumps(value))
 
+    def write_lines(self, lines):
+        self.job.seq += 1
+        seq = None if FAULT == "no-seq" else self.job.seq
+        if FAULT != "no-log":
+            self.ask("SELECT jobq.log(%s, %s, %s, %s)", json.dumps(lines), seq)
+
+    def do_log(self, line):
+        if line == "{long}":
+            print("could not store a part of its log", file=sys.stderr)
+        else:
+            self.write_lines([line])
+
+    def do_logs(self, count):
+        for first in range(1, count + 1, 50):
+            self.write_lines(list(range(first, min(first + 50, count + 1))))
+
+    def do_set_cost(self, cost):
+        if FAULT != "no-cost":
+            self.ask("SELECT jobq.set_cost(%s, %s, %s)", cost)
+
+    def do_cool_down(self, wish):
+        delay, scope = wish
+        group = self.job.group if scope == "group" else None
+        if FAULT != "no-cool-down":
+            self.worker.results.ask("SELECT jobq.cool_down(%s, %s, %s)", self.job.queue, delay, group)
+        raise released(delay)
+
     def do_step(self, step):
         name, value = step
         if FAULT == "no-steps" or name not in (self.job.steps or {}):
@@ -589,12 +649,32 @@ class Commands:
             test.ask("SELECT jobq.test_settle()")
             for part in (0, 0.25, 0.75, 1):
                 test.ask("SELECT jobq.test_clock(%s * %s::interval, local => true)", part, ahead)
-                while rows := test.ask(CLAIM, [queue], 1, NAME, "0", None):
+                while rows := test.ask(CLAIM, [queue], 1, NAME, "0", None, 1):
                     test.run(Job(rows[0]))
             return [state for (state,) in test.ask("SELECT state FROM jobq.jobs ORDER BY job_id")]
 
     def enqueue_many(self, queue, payloads, name="do", options=()):
-        return [self.enqueue(queue, payload, name, options) for payload in payloads]
+        options = dict(options)
+        costs = options.pop("costs", [None] * len(payloads))
+        return [
+            self.enqueue(queue, payload, name, {**options, "cost": cost})
+            for payload, cost in zip(payloads, costs)
+        ]
+
+    def follow(self, job, after):
+        def read():
+            lines, ended = [], False
+            while not ended:
+                ended = self.client("get_job", job)["ended"]
+                sql = "SELECT line_no, attempt, line FROM jobq.job_log(%s, %s, 100000)"
+                for number, attempt, line in self.ask(sql, (job, after + len(lines))):
+                    lines.append(line)
+                    if number <= 10:
+                        say(event="line", line_no=number, attempt=attempt, line=line)
+                time.sleep(0.1)
+            say(event="followed", lines=len(lines), last=lines[-1])
+
+        threading.Thread(target=read, daemon=True).start()
 
     def batch(self, queue, payload, members):
         batch = self.enqueue(queue, payload, call="open_batch")

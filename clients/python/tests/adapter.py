@@ -147,6 +147,15 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         raise jobq.Snooze(value)
     elif kind == "progress":
         job.progress(value)
+    elif kind == "log":
+        job.log(odd(value) if isinstance(value, str) else value)
+    elif kind == "logs":
+        for n in range(value):
+            job.log(n + 1)
+    elif kind == "set_cost":
+        job.set_cost(value)
+    elif kind == "cool_down":
+        raise jobq.Snooze(value[0], cool_down=value[1])
     elif kind == "step":
         result = await answer_of(job.step(value[0], lambda: run_step(job, *value)))
         tell(event="stepped", job=str(job.id), name=value[0], value=result)
@@ -234,6 +243,20 @@ async def strict(actions: Any, job: jobq.Job) -> Any:
 def keyed(payload: list[Any]) -> None: ...
 
 
+@maybe_plain
+async def many(payloads: list[list[dict[str, Any]]], jobs: list[jobq.Job]) -> Any:
+    tell(event="chunk", size=len(jobs))
+    if [{"poison": True}] in payloads:
+        raise RuntimeError("poison")
+    outcomes = []
+    for actions, job in zip(payloads, jobs, strict=True):
+        try:
+            outcomes.append(await play(actions, job))
+        except Exception as error:
+            outcomes.append(error)
+    return outcomes
+
+
 JOBS = {"do": do, "tx": tx, "strict": strict}
 
 
@@ -276,6 +299,9 @@ def new_worker(command: dict[str, Any]) -> jobq.Worker:
     jobs = list(JOBS.values())
     if "also" in options:
         jobs.append(jobq.job(queue="unused", name=options.pop("also"))(do.function))
+    if "chunk" in options:
+        size, wait = options.pop("chunk")
+        jobs.append(jobq.job_many(queue="q", size=size, wait=wait / 1000)(many))
     urls = options.pop("urls", None)
     url = (lambda: urls.pop(0) if len(urls) > 1 else urls[0]) if urls else URL
     worker = jobq.Worker(url, jobs=jobs, queues=command["queues"], name=NAME, **options)
@@ -305,6 +331,19 @@ def run_in_transaction(db: Any, command: dict[str, Any]) -> list[str]:
     ]
     run_all(db, jobs.values(), command["ahead"], ignore_errors=True)
     return [jobq.get_job(db, job_id).state for job_id in ids]
+
+
+def follow(job_id: int, after: int) -> None:
+    async def read() -> list[jobq.LogLine]:
+        return [told(line) async for line in jobq.follow(URL, job_id, after)]
+
+    def told(line: jobq.LogLine) -> jobq.LogLine:
+        if line.line_no <= 10:
+            tell(event="line", line_no=line.line_no, attempt=line.attempt, line=line.line)
+        return line
+
+    lines = list(map(told, jobq.follow(URL, job_id, after))) if THREADS else asyncio.run(read())
+    tell(event="followed", lines=len(lines), last=lines[-1].line)
 
 
 def perform(command: dict[str, Any]) -> Any:
@@ -342,6 +381,9 @@ def perform(command: dict[str, Any]) -> Any:
         return transact(driver, URL, lambda db: use_client(db, **command))
     if cmd == "run_all":
         return transact(driver, URL, lambda db: run_in_transaction(db, command), True)
+    if cmd == "follow":
+        threading.Thread(target=follow, args=(int(command["job"]), command["after"])).start()
+        return None
     if cmd == "middleware":
         jobq.around_enqueue(seal)
         jobq.around_job(watch)

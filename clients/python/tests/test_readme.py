@@ -79,8 +79,14 @@ def test_the_examples(db, tmp_path, monkeypatch, capsys):
     with working(names["newsletter"], names["send_sms"]):
         until(lambda: mail.column("state", "name = 'send_sms'") == ["delayed", "delayed", "dead"])
         until(lambda: mail.column("progress", "name = 'newsletter'") == [{"sent": 1}])
+    answer = names["complete"].enqueue(db, "Why?")
+    names["index"].enqueue_many(db, ["one", ""])
+    with working(names["complete"], names["index"]):
+        assert list(names["events"](answer, 2)) == ["id: 3\ndata: light\n\n"]
+        until(lambda: mail.column("state", "name = 'index'") == ["completed", "dead"])
+    assert mail.column("cost", "name = 'complete'") == [230]
     reported = {(e["tags"]["job"], e["exception"]["values"][-1]["type"]) for e in sentry.events}
-    assert reported == {("send_sms", "RetryIn"), ("send_sms", "Discard")}
+    assert reported == {("send_sms", "RetryIn"), ("send_sms", "Discard"), ("index", "Discard")}
     assert mail.column("headers ->> 'tenant'", "name = 'newsletter'") == ["shop"]
     db.execute("SELECT jobq.unschedule('send_mail')")
     engine.dispose()

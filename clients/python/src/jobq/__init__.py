@@ -11,7 +11,8 @@ from ._client import (
     retry,
     wait_job,
 )
-from ._definition import Definition, job
+from ._definition import Definition, job, job_many
+from ._follow import LogLine, follow
 from ._job import Job
 from ._middleware import NewJob, around_enqueue, around_job, remove_middleware
 from ._producer import close_batch, signal
@@ -25,6 +26,7 @@ __all__ = [
     "Discard",
     "Job",
     "JobInfo",
+    "LogLine",
     "NewJob",
     "RetryIn",
     "ServerError",
@@ -37,8 +39,10 @@ __all__ = [
     "close_batch",
     "create_queue",
     "find_job",
+    "follow",
     "get_job",
     "job",
+    "job_many",
     "pause_queue",
     "remove_middleware",
     "resume_queue",

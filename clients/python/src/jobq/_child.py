@@ -13,6 +13,7 @@ import contextvars
 import functools
 import gc
 import itertools
+import math
 import os
 import queue
 import signal
@@ -25,7 +26,7 @@ from collections.abc import Callable, Mapping
 from multiprocessing.connection import Connection
 from typing import Any
 
-from . import _django_orm, _runner, _signals
+from . import _django_orm, _notes, _runner, _signals
 from ._definition import Definition
 from ._limits import resident_bytes
 from ._outcome import COMMITTED, Outcome
@@ -130,6 +131,7 @@ class _Child:
         self._definitions = definitions
         self._max_memory = max_memory
         self._sending = threading.Lock()
+        self._noting = threading.Lock()
         self._runs: queue.SimpleQueue[Run] = queue.SimpleQueue()
         self._calls: dict[int, concurrent.futures.Future[Rows]] = {}
         self._numbers = itertools.count()
@@ -199,6 +201,15 @@ class _Child:
     def report(self, run: Run) -> None:
         if run is self._current:
             self._send("progress", run.latest_progress)
+
+    def note(self, run: Run) -> None:
+        with self._noting:  # so that lines of two threads stay in their order
+            note = _notes.take(run, math.inf)
+            if run is self._current:
+                self._send("note", note.lines, note.cost)
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        return self.call("SELECT 1")
 
     def lose(self, run: Run) -> None:
         if run is self._current:

@@ -280,16 +280,18 @@ class Claims(threading.Thread):
 
     def _claim(self, queues: list[Queue], wait_timeout: float, now: float) -> None:
         window = self._next_window(queues)
-        capacities = [max(1, q.capacity()) for q in window]
+        capacities = [min(max(1, q.capacity()), MAX_JOBS) for q in window]
         longest = max(q.run_time for q in window)
         group_batch = int(min(64, max(1, PREFETCH_TIME / longest))) if longest else 1
+        group_batch = min(group_batch, self._slots.max_prefetch + 1)
+        group_batch = max(group_batch, min(64, *(q.chunk_size for q in window)))
         most = min(MAX_JOBS, self._limits.max_jobs - self._limits.taken, self._slots.room())
         call = (
             _text.array(q.name for q in window),
             str(min(sum(capacities), most)),
             self._worker,
             f"{wait_timeout:.3f} s",
-            str(min(group_batch, self._slots.max_prefetch + 1)),
+            str(group_batch),
             _text.array(capacities),
         )
         sql = _rows.MANY if self._many else _rows.FEW

@@ -81,6 +81,7 @@ class QueueOptions(TypedDict, total=False):
     group_concurrency: int
     rate_limit: int
     rate_interval: Interval
+    rate_burst: int
     keep_completed: Interval
     keep_dead: Interval
     dead_letter_queue: str

@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
 
 from . import _drivers, _middleware, _text
+from ._chunk import Many
 from ._client import QueueOptions, create_queue
 from ._drivers import Rows, Steps
 from ._job import Job
@@ -34,8 +35,8 @@ P = TypeVar("P")
 T = TypeVar("T")
 Function = Callable[..., Any]
 
-_KEYS = ("group_key", "unique_key")
-_FOR_SCHEDULES = ("priority", "max_attempts", "timeout", "expires_in", "group_key")
+_OF_PAYLOAD = ("group_key", "unique_key", "cost")
+_FOR_SCHEDULES = ("priority", "max_attempts", "timeout", "expires_in", "group_key", "cost")
 _FOR_UNIQUE_KEYS = ("on_conflict", "unique_until", "unique_for", "max_delay")
 _KINDS = {"enqueue_many": ManyOptions, "schedule": ScheduleOptions}
 
@@ -93,6 +94,7 @@ class Definition(Generic[P]):
         self.codec = Codec(function, parse)
         self.is_async = inspect.iscoroutinefunction(function)
         self.places = _count_places(self.name, function, tx is not None)
+        self.many: Many | None = None  # if its jobs are handled in chunks
         self.queue_options: QueueOptions = {}  # for a queue that an enqueue creates
         # For the adapters of frameworks, in the thread of a handler that is no async def: what runs
         # the job in place of this definition, and what is called when its outcome is on its way.
@@ -101,7 +103,7 @@ class Definition(Generic[P]):
         # The text to store for an error, if the framework has a format of its own, or else None.
         self.describe: Callable[[BaseException], str | None] = lambda error: None
         self._defaults: dict[str, Any] = dict(options)
-        self._keys = {key: self._defaults.pop(key) for key in _KEYS if key in options}
+        self._keys = {key: self._defaults.pop(key) for key in _OF_PAYLOAD if key in options}
         for key, of_payload in self._keys.items():
             if not callable(of_payload):
                 raise TypeError(f"{key} of {self.name}() must be a function of the payload")
@@ -109,7 +111,7 @@ class Definition(Generic[P]):
         self.__wrapped__ = function
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        return self.function(*args, **kwargs)
+        return self.__wrapped__(*args, **kwargs)
 
     def __repr__(self) -> str:
         return f"<job {self.name} of queue {self.queue}>"
@@ -358,11 +360,51 @@ def job(
 
     With the `name` "*", the function handles the jobs of all names that have no other function.
 
-    The other options apply to each enqueue that does not give its own. `group_key` and `unique_key`
-    are functions of the payload here.
+    The other options apply to each enqueue that does not give its own. `group_key`, `unique_key`
+    and `cost` are functions of the payload here.
     """
 
     def define(function: Callable[Concatenate[P, ...], Any]) -> Definition[P]:
         return Definition(function, queue, name, tx, parse, **options)
+
+    return define
+
+
+class ManyDecorator(Protocol):
+    """What `job_many` returns. The first parameter of the function is a list of payloads."""
+
+    def __call__(self, function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]: ...
+
+
+def job_many(
+    *,
+    queue: str,
+    size: int,
+    wait: float,
+    name: str | None = None,
+    parse: Callable[[Any], Any] | None = None,
+    **options: Unpack[DefaultOptions],
+) -> ManyDecorator:
+    """Makes a function a job that workers handle in chunks. Otherwise the same as `job`.
+
+    A worker gathers jobs until it has `size` of them, or the first has waited for `wait` seconds.
+    The function gets a list of payloads and, if it has a second parameter, the list of their jobs.
+    It returns None if all have completed, or a list with the result or the exception of each job.
+    If it raises an error, all jobs fail.
+    """
+    if not (isinstance(size, int) and size >= 1 and isinstance(wait, int | float) and wait >= 0):
+        raise ValueError("size must be 1 or more, and wait a number of seconds")
+
+    def define(function: Callable[Concatenate[list[P], ...], Any]) -> Definition[P]:
+        if len(inspect.signature(function).parameters) not in (1, 2):
+            raise TypeError(f"{function.__name__}() must take the payloads, and can take the jobs")
+        many = Many(function, size, wait)
+        one: Definition[P] = Definition(
+            many.handle, queue, name or function.__name__, None, parse, **options
+        )
+        one.many, one.codec = many, Codec(function, parse, of_list=True)
+        one.is_async = inspect.iscoroutinefunction(function)
+        one.__doc__, one.__wrapped__ = function.__doc__, function
+        return one
 
     return define

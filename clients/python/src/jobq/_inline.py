@@ -7,6 +7,7 @@ import concurrent.futures
 import contextlib
 import copy
 import json
+import math
 import re
 import sys
 import threading
@@ -14,9 +15,9 @@ import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from . import _drivers, _runner, _text
+from . import _drivers, _notes, _runner, _text
 from ._definition import Definition
-from ._outcome import COMMITTED, Complete, Fail, Outcome, Release
+from ._outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome, Release
 from ._run import Rows, Run
 from ._text import Interval
 
@@ -90,6 +91,11 @@ class _Inline:
         return answer
 
     def report(self, run: Run) -> None: ...
+
+    def note(self, run: Run) -> None: ...
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        return self.call(_notes.WRITE_NOW, *_notes.arguments([_notes.take(run, math.inf)]))
 
     def lose(self, run: Run) -> None: ...
 
@@ -165,6 +171,8 @@ class _Inline:
         if outcome is None or outcome is COMMITTED:
             return
         job = str(run.id), run.token
+        if run.lines is not None:
+            self.flush(run).result()
         if run.latest_progress is not None:
             self._ask(f"SELECT jobq.progress({_JOB}, $3::jsonb)::text", *job, run.latest_progress)
         if isinstance(outcome, Complete):
@@ -173,4 +181,6 @@ class _Inline:
             sql = f"SELECT jobq.fail({_JOB}, $3, $4::interval, retry => $5::boolean)::text"
             self._ask(sql, *job, outcome.error, outcome.retry_in, str(outcome.retry))
         else:
+            if outcome.cool_down is not None:
+                self._ask(COOL_DOWN, *outcome.cool_down, outcome.delay)
             self._ask(f"SELECT jobq.release({_JOB}, $3::interval)::text", *job, outcome.delay)

@@ -6,6 +6,7 @@ import asyncio
 import concurrent.futures
 import inspect
 import json
+import operator
 import time
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, Unpack
@@ -92,6 +93,22 @@ class Job:
         self._run.latest_progress = _text.to_json(value)
         self._run.server.report(self._run)
 
+    def log(self, line: object) -> None:
+        """Adds a line to the log of the job, for `jobq.follow`. A line is any JSON value.
+
+        Returns at once. The worker sends the lines ten times a second, and before the result.
+        """
+        self._run.note([_text.to_json(line)], None)
+
+    def set_cost(self, cost: int) -> None:
+        """Says what this attempt has really cost, so that the rate of the queue is corrected.
+
+        Returns at once. The worker sends the cost like a line of the log.
+        """
+        if not 0 <= operator.index(cost) < 2**31:
+            raise ValueError(f"a cost must be between 0 and {2**31 - 1}, not {cost}")
+        self._run.note([], int(cost))
+
     def step(self, name: str, function: Callable[[], Any]) -> Any:
         """Runs a part of the job only once, also if the job runs again.
 
@@ -163,6 +180,8 @@ class Job:
 
     def _wait(self, what: str, wait: Wait[Any]) -> Any:
         self._no_tx(what)
+        if self._run.definition.many is not None:
+            raise RuntimeError(f"job.{what}() would end the other jobs of the chunk, too")
         if self._run.definition.is_async or self._run.awaits:
             return self._wait_async(wait)
         try:

@@ -25,6 +25,19 @@ class Release(NamedTuple):
     delay: str = "0"
     reason: str | None = None
     unknown: bool = False  # the worker has no handler for the job; the delay is chosen later
+    cool_down: tuple[str, str | None] | None = None  # the queue and the group that wait as long
+
+
+COOL_DOWN = "SELECT jobq.cool_down($1, least($3::text::interval, '1 day'), $2)::text"
+
+
+def snoozed(run: Run, snooze: Snooze) -> Release:
+    """A job without a group has no other jobs that could cool down with it."""
+    if snooze.cool_down == "queue":
+        return Release(snooze.delay, cool_down=(run.queue, None))
+    if snooze.cool_down == "group" and run.group_key is not None:
+        return Release(snooze.delay, cool_down=(run.queue, run.group_key))
+    return Release(snooze.delay)
 
 
 class NoHandler(Exception):
@@ -66,7 +79,7 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
         error = TimeoutError("timed out").with_traceback(error.__traceback__)
         text = fit(["timed out", stack(error)])
     elif isinstance(error, Snooze):
-        return Release(error.delay)
+        return snoozed(run, error)
     elif isinstance(error, NoHandler):
         return without_handler(run)
     else:

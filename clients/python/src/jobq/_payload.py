@@ -95,7 +95,13 @@ def _same(sent: Any, arrives: Any) -> bool:
 class Codec:
     """Writes and reads the payloads of one function."""
 
-    def __init__(self, function: Callable[..., Any], parse: Callable[[Any], Any] | None) -> None:
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        parse: Callable[[Any], Any] | None,
+        of_list: bool = False,
+    ) -> None:
+        self._of_list = of_list  # the function takes a list of payloads
         self._function = function
         self._parse = parse
 
@@ -110,6 +116,8 @@ class Codec:
         names = getattr(inspect.unwrap(self._function), "__globals__", {})
         try:
             hint = typing.get_type_hints(only_first, names, include_extras=True)["payload"]
+            if self._of_list:
+                hint = next(iter(typing.get_args(hint)), Any)
             if _is_json(hint):
                 return None
         except NameError:  # so has this one, and only JSON's own types can arrive

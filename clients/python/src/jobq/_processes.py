@@ -80,6 +80,8 @@ class _Process:
                 case ("progress", text):
                     run.latest_progress = text
                     run.server.report(run)
+                case ("note", lines, cost):
+                    run.note(lines, cost)
                 case ("lose",):
                     run.lose()
                 case ("end", outcome, committed, gone, retires):
@@ -98,6 +100,8 @@ class Processes:
         finish: Callable[[Exception], None],
     ) -> None:
         for one in definitions.values():
+            if one.many is not None:
+                raise ValueError(f"{one.name}() handles chunks, which cannot run in processes")
             if type(getattr(one.tx, "__self__", None)).__module__.startswith("psycopg_pool"):
                 raise ValueError(
                     f"{one.name}() takes its tx from a pool of psycopg, which does not work in"

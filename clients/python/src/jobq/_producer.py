@@ -35,6 +35,7 @@ class ScheduleOptions(TypedDict, total=False):
     expires_in: Interval
     headers: Mapping[str, Any]
     jitter: Interval
+    cost: int
     enabled: bool
     on_conflict: str
 
@@ -42,7 +43,7 @@ class ScheduleOptions(TypedDict, total=False):
 class DefaultOptions(TypedDict, total=False):
     """The options that `@jobq.job` gives to each job. Those of a call take precedence.
 
-    The two keys are functions of the payload.
+    The two keys and the cost are functions of the payload.
     """
 
     priority: int
@@ -56,6 +57,7 @@ class DefaultOptions(TypedDict, total=False):
     unique_until: str
     unique_for: Interval
     max_delay: Interval
+    cost: Callable[[Any], int | None]
 
 
 class ManyOptions(TypedDict, total=False):
@@ -80,6 +82,7 @@ class ManyOptions(TypedDict, total=False):
     after_dead: str
     batch: int
     group_lease: Interval
+    costs: Sequence[int | None]
 
 
 class ChildOptions(TypedDict, total=False):
@@ -95,6 +98,7 @@ class ChildOptions(TypedDict, total=False):
     expires_in: Interval
     headers: Mapping[str, Any]
     group_lease: Interval
+    cost: int
 
 
 class Options(ChildOptions, total=False):
@@ -116,7 +120,8 @@ _INTERVALS = {
 }
 _TYPES = {
     "run_at": "timestamptz",
-    "priority": "int",
+    **dict.fromkeys(("priority", "cost", "rate_burst"), "int"),
+    "costs": "int[]",
     **dict.fromkeys(("max_attempts", "concurrency", "rate_limit", "max_payload_bytes"), "int"),
     "headers": "jsonb",
     "after": "bigint[]",

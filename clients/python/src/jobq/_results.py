@@ -17,7 +17,8 @@ from typing import Literal
 from . import _text
 from ._connection import Connection, Lost, Url
 from ._error_text import fit
-from ._outcome import Complete, Fail, Release
+from ._notes import Notes
+from ._outcome import COOL_DOWN, Complete, Fail, Release
 from ._run import Rows, Run
 from .errors import ServerError
 
@@ -60,7 +61,7 @@ class Call:
         self.answer.set_running_or_notify_cancel()
 
 
-Message = Run | Call | Literal["progress", "end"]
+Message = Run | Call | Literal["news", "end"]
 
 
 class Results(threading.Thread):
@@ -71,6 +72,7 @@ class Results(threading.Thread):
         self.lost = 0  # jobs whose lease ended before they did
         self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
         self._progress: dict[Run, float] = {}  # when the next value may be sent
+        self._notes = Notes(self._write_notes)
         self._hurry = threading.Event()
         self._unknown_due = 0.0  # when the last job without a handler comes back
         self._running: list[Run] = []  # jobs whose handlers have not stopped at the end
@@ -87,7 +89,15 @@ class Results(threading.Thread):
         """Notes that a job has new progress."""
         if run not in self._progress:
             self._progress[run] = 0
-            self._inbox.put("progress")
+            self._inbox.put("news")
+
+    def note(self, run: Run) -> None:
+        if run not in self._notes.runs:
+            self._notes.runs.add(run)
+            self._inbox.put("news")
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        return self.call("SELECT 1")  # all notes go before a call
 
     def lose(self, run: Run) -> None:
         """Notes that another worker has the job, or can have it."""
@@ -117,6 +127,8 @@ class Results(threading.Thread):
             closing = "end" in messages
             runs = [run for run in messages if isinstance(run, Run)]
             try:
+                if self._notes.runs:
+                    self._send_notes(runs, messages)
                 self._tell(runs)
             except Exception:
                 log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
@@ -132,11 +144,32 @@ class Results(threading.Thread):
 
     def _take(self) -> list[Message]:
         """What has come since the last call; waits if there is nothing."""
+        pause = self._notes.pause() if self._notes.runs else 0.25 if self._progress else None
         try:
-            first = self._inbox.get(timeout=0.25 if self._progress else None)
+            first = self._inbox.get(timeout=pause)
         except queue.Empty:
             return []
         return [first, *(self._inbox.get() for _ in range(min(self._inbox.qsize(), 10_000)))]
+
+    def _send_notes(self, ended: list[Run], messages: list[Message]) -> None:
+        """A result ends the lease, and so can a call. The notes need it, so they go first."""
+        if "end" in messages or any(isinstance(message, Call) for message in messages):
+            self._notes.send(self._notes.runs.copy())
+        else:
+            self._notes.send(self._notes.runs.intersection(ended))
+            self._notes.send_if_due()
+
+    def _write_notes(self, sql: str, *values: str) -> None:
+        """Repeats the statement if the server is away, but not if a job is locked."""
+
+        def write() -> Rows:
+            try:
+                return self.connection.query(sql, *values, timeout=30)
+            except ServerError as error:
+                error.transient &= error.sqlstate != "55P03"
+                raise
+
+        self._insist(write)
 
     def _tell(self, runs: list[Run]) -> None:
         # A failure ends the lease of a group, so what has completed before goes first.
@@ -153,8 +186,17 @@ class Results(threading.Thread):
             self._deliver(completed, self._complete)
         if failed:
             self._deliver(failed, self._fail)
+        for outcome, some in released.items():
+            if outcome.cool_down is not None:  # first, or other workers would get the released jobs
+                self._cool_down(some[0], *outcome.cool_down, outcome.delay)
         for some in released.values():
             self._deliver(some, self._release)
+
+    def _cool_down(self, run: Run, *values: str | None) -> None:
+        try:
+            self._insist(lambda: self.connection.query(COOL_DOWN, *values, timeout=30))
+        except (Lost, ServerError) as error:
+            run.log(logging.ERROR, "could not begin its cool-down: %s", error)
 
     def _deliver(self, runs: list[Run], send: Callable[[list[Run]], Rows]) -> None:
         """Sends results. If the server refuses their data, halves them to find the culprit."""

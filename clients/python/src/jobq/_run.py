@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import collections
 import concurrent.futures
 import logging
+import threading
 import types
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from . import _text
 
 if TYPE_CHECKING:
+    from ._chunk import Chunk
     from ._definition import Definition
     from ._outcome import Outcome
     from ._slots import Queue
@@ -20,6 +23,7 @@ Reason = Literal["cancelled", "lost", "timeout", "stop"]
 Rows = list[tuple[str | None, ...]]
 
 _log = logging.getLogger("jobq")
+_first_note = threading.Lock()
 _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
 
@@ -33,6 +37,12 @@ class Server(Protocol):
     def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]: ...
 
     def report(self, run: Run) -> None: ...
+
+    def note(self, run: Run) -> None:
+        """The run has new lines or a new cost."""
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        """Is done when the server has the lines and the cost."""
 
     def lose(self, run: Run) -> None: ...
 
@@ -57,6 +67,11 @@ class WithoutServer:
 
     def report(self, run: Run) -> None: ...
 
+    def note(self, run: Run) -> None: ...
+
+    def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
+        return self.call("")
+
     def lose(self, run: Run) -> None: ...
 
 
@@ -67,6 +82,8 @@ class Run:
         "aborted",
         "attempt",
         "awaits",
+        "chunk",
+        "costs",
         "deadline",
         "definition",
         "follows",
@@ -77,12 +94,15 @@ class Run:
         "latest_progress",
         "lease",
         "lease_end",
+        "lines",
+        "locked",
         "max_attempts",
         "name",
         "outcome",
         "payload",
         "queue",
         "reason",
+        "seq",
         "server",
         "started",
         "steps",
@@ -95,6 +115,10 @@ class Run:
     definition: Definition[Any]
     worker_queue: Queue
     server: Server
+    # These exist once `lines` is not None. Few jobs need them.
+    costs: collections.deque[int]
+    seq: int  # the number of the last call with its lines
+    locked: bool  # a transaction has locked the job, so that call was refused
 
     def __init__(
         self,
@@ -129,6 +153,8 @@ class Run:
         self.follows = False  # another job of the same group lease
         self.successor: Run | None = None  # the next job of the same group lease
         self.latest_progress: str | None = None
+        self.lines: collections.deque[str] | None = None  # for its log, as JSON, not yet sent
+        self.chunk: Chunk | None = None
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.name})"
@@ -150,6 +176,17 @@ class Run:
                 self.payload = value
         self.headers = headers if type(headers) is dict else _NO_HEADERS
         self.steps = steps if type(steps) is dict else None
+
+    def note(self, lines: Iterable[str], cost: int | None) -> None:
+        """Has the worker send lines for the log of the job, or its cost."""
+        with _first_note:
+            if self.lines is None:
+                self.costs, self.seq, self.locked = collections.deque(), 0, False
+                self.lines = collections.deque()
+        self.lines.extend(lines)
+        if cost is not None:
+            self.costs.append(cost)
+        self.server.note(self)
 
     def lose(self) -> None:
         """Notes that the handler has found its lease ended."""

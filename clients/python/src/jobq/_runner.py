@@ -227,6 +227,8 @@ def _in_transaction(run: Run) -> Outcome:
                 with _block(db, is_async=False):
                     with _kept_open(db):
                         value = definition.function(*definition.arguments(run, db))
+                    if run.lines is not None:
+                        run.server.flush(run).result()
                     _drivers.run(db, _COMPLETE, _completion(run, value), _first_time)
             break
         except _AlreadyDone:
@@ -249,6 +251,8 @@ async def _in_transaction_async(run: Run) -> Outcome:
                 async with _block(db, is_async=True):
                     with _kept_open(db):
                         value = await _finish(definition.function(*definition.arguments(run, db)))
+                    if run.lines is not None:
+                        await asyncio.wrap_future(run.server.flush(run))
                     done: Any = _drivers.run(db, _COMPLETE, _completion(run, value), _first_time)
                     if done is not None:
                         await done

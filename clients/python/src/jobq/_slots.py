@@ -3,6 +3,8 @@
 A slot is what the application calls concurrency: one running handler of a queue. Jobs with an
 `async def` run in the event loop, the others in threads. Both kinds end here, in any thread, and
 whoever ends a job takes the next one of its queue. So a job without `await` needs no event loop.
+
+The first job of a chunk takes a slot, and later jobs join it there until the chunk is full.
 """
 
 from __future__ import annotations
@@ -11,15 +13,18 @@ import asyncio
 import collections
 import contextvars
 import logging
+import math
 import queue
 import sys
 import threading
 import time
-from collections.abc import Iterable
+import weakref
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 from . import _runner
-from ._outcome import COMMITTED, Complete, Fail, Release
+from ._chunk import Chunk
+from ._outcome import COMMITTED, Complete, Fail, Outcome, Release
 from ._run import Reason, Run
 
 if TYPE_CHECKING:
@@ -47,13 +52,19 @@ class Queue:
         self.run_time = 0.0  # of a job, in seconds, on average
         self.problem: str | None = None  # why the server refuses to give jobs of this queue
         self.retry_at = 0.0  # when to ask it again
+        self.cooling: list[Run] = []  # jobs whose cool-down the server does not know yet
+        self.gathering: list[Chunk] = []
+        self.chunk_size = 1  # jobs that the next free slot will probably take
 
     def has_capacity(self) -> bool:
         """Whether to claim jobs: a slot is free, or half of the prefetched jobs have started."""
-        return self.running < self.limit or len(self.waiting) * 2 < self.prefetch
+        wants = self.running < self.limit or len(self.waiting) * 2 < self.prefetch
+        return (wants or (bool(self.gathering) and self.capacity() > 0)) and not self.cooling
 
     def capacity(self) -> int:
-        return self.limit + self.prefetch - self.running - len(self.waiting)
+        places = (self.limit - self.running) * self.chunk_size
+        places += sum(chunk.room for chunk in self.gathering)
+        return places + self.prefetch - len(self.waiting)
 
 
 class Slots:
@@ -76,6 +87,7 @@ class Slots:
         self._alarm = float("inf")  # when to look at the deadlines
         self._lock = threading.Lock()
         self._inbox: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
+        self._chunk_tasks: set[asyncio.Task[None]] = set()  # the event loop does not keep them
         self._threads = 0
         self._idle_threads = 0
 
@@ -102,13 +114,19 @@ class Slots:
         with self._lock:
             for run in runs:
                 slots = run.worker_queue
-                if run.outcome is not None:  # it is known how it ends
+                if run.outcome is not None or slots.cooling:  # it is known how it ends
                     self._drop(run, release=True)
-                elif slots.running < slots.limit and not self.stopping:
-                    slots.running += 1
-                    begin.append(run)
-                else:
+                elif slots.gathering and self._join_chunk(run):
+                    pass
+                elif slots.running >= slots.limit or self.stopping:
                     slots.waiting.append(run)
+                elif run.definition.many is not None:
+                    slots.running += 1
+                    self._open_chunk(run)
+                else:
+                    slots.running += 1
+                    slots.chunk_size = 1
+                    begin.append(run)
         if self.stopping:
             self.release_waiting()
         if begin and spare is not None and not spare.done():
@@ -159,12 +177,15 @@ class Slots:
             if run.deadline is not None:
                 self._set_alarm(run.deadline)
             run.outcome = await _runner.in_loop(run)
-        follower = self._end(run)
-        if follower is not None:
-            if follower.definition.is_async:
-                self._start_tasks([follower])
-            else:
-                self._start_in_thread(follower)
+        self._start_from_loop(self._end(run))
+
+    def _start_from_loop(self, run: Run | None) -> None:
+        if run is None:
+            return
+        if run.definition.is_async:
+            self._start_tasks([run])
+        else:
+            self._start_in_thread(run)
 
     def _start_in_thread(self, run: Run) -> None:
         with self._lock:
@@ -212,26 +233,108 @@ class Slots:
             elif run.deadline is not None:
                 self._set_alarm(run.deadline)
 
+    # Chunks. The caller of the first three methods has the lock.
+
+    def _open_chunk(self, first: Run) -> None:
+        """Begins a chunk in the slot of its first job, with the jobs that wait."""
+        slots, chunk = first.worker_queue, Chunk(first)
+        slots.chunk_size = chunk.many.size
+        for _ in range(len(slots.waiting)):
+            run = slots.waiting.popleft()
+            (chunk.add if chunk.takes(run) else slots.waiting.append)(run)
+        slots.gathering.append(chunk)
+        if chunk.room == 0:
+            self._close_chunk(chunk)
+        else:
+            self._in_loop(self._limit_gathering, chunk)
+            self.wants_jobs.set()
+
+    def _join_chunk(self, run: Run) -> bool:
+        for chunk in run.worker_queue.gathering:
+            if chunk.takes(run):
+                chunk.add(run)
+                if chunk.room == 0:
+                    self._close_chunk(chunk)
+                return True
+        return False
+
+    def _close_chunk(self, chunk: Chunk) -> None:
+        gathering = chunk.runs[0].worker_queue.gathering
+        if chunk in gathering:
+            gathering.remove(chunk)
+            self._in_loop(self._start_chunk, chunk)
+
+    def _limit_gathering(self, chunk: Chunk) -> None:
+        """Lets the chunk begin after its wait, but at the latest when half of a timeout is over."""
+
+        def close(ref: weakref.ref[Chunk]) -> None:
+            with self._lock:
+                if (gathered := ref()) is not None:
+                    self._close_chunk(gathered)
+
+        assert self.loop is not None
+        left = (chunk.runs[0].deadline or math.inf) - time.monotonic()
+        self.loop.call_later(min(chunk.many.wait, left / 2), close, weakref.ref(chunk))
+
+    def _start_chunk(self, chunk: Chunk) -> None:
+        assert self.loop is not None
+        task = self.loop.create_task(self._run_chunk(chunk), context=self._context.copy())
+        self._chunk_tasks.add(task)
+        task.add_done_callback(self._chunk_tasks.discard)
+
+    async def _run_chunk(self, chunk: Chunk) -> None:
+        async def run_one(run: Run) -> Outcome | None:
+            run.started = time.monotonic()
+            if run.deadline is not None:
+                self._set_alarm(run.deadline)
+            try:
+                return None if run.reason else await _runner.call_in_loop(run)
+            finally:
+                chunk.has_arrived(run)
+
+        outcomes = await asyncio.gather(*map(run_one, chunk.runs))
+        for run, outcome in zip(chunk.runs, outcomes, strict=True):
+            run.outcome = outcome
+        for head in chunk.heads:
+            run, completed = head, self._pass_on(head)
+            while completed and run.successor is not None and run.successor.chunk is chunk:
+                run = run.successor
+                completed = self._pass_on(run)
+            self._drop(run.successor, release=completed)
+        self._start_from_loop(self._leave_slot(chunk.runs[0], None))
+
     # Jobs end
 
     def _end(self, run: Run) -> Run | None:
         """Passes on the outcome, and returns the job that gets the slot."""
-        now = time.monotonic()
+        continues = self._pass_on(run)
+        follower = run.successor
+        if follower and (self.stopping or not continues or follower.outcome is not None):
+            self._drop(follower, release=continues)
+            follower = None
+        return self._leave_slot(run, follower)
+
+    def _pass_on(self, run: Run) -> bool:
+        """Has the outcome sent. Returns whether the next job of the same lease may run."""
         outcome = run.outcome
         if outcome is None and run.reason is not None and not run.gone:
             outcome = run.outcome = Release() if run.reason == "stop" else Fail(run.reason)
         if outcome is None or outcome is COMMITTED or run.gone:
             self.claimed.discard(run)
+        elif type(outcome) is Release and outcome.cool_down is not None:
+            run.worker_queue.cooling.append(run)
+            self.results.put(run)
+            self._release_queue(run.worker_queue)
         else:
             self.results.put(run)
         if run.definition.after is not None:
             run.definition.after(run)
         run.payload = None  # the outcome may have to wait for the server
-        follower, slots = run.successor, run.worker_queue
-        continues = type(outcome) is Complete and not run.gone
-        if follower and (self.stopping or not continues or follower.outcome is not None):
-            self._drop(follower, release=continues)
-            follower = None
+        return type(outcome) is Complete and not run.gone
+
+    def _leave_slot(self, run: Run, follower: Run | None) -> Run | None:
+        """Gives the slot to the follower or a job that waits. Returns it if it is to be started."""
+        now, slots = time.monotonic(), run.worker_queue
         with self._lock:
             slots.ended += 1
             slots.run_time += (now - run.started - slots.run_time) / 16
@@ -239,9 +342,20 @@ class Slots:
                 follower = slots.waiting.popleft()
             if follower is None:
                 slots.running -= 1
+            elif follower.definition.many is not None:
+                self._open_chunk(follower)
+                follower = None
             if not self.wants_jobs.is_set() and slots.has_capacity():
                 self.wants_jobs.set()
         return follower
+
+    def forget(self, runs: Sequence[Run]) -> None:
+        """The server knows how these jobs have ended, and of their cool-downs."""
+        self.claimed.difference_update(runs)
+        for run in runs:
+            if run.worker_queue.cooling and run in run.worker_queue.cooling:
+                run.worker_queue.cooling.remove(run)
+                self.wants_jobs.set()
 
     def _drop(self, run: Run | None, release: bool) -> None:
         """The rest of a group lease does not run here. The server has it back, or gets it now."""
@@ -266,6 +380,8 @@ class Slots:
             self.results.lose(run)
         if run.task is not None:
             self._in_loop(self._cancel, run)
+        elif run.chunk is not None:
+            self._in_loop(Chunk.stop_if_aborted, run.chunk)
 
     def _cancel(self, run: Run) -> None:
         # A task that has not begun would end without a word; it looks at the reason when it begins.
@@ -277,10 +393,13 @@ class Slots:
         for slots in self.queues.values():
             self._release_queue(slots)
 
-    def _release_queue(self, slots: Queue) -> None:
+    def _release_queue(self, slots: Queue, with_chunks: bool = True) -> None:
         with self._lock:
             waiting = list(slots.waiting)
             slots.waiting.clear()
+            while with_chunks and slots.gathering:
+                waiting += slots.gathering.pop().heads
+                slots.running -= 1
         for run in waiting:
             self._drop(run, release=True)
 
@@ -291,11 +410,17 @@ class Slots:
         if first is not slots.next:
             slots.next, slots.next_since = first, now
         elif first is not None and now - slots.next_since >= MAX_WAIT:
-            self._release_queue(slots)
+            self._release_queue(slots, with_chunks=False)
 
     def find_stuck(self, now: float, stuck_after: float) -> Queue | None:
         """Logs handlers that ignore their abort. Returns a queue whose slots they all have."""
         aborted = [run for run in self.running() if run.reason not in (None, "stop")]
+        # A chunk counts once, and continues as long as one of its jobs does.
+        aborted = [
+            run
+            for run in aborted
+            if run.chunk is None or (run is run.chunk.runs[0] and run.chunk.is_aborted())
+        ]
         for run in aborted:
             run.aborted = run.aborted or now
         stuck = [run for run in aborted if now - run.aborted >= stuck_after]

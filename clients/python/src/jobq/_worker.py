@@ -127,7 +127,10 @@ class Worker:
         if self._processes is not None:
             found = self._processes.stand_ins
             self._slots.limit, self._slots.in_thread = processes, self._processes.run
-        self._results.on_end = self._slots.claimed.difference_update
+        self._results.on_end = self._slots.forget
+        for one in found.values():
+            if one.many is not None and one.queue in self._slots.queues:
+                self._slots.queues[one.queue].chunk_size = one.many.size
         limits = Limits(until_empty, max_jobs, max_memory)
         self._claims = Claims(
             url,

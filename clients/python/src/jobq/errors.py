@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import datetime
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from ._text import Interval, interval
 
@@ -12,9 +12,21 @@ class Snooze(Exception):
     """Releases the job for some time. The attempt is not counted.
 
     `raise jobq.Snooze("5 min")` or `raise jobq.Snooze(minutes=5)`
+
+    With `cool_down`, no other job of the "queue", or of the job's "group", starts in this time
+    either, for at most a day. That is for a service that says "too many requests".
     """
 
-    def __init__(self, delay: Interval | None = None, **parts: float) -> None:
+    def __init__(
+        self,
+        delay: Interval | None = None,
+        *,
+        cool_down: Literal["queue", "group"] | None = None,
+        **parts: float,
+    ) -> None:
+        if cool_down not in (None, "queue", "group"):
+            raise ValueError(f'cool_down is "queue" or "group", not {cool_down!r}')
+        self.cool_down = cool_down
         self.delay = interval(datetime.timedelta(**parts) if delay is None else delay)
         super().__init__(f"again in {self.delay}")
 

@@ -1,0 +1,164 @@
+"""Chunks: one call of a function handles several jobs.
+
+Each job of a chunk runs as a task of its own, through the middleware and the parsing of its
+payload. Then it waits in `Chunk.join`. When all jobs have come so far or have ended, the function
+is called, and each job ends with its part of the answer. _slots.py gathers the jobs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import contextlib
+import contextvars
+import inspect
+import threading
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from . import _django_orm
+from ._job import Job
+from ._run import Run
+
+
+class Many(NamedTuple):
+    """How the jobs of a definition are handled in chunks."""
+
+    function: Callable[..., Any]
+    size: int
+    wait: float  # seconds
+
+    def call(self, payloads: list[Any], jobs: list[Job]) -> Any:
+        wants_jobs = len(inspect.signature(self.function).parameters) > 1
+        return self.function(payloads, jobs) if wants_jobs else self.function(payloads)
+
+    def handle(self, payload: Any, job: Job) -> Any:
+        """The handler of one job. In the helpers for tests, the job is a chunk by itself."""
+        if (chunk := job._run.chunk) is not None:
+            return chunk.join(payload, job)
+        answer = self.call([payload], [job])
+        return _own_part(answer) if inspect.isawaitable(answer) else _part(answer, 0, 1)
+
+
+def _part(answer: Any, position: int, count: int) -> Any:
+    """Returns the result of one job, or raises its error."""
+    if answer is None:
+        return None
+    if not isinstance(answer, list | tuple) or len(answer) != count:
+        raise TypeError(f"the handler of a chunk must return None or a list of {count} outcomes")
+    if isinstance(answer[position], BaseException):
+        raise answer[position]
+    return answer[position]
+
+
+async def _own_part(answer: Any) -> Any:
+    return _part(await answer, 0, 1)
+
+
+def runs_alone(run: Run) -> bool:
+    """A bad payload fails its whole chunk, and must not make dead letters of the others."""
+    return run.attempt > 1 and run.attempt >= run.max_attempts
+
+
+class Chunk:
+    """The jobs that share one slot. Once they run, only the event loop uses it."""
+
+    def __init__(self, first: Run) -> None:
+        assert first.definition.many is not None
+        self.many = first.definition.many
+        self.definition = first.definition
+        self.room = 1 if runs_alone(first) else self.many.size
+        self.runs: list[Run] = []
+        self.heads: list[Run] = []  # the first job of each lease of a group, and all other jobs
+        self._joined: dict[Run, tuple[Any, Job, asyncio.Future[Any]]] = {}
+        self._awaited: set[Run] = set()  # neither joined nor ended
+        self._call: asyncio.Task[None] | None = None
+        self.add(first)
+
+    def takes(self, run: Run) -> bool:
+        return self.room > 0 and run.definition is self.definition and not runs_alone(run)
+
+    def add(self, head: Run) -> None:
+        """Adds a job, and those that follow it in the lease of its group."""
+        self.heads.append(head)
+        run: Run | None = head
+        while run is head or (run is not None and run.outcome is None and self.takes(run)):
+            assert run is not None
+            run.chunk = self
+            self.runs.append(run)
+            self._awaited.add(run)
+            self.room -= 1
+            run = run.successor
+
+    def is_aborted(self) -> bool:
+        """The function is asked to stop only if none of its jobs is left."""
+        return all(run.reason is not None for run in self._joined or self.runs)
+
+    def stop_if_aborted(self) -> None:
+        if self._call is not None and self.is_aborted():
+            self._call.cancel()
+
+    async def join(self, payload: Any, job: Job) -> Any:
+        answer = asyncio.get_running_loop().create_future()
+        self._joined[job._run] = payload, job, answer
+        self.has_arrived(job._run)
+        part = await answer
+        return part()
+
+    def has_arrived(self, run: Run) -> None:
+        """Notes that a job has joined, or has ended before that. The last one makes the call."""
+        if run in self._awaited:
+            self._awaited.remove(run)
+            if not self._awaited:
+                asyncio.get_running_loop().call_soon(self._begin_call)
+
+    def _begin_call(self) -> None:
+        for run in self.runs:  # a job does not run before an earlier one of its group
+            if run not in self._joined and run.successor in self._joined:
+                assert run.successor is not None
+                run.successor.gone = True
+                self._joined.pop(run.successor)[2].cancel()
+        if self._joined:
+            joined = [self._joined[run] for run in self.runs if run in self._joined]
+            self._call = asyncio.create_task(self._call_function(joined))
+            self._call.add_done_callback(lambda _: [answer.cancel() for _, _, answer in joined])
+
+    async def _call_function(self, joined: list[tuple[Any, Job, asyncio.Future[Any]]]) -> None:
+        payloads, jobs = [one[0] for one in joined], [one[1] for one in joined]
+        try:
+            if inspect.iscoroutinefunction(self.many.function):
+                in_use = _django_orm.in_use()
+                async with _django_orm.own_thread() if in_use else contextlib.nullcontext():
+                    answer = await self.many.call(payloads, jobs)
+            else:
+                answer = await _in_thread(lambda: self.many.call(payloads, jobs))
+                answer = await answer if inspect.isawaitable(answer) else answer
+        except BaseException as error:
+            answer = [error] * len(joined)
+        for position, (_, _, future) in enumerate(joined):
+            future.set_result(lambda position=position: _part(answer, position, len(joined)))
+
+
+async def _in_thread(function: Callable[[], Any]) -> Any:
+    """Calls a function in a daemon thread. A thread cannot be cancelled, so this waits for it."""
+    done: concurrent.futures.Future[tuple[Any, BaseException | None]] = concurrent.futures.Future()
+
+    def call() -> None:
+        try:
+            done.set_result((function(), None))
+        except BaseException as error:
+            done.set_result((None, error))
+        finally:
+            if _django_orm.in_use():
+                _django_orm.close()
+
+    context = contextvars.copy_context()
+    threading.Thread(target=context.run, args=(call,), name="jobq handler", daemon=True).start()
+    ended = asyncio.wrap_future(done)
+    while not ended.done():
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.shield(ended)
+    result, error = ended.result()
+    if error is not None:
+        raise error
+    return result

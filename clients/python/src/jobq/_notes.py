@@ -1,0 +1,132 @@
+"""The lines and costs that running jobs have for the server. One call carries those of all jobs.
+
+Each call for a job has a number, so the server ignores lines that it has got before a connection
+broke.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+from . import _text
+from ._connection import Lost
+from ._run import Run
+from .errors import ServerError
+
+PAUSE = 0.1  # seconds between two calls, unless a job ends
+MAX_TEXT = 100_000  # characters of a job's lines in one call
+
+WRITE_NOW = """
+SELECT
+  CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines::jsonb, seq)::text END,
+  CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END
+FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::text[], $4::text::int[],
+  $5::text::int[]) x (job, token, lines, seq, cost)
+"""
+# A transaction of the handler may have locked the job. Other jobs must not wait for that.
+_WRITE = WRITE_NOW.replace("SELECT", "SELECT set_config('lock_timeout', '100ms', true),")
+
+
+class Note(NamedTuple):
+    run: Run
+    lines: list[str]
+    cost: int | None
+    seq: int
+
+
+def _numbered(run: Run, lines: list[str], cost: int | None) -> Note:
+    run.seq += 1
+    return Note(run, lines, cost, run.seq)
+
+
+def take(run: Run, max_text: float = MAX_TEXT) -> Note:
+    """Removes the first lines from a run, and its cost. Its handler can add more meanwhile."""
+    lines: list[str] = []
+    size = 0
+    while run.lines and size < max_text:
+        lines.append(run.lines.popleft())
+        size += len(lines[-1])
+    cost = None
+    while run.costs:
+        cost = run.costs.popleft()
+    return _numbered(run, lines, cost)
+
+
+def arguments(notes: list[Note]) -> list[str]:
+    """The values of the statement."""
+    return [
+        _text.array(note.run.id for note in notes),
+        _text.array(note.run.token for note in notes),
+        _text.array(f"[{','.join(note.lines)}]" if note.lines else None for note in notes),
+        _text.array(note.seq for note in notes),
+        _text.array(note.cost for note in notes),
+    ]
+
+
+class Notes:
+    """Belongs to the thread of the results. `query` repeats a statement until it is answered."""
+
+    def __init__(self, query: Callable[..., object]) -> None:
+        self.runs: set[Run] = set()  # that may have something to send; any thread adds to it
+        self._query = query
+        self._due = 0.0
+
+    def pause(self) -> float:
+        """The seconds until `send_if_due` sends."""
+        return max(0, self._due - time.monotonic())
+
+    def send_if_due(self) -> None:
+        if self.runs and self.pause() == 0:
+            self._due = time.monotonic() + PAUSE
+            self.send(self.runs.copy())
+
+    def send(self, runs: Iterable[Run]) -> None:
+        """Sends what these jobs have now, but not what they add meanwhile."""
+        left = {run: len(run.lines or ()) for run in runs}
+        self.runs.difference_update(left)
+        while notes := [note for run in left if (note := take(run)).lines or note.cost is not None]:
+            self._write(notes)
+            for note in notes:
+                left[note.run] -= len(note.lines)
+            left = {run: n for run, n in left.items() if n > 0 and not run.locked}
+
+    def _write(self, notes: list[Note]) -> None:
+        """If the server refuses the notes, halves them to find the culprit."""
+        for note in notes:
+            note.run.locked = False
+        try:
+            self._query(_WRITE, *arguments(notes))
+        except Lost:  # given up at the end of the worker
+            return
+        except ServerError as error:
+            if len(notes) == 1:
+                self._refused(notes[0], error)
+                return
+            self._write(notes[: len(notes) // 2])
+            self._write(notes[len(notes) // 2 :])
+
+    def _refused(self, note: Note, error: ServerError) -> None:
+        run, lines, cost, _ = note
+        if error.sqlstate == "55P03" and run.outcome is None:
+            self._put_back(note)
+        elif error.sqlstate == "JQ001":
+            pass  # the heartbeat or the result will tell that the lease is lost
+        elif len(lines) + (cost is not None) > 1 and error.sqlstate != "55P03":
+            half = max(1, len(lines) // 2)
+            self._write([_numbered(run, lines[:half], None)])
+            self._write([_numbered(run, lines[half:], cost)])
+        else:
+            what = "a part of its log" if lines else "its cost"
+            run.log(logging.ERROR, "could not store %s: %s", what, error)
+
+    def _put_back(self, note: Note) -> None:
+        run = note.run
+        assert run.lines is not None
+        run.lines.extendleft(reversed(note.lines))
+        if note.cost is not None:
+            run.costs.appendleft(note.cost)
+        run.locked = True
+        self.runs.add(run)
