@@ -40,6 +40,8 @@ export interface EnqueueOptions {
 	/** The batch that the job is a member of. */
 	batch?: string;
 	groupLease?: Interval;
+	/** What the job takes from the rate limits of its queue and group. The default is 1. */
+	cost?: number;
 }
 
 /** The options of job.run() and job.runMany(), which apply to each child. */
@@ -50,8 +52,9 @@ export type ChildOptions = Omit<
 
 export interface EnqueueManyOptions extends Omit<
 	EnqueueOptions,
-	'uniqueKey' | 'headers'
+	'uniqueKey' | 'headers' | 'cost'
 > {
+	costs?: (number | null)[];
 	groupKeys?: (string | null)[];
 	uniqueKeys?: (string | null)[];
 	headers?: (Record<string, unknown> | null)[];
@@ -62,7 +65,7 @@ export type Skipping<Options> = Omit<Options, 'onConflict'> & { onConflict: 'ski
 
 export interface ScheduleOptions extends Pick<
 	EnqueueOptions,
-	'priority' | 'maxAttempts' | 'groupKey' | 'timeout' | 'expiresIn' | 'headers'
+	'priority' | 'maxAttempts' | 'groupKey' | 'timeout' | 'expiresIn' | 'headers' | 'cost'
 > {
 	/** The name of the schedule; the default is the name of the job. */
 	name?: string;
@@ -133,6 +136,7 @@ export interface DefineOptions<Payload> extends Pick<
 	| 'maxDelay'
 > {
 	queue: string;
+	cost?: (payload: Payload) => number;
 	groupKey?: (payload: Payload) => string | number | null | undefined;
 	uniqueKey?: (payload: Payload) => string | number | null | undefined;
 	/**
@@ -214,6 +218,24 @@ export function waitJob(
 ): Promise<JobInfo | null>;
 
 /** Arguments of jobq.create_queue(). */
+export interface LogLine {
+	lineNo: number;
+	attempt: number;
+	at: Date;
+	/** What the handler has passed to job.log(). */
+	line: any;
+}
+
+/**
+ * Yields the lines of a job's log whose numbers are above `after`, until the job has ended or the
+ * signal is aborted. All followers with the same pool share one query, ten times a second.
+ */
+export function follow(
+	db: Connection,
+	id: string,
+	options?: { after?: number | string; signal?: AbortSignal },
+): AsyncGenerator<LogLine, void>;
+
 export interface QueueOptions {
 	maxAttempts?: number;
 	lease?: Interval;
@@ -224,6 +246,7 @@ export interface QueueOptions {
 	concurrency?: number;
 	rateLimit?: number;
 	rateInterval?: Interval;
+	rateBurst?: number;
 	keepCompleted?: Interval;
 	keepDead?: Interval;
 	deadLetterQueue?: string;
@@ -283,6 +306,10 @@ export interface Job {
 	readonly signal: AbortSignal;
 	/** Stores how far the job is, once a second at most. */
 	progress(value: unknown): void;
+	/** Appends a line to the log of the job. It is sent in the background. */
+	log(value: unknown): void;
+	/** Tells the rate limits the true cost of this attempt. It is sent in the background. */
+	setCost(cost: number): void;
 	/** Runs the function once and stores its result. Later attempts get the result. */
 	step<Result>(name: string, run: () => Result | Promise<Result>): Promise<Result>;
 	/**
@@ -424,6 +451,15 @@ export class Worker {
 		options: { tx: Pool<Tx> },
 		handler: (payload: Payload, job: Job, tx: Tx) => unknown,
 	): this;
+	/**
+	 * Runs the jobs in chunks of up to `size`, which are gathered for at most `wait` milliseconds.
+	 * The handler returns nothing, or the result or the error of each job.
+	 */
+	handleMany<Payload>(
+		job: JobDefinition<Payload>,
+		options: { size: number; wait: number },
+		handler: (payloads: Payload[], jobs: Job[]) => void | unknown[] | Promise<void | unknown[]>,
+	): this;
 	/** Works until SIGTERM, SIGINT or stop(). */
 	run(): Promise<void>;
 	/** Takes no more jobs, and lets the running ones end. A second call asks them to stop now. */
@@ -444,6 +480,8 @@ export function inProcess(module: string | { href: string }): (payload: any, job
  */
 export class Snooze extends Error {
 	constructor(delay: Interval, reason?: string);
+	/** With coolDown, no other job of the queue or of the job's group starts during the delay. */
+	constructor(delay: Interval, options: { reason?: string; coolDown?: 'queue' | 'group' });
 }
 
 /** Thrown by a handler: the job has failed and becomes a dead letter, without further attempts. */

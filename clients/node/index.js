@@ -3,6 +3,7 @@
 const { defineJob, closeBatch, signal } = require('./src/define');
 const { getJob, findJob, cancel, retry, waitJob } = require('./src/client');
 const { createQueue, pauseQueue, resumeQueue } = require('./src/client');
+const { follow } = require('./src/follow');
 const { aroundJob, aroundEnqueue } = require('./src/middleware');
 const { Worker } = require('./src/worker');
 const { ChildFailed, Snooze, Discard, RetryIn, Stuck } = require('./src/outcomes');
@@ -18,6 +19,7 @@ module.exports = {
 	cancel,
 	retry,
 	waitJob,
+	follow,
 	createQueue,
 	pauseQueue,
 	resumeQueue,

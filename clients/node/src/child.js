@@ -9,6 +9,7 @@ const { Worker: Thread } = require('worker_threads');
 const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { pack, unpack } = require('./error-copy');
 const { finished } = require('./finished');
+const { checkCost } = require('./notes');
 
 const [file, worker] = process.argv.slice(2);
 
@@ -41,6 +42,13 @@ function jobOf(fields) {
 		signal: controller.signal,
 		progress(value) {
 			call('progress', plain(value)).catch(() => {});
+		},
+		log(value) {
+			call('log', plain(value)).catch(() => {});
+		},
+		setCost(cost) {
+			checkCost(cost);
+			call('setCost', cost).catch(() => {});
 		},
 		suspend: (name, options) => call('suspend', name, options),
 		async step(name, run) {

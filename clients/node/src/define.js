@@ -10,9 +10,9 @@ const { ENQUEUE, SCHEDULE, asChild, callWith, refuseUnknown } = require('./optio
 const { perform } = require('./perform');
 const tracing = require('./tracing');
 
-// The options that a definition gives to each job. The keys are functions of the payload there.
-const KEYS = ['groupKey', 'uniqueKey'];
-const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey'];
+// The options that a definition gives to each job. The first are functions of the payload there.
+const OF_PAYLOAD = ['groupKey', 'uniqueKey', 'cost'];
+const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'groupKey', 'cost'];
 const FOR_UNIQUE_KEYS = ['onConflict', 'uniqueUntil', 'uniqueFor', 'maxDelay'];
 const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
 
@@ -37,7 +37,7 @@ class JobDefinition {
 				refuseUnknown({ [option]: value }, ['queue', 'parse', ...DEFAULTS].join(', '));
 			}
 			if (value == null) continue;
-			if (KEYS.includes(option) && typeof value !== 'function') {
+			if (OF_PAYLOAD.includes(option) && typeof value !== 'function') {
 				throw new TypeError(`${option} of "${name}" must be a function of the payload`);
 			}
 			this.#defaults[option] = value;
@@ -65,7 +65,7 @@ class JobDefinition {
 		}
 		for (const [option, value] of Object.entries(this.#defaults)) {
 			if (option === 'delay' && all.runAt != null) continue;
-			if (!KEYS.includes(option)) all[option] ??= value;
+			if (!OF_PAYLOAD.includes(option)) all[option] ??= value;
 			else if (many) all[`${option}s`] ??= payloads.map((payload) => value(payload));
 			else all[option] ??= value(payloads[0]);
 		}

@@ -7,8 +7,10 @@ const { finished } = require('./finished');
 const { Job, Run } = require('./job');
 const json = require('./json');
 const { insideJobMiddleware } = require('./middleware');
+const { writeWith } = require('./notes');
 const { Snooze, Discard, RetryIn, LeaseEnded, interval } = require('./outcomes');
 const { handlerOf } = require('./perform');
+const { COOL_DOWN, coolDownOf } = require('./results');
 
 const JOB = '$1::text::bigint, $2::text::bigint';
 const CLAIM = `SELECT json_build_array(job_id::text, token::text, name, payload, attempt,
@@ -22,7 +24,8 @@ const RELEASE = `SELECT jobq.release(${JOB}, $3::text::interval)::text`;
 // The counts of the view jobq.queues do not have what a transaction has not committed.
 const NEXT_DUE = `SELECT min(at)::text AS value
 	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
-		UNION ALL SELECT wake_at FROM jobq.groups) due (at)
+		UNION ALL SELECT wake_at FROM jobq.groups
+		UNION ALL SELECT cool_down_until FROM jobq.queues) due (at)
 	WHERE at > $1::text::timestamptz AND at <= $2::text::timestamptz`;
 const LATER = 'SELECT (jobq.clock() + $1::text::interval)::text AS value';
 const SET_CLOCK = `SELECT jobq.test_clock(
@@ -41,11 +44,14 @@ class Inline {
 	}
 
 	async call(run, text, values) {
+		await writeWith(run, (...call) => this.call(run, ...call));
 		const rows = await rowsOf(this.#db, text, [run.id, run.token, ...values]);
 		return rows.map((row) => [row.status, row.payload]);
 	}
 
 	progress() {}
+
+	noted() {}
 
 	suspended() {}
 
@@ -86,8 +92,11 @@ class Inline {
 	}
 
 	async #report(run, error) {
-		if (error instanceof Snooze) await this.call(run, RELEASE, [error.delay]);
-		else if (!(error instanceof LeaseEnded)) {
+		if (error instanceof Snooze) {
+			const coolDown = coolDownOf(run, error);
+			if (coolDown) await this.ask(COOL_DOWN, ...coolDown);
+			await this.call(run, RELEASE, [error.delay]);
+		} else if (!(error instanceof LeaseEnded)) {
 			if (!(error instanceof RetryIn || error instanceof Discard)) this.errors.push(error);
 			const delay = error instanceof RetryIn ? error.delay : null;
 			await this.call(run, FAIL, [errorText(error), delay, `${!(error instanceof Discard)}`]);

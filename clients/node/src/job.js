@@ -6,6 +6,7 @@ const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { arrayText } = require('./database');
 const { finished } = require('./finished');
 const json = require('./json');
+const { lineText, checkCost } = require('./notes');
 const { LeaseEnded, interval } = require('./outcomes');
 
 const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
@@ -50,6 +51,10 @@ class Run {
 		this.locked = false; // by the handler's transaction: calls of the worker would wait for it
 		this.onUnlocked = null;
 		this.progressing = null; // the latest call that stores its progress
+		this.lines = null; // JSON texts for its log that have not been sent
+		this.cost = null;
+		this.seq = 0; // of the latest call with lines
+		this.chunk = null;
 		this.controller = null;
 		this.timer = null;
 		this.isSettled = false;
@@ -133,6 +138,21 @@ class Job {
 		this.#results.progress(this.#run, value);
 	}
 
+	log(value) {
+		const run = this.#run;
+		const text = lineText(value);
+		if (run.over || run.ended) return;
+		(run.lines ??= []).push(text);
+		this.#results.noted(run);
+	}
+
+	setCost(cost) {
+		checkCost(cost);
+		if (this.#run.over || this.#run.ended) return;
+		this.#run.cost = cost;
+		this.#results.noted(this.#run);
+	}
+
 	// Runs the function once, and stores what it has returned. Later attempts get that without
 	// running it.
 	async step(name, run) {
@@ -179,6 +199,7 @@ class Job {
 
 	// Runs a statement that can suspend the job, and returns its row. Ends the handler if it has.
 	async #wait(text, values) {
+		if (this.#run.chunk) throw new TypeError('a job of a chunk cannot wait');
 		await this.#run.previous?.settled();
 		const [row] = await this.#results.call(this.#run, text, values);
 		if (row[0] !== 'suspended' && row[0] !== 'cancelled') return row;

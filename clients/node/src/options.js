@@ -27,6 +27,8 @@ const ENQUEUE = {
 	after: ['after', 'bigint[]', arrayText],
 	afterDead: ['after_dead', 'text', String],
 	batch: ['batch', 'bigint', String],
+	cost: ['cost', 'int', String],
+	costs: ['costs', 'int[]', arrayText],
 	groupLease: ['group_lease', 'interval', interval],
 };
 
@@ -41,6 +43,7 @@ const SCHEDULE = {
 	timeout: ENQUEUE.timeout,
 	expiresIn: ENQUEUE.expiresIn,
 	headers: ENQUEUE.headers,
+	cost: ENQUEUE.cost,
 	jitter: ['jitter', 'interval', interval],
 	enabled: ['enabled', 'boolean', String],
 	onConflict: ENQUEUE.onConflict,
@@ -57,6 +60,7 @@ const QUEUE = {
 	groupConcurrency: ['group_concurrency', 'int', String],
 	rateLimit: ['rate_limit', 'int', String],
 	rateInterval: ['rate_interval', 'interval', interval],
+	rateBurst: ['rate_burst', 'int', String],
 	keepCompleted: ['keep_completed', 'interval', interval],
 	keepDead: ['keep_dead', 'interval', interval],
 	deadLetterQueue: ['dead_letter_queue', 'text', String],

@@ -16,11 +16,18 @@ function because(reason) {
 	return [reason.message ?? 'the handler has given up', { cause: reason }];
 }
 
-// Gives the job back. It runs again after the delay, and this attempt does not count.
+// Gives the job back. It runs again after the delay, and this attempt does not count. With
+// coolDown, no other job of its 'queue' or 'group' starts until then.
 class Snooze extends Error {
-	constructor(delay, reason = 'snoozed') {
-		super(reason);
+	constructor(delay, options = {}) {
+		const { reason = 'snoozed', coolDown = null } =
+			typeof options === 'string' ? { reason: options } : options;
+		super(options instanceof Error ? options.message : reason);
+		if (![null, 'queue', 'group'].includes(coolDown)) {
+			throw new TypeError(`coolDown must be 'queue' or 'group', not ${coolDown}`);
+		}
 		this.name = 'Snooze';
+		this.coolDown = coolDown;
 		this.delay = interval(delay);
 	}
 }

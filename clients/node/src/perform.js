@@ -4,6 +4,7 @@
 const { resultsOf, checkChildren } = require('./children');
 const { finished } = require('./finished');
 const json = require('./json');
+const { lineText, checkCost } = require('./notes');
 
 function missingTx() {
 	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
@@ -43,6 +44,14 @@ class TestJob {
 	}
 
 	progress() {}
+
+	log(value) {
+		lineText(value);
+	}
+
+	setCost(cost) {
+		checkCost(cost);
+	}
 
 	async step(name, run) {
 		if (!Object.hasOwn(this.#steps, name)) {

@@ -18,6 +18,8 @@ const LONGEST_IDLE = 60000;
 // What a child can ask of its job.
 const CALLS = {
 	progress: (job, value) => job.progress(value),
+	log: (job, value) => job.log(value),
+	setCost: (job, cost) => job.setCost(cost),
 	suspend: (job, name, options) => job.suspend(name, options),
 	step: (job, name, result) => job.step(name, () => result),
 	hasStep: (job, name) => job[HAS_STEP](name),

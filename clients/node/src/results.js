@@ -6,6 +6,7 @@
 const { setImmediate } = require('timers');
 const json = require('./json');
 const { sleep } = require('./connection');
+const { Notes } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
 const { arrayText } = require('./database');
 const { fit, reasonOf } = require('./error-text');
@@ -36,6 +37,8 @@ const RELEASE_UNKNOWN = RELEASE.replace(
 const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SELECT count(*)::text
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),
 		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
+const COOL_DOWN = `SELECT jobq.cool_down($1::text, least($2::text::interval, '1 day'),
+	$3::text)::text`;
 const PROGRESS = 'SELECT jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text';
 
 // True if the server will refuse the same call again, because of its data or of the privileges of
@@ -56,10 +59,17 @@ function repairFailure(item, error) {
 	return true;
 }
 
+// The arguments of COOL_DOWN for a job that has snoozed, or null. A job without a key has no group.
+function coolDownOf(run, { delay, coolDown }) {
+	if (!coolDown || (coolDown === 'group' && run.groupKey === null)) return null;
+	return [run.queueName, delay, coolDown === 'group' ? run.groupKey : null];
+}
+
 class Results {
 	#connection;
 	#log;
 	#settled;
+	#notes;
 	#completed = [];
 	#failed = [];
 	#released = [];
@@ -76,6 +86,7 @@ class Results {
 		this.#connection = connection;
 		this.#log = log;
 		this.#settled = settled;
+		this.#notes = new Notes((text, values) => this.#query(text, values, '55P03'), log);
 	}
 
 	// The work is done, so a result without a JSON form is no reason to do it again.
@@ -98,8 +109,10 @@ class Results {
 		this.#begin();
 	}
 
-	release(run, delay, reason) {
-		this.#released.push({ run, delay, reason });
+	// coolDown has the arguments of a cool-down that comes before the release.
+	release(run, delay, reason, coolDown = null) {
+		if (coolDown?.[2] === null) run.queue.cooling++;
+		this.#released.push({ run, delay, reason, coolDown });
 		this.#begin();
 	}
 
@@ -125,8 +138,9 @@ class Results {
 			this.#completed = [];
 			this.#failed = [];
 			this.#released = [];
-			if (this.#progress.size > 0) {
+			if (this.#progress.size > 0 || this.#notes.busy) {
 				const ended = [...completed, ...failed, ...released].map((item) => item.run);
+				await this.sendNotes(ended);
 				await this.#writeProgress(ended.filter((run) => this.#progress.has(run)));
 			}
 			if (completed.length > 0) await this.#complete(completed);
@@ -157,7 +171,17 @@ class Results {
 		return this.#report(items, FAIL, values, repairFailure);
 	}
 
+	async #coolDown({ run, coolDown }) {
+		try {
+			await this.#query(COOL_DOWN, coolDown);
+		} catch (error) {
+			this.#log.job('error', run, `could not begin its cool-down: ${reasonOf(error)}`);
+		}
+		if (coolDown[2] === null) run.queue.cooling--;
+	}
+
 	async #release(items) {
+		for (const item of items) if (item.coolDown) await this.#coolDown(item);
 		const alike = new Map();
 		for (const item of items) {
 			const key = JSON.stringify([item.delay, item.reason, item.unknown]);
@@ -260,14 +284,16 @@ class Results {
 		}
 	}
 
-	// Repeats a call until the server has answered it or refuses it.
-	async #query(text, values) {
+	// Repeats a call until the server has answered it or refuses it. finalCode is one more SQLSTATE
+	// that counts as a refusal.
+	async #query(text, values, finalCode = null) {
 		for (;;) {
 			try {
 				return await this.#connection.query(text, values, DEADLINE);
 			} catch (error) {
-				if (refused(error)) this.#connection.problem = null; // the server has answered
-				if (refused(error) || this.#closed) throw error;
+				const isFinal = refused(error) || error.code === finalCode;
+				if (isFinal) this.#connection.problem = null; // the server has answered
+				if (isFinal || this.#closed) throw error;
 				if (!error.disconnected) await sleep(this.#connection.failed(error));
 			}
 		}
@@ -276,6 +302,7 @@ class Results {
 	// A call of a running handler. It ends the handler if the lease is lost.
 	async call(run, text, values) {
 		if (run.over) throw new LeaseEnded(run.reason);
+		if (this.#notes.busy) await this.sendNotes([run]);
 		try {
 			return await this.#query(text, [run.id, run.token, ...values]);
 		} catch (error) {
@@ -289,6 +316,15 @@ class Results {
 	// The job waits for a signal, so there is nothing to send about this attempt.
 	suspended(run) {
 		run.over = true;
+	}
+
+	// The run has new lines or a new cost.
+	noted(run) {
+		this.#notes.noted(run);
+	}
+
+	async sendNotes(runs) {
+		if (this.#notes.busy) await this.#notes.send(runs);
 	}
 
 	// Only the last value of each second is written, and the last one before the end of the job.
@@ -333,4 +369,4 @@ class Results {
 	}
 }
 
-module.exports = { Results };
+module.exports = { Results, COOL_DOWN, coolDownOf };

@@ -3,9 +3,11 @@
 
 const { AsyncResource } = require('async_hooks');
 const { setImmediate, setTimeout, clearTimeout } = require('timers');
+const { Chunk } = require('./chunk');
 const { finished } = require('./finished');
 const { Job } = require('./job');
 const { insideJobMiddleware } = require('./middleware');
+const { coolDownOf } = require('./results');
 const { runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
 const { errorText, fit } = require('./error-text');
@@ -49,8 +51,10 @@ class Runner {
 			queues.add(run.queue);
 		}
 		const start = () => {
-			if (this.stopping) this.releaseWaiting(queues);
-			else for (const slots of queues) this.#fill(slots);
+			for (const slots of queues) {
+				if (this.stopping || slots.cooling > 0) this.releaseWaiting([slots]);
+				else this.#fill(slots);
+			}
 		};
 		// With more jobs, the server shall work on the next claim meanwhile.
 		if (runs.length <= FEW) start();
@@ -63,6 +67,7 @@ class Runner {
 		if (this.#filling) return;
 		this.#filling = true;
 		const now = performance.now();
+		for (const chunk of slots.gathering) this.#gather(slots, chunk);
 		for (let run = slots.take(now); run; run = slots.take(now)) this.#start(run);
 		this.#filling = false;
 		this.claims.changed();
@@ -80,6 +85,42 @@ class Runner {
 			this.#leave(run, false);
 			return;
 		}
+		if (definition.handler.many) this.#openChunk(run, definition);
+		else this.#begin(run, definition);
+	}
+
+	// The slot of the job gathers more jobs, for at most half of the time that the job has left.
+	#openChunk(run, definition) {
+		const chunk = new Chunk(definition, run, (name) => this.definitionOf(name));
+		const wait = Math.min(definition.handler.many.wait, (run.deadline - performance.now()) / 2);
+		run.queue.gathering.add(chunk);
+		chunk.timer = setTimeout(() => this.#runChunk(run.queue, chunk), wait);
+		this.#gather(run.queue, chunk);
+	}
+
+	#gather(slots, chunk) {
+		const definitionOf = (name) => this.definitionOf(name);
+		slots.offer((run) => {
+			const taken = chunk.takes(run, definitionOf);
+			if (taken) chunk.add(run, definitionOf);
+			return taken;
+		});
+		if (chunk.room === 0) this.#runChunk(slots, chunk);
+	}
+
+	#runChunk(slots, chunk) {
+		clearTimeout(chunk.timer);
+		slots.gathering.delete(chunk);
+		for (const run of chunk.close((one) => !one.over && one.reason === null)) {
+			if (!run.over) this.results.fail(run, 'cancelled');
+			run.ended = true;
+			if (run.next) this.#release(run.next);
+		}
+		if (chunk.size === 0) this.#free(slots);
+		for (const run of chunk.runs) this.#begin(run, this.definitionOf(run.name));
+	}
+
+	#begin(run, definition) {
 		run.started = performance.now();
 		this.running.add(run);
 		let result;
@@ -105,7 +146,7 @@ class Runner {
 		const work = () => {
 			const value = parse ? parse(run.payload) : run.payload;
 			if (handler.tx) return this.#callInTransaction(run, handler, value);
-			return finished(handler.run(value, job));
+			return run.chunk ? run.chunk.join(run, value, job) : finished(handler.run(value, job));
 		};
 		return traced(job, () => insideJobMiddleware(run, job, work, Boolean(handler.tx)));
 	}
@@ -134,6 +175,36 @@ class Runner {
 	}
 
 	#end(run, failed, value) {
+		const { chunk } = run;
+		if (chunk === null) {
+			this.#leave(run, this.#conclude(run, failed, value));
+			return;
+		}
+		chunk.ends.set(run, [failed, value]);
+		chunk.hasArrived(run);
+		if (chunk.ends.size < chunk.size) return;
+		for (const lease of chunk.leases) this.#endLease(lease, chunk.ends);
+		this.#free(run.queue);
+	}
+
+	// The jobs of a lease end in their order. Those after one that has not completed go back.
+	#endLease(lease, ends) {
+		let completed = true;
+		for (const run of lease) {
+			run.over ||= !completed;
+			const wasCompleted = completed;
+			completed = this.#conclude(run, ...ends.get(run));
+			run.ended = true;
+			if (wasCompleted && !completed && run.next) this.#release(run.next);
+		}
+		const { next, draining, queue } = lease.at(-1);
+		if (!completed || !next) return;
+		if (draining || this.stopping || queue.cooling > 0) this.#release(next);
+		else queue.add(next, 0, performance.now());
+	}
+
+	// Reports how a handler has ended. Returns whether its job has completed.
+	#conclude(run, failed, value) {
 		const now = performance.now();
 		clearTimeout(run.timer);
 		this.running.delete(run);
@@ -144,12 +215,13 @@ class Runner {
 		else if (run.over) this.claims.claimed.delete(run);
 		else if (failed) this.#report(run, value);
 		else this.results.complete(run, value);
-		this.#leave(run, !failed && (!run.over || value === COMMITTED));
+		return !failed && (!run.over || value === COMMITTED);
 	}
 
 	#report(run, error) {
 		if (error instanceof Snooze) {
-			this.results.release(run, error.delay, fit([error.message]));
+			this.results.release(run, error.delay, fit([error.message]), coolDownOf(run, error));
+			if (run.queue.cooling > 0) this.releaseWaiting([run.queue]);
 		} else if (run.reason === 'cancelled') {
 			this.results.fail(run, 'cancelled');
 		} else if (run.reason === 'stop') {
@@ -174,14 +246,18 @@ class Runner {
 	#leave(run, completed) {
 		run.ended = true;
 		if (run.next) {
-			if (completed && !run.draining && !this.stopping) {
+			if (completed && !run.draining && !this.stopping && run.queue.cooling === 0) {
 				this.#start(run.next);
 				return;
 			}
 			this.#release(run.next);
 		}
-		run.queue.busy--;
-		this.#fill(run.queue);
+		this.#free(run.queue);
+	}
+
+	#free(slots) {
+		slots.busy--;
+		this.#fill(slots);
 	}
 
 	// The server knows how the job has ended.
@@ -225,7 +301,16 @@ class Runner {
 
 	// Releases all jobs that have not started.
 	releaseWaiting(queues) {
-		for (const slots of queues) for (const run of slots.takeAll()) this.#release(run);
+		for (const slots of queues) {
+			for (const run of slots.takeAll()) this.#release(run);
+			if (!this.stopping && slots.cooling === 0) continue;
+			for (const chunk of slots.gathering) {
+				clearTimeout(chunk.timer);
+				for (const [run] of chunk.leases) this.#release(run);
+				slots.busy--;
+			}
+			slots.gathering.clear();
+		}
 	}
 
 	// Slow jobs occupy all slots: what waits behind them is for other workers.
@@ -239,13 +324,19 @@ class Runner {
 	findStuck(before) {
 		let full;
 		const counts = new Map();
+		const isStuck = (run) => run.abortedAt <= before && run.reason !== 'stop';
+		const chunks = new Map(); // whether all jobs of each are
 		for (const run of this.running) {
-			if (run.abortedAt > before || run.reason === 'stop') continue;
+			if (!isStuck(run)) continue;
+			const hasSlot = !chunks.has(run.chunk);
+			if (run.chunk && hasSlot) chunks.set(run.chunk, run.chunk.runs.every(isStuck));
+			if (chunks.get(run.chunk) === false) continue;
 			if (!this.stuck.has(run)) {
 				const why = `its handler ignores the abort (${run.reason})`;
 				this.#log.job('error', run, `is stuck: ${why}`);
 			}
 			this.stuck.add(run);
+			if (!hasSlot) continue;
 			counts.set(run.queue, (counts.get(run.queue) ?? 0) + 1);
 			if (counts.get(run.queue) === run.queue.limit) full = run.queue;
 		}

@@ -8,6 +8,9 @@ const SHORTEST_WAIT = 20;
 
 class Slots {
 	busy = 0;
+	chunkSize = 1; // how many jobs one slot can take
+	gathering = new Set(); // chunks that have a slot, and wait for more jobs
+	cooling = 0; // cool-downs of the queue that the server does not have yet
 	#limit;
 	#maxPrefetch;
 	#ready = []; // claimed jobs that have no slot yet; of a group lease, only the first
@@ -55,13 +58,16 @@ class Slots {
 
 	// How many jobs to claim now.
 	get capacity() {
-		return Math.max(this.#limit - this.busy + this.prefetch - this.waiting, 0);
+		if (this.cooling > 0) return 0;
+		let room = (this.#limit - this.busy) * this.chunkSize;
+		for (const chunk of this.gathering) room += chunk.room;
+		return Math.max(room + this.prefetch - this.waiting, 0);
 	}
 
 	// How many jobs of one group a slot can run within the same time.
 	get groupBatch() {
 		return Math.max(
-			1,
+			Math.min(64, this.chunkSize),
 			Math.min(64, this.prefetch, Math.floor(PREFETCH_MS / (this.#runTime ?? Infinity))),
 		);
 	}
@@ -90,6 +96,12 @@ class Slots {
 		this.busy++;
 		this.lastStart = now;
 		return run;
+	}
+
+	// Offers each job that has no slot yet to the function, which says whether it has taken it.
+	offer(take) {
+		this.#ready = this.#ready.slice(this.#first).filter((run) => !take(run));
+		this.#first = 0;
 	}
 
 	// All jobs that have no slot yet; they are to be released. No more are prefetched until jobs

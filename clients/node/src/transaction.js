@@ -3,6 +3,7 @@
 
 const { setImmediate: nextTurn } = require('timers/promises');
 const { isPostgresJs, rowsOf, sqlstate } = require('./database');
+const { writeWith } = require('./notes');
 const { Discard, LeaseEnded } = require('./outcomes');
 
 // The mark ends with the transaction. SET takes no snapshot, so the handler can still choose its
@@ -81,8 +82,19 @@ class Transaction {
 		this.#results.progress(run, value);
 	}
 
+	noted(run) {
+		this.#results.noted(run);
+	}
+
 	// The statement has the column status, and may have payload.
 	async call(run, text, values) {
+		// Lines outlast a rollback, unless the transaction has locked the job before them.
+		if (!run.locked) await this.#results.sendNotes([run]);
+		await writeWith(run, (...call) => this.#ask(run, ...call));
+		return this.#ask(run, text, values);
+	}
+
+	async #ask(run, text, values) {
 		if (this.#open) run.locked = true;
 		await run.progressing;
 		// A step can outlive its handler. The connection then belongs to another transaction.

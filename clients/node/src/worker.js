@@ -7,6 +7,7 @@ const { setTimeout, clearTimeout, setInterval, clearInterval } = require('timers
 const { isConnection } = require('./database');
 const { refuseUnknown } = require('./options');
 const { Connection } = require('./connection');
+const { alone } = require('./chunk');
 const { Claims } = require('./claims');
 const { Report } = require('./report');
 const { Results } = require('./results');
@@ -109,6 +110,28 @@ class Worker {
 		}
 		const { tx, ...unknown } = run === options ? {} : options;
 		refuseUnknown(unknown, 'tx');
+		return this.#add(definition, { run, tx });
+	}
+
+	// Runs the jobs of this definition in chunks of up to size jobs, which are gathered for at most
+	// wait milliseconds.
+	handleMany(definition, { size, wait, ...unknown }, run) {
+		refuseUnknown(unknown, 'size, wait');
+		if (typeof run !== 'function') {
+			throw new TypeError(`the handler of "${definition.name}" is not a function`);
+		}
+		if (!(Number.isInteger(size) && size > 0 && wait >= 0 && wait <= LONGEST_TIMER)) {
+			throw new RangeError('a chunk needs a size of 1 or more, and a wait in milliseconds');
+		}
+		this.#add(definition, { run: alone(run), many: { run, size, wait } });
+		for (const slots of this.#queues) {
+			if (slots.name !== definition.queue && !slots.matches(definition.queue)) continue;
+			slots.chunkSize = Math.max(slots.chunkSize, size);
+		}
+		return this;
+	}
+
+	#add(definition, handler) {
 		const { name, queue, parse } = definition;
 		if (!this.#queues.some((slots) => slots.name === queue || slots.matches(queue))) {
 			this.#log.write(
@@ -118,13 +141,12 @@ class Worker {
 			);
 		}
 		const other = this.#definitions.get(name);
-		if (other && other.handler.run !== run) {
+		if (other && other.handler.run !== handler.run) {
 			throw new TypeError(
 				`the jobs named "${name}" would have different handlers, but a worker chooses by ` +
 					'the name alone: rename one of them',
 			);
 		}
-		const handler = { run, tx };
 		this.#definitions.set(name, { queue, parse, handler });
 		definition.handler = handler; // for tests; another worker can have another one
 		return this;

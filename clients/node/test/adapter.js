@@ -75,6 +75,14 @@ const actions = {
 	snooze: (delay) => {
 		throw new jobq.Snooze(delay);
 	},
+	cool_down: ([delay, coolDown]) => {
+		throw new jobq.Snooze(delay, { coolDown });
+	},
+	log: (value, { job }) => job.log(typeof value === 'string' ? odd(value) : value),
+	logs: (count, { job }) => {
+		for (let n = 1; n <= count; n++) job.log(n);
+	},
+	set_cost: (cost, { job }) => job.setCost(cost),
 	first: (action, context) => (context.job.attempt === 1 ? act(action, context) : undefined),
 	progress: (value, { job }) => job.progress(value),
 	step: async ([name, value], { job }) => {
@@ -130,6 +138,26 @@ async function handler(list, job, tx) {
 	} finally {
 		tell({ event: 'ended', job: job.id, how });
 	}
+}
+
+async function handleChunk(lists, jobs) {
+	tell({ event: 'chunk', size: lists.length });
+	if (lists.some((list) => list[0]?.poison)) throw new Error('poison');
+	const outcomes = [];
+	for (const [n, list] of lists.entries()) {
+		outcomes.push(await handler(list, jobs[n]).catch((error) => error));
+	}
+	return outcomes;
+}
+
+async function follow({ job, after }) {
+	const followed = { event: 'followed', lines: 0, last: null };
+	for await (const { lineNo, attempt, line } of jobq.follow(pool, job, { after })) {
+		if (lineNo <= 10) tell({ event: 'line', line_no: lineNo, attempt, line });
+		followed.lines++;
+		followed.last = line;
+	}
+	tell(followed);
 }
 
 function strict(payload) {
@@ -217,12 +245,17 @@ const commands = {
 	enqueued: (c) => within(c, (tx) => jobq.enqueued(tx, jobOf(c))),
 	client: (c) => within(c, (tx) => useClient(tx, c)),
 	run_all: (c) => within({ end: 'rollback' }, (tx) => runInTransaction(tx, c)),
+	follow: (c) => void follow(c),
 	middleware: addMiddleware,
 	health: () => worker.health(),
-	start: ({ queues, options: { urls, also, processes, ...options } }) => {
+	start: ({ queues, options: { urls, also, chunk, processes, ...options } }) => {
 		const database = urls ? async () => (urls.length > 1 ? urls.shift() : urls[0]) : url;
 		worker = new jobq.Worker(database, { queues, name: me, logger, ...camel(options) });
 		if (also) worker.handle(jobq.defineJob(also, { queue: 'any' }), handler);
+		if (chunk) {
+			const [size, wait] = chunk;
+			worker.handleMany(jobq.defineJob('many', { queue: 'q' }), { size, wait }, handleChunk);
+		}
 		const apart = processes && jobq.inProcess(module.filename);
 		worker.handle(jobq.defineJob('do', { queue: 'any' }), apart || handler);
 		worker.handle(jobq.defineJob('tx', { queue: 'any' }), { tx: pool }, handler);

@@ -164,6 +164,19 @@ test('the README', async (t) => {
 	await jobq.signal(pool, offer, 'accepted');
 	await untilJobs([offer], 'completed');
 	assert.deepEqual((await jobq.getJob(pool, offer)).result, [3, 4]);
+
+	await play(next('Costs and cool-downs'), scope);
+	scope.jobId = await scope.complete.enqueue(pool, 'Why is the sky blue?');
+	const written = [];
+	scope.response = { write: (text) => written.push(text) };
+	await play(next('Follow the log of a job'), scope);
+	assert.deepEqual([written.length, written[2]], [3, 'id: 3\ndata: light\n\n']);
+	assert.deepEqual(await sql('SELECT cost FROM jobq.job($1)', [scope.jobId]), [{ cost: 230 }]);
+	await play(next('Handle many jobs at once'), scope);
+	const [text, blank] = await scope.index.enqueueMany(pool, ['tea', '']);
+	await untilJobs([text], 'completed');
+	await untilJobs([blank], 'dead');
+	await empty();
 	scope.worker.stop();
 	await running;
 
