@@ -31,6 +31,19 @@ type queue struct {
 	fed      time.Time     // when the latest jobs came
 	problem  string        // why the server refuses to give jobs of this queue
 	again    time.Time     // when to ask it again
+
+	chunkSize int             // how many jobs one slot can take, or 0 if it takes no chunks
+	gathering map[*chunk]bool // chunks that have a slot, and wait for more jobs
+	cooling   int             // cool-downs of the queue that the server does not have yet
+}
+
+// room returns how many more jobs the slots can take than wait for them.
+func (q *queue) room() int {
+	room := (q.slots-q.running)*max(q.chunkSize, 1) - len(q.ready)
+	for c := range q.gathering {
+		room += c.room
+	}
+	return room
 }
 
 // capacity returns how many jobs the queue can take now. As long as claimed jobs wait for a slot,
@@ -44,8 +57,8 @@ func (q *queue) capacity() int {
 			prefetch = maxBytes / q.size
 		}
 	}
-	capacity := q.slots - q.running + prefetch - len(q.ready)
-	if capacity < 0 || len(q.ready) > 0 && capacity < prefetch/2 {
+	capacity := q.room() + prefetch
+	if capacity < 0 || q.cooling > 0 || len(q.ready) > 0 && capacity < prefetch/2 {
 		return 0
 	}
 	return capacity
@@ -91,7 +104,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 	}
 	most := w.prefetch
 	for _, q := range w.queues {
-		most += q.slots - q.running - len(q.ready)
+		most += q.room()
 	}
 	r, each := &request{groupBatch: 64, wait: time.Minute}, []string{}
 	for i := 0; i < len(w.queues) && len(r.queues) < maxQueues; i++ {
@@ -108,7 +121,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 		if q.mean > 0 && q.mean < prefetchTime {
 			groupBatch = int(prefetchTime / q.mean)
 		}
-		r.groupBatch = min(r.groupBatch, min(groupBatch, w.prefetch+1))
+		r.groupBatch = min(r.groupBatch, max(min(groupBatch, w.prefetch+1), q.chunkSize))
 		r.total = min(r.total+capacity, most)
 		r.queues = append(r.queues, q)
 		each = append(each, fmt.Sprint(capacity))
@@ -384,6 +397,9 @@ func (w *Worker) accept(jobs []*Job) {
 				go w.serveSlots(q)
 			}
 		}
+	}
+	for i := 0; i < len(w.queues) && len(w.many) > 0; i++ {
+		w.queues[i].feedChunks()
 	}
 }
 

@@ -158,6 +158,9 @@ func RateLimit(n int) Option { return ofQueue("rate_limit", "int", fmt.Sprint(n)
 // RateInterval is the interval of RateLimit. The default is a second.
 func RateInterval(d time.Duration) Option { return ofQueue("rate_interval", "interval", interval(d)) }
 
+// RateBurst is how much of RateLimit can be used at once after a pause.
+func RateBurst(n int) Option { return ofQueue("rate_burst", "int", fmt.Sprint(n)) }
+
 // KeepCompleted is how long the queue keeps finished jobs.
 func KeepCompleted(d time.Duration) Option { return ofQueue("keep_completed", "interval", interval(d)) }
 

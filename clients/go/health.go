@@ -83,18 +83,22 @@ func (w *Worker) ServeHTTP(response http.ResponseWriter, request *http.Request) 
 func (w *Worker) watchSlots() {
 	for !within(w.over, 250*time.Millisecond, nil) {
 		w.mu.Lock()
-		stuck, others := map[*queue]int{}, 0
+		stuck, others, chunks := map[*queue]int{}, 0, map[*chunk]bool{}
 		for job := w.claimed.next; job != &w.claimed; job = job.next {
 			if !job.begun || job.ended {
 				continue
 			}
-			if job.reason == "" || job.reason == "stop" || time.Since(job.aborted) < w.stuckAfter {
+			isStuck, hasSlot := job.isStuck(chunks)
+			if !isStuck {
 				others++
 				continue
 			}
 			if !job.stuck {
 				job.stuck = true
 				job.log(w.log.Error, "is stuck: its handler ignores the abort ("+job.reason+")")
+			}
+			if !hasSlot {
+				continue
 			}
 			if stuck[job.q]++; stuck[job.q] == job.q.slots && w.stops == 0 {
 				w.err = fmt.Errorf("all slots of queue %q are %w", job.Queue, ErrStuck)

@@ -32,7 +32,8 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 		// The counts of the view jobq.queues do not have what a transaction has not committed.
 		due = in.ask(`SELECT least(min(at), $1::text::timestamptz)::text
 			FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
-				UNION ALL SELECT wake_at FROM jobq.groups) due (at) WHERE at > $2::text::timestamptz`,
+				UNION ALL SELECT wake_at FROM jobq.groups
+				UNION ALL SELECT cool_down_until FROM jobq.queues) due (at) WHERE at > $2::text::timestamptz`,
 			end, before)
 		before = in.ask(`SELECT jobq.test_clock(
 			greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'), local => true)::text`, due)
@@ -120,6 +121,9 @@ func (in *inline) run(job *Job) {
 		in.ask("ROLLBACK TO jobq_job")
 		in.ask("RELEASE jobq_job")
 	}
+	if !ended && in.err == nil {
+		in.err = job.writeNotes(in.ctx, in.db)
+	}
 	wish := outcome{action: fail}
 	deliberate := errors.As(err, &wish)
 	switch {
@@ -127,6 +131,10 @@ func (in *inline) run(job *Job) {
 	case err == nil:
 		in.ask("SELECT jobq.complete($1, $2, nullif($3, '')::jsonb)::text", job.ID, job.Token, string(result))
 	case wish.action == release:
+		if o := wish.coolDownOf(job); o != nil {
+			in.ask("SELECT jobq.cool_down($1, least($2::text::interval, '1 day'), nullif($3, ''))::text",
+				o.queue, o.delay, o.text)
+		}
 		in.ask("SELECT jobq.release($1, $2, $3::text::interval)::text", job.ID, job.Token, wish.delay)
 	default:
 		if !deliberate && in.failed == nil {

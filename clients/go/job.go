@@ -42,9 +42,11 @@ type Job struct {
 	last           op            // what becomes of the job
 	progress       []byte        // the latest value, if it has not been sent
 	progressed     time.Time     // when one was sent
-	db             DB            // the transaction of a handler that has one
-	hasTx          bool          // its handler has begun one
-	locked         bool          // that transaction has locked the job, so progress would wait for it
+	notes          notes
+	member         *member // if it runs in a chunk
+	db             DB      // the transaction of a handler that has one
+	hasTx          bool    // its handler has begun one
+	locked         bool    // that transaction has locked the job, so progress would wait for it
 }
 
 // Reason says why the context of the handler has ended: "cancelled", "lost" (another worker can
@@ -208,6 +210,7 @@ func (j *Job) lock(locked bool) {
 		j.w.mu.Lock()
 		defer j.w.mu.Unlock()
 		j.locked = locked
+		j.sendNotes()
 		j.sendProgress()
 	}
 }
@@ -225,7 +228,12 @@ func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 	switch {
 	case j.w == nil:
 		return a, nil
+	case j.member != nil && (request.action == suspend || request.action == await):
+		return a, errChunkWaits
 	case db != nil:
+		if err = j.writeNotes(ctx, db); err != nil {
+			break
+		}
 		j.lock(true)
 		var status, value *string
 		err = db.QueryRow(ctx, query, append([]any{j.ID, j.Token}, args...)...).Scan(&status, &value)
@@ -238,6 +246,7 @@ func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 	default:
 		request.job, request.reply = j, make(chan answer, 1)
 		j.w.mu.Lock()
+		j.sendNotes()
 		j.w.send(request)
 		j.w.mu.Unlock()
 		select {

@@ -16,6 +16,7 @@ type Kind[T any] struct {
 	name, queue string
 	options     []Option
 	keys        map[string]func(T) string // by the names of their SQL arguments
+	cost        func(T) int
 }
 
 // Define returns the kind of job that has this name. The payload is T as encoding/json writes it.
@@ -30,6 +31,12 @@ func (k Kind[T]) WithGroupKey(key func(T) string) Kind[T] { return k.withKey("gr
 
 // WithUniqueKey returns the kind with a function that gives each job its unique key, or none by "".
 func (k Kind[T]) WithUniqueKey(key func(T) string) Kind[T] { return k.withKey("unique_key", key) }
+
+// WithCost returns the kind with a function that gives each job its cost.
+func (k Kind[T]) WithCost(cost func(T) int) Kind[T] {
+	k.cost = cost
+	return k
+}
 
 func (k Kind[T]) withKey(name string, key func(T) string) Kind[T] {
 	keys := map[string]func(T) string{}
@@ -79,6 +86,7 @@ func CloseBatch(ctx context.Context, db DB, batch int64) error {
 
 var forSchedules = map[string]bool{
 	"priority": true, "max_attempts": true, "timeout": true, "expires_in": true, "group_key": true,
+	"cost": true,
 }
 
 // Schedule enqueues a job with this payload at the times of a cron expression, such as
@@ -134,6 +142,16 @@ func (k Kind[T]) defaults(payloads []T, many bool) []Option {
 		} else if keys[0] != "" {
 			options = append(options, set(name, "text", keys[0]))
 		}
+	}
+	if k.cost != nil {
+		costs := make([]int, len(payloads))
+		for i, payload := range payloads {
+			costs[i] = k.cost(payload)
+		}
+		if many {
+			return append(options, Costs(costs...))
+		}
+		return append(options, Cost(costs[0]))
 	}
 	return options
 }

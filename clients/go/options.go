@@ -25,13 +25,13 @@ func RunAt(t time.Time) Option { return start("run_at", "timestamptz", t.Format(
 func Priority(n int) Option { return set("priority", "int", fmt.Sprint(n)) }
 
 // GroupKey runs all jobs of this key one after the other, in the order of their commits.
-func GroupKey(key string) Option { return setEach("group_key", key) }
+func GroupKey(key string) Option { return setEach("group_key", "text", key) }
 
 // GroupKeys gives each job of EnqueueMany a group key of its own, or none by "".
 func GroupKeys(keys ...string) Option { return setKeys("group_keys", keys) }
 
 // UniqueKey allows only one job of the queue to have this key at a time.
-func UniqueKey(key string) Option { return setEach("unique_key", key) }
+func UniqueKey(key string) Option { return setEach("unique_key", "text", key) }
 
 // UniqueKeys gives each job of EnqueueMany a unique key of its own, or none by "".
 func UniqueKeys(keys ...string) Option { return setKeys("unique_keys", keys) }
@@ -60,7 +60,7 @@ func ExpiresIn(d time.Duration) Option { return set("expires_in", "interval", in
 
 // After lets the job wait until these jobs have completed.
 func After(jobs ...int64) Option {
-	return set("after", "bigint[]", "{"+strings.Trim(strings.ReplaceAll(fmt.Sprint(jobs), " ", ","), "[]")+"}")
+	return set("after", "bigint[]", numbers(jobs))
 }
 
 // AfterDead says what happens if one of the jobs of After ends without completing: "wait",
@@ -72,6 +72,12 @@ func Batch(batch int64) Option { return set("batch", "bigint", fmt.Sprint(batch)
 
 // GroupLease is the length of the lease on the group if it begins with this job.
 func GroupLease(d time.Duration) Option { return set("group_lease", "interval", interval(d)) }
+
+// Cost is what the job takes from the rate limits of its queue and group. The default is 1.
+func Cost(n int) Option { return setEach("cost", "int", fmt.Sprint(n)) }
+
+// Costs gives each job of EnqueueMany a cost of its own.
+func Costs(costs ...int) Option { return set("costs", "int[]", numbers(costs)) }
 
 // Headers gives the worker data beside the payload: Job.Header reads it.
 func Headers(headers map[string]any) Option {
@@ -170,13 +176,13 @@ func goName(name string) (camel string) {
 	return camel
 }
 
-// setEach sets a text that enqueue_many takes as an array with one element per job.
-func setEach(name, value string) Option {
+// setEach sets a value that enqueue_many takes as an array with one element per job.
+func setEach(name, kind, value string) Option {
 	return func(a *arguments) {
 		if a.many == 0 {
-			a.add(name, "text", value)
+			a.add(name, kind, value)
 		} else {
-			a.named[name+"s"] = argument{fmt.Sprintf("array_fill(%%s::text, ARRAY[%d])", a.many), value}
+			a.named[name+"s"] = argument{fmt.Sprintf("array_fill(%%s::text::%s, ARRAY[%d])", kind, a.many), value}
 		}
 	}
 }
@@ -187,6 +193,10 @@ func setKeys(name string, keys []string) Option {
 		elements := "ARRAY(SELECT nullif(k, '') FROM jsonb_array_elements_text(%s::text::jsonb) k)"
 		a.named[name] = argument{elements, string(list)}
 	}
+}
+
+func numbers[N int | int64](list []N) string {
+	return "{" + strings.Trim(strings.ReplaceAll(fmt.Sprint(list), " ", ","), "[]") + "}"
 }
 
 func interval(d time.Duration) string { return fmt.Sprintf("%d us", d.Microseconds()) }

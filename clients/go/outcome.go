@@ -11,6 +11,7 @@ type outcome struct {
 	action action
 	delay  string // an interval
 	final  bool
+	cools  string // "queue", "group" or ""
 }
 
 func (o outcome) Unwrap() error { return o.error }
@@ -20,6 +21,29 @@ func (o outcome) Unwrap() error { return o.error }
 func Snooze(d time.Duration) error {
 	err := errors.New("snoozed for " + d.String())
 	return outcome{error: err, action: release, delay: interval(d)}
+}
+
+// CoolDownQueue is Snooze, and no other job of the queue starts for d either.
+func CoolDownQueue(d time.Duration) error { return cooling("queue", d) }
+
+// CoolDownGroup is Snooze, and no other job of the job's group starts for d either.
+func CoolDownGroup(d time.Duration) error { return cooling("group", d) }
+
+func cooling(scope string, d time.Duration) error {
+	err := errors.New("the " + scope + " cools down for " + d.String())
+	return outcome{error: err, action: release, delay: interval(d), cools: scope}
+}
+
+// coolDownOf returns the cool-down that comes before the release of the job, or nil. A job without a
+// key has no group.
+func (o outcome) coolDownOf(job *Job) *op {
+	switch {
+	case o.cools == "queue":
+		return &op{job: job, action: coolDown, queue: job.Queue, delay: o.delay}
+	case o.cools == "group" && job.GroupKey != "":
+		return &op{job: job, action: coolDown, queue: job.Queue, delay: o.delay, text: job.GroupKey}
+	}
+	return nil
 }
 
 // RetryIn is an error for a handler to return: the attempt has failed by err, and the next one

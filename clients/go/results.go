@@ -11,9 +11,11 @@ import (
 type action int
 
 const (
-	progress action = iota
+	note action = iota // lines of the log, and the cost
+	progress
 	complete
 	fail
+	coolDown
 	release
 	releaseUnknown // of a job for which the worker has no handler
 	step
@@ -28,11 +30,13 @@ const (
 type op struct {
 	job    *Job
 	action action
-	text   string // an error or a reason, or the name of a step or signal
+	text   string // an error or a reason, or the name of a step or signal, a cost, or a group key
 	value  []byte // JSON, or nil
 	delay  string // an interval, or ""
-	queue  string // of children
-	final  bool   // fail: there is no further attempt
+	queue  string // of children, or of a cool-down
+	lines  [][]byte
+	seq    int  // the number of the last line, so that the server ignores what it has got before
+	final  bool // fail: there is no further attempt
 	tries  int
 	reply  chan answer // for the actions from step on
 }
@@ -66,7 +70,7 @@ func (w *Worker) sendResults() {
 			w.releaseRunning(w.giveUpRunning(), "1s")
 			return
 		}
-		var actions [nothing][]*op
+		actions := [nothing][]*op{note: w.resumeNotes(out)}
 		for _, o := range out {
 			actions[o.action] = append(actions[o.action], o)
 		}
@@ -140,7 +144,10 @@ func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
 // calls has the statement of each action, and what it gets beside the jobs and their tokens. Each
 // row of an answer has the number of the job in the call, a status, and for suspend and await a value.
 var calls = [...]struct{ sql, args string }{
-	// A transaction of the handler may have locked the job. Progress is not worth waiting for that.
+	// A transaction of the handler may have locked the job. Other jobs must not wait for that.
+	note: {`SELECT n, set_config('lock_timeout', '100ms', true), ` + storeNotes + `
+		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
+			WITH ORDINALITY x(j, t, lines, seq, cost, n)`, "lst"},
 	progress: {`SELECT n, set_config('lock_timeout', '100ms', true), jobq.progress(j, t, v::jsonb)::text
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, v, n)`, "v"},
 	complete: {`SELECT n, status, NULL
@@ -150,6 +157,9 @@ var calls = [...]struct{ sql, args string }{
 		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
 			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
 		WHERE status IN ('lost', 'out_of_order', 'dead', 'blocked')`, "tdf"},
+	coolDown: {`SELECT n, jobq.cool_down(q, least(d::interval, '1 day'), group_key)::text, NULL
+		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
+			WITH ORDINALITY x(j, t, q, d, group_key, n)`, "qdt"},
 	release: {`SELECT n, status, NULL
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[])
 			WITH ORDINALITY x(j, t, why, d, n),
@@ -200,6 +210,10 @@ func (w *Worker) ask(ops []*op) (answers map[int]answer, err error) {
 			args = append(args, column(func(o *op) string { return o.text }))
 		case 'v':
 			args = append(args, column(func(o *op) string { return string(o.value) }))
+		case 'l':
+			args = append(args, column((*op).linesText))
+		case 's':
+			args = append(args, column(func(o *op) string { return strconv.Itoa(o.seq) }))
 		case 'q':
 			args = append(args, column(func(o *op) string { return o.queue }))
 		case 'd':
@@ -243,10 +257,15 @@ func either(a, b []byte) []byte {
 // tell sends ops of one action until the server has answered. If it refuses them because of what
 // one of them contains, it gets them in halves, until that one is alone.
 func (w *Worker) tell(ops []*op) {
+	if ops[0].action == note {
+		if ops = w.withoutHeld(ops); len(ops) == 0 {
+			return
+		}
+	}
 	for {
 		answers, err := w.ask(ops)
 		state := sqlState(err)
-		locked := state == "55P03" && ops[0].action == progress
+		locked := state == "55P03" && ops[0].action <= progress
 		switch {
 		case err == nil:
 			w.mu.Lock()
@@ -268,6 +287,10 @@ func (w *Worker) tell(ops []*op) {
 		case len(ops) > 1:
 			w.tell(ops[:len(ops)/2])
 			w.tell(ops[len(ops)/2:])
+			return
+		case ops[0].action == note:
+			w.results.works()
+			w.noteRefused(ops[0], err)
 			return
 		case ops[0].action == complete && ops[0].value != nil:
 			ops[0].job.log(w.log.Error, "is completed without its result: "+reasonOf(err))
@@ -314,7 +337,15 @@ func (w *Worker) told(o *op, a answer) {
 	case o.reply != nil:
 		o.reply <- a
 		return
-	case o.action == progress:
+	case o.action <= progress:
+		return
+	case o.action == coolDown:
+		if a.err != nil {
+			o.job.log(w.log.Error, "could not begin its cool-down: "+reasonOf(a.err))
+		}
+		if o.text == "" {
+			o.job.q.cooling--
+		}
 		return
 	case a.status == "result_too_large":
 		o.job.log(w.log.Error, "is completed without its result: it is larger than max_payload_bytes")

@@ -50,8 +50,15 @@ func (w *Worker) runJobs(q *queue) {
 // runJob runs a job. It returns the next job of the same group lease, if that may begin. The caller
 // has locked the worker.
 func (w *Worker) runJob(job *Job) *Job {
+	if job.q.cooling > 0 {
+		w.abort(job, "stop")
+	}
 	if job.reason != "" || w.handlerOf(job.Name) == nil {
 		return w.end(job, nil, errNotBegun)
+	}
+	if m := w.manyOf(job.Name); m != nil {
+		w.runChunk(job, m)
+		return nil
 	}
 	job.begun = true
 	w.mu.Unlock()
@@ -71,11 +78,16 @@ func (w *Worker) runJob(job *Job) *Job {
 	returned = true
 	took := time.Since(start)
 	w.mu.Lock()
-	if job.q.mean == 0 {
-		job.q.mean = took
-	}
-	job.q.mean += (took-job.q.mean)/16 + 1
+	job.q.measure(took)
 	return w.end(job, result, err)
+}
+
+// measure notes how long a slot has run a job or a chunk.
+func (q *queue) measure(took time.Duration) {
+	if q.mean == 0 {
+		q.mean = took
+	}
+	q.mean += (took-q.mean)/16 + 1
 }
 
 // call calls the handler, and makes an error of a panic. It also sets the error if it does not
@@ -154,6 +166,7 @@ func (w *Worker) handlerOf(name string) handler {
 func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	job.ended, job.payload = true, nil // the outcome may have to wait for the server
 	job.cancel()
+	job.sendNotes()
 	job.sendProgress()
 	next, last := job.follower, &job.last
 	last.job, last.action = job, fail
@@ -168,6 +181,11 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		last.delay, last.final = wish.delay, wish.final
 		if wish.action == fail {
 			w.logFailure(job)
+		} else if o := wish.coolDownOf(job); o != nil {
+			if w.send(o); o.text == "" {
+				job.q.cooling++
+				w.releaseWaiting(job.q)
+			}
 		}
 	case job.reason == "cancelled":
 		last.text = "cancelled"
@@ -193,7 +211,7 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 		w.send(last)
 	}
 	if next != nil && !job.lost && (err == nil || err == errCommitted) {
-		if w.stops == 0 && !job.drain {
+		if w.stops == 0 && !job.drain || next.begun { // in a chunk, it has run already
 			return next
 		}
 		if !job.drain {

@@ -31,13 +31,15 @@ type Worker struct {
 	log        Logger
 	limits     limits
 	handlers   map[string]handler
-	base       context.Context // what the contexts of handlers inherit
-	claims     connection      // takes jobs, waits for them and extends leases
-	results    connection      // tells the server how jobs have ended
-	soft       chan struct{}   // closed by the first Stop: no new jobs
-	hard       chan struct{}   // closed by the second Stop: handlers have no time any more
-	over       chan struct{}   // closed when the connections shall end
-	slots      sync.WaitGroup  // the goroutines that run handlers
+	many       map[string]*many // of the handlers that get chunks
+	held       map[*Job][]*op   // notes of locked jobs; only sendResults uses it
+	base       context.Context  // what the contexts of handlers inherit
+	claims     connection       // takes jobs, waits for them and extends leases
+	results    connection       // tells the server how jobs have ended
+	soft       chan struct{}    // closed by the first Stop: no new jobs
+	hard       chan struct{}    // closed by the second Stop: handlers have no time any more
+	over       chan struct{}    // closed when the connections shall end
+	slots      sync.WaitGroup   // the goroutines that run handlers
 
 	mu            sync.Mutex
 	queues        []*queue
@@ -98,6 +100,7 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 		url:  func(context.Context) (string, error) { return url, nil },
 		name: fmt.Sprintf("%s-%d", host, os.Getpid()), log: defaultLogger(),
 		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second, prefetch: maxPrefetch,
+		many: map[string]*many{}, held: map[*Job][]*op{},
 		handlers: map[string]handler{}, unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
 		spare: make(chan *queue), limits: limits{maxJobs: math.MaxInt},

@@ -262,6 +262,57 @@ func TestReadmeLongJobs(t *testing.T) {
 	untilValue(t, `completed 1 "order 7 was paid with 30 euro"`, state, "orders")
 }
 
+func TestReadmeCostsAndLog(t *testing.T) {
+	queues(t, "mail")
+	worker := worker(t, jobq.Queues{"mail": 1})
+	Complete := jobq.Define[string]("complete", "mail").WithCost(func(prompt string) int { return len(prompt)/4 + 500 })
+	jobq.Handle(worker, Complete, func(ctx context.Context, prompt string, job *jobq.Job) (any, error) {
+		if prompt == "too many requests" {
+			return nil, jobq.CoolDownQueue(30 * time.Second)
+		}
+		for _, word := range []string{"Air", "scatters", "light"} {
+			job.Log(word)
+		}
+		return nil, job.SetCost(230)
+	})
+	jobID, _ := Complete.Enqueue(ctx, pool, "Why is the sky blue?")
+	equal(t, "estimate", value(t, "SELECT cost FROM jobq.jobs WHERE queue = 'mail'"), 505)
+	start(t, worker)
+	response, lastEventID := &strings.Builder{}, int64(2)
+	err := jobq.Follow(ctx, pool, jobID, lastEventID, func(line jobq.LogLine) error {
+		_, err := fmt.Fprintf(response, "id: %d\ndata: %s\n\n", line.LineNo, line.Line)
+		return err
+	})
+	equal(t, "error", err, nil)
+	equal(t, "events", response.String(), "id: 3\ndata: \"light\"\n\n")
+	equal(t, "cost", value(t, "SELECT cost FROM jobq.jobs WHERE queue = 'mail'"), 230)
+	_, _ = Complete.Enqueue(ctx, pool, "too many requests")
+	untilValue(t, "true", "SELECT (cool_down_until > now())::text FROM jobq.queues WHERE queue = 'mail'")
+	run(t, "SELECT jobq.cool_down('mail', '0')")
+}
+
+func TestReadmeChunks(t *testing.T) {
+	queues(t, "mail")
+	Index := jobq.Define[string]("index", "mail")
+	worker := worker(t, jobq.Queues{"mail": 1})
+	jobq.HandleMany(worker, Index, 500, 200*time.Millisecond,
+		func(ctx context.Context, texts []string, jobs []*jobq.Job) ([]any, error) {
+			outcomes := make([]any, len(texts))
+			for i, text := range texts {
+				if outcomes[i] = len(text); text == "" {
+					outcomes[i] = jobq.Discard("empty")
+				}
+			}
+			return outcomes, nil
+		})
+	result, err := jobq.Perform(ctx, worker, Index, "milk")
+	equal(t, "Perform", []any{string(result), err}, "[4 <nil>]")
+	start(t, worker)
+	_, _ = Index.EnqueueMany(ctx, pool, []string{"tea", ""})
+	untilValue(t, "3 dead", `SELECT string_agg(coalesce(result::text, state), ' ' ORDER BY job_id)
+		FROM jobq.jobs WHERE queue = 'mail'`)
+}
+
 var SendInOrder = jobq.Define[Mail]("send_in_order", "mail", jobq.Timeout(time.Minute)).
 	WithGroupKey(func(m Mail) string { return m.To })
 

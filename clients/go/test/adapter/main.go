@@ -133,6 +133,23 @@ func act(ctx context.Context, job *jobq.Job, tx pgx.Tx, name string, value json.
 		return jobq.Discard(text)
 	case "snooze":
 		return jobq.Snooze(interval(text))
+	case "cool_down":
+		must(json.Unmarshal(list[0], &text))
+		if string(list[1]) == `"group"` {
+			return jobq.CoolDownGroup(interval(text))
+		}
+		return jobq.CoolDownQueue(interval(text))
+	case "log":
+		if text != "" {
+			return job.Log(text)
+		}
+		return job.Log(value)
+	case "logs":
+		for n := 1; n <= number; n++ {
+			must(job.Log(n))
+		}
+	case "set_cost":
+		return job.SetCost(number)
 	case "progress":
 		return job.Progress(value)
 	case "step":
@@ -253,7 +270,37 @@ func play(ctx context.Context, actions payload, job *jobq.Job, tx pgx.Tx) (resul
 	return result, nil
 }
 
+func playChunk(ctx context.Context, payloads []payload, jobs []*jobq.Job) (outcomes []any, _ error) {
+	tell(object{"event": "chunk", "size": len(jobs)})
+	for _, actions := range payloads {
+		if len(actions) > 0 && actions[0]["poison"] != nil {
+			return nil, errors.New("poison")
+		}
+	}
+	for i, actions := range payloads {
+		outcome, err := play(ctx, actions, jobs[i], nil)
+		if err != nil {
+			outcome = err
+		}
+		outcomes = append(outcomes, outcome)
+	}
+	return outcomes, nil
+}
+
 // What the commands do
+
+func follow(c command) {
+	id, err := strconv.ParseInt(c.Job, 10, 64)
+	must(err)
+	lines, last := 0, json.RawMessage("null")
+	must(jobq.Follow(ctx, pool, id, c.After, func(line jobq.LogLine) error {
+		if lines, last = lines+1, line.Line; line.LineNo <= 10 {
+			tell(object{"event": "line", "line_no": line.LineNo, "attempt": line.Attempt, "line": line.Line})
+		}
+		return nil
+	}))
+	tell(object{"event": "followed", "lines": lines, "last": last})
+}
 
 type command struct {
 	ID               any
@@ -271,6 +318,7 @@ type command struct {
 	Queues           jobq.Queues
 	Call, Key, Ahead string
 	Timeout          int
+	After            int64
 	Jobs             []command
 }
 
@@ -283,6 +331,14 @@ func options(given map[string]any) (list []jobq.Option) {
 			list = append(list, jobq.Delay(interval(text)))
 		case "priority":
 			list = append(list, jobq.Priority(int(number)))
+		case "cost":
+			list = append(list, jobq.Cost(int(number)))
+		case "costs":
+			costs := []int{}
+			for _, cost := range value.([]any) {
+				costs = append(costs, int(cost.(float64)))
+			}
+			list = append(list, jobq.Costs(costs...))
 		case "group_key":
 			list = append(list, jobq.GroupKey(text))
 		case "unique_key":
@@ -387,6 +443,9 @@ func execute(c command) (result any, err error) {
 	case "run_all":
 		c.End = "rollback"
 		do = func(db jobq.DB) error { result, err = runInTransaction(db, c); return err }
+	case "follow":
+		go follow(c)
+		return nil, nil
 	case "middleware":
 		addMiddleware()
 		return nil, nil
@@ -454,6 +513,10 @@ func startWorker(c command) error {
 	jobq.Handle(worker, jobq.Define[payload]("strict", ""), plain)
 	if name, ok := c.Options["also"].(string); ok {
 		jobq.Handle(worker, jobq.Define[payload](name, ""), plain)
+	}
+	if chunk, ok := c.Options["chunk"].([]any); ok {
+		size, wait := int(chunk[0].(float64)), time.Duration(chunk[1].(float64))*time.Millisecond
+		jobq.HandleMany(worker, jobq.Define[payload]("many", "q"), size, wait, playChunk)
 	}
 	jobq.HandleTx(worker, jobq.Define[payload]("tx", ""), pool, play)
 	if port, ok := c.Options["health"].(float64); ok {

@@ -1,0 +1,132 @@
+package jobq
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	followPause    = 100 * time.Millisecond // between two queries
+	followPatience = 30 * time.Second       // how long the server may be away
+	logPageSize    = 1000                   // lines of a job in one answer
+)
+
+// LogLine is a line of the log of a job.
+type LogLine struct {
+	LineNo  int64 `json:"line_no"`
+	Attempt int
+	At      time.Time
+	Line    json.RawMessage // what the handler has passed to Job.Log
+}
+
+type logPage struct {
+	Ended bool
+	Lines []LogLine
+	err   error
+}
+
+type logRequest struct {
+	Job   int64 `json:"job"`
+	After int64 `json:"after"`
+	reply chan logPage
+}
+
+// followers has the requests for the next query, of each database that is asked.
+var followers = struct {
+	sync.Mutex
+	waiting map[DB][]logRequest
+}{waiting: map[DB][]logRequest{}}
+
+// Follow calls fn for each line of a job's log whose number is above after, until the job has
+// ended, the context has ended, or fn returns an error. It returns nil at once if there is no such
+// job. db is a pool. All followers with the same one share a query, ten times a second.
+func Follow(ctx context.Context, db DB, id, after int64, fn func(LogLine) error) error {
+	if after < 0 {
+		return fmt.Errorf("jobq: after is negative: %d", after) // it would fail the query of all
+	}
+	if !reflect.TypeOf(driverOf(db)).Comparable() {
+		db = &struct{ DB }{db}
+	}
+	for {
+		var page logPage
+		select {
+		case page = <-askForLog(db, logRequest{id, after, make(chan logPage, 1)}):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		for _, line := range page.Lines {
+			if err := fn(line); err != nil {
+				return err
+			}
+			after = line.LineNo
+		}
+		if page.err != nil || page.Ended && len(page.Lines) < logPageSize {
+			return page.err
+		}
+	}
+}
+
+func askForLog(db DB, request logRequest) chan logPage {
+	followers.Lock()
+	defer followers.Unlock()
+	requests, served := followers.waiting[db]
+	followers.waiting[db] = append(requests, request)
+	if !served {
+		go serveLogs(db)
+	}
+	return request.reply
+}
+
+func serveLogs(db DB) {
+	for ; ; time.Sleep(followPause) {
+		followers.Lock()
+		requests := followers.waiting[db]
+		if followers.waiting[db] = nil; requests == nil {
+			delete(followers.waiting, db)
+			followers.Unlock()
+			return
+		}
+		followers.Unlock()
+		pages, err := readLogs(db, requests)
+		for i, request := range requests {
+			if err != nil {
+				request.reply <- logPage{err: withHint(err)}
+			} else {
+				request.reply <- pages[i]
+			}
+		}
+	}
+}
+
+// readLogs reads the state of each job before its log. If the job had ended then, the log has its
+// last lines.
+func readLogs(db DB, requests []logRequest) (pages []logPage, err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), followPatience)
+	defer cancel()
+	list, _ := json.Marshal(requests)
+	for {
+		var text string
+		err = db.QueryRow(ctx, `SELECT json_agg(json_build_object(
+				'ended', coalesce(j.state IN ('completed', 'dead', 'cancelled', 'expired'), true),
+				'lines', CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)
+					FROM jobq.job_log(f.job, f.after, $2::text::int) l) END) ORDER BY f.n)::text
+			FROM ROWS FROM (json_to_recordset($1::text::json) AS (job bigint, after bigint))
+					WITH ORDINALITY f (job, after, n)
+				LEFT JOIN LATERAL jobq.job(f.job) j ON true`,
+			string(list), fmt.Sprint(logPageSize)).Scan(&text)
+		if err == nil {
+			err = json.Unmarshal([]byte(text), &pages)
+			return pages, err
+		}
+		state := sqlState(err)
+		final := state != "" && strings.Contains("0A 22 25 3F 42 JQ", state[:2])
+		if final || within(ctx.Done(), 5*followPause, nil) {
+			return nil, err
+		}
+	}
+}

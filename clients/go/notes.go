@@ -1,0 +1,175 @@
+package jobq
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math"
+	"time"
+)
+
+const (
+	notePause = 100 * time.Millisecond // between two calls with lines and costs, unless a job ends
+	maxNote   = 100000                 // bytes of lines in one op
+)
+
+// storeNotes stores the lines and the cost of the job j with the token t.
+const storeNotes = `CASE WHEN lines IS NOT NULL THEN jobq.log(j, t, lines::jsonb, seq::int)::text END,
+	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(j, t, cost::int)::text END`
+
+// notes are the lines and the cost that a job has for the server.
+type notes struct {
+	lines [][]byte
+	cost  string
+	taken int  // the number of lines before these
+	due   bool // a timer will send them
+	used  bool // the job has had any
+}
+
+// Log appends a line to the log of the job, where Follow finds it. It returns at once.
+func (j *Job) Log(value any) error {
+	text, err := json.Marshal(value)
+	if err == nil {
+		j.note(func() { j.notes.lines = append(j.notes.lines, text) })
+	}
+	return err
+}
+
+// SetCost tells the rate limits the true cost of this attempt. It returns at once.
+func (j *Job) SetCost(cost int) error {
+	if cost < 0 || cost > math.MaxInt32 {
+		return fmt.Errorf("jobq: the cost %d is out of range", cost)
+	}
+	j.note(func() { j.notes.cost = fmt.Sprint(cost) })
+	return nil
+}
+
+// note changes the notes. The timers of all jobs end at the same times, so one call carries many.
+func (j *Job) note(change func()) {
+	if j.w == nil {
+		return
+	}
+	j.w.mu.Lock()
+	defer j.w.mu.Unlock()
+	if j.ended || j.lost {
+		return
+	}
+	change()
+	if j.notes.used = true; j.notes.due || j.q == nil { // RunAllIn has no queues
+		return
+	}
+	j.notes.due = true
+	time.AfterFunc(time.Until(time.Now().Truncate(notePause).Add(notePause)), func() {
+		j.w.mu.Lock()
+		defer j.w.mu.Unlock()
+		j.notes.due = false
+		j.sendNotes()
+	})
+}
+
+// takeNotes removes the first lines and the cost from a job. It returns nil if there is nothing.
+// The caller has locked the worker.
+func (j *Job) takeNotes(maxBytes int) *op {
+	n, count := &j.notes, 0
+	for size := 0; count < len(n.lines) && size < maxBytes; count++ {
+		size += len(n.lines[count])
+	}
+	if count == 0 && n.cost == "" {
+		return nil
+	}
+	n.taken += count
+	o := &op{job: j, action: note, lines: n.lines[:count:count], seq: n.taken, text: n.cost}
+	n.lines, n.cost = n.lines[count:], ""
+	return o
+}
+
+// sendNotes sends what the job has, if the server can store it now. The caller has locked the
+// worker.
+func (j *Job) sendNotes() {
+	for !j.locked && !j.lost && j.q != nil {
+		o := j.takeNotes(maxNote)
+		if o == nil {
+			return
+		}
+		j.w.send(o)
+	}
+}
+
+// writeNotes stores the notes before a call in the transaction db. They outlast its rollback, unless
+// it has locked the job before them.
+func (j *Job) writeNotes(ctx context.Context, db DB) error {
+	j.w.mu.Lock()
+	used, apart := j.notes.used, !j.locked && j.q != nil
+	var o *op
+	if !apart {
+		o = j.takeNotes(math.MaxInt)
+	}
+	j.w.mu.Unlock()
+	if used && apart {
+		_, err := j.ask(ctx, nil, &op{action: flush}, "")
+		return err
+	}
+	if o == nil {
+		return nil
+	}
+	return db.QueryRow(ctx, `SELECT `+storeNotes+` FROM (VALUES ($1::bigint, $2::bigint,
+		nullif($3::text, ''), NULL, nullif($4::text, ''))) x(j, t, lines, seq, cost)`,
+		j.ID, j.Token, o.linesText(), o.text).Scan(new(*string), new(*string))
+}
+
+func (o *op) linesText() string {
+	if len(o.lines) == 0 {
+		return ""
+	}
+	return "[" + string(bytes.Join(o.lines, []byte(","))) + "]"
+}
+
+// resumeNotes returns the held notes of the jobs that have something else to say in this round.
+func (w *Worker) resumeNotes(out []*op) (ops []*op) {
+	for i := 0; i < len(out) && len(w.held) > 0; i++ {
+		if o := out[i]; o.action != note && o.action != progress {
+			ops = append(ops, w.held[o.job]...)
+			delete(w.held, o.job)
+		}
+	}
+	return ops
+}
+
+// withoutHeld holds the notes that come after held ones of their jobs, and returns the others.
+func (w *Worker) withoutHeld(ops []*op) (others []*op) {
+	for _, o := range ops {
+		if w.held[o.job] != nil {
+			w.held[o.job] = append(w.held[o.job], o)
+		} else {
+			others = append(others, o)
+		}
+	}
+	return others
+}
+
+// noteRefused holds a note whose job is locked, or else halves it to find the culprit.
+func (w *Worker) noteRefused(o *op, err error) {
+	w.mu.Lock()
+	ended := o.job.ended
+	w.mu.Unlock()
+	switch state := sqlState(err); {
+	case state == "JQ001": // the heartbeat or the result tells of the lost lease
+	case state == "55P03" && !ended:
+		w.held[o.job] = []*op{o}
+		time.AfterFunc(5*notePause, func() {
+			w.mu.Lock()
+			defer w.mu.Unlock()
+			w.send(&op{job: o.job, action: flush, reply: make(chan answer, 1)})
+		})
+	case state != "55P03" && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
+		half := max(len(o.lines)/2, 1)
+		w.tell([]*op{{job: o.job, action: note, lines: o.lines[:half], seq: o.seq - len(o.lines) + half}})
+		o.lines = o.lines[half:]
+		w.tell([]*op{o})
+	case len(o.lines) > 0:
+		o.job.log(w.log.Error, "could not store a part of its log: "+reasonOf(err))
+	default:
+		o.job.log(w.log.Error, "could not store its cost: "+reasonOf(err))
+	}
+}
