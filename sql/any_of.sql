@@ -61,9 +61,15 @@ SELECT any_of('late', 'one', '{first,no}'); -- This leaves the signal to the lat
 SELECT jobq.test_clock('4 h') IS NOT NULL AS moved;
 SELECT jobq.signal(id('late'), 'no'), signals('late');
 SELECT any_of('late', 'two', '{yes,no}', '1 h'), jobq.signal(id('late'), 'yes'), signals('late');
-SELECT any_of('late', 'three', '{yes,no}'), any_of('late', 'four', '{yes,maybe}');
-SELECT jobq.signal(id('late'), 'maybe');
+-- A later wait can ask for them again, also after a wait for one of them alone. Earlier waits keep their answers.
+SELECT status FROM hand h, jobq.suspend(h.job_id, h.token, 'maybe', '0') WHERE h.n = (SELECT max(n) FROM hand);
+SELECT any_of('late', 'three', '{yes,no}');
+SELECT jobq.signal(id('late'), 'no');
 SELECT take('q');
+SELECT any_of('late', 'two', '{yes,no}'), any_of('late', 'three', '{yes,no}'), any_of('late', 'four', '{yes,maybe}');
+SELECT jobq.signal(id('late'), 'maybe'), jobq.signal(id('late'), 'maybe');
+SELECT take('q');
+SELECT status, any_of('late', 'four', '{yes,maybe}') FROM hand h, jobq.suspend(h.job_id, h.token, 'maybe') WHERE h.n = (SELECT max(n) FROM hand);
 
 -- Errors change nothing.
 SELECT outcome(format($$SELECT any_of('late', 'bad', %s)$$, names))

@@ -90,6 +90,11 @@ SELECT count(*), min(cost), min(line::text) FROM jobq.jobs, jobq.job_log(job_id)
 SELECT jobq.resume_queue('inside');
 CALL becomes_true($$SELECT completed_total = 300 FROM jobq.queues WHERE queue = 'inside'$$);
 
+-- A queue that joins a limit_name cools down with the others.
+SELECT jobq.create_queue('old', limit_name => 'service', concurrency => 9), jobq.create_queue('other'), jobq.cool_down('old', '1 h');
+SELECT jobq.create_queue('new', limit_name => 'service', concurrency => 9), jobq.alter_queue('other', limit_name => 'service', concurrency => 9);
+SELECT count(cool_down_until) FROM jobq.queues WHERE limit_name = 'service';
+
 SELECT outcome('SELECT jobq.cool_down' || args) FROM unnest(ARRAY[
 	$$('q', '25 h')$$, $$('q', '-1 s')$$, $$('q', NULL)$$, $$('q', '1 s', '')$$, $$('nowhere', '1 s')$$]) args;
 SELECT jobq.drop_queue('q', true);

@@ -93,4 +93,25 @@ SELECT outcome('SELECT jobq.' || call) FROM unnest(ARRAY[
 	$$enqueue_many('q', '[1, 2]', costs => '{NULL,-1}')$$,
 	$$enqueue_many('q', '[1, 2]', costs => '{1}')$$,
 	$$schedule('s', '@yearly', 'q', cost => -1)$$]) call;
+
+-- In the transaction of a test, set_cost acts at once, and a rollback leaves no debt.
+SELECT jobq.create_queue('tested', rate_limit => 1, rate_interval => '1 h', rate_burst => 10);
+BEGIN;
+SELECT fill('tested', '{200,300,1}'), jobq.test_settle();
+SAVEPOINT test;
+SELECT jobq.set_cost(job_id, token, 1) FROM jobq.dequeue('tested');
+SELECT starts('tested');
+ROLLBACK TO test;
+SELECT starts('tested');
+ROLLBACK;
+SELECT fill('tested', '{5,5,5}');
+SELECT starts('tested');
+
+-- Only a role that manages all queues of a limit can change it.
+CREATE ROLE regress_jobq_sharer;
+SELECT jobq.create_queue(queue, limit_name => 'both', concurrency => 5) FROM unnest('{mine,theirs}'::text[]) queue;
+SELECT jobq.grant_queue('mine', 'regress_jobq_sharer', '{manage}');
+SET ROLE regress_jobq_sharer;
+SELECT outcome($$SELECT jobq.alter_queue('mine', rate_limit => 1)$$), outcome($$SELECT jobq.alter_queue('mine', max_attempts => 1)$$);
+RESET ROLE;
 SELECT * FROM jobq.verify();

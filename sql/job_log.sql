@@ -61,6 +61,12 @@ SET ROLE regress_jobq_producer;
 SELECT lines(:own), lines(:job), lines(:long);
 RESET ROLE;
 
+-- A job that is released begins again in the same attempt. run shows that.
+SELECT jobq.create_queue('again'), jobq.enqueue('again') AS again \gset
+SELECT jobq.log(job_id, token, '[1]'), jobq.log(job_id, token, '[2]'), jobq.release(job_id, token) FROM jobq.dequeue('again');
+SELECT jobq.log(job_id, token, '[1]') FROM jobq.dequeue('again');
+SELECT line, attempt, run FROM jobq.job_log(:again);
+
 -- Without a history, nothing is left.
 SELECT jobq.alter_queue('q', keep_completed => '0'), jobq.complete(:long, :token);
 SELECT lines(:long), (SELECT count(*) FROM jobq.step WHERE job_id = :long);

@@ -76,6 +76,10 @@ SELECT take('q');
 SELECT jobq.alter_job(id('a4'), priority => -10) \g /dev/null
 SELECT jobq.cancel(id('urgent2'));
 CALL drain('q');
+-- a call ends rather than pass the next priority of a group
+SELECT fill('q', 'a', 1, 1, 'first'), fill('q', 'a', 2, 2), fill('q', 'b', 2, 9);
+SELECT take('q', 4);
+SELECT take('q', 4);
 -- more priorities than the row of a group has room for
 SELECT fresh('group_concurrency => 1');
 SELECT count(jobq.enqueue('q', to_jsonb(i * 37 % 101), priority => i * 37 % 101, group_key => 'a')) FROM generate_series(1, 100) i;
@@ -137,6 +141,9 @@ SELECT take('q', 10);
 SELECT * FROM tenants;
 SELECT jobq.alter_group('q', 'a', reset => '{rate_limit}');
 SELECT take('q', 10);
+SELECT fill('q', 'c', 1);
+SELECT jobq.cool_down('q', '1 h', 'c');
+SELECT state FROM tenants WHERE group_key = 'c';
 -- a drained worker has no group to give up
 SELECT fill('q', 'b', 1);
 SELECT take('q', worker => 'w');

@@ -76,6 +76,7 @@ after_abort(void)
 	installation_end_xact(false);
 	backoff_call_end();
 	async_commit_restore();
+	rate_aborted(InvalidSubTransactionId);
 	xact_aborted();
 	event_end(false);
 	wake_forget();
@@ -154,7 +155,10 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 	if (!xact_used || (!committed && event != SUBXACT_EVENT_ABORT_SUB))
 		return;
 	if (!committed)
+	{
 		backoff_call_end();
+		rate_aborted(subid);
+	}
 	test_transaction_end_subxact(subid, parent, committed);
 	xact_end_subxact(subid, parent, committed);
 	event_end_subxact(subid, parent, committed);

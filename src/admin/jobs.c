@@ -195,7 +195,8 @@ find_finished(Work *w, int64 id, bool delete)
 
 /*
  * cancel(job_id): cancels a waiting job, or asks the worker of an active job to stop. Waits for
- * other transactions that have locked the job. The scheduler then cancels its members or children.
+ * other transactions that have locked the job. The scheduler then cancels its members or children,
+ * even if the job itself has ended.
  *
  * Returns 'cancelled' if the job was waiting, so that it never starts; 'running' if it is active;
  * 'finished' if it has ended or is dead; or 'not_found'. There is no job with the id null, which
@@ -234,6 +235,8 @@ jobq_cancel(PG_FUNCTION_ARGS)
 				break;
 			case LIVE_NONE:
 				finished = find_finished(&w, id, false);
+				if (finished == FINISHED_FOUND)
+					dependency_cancel_members(id, false);
 				if (finished != FINISHED_LIVE)
 					answer = finished == FINISHED_FOUND ? "finished" : "not_found";
 				break;

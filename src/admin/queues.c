@@ -304,6 +304,7 @@ apply_change(const text *name)
 
 	CommandCounterIncrement();
 	queue = queue_by_name(name);
+	cool_down_join(queue);
 	xact_count(queue, COUNT_DEAD, 0); /* it may already have more than its new alert_dead */
 	xact_wake_all(queue);             /* a limit may have room now, also in other queues */
 	spi_begin(&scope);
@@ -552,10 +553,20 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 			function_privileges_grant(scope.userid, PRIVILEGE_OWN);
 	}
 	spi_end(&scope);
-	if (replace)
+	if (replace || (made && !settings.isnull[SETTING_LIMIT_NAME]))
 		apply_change(name);
 	xact_call_end(false);
 	PG_RETURN_BOOL(made);
+}
+
+/* Returns true if two lists differ in a setting that queues with the same limit_name share. */
+static bool
+changes_limits(const QueueSettings *a, const QueueSettings *b)
+{
+	for (Setting s = SETTING_CONCURRENCY; s <= SETTING_RATE_BURST; s++)
+		if (!queue_settings_agree(a, b, s))
+			return true;
+	return !queue_settings_agree(a, b, SETTING_LIMIT_NAME);
 }
 
 static bool
@@ -583,6 +594,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	ArrayType *reset =
 		PG_ARGISNULL(NUM_SETTINGS + 1) ? NULL : PG_GETARG_ARRAYTYPE_P(NUM_SETTINGS + 1);
 	QueueSettings given;
+	QueueSettings before;
 	QueueSettings settings;
 	text *dead_letter_queue;
 	SpiScope scope;
@@ -602,8 +614,8 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 	queue_lock_name(name, ExclusiveLock);
 	check_change(name, &given); /* the name may belong to another queue by now */
 	spi_begin(&scope);
-	check_limit(&given, scope.userid);
 	id = load_queue_row(name, true, &settings);
+	before = settings;
 	for (Setting s = 0; s < NUM_SETTINGS; s++)
 	{
 		if (given.isnull[s])
@@ -615,6 +627,8 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 		queue_settings_reset(&settings, &given, reset);
 	queue_settings_check(&settings);
 	queue_settings_check_given(&given, &settings);
+	if (changes_limits(&before, &settings))
+		check_limit(&settings, scope.userid);
 	change_settings(&settings, dead_letter_queue, name, id);
 	spi_end(&scope);
 	apply_change(name);

@@ -380,6 +380,7 @@ take_moved(Redrive *r, const Route *route, TupleTableSlot *old)
 		take_waiting_return(&r->tables, route->from, job, &waited);
 		return NULL;
 	}
+	dependency_left(job); /* It may have called await() in the dead letter queue. */
 	store_failures_shift(id, waited.attempt);
 	if (r->forget_steps)
 		(void) steps_take(route->from, id, 0, STEPS_KEEP_LOG);

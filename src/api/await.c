@@ -43,15 +43,17 @@ enum
 /*
  * Checks the lease, and locks the job, so that a second call with the same token waits for this
  * one. Raises 0A000 if the group of the job would wait with it. It does so also if the jobs have
- * ended already, because the error must not depend on how fast they are.
+ * ended already, because the error must not depend on how fast they are. Returns true if cancel()
+ * was called for the job.
  */
-static void
+static bool
 lock_waiter(int64 job_id, int64 token)
 {
 	LeaseItem item = {.job_id = job_id, .token = token};
 	const QueueInfo *queue;
 	const Lease *lease;
 	LeaseList list;
+	bool cancelled;
 
 	extend_assert(&list, &item);
 	lease = &item.token_items->lease;
@@ -65,7 +67,9 @@ lock_waiter(int64 job_id, int64 token)
 				 errdetail("The later jobs of the group would have to wait for it."),
 				 errhint("Enqueue it without group_key, or into a queue with on_retry => 'pass' or "
 						 "group_concurrency.")));
+	cancelled = (lease->cancel & (UINT64CONST(1) << item.position)) != 0;
 	lease_close(&list);
+	return cancelled;
 }
 
 /*
@@ -107,6 +111,17 @@ return_status(ReturnSetInfo *rsinfo, const char *status)
 }
 
 /*
+ * Returns true if the current user may read how a job has ended. A worker may read that of its job's
+ * children, even if they have ended in another queue, or their queue was dropped.
+ */
+static bool
+may_read(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64 waiter, int64 id)
+{
+	return privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ, row->enqueued_by) ||
+		   store_is_child(snapshot, waiter, id);
+}
+
+/*
  * Returns the row of a job that has ended. Raises 42501 if it has a result or an error that the
  * current user may not read, because the caller would take a null for the result.
  */
@@ -126,8 +141,7 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 	}
 	else
 		state = store_member_next(snapshot, waiter, id) == id ? "removed" : "unknown";
-	if ((row.result || row.error) &&
-		!privileges_has_job(queue_by_id(search->queue_id), PRIVILEGES_READ, row.enqueued_by))
+	if ((row.result || row.error) && !may_read(&row, search->queue_id, snapshot, waiter, id))
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("permission denied for the result of job " INT64_FORMAT, id),
@@ -181,6 +195,7 @@ jobq_await(PG_FUNCTION_ARGS)
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Snapshot snapshot;
 	After after;
+	bool cancelled;
 	int64 *ids;
 	int n;
 
@@ -191,10 +206,11 @@ jobq_await(PG_FUNCTION_ARGS)
 	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
 	InitMaterializedSRF(fcinfo, 0);
 	xact_call_begin(db);
-	lock_waiter(job_id, token);
+	cancelled = lock_waiter(job_id, token);
 	snapshot = store_snapshot();
 	enqueue_after_find_live(snapshot, job_id, ids, n, &after);
-	if (after.n == 0)
+	/* The children of a cancelled job may have ended only because of that. */
+	if (after.n == 0 && !cancelled)
 	{
 		ids = arg_bigints(fcinfo, 2, "job_ids", 0, &n);
 		return_outcomes(rsinfo, snapshot, job_id, ids, n);

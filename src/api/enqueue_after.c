@@ -355,9 +355,13 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 			refuse_unknown(ids[i], AFTER_DEAD_RUN);
 			continue;
 		}
-		queue = check_privilege(ids[i], found.queue_id);
+		/* A job that the waiter knows already may have moved to another queue since. */
 		if (store_member_next(snapshot, waiter, ids[i]) != ids[i])
+		{
+			(void) check_privilege(ids[i], found.queue_id);
 			a->named[a->nnamed++] = ids[i];
+		}
+		queue = queue_by_id(found.queue_id);
 		if (found.outcome != OUTCOME_NONE)
 			continue;
 		if (queue)
@@ -430,7 +434,13 @@ write_members(const After *a, const int64 *ids, int n)
 		for (int k = 0; k < a->nnamed; k++)
 			store_member_fill(next_row(&rows), ids[i], a->named[k], true, check_at);
 		if (a->batch != 0)
-			store_member_fill(next_row(&rows), a->batch, ids[i], false, check_at);
+		{
+			TupleTableSlot *row = next_row(&rows);
+
+			store_member_fill(row, a->batch, ids[i], false, check_at);
+			if (a->children)
+				slot_set(row, Anum_member_child, BoolGetDatum(true));
+		}
 	}
 	flush_rows(&rows);
 	store_close(rows.table);

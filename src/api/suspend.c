@@ -150,35 +150,25 @@ first_signal(const SignalRow *signals, int n)
 }
 
 /*
- * Writes a wait with any_of, and the rows of its signals. If the wait times out, so do they.
- * Otherwise those that have not come stay open for later waits.
+ * Writes a wait with any_of, and the rows of its signals. Those that have not come can be asked for
+ * by a later wait, however this one ends.
  */
 static void
 write_any_of(SignalRow *wait, SignalRow *signals, int n, int64 token, TimestampTz until)
 {
 	const SignalRow *first = first_signal(signals, n);
 	bool was_open = wait->outcome == SIGNAL_OPEN;
-	int open = 0;
 
-	for (int i = 0; i < n; i++)
-		open += signals[i].outcome == SIGNAL_OPEN;
 	if (was_open && first)
 		signal_end_wait(wait, first);
-	else if (was_open && open == 0)
-		wait->outcome = SIGNAL_TIMED_OUT; /* All of them have timed out before. */
 	if (was_open)
 		write_wait(wait, token, until);
 	for (int i = 0; i < n; i++)
 	{
 		/* A run that repeats an earlier wait must not take a signal away from a later one. */
-		if (signals[i].outcome != SIGNAL_OPEN || (!was_open && !signal_is_new(&signals[i])))
+		if (signals[i].outcome == SIGNAL_CAME || (!was_open && !signal_is_new(&signals[i])))
 			continue;
 		signals[i].wait = wait->name;
-		if (wait->outcome == SIGNAL_TIMED_OUT)
-		{
-			signals[i].outcome = SIGNAL_TIMED_OUT;
-			signals[i].until = wait->until;
-		}
 		signal_write(&signals[i], token);
 	}
 }
@@ -356,22 +346,26 @@ send_signal(Target *t, text *name, Jsonb *payload)
 	SignalRow wait = {.until = DT_NOBEGIN};
 	SignalRow row;
 	bool ends_wait;
+	bool late;
 
 	if (!find_target(t))
 		return "not_found";
 	if (payload)
 		queue_check_json(t->queue, payload, "payload");
 	signal_lock(t->queue, t->job_id, KIND_SIGNAL, name, &row);
-	if (row.outcome != SIGNAL_OPEN || has_timed_out(&row))
+	if (row.outcome == SIGNAL_CAME)
 		return "already";
 	if (row.wait)
 	{
 		signal_lock(t->queue, t->job_id, KIND_ANY_OF, row.wait, &wait);
 		if (signal_is_new(&wait))
 			signal_delete(&wait); /* The job has ended, or begins again. */
-		if (has_timed_out(&wait))
-			return "already";
 	}
+	ends_wait =
+		wait.outcome == SIGNAL_OPEN && !TIMESTAMP_IS_NOBEGIN(wait.until) && !has_timed_out(&wait);
+	late = has_timed_out(TIMESTAMP_IS_NOBEGIN(row.until) ? &wait : &row);
+	if (late && !ends_wait)
+		return "already";
 	/* The job may have ended before this transaction had the row. */
 	if (!find_target(t))
 	{
@@ -380,8 +374,9 @@ send_signal(Target *t, text *name, Jsonb *payload)
 	}
 	row.outcome = SIGNAL_CAME;
 	row.payload = payload;
-	signal_write(&row, 0);
-	ends_wait = wait.outcome == SIGNAL_OPEN && !TIMESTAMP_IS_NOBEGIN(wait.until);
+	/* A wait for this name alone that has timed out must keep its answer for later runs. */
+	if (!late)
+		signal_write(&row, 0);
 	if (ends_wait)
 	{
 		signal_end_wait(&wait, &row);

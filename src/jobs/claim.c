@@ -482,6 +482,7 @@ take_ready(Claim *claim)
 	bool aged =
 		claim->queue->aging && turn % AGED_TURNS == 0 && !claim->probe && claim->below == NULL;
 
+	claim->parallel.last_priority = PG_INT32_MAX;
 	for (int lane = 0; lane < NUM_LANES; lane++)
 		learn_lane(claim, lane);
 	open_lanes(claim, scans, have);
@@ -513,7 +514,8 @@ take_ready(Claim *claim)
 												 best < 0 ? PG_INT32_MAX : scans[best].priority,
 												 claim->max - claim->n, &claim->tickets[claim->n])))
 			break;
-		if (best < 0 || (claim->below && scans[best].priority >= *claim->below))
+		if (best < 0 || scans[best].priority > claim->parallel.last_priority ||
+			(claim->below && scans[best].priority >= *claim->below))
 			break;
 		priority = scans[best].priority;
 		scan_and_note(claim, best, &scans[best]);

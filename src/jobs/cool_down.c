@@ -89,6 +89,29 @@ cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
 	tell_scheduler(TASK_TRIM_HISTORY, timestamp_add(until, USECS_PER_MINUTE));
 }
 
+/* Lets a queue that has just got a limit_name cool down with the others of that name. */
+void
+cool_down_join(QueueInfo *queue)
+{
+	TimestampTz until = 0;
+	SpiScope scope;
+	List *ids;
+
+	if (queue->limit_group == 0)
+		return;
+	spi_begin(&scope);
+	ids = queues_to_cool(queue, NULL);
+	for (int i = 0; i < list_length(ids); i++)
+	{
+		QueueInfo *other = queue_by_id(list_nth_int(ids, i));
+
+		until = Max(until, other ? other->cool_down_until : 0);
+	}
+	spi_end(&scope);
+	if (until > clock_now())
+		cool_down_begin(queue, NULL, until);
+}
+
 /* Ends what cool_down_begin() has begun with the same arguments, if anything. */
 void
 cool_down_end(QueueInfo *queue, const text *key)

@@ -55,8 +55,7 @@ backlog_join(QueueInfo *queue, const text *key, const BacklogRow *row)
 void
 backlog_put_back(QueueInfo *queue, const text *key, const BacklogRow *row)
 {
-	bool moves = queue_is_parallel(queue) &&
-				 !group_seq_same_priority(row->group_seq, group_seq_make(row->priority, 0));
+	bool moves = queue_is_parallel(queue) && group_seq_priority(row->group_seq) != row->priority;
 
 	group_note_add(moves ? NOTE_JOIN : NOTE_PUT_BACK, queue, key)->u.row = *row;
 }

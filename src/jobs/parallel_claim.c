@@ -23,7 +23,8 @@
 typedef struct HeldGroup
 {
 	GroupTurn turn;
-	int64 return_seq; /* see group_turn_next() */
+	int next_priority; /* of the group's other jobs; PG_INT32_MAX: it has none */
+	int64 return_seq;  /* see group_turn_next() */
 } HeldGroup;
 
 static HeldGroup *
@@ -42,6 +43,13 @@ return_ticket(QueueInfo *queue, GroupTurn *turn, TimestampTz not_before)
 		backlog_return_used_ticket(queue, key, &turn->ticket, not_before);
 }
 
+static bool
+has_room(const GroupTurn *turn)
+{
+	return turn->settings.rate.gap == 0 &&
+		   turn->ticket.leases - turn->ended < turn->settings.concurrency;
+}
+
 /*
  * Returns true if the next claim can take a job of the group with the same ticket. A job that this
  * transaction puts back may come before the position of the ticket.
@@ -49,8 +57,7 @@ return_ticket(QueueInfo *queue, GroupTurn *turn, TimestampTz not_before)
 static bool
 can_continue(QueueInfo *queue, const GroupTurn *turn)
 {
-	return turn->has_next && turn->key && turn->settings.rate.gap == 0 &&
-		   turn->ticket.leases - turn->ended < turn->settings.concurrency &&
+	return turn->has_next && turn->key && has_room(turn) &&
 		   !group_note_has_put_back(queue->id, turn->key);
 }
 
@@ -70,6 +77,9 @@ take_turns(ParallelClaim *p, GroupClaim *claim, HeldGroup *group, int capacity, 
 		turn->ticket.from_group_seq = jobs[n - 1].group_seq + 1;
 	if (!can_continue(claim->queue, turn))
 	{
+		/* Its next priority gets a ticket only at the commit. Less urgent jobs must not pass it. */
+		if (n > 0 && has_room(turn))
+			p->last_priority = Min(p->last_priority, group->next_priority);
 		return_ticket(claim->queue, turn, n > 0 ? DT_NOBEGIN : turn->not_before);
 		return n;
 	}
@@ -97,7 +107,8 @@ parallel_claim_first_turn(ParallelClaim *p, GroupClaim *claim, const Ticket *tic
 	store_snapshot_done(snapshot);
 	group->turn.ticket = *ticket;
 	group->turn.ended = use.ended;
-	if (use.heads.n > 0 && use.heads.seqs[0] < group_seq_make(ticket->priority, 0))
+	group->next_priority = use.heads.n > 1 ? group_seq_priority(use.heads.seqs[1]) : PG_INT32_MAX;
+	if (use.heads.n > 0 && group_seq_priority(use.heads.seqs[0]) < ticket->priority)
 	{
 		/* A more urgent job has joined, while another transaction had locked the ticket. */
 		return_ticket(claim->queue, &group->turn, DT_NOBEGIN);

@@ -8,10 +8,11 @@
 
 #include "jobs/group_lease.h"
 
-/* The groups whose tickets a claim holds because they could start more jobs. Start with zeros. */
+/* The groups whose tickets a claim holds because they could start more jobs. */
 typedef struct ParallelClaim
 {
-	List *groups; /* in the order of their next turns */
+	List *groups;      /* in the order of their next turns */
+	int last_priority; /* the claim takes no less urgent jobs; begins with PG_INT32_MAX */
 } ParallelClaim;
 
 extern int parallel_claim_first_turn(ParallelClaim *p, GroupClaim *claim, const Ticket *ticket,

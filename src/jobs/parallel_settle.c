@@ -61,8 +61,7 @@ find_head(BacklogCommit *c, GroupWork *g, GroupHeads *heads)
 static bool
 adds_urgent_job(const GroupWork *g, const GroupHeads *heads)
 {
-	return g->have_head &&
-		   (heads->n == 0 || g->head.group_seq / GROUP_SEQ_IDS < heads->seqs[0] / GROUP_SEQ_IDS);
+	return g->have_head && (heads->n == 0 || g->head.priority < group_seq_priority(heads->seqs[0]));
 }
 
 /*
@@ -70,7 +69,7 @@ adds_urgent_job(const GroupWork *g, const GroupHeads *heads)
  * true if the transaction has the ticket now.
  */
 static bool
-take_misplaced_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, bool paused)
+take_misplaced_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, const GroupSettings *settings)
 {
 	JobqTable which;
 	BlockedGroup blocked;
@@ -81,11 +80,12 @@ take_misplaced_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, bool paused
 		find_head(c, g, &use->heads);
 		return store_blocked_group_find(store_open_once(&c->blocked_group, TABLE_BLOCKED_GROUP),
 										c->snapshot, g->id, &blocked) &&
-			   group_ticket_take_paused(c, g, &blocked, paused);
+			   group_ticket_take_paused(c, g, &blocked, settings->paused);
 	}
 	skip_claimed(&use->heads, ticket.from_group_seq);
 	find_head(c, g, &use->heads);
-	if (which == TABLE_READY && g->have_head && g->head.priority == ticket.priority && !paused)
+	if (which == TABLE_READY && g->have_head && g->head.priority == ticket.priority &&
+		!settings->paused && settings->cool_down_until == 0)
 		return false;
 	if (group_ticket_take(c, g, which, &ticket))
 	{
@@ -177,7 +177,7 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 	if (has_ticket)
 		find_head(c, g, &use.heads);
 	else if (looks)
-		has_ticket = take_misplaced_ticket(c, g, &use, settings.paused);
+		has_ticket = take_misplaced_ticket(c, g, &use, &settings);
 	group_heads_merge(&use.heads, g->added);
 	write_use(c, g, &old, !has_ticket || place_ticket(c, g, &use, &settings) ? &use : NULL);
 }

@@ -38,6 +38,7 @@
 #include "cache/spi.h"
 #include "jobs/rate.h"
 #include "transaction/wake.h"
+#include "transaction/xact.h"
 
 /* The objsubids of the locks on rates. limit.c, queues.c and queue_drop.h use others. */
 #define LOCK_OWN_RATE 16
@@ -54,6 +55,7 @@ typedef struct RateNote
 	DbSlot *db;
 	QueueInfo *queue;
 	int64 more;                /* cost to pay, or to refund if it is negative */
+	int64 paid_by_test;        /* cost that the transaction of a test has paid already */
 	RateTime saved[NUM_RATES]; /* the rows that the transaction has inserted; until 0: none */
 } RateNote;
 
@@ -367,14 +369,16 @@ pay(const QueueInfo *queue, int64 cost)
 }
 
 /*
- * Ends a claim, and pays the cost of the jobs that it has taken. A rollback does not undo this.
- * Returns true if the commit must wait for the disk.
+ * Ends a claim, and pays the cost of the jobs that it has taken. A rollback does not undo this,
+ * except that of a test. Returns true if the commit must wait for the disk.
  */
 bool
 rate_end_claim(QueueInfo *queue, int64 cost)
 {
 	bool pays = cost > 0 && rate_applies(queue);
 
+	if (pays && xact_is_test)
+		add_note(queue)->paid_by_test = cost;
 	if (pays)
 		pay(queue, cost);
 	(void) LockRelease(&claim_lock, ExclusiveLock, false);
@@ -391,6 +395,12 @@ rate_correct(QueueInfo *queue, int64 more)
 	if (more == 0 || !rate_applies(queue))
 		return;
 	rate_load(queue);
+	if (xact_is_test)
+	{
+		add_note(queue)->paid_by_test = more;
+		pay(queue, more);
+		return;
+	}
 	if (more > 0)
 		(void) save_ahead(queue, more);
 	add_note(queue)->more = more;
@@ -406,6 +416,32 @@ rate_check_prepare(void)
 						errhint("Call set_cost() in a transaction of its own.")));
 }
 
+/* Returns true if the queue of a note still has a rate, and the same slot. */
+static bool
+still_applies(const RateNote *note)
+{
+	const QueueInfo *queue = note->queue;
+
+	return rate_applies(queue) && queue->slot->queue_id == queue->id &&
+		   queue->slot->db_oid == MyDatabaseId;
+}
+
+/*
+ * Refunds what a test has paid in a subtransaction that is rolled back, or with
+ * InvalidSubTransactionId in all. So the next test finds the rates as they were. Cannot fail.
+ */
+void
+rate_aborted(SubTransactionId subid)
+{
+	for (int i = rate_notes.n - 1; i >= 0; i--)
+	{
+		const RateNote *note = &((RateNote *) rate_notes.items)[i];
+
+		if (note->subid >= subid && note->paid_by_test != 0 && still_applies(note))
+			pay(note->queue, -note->paid_by_test);
+	}
+}
+
 static void
 apply_note(const RateNote *note)
 {
@@ -413,7 +449,7 @@ apply_note(const RateNote *note)
 	QueueSlot *slot = queue->slot;
 	bool was_used_up;
 
-	if (!rate_applies(queue) || slot->queue_id != queue->id || slot->db_oid != MyDatabaseId)
+	if (!still_applies(note))
 		return;
 	if (note->more == 0)
 	{

@@ -26,6 +26,7 @@ extern bool rate_end_claim(QueueInfo *queue, int64 cost);
 extern void rate_correct(QueueInfo *queue, int64 more);
 extern void rate_check_prepare(void);
 extern void rate_committed(void);
+extern void rate_aborted(SubTransactionId subid);
 extern void rate_replace_rows(QueueInfo *queue, RateKind kind, bool exact);
 extern void rate_forget_starts(QueueInfo *queue);
 

@@ -45,7 +45,8 @@ put_lines(const LogEntry *entry, void *arg)
 	{
 		Jsonb *line = JsonbValueToJsonb(getIthJsonbValueFromContainer(entry->lines, (uint32) i));
 		Datum values[] = {Int64GetDatum(before + i + 1), Int32GetDatum(entry->attempt),
-						  TimestampTzGetDatum(entry->at), JsonbPGetDatum(line)};
+						  TimestampTzGetDatum(entry->at), JsonbPGetDatum(line),
+						  Int32GetDatum(entry->run)};
 		bool nulls[lengthof(values)] = {false};
 
 		CHECK_FOR_INTERRUPTS();

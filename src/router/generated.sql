@@ -659,7 +659,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job;
 $$;
 CREATE FUNCTION @extschema@.job_log(job_id bigint, after bigint DEFAULT 0, max_lines integer DEFAULT 1000)
-	RETURNS TABLE(line_no bigint, attempt integer, at timestamp with time zone, line jsonb)
+	RETURNS TABLE(line_no bigint, attempt integer, at timestamp with time zone, line jsonb, run integer)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_log;

@@ -276,7 +276,7 @@ before a redrive have the numbers 0, -1 and so on. deadline is when the running 
 timeout.';
 
 CREATE FUNCTION jobq.job_log(job_id bigint, after bigint DEFAULT 0, max_lines int DEFAULT 1000)
-	RETURNS TABLE (line_no bigint, attempt int, at timestamptz, line jsonb)
+	RETURNS TABLE (line_no bigint, attempt int, at timestamptz, line jsonb, run int)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_job_log';
 COMMENT ON FUNCTION jobq.job_log IS
 'Returns the lines that workers have written for a job with log(), in their order. The log is kept
@@ -284,6 +284,7 @@ as long as the job. No row also means that job() does not return the job.
 - after: only lines with a higher line_no. The first line of a job has 1, and the numbers continue
   in later attempts. A gap shows that old lines were deleted
 - max_lines: 1 .. 100000
+run rises whenever the job begins again, also without a new attempt, as after a release.
 Errors: 22023 if max_lines is out of range.';
 
 CREATE FUNCTION jobq.find_job(queue text, unique_key text)

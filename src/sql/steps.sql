@@ -89,7 +89,8 @@ FROM jobq.step s
 	CROSS JOIN LATERAL (
 		SELECT coalesce(s.until, (
 			SELECT w.until FROM jobq.step w
-			WHERE w.job_id = s.job_id AND w.kind = 'a' AND w.name = s.wait AND w.outcome IS NULL))
+			WHERE w.job_id = s.job_id AND w.kind = 'a' AND w.name = s.wait
+				AND w.outcome IS DISTINCT FROM 's'))
 			AS until) u
 	CROSS JOIN LATERAL (
 		SELECT coalesce(s.outcome = 't', u.until <= (SELECT jobq.clock())) AS timed_out) t

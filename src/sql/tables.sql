@@ -299,7 +299,8 @@ CREATE TABLE jobq.member (
 	batch    bigint NOT NULL,
 	job_id   bigint NOT NULL,
 	check_at timestamptz NOT NULL,
-	in_after boolean NOT NULL
+	in_after boolean NOT NULL,
+	child    boolean
 );
 CREATE UNIQUE INDEX member_pkey ON jobq.member (batch, job_id);
 ALTER TABLE jobq.member ADD PRIMARY KEY USING INDEX member_pkey;
@@ -307,7 +308,8 @@ CREATE INDEX member_job ON jobq.member (job_id);
 CREATE INDEX member_check_at ON jobq.member (check_at);
 COMMENT ON TABLE jobq.member IS
 'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
-after it. A row is kept while the job batch is live, a dead letter or in the history.';
+after it. child is true if spawn() has enqueued the job, else NULL. A row is kept while the job
+batch is live, a dead letter or in the history.';
 
 CREATE TABLE jobq.outcome (
 	job_id      bigint NOT NULL,

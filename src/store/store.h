@@ -72,7 +72,8 @@ enum
 	Anum_member_job_id,
 	Anum_member_check_at,
 	Anum_member_in_after,
-	Natts_member = Anum_member_in_after
+	Anum_member_child,
+	Natts_member = Anum_member_child
 };
 enum
 {
@@ -673,6 +674,12 @@ group_seq_make(int16 priority, int64 id)
 	return (priority - PG_INT16_MIN + 1) * GROUP_SEQ_IDS + id;
 }
 
+static inline int
+group_seq_priority(int64 group_seq)
+{
+	return (int) (group_seq / GROUP_SEQ_IDS) + PG_INT16_MIN - 1;
+}
+
 /* Returns true if two jobs of a parallel group have the same priority. */
 static inline bool
 group_seq_same_priority(int64 a, int64 b)
@@ -910,6 +917,7 @@ extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, b
 							  TimestampTz check_at);
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 							   int64 from_job);
+extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
 extern bool store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);

@@ -65,6 +65,7 @@ parse_entry(JsonbContainer *object, LogEntry *entry)
 	entry->lines = lines.val.binary.data;
 	entry->last_line = number_field(object, "last_line");
 	entry->attempt = (int32) number_field(object, "attempt");
+	entry->run = (int32) number_field(object, "run");
 	entry->at = number_field(object, "at");
 	entry->seq = number_field(object, "seq");
 	entry->bytes = number_field(object, "bytes");
@@ -110,7 +111,7 @@ begin_entries(StoreScan *scan, StoreTable *step, Snapshot snapshot, int64 job_id
 	store_scan_begin(scan, step, INDEX_STEP_PKEY, snapshot, keys, lengthof(keys));
 }
 
-/* Reads the numbers of the newest entry of a job, or zeros. Its seq counts only for this token. */
+/* Reads the numbers of the newest entry of a job, or zeros. Another token begins another run. */
 static LogEntry
 newest_entry(StoreTable *step, Snapshot snapshot, int64 job_id, int64 token)
 {
@@ -120,7 +121,10 @@ newest_entry(StoreTable *step, Snapshot snapshot, int64 job_id, int64 token)
 	begin_entries(&scan, step, snapshot, job_id, 0);
 	if (!store_scan_back(&scan) || !parse_row(scan.slot, &entry) ||
 		DatumGetInt64(slot_value(scan.slot, Anum_step_token)) != token)
+	{
 		entry.seq = LOG_NO_SEQ;
+		entry.run += entry.run < PG_INT32_MAX;
+	}
 	store_scan_end(&scan);
 	entry.lines = NULL;
 	return entry;
@@ -155,6 +159,7 @@ make_object(const LogEntry *entry, Jsonb *lines)
 	jsonb_push(&state, WJB_BEGIN_OBJECT);
 	jsonb_push_number(&state, "last_line", entry->last_line);
 	jsonb_push_number(&state, "attempt", entry->attempt);
+	jsonb_push_number(&state, "run", entry->run);
 	jsonb_push_number(&state, "at", entry->at);
 	jsonb_push_number(&state, "seq", entry->seq);
 	jsonb_push_number(&state, "bytes", entry->bytes);

@@ -18,6 +18,7 @@ typedef struct LogEntry
 {
 	int64 last_line; /* number of the last line; the first line of a job has 1 */
 	int32 attempt;
+	int32 run; /* counts the leases that have written lines */
 	TimestampTz at;
 	int64 seq;             /* highest seq of the token so far; LOG_NO_SEQ: none */
 	int64 bytes;           /* what it counts against the limit */

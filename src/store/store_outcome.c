@@ -54,6 +54,23 @@ store_member_next(Snapshot snapshot, int64 batch, int64 from_job)
 	return id;
 }
 
+/* Returns true if spawn() of the parent has enqueued the job. */
+bool
+store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	StoreScan scan;
+	bool child;
+
+	store_members_scan(&scan, member, snapshot, parent, job_id);
+	child = store_scan_next(&scan) &&
+			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id &&
+			!slot_attisnull(scan.slot, Anum_member_child);
+	store_scan_end(&scan);
+	store_close(member);
+	return child;
+}
+
 /* Returns true if a live job was enqueued after this one, or is the callback of its batch. */
 static bool
 is_awaited(Snapshot snapshot, int64 job_id)
