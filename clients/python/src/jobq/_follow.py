@@ -42,6 +42,7 @@ class LogLine:
     attempt: int
     at: datetime.datetime
     line: Any
+    run: int  # rises whenever the job begins again, also without a new attempt
 
 
 Page = concurrent.futures.Future[tuple[str | None, ...]]  # a row of _READ
