@@ -15,6 +15,7 @@ import pytest
 from conftest import working
 
 import jobq
+from jobq import _client, _producer
 
 NOW = datetime.datetime(2026, 1, 2, 3, 4, tzinfo=datetime.UTC)
 
@@ -201,3 +202,22 @@ def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
     finally:
         jobq.remove_middleware(note)
     assert errors == ["22023"]
+
+
+@pytest.mark.parametrize(
+    ("function", "options"),
+    [
+        ("enqueue", _producer.Options),
+        ("enqueue_many", _producer.ManyOptions),
+        ("schedule", _producer.ScheduleOptions),
+        ("create_queue", _client.QueueOptions),
+    ],
+)
+def test_each_option_is_cast_to_the_type_of_its_argument(db, function, options):
+    sql = (
+        "SELECT proargtypes[array_position(proargnames, %s) - 1] = %s::regtype FROM pg_proc"
+        " WHERE oid = %s::regproc"
+    )
+    for name in options.__annotations__:
+        values = name, _producer._TYPES.get(name, "text"), f"jobq.{function}"
+        assert db.execute(sql, values).fetchone()[0], name

@@ -129,6 +129,7 @@ _TYPES = {
     "group_keys": "text[]",
     "unique_keys": "text[]",
     "enabled": "boolean",
+    "group_concurrency": "int",
     **dict.fromkeys(_INTERVALS, "interval"),
 }
 
