@@ -484,7 +484,9 @@ class Handler:
         delay, scope = wish
         group = self.job.group if scope == "group" else None
         if FAULT != "no-cool-down":
-            self.worker.results.ask("SELECT jobq.cool_down(%s, %s, %s)", self.job.queue, delay, group)
+            self.worker.results.ask(
+                "SELECT jobq.cool_down(%s, %s, %s)", self.job.queue, delay, group
+            )
         raise released(delay)
 
     def do_step(self, step):

@@ -1,4 +1,4 @@
-"""Workflows of five steps, two waits and children, while workers are killed and a synchronous standby takes over.
+"""Workflows of five steps, two waits and children, while workers are killed, the server crashes and a synchronous standby takes over.
 
 Each step writes an effect in the transaction that stores the step. Senders send each job two signals, before it waits or afterwards. At
 the end each effect is there once, each child was enqueued and completed once, each signal that was answered with ok was seen by its job, and no job is left.
@@ -183,6 +183,7 @@ class Run:
             "workers killed": 0,
             "workers stopped": 0,
             "sessions terminated": 0,
+            "crashes": 0,
             "failovers": 0,
         }
 
@@ -216,6 +217,11 @@ class Run:
         self.servers.stop(self.servers.primary, "immediate")
         self.servers.promote()
         self.harm["failovers"] += 1
+
+    def crash(self):
+        self.servers.stop(self.servers.primary, "immediate")
+        self.servers.start(self.servers.primary)
+        self.harm["crashes"] += 1
 
     def replace_broken(self, workers):
         for n, p in enumerate(workers):
@@ -282,6 +288,9 @@ class Run:
                 and (time.monotonic() > began + a.seconds / 3 or self.left() < a.jobs * 0.7)
             ):
                 self.fail_over()
+            # The first crash comes at once after the failover, and then there is one each minute.
+            if self.harm["failovers"] and self.harm["crashes"] <= (time.monotonic() - began) // 60:
+                self.crash()
             time.sleep(self.rng.uniform(0, 1))
         limit = time.monotonic() + LIMIT
         while (self.left() > 0 or any(s.is_alive() for s in senders)) and time.monotonic() < limit:
