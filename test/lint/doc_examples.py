@@ -8,6 +8,7 @@ The first line of a fenced block says how it is checked:
     bash              lines "bash FILE": the file must exist
     bash FILE         an excerpt: FILE must contain these lines
     LANGUAGE FILE     must equal FILE, which other tests run, or be a block of it if it is a page
+    LANGUAGE FILE excerpt   FILE must contain these lines
     sh                runs in bash, and must succeed
     conf              lines "name = value": the setting must exist and accept the value
 Other blocks are not checked.
@@ -201,6 +202,8 @@ def check_copy(block):
     path = block.info[1]
     if path.endswith(".md"):
         same = block.text in [b.text for b in read_blocks(path)]
+    elif block.info[2:] == ["excerpt"]:
+        same = block.text in read(path)
     else:
         same = block.text == read(path)
     result(same, block.name, "this differs from " + path)
@@ -259,7 +262,7 @@ def split_arguments(text):
 
 def check_signature(database, block):
     text = " ".join(line.strip() for line in block.lines)
-    for m in re.finditer(r"(?:CALL )?(\w+)\((.*?)\) -> (setof )?(table\(.*?\)|\w+)(?= |$)", text):
+    for m in re.finditer(r"(?:CALL )?(\w+)\((.*?)\) -> (setof )?(table\(.*?\)|\S+)(?= |$)", text):
         name, result_type = m.group(1), m.group(4)
         wanted = rows(
             database,

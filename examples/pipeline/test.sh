@@ -1,0 +1,23 @@
+#!/bin/bash
+# Tests the pipeline on a server of its own. The last line is "N passed, N failed".
+#
+#	bash examples/pipeline/test.sh                the tests
+#	bash examples/pipeline/test.sh --seconds 60   demo.py instead, with these arguments
+set -u
+cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit 1
+. test/lib/server.sh
+
+jobq_start fsync=off jobq.test=on
+jobq_sql 'CREATE EXTENSION IF NOT EXISTS jobq' || exit 1
+bash test/conformance/install.sh python "$JOBQ_TMP/python" || exit 1
+python=$JOBQ_TMP/python/python
+
+if [ $# -gt 0 ]; then
+	"$python" examples/pipeline/demo.py "$@"
+	exit
+fi
+"$python" -m pytest -p no:cacheprovider -q -rpfE --tb=short examples/pipeline |
+	sed -E 's/^PASSED /ok - /; s/^(FAILED|ERROR) /not ok - /' | tee "$JOBQ_TMP/results"
+status=${PIPESTATUS[0]}
+echo "$(grep -c '^ok - ' "$JOBQ_TMP/results") passed, $(grep -c '^not ok - ' "$JOBQ_TMP/results") failed"
+exit "$status"
