@@ -178,6 +178,11 @@ SELECT take('risky'), done('buried');
 SELECT jobq.cancel(id('buried'));
 CALL settled();
 SELECT live();
+-- replace leaves a job that waits as it is.
+SELECT jobq.enqueue('q', '"keyed"', unique_key => 'k') AS keyed, jobq.enqueue('risky', '"other"') AS other \gset
+SELECT take('q'), awaited('keyed', ARRAY[:other]);
+SELECT jobq.enqueue('q', '"newer"', unique_key => 'k', on_conflict => 'replace') <> :keyed AS successor, live();
+SELECT jobq.delete_jobs(ARRAY[id('newer'), :keyed, :other]);
 -- A cancelled parent does not continue with the children that the cancel has ended.
 CALL start('doomed');
 SELECT kids('doomed', 'victim') AS victim \gset

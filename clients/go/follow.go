@@ -20,6 +20,7 @@ const (
 type LogLine struct {
 	LineNo  int64 `json:"line_no"`
 	Attempt int
+	Run     int // rises whenever the job begins again, also without a new attempt
 	At      time.Time
 	Line    json.RawMessage // what the handler has passed to Job.Log
 }

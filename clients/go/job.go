@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 )
 
@@ -16,9 +17,10 @@ type Job struct {
 	Attempt     int // the number of this attempt, from 1 on
 	MaxAttempts int
 
-	payload, headers, steps []byte  // JSON, or nil
-	signals                 Signals // only in Perform
-	performer               *Worker // only in Perform: it has the handlers of children
+	payload, headers, steps []byte   // JSON, or nil
+	finished                sync.Map // the names of the steps that have given this run a result
+	signals                 Signals  // only in Perform
+	performer               *Worker  // only in Perform: it has the handlers of children
 
 	// The rest belongs to the worker, and its mutex protects it. In Perform, w is nil.
 	w              *Worker
@@ -100,7 +102,26 @@ func (j *Job) sendProgress() {
 // result. Each step of a job has a name of its own. Within HandleTx, the result is committed
 // together with what the handler writes. If the worker dies before the result is stored, do runs
 // again.
-func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (result T, err error) {
+func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (T, error) {
+	return onceByName(job, name, func() (T, error) { return runStep(ctx, job, name, do) })
+}
+
+// onceByName returns the result of a step, or an error if this run has had one under the same name.
+// The second step would get the result of the first, and its work would never be done.
+func onceByName[T any](job *Job, name string, step func() (T, error)) (result T, err error) {
+	_, twice := job.finished.Load(name)
+	if !twice {
+		if result, err = step(); err == nil {
+			_, twice = job.finished.LoadOrStore(name, true)
+		}
+	}
+	if twice {
+		err = fmt.Errorf("jobq: the step %q is used twice: in a loop, put a number into its name", name)
+	}
+	return result, err
+}
+
+func runStep[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (result T, err error) {
 	if stored, ok := job.stored(name); ok {
 		if err = json.Unmarshal(stored, &result); err != nil {
 			err = fmt.Errorf("the stored result of step %q: %w", name, err)

@@ -217,10 +217,11 @@ export function waitJob(
 	options?: { timeout?: number },
 ): Promise<JobInfo | null>;
 
-/** Arguments of jobq.create_queue(). */
 export interface LogLine {
 	lineNo: number;
 	attempt: number;
+	/** Rises whenever the job begins again, also without a new attempt. */
+	run: number;
 	at: Date;
 	/** What the handler has passed to job.log(). */
 	line: any;
@@ -236,6 +237,7 @@ export function follow(
 	options?: { after?: number | string; signal?: AbortSignal },
 ): AsyncGenerator<LogLine, void>;
 
+/** Arguments of jobq.create_queue(). */
 export interface QueueOptions {
 	maxAttempts?: number;
 	lease?: Interval;

@@ -19,10 +19,10 @@
 #include "utils/tuplestore.h"
 
 #include "api/enqueue_after.h"
-#include "api/extend.h"
 #include "api/finish.h"
 #include "base/args.h"
 #include "cache/privileges.h"
+#include "jobs/lease.h"
 #include "jobs/outcome.h"
 #include "jobs/step.h"
 #include "transaction/xact.h"
@@ -41,13 +41,16 @@ enum
 };
 
 /*
- * Checks the lease, and locks the job, so that a second call with the same token waits for this
- * one. Raises 0A000 if the group of the job would wait with it. It does so also if the jobs have
- * ended already, because the error must not depend on how fast they are. Returns true if cancel()
- * was called for the job.
+ * Checks the lease. Raises 0A000 if the group of the job would wait with it. It does so also if the
+ * jobs have ended already, because the error must not depend on how fast they are. Returns true if
+ * cancel() was called for the job.
+ *
+ * With lock, it keeps the lease, and locks the job, so that a second call with the same token waits
+ * for this one. A call that will end the lease must not do that: the jobs of one dequeue share
+ * their lease, and two calls that raise their locks on it would deadlock.
  */
 static bool
-lock_waiter(int64 job_id, int64 token)
+check_waiter(int64 job_id, int64 token, bool lock)
 {
 	LeaseItem item = {.job_id = job_id, .token = token};
 	const QueueInfo *queue;
@@ -55,10 +58,10 @@ lock_waiter(int64 job_id, int64 token)
 	LeaseList list;
 	bool cancelled;
 
-	extend_assert(&list, &item);
+	lease_acquire(&list, &item, 1, lock ? LEASE_USE_ASSERT : LEASE_USE_LOOK);
 	lease = &item.token_items->lease;
-	queue = queue_by_id(lease->queue_id);
-	if (queue == NULL || !step_lock_job(lease, item.position))
+	queue = item.status == ITEM_LISTED ? queue_by_id(lease->queue_id) : NULL;
+	if (queue == NULL || (lock && !step_lock_job(lease, item.position)))
 		lease_lost(job_id);
 	if (lease->group_id > 0 && !queue->pass_on_retry)
 		ereport(ERROR,
@@ -206,9 +209,20 @@ jobq_await(PG_FUNCTION_ARGS)
 	ids = arg_id_set(fcinfo, 2, "job_ids", &n);
 	InitMaterializedSRF(fcinfo, 0);
 	xact_call_begin(db);
-	cancelled = lock_waiter(job_id, token);
+	cancelled = check_waiter(job_id, token, false);
 	snapshot = store_snapshot();
 	enqueue_after_find_live(snapshot, job_id, ids, n, &after);
+	if (after.n == 0 && !cancelled)
+	{
+		cancelled = check_waiter(job_id, token, true);
+		/* A call for which that has waited may have written the same rows of jobq.member. */
+		if (after.nnamed > 0)
+		{
+			store_snapshot_done(snapshot);
+			snapshot = store_snapshot();
+			enqueue_after_find_live(snapshot, job_id, ids, n, &after);
+		}
+	}
 	/* The children of a cancelled job may have ended only because of that. */
 	if (after.n == 0 && !cancelled)
 	{

@@ -205,7 +205,7 @@ meet_holder(Replacing *r, Snapshot snapshot, int64 holder)
 	taken = take_waiting(&r->tables, queue, r->old, snapshot, true, &waited);
 	if (taken == WAITING_BUSY || (taken == WAITING_NOT && !lock_active(r, snapshot)))
 		return KEY_CHANGED;
-	if (taken == WAITING_TAKEN && !steps_or_signals_exist(queue, holder))
+	if (taken == WAITING_TAKEN && !waited.suspended && !steps_or_signals_exist(queue, holder))
 		return replace_content(r, &waited);
 	if (taken == WAITING_TAKEN)
 		take_waiting_return(&r->tables, queue, r->old, &waited);

@@ -247,7 +247,7 @@ acquire_one(LeaseList *list, TokenItems *t, LeaseUse use)
 
 		store_snapshot_done(snapshot);
 		match_items(t, found);
-		if (!found || lease_listed_items(t) == 0)
+		if (!found || lease_listed_items(t) == 0 || use == LEASE_USE_LOOK)
 			return;
 		DEBUG_POINT("lease-found");
 		if (use != LEASE_USE_ASSERT && lease_listed_items(t) == t->lease.njobs)

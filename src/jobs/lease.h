@@ -66,7 +66,8 @@ typedef enum LeaseUse
 {
 	LEASE_USE_COMPLETE, /* completes jobs: locks the lease in key-share mode */
 	LEASE_USE_RETURN,   /* fails or releases jobs: locks it exclusively */
-	LEASE_USE_ASSERT    /* only keeps the lease until the transaction ends: in key-share mode */
+	LEASE_USE_ASSERT,   /* only keeps the lease until the transaction ends: in key-share mode */
+	LEASE_USE_LOOK      /* does not know yet, and takes no lock */
 } LeaseUse;
 
 /* The pairs of a call, and the leases that they name. */

@@ -491,6 +491,10 @@ class Handler:
 
     def do_step(self, step):
         name, value = step
+        finished = vars(self).setdefault("finished", set())
+        if name in finished and FAULT != "no-steps":
+            raise RuntimeError("the step is used twice")
+        finished.add(name)
         if FAULT == "no-steps" or name not in (self.job.steps or {}):
             say(event="step", job=str(self.job.id), name=name)
             self.ask("SELECT jobq.step(%s, %s, %s, %s)", name, json.dumps(value))

@@ -19,6 +19,10 @@ session parent
 step begin    { BEGIN; }
 step spawn    { SELECT cardinality(spawned('second')); }
 step await    { SELECT a.status, a.state FROM hand h, jobq.await(h.job_id, h.token, spawned('first')) a WHERE h.queue = 'q'; }
+step twins    { SELECT count(jobq.enqueue('q')) FROM generate_series(1, 2); }
+step take2    { INSERT INTO hand SELECT 'twin' || ordinality, job_id, token FROM jobq.dequeue('q', 2, '1 h') WITH ORDINALITY; }
+step spawn1   { SELECT cardinality(jobq.spawn(job_id, token, 's', jsonb_build_array(jsonb_build_object()))) FROM hand WHERE queue = 'twin1'; }
+step await1   { SELECT status FROM hand h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', '[]')) WHERE queue = 'twin1'; }
 step commit   { COMMIT; }
 step rollback { ROLLBACK; }
 step state    { SELECT states(); }
@@ -33,6 +37,7 @@ step ccommit  { COMMIT; }
 
 session other
 step again    { SELECT cardinality(spawned('second')); }
+step await2   { SELECT status FROM hand h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', jsonb_build_array(jsonb_build_object()))) WHERE queue = 'twin2'; }
 step cancel   { SELECT jobq.cancel(job_id) FROM hand WHERE queue = 'q'; }
 step release  { SELECT jobq.release(job_id, token) FROM hand WHERE queue = 'q'; }
 step one_left { CALL becomes_true($$SELECT states() = 'cancelled ready cancelled' AND NOT EXISTS (SELECT FROM jobq.unresolved WHERE from_job > 0)$$); }
@@ -52,3 +57,6 @@ permutation cancel settled begin spawn release commit settled state verify
 
 # A child that is locked does not hold up the others, and is cancelled later.
 permutation spawn await cbegin lock cancel one_left ccommit settled state verify
+
+# The jobs of one dequeue share a lease. They spawn and wait at the same time without a deadlock.
+permutation twins take2 begin spawn1 await2 await1 commit state verify

@@ -2,6 +2,7 @@
 'use strict';
 
 const { ChildFailed } = require('./outcomes');
+const { onceByName } = require('./step-names');
 
 // The method of a definition that calls send(jobs) with the argument of jobq.spawn(), inside the
 // middleware.
@@ -25,6 +26,10 @@ function checkChildren(definition, payloads) {
 
 async function runMany(job, step, definition, payloads, options = {}) {
 	checkChildren(definition, payloads);
+	return onceByName(job, step, () => runChildren(job, step, definition, payloads, options));
+}
+
+async function runChildren(job, step, definition, payloads, options) {
 	const send = (jobs) => job[AWAIT](step, jobs, definition.queue);
 	if (await job[HAS_STEP](step)) return resultsOf(definition, await send('[]'));
 	if (payloads.length === 0) return [];

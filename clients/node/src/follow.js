@@ -69,9 +69,9 @@ async function* follow(db, id, { after = 0, signal, ...unknown } = {}) {
 	while (!signal?.aborted) {
 		const page = await ask(db, id, last);
 		const rows = parse(page.lines ?? '[]');
-		for (const { line_no: lineNo, attempt, at, line } of rows) {
+		for (const { line_no: lineNo, attempt, run, at, line } of rows) {
 			last = lineNo;
-			yield { lineNo, attempt, at: new Date(at), line };
+			yield { lineNo, attempt, run, at: new Date(at), line };
 		}
 		if (ENDED.includes(page.state) && rows.length < PAGE) return;
 	}

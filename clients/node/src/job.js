@@ -8,6 +8,7 @@ const { finished } = require('./finished');
 const json = require('./json');
 const { lineText, checkCost } = require('./notes');
 const { LeaseEnded, interval } = require('./outcomes');
+const { onceByName } = require('./step-names');
 
 const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
 	$4::text::jsonb)::text AS status`;
@@ -156,6 +157,10 @@ class Job {
 	// Runs the function once, and stores what it has returned. Later attempts get that without
 	// running it.
 	async step(name, run) {
+		return onceByName(this, name, () => this.#step(name, run));
+	}
+
+	async #step(name, run) {
 		if (this[HAS_STEP](name)) return this.#run.extra.steps[name];
 		const result = await finished(run());
 		const text = json.stringify(result === undefined ? null : result);

@@ -5,6 +5,7 @@ const { resultsOf, checkChildren } = require('./children');
 const { finished } = require('./finished');
 const json = require('./json');
 const { lineText, checkCost } = require('./notes');
+const { onceByName } = require('./step-names');
 
 function missingTx() {
 	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
@@ -54,6 +55,10 @@ class TestJob {
 	}
 
 	async step(name, run) {
+		return onceByName(this, name, () => this.#step(name, run));
+	}
+
+	async #step(name, run) {
 		if (!Object.hasOwn(this.#steps, name)) {
 			this.#steps[name] = json.parse(json.stringify((await finished(run())) ?? null));
 		}
@@ -71,9 +76,13 @@ class TestJob {
 		return (await this.runMany(step, child, [payload]))[0];
 	}
 
-	// Performs the children one after the other, with one attempt.
 	async runMany(step, child, payloads) {
 		checkChildren(child, payloads);
+		return onceByName(this, step, () => this.#runChildren(child, payloads));
+	}
+
+	// Performs the children one after the other, with one attempt.
+	async #runChildren(child, payloads) {
 		handlerOf(child);
 		const options = { signals: this.#signals, tx: this.#tx };
 		const children = [];

@@ -27,10 +27,11 @@ P = TypeVar("P")
 class Job:
     """A running job. Handlers get it as their second argument."""
 
-    __slots__ = ("_run",)
+    __slots__ = ("_finished", "_run")
 
     def __init__(self, run: Run) -> None:
         self._run = run
+        self._finished: set[str] | None = None  # the steps that have given this run a result
 
     def __repr__(self) -> str:
         return repr(self._run)
@@ -116,6 +117,7 @@ class Job:
         result is what JSON makes of it. Await `step` in an `async def`.
         """
         self._no_tx("step")
+        self._check_unused(name)
         steps = self._run.steps = self._run.steps or {}
         if self._run.definition.is_async or self._run.awaits:
             return self._step_async(steps, name, function)
@@ -123,7 +125,7 @@ class Job:
             text = _text.to_json(function())
             self._answer(self._store(name, text))
             steps[name] = json.loads(text)
-        return steps[name]
+        return self._finish(name, steps[name])
 
     async def _step_async(
         self, steps: dict[str, Any], name: str, function: Callable[[], Any]
@@ -133,7 +135,24 @@ class Job:
             text = _text.to_json(await value if inspect.isawaitable(value) else value)
             await self._answer_async(self._store(name, text))
             steps[name] = json.loads(text)
-        return steps[name]
+        return self._finish(name, steps[name])
+
+    def _check_unused(self, name: str) -> None:
+        """A second step of this name would get the first one's result, and never do its work."""
+        if name in (self._finished or ()):
+            raise ValueError(
+                f'the step "{name}" is used twice: in a loop, put a number into its name'
+            )
+
+    def _finish(self, name: str, result: Any) -> Any:
+        self._check_unused(name)
+        self._finished = self._finished or set()
+        self._finished.add(name)
+        return result
+
+    def _as_step(self, name: str, wait: Wait[Any]) -> Wait[Any]:
+        self._check_unused(name)
+        return self._finish(name, (yield from wait))
 
     def _store(self, name: str, text: str) -> concurrent.futures.Future[Rows]:
         sql = "SELECT jobq.step($1::text::bigint, $2::text::bigint, $3, $4::text::jsonb)::text"
@@ -160,7 +179,8 @@ class Job:
         self, step: str, child: Definition[P], payload: P, **options: Unpack[ChildOptions]
     ) -> Any:
         """Runs another job as a child of this one, and returns its result. See `run_many`."""
-        return self._wait("run", _waits.for_child(self._run, step, child, payload, dict(options)))
+        wait = _waits.for_child(self._run, step, child, payload, dict(options))
+        return self._wait("run", self._as_step(step, wait))
 
     def run_many(
         self,
@@ -176,7 +196,7 @@ class Job:
         completed. Await `run_many` in an `async def`.
         """
         wait = _waits.for_children(self._run, step, child, list(payloads), dict(options))
-        return self._wait("run_many", wait)
+        return self._wait("run_many", self._as_step(step, wait))
 
     def _wait(self, what: str, wait: Wait[Any]) -> Any:
         self._no_tx(what)
