@@ -68,7 +68,8 @@ my $starts = q{SELECT count(*) FROM unnest('{debt,corrected,cool,group}'::text[]
 my $corrected = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('corrected')});
 my $logging = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('log')});
 my ($job) = split /,/, $logging;
-is(sqlstate_of("BEGIN; SELECT jobq.set_cost($corrected, 5); PREPARE TRANSACTION 'p'"), '0A000', 'set_cost cannot be prepared');
+my ($state) = sqlstate_of($node, "BEGIN; SELECT jobq.set_cost($corrected, 5); PREPARE TRANSACTION 'p'");
+is($state, '0A000', 'set_cost cannot be prepared');
 for my $last (q{SELECT count(*) FROM jobq.dequeue('debt')}, "SELECT jobq.log($logging, '[1]', 1)")
 {
 	sql("SELECT jobq.set_cost($corrected, 10000000), jobq.cool_down('cool', '1 hour'), jobq.cool_down('group', '1 hour', 'a')");
