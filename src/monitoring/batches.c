@@ -35,6 +35,7 @@ enum
 	MEMBER_STATE,
 	MEMBER_RESULT,
 	MEMBER_ERROR,
+	MEMBER_ENDED,
 	NUM_MEMBER_COLUMNS
 };
 
@@ -127,7 +128,7 @@ Datum
 jobq_members(PG_FUNCTION_ARGS)
 {
 	static SpiStatement list = {
-		.sql = "SELECT job_id, name, state, result, error, queue_id, enqueued_by"
+		.sql = "SELECT job_id, name, state, result, error, ended, queue_id, enqueued_by"
 			   " FROM jobq.member_full WHERE batch = $1 AND job_id > $2 AND NOT in_after"
 			   " ORDER BY job_id LIMIT $3",
 		.result = SPI_OK_SELECT,
@@ -151,7 +152,8 @@ jobq_members(PG_FUNCTION_ARGS)
 		CHECK_FOR_INTERRUPTS();
 		read_row(row, NUM_MEMBER_COLUMNS, values, nulls);
 		if (!may_read_member(&scope, row))
-			nulls[MEMBER_NAME] = nulls[MEMBER_RESULT] = nulls[MEMBER_ERROR] = true;
+			nulls[MEMBER_NAME] = nulls[MEMBER_RESULT] = nulls[MEMBER_ERROR] = nulls[MEMBER_ENDED] =
+				true;
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}
 	spi_end(&scope);

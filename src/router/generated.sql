@@ -701,7 +701,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.log;
 $$;
 CREATE FUNCTION @extschema@.members(batch bigint, after bigint DEFAULT 0, max_jobs integer DEFAULT NULL::integer)
-	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text)
+	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text, ended timestamp with time zone)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(batch); TARGET jobq.members;

@@ -10,7 +10,7 @@ SELECT m.batch, m.job_id, m.in_after,
 	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
 			WHEN 'e' THEN 'expired' ELSE 'removed' END END AS state,
-	o.result, o.error
+	o.result, o.error, o.ended
 FROM jobq.member m
 	LEFT JOIN LATERAL (
 		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq.job j
@@ -84,12 +84,13 @@ and by their ends. cancelled includes expired and deleted members. The call read
 Errors: 42704 if the callback of the batch is no job that the user may read, 22004 if id is NULL.';
 
 CREATE FUNCTION jobq.members(batch bigint, after bigint DEFAULT 0, max_jobs int DEFAULT NULL)
-	RETURNS TABLE (job_id bigint, name text, state text, result jsonb, error text)
+	RETURNS TABLE (job_id bigint, name text, state text, result jsonb, error text,
+		ended timestamptz)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_members';
 COMMENT ON FUNCTION jobq.members IS
 'Returns the members of a batch in the order of their ids. They are kept as long as the callback.
 - after: job_id of the last row of the page before
 - max_jobs: size of a page, at least 1; NULL = all members
 state is waiting, completed, dead, cancelled, expired or removed. error is that of a dead member.
-name, result and error are NULL if the user may not read the member.
+name, result, error and ended are NULL if the user may not read the member.
 Errors: as in batch, and 22023 if max_jobs is out of range.';

@@ -7,11 +7,35 @@ import subprocess
 import sys
 import time
 
+import psycopg
 from browser import until
-from web import Web
+from web import Web, make_template
 
 SESSIONS, LATER = 7, 10
 BIG = "queue-001"
+
+# What each screen asks for at each refresh, and what it asks for more seldom.
+FRAME = [("problems", {}), ("queues", {})]
+BUSIEST = [
+    ("biggest_groups", {"queue": BIG}),
+    ("job_stats", {"queue": BIG, "per": "group", "period": 300}),
+]
+SCREENS = {
+    "Overview": (
+        FRAME,
+        [("flow", {}), ("job_stats", {"per": "name", "period": 3600}), ("workers", {})],
+    ),
+    "a queue": (
+        [*FRAME, ("list_jobs", {"queue": BIG, "state": "ready"}), ("queue_reasons", {"queue": BIG})],
+        [
+            ("flow", {"queue": BIG}),
+            ("job_stats", {"queue": BIG, "per": "name", "period": 3600}),
+            ("workers", {"queue": BIG}),
+            *BUSIEST,
+        ],
+    ),
+    "Groups": ([*FRAME, ("groups", {})], BUSIEST),
+}
 
 
 def spent(headers):
@@ -31,7 +55,9 @@ def answers(web):
         return str(web.sql("SELECT job_id FROM jobq.list_jobs(%s, %s) LIMIT 1", BIG, state)[0][0])
 
     yield "queues", {}
-    yield "flow", {}
+    for _, seldom in SCREENS["Overview"], SCREENS["a queue"]:
+        yield from seldom
+    yield "job_stats", {"per": "worker", "period": 300}
     yield "problems", {}
     yield "queue_reasons", {"queue": BIG}
     for state in "ready", "delayed", "active", "dead", "finished":
@@ -40,8 +66,10 @@ def answers(web):
     yield "list_jobs", {"queue": BIG, "state": "ready", "has": '{"order": 0}'}
     yield "list_jobs", {"queue": BIG, "state": "dead", "error_kind": "no stock: customer ?"}
     for state in "ready", "dead":
-        for name in "job", "job_reasons", "steps", "dependencies":
+        for name in "job", "job_reasons", "timeline", "dependencies":
             yield name, {"job_id": job(state)}
+    for name in "job_reasons", "children", "job_log":
+        yield name, {"job_id": str(web.sql("TABLE parent")[0][0])}
     yield "search", {"word": "customer-77"}
     yield "search", {"word": "nobody"}
     yield "errors", {}
@@ -52,7 +80,6 @@ def answers(web):
     yield "groups", {"begins": "nobody"}
     yield "schedules", {}
     yield "schedule_runs", {"name": "nightly"}
-    yield "workers", {}
     yield "events", {}
 
 
@@ -100,25 +127,28 @@ def end(web, session):
     )
 
 
-def open_dashboard(web, title, requests, plots=False, seconds=60):
-    """Asks as the dashboard does: again after 150 times as long as the last answers took, or a second. And for plots every 15 seconds."""
+def open_dashboard(web, title, requests, seldom, seconds=60):
+    """Asks as the dashboard does: again after 200 times as long as the last answers took, or a second. And for statistics after 1,000 times as long."""
     session = web.sign_in("ops")
     costs = []
     began = before = None
-    plotted = 0
+    due = [0] * len(seldom)
     while before is None or time.monotonic() < began + seconds:
         costs.append(sum(ask(web, session, name, values)[0] for name, values in requests))
-        if plots and time.monotonic() > plotted + 15:
-            costs[-1] += ask(web, session, "flow", {})[0]
-            plotted = time.monotonic()
+        for i, (name, values) in enumerate(seldom):
+            if time.monotonic() > due[i]:
+                took = ask(web, session, name, values)[0]
+                due[i] = time.monotonic() + min(max(took, 5), 120)
         if len(costs) == 4:
             began, before = time.monotonic(), processor_milliseconds(web)
-        time.sleep(max(1, min(costs[-4:]) * 0.15) if len(costs) > 3 else 1)
+        time.sleep(max(1, min(costs[-4:]) * 0.2) if len(costs) > 3 else 1)
     share = (processor_milliseconds(web) - before) / (time.monotonic() - began) / 10
     print("%-68s%.2f %% of a core" % ("an open dashboard: " + title, share), flush=True)
     end(web, session)
 
 
+with psycopg.connect("", autocommit=True) as admin:
+    make_template(admin)
 web = Web("bench")
 try:
     web.sql("CREATE ROLE ops LOGIN PASSWORD 'secret'")
@@ -156,7 +186,7 @@ try:
     ), "other statements than in read.sql"
     for name, values in asked:
         measure(web, name, values)
-    open_dashboard(web, "Now", [("problems", {}), ("queues", {})], plots=True)
-    open_dashboard(web, "Groups", [("problems", {}), ("queues", {}), ("groups", {})])
+    for title, (requests, seldom) in SCREENS.items():
+        open_dashboard(web, title, requests, seldom)
 finally:
     web.close()

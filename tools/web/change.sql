@@ -18,6 +18,7 @@ SELECT jobq.alter_queue($1::jsonb ->> 'name',
 	concurrency => nullif($1::jsonb ->> 'concurrency', '')::int,
 	rate_limit => nullif($1::jsonb ->> 'rate_limit', '')::int,
 	rate_interval => nullif($1::jsonb ->> 'rate_interval', '')::interval,
+	group_concurrency => ($1::jsonb ->> 'group_concurrency')::int,
 	events => CASE WHEN $1::jsonb ? 'events' THEN ARRAY(
 		SELECT e FROM jsonb_array_elements_text($1::jsonb -> 'events') e) END,
 	reset => ARRAY(SELECT s FROM unnest('{concurrency,rate_limit,rate_interval}'::text[]) s
@@ -44,10 +45,11 @@ SELECT jobq.resume_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key')::text
 
 --- alter_group manage
 SELECT jobq.alter_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
+	concurrency => nullif($1::jsonb ->> 'concurrency', '')::int,
 	weight => nullif($1::jsonb ->> 'weight', '')::int,
 	rate_limit => nullif($1::jsonb ->> 'rate_limit', '')::int,
 	rate_interval => nullif($1::jsonb ->> 'rate_interval', '')::interval,
-	reset => ARRAY(SELECT s FROM unnest('{weight,rate_limit,rate_interval}'::text[]) s
+	reset => ARRAY(SELECT s FROM unnest('{weight,concurrency,rate_limit,rate_interval}'::text[]) s
 		WHERE $1::jsonb ->> s = ''))::text AS result
 
 --- reschedule manage
@@ -60,6 +62,17 @@ SELECT jobq.signal(($1::jsonb ->> 'job_id')::bigint, $1::jsonb ->> 'name',
 
 --- drain_worker grant
 SELECT jobq.drain_worker($1::jsonb ->> 'worker') AS result
+
+--- undrain_worker grant
+SELECT jobq.undrain_worker($1::jsonb ->> 'worker') AS result
+
+--- enqueue enqueue
+SELECT jobq.enqueue($1::jsonb ->> 'queue', coalesce($1::jsonb ->> 'payload', '{}')::jsonb,
+	$1::jsonb ->> 'name', ($1::jsonb ->> 'priority')::int, ($1::jsonb ->> 'delay')::interval,
+	group_key => $1::jsonb ->> 'group_key')::text AS result
+
+--- rerun enqueue
+SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload')::jsonb)::text AS result
 
 --- close_batch enqueue
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result

@@ -24,6 +24,7 @@ static const char usage[] =
 	"usage: jobq-web [OPTION]...\n"
 	"  --connect STRING  host, port, dbname, sslmode .. of the database. With a role in user, a link\n"
 	"                    that signs in once as this role is printed on the terminal\n"
+	"  --print-link      print that link on stdout even if this is no terminal, for a script\n"
 	"  --listen ADDRESS  address of this server (127.0.0.1)\n"
 	"  --port PORT       port of this server (8642)\n"
 	"  --host NAME       a name by which browsers reach this server; can be repeated\n"
@@ -61,17 +62,13 @@ read_file(const char *path)
 static void
 read_options(int argc, char **argv)
 {
-	static const struct option names[] = {{"connect", required_argument, NULL, 'c'},
-										  {"listen", required_argument, NULL, 'l'},
-										  {"port", required_argument, NULL, 'p'},
-										  {"proxy", optional_argument, NULL, 'x'},
-										  {"host", required_argument, NULL, 'H'},
-										  {"cert", required_argument, NULL, 's'},
-										  {"key", required_argument, NULL, 'k'},
-										  {"read-only", no_argument, NULL, 'r'},
-										  {"no-payloads", no_argument, NULL, 'n'},
-										  {"help", no_argument, NULL, 'h'},
-										  {NULL, 0, NULL, 0}};
+	static const struct option names[] = {
+		{"connect", required_argument, NULL, 'c'}, {"listen", required_argument, NULL, 'l'},
+		{"port", required_argument, NULL, 'p'},    {"proxy", optional_argument, NULL, 'x'},
+		{"host", required_argument, NULL, 'H'},    {"cert", required_argument, NULL, 's'},
+		{"key", required_argument, NULL, 'k'},     {"read-only", no_argument, NULL, 'r'},
+		{"no-payloads", no_argument, NULL, 'n'},   {"print-link", no_argument, NULL, 'L'},
+		{"help", no_argument, NULL, 'h'},          {NULL, 0, NULL, 0}};
 	int n_hosts = 0;
 	int option;
 
@@ -108,6 +105,9 @@ read_options(int argc, char **argv)
 			case 'n':
 				options.no_payloads = true;
 				break;
+			case 'L':
+				options.print_link = true;
+				break;
 			case 'h':
 				fputs(usage, stdout);
 				exit(0);
@@ -119,12 +119,29 @@ read_options(int argc, char **argv)
 		die("--connect must stand before ", argv[optind]);
 }
 
+/* Returns the role of the connection string, or NULL. */
+static char *
+own_role(void)
+{
+	PQconninfoOption *parsed = PQconninfoParse(options.connect, NULL);
+	char *role = NULL;
+
+	for (PQconninfoOption *o = parsed; o && o->keyword; o++)
+	{
+		if (strcmp(o->keyword, "user") == 0 && o->val && o->val[0])
+			role = strdup(o->val);
+	}
+	PQconninfoFree(parsed);
+	return role;
+}
+
 static void
 check_options(void)
 {
 	char *error = NULL;
 	PQconninfoOption *parsed = PQconninfoParse(options.connect, &error);
 	char address[sizeof(struct in6_addr)];
+	char *role;
 	bool local = strncmp(options.listen, "127.", 4) == 0 || strcmp(options.listen, "::1") == 0;
 
 	if (!parsed)
@@ -132,6 +149,10 @@ check_options(void)
 	PQconninfoFree(parsed);
 	if (options.port < 1 || options.port > 65535)
 		die("--port must be between 1 and 65535", "");
+	role = own_role();
+	if (options.print_link && !role)
+		die("--print-link needs a role in --connect, such as user=ops", "");
+	free(role);
 	if (!options.cert != !options.key)
 		die("--cert and --key belong together", "");
 	if (inet_pton(AF_INET, options.listen, address) != 1 &&
@@ -151,26 +172,10 @@ check_options(void)
 		die("--proxy must be an IP address or a network, not ", options.proxy);
 }
 
-/* Returns the role of the connection string, or NULL. */
-static char *
-own_role(void)
-{
-	PQconninfoOption *parsed = PQconninfoParse(options.connect, NULL);
-	char *role = NULL;
-
-	for (PQconninfoOption *o = parsed; o && o->keyword; o++)
-	{
-		if (strcmp(o->keyword, "user") == 0 && o->val && o->val[0])
-			role = strdup(o->val);
-	}
-	PQconninfoFree(parsed);
-	return role;
-}
-
 /*
  * Prints the address of the dashboard. The user who starts this program can use the role of its
  * connection string anyway, so they also get a link that signs in as this role. The link is only
- * printed on a terminal, never in a file. Behind a proxy, the dashboard has another address.
+ * printed on a terminal, unless --print-link asks for it, because a file could be read by others. Behind a proxy, the dashboard has another address.
  */
 static void
 print_address(void)
@@ -183,7 +188,12 @@ print_address(void)
 	snprintf(address, sizeof(address), "http%s://%s%s%s:%d/", options.cert ? "s" : "",
 			 ipv6 ? "[" : "", options.listen, ipv6 ? "]" : "", options.port);
 	fprintf(stderr, "jobq-web: %s\n", address);
-	if (terminal && role && !options.proxy)
+	if (options.print_link)
+	{
+		printf("%s#link/%s\n", address, session_make_link());
+		fflush(stdout);
+	}
+	else if (terminal && role && !options.proxy)
 	{
 		fprintf(terminal, "This link signs you in as %s. It works once, in the next ten minutes:\n",
 				role);

@@ -9,7 +9,7 @@
 --- me none
 SELECT current_user AS role,
 	current_database() AS database,
-	current_setting('TimeZone') AS timezone,
+	nullif(current_setting('cluster_name'), '') AS cluster,
 	current_setting('jobq_web.payloads') = 'shown' AS payloads,
 	pg_is_in_recovery() AS standby,
 	(SELECT e.extversion FROM pg_extension e WHERE e.extname = 'jobq') AS version
@@ -18,34 +18,55 @@ WHERE $1::jsonb IS NOT NULL
 --- queues any
 SELECT q.queue, q.paused, q.ready, q.delayed, q.suspended, q.pending, q.active, q.dead,
 	extract(epoch FROM q.oldest_ready_age) AS oldest,
-	q.events, q.concurrency, q.rate_limit, q.rate_interval,
-	'manage' = ANY (q.privileges) AS manage
+	q.events, q.concurrency, q.group_concurrency, q.rate_limit, q.rate_interval, q.max_attempts,
+	extract(epoch FROM q.rate_interval) AS rate_seconds, extract(epoch FROM q.lease) AS lease,
+	extract(epoch FROM q.keep_completed) AS keep_completed,
+	extract(epoch FROM q.keep_dead) AS keep_dead, q.privileges,
+	q.privileges && '{consume,manage}' OR (SELECT pg_has_role('pg_monitor', 'USAGE')) AS reads,
+	(SELECT jobq.clock()) AS clock
 FROM jobq.queues q
 WHERE $1::jsonb IS NOT NULL
 ORDER BY q.queue
 LIMIT 1000
 
---- flow consume
-SELECT f.queue, f.enqueued, f.completed, f.ready,
-	extract(epoch FROM jobq.clock() - f.since) / 60 AS minutes
-FROM jobq.queue_flow(coalesce(($1::jsonb ->> 'hours')::boolean, false)) f
+--- flow any
+SELECT f.queue, f.since, s.step, f.enqueued, f.completed, f.failed, f.ready, f.wait_p50, f.wait_p95,
+	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p50 END AS run_p50,
+	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p95 END AS run_p95,
+	least(extract(epoch FROM jobq.clock() - f.since) / s.step - cardinality(f.ready) + 1, 1)::real
+		AS elapsed
+FROM jobq.queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true') f,
+	(SELECT CASE $1::jsonb -> 'hours' WHEN 'true' THEN 3600 ELSE 60 END) s (step)
 WHERE f.queue = coalesce($1::jsonb ->> 'queue', f.queue)
 ORDER BY f.queue
 LIMIT 1000
 
+--- job_stats consume
+SELECT s.queue, s.key, s.completed, s.failed, s.dead, s.cost, s.run_seconds, s.run_p50, s.run_p95,
+	CASE $1::jsonb ->> 'per' WHEN 'name' THEN s.run_trend END AS run_trend, s.sampled, s.exact,
+	sum(s.cost) OVER () AS all_costs, (SELECT jobq.clock()) AS clock
+FROM jobq.job_stats($1::jsonb ->> 'queue', $1::jsonb ->> 'per',
+	make_interval(secs => ($1::jsonb ->> 'period')::int)) s
+ORDER BY s.run_seconds DESC, s.dead DESC, s.queue, s.key
+LIMIT 500
+
 --- problems consume
-SELECT p.kind, p.queue, p.key, p.jobs, p.since, p.fix_function,
-	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN p.message
+SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.since, p.job_id::text,
+	p.fix_function, p.fix_arguments::text, CASE WHEN s.shown THEN p.error END AS error,
+	CASE WHEN s.shown THEN p.message
 		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.') END AS message,
-	p.fix_arguments::text AS fix_arguments
-FROM jobq.problems() p
+	CASE WHEN p.kind = 'dead_jobs' AND p.error IS NOT NULL THEN (
+		SELECT CASE WHEN s.shown THEN d.error_kind ELSE 'error ' || to_hex(hashtext(d.error_kind)) END
+		FROM jobq.dead_letters d
+		WHERE d.job_id = p.job_id) END AS error_kind
+FROM jobq.problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
 WHERE $1::jsonb IS NOT NULL
 
 --- list_jobs consume
 SELECT j.job_id::text AS id, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at, j.worker,
 	j.lease_until, j.state, j.created, j.started, j.finished,
 	CASE current_setting('jobq_web.payloads')
-		WHEN 'shown' THEN left(j.last_error, 300) END AS error,
+		WHEN 'shown' THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
 	j.next
@@ -61,11 +82,9 @@ FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 
 --- job any
 SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt,
 	j.max_attempts, j.crashes, j.run_at, j.lease_until, j.worker, j.created, j.started,
-	j.finished, j.deadline, j.unique_key, j.expires,
-	p.shown, t.texts[1] AS payload, t.texts[2] AS headers, t.texts[3] AS result,
-	CASE WHEN p.shown THEN j.progress::text END AS progress,
-	CASE WHEN p.shown THEN j.failures
-		ELSE (SELECT jsonb_agg(f - 'error') FROM jsonb_array_elements(j.failures) f) END AS failures
+	j.finished, j.deadline, j.unique_key, j.expires, j.cost,
+	t.texts[1] AS payload, t.texts[2] AS headers, t.texts[3] AS result,
+	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress
 FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 	CROSS JOIN (SELECT current_setting('jobq_web.payloads') = 'shown') p (shown)
 	-- With indentation, a deep value would be a thousand times as long.
@@ -75,58 +94,138 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 		WHERE p.shown) t (texts)
 
 --- job_reasons any
-SELECT r.message, r.fix_function, r.fix_arguments::text AS fix_arguments
+SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text, r.fix_arguments ->> 'queue' AS queue
 FROM jobq.job_reasons(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
 --- queue_reasons consume
-SELECT r.message, r.fix_function, r.fix_arguments::text AS fix_arguments
+SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text
 FROM jobq.queue_reasons($1::jsonb ->> 'queue') r
-WHERE r.kind <> 'counts'
+WHERE r.kind NOT IN ('counts', 'last_dequeue')
 
---- steps consume
-SELECT s.name, s.at,
-	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN left(s.result::text, 300) END AS result
-FROM jobq.steps s
-WHERE s.job_id = ($1::jsonb ->> 'job_id')::bigint
-ORDER BY s.at, s.name
-LIMIT 50
+--- timeline any
+SELECT t.kind, t.name, t.attempt, t.started, t.ended, t.state, t.worker,
+	CASE WHEN s.shown THEN t.error END AS error,
+	CASE WHEN s.shown THEN left(t.result::text, 120) END AS result
+FROM (
+		SELECT * FROM jobq.timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
+		ORDER BY ordinality DESC
+		LIMIT 200
+	) t,
+	(SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
+ORDER BY t.ordinality
+
+--- children any
+-- A row for each name, state and queue of the first 10,000 children. Only the first of each state are
+-- looked up. ends counts those that have ended, in a hundred parts of their time.
+WITH child AS MATERIALIZED (
+	SELECT m.job_id, m.name, m.state, extract(epoch FROM m.ended)::float8 AS ended,
+		row_number() OVER (PARTITION BY m.state ORDER BY m.job_id) AS n
+	FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) p, jobq.members(p.job_id, 0, 10000) m
+), known AS MATERIALIZED (
+	SELECT c.job_id, j.state, j.queue, j.created, j.failures, j.last_error
+	FROM child c, jobq.job(c.job_id) j
+	WHERE c.n <= CASE WHEN c.state IN ('waiting', 'dead') THEN 150 ELSE 1 END
+), part AS (
+	SELECT c.name, CASE c.state WHEN 'waiting' THEN coalesce(k.state, c.state) ELSE c.state END AS state,
+		k.queue, count(*) AS jobs, min(k.created) AS created, max(c.ended) AS ended,
+		CASE c.state WHEN 'dead' THEN k.job_id END AS dead_job
+	FROM child c
+		LEFT JOIN known k USING (job_id)
+	GROUP BY 1, 2, 3, dead_job, floor(c.ended / (SELECT (max(ended) - min(ended)) / 100 + 0.001 FROM child))
+)
+SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.created) AS created, max(p.ended) AS ended,
+	json_agg(json_build_array(p.ended, p.jobs)) FILTER (WHERE p.ended IS NOT NULL) AS ends,
+	json_agg(json_build_object('id', d.job_id::text, 'started', d.failures -> 0 -> 'started',
+		'failures', jsonb_path_query_array(d.failures, '$[0 to 9, last].at'),
+		'error', CASE current_setting('jobq_web.payloads')
+			WHEN 'shown' THEN left(split_part(d.last_error, E'\n', 1), 100) END) ORDER BY d.job_id)
+		FILTER (WHERE d.job_id IS NOT NULL) AS dead
+FROM part p
+	LEFT JOIN known d ON d.job_id = p.dead_job
+GROUP BY 1, 2, 3
+ORDER BY 4 DESC, 1, 2, 3
+
+--- job_log any
+-- A line that is an object can have a level and a message.
+SELECT l.line_no, l.at, left(lower(l.line ->> 'level'), 8) AS level,
+	left(CASE jsonb_typeof(l.line) WHEN 'string' THEN l.line #>> '{}'
+		ELSE coalesce(l.line ->> 'message', l.line ->> 'msg') END, 2000) AS message,
+	left(CASE jsonb_typeof(l.line) WHEN 'string' THEN NULL
+		WHEN 'object' THEN nullif(l.line - '{level,message,msg}'::text[], '{}')
+		ELSE l.line END::text, 2000) AS fields
+FROM (
+		SELECT * FROM jobq.job_log(($1::jsonb ->> 'job_id')::bigint, 0, 100000)
+		ORDER BY line_no DESC
+		LIMIT 200
+	) l
+WHERE current_setting('jobq_web.payloads') = 'shown'
+ORDER BY l.line_no
 
 --- dependencies consume
-(SELECT 'on' AS direction, d.on_job::text AS id, d.state
-	FROM jobq.dependencies d
-	WHERE d.job_id = ($1::jsonb ->> 'job_id')::bigint AND d.on_job <> d.job_id
-	LIMIT 50)
-UNION ALL
-(SELECT 'by', d.job_id::text, d.state
-	FROM jobq.dependencies d
-	WHERE d.on_job = ($1::jsonb ->> 'job_id')::bigint AND d.on_job <> d.job_id
-	LIMIT 50)
+SELECT d.direction, d.id::text, j.name, coalesce(j.state, d.state) AS state
+FROM (
+		(SELECT 'on' AS direction, d.on_job AS id, d.state
+			FROM jobq.dependencies d
+			WHERE d.job_id = ($1::jsonb ->> 'job_id')::bigint AND d.on_job <> d.job_id
+			LIMIT 20)
+		UNION ALL
+		(SELECT 'by', d.job_id, 'waiting'
+			FROM jobq.dependencies d
+			WHERE d.on_job = ($1::jsonb ->> 'job_id')::bigint AND d.on_job <> d.job_id
+			LIMIT 20)
+	) d
+	LEFT JOIN LATERAL jobq.job(d.id) j ON true
 
 --- search any
 SELECT s.kind, s.queue, s.key, s.job_id::text AS id
 FROM jobq.search($1::jsonb ->> 'word') s
 
 --- schedules consume
-SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run, s.last_run,
-	s.last_job_id::text AS last_job, s.last_outcome, left(s.last_error, 300) AS last_error, s.owner
-FROM jobq.schedules s
-WHERE $1::jsonb IS NOT NULL
+-- Each run looks up its job. So the more schedules there are, the fewer runs of each are read.
+SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run, r.runs,
+	CASE WHEN s.last_error IS NOT NULL THEN left(s.last_error, 300)
+		WHEN r.runs -> -1 ->> 'job_state' = 'dead' AND current_setting('jobq_web.payloads') = 'shown'
+		THEN (SELECT left(split_part(j.last_error, E'\n', 1), 300)
+			FROM jobq.job((r.runs -> -1 ->> 'id')::bigint) j) END AS error
+FROM (
+		SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run, s.last_error,
+			greatest(1, least(10, 200 / count(*) OVER ())) AS share
+		FROM jobq.schedules s
+		WHERE s.name = coalesce($1::jsonb ->> 'name', s.name)
+		ORDER BY s.name
+		LIMIT 1000
+	) s
+	CROSS JOIN LATERAL (
+		SELECT json_agg(r ORDER BY r.instant) AS runs
+		FROM (
+			SELECT r.instant, r.outcome, r.job_id::text AS id, r.job_state
+			FROM jobq.schedule_runs r
+			WHERE r.schedule = s.name AND r.instant = ANY (ARRAY(
+				SELECT o.instant FROM jobq.schedule_runs o
+				WHERE o.schedule = s.name AND o.outcome NOT IN ('paused', 'resumed')
+				ORDER BY o.instant DESC
+				LIMIT s.share))) r
+	) r
 ORDER BY s.name
-LIMIT 1000
 
 --- schedule_runs consume
-SELECT r.instant, r.outcome, r.job_id::text AS id, r.at, left(r.detail, 300) AS detail
+SELECT r.instant, r.outcome, r.job_id::text AS id, r.job_state, left(r.detail, 300) AS detail,
+	j.started, j.finished,
+	CASE WHEN r.job_state <> 'completed' AND current_setting('jobq_web.payloads') = 'shown'
+		THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error
 FROM jobq.schedule_runs r
+	LEFT JOIN LATERAL jobq.job(r.job_id) j ON true
 WHERE r.schedule = $1::jsonb ->> 'name'
 ORDER BY r.instant DESC
 
 --- workers consume
-SELECT w.worker, w.queue, w.jobs, w.oldest_started, w.lease_until, w.expired, w.last_heartbeat
+SELECT w.worker, w.queue, w.state, w.jobs, w.slots, w.total_slots, w.oldest_started,
+	w.last_heartbeat, w.library, w.version, w.started, count(*) OVER () > 2000 AS more
 FROM jobq.workers w
-WHERE $1::jsonb IS NOT NULL
-ORDER BY w.lease_until, w.worker
-LIMIT 1000
+WHERE w.queue = coalesce($1::jsonb ->> 'queue', w.queue)
+ORDER BY w.state <> 'silent', w.worker, w.queue
+LIMIT 2000
 
 --- events consume
 SELECT e.position::text AS position, e.at, e.queue_name AS queue, e.event, e.job_id::text AS id,
@@ -141,7 +240,9 @@ FROM (
 ORDER BY e.position
 
 --- errors consume
-SELECT q.queue, e.jobs, e.last_died,
+SELECT q.queue, e.jobs, e.first_died, e.last_died, e.last_job_id::text AS id,
+	CASE current_setting('jobq_web.payloads')
+		WHEN 'shown' THEN left(split_part(e.last_error, E'\n', 1), 300) END AS error,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error_kind
 		ELSE 'error ' || to_hex(hashtext(e.error_kind)) END AS error_kind,
 	count(*) OVER () > 200 OR bool_or(e.next IS NOT NULL) OVER () AS more
@@ -159,7 +260,7 @@ LIMIT 200
 --- groups consume
 SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked_reason,
 	g.head_job_id::text AS head_job_id, g.head_since, g.weight, g.rate_limit, g.rate_interval,
-	g.next
+	g.concurrency, g.running, g.next
 FROM (
 		SELECT q.queue
 		FROM jobq.queues q
@@ -170,3 +271,10 @@ FROM (
 	CROSS JOIN LATERAL jobq.list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'after',
 		$1::jsonb ->> 'begins') g
 LIMIT 200
+
+--- biggest_groups consume
+SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs - g.running AS ready,
+	(SELECT j.created FROM jobq.job(g.head_job_id) j) AS oldest
+FROM jobq.biggest_groups g
+WHERE g.queue = $1::jsonb ->> 'queue'
+LIMIT 20

@@ -32,6 +32,7 @@ typedef struct Options
 	const char *key;
 	bool read_only;
 	bool no_payloads;
+	bool print_link; /* on stdout, even if this is no terminal */
 } Options;
 
 extern Options options;

@@ -50,4 +50,15 @@ SELECT count(jobq.grant_queue(queue, 'ops', '{manage}')) FROM jobq.queues;
 SELECT format('CALL fill(%L, %s)', q.queue, CASE q.queue WHEN 'queue-001' THEN greatest(1, :jobs / 1000 - 99 * s.small) ELSE s.small END)
 FROM jobq.queues q, greatest(1, :jobs / 200000) s (small) ORDER BY q.queue
 \gexec
+-- A workflow with 1,000 children and 200 lines in its log, 100 schedules with a run, and 300 workers.
+SELECT jobq.enqueue('queue-100', priority => -1);
+CREATE TABLE parent AS SELECT job_id, token FROM jobq.dequeue('queue-100');
+SELECT jobq.log(job_id, token, (SELECT jsonb_agg('line ' || n) FROM generate_series(1, 200) n)) FROM parent;
+SELECT jobq.await(job_id, token, jobq.spawn(job_id, token, 'pages',
+	(SELECT jsonb_agg(jsonb_build_object('name', 'page', 'priority', -1)) FROM generate_series(1, 1000)))) FROM parent;
+CALL take('queue-100', 500, 'complete');
+CALL take('queue-100', 20, 'die');
+SELECT count(jobq.schedule(coalesce(nullif(queue, 'queue-001'), 'nightly'), '@yearly', queue)) FROM jobq.queues;
+SELECT count(jobq.run_schedule(name)) FROM jobq.schedules;
+SELECT count(jobq.report_worker(queue || '-' || n, ARRAY[queue], '{8}', 'Go 0.2.0', '1.0')) FROM jobq.queues, generate_series(1, 3) n;
 VACUUM ANALYZE;

@@ -1,138 +1,219 @@
-// Buttons that change something. Each one calls one function of jobq. Its outcome stays beside it
-// until the next click, also while the screen around it is drawn again.
+// Buttons that change something. Each one calls one function of jobq, perhaps after a question.
 
-import { change, mayManage, needs, who } from './api.js';
-import { h, number, plain } from './dom.js';
+import { change, hasPrivilege, needs, who } from './api.js';
+import { h, plain } from './dom.js';
+import { number } from './format.js';
+import { icon } from './parts.js';
 
 const byId = id => document.getElementById(id);
-const errors = new Map();
 const READ = 15000; // milliseconds for which the outcome of a click is shown
+const AT_A_TIME = 1000; // jobs that one call changes
+let hiding = 0;
 
 // Returns true if the role has the privilege that the function needs on the queue.
-function allowed(action) {
-	return needs[action.call] !== 'manage' || mayManage(action.queue);
+function allowed({ call, queue }) {
+	return !['manage', 'enqueue'].includes(needs[call]) || hasPrivilege(queue, needs[call]);
 }
 
 // Makes a button. Where the function does not exist, there is none. An action has:
-//	call, values	the function and its arguments: an object, JSON text, or a function that makes one
+//	call, values	the function and its arguments: an object, or JSON text
 //	queue		the queue that it changes
 //	done		what is shown after it: a text, or a function of the result
-//	ask, keep	a question that is asked first, and the words of the button that says no
-//	inputs		values that are asked for: the label, the name of the argument, and the value and type
-//			of each field. The function gets those that the user has changed
+//	style, icon	primary, danger or plain, and an icon. With "bare", only the icon is seen
+//	ask, about	a question that is asked first, and a sentence below it
+//	yes, no		the words of the buttons that answer it
+//	inputs		values that are asked for: the label, a hint, the name of the argument, and the other
+//			attributes of each field. The function gets those that the user has changed
+//	also		a second way to say yes: its label and done, and a call with values that follows
 //	total		the highest number of jobs, if the function has an argument max_jobs
-//	then		the call and the values of a second function, which is called after the first
 export function button(label, action) {
-	if (!needs[action.call])
-		return null;
-	const values = typeof action.values === 'object' ? JSON.stringify(action.values) : action.values;
-	const key = [action.call, action.then?.call, action.inputs?.length, action.queue, values].join(' ');
-	const error = errors.get(key);
+	if (!needs[action.call]) return null;
 	// A button that pauses or resumes is the same one, so it keeps the focus. Others are not: what is
 	// under the pointer or has the focus does not become another button.
-	const place = [action.call.replace('resume', 'pause'), action.values?.head, action.inputs?.length, action.then?.call].join(' ');
-	return h('span', { class: 'action', 'data-key': place },
-		h('button', {
-			type: 'button', 'aria-disabled': allowed(action) ? null : 'true', act: { ...action, label, key },
-		}, label),
-		error && h('span', { class: 'error', role: 'alert' }, error));
+	const key = [action.call.replace(/^resume/, 'pause'), action.values?.head].join(' ');
+	const words = label + (action.style === 'danger' ? '…' : '');
+	return h(
+		'button',
+		{
+			type: 'button',
+			class: `button ${action.style ?? ''}`,
+			'data-key': key,
+			act: { ...action, label },
+			'aria-disabled': allowed(action) ? null : 'true',
+			title: action.bare || label.length > 18 ? plain(label) : null,
+		},
+		action.icon && icon(action.icon, ''),
+		h('span', { class: action.bare && 'unseen' }, words),
+	);
 }
 
-// The statement with which the owner of a queue grants the privilege manage to the role.
-export function grantOn(queue) {
+// Makes a button that only changes what is shown.
+export function viewButton(label, act, style = '') {
+	return h('button', { type: 'button', class: `button ${style}`, act }, label);
+}
+
+// Browsers have no clipboard for a page that they get without TLS from another computer.
+export function copyButton(text) {
+	return (
+		navigator.clipboard &&
+		viewButton(
+			'Copy',
+			() => {
+				navigator.clipboard.writeText(text).then(
+					() => say('Copied.'),
+					error => say('', error.message),
+				);
+			},
+			'plain push',
+		)
+	);
+}
+
+// The statement with which the owner of a queue grants a privilege to the role.
+export function grantOn(queue, privilege = 'manage') {
 	const quoted = text => `'${text.replaceAll("'", "''")}'`;
-	return `SELECT jobq.grant_queue(${quoted(queue)}, ${quoted(who.role)}, '{manage}')`;
+	return `SELECT jobq.grant_queue(${quoted(queue)}, ${quoted(who.role)}, '{${privilege}}')`;
 }
 
-// Shows the question. Returns a promise of the values that were changed, or of null if the answer is no.
-function asked(action) {
+// Shows an outcome for some time, or a failure until the next one.
+export function say(outcome, failure = '') {
+	byId('outcome').textContent = plain(outcome);
+	byId('failure').textContent = plain(failure);
+	clearTimeout(hiding);
+	hiding = setTimeout(() => {
+		byId('outcome').textContent = '';
+	}, READ);
+}
+
+function input({ label, hint, value, ...attributes }) {
+	const common = { spellcheck: 'false', autocomplete: 'off', ...attributes };
+	return h(
+		'label',
+		null,
+		h('span', null, label, ' ', hint && h('small', null, hint)),
+		attributes.rows
+			? h('textarea', common, new Text(value ?? ''))
+			: h('input', { value, ...common }),
+	);
+}
+
+function openDialog(action) {
 	const dialog = byId('question');
-	const inputs = (action.inputs ?? []).map(({ label, ...attributes }) =>
-		h('label', null, `${label} `, h('input', { type: 'text', spellcheck: 'false', ...attributes })));
-	byId('question-text').textContent = plain(action.ask);
-	byId('inputs').replaceChildren(...inputs);
-	byId('yes').textContent = plain(action.inputs ? action.save ?? 'Save' : action.label);
-	byId('no').textContent = plain(action.keep ?? 'Leave it');
+	byId('question-title').textContent = plain(action.ask ?? action.label);
+	byId('question-text').textContent = plain(action.about ?? '');
+	byId('inputs').replaceChildren(...(action.inputs ?? []).map(input));
+	byId('refusal').textContent = '';
+	byId('no').textContent = action.no ?? 'Cancel';
+	byId('no').onclick = () => dialog.close();
+	byId('yes').textContent = plain(action.yes ?? action.label);
+	byId('yes').className = `button ${action.style === 'danger' ? 'danger' : 'primary'}`;
+	byId('also').textContent = action.also?.label ?? '';
+	byId('also').hidden = !action.also;
 	byId('yes').hidden = false;
 	byId('progress').hidden = true;
-	dialog.returnValue = '';
 	dialog.showModal();
-	(dialog.querySelector('input') ?? byId('no')).focus();
-	dialog.querySelector('input')?.select();
+	(dialog.querySelector('input, textarea') ?? byId('no')).focus();
+	dialog.querySelector('input:focus')?.select();
+}
+
+// Waits for an answer in the dialog. Returns the values that were changed and whether the second way
+// was chosen, or null if the answer is no.
+function answered() {
+	const dialog = byId('question');
 	return new Promise(resolve => {
-		byId('no').onclick = () => dialog.close();
-		dialog.onclose = () => resolve(dialog.returnValue !== 'yes' ? null : Object.fromEntries(
-			[...dialog.querySelectorAll('input')].filter(i => i.value !== i.defaultValue).map(i => [i.name, i.value])));
+		// The event comes late, so it can be that of an earlier question.
+		dialog.onclose = () => dialog.open || resolve(null);
+		byId('answer').send = (form, submitter) =>
+			resolve({
+				also: submitter === byId('also'),
+				changed: Object.fromEntries(
+					[...form.querySelectorAll('input, textarea')]
+						.filter(field => field.value !== field.defaultValue)
+						.map(field => [field.name, field.value]),
+				),
+			});
 	});
 }
 
-// Calls the function until it finds no more jobs, a thousand at a time.
+// Calls the function until it finds no more jobs, or the user closes the dialog.
 async function repeat(action, values) {
-	let done = 0, stop = false;
-	byId('inputs').replaceChildren();
+	let done = 0;
+	if (!byId('question').open) openDialog(action);
 	byId('yes').hidden = true;
 	byId('no').textContent = 'Stop here';
-	byId('no').onclick = byId('question').onclose = () => { stop = true; };
-	byId('progress').hidden = false;
-	byId('progress').max = action.total;
-	byId('question').showModal();
-	while (!stop && done < action.total) {
-		byId('question-text').textContent = plain(`${action.label}: ${number(done)} jobs so far`);
-		const max_jobs = Math.min(1000, action.total - done);
-		const n = Number(await change(action.call, { ...values, max_jobs }));
+	Object.assign(byId('progress'), { hidden: false, max: action.total, value: 0 });
+	while (byId('question').open && done < action.total) {
+		byId('question-text').textContent = `${number(done)} jobs so far`;
+		const n = Number(
+			await change(action.call, {
+				...values,
+				max_jobs: Math.min(AT_A_TIME, action.total - done),
+			}),
+		);
 		done += n;
 		byId('progress').value = done;
-		if (n === 0)
-			break;
+		if (n === 0) break;
 	}
 	return done;
 }
 
-// Calls the function of an action and returns its result.
-async function run(action, changed) {
-	let values = typeof action.values === 'function' ? action.values() : action.values;
-	if (action.inputs)
-		values = { ...values, ...changed };
-	if (action.total > 1000)
-		return repeat(action, values);
-	if (action.total)
-		values = { ...values, max_jobs: action.total };
-	const result = await change(action.call, values);
-	return action.then ? change(action.then.call, action.then.values) : result;
+// Calls the function of an action, and says what it has done.
+async function run(action, { changed, also }) {
+	const values = action.inputs ? { ...action.values, ...changed } : action.values;
+	const edits = action.inputs?.some(field => 'value' in field);
+	let result;
+	if (action.total > AT_A_TIME) result = await repeat(action, values);
+	else if (!edits || Object.keys(changed).length > 0)
+		result = await change(
+			action.call,
+			action.total ? { ...values, max_jobs: action.total } : values,
+		);
+	else if (!also) return;
+	if (also) result = await change(action.also.call, action.also.values);
+	const { done } = also ? action.also : action;
+	say(typeof done === 'function' ? done(result) : done);
 }
 
-// Does what a button is for. "refresh" asks the server again and draws the screen. If a connection
-// is lost, the user has to sign in before that, so the message appears at the bottom of the window.
+function explain(error, action) {
+	const grant =
+		error.status === 403 &&
+		needs[action.call] === 'grant' &&
+		`The owner of jobq can grant it: GRANT EXECUTE ON FUNCTION jobq.${action.call} TO "${who.role}"`;
+	return [
+		`${action.label}: ${error.message.replace(/\.?$/, '.')}`,
+		error.detail,
+		error.hint,
+		grant,
+	]
+		.filter(Boolean)
+		.join(' ');
+}
+
+// Does what a button is for. "refresh" asks the server again and draws the screen. If the server
+// refuses a value, the dialog stays open, so that the user can correct it.
 export async function press(action, refresh) {
-	errors.clear();
-	byId('outcome').textContent = '';
+	say('');
 	if (!allowed(action)) {
-		errors.set(action.key, `You need the privilege manage on ${action.queue}. Its owner can grant it: ${grantOn(action.queue)}`);
-		refresh();
+		const privilege = needs[action.call];
+		say(
+			'',
+			`You need the privilege ${privilege} on ${action.queue}. Its owner can grant it: ${grantOn(action.queue, privilege)}`,
+		);
 		return;
 	}
-	try {
-		const changed = action.ask ? await asked(action) : {};
-		const edits = action.inputs?.some(input => 'value' in input);
-		if (!changed || edits && Object.keys(changed).length === 0)
-			return;
-		const result = await run(action, changed);
-		const text = plain(typeof action.done === 'function' ? action.done(result) : action.done);
-		byId('outcome').textContent = text;
-		setTimeout(() => {
-			if (byId('outcome').textContent === text)
-				byId('outcome').textContent = '';
-		}, READ);
-	} catch (error) {
-		const grant = error.status === 403 && needs[action.call] === 'grant'
-			&& `The owner of jobq can grant it: GRANT EXECUTE ON FUNCTION jobq.${action.call} TO "${who.role}"`;
-		const text = [error.message, error.detail, error.hint, grant].filter(Boolean).join(' ');
-		if (error.status === 0 || error.code.startsWith('08'))
-			byId('outcome').textContent = plain(`${action.label}: ${text}`);
-		else
-			errors.set(action.key, text);
-	} finally {
-		byId('question').close();
+	if (action.ask) openDialog(action);
+	for (let answer; (answer = action.ask ? await answered() : {});) {
+		try {
+			await run(action, answer);
+		} catch (error) {
+			if (action.inputs && byId('question').open && [400, 409].includes(error.status)) {
+				byId('refusal').textContent = plain(explain(error, action));
+				continue;
+			}
+			say('', explain(error, action));
+		}
+		break;
 	}
+	byId('question').close();
 	refresh();
 }

@@ -7,9 +7,11 @@ export let who = null;
 // change something, and a standby has none of them.
 export let needs = {};
 
-let managed = new Set();
+let privileges = new Map(); // of the role, by queue
 let token = 'none';
 let spent = 0; // milliseconds that the database has worked for this browser tab
+
+const kept = new Map(); // the answers of callSeldom()
 
 // An error with the server's own words. The status is 0 if there was no answer.
 export class Refusal extends Error {
@@ -26,16 +28,18 @@ async function post(name, body, headers = {}) {
 	let response, answer;
 	try {
 		response = await fetch('api/' + name, {
-			method: 'POST', body, headers: { 'Jobq-Token': token, ...headers },
+			method: 'POST',
+			body,
+			headers: { 'Jobq-Token': token, ...headers },
 		});
 		answer = await response.json();
 	} catch {
 		throw new Refusal(0, { message: 'jobq-web does not answer.' });
 	}
-	spent += Number(/dur=([\d.]+)/.exec(response.headers.get('Server-Timing'))?.[1] ?? 0);
-	if (!response.ok)
-		throw new Refusal(response.status, answer);
-	return answer;
+	const took = Number(/dur=([\d.]+)/.exec(response.headers.get('Server-Timing'))?.[1] ?? 0);
+	spent += took;
+	if (!response.ok) throw new Refusal(response.status, answer);
+	return { ...answer, took };
 }
 
 // Returns these milliseconds, and counts from zero again.
@@ -47,8 +51,8 @@ export function takeSpent() {
 
 function enter(answer) {
 	({ token, needs, who } = { ...answer, who: answer.who.rows[0] });
-	if (who.standby)
-		needs = {};
+	kept.clear();
+	if (who.standby) needs = {};
 }
 
 const zone = () => ({ 'Time-Zone': Intl.DateTimeFormat().resolvedOptions().timeZone });
@@ -75,20 +79,23 @@ export async function signOut() {
 
 export async function call(name, values = {}) {
 	const answer = await post(name, JSON.stringify(values));
-	if (name === 'queues')
-		managed = new Set(answer.rows.filter(q => q.manage).map(q => q.queue));
+	if (name === 'queues') privileges = new Map(answer.rows.map(q => [q.queue, q.privileges]));
 	return answer;
 }
 
 // Calls a function that changes something, and returns its result. When a connection breaks, browsers
 // send a request again. The key tells the server that it is the same one.
 export async function change(name, values) {
+	kept.clear();
 	try {
 		const key = `${Date.now()} ${Math.random()}`;
-		return (await post(name, typeof values === 'string' ? values : JSON.stringify(values), { 'Idempotency-Key': key })).result;
+		return (
+			await post(name, typeof values === 'string' ? values : JSON.stringify(values), {
+				'Idempotency-Key': key,
+			})
+		).result;
 	} catch (error) {
-		if (error.status === 0)
-			error.message += ' It is not known whether this was done.';
+		if (error.status === 0) error.message += ' It is not known whether this was done.';
 		throw error;
 	}
 }
@@ -98,13 +105,27 @@ export async function callIfAllowed(name, values) {
 	try {
 		return await call(name, values);
 	} catch (error) {
-		if (error.status === 403)
-			return { rows: [], refused: true };
+		if (error.status === 403) return { rows: [], refused: true };
 		throw error;
 	}
 }
 
-// Returns true if the role could change this queue at the last refresh.
-export function mayManage(queue) {
-	return managed.has(queue);
+// The same as callIfAllowed(), for statistics that change slowly. An answer is used again for 1,000
+// times as long as it took, so it costs the database a thousandth of a core.
+export async function callSeldom(name, values = {}) {
+	const key = JSON.stringify([name, values]);
+	for (const [other, { until }] of kept) {
+		if (until <= Date.now()) kept.delete(other);
+	}
+	if (kept.has(key)) return kept.get(key).answer;
+	const answer = await callIfAllowed(name, values);
+	const took = answer.took ?? 0;
+	spent -= took;
+	kept.set(key, { answer, until: Date.now() + Math.min(Math.max(1000 * took, 5000), 120000) });
+	return answer;
+}
+
+// Returns true if the role had this privilege on the queue at the last refresh.
+export function hasPrivilege(queue, privilege) {
+	return privileges.get(queue)?.includes(privilege) ?? false;
 }

@@ -1,77 +1,109 @@
 // The frame of the dashboard: signing in, choosing a screen, and asking the server again and again.
 
-import { call, callIfAllowed, Refusal, resume, signIn, signInByLink, signOut, takeSpent, who } from './api.js';
-import { grantOn, press } from './actions.js';
-import { browserZone, clock, h, morph, number, plain, setZone } from './dom.js';
+import {
+	call,
+	callIfAllowed,
+	Refusal,
+	resume,
+	signIn,
+	signInByLink,
+	signOut,
+	takeSpent,
+	who,
+} from './api.js';
+import { grantOn, press, say } from './actions.js';
+import { drawCharts } from './charts.js';
 import dead from './dead.js';
+import { h, morph, plain } from './dom.js';
 import events from './events.js';
-import groups, { MAX_STUCK, stuck } from './groups.js';
+import { browserZone, clock, number, setZone, sum } from './format.js';
+import groups from './groups.js';
 import job from './job.js';
-import now from './now.js';
+import overview from './overview.js';
+import { code, empty, title } from './parts.js';
 import queue from './queue.js';
 import schedules from './schedules.js';
 import search from './search.js';
 import workers from './workers.js';
 
 const byId = id => document.getElementById(id);
-const screens = { now, queue, job, dead, groups, schedules, workers, events, search };
+const screens = { overview, queue, job, dead, groups, schedules, workers, events, search };
 const LINK = '#link/'; // followed by a secret that signs in once
-const inMenu = ['now', 'dead', 'groups', 'schedules', 'workers', 'events'];
+const inMenu = ['overview', 'dead', 'groups', 'schedules', 'workers', 'events'];
 
 let timer = 0;
 let turn = 0;
-let skew = 0; // milliseconds by which the clock of the server is ahead
 let asOf = null;
 let costs = [];
-let last = null; // the data that the screen shows
+let last = null; // the data that the screen shows, and its address
 
 // What one looks at stands behind the # of the address: the screen, and what it shows.
 function where() {
 	const [name, ...rest] = location.hash.slice(1).split('/');
-	return screens[name]
+	return Object.hasOwn(screens, name)
 		? { name, screen: screens[name], words: rest.map(decodeURIComponent) }
-		: { name: 'now', screen: now, words: [] };
+		: { name: 'overview', screen: overview, words: [] };
 }
 
 // What the menu counts, and most screens show.
-async function overview() {
+async function loadCommon() {
 	const [problems, queues] = await Promise.all([callIfAllowed('problems'), call('queues')]);
-	return { at: queues.at, problems: problems.rows, watches: !problems.refused, queues: queues.rows };
+	// In a test database, the clock of jobq can be ahead.
+	return {
+		at: queues.rows[0]?.clock ?? queues.at,
+		problems: problems.rows,
+		watches: !problems.refused,
+		queues: queues.rows,
+	};
 }
 
 function drawMenu(name) {
 	const { problems = [], queues = [] } = last ?? {};
-	const counts = {
-		now: problems.length,
-		dead: queues.reduce((sum, q) => sum + q.dead, 0),
-		groups: stuck(problems).length,
-	};
-	morph(byId('screens'), h('nav', { id: 'screens', 'aria-label': 'Screens' }, inMenu.map(key =>
-		h('a', { href: `#${key}`, 'aria-current': key === name ? 'page' : null }, screens[key].title,
-			counts[key] > 0 && [' ', h('span', { class: 'quiet' }, number(counts[key]), key === 'groups' && counts[key] >= MAX_STUCK && '+')]))));
+	const counts = { overview: problems.length, dead: sum(queues, q => q.dead) };
+	morph(
+		byId('screens'),
+		h(
+			'nav',
+			{ id: 'screens', class: 'tabs', 'aria-label': 'Screens' },
+			inMenu.map(key =>
+				h(
+					'a',
+					{ href: `#${key}`, 'aria-current': key === name ? 'page' : null },
+					screens[key].title,
+					counts[key] > 0 && [' ', h('span', { class: 'count' }, number(counts[key]))],
+				),
+			),
+		),
+	);
 }
 
-// Draws the screen with the last data. On the same screen, only what is different changes.
+// Draws the screen with the last data, unless those are of another address.
 function draw() {
 	const { screen, words } = where();
-	show(screen.draw(last, ...words));
+	if (last?.address === location.hash) show(screen.draw(last, ...words));
 }
 
+// In the same place, only what is different changes.
 function show(...content) {
-	const { name, screen } = where();
-	const fresh = h('div', { id: 'main', tabindex: '-1', 'data-screen': location.hash }, content);
+	const { name, screen, words } = where();
+	const place = screen.place ? `${name}/${screen.place(...words)}` : location.hash;
+	const fresh = h(
+		'div',
+		{ id: 'main', tabindex: '-1', 'data-screen': location.hash, 'data-place': place },
+		content,
+	);
 	drawMenu(screen.menu ?? name);
-	document.title = `${screen.title} - ${plain(who.database)} - jobq`;
-	if (byId('main').dataset.screen === fresh.dataset.screen) {
+	document.title = plain(`${fresh.querySelector('h1').textContent} · ${who.database} · jobq`);
+	if (byId('main').dataset.place === place) {
 		morph(byId('main'), fresh);
 	} else {
 		const focused = byId('main').contains(document.activeElement);
 		byId('main').replaceWith(fresh);
 		scrollTo(0, 0);
-		if (focused)
-			fresh.focus({ preventScroll: true }); // the next Tab goes to the first link or button of the new screen
+		if (focused) fresh.focus({ preventScroll: true }); // the next Tab goes to its first link or button
 		costs = [];
 	}
+	drawCharts();
 }
 
 // Shows that the numbers are old, and why.
@@ -96,53 +128,66 @@ function showSignIn(why) {
 	}
 }
 
-// Looking shall cost the database 1 % of a core at most. So the next question comes after 150
+// Looking shall cost the database 1 % of a core at most. So the next question comes after 200
 // times as long as it has worked for this one. A new connection, or a busy database, takes longer for
 // the same work. So the shortest of the last times counts, and the first three do not.
 function pause() {
 	costs.push(takeSpent());
-	if (costs.length < 4)
-		return 1000;
+	if (costs.length < 4) return 1000;
 	costs.splice(0, costs.length - 4);
-	return Math.max(1000, 150 * Math.min(...costs));
+	return Math.max(1000, 200 * Math.min(...costs));
 }
 
 // Asks for the data of the screen and draws it.
 async function refresh() {
 	const mine = ++turn;
 	clearTimeout(timer);
-	if (!who || document.hidden)
-		return;
+	if (!who || document.hidden) return;
 	const { screen, words } = where();
+	const address = location.hash;
 	takeSpent();
 	try {
-		const [common, own] = await Promise.all([overview(), screen.load(...words)]);
-		if (mine !== turn)
-			return;
-		last = { ...common, ...own };
+		const [common, own] = await Promise.all([loadCommon(), screen.load(...words)]);
+		if (mine !== turn) return;
+		last = { ...own, ...common, address };
 		asOf = last.at;
-		skew = new Date(asOf) - Date.now();
 		draw();
 		showTrouble(null);
 	} catch (error) {
-		if (!(error instanceof Refusal))
-			throw error;
-		if (mine !== turn)
-			return;
+		if (!(error instanceof Refusal)) throw error;
+		if (mine !== turn) return;
 		if (error.status === 401) {
 			showSignIn('Your session has ended.');
 			return;
 		}
 		const missing = !who.version;
-		if (error.status === 403 && !missing) {
-			show(h('h1', null, screen.title), h('p', { role: 'alert' }, `Your role may not see this: ${error.message}.`),
-				h('p', null, 'The owner of a queue, such as mail, can change that: ', h('code', null, grantOn('mail'))));
+		if ([403, 404].includes(error.status) && !missing) {
+			const refused = error.status === 403;
+			show(
+				title(null, screen.title),
+				h(
+					'section',
+					{ class: 'panel', role: 'alert' },
+					refused
+						? empty(
+								'notice',
+								`Your role may not see this: ${error.message}.`,
+								'The owner of a queue, such as mail, can change that: ',
+								code(grantOn('mail')),
+							)
+						: empty('search', `Not found: ${error.message}.`),
+				),
+			);
 			return;
 		}
-		showTrouble(!missing ? error : {
-			message: `The database ${who.database} has no jobq.`,
-			hint: 'Call CREATE EXTENSION jobq there, or start jobq-web with another dbname in --connect.',
-		});
+		showTrouble(
+			!missing
+				? error
+				: {
+						message: `The database ${who.database} has no jobq.`,
+						hint: 'Call CREATE EXTENSION jobq there, or start jobq-web with another dbname in --connect.',
+					},
+		);
 	}
 	// What an outage has cost does not count for long: the dashboard is back soon after it.
 	if (!screen.once)
@@ -151,8 +196,9 @@ async function refresh() {
 
 function enter() {
 	byId('sign-in').hidden = true;
-	byId('top').hidden = byId('screens').hidden = byId('main').hidden = false;
-	byId('who').textContent = plain(`${who.database}, as ${who.role}`);
+	byId('top').hidden = byId('main').hidden = false;
+	byId('database').textContent = plain([who.database, who.cluster].filter(Boolean).join(' @ '));
+	byId('who').textContent = plain(who.role);
 	byId('main').focus();
 	refresh();
 }
@@ -175,15 +221,13 @@ byId('sign-out').addEventListener('click', async () => {
 	location.reload();
 });
 
-// What buttons, boxes and forms of the screens do. A function only changes what is shown. That of
-// a button can return the id of a field, which then gets the focus.
+// What buttons, boxes and forms of the screens do. A function only changes what is shown.
 document.addEventListener('click', event => {
 	const action = event.target.closest?.('button')?.act;
+	if (!byId('account').contains(event.target)) byId('account').open = false;
 	if (typeof action === 'function') {
-		const field = action();
+		action(refresh);
 		draw();
-		if (field)
-			byId(field).focus();
 	} else if (action) {
 		press(action, refresh);
 	}
@@ -197,16 +241,23 @@ document.addEventListener('change', event => {
 });
 
 document.addEventListener('submit', event => {
-	if (event.target.method === 'dialog')
-		return;
 	event.preventDefault();
-	event.target.send?.(event.target);
+	event.target.send?.(event.target, event.submitter);
+});
+
+document.addEventListener('keydown', event => {
+	if (event.key === 'Escape') {
+		byId('account').open = false;
+		say('');
+	} else if (event.key === '/' && !event.target.closest('input, textarea, select, dialog')) {
+		event.preventDefault();
+		byId('word').select();
+	}
 });
 
 byId('search').send = () => {
 	const word = byId('word').value.trim();
-	if (word)
-		location.hash = `#search/${encodeURIComponent(word)}`;
+	if (word) location.hash = `#search/${encodeURIComponent(word)}`;
 };
 
 byId('zone').append(...[...new Set([browserZone, 'UTC'])].map(name => h('option', null, name)));
@@ -214,7 +265,6 @@ byId('zone').addEventListener('change', event => {
 	setZone(event.target.value);
 	refresh();
 });
-setInterval(() => { byId('clock').textContent = clock(Date.now() + skew, false); }, 1000);
 addEventListener('hashchange', () => (location.hash.startsWith(LINK) ? start() : refresh()));
 document.addEventListener('visibilitychange', refresh);
 
@@ -223,8 +273,10 @@ async function start() {
 	let why = '';
 	if (location.hash.startsWith(LINK)) {
 		const secret = location.hash.slice(LINK.length);
-		history.replaceState(null, '', '#now'); // it does not stay in the history
-		await signInByLink(secret).catch(error => { why = [error.message, error.hint].join(' '); });
+		history.replaceState(null, '', '#overview'); // it does not stay in the history
+		await signInByLink(secret).catch(error => {
+			why = [error.message, error.hint].join(' ');
+		});
 	}
 	resume().then(enter, () => showSignIn(why));
 }

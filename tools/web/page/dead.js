@@ -1,42 +1,109 @@
 // The dead letters of all queues, by kind of error, so that the same trouble is one row.
 
-import { call } from './api.js';
 import { button } from './actions.js';
-import { count, h, number, table, when } from './dom.js';
-import { address, chooseQueue } from './queue.js';
+import { chooseQueue, queueAddress, valuesOf } from './addresses.js';
+import { call } from './api.js';
+import { h } from './dom.js';
+import { retried } from './fixes.js';
+import { count, number, sum, when } from './format.js';
+import { actionColumn, code, empty, jobLink, meter, name, table, title, toned } from './parts.js';
 
 const MANY = 1000; // the server counts no further
 
-// The jobs can die again meanwhile. So no more of them run again than have died in the queue up to now.
-function again(e, queues) {
+// The jobs can die again meanwhile. So no more of them are retried than have died in the queue so far.
+function retryButton(e, queues) {
 	const all = e.jobs >= MANY;
 	const jobs = all ? 'all jobs' : count(e.jobs, 'job');
-	return button(`Run ${jobs} again`, {
-		call: 'redrive_errors', values: { queue: e.queue, error_kind: e.error_kind }, queue: e.queue,
+	return button(`Retry ${jobs}`, {
+		call: 'redrive_errors',
+		values: { queue: e.queue, error_kind: e.error_kind },
+		queue: e.queue,
+		done: retried,
 		total: all ? Math.max(MANY, queues.find(q => q.queue === e.queue)?.dead ?? 0) : e.jobs,
-		ask: e.jobs > 100 ? `Run ${jobs} of ${e.queue} with this error again?` : null, keep: 'Leave them',
-		done: n => `${count(n, 'job')} can run again.`,
+		ask: e.jobs > 100 ? `Retry ${jobs} of ${e.queue} with this error?` : null,
+		about: e.error_kind,
 	});
+}
+
+function errorTable(errors, { at, queues }) {
+	return table(
+		'Dead letters',
+		[
+			{
+				head: 'Jobs',
+				class: 'num tight',
+				cell: e => toned('dead', e.jobs < MANY ? number(e.jobs) : `${number(MANY)}+`),
+			},
+			{
+				head: 'Share',
+				hide: true,
+				class: 'tight wide',
+				cell: e => meter('dead', e.jobs / errors[0].jobs, 'short'),
+			},
+			{
+				head: 'Error',
+				class: 'clip',
+				main: true,
+				cell: e =>
+					h(
+						'a',
+						{
+							href: queueAddress(e.queue, 'dead', { error_kind: e.error_kind }),
+							title: e.error,
+						},
+						code(e.error ?? e.error_kind),
+					),
+			},
+			{
+				head: 'Queue',
+				class: 'apart wide',
+				cell: e => name(e.queue, queueAddress(e.queue, 'dead'), 'link'),
+			},
+			{ head: 'Last job', class: 'optional', cell: e => jobLink(e.id) },
+			{ head: 'First died', class: 'num optional', cell: e => when(e.first_died, at) },
+			{ head: 'Last died', class: 'num wide', cell: e => when(e.last_died, at) },
+			actionColumn(e => retryButton(e, queues)),
+		],
+		errors,
+		e => JSON.stringify([e.queue, e.error_kind]),
+	);
 }
 
 export default {
 	title: 'Dead letters',
-	load: query => call('errors', Object.fromEntries(new URLSearchParams(query))),
-	draw: ({ at, rows, queues }, query) => [
-		h('h1', null, 'Dead letters'),
-		chooseQueue('dead', queues, new URLSearchParams(query).get('queue')),
-		rows.length === 0
-			? h('p', null, 'No dead letters.')
-			: table('Dead letters', [
-				{ head: 'jobs', class: 'n first', cell: e => e.jobs < MANY ? number(e.jobs) : `${number(MANY)}+` },
-				{
-					head: 'queue', class: 'name', cell: e =>
-						h('a', { href: address(e.queue, 'dead', { error_kind: e.error_kind }) }, e.queue),
-				},
-				{ head: 'error', class: 'text wide', cell: e => e.error_kind },
-				{ head: 'last', cell: e => when(e.last_died, at) },
-				{ head: 'actions', class: 'do below', cell: e => again(e, queues) },
-			], rows.filter(e => e.error_kind), e => JSON.stringify([e.queue, e.error_kind])),
-		rows[0]?.more && h('p', { class: 'quiet' }, 'There are more kinds of errors. These are the most frequent ones.'),
-	],
+	load: query => call('errors', valuesOf(query)),
+	draw(data, query) {
+		const { at, rows, queues } = data;
+		const errors = rows.filter(e => e.error_kind);
+		return [
+			title(
+				at,
+				'Dead letters',
+				`${count(
+					sum(queues, q => q.dead),
+					'job',
+				)}, by error`,
+			),
+			h(
+				'section',
+				{ class: 'panel', 'data-key': 'errors' },
+				chooseQueue('dead', queues, valuesOf(query).queue),
+				errors.length > 0
+					? errorTable(errors, data)
+					: empty(
+							'completed',
+							'No dead letters.',
+							'A job comes here when its last attempt has failed.',
+						),
+				errors.length > 0 &&
+					h(
+						'footer',
+						null,
+						'Errors that differ only in numbers and addresses count as one, and the latest is shown.',
+						rows[0].more &&
+							' There are more kinds of errors. These are the most frequent ones.',
+					),
+			),
+		];
+	},
 };

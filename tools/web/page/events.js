@@ -1,64 +1,157 @@
 // What happens just now, the newest first.
 
+import { button, viewButton } from './actions.js';
+import { chooseQueue, queueAddress, valuesOf } from './addresses.js';
 import { call, needs } from './api.js';
-import { button } from './actions.js';
-import { clock, count, h, number, span, table } from './dom.js';
-import { chooseQueue } from './queue.js';
+import { h } from './dom.js';
+import { capital, count, moment, number, span } from './format.js';
+import {
+	actionColumn,
+	code,
+	empty,
+	icon,
+	jobLink,
+	joined,
+	name,
+	orDash,
+	table,
+	title,
+} from './parts.js';
 
 const KEPT = 500;
+const FAILURES = ['failed', 'dead', 'group_blocked'];
+
+// The icon and the tone of each event that is not named like a state.
+const ICONS = {
+	waiting: ['ready'],
+	failed: ['failed', 'warning'],
+	retrying: ['delayed'],
+	deleted: ['trash', 'notice'],
+	group_blocked: ['critical'],
+	group_unblocked: ['play', 'notice'],
+};
+const STATES = ['active', 'suspended', 'completed', 'dead', 'cancelled', 'expired'];
+
 let events = [];
 let after = null;
 let queue = null; // whose events these are. Null: those of all queues
 let held = false;
 
-function sentence(e) {
+function kind({ event }) {
+	const symbol = STATES.includes(event) ? [event] : (ICONS[event] ?? ['warning']);
+	return h('span', { class: 'state' }, icon(...symbol), capital(event.replace('_', ' ')));
+}
+
+function detail(e) {
+	if (e.event === 'lost') return `Up to ${e.count ?? 'some'} events are missing here.`;
 	return [
-		e.event === 'lost' ? `Up to ${e.count ?? 'some'} events are missing here.` : e.event.replace('_', ' '),
-		e.id && [' ', h('a', { href: `#job/${e.id}` }, e.id)], e.name && ` ${e.name}`,
-		e.delay > 0 && ` in ${span(e.delay)}`, e.attempt > 0 && `, attempt ${e.attempt} of ${e.max_attempts}`,
-		e.group_key && `, group ${e.group_key}`, e.count && e.event !== 'lost' && `, ${number(e.count)}`,
-		e.error && `: ${e.error}`,
+		joined(
+			e.attempt > 0 && `attempt ${e.attempt} of ${e.max_attempts}`,
+			e.delay > 0 && `starts in ${span(e.delay)}`,
+			e.count && number(e.count),
+		),
+		' ',
+		code(e.error),
 	];
 }
 
-const FAILURES = ['failed', 'dead', 'group_blocked'];
-
-const reportsFailures = q => q.events?.includes('all') || FAILURES.every(event => q.events?.includes(event));
+const reportsFailures = q =>
+	q.events?.includes('all') || FAILURES.every(event => q.events?.includes(event));
 
 // The queues that do not report failures. There can be many, so the buttons are folded up.
 function silent(queues) {
 	const quiet = queues.filter(q => !reportsFailures(q));
-	return needs.alter_queue && quiet.length > 0 && h('details', null,
-		h('summary', null, `Events about failures are turned off in ${count(quiet.length, 'queue')}`),
-		quiet.map(q => h('p', null, `${q.queue} `, button('Turn them on', {
-			call: 'alter_queue', queue: q.queue, done: `${q.queue} reports failures from now on.`,
-			values: { name: q.queue, events: [...new Set([...q.events ?? [], ...FAILURES])] },
-		}))));
+	return (
+		needs.alter_queue &&
+		quiet.length > 0 &&
+		h(
+			'details',
+			{ class: 'panel', 'data-key': 'silent' },
+			h(
+				'summary',
+				null,
+				`Events about failures are turned off in ${count(quiet.length, 'queue')}`,
+			),
+			table(
+				'Queues without events',
+				[
+					{ head: 'Queue', main: true, cell: q => name(q.queue) },
+					actionColumn(q =>
+						button('Turn them on', {
+							call: 'alter_queue',
+							queue: q.queue,
+							done: `${q.queue} reports failures from now on.`,
+							values: {
+								name: q.queue,
+								events: [...new Set([...(q.events ?? []), ...FAILURES])],
+							},
+						}),
+					),
+				],
+				quiet,
+				q => q.queue,
+			),
+		)
+	);
 }
 
 export default {
 	title: 'Events',
 	async load(query) {
-		const chosen = new URLSearchParams(query).get('queue');
-		if (chosen !== queue)
-			[queue, after, events, held] = [chosen, null, [], false];
-		const answer = await call('events', { after, queue });
-		if (!held && chosen === queue) {
-			after = answer.rows.at(-1)?.position ?? after;
-			events = [...answer.rows.reverse(), ...events].slice(0, KEPT);
+		const chosen = valuesOf(query).queue ?? null;
+		if (chosen !== queue) [queue, after, events, held] = [chosen, null, [], false];
+		const from = after;
+		const { rows } = await call('events', { after, queue });
+		if (!held && chosen === queue && from === after) {
+			after = rows.at(-1)?.position ?? after;
+			events = [...rows.reverse(), ...events].slice(0, KEPT);
 		}
-		return answer;
+		return {};
 	},
-	draw: ({ queues }) => [
-		h('h1', null, 'Events ', h('button', { type: 'button', act: () => { held = !held; } }, held ? 'Continue' : 'Hold')),
+	draw: ({ at, queues }) => [
+		title(
+			at,
+			'Events',
+			events.length > 0 && `the last ${count(events.length, 'event')}, newest first`,
+			viewButton([icon(held ? 'play' : 'pause', ''), held ? 'Continue' : 'Hold'], () => {
+				held = !held;
+			}),
+		),
 		silent(queues),
-		chooseQueue('events', queues, queue),
-		events.length === 0
-			? h('p', null, 'No events.')
-			: [h('p', { class: 'quiet' }, `The last ${count(events.length, 'event')}.`), table('Events', [
-				{ head: 'at', cell: e => clock(e.at) },
-				{ head: 'queue', class: 'name', cell: e => e.queue },
-				{ head: 'event', class: 'text', cell: sentence },
-			], events, e => e.position)],
+		h(
+			'section',
+			{ class: 'panel', 'data-key': 'events' },
+			chooseQueue('events', queues, queue),
+			events.length === 0
+				? empty(
+						'ready',
+						'No events yet.',
+						'A queue reports the events that its setting ',
+						code('events'),
+						' names.',
+					)
+				: table(
+						'Events',
+						[
+							{ head: 'Time', cell: e => moment(e.at) },
+							{ head: 'Event', cell: kind },
+							{ head: 'Job', cell: e => orDash(e.id && jobLink(e.id)) },
+							{ head: 'Name', class: 'wide', cell: e => orDash(name(e.name)) },
+							{
+								head: 'Queue',
+								class: 'wide',
+								cell: e => e.queue && name(e.queue, queueAddress(e.queue), 'link'),
+							},
+							{
+								head: 'Group',
+								class: 'optional',
+								cell: e => orDash(name(e.group_key)),
+							},
+							{ head: 'Detail', class: 'clip wide quiet', cell: detail },
+						],
+						events,
+						e => e.position,
+					),
+		),
 	],
 };

@@ -1,55 +1,169 @@
-// What the queues have done lately: how many jobs were enqueued and completed per minute, and when
-// a queue will be empty.
+// What the queues have done lately: the charts, the rates, and which jobs have become slower.
 
-import { callIfAllowed } from './api.js';
-import { h, number, span, table } from './dom.js';
-import { plot } from './plot.js';
+import { callSeldom } from './api.js';
+import { chartPanel } from './charts.js';
+import { h } from './dom.js';
+import { duration, number, rounded, secondsOf, short, sum } from './format.js';
 
-// The rates are those of this minute and the one before, so that they soon show whether a change helps.
-const LATELY = 2;
-const FRESH = 15000; // milliseconds for which an answer is used
-const known = new Map();
+const FEWEST_STEPS = 10; // that a chart shows, soon after the server has started
+let hours = false; // whether the screens show 48 hours
 
-// Asks what the queues, or one of them, have done in the last hour or the last 48 hours.
-export async function flow(values = {}) {
-	const key = JSON.stringify(values);
-	if (!(known.get(key)?.until > Date.now())) {
-		const { rows } = await callIfAllowed('flow', values);
-		known.set(key, { until: Date.now() + FRESH, rows });
+export const rangeName = () => (hours ? 'the last 48 hours' : 'the last hour');
+
+export function rangeSwitch() {
+	return h(
+		'div',
+		{ class: 'switch', role: 'group', 'aria-label': 'Time range' },
+		[false, true].map(value =>
+			h(
+				'button',
+				{
+					type: 'button',
+					'aria-pressed': String(hours === value),
+					act: refresh => {
+						hours = value;
+						refresh();
+					},
+				},
+				value ? '48 hours' : '1 hour',
+			),
+		),
+	);
+}
+
+// Asks what the queues, or one of them, have done. Returns their flows by name: those of the last
+// minutes, for the rates, and those of the chosen range, for the charts.
+export async function loadFlows(queue) {
+	const load = async values =>
+		new Map((await callSeldom('flow', values)).rows.map(f => [f.queue, f]));
+	const minutes = await load({ queue, hours: false });
+	return { minutes, flows: hours ? await load({ queue, hours }) : minutes };
+}
+
+// Asks for the statistics by job name, in the chosen range.
+export async function loadNames(queue) {
+	const period = hours ? 48 * 3600 : 3600;
+	const { rows } = await callSeldom('job_stats', { queue, per: 'name', period });
+	return rows.map(row => ({
+		...row,
+		slower: slowdown(row.run_trend, secondsOf(row.clock), period),
+	}));
+}
+
+const median = values => values.toSorted((a, b) => a - b)[values.length >> 1];
+
+// If jobs have lately run at least twice as long as before, returns since when, and both times.
+// Differences of less than a tenth of a second are noise.
+function slowdown(trend, end, period) {
+	const known = trend.flatMap((seconds, step) => (seconds === null ? [] : [{ seconds, step }]));
+	const times = known.map(({ seconds }) => seconds);
+	for (let first = 3; first <= known.length - 2; first++) {
+		const before = median(times.slice(0, first));
+		if (times.slice(first).every(seconds => seconds >= Math.max(2 * before, before + 0.1))) {
+			const since = new Date(1000 * (end - period * (1 - known[first].step / trend.length)));
+			return { since: since.toISOString(), before, now: median(times.slice(first)) };
+		}
 	}
-	return known.get(key).rows;
+	return null;
 }
 
-// Jobs per minute. The last minute has not ended yet, so it counts by how much of it is over.
-export function perMinute(f, name) {
-	const counts = f?.[name].slice(-LATELY).filter(n => n !== null) ?? [];
-	if (counts.length === 0)
-		return '';
-	const rate = counts.reduce((sum, n) => sum + n) / Math.max(1, counts.length - 1 + f.minutes % 1);
-	return number(rate < 10 ? rate.toFixed(1) : Math.round(rate));
+// Jobs per minute in each step. The last step has not ended, so it counts with the one before.
+export function rates(f, name) {
+	const counts = f[name];
+	const last =
+		(counts.at(-1) + counts.at(-2)) / Math.max(1, (counts.at(-2) === null ? 0 : 1) + f.elapsed);
+	return [...counts.slice(0, -1), last].map(n => (n === null ? null : (n * 60) / f.step));
 }
 
-// When no job will wait, if the queue continues as in the last minutes. Empty if it does not shrink.
-export function emptyIn(f, ready) {
-	const before = f?.ready.at(-1 - LATELY);
-	const perSecond = (before - f?.ready.at(-1)) / (60 * (LATELY - 1 + f?.minutes % 1));
-	return before && ready > 0 && perSecond > 0 ? span(ready / perSecond) : '';
+export const perMinute = (f, name) => (f ? rates(f, name).at(-1) : null);
+
+// By how many jobs the backlog has lately grown in a minute. Null if this is not known.
+export function growth(f) {
+	const before = f?.ready.at(-3) ?? null;
+	return before === null ? null : (f.ready.at(-1) - before) / (1 + f.elapsed);
 }
 
-// What one queue does now, and its plots.
-export function flowOf(q, hour, days) {
-	const cell = (name, label) => f => [plot(`${label}, ${f.title}`, f[name]),
-		h('span', { class: 'quiet' }, ` up to ${number(Math.max(...f[name]))}`)];
-	const rows = [{ ...hour, title: 'last hour' }, { ...days, title: 'last 48 hours' }].filter(f => f.ready);
-	const empty = emptyIn(hour, q?.ready);
-	return rows.length > 0 && [
-		h('p', null, `Enqueued ${perMinute(hour, 'enqueued')}/min, completed ${perMinute(hour, 'completed')}/min.`,
-			empty && ` At this rate, the queue is empty in ${empty}.`),
-		table('Lately', [
-			{ head: 'time', class: 'name', cell: f => f.title },
-			{ head: 'waiting', class: 'headed', cell: cell('ready', 'Waiting') },
-			{ head: 'enqueued', class: 'headed', cell: cell('enqueued', 'Enqueued') },
-			{ head: 'completed', class: 'headed', cell: cell('completed', 'Completed') },
-		], rows, f => f.title),
-	];
+// In how many seconds no job will wait, if the backlog shrinks as lately. Null if it does not.
+export const emptyIn = (f, ready) =>
+	ready > 0 && growth(f) < 0 ? (60 * ready) / -growth(f) : null;
+
+// Leaves out most of the steps from before the start of the server.
+export function recent(f, values) {
+	return values.slice(
+		Math.min(
+			f.ready.findIndex(n => n !== null),
+			f.ready.length - FEWEST_STEPS,
+		),
+	);
+}
+
+// The sum of some flows in each step.
+const total = (flows, values) =>
+	flows.map(values).reduce((a, b) => a.map((n, i) => (n === null ? null : n + b[i])));
+
+function chart(heading, about, f, options) {
+	const times = f.ready.map((_, i) => secondsOf(f.since) + i * f.step);
+	const series = options.series.map(s => ({ ...s, values: recent(f, s.values) }));
+	return chartPanel(heading, about, { ...options, times: recent(f, times), series });
+}
+
+export function throughputChart(flows, mark) {
+	const values = name => total(flows, f => rates(f, name));
+	return chart('Throughput', 'jobs per minute', flows[0], {
+		format: rounded,
+		tick: short,
+		mark,
+		series: [
+			{ label: 'Enqueued', shape: 'line', tone: 'neutral', values: values('enqueued') },
+			{
+				label: 'Completed',
+				shape: 'bars',
+				tone: 'completed',
+				style: 'soft',
+				values: values('completed'),
+			},
+			{ label: 'Failed', shape: 'bars', tone: 'warning', values: values('failed') },
+		],
+	});
+}
+
+// The two queues with the longest backlogs have areas of their own.
+export function backlogChart(flows, mark) {
+	const sorted = flows.toSorted(
+		(a, b) => b.ready.at(-1) - a.ready.at(-1) || sum(b.ready, n => n) - sum(a.ready, n => n),
+	);
+	const parts = [sorted.slice(0, 1), sorted.slice(1, 2), sorted.slice(2)].filter(
+		part => part.length > 0,
+	);
+	return chart('Backlog', 'ready jobs', flows[0], {
+		format: number,
+		tick: short,
+		mark,
+		series: parts.map((part, i) => ({
+			label: part.length === 1 ? part[0].queue : 'others',
+			shape: 'area',
+			tone: 'backlog',
+			style: ['soft', 'softer', 'softest'][i],
+			values: total(part, f => f.ready),
+		})),
+	});
+}
+
+// The percentiles of one queue. The time is "wait" or "run".
+export function timeChart(heading, about, f, time) {
+	return chart(heading, about, f, {
+		format: duration,
+		log: true,
+		band: true,
+		series: [
+			{
+				label: 'p50',
+				shape: 'line',
+				tone: 'series',
+				style: 'dashed',
+				values: f[`${time}_p50`],
+			},
+			{ label: 'p95', shape: 'line', tone: 'series', values: f[`${time}_p95`] },
+		],
+	});
 }

@@ -1,48 +1,202 @@
-// The groups: first the blocked and paused ones, then all groups or those that match a filter.
+// The groups: first the blocked and paused ones, then the busiest, then all that match a filter.
 
-import { call } from './api.js';
 import { button } from './actions.js';
-import { h, number, sentence, table, when } from './dom.js';
-import { fixButtons } from './fixes.js';
-import { chooseQueue, only } from './queue.js';
+import { chooseQueue, only, queueAddress, valuesOf } from './addresses.js';
+import { call, callSeldom } from './api.js';
+import { h } from './dom.js';
+import { fixButton, skipButton } from './fixes.js';
+import { count, number, rounded, secondsOf, span, when } from './format.js';
+import {
+	actionColumn,
+	badge,
+	empty,
+	field,
+	jobLink,
+	name,
+	orDash,
+	panel,
+	slots,
+	state,
+	table,
+	tally,
+	title,
+	toned,
+} from './parts.js';
+import { problemList } from './problems.js';
+import { rateInputs } from './queue.js';
 
 const MANY = 1000; // the server counts no further
-export const MAX_STUCK = 100; // problems() returns only the groups that have waited longest
+const MOST_ROWS = 200; // of the statement groups
+const MOST_BIGGEST = 20; // of the statement biggest_groups
+const MOST_BUSY = 6;
+const MOST_STUCK = 10;
+export const LATELY = 300; // seconds for which the completed jobs of groups and workers are counted
 
 // The problems that are blocked or paused groups.
-export function stuck(problems) {
-	return problems.filter(p => ['group_blocked', 'group_paused'].includes(p.kind));
+export const stuck = problems =>
+	problems.filter(p => ['group_blocked', 'group_paused'].includes(p.kind));
+
+// Asks for the groups of a queue that have the longest backlogs, or have lately completed most jobs.
+export async function loadBusiest(queue) {
+	const [biggest, { rows: lately }] = await Promise.all([
+		callSeldom('biggest_groups', { queue }),
+		callSeldom('job_stats', { queue, per: 'group', period: LATELY }),
+	]);
+	const groups = new Map(biggest.rows.map(g => [g.group_key, g]));
+	const moreGroups = groups.size === MOST_BIGGEST;
+	for (const { key, completed } of lately.filter(g => g.key)) {
+		// If the list is not whole, a group that it lacks may still have jobs.
+		if (groups.has(key) || !moreGroups)
+			groups.set(key, {
+				group_key: key,
+				ready: 0,
+				running: 0,
+				...groups.get(key),
+				completed,
+			});
+	}
+	const sorted = [...groups.values()].sort(
+		(a, b) => b.ready - a.ready || (b.completed ?? 0) - (a.completed ?? 0),
+	);
+	return {
+		groups: sorted.slice(0, MOST_BIGGEST),
+		moreGroups: moreGroups || groups.size > MOST_BIGGEST,
+		lately,
+	};
+}
+
+function use(g, limit) {
+	return [
+		slots('active', g.running, limit),
+		`${number(g.running)} / ${number(limit)} `,
+		g.state === 'FULL' && toned('warning', 'at limit'),
+		g.state === 'BLOCKED' && toned('dead', 'held'),
+	];
+}
+
+// The panel with the groups that loadBusiest() has found. "about" says of which queue they are.
+export function busiestGroups(q, { at, groups }, about) {
+	const all =
+		!about &&
+		h('a', { class: 'link push', href: only('groups', { queue: q.queue }) }, 'All groups');
+	return (
+		groups.length > 0 &&
+		panel(
+			{ heading: 'Busiest groups', about, aside: all },
+			table(
+				'Busiest groups',
+				[
+					{
+						head: 'Group',
+						main: true,
+						cell: g =>
+							name(
+								g.group_key,
+								queueAddress(q.queue, 'ready', { group_key: g.group_key }),
+							),
+					},
+					{
+						head: 'Active / limit',
+						cell: g => use(g, g.concurrency ?? q.group_concurrency ?? 1),
+					},
+					{ head: 'Ready', class: 'num', cell: g => tally('ready', g.ready) },
+					{
+						head: 'Oldest',
+						class: 'num wide',
+						cell: g =>
+							orDash(
+								g.ready > 0 &&
+									g.oldest &&
+									span(secondsOf(at) - secondsOf(g.oldest)),
+							),
+					},
+					{
+						head: 'Completed/min',
+						class: 'num wide',
+						cell: g => orDash(g.completed > 0 && rounded((g.completed * 60) / LATELY)),
+					},
+				],
+				groups.slice(0, MOST_BUSY),
+				g => g.group_key,
+			),
+		)
+	);
 }
 
 const isBlocked = g => g.blocked_reason?.startsWith('dead job');
 const isPaused = g => g.blocked_reason?.endsWith('paused');
 
-function state(g, at) {
-	const job = g.head_job_id && h('a', { href: `#job/${g.head_job_id}` }, g.head_job_id);
-	const since = g.head_since && [', ', when(g.head_since, at)];
-	if (isBlocked(g))
-		return [h('em', null, 'blocked'), ' by dead job ', job, since, isPaused(g) && ', and paused'];
-	const words = isPaused(g) ? h('em', null, 'paused') : g.worker ? `${g.worker} has it` : g.state.toLowerCase();
-	return [words, since, job && [', first job ', job]];
+function status(g) {
+	if (isBlocked(g)) return badge('critical', isPaused(g) ? 'Blocked and paused' : 'Blocked');
+	if (isPaused(g)) return badge('notice', 'Paused', 'suspended');
+	if (g.state === 'FULL') return badge('warning', 'At limit', 'active');
+	const [symbol, text] = {
+		LEASED: ['active'],
+		MIGRATING: ['active', 'Moving'],
+		WAIT: ['delayed'],
+		READY: ['ready'],
+	}[g.state] ?? ['ready', 'Idle'];
+	return state(symbol, text);
 }
 
 function buttons(g) {
 	const { queue, group_key } = g;
-	const values = { queue, group_key };
-	const done = `Group ${group_key} can continue.`;
-	const blocked = isBlocked(g);
-	const paused = isPaused(g);
+	const action = { values: { queue, group_key }, queue, style: 'plain' };
 	return [
-		blocked && button('Run it again', { call: 'unblock_group', values, queue, done }),
-		blocked && button('Skip job', { call: 'unblock_group', values: { ...values, head: 'skip' }, queue, done }),
-		paused && button('Resume', { call: 'resume_group', values, queue, done }),
-		!paused && !blocked && button('Pause', { call: 'pause_group', values, queue, done: `Group ${group_key} is paused.` }),
-		button('Change', {
-			call: 'alter_group', values, queue, ask: `Group ${group_key}. An empty field means: as the queue has it.`,
+		isBlocked(g) && [
+			fixButton(
+				{
+					fix_function: 'unblock_group',
+					fix_arguments: action.values,
+					queue,
+					key: group_key,
+				},
+				'plain',
+			),
+			skipButton(queue, group_key, 'plain'),
+		],
+		isPaused(g) &&
+			button('Resume', {
+				...action,
+				call: 'resume_group',
+				done: `Jobs of group ${group_key} can start again.`,
+			}),
+		!isPaused(g) &&
+			!isBlocked(g) &&
+			button('Pause', {
+				...action,
+				call: 'pause_group',
+				done: `Group ${group_key} is paused.`,
+			}),
+		button('Edit', {
+			...action,
+			call: 'alter_group',
+			ask: `Limits of group ${group_key}`,
+			yes: 'Save',
+			about: 'With an empty field, the group has the setting of its queue.',
 			done: `Group ${group_key} is changed.`,
-			inputs: [{ label: 'Turns for each turn of the other groups', name: 'weight', value: g.weight, type: 'number', min: 1 },
-				{ label: 'Jobs per interval', name: 'rate_limit', value: g.rate_limit, type: 'number', min: 1 },
-				{ label: 'Interval', name: 'rate_interval', value: g.rate_interval, placeholder: '1 min' }],
+			inputs: [
+				{
+					label: 'Weight',
+					hint: 'turns for each turn of another group',
+					name: 'weight',
+					value: g.weight,
+					type: 'number',
+					min: 1,
+				},
+				...(g.concurrency
+					? [
+							{
+								label: 'Jobs at the same time',
+								name: 'concurrency',
+								value: g.concurrency,
+								type: 'number',
+								min: 1,
+							},
+						]
+					: []),
+				...rateInputs(g),
+			],
 		}),
 	];
 }
@@ -51,42 +205,133 @@ function buttons(g) {
 function more(rows, values) {
 	const { next } = rows.findLast(g => g.next) ?? {};
 	if (values.queue)
-		return next && h('p', null, h('a', { href: only('groups', { ...values, after: next }) }, 'Next page'));
-	return (next || rows.length === 200)
-		&& h('p', { class: 'quiet' }, 'There are more groups. Choose a queue to see all of them.');
+		return (
+			next &&
+			h(
+				'footer',
+				null,
+				h(
+					'a',
+					{ class: 'button push', href: only('groups', { ...values, after: next }) },
+					'Next',
+				),
+			)
+		);
+	return (
+		(next || rows.length === MOST_ROWS) &&
+		h('footer', null, 'There are more groups. Choose a queue to see all of them.')
+	);
+}
+
+function groupTable(groups, at) {
+	return table(
+		'Groups',
+		[
+			{
+				head: 'Group',
+				main: true,
+				cell: g =>
+					name(g.group_key, queueAddress(g.queue, 'ready', { group_key: g.group_key })),
+			},
+			{
+				head: 'Queue',
+				class: 'wide',
+				cell: g => name(g.queue, queueAddress(g.queue), 'link'),
+			},
+			{ head: 'Status', cell: status },
+			{
+				head: 'Jobs',
+				class: 'num',
+				cell: g =>
+					orDash(g.jobs > 0 && (g.jobs < MANY ? number(g.jobs) : `${number(MANY)}+`)),
+			},
+			{
+				head: 'Active / limit',
+				class: 'apart wide',
+				cell: g => use({ running: g.running }, g.concurrency ?? 1),
+			},
+			{
+				head: 'First job',
+				class: 'wide',
+				cell: g => orDash(g.head_job_id && jobLink(g.head_job_id)),
+			},
+			{ head: 'Worker', class: 'optional', cell: g => orDash(name(g.worker)) },
+			{ head: 'Since', class: 'num optional', cell: g => orDash(when(g.head_since, at)) },
+			actionColumn(buttons),
+		],
+		groups,
+		g => JSON.stringify([g.queue, g.group_key]),
+	);
 }
 
 export default {
 	title: 'Groups',
-	load: query => call('groups', Object.fromEntries(new URLSearchParams(query))),
-	draw({ at, rows, queues, problems }, query) {
-		const values = Object.fromEntries(new URLSearchParams(query));
-		const waiting = stuck(problems);
+	async load(query) {
+		const values = valuesOf(query);
+		const { rows } = await call('groups', values);
+		// Without a choice, the busiest groups are those of the queue with the longest backlog in the list.
+		const queue =
+			values.queue ??
+			rows.filter(g => g.group_key).toSorted((a, b) => b.jobs - a.jobs)[0]?.queue;
+		return {
+			rows,
+			queue,
+			...(queue && !values.begins && !values.state && !values.after
+				? await loadBusiest(queue)
+				: { groups: [] }),
+		};
+	},
+	draw(data, query) {
+		const { at, rows, queues, problems, queue } = data;
+		const values = valuesOf(query);
+		const held = stuck(problems).filter(p => !values.queue || p.queue === values.queue);
 		const groups = rows.filter(g => g.group_key);
 		return [
-			h('h1', null, 'Blocked and paused groups'),
-			waiting.length === 0 ? h('p', null, 'No group with jobs is blocked or paused.') : table('Blocked groups', [
-				{ head: 'group', class: 'name', cell: p => p.key },
-				{ head: 'queue', cell: p => p.queue },
-				{ head: 'jobs', class: 'n', cell: p => number(p.jobs) },
-				{ head: 'what', class: 'text wide', cell: p => sentence(p.message) },
-				{ head: 'since', class: 'headed', cell: p => when(p.since, at) },
-				{ head: 'actions', class: 'do below', cell: fixButtons },
-			], waiting, p => JSON.stringify([p.queue, p.key])),
-			waiting.length >= MAX_STUCK && h('p', { class: 'quiet' }, 'These have waited longest. There can be more.'),
-			h('h1', null, 'All groups'),
-			chooseQueue('groups', queues, values.queue,
-				h('label', null, 'Key begins ', h('input', { name: 'begins', value: values.begins, spellcheck: 'false' })),
-				h('label', null, h('input', { type: 'checkbox', name: 'state', value: 'BLOCKED', checked: values.state === 'BLOCKED' }),
-					' Only blocked and paused')),
-			groups.length === 0 ? h('p', null, 'No such group has jobs.') : table('Groups', [
-				{ head: 'group', class: 'name', cell: g => g.group_key },
-				{ head: 'queue', cell: g => g.queue },
-				{ head: 'jobs', class: 'n', cell: g => g.jobs < MANY ? number(g.jobs) : `${number(MANY)}+` },
-				{ head: 'state', class: 'text', cell: g => state(g, at) },
-				{ head: 'actions', class: 'do below', cell: buttons },
-			], groups, g => JSON.stringify([g.queue, g.group_key])),
-			more(rows, values),
+			title(at, 'Groups', 'jobs with the same key share an order or a limit'),
+			held.length > 0 &&
+				panel(
+					{
+						heading: 'Blocked and paused',
+						about:
+							held.length > MOST_STUCK
+								? `the ${MOST_STUCK} worst`
+								: count(held.length, 'group'),
+					},
+					problemList(held.slice(0, MOST_STUCK), data),
+				),
+			busiestGroups(queues.find(q => q.queue === queue) ?? { queue }, data, [
+				'in ',
+				name(queue, queue && queueAddress(queue)),
+			]),
+			h(
+				'section',
+				{ class: 'panel', 'data-key': 'groups' },
+				chooseQueue(
+					'groups',
+					queues,
+					values.queue,
+					field('Key begins with', { name: 'begins', value: values.begins }),
+					h(
+						'label',
+						null,
+						h('input', {
+							type: 'checkbox',
+							name: 'state',
+							value: 'BLOCKED',
+							checked: values.state === 'BLOCKED',
+						}),
+						' Only blocked and paused',
+					),
+				),
+				groups.length > 0
+					? groupTable(groups, at)
+					: empty(
+							'ready',
+							'No such group has jobs.',
+							'A job joins a group if it is enqueued with a group key.',
+						),
+				more(rows, values),
+			),
 		];
 	},
 };

@@ -1,138 +1,484 @@
-// One job: why it does not run, what it has done, and its payload, which can be edited.
+// One job: why it waits, its children, what it has done and when, and its data.
 
-import { call, callIfAllowed, mayManage, needs } from './api.js';
-import { button } from './actions.js';
-import { clock, count, h, inFull, masked, sentence, table, when } from './dom.js';
-import { fixButtons } from './fixes.js';
-import { address } from './queue.js';
+import { button, copyButton } from './actions.js';
+import { queueAddress } from './addresses.js';
+import { call, callIfAllowed, who } from './api.js';
+import { childPanel, childrenReason, liveChildren } from './children.js';
+import { h } from './dom.js';
+import { enqueued, fixButton, idsOf, skipButton } from './fixes.js';
+import {
+	clock,
+	count,
+	HIDDEN,
+	inFull,
+	listed,
+	masked,
+	moment,
+	number,
+	sentence,
+	timeOfDay,
+	when,
+} from './format.js';
+import { FINISHED, WAITING } from './jobs.js';
+import {
+	actions,
+	badge,
+	code,
+	crumb,
+	empty,
+	faint,
+	jobLink,
+	panel,
+	reason,
+	state,
+	title,
+	toned,
+} from './parts.js';
+import { timelinePanel } from './timeline.js';
 
-// Returns true if the function of a reason has a button for the job itself. It may also be about a job
-// that this one waits for.
-function isOwn(reason, job) {
-	return ['redrive', 'run_now'].includes(reason.fix_function) && reason.fix_arguments.includes(`[${job.id}]`);
-}
-
-let editing = null; // the job whose payload is being edited
+// Other parts of the screen show what these reasons say.
+const SHOWN_ELSEWHERE = [
+	'attempts',
+	'last_error',
+	'unique_key',
+	'counts',
+	'last_dequeue',
+	'dependencies',
+];
+const MOST_ERRORS = 3;
 let revealed = null; // the job whose secrets are shown
 
-// The buttons for the job. If it blocks its group, there is another one that runs it again.
-function buttons(job, blocks, at) {
-	const { id, queue, state } = job;
-	const job_ids = [id];
-	const waits = ['ready', 'delayed', 'suspended', 'pending'].includes(state);
+const openNewJob = id => {
+	location.hash = `#job/${id}`;
+	return enqueued(id);
+};
+
+// The payload is text all the way, so the numbers in it stay as they are.
+const payloadInput = job => ({
+	label: 'Payload',
+	hint: 'JSON',
+	name: 'payload',
+	value: job.payload,
+	required: true,
+	rows: Math.min(20, Math.max(4, job.payload?.split('\n').length ?? 0)),
+});
+
+// The buttons for the job itself. If it blocks its group, its reason has the one that retries it.
+function buttons(job, { at, reasons, children }) {
+	const { id, queue, state: now } = job;
+	const action = { queue, values: { queue, job_ids: [id] } };
+	const waits = WAITING.includes(now);
+	const retry = now === 'dead' &&
+		!reasons.some(r => r.fix_function === 'unblock_group') && {
+			...action,
+			call: 'redrive',
+			done: 'The job can run again.',
+		};
+	const live = liveChildren(children);
+	const andChildren = live > 0 ? ` and ${number(live)} ${live === 1 ? 'child' : 'children'}` : '';
+	return actions(
+		retry && button('Retry', { ...retry, style: 'primary', icon: 'retry' }),
+		FINISHED.includes(now) &&
+			button('Run again', {
+				call: 'rerun',
+				queue,
+				values: { job_id: id },
+				icon: 'retry',
+				done: openNewJob,
+				ask: `Run job ${id} again?`,
+				about: 'This enqueues a copy, which begins at its first step.',
+				inputs:
+					who.payloads && job.payload === null
+						? [{ ...payloadInput(job), hint: 'JSON. It was not kept' }]
+						: null,
+			}),
+		WAITING.slice(1).includes(now) &&
+			button('Run now', {
+				...action,
+				call: 'run_now',
+				icon: 'play',
+				done: 'The job can run now.',
+			}),
+		waits &&
+			button('Reschedule', {
+				call: 'reschedule',
+				values: { job_id: id },
+				queue,
+				ask: `Reschedule job ${id}`,
+				yes: 'Save',
+				done: 'The job is rescheduled.',
+				inputs: [
+					{ label: 'Not before', name: 'run_at', value: inFull(job.run_at ?? at) },
+					{
+						label: 'Priority',
+						hint: 'smaller numbers start first',
+						name: 'priority',
+						value: job.priority,
+						type: 'number',
+					},
+				],
+			}),
+		who.payloads &&
+			(waits || now === 'dead') &&
+			button('Edit payload', {
+				call: 'alter_job',
+				values: { job_id: id },
+				queue,
+				ask: `Payload of job ${id}`,
+				yes: 'Save',
+				done: 'The payload is saved.',
+				inputs: [payloadInput(job)],
+				also: retry && { ...retry, label: 'Save and retry' },
+			}),
+		waits || now === 'active'
+			? button(`Cancel job${andChildren}`, {
+					...action,
+					call: 'cancel',
+					style: 'danger',
+					icon: 'cancelled',
+					ask: `Cancel job ${id}${andChildren}?`,
+					no: 'Keep it',
+					done:
+						now === 'active' ? 'The worker is asked to stop.' : 'The job is cancelled.',
+				})
+			: button('Delete', {
+					...action,
+					call: 'delete_jobs',
+					style: 'danger',
+					icon: 'trash',
+					ask: `Delete job ${id}?`,
+					about: 'Nothing of it is left then.',
+					no: 'Keep it',
+					done: 'The job is deleted.',
+				}),
+	);
+}
+
+// The first row has the state and all that no button changes. Each other reason has a row of its own.
+function why(job, { reasons, children }) {
+	const ofChildren = childrenReason(job, children);
+	const isOwn = r =>
+		['redrive', 'run_now'].includes(r.fix_function) && idsOf(r.fix_arguments).join() === job.id;
+	const [first, ...rest] = reasons.filter(
+		r =>
+			!SHOWN_ELSEWHERE.includes(r.kind) &&
+			!(ofChildren && ['dependency', 'stuck'].includes(r.kind)),
+	);
+	const fixes = rest.filter(r => r.fix_function && !isOwn(r));
+	const facts = rest.filter(r => !r.fix_function || (isOwn(r) && r.kind !== 'dead'));
 	return [
-		state === 'dead' && !blocks && editing !== id
-			&& button('Run it again', { call: 'redrive', values: { queue, job_ids }, queue, done: 'The job runs again.' }),
-		['delayed', 'suspended', 'pending'].includes(state)
-			&& button('Run now', { call: 'run_now', values: { job_ids }, queue, done: 'The job can run now.' }),
-		waits && button('Reschedule', {
-			call: 'reschedule', values: { job_id: id }, queue, ask: `Reschedule job ${id}`, done: 'The job is rescheduled.',
-			inputs: [{ label: 'Not before', name: 'run_at', value: inFull(job.run_at ?? at), size: 40 },
-				{ label: 'Priority', name: 'priority', value: job.priority, type: 'number' }],
-		}),
-		(waits || state === 'active') && button('Cancel', {
-			call: 'cancel', values: { job_ids }, queue, ask: `Cancel job ${id}?`, keep: 'Keep it',
-			done: state === 'active' ? 'The worker is asked to stop.' : 'The job is cancelled.',
-		}),
-		state !== 'active' && button('Delete', {
-			call: 'delete_jobs', values: { job_ids }, queue, done: 'The job is deleted.',
-			ask: `Delete job ${id}? Nothing of it is left then.`, keep: 'Keep it',
-		}),
+		ofChildren ||
+			(first &&
+				reason(
+					job.state,
+					sentence(first.message),
+					facts.map(r => [sentence(r.message), ' ']),
+				)),
+		fixes.map((r, i) =>
+			reason(
+				'warning',
+				sentence(r.message),
+				null,
+				actions(
+					fixButton(
+						{ ...r, queue: r.queue ?? job.queue, key: job.group_key, job_id: job.id },
+						i === 0 && !ofChildren ? 'primary' : '',
+					),
+					r.fix_function === 'unblock_group' && skipButton(job.queue, job.group_key),
+				),
+			),
+		),
 	];
 }
 
-function json(label, text, job) {
-	if (!text || text === '{}')
-		return null;
-	const shown = revealed === job.id ? text : masked(text);
-	return [h('h2', null, label), h('pre', { tabindex: '0' }, shown),
-		shown !== text && h('p', null, h('button', {
-			type: 'button', act: () => { revealed = job.id; },
-		}, 'Show hidden values'))];
-}
-
-// The payload is text all the way, so the numbers in it stay as they are.
-function payload(job, blocks) {
-	if (!job.shown)
-		return h('p', { class: 'quiet' }, 'This dashboard shows no payloads.');
-	if (editing !== job.id) {
-		const editable = needs.alter_job && ['ready', 'delayed', 'suspended', 'pending', 'dead'].includes(job.state) && mayManage(job.queue);
-		return [json('Payload', job.payload, job) ?? h('h2', null, 'Payload: empty'),
-			editable && h('p', null, h('button', {
-				type: 'button', act: () => { editing = job.id; return 'new-payload'; },
-			}, 'Edit'))];
-	}
-	const save = {
-		call: 'alter_job', queue: job.queue, done: () => { editing = null; return 'The payload is saved.'; },
-		values: () => ({ job_id: job.id, payload: document.getElementById('new-payload').value }),
+function details(job, { at, timeline }) {
+	const time = value =>
+		value && [moment(value), ' ', h('span', { class: 'faint whole' }, when(value, at))];
+	const worker = job.worker ?? timeline.findLast(part => part.worker)?.worker;
+	const facts = {
+		Queue: h('a', { class: 'link', href: queueAddress(job.queue) }, job.queue),
+		Group:
+			job.group_key &&
+			h(
+				'a',
+				{
+					class: 'link',
+					href: queueAddress(job.queue, 'ready', { group_key: job.group_key }),
+				},
+				job.group_key,
+			),
+		'Unique key': code(job.unique_key),
+		Attempts: job.attempt !== null && `${job.attempt} of ${job.max_attempts} used`,
+		Crashes: job.crashes > 0 && `${job.crashes} in a row`,
+		Priority: job.priority !== null && String(job.priority),
+		Cost: job.cost !== 1 && number(job.cost),
+		Enqueued: time(job.created),
+		[job.state === 'suspended' ? 'Times out' : 'Starts']: time(job.run_at),
+		Started: time(job.started),
+		Ended: time(job.finished),
+		[job.state === 'active' ? 'Worker' : 'Last worker']:
+			worker && h('a', { class: 'link', href: '#workers' }, worker),
+		'Lease until': time(job.lease_until),
+		Deadline: time(job.deadline),
+		Expires: time(job.expires),
+		Progress: job.progress && code(masked(job.progress)),
 	};
-	return [h('h2', null, 'Payload'),
-		h('label', { 'data-own': job.id }, 'New payload', h('textarea', {
-			id: 'new-payload', rows: Math.min(30, job.payload.split('\n').length + 1), spellcheck: 'false',
-		}, new Text(job.payload))),
-		h('p', null, button('Save', save), ' ',
-			job.state === 'dead' && !blocks && button('Save and run again', {
-				...save, done: () => { editing = null; return 'The job runs again with its new payload.'; },
-				then: { call: 'redrive', values: { queue: job.queue, job_ids: [job.id] } },
-			}), ' ', h('button', { type: 'button', act: () => { editing = null; } }, 'Leave it as it was'))];
+	return panel(
+		{ heading: 'Details' },
+		h(
+			'dl',
+			{ class: 'facts inside' },
+			Object.entries(facts)
+				.filter(([, value]) => value)
+				.map(([label, value]) => [h('dt', null, label), h('dd', null, value)]),
+		),
+	);
 }
 
-function facts(job, at) {
-	const time = value => value && [clock(value), ' (', when(value, at), ')'];
-	const all = {
-		Name: job.name, Attempts: `${job.attempt} of ${job.max_attempts}`,
-		'Crashes in a row': job.crashes || null, Enqueued: time(job.created),
-		'Runs at': time(job.run_at), Started: time(job.started), Ended: time(job.finished), Worker: job.worker,
-		'Lease until': time(job.lease_until), 'Deadline': time(job.deadline), Expires: time(job.expires),
-		Group: job.group_key, 'Unique key': job.unique_key, Priority: job.priority, Progress: job.progress,
-	};
-	return h('dl', null, Object.entries(all).filter(([, value]) => value !== null && value !== undefined && value !== '')
-		.map(([name, value]) => h('div', null, h('dt', null, name), h('dd', null, value))));
+const hidden = (text, job) => (revealed === job.id ? text : masked(text));
+
+// JSON with its names in another colour, and a button in place of each hidden value.
+function jsonPanel(heading, text, job) {
+	if (!text) return null;
+	const shown = hidden(text, job).replace(/^ +/gm, indent => indent.slice(indent.length / 2));
+	const parts =
+		shown.length > 20000 && shown === text ? [shown] : shown.split(/("(?:[^"\\]|\\.)*":?|•••)/);
+	return panel(
+		{ heading, aside: copyButton(text) },
+		h(
+			'pre',
+			{ tabindex: '0' },
+			parts.map((part, i) => {
+				if (i % 2 && part === HIDDEN)
+					return h(
+						'button',
+						{
+							type: 'button',
+							class: 'reveal',
+							act: () => {
+								revealed = job.id;
+							},
+						},
+						'Show',
+					);
+				return i % 2 && part.endsWith(':') ? h('span', { class: 'member' }, part) : part;
+			}),
+		),
+	);
 }
 
-function links(label, jobs) {
-	return jobs.length > 0 && h('p', null, `${label} `, jobs.map((job, i) =>
-		[i > 0 && ', ', h('a', { href: `#job/${job.id}` }, job.id), ` (${job.state})`]));
+// The result of spawn() is a long list of ids.
+const brief = text => text.replace(/^\[(\d+, \d+, \d+), [\d, ]{20,}\]?$/, '[$1, …]');
+
+function stepResults(job, timeline) {
+	const parts = timeline.filter(part => part.result).slice(-20);
+	return (
+		parts.length > 0 &&
+		panel(
+			{ heading: 'Results so far', about: 'of steps and signals' },
+			h(
+				'ul',
+				{ class: 'results' },
+				parts.map(part =>
+					h(
+						'li',
+						null,
+						state(part.kind === 'wait' ? 'suspended' : 'completed', part.name),
+						code(brief(hidden(part.result, job))),
+					),
+				),
+			),
+		)
+	);
+}
+
+// Attempts that have failed in the same way show their error once.
+function errorPanels(timeline) {
+	const errors = new Map();
+	for (const attempt of timeline.filter(part => part.error).reverse())
+		errors.set(attempt.error, [attempt, ...(errors.get(attempt.error) ?? [])]);
+	return [...errors].slice(0, MOST_ERRORS).map(([error, attempts], i) => {
+		const numbers = attempts.filter(a => a.attempt > 0).map(a => String(a.attempt));
+		const which =
+			numbers.length === 0
+				? 'before it was retried'
+				: `${numbers.length > 1 ? 'the same in attempts' : 'in attempt'} ${listed(numbers, 4)}`;
+		const [first, ...lines] = error.split(/(?<=\n)/);
+		return panel(
+			{
+				heading: ['Error', 'Earlier error', 'Still earlier error'][i],
+				about: `${which}, at ${clock(attempts.at(-1).ended)}`,
+				aside: copyButton(error),
+			},
+			h(
+				'pre',
+				{ tabindex: '0' },
+				toned('dead', first),
+				lines.map(line =>
+					/^\s+(File "|at )/.test(line) ? h('span', { class: 'frame' }, line) : line,
+				),
+			),
+		);
+	});
+}
+
+function dependencyPanel(heading, jobs) {
+	return (
+		jobs.length > 0 &&
+		panel(
+			{ heading, about: jobs.length === 20 && 'the first 20' },
+			h(
+				'ul',
+				{ class: 'results' },
+				jobs.map(other =>
+					h(
+						'li',
+						null,
+						state(other.state, [
+							jobLink(other.id),
+							' ',
+							other.name,
+							' ',
+							faint(other.state),
+						]),
+					),
+				),
+			),
+		)
+	);
+}
+
+const LEVELS = {
+	error: 'dead',
+	fatal: 'dead',
+	critical: 'dead',
+	warn: 'warning',
+	warning: 'warning',
+};
+
+function logPanel(job, lines) {
+	const text = line =>
+		[line.message, line.fields && hidden(line.fields, job)].filter(Boolean).join(' ');
+	const level = ({ level: word }) =>
+		Object.hasOwn(LEVELS, word) ? toned(LEVELS[word], word) : faint(word);
+	return (
+		lines.length > 0 &&
+		panel(
+			{
+				heading: 'Log',
+				about: `${lines[0].line_no > 1 ? 'the last ' : ''}${count(lines.length, 'line')}, all attempts`,
+				aside: copyButton(
+					lines.map(line => `${line.at} ${line.level ?? ''} ${text(line)}`).join('\n'),
+				),
+			},
+			h(
+				'ol',
+				{ class: 'log', tabindex: '0' },
+				lines.map(line =>
+					h(
+						'li',
+						{ 'data-key': line.line_no },
+						moment(
+							line.at,
+							timeOfDay(line.at) + new Date(line.at).toISOString().slice(19, 23),
+						),
+						level(line),
+						h('span', null, text(line)),
+					),
+				),
+			),
+		)
+	);
 }
 
 export default {
 	title: 'Job',
-	menu: 'now',
+	menu: 'overview',
 	async load(job_id) {
-		const [job, reasons, steps, dependencies] = await Promise.all([
-			call('job', { job_id }), call('job_reasons', { job_id }),
-			callIfAllowed('steps', { job_id }), callIfAllowed('dependencies', { job_id })]);
-		return { at: job.at, job: job.rows[0], reasons: reasons.rows, steps: steps.rows, dependencies: dependencies.rows };
+		const names = {
+			job: 'job',
+			reasons: 'job_reasons',
+			timeline: 'timeline',
+			children: 'children',
+			log: 'job_log',
+			dependencies: 'dependencies',
+		};
+		const answers = await Promise.all(
+			Object.values(names).map(name =>
+				(name === 'job' ? call : callIfAllowed)(name, { job_id }),
+			),
+		);
+		return Object.fromEntries(Object.keys(names).map((key, i) => [key, answers[i].rows]));
 	},
-	draw({ at, job, reasons, steps, dependencies }, id) {
+	draw(data, id) {
+		const {
+			at,
+			job: [job],
+			timeline,
+			children,
+			dependencies,
+			log,
+		} = data;
 		if (!job) {
-			return [h('h1', null, `Job ${id}`),
-				h('p', null, 'There is no such job. It was deleted, or you may not read it.')];
+			return [
+				title(at, `Job ${id}`),
+				h(
+					'section',
+					{ class: 'panel' },
+					empty(
+						'search',
+						'There is no such job.',
+						'It was deleted, is no longer kept, or you may not read it.',
+					),
+				),
+			];
 		}
-		const failures = job.failures ?? [];
-		const blocks = reasons.some(r => r.fix_function === 'unblock_group');
 		return [
-			h('h1', null, `Job ${job.id} `, h('small', null, h('a', { href: address(job.queue) }, job.queue), ` ${job.state}`)),
-			reasons.filter(r => r.fix_function !== 'redrive' || !isOwn(r, job)).map(r =>
-				h('p', null, sentence(r.message), ' ',
-					!isOwn(r, job) && fixButtons({ ...r, queue: job.queue, key: job.group_key, job_id: job.id }))),
-			h('p', null, buttons(job, blocks, at)),
-			links('Waits for', dependencies.filter(d => d.direction === 'on')),
-			links('Awaited by', dependencies.filter(d => d.direction === 'by')),
-			facts(job, at),
-			payload(job, blocks),
-			json('Headers', job.headers, job),
-			json('Result', job.result, job),
-			failures.length > 0 && [h('h2', null, count(failures.length, 'failure')), table('Failures', [
-				{ head: 'attempt', class: 'n first', cell: f => (f.attempt > 0 ? f.attempt : 'earlier') },
-				{ head: 'at', class: 'name', cell: f => when(f.at, at) },
-				{ head: 'error', class: 'text lines', cell: f => f.error },
-			], [...failures].reverse(), f => String(f.attempt) + f.at)],
-			steps.length > 0 && [h('h2', null, 'Steps'), table('Steps', [
-				{ head: 'step', class: 'name', cell: s => s.name },
-				{ head: 'at', cell: s => when(s.at, at) },
-				{ head: 'result', class: 'text code', cell: s => s.result && masked(s.result) },
-			], steps, s => s.name)],
+			title(
+				at,
+				[
+					crumb(job.queue ?? 'no queue', queueAddress(job.queue)),
+					job.name ?? `Job ${job.id}`,
+				],
+				[job.name && h('code', { class: 'quiet' }, job.id), badge(job.state)],
+				buttons(job, data),
+			),
+			h(
+				'div',
+				{ class: 'columns with-side', 'data-key': 'columns' },
+				h(
+					'div',
+					{ class: 'stack' },
+					h(
+						'section',
+						{ class: 'panel', 'data-key': 'why' },
+						why(job, data),
+						childPanel(children),
+					),
+					timelinePanel(job, data),
+					errorPanels(timeline),
+				),
+				h(
+					'div',
+					{ class: 'stack' },
+					details(job, data),
+					dependencyPanel(
+						'Waits for',
+						children.length > 0 ? [] : dependencies.filter(d => d.direction === 'on'),
+					),
+					dependencyPanel(
+						'Awaited by',
+						dependencies.filter(d => d.direction === 'by'),
+					),
+					who.payloads
+						? jsonPanel('Payload', job.payload, job)
+						: panel({ heading: 'Payload', about: 'This dashboard shows no payloads.' }),
+					job.headers !== '{}' && jsonPanel('Headers', job.headers, job),
+					jsonPanel('Result', job.result, job),
+					stepResults(job, timeline),
+				),
+			),
+			logPanel(job, log),
 		];
 	},
 };

@@ -1,180 +1,440 @@
-// One queue: its jobs by state, page by page, and what one can do with those that are marked.
+// One queue: why its jobs wait, how much of its limits it uses, its times, and its jobs.
 
-import { call, callIfAllowed, needs, who } from './api.js';
 import { button } from './actions.js';
-import { count, h, masked, number, sentence, table, when } from './dom.js';
-import { flow, flowOf } from './flow.js';
-import { fixButtons } from './fixes.js';
+import { queueAddress, valuesOf } from './addresses.js';
+import { call, callIfAllowed, callSeldom } from './api.js';
+import { h } from './dom.js';
+import { enqueued, fixButton } from './fixes.js';
+import {
+	emptyIn,
+	growth,
+	loadFlows,
+	loadNames,
+	rangeName,
+	rangeSwitch,
+	throughputChart,
+	timeChart,
+} from './flow.js';
+import {
+	count,
+	duration,
+	listed,
+	minute,
+	number,
+	per,
+	percent,
+	rounded,
+	sentence,
+	short,
+	span,
+	sum,
+} from './format.js';
+import { busiestGroups, LATELY, loadBusiest } from './groups.js';
+import { jobList } from './jobs.js';
+import {
+	actions,
+	badge,
+	crumb,
+	empty,
+	faint,
+	joined,
+	meter,
+	name,
+	orDash,
+	panel,
+	reason,
+	segments,
+	spark,
+	table,
+	tally,
+	tile,
+	title,
+} from './parts.js';
+import { detailOf, titleOf } from './problems.js';
 
-const states = {
-	ready: 'Ready', delayed: 'Delayed', suspended: 'Suspended', pending: 'Pending', active: 'Running',
-	dead: 'Dead', finished: 'Finished',
-};
-const filters = { name: 'Name', group_key: 'Group', has: 'Payload has', error_kind: 'Error' };
-const marked = new Set();
+const MOST_NAMES = 12;
 
-export function address(queue, state = 'ready', values = {}) {
-	const query = new URLSearchParams(Object.entries(values).filter(([, value]) => value));
-	return '#' + ['queue', queue, state, query].map(encodeURIComponent).join('/');
-}
-
-// The address of a screen that shows only what has these values.
-export function only(screen, values) {
-	const query = new URLSearchParams(Object.entries(values).filter(([, value]) => value));
-	return `#${screen}/${encodeURIComponent(query)}`;
-}
-
-// The form that chooses a queue, and more if there are other fields, for the address above.
-export function chooseQueue(screen, queues, queue, ...fields) {
-	return h('form', {
-		class: 'filter', 'data-own': `${location.hash} ${queues.length}`,
-		send: form => { location.hash = only(screen, Object.fromEntries(new FormData(form))); },
-	}, fields, h('label', null, 'Queue ', h('select', { name: 'queue' }, h('option', { value: '' }, 'all'),
-		queues.map(q => h('option', { value: q.queue, selected: q.queue === queue }, q.queue)))), h('button', null, 'Find'));
-}
-
-export function pauseButton(q, label = 'Pause') {
-	return q.paused
-		? button(`Resume ${q.queue}`, {
-			call: 'resume_queue', values: { queue: q.queue }, queue: q.queue,
-			done: `${q.queue} is no longer paused.`,
-		})
-		: button(label, {
-			call: 'pause_queue', values: { queue: q.queue }, queue: q.queue,
-			done: `${q.queue} is paused. Jobs that run now will finish.`,
+// In a table, the button is only an icon, and asks for no reason.
+export function pauseButton({ queue, paused }, bare) {
+	const action = { values: { queue }, queue, bare, style: bare && 'plain' };
+	if (paused) {
+		return button(bare ? `Resume ${queue}` : 'Resume', {
+			...action,
+			call: 'resume_queue',
+			icon: 'play',
+			done: `Jobs of ${queue} can start again.`,
 		});
-}
-
-// How many jobs of a queue may start, and the button that changes this.
-function limits(q) {
-	const all = [q.concurrency && `${number(q.concurrency)} at the same time`,
-		q.rate_limit && `${number(q.rate_limit)} per ${q.rate_interval}`].filter(Boolean);
-	return h('p', null, all.length > 0 ? `Limits: ${all.join(', and ')}.` : 'No limits.', ' ',
-		button('Change the limits', {
-			call: 'alter_queue', values: { name: q.queue }, queue: q.queue, keep: 'Leave them',
-			ask: `The limits of ${q.queue}. An empty field means: no limit.`, done: `${q.queue} has new limits.`,
-			inputs: [{ label: 'Jobs at the same time', name: 'concurrency', value: q.concurrency, type: 'number', min: 1 },
-				{ label: 'Jobs per interval', name: 'rate_limit', value: q.rate_limit, type: 'number', min: 1 },
-				{ label: 'Interval', name: 'rate_interval', value: q.rate_interval, placeholder: '1 min' }],
-		}));
-}
-
-// What is shown about a job depends on its state: since when, until when, or what went wrong.
-function about(job, at) {
-	switch (job.state) {
-		case 'delayed': return ['runs ', when(job.run_at, at), job.error && `: ${job.error}`];
-		case 'suspended': return ['waits for a signal', job.run_at && [', times out ', when(job.run_at, at)]];
-		case 'active': return [`${job.worker ?? 'a worker'} has it since `, when(job.started, at)];
-		case 'dead': return ['died ', when(job.finished, at), job.error && `: ${job.error}`];
-		case 'ready':
-		case 'pending': return ['enqueued ', when(job.created, at), job.error && `: ${job.error}`];
-		default: return [`${job.state} `, when(job.finished, at)];
 	}
-}
-
-function mark(id) {
-	return h('input', {
-		type: 'checkbox', 'aria-label': `Mark job ${id}`, checked: marked.has(id),
-		act: box => { marked[box.checked ? 'add' : 'delete'](id); },
+	return button(bare ? `Pause ${queue}` : 'Pause', {
+		...action,
+		call: 'pause_queue',
+		icon: 'pause',
+		done: `${queue} is paused. Its active jobs will finish.`,
+		...(!bare && {
+			ask: `Pause ${queue}?`,
+			about: 'No more jobs start until it is resumed. Active jobs finish, and new ones can be enqueued.',
+			inputs: [
+				{ label: 'Reason', hint: 'optional, for whoever finds it paused', name: 'reason' },
+			],
+		}),
 	});
 }
 
-// The buttons for the marked jobs. Only those that make sense in this state.
-function markedButtons(queue, state) {
-	const job_ids = [...marked];
-	const jobs = count(job_ids.length, 'job');
-	const action = (call, values, done, ask, keep) => ({
-		call, values, queue, ask, keep,
-		done: n => { marked.clear(); return `${done} ${count(n, 'job')}.`; },
+function enqueueButton({ queue }) {
+	return button('Enqueue', {
+		call: 'enqueue',
+		values: { queue },
+		queue,
+		icon: 'plus',
+		ask: `Enqueue a job in ${queue}`,
+		done: id => {
+			location.hash = `#job/${id}`;
+			return enqueued(id);
+		},
+		inputs: [
+			{ label: 'Name', hint: 'which handler runs it', name: 'name' },
+			{ label: 'Payload', hint: 'JSON', name: 'payload', rows: 6, placeholder: '{}' },
+			{ label: 'Group', hint: 'optional', name: 'group_key' },
+			{ label: 'Delay', hint: 'optional, such as 10 min', name: 'delay' },
+			{
+				label: 'Priority',
+				hint: 'smaller numbers start first',
+				name: 'priority',
+				type: 'number',
+				placeholder: '1000',
+			},
+		],
 	});
-	if (!needs.cancel)
-		return null;
-	if (job_ids.length === 0)
-		return h('p', { class: 'quiet' }, 'Mark jobs to act on them.');
-	return h('p', null, `${number(job_ids.length)} marked `,
-		state === 'dead' && button(`Run ${jobs} again`, action('redrive', { queue, job_ids }, 'Runs again:')),
-		['delayed', 'suspended', 'pending'].includes(state) && button('Run now', action('run_now', { job_ids }, 'Runs now:')),
-		['ready', 'delayed', 'suspended', 'pending', 'active'].includes(state) && button(`Cancel ${jobs}`,
-			action('cancel', { job_ids }, 'Cancelled', `Cancel ${jobs} of ${queue}? They never run then.`, 'Keep them')),
-		state !== 'active' && button(`Delete ${jobs}`,
-			action('delete_jobs', { job_ids }, 'Deleted', `Delete ${jobs} of ${queue}? Nothing of them is left then.`, 'Keep them')));
 }
 
-// Deletes all jobs in a state, but no more than the button says.
+// The fields for the rate limit of a queue or a group.
+export const rateInputs = ({ rate_limit, rate_interval }) => [
+	{
+		label: 'Jobs per interval',
+		hint: 'or their cost',
+		name: 'rate_limit',
+		value: rate_limit,
+		type: 'number',
+		min: 1,
+	},
+	{ label: 'Interval', hint: 'such as 1 min', name: 'rate_interval', value: rate_interval },
+];
+
+function limitsButton(q) {
+	return button('Edit limits', {
+		call: 'alter_queue',
+		values: { name: q.queue },
+		queue: q.queue,
+		yes: 'Save',
+		ask: `Limits of ${q.queue}`,
+		about: 'An empty field means that there is no limit.',
+		done: `${q.queue} has new limits.`,
+		inputs: [
+			{
+				label: 'Jobs at the same time',
+				name: 'concurrency',
+				value: q.concurrency,
+				type: 'number',
+				min: 1,
+			},
+			...rateInputs(q),
+			...(q.group_concurrency
+				? [
+						{
+							label: 'Jobs of each group at the same time',
+							name: 'group_concurrency',
+							value: q.group_concurrency,
+							type: 'number',
+							min: 1,
+							required: true,
+						},
+					]
+				: []),
+		],
+	});
+}
+
+// Deletes all jobs in the state that is shown, but no more than the question says.
 function purgeButton(q, state) {
-	const total = q?.[state];
-	if (!total || state === 'active')
-		return null;
-	const label = `Delete ${total > 1 ? 'all ' : ''}${count(total, `${states[state].toLowerCase()} job`)}`;
-	return h('p', null, button(label, {
-		call: 'purge_queue', values: { queue: q.queue, states: [state] }, queue: q.queue, total,
-		ask: `${label} of ${q.queue}? Nothing of them is left then.`, keep: 'Keep them',
-		done: n => `Deleted ${count(n, 'job')}.`,
-	}));
+	const total = q[state];
+	const jobs = count(total, `${state} job`);
+	return (
+		total > 0 &&
+		state !== 'active' &&
+		button('Purge', {
+			call: 'purge_queue',
+			values: { queue: q.queue, states: [state] },
+			queue: q.queue,
+			total,
+			style: 'danger',
+			icon: 'trash',
+			ask: `Delete ${jobs} of ${q.queue}?`,
+			about: 'Nothing of them is left then, whatever the filters show.',
+			yes: `Delete ${jobs}`,
+			done: n => `Deleted ${count(n, 'job')}.`,
+		})
+	);
 }
 
-function filterForm(queue, state, values) {
-	return h('form', {
-		class: 'filter', 'data-own': queue + state,
-		send: form => { location.hash = address(queue, state, Object.fromEntries(new FormData(form))); },
-	}, Object.entries(filters).filter(([name]) =>
-		(name !== 'has' || who.payloads) && (name !== 'error_kind' || state === 'dead')).map(([name, label]) =>
-		h('label', null, `${label} `, h('input', {
-			name, value: values[name], placeholder: name === 'has' ? '{"to": "ann"}' : null, spellcheck: 'false',
-		}))), h('button', null, 'Find'));
+// Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their limit.
+function whyJobsWait(q, { problems, reasons, groups, workers }) {
+	const own = problems.filter(p => p.queue === q.queue && p.waiting).slice(0, 3);
+	const others = reasons.filter(
+		r => !own.some(p => p.kind === r.kind || p.kind === 'silent_worker'),
+	);
+	const full = groups.filter(g => g.state === 'FULL' && g.ready > 0);
+	const rows = [
+		...own.map((p, i) =>
+			reason(
+				p.severity,
+				`${titleOf(p)}.`,
+				detailOf(p, workers),
+				fixButton(p, i === 0 ? 'primary' : ''),
+			),
+		),
+		...others.map(r =>
+			reason('notice', sentence(r.message), null, fixButton({ ...r, queue: q.queue })),
+		),
+	];
+	if (full.length > 0 && others.length === 0) {
+		const [they, their] = full.length === 1 ? ['is', 'its'] : ['are', 'their'];
+		rows.unshift(
+			reason(
+				'notice',
+				`${count(
+					sum(full, g => g.ready),
+					'job',
+				)} must wait because ${listed(full.map(g => g.group_key))} ${they} at ${their} limit of active jobs.`,
+				'Other groups are not held up by this.',
+			),
+		);
+	}
+	return rows.length > 0
+		? rows
+		: reason(
+				'completed',
+				q.ready > 0 ? 'No limit holds the ready jobs back.' : 'No job waits for a worker.',
+				q.ready > 0 && 'They start as workers become free.',
+			);
 }
 
-function jobTable(jobs, at) {
-	return table('Jobs', [
-		...needs.cancel ? [{ head: 'marked', class: 'mark', cell: job => mark(job.id) }] : [],
-		{ head: 'job', class: 'name', cell: job => h('a', { href: `#job/${job.id}` }, job.id) },
-		{ head: 'name', cell: job => job.name },
-		{ head: 'group', cell: job => job.group_key },
-		{ head: 'state', class: 'text', cell: job => about(job, at) },
-		{ head: 'payload', class: 'text code', cell: job => job.payload && masked(job.payload) },
-	], jobs, job => job.id);
+function concurrencyTile(q, workers) {
+	const slots = q.concurrency ?? (workers.every(w => w.slots) ? sum(workers, w => w.slots) : 0);
+	return slots > 0
+		? tile(
+				'Concurrency',
+				number(q.active),
+				`of ${count(slots, q.concurrency ? 'slot' : 'worker slot')}`,
+				segments('active', q.active, slots),
+			)
+		: tile('Concurrency', number(q.active), 'active', 'No limit');
+}
+
+// The server does not count what has started, so this shows the cost of the jobs that have completed.
+function rateTile(q, lately) {
+	if (!q.rate_limit)
+		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers take them');
+	const limit = short(q.rate_limit) + per(q.rate_seconds);
+	const part = (lately[0]?.all_costs ?? 0) / LATELY / (q.rate_limit / q.rate_seconds);
+	return q.keep_completed !== null && q.keep_completed < LATELY
+		? tile('Rate limit', limit, '')
+		: tile(
+				'Rate limit',
+				percent(part),
+				`of ${limit}, last ${span(LATELY)}`,
+				meter('active', part),
+			);
+}
+
+function groupTile(q, groups, more) {
+	const full = groups.filter(g => g.state === 'FULL').length;
+	return tile(
+		'Limit per group',
+		number(full),
+		`of ${more ? 'the busiest ' : ''}${count(groups.length, 'group')} at their limit`,
+		groups.length > 0 && segments('warning', full, groups.length),
+	);
+}
+
+function workerTile(all, up) {
+	return all.length === 0
+		? tile('Workers', '0', 'are known', 'None has a job or has reported itself')
+		: tile(
+				'Workers',
+				number(up.length),
+				`of ${number(all.length)} responding`,
+				segments('completed', up.length, all.length, 'critical'),
+			);
+}
+
+function backlogTile(q, f) {
+	const left = emptyIn(f, q.ready);
+	const more = q.ready > 0 && growth(f) > 0 && `Grows by ${rounded(growth(f))} per minute`;
+	return tile(
+		'Backlog',
+		number(q.ready),
+		q.oldest === null ? 'ready' : `ready, the oldest for ${span(q.oldest)}`,
+		left ? `Empty in about ${span(left)} at this rate` : more,
+	);
+}
+
+function nameTable(queue, names) {
+	const all = sum(names, n => n.run_seconds);
+	const exact = names.every(n => n.exact);
+	return panel(
+		{
+			heading: 'By job name',
+			about:
+				`${rangeName()}${
+					exact
+						? ''
+						: `, estimated from ${count(
+								sum(names, n => n.sampled),
+								'job',
+							)}`
+				}` + (names.length > MOST_NAMES ? `, the ${MOST_NAMES} with most run time` : ''),
+		},
+		names.length === 0
+			? empty('ready', 'The history has no jobs of this time.')
+			: table(
+					'Job names',
+					[
+						{
+							head: 'Name',
+							main: true,
+							cell: n => [
+								n.key
+									? name(n.key, queueAddress(queue, 'completed', { name: n.key }))
+									: faint('no name'),
+								' ',
+								n.slower &&
+									badge('warning', `slower since ${minute(n.slower.since)}`),
+							],
+						},
+						{ head: 'Completed', class: 'num wide', cell: n => number(n.completed) },
+						{
+							head: 'Failed',
+							class: 'num wide',
+							cell: n =>
+								orDash(
+									n.failed > 0 && percent(n.failed / (n.failed + n.completed)),
+								),
+						},
+						{ head: 'Dead', class: 'num wide', cell: n => tally('dead', n.dead) },
+						{
+							head: 'Run p50',
+							class: 'num wide',
+							cell: n => orDash(duration(n.run_p50)),
+						},
+						{ head: 'Run p95', class: 'num', cell: n => orDash(duration(n.run_p95)) },
+						{
+							head: 'Trend',
+							class: 'tight wide',
+							cell: n =>
+								spark(
+									'Median run time',
+									n.slower ? 'warning' : 'series',
+									n.run_trend,
+									duration,
+								),
+						},
+						{
+							head: h(
+								'span',
+								{ title: 'Share of the run time of all jobs' },
+								'Share',
+							),
+							class: 'num wide',
+							cell: n => all > 0 && percent(n.run_seconds / all),
+						},
+					],
+					names.slice(0, MOST_NAMES),
+					n => `name ${n.key}`,
+				),
+	);
 }
 
 export default {
 	title: 'Queue',
-	menu: 'now',
-	async load(queue, state = 'ready', query = '') {
-		const values = Object.fromEntries(new URLSearchParams(query));
-		const [reasons, jobs, hour, days] = await Promise.all([
-			callIfAllowed('queue_reasons', { queue }), call('list_jobs', { queue, state, ...values }),
-			flow({ queue }), flow({ queue, hours: true })]);
-		return { at: jobs.at, reasons: reasons.rows, jobs: jobs.rows, hour: hour[0], days: days[0] };
+	menu: 'overview',
+	// Another state or page of the same queue keeps the place on the screen.
+	place: queue => queue,
+	async load(queue, state, query) {
+		const [jobs, reasons, workers, flows, names, groups] = await Promise.all([
+			call('list_jobs', { queue, state: state || 'ready', ...valuesOf(query) }),
+			callIfAllowed('queue_reasons', { queue }),
+			callSeldom('workers', { queue }),
+			loadFlows(queue),
+			loadNames(queue),
+			loadBusiest(queue),
+		]);
+		return {
+			jobs: jobs.rows,
+			reasons: reasons.rows,
+			workers: workers.rows,
+			...flows,
+			names,
+			...groups,
+		};
 	},
-	draw({ at, queues, reasons, jobs, hour, days }, queue, state = 'ready', query = '') {
-		const q = queues.find(q => q.queue === queue);
-		const values = Object.fromEntries(new URLSearchParams(query));
-		const next = jobs.at(-1)?.next;
-		const found = jobs.filter(job => job.id);
-		const back = jobs.at(-1);
-		for (const id of marked) {
-			if (!found.some(job => job.id === id))
-				marked.delete(id);
-		}
+	draw(data, queue, state, query) {
+		const { at, queues, workers, flows, minutes, names, groups, lately } = data;
+		const q = queues.find(one => one.queue === queue);
+		const f = flows.get(queue);
+		const up = workers.filter(w => w.state !== 'silent');
+		const heading = [crumb('Queues', '#overview'), queue];
+		if (!q)
+			return [
+				title(at, heading),
+				jobList({ queue }, state || 'ready', valuesOf(query), data),
+			];
 		return [
-			h('h1', null, 'Queue ', queue, q?.paused && h('em', null, ' paused'), ' ', q && pauseButton(q), ' ',
-				q && !q.paused && button('Pause with a reason', {
-					call: 'pause_queue', values: { queue }, queue, ask: `Pause ${queue}`, keep: 'Let it run',
-					inputs: [{ label: 'Reason', name: 'reason' }], done: `${queue} is paused.`,
-				})),
-			reasons.map(r => h('p', null, sentence(r.message), ' ',
-				r.fix_function !== 'resume_queue' && fixButtons({ ...r, queue }))),
-			q && limits(q),
-			flowOf(q, hour, days),
-			h('nav', { class: 'states', 'aria-label': 'States' }, Object.entries(states).map(([key, label]) =>
-				h('a', { href: address(queue, key), 'aria-current': key === state ? 'page' : null },
-					label, ' ', h('span', { class: 'quiet' }, number(q?.[key]))))),
-			filterForm(queue, state, values),
-			found.length > 0 ? [markedButtons(queue, state), jobTable(found, at)]
-				: h('p', null, next ? 'None of the jobs so far.' : `No ${states[state].toLowerCase()} jobs.`),
-			next && !back.id && h('p', { class: 'quiet' }, 'The last job searched was enqueued ', when(back.created, at), '.'),
-			h('p', null, values.after && h('a', { href: address(queue, state, { ...values, after: '' }) }, 'First page'), ' ',
-				next && h('a', { href: address(queue, state, { ...values, after: next }) }, 'Next page')),
-			!query && purgeButton(q, state),
+			title(
+				at,
+				heading,
+				joined(
+					count(up.length, 'worker'),
+					`${count(q.max_attempts, 'attempt')} per job`,
+					`lease ${duration(q.lease)}`,
+				),
+				rangeSwitch(),
+				actions(
+					enqueueButton(q),
+					limitsButton(q),
+					pauseButton(q),
+					purgeButton(q, state || 'ready'),
+				),
+			),
+			h(
+				'section',
+				{ class: 'panel', 'data-key': 'limits' },
+				whyJobsWait(q, data),
+				h(
+					'div',
+					{ class: 'tiles' },
+					concurrencyTile(q, up),
+					rateTile(q, lately),
+					q.group_concurrency
+						? groupTile(q, groups, data.moreGroups)
+						: workerTile(workers, up),
+					backlogTile(q, minutes.get(queue)),
+				),
+			),
+			f &&
+				h(
+					'div',
+					{ class: 'columns thirds', 'data-key': 'charts' },
+					throughputChart([f]),
+					timeChart('Wait time', 'from ready to started, log scale', f, 'wait'),
+					timeChart('Run time', 'of completed jobs, log scale', f, 'run'),
+				),
+			h(
+				'div',
+				{ class: 'columns wide-left', 'data-key': 'statistics' },
+				nameTable(queue, names),
+				busiestGroups(q, data),
+			),
+			jobList(q, state || 'ready', valuesOf(query), data),
 		];
 	},
 };

@@ -1,55 +1,187 @@
-// The schedules: whether they ran, and when they run next. Or the past runs of one of them.
+// The schedules: whether their jobs succeeded, and when they run next. Or the past runs of one of them.
 
-import { call } from './api.js';
 import { button } from './actions.js';
-import { clock, h, table, when } from './dom.js';
+import { queueAddress } from './addresses.js';
+import { call } from './api.js';
+import { h } from './dom.js';
+import { enqueued } from './fixes.js';
+import { capital, count, duration, moment, secondsOf, when } from './format.js';
+import {
+	actionColumn,
+	badge,
+	code,
+	crumb,
+	empty,
+	faint,
+	icon,
+	jobLink,
+	joined,
+	name,
+	orDash,
+	panel,
+	state,
+	table,
+	title,
+} from './parts.js';
+
+// For a time at which no job was enqueued: the tone and the words.
+const OUTCOMES = {
+	failed: ['critical', 'Not enqueued'],
+	missed: ['warning', 'Missed'],
+	skipped: ['notice', 'Skipped'],
+	paused: ['notice', 'Paused'],
+	resumed: ['notice', 'Resumed'],
+};
+
+// What has become of a run. A job that is no longer kept is only known to have been enqueued.
+const resultOf = ({ outcome, job_state }) =>
+	OUTCOMES[outcome] ?? (job_state ? [job_state, capital(job_state)] : ['ready', 'Enqueued']);
+
+const isBad = run => ['critical', 'warning', 'dead', 'expired'].includes(resultOf(run)[0]);
+
+function result(run) {
+	const shown = (isBad(run) ? badge : state)(...resultOf(run));
+	return run.job_state
+		? h('a', { href: `#job/${run.id}` }, shown)
+		: [shown, run.outcome === 'enqueued' && faint(' no longer kept')];
+}
+
+function lastRuns({ runs }) {
+	const results = (runs ?? []).map(resultOf);
+	const label = results.map(([, text]) => text).join(', ');
+	return (
+		results.length > 0 &&
+		h(
+			'span',
+			{ class: 'runs', role: 'img', 'aria-label': label, title: label },
+			results.map(([tone]) => icon(tone)),
+		)
+	);
+}
 
 function buttons(s) {
-	const values = { name: s.name };
+	const action = { values: { name: s.name }, queue: s.queue, style: 'plain' };
 	return [
-		button('Run now', { call: 'run_schedule', values, queue: s.queue, done: id => `Job ${id} is enqueued.` }),
+		button('Run now', { ...action, call: 'run_schedule', done: enqueued }),
 		s.state === 'disabled'
-			? button('Resume', { call: 'resume_schedule', values, queue: s.queue, done: `${s.name} is scheduled again.` })
-			: button('Pause', { call: 'pause_schedule', values, queue: s.queue, done: `${s.name} is paused.` }),
+			? button('Resume', {
+					...action,
+					call: 'resume_schedule',
+					done: `${s.name} is scheduled again.`,
+				})
+			: button('Pause', { ...action, call: 'pause_schedule', done: `${s.name} is paused.` }),
 	];
 }
 
-function pastRuns(runs, at) {
-	return runs.length === 0 ? h('p', null, 'It has not run yet.') : table('Past runs', [
-		{ head: 'due', class: 'name', cell: r => clock(r.instant) },
-		{ head: 'outcome', cell: r => r.id ? h('a', { href: `#job/${r.id}` }, r.outcome) : r.outcome },
-		{ head: 'processed', class: 'headed', cell: r => when(r.at, at) },
-		{ head: 'detail', class: 'text wide', cell: r => r.detail },
-	], runs, r => r.instant);
+function next(s, at) {
+	if (s.state === 'active') return when(s.next_run, at);
+	return (
+		{ disabled: badge('notice', 'Paused', 'suspended'), broken: badge('critical', 'Broken') }[
+			s.state
+		] ?? faint('never')
+	);
+}
+
+function scheduleTable(schedules, at) {
+	return table(
+		'Schedules',
+		[
+			{
+				head: 'Schedule',
+				main: true,
+				cell: s => name(s.name, `#schedules/${encodeURIComponent(s.name)}`),
+			},
+			{ head: 'Last run', cell: s => (s.runs ? result(s.runs.at(-1)) : faint('none yet')) },
+			{ head: 'When', class: 'wide', cell: s => orDash(when(s.runs?.at(-1).instant, at)) },
+			schedules.some(s => s.error) && {
+				head: 'Error',
+				class: 'clip less optional',
+				cell: s => code(s.error),
+			},
+			{ head: 'Latest runs', class: 'wide', cell: lastRuns },
+			{ head: 'Next run', class: 'wide', cell: s => next(s, at) },
+			{
+				head: 'Times',
+				class: 'optional',
+				cell: s => [name(s.cron, null, 'mono'), ' ', faint(s.timezone)],
+			},
+			{
+				head: 'Queue',
+				class: 'wide',
+				cell: s => name(s.queue, queueAddress(s.queue), 'link'),
+			},
+			actionColumn(buttons),
+		],
+		schedules,
+		s => s.name,
+	);
+}
+
+function runTable(runs) {
+	return table(
+		'Past runs',
+		[
+			{ head: 'Due', main: true, cell: r => moment(r.instant) },
+			{ head: 'Result', cell: result },
+			{ head: 'Job', class: 'wide', cell: r => orDash(r.id && jobLink(r.id)) },
+			{
+				head: 'Run time',
+				class: 'num wide',
+				cell: r =>
+					orDash(
+						r.started &&
+							r.finished &&
+							duration(secondsOf(r.finished) - secondsOf(r.started)),
+					),
+			},
+			{ head: 'Detail', class: 'apart clip most wide', cell: r => code(r.error) ?? r.detail },
+		],
+		runs,
+		r => r.instant,
+	);
 }
 
 export default {
 	title: 'Schedules',
 	async load(name) {
-		const [{ at, rows }, runs] = await Promise.all([call('schedules'), name ? call('schedule_runs', { name }) : null]);
-		return { at, rows: rows.filter(s => !name || s.name === name), runs: runs?.rows };
+		const [schedules, runs] = await Promise.all([
+			call('schedules', { name }),
+			name ? call('schedule_runs', { name }) : null,
+		]);
+		return { rows: schedules.rows, runs: runs?.rows };
 	},
-	draw: ({ at, rows, runs }, name) => [
-		h('h1', null, name ? `Schedule ${name}` : 'Schedules'),
-		rows.length === 0
-			? h('p', null, 'No schedules. The function jobq.schedule() makes one.')
-			: table('Schedules', [
-				{ head: 'schedule', class: 'name', cell: s => h('a', { href: `#schedules/${encodeURIComponent(s.name)}` }, s.name) },
-				{ head: 'cron', cell: s => [h('code', null, s.cron), ` ${s.timezone}`] },
-				{ head: 'queue', cell: s => s.queue },
-				{
-					head: 'last', class: 'text headed', cell: s => s.last_run ? [
-						when(s.last_run, at), ' ',
-						s.last_job ? h('a', { href: `#job/${s.last_job}` }, s.last_outcome) : s.last_outcome,
-						s.last_error && h('span', { class: 'error' }, ` ${s.last_error}`),
-					] : 'never',
-				},
-				{
-					head: 'next', class: 'headed', cell: s => s.state === 'active' ? when(s.next_run, at)
-						: h('em', null, s.state === 'disabled' ? 'paused' : s.state),
-				},
-				{ head: 'actions', class: 'do below', cell: buttons },
-			], rows, s => s.name),
-		runs && [h('h2', null, 'The last 100 runs'), pastRuns(runs, at)],
-	],
+	draw({ at, rows, runs }, chosen) {
+		const bad = rows.filter(s => s.runs && isBad(s.runs.at(-1)));
+		return [
+			chosen
+				? title(at, [crumb('Schedules', '#schedules'), chosen])
+				: title(
+						at,
+						'Schedules',
+						joined(
+							count(rows.length, 'schedule'),
+							bad.length > 0 && `${bad.length} with a bad last run`,
+						),
+					),
+			h(
+				'section',
+				{ class: 'panel', 'data-key': 'schedules' },
+				rows.length > 0
+					? scheduleTable([...new Set([...bad, ...rows])], at)
+					: empty(
+							'delayed',
+							chosen ? 'There is no such schedule.' : 'No schedules.',
+							'Make one with ',
+							code("SELECT jobq.schedule('digest', '0 7 * * *', 'mail')"),
+							'.',
+						),
+			),
+			runs &&
+				rows.length > 0 &&
+				panel(
+					{ heading: 'Past runs', about: 'the last 100, newest first' },
+					runs.length > 0 ? runTable(runs) : empty('delayed', 'It has not run yet.'),
+				),
+		];
+	},
 };

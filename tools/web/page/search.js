@@ -1,17 +1,33 @@
 // What a word in the search box can mean.
 
+import { only, queueAddress } from './addresses.js';
 import { call } from './api.js';
-import { h, table } from './dom.js';
-import { address, only } from './queue.js';
+import { h } from './dom.js';
+import { count } from './format.js';
+import { empty, name, table, title } from './parts.js';
 
-const kinds = { job: 'Job', queue: 'Queue', unique_key: 'Unique key', group: 'Group', worker: 'Worker' };
+const KINDS = {
+	job: 'Job',
+	queue: 'Queue',
+	unique_key: 'Unique key',
+	group: 'Group',
+	worker: 'Worker',
+};
 
 function link(found) {
 	switch (found.kind) {
-		case 'queue': return h('a', { href: address(found.queue) }, found.queue);
-		case 'group': return h('a', { href: only('groups', { begins: found.key, queue: found.queue }) }, found.key);
-		case 'worker': return h('a', { href: '#workers' }, found.key);
-		default: return h('a', { href: `#job/${found.id}` }, found.key ?? found.id);
+		case 'queue':
+			return name(found.queue, queueAddress(found.queue), 'link');
+		case 'group':
+			return name(
+				found.key,
+				only('groups', { begins: found.key, queue: found.queue }),
+				'link',
+			);
+		case 'worker':
+			return name(found.key, '#workers', 'link');
+		default:
+			return name(found.key ?? found.id, `#job/${found.id}`, 'link');
 	}
 }
 
@@ -20,14 +36,26 @@ export default {
 	once: true,
 	load: word => call('search', { word }),
 	draw: ({ rows }, word) => [
-		h('h1', null, `Search: ${word}`),
-		rows.length === 0
-			? h('p', null, 'Nothing has this id, or a name or key that begins like this. ',
-				'To search in payloads, or among finished jobs, open the queue.')
-			: table('Found', [
-				{ head: 'kind', cell: found => kinds[found.kind] ?? found.kind },
-				{ head: 'name', class: 'name', cell: link },
-				{ head: 'queue', cell: found => found.queue },
-			], rows, found => JSON.stringify(found)),
+		title(null, `Search: ${word}`, count(rows.length, 'result')),
+		h(
+			'section',
+			{ class: 'panel' },
+			rows.length === 0
+				? empty(
+						'search',
+						'Nothing has this id, or a name or key that begins like this.',
+						'To search in payloads, or among finished jobs, open the queue.',
+					)
+				: table(
+						'Found',
+						[
+							{ head: 'Name', main: true, cell: link },
+							{ head: 'Kind', cell: found => KINDS[found.kind] ?? found.kind },
+							{ head: 'Queue', cell: found => name(found.queue) },
+						],
+						rows,
+						found => JSON.stringify(found),
+					),
+		),
 	],
 };

@@ -1,44 +1,293 @@
-// The workers that have jobs. Those that have not extended their leases for long come first.
+// All workers: whether they respond, how many of their slots are in use, and which version they run.
 
-import { call } from './api.js';
 import { button } from './actions.js';
-import { count, h, number, table, when } from './dom.js';
-import { fixButtons } from './fixes.js';
-import { address } from './queue.js';
+import { queueAddress } from './addresses.js';
+import { call, callSeldom } from './api.js';
+import { h } from './dom.js';
+import { fixButton } from './fixes.js';
+import { count, duration, listed, number, rounded, secondsOf, span, sum, when } from './format.js';
+import { LATELY } from './groups.js';
+import {
+	actionColumn,
+	badge,
+	empty,
+	faint,
+	joined,
+	meter,
+	name,
+	ofLimit,
+	orDash,
+	panel,
+	segments,
+	slots,
+	state,
+	table,
+	tile,
+	title,
+	toned,
+} from './parts.js';
+import { problemList } from './problems.js';
 
-// Marks the silent workers, and puts them first.
-function bySilence(workers, problems) {
-	const silent = new Set(problems.filter(p => p.kind === 'silent_worker').map(p => JSON.stringify([p.queue, p.key])));
-	return workers.map(w => ({ ...w, silent: silent.has(JSON.stringify([w.queue, w.worker])) }))
-		.sort((a, b) => b.silent - a.silent);
+const STATES = ['silent', 'draining', 'busy', 'idle']; // in the order of the list
+const MOST_QUEUES = 3;
+
+// Makes one row of all rows of a worker. One that does not report itself is silent if problems() says so.
+function byWorker({ rows, problems, lately }) {
+	const silent = new Set(problems.filter(p => p.kind === 'silent_worker').map(p => p.key));
+	const workers = new Map(rows.map(row => [row.worker, { ...row, rows: [], completed: 0 }]));
+	rows.forEach(row => workers.get(row.worker).rows.push(row));
+	lately
+		.filter(row => workers.has(row.key))
+		.forEach(row => {
+			workers.get(row.key).completed += row.completed;
+		});
+	const times = (w, key) =>
+		w.rows
+			.map(row => row[key])
+			.filter(Boolean)
+			.sort((a, b) => secondsOf(a) - secondsOf(b));
+	return [...workers.values()]
+		.map(w => ({
+			...(w.rows.find(row => row.library || row.total_slots) ?? w),
+			rows: w.rows,
+			completed: w.completed,
+			jobs: sum(w.rows, row => row.jobs),
+			oldest: times(w, 'oldest_started')[0],
+			heartbeat: times(w, 'last_heartbeat').at(-1),
+			// A worker that was killed leaves its old report for a queue that a new one does not serve.
+			state:
+				silent.has(w.worker) || w.rows.every(row => row.state === 'silent')
+					? 'silent'
+					: STATES.slice(1).find(s => w.rows.some(row => row.state === s)),
+		}))
+		.sort((a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state));
+}
+
+// The version that most workers run.
+function usualVersion(workers) {
+	const versions = new Map();
+	workers
+		.filter(w => w.version)
+		.forEach(w => versions.set(w.version, (versions.get(w.version) ?? 0) + 1));
+	return [...versions].sort((a, b) => b[1] - a[1])[0]?.[0];
+}
+
+function tiles(workers, queues, version) {
+	const up = workers.filter(w => w.state !== 'silent');
+	const all = sum(up, w => w.total_slots);
+	const used = sum(up, w => Math.min(w.jobs, w.total_slots));
+	const served = new Set(up.flatMap(w => w.rows.map(row => row.queue)));
+	const alone = queues.filter(q => !served.has(q.queue)).map(q => q.queue);
+	const others = up.filter(w => w.version && w.version !== version);
+	return h(
+		'section',
+		{ class: 'panel tiles', 'data-key': 'tiles' },
+		tile(
+			'Responding',
+			number(up.length),
+			`of ${count(workers.length, 'worker')}`,
+			segments('completed', up.length, workers.length, 'critical'),
+		),
+		all > 0
+			? tile(
+					'Slots in use',
+					number(used),
+					`of ${count(all, 'slot')}`,
+					meter('active', used / all),
+				)
+			: tile(
+					'Active jobs',
+					number(sum(up, w => w.jobs)),
+					'',
+					'No worker has reported its slots',
+				),
+		tile(
+			'Queues with a worker',
+			number(queues.length - alone.length),
+			`of ${count(queues.length, 'queue')}`,
+			alone.length > 0
+				? `None for ${listed(alone)}`
+				: segments('completed', queues.length, queues.length),
+		),
+		version
+			? tile(
+					'Versions',
+					number(up.filter(w => w.version === version).length),
+					`of ${number(up.length)} on ${version}`,
+					others.length > 0 && `Another version: ${listed(others.map(w => w.worker))}`,
+				)
+			: tile('Versions', '–', 'not reported', 'Set JOBQ_APP_VERSION for the workers'),
+	);
+}
+
+const STATUS = {
+	silent: () => badge('critical', 'Silent'),
+	draining: () => badge('warning', 'Draining', 'delayed'),
+	busy: () => state('active', 'Busy'),
+	idle: () => state('ready', 'Idle'),
+};
+
+function buttons(w) {
+	const action = { values: { worker: w.worker }, style: 'plain' };
+	const jobs = w.rows.filter(row => row.jobs > 0);
+	if (w.library === 'executor') return null;
+	return [
+		jobs.length > 0 &&
+			fixButton(
+				{
+					fix_function: 'end_leases',
+					queue: jobs[0].queue,
+					key: w.worker,
+					jobs: w.jobs,
+					fix_arguments: {
+						worker: w.worker,
+						queue: jobs.length === 1 ? jobs[0].queue : null,
+					},
+				},
+				'plain',
+			),
+		w.worker &&
+			(w.state === 'draining'
+				? button('Resume', {
+						...action,
+						call: 'undrain_worker',
+						done: `${w.worker} gets jobs again.`,
+					})
+				: button('Drain', {
+						...action,
+						call: 'drain_worker',
+						ask: `Drain ${w.worker}?`,
+						about: 'It finishes its jobs, and gets no more of any queue until it is resumed or restarted.',
+						done: groups =>
+							`${w.worker} gets no more jobs.${groups > 0 ? ` It gives up ${count(groups, 'group')} step by step.` : ''}`,
+					})),
+	];
+}
+
+function workerTable(workers, version, at) {
+	const ago = time => secondsOf(at) - secondsOf(time);
+	const tone = w => (w.state === 'silent' ? 'critical' : 'active');
+	return table(
+		'Workers',
+		[
+			{ head: 'Worker', main: true, cell: w => name(w.worker) ?? faint('without a name') },
+			{ head: 'Status', cell: w => STATUS[w.state]() },
+			{
+				head: 'Queues',
+				class: 'wide',
+				cell: w => [
+					w.rows
+						.slice(0, MOST_QUEUES)
+						.map((row, i) => [
+							i > 0 && ', ',
+							name(row.queue, queueAddress(row.queue, 'active'), 'link'),
+						]),
+					w.rows.length > MOST_QUEUES &&
+						faint(` and ${w.rows.length - MOST_QUEUES} more`),
+				],
+			},
+			{
+				head: 'Slots',
+				class: 'num tight limited wide',
+				cell: w => ofLimit(number(w.jobs), w.total_slots),
+			},
+			{
+				head: 'Slots in use',
+				hide: true,
+				class: 'wide',
+				cell: w => w.total_slots && slots(tone(w), w.jobs, w.total_slots),
+			},
+			{
+				head: 'Completed/min',
+				class: 'num optional',
+				cell: w => orDash(w.completed > 0 && rounded((w.completed * 60) / LATELY)),
+			},
+			{
+				head: 'Longest job',
+				class: 'num wide',
+				cell: w => orDash(w.oldest && duration(ago(w.oldest))),
+			},
+			{
+				head: 'Heartbeat',
+				class: 'num',
+				cell: w =>
+					w.state === 'silent'
+						? toned('critical', when(w.heartbeat, at))
+						: orDash(when(w.heartbeat, at)),
+			},
+			{
+				head: 'Version',
+				class: 'apart wide',
+				cell: w =>
+					orDash(
+						w.version && [
+							name(w.version, null, 'mono'),
+							w.version !== version && [' ', toned('warning', 'differs')],
+						],
+					),
+			},
+			{ head: 'Library', class: 'optional quiet', cell: w => orDash(name(w.library)) },
+			{
+				head: 'Up for',
+				class: 'num optional',
+				cell: w => orDash(w.started && w.state !== 'silent' && span(ago(w.started))),
+			},
+			actionColumn(buttons, 'wide'),
+		],
+		workers,
+		w => `worker ${w.worker}`,
+	);
 }
 
 export default {
 	title: 'Workers',
-	load: () => call('workers'),
-	draw: ({ at, rows, problems }) => [
-		h('h1', null, 'Workers ', h('small', null, 'that have jobs now')),
-		rows.length === 0
-			? h('p', null, 'No worker has a job now.')
-			: table('Workers', [
-				{ head: 'worker', class: 'name', cell: w => w.worker ?? 'without a name' },
-				{ head: 'queue', cell: w => h('a', { href: address(w.queue, 'active') }, w.queue) },
-				{ head: 'jobs', class: 'n', cell: w => number(w.jobs) },
-				{ head: 'began', class: 'headed', cell: w => when(w.oldest_started, at) },
-				{ head: 'lease ends', class: 'headed', cell: w => [when(w.lease_until, at), w.expired > 0 && h('em', null, ' expired')] },
-				{ head: 'last heartbeat', class: 'headed', cell: w => h(w.silent ? 'em' : 'span', null, when(w.last_heartbeat, at) ?? 'not known') },
+	async load() {
+		const [workers, lately] = await Promise.all([
+			call('workers'),
+			callSeldom('job_stats', { per: 'worker', period: LATELY }),
+		]);
+		return { rows: workers.rows, workers: workers.rows, lately: lately.rows };
+	},
+	draw(data) {
+		const { at, problems, queues, rows } = data;
+		const workers = byWorker(data);
+		const version = usualVersion(workers.filter(w => w.state !== 'silent'));
+		const own = problems.filter(p =>
+			['silent_worker', 'no_worker', 'no_handler', 'no_executor'].includes(p.kind),
+		);
+		const counts = ['busy', 'idle', 'draining', 'silent'].map(s => [
+			workers.filter(w => w.state === s).length,
+			s,
+		]);
+		return [
+			title(at, 'Workers', joined(...counts.map(([n, s]) => n > 0 && `${number(n)} ${s}`))),
+			own.length > 0 &&
+				h(
+					'section',
+					{ class: 'panel', 'data-key': 'problems' },
+					h('h2', { class: 'unseen' }, 'Needs attention'),
+					problemList(own.slice(0, 5), data),
+				),
+			workers.length > 0 &&
+				tiles(
+					workers,
+					queues.filter(q => q.reads),
+					version,
+				),
+			panel(
 				{
-					head: 'actions', class: 'do below', cell: w => [w.worker && button('Drain', {
-						call: 'drain_worker', values: { worker: w.worker }, keep: 'Leave it',
-						ask: `Give ${w.worker} no more jobs, of any queue? It finishes those that it has. After a restart, it gets `
-							+ 'jobs again.',
-						done: groups => `${w.worker} gets no more jobs.`
-							+ (groups > 0 ? ` It gives up ${count(groups, 'group')} step by step.` : ''),
-					}), fixButtons({
-						fix_function: 'end_leases', queue: w.queue, key: w.worker, jobs: w.jobs,
-						fix_arguments: { worker: w.worker, queue: w.queue },
-					})],
+					heading: 'All workers',
+					about: workers.length > 0 && 'silent ones first, idle ones last',
 				},
-			], bySilence(rows, problems), w => `${w.worker} ${w.queue}`),
-	],
+				workers.length > 0
+					? workerTable(workers, version, at)
+					: empty(
+							'ready',
+							'No worker is running.',
+							'Workers of the libraries appear here when they start. Others appear while they have jobs.',
+						),
+				rows[0]?.more && h('footer', null, 'There are more workers than this list shows.'),
+			),
+		];
+	},
 };

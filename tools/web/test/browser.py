@@ -19,12 +19,13 @@ AXE = Path(__file__).parent / "node_modules/axe-core/axe.min.js"
 CANDIDATES = {
     "alert": "[role=alert]",
     "button": "button, summary",
-    "cell": "td",
+    "cell": "td, tbody th",
     "dialog": "dialog",
+    "disabled": "[aria-disabled]",
     "heading": "h1, h2, h3",
     "img": "[role=img]",
     "link": "a",
-    "row": "tbody tr",
+    "row": "tbody tr, .problem, .span",
     "status": "[role=status]",
     "textbox": "input, textarea",
     "combobox": "select",
@@ -35,18 +36,18 @@ CANDIDATES = {
 FIND = """
 const [within, candidates, words, exactFirst] = arguments;
 const name = e => e.matches('input, textarea, select')
-    ? e.ariaLabel ?? e.labels[0]?.innerText ?? '' : e.innerText ?? e.textContent;
+    ? e.ariaLabel ?? e.labels[0]?.innerText ?? '' : e.ariaLabel ?? e.innerText ?? e.textContent;
 const found = [...(within ?? document).querySelectorAll(candidates)].filter(
     e => e.checkVisibility() && name(e).includes(words));
 return exactFirst ? [found.find(e => name(e).trim() === words) ?? found[0]] : found;
 """
 
 
-# The dashboard waits 150 times as long as the database took before it asks again. On a busy machine
+# The dashboard waits 200 times as long as the database took before it asks again. On a busy machine
 # that is a minute, so the tests shorten this one timer.
 REFRESH_SOON = """
 const later = setTimeout;
-window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 1000) : ms);
+window.setTimeout = (f, ms) => later(f, f.name === 'refresh' ? Math.min(ms, 500) : ms);
 """
 
 
@@ -62,7 +63,7 @@ def until(condition, what):
             return value
         if time.monotonic() > end:
             raise AssertionError(f"after {LIMIT} s: {what}")
-        time.sleep(0.1)
+        time.sleep(0.03)
 
 
 class Browser:
@@ -85,7 +86,8 @@ class Browser:
         self.driver.execute_cdp_cmd(
             "Page.addScriptToEvaluateOnNewDocument", {"source": REFRESH_SOON}
         )
-        self.look(1280, "light")
+        self.driver.set_script_timeout(LIMIT)
+        self.look(1360, "light")
 
     def close(self):
         self.driver.quit()
@@ -146,7 +148,7 @@ class Browser:
         name, shown = self.driver.execute_script("""
             const e = document.activeElement, style = getComputedStyle(e);
             const box = e.getBoundingClientRect();
-            return [e.ariaLabel ?? e.labels?.[0]?.innerText ?? e.innerText,
+            return [e.ariaLabel ?? e.labels?.[0]?.innerText ?? e.innerText.trim(),
                 style.outlineStyle !== 'none' && parseFloat(style.outlineWidth) >= 2
                     && e.checkVisibility({ visibilityProperty: true })
                     && box.top >= 0 && box.bottom <= innerHeight];
@@ -170,6 +172,12 @@ class Browser:
     def look_away(self):
         """Takes the pointer and the focus to a heading. No row goes away under the pointer."""
         self.get("heading").click()
+
+    def point_at(self, element):
+        ActionChains(self.driver).move_to_element(element).perform()
+
+    def count(self, selector):
+        return len(self.driver.find_elements("css selector", selector))
 
     def fill(self, label, text):
         box = self.get("textbox", label)
@@ -201,7 +209,7 @@ class Browser:
         self.fill("Role", role)
         self.fill("Password", password)
         self.press("Sign in")
-        self.get("button", "Sign out")
+        self.get("button", role)
 
     def complaints(self):
         """What axe-core finds on the screen as it is now, with the first elements."""
@@ -221,5 +229,13 @@ class Browser:
             return page.scrollWidth - page.clientWidth;
             """)
 
+    def height(self):
+        """That of the whole screen, in pixels."""
+        return self.driver.execute_script("return document.documentElement.scrollHeight")
+
     def picture(self, path):
+        # The charts follow a new size in the next frame.
+        self.driver.execute_async_script(
+            "requestAnimationFrame(() => requestAnimationFrame(arguments[0]))"
+        )
         self.driver.save_screenshot(path)

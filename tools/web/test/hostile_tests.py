@@ -124,6 +124,7 @@ def test_a_user_looks_for_hidden_payloads(web):
     jobs = []
     for group, call in (
         (None, "progress(job_id, token, payload), jobq.step(job_id, token, 's', payload)"),
+        (None, "log(job_id, token, jsonb_build_array(payload::text, payload))"),
         (None, "complete(job_id, token, payload)"),
         (None, "release(job_id, token, '1 hour', payload::text)"),
         (None, "fail(job_id, token, payload::text, '1 hour')"),
@@ -134,9 +135,13 @@ def test_a_user_looks_for_hidden_payloads(web):
             "SELECT jobq.enqueue('mail', '{\"to\": \"zelda\"}', group_key => %s)", group
         )[0]
         web.sql(f"SELECT jobq.{call} FROM jobq.dequeue('mail')")
+    jobs += web.sql("SELECT jobq.enqueue('mail')")[0]
+    web.sql("SELECT jobq.spawn(job_id, token, 'child', '[{}]') FROM jobq.dequeue('mail')")
+    web.sql("SELECT jobq.fail(job_id, token, 'zelda', retry => false) FROM jobq.dequeue('mail')")
     states = "active", "completed", "delayed", "dead"
     asked = [("list_jobs", {"queue": "mail", "state": state}) for state in states]
-    asked += [(name, {"job_id": job}) for name in ("job", "job_reasons", "steps") for job in jobs]
+    of_a_job = "job", "job_reasons", "timeline", "job_log", "children", "dependencies"
+    asked += [(name, {"job_id": job}) for name in of_a_job for job in jobs]
     names = "problems", "errors", "groups", "queue_reasons", "workers"
     asked += [(name, {"queue": "mail"}) for name in names] + [("events", {"after": 0})]
 
@@ -145,7 +150,8 @@ def test_a_user_looks_for_hidden_payloads(web):
         assert all(status == 200 for _, (status, _) in answers), answers
         return {name for name, answer in answers if "zelda" in str(answer)}
 
-    shown = {"list_jobs", "job", "job_reasons", "steps", "problems", "errors", "events"}
+    shown = {"list_jobs", "job", "job_reasons", "problems", "errors", "events"}
+    shown |= {"timeline", "job_log", "children"}
     assert telling(web.sign_in("ops")) == shown
     kind = web.sql("SELECT error_kind FROM jobq.list_errors('mail')")[0][0]
     web.start("--no-payloads")

@@ -10,10 +10,13 @@ import socket
 import subprocess
 import tempfile
 import threading
+import urllib.parse
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
 import psycopg
 from browser import Browser, until
+from pictures import take_pictures
 from selenium.webdriver.common.keys import Keys
 
 browser = None
@@ -25,10 +28,11 @@ def open_browser():
     global browser
     browser = browser or Browser()
     browser.forget_cookies()
+    browser.look(1360, "light")
     return browser
 
 
-def open_page(web, role="ops", screen="now"):
+def open_page(web, role="ops", screen="overview"):
     """Opens a screen as a role. Signing in without the form saves half a second."""
     page = open_browser()
     page.open("about:blank")
@@ -96,7 +100,7 @@ def test_pause_and_resume(web):
     assert "3" in page.get("row", "mail").text
     page.press("Pause", page.get("row", "mail"))
     page.get("button", "Resume mail")
-    page.sees("mail is paused.")
+    page.sees("mail is paused. Its active jobs")
     assert web.sql("SELECT paused FROM jobq.queues") == [(True,)]
     page.press("Resume mail")
     page.get("button", "Pause")
@@ -122,36 +126,24 @@ def test_what_the_queues_have_done_lately(web):
     row = page.get("row", "Pause")  # the backlog also has a row among the problems
     page.get("img", "last 500, highest 1,000", row)
     assert 60 <= int(re.search(r"(\d+) s\s+Pause", row.text)[1]) < 120, row.text
+    chart = page.get("img", "Backlog. mail: last 500, highest 1,000")
+    page.point_at(chart)
+    until(lambda: "1,000" in chart.text, "the chart does not show the value under the pointer")
     web.sql("SELECT jobq.test_clock('3 hours')")
-    page.press("mail")
-    page.get("img", "Completed, last hour: first 0, last 0, highest 0")
-    page.get("img", "last 0, highest 500")
+    page.press("mail", row)
+    page.get("img", "Wait time. p50: none")
+    page.press("48 hours")
+    assert re.search(
+        r"last (9|10|11)\S* min", page.get("img", "Wait time. p50: last").accessible_name
+    )
 
 
 def test_a_button_one_may_not_press_says_why(web):
     web.queue("mail")
     page = open_page(web, "app")
     page.press("Pause")
-    page.sees("SELECT jobq.grant_queue('mail', 'app', '{manage}')")
+    page.get("alert", "SELECT jobq.grant_queue('mail', 'app', '{manage}')")
     assert web.sql("SELECT paused FROM jobq.queues") == [(False,)]
-
-
-def test_hostile_names_are_text(web):
-    names = [
-        "<img/src=x/onerror=alert(1)>",
-        "</script><script>alert(2)</script>",
-        "__proto__",
-        "a'\"&amp;",
-        "\u202eevil",
-    ]
-    for name in names:
-        web.queue(name)
-    page = open_page(web)
-    for name in names:
-        page.get("row", name.replace("\u202e", "<U+202E>"))
-    page.press("Pause", page.get("row", names[0]))
-    page.get("button", "Resume " + names[0])
-    assert page.driver.execute_script("return document.images.length") == 0
 
 
 def test_the_server_restarts(web):
@@ -235,21 +227,21 @@ def test_problems_are_fixed_from_the_first_screen(web):
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 5)")
     web.sql("SELECT jobq.pause_queue('mail')")
     page = open_page(web)
-    page.press("Run it again", page.get("row", "blocked by dead job"))
+    page.press("Retry 1 job", page.get("row", "blocked by a dead job"))
     page.look_away()
-    page.gone("row", "blocked by dead job")
+    page.gone("row", "blocked by a dead job")
     assert web.sql("SELECT state FROM jobq.groups") == [("READY",)]
-    page.press("Resume mail", page.get("row", '"mail" was paused'))
+    page.press("Resume mail", page.get("row", "Queue mail is paused"))
     page.look_away()
-    page.gone("row", '"mail" was paused')
+    page.gone("row", "Queue mail is paused")
     # A limit is a problem once jobs have waited for a minute.
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
     web.sql("UPDATE jobq.job SET created = created - interval '1 hour'")
-    page.press("Raise the limit", page.get("row", "concurrency limit"))
+    page.press("Raise limit", page.get("row", "All slots of video"))
     page.press("Save")
     page.gone("dialog", "")
-    page.press("Raise the limit", page.get("row", "concurrency limit"))
+    page.press("Raise limit", page.get("row", "All slots of video"))
     page.fill("Jobs at the same time", "20")
     page.press("Save")
     page.sees("video has a new limit.")
@@ -265,25 +257,10 @@ def test_a_silent_worker_is_fixed_from_the_first_screen(web):
     web.sql("""UPDATE jobq.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours'""")
     page = open_page(web)
-    page.press("Release jobs", page.get("row", 'Worker "w3" has 12 jobs'))
-    page.press("Release jobs", page.get("dialog"))
+    page.press("Requeue 12 jobs", page.get("row", "Worker w3 is silent and holds 12 jobs"))
+    page.press("Requeue 12 jobs", page.get("dialog"))
     page.sees("12 jobs can run again.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
-
-
-def test_a_wrong_payload_is_fixed_from_the_first_screen(web):
-    web.queue("orders", ", max_attempts => 1")
-    web.sql("SELECT jobq.enqueue('orders', '{\"order\": 17}')")
-    web.sql("SELECT jobq.fail(job_id, token, 'no amount') FROM jobq.dequeue('orders')")
-    page = open_page(web)
-    page.press("See it", page.get("row", "no amount"))
-    page.press("Edit")
-    box = page.get("textbox", "New payload")
-    box.clear()
-    box.send_keys('{"order": 17, "amount": 5}')
-    page.press("Save and run again")
-    page.sees("The job runs again with its new payload.")
-    assert web.sql("SELECT payload->'amount', state FROM jobq.jobs") == [(5, "ready")]
 
 
 def test_a_blocked_group_links_to_its_dead_job(web):
@@ -292,7 +269,7 @@ def test_a_blocked_group_links_to_its_dead_job(web):
     page.sees("Nothing needs attention")
     jobs = web.sql("SELECT jobq.enqueue('orders', group_key => 'g') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no stock') FROM jobq.dequeue('orders')")
-    row = page.get("row", "blocked by dead job")
+    row = page.get("row", "blocked by a dead job")
     assert "Nothing needs attention" not in page.text()
     page.press(str(jobs[0][0]), row)
     page.get("heading", f"Job {jobs[0][0]}")
@@ -317,7 +294,7 @@ def test_start_the_handlers(web):
     web.sql("UPDATE jobq.job SET created = created - interval '1 hour'")
     web.sql("GRANT EXECUTE ON FUNCTION jobq.start_handlers TO ops")
     page = open_page(web)
-    page.press("Start the handlers")
+    page.press("Start handlers")
     page.sees("The handlers run again.")
     until(lambda: web.sql("SELECT state FROM jobq.jobs") == [("completed",)], "no handler runs")
 
@@ -348,8 +325,8 @@ def test_close_a_batch(web):
     batch = web.sql("SELECT jobq.open_batch('mail')")[0][0]
     web.sql("RESET ROLE")
     page = open_page(web, "app", f"job/{batch}")
-    page.press("Close the batch")
-    page.press("Close the batch", page.get("dialog"))
+    page.press("Close batch")
+    page.press("Close batch", page.get("dialog"))
     page.sees("The batch is closed.")
     assert web.sql("SELECT state FROM jobq.jobs") == [("ready",)]
 
@@ -364,13 +341,13 @@ def test_fix_a_problem_by_keyboard_alone(web):
     page.open(web.url)
     page.get("button", "Sign in")
     page.keys("ops", Keys.TAB, "secret", Keys.ENTER)
-    page.get("button", "Raise the limit")
-    assert page.tab_to("Raise the limit") == ["video"]
+    page.get("button", "Raise limit")
+    assert page.tab_to("Raise limit") == ["1 hour", "48 hours", "video"]
     page.keys(Keys.ENTER)
     page.get("dialog")
     page.keys("50", Keys.ESCAPE)
     until(lambda: not page.all("dialog"), "Escape does not close the dialog")
-    assert page.focused() == "Raise the limit"
+    assert page.focused() == "Raise limit"
     assert web.sql("SELECT concurrency FROM jobq.queues") == [(2,)]
     page.keys(Keys.ENTER)
     page.get("dialog")
@@ -385,12 +362,10 @@ def test_the_focus_stays_where_it_is(web):
     web.queue("mail")
     page = open_page(web)
     page.get("row", "mail")
-    menu = ["Now", "Dead letters", "Groups", "Schedules", "Workers", "Events"]
-    page.driver.refresh()
-    page.get("row", "mail")
-    page.get("textbox", "Search").click()
+    page.keys("/")
+    assert page.driver.switch_to.active_element == page.get("textbox", "Search")
     passed = page.tab_to("Pause")
-    assert passed == ["Times in", "Sign out", *menu, "mail"], passed
+    assert passed == ["ops", "1 hour", "48 hours", "mail", "mail"], passed
     web.queue("a queue before it")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 1234)")
     page.sees("1,234")
@@ -399,11 +374,11 @@ def test_the_focus_stays_where_it_is(web):
     until(lambda: page.focused() == "Resume mail", "the focus is lost")
     assert web.sql("SELECT queue FROM jobq.queues WHERE paused") == [("mail",)]
     page.keys(Keys.ENTER)
-    until(lambda: page.focused() == "Pause", "the focus is lost")
+    until(lambda: page.focused() == "Pause mail", "the focus is lost")
     page.tab_back()
     page.keys(Keys.ENTER)
-    page.get("heading", "Queue mail")
-    assert page.tab_to("Pause") == []
+    page.get("heading", "Queues / mail")
+    assert page.tab_to("Enqueue") == ["Queues /", "1 hour", "48 hours"]
 
 
 def test_correct_a_payload_and_run_it_again(web):
@@ -412,32 +387,30 @@ def test_correct_a_payload_and_run_it_again(web):
     payload = '{"amount": 12345678901234567890}'
     job = web.sql("SELECT jobq.enqueue('orders', %s::jsonb)", payload)[0][0]
     web.sql("SELECT jobq.fail(job_id, token, 'no currency') FROM jobq.dequeue('orders')")
-    page = open_page(web, screen="queue/orders/dead")
-    page.sees("no currency")
-    page.press(str(job))
-    page.press("Edit")
-    box = page.get("textbox", "New payload")
+    page = open_page(web)
+    page.press(f"Job {job}", page.get("row", "no currency"))
+    page.press("Edit payload")
+    box = page.get("textbox", "Payload")
     assert page.driver.switch_to.active_element == box
-    assert not page.all("button", "Run it again"), "it would run with the old payload"
     assert "12345678901234567890" in box.get_attribute("value")
-    # A refresh must not change what the user types.
+    # A refusal must not lose what the user has typed.
     box.clear()
     box.send_keys('{"amount": 12345678901234567890, "currency": "EUR", "broken"')
     page.press("Save")
     page.get("alert", "invalid input syntax for type json")
     box.send_keys(": false}")
-    page.press("Save and run again")
-    page.sees("The job runs again with its new payload.")
+    page.press("Save and retry")
+    page.sees("The job can run again.")
     payload = web.sql("SELECT payload::text FROM jobq.jobs WHERE state = 'ready'")
     assert payload == [('{"amount": 12345678901234567890, "broken": false, "currency": "EUR"}',)]
 
 
-def test_act_on_marked_jobs(web):
+def test_act_on_selected_jobs(web):
     web.queue("mail")
     jobs = [row[0] for row in web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 4)")]
     page = open_page(web, screen="queue/mail")
     for job in jobs[:2]:
-        page.get("checkbox", f"Mark job {job}").click()
+        page.get("checkbox", f"Select job {job}").click()
     page.press("Delete 2 jobs")
     page.press("Keep them")
     page.press("Delete 2 jobs")
@@ -448,23 +421,22 @@ def test_act_on_marked_jobs(web):
     assert web.sql("SELECT job_id FROM jobq.jobs ORDER BY 1") == [(job,) for job in jobs[2:]]
 
 
-def test_run_and_cancel_marked_jobs(web):
+def test_run_and_cancel_selected_jobs(web):
     web.queue("mail", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('mail', 2)")
     later = web.sql("SELECT jobq.enqueue('mail', delay => '1 day')")[0][0]
     page = open_page(web, screen="queue/mail/dead")
-    for box in until(lambda: page.all("checkbox", "Mark job"), "there is nothing to mark"):
-        box.click()
-    page.press("Run 2 jobs again")
-    page.sees("Runs again: 2 jobs.")
+    page.get("checkbox", "Select all").click()
+    page.press("Retry 2 jobs")
+    page.sees("2 jobs can run again.")
     page.show(web.url, "queue/mail/delayed")
-    page.get("checkbox", f"Mark job {later}").click()
-    page.press("Run now")
-    page.sees("Runs now: 1 job.")
+    page.get("checkbox", f"Select job {later}").click()
+    page.press("Run 1 job now")
+    page.sees("1 job can run now.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(3,)]
     page.show(web.url, "queue/mail/ready")
-    page.get("checkbox", f"Mark job {later}").click()
+    page.get("checkbox", f"Select job {later}").click()
     page.press("Cancel 1 job")
     page.press("Cancel 1 job", page.get("dialog"))
     page.sees("Cancelled 1 job.")
@@ -486,8 +458,8 @@ def test_cancel_needs_no_more_than_before(web):
     page = open_page(web, "app", f"job/{others}")
     page.sees("There is no such job.")
     page.show(web.url, f"job/{own}")
-    page.press("Cancel")
-    page.press("Cancel", page.get("dialog"))
+    page.press("Cancel job")
+    page.press("Cancel job", page.get("dialog"))
     page.sees("The job is cancelled.")
     states = dict(web.sql("SELECT job_id, state FROM jobq.jobs"))
     assert states == {others: "ready", own: "cancelled"}, states
@@ -502,34 +474,57 @@ def test_search(web):
     page.get("heading", f"Job {job}")
 
 
-def test_hostile_jobs_are_text(web):
-    texts = [
-        "<img/src=x/onerror=alert(1)>",
-        "</script><script>alert(2)</script>",
-        "__proto__",
-        "&lt;b&gt;",
-        "<svg onload=alert(3)>",
-    ]
-    web.queue("mail", ", max_attempts => 1")
+HOSTILE = "<img/src=x/onerror=alert(1)></script><svg onload=alert(2)>&lt;'\"\u202e" + "W" * 30
+
+
+def test_hostile_text_is_text(web):
+    """Whatever a producer or a worker can name or write, on each screen and in the dialogs."""
+    web.set_for_database("jobq.test", "on")
+    names = HOSTILE, "__proto__"
+    for text in names:
+        web.queue(text, ", max_attempts => 1, events => '{all}', lease => '20 min'")
+        for statement in (
+            "SELECT jobq.schedule($t, '@yearly', $t, job_name => $t), jobq.run_schedule($t)",
+            "SELECT jobq.fail(job_id, token, $t) FROM jobq.dequeue($t, worker => $t)",
+            "SELECT jobq.enqueue($t, $j, $t, headers => $j, unique_key => $t)",
+            """SELECT jobq.suspend(job_id, token, $t) FROM (SELECT job_id, token,
+                   jobq.step(job_id, token, $t, $j), jobq.log(job_id, token, jsonb_build_array($t,
+                       jsonb_build_object('level', $t, 'message', $t), $j)),
+                   jobq.spawn(job_id, token, 'children', jsonb_build_array(
+                       jsonb_build_object('name', $t, 'group_key', $t, 'payload', $j)))
+               FROM jobq.dequeue($t, worker => $t) OFFSET 0) d""",
+            "SELECT jobq.fail(job_id, token, $t) FROM jobq.dequeue($t, worker => $t)",
+            "SELECT jobq.enqueue($t, $j, $t) FROM generate_series(1, 3)",
+            "SELECT jobq.complete(job_id, token, $j) FROM jobq.dequeue($t, worker => $t)",
+            "SELECT jobq.progress(job_id, token, $j) FROM jobq.dequeue($t, worker => $t)",
+            "SELECT jobq.report_worker($t, ARRAY[$t], '{1}', $t, $t), jobq.pause_queue($t, $t)",
+        ):
+            statement = statement.replace("$j", "jsonb_build_object($t, $t)")
+            web.connection.execute(statement.replace("$t", "%(t)s::text"), {"t": text})
+    web.sql("SELECT jobq.test_clock('10 min')")
     page = open_page(web)
-    for text in texts:
-        job = web.sql(
-            "SELECT jobq.enqueue('mail', jsonb_build_object(%s::text, %s::text),"
-            " name => %s, unique_key => %s)",
-            text,
-            text,
-            text,
-            text,
-        )[0][0]
-        web.sql("SELECT jobq.fail(job_id, token, %s) FROM jobq.dequeue('mail')", text)
-        page.show(web.url, f"job/{job}")
-        page.sees(f'"{text}": "{text}"')
-        assert page.text().count(text) >= 5, page.text()
-    page.show(web.url, "queue/mail/dead")
-    for text in texts:
-        page.sees(f": {text}")
-    assert page.driver.execute_script("return document.images.length") == 0
-    assert page.driver.execute_script("return document.querySelectorAll('[onload]').length") == 0
+    for text in names:
+        word = urllib.parse.quote(text, safe="")
+        shown = text.replace("\u202e", "<U+202E>")
+        screens = ["overview", "dead", "groups", "schedules", f"schedules/{word}", "workers"]
+        screens += ["events", f"search/{word}", f"queue/{word}/dead", f"queue/{word}/active"]
+        jobs = (
+            "SELECT max(job_id) FROM jobq.jobs WHERE queue = %s AND state <> 'ready' GROUP BY state"
+        )
+        screens += [f"job/{job}" for (job,) in web.sql(jobs, text)]
+        for screen in screens if text == HOSTILE else screens[-5:]:
+            page.show(web.url, screen)
+            page.sees(shown)
+            assert "\u202e" not in page.text(), screen
+            assert page.count("img, [onload], [onerror], body script") == 0, screen
+            page.look(390, "light")
+            assert page.too_wide() == 0, screen
+            page.look(1360, "light")
+    page.show(web.url, "workers")
+    page.press("Requeue 1 job", page.get("row", "onerror"))
+    page.press("Requeue 1 job", page.get("dialog", "onerror"))
+    page.sees("1 job can run again.")
+    assert page.count("img, [onload], [onerror], body script") == 0
 
 
 def test_secrets_are_hidden(web):
@@ -541,6 +536,7 @@ def test_secrets_are_hidden(web):
         "tokens": ["2222", {"id": 3333}],
         "Secret": "4444",
         "from": "bob",
+        "max_tokens": 500,
     }
     job = web.sql("SELECT jobq.enqueue('mail', %s::jsonb)", json.dumps(payload))[0][0]
     page = open_page(web, screen="queue/mail")
@@ -549,7 +545,8 @@ def test_secrets_are_hidden(web):
         page.show(web.url, screen)
         page.sees('"from": "bob"')
         assert not re.search("1111|2222|3333|4444", page.text()), page.text()
-    page.press("Show hidden values")
+    assert '"max_tokens": 500' in page.text()
+    page.press("Show")
     for value in "1111", "2222", "3333", "4444":
         page.sees(value)
 
@@ -588,15 +585,16 @@ def test_dead_letters_by_error(web):
                FROM jobq.dequeue('orders', 5)""")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('orders', 2)")
     page = open_page(web, screen="dead")
-    page.press("orders", page.get("row", "no address"))
+    page.press("no address")
+    page.get("heading", "Queues / orders")
     page.sees("no address")
     page.gone("row", "no stock")
     page.press("Dead letters")
-    page.press("Run 5 jobs again", page.get("row", "no stock"))
+    page.press("Retry 5 jobs", page.get("row", "no stock"))
     page.sees("5 jobs can run again.")
     page.look_away()
     page.gone("row", "no stock")
-    page.get("button", "Run 2 jobs again")
+    page.get("button", "Retry 2 jobs")
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(5, 2)]
 
 
@@ -627,8 +625,8 @@ def test_run_thousands_again(web):
     web.sql("""SELECT count(jobq.fail(job_id, token, 'no stock for ' || job_id))
                FROM jobq.dequeue('orders', 2500)""")
     page = open_page(web, screen="dead")
-    page.press("Run all jobs again")
-    page.press("Run all jobs again", page.get("dialog"))
+    page.press("Retry all jobs")
+    page.press("Retry all jobs", page.get("dialog"))
     page.sees("2,500 jobs can run again.")
     assert web.sql("SELECT ready, dead FROM jobq.queues") == [(2500, 0)]
 
@@ -648,14 +646,13 @@ def test_groups_of_many_queues(web):
         " (SELECT id FROM jobq.queue WHERE name = 'f')"
     )
     page = open_page(web, screen="groups")
-    page.get("row", 'Group "f101" is blocked')
-    page.get("link", "Groups 100+")
+    assert " in f is blocked" in page.get("row", "is blocked").text
     page.sees("There are more groups.")
     page.choose("Queue", "e")
     page.get("checkbox", "Only blocked").click()
     page.press("Find")
-    page.press("Next page")
-    page.gone("link", "Next page")
+    page.press("Next")
+    page.gone("link", "Next")
     group = page.get("cell", "e1").text
     page.press("Skip job", page.get("row", group))
     page.sees(f"Group {group} can continue.")
@@ -672,8 +669,8 @@ def test_groups(web):
     page.press("Pause", page.get("row", "order-2"))
     page.sees("Group order-2 is paused.")
     assert web.sql("SELECT group_key FROM jobq.groups WHERE state = 'BLOCKED'") == [("order-2",)]
-    page.press("Resume order-2", page.get("row", 'Group "order-2" was paused'))
-    page.sees("Group order-2 is no longer paused.")
+    page.press("Resume order-2", page.get("row", "Group order-2 in orders is paused"))
+    page.sees("Jobs of group order-2 can start again.")
     assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("READY",)]
 
 
@@ -709,13 +706,13 @@ def test_past_runs_of_a_schedule(web):
 def test_change_the_limits_of_a_queue(web):
     web.queue("mail", ", concurrency => 5")
     page = open_page(web, screen="queue/mail")
-    page.sees("Limits: 5 at the same time.")
-    page.press("Change the limits")
+    page.sees("0 of 5 slots")
+    page.press("Edit limits")
     page.fill("Jobs at the same time", "")
     page.fill("Jobs per interval", "100")
     page.fill("Interval", "1 min")
     page.press("Save")
-    page.sees("Limits: 100 per 00:01:00.")
+    page.sees("of 100/min")
     assert web.sql("SELECT concurrency, rate_limit FROM jobq.queues") == [(None, 100)]
 
 
@@ -724,8 +721,8 @@ def test_release_the_jobs_of_a_silent_worker(web):
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '2 hours')")
     page = open_page(web, screen="workers")
-    page.press("Release jobs", page.get("row", "w3"))
-    page.press("Release jobs", page.get("dialog"))
+    page.press("Requeue 12 jobs", page.get("row", "w3"))
+    page.press("Requeue 12 jobs", page.get("dialog"))
     page.sees("12 jobs can run again.")
     until(lambda: web.sql("SELECT ready FROM jobq.queues") == [(12,)], "the jobs are not ready")
 
@@ -733,30 +730,19 @@ def test_release_the_jobs_of_a_silent_worker(web):
 def test_counts_in_the_menu(web):
     shop(web)
     page = open_page(web, screen="events")
-    page.get("link", "Now 13")
-    page.get("link", "Dead letters 12")
-    page.get("link", "Groups 12")
+    page.get("link", "Overview")
+    assert re.search(r"Overview\s+13\s+Dead letters\s+12", page.text()), page.text()
 
 
 def test_the_worst_problems_come_first(web):
-    """At most five of a kind, and on a phone five of all. There are twelve blocked groups."""
+    """At most three of a kind. There are twelve blocked groups."""
     shop(web)
     page = open_page(web)
-
-    def problems():
-        return len(page.all("row", within=page.driver.find_element("css selector", "table")))
-
-    try:
-        for width, few in (1280, 6), (360, 5):
-            page.look(width, "light")
-            page.driver.refresh()
-            page.get("button", "Show all 13")
-            assert problems() == few, page.text()
-            page.press("Show all 13")
-            page.get("button", f"Show the worst {few}")
-            assert problems() == 13, page.text()
-    finally:
-        page.look(1280, "light")
+    page.get("button", "Show all 13")
+    assert page.count(".problem") == 4, page.text()
+    page.press("Show all 13")
+    page.get("button", "Show the worst 4")
+    assert page.count(".problem") == 13, page.text()
 
 
 def test_drain_a_silent_worker(web):
@@ -769,19 +755,23 @@ def test_drain_a_silent_worker(web):
                    lease_until = lease_until - interval '4 hours' WHERE worker = 'w2'""")
     page = open_page(web, screen="workers")
     page.sees("4 h ago")
-    assert "w2" in page.all("row")[0].text, page.text()
+    assert "w2" in page.get("row", "Drain").text, page.text()
     web.sql("UPDATE jobq.lease SET started = started - interval '3 hours' WHERE worker = 'w1'")
-    page.get("row", "3 h ago")
+    page.get("row", "3 h")
     assert re.search(r"\b(\d+ s|\d min) ago", page.get("row", "w1").text), page.text()
-    page.press("Drain", page.get("row", "w2"))
+    page.press("Drain", page.get("row", "Silent"))
     page.press("Drain", page.get("dialog"))
     grant = 'GRANT EXECUTE ON FUNCTION jobq.drain_worker TO "ops"'
     page.get("alert", grant)
     web.sql(grant)
-    page.press("Drain", page.get("row", "w2"))
+    page.press("Drain", page.get("row", "Silent"))
     page.press("Drain", page.get("dialog"))
     page.sees("w2 gets no more jobs.")
     assert web.sql("SELECT count(*) FROM jobq.dequeue('video', worker => 'w2')") == [(0,)]
+    web.sql("GRANT EXECUTE ON FUNCTION jobq.undrain_worker TO ops")
+    web.sql("SELECT jobq.drain_worker('w1')")
+    page.press("Resume", page.get("row", "Draining"))
+    page.sees("w1 gets jobs again.")
 
 
 def test_change_a_group(web):
@@ -790,14 +780,14 @@ def test_change_a_group(web):
     page = open_page(web, screen="groups")
 
     def change(label, value):
-        page.press("Change", page.get("row", "order-7"))
+        page.press("Edit")
         page.fill(label, value)
         page.press("Save")
         page.sees("Group order-7 is changed.")
         return web.sql("SELECT weight, rate_limit FROM jobq.groups")
 
-    assert change("Turns", "5") == [(5, None)]
-    assert change("Turns", "") == [(1, None)]
+    assert change("Weight", "5") == [(5, None)]
+    assert change("Weight", "") == [(1, None)]
 
 
 def test_send_a_signal_and_reschedule(web):
@@ -853,7 +843,7 @@ def test_the_newest_events(web):
     page.press("Hold")
     web.sql("SELECT jobq.enqueue('orders', name => 'newer')")
     web.sql("SELECT jobq.fail(job_id, token, 'no') FROM jobq.dequeue('orders', 2)")
-    page.get("link", "Dead letters 2")
+    until(lambda: re.search(r"Dead letters\s+2", page.text()), "the menu does not count them")
     assert not page.all("row", "newer"), page.text()
     page.press("Continue")
     page.get("row", "newer")
@@ -862,7 +852,7 @@ def test_the_newest_events(web):
 def test_each_role_sees_what_it_may(web):
     """Those that enqueue, watch, manage, or may do nothing."""
     shop(web)
-    screens = ["now", "dead", "groups", "schedules", "workers", "events", "queue/orders"]
+    screens = ["overview", "dead", "groups", "schedules", "workers", "events", "queue/orders"]
     for role, refused in ("app", screens[1:]), ("watcher", []), ("ops", []), ("stranger", screens):
         page = open_page(web, role)
         for screen in screens:
@@ -876,11 +866,19 @@ def test_each_role_sees_what_it_may(web):
 
 def has_no_buttons(web, page):
     """Everything can be seen, and nothing changed."""
-    for screen in "now", "queue/mail", "groups", f"job/{web.job}", "schedules", "workers", "events":
+    for screen in (
+        "overview",
+        "queue/mail",
+        "groups",
+        f"job/{web.job}",
+        "schedules",
+        "workers",
+        "events",
+    ):
         page.show(web.url, screen)
-        page.get("link", "Now")
+        page.get("link", "Overview")
         buttons = {button.text for button in page.all("button")}
-        assert buttons <= {"Sign out", "Find", "Hold"}, (screen, buttons)
+        assert buttons <= {"ops", "1 hour", "48 hours", "Find", "Hold", "Copy"}, (screen, buttons)
 
 
 def test_read_only(web):
@@ -924,12 +922,12 @@ def test_pause_with_a_reason(web):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail')")
     page = open_page(web, screen="queue/mail")
-    page.press("Pause with a reason")
+    page.press("Pause")
     page.fill("Reason", "provider is down")
-    page.press("Save")
+    page.press("Pause", page.get("dialog"))
     page.get("button", "Resume mail")
-    page.sees('"mail" was paused by ops at')
-    page.press("Now")
+    page.sees("Paused by ops: “provider is down”")
+    page.press("Overview")
     page.get("row", "provider is down")
 
 
@@ -938,9 +936,9 @@ def test_delete_thousands(web):
     web.queue("mail")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2500)")
     page = open_page(web, screen="queue/mail")
-    page.press("Delete all 2,500 ready jobs")
+    page.press("Purge")
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 10)")
-    page.press("Delete all 2,500", page.get("dialog"))
+    page.press("Delete 2,500 ready jobs", page.get("dialog"))
     page.sees("Deleted 2,500 jobs.")
     assert web.sql("SELECT ready FROM jobq.queues") == [(10,)]
 
@@ -1007,7 +1005,7 @@ def test_the_link_on_the_terminal(web):
         page.open(link[0])
         page.press("Pause", page.get("row", "mail"))
         page.get("button", "Resume mail")
-        page.sees("as ops")
+        page.get("button", "ops")
         assert "#link/" not in page.driver.current_url
         page.forget_cookies()
         page.open("about:blank")
@@ -1016,6 +1014,14 @@ def test_the_link_on_the_terminal(web):
         page.get("button", "Sign in")
         process.terminate()
     os.close(ours)
+    # A script gets the link alone, on stdout.
+    with subprocess.Popen([*program, "--print-link"], stdout=subprocess.PIPE, text=True) as process:
+        secret = re.fullmatch(r"http\S+#link/(\w{64})\n", process.stdout.readline())[1]
+        answers = [
+            web.request("/api/sign-in-by-link", secret, {"Jobq-Token": "none"}) for _ in "12"
+        ]
+        process.terminate()
+    assert [status for status, _, _ in answers] == [200, 401], answers
 
 
 class BreakingProxy(Proxy):
@@ -1059,9 +1065,11 @@ def test_the_browser_sends_a_change_again(web):
 def test_signing_out(web):
     page = open_browser()
     page.sign_in(web.url, "ops")
+    page.press("ops")
+    page.choose("Time zone", "UTC")
     page.press("Sign out")
     page.get("button", "Sign in")
-    page.gone("button", "Sign out")
+    page.gone("button", "ops")
     assert until(
         lambda: (
             web.sql(
@@ -1074,29 +1082,118 @@ def test_signing_out(web):
     )
 
 
-def each_screen(web, page):
+def test_enqueue_a_job_and_run_it_again(web):
+    """A role that may only enqueue has no list of jobs, so the one that manages opens the queue."""
+    web.queue("mail", enqueue=None)
+    page = open_page(web, screen="queue/mail")
+    page.press("Enqueue")
+    page.get("alert", "You need the privilege enqueue on mail")
+    web.sql("SELECT jobq.grant_queue('mail', 'ops', '{enqueue}')")
+    page.gone("disabled", "Enqueue")
+    page.press("Enqueue")
+    page.fill("Name which", "welcome")
+    page.fill("Payload JSON", '{"id": 12345678901234567890}')
+    page.fill("Delay", "soon")
+    page.press("Enqueue", page.get("dialog"))
+    page.get("alert", "invalid input syntax for type interval")
+    page.fill("Delay", "1 hour")
+    page.press("Enqueue", page.get("dialog"))
+    page.get("heading", "mail / welcome")
+    page.press("Run now")
+    page.sees("The job can run now.")
+    web.sql("SELECT jobq.complete(job_id, token, '\"sent\"') FROM jobq.dequeue('mail')")
+    page.sees('"sent"')
+    page.press("Run again")
+    page.press("Run again", page.get("dialog"))
+    page.sees("This job has not started yet.")
+    jobs = web.sql("SELECT state, name, payload ->> 'id' FROM jobq.jobs ORDER BY job_id")
+    assert jobs == [(state, "welcome", "12345678901234567890") for state in ("completed", "ready")]
+    assert "12345678901234567890" not in web.log()
+
+
+def play_scene(web, minutes):
+    """Fills the database with scene.sql, and returns the id of its workflow."""
+    web.set_for_database("jobq.test", "on")
+    web.sql(Path(__file__).with_name("scene.sql").read_text())
+    web.sql("CALL play('{%s}')" % ",".join(map(str, minutes)))
+    return web.sql("TABLE cast_list")[0][0]
+
+
+FEW_MINUTES = 40, 30, 23, 20, 16, 15, 13, 9, 7, 6, 5, 0
+
+
+def test_the_questions_of_somebody_on_call(web):
+    """Each answer is at most two clicks from the first screen."""
+    workflow = play_scene(web, FEW_MINUTES)
+    page = open_page(web)
+    # Which kind of job became slow, and when?
+    assert "since" in page.get("row", "translate_page in llm became slower").text
+    # Which tenant fills the queue?
+    page.press("Open llm")
+    page.get("row", "slower since")
+    assert re.match(r"acme\s+3 / 3 at limit", page.get("row", "at limit").text), page.text()
+    # Are my workers up?
+    page.press("Workers")
+    page.sees("of 11 workers")
+    assert "hooks-1" in page.get("row", "Silent").text
+    assert re.search(r"0\s*/ 8.*4.18.0", page.get("row", "llm-2").text, re.S), page.text()
+    # Did last night's job work?
+    page.press("Schedules")
+    assert "Completed" in page.get("row", "digest").text
+    row = page.get("row", "nightly-invoices")
+    assert re.search("Dead.*the period is closed", row.text, re.S), row.text
+    page.get("img", "Completed, Completed, Completed, Dead", row)
+    # Where is this workflow stuck, and how do I get it going?
+    page.fill("Search", "document-7912\n")
+    page.press("document-7912")
+    page.sees("child jobs, and 4 more are dead")
+    page.get("row", "budget_approved")
+    page.sees("the same in attempts 1 and 2")
+    page.sees("12 pages have no text layer")
+    page.press("Retry 4 dead jobs")
+    page.sees("4 jobs can run again.")
+    assert web.sql("SELECT dead FROM jobq.batch(%s)", workflow) == [(0,)]
+    # It keeps its timeline after its end.
+    page.press("Cancel job and")
+    page.press("Cancel job and", page.get("dialog"))
+    page.get("button", "Run again")
+    page.get("row", "signal received at")
+    page.get("row", "extract_text")
+    # Without payloads, nothing is shown that a worker has written.
+    web.start("--no-payloads")
+    page = open_page(web)
+    for screen in "overview", f"job/{workflow}", "queue/billing/dead", "dead", "schedules":
+        page.show(web.url, screen)
+        assert not re.search("Timeout|Error:|text layer|handbook|bytes", page.text()), page.text()
+
+
+def each_screen(web, page, minutes):
     """Shows one screen after the other, and yields their names."""
-    shop(web)
-    dead = web.sql("SELECT max(job_id) FROM jobq.dead_letters")[0][0]
     page.open(web.url)
     page.get("button", "Sign in")
     yield "sign-in"
+    web.queue("new")
     page.sign_in(web.url, "ops")
-    screens = {name: name for name in ("now", "dead", "groups", "schedules", "workers", "events")}
-    screens |= {
-        "queue": "queue/orders",
-        "queue-dead": "queue/orders/dead",
-        "job": f"job/{dead}",
-        "search": "search/order",
+    page.show(web.url, "queue/new")
+    yield "empty"
+    page.open("about:blank")
+    web.sql("SELECT jobq.drop_queue('new')")
+    workflow = play_scene(web, minutes)
+    names = "overview", "workers", "dead", "groups", "schedules", "events"
+    screens = {name: name for name in names} | {
+        "queue": "queue/llm/dead",
+        "job": f"job/{workflow}",
+        "schedule": "schedules/nightly-invoices",
+        "search": "search/doc",
     }
     for name, screen in screens.items():
         page.show(web.url, screen)
         yield name
-    page.show(web.url, "groups")
-    page.press("Change")
+    page.show(web.url, "queue/reports")
+    page.press("Enqueue")
     page.get("dialog")
     yield "dialog"
-    page.press("Leave it")
+    page.press("Cancel", page.get("dialog"))
     web.stop()
     page.get("alert", "jobq-web does not answer.")
     yield "no-answer"
@@ -1107,23 +1204,17 @@ def test_every_screen_can_be_read_by_all(web):
     off on a phone."""
     page = open_browser()
     found = []
-    for name in each_screen(web, page):
-        for colours in ("light", "dark"):
-            page.look(1280, colours)
+    for name in each_screen(web, page, FEW_MINUTES):
+        for width, colours in (390, "dark"), (1360, "light"):
+            page.look(width, colours)
             found += [[name, colours, *complaint] for complaint in page.complaints()]
-        page.look(360, "light")
-        if page.too_wide() > 0:
-            found.append([f"{name} is {page.too_wide()} pixels too wide"])
-    page.look(1280, "light")
+            if page.too_wide() > 0:
+                found.append([f"{name} is {page.too_wide()} pixels too wide"])
     assert not found, "\n".join(str(line) for complaint in found for line in complaint)
 
 
 def test_pictures(web):
     """Not a test: pictures of each screen, to be looked at."""
     page = open_browser()
-    for name in each_screen(web, page):
-        for colours in ("light", "dark"):
-            for width in (1280, 360):
-                page.look(width, colours)
-                page.picture(f"{os.environ['PICTURES']}/{name}-{colours}-{width}.png")
-    page.look(1280, "light")
+    for name in each_screen(web, page, range(59, -1, -1)):
+        take_pictures(page, os.environ["PICTURES"], name)

@@ -10,7 +10,7 @@ import hostile_tests
 import http_tests
 import page_tests
 import psycopg
-from web import Web
+from web import Web, make_template
 
 # Roles are of the whole server: ops manages, app enqueues, watcher sees everything, stranger may
 # do nothing. careless needs no password, and neighbour would have to be a user of the system.
@@ -31,6 +31,7 @@ def main():
     passed = failed = 0
     with psycopg.connect("", autocommit=True) as admin:
         admin.execute(ROLES)
+        make_template(admin)
         for module in (http_tests, hostile_tests, page_tests):
             for name, test in list(vars(module).items()):
                 if not name.startswith("test_") or words and not any(w in name for w in words):

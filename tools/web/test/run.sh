@@ -22,6 +22,7 @@ local all all scram-sha-256
 HBA
 as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null || exit 1
 
+(cd tools/web/vendor && sha256sum --check --quiet SHA256SUMS) || exit 1
 mkdir "$JOBQ_TMP/web"
 cp -r tools/web/. "$JOBQ_TMP/web" && rm -f "$JOBQ_TMP"/web/*.o
 make -s -C "$JOBQ_TMP/web" PG_CONFIG="$(jobq_pg_config)" WERROR=1 jobq-web || exit 1

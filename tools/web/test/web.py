@@ -14,13 +14,20 @@ from browser import until
 PROGRAM = Path(__file__).parent.parent / "jobq-web"
 
 
+def make_template(admin):
+    """To copy a database takes a third of the time of CREATE EXTENSION."""
+    admin.execute("CREATE DATABASE with_jobq")
+    with psycopg.connect(dbname="with_jobq") as connection:
+        connection.execute("CREATE EXTENSION jobq")
+
+
 class Web:
     def __init__(self, name):
         self.database = name[:60]
         with psycopg.connect("", autocommit=True) as admin:
-            admin.execute(f'CREATE DATABASE "{self.database}"')
+            admin.execute(f'CREATE DATABASE "{self.database}" TEMPLATE with_jobq')
         self.reconnect()
-        self.sql("CREATE EXTENSION jobq")
+        self.sql("SELECT jobq.adopt()")
         self.process = None
         self.output = None
         self.start()

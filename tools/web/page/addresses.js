@@ -1,0 +1,42 @@
+// The addresses of screens. What one looks at stands behind the # of the address.
+
+import { h } from './dom.js';
+
+const queryOf = values => new URLSearchParams(Object.entries(values).filter(([, value]) => value));
+
+export const valuesOf = query => Object.fromEntries(new URLSearchParams(query));
+
+// Without a state, the screen of a queue chooses one.
+export const queueAddress = (queue, state = '', values = {}) =>
+	'#' +
+	['queue', queue, state, queryOf(values)].map(encodeURIComponent).join('/').replace(/\/+$/, '');
+
+// The address of a screen that shows only what has these values.
+export const only = (screen, values) => `#${screen}/${encodeURIComponent(queryOf(values))}`;
+
+// The form that chooses a queue, and more if there are other fields, for the address above.
+export function chooseQueue(screen, queues, queue, ...fields) {
+	return h(
+		'div',
+		{ class: 'toolbar' },
+		h(
+			'form',
+			{
+				'data-own': `${location.hash} ${queues.length}`,
+				send: form => {
+					location.hash = only(screen, Object.fromEntries(new FormData(form)));
+				},
+			},
+			h(
+				'select',
+				{ class: 'field', name: 'queue', 'aria-label': 'Queue' },
+				h('option', { value: '' }, 'All queues'),
+				queues.map(q =>
+					h('option', { value: q.queue, selected: q.queue === queue }, q.queue),
+				),
+			),
+			fields,
+			h('button', { class: 'button' }, 'Find'),
+		),
+	);
+}

@@ -1,0 +1,276 @@
+// Charts with axes, which uPlot draws on a canvas. A screen makes a panel that describes its chart,
+// and drawCharts() then brings the canvases up to date.
+
+import uPlot from './uPlot.esm.js';
+import { h, plain } from './dom.js';
+import { minute, timeOfDay, zone } from './format.js';
+import { panel } from './parts.js';
+
+const OPACITY = { soft: 0.62, softer: 0.3, softest: 0.13 }; // as in style.css
+const DURATIONS = [0.0001, 0.001, 0.01, 0.1, 1, 10, 60, 600, 3600, 36000, 86400, 864000];
+const STEPS = [60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200, 86400];
+const drawn = new Map(); // for each element, its plot and what it shows
+
+const latest = series => series.values.findLast(value => value !== null) ?? null;
+
+function legend({ series, format }, valueOf) {
+	return h(
+		'ul',
+		{ class: 'legend' },
+		series.map(s =>
+			h(
+				'li',
+				null,
+				h('i', {
+					class: `key ${s.shape === 'line' ? 'line' : ''} ${s.style ?? ''} ${s.tone}`,
+				}),
+				h('span', { class: 'name' }, s.label),
+				' ',
+				h('b', { class: 'num' }, format(valueOf(s)) || '–'),
+			),
+		),
+	);
+}
+
+// Makes the panel of a chart. The chart has:
+//	times	the start of each step, in seconds
+//	series	each with a label, values, a tone, a shape (line, bars or area), and a style (dashed, or an
+//		opacity). Bars and areas are stacked
+//	format	makes text of a value, and "tick" of a value of the axis
+//	log	whether the values are durations on a logarithmic scale
+//	band	whether the space between the two series is filled
+//	mark	a time that gets a line, and its text
+export function chartPanel(heading, about, chart) {
+	const highest = s => Math.max(0, ...s.values);
+	const label = chart.series.map(s =>
+		latest(s) === null
+			? `${s.label}: none`
+			: `${s.label}: last ${chart.format(latest(s))}, highest ${chart.format(highest(s))}`,
+	);
+	return panel(
+		{ heading, about },
+		legend(chart, latest),
+		h('div', {
+			class: 'chart',
+			role: 'img',
+			'aria-label': plain(`${heading}. ${label.join('. ')}.`),
+			'data-own': heading,
+			chart,
+		}),
+	);
+}
+
+// A canvas cannot use the style sheet, so this reads its colours.
+function colour(token, opacity = 1) {
+	const hex = getComputedStyle(document.body).getPropertyValue(`--${token}`).trim();
+	const full = hex.length === 4 ? hex.replace(/\w/g, '$&$&') : hex;
+	return (
+		hex &&
+		full +
+			Math.round(255 * opacity)
+				.toString(16)
+				.padStart(2, '0')
+	);
+}
+
+const fillOf = (tone, opacity) => colour(`${tone}-fill`, opacity) || colour(tone, opacity);
+
+// uPlot does not stack. So each bar or area gets the sum up to it, and a band cuts it off at the one
+// below. Returns the options and the data of the series, the lines last.
+function layers({ series, log, band }) {
+	const stack = series.filter(s => s.shape !== 'line');
+	const lines = series.filter(s => s.shape === 'line');
+	const sums = stack.map((s, i) =>
+		s.values.map((value, t) =>
+			value === null
+				? null
+				: stack.slice(0, i + 1).reduce((total, below) => total + below.values[t], 0),
+		),
+	);
+	const bands = stack.slice(1).map((_, i) => ({ series: [i + 2, i + 1] }));
+	// A value between two gaps has no line to either side.
+	const alone = (u, i) =>
+		u.data[i].flatMap((value, t, all) =>
+			value !== null && (all[t - 1] ?? null) === null && (all[t + 1] ?? null) === null
+				? [t]
+				: [],
+		);
+	return {
+		data: [
+			...sums,
+			...lines.map(s =>
+				s.values.map(value =>
+					log && value !== null ? Math.max(value, DURATIONS[0]) : value,
+				),
+			),
+		],
+		bands: band ? [{ series: [2, 1], fill: fillOf(lines[0].tone, 0.13) }] : bands,
+		series: [
+			...stack.map((s, i) => ({
+				fill: fillOf(s.tone, OPACITY[s.style]),
+				stroke: colour(s.tone),
+				points: { show: false },
+				width: s.shape === 'area' && i === stack.length - 1 ? 1.2 : 0,
+				...(s.shape === 'bars' && { paths: uPlot.paths.bars({ size: [0.8, 28] }) }),
+			})),
+			...lines.map(s => ({
+				stroke: colour(s.tone === 'neutral' ? 'quiet' : s.tone),
+				width: band ? 1.6 : 1.2,
+				dash: s.style === 'dashed' ? [2, 2.5] : [],
+				points: {
+					show: false,
+					filter: alone,
+					size: 4,
+					width: 0,
+					fill: colour(s.tone === 'neutral' ? 'quiet' : s.tone),
+				},
+			})),
+		],
+	};
+}
+
+// The values that the vertical axis shows, from its lower end to its upper one.
+function ticks(values, log) {
+	const highest = Math.max(0, ...values);
+	if (log) {
+		const first = Math.max(
+			0,
+			DURATIONS.findLastIndex(d => d <= Math.min(...values, highest || 0.01)),
+		);
+		const last = DURATIONS.findIndex(d => d >= highest);
+		const all = DURATIONS.slice(first, last < 0 ? undefined : Math.max(last + 1, first + 3));
+		// 10 h and 1 day would be too close to each other.
+		return all.length > 7 || last < 0
+			? [...all.filter(d => d !== 36000), ...(last < 0 ? [highest] : [])]
+			: all;
+	}
+	const power = 10 ** Math.floor(Math.log10((highest || 4) / 5));
+	const step =
+		power *
+			[1, 2, 2.5, 5, 10].find(
+				n =>
+					n * power * 5 >= (highest || 4) && n * power >= 0.1 && (n !== 2.5 || power > 1),
+			) || 0.1;
+	return Array.from({ length: Math.ceil((highest || 4) / step) + 1 }, (_, i) => i * step);
+}
+
+function drawMark(u, mark, font) {
+	const { ctx, bbox } = u;
+	const ratio = uPlot.pxRatio;
+	const x = Math.round(u.valToPos(mark.time, 'x', true)) + 0.5;
+	if (x < bbox.left || x > bbox.left + bbox.width) return;
+	const left = x > bbox.left + bbox.width / 2;
+	ctx.save();
+	ctx.setLineDash([2 * ratio, 3 * ratio]);
+	Object.assign(ctx, {
+		strokeStyle: colour('field'),
+		fillStyle: colour('quiet'),
+		lineWidth: ratio,
+		font: `500 ${11 * ratio}px ${font}`,
+		textAlign: left ? 'right' : 'left',
+		textBaseline: 'bottom',
+	});
+	ctx.stroke(new Path2D(`M${x} ${bbox.top - 16 * ratio}V${bbox.top + bbox.height}`));
+	ctx.fillText(plain(mark.text), x + (left ? -5 : 5) * ratio, bbox.top - 4 * ratio);
+	ctx.restore();
+}
+
+// Shows the values of the step under the pointer, on the side on which they do not cover it.
+function showTip(u, tip, chart) {
+	const step = u.cursor.idx;
+	tip.hidden = step === null;
+	if (tip.hidden) return;
+	tip.replaceChildren(
+		h('b', null, minute(chart.times[step] * 1000)),
+		legend(chart, s => s.values[step]),
+	);
+	const onLeft = u.cursor.left > u.over.clientWidth / 2;
+	tip.style.left = `${u.cursor.left + (onLeft ? -tip.offsetWidth - 10 : 10)}px`;
+}
+
+function plot(element, chart) {
+	const { data, series, bands } = layers(chart);
+	const { times, log, mark } = chart;
+	const font = getComputedStyle(element).fontFamily;
+	const splits = ticks(
+		data.flat().filter(value => value !== null),
+		log,
+	);
+	const axis = { stroke: colour('faint'), font: `11px ${font}`, ticks: { show: false } };
+	const half = (times[1] - times[0]) / 2;
+	const tip = h('div', { class: 'tip', hidden: true });
+	const u = new uPlot(
+		{
+			width: element.clientWidth,
+			height: element.clientHeight,
+			padding: [26, 18, 0, 0],
+			series: [{}, ...series],
+			bands,
+			legend: { show: false },
+			cursor: { y: false, drag: { x: false }, points: { show: false } },
+			tzDate: time => uPlot.tzDate(new Date(time * 1000), zone),
+			scales: {
+				x: { range: [times[0] - half, times.at(-1) + half] },
+				y: { distr: log ? 3 : 1, range: () => [splits[0], splits.at(-1)] },
+			},
+			axes: [
+				{
+					...axis,
+					size: 30,
+					gap: 8,
+					space: 64,
+					incrs: STEPS,
+					grid: { show: false },
+					values: (_, all) => all.map(time => axisTime(time * 1000, half > 60)),
+				},
+				{
+					...axis,
+					size: 60,
+					gap: 8,
+					splits,
+					filter: (_, all) => all,
+					grid: { stroke: colour('grid'), width: 1 },
+					values: (_, all) => all.map(chart.tick ?? chart.format),
+				},
+			],
+			hooks: {
+				draw: mark ? [self => drawMark(self, mark, font)] : [],
+				setCursor: [self => showTip(self, tip, chart)],
+			},
+		},
+		[times, ...data],
+		element,
+	);
+	u.over.append(tip);
+	return u;
+}
+
+// On an axis of days, midnight shows the day that begins.
+function axisTime(time, days) {
+	const text = timeOfDay(time).slice(0, 5);
+	return days && text === '00:00'
+		? new Date(time).toLocaleDateString('en-US', {
+				timeZone: zone,
+				month: 'short',
+				day: 'numeric',
+			})
+		: text;
+}
+
+// Draws the charts that are new, or whose data, size or colours have changed.
+export function drawCharts() {
+	const elements = [...document.querySelectorAll('.chart')];
+	const looks = element =>
+		JSON.stringify([element.chart, element.clientWidth, zone, colour('ink')]);
+	for (const [element, { u, shows }] of drawn) {
+		if (!elements.includes(element) || shows !== looks(element)) {
+			u.destroy();
+			drawn.delete(element);
+		}
+	}
+	for (const element of elements.filter(one => !drawn.has(one)))
+		drawn.set(element, { u: plot(element, element.chart), shows: looks(element) });
+}
+
+addEventListener('resize', drawCharts);
+matchMedia('(prefers-color-scheme: dark)').addEventListener('change', drawCharts);

@@ -1,0 +1,139 @@
+// The children of a job, or the members of its batch. The statement "children" has a row for each of
+// their names, states and queues. It looks up only some of them: the others have no queue, and the
+// state "waiting" if they have not ended.
+
+import { button } from './actions.js';
+import { queueAddress } from './addresses.js';
+import { h } from './dom.js';
+import { retried } from './fixes.js';
+import { count, listed, number, sum } from './format.js';
+import { WAITING } from './jobs.js';
+import { actions, name, reason, stateIcon } from './parts.js';
+
+const LIVE = ['active', ...WAITING, 'waiting'];
+const STATES = ['completed', ...LIVE, 'cancelled', 'expired', 'removed', 'dead'];
+const MOST = 10000; // that the statement reads
+
+const jobsIn = (children, states) =>
+	sum(
+		children.filter(c => states.includes(c.state)),
+		c => c.jobs,
+	);
+
+export const liveChildren = children => jobsIn(children, LIVE);
+
+// Says for how many children the job waits, with a button for the dead ones of each queue. Returns
+// null if it waits for none.
+export function childrenReason(job, children) {
+	const [live, dead] = [liveChildren(children), jobsIn(children, ['dead'])];
+	// A job that has started continues when its children have ended in any way.
+	const held = job.state === 'pending' && dead > 0;
+	if (!['pending', 'suspended'].includes(job.state) || (live === 0 && !held)) return null;
+	const queues = new Map();
+	for (const c of children.filter(one => one.state === 'dead' && one.queue))
+		queues.set(c.queue, [...(queues.get(c.queue) ?? []), ...c.dead.map(child => child.id)]);
+	const are = dead === 1 ? 'is' : 'are';
+	const first = held
+		? `This job waits for ${count(live + dead, 'child job')}, and ${number(dead)} of them ${are} dead.`
+		: `This job waits for ${count(live, 'child job')}${dead > 0 ? `, and ${number(dead)} more ${are} dead` : ''}.`;
+	const rest = held
+		? 'It cannot start until they are retried.'
+		: dead > 0 && 'Unless they are retried, it continues without their results.';
+	return reason(
+		dead > 0 ? 'warning' : job.state,
+		first,
+		rest,
+		[...queues].map(([queue, job_ids], i) =>
+			actions(
+				button(
+					`Retry ${count(job_ids.length, 'dead job')}${queues.size > 1 ? ` in ${queue}` : ''}`,
+					{
+						call: 'redrive',
+						queue,
+						values: { queue, job_ids },
+						done: retried,
+						icon: 'retry',
+						style: i === 0 ? 'primary' : '',
+					},
+				),
+			),
+		),
+	);
+}
+
+// Even one job among thousands has a part of the bar that can be seen.
+function bar(counts, label) {
+	const all = sum(counts, ([, n]) => n);
+	const widths = counts.map(([, n]) => Math.max(n / all, 0.008));
+	const scale = 100.25 / sum(widths, width => width);
+	return h(
+		'svg',
+		{ class: 'meter large', role: 'img', 'aria-label': label },
+		counts.map(([state], i) =>
+			h('rect', {
+				class: state,
+				x: `${scale * sum(widths.slice(0, i), width => width)}%`,
+				width: `${scale * widths[i] - 0.25}%`,
+				height: 14,
+			}),
+		),
+	);
+}
+
+export function childPanel(children) {
+	if (children.length === 0) return null;
+	const all = sum(children, c => c.jobs);
+	const done = `${number(jobsIn(children, ['completed']))} of ${number(all)}`;
+	const counts = STATES.map(state => [state, jobsIn(children, [state])]).filter(([, n]) => n > 0);
+	const distinct = key => [...new Set(children.map(c => c[key]).filter(Boolean))];
+	const [names, queues] = [distinct('name'), distinct('queue')];
+	const address = state =>
+		queues.length === 1 &&
+		!['waiting', 'removed'].includes(state) &&
+		queueAddress(queues[0], state, { name: names.length === 1 && names[0] });
+	return [
+		h(
+			'header',
+			null,
+			h('h2', null, 'Child jobs'),
+			h(
+				'p',
+				null,
+				listed(names),
+				queues.length > 0 && ' in ',
+				queues
+					.slice(0, 3)
+					.map((queue, i) => [i > 0 && ', ', name(queue, queueAddress(queue))]),
+			),
+			h(
+				'span',
+				{ class: 'push quiet' },
+				h('b', { class: 'num' }, done),
+				' completed',
+				all === MOST && `, of the first ${number(MOST)}`,
+			),
+		),
+		h(
+			'div',
+			{ class: 'inside' },
+			bar(counts, `${done} child jobs completed`),
+			h(
+				'ul',
+				{ class: 'legend breakdown' },
+				counts.map(([state, n]) =>
+					h(
+						'li',
+						null,
+						stateIcon(state),
+						h(
+							address(state) ? 'a' : 'span',
+							{ href: address(state) },
+							h('b', { class: 'num' }, number(n)),
+							` ${state}`,
+						),
+					),
+				),
+			),
+		),
+	];
+}

@@ -1,0 +1,142 @@
+// How the dashboard writes numbers, times and JSON.
+
+import { h } from './dom.js';
+
+const known = value => value !== null && value !== undefined;
+
+export const number = n => (known(n) ? Number(n).toLocaleString('en-US') : '');
+
+export const count = (n, thing) => `${number(n)} ${thing}${Number(n) === 1 ? '' : 's'}`;
+
+export const capital = word => word[0].toUpperCase() + word.slice(1);
+
+export const sum = (rows, value) => rows.reduce((total, row) => total + (value(row) ?? 0), 0);
+
+// A number with a decimal place only if it is small.
+export const rounded = n => (known(n) ? number(n < 10 ? n.toFixed(1) : Math.round(n)) : '');
+
+export const percent = part => `${rounded(100 * part)} %`;
+
+// A number in few characters, such as 400k.
+export const short = n =>
+	n < 10000 ? number(n) : n.toLocaleString('en-US', { notation: 'compact' }).replace('K', 'k');
+
+// Names in a sentence, such as "a, b and 3 more".
+export function listed(names, most = 2) {
+	const shown =
+		names.length > most + 1 ? [...names.slice(0, most), `${names.length - most} more`] : names;
+	return new Intl.ListFormat('en-GB').format(shown);
+}
+
+const UNITS = [
+	['days', 86400],
+	['h', 3600],
+	['min', 60],
+	['s', 1],
+];
+
+// An age in one unit, such as "3 h".
+export function span(seconds) {
+	if (!known(seconds)) return '';
+	const [name, size] = UNITS.find(([, s]) => seconds >= 2 * s) ?? UNITS.at(-1);
+	return `${number(Math.max(0, Math.floor(seconds / size)))} ${name}`;
+}
+
+// A measured time with two or three digits, such as "468 ms" or "8.3 min".
+export function duration(seconds) {
+	if (!known(seconds)) return '';
+	const [name, size] = UNITS.find(([, s]) => seconds >= s) ?? ['ms', 0.001];
+	const text = rounded(Math.max(0, seconds) / size);
+	return `${text} ${text === '1' && name === 'days' ? 'day' : name}`;
+}
+
+// The length of a part of a timeline, such as "1 min 12 s".
+export function length(seconds) {
+	const i = UNITS.findIndex(([, s]) => seconds >= s);
+	if (i < 1 || seconds < 60) return duration(seconds);
+	const [[name, size], [minor, minorSize]] = UNITS.slice(i);
+	const rest = String(Math.floor((seconds % size) / minorSize)).padStart(2, '0');
+	return `${Math.floor(seconds / size)} ${name} ${rest} ${minor}`;
+}
+
+// What follows the number of a rate, such as "/min" or " per 10 s".
+export const per = seconds =>
+	({ 1: '/s', 60: '/min', 3600: '/h', 86400: '/day' })[seconds] ?? ` per ${duration(seconds)}`;
+
+export const secondsOf = time => new Date(time) / 1000;
+
+export const browserZone = Intl.DateTimeFormat().resolvedOptions().timeZone;
+export let zone;
+let dayFormat, timeFormat;
+
+export function setZone(name) {
+	zone = name;
+	dayFormat = new Intl.DateTimeFormat('en-CA', { timeZone: zone });
+	timeFormat = new Intl.DateTimeFormat('en-GB', { timeZone: zone, timeStyle: 'medium' });
+}
+
+setZone(browserZone);
+
+const day = time => dayFormat.format(new Date(time));
+
+export const timeOfDay = time => timeFormat.format(new Date(time));
+
+// A time of the day, with the date if it is not today.
+export const clock = time =>
+	(day(time) === day(Date.now()) ? '' : `${day(time)} `) + timeOfDay(time);
+
+// The same without the seconds.
+export const minute = time => clock(time).slice(0, -3);
+
+// A time with its date and time zone. The server can read it, too.
+export const inFull = time => `${day(time)} ${timeOfDay(time)} ${zone}`;
+
+// A time that shows its date and zone under the pointer.
+export const moment = (time, text = time && clock(time)) =>
+	time && h('time', { datetime: time, title: inFull(time) }, text);
+
+// How long ago a time is by the clock of the server, which is "at".
+export function when(time, at) {
+	const seconds = secondsOf(at) - secondsOf(time);
+	return moment(time, seconds > -1 ? `${span(seconds)} ago` : `in ${span(-seconds)}`);
+}
+
+// A sentence of the server, with its times in the format of the dashboard, and links to jobs.
+export function sentence(text) {
+	return text
+		.replace(
+			/(\d{4}-\d\d-\d\d) (\d\d:\d\d:\d\d)(?:\.\d+)?([+-]\d\d)(:\d\d)?/g,
+			(_, date, time, hours, minutes = ':00') => clock(`${date}T${time}${hours}${minutes}`),
+		)
+		.split(/(?<=\b[jJ]ob )(\d{3,})/)
+		.map((part, i) => (i % 2 ? h('a', { href: `#job/${part}` }, part) : part));
+}
+
+export const HIDDEN = '•••';
+
+// Hides the values of passwords and the like in the text of a JSON value, which can be cut off. If
+// such a value is an object or an array, this hides all that is in it. A small number whose name
+// ends in "tokens" is a count, and stays.
+export function masked(json) {
+	let depth = 0,
+		name = '';
+	let secret = null; // how deep the name of the value is that is hidden now
+	return json.replace(/("(?:[^"\\]|\\.)*"?)(:?)|[{}[\]]|[^\s,{}[\]"]+/g, (part, text, colon) => {
+		if (colon) {
+			if (secret === null || depth <= secret) {
+				secret = /password|token|secret/i.test(text) ? depth : null;
+				name = text;
+			}
+		} else if (part === '{' || part === '[') {
+			depth++;
+		} else if (part === '}' || part === ']') {
+			depth--;
+			if (depth < secret) secret = null;
+		} else if (secret !== null) {
+			return depth === secret && /tokens"$/i.test(name) && /^\d{1,9}$/.test(part)
+				? part
+				: HIDDEN;
+		}
+		return part;
+	});
+}

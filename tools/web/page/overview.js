@@ -1,0 +1,287 @@
+// The first screen: what needs attention, what the queues have done lately, and each queue.
+
+import { viewButton } from './actions.js';
+import { queueAddress } from './addresses.js';
+import { callSeldom } from './api.js';
+import { h } from './dom.js';
+import {
+	backlogChart,
+	emptyIn,
+	growth,
+	loadFlows,
+	loadNames,
+	perMinute,
+	rangeName,
+	rangeSwitch,
+	rates,
+	recent,
+	throughputChart,
+	timeChart,
+} from './flow.js';
+import { capital, count, duration, rounded, secondsOf, span, sum } from './format.js';
+import {
+	actionColumn,
+	badge,
+	code,
+	empty,
+	faint,
+	joined,
+	name,
+	ofLimit,
+	orDash,
+	panel,
+	reason,
+	spark,
+	stateIcon,
+	table,
+	tally,
+	title,
+} from './parts.js';
+import { causeRow, problemList, statusOf } from './problems.js';
+import { pauseButton } from './queue.js';
+
+const OF_A_KIND = 3;
+let all = false; // whether all problems are shown
+
+// The problems that are shown at first: the worst, but few of one kind. On a phone, they take more
+// lines, and the queues come below.
+function worst(problems) {
+	const kinds = {};
+	const few = matchMedia('(max-width: 640px)').matches ? 4 : 8;
+	return problems
+		.filter(({ kind }) => {
+			kinds[kind] = (kinds[kind] ?? 0) + 1;
+			return kinds[kind] <= OF_A_KIND;
+		})
+		.slice(0, few);
+}
+
+function attention(data) {
+	const { problems } = data;
+	const few = worst(problems);
+	if (problems.length === 0) {
+		return h(
+			'section',
+			{ class: 'panel' },
+			reason(
+				'completed',
+				'Nothing needs attention.',
+				'No job is held up in the queues that you may read.',
+			),
+		);
+	}
+	return panel(
+		{
+			heading: 'Needs attention',
+			about: `${count(problems.length, 'cause')}, worst first`,
+			aside:
+				problems.length > few.length &&
+				viewButton(
+					all ? `Show the worst ${few.length}` : `Show all ${problems.length}`,
+					() => {
+						all = !all;
+					},
+					'plain push',
+				),
+		},
+		problemList(all ? problems : few, data),
+	);
+}
+
+// The kinds of jobs that have become slower, those that take most time first.
+function slower({ at, names }) {
+	const slow = names.filter(n => n.slower).slice(0, OF_A_KIND);
+	return (
+		slow.length > 0 &&
+		panel(
+			{ heading: 'Slower than before', about: `median run time in ${rangeName()}` },
+			h(
+				'ol',
+				null,
+				slow.map(n =>
+					causeRow(
+						{
+							key: joined(n.queue, n.key),
+							severity: 'notice',
+							since: n.slower.since,
+							title: `${n.key ?? 'Jobs without a name'} in ${n.queue} became slower`,
+							detail: `A job now runs for ${duration(n.slower.now)}, instead of ${duration(n.slower.before)}.`,
+							effect: spark('Median run time', 'series', n.run_trend, duration),
+							buttons: h(
+								'a',
+								{ class: 'button', href: queueAddress(n.queue) },
+								h('span', null, `Open ${n.queue}`),
+							),
+						},
+						at,
+					),
+				),
+			),
+		)
+	);
+}
+
+const MARKS = {
+	dead_jobs: p => `${p.queue} jobs start to die`,
+	silent_worker: p => `${p.key ?? 'a worker'} goes silent`,
+	queue_paused: p => `${p.queue} is paused`,
+	group_blocked: p => `${p.key} is blocked`,
+};
+
+// When the worst problem of some kinds began.
+function markOf(problems, kinds) {
+	const p = problems.find(({ kind, since }) => since && kinds.includes(kind));
+	return p && { time: secondsOf(p.since), text: MARKS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
+}
+
+// Percentiles do not add up, so the third chart is of the queue whose jobs have lately waited longest.
+function charts({ flows, problems }) {
+	const list = [...flows.values()];
+	const waited = (f, steps) => Math.max(0, ...f.wait_p95.slice(-steps));
+	const [slowest] = list.toSorted(
+		(a, b) => waited(b, 5) - waited(a, 5) || waited(b, 60) - waited(a, 60),
+	);
+	return (
+		slowest &&
+		h(
+			'div',
+			{ class: 'columns thirds', 'data-key': 'charts' },
+			throughputChart(list, markOf(problems, ['dead_jobs'])),
+			backlogChart(
+				list,
+				markOf(problems, ['silent_worker', 'queue_paused', 'group_blocked']),
+			),
+			timeChart(
+				'Wait time',
+				[
+					list.length > 1 ? 'longest in ' : 'in ',
+					name(slowest.queue, queueAddress(slowest.queue)),
+					', log scale',
+				],
+				slowest,
+				'wait',
+			),
+		)
+	);
+}
+
+function status(q, problem) {
+	if (q.paused) return badge('notice', 'Paused', 'suspended');
+	return problem ? statusOf(problem) : orDash(q.reads && faint('OK'));
+}
+
+function queueTable({ queues, problems, flows, minutes }) {
+	const problemOf = new Map(problems.toReversed().map(p => [p.queue, p]));
+	const rank = q =>
+		problemOf.has(q.queue) ? problems.indexOf(problemOf.get(q.queue)) : problems.length;
+	const counted = (state, style) => ({
+		head: [stateIcon(state), capital(state)],
+		class: `num ${style}`,
+		cell: q => tally(state, q[state]),
+	});
+	const curve = (label, tone, values, format) => q => {
+		const f = flows.get(q.queue);
+		return f && spark(label, tone, recent(f, values(f)), format);
+	};
+	return table(
+		'Queues',
+		[
+			{ head: 'Queue', main: true, cell: q => name(q.queue, queueAddress(q.queue)) },
+			{ head: 'Status', cell: q => status(q, problemOf.get(q.queue)) },
+			counted('ready', ''),
+			counted('delayed', 'wide'),
+			counted('pending', 'wide'),
+			counted('suspended', 'wide'),
+			{
+				...counted('active', 'limited wide'),
+				cell: q => ofLimit(tally('active', q.active), q.concurrency),
+			},
+			counted('dead', ''),
+			{
+				head: 'Completed/min',
+				class: 'num wide',
+				cell: q => {
+					const rate = perMinute(minutes.get(q.queue), 'completed');
+					return rate ? rounded(rate) : faint(rounded(rate));
+				},
+			},
+			{
+				head: 'Completed lately',
+				hide: true,
+				class: 'tight optional',
+				cell: curve(
+					'Completed per minute',
+					'completed',
+					f => rates(f, 'completed'),
+					rounded,
+				),
+			},
+			{
+				head: 'Backlog',
+				class: 'apart tight optional',
+				cell: curve('Ready jobs', 'backlog', f => f.ready),
+			},
+			{ head: 'Oldest', class: 'num wide', cell: q => orDash(span(q.oldest)) },
+			{
+				head: 'Empty in',
+				class: 'num optional',
+				cell: q => {
+					const f = minutes.get(q.queue);
+					return orDash(
+						span(emptyIn(f, q.ready)) ||
+							(q.ready > 0 && growth(f) > 0 && faint('growing')),
+					);
+				},
+			},
+			actionColumn(q => pauseButton(q, true), 'wide'),
+		],
+		queues.toSorted((a, b) => rank(a) - rank(b)),
+		q => q.queue,
+	);
+}
+
+export default {
+	title: 'Overview',
+	async load() {
+		const [flows, names, workers] = await Promise.all([
+			loadFlows(),
+			loadNames(),
+			callSeldom('workers'),
+		]);
+		return { ...flows, names, workers: workers.rows };
+	},
+	draw(data) {
+		const { at, queues, workers, watches } = data;
+		const up = new Set(workers.filter(w => w.state !== 'silent').map(w => w.worker));
+		return [
+			title(
+				at,
+				'Overview',
+				joined(
+					count(queues.length, 'queue'),
+					watches && count(up.size, 'worker'),
+					count(
+						sum(queues, q => q.active),
+						'active job',
+					),
+				),
+				rangeSwitch(),
+			),
+			watches && queues.length > 0 && attention(data),
+			charts(data),
+			slower(data),
+			panel(
+				{ heading: 'Queues', about: queues.length > 0 && `sparklines show ${rangeName()}` },
+				queues.length > 0
+					? queueTable(data)
+					: empty(
+							'ready',
+							'There is no queue that you may see.',
+							'Make one with ',
+							code("SELECT jobq.create_queue('mail')"),
+							'.',
+						),
+			),
+		];
+	},
+};

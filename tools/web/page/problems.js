@@ -1,0 +1,173 @@
+// How a row of problems() is shown: its cause, its effect, and the button that fixes it.
+
+import { queueAddress } from './addresses.js';
+import { h } from './dom.js';
+import { fixButton } from './fixes.js';
+import { growth } from './flow.js';
+import { count, minute, number, secondsOf, sentence, span } from './format.js';
+import { actions, badge, code, joined } from './parts.js';
+
+const worker = p => (p.key ? `Worker ${p.key}` : 'A worker without a name');
+const deaths = p =>
+	p.jobs === 1 ? '' : p.error_kind ? ' of the same error' : ' of various errors';
+
+// For each kind: the status of a queue that has such a problem, and the title of the problem.
+const KINDS = {
+	lost_jobs: ['Jobs lost', p => `${p.queue} has lost ${count(p.jobs, 'job')}`],
+	damage: ['Damaged', () => 'The tables of jobq are damaged'],
+	disabled: ['Disabled', () => 'jobq is disabled'],
+	not_adopted: ['Copy', () => 'This database is a copy'],
+	standby: ['Standby', () => 'This server is a standby'],
+	handlers_stopped: ['Handlers stopped', p => `The handlers of ${p.queue} are stopped`],
+	no_executor: ['No executor', p => `No executor runs the handlers of ${p.queue}`],
+	outbox_stalled: ['Outbox stalled', p => `Outbox ${p.key} is stalled`],
+	outbox_refused: ['Jobs refused', p => `Jobs of outbox ${p.key} were refused`],
+	silent_worker: [
+		'Worker silent',
+		p => `${worker(p)} is silent and holds ${count(p.jobs, 'job')} of ${p.queue}`,
+	],
+	no_worker: ['No worker', p => `No worker takes the jobs of ${p.queue}`],
+	no_handler: [
+		'No handler',
+		p => `No worker of ${p.queue} can run ${p.key ?? 'jobs without a name'}`,
+	],
+	group_blocked: ['Group blocked', p => `Group ${p.key} in ${p.queue} is blocked by a dead job`],
+	dead_jobs: ['Dead letters', p => `${count(p.jobs, 'job')} in ${p.queue} died${deaths(p)}`],
+	broken_schedule: ['Schedule broken', p => `Schedule ${p.key} is broken`],
+	failed_schedule: ['Schedule failed', p => `Schedule ${p.key} could not enqueue its job`],
+	late_schedule: ['Schedule late', p => `Schedule ${p.key} is overdue`],
+	missed_schedule: ['Run missed', p => `Schedule ${p.key} has missed a run`],
+	skipped_schedule: ['Run skipped', p => `Schedule ${p.key} has skipped a run`],
+	stuck_jobs: ['Jobs stuck', p => `Jobs in ${p.queue} wait for a job that will not complete`],
+	backlog: ['Behind', p => `${p.queue} is falling behind`],
+	lost_leases: ['Leases expire', p => `Leases of ${p.queue} keep expiring`],
+	queue_paused: ['Paused', p => `Queue ${p.queue} is paused`],
+	group_paused: ['Group paused', p => `Group ${p.key} in ${p.queue} is paused`],
+	cool_down: ['Cooling down', p => `${p.queue} is cooling down`],
+	group_cool_down: ['Group cooling down', p => `Group ${p.key} in ${p.queue} is cooling down`],
+	rate_limit: ['At rate limit', p => `${p.queue} is at its rate limit`],
+	concurrency: ['At limit', p => `All slots of ${p.queue} are in use`],
+	handler_concurrency: ['At limit', p => `The handlers of ${p.queue} are at their limit`],
+	overdue_history: ['History overdue', () => 'Old history cannot be deleted'],
+	bloated_index: ['Index bloated', p => `Index ${p.key} is bloated`],
+};
+
+export const titleOf = p => KINDS[p.kind]?.[1](p) ?? p.kind;
+
+// The badge of a queue whose worst problem this is.
+export function statusOf(p) {
+	const stalled = p.kind === 'silent_worker' && p.waiting > 0;
+	return badge(p.severity, stalled ? 'Stalled' : (KINDS[p.kind]?.[0] ?? p.kind));
+}
+
+// What is known about the cause. "workers" are the rows of that view, if the screen has them.
+export function detailOf(p, workers = []) {
+	const job = h('a', { href: `#job/${p.job_id}` }, `Job ${p.job_id}`);
+	switch (p.kind) {
+		case 'silent_worker': {
+			const idle = workers.find(w => w.queue === p.queue && w.state === 'idle');
+			return [
+				`Its last heartbeat was at ${minute(p.since)}. `,
+				idle && [h('a', { href: '#workers' }, idle.worker), ' is idle and can take over.'],
+			];
+		}
+		case 'group_blocked':
+			return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
+		case 'dead_jobs':
+			if (p.jobs === 1) return [job, p.error ? [' died of ', code(p.error)] : ' is dead.'];
+			return [
+				p.error && [code(p.error), '. '],
+				h(
+					'a',
+					{ href: queueAddress(p.queue, 'dead', { error_kind: p.error_kind }) },
+					'Show the jobs',
+				),
+			];
+		case 'queue_paused':
+		case 'group_paused': {
+			const [, role, why] =
+				p.message.match(
+					/" was paused by (.*?) at [-\d]+ [-+:.\d]+?(?:: (.*?))?\.(?: \d+ jobs? waits?\.)?$/s,
+				) ?? [];
+			return role ? `Paused by ${role}${why ? `: “${why}”` : '.'}` : sentence(p.message);
+		}
+		case 'not_adopted':
+			return [
+				'No job runs in it. The owner of jobq can call ',
+				code('jobq.adopt()'),
+				' if the jobs should run here.',
+			];
+		default:
+			// The effect has a column of its own.
+			return sentence(p.message.replace(/ \d+ jobs? waits?\.$/, ''));
+	}
+}
+
+function effectOf(p, flow) {
+	const more = Math.round(growth(flow));
+	const ofQueue = !['dead_jobs', 'stuck_jobs'].includes(p.kind) && !p.kind.startsWith('group');
+	if (!p.waiting && !p.jobs)
+		return p.queue && h('small', null, h('a', { href: queueAddress(p.queue) }, p.queue));
+	const jobs =
+		p.kind.startsWith('group') && p.waiting >= 1000
+			? '1,000+ jobs'
+			: count(p.waiting ?? p.jobs, 'job');
+	const how = p.waiting
+		? 'waiting'
+		: ({ dead_jobs: 'dead', silent_worker: 'held' }[p.kind] ?? 'affected');
+	return [
+		h('b', null, `${jobs} ${how}`),
+		h(
+			'small',
+			null,
+			p.kind === 'dead_jobs' && p.waiting
+				? 'held up by the dead ones'
+				: [
+						p.queue && h('a', { href: queueAddress(p.queue) }, p.queue),
+						p.waiting && ofQueue && more > 0 && `, ${number(more)} more per minute`,
+					],
+		),
+	];
+}
+
+// A row of the list. The columns are in the order of their names.
+export function causeRow({ key, severity, title, detail, effect, since, buttons }, at) {
+	return h(
+		'li',
+		{ class: 'problem', 'data-key': key },
+		badge(severity),
+		h('div', { class: 'cause' }, h('h3', null, title), h('p', null, detail)),
+		h('div', { class: 'effect' }, effect),
+		h(
+			'div',
+			{ class: 'since' },
+			since && [
+				span(secondsOf(at) - secondsOf(since)),
+				h('small', null, `since ${minute(since)}`),
+			],
+		),
+		actions(buttons),
+	);
+}
+
+// The list of some problems. The button of the first one is the primary button of the screen.
+export function problemList(problems, { at, workers, minutes }) {
+	return h(
+		'ol',
+		{ class: 'problems' },
+		problems.map((p, i) =>
+			causeRow(
+				{
+					key: joined(p.kind, p.queue, p.kind === 'dead_jobs' ? p.error_kind : p.key),
+					severity: p.severity,
+					since: p.since,
+					title: titleOf(p),
+					detail: detailOf(p, workers),
+					effect: effectOf(p, minutes?.get(p.queue)),
+					buttons: fixButton(p, (i === 0 && 'primary') || ''),
+				},
+				at,
+			),
+		),
+	);
+}

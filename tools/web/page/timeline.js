@@ -1,0 +1,343 @@
+// What a job has done and when: its attempts, steps, waits and children along one axis of time. All
+// times here are seconds.
+
+import { liveChildren } from './children.js';
+import { h } from './dom.js';
+import {
+	clock,
+	count,
+	length,
+	masked,
+	minute,
+	number,
+	secondsOf,
+	sum,
+	timeOfDay,
+} from './format.js';
+import { empty, faint, icon, jobLink, panel, stateIcon, unseen } from './parts.js';
+
+const STEPS = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21600, 43200, 86400];
+const MOST_PARTS = 200; // of the statement timeline
+const MOST_DEAD = 5;
+
+// The axis from one time to another. x() returns the place of a time in percent.
+function makeAxis(start, end, ended) {
+	const width = Math.max(end - start, 0.001);
+	const step =
+		STEPS.find(s => width / s <= (s < 60 ? 6 : 9)) ?? 86400 * Math.ceil(width / 86400 / 7);
+	const x = time => 1 + 96.5 * Math.min(Math.max((time - start) / width, 0), 1);
+	const first = Math.ceil(start / step) * step;
+	const ticks = Array.from({ length: 10 }, (_, i) => first + i * step).filter(
+		time => x(time) < 90,
+	);
+	const label = time =>
+		step >= 86400
+			? new Date(time * 1000).toISOString().slice(5, 10)
+			: timeOfDay(time * 1000).slice(0, step < 60 ? 8 : 5);
+	return { x, end, ticks, label, ended };
+}
+
+// A solid bar is time on a worker. A bar with an outline is time in which the job waited.
+function bar({ x }, style, from, to, text) {
+	const width = Math.max(x(to) - x(from), 0.45);
+	const [, tone] = style.split(' ');
+	return [
+		h('rect', { class: style, x: `${x(from)}%`, width: `${width}%`, y: 7, height: 16, rx: 2 }),
+		text &&
+			width > text.length * 1.15 + 3 &&
+			h('text', { class: `within wide ${tone}`, x: `${x(from)}%`, dx: 7, y: '50%' }, text),
+	];
+}
+
+// A remark stands on the side of its bar that has more room, if there is enough.
+function note({ x }, from, to, text) {
+	const before = x(from) > 100 - x(to);
+	const room = Math.floor((before ? x(from) : 100 - x(to)) * 0.85) - 2;
+	return (
+		text &&
+		room > 8 &&
+		h(
+			'text',
+			{
+				class: `note wide ${before ? 'before' : ''}`,
+				x: `${x(before ? from : to)}%`,
+				dx: before ? -8 : 10,
+				y: '50%',
+			},
+			h('title', null, text),
+			text.length > room ? `${text.slice(0, room - 1)}…` : text,
+		)
+	);
+}
+
+function row(axis, { level = 0, label, state, from, to, tall }, ...marks) {
+	const line = (style, time) =>
+		h('line', { class: style, x1: `${axis.x(time)}%`, x2: `${axis.x(time)}%`, y2: '100%' });
+	return h(
+		'li',
+		{ class: `span ${level === 0 ? 'first' : ''}` },
+		h('span', { class: `label level-${level}` }, label, unseen(`, ${state}`)),
+		h('span', { class: 'num' }, length(to - from)),
+		h(
+			'svg',
+			{ class: `track ${tall ? 'tall' : ''}` },
+			axis.ticks.map(time => line('rule', time)),
+			line(axis.ended ? 'rule' : 'now', axis.end),
+			marks,
+		),
+	);
+}
+
+const firstLine = text => text?.split('\n')[0];
+
+// The times within an attempt in which no worker had the job.
+function pausesOf(attempt, parts, job, family) {
+	const own = parts.filter(part => part.kind !== 'attempt' && part.attempt === attempt.attempt);
+	const pauses = own
+		.filter(part => part.kind === 'wait' && part.to > part.from)
+		.map(({ from, to }) => ({ from, to, tone: 'suspended', text: 'suspended' }));
+	const runs = [
+		...own.filter(part => part.kind === 'step').map(part => part.from),
+		secondsOf(job.started),
+	];
+	// A run that began after the children had ended shows that the job has waited for them.
+	const resumed =
+		family &&
+		family.from >= attempt.from &&
+		runs.find(time => time >= family.to && time <= attempt.to);
+	if (resumed)
+		pauses.push({
+			from: family.from,
+			to: resumed,
+			tone: 'suspended',
+			text: 'waited for child jobs',
+		});
+	if (!attempt.ended && attempt.state !== 'active' && own.every(part => part.ended)) {
+		const from = Math.max(attempt.from, ...own.map(part => part.to));
+		pauses.push({
+			from,
+			to: attempt.to,
+			tone: attempt.state,
+			text: attempt.state + (family?.live ? ': waits for child jobs' : ''),
+		});
+	}
+	return pauses;
+}
+
+function attemptRow(axis, attempt, parts, job, family) {
+	const { from, to, state } = attempt;
+	const failed = state === 'failed';
+	const next =
+		parts.find(part => part.kind === 'attempt' && part.attempt > attempt.attempt)?.from ??
+		(job.finished ? to : axis.end);
+	const tone = failed
+		? next === to && job.state === 'dead'
+			? 'dead'
+			: 'warning'
+		: attempt.ended
+			? state
+			: 'active';
+	const label = [
+		failed ? icon('failed', tone) : stateIcon(state),
+		h('b', null, attempt.attempt > 0 ? `Attempt ${attempt.attempt}` : 'Earlier attempt'),
+		attempt.worker && faint(`on ${attempt.worker}`),
+	];
+	return row(
+		axis,
+		{ label, state, from, to },
+		failed && next > to && bar(axis, 'wait delayed', to, next),
+		bar(axis, `run ${tone}`, from, to),
+		pausesOf(attempt, parts, job, family).map(pause =>
+			bar(axis, `wait ${pause.tone}`, pause.from, pause.to, pause.text),
+		),
+		failed &&
+			note(
+				axis,
+				from,
+				next,
+				attempt.error ? `failed: ${firstLine(attempt.error)}` : 'failed',
+			),
+	);
+}
+
+function partRow(axis, { kind, name, state, from, to, ended, result }) {
+	const wait = kind === 'wait';
+	const text = {
+		signal: `signal received at ${ended && clock(ended)}`,
+		timeout: 'timed out',
+		waiting: 'waits for this signal',
+	}[state];
+	return row(
+		axis,
+		{
+			level: 1,
+			label: [stateIcon(wait ? 'suspended' : 'completed'), h('span', { title: name }, name)],
+			state,
+			from,
+			to,
+		},
+		bar(axis, wait ? 'wait suspended' : 'run completed', from, to, !ended && text),
+		note(axis, from, to, ended && (text ?? (result && masked(result)))),
+	);
+}
+
+// When the children were enqueued, and when the last of them has ended. Null if this is not known.
+function familyOf(children, now) {
+	const created = children.filter(c => c.created).map(c => secondsOf(c.created));
+	const live = liveChildren(children) > 0;
+	const ends = children.filter(c => c.ended).map(c => c.ended);
+	return created.length > 0
+		? {
+				from: Math.min(...created),
+				to: live ? now : Math.max(...created, ...ends),
+				live,
+				children,
+			}
+		: null;
+}
+
+// Columns for the children that have completed, and above them those that have ended otherwise.
+function columns(axis, { from, to, children }) {
+	const n = Math.max(1, Math.round((axis.x(to) - axis.x(from)) / 1.4));
+	const width = Math.max((axis.x(to) - axis.x(from)) / n, 0.6);
+	const counts = Array.from({ length: n }, () => [0, 0]);
+	for (const c of children) {
+		for (const [time, jobs] of c.ends ?? [])
+			counts[
+				Math.min(Math.max(Math.floor((n * (time - from)) / (to - from)) || 0, 0), n - 1)
+			][c.state === 'completed' ? 0 : 1] += jobs;
+	}
+	const scale = 36 / Math.max(1, ...counts.map(([good, bad]) => good + bad));
+	const column = (tone, i, top, jobs) =>
+		jobs > 0 &&
+		h('rect', {
+			class: `bars ${tone}`,
+			x: `${axis.x(from) + i * width}%`,
+			width: `${0.8 * width}%`,
+			y: 42 - top * scale,
+			height: Math.max(jobs * scale, 1),
+		});
+	return [
+		counts.map(([good, bad], i) => [
+			column('completed', i, good, good),
+			column('dead', i, good + bad, bad),
+		]),
+		note(axis, from, to, `ended per ${length((to - from) / n)}`),
+	];
+}
+
+function familyRows(axis, family) {
+	const { children, from, to, live } = family;
+	const names = [...new Set(children.map(c => c.name))];
+	const dead = children
+		.flatMap(c => c.dead ?? [])
+		.filter(child => child.failures.length > 0)
+		.slice(0, MOST_DEAD);
+	const state = live ? 'active' : dead.length > 0 ? 'dead' : 'completed';
+	const label = [
+		stateIcon(state),
+		h('span', null, (names.length === 1 && names[0]) || 'Child jobs'),
+		faint(`× ${number(sum(children, c => c.jobs))}`),
+	];
+	return [
+		row(axis, { level: 1, label, state, from, to, tall: true }, columns(axis, family)),
+		dead.map(child => {
+			const ends = child.failures.map(secondsOf);
+			const [first, last] = [secondsOf(child.started ?? child.failures[0]), ends.at(-1)];
+			return row(
+				axis,
+				{
+					level: 2,
+					label: [stateIcon('dead'), jobLink(child.id)],
+					state: 'dead',
+					from: first,
+					to: last,
+				},
+				h('line', {
+					class: 'curve delayed',
+					x1: `${axis.x(first)}%`,
+					x2: `${axis.x(last)}%`,
+					y1: 15,
+					y2: 15,
+				}),
+				ends.map(time =>
+					bar(axis, `run ${time === last ? 'dead' : 'warning'}`, time, time),
+				),
+				note(axis, first, last, child.error ? `dead: ${child.error}` : 'dead'),
+			);
+		}),
+	];
+}
+
+export function timelinePanel(job, { at, timeline, children }) {
+	const end = secondsOf(job.finished ?? at);
+	const parts = timeline.map(part => ({
+		...part,
+		from: secondsOf(part.started ?? part.ended),
+		to: part.ended ? secondsOf(part.ended) : end,
+	}));
+	const family = familyOf(children, end);
+	if (parts.length === 0 && !family)
+		return panel(
+			{ heading: 'Timeline' },
+			empty(
+				'ready',
+				job.finished ? 'No attempt of this job is known.' : 'This job has not started yet.',
+			),
+		);
+	const created = job.created ? secondsOf(job.created) : Infinity;
+	const began = Math.min(family?.from ?? end, ...parts.map(part => part.from));
+	// A long wait before the first start would leave no room for the rest.
+	const axis = makeAxis(
+		began - created > end - began ? began : Math.min(created, began),
+		end,
+		Boolean(job.finished),
+	);
+	const rows = parts.map(part =>
+		part.kind === 'attempt' ? attemptRow(axis, part, parts, job, family) : partRow(axis, part),
+	);
+	if (family)
+		rows.splice(
+			parts.findLastIndex(part => part.from <= family.from) + 1,
+			0,
+			familyRows(axis, family),
+		);
+	return panel(
+		{
+			heading: 'Timeline',
+			about:
+				(job.created
+					? `${length(end - created)} ${job.finished ? `from enqueue to its end at ${minute(job.finished)}` : 'since it was enqueued'}`
+					: '') +
+				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'part')}` : ''),
+			aside: h('p', { class: 'push' }, 'Solid: on a worker. Outline: waiting.'),
+		},
+		h(
+			'ol',
+			null,
+			h(
+				'li',
+				{ class: 'span axis first' },
+				h('span', null, 'Attempts, steps and waits'),
+				h('span', { class: 'num' }, 'Duration'),
+				h(
+					'svg',
+					{ class: 'track', 'aria-hidden': 'true' },
+					axis.ticks.map((time, i) =>
+						h(
+							'text',
+							{ class: `x ${i % 2 ? '' : 'wide'}`, x: `${axis.x(time)}%`, y: '50%' },
+							axis.label(time),
+						),
+					),
+					h(
+						'text',
+						{ class: 'x', x: `${axis.x(end)}%`, y: '50%' },
+						job.finished ? 'end' : 'now',
+					),
+				),
+			),
+			rows,
+		),
+	);
+}

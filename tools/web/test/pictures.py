@@ -1,0 +1,39 @@
+"""Takes screenshots of a running jobq-web: pictures.py LINK DIRECTORY [SCREEN]...
+
+LINK is what `jobq-web --print-link` has printed. A SCREEN is what follows the # in an address, such
+as queue/mail, and the default is overview. Each screen gets four pictures of its whole height, such
+as queue-mail-dark-390.png. This needs what `bash test/lib/install-deps.sh dashboard` installs.
+"""
+
+import re
+import sys
+
+from browser import Browser
+
+
+def take_pictures(page, directory, name):
+    """Takes pictures of what the browser shows: light and dark, on a desktop and on a phone."""
+    for colours in "light", "dark":
+        for width in 1360, 390:
+            page.look(width, colours)
+            page.look(width, colours, page.height())
+            page.picture(f"{directory}/{name}-{colours}-{width}.png")
+    page.look(1360, "light")
+
+
+def main(link, directory, *screens):
+    page = Browser()
+    try:
+        page.open(link)
+        page.get("heading", "Overview")
+        for screen in screens or ["overview"]:
+            page.show(link.partition("#")[0], screen)
+            take_pictures(page, directory, re.sub(r"\W+", "-", screen))
+    finally:
+        page.close()
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 3:
+        sys.exit(__doc__)
+    main(*sys.argv[1:])
