@@ -99,7 +99,9 @@ class Chunk {
 		const column = (name) => joined.map((one) => one[name]);
 		const { many } = this.#definition.handler;
 		const answer = (async () => finished(many.run(column('payload'), column('job'))))();
-		joined.forEach((one, n) => one.resolve(answer.then((all) => partOf(all, n, joined.length))));
+		for (const [n, one] of joined.entries()) {
+			one.resolve(answer.then((all) => partOf(all, n, joined.length)));
+		}
 	}
 }
 

@@ -69,7 +69,7 @@ class Notes {
 
 	noted(run) {
 		this.#runs.add(run);
-		this.#timer ??= setTimeout(() => this.#repeat(), 0);
+		if (this.#timer === null) this.#timer = setTimeout(() => this.#repeat(), 0);
 	}
 
 	async #repeat() {

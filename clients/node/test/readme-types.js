@@ -23,6 +23,7 @@ import { JobDefinition } from '..';
 declare const prisma: PrismaClient;
 declare const client: PoolClient;
 declare const jobId: string;
+declare const response: { write(text: string): void };
 declare const report: JobDefinition<{ month: number } | { kind: string }>;
 declare function deliver(mail: { to: string }): Promise<void>;
 declare function register(db: PoolClient, name: string): Promise<void>;
