@@ -9,8 +9,8 @@ const EVERY = 10000;
 const ANSWER_WITHIN = 5000;
 const LAST_WITHIN = 1000; // the end of the worker waits no longer for its last report
 
-const REPORT = `SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[], $4::text,
-	$5::text, $6::text::interval, $7::text::boolean)`;
+const REPORT = `SELECT FROM jobq.report_worker($1::text, $2::text::text[], $3::text::int[],
+	$4::text, $5::text, $6::text::interval, $7::text::boolean)`;
 
 class Report {
 	#connection;
