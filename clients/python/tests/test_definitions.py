@@ -213,11 +213,13 @@ def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
         ("create_queue", _client.QueueOptions),
     ],
 )
-def test_each_option_is_cast_to_the_type_of_its_argument(db, function, options):
+def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, options):
     sql = (
         "SELECT proargtypes[array_position(proargnames, %s) - 1] = %s::regtype FROM pg_proc"
         " WHERE oid = %s::regproc"
     )
-    for name in options.__annotations__:
+    # enqueue_many makes an array of one group key.
+    names = set(options.__annotations__) - ({"group_key"} if function == "enqueue_many" else set())
+    for name in names:
         values = name, _producer._TYPES.get(name, "text"), f"jobq.{function}"
         assert db.execute(sql, values).fetchone()[0], name
