@@ -64,7 +64,8 @@ def test_a_job_shows_only_what_a_handler_needs(db, queue, jobs):
         "headers": {"a": "b"},
         "group_key": "g",
         "reason": None,
-        **dict.fromkeys(["check", "progress", "step", "suspend"], "method"),
+        **dict.fromkeys(["check", "progress", "log", "set_cost"], "method"),
+        **dict.fromkeys(["step", "suspend", "run", "run_many"], "method"),
     }
 
 
