@@ -221,6 +221,7 @@ export interface LogLine {
 	lineNo: number;
 	attempt: number;
 	/** Rises whenever the job begins again, also without a new attempt. */
+	/** Rises whenever the job begins again, also without a new attempt. */
 	run: number;
 	at: Date;
 	/** What the handler has passed to job.log(). */
