@@ -11,6 +11,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import contextvars
+import functools
 import inspect
 import threading
 from collections.abc import Callable
@@ -135,8 +136,18 @@ class Chunk:
                 answer = await answer if inspect.isawaitable(answer) else answer
         except BaseException as error:
             answer = [error] * len(joined)
+        outcomes = answer if isinstance(answer, list | tuple) else ()
+        errors = {id(e): (e, e.__traceback__) for e in outcomes if isinstance(e, BaseException)}
+
+        def part(position: int) -> Any:
+            # Jobs can share an error, whose traceback would grow each time that one raises it.
+            if position < len(outcomes) and id(outcomes[position]) in errors:
+                error, original = errors[id(outcomes[position])]
+                error.__traceback__ = original
+            return _part(answer, position, len(joined))
+
         for position, (_, _, future) in enumerate(joined):
-            future.set_result(lambda position=position: _part(answer, position, len(joined)))
+            future.set_result(functools.partial(part, position))
 
 
 async def _in_thread(function: Callable[[], Any]) -> Any:
