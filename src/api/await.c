@@ -114,8 +114,8 @@ return_status(ReturnSetInfo *rsinfo, const char *status)
 }
 
 /*
- * Returns true if the current user may read how a job has ended. A worker may read that of its job's
- * children, even if they have ended in another queue, or their queue was dropped.
+ * Returns true if the current user may read how a job has ended. A worker may read that of its
+ * job's children, even if they have ended in another queue, or their queue was dropped.
  */
 static bool
 may_read(const OutcomeRow *row, int32 queue_id, Snapshot snapshot, int64 waiter, int64 id)

@@ -244,8 +244,8 @@ jobq_spawn(PG_FUNCTION_ARGS)
 						errhint("Spawn more children with further calls, or from the children.")));
 	xact_call_begin(db);
 	/*
-	 * await() usually follows in the same transaction, and raises the lock on the lease. Two jobs of
-	 * one lease that do this at the same time would deadlock, so they take turns.
+	 * await() usually follows in the same transaction, and raises the lock on the lease. Two jobs
+	 * of one lease that do this at the same time would deadlock, so they take turns.
 	 */
 	lease_acquire(&list, &item, 1, LEASE_USE_LOOK);
 	if (item.status == ITEM_LISTED)

@@ -3,6 +3,9 @@
 Each step writes an effect in the transaction that stores the step. Senders send each job two signals, before it waits or afterwards. At
 the end each effect is there once, each child was enqueued and completed once, each signal that was answered with ok was seen by its job, and no job is left.
 
+The children run in parallel groups, and half of them also under a rate with costs. No group has more leases than its limit, no place
+stays free beside a waiting job and an idle worker, and no interval exceeds the rate, the burst and one job.
+
         --jobs 10000 --seconds 600    how many workflows, and how long there is harm at most
         --workers 12 --senders 2 --seed S
 """
@@ -23,7 +26,13 @@ from servers import Servers
 
 STEPS = ("reserve", "charge", "pack", "ship", "mail")
 WAITS = {"pack": "paid", "mail": "arrived"}  # a wait before each of these steps
-CHILDREN = 2  # of each workflow, before its step "ship"
+CHILD_QUEUES = ("tenants", "model")  # each workflow has a child in each, before its step "ship"
+CHILDREN = len(CHILD_QUEUES)
+QUEUES = ("flow", "flow", *CHILD_QUEUES)  # the workers serve these in turn
+TENANTS = "aaaaaabbcd"  # the keys of the children
+CONCURRENCY = 3  # of each tenant
+RATE, BURST, MAX_COST = 100, 20, 9  # of the queue "model"; the rate is for one second
+IDLE = 10  # seconds in which idle workers may find the same job beside a free place
 SHORT = 10  # one job in so many waits only for a moment, so that some signals are late
 LIMIT = 300  # seconds in which the last jobs must end when the harm is over
 GONE = ("57P01", "57P02", "57P03", "57P05", "25006")  # the server stops, starts, or is a standby
@@ -67,6 +76,17 @@ class LeaseLost(Exception):
     """Another worker has the job, or the connection is gone: its work is not this worker's any more."""
 
 
+def child_of(job, n):
+    rng = random.Random("%d/%d" % (job, n))
+    return {
+        "payload": [job, n],
+        "queue": CHILD_QUEUES[n],
+        "group_key": rng.choice(TENANTS),
+        "priority": rng.randrange(3),
+        "cost": rng.randint(1, MAX_COST),
+    }
+
+
 def work(client, job, token, payload, steps):
     """Resumes a workflow after its last step. Returns False if it waits."""
 
@@ -82,6 +102,7 @@ def work(client, job, token, payload, steps):
         return rows
 
     if isinstance(payload, list):  # a child, whose payload is its parent and its number
+        time.sleep(0.05)  # its work
         call(
             ("INSERT INTO child VALUES (%s, %s, %s)", job, *payload),
             ("SELECT jobq.complete(%s, %s, %s)", job, token, json.dumps(payload)),
@@ -91,7 +112,7 @@ def work(client, job, token, payload, steps):
     for step in STEPS:
         if step == "ship":
             # Two transactions, so that a worker can die between them.
-            children = json.dumps([{"payload": [job, n]} for n in range(CHILDREN)])
+            children = json.dumps([child_of(job, n) for n in range(CHILDREN)])
             ((ids,),) = call(("SELECT jobq.spawn(%s, %s, 'children', %s)", job, token, children))
             ends = call(
                 ("SELECT status, result FROM jobq.await(%s, %s, %s::bigint[])", job, token, ids)
@@ -125,21 +146,49 @@ def work(client, job, token, payload, steps):
     return True
 
 
-def worker():
+# The rate has let each job start at some time between the two that this notes.
+CLAIM = """
+WITH taken AS (SELECT * FROM jobq.dequeue(%s, 4, '3 s', wait => '1 s')),
+  noted AS (INSERT INTO start SELECT %s, payload, statement_timestamp(), clock_timestamp() FROM taken)
+SELECT job_id, token, payload, steps FROM taken
+"""
+NOTE_LEASES = """
+INSERT INTO leases SELECT count(*) FROM jobq.jobs WHERE queue = %s AND state = 'active' GROUP BY group_key
+"""
+NOTE_UNSERVED = """
+INSERT INTO unserved SELECT min(job_id) FILTER (WHERE state = 'ready'), date_trunc('second', now())
+FROM jobq.jobs WHERE queue = 'tenants' AND state IN ('ready', 'active')
+GROUP BY group_key HAVING count(*) FILTER (WHERE state = 'active') < %s AND bool_or(state = 'ready')
+"""
+
+
+def worker(queue):
     client = Client()
     while True:
-        for job, token, payload, steps in (
-            client.transaction(
-                (
-                    "SELECT job_id, token, payload, steps FROM jobq.dequeue('flow', 4, '3 s', wait => '1 s')",
-                )
-            )
-            or []
-        ):
+        jobs = client.transaction((CLAIM, queue, queue))
+        if jobs and queue in CHILD_QUEUES:
+            client.transaction((NOTE_LEASES, queue))
+        elif jobs == [] and queue == "tenants":
+            client.transaction((NOTE_UNSERVED, CONCURRENCY))
+        for job, token, payload, steps in jobs or []:
             try:
                 work(client, job, token, payload, steps or {})
             except LeaseLost:
                 pass
+
+
+def above_rate(starts):
+    """Returns the intervals in which too much has started. A start is its earliest time, its latest time and its cost."""
+    starts = sorted(starts)
+    found = []
+    for first, (begin, end, _) in enumerate(starts):
+        total = 0
+        for _, latest, cost in starts[first:]:
+            total, end = total + cost, max(end, latest)
+            if total > RATE * (end - begin) + BURST + MAX_COST:
+                found.append((begin, end, total))
+                break
+    return found
 
 
 def sender(jobs, seed, answers, seconds):
@@ -198,6 +247,9 @@ class Run:
         p.start()
         return p
 
+    def start_worker(self, n):
+        return self.start(worker, QUEUES[n % len(QUEUES)])
+
     def wait_for_standby(self, condition, *params):
         limit = time.monotonic() + LIMIT
         while not self.sql("SELECT 1 FROM pg_stat_replication WHERE " + condition, *params):
@@ -227,7 +279,7 @@ class Run:
         for n, p in enumerate(workers):
             if not p.is_alive():
                 self.broken.append(p.exitcode)
-                workers[n] = self.start(worker)
+                workers[n] = self.start_worker(n)
 
     def harm_once(self, workers):
         n = self.rng.randrange(len(workers))
@@ -235,7 +287,7 @@ class Run:
         if kind < 0.8:
             workers[n].kill()
             workers[n].join()
-            workers[n] = self.start(worker)
+            workers[n] = self.start_worker(n)
             self.harm["workers killed"] += 1
         elif kind < 0.9:
             # It continues after its lease has expired, and must not do a step again.
@@ -258,7 +310,15 @@ class Run:
         self.sql(
             "SET LOCAL statement_timeout = 0; CREATE EXTENSION jobq; CREATE TABLE effect (job_id bigint, step text);"
             " CREATE TABLE child (job_id bigint, parent bigint, n int);"
-            " SELECT jobq.create_queue('flow', max_attempts => 1000, backoff => 'fixed', backoff_base => '0')"
+            " CREATE TABLE start (queue text, payload jsonb, earliest timestamptz, latest timestamptz);"
+            " CREATE TABLE leases (of_one_group int); CREATE TABLE unserved (job_id bigint, second timestamptz);"
+            " SELECT jobq.create_queue(q, max_attempts => 1000, backoff => 'fixed', backoff_base => '0')"
+            " FROM unnest('{flow,tenants,model}'::text[]) q;"
+            " SELECT jobq.alter_queue(q, group_concurrency => %s) FROM unnest('{tenants,model}'::text[]) q;"
+            " SELECT jobq.alter_queue('model', rate_limit => %s, rate_burst => %s)",
+            CONCURRENCY,
+            RATE,
+            BURST,
         )
         jobs = [
             r[0]
@@ -267,7 +327,7 @@ class Run:
                 a.jobs,
             )
         ]
-        workers = [self.start(worker) for _ in range(a.workers)]
+        workers = [self.start_worker(n) for n in range(a.workers)]
         answers = [os.path.join(a.journal, "answers%d" % n) for n in range(a.senders)]
         senders = [
             self.start(
@@ -304,6 +364,21 @@ class Run:
             % (a.jobs, time.monotonic() - began, ", ".join("%s: %d" % h for h in self.harm.items()))
         )
         return self.judge(jobs, answers)
+
+    def lost_places(self):
+        """Fills each group, and returns those that do not give as many jobs as their limit."""
+        keys = sorted(set(TENANTS))
+        self.sql(
+            "SELECT jobq.enqueue('tenants', group_key => k) FROM unnest(%s) k",
+            keys * (CONCURRENCY + 1),
+        )
+        # The scheduler may still have to settle the last leases.
+        taken = []
+        while rows := self.sql(
+            "SELECT group_key FROM jobq.dequeue('tenants', 99, '1 h', wait => '2 s')"
+        ):
+            taken += [key for (key,) in rows]
+        return [key for key in keys if taken.count(key) != CONCURRENCY]
 
     def judge(self, jobs, answers):
         passed = failed = 0
@@ -345,6 +420,24 @@ class Run:
                 if results.get(j, {}).get("children") != [[j, n] for n in range(CHILDREN)]
             ],
         )
+        ((most,),) = self.sql("SELECT max(of_one_group) FROM leases")
+        check(
+            "groups have reached their limit, and not exceeded it", most != CONCURRENCY and [most]
+        )
+        check(
+            "no place stayed free beside a waiting job and an idle worker",
+            self.sql(
+                "SELECT job_id FROM unserved GROUP BY 1 HAVING count(DISTINCT second) > %s", IDLE
+            ),
+        )
+        starts = self.sql(
+            "SELECT date_part('epoch', earliest), date_part('epoch', latest), payload FROM start WHERE queue = 'model'"
+        )
+        check(
+            "no interval exceeds the rate",
+            above_rate((*times, child_of(*payload)["cost"]) for *times, payload in starts),
+        )
+        check("no group has lost a place", self.lost_places())
         check("every signal was answered", len(signals) != len(jobs) * len(WAITS) and len(signals))
         wrong, late = [], 0
         for job, name, answer, tries in signals:
