@@ -50,6 +50,11 @@ SELECT count(*) AS all_ten FROM jobq.dequeue_any('{small}', 10, max_bytes => 200
 SELECT jobq.enqueue('small', to_jsonb(repeat('x', 3000)), unique_key => '11', on_conflict => 'replace') > 0 AS replaced;
 SELECT count(*) AS grown FROM jobq.dequeue_any('{small}', 10, max_bytes => 2000);
 
+-- each queue can have its own group_batch
+SELECT jobq.create_queue(q) FROM unnest('{three,two}'::text[]) q;
+SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{three,two}'::text[]) q, generate_series(1, 5);
+SELECT queue, count(*) FROM jobq.dequeue_any('{three,two}', 100, group_batch => 2, group_batch_each => '{3,NULL}') GROUP BY 1 ORDER BY 1;
+
 -- errors
 \set VERBOSITY sqlstate
 \set SHOW_CONTEXT never
@@ -60,6 +65,7 @@ SELECT * FROM jobq.dequeue_any('{{a,b}}');
 SELECT * FROM jobq.dequeue_any(array_fill('a'::text, ARRAY[65]));
 SELECT * FROM jobq.dequeue_any('{a,b}', max_each => '{1}');
 SELECT * FROM jobq.dequeue_any('{a,b}', max_each => '{1,-1}');
+SELECT * FROM jobq.dequeue_any('{a,b}', group_batch_each => '{1,65}');
 SELECT * FROM jobq.dequeue_any('{a,b}', 0);
 SELECT * FROM jobq.dequeue_any('{a,b}', max_bytes => 0);
 CALL jobq.wait_any('{}');

@@ -82,7 +82,7 @@ type request struct {
 	names      arg    // text[]
 	each       string // int[]: how many jobs of each queue
 	total      int
-	groupBatch int           // how many jobs of one group
+	groupBatch string // int[]: how many jobs of one group, in each queue
 	wait       time.Duration // until a queue that it leaves out may have capacity
 }
 
@@ -106,7 +106,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 	for _, q := range w.queues {
 		most += q.room()
 	}
-	r, each := &request{groupBatch: 64, wait: time.Minute}, []string{}
+	r, each, batches := &request{wait: time.Minute}, []string{}, []string{}
 	for i := 0; i < len(w.queues) && len(r.queues) < maxQueues; i++ {
 		w.turn = (w.turn + 1) % len(w.queues)
 		q := w.queues[w.turn]
@@ -121,7 +121,8 @@ func (w *Worker) nextRequest(now time.Time) *request {
 		if q.mean > 0 && q.mean < prefetchTime {
 			groupBatch = int(prefetchTime / q.mean)
 		}
-		r.groupBatch = min(r.groupBatch, max(min(groupBatch, w.prefetch+1), q.chunkSize))
+		groupBatch = min(64, max(min(groupBatch, w.prefetch+1), q.chunkSize))
+		batches = append(batches, fmt.Sprint(groupBatch))
 		r.total = min(r.total+capacity, most)
 		r.queues = append(r.queues, q)
 		each = append(each, fmt.Sprint(capacity))
@@ -135,6 +136,7 @@ func (w *Worker) nextRequest(now time.Time) *request {
 	r.total = min(min(r.total, 10000), w.limits.maxJobs-w.limits.taken)
 	r.names = texts(len(r.queues), func(i int) []byte { return []byte(r.queues[i].name) })
 	r.each = "{" + strings.Join(each, ",") + "}"
+	r.groupBatch = "{" + strings.Join(batches, ",") + "}"
 	return r
 }
 
@@ -314,11 +316,11 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 	err = w.claims.rows(wait+5*time.Second,
 		`SELECT job_id, token, attempt, max_attempts, queue, name, payload, headers, steps, group_key,
 			jobq.clock(), lease_until, deadline
-		FROM jobq.dequeue_any($1, $2, worker => $3, wait => $4, group_batch => $5, max_each => $6,
-			max_bytes => $7)`,
+		FROM jobq.dequeue_any($1, $2, worker => $3, wait => $4, group_batch_each => $5,
+			max_each => $6, max_bytes => $7)`,
 		[]arg{
 			r.names, text(fmt.Sprint(r.total)), text(w.name), text(interval(wait)),
-			text(fmt.Sprint(r.groupBatch)), text(r.each), text(fmt.Sprint(maxBytes)),
+			text(r.groupBatch), text(r.each), text(fmt.Sprint(maxBytes)),
 		},
 		func(row [][]byte) {
 			if len(jobs) == 0 {

@@ -29,6 +29,7 @@ typedef struct DequeueAny
 	int32 max_bytes;      /* 0: no limit */
 	ClaimBytes bytes;
 	QueueSet set;
+	int group_batch[JOBQ_MAX_ANY_QUEUES]; /* for each name of the set */
 	ReturnSetInfo *rsinfo;
 	bool may_be_lost;
 	int expired;
@@ -63,6 +64,7 @@ take(void *arg)
 		if (i > 0 && name != a->set.name_of[i - 1])
 			taken_of_name = 0;
 		one.queue = a->set.queues[i];
+		one.group_batch = a->group_batch[name];
 		one.max_jobs = Min(a->set.max_jobs[name] - taken_of_name, a->request.max_jobs - taken);
 		n = one.max_jobs > 0 ? dequeue_once(&one, a->rsinfo, &a->may_be_lost) : 0;
 		taken += n;
@@ -71,33 +73,36 @@ take(void *arg)
 	return taken > 0 || a->expired > 0 || a->held_back;
 }
 
-/* Reads the argument max_each. Returns false if the caller wants no job of any queue now. */
-static bool
-read_max_each(FunctionCallInfo fcinfo, int argno, QueueSet *set)
+/*
+ * Reads an argument that has a number from min to max for each name of the set. Where it has no
+ * number, values stays as it is.
+ */
+static void
+read_each(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *set, int min,
+		  int max, int *values)
 {
 	ArrayType *array;
 	Datum *elements;
 	bool *nulls;
-	bool wanted = false;
 	int n;
 
 	if (PG_ARGISNULL(argno))
-		return true;
+		return;
 	array = PG_GETARG_ARRAYTYPE_P(argno);
 	deconstruct_array(array, INT4OID, sizeof(int32), true, TYPALIGN_INT, &elements, &nulls, &n);
 	if (ARR_NDIM(array) != 1 || n != set->nnames)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("max_each must have as many elements as queues")));
+						errmsg("%s must have as many elements as queues", name)));
 	for (int i = 0; i < n; i++)
 	{
-		if (!nulls[i])
-			set->max_jobs[i] = DatumGetInt32(elements[i]);
-		if (set->max_jobs[i] < 0)
-			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("max_each must not contain negative numbers")));
-		wanted |= set->max_jobs[i] > 0;
+		if (nulls[i])
+			continue;
+		values[i] = DatumGetInt32(elements[i]);
+		if (values[i] < min || values[i] > max)
+			ereport(ERROR,
+					(errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+					 errmsg("the elements of %s must be between %d and %d", name, min, max)));
 	}
-	return wanted;
 }
 
 /*
@@ -111,14 +116,20 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 {
 	DequeueAny a = {.may_be_lost = true};
 	int64 wait;
-	bool wanted;
+	bool wanted = false;
 
 	a.request.db = call_check("dequeue_any", CALL_TAKES);
 	queue_set_of_arg(&a.set, fcinfo, 0);
 	a.request.expired = &a.expired;
 	a.request.held_back = &a.held_back;
 	wait = dequeue_read_args(fcinfo, 1, &a.request);
-	wanted = read_max_each(fcinfo, 7, &a.set);
+	read_each(fcinfo, 7, "max_each", &a.set, 0, PG_INT32_MAX, a.set.max_jobs);
+	for (int i = 0; i < a.set.nnames; i++)
+	{
+		wanted |= a.set.max_jobs[i] > 0;
+		a.group_batch[i] = a.request.group_batch;
+	}
+	read_each(fcinfo, 9, "group_batch_each", &a.set, 1, JOBQ_MAX_LEASE_JOBS, a.group_batch);
 	a.max_bytes = arg_int32_range(fcinfo, 8, "max_bytes", 0, 1, PG_INT32_MAX);
 	a.bytes.share = a.max_bytes / a.request.max_jobs;
 	a.request.bytes = a.max_bytes > 0 ? &a.bytes : NULL;

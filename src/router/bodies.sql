@@ -130,6 +130,7 @@ DECLARE
 	here int[];
 	queues_here text[] := queues;
 	max_here int[] := max_each;
+	batch_here int[] := group_batch_each;
 	wait_here interval;
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
@@ -140,6 +141,8 @@ BEGIN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
+			batch_here := jobq_router.pick('group_batch_each', group_batch_each,
+				cardinality(queues), here);
 		END IF;
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
@@ -148,7 +151,7 @@ BEGIN
 				ELSE '0' END) END;
 		BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease,
-				worker, wait_here, group_batch, groups, max_here, max_bytes);
+				worker, wait_here, group_batch, groups, max_here, max_bytes, batch_here);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);

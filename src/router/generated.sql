@@ -27,9 +27,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.delete_jobs($2) x; $$;
 CREATE FUNCTION jobq_router.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps FROM jobq.dequeue($2, $3, $4, $5, $6, $7, $8) x; $$;
-CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
+CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer, group_batch_each integer[]) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8, $9, $10) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
 CREATE FUNCTION jobq_router.drain_worker(at int, worker text, step integer, pause interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drain_worker($2, $3, $4) x; $$;
@@ -357,7 +357,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text, max_each integer[] DEFAULT NULL::integer[], max_bytes integer DEFAULT NULL::integer)
+CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text, max_each integer[] DEFAULT NULL::integer[], max_bytes integer DEFAULT NULL::integer, group_batch_each integer[] DEFAULT NULL::integer[])
 	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -376,6 +376,7 @@ DECLARE
 	here int[];
 	queues_here text[] := queues;
 	max_here int[] := max_each;
+	batch_here int[] := group_batch_each;
 	wait_here interval;
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
@@ -386,6 +387,8 @@ BEGIN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
 			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
+			batch_here := jobq_router.pick('group_batch_each', group_batch_each,
+				cardinality(queues), here);
 		END IF;
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
@@ -394,7 +397,7 @@ BEGIN
 				ELSE '0' END) END;
 		BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease,
-				worker, wait_here, group_batch, groups, max_here, max_bytes);
+				worker, wait_here, group_batch, groups, max_here, max_bytes, batch_here);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);

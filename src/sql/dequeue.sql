@@ -34,7 +34,7 @@ adopted.';
 CREATE FUNCTION jobq.dequeue_any(queues text[], max_jobs int DEFAULT 1,
 	lease interval DEFAULT NULL, worker text DEFAULT NULL, wait interval DEFAULT '0',
 	group_batch int DEFAULT 1, groups text DEFAULT NULL, max_each int[] DEFAULT NULL,
-	max_bytes int DEFAULT NULL)
+	max_bytes int DEFAULT NULL, group_batch_each int[] DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
 		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
 		lease_until timestamptz, deadline timestamptz, steps jsonb, queue text)
@@ -49,6 +49,7 @@ Arguments:
   max_jobs allows
 - max_bytes: take no further job once the payloads, headers and steps have so many bytes, 1 or more;
   NULL = no limit
+- group_batch_each: for each of the queues, its group_batch; NULL = group_batch
 - the others as in dequeue
 Returns the rows of dequeue, with the name of the queue.
 Errors: those of dequeue, for each of the queues.';

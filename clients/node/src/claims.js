@@ -35,8 +35,8 @@ const CLAIM = `SELECT '[' || string_agg('["' || job_id || '","' || token || '",'
 				'headers', headers, 'steps', steps)::text || ']'
 			END, ',') || ']'
 	FROM jobq.dequeue_any($1::text::text[], $2::text::int, worker => $3::text,
-		wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[],
-		max_bytes => ${MAX_BYTES})`;
+		wait => $4::text::interval, group_batch_each => $5::text::int[],
+		max_each => $6::text::int[], max_bytes => ${MAX_BYTES})`;
 
 const RENEW = `SELECT e.ord::text, e.status
 	FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])
@@ -217,7 +217,6 @@ class Claims {
 			MAX_JOBS,
 			this.#limits.jobsLeft,
 		);
-		const groupBatch = Math.min(...some.map((slots) => slots.groupBatch));
 		try {
 			return await this.#connection.query(
 				CLAIM,
@@ -226,7 +225,7 @@ class Claims {
 					most,
 					this.#name,
 					`${Math.round(wait)} ms`,
-					groupBatch,
+					`{${some.map((slots) => slots.groupBatch).join()}}`,
 					`{${capacities.join()}}`,
 				],
 				wait + GRACE,

@@ -278,20 +278,21 @@ class Claims(threading.Thread):
         elif len(queues) == len(self._slots.queues):
             self._limits.reach("its queues are empty")
 
+    def _group_batch(self, queue: Queue) -> int:
+        """How many jobs of one group a slot can run in a short time, or in one chunk."""
+        quick = int(min(64, PREFETCH_TIME / queue.run_time)) if queue.run_time else 1
+        return min(64, max(queue.chunk_size, min(quick, self._slots.max_prefetch + 1)))
+
     def _claim(self, queues: list[Queue], wait_timeout: float, now: float) -> None:
         window = self._next_window(queues)
         capacities = [min(max(1, q.capacity()), MAX_JOBS) for q in window]
-        longest = max(q.run_time for q in window)
-        group_batch = int(min(64, max(1, PREFETCH_TIME / longest))) if longest else 1
-        group_batch = min(group_batch, self._slots.max_prefetch + 1)
-        group_batch = max(group_batch, min(64, *(q.chunk_size for q in window)))
         most = min(MAX_JOBS, self._limits.max_jobs - self._limits.taken, self._slots.room())
         call = (
             _text.array(q.name for q in window),
             str(min(sum(capacities), most)),
             self._worker,
             f"{wait_timeout:.3f} s",
-            str(group_batch),
+            _text.array(self._group_batch(q) for q in window),
             _text.array(capacities),
         )
         sql = _rows.MANY if self._many else _rows.FEW

@@ -16,8 +16,8 @@ MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for 
 
 _CLAIM = (
     " FROM jobq.dequeue_any($1::text::text[], $2::text::int, worker => $3,"
-    " wait => $4::text::interval, group_batch => $5::text::int, max_each => $6::text::int[],"
-    f" max_bytes => {MAX_BYTES})"
+    " wait => $4::text::interval, group_batch_each => $5::text::int[],"
+    f" max_each => $6::text::int[], max_bytes => {MAX_BYTES})"
 )
 FEW = f"""
 SELECT job_id, token, name, queue, attempt, max_attempts,
