@@ -363,7 +363,7 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 	GroupClaim claim = {.queue = request->queue,
 						.group_batch = request->group_batch,
 						.room = request->executor ? NULL : &room,
-						.bytes = request->bytes};
+						.budget = request->budget};
 	Ticket ticket;
 	int n;
 
@@ -371,7 +371,7 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 		return 0;
 	n = group_lease_take(&claim, &ticket, Min(request->max_jobs, lengthof(jobs)), jobs);
 	suspect_room_end(&room);
-	claim_bytes_end(request->bytes);
+	claim_budget_end(request->budget);
 	group_lease_close(&claim.tables);
 	return lease_tickets(request, jobs, n, rsinfo, may_be_lost);
 }
@@ -380,7 +380,7 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 static bool
 wants_more(const ClaimRequest *request, int given)
 {
-	return !claim_bytes_reached(request->bytes) &&
+	return !claim_budget_spent(request->budget) &&
 		   (given == 0 || (given < request->max_jobs && request->executor == 0));
 }
 
@@ -480,22 +480,22 @@ take_reserved(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_l
 static int
 take_within_rates(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
 {
-	ClaimBytes any_size = {.left = CLAIM_ANY_SIZE};
+	ClaimBudget any_size = {.bytes = CLAIM_ANY_SIZE};
 	ClaimRequest allowed = *request;
 	int given;
 
-	if (allowed.bytes == NULL)
-		allowed.bytes = &any_size;
-	allowed.bytes->cost = 0;
-	allowed.bytes->max_cost = rate_begin_claim(request->queue);
-	if (allowed.bytes->max_cost == 0)
+	if (allowed.budget == NULL)
+		allowed.budget = &any_size;
+	allowed.budget->cost = 0;
+	allowed.budget->max_cost = rate_begin_claim(request->queue);
+	if (allowed.budget->max_cost == 0)
 	{
 		claim_refused(request->queue);
 		return 0;
 	}
 	given = take_reserved(&allowed, rsinfo, may_be_lost, take);
-	allowed.bytes->max_cost = 0; /* dequeue_any() continues with other queues */
-	if (rate_end_claim(request->queue, allowed.bytes->cost))
+	allowed.budget->max_cost = 0; /* dequeue_any() continues with other queues */
+	if (rate_end_claim(request->queue, allowed.budget->cost))
 		*may_be_lost = false;
 	return given;
 }

@@ -27,7 +27,7 @@ typedef struct DequeueAny
 {
 	ClaimRequest request; /* max_jobs is for all queues together */
 	int32 max_bytes;      /* 0: no limit */
-	ClaimBytes bytes;
+	ClaimBudget budget;
 	QueueSet set;
 	int group_batch[JOBQ_MAX_ANY_QUEUES]; /* for each name of the set */
 	ReturnSetInfo *rsinfo;
@@ -52,14 +52,14 @@ take(void *arg)
 	if (worker_is_drained(a->request.db, a->request.worker))
 		return true;
 	queue_set_resolve(&a->set);
-	a->bytes.left = a->max_bytes;
+	a->budget.bytes = a->max_bytes;
 	for (int i = 0; i < a->set.n && taken < a->request.max_jobs; i++)
 	{
 		ClaimRequest one = a->request;
 		int name = a->set.name_of[i];
 		int n;
 
-		if (claim_bytes_reached(a->request.bytes))
+		if (claim_budget_spent(a->request.budget))
 			break;
 		if (i > 0 && name != a->set.name_of[i - 1])
 			taken_of_name = 0;
@@ -131,8 +131,8 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	}
 	read_each(fcinfo, 9, "group_batch_each", &a.set, 1, JOBQ_MAX_LEASE_JOBS, a.group_batch);
 	a.max_bytes = arg_int32_range(fcinfo, 8, "max_bytes", 0, 1, PG_INT32_MAX);
-	a.bytes.share = a.max_bytes / a.request.max_jobs;
-	a.request.bytes = a.max_bytes > 0 ? &a.bytes : NULL;
+	a.budget.share = a.max_bytes / a.request.max_jobs;
+	a.request.budget = a.max_bytes > 0 ? &a.budget : NULL;
 	queue_set_resolve(&a.set);
 	InitMaterializedSRF(fcinfo, 0);
 	a.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;

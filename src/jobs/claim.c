@@ -74,7 +74,7 @@ typedef struct Claim
 	int max;
 	int n;
 	Ticket *tickets;
-	ClaimBytes *bytes;
+	ClaimBudget *budget;
 	GroupChoice groups;
 	const int16 *below;
 	bool one_lease; /* take the jobs of one group, or only jobs without a group */
@@ -129,7 +129,7 @@ static bool
 count_group_jobs(Claim *claim, int n)
 {
 	claim->n += n;
-	if ((claim->one_lease && claim->n > 0) || claim_bytes_reached(claim->bytes))
+	if ((claim->one_lease && claim->n > 0) || claim_budget_spent(claim->budget))
 		claim->max = claim->n;
 	return claim->n == claim->max;
 }
@@ -196,9 +196,9 @@ take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
 		if (ticket->crashes > 0)
 			suspect_taken(claim->room, ticket->crashes);
 		xact_count(claim->queue, COUNT_READY, -1);
-		if (claim->bytes)
-			claim_bytes_add(claim->bytes, claim->queue, snapshot, ticket);
-		if (claim_bytes_reached(claim->bytes))
+		if (claim->budget)
+			claim_budget_add(claim->budget, claim->queue, snapshot, ticket);
+		if (claim_budget_spent(claim->budget))
 			claim->max = claim->n + 1;
 	}
 	claim->n++;
@@ -556,11 +556,11 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	claim.one_lease = request->executor != 0;
 	claim.room = request->executor ? NULL : &room;
 	claim.tickets = tickets;
-	claim.bytes = request->bytes;
+	claim.budget = request->budget;
 	claim.group.queue = claim.queue;
 	claim.group.group_batch = request->group_batch;
 	claim.group.room = claim.room;
-	claim.group.bytes = claim.bytes;
+	claim.group.budget = claim.budget;
 	if (due_left(&claim, &from))
 		due_ticket_make_some_ready(claim.db, claim.queue, Max(claim.max, DUE_TICKETS), from,
 								   request->with_groups, &claim.own_from);
@@ -574,7 +574,7 @@ claim_tickets(const ClaimRequest *request, Ticket *tickets)
 	if (claim.held_back && request->held_back)
 		*request->held_back = true;
 	suspect_room_end(&room);
-	claim_bytes_end(claim.bytes);
+	claim_budget_end(claim.budget);
 	group_lease_close(&claim.group.tables);
 	store_close(claim.ready);
 	if (claim.queue->slot)

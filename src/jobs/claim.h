@@ -5,7 +5,7 @@
 #include "jobq.h"
 
 #include "cache/queue_cache.h"
-#include "jobs/claim_bytes.h"
+#include "jobs/claim_budget.h"
 #include "store/store.h"
 
 /* What a dequeue asks for. */
@@ -14,8 +14,8 @@ typedef struct ClaimRequest
 	DbSlot *db;
 	QueueInfo *queue;
 	int max_jobs;
-	ClaimBytes *bytes; /* NULL: no limit */
-	int group_batch;   /* most jobs in a lease of a group of weight 1 */
+	ClaimBudget *budget; /* NULL: no limit */
+	int group_batch;     /* most jobs in a lease of a group of weight 1 */
 	GroupChoice groups;
 	const int16 *below; /* take only jobs with a smaller priority number; NULL: all jobs */
 	/*

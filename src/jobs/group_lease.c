@@ -148,7 +148,7 @@ has_plain_job(StoreScan *scan)
 /*
  * Takes the next jobs of a group whose ticket the transaction has deleted. Deletes the jobs from
  * the backlog, writes them to jobs[] and returns their number, which is at most capacity. Does not
- * write the ticket. Unless claim->bytes is NULL, the jobs count against it, and the one that
+ * write the ticket. Unless claim->budget is NULL, the jobs count against it, and the one that
  * reaches it is the last.
  *
  * A suspect gets a lease of its own, and only if the worker has room for it. The lane of the ticket
@@ -175,7 +175,7 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 	turn->not_before = DT_NOBEGIN;
 	snapshot = store_snapshot();
 	store_backlog_scan(&scan, backlog, snapshot, ticket->group_id, ticket->from_group_seq);
-	while (n < max && !claim_bytes_reached(claim->bytes) && store_scan_next(&scan))
+	while (n < max && !claim_budget_spent(claim->budget) && store_scan_next(&scan))
 	{
 		BacklogRow row;
 		bool suspect;
@@ -216,12 +216,12 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 			suspect_taken(claim->room, row.crashes);
 			max = 1;
 		}
-		if (claim->bytes)
-			claim_bytes_add(claim->bytes, queue, snapshot, &jobs[n]);
+		if (claim->budget)
+			claim_budget_add(claim->budget, queue, snapshot, &jobs[n]);
 		n++;
 	}
 	/* Only in these cases has the loop ended before it has read the next row. */
-	turn->has_next = parallel && n > 0 && (n == max || claim_bytes_reached(claim->bytes)) &&
+	turn->has_next = parallel && n > 0 && (n == max || claim_budget_spent(claim->budget)) &&
 					 has_plain_job(&scan);
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);

@@ -5,7 +5,7 @@
 #include "jobq.h"
 
 #include "cache/queue_cache.h"
-#include "jobs/claim_bytes.h"
+#include "jobs/claim_budget.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_settings.h"
 #include "jobs/suspect.h"
@@ -27,9 +27,9 @@ typedef struct GroupClaim
 {
 	GroupLeaseTables tables;
 	QueueInfo *queue;
-	int group_batch;   /* most jobs for each turn of a group */
-	SuspectRoom *room; /* NULL: suspects are taken like other jobs */
-	ClaimBytes *bytes; /* NULL: no limit */
+	int group_batch;     /* most jobs for each turn of a group */
+	SuspectRoom *room;   /* NULL: suspects are taken like other jobs */
+	ClaimBudget *budget; /* NULL: no limit */
 } GroupClaim;
 
 /* A group whose ticket a claim has deleted. The caller sets the first three fields. */

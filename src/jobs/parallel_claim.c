@@ -140,14 +140,14 @@ parallel_claim_more_turns(ParallelClaim *p, GroupClaim *claim, int below, int ca
 	int weight;
 	int n = 0;
 
-	while (n < capacity && !claim_bytes_reached(claim->bytes) &&
+	while (n < capacity && !claim_budget_spent(claim->budget) &&
 		   (weight = total_weight(p, below)) > 0)
 	{
 		/* A group takes the turns of all whole rounds at once, with one search in the index. */
 		int rounds = Max((capacity - n) / (weight * claim->group_batch), 1);
 
 		for (int left = list_length(p->groups);
-			 left > 0 && n < capacity && !claim_bytes_reached(claim->bytes); left--)
+			 left > 0 && n < capacity && !claim_budget_spent(claim->budget); left--)
 		{
 			HeldGroup *group = linitial(p->groups);
 

@@ -26,7 +26,11 @@ SCREENS = {
         [("flow", {}), ("job_stats", {"per": "name", "period": 3600}), ("workers", {})],
     ),
     "a queue": (
-        [*FRAME, ("list_jobs", {"queue": BIG, "state": "ready"}), ("queue_reasons", {"queue": BIG})],
+        [
+            *FRAME,
+            ("list_jobs", {"queue": BIG, "state": "ready"}),
+            ("queue_reasons", {"queue": BIG}),
+        ],
         [
             ("flow", {"queue": BIG}),
             ("job_stats", {"queue": BIG, "per": "name", "period": 3600}),

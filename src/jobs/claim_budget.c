@@ -1,6 +1,6 @@
 /*-------------------------------------------------------------------------
  *
- * claim_bytes.c
+ * claim_budget.c
  *		Limits the size and the cost of what one call delivers.
  *
  * A worker that asks for a thousand jobs cannot know that the next ones are large or expensive.
@@ -14,7 +14,7 @@
 #include "executor/executor.h"
 
 #include "base/json_size.h"
-#include "jobs/claim_bytes.h"
+#include "jobs/claim_budget.h"
 #include "jobs/step.h"
 #include "jobs/transition.h"
 
@@ -39,45 +39,45 @@ size_of(Datum datum, bool isnull)
  * taken. A job that has expired will not start, so it costs nothing.
  */
 void
-claim_bytes_add(ClaimBytes *bytes, QueueInfo *queue, Snapshot snapshot, Ticket *ticket)
+claim_budget_add(ClaimBudget *budget, QueueInfo *queue, Snapshot snapshot, Ticket *ticket)
 {
 	TimestampTz now = 0;
 	Datum datum;
 	bool isnull;
 
 	/* To read the row would make a claim of many small jobs a tenth slower. */
-	if (ticket->bytes > 0 && ticket->bytes <= bytes->share && bytes->max_cost == 0)
+	if (ticket->bytes > 0 && ticket->bytes <= budget->share && budget->max_cost == 0)
 	{
-		bytes->left -= ticket->bytes;
+		budget->bytes -= ticket->bytes;
 		return;
 	}
-	if (bytes->slot == NULL)
-		bytes->slot = store_read_slot(store_open_once(&bytes->job, TABLE_JOB));
-	if (!store_job_fetch(bytes->job, snapshot, ticket->job_id, &ticket->job_tid, bytes->slot))
+	if (budget->slot == NULL)
+		budget->slot = store_read_slot(store_open_once(&budget->job, TABLE_JOB));
+	if (!store_job_fetch(budget->job, snapshot, ticket->job_id, &ticket->job_tid, budget->slot))
 		return;
-	if (bytes->max_cost > 0 && !transition_job_expired(bytes->slot, &now))
-		bytes->cost += slot_cost(bytes->slot, Anum_job_cost);
-	if (bytes->left == CLAIM_ANY_SIZE)
+	if (budget->max_cost > 0 && !transition_job_expired(budget->slot, &now))
+		budget->cost += slot_cost(budget->slot, Anum_job_cost);
+	if (budget->bytes == CLAIM_ANY_SIZE)
 		return;
-	datum = slot_datum(bytes->slot, Anum_job_headers, &isnull);
-	bytes->left -= size_of(datum, isnull);
-	datum = slot_datum(bytes->slot, Anum_job_payload, &isnull);
-	bytes->left -= size_of(datum, isnull);
+	datum = slot_datum(budget->slot, Anum_job_headers, &isnull);
+	budget->bytes -= size_of(datum, isnull);
+	datum = slot_datum(budget->slot, Anum_job_payload, &isnull);
+	budget->bytes -= size_of(datum, isnull);
 	if (ticket->lane != LANE_FRESH)
 	{
 		datum = steps_read(queue, ticket->job_id, &isnull);
-		bytes->left -= size_of(datum, isnull);
+		budget->bytes -= size_of(datum, isnull);
 	}
 }
 
-/* Closes what claim_bytes_add() has opened. The count stays. bytes can be NULL. */
+/* Closes what claim_budget_add() has opened. The count stays. budget can be NULL. */
 void
-claim_bytes_end(ClaimBytes *bytes)
+claim_budget_end(ClaimBudget *budget)
 {
-	if (bytes == NULL || bytes->slot == NULL)
+	if (budget == NULL || budget->slot == NULL)
 		return;
-	ExecDropSingleTupleTableSlot(bytes->slot);
-	store_close(bytes->job);
-	bytes->slot = NULL;
-	bytes->job = NULL;
+	ExecDropSingleTupleTableSlot(budget->slot);
+	store_close(budget->job);
+	budget->slot = NULL;
+	budget->job = NULL;
 }
