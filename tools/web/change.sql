@@ -72,7 +72,8 @@ SELECT jobq.enqueue($1::jsonb ->> 'queue', coalesce($1::jsonb ->> 'payload', '{}
 	group_key => $1::jsonb ->> 'group_key')::text AS result
 
 --- rerun enqueue
-SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload')::jsonb)::text AS result
+SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint,
+	($1::jsonb ->> 'payload')::jsonb)::text AS result
 
 --- close_batch enqueue
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
@@ -97,8 +98,10 @@ SELECT jobq.alter_job(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload'
 --- redrive_errors manage
 SELECT jobq.redrive_errors($1::jsonb ->> 'queue',
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN $1::jsonb ->> 'error_kind'
-		ELSE coalesce((SELECT e.error_kind FROM jobq.list_errors($1::jsonb ->> 'queue', NULL, 1000) e
-			WHERE 'error ' || to_hex(hashtext(e.error_kind)) = $1::jsonb ->> 'error_kind'), '0') END,
+		ELSE coalesce((SELECT e.error_kind
+			FROM jobq.list_errors($1::jsonb ->> 'queue', NULL, 1000) e
+			WHERE 'error ' || to_hex(hashtext(e.error_kind)) = $1::jsonb ->> 'error_kind'),
+				'0') END,
 	coalesce(($1::jsonb ->> 'max_jobs')::int, 1000)) AS result
 
 --- end_leases manage

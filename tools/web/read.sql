@@ -4,7 +4,8 @@
 --
 -- With --no-payloads, the setting jobq_web.payloads is not 'shown'. Then the statements also hide
 -- all that a worker has written, because an error or a progress can quote the payload. A kind of
--- error is then known only by its hash. An unknown hash stands for the kind '0', which no error has.
+-- error is then known only by its hash. An unknown hash stands for the kind '0', which no error
+-- has.
 
 --- me none
 SELECT current_user AS role,
@@ -54,9 +55,11 @@ LIMIT 500
 SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.since, p.job_id::text,
 	p.fix_function, p.fix_arguments::text, CASE WHEN s.shown THEN p.error END AS error,
 	CASE WHEN s.shown THEN p.message
-		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.') END AS message,
+		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.')
+			END AS message,
 	CASE WHEN p.kind = 'dead_jobs' AND p.error IS NOT NULL THEN (
-		SELECT CASE WHEN s.shown THEN d.error_kind ELSE 'error ' || to_hex(hashtext(d.error_kind)) END
+		SELECT CASE WHEN s.shown THEN d.error_kind
+			ELSE 'error ' || to_hex(hashtext(d.error_kind)) END
 		FROM jobq.dead_letters d
 		WHERE d.job_id = p.job_id) END AS error_kind
 FROM jobq.problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
@@ -76,8 +79,10 @@ FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 
 		WHEN 'shown' THEN ($1::jsonb ->> 'has')::jsonb END,
 	CASE WHEN current_setting('jobq_web.payloads') = 'shown' OR $1::jsonb ->> 'error_kind' IS NULL
 		THEN $1::jsonb ->> 'error_kind'
-		ELSE coalesce((SELECT e.error_kind FROM jobq.list_errors($1::jsonb ->> 'queue', NULL, 1000) e
-			WHERE 'error ' || to_hex(hashtext(e.error_kind)) = $1::jsonb ->> 'error_kind'), '0') END) j
+		ELSE coalesce((SELECT e.error_kind
+			FROM jobq.list_errors($1::jsonb ->> 'queue', NULL, 1000) e
+			WHERE 'error ' || to_hex(hashtext(e.error_kind)) = $1::jsonb ->> 'error_kind'),
+				'0') END) j
 
 --- job any
 SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt,
@@ -94,7 +99,8 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 		WHERE p.shown) t (texts)
 
 --- job_reasons any
-SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text, r.fix_arguments ->> 'queue' AS queue
+SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
+	r.fix_arguments ->> 'queue' AS queue
 FROM jobq.job_reasons(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
@@ -116,8 +122,8 @@ FROM (
 ORDER BY t.ordinality
 
 --- children any
--- A row for each name, state and queue of the first 10,000 children. Only the first of each state are
--- looked up. ends counts those that have ended, in a hundred parts of their time.
+-- A row for each name, state and queue of the first 10,000 children. Only the first of each state
+-- are looked up. ends counts those that have ended, in a hundred parts of their time.
 WITH child AS MATERIALIZED (
 	SELECT m.job_id, m.name, m.state, extract(epoch FROM m.ended)::float8 AS ended,
 		row_number() OVER (PARTITION BY m.state ORDER BY m.job_id) AS n
@@ -127,14 +133,17 @@ WITH child AS MATERIALIZED (
 	FROM child c, jobq.job(c.job_id) j
 	WHERE c.n <= CASE WHEN c.state IN ('waiting', 'dead') THEN 150 ELSE 1 END
 ), part AS (
-	SELECT c.name, CASE c.state WHEN 'waiting' THEN coalesce(k.state, c.state) ELSE c.state END AS state,
+	SELECT c.name, CASE c.state WHEN 'waiting' THEN coalesce(k.state, c.state)
+		ELSE c.state END AS state,
 		k.queue, count(*) AS jobs, min(k.created) AS created, max(c.ended) AS ended,
 		CASE c.state WHEN 'dead' THEN k.job_id END AS dead_job
 	FROM child c
 		LEFT JOIN known k USING (job_id)
-	GROUP BY 1, 2, 3, dead_job, floor(c.ended / (SELECT (max(ended) - min(ended)) / 100 + 0.001 FROM child))
+	GROUP BY 1, 2, 3, dead_job,
+		floor(c.ended / (SELECT (max(ended) - min(ended)) / 100 + 0.001 FROM child))
 )
-SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.created) AS created, max(p.ended) AS ended,
+SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.created) AS created,
+	max(p.ended) AS ended,
 	json_agg(json_build_array(p.ended, p.jobs)) FILTER (WHERE p.ended IS NOT NULL) AS ends,
 	json_agg(json_build_object('id', d.job_id::text, 'started', d.failures -> 0 -> 'started',
 		'failures', jsonb_path_query_array(d.failures, '$[0 to 9, last].at'),
@@ -185,7 +194,8 @@ FROM jobq.search($1::jsonb ->> 'word') s
 -- Each run looks up its job. So the more schedules there are, the fewer runs of each are read.
 SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run, r.runs,
 	CASE WHEN s.last_error IS NOT NULL THEN left(s.last_error, 300)
-		WHEN r.runs -> -1 ->> 'job_state' = 'dead' AND current_setting('jobq_web.payloads') = 'shown'
+		WHEN r.runs -> -1 ->> 'job_state' = 'dead'
+			AND current_setting('jobq_web.payloads') = 'shown'
 		THEN (SELECT left(split_part(j.last_error, E'\n', 1), 300)
 			FROM jobq.job((r.runs -> -1 ->> 'id')::bigint) j) END AS error
 FROM (

@@ -22,14 +22,14 @@ function allowed({ call, queue }) {
 //	style, icon	primary, danger or plain, and an icon. With "bare", only the icon is seen
 //	ask, about	a question that is asked first, and a sentence below it
 //	yes, no		the words of the buttons that answer it
-//	inputs		values that are asked for: the label, a hint, the name of the argument, and the other
-//			attributes of each field. The function gets those that the user has changed
+//	inputs		values that are asked for: the label, a hint, the name of the argument, and the
+//			other attributes of each field. The function gets those that the user has changed
 //	also		a second way to say yes: its label and done, and a call with values that follows
 //	total		the highest number of jobs, if the function has an argument max_jobs
 export function button(label, action) {
 	if (!needs[action.call]) return null;
-	// A button that pauses or resumes is the same one, so it keeps the focus. Others are not: what is
-	// under the pointer or has the focus does not become another button.
+	// A button that pauses or resumes is the same one, so it keeps the focus. Others are not: what
+	// is under the pointer or has the focus does not become another button.
 	const key = [action.call.replace(/^resume/, 'pause'), action.values?.head].join(' ');
 	const words = label + (action.style === 'danger' ? '…' : '');
 	return h(
@@ -116,8 +116,8 @@ function openDialog(action) {
 	dialog.querySelector('input:focus')?.select();
 }
 
-// Waits for an answer in the dialog. Returns the values that were changed and whether the second way
-// was chosen, or null if the answer is no.
+// Waits for an answer in the dialog. Returns the values that were changed and whether the second
+// way was chosen, or null if the answer is no.
 function answered() {
 	const dialog = byId('question');
 	return new Promise(resolve => {
@@ -178,7 +178,8 @@ function explain(error, action) {
 	const grant =
 		error.status === 403 &&
 		needs[action.call] === 'grant' &&
-		`The owner of jobq can grant it: GRANT EXECUTE ON FUNCTION jobq.${action.call} TO "${who.role}"`;
+		'The owner of jobq can grant it: ' +
+			`GRANT EXECUTE ON FUNCTION jobq.${action.call} TO "${who.role}"`;
 	return [
 		`${action.label}: ${error.message.replace(/\.?$/, '.')}`,
 		error.detail,
@@ -197,7 +198,8 @@ export async function press(action, refresh) {
 		const privilege = needs[action.call];
 		say(
 			'',
-			`You need the privilege ${privilege} on ${action.queue}. Its owner can grant it: ${grantOn(action.queue, privilege)}`,
+			`You need the privilege ${privilege} on ${action.queue}. Its owner can grant it: ` +
+				`${grantOn(action.queue, privilege)}`,
 		);
 		return;
 	}

@@ -3,8 +3,8 @@
 // What the server knows about who has signed in: role, database and so on. Null before that.
 export let who = null;
 
-// The functions that exist here, and the privilege that each one needs. --read-only leaves out those that
-// change something, and a standby has none of them.
+// The functions that exist here, and the privilege that each one needs. --read-only leaves out
+// those that change something, and a standby has none of them.
 export let needs = {};
 
 let privileges = new Map(); // of the role, by queue
@@ -83,8 +83,8 @@ export async function call(name, values = {}) {
 	return answer;
 }
 
-// Calls a function that changes something, and returns its result. When a connection breaks, browsers
-// send a request again. The key tells the server that it is the same one.
+// Calls a function that changes something, and returns its result. When a connection breaks,
+// browsers send a request again. The key tells the server that it is the same one.
 export async function change(name, values) {
 	kept.clear();
 	try {
@@ -100,7 +100,8 @@ export async function change(name, values) {
 	}
 }
 
-// The same as call(), but no rows if the role may not call this. The screen then leaves out what they show.
+// The same as call(), but no rows if the role may not call this. The screen then leaves out what
+// they show.
 export async function callIfAllowed(name, values) {
 	try {
 		return await call(name, values);

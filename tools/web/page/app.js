@@ -100,7 +100,8 @@ function show(...content) {
 		const focused = byId('main').contains(document.activeElement);
 		byId('main').replaceWith(fresh);
 		scrollTo(0, 0);
-		if (focused) fresh.focus({ preventScroll: true }); // the next Tab goes to its first link or button
+		// The next Tab goes to its first link or button.
+		if (focused) fresh.focus({ preventScroll: true });
 		costs = [];
 	}
 	drawCharts();
@@ -128,9 +129,9 @@ function showSignIn(why) {
 	}
 }
 
-// Looking shall cost the database 1 % of a core at most. So the next question comes after 200
-// times as long as it has worked for this one. A new connection, or a busy database, takes longer for
-// the same work. So the shortest of the last times counts, and the first three do not.
+// Looking shall cost the database 1 % of a core at most. So the next question comes after 200 times
+// as long as it has worked for this one. A new connection, or a busy database, takes longer for the
+// same work. So the shortest of the last times counts, and the first three do not.
 function pause() {
 	costs.push(takeSpent());
 	if (costs.length < 4) return 1000;
@@ -185,7 +186,9 @@ async function refresh() {
 				? error
 				: {
 						message: `The database ${who.database} has no jobq.`,
-						hint: 'Call CREATE EXTENSION jobq there, or start jobq-web with another dbname in --connect.',
+						hint:
+							'Call CREATE EXTENSION jobq there, ' +
+							'or start jobq-web with another dbname in --connect.',
 					},
 		);
 	}

@@ -1,6 +1,6 @@
-// The children of a job, or the members of its batch. The statement "children" has a row for each of
-// their names, states and queues. It looks up only some of them: the others have no queue, and the
-// state "waiting" if they have not ended.
+// The children of a job, or the members of its batch. The statement "children" has a row for each
+// of their names, states and queues. It looks up only some of them: the others have no queue, and
+// the state "waiting" if they have not ended.
 
 import { button } from './actions.js';
 import { queueAddress } from './addresses.js';
@@ -34,8 +34,10 @@ export function childrenReason(job, children) {
 		queues.set(c.queue, [...(queues.get(c.queue) ?? []), ...c.dead.map(child => child.id)]);
 	const are = dead === 1 ? 'is' : 'are';
 	const first = held
-		? `This job waits for ${count(live + dead, 'child job')}, and ${number(dead)} of them ${are} dead.`
-		: `This job waits for ${count(live, 'child job')}${dead > 0 ? `, and ${number(dead)} more ${are} dead` : ''}.`;
+		? `This job waits for ${count(live + dead, 'child job')}, ` +
+			`and ${number(dead)} of them ${are} dead.`
+		: `This job waits for ${count(live, 'child job')}` +
+			`${dead > 0 ? `, and ${number(dead)} more ${are} dead` : ''}.`;
 	const rest = held
 		? 'It cannot start until they are retried.'
 		: dead > 0 && 'Unless they are retried, it continues without their results.';
@@ -46,7 +48,8 @@ export function childrenReason(job, children) {
 		[...queues].map(([queue, job_ids], i) =>
 			actions(
 				button(
-					`Retry ${count(job_ids.length, 'dead job')}${queues.size > 1 ? ` in ${queue}` : ''}`,
+					`Retry ${count(job_ids.length, 'dead job')}` +
+						`${queues.size > 1 ? ` in ${queue}` : ''}`,
 					{
 						call: 'redrive',
 						queue,

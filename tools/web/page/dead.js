@@ -10,7 +10,8 @@ import { actionColumn, code, empty, jobLink, meter, name, table, title, toned } 
 
 const MANY = 1000; // the server counts no further
 
-// The jobs can die again meanwhile. So no more of them are retried than have died in the queue so far.
+// The jobs can die again meanwhile. So no more of them are retried than have died in the queue so
+// far.
 function retryButton(e, queues) {
 	const all = e.jobs >= MANY;
 	const jobs = all ? 'all jobs' : count(e.jobs, 'job');
@@ -99,7 +100,8 @@ export default {
 					h(
 						'footer',
 						null,
-						'Errors that differ only in numbers and addresses count as one, and the latest is shown.',
+						'Errors that differ only in numbers and addresses count as one, ' +
+							'and the latest is shown.',
 						rows[0].more &&
 							' There are more kinds of errors. These are the most frequent ones.',
 					),

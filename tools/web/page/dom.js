@@ -46,9 +46,9 @@ function inUse(rows) {
 	);
 }
 
-// Changes the children of an element to those of a new one. Those with the same data-key are the same
-// row, table or button. No row moves while the table is in use: new rows come last, and old ones
-// stay, struck out.
+// Changes the children of an element to those of a new one. Those with the same data-key are the
+// same row, table or button. No row moves while the table is in use: new rows come last, and old
+// ones stay, struck out.
 function morphChildren(from, to) {
 	const byKey = new Map(
 		[...from.children].filter(c => c.dataset.key).map(c => [c.dataset.key, c]),
@@ -83,7 +83,8 @@ function morphChildren(from, to) {
 			continue;
 		}
 		byKey.delete(key);
-		// An element that moves loses the focus. So what stands before it goes, unless it is needed.
+		// An element that moves loses the focus. So what stands before it goes, unless it is
+		// needed.
 		while (place !== old && !wanted.has(place.dataset?.key)) drop();
 		if (old === place) place = place.nextSibling;
 		else from.insertBefore(old, place);

@@ -46,7 +46,9 @@ export function fixButton(p, style) {
 		case 'end_leases':
 			return make(`Requeue ${count(p.jobs, 'job')}`, retried, {
 				ask: `Requeue ${count(p.jobs, 'job')} of ${key ?? 'workers without a name'}?`,
-				about: 'Other workers can then take them. If this worker still runs, its work on them is lost.',
+				about:
+					'Other workers can then take them. If this worker still runs, ' +
+					'its work on them is lost.',
 			});
 		case 'alter_queue': {
 			const { name, ...limit } = JSON.parse(values);
@@ -85,8 +87,8 @@ export function fixButton(p, style) {
 				ask: 'Close the batch?',
 				about: 'After that, only its members can add jobs to it.',
 			});
-		// It can take minutes, and if the original also runs the jobs, they run twice. So problems.js
-		// only names the function.
+		// It can take minutes, and if the original also runs the jobs, they run twice. So
+		// problems.js only names the function.
 		case 'adopt':
 		default:
 			return null;

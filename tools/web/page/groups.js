@@ -36,7 +36,8 @@ export const LATELY = 300; // seconds for which the completed jobs of groups and
 export const stuck = problems =>
 	problems.filter(p => ['group_blocked', 'group_paused'].includes(p.kind));
 
-// Asks for the groups of a queue that have the longest backlogs, or have lately completed most jobs.
+// Asks for the groups of a queue that have the longest backlogs, or have lately completed most
+// jobs.
 export async function loadBusiest(queue) {
 	const [biggest, { rows: lately }] = await Promise.all([
 		callSeldom('biggest_groups', { queue }),
@@ -269,7 +270,8 @@ export default {
 	async load(query) {
 		const values = valuesOf(query);
 		const { rows } = await call('groups', values);
-		// Without a choice, the busiest groups are those of the queue with the longest backlog in the list.
+		// Without a choice, the busiest groups are those of the queue with the longest backlog in
+		// the list.
 		const queue =
 			values.queue ??
 			rows.filter(g => g.group_key).toSorted((a, b) => b.jobs - a.jobs)[0]?.queue;

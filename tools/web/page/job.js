@@ -154,7 +154,8 @@ function buttons(job, { at, reasons, children }) {
 	);
 }
 
-// The first row has the state and all that no button changes. Each other reason has a row of its own.
+// The first row has the state and all that no button changes. Each other reason has a row of its
+// own.
 function why(job, { reasons, children }) {
 	const ofChildren = childrenReason(job, children);
 	const isOwn = r =>
@@ -241,8 +242,8 @@ const hidden = (text, job) => (revealed === job.id ? text : masked(text));
 function jsonPanel(heading, text, job) {
 	if (!text) return null;
 	const shown = hidden(text, job).replace(/^ +/gm, indent => indent.slice(indent.length / 2));
-	const parts =
-		shown.length > 20000 && shown === text ? [shown] : shown.split(/("(?:[^"\\]|\\.)*":?|•••)/);
+	const plain = shown.length > 20000 && !shown.includes(HIDDEN);
+	const parts = plain ? [shown] : shown.split(/("(?:[^"\\]|\\.)*":?|•••)/);
 	return panel(
 		{ heading, aside: copyButton(text) },
 		h(
@@ -302,7 +303,8 @@ function errorPanels(timeline) {
 		const which =
 			numbers.length === 0
 				? 'before it was retried'
-				: `${numbers.length > 1 ? 'the same in attempts' : 'in attempt'} ${listed(numbers, 4)}`;
+				: `${numbers.length > 1 ? 'the same in attempts' : 'in attempt'} ` +
+					`${listed(numbers, 4)}`;
 		const [first, ...lines] = error.split(/(?<=\n)/);
 		return panel(
 			{
@@ -366,7 +368,9 @@ function logPanel(job, lines) {
 		panel(
 			{
 				heading: 'Log',
-				about: `${lines[0].line_no > 1 ? 'the last ' : ''}${count(lines.length, 'line')}, all attempts`,
+				about:
+					`${lines[0].line_no > 1 ? 'the last ' : ''}` +
+					`${count(lines.length, 'line')}, all attempts`,
 				aside: copyButton(
 					lines.map(line => `${line.at} ${line.level ?? ''} ${text(line)}`).join('\n'),
 				),

@@ -105,7 +105,9 @@ function slower({ at, names }) {
 							severity: 'notice',
 							since: n.slower.since,
 							title: `${n.key ?? 'Jobs without a name'} in ${n.queue} became slower`,
-							detail: `A job now runs for ${duration(n.slower.now)}, instead of ${duration(n.slower.before)}.`,
+							detail:
+								`A job now runs for ${duration(n.slower.now)}, ` +
+								`instead of ${duration(n.slower.before)}.`,
 							effect: spark('Median run time', 'series', n.run_trend, duration),
 							buttons: h(
 								'a',
@@ -131,10 +133,12 @@ const MARKS = {
 // When the worst problem of some kinds began.
 function markOf(problems, kinds) {
 	const p = problems.find(({ kind, since }) => since && kinds.includes(kind));
-	return p && { time: secondsOf(p.since), text: MARKS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
+	if (!p) return null;
+	return { time: secondsOf(p.since), text: MARKS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
 }
 
-// Percentiles do not add up, so the third chart is of the queue whose jobs have lately waited longest.
+// Percentiles do not add up, so the third chart is of the queue whose jobs have lately waited
+// longest.
 function charts({ flows, problems }) {
 	const list = [...flows.values()];
 	const waited = (f, steps) => Math.max(0, ...f.wait_p95.slice(-steps));

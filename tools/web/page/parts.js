@@ -119,8 +119,8 @@ export function tile(heading, figure, scale, ...below) {
 }
 
 // A table. A column has a head, a function that makes the cell of a row, and a class. "main" marks
-// the column that names the row, and "hide" a head that is only for screen readers. A column that is
-// false is left out.
+// the column that names the row, and "hide" a head that is only for screen readers. A column that
+// is false is left out.
 export function table(label, columns, rows, key) {
 	const shown = columns.filter(Boolean);
 	return h(
@@ -226,7 +226,8 @@ export function spark(label, tone, values, format = number) {
 	const known = values.filter(value => value !== null);
 	if (known.length === 0) return null;
 	const highest = Math.max(...known);
-	const text = `${label}: first ${format(known[0])}, last ${format(known.at(-1))}, highest ${format(highest)}`;
+	const [first, last] = [format(known[0]), format(known.at(-1))];
+	const text = `${label}: first ${first}, last ${last}, highest ${format(highest)}`;
 	const runs = [[]];
 	values.forEach((value, i) => {
 		if (value === null) runs.push([]);

@@ -7,6 +7,9 @@ import { growth } from './flow.js';
 import { count, minute, number, secondsOf, sentence, span } from './format.js';
 import { actions, badge, code, joined } from './parts.js';
 
+// The role and the reason in the message about a pause.
+const PAUSED = /" was paused by (.*?) at [-\d]+ [-+:.\d]+?(?:: (.*?))?\.(?: \d+ jobs? waits?\.)?$/s;
+
 const worker = p => (p.key ? `Worker ${p.key}` : 'A worker without a name');
 const deaths = p =>
 	p.jobs === 1 ? '' : p.error_kind ? ' of the same error' : ' of various errors';
@@ -85,10 +88,7 @@ export function detailOf(p, workers = []) {
 			];
 		case 'queue_paused':
 		case 'group_paused': {
-			const [, role, why] =
-				p.message.match(
-					/" was paused by (.*?) at [-\d]+ [-+:.\d]+?(?:: (.*?))?\.(?: \d+ jobs? waits?\.)?$/s,
-				) ?? [];
+			const [, role, why] = p.message.match(PAUSED) ?? [];
 			return role ? `Paused by ${role}${why ? `: “${why}”` : '.'}` : sentence(p.message);
 		}
 		case 'not_adopted':

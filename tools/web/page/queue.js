@@ -72,7 +72,9 @@ export function pauseButton({ queue, paused }, bare) {
 		done: `${queue} is paused. Its active jobs will finish.`,
 		...(!bare && {
 			ask: `Pause ${queue}?`,
-			about: 'No more jobs start until it is resumed. Active jobs finish, and new ones can be enqueued.',
+			about:
+				'No more jobs start until it is resumed. Active jobs finish, ' +
+				'and new ones can be enqueued.',
 			inputs: [
 				{ label: 'Reason', hint: 'optional, for whoever finds it paused', name: 'reason' },
 			],
@@ -176,7 +178,8 @@ function purgeButton(q, state) {
 	);
 }
 
-// Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their limit.
+// Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their
+// limit.
 function whyJobsWait(q, { problems, reasons, groups, workers }) {
 	const own = problems.filter(p => p.queue === q.queue && p.waiting).slice(0, 3);
 	const others = reasons.filter(
@@ -198,13 +201,13 @@ function whyJobsWait(q, { problems, reasons, groups, workers }) {
 	];
 	if (full.length > 0 && others.length === 0) {
 		const [they, their] = full.length === 1 ? ['is', 'its'] : ['are', 'their'];
+		const held = sum(full, g => g.ready);
+		const keys = listed(full.map(g => g.group_key));
 		rows.unshift(
 			reason(
 				'notice',
-				`${count(
-					sum(full, g => g.ready),
-					'job',
-				)} must wait because ${listed(full.map(g => g.group_key))} ${they} at ${their} limit of active jobs.`,
+				`${count(held, 'job')} must wait because ${keys} ${they} at ${their} limit ` +
+					'of active jobs.',
 				'Other groups are not held up by this.',
 			),
 		);
@@ -230,7 +233,8 @@ function concurrencyTile(q, workers) {
 		: tile('Concurrency', number(q.active), 'active', 'No limit');
 }
 
-// The server does not count what has started, so this shows the cost of the jobs that have completed.
+// The server does not count what has started, so this shows the cost of the jobs that have
+// completed.
 function rateTile(q, lately) {
 	if (!q.rate_limit)
 		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers take them');

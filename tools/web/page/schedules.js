@@ -1,4 +1,5 @@
-// The schedules: whether their jobs succeeded, and when they run next. Or the past runs of one of them.
+// The schedules: whether their jobs succeeded, and when they run next. Or the past runs of one of
+// them.
 
 import { button } from './actions.js';
 import { queueAddress } from './addresses.js';

@@ -302,13 +302,14 @@ export function timelinePanel(job, { at, timeline, children }) {
 			0,
 			familyRows(axis, family),
 		);
+	const extent = job.finished
+		? `from enqueue to its end at ${minute(job.finished)}`
+		: 'since it was enqueued';
 	return panel(
 		{
 			heading: 'Timeline',
 			about:
-				(job.created
-					? `${length(end - created)} ${job.finished ? `from enqueue to its end at ${minute(job.finished)}` : 'since it was enqueued'}`
-					: '') +
+				(job.created ? `${length(end - created)} ${extent}` : '') +
 				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'part')}` : ''),
 			aside: h('p', { class: 'push' }, 'Solid: on a worker. Outline: waiting.'),
 		},

@@ -1,4 +1,5 @@
-// All workers: whether they respond, how many of their slots are in use, and which version they run.
+// All workers: whether they respond, how many of their slots are in use, and which version they
+// run.
 
 import { button } from './actions.js';
 import { queueAddress } from './addresses.js';
@@ -31,7 +32,8 @@ import { problemList } from './problems.js';
 const STATES = ['silent', 'draining', 'busy', 'idle']; // in the order of the list
 const MOST_QUEUES = 3;
 
-// Makes one row of all rows of a worker. One that does not report itself is silent if problems() says so.
+// Makes one row of all rows of a worker. One that does not report itself is silent if problems()
+// says so.
 function byWorker({ rows, problems, lately }) {
 	const silent = new Set(problems.filter(p => p.kind === 'silent_worker').map(p => p.key));
 	const workers = new Map(rows.map(row => [row.worker, { ...row, rows: [], completed: 0 }]));
@@ -54,7 +56,8 @@ function byWorker({ rows, problems, lately }) {
 			jobs: sum(w.rows, row => row.jobs),
 			oldest: times(w, 'oldest_started')[0],
 			heartbeat: times(w, 'last_heartbeat').at(-1),
-			// A worker that was killed leaves its old report for a queue that a new one does not serve.
+			// A worker that was killed leaves its old report for a queue that a new one does not
+			// serve.
 			state:
 				silent.has(w.worker) || w.rows.every(row => row.state === 'silent')
 					? 'silent'
@@ -157,9 +160,14 @@ function buttons(w) {
 						...action,
 						call: 'drain_worker',
 						ask: `Drain ${w.worker}?`,
-						about: 'It finishes its jobs, and gets no more of any queue until it is resumed or restarted.',
+						about:
+							'It finishes its jobs, ' +
+							'and gets no more of any queue until it is resumed or restarted.',
 						done: groups =>
-							`${w.worker} gets no more jobs.${groups > 0 ? ` It gives up ${count(groups, 'group')} step by step.` : ''}`,
+							`${w.worker} gets no more jobs.` +
+							(groups > 0
+								? ` It gives up ${count(groups, 'group')} step by step.`
+								: ''),
 					})),
 	];
 }
@@ -284,7 +292,8 @@ export default {
 					: empty(
 							'ready',
 							'No worker is running.',
-							'Workers of the libraries appear here when they start. Others appear while they have jobs.',
+							'Workers of the libraries appear here when they start. ' +
+								'Others appear while they have jobs.',
 						),
 				rows[0]?.more && h('footer', null, 'There are more workers than this list shows.'),
 			),

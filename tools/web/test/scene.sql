@@ -19,7 +19,8 @@ DECLARE
 	ids bigint[];
 	tokens bigint[];
 	turns int[];
-	doomed jsonb[] := ARRAY(SELECT jsonb_build_object('document', 7912, 'page', i) FROM generate_series(3, 12, 3) i);
+	doomed jsonb[] := ARRAY(SELECT jsonb_build_object('document', 7912, 'page', i)
+		FROM generate_series(3, 12, 3) i);
 BEGIN
 	CALL pass(0.01 + random() / 20);
 	SELECT array_agg(job_id), array_agg(token), array_agg(CASE WHEN name = slow THEN 3
@@ -30,7 +31,8 @@ BEGIN
 		FROM unnest(ids, tokens, turns) u (i, t, n) WHERE n <= 0;
 	FOR turn IN 1 .. CASE WHEN slow IS NULL THEN 2 ELSE 3 END LOOP
 		CALL pass(seconds * turn * (0.85 + 0.3 * random()));
-		PERFORM jobq.complete_many(array_agg(i), array_agg(t)) FROM unnest(ids, tokens, turns) u (i, t, n)
+		PERFORM jobq.complete_many(array_agg(i), array_agg(t))
+			FROM unnest(ids, tokens, turns) u (i, t, n)
 			WHERE n = turn HAVING count(*) > 0;
 	END LOOP;
 END
@@ -56,7 +58,8 @@ BEGIN
 		COMMIT;
 	END IF;
 	IF ago = 9 THEN
-		PERFORM jobq.signal(job_id, 'budget_approved', '{"by": "maria@acme.example"}') FROM cast_list;
+		PERFORM jobq.signal(job_id, 'budget_approved', '{"by": "maria@acme.example"}')
+			FROM cast_list;
 		COMMIT;
 	END IF;
 	SELECT * INTO job FROM jobq.dequeue('documents', worker => 'docs-1', wait => '10 s');
@@ -81,9 +84,11 @@ BEGIN
 		PERFORM jobq.log(job.job_id, job.token, '["the estimate is above the budget"]');
 		PERFORM jobq.suspend(job.job_id, job.token, 'budget_approved');
 	ELSE
-		PERFORM jobq.log(job.job_id, job.token, '[{"level": "info", "message": "approved", "by": "maria"}]');
+		PERFORM jobq.log(job.job_id, job.token,
+			'[{"level": "info", "message": "approved", "by": "maria"}]');
 		PERFORM jobq.await(job.job_id, job.token, jobq.spawn(job.job_id, job.token, 'split_pages', (
-			SELECT jsonb_agg(jsonb_build_object('queue', 'llm', 'name', 'summarize_page', 'cost', 1200,
+			SELECT jsonb_agg(jsonb_build_object('queue', 'llm', 'name', 'summarize_page', 'cost',
+				1200,
 				'group_key', 'acme', 'payload', jsonb_build_object('document', 7912, 'page', i)))
 			FROM generate_series(1, 240) i)));
 	END IF;
@@ -98,7 +103,8 @@ BEGIN
 		add('mail', 60 * wave, 'send_receipt'), add('embeddings', 90 * wave, 'embed_chunk'),
 		add('reports', 1.4, 'export'), add('llm', CASE WHEN ago % 13 = 2 THEN 70 ELSE 12 END,
 			'extract_fields', 'initech', 900),
-		add('llm', 9, 'answer_question', 'globex', 2000), add('llm', 7, 'translate_page', 'northwind', 1500),
+		add('llm', 9, 'answer_question', 'globex', 2000),
+			add('llm', 7, 'translate_page', 'northwind', 1500),
 		add('llm', 6, 'classify_document', 'lumen', 300);
 	IF ago > 23 THEN
 		CALL work('webhooks', 'hooks-2', 100, 0.1);
@@ -107,7 +113,8 @@ BEGIN
 		PERFORM add('billing', 20, 'charge_invoice', 'globex');
 		CALL pass(1);
 		PERFORM FROM jobq.dequeue('webhooks', 8, worker => 'hooks-1');
-		PERFORM jobq.report_worker('hooks-1', '{webhooks}', '{8}', 'Node.js 0.2.0', '4.18.0', '3 h');
+		PERFORM jobq.report_worker('hooks-1', '{webhooks}', '{8}', 'Node.js 0.2.0', '4.18.0',
+			'3 h');
 		PERFORM jobq.alter_queue('webhooks', concurrency => 8);
 		PERFORM jobq.fail(job_id, token, 'GatewayTimeout: no answer in 30 s', retry => false)
 			FROM jobq.dequeue('billing', 100, group_batch => 1) WHERE group_key = 'globex';
@@ -121,7 +128,8 @@ BEGIN
 	CALL work('mail', 'mail-1', 200, 0.1);
 	CALL work('embeddings', 'embed-1', 200, 0.3);
 	CALL work('llm', 'llm-1', CASE WHEN ago < 9 THEN 62 ELSE 50 END, 1.2,
-		CASE WHEN ago BETWEEN 4 AND 7 THEN 0.25 ELSE 0.01 END, CASE WHEN ago < 12 THEN 'translate_page' END);
+		CASE WHEN ago BETWEEN 4 AND 7 THEN 0.25 ELSE 0.01 END, CASE WHEN ago < 12
+			THEN 'translate_page' END);
 	IF ago IN (16, 15, 13, 9) THEN
 		CALL workflow(ago);
 	END IF;
@@ -135,12 +143,17 @@ DECLARE
 	job record;
 BEGIN
 	PERFORM setseed(0.4);
-	PERFORM jobq.create_queue('webhooks', lease => '30 min'), jobq.create_queue('documents', max_attempts => 5, events => '{all}', lease => '10 min'),
-		jobq.create_queue('llm', max_attempts => 2, group_concurrency => 1000, backoff_base => '0', lease => '10 min');
-	PERFORM jobq.create_queue(q, lease => '10 min') FROM unnest('{billing,reports,embeddings,mail}'::text[]) q;
-	PERFORM jobq.grant_queue(queue, 'ops', '{manage,enqueue}'), jobq.grant_queue(queue, 'app', '{enqueue}') FROM jobq.queues;
+	PERFORM jobq.create_queue('webhooks', lease => '30 min'),
+		jobq.create_queue('documents', max_attempts => 5, events => '{all}', lease => '10 min'),
+		jobq.create_queue('llm', max_attempts => 2, group_concurrency => 1000, backoff_base => '0',
+			lease => '10 min');
+	PERFORM jobq.create_queue(q, lease => '10 min')
+		FROM unnest('{billing,reports,embeddings,mail}'::text[]) q;
+	PERFORM jobq.grant_queue(queue, 'ops', '{manage,enqueue}'),
+		jobq.grant_queue(queue, 'app', '{enqueue}') FROM jobq.queues;
 	PERFORM jobq.schedule('nightly-invoices', '30 2 * * *', 'billing', timezone => 'Europe/Berlin'),
-		jobq.schedule('digest', '0 7 * * 1', 'mail'), jobq.schedule('warehouse-export', '0 3 1 1 *', 'reports');
+		jobq.schedule('digest', '0 7 * * 1', 'mail'),
+			jobq.schedule('warehouse-export', '0 3 1 1 *', 'reports');
 	COMMIT;
 	FOR i IN 1 .. 4 LOOP
 		PERFORM jobq.run_schedule('nightly-invoices'), jobq.run_schedule('digest');
@@ -149,17 +162,21 @@ BEGIN
 		IF i < 4 THEN
 			PERFORM jobq.complete(job.job_id, job.token);
 		ELSE
-			PERFORM jobq.fail(job.job_id, job.token, 'LedgerError: the period is closed', retry => false);
+			PERFORM jobq.fail(job.job_id, job.token, 'LedgerError: the period is closed',
+				retry => false);
 		END IF;
 	END LOOP;
 	FOREACH ago IN ARRAY minutes LOOP
-		CALL pass(greatest(0, extract(epoch FROM start + (minutes[1] - ago) * interval '1 min' - jobq.clock())));
+		CALL pass(greatest(0, extract(epoch
+			FROM start + (minutes[1] - ago) * interval '1 min' - jobq.clock())));
 		CALL one_minute(ago);
 	END LOOP;
 	CALL pass(1);
 	PERFORM jobq.alter_queue('llm', concurrency => 10, group_concurrency => 3, rate_limit => 90000,
-		rate_burst => 90000, rate_interval => '1 min'), jobq.alter_queue('embeddings', concurrency => 16);
-	PERFORM add('llm', 40, 'extract_fields', 'initech', 900), jobq.enqueue('llm', name => 'answer_question', group_key => 'globex');
+		rate_burst => 90000, rate_interval => '1 min'),
+			jobq.alter_queue('embeddings', concurrency => 16);
+	PERFORM add('llm', 40, 'extract_fields', 'initech', 900),
+		jobq.enqueue('llm', name => 'answer_question', group_key => 'globex');
 	PERFORM jobq.enqueue('embeddings', name => 'embed_chunk') FROM generate_series(1, 12);
 	PERFORM jobq.enqueue('mail', name => 'remind', delay => '1 day') FROM generate_series(1, 19);
 	CALL pass(1);
