@@ -34,8 +34,8 @@ function legend({ series, format }, valueOf) {
 
 // Makes the panel of a chart. The chart has:
 //	times	the start of each step, in seconds
-//	series	each with a label, values, a tone, a shape (line, bars or area), and a style (dashed,
-//		or an opacity). Bars and areas are stacked
+//	series	each with a label, values, a tone, a shape (line, bars or area), and a style
+//		(dashed, or an opacity). Bars and areas are stacked
 //	format	makes text of a value, and "tick" of a value of the axis
 //	log	whether the values are durations on a logarithmic scale
 //	band	whether the space between the two series is filled

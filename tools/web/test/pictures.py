@@ -5,6 +5,7 @@ as queue/mail, and the default is overview. Each screen gets four pictures of it
 as queue-mail-dark-390.png. This needs what `bash test/lib/install-deps.sh dashboard` installs.
 """
 
+import os
 import re
 import sys
 
@@ -22,6 +23,7 @@ def take_pictures(page, directory, name):
 
 
 def main(link, directory, *screens):
+    os.makedirs(directory, exist_ok=True)
     page = Browser()
     try:
         page.open(link)
