@@ -195,7 +195,7 @@ function why(job, { reasons, children }) {
 function details(job, { at, timeline }) {
 	const time = value =>
 		value && [moment(value), ' ', h('span', { class: 'faint whole' }, when(value, at))];
-	const worker = job.worker ?? timeline.findLast(part => part.worker)?.worker;
+	const worker = job.worker ?? timeline.findLast(part => part.kind === 'attempt')?.worker;
 	const facts = {
 		Queue: h('a', { class: 'link', href: queueAddress(job.queue) }, job.queue),
 		Group:

@@ -104,7 +104,7 @@ function scheduleTable(schedules, at) {
 			{
 				head: 'Times',
 				class: 'optional',
-				cell: s => [name(s.cron, null, 'mono'), ' ', faint(s.timezone)],
+				cell: s => [name(s.cron, null, 'mono'), faint(' · ', s.timezone)],
 			},
 			{
 				head: 'Queue',
