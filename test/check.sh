@@ -33,9 +33,8 @@ pgtap           quick  10     test       test/lib/installcheck.sh pgtap
 docs            quick  10     test       test/lint/doc-examples.sh
 demo            quick  10     demo       examples/demo.sh
 libraries       more   30     libraries  test/conformance/libraries.sh
-pg17-short      more   30     test       test/check.sh pg17 regress test/specs/[!bg]*.spec
+pg17-short      more   30     test       test/check.sh pg17 packager
 model           more   20     model      test/model/run.sh
-packager        more   20     test       test/lib/installcheck.sh packager
 dashboard       more   20     dashboard  tools/web/test/run.sh
 router          more   15     test       test/lib/installcheck.sh router
 databases       more   15     test       test/lib/installcheck.sh tap test/t/095_many_databases.pl
@@ -63,6 +62,7 @@ fuzz-soak       -      25     test       test/fuzz/run.sh --seconds 600
 pauses          -      15     test       test/stress/run.sh --pauses
 faults          -      75     test       test/stress/run.sh --faults
 libraries-chaos -      60     libraries  test/conformance/libraries.sh --chaos
+packager        -      20     test       test/lib/installcheck.sh packager
 patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
 sanitize        -      120    sanitize   test/lint/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
