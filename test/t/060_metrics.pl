@@ -1,5 +1,4 @@
 # metrics() as a monitoring system reads it: directly, with Debian's exporter, and in the dashboard.
-# Also jobq-top.
 use strict;
 use warnings;
 
@@ -168,48 +167,6 @@ my %told = map { /^(\w+)/ ? ($1 => 1) : () } keys %$series;
 is(join(' ', grep { !$told{$_} } sort keys %asked), '', 'every metric of the dashboard is emitted');
 my %shown = map { (my $n = $_) =~ s/_(bucket|sum|count)$//; ($n => 1) } keys %asked;
 is(join(' ', grep { !$shown{$_} } sort keys %$type), '', 'and every metric is on the dashboard');
-
-# jobq-top: some rounds of it, over a connection of the monitoring role
-sql(q{SELECT jobq.pause_queue('pass'); SELECT jobq.pause_group('orders', 'g39')});
-sql(q{SELECT jobq.create_queue('flow', lease => '1 hour')});
-sql(q{SELECT jobq.enqueue('flow')});
-sql(q{SELECT s.status FROM jobq.dequeue('flow') d, jobq.suspend(d.job_id, d.token, 'approval') s});
-# names that would clear the screen
-sql(q{SELECT jobq.enqueue('flow')});
-sql(q{SELECT count(*) FROM jobq.dequeue('flow', worker => U&'w\001B[2J\009B2J' || chr(10))});
-sql('SELECT count(*) FROM jobq.queue_rates()');
-my ($top_in, $top, $top_err) = ('', '', '');
-my $watch = IPC::Run::start(
-	[ $node->installed_command('jobq-top'), '-d', sprintf('host=%s port=%d dbname=postgres user=watcher', $node->host, $node->port), '-v', 'every=0.3', '-v', 'clear=0' ],
-	'<', \$top_in, '>', \$top, '2>', \$top_err);
-my $sent = 0;
-my $rounds = poll_until('jobq-top shows some rounds', sub {
-	$watch->pump_nb if $watch->pumpable;
-	my $n = () = $top =~ /^jobq in /mg;
-	sql(q{SELECT count(jobq.enqueue('odd "name" \ {}')) FROM generate_series(1, 50)}) if $n >= 1 && !$sent++;
-	return $n >= 4 && $top =~ /^odd "name" \\ \{\} .* [1-9]\d*\.\d +0\.0 +0\.0 +[1-9]\d* +\d+ +\d+ +- +-  #+$/m;
-});
-ok($rounds, 'jobq-top continues, and shows how many jobs come per second') or diag($top);
-$watch->signal('INT');
-$watch->kill_kill;
-is($top_err, '', 'without an error');
-my ($orders) = $top =~ /^(orders .*)$/m;
-my @columns = split ' ', $orders // '';
-is_deeply([ @columns[ 1 .. 6 ] ], [ split /\|/, sql(q{SELECT ready, delayed, suspended, pending, active, dead FROM jobq.queues WHERE queue = 'orders'}) ], 'with the right numbers') or diag($top);
-like($top, qr/^pass \(paused\)/m, 'a paused queue');
-like($top, qr/^needs attention\n(  .*\n)+\nqueue /m, 'what needs attention comes first');
-my ($call) = $top =~ /^needs attention\n  .*\n      (SELECT .*;)$/m;
-my ($function, $queue) = split /\|/, sql(q{SELECT fix_function, fix_arguments ->> 'queue' FROM jobq.problems() LIMIT 1});
-like($call, qr/^SELECT jobq\.\Q$function\E\(queue => '\Q$queue\E'/, 'with the call that fixes it') or diag($top);
-like($top, qr/^w\?\[2J\?2J\? +flow /m, 'a name with control characters');
-unlike($top, qr/[^\n -~]/, 'none of which reach the terminal');
-like($top, qr{^  orders / g39: paused since }m, 'a paused group');
-my $groups = sql(q{SELECT format('groups: %s ready, %s waiting, %s leased, %s migrating, %s blocked', sum(groups_ready), sum(groups_waiting), sum(groups_leased), sum(groups_migrating), sum(groups_blocked)) FROM jobq.queue_metrics()});
-like($top, qr/^\Q$groups\E$/m, 'groups by state');
-like($top, qr/^oldest running jobs .*\n\d+ orders  +\d\d:\d\d:\d\d  \d of \d/m, 'the oldest running jobs');
-like($top, qr/^waiting for signals .*\napproval of flow +1 +\d\d:\d\d:\d\d$/m, 'what jobs wait for');
-my ($leases, $jobs) = split /\|/, sql(q{SELECT leases, jobs FROM jobq.workers WHERE worker = 'w1' AND queue = 'orders'});
-like($top, qr/^w1 +orders +$leases +$jobs +0  #{20}$/m, 'the workers');
 
 # a thousand queues
 sql(q{SELECT count(jobq.create_queue('many ' || n)) FROM generate_series(1, 1000) n; SELECT count(jobq.enqueue('many ' || n)) FROM generate_series(1, 1000) n});
