@@ -5,6 +5,7 @@
 #	make DEBUG=1         with the debug points that some tests of races need
 #	make WERROR=1        makes warnings errors
 #	make format          formats the source
+#	make docs            builds the manual as a site, in doc/site/_site
 
 EXTENSION = jobq
 EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
@@ -84,4 +85,8 @@ jobq_router--$(EXTVERSION).sql: $(ROUTER_PARTS)
 format:
 	bash test/lint/lint.sh --format
 
-.PHONY: format .force
+docs:
+	bash doc/site/build.sh
+	@echo 'The manual is at file://$(CURDIR)/doc/site/_site/index.html'
+
+.PHONY: docs format .force

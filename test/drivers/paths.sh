@@ -36,11 +36,11 @@ install_once()
 fill_venv()
 {
 	"${PYTHON:-python3}" -m venv "$1" &&
-		"$1/bin/pip" install --no-input --no-deps --no-compile --only-binary :all: \
-			--require-hashes -r "$2"
+		"$1/bin/pip" install --no-input --no-deps --no-compile --only-binary :all: -r "$2"
 }
 
-# install_venv DIRECTORY REQUIREMENTS
+# install_venv DIRECTORY REQUIREMENTS: the file pins all packages. If it has a hash for one of them,
+# pip requires one for each.
 install_venv()
 {
 	install_once "$1" "$("${PYTHON:-python3}" -VV && cat "$2")" fill_venv "$1" "$2"

@@ -130,7 +130,7 @@ jobq_build()
 
 	echo 'building jobq, which takes about half a minute' >&2
 	mkdir "$JOBQ_BUILT/tree"
-	tar -C "$JOBQ_SRC" -c --exclude={./.git,'*.o','*.bc','*.so',node_modules,.venv} \
+	tar -C "$JOBQ_SRC" -c --exclude={./.git,'*.o','*.bc','*.so',node_modules,.venv,_site} \
 		--exclude=./{results,output_iso,tmp_check,'regression.*'} . |
 		tar -C "$JOBQ_BUILT/tree" -x --no-same-owner || return 1
 	log=$JOBQ_TMP/build.log

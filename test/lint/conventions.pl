@@ -66,7 +66,7 @@ sub all_files
 		opendir my $dh, $dir or next;
 		for my $name (sort readdir $dh)
 		{
-			next if $name =~ /^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+\.sql|__pycache__|node_modules|vendor)$/;
+			next if $name =~ /^(\.|\.\.|\.git|\.build-type|\.venv|\.\w+_cache|results|tmp_check|output_iso|regression\.\w+|jobq(_router)?--[\d.]+\.sql|__pycache__|_site|node_modules|vendor)$/;
 			my $path = $dir eq '.' ? $name : "$dir/$name";
 			if (-l $path) { next }
 			elsif (-d $path) { push @dirs, $path }
