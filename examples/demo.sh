@@ -3,6 +3,7 @@
 # At the end every result is compared with what sha256sum says.
 #
 #	bash examples/demo.sh [FOLDER]
+#	bash examples/demo.sh --serve    the dashboard instead, until Ctrl-C: see demo/serve.sh
 #
 # The workers are examples/demo/worker.py, with the library of clients/python.
 #
@@ -11,6 +12,10 @@
 set -euo pipefail
 
 cd "$(dirname "$0")/.."
+case ${1:-} in
+	--serve) exec bash examples/demo/serve.sh ;;
+	-*) echo 'usage: bash examples/demo.sh [--serve | FOLDER]' >&2 && exit 2 ;;
+esac
 folder=${1:-/usr/share/doc}
 workers=4
 few=2000

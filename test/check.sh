@@ -52,6 +52,8 @@ pipeline        more   10     venv       examples/pipeline/test.sh
 recipes         more   10     recipes    test/recipes/run.sh
 cron            more   10     test       test/cron/run.sh
 oracle          more   10     test       test/stress/run.sh --self-test
+demo-serve      more   10     serve      examples/demo/test-serve.sh
+site            more   10     dashboard  doc/site/test.sh
 demo-groups     more   10     demo       examples/demo/groups.sh 200
 demo-handlers   more   10     demo       examples/demo/handlers.sh 600
 soak            -      120    test       test/stress/run.sh --jobs 100000

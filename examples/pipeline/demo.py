@@ -27,9 +27,9 @@ SELECT count(*) FROM jobq.jobs j
 WHERE queue = 'documents' AND group_key = %s AND state IN ('ready', 'active', 'suspended')
     AND NOT EXISTS (SELECT FROM jobq.signals s WHERE s.job_id = j.job_id)"""
 IN_REVIEW = """
-SELECT job_id FROM jobq.signals
-WHERE queue = 'documents' AND name = 'approved' AND status = 'waiting'
-    AND at < now() - %s * interval '1 s'"""
+SELECT job_id FROM jobq.signals s JOIN jobq.jobs j USING (job_id, queue)
+WHERE queue = 'documents' AND s.name = 'approved' AND s.status = 'waiting'
+    AND j.group_key = ANY (%s) AND s.at < now() - %s * interval '1 s'"""
 
 
 def act_once(db, documents):
@@ -38,7 +38,7 @@ def act_once(db, documents):
         for file in itertools.islice(documents, max(wanted - unread, 0)):
             text = pipeline.Text(tenant, file.name, file.read_text(encoding="utf-8"))
             pipeline.process.enqueue(db, text)
-    for (job,) in db.execute(IN_REVIEW, [REVIEW_SECONDS]).fetchall():
+    for (job,) in db.execute(IN_REVIEW, [list(TENANTS), REVIEW_SECONDS]).fetchall():
         jobq.signal(db, job, "rejected" if job % 5 == 0 else "approved")
 
 

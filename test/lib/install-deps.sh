@@ -82,6 +82,13 @@ need_server()
 	need "postgresql-server-dev-$v" test -e "/usr/include/postgresql/$v/server/postgres.h"
 }
 
+need_web()
+{
+	need_server
+	need libpq-dev test -e /usr/include/postgresql/libpq-fe.h
+	need libmicrohttpd-dev test -e /usr/include/microhttpd.h
+}
+
 need_tests()
 {
 	need_server
@@ -143,10 +150,12 @@ list_missing()
 				need npm command -v npm
 				need golang-go command -v go
 				;;
+			serve)
+				need_web
+				need_module venv ensurepip
+				;;
 			dashboard)
-				need_server
-				need libpq-dev test -e /usr/include/postgresql/libpq-fe.h
-				need libmicrohttpd-dev test -e /usr/include/microhttpd.h
+				need_web
 				need chromium-driver test -x /usr/bin/chromedriver
 				need chromium-headless-shell test -x /usr/bin/chromium-headless-shell
 				need_module selenium
@@ -184,7 +193,7 @@ install_in_cache()
 	for program in make perl "$PYTHON"; do
 		command -v "$program" >/dev/null || die "$program is missing; install it"
 	done
-	[ "${sets[*]}" = demo ] || modules=psycopg,psycopg2,croniter
+	[[ ${sets[*]} == @(demo|serve) ]] || modules=psycopg,psycopg2,croniter
 	! "$PYTHON" -c "import $modules" 2>/dev/null || return 0
 	echo "installing in $JOBQ_CACHE/python: $modules" >&2
 	if ! { python3 -m venv "$JOBQ_CACHE/python" &&

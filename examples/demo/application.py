@@ -1,0 +1,140 @@
+"""What the dashboard of the demo shows: examples/pipeline, four more queues, and their troubles.
+
+The troubles begin at the start and come again, and the dashboard's buttons can fix them:
+
+- Every ten minutes, the mail server and the bank of one tenant are down for some seconds. Mails
+  become dead letters, and an invoice blocks the later ones of its tenant.
+- Every ten minutes, a worker dies while it has all slots of the queue webhooks.
+- Every two minutes, the model answers 429 for ten seconds, and its queue cools down.
+- The tenant umbrella has no reviewer, so its document waits for the signal "approved".
+
+Run as a program, this is the worker that dies.
+"""
+
+import itertools
+import math
+import os
+import random
+import signal
+import subprocess
+import sys
+import threading
+import time
+import traceback
+
+import demo
+import jobq
+import model
+import pipeline
+
+WEBHOOK_SLOTS = 4
+TROUBLE_EVERY = 600  # seconds
+outage = threading.Event()
+
+
+def work(seconds):
+    """Takes about so long, and now and then much longer."""
+    time.sleep(seconds * random.lognormvariate(0, 0.5))
+
+
+@jobq.job(queue="mail", max_attempts=2)
+def send_receipt(mail):
+    if outage.is_set():
+        raise ConnectionRefusedError("mail.example.org:587 refused the connection")
+    work(0.1)
+
+
+@jobq.job(queue="billing", max_attempts=1, group_key=lambda invoice: invoice["tenant"])
+def charge_invoice(invoice):
+    if outage.is_set() and invoice["tenant"] == "globex":
+        raise TimeoutError("the bank gave no answer")
+    work(0.4)
+
+
+@jobq.job(queue="webhooks")
+def deliver(event):
+    work(0.2)
+
+
+@jobq.job(queue="reports")
+def usage_report(_, job: jobq.Job):
+    for tenant in demo.TENANTS:
+        job.log(f"Adding up the tokens of {tenant}.")
+        work(1)
+
+
+def run_dying_worker():
+    """Takes jobs until it has all slots of their queue, and is then killed."""
+    all_slots = threading.Barrier(WEBHOOK_SLOTS, lambda: os.kill(os.getpid(), signal.SIGKILL))
+
+    @jobq.job(queue="webhooks", name="deliver")
+    def hang(event):
+        all_slots.wait()
+
+    jobq.Worker(jobs=[hang], queues={"webhooks": WEBHOOK_SLOTS}, name="hooks-2", prefetch=0).run()
+
+
+def cause_troubles(db, service, second):
+    if second % TROUBLE_EVERY == 0:
+        outage.set()
+        charge_invoice.enqueue(db, {"tenant": "globex", "euro": 120})
+        in_background(subprocess.run, [sys.executable, "-B", __file__])
+    if second % TROUBLE_EVERY == 8:
+        outage.clear()
+    if second % 120 == 10:
+        service.overload(10)
+
+
+def play_customers(db, service):
+    tenants = itertools.cycle(demo.TENANTS)
+    for second in itertools.count():
+        cause_troubles(db, service, second)
+        tenant = next(tenants)
+        mails = round(random.uniform(1, 3) + math.sin(second / 100))
+        for _ in range(mails):
+            send_receipt.enqueue(db, {"to": f"user{random.randrange(1000)}@{tenant}.example"})
+        deliver.enqueue(db, {"url": f"https://{tenant}.example/hooks", "event": "order.paid"})
+        if second % 4 == 0:
+            charge_invoice.enqueue(db, {"tenant": tenant, "euro": random.randrange(5, 500)})
+        time.sleep(1)
+
+
+def in_background(function, *arguments):
+    """Runs a function in a thread. An error in it ends the program, which would else look idle."""
+
+    def run():
+        try:
+            function(*arguments)
+        except BaseException:
+            traceback.print_exc()
+            os._exit(1)
+
+    threading.Thread(target=run, daemon=True).start()
+
+
+def start(db):
+    """Creates what is missing, and starts the threads. They go on using the connection."""
+    pipeline.create_queues(db)
+    for queue in "mail", "billing", "reports":
+        jobq.create_queue(db, queue)
+    jobq.create_queue(db, "webhooks", concurrency=WEBHOOK_SLOTS, lease="5 min")
+    usage_report.schedule(db, "* * * * *", {}, name="usage-report")
+    send_receipt.schedule(db, "0 7 * * mon", {"to": "all@acme.example"}, name="weekly-digest")
+    contract = pipeline.Text("umbrella", "contract.txt", "The parties agree on all that follows.")
+    pipeline.process.enqueue(db, contract, unique_key="contract", on_conflict="skip")
+
+    service = model.Model(0, pipeline.TOKENS_PER_MINUTE).start()
+    os.environ["MODEL_URL"] = service.url
+    workers = {
+        "documents-1": [pipeline.process, pipeline.summarize],
+        "shop-1": [send_receipt, charge_invoice, usage_report],
+        "hooks-1": [deliver],
+    }
+    for name, jobs in workers.items():
+        in_background(jobq.Worker(jobs=jobs, name=name).run)
+    in_background(demo.play_users, "", demo.MANUAL)
+    in_background(play_customers, db, service)
+
+
+if __name__ == "__main__":
+    run_dying_worker()

@@ -1,0 +1,34 @@
+#!/bin/bash
+# The demo that stays: a temporary server, the dashboard, and the application of application.py. It
+# prints a link that signs you in. Ctrl-C ends the processes and removes their files.
+#
+#	bash examples/demo.sh --serve
+set -euo pipefail
+
+cd "$(dirname "$0")/../.."
+bash test/lib/install-deps.sh serve
+. test/lib/server.sh
+. test/drivers/paths.sh
+. examples/demo/lib.sh
+
+# The demo has little load, and the build takes less than half as long without optimization.
+export COPT=${COPT:--O0 -g0 -U_FORTIFY_SOURCE}
+demo_server max_connections=60
+# The dashboard signs in only roles whose password the server checks.
+printf 'local all %s\n' 'postgres trust' 'all scram-sha-256' >"$JOBQ_DATA/pg_hba.conf"
+jobq_sql 'SELECT pg_reload_conf()' >/dev/null
+
+say 'the dashboard, and an application'
+install_venv "$CLIENTS_DIR/demo" examples/demo/requirements.txt
+cp -r tools/web "$JOBQ_TMP/web"
+env -u MAKEFLAGS make -s -C "$JOBQ_TMP/web" -B -j"$(nproc)" PG_CONFIG="$(jobq_pg_config)" \
+	CFLAGS=-O1 LDFLAGS="-Wl,-rpath,$("$(jobq_pg_config)" --libdir)" jobq-web ||
+	jobq_die 'the dashboard was not built; it needs the header files of libpq and libmicrohttpd'
+
+echo "For SQL: $JOBQ_BIN/psql -h $PGHOST -U postgres demo"
+PATH=$JOBQ_TMP/web:$PATH TMPDIR=$JOBQ_TMP PYTHONPATH=clients/python/src:examples/pipeline \
+	setsid "$CLIENTS_DIR/demo/bin/python" -B examples/demo/serve.py 2>"$JOBQ_TMP/application.log" &
+pids=($!)
+wait $! || true
+tail -n 20 "$JOBQ_TMP/application.log" >&2
+jobq_die 'the application has ended'

@@ -1,0 +1,112 @@
+"""Tests `examples/demo.sh --serve`: starts it, follows its link, sees its data, and presses Ctrl-C."""
+
+import contextlib
+import http.cookiejar
+import json
+import os
+import signal
+import subprocess
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+LIMIT = 180 * int(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))  # seconds
+MODEL = "documents.model"
+
+
+class Dashboard:
+    """Sends the requests that the page sends."""
+
+    def __init__(self, address, call, body):
+        self.address, self.token = address, "none"
+        cookies = urllib.request.HTTPCookieProcessor(http.cookiejar.CookieJar())
+        self.opener = urllib.request.build_opener(cookies, urllib.request.ProxyHandler({}))
+        self.token = self.post(call, body)["token"]
+
+    def post(self, call, body):
+        headers = {"Jobq-Token": self.token}
+        request = urllib.request.Request(f"{self.address}api/{call}", body.encode(), headers)
+        with self.opener.open(request, timeout=LIMIT) as response:
+            return json.load(response)
+
+    def shows(self, what, call, condition, **arguments):
+        """Waits until a row of the call meets the condition, and returns it."""
+        end = time.monotonic() + LIMIT
+        while not any(map(condition, rows := self.post(call, json.dumps(arguments))["rows"])):
+            assert time.monotonic() < end, f"the dashboard does not show {what}: {rows}"
+            time.sleep(0.5)
+        print(f"ok - the dashboard shows {what}", flush=True)
+        return next(filter(condition, rows))
+
+
+@contextlib.contextmanager
+def running_demo(**environment):
+    """Starts the demo, and at the end sends SIGINT to its processes, as a terminal does."""
+    demo = subprocess.Popen(
+        ["bash", Path(__file__).parent.with_suffix(".sh"), "--serve"],
+        env=os.environ | environment,
+        stdout=subprocess.PIPE,
+        text=True,
+        process_group=0,
+        preexec_fn=lambda: signal.signal(signal.SIGINT, signal.SIG_DFL),
+    )
+    try:
+        yield demo
+    finally:
+        os.killpg(demo.pid, signal.SIGINT)
+        demo.wait(LIMIT)
+
+
+def read_access(demo):
+    """Returns the address, the secret of the link, and the password that the demo prints."""
+    link = next(line.strip() for line in demo.stdout if "#link/" in line)
+    password = next(line.split()[-1] for line in demo.stdout if "password" in line)
+    return *link.split("#link/"), password
+
+
+def check_dashboard(address, secret, password):
+    Dashboard(address, "sign-in", f"demo\n{password}")
+    shows = Dashboard(address, "sign-in-by-link", secret).shows
+
+    shows("a schedule", "schedules", lambda row: row["queue"] == "reports")
+    shows("a cool-down", "queue_reasons", lambda row: row["kind"] == "cool_down", queue=MODEL)
+    shows("calls of the model", "workers", lambda row: row["queue"] == MODEL and row["jobs"])
+    shows("completed jobs", "list_jobs", bool, queue="mail", state="completed")
+    shows("dead letters", "problems", lambda row: row["kind"] == "dead_jobs")
+    shows("a blocked group", "problems", lambda row: row["kind"] == "group_blocked")
+    shows("the worker that dies", "workers", lambda w: (w["worker"], w["jobs"]) == ("hooks-2", 4))
+    waits = {"queue": "documents", "state": "suspended"}
+    job = shows("a workflow", "list_jobs", lambda job: job["group_key"] == "umbrella", **waits)
+    shows("its approval", "job_reasons", lambda row: "approved" in row["message"], job_id=job["id"])
+
+
+def processes_with(text):
+    """Returns the processes that have this text in their environment or command line."""
+    found = set()
+    for file in [*Path("/proc").glob("[0-9]*/environ"), *Path("/proc").glob("[0-9]*/cmdline")]:
+        try:
+            if text.encode() in file.read_bytes():
+                found.add(file.parent.name)
+        except OSError:  # it has ended, or it belongs to another user
+            pass
+    return found
+
+
+def main(parent):
+    os.chmod(parent, 0o755)
+    with running_demo(JOBQ_TMP_PARENT=parent, TMPDIR=parent, JOBQ_KEEP="") as demo:
+        check_dashboard(*read_access(demo))
+        assert len(processes_with(parent)) >= 4, "this test cannot see the processes of the demo"
+    assert demo.returncode == 130, demo.returncode
+    assert not os.listdir(parent), os.listdir(parent)
+    end = time.monotonic() + LIMIT
+    while left := processes_with(parent):
+        assert time.monotonic() < end, f"these processes are left: {left}"
+        time.sleep(0.1)
+    print("ok - Ctrl-C leaves no process and no file")
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory(dir=os.environ.get("JOBQ_TMP_PARENT", "/tmp")) as directory:
+        main(directory)
