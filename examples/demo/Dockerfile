@@ -1,0 +1,26 @@
+# The dashboard and the application of the demo, for compose.yaml. The context is the checkout.
+ARG BASE=debian:13-slim
+
+FROM ${BASE} AS build
+RUN apt-get update \
+	&& apt-get install -y --no-install-recommends gcc libc6-dev make libpq-dev libmicrohttpd-dev
+COPY tools/web /web
+RUN make -C /web -B -j"$(nproc)" jobq-web
+
+FROM ${BASE}
+# The pattern matches the name of libmicrohttpd's package in each release.
+RUN apt-get update \
+	&& apt-get install -y --no-install-recommends libpq5 '?name(^libmicrohttpd12)' python3-venv socat \
+	&& rm -rf /var/lib/apt/lists/*
+COPY examples/demo/requirements.txt /jobq/
+RUN python3 -m venv /venv && /venv/bin/pip install --no-cache-dir --no-deps -r /jobq/requirements.txt
+COPY --from=build /web/jobq-web /usr/local/bin/
+COPY clients/python/src /jobq/clients/python/src
+COPY doc /jobq/doc
+COPY examples /jobq/examples
+WORKDIR /jobq
+ENV PYTHONPATH=clients/python/src:examples/pipeline
+USER nobody
+# Without TLS, jobq-web listens only on the loopback address, which a published port does not reach.
+EXPOSE 8643
+CMD ["sh", "-c", "socat TCP-LISTEN:8643,fork,reuseaddr TCP:127.0.0.1:8642 & exec /venv/bin/python examples/demo/serve.py"]
