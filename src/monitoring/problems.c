@@ -415,6 +415,7 @@ search_cool_downs(Search *search)
 /*
  * Finds the jobs that have died in the last hour, except for those that block a group. Reads the
  * last 100 of each queue, as the suggested call names no more, and 10,000 blocked groups at most.
+ * If jobs have died in more than 20 queues, it reads fewer of each.
  *
  * Each kind of error is a problem of its own. If a queue has more than three, the rarer ones are
  * one problem together.
@@ -423,8 +424,12 @@ static void
 search_dead(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, d.ids[1]::text, d.jobs, d.since, to_json(d.ids)::text, d.error,"
-			   " d.ids, d.kinds, d.found FROM jobq.queue q"
+		.sql = "WITH q AS MATERIALIZED (SELECT q.id, q.name,"
+			   " greatest(10, least(100, 2000 / count(*) OVER ())) AS share FROM jobq.queue q"
+			   " WHERE q.id = ANY ($1)"
+			   " AND (SELECT max(l.died) FROM jobq.dead_letter l WHERE l.queue_id = q.id) > $2)"
+			   " SELECT q.name, d.ids[1]::text, d.jobs, d.since, to_json(d.ids)::text, d.error,"
+			   " d.ids, d.kinds, q.share - d.found FROM q"
 			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs, min(l.died) AS since,"
 			   " array_agg(l.id ORDER BY l.died DESC) AS ids, count(DISTINCT l.kind) AS kinds,"
 			   " (array_agg(l.error ORDER BY l.died DESC))[1] AS error, max(l.found) AS found"
@@ -439,8 +444,7 @@ search_dead(Search *search)
 			   " OR l.id NOT IN (SELECT b.dead_job"
 			   " FROM (SELECT b.dead_job FROM jobq.blocked_group b LIMIT 10000) b"
 			   " WHERE b.dead_job IS NOT NULL))"
-			   " ORDER BY l.died DESC LIMIT 100) l) l) l GROUP BY least(l.rank, 3)) d"
-			   " WHERE q.id = ANY ($1)",
+			   " ORDER BY l.died DESC LIMIT q.share) l) l) l GROUP BY least(l.rank, 3)) d",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
@@ -457,7 +461,7 @@ search_dead(Search *search)
 		reason_add(&search->list, "dead_jobs",
 				   "%s" INT64_FORMAT
 				   " job%s of queue \"%s\" died in the last hour%s. Last error: %s",
-				   number_column(i, 9) == 100 ? "At least " : "", jobs, jobs == 1 ? "" : "s", queue,
+				   number_column(i, 9) == 0 ? "At least " : "", jobs, jobs == 1 ? "" : "s", queue,
 				   number_column(i, 8) > 1 ? ", of various errors" : "", error);
 		for (int j = 0; j < nids; j++)
 			note_dead(search, ids[j], number_column(i, 8) > 1 ? NULL : error);
@@ -642,7 +646,8 @@ search_stuck(Search *search)
 /*
  * Finds old jobs that a worker has just released because it has no handler for their name. The
  * libraries give this reason. Such jobs are due within seconds, so this looks at the next 200
- * delayed tickets of each queue, and for that of a group at its first job.
+ * delayed tickets of each queue, but not at those that are due in hours. For the ticket of a group,
+ * it looks at its first job.
  *
  * The reason is out of date if the ticket has another time than run_at, as in explain_job().
  */
@@ -653,7 +658,7 @@ search_no_handler(Search *search)
 		.sql = "SELECT q.name, n.name, n.jobs, n.since FROM jobq.queue q"
 			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since"
 			   " FROM (SELECT * FROM jobq.delayed d WHERE d.queue_id = q.id"
-			   " AND d.visible_at < 'infinity' ORDER BY d.visible_at LIMIT 200) d"
+			   " AND d.visible_at < $2 + interval '90 min' ORDER BY d.visible_at LIMIT 200) d"
 			   " LEFT JOIN LATERAL (SELECT b.job_id, b.since FROM jobq.group_backlog b"
 			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
 			   " CROSS JOIN LATERAL (SELECT j.name, j.created, j.run_at, j.returned FROM jobq.job j"
