@@ -21,7 +21,7 @@ refuses()
 	local small=$JOBQ_TMP/small
 	mkdir -p "$small"
 	cp -r --parents doc/site/{build.sh,hooks.py,mkdocs.yml,requirements.txt,static} \
-		test/drivers/paths.sh "$small"
+		test/drivers/paths.sh test/lib/server.sh "$small"
 	mkdir -p "$small/tools/web"
 	echo '# Dashboard' >"$small/tools/web/README.md"
 	printf '# jobq\n\n[a link](%s)\n' "$1" >"$small/README.md"
@@ -48,6 +48,7 @@ PYTHON
 }
 
 check 'the site is built' bash doc/site/build.sh --site-dir "$site"
+[ "$failed" = 0 ] || exit 1
 check 'it names no other host' names_no_other_host
 check 'its search works' search_works
 check 'a broken link fails the build' refuses doc/missing.md

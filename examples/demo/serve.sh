@@ -11,7 +11,7 @@ bash test/lib/install-deps.sh serve
 . test/drivers/paths.sh
 . examples/demo/lib.sh
 
-# The demo has little load, and the build takes less than half as long without optimization.
+# The demo has little load, and the build is much quicker without optimization.
 export COPT=${COPT:--O0 -g0 -U_FORTIFY_SOURCE}
 demo_server max_connections=60
 # The dashboard signs in only roles whose password the server checks.
