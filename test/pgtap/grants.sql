@@ -228,7 +228,7 @@ INSERT INTO expected VALUES
 -- The same for SELECT on views, and whose privilege shows it the jobs of others.
 CREATE TEMP TABLE expected_view (name text, may text, select_ text);
 INSERT INTO expected_view VALUES ('queues', 'ecm'), ('grants', 'ecm'), ('jobs', 'cm'), ('dependencies', 'cm'), ('newest_jobs', 'cm'), ('groups', 'cm'), ('biggest_groups', 'cm'), ('workers', 'cm'), ('dead_letters', 'cm'),
-	('handlers', 'cm'), ('schedules', 'cm'), ('schedule_runs', 'cm'), ('signals', 'cm'), ('steps', 'cm'), ('blocked_groups', 'cm'), ('history', ''), ('job_full', ''), ('member_full', ''), ('schedule_problem', '');
+	('handlers', 'cm'), ('schedules', 'cm'), ('schedule_runs', 'cm'), ('signals', 'cm'), ('steps', 'cm'), ('blocked_groups', 'cm'), ('history', ''), ('job_full', ''), ('member_full', ''), ('schedule_problem', ''), ('_parallel_leases', '');
 UPDATE expected_view SET select_ = CASE name WHEN 'jobs' THEN 'ecm' ELSE may END;
 
 -- who has EXECUTE and SELECT
@@ -254,15 +254,17 @@ SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.reln
 	AND has_table_privilege(w.role, c.oid, 'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER')$$, 'nor writes a view');
 SELECT is_empty($$SELECT role FROM who WHERE has_schema_privilege(role, 'jobq', 'CREATE')$$, 'nor makes anything in the schema');
 
--- All there is of queue "secret".
-CREATE FUNCTION picture() RETURNS text LANGUAGE sql AS $$
-	SELECT md5(concat((SELECT string_agg(j::text, '' ORDER BY j.job_id) FROM jobq.job_full j WHERE j.queue_id = q.id), q,
+-- All there is of queue "secret". PL/pgSQL keeps the plan, which takes longer to make than to run.
+CREATE FUNCTION picture() RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
+	RETURN md5(concat((SELECT string_agg(j::text, '' ORDER BY j.job_id) FROM jobq.job_full j WHERE j.queue_id = q.id), q,
 		(SELECT string_agg(l::text, '' ORDER BY l.token) FROM jobq.lease l WHERE l.queue_id = q.id), (SELECT string_agg(a::text, '' ORDER BY a.role) FROM jobq.queue_acl a WHERE a.queue_id = q.id),
 		(SELECT string_agg(h::text, '' ORDER BY h.queue_id, h.name) FROM jobq.handler h WHERE h.queue_id = q.id), (SELECT string_agg(s::text, '' ORDER BY s.name) FROM jobq.schedule s WHERE s.queue_id = q.id),
 		(SELECT string_agg(g::text, '' ORDER BY g.queue_id, g.group_key) FROM jobq.group_setting g WHERE g.queue_id = q.id), (SELECT string_agg(h::text, '' ORDER BY h.group_id) FROM jobq.blocked_group h WHERE h.queue_id = q.id),
 		(SELECT string_agg(r::text, '' ORDER BY r.seq) FROM jobq.ready r WHERE r.queue_id = q.id),
 		(SELECT string_agg(d::text, '' ORDER BY d.job_id, d.on_job) FROM jobq.dependency d JOIN jobq.job j ON j.id = d.job_id WHERE j.queue_id = q.id)))
-	FROM jobq.queue q WHERE q.name = 'secret'
+	FROM jobq.queue q WHERE q.name = 'secret';
+END
 $$;
 CREATE TABLE before AS SELECT picture() AS p;
 -- What a statement answers a role, with names and numbers made alike, and whether it changed queue "secret"; all that it did is undone.
