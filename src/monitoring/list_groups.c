@@ -79,19 +79,21 @@ add_id(GroupListing *l, int64 id)
 static bool
 is_parked(GroupListing *l, int64 id, const char *key)
 {
-	GroupTables tables = {.setting = store_open_read(TABLE_GROUP_SETTING)};
 	StoreTable *t = store_open_read(TABLE_GROUP_USE);
+	GroupTables tables = {0};
 	GroupSettings settings;
 	GroupUse use;
+	bool full;
 
 	(void) store_group_use_find(t, l->p.snapshot, id, &use);
-	if (use.parked)
-		group_settings(&tables, l->p.queue, cstring_to_text(key), &settings);
 	store_close(t);
+	if (!use.parked)
+		return false;
+	tables.setting = store_open_read(TABLE_GROUP_SETTING);
+	group_settings(&tables, l->p.queue, cstring_to_text(key), &settings);
 	group_close(&tables);
-	return use.parked &&
-		   strcmp(l->parked, use.started - use.ended >= settings.concurrency ? "FULL" : "LEASED") ==
-			   0;
+	full = use.started - use.ended >= settings.concurrency;
+	return strcmp(l->parked, full ? "FULL" : "LEASED") == 0;
 }
 
 /* Lists the groups that match the keys: those with jobs, or with `idle` those without. */
