@@ -82,7 +82,7 @@ type request struct {
 	names      arg    // text[]
 	each       string // int[]: how many jobs of each queue
 	total      int
-	groupBatch string // int[]: how many jobs of one group, in each queue
+	groupBatch string        // int[]: how many jobs of one group, in each queue
 	wait       time.Duration // until a queue that it leaves out may have capacity
 }
 

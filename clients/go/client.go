@@ -6,6 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -106,8 +108,9 @@ func WaitJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	}
 }
 
-// CreateQueue creates a queue. It returns false if the queue exists, and then changes it only if
-// OnConflict says so. It also takes the options MaxAttempts and Timeout.
+// CreateQueue creates a queue. It returns false if the queue exists. Without OnConflict, a queue that
+// has settings keeps them, and a warning in the default log names those that differ. It also takes
+// the options MaxAttempts, Timeout and GroupLease.
 func CreateQueue(ctx context.Context, db DB, name string, options ...Option) (created bool, err error) {
 	a, err := collect("create_queue", 0, options)
 	if err != nil {
@@ -116,7 +119,37 @@ func CreateQueue(ctx context.Context, db DB, name string, options ...Option) (cr
 	a.add("name", "text", name)
 	call, values := a.call()
 	err = db.QueryRow(ctx, "SELECT "+call, values...).Scan(&created)
+	if _, decided := a.named["on_conflict"]; err == nil && !created && !decided {
+		err = warnOfKept(ctx, db, name, a)
+	}
 	return created, withHint(err)
+}
+
+// warnOfKept logs the settings that a queue has kept against the wish of a call. The server warns of
+// them, too, but few drivers show its warnings.
+func warnOfKept(ctx context.Context, db DB, queue string, a *arguments) error {
+	differences, values := []string{}, []any{queue}
+	for name, given := range a.named {
+		if name != "name" && name != "backoff_function" { // the view has another spelling of a function
+			values = append(values, given.value)
+			value := fmt.Sprintf(given.expression, fmt.Sprint("$", len(values)))
+			differences = append(differences,
+				fmt.Sprintf("CASE WHEN %[1]s IS DISTINCT FROM %s THEN '%[1]s' END", name, value))
+		}
+	}
+	if len(differences) == 0 {
+		return nil
+	}
+	var kept string
+	query := "SELECT concat_ws(', ', " + strings.Join(differences, ", ") + ") FROM jobq.queues WHERE queue = $1"
+	if err := db.QueryRow(ctx, query, values...).Scan(&kept); err != nil && !noRows(err) {
+		return err
+	}
+	if kept != "" {
+		const message = `queue %q exists, and keeps its %s: pass OnConflict("replace") to change it`
+		defaultLogger().Warn(fmt.Sprintf(message, queue, kept))
+	}
+	return nil
 }
 
 // PauseQueue keeps workers from taking jobs of the queue. Running jobs continue. The reason can be
@@ -175,5 +208,27 @@ func MaxPayloadBytes(n int) Option { return ofQueue("max_payload_bytes", "int", 
 
 // OnDead says what a group of the queue does after one of its jobs has died: "block" or "skip".
 func OnDead(policy string) Option { return ofQueue("on_dead", "text", policy) }
+
+// Setting gives CreateQueue any argument of the SQL function jobq.create_queue by its name, such as
+// Setting("group_rate_limit", 10).
+func Setting[T string | int | bool | time.Duration | []string](name string, value T) Option {
+	if !settingName.MatchString(name) {
+		return func(a *arguments) { a.err = fmt.Errorf("jobq: %q is not the name of a setting", name) }
+	}
+	kind, text := "text", fmt.Sprint(value)
+	switch v := any(value).(type) {
+	case int:
+		kind = "int"
+	case bool:
+		kind = "boolean"
+	case time.Duration:
+		kind, text = "interval", interval(v)
+	case []string:
+		kind, text = "text[]", "{"+strings.Join(v, ",")+"}"
+	}
+	return ofQueue(name, kind, text)
+}
+
+var settingName = regexp.MustCompile("^[a-z]+(_[a-z]+)*$")
 
 func ofQueue(name, kind, value string) Option { return only("create_queue", name, kind, value) }

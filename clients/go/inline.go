@@ -8,6 +8,17 @@ import (
 	"time"
 )
 
+// The counts of the view jobq.queues do not have what a transaction has not committed. Only
+// explain_job() tells when a rate allows the next start.
+const nextDue = `SELECT least(min(at), $1::text::timestamptz)::text
+	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
+		UNION ALL SELECT wake_at FROM jobq.groups
+		UNION ALL SELECT cool_down_until FROM jobq.queues
+		UNION ALL SELECT substring(jobq.explain_job(min(job_id))
+				FROM 'rate limit and waits until ([^\n]*)[.]')::timestamptz
+			FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)
+	WHERE at > $2::text::timestamptz`
+
 // RunAllIn is RunAll inside the transaction of a test, which can then only be rolled back. The jobs
 // run one after the other, and schedules do not fire. A handler of HandleTx or HandleSQL gets this
 // transaction. One of HandleIn must begin its own inside of it, as GORM does with a savepoint.
@@ -27,14 +38,13 @@ func (w *Worker) RunAllIn(ctx context.Context, tx DB, ahead time.Duration) error
 	in.ask("SELECT jobq.test_settle()::text")
 	end := in.ask("SELECT (jobq.clock() + $1::text::interval)::text", interval(ahead))
 	before := in.ask("SELECT jobq.clock()::text") // the claims see all that was due by then
-	in.runReady(string(queues))
-	for due := ""; due != end && in.err == nil; in.runReady(string(queues)) {
-		// The counts of the view jobq.queues do not have what a transaction has not committed.
-		due = in.ask(`SELECT least(min(at), $1::text::timestamptz)::text
-			FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
-				UNION ALL SELECT wake_at FROM jobq.groups
-				UNION ALL SELECT cool_down_until FROM jobq.queues) due (at) WHERE at > $2::text::timestamptz`,
-			end, before)
+	in.runReady(string(queues), end)
+	for due := ""; due != end && in.err == nil; in.runReady(string(queues), end) {
+		due = in.ask(nextDue, end, before)
+		// A rate that has allowed a start since the last claim has no time to tell.
+		for in.runReady(string(queues), end) {
+			due = in.ask(nextDue, end, before)
+		}
 		before = in.ask(`SELECT jobq.test_clock(
 			greatest(greatest($1::text::timestamptz, jobq.clock()) - clock_timestamp(), '0'), local => true)::text`, due)
 	}
@@ -67,18 +77,22 @@ func (in *inline) ask(query string, args ...any) string {
 	return *value
 }
 
-func (in *inline) runReady(queues string) {
-	var unknown []*Job // they stay claimed until the end, so that they do not come again
+// runReady returns whether a handler has run. Jobs without one are put off until the time end.
+func (in *inline) runReady(queues, end string) (ran bool) {
+	var unknown []*Job // they stay claimed meanwhile, so that they do not come again
 	for job := in.claim(queues); job != nil; job = in.claim(queues) {
 		if in.w.handlerOf(job.Name) == nil {
 			unknown = append(unknown, job)
 		} else {
 			in.run(job)
+			ran = true
 		}
 	}
 	for _, job := range unknown {
-		in.ask("SELECT jobq.release($1, $2)::text", job.ID, job.Token)
+		in.ask("SELECT jobq.release($1, $2, greatest($3::text::timestamptz - jobq.clock(), '0'))::text",
+			job.ID, job.Token, end)
 	}
+	return ran
 }
 
 func (in *inline) claim(queues string) *Job {

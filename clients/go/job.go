@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,10 +18,11 @@ type Job struct {
 	Attempt     int // the number of this attempt, from 1 on
 	MaxAttempts int
 
-	payload, headers, steps []byte   // JSON, or nil
-	finished                sync.Map // the names of the steps that have given this run a result
-	signals                 Signals  // only in Perform
-	performer               *Worker  // only in Perform: it has the handlers of children
+	payload, headers, steps []byte      // JSON, or nil
+	finished                sync.Map    // the names of the steps that have given this run a result
+	waits                   atomic.Bool // a call that can suspend the job is under way
+	signals                 Signals     // only in Perform
+	performer               *Worker     // only in Perform: it has the handlers of children
 
 	// The rest belongs to the worker, and its mutex protects it. In Perform, w is nil.
 	w              *Worker
@@ -236,6 +238,9 @@ func (j *Job) lock(locked bool) {
 	}
 }
 
+var errTwoWaits = errors.New("jobq: a job can wait for one thing at a time: use SuspendAny for the first " +
+	"of several signals, and RunMany for several children")
+
 type answer struct {
 	status string
 	value  []byte
@@ -246,11 +251,21 @@ type answer struct {
 // worker's connection for results.
 func (j *Job) ask(ctx context.Context, db DB, request *op, query string,
 	args ...any) (a answer, err error) {
-	switch {
-	case j.w == nil:
+	if j.w == nil {
 		return a, nil
-	case j.member != nil && (request.action == suspend || request.action == await):
-		return a, errChunkWaits
+	}
+	if request != nil && (request.action == suspend || request.action == await) {
+		if j.member != nil {
+			return a, errChunkWaits
+		}
+		if !j.waits.CompareAndSwap(false, true) {
+			// If the other wait suspends the job, the error of the handler is not stored.
+			j.log(j.w.log.Error, "has two waits: "+errTwoWaits.Error())
+			return a, errTwoWaits
+		}
+		defer j.waits.Store(false)
+	}
+	switch {
 	case db != nil:
 		if err = j.writeNotes(ctx, db); err != nil {
 			break

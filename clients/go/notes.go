@@ -27,8 +27,12 @@ type notes struct {
 	used  bool // the job has had any
 }
 
-// Log appends a line to the log of the job, where Follow finds it. It returns at once.
+// Log appends a line to the log of the job, where Follow finds it. It returns at once. An error
+// becomes its text.
 func (j *Job) Log(value any) error {
+	if err, ok := value.(error); ok {
+		value = errorText(err)
+	}
 	text, err := json.Marshal(value)
 	if err == nil {
 		j.note(func() { j.notes.lines = append(j.notes.lines, text) })

@@ -24,7 +24,8 @@ func RunAt(t time.Time) Option { return start("run_at", "timestamptz", t.Format(
 // Priority lets jobs with smaller numbers start first. The default is 1000.
 func Priority(n int) Option { return set("priority", "int", fmt.Sprint(n)) }
 
-// GroupKey runs all jobs of this key one after the other, in the order of their commits.
+// GroupKey runs all jobs of this key one after the other, in the order of their commits, unless
+// the queue has a GroupConcurrency.
 func GroupKey(key string) Option { return setEach("group_key", "text", key) }
 
 // GroupKeys gives each job of EnqueueMany a group key of its own, or none by "".

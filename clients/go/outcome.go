@@ -26,7 +26,8 @@ func Snooze(d time.Duration) error {
 // CoolDownQueue is Snooze, and no other job of the queue starts for d either.
 func CoolDownQueue(d time.Duration) error { return cooling("queue", d) }
 
-// CoolDownGroup is Snooze, and no other job of the job's group starts for d either.
+// CoolDownGroup is Snooze, and no other job of the job's group starts for d either. For a job
+// without a group key, it fails the attempt.
 func CoolDownGroup(d time.Duration) error { return cooling("group", d) }
 
 func cooling(scope string, d time.Duration) error {
@@ -34,13 +35,21 @@ func cooling(scope string, d time.Duration) error {
 	return outcome{error: err, action: release, delay: interval(d), cools: scope}
 }
 
-// coolDownOf returns the cool-down that comes before the release of the job, or nil. A job without a
-// key has no group.
+// checkedOutcome returns the error of a handler, or another one if that asks for something impossible.
+func checkedOutcome(job *Job, err error) error {
+	var wish outcome
+	if errors.As(err, &wish) && wish.cools == "group" && job.GroupKey == "" {
+		return errors.New("jobq: CoolDownGroup needs a job with a group key")
+	}
+	return err
+}
+
+// coolDownOf returns the cool-down that comes before the release of the job, or nil.
 func (o outcome) coolDownOf(job *Job) *op {
 	switch {
 	case o.cools == "queue":
 		return &op{job: job, action: coolDown, queue: job.Queue, delay: o.delay}
-	case o.cools == "group" && job.GroupKey != "":
+	case o.cools == "group":
 		return &op{job: job, action: coolDown, queue: job.Queue, delay: o.delay, text: job.GroupKey}
 	}
 	return nil

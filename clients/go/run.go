@@ -111,6 +111,8 @@ func (w *Worker) call(job *Job, result *[]byte, err *error) {
 			*err = panicked(p)
 		} else if !returned {
 			*err = errors.New(fit("runtime.Goexit or panic(nil) in the handler", string(debug.Stack())))
+		} else if *err != nil && *err != errCommitted && job.w != nil {
+			*err = checkedOutcome(job, *err)
 		}
 	}()
 	if ofJobs.used() && job.w != nil {

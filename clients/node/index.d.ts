@@ -19,7 +19,10 @@ export interface EnqueueOptions {
 	priority?: number;
 	delay?: Interval;
 	runAt?: Date | string;
-	/** Jobs with the same key run one after the other, in the order of their commits. */
+	/**
+	 * Jobs with the same key run one after the other, in the order of their commits, unless the
+	 * queue has a groupConcurrency.
+	 */
 	groupKey?: string;
 	/** Only one job of the queue can have this key at a time. */
 	uniqueKey?: string;
@@ -136,9 +139,10 @@ export interface DefineOptions<Payload> extends Pick<
 	| 'maxDelay'
 > {
 	queue: string;
-	cost?: (payload: Payload) => number;
-	groupKey?: (payload: Payload) => string | number | null | undefined;
-	uniqueKey?: (payload: Payload) => string | number | null | undefined;
+	/** These three return null for a job that has none. Undefined is an error. */
+	cost?: (payload: Payload) => number | null;
+	groupKey?: (payload: Payload) => string | number | bigint | null;
+	uniqueKey?: (payload: Payload) => string | number | bigint | null;
 	/**
 	 * Checks the payload before the handler gets it, for example the parse function of a zod
 	 * schema.
@@ -221,7 +225,6 @@ export interface LogLine {
 	lineNo: number;
 	attempt: number;
 	/** Rises whenever the job begins again, also without a new attempt. */
-	/** Rises whenever the job begins again, also without a new attempt. */
 	run: number;
 	at: Date;
 	/** What the handler has passed to job.log(). */
@@ -243,7 +246,8 @@ export interface QueueOptions {
 	maxAttempts?: number;
 	lease?: Interval;
 	timeout?: Interval;
-	backoff?: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter';
+	backoff?: 'fixed' | 'linear' | 'exponential' | 'exponential_jitter' | 'function';
+	backoffFunction?: string;
 	backoffBase?: Interval;
 	backoffCap?: Interval;
 	concurrency?: number;
@@ -256,11 +260,27 @@ export interface QueueOptions {
 	maxPayloadBytes?: number;
 	/** How many jobs of each `groupKey` run at a time. Without it, they run in their order. */
 	groupConcurrency?: number;
+	groupRateLimit?: number;
+	groupRateInterval?: Interval;
+	groupLease?: Interval;
+	isolateAbove?: number;
+	limitName?: string;
+	aging?: boolean;
+	notify?: boolean;
+	keepPayload?: boolean;
+	events?: string[];
+	alertDead?: number;
+	alertDeadInterval?: Interval;
+	onRetry?: 'hold' | 'pass';
+	onCrash?: 'retry' | 'fail';
 	onDead?: 'block' | 'skip';
 	onConflict?: 'keep' | 'replace' | 'error';
 }
 
-/** Creates a queue. Returns false if it exists, and changes it only if onConflict says so. */
+/**
+ * Creates a queue. Returns false if it exists. Without onConflict, a queue that has settings keeps
+ * them, and a warning on standard error names those that differ.
+ */
 export function createQueue(db: Connection, name: string, options?: QueueOptions): Promise<boolean>;
 
 /** Keeps workers from taking jobs of the queue. Running jobs continue. */
@@ -309,7 +329,7 @@ export interface Job {
 	readonly signal: AbortSignal;
 	/** Stores how far the job is, once a second at most. */
 	progress(value: unknown): void;
-	/** Appends a line to the log of the job. It is sent in the background. */
+	/** Appends a line to the log of the job, in the background. An error becomes its text. */
 	log(value: unknown): void;
 	/** Tells the rate limits the true cost of this attempt. It is sent in the background. */
 	setCost(cost: number): void;
@@ -317,7 +337,7 @@ export interface Job {
 	step<Result>(name: string, run: () => Result | Promise<Result>): Promise<Result>;
 	/**
 	 * Waits for a signal without occupying a worker. Returns its payload, or null when the time is
-	 * over.
+	 * over. A job can have only one wait at a time.
 	 */
 	suspend(name: string, options?: { timeout?: Interval; runAt?: Date | string }): Promise<any>;
 	/** Waits for the first of several signals. The name is only that of the wait. */

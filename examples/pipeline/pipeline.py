@@ -1,6 +1,7 @@
 """Summarizes documents with a language model, for many tenants. README.md says how to run it."""
 
 import dataclasses
+import email.utils
 import http.server
 import json
 import os
@@ -43,6 +44,17 @@ def most_tokens(page: Text) -> int:
     return len(page.text.split()) + MAX_ANSWER
 
 
+def retry_after(headers) -> float:
+    """The seconds of the header Retry-After, which has a number or a date, or is missing."""
+    text = headers.get("Retry-After", "")
+    try:
+        if text.isdigit():
+            return int(text)
+        return max(1, email.utils.parsedate_to_datetime(text).timestamp() - time.time())
+    except ValueError:
+        return 10
+
+
 @jobq.job(queue="documents.model", group_key=lambda page: page.tenant, cost=most_tokens)
 def summarize(page: Text, job: jobq.Job) -> str:
     """Makes one call of the model."""
@@ -53,7 +65,7 @@ def summarize(page: Text, job: jobq.Job) -> str:
             answer = json.load(response)
     except urllib.error.HTTPError as error:
         if error.code == 429:
-            raise jobq.Snooze(f"{error.headers['Retry-After']} s", cool_down="queue") from error
+            raise jobq.Snooze(seconds=retry_after(error.headers), cool_down="queue") from error
         raise
     job.set_cost(answer["tokens"])
     return answer["text"]

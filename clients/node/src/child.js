@@ -9,7 +9,8 @@ const { Worker: Thread } = require('worker_threads');
 const { HAS_STEP, AWAIT, runMany } = require('./children');
 const { pack, unpack } = require('./error-copy');
 const { finished } = require('./finished');
-const { checkCost } = require('./notes');
+const { lineText, checkCost } = require('./notes');
+const { onlyWait } = require('./waits');
 
 const [file, worker] = process.argv.slice(2);
 
@@ -43,14 +44,14 @@ function jobOf(fields) {
 		progress(value) {
 			call('progress', plain(value)).catch(() => {});
 		},
-		log(value) {
-			call('log', plain(value)).catch(() => {});
+		log(...values) {
+			call('log', json.parse(lineText(values))).catch(() => {});
 		},
 		setCost(cost) {
 			checkCost(cost);
 			call('setCost', cost).catch(() => {});
 		},
-		suspend: (name, options) => call('suspend', name, options),
+		suspend: (name, options) => onlyWait(job, () => call('suspend', name, options)),
 		async step(name, run) {
 			if (await call('hasStep', name)) return call('step', name);
 			return call('step', name, plain(await finished(run())));

@@ -3,6 +3,7 @@
 
 const { ChildFailed } = require('./outcomes');
 const { onceByName } = require('./step-names');
+const { onlyWait } = require('./waits');
 
 // The method of a definition that calls send(jobs) with the argument of jobq.spawn(), inside the
 // middleware.
@@ -26,7 +27,8 @@ function checkChildren(definition, payloads) {
 
 async function runMany(job, step, definition, payloads, options = {}) {
 	checkChildren(definition, payloads);
-	return onceByName(job, step, () => runChildren(job, step, definition, payloads, options));
+	const wait = () => runChildren(job, step, definition, payloads, options);
+	return onceByName(job, step, () => onlyWait(job, wait));
 }
 
 async function runChildren(job, step, definition, payloads, options) {

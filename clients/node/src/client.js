@@ -4,7 +4,9 @@
 const { setTimeout: sleep } = require('timers/promises');
 const { rowsOf } = require('./database');
 const { parse } = require('./json');
-const { QUEUE, callWith, refuseUnknown } = require('./options');
+const { Log } = require('./log');
+const { QUEUE, argumentsOf, callWith } = require('./options');
+const { refuseUnknown, jobId, text: asText } = require('./values');
 
 const ENDED = ['completed', 'dead', 'cancelled', 'expired'];
 const RETRY = `SELECT (CASE state WHEN 'dead' THEN jobq.redrive(queue, ARRAY[job_id])
@@ -19,7 +21,7 @@ async function valueOf(db, text, values) {
 
 async function getJob(db, id) {
 	const sql = 'SELECT to_json(j)::text AS value FROM jobq.job($1::text::bigint) j';
-	const text = await valueOf(db, sql, [id]);
+	const text = await valueOf(db, sql, [jobId(id)]);
 	if (text === null) return null;
 	const row = parse(text);
 	const date = (value) => value && new Date(value);
@@ -50,15 +52,15 @@ async function getJob(db, id) {
 
 async function findJob(db, queue, uniqueKey) {
 	const sql = 'SELECT jobq.find_job($1::text, $2::text)::text AS value';
-	return valueOf(db, sql, [queue, uniqueKey]);
+	return valueOf(db, sql, [asText(queue, 'queue'), asText(uniqueKey, 'uniqueKey')]);
 }
 
 async function cancel(db, id) {
-	return valueOf(db, 'SELECT jobq.cancel($1::text::bigint) AS value', [id]);
+	return valueOf(db, 'SELECT jobq.cancel($1::text::bigint) AS value', [jobId(id)]);
 }
 
 async function retry(db, id) {
-	return (await valueOf(db, RETRY, [id])) === '1';
+	return (await valueOf(db, RETRY, [jobId(id)])) === '1';
 }
 
 // It asks up to twice a second. The procedure jobq.wait_job cannot run in a transaction, and would
@@ -82,11 +84,32 @@ async function waitJob(db, id, { timeout = 30000, ...unknown } = {}) {
 	}
 }
 
+// Logs the settings that a queue has kept against the wish of a call. The server warns of them,
+// too, but few drivers show its warnings.
+async function warnOfKept(db, queue, options) {
+	const values = [queue];
+	// The view has another spelling of a function.
+	const given = argumentsOf({ ...options, backoffFunction: null }, QUEUE);
+	const differences = given.map(([name, type, text]) => {
+		const value = `$${values.push(text)}::text::${type}`;
+		return `CASE WHEN ${name} IS DISTINCT FROM ${value} THEN '${name}' END`;
+	});
+	if (differences.length === 0) return;
+	const sql = `SELECT concat_ws(', ', ${differences}) AS value
+		FROM jobq.queues WHERE queue = $1::text`;
+	const kept = await valueOf(db, sql, values);
+	if (!kept) return;
+	const hint = "pass onConflict: 'replace' to change it";
+	new Log().write('warn', `queue "${queue}" exists, and keeps its ${kept}: ${hint}`);
+}
+
 async function createQueue(db, name, options = {}) {
 	const values = [name];
 	const args = callWith('$1::text', values, options, QUEUE);
 	const sql = `SELECT jobq.create_queue(${args})::text AS value`;
-	return (await valueOf(db, sql, values)) === 'true';
+	const created = (await valueOf(db, sql, values)) === 'true';
+	if (!created && options.onConflict == null) await warnOfKept(db, name, options);
+	return created;
 }
 
 async function pauseQueue(db, name, reason) {

@@ -6,9 +6,11 @@ const { createQueue } = require('./client');
 const { rowsOf } = require('./database');
 const json = require('./json');
 const { ofEnqueues, inside } = require('./middleware');
-const { ENQUEUE, SCHEDULE, asChild, callWith, refuseUnknown } = require('./options');
+const { ENQUEUE, SCHEDULE, argumentsOf, asChild, callWith } = require('./options');
 const { perform } = require('./perform');
 const tracing = require('./tracing');
+const { refuseUnknown, integer, jobId } = require('./values');
+const { signalName } = require('./waits');
 
 // The options that a definition gives to each job. The first are functions of the payload there.
 const OF_PAYLOAD = ['groupKey', 'uniqueKey', 'cost'];
@@ -40,6 +42,7 @@ class JobDefinition {
 			if (OF_PAYLOAD.includes(option) && typeof value !== 'function') {
 				throw new TypeError(`${option} of "${name}" must be a function of the payload`);
 			}
+			if (!OF_PAYLOAD.includes(option)) argumentsOf({ [option]: value }, ENQUEUE);
 			this.#defaults[option] = value;
 		}
 		if (typeof name !== 'string' || name === '') {
@@ -55,6 +58,15 @@ class JobDefinition {
 		this.parse = parse;
 	}
 
+	// Calls the function of an option. Undefined is what a misspelt member of the payload gives.
+	#of(option, payload) {
+		const value = this.#defaults[option](payload);
+		if (value !== undefined) return value;
+		throw new TypeError(
+			`${option} of "${this.name}" has returned undefined: return null if a job has none`,
+		);
+	}
+
 	// Adds the options of the definition to those of a call, which take precedence.
 	#withDefaults(options, payloads, many) {
 		const all = { ...options };
@@ -66,8 +78,8 @@ class JobDefinition {
 		for (const [option, value] of Object.entries(this.#defaults)) {
 			if (option === 'delay' && all.runAt != null) continue;
 			if (!OF_PAYLOAD.includes(option)) all[option] ??= value;
-			else if (many) all[`${option}s`] ??= payloads.map((payload) => value(payload));
-			else all[option] ??= value(payloads[0]);
+			else if (many) all[`${option}s`] ??= payloads.map((one) => this.#of(option, one));
+			else all[option] ??= this.#of(option, payloads[0]);
 		}
 		// The function of the definition may say that this job is not unique.
 		if (!many && this.#defaults.uniqueKey && all.uniqueKey == null) {
@@ -186,7 +198,7 @@ function defineJob(name, options = {}) {
 // completed.
 async function closeBatch(db, batch) {
 	const rows = await rowsOf(db, 'SELECT jobq.close_batch($1::text::bigint)::text AS closed', [
-		String(batch),
+		integer(batch, 'the id of a batch'),
 	]);
 	return rows[0].closed === 'true';
 }
@@ -198,7 +210,7 @@ async function signal(db, job, name, payload = true) {
 	const rows = await rowsOf(
 		db,
 		'SELECT jobq.signal($1::text::bigint, $2::text, $3::text::jsonb) AS answer',
-		[job == null ? null : String(job), name, text],
+		[jobId(job), signalName(name), text],
 	);
 	return rows[0].answer;
 }

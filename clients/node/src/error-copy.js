@@ -23,7 +23,8 @@ function pack(error, depth = 0) {
 
 function unpack(packed) {
 	if (typeof packed === 'string') return packed;
-	const error = Object.assign(new (CLASSES[packed.kind] ?? Error)(), packed.members);
+	// Some classes need a delay. The members replace it.
+	const error = Object.assign(new (CLASSES[packed.kind] ?? Error)('0'), packed.members);
 	const causes = packed.causes.map(unpack);
 	if (causes.length > 1) error.errors = causes;
 	else [error.cause] = causes;

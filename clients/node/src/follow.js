@@ -4,7 +4,7 @@
 const { setTimeout: sleep } = require('timers/promises');
 const { rowsOf, arrayText, sqlstate } = require('./database');
 const { parse } = require('./json');
-const { refuseUnknown } = require('./options');
+const { refuseUnknown } = require('./values');
 
 const PAUSE = 100; // between two queries
 const PAGE = 1000; // lines of a job in one answer

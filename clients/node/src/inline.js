@@ -8,9 +8,10 @@ const { Job, Run } = require('./job');
 const json = require('./json');
 const { insideJobMiddleware } = require('./middleware');
 const { writeWith } = require('./notes');
-const { Snooze, Discard, RetryIn, LeaseEnded, interval } = require('./outcomes');
+const { Snooze, Discard, RetryIn, LeaseEnded, checkedOutcome } = require('./outcomes');
 const { handlerOf } = require('./perform');
 const { COOL_DOWN, coolDownOf } = require('./results');
+const { interval } = require('./values');
 
 const JOB = '$1::text::bigint, $2::text::bigint';
 const CLAIM = `SELECT json_build_array(job_id::text, token::text, name, payload, attempt,
@@ -21,11 +22,17 @@ const COMPLETE = `SELECT jobq.complete(${JOB}, $3::text::jsonb)::text`;
 const FAIL = `SELECT jobq.fail(${JOB}, $3::text, $4::text::interval,
 	retry => $5::text::boolean)::text`;
 const RELEASE = `SELECT jobq.release(${JOB}, $3::text::interval)::text`;
-// The counts of the view jobq.queues do not have what a transaction has not committed.
+const PUT_OFF = `SELECT jobq.release(${JOB},
+	greatest($3::text::timestamptz - jobq.clock(), '0'))::text`;
+// The counts of the view jobq.queues do not have what a transaction has not committed. Only
+// explain_job() tells when a rate allows the next start.
 const NEXT_DUE = `SELECT min(at)::text AS value
 	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
 		UNION ALL SELECT wake_at FROM jobq.groups
-		UNION ALL SELECT cool_down_until FROM jobq.queues) due (at)
+		UNION ALL SELECT cool_down_until FROM jobq.queues
+		UNION ALL SELECT substring(jobq.explain_job(min(job_id))
+				FROM 'rate limit and waits until ([^\\n]*)[.]')::timestamptz
+			FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)
 	WHERE at > $1::text::timestamptz AND at <= $2::text::timestamptz`;
 const LATER = 'SELECT (jobq.clock() + $1::text::interval)::text AS value';
 const SET_CLOCK = `SELECT jobq.test_clock(
@@ -59,15 +66,19 @@ class Inline {
 		return (await rowsOf(this.#db, text, values))?.[0]?.value;
 	}
 
-	async runReady(queues) {
-		const unknown = []; // they stay claimed until the end, so that they do not come again
+	// Returns whether a handler has run. Jobs without one are put off until the time end.
+	async runReady(queues, end) {
+		const unknown = []; // they stay claimed meanwhile, so that they do not come again
+		let ran = false;
 		for (let text; (text = await this.ask(CLAIM, arrayText(queues))); ) {
 			const run = new Run(json.parse(text), 0);
 			const definition = this.#definitions.get(run.name) ?? this.#definitions.get('*');
 			if (definition) await this.#run(run, definition);
 			else unknown.push(run);
+			ran ||= definition !== undefined;
 		}
-		for (const run of unknown) await this.call(run, RELEASE, ['0']);
+		for (const run of unknown) await this.call(run, PUT_OFF, [end]);
+		return ran;
 	}
 
 	// A savepoint stands for the transaction of a handler with tx, and outlasts a failed query.
@@ -84,7 +95,7 @@ class Inline {
 			result = await insideJobMiddleware(run, job, work);
 		} catch (error) {
 			await (handler.tx && !(error instanceof LeaseEnded) ? undo() : release().catch(undo));
-			await this.#report(run, error);
+			await this.#report(run, checkedOutcome(run, error));
 			return;
 		}
 		await release().catch(undo);
@@ -112,13 +123,15 @@ async function runInline(db, definitions, queues, ahead = 0) {
 	});
 	await inline.ask('RELEASE jobq_job');
 	await inline.ask('SELECT jobq.test_settle()::text');
-	const end = await inline.ask(LATER, interval(ahead));
+	const end = await inline.ask(LATER, interval(ahead, 'ahead'));
 	let before = await inline.ask(LATER, '0'); // the claims see all that was due by then
-	await inline.runReady(queues);
+	await inline.runReady(queues, end);
 	for (let due = true; due; ) {
-		due = await inline.ask(NEXT_DUE, before, end);
+		// A rate that has allowed a start since the last claim has no time to tell.
+		do due = await inline.ask(NEXT_DUE, before, end);
+		while (await inline.runReady(queues, end));
 		before = await inline.ask(SET_CLOCK, due ?? end);
-		await inline.runReady(queues);
+		await inline.runReady(queues, end);
 	}
 	return inline.errors;
 }

@@ -3,12 +3,12 @@
 'use strict';
 
 const { HAS_STEP, AWAIT, runMany } = require('./children');
-const { arrayText } = require('./database');
 const { finished } = require('./finished');
 const json = require('./json');
-const { lineText, checkCost } = require('./notes');
-const { LeaseEnded, interval } = require('./outcomes');
+const { lineText, addLine, checkCost } = require('./notes');
+const { LeaseEnded } = require('./outcomes');
 const { onceByName } = require('./step-names');
+const { suspendArguments, onlyWait } = require('./waits');
 
 const STEP = `SELECT jobq.step($1::text::bigint, $2::text::bigint, $3::text,
 	$4::text::jsonb)::text AS status`;
@@ -139,11 +139,11 @@ class Job {
 		this.#results.progress(this.#run, value);
 	}
 
-	log(value) {
+	log(...values) {
 		const run = this.#run;
-		const text = lineText(value);
+		const text = lineText(values);
 		if (run.over || run.ended) return;
-		(run.lines ??= []).push(text);
+		addLine(run, text);
 		this.#results.noted(run);
 	}
 
@@ -174,14 +174,12 @@ class Job {
 
 	// Returns the payload of the signal, or null at the timeout. While there is neither, it ends
 	// the handler. With anyOf, it returns { name, payload } of the first of these signals.
-	async suspend(name, { timeout = null, runAt = null, anyOf = null } = {}) {
-		if (anyOf !== null && !Array.isArray(anyOf)) throw new TypeError('anyOf must be an array');
-		const until = runAt instanceof Date ? runAt.toISOString() : runAt;
-		const values = [name, interval(timeout), until, anyOf && arrayText(anyOf)];
-		const [status, payload] = await this.#wait(SUSPEND, values);
+	async suspend(name, options) {
+		const values = suspendArguments(name, options);
+		const [status, payload] = await onlyWait(this, () => this.#wait(SUSPEND, values));
 		if (status === 'timeout') return null;
 		const sent = payload === null ? true : json.parse(payload);
-		return anyOf ? { name: sent.name, payload: sent.payload ?? true } : sent;
+		return options?.anyOf ? { name: sent.name, payload: sent.payload ?? true } : sent;
 	}
 
 	async run(step, child, payload, options) {

@@ -32,12 +32,17 @@ function withFractions(text) {
 	);
 }
 
+// Writes replace(part) in the place of each part of the value.
+function stringifyWith(value, replace) {
+	const mark = (_, part) => (typeof part === 'bigint' ? `${BIGINT}${part}` : replace(part));
+	return withFractions(JSON.stringify(value, mark))?.replace(QUOTED_BIGINT, '$1');
+}
+
 function stringify(value) {
 	try {
 		return withFractions(JSON.stringify(value));
 	} catch {
-		const mark = (_, part) => (typeof part === 'bigint' ? `${BIGINT}${part}` : part);
-		return withFractions(JSON.stringify(value, mark)).replace(QUOTED_BIGINT, '$1');
+		return stringifyWith(value, (part) => part);
 	}
 }
 
@@ -90,4 +95,4 @@ function payloadText(definition, payload = {}) {
 	);
 }
 
-module.exports = { parse, stringify, payloadText };
+module.exports = { parse, stringify, stringifyWith, payloadText };

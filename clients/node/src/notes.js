@@ -4,12 +4,14 @@
 'use strict';
 
 const { setTimeout } = require('timers');
+const { inspect, types } = require('util');
 const json = require('./json');
 const { arrayText } = require('./database');
-const { reasonOf } = require('./error-text');
+const { errorText, reasonOf } = require('./error-text');
 
 const PAUSE = 100; // between two calls, unless a job ends
 const MAX_TEXT = 100000; // characters of a job's lines in one call
+const MAX_LINES = 100000; // of a job, that wait to be sent
 
 const STORE = `CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines::jsonb, seq)::text END
 		AS status,
@@ -25,7 +27,25 @@ const hasNotes = (run) => run.lines?.length > 0 || run.cost !== null;
 const linesText = (lines) => (lines.length > 0 ? `[${lines.join()}]` : null);
 const numbered = (run, lines, cost) => ({ run, lines, cost, seq: ++run.seq });
 
-const lineText = (value) => json.stringify(value) ?? 'null';
+// JSON would make {} of these.
+function readable(value) {
+	if (typeof value !== 'object') return value;
+	if (value instanceof Error || types.isNativeError(value)) return errorText(value);
+	return types.isMap(value) || types.isSet(value) ? inspect(value) : value;
+}
+
+// Returns the JSON text for the arguments of job.log().
+function lineText(values) {
+	if (values.length > 1) {
+		throw new TypeError('job.log takes one value: put several into an array or an object');
+	}
+	return json.stringifyWith(values[0], readable) ?? 'null';
+}
+
+// The server keeps the newest lines of a job, and so does a worker that cannot send them.
+function addLine(run, text) {
+	if ((run.lines ??= []).push(text) > MAX_LINES) run.lines.splice(0, MAX_LINES / 10);
+}
 
 function checkCost(cost) {
 	if (!Number.isInteger(cost) || cost < 0 || cost >= 2 ** 31) {
@@ -144,4 +164,4 @@ class Notes {
 	}
 }
 
-module.exports = { Notes, lineText, checkCost, writeWith };
+module.exports = { Notes, lineText, addLine, checkCost, writeWith };

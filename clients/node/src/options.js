@@ -1,79 +1,70 @@
 // The options of calls, and how they become named arguments of SQL functions.
 'use strict';
 
-const { arrayText } = require('./database');
 const { stringify } = require('./json');
-const { interval } = require('./outcomes');
+const { refuseUnknown, text, integer, boolean, interval, time, arrayOf } = require('./values');
 
-const time = (value) => (value instanceof Date ? value.toISOString() : value);
-
-// Each option has the name of the SQL argument, its type, and how a value becomes text.
-const ENQUEUE = {
-	priority: ['priority', 'int', String],
-	delay: ['delay', 'interval', interval],
-	runAt: ['run_at', 'timestamptz', time],
-	groupKey: ['group_key', 'text', String],
-	groupKeys: ['group_keys', 'text[]', arrayText],
-	uniqueKey: ['unique_key', 'text', String],
-	uniqueKeys: ['unique_keys', 'text[]', arrayText],
-	maxAttempts: ['max_attempts', 'int', String],
-	timeout: ['timeout', 'interval', interval],
-	expiresIn: ['expires_in', 'interval', interval],
-	headers: ['headers', 'jsonb', stringify],
-	onConflict: ['on_conflict', 'text', String],
-	uniqueUntil: ['unique_until', 'text', String],
-	uniqueFor: ['unique_for', 'interval', interval],
-	maxDelay: ['max_delay', 'interval', interval],
-	after: ['after', 'bigint[]', arrayText],
-	afterDead: ['after_dead', 'text', String],
-	batch: ['batch', 'bigint', String],
-	cost: ['cost', 'int', String],
-	costs: ['costs', 'int[]', arrayText],
-	groupLease: ['group_lease', 'interval', interval],
+// How a value of each type of SQL becomes text.
+const TO_TEXT = {
+	text,
+	int: integer,
+	bigint: integer,
+	boolean,
+	interval,
+	timestamptz: time,
+	jsonb: stringify,
+	'text[]': arrayOf(text),
+	'int[]': arrayOf(integer),
+	'bigint[]': arrayOf(integer),
 };
 
-const SCHEDULE = {
-	name: ['name', 'text', String],
-	timezone: ['timezone', 'text', String],
-	missed: ['missed', 'text', String],
-	overlap: ['overlap', 'text', String],
-	priority: ENQUEUE.priority,
-	maxAttempts: ENQUEUE.maxAttempts,
-	groupKey: ENQUEUE.groupKey,
-	timeout: ENQUEUE.timeout,
-	expiresIn: ENQUEUE.expiresIn,
-	headers: ENQUEUE.headers,
-	cost: ENQUEUE.cost,
-	jitter: ['jitter', 'interval', interval],
-	enabled: ['enabled', 'boolean', String],
-	onConflict: ENQUEUE.onConflict,
-};
-
-const QUEUE = {
-	maxAttempts: ENQUEUE.maxAttempts,
-	lease: ['lease', 'interval', interval],
-	timeout: ENQUEUE.timeout,
-	backoff: ['backoff', 'text', String],
-	backoffBase: ['backoff_base', 'interval', interval],
-	backoffCap: ['backoff_cap', 'interval', interval],
-	concurrency: ['concurrency', 'int', String],
-	groupConcurrency: ['group_concurrency', 'int', String],
-	rateLimit: ['rate_limit', 'int', String],
-	rateInterval: ['rate_interval', 'interval', interval],
-	rateBurst: ['rate_burst', 'int', String],
-	keepCompleted: ['keep_completed', 'interval', interval],
-	keepDead: ['keep_dead', 'interval', interval],
-	deadLetterQueue: ['dead_letter_queue', 'text', String],
-	maxPayloadBytes: ['max_payload_bytes', 'int', String],
-	onDead: ['on_dead', 'text', String],
-	onConflict: ENQUEUE.onConflict,
-};
-
-// Throws if there is an option in the object. known lists the right names.
-function refuseUnknown(options, known) {
-	const [option] = Object.keys(options);
-	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
+// Takes the options by their types. Gives each one the name of its SQL argument, and its type.
+function optionsOf(byType) {
+	const sqlName = (option) => option.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
+	return Object.fromEntries(
+		Object.entries(byType).flatMap(([type, options]) =>
+			options.map((option) => [option, [sqlName(option), type]]),
+		),
+	);
 }
+
+const ENQUEUE = optionsOf({
+	int: ['priority', 'maxAttempts', 'cost'],
+	interval: ['delay', 'timeout', 'expiresIn', 'uniqueFor', 'maxDelay', 'groupLease'],
+	timestamptz: ['runAt'],
+	text: ['groupKey', 'uniqueKey', 'onConflict', 'uniqueUntil', 'afterDead'],
+	jsonb: ['headers'],
+	bigint: ['batch'],
+	'text[]': ['groupKeys', 'uniqueKeys'],
+	'int[]': ['costs'],
+	'bigint[]': ['after'],
+});
+
+const SCHEDULE = optionsOf({
+	text: ['name', 'timezone', 'missed', 'overlap', 'groupKey', 'onConflict'],
+	int: ['priority', 'maxAttempts', 'cost'],
+	interval: ['timeout', 'expiresIn', 'jitter'],
+	jsonb: ['headers'],
+	boolean: ['enabled'],
+});
+
+// A test compares these with the arguments of jobq.create_queue().
+const QUEUE = optionsOf({
+	int: [
+		...['maxAttempts', 'concurrency', 'groupConcurrency', 'rateLimit', 'rateBurst'],
+		...['groupRateLimit', 'maxPayloadBytes', 'isolateAbove', 'alertDead'],
+	],
+	interval: [
+		...['lease', 'groupLease', 'timeout', 'backoffBase', 'backoffCap', 'rateInterval'],
+		...['groupRateInterval', 'keepCompleted', 'keepDead', 'alertDeadInterval'],
+	],
+	text: [
+		...['backoff', 'backoffFunction', 'deadLetterQueue', 'limitName'],
+		...['onRetry', 'onDead', 'onCrash', 'onConflict'],
+	],
+	boolean: ['notify', 'aging', 'keepPayload'],
+	'text[]': ['events'],
+});
 
 // Returns the options that are given, each as [the name of the SQL argument, its type, its text].
 function argumentsOf(options, known) {
@@ -82,16 +73,16 @@ function argumentsOf(options, known) {
 		if (!Object.hasOwn(known, option)) {
 			refuseUnknown({ [option]: value }, Object.keys(known).join(', '));
 		}
-		const [name, type, toText] = known[option];
-		return [name, type, toText(value)];
+		const [name, type] = known[option];
+		return [name, type, TO_TEXT[type](value, option)];
 	});
 }
 
 // Appends the options that are given to the arguments of a call, as "name => $n".
 function callWith(args, values, options, known) {
 	let call = args;
-	for (const [name, type, text] of argumentsOf(options, known)) {
-		values.push(text);
+	for (const [name, type, value] of argumentsOf(options, known)) {
+		values.push(value);
 		call += `, ${name} => $${values.length}::text::${type}`;
 	}
 	return call;
@@ -99,7 +90,8 @@ function callWith(args, values, options, known) {
 
 // Returns the options that are given as members of an element of jobq.spawn().
 function asChild(options) {
-	return Object.fromEntries(argumentsOf(options, ENQUEUE).map(([name, , text]) => [name, text]));
+	const given = argumentsOf(options, ENQUEUE);
+	return Object.fromEntries(given.map(([name, , value]) => [name, value]));
 }
 
-module.exports = { ENQUEUE, SCHEDULE, QUEUE, asChild, callWith, refuseUnknown };
+module.exports = { ENQUEUE, SCHEDULE, QUEUE, argumentsOf, asChild, callWith };

@@ -1,14 +1,7 @@
 // What a handler throws to end its job in another way than by success or by an ordinary failure.
 'use strict';
 
-// A number is a number of milliseconds, a string is an interval of PostgreSQL.
-function interval(value) {
-	// PostgreSQL would take such a string, for example from the environment, as seconds.
-	if (typeof value === 'string' && Number(value)) {
-		throw new TypeError(`the interval '${value}' has no unit: add one, or pass a number of ms`);
-	}
-	return typeof value === 'number' ? `${value} ms` : value;
-}
+const { refuse, refuseUnknown, interval } = require('./values');
 
 // The arguments of Error for a reason, which can be a text or anything that was thrown.
 function because(reason) {
@@ -19,17 +12,28 @@ function because(reason) {
 // Gives the job back. It runs again after the delay, and this attempt does not count. With
 // coolDown, no other job of its 'queue' or 'group' starts until then.
 class Snooze extends Error {
-	constructor(delay, options = {}) {
-		const { reason = 'snoozed', coolDown = null } =
-			typeof options === 'string' ? { reason: options } : options;
-		super(options instanceof Error ? options.message : reason);
+	constructor(delay, options = {}, ...more) {
+		const isReason = typeof options === 'string' || options instanceof Error;
+		const given = isReason ? { reason: options.message ?? options } : options;
+		const { reason = 'snoozed', coolDown = null, ...unknown } = given;
+		super(reason);
+		refuseUnknown(unknown, 'reason, coolDown');
+		if (more.length > 0) throw new TypeError('write new Snooze(delay, { reason, coolDown })');
 		if (![null, 'queue', 'group'].includes(coolDown)) {
-			throw new TypeError(`coolDown must be 'queue' or 'group', not ${coolDown}`);
+			refuse(coolDown, 'coolDown', "'queue' or 'group'");
 		}
 		this.name = 'Snooze';
 		this.coolDown = coolDown;
-		this.delay = interval(delay);
+		this.delay = interval(delay, 'the delay of Snooze');
 	}
+}
+
+// Returns what a handler has thrown, or a TypeError if that asks for something impossible.
+function checkedOutcome(run, error) {
+	if (!(error instanceof Snooze && error.coolDown === 'group' && run.groupKey === null)) {
+		return error;
+	}
+	return new TypeError("coolDown: 'group' needs a job with a groupKey", { cause: error });
 }
 
 // The job has failed, and shall not run again. It becomes a dead letter.
@@ -43,10 +47,13 @@ class Discard extends Error {
 // The attempt has failed. The next one begins after the delay, whatever the backoff of the queue
 // says.
 class RetryIn extends Error {
-	constructor(delay, error = 'the handler asked for another attempt') {
+	constructor(delay, error = 'the handler asked for another attempt', ...more) {
 		super(...because(error));
+		if (more.length > 0 || (error?.coolDown && !(error instanceof Error))) {
+			throw new TypeError('RetryIn has no options: coolDown is an option of Snooze');
+		}
 		this.name = 'RetryIn';
-		this.delay = interval(delay);
+		this.delay = interval(delay, 'the delay of RetryIn');
 	}
 }
 
@@ -80,4 +87,4 @@ class Stuck extends Error {
 	}
 }
 
-module.exports = { ChildFailed, Snooze, Discard, RetryIn, LeaseEnded, Stuck, interval };
+module.exports = { ChildFailed, Snooze, Discard, RetryIn, LeaseEnded, Stuck, checkedOutcome };

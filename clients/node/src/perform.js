@@ -5,7 +5,10 @@ const { resultsOf, checkChildren } = require('./children');
 const { finished } = require('./finished');
 const json = require('./json');
 const { lineText, checkCost } = require('./notes');
+const { asChild } = require('./options');
 const { onceByName } = require('./step-names');
+const { refuse, refuseUnknown } = require('./values');
+const { suspendArguments, onlyWait } = require('./waits');
 
 function missingTx() {
 	throw new TypeError('this handler needs a transaction: call perform(payload, { tx })');
@@ -26,8 +29,13 @@ class TestJob {
 			signals = {},
 			signal = new AbortController().signal,
 			tx,
+			...unknown
 		},
 	) {
+		refuseUnknown(unknown, 'attempt, maxAttempts, headers, steps, signals, signal, tx');
+		if (typeof signal?.aborted !== 'boolean') {
+			refuse(signal, 'signal', 'an AbortSignal (payloads for suspend go into signals)');
+		}
 		Object.assign(this, {
 			id: '1',
 			token: '1',
@@ -46,8 +54,8 @@ class TestJob {
 
 	progress() {}
 
-	log(value) {
-		lineText(value);
+	log(...values) {
+		lineText(values);
 	}
 
 	setCost(cost) {
@@ -65,20 +73,27 @@ class TestJob {
 		return this.#steps[name];
 	}
 
+	async suspend(name, options) {
+		suspendArguments(name, options);
+		return onlyWait(this, () => this.#signal(name, options?.anyOf));
+	}
+
 	// The signals have come in the order of their object.
-	async suspend(name, { anyOf } = {}) {
+	#signal(name, anyOf) {
 		if (!anyOf) return this.#signals[name] ?? null;
 		const first = Object.keys(this.#signals).find((signal) => anyOf.includes(signal));
 		return first === undefined ? null : { name: first, payload: this.#signals[first] };
 	}
 
-	async run(step, child, payload) {
-		return (await this.runMany(step, child, [payload]))[0];
+	async run(step, child, payload, options) {
+		return (await this.runMany(step, child, [payload], options))[0];
 	}
 
-	async runMany(step, child, payloads) {
+	async runMany(step, child, payloads, options = {}) {
 		checkChildren(child, payloads);
-		return onceByName(this, step, () => this.#runChildren(child, payloads));
+		asChild(options); // this checks them
+		const wait = () => this.#runChildren(child, payloads);
+		return onceByName(this, step, () => onlyWait(this, wait));
 	}
 
 	// Performs the children one after the other, with one attempt.

@@ -59,9 +59,9 @@ function repairFailure(item, error) {
 	return true;
 }
 
-// The arguments of COOL_DOWN for a job that has snoozed, or null. A job without a key has no group.
+// The arguments of COOL_DOWN for a job that has snoozed, or null.
 function coolDownOf(run, { delay, coolDown }) {
-	if (!coolDown || (coolDown === 'group' && run.groupKey === null)) return null;
+	if (!coolDown) return null;
 	return [run.queueName, delay, coolDown === 'group' ? run.groupKey : null];
 }
 

@@ -11,7 +11,7 @@ const { coolDownOf } = require('./results');
 const { runInTransaction } = require('./transaction');
 const { traced } = require('./tracing');
 const { errorText, fit } = require('./error-text');
-const { Snooze, Discard, RetryIn } = require('./outcomes');
+const { Snooze, Discard, RetryIn, checkedOutcome } = require('./outcomes');
 
 const FEW = 16; // so few jobs start before the next claim is sent
 const MAX_WAIT = 200; // claimed jobs are released if no slot has become free within this time
@@ -213,7 +213,7 @@ class Runner {
 		run.queue.count(now, now - run.started);
 		if (value === COMMITTED) this.settled(run);
 		else if (run.over) this.claims.claimed.delete(run);
-		else if (failed) this.#report(run, value);
+		else if (failed) this.#report(run, checkedOutcome(run, value));
 		else this.results.complete(run, value);
 		return !failed && (!run.over || value === COMMITTED);
 	}

@@ -5,10 +5,10 @@
 const { isConnection, rowsOf, arrayText } = require('./database');
 const { runInline } = require('./inline');
 const json = require('./json');
-const { interval } = require('./outcomes');
 const { Connection } = require('./connection');
 const { Log } = require('./log');
 const { handlerOf } = require('./perform');
+const { refuseUnknown, interval } = require('./values');
 const { Worker } = require('./worker');
 
 const LONGEST = 60000;
@@ -35,7 +35,8 @@ async function enqueued(db, definition) {
 // Runs all jobs that are ready, and those that become due within the time ahead, each at its time:
 // the clock of jobq goes from one to the next. The database has to be marked as a test for that.
 // At the end, it throws the first error of a handler.
-async function runAll(database, definitions, { ahead, ignoreErrors = false } = {}) {
+async function runAll(database, definitions, { ahead, ignoreErrors = false, ...unknown } = {}) {
+	refuseUnknown(unknown, 'ahead, ignoreErrors');
 	for (const definition of definitions) {
 		const first = definitions.find(({ name }) => name === definition.name);
 		if (first.handler?.run !== definition.handler?.run) {
@@ -78,7 +79,7 @@ async function runInWorker(database, definitions, queues, ahead) {
 async function waitIdle(connection, worker, queues, ahead) {
 	const first = async (text, values) => (await connection.query(text, values, LONGEST))[0][0];
 	await connection.query(CREATE, [arrayText(queues)], LONGEST);
-	const until = ahead ? await first(UNTIL, [interval(ahead)]) : null;
+	const until = ahead ? await first(UNTIL, [interval(ahead, 'ahead')]) : null;
 	for (const limit = performance.now() + LONGEST; ; ) {
 		const idle = await first(WAIT, [arrayText(queues), until]);
 		const { unknown, problems } = worker.health();

@@ -5,7 +5,6 @@ const os = require('os');
 // No part of a worker depends on the global timers, which the test of an application can fake.
 const { setTimeout, clearTimeout, setInterval, clearInterval } = require('timers');
 const { isConnection } = require('./database');
-const { refuseUnknown } = require('./options');
 const { Connection } = require('./connection');
 const { alone } = require('./chunk');
 const { Claims } = require('./claims');
@@ -18,6 +17,7 @@ const { Limits } = require('./limits');
 const { Log } = require('./log');
 const { Stuck } = require('./outcomes');
 const { takeSignals } = require('./signals');
+const { refuseUnknown } = require('./values');
 
 const OPTIONS =
 	'queues, name, health, stopAfter, stuckAfter, prefetch, wait, signals, logger, untilEmpty, ' +

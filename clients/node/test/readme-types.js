@@ -26,6 +26,7 @@ declare const jobId: string;
 declare const response: { write(text: string): void };
 declare const report: JobDefinition<{ month: number } | { kind: string }>;
 declare function deliver(mail: { to: string }): Promise<void>;
+declare function askModel(prompt: string): Promise<Response>;
 declare function register(db: PoolClient, name: string): Promise<void>;
 export async function examples() {
 ${examples.join('{\n')}

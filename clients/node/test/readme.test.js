@@ -165,7 +165,16 @@ test('the README', async (t) => {
 	await untilJobs([offer], 'completed');
 	assert.deepEqual((await jobq.getJob(pool, offer)).result, [3, 4]);
 
+	let askModel = () => new globalThis.Response('');
+	scope.askModel = () => askModel();
 	await play(next('Costs and cool-downs'), scope);
+	const later = new Date(Date.now() + 3600000).toUTCString();
+	for (const [header, delay] of [['30', /^30000 ms/], [later, /^3\d{6} ms/], [null, /^10 s/]]) {
+		const headers = header ? { 'retry-after': header } : {};
+		askModel = () => new globalThis.Response('', { status: 429, headers });
+		await assert.rejects(scope.complete.perform('Why?'), { delay, coolDown: 'queue' });
+	}
+	askModel = () => new globalThis.Response('');
 	scope.jobId = await scope.complete.enqueue(pool, 'Why is the sky blue?');
 	const written = [];
 	scope.response = { write: (text) => written.push(text) };

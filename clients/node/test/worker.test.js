@@ -240,7 +240,7 @@ test('a definition debounces jobs that have a key, and skip tells of a duplicate
 	const db = { query: sql };
 	const job = defineJob('index', {
 		queue: await queue(t),
-		uniqueKey: (payload) => payload.key,
+		uniqueKey: (payload) => payload.key ?? null,
 		onConflict: 'replace',
 		delay: '1 hour',
 		maxDelay: '1 day',
@@ -319,7 +319,7 @@ test('mistakes are explained', async () => {
 	assert.throws(() => defineJob('mail'), /needs a queue/);
 	await assert.rejects(
 		defineJob('mail', { queue: 'q' }).enqueue({ query: sql }, {}, { dealy: '1 hour' }),
-		/unknown option "dealy"; known are priority, delay/,
+		/unknown option "dealy"; known are priority, .*delay/,
 	);
 	await assert.rejects(
 		defineJob('mail', { queue: 'q' }).enqueue({}, {}),

@@ -8,13 +8,14 @@ from __future__ import annotations
 import dataclasses
 import datetime
 import json
+import logging
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Generic, ParamSpec, TypedDict, TypeVar, Unpack, overload
 
 from . import _drivers
 from ._drivers import Steps
-from ._producer import AsyncConnection, Key, arguments, check_names
+from ._producer import AsyncConnection, Key, arguments, as_text, check_names, type_of
 from ._text import Interval
 
 A = ParamSpec("A")
@@ -86,6 +87,20 @@ class QueueOptions(TypedDict, total=False):
     keep_dead: Interval
     dead_letter_queue: str
     max_payload_bytes: int
+    backoff_function: str
+    group_rate_limit: int
+    group_rate_interval: Interval
+    group_lease: Interval
+    isolate_above: int
+    limit_name: str
+    aging: bool
+    notify: bool
+    keep_payload: bool
+    events: list[str]
+    alert_dead: int
+    alert_dead_interval: Interval
+    on_retry: str
+    on_crash: str
     on_dead: str
     on_conflict: str
 
@@ -95,7 +110,7 @@ JOB = f"SELECT to_json(j)::text FROM jobq.job({_ID}) j"
 
 
 def _job(job_id: int) -> Steps[JobInfo | None]:
-    return read_job((yield JOB, [str(job_id)]))
+    return read_job((yield JOB, [as_text("job_id", job_id, "bigint")]))
 
 
 def read_job(rows: _drivers.Rows) -> JobInfo | None:
@@ -117,7 +132,8 @@ def get_job(job_id: int) -> Steps[JobInfo | None]:
 @_OnConnection
 def find_job(queue: str, unique_key: Key) -> Steps[int | None]:
     """Returns the id of the waiting or running job that has this unique key, or None."""
-    rows = yield "SELECT jobq.find_job({}, {})::text", [queue, str(unique_key)]
+    key = as_text("unique_key", unique_key, "text")
+    rows = yield "SELECT jobq.find_job({}, {})::text", [queue, key]
     return None if rows[0][0] is None else int(rows[0][0])
 
 
@@ -127,7 +143,7 @@ def cancel(job_id: int) -> Steps[str]:
 
     Returns "cancelled", "running", "finished" or "not_found".
     """
-    rows = yield f"SELECT jobq.cancel({_ID})", [str(job_id)]
+    rows = yield f"SELECT jobq.cancel({_ID})", [as_text("job_id", job_id, "bigint")]
     return str(rows[0][0])
 
 
@@ -138,7 +154,7 @@ def retry(job_id: int) -> Steps[bool]:
         "SELECT (CASE state WHEN 'dead' THEN jobq.redrive(queue, ARRAY[job_id])"
         f" WHEN 'delayed' THEN jobq.run_now(ARRAY[job_id]) END)::text FROM jobq.job({_ID})"
     )
-    rows = yield sql, [str(job_id)]
+    rows = yield sql, [as_text("job_id", job_id, "bigint")]
     return bool(rows) and rows[0][0] == "1"
 
 
@@ -161,13 +177,42 @@ def wait_job(job_id: int, timeout: float = 30) -> Steps[JobInfo | None]:
     return job
 
 
-@_OnConnection
-def create_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:
-    """Creates a queue. Returns False if it exists, and changes it only if on_conflict says so."""
+def add_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:
+    """`create_queue` without its warning, for the queues that the library creates by itself."""
     check_names("create_queue", QueueOptions, options)
     sql, values = arguments(options)
     rows = yield f"SELECT jobq.create_queue({{}}{sql})::text", [name, *values]
     return bool(rows[0][0] == "true")
+
+
+def _warn_of_kept(queue: str, options: Mapping[str, Any]) -> Steps[None]:
+    """The server warns of these settings, too, but few drivers show its warnings."""
+    # The view has another spelling of a function.
+    given = {n: v for n, v in options.items() if v is not None and n != "backoff_function"}
+    if not given:
+        return
+    differences = ", ".join(
+        f"CASE WHEN {name} IS DISTINCT FROM CAST({{}} AS text)::{type_of(name)} THEN '{name}' END"
+        for name in given
+    )
+    sql = f"SELECT concat_ws(', ', {differences}) FROM jobq.queues WHERE queue = {{}}"
+    rows = yield sql, [*arguments(given)[1], queue]
+    if rows and rows[0][0]:
+        message = 'queue "%s" exists, and keeps its %s: pass on_conflict="replace" to change it'
+        logging.getLogger("jobq").warning(message, queue, rows[0][0])
+
+
+@_OnConnection
+def create_queue(name: str, **options: Unpack[QueueOptions]) -> Steps[bool]:
+    """Creates a queue. Returns False if it exists.
+
+    Without `on_conflict`, a queue that has settings keeps them, and a warning in the log names
+    those that differ.
+    """
+    created = yield from add_queue(name, **options)
+    if not created and options.get("on_conflict") is None:
+        yield from _warn_of_kept(name, options)
+    return created
 
 
 @_OnConnection

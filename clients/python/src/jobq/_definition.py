@@ -10,7 +10,7 @@ from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overloa
 
 from . import _drivers, _middleware, _text
 from ._chunk import Many
-from ._client import QueueOptions, create_queue
+from ._client import QueueOptions, add_queue
 from ._drivers import Rows, Steps
 from ._job import Job
 from ._middleware import NewJob
@@ -107,6 +107,7 @@ class Definition(Generic[P]):
         for key, of_payload in self._keys.items():
             if not callable(of_payload):
                 raise TypeError(f"{key} of {self.name}() must be a function of the payload")
+        arguments(self._defaults)  # this checks their types
         self.__doc__ = function.__doc__
         self.__wrapped__ = function
 
@@ -315,7 +316,7 @@ def send(
     # An error for a missing queue would abort the transaction of the application.
     rows = yield f"{sql} WHERE NOT jobq.can_create_queue({{}}){order}", [*values, queue]
     if not rows:
-        yield from create_queue.steps(queue, **queue_options)
+        yield from add_queue(queue, **queue_options)
         rows = yield sql + order, values
     return read(rows)
 

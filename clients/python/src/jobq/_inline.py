@@ -17,7 +17,7 @@ from typing import Any
 
 from . import _drivers, _notes, _runner, _text
 from ._definition import Definition
-from ._outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome, Release
+from ._outcome import COMMITTED, COOL_DOWN, Complete, Fail, Outcome
 from ._run import Rows, Run
 from ._text import Interval
 
@@ -27,12 +27,20 @@ _CLAIM = (
     " worker => 'run_all') j"
 )
 # The counts of the view jobq.queues do not have what a transaction has not committed.
-_DUE = (
-    "SELECT min(at)::text FROM (SELECT run_at FROM jobq.jobs"
-    " WHERE state IN ('delayed', 'suspended') UNION ALL SELECT wake_at FROM jobq.groups) due (at)"
+_TIMES = (
+    "SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')"
+    " UNION ALL SELECT wake_at FROM jobq.groups"
 )
-_NEXT_DUE = f"{_DUE} WHERE at > $1::timestamptz AND at <= $2::timestamptz"
-_OVERDUE = f"{_DUE} WHERE at <= jobq.clock()"
+_OVERDUE = f"SELECT min(at)::text FROM ({_TIMES}) due (at) WHERE at <= jobq.clock()"
+# Only explain_job() tells when a rate allows the next start.
+_NEXT_DUE = (
+    f"SELECT min(at)::text FROM ({_TIMES} UNION ALL SELECT cool_down_until FROM jobq.queues"
+    " UNION ALL SELECT substring(jobq.explain_job(min(job_id))"
+    r" FROM 'rate limit and waits until ([^\n]*)[.]')::timestamptz"
+    " FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)"
+    " WHERE at > $1::timestamptz AND at <= $2::timestamptz"
+)
+_PUT_OFF = f"SELECT jobq.release({_JOB}, greatest($3::timestamptz - jobq.clock(), '0'))::text"
 _SET_CLOCK = (
     "SELECT jobq.test_clock(greatest(greatest($1::timestamptz, jobq.clock()) - clock_timestamp(),"
     " '0'), local => $2::boolean)::text"
@@ -111,19 +119,24 @@ class _Inline:
         if self._in_transaction:
             self._ask("SELECT jobq.test_settle()::text")
         before = self._ask("SELECT jobq.clock()::text")  # the claims see all that was due by then
-        self._run_ready(queues)
+        self._run_ready(queues, end)
         due = end if ahead else None
         while due:
             due = self._ask(_NEXT_DUE, before, end)
+            # A rate that has allowed a start since the last claim has no time to tell.
+            while self._run_ready(queues, end):
+                due = self._ask(_NEXT_DUE, before, end)
             before = self._ask(_SET_CLOCK, due or end, str(self._in_transaction))
             # Outside of a transaction, the scheduler can have locked what has become due.
             limit = time.monotonic() + 5
             while not self._in_transaction and time.monotonic() < limit and self._ask(_OVERDUE):
                 time.sleep(0.002)
-            self._run_ready(queues)
+            self._run_ready(queues, end)
 
-    def _run_ready(self, queues: list[str]) -> None:
-        unknown = []  # they stay claimed until the end, so that they do not come again
+    def _run_ready(self, queues: list[str], end: str | None) -> bool:
+        """Returns whether a handler has run. Jobs without one are put off until `end`."""
+        unknown = []  # they stay claimed meanwhile, so that they do not come again
+        ran = False
         while text := self._ask(_CLAIM, _text.array(queues)):
             job = json.loads(text)
             columns = ("name", "queue", "payload", "attempt", "max_attempts")
@@ -134,12 +147,13 @@ class _Inline:
             if definition is None:
                 unknown.append(run)
                 continue
-            run.definition = definition
+            run.definition, ran = definition, True
             self._tell(run, self._run_isolated(run) if self._in_transaction else self._run(run))
             if run.definition.after is not None:
                 run.definition.after(run)
         for run in unknown:
-            self._tell(run, Release())
+            self._ask(_PUT_OFF, str(run.id), run.token, end)
+        return ran
 
     def _run(self, run: Run) -> Outcome | None:
         if not run.definition.is_async:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, Unpack
 
 from . import _text, _waits
+from ._error_text import error_text
 from ._producer import ChildOptions
 from ._run import Reason, Rows, Run
 from ._text import Interval
@@ -27,11 +28,12 @@ P = TypeVar("P")
 class Job:
     """A running job. Handlers get it as their second argument."""
 
-    __slots__ = ("_finished", "_run")
+    __slots__ = ("_finished", "_run", "_waits")
 
     def __init__(self, run: Run) -> None:
         self._run = run
         self._finished: set[str] | None = None  # the steps that have given this run a result
+        self._waits = 0  # how many have begun since the job had none
 
     def __repr__(self) -> str:
         return repr(self._run)
@@ -97,8 +99,12 @@ class Job:
     def log(self, line: object) -> None:
         """Adds a line to the log of the job, for `jobq.follow`. A line is any JSON value.
 
+        An exception becomes its text.
+
         Returns at once. The worker sends the lines ten times a second, and before the result.
         """
+        if isinstance(line, BaseException):
+            line = error_text(line)
         self._run.note([_text.to_json(line)], None)
 
     def set_cost(self, cost: int) -> None:
@@ -170,6 +176,8 @@ class Job:
         With `any_of`, it waits for the first of these signals, and `name` is only that of the wait.
         It then returns `{"name": .., "payload": ..}`.
         """
+        if not isinstance(name, str):
+            raise TypeError(f"the name must be a str, not {name!r}: several go into any_of")
         if isinstance(any_of, str):
             raise TypeError("any_of is a list of names")
         names = None if any_of is None else list(any_of)
@@ -204,6 +212,7 @@ class Job:
             raise RuntimeError(f"job.{what}() would end the other jobs of the chunk, too")
         if self._run.definition.is_async or self._run.awaits:
             return self._wait_async(wait)
+        self._begin_wait()
         try:
             answer = next(wait)
             while True:
@@ -215,9 +224,26 @@ class Job:
                     answer = wait.send(rows)
         except StopIteration as end:
             return end.value
+        finally:
+            self._waits = 0
+
+    def _begin_wait(self) -> None:
+        self._waits += 1
+        self._check_only_wait()
+
+    def _check_only_wait(self) -> None:
+        """The first wait would end the handler, and nothing would wake the job for the second."""
+        if self._waits > 1:
+            raise RuntimeError(
+                "a job can wait for one thing at a time: use suspend(name, any_of=..) for the first"
+                " of several signals, and run_many for several children"
+            )
 
     async def _wait_async(self, wait: Wait[Any]) -> Any:
+        self._begin_wait()
         try:
+            await asyncio.sleep(0)  # once the job is suspended, no error can fail its attempt
+            self._check_only_wait()
             answer = next(wait)
             while True:
                 try:
@@ -228,6 +254,8 @@ class Job:
                     answer = wait.send(rows)
         except StopIteration as end:
             return end.value
+        finally:
+            self._waits = 0
 
     def _no_tx(self, what: str) -> None:
         if self._run.definition.tx is not None:

@@ -32,12 +32,10 @@ COOL_DOWN = "SELECT jobq.cool_down($1, least($3::text::interval, '1 day'), $2)::
 
 
 def snoozed(run: Run, snooze: Snooze) -> Release:
-    """A job without a group has no other jobs that could cool down with it."""
-    if snooze.cool_down == "queue":
-        return Release(snooze.delay, cool_down=(run.queue, None))
-    if snooze.cool_down == "group" and run.group_key is not None:
-        return Release(snooze.delay, cool_down=(run.queue, run.group_key))
-    return Release(snooze.delay)
+    if snooze.cool_down is None:
+        return Release(snooze.delay)
+    group = run.group_key if snooze.cool_down == "group" else None
+    return Release(snooze.delay, cool_down=(run.queue, group))
 
 
 class NoHandler(Exception):
@@ -75,6 +73,9 @@ def of_error(run: Run, error: BaseException) -> Outcome | None:
     if run.reason == "cancelled":
         return Fail("cancelled")
     error = ungrouped(error)
+    if isinstance(error, Snooze) and error.cool_down == "group" and run.group_key is None:
+        mistake = ValueError('cool_down="group" needs a job with a group_key')
+        error = mistake.with_traceback(error.__traceback__)
     if run.reason == "timeout":
         error = TimeoutError("timed out").with_traceback(error.__traceback__)
         text = fit(["timed out", stack(error)])

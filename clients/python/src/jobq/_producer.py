@@ -114,34 +114,66 @@ class Options(ChildOptions, total=False):
     batch: int
 
 
-_INTERVALS = {
-    *("delay", "timeout", "expires_in", "unique_for", "max_delay", "group_lease", "jitter"),
-    *("lease", "backoff_base", "backoff_cap", "rate_interval", "keep_completed", "keep_dead"),
+# The options that are no text, by their types in SQL.
+_BY_TYPE = {
+    "interval": (
+        *("delay", "timeout", "expires_in", "unique_for", "max_delay", "group_lease", "jitter"),
+        *("lease", "backoff_base", "backoff_cap", "rate_interval", "keep_completed", "keep_dead"),
+        *("group_rate_interval", "alert_dead_interval"),
+    ),
+    "int": (
+        *("priority", "cost", "max_attempts", "concurrency", "group_concurrency", "rate_limit"),
+        *("rate_burst", "group_rate_limit", "max_payload_bytes", "isolate_above", "alert_dead"),
+    ),
+    "boolean": ("enabled", "notify", "aging", "keep_payload"),
+    "timestamptz": ("run_at",),
+    "jsonb": ("headers",),
+    "bigint": ("batch",),
+    "int[]": ("costs",),
+    "bigint[]": ("after",),
+    "text[]": ("group_keys", "unique_keys", "events"),
 }
-_TYPES = {
-    "run_at": "timestamptz",
-    **dict.fromkeys(("priority", "cost", "rate_burst"), "int"),
-    "costs": "int[]",
-    **dict.fromkeys(("max_attempts", "concurrency", "rate_limit", "max_payload_bytes"), "int"),
-    "headers": "jsonb",
-    "after": "bigint[]",
-    "batch": "bigint",
-    "group_keys": "text[]",
-    "unique_keys": "text[]",
-    "enabled": "boolean",
-    "group_concurrency": "int",
-    **dict.fromkeys(_INTERVALS, "interval"),
-}
+_TYPES = {name: kind for kind, names in _BY_TYPE.items() for name in names}
 
 
-def _as_text(name: str, value: Any) -> str:
-    if name in _INTERVALS:
-        return _text.interval(value)
-    if name == "run_at":
-        return _text.timestamp(value)
-    if name == "headers":
+def type_of(option: str) -> str:
+    return _TYPES.get(option, "text")
+
+
+def as_text(name: str, value: Any, kind: str) -> str:
+    """A value of a type of SQL as text. Raises TypeError with the name if it has another type.
+
+    An error of the server would abort the transaction, and `str` makes a text of anything.
+    """
+    if kind == "jsonb":
         return _text.to_json(value)
-    return _text.array(value) if _TYPES.get(name, "").endswith("[]") else str(value)
+    if kind.endswith("[]"):
+        if isinstance(value, Iterable) and not isinstance(value, str):
+            each = f"each of {name}"
+            return _text.array(v if v is None else as_text(each, v, kind[:-2]) for v in value)
+    elif kind == "text":
+        if isinstance(value, Key):
+            return str(value)
+    elif kind in ("int", "bigint"):
+        if (text := str(value)).removeprefix("-").isdigit():
+            return text
+    elif kind == "interval":
+        if isinstance(value, Interval):
+            return _text.interval(value)
+    elif kind == "timestamptz":
+        return _text.timestamp(value)
+    elif isinstance(value, bool):
+        return str(value)
+    raise TypeError(f"{name} must be {_WANTED.get(kind, 'a list')}, not {value!r}")
+
+
+_WANTED = {
+    "text": "a str, an int or a UUID",
+    "int": "an integer",
+    "bigint": "an integer",
+    "interval": "a text such as '5 min', or a timedelta",
+    "boolean": "True or False",
+}
 
 
 def check_names(function: str, kind: type, options: Mapping[str, Any]) -> None:
@@ -155,13 +187,14 @@ def check_names(function: str, kind: type, options: Mapping[str, Any]) -> None:
 def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
     """The named arguments of a call, as SQL with `{}` for each value, and the values."""
     given = {name: value for name, value in options.items() if value is not None}
-    sql = "".join(f", {name} => CAST({{}} AS text)::{_TYPES.get(name, 'text')}" for name in given)
-    return sql, [_as_text(name, value) for name, value in given.items()]
+    sql = "".join(f", {name} => CAST({{}} AS text)::{type_of(name)}" for name in given)
+    return sql, [as_text(name, value, type_of(name)) for name, value in given.items()]
 
 
 def as_child(options: Mapping[str, Any]) -> dict[str, str]:
     """The options as members of an element of `jobq.spawn`."""
-    return {name: _as_text(name, value) for name, value in options.items() if value is not None}
+    given = {name: value for name, value in options.items() if value is not None}
+    return {name: as_text(name, value, type_of(name)) for name, value in given.items()}
 
 
 def with_trace(headers: Mapping[str, Any] | None) -> Mapping[str, Any] | None:
@@ -195,7 +228,8 @@ def signal(db: object, job_id: int | None, name: str, payload: object = True) ->
     Returns "ok"; "already" if the job has got one of this name, or waits no more; or "not_found".
     A signal without a payload has the payload True, as `suspend` returns None only at a timeout.
     """
-    job = None if job_id is None else str(job_id)
+    job = None if job_id is None else as_text("job_id", job_id, "bigint")
+    name = as_text("name", name, "text")
     values = [job, name, _text.to_json(True if payload is None else payload)]
     sql = "SELECT jobq.signal(CAST({} AS text)::bigint, {}, CAST({} AS text)::jsonb)"
     return _drivers.run(db, sql, values, lambda rows: str(rows[0][0]))
@@ -213,4 +247,5 @@ def close_batch(db: object, batch: int) -> Any:
     Returns False if the batch was closed before.
     """
     sql = "SELECT jobq.close_batch(CAST({} AS text)::bigint)::text"
-    return _drivers.run(db, sql, [str(batch)], lambda rows: rows[0][0] == "true")
+    values = [as_text("batch", batch, "bigint")]
+    return _drivers.run(db, sql, values, lambda rows: rows[0][0] == "true")

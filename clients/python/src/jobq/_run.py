@@ -24,6 +24,7 @@ Rows = list[tuple[str | None, ...]]
 
 _log = logging.getLogger("jobq")
 _first_note = threading.Lock()
+_MAX_LINES = 100_000  # of a job, that wait to be sent; like the server, it keeps the newest
 _NO_HEADERS: Mapping[str, Any] = types.MappingProxyType({})
 
 
@@ -182,7 +183,7 @@ class Run:
         with _first_note:
             if self.lines is None:
                 self.costs, self.seq, self.locked = collections.deque(), 0, False
-                self.lines = collections.deque()
+                self.lines = collections.deque(maxlen=_MAX_LINES)
         self.lines.extend(lines)
         if cost is not None:
             self.costs.append(cost)

@@ -14,7 +14,7 @@ from collections.abc import Generator
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from . import _drivers, _text
-from ._client import create_queue
+from ._client import add_queue
 from ._run import Rows, Run, WithoutServer
 from ._text import Interval
 from .errors import Child, ChildFailed
@@ -39,6 +39,13 @@ _AWAIT = (
 )
 
 
+def _call(run: Run, sql: str, *values: str | None) -> Wait[Rows]:
+    """Runs a statement that can end the lease, after which the server takes no lines."""
+    if run.lines is not None and (run.lines or run.costs):
+        yield run.server.flush(run)
+    return (yield run.server.call(sql, str(run.id), run.token, *values))
+
+
 def _end_if_suspended(run: Run, status: str | None) -> None:
     if status in ("suspended", "cancelled"):
         run.gone = True
@@ -52,7 +59,7 @@ def for_signal(
         return run.server.signal(name, any_of)
     limit = None if timeout is None else _text.interval(timeout)
     names = None if any_of is None else _text.array(any_of)
-    ((status, text),) = yield run.server.call(_SUSPEND, str(run.id), run.token, name, limit, names)
+    ((status, text),) = yield from _call(run, _SUSPEND, name, limit, names)
     _end_if_suspended(run, status)
     if status == "timeout":
         return None
@@ -89,13 +96,12 @@ def for_children(
 def _await(
     run: Run, step: str, jobs: str, child: Definition[Any], queue: str
 ) -> Wait[tuple[str | None, ...]]:
-    arguments = str(run.id), run.token, step, jobs, queue
-    (row,) = yield run.server.call(_AWAIT, *arguments)
+    (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
     if row[0] is None:
-        statement = next(create_queue.steps(queue, **child.queue_options))
+        statement = next(add_queue(queue, **child.queue_options))
         assert isinstance(statement, tuple)
         yield run.server.call(_drivers.numbered(statement[0], "$#"), *statement[1])
-        (row,) = yield run.server.call(_AWAIT, *arguments)
+        (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
     return row
 
 

@@ -7,6 +7,8 @@ from typing import Any, Literal, NamedTuple
 
 from ._text import Interval, interval
 
+_UNITS = {"weeks", "days", "hours", "minutes", "seconds", "milliseconds", "microseconds"}
+
 
 class Snooze(Exception):
     """Releases the job for some time. The attempt is not counted.
@@ -26,6 +28,10 @@ class Snooze(Exception):
     ) -> None:
         if cool_down not in (None, "queue", "group"):
             raise ValueError(f'cool_down is "queue" or "group", not {cool_down!r}')
+        for option in parts.keys() - _UNITS:
+            raise TypeError(f"Snooze has no option {option}; it has cool_down, minutes and so on")
+        if (delay is None) == (not parts):
+            raise TypeError("Snooze needs one delay, such as '5 min' or minutes=5, and not None")
         self.cool_down = cool_down
         self.delay = interval(datetime.timedelta(**parts) if delay is None else delay)
         super().__init__(f"again in {self.delay}")

@@ -14,7 +14,7 @@ import json
 from collections.abc import Iterable
 
 from .. import _text
-from .._client import QueueOptions, create_queue
+from .._client import QueueOptions, add_queue
 from .._definition import send
 from .._drivers import Steps
 from .._producer import one_id
@@ -85,7 +85,7 @@ def renew(bindings: Iterable[Binding], settings: QueueOptions) -> Steps[None]:
     for binding in bindings:
         yield from store(binding)
         if not binding.exchange:
-            yield from create_queue.steps(binding.queue, **temporary_settings(settings))
+            yield from add_queue(binding.queue, **temporary_settings(settings))
     yield _SWEEP, []
 
 

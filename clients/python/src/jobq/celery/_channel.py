@@ -18,7 +18,7 @@ from kombu.utils.uuid import uuid
 
 from .. import _drivers, _text
 from .._claims import PROBE
-from .._client import QueueOptions, create_queue
+from .._client import QueueOptions, add_queue
 from .._connection import Connection, Lost
 from .._outcome import Fail
 from .._producer import arguments
@@ -110,7 +110,7 @@ class Channel(virtual.Channel):
 
     def _create_if_missing(self, queue: str, settings: QueueOptions) -> None:
         if self._value("SELECT jobq.can_create_queue($1)", queue) == "t":
-            self._run(create_queue.steps(queue, **settings))
+            self._run(add_queue(queue, **settings))
 
     def _note_temporary(self, queue: str, **options: Any) -> Temporary | None:
         given = options.get("arguments") or {}

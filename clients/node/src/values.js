@@ -1,0 +1,63 @@
+// Checks what a caller has passed, and makes text of it for the server. Each function takes the
+// value and the name of its option, and throws a TypeError with that name. An error of the server
+// would abort the transaction of the application, and String() makes a text of anything.
+'use strict';
+
+const { inspect } = require('util');
+const { arrayText } = require('./database');
+
+function refuse(value, option, wanted) {
+	throw new TypeError(`${option} must be ${wanted}, not ${inspect(value, { depth: 0 })}`);
+}
+
+// Throws if there is an option in the object. known lists the right names.
+function refuseUnknown(options, known) {
+	const [option] = Object.keys(options);
+	if (option !== undefined) throw new TypeError(`unknown option "${option}"; known are ${known}`);
+}
+
+function text(value, option) {
+	if (typeof value === 'string') return value;
+	if (Number.isFinite(value) || typeof value === 'bigint') return String(value);
+	return refuse(value, option, 'a string or a number');
+}
+
+function integer(value, option) {
+	if (Number.isInteger(value) || typeof value === 'bigint') return String(value);
+	if (typeof value === 'string' && /^-?\d+$/.test(value)) return value;
+	return refuse(value, option, 'an integer');
+}
+
+// The id of a job. It can be null, which findJob() returns if there is no such job.
+const jobId = (value) => (value === null ? null : integer(value, 'the id of a job'));
+
+function boolean(value, option) {
+	return typeof value === 'boolean' ? String(value) : refuse(value, option, 'true or false');
+}
+
+// A number is a number of milliseconds, a string is an interval of PostgreSQL.
+function interval(value, option) {
+	if (Number.isFinite(value)) return `${value} ms`;
+	if (typeof value !== 'string' || value === '') {
+		refuse(value, option, "an interval such as '30 s', or a number of ms");
+	}
+	// PostgreSQL would take such a string, for example from the environment, as seconds.
+	if (Number(value)) {
+		throw new TypeError(`${option} '${value}' has no unit: add one, or pass a number of ms`);
+	}
+	return value;
+}
+
+function time(value, option) {
+	if (typeof value === 'string') return value;
+	return value?.toJSON?.() ?? refuse(value, option, 'a Date or a string');
+}
+
+// Returns the function for an array whose elements are null or as element() wants them.
+const arrayOf = (element) => (values, option) => {
+	if (!Array.isArray(values)) refuse(values, option, 'an array');
+	const each = `each of ${option}`;
+	return arrayText(values.map((value) => (value === null ? null : element(value, each))));
+};
+
+module.exports = { refuse, refuseUnknown, text, integer, jobId, boolean, interval, time, arrayOf };

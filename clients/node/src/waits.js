@@ -1,0 +1,48 @@
+// The rules for the waits of a job, in a worker, in another process and in perform().
+'use strict';
+
+const { setImmediate: nextTurn } = require('timers/promises');
+const { refuse, refuseUnknown, text, interval, time, arrayOf } = require('./values');
+
+const waitOf = new WeakMap(); // by job, while it has one
+
+function signalName(name) {
+	if (Array.isArray(name)) refuse(name, 'the name', 'a string (several go into anyOf)');
+	return text(name, 'the name of a signal');
+}
+
+// Returns the arguments of jobq.suspend() after the token, as texts.
+function suspendArguments(name, options = {}) {
+	if (typeof options !== 'object') refuse(options, 'the options of suspend', 'an object');
+	const { timeout = null, runAt = null, anyOf = null, ...unknown } = options;
+	refuseUnknown(unknown, 'timeout, runAt, anyOf');
+	return [
+		signalName(name),
+		timeout === null ? null : interval(timeout, 'timeout'),
+		runAt === null ? null : time(runAt, 'runAt'),
+		anyOf === null ? null : arrayOf(text)(anyOf, 'anyOf'),
+	];
+}
+
+// Returns the result of wait(). Throws if the job has another wait at the same time, because the
+// first one would end the handler, and nothing would wake the job for the second.
+async function onlyWait(job, wait) {
+	if (waitOf.has(job)) {
+		waitOf.get(job).error ??= new TypeError(
+			'a job can wait for one thing at a time: use suspend(name, { anyOf }) for the first ' +
+				'of several signals, and runMany for several children',
+		);
+		throw waitOf.get(job).error;
+	}
+	const own = { error: null };
+	waitOf.set(job, own);
+	try {
+		await nextTurn(); // once the job is suspended, no error can fail its attempt
+		if (own.error) throw own.error;
+		return await wait();
+	} finally {
+		waitOf.delete(job);
+	}
+}
+
+module.exports = { signalName, suspendArguments, onlyWait };

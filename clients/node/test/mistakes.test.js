@@ -1,0 +1,110 @@
+// A mistake of the caller raises an error that names it, and nothing is left undone in silence.
+'use strict';
+
+const test = require('node:test');
+const assert = require('node:assert/strict');
+const { Client } = require('pg');
+const { defineJob, Worker, Snooze, RetryIn, cancel, createQueue, getJob, runAll } = require('..');
+const { addLine, lineText } = require('../src/notes');
+const { QUEUE } = require('../src/options');
+const { url, sql, queue, verify, quiet } = require('./support');
+
+const db = { query: sql };
+
+function handled(name, handler) {
+	const job = defineJob('job', { queue: name, maxAttempts: 1 });
+	new Worker(url, { queues: { [name]: 1 } }).handle(job, handler);
+	return job;
+}
+
+test('Snooze and RetryIn refuse what they would misread or ignore', () => {
+	for (const delay of [null, undefined, NaN, '', '30', new Date()]) {
+		assert.throws(() => new Snooze(delay, { coolDown: 'queue' }), /the delay of Snooze/);
+		assert.throws(() => new RetryIn(delay), /the delay of RetryIn/);
+	}
+	assert.throws(() => new Snooze(1, { cooldown: 'queue' }), /unknown option "cooldown"/);
+	assert.throws(() => new Snooze(1, 'why', { coolDown: 'queue' }), /reason, coolDown/);
+	assert.throws(() => new RetryIn(1, 'why', { coolDown: 'queue' }), /option of Snooze/);
+});
+
+test('a wrong value is refused with the name of its option', async () => {
+	const define = (options) => defineJob('job', { queue: 'unused', ...options });
+	for (const option of ['groupKey', 'uniqueKey', 'cost']) {
+		const job = define({ [option]: (payload) => payload.value });
+		for (const payload of [{}, { value: {} }]) {
+			await assert.rejects(job.enqueue(db, payload), new RegExp(`TypeError: ${option}`));
+			await assert.rejects(job.enqueueMany(db, [payload]), new RegExp(option));
+		}
+	}
+	await assert.rejects(define().enqueue(db, 1, { cost: 1.5 }), /cost must be an integer/);
+	assert.throws(() => define({ priority: () => 1 }), /priority must be an integer/);
+	await assert.rejects(cancel(db, undefined), /the id of a job must be/);
+});
+
+test('perform refuses wrong options and wrong waits', async () => {
+	const perform = (work, options) => handled('q', (_, job) => work(job)).perform(1, options);
+	await assert.rejects(perform(String, { signal: { paid: 1 } }), /go into signals/);
+	await assert.rejects(perform(String, { step: {} }), /unknown option "step"/);
+	for (const [work, error] of [
+		[(job) => job.suspend('d', { any_of: ['a'] }), /unknown option "any_of"/],
+		[(job) => job.suspend(['a', 'b']), /anyOf/],
+		[(job) => job.log('sent', 5), /one value/],
+	]) {
+		await assert.rejects(perform(work), error);
+	}
+});
+
+test('two waits at a time fail the job, as does the cool-down of no group', async (t) => {
+	const job = defineJob('job', { queue: await queue(t), maxAttempts: 1 });
+	const worker = new Worker(url, { queues: { [job.queue]: 2 }, maxJobs: 2, logger: quiet });
+	worker.handle(job, (race, own) => {
+		if (race) return Promise.race([own.suspend('a'), own.suspend('b')]);
+		throw new Snooze('1 h', { coolDown: 'group' });
+	});
+	const [race, cool] = await job.enqueueMany(db, [true, false]);
+	await worker.run();
+	assert.match((await getJob(db, race)).lastError, /anyOf/);
+	assert.match((await getJob(db, cool)).lastError, /needs a job with a groupKey/);
+	await verify();
+});
+
+test('a log has the texts of errors, and a worker keeps only its newest lines', () => {
+	assert.match(JSON.parse(lineText([{ why: new Error('x') }])).why, /^Error: x/);
+	const run = { lines: null };
+	for (let i = 1; i <= 200000; i++) addLine(run, i);
+	assert.ok(run.lines.length <= 100000 && run.lines.at(-1) === 200000);
+});
+
+test('createQueue has all settings, and warns of those that a queue keeps', async (t) => {
+	const all = await sql(`SELECT unnest(proargnames[2:]) || ' ' ||
+		unnest((proargtypes::regtype[])[1:]) AS one FROM pg_proc WHERE proname = 'create_queue'`);
+	assert.deepEqual(
+		Object.values(QUEUE).map((option) => option.join(' ')).sort(),
+		all.map(({ one }) => one.replace(/integer$/, 'int')).sort(),
+	);
+	const name = await queue(t, "lease => '1 min', aging => true");
+	const printed = t.mock.method(console, 'error', () => {}).mock;
+	const options = { lease: 60000, aging: true, groupRateLimit: 5, events: ['dead'] };
+	await createQueue(db, name, options);
+	await createQueue(db, name, { ...options, onConflict: 'replace' });
+	await createQueue(db, name, options);
+	assert.equal(printed.calls.length, 1);
+	assert.match(printed.calls[0].arguments[0], /keeps its group_rate_limit, events: /);
+});
+
+test('runAll in a transaction runs the jobs that a rate holds back', async (t) => {
+	const seen = [];
+	const job = handled(await queue(t, 'rate_limit => 2, rate_burst => 40'), (n) => seen.push(n));
+	const client = new Client(url);
+	await client.connect();
+	try {
+		await client.query('BEGIN');
+		await defineJob('unknown', { queue: job.queue }).enqueue(client);
+		await job.enqueueMany(client, [1, 2, 3, 4], { costs: [100, 100, 100, 100] });
+		await runAll(client, [job], { ahead: '1 h' });
+	} finally {
+		await client.end();
+	}
+	assert.deepEqual(seen, [1, 2, 3, 4]);
+	await verify();
+});

@@ -1,0 +1,90 @@
+"""A mistake of the caller raises an error that names it, and nothing is left undone in silence."""
+
+from __future__ import annotations
+
+import asyncio
+
+import psycopg
+import pytest
+from conftest import working
+
+import jobq
+from jobq._client import QueueOptions
+from jobq._producer import type_of
+from jobq._run import Run, WithoutServer
+from jobq.testing import run_all
+
+
+def test_snooze_refuses_what_it_would_misread_or_ignore():
+    with pytest.raises(TypeError, match="not None"):
+        jobq.Snooze(None, cool_down="queue")
+    with pytest.raises(TypeError, match="no option cooldown"):
+        jobq.Snooze("1 h", cooldown="queue")
+    with pytest.raises(TypeError, match="one delay"):
+        jobq.Snooze("1 h", minutes=5)
+
+
+@pytest.mark.parametrize("option", ["group_key", "unique_key", "cost"])
+def test_a_wrong_value_is_refused_with_the_name_of_its_option(db, queue, option):
+    job = jobq.job(queue=queue, **{option: lambda payload: payload})(lambda payload: None)
+    with pytest.raises(TypeError, match=f"{option} must be"):
+        job.enqueue(db, 1.5)
+    with pytest.raises(TypeError, match=f"each of {option}s must be"):
+        job.enqueue_many(db, [{}])
+    with pytest.raises(TypeError, match="priority must be an integer"):
+        jobq.job(queue=queue, priority=len)(lambda payload: None)
+    with pytest.raises(TypeError, match="job_id must be an integer"):
+        jobq.cancel(db, None)
+
+
+def test_wrong_waits_fail_the_job_as_does_the_cool_down_of_no_group(db, queue, jobs):
+    @jobq.job(queue=queue, max_attempts=1)
+    async def wrong(kind, job):
+        if kind == "two":
+            await asyncio.gather(job.suspend("a"), job.suspend("b"))
+        if kind == "list":
+            await job.suspend(["a", "b"])
+        raise jobq.Snooze("1 h", cool_down="group")
+
+    wrong.enqueue_many(db, ["two", "list", "cool"])
+    with working(wrong):
+        assert jobs.states() == ["dead"] * 3
+    words = ["one thing at a time", "go into any_of", "needs a job with a group_key"]
+    for some, error in zip(words, jobs.column("last_error"), strict=True):
+        assert some in error.partition("\n")[0]
+
+
+def test_a_worker_keeps_only_the_newest_lines():
+    run = Run(1, "1", "job", "queue", None)
+    run.server = WithoutServer({}, None)
+    run.note(map(str, range(100_001)), None)
+    assert (run.lines[0], run.lines[-1]) == ("1", "100000")
+
+
+def test_create_queue_has_all_settings_and_warns_of_those_that_a_queue_keeps(db, queue, caplog):
+    sql = (
+        "SELECT unnest(proargnames[2:]), unnest((proargtypes::regtype[])[1:])::text"
+        " FROM pg_proc WHERE proname = 'create_queue'"
+    )
+    settings = {name: kind.replace("integer", "int") for name, kind in db.execute(sql)}
+    assert {name: type_of(name) for name in QueueOptions.__annotations__} == settings
+    options = {"backoff": "fixed", "aging": True, "events": ["dead"]}
+    for on_conflict in (None, "replace", None):
+        jobq.create_queue(db, queue, **options, on_conflict=on_conflict)
+    (message,) = caplog.messages
+    assert "keeps its aging, events: " in message
+
+
+def test_run_all_in_a_transaction_waits_for_a_rate_and_keeps_the_lines_before_a_wait(db, queue):
+    @jobq.job(queue=queue)
+    def wait(payload, job):
+        job.log(KeyError("x"))
+        job.suspend("never")
+
+    db.execute("SELECT jobq.alter_queue(%s, rate_limit => 2, rate_burst => 40)", (queue,))
+    with psycopg.connect() as tx:
+        ids = wait.enqueue_many(tx, [1, 2, 3, 4], costs=[100] * 4)
+        run_all(tx, [wait], ahead="1 h")
+        sql = "SELECT line FROM unnest(%s::bigint[]) id, jobq.job_log(id)"
+        assert [line[:8] for (line,) in tx.execute(sql, (ids,))] == ["KeyError"] * 4
+        tx.rollback()
