@@ -33,8 +33,9 @@ def test_a_handler_in_a_process_has_all_of_its_job(db, queue, jobs):
     @jobq.job(queue=queue)
     def plain(payload, job):
         job.progress(payload)
-        first = job.step("first", os.urandom(8).hex)
-        return [job.suspend("paid"), first == job.step("first", str), job.headers["h"]]
+        new = os.urandom(8).hex()
+        stored = job.step("first", lambda: new)
+        return [job.suspend("paid"), stored != new, job.headers["h"]]
 
     @jobq.job(queue=queue)
     async def asynchronous(payload, job):
