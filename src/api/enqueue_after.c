@@ -448,7 +448,8 @@ write_members(const After *a, const int64 *ids, int n)
 
 /*
  * Writes what the new jobs wait for, and that their batch waits for them. The caller has inserted
- * the rows of the jobs. Raises 22023 if there would be too many dependencies.
+ * the rows of the jobs. queue is theirs; it can be NULL if they join no batch. Raises 22023 if
+ * there would be too many dependencies.
  */
 void
 enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
@@ -471,7 +472,7 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 	for (int k = 0; k < a->n; k++)
 		if (!a->own[k])
 			dependency_note(DEPENDENCY_UNSURE, first, a->on_jobs[k]);
-	if (a->batch != 0)
+	if (a->batch != 0 && queue != NULL)
 		dependency_watch(queue, false);
 	/* No other transaction can end a batch whose row this one has written. */
 	if (a->batch != 0 && !a->own_batch)
