@@ -67,6 +67,9 @@ jobq_queue:
     - paused:
         usage: "GAUGE"
         description: "1 if the queue is paused."
+    - cool_down_seconds:
+        usage: "GAUGE"
+        description: "How much longer cool_down() lets no job of the queue start."
     - exact:
         usage: "GAUGE"
         description: "1 if the counters are exact; 0 soon after a restart, while queries count the jobs."

@@ -264,9 +264,9 @@ SELECT is(pg_temp.breaks('INSERT INTO jobq.pause VALUES ({q}, now(), ''r'', NULL
 SELECT is(pg_temp.breaks('UPDATE jobq.job_group SET queue_id = 0 WHERE id = {b} + 10; UPDATE jobq.ready SET queue_id = 0 WHERE group_id = {b} + 10; UPDATE jobq.job SET queue_id = 0 WHERE group_key = ''g10'''),
 	'missing_queue', 'a group of no queue');
 
-SELECT is(pg_temp.breaks('UPDATE jobq.group_backlog SET group_seq = 1::bigint << 60 WHERE job_id = {b} + 12'), 'id_sequence', 'a place in line that is still to be given out');
+SELECT is(pg_temp.breaks('UPDATE jobq.group_backlog SET group_seq = 1::bigint << 44 WHERE job_id = {b} + 12'), 'id_sequence', 'a place in line that is still to be given out');
 SELECT is(pg_temp.breaks('UPDATE jobq.group_backlog SET version = 1::bigint << 60 WHERE job_id = {b} + 12'), 'id_sequence', 'a place in line of such a version');
-SELECT is(pg_temp.breaks('DELETE FROM jobq.group_backlog WHERE job_id = {b} + 18; DELETE FROM jobq.job WHERE id = {b} + 18; UPDATE jobq.lease SET group_seqs[2] = 1::bigint << 60 WHERE token = {t} + 1'),
+SELECT is(pg_temp.breaks('DELETE FROM jobq.group_backlog WHERE job_id = {b} + 18; DELETE FROM jobq.job WHERE id = {b} + 18; UPDATE jobq.lease SET group_seqs[2] = 1::bigint << 44 WHERE token = {t} + 1'),
 	'id_sequence', 'such a place under a lease');
 SELECT is(pg_temp.breaks('DELETE FROM jobq.group_backlog WHERE job_id = {b} + 21; DELETE FROM jobq.job WHERE id = {b} + 21; UPDATE jobq.blocked_group SET dead_group_seq = 1::bigint << 60 WHERE group_id = {b} + 19'),
 	'id_sequence', 'such a place of a dead job');
@@ -374,6 +374,23 @@ SELECT is(pg_temp.breaks('UPDATE jobq.job SET after_dead = NULL WHERE id = {b} +
 SELECT is(pg_temp.breaks('UPDATE jobq.job SET after_dead = ''k'' WHERE id = {b}'), 'after_dead', 'an unknown word');
 SELECT is(pg_temp.breaks('UPDATE jobq.delayed SET group_id = NULL WHERE job_id = {b} + 41'), 'delayed_group', 'a pending job that will not join its group');
 SELECT is(pg_temp.breaks('UPDATE jobq.delayed SET visible_at = ''infinity'' WHERE group_id = {b} + 13'), 'group_ticket', 'a group that is never due');
+
+-- Adds a parallel group with one ready job before the change. Its group_seq begins with its priority.
+CREATE FUNCTION pg_temp.breaks_parallel(change text) RETURNS text LANGUAGE sql AS $fn$
+	SELECT pg_temp.breaks(replace($$UPDATE jobq.queue SET group_concurrency = 2, on_retry = 'overtake', on_dead = 'continue' WHERE id = {p};
+		INSERT INTO jobq.job_group (id, queue_id, group_key) VALUES ({b} + 50, {p}, 'g');
+		INSERT INTO jobq.job (id, created, queue_id, max_attempts, priority, payload, group_key) VALUES ({b} + 51, now(), {p}, 3, 1000, '{}', 'g');
+		INSERT INTO jobq.group_backlog (group_id, group_seq, version, job_id, attempt, priority, job_tid) VALUES ({b} + 50, {seq}, {b} + 201, {b} + 51, 0, 1000, '(0,1)');
+		INSERT INTO jobq.ready (seq, job_id, queue_id, attempt, lane, priority, group_id, from_group_seq, leases) VALUES ({b} + 250, {b} + 50, {p}, 0, 2, 1000, {b} + 50, {seq}, 0);
+		INSERT INTO jobq.group_use VALUES ({b} + 50, {b} + 202, 0, 0, {p}, false, false, ARRAY[{seq}]);$$ || change,
+		'{seq}', '(((1000 + 32769)::bigint << 45) + {b} + 151)'))
+$fn$;
+SELECT is(pg_temp.breaks_parallel(''), '', 'a parallel group that is in order');
+SELECT is(pg_temp.breaks_parallel('DELETE FROM jobq.group_use WHERE queue_id = {p}'), 'group_use', 'a parallel group without counters');
+SELECT is(pg_temp.breaks_parallel('UPDATE jobq.group_use SET started = 1 WHERE queue_id = {p}'), 'group_leases', 'it counts a lease that it does not have');
+SELECT is(pg_temp.breaks_parallel('DELETE FROM jobq.ready WHERE queue_id = {p}; UPDATE jobq.group_use SET parked = true WHERE queue_id = {p}'),
+	'group_parked', 'it is parked with a free place and a waiting job');
+SELECT is(pg_temp.breaks_parallel('UPDATE jobq.group_use SET heads = ARRAY[{seq} + 1] WHERE queue_id = {p}'), 'group_heads', 'its search begins behind a job');
 
 SELECT results_eq($$SELECT DISTINCT rule FROM rule_seen ORDER BY 1$$,
 	$$SELECT DISTINCT m[1] FROM regexp_matches(pg_get_functiondef('jobq.verify'::regproc), 'SELECT ''([a-z_]+)''::text[^,]*,\s+format', 'g') m ORDER BY 1$$,

@@ -39,7 +39,7 @@ step commit2    { COMMIT; }
 session s3
 step locks      { SELECT DISTINCT c.relname FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
 	WHERE l.mode = 'SIReadLock' AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
-		AND c.relnamespace = 'jobq'::regnamespace AND c.relname !~ '^(queue|identity|origin|group_setting)'; }
+		AND c.relnamespace = 'jobq'::regnamespace AND c.relname !~ '^(queue|identity|origin|group_setting|cool_down)'; }
 step shared     { SELECT multixacts_total > 0 AS counted FROM jobq.database_metrics(); }
 step verify     { SELECT * FROM jobq.verify(); }
 
