@@ -84,6 +84,27 @@ FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 
 			WHERE 'error ' || to_hex(hashtext(e.error_kind)) = $1::jsonb ->> 'error_kind'),
 				'0') END) j
 
+--- waits consume
+-- What the jobs of a page wait for. No time is stored with a wait for other jobs, so it counts from
+-- the last step, which has normally enqueued them.
+SELECT j.id::text, s.signals, d.jobs, d.dead, d.first_job::text, d.open,
+	coalesce(s.since, (SELECT max(t.at) FROM jobq.steps t WHERE t.job_id = j.id)) AS since
+FROM (SELECT jsonb_array_elements_text($1::jsonb -> 'job_ids')::bigint LIMIT 50) j (id)
+	CROSS JOIN LATERAL (
+		SELECT array_agg(s.name ORDER BY s.name) AS signals, max(s.at) AS since
+		FROM jobq.signals s
+		WHERE s.job_id = j.id AND s.status = 'waiting'
+	) s
+	CROSS JOIN LATERAL (
+		SELECT count(*) FILTER (WHERE d.state <> 'open') AS jobs,
+			bool_or(d.state = 'dead') AS dead, bool_or(d.state = 'open') AS open,
+			min(d.on_job) FILTER (WHERE d.state <> 'open') AS first_job
+		FROM (
+			SELECT d.on_job, d.state FROM jobq.dependencies d
+			WHERE d.job_id = j.id AND d.waits
+			LIMIT 101) d
+	) d
+
 --- job any
 SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt,
 	j.max_attempts, j.crashes, j.run_at, j.lease_until, j.worker, j.created, j.started,
@@ -284,7 +305,7 @@ LIMIT 200
 
 --- biggest_groups consume
 SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs - g.running AS ready,
-	(SELECT j.created FROM jobq.job(g.head_job_id) j) AS oldest
+	(SELECT extract(epoch FROM jobq.clock() - j.created) FROM jobq.job(g.head_job_id) j) AS oldest
 FROM jobq.biggest_groups g
 WHERE g.queue = $1::jsonb ->> 'queue'
 LIMIT 20

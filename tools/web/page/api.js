@@ -112,18 +112,23 @@ export async function callIfAllowed(name, values) {
 }
 
 // The same as callIfAllowed(), for statistics that change slowly. An answer is used again for 1,000
-// times as long as it took, so it costs the database a thousandth of a core.
+// times as long as it took, so it costs the database a thousandth of a core. Its "age" is in
+// seconds.
 export async function callSeldom(name, values = {}) {
 	const key = JSON.stringify([name, values]);
 	for (const [other, { until }] of kept) {
 		if (until <= Date.now()) kept.delete(other);
 	}
-	if (kept.has(key)) return kept.get(key).answer;
+	if (kept.has(key)) {
+		const { answer, since } = kept.get(key);
+		return { ...answer, age: (Date.now() - since) / 1000 };
+	}
 	const answer = await callIfAllowed(name, values);
 	const took = answer.took ?? 0;
 	spent -= took;
-	kept.set(key, { answer, until: Date.now() + Math.min(Math.max(1000 * took, 5000), 120000) });
-	return answer;
+	const since = Date.now();
+	kept.set(key, { answer, since, until: since + Math.min(Math.max(1000 * took, 5000), 120000) });
+	return { ...answer, age: 0 };
 }
 
 // Returns true if the role had this privilege on the queue at the last refresh.

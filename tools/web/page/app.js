@@ -268,7 +268,12 @@ byId('zone').addEventListener('change', event => {
 	setZone(event.target.value);
 	refresh();
 });
-addEventListener('hashchange', () => (location.hash.startsWith(LINK) ? start() : refresh()));
+addEventListener('hashchange', () => {
+	// A question belongs to the screen that has asked it.
+	byId('question').close();
+	if (location.hash.startsWith(LINK)) start();
+	else refresh();
+});
 document.addEventListener('visibilitychange', refresh);
 
 // Signs in by the link if the address has one, or else resumes the session of the cookie.
@@ -277,9 +282,13 @@ async function start() {
 	if (location.hash.startsWith(LINK)) {
 		const secret = location.hash.slice(LINK.length);
 		history.replaceState(null, '', '#overview'); // it does not stay in the history
-		await signInByLink(secret).catch(error => {
-			why = [error.message, error.hint].join(' ');
-		});
+		if (secret) {
+			await signInByLink(secret).catch(error => {
+				why = [error.message, error.hint].join(' ');
+			});
+		} else {
+			why = 'This link is not complete. Copy all of it, or sign in with a password.';
+		}
 	}
 	resume().then(enter, () => showSignIn(why));
 }

@@ -6,7 +6,18 @@ import { call } from './api.js';
 import { h } from './dom.js';
 import { retried } from './fixes.js';
 import { count, number, sum, when } from './format.js';
-import { actionColumn, code, empty, jobLink, meter, name, table, title, toned } from './parts.js';
+import {
+	actionColumn,
+	code,
+	empty,
+	jobLink,
+	meter,
+	name,
+	onPhone,
+	table,
+	title,
+	toned,
+} from './parts.js';
 
 const MANY = 1000; // the server counts no further
 
@@ -27,6 +38,7 @@ function retryButton(e, queues) {
 }
 
 function errorTable(errors, { at, queues }) {
+	const queue = e => name(e.queue, queueAddress(e.queue, 'dead'), 'link');
 	return table(
 		'Dead letters',
 		[
@@ -43,9 +55,9 @@ function errorTable(errors, { at, queues }) {
 			},
 			{
 				head: 'Error',
-				class: 'clip',
+				class: 'clip wraps',
 				main: true,
-				cell: e =>
+				cell: e => [
 					h(
 						'a',
 						{
@@ -54,12 +66,10 @@ function errorTable(errors, { at, queues }) {
 						},
 						code(e.error ?? e.error_kind),
 					),
+					onPhone(queue(e), ', ', when(e.last_died, at)),
+				],
 			},
-			{
-				head: 'Queue',
-				class: 'apart wide',
-				cell: e => name(e.queue, queueAddress(e.queue, 'dead'), 'link'),
-			},
+			{ head: 'Queue', class: 'apart wide', cell: queue },
 			{ head: 'Last job', class: 'optional', cell: e => jobLink(e.id) },
 			{ head: 'First died', class: 'num optional', cell: e => when(e.first_died, at) },
 			{ head: 'Last died', class: 'num wide', cell: e => when(e.last_died, at) },

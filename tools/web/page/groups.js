@@ -36,6 +36,19 @@ export const LATELY = 300; // seconds for which the completed jobs of groups and
 export const stuck = problems =>
 	problems.filter(p => ['group_blocked', 'group_paused'].includes(p.kind));
 
+// The server leaves blocked and paused groups out of the age of the oldest ready job. Returns for
+// how many seconds such a group has held jobs of the queue, if that is longer. Otherwise null.
+export function heldFor(q, { at, problems }) {
+	const seconds = stuck(problems)
+		.filter(p => p.queue === q.queue && p.waiting > 0 && p.since)
+		.map(p => secondsOf(at) - secondsOf(p.since));
+	const longest = Math.max(...seconds);
+	return longest > (q.oldest ?? -Infinity) ? longest : null;
+}
+
+// Returns true if the history of the queue is long enough to count its completed jobs.
+export const keepsLately = q => (q.keep_completed ?? Infinity) >= LATELY;
+
 // Asks for the groups of a queue that have the longest backlogs, or have lately completed most
 // jobs.
 export async function loadBusiest(queue) {
@@ -62,6 +75,7 @@ export async function loadBusiest(queue) {
 	return {
 		groups: sorted.slice(0, MOST_BIGGEST),
 		moreGroups: moreGroups || groups.size > MOST_BIGGEST,
+		groupsAge: biggest.age,
 		lately,
 	};
 }
@@ -76,14 +90,16 @@ function use(g, limit) {
 }
 
 // The panel with the groups that loadBusiest() has found. "about" says of which queue they are.
-export function busiestGroups(q, { at, groups }, about) {
+// They are counted less often than the rest of the screen, so the panel says when.
+export function busiestGroups(q, { groups, groupsAge }, about) {
+	const counted = `counted ${span(groupsAge)} ago`;
 	const all =
 		!about &&
 		h('a', { class: 'link push', href: only('groups', { queue: q.queue }) }, 'All groups');
 	return (
 		groups.length > 0 &&
 		panel(
-			{ heading: 'Busiest groups', about, aside: all },
+			{ heading: 'Busiest groups', about: [about && [about, ', '], counted], aside: all },
 			table(
 				'Busiest groups',
 				[
@@ -104,14 +120,9 @@ export function busiestGroups(q, { at, groups }, about) {
 					{
 						head: 'Oldest',
 						class: 'num wide',
-						cell: g =>
-							orDash(
-								g.ready > 0 &&
-									g.oldest &&
-									span(secondsOf(at) - secondsOf(g.oldest)),
-							),
+						cell: g => orDash(g.ready > 0 && span(g.oldest)),
 					},
-					{
+					keepsLately(q) && {
 						head: 'Completed/min',
 						class: 'num wide',
 						cell: g => orDash(g.completed > 0 && rounded((g.completed * 60) / LATELY)),

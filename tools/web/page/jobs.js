@@ -2,14 +2,29 @@
 
 import { button } from './actions.js';
 import { only, queueAddress } from './addresses.js';
-import { needs, who } from './api.js';
+import { call, needs, who } from './api.js';
 import { h } from './dom.js';
 import { retried } from './fixes.js';
 import { capital, count, duration, masked, moment, number, secondsOf, when } from './format.js';
-import { code, empty, faint, field, jobLink, name, orDash, stateIcon, table } from './parts.js';
+import { noHistory } from './names.js';
+import {
+	code,
+	empty,
+	faint,
+	field,
+	jobLink,
+	name,
+	onPhone,
+	orDash,
+	stateIcon,
+	table,
+	toned,
+} from './parts.js';
 
 export const WAITING = ['ready', 'delayed', 'pending', 'suspended'];
 export const FINISHED = ['completed', 'cancelled', 'expired'];
+const HELD = ['pending', 'suspended']; // the states in which a job waits for more than a time
+const MANY = 100; // the statement waits counts no further
 const selected = new Set();
 
 // The last column for each state: its head, and the time that it shows.
@@ -25,6 +40,25 @@ const TIMES = {
 	dead: ['Died', job => moment(job.finished)],
 };
 
+// Asks for a page of jobs, and for what those wait that are pending or suspended.
+export async function loadJobs(queue, state, values) {
+	const { rows } = await call('list_jobs', { queue, state, ...values });
+	if (!HELD.includes(state)) return rows;
+	const waits = await call('waits', { job_ids: rows.map(job => job.id).filter(Boolean) });
+	return rows.map(job => ({ ...job, waits: waits.rows.find(w => w.id === job.id) }));
+}
+
+function waitsFor({ signals, jobs, dead, first_job, open }) {
+	const others = jobs < MANY ? count(jobs, 'job') : `${MANY}+ jobs`;
+	const parts = [
+		signals && ['signal ', name(signals.join(' or '), null, 'mono')],
+		jobs > 0 && (jobs === 1 ? ['job ', jobLink(first_job)] : others),
+		dead && toned('dead', jobs === 1 ? 'which is dead' : 'some are dead'),
+		open && 'its batch to close',
+	].filter(Boolean);
+	return orDash(parts.length > 0 && parts.map((part, i) => [i > 0 && ', ', part]));
+}
+
 function checkbox(label, ids) {
 	return h('input', {
 		type: 'checkbox',
@@ -38,8 +72,8 @@ function checkbox(label, ids) {
 function selectedButtons(queue, state) {
 	const job_ids = [...selected];
 	const jobs = count(job_ids.length, 'job');
-	const action = (call, done, more) => ({
-		call,
+	const action = (method, done, more) => ({
+		call: method,
 		values: { queue, job_ids },
 		queue,
 		...more,
@@ -111,6 +145,9 @@ function filters(queue, state, values) {
 function jobTable(jobs, state, at) {
 	const some = key => jobs.some(job => job[key]);
 	const [head, time] = TIMES[state];
+	const held = HELD.includes(state);
+	const suspended = state === 'suspended';
+	const since = job => job.waits.since && when(job.waits.since, at);
 	return table(
 		`${capital(state)} jobs`,
 		[
@@ -123,7 +160,12 @@ function jobTable(jobs, state, at) {
 				cell: job => checkbox(`Select job ${job.id}`, [job.id]),
 			},
 			{ head: 'Job', main: true, cell: job => jobLink(job.id) },
-			{ head: 'Name', cell: job => orDash(name(job.name)) },
+			{
+				head: 'Name',
+				cell: job => [orDash(name(job.name)), held && onPhone(waitsFor(job.waits))],
+			},
+			held && { head: 'Waits for', class: 'wide', cell: job => waitsFor(job.waits) },
+			suspended && { head: 'Since', class: 'num', cell: job => orDash(since(job)) },
 			some('group_key') && {
 				head: 'Group',
 				class: 'wide',
@@ -155,7 +197,7 @@ function jobTable(jobs, state, at) {
 				class: 'apart clip optional',
 				cell: job => job.payload && faint(code(masked(job.payload))),
 			},
-			{ head, class: 'num', cell: job => time(job, at) },
+			{ head, class: suspended ? 'num wide' : 'num', cell: job => time(job, at) },
 		],
 		jobs,
 		job => job.id,
@@ -243,7 +285,7 @@ export function jobList(q, state, values, data) {
 		),
 		found.length > 0
 			? jobTable(found, state in TIMES ? state : 'completed', data.at)
-			: empty('ready', nothing),
+			: empty('ready', (FINISHED.includes(state) && noHistory([q])) || nothing),
 		footer(q, state, values, data),
 	);
 }

@@ -19,6 +19,8 @@ import {
 	timeChart,
 } from './flow.js';
 import { capital, count, duration, rounded, secondsOf, span, sum } from './format.js';
+import { heldFor } from './groups.js';
+import { namePanel } from './names.js';
 import {
 	actionColumn,
 	badge,
@@ -174,7 +176,13 @@ function status(q, problem) {
 	return problem ? statusOf(problem) : orDash(q.reads && faint('OK'));
 }
 
-function queueTable({ queues, problems, flows, minutes }) {
+function oldest(q, data) {
+	const held = heldFor(q, data);
+	return held === null ? orDash(span(q.oldest)) : [faint('held '), span(held)];
+}
+
+function queueTable(data) {
+	const { queues, problems, flows, minutes } = data;
 	const problemOf = new Map(problems.toReversed().map(p => [p.queue, p]));
 	const rank = q =>
 		problemOf.has(q.queue) ? problems.indexOf(problemOf.get(q.queue)) : problems.length;
@@ -225,7 +233,7 @@ function queueTable({ queues, problems, flows, minutes }) {
 				class: 'apart tight optional',
 				cell: curve('Ready jobs', 'backlog', f => f.ready),
 			},
-			{ head: 'Oldest', class: 'num wide', cell: q => orDash(span(q.oldest)) },
+			{ head: 'Oldest', class: 'num wide', cell: q => oldest(q, data) },
 			{
 				head: 'Empty in',
 				class: 'num optional',
@@ -255,7 +263,8 @@ export default {
 		return { ...flows, names, workers: workers.rows };
 	},
 	draw(data) {
-		const { at, queues, workers, watches } = data;
+		const { at, queues, workers, watches, names } = data;
+		const readable = queues.filter(q => q.reads);
 		const up = new Set(workers.filter(w => w.state !== 'silent').map(w => w.worker));
 		return [
 			title(
@@ -286,6 +295,7 @@ export default {
 							'.',
 						),
 			),
+			names.length > 0 && namePanel(names, readable),
 		];
 	},
 };

@@ -30,6 +30,9 @@ export const toned = (tone, ...content) => h('span', { class: `toned ${tone}` },
 
 export const unseen = text => h('span', { class: 'unseen' }, text);
 
+// A second line of a cell, for what phones have no room for in a column of its own.
+export const onPhone = (...content) => h('div', { class: 'narrow' }, content);
+
 export const code = text => text && h('code', null, text);
 
 export const orDash = content => content || faint('–');

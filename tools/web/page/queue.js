@@ -1,8 +1,8 @@
 // One queue: why its jobs wait, how much of its limits it uses, its times, and its jobs.
 
 import { button } from './actions.js';
-import { queueAddress, valuesOf } from './addresses.js';
-import { call, callIfAllowed, callSeldom } from './api.js';
+import { valuesOf } from './addresses.js';
+import { callIfAllowed, callSeldom } from './api.js';
 import { h } from './dom.js';
 import { enqueued, fixButton } from './fixes.js';
 import {
@@ -10,7 +10,6 @@ import {
 	growth,
 	loadFlows,
 	loadNames,
-	rangeName,
 	rangeSwitch,
 	throughputChart,
 	timeChart,
@@ -19,7 +18,6 @@ import {
 	count,
 	duration,
 	listed,
-	minute,
 	number,
 	per,
 	percent,
@@ -29,30 +27,11 @@ import {
 	span,
 	sum,
 } from './format.js';
-import { busiestGroups, LATELY, loadBusiest } from './groups.js';
-import { jobList } from './jobs.js';
-import {
-	actions,
-	badge,
-	crumb,
-	empty,
-	faint,
-	joined,
-	meter,
-	name,
-	orDash,
-	panel,
-	reason,
-	segments,
-	spark,
-	table,
-	tally,
-	tile,
-	title,
-} from './parts.js';
+import { busiestGroups, heldFor, keepsLately, LATELY, loadBusiest } from './groups.js';
+import { jobList, loadJobs } from './jobs.js';
+import { namePanel } from './names.js';
+import { actions, crumb, joined, meter, reason, segments, tile, title } from './parts.js';
 import { detailOf, titleOf } from './problems.js';
-
-const MOST_NAMES = 12;
 
 // In a table, the button is only an icon, and asks for no reason.
 export function pauseButton({ queue, paused }, bare) {
@@ -180,7 +159,7 @@ function purgeButton(q, state) {
 
 // Why jobs wait: the problems of the queue, the other reasons of the server, and groups at their
 // limit.
-function whyJobsWait(q, { problems, reasons, groups, workers }) {
+function whyJobsWait(q, { problems, reasons, groups, groupsAge, workers }) {
 	const own = problems.filter(p => p.queue === q.queue && p.waiting).slice(0, 3);
 	const others = reasons.filter(
 		r => !own.some(p => p.kind === r.kind || p.kind === 'silent_worker'),
@@ -208,7 +187,7 @@ function whyJobsWait(q, { problems, reasons, groups, workers }) {
 				'notice',
 				`${count(held, 'job')} must wait because ${keys} ${they} at ${their} limit ` +
 					'of active jobs.',
-				'Other groups are not held up by this.',
+				`Other groups are not held up by this. Counted ${span(groupsAge)} ago.`,
 			),
 		);
 	}
@@ -238,25 +217,28 @@ function concurrencyTile(q, workers) {
 function rateTile(q, lately) {
 	if (!q.rate_limit)
 		return tile('Rate limit', 'None', '', 'Jobs start as fast as workers take them');
-	const limit = short(q.rate_limit) + per(q.rate_seconds);
+	const [limit, unit] = [short(q.rate_limit), `cost units${per(q.rate_seconds)}`];
+	const costs = 'A job without a cost counts as 1';
 	const part = (lately[0]?.all_costs ?? 0) / LATELY / (q.rate_limit / q.rate_seconds);
-	return q.keep_completed !== null && q.keep_completed < LATELY
-		? tile('Rate limit', limit, '')
-		: tile(
+	return keepsLately(q)
+		? tile(
 				'Rate limit',
 				percent(part),
-				`of ${limit}, last ${span(LATELY)}`,
+				`of ${limit} ${unit}, last ${span(LATELY)}`,
 				meter('active', part),
-			);
+				costs,
+			)
+		: tile('Rate limit', limit, unit, costs);
 }
 
-function groupTile(q, groups, more) {
+function groupTile({ groups, moreGroups, groupsAge }) {
 	const full = groups.filter(g => g.state === 'FULL').length;
 	return tile(
 		'Limit per group',
 		number(full),
-		`of ${more ? 'the busiest ' : ''}${count(groups.length, 'group')} at their limit`,
+		`of ${moreGroups ? 'the busiest ' : ''}${count(groups.length, 'group')} at their limit`,
 		groups.length > 0 && segments('warning', full, groups.length),
+		`Counted ${span(groupsAge)} ago`,
 	);
 }
 
@@ -271,90 +253,16 @@ function workerTile(all, up) {
 			);
 }
 
-function backlogTile(q, f) {
+function backlogTile(q, f, held) {
 	const left = emptyIn(f, q.ready);
 	const more = q.ready > 0 && growth(f) > 0 && `Grows by ${rounded(growth(f))} per minute`;
 	return tile(
 		'Backlog',
 		number(q.ready),
-		q.oldest === null ? 'ready' : `ready, the oldest for ${span(q.oldest)}`,
+		held !== null
+			? `ready, held in a group for ${span(held)}`
+			: `ready${q.oldest === null ? '' : `, the oldest for ${span(q.oldest)}`}`,
 		left ? `Empty in about ${span(left)} at this rate` : more,
-	);
-}
-
-function nameTable(queue, names) {
-	const all = sum(names, n => n.run_seconds);
-	const exact = names.every(n => n.exact);
-	return panel(
-		{
-			heading: 'By job name',
-			about:
-				`${rangeName()}${
-					exact
-						? ''
-						: `, estimated from ${count(
-								sum(names, n => n.sampled),
-								'job',
-							)}`
-				}` + (names.length > MOST_NAMES ? `, the ${MOST_NAMES} with most run time` : ''),
-		},
-		names.length === 0
-			? empty('ready', 'The history has no jobs of this time.')
-			: table(
-					'Job names',
-					[
-						{
-							head: 'Name',
-							main: true,
-							cell: n => [
-								n.key
-									? name(n.key, queueAddress(queue, 'completed', { name: n.key }))
-									: faint('no name'),
-								' ',
-								n.slower &&
-									badge('warning', `slower since ${minute(n.slower.since)}`),
-							],
-						},
-						{ head: 'Completed', class: 'num wide', cell: n => number(n.completed) },
-						{
-							head: 'Failed',
-							class: 'num wide',
-							cell: n =>
-								orDash(
-									n.failed > 0 && percent(n.failed / (n.failed + n.completed)),
-								),
-						},
-						{ head: 'Dead', class: 'num wide', cell: n => tally('dead', n.dead) },
-						{
-							head: 'Run p50',
-							class: 'num wide',
-							cell: n => orDash(duration(n.run_p50)),
-						},
-						{ head: 'Run p95', class: 'num', cell: n => orDash(duration(n.run_p95)) },
-						{
-							head: 'Trend',
-							class: 'tight wide',
-							cell: n =>
-								spark(
-									'Median run time',
-									n.slower ? 'warning' : 'series',
-									n.run_trend,
-									duration,
-								),
-						},
-						{
-							head: h(
-								'span',
-								{ title: 'Share of the run time of all jobs' },
-								'Share',
-							),
-							class: 'num wide',
-							cell: n => all > 0 && percent(n.run_seconds / all),
-						},
-					],
-					names.slice(0, MOST_NAMES),
-					n => `name ${n.key}`,
-				),
 	);
 }
 
@@ -365,7 +273,7 @@ export default {
 	place: queue => queue,
 	async load(queue, state, query) {
 		const [jobs, reasons, workers, flows, names, groups] = await Promise.all([
-			call('list_jobs', { queue, state: state || 'ready', ...valuesOf(query) }),
+			loadJobs(queue, state || 'ready', valuesOf(query)),
 			callIfAllowed('queue_reasons', { queue }),
 			callSeldom('workers', { queue }),
 			loadFlows(queue),
@@ -373,7 +281,7 @@ export default {
 			loadBusiest(queue),
 		]);
 		return {
-			jobs: jobs.rows,
+			jobs,
 			reasons: reasons.rows,
 			workers: workers.rows,
 			...flows,
@@ -382,7 +290,7 @@ export default {
 		};
 	},
 	draw(data, queue, state, query) {
-		const { at, queues, workers, flows, minutes, names, groups, lately } = data;
+		const { at, queues, workers, flows, minutes, names, lately } = data;
 		const q = queues.find(one => one.queue === queue);
 		const f = flows.get(queue);
 		const up = workers.filter(w => w.state !== 'silent');
@@ -419,9 +327,9 @@ export default {
 					concurrencyTile(q, up),
 					rateTile(q, lately),
 					q.group_concurrency
-						? groupTile(q, groups, data.moreGroups)
+						? groupTile(data)
 						: workerTile(workers, up),
-					backlogTile(q, minutes.get(queue)),
+					backlogTile(q, minutes.get(queue), heldFor(q, data)),
 				),
 			),
 			f &&
@@ -435,7 +343,7 @@ export default {
 			h(
 				'div',
 				{ class: 'columns wide-left', 'data-key': 'statistics' },
-				nameTable(queue, names),
+				namePanel(names, [q]),
 				busiestGroups(q, data),
 			),
 			jobList(q, state || 'ready', valuesOf(query), data),

@@ -18,6 +18,7 @@ import {
 	jobLink,
 	joined,
 	name,
+	onPhone,
 	orDash,
 	panel,
 	state,
@@ -90,9 +91,18 @@ function scheduleTable(schedules, at) {
 			{
 				head: 'Schedule',
 				main: true,
-				cell: s => name(s.name, `#schedules/${encodeURIComponent(s.name)}`),
+				cell: s => [
+					name(s.name, `#schedules/${encodeURIComponent(s.name)}`),
+					onPhone('next: ', next(s, at)),
+				],
 			},
-			{ head: 'Last run', cell: s => (s.runs ? result(s.runs.at(-1)) : faint('none yet')) },
+			{
+				head: 'Last run',
+				cell: s =>
+					s.runs
+						? [result(s.runs.at(-1)), onPhone(when(s.runs.at(-1).instant, at))]
+						: faint('none yet'),
+			},
 			{ head: 'When', class: 'wide', cell: s => orDash(when(s.runs?.at(-1).instant, at)) },
 			schedules.some(s => s.error) && {
 				head: 'Error',

@@ -34,7 +34,9 @@ function makeAxis(start, end, ended) {
 		step >= 86400
 			? new Date(time * 1000).toISOString().slice(5, 10)
 			: timeOfDay(time * 1000).slice(0, step < 60 ? 8 : 5);
-	return { x, end, ticks, label, ended };
+	// A phone has room for every other label, and for none beside that of the end.
+	const onPhone = i => i % 2 === 1 && x(ticks[i]) < 82;
+	return { x, end, ticks, label, onPhone, ended };
 }
 
 // A solid bar is time on a worker. A bar with an outline is time in which the job waited.
@@ -327,7 +329,11 @@ export function timelinePanel(job, { at, timeline, children }) {
 					axis.ticks.map((time, i) =>
 						h(
 							'text',
-							{ class: `x ${i % 2 ? '' : 'wide'}`, x: `${axis.x(time)}%`, y: '50%' },
+							{
+								class: axis.onPhone(i) ? 'x' : 'x wide',
+								x: `${axis.x(time)}%`,
+								y: '50%',
+							},
 							axis.label(time),
 						),
 					),

@@ -17,6 +17,7 @@ import {
 	meter,
 	name,
 	ofLimit,
+	onPhone,
 	orDash,
 	panel,
 	segments,
@@ -175,11 +176,15 @@ function buttons(w) {
 function workerTable(workers, version, at) {
 	const ago = time => secondsOf(at) - secondsOf(time);
 	const tone = w => (w.state === 'silent' ? 'critical' : 'active');
+	const heartbeat = w =>
+		w.state === 'silent'
+			? toned('critical', when(w.heartbeat, at))
+			: orDash(when(w.heartbeat, at));
 	return table(
 		'Workers',
 		[
 			{ head: 'Worker', main: true, cell: w => name(w.worker) ?? faint('without a name') },
-			{ head: 'Status', cell: w => STATUS[w.state]() },
+			{ head: 'Status', cell: w => [STATUS[w.state](), onPhone(heartbeat(w))] },
 			{
 				head: 'Queues',
 				class: 'wide',
@@ -215,14 +220,7 @@ function workerTable(workers, version, at) {
 				class: 'num wide',
 				cell: w => orDash(w.oldest && duration(ago(w.oldest))),
 			},
-			{
-				head: 'Heartbeat',
-				class: 'num',
-				cell: w =>
-					w.state === 'silent'
-						? toned('critical', when(w.heartbeat, at))
-						: orDash(when(w.heartbeat, at)),
-			},
+			{ head: 'Heartbeat', class: 'num wide', cell: heartbeat },
 			{
 				head: 'Version',
 				class: 'apart wide',
@@ -240,7 +238,7 @@ function workerTable(workers, version, at) {
 				class: 'num optional',
 				cell: w => orDash(w.started && w.state !== 'silent' && span(ago(w.started))),
 			},
-			actionColumn(buttons, 'wide'),
+			actionColumn(buttons, 'stacked'),
 		],
 		workers,
 		w => `worker ${w.worker}`,

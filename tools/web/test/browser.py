@@ -229,6 +229,27 @@ class Browser:
             return page.scrollWidth - page.clientWidth;
             """)
 
+    def in_view(self, element):
+        """Returns true if all of an element is visible without scrolling sideways."""
+        return self.driver.execute_script(
+            """
+            const [e] = arguments;
+            return e.getBoundingClientRect().right <= innerWidth && e.scrollWidth <= e.clientWidth;
+            """,
+            element,
+        )
+
+    def overlap(self, selector):
+        """Returns true if a visible element of a line reaches into the next one."""
+        return self.driver.execute_script(
+            """
+            return [...document.querySelectorAll(arguments[0])]
+                .map(e => e.getBoundingClientRect()).filter(box => box.width > 0)
+                .some((box, i, all) => i > 0 && box.left < all[i - 1].right + 4);
+            """,
+            selector,
+        )
+
     def height(self):
         """That of the whole screen, in pixels."""
         return self.driver.execute_script("return document.documentElement.scrollHeight")

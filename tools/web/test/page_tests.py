@@ -581,10 +581,14 @@ def test_no_payloads(web):
 def test_dead_letters_by_error(web):
     web.queue("orders", ", max_attempts => 1")
     web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 7)")
-    web.sql("""SELECT jobq.fail(job_id, token, 'no stock for ' || job_id)
+    web.sql("""SELECT jobq.fail(job_id, token, 'no stock for the article number ' || job_id)
                FROM jobq.dequeue('orders', 5)""")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('orders', 2)")
     page = open_page(web, screen="dead")
+    page.look(390, "light")
+    error = page.get("cell", "no stock for the article")
+    assert page.in_view(error) and "orders" in error.text, error.text
+    page.look(1360, "light")
     page.press("no address")
     page.get("heading", "Queues / orders")
     page.sees("no address")
@@ -697,6 +701,9 @@ def test_past_runs_of_a_schedule(web):
                    ('nightly', '2026-01-02 02:30+0', 'failed', '2026-01-02 02:30+0', 'no role'),
                    ('weekly', '2026-01-05 02:30+0', 'missed', '2026-01-05 09:00+0', 'no server')""")
     page = open_page(web, screen="schedules")
+    page.look(390, "light")
+    assert "days ago" in page.get("row", "nightly").text
+    page.look(1360, "light")
     page.press("nightly")
     page.get("row", "no role")
     page.gone("row", "weekly")
@@ -712,8 +719,16 @@ def test_change_the_limits_of_a_queue(web):
     page.fill("Jobs per interval", "100")
     page.fill("Interval", "1 min")
     page.press("Save")
-    page.sees("of 100/min")
+    page.sees("of 100 cost units/min")
     assert web.sql("SELECT concurrency, rate_limit FROM jobq.queues") == [(None, 100)]
+    web.sql("SELECT jobq.alter_queue('mail', keep_completed => '0')")
+    page.sees("mail keeps no history")
+    page.sees("100 cost units/min")
+    # A question does not follow the user to another screen.
+    page.press("Edit limits")
+    page.get("dialog")
+    page.show(web.url, "workers")
+    assert not page.all("dialog")
 
 
 def test_release_the_jobs_of_a_silent_worker(web):
@@ -721,6 +736,8 @@ def test_release_the_jobs_of_a_silent_worker(web):
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '2 hours')")
     page = open_page(web, screen="workers")
+    page.look(390, "light")
+    assert page.in_view(page.get("button", "Drain"))
     page.press("Requeue 12 jobs", page.get("row", "w3"))
     page.press("Requeue 12 jobs", page.get("dialog"))
     page.sees("12 jobs can run again.")
@@ -794,7 +811,13 @@ def test_send_a_signal_and_reschedule(web):
     web.queue("orders")
     job = web.sql("SELECT jobq.enqueue('orders')")[0][0]
     web.sql("SELECT jobq.suspend(job_id, token, 'paid') FROM jobq.dequeue('orders')")
-    page = open_page(web, screen=f"job/{job}")
+    after = web.sql("SELECT jobq.enqueue('orders', after => ARRAY[%s::bigint])", job)[0][0]
+    page = open_page(web, screen="queue/orders/pending")
+    page.get("cell", f"job {job}")
+    web.sql("SELECT jobq.delete_jobs(ARRAY[%s::bigint])", after)
+    page.show(web.url, "queue/orders/suspended")
+    assert re.search(r"signal\s+paid\s+\d+ \w+ ago", page.get("row", "paid").text), page.text()
+    page.show(web.url, f"job/{job}")
     page.press("Reschedule")
     page.fill("Priority", "7")
     page.press("Save")
@@ -1011,6 +1034,8 @@ def test_the_link_on_the_terminal(web):
         page.open("about:blank")
         page.open(link[0])
         page.sees("This link was used already")
+        page.open(link[0][:-64])
+        page.sees("This link is not complete.")
         page.get("button", "Sign in")
         process.terminate()
     os.close(ours)
@@ -1128,8 +1153,14 @@ def test_the_questions_of_somebody_on_call(web):
     page = open_page(web)
     # Which kind of job became slow, and when?
     assert "since" in page.get("row", "translate_page in llm became slower").text
+    row = page.get("row", "slower since")
+    assert re.match(r"translate_page\s+slower since.*llm", row.text, re.S), row.text
+    assert "mail" in page.get("row", "send_receipt").text
+    # How long have jobs waited behind the dead one?
+    assert re.search(r"held 2\d min", page.get("row", "Group blocked").text), page.text()
     # Which tenant fills the queue?
     page.press("Open llm")
+    until(lambda: re.search(r"Busiest groups\s+counted [1-9]\d* s ago", page.text()), "no age")
     page.get("row", "slower since")
     assert re.match(r"acme\s+3 / 3 at limit", page.get("row", "at limit").text), page.text()
     # Are my workers up?
@@ -1144,10 +1175,16 @@ def test_the_questions_of_somebody_on_call(web):
     assert re.search("Dead.*the period is closed", row.text, re.S), row.text
     page.get("img", "Completed, Completed, Completed, Dead", row)
     # Where is this workflow stuck, and how do I get it going?
+    page.show(web.url, "queue/documents/suspended")
+    row = page.get("row", "process_document")
+    assert re.search(r"\d\+? jobs\s+\d+ min ago", row.text), row.text
     page.fill("Search", "document-7912\n")
     page.press("document-7912")
     page.sees("child jobs, and 4 more are dead")
     page.get("row", "budget_approved")
+    page.look(390, "light")
+    assert not page.overlap(".axis text")
+    page.look(1360, "light")
     page.sees("the same in attempts 1 and 2")
     page.sees("12 pages have no text layer")
     page.press("Retry 4 dead jobs")
