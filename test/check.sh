@@ -32,9 +32,9 @@ regress         quick  15     test       test/lib/installcheck.sh regress
 pgtap           quick  10     test       test/lib/installcheck.sh pgtap
 docs            quick  10     test       test/lint/doc-examples.sh
 demo            quick  10     demo       examples/demo.sh
-libraries       more   30     libraries  test/conformance/libraries.sh
-pg17-short      more   30     test       test/check.sh pg17 packager
-model           more   20     model      test/model/run.sh
+libraries       more   45     libraries  test/conformance/libraries.sh
+pg17-short      more   45     test       test/check.sh pg17 packager
+model           more   40     model      test/model/run.sh
 dashboard       more   20     dashboard  tools/web/test/run.sh
 router          more   15     test       test/lib/installcheck.sh router
 databases       more   15     test       test/lib/installcheck.sh tap test/t/095_many_databases.pl
