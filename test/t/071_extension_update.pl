@@ -155,10 +155,11 @@ sub old_objects_work
 	like(sql('SELECT jobq.metrics()', 'old'), qr/^jobq_queues \d+$/m, 'metrics()');
 
 	# Both programs that watch a server are installed before the update.
+	sql(q{SELECT jobq.create_queue('shown')}, 'old');
 	my ($shown, $error) = ('', '');
 	my @top = ($node->installed_command('jobq-top'), '-d', $node->connstr('old'), '-v', 'clear=0', '-v', 'every=0.1');
 	my $top = IPC::Run::start(\@top, '<', \undef, '>', \$shown, '2>', \$error);
-	my $two_rounds = sub { $top->pump_nb if $top->pumpable; return $shown =~ /^queue .*\n(.*\n)*jobq in /m || $error };
+	my $two_rounds = sub { $top->pump_nb if $top->pumpable; return $shown =~ /^shown\b.*\n(.*\n)*jobq in /m || $error };
 	ok(poll_until('jobq-top', $two_rounds), 'jobq-top shows two rounds') or diag($shown);
 	$top->kill_kill;
 	is($error, '', 'without an error');
