@@ -16,7 +16,8 @@ if [ $# -gt 0 ]; then
 	"$python" examples/pipeline/demo.py "$@"
 	exit
 fi
-"$python" -m pytest -p no:cacheprovider -q -rpfE --tb=short examples/pipeline |
+# At the top of a built tree, Python would take jobq.so for the library.
+env -C examples/pipeline "$python" -m pytest -p no:cacheprovider -q -rpfE --tb=short |
 	sed -E 's/^PASSED /ok - /; s/^(FAILED|ERROR) /not ok - /' | tee "$JOBQ_TMP/results"
 status=${PIPESTATUS[0]}
 echo "$(grep -c '^ok - ' "$JOBQ_TMP/results") passed, $(grep -c '^not ok - ' "$JOBQ_TMP/results") failed"

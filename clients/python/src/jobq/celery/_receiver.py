@@ -255,7 +255,7 @@ class Receiver(threading.Thread):
             self._extra = int(rate * PREFETCH_TIME)
 
     def _claim(self, connection: Connection, queues: list[str], most: int, wait: float) -> Rows:
-        call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", "1", None)
+        call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None)
         return connection.query(_rows.FEW, *call, timeout=wait + 5)
 
     def _hold(self, rows: Rows) -> list[Delivery]:
