@@ -259,7 +259,8 @@ class Worker:
                         pass  # It may come back.
 
     def take(self, queues, free):
-        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free, self.chunk_size)
+        batch = min(64, self.chunk_size)
+        rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free, batch)
         if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
             self.queues.pop("q", None)
         for row in rows:
