@@ -219,6 +219,10 @@ SELECT job_id FROM jobq.enqueue_many(queue, CASE WHEN payload IS NOT NULL THEN j
 	on_conflict, unique_until, unique_for, after, after_dead, batch, group_lease, max_delay, ARRAY[cost])
 $$;
 
+-- The libraries call this for a job without options. It needs the privilege to execute enqueue().
+CREATE OR REPLACE FUNCTION jobq._enqueue(queue text, payload text, name text) RETURNS text
+	LANGUAGE sql AS $$SELECT jobq.enqueue(queue, payload::pg_catalog.jsonb, name)::pg_catalog.text$$;
+
 -- Begins to send the jobs to the other server, and sends all again that are still here. That server
 -- leaves out those that it has. If this fails, call it again.
 CREATE OR REPLACE FUNCTION jobq.publish_outbox(name text DEFAULT 'jobq_outbox') RETURNS void
@@ -276,8 +280,8 @@ $$;
 
 -- The libraries ask this with each enqueue. The queues are on the other server.
 CREATE OR REPLACE FUNCTION jobq.can_create_queue(name text) RETURNS boolean
-	LANGUAGE sql IMMUTABLE RETURN false;
+	LANGUAGE sql IMMUTABLE AS 'SELECT false';
 
 REVOKE ALL ON ALL ROUTINES IN SCHEMA jobq FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION jobq.can_create_queue TO PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq._enqueue, jobq.can_create_queue TO PUBLIC;
 COMMIT;

@@ -13,10 +13,8 @@
 
 #include "access/xact.h"
 #include "executor/executor.h"
-#include "funcapi.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
-#include "utils/tuplestore.h"
 
 #include "api/dequeue.h"
 #include "api/finish.h"
@@ -162,9 +160,9 @@ end_expired(Leasing *l, const Ticket *ticket, TupleTableSlot *job)
 	return true;
 }
 
-/* Adds a job to the current lease, and a row for it to the result. */
+/* Adds a job to the current lease, and to the result. */
 static void
-lease_job(Leasing *l, const Ticket *ticket, TupleTableSlot *job, ReturnSetInfo *rsinfo)
+lease_job(Leasing *l, const Ticket *ticket, TupleTableSlot *job, Deliveries *out)
 {
 	Datum values[NUM_DELIVERY_ANY];
 	bool nulls[NUM_DELIVERY_ANY];
@@ -207,9 +205,7 @@ lease_job(Leasing *l, const Ticket *ticket, TupleTableSlot *job, ReturnSetInfo *
 	if (ticket->lane != LANE_FRESH)
 		values[DELIVERY_STEPS] =
 			steps_read(l->request->queue, ticket->job_id, &nulls[DELIVERY_STEPS]);
-	if (rsinfo->setDesc->natts > DELIVERY_QUEUE)
-		values[DELIVERY_QUEUE] = CStringGetTextDatum(l->request->queue->name);
-	tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+	deliveries_add(out, l->request->queue->name, values, nulls);
 }
 
 /* What is needed to read jobs. */
@@ -246,7 +242,7 @@ read_to_start(Leasing *l, JobReader *reader, Ticket *ticket)
  * expired.
  */
 static int
-lease_one(Leasing *l, JobReader *reader, Ticket *ticket, ReturnSetInfo *rsinfo)
+lease_one(Leasing *l, JobReader *reader, Ticket *ticket, Deliveries *out)
 {
 	int64 timeout;
 
@@ -256,7 +252,7 @@ lease_one(Leasing *l, JobReader *reader, Ticket *ticket, ReturnSetInfo *rsinfo)
 	if (l->row.njobs == 0 || l->row.njobs == JOBQ_MAX_LEASE_JOBS || l->timeout != timeout ||
 		l->row.group_id > 0 || l->row.crashes > 0 || ticket->crashes > 0)
 		open_lease(l, timeout, ticket);
-	lease_job(l, ticket, reader->slot, rsinfo);
+	lease_job(l, ticket, reader->slot, out);
 	return 1;
 }
 
@@ -266,7 +262,7 @@ lease_one(Leasing *l, JobReader *reader, Ticket *ticket, ReturnSetInfo *rsinfo)
  * the lease has no deadline. Returns the number of jobs leased. If it is 0, the lease ends at once.
  */
 static int
-lease_group(Leasing *l, JobReader *reader, Ticket *tickets, int n, ReturnSetInfo *rsinfo)
+lease_group(Leasing *l, JobReader *reader, Ticket *tickets, int n, Deliveries *out)
 {
 	int64 timeout = 0;
 	bool limited = true;
@@ -292,7 +288,7 @@ lease_group(Leasing *l, JobReader *reader, Ticket *tickets, int n, ReturnSetInfo
 				tickets[i].group_lease_length = job_group_lease(reader->slot);
 			open_lease(l, limited ? timeout : 0, &tickets[i]);
 		}
-		lease_job(l, &tickets[i], reader->slot, rsinfo);
+		lease_job(l, &tickets[i], reader->slot, out);
 	}
 	if (given == 0)
 		group_lease_return_unused(l->request->queue, &tickets[n - 1]);
@@ -304,7 +300,7 @@ lease_group(Leasing *l, JobReader *reader, Ticket *tickets, int n, ReturnSetInfo
  * *may_be_lost to false if a crash must not undo this (see xact_call_end()).
  */
 static int
-lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, ReturnSetInfo *rsinfo,
+lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, Deliveries *out,
 			  bool *may_be_lost)
 {
 	int given = 0;
@@ -326,12 +322,12 @@ lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, ReturnSetInfo
 		run = 1;
 		if (tickets[i].group_id == 0)
 		{
-			given += lease_one(&l, &reader, &tickets[i], rsinfo);
+			given += lease_one(&l, &reader, &tickets[i], out);
 			continue;
 		}
 		while (i + run < n && tickets[i + run].group_id > 0 && !tickets[i + run].starts_lease)
 			run++;
-		given += lease_group(&l, &reader, &tickets[i], run, rsinfo);
+		given += lease_group(&l, &reader, &tickets[i], run, out);
 	}
 	write_lease(&l);
 	xact_count(request->queue, COUNT_ACTIVE, given);
@@ -356,7 +352,7 @@ lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, ReturnSetInfo
  * has found no other job, so that no other group has to wait.
  */
 static int
-dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost)
+dequeue_same_group(const ClaimRequest *request, Deliveries *out, bool *may_be_lost)
 {
 	Ticket jobs[JOBQ_MAX_LEASE_JOBS];
 	SuspectRoom room = {.db = request->db, .worker = request->worker};
@@ -373,7 +369,7 @@ dequeue_same_group(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 	suspect_room_end(&room);
 	claim_budget_end(request->budget);
 	group_lease_close(&claim.tables);
-	return lease_tickets(request, jobs, n, rsinfo, may_be_lost);
+	return lease_tickets(request, jobs, n, out, may_be_lost);
 }
 
 /* Returns true if the call can take more jobs. An executor takes one lease at a time. */
@@ -389,7 +385,7 @@ wants_more(const ClaimRequest *request, int given)
  * again to get as many as the caller wants.
  */
 static int
-claim_and_lease(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost)
+claim_and_lease(const ClaimRequest *request, Deliveries *out, bool *may_be_lost)
 {
 	Ticket few[8];
 	Ticket *tickets =
@@ -404,14 +400,14 @@ claim_and_lease(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be
 	{
 		int last = before = expired;
 
-		given += lease_tickets(&rest, tickets, claim_tickets(&rest, tickets), rsinfo, may_be_lost);
+		given += lease_tickets(&rest, tickets, claim_tickets(&rest, tickets), out, may_be_lost);
 		/* If all jobs that were taken from a group had expired, take its next ones at once. */
 		while (expired > last && wants_more(request, given))
 		{
 			last = expired;
 			CommandCounterIncrement();
 			rest.max_jobs = request->max_jobs - given;
-			given += dequeue_same_group(&rest, rsinfo, may_be_lost);
+			given += dequeue_same_group(&rest, out, may_be_lost);
 		}
 		rest.max_jobs = request->max_jobs - given;
 	} while (expired > before && wants_more(request, given));
@@ -428,39 +424,39 @@ claim_and_lease(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be
  * Its ticket returns only at the commit, so a claim does not see it.
  */
 static int
-claim_by_turns(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost)
+claim_by_turns(const ClaimRequest *request, Deliveries *out, bool *may_be_lost)
 {
 	ClaimRequest part = *request;
 	int16 priority;
 	int given;
 
 	if (!backlog_has_turn(request->queue, request->groups, &priority))
-		return claim_and_lease(request, rsinfo, may_be_lost);
+		return claim_and_lease(request, out, may_be_lost);
 	part.below = &priority;
-	given = claim_and_lease(&part, rsinfo, may_be_lost);
+	given = claim_and_lease(&part, out, may_be_lost);
 	part.below = NULL;
 	if (wants_more(request, given))
 	{
 		part.max_jobs = request->max_jobs - given;
-		given += dequeue_same_group(&part, rsinfo, may_be_lost);
+		given += dequeue_same_group(&part, out, may_be_lost);
 	}
 	if (wants_more(request, given))
 	{
 		part.max_jobs = request->max_jobs - given;
-		given += claim_and_lease(&part, rsinfo, may_be_lost);
+		given += claim_and_lease(&part, out, may_be_lost);
 	}
 	return given;
 }
 
 /* A function that takes jobs and adds them to the result. Returns their number. */
-typedef int (*Take)(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost);
+typedef int (*Take)(const ClaimRequest *request, Deliveries *out, bool *may_be_lost);
 
 /*
  * Calls a function that takes jobs, for as many as the concurrency of the queue allows. Returns
  * their number.
  */
 static int
-take_reserved(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
+take_reserved(const ClaimRequest *request, Deliveries *out, bool *may_be_lost, Take take)
 {
 	ClaimRequest allowed = *request;
 	int given;
@@ -471,14 +467,14 @@ take_reserved(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_l
 		claim_refused(request->queue);
 		return 0;
 	}
-	given = take(&allowed, rsinfo, may_be_lost);
+	given = take(&allowed, out, may_be_lost);
 	limit_return(request->queue, allowed.max_jobs, given);
 	return given;
 }
 
 /* Does the same, but only until the jobs cost as much as the rates of the queue allow. */
 static int
-take_within_rates(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
+take_within_rates(const ClaimRequest *request, Deliveries *out, bool *may_be_lost, Take take)
 {
 	ClaimBudget any_size = {.bytes = CLAIM_ANY_SIZE};
 	ClaimRequest allowed = *request;
@@ -493,7 +489,7 @@ take_within_rates(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_
 		claim_refused(request->queue);
 		return 0;
 	}
-	given = take_reserved(&allowed, rsinfo, may_be_lost, take);
+	given = take_reserved(&allowed, out, may_be_lost, take);
 	allowed.budget->max_cost = 0; /* dequeue_any() continues with other queues */
 	if (rate_end_claim(request->queue, allowed.budget->cost))
 		*may_be_lost = false;
@@ -502,7 +498,7 @@ take_within_rates(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_
 
 /* Does the same within all limits of the queue. */
 static int
-take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost, Take take)
+take_within_limits(const ClaimRequest *request, Deliveries *out, bool *may_be_lost, Take take)
 {
 	QueueInfo *queue = request->queue;
 
@@ -512,10 +508,10 @@ take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
 		return 0;
 	}
 	if (rate_applies(queue))
-		return take_within_rates(request, rsinfo, may_be_lost, take);
+		return take_within_rates(request, out, may_be_lost, take);
 	if (queue->concurrency > 0)
-		return take_reserved(request, rsinfo, may_be_lost, take);
-	return take(request, rsinfo, may_be_lost);
+		return take_reserved(request, out, may_be_lost, take);
+	return take(request, out, may_be_lost);
 }
 
 /*
@@ -524,11 +520,11 @@ take_within_limits(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may
  * xact_call_begin() and xact_call_end().
  */
 int
-dequeue_once(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lost)
+dequeue_once(const ClaimRequest *request, Deliveries *out, bool *may_be_lost)
 {
 	if (unlikely(xact_is_test))
 		test_transaction_catch_up(request->db, request->queue);
-	return take_within_limits(request, rsinfo, may_be_lost, claim_by_turns);
+	return take_within_limits(request, out, may_be_lost, claim_by_turns);
 }
 
 /*
@@ -539,10 +535,10 @@ dequeue_once(const ClaimRequest *request, ReturnSetInfo *rsinfo, bool *may_be_lo
 int
 dequeue_for_executor(const ClaimRequest *request, Tuplestorestate *result, TupleDesc desc)
 {
-	ReturnSetInfo rsinfo = {.type = T_ReturnSetInfo, .setResult = result, .setDesc = desc};
+	Deliveries out = {.rows = result, .desc = desc};
 	bool may_be_lost = true;
 
-	return dequeue_once(request, &rsinfo, &may_be_lost);
+	return dequeue_once(request, &out, &may_be_lost);
 }
 
 /* Called by wait_unwoken() for a drained worker. */
@@ -593,7 +589,7 @@ typedef struct DequeueWait
 	ClaimRequest request;
 	text *queue_name;
 	int64 wait; /* longest wait in microseconds */
-	ReturnSetInfo *rsinfo;
+	Deliveries out;
 	bool may_be_lost;
 	int expired;
 	bool held_back;
@@ -617,7 +613,7 @@ dequeue_check(void *arg)
 	/* The commit that drains the worker wakes all sessions, so this one uses up no wake-up. */
 	if (worker_is_drained(w->request.db, w->request.worker))
 		return true;
-	return dequeue_once(&w->request, w->rsinfo, &w->may_be_lost) > 0 || must_commit(w);
+	return dequeue_once(&w->request, &w->out, &w->may_be_lost) > 0 || must_commit(w);
 }
 
 /*
@@ -675,8 +671,7 @@ begin(FunctionCallInfo fcinfo, DequeueWait *w, const char *function_name, int qu
 	request->expired = &w->expired;
 	request->held_back = &w->held_back;
 	w->wait = dequeue_read_args(fcinfo, first_arg, request);
-	InitMaterializedSRF(fcinfo, 0);
-	w->rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	deliveries_begin_rows(&w->out, fcinfo);
 	w->may_be_lost = true;
 	liveness_watch_client();
 	xact_call_begin(request->db);
@@ -696,7 +691,7 @@ jobq_dequeue(PG_FUNCTION_ARGS)
 
 	begin(fcinfo, &w, "dequeue", 0, 1);
 	if (!dequeue_is_drained(&w.request, w.queue_name, &w.wait) &&
-		dequeue_once(&w.request, w.rsinfo, &w.may_be_lost) == 0 && w.wait > 0 && !must_commit(&w))
+		dequeue_once(&w.request, &w.out, &w.may_be_lost) == 0 && w.wait > 0 && !must_commit(&w))
 		wait_and_dequeue(&w);
 	xact_call_end(w.may_be_lost);
 	dequeue_tell_drained(&w.request);
@@ -729,10 +724,10 @@ jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 		}
 	}
 	if (!dequeue_is_drained(&w.request, w.queue_name, &w.wait) &&
-		dequeue_once(&w.request, w.rsinfo, &w.may_be_lost) == 0)
+		dequeue_once(&w.request, &w.out, &w.may_be_lost) == 0)
 	{
 		if (completed)
-			(void) take_within_limits(&w.request, w.rsinfo, &w.may_be_lost, dequeue_same_group);
+			(void) take_within_limits(&w.request, &w.out, &w.may_be_lost, dequeue_same_group);
 		else if (w.wait > 0 && !must_commit(&w))
 			wait_and_dequeue(&w);
 	}

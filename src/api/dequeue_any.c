@@ -8,7 +8,6 @@
 #include "postgres.h"
 
 #include "access/xact.h"
-#include "funcapi.h"
 #include "utils/array.h"
 
 #include "api/dequeue.h"
@@ -21,6 +20,7 @@
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_dequeue_any);
+PG_FUNCTION_INFO_V1(jobq_dequeue_any_json);
 
 /* A call of dequeue_any(). */
 typedef struct DequeueAny
@@ -30,7 +30,7 @@ typedef struct DequeueAny
 	ClaimBudget budget;
 	QueueSet set;
 	int group_batch[JOBQ_MAX_ANY_QUEUES]; /* for each name of the set */
-	ReturnSetInfo *rsinfo;
+	Deliveries *out;
 	bool may_be_lost;
 	int expired;
 	bool held_back;
@@ -66,7 +66,7 @@ take(void *arg)
 		one.queue = a->set.queues[i];
 		one.group_batch = a->group_batch[name];
 		one.max_jobs = Min(a->set.max_jobs[name] - taken_of_name, a->request.max_jobs - taken);
-		n = one.max_jobs > 0 ? dequeue_once(&one, a->rsinfo, &a->may_be_lost) : 0;
+		n = one.max_jobs > 0 ? dequeue_once(&one, a->out, &a->may_be_lost) : 0;
 		taken += n;
 		taken_of_name += n;
 	}
@@ -105,16 +105,11 @@ read_each(FunctionCallInfo fcinfo, int argno, const char *name, const QueueSet *
 	}
 }
 
-/*
- * jobq.dequeue_any(): takes up to max_jobs jobs of the queues, in the order of the array, and
- * returns them with the names of their queues. If there is none, waits for one.
- *
- * Errors: those of dequeue() and of queue_set_resolve().
- */
-Datum
-jobq_dequeue_any(PG_FUNCTION_ARGS)
+/* Does the work of dequeue_any() and _dequeue_any(), which have the same arguments. */
+static void
+dequeue_any(FunctionCallInfo fcinfo, Deliveries *out)
 {
-	DequeueAny a = {.may_be_lost = true};
+	DequeueAny a = {.out = out, .may_be_lost = true};
 	int64 wait;
 	bool wanted = false;
 
@@ -134,8 +129,6 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	a.budget.share = a.max_bytes / a.request.max_jobs;
 	a.request.budget = a.max_bytes > 0 ? &a.budget : NULL;
 	queue_set_resolve(&a.set);
-	InitMaterializedSRF(fcinfo, 0);
-	a.rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	liveness_watch_client();
 	xact_call_begin(a.request.db);
 	if (!dequeue_is_drained(&a.request, NULL, &wait) && !take(&a) && wait > 0 && wanted &&
@@ -147,5 +140,35 @@ jobq_dequeue_any(PG_FUNCTION_ARGS)
 	}
 	xact_call_end(a.may_be_lost);
 	dequeue_tell_drained(&a.request);
+}
+
+/*
+ * jobq.dequeue_any(): takes up to max_jobs jobs of the queues, in the order of the array, and
+ * returns them with the names of their queues. If there is none, waits for one.
+ *
+ * Errors: those of dequeue() and of queue_set_resolve().
+ */
+Datum
+jobq_dequeue_any(PG_FUNCTION_ARGS)
+{
+	Deliveries out;
+
+	deliveries_begin_rows(&out, fcinfo);
+	dequeue_any(fcinfo, &out);
 	return (Datum) 0;
+}
+
+/* jobq._dequeue_any(): does the same, but returns the jobs as one JSON text, or null. */
+Datum
+jobq_dequeue_any_json(PG_FUNCTION_ARGS)
+{
+	Deliveries out;
+	text *jobs;
+
+	deliveries_begin_json(&out);
+	dequeue_any(fcinfo, &out);
+	jobs = deliveries_end_json(&out);
+	if (jobs == NULL)
+		PG_RETURN_NULL();
+	PG_RETURN_TEXT_P(jobs);
 }

@@ -4,6 +4,7 @@
 
 #include "jobq.h"
 
+extern void enqueue_init_call(FunctionCallInfo call);
 extern Datum enqueue_one(FunctionCallInfo fcinfo, const char *function_name, bool opens,
 						 int64 parent);
 

@@ -37,9 +37,7 @@ enqueue_as_asked(FunctionCallInfo fcinfo)
 {
 	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
 
-	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
-	for (int i = 0; i < call->nargs; i++)
-		call->args[i] = (NullableDatum){.isnull = true};
+	enqueue_init_call(call);
 	for (int i = 0; i < lengthof(relayed); i++)
 		call->args[relayed[i]] = fcinfo->args[i + 1];
 	return DatumGetInt64(enqueue_one(call, "enqueue", false, 0));

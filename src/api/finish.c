@@ -27,6 +27,7 @@ PG_FUNCTION_INFO_V1(jobq_fail);
 PG_FUNCTION_INFO_V1(jobq_nack);
 PG_FUNCTION_INFO_V1(jobq_release);
 PG_FUNCTION_INFO_V1(jobq_complete_many);
+PG_FUNCTION_INFO_V1(jobq_complete_many_json);
 PG_FUNCTION_INFO_V1(jobq_fail_many);
 PG_FUNCTION_INFO_V1(jobq_release_many);
 
@@ -268,16 +269,36 @@ read_failures(FunctionCallInfo fcinfo, LeaseItem *items, int n)
 	}
 }
 
-/* Does the work of the _many forms. */
-static Datum
-finish_many(FunctionCallInfo fcinfo, DbSlot *db, const FinishCall *call, LeaseItem *items, int n)
+/* Ends the work on the jobs of a list, as a call of its own, and sets the status of each item. */
+static void
+finish_many(DbSlot *db, const FinishCall *call, LeaseItem *items, int n)
 {
-	InitMaterializedSRF(fcinfo, 0);
 	xact_call_begin(db);
 	finish_list(call, items, n);
-	lease_items_result(fcinfo, items, n);
 	xact_call_end(false);
+}
+
+/* Returns a row for each item from an SQL function. */
+static Datum
+status_rows(FunctionCallInfo fcinfo, LeaseItem *items, int n)
+{
+	InitMaterializedSRF(fcinfo, 0);
+	lease_items_result(fcinfo, items, n);
 	return (Datum) 0;
+}
+
+/* Does the work of complete_many() and _complete_many(). Returns the items, and sets *n. */
+static LeaseItem *
+complete_many(FunctionCallInfo fcinfo, int *n)
+{
+	FinishCall call = {.function = FINISH_COMPLETE};
+	DbSlot *db = call_check("complete_many", CALL_USES_TOKEN);
+	LeaseItem *items = lease_items_args(fcinfo, n);
+
+	if (!PG_ARGISNULL(2))
+		read_results(PG_GETARG_JSONB_P(2), items, *n);
+	finish_many(db, &call, items, *n);
+	return items;
 }
 
 /*
@@ -290,14 +311,32 @@ finish_many(FunctionCallInfo fcinfo, DbSlot *db, const FinishCall *call, LeaseIt
 Datum
 jobq_complete_many(PG_FUNCTION_ARGS)
 {
-	FinishCall call = {.function = FINISH_COMPLETE};
-	DbSlot *db = call_check("complete_many", CALL_USES_TOKEN);
 	int n;
-	LeaseItem *items = lease_items_args(fcinfo, &n);
+	LeaseItem *items = complete_many(fcinfo, &n);
 
-	if (!PG_ARGISNULL(2))
-		read_results(PG_GETARG_JSONB_P(2), items, n);
-	return finish_many(fcinfo, db, &call, items, n);
+	return status_rows(fcinfo, items, n);
+}
+
+/*
+ * _complete_many(job_ids, tokens, results): does the same, but returns only the statuses other than
+ * ok, as a JSON array of [position, status]. Returns null if there is none.
+ */
+Datum
+jobq_complete_many_json(PG_FUNCTION_ARGS)
+{
+	int n;
+	LeaseItem *items = complete_many(fcinfo, &n);
+	StringInfoData json;
+
+	initStringInfo(&json);
+	for (int i = 0; i < n; i++)
+		if (items[i].status != ITEM_OK)
+			appendStringInfo(&json, "%s[%d, \"%s\"]", json.len == 0 ? "[" : ", ", i + 1,
+							 item_status_name(items[i].status));
+	if (json.len == 0)
+		PG_RETURN_NULL();
+	appendStringInfoChar(&json, ']');
+	PG_RETURN_TEXT_P(cstring_to_text_with_len(json.data, json.len));
 }
 
 /*
@@ -317,7 +356,8 @@ jobq_fail_many(PG_FUNCTION_ARGS)
 	LeaseItem *items = lease_items_args(fcinfo, &n);
 
 	read_failures(fcinfo, items, n);
-	return finish_many(fcinfo, db, &call, items, n);
+	finish_many(db, &call, items, n);
+	return status_rows(fcinfo, items, n);
 }
 
 /*
@@ -334,5 +374,6 @@ jobq_release_many(PG_FUNCTION_ARGS)
 
 	call.delay = arg_interval(fcinfo, 2, "delay", 0, 0, JOBQ_MAX_DELAY_USECS);
 	call.reason = PG_ARGISNULL(3) ? NULL : PG_GETARG_TEXT_PP(3);
-	return finish_many(fcinfo, db, &call, items, n);
+	finish_many(db, &call, items, n);
+	return status_rows(fcinfo, items, n);
 }

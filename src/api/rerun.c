@@ -98,9 +98,7 @@ jobq_rerun(PG_FUNCTION_ARGS)
 
 	(void) call_check("rerun", CALL_WRITES);
 	queue = find_finished(&search, arg_int64(fcinfo, 0, "job_id"));
-	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
-	for (int i = 0; i < call->nargs; i++)
-		call->args[i] = (NullableDatum){.isnull = true};
+	enqueue_init_call(call);
 	for (int i = 0; i < lengthof(copied); i++)
 	{
 		NullableDatum *argument = &call->args[copied[i].argument];

@@ -133,9 +133,7 @@ enqueue_child(const Spawn *s, JsonbValue *element)
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("a child must be a JSON object"),
 				 errhint("For example: {\"name\": \"page\", \"payload\": 1}.")));
-	InitFunctionCallInfoData(*call, NULL, NUM_ENQUEUE_ARGS, InvalidOid, NULL, NULL);
-	for (int i = 0; i < call->nargs; i++)
-		call->args[i] = (NullableDatum){.isnull = true};
+	enqueue_init_call(call);
 	it = JsonbIteratorInit(element->val.binary.data);
 	while ((token = JsonbIteratorNext(&it, &key, true)) != WJB_DONE)
 		if (token == WJB_KEY && JsonbIteratorNext(&it, &value, true) == WJB_VALUE)

@@ -9,6 +9,24 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, b
 TARGET jobq.open_batch;
 $body$);
 
+-- It does not return NULL for a missing queue, because can_create_queue() is false here.
+INSERT INTO body VALUES ('_enqueue', 'plpgsql', $body$
+BEGIN
+	RETURN @extschema@.enqueue($1, $2::jsonb, $3);
+END
+$body$);
+
+INSERT INTO body VALUES ('_complete_many', 'plpgsql', $body$
+BEGIN
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN jobq_router._complete_many(jobq_router.of_first(job_ids), $1, $2, $3);
+	END IF;
+	RETURN jsonb_agg(jsonb_build_array(c.i, c.status) ORDER BY c.i)
+		FROM @extschema@.complete_many($1, $2, $3) WITH ORDINALITY c(job_id, status, i)
+		WHERE c.status <> 'ok';
+END
+$body$);
+
 -- Children stay on the shard of their parent. The shard refuses elements that are not valid.
 INSERT INTO body VALUES ('spawn', 'plpgsql', $body$
 DECLARE
@@ -39,8 +57,8 @@ BEGIN
 END
 $body$);
 
--- A worker asks for the time in the statement that claims jobs, once for each job. A shard that
--- does not answer must not cost it the jobs of another one.
+-- A worker may ask for the time in the statement that claims jobs. A shard that does not answer
+-- must not cost it the jobs of another one.
 INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');
 
 -- A shard would commit the new queue by itself, and the question would cost each enqueue a call.
@@ -114,7 +132,9 @@ $body$);
 -- each other shard.
 --
 -- A shard that fails is left out for 5 seconds. The call fails if all of them do.
-INSERT INTO body VALUES ('dequeue_any', 'plpgsql', $body$
+--
+-- _dequeue_any() differs only in its result. The text of the shard passes through unchanged.
+INSERT INTO body SELECT name, 'plpgsql', format($body$
 DECLARE
 	till timestamptz := clock_timestamp()
 		+ CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
@@ -132,11 +152,12 @@ DECLARE
 	max_here int[] := max_each;
 	batch_here int[] := group_batch_each;
 	wait_here interval;
+	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	LOOP
 		-- Without a queue, a shard says what is wrong.
-		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
+		p := coalesce(up[1 + asked %% greatest(cardinality(up), 1)], 0);
 		IF several AND cardinality(queues) > 1 THEN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
@@ -150,13 +171,13 @@ BEGIN
 				WHEN asked >= cardinality(up) THEN '250 ms'
 				ELSE '0' END) END;
 		BEGIN
-			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease,
+			%s(p, queues_here, max_jobs, lease,
 				worker, wait_here, group_batch, groups, max_here, max_bytes, batch_here);
-			IF FOUND THEN
+			IF %s THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
 				END IF;
-				RETURN;
+				%s;
 			END IF;
 			asked := asked + 1;
 		EXCEPTION WHEN OTHERS THEN
@@ -173,8 +194,13 @@ BEGIN
 			up := jobq_router.reachable(places);
 		END IF;
 	END LOOP;
+	%3$s;
 END
-$body$);
+$body$, take, has_jobs, finish)
+FROM (VALUES
+	('dequeue_any', 'RETURN QUERY SELECT * FROM jobq_router.dequeue_any', 'FOUND', 'RETURN'),
+	('_dequeue_any', 'jobs := jobq_router._dequeue_any', 'jobs IS NOT NULL', 'RETURN jobs'))
+	form(name, take, has_jobs, finish);
 
 -- A shard that does not answer must not keep a worker from the others.
 INSERT INTO body VALUES ('report_worker', 'plpgsql', $body$

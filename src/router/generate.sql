@@ -41,14 +41,15 @@ INSERT INTO route VALUES
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,
 		enqueue_many,events,find_job,job_stats,open_batch,queue_reasons,redrive,rename_queue,
-		report_worker,schedule,spawn,wait_job}'),
+		report_worker,schedule,spawn,wait_job,_complete_many,_dequeue_any,_enqueue}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
 		wait_any,wait_idle}'),
 	('absent', '{database_metrics,discard_outbox,metrics,outbox_metrics,queue_metrics,queue_rates,
 		receive_outbox,retry_outbox,set_shard,stop_handlers}');
 INSERT INTO route
 SELECT 'absent', array_agg(proname) FROM pg_proc
-WHERE pronamespace = 'jobq'::regnamespace AND starts_with(proname, '_');
+WHERE pronamespace = 'jobq'::regnamespace AND starts_with(proname, '_')
+	AND NOT EXISTS (SELECT FROM route WHERE proname = ANY (names));
 
 -- The functions of jobq. call: the arguments as $2, $3, ..; the first one is the shard.
 CREATE TEMP TABLE f AS

@@ -1,5 +1,14 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
 CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
+CREATE FUNCTION jobq_router._complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb) RETURNS text
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._complete_many($2, $3, $4) x; $$;
+CREATE FUNCTION jobq_router._dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer, group_batch_each integer[]) RETURNS text
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._dequeue_any($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
+CREATE FUNCTION jobq_router._enqueue(at int, queue text, payload text, name text) RETURNS text
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, reset text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33) x; $$;
@@ -144,6 +153,93 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.undrain_worker($2) x; $$;
 CREATE FUNCTION jobq_router.unschedule(at int, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.unschedule($2) x; $$;
+CREATE FUNCTION @extschema@._complete_many(job_ids bigint[], tokens bigint[], results jsonb)
+	RETURNS text
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	IF jobq_router.of_one(job_ids) THEN
+		RETURN jobq_router._complete_many(jobq_router.of_first(job_ids), $1, $2, $3);
+	END IF;
+	RETURN jsonb_agg(jsonb_build_array(c.i, c.status) ORDER BY c.i)
+		FROM @extschema@.complete_many($1, $2, $3) WITH ORDINALITY c(job_id, status, i)
+		WHERE c.status <> 'ok';
+END
+$$;
+CREATE FUNCTION @extschema@._dequeue_any(queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer, group_batch_each integer[])
+	RETURNS text
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	till timestamptz := clock_timestamp()
+		+ CASE WHEN wait BETWEEN '0' AND '24 h' THEN wait ELSE '0' END;
+	shards int := jobq_router.shards();
+	last int := nullif(current_setting('jobq_router.last', true), '');
+	-- Now and then a worker begins elsewhere, so that no shard waits for ever.
+	places int[] := jobq_router.shard_order(queues,
+		CASE WHEN random() > 1.0 / 32 THEN last END, shards);
+	several boolean := cardinality(places) > 1;
+	up int[] := CASE WHEN several THEN jobq_router.reachable(places) ELSE places END;
+	asked int := 0;
+	p int;
+	here int[];
+	queues_here text[] := queues;
+	max_here int[] := max_each;
+	batch_here int[] := group_batch_each;
+	wait_here interval;
+	jobs text; -- only for _dequeue_any()
+	spare int := jobq_router.keep_spare_memory();
+BEGIN
+	LOOP
+		-- Without a queue, a shard says what is wrong.
+		p := coalesce(up[1 + asked % greatest(cardinality(up), 1)], 0);
+		IF several AND cardinality(queues) > 1 THEN
+			here := jobq_router.queues_on(p, queues, shards);
+			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
+			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
+			batch_here := jobq_router.pick('group_batch_each', group_batch_each,
+				cardinality(queues), here);
+		END IF;
+		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
+			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
+				WHEN NOT several THEN interval '1 s'
+				WHEN asked >= cardinality(up) THEN '250 ms'
+				ELSE '0' END) END;
+		BEGIN
+			jobs := jobq_router._dequeue_any(p, queues_here, max_jobs, lease,
+				worker, wait_here, group_batch, groups, max_here, max_bytes, batch_here);
+			IF jobs IS NOT NULL THEN
+				IF p IS DISTINCT FROM last THEN
+					PERFORM set_config('jobq_router.last', p::text, false);
+				END IF;
+				RETURN jobs;
+			END IF;
+			asked := asked + 1;
+		EXCEPTION WHEN OTHERS THEN
+			up := array_remove(up, p);
+			IF coalesce(up, '{}') = '{}' OR NOT jobq_router.unreachable(SQLSTATE) THEN
+				RAISE;
+			END IF;
+			PERFORM set_config('jobq_router.failed',
+				(coalesce(nullif(current_setting('jobq_router.failed', true), ''), '{}')::jsonb
+					|| jsonb_build_object(p, extract(epoch FROM clock_timestamp())))::text, false);
+		END;
+		IF asked >= cardinality(up) THEN
+			EXIT WHEN clock_timestamp() >= till;
+			up := jobq_router.reachable(places);
+		END IF;
+	END LOOP;
+	RETURN jobs;
+END
+$$;
+CREATE FUNCTION @extschema@._enqueue(queue text, payload text, name text)
+	RETURNS text
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	RETURN @extschema@.enqueue($1, $2::jsonb, $3);
+END
+$$;
 CREATE FUNCTION @extschema@.ack(job_id bigint, token bigint)
 	RETURNS boolean
 	LANGUAGE plproxy
@@ -378,6 +474,7 @@ DECLARE
 	max_here int[] := max_each;
 	batch_here int[] := group_batch_each;
 	wait_here interval;
+	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	LOOP
@@ -419,6 +516,7 @@ BEGIN
 			up := jobq_router.reachable(places);
 		END IF;
 	END LOOP;
+	RETURN;
 END
 $$;
 CREATE FUNCTION @extschema@.drain_worker(worker text, step integer DEFAULT 5, pause interval DEFAULT '00:00:01'::interval)

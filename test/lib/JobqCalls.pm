@@ -14,6 +14,7 @@ my %value = (
 	'text[]' => "'{ready}'",
 	'jsonb' => "'[1]'",
 	'integer' => '1',
+	'integer[]' => "'{1}'",
 	'bigint' => '1',
 	'bigint[]' => "'{1}'",
 	'boolean' => 'true',

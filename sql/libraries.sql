@@ -1,0 +1,78 @@
+-- The functions that the libraries call for each job.
+\i sql/include/setup.sql
+SELECT jobq.create_queue('a', lease => '1 hour', max_payload_bytes => 300000);
+SELECT jobq.create_queue('a.other', lease => '2 hours');
+CREATE FUNCTION claim(queues text[], max_jobs int, max_bytes int DEFAULT NULL) RETURNS text LANGUAGE sql AS
+	$$SELECT jobq._dequeue_any(queues, max_jobs, NULL, 'w', NULL, 2, NULL, NULL, max_bytes, NULL)$$;
+-- The jobs of a claim, cut into their elements as a library does it, without parsing.
+CREATE FUNCTION cut(claim text) RETURNS TABLE (n bigint, e text[]) LANGUAGE sql AS
+	$$SELECT n, string_to_array(job, E',\t')
+		FROM string_to_table(left(substr(claim, 3), -2), E'],\n[') WITH ORDINALITY j (job, n)$$;
+
+SELECT claim('{a,a.other}', 10) IS NULL AS no_job;
+
+-- Each element, also with the characters that separate them.
+SELECT jobq._enqueue('a', '{"to": [1, 2.50, null]}', 'mail') ~ '^\d+$' AS is_an_id;
+SELECT jobq._enqueue('a', 'null', NULL) IS NOT NULL AS enqueued;
+SELECT jobq.enqueue('a.other', to_jsonb(E'],\n[,\t'::text), E'"\\,\t\n', max_attempts => 3, timeout => '3 hours',
+	group_key => E'],\n[ä', headers => '{"a\tb": 1}') > 0 AS enqueued FROM generate_series(1, 2);
+CREATE TABLE claimed AS SELECT claim('{a,a.other}', 10) AS jobs;
+SELECT cardinality(e) AS elements, e[3] AS name, e[4] AS payload, e[5] AS attempt, e[6] AS most,
+	round(e[7]::int / 3600000.0) AS lease, round(nullif(e[8], 'null')::int / 3600000.0) AS deadline,
+	e[9] AS queue, e[10] AS group_key, e[11] AS headers, e[12] AS steps,
+	('[' || array_to_string(e, ',') || ']')::jsonb = jobs::jsonb -> (n::int - 1) AS as_parsed
+FROM claimed, cut(jobs) ORDER BY n;
+CREATE TABLE taken AS
+	SELECT n, (e[1]::jsonb #>> '{}')::bigint AS id, (e[2]::jsonb #>> '{}')::bigint AS token FROM claimed, cut(jobs);
+CREATE FUNCTION complete(positions int[], results jsonb DEFAULT NULL) RETURNS text LANGUAGE sql AS
+	$$SELECT jobq._complete_many(array_agg(id ORDER BY i), array_agg(token ORDER BY i), results)
+		FROM unnest(positions) WITH ORDINALITY p (n, i) JOIN taken USING (n)$$;
+
+-- Only what is not ok comes back.
+SELECT jobq.step(id, token, 'first', '[7]') FROM taken WHERE n = 2;
+SELECT jobq.nack(id, token) FROM taken WHERE n = 2;
+SELECT complete('{1}', jsonb_build_array(repeat('x', 300000)));
+SELECT complete('{4,1,2}', '[null, {"sent": true}, null]');
+SELECT complete('{3,4}') IS NULL AS all_ok;
+SELECT complete('{1}');
+SELECT j.state, j.result FROM taken, jobq.job(id) j ORDER BY n;
+SELECT jobq._complete_many('{}', '{}', NULL) IS NULL AS all_ok;
+SELECT e[5] AS attempt, e[12] AS steps FROM cut(claim('{a}', 10));
+
+-- A payload arrives as jsonb prints it, whatever it is made of.
+CREATE TABLE payloads AS SELECT n, payload::jsonb FROM unnest(ARRAY[
+	'{}', '[]', '""', 'true', 'false', '[[], {}, [{}], {"": {"": []}}]', '"\u0001\b\f\r\t\n\u001f\u007f\"\\/ä€😀"',
+	'0', '-0.0', '0.000', '7', '-7', '9999', '10000', '100000001', '0.00001', '-0.00012300', '12345.678900', '1e-70', '1e300',
+	'[9007199254740993, -123456789012345678901234567890.123456789012345678901234567890]', '1e131071', '1e-16383',
+	'{"a": "x", "bb": 1, "c": [null, "odd", 2, {"d": "abc", "e": 3.5}]}',
+	(SELECT jsonb_object_agg(i, jsonb_build_array(md5(i::text), i / 7.0))::text FROM generate_series(1, 500) i),
+	repeat('[', 1000) || repeat(']', 1000)]) WITH ORDINALITY p (payload, n);
+SELECT count(jobq._enqueue('a', payload::text, n::text)) FROM payloads;
+SELECT count(*), count(*) FILTER (WHERE e[4] = payload::text) AS same
+FROM cut(claim('{a}', 100)) JOIN payloads p ON e[3] = '"' || p.n || '"';
+
+-- max_bytes ends a claim.
+SELECT count(jobq._enqueue('a', to_jsonb(repeat('x', 1000))::text, NULL)) FROM generate_series(1, 5);
+SELECT count(*) FROM cut(claim('{a}', 100, 1500));
+
+-- The errors are those of the functions without the underscore.
+SELECT outcome($$SELECT jobq._enqueue(NULL, '1', NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('a', NULL, NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('a', '{', NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('a', '1', '')$$);
+SELECT outcome($$SELECT jobq._enqueue('a', '[1e131071, 1e131071, 1e131071]', NULL)$$);
+SELECT outcome($$SELECT claim(NULL, 1)$$);
+SELECT outcome($$SELECT claim('{a}', 0)$$);
+SELECT outcome($$SELECT jobq._complete_many('{1}', '{}', NULL)$$);
+SELECT outcome($$SELECT complete('{1}', '[]')$$);
+
+-- A missing queue is no error for a role that may create it.
+BEGIN;
+SELECT jobq._enqueue('missing', '1', NULL) IS NULL AS create_it;
+CREATE ROLE regress_jobq_producer;
+SELECT jobq.grant_queue('a', 'regress_jobq_producer', '{enqueue}');
+SET LOCAL ROLE regress_jobq_producer;
+SELECT outcome($$SELECT jobq._enqueue('missing', '1', NULL)$$);
+ROLLBACK;
+
+SELECT * FROM jobq.verify();

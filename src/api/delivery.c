@@ -1,0 +1,147 @@
+/*-------------------------------------------------------------------------
+ *
+ * delivery.c
+ *		Makes the result of a claim: a row for each job, or one JSON text for the libraries.
+ *
+ * The text is an array with one array for each job, whose elements the comment of
+ * jobq._dequeue_any() lists. A line feed follows the comma between two jobs, and a tab the comma
+ * between two elements of a job. These characters occur nowhere else. So a library can cut the text
+ * into its values without parsing it, and a payload that it cannot parse fails only its own job.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "funcapi.h"
+#include "utils/builtins.h"
+#include "utils/json.h"
+#include "utils/jsonb.h"
+#include "utils/timestamp.h"
+
+#include "api/delivery.h"
+#include "base/clock.h"
+#include "base/compat.h"
+
+/* Lets the jobs become the rows that the SQL function returns. */
+void
+deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+
+	InitMaterializedSRF(fcinfo, 0);
+	out->rows = rsinfo->setResult;
+	out->desc = rsinfo->setDesc;
+}
+
+/* Lets the jobs become a text in the current memory context. */
+void
+deliveries_begin_json(Deliveries *out)
+{
+	out->rows = NULL;
+	initStringInfo(&out->json);
+	appendStringInfoSpaces(&out->json, VARHDRSZ); /* room for the header of the text */
+}
+
+static inline void
+append(StringInfo json, const char *string)
+{
+	appendBinaryStringInfo(json, string, (int) strlen(string));
+}
+
+static void
+append_integer(StringInfo json, int64 value)
+{
+	enlargeStringInfo(json, MAXINT8LEN + 1);
+	json->len += pg_lltoa(value, json->data + json->len);
+}
+
+/* Appends a column of a job as the next element of its array. */
+static void
+append_column(StringInfo json, int column, Datum value, TimestampTz now)
+{
+	Jsonb *document;
+
+	switch (column)
+	{
+		case DELIVERY_JOB_ID:
+		case DELIVERY_TOKEN:
+			/* A number of JavaScript cannot hold each bigint. */
+			appendStringInfoCharMacro(json, '"');
+			append_integer(json, DatumGetInt64(value));
+			appendStringInfoCharMacro(json, '"');
+			break;
+		case DELIVERY_ATTEMPT:
+		case DELIVERY_MAX_ATTEMPTS:
+			append_integer(json, DatumGetInt32(value));
+			break;
+		case DELIVERY_LEASE_UNTIL:
+		case DELIVERY_DEADLINE:
+			/* The clock of the worker may differ, so it gets the milliseconds that are left. */
+			append_integer(json, (DatumGetTimestampTz(value) - now + 500) / 1000);
+			break;
+		case DELIVERY_NAME:
+		case DELIVERY_GROUP_KEY:
+			escape_json(json, TextDatumGetCString(value));
+			break;
+		case DELIVERY_QUEUE:
+			escape_json(json, DatumGetCString(value));
+			break;
+		default:
+			document = DatumGetJsonbP(value);
+			(void) JsonbToCString(json, &document->root, (int) VARSIZE(document));
+			if ((Pointer) document != DatumGetPointer(value))
+				pfree(document);
+	}
+}
+
+static void
+append_job(StringInfo json, const Datum *values, const bool *nulls)
+{
+	static const int columns[] = {DELIVERY_JOB_ID,      DELIVERY_TOKEN,    DELIVERY_NAME,
+								  DELIVERY_PAYLOAD,     DELIVERY_ATTEMPT,  DELIVERY_MAX_ATTEMPTS,
+								  DELIVERY_LEASE_UNTIL, DELIVERY_DEADLINE, DELIVERY_QUEUE,
+								  DELIVERY_GROUP_KEY,   DELIVERY_HEADERS,  DELIVERY_STEPS};
+	TimestampTz now = clock_now();
+
+	append(json, json->len == VARHDRSZ ? "[[" : ",\n[");
+	for (int i = 0; i < lengthof(columns); i++)
+	{
+		if (i > 0)
+			append(json, ",\t");
+		if (nulls[columns[i]])
+			append(json, "null");
+		else
+			append_column(json, columns[i], values[columns[i]], now);
+	}
+	append(json, "]");
+}
+
+/*
+ * Adds a job of this queue. The arrays have NUM_DELIVERY_ANY elements, of which this function sets
+ * the last. Raises 54000 if the text would exceed 1 GB.
+ */
+void
+deliveries_add(Deliveries *out, const char *queue, Datum *values, bool *nulls)
+{
+	nulls[DELIVERY_QUEUE] = false;
+	if (out->rows == NULL)
+	{
+		values[DELIVERY_QUEUE] = CStringGetDatum(queue);
+		append_job(&out->json, values, nulls);
+		return;
+	}
+	if (out->desc->natts > DELIVERY_QUEUE)
+		values[DELIVERY_QUEUE] = CStringGetTextDatum(queue);
+	tuplestore_putvalues(out->rows, out->desc, values, nulls);
+}
+
+/* Returns the text, or NULL if it has no job. */
+text *
+deliveries_end_json(Deliveries *out)
+{
+	if (out->json.len == VARHDRSZ)
+		return NULL;
+	append(&out->json, "]");
+	SET_VARSIZE(out->json.data, out->json.len);
+	return (text *) out->json.data;
+}

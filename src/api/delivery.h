@@ -1,0 +1,45 @@
+/* delivery.h: the jobs that a claim returns, as rows or as one JSON text */
+#ifndef JOBQ_DELIVERY_H
+#define JOBQ_DELIVERY_H
+
+#include "jobq.h"
+
+#include "access/tupdesc.h"
+#include "lib/stringinfo.h"
+#include "utils/tuplestore.h"
+
+/* The columns of the type jobq.delivery and of the result of dequeue(). */
+enum
+{
+	DELIVERY_JOB_ID,
+	DELIVERY_TOKEN,
+	DELIVERY_NAME,
+	DELIVERY_PAYLOAD,
+	DELIVERY_HEADERS,
+	DELIVERY_PRIORITY,
+	DELIVERY_ATTEMPT,
+	DELIVERY_MAX_ATTEMPTS,
+	DELIVERY_GROUP_KEY,
+	DELIVERY_ENQUEUED_AT,
+	DELIVERY_LEASE_UNTIL,
+	DELIVERY_DEADLINE,
+	DELIVERY_STEPS,
+	NUM_DELIVERY,
+	DELIVERY_QUEUE = NUM_DELIVERY, /* only dequeue_any() has it */
+	NUM_DELIVERY_ANY
+};
+
+/* Where a claim puts its jobs. */
+typedef struct Deliveries
+{
+	Tuplestorestate *rows; /* NULL: the jobs go to json */
+	TupleDesc desc;        /* of the rows */
+	StringInfoData json;
+} Deliveries;
+
+extern void deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo);
+extern void deliveries_begin_json(Deliveries *out);
+extern void deliveries_add(Deliveries *out, const char *queue, Datum *values, bool *nulls);
+extern text *deliveries_end_json(Deliveries *out);
+
+#endif

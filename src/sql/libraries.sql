@@ -1,0 +1,29 @@
+-- The functions that the libraries call for each job.
+--
+-- The libraries prepare no statements, so that they work behind poolers. The server then needs much
+-- longer to parse and plan a query with default arguments, casts and many columns than to run it.
+-- So these functions have no defaults, and return one text. Each runs the code of the function
+-- whose name it has, and needs the same privilege.
+
+CREATE FUNCTION jobq._enqueue(queue text, payload text, name text)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';
+COMMENT ON FUNCTION jobq._enqueue IS
+'Internal: enqueue for the libraries. The payload and the id are texts, so that no driver converts
+them. If can_create_queue(queue) is true, enqueues nothing and returns NULL.';
+
+CREATE FUNCTION jobq._dequeue_any(queues text[], max_jobs int, lease interval, worker text,
+	wait interval, group_batch int, groups text, max_each int[], max_bytes int,
+	group_batch_each int[])
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_dequeue_any_json';
+COMMENT ON FUNCTION jobq._dequeue_any IS
+'Internal: dequeue_any for the libraries. Returns NULL if there is no job, and otherwise a JSON
+array with this array for each job: job_id and token as strings, name, payload, attempt,
+max_attempts, the milliseconds until lease_until and until deadline, queue, group_key, headers,
+steps. A line feed follows the comma between two jobs, and a tab the comma between two elements of a
+job. These characters occur nowhere else.';
+
+CREATE FUNCTION jobq._complete_many(job_ids bigint[], tokens bigint[], results jsonb)
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_complete_many_json';
+COMMENT ON FUNCTION jobq._complete_many IS
+'Internal: complete_many for the libraries. Returns NULL if each status is ok, and otherwise a JSON
+array with [position, status] for each other job. The first position is 1.';
