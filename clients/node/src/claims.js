@@ -15,28 +15,12 @@ const MAX_QUEUES = 64; // of one call
 const MAX_JOBS = 1000;
 const WAIT = 1000;
 const LONG_WAIT = 30000;
-const IDLE_AFTER = 10000; // without a job for so long, the worker waits without a snapshot
 const LONGEST_RENEWAL = 10000;
 const GRACE = 5000;
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
-// All jobs arrive as one JSON text, for it takes Node.js less time to read one text than thousands
-// of columns. What most jobs do not have is only there if a job has it. No part may be NULL, or the
-// job would be missing.
-const CLAIM = `SELECT '[' || string_agg('["' || job_id || '","' || token || '",'
-		|| coalesce(to_json(name)::text, 'null') || ',' || payload::text || ',' || attempt || ','
-		|| max_attempts || ','
-		|| (date_part('epoch', lease_until - (SELECT jobq.clock())) * 1000)::bigint || ','
-		|| coalesce((date_part('epoch', deadline - (SELECT jobq.clock())) * 1000)::text, 'null')
-		|| CASE WHEN headers IS NULL AND steps IS NULL AND group_key IS NULL
-				AND queue = (SELECT q[1] FROM CAST($1::text AS text[]) q WHERE cardinality(q) = 1)
-			THEN ']'
-			ELSE ',' || json_build_object('queue', queue, 'groupKey', group_key,
-				'headers', headers, 'steps', steps)::text || ']'
-			END, ',') || ']'
-	FROM jobq.dequeue_any($1::text::text[], $2::text::int, worker => $3::text,
-		wait => $4::text::interval, group_batch_each => $5::text::int[],
-		max_each => $6::text::int[], max_bytes => ${MAX_BYTES})`;
+// All jobs arrive as one JSON text, or NULL. The constructor of Run names the elements of a job.
+const CLAIM = `SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, ${MAX_BYTES}, $6)`;
 
 const RENEW = `SELECT e.ord::text, e.status
 	FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])
@@ -68,7 +52,7 @@ class Claims {
 	#finish;
 	#turn = 0;
 	#nextHeartbeat = Infinity;
-	#idleSince = performance.now();
+	#isIdle = false; // the last claim has found nothing, although it has waited for long
 	#waitsLong = false;
 	#wake = null;
 	#changed = false; // since the loop has last looked
@@ -168,10 +152,9 @@ class Claims {
 		// runAll() passes a number of milliseconds, so that its worker stops sooner.
 		if (this.#mayWait !== true) wait = Math.min(wait, Number(this.#mayWait));
 		if (this.claimed.size > 0) wait = Math.min(wait, Math.max(this.#nextHeartbeat - now, 0));
-		else if (wait === WAIT && !this.atRouter && now - this.#idleSince > IDLE_AFTER) {
-			return this.#longWait(some);
-		}
+		else if (wait === WAIT && this.#isIdle && !(await this.#longWait(some))) return true;
 		const found = await this.#ask(some, wait);
+		this.#isIdle = found === 0 && wait === WAIT && !this.atRouter;
 		if (found === 0 && wait === 0) await this.#rest(performance.now());
 		return true;
 	}
@@ -192,22 +175,23 @@ class Claims {
 		return true;
 	}
 
+	// Waits without a snapshot, and so can wait for long. Returns whether a claim is worth trying.
 	async #longWait(some) {
 		this.#waitsLong = true;
 		try {
 			const [[queue]] = await this.#connection.query(
-				'CALL jobq.wait_any($1::text::text[], $2::text::interval)',
+				'CALL jobq.wait_any($1, $2, NULL, NULL)',
 				[arrayText(some.map((slots) => slots.name)), `${LONG_WAIT} ms`],
 				LONG_WAIT + GRACE,
 			);
-			if (queue !== null) this.#idleSince = performance.now();
+			return queue !== null && this.claiming;
 		} catch (error) {
+			this.#isIdle = false; // the next claim finds out what is wrong, and with which queue
 			if (error.disconnected || error.code === '57014') throw error;
-			this.#idleSince = performance.now(); // the next claim finds out which queue it is
+			return false;
 		} finally {
 			this.#waitsLong = false;
 		}
-		return true;
 	}
 
 	async #ask(some, wait) {
@@ -225,8 +209,8 @@ class Claims {
 					most,
 					this.#name,
 					`${Math.round(wait)} ms`,
-					`{${some.map((slots) => slots.groupBatch).join()}}`,
 					`{${capacities.join()}}`,
+					`{${some.map((slots) => slots.groupBatch).join()}}`,
 				],
 				wait + GRACE,
 				(rows) => this.#answered(rows[0][0], some),
@@ -267,7 +251,7 @@ class Claims {
 		let last = null;
 		for (const row of rows) {
 			const run = new Run(row, now);
-			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.extra.queue);
+			run.queue = some.length === 1 ? some[0] : this.#slotsOf(run.queueName);
 			if (this.#handles(run.name)) this.#limits.taken++;
 			this.claimed.add(run);
 			if (last !== null && run.groupKey !== null && last.token === run.token) {
@@ -279,7 +263,6 @@ class Claims {
 			last = run;
 			this.#nextHeartbeat = Math.min(this.#nextHeartbeat, now + this.#renewal(run));
 		}
-		this.#idleSince = now;
 		this.#received(runs, size, now);
 	}
 

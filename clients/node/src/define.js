@@ -6,7 +6,7 @@ const { createQueue } = require('./client');
 const { rowsOf } = require('./database');
 const json = require('./json');
 const { ofEnqueues, inside } = require('./middleware');
-const { ENQUEUE, SCHEDULE, argumentsOf, asChild, callWith } = require('./options');
+const { ENQUEUE, SCHEDULE, argumentsOf, asChild, callWith, callByPosition } = require('./options');
 const { perform } = require('./perform');
 const tracing = require('./tracing');
 const { refuseUnknown, integer, jobId } = require('./values');
@@ -18,7 +18,7 @@ const FOR_SCHEDULES = ['priority', 'maxAttempts', 'timeout', 'expiresIn', 'group
 const FOR_UNIQUE_KEYS = ['onConflict', 'uniqueUntil', 'uniqueFor', 'maxDelay'];
 const DEFAULTS = [...FOR_SCHEDULES, 'delay', 'uniqueKey', ...FOR_UNIQUE_KEYS];
 
-const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, name => $3::text';
+const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 
 // Runs a statement whose first value is the name of a queue, and creates the queue if it is missing
 // and the role may. An error of the server would abort the transaction of the application.
@@ -28,6 +28,16 @@ async function inQueue(db, text, values, order = '') {
 	if (rows.length > 0) return rows;
 	await createQueue(db, values[0]);
 	return rowsOf(db, text + order, values);
+}
+
+// Adds a job without options, by the call that costs the server least. It returns NULL where
+// inQueue() finds no row.
+async function enqueuePlain(db, values) {
+	for (;;) {
+		const rows = await rowsOf(db, 'SELECT jobq._enqueue($1, $2, $3) AS id', values);
+		if (rows[0].id !== null) return rows;
+		await createQueue(db, values[0]);
+	}
 }
 
 class JobDefinition {
@@ -121,7 +131,11 @@ class JobDefinition {
 		const options = tracing.inject(this.#withDefaults(given, [payload], false));
 		const rows = await this.#send([payload], [options.headers], ([text], [headers]) => {
 			const values = [this.queue, text, this.name];
-			const args = callWith(FIRST_ARGUMENTS, values, { ...options, headers }, ENQUEUE);
+			const all = { ...options, headers };
+			if (call === 'enqueue' && Object.values(all).every((value) => value == null)) {
+				return enqueuePlain(db, values);
+			}
+			const args = callByPosition(FIRST_ARGUMENTS, values, all);
 			return inQueue(db, `SELECT jobq.${call}(${args})::text AS id`, values);
 		});
 		return rows[0].id;

@@ -14,10 +14,8 @@ const { COOL_DOWN, coolDownOf } = require('./results');
 const { interval } = require('./values');
 
 const JOB = '$1::text::bigint, $2::text::bigint';
-const CLAIM = `SELECT json_build_array(job_id::text, token::text, name, payload, attempt,
-		max_attempts, 0, NULL, json_build_object('queue', queue, 'groupKey', group_key,
-			'headers', headers, 'steps', steps))::text AS value
-	FROM jobq.dequeue_any($1::text::text[], lease => '1 hour', worker => 'runAll')`;
+const CLAIM = `SELECT jobq._dequeue_any($1::text::text[], 1, '1 hour', 'runAll', NULL, NULL, NULL,
+	NULL, NULL, NULL) AS value`;
 const COMPLETE = `SELECT jobq.complete(${JOB}, $3::text::jsonb)::text`;
 const FAIL = `SELECT jobq.fail(${JOB}, $3::text, $4::text::interval,
 	retry => $5::text::boolean)::text`;
@@ -71,7 +69,7 @@ class Inline {
 		const unknown = []; // they stay claimed meanwhile, so that they do not come again
 		let ran = false;
 		for (let text; (text = await this.ask(CLAIM, arrayText(queues))); ) {
-			const run = new Run(json.parse(text), 0);
+			const run = new Run(json.parse(text)[0], 0);
 			const definition = this.#definitions.get(run.name) ?? this.#definitions.get('*');
 			if (definition) await this.#run(run, definition);
 			else unknown.push(run);

@@ -29,18 +29,21 @@ const CREATE_QUEUE = `SELECT jobq.create_queue($3::text)::text AS status
 
 // What the worker keeps for each claimed job.
 class Run {
-	constructor([id, token, name, payload, attempt, maxAttempts, lease, left, extra = {}], now) {
-		this.id = id;
-		this.token = token;
-		this.queue = null; // its Slots
-		this.name = name;
-		this.payload = payload;
-		this.attempt = attempt;
-		this.maxAttempts = maxAttempts;
-		this.extra = extra; // what only some jobs have
-		this.groupKey = extra.groupKey ?? null;
-		this.lease = lease;
-		this.deadline = now + (left ?? Infinity);
+	// The row is a job as jobq._dequeue_any() returns it. Its times are milliseconds from now.
+	constructor(row, now) {
+		this.id = row[0];
+		this.token = row[1];
+		this.name = row[2];
+		this.payload = row[3];
+		this.attempt = row[4];
+		this.maxAttempts = row[5];
+		this.lease = row[6];
+		this.deadline = now + (row[7] ?? Infinity);
+		this.queueName = row[8];
+		this.groupKey = row[9];
+		this.headers = row[10];
+		this.steps = row[11];
+		this.queue = null; // its Slots, whose name can be a pattern
 		this.expires = now + this.lease; // by the clock of this process
 		this.next = null; // the next job of the same group lease
 		this.previous = null;
@@ -60,11 +63,6 @@ class Run {
 		this.timer = null;
 		this.isSettled = false;
 		this.onSettled = null;
-	}
-
-	// The name of its Slots can be a pattern.
-	get queueName() {
-		return this.extra.queue ?? this.queue.name;
 	}
 
 	toString() {
@@ -109,7 +107,7 @@ class Job {
 		this.attempt = run.attempt;
 		this.maxAttempts = run.maxAttempts;
 		this.groupKey = run.groupKey;
-		this.headers = run.extra.headers ?? null;
+		this.headers = run.headers;
 	}
 
 	get payload() {
@@ -161,7 +159,7 @@ class Job {
 	}
 
 	async #step(name, run) {
-		if (this[HAS_STEP](name)) return this.#run.extra.steps[name];
+		if (this[HAS_STEP](name)) return this.#run.steps[name];
 		const result = await finished(run());
 		const text = json.stringify(result === undefined ? null : result);
 		await this.#results.call(this.#run, STEP, [name, text]);
@@ -169,7 +167,7 @@ class Job {
 	}
 
 	[HAS_STEP](name) {
-		return Object.hasOwn(this.#run.extra.steps ?? {}, name);
+		return Object.hasOwn(this.#run.steps ?? {}, name);
 	}
 
 	// Returns the payload of the signal, or null at the timeout. While there is neither, it ends

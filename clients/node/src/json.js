@@ -6,15 +6,18 @@
 
 const { randomUUID } = require('crypto');
 
-const MAY_BE_LARGE = /(?:^|[ ,:[])-?(?:\d{16}|[\d.]+e\+)/;
+// Written out, the 16 digits let the search skip most characters. With \d{16} it looks at each.
+const MANY_DIGITS = new RegExp('\\d'.repeat(16));
+const LONG_INTEGER = /(?:^|[\s,:[])-?\d{16}/;
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.e+-]*/g;
 const BIGINT = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
 const QUOTED_BIGINT = new RegExp(`"${BIGINT}(-?\\d+)"`, 'g');
 
+const hasLongInteger = (text) => MANY_DIGITS.test(text) && LONG_INTEGER.test(text);
 const isLarge = (token) => Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
 
 function parse(text) {
-	if (!MAY_BE_LARGE.test(text)) return JSON.parse(text);
+	if (!hasLongInteger(text)) return JSON.parse(text);
 	const marked = text.replace(STRING_OR_NUMBER, (token) =>
 		/^-?\d+$/.test(token) && isLarge(token) ? `"${BIGINT}${token}"` : token,
 	);
@@ -26,7 +29,7 @@ function parse(text) {
 }
 
 function withFractions(text) {
-	if (text === undefined || !MAY_BE_LARGE.test(text)) return text;
+	if (text === undefined || !(hasLongInteger(text) || text.includes('e+'))) return text;
 	return text.replace(STRING_OR_NUMBER, (token) =>
 		isLarge(token) ? `${BigInt(Number(token))}.0` : token,
 	);

@@ -1,4 +1,4 @@
-// The options of calls, and how they become named arguments of SQL functions.
+// The options of calls, and how they become arguments of SQL functions.
 'use strict';
 
 const { stringify } = require('./json');
@@ -39,6 +39,13 @@ const ENQUEUE = optionsOf({
 	'int[]': ['costs'],
 	'bigint[]': ['after'],
 });
+
+// The arguments of enqueue() and open_batch() that follow queue, payload and name, in their order.
+const ENQUEUE_ORDER = [
+	...['priority', 'delay', 'run_at', 'group_key', 'unique_key', 'max_attempts', 'timeout'],
+	...['expires_in', 'headers', 'on_conflict', 'unique_until', 'unique_for', 'after'],
+	...['after_dead', 'batch', 'group_lease', 'max_delay', 'cost'],
+];
 
 const SCHEDULE = optionsOf({
 	text: ['name', 'timezone', 'missed', 'overlap', 'groupKey', 'onConflict'],
@@ -88,10 +95,31 @@ function callWith(args, values, options, known) {
 	return call;
 }
 
+// Does the same for enqueue() and open_batch(), but passes all arguments by position. The server
+// needs much longer for names, because it then looks up the defaults of the others.
+function callByPosition(args, values, options) {
+	const all = ENQUEUE_ORDER.map(() => 'NULL');
+	for (const [name, type, value] of argumentsOf(options, ENQUEUE)) {
+		const position = ENQUEUE_ORDER.indexOf(name);
+		if (position < 0) throw new TypeError('groupKeys, uniqueKeys and costs need enqueueMany');
+		all[position] = `$${values.push(value)}::text::${type}`;
+	}
+	return `${args}, ${all.join(', ')}`;
+}
+
 // Returns the options that are given as members of an element of jobq.spawn().
 function asChild(options) {
 	const given = argumentsOf(options, ENQUEUE);
 	return Object.fromEntries(given.map(([name, , value]) => [name, value]));
 }
 
-module.exports = { ENQUEUE, SCHEDULE, QUEUE, argumentsOf, asChild, callWith };
+module.exports = {
+	ENQUEUE,
+	ENQUEUE_ORDER,
+	SCHEDULE,
+	QUEUE,
+	argumentsOf,
+	asChild,
+	callWith,
+	callByPosition,
+};

@@ -15,17 +15,16 @@ const DEADLINE = 30000;
 const PROGRESS_PAUSE = 1000;
 const UNKNOWN_GAP = 1; // between the returns of jobs without a handler, lest they occupy the worker
 
+// These statements return the jobs that need attention as a JSON array of [position, status], or
+// NULL if there is none.
+const COMPLETE = 'SELECT jobq._complete_many($1, $2, $3)';
+const STATUSES = 'SELECT json_agg(json_build_array(e.ord, e.status) ORDER BY e.ord)';
 const ANSWERS = 'WITH ORDINALITY AS e (job_id, status, ord)';
-const COMPLETE = `SELECT e.ord::text, e.status
-	FROM jobq.complete_many($1::text::bigint[], $2::text::bigint[], $3::text::jsonb) ${ANSWERS}
-	WHERE e.status <> 'ok'`;
-const FAIL = `SELECT e.ord::text, e.status
-	FROM jobq.fail_many($1::text::bigint[], $2::text::bigint[], errors => $3::text::text[],
-		retry_ins => $4::text::interval[], retries => $5::text::boolean[]) ${ANSWERS}
+const FAIL = `${STATUSES}
+	FROM jobq.fail_many($1, $2, NULL, NULL, $3, $4, $5) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order', 'dead', 'blocked')`;
-const RELEASE = `SELECT e.ord::text, e.status
-	FROM jobq.release_many($1::text::bigint[], $2::text::bigint[], $3::text::interval,
-		$4::text) ${ANSWERS}
+const RELEASE = `${STATUSES}
+	FROM jobq.release_many($1, $2, $3::text::interval, $4) ${ANSWERS}
 	WHERE e.status IN ('lost', 'out_of_order')`;
 // Jobs without a handler here come back soon, for a newer worker may be waiting for them. Their
 // delay grows with the age of the youngest, so that those with a misspelt name come to rest.
@@ -237,9 +236,9 @@ class Results {
 	async #report(items, text, values, repair = () => false) {
 		const ids = `{${items.map((item) => item.run.id).join()}}`;
 		const tokens = `{${items.map((item) => item.run.token).join()}}`;
-		let rows;
+		let statuses = null;
 		try {
-			rows = await this.#query(text, [ids, tokens, ...values(items)]);
+			[[statuses]] = await this.#query(text, [ids, tokens, ...values(items)]);
 		} catch (error) {
 			if (items.length > 1 && !this.#closed) {
 				const half = items.length >> 1;
@@ -258,10 +257,9 @@ class Results {
 			}
 			const refusal = `has ended, but the server refuses to store that: ${reasonOf(error)}`;
 			this.#log.job('error', items[0].run, refusal);
-			rows = [];
 		}
 		const again = new Set(); // repaired ones, and later jobs of their groups
-		for (const [ord, status] of rows) {
+		for (const [ord, status] of JSON.parse(statuses) ?? []) {
 			const item = items[ord - 1];
 			if (
 				status === 'result_too_large'

@@ -7,7 +7,7 @@ const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
 const { spawn } = require('child_process');
 const { once } = require('events');
-const { Client, Pool } = require('pg');
+const { Client, Connection, Pool } = require('pg');
 const { defineJob, Worker, signal, Discard, runAll } = require('..');
 const { errorText } = require('../src/error-text');
 const { hostsOf } = require('../src/hosts');
@@ -213,7 +213,7 @@ test('steps, a signal and progress', async (t) => {
 
 test('the progress of a job is written before its own end, not that of others', async (t) => {
 	const calls = [];
-	const connection = { query: async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [] };
+	const connection = { query: async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]] };
 	const ended = [];
 	const results = new Results(connection, assert.fail, (run) => ended.push(run));
 	const [slow, quick] = ['1', '2'].map((id) => ({ id, token: id, over: false }));
@@ -222,11 +222,24 @@ test('the progress of a job is written before its own end, not that of others', 
 	results.progress(slow, 1);
 	results.complete(quick);
 	while (ended.length < 1) await setImmediate();
-	assert.deepEqual(calls, ['complete_many']);
+	assert.deepEqual(calls, ['_complete_many']);
 	results.progress(slow, 2);
 	results.complete(slow);
 	while (ended.length < 2) await setImmediate();
-	assert.deepEqual(calls, ['complete_many', 'progress', 'complete_many']);
+	assert.deepEqual(calls, ['_complete_many', 'progress', '_complete_many']);
+});
+
+test('an idle worker claims once, and then only waits', async (t) => {
+	const job = defineJob('any', { queue: await queue(t) });
+	const parsed = t.mock.method(Connection.prototype, 'parse').mock;
+	const calls = () =>
+		parsed.calls.flatMap((call) => /dequeue_any|wait_any/.exec(call.arguments[0].text) ?? []);
+	work(t, { [job.queue]: 1 }, [[job, calls]]);
+	await until('the worker waits', () => calls().includes('wait_any'));
+	const id = await job.enqueue({ query: sql });
+	await untilJobs([id], 'completed');
+	const [{ result }] = await sql('SELECT result FROM jobq.job($1)', [id]);
+	assert.deepEqual(result, ['dequeue_any', 'wait_any', 'dequeue_any']);
 });
 
 test('enqueueMany adds all jobs or none', async (t) => {
