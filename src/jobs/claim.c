@@ -21,6 +21,7 @@
 #include "access/transam.h"
 #include "executor/instrument.h"
 #include "miscadmin.h"
+#include "storage/ipc.h"
 #include "storage/procarray.h"
 #include "utils/timestamp.h"
 
@@ -223,21 +224,31 @@ first_look(const Claim *claim, const CursorScan *scan)
 	return width > PG_INT64_MAX - scan->start ? PG_INT64_MAX : scan->start + width;
 }
 
+/*
+ * Takes the tickets of a lane and priority with sequence numbers from lo to hi. Returns true if
+ * take() has ended the scan. Sets *passed as take() does, unless there is no ticket.
+ */
+static bool
+scan_range(Claim *claim, int lane, int priority, Snapshot snapshot, int64 lo, int64 hi,
+		   int64 *passed)
+{
+	StoreScan s;
+	bool stop = false;
+
+	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, priority, lo, hi);
+	while (!stop && store_scan_next(&s))
+		stop = take(claim, snapshot, s.slot, passed);
+	store_scan_end(&s);
+	return stop;
+}
+
 /* Scans the tickets after the cursor, from lo to hi. Returns true if take() has ended it. */
 static bool
 scan_tail(Claim *claim, int lane, CursorScan *scan, Snapshot snapshot, int64 lo, int64 hi)
 {
-	StoreScan s;
-	bool stop = false;
 	int before = claim->n;
+	bool stop = scan_range(claim, lane, scan->priority, snapshot, lo, hi, &scan->tail_last);
 
-	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, scan->priority, lo, hi);
-	while (!stop && store_scan_next(&s))
-	{
-		scan->tail_seen = true;
-		stop = take(claim, snapshot, s.slot, &scan->tail_last);
-	}
-	store_scan_end(&s);
 	scan->tail_taken += claim->n - before;
 	return stop;
 }
@@ -247,18 +258,14 @@ static void
 scan_lane(Claim *claim, int lane, CursorScan *scan)
 {
 	Snapshot snapshot = store_snapshot();
-	StoreScan s;
 	bool stop = false;
 
 	for (int i = 0; i < scan->nopen && !stop; i++)
 	{
 		CursorInterval *part = &scan->open[i];
 
-		store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, scan->priority,
-						 part->lo, part->hi);
-		while (!stop && store_scan_next(&s))
-			stop = take(claim, snapshot, s.slot, &scan->part_last);
-		store_scan_end(&s);
+		stop =
+			scan_range(claim, lane, scan->priority, snapshot, part->lo, part->hi, &scan->part_last);
 		if (!stop)
 		{
 			scan->nscanned++;
@@ -275,6 +282,58 @@ scan_lane(Claim *claim, int lane, CursorScan *scan)
 		scan->tail_end = !stop;
 	}
 	store_snapshot_done(snapshot);
+}
+
+static void
+release_range(int code, Datum arg)
+{
+	claim_cursor_release((CursorRange *) DatumGetPointer(arg));
+}
+
+/* Scans a reserved range, and releases it. Returns true if take() has ended the scan. */
+static bool
+scan_reserved_range(Claim *claim, int lane, CursorRange *range)
+{
+	bool stop;
+
+	PG_ENSURE_ERROR_CLEANUP(release_range, PointerGetDatum(range));
+	{
+		Snapshot snapshot;
+		int before = claim->n;
+		int64 passed;
+
+		DEBUG_POINT("claim-reserved");
+		snapshot = store_snapshot();
+		stop = scan_range(claim, lane, range->scan->priority, snapshot, range->interval.lo,
+						  range->interval.hi, &passed);
+		store_snapshot_done(snapshot);
+		range->passed = stop ? passed : range->interval.hi;
+		range->taken = claim->n - before;
+	}
+	PG_END_ENSURE_ERROR_CLEANUP(release_range, PointerGetDatum(range));
+	claim_cursor_release(range);
+	return stop;
+}
+
+/*
+ * Takes tickets from ranges that no other claim scans. Returns true if take() has ended a scan, and
+ * false if there is no such range left.
+ */
+static bool
+scan_reserved_ranges(Claim *claim, int lane, CursorScan *scan)
+{
+	CursorRange range = {.slot = claim->queue->slot, .scan = scan};
+	int64 factor = 1;
+
+	while (claim_cursor_reserve(&range, saturating_mul(claim->max - claim->n, factor)))
+	{
+		if (scan_reserved_range(claim, lane, &range))
+			return true;
+		CHECK_FOR_INTERRUPTS();
+		/* The numbers of a lane can have long gaps, which growing ranges cross in a few steps. */
+		factor = range.taken > 0 ? 1 : saturating_mul(factor, 4);
+	}
+	return false;
 }
 
 /*
@@ -304,6 +363,7 @@ next_priority(Claim *claim, int lane, int above, CursorScan *scan)
 	{
 		(void) claim_cursor_open(slot, claim->queue->id, lane, priority, scan);
 		scan->start = Min(scan->start, claim->own_from);
+		scan->contended &= claim->own_from == PG_INT64_MAX;
 	}
 	else
 	{
@@ -312,6 +372,24 @@ next_priority(Claim *claim, int lane, int above, CursorScan *scan)
 		scan->start = PG_INT64_MIN;
 	}
 	return true;
+}
+
+/* Tells a new cursor how far its tickets reach, so that claims can reserve ranges of them. */
+static void
+announce_last_ticket(Claim *claim, int lane, int priority, Snapshot snapshot)
+{
+	StoreScan s;
+	Ticket ticket;
+	bool found;
+
+	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, priority, PG_INT64_MIN,
+					 PG_INT64_MAX);
+	found = store_scan_back(&s);
+	if (found)
+		store_ticket_read(TABLE_READY, s.slot, &ticket);
+	store_scan_end(&s);
+	if (found)
+		claim_cursor_announce(claim->queue->slot, lane, priority, ticket.seq, ticket.seq);
 }
 
 /*
@@ -338,6 +416,8 @@ learn_lane(Claim *claim, int lane)
 	{
 		CHECK_FOR_INTERRUPTS();
 		all = claim_cursor_open(slot, claim->queue->id, lane, priority, &scan);
+		if (all && scan.start == PG_INT64_MIN)
+			announce_last_ticket(claim, lane, priority, snapshot);
 		above = priority;
 	}
 	store_snapshot_done(snapshot);
@@ -423,11 +503,16 @@ open_lanes(Claim *claim, CursorScan *scans, bool *have)
 					 next_priority(claim, lane, BEFORE_ALL, &scans[lane]);
 }
 
+/* Scans one priority of a lane. Moves its cursor, unless the claim is a probe or part of a test. */
 static void
 scan_and_note(Claim *claim, int lane, CursorScan *scan)
 {
+	bool moves = !claim->probe && claim->queue->slot && !xact_is_test;
+
+	if (unlikely(scan->contended) && moves && scan_reserved_ranges(claim, lane, scan))
+		return;
 	scan_lane(claim, lane, scan);
-	if (!claim->probe && claim->queue->slot && !xact_is_test)
+	if (moves)
 		claim_cursor_finish(claim->queue->slot, scan);
 }
 

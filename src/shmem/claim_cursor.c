@@ -11,12 +11,19 @@
  * rolled back. The process that ends such a transaction announces the sequence numbers of its
  * tickets. They become an open interval, which the next claim scans first.
  *
+ * Claims that run at the same time would all read the same tickets, and all but one in vain. So
+ * after claims have overlapped, each reserves a range of numbers before it scans. The range is an
+ * open interval that the others scan last. As it is only a hint, it cannot hide a ticket.
+ *
  * README.md in this directory describes the protocol, and what each of its rules prevents.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include "common/int.h"
+
+#include "base/clock.h"
 #include "shmem/claim_cursor.h"
 
 /*
@@ -31,6 +38,21 @@ find_cursor(QueueSlot *slot, int lane, int priority)
 	while (index >= 0 && jobq_cursors[index].priority < priority)
 		index = jobq_cursors[index].next;
 	return index >= 0 && jobq_cursors[index].priority == priority ? index : -1;
+}
+
+/*
+ * Returns the cursor that was copied into scan, or NULL if its queue was dropped meanwhile. The
+ * caller holds cursor_lock.
+ */
+static ClaimCursor *
+find_copied_cursor(QueueSlot *slot, const CursorScan *scan)
+{
+	int32 index;
+
+	if (slot->queue_id != scan->queue_id)
+		return NULL;
+	index = find_cursor(slot, scan->lane, scan->priority);
+	return index >= 0 && scan->cursor == &jobq_cursors[index] ? scan->cursor : NULL;
 }
 
 /*
@@ -61,45 +83,49 @@ make_cursor(QueueSlot *slot, int lane, int priority)
 	return index;
 }
 
+static void
+remove_open_interval(ClaimCursor *cursor, CursorInterval *interval)
+{
+	cursor->nopen--;
+	memmove(interval, interval + 1, (cursor->open + cursor->nopen - interval) * sizeof(*interval));
+}
+
 /*
- * Adds an open interval, unless it is empty. If the array is full, first merges the two neighbours
- * with the smallest gap between them. Claims then scan that gap too, which does no harm.
+ * Frees an entry of the open intervals: merges the two neighbours with the smallest gap between
+ * them. Claims then scan that gap too, which does no harm.
  */
 static void
+merge_open_intervals(ClaimCursor *cursor)
+{
+	CursorInterval *best = cursor->open;
+
+	for (CursorInterval *s = cursor->open; s + 1 < cursor->open + cursor->nopen; s++)
+		if (s[1].lo - s[0].hi < best[1].lo - best[0].hi)
+			best = s;
+	/* An interval that a claim has shortened can begin after its neighbour. */
+	best[0] = (CursorInterval){.lo = Min(best[0].lo, best[1].lo),
+							   .hi = Max(best[0].hi, best[1].hi),
+							   .id = cursor->next_id++};
+	remove_open_interval(cursor, &best[1]);
+}
+
+/* Adds an open interval and returns it. Returns NULL if it is empty. */
+static CursorInterval *
 add_open_interval(ClaimCursor *cursor, int64 lo, int64 hi)
 {
 	CursorInterval *s = cursor->open;
 	int at = 0;
 
 	if (lo > hi)
-		return;
+		return NULL;
 	if (cursor->nopen == CURSOR_OPEN_INTERVALS)
-	{
-		int best = 0;
-		int64 gap = PG_INT64_MAX;
-
-		for (int i = 0; i + 1 < cursor->nopen; i++)
-		{
-			int64 g = s[i + 1].lo - s[i].hi;
-
-			if (g < gap)
-			{
-				gap = g;
-				best = i;
-			}
-		}
-		s[best].hi = Max(s[best].hi, s[best + 1].hi);
-		s[best].id = cursor->next_id++;
-		memmove(&s[best + 1], &s[best + 2], (cursor->nopen - best - 2) * sizeof(*s));
-		cursor->nopen--;
-	}
+		merge_open_intervals(cursor);
 	while (at < cursor->nopen && s[at].lo <= lo)
 		at++;
 	memmove(&s[at + 1], &s[at], (cursor->nopen - at) * sizeof(*s));
-	s[at].lo = lo;
-	s[at].hi = hi;
-	s[at].id = cursor->next_id++;
+	s[at] = (CursorInterval){.lo = lo, .hi = hi, .id = cursor->next_id++};
 	cursor->nopen++;
+	return &s[at];
 }
 
 /*
@@ -122,6 +148,7 @@ claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 h
 		cursor->gen++;
 		cursor->log[cursor->gen % CURSOR_LOG].lo = lo;
 		cursor->log[cursor->gen % CURSOR_LOG].hi = hi;
+		cursor->highest = Max(cursor->highest, hi);
 		if (lo < cursor->start)
 			add_open_interval(cursor, lo, Min(hi, cursor->start - 1));
 	}
@@ -130,10 +157,8 @@ claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 h
 
 /* Copies a cursor into scan, for one claim. The caller holds cursor_lock. */
 static void
-copy_cursor(QueueSlot *slot, int lane, int32 index, CursorScan *scan)
+copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
 {
-	ClaimCursor *cursor = &jobq_cursors[index];
-
 	scan->cursor = cursor;
 	scan->queue_id = slot->queue_id;
 	scan->lane = lane;
@@ -141,11 +166,13 @@ copy_cursor(QueueSlot *slot, int lane, int32 index, CursorScan *scan)
 	scan->start = cursor->start;
 	scan->span = cursor->span;
 	scan->gen = cursor->gen;
+	scan->scans = cursor->scans;
+	scan->contended = cursor->contended;
 	scan->nopen = cursor->nopen;
 	memcpy(scan->open, cursor->open, cursor->nopen * sizeof(CursorInterval));
 	scan->nscanned = 0;
 	scan->part_last = PG_INT64_MIN;
-	scan->tail_seen = scan->tail_end = false;
+	scan->tail_end = false;
 	scan->tail_last = PG_INT64_MIN;
 	scan->tail_taken = 0;
 }
@@ -179,7 +206,7 @@ claim_cursor_first(QueueSlot *slot, int32 queue_id, int lane, int above, CursorS
 			continue;
 		if (cursor->exhausted && cursor->exhausted_gen == cursor->gen && cursor->nopen == 0)
 			continue;
-		copy_cursor(slot, lane, index, scan);
+		copy_cursor(slot, lane, cursor, scan);
 		break;
 	}
 	LWLockRelease(&slot->cursor_lock);
@@ -203,7 +230,7 @@ claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority, Curso
 			index = make_cursor(slot, lane, priority);
 	}
 	if (index >= 0)
-		copy_cursor(slot, lane, index, scan);
+		copy_cursor(slot, lane, &jobq_cursors[index], scan);
 	LWLockRelease(&slot->cursor_lock);
 	if (index < 0)
 	{
@@ -276,24 +303,23 @@ raise_cursor(ClaimCursor *cursor, const CursorScan *scan, int64 x)
 void
 claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
 {
-	ClaimCursor *cursor = scan->cursor;
-	int32 index;
+	ClaimCursor *cursor;
 
-	if (cursor == NULL)
+	if (scan->cursor == NULL)
 		return;
-	if (scan->nscanned == 0 && scan->part_last == PG_INT64_MIN && !scan->tail_seen &&
+	if (scan->nscanned == 0 && scan->part_last == PG_INT64_MIN && scan->tail_last == PG_INT64_MIN &&
 		!scan->tail_end)
 		return;
 	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
-	index = slot->queue_id == scan->queue_id ? find_cursor(slot, scan->lane, scan->priority) : -1;
-	if (index < 0 || cursor != &jobq_cursors[index])
+	cursor = find_copied_cursor(slot, scan);
+	if (cursor == NULL)
 	{
 		LWLockRelease(&slot->cursor_lock);
 		return;
 	}
 	if (scan->nopen > 0)
 		drop_scanned(cursor, scan);
-	if (scan->tail_seen)
+	if (scan->tail_last != PG_INT64_MIN)
 		raise_cursor(cursor, scan, scan->tail_last + 1);
 	if (scan->tail_taken > 0 && scan->start != PG_INT64_MIN)
 		cursor->span = (scan->tail_last - scan->start) / scan->tail_taken + 1;
@@ -302,7 +328,115 @@ claim_cursor_finish(QueueSlot *slot, CursorScan *scan)
 		cursor->exhausted = true;
 		cursor->exhausted_gen = scan->gen;
 	}
+	/* In a lane that is nearly empty, claims cannot avoid each other. */
+	cursor->contended = !scan->tail_end && (cursor->contended || cursor->scans != scan->scans);
+	cursor->scans++;
 	LWLockRelease(&slot->cursor_lock);
+}
+
+/* Returns the last of the width numbers from lo on, or limit if that is smaller. */
+static int64
+range_end(int64 lo, int64 width, int64 limit)
+{
+	int64 hi;
+
+	return pg_add_s64_overflow(lo, width - 1, &hi) ? limit : Min(hi, limit);
+}
+
+/*
+ * Reserves up to width numbers: the first of the open intervals that are not reserved, or else
+ * those from the start on. Returns them as an open interval, or NULL if there are none.
+ */
+static CursorInterval *
+reserve_numbers(ClaimCursor *cursor, int64 width)
+{
+	CursorInterval *first = NULL;
+	int64 lo, hi;
+
+	for (CursorInterval *s = cursor->open; s < cursor->open + cursor->nopen; s++)
+		if (!s->reserved && (first == NULL || s->lo < first->lo))
+			first = s;
+	if (first != NULL)
+	{
+		lo = first->lo;
+		hi = range_end(lo, width, first->hi);
+		if (hi == first->hi)
+			remove_open_interval(cursor, first);
+		else
+			first->lo = hi + 1;
+	}
+	else
+	{
+		if (cursor->start == PG_INT64_MIN || cursor->start > cursor->highest)
+			return NULL;
+		lo = cursor->start;
+		hi = range_end(lo, width, cursor->highest);
+		cursor->start = hi + 1;
+	}
+	first = add_open_interval(cursor, lo, hi);
+	first->reserved = true;
+	return first;
+}
+
+/*
+ * Reserves as many sequence numbers as probably have njobs jobs. The caller has set range->slot and
+ * range->scan. It must take its snapshot after this call, and call claim_cursor_release() after its
+ * scan, also after an error.
+ *
+ * Returns false if no number is left that another claim has not reserved. range->scan is then a new
+ * copy of the cursor, for a scan of the whole lane.
+ */
+bool
+claim_cursor_reserve(CursorRange *range, int64 njobs)
+{
+	QueueSlot *slot = range->slot;
+	CursorInterval *reserved = NULL;
+	ClaimCursor *cursor;
+
+	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
+	cursor = find_copied_cursor(slot, range->scan);
+	if (cursor != NULL)
+	{
+		reserved = reserve_numbers(cursor, saturating_mul(Max(cursor->span, 1), njobs));
+		if (reserved != NULL)
+			range->interval = *reserved;
+		else
+			copy_cursor(slot, range->scan->lane, cursor, range->scan);
+	}
+	LWLockRelease(&slot->cursor_lock);
+	range->passed = PG_INT64_MIN;
+	range->taken = 0;
+	return reserved != NULL;
+}
+
+/*
+ * Ends a reservation. The numbers that the claim has not passed stay an open interval, which the
+ * next claim scans first. It cannot fail.
+ */
+void
+claim_cursor_release(CursorRange *range)
+{
+	ClaimCursor *cursor;
+
+	LWLockAcquire(&range->slot->cursor_lock, LW_EXCLUSIVE);
+	cursor = find_copied_cursor(range->slot, range->scan);
+	/* The interval is gone if it was merged, or if another claim has scanned it, too. */
+	for (int i = 0; cursor != NULL && i < cursor->nopen; i++)
+	{
+		CursorInterval *s = &cursor->open[i];
+
+		if (s->id != range->interval.id)
+			continue;
+		s->reserved = false;
+		if (range->passed >= s->hi)
+			remove_open_interval(cursor, s);
+		else
+			s->lo = Max(s->lo, range->passed + 1);
+		break;
+	}
+	if (cursor != NULL && range->taken > 0)
+		cursor->span = (range->passed - range->interval.lo) / range->taken + 1;
+	LWLockRelease(&range->slot->cursor_lock);
 }
 
 /*

@@ -16,6 +16,8 @@ typedef struct CursorScan
 	int64 start;
 	int64 span;
 	uint64 gen;
+	uint64 scans;
+	bool contended;
 	int nopen;
 	CursorInterval open[CURSOR_OPEN_INTERVALS];
 
@@ -23,11 +25,22 @@ typedef struct CursorScan
 	int nscanned;    /* number of intervals that it has scanned completely */
 	int64 part_last; /* last ticket seen in the next interval; PG_INT64_MIN: none */
 	/* then the tickets from start on: */
-	bool tail_seen;  /* it has seen at least one ticket */
-	int64 tail_last; /* the last ticket that it has seen */
+	int64 tail_last; /* the last ticket that it has seen; PG_INT64_MIN: none */
 	int tail_taken;  /* number of tickets that it has taken */
 	bool tail_end;   /* it has seen all of them */
 } CursorScan;
+
+/* Sequence numbers that a claim has reserved, and what it has done with them. */
+typedef struct CursorRange
+{
+	QueueSlot *slot;
+	CursorScan *scan; /* says which cursor it is */
+	CursorInterval interval;
+
+	/* The claim fills in the rest, after a scan without an error: */
+	int64 passed; /* the last number that needs no other scan; PG_INT64_MIN: none */
+	int taken;    /* number of jobs that it has taken */
+} CursorRange;
 
 extern void claim_cursor_announce(QueueSlot *slot, int lane, int priority, int64 lo, int64 hi);
 extern bool claim_cursor_first(QueueSlot *slot, int32 queue_id, int lane, int above,
@@ -35,6 +48,8 @@ extern bool claim_cursor_first(QueueSlot *slot, int32 queue_id, int lane, int ab
 extern bool claim_cursor_open(QueueSlot *slot, int32 queue_id, int lane, int priority,
 							  CursorScan *scan);
 extern void claim_cursor_finish(QueueSlot *slot, CursorScan *scan);
+extern bool claim_cursor_reserve(CursorRange *range, int64 njobs);
+extern void claim_cursor_release(CursorRange *range);
 extern bool claim_cursor_lane_known(QueueSlot *slot, int lane, uint32 *lost);
 extern void claim_cursor_lane_learnt(QueueSlot *slot, int32 queue_id, int lane, uint32 lost);
 extern bool claim_cursor_position(QueueSlot *slot, int lane, int priority, int64 *position);

@@ -216,6 +216,7 @@ shmem_cursor_alloc(QueueSlot *slot)
 		memset(&jobq_cursors[index], 0, sizeof(ClaimCursor));
 		jobq_cursors[index].next = -1;
 		jobq_cursors[index].start = PG_INT64_MIN;
+		jobq_cursors[index].highest = PG_INT64_MIN;
 		jobq_cursors[index].next_id = 1;
 	}
 	return index;

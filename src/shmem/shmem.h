@@ -58,7 +58,8 @@ typedef struct CursorInterval
 {
 	int64 lo;
 	int64 hi;
-	uint64 id; /* tells apart two intervals with the same bounds */
+	uint64 id;     /* tells apart two intervals with the same bounds */
+	bool reserved; /* a claim is scanning it, so the others try the rest of the lane first */
 } CursorInterval;
 
 /*
@@ -70,13 +71,16 @@ typedef struct ClaimCursor
 	int32 next; /* cursor of the next higher priority, or the next free one; -1: the last */
 	int16 priority;
 	bool exhausted; /* a scan that began at exhausted_gen left no ticket */
+	bool contended; /* claims have overlapped, and the lane has not been empty since */
 	uint64 exhausted_gen;
-	uint64 gen;  /* number of announcements so far */
-	int64 start; /* claims scan from this sequence number on */
-	int64 span;  /* sequence numbers per job taken, in the latest claim; 0: not known */
+	uint64 scans;  /* number of scans that have ended */
+	int64 highest; /* the highest sequence number that was announced */
+	uint64 gen;    /* number of announcements so far */
+	int64 start;   /* claims scan from this sequence number on */
+	int64 span;    /* sequence numbers per job taken, in the latest claim; 0: not known */
 	uint64 next_id;
 	int nopen;
-	CursorInterval open[CURSOR_OPEN_INTERVALS]; /* ordered by lo */
+	CursorInterval open[CURSOR_OPEN_INTERVALS]; /* added in the order of lo */
 	struct
 	{
 		int64 lo;

@@ -4,7 +4,7 @@
 #	bash test/bench/run.sh [SECTION...]
 #
 # Sections, all of them when none is named:
-#	enqueue enqueue_many drain life one_by_one snapshot claim latency waiters one_transaction queues limits
+#	enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
 #	group_enqueue groups group_claim group_cycles group_fair parallel
 #
 # Environment:
@@ -34,7 +34,7 @@ profile=${PROFILE:-}
 unset PROFILE # the server's build rules take it for compiler flags
 PROFILE_DIR=$(realpath "${PROFILE_DIR:-.}")
 [ -z "${OUT:-}" ] || OUT=$(realpath "$OUT")
-sections=(enqueue enqueue_many drain life one_by_one snapshot claim latency waiters one_transaction queues limits
+sections=(enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
 	group_enqueue groups group_claim group_cycles group_fair parallel)
 chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
@@ -69,8 +69,8 @@ trap leave EXIT
 WORK=$JOBQ_TMP/bench
 mkdir -p "$WORK"
 
-# The settings of the baselines' README; a hundred waiting sessions need a few connections more than the default has.
-jobq_start shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=120
+# The settings of the baselines' README; 128 workers need more connections than the default has.
+jobq_start shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=140
 export PGDATABASE=bench
 system_pg=$(jobq_pg_config) # libpq is not in the private tree
 gcc -O2 -Wall -I"$("$system_pg" --includedir)" "$BENCH/waiters.c" -o "$WORK/waiters" -L"$("$system_pg" --libdir)" -lpq

@@ -97,6 +97,26 @@ section_one_by_one()
 	pairs 'complete_and_dequeue, history / textbook' - ours_one_history textbook_two
 }
 
+# ---- many_workers: 128 sessions empty one queue. Each ticket that a claim reads and cannot take costs a lock on a busy page.
+
+section_many_workers()
+{
+	local batch i
+	local -a skipped
+	for batch in 1 100; do
+		skipped=()
+		for ((i = 0; i < RUNS; i++)); do
+			fresh jobq
+			fill jobq $((batch == 1 ? 20 : 130))
+			pgb 128 "$BENCH/sql/take_$batch.sql" -t $((batch == 1 ? 150 : 10))
+			usage >/dev/null
+			skipped+=("$(sql -c "SELECT round(i.idx_tup_fetch::numeric / t.n_tup_del - 1, 3)
+				FROM pg_stat_all_indexes i JOIN pg_stat_all_tables t USING (relid) WHERE i.indexrelid = 'jobq.ready_scan'::regclass")")
+		done
+		result "128 workers, by $batch: tickets skipped for each one taken" "$(median "${skipped[@]}")" '' '' '<=0.2'
+	done
+}
+
 # ---- snapshot: whole lives at full speed while a snapshot is held
 
 # Sets FIRST and LAST, jobs per second in the first and the last ten seconds.

@@ -344,5 +344,61 @@ subtest 'a ticket behind a claim' => sub {
 	verify_ok($node, 'verify of the debug server');
 	server_alive_ok($node);
 };
+
+subtest 'reserved ranges' => sub {
+	need_debug_points();
+	my ($holder, $slow) = map { JobqSession->new($node) } 1 .. 2;
+	my $take = sub { "SELECT string_agg(payload::text, ' ') FROM jobq.dequeue('busy', $_[0])" };
+	my $enqueue = sub { "SELECT count(jobq.enqueue('busy', to_jsonb(n))) FROM generate_series($_[0], $_[1]) n" };
+	my $stop_at = sub {
+		my ($point, $jobs) = @_;
+		$slow->query("SET jobq.debug_point = '$point'");
+		$holder->query("SELECT pg_advisory_lock(hashtext('$point'))");
+		$slow->send($take->($jobs));
+		poll_until("a claim stops at $point", q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $slow->pid);
+	};
+	my $go_on = sub { $holder->query('SELECT pg_advisory_unlock_all()'); return $slow->result; };
+	# Two claims overlap, and take a job each. From then on, claims reserve.
+	my $overlap = sub { $stop_at->('claim-took', 1); sql($take->(1)); $go_on->(); };
+
+	sql(q{SELECT jobq.create_queue('busy', lease => '1 day')});
+	sql($enqueue->(1, 14));
+	# After a restart, no commit has told the cursor how far the tickets reach.
+	$_->close for $holder, $slow;
+	$node->restart;
+	($holder, $slow) = map { JobqSession->new($node) } 1 .. 2;
+	$overlap->();
+	$stop_at->('claim-reserved', 3);
+	is(sql($take->(2)), '6 7', 'a claim begins after the range of another');
+	is($go_on->(), '3 4 5', 'which gets its jobs');
+
+	$stop_at->('claim-reserved', 2);
+	is(sql($take->(1)), '10', 'the same again');
+	sql('SELECT pg_cancel_backend(' . $slow->pid . ')');
+	$slow->result;
+	is($slow->sqlstate, '57014', 'the first claim is cancelled');
+	$holder->query('SELECT pg_advisory_unlock_all()');
+	is(sql($take->(1)) . ' ' . sql($take->(2)), '8 9 11', 'the jobs of its range come next');
+
+	$stop_at->('claim-reserved', 2);
+	is(sql($take->(10)), '14 12 13', 'a claim that is not full takes the jobs of a stalled one');
+	is($go_on->(), '', 'which gets none');
+
+	sql($enqueue->(1, 3));
+	$holder->query('BEGIN; ' . $enqueue->(4, 4));
+	sql($enqueue->(5, 5));
+	sql(q{SELECT setval('jobq.job_block_seq', last_value + 1000000000) FROM jobq.job_block_seq});
+	sql(q{SELECT count(jobq.enqueue('q')) FROM generate_series(1, 300)});
+	sql($enqueue->(6, 8));
+	$overlap->();
+	is(sql($take->(3)), '3 5 6', 'ranges cross a long gap in the numbers');
+	$holder->query('COMMIT');
+	is(sql($take->(2)), '4 7', 'a late commit into a range that was scanned comes first');
+	is(sql($take->(5)), '8', 'no job is left behind');
+
+	$_->close for $holder, $slow;
+	poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
+	verify_ok($node, 'verify after reserved ranges');
+};
 $node->stop;
 done_testing();
