@@ -126,6 +126,16 @@ SELECT jobq.fail(:job, :token, 'after all', '1 h');
 COMMIT;
 SELECT state, attempt FROM jobq.job(:job);
 
+-- Old versions of a lease that cannot be removed do not make extend dearer.
+SELECT jobq.create_queue('often');
+SELECT jobq.enqueue('often') AS often \gset
+SELECT token AS often_token FROM jobq.dequeue('often') \gset
+BEGIN;
+SELECT count(jobq.extend(:often, :often_token, n * interval '1 min')) FROM generate_series(1, 1000) n;
+SELECT min(pages(format('SELECT jobq.extend(%s, %s, ''%s days'')', :often, :often_token, n))) < 20 AS few_pages
+FROM generate_series(1, 5) n;
+COMMIT;
+
 -- fence: the highest token wins, wherever the data is; a stale worker is refused.
 SELECT jobq.fence('ledger', :token);
 SELECT jobq.fence('ledger', :token), jobq.fence('ledger', :token + 1), jobq.fence('other ledger', 1);

@@ -212,14 +212,6 @@ SELECT outcome('SELECT jobq.find_job(' || args || ')') FROM unnest(ARRAY[$$'nowh
 -- one look into an index, however many jobs there are
 SELECT count(*) FROM jobq.enqueue_many('orders', (SELECT jsonb_agg(n) FROM generate_series(1, 20000) n), delay => '1 day',
 	unique_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 20000) n));
-CREATE FUNCTION pages(statement text) RETURNS int LANGUAGE plpgsql AS $$
-DECLARE
-	plan json;
-BEGIN
-	EXECUTE 'EXPLAIN (ANALYZE, BUFFERS, FORMAT json) ' || statement INTO plan;
-	RETURN (plan -> 0 -> 'Plan' ->> 'Shared Hit Blocks')::int + (plan -> 0 -> 'Plan' ->> 'Shared Read Blocks')::int;
-END
-$$;
 SELECT pages($$SELECT jobq.find_job('orders', 'many 7777')$$) > 0 AS first;
 SELECT min(pages($$SELECT jobq.find_job('orders', 'many 7777')$$)) < 10 AS few_pages FROM generate_series(1, 5);
 SELECT * FROM jobq.verify();

@@ -16,6 +16,15 @@ EXCEPTION WHEN OTHERS THEN
 	RETURN concat_ws(' | ', SQLSTATE || ' ' || regexp_replace(message, '(job|batch) -?\d+', '\1 N', 'g'), nullif(detail, ''), nullif(hint, ''));
 END
 $$;
+-- How many pages a statement reads.
+CREATE FUNCTION pages(statement text) RETURNS int LANGUAGE plpgsql AS $$
+DECLARE
+	plan json;
+BEGIN
+	EXECUTE 'EXPLAIN (ANALYZE, BUFFERS, FORMAT json) ' || statement INTO plan;
+	RETURN (plan -> 0 -> 'Plan' ->> 'Shared Hit Blocks')::int + (plan -> 0 -> 'Plan' ->> 'Shared Read Blocks')::int;
+END
+$$;
 -- Asks until the answer is true, for half a minute at most.
 CREATE PROCEDURE becomes_true(question text) LANGUAGE plpgsql AS $$
 DECLARE

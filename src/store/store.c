@@ -253,8 +253,8 @@ index_columns(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
 }
 
 /*
- * Adds a row to one index. The slot contains the row's tid. Raises 23505 if a unique index has the
- * key already.
+ * Adds a row to one index. The slot contains the row's tid. With info->ii_Unique, raises 23505 if
+ * the index has the key already.
  */
 static void
 index_enter(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
@@ -262,10 +262,12 @@ index_enter(StoreTable *t, int n, TupleTableSlot *slot, IndexInfo *info)
 	Relation index = store_index(t, n);
 	Datum values[INDEX_MAX_KEYS];
 	bool isnull[INDEX_MAX_KEYS];
+	/* For a key that has not changed, a btree removes old versions before it splits a page. */
+	bool unchanged = index->rd_index->indisunique && !info->ii_Unique;
 
 	index_columns(index, slot, values, isnull);
 	index_insert(index, values, isnull, &slot->tts_tid, t->rel,
-				 index->rd_index->indisunique ? UNIQUE_CHECK_YES : UNIQUE_CHECK_NO, false, info);
+				 info->ii_Unique ? UNIQUE_CHECK_YES : UNIQUE_CHECK_NO, unchanged, info);
 }
 
 /* Returns the parts of an IndexInfo that a btree reads. The caller frees it. */
@@ -307,9 +309,12 @@ enter_generic(StoreTable *t, TupleTableSlot *slot, bool *conflict)
 		PopActiveSnapshot();
 }
 
-/* Adds rows to every index of the table, except to the deferred one. */
+/*
+ * Adds rows to every index of the table, except to the deferred one. Without new_keys, the caller
+ * knows that their unique keys are those of the rows that they replace.
+ */
 static void
-enter_indexes(StoreTable *t, TupleTableSlot **slots, int n)
+enter_indexes(StoreTable *t, TupleTableSlot **slots, int n, bool new_keys)
 {
 	if (t->generic)
 	{
@@ -326,7 +331,10 @@ enter_indexes(StoreTable *t, TupleTableSlot **slots, int n)
 			if (index == t->deferred || !index_wants(t, index, slots[i]))
 				continue;
 			if (info == NULL)
+			{
 				info = index_info(t, index);
+				info->ii_Unique &= new_keys;
+			}
 			index_enter(t, index, slots[i], info);
 		}
 		if (info)
@@ -350,7 +358,7 @@ store_insert(StoreTable *t, TupleTableSlot **slots, int n)
 		table_tuple_insert(t->rel, slots[0], cid, 0, NULL);
 	else
 		table_multi_insert(t->rel, slots, n, cid, 0, NULL);
-	enter_indexes(t, slots, n);
+	enter_indexes(t, slots, n, true);
 }
 
 /*
@@ -403,7 +411,7 @@ store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
 	if (!conflict && !t->generic)
 	{
 		t->deferred = arbiter;
-		enter_indexes(t, &slot, 1);
+		enter_indexes(t, &slot, 1, true);
 		t->deferred = -1;
 	}
 	return !conflict;
@@ -529,7 +537,11 @@ store_update(StoreTable *t, ItemPointer tid, TupleTableSlot *slot)
 	if (TTS_EMPTY(slot))
 		ExecStoreVirtualTuple(slot);
 	result = table_tuple_update_compat(t->rel, tid, slot, GetCurrentCommandId(true), &new_entries);
+	/*
+	 * A lease keeps its token. To check that the token is unique, each extension would read all
+	 * earlier versions of the row that an old snapshot keeps.
+	 */
 	if (result == TM_Ok && new_entries)
-		enter_indexes(t, &slot, 1);
+		enter_indexes(t, &slot, 1, t->which != TABLE_LEASE);
 	return result;
 }

@@ -131,7 +131,12 @@ store_lease_read(TupleTableSlot *slot, Lease *row)
 	row->holder = isnull ? 0 : DatumGetInt64(datum);
 }
 
-/* Finds the lease with a token. Returns false if the snapshot shows none. */
+/*
+ * Finds the lease with a token. Returns false if the snapshot shows none.
+ *
+ * Each extension adds an index entry, and while an old snapshot exists, they all stay. The latest
+ * is usually the last in the table, and so in the index. Therefore the scan goes backwards.
+ */
 bool
 store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
 {
@@ -139,7 +144,7 @@ store_lease_find(StoreTable *lease, Snapshot snapshot, int64 token, Lease *row)
 	bool found;
 
 	store_scan_id(&scan, lease, INDEX_LEASE_PKEY, snapshot, token);
-	found = store_scan_next(&scan);
+	found = store_scan_back(&scan);
 	if (found)
 		store_lease_read(scan.slot, row);
 	store_scan_end(&scan);
