@@ -66,4 +66,13 @@ SELECT kind, regexp_replace(message, '\d+ MB', 'N MB') AS message FROM jobq.prob
 REINDEX INDEX CONCURRENTLY jobq.job_unique_key;
 VACUUM jobq.job;
 SELECT kind FROM jobq.problems() WHERE queue IS NULL;
+
+-- Large values are compressed with lz4 if the server has it, also in the history.
+SELECT CASE WHEN 'lz4' = ANY (enumvals) THEN 'lz4' ELSE 'pglz' END AS best
+FROM pg_settings WHERE name = 'default_toast_compression' \gset
+SELECT jobq.create_queue('large'), jobq.enqueue('large', to_jsonb(repeat('payload', 3000))) AS job \gset
+SELECT pg_column_compression(payload) = :'best' AS payload FROM jobq.job WHERE id = :job;
+SELECT jobq.complete(job_id, token, to_jsonb(repeat('result', 3000))) FROM jobq.dequeue('large');
+SELECT pg_column_compression(payload) = :'best' AS payload, pg_column_compression(result) = :'best' AS result
+FROM jobq.history WHERE id = :job;
 SELECT * FROM jobq.verify();

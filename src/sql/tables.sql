@@ -866,3 +866,23 @@ BEGIN
 	END LOOP;
 END
 $do$;
+
+-- With pglz, the default, four fifths of the server's work for a large job are compression.
+DO $do$
+DECLARE
+	obj record;
+BEGIN
+	FOR obj IN SELECT c.oid::regclass AS name,
+			pg_catalog.string_agg(pg_catalog.format('ALTER %I SET COMPRESSION lz4', a.attname), ', ')
+				AS commands
+		FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid
+		WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'r'
+			AND a.atttypid = 'jsonb'::regtype
+		GROUP BY c.oid
+	LOOP
+		EXECUTE pg_catalog.format('ALTER TABLE %s %s', obj.name, obj.commands);
+	END LOOP;
+EXCEPTION WHEN feature_not_supported THEN
+	NULL; -- The server was built without lz4.
+END
+$do$;
