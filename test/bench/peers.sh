@@ -6,19 +6,19 @@
 # The peers, all of them when none is named: graphile-worker pg-boss bullmq procrastinate pgmq river. Each is installed by its
 # package name into a directory outside of the checkout, and runs in turns with jobq on the same private server.
 #
-# A whole run takes some 15 minutes, after the installation. SECS=4 gives steadier numbers, in 25 minutes.
+# A whole run takes some 25 minutes, after the installation. SECS=4 gives steadier numbers, in 45 minutes.
 #
 # Environment:
-#	RUNS=3       rounds of the part "rate", which also measures the latency; the median counts
+#	RUNS=3       rounds of the parts "single", "rate" and "limits"; the median counts
 #	SECS=2       length of a measurement; six times that with an old snapshot
-#	PARTS="rate groups limits snapshot delayed"
+#	PARTS="single rate groups limits snapshot delayed"
 #	DELAYED=1000000
 #	             delayed jobs in the last part, at most
 #	PEERS_DIR    where the peers are installed; by default in the user's cache
 #	OUT=doc      where the page and its plots are written
 set -euo pipefail
 
-export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-rate groups limits snapshot delayed} DELAYED=${DELAYED:-1000000}
+export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-single rate groups limits snapshot delayed} DELAYED=${DELAYED:-1000000}
 export PEERS=${*:-graphile-worker pg-boss bullmq procrastinate pgmq river}
 
 cd "$(dirname "$0")/../.."
@@ -47,7 +47,7 @@ leave()
 
 jobq_tmp
 trap leave EXIT
-settings=(shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=200)
+settings=(shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=300)
 jobq_start "${settings[@]}"
 POSTGRES_PID=$(head -1 "$JOBQ_DATA/postmaster.pid")
 export POSTGRES_PID PEERS_SOCKET=$JOBQ_TMP/redis REDIS_PID='' REDIS_CLI=''

@@ -10,7 +10,7 @@ import sys
 import time
 
 import psycopg
-from process import Failed, Pair, Program, cpu_seconds
+from process import Failed, Fleet, Program, cpu_seconds
 
 RUNS = int(os.environ["RUNS"])
 SECONDS = float(os.environ["SECS"])
@@ -19,6 +19,11 @@ GROUPS = 10_000
 WAITING = 20_000  # the producer pauses while so many jobs wait
 BATCH = 1000
 FILL_SECONDS = 30  # so long, at most, the producer adds delayed jobs
+PRODUCERS = 8  # that enqueue one by one
+IN_A_ROW = 50  # jobs that such a producer enqueues for each command
+FEW_WAITING = 1000  # they pause while so many jobs wait
+STEADY_RATE = 400  # jobs per second
+STEADY_WORKERS = 4
 PARTS = os.environ["PARTS"].split()
 
 # The language, the peer, the name in the tables, its variants beside default and tuned, and the server if not PostgreSQL.
@@ -90,8 +95,8 @@ class Peer:
         pid = os.environ["REDIS_PID"] if self.redis else os.environ["POSTGRES_PID"]
         return cpu_seconds(pid, children=True)
 
-    def start(self):
-        return Pair(self.language, self.peer, self.variant, self.environment)
+    def start(self, producers=1):
+        return Fleet(self.language, self.peer, self.variant, self.environment, producers)
 
     def keep(self, part, **numbers):
         self.results.setdefault(part, []).append(numbers)
@@ -103,58 +108,83 @@ class Peer:
 REDIS_CLI = os.environ["REDIS_CLI"].split()
 
 
-def produce_for(pair, seconds, groups=0, each_second=None):
+def produce_for(fleet, seconds, groups=0, each_second=None):
     """Keeps jobs waiting for so long, and notes how many were done in each second."""
     begin = time.monotonic()
-    last, done = begin, pair.done
+    last, done = begin, fleet.done
     while (now := time.monotonic()) < begin + seconds:
-        if not pair.busy and pair.next - pair.done <= WAITING - BATCH:
-            pair.add(BATCH, groups)
-        pair.listen(min(0.05, begin + seconds - now))
+        if not fleet.busy and fleet.next - fleet.done <= WAITING - BATCH:
+            fleet.add(BATCH, groups)
+        fleet.listen(min(0.05, begin + seconds - now))
         if each_second is not None and time.monotonic() >= last + 1:
-            each_second.append((pair.done - done) / (time.monotonic() - last))
-            last, done = time.monotonic(), pair.done
+            each_second.append((fleet.done - done) / (time.monotonic() - last))
+            last, done = time.monotonic(), fleet.done
 
 
-def warm_up(peer, pair, groups=0):
+def warm_up(peer, fleet, groups=0):
     """Until the queue is full: what a slow worker costs shall not include 20,000 jobs that only the producer has seen."""
     end = time.monotonic() + 4
-    produce_for(pair, 1, groups)
-    while pair.next - pair.done <= WAITING - 2 * BATCH and time.monotonic() < end:
-        produce_for(pair, 0.1, groups)
+    produce_for(fleet, 1, groups)
+    while fleet.next - fleet.done <= WAITING - 2 * BATCH and time.monotonic() < end:
+        produce_for(fleet, 0.1, groups)
     peer.analyze()
 
 
-def measure_rate(peer, pair, groups=0):
-    """The jobs per second, and the processor time per job in microseconds."""
-    warm_up(peer, pair, groups)
+def measure(peer, fleet, produce):
+    """The jobs per second while produce() runs, and the processor time per job in microseconds."""
     watched = {
-        "worker": lambda: cpu_seconds(pair.worker.process.pid),
-        "producer": lambda: cpu_seconds(pair.producer.process.pid),
+        "worker": lambda: sum(cpu_seconds(one.process.pid) for one in fleet.workers),
+        "producer": lambda: sum(cpu_seconds(one.process.pid) for one in fleet.producers),
         "server": peer.server_seconds,
     }
-    done, start, before = (
-        pair.done,
-        time.monotonic(),
-        {who: read() for who, read in watched.items()},
-    )
-    produce_for(pair, SECONDS, groups)
-    jobs, seconds = pair.done - done, time.monotonic() - start
+    before = {who: read() for who, read in watched.items()}
+    done, start = fleet.done, time.monotonic()
+    produce()
+    jobs, seconds = fleet.done - done, time.monotonic() - start
     costs = {who: 1e6 * (read() - before[who]) / max(jobs, 1) for who, read in watched.items()}
     return {"rate": jobs / seconds, **(costs if jobs >= 20 else {})}
 
 
-def drain(pair, rate):
+def measure_rate(peer, fleet, groups=0):
+    """Does the same for jobs that are enqueued in batches."""
+    warm_up(peer, fleet, groups)
+    return measure(peer, fleet, lambda: produce_for(fleet, SECONDS, groups))
+
+
+def produce_one_by_one(fleet, seconds):
+    """Keeps all producers busy for so long, unless the worker is behind."""
+    end = time.monotonic() + seconds
+    while (now := time.monotonic()) < end:
+        while fleet.free_producers() and fleet.next - fleet.done < FEW_WAITING:
+            fleet.add(IN_A_ROW, command="each")
+        fleet.listen(end - now)
+
+
+def produce_steadily(fleet, seconds):
+    """Enqueues single jobs at random times, as the requests of many users do."""
+    due = time.monotonic()
+    end = due + seconds
+    while (now := time.monotonic()) < end:
+        if not fleet.free_producers():
+            fleet.listen(end - now)
+        elif now < due:
+            fleet.listen(due - now)
+        else:
+            fleet.add(1, command="each")
+            due += random.expovariate(STEADY_RATE)
+
+
+def drain(fleet, rate):
     """The jobs that still wait run too: each exactly once. Slow peers are not waited for."""
     if rate > WAITING / 5:
-        pair.until(lambda: not pair.busy and pair.done >= pair.added, 30)
+        fleet.until(lambda: not fleet.busy and fleet.done >= fleet.added, 30)
         time.sleep(0.1)
-        pair.listen(0)
-        if pair.done != pair.added:
-            raise Failed(f"{pair.worker.name}: {pair.added} jobs were added, but {pair.done} ran")
+        fleet.listen(0)
+        if fleet.done != fleet.added:
+            raise Failed(f"{fleet.workers[0].name}: {fleet.added} jobs were added, but {fleet.done} ran")
 
 
-def latency(peer, pair):
+def latency(peer, fleet):
     """One job at a time, while nothing else happens: how long the call takes, and how long after it the handler starts."""
     calls, waits = [], []
     begin = (
@@ -162,22 +192,22 @@ def latency(peer, pair):
     )  # at first, the worker may still connect or compile, so that does not count
     end = begin + 2 * SECONDS
     while time.monotonic() < end or len(waits) < 3:
-        pair.next += 1
-        n = pair.next
+        fleet.next += 1
+        n = fleet.next
         counts = time.monotonic() > begin
-        pair.producer.say("one", n)
+        fleet.producers[0].say("one", n)
         time.sleep(0.005)  # what listens here would take a processor from those who are measured
-        pair.until(lambda n=n: n in pair.sent and n in pair.started, 40)
-        pair.added += 1
-        start, returned = pair.sent[n]
+        fleet.until(lambda n=n: n in fleet.sent and n in fleet.started, 40)
+        fleet.added += 1
+        start, returned = fleet.sent[n]
         if counts:
             calls.append((returned - start) / 1e6)
-            waits.append(max(0, pair.started[n] - returned) / 1e6)
+            waits.append(max(0, fleet.started[n] - returned) / 1e6)
         pause = time.monotonic() + random.uniform(
             0.005, 0.01
         )  # the queue is idle again, and no poll is in step
         while time.monotonic() < pause:
-            pair.listen(pause - time.monotonic())
+            fleet.listen(pause - time.monotonic())
     waits.sort()
     peer.keep(
         "latency",
@@ -188,25 +218,44 @@ def latency(peer, pair):
     )
 
 
+def part_single(peer):
+    """Jobs that are enqueued one by one: as many as one worker can do, then a steady load."""
+    peer.prepare()
+    with peer.start(PRODUCERS) as fleet:
+        produce_one_by_one(fleet, 1.5 * SECONDS)
+        peer.analyze()
+        result = measure(peer, fleet, lambda: produce_one_by_one(fleet, SECONDS))
+        peer.keep("single", **result)
+        if result["rate"] < STEADY_RATE / STEADY_WORKERS:
+            return
+        fleet.start("work", STEADY_WORKERS - 1)
+        fleet.until(lambda: not fleet.busy and fleet.done >= fleet.added, 30)
+        produce_steadily(fleet, 1)
+        result = measure(peer, fleet, lambda: produce_steadily(fleet, 2 * SECONDS))
+        # The time of a queue that falls behind is that of other jobs than those that it has done.
+        if result["rate"] > 0.8 * STEADY_RATE:
+            peer.keep("steady", **result)
+
+
 def part_rate(peer):
     """An idle queue, then as many jobs as the worker can do."""
     peer.prepare()
-    with peer.start() as pair:
-        latency(peer, pair)
-        result = measure_rate(peer, pair)
+    with peer.start() as fleet:
+        latency(peer, fleet)
+        result = measure_rate(peer, fleet)
         peer.keep("rate", **result)
-        drain(pair, result["rate"])
+        drain(fleet, result["rate"])
 
 
 def part_snapshot(peer):
     """As many jobs as possible while another session keeps an old snapshot."""
     peer.prepare()
-    with psycopg.connect("dbname=compare") as old, peer.start() as pair:
+    with psycopg.connect("dbname=compare") as old, peer.start() as fleet:
         old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
         old.execute("SELECT 1")
         seconds = []
-        warm_up(peer, pair)
-        produce_for(pair, 6 * SECONDS, each_second=seconds)
+        warm_up(peer, fleet)
+        produce_for(fleet, 6 * SECONDS, each_second=seconds)
         old.execute("SELECT 1")
     tail = max(1, int(SECONDS))
     peer.keep(
@@ -220,26 +269,26 @@ def part_snapshot(peer):
 def part_delayed(peer):
     """As many jobs as possible beside a million that are due tomorrow."""
     peer.prepare()
-    with peer.start() as pair:
+    with peer.start() as fleet:
         start = time.monotonic()
-        while pair.added < MILLION and time.monotonic() < start + FILL_SECONDS:
-            pair.add(5 * BATCH, command="delayed")
-            pair.until(lambda: not pair.busy, 60)
-        delayed, seconds = pair.added, time.monotonic() - start
-        pair.added = pair.next = 0
+        while fleet.added < MILLION and time.monotonic() < start + FILL_SECONDS:
+            fleet.add(5 * BATCH, command="delayed")
+            fleet.until(lambda: not fleet.busy, 60)
+        delayed, seconds = fleet.added, time.monotonic() - start
+        fleet.added = fleet.next = 0
         if not peer.redis:
             with psycopg.connect("dbname=compare", autocommit=True) as db:
                 db.execute("VACUUM ANALYZE")
                 db.execute("CHECKPOINT")
-        peer.keep("delayed", **measure_rate(peer, pair), delayed=delayed, filled=delayed / seconds)
+        peer.keep("delayed", **measure_rate(peer, fleet), delayed=delayed, filled=delayed / seconds)
 
 
 def part_groups(peer):
     """The same with 10,000 groups, each of which runs its jobs in their order."""
     peer.prepare()
-    with peer.start() as pair:
-        result = measure_rate(peer, pair, GROUPS)
-        peer.keep("groups", **result, disorder=pair.disorder)
+    with peer.start() as fleet:
+        result = measure_rate(peer, fleet, GROUPS)
+        peer.keep("groups", **result, disorder=fleet.workers[0].disorder)
 
 
 def part_limits(peer):
@@ -247,8 +296,8 @@ def part_limits(peer):
     rates = {}
     for name, keys in ("few", 10), ("many", GROUPS):
         peer.prepare()
-        with peer.start() as pair:
-            rates[name] = measure_rate(peer, pair, keys)["rate"]
+        with peer.start() as fleet:
+            rates[name] = measure_rate(peer, fleet, keys)["rate"]
     peer.keep("limits", **rates)
 
 
@@ -271,6 +320,7 @@ def main():
         return [peer for peer in peers if peer.variant in variants]
 
     plan = [
+        ("single", part_single, having("default", "tuned"), RUNS),
         ("rate", part_rate, having("default", "tuned"), RUNS),
         ("groups", part_groups, [p for p in fast if p.peer == "jobq"] + having("groups"), 1),
         ("limits", part_limits, having("limits"), RUNS),

@@ -67,17 +67,17 @@ def name_rows(axis, rows, label):
     axis.tick_params(axis="y", length=0)
 
 
-def draw_rate(done, out, label, median):
-    rows = rows_of(done, "rate")
+def draw_rate(done, part, out, label, median):
+    rows = rows_of(done, part)
     figure, axis = plt.subplots(figsize=(8, 0.5 + 0.26 * len(rows)))
     for place, one in rows:
-        rate = median(one, "rate", "rate")
+        rate = median(one, part, "rate")
         axis.barh(place, rate, color=colour(one), height=0.8)
         axis.text(rate, place, f" {rate:,.0f}", va="center", fontsize=9)
     name_rows(axis, rows, label)
     axis.xaxis.set_major_formatter(lambda value, _: f"{value:,.0f}")
     axis.margins(x=0.12)
-    return save(figure, out, "rate")
+    return save(figure, out, part)
 
 
 def draw_latency(done, out, label, median):
@@ -128,8 +128,10 @@ def draw_snapshot(done, out):
 
 def draw(done, out, label, median):
     plots = {}
-    if any("rate" in one for one in done):
-        plots["rate_plot"] = draw_rate(done, out, label, median)
+    for part in "single", "rate":
+        if any(part in one for one in done):
+            plots[f"{part}_plot"] = draw_rate(done, part, out, label, median)
+    if any("latency" in one for one in done):
         plots["latency_plot"] = draw_latency(done, out, label, median)
     if any("snapshot" in one for one in done):
         plots["snapshot_plot"] = draw_snapshot(done, out)

@@ -1,4 +1,4 @@
-"""The programs of a peer: one that works and one that produces, and what all of them cost."""
+"""The programs of a peer: those that work and those that produce, and what all of them cost."""
 
 import os
 import pathlib
@@ -49,6 +49,8 @@ class Program:
             stderr=self.log,
         )
         self.rest = b""
+        self.busy = True  # it is not ready yet, or has not answered its last command
+        self.done = self.disorder = 0
 
     def say(self, *words):
         self.process.stdin.write((" ".join(map(str, words)) + "\n").encode())
@@ -71,56 +73,78 @@ class Program:
         self.log.close()
 
 
-class Pair:
-    """A worker and its producer: what they have said so far is in their counters."""
+class Fleet:
+    """Workers and producers of one peer. What they have said so far is in the counters."""
 
-    def __init__(self, language, peer, variant, environment):
-        self.added = self.done = self.disorder = self.next = 0
-        self.busy = True  # the producer has not yet answered
+    def __init__(self, language, peer, variant, environment, producers=1):
+        self.settings = language, peer, variant
+        self.environment = environment
+        self.added = self.next = 0
         self.sent, self.started = {}, {}
         self.selector = selectors.DefaultSelector()
-        self.programs = []
-        for role in "work", "produce":
-            program = Program(language, peer, variant, role, environment)
-            self.programs.append(program)
+        self.workers, self.producers = [], []
+        try:
+            self.start("work", 1)
+            self.start("produce", producers)
+        except Failed:
+            self.__exit__()
+            raise
+
+    def start(self, role, count):
+        """Starts more workers or producers, and waits until they are ready."""
+        programs = self.workers if role == "work" else self.producers
+        for _ in range(count):
+            program = Program(*self.settings, role, self.environment)
+            programs.append(program)
             self.selector.register(program.process.stdout, selectors.EVENT_READ, program)
-        self.worker, self.producer = self.programs
-        self.ready = 0
-        self.until(lambda: self.ready == 2, 30)
+        self.until(lambda: not any(program.busy for program in programs), 60)
+
+    @property
+    def done(self):
+        return sum(worker.done for worker in self.workers)
+
+    @property
+    def busy(self):
+        return any(producer.busy for producer in self.producers)
+
+    def free_producers(self):
+        return [producer for producer in self.producers if not producer.busy]
 
     def listen(self, seconds):
         """Waits for news, at most this long."""
         for key, _ in self.selector.select(max(0, seconds)):
-            for word, *numbers in key.data.lines():
+            program = key.data
+            for word, *numbers in program.lines():
                 if word == "done":
-                    self.done, self.disorder = map(int, numbers)
+                    program.done, program.disorder = map(int, numbers)
                 elif word == "added":
                     self.added += int(numbers[0])
-                    self.busy = False
+                    program.busy = False
                 elif word == "one":
                     self.sent[int(numbers[0])] = int(numbers[1]), int(numbers[2])
                 elif word == "job":
                     self.started[int(numbers[0])] = int(numbers[1])
                 elif word == "ready":
-                    self.ready += 1
-                    self.busy = self.ready < 2
+                    program.busy = False
 
     def until(self, true, seconds):
         end = time.monotonic() + seconds
         while not true():
             if time.monotonic() > end:
-                raise Failed(f"{self.worker.name}: no progress in {seconds} s")
+                raise Failed(f"{self.workers[0].name}: no progress in {seconds} s")
             self.listen(end - time.monotonic())
 
     def add(self, count, groups=0, command="add"):
-        self.busy = True
-        self.producer.say(command, self.next + 1, count, groups)
+        """Has a producer enqueue jobs. One of them must be free."""
+        producer = self.free_producers()[0]
+        producer.busy = True
+        producer.say(command, self.next + 1, count, groups)
         self.next += count
 
     def __enter__(self):
         return self
 
     def __exit__(self, *_):
-        for program in self.programs:
+        for program in self.workers + self.producers:
             program.end()
         self.selector.close()

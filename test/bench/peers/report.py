@@ -65,12 +65,23 @@ def column(part, name):
     return lambda one: median(one, part, name)
 
 
+def cost_table(results, part):
+    """The jobs per second of a part, and the processor times per job."""
+    costs = {who: column(part, who) for who in ("worker", "producer", "server")}
+    return by_language(results, part, {"jobs/s": column(part, "rate"), **costs})
+
+
 # What can be better in a peer: the part, the number, whether more is better, and how the page says it.
 MERITS = [
-    ("rate", "rate", True, "runs more jobs per second"),
-    ("rate", "worker", False, "needs less processor time in the worker"),
-    ("rate", "producer", False, "needs less processor time in the producer"),
-    ("rate", "server", False, "needs less processor time in the server"),
+    ("single", "rate", True, "runs more single jobs per second"),
+    ("single", "server", False, "needs less of the server's time for them"),
+    ("steady", "server", False, "needs less of the server's time under a steady load"),
+    ("steady", "worker", False, "needs less of the workers' time under a steady load"),
+    ("steady", "producer", False, "needs less of the producers' time under a steady load"),
+    ("rate", "rate", True, "runs more jobs per second in batches"),
+    ("rate", "worker", False, "needs less of the worker's time for batches"),
+    ("rate", "producer", False, "needs less of the producer's time for batches"),
+    ("rate", "server", False, "needs less of the server's time for batches"),
     ("latency", "call", False, "enqueues a single job faster"),
     ("latency", "p50", False, "starts a job of an idle queue sooner (p50)"),
     ("latency", "p99", False, "starts a job of an idle queue sooner (p99)"),
@@ -116,7 +127,9 @@ def better(results):
 
 # The sections of the page that are about one part of the measurements.
 SECTIONS = {
-    "Jobs per second": "rate",
+    "Jobs one by one": "single",
+    "A steady load": "steady",
+    "Jobs in batches": "rate",
     "An idle queue": "latency",
     "An old snapshot": "snapshot",
     "A million delayed jobs": "delayed",
@@ -194,7 +207,7 @@ def main():
     results = json.loads(pathlib.Path(sys.argv[1]).read_text())
     out = pathlib.Path(sys.argv[2])
     done = [one for one in results if set(one) & set(SECTIONS.values())]
-    runs = max((len(one.get("rate", [])) for one in done), default=0)
+    runs = max((len(one.get(part, [])) for one in done for part in ("single", "rate")), default=0)
     missing = (pathlib.Path(os.environ["PEERS_DIR"]) / "missing").read_text().splitlines()
     missing += [f"{label(one)}, {error}" for one in results for error in one.get("errors", [])]
     node = (
@@ -218,12 +231,13 @@ def main():
         languages.append("Go " + output_of("go", "env", "GOVERSION")[2:])
 
     day = output_of("date", "-u", "+%Y-%m-%d")
-    costs = {who: column("rate", who) for who in ("worker", "producer", "server")}
     groups = {"jobs/s": column("groups", "rate"), "server": column("groups", "server")}
     page = leave_out((HERE / "page.md").read_text(), done)
     texts = {
         "about": f"The numbers below are of {day}, with {', '.join(servers + languages)}.",
-        "rate_table": by_language(done, "rate", {"jobs/s": column("rate", "rate"), **costs}),
+        "single_table": cost_table(done, "single"),
+        "steady_table": cost_table(done, "steady"),
+        "rate_table": cost_table(done, "rate"),
         "latency_table": by_language(
             done,
             "latency",

@@ -79,7 +79,13 @@ func produce(ctx context.Context, p producer) {
 		for i := range jobs {
 			jobs[i] = job(first + i)
 		}
-		check(p.many(ctx, jobs, command == "delayed"))
+		if command == "each" {
+			for _, job := range jobs {
+				check(p.one(ctx, job))
+			}
+		} else {
+			check(p.many(ctx, jobs, command == "delayed"))
+		}
 		fmt.Println("added", count)
 	}
 }

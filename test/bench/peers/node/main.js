@@ -33,6 +33,9 @@ async function produce() {
 			const start = now();
 			await producer.one({ data: { ...data, n: first, probe: true } });
 			say('one', first, start, now());
+		} else if (command === 'each') {
+			for (const job of jobs(first, count, 0)) await producer.one(job);
+			say('added', count);
 		} else {
 			await producer.many(jobs(first, count, groups), command === 'delayed');
 			say('added', count);

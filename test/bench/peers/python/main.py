@@ -34,7 +34,11 @@ def produce(peer, variant):
             if groups:
                 for job in jobs:
                     job["group"] = f"g{job['n'] % groups}"
-            producer.many(jobs, command == "delayed")
+            if command == "each":
+                for job in jobs:
+                    producer.one(job)
+            else:
+                producer.many(jobs, command == "delayed")
             say("added", count)
 
 
