@@ -648,17 +648,17 @@ class Commands:
 
     def run_all(self, queue, jobs, ahead):
         with contextlib.closing(connect(autocommit=False)) as connection:
-            test = InTest(connection.cursor())
+            test, ids = InTest(connection.cursor()), []
             for one in jobs:
                 named = "".join(", %s => '%s'" % option for option in one["options"].items())
                 sql = "SELECT jobq.enqueue(%s, %s, %s" + named + ")"
-                test.ask(sql, queue, json.dumps(one["payload"]), one["name"])
+                ids += test.ask(sql, queue, json.dumps(one["payload"]), one["name"])[0]
             test.ask("SELECT jobq.test_settle()")
             for part in (0, 0.25, 0.75, 1):
                 test.ask("SELECT jobq.test_clock(%s * %s::interval, local => true)", part, ahead)
                 while rows := test.ask(CLAIM, [queue], 1, NAME, "0", None, 1):
                     test.run(Job(rows[0]))
-            return [state for (state,) in test.ask("SELECT state FROM jobq.jobs ORDER BY job_id")]
+            return [test.ask("SELECT state FROM jobq.job(%s)", job)[0][0] for job in ids]
 
     def enqueue_many(self, queue, payloads, name="do", options=()):
         options = dict(options)
