@@ -1,7 +1,6 @@
 package jobq
 
 import (
-	"context"
 	"fmt"
 	"runtime"
 	"strings"
@@ -17,6 +16,8 @@ const (
 	maxBytes    = 4000000                // of one claim, and of the jobs of a queue that wait for a slot
 	maxUnsent   = 10000                  // results; above that, the worker takes no jobs
 	maxQueues   = 64                     // in one call of dequeue_any
+	claimWait   = time.Second            // of a claim for a job; after that, the worker is idle
+	idleWait    = 30 * time.Second       // of an idle worker in one call
 )
 
 // queue is what the worker knows about one of its queues.
@@ -86,14 +87,17 @@ type request struct {
 	wait       time.Duration // until a queue that it leaves out may have capacity
 }
 
-// matching returns the pattern of the request that stands for the queue of this name.
-func (r *request) matching(name string) *queue {
+// queueOf returns the queue of the request that has this name, or else the pattern for it.
+func (r *request) queueOf(name string) (pattern *queue) {
 	for _, q := range r.queues {
-		if q.matches(name) {
+		if q.name == name {
 			return q
 		}
+		if pattern == nil && q.matches(name) {
+			pattern = q
+		}
 	}
-	return nil
+	return pattern
 }
 
 // nextRequest returns what to ask for now, or nil if there is capacity for nothing. The queues take
@@ -143,10 +147,11 @@ func (w *Worker) nextRequest(now time.Time) *request {
 // claimJobs takes jobs, waits for them and extends leases until the worker is over.
 func (w *Worker) claimJobs() {
 	defer w.claims.close()
-	last := time.Now()         // when the last jobs came
 	empty := map[*queue]bool{} // for UntilEmpty: where claims found nothing since the last job ended
 	looked := false            // it is time for a claim that does not wait
-	started, reported := last, time.Time{}
+	idle := false              // a claim has waited in vain, and no job has come since
+	woken := false             // the wait of the idle worker has just ended because of a job
+	started, reported := time.Now(), time.Time{}
 	for {
 		if within(w.over, 0, nil) {
 			if w.claims.pg != nil {
@@ -158,7 +163,7 @@ func (w *Worker) claimJobs() {
 			continue
 		}
 		// During trouble there is no report, because its success would count as the end of it.
-		if time.Since(reported) >= reportEvery && w.claims.pause == 0 {
+		if time.Since(reported) >= reportEvery && w.claims.pause == 0 && !woken {
 			reported = time.Now()
 			w.report(started, false, 5*time.Second)
 			continue
@@ -167,17 +172,20 @@ func (w *Worker) claimJobs() {
 		looked = looked || w.claims.pause > 0
 		allowed := w.allowClaim()
 		w.mu.Lock()
-		idle := w.claimed.next == &w.claimed
-		if idle && !allowed && w.stops == 0 {
+		jobless := w.claimed.next == &w.claimed
+		if jobless {
+			w.nextHeartbeat = time.Time{}
+		}
+		if jobless && !allowed && w.stops == 0 {
 			w.stop()
 		}
-		mayEnd := idle && w.limits.untilEmpty
+		mayEnd := jobless && w.limits.untilEmpty
 		if mayEnd {
 			w.endIfRefused()
 			looked = true
 		}
 		now := time.Now()
-		wait := 30 * time.Second
+		wait := idleWait
 		if !w.nextHeartbeat.IsZero() {
 			wait = min(wait, w.nextHeartbeat.Sub(now))
 		}
@@ -206,6 +214,7 @@ func (w *Worker) claimJobs() {
 
 		var jobs []*Job
 		var err error
+		woken = false
 		switch {
 		case wait <= 0:
 			w.extendLeases()
@@ -213,14 +222,11 @@ func (w *Worker) claimJobs() {
 		case r == nil:
 			w.sleep(wait)
 			continue
-		case now.Sub(last) > 10*time.Second && r.wait == time.Minute && !looked && !w.poll && !w.router &&
-			len(w.queues) <= maxQueues:
-			// This takes nothing, and holds no snapshot while it waits.
-			err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait_any($1, $2)",
-				[]arg{r.names, text(interval(wait))}, nil)
-			looked = true
+		case idle && r.wait == time.Minute && !looked && !w.router:
+			woken, err = w.waitAny(r, wait)
+			idle = !woken && err == nil
 		default:
-			wait = min(min(wait, r.wait), time.Second)
+			wait = min(min(wait, r.wait), claimWait)
 			if len(w.queues) > maxQueues {
 				wait = min(wait, 100*time.Millisecond) // the other queues have their turn, too
 			}
@@ -231,7 +237,7 @@ func (w *Worker) claimJobs() {
 				wait = 0
 			}
 			jobs, err = w.claim(r, wait)
-			looked = false
+			looked, idle = false, wait == claimWait && len(jobs) == 0 && err == nil
 		}
 		w.mu.Lock()
 		w.claiming = false
@@ -251,7 +257,7 @@ func (w *Worker) claimJobs() {
 		if err != nil {
 			w.refused(r, err)
 		} else if len(jobs) > 0 {
-			if last = time.Now(); len(empty) > 0 {
+			if len(empty) > 0 {
 				empty = map[*queue]bool{}
 			}
 		} else if len(empty) == len(w.queues) {
@@ -302,70 +308,6 @@ func (w *Worker) wakeClaims() {
 	case w.wake <- struct{}{}:
 	default:
 	}
-}
-
-// claim takes jobs, or waits for the first one. The jobs of one group lease follow each other.
-func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
-	queues := map[string]*queue{}
-	for _, q := range r.queues {
-		queues[q.name] = q
-	}
-	var fresh []Job // memory for the next jobs
-	var now time.Time
-	name := ""
-	err = w.claims.rows(wait+5*time.Second,
-		`SELECT job_id, token, attempt, max_attempts, queue, name, payload, headers, steps, group_key,
-			jobq.clock(), lease_until, deadline
-		FROM jobq.dequeue_any($1, $2, worker => $3, wait => $4, group_batch_each => $5,
-			max_each => $6, max_bytes => $7)`,
-		[]arg{
-			r.names, text(fmt.Sprint(r.total)), text(w.name), text(interval(wait)),
-			text(r.groupBatch), text(r.each), text(fmt.Sprint(maxBytes)),
-		},
-		func(row [][]byte) {
-			if len(jobs) == 0 {
-				now = time.Now()
-			}
-			if len(fresh) == 0 {
-				fresh = make([]Job, min(len(jobs)+1, 64))
-			}
-			job := &fresh[0]
-			fresh = fresh[1:]
-			if name != string(row[5]) {
-				name = string(row[5])
-			}
-			if job.w, job.q = w, queues[string(row[4])]; job.q != nil {
-				job.Queue = job.q.name
-			} else {
-				job.Queue = string(row[4])
-				job.q = r.matching(job.Queue)
-			}
-			job.ID, job.Token = number(row[0]), number(row[1])
-			job.Attempt, job.MaxAttempts = int(number(row[2])), int(number(row[3]))
-			job.Name, job.GroupKey = name, string(row[9])
-			job.payload, job.headers = document(row[6]), document(row[7])
-			job.steps = document(row[8])
-			job.ctx, job.cancel = context.WithCancel(w.base)
-			clock := number(row[10])
-			job.lease = time.Duration(number(row[11])-clock) * time.Microsecond
-			job.claimed, job.until = now, now.Add(job.lease)
-			if row[12] != nil {
-				job.deadline = now.Add(time.Duration(number(row[12])-clock) * time.Microsecond)
-			}
-			jobs = append(jobs, job)
-		})
-	if err != nil {
-		return nil, err // the server has taken them back, or their leases end
-	}
-	return jobs, nil
-}
-
-// document copies a jsonb, without the version that its binary format begins with.
-func document(b []byte) []byte {
-	if b == nil {
-		return nil
-	}
-	return append([]byte(nil), b[1:]...)
 }
 
 // accept gives claimed jobs to the slots of their queues. The caller has locked the worker.

@@ -223,6 +223,19 @@ func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, j
 			headers[i], hasHeaders = job.Headers, true
 		}
 	}
+	if _, named := a.named["name"]; a.function == "enqueue" && named && len(a.named) == 1 && !hasHeaders {
+		// The most frequent call has a function that costs the server less.
+		var id *int64
+		err := db.QueryRow(ctx, "SELECT jobq._enqueue($1, $2, $3)::bigint",
+			queue, string(payloads[0]), a.named["name"].value).Scan(&id)
+		if err != nil {
+			return withHint(err)
+		}
+		if id != nil { // else the queue has to be created
+			*answer.(*int64) = *id
+			return nil
+		}
+	}
 	var allHeaders any = headers[0]
 	selected := "SELECT coalesce(%s, 0)"
 	if a.function == "schedule" {

@@ -133,18 +133,47 @@ func (a *arguments) add(name, kind, value string) {
 	a.named[name] = argument{"%s::text::" + kind, value}
 }
 
-// call returns the call of the function, and its values.
+// positions has the position of each argument of the functions that add jobs.
+var positions = map[string]map[string]int{
+	"enqueue":      positionsWith("payload", "group_key", "unique_key", "cost"),
+	"open_batch":   positionsWith("payload", "group_key", "unique_key", "cost"),
+	"enqueue_many": positionsWith("payloads", "group_keys", "unique_keys", "costs"),
+}
+
+func positionsWith(payload, groupKey, uniqueKey, cost string) map[string]int {
+	byName := map[string]int{}
+	for i, name := range []string{
+		"queue", payload, "name", "priority", "delay", "run_at", groupKey, uniqueKey, "max_attempts",
+		"timeout", "expires_in", "headers", "on_conflict", "unique_until", "unique_for", "after",
+		"after_dead", "batch", "group_lease", "max_delay", cost,
+	} {
+		byName[name] = i
+	}
+	return byName
+}
+
+// call returns the call of the function, and its values. A function that adds jobs gets all its
+// arguments by position, because names and defaults would cost the server more than the enqueue.
 func (a *arguments) call() (call string, values []any) {
 	names := make([]string, 0, len(a.named))
 	for name := range a.named {
 		names = append(names, name)
 	}
 	sort.Strings(names) // drivers prepare each text once
+	list := make([]string, len(positions[a.function]))
+	for i := range list {
+		list[i] = "NULL"
+	}
 	for i, name := range names {
 		values = append(values, a.named[name].value)
-		names[i] = name + " => " + fmt.Sprintf(a.named[name].expression, fmt.Sprint("$", i+1))
+		value := fmt.Sprintf(a.named[name].expression, fmt.Sprint("$", i+1))
+		if position, ok := positions[a.function][name]; ok {
+			list[position] = value
+		} else {
+			list = append(list, name+" => "+value)
+		}
 	}
-	return "jobq." + a.function + "(" + strings.Join(names, ", ") + ")", values
+	return "jobq." + a.function + "(" + strings.Join(list, ", ") + ")", values
 }
 
 func set(name, kind, value string) Option {

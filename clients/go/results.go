@@ -1,6 +1,7 @@
 package jobq
 
 import (
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
@@ -143,6 +144,7 @@ func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
 
 // calls has the statement of each action, and what it gets beside the jobs and their tokens. Each
 // row of an answer has the number of the job in the call, a status, and for suspend and await a value.
+// Only a completion has another answer, which readNotOK reads.
 var calls = [...]struct{ sql, args string }{
 	// A transaction of the handler may have locked the job. Other jobs must not wait for that.
 	note: {`SELECT n, set_config('lock_timeout', '100ms', true), ` + storeNotes + `
@@ -150,9 +152,7 @@ var calls = [...]struct{ sql, args string }{
 			WITH ORDINALITY x(j, t, lines, seq, cost, n)`, "lst"},
 	progress: {`SELECT n, set_config('lock_timeout', '100ms', true), jobq.progress(j, t, v::jsonb)::text
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, v, n)`, "v"},
-	complete: {`SELECT n, status, NULL
-		FROM jobq.complete_many($1, $2, $3::text::jsonb) WITH ORDINALITY r(j, status, n)
-		WHERE status <> 'ok'`, "r"},
+	complete: {`SELECT jobq._complete_many($1, $2, $3)`, "r"},
 	fail: {`SELECT n, status, NULL
 		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
 			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
@@ -225,9 +225,24 @@ func (w *Worker) ask(ops []*op) (answers map[int]answer, err error) {
 		}
 	}
 	err = w.results.rows(30*time.Second, call.sql, args, func(row [][]byte) {
-		answers[int(number(row[0]))-1] = answer{status: string(row[1]), value: append([]byte(nil), row[2]...)}
+		if ops[0].action != complete {
+			answers[int(number(row[0]))-1] = answer{status: string(row[1]), value: clone(row[2])}
+		} else if row[0] != nil {
+			readNotOK(row[0], answers)
+		}
 	})
 	return answers, err
+}
+
+// readNotOK reads a JSON array with the number and the status of each job that was not completed.
+func readNotOK(list []byte, answers map[int]answer) {
+	var pairs []json.RawMessage
+	_ = json.Unmarshal(list, &pairs)
+	for _, pair := range pairs {
+		n, status := 0, ""
+		_ = json.Unmarshal(pair, &[]any{&n, &status})
+		answers[n-1] = answer{status: status}
+	}
 }
 
 // results makes a JSON array with the result of each job, or NULL if no job has one.

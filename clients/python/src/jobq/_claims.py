@@ -10,18 +10,19 @@ import logging
 import random
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from . import _rows, _text
+from . import _dequeue, _text
 from ._connection import Connection, Url
 from ._definition import Definition
+from ._dequeue import CLAIM_WAIT, IDLE_WAIT, MAX_BYTES, PROBE, Claimed
 from ._limits import Limits
 from ._lookout import Lookout
 from ._outcome import Release, without_handler
 from ._report import Report
 from ._results import Results
-from ._run import Rows, Run
+from ._run import Run
 from ._slots import MAX_WAIT, Queue, Slots, Spare
 from .errors import ServerError, Stuck
 
@@ -39,16 +40,11 @@ AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting 
 _EXTEND = (
     "SELECT string_agg(status, ',') FROM jobq.extend_many($1::text::bigint[], $2::text::bigint[])"
 )
-PROBE = "SELECT FROM jobq.dequeue_any($1::text::text[], max_each => '{0}')"
 # Ready jobs that a claim does not get yet because of a rate limit.
 _HELD_BACK = (
     "SELECT FROM jobq.queues, unnest($1::text::text[]) name"
     " WHERE (queue = name OR right(name, 1) = '*' AND starts_with(queue, left(name, -1)))"
     " AND ready > 0 AND NOT paused AND coalesce(rate_limit, group_rate_limit) IS NOT NULL"
-)
-_EXTENSION = (  # a router has the functions of jobq from the extension jobq_router
-    "SELECT extname FROM pg_extension"
-    " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
 )
 
 
@@ -108,12 +104,12 @@ class Claims(threading.Thread):
         self._at_router = False
         self._next_heartbeat = float("inf")  # when the leases are to be extended
         self._first_end = float("inf")  # when the first of them ends
-        self._last_job = time.monotonic()
-        self._measured = self._last_job
+        self._idle = False  # a claim has waited in vain, and no job has come since
+        self._measured = time.monotonic()
         self._ended: dict[Queue, int] = {}
         self._bytes = 100.0  # of a job, on average; it rises at once, and falls slowly
-        self._many = False  # the last claim has brought so many jobs that lists are cheaper
-        self._answer: tuple[Rows, int] = [], 0  # of the last claim, and the slots that it needs
+        self._many = False  # the last claim has brought many jobs
+        self._answer = 0, 0  # the size of that of the last claim, and the slots that it needs
         self._window = 0
         self._empty_windows = 0
 
@@ -148,10 +144,10 @@ class Claims(threading.Thread):
         self.connection.close()
 
     def _check_extension(self) -> None:
-        rows = self.connection.query(_EXTENSION, timeout=5)
-        if not rows:
+        extension = _dequeue.extension(self.connection)
+        if extension is None:
             raise Unusable("this database has no jobq: run CREATE EXTENSION jobq in it")
-        self._at_router = rows[0][0] == "jobq_router"
+        self._at_router = extension == "jobq_router"
 
     def _watch(self, now: float) -> None:
         """Ends the worker if a queue has no slot left that works."""
@@ -177,7 +173,9 @@ class Claims(threading.Thread):
 
     def _turn(self) -> None:
         now = time.monotonic()
-        if now >= self._next_heartbeat:
+        if not self._slots.claimed:
+            self._next_heartbeat = self._first_end = float("inf")
+        elif now >= self._next_heartbeat:
             try:
                 self._extend(now)
             except ServerError as error:
@@ -207,10 +205,9 @@ class Claims(threading.Thread):
         try:
             if self._slots.stopping:  # it did not see the claim that begins here
                 return
-            idle = not self._slots.claimed and now - self._last_job > 10
             if self._limits.until_empty and not self._slots.claimed:
                 self._claim_or_end(queues, now)
-            elif idle and self._may_wait and not self._at_router and not self._in_trouble(queues):
+            elif self._idle and not self._at_router and not self._in_trouble(queues):
                 self._wait_long(queues)
             else:
                 self._claim(queues, self._wait_timeout(queues, now), now)
@@ -223,7 +220,7 @@ class Claims(threading.Thread):
         """Lets as many jobs wait as the handlers end in a moment. For slow jobs that is none."""
         if now - self._measured < PREFETCH_TIME:
             return
-        limit = min(self._slots.max_prefetch, _rows.MAX_BYTES / self._bytes)
+        limit = min(self._slots.max_prefetch, MAX_BYTES / self._bytes)
         for slots in self._slots.queues.values():
             ended = slots.ended - self._ended.get(slots, 0)
             slots.prefetch = int(min(limit, ended * PREFETCH_TIME / (now - self._measured)))
@@ -255,7 +252,8 @@ class Claims(threading.Thread):
             return 0
         if len(queues) > WINDOW:  # the other queues are not seen meanwhile
             return 0.1 if self._empty_windows * WINDOW >= len(queues) else 0
-        wait_timeout = min(0.05 if self._limits.until_empty else 1.0, self._next_heartbeat - now)
+        longest = 0.05 if self._limits.until_empty else CLAIM_WAIT
+        wait_timeout = min(longest, self._next_heartbeat - now)
         for q in self._slots.queues.values():
             if not q.has_capacity():  # it is not in this claim, but soon has a free slot
                 wait_timeout = min(wait_timeout, max(0.01, q.run_time / q.limit))
@@ -266,7 +264,7 @@ class Claims(threading.Thread):
     def _claim_or_end(self, queues: list[Queue], now: float) -> None:
         """No job of this worker can enqueue another one now, so empty queues are its end."""
         for first in range(0, len(queues), WINDOW):
-            self._answer = [], 0
+            self._answer = 0, 0
             self._claim(queues[first : first + WINDOW], 0, now)
             if self._answer[1]:
                 return
@@ -292,33 +290,30 @@ class Claims(threading.Thread):
             str(min(sum(capacities), most)),
             self._worker,
             f"{wait_timeout:.3f} s",
-            _text.array(self._group_batch(q) for q in window),
             _text.array(capacities),
+            _text.array(self._group_batch(q) for q in window),
         )
-        sql = _rows.MANY if self._many else _rows.FEW
-        self.connection.send(sql, *call, timeout=self._time_for_answer(wait_timeout))
+        self._idle = False
+        self.connection.send(_dequeue.CLAIM, *call, timeout=self._time_for_answer(wait_timeout))
         try:
             self._await_jobs()
         except ServerError as error:
-            if not error.sqlstate.startswith("42"):
-                raise
             self._find_refused(window, error, now)
             return
-        rows, count = self._answer
+        size, count = self._answer
         self.last_claim = now = time.monotonic()
         for q in window:
             q.problem = None
         if not count:
             self._empty_windows += 1
+            self._idle = wait_timeout == CLAIM_WAIT and not self._slots.claimed
             if not self._may_wait:
                 self._slots.wants_jobs.wait(max(0.0, min(1, self._next_heartbeat - now)))
             return
         self._empty_windows = 0
-        self._last_job = now
-        size = sum(len(cell or "") for row in rows for cell in row)
         self._bytes = max(size / count, self._bytes + (size / count - self._bytes) / 8)
         for q in window:
-            q.prefetch = min(q.prefetch, int(_rows.MAX_BYTES / self._bytes))
+            q.prefetch = min(q.prefetch, int(MAX_BYTES / self._bytes))
 
     def _await_jobs(self) -> None:
         """Returns when the claim has been answered, and its jobs are with the slots."""
@@ -336,38 +331,36 @@ class Claims(threading.Thread):
         rows = self.connection.receive()
         if rows is None:
             return False
-        read = _rows.read_many if self._many else _rows.read_few
-        runs = self._runs(read(rows), time.monotonic())
-        self._answer = rows, len(runs)
+        answer = rows[0][0]
+        runs = self._runs(_dequeue.read(answer), time.monotonic())
+        self._answer = len(answer or ""), len(runs)
         self._slots.add(runs, spare)
         return True
 
     def _wait_long(self, queues: list[Queue]) -> None:
-        """Waits without a snapshot, so that VACUUM can do its work."""
-        window = self._next_window(queues)
-        refused = len(queues) < len(self._slots.queues)
-        seconds = 0.1 if len(queues) > WINDOW else RETRY_QUEUE if refused else 30
+        """Waits as an idle worker, and claims the job at once if one comes."""
+        seconds = RETRY_QUEUE if len(queues) < len(self._slots.queues) else IDLE_WAIT
+        self._idle = False  # after an error, a claim comes first
         try:
-            rows = self.connection.query(
-                "CALL jobq.wait_any($1::text::text[], $2::text::interval)",
-                _text.array(q.name for q in window),
-                f"{seconds} s",
-                timeout=seconds + 5,
-            )
+            self._idle = not _dequeue.wait_any(self.connection, (q.name for q in queues), seconds)
         except ServerError as error:
-            if not error.sqlstate.startswith("42"):
-                raise
-            self._find_refused(window, error, time.monotonic())
+            self._find_refused(queues, error, time.monotonic())
             return
-        if rows and rows[0][0] is not None:
-            self._last_job = time.monotonic()
+        if not self._idle and not self._slots.stopping:
+            now = time.monotonic()
+            self._claim(queues, self._wait_timeout(queues, now), now)
 
     def _time_for_answer(self, wait_timeout: float) -> float:
         """Until the first lease ends, if that is soon: then a dead connection must be noticed."""
         return min(wait_timeout + 5, max(wait_timeout + 2, self._first_end - time.monotonic()))
 
     def _find_refused(self, window: list[Queue], error: ServerError, now: float) -> None:
-        """A queue was dropped, or a privilege revoked. The worker continues with the others."""
+        """If a queue was dropped or a privilege revoked, the worker continues with the others.
+
+        Raises the error if it is of another kind.
+        """
+        if not error.sqlstate.startswith("42"):
+            raise error
         for q in window:
             if len(window) > 1:
                 try:
@@ -382,24 +375,23 @@ class Claims(threading.Thread):
 
     # What was claimed
 
-    def _runs(self, claimed: Iterable[_rows.Claimed], now: float) -> list[Run]:
+    def _runs(self, claimed: list[Claimed], now: float) -> list[Run]:
         """Makes the runs of a claim. Of a group lease it returns the first one, with the others."""
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
-        count = 0
         for one in claimed:
-            count += 1
-            job_id, token, name, queue, attempt, max_attempts = one[:6]
-            lease, deadline, group_key, payload, headers, steps = one[6:]
-            run = Run(int(job_id), token, name, queue, payload, int(attempt), int(max_attempts))
-            run.lease = float(lease)
+            job_id, token, name, payload, attempt, max_attempts = one[:6]
+            lease, deadline, queue, group_key, headers, steps = one[6:]
+            run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
+            run.lease = lease / 1000
             run.lease_end = now + run.lease
-            shortest = min(shortest, run.lease)
+            if run.lease < shortest:
+                shortest = run.lease
             run.server = self._results
             run.worker_queue = self._slots.queues.get(queue) or self._slots.matching(queue)
             if deadline is not None:
-                run.deadline = now + float(deadline)
+                run.deadline = now + deadline / 1000
             if headers is not None or steps is not None:
                 run.add(headers, steps)
             definition = self._definitions.get(name or "") or self._definitions.get("*")
@@ -417,7 +409,7 @@ class Claims(threading.Thread):
             if not run.follows:
                 heads.append(run)
             self._slots.claimed.add(run)
-        self._many = count > FEW_JOBS
+        self._many = len(claimed) > FEW_JOBS
         self._next_heartbeat = min(self._next_heartbeat, now + shortest / 3)
         self._first_end = min(self._first_end, now + shortest)
         return heads

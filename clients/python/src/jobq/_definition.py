@@ -24,6 +24,7 @@ from ._producer import (
     ScheduleOptions,
     arguments,
     as_child,
+    call_of,
     check_names,
     many_ids,
     one_id,
@@ -288,7 +289,8 @@ class Definition(Generic[P]):
         payload = run.payload
         if type(payload) is Unreadable:
             raise payload
-        payload = self.codec.read(payload)
+        if (convert := self.codec.convert) is not None:
+            payload = convert(payload)
         return (payload,) if self.places == 1 else (payload, Job(run), db)[: self.places]
 
 
@@ -307,10 +309,12 @@ def send(
     many = function == "enqueue_many"
     if any(headers):
         options = {**options, "headers": [own or None for own in headers] if many else headers[0]}
-    named, values = arguments(options)
-    payload = "payloads" if many else "payload"
-    call = f"jobq.{function}(queue => {{}}, {payload} => CAST({{}} AS text)::jsonb{named})"
-    values = [queue, f"[{','.join(texts)}]" if many else texts[0], *values]
+    if function == "enqueue" and options.keys() == {"name"}:
+        # The most frequent call has a function that costs the server less.
+        rows = yield "SELECT jobq._enqueue({}, {}, {})", [queue, texts[0], options["name"]]
+        if rows[0][0] is not None:  # else the queue has to be created
+            return read(rows)
+    call, values = call_of(function, queue, f"[{','.join(texts)}]" if many else texts[0], options)
     sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
     order = " ORDER BY ord" if many else ""
     # An error for a missing queue would abort the transaction of the application.

@@ -126,11 +126,12 @@ class Codec:
 
         return pydantic.TypeAdapter(hint)
 
-    def read(self, value: Any) -> Any:
-        """Makes the first argument of the function from a JSON value."""
-        if self._adapter is not None:
-            return self._adapter.validate_json(json.dumps(value))
-        return value if self._parse is None else self._parse(value)
+    @functools.cached_property
+    def convert(self) -> Callable[[Any], Any] | None:
+        """What makes the first argument of the function from a JSON value. None: it is that."""
+        if self._adapter is None:
+            return self._parse
+        return lambda value: self._adapter.validate_json(json.dumps(value))
 
     def write(self, payload: Any) -> str:
         """Returns the JSON text. Raises TypeError or ValueError if the payload would not arrive.

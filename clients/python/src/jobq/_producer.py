@@ -184,11 +184,48 @@ def check_names(function: str, kind: type, options: Mapping[str, Any]) -> None:
             raise TypeError(f"{function} has no option {name}; its options are {', '.join(known)}")
 
 
+_JSON = "CAST({} AS text)::jsonb"
+
+
+def _mark(option: str) -> str:
+    return f"CAST({{}} AS text)::{type_of(option)}"
+
+
 def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
     """The named arguments of a call, as SQL with `{}` for each value, and the values."""
     given = {name: value for name, value in options.items() if value is not None}
-    sql = "".join(f", {name} => CAST({{}} AS text)::{type_of(name)}" for name in given)
+    sql = "".join(f", {name} => {_mark(name)}" for name in given)
     return sql, [as_text(name, value, type_of(name)) for name, value in given.items()]
+
+
+# The arguments of enqueue and open_batch after the queue and the payload, in their order.
+_POSITIONS = (
+    *("name", "priority", "delay", "run_at", "group_key", "unique_key", "max_attempts", "timeout"),
+    *("expires_in", "headers", "on_conflict", "unique_until", "unique_for", "after", "after_dead"),
+    *("batch", "group_lease", "max_delay", "cost"),
+)
+_POSITIONS_OF_MANY = tuple(name + "s" if name + "s" in _TYPES else name for name in _POSITIONS)
+
+
+def call_of(
+    function: str, queue: str, payload: str, options: Mapping[str, Any]
+) -> tuple[str, list[str | None]]:
+    """A call of a function that adds jobs, as SQL with `{}` for each value, and the values.
+
+    Except for `schedule`, it passes all arguments by position. Names and defaults would cost the
+    server more than the enqueue itself.
+    """
+    if function == "schedule":
+        sql, values = arguments(options)
+        sql = f"queue => {{}}, payload => {_JSON}{sql}"
+    else:
+        names = _POSITIONS_OF_MANY if function == "enqueue_many" else _POSITIONS
+        given = [name for name in names if options.get(name) is not None]
+        sql = ", ".join(
+            ["{}", _JSON, *(_mark(name) if name in given else "NULL" for name in names)]
+        )
+        values = [as_text(name, options[name], type_of(name)) for name in given]
+    return f"jobq.{function}({sql})", [queue, payload, *values]
 
 
 def as_child(options: Mapping[str, Any]) -> dict[str, str]:

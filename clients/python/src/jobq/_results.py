@@ -7,6 +7,7 @@ result is sent at once, and under load each call carries more of them.
 from __future__ import annotations
 
 import concurrent.futures
+import json
 import logging
 import queue
 import threading
@@ -24,19 +25,20 @@ from .errors import ServerError
 
 log = logging.getLogger("jobq")
 
-_STATUSES = "SELECT string_agg(status, ',') FROM jobq."  # in the order of the call
-_ARRAYS = "$1::text::bigint[], $2::text::bigint[]"
-_COMPLETE = f"{_STATUSES}complete_many({_ARRAYS}, $3::text::jsonb)"
-_FAIL = (
-    f"{_STATUSES}fail_many({_ARRAYS}, errors => $3::text::text[],"
-    " retry_ins => $4::text::interval[], retries => $5::text::boolean[])"
+# A statement that ends jobs returns null if all are "ok". Otherwise it returns, as JSON, the
+# position from 1 and the status of each other one.
+_COMPLETE = "SELECT jobq._complete_many($1, $2, $3)"
+_NOT_OK = (
+    "SELECT json_agg(json_build_array(n, status))"
+    " FROM jobq.{} WITH ORDINALITY r (job_id, status, n) WHERE status <> 'ok'"
 )
-_RELEASE = f"{_STATUSES}release_many({_ARRAYS}, $3::text::interval, $4)"
+_FAIL = _NOT_OK.format("fail_many($1, $2, errors => $3, retry_ins => $4, retries => $5)")
+_RELEASE = _NOT_OK.format("release_many($1, $2, $3, $4)")
 # Jobs without a handler here come back soon, for a newer worker may be waiting for them. Their
 # delay grows with the age of the youngest, so that those with a misspelt name come to rest.
-_RELEASE_UNKNOWN = f"""{_STATUSES}release_many({_ARRAYS}, $3::text::interval + (1 + random())
-  * least(greatest((SELECT jobq.clock() - created FROM jobq.job($5::text::bigint)) / 100,
-    '0.25 s'), '10 s'), $4)"""
+_RELEASE_UNKNOWN = _NOT_OK.format("""release_many($1, $2, $3::interval + (1 + random())
+  * least(greatest((SELECT jobq.clock() - created FROM jobq.job($5::bigint)) / 100,
+    '0.25 s'), '10 s'), $4)""")
 UNKNOWN_GAP = 0.001  # seconds between the returns of such jobs, or they would keep the worker busy
 # A transaction of the handler may have locked the lease. Then progress is not worth waiting for.
 _PROGRESS = (
@@ -45,7 +47,7 @@ _PROGRESS = (
 )
 _RELEASE_RUNNING = (
     "SELECT set_config('lock_timeout', $5, true), (SELECT count(*)"
-    f" FROM unnest({_ARRAYS}, $3::text::interval[]) x (job, token, delay),"
+    " FROM unnest($1::bigint[], $2::bigint[], $3::interval[]) x (job, token, delay),"
     " jobq.release_many(ARRAY[job], ARRAY[token], delay, $4))"
 )
 
@@ -201,7 +203,7 @@ class Results(threading.Thread):
     def _deliver(self, runs: list[Run], send: Callable[[list[Run]], Rows]) -> None:
         """Sends results. If the server refuses their data, halves them to find the culprit."""
         try:
-            statuses = (self._insist(lambda: send(runs))[0][0] or "").split(",")
+            not_ok = self._insist(lambda: send(runs))[0][0]
         except ServerError as error:
             if self._hurry.is_set():
                 return
@@ -213,11 +215,12 @@ class Results(threading.Thread):
             return
         except Lost:  # given up at the end of the worker; the lease will tell
             return
-        if statuses.count("ok") == len(runs):
+        if not_ok is None:
             return
         again = []  # without results that are too large; later jobs of their group come with them
         leases = set()
-        for run, status in zip(runs, statuses, strict=True):
+        for position, status in json.loads(not_ok):
+            run = runs[position - 1]
             if status == "result_too_large":
                 self._drop_result(run, "it is larger than the queue's max_payload_bytes")
                 again.append(run)

@@ -9,7 +9,7 @@ import inspect
 import sys
 import traceback
 import types
-from collections.abc import Iterator
+from collections.abc import Awaitable, Iterator
 from typing import Any
 
 from . import _django_orm, _drivers, _middleware, _trace
@@ -41,9 +41,11 @@ def run_forever(loop: asyncio.AbstractEventLoop) -> None:
                 raise
 
 
-async def in_loop(run: Run) -> Outcome | None:
-    if not _django_orm.in_use():
-        return await call_in_loop(run)
+def in_loop(run: Run) -> Awaitable[Outcome | None]:
+    return _in_loop_with_django(run) if _django_orm.in_use() else call_in_loop(run)
+
+
+async def _in_loop_with_django(run: Run) -> Outcome | None:
     outcome = None
     with contextlib.suppress(asyncio.CancelledError):  # an abort while the connections are closed
         async with _django_orm.own_thread():
@@ -55,7 +57,7 @@ async def call_in_loop(run: Run) -> Outcome | None:
     """`in_loop` without the care for Django's connections."""
     definition = run.definition
     try:
-        with _trace.span(run), _middleware.around_run(run):
+        with _around(run):
             if definition.tx is not None:
                 return await _in_transaction_async(run)
             value = await definition.function(*definition.arguments(run))
@@ -81,7 +83,7 @@ def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
     """`in_thread` without the care for Django's connections."""
     definition = run.definition
     try:
-        with _trace.span(run), _middleware.around_run(run):
+        with _around(run):
             if definition.choose is not None:
                 definition = run.definition = definition.choose(run)
             if definition.tx is not None:
@@ -92,6 +94,19 @@ def call_in_thread(run: Run, loop: asyncio.AbstractEventLoop) -> Outcome | None:
         return DONE if value is None else Complete(result_text(run, value))
     except BaseException as error:
         return of_error(run, error)
+
+
+def _around(run: Run) -> contextlib.AbstractContextManager[Any]:
+    """The span and the middleware of a handler. Most jobs have neither."""
+    if _middleware.of_jobs or _trace.MODULE in sys.modules:
+        return _span_and_middleware(run)
+    return _NOTHING
+
+
+@contextlib.contextmanager
+def _span_and_middleware(run: Run) -> Iterator[None]:
+    with _trace.span(run), _middleware.around_run(run):
+        yield
 
 
 # A job completes only if its work has ended. But an async def under an ordinary decorator returns

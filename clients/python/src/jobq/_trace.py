@@ -8,12 +8,13 @@ from typing import Any
 
 from ._run import Run
 
+MODULE = "opentelemetry.trace"  # the application uses OpenTelemetry if it has imported this
 _NOTHING = contextlib.nullcontext()
 
 
 def span(run: Run) -> contextlib.AbstractContextManager[Any]:
     """A span around the handler, linked to the span in which the job was enqueued."""
-    trace: Any = sys.modules.get("opentelemetry.trace")
+    trace: Any = sys.modules.get(MODULE)
     if trace is None:
         return _NOTHING
     from opentelemetry import propagate

@@ -45,7 +45,8 @@ def enqueued(db: object, job: Definition[P], queue: str | None = None) -> Any:
     """
 
     def read(rows: _drivers.Rows) -> list[P]:
-        return [job.codec.read(_text.from_json(row[0])) for row in rows]
+        payloads = [_text.from_json(row[0]) for row in rows]
+        return list(map(job.codec.convert, payloads)) if job.codec.convert else payloads
 
     sql = (
         "SELECT payload::text FROM jobq.jobs WHERE queue = {} AND name = {}"

@@ -17,11 +17,11 @@ from kombu.utils.functional import maybe_list
 from kombu.utils.uuid import uuid
 
 from .. import _drivers, _text
-from .._claims import PROBE
 from .._client import QueueOptions, add_queue
 from .._connection import Connection, Lost
+from .._dequeue import PROBE
 from .._outcome import Fail
-from .._producer import arguments
+from .._producer import call_of
 from ..errors import ServerError
 from . import _bindings, _messages
 from ._bindings import Binding
@@ -231,14 +231,10 @@ class Channel(virtual.Channel):
         """A reply, an event or a broadcast is dropped if its receiver has gone."""
         ttl = target.message_ttl and f"{target.message_ttl} s"
         options = {"name": message["headers"].get("task"), "priority": priority, "expires_in": ttl}
-        named, values = arguments(options)
-        sql = (
-            f"SELECT jobq.enqueue({{}}, CAST({{}} AS text)::jsonb{named})"
-            " WHERE NOT jobq.can_create_queue({})"
-        )
-        values = [target.queue, _messages.to_payload(message), *values, target.queue]
+        call, values = call_of("enqueue", target.queue, _messages.to_payload(message), options)
+        sql = f"SELECT {call} WHERE NOT jobq.can_create_queue({{}})"
         with _ignoring("42704"):
-            _drivers.run(self.connection.session, sql, values, len)
+            _drivers.run(self.connection.session, sql, [*values, target.queue], len)
 
     def _cancel_revoked(self, message: Message) -> None:
         """Workers remember a revoke only until they restart, and a job can wait much longer."""

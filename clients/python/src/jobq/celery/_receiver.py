@@ -8,19 +8,21 @@ Celery's consumer, and the tasks that run keep their leases.
 from __future__ import annotations
 
 import collections
+import functools
 import logging
 import random
 import threading
 import time
 from collections.abc import Callable, Iterable, Sequence
 
-from .. import _rows, _text
+from .. import _dequeue, _text
 from .._claims import MAX_JOBS, PREFETCH_TIME, WINDOW, extend_leases
 from .._connection import Connection
+from .._dequeue import CLAIM_WAIT, Claimed
 from .._outcome import Outcome, Release
 from .._report import Report
 from .._results import Results
-from .._run import Rows, Run
+from .._run import Run
 from .._slots import MAX_WAIT
 from ._bindings import RENEW_AFTER
 from ._requests import Delivery
@@ -76,7 +78,8 @@ class Receiver(threading.Thread):
         self._delivered: dict[str, Delivery] = {}  # by delivery tag, until they are settled
         self._settled: list[Delivery] = []  # not yet passed to the thread of the results
         self._wants_turn = threading.Event()
-        self._claiming = False
+        self._call: object | None = None  # stands for the claim or the wait that is under way
+        self._idle = False  # a claim has waited in vain, and no job has come since
         self._ending = False
         self._taken = 0  # since the last measurement
         self._measured = self._last_take = time.monotonic()
@@ -91,10 +94,10 @@ class Receiver(threading.Thread):
         with self._lock:
             before, self._queues, self._limit = self._queues, frozenset(queues), limit
             self._release([one for one in self._waiting if one.queue not in self._queues])
+            if before != self._queues:
+                self._interrupt()
         self._wants_turn.set()
         self._wake()
-        if self._claiming and before != self._queues:
-            threading.Thread(target=self._connection.cancel, daemon=True).start()
 
     def take(self) -> tuple[str, Delivery] | None:
         """The next job with its delivery tag, if the prefetch count allows another one."""
@@ -120,9 +123,11 @@ class Receiver(threading.Thread):
                     self._waiting.remove(one)
                     self._ask_for_turn()
                     return self._deliver(one), one
-        rows = self._claim(session, [queue], 1, 0)
+        claimed = self._claim(session, [queue], 1, 0)
         with self._lock:
-            for one in self._hold(rows):
+            for one in self._hold(claimed):
+                if self._idle:  # its wait could outlast the lease
+                    self._interrupt()
                 self._wants_turn.set()
                 return self._deliver(one), one
         return None
@@ -146,13 +151,20 @@ class Receiver(threading.Thread):
         """Gives all jobs back. Waits up to `seconds` for a claim that is under way."""
         self._ending = True
         self.consume((), 0)
-        end = time.monotonic() + seconds
-        self.join(0.05)
-        while self.is_alive() and time.monotonic() < end:
-            self._connection.cancel()  # the server ignores a request that comes too early
-            self.join(0.05)
+        self.join(seconds)
         self.settle_all(Delivery.abandoned)
         self._send_settled()
+
+    def _interrupt(self) -> None:
+        """Ends the claim or the wait that is under way, if any. The caller has the lock."""
+
+        def cancel(call: object) -> None:
+            while self._call is call:  # the server ignores a request that comes too early
+                self._connection.cancel()
+                time.sleep(0.05)
+
+        if self._call is not None:
+            threading.Thread(target=cancel, args=[self._call], daemon=True).start()
 
     def _deliver(self, one: Delivery) -> str:
         tag = f"{one.id}.{one.token}"
@@ -199,6 +211,7 @@ class Receiver(threading.Thread):
             try:
                 self._turn()
             except Exception as error:
+                self._idle = False
                 if getattr(error, "sqlstate", "") != "57014":  # else only a wait was cancelled
                     self._next_heartbeat = 0
                     time.sleep(self._connection.failed(error))
@@ -221,7 +234,9 @@ class Receiver(threading.Thread):
             self._measure(now)
             wanted, queues = self._wanted(), sorted(self._queues)
             surplus = self._waiting and (self._extra or len(self._waiting) > self._free())
-            pause = PREFETCH_TIME if surplus else 1.0
+            pause = PREFETCH_TIME if surplus else CLAIM_WAIT
+            self._idle &= not self._claimed
+            self._call = object() if wanted > 0 else None
         pause = max(0, min(pause, self._next_heartbeat - now))
         if wanted <= 0:
             self._wants_turn.wait(pause)
@@ -230,17 +245,24 @@ class Receiver(threading.Thread):
             self._window = (self._window + WINDOW) % len(queues)
             queues, pause = (queues * 2)[self._window :][:WINDOW], min(pause, 0.05)
         random.shuffle(queues)
-        self._claiming = True
         try:
-            rows = self._claim(self._connection, queues, wanted, pause)
+            idle = self._idle and pause == CLAIM_WAIT and not self._at_router
+            if idle and not _dequeue.wait_any(self._connection, queues, self._next_renewal - now):
+                return
+            claimed = self._claim(self._connection, queues, wanted, pause)
         finally:
-            self._claiming = False
+            self._call = None
         with self._lock:
-            jobs = self._hold(rows)
+            self._idle = not claimed and pause == CLAIM_WAIT
+            jobs = self._hold(claimed)
             self._waiting += jobs
             self._release([one for one in jobs if one.queue not in self._queues])
         if jobs:
             self._wake()
+
+    @functools.cached_property
+    def _at_router(self) -> bool:
+        return _dequeue.extension(self._connection) == "jobq_router"
 
     def _measure(self, now: float) -> None:
         """Lets as many further jobs wait as are taken in a moment. For slow tasks that is none."""
@@ -254,18 +276,19 @@ class Receiver(threading.Thread):
         elif rate:
             self._extra = int(rate * PREFETCH_TIME)
 
-    def _claim(self, connection: Connection, queues: list[str], most: int, wait: float) -> Rows:
+    def _claim(
+        self, connection: Connection, queues: list[str], most: int, wait: float
+    ) -> list[Claimed]:
         call = (_text.array(queues), str(most), self._worker, f"{wait:.3f} s", None, None)
-        return connection.query(_rows.FEW, *call, timeout=wait + 5)
+        return _dequeue.read(connection.query(_dequeue.CLAIM, *call, timeout=wait + 5)[0][0])
 
-    def _hold(self, rows: Rows) -> list[Delivery]:
+    def _hold(self, claimed: list[Claimed]) -> list[Delivery]:
         """Makes the records of claimed jobs, whose leases are extended from now on."""
         now = time.monotonic()
         jobs = []
-        for row in _rows.read_few(rows):
-            job_id, token, name, queue, attempt, most, lease, _, group_key, payload = row[:10]
-            one = Delivery(int(job_id), token, name, queue, payload, int(attempt), int(most))
-            one.group_key, one.lease, one.claimed = group_key, float(lease), self._claimed
+        for job_id, token, name, payload, attempt, most, lease, _, queue, group_key, *_ in claimed:
+            one = Delivery(int(job_id), token, name, queue, payload, attempt, most)
+            one.group_key, one.lease, one.claimed = group_key, lease / 1000, self._claimed
             one.lease_end = now + one.lease
             self._next_heartbeat = min(self._next_heartbeat, now + min(10, one.lease / 3))
             self._claimed.add(one)

@@ -1,0 +1,122 @@
+package jobq
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"strconv"
+	"time"
+)
+
+// waitAny waits until a queue of the request probably has a job, and returns false if none comes.
+// Unlike a claim, it holds no snapshot meanwhile.
+func (w *Worker) waitAny(r *request, wait time.Duration) (found bool, err error) {
+	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait_any($1, $2)",
+		[]arg{r.names, text(interval(wait))}, func(row [][]byte) { found = row[0] != nil })
+	return found, err
+}
+
+// claim takes jobs, or waits for the first one. The jobs of one group lease follow each other.
+func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
+	// The server parses and plans each call, so it is as short as possible.
+	err = w.claims.rows(wait+5*time.Second,
+		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, $6, $7)",
+		[]arg{
+			r.names, text(strconv.Itoa(r.total)), text(w.name), text(interval(wait)),
+			text(r.each), text(strconv.Itoa(maxBytes)), text(r.groupBatch),
+		},
+		func(row [][]byte) {
+			if row[0] != nil {
+				jobs = w.readJobs(r, row[0])
+			}
+		})
+	if err != nil {
+		return nil, err // the server has taken them back, or their leases end
+	}
+	return jobs, nil
+}
+
+// readJobs makes the jobs of a claim. The answer is a JSON array with an array for each job. Line
+// feeds occur only between jobs, and tabs only between their values. So it needs no parser, which
+// would take longer than all else that the worker does for a job.
+func (w *Worker) readJobs(r *request, answer []byte) []*Job {
+	now := time.Now()
+	lines := bytes.Split(answer[len("[["):len(answer)-len("]]")], []byte("],\n["))
+	jobs := make([]*Job, len(lines))
+	var fresh []Job // memory for the next jobs
+	before := &Job{}
+	for i, line := range lines {
+		if len(fresh) == 0 {
+			fresh = make([]Job, min(len(lines)-i, 64))
+		}
+		job, v := &fresh[0], values{line}
+		job.ID, job.Token = v.number(), v.number()
+		job.Name, job.payload = v.text(before.Name), clone(v.raw())
+		job.Attempt, job.MaxAttempts = int(v.number()), int(v.number())
+		job.lease = time.Duration(v.number()) * time.Millisecond
+		if left := v.next(); left != nil {
+			job.deadline = now.Add(time.Duration(integer(left)) * time.Millisecond)
+		}
+		job.Queue, job.GroupKey = v.text(before.Queue), v.text(before.GroupKey)
+		job.headers, job.steps = clone(v.next()), clone(v.next())
+
+		if job.w, job.q = w, before.q; job.Queue != before.Queue {
+			job.q = r.queueOf(job.Queue)
+		}
+		job.ctx, job.cancel = context.WithCancel(w.base)
+		job.claimed, job.until = now, now.Add(job.lease)
+		jobs[i], before, fresh = job, job, fresh[1:]
+	}
+	return jobs
+}
+
+// values reads the JSON values of a claimed job, one after the other.
+type values struct{ rest []byte }
+
+func (v *values) raw() (value []byte) {
+	end := bytes.IndexByte(v.rest, '\t')
+	if end < 0 {
+		return v.rest
+	}
+	value, v.rest = v.rest[:end-len(",")], v.rest[end+1:]
+	return value
+}
+
+// next returns nil for null.
+func (v *values) next() []byte {
+	if value := v.raw(); string(value) != "null" {
+		return value
+	}
+	return nil
+}
+
+// number reads an integer, which can be in quotes.
+func (v *values) number() int64 { return integer(v.raw()) }
+
+// text reads a string. Null is "". If it is equal to likely, it takes no new memory.
+func (v *values) text(likely string) string {
+	value := v.next()
+	if value == nil {
+		return ""
+	}
+	if bytes.IndexByte(value, '\\') >= 0 {
+		var unescaped string
+		_ = json.Unmarshal(value, &unescaped)
+		return unescaped
+	}
+	if value = value[1 : len(value)-1]; string(value) == likely {
+		return likely
+	}
+	return string(value)
+}
+
+func integer(value []byte) int64 {
+	if value[0] == '"' {
+		value = value[1 : len(value)-1]
+	}
+	n, _ := strconv.ParseInt(string(value), 10, 64)
+	return n
+}
+
+// clone copies a value, because the connection uses its memory again.
+func clone(value []byte) []byte { return append([]byte(nil), value...) }

@@ -1,0 +1,62 @@
+"""The statements that claim jobs and wait for them, and the answer to a claim."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+from typing import Any
+
+from . import _text
+from ._connection import Connection
+from ._run import Unreadable
+
+MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for a slot
+CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
+IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
+
+# Gets the queues, max_jobs, worker, wait, max_each and group_batch_each of jobq.dequeue_any. The
+# server parses and plans each call, so it is as short as possible.
+CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, {MAX_BYTES}, $6)"
+PROBE = "SELECT FROM jobq.dequeue_any($1, max_each => '{0}')"
+_EXTENSION = (
+    "SELECT extname FROM pg_extension"
+    " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
+)
+
+# The id and the token as texts, name, payload, attempt, max_attempts, the milliseconds until the
+# lease ends and until the deadline, queue, group_key, headers and steps.
+Claimed = list[Any]
+
+# Unlike json.loads, it searches no white space around the value. PostgreSQL writes none there.
+_decode = json.JSONDecoder().raw_decode
+
+
+def read(answer: str | None) -> list[Claimed]:
+    """The jobs of a claim. A value that Python cannot read becomes an `Unreadable`."""
+    if answer is None:
+        return []
+    jobs = _value(answer)
+    if type(jobs) is list:
+        return jobs
+    # Line feeds occur only between jobs, and tabs only between their values.
+    return [[_value(text) for text in job.split(",\t")] for job in answer[2:-2].split("],\n[")]
+
+
+def _value(text: str) -> Any:
+    try:
+        return _decode(text)[0]
+    except (ValueError, RecursionError) as error:
+        return Unreadable(f"Python cannot read the JSON: {error}")
+
+
+def wait_any(connection: Connection, queues: Iterable[str], seconds: float) -> bool:
+    """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot."""
+    call = _text.array(queues), f"{seconds:.3f} s"
+    rows = connection.query("CALL jobq.wait_any($1, $2)", *call, timeout=seconds + 5)
+    return rows[0][0] is not None
+
+
+def extension(connection: Connection) -> str | None:
+    """Which extension provides jobq's functions: "jobq", or "jobq_router" without `wait_any`."""
+    rows = connection.query(_EXTENSION, timeout=5)
+    return rows[0][0] if rows else None
