@@ -12,6 +12,7 @@ import (
 const (
 	notePause = 100 * time.Millisecond // between two calls with lines and costs, unless a job ends
 	maxNote   = 100000                 // bytes of lines in one op
+	maxLines  = 100000                 // of a job, that wait to be sent; like the server, it keeps the newest
 )
 
 // storeNotes stores the lines and the cost of the job j with the token t.
@@ -23,7 +24,7 @@ type notes struct {
 	lines [][]byte
 	cost  string
 	taken int  // the number of lines before these
-	due   bool // a timer will send them
+	due   bool // a timer and collectNotes will send them
 	used  bool // the job has had any
 }
 
@@ -35,7 +36,11 @@ func (j *Job) Log(value any) error {
 	}
 	text, err := json.Marshal(value)
 	if err == nil {
-		j.note(func() { j.notes.lines = append(j.notes.lines, text) })
+		j.note(func() {
+			if j.notes.lines = append(j.notes.lines, text); len(j.notes.lines) > maxLines {
+				j.notes.lines[0], j.notes.lines = nil, j.notes.lines[1:]
+			}
+		})
 	}
 	return err
 }
@@ -67,9 +72,25 @@ func (j *Job) note(change func()) {
 	time.AfterFunc(time.Until(time.Now().Truncate(notePause).Add(notePause)), func() {
 		j.w.mu.Lock()
 		defer j.w.mu.Unlock()
-		j.notes.due = false
-		j.sendNotes()
+		j.w.noting = append(j.w.noting, j)
+		j.w.news.Signal()
 	})
+}
+
+// collectNotes sends the notes that are due, unless the server has not taken earlier ones of their
+// job. Only sendResults calls it, between its rounds. So while the server does not answer, lines
+// stay with their jobs, where their number has a limit. The caller has locked the worker.
+func (w *Worker) collectNotes() {
+	due := w.noting
+	w.noting = nil
+	for _, j := range due {
+		if w.held[j] != nil {
+			w.noting = append(w.noting, j)
+		} else {
+			j.notes.due = false
+			j.sendNotes()
+		}
+	}
 }
 
 // takeNotes removes the first lines and the cost from a job. It returns nil if there is nothing.

@@ -61,7 +61,7 @@ func (w *Worker) sendResults() {
 		for _, q := range w.queues {
 			w.capacityFreed(q)
 		}
-		for len(w.out) == 0 && !w.last {
+		for w.collectNotes(); len(w.out) == 0 && !w.last; w.collectNotes() {
 			w.news.Wait()
 		}
 		out := w.out

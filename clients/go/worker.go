@@ -33,6 +33,7 @@ type Worker struct {
 	handlers   map[string]handler
 	many       map[string]*many // of the handlers that get chunks
 	held       map[*Job][]*op   // notes of locked jobs; only sendResults uses it
+	noting     []*Job           // jobs whose notes are due
 	base       context.Context  // what the contexts of handlers inherit
 	claims     connection       // takes jobs, waits for them and extends leases
 	results    connection       // tells the server how jobs have ended
