@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"maps"
 	"os"
 	"runtime/debug"
 	"strings"
@@ -53,14 +54,15 @@ func version(module string) string {
 }
 
 func produce(ctx context.Context, p producer) {
+	var template Payload
+	check(json.Unmarshal([]byte(os.Getenv("PEERS_PAYLOAD")), &template))
 	fmt.Println("ready")
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		var command string
 		var first, count, groups int
 		fmt.Sscan(lines.Text(), &command, &first, &count, &groups)
 		job := func(n int) Payload {
-			var payload Payload
-			check(json.Unmarshal([]byte(os.Getenv("PEERS_PAYLOAD")), &payload))
+			payload := maps.Clone(template)
 			payload["n"] = n
 			if groups > 0 {
 				payload["group"] = fmt.Sprint("g", n%groups)
