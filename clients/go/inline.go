@@ -138,8 +138,7 @@ func (in *inline) run(job *Job) {
 	if !ended && in.err == nil {
 		in.err = job.writeNotes(in.ctx, in.db)
 	}
-	wish := outcome{action: fail}
-	deliberate := errors.As(err, &wish)
+	wish, deliberate := outcomeOf(err)
 	switch {
 	case ended:
 	case err == nil:

@@ -105,11 +105,10 @@ func (c *chain[T]) run(ctx context.Context, argument T, work Next, fails func(er
 // fails tells whether the attempt fails by this error of its handler. To snooze, to suspend, to be
 // cancelled and to be stopped are no failures.
 func (j *Job) fails(err error) bool {
-	var wish outcome
 	if err == errCommitted || errors.Is(err, ErrSuspended) || errors.Is(err, ErrLost) {
 		return false
 	}
-	if errors.As(err, &wish) {
+	if wish, deliberate := outcomeOf(err); deliberate {
 		return wish.action == fail
 	}
 	reason := j.Reason()

@@ -37,8 +37,7 @@ func cooling(scope string, d time.Duration) error {
 
 // checkedOutcome returns the error of a handler, or another one if that asks for something impossible.
 func checkedOutcome(job *Job, err error) error {
-	var wish outcome
-	if errors.As(err, &wish) && wish.cools == "group" && job.GroupKey == "" {
+	if wish, _ := outcomeOf(err); wish.cools == "group" && job.GroupKey == "" {
 		return errors.New("jobq: CoolDownGroup needs a job with a group key")
 	}
 	return err
@@ -75,3 +74,13 @@ var ErrSuspended = errors.New("the job is suspended: return this error")
 
 // ErrLost is what the methods of Job return when another worker has got the job.
 var ErrLost = errors.New("the lease of the job is lost")
+
+// outcomeOf returns the outcome that the error of a handler asks for, or else a plain failure.
+func outcomeOf(err error) (outcome, bool) {
+	if err == nil { // most jobs end like that, and errors.As takes memory
+		return outcome{}, false
+	}
+	wish := outcome{action: fail}
+	found := errors.As(err, &wish)
+	return wish, found
+}

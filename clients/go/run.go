@@ -172,13 +172,13 @@ func (w *Worker) end(job *Job, result []byte, err error) *Job {
 	job.sendProgress()
 	next, last := job.follower, &job.last
 	last.job, last.action = job, fail
-	var wish outcome
+	wish, deliberate := outcomeOf(err)
 	switch {
 	case job.lost || err == errCommitted:
 		last.action = nothing
 	case err == nil:
 		last.action, last.value = complete, result
-	case errors.As(err, &wish):
+	case deliberate:
 		last.action, last.text = wish.action, errorText(err)
 		last.delay, last.final = wish.delay, wish.final
 		if wish.action == fail {
