@@ -8,15 +8,13 @@ import (
 	"time"
 )
 
-// The counts of the view jobq.queues do not have what a transaction has not committed. Only
-// explain_job() tells when a rate allows the next start.
+// The counts of the view jobq.queues do not have what a transaction has not committed.
 const nextDue = `SELECT least(min(at), $1::text::timestamptz)::text
 	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
 		UNION ALL SELECT wake_at FROM jobq.groups
 		UNION ALL SELECT cool_down_until FROM jobq.queues
-		UNION ALL SELECT substring(jobq.explain_job(min(job_id))
-				FROM 'rate limit and waits until ([^\n]*)[.]')::timestamptz
-			FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)
+		UNION ALL SELECT jobq._next_start(queue) FROM jobq.jobs WHERE state = 'ready'
+			GROUP BY queue) due (at)
 	WHERE at > $2::text::timestamptz`
 
 // RunAllIn is RunAll inside the transaction of a test, which can then only be rolled back. The jobs

@@ -128,6 +128,7 @@ static const struct
 	{"_state_in_queue", READING},
 	{"test_clock", PRIVILEGES_GRANTED},
 	{"test_settle", PRIVILEGES_GRANTED},
+	{"_next_start", PRIVILEGES_GRANTED},
 	{"wait_idle", PRIVILEGES_GRANTED},
 	{"clock", PRIVILEGES_GRANTED},
 	{"find_job", PRIVILEGES_GRANTED},

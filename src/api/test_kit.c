@@ -31,6 +31,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_test_clock);
 PG_FUNCTION_INFO_V1(jobq_test_settle);
+PG_FUNCTION_INFO_V1(jobq_next_start);
 PG_FUNCTION_INFO_V1(jobq_wait_idle);
 PG_FUNCTION_INFO_V1(jobq_clock_time);
 
@@ -81,6 +82,28 @@ jobq_test_settle(PG_FUNCTION_ARGS)
 	test_transaction_settle();
 	xact_call_end(false);
 	PG_RETURN_VOID();
+}
+
+/*
+ * _next_start(queue): returns when the rate limits and the cool-down of a queue allow the next
+ * start, or NULL if they allow one now. The libraries move the clock there when they run the jobs
+ * of a test.
+ *
+ * Errors: 42501, 42704 queue; 22004.
+ */
+Datum
+jobq_next_start(PG_FUNCTION_ARGS)
+{
+	QueueInfo *queue;
+	TimestampTz next;
+
+	(void) call_check("_next_start", CALL_READS);
+	arg_not_null(fcinfo, 0, "queue");
+	queue = privileges_queue(PG_GETARG_TEXT_PP(0), PRIVILEGES_SEE);
+	next = limit_is_free(queue) ? DT_NOBEGIN : limit_free_at(queue);
+	if (TIMESTAMP_IS_NOBEGIN(next))
+		PG_RETURN_NULL();
+	PG_RETURN_TIMESTAMPTZ(next);
 }
 
 /*

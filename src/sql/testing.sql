@@ -24,6 +24,12 @@ COMMENT ON FUNCTION jobq.test_settle IS
 transaction, and the transaction can only be rolled back: COMMIT raises 2D000.
 Errors: 55000 if the database is not marked as a test.';
 
+CREATE FUNCTION jobq._next_start(queue text)
+	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_next_start';
+COMMENT ON FUNCTION jobq._next_start IS
+'Internal: when the rate limits and the cool-down of a queue allow the next start, or NULL if they
+allow one now. The libraries move the clock there when they run the jobs of a test.';
+
 CREATE FUNCTION jobq.test_reset() RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_test_reset';
 COMMENT ON FUNCTION jobq.test_reset IS
 'Deletes all jobs, groups, unique keys and records of once() and fence(), and sets the clock back.

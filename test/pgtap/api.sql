@@ -129,6 +129,7 @@ INSERT INTO expected VALUES
 ('revoke_queue', 'queue text, role text, privileges text[]', 'void', 'f', 'v'),
 ('_may_read', 'queue_id int, enqueued_by jobq.role = NULL', 'boolean', 'f', 's'),
 ('test_clock', 'ahead interval, local boolean = false', 'timestamptz', 'f', 'v'),
+('_next_start', 'queue text', 'timestamptz', 'f', 's'),
 ('test_reset', '', 'void', 'f', 'v'),
 ('test_settle', '', 'void', 'f', 'v'),
 ('wait_idle', 'IN queues text[], IN timeout interval = ''00:00:30'', INOUT idle boolean = NULL, IN until timestamptz = NULL', '', 'p', 'v'),

@@ -187,6 +187,7 @@ INSERT INTO expected VALUES
 	('_may_read', 'ecm', 'cm', $$SELECT jobq._may_read({id}) OR NULL$$),
 	('test_clock', 'ecm', NULL, NULL),
 	('test_settle', 'ecm', NULL, NULL),
+	('_next_start', 'ecm', 'ecm', $$SELECT jobq._next_start('{q}') IS NULL$$),
 	('wait_idle', 'ecm', NULL, NULL),
 	('clock', 'ecm', NULL, NULL),
 	('find_job', 'ecm', 'ecm', $$SELECT jobq.find_job('{q}', '{q} key') > 0 OR NULL$$),

@@ -22,15 +22,13 @@ const FAIL = `SELECT jobq.fail(${JOB}, $3::text, $4::text::interval,
 const RELEASE = `SELECT jobq.release(${JOB}, $3::text::interval)::text`;
 const PUT_OFF = `SELECT jobq.release(${JOB},
 	greatest($3::text::timestamptz - jobq.clock(), '0'))::text`;
-// The counts of the view jobq.queues do not have what a transaction has not committed. Only
-// explain_job() tells when a rate allows the next start.
+// The counts of the view jobq.queues do not have what a transaction has not committed.
 const NEXT_DUE = `SELECT min(at)::text AS value
 	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
 		UNION ALL SELECT wake_at FROM jobq.groups
 		UNION ALL SELECT cool_down_until FROM jobq.queues
-		UNION ALL SELECT substring(jobq.explain_job(min(job_id))
-				FROM 'rate limit and waits until ([^\\n]*)[.]')::timestamptz
-			FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)
+		UNION ALL SELECT jobq._next_start(queue) FROM jobq.jobs WHERE state = 'ready'
+			GROUP BY queue) due (at)
 	WHERE at > $1::text::timestamptz AND at <= $2::text::timestamptz`;
 const LATER = 'SELECT (jobq.clock() + $1::text::interval)::text AS value';
 const SET_CLOCK = `SELECT jobq.test_clock(

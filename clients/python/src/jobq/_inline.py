@@ -32,11 +32,9 @@ _TIMES = (
     " UNION ALL SELECT wake_at FROM jobq.groups"
 )
 _OVERDUE = f"SELECT min(at)::text FROM ({_TIMES}) due (at) WHERE at <= jobq.clock()"
-# Only explain_job() tells when a rate allows the next start.
 _NEXT_DUE = (
     f"SELECT min(at)::text FROM ({_TIMES} UNION ALL SELECT cool_down_until FROM jobq.queues"
-    " UNION ALL SELECT substring(jobq.explain_job(min(job_id))"
-    r" FROM 'rate limit and waits until ([^\n]*)[.]')::timestamptz"
+    " UNION ALL SELECT jobq._next_start(queue)"
     " FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)"
     " WHERE at > $1::timestamptz AND at <= $2::timestamptz"
 )
