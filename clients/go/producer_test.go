@@ -78,3 +78,14 @@ func TestBatchScheduleSignal(t *testing.T) {
 	status, err := jobq.Signal(ctx, pool, 1, "paid", nil)
 	equal(t, "Signal", []any{status, err}, []any{"not_found", nil})
 }
+
+func TestArgumentsHaveThePositionsOfTheServer(t *testing.T) {
+	for function, positions := range jobq.Positions {
+		names := make([]string, len(positions))
+		for name, position := range positions {
+			names[position] = name
+		}
+		equal(t, function, strings.Join(names, " "), value(t, `SELECT array_to_string(proargnames[:pronargs], ' ')
+			FROM pg_proc WHERE oid = ('jobq.' || $1)::regproc`, function))
+	}
+}

@@ -78,6 +78,27 @@ func TestOutcomes(t *testing.T) {
 	untilValue(t, "dead 2 the payload does not fit: json: cannot unmarshal array into Go value of type string", state, name)
 }
 
+// The worker splits the answer to a claim at its tabs and line feeds.
+func TestTextsThatLookLikeSeparators(t *testing.T) {
+	name, odd := queue(t, ""), "ä\",\t\\],\n[null"
+	w := worker(t, jobq.Queues{name: 3})
+	jobq.Handle(w, jobq.Define[*string]("*", name), func(_ context.Context, p *string, job *jobq.Job) (any, error) {
+		var header *string
+		job.Header("h", &header)
+		return []any{p, job.Name, job.GroupKey, header}, nil
+	})
+	for _, text := range []string{odd, "null", odd + "2"} {
+		text, headers := text, jobq.Headers(map[string]any{"h": text})
+		if _, err := jobq.Define[*string](text, name).Enqueue(ctx, pool, &text, jobq.GroupKey(text), headers); err != nil {
+			t.Fatal(err)
+		}
+	}
+	run(t, "SELECT jobq.enqueue('"+name+"', 'null')")
+	start(t, w)
+	untilValue(t, "4", `SELECT count(*) FROM jobq.jobs WHERE queue = $1
+		AND result = jsonb_build_array(payload, coalesce(name, ''), coalesce(group_key, ''), payload)`, name)
+}
+
 func TestPoisonResultAmongMany(t *testing.T) {
 	name := queue(t, "")
 	kind := jobq.Define[int]("do", name)

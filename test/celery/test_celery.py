@@ -342,6 +342,30 @@ def test_quick_tasks_that_were_claimed_ahead_return_if_the_consumer_stalls():
     assert sql(counts) == [(2001, 0, 1000)]
 
 
+def test_an_idle_consumer_stops_asking_and_misses_nothing():
+    def is_idle():
+        return sql(
+            "SELECT 1 FROM pg_stat_activity WHERE application_name = 'idle'"
+            " AND state = 'active' AND query ~ 'wait_any'"
+        )
+
+    url = URL + ("&" if "?" in URL else "?") + "application_name=idle"
+    with kombu.Connection(url) as connection:
+        first, other = connection.SimpleQueue("first"), connection.SimpleQueue("other")
+        sql("SELECT jobq.alter_queue('other', lease => '1.5 s', max_attempts => 1)")
+        first.put(1)
+        first.get(timeout=LIMIT).ack()
+        until(is_idle)
+        first.put(2)
+        first.get(timeout=LIMIT).ack()
+        until(is_idle)
+        other.put(3)
+        message = other.get_nowait()  # the thread that waits has to extend this lease
+        extended = "SELECT lease_until > started + '2 s' FROM jobq.jobs WHERE queue = 'other'"
+        until(lambda: sql(extended) == [(True,)])
+        message.ack()
+
+
 def test_a_child_process_leaves_the_connections_of_its_parent_alone():
     with kombu.Connection(URL, transport_options={"low_priority_first": True}) as connection:
         queue = connection.SimpleQueue("forked")

@@ -199,12 +199,12 @@ def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
 
 
 # The arguments of enqueue and open_batch after the queue and the payload, in their order.
-_POSITIONS = (
+POSITIONS = (
     *("name", "priority", "delay", "run_at", "group_key", "unique_key", "max_attempts", "timeout"),
     *("expires_in", "headers", "on_conflict", "unique_until", "unique_for", "after", "after_dead"),
     *("batch", "group_lease", "max_delay", "cost"),
 )
-_POSITIONS_OF_MANY = tuple(name + "s" if name + "s" in _TYPES else name for name in _POSITIONS)
+POSITIONS_OF_MANY = tuple(name + "s" if name + "s" in _TYPES else name for name in POSITIONS)
 
 
 def call_of(
@@ -219,7 +219,7 @@ def call_of(
         sql, values = arguments(options)
         sql = f"queue => {{}}, payload => {_JSON}{sql}"
     else:
-        names = _POSITIONS_OF_MANY if function == "enqueue_many" else _POSITIONS
+        names = POSITIONS_OF_MANY if function == "enqueue_many" else POSITIONS
         given = [name for name in names if options.get(name) is not None]
         sql = ", ".join(
             ["{}", _JSON, *(_mark(name) if name in given else "NULL" for name in names)]

@@ -1,0 +1,4 @@
+package jobq
+
+// Positions lets the tests compare the order of the arguments with that of the server.
+var Positions = positions
