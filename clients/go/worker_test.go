@@ -637,7 +637,7 @@ func TestTheURLIsReadAgain(t *testing.T) {
 	t.Setenv("PGAPPNAME", "before")
 	start(t, worker(t, jobq.Queues{name: 1}))
 	const sessions = " FROM pg_stat_activity WHERE datname = current_database() AND application_name = $1"
-	untilValue(t, "1", "SELECT count(*)"+sessions+" AND query ~ 'dequeue'", "before")
+	untilValue(t, "1", "SELECT count(*)"+sessions+" AND query ~ 'dequeue|wait_any'", "before")
 	t.Setenv("PGAPPNAME", "after")
 	value(t, "SELECT count(pg_terminate_backend(pid))"+sessions, "before")
 	untilValue(t, "1", "SELECT count(*)"+sessions, "after")

@@ -502,7 +502,7 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
 
     def enqueue_for_waiting_worker(payload):
         sql = """SELECT FROM pg_stat_activity WHERE datname = current_database()
-            AND wait_event_type = 'Extension' AND query ~ 'dequeue_any'
+            AND wait_event_type = 'Extension' AND query ~ 'dequeue_any|wait_any'
             AND query_start < now() - interval '20 ms'"""
         until(lambda: db.execute(sql).fetchall())
         block.enqueue(db, payload)
