@@ -6,6 +6,7 @@
 #	make WERROR=1        makes warnings errors
 #	make format          formats the source
 #	make docs            builds the manual as a site, in doc/site/_site
+#	make dist            the archive of a release, from the last commit
 
 EXTENSION = jobq
 EXTVERSION := $(shell sed -n "s/^default_version = '\(.*\)'/\1/p" jobq.control)
@@ -89,4 +90,10 @@ docs:
 	bash doc/site/build.sh
 	@echo 'The manual is at file://$(CURDIR)/doc/site/_site/index.html'
 
-.PHONY: docs format .force
+dist:
+	@git diff --quiet HEAD || { echo 'commit your changes first' >&2; exit 1; }
+	@grep -q '^## $(EXTVERSION) - [0-9-]*$$' CHANGELOG.md || \
+		{ echo 'CHANGELOG.md has no section "$(EXTVERSION) - DATE"' >&2; exit 1; }
+	git archive --prefix=$(EXTENSION)-$(EXTVERSION)/ -o $(EXTENSION)-$(EXTVERSION).zip HEAD
+
+.PHONY: dist docs format .force

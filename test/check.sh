@@ -70,6 +70,7 @@ sanitize        -      120    sanitize   test/lint/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
 package         -      60     chroot     test/packaging/chroot.sh -w test/packaging/package.sh
 image           -      60     chroot     test/packaging/image.sh
+dist            -      15     dist       test/packaging/dist.sh
 '
 
 declare -A limits scripts arguments

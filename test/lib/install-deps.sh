@@ -150,6 +150,14 @@ list_missing()
 				need npm command -v npm
 				need golang-go command -v go
 				;;
+			dist)
+				need_server
+				need git command -v git
+				need unzip command -v unzip
+				need_module venv ensurepip
+				need npm command -v npm
+				need golang-go command -v go
+				;;
 			serve)
 				need_web
 				need_module venv ensurepip
