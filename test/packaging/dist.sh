@@ -7,7 +7,7 @@
 # The files stay in the directory that the argument names, if there is one.
 set -eu
 . "$(dirname "${BASH_SOURCE[0]}")/../lib/server.sh"
-FLIT=flit==3.12.0
+FLIT=flit==4.2.0
 
 keep=${1:-}
 work=$(mktemp -d)
