@@ -376,20 +376,17 @@ next_priority(Claim *claim, int lane, int above, CursorScan *scan)
 
 /* Tells a new cursor how far its tickets reach, so that claims can reserve ranges of them. */
 static void
-announce_last_ticket(Claim *claim, int lane, int priority, Snapshot snapshot)
+learn_reach(Claim *claim, const CursorScan *scan, Snapshot snapshot)
 {
 	StoreScan s;
-	Ticket ticket;
-	bool found;
+	Ticket last = {.seq = PG_INT64_MIN};
 
-	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, priority, PG_INT64_MIN,
-					 PG_INT64_MAX);
-	found = store_scan_back(&s);
-	if (found)
-		store_ticket_read(TABLE_READY, s.slot, &ticket);
+	store_ready_scan(&s, claim->ready, snapshot, scan->queue_id, scan->lane, scan->priority,
+					 PG_INT64_MIN, PG_INT64_MAX);
+	if (store_scan_back(&s))
+		store_ticket_read(TABLE_READY, s.slot, &last);
 	store_scan_end(&s);
-	if (found)
-		claim_cursor_announce(claim->queue->slot, lane, priority, ticket.seq, ticket.seq);
+	claim_cursor_set_reach(claim->queue->slot, scan, last.seq);
 }
 
 /*
@@ -416,8 +413,8 @@ learn_lane(Claim *claim, int lane)
 	{
 		CHECK_FOR_INTERRUPTS();
 		all = claim_cursor_open(slot, claim->queue->id, lane, priority, &scan);
-		if (all && scan.start == PG_INT64_MIN)
-			announce_last_ticket(claim, lane, priority, snapshot);
+		if (all && !scan.reach_known)
+			learn_reach(claim, &scan, snapshot);
 		above = priority;
 	}
 	store_snapshot_done(snapshot);

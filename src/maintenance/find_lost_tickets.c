@@ -104,14 +104,11 @@ static void
 announce(Suspect *s)
 {
 	CursorScan scan;
-	bool known = false;
 
 	if (s->slot->queue_id != s->queue_id || s->slot->db_oid != MyDatabaseId)
 		return;
 	(void) claim_cursor_open(s->slot, s->queue_id, s->lane, s->priority, &scan);
-	for (int i = 0; i < scan.nopen; i++)
-		known |= scan.open[i].lo <= s->lo && scan.open[i].hi >= s->hi;
-	if (known)
+	if (claim_cursor_is_open(&scan, s->lo, s->hi))
 		return;
 	claim_cursor_announce(s->slot, s->lane, s->priority, s->lo, s->hi);
 	queue_waits_wake_all(&s->slot->waits);
@@ -220,7 +217,9 @@ walk_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snaps
 	ScanKeyData keys[5];
 	StoreWalk walk;
 	int n = lane_keys(keys, queue_id, current_lane);
-	int64 position = PG_INT64_MIN;
+	CursorScan cursor;
+	int64 position =
+		claim_cursor_find(slot, current_lane, priority, &cursor) ? cursor.start : PG_INT64_MIN;
 	bool visible;
 	bool end = true;
 
@@ -228,7 +227,7 @@ walk_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snaps
 		walk_from = PG_INT64_MIN;
 	walk_queue = queue_id;
 	walk_prio = priority;
-	if (claim_cursor_position(slot, current_lane, priority, &position) && position != PG_INT64_MIN)
+	if (position != PG_INT64_MIN)
 	{
 		ScanKeyInit(&keys[n++], 3, BTEqualStrategyNumber, F_INT2EQ, Int16GetDatum(priority));
 		ScanKeyInit(&keys[n++], 4, BTLessStrategyNumber, F_INT8LT, Int64GetDatum(position));
@@ -239,7 +238,7 @@ walk_priority(QueueSlot *slot, int32 queue_id, StoreTable *ready, Snapshot snaps
 		{
 			CHECK_FOR_INTERRUPTS();
 			walk_from = DatumGetInt64(store_walk_key(&walk, 4));
-			if (visible)
+			if (visible && !claim_cursor_is_open(&cursor, walk_from, walk_from))
 				suspect(slot, queue_id, priority, walk_from);
 			if (--budget <= 0)
 			{

@@ -22,6 +22,7 @@
 #include "postgres.h"
 
 #include "common/int.h"
+#include "miscadmin.h"
 
 #include "base/clock.h"
 #include "shmem/claim_cursor.h"
@@ -49,7 +50,7 @@ find_copied_cursor(QueueSlot *slot, const CursorScan *scan)
 {
 	int32 index;
 
-	if (slot->queue_id != scan->queue_id)
+	if (slot->queue_id != scan->queue_id || slot->db_oid != MyDatabaseId)
 		return NULL;
 	index = find_cursor(slot, scan->lane, scan->priority);
 	return index >= 0 && scan->cursor == &jobq_cursors[index] ? scan->cursor : NULL;
@@ -168,6 +169,7 @@ copy_cursor(QueueSlot *slot, int lane, ClaimCursor *cursor, CursorScan *scan)
 	scan->gen = cursor->gen;
 	scan->scans = cursor->scans;
 	scan->contended = cursor->contended;
+	scan->reach_known = cursor->reach_known;
 	scan->nopen = cursor->nopen;
 	memcpy(scan->open, cursor->open, cursor->nopen * sizeof(CursorInterval));
 	scan->nscanned = 0;
@@ -467,18 +469,44 @@ claim_cursor_lane_learnt(QueueSlot *slot, int32 queue_id, int lane, uint32 lost)
 }
 
 /*
- * Sets *position to the sequence number where claims of this lane and priority start. Returns false
- * if there is no cursor.
+ * Tells the cursor that was copied into scan the highest sequence number that the index has for it.
+ * No commit has announced the tickets from before a restart, and claims reserve no others.
  */
+void
+claim_cursor_set_reach(QueueSlot *slot, const CursorScan *scan, int64 highest)
+{
+	ClaimCursor *cursor;
+
+	LWLockAcquire(&slot->cursor_lock, LW_EXCLUSIVE);
+	cursor = find_copied_cursor(slot, scan);
+	if (cursor != NULL)
+	{
+		cursor->highest = Max(cursor->highest, highest);
+		cursor->reach_known = true;
+	}
+	LWLockRelease(&slot->cursor_lock);
+}
+
+/* Copies the cursor of a lane and priority into scan. Returns false if there is none. */
 bool
-claim_cursor_position(QueueSlot *slot, int lane, int priority, int64 *position)
+claim_cursor_find(QueueSlot *slot, int lane, int priority, CursorScan *scan)
 {
 	int32 index;
 
 	LWLockAcquire(&slot->cursor_lock, LW_SHARED);
 	index = find_cursor(slot, lane, priority);
 	if (index >= 0)
-		*position = jobq_cursors[index].start;
+		copy_cursor(slot, lane, &jobq_cursors[index], scan);
 	LWLockRelease(&slot->cursor_lock);
 	return index >= 0;
+}
+
+/* Returns true if one open interval of a copied cursor contains the numbers from lo to hi. */
+bool
+claim_cursor_is_open(const CursorScan *scan, int64 lo, int64 hi)
+{
+	for (int i = 0; i < scan->nopen; i++)
+		if (scan->open[i].lo <= lo && scan->open[i].hi >= hi)
+			return true;
+	return false;
 }

@@ -18,6 +18,7 @@ typedef struct CursorScan
 	uint64 gen;
 	uint64 scans;
 	bool contended;
+	bool reach_known;
 	int nopen;
 	CursorInterval open[CURSOR_OPEN_INTERVALS];
 
@@ -52,6 +53,8 @@ extern bool claim_cursor_reserve(CursorRange *range, int64 njobs);
 extern void claim_cursor_release(CursorRange *range);
 extern bool claim_cursor_lane_known(QueueSlot *slot, int lane, uint32 *lost);
 extern void claim_cursor_lane_learnt(QueueSlot *slot, int32 queue_id, int lane, uint32 lost);
-extern bool claim_cursor_position(QueueSlot *slot, int lane, int priority, int64 *position);
+extern void claim_cursor_set_reach(QueueSlot *slot, const CursorScan *scan, int64 highest);
+extern bool claim_cursor_find(QueueSlot *slot, int lane, int priority, CursorScan *scan);
+extern bool claim_cursor_is_open(const CursorScan *scan, int64 lo, int64 hi);
 
 #endif

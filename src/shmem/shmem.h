@@ -70,8 +70,9 @@ typedef struct ClaimCursor
 {
 	int32 next; /* cursor of the next higher priority, or the next free one; -1: the last */
 	int16 priority;
-	bool exhausted; /* a scan that began at exhausted_gen left no ticket */
-	bool contended; /* claims have overlapped, and the lane has not been empty since */
+	bool exhausted;   /* a scan that began at exhausted_gen left no ticket */
+	bool contended;   /* claims have overlapped, and the lane has not been empty since */
+	bool reach_known; /* highest also covers the tickets that are older than the cursor */
 	uint64 exhausted_gen;
 	uint64 scans;  /* number of scans that have ended */
 	int64 highest; /* the highest sequence number that was announced */
