@@ -68,7 +68,7 @@ VACUUM jobq.job;
 SELECT kind FROM jobq.problems() WHERE queue IS NULL;
 
 -- Large values are compressed with lz4 if the server has it, also in the history.
-SELECT CASE WHEN 'lz4' = ANY (enumvals) THEN 'lz4' ELSE 'pglz' END AS best
+SELECT CASE WHEN 'lz4' = ANY (enumvals) AND source = 'default' THEN 'lz4' ELSE setting END AS best
 FROM pg_settings WHERE name = 'default_toast_compression' \gset
 SELECT jobq.create_queue('large'), jobq.enqueue('large', to_jsonb(repeat('payload', 3000))) AS job \gset
 SELECT pg_column_compression(payload) = :'best' AS payload FROM jobq.job WHERE id = :job;

@@ -68,7 +68,8 @@ GRANT EXECUTE ON FUNCTION jobq._may_read, jobq._may_see, jobq._queue_counts, job
 -- An index and views call these functions for every role. The first one reads nothing, and the
 -- second one only says what the role itself may do.
 GRANT EXECUTE ON FUNCTION jobq.error_kind, jobq._queue_privileges TO PUBLIC;
--- The libraries call this with each enqueue. It is false for a role that may not create queues.
+-- The libraries call this with each enqueue that has options. It is false for a role that may not
+-- create queues.
 GRANT EXECUTE ON FUNCTION jobq.can_create_queue TO PUBLIC;
 
 -- The planner would use statistics of these columns for a query on a view, and the estimates of

@@ -867,7 +867,8 @@ BEGIN
 END
 $do$;
 
--- With pglz, the default, four fifths of the server's work for a large job are compression.
+-- With pglz, the default, four fifths of the server's work for a large job are compression. So the
+-- columns get lz4, unless an administrator has chosen a method.
 DO $do$
 DECLARE
 	obj record;
@@ -878,6 +879,8 @@ BEGIN
 		FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid
 		WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'r'
 			AND a.atttypid = 'jsonb'::regtype
+			AND (SELECT s.source FROM pg_catalog.pg_settings s
+				WHERE s.name = 'default_toast_compression') = 'default'
 		GROUP BY c.oid
 	LOOP
 		EXECUTE pg_catalog.format('ALTER TABLE %s %s', obj.name, obj.commands);

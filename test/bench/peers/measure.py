@@ -181,7 +181,9 @@ def drain(fleet, rate):
         time.sleep(0.1)
         fleet.listen(0)
         if fleet.done != fleet.added:
-            raise Failed(f"{fleet.workers[0].name}: {fleet.added} jobs were added, but {fleet.done} ran")
+            raise Failed(
+                f"{fleet.workers[0].name}: {fleet.added} jobs were added, but {fleet.done} ran"
+            )
 
 
 def latency(peer, fleet):
