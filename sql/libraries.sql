@@ -46,6 +46,8 @@ CREATE TABLE payloads AS SELECT n, payload::jsonb FROM unnest(ARRAY[
 	'[9007199254740993, -123456789012345678901234567890.123456789012345678901234567890]', '1e131071', '1e-16383',
 	'{"a": "x", "bb": 1, "c": [null, "odd", 2, {"d": "abc", "e": 3.5}]}',
 	(SELECT jsonb_object_agg(i, jsonb_build_array(md5(i::text), i / 7.0))::text FROM generate_series(1, 500) i),
+	(SELECT jsonb_agg(repeat('ä', i % 3) || repeat('x', i % 11) || chr(i % 127 + 1) || repeat('y', i % 13))::text
+		FROM generate_series(1, 2000) i),
 	repeat('[', 1000) || repeat(']', 1000)]) WITH ORDINALITY p (payload, n);
 SELECT count(jobq._enqueue('a', payload::text, n::text)) FROM payloads;
 SELECT count(*), count(*) FILTER (WHERE e[4] = payload::text) AS same

@@ -14,13 +14,13 @@
 
 #include "funcapi.h"
 #include "utils/builtins.h"
-#include "utils/json.h"
 #include "utils/jsonb.h"
 #include "utils/timestamp.h"
 
 #include "api/delivery.h"
 #include "base/clock.h"
 #include "base/compat.h"
+#include "base/json_text.h"
 
 /* Lets the jobs become the rows that the SQL function returns. */
 void
@@ -59,6 +59,7 @@ append_integer(StringInfo json, int64 value)
 static void
 append_column(StringInfo json, int column, Datum value, TimestampTz now)
 {
+	text *string;
 	Jsonb *document;
 
 	switch (column)
@@ -81,14 +82,15 @@ append_column(StringInfo json, int column, Datum value, TimestampTz now)
 			break;
 		case DELIVERY_NAME:
 		case DELIVERY_GROUP_KEY:
-			escape_json(json, TextDatumGetCString(value));
+			string = DatumGetTextPP(value);
+			json_append_string(json, VARDATA_ANY(string), VARSIZE_ANY_EXHDR(string));
 			break;
 		case DELIVERY_QUEUE:
-			escape_json(json, DatumGetCString(value));
+			json_append_string(json, DatumGetCString(value), strlen(DatumGetCString(value)));
 			break;
 		default:
 			document = DatumGetJsonbP(value);
-			(void) JsonbToCString(json, &document->root, (int) VARSIZE(document));
+			json_append(json, &document->root);
 			if ((Pointer) document != DatumGetPointer(value))
 				pfree(document);
 	}

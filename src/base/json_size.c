@@ -17,6 +17,7 @@
 
 #include "base/compat.h"
 #include "base/json_size.h"
+#include "base/json_text.h"
 
 /* The longest text of a byte in a string, as in \u0001. */
 #define ESCAPED_BYTES 6
@@ -63,35 +64,22 @@ number_length(const char *numeric)
 }
 
 /* Returns the length of the text of a string, as escape_json() writes it. */
-static int64
+static inline int64
 string_length(const char *string, uint32 bytes)
 {
+	const char *end = string + bytes;
 	int64 length = (int64) bytes + 2;
 
-	for (uint32 i = 0; i < bytes; i++)
-	{
-		unsigned char c = (unsigned char) string[i];
-
-		if (c == '"' || c == '\\')
-			length++;
-		else if (c < ' ')
-			length += c >= '\b' && c <= '\r' && c != '\v' ? 1 : ESCAPED_BYTES - 1;
-	}
+	for (; (string = json_next_escape(string, end)) < end; string++)
+		length += json_escape_letter(*string) == 'u' ? ESCAPED_BYTES - 1 : 1;
 	return length;
-}
-
-/* An object has an entry for each key and for each value. Their data follows the entries. */
-static inline uint32
-count_entries(const JsonbContainer *container)
-{
-	return JsonContainerSize(container) * (JsonContainerIsObject(container) ? 2 : 1);
 }
 
 /* Returns the length of the text of an array or object at this level, or TOO_DEEP. */
 static int64
 text_length(const JsonbContainer *container, int level)
 {
-	uint32 entries = count_entries(container);
+	uint32 entries = json_count_entries(container);
 	const char *data = (const char *) &container->children[entries];
 	uint32 end = 0;
 
@@ -128,7 +116,7 @@ text_length(const JsonbContainer *container, int level)
 static int64
 numbers_length(const JsonbContainer *container)
 {
-	const JEntry *data = container->children + count_entries(container);
+	const JEntry *data = container->children + json_count_entries(container);
 	const JEntry *passed = container->children;
 	uint32 offset = 0;
 	int64 length = 0;

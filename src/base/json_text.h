@@ -1,0 +1,57 @@
+/* json_text.h: the text of JSON values */
+#ifndef JOBQ_JSON_TEXT_H
+#define JOBQ_JSON_TEXT_H
+
+#include "jobq.h"
+
+#include "lib/stringinfo.h"
+#include "utils/jsonb.h"
+
+/* An object has an entry for each key, then one for each value. Their data follows the entries. */
+static inline uint32
+json_count_entries(const JsonbContainer *container)
+{
+	return JsonContainerSize(container) * (JsonContainerIsObject(container) ? 2 : 1);
+}
+
+/* Returns true if one of the eight bytes of a word is less than limit, which is at most 128. */
+static inline bool
+json_has_byte_below(uint64 word, uint8 limit)
+{
+	const uint64 ones = UINT64CONST(0x0101010101010101);
+
+	return ((word - ones * limit) & ~word & ones * 0x80) != 0;
+}
+
+/* Returns the first byte from start on that a JSON string must escape, or else end. */
+static inline const char *
+json_next_escape(const char *start, const char *end)
+{
+	const uint64 ones = UINT64CONST(0x0101010101010101);
+	uint64 word;
+
+	for (; end - start >= sizeof(word); start += sizeof(word))
+	{
+		memcpy(&word, start, sizeof(word));
+		if (json_has_byte_below(word, ' ') || json_has_byte_below(word ^ ones * '"', 1) ||
+			json_has_byte_below(word ^ ones * '\\', 1))
+			break;
+	}
+	while (start < end && (unsigned char) *start >= ' ' && *start != '"' && *start != '\\')
+		start++;
+	return start;
+}
+
+/* Returns the letter that follows the backslash for a byte that is escaped: u if it has none. */
+static inline char
+json_escape_letter(char c)
+{
+	if (c == '"' || c == '\\')
+		return c;
+	return c >= '\b' && c <= '\r' ? "btnufr"[c - '\b'] : 'u';
+}
+
+extern void json_append_string(StringInfo out, const char *string, uint32 bytes);
+extern void json_append(StringInfo out, const JsonbContainer *container);
+
+#endif
