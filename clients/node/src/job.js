@@ -45,6 +45,7 @@ class Run {
 		this.steps = row[11];
 		this.queue = null; // its Slots, whose name can be a pattern
 		this.expires = now + this.lease; // by the clock of this process
+		this.started = 0;
 		this.next = null; // the next job of the same group lease
 		this.previous = null;
 		this.reason = null; // why the handler was asked to stop

@@ -161,8 +161,8 @@ class Runner {
 
 	// The attempt has failed when its time is over, whatever the handler does.
 	#limitTime(run) {
+		if (run.deadline - run.started > LONGEST_TIMER) return;
 		const left = Math.max(run.deadline - performance.now(), 0);
-		if (left > LONGEST_TIMER) return;
 		run.timer = setTimeout(() => {
 			if (run.over) return;
 			run.abort('timeout');
