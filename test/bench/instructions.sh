@@ -2,6 +2,8 @@
 # Counts the instructions of the hot functions, per job. Unlike times they repeat, so this shows what a change costs on any machine.
 #
 #	bash test/bench/instructions.sh [CHECKOUT [CHECKOUT]]
+#	CASES=functions bash test/bench/instructions.sh   only the SQL functions
+#	CASES=libraries bash test/bench/instructions.sh   only the life of a job in each library
 #	CASES=groups bash test/bench/instructions.sh      ordered and parallel groups, 10,000 of each
 #
 # Without an argument it counts this checkout; with two it also prints by how many per cent the second differs from the first.
@@ -10,20 +12,27 @@
 #	commit     inside the server's commit, which calls jobq back
 #	statement  all that the server does, from reading the statement to the end of its commit
 #
-# It runs a single-user server under valgrind, and depends on no name in jobq but those of these C functions. No scheduler runs
-# there, so each dequeue looks for delayed jobs that are due by itself.
-# shellcheck disable=SC2031 # the subshell in count() has a JOBQ_TMP of its own on purpose
+# For the functions, it runs a single-user server under valgrind, and depends on no name in jobq but those of these C functions. No
+# scheduler runs there, so each dequeue looks for delayed jobs that are due by itself.
+#
+# For the libraries, a whole server runs under valgrind, and the programs in life/ enqueue jobs one by one and run them. So it counts
+# the statements that the libraries really send, of which none is prepared. A claim includes its wait for the job. These counts
+# depend a little on timing, and leave out the background processes.
+# shellcheck disable=SC2030,SC2031 # the subshell in count() has a JOBQ_TMP of its own on purpose
 set -euo pipefail
 
 CALLS=50 # counted, of each case
 WARM=10  # calls before them that are not counted
+LIVES=20 # counted calls of a library, which take much longer
 
 [ $# -gt 0 ] || set -- "$(dirname "$0")/../.."
 [ $# -le 2 ] || { echo 'usage: instructions.sh [CHECKOUT [CHECKOUT]]' >&2; exit 2; }
 mapfile -t checkouts < <(realpath "$@")
 
 cd "$(dirname "$0")/../.."
+CASES=${CASES:-functions libraries}
 bash test/lib/install-deps.sh demo
+[[ $CASES != *libraries* ]] || bash test/lib/install-deps.sh libraries
 . test/lib/server.sh
 . test/bench/lib.sh
 command -v valgrind >/dev/null || jobq_die 'valgrind is missing'
@@ -38,10 +47,13 @@ cases=(
 	"extend_many, 100|jobq_extend_many|100|SELECT count(*) FROM taken, jobq.extend_many(ids, tokens) WHERE n = <n>"
 	"complete|jobq_complete|1|SELECT jobq.complete(ids[<n>], tokens[<n>]) FROM taken WHERE n = 0"
 	"complete_many, 100|jobq_complete_many|100|SELECT count(*) FROM taken, jobq.complete_many(ids, tokens) WHERE n = <n>"
+	"19 kB: enqueue|jobq_enqueue|1|SELECT jobq.enqueue('large', '<large>')"
+	"19 kB: dequeue|jobq_dequeue|1|INSERT INTO taken SELECT -<n>, ARRAY[job_id], ARRAY[token] FROM jobq.dequeue('large')"
+	"19 kB: complete|jobq_complete|1|SELECT jobq.complete(ids[1], tokens[1]) FROM taken WHERE n = -<n>"
 )
 
-setup=()
-if [ "${CASES:-}" = groups ]; then
+setup=(-c "SELECT jobq.create_queue('large', lease => '1 day')") # unlike q, it keeps a history
+if [ "$CASES" = groups ]; then
 	cases=()
 	for kind in ordered parallel; do
 		setup+=(-c "SELECT jobq.create_queue('$kind', lease => '1 day', keep_completed => '0',
@@ -69,6 +81,7 @@ statements()
 	done
 	for c in "${cases[@]}"; do
 		c=${c##*|}
+		c=${c/<large>/$large}
 		for ((i = 1; i <= WARM + CALLS; i++)); do
 			[ $i != $((WARM + 1)) ] || echo 'SELECT pg_backend_pid()'
 			echo "${c//<n>/$i}"
@@ -77,12 +90,8 @@ statements()
 	done
 }
 
-# The table of one checkout, in a subshell: it is built and run by its own test/lib/server.sh.
-count()
-(
-	unset JOBQ_BUILT
-	. "$1/test/lib/server.sh"
-	note "$1"
+count_functions()
+{
 	jobq_start autovacuum=off fsync=off full_page_writes=off
 	export PGDATABASE=bench
 	data=$JOBQ_DATA
@@ -91,6 +100,7 @@ count()
 		-c "SELECT jobq.alter_queue('q', lease => '1 day')" \
 		-c "SELECT count(*) FROM jobq.enqueue_many('q',
 			(SELECT jsonb_agg(list -> 0) FROM payloads, generate_series(1, 20000) WHERE n = 100))" >/dev/null
+	large=$(sql -f "$BENCH/life/large_payload.sql")
 	settle bench
 	jobq_stop
 
@@ -117,7 +127,6 @@ count()
 	! grep -m5 -E '(ERROR|FATAL|PANIC): |count = "0"' "$JOBQ_TMP/single.log" >&2 || jobq_die 'a statement failed, or found no job'
 
 	part=0
-	echo 'instructions per job|function|commit|statement'
 	for c in "${cases[@]}"; do
 		IFS='|' read -r name symbol jobs _ <<<"$c"
 		part=$((part + 2))
@@ -128,6 +137,81 @@ count()
 			/^summary: / { all = $2 }
 			END { printf "%s|%.1f|%.1f|%.1f\n", name, inside[symbol] / n, inside["CommitTransactionCommand"] / n, all / n }' "$JOBQ_TMP/counts.$part"
 	done
+}
+
+# life NAME JOBS_PER_CALL COMMAND...: runs a program of life/, and prints what its sessions have cost. Each has written a file, with
+# a part for each statement. Of each kind, those count that follow the first WARM that have written something.
+life()
+{
+	"${@:3}" >&2
+	until [ "$(sql -c "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend'")" = 1 ]; do sleep 0.1; done
+	awk -v name="$1" -v n=$((LIVES * $2)) -v warm=$WARM '
+		/^desc: Trigger: / { answered = /ReadyForQuery/; kind = ""; own = commit = wrote = 0 }
+		/^summary: / { all = $2 }
+		/^cfn=/ { callee = substr($0, 5) }
+		/^calls=/ {
+			getline
+			if (callee == "CommitTransactionCommand") commit += $NF
+			if (callee ~ /^heap_(multi_)?insert/) wrote = 1
+			if (callee !~ /^jobq_(enqueue|dequeue_any|wait_any|complete_many)/) next
+			kind = callee ~ /enqueue/ ? "enqueue" : callee ~ /complete/ ? "completion" : "claim"
+			own += $NF
+		}
+		function add(to) { owns[to] += own; commits[to] += commit; alls[to] += all }
+		/^totals: / && answered && kind != "" {
+			if (seen[kind] >= warm) { add(kind); add("whole job") }
+			seen[kind] += wrote
+		}
+		END {
+			split("enqueue,claim,completion,whole job", kinds, ",")
+			for (i = 1; i <= 4; i++) {
+				if (!(kinds[i] in alls)) exit 1
+				printf "%s: %s|%.1f|%.1f|%.1f\n", name, kinds[i], owns[kinds[i]] / n, commits[kinds[i]] / n, alls[kinds[i]] / n
+			}
+		}' "$JOBQ_TMP"/life.* || jobq_die "$1 has not sent all statements"
+	rm "$JOBQ_TMP"/life.*
+}
+
+count_libraries()
+{
+	local small=$BENCH/baselines/payload.json large=$JOBQ_TMP/large.json calls=$((WARM + LIVES))
+	local node=(env "NODE_PATH=$JOBQ_TMP/node/node_modules" node "$BENCH/life/life.js" "$JOBQ_TMP/node")
+	bash "$JOBQ_SRC/test/conformance/install.sh" node "$JOBQ_TMP/node"
+	bash "$JOBQ_SRC/test/conformance/install.sh" python "$JOBQ_TMP/python"
+	(. test/drivers/paths.sh && cd "$JOBQ_SRC/clients/go" && go build -o "$JOBQ_TMP/go" "$BENCH/life/life.go")
+
+	export PGDATABASE=postgres
+	jobq_start autovacuum=off fsync=off full_page_writes=off
+	data=$JOBQ_DATA
+	sql -c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('q')" >/dev/null
+	sql -f "$BENCH/life/large_payload.sql" >"$large"
+	jobq_stop
+	JOBQ_DATA=$data
+	as_pg valgrind --tool=callgrind --callgrind-out-file="$JOBQ_TMP/life.%p" --compress-strings=no --dump-line=no --combine-dumps=yes \
+		--dump-before=ReadyForQuery "$JOBQ_BIN/postgres" -D "$data" >"$JOBQ_TMP/valgrind.log" 2>&1 &
+	until pg_isready -q; do
+		kill -0 $! 2>/dev/null || { tail -5 "$JOBQ_TMP/valgrind.log" >&2; jobq_die 'the server did not start'; }
+		sleep 1
+	done
+
+	life 'Node.js' 1 "${node[@]}" "$small" $calls 1
+	life 'Python' 1 "$JOBQ_TMP/python/python" "$BENCH/life/life.py" "$small" $calls
+	life 'Go' 1 "$JOBQ_TMP/go" "$small" $calls
+	life 'Node.js, 19 kB' 1 "${node[@]}" "$large" $calls 1
+	life 'Node.js, 200' 200 "${node[@]}" "$small" $calls 200
+	jobq_stop
+	wait # valgrind still writes its file
+}
+
+# The table of one checkout, in a subshell: it is built and run by its own test/lib/server.sh.
+count()
+(
+	unset JOBQ_BUILT
+	. "$1/test/lib/server.sh"
+	note "$1"
+	echo 'instructions per job|function|commit|statement'
+	[ "$CASES" = libraries ] || count_functions
+	[[ $CASES != *libraries* ]] || count_libraries
 )
 
 jobq_tmp

@@ -1,0 +1,51 @@
+// node fleet.js WORKERS JOBS_PER_SECOND SECONDS: prints the calls that a fleet of workers sends for each job. fleet.sh runs it.
+//
+// Each worker has 10 slots. The jobs take 50 ms, and are enqueued one by one at random times.
+'use strict';
+
+const { readFileSync } = require('node:fs');
+const { setTimeout: sleep } = require('node:timers/promises');
+const pg = require('pg');
+const { defineJob, Worker } = require('../../clients/node');
+
+const WARM_UP = 5; // seconds
+const [workers, rate, seconds] = process.argv.slice(2).map(Number);
+const payload = JSON.parse(readFileSync(`${__dirname}/baselines/payload.json`));
+const job = defineJob('mail', { queue: 'q' });
+const calls = new Map();
+
+// The libraries prepare no statements, so the driver sends each one to be parsed.
+const { parse } = pg.Connection.prototype;
+pg.Connection.prototype.parse = function (query) {
+	const name = /jobq\._?(\w+)\(/.exec(query.text)?.[1];
+	if (name) calls.set(name, (calls.get(name) ?? 0) + 1);
+	parse.call(this, query);
+};
+
+// Returns the number of jobs that it has enqueued, when the last of them has had time to end.
+async function produce(pool, duration) {
+	const sent = [];
+	const end = performance.now() + duration * 1000;
+	for (let at = performance.now(); at < end; at -= (Math.log(1 - Math.random()) * 1000) / rate) {
+		await sleep(Math.max(at - performance.now(), 0));
+		sent.push(job.enqueue(pool, payload));
+	}
+	await Promise.all(sent);
+	await sleep(100);
+	return sent.length;
+}
+
+async function main() {
+	const pool = new pg.Pool({ max: 4 });
+	for (let n = 0; n < workers; n++) {
+		new Worker({}, { queues: { q: 10 }, name: `worker ${n}`, signals: false }).handle(job, () => sleep(50)).run();
+	}
+	await produce(pool, WARM_UP);
+	calls.clear();
+	const jobs = await produce(pool, seconds);
+	console.log(`calls for each of ${jobs} jobs|`);
+	for (const [name, count] of [...calls].sort()) console.log(`${name}|${(count / jobs).toFixed(2)}`);
+	process.exit(0);
+}
+
+main();

@@ -1,0 +1,26 @@
+// node life.js LIBRARY PAYLOAD_FILE CALLS JOBS_PER_CALL: enqueues into the queue q, and completes the jobs of each call before the
+// next. The server is that of the PG variables. instructions.sh counts what it does meanwhile.
+'use strict';
+
+const { readFileSync } = require('node:fs');
+const { setTimeout: sleep } = require('node:timers/promises');
+const { Client } = require('pg');
+
+const { defineJob, Worker } = require(process.argv[2]);
+const payload = JSON.parse(readFileSync(process.argv[3]));
+const [calls, jobs] = process.argv.slice(4).map(Number);
+
+async function main() {
+	const job = defineJob('mail', { queue: 'q' });
+	const db = new Client();
+	await db.connect();
+	new Worker({}, { queues: { q: Math.max(jobs, 10) } }).handle(job, () => {}).run();
+	for (let call = 0; call < calls; call++) {
+		await (jobs === 1 ? job.enqueue(db, payload) : job.enqueueMany(db, Array(jobs).fill(payload)));
+		do await sleep(50);
+		while ((await db.query('SELECT FROM jobq.job LIMIT 1')).rowCount > 0);
+	}
+	process.exit(0);
+}
+
+main();
