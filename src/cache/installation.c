@@ -41,7 +41,6 @@
 
 #include "base/compat.h"
 #include "base/guc.h"
-#include "base/spare_memory.h"
 #include "cache/installation.h"
 #include "shmem/test_clock.h"
 
@@ -223,7 +222,6 @@ resolve_installation(bool missing_ok)
 	/* From now on, the callback recognises changes of these tables. */
 	(void) installation_table_oid(TABLE_QUEUE);
 	(void) installation_table_oid(TABLE_ORIGIN);
-	spare_memory_keep();
 	return true;
 }
 

@@ -1,9 +1,10 @@
 -- Internal functions for taking jobs, above all when their queues are stored on more than one
 -- shard.
 
--- Does for a router what src/base/spare_memory.c does for a shard: it allocates one large block, so
--- that the session stops returning its memory to the kernel after each batch. It is IMMUTABLE, so
--- it runs only when its caller is planned.
+-- The malloc of glibc returns memory to the kernel as soon as 128 kB are free, and so after each
+-- batch. Once a process has freed one large block, it keeps twice as much (see M_MMAP_THRESHOLD in
+-- mallopt(3)). This function allocates such a block. It is IMMUTABLE, so it runs only when its
+-- caller is planned.
 CREATE FUNCTION jobq_router.keep_spare_memory() RETURNS int
 	LANGUAGE sql IMMUTABLE PARALLEL SAFE
 	RETURN octet_length(repeat(repeat(' ', 1024), 512));
