@@ -22,7 +22,7 @@ pg.Connection.prototype.parse = function (query) {
 	parse.call(this, query);
 };
 
-// Returns the number of jobs that it has enqueued, when the last of them has had time to end.
+// Returns the number of jobs that it has enqueued, when the workers are idle again.
 async function produce(pool, duration) {
 	const sent = [];
 	const end = performance.now() + duration * 1000;
@@ -31,7 +31,7 @@ async function produce(pool, duration) {
 		sent.push(job.enqueue(pool, payload));
 	}
 	await Promise.all(sent);
-	await sleep(100);
+	await sleep(1500);
 	return sent.length;
 }
 

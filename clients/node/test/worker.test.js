@@ -213,9 +213,9 @@ test('steps, a signal and progress', async (t) => {
 
 test('the progress of a job is written before its own end, not that of others', async (t) => {
 	const calls = [];
-	const connection = { query: async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]] };
+	const query = async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]];
 	const ended = [];
-	const results = new Results(connection, assert.fail, (run) => ended.push(run));
+	const results = new Results({ query }, assert.fail, (run) => ended.push(run));
 	const [slow, quick] = ['1', '2'].map((id) => ({ id, token: id, over: false }));
 	// The clock stands still, so that no second is over.
 	t.mock.method(globalThis, 'setTimeout', () => ({}));
