@@ -26,7 +26,7 @@ sub install
 	return $app->command_ok([ $app->installed_command('psql'), '-Xq', '-v', 'ON_ERROR_STOP=1', '-d', $app->connstr('postgres'), '-f', 'tools/jobq-outbox.sql' ], shift);
 }
 install('the outbox is plain SQL');
-for my $function (qw(enqueue enqueue_many))
+for my $function (qw(enqueue enqueue_many _enqueue))
 {
 	my $arguments = "SELECT pg_get_function_arguments('jobq.$function'::regproc), pg_get_function_result('jobq.$function'::regproc)";
 	is(app($arguments), sql($arguments), "$function() has the same arguments and result");
@@ -77,6 +77,18 @@ subtest 'what an application asks for' => sub {
 	app(q{SELECT jobq.enqueue('orders', '"second"', after => ARRAY[jobq.enqueue('orders', '"first"')])});
 	arrived('two jobs', 2);
 	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"second"'}), 'pending', 'a job waits for another one of the outbox');
+};
+
+subtest 'what the libraries call' => sub {
+	my $short = q{SELECT jobq._enqueue('orders', '"short"', 'library')};
+	app('CREATE ROLE web; GRANT USAGE ON SCHEMA jobq TO web');
+	is((sqlstate_of($app, "SET ROLE web; $short"))[0], '42501', 'needs the privilege to enqueue');
+	app('GRANT EXECUTE ON FUNCTION jobq.enqueue TO web');
+	like(app("SET ROLE web; $short"), qr/^\d+$/, 'and no other');
+	app(q{SELECT jobq.enqueue('orders', '"by position"', 'library', 5} . ', NULL' x 17 . ')');
+	arrived('both jobs', 2);
+	is( sql(q{SELECT payload, priority FROM jobq.jobs WHERE name = 'library' ORDER BY job_id}),
+		qq{"short"|1000\n"by position"|5}, 'NULL means the default');
 };
 
 subtest 'many jobs in one call' => sub {
