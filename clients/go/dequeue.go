@@ -11,7 +11,7 @@ import (
 // waitAny waits until a queue of the request probably has a job, and returns false if none comes.
 // Unlike a claim, it holds no snapshot meanwhile.
 func (w *Worker) waitAny(r *request, wait time.Duration) (found bool, err error) {
-	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait_any($1, $2)",
+	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait_any($1, $2, NULL, NULL)",
 		[]arg{r.names, text(interval(wait))}, func(row [][]byte) { found = row[0] != nil })
 	return found, err
 }

@@ -18,6 +18,7 @@ IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
 # server parses and plans each call, so it is as short as possible.
 CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, {MAX_BYTES}, $6)"
 PROBE = "SELECT FROM jobq.dequeue_any($1, max_each => '{0}')"
+_WAIT = "CALL jobq.wait_any($1, $2, NULL, NULL)"
 _EXTENSION = (
     "SELECT extname FROM pg_extension"
     " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
@@ -52,7 +53,7 @@ def _value(text: str) -> Any:
 def wait_any(connection: Connection, queues: Iterable[str], seconds: float) -> bool:
     """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot."""
     call = _text.array(queues), f"{seconds:.3f} s"
-    rows = connection.query("CALL jobq.wait_any($1, $2)", *call, timeout=seconds + 5)
+    rows = connection.query(_WAIT, *call, timeout=seconds + 5)
     return rows[0][0] is not None
 
 
