@@ -110,12 +110,17 @@ func (v *values) text(likely string) string {
 	return string(value)
 }
 
-func integer(value []byte) int64 {
-	if value[0] == '"' {
-		value = value[1 : len(value)-1]
+// integer reads the digits of a valid integer, several times as fast as strconv.
+func integer(value []byte) (n int64) {
+	sign := int64(1)
+	for _, c := range value {
+		if c == '-' {
+			sign = -1
+		} else if c != '"' {
+			n = n*10 + int64(c-'0')
+		}
 	}
-	n, _ := strconv.ParseInt(string(value), 10, 64)
-	return n
+	return sign * n
 }
 
 // clone copies a value, because the connection uses its memory again.

@@ -19,7 +19,7 @@ type Job struct {
 	MaxAttempts int
 
 	payload, headers, steps []byte      // JSON, or nil
-	finished                sync.Map    // the names of the steps that have given this run a result
+	finished                nameSet     // the names of the steps that have given this run a result
 	waits                   atomic.Bool // a call that can suspend the job is under way
 	signals                 Signals     // only in Perform
 	performer               *Worker     // only in Perform: it has the handlers of children
@@ -36,21 +36,21 @@ type Job struct {
 	begun          bool      // its handler was called
 	lost           bool      // the lease has ended before the handler
 	drain          bool      // no other job of the lease shall begin
+	follows        bool      // it is not the first job of its group lease
+	hasTx          bool      // its handler has begun a transaction
+	locked         bool      // that transaction has locked the job, so progress would wait for it
 	claimed        time.Time
 	lease          time.Duration // its length
 	until          time.Time     // its end, by the clock of this machine
 	deadline       time.Time     // the end of its run time, or zero
 	previous, next *Job          // in the ring of the claimed jobs
 	follower       *Job          // the next job of the same group lease
-	follows        bool          // this job is one
 	last           op            // what becomes of the job
 	progress       []byte        // the latest value, if it has not been sent
 	progressed     time.Time     // when one was sent
-	notes          notes
-	member         *member // if it runs in a chunk
-	db             DB      // the transaction of a handler that has one
-	hasTx          bool    // its handler has begun one
-	locked         bool    // that transaction has locked the job, so progress would wait for it
+	notes          *notes        // nil if it has had none
+	member         *member       // if it runs in a chunk
+	db             DB            // the transaction of a handler that has one
 }
 
 // Reason says why the context of the handler has ended: "cancelled", "lost" (another worker can
@@ -111,16 +111,38 @@ func Step[T any](ctx context.Context, job *Job, name string, do func() (T, error
 // onceByName returns the result of a step, or an error if this run has had one under the same name.
 // The second step would get the result of the first, and its work would never be done.
 func onceByName[T any](job *Job, name string, step func() (T, error)) (result T, err error) {
-	_, twice := job.finished.Load(name)
+	twice := job.finished.has(name)
 	if !twice {
 		if result, err = step(); err == nil {
-			_, twice = job.finished.LoadOrStore(name, true)
+			twice = !job.finished.add(name)
 		}
 	}
 	if twice {
 		err = fmt.Errorf("jobq: the step %q is used twice: in a loop, put a number into its name", name)
 	}
 	return result, err
+}
+
+// nameSet is safe for several goroutines. A sync.Map would make each job larger.
+type nameSet struct {
+	mutex sync.Mutex
+	names map[string]bool
+}
+
+func (s *nameSet) has(name string) bool {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	return s.names[name]
+}
+
+func (s *nameSet) add(name string) (isNew bool) {
+	s.mutex.Lock()
+	defer s.mutex.Unlock()
+	if s.names == nil {
+		s.names = map[string]bool{}
+	}
+	isNew, s.names[name] = !s.names[name], true
+	return isNew
 }
 
 func runStep[T any](ctx context.Context, job *Job, name string, do func() (T, error)) (result T, err error) {

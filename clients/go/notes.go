@@ -25,7 +25,6 @@ type notes struct {
 	cost  string
 	taken int  // the number of lines before these
 	due   bool // a timer and collectNotes will send them
-	used  bool // the job has had any
 }
 
 // Log appends a line to the log of the job, where Follow finds it. It returns at once. An error
@@ -64,8 +63,11 @@ func (j *Job) note(change func()) {
 	if j.ended || j.lost {
 		return
 	}
+	if j.notes == nil {
+		j.notes = &notes{}
+	}
 	change()
-	if j.notes.used = true; j.notes.due || j.q == nil { // RunAllIn has no queues
+	if j.notes.due || j.q == nil { // RunAllIn has no queues
 		return
 	}
 	j.notes.due = true
@@ -96,7 +98,10 @@ func (w *Worker) collectNotes() {
 // takeNotes removes the first lines and the cost from a job. It returns nil if there is nothing.
 // The caller has locked the worker.
 func (j *Job) takeNotes(maxBytes int) *op {
-	n, count := &j.notes, 0
+	n, count := j.notes, 0
+	if n == nil {
+		return nil
+	}
 	for size := 0; count < len(n.lines) && size < maxBytes; count++ {
 		size += len(n.lines[count])
 	}
@@ -125,7 +130,7 @@ func (j *Job) sendNotes() {
 // it has locked the job before them.
 func (j *Job) writeNotes(ctx context.Context, db DB) error {
 	j.w.mu.Lock()
-	used, apart := j.notes.used, !j.locked && j.q != nil
+	used, apart := j.notes != nil, !j.locked && j.q != nil
 	var o *op
 	if !apart {
 		o = j.takeNotes(math.MaxInt)

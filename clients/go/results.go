@@ -71,7 +71,7 @@ func (w *Worker) sendResults() {
 			w.releaseRunning(w.giveUpRunning(), "1s")
 			return
 		}
-		actions := [nothing][]*op{note: w.resumeNotes(out)}
+		actions := [nothing][]*op{note: w.resumeNotes(out), complete: make([]*op, 0, len(out))}
 		for _, o := range out {
 			actions[o.action] = append(actions[o.action], o)
 		}

@@ -380,9 +380,10 @@ class Claims(threading.Thread):
         heads: list[Run] = []
         last: dict[str, Run] = {}  # of each group lease
         shortest = 30.0
-        for one in claimed:
-            job_id, token, name, payload, attempt, max_attempts = one[:6]
-            lease, deadline, queue, group_key, headers, steps = one[6:]
+        for (
+            job_id, token, name, payload, attempt, max_attempts,
+            lease, deadline, queue, group_key, headers, steps,
+        ) in claimed:  # fmt: skip
             run = Run(int(job_id), token, name, queue, payload, attempt, max_attempts)
             run.lease = lease / 1000
             run.lease_end = now + run.lease

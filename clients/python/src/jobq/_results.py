@@ -73,14 +73,12 @@ class Results(threading.Thread):
         self.on_end: Callable[[Sequence[Run]], None] = lambda runs: None
         self.lost = 0  # jobs whose lease ended before they did
         self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
+        self.put: Callable[[Run], None] = self._inbox.put  # takes a job that has its outcome
         self._progress: dict[Run, float] = {}  # when the next value may be sent
         self._notes = Notes(self._write_notes)
         self._hurry = threading.Event()
         self._unknown_due = 0.0  # when the last job without a handler comes back
         self._running: list[Run] = []  # jobs whose handlers have not stopped at the end
-
-    def put(self, run: Run) -> None:
-        self._inbox.put(run)
 
     def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
         call = Call(sql, values)
@@ -126,16 +124,17 @@ class Results(threading.Thread):
         closing = False
         while not closing:
             messages = self._take()
-            closing = "end" in messages
             runs = [run for run in messages if isinstance(run, Run)]
+            others = messages if len(runs) < len(messages) else []  # most rounds have only runs
+            closing = "end" in others
             try:
                 if self._notes.runs:
-                    self._send_notes(runs, messages)
+                    self._send_notes(runs, others)
                 self._tell(runs)
             except Exception:
                 log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
             self.on_end(runs)
-            for call in messages:
+            for call in others:
                 if isinstance(call, Call):
                     self._answer(call)
             if self._progress:
@@ -151,7 +150,7 @@ class Results(threading.Thread):
             first = self._inbox.get(timeout=pause)
         except queue.Empty:
             return []
-        return [first, *(self._inbox.get() for _ in range(min(self._inbox.qsize(), 10_000)))]
+        return [first] + [self._inbox.get() for _ in range(min(self._inbox.qsize(), 10_000))]
 
     def _send_notes(self, ended: list[Run], messages: list[Message]) -> None:
         """A result ends the lease, and so can a call. The notes need it, so they go first."""
@@ -176,18 +175,19 @@ class Results(threading.Thread):
     def _tell(self, runs: list[Run]) -> None:
         # A failure ends the lease of a group, so what has completed before goes first.
         completed = [run for run in runs if type(run.outcome) is Complete]
-        failed = [run for run in runs if type(run.outcome) is Fail]
-        released: dict[Release, list[Run]] = {}
-        for run in runs:
-            if type(run.outcome) is Release:
-                released.setdefault(run.outcome, []).append(run)
         for run in completed:
             if run.latest_progress is not None:
                 self._store_progress(run)
         if completed:
             self._deliver(completed, self._complete)
-        if failed:
+        if len(completed) == len(runs):
+            return
+        if failed := [run for run in runs if type(run.outcome) is Fail]:
             self._deliver(failed, self._fail)
+        released: dict[Release, list[Run]] = {}
+        for run in runs:
+            if type(run.outcome) is Release:
+                released.setdefault(run.outcome, []).append(run)
         for outcome, some in released.items():
             if outcome.cool_down is not None:  # first, or other workers would get the released jobs
                 self._cool_down(some[0], *outcome.cool_down, outcome.delay)

@@ -153,10 +153,8 @@ class Slots:
     # Jobs run
 
     def _start_tasks(self, runs: list[Run]) -> None:
-        assert self.loop is not None
         for run in runs:
-            context = self._context.copy()
-            run.task = self.loop.create_task(self._run_task(run), context=context)
+            self._start_from_loop(run)
 
     def spare_task(self) -> Spare:
         """Makes a task before its job has come, so that the job need not wait for that."""
@@ -183,7 +181,8 @@ class Slots:
         if run is None:
             return
         if run.definition.is_async:
-            self._start_tasks([run])
+            assert self.loop is not None
+            run.task = self.loop.create_task(self._run_task(run), context=self._context.copy())
         else:
             self._start_in_thread(run)
 
@@ -212,7 +211,7 @@ class Slots:
                     run.outcome = self._context.copy().run(self.in_thread, run, self.loop)
                 follower = self._end(run)
                 if follower is not None and follower.definition.is_async:
-                    self._in_loop(self._start_tasks, [follower])
+                    self._in_loop(self._start_from_loop, follower)
                     follower = None
             with self._lock:
                 self._idle_threads += 1
