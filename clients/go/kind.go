@@ -9,6 +9,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"strconv"
 )
 
 // Kind is a kind of job: its name, the queue of its jobs, and the type of their payload.
@@ -225,15 +226,15 @@ func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, j
 	}
 	if _, named := a.named["name"]; a.function == "enqueue" && named && len(a.named) == 1 && !hasHeaders {
 		// The most frequent call has a function that costs the server less.
-		var id *int64
-		err := db.QueryRow(ctx, "SELECT jobq._enqueue($1, $2, $3)::bigint",
+		var id *string
+		err := db.QueryRow(ctx, "SELECT jobq._enqueue($1, $2, $3)",
 			queue, string(payloads[0]), a.named["name"].value).Scan(&id)
 		if err != nil {
 			return withHint(err)
 		}
 		if id != nil { // else the queue has to be created
-			*answer.(*int64) = *id
-			return nil
+			*answer.(*int64), err = strconv.ParseInt(*id, 10, 64)
+			return err
 		}
 	}
 	var allHeaders any = headers[0]
