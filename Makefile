@@ -4,6 +4,7 @@
 #	make installcheck    its tests, on a running server that has jobq in shared_preload_libraries
 #	make DEBUG=1         with the debug points that some tests of races need
 #	make WERROR=1        makes warnings errors
+#	make PRECOMPILE=1    reads the server's headers only once, which makes a full build quicker
 #	make format          formats the source
 #	make docs            builds the manual as a site, in doc/site/_site
 #	make dist            the archive of a release, from the last commit
@@ -26,7 +27,7 @@ DATA = $(UPDATES) src/router/jobq_router.control
 ROUTER_PARTS = $(patsubst %,src/router/%.sql,routing generated dequeue setup)
 DATA_built = $(EXTENSION)--$(EXTVERSION).sql jobq_router--$(EXTVERSION).sql
 SCRIPTS = tools/jobq-top tools/jobq-move
-EXTRA_CLEAN = .build-type
+EXTRA_CLEAN = .build-type src/base/compat.h.gch
 
 REGRESS = $(sort $(basename $(notdir $(wildcard sql/*.sql))))
 SPECS = $(wildcard test/specs/*.spec)
@@ -54,6 +55,9 @@ endif
 ifdef DEBUG
 PG_CPPFLAGS += -DJOBQ_DEBUG
 endif
+ifdef PRECOMPILE
+PG_CPPFLAGS += -include src/base/compat.h
+endif
 
 ifneq ($(PGXS),)
 include $(PGXS)
@@ -67,6 +71,13 @@ endif
 
 # Objects are rebuilt when a header or the build type (DEBUG, WERROR) changes.
 $(OBJS) $(SRCS:.c=.bc): $(wildcard src/*.h src/*/*.h) Makefile .build-type
+
+ifdef PRECOMPILE
+$(OBJS): src/base/compat.h.gch
+src/base/compat.h.gch: src/base/compat.h Makefile .build-type
+	rm -f $@
+	$(CC) $(CFLAGS) $(CFLAGS_SL) $(CPPFLAGS) -x c-header -o $@ $<
+endif
 
 .build-type: .force
 	@echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' | cmp -s - $@ || echo 'DEBUG=$(DEBUG) WERROR=$(WERROR) $(PG_CONFIG)' > $@

@@ -5,6 +5,7 @@ The troubles begin at the start and come again, and the dashboard's buttons can 
 - Every ten minutes, the mail server and the bank of one tenant are down for some seconds. Mails
   become dead letters, and an invoice blocks the later ones of its tenant.
 - Every ten minutes, a worker dies while it has all slots of the queue webhooks.
+- After six minutes, the mail server becomes slow for half an hour.
 - Every two minutes, the model answers 429 for ten seconds, and its queue cools down.
 - The tenant umbrella has no reviewer, so its document waits for the signal "approved".
 
@@ -30,6 +31,7 @@ import pipeline
 WEBHOOK_SLOTS = 4
 TROUBLE_EVERY = 600  # seconds
 outage = threading.Event()
+slow_mail = threading.Event()
 
 
 def work(seconds):
@@ -41,7 +43,7 @@ def work(seconds):
 def send_receipt(mail):
     if outage.is_set():
         raise ConnectionRefusedError("mail.example.org:587 refused the connection")
-    work(0.1)
+    work(0.6 if slow_mail.is_set() else 0.1)
 
 
 @jobq.job(queue="billing", max_attempts=1, group_key=lambda invoice: invoice["tenant"])
@@ -81,6 +83,10 @@ def cause_troubles(db, service, second):
         in_background(subprocess.run, [sys.executable, "-B", __file__])
     if second % TROUBLE_EVERY == 8:
         outage.clear()
+    if second % 3600 == 6 * 60:
+        slow_mail.set()
+    if second % 3600 == 36 * 60:
+        slow_mail.clear()
     if second % 120 == 10:
         service.overload(10)
 

@@ -12,7 +12,7 @@ bash test/lib/install-deps.sh serve
 . examples/demo/lib.sh
 
 # The demo has little load, and the build is much quicker without optimization.
-export COPT=${COPT:--O0 -g0 -U_FORTIFY_SOURCE}
+export COPT=${COPT:--O0 -g0 -U_FORTIFY_SOURCE} PRECOMPILE=1
 demo_server max_connections=60
 # The dashboard signs in only roles whose password the server checks.
 printf 'local all %s\n' 'postgres trust' 'all scram-sha-256' >"$JOBQ_DATA/pg_hba.conf"
@@ -22,7 +22,7 @@ say 'the dashboard, and an application'
 install_venv "$CLIENTS_DIR/demo" examples/demo/requirements.txt
 cp -r tools/web "$JOBQ_TMP/web"
 env -u MAKEFLAGS make -s -C "$JOBQ_TMP/web" -B -j"$(nproc)" PG_CONFIG="$(jobq_pg_config)" \
-	CFLAGS=-O1 LDFLAGS="-Wl,-rpath,$("$(jobq_pg_config)" --libdir)" jobq-web ||
+	CFLAGS=-O0 LDFLAGS="-Wl,-rpath,$("$(jobq_pg_config)" --libdir)" jobq-web ||
 	jobq_die 'the dashboard was not built; it needs the header files of libpq and libmicrohttpd'
 
 echo "For SQL: $JOBQ_BIN/psql -h $PGHOST -U postgres demo"
