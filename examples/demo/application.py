@@ -73,7 +73,8 @@ def run_dying_worker():
     def hang(event):
         all_slots.wait()
 
-    jobq.Worker(jobs=[hang], queues={"webhooks": WEBHOOK_SLOTS}, name="hooks-2", prefetch=0).run()
+    slots = {"webhooks": WEBHOOK_SLOTS}
+    jobq.Worker(jobs=[hang], queues=slots, name="hooks-2", version="4.17.2", prefetch=0).run()
 
 
 def cause_troubles(db, service, second):
@@ -121,8 +122,10 @@ def in_background(function, *arguments):
 def start(db):
     """Creates what is missing, and starts the threads. They go on using the connection."""
     pipeline.create_queues(db)
+    # The statistics by job name need a history.
+    db.execute("SELECT jobq.alter_queue('documents.model', keep_completed => '1 hour')")
     for queue in "mail", "billing", "reports":
-        jobq.create_queue(db, queue)
+        jobq.create_queue(db, queue, events=["failed", "dead"])
     jobq.create_queue(db, "webhooks", concurrency=WEBHOOK_SLOTS, lease="5 min")
     usage_report.schedule(db, "* * * * *", {}, name="usage-report")
     send_receipt.schedule(db, "0 7 * * mon", {"to": "all@acme.example"}, name="weekly-digest")
@@ -137,7 +140,7 @@ def start(db):
         "hooks-1": [deliver],
     }
     for name, jobs in workers.items():
-        in_background(jobq.Worker(jobs=jobs, name=name).run)
+        in_background(jobq.Worker(jobs=jobs, name=name, version="4.18.0").run)
     in_background(demo.play_users, "", demo.MANUAL)
     in_background(play_customers, db, service)
 

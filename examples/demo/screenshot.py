@@ -3,7 +3,8 @@
     bash test/lib/install-deps.sh dashboard
     /usr/bin/python3 -B examples/demo/screenshot.py [MINUTES]
 
-The default is 23 minutes. The worker that dies is a problem after 3, 13, 23 and so on.
+The default is 23 minutes. The worker that dies is a problem after 3, 13, 23 and so on, and the
+mails are known to be slower from 11 minutes on.
 """
 
 import sys
@@ -24,7 +25,11 @@ def take_picture(address, password):
     try:
         page.sign_in(address, "demo", password)
         page.show(address, "overview")
-        page.look(1360, "light", page.height())
+        page.look(1360, "light")
+        # The picture ends below the table of the queues.
+        queues = page.driver.find_element("css selector", "[data-key=Queues]").rect
+        page.look(1360, "light", round(queues["y"] + queues["height"]) + 15)
+        page.driver.execute_script("document.documentElement.style.overflow = 'hidden'")
         page.picture(str(PICTURE))
     finally:
         page.close()

@@ -44,8 +44,12 @@ export async function loadFlows(queue) {
 export async function loadNames(queue) {
 	const period = hours ? 48 * 3600 : 3600;
 	const { rows } = await callSeldom('job_stats', { queue, per: 'name', period });
+	// As in the charts, the trends leave out the time before the first job.
+	const starts = rows.map(row => row.run_trend.findIndex(n => n !== null));
+	const first = Math.min(...starts.filter(i => i >= 0));
 	return rows.map(row => ({
 		...row,
+		run_trend: row.run_trend.slice(Math.min(first, row.run_trend.length - FEWEST_STEPS)),
 		slower: slowdown(row.run_trend, secondsOf(row.clock), period),
 	}));
 }

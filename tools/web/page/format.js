@@ -42,6 +42,8 @@ export function span(seconds) {
 	return `${number(Math.max(0, Math.floor(seconds / size)))} ${name}`;
 }
 
+export const ago = seconds => (seconds < 1 ? 'just now' : `${span(seconds)} ago`);
+
 // A measured time with two or three digits, such as "468 ms" or "8.3 min".
 export function duration(seconds) {
 	if (!known(seconds)) return '';
@@ -98,7 +100,7 @@ export const moment = (time, text = time && clock(time)) =>
 // How long ago a time is by the clock of the server, which is "at".
 export function when(time, at) {
 	const seconds = secondsOf(at) - secondsOf(time);
-	return moment(time, seconds > -1 ? `${span(seconds)} ago` : `in ${span(-seconds)}`);
+	return moment(time, seconds > -1 ? ago(seconds) : `in ${span(-seconds)}`);
 }
 
 // A sentence of the server, with its times in the format of the dashboard, and links to jobs.

@@ -5,7 +5,7 @@ import { chooseQueue, only, queueAddress, valuesOf } from './addresses.js';
 import { call, callSeldom } from './api.js';
 import { h } from './dom.js';
 import { fixButton, skipButton } from './fixes.js';
-import { count, number, rounded, secondsOf, span, when } from './format.js';
+import { ago, count, number, rounded, secondsOf, span, when } from './format.js';
 import {
 	actionColumn,
 	badge,
@@ -92,7 +92,7 @@ function use(g, limit) {
 // The panel with the groups that loadBusiest() has found. "about" says of which queue they are.
 // They are counted less often than the rest of the screen, so the panel says when.
 export function busiestGroups(q, { groups, groupsAge }, about) {
-	const counted = `counted ${span(groupsAge)} ago`;
+	const counted = `counted ${ago(groupsAge)}`;
 	const all =
 		!about &&
 		h('a', { class: 'link push', href: only('groups', { queue: q.queue }) }, 'All groups');

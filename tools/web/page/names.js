@@ -47,7 +47,7 @@ function nameTable(names, seconds, withQueue) {
 			{ head: 'Run p95', class: 'num', cell: n => orDash(duration(n.run_p95)) },
 			{
 				head: 'Trend',
-				class: 'tight wide',
+				class: 'apart tight wide',
 				cell: n => spark('Median run time', tone(n), n.run_trend, duration),
 			},
 			{

@@ -15,6 +15,7 @@ import {
 	timeChart,
 } from './flow.js';
 import {
+	ago,
 	count,
 	duration,
 	listed,
@@ -187,7 +188,7 @@ function whyJobsWait(q, { problems, reasons, groups, groupsAge, workers }) {
 				'notice',
 				`${count(held, 'job')} must wait because ${keys} ${they} at ${their} limit ` +
 					'of active jobs.',
-				`Other groups are not held up by this. Counted ${span(groupsAge)} ago.`,
+				`Other groups are not held up by this. Counted ${ago(groupsAge)}.`,
 			),
 		);
 	}
@@ -238,7 +239,7 @@ function groupTile({ groups, moreGroups, groupsAge }) {
 		number(full),
 		`of ${moreGroups ? 'the busiest ' : ''}${count(groups.length, 'group')} at their limit`,
 		groups.length > 0 && segments('warning', full, groups.length),
-		`Counted ${span(groupsAge)} ago`,
+		`Counted ${ago(groupsAge)}`,
 	);
 }
 

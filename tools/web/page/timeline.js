@@ -39,6 +39,8 @@ function makeAxis(start, end, ended) {
 	return { x, end, ticks, label, onPhone, ended };
 }
 
+const fits = ({ x }, from, to, text) => x(to) - x(from) > text.length * 1.15 + 3;
+
 // A solid bar is time on a worker. A bar with an outline is time in which the job waited.
 function bar({ x }, style, from, to, text) {
 	const width = Math.max(x(to) - x(from), 0.45);
@@ -46,7 +48,7 @@ function bar({ x }, style, from, to, text) {
 	return [
 		h('rect', { class: style, x: `${x(from)}%`, width: `${width}%`, y: 7, height: 16, rx: 2 }),
 		text &&
-			width > text.length * 1.15 + 3 &&
+			fits({ x }, from, to, text) &&
 			h('text', { class: `within wide ${tone}`, x: `${x(from)}%`, dx: 7, y: '50%' }, text),
 	];
 }
@@ -169,6 +171,7 @@ function partRow(axis, { kind, name, state, from, to, ended, result }) {
 		timeout: 'timed out',
 		waiting: 'waits for this signal',
 	}[state];
+	const within = wait && (!ended || fits(axis, from, to, text));
 	return row(
 		axis,
 		{
@@ -178,8 +181,8 @@ function partRow(axis, { kind, name, state, from, to, ended, result }) {
 			from,
 			to,
 		},
-		bar(axis, wait ? 'wait suspended' : 'run completed', from, to, !ended && text),
-		note(axis, from, to, ended && (text ?? (result && masked(result)))),
+		bar(axis, wait ? 'wait suspended' : 'run completed', from, to, within && text),
+		note(axis, from, to, ended && !within && (text ?? (result && masked(result)))),
 	);
 }
 

@@ -174,7 +174,7 @@ function buttons(w) {
 }
 
 function workerTable(workers, version, at) {
-	const ago = time => secondsOf(at) - secondsOf(time);
+	const age = time => secondsOf(at) - secondsOf(time);
 	const tone = w => (w.state === 'silent' ? 'critical' : 'active');
 	const heartbeat = w =>
 		w.state === 'silent'
@@ -218,7 +218,7 @@ function workerTable(workers, version, at) {
 			{
 				head: 'Longest job',
 				class: 'num wide',
-				cell: w => orDash(w.oldest && duration(ago(w.oldest))),
+				cell: w => orDash(w.oldest && duration(age(w.oldest))),
 			},
 			{ head: 'Heartbeat', class: 'num wide', cell: heartbeat },
 			{
@@ -236,7 +236,7 @@ function workerTable(workers, version, at) {
 			{
 				head: 'Up for',
 				class: 'num optional',
-				cell: w => orDash(w.started && w.state !== 'silent' && span(ago(w.started))),
+				cell: w => orDash(w.started && w.state !== 'silent' && span(age(w.started))),
 			},
 			actionColumn(buttons, 'stacked'),
 		],
