@@ -4,13 +4,15 @@
 #	bash test/bench/web.sh                100 queues, 1,000,000 jobs, 100,000 groups
 #	JOBS=200000 bash test/bench/web.sh    a fifth of the jobs and groups
 #
-# Each answer is asked for in seven new sessions (first), and ten times more in each of them (later). The table has the median of the
-# times, the worst one, and the processor time of the server (work). jobq-web measures the times, from the statement to its result.
+# Each answer is asked for in three new sessions (first), and three times more in each of them (later). As on every screen, a new
+# session begins by asking for the queues. The table has the median of the times, the worst one, and the processor time of the
+# server (work). jobq-web measures the times, from the statement to its result.
 # The processor time hardly depends on what else the machine does.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 bash "$here/../lib/install-deps.sh" dashboard
 . "$here/../lib/server.sh"
+jobq_build PRECOMPILE=1
 jobq_start fsync=off shared_buffers=2GB max_wal_size=8GB
 printf 'local all postgres trust\nlocal all all scram-sha-256\n' >"$JOBQ_DATA/pg_hba.conf"
 as_pg pg_ctl -D "$JOBQ_DATA" reload >/dev/null

@@ -5,41 +5,46 @@ import re
 import statistics
 import subprocess
 import sys
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import psycopg
-from browser import until
 from web import Web, make_template
 
-SESSIONS, LATER = 7, 10
+SESSIONS, LATER = 3, 3
+OPEN_FOR = 30  # seconds for which each screen is at least open
 BIG = "queue-001"
-
-# What each screen asks for at each refresh, and what it asks for more seldom.
-FRAME = [("problems", {}), ("queues", {})]
 BUSIEST = [
     ("biggest_groups", {"queue": BIG}),
     ("job_stats", {"queue": BIG, "per": "group", "period": 300}),
 ]
-SCREENS = {
-    "Overview": (
-        FRAME,
-        [("flow", {}), ("job_stats", {"per": "name", "period": 3600}), ("workers", {})],
-    ),
-    "a queue": (
-        [
-            *FRAME,
-            ("list_jobs", {"queue": BIG, "state": "ready"}),
-            ("queue_reasons", {"queue": BIG}),
-        ],
-        [
-            ("flow", {"queue": BIG}),
-            ("job_stats", {"queue": BIG, "per": "name", "period": 3600}),
-            ("workers", {"queue": BIG}),
-            *BUSIEST,
-        ],
-    ),
-    "Groups": ([*FRAME, ("groups", {})], BUSIEST),
-}
+
+
+def screens(parent):
+    """What each screen asks for at each refresh after the queues and problems, and more seldom."""
+    of_job = "job", "job_reasons", "timeline", "children", "job_log", "dependencies"
+    return {
+        "Overview": (
+            [],
+            [("flow", {}), ("job_stats", {"per": "name", "period": 3600}), ("workers", {})],
+        ),
+        "a queue": (
+            [("list_jobs", {"queue": BIG, "state": "ready"}), ("queue_reasons", {"queue": BIG})],
+            [
+                ("flow", {"queue": BIG}),
+                ("job_stats", {"queue": BIG, "per": "name", "period": 3600}),
+                ("workers", {"queue": BIG}),
+                *BUSIEST,
+            ],
+        ),
+        "a workflow": ([(name, {"job_id": parent}) for name in of_job], []),
+        "Dead letters": ([("errors", {})], []),
+        "Groups": ([("groups", {})], BUSIEST),
+        "Schedules": ([("schedules", {})], []),
+        "Workers": ([("workers", {})], [("job_stats", {"per": "worker", "period": 300})]),
+        "Events": ([("events", {})], []),
+    }
 
 
 def spent(headers):
@@ -52,61 +57,63 @@ def ask(web, session, name, values):
     return spent(headers), answer["rows"]
 
 
-def answers(web):
-    """The requests of all screens."""
+def answers(web, screens):
+    """The requests of all screens, and those of their tabs and filters."""
 
-    def job(state):
-        return str(web.sql("SELECT job_id FROM jobq.list_jobs(%s, %s) LIMIT 1", BIG, state)[0][0])
+    def jobs(state):
+        rows = web.sql("SELECT job_id FROM jobq.list_jobs(%s, %s)", BIG, state)
+        return [str(job_id) for (job_id,) in rows]
 
     yield "queues", {}
-    for _, seldom in SCREENS["Overview"], SCREENS["a queue"]:
-        yield from seldom
-    yield "job_stats", {"per": "worker", "period": 300}
     yield "problems", {}
-    yield "queue_reasons", {"queue": BIG}
-    for state in "ready", "delayed", "active", "dead", "finished":
+    for requests, seldom in screens.values():
+        yield from requests + seldom
+    for state in "delayed", "active", "dead", "finished":
         yield "list_jobs", {"queue": BIG, "state": state}
     yield "list_jobs", {"queue": BIG, "state": "ready", "name": "nobody"}
     yield "list_jobs", {"queue": BIG, "state": "ready", "has": '{"order": 0}'}
     yield "list_jobs", {"queue": BIG, "state": "dead", "error_kind": "no stock: customer ?"}
-    for state in "ready", "dead":
-        for name in "job", "job_reasons", "timeline", "dependencies":
-            yield name, {"job_id": job(state)}
-    for name in "job_reasons", "children", "job_log":
-        yield name, {"job_id": str(web.sql("TABLE parent")[0][0])}
+    yield "waits", {"job_ids": jobs("delayed")}
+    yield "job_reasons", {"job_id": jobs("ready")[0]}
+    yield "timeline", {"job_id": jobs("dead")[0]}
     yield "search", {"word": "customer-77"}
     yield "search", {"word": "nobody"}
-    yield "errors", {}
     yield "errors", {"queue": BIG}
-    yield "groups", {}
     yield "groups", {"state": "BLOCKED"}
     yield "groups", {"begins": "customer-50"}
     yield "groups", {"begins": "nobody"}
-    yield "schedules", {}
     yield "schedule_runs", {"name": "nightly"}
-    yield "events", {}
 
 
-def processor_milliseconds(web):
-    """Of the only session of jobq-web."""
-    ((pid,),) = web.sql("SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'jobq-web%%'")
-    return int(open("/proc/%d/schedstat" % pid).read().split()[0]) / 1e6
+def processes(web):
+    """The server processes of jobq-web."""
+    return {*web.sql("SELECT pid FROM pg_stat_activity WHERE application_name LIKE 'jobq-web%%'")}
+
+
+def sign_in(web):
+    """Returns a new session, and a function for the milliseconds that its process has worked."""
+    others = processes(web)
+    session = web.sign_in("ops")
+    ((pid,),) = processes(web) - others
+    return session, lambda: int(open("/proc/%d/schedstat" % pid).read().split()[0]) / 1e6
 
 
 def measure(web, name, values):
     """Prints the rows, and for first and later answers the median time, the worst one, and the processor time."""
     times, work = ([], []), ([], [])
     for _ in range(SESSIONS):
-        session = web.sign_in("ops")
+        session, worked = sign_in(web)
+        if name != "queues":
+            ask(web, session, "queues", {})
         for later, n in (0, 1), (1, LATER):
-            before = processor_milliseconds(web)
+            before = worked()
             for _ in range(n):
                 took, rows = ask(web, session, name, values)
                 times[later].append(took)
-            work[later].append((processor_milliseconds(web) - before) / n)
-        end(web, session)
+            work[later].append((worked() - before) / n)
+        web.request("/api/sign-out", "null", session)
     print(
-        ("%-68s%5d" + 6 * "%8.1f")
+        ("%-68.67s%5d" + 6 * "%8.1f")
         % (
             name + " " + json.dumps(values),
             len(rows),
@@ -120,35 +127,31 @@ def measure(web, name, values):
     )
 
 
-def end(web, session):
-    """Signs out, and waits until the server process has ended."""
-    web.request("/api/sign-out", "null", session)
-    until(
-        lambda: (
-            not web.sql("SELECT FROM pg_stat_activity WHERE application_name LIKE 'jobq-web%%'")
-        ),
-        "the session does not end",
-    )
+def open_dashboard(web, turn, requests, seldom):
+    """Asks as the dashboard does, and returns the part of a core that this costs the server.
 
-
-def open_dashboard(web, title, requests, seldom, seconds=60):
-    """Asks as the dashboard does: again after 200 times as long as the last answers took, or a second. And for statistics after 1,000 times as long."""
-    session = web.sign_in("ops")
+    It asks again after 200 times as long as the last answers took, or a second. For statistics, it
+    waits 1,000 times as long. The screens are open together, but take turns to ask.
+    """
+    requests = [("queues", {}), ("problems", {}), *requests]
+    with turn:
+        session, worked = sign_in(web)
     costs = []
-    began = before = None
     due = [0] * len(seldom)
-    while before is None or time.monotonic() < began + seconds:
-        costs.append(sum(ask(web, session, name, values)[0] for name, values in requests))
-        for i, (name, values) in enumerate(seldom):
-            if time.monotonic() > due[i]:
-                took = ask(web, session, name, values)[0]
-                due[i] = time.monotonic() + min(max(took, 5), 120)
+    began = before = None
+    while True:
+        with turn:
+            costs.append(sum(ask(web, session, name, values)[0] for name, values in requests))
+            for i, (name, values) in enumerate(seldom):
+                # The first statistics are quick to expire here, so that the measure includes some.
+                if time.monotonic() > due[i]:
+                    took = ask(web, session, name, values)[0]
+                    due[i] = time.monotonic() + min(max(took, 5), 120) * (began is not None)
         if len(costs) == 4:
-            began, before = time.monotonic(), processor_milliseconds(web)
+            began, before = time.monotonic(), worked()
+        elif began and time.monotonic() > began + OPEN_FOR:
+            return (worked() - before) / 1000 / (time.monotonic() - began)
         time.sleep(max(1, min(costs[-4:]) * 0.2) if len(costs) > 3 else 1)
-    share = (processor_milliseconds(web) - before) / (time.monotonic() - began) / 10
-    print("%-68s%.2f %% of a core" % ("an open dashboard: " + title, share), flush=True)
-    end(web, session)
 
 
 with psycopg.connect("", autocommit=True) as admin:
@@ -184,13 +187,17 @@ try:
         ("%-68s%5s" + 6 * "%8s")
         % ("milliseconds", "rows", "first", "worst", "work", "later", "worst", "work")
     )
-    asked = list(answers(web))
+    shown = screens(str(web.sql("TABLE parent")[0][0]))
+    asked = {json.dumps(request): request for request in answers(web, shown)}.values()
     assert {name for name, _ in asked} | {"me"} == set(
         re.findall(r"^--- (\w+)", open("web/read.sql").read(), re.M)
     ), "other statements than in read.sql"
     for name, values in asked:
         measure(web, name, values)
-    for title, (requests, seldom) in SCREENS.items():
-        open_dashboard(web, title, requests, seldom)
+    turn = threading.Lock()
+    with ThreadPoolExecutor(len(shown)) as pool:
+        shares = pool.map(lambda screen: open_dashboard(web, turn, *screen), shown.values())
+        for title, share in zip(shown, shares, strict=True):
+            print("%-68s%.2f %% of a core" % ("an open dashboard: " + title, 100 * share))
 finally:
     web.close()
