@@ -48,6 +48,25 @@ SELECT worker, state FROM shown WHERE queue = 'mail';
 SELECT jobq.test_clock('2 hours') > now() AS later;
 SELECT * FROM shown;
 
+-- A worker that hangs is silent when its report is overdue, and sooner if it lets a lease expire.
+-- problems() names the one that still holds jobs, but not one that extends its lease.
+SELECT count(jobq.create_queue(q)) FROM unnest('{short,long}'::text[]) q;
+SELECT count(jobq.enqueue(q)) FROM unnest('{short,long,long}'::text[]) q;
+SELECT bool_and(jobq.report_worker(w, '{short,long}')) FROM unnest('{waits,crashed,holds,extends}'::text[]) w;
+SELECT count(*) FROM jobq.dequeue('short', worker => 'crashed', lease => '10 s');
+SELECT count(*) FROM jobq.dequeue('long', worker => 'holds', lease => '1 hour');
+SELECT job_id, token FROM jobq.dequeue('long', worker => 'extends', lease => '1 hour') \gset
+SELECT jobq.test_clock('2 hours 20 s') > now() AS later;
+CALL becomes_true($$SELECT expired_leases_total = 1 FROM jobq.queues WHERE queue = 'short'$$);
+SELECT jobq.report_worker('waits', '{short,long}');
+SELECT worker, state FROM shown WHERE queue = 'short' AND worker IN ('waits', 'crashed');
+SELECT jobq.report_worker('crashed', '{short,long}');
+SELECT jobq.test_clock('2 hours 46 s') > now() AS later;
+SELECT jobq.extend(:job_id, :token, '1 hour');
+SELECT jobq.report_worker('waits', '{short,long}'), jobq.report_worker('crashed', '{short,long}');
+SELECT worker, state FROM shown WHERE queue = 'long';
+SELECT key, jobs FROM jobq.problems() WHERE kind = 'silent_worker' AND queue = 'long';
+
 -- An executor is shown for each queue with a handler, also for one without jobs.
 CREATE FUNCTION handle(payload jsonb) RETURNS void LANGUAGE sql AS 'SELECT';
 SELECT count(jobq.set_handler(q, 'public.handle')) FROM unnest('{img.small,img.large}'::text[]) q;

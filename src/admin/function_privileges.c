@@ -137,6 +137,7 @@ static const struct
 	{"_may_read", PRIVILEGES_GRANTED},
 	{"_may_see", PRIVILEGES_GRANTED},
 	{"_queue_counts", PRIVILEGES_GRANTED},
+	{"_oldest_ready_age", PRIVILEGES_GRANTED},
 	{"queue_flow", PRIVILEGES_GRANTED},
 	{"queue_metrics", PRIVILEGES_GRANTED},
 	{"rename_queue", 0},

@@ -30,6 +30,7 @@
 #include "jobs/group_lease.h"
 #include "jobs/session_liveness.h"
 #include "jobs/transition.h"
+#include "shmem/worker_reports.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
@@ -244,6 +245,8 @@ end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, T
 	{
 		xact_count(queue, COUNT_ACTIVE, -unfinished);
 		xact_count(queue, TOTAL_EXPIRED_LEASES, 1);
+		if (row->worker && is_crash(row))
+			worker_report_crash(text_to_cstring(row->worker), queue->id);
 	}
 	/* Without waiting, this would take our own lock for that of another transaction. */
 	if (store_delete(lease, &row->tid, true) != TM_Ok)

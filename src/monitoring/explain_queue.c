@@ -48,9 +48,30 @@ explain_server(ReasonList *list)
 }
 
 /*
- * Adds to the last sentence which role has paused the queue, or one of its groups if group_key is
- * not empty, when and why, if this is known. what names it.
+ * Replaces the last sentence, which says that `what` is paused, by one that says when, by which
+ * role and why. These are three columns of a row of the last statement, from `column` on. If they
+ * are null, the sentence stays.
  */
+static void
+say_who_paused(ReasonList *list, const char *what, uint64 row, int column)
+{
+	Reason *pause = &list->reasons[list->n - 1];
+	bool isnull;
+	Datum since = spi_value(row, column, &isnull);
+	char *role;
+	Datum reason;
+
+	if (isnull)
+		return;
+	pause->since = DatumGetTimestampTz(since);
+	role = TextDatumGetCString(spi_value(row, column + 1, &isnull));
+	reason = spi_value(row, column + 2, &isnull);
+	pause->message =
+		psprintf("%s was paused by %s at %s%s%s.", what, role, reason_time(pause->since),
+				 isnull ? "" : ": ", isnull ? "" : TextDatumGetCString(reason));
+}
+
+/* Does the same for the pause of a queue, or of one of its groups if group_key is not empty. */
 static void
 add_pause(ReasonList *list, int32 queue_id, const char *group_key, const char *what)
 {
@@ -59,23 +80,14 @@ add_pause(ReasonList *list, int32 queue_id, const char *group_key, const char *w
 								.result = SPI_OK_SELECT,
 								.nargs = 2,
 								.argtypes = {INT4OID, TEXTOID}};
-	Reason *pause = &list->reasons[list->n - 1];
 	Datum values[] = {Int32GetDatum(queue_id), CStringGetTextDatum(group_key)};
 	SpiScope scope;
-	char *role;
-	Datum reason;
-	bool isnull;
 
 	spi_begin(&scope);
 	if (spi_run(&find, values, NULL) > 0)
 	{
 		MemoryContextSwitchTo(scope.caller);
-		pause->since = DatumGetTimestampTz(spi_value(0, 1, &isnull));
-		role = TextDatumGetCString(spi_value(0, 2, &isnull));
-		reason = spi_value(0, 3, &isnull);
-		pause->message =
-			psprintf("%s was paused by %s at %s%s%s.", what, role, reason_time(pause->since),
-					 isnull ? "" : ": ", isnull ? "" : TextDatumGetCString(reason));
+		say_who_paused(list, what, 0, 1);
 	}
 	spi_end(&scope);
 }
@@ -93,18 +105,36 @@ explain_pause(ReasonList *list, const QueueInfo *queue)
 			   "Call resume_queue() to continue.");
 }
 
-/* Reports which role has paused a group. */
-void
-explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const char *group_key)
+/* Reports that a group is paused. Returns what the sentence calls it. */
+static const char *
+say_group_paused(ReasonList *list, const char *queue, const char *group_key)
 {
 	const char *what = psprintf("Group \"%s\"", group_key);
 
 	reason_add(list, "group_paused", "%s is paused.", what);
-	add_pause(list, queue_id, group_key, what);
 	reason_fix(list, "resume_group",
 			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
 								reason_quote(group_key)),
 			   "Call resume_group() to continue.");
+	return what;
+}
+
+/* Reports which role has paused a group. */
+void
+explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const char *group_key)
+{
+	add_pause(list, queue_id, group_key, say_group_paused(list, queue, group_key));
+}
+
+/*
+ * Does the same for a caller whose last statement has read since, paused_by and reason of
+ * jobq.pause. They are the columns of a row from `column` on.
+ */
+void
+explain_group_pause_row(ReasonList *list, const char *queue, const char *group_key, uint64 row,
+						int column)
+{
+	say_who_paused(list, say_group_paused(list, queue, group_key), row, column);
 }
 
 /* Reports that cool_down() lets no job of a group start. */

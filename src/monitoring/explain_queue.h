@@ -16,6 +16,8 @@ extern void explain_server(ReasonList *list);
 extern void explain_pause(ReasonList *list, const QueueInfo *queue);
 extern void explain_group_pause(ReasonList *list, int32 queue_id, const char *queue,
 								const char *group_key);
+extern void explain_group_pause_row(ReasonList *list, const char *queue, const char *group_key,
+									uint64 row, int column);
 extern void explain_group_cool_down(ReasonList *list, const char *queue, const char *group_key,
 									TimestampTz until);
 extern void explain_limits(ReasonList *list, QueueInfo *queue);

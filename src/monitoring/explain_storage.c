@@ -8,11 +8,16 @@
  */
 #include "postgres.h"
 
+#include "access/htup_details.h"
+#include "catalog/pg_class.h"
 #include "catalog/pg_type.h"
+#include "storage/block.h"
 #include "utils/builtins.h"
+#include "utils/syscache.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "cache/installation.h"
 #include "cache/spi.h"
 #include "monitoring/explain_storage.h"
 
@@ -39,35 +44,19 @@ explain_damage(ReasonList *list, DbSlot *db)
 	list->reasons[list->n - 1].since = at;
 }
 
-/* Runs a statement that returns problems of one kind, as rows of message, key and since. */
-static void
-add_rows(ReasonList *list, const char *kind, SpiStatement *statement, Datum *values)
-{
-	SpiScope scope;
-	uint64 n;
-
-	spi_begin(&scope);
-	n = spi_run(statement, values, NULL);
-	MemoryContextSwitchTo(scope.caller);
-	for (uint64 i = 0; i < n; i++)
-	{
-		Reason *problem;
-		bool isnull;
-		Datum since;
-
-		reason_add(list, kind, "%s", TextDatumGetCString(spi_value(i, 1, &isnull)));
-		problem = &list->reasons[list->n - 1];
-		problem->key = TextDatumGetCString(spi_value(i, 2, &isnull));
-		since = spi_value(i, 3, &isnull);
-		problem->since = isnull ? 0 : DatumGetTimestampTz(since);
-	}
-	spi_end(&scope);
-}
-
-/* Reports the history tables that should have been emptied, and what prevents this. */
+/*
+ * Reports the history tables that should have been emptied, and what prevents this. There are
+ * rarely any, so a statement that is quicker to plan looks first.
+ */
 static void
 explain_history(ReasonList *list)
 {
+	static SpiStatement any = {
+		.sql = "SELECT FROM jobq.history_expiry WHERE expiry < $1"
+			   " UNION ALL SELECT FROM jobq.history_far HAVING min(expiry) < $1",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {TIMESTAMPTZOID}};
 	static SpiStatement find = {
 		.sql = "SELECT format('The table %s has expired jobs, and takes %s. %s', e.rel,"
 			   " pg_size_pretty(pg_total_relation_size(e.rel)), coalesce((SELECT"
@@ -86,32 +75,59 @@ explain_history(ReasonList *list)
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
 	Datum before = TimestampTzGetDatum(clock_now() - OVERDUE_AFTER);
+	SpiScope scope;
+	uint64 n;
 
-	add_rows(list, "overdue_history", &find, &before);
+	spi_begin(&scope);
+	n = spi_run(&any, &before, NULL) > 0 ? spi_run(&find, &before, NULL) : 0;
+	MemoryContextSwitchTo(scope.caller);
+	for (uint64 i = 0; i < n; i++)
+	{
+		bool isnull;
+
+		reason_add(list, "overdue_history", "%s", TextDatumGetCString(spi_value(i, 1, &isnull)));
+		list->reasons[list->n - 1].key = TextDatumGetCString(spi_value(i, 2, &isnull));
+		list->reasons[list->n - 1].since = DatumGetTimestampTz(spi_value(i, 3, &isnull));
+	}
+	spi_end(&scope);
 }
 
 /*
- * Reports indexes that are far larger than their entries, as after a long backlog. Vacuum does not
- * shrink them, and must read them whole each time. The numbers are those of its last run. No entry
+ * Reports an index that is far larger than its entries, as after a long backlog. Vacuum does not
+ * shrink it, and must read it whole each time. The numbers are those of its last run. No entry
  * takes 400 bytes, and most take 30.
  */
 static void
+explain_index(ReasonList *list, Oid oid)
+{
+	HeapTuple tuple = SearchSysCache1(RELOID, ObjectIdGetDatum(oid));
+	Form_pg_class index;
+	int64 bytes;
+
+	if (!HeapTupleIsValid(tuple))
+		return;
+	index = (Form_pg_class) GETSTRUCT(tuple);
+	bytes = (int64) (BlockNumber) index->relpages * BLCKSZ;
+	if (index->reltuples >= 0 && bytes > 16 * 1024 * 1024 + 400.0 * index->reltuples)
+	{
+		const char *name = quote_qualified_identifier("jobq", NameStr(index->relname));
+		Datum size = DirectFunctionCall1(pg_size_pretty, Int64GetDatum(bytes));
+
+		reason_add(list, "bloated_index",
+				   "The index %s takes %s for %.0f entries. REINDEX INDEX CONCURRENTLY %s frees the"
+				   " space.",
+				   name, TextDatumGetCString(size), index->reltuples, name);
+		list->reasons[list->n - 1].key = name;
+	}
+	ReleaseSysCache(tuple);
+}
+
+static void
 explain_indexes(ReasonList *list)
 {
-	static SpiStatement find = {
-		.sql = "SELECT format('The index %1$s takes %2$s for %3$s entries. REINDEX INDEX"
-			   " CONCURRENTLY %1$s frees the space.', oid::regclass, pg_size_pretty(bytes),"
-			   " reltuples::bigint), oid::regclass::text, NULL::timestamptz"
-			   " FROM (SELECT c.oid, c.reltuples,"
-			   " c.relpages * current_setting('block_size')::bigint AS bytes"
-			   " FROM pg_depend d JOIN pg_index i ON i.indrelid = d.objid"
-			   " JOIN pg_class c ON c.oid = i.indexrelid"
-			   " WHERE d.refclassid = 'pg_extension'::regclass AND d.classid = 'pg_class'::regclass"
-			   " AND d.refobjid = (SELECT oid FROM pg_extension WHERE extname = 'jobq')) c"
-			   " WHERE reltuples >= 0 AND bytes > 16 * 2 ^ 20 + 400 * reltuples",
-		.result = SPI_OK_SELECT};
-
-	add_rows(list, "bloated_index", &find, NULL);
+	for (JobqTable table = 0; table < NUM_TABLES; table++)
+		for (int i = 0; i < MAX_INDEXES && OidIsValid(installation_index_oid(table, i)); i++)
+			explain_index(list, installation_index_oid(table, i));
 }
 
 /* Adds all problems of the tables to the list. Must not be called inside spi_begin(). */

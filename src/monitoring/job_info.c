@@ -584,9 +584,10 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 	job_group = store_open_read(TABLE_JOB_GROUP);
 	for (int i = 0; i < n; i++)
 	{
-		Datum values[] = {Int64GetDatum(sample[i].group_id), Int64GetDatum(sample[i].pages)};
-		bool nulls[] = {false, false};
 		int32 queue_id = store_group_queue(job_group, GetActiveSnapshot(), sample[i].group_id);
+		Datum values[] = {Int32GetDatum(queue_id), Int64GetDatum(sample[i].group_id),
+						  Int64GetDatum(sample[i].pages)};
+		bool nulls[] = {false, false, false};
 
 		if (queue_id != 0 && privileges_has_id(queue_id, PRIVILEGES_READ))
 			tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);

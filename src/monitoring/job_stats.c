@@ -32,8 +32,8 @@
 
 PG_FUNCTION_INFO_V1(jobq_job_stats);
 
-#define HISTORY_PAGES 300
-#define DEAD_LETTERS 5000 /* of all queues together */
+#define HISTORY_PAGES 150
+#define DEAD_LETTERS 2500 /* of all queues together */
 #define STEPS 30          /* into which the period is divided */
 
 /* The columns of job_stats(). */

@@ -11,6 +11,7 @@
 #include "executor/executor.h"
 #include "funcapi.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
@@ -19,6 +20,7 @@
 #include "cache/privileges.h"
 #include "jobs/lease.h"
 #include "shmem/lease_extension.h"
+#include "shmem/worker_reports.h"
 
 PG_FUNCTION_INFO_V1(jobq_lease_counts);
 
@@ -76,6 +78,73 @@ is_silent(const Lease *lease, TimestampTz heartbeat, TimestampTz now)
 		   now - heartbeat > Max((lease->lease_until - heartbeat) / 5 * 2, USECS_PER_MINUTE);
 }
 
+/* The reports of the workers, by name. Of two roles with the same name, the later one is first. */
+typedef struct Reports
+{
+	const WorkerReport **sorted;
+	int n;
+} Reports;
+
+static int
+compare_reports(const void *x, const void *y)
+{
+	const WorkerReport *a = *(const WorkerReport *const *) x;
+	const WorkerReport *b = *(const WorkerReport *const *) y;
+	int result = strcmp(a->name, b->name);
+
+	return result != 0 ? result : (a->heartbeat < b->heartbeat) - (a->heartbeat > b->heartbeat);
+}
+
+static void
+read_reports(Reports *reports, DbSlot *db, TimestampTz now)
+{
+	WorkerReport *all = worker_reports_read(db, now, &reports->n);
+
+	reports->sorted = palloc(Max(reports->n, 1) * sizeof(WorkerReport *));
+	for (int i = 0; i < reports->n; i++)
+		reports->sorted[i] = &all[i];
+	qsort(reports->sorted, reports->n, sizeof(WorkerReport *), compare_reports);
+}
+
+/* Returns the latest report of the worker of a lease for its queue, or NULL. */
+static const WorkerReport *
+find_report(const Reports *reports, const Lease *lease)
+{
+	const char *name = text_to_cstring(lease->worker);
+	int low = 0;
+
+	for (int high = reports->n; low < high;)
+	{
+		int middle = (low + high) / 2;
+
+		if (strcmp(reports->sorted[middle]->name, name) < 0)
+			low = middle + 1;
+		else
+			high = middle;
+	}
+	for (; low < reports->n && strcmp(reports->sorted[low]->name, name) == 0; low++)
+		if (worker_report_has_queue(reports->sorted[low], lease->queue_id))
+			return reports->sorted[low];
+	return NULL;
+}
+
+/*
+ * Returns true if the worker of a lease has reported itself, and has since sent neither a report
+ * nor a heartbeat for too long. Then sets *heartbeat to the later one of both.
+ */
+static bool
+has_stopped_reporting(const Reports *reports, const Lease *lease, TimestampTz now,
+					  TimestampTz *heartbeat)
+{
+	const WorkerReport *report = lease->worker ? find_report(reports, lease) : NULL;
+	TimestampTz last = TIMESTAMP_IS_NOEND(*heartbeat) ? lease->started : *heartbeat;
+
+	if (report == NULL || now - Max(last, report->heartbeat) <= report->silent_after)
+		return false;
+	*heartbeat = Max(last, report->heartbeat);
+	return true;
+}
+
 /*
  * _lease_counts(silent): returns a row for each lease of the queues that the current user may read,
  * with the number of its jobs that have not ended. silent true: only leases of silent workers.
@@ -84,9 +153,11 @@ Datum
 jobq_lease_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	DbSlot *db = call_check("_lease_counts", CALL_READS);
 	bool silent = !PG_ARGISNULL(0) && PG_GETARG_BOOL(0);
 	Snapshot snapshot = GetActiveSnapshot();
 	TimestampTz now = clock_now();
+	Reports reports = {0};
 	Lease *row = palloc(sizeof(Lease));
 	StoreTable *lease;
 	StoreTable *job;
@@ -94,10 +165,11 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 	TupleTableSlot *job_slot;
 	StoreHeapScan *scan;
 
-	(void) call_check("_lease_counts", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != LEASE_COLUMNS)
 		elog(ERROR, "_lease_counts() must return %d columns", LEASE_COLUMNS);
+	if (silent)
+		read_reports(&reports, db, now);
 	lease = store_open_read(TABLE_LEASE);
 	job = store_open_read(TABLE_JOB);
 	lease_slot = store_read_slot(lease);
@@ -117,7 +189,8 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 		until = Max(row->lease_until, lease_extension_until(row->token, NULL));
 		heartbeat = last_heartbeat(row, until, now);
 		/* A worker that has extended a lease which its own transaction has locked is not silent. */
-		if (silent && (until > row->lease_until || !is_silent(row, heartbeat, now)))
+		if (silent && !has_stopped_reporting(&reports, row, now, &heartbeat) &&
+			(until > row->lease_until || !is_silent(row, heartbeat, now)))
 			continue;
 		values[0] = Int32GetDatum(row->queue_id);
 		values[1] = PointerGetDatum(row->worker);

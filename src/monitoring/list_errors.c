@@ -83,19 +83,25 @@ add_kind(ListPage *page, StoreTable *dead)
 	Datum values[NUM_ERROR_COLUMNS];
 	bool nulls[NUM_ERROR_COLUMNS] = {false};
 	char *kind = NULL;
+	size_t length = 0;
 	int64 jobs = 0;
 	StoreWalk walk;
 	bool visible;
 
 	walk_begin(&walk, dead, page, page->at.key, true);
-	while (jobs < ERROR_JOBS && walk.walked < ERROR_LOOK && store_walk_next(&walk, &visible))
+	while (jobs < ERROR_JOBS && walk.walked < ERROR_LOOK && store_walk_next_key(&walk, &visible))
 	{
-		char *found = TextDatumGetCString(store_walk_key(&walk, 2));
+		const text *found = DatumGetTextPP(store_walk_key(&walk, 2));
 
 		CHECK_FOR_INTERRUPTS();
-		if (jobs > 0 && strcmp(found, kind) != 0)
+		if (jobs == 0)
+		{
+			kind = text_to_cstring(found);
+			length = VARSIZE_ANY_EXHDR(found);
+		}
+		else if (VARSIZE_ANY_EXHDR(found) != length ||
+				 memcmp(VARDATA_ANY(found), kind, length) != 0)
 			break;
-		kind = found;
 		if (visible && jobs++ == 0)
 			values[ERROR_FIRST_DIED] = store_walk_key(&walk, 3);
 	}

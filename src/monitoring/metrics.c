@@ -450,7 +450,7 @@ jobq_metrics(PG_FUNCTION_ARGS)
 	int n;
 
 	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	oldest_job_find(stats, n);
+	oldest_job_find(stats, n, DT_NOBEGIN);
 	labels = palloc(Max(n, 1) * sizeof(char *));
 	queues = palloc(Max(n, 1) * sizeof(*queues));
 	for (int i = 0; i < n; i++)
@@ -524,7 +524,7 @@ jobq_queue_metrics(PG_FUNCTION_ARGS)
 	if (rsinfo->setDesc->natts != QUEUE_COLUMNS)
 		elog(ERROR, "queue_metrics() must return %d columns", QUEUE_COLUMNS);
 	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	oldest_job_find(stats, n);
+	oldest_job_find(stats, n, DT_NOBEGIN);
 	for (int i = 0; i < n; i++)
 	{
 		double numbers[NUM_QUEUE_VALUES];

@@ -20,7 +20,6 @@
 #include "utils/fmgroids.h"
 #include "utils/timestamp.h"
 
-#include "jobs/group_settings.h"
 #include "monitoring/oldest_job.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
@@ -37,12 +36,13 @@ typedef struct HeadSearch
 	StoreTable *job_group;
 	StoreTable *blocked_group;
 	StoreTable *use;
+	StoreTable *rate;
 	StoreTable *backlog;
 	StoreTable *job;
 	TupleTableSlot *slot; /* for rows of job */
 	Snapshot snapshot;
 	QueueStats *stats;
-	bool by_group;    /* the job that is read waits for its group, and not only for a worker */
+	bool by_group;    /* the job that is read waits for its group, and not for a worker */
 	int64 oldest_seq; /* the smallest group_seq found in the queue so far */
 } HeadSearch;
 
@@ -88,12 +88,18 @@ note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
 	store_scan_end(&scan);
 }
 
-/* Takes a group into account. Each priority of a parallel group can have the oldest job. */
+/*
+ * Takes a group into account. Each priority of a parallel group can have the oldest job. A group
+ * that has a ticket in jobq.ready only lacks a worker.
+ */
 static void
 note_group(HeadSearch *search, int64 group_id)
 {
 	GroupUse use;
+	Ticket ticket;
 
+	search->by_group =
+		!store_ticket_of_group(TABLE_READY, search->ready, search->snapshot, group_id, &ticket);
 	if (!queue_is_parallel(search->stats->queue) ||
 		!store_group_use_find(search->use, search->snapshot, group_id, &use))
 	{
@@ -112,20 +118,18 @@ note_group(HeadSearch *search, int64 group_id)
 static bool
 is_held(HeadSearch *search, int64 group_id, const text *key)
 {
-	GroupTables tables = {0};
+	QueueInfo *queue = search->stats->queue;
 	BlockedGroup blocked;
+	GroupRate rate;
 	Ticket ticket;
-	bool held;
 
 	if (store_blocked_group_find(search->blocked_group, search->snapshot, group_id, &blocked))
 		return true;
-	if (queue_is_parallel(search->stats->queue) ||
+	if (queue_is_parallel(queue) ||
 		!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
 		return false;
-	tables.rate = store_open_read(TABLE_GROUP_RATE);
-	held = group_rate_free(&tables, search->stats->queue, key) < ticket.visible_at;
-	group_close(&tables);
-	return held;
+	return !store_group_rate(search->rate, search->snapshot, queue->id, key, &rate) ||
+		   rate.next_at < ticket.visible_at;
 }
 
 /* Searches the groups of the queue that can have an older job than those found so far. */
@@ -134,13 +138,19 @@ search_groups(HeadSearch *search)
 {
 	int32 queue_id = search->stats->queue->id;
 	bool by_id = search->stats->counts[COUNT_GROUPS] > MAX_GROUPS;
-	ScanKeyData key;
+	ScanKeyData keys[2];
 	StoreScan scan;
 	int n = 0;
 
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
-	store_scan_begin(&scan, search->job_group, by_id ? INDEX_JOB_GROUP_PKEY : INDEX_JOB_GROUP_KEY,
-					 search->snapshot, &key, by_id ? 0 : 1);
+	/* Both indexes have the id, so the rows of younger groups are not read. */
+	ScanKeyInit(&keys[0], 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(queue_id));
+	ScanKeyInit(&keys[1], by_id ? 1 : 3, BTLessEqualStrategyNumber, F_INT8LE,
+				Int64GetDatum(search->oldest_seq));
+	if (by_id)
+		store_scan_begin(&scan, search->job_group, INDEX_JOB_GROUP_PKEY, search->snapshot, &keys[1],
+						 1);
+	else
+		store_scan_begin(&scan, search->job_group, INDEX_JOB_GROUP_KEY, search->snapshot, keys, 2);
 	while (n < MAX_GROUPS && store_scan_next(&scan))
 	{
 		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_job_group_id));
@@ -223,9 +233,12 @@ search_lane(HeadSearch *search, int lane)
 /*
  * Searches n queues, and sets the last fields of their QueueStats: since when the oldest job has
  * been ready, and how much of the index a claim must scan before it finds a ticket.
+ *
+ * If a job that a worker could take now has been ready since old_enough, the search does not go on
+ * to look for an older one in the groups. DT_NOBEGIN: it always does.
  */
 void
-oldest_job_find(QueueStats *stats, int n)
+oldest_job_find(QueueStats *stats, int n, TimestampTz old_enough)
 {
 	HeadSearch search = {0};
 
@@ -234,6 +247,7 @@ oldest_job_find(QueueStats *stats, int n)
 	search.job_group = store_open_read(TABLE_JOB_GROUP);
 	search.blocked_group = store_open_read(TABLE_BLOCKED_GROUP);
 	search.use = store_open_read(TABLE_GROUP_USE);
+	search.rate = store_open_read(TABLE_GROUP_RATE);
 	search.backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	search.job = store_open_read(TABLE_JOB);
 	search.slot = store_read_slot(search.job);
@@ -244,16 +258,17 @@ oldest_job_find(QueueStats *stats, int n)
 			continue;
 		search.snapshot = store_snapshot();
 		search.oldest_seq = PG_INT64_MAX;
-		search.by_group = !queue_is_parallel(search.stats->queue);
+		search.by_group = false;
 		for (int lane = 0; lane < NUM_LANES; lane++)
 			search_lane(&search, lane);
-		if (search.stats->counts[COUNT_GROUPS] > 0)
+		if (search.stats->counts[COUNT_GROUPS] > 0 && search.stats->oldest_ready > old_enough)
 			search_groups(&search);
 		store_snapshot_done(search.snapshot);
 	}
 	ExecDropSingleTupleTableSlot(search.slot);
 	store_close(search.job);
 	store_close(search.backlog);
+	store_close(search.rate);
 	store_close(search.use);
 	store_close(search.blocked_group);
 	store_close(search.job_group);

@@ -6,6 +6,6 @@
 
 #include "monitoring/queue_stats.h"
 
-extern void oldest_job_find(QueueStats *stats, int n);
+extern void oldest_job_find(QueueStats *stats, int n, TimestampTz old_enough);
 
 #endif

@@ -16,9 +16,11 @@
 
 #include "catalog/pg_type.h"
 #include "funcapi.h"
+#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
@@ -33,7 +35,9 @@
 #include "monitoring/oldest_job.h"
 #include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
+#include "monitoring/recent_deaths.h"
 #include "shmem/queue_flow.h"
+#include "shmem/worker_reports.h"
 
 PG_FUNCTION_INFO_V1(jobq_problems);
 
@@ -44,6 +48,12 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 
 /* A deployment may take so long, during which old workers release jobs of new names. */
 #define NO_HANDLER_FOR (10 * USECS_PER_MINUTE)
+
+/* A worker that has nothing to do takes a ready job in much less time. */
+#define NO_DEQUEUE_FOR (10 * USECS_PER_SEC)
+
+/* A message quotes so many characters of an error. */
+#define QUOTED_ERROR 200
 
 /* Fewer leases than this can expire in an hour because a worker was restarted. */
 #define LOST_LEASES 10
@@ -98,6 +108,10 @@ typedef struct Search
 	QueueStats *stats; /* of the queues that the current user may read */
 	int n;
 	Datum queue_ids; /* the ids of these queues, as an array */
+	bool cool_downs; /* groups of one of them may be cooling down */
+	bool pending;    /* one of them has pending jobs */
+	WorkerReport *workers;
+	int nworkers;
 	SpiScope scope;
 	ReasonList list;
 	List *dead; /* the dead jobs that the problems are about, as Involved */
@@ -181,9 +195,24 @@ explain_backlog(Search *search, const QueueStats *stats)
 					   : "whose jobs run one at a time");
 	else
 		reason_add(&search->list, "backlog",
-				   "The workers of queue \"%s\" do not keep up. Its oldest job waits since %s.",
+				   "The workers of queue \"%s\" do not keep up. A job waits since %s.",
 				   stats->queue->name, reason_time(stats->oldest_ready));
 	last_problem(search)->key = stats->oldest_group;
+}
+
+/*
+ * Returns how long a queue can be without a dequeue before it counts as having no worker. A worker
+ * that is known to be up may be busy with other queues. And no worker asks for a job that waits for
+ * its group.
+ */
+static int64
+no_worker_after(Search *search, const QueueStats *stats)
+{
+	for (WorkerReport *w = search->workers; w < search->workers + search->nworkers; w++)
+		if (!worker_report_is_overdue(w, search->now) &&
+			worker_report_has_queue(w, stats->queue->id))
+			return search->min_wait;
+	return stats->oldest_group ? search->min_wait : Min(search->min_wait, NO_DEQUEUE_FOR);
 }
 
 /* Explains why the ready jobs of a queue wait, if a worker could take one of them. */
@@ -206,7 +235,7 @@ search_queue(Search *search, const QueueStats *stats)
 		if (list->n == before)
 			explain_executors(list, search->db, queue);
 		if (list->n == before)
-			explain_workers(list, search->db, queue, search->min_wait);
+			explain_workers(list, search->db, queue, no_worker_after(search, stats));
 		if (list->n == before)
 			explain_backlog(search, stats);
 	}
@@ -289,6 +318,13 @@ ids_column(uint64 row, int column, int *n)
 	return (const int64 *) ARR_DATA_PTR(array);
 }
 
+/* Returns the beginning of the first line of an error, for a message. */
+static const char *
+quoted_error(const char *line)
+{
+	return pnstrdup(line, pg_mbcharcliplen(line, strlen(line), QUOTED_ERROR));
+}
+
 /* Notes that the last problem is about a dead job. The first such job is its example. */
 static void
 note_dead(Search *search, int64 job_id, const char *error)
@@ -336,22 +372,27 @@ set_details(Search *search, uint64 row)
  * Finds the groups that are blocked or paused, those that have waited longest first. Reads 10,000
  * blocked groups at most, and counts 1,000 jobs of each of the 100 groups that it returns.
  *
- * OFFSET 0 makes the planner look for each group in the indexes, as in the view groups.
+ * OFFSET 0 makes the planner look for each group in the indexes, as in the view groups. IS TRUE
+ * makes it hash the ids of the queues.
  */
 static void
 search_groups(Search *search)
 {
 	static SpiStatement find = {
 		.sql = "SELECT q.name, g.group_key, n.jobs, b.since, b.reason, b.dead_job,"
-			   " (SELECT left(split_part(coalesce(d.last_error, d.reason), E'\\n', 1), 200)"
-			   " FROM jobq.dead_letter d WHERE d.id = b.dead_job), b.queue_id"
-			   " FROM (SELECT * FROM (SELECT * FROM jobq.blocked_group LIMIT 10000) a"
-			   " WHERE a.queue_id = ANY ($1) AND a.since <= $2 ORDER BY a.since LIMIT 100) b"
+			   " (SELECT left(coalesce(d.last_error, d.reason), 1000)"
+			   " FROM jobq.dead_letter d WHERE d.id = b.dead_job), p.since, p.paused_by, p.reason"
+			   " FROM (SELECT * FROM (SELECT group_id, queue_id, since, reason, dead_job"
+			   " FROM jobq.blocked_group LIMIT 10000) a"
+			   " WHERE a.queue_id IN (SELECT unnest($1)) IS TRUE AND a.since <= $2"
+			   " ORDER BY a.since LIMIT 100) b"
 			   " JOIN jobq.queue q ON q.id = b.queue_id"
 			   " CROSS JOIN LATERAL (SELECT g.group_key FROM jobq.job_group g"
 			   " WHERE g.id = b.group_id OFFSET 0) g"
 			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs FROM (SELECT FROM jobq.group_backlog l"
 			   " WHERE l.group_id = b.group_id LIMIT 1000) l) n"
+			   " LEFT JOIN LATERAL (SELECT * FROM jobq.pause p WHERE b.reason = 'paused'"
+			   " AND p.queue_id = b.queue_id AND p.group_key = g.group_key OFFSET 0) p ON true"
 			   " WHERE b.reason = 'blocked' OR n.jobs > 0",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -362,15 +403,16 @@ search_groups(Search *search)
 	{
 		const char *queue = text_column(i, 1);
 		const char *key = text_column(i, 2);
-		const char *error = text_column(i, 7);
 		bool blocked = strcmp(text_column(i, 5), "blocked") == 0;
 		bool isnull;
+		Datum whole = spi_value(i, 7, &isnull);
+		const char *error = isnull ? NULL : store_error_line(DatumGetTextPP(whole));
 
 		if (blocked)
 		{
 			reason_add(&search->list, "group_blocked",
 					   "Group \"%s\" is blocked by dead job " INT64_FORMAT "%s%s.", key,
-					   number_column(i, 6), error ? ": " : "", error ? error : "");
+					   number_column(i, 6), error ? ": " : "", error ? quoted_error(error) : "");
 			reason_fix(&search->list, "unblock_group",
 					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
 										reason_quote(key)),
@@ -378,7 +420,7 @@ search_groups(Search *search)
 			note_dead(search, number_column(i, 6), error);
 		}
 		else
-			explain_group_pause(&search->list, DatumGetInt32(spi_value(i, 8, &isnull)), queue, key);
+			explain_group_pause_row(&search->list, queue, key, i, 8);
 		set_details(search, i);
 	}
 }
@@ -412,68 +454,75 @@ search_cool_downs(Search *search)
 	}
 }
 
+/* Adds the problem that jobs of a queue have died. more: there may be others than these. */
+static void
+explain_deaths(Search *search, const char *queue, const DeathCause *cause, bool more)
+{
+	StringInfoData ids;
+	Reason *problem;
+
+	reason_add(&search->list, "dead_jobs",
+			   "%s%d job%s of queue \"%s\" died in the last hour%s. Last error: %s",
+			   more ? "At least " : "", cause->jobs, cause->jobs == 1 ? "" : "s", queue,
+			   cause->various ? ", of various errors" : "", quoted_error(cause->error));
+	initStringInfo(&ids);
+	for (int i = 0; i < cause->jobs; i++)
+	{
+		note_dead(search, cause->ids[i], cause->various ? NULL : cause->error);
+		appendStringInfo(&ids, "%s" INT64_FORMAT, i > 0 ? "," : "", cause->ids[i]);
+	}
+	reason_fix(
+		&search->list, "redrive",
+		reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(queue), ids.data),
+		NULL);
+	pfree(ids.data);
+	problem = last_problem(search);
+	problem->queue = queue;
+	problem->key = psprintf(INT64_FORMAT, cause->ids[0]);
+	problem->jobs = cause->jobs;
+	problem->since = cause->since;
+}
+
 /*
  * Finds the jobs that have died in the last hour, except for those that block a group. Reads the
  * last 100 of each queue, as the suggested call names no more, and 10,000 blocked groups at most.
- * If jobs have died in more than 20 queues, it reads fewer of each.
- *
- * Each kind of error is a problem of its own. If a queue has more than three, the rarer ones are
- * one problem together.
+ * If jobs have died in more than 10 queues, it reads fewer of each.
  */
 static void
 search_dead(Search *search)
 {
-	static SpiStatement find = {
-		.sql = "WITH q AS MATERIALIZED (SELECT q.id, q.name,"
-			   " greatest(10, least(100, 2000 / count(*) OVER ())) AS share FROM jobq.queue q"
-			   " WHERE q.id = ANY ($1)"
-			   " AND (SELECT max(l.died) FROM jobq.dead_letter l WHERE l.queue_id = q.id) > $2)"
-			   " SELECT q.name, d.ids[1]::text, d.jobs, d.since, to_json(d.ids)::text, d.error,"
-			   " d.ids, d.kinds, q.share - d.found FROM q"
-			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs, min(l.died) AS since,"
-			   " array_agg(l.id ORDER BY l.died DESC) AS ids, count(DISTINCT l.kind) AS kinds,"
-			   " (array_agg(l.error ORDER BY l.died DESC))[1] AS error, max(l.found) AS found"
-			   " FROM (SELECT l.*, dense_rank() OVER (ORDER BY l.alike DESC, l.kind) AS rank"
-			   " FROM (SELECT l.*, count(*) OVER (PARTITION BY l.kind) AS alike,"
-			   " count(*) OVER () AS found"
-			   " FROM (SELECT l.id, l.died,"
-			   " jobq.error_kind(coalesce(l.last_error, l.reason)) COLLATE \"C\" AS kind,"
-			   " left(split_part(coalesce(l.last_error, l.reason), E'\\n', 1), 200) AS error"
-			   " FROM jobq.dead_letter l"
-			   " WHERE l.queue_id = q.id AND l.died > $2 AND (l.group_key IS NULL"
-			   " OR l.id NOT IN (SELECT b.dead_job"
-			   " FROM (SELECT b.dead_job FROM jobq.blocked_group b LIMIT 10000) b"
-			   " WHERE b.dead_job IS NOT NULL))"
-			   " ORDER BY l.died DESC LIMIT q.share) l) l) l GROUP BY least(l.rank, 3)) d",
-		.result = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
-	uint64 n = search_tables(search, &find, search->now - DEATHS_OF);
+	static SpiStatement blocking = {
+		.sql = "SELECT ARRAY(SELECT dead_job FROM (SELECT dead_job FROM jobq.blocked_group"
+			   " LIMIT 10000) b WHERE dead_job IS NOT NULL ORDER BY 1)",
+		.result = SPI_OK_SELECT};
+	DeathSearch deaths = {.dead = store_open_read(TABLE_DEAD_LETTER),
+						  .snapshot = store_snapshot(),
+						  .after = search->now - DEATHS_OF};
+	int queues = 0;
 
-	for (uint64 i = 0; i < n; i++)
+	MemoryContextSwitchTo(search->scope.caller);
+	for (int i = 0; i < search->n; i++)
+		queues += recent_deaths_exist(&deaths, search->stats[i].queue->id);
+	if (queues > 0)
 	{
-		const char *queue = text_column(i, 1);
-		int64 jobs = number_column(i, 3);
-		const char *error = text_column(i, 6);
-		int nids;
-		const int64 *ids = ids_column(i, 7, &nids);
-
-		reason_add(&search->list, "dead_jobs",
-				   "%s" INT64_FORMAT
-				   " job%s of queue \"%s\" died in the last hour%s. Last error: %s",
-				   number_column(i, 9) == 0 ? "At least " : "", jobs, jobs == 1 ? "" : "s", queue,
-				   number_column(i, 8) > 1 ? ", of various errors" : "", error);
-		for (int j = 0; j < nids; j++)
-			note_dead(search, ids[j], number_column(i, 8) > 1 ? NULL : error);
-		reason_fix(&search->list, "redrive",
-				   reason_arguments("{\"queue\": %s, \"job_ids\": %s}", reason_quote(queue),
-									text_column(i, 5)),
-				   NULL);
-		set_details(search, i);
+		(void) search_tables(search, &blocking, search->now);
+		deaths.skipped = ids_column(0, 1, &deaths.nskipped);
+		deaths.max = Max(10, Min(100, 1000 / queues));
 	}
+	for (int i = 0; i < search->n && queues > 0; i++)
+	{
+		const QueueInfo *queue = search->stats[i].queue;
+		DeathCause causes[DEATH_CAUSES];
+		int found = recent_deaths_find(&deaths, queue->id, causes);
+
+		for (int c = 0; c < DEATH_CAUSES && causes[c].jobs > 0; c++)
+			explain_deaths(search, queue->name, &causes[c], found == deaths.max);
+	}
+	store_snapshot_done(deaths.snapshot);
+	store_close(deaths.dead);
 }
 
-/* Finds workers that have not extended their leases for long. */
+/* Finds workers that have jobs, and have sent no heartbeat for long. */
 static void
 search_silent(Search *search)
 {
@@ -716,7 +765,7 @@ search_lost(Search *search)
 	}
 }
 
-/* Leaves out the queues whose jobs the current user may not read, and lists the ids of the rest. */
+/* Leaves out the queues whose jobs the current user may not read, and sums up the rest. */
 static void
 keep_readable(Search *search)
 {
@@ -727,6 +776,8 @@ keep_readable(Search *search)
 	{
 		if (!privileges_has(search->stats[i].queue, PRIVILEGES_READ))
 			continue;
+		search->cool_downs |= search->stats[i].queue->group_cool_downs;
+		search->pending |= search->stats[i].counts[COUNT_PENDING] > 0;
 		ids[n] = Int32GetDatum(search->stats[i].queue->id);
 		search->stats[n++] = search->stats[i];
 	}
@@ -735,12 +786,13 @@ keep_readable(Search *search)
 		PointerGetDatum(construct_array(ids, n, INT4OID, sizeof(int32), true, TYPALIGN_INT));
 }
 
-static const Kind *
-kind_of(const Reason *problem)
+/* Returns the position of the kind of a problem in kinds. */
+static int
+rank_of(const Reason *problem)
 {
 	for (int i = 0; i < lengthof(kinds); i++)
 		if (strcmp(kinds[i].name, problem->kind) == 0)
-			return &kinds[i];
+			return i;
 	elog(ERROR, "problem \"%s\" has no severity", problem->kind);
 }
 
@@ -750,7 +802,7 @@ compare_problems(const void *a, const void *b)
 {
 	const Reason *x = a;
 	const Reason *y = b;
-	int result = (int) (kind_of(x) - kind_of(y));
+	int result = x->rank - y->rank;
 
 	if (result == 0)
 		result = (x->since > y->since) - (x->since < y->since);
@@ -763,7 +815,7 @@ static void
 put_problem(ReturnSetInfo *rsinfo, const Reason *problem)
 {
 	static const char *const severities[] = {"critical", "warning", "notice"};
-	const Kind *kind = kind_of(problem);
+	const Kind *kind = &kinds[problem->rank];
 	int64 waiting = problem->waiting + (kind->jobs_wait ? problem->jobs : 0);
 	Datum values[PROBLEM_COLUMNS];
 	bool nulls[PROBLEM_COLUMNS] = {false};
@@ -812,16 +864,19 @@ jobq_problems(PG_FUNCTION_ARGS)
 	keep_readable(&search);
 	if (search.n == 0)
 		return (Datum) 0;
-	oldest_job_find(search.stats, search.n);
+	oldest_job_find(search.stats, search.n, search.now - search.min_wait);
+	search.workers = worker_reports_read(search.db, search.now, &search.nworkers);
 	explain_server(&search.list);
 	explain_outboxes(&search.list, search.stats, search.n, search.min_wait);
 	spi_begin(&search.scope);
 	search_groups(&search);
-	search_cool_downs(&search);
+	if (search.cool_downs)
+		search_cool_downs(&search);
 	search_dead(&search);
 	search_silent(&search);
 	search_schedules(&search);
-	search_stuck(&search);
+	if (search.pending)
+		search_stuck(&search);
 	search_no_handler(&search);
 	search_lost(&search);
 	spi_end(&search.scope);
@@ -831,6 +886,8 @@ jobq_problems(PG_FUNCTION_ARGS)
 		search_lost_leases(&search, search.stats[i].queue);
 	}
 	explain_storage(&search.list, search.db);
+	for (int i = 0; i < search.list.n; i++)
+		search.list.reasons[i].rank = rank_of(&search.list.reasons[i]);
 	if (search.list.n > 1)
 		qsort(search.list.reasons, search.list.n, sizeof(Reason), compare_problems);
 	for (int i = 0; i < search.list.n; i++)

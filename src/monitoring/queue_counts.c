@@ -1,24 +1,28 @@
 /*-------------------------------------------------------------------------
  *
  * queue_counts.c
- *		jobq._queue_counts(), for the view jobq.queues.
+ *		jobq._queue_counts() and jobq._oldest_ready_age(), for the view jobq.queues.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
 #include "funcapi.h"
+#include "utils/fmgrprotos.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
+#include "base/clock.h"
 #include "cache/installation.h"
+#include "cache/privileges.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/queue_stats.h"
 
 PG_FUNCTION_INFO_V1(jobq_queue_counts);
+PG_FUNCTION_INFO_V1(jobq_oldest_ready_age);
 
 /* Columns of _queue_counts(). It returns all counters but those of groups. */
-#define COUNTS_COLUMNS 21
+#define COUNTS_COLUMNS 20
 
 static void
 put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
@@ -35,8 +39,6 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 		values[n++] = Int64GetDatum(stats->counts[states[i]]);
 	for (int i = TOTAL_ENQUEUED; i < NUM_COUNTERS; i++)
 		values[n++] = Int64GetDatum(stats->counts[i]);
-	nulls[n] = TIMESTAMP_IS_NOEND(stats->oldest_ready);
-	values[n++] = TimestampTzGetDatum(stats->oldest_ready);
 	nulls[n] = TIMESTAMP_IS_NOBEGIN(stats->next_due) || stats->next_due >= JOBQ_NO_TIMEOUT;
 	values[n++] = TimestampTzGetDatum(stats->next_due);
 	values[n++] = BoolGetDatum(stats->exact);
@@ -46,9 +48,8 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 
 /*
  * _queue_counts(): returns a row for each queue that the current user may see: its id, the number
- * of jobs in each state, the totals, since when the oldest job is ready, and when the next
- * delayed job is due. exact shows whether the counters come from shared memory. The totals count
- * from totals_since.
+ * of jobs in each state, the totals, and when the next delayed job is due. exact shows whether the
+ * counters come from shared memory. The totals count from totals_since.
  */
 Datum
 jobq_queue_counts(PG_FUNCTION_ARGS)
@@ -62,9 +63,35 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
 		elog(ERROR, "_queue_counts() must return %d columns", COUNTS_COLUMNS);
 	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	oldest_job_find(stats, n);
 	for (int i = 0; i < n; i++)
 		put_row(rsinfo, &stats[i], db->totals_since);
 	pfree(stats);
 	return (Datum) 0;
+}
+
+/*
+ * _oldest_ready_age(queue_id): returns how long the oldest ready job of a queue has waited. Returns
+ * null if there is none, or if the current user may not see the queue.
+ *
+ * This reads tables. As a function of its own, it only runs for queries that use its column.
+ */
+Datum
+jobq_oldest_ready_age(PG_FUNCTION_ARGS)
+{
+	DbSlot *db = call_check("_oldest_ready_age", CALL_READS);
+	QueueInfo *queue = PG_ARGISNULL(0) ? NULL : queue_by_id(PG_GETARG_INT32(0));
+	QueueStats stats;
+
+	if (queue == NULL || !privileges_has(queue, PRIVILEGES_SEE))
+		PG_RETURN_NULL();
+	queue_stats_slot(db, queue, &stats);
+	/* To search where there is nothing takes less time than to count the jobs first. */
+	if (!stats.exact)
+		stats.counts[COUNT_READY] = stats.counts[COUNT_GROUPS] = 1;
+	oldest_job_find(&stats, 1, DT_NOBEGIN);
+	if (TIMESTAMP_IS_NOEND(stats.oldest_ready))
+		PG_RETURN_NULL();
+	return DirectFunctionCall2(timestamp_mi,
+							   TimestampTzGetDatum(Max(clock_now(), stats.oldest_ready)),
+							   TimestampTzGetDatum(stats.oldest_ready));
 }

@@ -145,6 +145,13 @@ complete(QueueStats *stats)
 	spi_end(&scope);
 }
 
+/* Returns in *stats what shared memory knows of a queue. Its counters may not be exact. */
+void
+queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats)
+{
+	read_slot(db, queue, DT_NOBEGIN, stats);
+}
+
 /* Returns the counters of a queue in *stats. Leaves out what oldest_job_find() finds. */
 void
 queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats)

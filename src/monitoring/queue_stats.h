@@ -23,12 +23,13 @@ typedef struct QueueStats
 	TotalsSample sample; /* the totals at an earlier time */
 	/* Only oldest_job_find() sets these. */
 	TimestampTz oldest_ready; /* DT_NOEND: none */
-	char *oldest_group;       /* the key of its group; NULL: none */
+	char *oldest_group;       /* the key of its group, if it waits for that; else NULL */
 	int64 cursor_distance;    /* longest distance from a claim cursor to its first ticket */
 	int cursor_intervals;     /* number of open intervals of the claim cursors */
 } QueueStats;
 
 extern QueueStats *queue_stats_collect(DbSlot *db, TimestampTz now, int *n);
+extern void queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats);
 extern void queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats);
 
 #endif

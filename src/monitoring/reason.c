@@ -28,6 +28,16 @@
 
 static char *format_text(const char *format, va_list args) pg_attribute_printf(1, 0);
 
+/* Returns the text of a buffer, and frees the buffer. Most texts fill only a small part of it. */
+static char *
+finish(StringInfo buf)
+{
+	char *result = pnstrdup(buf->data, buf->len);
+
+	pfree(buf->data);
+	return result;
+}
+
 /* Returns the formatted text. */
 static char *
 format_text(const char *format, va_list args)
@@ -46,7 +56,7 @@ format_text(const char *format, va_list args)
 		needed = appendStringInfoVA(&buf, format, copy);
 		va_end(copy);
 		if (needed == 0)
-			return buf.data;
+			return finish(&buf);
 		enlargeStringInfo(&buf, needed);
 	}
 }
@@ -107,7 +117,7 @@ reason_quote(const char *value)
 
 	initStringInfo(&buf);
 	escape_json(&buf, value);
-	return buf.data;
+	return finish(&buf);
 }
 
 /* Returns a time as the settings of the session show it. */

@@ -22,6 +22,7 @@ typedef struct Reason
 	int64 waiting;     /* jobs that wait because of it, if they are others than `jobs` */
 	int64 job_id;      /* the dead job that it is about, or the last one; 0: none */
 	const char *error; /* the first line of its error; NULL: none */
+	int rank;          /* of its kind, among the kinds of problems */
 } Reason;
 
 typedef struct ReasonList

@@ -23,7 +23,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_reported_workers);
 
-#define REPORTED_COLUMNS 8
+#define REPORTED_COLUMNS 9
 
 /* Adds the row for a worker and one of its queues, if the current user may read that queue. */
 static void
@@ -34,6 +34,7 @@ put_row(ReturnSetInfo *rsinfo, const WorkerReport *report, int32 queue_id, int32
 	CHECK_FOR_INTERRUPTS();
 	if (queue && privileges_has(queue, PRIVILEGES_READ))
 	{
+		Interval silent_after = {.time = report->silent_after};
 		Datum values[REPORTED_COLUMNS] = {Int32GetDatum(queue_id),
 										  CStringGetTextDatum(report->name),
 										  Int32GetDatum(slots),
@@ -41,12 +42,14 @@ put_row(ReturnSetInfo *rsinfo, const WorkerReport *report, int32 queue_id, int32
 										  CStringGetTextDatum(report->library),
 										  CStringGetTextDatum(report->version),
 										  TimestampTzGetDatum(report->started),
-										  TimestampTzGetDatum(report->heartbeat)};
+										  TimestampTzGetDatum(report->heartbeat),
+										  IntervalPGetDatum(&silent_after)};
 		bool nulls[REPORTED_COLUMNS] = {[2] = slots == 0,
 										[3] = report->slots == 0,
 										[4] = report->library[0] == '\0',
 										[5] = report->version[0] == '\0',
-										[6] = TIMESTAMP_IS_NOBEGIN(report->started)};
+										[6] = TIMESTAMP_IS_NOBEGIN(report->started),
+										[8] = report->silent_after == 0};
 
 		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
 	}

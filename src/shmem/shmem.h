@@ -460,6 +460,7 @@ typedef struct WorkerReport
 	Oid role;
 	TimestampTz free_from; /* by the server's clock: then the slot is free */
 	TimestampTz heartbeat;
+	int64 silent_after;  /* the worker is silent if it has sent no heartbeat for so long */
 	TimestampTz started; /* by the server's clock; DT_NOBEGIN: not known */
 	char name[JOBQ_MAX_NAME + 1];
 	char library[64 + 1]; /* empty: not known */

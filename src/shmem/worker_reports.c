@@ -23,6 +23,13 @@
 #define KEEP_REPORTS USECS_PER_HOUR
 
 /*
+ * When a worker without a heartbeat is silent. It reports every 10 seconds, but can begin to wait
+ * for 30 seconds just before a report is due. One that has let a lease expire is not just waiting.
+ */
+#define SILENT_AFTER (45 * USECS_PER_SEC)
+#define SILENT_AFTER_CRASH (15 * USECS_PER_SEC)
+
+/*
  * Returns the slot for a report, or NULL. The caller holds worker_lock exclusively.
  *
  * A role leaves at least as many slots free as it has in its database. Beyond that, it replaces its
@@ -74,10 +81,33 @@ worker_report_store(const WorkerReport *report)
 	if (slot)
 	{
 		*slot = *report;
+		slot->silent_after = SILENT_AFTER;
 		slot->free_from = report->nqueues > 0 ? real_now + KEEP_REPORTS : 0;
 	}
 	LWLockRelease(&jobq_shared->worker_lock);
 	return slot && report->nqueues > 0;
+}
+
+/* Returns true if the worker takes jobs of the queue. */
+bool
+worker_report_has_queue(const WorkerReport *report, int32 queue_id)
+{
+	for (int i = 0; i < report->nqueues; i++)
+		if (report->queues[i].id == queue_id)
+			return true;
+	return false;
+}
+
+/* Notes that a worker has let a lease of a queue expire. This counts until its next report. */
+void
+worker_report_crash(const char *name, int32 queue_id)
+{
+	LWLockAcquire(&jobq_shared->worker_lock, LW_EXCLUSIVE);
+	for (WorkerReport *slot = jobq_workers; slot < jobq_workers + jobq_max_workers; slot++)
+		if (slot->db_oid == MyDatabaseId && strcmp(slot->name, name) == 0 &&
+			worker_report_has_queue(slot, queue_id))
+			slot->silent_after = SILENT_AFTER_CRASH;
+	LWLockRelease(&jobq_shared->worker_lock);
 }
 
 static bool

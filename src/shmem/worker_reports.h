@@ -7,6 +7,15 @@
 #include "shmem/shmem.h"
 
 extern bool worker_report_store(const WorkerReport *report);
+extern bool worker_report_has_queue(const WorkerReport *report, int32 queue_id);
+extern void worker_report_crash(const char *name, int32 queue_id);
 extern WorkerReport *worker_reports_read(DbSlot *db, TimestampTz now, int *n);
+
+/* Returns true if the next report of a worker is overdue. It may still extend its leases. */
+static inline bool
+worker_report_is_overdue(const WorkerReport *report, TimestampTz now)
+{
+	return now - report->heartbeat > report->silent_after;
+}
 
 #endif

@@ -62,7 +62,7 @@ GRANT EXECUTE ON FUNCTION jobq.list_jobs, jobq.job_stats, jobq.timeline, jobq.se
 -- The views call these functions with the privileges of the current user.
 GRANT EXECUTE ON FUNCTION jobq._may_read, jobq._may_see, jobq._queue_counts, jobq._joining,
 	jobq._lease_end, jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts, jobq.clock,
-	jobq._reported_workers, jobq._state_in_queue, jobq.job
+	jobq._reported_workers, jobq._oldest_ready_age, jobq._state_in_queue, jobq.job
 	TO pg_monitor, pg_read_all_data;
 
 -- An index and views call these functions for every role. The first one reads nothing, and the

@@ -188,7 +188,7 @@ resume_group(), or both. A group that was paused while a worker has it is LEASED
 -- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
 -- jobs.
 CREATE FUNCTION jobq._long_backlogs()
-	RETURNS TABLE (group_id bigint, pages bigint)
+	RETURNS TABLE (queue_id int, group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
 COMMENT ON FUNCTION jobq._long_backlogs IS
 'Internal: returns the groups that begin a page of the index of group_backlog, and how many pages
@@ -197,35 +197,41 @@ Errors: 55000 if the extension has changed.';
 
 -- The longest backlogs, without counting all of them. _long_backlogs() finds each group that fills
 -- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
--- only some. The subquery with OFFSET 0 reads the view groups by key.
+-- only some. The subqueries with OFFSET 0 make the planner use the indexes. The view groups is read
+-- once for all keys, because it reads all leases each time.
 CREATE VIEW jobq.biggest_groups WITH (security_barrier) AS
 SELECT q.name AS queue, d.*
 FROM jobq.queue q
 	CROSS JOIN LATERAL (
-		SELECT c.group_key
+		SELECT array_agg(c.group_key) AS keys
 		FROM (
-			(SELECT g.id, g.group_key
-				FROM jobq._long_backlogs() b
-					JOIN jobq.job_group g ON g.id = b.group_id
-				WHERE g.queue_id = q.id
-				ORDER BY b.pages DESC
-				LIMIT 500)
-			UNION
-			(SELECT g.id, g.group_key
-				FROM jobq.job_group g
-				WHERE g.queue_id = q.id
-				ORDER BY g.group_key
-				LIMIT 500)
+			SELECT c.group_key
+			FROM (
+				SELECT g.id, g.group_key
+				FROM (SELECT b.group_id
+						FROM jobq._long_backlogs() b
+						WHERE b.queue_id = q.id
+						ORDER BY b.pages DESC
+						LIMIT 500) b
+					CROSS JOIN LATERAL (SELECT * FROM jobq.job_group g
+						WHERE g.id = b.group_id OFFSET 0) g
+				UNION
+				(SELECT g.id, g.group_key
+					FROM jobq.job_group g
+					WHERE g.queue_id = q.id
+					ORDER BY g.group_key
+					LIMIT 500)
+			) c
+			ORDER BY (SELECT count(*) FROM jobq.group_backlog n WHERE n.group_id = c.id) DESC
+			LIMIT 100
 		) c
-		ORDER BY (SELECT count(*) FROM jobq.group_backlog n WHERE n.group_id = c.id) DESC
-		LIMIT 100
 	) k
 	CROSS JOIN LATERAL (
 		SELECT v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_until, v.wake_at,
 			v.blocked_reason, v.head_job_id, v.head_since, v.priority, v.turn, v.weight, v.lease,
 			v.rate_limit, v.rate_interval, v.concurrency, v.running
 		FROM jobq.groups v
-		WHERE v.queue = q.name AND v.group_key = k.group_key
+		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)
 		OFFSET 0
 	) d
 WHERE jobq._may_read(q.id);
@@ -252,8 +258,9 @@ COMMENT ON VIEW jobq.blocked_groups IS
 dead_job) or paused. paused_by: the role that has paused the group, if it is paused.';
 
 -- Reads the groups of a queue that have these keys, in this order, for list_groups(). The columns
--- are those of the view groups, but a backlog counts as 1,000 jobs at most. All leases are read
--- once, as they have no index on the group.
+-- are those of the view groups, but a backlog counts as 1,000 jobs at most. The leases have no
+-- index on the group. They are read once, and only if the queue is parallel or one of the groups
+-- has no ticket.
 CREATE FUNCTION jobq._group_rows(queue_id int, keys text[])
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
@@ -262,27 +269,43 @@ CREATE FUNCTION jobq._group_rows(queue_id int, keys text[])
 	LANGUAGE sql STABLE ROWS 50
 AS $$
 WITH k AS MATERIALIZED (
-	SELECT k.n, k.group_key, g.id
+	SELECT k.n, k.group_key, g.id, r.priority, r.seq, h.reason, h.dead_job, h.since, d.visible_at
 	FROM unnest($2) WITH ORDINALITY k (group_key, n)
 		LEFT JOIN LATERAL (SELECT g.id
 			FROM jobq.job_group g
 			WHERE g.queue_id = $1 AND g.group_key = k.group_key COLLATE "C"
 			ORDER BY g.id DESC
 			LIMIT 1) g ON true
+		LEFT JOIN LATERAL (SELECT r.priority, r.seq
+			FROM jobq.ready r
+			WHERE r.job_id = g.id AND r.lane > 1
+			OFFSET 0) r ON true
+		LEFT JOIN LATERAL (SELECT h.reason, h.dead_job, h.since
+			FROM jobq.blocked_group h
+			WHERE h.group_id = g.id
+			OFFSET 0) h ON true
+		LEFT JOIN LATERAL (SELECT d.visible_at
+			FROM jobq.delayed d
+			WHERE d.job_id = g.id AND d.group_id = g.id
+			OFFSET 0) d ON true
 ), l AS MATERIALIZED (
-	SELECT l.* FROM jobq.lease l WHERE l.group_id IN (SELECT k.id FROM k)
+	SELECT l.* FROM jobq.lease l
+	WHERE l.group_id IN (SELECT k.id FROM k)
+		AND EXISTS (SELECT FROM k WHERE num_nonnulls(k.seq, k.reason, k.visible_at) = 0)
 ), p AS MATERIALIZED (
-	SELECT p.* FROM jobq._parallel_leases p WHERE p.group_id IN (SELECT k.id FROM k)
+	SELECT p.* FROM jobq._parallel_leases p
+	WHERE p.group_id IN (SELECT k.id FROM k)
+		AND EXISTS (SELECT FROM jobq.queue q WHERE q.id = $1 AND q.group_concurrency IS NOT NULL)
 )
 SELECT k.group_key,
 	CASE
 		WHEN k.id IS NULL THEN 'IDLE'
 		WHEN l.draining THEN 'MIGRATING'
 		WHEN l.token IS NOT NULL THEN 'LEASED'
-		WHEN h.group_id IS NOT NULL THEN 'BLOCKED'
+		WHEN k.reason IS NOT NULL THEN 'BLOCKED'
 		WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'FULL'
-		WHEN p.leases > 0 AND r.seq IS NULL AND d.group_id IS NULL THEN 'LEASED'
-		WHEN d.group_id IS NOT NULL THEN 'WAIT'
+		WHEN p.leases > 0 AND k.seq IS NULL AND k.visible_at IS NULL THEN 'LEASED'
+		WHEN k.visible_at IS NOT NULL THEN 'WAIT'
 		ELSE 'READY'
 	END,
 	(SELECT count(*) FROM (SELECT FROM jobq.group_backlog n WHERE n.group_id = k.id LIMIT 1000) n)
@@ -290,18 +313,18 @@ SELECT k.group_key,
 	l.worker,
 	l.token,
 	jobq._lease_end(l.token, l.lease_until),
-	nullif(d.visible_at, '9999-01-01Z'),
+	nullif(k.visible_at, '9999-01-01Z'),
 	nullif(concat_ws('; ',
-		CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
-			coalesce((SELECT x.reason FROM jobq.dead_letter x WHERE x.id = h.dead_job),
-				(SELECT 'in a dead letter queue' FROM jobq.job x WHERE x.id = h.dead_job),
+		CASE WHEN k.reason = 'blocked' THEN format('dead job %s: %s', k.dead_job,
+			coalesce((SELECT x.reason FROM jobq.dead_letter x WHERE x.id = k.dead_job),
+				(SELECT 'in a dead letter queue' FROM jobq.job x WHERE x.id = k.dead_job),
 				'no dead letter any more')) END,
-		CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), ''),
-	coalesce(h.dead_job, a.id, f.job_id),
-	coalesce(h.since, l.started,
-		CASE WHEN d.group_id IS NOT NULL THEN coalesce(f.since, j.created) END),
-	r.priority::int,
-	r.seq,
+		CASE WHEN s.paused OR k.reason = 'paused' THEN 'paused' END), ''),
+	coalesce(k.dead_job, a.id, f.job_id),
+	coalesce(k.since, l.started,
+		CASE WHEN k.visible_at IS NOT NULL THEN coalesce(f.since, j.created) END),
+	k.priority::int,
+	k.seq,
 	coalesce(s.weight, 1),
 	coalesce(s.lease, j.group_lease, q.group_lease, q.lease),
 	coalesce(s.rate_limit, q.group_rate_limit),
@@ -313,18 +336,6 @@ FROM jobq.queue q
 	CROSS JOIN k
 	LEFT JOIN l ON l.group_id = k.id AND q.group_concurrency IS NULL
 	LEFT JOIN p ON p.group_id = k.id
-	LEFT JOIN LATERAL (SELECT r.priority, r.seq
-		FROM jobq.ready r
-		WHERE r.job_id = k.id AND r.lane > 1
-		OFFSET 0) r ON true
-	LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
-		FROM jobq.blocked_group h
-		WHERE h.group_id = k.id
-		OFFSET 0) h ON true
-	LEFT JOIN LATERAL (SELECT d.group_id, d.visible_at
-		FROM jobq.delayed d
-		WHERE d.job_id = k.id AND d.group_id = k.id
-		OFFSET 0) d ON true
 	LEFT JOIN LATERAL (SELECT s.*
 		FROM jobq.group_setting s
 		WHERE s.queue_id = $1 AND s.group_key = k.group_key COLLATE "C"

@@ -139,12 +139,18 @@ CREATE FUNCTION jobq._queue_counts()
 		active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint,
 		failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint,
 		expired_leases_total bigint, expired_total bigint, crashes_total bigint,
-		oldest_ready timestamptz, next_due timestamptz, exact boolean, totals_since timestamptz)
+		next_due timestamptz, exact boolean, totals_since timestamptz)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
 COMMENT ON FUNCTION jobq._queue_counts IS
 'Internal: returns the counts and totals of each queue, for the view queues. exact is false until
 the scheduler has counted the jobs after a start; until then, the call counts them in the tables.
 totals_since is when the totals began at 0.';
+
+CREATE FUNCTION jobq._oldest_ready_age(queue_id int)
+	RETURNS interval LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_oldest_ready_age';
+COMMENT ON FUNCTION jobq._oldest_ready_age IS
+'Internal: returns the column oldest_ready_age of the view queues, for a queue that the current user
+can see.';
 
 CREATE VIEW jobq.queues WITH (security_barrier) AS
 SELECT q.name AS queue,
@@ -165,8 +171,7 @@ SELECT q.name AS queue,
 	c.expired_leases_total,
 	c.expired_total,
 	c.crashes_total,
-	CASE WHEN c.oldest_ready IS NOT NULL
-		THEN greatest(jobq.clock() - c.oldest_ready, interval '0') END AS oldest_ready_age,
+	jobq._oldest_ready_age(q.id) AS oldest_ready_age,
 	c.next_due,
 	CASE WHEN jobq._may_see(d.id) THEN d.name END AS dead_letter_queue,
 	q.max_attempts,

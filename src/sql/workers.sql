@@ -54,12 +54,12 @@ CREATE FUNCTION jobq._lease_counts(silent boolean)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_lease_counts';
 COMMENT ON FUNCTION jobq._lease_counts(boolean) IS
 'Internal: returns the leases of the queues whose jobs the current user can read, the number of
-unfinished jobs in each, and the last heartbeat of its worker. silent: only leases that their
-workers have not extended for long. For the view workers and for problems().';
+unfinished jobs in each, and the last heartbeat of its worker. silent: only leases whose workers
+have sent no heartbeat for long. For the view workers and for problems().';
 
 CREATE FUNCTION jobq._reported_workers()
 	RETURNS TABLE (queue_id int, worker text, slots int, total_slots int, library text,
-		version text, started timestamptz, last_heartbeat timestamptz)
+		version text, started timestamptz, last_heartbeat timestamptz, silent_after interval)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_reported_workers';
 COMMENT ON FUNCTION jobq._reported_workers IS
 'Internal: returns the reports of workers, and the executors, for each queue whose jobs the current
@@ -78,8 +78,7 @@ SELECT worker,
 	coalesce(l.draining, 0) AS draining,
 	greatest(l.last_heartbeat, r.last_heartbeat) AS last_heartbeat,
 	CASE
-		WHEN r.last_heartbeat IS NOT NULL
-			AND greatest(l.last_heartbeat, r.last_heartbeat) < jobq.clock() - interval '1 min'
+		WHEN greatest(l.last_heartbeat, r.last_heartbeat) < jobq.clock() - r.silent_after
 			THEN 'silent'
 		WHEN d.requested >= coalesce(r.started, l.oldest_started, '-infinity') THEN 'draining'
 		WHEN l.jobs > 0 THEN 'busy'
@@ -120,7 +119,8 @@ COMMENT ON COLUMN jobq.workers.last_heartbeat IS
 current time. NULL if this is not known, because the lease of a group has an unusual length.';
 COMMENT ON COLUMN jobq.workers.state IS
 'busy: it has jobs of this queue; idle; draining: drain_worker() keeps it from getting jobs; silent:
-it has reported itself before, but has sent no heartbeat for a minute.';
+it has reported itself before, but has sent no heartbeat for 45 seconds, or for 15 seconds if it has
+let a lease expire.';
 COMMENT ON COLUMN jobq.workers.slots IS
 'How many jobs of this queue it can run at a time. The queues of a pattern share their slots. This
 column and those after it are NULL unless the worker has reported them.';

@@ -21,6 +21,8 @@
 static bool
 ends_word(char c)
 {
+	if (c >= 'a' && c <= 'z')
+		return false;
 	return (unsigned char) c <= ' ' || strchr("\"'`()[]{}<>=|", c) != NULL;
 }
 
@@ -47,19 +49,58 @@ copy_word(char *to, const char *word, int n)
 	return to + n;
 }
 
+/* Returns how many of n bytes remain if they are cut to `most`, between two characters. */
+static int
+clip(const char *bytes, int n, int most)
+{
+	return n <= most ? n : pg_mbcliplen(bytes, n, most);
+}
+
+/* Returns the first line of an error that is not blank, and sets *end. Reads KIND_READ bytes. */
+static const char *
+first_line(const text *error, const char **end)
+{
+	const char *at = VARDATA_ANY(error);
+	const char *newline;
+
+	*end = at + clip(at, VARSIZE_ANY_EXHDR(error), KIND_READ);
+	while (at < *end && (unsigned char) *at <= ' ')
+		at++;
+	newline = memchr(at, '\n', *end - at);
+	if (newline)
+		*end = newline;
+	return at;
+}
+
+/* Returns a copy of the part of an error that determines its kind. */
+char *
+store_error_line(const text *error)
+{
+	const char *end;
+	const char *at = first_line(error, &end);
+
+	return pnstrdup(at, end - at);
+}
+
+/* Returns the error of a dead letter, or its reason if it has none. */
+text *
+store_dead_error(TupleTableSlot *row)
+{
+	text *error = slot_text(row, Anum_dead_letter_last_error);
+
+	return error ? error : slot_text(row, Anum_dead_letter_reason);
+}
+
 /* Returns the first line of an error, without what differs from job to job. */
 text *
 store_error_kind(const text *error)
 {
-	const char *at = VARDATA_ANY(error);
-	const char *end = at + pg_mbcliplen(at, VARSIZE_ANY_EXHDR(error), KIND_READ);
-	char *kind;
-	char *to;
+	const char *end;
+	const char *at = first_line(error, &end);
+	char *kind = palloc(end - at + 1);
+	char *to = kind;
 
-	while (at < end && (unsigned char) *at <= ' ')
-		at++;
-	kind = to = palloc(end - at + 1);
-	while (at < end && *at != '\n')
+	while (at < end)
 	{
 		const char *word = at;
 
@@ -72,5 +113,5 @@ store_error_kind(const text *error)
 	}
 	while (to > kind && (unsigned char) to[-1] <= ' ')
 		to--;
-	return cstring_to_text_with_len(kind, pg_mbcliplen(kind, to - kind, KIND_LENGTH));
+	return cstring_to_text_with_len(kind, clip(kind, to - kind, KIND_LENGTH));
 }

@@ -221,16 +221,6 @@ index_wants(StoreTable *t, int n, TupleTableSlot *slot)
 	return true;
 }
 
-/* Returns the only expression in an index, which is the kind of error of a dead letter. */
-static Datum
-index_expression(TupleTableSlot *slot)
-{
-	text *error = slot_text(slot, Anum_dead_letter_last_error);
-
-	return PointerGetDatum(
-		store_error_kind(error ? error : slot_text(slot, Anum_dead_letter_reason)));
-}
-
 /* Copies the columns that an index contains from a row. */
 static inline void
 index_columns(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
@@ -243,7 +233,8 @@ index_columns(Relation index, TupleTableSlot *slot, Datum *values, bool *isnull)
 
 		if (unlikely(attnum == 0))
 		{
-			values[i] = index_expression(slot);
+			/* The only expression in an index is the kind of error of a dead letter. */
+			values[i] = PointerGetDatum(store_error_kind(store_dead_error(slot)));
 			isnull[i] = false;
 			continue;
 		}

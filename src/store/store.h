@@ -505,6 +505,7 @@ typedef struct StoreWalk
 	TupleTableSlot *slot;
 	Snapshot filter; /* as in StoreScan */
 	int walked;      /* number of entries so far */
+	Buffer map;      /* the page of the visibility map that was read last */
 } StoreWalk;
 
 /* store_walk.c */
@@ -515,6 +516,7 @@ extern bool store_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid);
 extern void store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot,
 							 ScanKey keys, int nkeys);
 extern bool store_walk_next(StoreWalk *walk, bool *visible);
+extern bool store_walk_next_key(StoreWalk *walk, bool *visible);
 extern bool store_walk_back(StoreWalk *walk, bool *visible);
 extern bool store_walk_was_committed(StoreWalk *walk);
 extern Datum store_walk_key(StoreWalk *walk, int column);
@@ -876,6 +878,8 @@ extern void store_failures_delete(int64 job_id);
 extern void store_failures_shift(int64 job_id, int shift);
 
 /* error_kind.c */
+extern char *store_error_line(const text *error);
+extern text *store_dead_error(TupleTableSlot *row);
 extern text *store_error_kind(const text *error);
 
 /* A search for jobs that have ended, and the job found last. */

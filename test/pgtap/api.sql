@@ -120,7 +120,7 @@ INSERT INTO expected VALUES
 ('once_done', 'key text, result jsonb', 'void', 'f', 'v'),
 ('wait_job', 'IN job_id bigint, IN timeout interval = ''00:00:30'', INOUT state text = NULL, INOUT result jsonb = NULL', '', 'p', 'v'),
 ('_joining', '', 'SETOF bigint', 'f', 's'),
-('_long_backlogs', '', 'TABLE(group_id bigint, pages bigint)', 'f', 's'),
+('_long_backlogs', '', 'TABLE(queue_id int, group_id bigint, pages bigint)', 'f', 's'),
 ('schedule', 'name text, cron text, queue text, payload jsonb = ''{}'', timezone text = ''UTC'', missed text = ''skip'', overlap text = ''allow'', job_name text = NULL, priority int = NULL, max_attempts int = NULL, enabled boolean = true, on_conflict text = ''replace'', group_key text = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, jitter interval = NULL, cost int = NULL', 'timestamptz', 'f', 'v'),
 ('unschedule', 'name text', 'boolean', 'f', 'v'),
 ('schedule_next', 'cron text, timezone text = ''UTC'', after timestamptz = now(), n int = 5', 'SETOF timestamptz', 'f', 's'),
@@ -144,13 +144,14 @@ INSERT INTO expected VALUES
 ('_check_received_order', 'o jobq.outbox, sender_role text', 'void', 'f', 'v'),
 ('adopt', '', 'void', 'f', 'v'),
 ('verify', '', 'TABLE(rule text, detail text)', 'f', 's'),
-('_queue_counts', '', 'TABLE(queue_id int, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready timestamptz, next_due timestamptz, exact boolean, totals_since timestamptz)', 'f', 'v'),
+('_oldest_ready_age', 'queue_id int', 'interval', 'f', 's'),
+('_queue_counts', '', 'TABLE(queue_id int, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, next_due timestamptz, exact boolean, totals_since timestamptz)', 'f', 'v'),
 ('timeline', 'job_id bigint', 'TABLE(kind text, name text, attempt int, started timestamptz, ended timestamptz, state text, worker text, error text, result jsonb)', 'f', 's'),
 ('_timeline', 'job_id bigint', 'TABLE(kind text, name text, attempt int, started timestamptz, ended timestamptz, state text, worker text, error text, result jsonb)', 'f', 's'),
 ('rerun', 'job_id bigint, payload jsonb = NULL', 'bigint', 'f', 'v'),
 ('job_stats', 'queue text = NULL, per text = ''name'', period interval = ''01:00:00''', 'TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)', 'f', 's'),
 ('report_worker', 'worker text, queues text[], slots int[] = NULL, library text = NULL, version text = NULL, uptime interval = NULL, stopped boolean = false', 'boolean', 'f', 'v'),
-('_reported_workers', '', 'TABLE(queue_id int, worker text, slots int, total_slots int, library text, version text, started timestamptz, last_heartbeat timestamptz)', 'f', 's'),
+('_reported_workers', '', 'TABLE(queue_id int, worker text, slots int, total_slots int, library text, version text, started timestamptz, last_heartbeat timestamptz, silent_after interval)', 'f', 's'),
 ('_state_in_queue', 'job_id bigint', 'text', 'f', 's'),
 ('_lease_counts', 'silent boolean', 'TABLE(queue_id int, worker text, started timestamptz, lease_until timestamptz, draining boolean, jobs int, last_heartbeat timestamptz)', 'f', 's'),
 ('_lease_end', 'token bigint, lease_until timestamptz', 'timestamptz', 'f', 's'),
@@ -212,7 +213,7 @@ SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE 
 	'functions with their owner''s privileges do not find tables by name');
 SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE') AND NOT has_schema_privilege('pg_monitor', 'jobq', 'CREATE'),
 	'pg_monitor may look into the schema');
-SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('batch'), ('members'), ('can_create_queue'), ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_log'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_reported_workers'), ('_state_in_queue'), ('job_stats'), ('timeline'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
+SELECT results_eq($$SELECT name FROM routine WHERE has_function_privilege('pg_monitor', oid, 'EXECUTE') ORDER BY 1$$, $$SELECT * FROM (VALUES ('batch'), ('members'), ('can_create_queue'), ('clock'), ('database_metrics'), ('error_kind'), ('events'), ('explain_job'), ('_handler_progress'), ('job'), ('job_log'), ('job_reasons'), ('_joining'), ('_lease_counts'), ('_reported_workers'), ('_state_in_queue'), ('job_stats'), ('timeline'), ('_lease_end'), ('list_errors'), ('list_groups'), ('list_jobs'), ('_long_backlogs'), ('_may_read'), ('_may_see'), ('metrics'), ('outbox_metrics'), ('problems'), ('_queue_counts'), ('_oldest_ready_age'), ('queue_flow'), ('queue_metrics'), ('queue_rates'), ('queue_reasons'), ('_queue_privileges'), ('search')) v ORDER BY 1$$,
 	'pg_monitor executes what the views are made of, and reads jobs');
 SELECT ok(has_table_privilege('pg_monitor', 'jobq.' || v, 'SELECT'), 'pg_monitor may read ' || v)
 	FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;

@@ -194,6 +194,7 @@ INSERT INTO expected VALUES
 	('_may_see', 'ecm', 'ecm', $$SELECT jobq._may_see({id}) OR NULL$$),
 	('queue_flow', 'ecm', 'ecm', $$SELECT queue, enqueued[60] FROM jobq.queue_flow() WHERE queue = '{q}'$$),
 	('queue_metrics', 'ecm', 'ecm', $$SELECT ready FROM jobq.queue_metrics() WHERE queue = '{q}'$$),
+	('_oldest_ready_age', 'ecm', 'ecm', $$SELECT jobq._oldest_ready_age({id})$$),
 	('_queue_counts', 'ecm', 'ecm', $$SELECT ready FROM jobq._queue_counts() WHERE queue_id = {id}$$),
 	('rename_queue', 'o', 'o', $$SELECT jobq.rename_queue('{q}', 'renamed')$$),
 	('drop_queue', 'o', 'o', $$SELECT jobq.drop_queue('{q}', force => true)$$),

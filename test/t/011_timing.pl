@@ -164,7 +164,8 @@ subtest 'counters after a crash' => sub {
 	is(sql($counts), '2|3|2|1', 'right after the start, counted or not');
 	becomes(q{SELECT bool_and(exact) FROM jobq._queue_counts()}, 'the scheduler makes them exact');
 	is(sql($counts), '2|3|2|1', 'the same');
-	is(sql(q{SELECT oldest_ready = (SELECT min(created) FROM jobq.job j JOIN jobq.ready r ON r.job_id = j.id WHERE r.queue_id = q.id)
+	is(sql(q{SELECT (SELECT min(created) FROM jobq.job j JOIN jobq.ready r ON r.job_id = j.id WHERE r.queue_id = q.id)
+			+ jobq._oldest_ready_age(q.id) BETWEEN now() AND clock_timestamp()
 		AND next_due = (SELECT min(visible_at) FROM jobq.delayed d WHERE d.queue_id = q.id)
 		FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'}), 't', 'oldest ready job and next due time');
 	# transactions that were open while it counted

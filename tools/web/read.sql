@@ -53,15 +53,14 @@ LIMIT 500
 
 --- problems consume
 SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.since, p.job_id::text,
-	p.fix_function, p.fix_arguments::text, CASE WHEN s.shown THEN p.error END AS error,
+	p.fix_function, p.fix_arguments::text,
+	CASE WHEN s.shown THEN left(p.error, 200) END AS error,
 	CASE WHEN s.shown THEN p.message
 		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.')
 			END AS message,
-	CASE WHEN p.kind = 'dead_jobs' AND p.error IS NOT NULL THEN (
-		SELECT CASE WHEN s.shown THEN d.error_kind
-			ELSE 'error ' || to_hex(hashtext(d.error_kind)) END
-		FROM jobq.dead_letters d
-		WHERE d.job_id = p.job_id) END AS error_kind
+	CASE WHEN p.kind <> 'dead_jobs' THEN NULL
+		WHEN s.shown THEN jobq.error_kind(p.error)
+		ELSE 'error ' || to_hex(hashtext(jobq.error_kind(p.error))) END AS error_kind
 FROM jobq.problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
 WHERE $1::jsonb IS NOT NULL
 
@@ -133,7 +132,7 @@ WHERE r.kind NOT IN ('counts', 'last_dequeue')
 --- timeline any
 SELECT t.kind, t.name, t.attempt, t.started, t.ended, t.state, t.worker,
 	CASE WHEN s.shown THEN t.error END AS error,
-	CASE WHEN s.shown THEN left(t.result::text, 120) END AS result
+	CASE WHEN s.shown THEN left(nullif(t.result, 'null')::text, 120) END AS result
 FROM (
 		SELECT * FROM jobq.timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
 		ORDER BY ordinality DESC
@@ -230,13 +229,13 @@ FROM (
 	CROSS JOIN LATERAL (
 		SELECT json_agg(r ORDER BY r.instant) AS runs
 		FROM (
-			SELECT r.instant, r.outcome, r.job_id::text AS id, r.job_state
-			FROM jobq.schedule_runs r
-			WHERE r.schedule = s.name AND r.instant = ANY (ARRAY(
-				SELECT o.instant FROM jobq.schedule_runs o
-				WHERE o.schedule = s.name AND o.outcome NOT IN ('paused', 'resumed')
-				ORDER BY o.instant DESC
-				LIMIT s.share))) r
+			SELECT r.instant, r.outcome, r.job_id::text AS id,
+				jobq._state_in_queue(r.job_id) AS job_state
+			FROM (
+				SELECT r.instant, r.outcome, r.job_id FROM jobq.schedule_runs r
+				WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed')
+				ORDER BY r.instant DESC
+				LIMIT s.share) r) r
 	) r
 ORDER BY s.name
 
@@ -306,6 +305,10 @@ LIMIT 200
 --- biggest_groups consume
 SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs - g.running AS ready,
 	(SELECT extract(epoch FROM jobq.clock() - j.created) FROM jobq.job(g.head_job_id) j) AS oldest
-FROM jobq.biggest_groups g
-WHERE g.queue = $1::jsonb ->> 'queue'
-LIMIT 20
+FROM (
+		SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs, g.head_job_id
+		FROM jobq.biggest_groups g
+		WHERE g.queue = $1::jsonb ->> 'queue'
+		ORDER BY g.jobs DESC, g.group_key
+		LIMIT 20
+	) g

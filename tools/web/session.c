@@ -162,6 +162,7 @@ set_up(PGconn *conn, const char *zone)
 						  " pg_catalog.set_config('lock_timeout', '2s', false),"
 						  " pg_catalog.set_config('jobq.commit_timeout', '2s', false),"
 						  " pg_catalog.set_config('datestyle', 'ISO', false),"
+						  " pg_catalog.set_config('jit', 'off', false),"
 						  " pg_catalog.set_config('plan_cache_mode', 'force_generic_plan', false),"
 						  " pg_catalog.set_config('jobq_web.payloads', $2, false),"
 						  " pg_catalog.set_config('TimeZone', coalesce((SELECT z.name"

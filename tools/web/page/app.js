@@ -45,11 +45,14 @@ function where() {
 		: { name: 'overview', screen: overview, words: [] };
 }
 
-// What the menu counts, and most screens show.
-async function loadCommon() {
-	const [problems, queues] = await Promise.all([callIfAllowed('problems'), call('queues')]);
+// Asks for the data of a screen, and for what the menu counts and most screens show. A new
+// connection must first load the queues, so that answer comes before the larger ones.
+async function load(screen, words) {
+	const queues = await call('queues');
+	const [problems, own] = await Promise.all([callIfAllowed('problems'), screen.load(...words)]);
 	// In a test database, the clock of jobq can be ahead.
 	return {
+		...own,
 		at: queues.rows[0]?.clock ?? queues.at,
 		problems: problems.rows,
 		watches: !problems.refused,
@@ -148,9 +151,9 @@ async function refresh() {
 	const address = location.hash;
 	takeSpent();
 	try {
-		const [common, own] = await Promise.all([loadCommon(), screen.load(...words)]);
+		const data = await load(screen, words);
 		if (mine !== turn) return;
-		last = { ...own, ...common, address };
+		last = { ...data, address };
 		asOf = last.at;
 		draw();
 		showTrouble(null);

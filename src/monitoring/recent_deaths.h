@@ -1,0 +1,38 @@
+/* recent_deaths.h: the jobs of a queue that have died lately, by their errors */
+#ifndef JOBQ_RECENT_DEATHS_H
+#define JOBQ_RECENT_DEATHS_H
+
+#include "jobq.h"
+
+#include "datatype/timestamp.h"
+
+#include "store/store.h"
+
+/* The most frequent errors are causes of their own. All others are the last cause together. */
+#define DEATH_CAUSES 3
+
+/* Which dead letters count. */
+typedef struct DeathSearch
+{
+	StoreTable *dead;
+	Snapshot snapshot;
+	TimestampTz after;    /* only those that died later */
+	int max;              /* only so many of a queue, the latest ones */
+	const int64 *skipped; /* not those with these ids, which are sorted */
+	int nskipped;
+} DeathSearch;
+
+typedef struct DeathCause
+{
+	int jobs;          /* 0: there is no such cause */
+	int64 *ids;        /* of these jobs, the latest first */
+	TimestampTz since; /* when the first of them died */
+	char *error;       /* the first line of the latest error */
+	bool various;      /* the errors are not all of one kind */
+} DeathCause;
+
+extern bool recent_deaths_exist(const DeathSearch *search, int32 queue_id);
+extern int recent_deaths_find(const DeathSearch *search, int32 queue_id,
+							  DeathCause causes[DEATH_CAUSES]);
+
+#endif
