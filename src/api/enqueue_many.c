@@ -423,11 +423,8 @@ insert_all(Many *m)
 
 	(void) open_walk(m, &walk);
 	/* The slots must outlive the memory context of a batch. */
-	for (int i = 0; i < Min(m->n, STORE_BATCH); i++)
-	{
-		(void) store_slot(m->job, i);
-		(void) store_slot(m->tickets, i);
-	}
+	store_make_slots(m->job, Min(m->n, STORE_BATCH));
+	store_make_slots(m->tickets, Min(m->n, STORE_BATCH));
 	for (int i = 0; i < m->n; i += STORE_BATCH)
 	{
 		CHECK_FOR_INTERRUPTS();

@@ -192,6 +192,19 @@ store_slot(StoreTable *t, int n)
 	return slot;
 }
 
+/*
+ * Creates the first n slots for store_slot() in the current memory context, for a caller that
+ * inserts many rows, and changes no slot after its insertion. The server builds the row in such a
+ * slot at once. From a virtual slot, it would first copy the values.
+ */
+void
+store_make_slots(StoreTable *t, int n)
+{
+	for (int i = 0; i < n; i++)
+		if (t->slots[i] == NULL)
+			t->slots[i] = MakeSingleTupleTableSlot(RelationGetDescr(t->rel), &TTSOpsHeapTuple);
+}
+
 /* Returns the slot for the first row to insert, with a copy of the first natts columns of a row. */
 TupleTableSlot *
 store_slot_copy(StoreTable *t, TupleTableSlot *row, int natts)

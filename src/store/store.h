@@ -448,6 +448,7 @@ extern StoreTable *store_open(JobqTable which);
 extern StoreTable *store_open_once(StoreTable **t, JobqTable which);
 extern void store_close(StoreTable *t);
 extern TupleTableSlot *store_slot(StoreTable *t, int n);
+extern void store_make_slots(StoreTable *t, int n);
 extern TupleTableSlot *store_slot_copy(StoreTable *t, TupleTableSlot *row, int natts);
 extern void store_insert(StoreTable *t, TupleTableSlot **slots, int n);
 extern bool store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
