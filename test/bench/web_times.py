@@ -131,7 +131,7 @@ def open_dashboard(web, turn, requests, seldom):
     """Asks as the dashboard does, and returns the part of a core that this costs the server.
 
     It asks again after 200 times as long as the last answers took, or a second. For statistics, it
-    waits 1,000 times as long. The screens are open together, but take turns to ask.
+    waits 2,000 times as long. The screens are open together, but take turns to ask.
     """
     requests = [("queues", {}), ("problems", {}), *requests]
     with turn:
@@ -143,10 +143,10 @@ def open_dashboard(web, turn, requests, seldom):
         with turn:
             costs.append(sum(ask(web, session, name, values)[0] for name, values in requests))
             for i, (name, values) in enumerate(seldom):
-                # The first statistics are quick to expire here, so that the measure includes some.
                 if time.monotonic() > due[i]:
                     took = ask(web, session, name, values)[0]
-                    due[i] = time.monotonic() + min(max(took, 5), 120) * (began is not None)
+                    # Until the measurement begins, nothing is kept. So it includes each of these.
+                    due[i] = time.monotonic() + min(max(2 * took, 5), 120) if began else 0
         if len(costs) == 4:
             began, before = time.monotonic(), worked()
         elif began and time.monotonic() > began + OPEN_FOR:

@@ -111,9 +111,8 @@ export async function callIfAllowed(name, values) {
 	}
 }
 
-// The same as callIfAllowed(), for statistics that change slowly. An answer is used again for 1,000
-// times as long as it took, so it costs the database a thousandth of a core. Its "age" is in
-// seconds.
+// The same as callIfAllowed(), for statistics that change slowly. An answer is used again for 2,000
+// times as long as it took, so it costs the database 0.05 % of a core. Its "age" is in seconds.
 export async function callSeldom(name, values = {}) {
 	const key = JSON.stringify([name, values]);
 	for (const [other, { until }] of kept) {
@@ -127,7 +126,7 @@ export async function callSeldom(name, values = {}) {
 	const took = answer.took ?? 0;
 	spent -= took;
 	const since = Date.now();
-	kept.set(key, { answer, since, until: since + Math.min(Math.max(1000 * took, 5000), 120000) });
+	kept.set(key, { answer, since, until: since + Math.min(Math.max(2000 * took, 5000), 120000) });
 	return { ...answer, age: 0 };
 }
 
