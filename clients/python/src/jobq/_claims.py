@@ -109,7 +109,7 @@ class Claims(threading.Thread):
         self._ended: dict[Queue, int] = {}
         self._bytes = 100.0  # of a job, on average; it rises at once, and falls slowly
         self._many = False  # the last claim has brought many jobs
-        self._answer = 0, 0  # the size of that of the last claim, and the slots that it needs
+        self._answer = 0, 0  # the size of the last answer, and the slots that its jobs need
         self._window = 0
         self._empty_windows = 0
 
