@@ -17,6 +17,8 @@ const WAIT = 1000;
 const LONG_WAIT = 30000;
 const LONGEST_RENEWAL = 10000;
 const GRACE = 5000;
+const SMALL_CLAIM = 32; // jobs; a larger one costs little for each of them
+const GATHER = 1; // the pause after a small claim
 const RETRY_QUEUE = 1000; // a queue that the server has refused is left alone for so long
 
 // All jobs arrive as one JSON text, or NULL. The constructor of Run names the elements of a job.
@@ -153,9 +155,13 @@ class Claims {
 		if (this.#mayWait !== true) wait = Math.min(wait, Number(this.#mayWait));
 		if (this.claimed.size > 0) wait = Math.min(wait, Math.max(this.#nextHeartbeat - now, 0));
 		else if (wait === WAIT && this.#isIdle && !(await this.#longWait(some))) return true;
+		const asked = some.reduce((sum, slots) => sum + slots.capacity, 0);
 		const found = await this.#ask(some, wait);
 		this.#isIdle = found === 0 && wait === WAIT && !this.atRouter;
 		if (found === 0 && wait === 0) await this.#rest(performance.now());
+		// If several jobs have come since the last claim, and none is left, each call would bring
+		// only a few. A short pause saves the worker and the server most of these calls.
+		else if (found > 1 && found < Math.min(asked, SMALL_CLAIM)) await sleep(GATHER);
 		return true;
 	}
 
