@@ -164,8 +164,10 @@ subtest 'counters after a crash' => sub {
 	is(sql($counts), '2|3|2|1', 'right after the start, counted or not');
 	becomes(q{SELECT bool_and(exact) FROM jobq._queue_counts()}, 'the scheduler makes them exact');
 	is(sql($counts), '2|3|2|1', 'the same');
-	is(sql(q{SELECT (SELECT min(created) FROM jobq.job j JOIN jobq.ready r ON r.job_id = j.id WHERE r.queue_id = q.id)
-			+ jobq._oldest_ready_age(q.id) BETWEEN now() AND clock_timestamp()
+	# The crash has turned the clock back, so this transaction moves it past the jobs.
+	is(sql(q{BEGIN; DO 'BEGIN PERFORM jobq.test_clock(greatest(max(created) - now(), ''0'') + ''1 min'', local => true) FROM jobq.job; END';
+		SELECT (SELECT jobq.clock() <= min(created) + jobq._oldest_ready_age(q.id) AND min(created) + jobq._oldest_ready_age(q.id) <= jobq.clock()
+			FROM jobq.job j JOIN jobq.ready r ON r.job_id = j.id WHERE r.queue_id = q.id)
 		AND next_due = (SELECT min(visible_at) FROM jobq.delayed d WHERE d.queue_id = q.id)
 		FROM jobq._queue_counts() c JOIN jobq.queue q ON q.id = c.queue_id WHERE name = 'counted'}), 't', 'oldest ready job and next due time');
 	# transactions that were open while it counted
