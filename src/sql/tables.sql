@@ -874,7 +874,7 @@ DECLARE
 	obj record;
 BEGIN
 	FOR obj IN SELECT c.oid::regclass AS name,
-			pg_catalog.string_agg(pg_catalog.format('ALTER %I SET COMPRESSION lz4', a.attname), ', ')
+			pg_catalog.string_agg(pg_catalog.format('ALTER %I SET COMPRESSION lz4', a.attname), ',')
 				AS commands
 		FROM pg_catalog.pg_class c JOIN pg_catalog.pg_attribute a ON a.attrelid = c.oid
 		WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'r'

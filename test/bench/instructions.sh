@@ -185,6 +185,7 @@ count_libraries()
 	data=$JOBQ_DATA
 	sql -c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('q')" >/dev/null
 	sql -f "$BENCH/life/large_payload.sql" >"$large"
+	sql -f "$BENCH/life/large_text.sql" >"$large.text"
 	jobq_stop
 	JOBQ_DATA=$data
 	as_pg valgrind --tool=callgrind --callgrind-out-file="$JOBQ_TMP/life.%p" --compress-strings=no --dump-line=no --combine-dumps=yes \
@@ -198,6 +199,7 @@ count_libraries()
 	life 'Python' 1 "$JOBQ_TMP/python/python" "$BENCH/life/life.py" "$small" $calls
 	life 'Go' 1 "$JOBQ_TMP/go" "$small" $calls
 	life 'Node.js, 19 kB' 1 "${node[@]}" "$large" $calls 1
+	life 'Node.js, 19 kB of text' 1 "${node[@]}" "$large.text" $calls 1
 	life 'Node.js, 200' 200 "${node[@]}" "$small" $calls 200
 	jobq_stop
 	wait # valgrind still writes its file
@@ -208,6 +210,7 @@ count()
 (
 	unset JOBQ_BUILT
 	. "$1/test/lib/server.sh"
+	jobq_tmp
 	note "$1"
 	echo 'instructions per job|function|commit|statement'
 	[ "$CASES" = libraries ] || count_functions
