@@ -224,7 +224,7 @@ def part_single(peer):
     """Jobs that are enqueued one by one: as many as one worker can do, then a steady load."""
     peer.prepare()
     with peer.start(PRODUCERS) as fleet:
-        produce_one_by_one(fleet, 1.5 * SECONDS)
+        produce_one_by_one(fleet, 2.5 * SECONDS)  # each of the producers has its own JIT compiler
         peer.analyze()
         result = measure(peer, fleet, lambda: produce_one_by_one(fleet, SECONDS))
         peer.keep("single", **result)
@@ -321,8 +321,10 @@ def main():
     def having(*variants):
         return [peer for peer in peers if peer.variant in variants]
 
+    # By default River polls less often, which is cheaper under a steady load.
+    single = [peer for peer in peers if peer in fast or peer.peer == "river"]
     plan = [
-        ("single", part_single, having("default", "tuned"), RUNS),
+        ("single", part_single, single, RUNS),
         ("rate", part_rate, having("default", "tuned"), RUNS),
         ("groups", part_groups, [p for p in fast if p.peer == "jobq"] + having("groups"), 1),
         ("limits", part_limits, having("limits"), RUNS),

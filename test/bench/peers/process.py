@@ -29,7 +29,7 @@ def cpu_seconds(pid, children=False):
         for child in pathlib.Path(f"/proc/{pid}/task/{pid}/children").read_text().split():
             try:
                 ticks += cpu_seconds(child) * TICK
-            except FileNotFoundError:
+            except (FileNotFoundError, ProcessLookupError):
                 pass
     return ticks / TICK
 
