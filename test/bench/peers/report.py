@@ -74,7 +74,7 @@ def cost_table(results, part):
 # What can be better in a peer: the part, the number, whether more is better, and how the page says it.
 MERITS = [
     ("single", "rate", True, "runs more single jobs per second"),
-    ("single", "server", False, "needs less of the server's time for them"),
+    ("single", "server", False, "needs less of the server's time for single jobs"),
     ("steady", "server", False, "needs less of the server's time under a steady load"),
     ("steady", "worker", False, "needs less of the workers' time under a steady load"),
     ("steady", "producer", False, "needs less of the producers' time under a steady load"),
