@@ -63,9 +63,12 @@ def drop_database(db):
     stay = query(
         "postgres",
         """WITH here AS MATERIALIZED (SELECT * FROM pg_stat_activity WHERE datname = %s)
-		SELECT backend_type, application_name, state, wait_event, left(query, 200) FROM here WHERE NOT pg_terminate_backend(pid, 60000)""",
+		SELECT pid, backend_type, application_name, state, wait_event, left(query, 200) FROM here WHERE NOT pg_terminate_backend(pid, 60000)""",
         (db,),
     )
+    # The function also returns false for a process that has just ended by itself.
+    alive = query("postgres", "SELECT pid FROM pg_stat_activity") if stay else []
+    stay = [process for process in stay if process[:1] in alive]
     if stay:
         raise AssertionError("not ended by SIGTERM: %s" % stay)
     query("postgres", "DROP DATABASE %s WITH (FORCE)" % db)
