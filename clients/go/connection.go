@@ -70,6 +70,8 @@ func parseURL(url, worker string) (*pgconn.Config, error) {
 	if config.RuntimeParams["application_name"] == "" {
 		config.RuntimeParams["application_name"] = worker
 	}
+	// By default the server sends text in the encoding of the database, and pgx does not convert it.
+	config.RuntimeParams["client_encoding"] = "UTF8"
 	if config.ConnectTimeout == 0 {
 		config.ConnectTimeout = connectTimeout
 	}

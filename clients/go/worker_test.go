@@ -81,7 +81,8 @@ func TestOutcomes(t *testing.T) {
 // The worker splits the answer to a claim at its tabs and line feeds.
 func TestTextsThatLookLikeSeparators(t *testing.T) {
 	name, odd := queue(t, ""), "ä\",\t\\],\n[null"
-	w := worker(t, jobq.Queues{name: 3})
+	// That encoding is the default of sessions in a database that has it.
+	w := jobq.NewWorker("options='-c client_encoding=LATIN1'", jobq.Queues{name: 3}, jobq.Log(logged(t)))
 	jobq.Handle(w, jobq.Define[*string]("*", name), func(_ context.Context, p *string, job *jobq.Job) (any, error) {
 		var header *string
 		job.Header("h", &header)

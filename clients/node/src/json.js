@@ -9,18 +9,26 @@ const { randomUUID } = require('crypto');
 // Written out, the 16 digits let the search skip most characters. With \d{16} it looks at each.
 const MANY_DIGITS = new RegExp('\\d'.repeat(16));
 const LONG_INTEGER = /(?:^|[\s,:[])-?\d{16}/;
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.e+-]*/g;
+const ESCAPE_QUOTE_OR_NUMBER = /\\.|"|-?\d[\d.e+-]*/g;
 const BIGINT = `bigint ${randomUUID()} `; // begins a string that stands for a bigint
 const QUOTED_BIGINT = new RegExp(`"${BIGINT}(-?\\d+)"`, 'g');
 
 const hasLongInteger = (text) => MANY_DIGITS.test(text) && LONG_INTEGER.test(text);
 const isLarge = (token) => Math.abs(Number(token)) > Number.MAX_SAFE_INTEGER;
 
+// Writes replace(number) in the place of each number that is too large to be exact. A pattern for
+// whole strings would overflow the stack for one with millions of escapes.
+function replaceLarge(text, replace) {
+	let inString = false;
+	return text.replace(ESCAPE_QUOTE_OR_NUMBER, (token) => {
+		if (token === '"') inString = !inString;
+		return !inString && isLarge(token) ? replace(token) : token;
+	});
+}
+
 function parse(text) {
 	if (!hasLongInteger(text)) return JSON.parse(text);
-	const marked = text.replace(STRING_OR_NUMBER, (token) =>
-		/^-?\d+$/.test(token) && isLarge(token) ? `"${BIGINT}${token}"` : token,
-	);
+	const marked = replaceLarge(text, (n) => (/^-?\d+$/.test(n) ? `"${BIGINT}${n}"` : n));
 	return JSON.parse(marked, (_, value) =>
 		typeof value === 'string' && value.startsWith(BIGINT)
 			? BigInt(value.slice(BIGINT.length))
@@ -30,9 +38,7 @@ function parse(text) {
 
 function withFractions(text) {
 	if (text === undefined || !(hasLongInteger(text) || text.includes('e+'))) return text;
-	return text.replace(STRING_OR_NUMBER, (token) =>
-		isLarge(token) ? `${BigInt(Number(token))}.0` : token,
-	);
+	return replaceLarge(text, (n) => `${BigInt(Number(n))}.0`);
 }
 
 // Writes replace(part) in the place of each part of the value.

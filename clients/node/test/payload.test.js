@@ -4,6 +4,7 @@
 const test = require('node:test');
 const assert = require('node:assert/strict');
 const { setImmediate: nextTurn } = require('timers/promises');
+const { isDeepStrictEqual } = require('util');
 const jobq = require('..');
 const { url, sql, queue, verify, quiet } = require('./support');
 
@@ -24,6 +25,12 @@ test('large numbers keep their value and their type', async (t) => {
 	assert.deepEqual(got, [sent, 9007199254740993n]);
 	assert.deepEqual((await jobq.getJob(db, id)).result, sent);
 	await verify();
+});
+
+test('a large number arrives beside a string with millions of escapes', () => {
+	const json = require('../src/json');
+	const sent = [`${'\n'.repeat(5e6)}" 9007199254740993\\`, 9007199254740993n];
+	assert.ok(isDeepStrictEqual(json.parse(json.stringify(sent)), sent));
 });
 
 test('a payload that would change is refused, unless parse can restore it', async (t) => {
