@@ -441,14 +441,7 @@ write_group(BacklogCommit *c, const int *order, int n, const bool *forgotten)
 		return; /* this transaction has dropped the queue */
 	g.key = first->key;
 	g.first_note = order[0];
-	/* The usual case needs no search: the ticket returns, so the group has its row. */
-	if (n == 1 && first->kind == NOTE_RETURN_TICKET && !queue_is_parallel(g.queue))
-	{
-		g.known = true;
-		g.id = first->group_id;
-	}
-	else
-		g.known = store_group_find(c->job_group, c->snapshot, g.queue->id, g.key, &g.id, &g.tid);
+	g.known = store_group_find(c->job_group, c->snapshot, g.queue->id, g.key, &g.id, &g.tid);
 	g.left_group_seq = g.withdrawn_group_seq = PG_INT64_MAX;
 	if (queue_is_parallel(g.queue))
 		g.added = group_heads_init(&added);

@@ -230,10 +230,6 @@ group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
 bool
 group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
-	if (!ItemPointerIsValid(&g->tid) &&
-		!store_group_find(c->job_group, c->snapshot, g->queue->id, g->key, &g->id, &g->tid))
-		store_damaged(
-			psprintf("group " INT64_FORMAT " of queue \"%s\" has no row", g->id, g->queue->name));
 	if (store_delete(c->job_group, &g->tid, false) == TM_Ok)
 	{
 		xact_count(g->queue, COUNT_GROUPS, -1);

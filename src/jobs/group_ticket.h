@@ -52,7 +52,7 @@ typedef struct GroupWork
 	int first_note;      /* index of the first note about the group */
 	bool known;          /* the group has a row in jobq.job_group, and so it has a ticket */
 	bool created;        /* this commit inserts that row */
-	ItemPointerData tid; /* of the row; invalid if it was not searched for */
+	ItemPointerData tid; /* of the row, if known */
 
 	/* How this transaction returns the ticket of the group. NULL: it does not own the ticket. */
 	const TicketReturn *returned;
