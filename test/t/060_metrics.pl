@@ -170,17 +170,10 @@ is(join(' ', grep { !$shown{$_} } sort keys %$type), '', 'and every metric is on
 
 # a thousand queues
 sql(q{SELECT count(jobq.create_queue('many ' || n)) FROM generate_series(1, 1000) n; SELECT count(jobq.enqueue('many ' || n)) FROM generate_series(1, 1000) n});
-subtest 'the CPU time of metrics()' => sub {
-	need_proc();
-	my $session = JobqSession->new($node);
-	$session->query('SELECT length(jobq.metrics())'); # a session learns of the queues once
-	my $before = cpu_seconds($session->pid);
-	$session->query('SELECT length(jobq.metrics())') for 1 .. 20;
-	my $each = (cpu_seconds($session->pid) - $before) / 20;
-	cmp_ok($each, '<', 0.1 * ($ENV{JOBQ_TIMEOUT_SCALE} // 1), 'metrics() of a thousand queues takes less than 100 ms');
-	note(sprintf '%.1f ms', $each * 1000);
-	$session->close;
-};
+# A session learns of the queues in its first call.
+my ($pages) = sql('SELECT length(jobq.metrics()); EXPLAIN (ANALYZE, BUFFERS) SELECT jobq.metrics()') =~ /shared hit=(\d+)/;
+cmp_ok($pages, '<', 30 * 1000, 'metrics() reads a few pages for each of a thousand queues');
+note("$pages pages");
 (undef, $series) = read_metrics(sql('SELECT jobq.metrics()') . "\n");
 is(scalar(grep { /^jobq_queue_ready\{queue="many / && $series->{$_} == 1 } keys %$series), 1000, 'and tells all of them');
 my @order = sql('SELECT jobq.metrics()') =~ /^jobq_queue_ready\{queue="(many \d+)"/mg;
