@@ -97,6 +97,7 @@ json_append(StringInfo out, const JsonbContainer *container)
 	append(out, is_object ? "{" : "[", 1);
 	for (uint32 i = 0; i < n; i++)
 	{
+		CHECK_FOR_INTERRUPTS();
 		if (i > 0)
 			append(out, ", ", 2);
 		if (is_object)
