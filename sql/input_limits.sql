@@ -75,8 +75,33 @@ SELECT encode(last_error::bytea, 'escape') FROM jobq.job(:job);
 SELECT jobq.fail(job_id, token, repeat(E'\xff', 10000)) FROM jobq.dequeue('q');
 SELECT octet_length(last_error) FROM jobq.dead_letters;
 SELECT octet_length(f ->> 'error') FROM jobq.dead_letters, jsonb_array_elements(failures) f;
+
+-- What a worker gets must have a form in UTF-8. Otherwise the server could not send the claim.
+\set VERBOSITY sqlstate
+SELECT jobq.enqueue('q', to_jsonb(E'caf\xe9'::text));
+SELECT jobq.enqueue('q', '1', headers => jsonb_build_object(E'caf\xe9', 1));
+SELECT jobq.enqueue('q', '1', E'caf\xe9');
+SELECT jobq.enqueue('q', '1', group_key => E'caf\xe9');
+SELECT jobq.enqueue('q', to_jsonb(E'caf\xc3\xa9'::text)) AS job \gset
+SELECT token FROM jobq.dequeue('q') \gset
+SELECT jobq.step(:job, :token, 'first', to_jsonb(E'caf\xe9'::text));
+SELECT jobq.step(:job, :token, E'caf\xe9', '1');
+SELECT jobq.signal(:job, 'go', to_jsonb(E'caf\xe9'::text));
+\set VERBOSITY default
+SELECT * FROM jobq.enqueue_many('q', jsonb_build_array(1, E'caf\xe9'::text));
 SELECT * FROM jobq.verify();
 \c :"home"
 DROP DATABASE regress_jobq_ascii WITH (FORCE);
+
+-- The same in an encoding that has a byte without a character.
+CREATE DATABASE regress_jobq_win ENCODING 'WIN1252' LOCALE 'C' LOCALE_PROVIDER libc TEMPLATE template0;
+\c regress_jobq_win
+CREATE EXTENSION jobq;
+SELECT jobq.create_queue('q');
+SELECT jobq.enqueue('q', to_jsonb(repeat(E'\x80', 5000))) > 0 AS enqueued;
+SELECT jobq.enqueue('q', to_jsonb(repeat(E'\x80', 5000) || E'\x81'));
+SELECT * FROM jobq.verify();
+\c :"home"
+DROP DATABASE regress_jobq_win WITH (FORCE);
 
 SELECT * FROM jobq.verify();

@@ -10,6 +10,7 @@
 #include "api/enqueue_after.h"
 #include "base/args.h"
 #include "base/json_size.h"
+#include "base/utf8.h"
 #include "cache/queue_cache.h"
 #include "jobs/unique_key.h"
 #include "store/store.h"
@@ -86,7 +87,7 @@ enqueue_measure(const QueueInfo *queue, JobInput *input)
 {
 	input->bytes =
 		json_size_bound(input->payload) + (input->headers ? json_size_bound(input->headers) : 0);
-	return input->bytes < queue->max_payload_bytes;
+	return input->bytes < queue->max_payload_bytes && utf8_is_certain();
 }
 
 extern void enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input);

@@ -23,6 +23,7 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/utf8.h"
 
 /* Reports that a value which is required is null. */
 void
@@ -31,7 +32,10 @@ arg_null_error(const char *what)
 	ereport(ERROR, (errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("%s must not be null", what)));
 }
 
-/* Returns the text if it has 1 .. max_bytes bytes. Raises 22023 otherwise. */
+/*
+ * Returns the text if it has 1 .. max_bytes bytes. Raises 22023 otherwise, and 22021 if it has no
+ * form in UTF-8.
+ */
 text *
 check_text(text *value, const char *what, int max_bytes)
 {
@@ -43,10 +47,12 @@ check_text(text *value, const char *what, int max_bytes)
 	if (bytes > max_bytes)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("%s is too long", what),
 						errdetail("It has %d bytes; at most %d are allowed.", bytes, max_bytes)));
+	if (!utf8_is_certain() && !utf8_can_hold(VARDATA_ANY(value), bytes))
+		utf8_error(what);
 	return value;
 }
 
-/* Returns a text argument of 1 .. max_bytes bytes, or NULL. Raises 22023 otherwise. */
+/* Returns a text argument, or NULL. Raises the errors of check_text(). */
 text *
 arg_text(FunctionCallInfo fcinfo, int argno, const char *what, int max_bytes)
 {

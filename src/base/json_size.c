@@ -18,6 +18,7 @@
 #include "base/compat.h"
 #include "base/json_size.h"
 #include "base/json_text.h"
+#include "base/utf8.h"
 
 /* The longest text of a byte in a string, as in \u0001. */
 #define ESCAPED_BYTES 6
@@ -164,8 +165,8 @@ json_size_bound(const Jsonb *json)
 }
 
 /* Returns whether a value has at most max_bytes, and at most JOBQ_MAX_JSON_DEPTH levels. */
-JsonFit
-json_fit(const Jsonb *json, int32 max_bytes)
+static inline JsonFit
+size_fit(const Jsonb *json, int32 max_bytes)
 {
 	int64 stored = VARSIZE(json) - VARHDRSZ;
 	int64 length;
@@ -178,15 +179,34 @@ json_fit(const Jsonb *json, int32 max_bytes)
 	return length == TOO_DEEP ? JSON_TOO_DEEP : length > max_bytes ? JSON_TOO_LARGE : JSON_FITS;
 }
 
+/* Like size_fit(), but also checks that the text of the value has a form in UTF-8. */
+JsonFit
+json_fit(const Jsonb *json, int32 max_bytes)
+{
+	JsonFit fit = size_fit(json, max_bytes);
+	StringInfoData string;
+
+	if (fit != JSON_FITS || utf8_is_certain())
+		return fit;
+	initStringInfo(&string);
+	json_append(&string, &json->root);
+	fit = utf8_can_hold(string.data, string.len) ? JSON_FITS : JSON_NOT_UTF8;
+	pfree(string.data);
+	return fit;
+}
+
 /*
- * Raises JQ004 if a value has more than max_bytes, and 22023 if it nests too deep. what is the name
- * of the argument. queue is the name of the queue whose limit this is, or NULL.
+ * Raises JQ004 if a value has more than max_bytes, 22023 if it nests too deep, and 22021 if it has
+ * no form in UTF-8. what is the name of the argument. queue is the name of the queue whose limit
+ * this is, or NULL.
  */
 void
 json_check(const Jsonb *json, int32 max_bytes, const char *what, const char *queue)
 {
 	JsonFit fit = json_fit(json, max_bytes);
 
+	if (fit == JSON_NOT_UTF8)
+		utf8_error(what);
 	if (fit == JSON_TOO_DEEP)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("%s nests deeper than %d levels", what, JOBQ_MAX_JSON_DEPTH)));

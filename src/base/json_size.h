@@ -13,7 +13,8 @@ typedef enum JsonFit
 {
 	JSON_FITS,
 	JSON_TOO_LARGE,
-	JSON_TOO_DEEP
+	JSON_TOO_DEEP,
+	JSON_NOT_UTF8
 } JsonFit;
 
 extern int64 json_size(const Jsonb *json);

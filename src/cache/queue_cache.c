@@ -463,8 +463,8 @@ queue_ids(MemoryContext context, int32 **ids)
 }
 
 /*
- * Raises JQ004 if a value is larger than the queue allows, and 22023 if it nests too deep. json can
- * be NULL. what is the name of the argument.
+ * Raises the errors of json_check(), with the limit of the queue. json can be NULL. what is the
+ * name of the argument.
  */
 void
 queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *what)
