@@ -18,8 +18,8 @@ import (
 )
 
 // connection is one of the two connections of a worker. It connects again whenever that is
-// necessary. It works behind PgBouncer in transaction mode, because it names no statement and sets
-// nothing.
+// necessary. It works behind PgBouncer in transaction mode, because it sets nothing, and prepares
+// no statements there.
 type connection struct {
 	w       *Worker
 	role    string        // says in the log what the connection is for
@@ -27,6 +27,9 @@ type connection struct {
 	mutex   sync.Mutex    // protects pg and problem against other goroutines
 	pg      *pgconn.PgConn
 	problem string // why calls fail, until one succeeds
+
+	pooled   bool              // each transaction may get another session
+	prepared map[string]string // the names of the statements that the session keeps
 }
 
 const (
@@ -107,13 +110,15 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 	for i, a := range args {
 		values[i], formats[i] = a.value, a.format
 	}
-	r := c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1})
-	for r.NextRow() {
-		if row != nil {
-			row(r.Values())
+	r, err := c.send(ctx, sql, values, formats)
+	if err == nil {
+		for r.NextRow() {
+			if row != nil {
+				row(r.Values())
+			}
 		}
+		_, err = r.Close()
 	}
-	_, err := r.Close()
 	if err != nil && (c.pg.IsClosed() || sessionFault.MatchString(sqlState(err))) {
 		c.close()
 		return c.failed(err)
@@ -122,6 +127,32 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 		c.works()
 	}
 	return err
+}
+
+// send begins a statement. It prepares those that are sent for each job, because the server needs
+// longer to parse and plan them than to run them.
+func (c *connection) send(ctx context.Context, sql string, values [][]byte,
+	formats []int16) (*pgconn.ResultReader, error) {
+	if c.pooled || !strings.HasPrefix(sql, "SELECT jobq._") && !strings.HasPrefix(sql, "CALL ") {
+		return c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1}), nil
+	}
+	if c.prepared[sql] == "" {
+		name := fmt.Sprintf("jobq_%d", len(c.prepared))
+		if _, err := c.pg.Prepare(ctx, name, sql, nil); err != nil {
+			return nil, err
+		}
+		c.prepared[sql] = name
+	}
+	return c.pg.ExecPrepared(ctx, c.prepared[sql], values, formats, []int16{1}), nil
+}
+
+// isPooled returns true if a pooler has accepted the connection. That tells its client a process id
+// of its own making.
+func isPooled(pg *pgconn.PgConn) (bool, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
+	defer cancel()
+	r := pg.ExecParams(ctx, "SELECT pg_backend_pid()", nil, nil, nil, []int16{1}).Read()
+	return r.Err == nil && number(r.Rows[0][0]) != int64(pg.PID()), r.Err
 }
 
 // failed notes why a call has failed, and logs a new reason. It returns the error without its
@@ -184,6 +215,11 @@ func (c *connection) connect() error {
 	if err != nil {
 		return c.failed(err)
 	}
+	if c.pooled, err = isPooled(pg); err != nil {
+		_ = pg.Close(ctx)
+		return c.failed(err)
+	}
+	c.prepared = map[string]string{}
 	if within(c.w.over, 0, nil) {
 		_ = pg.Close(ctx)
 		return errStopped

@@ -11,6 +11,9 @@ import (
 // waitAny waits until a queue of the request probably has a job, and returns false if none comes.
 // Unlike a claim, it holds no snapshot meanwhile.
 func (w *Worker) waitAny(r *request, wait time.Duration) (found bool, err error) {
+	if w.claims.pooled { // other clients may be waiting for the session
+		wait = min(wait, claimWait)
+	}
 	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait_any($1, $2, NULL, NULL)",
 		[]arg{r.names, text(interval(wait))}, func(row [][]byte) { found = row[0] != nil })
 	return found, err
@@ -18,7 +21,7 @@ func (w *Worker) waitAny(r *request, wait time.Duration) (found bool, err error)
 
 // claim takes jobs, or waits for the first one. The jobs of one group lease follow each other.
 func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) {
-	// The server parses and plans each call, so it is as short as possible.
+	// Behind a pooler, the server parses and plans each call, so it is as short as possible.
 	err = w.claims.rows(wait+5*time.Second,
 		"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, $6, $7)",
 		[]arg{

@@ -1,4 +1,22 @@
 package jobq
 
+import "time"
+
 // Positions lets the tests compare the order of the arguments with that of the server.
 var Positions = positions
+
+// PreparedRuns completes no jobs twice in a new session, and returns how often the session has run
+// prepared statements.
+func PreparedRuns(w *Worker) (runs int64, err error) {
+	defer w.results.close()
+	none := ids(0, nil)
+	for i := 0; i < 2 && err == nil; i++ {
+		err = w.results.rows(time.Minute, "SELECT jobq._complete_many($1, $2, NULL)", []arg{none, none}, nil)
+	}
+	if err != nil {
+		return 0, err
+	}
+	err = w.results.rows(time.Minute, "SELECT generic_plans + custom_plans FROM pg_prepared_statements",
+		nil, func(row [][]byte) { runs = number(row[0]) })
+	return runs, err
+}

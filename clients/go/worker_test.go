@@ -681,3 +681,12 @@ func TestMistakesAreExplained(t *testing.T) {
 		equal(t, "logged", log.has(`its queue "mial" is not among`), name == "mail")
 	}
 }
+
+func TestDirectConnectionPreparesFrequentStatements(t *testing.T) {
+	w := worker(t, jobq.Queues{"any": 1})
+	for session := 0; session < 2; session++ {
+		runs, err := jobq.PreparedRuns(w)
+		equal(t, "the error", err, nil)
+		equal(t, "the runs", runs, int64(2))
+	}
+}

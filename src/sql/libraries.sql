@@ -1,9 +1,9 @@
 -- The functions that the libraries call for each job.
 --
--- The libraries prepare no statements, so that they work behind poolers. The server then needs much
--- longer to parse and plan a query with default arguments, casts and many columns than to run it.
--- So these functions have no defaults, and return one text. Each runs the code of the function
--- whose name it has, and needs the same privilege.
+-- The libraries prepare no statements behind a pooler, or on a connection of the application. The
+-- server then needs much longer to parse and plan a query with default arguments, casts and many
+-- columns than to run it. So these functions have no defaults, and return one text. Each runs the
+-- code of the function whose name it has, and needs the same privilege.
 
 CREATE FUNCTION jobq._enqueue(queue text, payload text, name text)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';

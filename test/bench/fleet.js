@@ -7,19 +7,22 @@ const { readFileSync } = require('node:fs');
 const { setTimeout: sleep } = require('node:timers/promises');
 const pg = require('pg');
 const { defineJob, Worker } = require('../../clients/node');
+const { Connection } = require('../../clients/node/src/connection');
 
 const WARM_UP = 5; // seconds
+const WAITING = `SELECT count(*)::int FROM pg_stat_activity
+	WHERE state = 'active' AND query LIKE 'CALL jobq.wait_any%' AND NOT EXISTS (SELECT FROM jobq.job)`;
 const [workers, rate, seconds] = process.argv.slice(2).map(Number);
 const payload = JSON.parse(readFileSync(`${__dirname}/baselines/payload.json`));
 const job = defineJob('mail', { queue: 'q' });
 const calls = new Map();
 
-// The libraries prepare no statements, so the driver sends each one to be parsed.
-const { parse } = pg.Connection.prototype;
-pg.Connection.prototype.parse = function (query) {
-	const name = /jobq\._?(\w+)\(/.exec(query.text)?.[1];
+// Counts the statements of the workers. Those of the producer go to its pool.
+const { query } = Connection.prototype;
+Connection.prototype.query = function (text, ...rest) {
+	const name = /jobq\._?(\w+)\(/.exec(text)?.[1];
 	if (name) calls.set(name, (calls.get(name) ?? 0) + 1);
-	parse.call(this, query);
+	return query.call(this, text, ...rest);
 };
 
 // Returns the number of jobs that it has enqueued, when the workers are idle again.
@@ -31,7 +34,7 @@ async function produce(pool, duration) {
 		sent.push(job.enqueue(pool, payload));
 	}
 	await Promise.all(sent);
-	await sleep(1500);
+	while ((await pool.query(WAITING)).rows[0].count < workers) await sleep(100);
 	return sent.length;
 }
 

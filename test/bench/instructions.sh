@@ -16,8 +16,8 @@
 # scheduler runs there, so each dequeue looks for delayed jobs that are due by itself.
 #
 # For the libraries, a whole server runs under valgrind, and the programs in life/ enqueue jobs one by one and run them. So it counts
-# the statements that the libraries really send, of which none is prepared. A claim includes its wait for the job. These counts
-# depend a little on timing, and leave out the background processes.
+# the statements that the libraries really send: through PgBouncer, where none is prepared, and directly, where the workers prepare
+# theirs. A claim includes its wait for the job. These counts depend a little on timing, and leave out the background processes.
 # shellcheck disable=SC2030,SC2031 # the subshell in count() has a JOBQ_TMP of its own on purpose
 set -euo pipefail
 
@@ -172,10 +172,24 @@ life()
 	rm "$JOBQ_TMP"/life.*
 }
 
+# pooled COMMAND...: runs it with a PgBouncer of its own as the server. Each client keeps its session, so all sessions are warm.
+pooled()
+{
+	local dir=$JOBQ_TMP/socket pid
+	printf '%s\n' '[databases]' "* = host=$dir port=$PGPORT user=postgres" '[pgbouncer]' "unix_socket_dir = $dir" \
+		'listen_port = 6432' 'auth_type = any' "pidfile = $dir/pooler.pid" "logfile = $dir/pooler.log" >"$dir/pooler.ini"
+	as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$dir/pooler.ini"
+	until pg_isready -q -p 6432; do sleep 0.1; done
+	pid=$(cat "$dir/pooler.pid")
+	PGPORT=6432 "$@" || { kill "$pid"; return 1; }
+	kill "$pid"
+}
+
 count_libraries()
 {
 	local small=$BENCH/baselines/payload.json large=$JOBQ_TMP/large.json calls=$((WARM + LIVES))
 	local node=(env "NODE_PATH=$JOBQ_TMP/node/node_modules" node "$BENCH/life/life.js" "$JOBQ_TMP/node")
+	local python=("$JOBQ_TMP/python/python" "$BENCH/life/life.py")
 	bash "$JOBQ_SRC/test/conformance/install.sh" node "$JOBQ_TMP/node"
 	bash "$JOBQ_SRC/test/conformance/install.sh" python "$JOBQ_TMP/python"
 	(. test/drivers/paths.sh && cd "$JOBQ_SRC/clients/go" && go build -o "$JOBQ_TMP/go" "$BENCH/life/life.go")
@@ -195,12 +209,15 @@ count_libraries()
 		sleep 1
 	done
 
-	life 'Node.js' 1 "${node[@]}" "$small" $calls 1
-	life 'Python' 1 "$JOBQ_TMP/python/python" "$BENCH/life/life.py" "$small" $calls
-	life 'Go' 1 "$JOBQ_TMP/go" "$small" $calls
-	life 'Node.js, 19 kB' 1 "${node[@]}" "$large" $calls 1
-	life 'Node.js, 19 kB of text' 1 "${node[@]}" "$large.text" $calls 1
-	life 'Node.js, 200' 200 "${node[@]}" "$small" $calls 200
+	life 'Node.js' 1 pooled "${node[@]}" "$small" $calls 1
+	life 'Python' 1 pooled "${python[@]}" "$small" $calls
+	life 'Go' 1 pooled "$JOBQ_TMP/go" "$small" $calls
+	life 'Node.js, direct' 1 "${node[@]}" "$small" $calls 1
+	life 'Python, direct' 1 "${python[@]}" "$small" $calls
+	life 'Go, direct' 1 "$JOBQ_TMP/go" "$small" $calls
+	life 'Node.js, direct, 19 kB' 1 "${node[@]}" "$large" $calls 1
+	life 'Node.js, direct, 19 kB of text' 1 "${node[@]}" "$large.text" $calls 1
+	life 'Node.js, direct, 200' 200 "${node[@]}" "$small" $calls 200
 	jobq_stop
 	wait # valgrind still writes its file
 }

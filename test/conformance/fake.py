@@ -260,6 +260,8 @@ class Worker:
 
     def take(self, queues, free):
         batch = min(64, self.chunk_size)
+        if FAULT == "long-wait" and self.taken > 0 and not self.jobs:
+            time.sleep(600)
         rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free, batch)
         if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
             self.queues.pop("q", None)

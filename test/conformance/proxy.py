@@ -36,7 +36,8 @@ class Link:
         self.proxy, self.client = proxy, client
         self.server = socket.create_connection(("127.0.0.1", proxy.target))
         self.purpose = None  # `claims` or `results`, as its statements tell
-        self.statement = b""  # what the client has parsed last
+        self.prepared = {}  # the texts of the statements that the client has parsed, by name
+        self.statement = b""  # what it is about to run
         self.losing = False  # the next answer is not passed on
         self.stalled = threading.Event()
         self.plain = 0  # answers of one byte that the server owes: no TLS
@@ -68,8 +69,12 @@ class Link:
     def look_at(self, kind, message):
         if kind is None and len(message) == 8:
             self.plain += 1
-        if kind in (b"P", b"Q"):
-            self.statement = message.lower()
+        first, _, rest = message[5:].partition(b"\0")
+        if kind == b"P":
+            self.prepared[first] = rest.lower()
+        if kind in (b"B", b"Q"):
+            name = rest.partition(b"\0")[0]
+            self.statement = first.lower() if kind == b"Q" else self.prepared.get(name, b"")
             if b"dequeue" in self.statement or b"wait_any" in self.statement:
                 self.purpose = "claims"
             elif b"complete_many" in self.statement or b"fail_many" in self.statement:

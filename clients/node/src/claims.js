@@ -183,12 +183,14 @@ class Claims {
 
 	// Waits without a snapshot, and so can wait for long. Returns whether a claim is worth trying.
 	async #longWait(some) {
+		// Other clients of a pooler may be waiting for the session.
+		const wait = this.#connection.pooled ? WAIT : LONG_WAIT;
 		this.#waitsLong = true;
 		try {
 			const [[queue]] = await this.#connection.query(
 				'CALL jobq.wait_any($1, $2, NULL, NULL)',
-				[arrayText(some.map((slots) => slots.name)), `${LONG_WAIT} ms`],
-				LONG_WAIT + GRACE,
+				[arrayText(some.map((slots) => slots.name)), `${wait} ms`],
+				wait + GRACE,
 			);
 			return queue !== null && this.claiming;
 		} catch (error) {

@@ -17,12 +17,15 @@ const CLOSE_GRACE = 1000; // what the server has to answer the end of the connec
 // another isolation level, or has no jobq that works. A new connection may reach a better one.
 const SESSION_FAULTS = /^(08|0A000|25006|3F000|42883|55000|57P)/;
 
+const SESSION = "SELECT current_setting('transaction_read_only'), pg_backend_pid()";
+
+// The statements for each job. The server needs longer to parse and plan them than to run them.
+const FREQUENT = /^(SELECT jobq\._|CALL )/;
+
 const sleep = (ms) =>
 	new Promise((resolve) => {
 		setTimeout(resolve, ms);
 	});
-
-const isOff = ([[value]]) => value === 'off';
 
 // True for errors after which the connection is useless.
 function brokeConnection(error) {
@@ -33,6 +36,8 @@ function brokeConnection(error) {
 
 class Connection {
 	problem = null; // why calls fail, until one succeeds
+	pooled = false; // each transaction may get another session
+	#prepared = new Map(); // the statements that the session keeps, by their text
 	#database;
 	#role;
 	#log;
@@ -72,7 +77,9 @@ class Connection {
 			client.connection.stream.destroy();
 		}, deadline);
 		try {
-			const result = await ask(client, text, values, read);
+			const statement = this.#statement(text);
+			const result = await ask(client, statement, values, read);
+			statement.isPrepared = true;
 			this.#answered();
 			return result;
 		} catch (error) {
@@ -87,6 +94,14 @@ class Connection {
 		} finally {
 			clearTimeout(timer);
 		}
+	}
+
+	#statement(text) {
+		if (this.pooled || !FREQUENT.test(text)) return { text };
+		if (!this.#prepared.has(text)) {
+			this.#prepared.set(text, { text, name: `jobq_${this.#prepared.size}` });
+		}
+		return this.#prepared.get(text);
 	}
 
 	#answered() {
@@ -155,20 +170,24 @@ class Connection {
 		client.on('error', () => this.#drop(client)).on('end', () => this.#drop(client));
 		const begin = async () => {
 			await client.connect();
-			return mayBeReadOnly || ask(client, 'SHOW transaction_read_only', [], isOff);
+			const [readOnly, pid] = await ask(client, { text: SESSION }, [], (rows) => rows[0]);
+			return { readOnly: readOnly === 'on' && !mayBeReadOnly, pid: Number(pid) };
 		};
 		try {
 			const limit = config.connectionTimeoutMillis || CONNECT_TIMEOUT;
-			const usable = await this.#within(limit, begin());
-			if (!usable || this.#closed) {
-				const why = usable === false ? 'is read-only' : 'has not answered in time';
+			const session = await this.#within(limit, begin());
+			if (!session || session.readOnly || this.#closed) {
+				const why = session?.readOnly ? 'is read-only' : 'has not answered in time';
 				throw new Error(`the server at ${client.host}, port ${client.port} ${why}`);
 			}
+			// A pooler tells its client a process id of its own making.
+			this.pooled = session.pid !== client.processID;
 		} catch (error) {
 			client.connection.stream.destroy();
 			throw error;
 		}
 		this.#client = client;
+		this.#prepared.clear();
 		return client;
 	}
 

@@ -5,12 +5,16 @@
 
 class Statement {
 	#text;
+	#name;
+	#isPrepared;
 	#values;
 	#rows = [];
 
 	// callback(error, rows) is called after the commit. pg replaces it for its query_timeout.
-	constructor(text, values, callback) {
+	constructor({ text, name = '', isPrepared = false }, values, callback) {
 		this.#text = text;
+		this.#name = name;
+		this.#isPrepared = isPrepared;
 		this.#values = values.map((value) => (value == null ? null : String(value)));
 		this.callback = callback;
 	}
@@ -18,8 +22,12 @@ class Statement {
 	submit(connection) {
 		connection.stream.cork();
 		try {
-			connection.parse({ text: this.#text });
-			connection.bind({ values: this.#values });
+			if (!this.#isPrepared) {
+				// After an error, the name can be taken or not.
+				if (this.#name) connection.close({ type: 'S', name: this.#name });
+				connection.parse({ text: this.#text, name: this.#name });
+			}
+			connection.bind({ statement: this.#name, values: this.#values });
 			connection.execute({});
 			connection.sync();
 		} finally {
@@ -43,8 +51,9 @@ class Statement {
 	}
 }
 
-// Runs a statement, and returns what read(rows) returns.
-function ask(client, text, values, read) {
+// Runs a statement, and returns what read(rows) returns. The statement is { text }, or else
+// { text, name, isPrepared } if the session is to keep it.
+function ask(client, statement, values, read) {
 	return new Promise((resolve, reject) => {
 		const answered = (refusal, rows) => {
 			try {
@@ -54,7 +63,7 @@ function ask(client, text, values, read) {
 				reject(error);
 			}
 		};
-		client.query(new Statement(text, values, answered));
+		client.query(new Statement(statement, values, answered));
 	});
 }
 

@@ -7,8 +7,9 @@ const { setTimeout: sleep, setImmediate } = require('timers/promises');
 const { AsyncLocalStorage } = require('async_hooks');
 const { spawn } = require('child_process');
 const { once } = require('events');
-const { Client, Connection, Pool } = require('pg');
+const { Client, Pool } = require('pg');
 const { defineJob, Worker, signal, Discard, runAll } = require('..');
+const { Connection } = require('../src/connection');
 const { errorText } = require('../src/error-text');
 const { hostsOf } = require('../src/hosts');
 const { Results } = require('../src/results');
@@ -231,9 +232,9 @@ test('the progress of a job is written before its own end, not that of others', 
 
 test('an idle worker claims once, and then only waits', async (t) => {
 	const job = defineJob('any', { queue: await queue(t) });
-	const parsed = t.mock.method(Connection.prototype, 'parse').mock;
+	const sent = t.mock.method(Connection.prototype, 'query').mock;
 	const calls = () =>
-		parsed.calls.flatMap((call) => /dequeue_any|wait_any/.exec(call.arguments[0].text) ?? []);
+		sent.calls.flatMap((call) => /dequeue_any|wait_any/.exec(call.arguments[0]) ?? []);
 	work(t, { [job.queue]: 1 }, [[job, calls]]);
 	await until('the worker waits', () => calls().includes('wait_any'));
 	const id = await job.enqueue({ query: sql });
@@ -481,4 +482,19 @@ test('SIGTERM still ends a program that has a worker beside a web server', async
 		['', 'SIGTERM'],
 		['stopped\n', 7],
 	]);
+});
+
+test('a direct connection prepares the frequent statements, also after a break', async (t) => {
+	const connection = new Connection(url, 'claims', { write() {} });
+	t.after(() => connection.close());
+	const complete = (ids) =>
+		connection.query('SELECT jobq._complete_many($1, $2, $3)', [ids, '{}', null], 60000);
+	for (let session = 0; session < 2; session++) {
+		await assert.rejects(complete('{'), { code: '22P02' });
+		await complete('{}');
+		await complete('{}');
+		const runs = 'SELECT generic_plans + custom_plans FROM pg_prepared_statements';
+		assert.deepEqual(await connection.query(runs, [], 60000), [['2']]);
+		connection.cut();
+	}
 });

@@ -23,6 +23,7 @@ import pytest
 from conftest import DATABASE, free_port, until, working
 
 import jobq
+from jobq._connection import Connection
 
 
 def test_both_kinds_of_handlers(db, queue, jobs):
@@ -763,3 +764,16 @@ def test_without_waiting_in_the_server(db, queue, jobs):
         until(lambda: worker.health()["last_claim_seconds"] is not None)
         nothing.enqueue_many(db, [0] * 50)
         assert set(jobs.states()) == {"completed"}
+
+
+def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break():
+    connection = Connection("", "claims")
+    call = "{}", "{}", None
+    for _ in range(2):
+        with pytest.raises(jobq.errors.ServerError):
+            connection.query("SELECT jobq._complete_many($1, $2, $3)", "{", "{}", None, timeout=60)
+        for _ in range(2):
+            assert connection.query("SELECT jobq._complete_many($1, $2, $3)", *call, timeout=60)
+        runs = "SELECT generic_plans + custom_plans FROM pg_prepared_statements"
+        assert connection.query(runs, timeout=60) == [("2",)]
+        connection.close()

@@ -294,8 +294,9 @@ class Claims(threading.Thread):
             _text.array(self._group_batch(q) for q in window),
         )
         self._idle = False
-        self.connection.send(_dequeue.CLAIM, *call, timeout=self._time_for_answer(wait_timeout))
+        timeout = self._time_for_answer(wait_timeout)
         try:
+            self.connection.send(_dequeue.CLAIM, *call, timeout=timeout)
             self._await_jobs()
         except ServerError as error:
             self._find_refused(window, error, now)

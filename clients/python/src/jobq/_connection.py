@@ -55,6 +55,9 @@ _VARIABLES = {
     "target_session_attrs": "PGTARGETSESSIONATTRS",
 }
 
+# The statements for each job. The server needs longer to parse and plan them than to run them.
+_FREQUENT = ("SELECT jobq._", "CALL ")
+
 FIRST_PAUSE = 0.05  # seconds
 LONGEST_PAUSE = 0.5
 
@@ -91,6 +94,8 @@ class Connection:
         self._refused: ServerError | None = None
         self._pause = 0.0
         self.problem: str | None = None  # why calls fail, until one succeeds
+        self.pooled = False  # each transaction may get another session
+        self._prepared: dict[str, bytes] = {}  # the names of the statements that the session keeps
 
     @property
     def connected(self) -> bool:
@@ -109,6 +114,14 @@ class Connection:
             raise Lost(str(error).strip() or repr(error)) from None
         self._connection = connection
         self._socket = connection.fileno()
+        self._prepared = {}
+        try:
+            self._begin(5, connection.pgconn.send_query, b"SELECT pg_backend_pid()")
+            pid = self._await(self._read)[0][0]
+        except ServerError as error:
+            raise self._lost(error) from None
+        # A pooler tells its client a process id of its own making.
+        self.pooled = pid != str(connection.pgconn.backend_pid)
         return connection
 
     def close(self) -> None:
@@ -130,23 +143,40 @@ class Connection:
     def query(self, sql: str, *values: str | None, timeout: float) -> Rows:
         """Runs one statement. Raises `Lost`, or `ServerError` if the server refuses it."""
         self.send(sql, *values, timeout=timeout)
-        while (rows := self.receive()) is None:  # send() may have read the answer already
-            self.wait()
-        return rows
+        return self._await(self.receive)
 
     # The parts of a query
 
     def send(self, sql: str, *values: str | None, timeout: float) -> None:
+        """Begins a statement. Raises `Lost`, or `ServerError` if it cannot be prepared."""
         pg = (self._connection or self._connect()).pgconn
-        self._end, self._rows, self._refused = time.monotonic() + timeout, [], None
         encoded = [None if v is None else v.encode(errors="replace") for v in values]
+        if self.pooled or not sql.startswith(_FREQUENT):
+            self._begin(timeout, pg.send_query_params, sql.encode(), encoded)
+            return
+        if sql not in self._prepared:
+            name = b"jobq_%d" % len(self._prepared)
+            self._begin(min(timeout, 5), pg.send_prepare, name, sql.encode())
+            self._await(self._read)
+            self._prepared[sql] = name
+        self._begin(timeout, pg.send_query_prepared, self._prepared[sql], encoded)
+
+    def _begin(self, timeout: float, send: Callable[..., None], *arguments: object) -> None:
+        assert self._connection is not None
+        pg = self._connection.pgconn
+        self._end, self._rows, self._refused = time.monotonic() + timeout, [], None
         try:
-            pg.send_query_params(sql.encode(), encoded)
+            send(*arguments)
             while pg.flush():
                 self.wait(select.POLLIN | select.POLLOUT)
                 pg.consume_input()
         except psycopg.Error as error:
             raise self._lost(error) from None
+
+    def _await(self, read: Callable[[], Rows | None]) -> Rows:
+        while (rows := read()) is None:  # _begin() may have read the answer already
+            self.wait()
+        return rows
 
     def fileno(self) -> int:
         return self._socket
@@ -164,6 +194,13 @@ class Connection:
 
     def receive(self) -> Rows | None:
         """Reads what has come, without waiting. Returns None if the answer is not complete."""
+        rows = self._read()
+        if rows is not None and self.problem is not None:
+            log.info("the connection for %s works again", self._role)
+            self.problem, self._pause = None, 0
+        return rows
+
+    def _read(self) -> Rows | None:
         assert self._connection is not None
         pg = self._connection.pgconn
         try:
@@ -182,9 +219,6 @@ class Connection:
             if self._refused.sqlstate.startswith(_SESSION_FAULTS):
                 raise self._lost(self._refused)
             raise self._refused
-        if self.problem is not None:
-            log.info("the connection for %s works again", self._role)
-            self.problem, self._pause = None, 0
         rows, self._rows = self._rows, []
         return rows
 

@@ -14,8 +14,8 @@ MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for 
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
 IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
 
-# Gets the queues, max_jobs, worker, wait, max_each and group_batch_each of jobq.dequeue_any. The
-# server parses and plans each call, so it is as short as possible.
+# Gets the queues, max_jobs, worker, wait, max_each and group_batch_each of jobq.dequeue_any. Behind
+# a pooler, the server parses and plans each call, so it is as short as possible.
 CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, {MAX_BYTES}, $6)"
 PROBE = "SELECT FROM jobq.dequeue_any($1, max_each => '{0}')"
 _WAIT = "CALL jobq.wait_any($1, $2, NULL, NULL)"
@@ -52,6 +52,8 @@ def _value(text: str) -> Any:
 
 def wait_any(connection: Connection, queues: Iterable[str], seconds: float) -> bool:
     """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot."""
+    if connection.pooled:  # other clients may be waiting for the session
+        seconds = min(seconds, CLAIM_WAIT)
     call = _text.array(queues), f"{seconds:.3f} s"
     rows = connection.query(_WAIT, *call, timeout=seconds + 5)
     return rows[0][0] is not None
