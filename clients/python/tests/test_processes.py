@@ -75,6 +75,9 @@ def test_a_crash_and_the_time_limit_end_only_their_own_job(db, queue, jobs, tmp_
     work.enqueue_many(db, ["quick"] * 50)
     with working(work, processes=2) as worker:
         assert jobs.states() == ["dead"] * 3 + ["completed"] * 50
+        while not (tmp_path / "pids").exists():  # the limit has come before the process was up
+            work.enqueue(db, "deaf", max_attempts=1, timeout="10 s")
+            until(jobs.ended)
         until(lambda: worker.health()["running"] == 0)
         until(lambda: all(map(has_ended, (tmp_path / "pids").read_text().split())))
     assert "has ended by signal 9" in jobs.column("last_error")[0]
