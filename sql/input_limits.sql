@@ -63,7 +63,7 @@ SELECT outcome(format('SELECT jobq.complete(%s, %s)', id, token)) FROM (VALUES (
 	('-9223372036854775808', '-9223372036854775808')) v (id, token);
 SELECT count(*) FROM unnest('{0,-1,9223372036854775807,-9223372036854775808}'::bigint[]) id, jobq.job(id);
 
--- An error text that is not valid in any encoding, where the server lets it in: kept as it is, fail succeeds.
+-- An error text that is not valid in any encoding, where the server lets it in: it is escaped, and fail succeeds.
 CREATE DATABASE regress_jobq_ascii ENCODING 'SQL_ASCII' LOCALE 'C' LOCALE_PROVIDER libc TEMPLATE template0;
 SELECT current_database() AS home \gset
 \c regress_jobq_ascii
@@ -71,10 +71,18 @@ CREATE EXTENSION jobq;
 SELECT jobq.create_queue('q', max_attempts => 2);
 SELECT jobq.enqueue('q', '{"n": 1}') AS job \gset
 SELECT jobq.fail(job_id, token, E'bad \xff\xfe bytes', '0') FROM jobq.dequeue('q');
-SELECT encode(last_error::bytea, 'escape') FROM jobq.job(:job);
+SELECT last_error FROM jobq.job(:job);
 SELECT jobq.fail(job_id, token, repeat(E'\xff', 10000)) FROM jobq.dequeue('q');
 SELECT octet_length(last_error) FROM jobq.dead_letters;
 SELECT octet_length(f ->> 'error') FROM jobq.dead_letters, jsonb_array_elements(failures) f;
+
+-- No character of UTF-8 is cut, and a worker can read the error in the header of a dead letter.
+SELECT jobq.create_queue('morgue'), jobq.create_queue('dying', max_attempts => 1, dead_letter_queue => 'morgue');
+SELECT count(*) FROM jobq.enqueue_many('dying', '[1, 2]');
+SELECT jobq.fail(job_id, token, 'x' || repeat(E'\xc3\xa9', 5000)) FROM jobq.dequeue('dying');
+SELECT jobq.fail(job_id, token, E'caf\xe9') FROM jobq.dequeue('dying');
+SELECT payload, length(convert_to(error, 'UTF8'), 'UTF8') AS characters, error ~ '\\x' AS escaped
+	FROM jobq.dequeue('morgue', 2), LATERAL (SELECT jsonb_path_query_first(headers, '$.*.error') #>> '{}') e (error) ORDER BY 1;
 
 -- What a worker gets must have a form in UTF-8. Otherwise the server could not send the claim.
 \set VERBOSITY sqlstate

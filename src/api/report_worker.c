@@ -11,7 +11,6 @@
 #include "postgres.h"
 
 #include "catalog/pg_type.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
@@ -19,6 +18,7 @@
 #include "api/queue_set.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "shmem/worker_reports.h"
@@ -46,7 +46,7 @@ copy_label(FunctionCallInfo fcinfo, int argno, char *label, int size)
 {
 	char *given = PG_ARGISNULL(argno) ? "" : text_to_cstring(PG_GETARG_TEXT_PP(argno));
 
-	strlcpy(label, given, pg_mbcliplen(given, strlen(given), size - 1) + 1);
+	strlcpy(label, given, utf8_clip(given, strlen(given), size - 1) + 1);
 }
 
 /* Adds a queue to the report, unless it has that queue already or is full. */

@@ -14,7 +14,6 @@
 #include "access/xact.h"
 #include "catalog/objectaccess.h"
 #include "fmgr.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/dsm.h"
@@ -31,6 +30,7 @@
 #include "base/clock.h"
 #include "base/compat.h"
 #include "base/role_session.h"
+#include "base/utf8.h"
 #include "jobs/backoff.h"
 #include "jobs/backoff_call.h"
 
@@ -163,7 +163,7 @@ answer(BackoffCall *call, TimeoutId timer)
 						   : edata->message;
 		call->delay = -1;
 		strlcpy(call->message, message,
-				pg_mbcliplen(message, strlen(message), sizeof(call->message) - 1) + 1);
+				utf8_clip(message, strlen(message), sizeof(call->message) - 1) + 1);
 		FreeErrorData(edata);
 	}
 	PG_END_TRY();

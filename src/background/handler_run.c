@@ -57,6 +57,7 @@
 #include "base/clock.h"
 #include "base/guc.h"
 #include "base/role_session.h"
+#include "base/utf8.h"
 
 #define TICK_MS 20
 /*
@@ -362,11 +363,7 @@ add_text(StringInfo buf, const char *label, const char *text)
 	appendBinaryStringInfo(buf, text, valid);
 	if (text[len] != '\0' && len - valid < MAX_MULTIBYTE_CHAR_LEN)
 		return; /* the limit has cut the last character */
-	for (int i = valid; i < len; i++)
-		if (IS_HIGHBIT_SET(text[i]))
-			appendStringInfo(buf, "\\x%02x", (unsigned char) text[i]);
-		else
-			appendStringInfoChar(buf, text[i]);
+	utf8_append_escaped(buf, text + valid, len - valid);
 }
 
 /*

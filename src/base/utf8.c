@@ -1,11 +1,12 @@
 /*-------------------------------------------------------------------------
  *
  * utf8.c
- *		Checks that a text can reach a client that reads UTF-8.
+ *		Keeps texts readable for clients that use UTF-8.
  *
  * A database in SQL_ASCII takes any byte, and some other encodings have characters that Unicode
  * lacks. The server could not send a job with such a text to a worker, and the whole claim would
- * fail, with all other jobs in it. So the call that brings the text fails instead.
+ * fail, with all other jobs in it. So the call that brings the text fails instead. Only the text of
+ * an error is escaped, because a worker must always be able to fail its job.
  *
  *-------------------------------------------------------------------------
  */
@@ -40,6 +41,43 @@ utf8_can_hold(const char *data, int bytes)
 		bytes -= done;
 	}
 	return true;
+}
+
+/* Appends a text, and writes each byte that is not ASCII as \x and two hex digits. */
+void
+utf8_append_escaped(StringInfo out, const char *data, int bytes)
+{
+	for (int i = 0; i < bytes; i++)
+		if (IS_HIGHBIT_SET(data[i]))
+			appendStringInfo(out, "\\x%02x", (unsigned char) data[i]);
+		else
+			appendStringInfoChar(out, data[i]);
+}
+
+/*
+ * Like pg_mbcliplen(): returns the length of the whole characters that fit into max_bytes. In
+ * SQL_ASCII, that function takes each byte for a character, so it would split those of UTF-8.
+ */
+int
+utf8_clip(const char *data, int bytes, int max_bytes)
+{
+	int encoding = GetDatabaseEncoding();
+
+	if (bytes <= max_bytes)
+		return bytes;
+	return pg_encoding_mbcliplen(encoding == PG_SQL_ASCII ? PG_UTF8 : encoding, data, bytes,
+								 max_bytes);
+}
+
+/* The same for pg_mbcharcliplen() and a C string. In SQL_ASCII, the limit is one of bytes. */
+int
+utf8_clip_chars(const char *string, int max_chars)
+{
+	int bytes = (int) strlen(string);
+
+	if (GetDatabaseEncoding() == PG_SQL_ASCII)
+		return utf8_clip(string, bytes, max_chars);
+	return pg_mbcharcliplen(string, bytes, max_chars);
 }
 
 /* Raises 22021 for a text that has no form in UTF-8. what is the name of the argument. */

@@ -1,9 +1,10 @@
-/* utf8.h: checks that a text can reach a client that reads UTF-8 */
+/* utf8.h: keeps texts readable for clients that use UTF-8 */
 #ifndef JOBQ_UTF8_H
 #define JOBQ_UTF8_H
 
 #include "jobq.h"
 
+#include "lib/stringinfo.h"
 #include "mb/pg_wchar.h"
 
 #include "base/compat.h"
@@ -18,6 +19,9 @@ utf8_is_certain(void)
 }
 
 extern bool utf8_can_hold(const char *data, int bytes);
+extern void utf8_append_escaped(StringInfo out, const char *data, int bytes);
+extern int utf8_clip(const char *data, int bytes, int max_bytes);
+extern int utf8_clip_chars(const char *string, int max_chars);
 JOBQ_NORETURN extern void utf8_error(const char *what);
 
 #endif

@@ -25,7 +25,6 @@
 #include "catalog/pg_authid.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/array.h"
@@ -40,6 +39,7 @@
 #include "utils/syscache.h"
 
 #include "base/args.h"
+#include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -306,7 +306,7 @@ privileges_queue(const text *name, uint32 privileges)
 	if (queue == NULL &&
 		(privileges_on_all(GetUserId()) != 0 || privileges_may_create(GetUserId())))
 		(void) queue_by_name(name); /* raises 42704 */
-	length = pg_mbcliplen(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
+	length = utf8_clip(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
 
 	ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 					errmsg("permission denied for queue \"%.*s\"", length, VARDATA_ANY(name)),

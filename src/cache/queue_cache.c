@@ -15,7 +15,6 @@
 #include "access/htup_details.h"
 #include "access/table.h"
 #include "common/hashfn.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -28,6 +27,7 @@
 #include "base/clock.h"
 #include "base/event_kind.h"
 #include "base/json_size.h"
+#include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
@@ -406,7 +406,7 @@ queue_find(const text *name)
 void
 queue_not_found(const text *name)
 {
-	int length = pg_mbcliplen(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
+	int length = utf8_clip(VARDATA_ANY(name), VARSIZE_ANY_EXHDR(name), JOBQ_MAX_QUEUE_NAME);
 
 	ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
 					errmsg("queue \"%.*s\" does not exist", length, VARDATA_ANY(name)),

@@ -20,12 +20,12 @@
 #include "postgres.h"
 
 #include "access/xact.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/utf8.h"
 #include "jobs/event_buffer.h"
 #include "transaction/note_list.h"
 #include "transaction/wake.h"
@@ -73,9 +73,7 @@ copy_text(char *to, int capacity, const text *from)
 
 	if (from == NULL)
 		return 0;
-	bytes = VARSIZE_ANY_EXHDR(from);
-	if (bytes > capacity)
-		bytes = pg_mbcliplen(VARDATA_ANY(from), bytes, capacity);
+	bytes = utf8_clip(VARDATA_ANY(from), VARSIZE_ANY_EXHDR(from), capacity);
 	memcpy(to, VARDATA_ANY(from), bytes);
 	return bytes;
 }

@@ -11,7 +11,6 @@
 
 #include "access/xact.h"
 #include "catalog/pg_type.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/datetime.h"
 #include "utils/builtins.h"
@@ -22,6 +21,7 @@
 
 #include "base/clock.h"
 #include "base/jsonb_push.h"
+#include "base/utf8.h"
 #include "jobs/backoff.h"
 #include "jobs/backoff_call.h"
 #include "jobs/dependency.h"
@@ -466,20 +466,26 @@ transition_wait(JobTables *r, QueueInfo *queue, TupleTableSlot *job, int32 attem
 	}
 }
 
-/* Returns the error text, cut after a whole character if it is longer than jobq stores. */
+/*
+ * Returns the error text as jobq stores it: cut after a whole character if it is too long, and
+ * escaped if it has no form in UTF-8.
+ */
 const text *
 transition_cut_error(const text *error)
 {
-	int bytes;
+	const char *data;
 	int kept;
+	StringInfoData escaped;
 
 	if (error == NULL)
 		return NULL;
-	bytes = VARSIZE_ANY_EXHDR(error);
-	if (bytes <= JOBQ_MAX_ERROR_BYTES)
-		return error;
-	kept = pg_mbcliplen(VARDATA_ANY(error), bytes, JOBQ_MAX_ERROR_BYTES);
-	return cstring_to_text_with_len(VARDATA_ANY(error), kept);
+	data = VARDATA_ANY(error);
+	kept = utf8_clip(data, VARSIZE_ANY_EXHDR(error), JOBQ_MAX_ERROR_BYTES);
+	if (utf8_is_certain() || utf8_can_hold(data, kept))
+		return kept == VARSIZE_ANY_EXHDR(error) ? error : cstring_to_text_with_len(data, kept);
+	initStringInfo(&escaped);
+	utf8_append_escaped(&escaped, data, kept);
+	return cstring_to_text_with_len(escaped.data, Min(escaped.len, JOBQ_MAX_ERROR_BYTES));
 }
 
 /*

@@ -17,7 +17,6 @@
 #include "postgres.h"
 
 #include "catalog/pg_type.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
@@ -29,6 +28,7 @@
 #include "base/clock.h"
 #include "base/debug.h"
 #include "base/subtransaction.h"
+#include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -377,7 +377,7 @@ note_failure(Due *d, ErrorData *error)
 							   : pstrdup(error->message);
 	SpiScope scope;
 
-	text[pg_mbcliplen(text, strlen(text), MAX_ERROR)] = '\0';
+	text[utf8_clip(text, strlen(text), MAX_ERROR)] = '\0';
 	d->njobs = d->nruns = 0;
 	d->last_job = 0;
 	if (!d->planned)

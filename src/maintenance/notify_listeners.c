@@ -13,7 +13,6 @@
 
 #include "catalog/pg_type.h"
 #include "commands/async.h"
-#include "mb/pg_wchar.h"
 #include "utils/datetime.h"
 #include "utils/json.h"
 #include "utils/jsonb.h"
@@ -21,6 +20,7 @@
 
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/utf8.h"
 #include "cache/installation.h"
 #include "jobs/event_buffer.h"
 #include "maintenance/task.h"
@@ -43,7 +43,7 @@ channel_name(const char *prefix, const char *queue)
 	int len = strlen(name);
 
 	if (len >= NAMEDATALEN)
-		name[pg_mbcliplen(name, len, NAMEDATALEN - 1)] = '\0';
+		name[utf8_clip(name, len, NAMEDATALEN - 1)] = '\0';
 	return name;
 }
 

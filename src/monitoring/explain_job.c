@@ -15,7 +15,6 @@
 #include "access/xlog.h"
 #include "catalog/pg_type.h"
 #include "lib/stringinfo.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
@@ -26,6 +25,7 @@
 #include "base/args.h"
 #include "base/clock.h"
 #include "base/guc.h"
+#include "base/utf8.h"
 #include "cache/handler_cache.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
@@ -212,8 +212,7 @@ say_returned(Explain *e)
 	if (returned == NULL || DatumGetTimestampTz(slot_value(job->slot, Anum_job_run_at)) != since)
 		return false;
 	why = text_to_cstring(returned);
-	say(e, "returned", "It was returned by %.*s",
-		pg_mbcharcliplen(why, (int) strlen(why), ERROR_CHARS), why);
+	say(e, "returned", "It was returned by %.*s", utf8_clip_chars(why, ERROR_CHARS), why);
 	return true;
 }
 
@@ -241,8 +240,7 @@ say_details(Explain *e)
 		say(e, "cancel_requested",
 			"The job will be cancelled when this attempt ends, unless the worker completes it.");
 	if (error && job->outcome != OUTCOME_COMPLETED)
-		say(e, "last_error", "Last error: %.*s",
-			pg_mbcharcliplen(error, (int) strlen(error), ERROR_CHARS), error);
+		say(e, "last_error", "Last error: %.*s", utf8_clip_chars(error, ERROR_CHARS), error);
 	if (job->moved)
 		say(e, "moved", "It has died before, and was moved to this dead letter queue.");
 	if (job->outcome == OUTCOME_DEAD || (job->moved && is_waiting(e)))

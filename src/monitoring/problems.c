@@ -16,7 +16,6 @@
 
 #include "catalog/pg_type.h"
 #include "funcapi.h"
-#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
@@ -26,6 +25,7 @@
 
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/utf8.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -322,7 +322,7 @@ ids_column(uint64 row, int column, int *n)
 static const char *
 quoted_error(const char *line)
 {
-	return pnstrdup(line, pg_mbcharcliplen(line, strlen(line), QUOTED_ERROR));
+	return pnstrdup(line, utf8_clip_chars(line, QUOTED_ERROR));
 }
 
 /* Notes that the last problem is about a dead job. The first such job is its example. */

@@ -9,9 +9,9 @@
  */
 #include "postgres.h"
 
-#include "mb/pg_wchar.h"
 #include "utils/builtins.h"
 
+#include "base/utf8.h"
 #include "store/store.h"
 
 #define KIND_READ 1000  /* bytes of the error that count */
@@ -53,7 +53,7 @@ copy_word(char *to, const char *word, int n)
 static int
 clip(const char *bytes, int n, int most)
 {
-	return n <= most ? n : pg_mbcliplen(bytes, n, most);
+	return utf8_clip(bytes, n, most);
 }
 
 /* Returns the first line of an error that is not blank, and sets *end. Reads KIND_READ bytes. */
