@@ -2,6 +2,7 @@ package jobq
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -28,8 +29,9 @@ type connection struct {
 	pg      *pgconn.PgConn
 	problem string // why calls fail, until one succeeds
 
-	pooled   bool              // each transaction may get another session
-	prepared map[string]string // the names of the statements that the session keeps
+	pooled         bool              // each transaction may get another session
+	sessionChanges bool              // an error has shown that
+	prepared       map[string]string // the names of the statements that the session keeps
 }
 
 const (
@@ -43,6 +45,9 @@ var errStopped = errors.New("the worker has stopped")
 // These errors are about the session or its server, not about the statement: it is read-only, has
 // another isolation level, or has no jobq that works. A new connection may reach a better one.
 var sessionFault = regexp.MustCompile("^(08|0A000|25006|3F000|42883|55000|57P)")
+
+// A prepared statement is missing, or exists already. So the connection leads to a pooler after all.
+var otherSession = regexp.MustCompile("^(26000|42P05)$")
 
 // parseConfig reads a URL as a pool of pgx does, so that one URL serves the pool and the worker.
 // The server would refuse the parameters that are meant for pgx.
@@ -119,12 +124,15 @@ func (c *connection) rows(limit time.Duration, sql string, args []arg, row func(
 		}
 		_, err = r.Close()
 	}
-	if err != nil && (c.pg.IsClosed() || sessionFault.MatchString(sqlState(err))) {
-		c.close()
-		return c.failed(err)
-	}
 	if err == nil {
 		c.works()
+		return nil
+	}
+	changed := otherSession.MatchString(sqlState(err))
+	c.sessionChanges = c.sessionChanges || changed
+	if changed || c.pg.IsClosed() || sessionFault.MatchString(sqlState(err)) {
+		c.close()
+		return c.failed(err)
 	}
 	return err
 }
@@ -137,7 +145,8 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 		return c.pg.ExecParams(ctx, sql, values, nil, formats, []int16{1}), nil
 	}
 	if c.prepared[sql] == "" {
-		name := fmt.Sprintf("jobq_%d", len(c.prepared))
+		// The name depends on the text, so that it means the same in each session.
+		name := fmt.Sprintf("jobq_%.8x", sha256.Sum256([]byte(sql)))
 		if _, err := c.pg.Prepare(ctx, name, sql, nil); err != nil {
 			return nil, err
 		}
@@ -146,9 +155,12 @@ func (c *connection) send(ctx context.Context, sql string, values [][]byte,
 	return c.pg.ExecPrepared(ctx, c.prepared[sql], values, formats, []int16{1}), nil
 }
 
-// isPooled returns true if a pooler has accepted the connection. That tells its client a process id
-// of its own making.
-func isPooled(pg *pgconn.PgConn) (bool, error) {
+// isPooled returns true if a pooler has accepted the connection. Most poolers tell their clients a
+// process id of their own making.
+func (c *connection) isPooled(pg *pgconn.PgConn) (bool, error) {
+	if c.sessionChanges {
+		return true, nil
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), connectTimeout)
 	defer cancel()
 	r := pg.ExecParams(ctx, "SELECT pg_backend_pid()", nil, nil, nil, []int16{1}).Read()
@@ -215,7 +227,7 @@ func (c *connection) connect() error {
 	if err != nil {
 		return c.failed(err)
 	}
-	if c.pooled, err = isPooled(pg); err != nil {
+	if c.pooled, err = c.isPooled(pg); err != nil {
 		_ = pg.Close(ctx)
 		return c.failed(err)
 	}

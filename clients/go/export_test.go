@@ -6,12 +6,15 @@ import "time"
 var Positions = positions
 
 // PreparedRuns completes no jobs twice in a new session, and returns how often the session has run
-// prepared statements.
-func PreparedRuns(w *Worker) (runs int64, err error) {
+// prepared statements. After each completion, it runs the statement between.
+func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 	defer w.results.close()
 	none := ids(0, nil)
 	for i := 0; i < 2 && err == nil; i++ {
 		err = w.results.rows(time.Minute, "SELECT jobq._complete_many($1, $2, NULL)", []arg{none, none}, nil)
+		if err == nil {
+			err = w.results.rows(time.Minute, between, nil, nil)
+		}
 	}
 	if err != nil {
 		return 0, err

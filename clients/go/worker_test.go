@@ -685,8 +685,14 @@ func TestMistakesAreExplained(t *testing.T) {
 func TestDirectConnectionPreparesFrequentStatements(t *testing.T) {
 	w := worker(t, jobq.Queues{"any": 1})
 	for session := 0; session < 2; session++ {
-		runs, err := jobq.PreparedRuns(w)
+		runs, err := jobq.PreparedRuns(w, "SELECT")
 		equal(t, "the error", err, nil)
 		equal(t, "the runs", runs, int64(2))
 	}
+
+	// As behind a pooler that passes on the process id of the server.
+	_, err := jobq.PreparedRuns(w, "DEALLOCATE ALL")
+	equal(t, "the first try fails", err != nil, true)
+	_, err = jobq.PreparedRuns(w, "DEALLOCATE ALL")
+	equal(t, "the error of the second", err, nil)
 }

@@ -2,6 +2,7 @@
 // order of the calls.
 'use strict';
 
+const { createHash } = require('crypto');
 const { setTimeout, clearTimeout } = require('timers');
 const { Client } = require('pg');
 const { reasonOf } = require('./error-text');
@@ -16,6 +17,9 @@ const CLOSE_GRACE = 1000; // what the server has to answer the end of the connec
 // These errors are about the session or its server, not about the statement: it is read-only, has
 // another isolation level, or has no jobq that works. A new connection may reach a better one.
 const SESSION_FAULTS = /^(08|0A000|25006|3F000|42883|55000|57P)/;
+
+// A prepared statement is missing, or exists already. So the connection leads to a pooler after all.
+const OTHER_SESSION = /^(26000|42P05)$/;
 
 const SESSION = "SELECT current_setting('transaction_read_only'), pg_backend_pid()";
 
@@ -37,6 +41,7 @@ function brokeConnection(error) {
 class Connection {
 	problem = null; // why calls fail, until one succeeds
 	pooled = false; // each transaction may get another session
+	#sessionChanges = false; // an error has shown that
 	#prepared = new Map(); // the statements that the session keeps, by their text
 	#database;
 	#role;
@@ -83,7 +88,9 @@ class Connection {
 			this.#answered();
 			return result;
 		} catch (error) {
-			if (late || brokeConnection(error)) {
+			const otherSession = OTHER_SESSION.test(error.code);
+			this.#sessionChanges ||= otherSession;
+			if (late || otherSession || brokeConnection(error)) {
 				error.disconnected = true;
 				if (client !== this.#cut) {
 					this.failed(late ? `the server has not answered for ${deadline} ms` : error);
@@ -99,7 +106,9 @@ class Connection {
 	#statement(text) {
 		if (this.pooled || !FREQUENT.test(text)) return { text };
 		if (!this.#prepared.has(text)) {
-			this.#prepared.set(text, { text, name: `jobq_${this.#prepared.size}` });
+			// The name depends on the text, so that it means the same in each session.
+			const hash = createHash('sha256').update(text).digest('hex');
+			this.#prepared.set(text, { text, name: `jobq_${hash.slice(0, 16)}` });
 		}
 		return this.#prepared.get(text);
 	}
@@ -180,8 +189,8 @@ class Connection {
 				const why = session?.readOnly ? 'is read-only' : 'has not answered in time';
 				throw new Error(`the server at ${client.host}, port ${client.port} ${why}`);
 			}
-			// A pooler tells its client a process id of its own making.
-			this.pooled = session.pid !== client.processID;
+			// Most poolers tell their clients a process id of their own making.
+			this.pooled = this.#sessionChanges || session.pid !== client.processID;
 		} catch (error) {
 			client.connection.stream.destroy();
 			throw error;

@@ -497,4 +497,11 @@ test('a direct connection prepares the frequent statements, also after a break',
 		assert.deepEqual(await connection.query(runs, [], 60000), [['2']]);
 		connection.cut();
 	}
+
+	// As behind a pooler that passes on the process id of the server.
+	await complete('{}');
+	await connection.query('DEALLOCATE ALL', [], 60000);
+	await assert.rejects(complete('{}'), { disconnected: true });
+	await complete('{}');
+	assert.deepEqual(await connection.query('SELECT FROM pg_prepared_statements', [], 60000), []);
 });

@@ -23,7 +23,7 @@ import pytest
 from conftest import DATABASE, free_port, until, working
 
 import jobq
-from jobq._connection import Connection
+from jobq._connection import Connection, Lost
 
 
 def test_both_kinds_of_handlers(db, queue, jobs):
@@ -768,12 +768,24 @@ def test_without_waiting_in_the_server(db, queue, jobs):
 
 def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break():
     connection = Connection("", "claims")
-    call = "{}", "{}", None
+    query = functools.partial(connection.query, timeout=60)
+
+    def complete(ids):
+        query("SELECT jobq._complete_many($1, $2, $3)", ids, "{}", None)
+
     for _ in range(2):
         with pytest.raises(jobq.errors.ServerError):
-            connection.query("SELECT jobq._complete_many($1, $2, $3)", "{", "{}", None, timeout=60)
-        for _ in range(2):
-            assert connection.query("SELECT jobq._complete_many($1, $2, $3)", *call, timeout=60)
-        runs = "SELECT generic_plans + custom_plans FROM pg_prepared_statements"
-        assert connection.query(runs, timeout=60) == [("2",)]
+            complete("{")
+        complete("{}")
+        complete("{}")
+        assert query("SELECT generic_plans + custom_plans FROM pg_prepared_statements") == [("2",)]
         connection.close()
+
+    # As behind a pooler that passes on the process id of the server.
+    complete("{}")
+    query("DEALLOCATE ALL")
+    with pytest.raises(Lost):
+        complete("{}")
+    complete("{}")
+    assert query("SELECT FROM pg_prepared_statements") == []
+    connection.close()

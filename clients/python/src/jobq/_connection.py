@@ -7,6 +7,7 @@ for ever for the answer of a server whose network has gone.
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import logging
 import os
 import random
@@ -40,6 +41,9 @@ _TEXTS = (
 # These errors are about the session or its server, not about the statement: it is read-only, has
 # another isolation level, or has no jobq that works. A new connection may reach a better one.
 _SESSION_FAULTS = ("08", "0A000", "25006", "3F000", "42883", "55000", "57P")
+
+# A prepared statement is missing, or exists already. So the connection leads to a pooler after all.
+_OTHER_SESSION = ("26000", "42P05")
 
 # The URL and the PG variables can choose otherwise. After a failover that moves the address, the
 # next keepalive tells that the connection is dead.
@@ -95,6 +99,7 @@ class Connection:
         self._pause = 0.0
         self.problem: str | None = None  # why calls fail, until one succeeds
         self.pooled = False  # each transaction may get another session
+        self._session_changes = False  # an error has shown that
         self._prepared: dict[str, bytes] = {}  # the names of the statements that the session keeps
 
     @property
@@ -120,8 +125,8 @@ class Connection:
             pid = self._await(self._read)[0][0]
         except ServerError as error:
             raise self._lost(error) from None
-        # A pooler tells its client a process id of its own making.
-        self.pooled = pid != str(connection.pgconn.backend_pid)
+        # Most poolers tell their clients a process id of their own making.
+        self.pooled = self._session_changes or pid != str(connection.pgconn.backend_pid)
         return connection
 
     def close(self) -> None:
@@ -155,7 +160,8 @@ class Connection:
             self._begin(timeout, pg.send_query_params, sql.encode(), encoded)
             return
         if sql not in self._prepared:
-            name = b"jobq_%d" % len(self._prepared)
+            # The name depends on the text, so that it means the same in each session.
+            name = f"jobq_{hashlib.sha256(sql.encode()).hexdigest()[:16]}".encode()
             self._begin(min(timeout, 5), pg.send_prepare, name, sql.encode())
             self._await(self._read)
             self._prepared[sql] = name
@@ -216,7 +222,8 @@ class Connection:
         if pg.status == _BROKEN:
             raise self._lost(self._refused or "the connection has broken")
         if self._refused is not None:
-            if self._refused.sqlstate.startswith(_SESSION_FAULTS):
+            self._session_changes |= self._refused.sqlstate in _OTHER_SESSION
+            if self._refused.sqlstate.startswith(_SESSION_FAULTS + _OTHER_SESSION):
                 raise self._lost(self._refused)
             raise self._refused
         rows, self._rows = self._rows, []
