@@ -35,6 +35,7 @@ demo            quick  10     demo       examples/demo.sh
 libraries       more   45     libraries  test/conformance/libraries.sh
 pg17-short      more   45     test       test/check.sh pg17 packager
 model           more   40     model      test/model/run.sh
+tap-long        more   25     test       test/lib/installcheck.sh tap-long
 dashboard       more   20     dashboard  tools/web/test/run.sh
 router          more   15     test       test/lib/installcheck.sh router
 databases       more   15     test       test/lib/installcheck.sh tap test/t/095_many_databases.pl

@@ -231,8 +231,6 @@ class Worker:
 
     def free(self, queue):
         slots = self.queues[queue] * self.chunk_size + {"one-more": 1, "hoards": 50}.get(FAULT, 0)
-        if FAULT == "no-jobs-after-first":
-            slots = slots if self.taken < 1 else 0
         busy = sum(fnmatch.fnmatchcase(job.queue, queue) for job in list(self.jobs.values()))
         return min(slots - busy, self.jobs_left())
 
@@ -262,6 +260,9 @@ class Worker:
         batch = min(64, self.chunk_size)
         if FAULT == "long-wait" and self.taken > 0 and not self.jobs:
             time.sleep(600)
+        if FAULT == "no-jobs-after-first" and self.taken > 0:
+            self.claims.ask("SELECT pg_sleep(0.1)")
+            return
         rows = self.claims.ask(CLAIM, queues, sum(free), NAME, "100 ms", free, batch)
         if FAULT == "forgets-queue" and all(Job(row).queue != "q" for row in rows):
             self.queues.pop("q", None)

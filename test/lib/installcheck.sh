@@ -2,7 +2,7 @@
 # The suites of test/check.sh that "make installcheck" or prove runs, on a private server. The last
 # line is "N passed, N failed".
 #
-#	installcheck.sh regress|isolation|pgtap|tap|router [FILE...]
+#	installcheck.sh regress|isolation|pgtap|tap|tap-long|router [FILE...]
 #	installcheck.sh packager    a build without debug points, on a server with default settings
 set -u
 cd "$(dirname "$0")/../.." || exit 1
@@ -52,10 +52,15 @@ case $suite in
 		[ $# -gt 0 ] || set -- test/pgtap/*.sql
 		run=(pgtap "$@")
 		;;
-	tap | router)
-		[ $# -gt 0 ] || [ "$suite" = tap ] || set -- test/t/08*.pl
-		# The longest ones begin first.
-		[ $# -gt 0 ] || set -- test/t/06[45]*.pl test/t/0[0-57]*.pl test/t/06[!45]*.pl
+	tap | tap-long | router)
+		# The TAP tests that need the most processor time. The longest one comes first.
+		long=(test/t/{064,022,023,031,065,033,071}_*.pl)
+		mapfile -t others < <(printf '%s\n' test/t/0[0-7]*.pl | grep -vxF "$(printf '%s\n' "${long[@]}")")
+		[ $# -gt 0 ] || case $suite in
+			tap) set -- "${others[@]}" ;;
+			tap-long) set -- "${long[@]}" ;;
+			router) set -- test/t/08*.pl ;;
+		esac
 		run=(installcheck DEBUG=1 REGRESS= ISOLATION= "PROVE_TESTS=$*")
 		;;
 esac
