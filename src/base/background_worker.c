@@ -8,6 +8,7 @@
 #include "postgres.h"
 
 #include "access/xact.h"
+#include "catalog/pg_authid.h"
 #include "miscadmin.h"
 #include "postmaster/bgworker.h"
 #include "postmaster/interrupt.h"
@@ -75,7 +76,9 @@ background_worker_connect(const BackgroundWorkerSetting *settings, int n)
 
 	memcpy(&db_oid, MyBgworkerEntry->bgw_extra, sizeof(db_oid));
 	BackgroundWorkerUnblockSignals();
-	SetConfigOption("lock_timeout", START_LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION);
+	/* SetConfigOption() would ask for the current user, and there is none yet. */
+	(void) set_config_option_ext("lock_timeout", START_LOCK_TIMEOUT, PGC_SUSET, PGC_S_SESSION,
+								 BOOTSTRAP_SUPERUSERID, GUC_ACTION_SET, true, 0, false);
 	BackgroundWorkerInitializeConnectionByOid(db_oid, InvalidOid, 0);
 	SetConfigOption("lock_timeout", NULL, PGC_SUSET, PGC_S_SESSION);
 	background_worker_fix_settings(settings, n);

@@ -788,6 +788,7 @@ dependency_resolve(bool prepare, bool unlimited)
 {
 	MemoryContext context;
 	MemoryContext old;
+	Snapshot for_toast;
 	Resolution res = {.unlimited = unlimited, .no_time = group_notes.n > MAX_GROUP_NOTES};
 
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
@@ -808,7 +809,10 @@ dependency_resolve(bool prepare, bool unlimited)
 	transition_begin(&res.tables);
 	res.dependency = store_open(TABLE_DEPENDENCY);
 	res.job = store_read_slot(res.tables.job);
+	/* The server writes to a table with a TOAST table only while there is a snapshot. */
+	for_toast = store_snapshot();
 	do_rounds(&res);
+	store_snapshot_done(for_toast);
 	transition_end(&res.tables);
 	ExecDropSingleTupleTableSlot(res.job);
 	outcome_close(&res.search);
