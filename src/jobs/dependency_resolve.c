@@ -91,6 +91,7 @@ typedef struct Dependent
 	bool policy_read; /* policy is valid in this round */
 	bool exclusive;   /* the stripe must be locked exclusively */
 	bool left;        /* the job does not wait any more, so all its rows must be deleted */
+	bool replaced;    /* this transaction has replaced one of its rows */
 	bool close;       /* the job is a batch that was closed */
 	bool joined;      /* the job is a batch with a new member, so it must still be pending */
 	bool cancel;      /* a dependency did not complete, and the policy is to cancel the job */
@@ -346,7 +347,7 @@ find_pending(Resolution *res, int64 id, QueueInfo **queue, Ticket *ticket)
 }
 
 /*
- * Forgets that a job has stopped waiting, if it waits again because of await(). Its rows are new
+ * Clears d->left if the job is pending. It can wait again because of await(). Its rows are new
  * then, and must not be deleted.
  */
 static void
@@ -410,7 +411,10 @@ process_row(Resolution *res, Dependent *d, const Dependency *row, const Ended *e
 	if (policy == AFTER_DEAD_NONE)
 		(void) delete_row(res, row);
 	else
+	{
 		replace_row(res, row, e->outcome, policy != AFTER_DEAD_RUN);
+		d->replaced = true;
+	}
 	/*
 	 * The row is still there, and says how the dependency ended. If the ticket is locked, the
 	 * scheduler reads in the row that the job must be cancelled.
@@ -719,6 +723,8 @@ resolve_all(Resolution *res)
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
 	{
+		/* Whoever has ended the wait between two rounds could not see the rows of this one. */
+		d->left |= d->replaced;
 		check_left(res, d);
 		if (d->left)
 			delete_rows(res, d->id);

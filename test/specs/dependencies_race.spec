@@ -91,6 +91,7 @@ step commit4   { COMMIT; }
 teardown       { RESET jobq.debug_point; }
 session hold4
 step hold4     { SELECT pg_advisory_lock(hashtext('backlog-locked')); }
+step first4    { SELECT pg_advisory_lock(hashtext('depend-looked')); }
 step go4       { SELECT pg_advisory_unlock_all(); }
 
 # A commit can unlock its stripes, lock them again, and then wait for the other session. So each go() names the steps that have to end
@@ -111,6 +112,10 @@ permutation hold locked1 done1 fail2(done1) go(done1, fail2) states verify
 permutation hold looked1 fail1 fail2 go(fail1) states verify
 permutation hold locked1 fail1 fail2(fail1) go(fail1, fail2) states verify
 permutation hold locked1 locked2 fail1 fail2(fail1) go(fail1, fail2) states verify
+# A commit has noted in the rows of the dependents that b is dead, and has unlocked their stripes to lock more. Meanwhile a dependent
+# stops waiting. The other commit cannot delete that row, so the first one has to.
+permutation first4 looked2 fail2 hold go4 fail1 go(fail2) states verify
+permutation first4 looked2 fail2 hold go4 now1 go(fail2) states verify
 
 # An enqueue between its look and its locks, or with them, and the job that it names ends.
 permutation hold looked1 put1 donea2 go states verify
