@@ -30,7 +30,7 @@ die()
 }
 
 # Debian's PostgreSQL 17, with what the official image has and the Dockerfile relies on: PG_MAJOR, and one sample for all clusters.
-root=$(bash test/packaging/chroot.sh -k -p 17 true | sed -n 's/^kept: //p')
+root=$(bash test/packaging/chroot.sh -w -k -p 17 true | sed -n 's/^kept: //p')
 [ -n "$root" ] || die 'there is no base system'
 rm -rf "$root/jobq"
 mv "$root/usr/share/postgresql/17/postgresql.conf.sample" "$root/usr/share/postgresql/"
