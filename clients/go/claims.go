@@ -279,7 +279,7 @@ func (w *Worker) sleep(limit time.Duration) {
 	}
 }
 
-// endClaim waits until no claim is under way. At a router, that takes up to a second.
+// endClaim waits until no claim is under way. At a router or pooler, that takes up to a second.
 func (w *Worker) endClaim() {
 	for tries := 0; tries < 100; tries++ {
 		w.mu.Lock()

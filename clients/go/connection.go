@@ -25,7 +25,7 @@ type connection struct {
 	w       *Worker
 	role    string        // says in the log what the connection is for
 	pause   time.Duration // before the next attempt
-	mutex   sync.Mutex    // protects pg and problem against other goroutines
+	mutex   sync.Mutex    // protects pg, pooled and problem against other goroutines
 	pg      *pgconn.PgConn
 	problem string // why calls fail, until one succeeds
 
@@ -46,7 +46,7 @@ var errStopped = errors.New("the worker has stopped")
 // another isolation level, or has no jobq that works. A new connection may reach a better one.
 var sessionFault = regexp.MustCompile("^(08|0A000|25006|3F000|42883|55000|57P)")
 
-// A prepared statement is missing, or exists already. So the connection leads to a pooler after all.
+// A prepared statement is missing, or exists already. So there is a pooler after all.
 var otherSession = regexp.MustCompile("^(26000|42P05)$")
 
 // parseConfig reads a URL as a pool of pgx does, so that one URL serves the pool and the worker.
@@ -227,7 +227,8 @@ func (c *connection) connect() error {
 	if err != nil {
 		return c.failed(err)
 	}
-	if c.pooled, err = c.isPooled(pg); err != nil {
+	pooled, err := c.isPooled(pg)
+	if err != nil {
 		_ = pg.Close(ctx)
 		return c.failed(err)
 	}
@@ -237,7 +238,7 @@ func (c *connection) connect() error {
 		return errStopped
 	}
 	c.mutex.Lock()
-	c.pg = pg
+	c.pg, c.pooled = pg, pooled
 	c.mutex.Unlock()
 	return nil
 }
@@ -262,15 +263,16 @@ func (c *connection) close() {
 
 // interrupt ends the statement that the connection is waiting for. That statement, or in rare cases
 // the one after it, fails with SQLSTATE 57014. If the server cannot be reached, nothing happens.
-// The same at a router, because a shard may just have committed the claim.
+// The same at a router, because a shard may just have committed the claim. And behind a pooler,
+// where no wait is longer than a second: a request to cancel can crash PgBouncer before 1.21.
 func (c *connection) interrupt() {
 	if c.w.router {
 		return
 	}
 	c.mutex.Lock()
-	pg := c.pg
+	pg, pooled := c.pg, c.pooled
 	c.mutex.Unlock()
-	if pg != nil {
+	if pg != nil && !pooled {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		_ = pg.CancelRequest(ctx)

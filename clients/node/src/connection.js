@@ -18,7 +18,7 @@ const CLOSE_GRACE = 1000; // what the server has to answer the end of the connec
 // another isolation level, or has no jobq that works. A new connection may reach a better one.
 const SESSION_FAULTS = /^(08|0A000|25006|3F000|42883|55000|57P)/;
 
-// A prepared statement is missing, or exists already. So the connection leads to a pooler after all.
+// A prepared statement is missing, or exists already. So there is a pooler after all.
 const OTHER_SESSION = /^(26000|42P05)$/;
 
 const SESSION = "SELECT current_setting('transaction_read_only'), pg_backend_pid()";

@@ -42,7 +42,7 @@ _TEXTS = (
 # another isolation level, or has no jobq that works. A new connection may reach a better one.
 _SESSION_FAULTS = ("08", "0A000", "25006", "3F000", "42883", "55000", "57P")
 
-# A prepared statement is missing, or exists already. So the connection leads to a pooler after all.
+# A prepared statement is missing, or exists already. So there is a pooler after all.
 _OTHER_SESSION = ("26000", "42P05")
 
 # The URL and the PG variables can choose otherwise. After a failover that moves the address, the
@@ -117,6 +117,7 @@ class Connection:
             connection = psycopg.connect(autocommit=True, **options)
         except Exception as error:  # also of the function that returns the URL
             raise Lost(str(error).strip() or repr(error)) from None
+        self.pooled = True  # until the server has answered
         self._connection = connection
         self._socket = connection.fileno()
         self._prepared = {}
@@ -136,9 +137,13 @@ class Connection:
                 connection.close()
 
     def cancel(self) -> None:
-        """Ends the running call with an error, from another thread."""
+        """Ends the running call with an error, from another thread.
+
+        Does nothing behind a pooler. No wait is longer than a second there, and a request to cancel
+        can crash PgBouncer before version 1.21.
+        """
         connection = self._connection
-        if connection is not None:
+        if connection is not None and not self.pooled:
             with contextlib.suppress(Exception):
                 if hasattr(connection, "cancel_safe"):  # it lets the other threads run meanwhile
                     connection.cancel_safe(timeout=5)
