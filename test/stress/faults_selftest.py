@@ -196,6 +196,11 @@ def good(f):
     )
     f.done(a, t)
     f.done(b, f.take(b))
+    # nobody knows whether the standby has a dequeue and its failure, until the next attempt shows it
+    a = f.add()
+    f.act("release", a, f.take(a), d=0)
+    f.fail_over(lambda: None, lambda: f.act("fail", a, f.take(a), "retry", err="x"))
+    f.done(a, f.take(a, attempt=2), 2, failures=["x"])
     # a worker is stopped with a transaction open, and sends its commit to a server that has been started anew
     a = f.add()
     x = f.begin("w9")

@@ -686,6 +686,11 @@ class Oracle:
             for e in job.deliveries
             if prev.token <= e.token < d.token
         )
+        # Around a failover, the journal can have a failure without the dequeue that gave its token.
+        if self.between(self.blind.get(job.queue, ()), prev.call.t0, d.call.t1):
+            failed = {a.token for a in job.acts if a.kind == "fail" and a.possible}
+            unheard = failed - {e.token for e in job.deliveries}
+            most += sum(prev.token < token < d.token for token in unheard)
         if not least <= used <= most:
             self.bad(
                 "attempts",
