@@ -816,7 +816,8 @@ def test_send_a_signal_and_reschedule(web):
     page.get("cell", f"job {job}")
     web.sql("SELECT jobq.delete_jobs(ARRAY[%s::bigint])", after)
     page.show(web.url, "queue/orders/suspended")
-    assert re.search(r"signal\s+paid\s+\d+ \w+ ago", page.get("row", "paid").text), page.text()
+    row = page.get("row", "paid").text
+    assert re.search(r"signal\s+paid\s+(just now|\d+ \w+ ago)", row), page.text()
     page.show(web.url, f"job/{job}")
     page.press("Reschedule")
     page.fill("Priority", "7")
