@@ -13,6 +13,7 @@
 #include "postgres.h"
 
 #include "catalog/namespace.h"
+#include "miscadmin.h"
 
 #include "base/utf8.h"
 
@@ -39,6 +40,7 @@ utf8_can_hold(const char *data, int bytes)
 			return false;
 		data += done;
 		bytes -= done;
+		CHECK_FOR_INTERRUPTS();
 	}
 	return true;
 }
