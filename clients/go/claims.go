@@ -357,20 +357,19 @@ func (w *Worker) refused(r *request, err error) {
 	if state == "" || w.claims.pg == nil {
 		return
 	}
-	guilty := 0
-	for i, q := range r.queues {
+	// Errors of class 42 are about a queue or a privilege. If no probe gets one, its cause is gone.
+	explained := strings.HasPrefix(state, "42")
+	for _, q := range r.queues {
+		problem := err
 		if len(r.queues) > 1 {
-			problem := w.claims.rows(5*time.Second, "SELECT FROM jobq.dequeue_any($1, max_each => '{0}')",
-				[]arg{texts(1, func(int) []byte { return []byte(r.queues[i].name) })}, nil)
-			if sqlState(problem) == "" {
-				continue
-			}
-			err = problem
+			problem = w.probe(q)
 		}
-		w.avoid(q, err)
-		guilty++
+		if sqlState(problem) != "" {
+			w.avoid(q, problem)
+			explained = true
+		}
 	}
-	if guilty == 0 {
+	if !explained {
 		for _, q := range r.queues {
 			w.avoid(q, err)
 		}

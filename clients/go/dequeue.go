@@ -39,6 +39,13 @@ func (w *Worker) claim(r *request, wait time.Duration) (jobs []*Job, err error) 
 	return jobs, nil
 }
 
+// probe claims no job, but returns the error with which the server would refuse a claim.
+func (w *Worker) probe(q *queue) error {
+	name := texts(1, func(int) []byte { return []byte(q.name) })
+	_, err := w.claim(&request{names: name, total: 1, each: "{0}", groupBatch: "{1}"}, 0)
+	return err
+}
+
 // readJobs makes the jobs of a claim. The answer is a JSON array with an array for each job. Line
 // feeds occur only between jobs, and tabs only between their values. So it needs no parser, which
 // would take longer than all else that the worker does for a job.

@@ -660,6 +660,23 @@ def test_a_database_without_jobq(db):
         db.execute(f"DROP DATABASE {bare} WITH (FORCE)")
 
 
+def test_a_role_that_may_not_claim_is_told_so_for_each_queue(db, queue, caplog):
+    role, queues = DATABASE + "_role", {queue: 1, queue + "-b": 1}
+    job = jobq.job(queue=queue, name="send")(lambda payload: None)
+    db.execute("SELECT jobq.create_queue(%s)", (queue + "-b",))
+    db.execute(f"CREATE ROLE {role}")
+    try:
+        for name in queues:
+            db.execute("SELECT jobq.grant_queue(%s, %s, '{consume}')", (name, role))
+        db.execute(f"REVOKE EXECUTE ON FUNCTION jobq._dequeue_any FROM {role}")
+        with working(job, url=f"options=-crole={role}", queues=queues):
+            until(lambda: caplog.text.count("permission denied for function _dequeue_any") == 2)
+    finally:
+        for name in queues:
+            db.execute("SELECT jobq.revoke_queue(%s, %s, '{consume}')", (name, role))
+        db.execute(f"DROP OWNED BY {role}; DROP ROLE {role}")
+
+
 def test_context_variables_belong_to_one_job(db, queue, jobs):
     user = contextvars.ContextVar("user", default="nobody")
 

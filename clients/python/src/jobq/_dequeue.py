@@ -17,7 +17,8 @@ IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
 # Gets the queues, max_jobs, worker, wait, max_each and group_batch_each of jobq.dequeue_any. Behind
 # a pooler, the server parses and plans each call, so it is as short as possible.
 CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, {MAX_BYTES}, $6)"
-PROBE = "SELECT FROM jobq.dequeue_any($1, max_each => '{0}')"
+# Claims no job, but raises the error with which the server would refuse a claim.
+PROBE = "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)"
 _WAIT = "CALL jobq.wait_any($1, $2, NULL, NULL)"
 _EXTENSION = (
     "SELECT extname FROM pg_extension"
