@@ -207,6 +207,8 @@ class Worker:
 
     def stop(self):
         """Returns when all jobs have ended, or have been given up."""
+        if FAULT == "cancels":
+            connect().cancel()
         self.thread.join(2)
         self.report(True)
         for job in self.gathered:

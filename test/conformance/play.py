@@ -182,7 +182,7 @@ class Play:
 
     def boot(self, name):
         port = self.port
-        if self.scenario.uses("cut", "lose", "stall", "hold"):
+        if self.scenario.uses("cut", "lose", "stall", "hold", "cancels"):
             if name not in self.proxies:
                 self.proxies[name] = Proxy(int(self.port))
             port = self.proxies[name].port
@@ -397,6 +397,10 @@ class Play:
         name, which = rest.split()
         if not self.proxies[name].stall(which, self.limit):
             raise Failure("%s has no such connection" % name)
+
+    def do_cancels(self, rest):
+        """cancels A: how many cancel requests it has sent"""
+        return self.proxies[rest].cancels
 
     def do_hold(self, rest):
         """hold A: its new connections get no answer"""

@@ -5,7 +5,7 @@ import struct
 import threading
 import time
 
-SSL, GSS = 80877103, 80877104
+CANCEL, SSL, GSS = 80877102, 80877103, 80877104
 
 
 class Messages:
@@ -69,6 +69,8 @@ class Link:
     def look_at(self, kind, message):
         if kind is None and len(message) == 8:
             self.plain += 1
+        if kind is None and struct.unpack_from("!i", message, 4)[0] == CANCEL:
+            self.proxy.cancels += 1
         first, _, rest = message[5:].partition(b"\0")
         if kind == b"P":
             self.prepared[first] = rest.lower()
@@ -112,6 +114,7 @@ class Proxy:
         self.changed = threading.Condition()
         self.text = None  # of the statement whose answer is to get lost
         self.lost = False
+        self.cancels = 0  # cancel requests that have passed
         self.holding = self.closed = False
         self.held = []
         self.listener = socket.create_server(("127.0.0.1", 0))

@@ -12,7 +12,7 @@ class Scenario:
         self.chaos = False  # one of the long scenarios, which are not part of every run
 
     def uses(self, *kinds):
-        pattern = re.compile(r"(within \d+ )?(%s)\b" % "|".join(kinds))
+        pattern = re.compile(r"(within \d+ |\w+ = )?(%s)\b" % "|".join(kinds))
         return any(pattern.match(text) for _, text in self.steps)
 
     def has_two_programs(self):
