@@ -30,7 +30,7 @@ type connection struct {
 	problem string // why calls fail, until one succeeds
 
 	pooled         bool              // each transaction may get another session
-	sessionChanges bool              // an error has shown that
+	sessionChanges bool              // an error has revealed a pooler that looks like a server
 	prepared       map[string]string // the names of the statements that the session keeps
 }
 

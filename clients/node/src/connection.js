@@ -41,7 +41,7 @@ function brokeConnection(error) {
 class Connection {
 	problem = null; // why calls fail, until one succeeds
 	pooled = false; // each transaction may get another session
-	#sessionChanges = false; // an error has shown that
+	#sessionChanges = false; // an error has revealed a pooler that looks like a server
 	#prepared = new Map(); // the statements that the session keeps, by their text
 	#database;
 	#role;

@@ -99,7 +99,7 @@ class Connection:
         self._pause = 0.0
         self.problem: str | None = None  # why calls fail, until one succeeds
         self.pooled = False  # each transaction may get another session
-        self._session_changes = False  # an error has shown that
+        self._session_changes = False  # an error has revealed a pooler that looks like a server
         self._prepared: dict[str, bytes] = {}  # the names of the statements that the session keeps
 
     @property
