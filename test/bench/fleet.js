@@ -34,7 +34,10 @@ async function produce(pool, duration) {
 		sent.push(job.enqueue(pool, payload));
 	}
 	await Promise.all(sent);
-	while ((await pool.query(WAITING)).rows[0].count < workers) await sleep(100);
+	for (let tries = 0; (await pool.query(WAITING)).rows[0].count < workers; tries++) {
+		if (tries === 600) throw new Error('the workers have not become idle within a minute');
+		await sleep(100);
+	}
 	return sent.length;
 }
 
