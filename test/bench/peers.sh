@@ -6,10 +6,10 @@
 # The peers, all of them when none is named: graphile-worker pg-boss bullmq procrastinate pgmq river. Each is installed by its
 # package name into a directory outside of the checkout, and runs in turns with jobq on the same private server.
 #
-# A whole run takes some 25 minutes, after the installation. SECS=4 gives steadier numbers, in 45 minutes.
+# A whole run takes some 35 minutes, after the installation. SECS=4 gives steadier numbers, in an hour.
 #
 # Environment:
-#	RUNS=3       rounds of the parts "single", "rate" and "limits"; the median counts
+#	RUNS=3       rounds of the parts "single", "rate", "groups" and "limits"; the median counts
 #	SECS=2       length of a measurement; six times that with an old snapshot
 #	PARTS="single rate groups limits snapshot delayed"
 #	DELAYED=1000000

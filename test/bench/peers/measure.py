@@ -286,10 +286,23 @@ def part_delayed(peer):
 
 
 def part_groups(peer):
-    """The same with 10,000 groups, each of which runs its jobs in their order."""
+    """The same with 10,000 groups, each of which runs its jobs in their order.
+
+    One claim of some peers takes seconds here. So the measurement begins and ends when jobs have
+    just been done, or else it might count none.
+    """
+
+    def produce(seconds):
+        produce_for(fleet, seconds, GROUPS)
+        done, end = fleet.done, time.monotonic() + 60
+        while fleet.done == done and time.monotonic() < end:
+            produce_for(fleet, 0.01, GROUPS)
+
     peer.prepare()
     with peer.start() as fleet:
-        result = measure_rate(peer, fleet, GROUPS)
+        warm_up(peer, fleet, GROUPS)
+        produce(SECONDS)
+        result = measure(peer, fleet, lambda: produce(2 * SECONDS))
         peer.keep("groups", **result, disorder=fleet.workers[0].disorder)
 
 
@@ -326,7 +339,7 @@ def main():
     plan = [
         ("single", part_single, single, RUNS),
         ("rate", part_rate, having("default", "tuned"), RUNS),
-        ("groups", part_groups, [p for p in fast if p.peer == "jobq"] + having("groups"), 1),
+        ("groups", part_groups, [p for p in fast if p.peer == "jobq"] + having("groups"), RUNS),
         ("limits", part_limits, having("limits"), RUNS),
         ("snapshot", part_snapshot, [peer for peer in fast if not peer.redis], 1),
         ("delayed", part_delayed, fast, 1),

@@ -75,6 +75,8 @@ def cost_table(results, part):
 MERITS = [
     ("single", "rate", True, "runs more single jobs per second"),
     ("single", "server", False, "needs less of the server's time for single jobs"),
+    ("single", "worker", False, "needs less of the worker's time for single jobs"),
+    ("single", "producer", False, "needs less of the producers' time for single jobs"),
     ("steady", "server", False, "needs less of the server's time under a steady load"),
     ("steady", "worker", False, "needs less of the workers' time under a steady load"),
     ("steady", "producer", False, "needs less of the producers' time under a steady load"),
@@ -231,7 +233,11 @@ def main():
         languages.append("Go " + output_of("go", "env", "GOVERSION")[2:])
 
     day = output_of("date", "-u", "+%Y-%m-%d")
-    groups = {"jobs/s": column("groups", "rate"), "server": column("groups", "server")}
+    groups = {
+        "jobs/s": column("groups", "rate"),
+        "best run": lambda one: max(run["rate"] for run in one["groups"]),
+        "server": column("groups", "server"),
+    }
     page = leave_out((HERE / "page.md").read_text(), done)
     texts = {
         "about": f"The numbers below are of {day}, with {', '.join(servers + languages)}.",
