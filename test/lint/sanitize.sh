@@ -48,8 +48,10 @@ export UBSAN_OPTIONS=abort_on_error=1:print_stacktrace=1
 PG_CONFIG=$(bash test/lib/sanitized-server.sh) || { echo "$PG_CONFIG"; exit 1; }
 export PG_CONFIG COPT='-O1 -g -fno-omit-frame-pointer -fsanitize=address,undefined -fno-sanitize-recover=all'
 export JOBQ_TIMEOUT_SCALE=${JOBQ_TIMEOUT_SCALE:-4}
-exec 3>&1
-counts=$(bash test/check.sh "$@" | tee /dev/fd/3 | sed -nE '$s/^([0-9]+) passed, ([0-9]+) failed$/\1 \2/p')
+log=$(mktemp)
+trap 'rm -f "$log"' EXIT
+bash test/check.sh "$@" | tee "$log"
+counts=$(sed -nE '$s/^([0-9]+) passed, ([0-9]+) failed$/\1 \2/p' "$log")
 read -r p f <<<"${counts:-0 1}"
 echo "$((passed + p)) passed, $((failed + f)) failed"
 [ $((failed + f)) = 0 ]
