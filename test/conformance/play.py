@@ -368,8 +368,9 @@ class Play:
             time.sleep(0.02)
 
     def do_url(self, rest):
-        """url PATTERN TEXT: its value is the URL of the programs, with the text for the pattern"""
-        return re.sub(*rest.split(), self.server.url(self.database.for_programs, self.port))
+        """url PATTERN TEXT: its value is the URL of A, with the text for the pattern"""
+        port = self.proxies["A"].port if "A" in self.proxies else self.port
+        return re.sub(*rest.split(), self.server.url(self.database.for_programs, port))
 
     # -- harm --------------------------------------------------------------
 

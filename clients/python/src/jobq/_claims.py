@@ -159,17 +159,11 @@ class Claims(threading.Thread):
             self._finish(Stuck(f'all slots of queue "{queue.name}" are stuck'))
 
     def _rest(self, seconds: float) -> None:
-        """After an error: the leases may run out before the server answers again."""
+        """Pauses after an error. The leases are extended first afterwards."""
         end = time.monotonic() + seconds
         while (now := time.monotonic()) < end and not self._ending:
-            self._expire(now)
             time.sleep(min(0.05, end - now))
         self._next_heartbeat = 0 if self._slots.claimed else self._next_heartbeat
-
-    def _expire(self, now: float) -> None:
-        for run in self._slots.running():
-            if now > run.lease_end:
-                self._slots.abort(run, "lost")
 
     def _turn(self) -> None:
         now = time.monotonic()
@@ -184,7 +178,6 @@ class Claims(threading.Thread):
                 # A router says so if one shard does not answer. The others still have jobs.
                 log.warning("claims: %s; the leases are extended again in 1 s", error)
                 now = time.monotonic()
-                self._expire(now)
                 self._next_heartbeat = now + 1
         if self._results.unsent() > MAX_UNSENT:
             time.sleep(0.01)

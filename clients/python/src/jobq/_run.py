@@ -189,6 +189,11 @@ class Run:
             self.costs.append(cost)
         self.server.note(self)
 
+    def limit(self) -> float:
+        """When the handler has to stop: at its deadline, or when a lease that it needs ends."""
+        end = float("inf") if self.gone else self.lease_end
+        return end if self.deadline is None else min(end, self.deadline)
+
     def lose(self) -> None:
         """Notes that the handler has found its lease ended."""
         self.gone = True

@@ -84,7 +84,8 @@ class Slots:
         self.stuck: list[Run] = []  # handlers that still run long after their abort
         self.loop: asyncio.AbstractEventLoop | None = None
         self._context = contextvars.copy_context()
-        self._alarm = float("inf")  # when to look at the deadlines
+        self._alarm = float("inf")  # when to look at the deadlines and leases
+        self._timer: asyncio.TimerHandle | None = None
         self._lock = threading.Lock()
         self._inbox: queue.SimpleQueue[Run | None] = queue.SimpleQueue()
         self._chunk_tasks: set[asyncio.Task[None]] = set()  # the event loop does not keep them
@@ -172,8 +173,7 @@ class Slots:
     async def _run_task(self, run: Run) -> None:
         run.started = time.monotonic()
         if run.reason is None:
-            if run.deadline is not None:
-                self._set_alarm(run.deadline)
+            self._set_alarm(run.limit())
             run.outcome = await _runner.in_loop(run)
         self._start_from_loop(self._end(run))
 
@@ -206,8 +206,8 @@ class Slots:
                 run = follower
                 run.started = time.monotonic()
                 if run.reason is None:
-                    if run.deadline is not None and run.deadline < self._alarm:
-                        self._in_loop(self._set_alarm, run.deadline)
+                    if (limit := run.limit()) < self._alarm:
+                        self._in_loop(self._set_alarm, limit)
                     run.outcome = self._context.copy().run(self.in_thread, run, self.loop)
                 follower = self._end(run)
                 if follower is not None and follower.definition.is_async:
@@ -216,21 +216,26 @@ class Slots:
             with self._lock:
                 self._idle_threads += 1
 
-    def _set_alarm(self, deadline: float) -> None:
-        """One timer serves all jobs, because most of them end long before their deadlines."""
+    def _set_alarm(self, limit: float) -> None:
+        """One timer serves all jobs, because most of them end long before their limits."""
         assert self.loop is not None
-        if deadline < self._alarm:
-            self._alarm = deadline
-            self.loop.call_later(max(0, deadline - time.monotonic()), self._check_deadlines)
+        if limit < self._alarm:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._alarm = limit
+            self._timer = self.loop.call_later(limit - time.monotonic(), self._check_limits)
 
-    def _check_deadlines(self) -> None:
+    def _check_limits(self) -> None:
+        """Aborts the jobs whose time or lease is over, also while the server does not answer."""
         self._alarm = float("inf")
         now = time.monotonic()
         for run in self.running():
             if run.deadline is not None and run.deadline <= now:
                 self.abort(run, "timeout")
-            elif run.deadline is not None:
-                self._set_alarm(run.deadline)
+            elif run.limit() <= now:
+                self.abort(run, "lost")
+            else:
+                self._set_alarm(run.limit())
 
     # Chunks. The caller of the first three methods has the lock.
 
@@ -284,8 +289,7 @@ class Slots:
     async def _run_chunk(self, chunk: Chunk) -> None:
         async def run_one(run: Run) -> Outcome | None:
             run.started = time.monotonic()
-            if run.deadline is not None:
-                self._set_alarm(run.deadline)
+            self._set_alarm(run.limit())
             try:
                 return None if run.reason else await _runner.call_in_loop(run)
             finally:
