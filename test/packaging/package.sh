@@ -143,7 +143,8 @@ kill "$web"
 wait "$web" || die "jobq-web ended with $?"
 
 step 'autopkgtest'
-autopkgtest --no-built-binaries --user=postgres --env=INSTALLCHECK="${INSTALLCHECK:-}" ./jobq -- null \
+# The regression tests expect their notices.
+env -u PGOPTIONS autopkgtest --no-built-binaries --user=postgres --env=INSTALLCHECK="${INSTALLCHECK:-}" ./jobq -- null \
 	>autopkgtest.log 2>&1 || { tail -100 autopkgtest.log >&2; die 'debian/tests'; }
 grep -E 'tests passed|^Result: |^installcheck ' autopkgtest.log
 
