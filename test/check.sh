@@ -136,6 +136,8 @@ finish()
 	jobs -p | xargs -r kill 2>/dev/null
 	wait
 	counts=$(cat "$JOBQ_TMP/counts")
+	# A stress test that has failed keeps its journals, which are in this directory.
+	! grep -qs '^kept: ' "$JOBQ_TMP"/*.log || JOBQ_KEEP=1
 	jobq_cleanup
 	awk -v status=$status -v seconds=$SECONDS -v suites=${#chosen[@]} '
 		NF { ended++; passed += $2; failed += $3 }
