@@ -8,6 +8,7 @@ inside			what a handler wrote is there once if its job completed, and not at all
 schedule		each time has one job
 """
 
+import bisect
 from collections import Counter, defaultdict
 from itertools import pairwise
 
@@ -35,6 +36,7 @@ class FaultOracle(GroupOracle):
             self.j.events = [(client, e) for client, e in self.j.events if e.get("s") != "53100"]
         self.gone = set()  # ids of jobs that a failover took away
         self.gone_tokens = set()
+        self.forgotten = []  # dequeues that may have been rolled back before a standby was cut off
         for fork in self.j.events_of("fork"):
             self.forget(fork)
         self.duplicates = []  # (call, id of the job that had the key)
@@ -100,6 +102,8 @@ class FaultOracle(GroupOracle):
             for c in x.calls:
                 if c.function in ("dequeue", "complete_and_dequeue") and c.answered:
                     self.gone_tokens.update(row[1] for row in c.result)
+                if c.function in ("dequeue", "complete_and_dequeue") and c.t0 < fork["hi"]:
+                    self.forgotten.append(c)
         self.gone |= ids
         self.j.xacts = [x for x in self.j.xacts if x not in lost]
         self.j.calls = [c for x in self.j.xacts for c in x.calls]
@@ -117,6 +121,12 @@ class FaultOracle(GroupOracle):
                 and not used & {row[1] for row in c.result}
             ):
                 c.answered, c.result, c.error = False, None, "lost"
+
+    def collect_deliveries(self):
+        """A claim that is forgotten can still be one of three that the server has counted as a crash."""
+        super().collect_deliveries()
+        for c in self.forgotten:
+            bisect.insort(self.undone[c.args["q"]], c.t0)
 
     @staticmethod
     def ids_of(c):

@@ -201,6 +201,15 @@ def good(f):
     f.act("release", a, f.take(a), d=0)
     f.fail_over(lambda: None, lambda: f.act("fail", a, f.take(a), "retry", err="x"))
     f.done(a, f.take(a, attempt=2), 2, failures=["x"])
+    # three claims are rolled back, which is a crash; of one, the client never hears how it has ended
+    f.now += 5
+    a = f.add()
+    for fate in "rur":
+        x = f.begin("w8")
+        f.take(a, client="w8", x=x)
+        f.end("w8", x, fate)
+    f.done(a, f.take(a, attempt=2), 2, failures=["claim rolled back 3 times in a row"])
+    f.fail_over(lambda: None)
     # a worker is stopped with a transaction open, and sends its commit to a server that has been started anew
     a = f.add()
     x = f.begin("w9")
