@@ -180,6 +180,25 @@ class FaultOracle(GroupOracle):
             e.get("adopted") and d.call.t0 < e["t1"] and before > e["t"] for e in self.starts
         )
 
+    def untouched(self, job, d, call):
+        return not self.adopted(d, call.t1) and super().untouched(job, d, call)
+
+    def check_acts(self, job):
+        """After adopt(), no token of the original is good, not even for a late worker."""
+        super().check_acts(job)
+        for a in job.acts:
+            given = [d.call.t1 for d in job.deliveries if d.token == a.token]
+            if (
+                a.sure
+                and a.outcome == "yes"
+                and given
+                and any(
+                    e.get("adopted") and given[0] < e["t"] and e["t1"] < a.call.t0
+                    for e in self.starts
+                )
+            ):
+                self.bad("stale_accepted", "%r was accepted after adopt()" % a.call, job)
+
     def may_not_count(self, d):
         return self.adopted(d) or super().may_not_count(d)
 

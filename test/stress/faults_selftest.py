@@ -234,6 +234,20 @@ def good(f):
     f.act("progress", a, f.take(a), v={"p": 1})
     f.restart()
     f.done(a, f.take(a, client="w2"), client="w2")
+    # a crash takes back only the progress
+    a = f.add()
+    t = f.take(a)
+    f.act("progress", a, t, v={"p": 1})
+    f.restart()
+    f.done(a, t)
+    # a worker of the original is too late for the copy, although the job still waits
+    f.now += 5
+    a = f.add()
+    t = f.take(a)
+    f.now += 3
+    f.restart(loss=0, adopted=1)
+    f.act("complete", a, t, error="JQ001")
+    f.done(a, f.take(a, client="w2", attempt=2), 2, client="w2")
     # adopt() ends a lease, or a crash takes it back, before the worker has read the answer
     a = f.add()
     f.act("fail", a, f.take(a), "retry", err="x")
@@ -332,6 +346,24 @@ def token_of_the_lost_branch_is_accepted(f):
     tokens = []
     f.fail_over(lambda: tokens.append(f.take(a)))
     f.done(a, tokens[0])
+
+
+@case("stale_accepted")
+def token_of_the_original_is_accepted_after_adopt(f):
+    a = f.add()
+    t = f.take(a)
+    f.restart(loss=0, adopted=1)
+    f.done(a, t)
+
+
+@case("history")
+def progress_is_lost_long_before_a_crash(f):
+    a = f.add()
+    t = f.take(a)
+    f.act("progress", a, t, v={"p": 1})
+    f.now += 5
+    f.restart()
+    f.done(a, t)
 
 
 @case("false_refusal")

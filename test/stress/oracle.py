@@ -977,6 +977,25 @@ class Oracle:
             )
         self.check_after(job, sure, deaths)
 
+    def check_progress(self, job, h, completion):
+        """The history has the last progress that was stored before the job was completed."""
+        said = [
+            a.call
+            for a in self.acts_on(job, h["token"], ("progress",))
+            if a.sure and a.call.end < completion.t0
+        ]
+        if not said:
+            return
+        last = max(said, key=lambda c: c.t0)
+        # Its commit does not wait for the disk.
+        if h["progress"] == last.args["v"] or not last.xact.marker and self.maybe_lost(last):
+            return
+        # A dead letter has no progress, but its worker can complete the job late.
+        if h["progress"] is not None or not any(
+            f.get("attempt") == h["attempt"] for f in h["failures"] or []
+        ):
+            self.bad("history", "progress %r, not %r" % (h["progress"], last.args["v"]), job)
+
     def check_history(self, job, h, sure, possible, asked, deaths):
         if h["state"] == "c":
             makers = [a for a in possible if a.token == h["token"]]
@@ -991,22 +1010,7 @@ class Oracle:
             if makers and h["result"] not in [a.result for a in makers]:
                 self.bad("history", "result %r, not %r" % (h["result"], makers[0].result), job)
             if len(makers) == 1:
-                said = [
-                    a
-                    for a in self.acts_on(job, h["token"], ("progress",))
-                    if a.sure and a.call.end < makers[0].call.t0
-                ]
-                said.sort(key=lambda a: a.call.t0)
-                if said and h["progress"] != said[-1].call.args["v"]:
-                    # a dead letter has no progress, but its worker can complete the job late
-                    if h["progress"] is not None or not any(
-                        f.get("attempt") == h["attempt"] for f in h["failures"] or []
-                    ):
-                        self.bad(
-                            "history",
-                            "progress %r, not %r" % (h["progress"], said[-1].call.args["v"]),
-                            job,
-                        )
+                self.check_progress(job, h, makers[0].call)
         elif h["state"] == "x":
             if sure:
                 self.bad("wrong_end", "completed by %r, but cancelled" % sure[0].call, job)
