@@ -101,7 +101,7 @@ run()
 	timeout --kill-after=30 "${limits[$name]}m" env -C "$JOBQ_BUILT/tree" \
 		bash ${scripts[$name]} ${arguments[$name]:-} >"$log" 2>&1 &
 	local pid=$!
-	trap 'kill $pid; wait; exit' INT TERM HUP
+	trap 'kill $pid; wait; exit 1' INT TERM HUP
 	[ ${#chosen[@]} -gt 1 ] || tail -n +1 -s 0.2 -f --pid=$pid "$log" &
 	wait $pid
 	status=$?
@@ -148,7 +148,8 @@ finish()
 			printf "%d passed, %d failed\n", passed, failed
 			exit failed || !passed
 		}' <<<"$counts"
-	exit
+	# In a trap, "exit" alone would keep the status from before the trap.
+	exit $?
 }
 
 if [[ ${1:-} == pg1[5789] ]]; then
