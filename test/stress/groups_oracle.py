@@ -252,9 +252,10 @@ class GroupOracle(Oracle):
         seen = [t for times in (self.undone, self.blind) for t in times.get(job.queue, ())]
         if tries + sum(t < lease.call.t1 for t in seen) >= 3:
             return lease.call  # an attempt may have been counted for claims that were rolled back
-        # its next attempt tells of one that nobody saw: its worker ended before it could say so
+        # Its next attempt tells of one that nobody saw: its worker ended before it could say so.
+        # The job has returned from all earlier leases, so their attempts were not counted.
         known = max(
-            (d.attempt for d in job.deliveries if d.token < lease.token and d.status != "r"),
+            (d.attempt - 1 for d in job.deliveries if d.token < lease.token and d.status != "r"),
             default=0,
         )
         later = next((d for d in job.deliveries if d.token >= lease.token), None)

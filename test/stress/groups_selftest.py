@@ -211,6 +211,12 @@ def good(f):
     f.call("w8", "dequeue", dict(q="pass", n=1, l=1, w=0, live=1), answer=False)
     f.done(b, f.take(b))
     f.done(a, f.take(a, attempt=2), 2)
+    # the same after it has returned from a lease
+    a, b = f.put(2, queue="pass")
+    f.act("release", a, f.take(a), d=0)
+    f.call("w8", "dequeue", dict(q="pass", n=1, l=1, w=0, live=1), answer=False)
+    f.done(b, f.take(b))
+    f.done(a, f.take(a, attempt=2), 2)
     # dead: skipped; blocked and skipped; blocked and tried again
     a, b = f.dead_head("hold")
     f.done(b, f.take(b))
