@@ -283,10 +283,12 @@ class Run:
             self.holder.close()
             self.holder = None
 
-    OVERDUE = """SELECT 'lease', token, clock_timestamp() - lease_until FROM jobq.lease l
-		WHERE lease_until < clock_timestamp() - interval '8 s' AND EXISTS (SELECT FROM jobq.job j WHERE j.id = ANY (l.job_ids))
-		UNION ALL SELECT 'delayed ticket of job', job_id, clock_timestamp() - visible_at FROM jobq.delayed
-		WHERE visible_at < clock_timestamp() - interval '8 s' LIMIT 5"""
+    # A locked row is not overdue: a worker has taken it, or keeps it, in a transaction that is still open.
+    OVERDUE = """WITH lease AS (SELECT token, lease_until FROM jobq.lease l WHERE lease_until < clock_timestamp() - interval '8 s'
+			AND EXISTS (SELECT FROM jobq.job j WHERE j.id = ANY (l.job_ids)) FOR SHARE SKIP LOCKED),
+		ticket AS (SELECT job_id, visible_at FROM jobq.delayed WHERE visible_at < clock_timestamp() - interval '8 s' FOR SHARE SKIP LOCKED)
+		SELECT 'lease', token, clock_timestamp() - lease_until FROM lease
+		UNION ALL SELECT 'delayed ticket of job', job_id, clock_timestamp() - visible_at FROM ticket LIMIT 5"""
 
     def check_overdue(self):
         """Nothing waits long after its time, whatever is done to the processes. Not asked soon after a crash."""

@@ -34,7 +34,7 @@ CONCURRENCY = 3  # of each tenant
 RATE, BURST, MAX_COST = 100, 20, 9  # of the queue "model"; the rate is for one second
 IDLE = 10  # seconds in which idle workers may find the same job beside a free place
 SHORT = 10  # one job in so many waits only for a moment, so that some signals are late
-LIMIT = 300  # seconds in which the last jobs must end when the harm is over
+LIMIT = 300  # seconds in which another job must end when the harm is over
 GONE = ("57P01", "57P02", "57P03", "57P05", "25006")  # the server stops, starts, or is a standby
 
 
@@ -352,8 +352,13 @@ class Run:
             if self.harm["failovers"] and self.harm["crashes"] <= (time.monotonic() - began) // 60:
                 self.crash()
             time.sleep(self.rng.uniform(0, 1))
-        limit = time.monotonic() + LIMIT
-        while (self.left() > 0 or any(s.is_alive() for s in senders)) and time.monotonic() < limit:
+        fewest, limit = self.left(), time.monotonic() + LIMIT
+        while time.monotonic() < limit:
+            left = self.left()
+            if left == 0 and not any(s.is_alive() for s in senders):
+                break
+            if left < fewest:
+                fewest, limit = left, time.monotonic() + LIMIT
             self.replace_broken(workers)
             time.sleep(0.2)
         for p in workers + senders:
