@@ -145,7 +145,7 @@ wait "$web" || die "jobq-web ended with $?"
 step 'autopkgtest'
 # The regression tests expect their notices.
 env -u PGOPTIONS autopkgtest --no-built-binaries --user=postgres --env=INSTALLCHECK="${INSTALLCHECK:-}" ./jobq -- null \
-	>autopkgtest.log 2>&1 || { tail -100 autopkgtest.log >&2; die 'debian/tests'; }
+	>autopkgtest.log 2>&1 || die "debian/tests: $(grep -vE '^[0-9-]{10} |\.\. ok |skipped: ' autopkgtest.log | tail -300)"
 grep -E 'tests passed|^Result: |^installcheck ' autopkgtest.log
 
 step 'remove'

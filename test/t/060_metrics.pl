@@ -132,6 +132,8 @@ subtest 'the exporter' => sub {
 	my $port = PostgreSQL::Test::Cluster::get_free_port();
 	my ($out, $err) = ('', '');
 	local $ENV{DATA_SOURCE_NAME} = sprintf 'user=watcher host=%s port=%d dbname=postgres sslmode=disable', $node->host, $node->port;
+	# Its driver panics at variables of libpq that it does not support, and pg_virtualenv sets one.
+	delete local $ENV{PGSYSCONFDIR};
 	$process = IPC::Run::start(
 		[ $exporter, "--web.listen-address=127.0.0.1:$port", '--extend.query-path=doc/monitoring/jobq.yaml', '--disable-default-metrics', '--disable-settings-metrics' ],
 		'<', \undef, '>', \$out, '2>', \$err);
