@@ -421,9 +421,12 @@ class Handler:
 
     def do_sleep(self, ms):
         end = time.monotonic() + ms / 1000
-        while not self.job.stop.wait(0.02) and time.monotonic() < end:
-            if time.monotonic() > self.job.until and FAULT not in ("ignores-lost", "no-heartbeat"):
+        watches_lease = FAULT not in ("ignores-lost", "no-heartbeat")
+        # It does not poll, because hundreds of threads that do would delay the heartbeats.
+        while not self.job.reason and (now := time.monotonic()) < end:
+            if watches_lease and now > self.job.until:
                 self.job.abort("lost")
+            self.job.stop.wait((min(end, self.job.until) if watches_lease else end) - now)
         if self.job.reason:
             stopped = self.job.reason == "stop" and FAULT != "stop-fails"
             raise released() if stopped else fails(self.job.reason)

@@ -16,6 +16,8 @@ from servers import Database
 
 SCALE = float(os.environ.get("JOBQ_TIMEOUT_SCALE", "1"))
 START = 100 * SCALE  # seconds that a program may take to start, which no scenario is about
+LIMIT = 60 * SCALE  # seconds until something that was wanted counts as missing
+SHORT_LIMIT = 6 * SCALE  # the same for a step that is meant to fail
 
 
 class Failure(Exception):
@@ -43,14 +45,15 @@ def most(events):
 
 class Play:
     """One run of a scenario, in its own database. `programs` are the adapters of A and of B, and
-    `way` says how they connect: direct, pooled or router."""
+    `way` says how they connect: direct, pooled or router. In the self-test, the adapters have a
+    `fault`, which the step in `line` is to notice."""
 
-    def __init__(self, scenario, server, database, programs, way, fault=None):
+    def __init__(self, scenario, server, database, programs, way, fault=None, line=None):
         self.scenario, self.server, self.programs = scenario, server, programs
         self.port = server.pooler_port if way == "pooled" else server.port
         self.environment = {"JOBQ_FAULT": fault} if fault else {}
-        # Seconds until something that was wanted counts as missing.
-        self.limit = (6 if fault else 60) * SCALE
+        self.failing_line = line
+        self.limit = LIMIT  # of the current step
         self.names = {}  # what `NAME = ...` has kept
         self.adapters = {}
         self.proxies = {}
@@ -61,6 +64,7 @@ class Play:
         step = (self.scenario.line, "the end of the scenario")
         try:
             for step in self.scenario.steps:
+                self.limit = SHORT_LIMIT if step[0] == self.failing_line else LIMIT
                 self.step(step[1])
             step = (self.scenario.line, "jobq.verify() returns nothing")
             self.close()
@@ -121,13 +125,9 @@ class Play:
     def do_within(self, rest):
         """within SECONDS STEP: the step has so much time"""
         seconds, step = rest.split(" ", 1)
-        usual = self.limit
-        if not self.environment:
+        if self.limit != SHORT_LIMIT:
             self.limit = float(seconds) * SCALE
-        try:
-            self.step(step)
-        finally:
-            self.limit = usual
+        self.step(step)
 
     # -- the database ------------------------------------------------------
 

@@ -110,7 +110,7 @@ class Runner:
     def run(self, title, scenario, program, way, fault=None, line=None):
         """Plays a scenario and prints the outcome. With a fault, this line of it has to fail."""
         start = time.monotonic()
-        failure = self.play(scenario, program, way, fault)
+        failure = self.play(scenario, program, way, fault, line)
         if fault and failure is None:
             failure = line, ["No step has noticed it."]
         elif fault:
