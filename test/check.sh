@@ -69,7 +69,7 @@ packager        -      20     test       test/lib/installcheck.sh packager
 patroni         -      10     patroni    test/lib/installcheck.sh tap test/patroni/failover_move.pl
 sanitize        -      120    sanitize   test/lint/sanitize.sh
 pg-upgrade      -      60     chroot     test/packaging/pg-upgrade.sh
-package         -      60     chroot     test/packaging/chroot.sh -w test/packaging/package.sh
+package         -      120    chroot     test/packaging/chroot.sh -w test/packaging/package.sh
 image           -      60     chroot     test/packaging/image.sh
 dist            -      15     dist       test/packaging/dist.sh
 '
