@@ -240,6 +240,13 @@ def good(f):
     f.act("progress", a, t, v={"p": 1})
     f.restart()
     f.done(a, t)
+    # a crash takes back only the second progress
+    a = f.add()
+    t = f.take(a)
+    f.act("progress", a, t, v={"p": 1})
+    f.act("progress", a, t, v={"p": 2})
+    f.restart()
+    f.complete(a, t, progress={"p": 1})
     # a worker of the original is too late for the copy, although the job still waits
     f.now += 5
     a = f.add()
@@ -364,6 +371,15 @@ def progress_is_lost_long_before_a_crash(f):
     f.now += 5
     f.restart()
     f.done(a, t)
+
+
+@case("history")
+def crash_brings_a_progress_that_nobody_stored(f):
+    a = f.add()
+    t = f.take(a)
+    f.act("progress", a, t, v={"p": 1})
+    f.restart()
+    f.complete(a, t, progress={"p": 2})
 
 
 @case("false_refusal")

@@ -987,9 +987,13 @@ class Oracle:
         if not said:
             return
         last = max(said, key=lambda c: c.t0)
-        # Its commit does not wait for the disk.
-        if h["progress"] == last.args["v"] or not last.xact.marker and self.maybe_lost(last):
+        if h["progress"] == last.args["v"]:
             return
+        # Its commit does not wait for the disk, so a crash can bring an earlier value back.
+        if not last.xact.marker and self.maybe_lost(last):
+            stored = [a.call.args["v"] for a in job.acts if a.kind == "progress" and a.possible]
+            if h["progress"] in (None, *stored):
+                return
         # A dead letter has no progress, but its worker can complete the job late.
         if h["progress"] is not None or not any(
             f.get("attempt") == h["attempt"] for f in h["failures"] or []
