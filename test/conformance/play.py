@@ -53,6 +53,7 @@ class Play:
         self.port = server.pooler_port if way == "pooled" else server.port
         self.environment = {"JOBQ_FAULT": fault} if fault else {}
         self.failing_line = line
+        self.meant_to_fail = False  # whether the current step is the one in that line
         self.limit = LIMIT  # of the current step
         self.names = {}  # what `NAME = ...` has kept
         self.adapters = {}
@@ -64,7 +65,8 @@ class Play:
         step = (self.scenario.line, "the end of the scenario")
         try:
             for step in self.scenario.steps:
-                self.limit = SHORT_LIMIT if step[0] == self.failing_line else LIMIT
+                self.meant_to_fail = step[0] == self.failing_line
+                self.limit = SHORT_LIMIT if self.meant_to_fail else LIMIT
                 self.step(step[1])
             step = (self.scenario.line, "jobq.verify() returns nothing")
             self.close()
@@ -125,7 +127,7 @@ class Play:
     def do_within(self, rest):
         """within SECONDS STEP: the step has so much time"""
         seconds, step = rest.split(" ", 1)
-        if self.limit != SHORT_LIMIT:
+        if not self.meant_to_fail:
             self.limit = float(seconds) * SCALE
         self.step(step)
 
