@@ -28,7 +28,7 @@ export LC_ALL=C.UTF-8 JOBQ_CHECKOUT=$PWD
 table='
 tap             quick  25     test       test/lib/installcheck.sh tap
 isolation       quick  20     test       test/lib/installcheck.sh isolation
-regress         quick  15     test       test/lib/installcheck.sh regress
+regress         quick  25     test       test/lib/installcheck.sh regress
 pgtap           quick  10     test       test/lib/installcheck.sh pgtap
 docs            quick  10     test       test/lint/doc-examples.sh
 demo            quick  10     demo       examples/demo.sh
