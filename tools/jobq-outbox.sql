@@ -249,13 +249,16 @@ BEGIN
 	SELECT wal_status <> 'lost' AND confirmed_flush_lsn <= pg_current_wal_insert_lsn()
 		AND (SELECT last_value < 1e18 FROM jobq.outbox_trimmed) INTO usable
 	FROM pg_replication_slots WHERE slot_name = name;
-	IF NOT usable THEN
+	-- The receiver can connect again at any moment, so each attempt ends its connection.
+	WHILE NOT usable LOOP
 		PERFORM pg_terminate_backend(active_pid) FROM pg_replication_slots WHERE slot_name = name;
-		WHILE EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = name AND active) LOOP
+		BEGIN
+			PERFORM pg_drop_replication_slot(name);
+			EXIT;
+		EXCEPTION WHEN object_in_use THEN
 			PERFORM pg_sleep(0.01);
-		END LOOP;
-		PERFORM pg_drop_replication_slot(name);
-	END IF;
+		END;
+	END LOOP;
 	IF usable IS NOT TRUE THEN
 		-- A new slot waits for all open transactions. The application keeps running, so its jobs
 		-- could overtake older ones that the slot does not have. So the slot leaves them out, and all

@@ -35,9 +35,11 @@ for my $function (qw(enqueue enqueue_many _enqueue))
 app('CREATE ROLE receiver LOGIN REPLICATION');
 my $connection = $app->connstr('postgres') . ' user=receiver';
 
+sub receive { return sql("SELECT jobq.receive_outbox(\$c\$$connection\$c\$, 'shop')"); }
+
 sub connect_both
 {
-	sql("SELECT jobq.receive_outbox(\$c\$$connection\$c\$, 'shop')");
+	receive();
 	app('SELECT jobq.publish_outbox()');
 	return;
 }
@@ -250,7 +252,21 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 	sql('ALTER SUBSCRIPTION jobq_outbox ENABLE');
 	becomes(q{SELECT confirmed_flush_lsn = 'FF/0' FROM pg_replication_slots}, 'it moves the slot', node => $app);
 	app(q{SELECT jobq.enqueue('orders', '"left out"')});
-	connect_both();
+	my $old_sender = app('SELECT active_pid FROM pg_replication_slots');
+	receive();
+	my $sender;
+	poll_until('the new subscription has the slot',
+		sub { return ($sender = app("SELECT active_pid FROM pg_replication_slots WHERE active_pid::text <> '$old_sender'")) });
+	# With this function, the receiver connects again before publish_outbox() sees that the slot was free.
+	app(qq{ALTER FUNCTION pg_terminate_backend RENAME TO terminate;
+		CREATE FUNCTION pg_catalog.pg_terminate_backend(pid int) RETURNS void LANGUAGE plpgsql AS 'BEGIN
+			PERFORM terminate(pid);
+			WHILE pid = $sender AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE active_pid <> pid) LOOP
+				PERFORM pg_sleep(0.01);
+			END LOOP;
+		END'});
+	app(q{SET statement_timeout = '50 s'; SELECT jobq.publish_outbox()});
+	app('DROP FUNCTION pg_terminate_backend; ALTER FUNCTION terminate RENAME TO pg_terminate_backend');
 	arrived('a new connection gets what the old one has left out', 1);
 	is( sql(q{SELECT d.on_job = f.job_id FROM jobq.jobs s JOIN jobq.dependencies d USING (job_id), jobq.jobs f WHERE s.payload = '"new second"' AND f.payload = '"new first"'}),
 		't', 'and wait for the new ones');
