@@ -213,7 +213,6 @@ resolve_installation(bool missing_ok)
 	memset(table_oids, 0, sizeof(table_oids));
 	memset(index_oids, 0, sizeof(index_oids));
 	memset(sequence_oids, 0, sizeof(sequence_oids));
-	db_slot = NULL;
 	if (!find_extension(missing_ok))
 	{
 		installation_stale = true;
@@ -306,6 +305,9 @@ installation_dropped(void)
 /*
  * Opens a table of jobq. Raises 55000 if another session has dropped the extension since the caller
  * called call_check(), for example while this session was waiting for the lock.
+ *
+ * Also updates the cached oids, so those of the table's indexes are valid while it is locked.
+ * Without the lock, REINDEX CONCURRENTLY can replace an index, also between a call and its commit.
  */
 Relation
 installation_open(JobqTable table, LOCKMODE lockmode)
@@ -319,10 +321,10 @@ installation_open(JobqTable table, LOCKMODE lockmode)
 	 */
 	LockRelationOid(oid, lockmode);
 	rel = RelationIdGetRelation(oid);
-	if (RelationIsValid(rel))
-		pgstat_init_relation(rel);
-	else
+	if (!RelationIsValid(rel))
 		installation_dropped();
+	pgstat_init_relation(rel);
+	(void) resolve_installation(false);
 	return rel;
 }
 
@@ -374,17 +376,6 @@ installation_extension_oid(bool missing_ok)
 }
 
 /*
- * Updates the cached oids. Called after locking a table, because the session may have received
- * invalidations while it waited for the lock. For example, REINDEX CONCURRENTLY gives the name of
- * an index to a new one.
- */
-void
-installation_revalidate(void)
-{
-	(void) resolve_installation(false);
-}
-
-/*
  * Returns true if the extension with this oid exists, and false if it was dropped, even if it was
  * created again. Raises no error for its version.
  */
@@ -431,10 +422,8 @@ DbSlot *
 installation_db(void)
 {
 	if (db_slot == NULL || db_slot->db_oid != MyDatabaseId || db_slot->ext_oid != extension_oid)
-	{
 		db_slot = shmem_db(MyDatabaseId, extension_oid);
-		test_clock_use(db_slot);
-	}
+	test_clock_use(db_slot);
 	return db_slot;
 }
 

@@ -93,7 +93,6 @@ extern void installation_init(void);
 extern DbSlot *call_check(const char *function_name, CallNeeds needs);
 extern DbSlot *installation_db(void);
 extern Oid installation_extension_oid(bool missing_ok);
-extern void installation_revalidate(void);
 extern bool installation_exists(Oid ext_oid);
 extern bool installation_knows_index(const char *index);
 extern Oid installation_table_oid(JobqTable table);

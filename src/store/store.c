@@ -102,7 +102,6 @@ store_open(JobqTable which)
 
 	t->which = which;
 	t->rel = installation_open(which, RowExclusiveLock);
-	installation_revalidate();
 	if (RelationGetDescr(t->rel)->natts < known_columns(which))
 		elog(ERROR, "table %s has too few columns", RelationGetRelationName(t->rel));
 	t->nblocks = InvalidBlockNumber;

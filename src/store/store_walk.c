@@ -40,7 +40,6 @@ store_open_read(JobqTable which)
 
 	t->which = which;
 	t->rel = installation_open(which, AccessShareLock);
-	installation_revalidate();
 	t->nblocks = InvalidBlockNumber;
 	t->release = AccessShareLock;
 	while (t->nindexes < MAX_INDEXES && OidIsValid(installation_index_oid(which, t->nindexes)))

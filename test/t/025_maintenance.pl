@@ -215,6 +215,21 @@ $other->stop;
 sql('DROP PUBLICATION everything');
 sql(q{SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots});
 
+# A commit reads the queue again if it has changed. The indexes by which it does so can be new.
+sql(q{SELECT jobq.create_queue('reindexed')});
+$id = sql(q{SELECT jobq.enqueue('reindexed')});
+for my $table (qw(queue cool_down group_setting))
+{
+	# A new session reads the queue in this transaction. job() makes it do so by the id, as the commit does.
+	my $producer = JobqSession->new($node);
+	$producer->query(qq{BEGIN; SELECT jobq.job($id); SELECT jobq.enqueue('reindexed')});
+	sql("REINDEX TABLE CONCURRENTLY jobq.$table");
+	sql(q{SELECT jobq.cool_down('reindexed', '1 hour')});
+	is($producer->state('COMMIT'), '00000', "an enqueue commits after REINDEX CONCURRENTLY of jobq.$table");
+	$producer->close;
+}
+sql(q{SELECT jobq.drop_queue('reindexed', force => true)});
+
 # All of it while jobs flow.
 sql(q{SELECT jobq.create_queue('flow', lease => '1 hour', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s')});
 my $dir = PostgreSQL::Test::Utils::tempdir();
