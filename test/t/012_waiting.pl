@@ -354,6 +354,15 @@ subtest 'a queue that is created during the wait' => sub {
 		answers('new', "$queues: and gets its job");
 		sql(q{SELECT jobq.drop_queue('new', force => true)});
 	}
+
+	# The commit reads the queue again, because another one has changed, and finds a new index.
+	$other->query(q{BEGIN; SELECT jobq.create_queue('new'), jobq.enqueue('new')});
+	sql('REINDEX TABLE CONCURRENTLY jobq.cool_down');
+	sql(q{SELECT jobq.alter_queue('empty', max_attempts => 5)});
+	wait_with(q{CALL jobq.wait_any('{empty,new}', '1 hour')});
+	$other->query('COMMIT');
+	answers('new', 'also after REINDEX CONCURRENTLY during its transaction');
+	sql(q{SELECT jobq.drop_queue('new', force => true)});
 };
 
 $_->close for $waiter, $other;
