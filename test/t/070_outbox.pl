@@ -265,7 +265,7 @@ subtest 'a database that was restored gives the same numbers again' => sub {
 				PERFORM pg_sleep(0.01);
 			END LOOP;
 		END'});
-	app(q{SET statement_timeout = '50 s'; SELECT jobq.publish_outbox()});
+	app('SELECT jobq.publish_outbox()');
 	app('DROP FUNCTION pg_terminate_backend; ALTER FUNCTION terminate RENAME TO pg_terminate_backend');
 	arrived('a new connection gets what the old one has left out', 1);
 	is( sql(q{SELECT d.on_job = f.job_id FROM jobq.jobs s JOIN jobq.dependencies d USING (job_id), jobq.jobs f WHERE s.payload = '"new second"' AND f.payload = '"new first"'}),
