@@ -315,9 +315,12 @@ subtest 'time' => sub {
 	is($got[2]{state}, 'completed', 'the process continues');
 	$locker->query('ROLLBACK');
 
-	# one that never gives in
+	# One that never gives in. On a busy machine, the next cancel can come before it has entered its
+	# block again. Then the block around that one catches it.
+	my $stubborn = 'PERFORM pg_sleep(60);';
+	$stubborn = "LOOP BEGIN $stubborn EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP;" for 1 .. 5;
 	my $pid = executor_pid();
-	my ($id) = enqueue('short', q{DO $$BEGIN LOOP BEGIN PERFORM pg_sleep(60); EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP; END$$});
+	my ($id) = enqueue('short', "DO 'BEGIN $stubborn END'");
 	my $after = sql(q{SELECT jobq.enqueue('short', '{"sql": "SELECT 1"}', timeout => '1 min')});
 	@got = outcomes($id, $after);
 	is("$got[0]{state} $got[0]{attempt}", 'dead 1', 'a handler that catches every cancel ends with its process');
