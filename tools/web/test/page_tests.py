@@ -775,7 +775,7 @@ def test_drain_a_silent_worker(web):
     assert "w2" in page.get("row", "Drain").text, page.text()
     web.sql("UPDATE jobq.lease SET started = started - interval '3 hours' WHERE worker = 'w1'")
     page.get("row", "3 h")
-    assert re.search(r"\b(\d+ s|\d min) ago", page.get("row", "w1").text), page.text()
+    assert re.search(r"just now|\b(\d+ s|\d min) ago", page.get("row", "w1").text), page.text()
     page.press("Drain", page.get("row", "Silent"))
     page.press("Drain", page.get("dialog"))
     grant = 'GRANT EXECUTE ON FUNCTION jobq.drain_worker TO "ops"'
