@@ -207,10 +207,6 @@ func TestReasons(t *testing.T) {
 	said.expect(t, "cancelled")
 	untilValue(t, "cancelled 1", state, name)
 
-	_, _ = kind.Enqueue(ctx, pool, 60000, jobq.Timeout(2*time.Second), jobq.MaxAttempts(1))
-	said.expect(t, "started", "timeout")
-	untilValue(t, "dead 1 timed out", "SELECT concat_ws(' ', state, attempt, left(last_error, 9)) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
-
 	// An administrator ends the lease, and another worker takes the job.
 	id, _ = kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
@@ -220,6 +216,11 @@ func TestReasons(t *testing.T) {
 		t.Errorf("health: %+v", health)
 	}
 	until(t, "the log tells it", func() bool { return log.has(fmt.Sprintf("job %d (sleep) has lost its lease", id)) })
+
+	// This comes after the count of lost leases, because the server can end the attempt before the worker does.
+	_, _ = kind.Enqueue(ctx, pool, 60000, jobq.Timeout(2*time.Second), jobq.MaxAttempts(1))
+	said.expect(t, "started", "timeout")
+	untilValue(t, "dead 1 timed out", "SELECT concat_ws(' ', state, attempt, left(last_error, 9)) FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name)
 
 	_, _ = kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
