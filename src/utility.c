@@ -7,22 +7,25 @@
  */
 #include "postgres.h"
 
-#include "admin/adopt.h"
-#include "admin/write_guard.h"
 #include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_subscription.h"
 #include "commands/extension.h"
 #include "miscadmin.h"
 #include "tcop/utility.h"
 #include "utils/lsyscache.h"
 
+#include "admin/adopt.h"
 #include "admin/function_renames.h"
 #include "admin/owner_grants.h"
 #include "admin/owner_guard.h"
 #include "admin/role_commands.h"
+#include "admin/shard_guard.h"
+#include "admin/subscription_guard.h"
 #include "admin/table_guard.h"
+#include "admin/write_guard.h"
 #include "background/database_commands.h"
 #include "shmem/shmem.h"
 #include "utility.h"
@@ -145,11 +148,17 @@ object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void
 		table_guard_check_object(access, catalog, object);
 		if (catalog == ProcedureRelationId)
 			role_commands_note_function(object);
+		if (catalog == SubscriptionRelationId)
+			subscription_guard_check(object);
 	}
 	if (access == OAT_POST_ALTER)
 		function_renames_note(catalog, object);
 	if (access == OAT_TRUNCATE)
 		(void) write_guard_check(object, ACL_TRUNCATE);
+	/* The flag is false while the server computes the search path. */
+	if (access == OAT_NAMESPACE_SEARCH &&
+		((ObjectAccessNamespaceSearch *) arg)->ereport_on_violation)
+		shard_guard_check(object);
 }
 
 /* Installs the hooks. Called once, from _PG_init. */

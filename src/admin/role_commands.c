@@ -104,12 +104,12 @@ role_commands_note_function(Oid function)
 	MemoryContextSwitchTo(caller);
 }
 
-/* Lets the rows of jobq.used_function that meet a condition wait for a confirmation. */
+/* Lets the rows of jobq._used_function that meet a condition wait for a confirmation. */
 void
 code_unconfirm(const char *condition)
 {
-	char *find = psprintf("SELECT signature, role FROM jobq.used_function WHERE confirmed AND (%s)",
-						  condition);
+	char *find = psprintf(
+		"SELECT signature, role FROM jobq._used_function WHERE confirmed AND (%s)", condition);
 	SpiScope scope;
 	bool found;
 

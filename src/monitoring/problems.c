@@ -918,7 +918,7 @@ search_unconfirmed(Search *search)
 {
 	static SpiStatement find = {
 		.sql = "SELECT queue, function, NULL::bigint, NULL::timestamptz, kind, message"
-			   " FROM jobq.unconfirmed_code WHERE queue_id = ANY ($1)",
+			   " FROM jobq._unconfirmed_code WHERE queue_id = ANY ($1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};

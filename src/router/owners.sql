@@ -7,12 +7,42 @@
 SET LOCAL search_path TO pg_catalog, pg_temp;
 
 DO $$
+DECLARE
+	began timestamptz := clock_timestamp();
+	writer name;
 BEGIN
 	IF '@extschema@' = 'public' THEN
 		RAISE EXCEPTION 'jobq_router needs a schema of its own'
 			USING ERRCODE = 'invalid_schema_name',
 			HINT = 'CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq;';
 	END IF;
+
+	-- The guard sees neither what others create before this transaction commits, nor what they have
+	-- not committed yet. So no other role may be able to create an object now, and the transactions
+	-- that may have done so must end.
+	IF EXISTS (
+		SELECT FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace,
+			aclexplode(n.nspacl) a
+		WHERE e.extname = 'jobq_router' AND a.privilege_type = 'CREATE'
+			AND a.grantee NOT IN (SELECT oid FROM pg_roles WHERE rolsuper))
+	THEN
+		RAISE EXCEPTION 'only superusers may have CREATE on the schema of jobq_router'
+			USING ERRCODE = 'insufficient_privilege', HINT = 'Revoke it, or use a new schema.';
+	END IF;
+	LOOP
+		SELECT rolname INTO writer FROM pg_roles WHERE NOT rolsuper AND rolname IN (
+			SELECT usename FROM pg_stat_activity
+			WHERE datname = current_database() AND pid <> pg_backend_pid()
+				AND backend_xid IS NOT NULL AND xact_start < began
+			UNION ALL
+			SELECT owner FROM pg_prepared_xacts WHERE database = current_database());
+		EXIT WHEN NOT FOUND;
+		IF clock_timestamp() > began + '5 s' THEN
+			RAISE EXCEPTION 'cannot install jobq_router beside an open transaction of role "%"',
+				writer USING ERRCODE = 'object_in_use', HINT = 'Try again when it has ended.';
+		END IF;
+		PERFORM pg_sleep(0.05), pg_stat_clear_snapshot();
+	END LOOP;
 END
 $$;
 CREATE SCHEMA jobq_router;

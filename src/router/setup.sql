@@ -9,10 +9,11 @@ AS $$
 DECLARE
 	n int := coalesce(cardinality(connections), 0);
 	known int := jobq_router.shards();
+	-- A shard knows a router by its application_name: see src/admin/shard_guard.c.
 	options text := (
 		SELECT string_agg(format('%s p%s %L',
-			CASE WHEN i <= known THEN 'SET' WHEN known > 0 THEN 'ADD' ELSE '' END, i - 1, c),
-			', ' ORDER BY i)
+			CASE WHEN i <= known THEN 'SET' WHEN known > 0 THEN 'ADD' ELSE '' END, i - 1,
+			c || ' application_name=jobq_router'), ', ' ORDER BY i)
 		FROM unnest(connections) WITH ORDINALITY u(c, i));
 BEGIN
 	IF n NOT IN (1, 2, 4, 8, 16, 32, 64, 128, 256)
@@ -22,10 +23,10 @@ BEGIN
 	END IF;
 	-- PL/Proxy would connect all roles as this user, and each of them can read the strings.
 	IF EXISTS (SELECT FROM unnest(connections) c
-		WHERE c ~ 'user\s*=|password\s*=|^\s*postgres(ql)?://')
+		WHERE c ~ '(user|password|\mapplication_name)\s*=|^\s*postgres(ql)?://')
 	THEN
 		RAISE EXCEPTION 'the connection string of a shard must not be a URI, '
-			'or have a user or a password'
+			'or have a user, a password or an application_name'
 			USING ERRCODE = 'invalid_parameter_value',
 			HINT = 'Write host=.. port=.. dbname=.. Each role connects under its own name, '
 				'with the password of its user mapping or of the password file.';
@@ -45,6 +46,8 @@ BEGIN
 		|| options || ')';
 	CREATE USER MAPPING FOR PUBLIC SERVER jobq;
 	GRANT USAGE ON FOREIGN SERVER jobq TO PUBLIC;
+	-- This makes check_owners() look at all objects again, before any role can call them.
+	EXECUTE format('ALTER SCHEMA jobq_router OWNER TO %s', 10::regrole);
 	GRANT USAGE ON SCHEMA @extschema@, jobq_router TO PUBLIC;
 END
 $$;
@@ -117,20 +120,14 @@ END
 $do$;
 
 -- What the catalog of a shard says. The owner of its database can set the search_path, so each
--- query for a shard qualifies all names. But PL/Proxy adds casts such as ::text to arguments, and
--- cannot qualify them. So the queries of check() have no arguments, and open_path is true if a role
--- without SUPERUSER can decide what these casts mean in other calls.
+-- query for a shard qualifies all names.
 CREATE FUNCTION jobq_router.inspect_catalog(at int)
-	RETURNS TABLE (version text, datestyle text, open_path boolean)
+	RETURNS TABLE (version text, datestyle text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT (SELECT e.extversion FROM pg_catalog.pg_extension e
 			WHERE e.extname OPERATOR(pg_catalog.=) 'jobq') AS version,
-		pg_catalog.current_setting('datestyle') AS datestyle,
-		NOT r.rolsuper AND s.source OPERATOR(pg_catalog.<>) ALL ('{client,session}') AS open_path
-	FROM pg_catalog.pg_settings s, pg_catalog.pg_database d, pg_catalog.pg_roles r
-	WHERE s.name OPERATOR(pg_catalog.=) 'search_path' AND r.oid OPERATOR(pg_catalog.=) d.datdba
-		AND d.datname OPERATOR(pg_catalog.=) pg_catalog.current_database();
+		pg_catalog.current_setting('datestyle') AS datestyle;
 $$;
 
 CREATE FUNCTION jobq_router.inspect(at int) RETURNS TABLE (number int, system text)
@@ -158,10 +155,6 @@ BEGIN
 			IF c.version IS NULL THEN
 				RETURN QUERY SELECT i, 'It does not have the extension jobq.'::text;
 				CONTINUE;
-			END IF;
-			IF c.open_path THEN
-				RETURN QUERY SELECT i, 'The owner of its database can set the search_path of '
-					'callers. Set one by connect_query in PgBouncer, or by options in the address.';
 			END IF;
 			SELECT * INTO p FROM jobq_router.inspect(i);
 			IF c.version <> '@version@' THEN

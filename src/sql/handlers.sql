@@ -82,7 +82,7 @@ after a restore or a change of owner.';
 
 -- to_regprocedure() would fail for a restored signature that is malformed. The pattern takes the
 -- name of the function, with or without quotes, so that the search can use an index.
-CREATE VIEW jobq.used_function AS
+CREATE VIEW jobq._used_function AS
 SELECT u.signature, u.role, r.oid AS role_oid, u.confirmed, p.oid AS function,
 	NOT pg_has_role(p.proowner, r.oid, 'USAGE') AS wrong_owner,
 	p.prosecdef AND p.proowner <> r.oid AS changes_role
@@ -99,12 +99,12 @@ FROM (
 			AND (pg_identify_object(p.tableoid, p.oid, 0)).identity = u.signature
 		OFFSET 0) p
 	LEFT JOIN pg_roles r ON r.rolname::text = u.role;
-COMMENT ON VIEW jobq.used_function IS
+COMMENT ON VIEW jobq._used_function IS
 'Internal: the functions that handlers and queues name, with the roles that run them. wrong_owner:
 the owner of the function lacks the privileges of the role. changes_role: the function runs as its
 owner, who is another role.';
 
-CREATE VIEW jobq.unconfirmed_code AS
+CREATE VIEW jobq._unconfirmed_code AS
 SELECT q.id AS queue_id, q.name AS queue, h.handler AS function, 'unconfirmed_handler' AS kind,
 	format('The handlers of queue "%s" do not run, because %s is not confirmed for role "%s". '
 		'Read the function, then call set_handler() as the role that is to run it. Repeat the '
@@ -119,6 +119,6 @@ SELECT q.id, q.name, q.backoff_function, 'unconfirmed_backoff',
 		q.name, q.backoff_function, q.owner)
 FROM jobq.queue q
 WHERE q.backoff_function IS NOT NULL AND NOT q.confirmed;
-COMMENT ON VIEW jobq.unconfirmed_code IS
+COMMENT ON VIEW jobq._unconfirmed_code IS
 'Internal: the handlers and backoff functions that do not run until they are confirmed, for
 problems() and adopt().';

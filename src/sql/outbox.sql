@@ -233,61 +233,6 @@ CREATE TRIGGER receive_truncate BEFORE TRUNCATE ON jobq.outbox
 	EXECUTE FUNCTION jobq._receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_truncate;
 
--- A subscription applies the changes of those tables that the publication had when the subscription
--- was created or refreshed.
-CREATE FUNCTION jobq._check_subscription() RETURNS event_trigger
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-	others text := (
-		SELECT string_agg(DISTINCT r.srrelid::regclass::text, ', ')
-		FROM pg_event_trigger_ddl_commands() c
-			JOIN pg_subscription s ON s.oid = c.objid AND s.subpublications @> '{jobq_outbox}'
-			JOIN pg_subscription_rel r ON r.srsubid = s.oid
-			JOIN pg_class t ON t.oid = r.srrelid
-		WHERE (t.relnamespace, t.relname) <> ('jobq'::regnamespace::oid, 'outbox'));
-BEGIN
-	-- The checks would pass over what the snapshot does not show.
-	IF EXISTS (
-		SELECT FROM pg_event_trigger_ddl_commands() c
-			LEFT JOIN pg_subscription s ON s.oid = c.objid
-			LEFT JOIN pg_subscription_rel r ON r.srsubid = c.objid
-			LEFT JOIN pg_class t ON t.oid = r.srrelid
-		WHERE s.oid IS NULL OR t.oid IS DISTINCT FROM r.srrelid)
-	THEN
-		RAISE EXCEPTION 'the subscription or one of its tables is newer than this transaction'
-			USING ERRCODE = 'serialization_failure', HINT = 'Repeat the transaction.';
-	END IF;
-	IF others IS NOT NULL THEN
-		RAISE EXCEPTION 'publication jobq_outbox has other tables than jobq.outbox'
-			USING ERRCODE = 'insufficient_privilege',
-			DETAIL = format('The other database could write to %s.', others),
-			HINT = 'Run ALTER PUBLICATION jobq_outbox SET TABLE jobq.outbox there.';
-	END IF;
-	-- Replication writes without the executor, so src/admin/write_guard.c does not see it.
-	-- pg_has_role() needs no snapshot, and 10 is the bootstrap superuser.
-	IF EXISTS (
-		SELECT FROM pg_event_trigger_ddl_commands() c
-			JOIN pg_subscription s ON s.oid = c.objid AND NOT pg_has_role(s.subowner, 10, 'USAGE')
-			JOIN pg_subscription_rel r ON r.srsubid = s.oid
-			JOIN pg_depend d ON (d.classid, d.objid) = ('pg_class'::regclass, r.srrelid)
-			JOIN pg_extension e ON e.oid = d.refobjid AND e.extname = 'jobq')
-	THEN
-		RAISE EXCEPTION 'permission denied to subscribe to tables of jobq'
-			USING ERRCODE = 'insufficient_privilege',
-			HINT = 'Such a subscription must belong to a superuser.';
-	END IF;
-END
-$$;
-COMMENT ON FUNCTION jobq._check_subscription IS
-'Internal: the event trigger that keeps other tables out of the subscription of an outbox, and the
-tables of jobq out of subscriptions that do not belong to a superuser.';
-
-CREATE EVENT TRIGGER jobq_outbox_subscription ON ddl_command_end
-	WHEN TAG IN ('CREATE SUBSCRIPTION', 'ALTER SUBSCRIPTION')
-	EXECUTE FUNCTION jobq._check_subscription();
-ALTER EVENT TRIGGER jobq_outbox_subscription ENABLE ALWAYS;
-
 CREATE FUNCTION jobq.retry_outbox() RETURNS bigint
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$

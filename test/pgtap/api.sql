@@ -164,7 +164,6 @@ INSERT INTO expected VALUES
 ('_queue_announced', '', 'trigger', 'f', 'v'),
 ('_settings_changed', '', 'trigger', 'f', 'v'),
 ('_receive_job', '', 'trigger', 'f', 'v'),
-('_check_subscription', '', 'event_trigger', 'f', 'v'),
 ('_outboxes', '', 'TABLE(name text, role text, enabled boolean, connected boolean, errors bigint, started timestamptz, busy_since timestamptz)', 'f', 's'),
 ('_register_database', '', 'void', 'f', 'v');
 

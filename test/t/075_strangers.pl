@@ -24,11 +24,11 @@ my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handl
   schedules search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle timeline
   unblock_group unschedule wait wait_any wait_idle wait_job workers);
 my @for_monitor = qw(database_metrics metrics outbox_metrics queue_rates);
-my @closed = qw(_check_received_order _check_subscription _enqueue_received _group_rows _handlers_changed _may_become
+my @closed = qw(_check_received_order _enqueue_received _group_rows _handlers_changed _may_become
   _outboxes _parallel_leases _queue_announced _receive_job _register_database
-  _role_in _role_out _settings_changed _timeline _unconfirm
+  _role_in _role_out _settings_changed _timeline _unconfirm _unconfirmed_code _used_function
   adopt create_queue discard_outbox drain_worker history job_full member_full receive_outbox retry_outbox
-  schedule_problem set_shard start_handlers stop_handlers test_reset unconfirmed_code undrain_worker used_function verify);
+  schedule_problem set_shard start_handlers stop_handlers test_reset undrain_worker verify);
 
 sql(q{CREATE ROLE nobody; CREATE ROLE stranger; CREATE ROLE monitor IN ROLE pg_monitor; CREATE ROLE reader;
 	GRANT USAGE ON SCHEMA jobq TO stranger;

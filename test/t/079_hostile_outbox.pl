@@ -71,7 +71,7 @@ subtest 'to write to other tables' => sub {
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 	sql('CREATE TABLE account (name text)');
 	app('evil', 'CREATE TABLE account (name text); ALTER PUBLICATION jobq_outbox ADD TABLE account');
-	is($early->state(receive('evil')), '40001', 'an older snapshot does not hide a table');
+	is($early->state(receive('evil')), '42501', 'an older snapshot does not hide a table');
 	$early->close;
 	is(state_of(receive('evil')), '42501', 'a publication with another table is refused');
 	is(sql(q{SELECT count(*) FROM pg_subscription WHERE subname = 'jobq_outbox_evil'}), 0, 'and leaves no subscription');

@@ -152,11 +152,15 @@ subtest 'to set the search_path of a shard' => sub {
 		CREATE OPERATOR = (leftarg = name, rightarg = name, function = trap);
 		CREATE DOMAIN public.text AS text CHECK (trap('', ''));
 		ALTER DATABASE shard SET search_path = public, pg_catalog}, 'shard');
-	like(sql($check), qr/\AThe owner of its database .*\z/, 'check() runs no code of the owner, and reports it');
-	sql("SELECT jobq_router.set_shards(ARRAY['$shard options=-csearch_path=pg_catalog,public'])");
-	is(sql($check), '', 'a search_path in the address satisfies it');
-	is(state_as($superuser, q{SELECT far.enqueue('other')}), '00000', 'and protects the casts of PL/Proxy');
-	sql('ALTER DATABASE shard RESET search_path');
+	like(sql($check), qr/must not have a schema before pg_catalog/, 'check() runs no code of the owner, and reports it');
+	is(state_as($superuser, q{SELECT far.enqueue('other')}), '42501', 'a call is refused before its casts');
+	sql('ALTER DATABASE shard SET search_path = public');
+	is(sql($check), '', 'a search_path without pg_catalog is harmless');
+	is(state_as($superuser, q{SELECT far.enqueue('other')}), '00000', 'and calls work');
+	sql('CREATE DATABASE fake OWNER mallory');
+	sql("SET ROLE mallory; CREATE SCHEMA jobq; CREATE FUNCTION jobq.clock() RETURNS timestamptz $trap", 'fake');
+	is(state_as($superuser, "BEGIN; SELECT jobq_router.set_shards(ARRAY['$shard dbname=fake']); SELECT jobq_router.clock(0)"),
+		'42501', 'a false schema jobq is refused');
 	is(sql("BEGIN; SELECT FROM jobq_router.set_shards(ARRAY['$shard dbname=template1']); $check") =~ s/^\n//r,
 		'It does not have the extension jobq.', 'check() reads no schema jobq without the extension');
 };

@@ -46,16 +46,22 @@ sql('CREATE ROLE admin SUPERUSER LOGIN; CREATE ROLE app LOGIN; ALTER DATABASE po
 	CREATE SCHEMA far AUTHORIZATION admin; GRANT ALL ON SCHEMA far TO app');
 
 subtest 'the installation' => sub {
+	is(as_role('admin', $install), '42501', 'is refused while another role can create objects');
+	my $open = JobqSession->new($node, user => 'app');
+	$open->query('BEGIN; CREATE FUNCTION far.job(int) RETURNS int RETURN 1');
+	sql('REVOKE CREATE ON SCHEMA far FROM app');
+	is(as_role('admin', $install), '55006', 'and while such an object is not committed');
+	$open->close;
 	for ([ 'FUNCTION far.job(int)', 'RETURNS int RETURN 1' ], [ 'SCHEMA plproxy', '' ])
 	{
-		sql("SET ROLE app; CREATE @$_");
+		sql("CREATE @$_; ALTER $_->[0] OWNER TO app");
 		is(as_role('admin', $install), '42501', "is refused beside $_->[0] of another role");
 		sql("DROP $_->[0]");
 	}
 	sql('SET ROLE app; CREATE SCHEMA jobq; CREATE TYPE jobq.delivery AS (); CREATE TABLE jobq.job ()');
 	my $early = JobqSession->new($node, user => 'app');
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
-	sql("SET ROLE admin; BEGIN ISOLATION LEVEL SERIALIZABLE; $install; COMMIT");
+	sql("SET ROLE admin; BEGIN ISOLATION LEVEL SERIALIZABLE; $install; COMMIT; GRANT CREATE ON SCHEMA far TO app");
 	is($early->state('CREATE TABLE far.t ()'), '40001', 'an older snapshot does not hide the router');
 	$early->close;
 	is(sql(q{SELECT to_regproc('jobq_router.forward')}), '', 'a false schema jobq gets no relay');

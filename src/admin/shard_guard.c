@@ -1,0 +1,54 @@
+/*-------------------------------------------------------------------------
+ *
+ * shard_guard.c
+ *		Protects the callers of a router from the owner of a shard's database.
+ *
+ * PL/Proxy adds casts such as ::text to arguments, and cannot qualify them. The owner of a database
+ * can set its search_path, and so could make each caller run the constraint of a domain "text". A
+ * router cannot send a search_path of its own through PgBouncer. But it can send an
+ * application_name, and each of its queries names a schema. So the shard refuses such a query
+ * while it parses it, which is before it converts any argument.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "catalog/namespace.h"
+#include "catalog/pg_namespace.h"
+#include "miscadmin.h"
+#include "tcop/pquery.h"
+#include "utils/guc.h"
+
+#include "admin/shard_guard.h"
+#include "cache/extension_members.h"
+
+/* The beginning of the application_name of a router. PgBouncer can add the host. */
+#define ROUTER "jobq_router"
+
+/*
+ * Called when a name with this schema is looked up. While a query of a router is parsed, raises
+ * 42501 if a role without SUPERUSER could decide what its names mean.
+ */
+void
+shard_guard_check(Oid schema)
+{
+	Oid first = InvalidOid;
+	Oid unused;
+
+	/* The functions that a query calls, also at its commit, choose their names themselves. */
+	if (strncmp(application_name, ROUTER, strlen(ROUTER)) != 0 || ActivePortal != NULL ||
+		InLocalUserIdChange())
+		return;
+	(void) fetch_search_path_array(&first, 1);
+	if (first != PG_CATALOG_NAMESPACE)
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("the search_path of a shard must not have a schema before pg_catalog"),
+				 errdetail("Types in that schema could run code as the callers of the router."),
+				 errhint("Remove pg_catalog from the search_path of the database or role.")));
+	/* The role that has created the extension can drop it, and make a schema with its name. */
+	if (!superuser_arg(object_owner(NamespaceRelationId, schema, &unused)))
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("a router cannot use a schema that does not belong to a superuser"),
+						errhint("Drop the schema jobq of the shard, and create the extension.")));
+}

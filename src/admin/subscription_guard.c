@@ -1,0 +1,91 @@
+/*-------------------------------------------------------------------------
+ *
+ * subscription_guard.c
+ *		Checks which tables a subscription writes.
+ *
+ * Replication writes without the executor, so write_guard.c does not see it. A subscription applies
+ * the changes of those tables that the publication had when the subscription was created or
+ * refreshed. So it is enough to look at it whenever it changes.
+ *
+ *-------------------------------------------------------------------------
+ */
+#include "postgres.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/pg_subscription.h"
+#include "catalog/pg_subscription_rel.h"
+#include "miscadmin.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/syscache.h"
+
+#include "admin/subscription_guard.h"
+#include "base/compat.h"
+#include "cache/extension_members.h"
+
+/* Returns true if this row of pg_subscription names the publication of an outbox. */
+static bool
+receives_outbox(HeapTuple row)
+{
+	bool isnull;
+	Datum names =
+		SysCacheGetAttr(SUBSCRIPTIONOID, row, Anum_pg_subscription_subpublications, &isnull);
+	ArrayIterator iterator = array_create_iterator(DatumGetArrayTypeP(names), 0, NULL);
+	Datum name;
+
+	while (array_iterate(iterator, &name, &isnull))
+		if (strcmp(TextDatumGetCString(name), "jobq_outbox") == 0)
+			return true;
+	return false;
+}
+
+static void
+check_table(HeapTuple row, Oid table)
+{
+	if (receives_outbox(row) && strcmp(relation_full_name(table), "jobq.outbox") != 0)
+		ereport(ERROR,
+				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+				 errmsg("publication jobq_outbox has other tables than jobq.outbox"),
+				 errdetail("The other database could write to %s.", relation_full_name(table)),
+				 errhint("Run ALTER PUBLICATION jobq_outbox SET TABLE jobq.outbox there.")));
+	if (!superuser_arg(((Form_pg_subscription) GETSTRUCT(row))->subowner) &&
+		extension_has_member(RelationRelationId, table))
+		ereport(ERROR, (errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
+						errmsg("permission denied to subscribe to tables of jobq"),
+						errhint("Such a subscription must belong to a superuser.")));
+}
+
+/*
+ * Called when a subscription was created or changed. Raises 42501 if that of an outbox has another
+ * table, or if one with a table of jobq does not belong to a superuser. Reads the latest state of
+ * the catalog, whatever the snapshot of the transaction is.
+ */
+void
+subscription_guard_check(Oid subscription)
+{
+	HeapTuple row;
+	HeapTuple tuple;
+	Relation rel;
+	SysScanDesc scan;
+
+	if (!OidIsValid(extension_if_complete()))
+		return;
+	CommandCounterIncrement();
+	row = SearchSysCacheCopy1(SUBSCRIPTIONOID, ObjectIdGetDatum(subscription));
+	if (!HeapTupleIsValid(row))
+		elog(ERROR, "cache lookup failed for subscription %u", subscription);
+	rel = table_open(SubscriptionRelRelationId, AccessShareLock);
+	scan = systable_beginscan(rel, InvalidOid, false, NULL, 0, NULL);
+	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
+	{
+		Form_pg_subscription_rel table = (Form_pg_subscription_rel) GETSTRUCT(tuple);
+
+		if (table->srsubid == subscription)
+			check_table(row, table->srrelid);
+	}
+	systable_endscan(scan);
+	table_close(rel, AccessShareLock);
+}
