@@ -50,6 +50,8 @@ SELECT count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS token
 	FROM jobq.dequeue('many', 5000)) d, jobq.fail_many(ids, tokens, errors => errors);
 SELECT error_kind, jobs FROM jobq.list_errors('many');
 SELECT jobq.redrive_errors('many', 'order ?', 5000);
+SELECT jobq.cancel(last_job_id) FROM jobq.list_errors('many');
+SELECT jobs, outdated, jobq.redrive_errors('many', error_kind) FROM jobq.list_errors('many');
 
 CREATE ROLE regress_jobq_reader;
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{consume}');

@@ -23,7 +23,7 @@ BEGIN
 END
 $$;
 CALL work('50 s', false);
-SELECT kind, message FROM shown WHERE kind = 'retrying_jobs';
+SELECT kind FROM shown WHERE kind = 'retrying_jobs';
 CALL work('1 h', false);
 SELECT dead, failed_total > 20 * 10 AS tried_often FROM jobq.queues;
 CALL work('16 min', true);
@@ -86,4 +86,22 @@ SELECT jobq.enqueue('shop', '"other"', group_key => 'g') > 0;
 SELECT jobq.fail(job_id, token, retry_in => '1 h') FROM jobq.dequeue('shop');
 EXECUTE save;
 SELECT starts('shop');
+
+-- Repeated failures are counted. Only a role that may read the queue gets the job and its error.
+SELECT jobq.create_queue('api');
+SELECT jobq.enqueue('api') AS job \gset
+PREPARE try AS SELECT jobq.fail(job_id, token, E'HTTP 503\nat line 1', '0') FROM jobq.dequeue('api', wait => '1 min');
+EXECUTE try;
+EXECUTE try;
+BEGIN;
+SELECT jobq.enqueue('api', delay => '1 day') > 0;
+SAVEPOINT s;
+EXECUTE try;
+RELEASE s;
+COMMIT;
+PREPARE retrying AS SELECT masked(message), job_id = :job, error FROM jobq.problems() WHERE kind = 'retrying_jobs';
+EXECUTE retrying;
+SET ROLE pg_monitor;
+EXECUTE retrying;
+RESET ROLE;
 SELECT * FROM jobq.verify();

@@ -115,9 +115,8 @@ typedef enum JobqCounter
 	TOTAL_DEAD,
 	TOTAL_CANCELLED,
 	TOTAL_EXPIRED_LEASES,
-	TOTAL_EXPIRED,           /* jobs that expired while they waited */
-	TOTAL_CRASHES,           /* one for each job, not for each lease */
-	TOTAL_REPEATED_FAILURES, /* failures that used the third or a later attempt of a job */
+	TOTAL_EXPIRED, /* jobs that expired while they waited */
+	TOTAL_CRASHES, /* one for each job, not for each lease */
 	NUM_COUNTERS
 } JobqCounter;
 

@@ -12,6 +12,9 @@
 #include "postgres.h"
 
 #include "access/stratnum.h"
+#include "access/sysattr.h"
+#include "access/tableam.h"
+#include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
@@ -20,6 +23,7 @@
 #include "utils/jsonb.h"
 #include "utils/memutils.h"
 #include "utils/numeric.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #include "admin/queues.h"
@@ -313,6 +317,23 @@ redrive_oldest(Redrive *r, const text *error_kind)
 	store_scan_end(&scan);
 }
 
+/*
+ * Returns true if a dead letter is outdated, and another transaction has changed it after the
+ * snapshot of the caller's statement. The statement may have chosen it because it was not outdated.
+ */
+static bool
+outdated_unseen(Redrive *r, TupleTableSlot *dead)
+{
+	bool isnull;
+	Datum xmin;
+
+	if (!slot_flag(dead, Anum_dead_letter_outdated))
+		return false;
+	xmin = slot_getsysattr(dead, MinTransactionIdAttributeNumber, &isnull);
+	return !TransactionIdIsCurrentTransactionId(DatumGetTransactionId(xmin)) &&
+		   !table_tuple_satisfies_snapshot(r->dead->rel, dead, GetActiveSnapshot());
+}
+
 /* Redrives the dead letter with this id, if it belongs to the queue. */
 static void
 redrive_id(Redrive *r, int64 id)
@@ -324,7 +345,8 @@ redrive_id(Redrive *r, int64 id)
 	r->snapshot = store_snapshot();
 	store_scan_id(&scan, r->dead, INDEX_DEAD_LETTER_PKEY, r->snapshot, id);
 	if (store_scan_next(&scan) &&
-		DatumGetInt32(slot_value(scan.slot, Anum_dead_letter_queue_id)) == r->queue->id)
+		DatumGetInt32(slot_value(scan.slot, Anum_dead_letter_queue_id)) == r->queue->id &&
+		!outdated_unseen(r, scan.slot))
 		redrive_row(r, scan.slot);
 	store_scan_end(&scan);
 }

@@ -686,7 +686,7 @@ transition_fail(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const Attem
 		store_job_set_crashes(r->job, job, 0, 0);
 	xact_count(queue, TOTAL_FAILED, 1);
 	if (!failure->is_free && attempts_used(job, attempt->attempt) >= 3)
-		xact_count(queue, TOTAL_REPEATED_FAILURES, 1);
+		xact_repeated_failure(queue, job_id);
 	store_failure_insert(job_id, attempt->attempt, r->now, error, lease, failure->is_free);
 	event_job_end(queue, EVENT_FAILED, job, attempt->attempt, run_time(r, attempt), error, NULL);
 	if (!dies)

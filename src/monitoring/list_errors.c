@@ -32,6 +32,7 @@ enum
 	ERROR_LAST_DIED,
 	ERROR_LAST_JOB_ID,
 	ERROR_LAST_ERROR,
+	ERROR_OUTDATED,
 	ERROR_NEXT,
 	NUM_ERROR_COLUMNS
 };
@@ -85,11 +86,12 @@ add_kind(ListPage *page, StoreTable *dead)
 	char *kind = NULL;
 	size_t length = 0;
 	int64 jobs = 0;
+	int64 outdated = 0;
 	StoreWalk walk;
 	bool visible;
 
 	walk_begin(&walk, dead, page, page->at.key, true);
-	while (jobs < ERROR_JOBS && walk.walked < ERROR_LOOK && store_walk_next_key(&walk, &visible))
+	while (jobs < ERROR_JOBS && walk.walked < ERROR_LOOK && store_walk_next(&walk, &visible))
 	{
 		const text *found = DatumGetTextPP(store_walk_key(&walk, 2));
 
@@ -104,6 +106,7 @@ add_kind(ListPage *page, StoreTable *dead)
 			break;
 		if (visible && jobs++ == 0)
 			values[ERROR_FIRST_DIED] = store_walk_key(&walk, 3);
+		outdated += visible && slot_flag(walk.slot, Anum_dead_letter_outdated);
 	}
 	page->looked += walk.walked;
 	store_walk_end(&walk);
@@ -115,6 +118,7 @@ add_kind(ListPage *page, StoreTable *dead)
 	page->found++;
 	values[ERROR_KIND] = CStringGetTextDatum(kind);
 	values[ERROR_COUNT] = Int64GetDatum(jobs);
+	values[ERROR_OUTDATED] = Int64GetDatum(outdated);
 	set_last(page, dead, kind, values, nulls);
 	nulls[ERROR_NEXT] = page->found < page->max;
 	values[ERROR_NEXT] = nulls[ERROR_NEXT] ? (Datum) 0 : page_next(page);

@@ -350,21 +350,6 @@ search_lost_leases(Search *search, QueueInfo *queue)
 		(search->now / USECS_PER_MINUTE - (FLOW_MINUTES - 1 - first)) * USECS_PER_MINUTE;
 }
 
-/* Reports that jobs of a queue fail again and again. Their attempts can last for hours. */
-static void
-search_retries(Search *search, const QueueStats *stats)
-{
-	TimestampTz last = stats->last_repeated_failure;
-
-	if (last <= search->now - RETRIES_OF || last > clock_now())
-		return;
-	reason_add(&search->list, "retrying_jobs",
-			   "Jobs of queue \"%s\" fail repeatedly. A job last used its third or a later attempt"
-			   " at %s.",
-			   stats->queue->name, reason_time(last));
-	last_problem(search)->queue = stats->queue->name;
-}
-
 /* Returns a text column of a row, or NULL. The result lives as long as the answer. */
 static char *
 text_column(uint64 row, int column)
@@ -528,6 +513,59 @@ search_cool_downs(Search *search)
 		explain_group_cool_down(&search->list, text_column(i, 1), text_column(i, 2),
 								number_column(i, 5));
 		set_details(search, i);
+	}
+}
+
+/* Adds a job that has failed, and its error, to the last problem. The job may be gone by now. */
+static void
+note_failing(Search *search, int64 job_id)
+{
+	static SpiStatement find = {.sql = "SELECT left(last_error, 1000) FROM jobq.job($1)",
+								.result = SPI_OK_SELECT,
+								.nargs = 1,
+								.argtypes = {INT8OID}};
+	Datum id = Int64GetDatum(job_id);
+	uint64 n = spi_run(&find, &id, NULL);
+	Reason *problem = last_problem(search);
+	bool isnull;
+	Datum error;
+
+	MemoryContextSwitchTo(search->scope.caller);
+	if (n == 0)
+		return;
+	problem->job_id = job_id;
+	error = spi_value(0, 1, &isnull);
+	if (isnull)
+		return;
+	problem->error = store_error_line(DatumGetTextPP(error));
+	problem->message =
+		psprintf("%s Last error: %s", problem->message, quoted_error(problem->error));
+}
+
+/* Reports that jobs of a queue fail again and again. Their attempts can last for hours. */
+static void
+search_retries(Search *search, const QueueStats *stats)
+{
+	TimestampTz last = stats->last_repeated_failure;
+	FlowStep steps[FLOW_MINUTES];
+	int64 failed = 0;
+
+	if (stats->queue->slot == NULL || last <= search->now - RETRIES_OF || last > clock_now())
+		return;
+	queue_flow_read(stats->queue->slot, search->now, false, steps);
+	for (int i = 0; i < FLOW_MINUTES; i++)
+		failed += steps[i].values[FLOW_FAILED];
+	reason_add(&search->list, "retrying_jobs",
+			   "Jobs of queue \"%s\" fail repeatedly: " INT64_FORMAT
+			   " attempt%s failed in the last hour."
+			   " A job last used its third or a later attempt at %s.",
+			   stats->queue->name, failed, failed == 1 ? "" : "s", reason_time(last));
+	last_problem(search)->queue = stats->queue->name;
+	if (privileges_has(stats->queue, PRIVILEGES_READ))
+	{
+		spi_begin(&search->scope);
+		note_failing(search, stats->retrying_job);
+		spi_end(&search->scope);
 	}
 }
 

@@ -79,6 +79,7 @@ read_slot(DbSlot *db, QueueInfo *queue, TimestampTz now, QueueStats *stats)
 		stats->next_due = slot->next_due;
 		stats->alerted = slot->alerted;
 		stats->last_repeated_failure = slot->last_repeated_failure;
+		stats->retrying_job = slot->retrying_job;
 		if (!TIMESTAMP_IS_NOBEGIN(now))
 			take_sample(slot, now, &stats->sample);
 	}

@@ -19,6 +19,7 @@ typedef struct QueueStats
 	TimestampTz next_due; /* DT_NOEND: never */
 	bool alerted;
 	TimestampTz last_repeated_failure; /* 0: none */
+	int64 retrying_job;                /* the job that has failed then */
 	TimeHistogram times[NUM_TIMES];
 	int64 claims;
 	int64 claim_buffers;

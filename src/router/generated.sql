@@ -778,7 +778,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq.job_stats;
 $$;
 CREATE FUNCTION @extschema@.list_errors(queue text, after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
-	RETURNS TABLE(error_kind text, jobs bigint, first_died timestamp with time zone, last_died timestamp with time zone, last_job_id bigint, last_error text, next text)
+	RETURNS TABLE(error_kind text, jobs bigint, first_died timestamp with time zone, last_died timestamp with time zone, last_job_id bigint, last_error text, outdated bigint, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_errors;

@@ -223,7 +223,8 @@ typedef struct QueueSlot
 	TimestampTz delayed_cursor; /* no ticket is due before it, unless delayed_low is earlier */
 	TimestampTz delayed_low;    /* earliest ticket added since the scheduler last looked */
 	TimestampTz last_claim;     /* when a worker last asked for jobs; 0: not since the start */
-	TimestampTz last_repeated_failure; /* see TOTAL_REPEATED_FAILURES; 0: none since the start */
+	TimestampTz last_repeated_failure; /* see xact_repeated_failure(); 0: none since the start */
+	int64 retrying_job;                /* the job that has failed then */
 	bool notify_wanted;                /* the scheduler must send a NOTIFY */
 
 	/* The alert for too many dead letters, under mutex; see dead_alert.c. */

@@ -37,12 +37,12 @@ COMMENT ON COLUMN jobq.dead_letters.error_kind IS
 
 CREATE FUNCTION jobq.list_errors(queue text, after text DEFAULT NULL, max_errors int DEFAULT 50)
 	RETURNS TABLE (error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz,
-		last_job_id bigint, last_error text, next text)
+		last_job_id bigint, last_error text, outdated bigint, next text)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_list_errors';
 COMMENT ON FUNCTION jobq.list_errors IS
 'Returns the kinds of errors of the dead letters of a queue, in alphabetical order: how many jobs
 died of each, the first and the last time, and the job that died last, with its error. 1,000 jobs or
-more count as 1,000.
+more count as 1,000. outdated says how many of the counted jobs redrive_errors() leaves out.
 - after: next of the last row of the page before; NULL: the first page
 - max_errors: size of a page, at most 1,000
 next is not NULL in the last row if there may be more. The last row can have next alone.';
@@ -62,7 +62,8 @@ The jobs keep their ids and earlier failures, have all their attempts again and 
 not expire any more. Their header jobq_origin says where they died. A job of a group joins the end
 of the backlog, but one that blocks its group returns to its old place, and the group continues. The
 call skips dead letters that another transaction has locked, and, with a warning, those whose
-unique key another job has.
+unique key another job has. It also skips those that another transaction has outdated after the
+snapshot of the statement.
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if max_jobs is out of
 range.';
 

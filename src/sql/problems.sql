@@ -43,8 +43,8 @@ Returns for each problem:
   NULL if no function can
 - severity: critical, warning or notice
 - waiting: how many jobs wait because of it, also in other queues
-- job_id, error: the dead job that it is about, or the last one, and the first line of its error,
-  up to 1000 bytes. error is NULL if the jobs died of various errors
+- job_id, error: the dead, failing or hung job that it is about, or the last one, and the first line
+  of its error, up to 1000 bytes. error is NULL if the jobs died of various errors
 Shows only queues whose jobs you may read. A member of pg_monitor gets the problems of all queues,
 but without keys, errors and fixes that name jobs. The cost does not depend on the number of jobs.
 Errors: 22004 if min_wait is NULL, 22023 if it is out of range.';

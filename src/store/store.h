@@ -514,7 +514,6 @@ typedef struct StoreWalk
 	TupleTableSlot *slot;
 	Snapshot filter; /* as in StoreScan */
 	int walked;      /* number of entries so far */
-	Buffer map;      /* the page of the visibility map that was read last */
 } StoreWalk;
 
 /* store_walk.c */
@@ -525,7 +524,6 @@ extern bool store_is_locked(StoreTable *t, Snapshot snapshot, ItemPointer tid);
 extern void store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot,
 							 ScanKey keys, int nkeys);
 extern bool store_walk_next(StoreWalk *walk, bool *visible);
-extern bool store_walk_next_key(StoreWalk *walk, bool *visible);
 extern bool store_walk_back(StoreWalk *walk, bool *visible);
 extern bool store_walk_was_committed(StoreWalk *walk);
 extern Datum store_walk_key(StoreWalk *walk, int column);

@@ -18,7 +18,6 @@
 #include "access/table.h"
 #include "access/tableam.h"
 #include "access/transam.h"
-#include "access/visibilitymap.h"
 #include "access/xact.h"
 #include "executor/tuptable.h"
 #include "storage/bufmgr.h"
@@ -132,7 +131,6 @@ store_walk_begin(StoreWalk *walk, StoreTable *t, int index, Snapshot snapshot, S
 	walk->filter = scan.filter;
 	walk->slot = store_read_slot(t);
 	walk->walked = 0;
-	walk->map = InvalidBuffer;
 	/* The walk needs the keys. The scan returns them only if this is set before it starts. */
 	walk->desc->xs_want_itup = true;
 	index_rescan(walk->desc, keys, nkeys, NULL, 0);
@@ -149,24 +147,6 @@ store_walk_next(StoreWalk *walk, bool *visible)
 		return false;
 	walk->walked++;
 	*visible = store_entry_fetch(walk->desc, walk->filter, walk->slot);
-	return true;
-}
-
-/*
- * Does the same for a caller that only needs the key. Like an index-only scan, it does not read the
- * row if vacuum has found that every snapshot shows its page.
- */
-bool
-store_walk_next_key(StoreWalk *walk, bool *visible)
-{
-	ItemPointer tid = index_getnext_tid(walk->desc, ForwardScanDirection);
-
-	if (tid == NULL)
-		return false;
-	walk->walked++;
-	*visible =
-		VM_ALL_VISIBLE(walk->desc->heapRelation, ItemPointerGetBlockNumber(tid), &walk->map) ||
-		store_entry_fetch(walk->desc, walk->filter, walk->slot);
 	return true;
 }
 
@@ -215,8 +195,6 @@ store_walk_key(StoreWalk *walk, int column)
 void
 store_walk_end(StoreWalk *walk)
 {
-	if (BufferIsValid(walk->map))
-		ReleaseBuffer(walk->map);
 	index_endscan(walk->desc);
 	ExecDropSingleTupleTableSlot(walk->slot);
 }

@@ -25,9 +25,10 @@ typedef struct NotedQueue
 	bool notify;      /* the queue sends a NOTIFY for new jobs */
 	int32 alert_dead; /* 0: no alert */
 	int64 alert_interval;
-	TicketCounts made; /* tickets that became ready */
-	int reserved;      /* share of this transaction in slot->reserved */
-	TimestampTz due;   /* when the earliest new ticket in delayed is due */
+	TicketCounts made;  /* tickets that became ready */
+	int reserved;       /* share of this transaction in slot->reserved */
+	TimestampTz due;    /* when the earliest new ticket in delayed is due */
+	int64 retrying_job; /* the last one that has used its third or a later attempt; 0: none */
 	int64 counts[NUM_COUNTERS];
 	NotedTimes *times[NUM_TIMES]; /* in the memory of the transaction; NULL: none */
 } NotedQueue;

@@ -232,6 +232,13 @@ xact_count(QueueInfo *queue, JobqCounter counter, int64 delta)
 		p->enqueued = true;
 }
 
+/* Notes that a job has used its third or a later attempt, for problems(). */
+void
+xact_repeated_failure(QueueInfo *queue, int64 job_id)
+{
+	xact_note_queue(queue)->retrying_job = job_id;
+}
+
 /* Notes that this transaction has added n to slot->reserved. */
 void
 xact_reserved(QueueInfo *queue, int n)
@@ -447,8 +454,11 @@ apply_queue(NotedQueue *p, bool seen)
 		TimestampTz now = jobq_test ? clock_now() : GetCurrentTransactionStopTimestamp();
 
 		queue_flow_note(slot, now);
-		if (p->counts[TOTAL_REPEATED_FAILURES] > 0)
+		if (p->retrying_job != 0)
+		{
 			slot->last_repeated_failure = now;
+			slot->retrying_job = p->retrying_job;
+		}
 		for (int i = counted ? NUM_GAUGES : 0; i < NUM_COUNTERS; i++)
 			slot->counts[i] += p->counts[i];
 		for (int i = 0; i < NUM_TIMES; i++)

@@ -78,7 +78,7 @@ INSERT INTO expected VALUES
 ('explain_job', 'job_id bigint', 'text', 'f', 's'),
 ('list_groups', 'queue text, state text = NULL, after text = NULL, begins text = NULL, max_groups int = 50', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval, concurrency int, running int, next text)', 'f', 's'),
 ('_group_rows', 'queue_id int, keys text[]', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval, concurrency int, running int)', 'f', 's'),
-('list_errors', 'queue text, after text = NULL, max_errors int = 50', 'TABLE(error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz, last_job_id bigint, last_error text, next text)', 'f', 's'),
+('list_errors', 'queue text, after text = NULL, max_errors int = 50', 'TABLE(error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz, last_job_id bigint, last_error text, outdated bigint, next text)', 'f', 's'),
 ('error_kind', 'error text', 'text', 'f', 'i'),
 ('redrive_errors', 'queue text, error_kind text, max_jobs int = 1000, keep_steps boolean = true', 'bigint', 'f', 'v'),
 ('end_leases', 'worker text, queue text = ''*''', 'bigint', 'f', 'v'),

@@ -18,6 +18,7 @@ step store     { SELECT jobq.step(job_id, token, 'a') FROM hand WHERE old; }
 step suspend   { SELECT s.status FROM hand, jobq.suspend(job_id, token, 'go') s WHERE old; }
 step again     { SELECT s.status FROM jobq.dequeue('q', wait => '1 min') d, jobq.suspend(d.job_id, d.token, 'go') s; }
 step redrive   { SELECT jobq.redrive('q'); }
+step checked   { SELECT pg_advisory_xact_lock(hashtext('holder-active')), jobq.redrive(queue, ARRAY[j.job_id]) FROM hand, jobq.job(hand.job_id) j WHERE old AND NOT outdated; }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 
@@ -77,6 +78,9 @@ permutation replace3 begin1 complete replace commit1 result
 permutation die begin1 redrive replace commit1 result
 permutation die begin1 redrive cancel commit1 result
 permutation die begin2 replace redrive commit2 redrive result
+# It becomes outdated between the check of a statement and its redrive.
+permutation die hold checked cancel go result
+permutation die hold checked go result
 # find_job sees the calls of its own statement, and commits after the snapshot.
 permutation withdraw result
 permutation begin2 find replace3 find commit2 result

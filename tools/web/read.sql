@@ -157,7 +157,7 @@ WITH child AS MATERIALIZED (
 		row_number() OVER (PARTITION BY m.state ORDER BY m.job_id) AS n
 	FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) p, jobq.members(p.job_id, 0, 10000) m
 ), known AS MATERIALIZED (
-	SELECT c.job_id, j.state, j.queue, j.created, j.failures, j.last_error
+	SELECT c.job_id, j.state, j.queue, j.created, j.failures, j.last_error, j.outdated
 	FROM child c, jobq.job(c.job_id) j
 	WHERE c.n <= CASE WHEN c.state IN ('waiting', 'dead') THEN 150 ELSE 1 END
 ), part AS (
@@ -174,6 +174,7 @@ SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.created) AS created,
 	max(p.ended) AS ended,
 	json_agg(json_build_array(p.ended, p.jobs)) FILTER (WHERE p.ended IS NOT NULL) AS ends,
 	json_agg(json_build_object('id', d.job_id::text, 'started', d.failures -> 0 -> 'started',
+		'outdated', d.outdated,
 		'failures', jsonb_path_query_array(d.failures, '$[0 to 9, last].at'),
 		'error', CASE current_setting('jobq_web.payloads')
 			WHEN 'shown' THEN left(split_part(d.last_error, E'\n', 1), 100) END) ORDER BY d.job_id)
@@ -278,7 +279,7 @@ FROM (
 ORDER BY e.position
 
 --- errors read
-SELECT q.queue, e.jobs, e.first_died, e.last_died, e.last_job_id::text AS id,
+SELECT q.queue, e.jobs, e.outdated, e.first_died, e.last_died, e.last_job_id::text AS id,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(split_part(e.last_error, E'\n', 1), 300) END AS error,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error_kind

@@ -31,7 +31,8 @@ export function childrenReason(job, children) {
 	if (!['pending', 'suspended'].includes(job.state) || (live === 0 && !held)) return null;
 	const queues = new Map();
 	for (const c of children.filter(one => one.state === 'dead' && one.queue))
-		queues.set(c.queue, [...(queues.get(c.queue) ?? []), ...c.dead.map(child => child.id)]);
+		for (const { id } of c.dead.filter(child => !child.outdated))
+			queues.set(c.queue, [...(queues.get(c.queue) ?? []), id]);
 	const are = dead === 1 ? 'is' : 'are';
 	const first = held
 		? `This job waits for ${count(live + dead, 'child job')}, ` +

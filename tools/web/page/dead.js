@@ -25,14 +25,16 @@ const MANY = 1000; // the server counts no further
 // far.
 function retryButton(e, queues) {
 	const all = e.jobs >= MANY;
-	const jobs = all ? 'all jobs' : count(e.jobs, 'job');
+	const current = e.jobs - e.outdated;
+	if (!all && current === 0) return null;
+	const jobs = all ? 'all jobs' : count(current, 'job');
 	return button(`Retry ${jobs}`, {
 		call: 'redrive_errors',
 		values: { queue: e.queue, error_kind: e.error_kind },
 		queue: e.queue,
 		done: retried,
-		total: all ? Math.max(MANY, queues.find(q => q.queue === e.queue)?.dead ?? 0) : e.jobs,
-		ask: e.jobs > 100 ? `Retry ${jobs} of ${e.queue} with this error?` : null,
+		total: all ? Math.max(MANY, queues.find(q => q.queue === e.queue)?.dead ?? 0) : current,
+		ask: all || current > 100 ? `Retry ${jobs} of ${e.queue} with this error?` : null,
 		about: e.error_kind,
 	});
 }

@@ -110,6 +110,7 @@ export function detailOf(p, workers = []) {
 			return [
 				sentence(p.message),
 				' ',
+				p.job_id && [job, ' · '],
 				h('a', { href: queueAddress(p.queue, 'delayed') }, 'Show the jobs'),
 			];
 		case 'queue_paused':

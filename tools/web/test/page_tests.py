@@ -674,10 +674,17 @@ def test_dead_letters_by_error(web):
 
 def test_an_outdated_job_is_retried_only_on_its_own_page(web):
     web.queue("orders", ", max_attempts => 1")
-    (old,), _ = web.sql("SELECT jobq.enqueue('orders') FROM generate_series(1, 2)")
+    [(batch,)] = web.sql("SELECT jobq.open_batch('orders')")
+    members = "SELECT jobq.enqueue('orders', batch => %s) FROM generate_series(1, 2)"
+    (old,), _ = web.sql(members, batch)
+    web.sql("SELECT jobq.close_batch(%s)", batch)
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('orders', 2)")
     web.sql("SELECT jobq.cancel(%s)", old)
-    page = open_page(web, screen="dead")
+    page = open_page(web, screen=f"job/{batch}")
+    page.get("button", "Retry 1 dead job")
+    page.show(web.url, "dead")
+    page.get("heading", "Dead letters")
+    page.get("button", "Retry 1 job")
     page.press("no address")
     page.get("row", "outdated")
     page.get("checkbox", "Select all on this page").click()
