@@ -97,6 +97,15 @@ def test_a_failed_task_is_a_dead_letter_with_its_error():
     assert (attempt, result.state) == (1, "FAILURE")
 
 
+def test_the_report_of_a_death_does_not_run_the_task():
+    sql("SELECT jobq.create_queue('doomed', dead_letter_queue => 'celery')")
+    result = tasks.mark.apply_async(["doomed"], queue="doomed")
+    sql("SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('doomed')")
+    until(lambda: "no handler" in str(jobs(result, "jobq.explain_job(job_id)")))
+    assert marks("doomed") == []
+    jobs(result, "jobq.cancel(job_id)")
+
+
 @pytest.mark.parametrize("how", ["rejected", "killed"])
 def test_a_requeued_task_is_redelivered(how):
     assert value(tasks.unlucky.delay(how)) == "redelivered"
@@ -230,10 +239,11 @@ def test_priorities_and_a_revoke_that_no_worker_has_heard(start, main_worker):
 
 def test_a_revoke_finds_each_message_with_its_id(main_worker):
     first = tasks.mark.apply_async(["twin"], countdown=3600)
-    tasks.mark.apply_async(["twin"], countdown=3600, task_id=first.id)
-    assert jobs(first) == [("delayed",)] * 2
+    for _ in range(24):
+        tasks.mark.apply_async(["twin"], countdown=3600, task_id=first.id)
+    assert jobs(first) == [("delayed",)] * 25
     first.revoke()
-    assert jobs(first) == [("cancelled",)] * 2
+    assert jobs(first) == [("cancelled",)] * 25
 
 
 # Failures of workers and of the server

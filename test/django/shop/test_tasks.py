@@ -46,6 +46,15 @@ class ConfirmTest(TasksMixin, TestCase):
         self.assertEqual(result.return_value, "confirmed to ada@example.org")
 
 
+class ReportTest(TasksMixin, TestCase):
+    def test_the_report_of_a_death_does_not_run_the_task(self):
+        rows("SELECT jobq.alter_queue('default', dead_letter_queue => 'billing')")
+        misbehave.enqueue("exit")
+        self.run_tasks()
+        found = rows("SELECT queue, attempt FROM jobq.jobs WHERE name ~ 'misbehave' ORDER BY queue")
+        self.assertEqual(found, [("billing", 0), ("default", 1)])
+
+
 class RunTasks(TasksMixin):
     """What holds both inside the transaction of a test and without one."""
 

@@ -11,7 +11,7 @@ from ._run import Run
 Definitions = Mapping[tuple[str, str], Definition[Any]]  # by queue and name
 
 
-def _reports_death(run: Run) -> bool:
+def reports_death(run: Run) -> bool:
     """A redriven job has an origin, too, but that is the job itself."""
     origin = run.headers.get("jobq_origin")
     return (
@@ -32,6 +32,6 @@ class Handlers:
         own = self._by_queue.get(run.queue) or {}
         if run.name in own:
             return own[run.name]
-        if _reports_death(run):
+        if reports_death(run):
             return next(iter(own.values())) if len(own) == 1 else own.get("*")
         return self._by_name.get(run.name) or own.get("*") or self._by_name.get("*")

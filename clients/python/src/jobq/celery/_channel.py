@@ -20,7 +20,8 @@ from .. import _drivers, _text
 from .._client import QueueOptions, add_queue
 from .._connection import Connection, Lost
 from .._dequeue import PROBE
-from .._outcome import Fail
+from .._handlers import reports_death
+from .._outcome import Fail, without_handler
 from .._producer import call_of
 from ..errors import ServerError
 from . import _bindings, _messages
@@ -299,7 +300,13 @@ class Channel(virtual.Channel):
         return taken and self._message(*taken, no_ack)
 
     def _message(self, tag: str, delivery: Delivery, no_ack: bool) -> Any:
-        """The message of a job. A job that is none becomes a dead letter."""
+        """The message of a job. A job that is none becomes a dead letter.
+
+        A job that reports a death has the message of the dead task, which must not run for it.
+        """
+        if reports_death(delivery):
+            self._started_receiver().settle(tag, without_handler)
+            return None
         try:
             raw = _messages.from_payload(delivery.payload)
             raw["properties"]["delivery_tag"] = tag

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import datetime
+import hashlib
+import secrets
 from collections.abc import Mapping
 from typing import Any
 
@@ -19,16 +21,20 @@ Message = dict[str, Any]
 
 GROUP_HEADER = "jobq_group"
 NOTICE = "celery.revoked"  # the name of a job that tells a worker of a revoked task
-MAX_KEY_BYTES = 256
-KEYS_OF_A_TASK = 3
+_FOUND_AT_MOST = 10  # keys, by one call of jobq.search
 _PARTS = ("headers", "properties")  # their values can be anything; the body is base64
+
+_SEARCH = """
+SELECT prefix, string_agg(job_id::text, ' ')
+FROM unnest(CAST({} AS text)::text[]) prefix, jobq.search(prefix)
+WHERE kind = 'unique_key' GROUP BY prefix
+"""
 
 # Cancels a task that waits for its time. Celery has more to do then: it stores the state, sends
 # signals, and lets a chord fail. So a copy goes to a worker at once, which discards it.
 _REVOKE = f"""
 SELECT jobq.enqueue(job.queue, job.payload, name => '{NOTICE}', priority => 0)::text
-FROM jobq.queues q, unnest(CAST({{}} AS text)::text[]) key,
-  jobq.job(jobq.find_job(q.queue, key)) job
+FROM unnest(CAST({{}} AS text)::bigint[]) id, jobq.job(id) job
 WHERE CASE WHEN job.state NOT IN ('active', 'dead') THEN jobq.cancel(job.job_id) = 'cancelled' END
 """
 
@@ -64,10 +70,9 @@ def _eta(headers: Mapping[str, Any]) -> datetime.datetime | None:
     return eta if eta.tzinfo else None
 
 
-def _keys(task_id: object) -> list[str]:
-    """The keys by which `revoke` finds a task. A retry is sent while the run before it has one."""
-    keys = [f"celery:{n}:{task_id}" for n in range(KEYS_OF_A_TASK)]
-    return [key for key in keys if len(key.encode()) <= MAX_KEY_BYTES]
+def _key_prefix(task_id: object) -> str:
+    """`revoke` finds the jobs of a task by this beginning of their keys. An id has any length."""
+    return f"celery:{hashlib.sha256(str(task_id).encode()).hexdigest()[:32]}:"
 
 
 def enqueue_task(queue: str, settings: QueueOptions, message: Message, priority: int) -> Steps[Any]:
@@ -80,14 +85,21 @@ def enqueue_task(queue: str, settings: QueueOptions, message: Message, priority:
         "run_at": _eta(headers),
         "group_key": headers.get(GROUP_HEADER),
     }
-    for key in _keys(headers.get("id")) if options["run_at"] is not None else ():
-        keyed = {**options, "unique_key": key, "on_conflict": "skip"}
-        if (yield from send("enqueue", queue, settings, payloads, [None], keyed, one_id)):
-            return
-    # Celery runs all messages with the same id, so further ones go without a key.
+    if options["run_at"] is not None:
+        # Celery runs all messages with the same id, so none may be the duplicate of another.
+        options["unique_key"] = _key_prefix(headers.get("id")) + secrets.token_hex(8)
     yield from send("enqueue", queue, settings, payloads, [None], options, one_id)
 
 
 def revoke(task_ids: list[str]) -> Steps[None]:
-    """Cancels those of the tasks that wait for their time, in all queues that the role sees."""
-    yield _REVOKE, [_text.array(key for task_id in task_ids for key in _keys(task_id))]
+    """Cancels those of the tasks that wait for their time, in all queues that the role reads."""
+    prefixes = [_key_prefix(task_id) for task_id in task_ids]
+    job_ids: set[str] = set()
+    while prefixes:
+        rows = yield _SEARCH, [_text.array(prefixes)]
+        prefixes = []
+        for prefix, found in rows:
+            job_ids.update(some := found.split())
+            if len(some) >= _FOUND_AT_MOST:  # there can be more
+                prefixes += [f"{prefix}{digit:x}" for digit in range(16)]
+    yield _REVOKE, [_text.array(sorted(job_ids))]

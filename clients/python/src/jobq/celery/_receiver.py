@@ -286,9 +286,11 @@ class Receiver(threading.Thread):
         """Makes the records of claimed jobs, whose leases are extended from now on."""
         now = time.monotonic()
         jobs = []
-        for job_id, token, name, payload, attempt, most, lease, _, queue, group_key, *_ in claimed:
+        for row in claimed:
+            job_id, token, name, payload, attempt, most, lease, _, queue, group_key, *more = row
             one = Delivery(int(job_id), token, name, queue, payload, attempt, most)
             one.group_key, one.lease, one.claimed = group_key, lease / 1000, self._claimed
+            one.add(*more)
             one.lease_end = now + one.lease
             self._next_heartbeat = min(self._next_heartbeat, now + min(10, one.lease / 3))
             self._claimed.add(one)
