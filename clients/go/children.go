@@ -168,7 +168,7 @@ func (k Kind[T]) perform(ctx context.Context, parent *Job, payloads []T) (childr
 	}
 	for _, payload := range payloads {
 		child := Child{State: "completed"}
-		if child.Result, err = Perform(ctx, parent.performer, k, payload, parent.signals); errors.Is(err, ErrSuspended) {
+		if child.Result, err = Perform(ctx, parent.performer, k, payload, parent.signals...); errors.Is(err, ErrSuspended) {
 			return nil, err
 		} else if err != nil {
 			child = Child{State: "dead", Error: err.Error()}

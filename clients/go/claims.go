@@ -315,6 +315,7 @@ func (w *Worker) accept(jobs []*Job) {
 	if len(jobs) > 0 {
 		now := time.Now()
 		w.health.LastClaim = &now
+		w.holdBack(jobs, now)
 	}
 	for i, job := range jobs {
 		job.previous, job.next = w.claimed.previous, &w.claimed

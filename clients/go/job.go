@@ -20,7 +20,7 @@ type Job struct {
 	payload, headers, steps []byte                   // JSON, or nil
 	names                   atomic.Pointer[runNames] // nil until the first step or wait
 	waits                   atomic.Bool              // a call that can suspend the job is under way
-	signals                 Signals                  // only in Perform
+	signals                 []Signals                // only in Perform
 	performer               *Worker                  // only in Perform: it has the handlers of children
 
 	// The rest belongs to the worker, and its mutex protects it. In Perform, w is nil.
@@ -44,6 +44,7 @@ type Job struct {
 	deadline       time.Time     // the end of its run time, or zero
 	previous, next *Job          // in the ring of the claimed jobs
 	follower       *Job          // the next job of the same group lease
+	holdsBack      int64         // after its timeout, the id of the group's next job
 	last           op            // what becomes of the job
 	progress       []byte        // the latest value, if it has not been sent
 	progressed     time.Time     // when one was sent
@@ -150,7 +151,7 @@ func (j *Job) Suspend(ctx context.Context, name string, timeout time.Duration, v
 func (j *Job) SuspendAny(ctx context.Context, wait string, names []string, timeout time.Duration,
 	value any) (string, error) {
 	if j.w == nil {
-		return j.signals.take(&j.used().waits, names, value)
+		return j.takeSignal(names, value)
 	}
 	anyOf, _ := json.Marshal(append([]string{}, names...))
 	a, err := j.suspend(ctx, wait, anyOf, timeout)

@@ -30,6 +30,31 @@ func (j *Job) mayFollow() bool {
 		time.Since(j.claimed) <= min(j.deadline.Sub(j.claimed)/10, time.Second)
 }
 
+// holdBack has those new jobs released that would start beside a handler that has timed out, and is
+// not stuck. These are its retry and one job of its group. That stops an ordered group, but no
+// other. The caller has locked the worker.
+func (w *Worker) holdBack(jobs []*Job, now time.Time) {
+	for old := w.claimed.next; old != &w.claimed; old = old.next {
+		if old.deadline.IsZero() || !old.begun || old.ended {
+			continue
+		}
+		early := min(old.deadline.Sub(old.claimed)/10, time.Second) // the server can notice it first
+		if late := now.Sub(old.deadline); late < -early || late >= w.stuckAfter {
+			continue
+		}
+		for _, job := range jobs {
+			sameGroup := job.Queue == old.Queue && job.GroupKey == old.GroupKey
+			if sameGroup && old.GroupKey != "" && old.holdsBack == 0 {
+				old.holdsBack = job.ID
+			}
+			if job.ID == old.ID || job.ID == old.holdsBack {
+				job.last.delay, job.last.text = "1 s", "a handler that has timed out still runs"
+				w.abort(job, "stop")
+			}
+		}
+	}
+}
+
 // checkTimes ends the contexts of jobs whose time or lease is over.
 func (w *Worker) checkTimes() {
 	w.mu.Lock()

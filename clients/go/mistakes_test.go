@@ -109,3 +109,18 @@ func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
 	untilValue(t, "completed 1 2", state, name)
 	untilValue(t, "round/vote", "SELECT name FROM jobq.timeline($1) WHERE kind = 'wait'", id)
 }
+
+func TestPerformGivesEachSignalOfAName(t *testing.T) {
+	kind := jobq.Define[int]("poll", "unused")
+	w := jobq.NewWorker("", jobq.Queues{"unused": 1})
+	jobq.Handle(w, kind, func(ctx context.Context, _ int, job *jobq.Job) (any, error) {
+		for votes, vote := "", ""; ; votes += vote {
+			if ok, err := job.Suspend(ctx, "vote", time.Hour, &vote); !ok {
+				return votes, err
+			}
+		}
+	})
+	result, err := jobq.Perform(ctx, w, kind, 0,
+		jobq.Signals{"vote": "a"}, jobq.Signals{"vote": "b"}, jobq.Signals{"vote": nil})
+	equal(t, "the votes", []any{string(result), err}, []any{`"ab"`, nil})
+}

@@ -6,14 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 )
 
 // Signals has the payloads that Job.Suspend gets in Perform, by the names of the signals. Each one
-// answers one wait. With nil, the time of each wait for it is over.
+// answers one wait. With nil, the time of each wait for it is over. Several Signals come one after
+// the other, so a name can repeat.
 type Signals map[string]any
 
 // Perform runs the handler of this kind with a payload and returns its result as JSON. It is for
@@ -28,12 +28,7 @@ func Perform[T any](ctx context.Context, w *Worker, kind Kind[T], payload T, sig
 	if w.handlers.byName[kind.name] == nil {
 		return nil, errNoHandler(kind.name)
 	}
-	job := &Job{Queue: kind.queue, Name: kind.name, Attempt: 1, MaxAttempts: 1, payload: value, ctx: ctx, signals: Signals{}, performer: w}
-	for _, some := range signals {
-		for name, sent := range some {
-			job.signals[name] = sent
-		}
-	}
+	job := &Job{Queue: kind.queue, Name: kind.name, Attempt: 1, MaxAttempts: 1, payload: value, ctx: ctx, signals: signals, performer: w}
 	var result []byte
 	w.call(job, &result, &err)
 	return result, err
@@ -43,22 +38,24 @@ func errNoHandler(name string) error {
 	return errors.New("jobq: the worker has no handler for " + name)
 }
 
-// take is Job.SuspendAny in Perform. The first of the names counts that has a payload and is not in
-// read. The wait is over if there is none, but one of them is nil.
-func (s Signals) take(read *sync.Map, names []string, value any) (string, error) {
+// takeSignal is SuspendAny in Perform. It takes the first unread payload of one of the names. The
+// wait is over if there is none, but one of them is nil.
+func (j *Job) takeSignal(names []string, value any) (string, error) {
 	end := ErrSuspended
-	for _, name := range names {
-		sent, known := s[name]
-		if sent == nil {
-			if known {
-				end = nil
+	for i, some := range j.signals {
+		for _, name := range names {
+			sent, known := some[name]
+			if sent == nil {
+				if known {
+					end = nil
+				}
+			} else if _, read := j.used().waits.LoadOrStore(fmt.Sprint(i, " ", name), true); !read {
+				text, err := json.Marshal(sent)
+				if err == nil && value != nil {
+					err = json.Unmarshal(text, value)
+				}
+				return name, err
 			}
-		} else if _, before := read.LoadOrStore(name, true); !before {
-			text, err := json.Marshal(sent)
-			if err == nil && value != nil {
-				err = json.Unmarshal(text, value)
-			}
-			return name, err
 		}
 	}
 	return "", end

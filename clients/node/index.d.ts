@@ -87,8 +87,8 @@ export interface PerformOptions<Tx = any> {
 	headers?: Record<string, unknown> | null;
 	/** The results of steps that earlier attempts have finished. */
 	steps?: Record<string, unknown>;
-	/** The payloads of signals that have come; the wait for others times out. */
-	signals?: Record<string, unknown>;
+	/** The payloads of signals that have come. Each answers one wait, and other waits time out. */
+	signals?: Record<string, unknown> | readonly (readonly [name: string, payload: unknown])[];
 	signal?: AbortSignal;
 	/** The transaction for a handler with the option tx. */
 	tx?: Tx;

@@ -321,6 +321,8 @@ class Worker:
     def outcome(self, job):
         """Runs the handler, and returns how the attempt ends."""
         also = self.options.get("also")
+        if self.is_held_back(job) and FAULT != "starts-beside":
+            return released("1 s")
         if queue := self.declared_for(job):
             return Ends("SELECT jobq.complete_many(%s, %s, %s)", json.dumps([queue]))
         if job.name not in ("do", "tx", "strict", also) and also != "*":
@@ -345,6 +347,15 @@ class Worker:
         completes = end.statement and "complete" in end.statement
         say(event="ended", job=number, how="returned" if completes else "raised")
         return end
+
+    def is_held_back(self, job):
+        """Whether an earlier handler of this job or its group has a timeout, and is not stuck."""
+        before = time.monotonic() - self.options.get("stuck_after", 10000) / 1000
+        return any(
+            old.id == job.id or (job.group and old.group == job.group)
+            for old in list(self.jobs.values())
+            if old.token < job.token and old.limit and (not old.reason or old.aborted > before)
+        )
 
     def declared_for(self, job):
         """The queue of the handler of the option `declare` that gets this job, or None."""

@@ -60,6 +60,7 @@ class Run {
 		this.lines = null; // JSON texts for its log that have not been sent
 		this.cost = null;
 		this.seq = 0; // of the latest call with lines
+		this.holdsBack = null; // after its timeout, the id of the group's next job
 		this.chunk = null;
 		this.controller = null;
 		this.timer = null;

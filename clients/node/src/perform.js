@@ -50,7 +50,7 @@ class TestJob {
 		});
 		this.#steps = { ...steps };
 		this.#signals = signals;
-		this.#unread = new Set(Object.keys(signals));
+		this.#unread = Array.isArray(signals) ? [...signals] : Object.entries(signals);
 		this.#tx = tx;
 	}
 
@@ -80,10 +80,12 @@ class TestJob {
 		return suspend(this, name, options, (_, { anyOf }) => this.#signal(anyOf));
 	}
 
-	// The signals have come in the order of their object.
+	// The signals have come in the order in which they were given.
 	#signal(anyOf) {
-		const name = [...this.#unread].find((signal) => anyOf.includes(signal));
-		return this.#unread.delete(name) ? { name, payload: this.#signals[name] ?? null } : null;
+		const position = this.#unread.findIndex(([name]) => anyOf.includes(name));
+		if (position < 0) return null;
+		const [[name, payload = null]] = this.#unread.splice(position, 1);
+		return { name, payload };
 	}
 
 	async run(step, child, payload, options) {

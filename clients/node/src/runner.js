@@ -27,11 +27,13 @@ class Runner {
 	stopping = false;
 	#definitions;
 	#log;
+	#stuckAfter;
 	#filling = false;
 
-	constructor(definitions, log) {
+	constructor(definitions, log, stuckAfter) {
 		this.#definitions = definitions;
 		this.#log = log;
+		this.#stuckAfter = stuckAfter;
 	}
 
 	connect(claims, results) {
@@ -46,7 +48,10 @@ class Runner {
 	// Jobs have been claimed. Of the jobs of one group lease, these are the first.
 	receive(runs, size, now) {
 		const queues = new Set();
+		const later = runs.filter((run) => run.attempt > 1 || run.groupKey !== null);
+		if (later.length > 0) this.#holdBack(later, now);
 		for (const run of runs) {
+			if (run.ended) continue;
 			run.queue.add(run, size, now);
 			queues.add(run.queue);
 		}
@@ -59,6 +64,23 @@ class Runner {
 		// With more jobs, the server shall work on the next claim meanwhile.
 		if (runs.length <= FEW) start();
 		else setImmediate(start);
+	}
+
+	// Releases the jobs that would start beside a handler that has timed out, and is not stuck.
+	// These are its retry and one job of its group. That stops an ordered group, but no other.
+	#holdBack(runs, now) {
+		for (const old of this.running) {
+			// The server can notice the timeout first.
+			const early = Math.min((old.deadline - old.started) / 10, 1000);
+			if (now < old.deadline - early || now >= old.deadline + this.#stuckAfter) continue;
+			for (const run of runs) {
+				const sameGroup = run.queueName === old.queueName && run.groupKey === old.groupKey;
+				if (sameGroup && old.groupKey !== null) old.holdsBack ??= run.id;
+				if (!run.ended && (run.id === old.id || run.id === old.holdsBack)) {
+					this.#release(run, '1 s', 'a handler that has timed out still runs');
+				}
+			}
+		}
 	}
 
 	// Starts jobs in all free slots. A handler that ends at once does not call this again from
@@ -298,10 +320,10 @@ class Runner {
 
 	// Releases a job that has not started. The later jobs of its group lease go back with it. If
 	// the job before them has failed, they have gone back already, and the release changes nothing.
-	#release(run) {
+	#release(run, delay = '0', reason = null) {
 		run.ended = true;
 		run.over = true;
-		this.results.release(run, '0', null);
+		this.results.release(run, delay, reason);
 		for (let rest = run.next; rest; rest = rest.next) this.claims.claimed.delete(rest);
 	}
 

@@ -100,7 +100,7 @@ class Worker {
 		}
 		this.#log = new Log(logger);
 		this.#limits = new Limits({ untilEmpty, maxJobs, maxMemory }, this.#log);
-		this.#runner = new Runner(this.#definitions, this.#log);
+		this.#runner = new Runner(this.#definitions, this.#log, stuckAfter);
 	}
 
 	// Runs the jobs of this definition with the function. With the option tx, its writes commit

@@ -104,6 +104,8 @@ test('perform gives each signal once, and children that have failed keep their n
 		return [await job.suspend('vote'), await job.suspend('vote')];
 	});
 	assert.deepEqual(await parent.perform(1, { signals: { vote: 'ann' } }), ['ann', null]);
+	const signals = ['ann', 'bob'].map((who) => ['vote', who]);
+	assert.deepEqual(await parent.perform(1, { signals }), ['ann', 'bob']);
 });
 
 test('runAll in a transaction runs the jobs that a rate holds back', async (t) => {

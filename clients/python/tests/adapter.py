@@ -121,17 +121,6 @@ def run_step(job: jobq.Job, name: str, value: Any) -> Any:
     return value
 
 
-async def in_own_transaction(kind: str, name: str, job: jobq.Job, db: Any) -> None:
-    """A job with tx has no job.step() and no waits, so it calls the SQL functions."""
-    lease = f"{job.id}, {job._run.token}"
-    call = f"{kind}({lease}, '{name}')"
-    if kind == "run":
-        call = f"await({lease}, jobq.spawn({lease}, '{name}', '[{{}}]'))"
-    await statement(f"SELECT jobq.{call}", db)
-    if kind != "step":
-        raise jobq.Snooze("1 hour")  # only a completion would commit
-
-
 async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
     """One action. What it returns is the result of the job, if it is not None."""
     if kind == "first":
@@ -167,8 +156,6 @@ async def act(kind: str, value: Any, job: jobq.Job, db: Any) -> Any:
         job.set_cost(value)
     elif kind == "cool_down":
         raise jobq.Snooze(value[0], cool_down=value[1])
-    elif kind in ("step", "suspend", "run") and db is not None:
-        await in_own_transaction(kind, value[0], job, db)
     elif kind == "step":
         result = await answer_of(job.step(value[0], lambda: run_step(job, *value)))
         tell(event="stepped", job=str(job.id), name=value[0], value=result)

@@ -242,15 +242,60 @@ def test_a_broken_transaction_is_no_commit(db, queue, jobs, kind, failure):
     assert write_and_then(db, queue, jobs, kind, fail) == [2]
 
 
-def test_a_job_with_tx_has_no_steps(db, queue, jobs):
-    @jobq.job(queue=queue, tx=psycopg.connect)
-    def write(payload, job):
-        return job.step("one", lambda: 1) if payload == "step" else job.suspend("paid")
+@pytest.mark.parametrize("kind", transactions_for_jobs())
+def test_steps_and_waits_are_part_of_the_transaction(db, queue, jobs, kind):
+    begin, is_async, sql = transactions_for_jobs()[kind]
+    db.execute(f'CREATE TABLE "{queue}" (try int)')
+    child = jobq.job(queue=queue, name="child")(lambda payload: payload)
+    tries = []
 
-    write.enqueue_many(db, ["step", "suspend"], max_attempts=1)
-    with working(write):
-        assert jobs.states() == ["dead"] * 2
-    assert all("needs a job without tx" in error for error in jobs.column("last_error"))
+    def calls(job, tx):
+        def insert():
+            return tx.execute(sql(f'INSERT INTO "{queue}" VALUES ({len(tries)})'))
+
+        async def insert_async():
+            await insert()
+
+        tries.append(job.attempt)
+        yield job.step("write", insert_async if is_async else lambda: bool(insert()))
+        job.log(len(tries))
+        yield job.step("more", lambda: None)
+        if len(tries) < 3:
+            code = "40001" if len(tries) == 1 else "22012"
+            yield tx.execute(sql(f"DO $$BEGIN RAISE SQLSTATE '{code}'; END$$"))
+        yield job.run("child", child, 1)
+        yield job.suspend("paid")
+
+    def in_thread(payload, job, tx):
+        return list(calls(job, tx))[2:]
+
+    async def in_loop(payload, job, tx):
+        return [await call for call in calls(job, tx)][2:]
+
+    write = jobq.job(queue=queue, tx=begin)(in_loop if is_async else in_thread)
+    job_id = write.enqueue(db, 1)
+    with working(write, child):
+        until(lambda: len(tries) == 4 and jobq.get_job(db, job_id).state == "suspended")
+        jobq.signal(db, job_id, "paid", 5)
+        assert jobs.states() == ["completed"] * 2
+    assert (jobq.get_job(db, job_id).result, tries) == ([1, 5], [1, 1, 2, 2, 2])
+    assert db.execute(f'TABLE "{queue}"').fetchall() == [(3,)]
+    lines = db.execute("SELECT line FROM jobq.job_log(%s)", [job_id])
+    assert [line for (line,) in lines] == [1, 2, 3, 4, 5]
+
+
+def test_a_wait_in_a_savepoint_fails(db, queue):
+    @jobq.job(queue=queue, tx=psycopg.connect)
+    def wait(nested, job, tx):
+        tx.execute("SELECT jobq.assert_lease(%s, %s)", [job.id, job.token])
+        with tx.transaction() if nested else contextlib.nullcontext():
+            job.suspend("paid")
+
+    with db.transaction(force_rollback=True):
+        ids = wait.enqueue_many(db, [False, True], max_attempts=1)
+        with pytest.raises(RuntimeError, match="outside of nested"):
+            run_all(db, [wait])
+        assert [jobq.get_job(db, one).state for one in ids] == ["suspended", "dead"]
 
 
 def test_tx_without_a_transaction(db, queue, jobs):

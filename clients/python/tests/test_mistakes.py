@@ -90,6 +90,7 @@ def test_perform_gives_each_signal_once_and_refuses_what_a_later_run_would_get_w
         return [job.suspend("vote"), job.suspend("vote")]
 
     assert parent.perform(None, signals={"vote": "ann"}) == ["ann", None]
+    assert parent.perform(None, signals=[("vote", "ann"), ("vote", "bob")]) == ["ann", "bob"]
 
 
 def test_run_all_in_a_transaction_waits_for_a_rate_and_keeps_the_lines_before_a_wait(db, queue):

@@ -408,7 +408,26 @@ class Claims(threading.Thread):
         self._many = len(claimed) > FEW_JOBS
         self._next_heartbeat = min(self._next_heartbeat, now + shortest / 3)
         self._first_end = min(self._first_end, now + shortest)
+        if later := [run for run in heads if run.attempt > 1 or run.group_key is not None]:
+            self._hold_back(later, now)
         return heads
+
+    def _hold_back(self, runs: list[Run], now: float) -> None:
+        """Releases the jobs that would start beside a handler that has timed out, and is not stuck.
+
+        These are its retry and one job of its group. That stops an ordered group, but no other.
+        """
+        for old in list(self._slots.claimed):
+            if old.deadline is None or not old.started or old.outcome is not None:
+                continue
+            early = min((old.deadline - old.started) / 10, 1)  # the server can notice it first
+            if not -early <= now - old.deadline < self._stuck_after:
+                continue
+            for run in runs:
+                if old.group_key and (run.queue, run.group_key) == (old.queue, old.group_key):
+                    old.holds_back = old.holds_back or run.id
+                if run.id in (old.id, old.holds_back):
+                    run.outcome = Release("1 s", "a handler that has timed out still runs")
 
     def _release_unknown(self, run: Run) -> Release:
         """Returns the outcome of a job without a handler, and logs each name once."""

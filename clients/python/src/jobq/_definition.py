@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import inspect
 import json
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from typing import Any, Concatenate, Generic, Protocol, TypeVar, Unpack, overload
 
 from . import _drivers, _middleware, _text
@@ -30,7 +30,7 @@ from ._producer import (
     one_id,
     with_trace,
 )
-from ._run import Run, Unreadable, WithoutServer
+from ._run import Run, Signals, Unreadable, WithoutServer
 
 P = TypeVar("P")
 T = TypeVar("T")
@@ -268,13 +268,12 @@ class Definition(Generic[P]):
         steps = self._add("schedule", [payload], options, lambda rows: None, **fixed)
         return _drivers.run_steps(db, steps)
 
-    def perform(
-        self, payload: P, db: object = None, signals: Mapping[str, Any] | None = None
-    ) -> Any:
+    def perform(self, payload: P, db: object = None, signals: Signals | None = None) -> Any:
         """Runs the function without a database, for tests. Await it if the function is async.
 
         The payload goes through JSON, as it does in real life. `db` is the connection for a job
-        with `tx`, and `signals` has the payloads that `job.suspend` returns, each one once.
+        with `tx`, and `signals` has the payloads that `job.suspend` returns, each one once: a
+        dict, or pairs of a name and a payload, in which a name can repeat.
         Children are performed, too, one after the other.
         """
         run = Run(0, "0", self.name, self.queue, json.loads(self.codec.write(payload)))

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import inspect
+import re
 import time
 from collections.abc import Awaitable, Callable, Generator, Sequence
 from typing import Any, TypeVar
@@ -26,6 +27,12 @@ def numbered(sql: str, style: str) -> str:
     parts = sql.split("{}")
     marks = [style.replace("#", str(n)) for n in range(1, len(parts))]
     return "".join(a + b for a, b in zip(parts, [*marks, ""], strict=True))
+
+
+def unnumbered(sql: str, values: Sequence[str | None]) -> tuple[str, list[str | None]]:
+    """Turns a statement with `$1` and so on into one with `{}`, and returns it with its values."""
+    ordered = [values[int(n) - 1] for n in re.findall(r"\$(\d+)", sql)]
+    return re.sub(r"\$\d+", "CAST({} AS text)", sql), ordered
 
 
 @functools.lru_cache(maxsize=1000)

@@ -8,7 +8,6 @@ import contextlib
 import copy
 import json
 import math
-import re
 import sys
 import threading
 import time
@@ -83,8 +82,7 @@ class _Inline:
     # What a running job needs of the worker
 
     def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
-        ordered = [values[int(n) - 1] for n in re.findall(r"\$(\d+)", sql)]
-        sql = re.sub(r"\$\d+", "CAST({} AS text)", sql)
+        sql, ordered = _drivers.unnumbered(sql, values)
         rows: Any = _drivers.run(self._db, sql, ordered, lambda rows: [tuple(r) for r in rows])
         if asyncio.iscoroutine(rows):
             return asyncio.run_coroutine_threadsafe(rows, self._loop)
@@ -170,7 +168,7 @@ class _Inline:
             run.definition.tx = lambda: contextlib.nullcontext(self._db)
         self._ask("SAVEPOINT jobq_job")
         outcome = self._run(run)
-        if outcome is COMMITTED or not has_tx:
+        if outcome is COMMITTED or run.gone or not has_tx:
             with contextlib.suppress(Exception):
                 self._ask("RELEASE jobq_job")
                 return outcome

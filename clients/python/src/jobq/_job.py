@@ -16,7 +16,7 @@ from . import _text, _waits
 from ._error_text import error_text
 from ._names import Names
 from ._producer import ChildOptions
-from ._run import Reason, Rows, Run
+from ._run import Answer, Reason, Rows, Run
 from ._text import Interval
 from ._waits import Wait
 from .errors import ChildFailed, ServerError
@@ -45,6 +45,11 @@ class Job:
     @property
     def id(self) -> int:
         return self._run.id
+
+    @property
+    def token(self) -> int:
+        """The token of the lease, for SQL functions such as `jobq.fence`."""
+        return int(self._run.token)
 
     @property
     def name(self) -> str | None:
@@ -126,7 +131,6 @@ class Job:
         Calls `function` and stores what it returns. Later attempts get that without the call. The
         result is what JSON makes of it. Await `step` in an `async def`.
         """
-        self._no_tx("step")
         name = self._used.full(name)
         self._used.check_unused(name)
         steps = self._run.steps = self._run.steps or {}
@@ -168,9 +172,9 @@ class Job:
         self._used.finish(name)
         return result
 
-    def _store(self, name: str, text: str) -> concurrent.futures.Future[Rows]:
+    def _store(self, name: str, text: str) -> Answer:
         sql = "SELECT jobq.step($1::text::bigint, $2::text::bigint, $3, $4::text::jsonb)::text"
-        return self._run.server.call(sql, str(self.id), self._run.token, name, text)
+        return self._run.call(sql, str(self.id), self._run.token, name, text)
 
     def suspend(
         self, name: str, timeout: Interval | None = None, *, any_of: Iterable[str] | None = None
@@ -217,7 +221,6 @@ class Job:
         return self._wait("run_many", self._as_step(step, wait))
 
     def _wait(self, what: str, wait: Wait[Any]) -> Any:
-        self._no_tx(what)
         if self._run.definition.many is not None:
             raise RuntimeError(f"job.{what}() would end the other jobs of the chunk, too")
         if self._run.definition.is_async or self._run.awaits:
@@ -268,14 +271,8 @@ class Job:
         finally:
             self._waits = 0
 
-    def _no_tx(self, what: str) -> None:
-        if self._run.definition.tx is not None:
-            raise RuntimeError(
-                f"job.{what}() needs a job without tx: what a job with tx does is committed at its"
-                " end, all together"
-            )
-
-    def _answer(self, answer: concurrent.futures.Future[Rows]) -> Rows:
+    def _answer(self, answer: Answer) -> Rows:
+        assert isinstance(answer, concurrent.futures.Future)
         while True:
             try:
                 return answer.result(timeout=0.5)
@@ -284,7 +281,9 @@ class Job:
             except ServerError as error:
                 self._refused(error)
 
-    async def _answer_async(self, answer: concurrent.futures.Future[Rows]) -> Rows:
+    async def _answer_async(self, answer: Answer) -> Rows:
+        if not isinstance(answer, concurrent.futures.Future):
+            return await answer
         try:
             return await asyncio.wrap_future(answer)
         except ServerError as error:

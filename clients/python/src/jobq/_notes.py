@@ -72,7 +72,7 @@ def arguments(notes: list[Note]) -> list[str]:
 def take_all(run: Run) -> Rows:
     """Removes all that a run has not sent. Each row has the values of one statement."""
     rows: Rows = []
-    while (note := take(run)).lines or note.cost is not None:
+    while run.lines is not None and ((note := take(run)).lines or note.cost is not None):
         rows.append(tuple(arguments([note])))
     return rows
 
@@ -113,6 +113,7 @@ class Notes:
 
     def send(self, runs: Iterable[Run]) -> None:
         """Sends what these jobs have now, but not what they add meanwhile."""
+        runs = [run for run in runs if not run.handed_over or run.outcome or run.gone]
         left = {run: len(run.lines or ()) for run in runs}
         self.runs.difference_update(left)
         while notes := [note for run in left if (note := take(run)).lines or note.cost is not None]:

@@ -322,8 +322,11 @@ class Results(threading.Thread):
                 log.error("%d jobs are left to their leases: %s", len(runs), error)
 
     def _answer(self, call: Call) -> None:
-        if call.notes_of is not None:
-            call.answer.set_result(take_all(call.notes_of))
+        if (run := call.notes_of) is not None:
+            if run.latest_progress is not None:
+                self._store_progress(run)
+            run.handed_over = True
+            call.answer.set_result(take_all(run))
             return
         try:
             rows = self._insist(lambda: self.connection.query(call.sql, *call.values, timeout=30))
@@ -344,6 +347,8 @@ class Results(threading.Thread):
 
     def _store_progress(self, run: Run) -> None:
         value, run.latest_progress = run.latest_progress, None
+        if run.handed_over:
+            return
         try:
             self.connection.query(_PROGRESS, str(run.id), run.token, value, timeout=30)
         except (Lost, ServerError) as error:

@@ -8,7 +8,7 @@ import concurrent.futures
 import logging
 import threading
 import types
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from . import _text
@@ -18,9 +18,12 @@ if TYPE_CHECKING:
     from ._definition import Definition
     from ._outcome import Outcome
     from ._slots import Queue
+    from ._transaction import Transaction
 
 Reason = Literal["cancelled", "lost", "timeout", "stop"]
 Rows = list[tuple[str | None, ...]]
+Answer = concurrent.futures.Future[Rows] | Awaitable[Rows]  # the latter only for an async def
+Signals = Mapping[str, Any] | Iterable[tuple[str, Any]]
 
 _log = logging.getLogger("jobq")
 _first_note = threading.Lock()
@@ -46,7 +49,10 @@ class Server(Protocol):
         """Is done when the server has the lines and the cost."""
 
     def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
-        """Like `flush`, but returns what a lock on the job keeps back: see `_notes.take_all`."""
+        """Like `flush`, but returns what a lock on the job keeps back: see `_notes.take_all`.
+
+        From then on, the worker sends no notes and no progress until the handler has ended.
+        """
 
     def lose(self, run: Run) -> None: ...
 
@@ -54,18 +60,19 @@ class Server(Protocol):
 class WithoutServer:
     """Takes the place of the server when a test calls `perform`."""
 
-    def __init__(self, signals: Mapping[str, Any], db: object) -> None:
-        self.signals = signals
-        self._unread = dict(signals)
+    def __init__(self, signals: Signals, db: object) -> None:
+        self.signals = list(signals.items() if isinstance(signals, Mapping) else signals)
+        self._unread = self.signals.copy()
         self.db = db
 
     def signal(self, name: str, any_of: list[str] | None) -> Any:
-        """What `job.suspend` returns. The signals have come in the order of the mapping."""
-        first = next((one for one in self._unread if one in (any_of or [name])), None)
-        if first is None:
-            return None
-        payload = _text.from_json(_text.to_json(self._unread.pop(first)))
-        return payload if any_of is None else {"name": first, "payload": payload}
+        """What `job.suspend` returns. The signals have come in the order of the list."""
+        for position, (sent, payload) in enumerate(self._unread):
+            if sent in (any_of or [name]):
+                del self._unread[position]
+                payload = _text.from_json(_text.to_json(payload))
+                return payload if any_of is None else {"name": sent, "payload": payload}
+        return None
 
     def call(self, sql: str, *values: str | None) -> concurrent.futures.Future[Rows]:
         answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
@@ -100,7 +107,9 @@ class Run:
         "follows",
         "gone",
         "group_key",
+        "handed_over",
         "headers",
+        "holds_back",
         "id",
         "latest_progress",
         "lease",
@@ -120,6 +129,7 @@ class Run:
         "successor",
         "task",
         "token",
+        "transaction",
         "worker_queue",
     )
 
@@ -167,6 +177,9 @@ class Run:
         self.latest_progress: str | None = None
         self.lines: collections.deque[str] | None = None  # for its log, as JSON, not yet sent
         self.chunk: Chunk | None = None
+        self.transaction: Transaction | None = None  # of a job with tx
+        self.handed_over = False  # that transaction locks the job, and stores its notes
+        self.holds_back: int | None = None  # after its timeout, the id of the group's next job
 
     def __repr__(self) -> str:
         return f"job {self.id} ({self.name})"
@@ -188,6 +201,10 @@ class Run:
                 self.payload = value
         self.headers = headers if type(headers) is dict else _NO_HEADERS
         self.steps = steps if type(steps) is dict else None
+
+    def call(self, sql: str, *values: str | None) -> Answer:
+        """Sends a statement of the handler, in its transaction if it has one."""
+        return (self.transaction or self.server).call(sql, *values)
 
     def note(self, lines: Iterable[str], cost: int | None) -> None:
         """Has the worker send lines for the log of the job, or its cost."""

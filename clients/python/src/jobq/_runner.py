@@ -12,18 +12,15 @@ import types
 from collections.abc import Awaitable, Iterator
 from typing import Any
 
-from . import _django_orm, _drivers, _middleware, _notes, _trace
+from . import _django_orm, _drivers, _middleware, _trace
 from ._outcome import COMMITTED, DONE, Complete, Outcome, of_error, result_text
 from ._run import Run
+from ._transaction import AlreadyDone, Transaction
 from .errors import Discard, sqlstate
 
 # The transaction can succeed if it is tried again: serialization, deadlock, lock not available.
 TRY_AGAIN = {"40001", "40P01", "55P03"}
 _NOTHING = contextlib.nullcontext()
-
-
-class _AlreadyDone(Exception):
-    """An earlier try has committed, so this one must not."""
 
 
 def run_forever(loop: asyncio.AbstractEventLoop) -> None:
@@ -168,14 +165,8 @@ def _finish_in(loop: asyncio.AbstractEventLoop, run: Run, value: Any) -> Any:
 
 # A job with tx: the function, the completion and the commit succeed or fail together.
 
-# A router has no tables. It would commit the completion at once.
-_COMPLETE = (
-    "SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL THEN jobq.complete("
-    "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text END"
-)
 
-
-def _completion(run: Run, value: object) -> list[str | None]:
+def _result(run: Run, value: object) -> str | None:
     if run.reason is not None:
         raise asyncio.CancelledError(run.reason)
     if _is_unfinished(value):
@@ -183,17 +174,14 @@ def _completion(run: Run, value: object) -> list[str | None]:
             f"a job with tx has returned a {type(value).__name__} instead of doing its work in the"
             " transaction. If a decorator wraps an async def, its wrapper must be one, too"
         )
-    return [str(run.id), run.token, result_text(run, value)]
+    return result_text(run, value)
 
 
-def _first_time(rows: _drivers.Rows) -> None:
-    if rows[0][0] is None:
-        raise RuntimeError(
-            "tx needs a connection to the database that has the job: through a router, the job"
-            " cannot be completed together with its writes"
-        )
-    if rows[0][0] != "true":
-        raise _AlreadyDone
+def _committed(run: Run, own: Transaction) -> Outcome:
+    if own.suspended:
+        run.gone = True
+        raise asyncio.CancelledError("suspended")
+    return COMMITTED
 
 
 def _connection(transaction: Any, entered: Any) -> Any:
@@ -236,23 +224,23 @@ def _in_transaction(run: Run) -> Outcome:
     if run.follows:  # the result of the job before comes first, and calls go behind results
         run.server.call("SELECT 1").result()
     for tries in range(4):
+        own, value = Transaction(run), None
         try:
             with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
                 with _block(db, is_async=False):
-                    with _kept_open(db):
+                    with _kept_open(db), own.around_handler(db):
                         value = definition.function(*definition.arguments(run, db))
-                    if run.lines is not None and run.reason is None:
-                        unsent = run.server.hand_over(run).result()
-                        _drivers.run_steps(db, _notes.write_in_transaction(run, unsent))
-                    _drivers.run(db, _COMPLETE, _completion(run, value), _first_time)
+                    own.end(_result(run, value))
             break
-        except _AlreadyDone:
+        except AlreadyDone:
             break
-        except Exception as error:
+        except BaseException as error:
+            with contextlib.suppress(Exception):
+                concurrent.futures.wait(own.restore_notes())
             if tries == 3 or sqlstate(error) not in TRY_AGAIN:
                 raise
-    return COMMITTED
+    return _committed(run, own)
 
 
 async def _in_transaction_async(run: Run) -> Outcome:
@@ -261,23 +249,20 @@ async def _in_transaction_async(run: Run) -> Outcome:
     if run.follows:
         await asyncio.wrap_future(run.server.call("SELECT 1"))
     for tries in range(4):
+        own, value = Transaction(run), None
         try:
             async with (transaction := definition.tx()) as entered:
                 db = _connection(transaction, entered)
                 async with _block(db, is_async=True):
-                    with _kept_open(db):
+                    with _kept_open(db), own.around_handler(db):
                         value = await _finish(definition.function(*definition.arguments(run, db)))
-                    if run.lines is not None and run.reason is None:
-                        unsent = await asyncio.wrap_future(run.server.hand_over(run))
-                        steps = _notes.write_in_transaction(run, unsent)
-                        await _finish(_drivers.run_steps(db, steps))
-                    done: Any = _drivers.run(db, _COMPLETE, _completion(run, value), _first_time)
-                    if done is not None:
-                        await done
+                    await own.end(_result(run, value))
             break
-        except _AlreadyDone:
+        except AlreadyDone:
             break
-        except Exception as error:
+        except BaseException as error:
+            with contextlib.suppress(Exception):
+                await asyncio.gather(*map(asyncio.wrap_future, own.restore_notes()))
             if tries == 3 or sqlstate(error) not in TRY_AGAIN:
                 raise
-    return COMMITTED
+    return _committed(run, own)

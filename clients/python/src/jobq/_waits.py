@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from . import _drivers, _text
 from ._client import add_queue
 from ._names import Names
-from ._run import Rows, Run, WithoutServer
+from ._run import Answer, Rows, Run, WithoutServer
 from ._text import Interval
 from .errors import Child, ChildFailed
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from ._definition import Definition
 
 T = TypeVar("T")
-Wait = Generator[concurrent.futures.Future[Rows], Rows, T]
+Wait = Generator[Answer, Rows, T]
 
 _JOB = "$1::text::bigint, $2::text::bigint"
 _SUSPEND = (
@@ -42,14 +42,17 @@ _AWAIT = (
 
 def _call(run: Run, sql: str, *values: str | None) -> Wait[Rows]:
     """Runs a statement that can end the lease, after which the server takes no lines."""
-    if run.lines is not None and (run.lines or run.costs):
+    if run.transaction is None and run.lines is not None and (run.lines or run.costs):
         yield run.server.flush(run)
-    return (yield run.server.call(sql, str(run.id), run.token, *values))
+    return (yield run.call(sql, str(run.id), run.token, *values))
 
 
 def _end_if_suspended(run: Run, status: str | None) -> None:
     if status in ("suspended", "cancelled"):
-        run.gone = True
+        if run.transaction is None:
+            run.gone = True
+        else:
+            run.transaction.suspended = True
         raise asyncio.CancelledError(status)
 
 
@@ -103,7 +106,7 @@ def _await(
     if row[0] is None:
         statement = next(add_queue(queue, **child.queue_options))
         assert isinstance(statement, tuple)
-        yield run.server.call(_drivers.numbered(statement[0], "$#"), *statement[1])
+        yield run.call(_drivers.numbered(statement[0], "$#"), *statement[1])
         (row,) = yield from _call(run, _AWAIT, step, jobs, queue)
     return row
 
