@@ -129,4 +129,20 @@ SELECT add_dependents('earlier');
 SELECT states('dependents');
 SELECT jobq.drop_queue('dependents', force => true);
 
+-- Two replacements of an active job are prepared, and then its end.
+SELECT jobq.create_queue('keyed', lease => '1 h');
+SELECT jobq.enqueue('keyed', '1', unique_key => 'k') > 0 AS put;
+SELECT job_id, token FROM jobq.dequeue('keyed') \gset
+BEGIN;
+SELECT count(jobq.enqueue('keyed', to_jsonb(n), unique_key => 'k', on_conflict => 'replace'))
+	FROM generate_series(2, 3) n;
+PREPARE TRANSACTION 'regress_jobq_first';
+COMMIT PREPARED 'regress_jobq_first';
+BEGIN;
+SELECT jobq.complete(:job_id, :token);
+PREPARE TRANSACTION 'regress_jobq_first';
+SELECT payload, state FROM jobq.jobs WHERE queue = 'keyed' ORDER BY job_id;
+COMMIT PREPARED 'regress_jobq_first';
+SELECT payload FROM jobq.dequeue('keyed', wait => '1 min');
+
 SELECT * FROM jobq.verify();

@@ -39,7 +39,7 @@ jobq:
         description: "Transactions since the oldest transaction or slot that keeps dead rows."
     - multixacts_total:
         usage: "COUNTER"
-        description: "MultiXacts used by transactions that locked a lease at the same time."
+        description: "MultiXacts used by transactions that locked a row at the same time."
     - multixact_age:
         usage: "GAUGE"
         description: "MultiXacts of the server since the oldest one that this database keeps."

@@ -44,7 +44,6 @@ static void
 requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 {
 	QueueInfo *queue = queue_by_id(lease->queue_id);
-	Snapshot snapshot = store_snapshot(); /* newer than the deletion of the lease */
 	GroupLeaseEnd e;
 
 	if (queue && lease->group_id > 0)
@@ -53,7 +52,7 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 	{
 		Attempt attempt = transition_attempt(lease, i);
 
-		if (!store_lease_job(tables->job, snapshot, lease, i, job))
+		if (store_lease_lock_job(tables->job, lease, i, job, LEASE_EXCLUSIVE, true) != TM_Ok)
 			continue;
 		xact_count(queue, COUNT_ACTIVE, -1);
 		if (lease->group_id > 0)
@@ -69,7 +68,6 @@ requeue_jobs(JobTables *tables, TupleTableSlot *job, const Lease *lease)
 	}
 	if (queue && lease->group_id > 0)
 		group_lease_end(&e);
-	store_snapshot_done(snapshot);
 }
 
 /* Ends all leases in the database. */

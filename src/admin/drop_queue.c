@@ -11,6 +11,9 @@
  * of it, from just before its commit until it has ended. If a drop is already under way, the
  * transaction waits for it, and raises an error if the queue is gone.
  *
+ * Such a transaction may have locked a job. So the drop waits for locked rows before it begins. If
+ * it meets a lock afterwards, it gives up all that it has, and begins again.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -20,6 +23,7 @@
 #include "catalog/pg_type.h"
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
+#include "storage/proc.h"
 #include "utils/array.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -28,6 +32,7 @@
 #include "admin/queues.h"
 #include "admin/schema_usage.h"
 #include "base/args.h"
+#include "base/subtransaction.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "cache/spi.h"
@@ -200,6 +205,10 @@ queue_column(JobqTable which)
 {
 	switch (which)
 	{
+		case TABLE_JOB:
+			return Anum_job_queue_id;
+		case TABLE_DEAD_LETTER:
+			return Anum_dead_letter_queue_id;
 		case TABLE_READY:
 			return Anum_ready_queue_id;
 		case TABLE_DELAYED:
@@ -213,6 +222,24 @@ queue_column(JobqTable which)
 		default:
 			return Anum_history_queue_id;
 	}
+}
+
+/*
+ * Locks the jobs of the lease in the slot, because its worker can end them without the lease. Also
+ * accepts a lease that is damaged. Needs spi_begin().
+ */
+static void
+lock_jobs_of(TupleTableSlot *lease)
+{
+	static SpiStatement lock = {
+		.sql = "SELECT FROM jobq.job WHERE id = ANY ($1) ORDER BY id FOR UPDATE",
+		.result = SPI_OK_SELECT,
+		.nargs = 1,
+		.argtypes = {INT8ARRAYOID}};
+	Datum ids = slot_value(lease, Anum_lease_job_ids);
+
+	(void) spi_run(&lock, &ids, NULL);
+	SPI_freetuptable(SPI_tuptable);
 }
 
 /*
@@ -238,17 +265,92 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
 			n++;
 		else if (wait)
 		{
-			/* A handler may have locked its lease, for example with progress(). */
-			if (which == TABLE_LEASE)
-				executor_slot_cancel_queue(MyDatabaseId, id);
 			(void) store_delete(table, &slot->tts_tid, true);
 			n++;
 		}
+		if (which == TABLE_LEASE)
+			lock_jobs_of(slot);
 	}
 	store_heap_end(scan);
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(table);
 	return n;
+}
+
+/* Adds the other transactions that have locked a row of a queue in a table to a list. */
+static List *
+add_lockers(List *lockers, JobqTable which, int32 id)
+{
+	int column = queue_column(which);
+	StoreTable *table = store_open_read(which);
+	TupleTableSlot *slot = store_read_slot(table);
+	Snapshot snapshot = store_snapshot();
+	StoreHeapScan *scan = store_heap_begin(table, snapshot);
+
+	while (store_heap_next(scan, slot))
+	{
+		TransactionId xid;
+
+		CHECK_FOR_INTERRUPTS();
+		if (DatumGetInt32(slot_value(slot, column)) != id)
+			continue;
+		xid = store_locker(table, &slot->tts_tid);
+		if (TransactionIdIsValid(xid))
+			lockers = list_append_unique_oid(lockers, xid);
+	}
+	store_heap_end(scan);
+	store_snapshot_done(snapshot);
+	ExecDropSingleTupleTableSlot(slot);
+	store_close(table);
+	return lockers;
+}
+
+/*
+ * Waits for the transactions that have locked a job of a queue now, and interrupts handlers that
+ * have. Locks nothing. queue_drop_begin() must follow.
+ */
+void
+drop_queue_wait(QueueInfo *queue)
+{
+	int32 id = queue->id;
+	List *lockers = add_lockers(add_lockers(NIL, TABLE_LEASE, id), TABLE_JOB, id);
+	ListCell *lc;
+
+	if (lockers != NIL)
+	{
+		queue_drop_stop_claims(queue);
+		executor_slot_cancel_queue(MyDatabaseId, id);
+	}
+	lockers = add_lockers(lockers, TABLE_READY, id);
+	lockers = add_lockers(lockers, TABLE_DELAYED, id);
+	lockers = add_lockers(lockers, TABLE_BLOCKED_GROUP, id);
+	lockers = add_lockers(lockers, TABLE_DEAD_LETTER, id);
+	foreach (lc, lockers)
+		XactLockTableWait(lfirst_oid(lc), NULL, NULL, XLTW_None);
+	list_free(lockers);
+}
+
+/*
+ * Deletes the tickets and leases of a queue. A transaction for which this one waits may move a job
+ * from one table to another. So this repeats until a single snapshot shows no row in any of them.
+ */
+static void
+delete_tickets(int32 id)
+{
+	int64 n;
+
+	do
+	{
+		Snapshot snapshot;
+
+		CommandCounterIncrement();
+		snapshot = store_snapshot();
+		n = delete_visible(TABLE_READY, id, snapshot, true, PG_INT64_MAX) +
+			delete_visible(TABLE_DELAYED, id, snapshot, true, PG_INT64_MAX) +
+			delete_visible(TABLE_LEASE, id, snapshot, true, PG_INT64_MAX) +
+			delete_visible(TABLE_BLOCKED_GROUP, id, snapshot, true, PG_INT64_MAX);
+		store_snapshot_done(snapshot);
+	} while (n > 0);
 }
 
 /*
@@ -283,25 +385,9 @@ drop_queue_jobs(QueueInfo *queue)
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	Datum value = Int32GetDatum(id);
-	int64 n;
 	bool isnull;
 
-	/*
-	 * A transaction for which this one waits may move a job from one table to another. So repeat
-	 * this until a single snapshot shows no row in any of them.
-	 */
-	do
-	{
-		Snapshot snapshot;
-
-		CommandCounterIncrement();
-		snapshot = store_snapshot();
-		n = delete_visible(TABLE_READY, id, snapshot, true, PG_INT64_MAX) +
-			delete_visible(TABLE_DELAYED, id, snapshot, true, PG_INT64_MAX) +
-			delete_visible(TABLE_LEASE, id, snapshot, true, PG_INT64_MAX) +
-			delete_visible(TABLE_BLOCKED_GROUP, id, snapshot, true, PG_INT64_MAX);
-		store_snapshot_done(snapshot);
-	} while (n > 0);
+	delete_tickets(id);
 	/*
 	 * Jobs of other queues may wait for these jobs, and these jobs for others. Until the commit,
 	 * other transactions can still add such dependencies. So note all jobs, and let the commit find
@@ -330,6 +416,61 @@ drop_queue_jobs(QueueInfo *queue)
 		delete_from(psprintf("history_%d", i), id);
 	delete_from("history_far", id);
 	wake_ended_jobs = PG_UINT64_MAX;
+}
+
+/* A call of drop_queue(). */
+typedef struct Drop
+{
+	text *name;
+	int32 id;
+	bool force;
+	int patience;   /* how long this try waits for a lock, in milliseconds */
+	bool gives_way; /* LockTimeout is the patience, and not the user's setting */
+} Drop;
+
+/* Begins the drop and deletes the jobs, in a subtransaction. The caller restores LockTimeout. */
+static bool
+try_to_empty(void *arg)
+{
+	Drop *drop = arg;
+	QueueInfo *queue = queue_by_id(drop->id);
+	SpiScope scope;
+
+	spi_begin(&scope);
+	queue_drop_begin(queue);
+	refuse_if_routed_to(drop->name, drop->id);
+	if (!drop->force)
+		refuse_if_in_use(drop->name, drop->id);
+	drop->gives_way = LockTimeout == 0 || drop->patience < LockTimeout;
+	if (drop->gives_way)
+		LockTimeout = drop->patience;
+	drop_queue_jobs(queue);
+	spi_end(&scope);
+	return true;
+}
+
+/*
+ * Does the same until it succeeds. A try ends before the server would report a deadlock. But its
+ * patience grows, because drop_queue_wait() does not see all locks.
+ */
+static void
+empty_queue(Drop *drop)
+{
+	int timeout = LockTimeout;
+	ErrorData *error;
+
+	drop->patience = Max(DeadlockTimeout / 16, 1);
+	do
+	{
+		if (drop->force)
+			drop_queue_wait(queue_by_id(drop->id));
+		drop->gives_way = false;
+		(void) subtransaction_run(try_to_empty, drop, &error);
+		LockTimeout = timeout;
+		drop->patience = Min(drop->patience, INT_MAX / 2) * 2;
+	} while (error && drop->gives_way && error->sqlerrcode == ERRCODE_LOCK_NOT_AVAILABLE);
+	if (error)
+		ReThrowError(error);
 }
 
 /*
@@ -378,11 +519,11 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	else
 		refuse_if_scheduled(name, id);
 	delete_grants(id);
-	queue_drop_begin(queue);
-	refuse_if_routed_to(name, id);
-	if (!PG_GETARG_BOOL(1))
-		refuse_if_in_use(name, id);
-	drop_queue_jobs(queue);
+	if (PG_GETARG_BOOL(1))
+		refuse_if_routed_to(name, id); /* before any handler is interrupted */
+	spi_end(&scope);
+	empty_queue(&(Drop){.name = name, .id = id, .force = PG_GETARG_BOOL(1)});
+	spi_begin(&scope);
 	delete_from("group_setting", id);
 	delete_from("handler", id);
 	value = Int32GetDatum(id);

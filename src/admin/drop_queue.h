@@ -6,6 +6,7 @@
 
 #include "cache/queue_cache.h"
 
+extern void drop_queue_wait(QueueInfo *queue);
 extern void drop_queue_jobs(QueueInfo *queue);
 
 #endif

@@ -27,6 +27,7 @@ reset_queue(QueueInfo *queue)
 {
 	int64 reserved;
 
+	drop_queue_wait(queue);
 	queue_drop_begin(queue);
 	drop_queue_jobs(queue);
 	rate_forget_starts(queue);

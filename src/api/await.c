@@ -47,7 +47,7 @@ enum
  * Checks the lease. Raises 0A000 if the group of the job would wait with it. It does so also if the
  * jobs have ended already, because the error must not depend on how fast they are.
  *
- * Keeps the lease, and locks the job, so that a second call with the same token waits for this one.
+ * Locks the job, so that a second call with the same token waits for this one.
  */
 static void
 check_waiter(int64 job_id, int64 token)
@@ -57,10 +57,10 @@ check_waiter(int64 job_id, int64 token)
 	const Lease *lease;
 	LeaseList list;
 
-	lease_acquire(&list, &item, 1, LEASE_USE_ASSERT);
+	lease_acquire(&list, &item, 1, LEASE_USE_FIND);
 	lease = &item.token_items->lease;
 	queue = item.status == ITEM_LISTED ? queue_by_id(lease->queue_id) : NULL;
-	if (queue == NULL || !step_lock_job(lease, item.position))
+	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY))
 		lease_lost(job_id);
 	if (lease->group_id > 0 && !queue->pass_on_retry)
 		ereport(ERROR,

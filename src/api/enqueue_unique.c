@@ -27,7 +27,6 @@
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
-#include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 
 /* A call of enqueue_unique(). */
@@ -71,8 +70,6 @@ add_job(Keyed *k)
 	JobTemplate t;
 
 	DEBUG_POINT("key-looked-at");
-	if (k->unique.traces.dead != 0 || k->unique.traces.leaving != 0)
-		queue_drop_lock(k->asked->queue->id, ShareLock);
 	if (!unique_lock_traces(&k->unique))
 		return ENQUEUED_NOT_YET;
 	/* Allocate the id only now, so that duplicates do not use up ids. */
@@ -183,7 +180,6 @@ try_replace(Keyed *k)
 	if (unique_is_free(&k->unique, k->input->unique_key, &holder) || k->unique.found.job_id == 0)
 		return add_job(k);
 	store_unique_end(&k->unique.lookup);
-	queue_drop_lock(k->asked->queue->id, ShareLock);
 	k->old = store_read_slot(k->tables.job);
 	snapshot = store_snapshot();
 	result = meet_holder(k, snapshot, holder);

@@ -218,6 +218,8 @@ extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *
 			break;
 		changed = result == TM_Ok && tell_drain(t);
 		changed |= result == TM_Ok && note_late_heartbeat(&t->lease, until, now);
+		/* The new version shows the scheduler that the lock is not that of a call under way. */
+		changed |= result == TM_Ok && lease_is_shared(&t->lease) && IsTransactionBlock();
 		if (until <= t->lease.lease_until && !changed &&
 			!(result == TM_Ok && must_record_heartbeat(&t->lease, now)))
 			return;
@@ -345,16 +347,15 @@ extend_look(int64 job_id, int64 token)
 }
 
 /*
- * Locks the lease of a job in key-share mode until the transaction ends. So the lease can be
- * extended, but does not expire. Raises JQ001 if the lease is lost, or if the job has ended. The
- * caller must lock the job, too, and call lease_close().
+ * Finds the lease of a job. Raises JQ001 if the lease is lost, or if the job has ended. The caller
+ * must lock the job, which checks this again, and call lease_close().
  */
 void
 extend_assert(LeaseList *list, LeaseItem *item)
 {
 	StoreTable *job = store_open(TABLE_JOB);
 
-	lease_acquire(list, item, 1, LEASE_USE_ASSERT);
+	lease_acquire(list, item, 1, LEASE_USE_FIND);
 	if (item->status != ITEM_LISTED || check_items(item->token_items, job) == 0)
 		lease_lost(item->job_id);
 	store_close(job);
@@ -364,19 +365,13 @@ extend_assert(LeaseList *list, LeaseItem *item)
 void
 extend_keep(int64 job_id, int64 token)
 {
-	StoreTable *job = store_open(TABLE_JOB);
-	TupleTableSlot *slot = store_read_slot(job);
 	LeaseItem item = {.job_id = job_id, .token = token};
 	LeaseList list;
 
 	extend_assert(&list, &item);
-	if (lease_is_shared(&item.token_items->lease) &&
-		store_lease_lock_job(job, &item.token_items->lease, item.position, slot, LEASE_KEY_SHARE,
-							 true) != TM_Ok)
+	if (!step_lock_job(&item.token_items->lease, item.position, LEASE_KEY_SHARE))
 		lease_lost(job_id);
 	lease_close(&list);
-	ExecDropSingleTupleTableSlot(slot);
-	store_close(job);
 }
 
 /* Does what extend_assert() does, and returns the queue of the job. */
@@ -394,7 +389,7 @@ assert_queue(LeaseList *list, LeaseItem *item)
 
 /*
  * progress(job_id, token, value): stores a value that job() and the view jobs show for a running
- * job. It stays in the history of the job. Locks the lease only like assert_lease(), so extend()
+ * job. It stays in the history of the job. Locks the job and not its lease, so extend()
  * still works meanwhile. Waits if another transaction has stored progress of the same job. If a
  * handler calls it, other sessions see the value before the handler's transaction commits.
  *
@@ -422,7 +417,7 @@ jobq_progress(PG_FUNCTION_ARGS)
 
 /*
  * set_cost(job_id, token, cost): stores what the attempt has really cost. The commit corrects the
- * rates of the queue. Locks like progress().
+ * rates of the queue. Locks like step().
  *
  * Errors: 22004; 22023; JQ001; 25006.
  */
@@ -447,7 +442,7 @@ jobq_set_cost(PG_FUNCTION_ARGS)
 
 /*
  * log(job_id, token, lines, seq): adds the elements of a JSON array to the log of a running job.
- * Does nothing if seq is not above the last one of this token. Locks like progress(). The commit
+ * Does nothing if seq is not above the last one of this token. Locks like step(). The commit
  * waits for the disk, because after a crash other lines would get numbers that a reader has seen.
  *
  * Errors: 22004; 22023; JQ001; JQ004 lines too large; 25006.
@@ -506,7 +501,7 @@ extend_check_step(StepWrite result, int64 job_id, const QueueInfo *queue)
  * has stored the result. If the job has a step of this name, 'keep' leaves it as it is, 'replace'
  * gives it the new result, and 'error' raises 42710.
  *
- * Locks the lease like assert_lease(), so what the transaction writes besides is done once,
+ * Locks the job until the commit, so what the transaction writes besides is done once,
  * together with the step. The commit waits for the disk.
  *
  * Errors: 22004; 22023; 42710; JQ001; JQ003; JQ004; 25006.
@@ -542,7 +537,7 @@ jobq_step(PG_FUNCTION_ARGS)
 }
 
 /*
- * assert_lease(job_id, token): checks the lease, and locks it until the caller's transaction ends.
+ * assert_lease(job_id, token): checks the lease, and locks the job until the transaction ends.
  * So no other worker can take the job before the caller has committed what it writes for the job.
  *
  * Errors: 22004; JQ001; 25006.

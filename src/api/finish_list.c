@@ -6,11 +6,10 @@
  * Each function gets a list of pairs of job id and token. The functions for one job pass a list of
  * one. All do these steps:
  *
- *	1. Lock or delete the leases that the tokens name, in the order of the tokens (lease.c). If the
- *	   list has all jobs of a lease, the call deletes the lease. Otherwise it takes only a
- *	   key-share lock, so that other transactions can end other jobs of the lease at the same time.
- *	2. Take a new snapshot. An older one may show a job of the lease that another worker has
- *	   completed since. The key-share lock of that worker leaves no trace in the lease.
+ *	1. Find the leases that the tokens name, in the order of the tokens (lease.c). If the list has
+ *	   all jobs of a lease, the call deletes the lease. Otherwise it does not lock it, so that other
+ *	   transactions can end other jobs of the lease at the same time.
+ *	2. Take a new snapshot, because the first step may have waited.
  *	3. End the jobs, in the order of their ids. A job belongs to the call that deletes or locks
  *	   its row. Before the first job with a unique key, lock the rest in the order of their keys.
  *	4. Delete the leases that have no job left.
@@ -98,7 +97,7 @@ by_job(const void *a, const void *b)
 	return x->job_id < y->job_id ? -1 : x->job_id > y->job_id;
 }
 
-/* Keeps the order of locks (jobs/keys.md). Reads no column, so jobs without keys do not pay. */
+/* Keeps the order of locks (jobs/locks.md). Reads no column, so jobs without keys do not pay. */
 static inline void
 lock_if_keyed(const FinishCall *call, LeaseList *list, JobTables *r, TupleTableSlot *job)
 {
@@ -145,10 +144,7 @@ cancel_job(JobTables *r, QueueInfo *queue, TupleTableSlot *job, const LeaseItem 
 	return transition_leave(r, queue, job, attempt, error) ? ITEM_CANCELLED : ITEM_LOST;
 }
 
-/*
- * Ends a job without a group, as the call requests. This transaction has locked or deleted its
- * lease.
- */
+/* Ends a job without a group, as the call requests. */
 static ItemStatus
 finish_job(const FinishCall *call, LeaseList *list, JobTables *r, TupleTableSlot *job,
 		   LeaseItem *item)
@@ -161,10 +157,12 @@ finish_job(const FinishCall *call, LeaseList *list, JobTables *r, TupleTableSlot
 	if (queue == NULL || store_job_has_left(job, lease->token))
 		return ITEM_LOST;
 	lock_if_keyed(call, list, r, job);
+	/* If the lease of a single job was locked, cancel() may have been setting its bit. */
+	if ((call->function != FINISH_COMPLETE || (lease->njobs == 1 && !item->token_items->deleted)) &&
+		!lease_take_job(list, r->job, item, job))
+		return ITEM_LOST;
 	if (call->function == FINISH_COMPLETE)
 		status = complete_job(call, r, queue, job, item, &attempt);
-	else if (!lease_take_job(list, r->job, item, job))
-		status = ITEM_LOST;
 	else if (leaving_check(r->job, lease, item->position, job))
 		status = cancel_job(r, queue, job, item, &attempt);
 	else if (call->function == FINISH_RELEASE)

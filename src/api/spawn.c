@@ -210,7 +210,7 @@ ids_of_step(Jsonb *ids, int64 job_id, const text *step)
 
 /*
  * spawn(job_id, token, step, jobs): enqueues a child for each element of a JSON array, and stores
- * their ids as a step. If the job has this step, enqueues nothing. Returns the ids. Locks the lease
+ * their ids as a step. If the job has this step, enqueues nothing. Returns the ids. Locks the job
  * like step().
  *
  * Errors: those of step() and of enqueue(); 22023 for a bad element; 42710 for another kind of
@@ -240,7 +240,7 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	extend_assert(&list, &item);
 	lease = &item.token_items->lease;
 	queue = queue_by_id(lease->queue_id);
-	if (queue == NULL || !step_lock_job(lease, item.position))
+	if (queue == NULL || !step_lock_job(lease, item.position, LEASE_NO_KEY))
 		lease_lost(item.job_id);
 	if (!store_step_find(item.job_id, step, &ids))
 	{

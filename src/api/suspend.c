@@ -8,7 +8,7 @@
  * job is in the backlog, and its row there has the end of the wait.
  *
  * signal() locks the inbox of the job (jobs/signal.c), and then takes the ticket. suspend() never
- * waits for the inbox while it has the job, or the reverse: see jobs/README.md.
+ * waits for the inbox while it has the job, or the reverse: see jobs/locks.md.
  *
  *-------------------------------------------------------------------------
  */
@@ -141,19 +141,16 @@ static void
 lock_run(int64 job_id, int64 token, bool to_end)
 {
 	StoreTable *table = store_open(TABLE_JOB);
-	TupleTableSlot *job = store_read_slot(table);
 	LeaseItem item = {.job_id = job_id, .token = token};
 	LeaseList list;
 
-	lease_acquire(&list, &item, 1, to_end ? LEASE_USE_OWN : LEASE_USE_ASSERT);
+	lease_acquire(&list, &item, 1, to_end ? LEASE_USE_OWN : LEASE_USE_FIND);
 	if (to_end)
 		lease_lock_jobs(&list, table, false);
-	if (item.status != ITEM_LISTED ||
-		store_lease_lock_job(table, &item.token_items->lease, item.position, job,
-							 to_end ? LEASE_EXCLUSIVE : LEASE_NO_KEY, true) != TM_Ok)
+	if (item.status != ITEM_LISTED || !step_lock_job(&item.token_items->lease, item.position,
+													 to_end ? LEASE_EXCLUSIVE : LEASE_NO_KEY))
 		lease_lost(job_id);
 	lease_close(&list);
-	ExecDropSingleTupleTableSlot(job);
 	store_close(table);
 }
 
@@ -166,7 +163,7 @@ try_suspend(void *arg)
 	bool has_inbox = false;
 
 	lock_run(job_id, s->token, s->foreseen == SIGNAL_OPEN);
-	if (s->foreseen != SIGNAL_CAME)
+	if (s->foreseen == SIGNAL_OPEN)
 	{
 		has_inbox = signals_try_lock(job_id);
 		if (!has_inbox && s->may_wait)
@@ -185,7 +182,8 @@ wait_for_inbox(void *arg)
 {
 	Suspension *s = arg;
 
-	signals_lock(queue_of_job(s->wait->job_id), s->wait->job_id);
+	if (!signals_try_lock(s->wait->job_id))
+		signals_lock(queue_of_job(s->wait->job_id), s->wait->job_id);
 	return false;
 }
 
@@ -209,7 +207,11 @@ answer_or_suspend(SignalWait *wait, int64 token)
 			extend_keep(wait->job_id, token);
 			return true;
 		}
-		if (s.may_wait ? subtransaction_run(try_suspend, &s, &error) : try_suspend(&s))
+		/* Only a sender that has the inbox already can have come by a deadline that has passed. */
+		if (s.may_wait && s.foreseen == SIGNAL_TIMED_OUT)
+			(void) subtransaction_run(wait_for_inbox, &s, &error);
+		if (error == NULL &&
+			(s.may_wait ? subtransaction_run(try_suspend, &s, &error) : try_suspend(&s)))
 			return !s.cancelled;
 		if (error == NULL)
 			(void) subtransaction_run(wait_for_inbox, &s, &error);

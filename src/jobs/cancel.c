@@ -33,7 +33,7 @@ mark_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 {
 	TM_Result result = store_lease_lock(leases, lease, LEASE_NO_KEY, wait);
 
-	/* The job may have ended before that, and in a shared lease it still could. */
+	/* The job may have ended before that, and without a group it still could. */
 	if (result == TM_Ok)
 		result = store_lease_lock_job(tables->job, lease, position, job, LEASE_KEY_SHARE, wait);
 	lease->cancel |= UINT64CONST(1) << position;
@@ -47,7 +47,7 @@ mark_cancelled(JobTables *tables, StoreTable *leases, Lease *lease, int position
 {
 	TM_Result result;
 
-	if (!leaving_uses_row(lease, job))
+	if (!lease_is_shared(lease) && slot_attisnull(job, Anum_job_unique_key))
 		return mark_in_lease(tables, leases, lease, position, job, wait);
 	result = leaving_mark(tables->job, job, wait);
 	if (result == TM_Ok)

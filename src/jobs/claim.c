@@ -34,6 +34,7 @@
 #include "jobs/parallel_claim.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
+#include "transaction/queue_drop.h"
 #include "transaction/xact.h"
 
 /*
@@ -495,8 +496,10 @@ lane_is_closed(const Claim *claim, int lane)
 static void
 open_lanes(Claim *claim, CursorScan *scans, bool *have)
 {
+	bool open = !queue_drop_waits(claim->queue);
+
 	for (int lane = 0; lane < NUM_LANES; lane++)
-		have[lane] = lane_is_chosen(claim->groups, lane) &&
+		have[lane] = open && lane_is_chosen(claim->groups, lane) &&
 					 next_priority(claim, lane, BEFORE_ALL, &scans[lane]);
 }
 

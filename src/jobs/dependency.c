@@ -258,9 +258,9 @@ dependency_nothing_to_do(void)
 
 /*
  * Returns true if the transaction can be prepared, because it has only ended jobs without
- * dependents. Locks no stripes, because a prepared transaction would keep them. If another
- * transaction makes a job wait for one of these jobs now, the scheduler finds it: it checks all
- * pending jobs after a COMMIT PREPARED.
+ * dependents, or changed jobs that only wait for a leaving job. Locks no stripes, because a
+ * prepared transaction would keep them. The scheduler checks all pending jobs after a COMMIT
+ * PREPARED. So it also finds a job that another transaction makes wait for one of these jobs now.
  */
 bool
 dependency_may_prepare(void)
@@ -271,12 +271,16 @@ dependency_may_prepare(void)
 
 	for (int i = 0; i < dependency_notes.n && may; i++)
 	{
+		const DependencyNote *note = DEPENDENCY_NOTE(i);
 		StoreScan scan;
 
-		may = DEPENDENCY_NOTE(i)->kind == DEPENDENCY_ENDED;
+		may = note->kind == DEPENDENCY_ENDED || note->kind == DEPENDENCY_CHECK;
 		if (!may)
 			break;
-		store_dependencies_on(&scan, dependency, snapshot, DEPENDENCY_NOTE(i)->job);
+		if (note->kind == DEPENDENCY_ENDED)
+			store_dependencies_on(&scan, dependency, snapshot, note->job);
+		else
+			store_dependencies_of(&scan, dependency, snapshot, note->job);
 		may = !store_scan_next(&scan);
 		store_scan_end(&scan);
 	}

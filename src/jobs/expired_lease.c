@@ -3,11 +3,10 @@
  * expired_lease.c
  *		Ends leases that have expired, and those of sessions that have ended.
  *
- * The lease row is locked first, exclusively and without waiting. Only a snapshot that is taken
- * after that shows for certain which jobs of the lease have not ended. A worker that completes a
- * job has only a key-share lock on the lease, which leaves no trace when its transaction ends. With
- * an older snapshot, its job could be ended a second time. Leases that another transaction has
- * locked are skipped. If it has locked only some jobs of a shared lease, the others leave it.
+ * The lease row is locked first, and then the rows of its jobs, all without waiting. Only a snapshot
+ * that is taken after that shows for certain which jobs of the lease have not ended. A lease is
+ * skipped if another transaction has locked it, or one of its jobs. But the jobs of a shared lease
+ * do not wait for each other: those that are not locked leave it, and its row stays.
  *
  * The scheduler does this for all queues (end_expired_leases.c). While no scheduler runs, a dequeue
  * does it for its own queue.
@@ -20,6 +19,7 @@
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
 
 #include "base/clock.h"
 #include "base/debug.h"
@@ -45,6 +45,94 @@
 #define FAILURE_PAUSE (10 * USECS_PER_SEC)
 
 /*
+ * Returns true if some jobs of a lease can expire without the others. In the lease of a group or of
+ * an executor, it matters which job is the first.
+ */
+static bool
+is_divisible(const Lease *row)
+{
+	return lease_is_shared(row) && row->session >= 0;
+}
+
+/*
+ * Sets row->busy to the jobs of a lease that another transaction has locked. With lock, locks the
+ * others. Returns false if some are busy, and no job can end without them.
+ */
+static bool
+find_busy(Lease *row, bool lock)
+{
+	StoreTable *table = store_open(TABLE_JOB);
+	TupleTableSlot *job = store_read_slot(table);
+	Snapshot snapshot = store_snapshot();
+	bool any = false;
+
+	row->busy = 0;
+	for (int i = 0; i < row->njobs; i++)
+	{
+		if (!store_lease_job(table, snapshot, row, i, job))
+			continue;
+		if (lock ? store_lease_lock_job(table, row, i, job, LEASE_EXCLUSIVE, false) == TM_WouldBlock
+				 : TransactionIdIsValid(store_locker(table, &job->tts_tid)))
+			row->busy |= UINT64CONST(1) << i;
+		else
+			any = true;
+	}
+	store_snapshot_done(snapshot);
+	ExecDropSingleTupleTableSlot(job);
+	store_close(table);
+	return (row->busy == 0 && !(lock && row->stays)) || (any && is_divisible(row));
+}
+
+/*
+ * Returns the end of a lease in the version that an open transaction has written, with extend() or
+ * cancel(). Returns DT_NOEND if there is no such version.
+ */
+static TimestampTz
+uncommitted_end(StoreTable *lease, int64 token)
+{
+	TimestampTz end = DT_NOBEGIN;
+	SnapshotData dirty;
+	StoreScan scan;
+
+	InitDirtySnapshot(dirty);
+	store_scan_id(&scan, lease, INDEX_LEASE_PKEY, &dirty, token);
+	while (store_scan_next(&scan))
+		if (TransactionIdIsValid(dirty.xmin))
+			end = Max(end, DatumGetTimestampTz(slot_value(scan.slot, Anum_lease_lease_until)));
+	store_scan_end(&scan);
+	return TIMESTAMP_IS_NOBEGIN(end) ? DT_NOEND : end;
+}
+
+/*
+ * Locks an expired lease and its jobs, as far as this is possible, and sets row->busy and
+ * row->stays. Returns TM_Ok if jobs can end, and TM_Deleted if the lease has ended.
+ */
+static TM_Result
+lock_lease(StoreTable *lease, Lease *row, bool session_ended)
+{
+	TM_Result result;
+	TimestampTz ends;
+	TimestampTz now;
+
+	/* A lock that is of no use would keep the worker from extending or ending the lease. */
+	if (!find_busy(row, false))
+		return TM_WouldBlock;
+	result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, false);
+	row->stays = result == TM_WouldBlock && is_divisible(row);
+	if (result != TM_Ok && !row->stays)
+		return result;
+	ends = row->stays ? uncommitted_end(lease, row->token) : row->lease_until;
+	now = clock_now(); /* before liveness_grace(), see lease_extension.c */
+	if ((row->stays && TIMESTAMP_IS_NOEND(ends)) ||
+		(!session_ended && (ends > now || liveness_grace(row) > now)) || !find_busy(row, true))
+		return TM_WouldBlock;
+	if (row->stays)
+		(void) store_lease_reread(lease, row); /* Until now, cancel() could set bits. */
+	row->stays |= row->busy != 0;
+	return TM_Ok;
+}
+
+/*
  * Locks leases as expired_lease_lock() does. With session_ended, also locks those that have not
  * expired.
  */
@@ -57,17 +145,13 @@ lock_leases(StoreTable *lease, Lease *rows, int n, bool session_ended,
 	for (int i = 0; i < n; i++)
 	{
 		TimestampTz ends = rows[i].lease_until;
-		TimestampTz now;
 		TM_Result result;
 
 		DEBUG_POINT("lease-expired");
-		result = store_lease_lock(lease, &rows[i], LEASE_EXCLUSIVE, false);
-		now = clock_now(); /* before liveness_grace(), see lease_extension.c */
-		if (result == TM_Ok &&
-			(session_ended || (rows[i].lease_until <= now && liveness_grace(&rows[i]) <= now)) &&
-			leaving_lock_jobs(&rows[i]))
+		result = lock_lease(lease, &rows[i], session_ended);
+		if (result == TM_Ok)
 		{
-			if (rows[i].busy != 0 && busy)
+			if (rows[i].stays && busy)
 				busy(ends);
 			rows[kept++] = rows[i];
 		}
@@ -255,7 +339,7 @@ end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, T
 		unfinished = end_jobs(tables, queue, row, snapshot, job);
 	if (unfinished > 0)
 		xact_count(queue, COUNT_ACTIVE, -unfinished);
-	if (row->busy != 0)
+	if (row->stays)
 		return unfinished;
 	if (unfinished > 0)
 	{

@@ -4,13 +4,11 @@
  *		Finds and locks the leases that tokens name, and deletes them with their last job.
  *
  * If one of these rules is broken, a job can be lost or run twice:
- * - A call checks a token while the lease row is locked, never before.
- * - It locks leases in the order of their tokens, and before any row of a job.
+ * - A call that changes a job checks under the lock on the job's row that it is still in the lease.
+ * - Whoever deletes a lease also ends each of its jobs, or notes in the job's row that it has left.
  * - TM_Updated means that an extend has written a new version of the row. The call searches again.
- * - A lease is deleted only under a lock that excludes key-share locks.
- * - A job of a shared lease ends under the lock on its own row, and the lease still lists it then.
  *
- * README.md in this directory has the reasons.
+ * README.md in this directory has the reasons, and locks.md the order of the locks.
  *
  *-------------------------------------------------------------------------
  */
@@ -243,15 +241,18 @@ lease_listed_items(const TokenItems *t)
 	return n;
 }
 
-/* Finds one lease, and deletes or locks it. Waits for other transactions that have locked it. */
+/*
+ * Finds one lease, and deletes or locks it if the use requires this. Waits for the lease of a
+ * group. For any other lease it waits only with may_wait, because its jobs can end without it.
+ */
 static void
-acquire_one(LeaseList *list, TokenItems *t, LeaseUse use)
+acquire_one(LeaseList *list, TokenItems *t, LeaseUse use, bool may_wait)
 {
 	for (;;)
 	{
 		Snapshot snapshot = store_snapshot();
 		bool found = store_lease_find(list->lease, snapshot, t->items[0]->token, &t->lease);
-		TM_Result result;
+		TM_Result result = TM_Ok;
 
 		store_snapshot_done(snapshot);
 		match_items(t, found);
@@ -260,21 +261,18 @@ acquire_one(LeaseList *list, TokenItems *t, LeaseUse use)
 		DEBUG_POINT("lease-found");
 		if (use == LEASE_USE_END && lease_listed_items(t) == t->lease.njobs)
 		{
-			result = store_lease_delete(list->lease, &t->lease);
+			result = store_lease_delete(list->lease, &t->lease, may_wait || t->lease.group_id > 0);
 			t->deleted = result == TM_Ok;
 		}
-		else
+		else if (use != LEASE_USE_FIND && t->lease.group_id > 0)
 		{
 			/*
 			 * What happens to one job of a group decides about the next ones. So only one call at a
 			 * time can finish jobs of a group lease.
 			 */
-			bool exclusive = use != LEASE_USE_ASSERT && !lease_is_shared(&t->lease);
-
-			result = store_lease_lock(list->lease, &t->lease,
-									  exclusive ? LEASE_EXCLUSIVE : LEASE_KEY_SHARE, true);
+			result = store_lease_lock(list->lease, &t->lease, LEASE_EXCLUSIVE, true);
 		}
-		if (result == TM_Ok)
+		if (result == TM_Ok || result == TM_WouldBlock)
 			return;
 		if (result != TM_Updated)
 		{
@@ -286,18 +284,21 @@ acquire_one(LeaseList *list, TokenItems *t, LeaseUse use)
 }
 
 /*
- * Locks or deletes every lease that the pairs name. Afterwards, the status of each pair is
+ * Finds, locks or deletes every lease that the pairs name. Afterwards, the status of each pair is
  * ITEM_LISTED, ITEM_TOO_LARGE or ITEM_LOST. The caller must take a new snapshot before it reads the
  * jobs, since this function may have waited for a lock.
  */
 void
 lease_acquire(LeaseList *list, LeaseItem *items, int n, LeaseUse use)
 {
+	/* A transaction without an id has locked no job, so the owner of a lease cannot wait for it. */
+	bool may_wait = !TransactionIdIsValid(GetTopTransactionIdIfAny());
+
 	lease_open(list, items, n);
 	for (int i = 0; i < list->ntokens; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		acquire_one(list, &list->tokens[i], use);
+		acquire_one(list, &list->tokens[i], use, may_wait);
 	}
 }
 
@@ -310,7 +311,7 @@ jobs_to_end(const TokenItems *t, bool completes)
 	return t->listed;
 }
 
-/* Finds those of these jobs that the lock on their lease does not protect. Returns how many. */
+/* Finds those of these jobs that are still active. Returns how many. */
 static int
 find_jobs_to_lock(const TokenItems *t, StoreTable *job, TupleTableSlot *slot, bool completes,
 				  JobToLock *jobs)
@@ -327,9 +328,8 @@ find_jobs_to_lock(const TokenItems *t, StoreTable *job, TupleTableSlot *slot, bo
 		if (!store_lease_job(job, snapshot, lease, position, slot))
 			continue;
 		key = slot_text(slot, Anum_job_unique_key);
-		if (key || (lease_is_shared(lease) && !t->deleted))
-			jobs[n++] = (JobToLock){lease->job_ids[position], lease->queue_id,
-									key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL, lease};
+		jobs[n++] = (JobToLock){lease->job_ids[position], lease->queue_id,
+								key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL, lease};
 	}
 	store_snapshot_done(snapshot);
 	return n;
@@ -374,16 +374,12 @@ bool
 lease_take_job(LeaseList *list, StoreTable *job, const LeaseItem *item, TupleTableSlot *slot)
 {
 	Lease *lease = &item->token_items->lease;
-	Snapshot snapshot;
 
-	if (item->token_items->deleted)
-		return true;
 	if (store_lease_lock_job(job, lease, item->position, slot, LEASE_EXCLUSIVE, true) != TM_Ok)
 		return false;
 	/* Until now, cancel() could set the bit of the job. */
-	snapshot = store_snapshot();
-	(void) store_lease_find(list->lease, snapshot, lease->token, lease);
-	store_snapshot_done(snapshot);
+	if (!item->token_items->deleted)
+		(void) store_lease_reread(list->lease, lease);
 	return true;
 }
 
@@ -413,14 +409,9 @@ jobs_left(StoreTable *job, const Lease *lease, uint64 gone)
 static void
 delete_if_done(LeaseList *list, TokenItems *t, StoreTable *job, uint64 gone)
 {
-	if (jobs_left(job, &t->lease, gone))
-		return;
-	/*
-	 * This turns a key-share lock into an exclusive one, without waiting. If another transaction is
-	 * ending a job of the same lease, the row stays until the lease expires.
-	 */
-	if (store_lease_lock(list->lease, &t->lease, LEASE_EXCLUSIVE, false) == TM_Ok &&
-		!jobs_left(job, &t->lease, gone))
+	/* If another transaction has locked the row, it stays until the lease expires. */
+	if (!jobs_left(job, &t->lease, gone) &&
+		store_lease_try_lock(list->lease, &t->lease, LEASE_EXCLUSIVE))
 		(void) store_delete(list->lease, &t->lease.tid, true);
 }
 

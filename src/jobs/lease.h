@@ -14,7 +14,7 @@
 /* What a call did with one pair of job id and token. */
 typedef enum ItemStatus
 {
-	ITEM_LISTED, /* nothing yet: the call has locked or deleted the lease, which contains the job */
+	ITEM_LISTED, /* nothing yet: the call has found the lease, which contains the job */
 	ITEM_OK,
 	ITEM_ALREADY, /* completed before, with this token */
 	ITEM_LOST,
@@ -58,15 +58,12 @@ struct TokenItems
 	int n;
 };
 
-/*
- * What a call needs the leases for. If it ends jobs, and the pairs name all jobs of a lease, it
- * deletes the lease at once. Otherwise it locks the lease.
- */
+/* What a call needs the leases for. */
 typedef enum LeaseUse
 {
-	LEASE_USE_END, /* ends jobs: locks the lease of a group exclusively, others in key-share mode */
-	LEASE_USE_OWN, /* may end jobs later: locks exclusively, unless the lease is shared */
-	LEASE_USE_ASSERT /* only keeps the lease until the transaction ends: in key-share mode */
+	LEASE_USE_FIND, /* keeps its job active: locks nothing */
+	LEASE_USE_OWN,  /* may end jobs later: locks the lease of a group exclusively */
+	LEASE_USE_END   /* ends jobs: the same, but deletes a lease if the pairs name all of its jobs */
 } LeaseUse;
 
 /* The pairs of a call, and the leases that they name. */

@@ -20,13 +20,6 @@
 #include "jobs/group_settings.h"
 #include "jobs/leaving.h"
 
-/* Returns true if the row of an active job can get a mark without a lock on its lease. */
-bool
-leaving_uses_row(const Lease *lease, TupleTableSlot *job)
-{
-	return lease_is_shared(lease) || !slot_attisnull(job, Anum_job_unique_key);
-}
-
 /*
  * Locks a job, and outdates it if it has a key. A snapshot has shown this version of its row, and
  * that the job is active. Returns TM_Ok if that is still so, and otherwise as store_lock() does.
@@ -52,42 +45,36 @@ leaving_mark(StoreTable *table, TupleTableSlot *job, bool wait)
 bool
 leaving_check(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job)
 {
-	if (leaving_uses_row(lease, job) && !slot_flag(job, Anum_job_outdated))
+	/* The lock on the lease of a group does not exclude all who keep one of its jobs active. */
+	if (lease->group_id > 0 &&
+		store_lease_lock_job(table, lease, position, job, LEASE_EXCLUSIVE, true) != TM_Ok)
+		store_damaged_job(lease->job_ids[position], "was deleted without its lease");
+	if (!slot_flag(job, Anum_job_outdated))
 		store_job_leave(table, job, lease->token);
 	return slot_flag(job, Anum_job_outdated) || leaving_is_cancelled(lease, position, job);
 }
 
 /*
- * Locks the rows of those jobs of a lease that can get a mark, for a caller that must not wait
- * when it ends them. Sets lease->busy to those that another transaction has locked. Returns false
- * if there are some, and no job can end without them.
+ * Locks the leaving job that the snapshot shows with the key of another job, if there is one. Its
+ * worker may end it and then enqueue the key, so it comes before the holder in the order of locks.
+ * Returns false if it has changed, so that the caller must look again.
  */
 bool
-leaving_lock_jobs(Lease *lease)
+leaving_lock_first(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
+				   TupleTableSlot *job)
 {
-	StoreTable *table = store_open(TABLE_JOB);
-	TupleTableSlot *job = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
-	bool any = false;
+	text *key = slot_text(job, Anum_job_unique_key);
+	TupleTableSlot *leaving;
+	bool locked;
 
-	lease->busy = 0;
-	for (int i = 0; i < lease->njobs; i++)
-	{
-		ItemPointerData tid;
-
-		if (!store_lease_job(table, snapshot, lease, i, job) || !leaving_uses_row(lease, job))
-			continue;
-		tid = job->tts_tid;
-		if (store_lock(table, &tid, snapshot, job, LockTupleExclusive, false) == TM_Ok)
-			any = true;
-		else
-			lease->busy |= UINT64CONST(1) << i;
-	}
-	store_snapshot_done(snapshot);
-	ExecDropSingleTupleTableSlot(job);
-	store_close(table);
-	/* In the lease of a group or of an executor, it matters which job is the first. */
-	return lease->busy == 0 || (any && lease_is_shared(lease) && lease->session >= 0);
+	if (key == NULL || slot_flag(job, Anum_job_outdated) ||
+		!store_keys_exist(table, INDEX_JOB_LEAVING, 0))
+		return true;
+	leaving = store_read_slot(table);
+	locked = store_unique_job(table, INDEX_JOB_LEAVING, snapshot, queue->id, key, leaving) == 0 ||
+			 leaving_mark(table, leaving, true) == TM_Ok;
+	ExecDropSingleTupleTableSlot(leaving);
+	return locked;
 }
 
 /*

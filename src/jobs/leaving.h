@@ -21,10 +21,10 @@ leaving_is_cancelled(const Lease *lease, int position, TupleTableSlot *job)
 			slot_flag(job, Anum_job_cancel_requested));
 }
 
-extern bool leaving_uses_row(const Lease *lease, TupleTableSlot *job);
 extern TM_Result leaving_mark(StoreTable *table, TupleTableSlot *job, bool wait);
 extern bool leaving_check(StoreTable *table, const Lease *lease, int position, TupleTableSlot *job);
-extern bool leaving_lock_jobs(Lease *lease);
+extern bool leaving_lock_first(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,
+							   TupleTableSlot *job);
 extern bool leaving_holds_back(const QueueInfo *queue, TupleTableSlot *leaving,
 							   const text *group_key);
 extern int64 leaving_ahead_of(StoreTable *table, Snapshot snapshot, const QueueInfo *queue,

@@ -10,7 +10,7 @@
  * it before they decide anything, and keep the lock until their transaction ends. So a signal
  * always sees the wait, or the wait sees the signal. The row of the job would not do as the lock,
  * because a signal must not wait for a handler that has stored a step. test/model/wait.pml and
- * signals.pml show that no rule here can be left out. README.md says when suspend() does without
+ * signals.pml show that no rule here can be left out. locks.md says when suspend() does without
  * the inbox.
  *
  * A transaction that ends a job deletes its rows without waiting, because a completion must not
@@ -64,12 +64,6 @@ signals_lock(QueueInfo *queue, int64 job_id)
 	CommandCounterIncrement();
 }
 
-static bool
-always(void *arg, TupleTableSlot *row)
-{
-	return true;
-}
-
 /* Does the same, but returns false instead of waiting. */
 bool
 signals_try_lock(int64 job_id)
@@ -90,7 +84,7 @@ signals_try_lock(int64 job_id)
 		TupleTableSlot *row =
 			store_step_fill(step, job_id, KIND_INBOX, CStringGetTextDatum(""), 0, NULL);
 
-		locked = store_insert_unique(step, INDEX_STEP_PKEY, row, always, NULL);
+		locked = store_insert_unique(step, INDEX_STEP_PKEY, row, NULL, NULL);
 	}
 	store_snapshot_done(snapshot);
 	store_close(step);

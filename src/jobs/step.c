@@ -17,6 +17,7 @@
  */
 #include "postgres.h"
 
+#include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 
@@ -64,41 +65,66 @@ steps_expect(QueueInfo *queue)
 
 /*
  * Locks the row of the job at this position of a lease, so that no other transaction ends the job
- * before this transaction is over. Waits for other transactions that have locked it. Returns false
- * if the job has ended. Unless cost is NULL, sets it to the cost with which the job was enqueued.
+ * before this transaction is over. Returns as store_lease_lock_job() does. Unless cost is NULL,
+ * sets it to the cost with which the job was enqueued.
  */
-static bool
-lock_job(const Lease *lease, int position, int32 *cost)
+static TM_Result
+lock_job(const Lease *lease, int position, LeaseLock lock, bool wait, int32 *cost)
 {
 	StoreTable *job = store_open(TABLE_JOB);
 	TupleTableSlot *slot = store_read_slot(job);
-	TM_Result result = store_lease_lock_job(job, lease, position, slot, LEASE_NO_KEY, true);
+	TM_Result result = store_lease_lock_job(job, lease, position, slot, lock, wait);
 
 	if (cost && result == TM_Ok)
 		*cost = slot_cost(slot, Anum_job_cost);
 	ExecDropSingleTupleTableSlot(slot);
 	store_close(job);
-	return result == TM_Ok;
+	if (result == TM_Ok && lease->group_id > 0)
+	{
+		StoreTable *leases = store_open(TABLE_LEASE);
+		Lease row = *lease;
+
+		/* Another session must not get the lease, and then wait for the job: see locks.md. */
+		(void) store_lease_try_lock(leases, &row, LEASE_KEY_SHARE);
+		store_close(leases);
+	}
+	return result;
 }
 
-/* Does the same without the cost. */
+/* Does the same, and waits for other transactions. Returns false if the job has ended. */
 bool
-step_lock_job(const Lease *lease, int position)
+step_lock_job(const Lease *lease, int position, LeaseLock lock)
 {
-	return lock_job(lease, position, NULL);
+	return lock_job(lease, position, lock, true, NULL) == TM_Ok;
 }
 
 /*
- * Stores the progress of the job at this position of a lease, which this transaction has locked in
- * key-share mode. Returns false if the job has ended.
+ * Stores the progress of the job at this position of a lease. Returns false if the job has ended.
+ *
+ * A worker reports progress on a second connection while the transaction of its handler has locked
+ * the job. So a statement that commits at once is content with a key-share lock. It must not wait
+ * while it has that, because the other transaction could then not end the job.
  */
 bool
 step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Jsonb *value)
 {
+	int64 job_id = lease->job_ids[position];
+	TM_Result result;
+	bool shares;
+
 	steps_expect(queue);
-	if (!step_lock_job(lease, position))
+	result = lock_job(lease, position, LEASE_NO_KEY, IsTransactionBlock(), NULL);
+	shares = result == TM_WouldBlock;
+	if (shares)
+	{
+		store_progress_wait(job_id);
+		result = lock_job(lease, position, LEASE_KEY_SHARE, true, NULL);
+	}
+	if (result != TM_Ok)
 		return false;
-	store_progress_write(lease->job_ids[position], lease->token, value);
+	/* A call that has begun to write since the wait above counts as the later one. */
+	while (!store_progress_write(job_id, lease->token, value, !shares) && !shares)
+		store_progress_wait(job_id);
 	return true;
 }
 
@@ -112,7 +138,7 @@ step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
 	int32 paid;
 
 	steps_expect(queue);
-	if (!lock_job(lease, position, &paid))
+	if (lock_job(lease, position, LEASE_NO_KEY, true, &paid) != TM_Ok)
 		return false;
 	paid = store_cost_replace(lease->job_ids[position], lease->token, cost, paid);
 	rate_correct(queue, paid, cost);
@@ -124,7 +150,7 @@ bool
 step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines, int64 seq)
 {
 	steps_expect(queue);
-	if (!step_lock_job(lease, position))
+	if (!step_lock_job(lease, position, LEASE_NO_KEY))
 		return false;
 	store_log_append(lease->job_ids[position], lease->token, lease->attempts[position], seq, lines,
 					 Min((int64) queue->max_payload_bytes * LOG_MAX_PAYLOADS, LOG_MAX_BYTES));
@@ -150,10 +176,7 @@ note_progress(const Lease *lease, int position, bool new_step)
 	store_close(table);
 }
 
-/*
- * Stores a finished step of the job at this position of a lease, which this transaction has locked
- * in key-share mode. See store_step_write().
- */
+/* Stores a finished step of the job at this position of a lease. See store_step_write(). */
 StepWrite
 step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const Jsonb *result,
 		   bool replace)
@@ -161,7 +184,7 @@ step_write(QueueInfo *queue, const Lease *lease, int position, text *name, const
 	StepWrite written;
 
 	steps_expect(queue);
-	if (!step_lock_job(lease, position))
+	if (!step_lock_job(lease, position, LEASE_NO_KEY))
 		return STEP_NO_JOB;
 	written = store_step_write(lease->job_ids[position], lease->token, lease->started, name, result,
 							   replace, steps_max_bytes(queue));

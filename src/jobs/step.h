@@ -35,7 +35,7 @@ extern bool step_write_log(QueueInfo *queue, const Lease *lease, int position, J
 						   int64 seq);
 extern StepWrite step_write(QueueInfo *queue, const Lease *lease, int position, text *name,
 							const Jsonb *result, bool replace);
-extern bool step_lock_job(const Lease *lease, int position);
+extern bool step_lock_job(const Lease *lease, int position, LeaseLock lock);
 extern Datum steps_read(QueueInfo *queue, int64 job_id, bool *isnull);
 extern bool steps_or_waits_exist(QueueInfo *queue, int64 job_id);
 extern StepRemains steps_take(QueueInfo *queue, int64 job_id, int64 token, StepsKept kept);

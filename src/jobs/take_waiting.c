@@ -15,6 +15,7 @@
 #include "miscadmin.h"
 
 #include "jobs/group_backlog.h"
+#include "jobs/leaving.h"
 #include "jobs/take_waiting.h"
 #include "transaction/xact.h"
 
@@ -106,6 +107,8 @@ take_waiting(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot 
 	WaitingResult result;
 
 	CHECK_FOR_INTERRUPTS();
+	if (wait && !leaving_lock_first(tables->job, snapshot, queue, job))
+		return WAITING_BUSY;
 	result = take_waiting_ticket(tables, queue, job, TABLE_READY, snapshot, wait, w);
 	if (result == WAITING_NOT)
 		result = take_waiting_ticket(tables, queue, job, TABLE_DELAYED, snapshot, wait, w);

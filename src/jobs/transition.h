@@ -4,10 +4,9 @@
  *		The change of a job that ends, becomes a dead letter, or goes back to wait.
  *
  * The caller of these functions must own the job: its transaction has deleted the job's ticket, or
- * has locked or deleted its lease. In a shared lease it has also locked the job, except to complete
- * it. The caller has read the job's row with a snapshot that it took after that. The functions
- * write the rows and note the counters of the job's new state. The caller notes the counter of the
- * old state.
+ * has locked the job in its lease. A completion needs no lock, because it deletes the row. The
+ * caller has read the job's row with a snapshot that it took after that. The functions write the
+ * rows and note the counters of the job's new state. The caller notes the counter of the old state.
  *
  *-------------------------------------------------------------------------
  */

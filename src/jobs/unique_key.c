@@ -157,11 +157,11 @@ unique_is_free(UniqueWork *u, const text *key, int64 *holder)
 
 /* Locks the version of a row that the slot contains. Returns false if that is not possible. */
 static bool
-lock_row(StoreTable *table, TupleTableSlot *row, LockTupleMode mode, bool wait)
+lock_row(StoreTable *table, TupleTableSlot *row, bool wait)
 {
 	Snapshot snapshot = store_snapshot();
 	ItemPointerData tid = row->tts_tid;
-	TM_Result result = store_lock(table, &tid, snapshot, row, mode, wait);
+	TM_Result result = store_lock(table, &tid, snapshot, row, LockTupleNoKeyExclusive, wait);
 
 	store_snapshot_done(snapshot);
 	return result == TM_Ok;
@@ -174,10 +174,8 @@ lock_row(StoreTable *table, TupleTableSlot *row, LockTupleMode mode, bool wait)
 bool
 unique_lock_traces(UniqueWork *u)
 {
-	return (u->traces.dead == 0 ||
-			lock_row(u->dead, u->dead_row, LockTupleNoKeyExclusive, u->wait)) &&
-		   (u->traces.leaving == 0 ||
-			lock_row(u->lookup.job, u->leaving_row, LockTupleKeyShare, u->wait));
+	return (u->traces.dead == 0 || lock_row(u->dead, u->dead_row, u->wait)) &&
+		   (u->traces.leaving == 0 || lock_row(u->lookup.job, u->leaving_row, u->wait));
 }
 
 /* Returns true if a holder with this group key, or NULL, is pending by the last lookup. */

@@ -98,7 +98,7 @@ static const Metric db_metrics[NUM_DB_METRICS] = {
 		{"horizon_age_transactions", METRIC_GAUGE,
 		 "Transactions since the oldest transaction or slot that keeps dead rows."},
 	[DB_MULTIXACTS] = {"multixacts_total", METRIC_COUNTER,
-					   "MultiXacts used by transactions that locked a lease at the same time."},
+					   "MultiXacts used by transactions that locked a row at the same time."},
 	[DB_MULTIXACT_AGE] =
 		{"multixact_age", METRIC_GAUGE,
 		 "MultiXacts of the server since the oldest one that this database keeps."},

@@ -328,7 +328,7 @@ typedef struct DbSlot
 	TimestampTz adopted_at;  /* when the extension was created or adopted; 0: before the start */
 	TimestampTz last_damage; /* when a call last failed because of damaged rows; 0: never */
 
-	pg_atomic_uint64 multixacts; /* locks on leases that were shared with another transaction */
+	pg_atomic_uint64 multixacts; /* locks on leases and jobs that another transaction shared */
 
 	/* How far the clock of a test database is ahead, in microseconds; see test_clock.c. */
 	pg_atomic_uint64 clock_ahead;

@@ -229,7 +229,7 @@ is NULL.';
 CREATE FUNCTION jobq.assert_lease(job_id bigint, token bigint)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_assert_lease';
 COMMENT ON FUNCTION jobq.assert_lease IS
-'Checks that the worker still has the lease, and locks the lease until the transaction ends. Until
+'Checks that the worker still has the lease, and locks the job until the transaction ends. Until
 then, no other worker can take the job, even if the lease expires.
 Errors: JQ001 as in complete, 22004 if job_id is NULL.';
 

@@ -390,7 +390,7 @@ enter_arbiter(StoreTable *t, int n, TupleTableSlot *slot)
  * inserting it, or if may_stay() returns false; no row is left behind then. Never waits.
  *
  * may_stay() runs while the index contains the new row. No other transaction can take the key
- * meanwhile.
+ * meanwhile. It can be NULL.
  */
 bool
 store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
@@ -407,7 +407,7 @@ store_insert_unique(StoreTable *t, int arbiter, TupleTableSlot *slot,
 		enter_generic(t, slot, &conflict);
 	else
 		conflict = !enter_arbiter(t, arbiter, slot);
-	if (!conflict)
+	if (!conflict && may_stay)
 		conflict = !may_stay(arg, slot);
 	table_tuple_complete_speculative(t->rel, slot, token, !conflict);
 	SpeculativeInsertionLockRelease(xid);

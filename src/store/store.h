@@ -639,7 +639,8 @@ typedef struct Lease
 	bool extended_late; /* it was extended up to its deadline, in the second half of its time */
 	int32 crashes;      /* of its only job, if that is a suspect, else 0 */
 	int64 holder;       /* if its job is a suspect, the worker's suspect_holder(), else 0 */
-	uint64 busy;        /* not stored: see leaving_lock_jobs() */
+	uint64 busy;        /* not stored: bit n: the n-th job is locked, and cannot expire yet */
+	bool stays;         /* not stored: the row stays when its other jobs expire */
 } Lease;
 
 /* Returns true if a lease has jobs that end independently of each other. */
@@ -689,7 +690,10 @@ extern TM_Result store_lease_lock_job(StoreTable *job, const Lease *lease, int p
 extern TM_Result store_update_guarded(StoreTable *t, int64 id, ItemPointer tid,
 									  TupleTableSlot *slot);
 extern TM_Result store_lease_update(StoreTable *lease, Lease *row);
-extern TM_Result store_lease_delete(StoreTable *lease, Lease *row);
+extern TM_Result store_lease_delete(StoreTable *lease, Lease *row, bool wait);
+extern bool store_lease_reread(StoreTable *lease, Lease *row);
+extern bool store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLock lock);
+extern TransactionId store_locker(StoreTable *t, ItemPointer tid);
 
 /* store_lease.c */
 extern void store_lease_fill(TupleTableSlot *slot, const Lease *row);

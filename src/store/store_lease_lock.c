@@ -165,6 +165,27 @@ wait_for_others(StoreTable *t, ItemPointer tid, LeaseLock lock, const Others *ot
 	pg_usleep(RELEASE_PAUSE);
 }
 
+/*
+ * Returns another open transaction that has locked or changed the row at tid, or else
+ * InvalidTransactionId. Locks nothing.
+ */
+TransactionId
+store_locker(StoreTable *t, ItemPointer tid)
+{
+	Others others;
+
+	(void) check_versions(t, *tid, LEASE_EXCLUSIVE, &others);
+	return others.blocker;
+}
+
+/* Counts the lock on the row in the slot if another transaction shares it. */
+static inline void
+count_multixact(TupleTableSlot *slot)
+{
+	if (ExecFetchSlotHeapTuple(slot, false, NULL)->t_data->t_infomask & HEAP_XMAX_IS_MULTI)
+		pg_atomic_fetch_add_u64(&installation_db()->multixacts, 1);
+}
+
 /* Locks a version of a row, under the guard if necessary, and reads it into the slot. */
 static TM_Result
 lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, TupleTableSlot *slot,
@@ -175,7 +196,13 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
 	LockTupleMode mode = lock == LEASE_EXCLUSIVE ? LockTupleExclusive : LockTupleKeyShare;
 
 	if (lock == LEASE_NO_KEY)
-		return store_lock(t, &tid, snapshot, slot, LockTupleNoKeyExclusive, wait);
+	{
+		TM_Result result = store_lock(t, &tid, snapshot, slot, LockTupleNoKeyExclusive, wait);
+
+		if (result == TM_Ok)
+			count_multixact(slot);
+		return result;
+	}
 	for (;;)
 	{
 		Others others;
@@ -187,6 +214,8 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
 		if (result == TM_Ok)
 			result = store_lock(t, &tid, snapshot, slot, mode, false);
 		(void) LockRelease(&guard, guard_mode, false);
+		if (result == TM_Ok)
+			count_multixact(slot);
 		if (result != TM_WouldBlock || !wait)
 			return result;
 		wait_for_others(t, &tid, lock, &others);
@@ -212,19 +241,14 @@ store_lease_lock(StoreTable *lease, Lease *row, LeaseLock lock, bool wait)
 
 	store_snapshot_done(snapshot);
 	if (result == TM_Ok)
-	{
 		store_lease_read(slot, row);
-		if (ExecFetchSlotHeapTuple(slot, false, NULL)->t_data->t_infomask & HEAP_XMAX_IS_MULTI)
-			pg_atomic_fetch_add_u64(&installation_db()->multixacts, 1);
-	}
 	ExecDropSingleTupleTableSlot(slot);
 	return result;
 }
 
 /*
- * Locks the job at a position of a lease, which the caller has locked, and reads it into a slot of
- * store_read_slot(). Returns TM_Ok, TM_WouldBlock, or TM_Deleted if the job is not active in this
- * lease any more.
+ * Locks the job at a position of a lease, and reads it into a slot of store_read_slot(). Returns
+ * TM_Ok, TM_WouldBlock, or TM_Deleted if the job is not active in this lease any more.
  */
 TM_Result
 store_lease_lock_job(StoreTable *job, const Lease *lease, int position, TupleTableSlot *slot,
@@ -244,6 +268,34 @@ store_lease_lock_job(StoreTable *job, const Lease *lease, int position, TupleTab
 		store_snapshot_done(snapshot);
 	} while (result == TM_Updated);
 	return result;
+}
+
+/*
+ * Reads the present version of a lease again. Returns false, and leaves *row as it is, if the lease
+ * has ended.
+ */
+bool
+store_lease_reread(StoreTable *lease, Lease *row)
+{
+	Snapshot snapshot = store_snapshot();
+	bool found = store_lease_find(lease, snapshot, row->token, row);
+
+	store_snapshot_done(snapshot);
+	return found;
+}
+
+/* Does what store_lease_lock() does for the present version of a lease, without waiting. */
+bool
+store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLock lock)
+{
+	TM_Result result = TM_Updated;
+
+	while (result == TM_Updated && store_lease_reread(lease, row))
+	{
+		CHECK_FOR_INTERRUPTS();
+		result = store_lease_lock(lease, row, lock, false);
+	}
+	return result == TM_Ok;
 }
 
 /*
@@ -276,19 +328,22 @@ store_lease_update(StoreTable *lease, Lease *row)
 }
 
 /*
- * Deletes a lease that the caller has found but not locked. Waits for transactions that have locked
- * it. The results are those of store_lease_lock().
+ * Deletes a lease that the caller has found but not locked. The results are those of
+ * store_lease_lock().
  *
  * A session that waits for a savepoint that is released then waits for the whole transaction, even
  * if an outer savepoint is rolled back. It must not hold the guard for so long. So inside of two
  * savepoints, this locks the row first.
  */
 TM_Result
-store_lease_delete(StoreTable *lease, Lease *row)
+store_lease_delete(StoreTable *lease, Lease *row, bool wait)
 {
-	TM_Result result = TM_Ok;
+	TM_Result result = TM_BeingModified;
 
-	if (GetCurrentTransactionNestLevel() > 2)
-		result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, true);
+	if (GetCurrentTransactionNestLevel() <= 2)
+		result = store_delete(lease, &row->tid, wait);
+	if (result != TM_BeingModified)
+		return result;
+	result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, wait);
 	return result == TM_Ok ? store_delete(lease, &row->tid, true) : result;
 }

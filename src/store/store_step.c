@@ -24,12 +24,14 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
+#include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/jsonb.h"
 #include "utils/numeric.h"
+#include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
@@ -128,33 +130,32 @@ store_step_fill(StoreTable *step, int64 job_id, char kind, Datum name, int64 tok
 }
 
 /*
- * Stores the only row of its kind for a job. The caller has locked the row of the job, so that no
- * other call does this at the same time, and the job does not end.
+ * Stores the only row of its kind for a job. The caller has locked the row of the job, so that the
+ * job does not end. Returns false if another transaction has just written the row, or without wait
+ * has locked it.
  */
-static void
-write_of_attempt(char kind, int64 job_id, int64 token, const Jsonb *value)
+static bool
+write_of_attempt(char kind, int64 job_id, int64 token, const Jsonb *value, bool wait)
 {
 	StoreTable *step = store_open(TABLE_STEP);
 	Datum name = CStringGetTextDatum(PROGRESS_NAME);
 	TupleTableSlot *slot = store_step_fill(step, job_id, kind, name, token, value);
-	TM_Result result;
+	Snapshot snapshot = store_snapshot();
+	bool written;
 
-	do
+	if (store_step_row(step, snapshot, job_id, kind, name))
 	{
-		Snapshot snapshot = store_snapshot();
-		bool found = store_step_row(step, snapshot, job_id, kind, name);
+		ItemPointerData tid = step->read_slot->tts_tid;
 
-		store_snapshot_done(snapshot);
-		CHECK_FOR_INTERRUPTS();
-		if (found)
-			result = store_update(step, &step->read_slot->tts_tid, slot);
-		else
-		{
-			store_insert(step, &slot, 1);
-			result = TM_Ok;
-		}
-	} while (result != TM_Ok); /* A user has changed the row by hand. */
+		written = (wait || store_lock(step, &tid, snapshot, step->read_slot,
+									  LockTupleNoKeyExclusive, false) == TM_Ok) &&
+				  store_update(step, &tid, slot) == TM_Ok;
+	}
+	else
+		written = store_insert_unique(step, INDEX_STEP_PKEY, slot, NULL, NULL);
+	store_snapshot_done(snapshot);
 	store_close(step);
+	return written;
 }
 
 /*
@@ -177,11 +178,28 @@ read_of_attempt(char kind, Snapshot snapshot, int64 job_id, int64 token, bool *i
 	return value;
 }
 
-/* Stores the progress of an attempt. The caller has locked the row of the job. */
-void
-store_progress_write(int64 job_id, int64 token, const Jsonb *value)
+/* Stores the progress of an attempt, and returns as write_of_attempt() does. */
+bool
+store_progress_write(int64 job_id, int64 token, const Jsonb *value, bool wait)
 {
-	write_of_attempt(KIND_PROGRESS, job_id, token, value);
+	return write_of_attempt(KIND_PROGRESS, job_id, token, value, wait);
+}
+
+/* Waits for an open transaction that has stored progress of a job. Locks nothing. */
+void
+store_progress_wait(int64 job_id)
+{
+	StoreTable *step = store_open(TABLE_STEP);
+	TransactionId writer = InvalidTransactionId;
+	SnapshotData dirty;
+
+	CHECK_FOR_INTERRUPTS();
+	InitDirtySnapshot(dirty);
+	if (store_step_row(step, &dirty, job_id, KIND_PROGRESS, CStringGetTextDatum(PROGRESS_NAME)))
+		writer = TransactionIdIsValid(dirty.xmin) ? dirty.xmin : dirty.xmax;
+	store_close(step);
+	if (TransactionIdIsValid(writer))
+		XactLockTableWait(writer, NULL, NULL, XLTW_None);
 }
 
 /* Returns a copy of the progress of an attempt. Sets *isnull if the snapshot shows none. */
@@ -204,7 +222,8 @@ store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise)
 	Datum before = read_of_attempt(KIND_COST, snapshot, job_id, token, &isnull);
 
 	store_snapshot_done(snapshot);
-	write_of_attempt(KIND_COST, job_id, token, JsonbValueToJsonb(&number));
+	while (!write_of_attempt(KIND_COST, job_id, token, JsonbValueToJsonb(&number), true))
+		CHECK_FOR_INTERRUPTS(); /* A user has changed the row by hand. */
 	return isnull ? otherwise : DatumGetInt32(DirectFunctionCall1(jsonb_int4, before));
 }
 
@@ -290,7 +309,7 @@ check_step_limits(StoreTable *step, Snapshot snapshot, int64 job_id, bool adds, 
 /*
  * Stores a finished step. If the job has one of this name, leaves it as it is, or with replace
  * gives it the new result. All results of the job may have max_bytes together. The caller has
- * locked the row of the job, as for store_progress_write(). started is when its run began.
+ * locked the row of the job, as for store_cost_replace(). started is when its run began.
  */
 StepWrite
 store_step_write(int64 job_id, int64 token, TimestampTz started, text *name, const Jsonb *value,

@@ -47,7 +47,8 @@ typedef struct StepRemains
 } StepRemains;
 
 extern bool store_steps_exist(int32 queue_id, int64 ended);
-extern void store_progress_write(int64 job_id, int64 token, const Jsonb *value);
+extern void store_progress_wait(int64 job_id);
+extern bool store_progress_write(int64 job_id, int64 token, const Jsonb *value, bool wait);
 extern Datum store_progress_read(Snapshot snapshot, int64 job_id, int64 token, bool *isnull);
 extern int32 store_cost_replace(int64 job_id, int64 token, int32 cost, int32 otherwise);
 extern StepWrite store_step_write(int64 job_id, int64 token, TimestampTz started, text *name,

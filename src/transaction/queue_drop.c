@@ -19,6 +19,7 @@
 #include "cache/spi.h"
 #include "transaction/noted_queue.h"
 #include "transaction/queue_drop.h"
+#include "transaction/wake.h"
 
 /* Returns whether another session waits, directly or not, for a lock that this transaction has. */
 static bool
@@ -109,7 +110,7 @@ hold_off_drop(NotedQueue *p)
 	pg_atomic_fetch_add_u32(&slot->committing, 1);
 	p->committing = true;
 	return slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId &&
-		   pg_atomic_read_u32(&slot->dropping) == 0;
+		   pg_atomic_read_u32(&slot->dropping) != DROP_RUNS;
 }
 
 /* Undoes hold_off_drop() for the notes from this position on. */
@@ -125,6 +126,16 @@ leave_counts(int first)
 }
 
 void
+queue_drop_stop_claims(QueueInfo *queue)
+{
+	NotedQueue *p = xact_note_queue(queue);
+	uint32 none = 0;
+
+	if (p->slot && pg_atomic_compare_exchange_u32(&p->slot->dropping, &none, DROP_WAITS))
+		p->dropping = true;
+}
+
+void
 queue_drop_begin(QueueInfo *queue)
 {
 	NotedQueue *p = xact_note_queue(queue);
@@ -133,7 +144,7 @@ queue_drop_begin(QueueInfo *queue)
 	if (p->slot == NULL)
 		return;
 	p->dropping = true;
-	pg_atomic_write_u32(&p->slot->dropping, 1);
+	pg_atomic_write_u32(&p->slot->dropping, DROP_RUNS);
 	pg_memory_barrier();
 	wait_for_commits(&p->slot->committing);
 }
@@ -187,7 +198,7 @@ queue_drop_hold_off(bool prepare)
 }
 
 void
-queue_drop_end(int first)
+queue_drop_end(DbSlot *db, int first)
 {
 	leave_counts(first);
 	for (int i = first; i < xact_queues.n; i++)
@@ -195,7 +206,10 @@ queue_drop_end(int first)
 		NotedQueue *p = QUEUE(i);
 
 		if (p->dropping && p->slot->queue_id == p->queue_id && p->slot->db_oid == MyDatabaseId)
+		{
 			pg_atomic_write_u32(&p->slot->dropping, 0);
+			wake_limited(db, p->slot, MaxBackends); /* The queue is still there. */
+		}
 		p->dropping = false;
 	}
 }

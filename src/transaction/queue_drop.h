@@ -9,6 +9,23 @@
 #include "cache/installation.h"
 #include "cache/queue_cache.h"
 
+/* Values of QueueSlot.dropping other than 0. */
+#define DROP_RUNS 1  /* commits into the queue wait */
+#define DROP_WAITS 2 /* no job of the queue starts */
+
+/*
+ * Lets no job of a queue start while this transaction waits to drop it. Otherwise busy workers
+ * could always have some job locked.
+ */
+extern void queue_drop_stop_claims(QueueInfo *queue);
+
+/* Returns true after queue_drop_stop_claims(), until the drop begins or is rolled back. */
+static inline bool
+queue_drop_waits(const QueueInfo *queue)
+{
+	return queue->slot && pg_atomic_read_u32(&queue->slot->dropping) == DROP_WAITS;
+}
+
 /*
  * Begins to drop a queue. Waits for transactions that are committing jobs into it. Later ones wait
  * until this transaction has ended, and then find that the queue is gone.
@@ -25,7 +42,7 @@ extern bool queue_drop_is_here(int32 queue_id);
 extern void queue_drop_hold_off(bool prepare);
 
 /* Undoes what the notes of queues from this position on have raised in the slots. Cannot fail. */
-extern void queue_drop_end(int first);
+extern void queue_drop_end(DbSlot *db, int first);
 
 /*
  * Waits until no transaction is counted in *commits any more. Transactions count themselves in just

@@ -622,7 +622,7 @@ return_reserved(NotedQueue *p)
 static void
 leave_slots(int first)
 {
-	queue_drop_end(first);
+	queue_drop_end(db, first);
 	for (int i = first; i < xact_queues.n; i++)
 		if (QUEUE(i)->reserved != 0)
 			return_reserved(QUEUE(i));

@@ -65,9 +65,6 @@ proctype Session(byte p)
 	byte j = JOB_OF(p);
 	bit kept, cancelled;
 
-#ifndef NO_LEASE_LOCK
-	lock(p, LEASE, KEY_SHARE);
-#endif
 	cancelled = in_lease;
 	if :: expired || state[j] != ACTIVE -> goto out :: else fi;
 	if
@@ -89,7 +86,7 @@ proctype Session(byte p)
 		if :: d_step { state[j] == ACTIVE -> end_run(j, 1); UNLOCK(p) } :: else fi
 #endif
 	:: skip ->															/* fail */
-#ifdef RAISES_LEASE_LOCK
+#ifdef LOCKS_LEASE
 		lock(p, LEASE, EXCLUSIVE);
 #endif
 		lock(p, j, EXCLUSIVE);
@@ -130,18 +127,20 @@ proctype Scheduler()
 {
 	bit first, second;
 
-	atomic { FREE(SCHEDULER, LEASE, EXCLUSIVE) -> TAKE(SCHEDULER, LEASE, EXCLUSIVE) };
-	if
-	:: d_step { FREE(SCHEDULER, 0, EXCLUSIVE) -> TAKE(SCHEDULER, 0, EXCLUSIVE) };
-		d_step { first = state[0] == ACTIVE; second = state[1] == ACTIVE };
-		d_step {
-			if :: first -> end_run(0, in_lease || in_row) :: else fi;
-			if :: second -> end_run(1, 0) :: else fi;
-			expired = 1
-		}
-	:: else -> d_step { if :: state[1] == ACTIVE -> end_run(1, 0) :: else fi }
-	fi;
-	d_step { UNLOCK(SCHEDULER) }
+	/* It does without the lease if an open transaction has updated that. */
+	if :: d_step { FREE(SCHEDULER, LEASE, EXCLUSIVE) -> TAKE(SCHEDULER, LEASE, EXCLUSIVE) } :: else fi;
+	d_step { first = FREE(SCHEDULER, 0, EXCLUSIVE); if :: first -> TAKE(SCHEDULER, 0, EXCLUSIVE) :: else fi };
+#ifdef EXPIRES_UNLOCKED
+	second = 1;
+#else
+	d_step { second = FREE(SCHEDULER, 1, EXCLUSIVE); if :: second -> TAKE(SCHEDULER, 1, EXCLUSIVE) :: else fi };
+#endif
+	d_step {
+		if :: first && state[0] == ACTIVE -> end_run(0, in_lease || in_row) :: else fi;
+		if :: second && state[1] == ACTIVE && held[1].by[1] != EXCLUSIVE -> end_run(1, 0) :: else fi;
+		expired = first && second && held[LEASE].by[SCHEDULER] != 0;
+		UNLOCK(SCHEDULER)
+	}
 }
 
 init

@@ -3,11 +3,12 @@
  * lease can expire while its worker continues. wait.pml has the leases and tickets in detail; this model has the rows.
  *
  *	- list[] has the keys of the committed signals, and read[] says which of them a wait has taken. answer[] is that of each wait.
- *	- key is the transaction that has locked the inbox. A commit makes all changes of a transaction visible in one step.
+ *	- key is the transaction that has locked the inbox, and job the one that has locked the job. A commit makes all changes of a
+ *	  transaction visible in one step.
  *	- With TIME, the first wait has a deadline. late[] says which signals have come after it.
  *
  * The rules, each with the option that drops it:
- *	- suspend locks the inbox before it reads the list, and until its commit (SUSPEND_LOOKS). An answered wait needs no lock
+ *	- suspend locks the job. Unless it has foreseen an answer, it then tries the inbox before it reads the list (SUSPEND_LOOKS)
  *	- signal looks for a duplicate after it has locked the inbox (DUPLICATE_FIRST), and reads the clock then (CLOCK_FIRST)
  *	- suspend marks the signal as read (NOT_MARKED), and stores the answer for later runs (NOT_STORED)
  *	- it takes no signal that came after the deadline (LATE_TAKEN)
@@ -22,7 +23,7 @@
 #define LEASED 2
 #define ENDED 3
 
-byte key, n, list[4], answer[2], current, place = READY, lease;
+byte key, job, n, list[4], answer[2], current, place = READY, lease;
 byte decided[2];	/* the answers that runs have seen */
 byte ex = 1;
 bit read[4], late[4], past;
@@ -36,6 +37,7 @@ hidden byte OUTCOME, DEADLINE, SEEN, TWICE;
 #else
 #define fits(i) (i <= n && !read[i] && (w == 1 || !late[i]))
 #endif
+#define ANSWER (answer[w] != OPEN -> answer[w] : (fits(1) -> 1 : (fits(2) -> 2 : (w == 0 && past -> TIMEOUT : OPEN))))
 
 proctype Worker(byte me)
 {
@@ -49,16 +51,26 @@ begin:
 		fi
 	};
 next:
-#ifndef SUSPEND_LOOKS
-	if :: answer[w] == OPEN -> lock() :: else fi;
-#endif
-	seen = (answer[w] != OPEN -> answer[w] : (fits(1) -> 1 : (fits(2) -> 2 : (w == 0 && past -> TIMEOUT : OPEN))));
+	seen = ANSWER;
+	seen != TIMEOUT || key == 0;
 	atomic {
-		unlock();
+		job == 0;
 		if
 		:: place != LEASED || lease != mine -> goto begin
-		:: else
-		fi;
+		:: else -> job = me
+		fi
+	};
+#ifndef SUSPEND_LOOKS
+	if
+	:: seen != OPEN
+	:: atomic { seen == OPEN && key == 0 -> key = me }
+	:: atomic { seen == OPEN && key != 0 -> job = 0 }; key == 0; goto next
+	fi;
+#endif
+	seen = ANSWER;
+	atomic {
+		unlock();
+		job = 0;
 		if
 		:: seen == OPEN -> current = w; place = SUSPENDED; goto begin
 		:: else
@@ -131,7 +143,7 @@ proctype Expiry()
 {
 end:
 	do
-	:: atomic { ex > 0 && place == LEASED -> ex--; place = READY }
+	:: atomic { ex > 0 && place == LEASED && job == 0 -> ex--; place = READY }
 	od
 }
 

@@ -4,16 +4,18 @@
  *
  *	- row stands for the committed rows of the wait and its signal: whether the job waits, and what the answer is or will be. signals.pml
  *	  has them in detail. Whoever inserts or locks the inbox keeps key until its transaction ends; inserting it waits for whoever is
- *	  inserting or deleting it. A signal after the timeout is only kept for later waits, so here it changes nothing.
+ *	  inserting or deleting it. A signal after the deadline is only kept for later waits, so here it changes nothing.
  *	- place says where the job's ticket is; held is the transaction that has locked it. lease counts the leases so far.
  *	- A commit makes all changes of a transaction visible in one step.
  *
  * The rules, each with the option that drops it:
- *	- suspend locks the inbox before it looks and keeps the lock until its commit (SUSPEND_LOOKS), and signal does so too (SIGNAL_LOOKS)
- *	- suspend checks its lease after the inbox is locked, and keeps the lease locked (NOT_FENCED)
+ *	- suspend locks the job first, checks its lease then, and keeps the lock (NOT_FENCED)
+ *	- it suspends the job only if it has the inbox until its commit (SUSPEND_LOOKS), and signal locks the inbox, too (SIGNAL_LOOKS)
+ *	- it only tries the inbox, because the sender may also want the job (SUSPEND_WAITS)
  *	- signal waits for a ticket that another transaction has locked (PASSES_OVER), and looks again afterwards (LOOKS_ONCE)
  *	- signal looks whether the job lives after it has the inbox (JOB_FIRST)
- *	- a wait that has timed out says so in its row, for all later runs (NOT_STORED)
+ *	- before a timeout, suspend waits until the inbox is free (TIMES_OUT_AT_ONCE). A transaction that has written before does not, and
+ *	  can then miss a signal that is not committed yet
  *	- whoever ends a job does not wait for its rows (ENDER_WAITS)
  */
 #ifndef RB		/* transactions that are rolled back */
@@ -53,7 +55,7 @@ inline lock_row(me)
 	atomic { key == 0 -> key = me }
 }
 
-/* Locks the ticket or the lease of the job, wherever it is. */
+/* Locks the ticket of the job, or its row if it is active. */
 inline lock_ticket(me)
 {
 	atomic { held == 0 -> held = me }
@@ -75,13 +77,14 @@ inline delete_rows(me)
 inline decide(outcome)
 {
 	assert(OUTCOME || decided == 0 || decided == outcome);
-	assert(SEEN || !sent || outcome == SIGNAL);
+	assert(SEEN || (!sent || outcome == SIGNAL));
 	decided = outcome
 }
 
 proctype Worker(byte me)
 {
 	byte mine, seen;
+	bit over;
 
 begin:
 	/* dequeue */
@@ -91,38 +94,41 @@ begin:
 		:: place == ENDED -> goto fin
 		fi
 	};
-	/* suspend: the row */
-#ifdef SUSPEND_LOOKS
-	seen = row;
-#else
-	lock_row(me);
-	seen = row;
+suspend:
+	over = row == WAITS && past;
+#ifndef TIMES_OUT_AT_ONCE
+	!over || key == 0;
+#endif
+#ifndef NOT_FENCED
+	lock_ticket(me);
 #endif
 	if
-	:: seen == SIGNAL || seen == TIMEOUT ->
-		d_step { if :: place == LEASED && lease == mine -> decide(seen) :: else fi; unlock(me) }
+	:: atomic { place != LEASED || lease != mine -> unlock(me) }; goto begin
+	:: else
+	fi;
+#ifndef SUSPEND_LOOKS
+	if
+	:: over || row >= SIGNAL
 	:: else ->
-		/* then the lease */
-#ifndef NOT_FENCED
-		lock_ticket(me);
 		if
-		:: atomic { place != LEASED || lease != mine -> unlock(me) }; goto begin
-		:: else
-		fi;
+		:: lock_row(me)
+#ifndef SUSPEND_WAITS
+		:: atomic { key != 0 -> unlock(me) }; key == 0; goto suspend
+		/* A transaction that has written before releases the job instead. */
+		:: atomic { key != 0 && held == me && rb > 0 -> rb--; place = READY; unlock(me) }; goto begin
 #endif
-		if
-		:: atomic { seen == WAITS && past ->
-#ifndef NOT_STORED
-				row = TIMEOUT;
-#endif
-				decide(TIMEOUT); unlock(me) }
-		:: atomic { !(seen == WAITS && past) ->
-				assert(FENCED || (place == LEASED && lease == mine));
-				row = WAITS; place = DELAYED; unlock(me) };
-			goto begin
-		:: atomic { rb > 0 -> rb--; unlock(me) };
-			goto run_again
 		fi
+	fi;
+#endif
+	seen = row;
+	if
+	:: atomic { seen >= SIGNAL -> decide(seen); unlock(me) }
+	:: atomic { seen == WAITS && (over || (past && key == me)) -> row = TIMEOUT; decide(TIMEOUT); unlock(me) }
+	:: atomic { seen < SIGNAL && !over ->
+			assert(FENCED || (place == LEASED && lease == mine));
+			row = WAITS; place = DELAYED; unlock(me) };
+		goto begin
+	:: atomic { rb > 0 -> rb--; unlock(me) }
 	fi;
 run_again:
 	/* It continues with the outcome, and completes; or its lease has expired. A run without an outcome releases the job. */
@@ -160,8 +166,10 @@ again:
 #ifndef JOB_FIRST
 	live = place != ENDED;
 #endif
+	/* Its transaction may also wait for the active job, to cancel or replace it. */
+	if :: skip -> place != LEASED || held == 0 :: skip fi;
 	if
-	:: !live || seen == SIGNAL || seen == TIMEOUT ->
+	:: !live || seen >= SIGNAL || (seen == WAITS && past) ->
 		d_step { unlock(SENDER) };
 		goto fin
 	:: else

@@ -19,7 +19,7 @@ step rollback2 { ROLLBACK; }
 step result    { SELECT payload, state, attempt, last_error FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
-# the lease stays while the worker's transaction decides, and then has one job less
+# the lease keeps only the job about which the worker's transaction decides
 permutation take1 begin1 done1 end2 commit1 end2 result verify
 permutation take1 begin1 done1 end2 rollback1 end2 result verify
 # the worker waits for the call, and completes a job that waits again

@@ -40,10 +40,9 @@ session s3
 step locks      { SELECT DISTINCT c.relname FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
 	WHERE l.mode = 'SIReadLock' AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
 		AND c.relnamespace = 'jobq'::regnamespace AND c.relname !~ '^(queue|identity|origin|group_setting|cool_down)'; }
-step shared     { SELECT multixacts_total > 0 AS counted FROM jobq.database_metrics(); }
 step verify     { SELECT * FROM jobq.verify(); }
 
-permutation complete1 complete2 locks commit1 commit2 shared verify
+permutation complete1 complete2 locks commit1 commit2 verify
 permutation store1 store2 complete1 complete2 locks commit1 commit2 verify
 permutation enqueue1 enqueue2 cancel1 cancel2 locks commit1 commit2 verify
 permutation signal1 signal2 once1 once2 locks commit1 commit2 verify

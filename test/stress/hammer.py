@@ -111,7 +111,7 @@ BEGIN
 			DELETE FROM stress.shared WHERE ctid = ANY (ARRAY(
 				SELECT ctid FROM stress.shared LIMIT 1 + (random() * random() * 20)::int FOR UPDATE SKIP LOCKED))
 			RETURNING id, token)
-		SELECT array_agg(id ORDER BY token), array_agg(token ORDER BY token) INTO ids, tokens FROM p;
+		SELECT array_agg(id ORDER BY id, token), array_agg(token ORDER BY id, token) INTO ids, tokens FROM p;
 		fate := random();
 		IF ids IS NULL OR fate < 0.05 THEN
 			ROLLBACK;
@@ -141,16 +141,26 @@ BEGIN
 			EXCEPTION WHEN raise_exception THEN
 				INSERT INTO stress.done SELECT job_id FROM jobq.complete_many(ids, tokens) WHERE status = 'ok';
 			END;
-		ELSIF fate < 0.55 THEN
-			-- only that job: another session may have the others, too, and locks them in the order of their ids
+		ELSIF fate < 0.60 THEN
+			-- the lowest id: jobs are locked in that order
 			BEGIN
-				PERFORM jobq.assert_lease(ids[1], tokens[1]);
-				INSERT INTO stress.done SELECT job_id FROM jobq.complete_many(ids[:1], tokens[:1]) WHERE status = 'ok';
-				INSERT INTO stress.shared SELECT * FROM unnest(ids[2:], tokens[2:]);
+				IF ids[1] & 1 = 0 THEN
+					PERFORM jobq.assert_lease(ids[1], tokens[1]);
+				ELSE
+					PERFORM jobq.step(ids[1], tokens[1], 'hammer');
+				END IF;
+				IF fate < 0.53 THEN
+					PERFORM jobq.fail_many(ids, tokens, 'hammer', '0');
+				ELSE
+					INSERT INTO stress.done SELECT job_id FROM jobq.complete_many(ids, tokens) WHERE status = 'ok';
+				END IF;
 			EXCEPTION
 				WHEN SQLSTATE 'JQ001' THEN
 					INSERT INTO stress.done SELECT job_id FROM jobq.complete_many(ids, tokens) WHERE status = 'ok';
 				WHEN deadlock_detected THEN
+					IF ids[1] & 1 = 1 THEN
+						RAISE;
+					END IF;
 					-- another one has asserted the same job, and both would end it
 					INSERT INTO stress.shared SELECT * FROM unnest(ids, tokens);
 			END;
