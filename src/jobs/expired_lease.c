@@ -3,10 +3,10 @@
  * expired_lease.c
  *		Ends leases that have expired, and those of sessions that have ended.
  *
- * The lease row is locked first, and then the rows of its jobs, all without waiting. Only a snapshot
- * that is taken after that shows for certain which jobs of the lease have not ended. A lease is
- * skipped if another transaction has locked it, or one of its jobs. But the jobs of a shared lease
- * do not wait for each other: those that are not locked leave it, and its row stays.
+ * The lease row is locked first, and then the rows of its jobs, all without waiting. Only a later
+ * snapshot shows for certain which jobs of the lease have not ended. A lease is skipped if another
+ * transaction has locked it, or one of its jobs. But the jobs of a shared lease do not wait for
+ * each other: those that are not locked leave it, and its row stays.
  *
  * The scheduler does this for all queues (end_expired_leases.c). While no scheduler runs, a dequeue
  * does it for its own queue.

@@ -68,6 +68,9 @@ permutation plain take begin2 cancel2 enqueue2 drop commit2 result
 permutation keyed begin2 withdraw2 enqueue2 drop commit2 result
 permutation plain take begin1 step1 drop enqueue2 take2 plain complete1 commit1 result
 
+# It gives way to a commit whose lock it has not seen before.
+permutation plain take signal2 begin2 signal2 enqueue2 drop(commit2) commit2(*) result
+
 # The transaction of a worker keeps only its own job in a shared lease.
 permutation plain plain take begin1 assert1 expire2 result complete1 commit1 result
 permutation plain plain take begin1 step1 extend1 later2 wait2 complete1 commit1 back2 result
