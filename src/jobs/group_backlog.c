@@ -246,15 +246,6 @@ is_forgotten(const Note *note, const bool *forgotten)
 	return forgotten && forgotten[note - NOTE(0)];
 }
 
-/* Returns the dead job by which this transaction has blocked a group, or 0. */
-int64
-backlog_blocked_by(QueueInfo *queue, const text *key)
-{
-	int i = group_note_of_ticket(queue->id, key);
-
-	return i < 0 ? 0 : NOTE(i)->u.how.dead_job;
-}
-
 /*
  * Unblocks a group that this transaction itself has blocked. Its ticket is in no table before the
  * commit. dead_job is the job that must block the group; 0 means any job. Sets *row as if the

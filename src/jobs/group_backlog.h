@@ -14,7 +14,6 @@ extern void backlog_return_ticket(QueueInfo *queue, const text *key, int64 group
 								  const TicketReturn *how);
 extern bool backlog_reclaim_ticket(QueueInfo *queue, GroupChoice groups, Ticket *ticket);
 extern bool backlog_has_turn(QueueInfo *queue, GroupChoice groups, int16 *priority);
-extern int64 backlog_blocked_by(QueueInfo *queue, const text *key);
 extern bool backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row);
 extern void backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket);
 extern void backlog_take_receipt(QueueInfo *queue, const text *key, int64 group_id, int64 leases);

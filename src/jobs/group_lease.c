@@ -340,20 +340,6 @@ take_blocked(StoreTable *table, QueueInfo *queue, const text *key, BlockedGroup 
 	return true;
 }
 
-/* Returns true if this dead job blocks the group. Locks nothing. */
-bool
-group_lease_is_blocked(QueueInfo *queue, const text *key, int64 dead_job)
-{
-	StoreTable *table = store_open(TABLE_BLOCKED_GROUP);
-	BlockedGroup row;
-	bool blocked =
-		backlog_blocked_by(queue, key) == dead_job ||
-		(find_blocked(table, queue, key, &row) && row.blocked && row.dead_job == dead_job);
-
-	store_close(table);
-	return blocked;
-}
-
 /*
  * Unblocks a group that a dead job blocks: deletes its ticket from jobq.blocked_group and returns
  * it at commit. dead_job is the job that must block the group; 0 means any job. Sets *row to the

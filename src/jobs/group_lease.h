@@ -72,7 +72,6 @@ typedef struct GroupLeaseEnd
 	TicketReturn how;
 } GroupLeaseEnd;
 
-extern bool group_lease_is_blocked(QueueInfo *queue, const text *key, int64 dead_job);
 extern bool group_lease_unblock(QueueInfo *queue, const text *key, int64 dead_job,
 								BlockedGroup *row);
 extern bool group_lease_is_blocked_by(QueueInfo *queue, const text *key, int64 dead_job);

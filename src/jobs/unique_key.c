@@ -149,7 +149,7 @@ unique_is_free(UniqueWork *u, const text *key, int64 *holder)
 		return false;
 	(void) unique_find_traces(u, key);
 	group = u->traces.dead != 0 ? slot_text(u->dead_row, Anum_dead_letter_group_key) : NULL;
-	*holder = group && group_lease_is_blocked(u->queue, group, u->traces.dead)
+	*holder = group && group_lease_is_blocked_by(u->queue, group, u->traces.dead)
 				  ? u->traces.dead
 				  : u->traces.reserved.job_id;
 	return *holder == 0;
