@@ -1,6 +1,6 @@
 """Makes calls from the bytes that Hypothesis draws.
 
-Each byte makes one choice, and 0 always makes the simplest one. So when Hypothesis shrinks the
+Each byte makes one choice, and 0 always makes the simplest one. So when the machine shrinks the
 bytes, options disappear from the script. There are few keys, groups and names, so that they
 collide. All intervals are multiples of five minutes, beside which the real time of a run is nothing.
 """

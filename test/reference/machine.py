@@ -18,9 +18,10 @@ from server import Server
 from walk import END_OF_WALK, Walk
 
 CALLS = 15000  # enough to use each argument
-WALKS_OF_A_SEED = 20
+WALKS_OF_A_SEED = 10
 STRETCHES_OF_A_WALK = 10
-STEPS_OF_A_STRETCH = 10  # Hypothesis takes as long to choose a rule as the server for a step
+STEPS_OF_A_STRETCH = 20  # Hypothesis takes as long to choose a rule as the server for a step
+FEWEST_STEPS = 100  # Hypothesis prefers short walks, whose time would go into their ends
 CALLS_OF_A_STEP = 1, 1, 2, 3, 4, 5, 6, 6
 SEEDS = strategies.binary(min_size=8, max_size=8)
 
@@ -97,6 +98,8 @@ class Machine(RuleBasedStateMachine):
 
     def teardown(self):
         if self.steps and not isinstance(sys.exc_info()[1], Found):
+            while len(self.steps) < FEWEST_STEPS:
+                self.take_steps(seed=b"")
             with watching(self.server, self.steps):
                 self.walk.drain()
 
@@ -143,7 +146,7 @@ def shrink(server, options, found):
         except Found as again:
             found = again if again.kind == found.kind else found
 
-    for size in 32, 16, 8, 4, 2, 1, 1:
+    for size in 64, 32, 16, 8, 4, 2, 1, 1:
         for n in reversed(range(1, len(found.steps), size)):
             try_instead(n, n + size, [])
         for n in reversed(range(1, len(found.steps) if size == 1 else 0)):

@@ -263,8 +263,11 @@ class Model:
     # Changes of state
 
     def touch(self, job):
-        """Notes a change, after which dequeue may skip the job and its group until the commit."""
-        self.changed.update({job.id, job.group} - {None})
+        """Rule 2: until the commit, dequeue may skip the job, and the jobs behind it."""
+        first = self.line(job.group)[:1] == [job]
+        if first or (job.group and not self.is_ordered(job) and job.id not in self.changed):
+            self.changed.add(job.group)
+        self.changed.add(job.id)
         job.late_token = None
 
     def let_wait(self, job, until):
@@ -547,6 +550,7 @@ class Model:
         self.last_id += 1
         job = Job(f":j{self.last_id}", queue, content, self.now, **more)
         self.jobs[job.id] = job
+        self.changed.add(job.id)
         return job
 
     def enqueue(
@@ -571,7 +575,7 @@ class Model:
         busy = self.is_busy(queue, unique_key)
         refuse_if(on_conflict == "replace" and (after or batch or batch_open))
         refuse_if(callback and (self.state(callback) != "pending" or self.waits_for(after, batch)))
-        refuse_if(callback and not callback.had_dependencies)  # rule 9 makes no job a batch
+        refuse_if(callback and not callback.had_dependencies)  # rule 18
         if on_conflict != "replace" and (busy or reservation):
             other = holder.id if busy else reservation.job
             refuse_if(on_conflict == "error", "42710")
@@ -793,7 +797,7 @@ class Model:
         job.completed_by, job.result = token, result
         self.finish(job, "completed")
         if continues:
-            self.changed.remove(job.group)  # rule 2
+            self.changed.discard(job.group)  # rule 2
         return True
 
     def fail(self, job_id, token, error=None, retry_in=None, retry=True):

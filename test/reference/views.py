@@ -10,6 +10,7 @@ COLUMNS = {
     **{name: name for name in "job_id queue state payload name priority group_key".split()},
     "crashes": "coalesce(crashes, 0)",
     "outdated": "outdated",
+    "result": "result",
     "group_seq": "group_seq",
     "origin": "(headers -> 'jobq_origin' -> 'job_id')::bigint",
     "due_in": "CASE WHEN isfinite(run_at) THEN date_part('epoch', run_at - jobq.clock()) / 60 END",
@@ -33,9 +34,7 @@ def read_jobs(server, job_ids=None):
     if job_ids is None:
         rows = server.query(f"{SELECT} FROM jobq.jobs ORDER BY 1")
     else:
-        # Rule 20: of a removed dependency, job() still has the result, but nothing else.
-        query = f"{SELECT} FROM unnest($1::bigint[]) id, jobq.job(id) WHERE payload IS NOT NULL"
-        rows = server.query(query, job_ids)
+        rows = server.query(f"{SELECT} FROM unnest($1::bigint[]) id, jobq.job(id)", job_ids)
     return {row[0]: Row(*row) for row in rows}
 
 
@@ -46,6 +45,9 @@ def same(what, shown, expected, rule=22):
 
 def check_job(model, job, row, source):
     state = model.state(job)
+    if job.removed and job.end == "completed" and source == "job()" and row and row.payload is None:
+        # Rule 20: the result of a dependency outlives it.
+        return same(f"the result of the removed {job.id}", row.result, job.result, rule=20)
     same(f"in {source}, the state of {job.id}", row and row.state, state, rule=1)
     if state is None:
         return
@@ -57,6 +59,7 @@ def check_job(model, job, row, source):
         rule=1,
     )
     same(f"in {source}, outdated of {job.id}", row.outdated, job.outdated, rule=8)
+    same(f"in {source}, the result of {job.id}", row.result, job.result, rule=1)
     if state in WAITING:
         same(f"in {source}, crashes of {job.id}", row.crashes, job.crashes, rule=17)
     if state in ("delayed", "suspended") and job.not_before < inf:
