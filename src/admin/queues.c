@@ -322,7 +322,8 @@ apply_change(const text *name)
 		.sql = "SELECT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2"
 			   " UNION SELECT g.group_key FROM jobq.job_group g"
 			   " JOIN jobq.group_use u ON u.group_id = g.id"
-			   " WHERE g.queue_id = $1 AND u.parked AND u.heads IS NOT NULL",
+			   " WHERE g.queue_id = $1 AND u.heads IS NOT NULL AND (u.parked"
+			   " OR g.id IN (SELECT group_id FROM jobq.lease WHERE queue_id = $1))",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TIMESTAMPTZOID}};
@@ -345,7 +346,7 @@ apply_change(const text *name)
 		if (other)
 			xact_wake_all(other);
 	}
-	/* No group waits longer than the new rate and the new concurrency of groups demand. */
+	/* No group waits longer than the new rate demands, and each is full by the new concurrency. */
 	gap = queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = TimestampTzGetDatum(timestamp_add(clock_now(), gap));

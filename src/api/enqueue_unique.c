@@ -177,7 +177,8 @@ try_replace(Keyed *k)
 	Enqueued result;
 	int64 holder;
 
-	if (unique_is_free(&k->unique, k->input->unique_key, &holder) || k->unique.found.job_id == 0)
+	if (enqueue_key_is_free(k->asked, &k->unique, k->input->unique_key, &holder) ||
+		k->unique.found.job_id == 0)
 		return add_job(k);
 	store_unique_end(&k->unique.lookup);
 	k->old = store_read_slot(k->tables.job);

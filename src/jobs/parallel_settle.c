@@ -85,7 +85,8 @@ take_misplaced_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, const Group
 	skip_claimed(&use->heads, ticket.from_group_seq);
 	find_head(c, g, &use->heads);
 	if (which == TABLE_READY && g->have_head && g->head.priority == ticket.priority &&
-		!settings->paused && settings->cool_down_until == 0)
+		!settings->paused && settings->cool_down_until == 0 &&
+		ticket.leases - use->ended < settings->concurrency)
 		return false;
 	if (group_ticket_take(c, g, which, &ticket))
 	{

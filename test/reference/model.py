@@ -206,6 +206,10 @@ class Model:
             return "suspended"
         return "delayed" if job.not_before > self.now else "ready"
 
+    def is_overdue(self, job):
+        """Rule 2: to producers, this job has expired, although the scheduler has yet to end it."""
+        return job is not None and job.phase == "waiting" and job.expires <= self.now
+
     def having(self, *states):
         phases = {"waiting", *states}  # only for speed
         return [
@@ -572,10 +576,11 @@ class Model:
         """Rules 8 to 11, and 18."""
         content, callback = Content(**content), self.jobs.get(batch)
         holder, reservation = self.holder(queue, unique_key), self.reservation(queue, unique_key)
-        busy = self.is_busy(queue, unique_key)
+        overdue, holder = (holder, None) if self.is_overdue(holder) else (None, holder)
+        busy = self.is_busy(queue, unique_key) and not overdue
         refuse_if(on_conflict == "replace" and (after or batch or batch_open))
         refuse_if(callback and (self.state(callback) != "pending" or self.waits_for(after, batch)))
-        refuse_if(callback and not callback.had_dependencies)  # rule 18
+        refuse_if(callback and (not callback.had_dependencies or self.is_overdue(callback)))
         if on_conflict != "replace" and (busy or reservation):
             other = holder.id if busy else reservation.job
             refuse_if(on_conflict == "error", "42710")
@@ -585,6 +590,8 @@ class Model:
         if unique_for and reservation and self.now + expires_in <= reservation.end:  # rule 11
             refuse_if(not (holder and holder.id == reservation.job and holder.takes_content))
 
+        if overdue:
+            self.finish(overdue, "expired")
         job = holder and self.take_key(holder, content, max_delay)
         if not job:
             job = self.make_job(queue, content, key=unique_key, after_dead=after_dead)
@@ -658,7 +665,7 @@ class Model:
     def signal(self, job_id, name, payload, unique_key=None):
         """Rule 21."""
         job = self.jobs[job_id]
-        if job.removed or job.phase in FINAL:
+        if job.removed or job.phase in FINAL or self.is_overdue(job):
             return "not_found"
         if unique_key and any((s.name, s.unique_key) == (name, unique_key) for s in job.signals):
             return "duplicate"

@@ -12,13 +12,15 @@ class ModelWithVariants(Model):
             return refused
 
     def enqueue_many(self, queue, payloads, group_keys, unique_keys, costs, **options):
+        names = "payload", "group_key", "unique_key", "cost"
+        jobs = [dict(zip(names, job)) for job in zip(payloads, group_keys, unique_keys, costs)]
+        last = {key: n for n, key in enumerate(unique_keys) if key}
+        replaces = options.get("on_conflict") == "replace"
+        counts = [last[key] if key and replaces else n for n, key in enumerate(unique_keys)]
         # The copy comes first, because a refused element must leave the model as it was.
         for model in self.copy(), self:
-            job_ids = [
-                model.enqueue(queue, payload=p, group_key=g, unique_key=k, cost=c, **options)
-                for p, g, k, c in zip(payloads, group_keys, unique_keys, costs)
-            ]
-        return job_ids
+            job_ids = {n: model.enqueue(queue, **jobs[n], **options) for n in sorted(set(counts))}
+        return [job_ids[n] for n in counts]
 
     def dequeue_any(self, rows, queues, **options):
         self.dequeue(rows, queues[0], **options)

@@ -99,6 +99,7 @@ def check_everything(server, model):
         rule=2,
     )
     check_functions(server, model)
+    check_groups(server, model)
     check_members(server, model)
     check_reasons(server, model)
     check_problems(server, model)
@@ -119,6 +120,17 @@ def check_functions(server, model):
     for job in {model.state(job): job for job in jobs}.values():
         [(state, _)] = server.first.execute("CALL jobq.wait_job(%s, '0')", server.values[job.id])
         same(f"in wait_job(), the state of {job.id}", state, model.state(job))
+
+
+def check_groups(server, model):
+    """Each group is listed under its state."""
+    query = """SELECT group_key, s, state FROM unnest('{READY,WAIT,LEASED,FULL,BLOCKED}'::text[]) s,
+        jobq.list_groups('q', state => s)"""
+    in_groups = [job for job in model.having("ready", "active") if job.group and job.queue == "q"]
+    if in_groups:
+        listed = {key for key, asked, state in server.query(query) if asked == state}
+        missing = {job.content.group_key for job in in_groups} - listed
+        same("the set of groups that list_groups() leaves out", missing, set())
 
 
 def check_events(server, model, events):
