@@ -395,4 +395,12 @@ DROP ROLE regress_jobq_batch;
 
 SELECT * FROM jobq.dependency;
 SELECT * FROM left_over;
+
+-- A dependency of the callback is no member, also after it has ended.
+SELECT jobq.create_queue('reserved');
+SELECT jobq.enqueue('reserved', unique_key => 'k', unique_for => '1 h') AS first \gset
+SELECT jobq.open_batch('reserved', after => ARRAY[:first]) AS callback \gset
+SELECT jobq.complete(job_id, token) FROM jobq.dequeue('reserved');
+\set VERBOSITY sqlstate
+SELECT jobq.enqueue('reserved', unique_key => 'k', batch => :callback);
 SELECT * FROM jobq.verify();

@@ -62,4 +62,14 @@ SELECT count(*) FROM jobq.dequeue('resting');
 SELECT * FROM why('resting');
 
 SELECT outcome($$SELECT jobq.queue_reasons('none')$$), outcome('SELECT jobq.queue_reasons(NULL)');
+
+-- New settings apply to a group that waits for its turn: whether it is full, and whether it is big.
+SELECT jobq.create_queue('narrowed', group_concurrency => 3), jobq.create_queue('isolated', isolate_above => 2);
+SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{narrowed,isolated}'::text[]) q, generate_series(1, 4);
+SELECT count(*) FROM jobq.dequeue('narrowed', lease => '1 h');
+SELECT count(*) FROM jobq.dequeue('isolated', groups => 'small');
+SELECT jobq.alter_queue('narrowed', group_concurrency => 1), jobq.alter_queue('isolated', reset => '{isolate_above}');
+SELECT group_key FROM jobq.list_groups('narrowed', state => 'FULL');
+SELECT count(*) FROM jobq.jobs j, jobq.job_reasons(j.job_id) r WHERE j.queue = 'narrowed' AND r.kind = 'group_full';
+SELECT count(*) FROM jobq.dequeue('isolated', groups => 'small');
 SELECT * FROM jobq.verify();

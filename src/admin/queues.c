@@ -318,17 +318,19 @@ apply_change(const text *name)
 {
 	static SpiStatement sharers = {.sql = "SELECT id FROM jobq.queue WHERE limit_name IS NOT NULL",
 								   .result = SPI_OK_SELECT};
-	static SpiStatement slow_groups = {
+	static SpiStatement affected_groups = {
 		.sql = "SELECT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2"
 			   " UNION SELECT g.group_key FROM jobq.job_group g"
 			   " JOIN jobq.group_use u ON u.group_id = g.id"
 			   " WHERE g.queue_id = $1 AND u.heads IS NOT NULL AND (u.parked"
-			   " OR g.id IN (SELECT group_id FROM jobq.lease WHERE queue_id = $1))",
+			   " OR g.id IN (SELECT group_id FROM jobq.lease WHERE queue_id = $1))"
+			   " UNION SELECT g.group_key FROM jobq.ready r"
+			   " JOIN jobq.job_group g ON g.id = r.group_id WHERE r.queue_id = $1 AND r.lane = $3",
 		.result = SPI_OK_SELECT,
-		.nargs = 2,
-		.argtypes = {INT4OID, TIMESTAMPTZOID}};
+		.nargs = 3,
+		.argtypes = {INT4OID, TIMESTAMPTZOID, INT2OID}};
 	QueueInfo *queue;
-	Datum values[2];
+	Datum values[3];
 	SpiScope scope;
 	int64 gap;
 	bool isnull;
@@ -346,11 +348,12 @@ apply_change(const text *name)
 		if (other)
 			xact_wake_all(other);
 	}
-	/* No group waits longer than the new rate demands, and each is full by the new concurrency. */
+	/* The new settings decide how long a group waits, and whether it is full or big. */
 	gap = queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
 	values[0] = Int32GetDatum(queue->id);
 	values[1] = TimestampTzGetDatum(timestamp_add(clock_now(), gap));
-	for (uint64 i = spi_run(&slow_groups, values, NULL); i > 0; i--)
+	values[2] = Int16GetDatum(LANE_BULK);
+	for (uint64 i = spi_run(&affected_groups, values, NULL); i > 0; i--)
 		backlog_recheck(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
 	spi_end(&scope);
 }

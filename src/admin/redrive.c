@@ -280,13 +280,11 @@ redrive_row(Redrive *r, TupleTableSlot *dead)
 
 	CHECK_FOR_INTERRUPTS();
 	job = take_dead(r, dead);
-	if (job && r->pending)
-		transition_requeue(&r->tables, r->queue, job, 0, DT_NOEND);
-	else if (job)
+	if (job)
 	{
 		event_job(r->queue, EVENT_WAITING, job, 0, EVENT_NO_DELAY, NULL);
-		if (!return_to_backlog(r, job))
-			transition_requeue(&r->tables, r->queue, job, 0, r->tables.now);
+		if (r->pending || !return_to_backlog(r, job))
+			transition_requeue(&r->tables, r->queue, job, 0, r->pending ? DT_NOEND : r->tables.now);
 	}
 	r->count += job != NULL;
 	MemoryContextSwitchTo(caller);

@@ -308,7 +308,7 @@ is_member(const UniqueWork *u, int64 batch, int64 holder)
 {
 	Snapshot snapshot = store_snapshot();
 	bool member = u->found.job_id == holder ? u->found.batch == batch
-											: store_member_next(snapshot, batch, holder) == holder;
+											: store_is_member(snapshot, batch, holder);
 
 	store_snapshot_done(snapshot);
 	return member;

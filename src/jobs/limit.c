@@ -211,6 +211,13 @@ limit_is_free(QueueInfo *queue)
 	return !use.exact || use.active + use.reserved < queue->concurrency;
 }
 
+/* Returns true if the tables have as many active jobs as the concurrency of the queue allows. */
+bool
+limit_is_full(QueueInfo *queue)
+{
+	return queue->concurrency > 0 && count_active(queue) >= queue->concurrency;
+}
+
 /*
  * Returns when the rates and the cool-down allow the next start, or DT_NOBEGIN if they allow one
  * now. Needs no transaction, but a claim or limit_is_free() must have looked at the queue.

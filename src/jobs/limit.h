@@ -20,6 +20,7 @@ limit_cools_down(const QueueInfo *queue)
 extern int limit_reserve(QueueInfo *queue, int wanted);
 extern void limit_return(QueueInfo *queue, int reserved, int taken);
 extern bool limit_is_free(QueueInfo *queue);
+extern bool limit_is_full(QueueInfo *queue);
 extern TimestampTz limit_free_at(QueueInfo *queue);
 extern TimestampTz limit_settled_free_at(QueueInfo *queue);
 

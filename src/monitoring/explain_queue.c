@@ -156,7 +156,8 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 {
 	TimestampTz free;
 
-	if (limit_is_free(queue))
+	/* Shared memory knows the claims under way, but has no counts for a while after a restart. */
+	if (limit_is_free(queue) && !limit_is_full(queue))
 		return;
 	free = limit_free_at(queue);
 	if (limit_cools_down(queue))

@@ -54,21 +54,35 @@ store_member_next(Snapshot snapshot, int64 batch, int64 from_job)
 	return id;
 }
 
+/* Returns true if the job has a row for the batch, and a boolean column of it has this value. */
+static bool
+member_has(Snapshot snapshot, int64 batch, int64 job_id, int attnum, bool value)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	StoreScan scan;
+	bool has;
+
+	store_members_scan(&scan, member, snapshot, batch, job_id);
+	has = store_scan_next(&scan) &&
+		  DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id &&
+		  slot_flag(scan.slot, attnum) == value;
+	store_scan_end(&scan);
+	store_close(member);
+	return has;
+}
+
+/* Returns true if the job is a member of the batch, and not only a dependency of its callback. */
+bool
+store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
+{
+	return member_has(snapshot, batch, job_id, Anum_member_in_after, false);
+}
+
 /* Returns true if spawn() of the parent has enqueued the job. */
 bool
 store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
 {
-	StoreTable *member = store_open_read(TABLE_MEMBER);
-	StoreScan scan;
-	bool child;
-
-	store_members_scan(&scan, member, snapshot, parent, job_id);
-	child = store_scan_next(&scan) &&
-			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id &&
-			!slot_attisnull(scan.slot, Anum_member_child);
-	store_scan_end(&scan);
-	store_close(member);
-	return child;
+	return member_has(snapshot, parent, job_id, Anum_member_child, true);
 }
 
 /* Returns true if a live job was enqueued after this one, or is the callback of its batch. */

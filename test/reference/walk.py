@@ -314,7 +314,8 @@ class OpenTransaction:
             self.calls.append((before.now, before.last_id, function, arguments, answer))
             self.written |= after.changed
             self.locked |= footprint(before, after, arguments)
-            groups = {after.jobs[i].group for i in self.locked & set(before.jobs)}
+            old = self.locked & set(before.jobs)
+            groups = {model.jobs[i].group for i in old for model in (before, after)}
             self.changed |= self.locked | groups - {None}
 
     def replay(self, model):
