@@ -227,6 +227,36 @@ SELECT awaited('tested', kids('tested', 'd')), awaited('tested', kids('tested', 
 SELECT jobq.cancel(id('tested')), take('kids'), live();
 ROLLBACK;
 
+-- The commit itself cancels the members at all levels, also if a policy has cancelled their batch.
+SELECT jobq.create_queue('tree', keep_completed => '1000 days');
+SELECT jobq.open_batch('tree') AS top \gset
+SELECT jobq.enqueue('tree', batch => :top) AS member \gset
+SELECT jobq.enqueue('tree', after => ARRAY[:member], batch => :top) AS inner \gset
+SELECT count(jobq.enqueue('tree', batch => :inner, group_key => g)) FROM unnest('{a,a,NULL}'::text[]) g;
+SELECT jobq.enqueue('tree', after => ARRAY[:top], after_dead => 'cancel') AS doomed \gset
+SELECT jobq.enqueue('tree', batch => :doomed, priority => -1) AS spawner \gset
+SELECT cardinality(jobq.spawn(job_id, token, 's', '[{}]')), jobq.complete(job_id, token) FROM jobq.dequeue('tree');
+SELECT jobq.cancel(:top);
+SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits FROM jobq.history_far WHERE id >= :top AND state = 'x';
+
+-- A dependency that run_now() has dropped stays out of the view when it ends.
+CALL start('dropped', 'kids');
+SELECT jobq.enqueue('tree', '"ancestor"', after => ARRAY[id('dropped')]) AS ancestor \gset
+SELECT jobq.run_now(ARRAY[:ancestor]);
+SELECT done('dropped');
+SELECT count(*) FROM jobq.dependencies WHERE job_id = :ancestor;
+
+-- A cancellation passes through children that are no longer kept.
+SELECT take('tree'), cardinality(kids('ancestor', 'gone')), done('ancestor');
+SELECT take('kids'), cardinality(kids('gone', 'gone too')), done('gone');
+SELECT take('kids'), cardinality(kids('gone too', 'left')), done('gone too');
+SELECT FROM jobq.test_clock(jobq.clock() - now() + '2 h');
+CALL becomes_true('SELECT min(check_at) > jobq.clock() FROM jobq.member');
+SELECT jobq.cancel(:ancestor);
+SELECT take('kids'), jobq.drop_queue('tree');
+SELECT FROM jobq.test_clock(jobq.clock() - now() + '31 days');
+CALL becomes_true(format('SELECT NOT EXISTS (SELECT FROM jobq.member WHERE batch >= %s)', :top));
+
 -- A handler is a workflow: it sums a range by halves.
 CREATE FUNCTION total(d jobq.delivery) RETURNS int LANGUAGE plpgsql AS $$
 DECLARE

@@ -31,6 +31,32 @@ SELECT pending, ready, cancelled FROM pending WHERE queue = 'big';
 SELECT jobq.purge_queue('big', '{ready,completed}');
 CALL resolved();
 
+-- The first end counts, even if the job is redriven before the scheduler reaches its dependents.
+-- Those that come after the redrive wait for the next end.
+SELECT jobq.enqueue('root', '"revived"') AS revived \gset
+SELECT count(*) FROM unnest('{wait,cancel,run}'::text[]) policy, jobq.enqueue_many('big', payloads(1100), after => ARRAY[:revived], after_dead => policy);
+SELECT jobq.enqueue('root', '"awaits"') AS awaits \gset
+SELECT take('root'), take('root');
+BEGIN;
+SELECT failed('revived', retry => false), jobq.redrive('root');
+SELECT jobq.enqueue('big', after => ARRAY[:revived], after_dead => 'cancel') AS later \gset
+SELECT a.status FROM hand h, jobq.await(h.job_id, h.token, ARRAY[:revived]) a WHERE h.job = 'awaits';
+COMMIT;
+CALL resolved();
+SELECT state, count(*) FROM jobq.jobs WHERE job_id > :revived GROUP BY 1 ORDER BY 1;
+SELECT jobq.cancel(:awaits), jobq.purge_queue('big', '{ready,completed}');
+-- The same holds for a second death, and if the job has completed by then.
+SELECT count(*) FROM jobq.enqueue_many('big', payloads(4000), after => ARRAY[:revived], after_dead => 'cancel');
+BEGIN;
+SELECT jobq.fail(job_id, token, retry => false), jobq.redrive('root') FROM jobq.dequeue('root');
+SELECT jobq.enqueue('big', after => ARRAY[:revived], after_dead => 'cancel') AS later \gset
+COMMIT;
+SELECT take('root'), done('revived');
+CALL resolved();
+SELECT state, count(*) FROM jobq.jobs WHERE job_id > :revived GROUP BY 1 ORDER BY 1;
+SELECT jobq.purge_queue('big', '{ready,completed}');
+CALL resolved();
+
 -- A long chain is cancelled.
 DO $$
 DECLARE

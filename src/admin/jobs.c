@@ -30,6 +30,7 @@
 #include "jobs/group_lease.h"
 #include "jobs/late_completion.h"
 #include "jobs/leaving.h"
+#include "jobs/outcome.h"
 #include "jobs/take_waiting.h"
 #include "jobs/transition.h"
 #include "jobs/unique_key.h"
@@ -194,7 +195,7 @@ find_finished(Work *w, int64 id, bool (*change)(Work *w, int64 id))
 
 /*
  * cancel(job_id): cancels a waiting job, or asks the worker of an active job to stop. Waits for
- * other transactions that have locked the job. The scheduler then cancels its members or children,
+ * other transactions that have locked the job. The commit then cancels its members or children,
  * even if the job itself has ended. A dead job becomes outdated.
  *
  * Returns 'cancelled' if the job was waiting, so that it never starts; 'running' if it is active;
@@ -514,6 +515,8 @@ run_now(Work *w, int64 id)
 	store_snapshot_done(snapshot);
 	if (!taken)
 		return false;
+	if (is_pending(w) && !w->waited.suspended)
+		outcome_drop_open(id);
 	if (behind)
 	{
 		/* The commit would keep the dependencies of a job that is still pending. */

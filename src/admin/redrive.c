@@ -33,6 +33,7 @@
 #include "cache/privileges.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"
+#include "jobs/outcome.h"
 #include "jobs/signal.h"
 #include "jobs/step.h"
 #include "jobs/transition.h"
@@ -261,6 +262,7 @@ take_dead(Redrive *r, TupleTableSlot *dead)
 	if (!insert_job(r, job) || (!plain && store_delete(r->dead, &dead->tts_tid, true) != TM_Ok))
 		return NULL;
 	xact_count(r->queue, COUNT_DEAD, -1);
+	outcome_revive(dead);
 	restore_failures(&origin, dead);
 	steps = slot_datum(dead, Anum_dead_letter_steps, &no_steps);
 	if (!no_steps && !r->forget_steps)

@@ -381,6 +381,8 @@ enqueue_after_find_live(Snapshot snapshot, int64 waiter, int64 *ids, int n, Afte
 		a->on_jobs[a->n++] = ids[i];
 	}
 	outcome_close(&found);
+	if (a->n > 0)
+		a->since = id_allocate(installation_db());
 	a->given = true;
 	if (a->n > 0 && leads_to(snapshot, a->on_jobs, a->n, waiter))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
@@ -422,7 +424,13 @@ write_dependencies(const After *a, const int64 *ids, int n)
 	{
 		CHECK_FOR_INTERRUPTS();
 		for (int k = 0; k < a->n; k++)
-			store_dependency_fill(next_row(&rows), ids[i], a->on_jobs[k], a->ends[k], false);
+		{
+			TupleTableSlot *row = next_row(&rows);
+
+			store_dependency_fill(row, ids[i], a->on_jobs[k], a->ends[k], false);
+			if (a->since != 0)
+				slot_set(row, Anum_dependency_since, Int64GetDatum(a->since));
+		}
 		if (a->opens)
 			store_dependency_fill(next_row(&rows), ids[i], ids[i], OUTCOME_NONE, true);
 		if (a->batch != 0)

@@ -24,6 +24,7 @@ typedef struct After
 	int64 batch;    /* the jobs become members of this batch; 0: none */
 	bool children;  /* batch is their parent, which does not wait for them before its await() */
 	bool own_batch; /* this transaction has written the row of its callback */
+	int64 since;    /* for await(), as in Dependency; 0 for new jobs, whose ids say this */
 } After;
 
 extern void enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a);

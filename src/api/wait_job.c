@@ -35,6 +35,7 @@ typedef struct JobState
 {
 	int64 job_id;
 	const char *state;
+	bool was_live;         /* at an earlier look */
 	bool ended;            /* true also if the user can see no such job */
 	Jsonb *result;         /* of an ended job, allocated in context; or NULL */
 	MemoryContext context; /* outlives the transactions of look() */
@@ -65,7 +66,13 @@ find_ended(JobState *job, Snapshot snapshot)
 
 	row.queue_id = search.queue_id;
 	row.enqueued_by = search.enqueued_by;
-	if (row.outcome == OUTCOME_NONE)
+	if (row.outcome == OUTCOME_NONE && job->was_live)
+	{
+		/* Only a final state is certainly the last one. */
+		if (store_outcome_find(snapshot, job->job_id, &row) && row.outcome > OUTCOME_EXPIRED)
+			row.outcome = OUTCOME_NONE;
+	}
+	else if (row.outcome == OUTCOME_NONE)
 		(void) store_awaited_find(snapshot, job->job_id, &row);
 	else if (row.outcome != OUTCOME_DEAD && !slot_attisnull(search.row, Anum_history_result))
 		row.result = DatumGetJsonbP(slot_value(search.row, Anum_history_result));
@@ -107,6 +114,7 @@ look_at_live(JobState *job, Snapshot snapshot, TupleTableSlot *row, bool live)
 	int32 queue_id = DatumGetInt32(slot_value(row, Anum_job_queue_id));
 	text *enqueued_by = slot_text(row, Anum_job_enqueued_by);
 
+	job->was_live = true;
 	if (!privileges_has_job(queue_by_id(queue_id), PRIVILEGES_READ, enqueued_by))
 		job->ended = true; /* as if there were no such job */
 	else if (live)

@@ -3,10 +3,10 @@
  * cancel.c
  *		Cancels active and dead jobs, and the members and children of cancelled jobs.
  *
- * A job can have any number of members. So the transaction that cancels it only writes one row into
- * jobq.unresolved, and the scheduler cancels them in small transactions. Each of these replaces the
- * row by one that says where to continue. A member that is locked gets a row of its own, and so
- * does one that has members itself. The rows are the whole state, so a crash loses nothing.
+ * The commit that cancels a job also cancels its members (dependency_resolve.c). But a job can have
+ * any number of them, and a commit waits for none. So it writes a row into jobq.unresolved for each
+ * member that is locked, and one that says where it has reached its limit. The scheduler continues
+ * in the same way, in small transactions. The rows are the whole state, so a crash loses nothing.
  *
  *-------------------------------------------------------------------------
  */
@@ -81,7 +81,7 @@ cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 	if (result != TM_Ok)
 		return false;
 	xact_cancelled(id);
-	dependency_cancel_members(id, true); /* It can still spawn children before the commit. */
+	dependency_note(DEPENDENCY_CANCEL, id, 0); /* It can still spawn children before the commit. */
 	return true;
 }
 
@@ -107,56 +107,59 @@ cancel_dead(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead)
 	return true;
 }
 
-/* What cancel_some_members() works with. */
-typedef struct Cancelling
+/* Cancels a job that the snapshot has shown without a ticket. Returns false if it is locked. */
+static bool
+cancel_leased(JobTables *tables, TupleTableSlot *job, Snapshot snapshot)
 {
-	CancelWork *work;
-	JobTables tables;
-	StoreTable *leases;
-	TupleTableSlot *job;
-} Cancelling;
+	StoreTable *leases = store_open(TABLE_LEASE);
+	Lease lease;
+	int position;
+	/* A job that has no lease either is damaged, and verify() reports it. */
+	bool done = !store_lease_of_job(leases, snapshot, job, &lease, &position) ||
+				cancel_active(tables, leases, &lease, position, job, false);
+
+	store_close(leases);
+	return done;
+}
 
 /* Cancels the live job that the snapshot has shown. Returns false if it is locked. */
 static bool
-cancel_live(Cancelling *c, QueueInfo *queue, Snapshot snapshot)
+cancel_live(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot snapshot)
 {
-	Attempt attempt = {0};
+	ItemPointerData tid = job->tts_tid;
 	Waited waited;
-	Lease lease;
-	int position;
+	WaitingResult result = take_waiting(tables, queue, job, snapshot, false, &waited);
 
-	switch (take_waiting(&c->tables, queue, c->job, snapshot, false, &waited))
+	if (result != WAITING_TAKEN)
+		return result == WAITING_NOT && cancel_leased(tables, job, snapshot);
+	/* Another transaction can have the row without the ticket, for example for a foreign key. */
+	store_make_read_slot(tables->job);
+	if (store_lock(tables->job, &tid, snapshot, tables->job->read_slot, LockTupleExclusive,
+				   false) == TM_WouldBlock)
 	{
-		case WAITING_BUSY:
-			return false;
-		case WAITING_NOT:
-			/* A job that has no lease either is damaged, and verify() reports it. */
-			return !store_lease_of_job(store_open_once(&c->leases, TABLE_LEASE), snapshot, c->job,
-									   &lease, &position) ||
-				   cancel_active(&c->tables, c->leases, &lease, position, c->job, false);
-		case WAITING_TAKEN:
-			break;
+		take_waiting_return(tables, queue, job, &waited);
+		return false;
 	}
-	attempt.attempt = waited.attempt;
-	(void) transition_finish(&c->tables, queue, c->job, OUTCOME_CANCELLED, &attempt);
+	(void) transition_finish(tables, queue, job, OUTCOME_CANCELLED,
+							 &(Attempt){.attempt = waited.attempt});
 	return true;
 }
 
 /*
- * Cancels a member. Returns false if it is locked. A member that has ended can still have members
- * of its own.
+ * Cancels a member, and notes that the commit must cancel its own members, even if it has ended.
+ * Returns false if it is locked. slot is for the row of the job.
  */
-static bool
-cancel_unless_locked(Cancelling *c, int64 id)
+bool
+cancel_member_now(JobTables *tables, TupleTableSlot *slot, int64 id)
 {
 	Snapshot snapshot = store_snapshot();
 	QueueInfo *queue = NULL;
 	bool done = true;
 
-	if (store_job_fetch(c->tables.job, snapshot, id, NULL, c->job))
-		queue = queue_by_id(DatumGetInt32(slot_value(c->job, Anum_job_queue_id)));
+	if (store_job_fetch(tables->job, snapshot, id, NULL, slot))
+		queue = queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id)));
 	if (queue)
-		done = cancel_live(c, queue, snapshot);
+		done = cancel_live(tables, queue, slot, snapshot);
 	else
 		dependency_cancel_members(id, false);
 	store_snapshot_done(snapshot);
@@ -164,11 +167,20 @@ cancel_unless_locked(Cancelling *c, int64 id)
 	return done;
 }
 
+/* What cancel_some_members() works with. */
+typedef struct Cancelling
+{
+	CancelWork *work;
+	JobTables tables;
+	TupleTableSlot *job;
+} Cancelling;
+
 /* Cancels a member, or leaves it for later. Returns true in the first case. */
 static bool
 cancel_member(Cancelling *c, int64 id)
 {
-	if ((c->work->begin_job == NULL || c->work->begin_job(id)) && cancel_unless_locked(c, id))
+	if ((c->work->begin_job == NULL || c->work->begin_job(id)) &&
+		cancel_member_now(&c->tables, c->job, id))
 		return true;
 	dependency_cancel_later(id, 0);
 	c->work->locked = true;
@@ -218,7 +230,7 @@ carry_out(Cancelling *c, Snapshot snapshot, TupleTableSlot *row)
 }
 
 /*
- * Cancels members that earlier calls or transactions have left, the oldest rows first. Never waits
+ * Cancels members that earlier transactions have left, the oldest rows first. Never waits
  * for a locked job. Call it again as long as work->advanced or work->locked is set afterwards.
  */
 void
@@ -237,8 +249,6 @@ cancel_some_members(CancelWork *work)
 	while (work->capacity > 0 && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (work->only_own && !slot_is_mine(scan.slot))
-			continue;
 		if (store_take(unresolved, &scan.slot->tts_tid, snapshot))
 			carry_out(&c, snapshot, scan.slot);
 		else
@@ -247,7 +257,6 @@ cancel_some_members(CancelWork *work)
 	store_scan_end(&scan);
 	transition_end(&c.tables);
 	ExecDropSingleTupleTableSlot(c.job);
-	store_close(c.leases);
 	store_snapshot_done(snapshot);
 	store_close(unresolved);
 	CommandCounterIncrement();

@@ -10,8 +10,7 @@
 /* What one call of cancel_some_members() is to do, and what it has done. */
 typedef struct CancelWork
 {
-	int capacity;  /* how many more jobs it may look at */
-	bool only_own; /* it leaves the work that other transactions have caused */
+	int capacity; /* how many more jobs it may look at */
 	/* NULL, or called before each job. If the result is false, the job counts as locked. */
 	bool (*begin_job)(int64 id);
 	bool advanced; /* it has done something else than to find jobs locked */
@@ -21,6 +20,7 @@ typedef struct CancelWork
 extern bool cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 						  TupleTableSlot *job, bool wait);
 extern bool cancel_dead(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead);
+extern bool cancel_member_now(JobTables *tables, TupleTableSlot *slot, int64 id);
 extern void cancel_some_members(CancelWork *work);
 
 #endif

@@ -131,20 +131,17 @@ dependency_cancel_later(int64 job, int64 from_job)
 }
 
 /*
- * Has the scheduler cancel the members or children of a job (cancel.c). may_grow is true if it can
- * get members until the commit that this transaction does not see yet.
+ * Has the commit cancel the members or children of a job that has ended (cancel.c). Other
+ * transactions can add members to a batch until then.
  */
 void
-dependency_cancel_members(int64 job, bool may_grow)
+dependency_cancel_members(int64 job, bool may_be_batch)
 {
 	Snapshot snapshot = store_snapshot();
 
 	/* A member is younger than its batch. */
-	if (may_grow || store_member_next(snapshot, job, job + 1) != 0)
-	{
-		dependency_cancel_later(job, job + 1);
-		tell_scheduler(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
-	}
+	if (may_be_batch || store_member_next(snapshot, job, job + 1) != 0)
+		dependency_note(DEPENDENCY_CANCEL, job, may_be_batch);
 	store_snapshot_done(snapshot);
 }
 
@@ -274,6 +271,8 @@ dependency_may_prepare(void)
 		const DependencyNote *note = DEPENDENCY_NOTE(i);
 		StoreScan scan;
 
+		if (note->kind == DEPENDENCY_CANCEL)
+			continue;
 		may = note->kind == DEPENDENCY_ENDED || note->kind == DEPENDENCY_CHECK;
 		if (!may)
 			break;

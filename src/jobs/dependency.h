@@ -16,6 +16,7 @@ typedef enum DependencyKind
 	DEPENDENCY_CHECK,  /* job may have no dependency left */
 	DEPENDENCY_UNSURE, /* other may have ended, unknown to its dependents from job on */
 	DEPENDENCY_MEMBER, /* other was added to the batch job, which must still be pending at commit */
+	DEPENDENCY_CANCEL, /* the members of job must be cancelled; other is 1 if it may be a batch */
 	DEPENDENCY_CLOSE   /* the batch job was closed */
 } DependencyKind;
 
@@ -57,7 +58,7 @@ dependency_left(TupleTableSlot *job)
 
 extern void dependency_delete_rows(int64 job_id);
 extern void dependency_cancel_later(int64 job, int64 from_job);
-extern void dependency_cancel_members(int64 job, bool may_grow);
+extern void dependency_cancel_members(int64 job, bool may_be_batch);
 extern void dependency_watch(QueueInfo *queue, bool wait);
 extern bool dependency_is_watched(const DependencyNote *note);
 extern bool dependency_may_be_named(const DependencyNote *note);

@@ -4,6 +4,7 @@
  *		Makes pending jobs ready, or cancels them, when the jobs that they wait for have ended.
  *
  * dependency_resolve() does this just before the commit of the transaction that has ended the jobs.
+ * It also cancels the members of cancelled jobs, since each of the two can cause the other.
  *
  * If several transactions end the dependencies of one job at the same time, none of them sees yet
  * what the others do. But exactly one of them must resolve the job: the one that deletes its last
@@ -36,6 +37,7 @@
 
 #include "base/clock.h"
 #include "base/debug.h"
+#include "jobs/cancel.h"
 #include "jobs/dependency.h"
 #include "jobs/dependency_resolve.h"
 #include "jobs/event_buffer.h"
@@ -52,6 +54,8 @@
 #define MAX_ENDED 10000     /* jobs whose dependents it searches */
 #define MAX_UNSURE 1000     /* dependencies that it looks up */
 #define MAX_DEPENDENTS 1000 /* jobs that it may resolve */
+#define MAX_MEMBERS 1000    /* members of cancelled jobs that it looks at */
+#define MAX_PARENTS 2000    /* cancelled jobs whose members it searches */
 #define MAX_ROWS 10000      /* rows of jobq.dependency that it changes */
 #define MAX_LOOKS 10000 /* looks at a job in all rounds; after that, a cascade does not continue */
 /* The stripes stay locked while groups are written. With more notes on them, all limits are 0. */
@@ -69,7 +73,16 @@ typedef struct Ended
 	int note;          /* the note whose outcome is to be kept if there are dependents; or -1 */
 	Outcome outcome;   /* OUTCOME_NONE: the job is live again after a redrive */
 	CommandId died_in; /* as in DependencyNote */
+	int64 revived;     /* see outcome_revive(); 0: never; -1: not looked up yet */
 } Ended;
+
+/* A job whose members must be cancelled. */
+typedef struct Parent
+{
+	int64 id;
+	int64 rest;        /* the last round has reached a limit at this member; 0: it has not */
+	bool may_be_batch; /* it can get members while its stripe is not locked exclusively */
+} Parent;
 
 /*
  * A dependency that another transaction has enqueued. It had not completed at the call, but may
@@ -108,10 +121,12 @@ typedef struct Resolution
 {
 	HTAB *dependents;
 	HTAB *unsure;
-	int notes_read;      /* number of notes read so far */
-	int rows;            /* number of rows changed so far */
-	int unprocessed;     /* number of rows that this round has left for the next one */
-	int64 looks;         /* see MAX_LOOKS */
+	List *parents;
+	HTAB *members;   /* ids of those that were cancelled, or found locked; NULL without parents */
+	int notes_read;  /* number of notes read so far */
+	int rows;        /* number of rows changed so far */
+	int unprocessed; /* number of rows that this round has left for the next one */
+	int64 looks;     /* see MAX_LOOKS */
 	StripeSet exclusive; /* the stripes that are locked */
 	StripeSet shared;
 	bool unlimited; /* nothing may be left to the scheduler */
@@ -124,6 +139,15 @@ typedef struct Resolution
 	StoreTable *unresolved;
 	OutcomeSearch search;
 } Resolution;
+
+/* Creates a hash table whose keys are ids of jobs. */
+static HTAB *
+create_job_hash(const char *name, Size entrysize)
+{
+	HASHCTL ctl = {.keysize = sizeof(int64), .entrysize = entrysize, .hcxt = CurrentMemoryContext};
+
+	return hash_create(name, 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+}
 
 static int
 stripe_of(int64 id)
@@ -222,6 +246,14 @@ read_ended(Resolution *res, DependencyNote *note)
 	bool keep =
 		note->outcome != OUTCOME_REMOVED && (!now || (forgotten && dependency_may_be_named(note)));
 
+	/* But it must not find only an earlier death. */
+	if (note->outcome == OUTCOME_REMOVED && !now)
+	{
+		Snapshot snapshot = store_snapshot();
+
+		keep = store_outcome_find(snapshot, note->job, &(OutcomeRow){0});
+		store_snapshot_done(snapshot);
+	}
 	if (keep)
 		outcome_keep(&res->search.kept, note);
 	if (now)
@@ -229,7 +261,8 @@ read_ended(Resolution *res, DependencyNote *note)
 							   .from_job = FIRST_JOB,
 							   .note = keep ? -1 : res->notes_read,
 							   .outcome = note->outcome,
-							   .died_in = note->died_in});
+							   .died_in = note->died_in,
+							   .revived = -1});
 	else
 		leave_unresolved(res, note->job, FIRST_JOB);
 }
@@ -243,7 +276,14 @@ read_unsure(Resolution *res, const DependencyNote *note)
 	Unsure *u = hash_search(res->unsure, &note->other, room ? HASH_ENTER : HASH_FIND, &known);
 
 	if (u == NULL)
+	{
+		Snapshot snapshot = store_snapshot();
+
+		/* This keeps the outcome, which the history may lose before the scheduler looks. */
+		(void) outcome_find(&res->search, snapshot, note->other);
+		store_snapshot_done(snapshot);
 		leave_unresolved(res, note->other, note->job);
+	}
 	else if (known)
 		u->from_job = Min(u->from_job, note->job);
 	else
@@ -287,6 +327,32 @@ read_dependent(Resolution *res, const DependencyNote *note)
 	d->exclusive |= d->left || d->close;
 }
 
+/* Has the scheduler cancel the members of a job from an id on, or with 0 the job itself. */
+static void
+leave_uncancelled(int64 id, int64 from_job)
+{
+	dependency_cancel_later(id, from_job);
+	tell_scheduler(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
+}
+
+/* Reads the note that the members of a job must be cancelled. They are younger than the job. */
+static void
+read_parent(Resolution *res, const DependencyNote *note)
+{
+	Parent *parent;
+
+	if (!res->unlimited && list_length(res->parents) >= MAX_PARENTS)
+	{
+		leave_uncancelled(note->job, note->job + 1);
+		return;
+	}
+	if (res->members == NULL)
+		res->members = create_job_hash("jobq members", sizeof(int64));
+	parent = palloc(sizeof(Parent));
+	*parent = (Parent){.id = note->job, .may_be_batch = note->other != 0};
+	res->parents = lappend(res->parents, parent);
+}
+
 /* Reads the notes that were added since the last round. */
 static void
 read_notes(Resolution *res)
@@ -301,6 +367,8 @@ read_notes(Resolution *res)
 		CHECK_FOR_INTERRUPTS();
 		if (note->kind == DEPENDENCY_UNSURE)
 			read_unsure(res, note);
+		else if (note->kind == DEPENDENCY_CANCEL)
+			read_parent(res, note);
 		else if (note->kind != DEPENDENCY_ENDED)
 			read_dependent(res, note);
 		else
@@ -311,6 +379,76 @@ read_notes(Resolution *res)
 			if (watched)
 				read_ended(res, note);
 		}
+	}
+}
+
+/*
+ * Cancels the members of a job that no earlier round has seen, as far as the limits allow. *rows
+ * counts the rows of jobq.member that this round has read.
+ */
+static void
+cancel_members_of(Resolution *res, Parent *parent, int *rows)
+{
+	StoreTable *member = store_open_read(TABLE_MEMBER);
+	Snapshot snapshot = store_snapshot();
+	StoreScan scan;
+
+	parent->rest = 0;
+	store_members_scan(&scan, member, snapshot, parent->id, parent->id + 1);
+	while (parent->rest == 0 && store_scan_next(&scan))
+	{
+		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
+
+		CHECK_FOR_INTERRUPTS();
+		if (hash_search(res->members, &id, HASH_FIND, NULL))
+			continue;
+		if (!res->unlimited &&
+			((*rows)++ >= MAX_ROWS || hash_get_num_entries(res->members) >= MAX_MEMBERS))
+			parent->rest = id;
+		else if (!slot_flag(scan.slot, Anum_member_in_after))
+		{
+			(void) hash_search(res->members, &id, HASH_ENTER, NULL);
+			if (!cancel_member_now(&res->tables, res->job, id))
+				leave_uncancelled(id, 0);
+		}
+	}
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	store_close(member);
+}
+
+/*
+ * Reads the new notes, and cancels members at all levels. Each round searches again, because a
+ * batch can get members between two rounds.
+ */
+static void
+read_notes_and_cancel(Resolution *res)
+{
+	int rows = 0;
+
+	read_notes(res);
+	for (int i = 0; i < list_length(res->parents); i++)
+	{
+		cancel_members_of(res, list_nth(res->parents, i), &rows);
+		read_notes(res);
+	}
+}
+
+/* Leaves to the scheduler what the last round has not reached, or may not have seen. */
+static void
+leave_rest(Resolution *res)
+{
+	for (int i = 0; i < ended.n; i++)
+		if (ENDED(i)->rest != 0)
+			leave_unresolved(res, ENDED(i)->id, ENDED(i)->rest);
+	for (int i = 0; i < list_length(res->parents); i++)
+	{
+		const Parent *parent = list_nth(res->parents, i);
+
+		if (parent->may_be_batch && !has_stripe(res, parent->id, true))
+			leave_uncancelled(parent->id, parent->id + 1);
+		else if (parent->rest != 0)
+			leave_uncancelled(parent->id, parent->rest);
 	}
 }
 
@@ -404,20 +542,37 @@ replace_row(Resolution *res, const Dependency *row, Outcome outcome, bool keeps_
 	store_insert(res->dependency, &slot, 1);
 }
 
+/* Returns true if the job has died and was revived while a row waited, unknown to that row. */
+static bool
+has_missed_death(Resolution *res, Ended *e, const Dependency *row)
+{
+	if (row->outcome != OUTCOME_NONE)
+		return false;
+	if (e->revived < 0)
+		e->revived = store_outcome_revived(res->snapshot, e->id);
+	return row->since < e->revived;
+}
+
 /*
  * Changes a row after its dependency has ended, by the policy of the dependent. The stripe of the
  * dependent is locked.
  */
 static void
-process_row(Resolution *res, Dependent *d, const Dependency *row, const Ended *e)
+process_row(Resolution *res, Dependent *d, const Dependency *row, Ended *e)
 {
-	AfterDead policy = e->outcome == OUTCOME_COMPLETED ? AFTER_DEAD_NONE : policy_of(res, d);
+	Outcome outcome = e->outcome;
+	AfterDead policy;
 
+	/* Unless the policy is to wait, the first end counts. */
+	if (has_missed_death(res, e, row) &&
+		(outcome == OUTCOME_NONE || policy_of(res, d) != AFTER_DEAD_WAIT))
+		outcome = OUTCOME_DEAD;
+	policy = outcome == OUTCOME_COMPLETED ? AFTER_DEAD_NONE : policy_of(res, d);
 	if (policy == AFTER_DEAD_NONE)
 		(void) delete_row(res, row);
 	else
 	{
-		replace_row(res, row, e->outcome, policy == AFTER_DEAD_WAIT);
+		replace_row(res, row, outcome, policy == AFTER_DEAD_WAIT);
 		d->replaced = true;
 	}
 }
@@ -461,7 +616,8 @@ process_ended(Resolution *res, StoreScan *scan, Ended *e)
 		if (e->note >= 0)
 			outcome_keep(&res->search.kept, DEPENDENCY_NOTE(e->note));
 		e->note = -1;
-		if (!is_news(e, &row, scan->slot))
+		if (e->outcome == OUTCOME_NONE ? !has_missed_death(res, e, &row)
+									   : !is_news(e, &row, scan->slot))
 			continue;
 		if (!below(res, res->rows + res->unprocessed, MAX_ROWS) || !has_room_for(res, row.job_id))
 		{
@@ -494,6 +650,7 @@ static void
 check_unsure(Resolution *res, Unsure *u)
 {
 	Outcome outcome;
+	int64 revived;
 
 	if (!has_stripe(res, u->id, true))
 	{
@@ -503,18 +660,20 @@ check_unsure(Resolution *res, Unsure *u)
 	/* A job of which nothing is known never counts as completed. */
 	outcome =
 		outcome_find(&res->search, res->snapshot, u->id) ? res->search.outcome : OUTCOME_REMOVED;
-	if (outcome != OUTCOME_NONE && !u->has_ended)
+	revived = store_outcome_revived(res->snapshot, u->id);
+	if ((outcome != OUTCOME_NONE || u->from_job < revived) && !u->has_ended)
 	{
 		u->ended_index = ended.n;
 		u->has_ended = true;
-		add_ended(res, (Ended){.id = u->id,
-							   .from_job = u->from_job,
-							   .note = -1,
-							   .outcome = outcome,
-							   .died_in = InvalidCommandId});
+		add_ended(
+			res,
+			(Ended){.id = u->id, .from_job = u->from_job, .note = -1, .died_in = InvalidCommandId});
 	}
-	else if (u->has_ended)
+	if (u->has_ended)
+	{
 		ENDED(u->ended_index)->outcome = outcome;
+		ENDED(u->ended_index)->revived = revived;
+	}
 }
 
 /* Deletes the rows of a job that does not wait any more, as far as the limit allows. */
@@ -678,7 +837,7 @@ do_round(Resolution *res)
 	CommandCounterIncrement();
 	res->stable = true;
 	res->unprocessed = 0;
-	read_notes(res);
+	read_notes_and_cancel(res);
 	res->looks += ended.n + hash_get_num_entries(res->dependents);
 	res->snapshot = store_snapshot();
 	hash_seq_init(&seq, res->dependents);
@@ -695,7 +854,7 @@ do_round(Resolution *res)
 	for (int i = 0; i < ended.n; i++)
 	{
 		ENDED(i)->rest = 0;
-		if (ENDED(i)->outcome != OUTCOME_NONE)
+		if (ENDED(i)->outcome != OUTCOME_NONE || ENDED(i)->revived > 0)
 			process_ended(res, &scan, ENDED(i));
 	}
 	store_scan_end(&scan);
@@ -788,7 +947,7 @@ resolve_all(Resolution *res)
 static void
 do_rounds(Resolution *res)
 {
-	read_notes(res);
+	read_notes_and_cancel(res);
 	for (;;)
 	{
 		CHECK_FOR_INTERRUPTS();
@@ -803,19 +962,8 @@ do_rounds(Resolution *res)
 		memset(&res->shared, 0, sizeof(res->shared));
 		DEBUG_POINT("depend-looked");
 	}
-	for (int i = 0; i < ended.n; i++)
-		if (ENDED(i)->rest != 0)
-			leave_unresolved(res, ENDED(i)->id, ENDED(i)->rest);
+	leave_rest(res);
 	resolve_all(res);
-}
-
-/* Creates a hash table whose keys are ids of jobs. */
-static HTAB *
-create_job_hash(const char *name, Size entrysize)
-{
-	HASHCTL ctl = {.keysize = sizeof(int64), .entrysize = entrysize, .hcxt = CurrentMemoryContext};
-
-	return hash_create(name, 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
 /*
@@ -838,7 +986,13 @@ dependency_resolve(bool prepare, bool unlimited)
 	if (dependency_notes.n == 0 || dependency_nothing_to_do())
 		return;
 	if (prepare && dependency_may_prepare())
+	{
+		/* The ends of members would need stripes. */
+		for (int i = 0; i < dependency_notes.n; i++)
+			if (DEPENDENCY_NOTE(i)->kind == DEPENDENCY_CANCEL)
+				leave_uncancelled(DEPENDENCY_NOTE(i)->job, DEPENDENCY_NOTE(i)->job + 1);
 		return;
+	}
 	if (prepare)
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has changed dependencies"),

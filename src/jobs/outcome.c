@@ -9,6 +9,8 @@
  *	- for a member of a batch, by the call that ends it
  *	- for another job, by the commit that ends it, if this finds dependents
  *	- for a job that has ended before, by the transaction that names it in after
+ *	- for a dead job, by the call that revives it, if a dependent has yet to learn of the death
+ *	- for a job that leaves no history, by the call that ends it, if wait_job() may wait for it
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
  * jobq.member does not name the job any more (delete_expired_rows.c).
@@ -18,11 +20,14 @@
 #include "postgres.h"
 
 #include "executor/executor.h"
+#include "miscadmin.h"
 #include "utils/memutils.h"
 
 #include "base/clock.h"
 #include "jobs/outcome.h"
+#include "store/ids_and_tokens.h"
 #include "transaction/tell_scheduler.h"
+#include "transaction/wake.h"
 
 /*
  * A new row is kept for this long in any case, because the scheduler cannot see dependents that are
@@ -58,9 +63,9 @@ row_of_note(const DependencyNote *note)
 						.outcome = note->outcome};
 }
 
-/* Keeps the outcome of a member of a batch. */
+/* Keeps the outcome of a job at once, whether it has dependents or not. */
 static void
-keep_member(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const text *error)
+keep_now(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const text *error)
 {
 	OutcomeRow row = row_of_note(note);
 	StoreTable *kept = NULL;
@@ -100,8 +105,9 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 	bool no_batch;
 
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
-	if (!no_batch)
-		keep_member(note, job, result, error);
+	if (!no_batch || (queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED &&
+					  wake_job_has_waiters(note->job)))
+		keep_now(note, job, result, error);
 	else if (result)
 		note_result(note, job, result);
 }
@@ -112,6 +118,81 @@ outcome_keep(StoreTable **kept, const DependencyNote *note)
 {
 	if (!note->outcome_kept)
 		insert_row(kept, note->row ? *note->row : row_of_note(note));
+}
+
+/* Returns true if a dependent of a job knows of no end of it. */
+static bool
+has_unaware_dependent(int64 job_id)
+{
+	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
+	Snapshot snapshot = store_snapshot();
+	StoreScan scan;
+	bool found = false;
+
+	store_dependencies_on(&scan, dependency, snapshot, job_id);
+	while (!found && store_scan_next(&scan))
+	{
+		CHECK_FOR_INTERRUPTS();
+		found = slot_attisnull(scan.slot, Anum_dependency_ended);
+	}
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	store_close(dependency);
+	return found;
+}
+
+/*
+ * Keeps the death of a job that is redriven or completed late, for dependents that the scheduler
+ * has not reached yet. Ids only grow, so a new one tells them from the dependents that come later.
+ */
+void
+outcome_revive(TupleTableSlot *dead)
+{
+	OutcomeRow row = {.job_id = DatumGetInt64(slot_value(dead, Anum_dead_letter_id)),
+					  .outcome = OUTCOME_DEAD};
+	StoreTable *kept = NULL;
+
+	if (!has_unaware_dependent(row.job_id))
+		return;
+	row.ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died));
+	row.queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id));
+	row.enqueued_by = slot_text(dead, Anum_dead_letter_enqueued_by);
+	row.name = slot_text(dead, Anum_dead_letter_name);
+	row.error = slot_text(dead, Anum_dead_letter_last_error);
+	row.revived = id_allocate(installation_db());
+	insert_row(&kept, row);
+	store_close(kept);
+}
+
+/*
+ * Marks the open dependencies of a job that can still end, so that the view jobq.dependencies does
+ * not show their ends. The caller has taken the ticket of the job.
+ */
+void
+outcome_drop_open(int64 dependent)
+{
+	StoreTable *dependency = store_open_read(TABLE_DEPENDENCY);
+	StoreTable *member = store_open(TABLE_MEMBER);
+	Snapshot snapshot = store_snapshot();
+	OutcomeSearch search = {.only_reads = true};
+	StoreScan scan;
+
+	store_dependencies_of(&scan, dependency, snapshot, dependent);
+	while (store_scan_next(&scan))
+	{
+		Dependency row;
+
+		CHECK_FOR_INTERRUPTS();
+		store_dependency_read(scan.slot, &row);
+		if (row.keeps_pending && outcome_find(&search, snapshot, row.on_job) &&
+			(search.outcome == OUTCOME_NONE || search.outcome == OUTCOME_DEAD))
+			store_member_drop(member, dependent, row.on_job);
+	}
+	store_scan_end(&scan);
+	outcome_close(&search);
+	store_snapshot_done(snapshot);
+	store_close(member);
+	store_close(dependency);
 }
 
 /* Returns the outcome of the job that was found in the history, for its dependents. */

@@ -16,7 +16,6 @@
 
 #include "access/xact.h"
 
-#include "jobs/cancel.h"
 #include "jobs/dependency.h"
 #include "jobs/dependency_resolve.h"
 #include "jobs/due_ticket.h"
@@ -66,20 +65,12 @@ restore_notes(void)
 }
 
 /*
- * Does what a commit would do for groups and dependencies, and cancels members as the scheduler
- * would. The stripes stay locked until the transaction ends. Call this between xact_call_begin()
- * and xact_call_end().
+ * Does what a commit would do for groups and dependencies. The stripes stay locked until the
+ * transaction ends. Call this between xact_call_begin() and xact_call_end().
  */
 void
 test_transaction_settle(void)
 {
-	CancelWork work;
-
-	do
-	{
-		work = (CancelWork){.capacity = PG_INT32_MAX, .only_own = true};
-		cancel_some_members(&work);
-	} while (work.advanced);
 	if (xact_is_test && group_notes.n == 0 && dependency_notes.n == 0)
 		return;
 	dependency_resolve(false, true);

@@ -64,15 +64,28 @@ static Kind windows = {
 	" WHERE ctid = ANY (ARRAY(SELECT tid FROM due WHERE until IS NULL)))"                         \
 	" SELECT FROM due"
 
+/*
+ * A cancellation passes through members that are gone. So the search goes up from a member until it
+ * finds a job that is kept, or a row that is not due. Deeper rows are due a little later, which
+ * keeps the next search short.
+ */
 static Kind members = {
 	.remove = {.sql = DELETE_OR_RENEW(
 				   "jobq.member",
-				   "CASE WHEN (SELECT true FROM jobq.job WHERE id = r.batch)"
-				   " OR (SELECT true FROM jobq.dead_letter WHERE id = r.batch)"
-				   " OR r.batch IN (SELECT job_id FROM jobq.unresolved WHERE cancels)"
+				   "(WITH RECURSIVE up (id, check_at, lag) AS ("
+				   "SELECT r.batch, r.check_at, interval '0'"
+				   " UNION ALL SELECT m.batch, m.check_at, up.lag + interval '1 us'"
+				   " FROM up, LATERAL (SELECT * FROM jobq.member WHERE job_id = up.id"
+				   " AND NOT in_after AND batch < job_id LIMIT 1) m WHERE NOT r.in_after)"
+				   " SELECT k.until FROM (SELECT up.lag + CASE"
+				   " WHEN up.check_at > $1 THEN up.check_at"
+				   " WHEN (SELECT true FROM jobq.job WHERE id = up.id)"
+				   " OR (SELECT true FROM jobq.dead_letter WHERE id = up.id)"
+				   " OR up.id IN (SELECT job_id FROM jobq.unresolved WHERE cancels)"
 				   " THEN $1 + interval '24 h'"
 				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h') FROM jobq.history h"
-				   " WHERE h.id = r.batch AND h.expiry > $1 LIMIT 1) END"),
+				   " WHERE h.id = up.id AND h.expiry > $1 LIMIT 1) END AS until"
+				   " FROM up OFFSET 0) k WHERE k.until IS NOT NULL LIMIT 1)"),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},

@@ -61,7 +61,8 @@ recheck_job(StoreTable *dependency, StoreTable *job, TupleTableSlot *slot, Snaps
 		pending = pending || row.keeps_pending;
 		if (row.outcome != OUTCOME_NONE || row.on_job == id)
 			continue;
-		if (!store_job_fetch(job, snapshot, row.on_job, NULL, slot))
+		if (!store_job_fetch(job, snapshot, row.on_job, NULL, slot) ||
+			row.since < store_outcome_revived(snapshot, row.on_job))
 			dependency_note(DEPENDENCY_UNSURE, id, row.on_job);
 		else
 			busy = busy || store_is_locked(job, snapshot, &slot->tts_tid);

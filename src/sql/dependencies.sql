@@ -9,7 +9,7 @@ SELECT m.batch, m.job_id, m.in_after,
 	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
 			WHEN 'e' THEN 'expired' ELSE 'removed' END END AS state,
-	o.result, o.error, o.ended
+	o.result, o.error, o.ended, m.dropped
 FROM jobq.member m
 	LEFT JOIN LATERAL (
 		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq.job j
@@ -51,14 +51,14 @@ FROM (
 		CASE WHEN jobq._may_read(m.queue_id, m.enqueued_by) THEN m.result END
 	FROM jobq.member_full m
 		JOIN jobq.job j ON j.id = m.batch
-	WHERE m.state <> 'waiting' AND m.queue_id IS NOT NULL AND NOT EXISTS (
+	WHERE m.state <> 'waiting' AND m.queue_id IS NOT NULL AND m.dropped IS NOT TRUE AND NOT EXISTS (
 		SELECT FROM jobq.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
 ) u
 	LEFT JOIN jobq.queue q ON q.id = u.queue_id
 WHERE jobq._may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
 'For which jobs each live job waits or has waited, one row per pair, with their results. A query by
-job_id or on_job reads a few index pages.';
+job_id or on_job reads a few index pages. Dependencies that run_now() has dropped are left out.';
 COMMENT ON COLUMN jobq.dependencies.queue IS 'Queue of the job that waits.';
 COMMENT ON COLUMN jobq.dependencies.on_job IS
 'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';

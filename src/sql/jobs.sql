@@ -3,8 +3,8 @@
 CREATE FUNCTION jobq.cancel(job_id bigint)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_cancel';
 COMMENT ON FUNCTION jobq.cancel IS
-'Cancels a waiting job, or asks the worker of an active job to stop. After the commit, the scheduler
-also cancels its children, or the members of its batch, and theirs.
+'Cancels a waiting job, or asks the worker of an active job to stop. The commit also cancels its
+children, or the members of its batch, and theirs.
 Returns
 - cancelled: the job was waiting, and will never start
 - running: its worker learns of the request at its next extend; unless the worker completes the job,

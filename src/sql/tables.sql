@@ -274,7 +274,8 @@ and one that begins at its end.';
 CREATE TABLE jobq.dependency (
 	job_id bigint NOT NULL,
 	on_job bigint NOT NULL,
-	ended  "char"
+	ended  "char",
+	since  bigint
 );
 CREATE UNIQUE INDEX dependency_pkey ON jobq.dependency (job_id, on_job);
 ALTER TABLE jobq.dependency ADD PRIMARY KEY USING INDEX dependency_pkey;
@@ -283,7 +284,8 @@ COMMENT ON TABLE jobq.dependency IS
 'One row per job (job_id) and dependency (on_job). The row of an open batch on itself keeps its
 callback pending. A row is deleted when its dependency completes. ended is set if the dependency
 ended in another way: d dead, x cancelled, e expired, r removed. Upper case: the job stays pending,
-because the dependency may be redriven. Lower case: the job does not wait for it any more.';
+because the dependency may be redriven. Lower case: the job does not wait for it any more.
+since is a number that await() has taken from the ids of jobs, else NULL: see jobq.outcome.';
 
 -- A commit resolves a limited number of dependents, and leaves the rest to the scheduler.
 CREATE TABLE jobq.unresolved (
@@ -309,7 +311,8 @@ CREATE TABLE jobq.member (
 	job_id   bigint NOT NULL,
 	check_at timestamptz NOT NULL,
 	in_after boolean NOT NULL,
-	child    boolean
+	child    boolean,
+	dropped  boolean
 );
 CREATE UNIQUE INDEX member_pkey ON jobq.member (batch, job_id);
 ALTER TABLE jobq.member ADD PRIMARY KEY USING INDEX member_pkey;
@@ -317,8 +320,9 @@ CREATE INDEX member_job ON jobq.member (job_id);
 CREATE INDEX member_check_at ON jobq.member (check_at);
 COMMENT ON TABLE jobq.member IS
 'One row per member of a batch. With in_after, the job is no member, but the job batch was enqueued
-after it. child is true if spawn() has enqueued the job, else NULL. A row is kept while the job
-batch is live, a dead letter or in the history.';
+after it. child is true if spawn() has enqueued the job, and dropped if run_now() has ended the
+wait for it. A row is kept while the job batch is live, a dead letter or in the history. That of a
+member is also kept while the job batch is a member itself, so that a cancellation reaches it.';
 
 CREATE TABLE jobq.outcome (
 	job_id      bigint NOT NULL,
@@ -329,7 +333,8 @@ CREATE TABLE jobq.outcome (
 	enqueued_by jobq.role,
 	name        text COLLATE "C",
 	result      jsonb,
-	error       text
+	error       text,
+	revived     bigint
 );
 CREATE INDEX outcome_job ON jobq.outcome (job_id);
 CREATE INDEX outcome_check_at ON jobq.outcome (check_at);
@@ -337,7 +342,9 @@ ALTER TABLE jobq.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq.outcome IS
 'How a job has ended, while jobq.member names it. state: c completed, x cancelled, e expired, d
 dead, r removed. A job can have several rows, for example after a redrive. Then its completion
-counts, or else the latest end.';
+counts, or else the latest end.
+revived is a number from the ids of jobs. It says when a dead job was redriven or completed, if some
+dependents did not know of its death yet. The death counts for the older rows of jobq.dependency.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of

@@ -60,7 +60,8 @@ enum
 	Anum_dependency_job_id = 1,
 	Anum_dependency_on_job,
 	Anum_dependency_ended,
-	Natts_dependency = Anum_dependency_ended
+	Anum_dependency_since,
+	Natts_dependency = Anum_dependency_since
 };
 enum
 {
@@ -77,7 +78,8 @@ enum
 	Anum_member_check_at,
 	Anum_member_in_after,
 	Anum_member_child,
-	Natts_member = Anum_member_child
+	Anum_member_dropped,
+	Natts_member = Anum_member_dropped
 };
 enum
 {
@@ -90,7 +92,8 @@ enum
 	Anum_outcome_name,
 	Anum_outcome_result,
 	Anum_outcome_error,
-	Natts_outcome = Anum_outcome_error
+	Anum_outcome_revived,
+	Natts_outcome = Anum_outcome_revived
 };
 enum
 {
@@ -883,6 +886,7 @@ typedef struct Dependency
 	int64 on_job;       /* the dependency; job_id itself: the batch is open */
 	Outcome outcome;    /* of on_job, if it has ended without completing */
 	bool keeps_pending; /* also after such an end, because on_job may be redriven */
+	int64 since;        /* when the wait began, as a number from the ids of jobs */
 } Dependency;
 
 /* store_dependency.c */
@@ -971,6 +975,7 @@ typedef struct OutcomeRow
 	const text *name;
 	const Jsonb *result;
 	const text *error;
+	int64 revived; /* see outcome_revive(); or 0 */
 } OutcomeRow;
 
 /* store_outcome.c */
@@ -979,9 +984,11 @@ extern void store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, b
 extern void store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 							   int64 from_job);
 extern bool store_is_member(Snapshot snapshot, int64 batch, int64 job_id);
+extern void store_member_drop(StoreTable *member, int64 batch, int64 job_id);
 extern bool store_is_child(Snapshot snapshot, int64 parent, int64 job_id);
 extern int64 store_member_next(Snapshot snapshot, int64 batch, int64 from_job);
 extern void store_outcome_insert(StoreTable *outcome, const OutcomeRow *row);
+extern int64 store_outcome_revived(Snapshot snapshot, int64 job_id);
 extern bool store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 extern bool store_outcome_find(Snapshot snapshot, int64 job_id, OutcomeRow *row);
 

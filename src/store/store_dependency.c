@@ -53,6 +53,9 @@ store_dependency_read(TupleTableSlot *slot, Dependency *row)
 	row->on_job = DatumGetInt64(slot_value(slot, Anum_dependency_on_job));
 	row->outcome = isnull ? OUTCOME_NONE : store_outcome_read(ended);
 	row->keeps_pending = isnull || DatumGetChar(ended) < 'a';
+	row->since = slot_attisnull(slot, Anum_dependency_since)
+					 ? row->job_id
+					 : DatumGetInt64(slot_value(slot, Anum_dependency_since));
 }
 
 /* Starts a scan of the dependencies of a job. */

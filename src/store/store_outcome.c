@@ -78,6 +78,32 @@ store_is_member(Snapshot snapshot, int64 batch, int64 job_id)
 	return member_has(snapshot, batch, job_id, Anum_member_in_after, false);
 }
 
+/* Sets the flag dropped of a row, if it exists. Waits if the scheduler is renewing the row. */
+void
+store_member_drop(StoreTable *member, int64 batch, int64 job_id)
+{
+	TM_Result result;
+
+	do
+	{
+		Snapshot snapshot = store_snapshot();
+		StoreScan scan;
+
+		result = TM_Ok;
+		store_members_scan(&scan, member, snapshot, batch, job_id);
+		if (store_scan_next(&scan) &&
+			DatumGetInt64(slot_value(scan.slot, Anum_member_job_id)) == job_id)
+		{
+			TupleTableSlot *row = store_slot_copy(member, scan.slot, Natts_member);
+
+			slot_set(row, Anum_member_dropped, BoolGetDatum(true));
+			result = store_update(member, &scan.slot->tts_tid, row);
+		}
+		store_scan_end(&scan);
+		store_snapshot_done(snapshot);
+	} while (result == TM_Updated);
+}
+
 /* Returns true if spawn() of the parent has enqueued the job. */
 bool
 store_is_child(Snapshot snapshot, int64 parent, int64 job_id)
@@ -130,6 +156,8 @@ store_outcome_insert(StoreTable *outcome, const OutcomeRow *row)
 	set_pointer(slot, Anum_outcome_name, row->name);
 	set_pointer(slot, Anum_outcome_result, row->result);
 	set_pointer(slot, Anum_outcome_error, row->error);
+	if (row->revived != 0)
+		slot_set(slot, Anum_outcome_revived, Int64GetDatum(row->revived));
 	store_insert(outcome, &slot, 1);
 }
 
@@ -202,4 +230,27 @@ store_awaited_find(Snapshot snapshot, int64 job_id, OutcomeRow *row)
 		return false;
 	*row = found;
 	return true;
+}
+
+/* Returns the greatest value of revived in the rows of a job, or 0. */
+int64
+store_outcome_revived(Snapshot snapshot, int64 job_id)
+{
+	StoreTable *outcome = store_open_read(TABLE_OUTCOME);
+	StoreScan scan;
+	int64 last = 0;
+
+	store_scan_id(&scan, outcome, INDEX_OUTCOME_JOB, snapshot, job_id);
+	while (store_scan_next(&scan))
+	{
+		bool isnull;
+		Datum revived = slot_datum(scan.slot, Anum_outcome_revived, &isnull);
+
+		CHECK_FOR_INTERRUPTS();
+		if (!isnull)
+			last = Max(last, DatumGetInt64(revived));
+	}
+	store_scan_end(&scan);
+	store_close(outcome);
+	return last;
 }

@@ -87,6 +87,13 @@ wake_drained_workers(void)
 	drained_in = NULL;
 }
 
+/* Returns true if a session waits for the end of this job, or of another one with the same slot. */
+bool
+wake_job_has_waiters(int64 job_id)
+{
+	return pg_atomic_read_u32(&jobq_shared->job_waits[wake_job_slot(job_id)].waiters) > 0;
+}
+
 /* After a commit: wakes the sessions that wait for jobs which the transaction has ended. */
 void
 wake_job_waiters(void)

@@ -51,6 +51,7 @@ wake_note_job(int64 job_id)
 extern void wake_note_drain(DbSlot *db);
 extern bool wake_has_drain(void);
 extern void wake_drained_workers(void);
+extern bool wake_job_has_waiters(int64 job_id);
 extern void wake_job_waiters(void);
 extern void wake_forget(void);
 

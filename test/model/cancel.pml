@@ -58,6 +58,8 @@ proctype Worker(byte i)
 proctype Canceller()
 {
 	bit has_child;
+	byte last, i;
+	bit busy;
 
 #ifdef LOOKS_FIRST
 	has_child = HAS_CHILD(0);
@@ -66,7 +68,24 @@ proctype Canceller()
 	lock(0);
 	has_child = HAS_CHILD(0);
 #endif
-	d_step { state[0] = CANCELLED; members[0] = has_child; locked[0] = 0 };
+	/* The commit goes down until it meets a lock or reaches its limit. */
+	do
+	:: atomic { has_child && !locked[last + 1] -> last++; locked[last] = 1 };
+		has_child = HAS_CHILD(last)
+	:: atomic { has_child && locked[last + 1] -> busy = 1 }; break
+	:: break
+	od;
+	d_step {
+		if :: busy -> itself[last + 1] = 1 :: else -> members[last] = has_child fi;
+		do
+		:: i <= last ->
+			if :: state[i] == LIVE -> state[i] = CANCELLED :: else fi;
+			locked[i] = 0;
+			i++
+		:: else -> break
+		od;
+		skip
+	};
 	over++
 }
 

@@ -226,10 +226,10 @@ CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 $$;
 SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
 	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token'),
-	('dependency', 'job_id on_job ended'),
+	('dependency', 'job_id on_job ended since'),
 	('unresolved', 'seq job_id from_job cancels'),
-	('member', 'batch job_id check_at in_after child'),
-	('outcome', 'job_id ended check_at queue_id state enqueued_by name result error'),
+	('member', 'batch job_id check_at in_after child dropped'),
+	('outcome', 'job_id ended check_at queue_id state enqueued_by name result error revived'),
 	('unique_window', 'queue_id unique_key job_id until since'),
 	('ready', 'seq job_id queue_id attempt lane priority job_tid group_id from_group_seq since leases bytes'),
 	('delayed', 'visible_at job_id queue_id attempt priority job_tid group_id from_group_seq suspended leases'),

@@ -132,6 +132,11 @@ class Server:
                     raise
                 time.sleep(0.0005 + waited / 4)
 
+    def check_nothing_deferred(self):
+        """A walk reaches no limit of a commit, so only a lock can leave work to the scheduler."""
+        left = self.query("SELECT job_id FROM jobq.unresolved")
+        require(not left, 2, f"the commit has left {self.named(left)} to the scheduler")
+
     def check_idle(self):
         idle = self.query(SCHEDULER_IS_IDLE, self.clock_changed)[0][0]
         require(idle, 24, "the scheduler does not finish its work")

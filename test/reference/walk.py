@@ -140,8 +140,10 @@ class Walk:
                     model.apply_effect(job, effect)
                     views.same(f"the state of {job.id}", state, model.state(job), rule=2)
 
-    def settle(self):
+    def settle(self, had_locks=False):
         """Waits for the scheduler, and compares the jobs."""
+        if not self.second and not had_locks:
+            self.server.check_nothing_deferred()
         self.model.now += MOMENT
         if self.second and self.second.conflicts_with_commit(self.model):
             return self.end_second(commits=False)
@@ -248,7 +250,7 @@ class Walk:
         self.server.session = self.server.first
         if commits:
             second.replay(self.model)
-        self.settle()
+        self.settle(had_locks=True)
 
     def drain(self):
         """Rule 24. Only the fixes of problems() may help a job that needs a person."""

@@ -33,6 +33,7 @@ step take     { SELECT take('kids'); }
 step cbegin   { BEGIN; }
 step complete { SELECT jobq.complete(job_id, token) FROM hand WHERE queue = 'kids'; }
 step lock     { SELECT jobq.reschedule(min(job_id), priority => 1) FROM jobq.jobs WHERE queue = 'kids'; }
+step lock_row { SELECT FROM jobq.job WHERE id = (SELECT min(job_id) FROM jobq.jobs WHERE queue = 'kids') FOR KEY SHARE; }
 step ring2    { SELECT status FROM hand h, jobq.await(h.job_id, h.token, ARRAY(SELECT job_id FROM hand WHERE queue = 'q')) WHERE queue = 'kids'; }
 step fix      { SELECT kind, jobq.run_now(ARRAY[(fix_arguments -> 'job_ids' -> 0)::bigint]) FROM jobq.problems('1 h') WHERE fix_function = 'run_now'; }
 step ccommit  { COMMIT; }
@@ -42,7 +43,6 @@ step again    { SELECT cardinality(spawned('second')); }
 step await2   { SELECT status FROM hand h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', jsonb_build_array(jsonb_build_object()))) WHERE queue = 'twin2'; }
 step cancel   { SELECT jobq.cancel(job_id) FROM hand WHERE queue = 'q'; }
 step release  { SELECT jobq.release(job_id, token) FROM hand WHERE queue = 'q'; }
-step one_left { CALL becomes_true($$SELECT states() = 'cancelled ready cancelled' AND NOT EXISTS (SELECT FROM jobq.unresolved WHERE from_job > 0)$$); }
 step settled  { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); }
 
 # The child ends beside await(). Whichever commits last makes the parent ready.
@@ -58,7 +58,8 @@ permutation begin spawn again rollback state verify
 permutation cancel settled begin spawn release commit settled state verify
 
 # A child that is locked does not hold up the others, and is cancelled later.
-permutation spawn await cbegin lock cancel one_left ccommit settled state verify
+permutation spawn await cbegin lock cancel state ccommit settled state verify
+permutation spawn await cbegin lock_row cancel state ccommit settled state verify
 
 # The jobs of one dequeue share a lease. They spawn and wait at the same time without a deadlock.
 permutation twins take2 begin spawn1 await2 await1 commit state verify

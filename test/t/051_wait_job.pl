@@ -96,7 +96,7 @@ subtest 'every end of a job' => sub {
 		my $job = sql(q{SELECT jobq.enqueue('q')});
 		return ($job, "SELECT jobq.delete_jobs(ARRAY[$job])");
 	});
-	woken_ok('a completion without a history', '|', sub {
+	woken_ok('a completion without a history', 'completed|1', sub {
 		my ($job, $token) = take('brief');
 		return ($job, "SELECT jobq.complete($job, $token, '1')");
 	});
