@@ -75,7 +75,7 @@ proctype Canceller()
 	:: atomic { has_child && locked[last + 1] -> busy = 1 }; break
 	:: break
 	od;
-	d_step {
+	atomic {
 		if :: busy -> itself[last + 1] = 1 :: else -> members[last] = has_child fi;
 		do
 		:: i <= last ->
