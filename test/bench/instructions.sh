@@ -50,9 +50,13 @@ cases=(
 	"19 kB: enqueue|jobq_enqueue|1|SELECT jobq.enqueue('large', '<large>')"
 	"19 kB: dequeue|jobq_dequeue|1|INSERT INTO taken SELECT -<n>, ARRAY[job_id], ARRAY[token] FROM jobq.dequeue('large')"
 	"19 kB: complete|jobq_complete|1|SELECT jobq.complete(ids[1], tokens[1]) FROM taken WHERE n = -<n>"
+	"key: enqueue|jobq_enqueue|1|SELECT jobq.enqueue('keyed', '$PAYLOAD', unique_key => 'k<n>')"
+	"key: dequeue|jobq_dequeue|1|INSERT INTO taken SELECT -100 - <n>, ARRAY[job_id], ARRAY[token] FROM jobq.dequeue('keyed')"
+	"key: complete|jobq_complete|1|SELECT jobq.complete(ids[1], tokens[1]) FROM taken WHERE n = -100 - <n>"
 )
 
 setup=(-c "SELECT jobq.create_queue('large', lease => '1 day')") # unlike q, it keeps a history
+setup+=(-c "SELECT jobq.create_queue('keyed', lease => '1 day', keep_completed => '0')")
 if [ "$CASES" = groups ]; then
 	cases=()
 	for kind in ordered parallel; do
