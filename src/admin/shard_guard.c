@@ -18,6 +18,7 @@
 #include "miscadmin.h"
 #include "tcop/pquery.h"
 #include "utils/guc.h"
+#include "utils/varlena.h"
 
 #include "admin/shard_guard.h"
 #include "cache/extension_members.h"
@@ -26,21 +27,36 @@
 #define ROUTER "jobq_router"
 
 /*
+ * Returns true if no schema can come before pg_catalog. Reads the text of search_path, because a
+ * schema that it names can appear at any moment.
+ */
+static bool
+catalog_comes_first(void)
+{
+	List *names;
+
+	if (!SplitIdentifierString(pstrdup(namespace_search_path), ',', &names))
+		return false;
+	for (int i = 0; i < list_length(names); i++)
+		if (strcmp(list_nth(names, i), "pg_catalog") == 0)
+			return i == 0;
+	return true;
+}
+
+/*
  * Called when a name with this schema is looked up. While a query of a router is parsed, raises
  * 42501 if a role without SUPERUSER could decide what its names mean.
  */
 void
 shard_guard_check(Oid schema)
 {
-	Oid first = InvalidOid;
 	Oid unused;
 
 	/* The functions that a query calls, also at its commit, choose their names themselves. */
 	if (strncmp(application_name, ROUTER, strlen(ROUTER)) != 0 || ActivePortal != NULL ||
 		InLocalUserIdChange())
 		return;
-	(void) fetch_search_path_array(&first, 1);
-	if (first != PG_CATALOG_NAMESPACE)
+	if (!catalog_comes_first())
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),
 				 errmsg("the search_path of a shard must not have a schema before pg_catalog"),

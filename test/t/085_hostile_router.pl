@@ -154,6 +154,8 @@ subtest 'to set the search_path of a shard' => sub {
 		ALTER DATABASE shard SET search_path = public, pg_catalog}, 'shard');
 	like(sql($check), qr/must not have a schema before pg_catalog/, 'check() runs no code of the owner, and reports it');
 	is(state_as($superuser, q{SELECT far.enqueue('other')}), '42501', 'a call is refused before its casts');
+	sql('ALTER DATABASE shard SET search_path = absent, pg_catalog');
+	is(state_as($superuser, q{SELECT far.enqueue('other')}), '42501', 'also if the schema does not exist at this moment');
 	sql('ALTER DATABASE shard SET search_path = public');
 	is(sql($check), '', 'a search_path without pg_catalog is harmless');
 	is(state_as($superuser, q{SELECT far.enqueue('other')}), '00000', 'and calls work');
