@@ -862,6 +862,7 @@ class Model:
         if not self.stop(job, lease):
             return "cancelled"
         self.let_wait(job, until)
+        awaited = awaited and {i for i in awaited if not self.jobs[i].end}  # rule 16 can end them
         job.suspended, job.wanted_signals, job.awaited, job.crashes = True, signals, awaited, 0
         if self.setting(job, "on_retry") == "pass":
             job.place = None
