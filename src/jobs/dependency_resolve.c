@@ -239,7 +239,7 @@ read_ended(Resolution *res, DependencyNote *note)
 {
 	QueueInfo *queue = queue_by_id(note->queue_id);
 	bool now = below(res, ended.n, MAX_ENDED) && below(res, res->looks, MAX_LOOKS);
-	bool forgotten = queue == NULL || queue->keep_completed == 0;
+	bool forgotten = queue == NULL || queue->keep_completed < OUTCOME_KEPT;
 	/*
 	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
 	 */

@@ -29,17 +29,11 @@
 #include "transaction/tell_scheduler.h"
 #include "transaction/wake.h"
 
-/*
- * A new row is kept for this long in any case, because the scheduler cannot see dependents that are
- * not committed yet. A transaction relies on a row that has half of this time left.
- */
-#define KEEP_AT_LEAST USECS_PER_HOUR
-
 /* Returns check_at for a new row, and announces it to the task that deletes the row. */
 TimestampTz
 outcome_check_at(TaskId task)
 {
-	TimestampTz at = clock_now() + KEEP_AT_LEAST;
+	TimestampTz at = clock_now() + OUTCOME_KEPT;
 
 	tell_scheduler(task, at);
 	return at;
@@ -219,7 +213,7 @@ find_finished(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 {
 	OutcomeRow row = {0};
 	bool kept = store_outcome_find(snapshot, job_id, &row);
-	bool copy = !kept || row.check_at < clock_now() + KEEP_AT_LEAST / 2;
+	bool copy = !kept || row.check_at < clock_now() + OUTCOME_KEPT / 2;
 
 	if (search->ended.outcome != OUTCOME_NONE)
 	{

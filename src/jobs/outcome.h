@@ -8,6 +8,12 @@
 #include "jobs/dependency.h"
 #include "store/store.h"
 
+/*
+ * A new row is kept for this long in any case, because the scheduler cannot see dependents that are
+ * not committed yet. A transaction relies on a row that has half of this time left.
+ */
+#define OUTCOME_KEPT USECS_PER_HOUR
+
 /* Searches for dependencies, and the one found last. Start with zeros, end with outcome_close(). */
 typedef struct OutcomeSearch
 {

@@ -38,6 +38,8 @@ step states    { SELECT states(); }
 # whoever can continue has been resolved, or ended
 step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs j JOIN jobq.jobs x ON x.payload = '"x"' WHERE j.state = 'pending'
 			AND (x.state = 'completed' OR x.state = 'dead' AND j.payload <> '"wait"'))$$); }
+step brief     { SELECT jobq.alter_queue('q', keep_completed => '1 min'); }
+step forget    { SELECT jobq.purge_queue('q', ARRAY['completed']); }
 step verify    { SELECT * FROM jobq.verify(); }
 
 permutation put2 states done1 states verify
@@ -49,3 +51,5 @@ permutation begin1 fail1 begin2 put2 commit1 commit2 settled states verify
 permutation begin1 done1 put2 rollback1 states done1 states verify
 permutation repeat2 done1 put2 commit2 settled states verify
 permutation repeat2 begin1 done1 put2 commit2 commit1 settled states verify
+# A short history can lose the job before the dependents are committed.
+permutation brief begin2 put2 done1 forget commit2 states verify
