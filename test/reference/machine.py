@@ -189,8 +189,9 @@ def main():
             totals = Walk.totals.copy()
             print(f"difference after {totals['calls']} calls: {found.kind}", flush=True)
             print("\\set ON_ERROR_ROLLBACK on", *shrink(server, options, found).script, sep="\n")
-            print(f"not ok - seed {seed}", flush=True)
             Walk.totals = totals
+        if found:
+            print(f"not ok - seed {seed}: {found.kind}", flush=True)
         seed, passed, failed = seed + 1, passed + (not found), failed + bool(found)
     print(", ".join(f"{n} {what}" for what, n in Walk.totals.items() if isinstance(what, str)))
     print("cells of the table of states that no walk reached:", reach.unreached_cells(Walk.totals))
