@@ -28,6 +28,7 @@
 #include "jobs/group_backlog.h"
 #include "jobs/group_note.h"
 #include "jobs/rate.h"
+#include "jobs/step.h"
 #include "jobs/test_transaction.h"
 #include "shmem/executor_slots.h"
 #include "shmem/test_clock.h"
@@ -52,6 +53,7 @@ write_what_follows(bool prepare)
 		xact_closed = true;
 		return;
 	}
+	step_write_noted_progress(); /* It locks jobs, and they come before queues. */
 	queue_drop_hold_off(prepare);
 	dependency_resolve(prepare, false);
 	xact_closed = true;

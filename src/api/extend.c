@@ -111,47 +111,68 @@ new_end(const Lease *row, int64 lease)
 	return Min(timestamp_add(clock_now(), lease), row->deadline);
 }
 
+/* Finds a lease. Returns false if there is none, or if the user has no privilege on its queue. */
+static bool
+find_lease(LeaseList *list, TokenItems *t)
+{
+	CHECK_FOR_INTERRUPTS();
+	t->lease.token = t->items[0]->token;
+	return store_lease_reread(list->lease, &t->lease) &&
+		   lease_item_allowed(t->items[0], t->lease.queue_id);
+}
+
+/* Notes in shared memory that a lease lasts until `until`. */
+static LeaseExtensionResult
+note_extension(const Lease *row, TimestampTz until)
+{
+	return lease_extension_note(row->token, row->queue_id,
+								Max(row->lease_until, liveness_grace(row)), until,
+								row->extended_late);
+}
+
 /*
- * Finds a lease by its token, and locks it for an update that keeps all of its jobs. Returns
- * TM_Deleted if there is no such lease, or if the current user has no privilege on its queue. If
- * another transaction has locked the row, returns TM_WouldBlock.
+ * Locks a lease for an update, without waiting. Returns as store_lease_lock() does.
+ *
+ * A transaction that has locked a job of a group needs the lease to end it, and this one may wait
+ * for the job next. So the lease counts as locked then, if a note in shared memory can do the work.
  */
 static TM_Result
-lock_lease(LeaseList *list, TokenItems *t)
+lock_lease(StoreTable *leases, Lease *row)
 {
-	TM_Result result;
+	TM_Result result = TM_WouldBlock;
 
-	do
-	{
-		Snapshot snapshot = store_snapshot();
-		bool found = store_lease_find(list->lease, snapshot, t->items[0]->token, &t->lease);
-
-		store_snapshot_done(snapshot);
-		CHECK_FOR_INTERRUPTS();
-		if (!found || !lease_item_allowed(t->items[0], t->lease.queue_id))
-			return TM_Deleted;
-		result = store_lease_lock(list->lease, &t->lease, LEASE_NO_KEY, false);
-	} while (result == TM_Updated);
+	if (row->group_id == 0 || (row->draining && !row->drain_told))
+		return store_lease_lock(leases, row, LEASE_NO_KEY, false);
+	store_guard(leases, row->token);
+	if (!TransactionIdIsValid(store_locker(leases, &row->tid)) ||
+		note_extension(row, row->lease_until) != LEASE_EXTENSION_NOTED)
+		result = store_lease_lock(leases, row, LEASE_NO_KEY, false);
+	store_unguard(leases, row->token);
 	return result;
 }
 
 /*
  * Extends a lease until `until`, although another transaction has locked its row. Returns false if
- * the lease has expired, so that the other transaction may be ending it.
+ * the lease has expired, so that the other transaction may be ending it. expiring says that another
+ * transaction has the expiry lock.
  */
 static bool
-extend_locked(const Lease *row, TimestampTz until)
+extend_locked(StoreTable *leases, const Lease *row, TimestampTz until, bool expiring)
 {
-	switch (lease_extension_note(row->token, row->queue_id,
-								 Max(row->lease_until, liveness_grace(row)), until))
+	LeaseExtensionResult result = note_extension(row, until);
+
+	if (result == LEASE_EXTENSION_TOO_LATE && !expiring)
 	{
-		case LEASE_EXTENSION_NOTED:
-			return true;
-		case LEASE_EXTENSION_TOO_LATE:
-			return false;
-		case LEASE_EXTENSION_FULL:
-			break;
+		Lease newest = *row;
+
+		/* The other one may have extended it. If it rolls back now, the guard keeps the lease. */
+		store_guard(leases, row->token);
+		store_lease_add_uncommitted(leases, &newest);
+		result = note_extension(&newest, until);
+		store_unguard(leases, row->token);
 	}
+	if (result != LEASE_EXTENSION_FULL || until <= row->lease_until)
+		return result != LEASE_EXTENSION_TOO_LATE;
 	ereport(ERROR,
 			(errcode(ERRCODE_LOCK_NOT_AVAILABLE),
 			 errmsg("cannot extend the lease of job " INT64_FORMAT, row->job_ids[0]),
@@ -180,11 +201,51 @@ must_record_heartbeat(const Lease *row, TimestampTz now)
 static bool
 note_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
 {
-	if (Max(until, row->lease_until) < row->deadline || row->extended_late ||
-		now - row->started < row->deadline - now)
+	if (row->extended_late || now - row->started < row->deadline - now ||
+		(Max(until, row->lease_until) < row->deadline &&
+		 lease_extension_until(row->token, NULL) < row->deadline))
 		return false;
 	row->extended_late = true;
 	return true;
+}
+
+/*
+ * Tries once to extend a lease that was found. Returns TM_Ok if its items have their status,
+ * TM_Updated if the row has changed, TM_Deleted if the lease is lost, and TM_WouldBlock if it is
+ * locked and has expired. expiring is as for extend_locked().
+ */
+static TM_Result
+try_extend(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease, bool expiring)
+{
+	TM_Result result = expiring ? TM_WouldBlock : lock_lease(leases, &t->lease);
+	bool locked = result == TM_Ok;
+	TimestampTz until;
+	TimestampTz now;
+	bool changed;
+
+	if (!locked && result != TM_WouldBlock)
+		return result;
+	if (check_items(t, job) == 0)
+		return TM_Ok;
+	until = new_end(&t->lease, lease);
+	now = clock_now();
+	if (until <= now)
+		return TM_Deleted;
+	changed = locked && tell_drain(t);
+	changed |= note_late_heartbeat(&t->lease, until, now);
+	if (until <= t->lease.lease_until && !changed &&
+		!(locked && must_record_heartbeat(&t->lease, now)))
+		return TM_Ok;
+	until = Max(until, t->lease.lease_until);
+	if (!locked && !extend_locked(leases, &t->lease, until, expiring))
+		return TM_WouldBlock;
+	t->lease.lease_until = until;
+	if (t->lease.group_id == 0 && t->lease.session == 0)
+		t->lease.length = until - now;
+	if (locked)
+		(void) store_lease_update(leases, &t->lease);
+	tell_scheduler(TASK_END_EXPIRED_LEASES, until);
+	return TM_Ok;
 }
 
 /*
@@ -201,40 +262,19 @@ note_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
 static void
 extend_lease(LeaseList *list, TokenItems *t, StoreTable *job, int64 lease, int *pauses)
 {
-	for (;;)
+	while (find_lease(list, t))
 	{
-		TM_Result result = lock_lease(list, t);
-		TimestampTz until;
-		TimestampTz now;
-		bool changed;
+		bool shared = lease_is_shared(&t->lease);
+		bool expiring = shared && !store_expiry_try_lock(list->lease, t->lease.token, ShareLock);
+		TM_Result result = try_extend(list->lease, t, job, lease, expiring);
 
-		if (result != TM_Ok && result != TM_WouldBlock)
-			break;
-		if (check_items(t, job) == 0)
+		if (shared && !expiring)
+			store_expiry_unlock(list->lease, t->lease.token, ShareLock);
+		if (result == TM_Ok)
 			return;
-		until = new_end(&t->lease, lease);
-		now = clock_now();
-		if (until <= now)
-			break;
-		changed = result == TM_Ok && tell_drain(t);
-		changed |= result == TM_Ok && note_late_heartbeat(&t->lease, until, now);
-		/* The new version shows the scheduler that the lock is not that of a call under way. */
-		changed |= result == TM_Ok && lease_is_shared(&t->lease) && IsTransactionBlock();
-		if (until <= t->lease.lease_until && !changed &&
-			!(result == TM_Ok && must_record_heartbeat(&t->lease, now)))
-			return;
-		until = Max(until, t->lease.lease_until);
-		if (result == TM_Ok || extend_locked(&t->lease, until))
-		{
-			t->lease.lease_until = until;
-			if (t->lease.group_id == 0 && t->lease.session == 0)
-				t->lease.length = until - now;
-			if (result == TM_Ok)
-				(void) store_lease_update(list->lease, &t->lease);
-			tell_scheduler(TASK_END_EXPIRED_LEASES, until);
-			return;
-		}
-		if (*pauses == 0)
+		if (result == TM_Updated)
+			continue;
+		if (result != TM_WouldBlock || *pauses == 0)
 			break;
 		(*pauses)--;
 		pg_usleep(LATE_PAUSE);

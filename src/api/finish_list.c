@@ -385,7 +385,8 @@ finish_list(const FinishCall *call, LeaseItem *items, int n)
 	JobTables r;
 	Snapshot snapshot;
 
-	lease_acquire(&list, items, n, LEASE_USE_END);
+	lease_acquire(&list, items, n,
+				  call->function == FINISH_COMPLETE ? LEASE_USE_COMPLETE : LEASE_USE_END);
 	DEBUG_POINT("finish-leased");
 	snapshot = store_snapshot();
 	transition_begin(&r);

@@ -31,6 +31,7 @@
 #include "jobs/leaving.h"
 #include "jobs/session_liveness.h"
 #include "jobs/transition.h"
+#include "shmem/lease_extension.h"
 #include "shmem/worker_reports.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
@@ -83,24 +84,21 @@ find_busy(Lease *row, bool lock)
 	return (row->busy == 0 && !(lock && row->stays)) || (any && is_divisible(row));
 }
 
-/*
- * Returns the end of a lease in the version that an open transaction has written, with extend() or
- * cancel(). Returns DT_NOEND if there is no such version.
- */
-static TimestampTz
-uncommitted_end(StoreTable *lease, int64 token)
+/* Returns true if no extension keeps a lease. The caller has its row or its expiry lock. */
+static bool
+has_expired(StoreTable *lease, const Lease *row)
 {
-	TimestampTz end = DT_NOBEGIN;
-	SnapshotData dirty;
-	StoreScan scan;
+	TimestampTz now = clock_now(); /* before liveness_grace(), see lease_extension.c */
+	Lease newest = *row;
 
-	InitDirtySnapshot(dirty);
-	store_scan_id(&scan, lease, INDEX_LEASE_PKEY, &dirty, token);
-	while (store_scan_next(&scan))
-		if (TransactionIdIsValid(dirty.xmin))
-			end = Max(end, DatumGetTimestampTz(slot_value(scan.slot, Anum_lease_lease_until)));
-	store_scan_end(&scan);
-	return TIMESTAMP_IS_NOBEGIN(end) ? DT_NOEND : end;
+	if (row->stays)
+	{
+		store_lease_add_uncommitted(lease, &newest);
+		/* That scan can miss a row that cancel() is updating. */
+		if (newest.lease_until > now || !store_lease_reread(lease, &newest))
+			return false;
+	}
+	return newest.lease_until <= now && liveness_grace(row) <= now;
 }
 
 /*
@@ -111,21 +109,22 @@ static TM_Result
 lock_lease(StoreTable *lease, Lease *row, bool session_ended)
 {
 	TM_Result result;
-	TimestampTz ends;
-	TimestampTz now;
 
 	/* A lock that is of no use would keep the worker from extending or ending the lease. */
 	if (!find_busy(row, false))
 		return TM_WouldBlock;
 	result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, false);
-	row->stays = result == TM_WouldBlock && is_divisible(row);
+	row->stays = result == TM_WouldBlock && is_divisible(row) &&
+				 !TransactionIdIsValid(store_ender(lease, &row->tid)) &&
+				 store_expiry_try_lock(lease, row->token, ExclusiveLock);
 	if (result != TM_Ok && !row->stays)
 		return result;
-	ends = row->stays ? uncommitted_end(lease, row->token) : row->lease_until;
-	now = clock_now(); /* before liveness_grace(), see lease_extension.c */
-	if ((row->stays && TIMESTAMP_IS_NOEND(ends)) ||
-		(!session_ended && (ends > now || liveness_grace(row) > now)) || !find_busy(row, true))
+	if (!(session_ended || has_expired(lease, row)) || !find_busy(row, true))
+	{
+		if (row->stays)
+			store_expiry_unlock(lease, row->token, ExclusiveLock);
 		return TM_WouldBlock;
+	}
 	if (row->stays)
 		(void) store_lease_reread(lease, row); /* Until now, cancel() could set bits. */
 	row->stays |= row->busy != 0;
@@ -333,6 +332,11 @@ end_lease(JobTables *tables, StoreTable *lease, Lease *row, Snapshot snapshot, T
 	QueueInfo *queue = queue_by_id(row->queue_id);
 	int unfinished = 0;
 
+	/* Each extension counts for the question whether this is a timeout or a crash. */
+	if (row->stays)
+		store_lease_add_uncommitted(lease, row);
+	row->lease_until = Max(row->lease_until, lease_extension_until(row->token, NULL));
+	row->extended_late |= lease_extension_was_late(row->token);
 	if (queue && row->group_id > 0)
 		unfinished = end_group_lease(tables, queue, row, snapshot, job);
 	else if (queue)

@@ -241,6 +241,33 @@ lease_listed_items(const TokenItems *t)
 	return n;
 }
 
+/* Returns a bit for each job of a lease that the call may end, or return to its group. */
+static uint64
+jobs_to_end(const TokenItems *t, bool completes)
+{
+	if (t->listed != 0 && t->lease.group_id > 0 && (!completes || t->lease.drain_told))
+		return PG_UINT64_MAX >> (64 - t->lease.njobs);
+	return t->listed;
+}
+
+/* Returns another transaction that has locked one of these jobs, or InvalidTransactionId. */
+static TransactionId
+locker_of_jobs(const TokenItems *t, bool completes)
+{
+	StoreTable *job = store_open(TABLE_JOB);
+	TransactionId locker = InvalidTransactionId;
+	Snapshot snapshot = store_snapshot();
+	uint64 bits = jobs_to_end(t, completes);
+
+	store_make_read_slot(job);
+	for (; bits != 0 && !TransactionIdIsValid(locker); bits &= bits - 1)
+		if (store_lease_job(job, snapshot, &t->lease, pg_rightmost_one_pos64(bits), job->read_slot))
+			locker = store_locker(job, &job->read_slot->tts_tid);
+	store_snapshot_done(snapshot);
+	store_close(job);
+	return locker;
+}
+
 /*
  * Finds one lease, and deletes or locks it if the use requires this. Waits for the lease of a
  * group. For any other lease it waits only with may_wait, because its jobs can end without it.
@@ -259,7 +286,11 @@ acquire_one(LeaseList *list, TokenItems *t, LeaseUse use, bool may_wait)
 		if (!found || lease_listed_items(t) == 0)
 			return;
 		DEBUG_POINT("lease-found");
-		if (use == LEASE_USE_END && lease_listed_items(t) == t->lease.njobs)
+		/* A transaction that has one job of a group may need the lease for the next one. */
+		if (t->lease.group_id > 0 && t->lease.njobs > 1 && use != LEASE_USE_FIND &&
+			store_wait_for(locker_of_jobs(t, use == LEASE_USE_COMPLETE)))
+			continue;
+		if (use >= LEASE_USE_END && lease_listed_items(t) == t->lease.njobs)
 		{
 			result = store_lease_delete(list->lease, &t->lease, may_wait || t->lease.group_id > 0);
 			t->deleted = result == TM_Ok;
@@ -300,15 +331,6 @@ lease_acquire(LeaseList *list, LeaseItem *items, int n, LeaseUse use)
 		CHECK_FOR_INTERRUPTS();
 		acquire_one(list, &list->tokens[i], use, may_wait);
 	}
-}
-
-/* Returns a bit for each job of a lease that the call may end, or return to its group. */
-static uint64
-jobs_to_end(const TokenItems *t, bool completes)
-{
-	if (t->listed != 0 && t->lease.group_id > 0 && (!completes || t->lease.drain_told))
-		return PG_UINT64_MAX >> (64 - t->lease.njobs);
-	return t->listed;
 }
 
 /* Finds those of these jobs that are still active. Returns how many. */

@@ -63,7 +63,8 @@ typedef enum LeaseUse
 {
 	LEASE_USE_FIND, /* keeps its job active: locks nothing */
 	LEASE_USE_OWN,  /* may end jobs later: locks the lease of a group exclusively */
-	LEASE_USE_END   /* ends jobs: the same, but deletes a lease if the pairs name all of its jobs */
+	LEASE_USE_END,  /* ends jobs: the same, but deletes a lease if the pairs name all of its jobs */
+	LEASE_USE_COMPLETE /* the same, but the next jobs of a group stay in the lease */
 } LeaseUse;
 
 /* The pairs of a call, and the leases that they name. */

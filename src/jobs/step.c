@@ -20,6 +20,7 @@
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "utils/memutils.h"
 
 #include "base/guc.h"
 #include "jobs/attempts.h"
@@ -34,6 +35,17 @@ typedef enum StepState
 	STEPS_NONE,
 	STEPS_SOME
 } StepState;
+
+/* Progress that the commit stores, because another transaction had locked the job. */
+typedef struct NotedProgress
+{
+	Lease lease;
+	int position;
+	Jsonb *value;
+	MemoryContextCallback forget;
+} NotedProgress;
+
+static List *noted_progress = NIL; /* in TopTransactionContext */
 
 /*
  * Returns false if no live job of the queue has a row. This transaction has deleted the row of the
@@ -91,11 +103,154 @@ lock_job(const Lease *lease, int position, LeaseLock lock, bool wait, int32 *cos
 	return result;
 }
 
-/* Does the same, and waits for other transactions. Returns false if the job has ended. */
+/*
+ * Returns another transaction that has locked a job or, unless leases is NULL, its lease. Returns
+ * InvalidTransactionId if there is none. Sets *ours if this transaction has one of these locks.
+ */
+static TransactionId
+other_owner(StoreTable *job, StoreTable *leases, const Lease *lease, int position, bool *ours)
+{
+	TransactionId other = InvalidTransactionId;
+	Snapshot snapshot = store_snapshot();
+
+	store_make_read_slot(job);
+	if (store_lease_job(job, snapshot, lease, position, job->read_slot))
+	{
+		*ours = store_is_ours(job, job->read_slot);
+		other = store_locker(job, &job->read_slot->tts_tid);
+	}
+	if (leases)
+	{
+		StoreScan scan;
+
+		store_scan_id(&scan, leases, INDEX_LEASE_PKEY, snapshot, lease->token);
+		if (store_scan_next(&scan))
+		{
+			*ours |= store_is_ours(leases, scan.slot);
+			if (!TransactionIdIsValid(other))
+				other = store_locker(leases, &scan.slot->tts_tid);
+		}
+		store_scan_end(&scan);
+	}
+	store_snapshot_done(snapshot);
+	return other;
+}
+
+/*
+ * Does what lock_job() does, and waits. Returns false if the job has ended.
+ *
+ * A transaction block, and each assert_lease(), takes its first lock only when no other transaction
+ * has any on the job, or on the lease of its group. Two that shared the job could each need a
+ * stronger lock later.
+ */
+static bool
+lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, int32 *cost)
+{
+	StoreTable *job;
+	StoreTable *leases;
+	int64 guard = lease->group_id > 0 ? lease->token : lease->job_ids[position];
+	TM_Result result = TM_WouldBlock;
+	TransactionId other;
+	bool ours = false;
+
+	if (!IsTransactionBlock() && lock != LEASE_KEY_SHARE)
+		return lock_job(lease, position, lock, true, cost) == TM_Ok;
+	job = store_open(TABLE_JOB);
+	leases = lease->group_id > 0 ? store_open(TABLE_LEASE) : NULL;
+	do
+	{
+		store_guard(leases ? leases : job, guard);
+		other = other_owner(job, leases, lease, position, &ours);
+		if (!TransactionIdIsValid(other))
+			result = lock_job(lease, position, lock, false, cost);
+		store_unguard(leases ? leases : job, guard);
+	} while (!ours && store_wait_for(other));
+	store_close(leases);
+	store_close(job);
+	if (result == TM_WouldBlock)
+		result = lock_job(lease, position, lock, true, cost);
+	return result == TM_Ok;
+}
+
+/* Does the same for a caller that does not need the cost. */
 bool
 step_lock_job(const Lease *lease, int position, LeaseLock lock)
 {
-	return lock_job(lease, position, lock, true, NULL) == TM_Ok;
+	return lock_job_in_turn(lease, position, lock, NULL);
+}
+
+static void
+forget_noted_progress(void *arg)
+{
+	noted_progress = NIL;
+}
+
+/* Replaces the progress that the commit stores for a job. value NULL: it stores none. */
+static void
+set_noted_progress(const Lease *lease, int position, const Jsonb *value)
+{
+	MemoryContext before = MemoryContextSwitchTo(TopTransactionContext);
+	ListCell *cell;
+
+	foreach (cell, noted_progress)
+	{
+		NotedProgress *old = lfirst(cell);
+
+		if (old->lease.token == lease->token && old->position == position)
+			noted_progress = foreach_delete_current (noted_progress, cell);
+	}
+	if (value)
+	{
+		NotedProgress *note = palloc(sizeof(NotedProgress));
+
+		*note = (NotedProgress){*lease,
+								position,
+								DatumGetJsonbPCopy(PointerGetDatum(value)),
+								{.func = forget_noted_progress}};
+		MemoryContextRegisterResetCallback(TopTransactionContext, &note->forget);
+		noted_progress = lappend(noted_progress, note);
+	}
+	MemoryContextSwitchTo(before);
+}
+
+/* Stores the noted progress of the jobs that are still active. Call this before the commit. */
+void
+step_write_noted_progress(void)
+{
+	ListCell *cell;
+
+	foreach (cell, noted_progress)
+	{
+		NotedProgress *note = lfirst(cell);
+		Snapshot snapshot = store_snapshot(); /* for values that are stored out of line */
+
+		/* A call that has begun to write since the note counts as the later one. */
+		if (lock_job(&note->lease, note->position, LEASE_KEY_SHARE, true, NULL) == TM_Ok)
+			(void) store_progress_write(note->lease.job_ids[note->position], note->lease.token,
+										note->value, false);
+		store_snapshot_done(snapshot);
+		CommandCounterIncrement();
+	}
+	noted_progress = NIL;
+}
+
+/* Waits for a transaction that is ending a job, without a lock. Returns false if it has ended. */
+static bool
+stays_active(const Lease *lease, int position)
+{
+	StoreTable *job = store_open(TABLE_JOB);
+	bool active;
+
+	store_make_read_slot(job);
+	do
+	{
+		Snapshot snapshot = store_snapshot();
+
+		active = store_lease_job(job, snapshot, lease, position, job->read_slot);
+		store_snapshot_done(snapshot);
+	} while (active && store_wait_for(store_ender(job, &job->read_slot->tts_tid)));
+	store_close(job);
+	return active;
 }
 
 /*
@@ -103,27 +258,29 @@ step_lock_job(const Lease *lease, int position, LeaseLock lock)
  *
  * A worker reports progress on a second connection while the transaction of its handler has locked
  * the job. So a statement that commits at once is content with a key-share lock. It must not wait
- * while it has that, because the other transaction could then not end the job.
+ * while it has that, because the other transaction could then not end the job. The statement can
+ * make more calls, so only its commit takes the lock and stores the value.
  */
 bool
 step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Jsonb *value)
 {
 	int64 job_id = lease->job_ids[position];
 	TM_Result result;
-	bool shares;
 
 	steps_expect(queue);
-	result = lock_job(lease, position, LEASE_NO_KEY, IsTransactionBlock(), NULL);
-	shares = result == TM_WouldBlock;
-	if (shares)
+	if (IsTransactionBlock())
+		result = step_lock_job(lease, position, LEASE_NO_KEY) ? TM_Ok : TM_Deleted;
+	else
+		result = lock_job(lease, position, LEASE_NO_KEY, false, NULL);
+	set_noted_progress(lease, position, result == TM_WouldBlock ? value : NULL);
+	if (result == TM_WouldBlock)
 	{
 		store_progress_wait(job_id);
-		result = lock_job(lease, position, LEASE_KEY_SHARE, true, NULL);
+		return stays_active(lease, position);
 	}
 	if (result != TM_Ok)
 		return false;
-	/* A call that has begun to write since the wait above counts as the later one. */
-	while (!store_progress_write(job_id, lease->token, value, !shares) && !shares)
+	while (!store_progress_write(job_id, lease->token, value, true))
 		store_progress_wait(job_id);
 	return true;
 }
@@ -135,10 +292,10 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 bool
 step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
 {
-	int32 paid;
+	int32 paid = 0;
 
 	steps_expect(queue);
-	if (lock_job(lease, position, LEASE_NO_KEY, true, &paid) != TM_Ok)
+	if (!lock_job_in_turn(lease, position, LEASE_NO_KEY, &paid))
 		return false;
 	paid = store_cost_replace(lease->job_ids[position], lease->token, cost, paid);
 	rate_correct(queue, paid, cost);

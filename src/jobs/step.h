@@ -30,6 +30,7 @@ steps_max_bytes(const QueueInfo *queue)
 extern void steps_expect(QueueInfo *queue);
 extern bool step_write_progress(QueueInfo *queue, const Lease *lease, int position,
 								const Jsonb *value);
+extern void step_write_noted_progress(void);
 extern bool step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost);
 extern bool step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines,
 						   int64 seq);

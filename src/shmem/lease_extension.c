@@ -33,6 +33,9 @@
 /* A note can be in any of so many slots, beginning at the hash of its token. */
 #define PROBES 64
 
+/* For so long after the deadline, a note still tells the scheduler that the worker was alive. */
+#define KEEP_LATE USECS_PER_MINUTE
+
 /* Returns the first slot in which the note of a token can be. */
 static uint32
 first_slot(int64 token)
@@ -42,14 +45,15 @@ first_slot(int64 token)
 
 /*
  * Notes that a lease, which ends at `ends` according to its row, lasts until `until`. Never makes
- * it shorter. The effect does not wait for a commit, and a rollback does not undo it.
+ * it shorter. The effect does not wait for a commit, and a rollback does not undo it. late is
+ * as Lease.extended_late.
  *
  * All databases share the slots. So a queue leaves at least as many of them free as it has, among
  * those where the note can be. Otherwise a single worker could keep all others from extending their
  * leases.
  */
 LeaseExtensionResult
-lease_extension_note(int64 token, int32 queue_id, TimestampTz ends, TimestampTz until)
+lease_extension_note(int64 token, int32 queue_id, TimestampTz ends, TimestampTz until, bool late)
 {
 	LeaseExtension *slot = NULL;
 	LeaseExtensionResult result = LEASE_EXTENSION_NOTED;
@@ -70,6 +74,8 @@ lease_extension_note(int64 token, int32 queue_id, TimestampTz ends, TimestampTz 
 		{
 			slot = e;
 			ends = Max(ends, e->until);
+			until = Max(until, e->until);
+			late |= e->late;
 			ours = -1; /* the lease has a slot already */
 			break;
 		}
@@ -87,11 +93,29 @@ lease_extension_note(int64 token, int32 queue_id, TimestampTz ends, TimestampTz 
 		slot->db_oid = MyDatabaseId;
 		slot->queue_id = queue_id;
 		slot->token = token;
-		slot->until = Max(ends, until);
-		slot->free_from = test_clock_to_server(slot->until);
+		slot->until = until;
+		slot->late = late;
+		slot->free_from = test_clock_to_server(until) + (late ? KEEP_LATE : 0);
 	}
 	LWLockRelease(&jobq_shared->extension_lock);
 	return result;
+}
+
+/* Copies the note of a lease. Returns false if there is none. */
+static bool
+find_note(int64 token, LeaseExtension *note)
+{
+	uint32 first = first_slot(token);
+	bool found = false;
+
+	LWLockAcquire(&jobq_shared->extension_lock, LW_SHARED);
+	for (int i = 0; i < PROBES && !found; i++)
+	{
+		*note = jobq_shared->extensions[(first + i) % LEASE_EXTENSION_SLOTS];
+		found = note->token == token && note->db_oid == MyDatabaseId;
+	}
+	LWLockRelease(&jobq_shared->extension_lock);
+	return found;
 }
 
 /*
@@ -101,20 +125,20 @@ lease_extension_note(int64 token, int32 queue_id, TimestampTz ends, TimestampTz 
 TimestampTz
 lease_extension_until(int64 token, int32 *queue_id)
 {
-	uint32 first = first_slot(token);
-	TimestampTz until = DT_NOBEGIN;
+	LeaseExtension note;
 
-	LWLockAcquire(&jobq_shared->extension_lock, LW_SHARED);
-	for (int i = 0; i < PROBES && TIMESTAMP_IS_NOBEGIN(until); i++)
-	{
-		LeaseExtension *e = &jobq_shared->extensions[(first + i) % LEASE_EXTENSION_SLOTS];
+	if (!find_note(token, &note))
+		return DT_NOBEGIN;
+	if (queue_id)
+		*queue_id = note.queue_id;
+	return note.until;
+}
 
-		if (e->token != token || e->db_oid != MyDatabaseId)
-			continue;
-		until = e->until;
-		if (queue_id)
-			*queue_id = e->queue_id;
-	}
-	LWLockRelease(&jobq_shared->extension_lock);
-	return until;
+/* Returns true if a lease has a note that was made with late. */
+bool
+lease_extension_was_late(int64 token)
+{
+	LeaseExtension note;
+
+	return find_note(token, &note) && note.late;
 }

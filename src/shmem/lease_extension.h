@@ -14,7 +14,8 @@ typedef enum LeaseExtensionResult
 } LeaseExtensionResult;
 
 extern LeaseExtensionResult lease_extension_note(int64 token, int32 queue_id, TimestampTz ends,
-												 TimestampTz until);
+												 TimestampTz until, bool late);
+extern bool lease_extension_was_late(int64 token);
 extern TimestampTz lease_extension_until(int64 token, int32 *queue_id);
 
 #endif

@@ -452,7 +452,8 @@ typedef struct LeaseExtension
 	int32 queue_id;
 	int64 token;
 	TimestampTz until;
-	TimestampTz free_from; /* the same time by the server's clock: then the slot is free */
+	TimestampTz free_from; /* when the slot is free, by the server's clock */
+	bool late;             /* as Lease.extended_late */
 } LeaseExtension;
 
 /* What a worker has said in its latest call of report_worker(); see worker_reports.c. */

@@ -697,6 +697,14 @@ extern TM_Result store_lease_delete(StoreTable *lease, Lease *row, bool wait);
 extern bool store_lease_reread(StoreTable *lease, Lease *row);
 extern bool store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLock lock);
 extern TransactionId store_locker(StoreTable *t, ItemPointer tid);
+extern TransactionId store_ender(StoreTable *t, ItemPointer tid);
+extern bool store_is_ours(StoreTable *t, TupleTableSlot *row);
+extern bool store_wait_for(TransactionId xid);
+extern void store_guard(StoreTable *t, int64 id);
+extern void store_unguard(StoreTable *t, int64 id);
+extern bool store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode);
+extern void store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode);
+extern void store_lease_add_uncommitted(StoreTable *lease, Lease *row);
 
 /* store_lease.c */
 extern void store_lease_fill(TupleTableSlot *slot, const Lease *row);

@@ -178,6 +178,103 @@ store_locker(StoreTable *t, ItemPointer tid)
 	return others.blocker;
 }
 
+/* Does the same for a transaction that has deleted the row, or locked it exclusively. */
+TransactionId
+store_ender(StoreTable *t, ItemPointer tid)
+{
+	Others others;
+
+	(void) check_versions(t, *tid, LEASE_KEY_SHARE, &others);
+	return others.blocker;
+}
+
+/* Returns true if this transaction has locked or written the row in a slot of store_read_slot(). */
+bool
+store_is_ours(StoreTable *t, TupleTableSlot *row)
+{
+	HeapTupleHeader version = ExecFetchSlotHeapTuple(row, false, NULL)->t_data;
+	Others others;
+
+	(void) check_versions(t, row->tts_tid, LEASE_EXCLUSIVE, &others);
+	return others.ours || TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(version));
+}
+
+/* Waits for the end of a transaction. Returns false if xid is InvalidTransactionId. */
+bool
+store_wait_for(TransactionId xid)
+{
+	if (!TransactionIdIsValid(xid))
+		return false;
+	XactLockTableWait(xid, NULL, NULL, XLTW_None);
+	CHECK_FOR_INTERRUPTS();
+	return true;
+}
+
+/* Takes the guard of a row. The caller must wait for no row before store_unguard(). */
+void
+store_guard(StoreTable *t, int64 id)
+{
+	LOCKTAG guard = guard_of(t, id);
+
+	(void) LockAcquire(&guard, ExclusiveLock, false, false);
+}
+
+void
+store_unguard(StoreTable *t, int64 id)
+{
+	LOCKTAG guard = guard_of(t, id);
+
+	(void) LockRelease(&guard, ExclusiveLock, false);
+}
+
+static LOCKTAG
+expiry_of(const StoreTable *lease, int64 token)
+{
+	LOCKTAG tag = guard_of(lease, token);
+
+	tag.locktag_field4 = 1;
+	return tag;
+}
+
+/*
+ * Tries the expiry lock of a shared lease. extend() has it in ShareLock mode during the call. A
+ * transaction that lets jobs expire without a lock on the row keeps it in ExclusiveLock mode.
+ */
+bool
+store_expiry_try_lock(StoreTable *lease, int64 token, LOCKMODE mode)
+{
+	LOCKTAG tag = expiry_of(lease, token);
+
+	return LockAcquire(&tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL;
+}
+
+void
+store_expiry_unlock(StoreTable *lease, int64 token, LOCKMODE mode)
+{
+	LOCKTAG tag = expiry_of(lease, token);
+
+	(void) LockRelease(&tag, mode, false);
+}
+
+/* Adds to *row the extensions in newer versions of the lease, even if they are not committed. */
+void
+store_lease_add_uncommitted(StoreTable *lease, Lease *row)
+{
+	SnapshotData dirty;
+	StoreScan scan;
+	Lease version;
+
+	InitDirtySnapshot(dirty);
+	store_scan_id(&scan, lease, INDEX_LEASE_PKEY, &dirty, row->token);
+	while (store_scan_next(&scan))
+	{
+		store_lease_read(scan.slot, &version);
+		row->lease_until = Max(row->lease_until, version.lease_until);
+		row->extended_late |= version.extended_late;
+	}
+	store_scan_end(&scan);
+}
+
 /* Counts the lock on the row in the slot if another transaction shares it. */
 static inline void
 count_multixact(TupleTableSlot *slot)
@@ -305,12 +402,11 @@ store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLock lock)
 TM_Result
 store_update_guarded(StoreTable *t, int64 id, ItemPointer tid, TupleTableSlot *slot)
 {
-	LOCKTAG guard = guard_of(t, id);
 	TM_Result result;
 
-	(void) LockAcquire(&guard, ExclusiveLock, false, false);
+	store_guard(t, id);
 	result = store_update(t, tid, slot);
-	(void) LockRelease(&guard, ExclusiveLock, false);
+	store_unguard(t, id);
 	return result;
 }
 

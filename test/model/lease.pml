@@ -10,6 +10,7 @@
  *	ALONE	no transaction waits for that of another job
  *	ONCE	a run ends once
  *	KEPT	a job stays in its lease until a transaction that has checked its token is over
+ *	LASTS	no job expires after an extension that has answered "ok" for it
  *	STOPS	a job whose cancel has answered "running" does not wait again
  *
  * src/jobs/README.md has the rules, and variants.txt the option that drops each one.
@@ -33,7 +34,8 @@ Locks held[3];
 byte state[2], ends[2];
 bit expired, in_lease, in_row;	/* the last two: where the cancel of job 0 is stored */
 bit waits_again[2];
-hidden byte ALONE, ONCE, KEPT, STOPS;
+bit expiring, extended;			/* the scheduler has the expiry lock; the newest version has not expired */
+hidden byte ALONE, ONCE, KEPT, LASTS, STOPS;
 
 #define BLOCKS(q, p, row, mode) (q != p && held[row].by[q] + mode > 3)
 #define FREE(p, row, mode) !(BLOCKS(0, p, row, mode) || BLOCKS(1, p, row, mode) || BLOCKS(2, p, row, mode) || BLOCKS(3, p, row, mode))
@@ -44,6 +46,12 @@ hidden byte ALONE, ONCE, KEPT, STOPS;
 inline lock(p, row, mode)
 {
 	atomic { assert(ALONE || !SIBLING_BLOCKS(p, row, mode)); FREE(p, row, mode) -> TAKE(p, row, mode) }
+}
+
+/* The first lock of a transaction that keeps its job active. */
+inline lock_in_turn(p, row, mode)
+{
+	atomic { assert(ALONE || !SIBLING_BLOCKS(p, row, EXCLUSIVE)); FREE(p, row, EXCLUSIVE) -> TAKE(p, row, mode) }
 }
 
 /* In the step of a commit. */
@@ -68,13 +76,16 @@ proctype Session(byte p)
 	cancelled = in_lease;
 	if :: expired || state[j] != ACTIVE -> goto out :: else fi;
 	if
-	:: p != THIRD -> lock(p, j, NO_KEY); kept = state[j] == ACTIVE		/* step */
-	:: p != THIRD ->													/* assert_lease */
+	:: lock_in_turn(p, j, NO_KEY); kept = state[j] == ACTIVE		/* step */
+	:: skip ->														/* assert_lease */
 #ifndef ASSERTS_ONLY_LEASE
-		lock(p, j, KEY_SHARE);
+		lock_in_turn(p, j, KEY_SHARE);
 #endif
 		kept = state[j] == ACTIVE
-	:: atomic { FREE(p, LEASE, NO_KEY) -> TAKE(p, LEASE, NO_KEY) }		/* extend */
+	:: atomic {															/* extend, for long or not */
+			!expiring && FREE(p, LEASE, NO_KEY) -> TAKE(p, LEASE, NO_KEY);
+			if :: extended = 1 :: skip fi
+		}
 	:: skip
 	fi;
 	if
@@ -110,11 +121,15 @@ proctype Canceller()
 #ifdef CANCEL_WAITS_FOR_LEASE
 	lock(THIRD, LEASE, NO_KEY);
 #endif
-	d_step { got = !(FREE(THIRD, 0, NO_KEY)) && FREE(THIRD, LEASE, NO_KEY); if :: got -> TAKE(THIRD, LEASE, NO_KEY) :: else fi };
+	d_step { got = !(FREE(THIRD, 0, NO_KEY)) && FREE(THIRD, 0, KEY_SHARE) && FREE(THIRD, LEASE, NO_KEY); if :: got -> TAKE(THIRD, LEASE, NO_KEY) :: else fi };
 #ifndef CANCEL_LOCKS_NO_JOB
 	d_step { got = got && FREE(THIRD, 0, KEY_SHARE); if :: got -> TAKE(THIRD, 0, KEY_SHARE) :: else fi };
 #endif
-	if :: !got -> lock(THIRD, 0, NO_KEY) :: else fi;
+	if
+	:: !got -> lock(THIRD, 0, NO_KEY)
+	:: d_step { !got && FREE(THIRD, LEASE, NO_KEY) && FREE(THIRD, 0, KEY_SHARE) -> TAKE(THIRD, LEASE, NO_KEY); TAKE(THIRD, 0, KEY_SHARE); got = 1 }
+	:: got
+	fi;
 	if
 	:: state[0] == ACTIVE -> d_step { in_lease = got; in_row = !got; assert(STOPS || !waits_again[0]) }
 	:: else
@@ -127,8 +142,15 @@ proctype Scheduler()
 {
 	bit first, second;
 
-	/* It does without the lease if an open transaction has updated that. */
-	if :: d_step { FREE(SCHEDULER, LEASE, EXCLUSIVE) -> TAKE(SCHEDULER, LEASE, EXCLUSIVE) } :: else fi;
+	/* If another transaction has locked the lease, it takes the expiry lock instead. */
+	if
+	:: d_step { FREE(SCHEDULER, LEASE, EXCLUSIVE) -> TAKE(SCHEDULER, LEASE, EXCLUSIVE) }
+	:: else ->
+#ifndef NO_EXPIRY_LOCK
+		expiring = 1;
+#endif
+	fi;
+	if :: extended -> goto out :: else fi;
 	d_step { first = FREE(SCHEDULER, 0, EXCLUSIVE); if :: first -> TAKE(SCHEDULER, 0, EXCLUSIVE) :: else fi };
 #ifdef EXPIRES_UNLOCKED
 	second = 1;
@@ -136,11 +158,14 @@ proctype Scheduler()
 	d_step { second = FREE(SCHEDULER, 1, EXCLUSIVE); if :: second -> TAKE(SCHEDULER, 1, EXCLUSIVE) :: else fi };
 #endif
 	d_step {
+		assert(LASTS || !extended);
 		if :: first && state[0] == ACTIVE -> end_run(0, in_lease || in_row) :: else fi;
 		if :: second && state[1] == ACTIVE && held[1].by[1] != EXCLUSIVE -> end_run(1, 0) :: else fi;
 		expired = first && second && held[LEASE].by[SCHEDULER] != 0;
 		UNLOCK(SCHEDULER)
-	}
+	};
+out:
+	atomic { expiring = 0; UNLOCK(SCHEDULER) }
 }
 
 init

@@ -4,14 +4,24 @@ setup
 {
 	SELECT jobq.create_queue('q', lease => '1 h', backoff => 'fixed', backoff_base => '1 h');
 	CREATE TABLE hand (job_id bigint, token bigint);
+	CREATE FUNCTION act(call text) RETURNS text LANGUAGE plpgsql AS $$
+	BEGIN EXECUTE format('SELECT jobq.%s FROM hand', call); RETURN 'ok';
+	EXCEPTION WHEN SQLSTATE 'JQ001' THEN RETURN 'lost'; END $$;
 }
-teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq.queue WHERE name = 'q'; DROP TABLE hand; }
+teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq.queue WHERE name = 'q'; DROP TABLE hand; DROP FUNCTION act; }
 
 session worker
+setup          { SET client_min_messages = warning; }
 step plain     { SELECT jobq.enqueue('q', '1') > 0 AS put; }
 step keyed     { SELECT jobq.enqueue('q', '1', unique_key => 'k') > 0 AS put; }
 step grouped   { SELECT jobq.enqueue('q', '1', group_key => 'g') > 0 AS put; }
 step take      { INSERT INTO hand SELECT min(job_id), min(token) FROM jobq.dequeue('q', 2); }
+step both      { SELECT jobq.enqueue('q', '1', group_key => 'g', unique_key => 'k') > 0 AS put; }
+step timed     { SELECT jobq.enqueue('q', '1', timeout => '3 h') > 0 AS put; }
+step batch     { INSERT INTO hand SELECT min(job_id), min(token) FROM jobq.dequeue('q', 2, group_batch => 2); }
+step try1      { SELECT act('step(job_id, token, ''a'')'); }
+step long1     { SELECT jobq.extend(job_id, token, '150 min') FROM hand; }
+step lost1     { SELECT s.status FROM hand, jobq.extend_many(ARRAY[job_id], ARRAY[token]) s; }
 step begin1    { BEGIN; }
 step step1     { SELECT jobq.step(job_id, token, 'a') FROM hand; }
 step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand; }
@@ -38,10 +48,23 @@ step take2     { SELECT count(*) FROM jobq.dequeue('q'); }
 step later2    { SELECT jobq.test_clock('2 h') > now() AS later; }
 step wait2     { SELECT attempt FROM jobq.dequeue('q', 2, wait => '1 min'); }
 step back2     { SELECT jobq.test_clock('0') IS NOT NULL AS back; }
+step assert2   { SELECT act('assert_lease(job_id, token)'); }
+step log2      { SELECT act('log(job_id, token, ''[1]'')') FROM hand; }
+step report2   { SELECT jobq.progress(job_id, token, '20'), act('log(job_id, token, ''[1]'')') FROM hand; }
+step beat2     { SELECT jobq.extend(job_id, token), act('log(job_id, token, ''[1]'')') FROM hand; }
+step extend2   { SELECT jobq.extend(job_id, token, '2 h') FROM hand; }
+step next2     { SELECT jobq.cancel(max(id)) FROM jobq.job; }
 step commit2   { COMMIT; }
 
 session operator
 step drop      { SELECT jobq.drop_queue('q', force => true); }
+step begin3    { BEGIN; }
+step extend3   { SELECT s.status FROM hand, jobq.extend_many(ARRAY[(SELECT max(id) FROM jobq.job)], ARRAY[token]) s; }
+step release3  { SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARRAY[token]) s; }
+step expire3   { SELECT jobq.end_leases(''); }
+step commit3   { COMMIT; }
+step deadline  { SELECT jobq.test_clock('190 min') > now() AS later; }
+step ended     { DO $$ BEGIN WHILE EXISTS (SELECT FROM jobq.lease) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; SELECT error, is_free FROM jobq.failure; }
 step shared    { SELECT multixacts_total > 0 AS counted FROM jobq.database_metrics(); }
 step result    { SELECT payload, state, progress FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; SELECT * FROM jobq.verify(); }
 
@@ -74,3 +97,29 @@ permutation plain take signal2 begin2 signal2 enqueue2 drop(commit2) commit2(*) 
 # The transaction of a worker keeps only its own job in a shared lease.
 permutation plain plain take begin1 assert1 expire2 result complete1 commit1 result
 permutation plain plain take begin1 step1 extend1 later2 wait2 complete1 commit1 back2 result
+permutation plain plain take begin1 complete1 cancel2 expire3 commit1 result
+permutation plain plain take begin1 complete1 lost1 expire3 commit1 result
+
+# Jobs that are leaving a lease without a lock on its row cannot be extended.
+permutation plain plain take begin1 extend1 begin2 expire2 commit1 later2 extend3 commit2 back2 result
+
+# An open extension keeps the lease for a heartbeat, and that makes its end a timeout.
+permutation timed take begin1 long1 later2 extend2 commit1 deadline ended back2 result
+
+# A second connection keeps nothing that the handler needs while it waits for the job.
+permutation plain take begin1 step1 report2 complete1 commit1 result
+permutation plain take begin1 step1 begin2 assert2 complete1 commit1 log2 commit2 result
+permutation plain take begin2 assert2 begin1 step1 log2 commit2 complete1 commit1 result
+permutation grouped take begin1 step1 beat2 complete1 commit1 result
+permutation grouped take begin2 extend2 begin1 step1 log2 commit2 complete1 commit1 result
+
+# A producer cancels the jobs of a group one after the other.
+permutation both grouped batch begin2 cancel2 complete1 next2 commit2 result
+permutation both grouped batch begin2 cancel2 fail1 next2 commit2 result
+permutation both grouped batch begin1 extend1 begin2 cancel2 next2 complete1 commit2 commit1 result
+
+# A handler does not take a job from under a session that has the lease of its group.
+permutation both take begin2 cancel2 release3 begin1 try1(release3) commit2 commit1 result
+
+# A cancel needs the job or the shared lease, whichever is free first.
+permutation plain plain take begin3 extend3 begin1 step1 cancel2 commit3 extend2 fail1 commit1 result
