@@ -197,7 +197,7 @@ has_pending_ticket(StoreTable *delayed, Snapshot snapshot, int64 id)
 		   TIMESTAMP_IS_NOEND(ticket.visible_at);
 }
 
-/* Returns true if a job is pending, and its time to live is not over. */
+/* Returns true if a job is a pending callback, and its time to live is not over. */
 static bool
 is_pending(Look *look, int64 id, int32 queue_id)
 {
@@ -205,6 +205,7 @@ is_pending(Look *look, int64 id, int32 queue_id)
 	Ticket ticket;
 
 	return store_job_fetch(look->job, look->snapshot, id, NULL, look->slot) &&
+		   !slot_attisnull(look->slot, Anum_job_after_dead) &&
 		   !transition_job_expired(look->slot, &now) &&
 		   store_ticket_find(TABLE_DELAYED, look->delayed, look->snapshot, id, queue_id, 0,
 							 &ticket) &&
@@ -220,12 +221,11 @@ static int32
 batch_queue(Look *look, int64 id)
 {
 	int32 queue_id = 0;
-	bool no_batch;
 
 	if (store_job_fetch(look->job, look->snapshot, id, NULL, look->slot))
 	{
-		(void) slot_datum(look->slot, Anum_job_after_dead, &no_batch);
-		if (!no_batch)
+		if (slot_flag(look->slot, Anum_job_dependent) ||
+			!slot_attisnull(look->slot, Anum_job_after_dead))
 			queue_id = DatumGetInt32(slot_value(look->slot, Anum_job_queue_id));
 	}
 	else if (store_ended_find(&look->ended, look->snapshot, id) != OUTCOME_NONE)

@@ -10,7 +10,6 @@
  */
 #include "postgres.h"
 
-#include "catalog/pg_type.h"
 #include "executor/executor.h"
 #include "utils/builtins.h"
 #include "utils/fmgrprotos.h"
@@ -20,7 +19,6 @@
 #include "base/args.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
-#include "cache/spi.h"
 #include "store/store.h"
 
 PG_FUNCTION_INFO_V1(jobq_rerun);
@@ -85,22 +83,13 @@ find_finished(EndedSearch *search, int64 job_id)
 	return queue;
 }
 
-/*
- * Raises 55000 if a finished job had dependencies, or a batch of its own. Any pending job can get
- * members, also one that was not enqueued to wait.
- */
+/* Raises 55000 if a finished job had dependencies, or a batch of its own. */
 static void
 check_independent(TupleTableSlot *row)
 {
-	static SpiStatement members = {
-		.sql =
-			"SELECT FROM jobq.member WHERE batch = $1 AND NOT in_after AND child IS NULL LIMIT 1",
-		.result = SPI_OK_SELECT,
-		.nargs = 1,
-		.argtypes = {INT8OID}};
 	Datum id = slot_value(row, Anum_history_id);
 
-	if (!slot_attisnull(row, Anum_history_dependent) || spi_run_alone(&members, &id, NULL) > 0)
+	if (slot_flag(row, Anum_history_dependent))
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("job " INT64_FORMAT " had dependencies or a batch", DatumGetInt64(id)),

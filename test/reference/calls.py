@@ -211,7 +211,7 @@ def open_batch(d):
 def close_batch(d):
     batches = [job.id for job in d.model.jobs.values() if job.batch_open and not job.removed]
     if not batches or d.maybe(None, 30, True):
-        batches = [job.id for job in d.model.having("pending") if job.had_dependencies]
+        batches = [job.id for job in d.model.having(*WAITING) if job.had_dependencies]
     return "close_batch", {"batch": d.among(batches)}
 
 

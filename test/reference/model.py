@@ -129,6 +129,7 @@ class Job:
     after_dead: str = "wait"
     doomed: bool = False  # a dependency has not completed, and after_dead is cancel
     had_dependencies: bool = False
+    is_callback: bool = False
     members: list = field(default_factory=list)  # and children
     steps: dict = field(default_factory=dict)
     waits: dict = field(default_factory=dict)
@@ -580,7 +581,7 @@ class Model:
         busy = self.is_busy(queue, unique_key) and not overdue
         refuse_if(on_conflict == "replace" and (after or batch or batch_open))
         refuse_if(callback and (self.state(callback) != "pending" or self.waits_for(after, batch)))
-        refuse_if(callback and (not callback.had_dependencies or self.is_overdue(callback)))
+        refuse_if(callback and (not callback.is_callback or self.is_overdue(callback)))
         if on_conflict != "replace" and (busy or reservation):
             other = holder.id if busy else reservation.job
             refuse_if(on_conflict == "error", "42710")
@@ -597,12 +598,12 @@ class Model:
             job = self.make_job(queue, content, key=unique_key, after_dead=after_dead)
             job.open, job.batch_open = set(after), batch_open
             job.had_dependencies = bool(after or batch_open)
+            job.is_callback = batch_open or any(self.jobs[i].end != "completed" for i in after)
             for job_id in after:
                 self.count_end(job, self.jobs[job_id])
         if callback:
             callback.members.append(job.id)
             callback.open.add(job.id)
-            callback.had_dependencies = True
 
         due = min(self.now + delay if run_at is None else run_at, job.created + max_delay)
         if unique_for:
@@ -959,6 +960,7 @@ class Model:
                 job.steps, job.waits, job.has_awaited = {}, {}, False
                 job.signals = [signal for signal in job.signals if not signal.read]
             job.outdated, job.used_attempts, job.crashes, job.expires = False, 0, 0, inf
+            job.is_callback = False
             self.let_wait(job, self.now)
             if job_ids == [job.id]:
                 self.ask_for_place(job)
