@@ -16,11 +16,8 @@
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
-#include "storage/proc.h"
-#include "storage/procarray.h"
 #include "utils/fmgroids.h"
 
-#include "base/subtransaction.h"
 #include "jobs/cancel.h"
 #include "jobs/dependency.h"
 #include "jobs/group_lease.h"
@@ -28,9 +25,6 @@
 #include "jobs/take_waiting.h"
 #include "shmem/executor_slots.h"
 #include "transaction/xact.h"
-
-/* After so many milliseconds, a wait for two transactions first looks at the second one. */
-#define FIRST_LOOK 10
 
 /* Notes in a lease that the job at a position was cancelled. Returns as store_lease_lock() does. */
 static TM_Result
@@ -51,58 +45,7 @@ mark_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 	return result == TM_Ok ? store_lease_update(leases, lease) : result;
 }
 
-/* Returns true if this transaction has locked a job of a lease. */
-static bool
-has_job_of(StoreTable *table, const Lease *lease)
-{
-	TupleTableSlot *job = store_read_slot(table);
-	Snapshot snapshot = store_snapshot();
-	bool has = false;
-
-	for (int i = 0; i < lease->njobs && !has; i++)
-		has = store_lease_job(table, snapshot, lease, i, job) && store_is_ours(table, job);
-	store_snapshot_done(snapshot);
-	ExecDropSingleTupleTableSlot(job);
-	return has;
-}
-
-static bool
-wait_for_one(void *xid)
-{
-	return store_wait_for(*(TransactionId *) xid);
-}
-
-/*
- * Waits until one of two transactions has ended. The server can only wait for one, so this wait is
- * interrupted to look at the other. Its parts get long enough for the server to find a deadlock.
- */
-static void
-wait_for_either(TransactionId first, TransactionId second)
-{
-	int limit = LockTimeout;
-	int64 waited = 0;
-
-	while (TransactionIdIsValid(second) && TransactionIdIsInProgress(second))
-	{
-		int64 part = Min(waited, DeadlockTimeout) * 2 + FIRST_LOOK;
-		ErrorData *error = NULL;
-
-		LockTimeout = (int) Min(part, limit > 0 ? limit - waited : PG_INT32_MAX);
-		(void) subtransaction_run(wait_for_one, &first, &error);
-		LockTimeout = limit;
-		waited += part;
-		if (error == NULL)
-			return;
-		if (error->sqlerrcode != ERRCODE_LOCK_NOT_AVAILABLE || (limit > 0 && waited >= limit))
-			ReThrowError(error);
-		FreeErrorData(error);
-	}
-}
-
-/*
- * Does what mark_in_lease() does, where it belongs for this job: see leaving.c. A transaction that
- * has a job of the lease does not wait for the lease, whose owner may wait for that job.
- */
+/* Does the same where it belongs for this job: see leaving.c. */
 static TM_Result
 mark_cancelled(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 			   TupleTableSlot *job, bool wait)
@@ -110,19 +53,8 @@ mark_cancelled(JobTables *tables, StoreTable *leases, Lease *lease, int position
 	bool has_key = !slot_attisnull(job, Anum_job_unique_key);
 	TM_Result result;
 
-	if (!has_key && !lease_is_shared(lease) && !(wait && has_job_of(tables->job, lease)))
+	if (!has_key && lease->njobs == 1)
 		return mark_in_lease(tables, leases, lease, position, job, wait);
-	if (!has_key && wait && !TransactionIdIsValid(store_ender(tables->job, &job->tts_tid)))
-	{
-		TransactionId of_job = store_locker(tables->job, &job->tts_tid);
-		TransactionId of_lease = store_locker(leases, &lease->tid);
-
-		if (lease_is_shared(lease) && TransactionIdIsValid(of_job) && of_job != of_lease)
-		{
-			wait_for_either(of_job, of_lease);
-			return TM_Updated;
-		}
-	}
 	result = leaving_mark(tables->job, job, wait);
 	if (result == TM_Ok)
 		store_job_set_flag(tables->job, job, Anum_job_cancel_requested);

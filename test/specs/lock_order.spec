@@ -58,11 +58,9 @@ step commit2   { COMMIT; }
 
 session operator
 step drop      { SELECT jobq.drop_queue('q', force => true); }
-step begin3    { BEGIN; }
 step extend3   { SELECT s.status FROM hand, jobq.extend_many(ARRAY[(SELECT max(id) FROM jobq.job)], ARRAY[token]) s; }
 step release3  { SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARRAY[token]) s; }
 step expire3   { SELECT jobq.end_leases(''); }
-step commit3   { COMMIT; }
 step deadline  { SELECT jobq.test_clock('190 min') > now() AS later; }
 step ended     { DO $$ BEGIN WHILE EXISTS (SELECT FROM jobq.lease) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; SELECT error, is_free FROM jobq.failure; }
 step shared    { SELECT multixacts_total > 0 AS counted FROM jobq.database_metrics(); }
@@ -116,10 +114,8 @@ permutation grouped take begin2 extend2 begin1 step1 log2 commit2 complete1 comm
 # A producer cancels the jobs of a group one after the other.
 permutation both grouped batch begin2 cancel2 complete1 next2 commit2 result
 permutation both grouped batch begin2 cancel2 fail1 next2 commit2 result
+permutation both grouped batch begin1 step1 begin2 next2 cancel2 complete1 commit1 commit2 result
 permutation both grouped batch begin1 extend1 begin2 cancel2 next2 complete1 commit2 commit1 result
 
 # A handler does not take a job from under a session that has the lease of its group.
 permutation both take begin2 cancel2 release3 begin1 try1(release3) commit2 commit1 result
-
-# A cancel needs the job or the shared lease, whichever is free first.
-permutation plain plain take begin3 extend3 begin1 step1 cancel2 commit3 extend2 fail1 commit1 result
