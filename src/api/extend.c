@@ -141,7 +141,7 @@ lock_lease(StoreTable *leases, Lease *row)
 {
 	TM_Result result = TM_WouldBlock;
 
-	if (row->group_id == 0 || (row->draining && !row->drain_told))
+	if (row->group_id == 0)
 		return store_lease_lock(leases, row, LEASE_NO_KEY, false);
 	store_guard(leases, row->token);
 	if (!TransactionIdIsValid(store_locker(leases, &row->tid)) ||

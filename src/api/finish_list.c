@@ -35,6 +35,7 @@
 #include "jobs/late_completion.h"
 #include "jobs/lease.h"
 #include "jobs/leaving.h"
+#include "jobs/step.h"
 #include "jobs/transition.h"
 #include "transaction/xact.h"
 
@@ -385,6 +386,7 @@ finish_list(const FinishCall *call, LeaseItem *items, int n)
 	JobTables r;
 	Snapshot snapshot;
 
+	step_write_noted_progress();
 	lease_acquire(&list, items, n,
 				  call->function == FINISH_COMPLETE ? LEASE_USE_COMPLETE : LEASE_USE_END);
 	DEBUG_POINT("finish-leased");

@@ -213,7 +213,10 @@ set_noted_progress(const Lease *lease, int position, const Jsonb *value)
 	MemoryContextSwitchTo(before);
 }
 
-/* Stores the noted progress of the jobs that are still active. Call this before the commit. */
+/*
+ * Stores the noted progress of the jobs that are still active. Call this before the commit, and
+ * before a job ends.
+ */
 void
 step_write_noted_progress(void)
 {
@@ -270,6 +273,8 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 	steps_expect(queue);
 	if (IsTransactionBlock())
 		result = step_lock_job(lease, position, LEASE_NO_KEY) ? TM_Ok : TM_Deleted;
+	else if (noted_progress != NIL)
+		result = TM_WouldBlock; /* The jobs must be locked in the order of the calls. */
 	else
 		result = lock_job(lease, position, LEASE_NO_KEY, false, NULL);
 	set_noted_progress(lease, position, result == TM_WouldBlock ? value : NULL);

@@ -17,6 +17,8 @@
  * the owner of the row lock may need the guard again. The exception is a wait for a transaction
  * that has just deleted the row: a deletion is atomic and needs no guard.
  *
+ * The guard has only one mode, so that its owner gets it again even while others wait for it.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
@@ -289,7 +291,6 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
 			 LeaseLock lock, bool wait)
 {
 	LOCKTAG guard = guard_of(t, id);
-	LOCKMODE guard_mode = lock == LEASE_EXCLUSIVE ? ExclusiveLock : ShareLock;
 	LockTupleMode mode = lock == LEASE_EXCLUSIVE ? LockTupleExclusive : LockTupleKeyShare;
 
 	if (lock == LEASE_NO_KEY)
@@ -305,12 +306,12 @@ lock_guarded(StoreTable *t, int64 id, ItemPointerData tid, Snapshot snapshot, Tu
 		Others others;
 		TM_Result result;
 
-		if (LockAcquire(&guard, guard_mode, false, !wait) == LOCKACQUIRE_NOT_AVAIL)
+		if (LockAcquire(&guard, ExclusiveLock, false, !wait) == LOCKACQUIRE_NOT_AVAIL)
 			return TM_WouldBlock;
 		result = check_versions(t, tid, lock, &others);
 		if (result == TM_Ok)
 			result = store_lock(t, &tid, snapshot, slot, mode, false);
-		(void) LockRelease(&guard, guard_mode, false);
+		(void) LockRelease(&guard, ExclusiveLock, false);
 		if (result == TM_Ok)
 			count_multixact(slot);
 		if (result != TM_WouldBlock || !wait)

@@ -20,6 +20,7 @@ step both      { SELECT jobq.enqueue('q', '1', group_key => 'g', unique_key => '
 step timed     { SELECT jobq.enqueue('q', '1', timeout => '3 h') > 0 AS put; }
 step batch     { INSERT INTO hand SELECT min(job_id), min(token) FROM jobq.dequeue('q', 2, group_batch => 2); }
 step try1      { SELECT act('step(job_id, token, ''a'')'); }
+step finish1   { SELECT jobq.progress(job_id, token, '100'), jobq.complete(job_id, token) FROM hand; }
 step long1     { SELECT jobq.extend(job_id, token, '150 min') FROM hand; }
 step lost1     { SELECT s.status FROM hand, jobq.extend_many(ARRAY[job_id], ARRAY[token]) s; }
 step begin1    { BEGIN; }
@@ -119,3 +120,6 @@ permutation both grouped batch begin1 extend1 begin2 cancel2 next2 complete1 com
 
 # A handler does not take a job from under a session that has the lease of its group.
 permutation both take begin2 cancel2 release3 begin1 try1(release3) commit2 commit1 result
+
+# Progress that has passed a lock is stored before its statement ends the job.
+permutation keyed take begin2 cancel2 finish1 commit2 result
