@@ -294,7 +294,7 @@ add_lockers(List *lockers, JobqTable which, int32 id)
 		CHECK_FOR_INTERRUPTS();
 		if (DatumGetInt32(slot_value(slot, column)) != id)
 			continue;
-		xid = store_locker(table, &slot->tts_tid);
+		xid = store_blocker(table, &slot->tts_tid, LEASE_EXCLUSIVE);
 		if (TransactionIdIsValid(xid))
 			lockers = list_append_unique_oid(lockers, xid);
 	}

@@ -144,7 +144,7 @@ lock_lease(StoreTable *leases, Lease *row)
 	if (row->group_id == 0)
 		return store_lease_lock(leases, row, LEASE_NO_KEY, false);
 	store_guard(leases, row->token);
-	if (!TransactionIdIsValid(store_locker(leases, &row->tid)) ||
+	if (!TransactionIdIsValid(store_blocker(leases, &row->tid, LEASE_EXCLUSIVE)) ||
 		note_extension(row, row->lease_until) != LEASE_EXTENSION_NOTED)
 		result = store_lease_lock(leases, row, LEASE_NO_KEY, false);
 	store_unguard(leases, row->token);

@@ -31,7 +31,7 @@ static TM_Result
 mark_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 			  TupleTableSlot *job, bool wait)
 {
-	TransactionId ender = store_ender(tables->job, &job->tts_tid);
+	TransactionId ender = store_blocker(tables->job, &job->tts_tid, LEASE_KEY_SHARE);
 	TM_Result result;
 
 	/* The lock on the lease would be of no use. */

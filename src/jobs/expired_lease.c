@@ -73,7 +73,7 @@ find_busy(Lease *row, bool lock)
 		if (!store_lease_job(table, snapshot, row, i, job))
 			continue;
 		if (lock ? store_lease_lock_job(table, row, i, job, LEASE_EXCLUSIVE, false) == TM_WouldBlock
-				 : TransactionIdIsValid(store_locker(table, &job->tts_tid)))
+				 : TransactionIdIsValid(store_blocker(table, &job->tts_tid, LEASE_EXCLUSIVE)))
 			row->busy |= UINT64CONST(1) << i;
 		else
 			any = true;
@@ -115,7 +115,7 @@ lock_lease(StoreTable *lease, Lease *row, bool session_ended)
 		return TM_WouldBlock;
 	result = store_lease_lock(lease, row, LEASE_EXCLUSIVE, false);
 	row->stays = result == TM_WouldBlock && is_divisible(row) &&
-				 !TransactionIdIsValid(store_ender(lease, &row->tid)) &&
+				 !TransactionIdIsValid(store_blocker(lease, &row->tid, LEASE_KEY_SHARE)) &&
 				 store_expiry_try_lock(lease, row->token, ExclusiveLock);
 	if (result != TM_Ok && !row->stays)
 		return result;

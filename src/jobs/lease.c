@@ -262,7 +262,7 @@ locker_of_jobs(const TokenItems *t, bool completes)
 	store_make_read_slot(job);
 	for (; bits != 0 && !TransactionIdIsValid(locker); bits &= bits - 1)
 		if (store_lease_job(job, snapshot, &t->lease, pg_rightmost_one_pos64(bits), job->read_slot))
-			locker = store_locker(job, &job->read_slot->tts_tid);
+			locker = store_blocker(job, &job->read_slot->tts_tid, LEASE_EXCLUSIVE);
 	store_snapshot_done(snapshot);
 	store_close(job);
 	return locker;

@@ -104,8 +104,9 @@ lock_job(const Lease *lease, int position, LeaseLock lock, bool wait, int32 *cos
 }
 
 /*
- * Returns another transaction that has locked a job or, unless leases is NULL, its lease. Returns
- * InvalidTransactionId if there is none. Sets *ours if this transaction has one of these locks.
+ * Returns another transaction that has more than a key-share lock on a job or, unless leases is
+ * NULL, on its lease. Returns InvalidTransactionId if there is none. Sets *ours if this transaction
+ * has any lock on one of them.
  */
 static TransactionId
 other_owner(StoreTable *job, StoreTable *leases, const Lease *lease, int position, bool *ours)
@@ -117,7 +118,7 @@ other_owner(StoreTable *job, StoreTable *leases, const Lease *lease, int positio
 	if (store_lease_job(job, snapshot, lease, position, job->read_slot))
 	{
 		*ours = store_is_ours(job, job->read_slot);
-		other = store_locker(job, &job->read_slot->tts_tid);
+		other = store_blocker(job, &job->read_slot->tts_tid, LEASE_NO_KEY);
 	}
 	if (leases)
 	{
@@ -128,7 +129,7 @@ other_owner(StoreTable *job, StoreTable *leases, const Lease *lease, int positio
 		{
 			*ours |= store_is_ours(leases, scan.slot);
 			if (!TransactionIdIsValid(other))
-				other = store_locker(leases, &scan.slot->tts_tid);
+				other = store_blocker(leases, &scan.slot->tts_tid, LEASE_NO_KEY);
 		}
 		store_scan_end(&scan);
 	}
@@ -140,8 +141,8 @@ other_owner(StoreTable *job, StoreTable *leases, const Lease *lease, int positio
  * Does what lock_job() does, and waits. Returns false if the job has ended.
  *
  * A transaction block, and each assert_lease(), takes its first lock only when no other transaction
- * has any on the job, or on the lease of its group. Two that shared the job could each need a
- * stronger lock later.
+ * is changing the job, or the lease of its group. Otherwise each could need the other's lock later.
+ * None waits for assert_lease(), because a handler that has called it can use a second connection.
  */
 static bool
 lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, int32 *cost)
@@ -251,7 +252,8 @@ stays_active(const Lease *lease, int position)
 
 		active = store_lease_job(job, snapshot, lease, position, job->read_slot);
 		store_snapshot_done(snapshot);
-	} while (active && store_wait_for(store_ender(job, &job->read_slot->tts_tid)));
+	} while (active &&
+			 store_wait_for(store_blocker(job, &job->read_slot->tts_tid, LEASE_KEY_SHARE)));
 	store_close(job);
 	return active;
 }

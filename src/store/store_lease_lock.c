@@ -78,23 +78,32 @@ note_other(Others *others, TransactionId xid, bool conflicts, bool wrote)
 		others->blocker = xid;
 }
 
-/* Examines a version for a key-share or an exclusive lock. The caller has locked its page. */
+/* Returns true if a lock conflicts with one that is exclusive, key-share, or neither. */
+static inline bool
+locks_conflict(LeaseLock lock, bool exclusive, bool key_share)
+{
+	return exclusive || lock == LEASE_EXCLUSIVE || (lock == LEASE_NO_KEY && !key_share);
+}
+
+/* Examines a version for a lock. The caller has locked its page. */
 static Others
 others_of(HeapTupleHeader version, LeaseLock lock)
 {
 	TransactionId xmax = HeapTupleHeaderGetRawXmax(version);
 	bool only_locked = HEAP_XMAX_IS_LOCKED_ONLY(version->t_infomask);
-	bool exclusive = lock == LEASE_EXCLUSIVE;
 	bool keys = (version->t_infomask2 & HEAP_KEYS_UPDATED) != 0;
 	Others others = {0};
 	MultiXactMember *members;
 	int n;
 
-	if ((version->t_infomask & HEAP_XMAX_INVALID) || (only_locked && !exclusive && !keys))
+	if ((version->t_infomask & HEAP_XMAX_INVALID) ||
+		(only_locked && lock == LEASE_KEY_SHARE && !keys))
 		return others;
 	if ((version->t_infomask & HEAP_XMAX_IS_MULTI) == 0)
 	{
-		note_other(&others, xmax, exclusive || keys, !only_locked);
+		bool key_share = only_locked && HEAP_XMAX_IS_KEYSHR_LOCKED(version->t_infomask);
+
+		note_other(&others, xmax, locks_conflict(lock, keys, key_share), !only_locked);
 		return others;
 	}
 	n = GetMultiXactIdMembers(xmax, &members, false, only_locked);
@@ -103,7 +112,9 @@ others_of(HeapTupleHeader version, LeaseLock lock)
 		MultiXactStatus status = members[i].status;
 
 		keys = status == MultiXactStatusForUpdate || status == MultiXactStatusUpdate;
-		note_other(&others, members[i].xid, exclusive || keys, ISUPDATE_from_mxstatus(status));
+		note_other(&others, members[i].xid,
+				   locks_conflict(lock, keys, status == MultiXactStatusForKeyShare),
+				   ISUPDATE_from_mxstatus(status));
 	}
 	if (n > 0)
 		pfree(members);
@@ -168,25 +179,16 @@ wait_for_others(StoreTable *t, ItemPointer tid, LeaseLock lock, const Others *ot
 }
 
 /*
- * Returns another open transaction that has locked or changed the row at tid, or else
- * InvalidTransactionId. Locks nothing.
+ * Returns another open transaction for which this lock on the row at tid would wait, or else
+ * InvalidTransactionId. Locks nothing. An exclusive lock waits for all others, and a key-share lock
+ * only for a transaction that ends the job or the lease.
  */
 TransactionId
-store_locker(StoreTable *t, ItemPointer tid)
+store_blocker(StoreTable *t, ItemPointer tid, LeaseLock lock)
 {
 	Others others;
 
-	(void) check_versions(t, *tid, LEASE_EXCLUSIVE, &others);
-	return others.blocker;
-}
-
-/* Does the same for a transaction that has deleted the row, or locked it exclusively. */
-TransactionId
-store_ender(StoreTable *t, ItemPointer tid)
-{
-	Others others;
-
-	(void) check_versions(t, *tid, LEASE_KEY_SHARE, &others);
+	(void) check_versions(t, *tid, lock, &others);
 	return others.blocker;
 }
 

@@ -108,7 +108,6 @@ permutation timed take begin1 long1 later2 extend2 commit1 deadline ended back2 
 # A second connection keeps nothing that the handler needs while it waits for the job.
 permutation plain take begin1 step1 report2 complete1 commit1 result
 permutation plain take begin1 step1 begin2 assert2 complete1 commit1 log2 commit2 result
-permutation plain take begin2 assert2 begin1 step1 log2 commit2 complete1 commit1 result
 permutation grouped take begin1 step1 beat2 complete1 commit1 result
 permutation grouped take begin2 extend2 begin1 step1 log2 commit2 complete1 commit1 result
 
@@ -123,3 +122,7 @@ permutation both take begin2 cancel2 release3 begin1 try1(release3) commit2 comm
 
 # Progress that has passed a lock is stored before its statement ends the job.
 permutation keyed take begin2 cancel2 finish1 commit2 result
+
+# A handler that has asserted its lease does not wait for its second connection.
+permutation plain take begin2 assert2 begin1 step1 commit1 log2 commit2 result
+permutation grouped take begin2 assert2 begin1 step1 commit1 log2 commit2 result

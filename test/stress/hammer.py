@@ -157,6 +157,12 @@ BEGIN
 			EXCEPTION
 				WHEN SQLSTATE 'JQ001' THEN
 					INSERT INTO stress.done SELECT job_id FROM jobq.complete_many(ids, tokens) WHERE status = 'ok';
+				WHEN deadlock_detected THEN
+					IF ids[1] & 1 = 1 THEN
+						RAISE;
+					END IF;
+					-- another one has asserted the same job, and both would end it
+					INSERT INTO stress.shared SELECT * FROM unnest(ids, tokens);
 			END;
 		ELSE
 			INSERT INTO stress.done SELECT job_id FROM jobq.complete_many(ids, tokens) WHERE status = 'ok';
