@@ -457,7 +457,7 @@ static void
 empty_queue(Drop *drop)
 {
 	int timeout = LockTimeout;
-	ErrorData *error;
+	ErrorData *error = NULL;
 
 	drop->patience = Max(DeadlockTimeout / 16, 1);
 	do
