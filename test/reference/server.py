@@ -30,9 +30,11 @@ COLUMNS = {
     **dict.fromkeys(["complete_many", "fail_many", "release_many", "extend_many"], "status"),
 }
 
-# This query reads internal tables, but it only says when to compare, and not what.
+# This query reads internal tables, but it only says when to compare, and not what. While a
+# second transaction is open ($2), the scheduler keeps looking at the groups that it has locked.
 SCHEDULER_IS_IDLE = """
-    SELECT NOT EXISTS (SELECT FROM jobq.delayed WHERE visible_at < (SELECT jobq.clock() + '1 min'))
+    SELECT NOT EXISTS (SELECT FROM jobq.delayed WHERE visible_at < (SELECT jobq.clock() + '1 min')
+            AND ($2 AND group_id NOT IN (0, job_id) AND coalesce(leases, 0) = 0) IS NOT TRUE)
         AND NOT EXISTS (SELECT FROM jobq.unresolved)
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'jobq scheduler'
             AND wait_event_type = 'Extension' AND state_change > $1)"""
@@ -138,7 +140,8 @@ class Server:
         require(not left, 2, f"the commit has left {self.named(left)} to the scheduler")
 
     def check_idle(self):
-        idle = self.query(SCHEDULER_IS_IDLE, self.clock_changed)[0][0]
+        second_is_open = bool(self.second.cursor.connection.info.transaction_status)
+        idle = self.query(SCHEDULER_IS_IDLE, self.clock_changed, second_is_open)[0][0]
         require(idle, 24, "the scheduler does not finish its work")
 
     def write(self, line):
