@@ -91,7 +91,7 @@ subtest 'a lease in use is not ended, an abandoned one is' => sub {
 	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 1 FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'busy')},
 		'the other lease is ended, past the one in use');
-	is(sql(q{SELECT count(*) FROM jobq.ready WHERE lane = 0}), '2', 'its two jobs are back');
+	becomes(q{SELECT count(*) = 3 FROM jobq.ready WHERE lane = 0}, 'only the locked job is not back');
 	$worker->query('COMMIT');
 	becomes(q{SELECT count(*) = 0 FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'busy')},
 		'then the first one too');
