@@ -8,15 +8,17 @@
  * member that is locked, and one that says where it has reached its limit. The scheduler continues
  * in the same way, in small transactions. The rows are the whole state, so a crash loses nothing.
  *
+ * A cancellation does not change a dead member, so it must spare one that was redriven after it
+ * began. Its rows and notes carry this moment to all levels as "since", a number from the ids of
+ * jobs. outcome_revive() takes such a number for the redrive.
+ *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
-#include "access/stratnum.h"
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
-#include "utils/fmgroids.h"
 
 #include "jobs/cancel.h"
 #include "jobs/dependency.h"
@@ -152,22 +154,37 @@ cancel_live(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, Snapshot s
 }
 
 /*
+ * If a job was redriven after a cancellation began, returns the id from which on its children are
+ * those of the new run. Otherwise returns PG_INT64_MAX.
+ */
+int64
+cancel_spared_from(Snapshot snapshot, int64 id, int64 since)
+{
+	int64 revived = since == CANCEL_NOW ? 0 : store_outcome_revived(snapshot, id);
+
+	return revived > since ? revived : PG_INT64_MAX;
+}
+
+/*
  * Cancels a member, and notes that the commit must cancel its own members, even if it has ended.
  * Returns false if it is locked. slot is for the row of the job.
  */
 bool
-cancel_member_now(JobTables *tables, TupleTableSlot *slot, int64 id)
+cancel_member_now(JobTables *tables, TupleTableSlot *slot, int64 id, int64 since)
 {
 	Snapshot snapshot = store_snapshot();
 	QueueInfo *queue = NULL;
+	int first_note = dependency_notes.n;
 	bool done = true;
 
 	if (store_job_fetch(tables->job, snapshot, id, NULL, slot))
 		queue = queue_by_id(DatumGetInt32(slot_value(slot, Anum_job_queue_id)));
-	if (queue)
+	if (queue && cancel_spared_from(snapshot, id, since) == PG_INT64_MAX)
 		done = cancel_live(tables, queue, slot, snapshot);
 	else
 		dependency_cancel_members(id, false);
+	for (int i = first_note; i < dependency_notes.n; i++)
+		DEPENDENCY_NOTE(i)->since = since;
 	store_snapshot_done(snapshot);
 	CommandCounterIncrement(); /* The next job can be in the same lease. */
 	return done;
@@ -179,6 +196,7 @@ typedef struct Cancelling
 	CancelWork *work;
 	JobTables tables;
 	TupleTableSlot *job;
+	int64 since; /* of the present row */
 } Cancelling;
 
 /* Cancels a member, or leaves it for later. Returns true in the first case. */
@@ -186,9 +204,9 @@ static bool
 cancel_member(Cancelling *c, int64 id)
 {
 	if ((c->work->begin_job == NULL || c->work->begin_job(id)) &&
-		cancel_member_now(&c->tables, c->job, id))
+		cancel_member_now(&c->tables, c->job, id, c->since))
 		return true;
-	dependency_cancel_later(id, 0);
+	dependency_cancel_later(id, 0, c->since);
 	c->work->locked = true;
 	return false;
 }
@@ -199,6 +217,7 @@ cancel_batch(Cancelling *c, Snapshot snapshot, int64 batch, int64 from_job)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
 	StoreScan scan;
+	int64 spared = cancel_spared_from(snapshot, batch, c->since);
 	int seen = 0;
 
 	store_members_scan(&scan, member, snapshot, batch, from_job);
@@ -207,10 +226,12 @@ cancel_batch(Cancelling *c, Snapshot snapshot, int64 batch, int64 from_job)
 		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
 
 		CHECK_FOR_INTERRUPTS();
+		if (id >= spared)
+			break;
 		/* The caller has counted the first one. */
 		if (seen++ > 0 && c->work->capacity-- <= 0)
 		{
-			dependency_cancel_later(batch, id);
+			dependency_cancel_later(batch, id, c->since);
 			break;
 		}
 		if (!DatumGetBool(slot_value(scan.slot, Anum_member_in_after)))
@@ -228,6 +249,7 @@ carry_out(Cancelling *c, Snapshot snapshot, TupleTableSlot *row)
 	bool itself;
 	int64 from_job = DatumGetInt64(slot_datum(row, Anum_unresolved_from_job, &itself));
 
+	c->since = DatumGetInt64(slot_value(row, Anum_unresolved_since));
 	c->work->capacity--;
 	if (!itself)
 		cancel_batch(c, snapshot, id, from_job);
@@ -245,13 +267,11 @@ cancel_some_members(CancelWork *work)
 	StoreTable *unresolved = store_open(TABLE_UNRESOLVED);
 	Snapshot snapshot = store_snapshot();
 	Cancelling c = {.work = work};
-	ScanKeyData key;
 	StoreScan scan;
 
 	transition_begin(&c.tables);
 	c.job = store_read_slot(c.tables.job);
-	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_BOOLEQ, BoolGetDatum(true));
-	store_scan_begin(&scan, unresolved, INDEX_UNRESOLVED_SEQ, snapshot, &key, 1);
+	store_cancels_scan(&scan, unresolved, snapshot);
 	while (work->capacity > 0 && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();

@@ -20,7 +20,8 @@ typedef struct CancelWork
 extern bool cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 						  TupleTableSlot *job, bool wait);
 extern bool cancel_dead(StoreTable *table, QueueInfo *queue, TupleTableSlot *dead);
-extern bool cancel_member_now(JobTables *tables, TupleTableSlot *slot, int64 id);
+extern bool cancel_member_now(JobTables *tables, TupleTableSlot *slot, int64 id, int64 since);
+extern int64 cancel_spared_from(Snapshot snapshot, int64 id, int64 since);
 extern void cancel_some_members(CancelWork *work);
 
 #endif

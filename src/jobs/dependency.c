@@ -57,6 +57,7 @@ new_note(DependencyKind kind, int64 job)
 	note->subid = GetCurrentSubTransactionId();
 	note->kind = kind;
 	note->job = job;
+	note->since = CANCEL_NOW;
 	return note;
 }
 
@@ -122,11 +123,12 @@ dependency_delete_rows(int64 job_id)
 
 /* Leaves the members of a job from an id on to be cancelled, or with 0 the job itself. */
 void
-dependency_cancel_later(int64 job, int64 from_job)
+dependency_cancel_later(int64 job, int64 from_job, int64 since)
 {
 	StoreTable *unresolved = store_open(TABLE_UNRESOLVED);
+	int64 seq = id_allocate(installation_db());
 
-	store_unresolved_insert(unresolved, id_allocate(installation_db()), job, from_job, true);
+	store_unresolved_insert(unresolved, seq, job, from_job, Min(since, seq));
 	store_close(unresolved);
 }
 

@@ -20,6 +20,9 @@ typedef enum DependencyKind
 	DEPENDENCY_CLOSE   /* the batch job was closed */
 } DependencyKind;
 
+/* The value of "since" for a cancellation that begins with this commit: see cancel.c. */
+#define CANCEL_NOW PG_INT64_MAX
+
 typedef struct DependencyNote
 {
 	SubTransactionId subid;
@@ -29,6 +32,7 @@ typedef struct DependencyNote
 	CommandId died_in; /* ENDED: the command in which the job has died, if it has */
 	bool outcome_kept; /* ENDED: jobq.outcome has this end already */
 	QueueSlot *slot;   /* ENDED: of queue_id. NULL: the queue has none */
+	int64 since;       /* CANCEL: when the cancellation has begun */
 	int64 job;
 	union
 	{
@@ -57,7 +61,7 @@ dependency_left(TupleTableSlot *job)
 }
 
 extern void dependency_delete_rows(int64 job_id);
-extern void dependency_cancel_later(int64 job, int64 from_job);
+extern void dependency_cancel_later(int64 job, int64 from_job, int64 since);
 extern void dependency_cancel_members(int64 job, bool may_be_batch);
 extern void dependency_watch(QueueInfo *queue, bool wait);
 extern bool dependency_is_watched(const DependencyNote *note);

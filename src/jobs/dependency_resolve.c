@@ -81,8 +81,16 @@ typedef struct Parent
 {
 	int64 id;
 	int64 rest;        /* the last round has reached a limit at this member; 0: it has not */
+	int64 since;       /* as in DependencyNote */
 	bool may_be_batch; /* it can get members while its stripe is not locked exclusively */
 } Parent;
+
+/* A member that was cancelled, spared or found locked. */
+typedef struct Member
+{
+	int64 id;    /* hash key */
+	int64 since; /* of the latest cancellation that has reached it */
+} Member;
 
 /*
  * A dependency that another transaction has enqueued. It had not completed at the call, but may
@@ -122,11 +130,11 @@ typedef struct Resolution
 	HTAB *dependents;
 	HTAB *unsure;
 	List *parents;
-	HTAB *members;   /* ids of those that were cancelled, or found locked; NULL without parents */
-	int notes_read;  /* number of notes read so far */
-	int rows;        /* number of rows changed so far */
-	int unprocessed; /* number of rows that this round has left for the next one */
-	int64 looks;     /* see MAX_LOOKS */
+	HTAB *members;       /* NULL without parents */
+	int notes_read;      /* number of notes read so far */
+	int rows;            /* number of rows changed so far */
+	int unprocessed;     /* number of rows that this round has left for the next one */
+	int64 looks;         /* see MAX_LOOKS */
 	StripeSet exclusive; /* the stripes that are locked */
 	StripeSet shared;
 	bool unlimited; /* nothing may be left to the scheduler */
@@ -204,7 +212,7 @@ static void
 leave_unresolved(Resolution *res, int64 id, int64 from_job)
 {
 	store_unresolved_insert(store_open_once(&res->unresolved, TABLE_UNRESOLVED),
-							id_allocate(installation_db()), id, from_job, false);
+							id_allocate(installation_db()), id, from_job, 0);
 	tell_scheduler(TASK_RESOLVE_DEPENDENTS, DT_NOBEGIN);
 }
 
@@ -329,9 +337,9 @@ read_dependent(Resolution *res, const DependencyNote *note)
 
 /* Has the scheduler cancel the members of a job from an id on, or with 0 the job itself. */
 static void
-leave_uncancelled(int64 id, int64 from_job)
+leave_uncancelled(int64 id, int64 from_job, int64 since)
 {
-	dependency_cancel_later(id, from_job);
+	dependency_cancel_later(id, from_job, since);
 	tell_scheduler(TASK_CANCEL_MEMBERS, DT_NOBEGIN);
 }
 
@@ -343,13 +351,13 @@ read_parent(Resolution *res, const DependencyNote *note)
 
 	if (!res->unlimited && list_length(res->parents) >= MAX_PARENTS)
 	{
-		leave_uncancelled(note->job, note->job + 1);
+		leave_uncancelled(note->job, note->job + 1, note->since);
 		return;
 	}
 	if (res->members == NULL)
-		res->members = create_job_hash("jobq members", sizeof(int64));
+		res->members = create_job_hash("jobq members", sizeof(Member));
 	parent = palloc(sizeof(Parent));
-	*parent = (Parent){.id = note->job, .may_be_batch = note->other != 0};
+	*parent = (Parent){.id = note->job, .since = note->since, .may_be_batch = note->other != 0};
 	res->parents = lappend(res->parents, parent);
 }
 
@@ -391,6 +399,7 @@ cancel_members_of(Resolution *res, Parent *parent, int *rows)
 {
 	StoreTable *member = store_open_read(TABLE_MEMBER);
 	Snapshot snapshot = store_snapshot();
+	int64 spared = cancel_spared_from(snapshot, parent->id, parent->since);
 	StoreScan scan;
 
 	parent->rest = 0;
@@ -398,18 +407,22 @@ cancel_members_of(Resolution *res, Parent *parent, int *rows)
 	while (parent->rest == 0 && store_scan_next(&scan))
 	{
 		int64 id = DatumGetInt64(slot_value(scan.slot, Anum_member_job_id));
+		Member *seen = hash_search(res->members, &id, HASH_FIND, NULL);
 
 		CHECK_FOR_INTERRUPTS();
-		if (hash_search(res->members, &id, HASH_FIND, NULL))
+		if (id >= spared)
+			break;
+		if (seen && seen->since >= parent->since)
 			continue;
 		if (!res->unlimited &&
 			((*rows)++ >= MAX_ROWS || hash_get_num_entries(res->members) >= MAX_MEMBERS))
 			parent->rest = id;
 		else if (!slot_flag(scan.slot, Anum_member_in_after))
 		{
-			(void) hash_search(res->members, &id, HASH_ENTER, NULL);
-			if (!cancel_member_now(&res->tables, res->job, id))
-				leave_uncancelled(id, 0);
+			seen = hash_search(res->members, &id, HASH_ENTER, NULL);
+			seen->since = parent->since;
+			if (!cancel_member_now(&res->tables, res->job, id, parent->since))
+				leave_uncancelled(id, 0, parent->since);
 		}
 	}
 	store_scan_end(&scan);
@@ -446,9 +459,9 @@ leave_rest(Resolution *res)
 		const Parent *parent = list_nth(res->parents, i);
 
 		if (parent->may_be_batch && !has_stripe(res, parent->id, true))
-			leave_uncancelled(parent->id, parent->id + 1);
+			leave_uncancelled(parent->id, parent->id + 1, parent->since);
 		else if (parent->rest != 0)
-			leave_uncancelled(parent->id, parent->rest);
+			leave_uncancelled(parent->id, parent->rest, parent->since);
 	}
 }
 
@@ -990,7 +1003,8 @@ dependency_resolve(bool prepare, bool unlimited)
 		/* The ends of members would need stripes. */
 		for (int i = 0; i < dependency_notes.n; i++)
 			if (DEPENDENCY_NOTE(i)->kind == DEPENDENCY_CANCEL)
-				leave_uncancelled(DEPENDENCY_NOTE(i)->job, DEPENDENCY_NOTE(i)->job + 1);
+				leave_uncancelled(DEPENDENCY_NOTE(i)->job, DEPENDENCY_NOTE(i)->job + 1,
+								  DEPENDENCY_NOTE(i)->since);
 		return;
 	}
 	if (prepare)

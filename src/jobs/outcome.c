@@ -9,7 +9,7 @@
  *	- for a member of a batch, by the call that ends it
  *	- for another job, by the commit that ends it, if this finds dependents
  *	- for a job that has ended before, by the transaction that names it in after
- *	- for a dead job, by the call that revives it, if a dependent has yet to learn of the death
+ *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
  *	- for a job that leaves no history, by the call that ends it, if wait_job() may wait for it
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
@@ -135,9 +135,26 @@ has_unaware_dependent(int64 job_id)
 	return found;
 }
 
+/* Returns true if the scheduler has yet to finish a cancellation. */
+static bool
+is_cancelling(void)
+{
+	StoreTable *unresolved = store_open_read(TABLE_UNRESOLVED);
+	Snapshot snapshot = store_snapshot();
+	StoreScan scan;
+	bool found;
+
+	store_cancels_scan(&scan, unresolved, snapshot);
+	found = store_scan_next(&scan);
+	store_scan_end(&scan);
+	store_snapshot_done(snapshot);
+	store_close(unresolved);
+	return found;
+}
+
 /*
- * Keeps the death of a job that is redriven or completed late, for dependents that the scheduler
- * has not reached yet. Ids only grow, so a new one tells them from the dependents that come later.
+ * Keeps the death of a job that is redriven or completed late, for dependents and cancellations
+ * that the scheduler has not reached yet. Ids only grow, so a new one tells them from later ones.
  */
 void
 outcome_revive(TupleTableSlot *dead)
@@ -146,7 +163,7 @@ outcome_revive(TupleTableSlot *dead)
 					  .outcome = OUTCOME_DEAD};
 	StoreTable *kept = NULL;
 
-	if (!has_unaware_dependent(row.job_id))
+	if (!has_unaware_dependent(row.job_id) && !is_cancelling())
 		return;
 	row.ended = DatumGetTimestampTz(slot_value(dead, Anum_dead_letter_died));
 	row.queue_id = DatumGetInt32(slot_value(dead, Anum_dead_letter_queue_id));

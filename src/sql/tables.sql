@@ -292,7 +292,8 @@ CREATE TABLE jobq.unresolved (
 	seq      bigint NOT NULL,
 	job_id   bigint NOT NULL,
 	from_job bigint,
-	cancels  boolean NOT NULL DEFAULT false
+	cancels  boolean NOT NULL DEFAULT false,
+	since    bigint NOT NULL DEFAULT 0
 );
 CREATE INDEX unresolved_seq ON jobq.unresolved (cancels, seq);
 ALTER TABLE jobq.unresolved REPLICA IDENTITY FULL;
@@ -301,7 +302,7 @@ COMMENT ON TABLE jobq.unresolved IS
 order of seq. With from_job, the job may have ended, and its dependents from this id on do not know
 that yet. Without it, the job itself is a dependent, and may have nothing left to wait for.
 With cancels, the scheduler has yet to cancel the members of the job from the id from_job on, or
-without from_job the job itself.';
+without from_job the job itself. since is then the seq of the first row of this cancellation.';
 
 -- A row of jobq.dependency is deleted as soon as possible, because commits search these rows. What
 -- a dependent learns about its dependencies comes from the next two tables. No commit deletes their
@@ -344,7 +345,8 @@ COMMENT ON TABLE jobq.outcome IS
 dead, r removed. A job can have several rows, for example after a redrive. Then its completion
 counts, or else the latest end.
 revived is a number from the ids of jobs. It says when a dead job was redriven or completed, if some
-dependents did not know of its death yet. The death counts for the older rows of jobq.dependency.';
+dependents did not know of its death yet, or a cancellation was unfinished. The death counts for the
+older rows of jobq.dependency and jobq.unresolved.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of

@@ -111,10 +111,13 @@ store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, Depe
 	return found;
 }
 
-/* Inserts a row into jobq.unresolved. from_job is 0 if the row is about the job itself. */
+/*
+ * Inserts a row into jobq.unresolved. from_job is 0 if the row is about the job itself. since is 0
+ * unless the row cancels.
+ */
 void
 store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
-						bool cancels)
+						int64 since)
 {
 	TupleTableSlot *slot = store_slot(unresolved, 0);
 
@@ -122,8 +125,19 @@ store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 f
 	slot_set(slot, Anum_unresolved_job_id, Int64GetDatum(job_id));
 	if (from_job != 0)
 		slot_set(slot, Anum_unresolved_from_job, Int64GetDatum(from_job));
-	slot_set(slot, Anum_unresolved_cancels, BoolGetDatum(cancels));
+	slot_set(slot, Anum_unresolved_cancels, BoolGetDatum(since != 0));
+	slot_set(slot, Anum_unresolved_since, Int64GetDatum(since));
 	store_insert(unresolved, &slot, 1);
+}
+
+/* Begins a scan of the rows of jobq.unresolved that cancel, the oldest first. */
+void
+store_cancels_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot)
+{
+	ScanKeyData key;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_BOOLEQ, BoolGetDatum(true));
+	store_scan_begin(scan, unresolved, INDEX_UNRESOLVED_SEQ, snapshot, &key, 1);
 }
 
 /* A search for the dependencies that keep a job pending. */

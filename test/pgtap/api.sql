@@ -227,7 +227,7 @@ $$;
 SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
 	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token'),
 	('dependency', 'job_id on_job ended since'),
-	('unresolved', 'seq job_id from_job cancels'),
+	('unresolved', 'seq job_id from_job cancels since'),
 	('member', 'batch job_id check_at in_after child dropped'),
 	('outcome', 'job_id ended check_at queue_id state enqueued_by name result error revived'),
 	('unique_window', 'queue_id unique_key job_id until since'),

@@ -1,0 +1,35 @@
+# A cancellation that is left to the scheduler spares what a redrive has started since.
+
+# The batch outer has the member inner. This has the dead member job, which has the child old.
+setup
+{
+	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
+	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
+	CREATE FUNCTION spawn(job bigint, token bigint, child text) RETURNS int LANGUAGE sql AS
+	$$ SELECT cardinality(jobq.spawn($1, $2, $3, jsonb_build_array(jsonb_build_object('queue', 'other', 'payload', $3)))) $$;
+}
+setup { SELECT jobq.enqueue('q', '"job"', batch => jobq.open_batch('other', '"inner"', batch => jobq.open_batch('other', '"outer"'))) > 0 AS job; }
+setup { SELECT spawn(job_id, token, 'old'), jobq.fail(job_id, token, 'broken') FROM jobq.dequeue('q'); }
+teardown
+{
+	SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('other', force => true);
+	DROP FUNCTION id, spawn;
+}
+
+session s1
+step lock    { BEGIN; SELECT jobq.reschedule(id('inner'), priority => 5); }
+step unlock  { ROLLBACK; }
+
+session s2
+step cancel  { SELECT jobq.cancel(id('outer')); }
+step redrive { SELECT jobq.redrive('q'); }
+step spawn   { SELECT spawn(job_id, token, 'new') FROM jobq.dequeue('q', 1, '1 h'); }
+step settled { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); }
+step states  { SELECT payload, state, outdated FROM jobq.jobs ORDER BY job_id; }
+step verify  { SELECT * FROM jobq.verify(); }
+
+# The commit and the scheduler come to the same result.
+permutation cancel redrive spawn states verify
+permutation lock cancel redrive spawn unlock settled states verify
+# A cancel after the redrive reaches the job.
+permutation lock cancel redrive cancel unlock settled states verify
