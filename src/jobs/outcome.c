@@ -7,7 +7,7 @@
  * So the outcome of a dependency is also written to jobq.outcome:
  *
  *	- for a member of a batch, by the call that ends it
- *	- for another job, by the commit that ends it, if this finds dependents
+ *	- for another job, by the commit that ends it, if it has dependents or may have uncommitted ones
  *	- for a job that has ended before, by the transaction that names it in after
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
  *	- for a job that leaves no history, by the call that ends it, if wait_job() may wait for it

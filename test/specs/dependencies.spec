@@ -74,6 +74,7 @@ step create4   { SELECT jobq.create_queue('other'); }
 step movec4    { SELECT jobq.reschedule(id('cancel'), priority => 5); }
 step moveb4    { SELECT jobq.reschedule(id('below'), priority => 5); }
 step redrive4  { SELECT jobq.redrive('q'); }
+step forget4   { SELECT jobq.purge_queue('q', ARRAY['completed']); }
 step commit4   { COMMIT; }
 step rollback4 { ROLLBACK; }
 
@@ -122,6 +123,8 @@ permutation begin3 grouped3 begin1 done1 commit1 commit3 states take verify
 permutation begin3 grouped3 begin1 done1 commit3 commit1 states take verify
 permutation begin3 both3 done1 begin2 done2 commit2 commit3 states verify
 permutation begin3 both3 done1 begin2 done2 commit3 commit2 states verify
+# ... that has no other dependent, and is deleted from the history
+permutation purge4 begin3 put3 done1 forget4 commit3 states verify
 # ... that dies
 permutation begin3 put3 fail1 commit3 states verify
 permutation begin3 put3 begin1 fail1 commit3 states commit1 states verify
