@@ -130,6 +130,26 @@ note_extension(const Lease *row, TimestampTz until)
 								row->extended_late);
 }
 
+/* Returns true if another transaction is changing the job of one of the pairs. */
+static bool
+has_locked_job(TokenItems *t, StoreTable *job)
+{
+	Snapshot snapshot = store_snapshot();
+	bool locked = false;
+
+	store_make_read_slot(job);
+	for (int i = 0; i < t->n && !locked; i++)
+	{
+		int position = lease_position(&t->lease, t->items[i]->job_id);
+
+		locked = position >= 0 &&
+				 store_lease_job(job, snapshot, &t->lease, position, job->read_slot) &&
+				 TransactionIdIsValid(store_blocker(job, &job->read_slot->tts_tid, LEASE_NO_KEY));
+	}
+	store_snapshot_done(snapshot);
+	return locked;
+}
+
 /*
  * Locks a lease for an update, without waiting. Returns as store_lease_lock() does.
  *
@@ -137,15 +157,22 @@ note_extension(const Lease *row, TimestampTz until)
  * for the job next. So the lease counts as locked then, if a note in shared memory can do the work.
  */
 static TM_Result
-lock_lease(StoreTable *leases, Lease *row)
+lock_lease(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease)
 {
+	Lease *row = &t->lease;
 	TM_Result result = TM_WouldBlock;
+	bool in_use;
 
 	if (row->group_id == 0)
 		return store_lease_lock(leases, row, LEASE_NO_KEY, false);
 	store_guard(leases, row->token);
-	if (!TransactionIdIsValid(store_blocker(leases, &row->tid, LEASE_EXCLUSIVE)) ||
-		note_extension(row, row->lease_until) != LEASE_EXTENSION_NOTED)
+	in_use = TransactionIdIsValid(store_blocker(leases, &row->tid, LEASE_EXCLUSIVE)) ||
+			 has_locked_job(t, job);
+	/* Under the guard, nobody begins to end the lease. So even an expired one can get a note. */
+	if (!in_use || !store_can_lock(leases, &row->tid, LEASE_NO_KEY) ||
+		(check_items(t, job) > 0 &&
+		 lease_extension_note(row->token, row->queue_id, DT_NOEND, new_end(row, lease),
+							  row->extended_late) != LEASE_EXTENSION_NOTED))
 		result = store_lease_lock(leases, row, LEASE_NO_KEY, false);
 	store_unguard(leases, row->token);
 	return result;
@@ -217,7 +244,7 @@ note_late_heartbeat(Lease *row, TimestampTz until, TimestampTz now)
 static TM_Result
 try_extend(StoreTable *leases, TokenItems *t, StoreTable *job, int64 lease, bool expiring)
 {
-	TM_Result result = expiring ? TM_WouldBlock : lock_lease(leases, &t->lease);
+	TM_Result result = expiring ? TM_WouldBlock : lock_lease(leases, t, job, lease);
 	bool locked = result == TM_Ok;
 	TimestampTz until;
 	TimestampTz now;

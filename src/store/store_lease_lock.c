@@ -192,6 +192,15 @@ store_blocker(StoreTable *t, ItemPointer tid, LeaseLock lock)
 	return others.blocker;
 }
 
+/* Returns true if the row at tid is the present version, and this lock on it would not wait. */
+bool
+store_can_lock(StoreTable *t, ItemPointer tid, LeaseLock lock)
+{
+	Others others;
+
+	return check_versions(t, *tid, lock, &others) == TM_Ok;
+}
+
 /* Returns true if this transaction has locked or written the row in a slot of store_read_slot(). */
 bool
 store_is_ours(StoreTable *t, TupleTableSlot *row)

@@ -126,3 +126,8 @@ permutation keyed take begin2 cancel2 finish1 commit2 result
 # A handler that has asserted its lease does not wait for its second connection.
 permutation plain take begin2 assert2 begin1 step1 commit1 log2 commit2 result
 permutation grouped take begin2 assert2 begin1 step1 commit1 log2 commit2 result
+
+# A heartbeat leaves the lease of a group to a handler that has only enqueued its own key, also when
+# the lease has expired.
+permutation both take begin1 replace1 beat2 complete1 commit1 result
+permutation grouped take begin1 step1 later2 beat2 complete1 commit1 back2 result
