@@ -27,6 +27,7 @@
 #include "jobs/event_buffer.h"
 #include "jobs/group_backlog.h"
 #include "jobs/group_note.h"
+#include "jobs/outcome.h"
 #include "jobs/rate.h"
 #include "jobs/step.h"
 #include "jobs/test_transaction.h"
@@ -56,6 +57,7 @@ write_what_follows(bool prepare)
 	step_write_noted_progress(); /* It locks jobs, and they come before queues. */
 	queue_drop_hold_off(prepare);
 	dependency_resolve(prepare, false);
+	outcome_keep_for_waiters(prepare);
 	xact_closed = true;
 	backlog_write(prepare);
 }

@@ -31,13 +31,14 @@ typedef struct DependencyNote
 	int32 queue_id;    /* ENDED: of job */
 	CommandId died_in; /* ENDED: the command in which the job has died, if it has */
 	bool outcome_kept; /* ENDED: jobq.outcome has this end already */
+	bool no_history;   /* ENDED: the job is final, and its queue does not keep it */
 	QueueSlot *slot;   /* ENDED: of queue_id. NULL: the queue has none */
 	int64 since;       /* CANCEL: when the cancellation has begun */
 	int64 job;
 	union
 	{
 		int64 other;
-		const OutcomeRow *row; /* ENDED: what to keep if the job has a result; else NULL */
+		const OutcomeRow *row; /* ENDED: what to keep; NULL: only what the note says */
 	};
 } DependencyNote;
 

@@ -10,7 +10,7 @@
  *	- for another job, by the commit that ends it, if it has dependents or may have uncommitted ones
  *	- for a job that has ended before, by the transaction that names it in after
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
- *	- for a job that leaves no history, by the call that ends it, if wait_job() may wait for it
+ *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
  * jobq.member does not name the job any more (delete_expired_rows.c).
@@ -73,7 +73,7 @@ keep_now(DependencyNote *note, TupleTableSlot *job, const Jsonb *result, const t
 	note->outcome_kept = true;
 }
 
-/* Copies the result of a job into its note, since only the commit learns whether it is needed. */
+/* Copies the outcome of a job into its note, since only the commit learns whether it is needed. */
 static void
 note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result)
 {
@@ -82,7 +82,8 @@ note_result(DependencyNote *note, TupleTableSlot *job, const Jsonb *result)
 	OutcomeRow *row = palloc(sizeof(OutcomeRow));
 
 	*row = row_of_note(note);
-	row->result = memcpy(palloc(VARSIZE(result)), result, VARSIZE(result));
+	if (result)
+		row->result = memcpy(palloc(VARSIZE(result)), result, VARSIZE(result));
 	if (enqueued_by)
 		row->enqueued_by = DatumGetTextPCopy(PointerGetDatum(enqueued_by));
 	note->row = row;
@@ -99,10 +100,10 @@ outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome, const Jsonb
 	bool no_batch;
 
 	(void) slot_datum(job, Anum_job_batch, &no_batch);
-	if (!no_batch || (queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED &&
-					  wake_job_has_waiters(note->job)))
+	note->no_history = queue->keep_completed == 0 && outcome <= OUTCOME_EXPIRED;
+	if (!no_batch)
 		keep_now(note, job, result, error);
-	else if (result)
+	else if (result || note->no_history)
 		note_result(note, job, result);
 }
 
@@ -112,6 +113,32 @@ outcome_keep(StoreTable **kept, const DependencyNote *note)
 {
 	if (!note->outcome_kept)
 		insert_row(kept, note->row ? *note->row : row_of_note(note));
+}
+
+/*
+ * Before a commit: keeps the outcomes of the jobs without a history for which wait_job() may wait.
+ * A wait that begins later counts as one after the end. But it can long precede a COMMIT PREPARED.
+ */
+void
+outcome_keep_for_waiters(bool prepare)
+{
+	StoreTable *kept = NULL;
+
+	for (int i = 0; i < dependency_notes.n; i++)
+	{
+		DependencyNote *note = DEPENDENCY_NOTE(i);
+
+		if (note->no_history && (prepare || wake_job_has_waiters(note->job)))
+		{
+			Snapshot snapshot = store_snapshot(); /* for a result that is stored out of line */
+
+			outcome_keep(&kept, note);
+			note->outcome_kept = true;
+			store_snapshot_done(snapshot);
+		}
+	}
+	if (kept)
+		store_close(kept);
 }
 
 /* Returns true if a dependent of a job knows of no end of it. */

@@ -132,6 +132,18 @@ subtest 'what is no end' => sub {
 	answers('completed|', 'its commit is');
 };
 
+subtest 'a wait that begins between the end of a job without a history and its commit' => sub {
+	for my $prepared (0, 1)
+	{
+		my ($job, $token) = take('brief');
+		$other->query("BEGIN; SELECT jobq.complete($job, $token, '1')");
+		$other->query(q{PREPARE TRANSACTION 'brief'}) if $prepared;
+		wait_for($job);
+		$other->query($prepared ? q{COMMIT PREPARED 'brief'} : 'COMMIT');
+		answers('completed|1', $prepared ? 'in two phases' : 'in one phase');
+	}
+};
+
 subtest 'a prepared transaction' => sub {
 	my ($job, $token) = take('q');
 	wait_for($job);
