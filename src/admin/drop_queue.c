@@ -38,6 +38,7 @@
 #include "cache/spi.h"
 #include "jobs/dependency.h"
 #include "jobs/group_lease.h"
+#include "jobs/outcome.h"
 #include "jobs/transition.h"
 #include "shmem/executor_slots.h"
 #include "store/store.h"
@@ -262,7 +263,11 @@ delete_visible(JobqTable which, int32 id, Snapshot snapshot, bool wait, int64 ma
 		if (DatumGetInt32(slot_value(slot, column)) != id)
 			continue;
 		if (store_take(table, &slot->tts_tid, snapshot))
+		{
+			if (which >= TABLE_HISTORY)
+				outcome_keep_deleted(slot);
 			n++;
+		}
 		else if (wait)
 		{
 			(void) store_delete(table, &slot->tts_tid, true);

@@ -150,7 +150,9 @@ delete_ended(Work *w, int64 id)
 
 	if (store_delete(t, &tid, true) != TM_Ok)
 		return false;
-	if (dead && queue)
+	if (!dead)
+		outcome_keep_deleted(job->row);
+	else if (queue)
 	{
 		xact_count(queue, COUNT_DEAD, -1);
 		key = slot_datum(job->row, Anum_dead_letter_group_key, &isnull);

@@ -224,13 +224,13 @@ dependency_is_watched(const DependencyNote *note)
 }
 
 /*
- * Returns true if a transaction that has not committed yet may have named the job of the note in
- * after. Called just before the commit, for a job that is watched.
+ * Returns true if a transaction that has not committed yet may have named a job of a queue in after.
+ * slot is NULL if the queue has none.
  */
 bool
-dependency_may_be_named(const DependencyNote *note)
+dependency_may_be_named(QueueSlot *slot)
 {
-	return note->slot == NULL || pg_atomic_read_u32(&note->slot->watched) == WATCHED_YES;
+	return slot == NULL || pg_atomic_read_u32(&slot->watched) == WATCHED_YES;
 }
 
 /*

@@ -245,12 +245,14 @@ add_ended(Resolution *res, Ended job)
 static void
 read_ended(Resolution *res, DependencyNote *note)
 {
+	QueueInfo *queue = queue_by_id(note->queue_id);
 	bool now = below(res, ended.n, MAX_ENDED) && below(res, res->looks, MAX_LOOKS);
+	bool forgotten = queue == NULL || queue->keep_completed < OUTCOME_KEPT;
 	/*
 	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
-	 * The history is not enough, because its rows can be deleted at any time.
 	 */
-	bool keep = note->outcome != OUTCOME_REMOVED && (!now || dependency_may_be_named(note));
+	bool keep = note->outcome != OUTCOME_REMOVED &&
+				(!now || (forgotten && dependency_may_be_named(note->slot)));
 
 	/* But it must not find only an earlier death. */
 	if (note->outcome == OUTCOME_REMOVED && !now)

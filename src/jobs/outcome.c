@@ -7,7 +7,8 @@
  * So the outcome of a dependency is also written to jobq.outcome:
  *
  *	- for a member of a batch, by the call that ends it
- *	- for another job, by the commit that ends it, if it has dependents or may have uncommitted ones
+ *	- for another job, by the commit that ends it, if this finds dependents
+ *	- for a job of the history, by the call that deletes it, if it may have uncommitted dependents
  *	- for a job that has ended before, by the transaction that names it in after
  *	- for a dead job, by the call that revives it, if a dependent or a cancellation may miss it
  *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
@@ -233,22 +234,40 @@ outcome_drop_open(int64 dependent)
 	store_close(dependency);
 }
 
-/* Returns the outcome of the job that was found in the history, for its dependents. */
+/* Returns the outcome of a job of the history, for its dependents. */
 static OutcomeRow
-row_of_history(const EndedSearch *ended, int64 job_id)
+row_of_history(TupleTableSlot *history)
 {
-	OutcomeRow row = {.job_id = job_id,
-					  .ended = DatumGetTimestampTz(slot_value(ended->row, Anum_history_finished)),
-					  .queue_id = ended->queue_id,
-					  .outcome = ended->outcome,
-					  .enqueued_by = ended->enqueued_by,
-					  .name = slot_text(ended->row, Anum_history_name)};
+	OutcomeRow row = {.job_id = DatumGetInt64(slot_value(history, Anum_history_id)),
+					  .ended = DatumGetTimestampTz(slot_value(history, Anum_history_finished)),
+					  .queue_id = DatumGetInt32(slot_value(history, Anum_history_queue_id)),
+					  .outcome = store_outcome_read(slot_value(history, Anum_history_state)),
+					  .enqueued_by = slot_text(history, Anum_history_enqueued_by),
+					  .name = slot_text(history, Anum_history_name)};
 	bool isnull;
-	Datum result = slot_datum(ended->row, Anum_history_result, &isnull);
+	Datum result = slot_datum(history, Anum_history_result, &isnull);
 
 	if (!isnull)
 		row.result = DatumGetJsonbP(result);
 	return row;
+}
+
+/*
+ * Keeps the outcome of a job whose row the caller deletes from the history, if an open transaction
+ * may have named the job in after while it was live. The commit that ended it has relied on the row.
+ */
+void
+outcome_keep_deleted(TupleTableSlot *history)
+{
+	QueueInfo *queue = queue_by_id(DatumGetInt32(slot_value(history, Anum_history_queue_id)));
+	TimestampTz ended = DatumGetTimestampTz(slot_value(history, Anum_history_finished));
+	StoreTable *kept = NULL;
+
+	if (queue == NULL || !dependency_may_be_named(queue->slot) ||
+		ended < clock_now() - OUTCOME_KEPT)
+		return;
+	insert_row(&kept, row_of_history(history));
+	store_close(kept);
 }
 
 /* Does the work of outcome_find() for a job that is neither live nor a dead letter. */
@@ -261,7 +280,7 @@ find_finished(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 
 	if (search->ended.outcome != OUTCOME_NONE)
 	{
-		OutcomeRow last = row_of_history(&search->ended, job_id);
+		OutcomeRow last = row_of_history(search->ended.row);
 
 		copy |= last.outcome != row.outcome;
 		row = last;

@@ -32,6 +32,7 @@ extern void outcome_note(QueueInfo *queue, TupleTableSlot *job, Outcome outcome,
 						 const Jsonb *result, const text *error);
 extern void outcome_keep(StoreTable **kept, const DependencyNote *note);
 extern void outcome_keep_for_waiters(bool prepare);
+extern void outcome_keep_deleted(TupleTableSlot *history);
 extern bool outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id);
 extern void outcome_revive(TupleTableSlot *dead);
 extern void outcome_drop_open(int64 dependent);
