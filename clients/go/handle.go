@@ -109,7 +109,9 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 		err = begin(ctx, func(tx Tx, db DB) (err error) {
 			job.db = db
 			job.names.Store(nil) // the steps and waits of an earlier try were rolled back
+			job.setEnding(false)
 			value, err = fn(ctx, payload, job, tx)
+			job.setEnding(true)
 			if suspended = errors.Is(err, ErrSuspended); suspended {
 				return nil // what the handler has written until here is committed
 			}

@@ -37,7 +37,8 @@ type Job struct {
 	drain          bool      // no other job of the lease shall begin
 	follows        bool      // it is not the first job of its group lease
 	hasTx          bool      // its handler has begun a transaction
-	locked         bool      // that transaction has locked the job, so progress would wait for it
+	locked         bool      // that transaction has locked the job, so notes would wait for it
+	ending         bool      // it ends the job, so even progress would wait
 	claimed        time.Time
 	lease          time.Duration // its length
 	until          time.Time     // its end, by the clock of this machine
@@ -94,7 +95,7 @@ func (j *Job) Progress(value any) error {
 // sendProgress sends the latest value, if there is a new one that the server can store now. The
 // caller has locked the worker.
 func (j *Job) sendProgress() {
-	if j.progress != nil && !j.locked && !j.lost {
+	if j.progress != nil && !j.ending && !j.lost {
 		j.w.send(&op{job: j, action: progress, value: j.progress})
 		j.progress, j.progressed = nil, time.Now()
 	}
@@ -218,6 +219,15 @@ func (j *Job) lock(locked bool) {
 		defer j.w.mu.Unlock()
 		j.locked = locked
 		j.sendNotes()
+	}
+}
+
+// setEnding notes whether the transaction of the handler ends the job.
+func (j *Job) setEnding(ending bool) {
+	if j.w != nil {
+		j.w.mu.Lock()
+		defer j.w.mu.Unlock()
+		j.ending = ending
 		j.sendProgress()
 	}
 }

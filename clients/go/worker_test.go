@@ -366,7 +366,7 @@ func TestProgress(t *testing.T) {
 }
 
 // The transaction of a handler locks its job with a step, or with a statement that the library does
-// not see. Its progress cannot be stored then, and the results of other jobs do not wait for that.
+// not see. The results of other jobs do not wait for its progress.
 func TestProgressOfALockedJob(t *testing.T) {
 	name := queue(t, "")
 	locks, quick := jobq.Define[string]("locks", name), jobq.Define[int]("quick", name)

@@ -56,6 +56,7 @@ class Run {
 		this.draining = false;
 		this.locked = false; // by the handler's transaction: calls of the worker would wait for it
 		this.onUnlocked = null;
+		this.ending = false; // that transaction ends the job, so even progress would wait
 		this.progressing = null; // the latest call that stores its progress
 		this.lines = null; // JSON texts for its log that have not been sent
 		this.cost = null;

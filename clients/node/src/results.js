@@ -38,7 +38,7 @@ const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SEL
 		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
 const COOL_DOWN = `SELECT jobq.cool_down($1::text, least($2::text::interval, '1 day'),
 	$3::text)::text`;
-// A transaction of the handler may have locked the job. Then progress is not worth waiting for.
+// A transaction of the handler may have ended the job. Then progress is not worth waiting for.
 const PROGRESS = `SELECT set_config('lock_timeout', '100ms', true),
 	jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text`;
 
@@ -300,11 +300,11 @@ class Results {
 	}
 
 	// A call of a running handler. It ends the handler if the lease is lost.
-	async call(run, text, values, finalCode = null) {
+	async call(run, text, values) {
 		if (run.over) throw new LeaseEnded(run.reason);
 		if (this.#notes.busy) await this.sendNotes([run]);
 		try {
-			return await this.#query(text, [run.id, run.token, ...values], finalCode);
+			return await this.#query(text, [run.id, run.token, ...values]);
 		} catch (error) {
 			if (error.code !== 'JQ001') throw error;
 			run.over = true;
@@ -346,16 +346,15 @@ class Results {
 		const values = runs.map((run) => this.#progress.get(run));
 		for (const run of runs) this.#progress.delete(run);
 		for (const [n, run] of runs.entries()) {
-			if (run.locked) {
-				if (!this.#progress.has(run)) this.#progress.set(run, values[n]);
-				continue;
-			}
+			if (run.over || run.ending) continue;
 			try {
-				const call = this.call(run, PROGRESS, [json.stringify(values[n])], '55P03');
+				const value = json.stringify(values[n]);
+				const call = this.#query(PROGRESS, [run.id, run.token, value], '55P03');
 				run.progressing = call.catch(() => {});
 				await call;
 			} catch (error) {
-				if (!(error instanceof LeaseEnded)) {
+				// The job may just have committed. If its lease is lost, the heartbeat will tell.
+				if (error.code !== 'JQ001') {
 					this.#log.job('info', run, `could not store its progress: ${reasonOf(error)}`);
 				}
 			}

@@ -110,14 +110,17 @@ class Transaction {
 		return [[row.status, row.payload]];
 	}
 
-	suspended() {
+	suspended(run) {
+		run.ending = true;
 		this.#suspended = true;
 	}
 
 	// Returns if the transaction is to commit: true if the job is completed, false if suspended.
 	async work(run, handler) {
+		run.ending = false;
 		try {
 			const value = await handler(this.#db, this);
+			run.ending = true;
 			await this.call(run, COMPLETE, [this.#results.encode(run, value)]);
 			this.#open = false;
 			return true;

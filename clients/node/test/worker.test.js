@@ -212,6 +212,18 @@ test('steps, a signal and progress', async (t) => {
 	assert.deepEqual(progress, { percent: 50 });
 });
 
+test('progress that arrives after the commit of its job is no lost lease', async (t) => {
+	const late = Object.assign(new Error('lost'), { code: 'JQ001', severity: 'ERROR' });
+	const query = t.mock.fn(() => Promise.reject(late));
+	const results = new Results({ query }, assert.fail, assert.fail);
+	t.after(() => results.close());
+	const run = { id: '1', token: '1', over: false, abort: t.mock.fn() };
+	results.progress(run, 1);
+	await until('the progress is sent', () => query.mock.callCount() > 0);
+	await run.progressing;
+	assert.equal(run.abort.mock.callCount(), 0);
+});
+
 test('the progress of a job is written before its own end, not that of others', async (t) => {
 	const calls = [];
 	const query = async (text) => calls.push(/jobq\.(\w+)/.exec(text)[1]) && [[null]];

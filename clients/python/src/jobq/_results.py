@@ -40,7 +40,7 @@ _RELEASE_UNKNOWN = _NOT_OK.format("""release_many($1, $2, $3::interval + (1 + ra
   * least(greatest((SELECT jobq.clock() - created FROM jobq.job($5::bigint)) / 100,
     '0.25 s'), '10 s'), $4)""")
 UNKNOWN_GAP = 0.001  # seconds between the returns of such jobs, or they would keep the worker busy
-# A transaction of the handler may have locked the job. Then progress is not worth waiting for.
+# A transaction of the handler may have ended the job. Then progress is not worth waiting for.
 _PROGRESS = (
     "SELECT set_config('lock_timeout', '100ms', true),"
     " jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text"
@@ -341,14 +341,12 @@ class Results(threading.Thread):
             value = run.latest_progress
             if run.outcome is not None or run.gone or (value is None and due <= now):
                 del self._progress[run]
-            elif due <= now:
+            elif due <= now and not run.ending:
                 self._progress[run] = now + 1
                 self._store_progress(run)
 
     def _store_progress(self, run: Run) -> None:
         value, run.latest_progress = run.latest_progress, None
-        if run.handed_over:
-            return
         try:
             self.connection.query(_PROGRESS, str(run.id), run.token, value, timeout=30)
         except (Lost, ServerError) as error:

@@ -51,7 +51,7 @@ class Server(Protocol):
     def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
         """Like `flush`, but returns what a lock on the job keeps back: see `_notes.take_all`.
 
-        From then on, the worker sends no notes and no progress until the handler has ended.
+        From then on, the worker sends no notes until the handler has ended.
         """
 
     def lose(self, run: Run) -> None: ...
@@ -103,6 +103,7 @@ class Run:
         "costs",
         "deadline",
         "definition",
+        "ending",
         "follow_by",
         "follows",
         "gone",
@@ -179,6 +180,7 @@ class Run:
         self.chunk: Chunk | None = None
         self.transaction: Transaction | None = None  # of a job with tx
         self.handed_over = False  # that transaction locks the job, and stores its notes
+        self.ending = False  # it ends the job, so progress would wait for its commit
         self.holds_back: int | None = None  # after its timeout, the id of the group's next job
 
     def __repr__(self) -> str:

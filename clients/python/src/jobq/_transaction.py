@@ -50,6 +50,7 @@ class Transaction:
         """If a wait ends the handler, the block ends without an error, so that it is committed."""
         run, steps = self._run, self._run.steps
         run.transaction, run.steps = self, dict(steps or {})
+        run.ending = False
         self._db, self._handler_runs = db, True
         try:
             yield
@@ -68,6 +69,7 @@ class Transaction:
 
     def end(self, result: str | None) -> Any:
         """Completes the job, unless it is suspended."""
+        self._run.ending = True
         has_notes = self._run.lines is not None and not self.suspended
         return self._send(self._end(result), hand_over=has_notes)
 
