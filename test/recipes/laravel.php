@@ -33,7 +33,9 @@ class Mark implements Contracts\Queue\ShouldQueue
 
     public function failed()
     {
-        Mark::dispatch('hang'); // after all others, because it blocks the worker
+        if (DB::table('marks')->where('mark', 'hang-1')->doesntExist()) {
+            Mark::dispatch('hang'); // after all others, because it blocks the worker
+        }
     }
 }
 

@@ -48,6 +48,8 @@ check_jobs()
 	shift
 	check "$name: a rollback removes its job" becomes \
 		"SELECT count(*) = 0 FROM jobq.jobs WHERE payload::text ~ 'rolled-back'"
+	jobq_sql "SELECT jobq.create_queue('graveyard');
+		SELECT jobq.alter_queue('default', dead_letter_queue => 'graveyard')" >/dev/null
 	"$@" >>"$JOBQ_TMP/$name.log" 2>&1 &
 	worker=$!
 	check "$name: arguments arrive unchanged" marked exact exact
@@ -61,6 +63,12 @@ check_jobs()
 	"$@" >>"$JOBQ_TMP/$name.log" 2>&1 &
 	worker=$!
 	check "$name: the job of a killed worker runs again" marked hang 'hang-1 hang-2'
+	check "$name: the report of a death does not run the job" becomes "SELECT count(*) > 0
+		FROM jobq.jobs j, jobq.explain_job(j.job_id) e
+		WHERE j.queue = 'graveyard' AND e::text ~ 'no handler for jobs named'"
+	jobq_sql "SELECT jobq.redrive('default')" >/dev/null
+	check "$name: a redriven job runs" becomes \
+		"SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'graveyard'"
 	check "$name: all other jobs are completed" becomes \
 		'SELECT sum(ready + active) = 0 AND sum(crashes_total) = 1 FROM jobq.queues'
 	kill $worker
@@ -80,7 +88,7 @@ block doc/rails.md 1 >"$RECIPE/jobq_adapter.rb"
 block doc/rails.md 2 >"$RECIPE/jobq_worker.rb"
 check 'Rails: jobs are enqueued' ruby test/recipes/rails.rb enqueue
 jobq_sql "SELECT jobq.alter_queue('default', lease => '3 s')" >/dev/null
-check_jobs Rails ruby test/recipes/rails.rb work default other
+check_jobs Rails ruby test/recipes/rails.rb work default other graveyard
 check 'Rails: a smaller priority starts first' marked rank 'rank-a rank-b rank-c'
 
 new_database laravel
@@ -88,7 +96,7 @@ block doc/laravel.md 1 >"$RECIPE/JobqQueue.php"
 { echo '<?php' && block doc/laravel.md 2; } >"$RECIPE/boot.php"
 { echo '<?php return [' && block doc/laravel.md 3 && echo '];'; } >"$RECIPE/connections.php"
 check 'Laravel: jobs are enqueued' php test/recipes/laravel.php enqueue
-check_jobs Laravel php test/recipes/laravel.php queue:work --sleep=1
+check_jobs Laravel php test/recipes/laravel.php queue:work --sleep=1 --queue=default,graveyard
 
 echo "$passed passed, $failed failed"
 [ "$failed" = 0 ]
