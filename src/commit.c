@@ -25,13 +25,14 @@
 #include "jobs/dependency.h"
 #include "jobs/dependency_resolve.h"
 #include "jobs/event_buffer.h"
-#include "jobs/group_backlog.h"
+#include "jobs/group_commit.h"
 #include "jobs/group_note.h"
 #include "jobs/outcome.h"
 #include "jobs/rate.h"
 #include "jobs/step.h"
 #include "jobs/test_transaction.h"
 #include "shmem/executor_slots.h"
+#include "shmem/group_joins.h"
 #include "shmem/test_clock.h"
 #include "transaction/async_commit.h"
 #include "transaction/queue_drop.h"
@@ -59,12 +60,13 @@ write_what_follows(bool prepare)
 	dependency_resolve(prepare, false);
 	outcome_keep_for_waiters(prepare);
 	xact_closed = true;
-	backlog_write(prepare);
+	group_commit(prepare, false);
 }
 
 static void
 after_commit(void)
 {
+	group_joins_withdraw();
 	installation_end_xact(true);
 	async_commit_restore();
 	rate_committed();
@@ -77,6 +79,7 @@ after_commit(void)
 static void
 after_abort(void)
 {
+	group_joins_withdraw();
 	installation_end_xact(false);
 	backoff_call_end();
 	async_commit_restore();

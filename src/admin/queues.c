@@ -39,8 +39,8 @@
 #include "cache/spi.h"
 #include "jobs/cool_down.h"
 #include "jobs/group_backlog.h"
+#include "jobs/group_lock.h"
 #include "jobs/rate.h"
-#include "transaction/stripe_lock.h"
 #include "transaction/xact.h"
 
 /* The objsubid of locks on the names of queues. Other files use other numbers. */
@@ -299,7 +299,7 @@ check_group_kind(const QueueSettings *settings, int32 id)
 
 	if (queue == NULL || queue_is_parallel(queue) != settings->isnull[SETTING_GROUP_CONCURRENCY])
 		return;
-	stripes_lock_all_groups(id);
+	group_lock_queue(id, ExclusiveLock);
 	if (spi_run(&look, &value, NULL) > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -1,4 +1,4 @@
-/* group_backlog.h: notes about groups, and the work for them before a commit */
+/* group_backlog.h: notes what must happen to groups at the commit */
 #ifndef JOBQ_GROUP_BACKLOG_H
 #define JOBQ_GROUP_BACKLOG_H
 
@@ -23,6 +23,5 @@ extern void backlog_recheck(QueueInfo *queue, const text *key);
 extern bool backlog_forget(int64 job_id, BacklogRow *row);
 extern bool backlog_joins(int64 job_id);
 extern int backlog_joining(int64 **job_ids);
-extern void backlog_write(bool prepare);
 
 #endif

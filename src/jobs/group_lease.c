@@ -6,8 +6,8 @@
  * A worker takes the jobs of a group in three steps:
  *
  *	1. It deletes the ticket of the group. From now on, no other worker can take jobs of the group.
- *	2. It takes a new snapshot. An older one could miss a job that has returned to its place since
- *	   then, and the worker would start a later job first.
+ *	2. It reads the bound of the group, and takes a new snapshot. An older one could miss a job that
+ *	   has returned to its place since then, and the worker would start a later job first.
  *	3. It deletes the first rows of the backlog. cancel() deletes the same rows, and the transaction
  *	   that deletes a row owns the job. The worker does not wait for a locked row. If the first one
  *	   is locked, the ticket goes to jobq.delayed for a moment.
@@ -26,6 +26,7 @@
 #include "base/debug.h"
 #include "jobs/event_buffer.h"
 #include "jobs/group_lease.h"
+#include "jobs/group_lock.h"
 #include "jobs/group_note.h"
 #include "jobs/group_turn.h"
 #include "jobs/leaving.h"
@@ -139,11 +140,20 @@ jobs_in_turn(QueueInfo *queue, GroupTurn *turn, int group_batch)
 	return 0;
 }
 
-/* Returns true if the scan of a backlog finds another job, and this is no suspect. */
+/* Returns true if the scan of a backlog finds another job before the bound. */
 static bool
-has_plain_job(StoreScan *scan)
+next_job(StoreScan *scan, int64 bound)
 {
 	return store_scan_next(scan) &&
+		   group_seq_is_before(DatumGetInt64(slot_value(scan->slot, Anum_group_backlog_group_seq)),
+							   bound);
+}
+
+/* Returns true if it does, and this job is no suspect. */
+static bool
+has_plain_job(StoreScan *scan, int64 bound)
+{
+	return next_job(scan, bound) &&
 		   slot_count(scan->slot, Anum_group_backlog_crashes) < JOBQ_SUSPECT_CRASHES;
 }
 
@@ -171,6 +181,7 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 	TimestampTz now = clock_now();
 	int32 cost = 0; /* of the first job */
 	int64 lease_timeout = 0;
+	int64 bound;
 	bool other_timeout = false;
 	int max = 1;
 	int n = 0;
@@ -178,9 +189,11 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 	DEBUG_POINT("group-took");
 	turn->settings = (GroupSettings){.concurrency = queue->group_concurrency, .weight = 1};
 	turn->not_before = DT_NOBEGIN;
+	bound = group_lock_bound(queue->id, ticket->group_id);
+	DEBUG_POINT("group-bound");
 	snapshot = store_snapshot();
 	store_backlog_scan(&scan, backlog, snapshot, ticket->group_id, ticket->from_group_seq);
-	while (n < max && !claim_budget_spent(claim->budget) && store_scan_next(&scan))
+	while (n < max && !claim_budget_spent(claim->budget) && next_job(&scan, bound))
 	{
 		bool starts_lease = parallel ? n % claim->group_batch == 0 : n == 0;
 		BacklogRow row;
@@ -236,7 +249,7 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 	}
 	/* Only in these cases has the loop ended before it has read the next row. */
 	turn->has_next = parallel && n > 0 && (n == max || claim_budget_spent(claim->budget)) &&
-					 has_plain_job(&scan);
+					 has_plain_job(&scan, bound);
 	turn->has_next |= parallel && other_timeout;
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);
@@ -250,9 +263,9 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
  * cannot start a job now. Its ticket is in jobq.delayed then.
  *
  * The ticket of a paused group goes to jobq.delayed too, not to jobq.blocked_group, because the
- * caller does not hold the stripe. A resume_group() at the same time still sees the ticket in
+ * caller has not locked the group. A resume_group() at the same time still sees the ticket in
  * jobq.ready and does nothing. So the ticket would stay in jobq.blocked_group forever. The
- * scheduler moves it there from jobq.delayed, while it holds the stripe.
+ * scheduler moves it there from jobq.delayed, while it has that lock.
  */
 int
 group_lease_take(GroupClaim *claim, const Ticket *ticket, int capacity, Ticket *jobs)
@@ -447,6 +460,19 @@ take_ticket(JobTables *tables, QueueInfo *queue, const text *key, Snapshot snaps
 	return result;
 }
 
+/* Returns true if a job is the first one of its ordered group, and no commit adds one before it. */
+static bool
+is_first(StoreTable *backlog, QueueInfo *queue, const BacklogRow *row)
+{
+	int64 bound = group_lock_bound(queue->id, row->group_id);
+	Snapshot snapshot = store_snapshot();
+	BacklogRow head;
+	bool found = store_backlog_head(backlog, snapshot, row->group_id, 0, &head);
+
+	store_snapshot_done(snapshot);
+	return found && head.job_id == row->job_id && group_seq_is_before(head.group_seq, bound);
+}
+
 /*
  * Takes an ordered group whose first job is this one, as if a worker had taken the job alone, but
  * regardless of pauses and limits, and without writing a lease. snapshot has shown the row of the
@@ -467,8 +493,7 @@ group_lease_take_head(GroupLeaseEnd *e, JobTables *tables, QueueInfo *queue, Sna
 	BacklogRow row;
 
 	if (key == NULL || queue_is_parallel(queue) ||
-		!store_backlog_of_job(backlog, snapshot, job_id, &row) ||
-		!store_backlog_head(backlog, snapshot, row.group_id, 0, &row) || row.job_id != job_id)
+		!store_backlog_of_job(backlog, snapshot, job_id, &row) || !is_first(backlog, queue, &row))
 		return WAITING_NOT;
 	result = take_ticket(tables, queue, key, snapshot, row.group_id);
 	if (result != WAITING_TAKEN)

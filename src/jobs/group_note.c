@@ -35,7 +35,7 @@ static int nchained = 0;    /* so many notes are in chains, or belong to none */
 
 /*
  * Adds a note in the current subtransaction. queue and key are NULL if the note is not about a
- * group. Raises error 55000 if backlog_write() was called already.
+ * group. Raises error 55000 if group_commit() was called already.
  */
 Note *
 group_note_add(NoteKind kind, QueueInfo *queue, const text *key)
@@ -64,7 +64,6 @@ group_note_add(NoteKind kind, QueueInfo *queue, const text *key)
 	if (queue)
 	{
 		note->queue_id = queue->id;
-		note->stripe = group_stripe(queue->id, copy);
 		note->key = copy;
 	}
 	return note;

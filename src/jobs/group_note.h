@@ -26,8 +26,7 @@ typedef struct Note
 {
 	SubTransactionId subid;
 	int8 kind;
-	bool may_defer; /* the commit leaves this to the scheduler rather than wait for the stripe */
-	int16 stripe;
+	bool may_defer; /* the commit leaves this to the scheduler rather than wait for the group */
 	int32 queue_id;
 	int32 previous; /* the note before it in its chain, or -1; set when notes are searched */
 	text *key;      /* in notes_context */
@@ -44,6 +43,13 @@ typedef struct Note
 #define NOTE(i) (&((Note *) group_notes.items)[i])
 
 extern NoteList group_notes; /* of Note */
+
+/* forgotten is a result of group_note_forgotten(). */
+static inline bool
+group_note_is_forgotten(const Note *note, const bool *forgotten)
+{
+	return forgotten && forgotten[note - NOTE(0)];
+}
 
 extern Note *group_note_add(NoteKind kind, QueueInfo *queue, const text *key);
 extern int group_note_of_job(int64 job_id);

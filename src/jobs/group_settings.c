@@ -11,27 +11,11 @@
 #include "postgres.h"
 
 #include "access/xact.h"
-#include "common/hashfn.h"
 #include "miscadmin.h"
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
 #include "jobs/group_settings.h"
-#include "transaction/stripe_lock.h"
-
-/*
- * Returns the stripe of a group. It depends on the key and not on the id of the group's row,
- * because an idle group has no row. Otherwise two transactions that add the first jobs of a group
- * would not exclude each other.
- */
-int
-group_stripe(int32 queue_id, const text *key)
-{
-	uint64 hash = hash_bytes_extended((const unsigned char *) VARDATA_ANY(key),
-									  VARSIZE_ANY_EXHDR(key), queue_id);
-
-	return (int) (hash % STRIPES);
-}
 
 /*
  * Returns true if groups of the queue can have settings, a rate limit or a cool-down. If not, a

@@ -1,4 +1,4 @@
-/* group_settings.h: the settings, the rate limit and the stripe of a group */
+/* group_settings.h: the settings and the rate limit of a group */
 #ifndef JOBQ_GROUP_SETTINGS_H
 #define JOBQ_GROUP_SETTINGS_H
 
@@ -27,7 +27,6 @@ typedef struct GroupSettings
 	TimestampTz cool_down_until; /* end of a cool-down that is not over; 0: none */
 } GroupSettings;
 
-extern int group_stripe(int32 queue_id, const text *key);
 extern void group_settings(GroupTables *t, QueueInfo *queue, const text *key,
 						   GroupSettings *settings);
 extern bool group_is_special(QueueInfo *queue);

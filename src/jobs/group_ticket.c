@@ -3,12 +3,12 @@
  * group_ticket.c
  *		Writes the jobs and the ticket of a group to where they belong.
  *
- * backlog_write() calls these functions just before a commit. The transaction holds the stripe of
+ * group_commit() calls these functions just before a commit. The transaction has locked
  * the group. It also owns the ticket of the group, or it has created the group. So no other
  * transaction writes a ticket for the same group. Rows of several groups are collected and inserted
  * together.
  *
- * Only group_ticket_delay() and group_ticket_receipt() are also called without a stripe.
+ * Only adding jobs, delaying a ticket and writing a receipt need no lock.
  *
  *-------------------------------------------------------------------------
  */
@@ -22,11 +22,15 @@
 #include "jobs/event_buffer.h"
 #include "jobs/group_ticket.h"
 #include "jobs/group_turn.h"
+#include "shmem/group_joins.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
 /* If a row of a group is locked, the scheduler checks the group again after this time. */
 #define LOCKED_PAUSE (50 * 1000)
+
+/* The shortest such time, which is for a commit that has only just begun. */
+#define COMMIT_PAUSE 1000
 
 /* The backlog of a group is counted for isolate_above when it gets every eighth ticket. */
 #define COUNT_INTERVAL 8
@@ -73,7 +77,7 @@ group_ticket_add_job(BacklogCommit *c, GroupWork *g, const BacklogRow *row)
 }
 
 /*
- * Finds the first job in the backlog that the snapshot shows. It becomes the head, unless a job
+ * Finds the first job in the backlog that the snapshot shows before the bound. It becomes the head, unless a job
  * that this commit adds is before it.
  */
 void
@@ -81,7 +85,8 @@ group_ticket_find_head(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
 	BacklogRow row;
 
-	if (store_backlog_head(c->backlog, c->snapshot, g->id, from_group_seq, &row))
+	if (store_backlog_head(c->backlog, c->snapshot, g->id, from_group_seq, &row) &&
+		group_seq_is_before(row.group_seq, g->bound))
 		group_ticket_offer_head(g, &row);
 }
 
@@ -275,23 +280,43 @@ group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
 }
 
 /*
- * Makes a group idle that has no job left, by deleting its row. The caller has deleted the ticket
- * of the group. Returns false if the row is locked, so that the group has a ticket again.
+ * Returns when the scheduler should look again at a group that another commit holds up. That can
+ * hang, for example on a synchronous standby. So the pause grows with its age.
+ */
+TimestampTz
+group_ticket_retry_at(const GroupWork *g)
+{
+	int64 age = g->held_up_since != 0 ? GetCurrentTimestamp() - g->held_up_since : 0;
+
+	return clock_now() + Min(Max(age / 4, COMMIT_PAUSE), LOCKED_PAUSE);
+}
+
+/* Writes the ticket of a group to jobq.delayed until that time. */
+void
+group_ticket_retry(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
+{
+	insert_delayed(store_open_once(&c->delayed, TABLE_DELAYED), g->queue,
+				   ticket_of(g, JOBQ_DEFAULT_PRIORITY, from_group_seq), group_ticket_retry_at(g));
+}
+
+/*
+ * Makes a group idle that has no job before the bound, by deleting its row. The caller has deleted
+ * the ticket of the group. Returns false if a job may be joining, or if a session has locked the row
+ * by hand. Then the group has a ticket again.
  */
 bool
 group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
-	if (store_delete(c->job_group, &g->tid, false) == TM_Ok)
+	if ((g->may_close || g->created) && store_can_lock(c->job_group, &g->tid, LEASE_EXCLUSIVE))
 	{
+		/* Without waiting, this would take our own lock for that of another transaction. */
+		(void) store_delete(c->job_group, &g->tid, true);
 		xact_count(g->queue, COUNT_GROUPS, -1);
 		return true;
 	}
-	/*
-	 * Only a session that locks rows by hand can have locked this one. Do not wait for it while the
-	 * stripe is locked, but write a ticket, so that the scheduler tries again.
-	 */
-	insert_delayed(store_open_once(&c->delayed, TABLE_DELAYED), g->queue,
-				   ticket_of(g, JOBQ_DEFAULT_PRIORITY, from_group_seq), clock_now() + LOCKED_PAUSE);
+	if (g->may_close)
+		g->held_up_since = group_joins_want_lock(g->id);
+	group_ticket_retry(c, g, from_group_seq);
 	return false;
 }
 

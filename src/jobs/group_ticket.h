@@ -22,10 +22,14 @@ typedef struct TicketReturn
 	int64 leases;         /* that a parallel group has had; 0: as its row of group_use says */
 } TicketReturn;
 
-/* What backlog_write() works with. */
+/* What group_commit() works with. */
 typedef struct BacklogCommit
 {
-	Snapshot snapshot; /* taken when all stripes were locked; decides for all tables */
+	bool is_test; /* the transaction will not commit: see test_transaction.c */
+	bool is_scheduler;
+	bool is_slow;      /* its commit will wait for the disk */
+	int64 next_place;  /* for the next job that joins a group */
+	Snapshot snapshot; /* taken anew for each group that is settled; decides for all tables */
 	GroupTables tables;
 	StoreTable *job_group;
 	StoreTable *backlog;
@@ -37,28 +41,42 @@ typedef struct BacklogCommit
 	BacklogRow rows[STORE_BATCH];
 	int ntickets; /* of ready, not inserted yet */
 	Ticket tickets[STORE_BATCH];
-	struct GroupWork *created; /* groups that this commit creates and that have no ticket yet */
-	int ncreated;
 } BacklogCommit;
+
+/* Whether a commit must lock a group and settle it. */
+typedef enum GroupNeed
+{
+	GROUP_NEEDS_NOTHING, /* it only adds jobs */
+	GROUP_TRIES_LOCK,    /* it can leave this to the scheduler */
+	GROUP_NEEDS_LOCK
+} GroupNeed;
 
 /* The work of one commit for one group. */
 typedef struct GroupWork
 {
 	QueueInfo *queue;
+	int32 queue_id;
 	const text *key;
+	const int *notes; /* the indexes of the notes about the group, in their order */
+	int nnotes;
+	GroupNeed need;
+
+	/* What group_lock.c has found: */
 	int64 id;
-	int first_note;      /* index of the first note about the group */
-	bool known;          /* the group has a row in jobq.job_group, and so it has a ticket */
-	bool created;        /* this commit inserts that row */
-	ItemPointerData tid; /* of the row, if known */
+	bool known;                /* the group has a row in jobq.job_group, and so it has a ticket */
+	bool created;              /* this commit inserts that row */
+	ItemPointerData tid;       /* of the row */
+	bool locked;               /* this transaction has locked or inserted the row */
+	bool may_close;            /* no other commit adds jobs to the group, and none can begin to */
+	int64 bound;               /* only jobs before it count: see group_lock_bound() */
+	TimestampTz held_up_since; /* by another commit, and by the server's clock; 0: only now */
 
 	/* How this transaction returns the ticket of the group. NULL: it does not own the ticket. */
 	const TicketReturn *returned;
-	int njoins;      /* number of jobs that join the backlog */
-	bool changed;    /* a job has left the backlog, or has changed */
-	bool recheck;    /* the settings have changed */
-	bool look_again; /* a receipt for no lease was due */
-	bool have_head;  /* the backlog has a job; head is the first one */
+	int njoins;   /* number of jobs that join the backlog */
+	bool changed; /* a job has left the backlog or has changed, or a receipt for no lease was due */
+	bool recheck; /* the settings have changed */
+	bool have_head; /* the backlog has a job; head is the first one */
 	BacklogRow head;
 
 	/* Only for a parallel group: */
@@ -67,6 +85,15 @@ typedef struct GroupWork
 	int64 ended;       /* leases whose end this commit counts */
 } GroupWork;
 
+/* Returns true if the commit has work for a group even if that is idle. */
+static inline bool
+group_may_be_new(const GroupWork *g)
+{
+	return g->njoins > 0 || g->recheck;
+}
+
+extern TimestampTz group_ticket_retry_at(const GroupWork *g);
+extern void group_ticket_retry(BacklogCommit *c, GroupWork *g, int64 from_group_seq);
 extern void group_ticket_offer_head(GroupWork *g, const BacklogRow *row);
 extern void group_ticket_add_job(BacklogCommit *c, GroupWork *g, const BacklogRow *row);
 extern void group_ticket_find_head(BacklogCommit *c, GroupWork *g, int64 from_group_seq);

@@ -15,6 +15,7 @@
 #include "postgres.h"
 
 #include "base/clock.h"
+#include "jobs/group_lock.h"
 #include "jobs/group_turn.h"
 #include "jobs/parallel_claim.h"
 #include "store/store_group_use.h"
@@ -89,6 +90,25 @@ take_turns(ParallelClaim *p, GroupClaim *claim, HeldGroup *group, int capacity, 
 	return n;
 }
 
+/* Returns true if a job has joined a group that is more urgent than its ticket, and can start. */
+static bool
+has_urgent_job(GroupClaim *claim, const Ticket *ticket, const GroupHeads *heads)
+{
+	Snapshot snapshot;
+	BacklogRow row;
+	int64 bound;
+	bool found;
+
+	if (heads->n == 0 || group_seq_priority(heads->seqs[0]) >= ticket->priority)
+		return false;
+	bound = group_lock_bound(claim->queue->id, ticket->group_id);
+	snapshot = store_snapshot();
+	found = group_heads_find(heads, store_open_once(&claim->tables.backlog, TABLE_GROUP_BACKLOG),
+							 snapshot, ticket->group_id, ticket->priority, bound, &row);
+	store_snapshot_done(snapshot);
+	return found;
+}
+
 /*
  * Takes the next jobs of a group, like group_lease_take_turn(), for the turns that are left of its
  * round. The transaction has deleted the ticket from jobq.ready. jobs may overwrite it.
@@ -106,10 +126,12 @@ parallel_claim_first_turn(ParallelClaim *p, GroupClaim *claim, const Ticket *tic
 	store_snapshot_done(snapshot);
 	group->turn.ticket = *ticket;
 	group->turn.ended = use.ended;
-	group->next_priority = use.heads.n > 1 ? group_seq_priority(use.heads.seqs[1]) : PG_INT32_MAX;
-	if (use.heads.n > 0 && group_seq_priority(use.heads.seqs[0]) < ticket->priority)
+	group->next_priority = PG_INT32_MAX;
+	for (int i = use.heads.n - 1;
+		 i >= 0 && group_seq_priority(use.heads.seqs[i]) > ticket->priority; i--)
+		group->next_priority = group_seq_priority(use.heads.seqs[i]);
+	if (has_urgent_job(claim, ticket, &use.heads))
 	{
-		/* A more urgent job has joined, while another transaction had locked the ticket. */
 		return_ticket(claim->queue, &group->turn);
 		return 0;
 	}

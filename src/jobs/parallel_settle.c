@@ -4,8 +4,8 @@
  *		Decides before a commit what a parallel group does next.
  *
  * To settle a group is to count its leases that have ended, and to write its ticket to where it
- * belongs. The transaction holds the stripe of the group, so no other one changes its row in
- * jobq.group_use. But claims continue, and one of them may have the ticket.
+ * belongs. The transaction has locked the group, so no other one changes its row in
+ * jobq.group_use. But other commits add jobs, and a claim may have the ticket.
  *
  * parallel_groups.md in this directory has the rules, with the reason for each one.
  *
@@ -16,11 +16,12 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "jobs/group_lock.h"
 #include "jobs/parallel_settle.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
 
-/* If a ticket with the wrong priority is locked, the scheduler looks again after this time. */
+/* While a ticket may have the wrong priority, the scheduler looks at it in such intervals. */
 #define LOOK_AGAIN (20 * 1000)
 
 /* Moves the search of a priority to where the claims of a ticket have come. */
@@ -33,27 +34,31 @@ skip_claimed(GroupHeads *heads, int64 from_group_seq)
 }
 
 /*
- * Finds the first job of the backlog, and removes the priorities before it from heads. The snapshot
- * does not show the jobs that this commit adds, so heads must not have them yet.
+ * Finds the first job of the backlog. Removes the priorities before it from heads, unless another
+ * commit may rely on them. The snapshot does not show the jobs that this commit adds, so heads must
+ * not have them yet.
  */
 static void
 find_head(BacklogCommit *c, GroupWork *g, GroupHeads *heads)
 {
 	BacklogRow row;
-	bool found = false;
+	bool found =
+		group_heads_find(heads, c->backlog, c->snapshot, g->id, PG_INT32_MAX, g->bound, &row);
+	int empty = 0;
 
-	while (heads->n > 0 &&
-		   !(found = store_backlog_head(c->backlog, c->snapshot, g->id, heads->seqs[0], &row)))
-		memmove(&heads->seqs[0], &heads->seqs[1], --heads->n * sizeof(int64));
-	if (!found && heads->partial)
+	while (empty < heads->n &&
+		   (!found || group_seq_priority(heads->seqs[empty]) < group_seq_priority(row.group_seq)))
+		empty++;
+	if (empty > 0 && group_lock_close(c, g))
 	{
-		found = heads->partial =
-			store_backlog_head(c->backlog, c->snapshot, g->id, PG_INT64_MIN, &row);
-		heads->n = found;
+		heads->n -= empty;
+		memmove(&heads->seqs[0], &heads->seqs[empty], heads->n * sizeof(int64));
+		heads->partial &= found;
 	}
 	if (!found)
 		return;
-	heads->seqs[0] = row.group_seq;
+	group_heads_add(heads, row.group_seq);
+	skip_claimed(heads, row.group_seq);
 	group_ticket_offer_head(g, &row);
 }
 
@@ -61,7 +66,14 @@ find_head(BacklogCommit *c, GroupWork *g, GroupHeads *heads)
 static bool
 adds_urgent_job(const GroupWork *g, const GroupHeads *heads)
 {
-	return g->have_head && (heads->n == 0 || g->head.priority < group_seq_priority(heads->seqs[0]));
+	return g->added->n > 0 && (heads->n == 0 || g->added->seqs[0] < heads->seqs[0]);
+}
+
+/* Has the scheduler look at the ticket. All receipts of an interval are due together. */
+static void
+look_again(GroupWork *g)
+{
+	group_ticket_receipt(g->queue, g->id, 0, (clock_now() / LOOK_AGAIN + 1) * LOOK_AGAIN);
 }
 
 /*
@@ -95,7 +107,7 @@ take_misplaced_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, const Group
 	}
 	/* The claim that has the ticket may write it to jobq.ready again, with the old priority. */
 	if (which == TABLE_READY && g->have_head && g->head.priority < ticket.priority)
-		group_ticket_receipt(g->queue, g->id, 0, clock_now() + LOOK_AGAIN);
+		look_again(g);
 	return false;
 }
 
@@ -110,15 +122,16 @@ place_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, const GroupSettings 
 
 	g->leases = use->started;
 	use->parked =
-		g->have_head ? running >= settings->concurrency && !settings->paused : running > 0;
+		use->heads.n > 0 ? running >= settings->concurrency && !settings->paused : running > 0;
 	if (use->parked)
 		return true;
+	if (use->heads.n == 0)
+		return !group_ticket_idle(c, g, 0);
 	if (g->have_head)
-	{
 		group_ticket_put(c, g, g->returned);
-		return true;
-	}
-	return !group_ticket_idle(c, g, 0);
+	else
+		group_ticket_retry(c, g, 0);
+	return true;
 }
 
 static bool
@@ -152,7 +165,7 @@ write_use(BacklogCommit *c, GroupWork *g, GroupUse *old, const GroupUse *use)
 void
 parallel_settle(BacklogCommit *c, GroupWork *g)
 {
-	GroupSettings settings;
+	GroupSettings settings = {0};
 	GroupUse old = {0};
 	GroupUse use;
 	bool has_ticket;
@@ -171,8 +184,7 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 		skip_claimed(&use.heads, g->returned->from_group_seq);
 	}
 	has_ticket = g->returned || use.parked;
-	looks =
-		g->known && (g->changed || g->recheck || g->look_again || adds_urgent_job(g, &use.heads));
+	looks = g->known && (g->changed || g->recheck || adds_urgent_job(g, &use.heads));
 	if (has_ticket || looks)
 		group_settings(&c->tables, g->queue, g->key, &settings);
 	if (has_ticket)
@@ -181,4 +193,8 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 		has_ticket = take_misplaced_ticket(c, g, &use, &settings);
 	group_heads_merge(&use.heads, g->added);
 	write_use(c, g, &old, !has_ticket || place_ticket(c, g, &use, &settings) ? &use : NULL);
+	/* A commit without the lock may be adding a job that is more urgent than the ticket. */
+	if ((has_ticket || looks) && !use.parked && !settings.paused && use.heads.n > 0 &&
+		(g->have_head ? group_seq_priority(use.heads.seqs[0]) < g->head.priority : !has_ticket))
+		look_again(g);
 }

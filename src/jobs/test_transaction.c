@@ -20,7 +20,7 @@
 #include "jobs/dependency_resolve.h"
 #include "jobs/due_ticket.h"
 #include "jobs/expired_lease.h"
-#include "jobs/group_backlog.h"
+#include "jobs/group_commit.h"
 #include "jobs/group_note.h"
 #include "jobs/test_transaction.h"
 #include "transaction/xact.h"
@@ -65,7 +65,7 @@ restore_notes(void)
 }
 
 /*
- * Does what a commit would do for groups and dependencies. The stripes stay locked until the
+ * Does what a commit would do for groups and dependencies. Their locks last until the
  * transaction ends. Call this between xact_call_begin() and xact_call_end().
  */
 void
@@ -74,7 +74,7 @@ test_transaction_settle(void)
 	if (xact_is_test && group_notes.n == 0 && dependency_notes.n == 0)
 		return;
 	dependency_resolve(false, true);
-	backlog_write(false);
+	group_commit(false, true);
 	test_transaction_drop_notes();
 	xact_is_test = true;
 }

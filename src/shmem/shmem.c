@@ -44,23 +44,39 @@ EventRecord *jobq_event_ring = NULL;
 pg_atomic_uint64 *jobq_sessions = NULL;
 ExecutorSlot *jobq_executors = NULL;
 WorkerReport *jobq_workers = NULL;
+JoinSlot *jobq_joins = NULL;
+pg_atomic_uint64 *jobq_joins_used = NULL;
 
 static HTAB *queue_hash = NULL;
 static shmem_request_hook_type prev_shmem_request_hook = NULL;
 static shmem_startup_hook_type prev_shmem_startup_hook = NULL;
 
-static Size
-shared_size(void)
+/* Adds an array to *size. Returns its address, or NULL if base is NULL. */
+static void *
+add_array(char *base, Size *size, int n, Size element)
 {
-	Size size = MAXALIGN(sizeof(JobqShared));
+	Size offset = *size;
 
-	size = add_size(size, MAXALIGN(mul_size(jobq_max_databases, sizeof(DbSlot))));
-	size = add_size(size, MAXALIGN(mul_size(jobq_max_queues, sizeof(QueueSlot))));
-	size = add_size(size, MAXALIGN(mul_size(jobq_event_buffer, sizeof(EventRecord))));
-	size = add_size(size, MAXALIGN(mul_size(jobq_max_cursors, sizeof(ClaimCursor))));
-	size = add_size(size, MAXALIGN(mul_size(MaxBackends, sizeof(pg_atomic_uint64))));
-	size = add_size(size, MAXALIGN(mul_size(jobq_max_executors, sizeof(ExecutorSlot))));
-	size = add_size(size, MAXALIGN(mul_size(jobq_max_workers, sizeof(WorkerReport))));
+	*size = add_size(*size, MAXALIGN(mul_size(n, element)));
+	return base ? base + offset : NULL;
+}
+
+/* Sets the pointers to the parts of the memory at base, which can be NULL. Returns its size. */
+static Size
+lay_out(char *base)
+{
+	Size size = 0;
+
+	jobq_shared = add_array(base, &size, 1, sizeof(JobqShared));
+	jobq_dbs = add_array(base, &size, jobq_max_databases, sizeof(DbSlot));
+	jobq_queues = add_array(base, &size, jobq_max_queues, sizeof(QueueSlot));
+	jobq_cursors = add_array(base, &size, jobq_max_cursors, sizeof(ClaimCursor));
+	jobq_event_ring = add_array(base, &size, jobq_event_buffer, sizeof(EventRecord));
+	jobq_sessions = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint64));
+	jobq_executors = add_array(base, &size, jobq_max_executors, sizeof(ExecutorSlot));
+	jobq_workers = add_array(base, &size, jobq_max_workers, sizeof(WorkerReport));
+	jobq_joins = add_array(base, &size, MaxBackends, sizeof(JoinSlot));
+	jobq_joins_used = add_array(base, &size, JOINS_USED_WORDS, sizeof(pg_atomic_uint64));
 	return size;
 }
 
@@ -69,17 +85,17 @@ request_shmem(void)
 {
 	if (prev_shmem_request_hook)
 		prev_shmem_request_hook();
-	RequestAddinShmemSpace(shared_size());
+	RequestAddinShmemSpace(lay_out(NULL));
 	RequestAddinShmemSpace(hash_estimate_size(jobq_max_queues, sizeof(QueueEntry)));
 	RequestNamedLWLockTranche("jobq", 1);
 }
 
 static void
-init_shared(void)
+init_shared(Size size)
 {
 	int tranche = GetNamedLWLockTranche("jobq")->lock.tranche;
 
-	memset(jobq_shared, 0, shared_size());
+	memset(jobq_shared, 0, size);
 	LWLockInitialize(&jobq_shared->event_lock, tranche);
 	LWLockInitialize(&jobq_shared->extension_lock, tranche);
 	for (int i = 0; i < JOB_WAIT_SLOTS; i++)
@@ -91,6 +107,7 @@ init_shared(void)
 	LWLockInitialize(&jobq_shared->worker_lock, tranche);
 	SpinLockInit(&jobq_shared->launcher_mutex);
 	SpinLockInit(&jobq_shared->cursor_mutex);
+	SpinLockInit(&jobq_shared->wanted_mutex);
 	pg_atomic_init_u32(&jobq_shared->slots_freed, 0);
 	pg_atomic_init_u64(&jobq_shared->worker_slot_asked, 0);
 	SpinLockInit(&jobq_shared->rollback_mutex);
@@ -128,7 +145,12 @@ init_shared(void)
 		jobq_cursors[i].next = i + 1 < jobq_max_cursors ? i + 1 : -1;
 	jobq_shared->nfree_cursors = jobq_max_cursors;
 	for (int i = 0; i < MaxBackends; i++)
+	{
 		pg_atomic_init_u64(&jobq_sessions[i], 0);
+		pg_atomic_init_u64(&jobq_joins[i].first_place, 0);
+	}
+	for (int i = 0; i < JOINS_USED_WORDS; i++)
+		pg_atomic_init_u64(&jobq_joins_used[i], 0);
 	for (int i = 0; i < jobq_max_executors; i++)
 		pg_atomic_init_u32(&jobq_executors[i].idle, 0);
 }
@@ -138,29 +160,16 @@ startup_shmem(void)
 {
 	bool found;
 	HASHCTL info;
-	char *base;
+	Size size;
 
 	if (prev_shmem_startup_hook)
 		prev_shmem_startup_hook();
 
 	LWLockAcquire(AddinShmemInitLock, LW_EXCLUSIVE);
-	base = ShmemInitStruct("jobq", shared_size(), &found);
-	jobq_shared = (JobqShared *) base;
+	size = lay_out(ShmemInitStruct("jobq", lay_out(NULL), &found));
 	jobq_wait_sets = &jobq_shared->wait_sets;
-	jobq_dbs = (DbSlot *) (base + MAXALIGN(sizeof(JobqShared)));
-	jobq_queues = (QueueSlot *) ((char *) jobq_dbs + MAXALIGN(jobq_max_databases * sizeof(DbSlot)));
-	jobq_cursors =
-		(ClaimCursor *) ((char *) jobq_queues + MAXALIGN(jobq_max_queues * sizeof(QueueSlot)));
-	jobq_event_ring =
-		(EventRecord *) ((char *) jobq_cursors + MAXALIGN(jobq_max_cursors * sizeof(ClaimCursor)));
-	jobq_sessions = (pg_atomic_uint64 *) ((char *) jobq_event_ring +
-										  MAXALIGN(jobq_event_buffer * sizeof(EventRecord)));
-	jobq_executors = (ExecutorSlot *) ((char *) jobq_sessions +
-									   MAXALIGN(MaxBackends * sizeof(pg_atomic_uint64)));
-	jobq_workers = (WorkerReport *) ((char *) jobq_executors +
-									 MAXALIGN(jobq_max_executors * sizeof(ExecutorSlot)));
 	if (!found)
-		init_shared();
+		init_shared(size);
 
 	memset(&info, 0, sizeof(info));
 	info.keysize = sizeof(QueueKey);

@@ -45,6 +45,9 @@
 #define ALERT_BUCKETS 16
 #define JOB_WAIT_SLOTS 64
 #define LEASE_EXTENSION_SLOTS 16384
+#define JOIN_QUEUE_BITS 256
+#define JOIN_GROUP_BITS 8192
+#define WANTED_GROUP_SLOTS 1024
 #define EXECUTOR_PROGRESS_BYTES 1024
 /* How long a session's request for a worker slot counts, in microseconds. */
 #define WORKER_SLOT_ASKED_FOR (100 * 1000)
@@ -456,6 +459,24 @@ typedef struct LeaseExtension
 	bool late;             /* as Lease.extended_late */
 } LeaseExtension;
 
+/* The groups to which the commit of a backend is adding jobs; see group_joins.c. */
+typedef struct JoinSlot
+{
+	Oid db_oid;
+	TimestampTz since;            /* by the server's clock */
+	pg_atomic_uint64 first_place; /* none of its places is smaller; PG_INT64_MAX: it has none yet */
+	uint64 queues[JOIN_QUEUE_BITS / 64];
+	uint64 groups[JOIN_GROUP_BITS / 64];
+} JoinSlot;
+
+/* A group whose lock a transaction has needed in vain. The times are by the server's clock. */
+typedef struct WantedGroup
+{
+	uint64 hash;
+	TimestampTz since;
+	TimestampTz until;
+} WantedGroup;
+
 /* What a worker has said in its latest call of report_worker(); see worker_reports.c. */
 typedef struct WorkerReport
 {
@@ -534,6 +555,9 @@ typedef struct JobqShared
 
 	WaitSets wait_sets; /* sessions that wait for a job of several queues */
 
+	slock_t wanted_mutex;
+	WantedGroup wanted_groups[WANTED_GROUP_SLOTS];
+
 	LWLock extension_lock;
 	LeaseExtension extensions[LEASE_EXTENSION_SLOTS];
 } JobqShared;
@@ -545,7 +569,11 @@ extern ClaimCursor *jobq_cursors;
 extern EventRecord *jobq_event_ring;    /* has jobq.event_buffer records */
 extern pg_atomic_uint64 *jobq_sessions; /* liveness key of each backend; 0: none */
 extern ExecutorSlot *jobq_executors;
-extern WorkerReport *jobq_workers; /* has jobq.max_workers slots, under worker_lock */
+extern JoinSlot *jobq_joins;              /* one for each backend */
+extern pg_atomic_uint64 *jobq_joins_used; /* has a bit for each JoinSlot that is in use */
+extern WorkerReport *jobq_workers;        /* has jobq.max_workers slots, under worker_lock */
+
+#define JOINS_USED_WORDS ((MaxBackends + 63) / 64)
 
 extern void shmem_init(void);
 extern bool shmem_is_launchers_turn(void);

@@ -337,7 +337,7 @@ BEGIN ATOMIC
 	UNION ALL
 	-- A group has a job, unless a dead job blocks it. A delayed ticket may wait for the scheduler
 	-- to delete the group. If a worker had taken the ticket when the last job left, and has rolled
-	-- back, the ticket waits for the next worker.
+	-- back, the ticket waits for the next worker. A receipt also calls the scheduler.
 	SELECT 'group_empty', format('Group %s has a ticket in %s, but no jobs.', t.group_id, t.kind)
 	FROM group_ticket t
 		LEFT JOIN backlog b ON b.group_id = t.group_id
@@ -346,6 +346,7 @@ BEGIN ATOMIC
 	WHERE b.group_id IS NULL AND w.group_id IS NULL
 		AND t.kind NOT IN ('delayed', 'ready', 'group_use')
 		AND h.reason IS DISTINCT FROM 'blocked'
+		AND NOT EXISTS (SELECT FROM jobq.delayed d WHERE d.group_id = t.group_id)
 	UNION ALL
 	SELECT 'group_use', format('Group %s has %s rows in group_use, and is %s.',
 		coalesce(p.group_id, u.group_id), coalesce(u.n, 0),

@@ -271,24 +271,40 @@ make_block_safe(DbSlot *db, int64 block)
 }
 
 /*
- * Allocates a new block of ids. The last one has ended before the id end; 0: this is the first one.
+ * Allocates new blocks of ids, and returns the first id. The caller gets n ids, and all sessions the
+ * rest. The last block has ended before the id end; 0: there was none.
  */
-static void
-allocate_ids(DbSlot *db, int64 end)
+static int64
+allocate_ids(DbSlot *db, int64 end, int n)
 {
 	int64 original = end == 0 ? original_block() : -1;
+	int more = n / ID_BLOCK; /* blocks before the last one */
 	int64 block;
 
 	(void) known_generation(db); /* A new one skips ids. */
 	/* The gap is for the ids that a subscriber will still get from the original. */
 	if (original >= 0)
-		block = allocate_block(SEQ_JOB_BLOCK, original, ID_GAP);
+		block = allocate_block(SEQ_JOB_BLOCK, original, ID_GAP + more);
 	else if (end == 0 && read_sequence(SEQ_JOB_BLOCK) > 0)
-		block = allocate_block(SEQ_JOB_BLOCK, 0, UNFLUSHED_BLOCKS);
+		block = allocate_block(SEQ_JOB_BLOCK, 0, UNFLUSHED_BLOCKS + more);
 	else
-		block = allocate_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, 0);
+		block = allocate_block(SEQ_JOB_BLOCK, (end - 1) / ID_BLOCK, more);
 	make_block_safe(db, block);
-	block_install(db, &db->ids, block * ID_BLOCK, ID_BLOCK);
+	block_install(db, &db->ids, block * ID_BLOCK + n % ID_BLOCK, ID_BLOCK - n % ID_BLOCK);
+	return (block - more) * ID_BLOCK;
+}
+
+/*
+ * Allocates n numbers without a gap, and returns the first. They are greater than all that were
+ * allocated before the call. With n = 0, no later call returns a smaller number.
+ */
+int64
+id_allocate_range(DbSlot *db, int n)
+{
+	int64 first;
+	int got = block_take(db, &db->ids, n, &first);
+
+	return got == n && first != 0 ? first : allocate_ids(db, first + got, n);
 }
 
 /* Allocates n numbers in ascending order, for jobs, tickets or groups. */
@@ -304,7 +320,7 @@ id_allocate_many(DbSlot *db, int64 *ids, int n)
 
 		CHECK_FOR_INTERRUPTS();
 		if (got == 0)
-			allocate_ids(db, first);
+			(void) allocate_ids(db, first, 0);
 		for (int i = 0; i < got; i++)
 			ids[done++] = first + i;
 	}

@@ -734,7 +734,17 @@ extern StoreTable *store_history_open(StoreTable **tables, TimestampTz expiry, T
 static inline int64
 group_seq_make(int16 priority, int64 id)
 {
-	return (priority - PG_INT16_MIN + 1) * GROUP_SEQ_IDS + id;
+	return (priority - PG_INT16_MIN + 1) * GROUP_SEQ_IDS + id % GROUP_SEQ_IDS;
+}
+
+/*
+ * Returns true if a job has got its place before the id bound was allocated, or if that is
+ * PG_INT64_MAX. The high bits of an id are the number of the shard.
+ */
+static inline bool
+group_seq_is_before(int64 group_seq, int64 bound)
+{
+	return group_seq % GROUP_SEQ_IDS < bound % GROUP_SEQ_IDS;
 }
 
 static inline int
@@ -815,7 +825,8 @@ extern bool store_group_find(StoreTable *job_group, Snapshot snapshot, int32 que
 							 const text *key, int64 *id, ItemPointer tid);
 extern text *store_group_key(StoreTable *job_group, Snapshot snapshot, int64 id);
 extern int32 store_group_queue(StoreTable *job_group, Snapshot snapshot, int64 id);
-extern void store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, const text *key);
+extern ItemPointerData store_group_insert(StoreTable *job_group, int64 id, int32 queue_id,
+										  const text *key);
 extern bool store_group_setting(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,
 								TupleTableSlot **slot);
 extern bool store_group_rate(StoreTable *t, Snapshot snapshot, int32 queue_id, const text *key,

@@ -197,8 +197,8 @@ store_blocked_group_find(StoreTable *blocked_group, Snapshot snapshot, int64 gro
 /*
  * Finds the row of a group. Returns false if the group has none.
  *
- * While the caller holds the group's stripe, no other transaction changes this row. So the newest
- * entry whose insertion was committed decides: if its row is deleted, the older rows are too.
+ * A group gets a new row only after the old one is gone. So the newest entry whose insertion was
+ * committed decides: if its row is deleted, the older rows are too.
  */
 bool
 store_group_find(StoreTable *job_group, Snapshot snapshot, int32 queue_id, const text *key,
@@ -255,7 +255,8 @@ store_group_queue(StoreTable *job_group, Snapshot snapshot, int64 id)
 	return result;
 }
 
-void
+/* Inserts the row of a group, and returns its address. */
+ItemPointerData
 store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, const text *key)
 {
 	TupleTableSlot *slot = store_slot(job_group, 0);
@@ -264,6 +265,7 @@ store_group_insert(StoreTable *job_group, int64 id, int32 queue_id, const text *
 	slot_set(slot, Anum_job_group_queue_id, Int32GetDatum(queue_id));
 	slot_set(slot, Anum_job_group_group_key, PointerGetDatum(key));
 	store_insert(job_group, &slot, 1);
+	return slot->tts_tid;
 }
 
 /*

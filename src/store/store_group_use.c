@@ -63,6 +63,40 @@ group_heads_merge(GroupHeads *heads, const GroupHeads *more)
 		make_partial(heads);
 }
 
+/* Returns true if the searches of a list also find new jobs with the priorities of another one. */
+bool
+group_heads_cover(const GroupHeads *heads, const GroupHeads *more)
+{
+	int covered = 0;
+
+	if (heads->partial)
+		return heads->n > 0 &&
+			   group_seq_priority(heads->seqs[0]) <= group_seq_priority(more->seqs[0]);
+	for (int i = 0; i < heads->n && covered < more->n; i++)
+		covered += group_seq_same_priority(heads->seqs[i], more->seqs[covered]);
+	return covered == more->n && !more->partial;
+}
+
+/*
+ * Finds the first job of a backlog among those whose priority number is below the given one, and
+ * whose place is before the bound. Returns false if there is none.
+ */
+bool
+group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot, int64 group_id,
+				 int below, int64 bound, BacklogRow *row)
+{
+	for (int i = 0; i < heads->n; i++)
+	{
+		if (group_seq_priority(heads->seqs[i]) >= below)
+			return false;
+		if (store_backlog_head(backlog, snapshot, group_id, heads->seqs[i], row) &&
+			group_seq_is_before(row->group_seq, bound))
+			return true;
+	}
+	return heads->partial && store_backlog_head(backlog, snapshot, group_id, PG_INT64_MIN, row) &&
+		   row->priority < below && group_seq_is_before(row->group_seq, bound);
+}
+
 /*
  * Finds the row of a group. Returns false if there is none; *use is then that of a group without
  * jobs and leases.

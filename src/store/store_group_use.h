@@ -32,6 +32,9 @@ typedef struct GroupUse
 extern GroupHeads *group_heads_init(GroupHeads *heads);
 extern void group_heads_add(GroupHeads *heads, int64 group_seq);
 extern void group_heads_merge(GroupHeads *heads, const GroupHeads *more);
+extern bool group_heads_cover(const GroupHeads *heads, const GroupHeads *more);
+extern bool group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot,
+							 int64 group_id, int below, int64 bound, BacklogRow *row);
 extern bool store_group_use_find(StoreTable *t, Snapshot snapshot, int64 group_id, GroupUse *use);
 extern void store_group_use_insert(StoreTable *t, int64 group_id, int32 queue_id, int64 version,
 								   const GroupUse *use);

@@ -44,13 +44,19 @@ async_commit_call_end(bool may_be_lost)
 	last_end = XactLastRecEnd;
 }
 
-/* Before a commit: turns synchronous_commit off if a crash can undo the transaction without harm.
- */
+/* Returns true if a commit would now wait for the disk. Call this outside of calls. */
+bool
+async_commit_would_wait(void)
+{
+	return synchronous_commit > SYNCHRONOUS_COMMIT_OFF &&
+		   !(jobq_async_dequeue && only_ours && !must_flush && XactLastRecEnd == last_end);
+}
+
+/* Before a commit: turns synchronous_commit off if a crash can undo all without harm. */
 void
 async_commit_choose(void)
 {
-	if (jobq_async_dequeue && only_ours && !must_flush && XactLastRecEnd == last_end &&
-		synchronous_commit > SYNCHRONOUS_COMMIT_OFF)
+	if (synchronous_commit > SYNCHRONOUS_COMMIT_OFF && !async_commit_would_wait())
 	{
 		saved_synchronous_commit = synchronous_commit;
 		synchronous_commit = SYNCHRONOUS_COMMIT_OFF;

@@ -37,7 +37,7 @@ step ticket1   { SELECT count(*) FROM (SELECT FROM jobq.ready r JOIN jobq.job_gr
 step wait1     { SELECT count(*) FROM (SELECT FROM jobq.delayed r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
 step held1     { SELECT count(*) FROM (SELECT FROM jobq.blocked_group r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
 step lease1    { SELECT count(*) FROM (SELECT FROM jobq.lease r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step group1    { SELECT count(*) FROM (SELECT FROM jobq.job_group WHERE group_key = 'a' FOR UPDATE) t; }
+step group1    { SELECT count(*) FROM (SELECT FROM jobq.job_group WHERE group_key = 'a' FOR KEY SHARE) t; }
 step first1    { SELECT count(*) FROM (SELECT FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id WHERE payload = '"a1"' FOR UPDATE OF n) t; }
 step job1      { SELECT count(*) FROM (SELECT FROM jobq.job WHERE payload = '"a1"' FOR UPDATE) t; }
 step settings1 { SELECT count(*) FROM (SELECT FROM jobq.group_setting FOR UPDATE) t; }

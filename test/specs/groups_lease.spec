@@ -111,8 +111,8 @@ permutation take1 begin1 fail1 ended take5 commit1 wait5 line counts verify
 permutation take1 begin1 assert1 ended extend1 commit1 take5 line verify
 permutation take1 ended back extend1 line verify
 
-# Somebody joins, while the lease ends: before the stripe is free nothing moves, then both count.
-permutation take1 holdline a4 ended take5 go wait5 line verify
+# Somebody joins, while the lease ends: both count.
+permutation take1 holdline a4 ended wait5 go line verify
 permutation take1 done1 holdline a4 ended go back line wait5 verify
 permutation take1 holdline all3 ended take5 a5 go wait5 line counts verify
 permutation take1 holdline release3 ended take5 go wait5 line counts verify

@@ -98,15 +98,14 @@ permutation begin1 ab1 begin2 ba2 commit2 commit1 line verify
 permutation hold begin1 ab1 begin3 ab3 commit3 commit1 go line all verify
 permutation hold begin3 ab3 ba2 commit3 a1 go line all verify
 permutation holdpre ab4 ab1 ba2 go line all verify
-permutation hold ab3 begin1 ab1 commit1 begin2 ba2 commit2 go line verify
 permutation begin1 many1 begin2 many2 commit1 commit2 count orders verify
 permutation begin1 many1 begin2 many2 commit2 commit1 count orders verify
 
-# A wait for a stripe in COMMIT has its limit, and then nothing of the transaction has happened.
+# A wait for a new group in COMMIT has its limit, and then nothing of the transaction has happened.
 permutation hold ab3 impatient1 ab1(*) patient1 go line verify
 
-# A commit that has locked every stripe of a queue holds up no other queue.
-permutation hold many3 other2 go verify
+# A commit with thousands of groups holds up no other group.
+permutation hold many3 other2 a2 take donea2 go verify
 
 # With a snapshot from before: what the group has become meanwhile counts. It was idle, and is not any more ...
 permutation repeat1 a2 a1 commit1 line verify

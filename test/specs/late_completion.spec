@@ -36,17 +36,15 @@ step rollback2 { ROLLBACK; }
 
 # the scheduler ends a lease, while another session has the stripe of the group that it needs for its commit
 session s4
-setup          { SET jobq.debug_point = 'backlog-locked'; }
 step put4      { SELECT jobq.enqueue('d', '"slow"', group_key => 'h') > 0 AS job; }
 step take4     { INSERT INTO hand SELECT group_key, job_id, token FROM jobq.dequeue('d', lease => '1 min'); }
 step join4     { SELECT jobq.enqueue('d', '"next"', group_key => 'h') > 0 AS job; }
-teardown       { RESET jobq.debug_point; }
+step hold      { BEGIN; LOCK jobq.job_group IN SHARE MODE; }
+step go        { COMMIT; }
 
 session s3
-step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
-step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
-step ending    { CALL becomes_true($$SELECT EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'advisory' AND NOT granted AND backend_type <> 'client backend')$$); }
+step ending    { CALL becomes_true($$SELECT EXISTS (SELECT FROM pg_locks JOIN pg_stat_activity USING (pid) WHERE locktype = 'relation' AND NOT granted AND backend_type <> 'client backend')$$); }
 step jobs      { SELECT queue, payload, state, attempt FROM jobq.jobs ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }
 
@@ -62,7 +60,7 @@ permutation begin1 fail1 take2 commit1 take2 jobs verify
 permutation begin2 redrive2 refuse1 commit2 refuse1 jobs verify
 
 # Beside the scheduler, which is just ending the lease: the late worker waits for its commit, and is the first after it.
-permutation put4 take4 hold join4 ended ending slow1(*) go next2(slow1) jobs verify
+permutation put4 take4 join4 hold ended ending slow1(*) go next2(slow1) jobs verify
 
 # Beside a cancel.
 permutation begin2 cancel2 late1 commit2 late1 jobs verify

@@ -1,4 +1,4 @@
-# Claims and the ends of leases never wait for the stripe of a parallel group, and nothing is lost by that.
+# Claims and the ends of leases never wait for the lock of a parallel group, and nothing is lost by that.
 
 setup
 {
@@ -40,10 +40,10 @@ step lower2    { SELECT jobq.alter_group('q', 'a', concurrency => 1); }
 step pause2    { SELECT jobq.pause_group('q', 'a'); }
 step resume2   { SELECT jobq.resume_group('q', 'a'); }
 
-# This session stops before its commit, with the stripe and before its snapshot.
+# This session stops before its commit, with the lock and before its snapshot.
 session s3
 setup          { SET jobq.debug_point = 'backlog-locked'; }
-step join3     { SELECT put('a6'); }
+step join3     { SELECT put('a6', 2000); }
 teardown       { RESET jobq.debug_point; }
 
 session s4
@@ -61,7 +61,7 @@ permutation begin1 all1 all2 rollback1 all2 groups verify
 # A lease that ends beside a claim: the claim's commit finds the places that the claim did not see.
 permutation all2 begin1 one1 done2 commit1 all2 groups verify
 permutation one1 one1 begin1 all1 done2 commit1 all2 groups verify
-# A producer has the stripe. The ticket and the receipts go to the scheduler, which wakes a worker.
+# A producer has the lock, because it adds a priority. The ticket and the receipts go to the scheduler, which wakes a worker.
 permutation hold join3 all1 done2 deferred verify go settled wait2 groups verify
 # A more urgent job joins while a claim has the ticket. Its group gets its priority all the same.
 permutation begin1 one1 urgent2 commit1 urgent all2 verify

@@ -653,7 +653,8 @@ subtest 'jobq.commit_timeout' => sub {
 	my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('c')});
 	my ($holder, $stuck, $other, $waits) = map { JobqSession->new($node) } 1 .. 4;
 	$holder->query(q{SELECT pg_advisory_lock(hashtext('backlog-locked'))});
-	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('c', '"third"', group_key => 'g')});
+	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('c', '"third"', group_key => 'g'),
+		jobq.alter_group('c', 'g', weight => 2), jobq.enqueue('c', group_key => 'new')});
 	$stuck->send('COMMIT');
 	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid);
 
@@ -670,7 +671,7 @@ subtest 'jobq.commit_timeout' => sub {
 		[ q{SET jobq.commit_timeout = 0; SET lock_timeout = '200 ms'}, 0.2 ], [ q{SET jobq.commit_timeout = '250 ms'; SET lock_timeout = '1h'}, 0.25 ])
 	{
 		my ($set, $least) = @$how;
-		for my $call (q{SELECT jobq.enqueue('c', '"no"', group_key => 'g')}, "SELECT jobq.complete($id, $token)",
+		for my $call (q{SELECT jobq.enqueue('c', '"no"', group_key => 'new')}, "SELECT jobq.complete($id, $token)",
 			"SELECT jobq.fail($id, $token)", "SELECT jobq.release($id, $token)")
 		{
 			my ($state, $took) = $timed->($set, $call);
@@ -678,13 +679,13 @@ subtest 'jobq.commit_timeout' => sub {
 			cmp_ok($took, '>=', $least - 0.01, 'after that time');
 		}
 	}
-	my ($state) = $timed->(q{SET jobq.commit_timeout = '200 ms'}, q{BEGIN; SELECT jobq.enqueue('c', '"no"'); SELECT jobq.enqueue('c', '"no"', group_key => 'g'); COMMIT});
+	my ($state) = $timed->(q{SET jobq.commit_timeout = '200 ms'}, q{BEGIN; SELECT jobq.enqueue('c', '"no"'); SELECT jobq.enqueue('c', '"no"', group_key => 'new'); COMMIT});
 	is($state, '55P03', 'a transaction fails as a whole');
 	is(sql($jobs), '2', 'nothing of them is left');
 	is($other->query("SELECT state || attempt FROM jobq.job($id)"), 'active1', 'the session continues, and the job is still claimed');
 	is($other->query(q{SHOW lock_timeout}), '0', 'its lock_timeout is what it was');
 	# statement_timeout does not run in COMMIT, a cancel does
-	$other->query(q{RESET ALL; SET jobq.commit_timeout = '1500 ms'; BEGIN; SELECT jobq.enqueue('c', '"no"', group_key => 'g');
+	$other->query(q{RESET ALL; SET jobq.commit_timeout = '1500 ms'; BEGIN; SELECT jobq.enqueue('c', '"no"', group_key => 'new');
 		SET LOCAL statement_timeout = '1 s'});
 	is($other->state('COMMIT'), '55P03', 'in COMMIT statement_timeout does not count');
 	$other->query('RESET ALL');
@@ -692,13 +693,14 @@ subtest 'jobq.commit_timeout' => sub {
 	is($other->state(q{SET jobq.commit_timeout = '5 s'; SELECT jobq.enqueue('c', '"alone"')}), '00000', 'a job without a group does not wait');
 	my @keys = map { "n$_" } 1 .. 5;
 	my @passed = grep { $other->state("SELECT jobq.enqueue('c', '\"n\"', group_key => '$_')") eq '00000' } @keys;
-	cmp_ok(scalar @passed, '>=', 4, 'other groups do not wait');
+	is(scalar @passed, 5, 'other groups do not wait');
 	is($other->query("SELECT jobq.extend($id, $token)"), 'ok', 'nor does an extend of the group in question');
 
 	# one that waits without a limit gets through when the other does
-	$waits->query(q{SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('c', '"fourth"', group_key => 'g')});
+	$waits->query(q{SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('c', '"fourth"', group_key => 'g'),
+		jobq.enqueue('c', group_key => 'new')});
 	$waits->send('COMMIT');
-	poll_until('a second commit waits', q{SELECT count(*) = 2 FROM pg_stat_activity WHERE wait_event = 'advisory'});
+	poll_until('a second commit waits', q{SELECT count(*) = 2 FROM pg_stat_activity WHERE wait_event_type = 'Lock'});
 	ok(!$waits->finished, 'without a limit it waits');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$_->result for $stuck, $waits;
@@ -718,14 +720,15 @@ subtest 'a commit that hangs holds up its own group only' => sub {
 	my ($holder, $stuck) = map { JobqSession->new($node) } 1 .. 2;
 	$holder->query(q{SELECT pg_advisory_lock(hashtext('backlog-locked'))});
 	sql(q{SELECT count(*) FROM jobq.dequeue('h', 5, lease => '1 hour')});
-	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('h', group_key => 'g')});
+	$stuck->query(q{SET jobq.debug_point = 'backlog-locked'; SET jobq.commit_timeout = 0; BEGIN; SELECT jobq.enqueue('h', group_key => 'g'),
+		jobq.alter_group('h', 'g', weight => 2)});
 	$stuck->send('COMMIT');
 	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid);
 	sql(q{SELECT jobq.enqueue('h', group_key => key, delay => '1 hour') FROM unnest('{g,l,m}'::text[]) key});
 	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'READY'},
 		'the other leases of the same end, and the other jobs that are due, continue');
-	is(sql(q{SELECT state FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}), 'LEASED', 'its own group waits');
+	becomes(q{SELECT state = 'WAIT' FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}, 'its own group waits');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$stuck->result;
 	becomes(q{SELECT state = 'READY' AND jobs = 3 FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},

@@ -1,0 +1,9 @@
+/* group_commit.h: writes the backlogs and tickets of groups before a commit */
+#ifndef JOBQ_GROUP_COMMIT_H
+#define JOBQ_GROUP_COMMIT_H
+
+#include "jobq.h"
+
+extern void group_commit(bool prepare, bool is_test);
+
+#endif
