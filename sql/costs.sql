@@ -18,6 +18,14 @@ SELECT fill('fine', '{2000000000,2000000000}');
 SELECT starts('fine'), starts('fine');
 SELECT pass('61 s'), starts('fine');
 
+-- The default burst is 20 ms of the rate, also of a shared one.
+SELECT count(jobq.create_queue(name, rate_limit => n, rate_interval => per::interval, rate_burst => burst, limit_name => name))
+	FROM (VALUES ('b1', 99, '1 s', NULL), ('b2', 100, '1 s', NULL), ('b20', 60000, '1 min', NULL),
+		('given', 1000, '1 s', 1), ('most', 2147483647, '1 ms', NULL), ('b40', 2000, '1 s', NULL)) v (name, n, per, burst);
+SELECT jobq.create_queue('shares', concurrency => 100, limit_name => 'b40');
+SELECT sum(fill(name, array_fill(1, '{50}'))) FROM unnest('{b1,b2,b20,given,most,shares}'::text[]) name;
+SELECT name, cardinality(regexp_split_to_array(nullif(starts(name), 'none'), '\D+')) FROM unnest('{b1,b2,b20,given,most,shares}'::text[]) name;
+
 -- set_cost pays the difference once, at the commit.
 SELECT pass('1 day'), fill('q', '{10,1,1,1,1,1,1,1,1,1,1,1,1,1,1,1}');
 SELECT job_id AS job, token FROM jobq.dequeue('q', 5) \gset

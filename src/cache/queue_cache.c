@@ -140,14 +140,22 @@ limit_group(const text *name)
 			   1);
 }
 
+/*
+ * The default burst is what a rate allows in so many microseconds. With a burst of 1, the time by
+ * which a claim is late would be lost, and a worker would get only one job for each round trip.
+ */
+#define DEFAULT_BURST_TIME INT64CONST(20000)
+
 /* Returns the rate that a row of jobq.queue sets. */
 static Rate
 rate_of(const Datum *v, const bool *n)
 {
 	int32 limit = n[Anum_queue_rate_limit - 1] ? 0 : DatumGetInt32(VALUE(rate_limit));
+	int64 interval = interval_or(COLUMN(rate_interval), USECS_PER_SEC);
+	int64 burst = n[Anum_queue_rate_burst - 1] ? limit * DEFAULT_BURST_TIME / Max(interval, 1)
+											   : DatumGetInt32(VALUE(rate_burst));
 
-	return rate_make(limit, interval_or(COLUMN(rate_interval), USECS_PER_SEC),
-					 n[Anum_queue_rate_burst - 1] ? 1 : DatumGetInt32(VALUE(rate_burst)));
+	return rate_make(limit, interval, Min(Max(burst, 1), PG_INT32_MAX));
 }
 
 /*

@@ -31,7 +31,7 @@ Arguments:
 - concurrency: how many jobs may run at the same time
 - rate_limit, rate_interval: how many jobs may start per interval [1 s]. A job with a cost counts as
   so many jobs
-- rate_burst: how many may start at once after a pause [1]
+- rate_burst: how many may start at once after a pause [20 ms of the rate, at least 1]
 - keep_completed, keep_dead: how long finished jobs and dead letters are kept [1 day, 30 days]. To
   keep them for ever, pass the longest time, 100 years
 - keep_payload: whether finished jobs are kept with their payloads [true]; dead letters always are

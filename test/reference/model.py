@@ -56,6 +56,14 @@ class Queue:
     group_rate_limit: int | None = None
     group_rate_interval: float = 1 / 60
 
+    @property
+    def burst_time(self):
+        """Rule 14: how much unused time of its rate the queue saves up, with the default burst."""
+        if not self.rate_limit:
+            return 0
+        burst = max(1, self.rate_limit * 20 // round(self.rate_interval * 60_000))
+        return (burst - 1) * self.rate_interval / self.rate_limit
+
 
 @dataclass
 class Gate:
@@ -66,6 +74,12 @@ class Gate:
     concurrency: int | None = None  # of a parallel group that has its own
     rate_closed_until: float = 0
     rate_open_from: float = 0  # later than the above if a start may or may not have counted
+
+    def use_rate(self, time, now, saved):
+        """A start uses so much time of the rate, and first what was saved up since a cool-down."""
+        since = max(now - saved, self.cools_until)
+        self.rate_closed_until = min(now, max(since, self.rate_closed_until)) + time
+        self.rate_open_from = min(now, max(since, self.rate_open_from)) + time
 
 
 @dataclass(frozen=True)
@@ -781,7 +795,8 @@ class Model:
         if job.group and not self.is_ordered(job):
             self.changed.add(job.group)  # rule 2
         for gate, time in self.gates_of(job):
-            gate.rate_closed_until = gate.rate_open_from = self.now + time
+            saved = self.queues[job.queue].burst_time if gate is self.gates[job.queue, None] else 0
+            gate.use_rate(time, self.now, saved)
 
     # Workers
 

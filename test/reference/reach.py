@@ -21,7 +21,7 @@ LEFT_OUT = {
     "It chooses among the jobs that may start, which the rules leave open.": """
         *(aging) *(isolate_above) *(groups) *(weight) *(max_each) *(max_bytes)
         *(group_batch_each)""",
-    "The model knows only a fixed rate without a burst. sql/costs.sql and others have the rest.": """
+    "The walks have only a fixed rate with a burst of 1. sql/costs.sql and others have the rest.": """
         set_cost *(rate_burst) *(limit_name) alter_group(rate_*)""",
     "It is about what a job carries or leaves behind, and not about its state.": """
         *(headers) *(keep_payload) *(max_payload_bytes)""",
