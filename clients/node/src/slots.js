@@ -51,25 +51,28 @@ class Slots {
 		return this.#ready.length - this.#first;
 	}
 
-	get prefetch() {
-		const limit = Math.min(this.#maxPrefetch, MAX_BYTES / this.#bytes);
-		return Math.floor(Math.min(this.#rate * PREFETCH_MS, limit));
+	get #mostWaiting() {
+		return Math.min(this.#maxPrefetch, MAX_BYTES / this.#bytes);
 	}
 
-	// How many jobs to claim now.
+	get prefetch() {
+		return Math.floor(Math.min(this.#rate * PREFETCH_MS, this.#mostWaiting));
+	}
+
+	// How many jobs to claim now. A free slot can always take a whole group lease.
 	get capacity() {
 		if (this.cooling > 0) return 0;
 		let room = (this.#limit - this.busy) * this.chunkSize;
 		for (const chunk of this.gathering) room += chunk.room;
-		return Math.max(room + this.prefetch - this.waiting, 0);
+		const least = this.busy < this.#limit ? this.groupBatch : 0;
+		return Math.max(room + this.prefetch - this.waiting, least);
 	}
 
-	// How many jobs of one group a slot can run within the same time.
+	// How many jobs of one group a slot can run within the same time. This must not follow the rate:
+	// a group waits for a commit after each lease, so short leases would keep the rate low.
 	get groupBatch() {
-		return Math.max(
-			Math.min(64, this.chunkSize),
-			Math.min(64, this.prefetch, Math.floor(PREFETCH_MS / (this.#runTime ?? Infinity))),
-		);
+		const quick = Math.min(PREFETCH_MS / (this.#runTime ?? Infinity), this.#mostWaiting + 1);
+		return Math.min(64, Math.max(this.chunkSize, Math.floor(quick)));
 	}
 
 	// When one of the busy slots will probably be free, in milliseconds from now. Jobs that run

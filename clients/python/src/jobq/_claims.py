@@ -22,7 +22,7 @@ from ._outcome import Release, without_handler
 from ._report import Report
 from ._results import Results
 from ._run import Run
-from ._slots import MAX_WAIT, Queue, Slots, Spare
+from ._slots import MAX_WAIT, PREFETCH_TIME, Queue, Slots, Spare
 from .errors import ServerError, Stuck
 
 log = logging.getLogger("jobq")
@@ -31,7 +31,6 @@ WINDOW = 64  # dequeue_any takes no more queues than that
 FEW_JOBS = 50
 MAX_JOBS = 1000
 MAX_UNSENT = 10_000  # results
-PREFETCH_TIME = 0.02  # seconds: the worker prefetches the jobs that start within this time
 MAX_UNKNOWN = 100  # names of jobs without a handler that are logged
 RETRY_QUEUE = 1.0  # seconds until a queue that the server has refused is tried again
 AT_ONCE = 0.002  # seconds: a small claim that takes longer is probably waiting for a job
@@ -212,8 +211,8 @@ class Claims(threading.Thread):
         """Lets as many jobs wait as the handlers end in a moment. For slow jobs that is none."""
         if now - self._measured < PREFETCH_TIME:
             return
-        limit = min(self._slots.max_prefetch, MAX_BYTES / self._bytes)
         for slots in self._slots.queues.values():
+            limit = min(slots.max_prefetch, MAX_BYTES / self._bytes)
             ended = slots.ended - self._ended.get(slots, 0)
             slots.prefetch = int(min(limit, ended * PREFETCH_TIME / (now - self._measured)))
             self._ended[slots] = slots.ended
@@ -268,11 +267,6 @@ class Claims(threading.Thread):
         elif len(queues) == len(self._slots.queues):
             self._limits.reach("its queues are empty")
 
-    def _group_batch(self, queue: Queue) -> int:
-        """How many jobs of one group a slot can run in a short time, or in one chunk."""
-        quick = int(min(64, PREFETCH_TIME / queue.run_time)) if queue.run_time else 1
-        return min(64, max(queue.chunk_size, min(quick, self._slots.max_prefetch + 1)))
-
     def _claim(self, queues: list[Queue], wait_timeout: float, now: float) -> None:
         window = self._next_window(queues)
         capacities = [min(max(1, q.capacity()), MAX_JOBS) for q in window]
@@ -283,7 +277,7 @@ class Claims(threading.Thread):
             self._worker,
             f"{wait_timeout:.3f} s",
             _text.array(capacities),
-            _text.array(self._group_batch(q) for q in window),
+            _text.array(q.group_batch() for q in window),
         )
         self._idle = False
         timeout = self._time_for_answer(wait_timeout)

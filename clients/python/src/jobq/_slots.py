@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("jobq")
 
+PREFETCH_TIME = 0.02  # seconds: the worker prefetches the jobs that start within this time
 MAX_WAIT = 0.2  # seconds: claimed jobs are released if no slot has become free within this time
 
 Spare = asyncio.Future[Run | None]  # gives a task its job; None ends it
@@ -40,9 +41,10 @@ Spare = asyncio.Future[Run | None]  # gives a task its job; None ends it
 class Queue:
     """The slots of one queue, and the jobs that wait for them."""
 
-    def __init__(self, name: str, limit: int) -> None:
+    def __init__(self, name: str, limit: int, max_prefetch: int) -> None:
         self.name = name
         self.limit = limit
+        self.max_prefetch = max_prefetch
         self.running = 0
         self.waiting: collections.deque[Run] = collections.deque()
         self.prefetch = 0  # how many may wait; the claims decide it
@@ -62,9 +64,24 @@ class Queue:
         return (wants or (bool(self.gathering) and self.capacity() > 0)) and not self.cooling
 
     def capacity(self) -> int:
+        """How many jobs to claim now. A free slot can always take a whole group lease.
+
+        A group waits for a commit after each lease, so short leases would keep `prefetch` low.
+        """
         places = (self.limit - self.running) * self.chunk_size
         places += sum(chunk.room for chunk in self.gathering)
-        return places + self.prefetch - len(self.waiting)
+        least = self.group_batch() if self.running < self.limit else 0
+        return max(places + self.prefetch - len(self.waiting), least)
+
+    def group_batch(self) -> int:
+        """How many jobs of one group a slot can run in a short time, or in one chunk."""
+        quick = int(min(64, PREFETCH_TIME / self.run_time)) if self.run_time else 1
+        return min(64, max(self.chunk_size, min(quick, self.max_prefetch + 1)))
+
+    def count(self, run_time: float) -> None:
+        """Notes that a job has ended. The average begins as a plain one, and then moves."""
+        self.ended += 1
+        self.run_time += (run_time - self.run_time) / min(self.ended, 16)
 
 
 class Slots:
@@ -73,9 +90,8 @@ class Slots:
             for other in queues:
                 if other != pattern and other.startswith(pattern[:-1]):
                     raise ValueError(f"the queues {pattern} and {other} overlap: give only one")
-        self.queues = {name: Queue(name, limit) for name, limit in queues.items()}
+        self.queues = {name: Queue(name, limit, max_prefetch) for name, limit in queues.items()}
         self.results = results
-        self.max_prefetch = max_prefetch  # jobs of each queue
         self.limit: int | None = None  # of the running jobs of all queues together
         self.in_thread = _runner.in_thread
         self.claimed: set[Run] = set()  # claimed, and not yet ended at the server
@@ -340,8 +356,7 @@ class Slots:
         """Gives the slot to the follower or a job that waits. Returns it if it is to be started."""
         now, slots = time.monotonic(), run.worker_queue
         with self._lock:
-            slots.ended += 1
-            slots.run_time += (now - run.started - slots.run_time) / 16
+            slots.count(now - run.started)
             if follower is None and slots.waiting and not self.stopping:
                 follower = slots.waiting.popleft()
             if follower is None:

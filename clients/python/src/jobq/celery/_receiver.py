@@ -16,14 +16,14 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 
 from .. import _dequeue, _text
-from .._claims import MAX_JOBS, PREFETCH_TIME, WINDOW, extend_leases
+from .._claims import MAX_JOBS, WINDOW, extend_leases
 from .._connection import Connection
 from .._dequeue import CLAIM_WAIT, Claimed
 from .._outcome import Outcome, Release
 from .._report import Report
 from .._results import Results
 from .._run import Run
-from .._slots import MAX_WAIT
+from .._slots import MAX_WAIT, PREFETCH_TIME
 from ._bindings import RENEW_AFTER
 from ._requests import Delivery
 

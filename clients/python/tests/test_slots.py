@@ -1,0 +1,24 @@
+"""What a worker asks for when few jobs have ended lately, as between slow commits."""
+
+from jobq._slots import Queue
+
+
+def after_a_job(seconds, max_prefetch=1000):
+    queue = Queue("q", 1, max_prefetch)
+    queue.count(seconds)
+    return queue
+
+
+def test_a_free_slot_asks_for_a_whole_group_lease():
+    queue = after_a_job(0.001)
+    assert queue.capacity() == queue.group_batch() == 20
+    queue.running = 1
+    assert queue.capacity() == 0
+
+
+def test_slow_jobs_come_one_by_one():
+    assert after_a_job(0.03).capacity() == 1
+
+
+def test_without_prefetching_jobs_come_one_by_one():
+    assert after_a_job(0.001, max_prefetch=0).capacity() == 1
