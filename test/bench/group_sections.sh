@@ -177,16 +177,6 @@ tenant_work() { measure jobq "$BENCH/sql/work_10_for_20ms.sql" 20 0 -T "$SECS"; 
 one_tenant() { tenant_setup "'a'"; tenant_work; }
 no_tenant() { tenant_setup NULL; tenant_work; }
 
-# The producers have the stripe most of the time, so the scheduler counts the ends of the leases.
-tenant_beside_producers()
-{
-	tenant_setup "'a'"
-	pgbench -n -M prepared -c 20 -f "$BENCH/sql/enqueue_tenant_1.sql" -T "$SECS" >/dev/null 2>&1 &
-	pgb 20 "$BENCH/sql/work_10_for_20ms.sql" -T "$SECS"
-	wait $!
-	RATE=$(sql -c "SELECT completed_total / $SECS FROM jobq.queues WHERE queue = 'g'")
-}
-
 # Prints how many other jobs start before one that is enqueued with these arguments.
 jobs_before()
 {
@@ -208,8 +198,6 @@ section_parallel()
 	local first last
 	PGOPTIONS='-c commit_delay=4000 -c commit_siblings=0' \
 		pairs 'one tenant, limit 200 / no groups' '>=0.5' one_tenant no_tenant
-	PGOPTIONS='-c commit_delay=4000 -c commit_siblings=0' \
-		pairs 'one tenant beside 20 of its producers / alone' - tenant_beside_producers one_tenant
 
 	tenant_setup "'a'"
 	result 'jobs before that of another tenant' "$(jobs_before "group_key => 'b'")" '' '' '<=1'

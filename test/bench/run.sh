@@ -6,6 +6,7 @@
 # Sections, all of them when none is named:
 #	enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
 #	group_enqueue groups group_claim group_cycles group_fair parallel
+#	slow_workers slow_variants slow_tenants slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node
 #
 # Environment:
 #	RUNS=5             runs, or pairs of runs; the median counts
@@ -35,7 +36,8 @@ unset PROFILE # the server's build rules take it for compiler flags
 PROFILE_DIR=$(realpath "${PROFILE_DIR:-.}")
 [ -z "${OUT:-}" ] || OUT=$(realpath "$OUT")
 sections=(enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
-	group_enqueue groups group_claim group_cycles group_fair parallel)
+	group_enqueue groups group_claim group_cycles group_fair parallel
+	slow_workers slow_variants slow_tenants slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node)
 chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
 
@@ -45,6 +47,7 @@ bash test/lib/install-deps.sh demo
 . test/bench/lib.sh
 . test/bench/sections.sh
 . test/bench/group_sections.sh
+. test/bench/slow_sections.sh
 
 for s in "${chosen[@]}"; do
 	declare -F "section_$s" >/dev/null || jobq_die "no section $s; there are: ${sections[*]}"
@@ -70,7 +73,7 @@ WORK=$JOBQ_TMP/bench
 mkdir -p "$WORK"
 
 # The settings of the baselines' README; 128 workers need more connections than the default has.
-jobq_start shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=140
+jobq_start shared_buffers=2GB max_wal_size=8GB synchronous_commit=on max_connections=150
 export PGDATABASE=bench
 system_pg=$(jobq_pg_config) # libpq is not in the private tree
 gcc -O2 -Wall -I"$("$system_pg" --includedir)" "$BENCH/waiters.c" -o "$WORK/waiters" -L"$("$system_pg" --libdir)" -lpq

@@ -1,1 +1,0 @@
-SELECT jobq.enqueue('g', '{}', group_key => 'a');
