@@ -39,6 +39,7 @@
 #include "monitoring/job_info.h"
 #include "monitoring/reason.h"
 #include "shmem/claim_cursor.h"
+#include "shmem/group_joins.h"
 #include "store/store_group_use.h"
 
 PG_FUNCTION_INFO_V1(jobq_explain_job);
@@ -585,6 +586,8 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 			say(e, "group_waits", "Group \"%s\" waits until %s for the next attempt of %s.", key,
 				reason_time(g->ticket.visible_at),
 				e->reads_queue ? psprintf("job " INT64_FORMAT, head.job_id) : "another job");
+		else if (group_joins_look(job->queue->id, g->id).since != 0)
+			say(e, "group_waits", "Group \"%s\" waits for the end of a commit that adds jobs.", key);
 		else
 			say(e, "group_waits", "Group \"%s\" waits until %s.", key,
 				reason_time(g->ticket.visible_at));

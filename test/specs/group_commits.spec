@@ -6,13 +6,13 @@ setup
 	CREATE TABLE hand (job text, job_id bigint, token bigint);
 	CREATE FUNCTION put(jobs text, priority int DEFAULT NULL) RETURNS bigint LANGUAGE sql AS $$
 		SELECT count(jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1), priority => priority)) FROM string_to_table(jobs, ' ') j $$;
-	CREATE FUNCTION take() RETURNS text LANGUAGE sql AS $$
-		WITH h AS (INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', 10, group_batch => 10) RETURNING job)
+	CREATE FUNCTION take(wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
+		WITH h AS (INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', 10, group_batch => 10, wait => wait) RETURNING job)
 		SELECT coalesce(string_agg(job, ' '), 'nothing') FROM h $$;
 	CREATE FUNCTION done() RETURNS bigint LANGUAGE sql AS $$
 		WITH h AS (DELETE FROM hand RETURNING *) SELECT count(jobq.complete(job_id, token)) FROM h $$;
 }
-teardown { SELECT jobq.drop_queue('q', force => true); DROP FUNCTION put, take, done; DROP TABLE hand; }
+teardown { SELECT jobq.drop_queue('q', force => true); SELECT FROM jobq.test_clock('0'); DROP FUNCTION put, take, done; DROP TABLE hand; }
 
 # This session stops where a commit waits for the disk, unless a step chooses another point.
 session slow
@@ -22,10 +22,12 @@ step settling  { SET jobq.debug_point = 'group-settling'; }
 step slow_put  { SELECT put('a2 a3'); }
 step slow_two  { SELECT put('b2 a2'); }
 step slow_rush { SELECT put('a2', 1); }
+step slow_all  { SELECT take(); }
 step slow_done { SELECT done(); }
 step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
 step slow_open { SELECT jobq.resume_group('q', 'a'); }
 step slow_many { SELECT count(jobq.enqueue('q', group_key => 'm' || n, priority => 2000)) FROM generate_series(1, 500) n; }
+step aborted   { RESET jobq.debug_point; }
 
 session reader
 setup          { SET jobq.debug_point = 'group-bound'; }
@@ -39,6 +41,7 @@ step rush      { SELECT put('a0', 1); }
 step a4        { SELECT put('a4'); }
 step two       { SELECT put('a4 b4'); }
 step take      { SELECT take(); }
+step wait      { SELECT take('1 min'); }
 step done      { SELECT done(); }
 step next      { SELECT done(), take(); }
 step fail      { SELECT jobq.fail(job_id, token) FROM hand; }
@@ -53,22 +56,22 @@ session control
 step hold      { SELECT count(pg_advisory_lock(hashtext(p))) FROM unnest(ARRAY['backlog-written', 'group-entering', 'group-settling', 'group-bound']) p; }
 step go        { SELECT pg_advisory_unlock_all(); }
 step go_reader { SELECT pg_advisory_unlock(hashtext('group-bound')); }
-step abort     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
+step abort aborted     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
 step expire    { SELECT jobq.test_clock('2 h') > now() AS later; }
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
-step why       { SELECT r.code FROM jobq.job j, jobq.job_reasons(j.id) r WHERE payload = '"a4"' AND r.code LIKE 'group%'; }
+step why       { SELECT r.message FROM jobq.job j, jobq.job_reasons(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
 step groups    { SELECT group_key, state, jobs, priority FROM jobq.groups ORDER BY 1; }
 step line      { SELECT string_agg(payload #>> ARRAY[]::text[], ' ' ORDER BY group_key, group_seq) FROM jobq.jobs WHERE state = 'ready'; }
 step verify    { SELECT * FROM jobq.verify(); }
 
 # Neither producers nor workers wait for a commit that adds jobs. No job behind it starts until it is over.
-permutation a1 hold slow_put a4 take done take why verify go rested take verify
-permutation a1 hold slow_put a4 take next go rested take verify
-permutation a1 hold slow_put(abort) a4 take done abort rested take go verify
-permutation parallel a1 hold slow_put a4 take done take verify go rested take verify
-permutation a1 hold slow_put a4 cancel take go rested take verify
+permutation a1 hold slow_put a4 take done take why verify go rested wait verify
+permutation a1 hold slow_put a4 take next go rested wait verify
+permutation a1 hold slow_put(abort) a4 take done abort aborted rested wait go verify
+permutation parallel a1 hold slow_put a4 take done take verify go rested wait verify
+permutation a1 hold slow_put a4 cancel take go rested wait verify
 permutation a1 pause hold slow_put a4 cancel go rested groups resume take verify
 permutation fragile a1 take hold slow_put a4 fail go verify unblock take verify
 
@@ -76,35 +79,38 @@ permutation fragile a1 take hold slow_put a4 fail go verify unblock take verify
 permutation a1 b1 hold slow_two two go line verify
 
 # A claim does not pass a commit that has begun since it has read the bound.
-permutation a1 hold slow_take slow_put a4 go_reader done go rested take verify
+permutation a1 hold slow_take slow_put a4 go_reader done go rested wait verify
 
 # A group does not become idle beside a commit that adds jobs, but when that fails.
-permutation a1 take hold slow_put done go rested take verify
-permutation a1 take hold slow_put(abort) done abort rested groups go verify
-permutation a1 take entering hold slow_put done go rested take verify
-permutation parallel a1 hold slow_put take go rested take verify
+permutation a1 take hold slow_put done go rested wait verify
+permutation a1 take hold slow_put(abort) done abort aborted rested groups go verify
+permutation a1 take entering hold slow_put done go rested wait verify
+permutation parallel a1 hold slow_put take go rested wait verify
 
 # A commit adds no job to a group that is being closed or created.
 permutation a1 take hold slow_done a4 go take verify
 permutation a1 take settling hold slow_done a4 go take verify
-permutation a1 take hold slow_done(abort) a4(slow_done) abort done take go verify
+permutation a1 take hold slow_done(abort) a4(slow_done) abort aborted done take go verify
 permutation hold slow_put a4 go take verify
 permutation entering hold slow_put a4 go take verify
-permutation hold slow_put(abort) a4(slow_put) abort take go verify
+permutation hold slow_put(abort) a4(slow_put) abort aborted take go verify
 permutation pause hold slow_open a4 go take verify
+permutation parallel a1 hold slow_all a4 go take verify
+
+# A new priority of a parallel group needs the lock.
 permutation parallel a1 take rush hold slow_lock a4 go take take verify
 
-# But it does not wait for the end of a lease that leaves jobs.
+# A commit does not wait for the end of a lease that leaves jobs.
 permutation a1 take rush hold slow_done a4 go take verify
 
 # An urgent job that is being committed does not hold up the others. Then the ticket gets its priority.
-permutation parallel a1 rush hold slow_rush take groups go rested groups take take verify
-permutation parallel a1 rush hold slow_rush take take go rested take verify
+permutation parallel a1 rush hold slow_rush take groups go rested groups wait take verify
+permutation parallel a1 rush hold slow_rush take take go rested wait verify
 
 # Changes of jobs and the scheduler leave a locked group for later.
-permutation a1 take fail hold slow_lock wake go rested take verify
+permutation a1 take fail hold slow_lock wake go rested wait verify
 permutation a1 pause hold slow_lock cancel verify go rested groups verify
-permutation a1 take hold slow_lock expire expired verify go rested take verify
+permutation a1 take hold slow_lock expire expired verify go rested wait verify
 permutation fragile a1 take hold slow_lock expire expired go groups unblock take verify
 
 # A commit keeps one entry in the table of locks, however many groups it has.

@@ -78,6 +78,7 @@ step soon      { SELECT jobq.enqueue('q', '"a6"', group_key => 'a', delay => '1 
 step joined    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'delayed')$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
 step take      { SELECT take(); }
+step wait      { SELECT take(wait => '1 min'); }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }
@@ -98,14 +99,14 @@ permutation repeat1 done2 a2 commit1 groups take verify
 permutation repeat2 a2 done2 commit2 groups take verify
 # one of them in the middle of its commit, before its locks and with them
 permutation hold done3 a2 go groups take verify
-permutation hold a4 done2 go rested groups take verify
+permutation hold a4 done2 go rested groups wait verify
 permutation holdpre done4 a2 go groups take verify
 permutation holdpre a5 done2 go groups take verify
-permutation hold holdpre done3 a5 go groups take verify
-permutation hold holdpre a4 done4 go rested groups take verify
+permutation hold holdpre done3 a5 go rested groups wait verify
+permutation hold holdpre a4 done4 go rested groups wait verify
 # a third one
 permutation hold done3 a2 put2 go line take verify
-permutation hold a4 done2 a2 go rested line take verify
+permutation hold a4 done2 a2 go rested line wait verify
 
 # The first job goes back to its place, before the one that joins; a group that waits is not woken by who joins it.
 permutation begin1 begin2 release2 a2 commit2 commit1 line take verify
@@ -130,14 +131,14 @@ permutation begin2 put2 release2 rollback2 groups take verify
 permutation release2 begin2 cancel2 a2 groups commit2 groups take verify
 permutation release2 begin1 a2 cancel2 groups commit1 groups take verify
 permutation release2 hold cancel3 a2 go groups take verify
-permutation release2 hold a4 cancel2 go rested groups take verify
+permutation release2 hold a4 cancel2 go rested groups wait verify
 permutation release2 begin2 cancel2 take commit2 groups verify
 
 # A delayed job that joins when it is due, beside the end of the last one.
 permutation begin2 done2 soon joined groups commit2 groups take verify
 permutation begin2 soon done2 commit2 joined groups take verify
 permutation hold done3 soon joined go groups take verify
-permutation hold a4 soon joined done2 go line take verify
+permutation hold a4 soon joined done2 go line wait verify
 permutation begin2 release2 soon joined commit2 line take verify
 
 # complete_and_dequeue beside a new one.
@@ -146,5 +147,5 @@ permutation begin2 next2 a2 take commit2 groups take verify
 permutation a2 begin2 next2 groups commit2 groups take verify
 permutation a2 begin2 next2 rollback2 groups take verify
 permutation a2 begin2 next2 a4 take commit2 line verify
-permutation hold a4 begin2 next2 commit2 go rested groups take verify
+permutation hold a4 begin2 next2 commit2 go rested groups wait verify
 permutation begin2 a2 next2 commit2 take verify
