@@ -3,7 +3,7 @@
  * shmem.h
  *		The structures that jobq keeps in shared memory.
  *
- * Everything here is a hint: jobq can rebuild it from the tables at any time. A lost hint costs
+ * All but JoinSlot is a hint: jobq can rebuild it from the tables at any time. A lost hint costs
  * time, but never a job. README.md in this directory has the rules that all hints follow.
  *
  * Take locks in this order, and hold as few of them as possible:

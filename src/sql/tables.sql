@@ -350,8 +350,8 @@ older rows of jobq.dependency and jobq.unresolved.';
 
 -- Groups. A group has a row in job_group while it has a ticket, which is in ready, delayed,
 -- blocked_group or lease. An idle group has neither. Its jobs wait in group_backlog in the order of
--- group_seq, which they get at commit. A transaction adds jobs to the backlog, and creates or
--- deletes the row of the group, only under the stripe of the group. Settings and rates have rows of
+-- group_seq, which they get at commit. A commit locks the row of the group to decide where the
+-- ticket belongs, but not to add jobs. Settings and rates have rows of
 -- their own, so that a change of them does not wait for commits.
 CREATE TABLE jobq.job_group (
 	id        bigint NOT NULL,

@@ -1,5 +1,5 @@
 /*
- * One group: its backlog, its ticket, its stripe, at READ COMMITTED.
+ * One group: its backlog, its ticket, its lock, at READ COMMITTED.
  *
  * Each step is one action on the database that no other can cut in two; anything may happen between two steps. What a transaction
  * inserts is seen by nobody before its commit, so rows are written in the step of the commit. What it deletes or locks stops others at
@@ -10,7 +10,7 @@
  *	- A row of the backlog is a job's: live = it is there, ldel = who has deleted it in an open transaction.
  *	- A snapshot is a copy: cand = the ticket it shows, sees = the rows of the backlog. A ticket that is gone turns into GONE in every copy,
  *	  a row that is gone into a bit of gone: rows are deleted by address, and that address has no row any more.
- *	- A commit makes all of a transaction visible in one step. The stripe is released in a later one.
+ *	- A commit makes all of a transaction visible in one step. The group lock is released in a later one.
  *	- jst is what has been committed about a job; ord its place; rank the order of the commits that brought it to the group.
  *	- A worker acts on what it knows: mine = the jobs that it will continue with, because no answer has told it otherwise and its lease, as
  *	  far as it can know, has not ended.
@@ -125,7 +125,7 @@ byte from[NP];			/* where this process looks at the backlog from: what its ticke
 bit live[NJ], turn[NJ];	/* turn: it is the running job of a lease, so an attempt may be counted */
 byte ldel[NJ], ord[NJ], rank[NJ], att[NJ], jst[NJ];
 bit busy;				/* the group's row is there */
-byte stripe, seq, nrank;
+byte group_lock, seq, nrank;
 byte crash = CR, spur = SP, rel = RL, drn = DR, rbk = RB, prb = PR;
 #ifdef PAUSE
 bit paused;				/* the settings say so */
@@ -155,10 +155,10 @@ hidden byte gi, gt, gj, gc, gu, gh, gb, grp, gtab, gnew;	/* scratch, within a st
 
 #if defined(LIVE) && !defined(UNFAIR)
 /* a transaction that waits for a lock gets it in turn */
-chan stripe_queue = [8] of { byte };
-#define TAKE_STRIPE(p) stripe_queue!p; atomic { stripe == 0 && stripe_queue?[eval(p)] -> stripe_queue?eval(p); stripe = p }
+chan group_lock_queue = [8] of { byte };
+#define TAKE_LOCK(p) group_lock_queue!p; atomic { group_lock == 0 && group_lock_queue?[eval(p)] -> group_lock_queue?eval(p); group_lock = p }
 #else
-#define TAKE_STRIPE(p) atomic { stripe == 0 -> stripe = p }
+#define TAKE_LOCK(p) atomic { group_lock == 0 -> group_lock = p }
 #endif
 #define BIT(j) (1 << (j))
 #define ENDED(j) (jst[j] == DONE || jst[j] == OUT || jst[j] == ROLLED_BACK)
@@ -434,12 +434,12 @@ inline rollback(p)
 {
 	release_locks(p, 0);
 	sees[p] = 0; gone[p] = 0; from[p] = 0;
-	if :: stripe == p -> stripe = 0 :: else fi
+	if :: group_lock == p -> group_lock = 0 :: else fi
 }
 
-inline release_stripe(p)
+inline release_group_lock(p)
 {
-	if :: stripe == p -> stripe = 0 :: else fi
+	if :: group_lock == p -> group_lock = 0 :: else fi
 }
 
 /* A lease is a prefix of the unfinished backlog, of a group that is not paused or blocked. */
@@ -524,7 +524,7 @@ inline still_completes(p, j, how)
 #endif
 
 /*
- * The end of a turn, under the stripe, as far as the transaction's snapshot of the backlog shows: what becomes of its jobs and of the ticket.
+ * The end of a turn, under the group lock, as far as the transaction's snapshot of the backlog shows: what becomes of its jobs and of the ticket.
  * j: the running job.
  */
 inline end_turn(p, j, how, pausing)
@@ -693,7 +693,7 @@ inline produce(p, first, last)
 #endif
 	if
 	:: d_step { prb > 0 -> prb--; k = first; do :: k <= last -> jst[k] = ROLLED_BACK; ord[k] = 0; k++ :: else -> break od; k = 0; rollback(p) }
-	:: TAKE_STRIPE(p);
+	:: TAKE_LOCK(p);
 #if defined(BUSY_BY_TABLE)
 		b = 0;
 		d_step { b = b || HAS(PAUSED) || HAS(BLOCKED) };
@@ -703,8 +703,8 @@ inline produce(p, first, last)
 #elif !defined(BUSY_EARLY)
 		d_step { b = busy; z = SETTING };
 #endif
-#ifdef STRIPE_EARLY
-		d_step { k = first; do :: k <= last -> allocate_ord(k); k++ :: else -> break od; k = 0; stripe = 0 };
+#ifdef LOCK_EARLY
+		d_step { k = first; do :: k <= last -> allocate_ord(k); k++ :: else -> break od; k = 0; group_lock = 0 };
 #endif
 		if
 		:: d_step { prb > 0 -> prb--; k = first; do :: k <= last -> jst[k] = ROLLED_BACK; ord[k] = 0; k++ :: else -> break od; k = 0; rollback(p) }
@@ -712,7 +712,7 @@ inline produce(p, first, last)
 				k = first;
 				do
 				:: k <= last ->
-#if !defined(ORD_EARLY) && !defined(STRIPE_EARLY)
+#if !defined(ORD_EARLY) && !defined(LOCK_EARLY)
 					allocate_ord(k);
 #endif
 					join(k); k++
@@ -721,7 +721,7 @@ inline produce(p, first, last)
 				k = 0;
 				commit(p, (b -> 0 : 1), (b -> 0 : (z -> PAUSED : READY)), 0)
 			};
-			d_step { release_stripe(p) }
+			d_step { release_group_lock(p) }
 		fi
 	fi;
 	b = 0; z = 0
@@ -934,8 +934,8 @@ work:
 #endif
 	:: atomic { !(act == COMPLETE && more) -> skip }
 	fi;
-#ifndef END_NO_STRIPE
-	TAKE_STRIPE(w);
+#ifndef END_NO_LOCK
+	TAKE_LOCK(w);
 #endif
 #ifdef UPGRADE
 	atomic { cand[w] < NT && (tk_ks[cand[w]] & (511 - BIT(w))) == 0 && tk_ex[cand[w]] == 0 -> tk_ex[cand[w]] = w };
@@ -945,8 +945,8 @@ work:
 #elif !defined(BACKLOG_AT_CALL)
 	d_step { snap_backlog(w); z = SETTING };
 #endif
-#ifdef STRIPE_EARLY
-	d_step { stripe = 0 };
+#ifdef LOCK_EARLY
+	d_step { group_lock = 0 };
 #endif
 	d_step {
 		assert(S5 || (cand[w] < NT && tk_del[cand[w]] == 0));	/* nobody came between the token and the effect */
@@ -955,7 +955,7 @@ work:
 		end_turn(w, j, act, z);
 		IDLE(w)
 	};
-	d_step { release_stripe(w) };
+	d_step { release_group_lock(w) };
 	goto top;
 fin:
 	skip
@@ -974,8 +974,8 @@ proctype Scheduler()
 #ifdef PROMOTE_EARLY
 		d_step { snap_backlog(RE); z = SETTING };
 #endif
-#ifndef PROMOTE_NO_STRIPE
-		TAKE_STRIPE(RE);
+#ifndef PROMOTE_NO_LOCK
+		TAKE_LOCK(RE);
 #endif
 #ifndef PROMOTE_EARLY
 		d_step { snap_backlog(RE); z = SETTING };
@@ -984,7 +984,7 @@ proctype Scheduler()
 			commit(RE, (sees[RE] == 0 -> 2 : 0), (sees[RE] == 0 -> 0 : (z -> PAUSED : READY)), 0);
 			cand[RE] = NONE; z = 0
 		};
-		d_step { release_stripe(RE) }
+		d_step { release_group_lock(RE) }
 #ifdef PASS
 	/* a job whose backoff is over joins at the end */
 	:: atomic {
@@ -1000,8 +1000,8 @@ proctype Scheduler()
 			fi;
 			odel[j] = RE
 		};
-#ifndef JOIN_NO_STRIPE
-		TAKE_STRIPE(RE);
+#ifndef JOIN_NO_LOCK
+		TAKE_LOCK(RE);
 #endif
 		d_step { b = busy; z = SETTING };
 		d_step {
@@ -1012,7 +1012,7 @@ proctype Scheduler()
 			commit(RE, (b -> 0 : 1), (b -> 0 : (z -> PAUSED : READY)), 0);
 			j = 0; b = 0; z = 0
 		};
-		d_step { release_stripe(RE) }
+		d_step { release_group_lock(RE) }
 #endif
 #if DR > 0
 	/* drain_worker() marks a lease that nobody has locked, and its worker gets no other */
@@ -1052,8 +1052,8 @@ proctype Scheduler()
 #ifdef BACKLOG_AT_EXPIRY
 		d_step { snap_backlog(RE); z = SETTING };
 #endif
-#ifndef EXPIRE_NO_STRIPE
-		TAKE_STRIPE(RE);
+#ifndef EXPIRE_NO_LOCK
+		TAKE_LOCK(RE);
 #endif
 #ifndef BACKLOG_AT_EXPIRY
 		d_step { snap_backlog(RE); z = SETTING };
@@ -1062,7 +1062,7 @@ proctype Scheduler()
 			end_turn(RE, j, EXPIRE, z);
 			cand[RE] = NONE; j = 0; z = 0
 		};
-		d_step { release_stripe(RE) }
+		d_step { release_group_lock(RE) }
 	od
 }
 
@@ -1078,8 +1078,8 @@ proctype Unblocker()
 			d_step { take_ticket(AD, BLOCKED) };
 			if :: !retried -> retry = 1; retried = 1 :: retry = 0 fi
 		};
-#ifndef UNBLOCK_NO_STRIPE
-		TAKE_STRIPE(AD);
+#ifndef UNBLOCK_NO_LOCK
+		TAKE_LOCK(AD);
 #endif
 		d_step { snap_backlog(AD); z = SETTING };
 		d_step {
@@ -1103,7 +1103,7 @@ proctype Unblocker()
 			commit(AD, grp, gtab, 0);
 			grp = 0; gtab = 0; cand[AD] = NONE; retry = 0; z = 0
 		};
-		d_step { release_stripe(AD) }
+		d_step { release_group_lock(AD) }
 	od
 }
 #endif
@@ -1142,7 +1142,7 @@ proctype Canceller()
 		goto fin
 	:: skip
 	fi;
-	TAKE_STRIPE(CA);
+	TAKE_LOCK(CA);
 	follow(CA, SETTING, 0, move);
 	d_step {
 #ifdef CANCEL_LOOKS
@@ -1153,7 +1153,7 @@ proctype Canceller()
 		commit(CA, FOLLOWED_ROW(CA, move), FOLLOWED(CA, SETTING, move), 0);
 		move = 0; cand[CA] = NONE
 	};
-	d_step { release_stripe(CA) };
+	d_step { release_group_lock(CA) };
 fin:
 	skip
 }
@@ -1188,7 +1188,7 @@ proctype Latecomer()
 	if
 	/* out of the backlog, unless the row is locked */
 	:: d_step { tok[j] && live[j] && ldel[j] == 0 -> ldel[j] = LA };
-		TAKE_STRIPE(LA);
+		TAKE_LOCK(LA);
 		follow(LA, SETTING, 0, move);
 		d_step {
 			check_late(j);
@@ -1199,7 +1199,7 @@ proctype Latecomer()
 #ifndef SKIPDEAD
 	/* the dead letter leaves, and the group that it blocks continues */
 	:: d_step { tok[j] && jst[j] == DEAD && FREE_IN(BLOCKED) -> take_ticket(LA, BLOCKED) };
-		TAKE_STRIPE(LA);
+		TAKE_LOCK(LA);
 		d_step { snap_backlog(LA); z = SETTING };
 		d_step {
 			check_late(j);
@@ -1211,7 +1211,7 @@ proctype Latecomer()
 #endif
 	:: atomic { OVER -> goto fin }
 	fi;
-	d_step { release_stripe(LA) };
+	d_step { release_group_lock(LA) };
 fin:
 	skip
 }
@@ -1228,8 +1228,8 @@ proctype Waker()
 	do
 	:: atomic { OVER -> break }
 	:: d_step { SLEEPER(0) || SLEEPER(1) -> j = !SLEEPER(0); ldel[j] = WK };
-#ifndef WAKE_NO_STRIPE
-		TAKE_STRIPE(WK);
+#ifndef WAKE_NO_LOCK
+		TAKE_LOCK(WK);
 #endif
 		follow(WK, SETTING, 0, move);
 		d_step {
@@ -1237,7 +1237,7 @@ proctype Waker()
 			commit(WK, FOLLOWED_ROW(WK, move), FOLLOWED(WK, SETTING, move), 0);
 			move = 0; cand[WK] = NONE; j = 0
 		};
-		d_step { release_stripe(WK) }
+		d_step { release_group_lock(WK) }
 	od
 }
 #endif
@@ -1246,8 +1246,8 @@ proctype Waker()
 #ifdef PAUSE
 inline set_paused(v, move)
 {
-#ifndef PAUSE_NO_STRIPE
-	TAKE_STRIPE(PA);
+#ifndef PAUSE_NO_LOCK
+	TAKE_LOCK(PA);
 #endif
 	follow(PA, v, 1, move);
 	d_step {
@@ -1256,7 +1256,7 @@ inline set_paused(v, move)
 		commit(PA, FOLLOWED_ROW(PA, move), FOLLOWED(PA, v, move), 0);
 		move = 0; cand[PA] = NONE
 	};
-	d_step { release_stripe(PA) }
+	d_step { release_group_lock(PA) }
 }
 
 proctype Pauser()

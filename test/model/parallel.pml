@@ -49,8 +49,8 @@ byte heads[2] = NO;					/* in the same row */
 byte backlog[2], cancelling;		/* cancelling: the jobs whose rows are locked */
 byte leases, receipts;				/* receipts: the ended leases in jobq.delayed */
 bool retry;							/* a receipt for no lease */
-bool ending;						/* a worker is ending its lease, with the stripe */
-bool paused, stripe;
+bool ending;						/* a worker is ending its lease, with the group lock */
+bool paused, group_lock;
 bool stopped;						/* the group has been paused since a claim took the ticket */
 byte drawn, rate_waits;
 
@@ -165,7 +165,7 @@ inline commit_settlement()
 	fi
 }
 
-/* The work before a commit, with the stripe. The commit follows. */
+/* The work before a commit, with the group lock. The commit follows. */
 inline settle()
 {
 	atomic { snapshot() };
@@ -176,9 +176,9 @@ active proctype Producer()
 {
 	LOCALS;
 end: do
-	:: atomic { drawn < JOBS && !stripe -> stripe = true; if :: joins = 0 :: joins = 1 fi };
+	:: atomic { drawn < JOBS && !group_lock -> group_lock = true; if :: joins = 0 :: joins = 1 fi };
 	   settle();
-	   atomic { commit_settlement(); forget(); stripe = false }
+	   atomic { commit_settlement(); forget(); group_lock = false }
 	od
 }
 
@@ -197,12 +197,12 @@ end: do
 		snapshot()
 #endif
 	   };
-#if defined(NO_STRIPE)
+#if defined(NO_LOCK)
 	   settle();
 #elif defined(EARLY_SNAPSHOT)
-	   atomic { !stripe -> stripe = true; decide() };
+	   atomic { !group_lock -> group_lock = true; decide() };
 #else
-	   atomic { !stripe -> stripe = true };
+	   atomic { !group_lock -> group_lock = true };
 	   settle();
 #endif
 	   atomic {
@@ -211,15 +211,15 @@ end: do
 		:: retry = retry || look; /* rolled back */
 			if :: mine && s_ticket != PARKED && s_ticket != BLOCKED -> locked = false :: else fi
 		fi;
-#ifndef NO_STRIPE
-		stripe = false;
+#ifndef NO_LOCK
+		group_lock = false;
 #endif
 		forget()
 	   }
 	od
 }
 
-/* A claim never waits for the stripe. */
+/* A claim never waits for the group lock. */
 active [CLAIMS] proctype Claim()
 {
 	LOCALS; byte free, jobs, n, next; bool urgent;
@@ -264,9 +264,9 @@ active [CLAIMS] proctype Claim()
 	   };
 	   if
 	   :: atomic { n > 0 && n < free && jobs != 0 -> ticket = READY; goto write }
-	   :: atomic { !(n > 0 && n < free && jobs != 0) && !stripe -> stripe = true };
+	   :: atomic { !(n > 0 && n < free && jobs != 0) && !group_lock -> group_lock = true };
 		  settle();
-		  atomic { commit_settlement(); stripe = false; goto lease }
+		  atomic { commit_settlement(); group_lock = false; goto lease }
 #ifdef CLAIM_PARKS
 	   :: atomic { !(n > 0 && n < free && jobs != 0) -> ticket = PARKED; use_started = t_started;
 #else
@@ -281,14 +281,14 @@ done:		cancelling = cancelling & ~gone; free = 0; jobs = 0; n = 0; forget() }
 	od
 }
 
-/* The end of a lease never waits for the stripe. A job that returns joins like a new one. */
+/* The end of a lease never waits for the group lock. A job that returns joins like a new one. */
 active proctype Worker()
 {
 	LOCALS;
 	do
-	:: atomic { leases > 0 && !stripe -> stripe = true; ending = true; ends = 1 };
+	:: atomic { leases > 0 && !group_lock -> group_lock = true; ending = true; ends = 1 };
 	   settle();
-	   atomic { leases--; commit_settlement(); forget(); ending = false; stripe = false }
+	   atomic { leases--; commit_settlement(); forget(); ending = false; group_lock = false }
 	:: break
 	od
 }
@@ -317,15 +317,15 @@ active proctype Administrator()
 		gone = 1 << FIRST((backlog[0] | backlog[1]) & ~cancelling); cancelling = cancelling | gone
 	   };
 	   if
-	   :: atomic { !stripe -> stripe = true; look = true };
+	   :: atomic { !group_lock -> group_lock = true; look = true };
 		  settle();
-		  atomic { commit_settlement(); cancelling = cancelling & ~gone; forget(); stripe = false }
+		  atomic { commit_settlement(); cancelling = cancelling & ~gone; forget(); group_lock = false }
 	   :: atomic { cancelling = cancelling & ~gone; forget() } /* rolled back */
 	   fi
-	:: atomic { pauses < 2 * PAUSES && !stripe -> pauses++; stripe = true; look = true };
+	:: atomic { pauses < 2 * PAUSES && !group_lock -> pauses++; group_lock = true; look = true };
 	   atomic { snapshot(); s_paused = !s_paused };
 	   atomic { decide() };
-	   atomic { paused = s_paused; stopped = stopped && paused; commit_settlement(); forget(); stripe = false }
+	   atomic { paused = s_paused; stopped = stopped && paused; commit_settlement(); forget(); group_lock = false }
 	:: break
 	od
 }

@@ -56,7 +56,7 @@ session control
 step hold      { SELECT count(pg_advisory_lock(hashtext(p))) FROM unnest(ARRAY['backlog-written', 'group-entering', 'group-settling', 'group-bound']) p; }
 step go        { SELECT pg_advisory_unlock_all(); }
 step go_reader { SELECT pg_advisory_unlock(hashtext('group-bound')); }
-step abort aborted     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
+step abort     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
 step expire    { SELECT jobq.test_clock('2 h') > now() AS later; }
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
