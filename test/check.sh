@@ -43,6 +43,7 @@ databases       more   15     test       test/lib/installcheck.sh tap test/t/095
 drivers         more   20     drivers    test/drivers/run.sh
 stress          more   10     test       test/stress/run.sh
 groups_stress   more   10     test       test/stress/run.sh --groups
+order           more   10     test       test/stress/run.sh --order
 old-server      more   15     test       test/stress/run.sh --old-server --pace 40
 tools           more   15     tools      test/stress/run.sh --tools --pace 40
 fuzz            more   10     test       test/fuzz/run.sh
@@ -61,6 +62,8 @@ demo-packages   more   10     demo       examples/demo/test-packages.sh
 demo-handlers   more   10     demo       examples/demo/handlers.sh 600
 soak            -      120    test       test/stress/run.sh --jobs 100000
 groups-soak     -      60     test       test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
+order-soak      -      60     test       test/stress/run.sh --order --jobs 1000000
+order-slow      -      30     test       test/stress/run.sh --order --jobs 50000 --flush 4
 workflows-soak  -      25     test       test/stress/run.sh --workflows
 reference-soak  -      240    test       test/reference/run.sh --seed random --faults --calls 200000
 model-soak      -      240    model      test/model/run.sh --soak

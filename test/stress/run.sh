@@ -9,6 +9,7 @@
 #	test/stress/run.sh --groups           ordered groups: 6,000 jobs; see groups.py for its other options
 #	test/stress/run.sh --groups --workers 48 --producers 15 --groups-count 5000 --seconds 600 --pace 300
 #	                                      the long one: 64 clients
+#	test/stress/run.sh --order            the order of a few groups with 32 producers: 10,000 jobs, or --jobs N
 #	test/stress/run.sh --faults           the fault soak: an hour; --seconds 60 for a minute; see faults.py for its other options
 #	test/stress/run.sh --old-server       its load, while rows are frozen and transaction ids wrap around
 #	test/stress/run.sh --tools            its load, beside the tools of a DBA
@@ -17,6 +18,7 @@
 #	test/stress/run.sh --judge DIRECTORY  asks the oracle again about a round of it whose journals were kept
 #	also: --workers 8 --producers 3 --pace 700 --crashes 3 --hammer 20000 --seconds S --scheduler-harm auto|on|off
 #	      --rescan auto|on|off
+#	      --flush MS                      each flush of the WAL takes so many milliseconds more, as on a cloud disk
 #
 # After a violation the server's directory with the journals of all clients is kept and named.
 set -eu
@@ -24,10 +26,21 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../lib/server.sh"
 export PYTHONDONTWRITEBYTECODE=1
 
+more=() rest=()
+while [ $# -gt 0 ]; do
+	case $1 in
+		--flush) more+=("commit_delay=$((${2:?--flush needs milliseconds} * 1000))" commit_siblings=0); shift ;;
+		*) rest+=("$1") ;;
+	esac
+	shift
+done
+set -- "${rest[@]}"
+
 script=stress.py tools=
 for arg in "$@"; do
 	case $arg in
 		--groups) script=groups.py ;;
+		--order) script=order.py ;;
 		--faults | --faults=*) script=faults.py ;;
 		--old-server) script=faults.py ;;
 		--tools) script=faults.py tools=1 ;;
@@ -41,7 +54,6 @@ done
 
 "$PYTHON" -c 'import psycopg2' 2>/dev/null || jobq_die "no python3-psycopg2: run test/lib/install-deps.sh test first"
 
-more=()
 # The fault soak runs for an hour, beside whatever else the machine has to do. The caller can choose another priority with nice.
 [[ $* != *--faults* ]] || [ "$(nice)" != 0 ] || renice -n 19 -p $$ >/dev/null
 if [ $script = faults.py ] || [ $script = workflows.py ]; then
@@ -54,7 +66,7 @@ if [ $script = faults.py ] || [ $script = workflows.py ]; then
 			echo "no small disk can be mounted here (it takes root), so none gets full"
 	done
 	JOBQ_DISK=$JOBQ_TMP/disk0
-	more=(min_wal_size=32MB max_wal_size=64MB wal_keep_size=64MB wal_recycle=off shared_buffers=32MB wal_retrieve_retry_interval=100ms
+	more+=(min_wal_size=32MB max_wal_size=64MB wal_keep_size=64MB wal_recycle=off shared_buffers=32MB wal_retrieve_retry_interval=100ms
 		jobq.max_executors=2)
 	set -- "$@" --disks "$JOBQ_TMP/disk0,$JOBQ_TMP/disk1"
 fi
