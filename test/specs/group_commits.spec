@@ -98,7 +98,7 @@ permutation pause hold slow_open a4 go take verify
 permutation parallel a1 hold slow_all a4 go take verify
 
 # A new priority of a parallel group needs the lock.
-permutation parallel a1 take rush hold slow_lock a4 go take take verify
+permutation parallel a1 take rush hold slow_lock a4 go take wait verify
 
 # A commit does not wait for the end of a lease that leaves jobs.
 permutation a1 take rush hold slow_done a4 go take verify
