@@ -1,8 +1,8 @@
 """The oracle for groups: what oracle.py asks of every queue, and the order of each group besides.
 
 A group is replayed from what the clients were told. Its leases stand in the order of their tokens. Jobs that were put in without a delay
-have an exact place: the commit timestamp of their transaction (two transactions of one group commit one after the other), then the order
-of the calls. A job may start only when nobody before it is left, where "left" is judged in favour of the queue: a call whose fate nobody
+have an exact place: the commit timestamp of their transaction, then the order of the calls. Only commits that overlap can have either
+order (rule 12; order.py checks those). A job may start only when nobody before it is left, where "left" is judged in favour of the queue: a call whose fate nobody
 knows may have taken a job away. Jobs that joined at a moment that nobody saw (delayed, rescheduled, passed) have no exact place; for them
 only the rule holds that released jobs come first.
 """
@@ -472,6 +472,8 @@ class GroupOracle(Oracle):
                     continue
                 for i in range(router, place[job]):
                     b = entries[i][1]
+                    if (b not in started or job in started) and self.overlap(b, job):
+                        continue
                     if b not in lease.jobs[:k] and not self.left(b, lease):
                         self.bad(
                             self.kind_of_disorder(lease, b, job, place, started),
@@ -484,6 +486,14 @@ class GroupOracle(Oracle):
             if lease.status == "c":
                 prev = lease
                 started.update(lease.jobs)
+
+    @staticmethod
+    def overlap(earlier, later):
+        """Whether the commit of the later job was sent before that of the earlier one was answered."""
+        first, second = earlier.enqueue.xact, later.enqueue.xact
+        if first is second:
+            return False
+        return not first.acked or (second.fin or second.last_sent) < first.t1
 
     @staticmethod
     def kind_of_disorder(lease, b, job, place, started):
