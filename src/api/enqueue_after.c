@@ -33,7 +33,7 @@
 
 PG_FUNCTION_INFO_V1(jobq_close_batch);
 
-/* The class of the advisory locks of batches that are being closed. See also stripe_lock.c. */
+/* The class of the advisory locks of batches that are being closed. See also job_lock.c. */
 #define CLOSE_LOCK 0x4a53
 /* A transaction that closes more batches does not lock the others, to spare the lock table. */
 #define MAX_CLOSE_LOCKS 1000
@@ -493,7 +493,7 @@ enqueue_after_attach(const After *a, QueueInfo *queue, const int64 *ids, int n)
 	{
 		open += a->ends[k] == OUTCOME_NONE;
 		if (a->ends[k] == OUTCOME_NONE && !a->own[k])
-			dependency_note(DEPENDENCY_UNSURE, first, a->on_jobs[k]);
+			dependency_note(DEPENDENCY_NAMED, first, a->on_jobs[k]);
 	}
 	for (int i = 0; i < n && a->n > 0 && open == 0; i++)
 		dependency_note(DEPENDENCY_CHECK, ids[i], 0);

@@ -257,7 +257,7 @@ dependency_nothing_to_do(void)
 
 /*
  * Returns true if the transaction can be prepared, because it has only ended jobs without
- * dependents, or changed jobs that only wait for a leaving job. Locks no stripes, because a
+ * dependents, or changed jobs that only wait for a leaving job. Takes no locks, because a
  * prepared transaction would keep them. The scheduler checks all pending jobs after a COMMIT
  * PREPARED. So it also finds a job that another transaction makes wait for one of these jobs now.
  */

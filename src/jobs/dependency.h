@@ -15,6 +15,7 @@ typedef enum DependencyKind
 	DEPENDENCY_LEFT,   /* job does not wait any more, so its rows must be deleted */
 	DEPENDENCY_CHECK,  /* job may have no dependency left */
 	DEPENDENCY_UNSURE, /* other may have ended, unknown to its dependents from job on */
+	DEPENDENCY_NAMED,  /* the same, but this transaction has added these dependents itself */
 	DEPENDENCY_MEMBER, /* other was added to the batch job, which must still be pending at commit */
 	DEPENDENCY_CANCEL, /* the members of job must be cancelled; other is 1 if it may be a batch */
 	DEPENDENCY_CLOSE   /* the batch job was closed */

@@ -8,17 +8,17 @@
  *
  * If several transactions end the dependencies of one job at the same time, none of them sees yet
  * what the others do. But exactly one of them must resolve the job: the one that deletes its last
- * row in jobq.dependency. To find out which one this is, they lock stripes of jobs.
+ * row in jobq.dependency. To find out which one this is, they lock jobs (job_lock.c).
  *
- * A transaction does not know at first which stripes it needs, because it has to read the
- * dependents from the table. And it can lock stripes only in ascending order. So it works in
- * rounds. Each round takes a new snapshot, and does as much as the locked stripes allow. If it
- * finds that more stripes are needed, the transaction unlocks all of them and locks the larger set.
- * The next round repeats every search, because other transactions may have had the stripes in
+ * A transaction does not know at first which locks it needs, because it has to read the
+ * dependents from the table. And it can take them only in ascending order. So it works in
+ * rounds. Each round takes a new snapshot, and does as much as its locks allow. If it
+ * finds that more locks are needed, the transaction unlocks all of them and locks the larger set.
+ * The next round repeats every search, because other transactions may have had the locks in
  * between. When nothing new comes up, resolve_all() makes the jobs ready that have no dependency
  * left.
  *
- * Other commits wait for the stripes, so the work of one commit is limited. What exceeds a limit
+ * Other commits wait for the locks, so the work of one commit is limited. What exceeds a limit
  * goes into jobq.unresolved, and commits of the scheduler do it (resolve_dependents.c).
  *
  * dependencies.md in this directory has the steps of a round, and the rules of this protocol with
@@ -28,7 +28,6 @@
  */
 #include "postgres.h"
 
-#include "common/hashfn.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "utils/hsearch.h"
@@ -46,7 +45,7 @@
 #include "jobs/outcome.h"
 #include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
-#include "transaction/stripe_lock.h"
+#include "transaction/job_lock.h"
 #include "transaction/tell_scheduler.h"
 #include "transaction/xact.h"
 
@@ -58,7 +57,7 @@
 #define MAX_PARENTS 2000    /* cancelled jobs whose members it searches */
 #define MAX_ROWS 10000      /* rows of jobq.dependency that it changes */
 #define MAX_LOOKS 10000 /* looks at a job in all rounds; after that, a cascade does not continue */
-/* The stripes stay locked while groups are written. With more notes on them, all limits are 0. */
+/* The jobs stay locked while groups are written. With more notes on them, all limits are 0. */
 #define MAX_GROUP_NOTES 2000
 
 /* The id from which on all dependents of a job are meant. */
@@ -74,6 +73,7 @@ typedef struct Ended
 	Outcome outcome;   /* OUTCOME_NONE: the job is live again after a redrive */
 	CommandId died_in; /* as in DependencyNote */
 	int64 revived;     /* see outcome_revive(); 0: never; -1: not looked up yet */
+	JobLockMode mode;  /* the lock that the search for its dependents needs */
 } Ended;
 
 /* A job whose members must be cancelled. */
@@ -82,7 +82,7 @@ typedef struct Parent
 	int64 id;
 	int64 rest;        /* the last round has reached a limit at this member; 0: it has not */
 	int64 since;       /* as in DependencyNote */
-	bool may_be_batch; /* it can get members while its stripe is not locked exclusively */
+	bool may_be_batch; /* it can get members while it is not locked exclusively */
 } Parent;
 
 /* A member that was cancelled, spared or found locked. */
@@ -102,6 +102,7 @@ typedef struct Unsure
 	int64 from_job; /* as in Ended */
 	bool has_ended; /* at the last look; it is in the list "ended" then */
 	int ended_index;
+	JobLockMode mode;
 } Unsure;
 
 /* A job that waits for others, or has done so. */
@@ -109,10 +110,10 @@ typedef struct Dependent
 {
 	int64 id;         /* hash key */
 	int64 near;       /* a dependency; the search for others begins there */
-	int unprocessed;  /* rows that this round must leave, because the stripe is not locked */
+	int unprocessed;  /* rows that this round must leave, because the job is not locked */
 	AfterDead policy; /* see policy_of() */
 	bool policy_read; /* policy is valid in this round */
-	bool exclusive;   /* the stripe must be locked exclusively */
+	bool exclusive;   /* the job must be locked exclusively */
 	bool left;        /* the job does not wait any more, so all its rows must be deleted */
 	bool replaced;    /* this transaction has replaced one of its rows */
 	bool close;       /* the job is a batch that was closed */
@@ -130,16 +131,15 @@ typedef struct Resolution
 	HTAB *dependents;
 	HTAB *unsure;
 	List *parents;
-	HTAB *members;       /* NULL without parents */
-	int notes_read;      /* number of notes read so far */
-	int rows;            /* number of rows changed so far */
-	int unprocessed;     /* number of rows that this round has left for the next one */
-	int64 looks;         /* see MAX_LOOKS */
-	StripeSet exclusive; /* the stripes that are locked */
-	StripeSet shared;
-	bool unlimited; /* nothing may be left to the scheduler */
-	bool no_time;   /* see MAX_GROUP_NOTES */
-	bool stable;    /* no other round is needed */
+	HTAB *members;   /* NULL without parents */
+	int notes_read;  /* number of notes read so far */
+	int rows;        /* number of rows changed so far */
+	int unprocessed; /* number of rows that this round has left for the next one */
+	int64 looks;     /* see MAX_LOOKS */
+	JobLocks locks;  /* of this round */
+	bool unlimited;  /* nothing may be left to the scheduler */
+	bool no_time;    /* see MAX_GROUP_NOTES */
+	bool stable;     /* no other round is needed */
 	JobTables tables;
 	StoreTable *dependency;
 	Snapshot snapshot;   /* of this round */
@@ -157,20 +157,11 @@ create_job_hash(const char *name, Size entrysize)
 	return hash_create(name, 64, &ctl, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
-static int
-stripe_of(int64 id)
-{
-	return (int) (murmurhash32((uint32) id ^ (uint32) (id >> 32)) % STRIPES);
-}
-
-/* Returns true if the stripe of a job is locked: exclusively, or at least in shared mode. */
+/* Returns true if a dependent is locked: exclusively, or in any mode. */
 static bool
-has_stripe(const Resolution *res, int64 id, bool exclusively)
+has_lock(const Resolution *res, int64 id, bool exclusively)
 {
-	int stripe = stripe_of(id);
-
-	return stripe_has(&res->exclusive, stripe) ||
-		   (!exclusively && stripe_has(&res->shared, stripe));
+	return job_locks_have(&res->locks, id, exclusively ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
 
 /* Returns the entry of a dependent. A new entry makes another round necessary. */
@@ -206,7 +197,7 @@ has_room_for(Resolution *res, int64 id)
 
 /*
  * Leaves a job to the scheduler: its dependents from the id from_job on, or with 0 the job as a
- * dependent. This needs no stripe, because the scheduler locks them when this commit is visible.
+ * dependent. This needs no lock, because the scheduler takes it when this commit is visible.
  */
 static void
 leave_unresolved(Resolution *res, int64 id, int64 from_job)
@@ -270,16 +261,23 @@ read_ended(Resolution *res, DependencyNote *note)
 							   .note = keep ? -1 : res->notes_read,
 							   .outcome = note->outcome,
 							   .died_in = note->died_in,
-							   .revived = -1});
+							   .revived = -1,
+							   .mode = JOB_LOCK_END});
 	else
 		leave_unresolved(res, note->job, FIRST_JOB);
 }
 
-/* Reads the note that a job may have ended. If it has, process_ended() finds its dependents. */
+/*
+ * Reads the note that a job may have ended. If it has, process_ended() finds its dependents.
+ *
+ * A commit that names the job answers only for its own dependents, so others can name it at the
+ * same time. The scheduler stands in for a commit that has ended or named it without a lock.
+ */
 static void
 read_unsure(Resolution *res, const DependencyNote *note)
 {
 	bool room = below(res, hash_get_num_entries(res->unsure), MAX_UNSURE);
+	JobLockMode mode = note->kind == DEPENDENCY_NAMED ? JOB_LOCK_NAME : JOB_LOCK_EXCLUSIVE;
 	bool known;
 	Unsure *u = hash_search(res->unsure, &note->other, room ? HASH_ENTER : HASH_FIND, &known);
 
@@ -293,9 +291,12 @@ read_unsure(Resolution *res, const DependencyNote *note)
 		leave_unresolved(res, note->other, note->job);
 	}
 	else if (known)
+	{
 		u->from_job = Min(u->from_job, note->job);
+		u->mode |= mode;
+	}
 	else
-		*u = (Unsure){.id = note->other, .from_job = note->job};
+		*u = (Unsure){.id = note->other, .from_job = note->job, .mode = mode};
 }
 
 /* Deletes the row that keeps a batch open. */
@@ -373,7 +374,7 @@ read_notes(Resolution *res)
 		DependencyNote *note = DEPENDENCY_NOTE(res->notes_read);
 
 		CHECK_FOR_INTERRUPTS();
-		if (note->kind == DEPENDENCY_UNSURE)
+		if (note->kind == DEPENDENCY_NAMED || note->kind == DEPENDENCY_UNSURE)
 			read_unsure(res, note);
 		else if (note->kind == DEPENDENCY_CANCEL)
 			read_parent(res, note);
@@ -458,31 +459,29 @@ leave_rest(Resolution *res)
 	{
 		const Parent *parent = list_nth(res->parents, i);
 
-		if (parent->may_be_batch && !has_stripe(res, parent->id, true))
+		if (parent->may_be_batch && !has_lock(res, parent->id, true))
 			leave_uncancelled(parent->id, parent->id + 1, parent->since);
 		else if (parent->rest != 0)
 			leave_uncancelled(parent->id, parent->rest, parent->since);
 	}
 }
 
-/* Finds the stripes that are needed for everything known by now. */
+/* Finds the locks that are needed for everything known by now. */
 static void
-find_stripes(Resolution *res, StripeSet *exclusive, StripeSet *shared)
+find_locks(Resolution *res)
 {
 	HASH_SEQ_STATUS seq;
 	Unsure *u;
 	Dependent *d;
 
-	memset(exclusive, 0, sizeof(*exclusive));
-	memset(shared, 0, sizeof(*shared));
 	for (int i = 0; i < ended.n; i++)
-		stripe_add(shared, stripe_of(ENDED(i)->id));
+		job_locks_add(&res->locks, ENDED(i)->id, ENDED(i)->mode);
 	hash_seq_init(&seq, res->unsure);
 	while ((u = hash_seq_search(&seq)) != NULL)
-		stripe_add(exclusive, stripe_of(u->id));
+		job_locks_add(&res->locks, u->id, u->mode);
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
-		stripe_add(d->exclusive ? exclusive : shared, stripe_of(d->id));
+		job_locks_add(&res->locks, d->id, d->exclusive ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
 }
 
 /*
@@ -567,7 +566,7 @@ has_missed_death(Resolution *res, Ended *e, const Dependency *row)
 }
 
 /*
- * Changes a row after its dependency has ended, by the policy of the dependent. The stripe of the
+ * Changes a row after its dependency has ended, by the policy of the dependent. The
  * dependent is locked.
  */
 static void
@@ -613,7 +612,7 @@ is_news(const Ended *e, const Dependency *row, TupleTableSlot *slot)
 static void
 process_ended(Resolution *res, StoreScan *scan, Ended *e)
 {
-	if (!has_stripe(res, e->id, false))
+	if (!job_locks_have(&res->locks, e->id, e->mode))
 		res->stable = false;
 	store_dependencies_on_next(scan, e->id, e->from_job);
 	while (store_scan_next(scan))
@@ -641,7 +640,7 @@ process_ended(Resolution *res, StoreScan *scan, Ended *e)
 		d->near = row.on_job;
 		if (d->left)
 			continue;
-		if (has_stripe(res, d->id, false))
+		if (has_lock(res, d->id, false))
 		{
 			process_row(res, d, &row, e);
 			res->rows++;
@@ -665,7 +664,7 @@ check_unsure(Resolution *res, Unsure *u)
 	Outcome outcome;
 	int64 revived;
 
-	if (!has_stripe(res, u->id, true))
+	if (!job_locks_have(&res->locks, u->id, u->mode))
 	{
 		res->stable = false;
 		return;
@@ -678,9 +677,11 @@ check_unsure(Resolution *res, Unsure *u)
 	{
 		u->ended_index = ended.n;
 		u->has_ended = true;
-		add_ended(
-			res,
-			(Ended){.id = u->id, .from_job = u->from_job, .note = -1, .died_in = InvalidCommandId});
+		add_ended(res, (Ended){.id = u->id,
+							   .from_job = u->from_job,
+							   .note = -1,
+							   .died_in = InvalidCommandId,
+							   .mode = u->mode});
 	}
 	if (u->has_ended)
 	{
@@ -739,11 +740,11 @@ typedef enum Verdict
 } Verdict;
 
 /*
- * Decides by its rows what becomes of a pending job. The caller has locked the stripe of the job
+ * Decides by its rows what becomes of a pending job. The caller has locked the job
  * exclusively, and taken the snapshot after that. With closes, its batch counts as closed.
  *
  * A row also keeps the job waiting if another transaction is just deleting it. That transaction has
- * unlocked the stripe to lock more of them. It will look at the job again, and resolve it.
+ * unlocked the job to lock more of them. It will look at the job again, and resolve it.
  */
 static Verdict
 decide(Resolution *res, Dependent *d, Snapshot snapshot, bool closes)
@@ -767,8 +768,8 @@ decide(Resolution *res, Dependent *d, Snapshot snapshot, bool closes)
 }
 
 /*
- * Cancels a pending job if its policy says so. Its stripe is locked exclusively. This is part of a
- * round, because the end of the job can need more stripes.
+ * Cancels a pending job if its policy says so. The job is locked exclusively. This is part of a
+ * round, because the end of the job can need more locks.
  */
 static void
 cancel_by_policy(Resolution *res, Dependent *d)
@@ -794,7 +795,7 @@ cancel_by_policy(Resolution *res, Dependent *d)
 
 /*
  * Looks at one dependent, and cancels it if necessary. If it may have lost its last dependency,
- * marks it as exclusive. Its stripe is then locked exclusively, and resolve_all() decides.
+ * marks it as exclusive. The job is then locked exclusively, and resolve_all() decides.
  *
  * Error 55000 if it is a batch to which this transaction has added a member, but that is not
  * pending any more.
@@ -805,10 +806,10 @@ check_dependent(Resolution *res, Dependent *d)
 	QueueInfo *queue;
 	Ticket ticket;
 
-	if (!has_stripe(res, d->id, d->exclusive))
+	if (!has_lock(res, d->id, d->exclusive))
 	{
 		/*
-		 * If the next round deletes the last row, it needs the stripe exclusively. Ask for it now,
+		 * If the next round deletes the last row, it needs the lock exclusively. Ask for it now,
 		 * to save a round.
 		 */
 		if (!d->exclusive &&
@@ -829,14 +830,14 @@ check_dependent(Resolution *res, Dependent *d)
 	if (!d->exclusive && !store_dependencies_keep_pending(res->dependency, d->id, d->near, 1))
 	{
 		d->exclusive = true;
-		res->stable = res->stable && has_stripe(res, d->id, true);
+		res->stable = res->stable && has_lock(res, d->id, true);
 	}
-	if (d->exclusive && has_stripe(res, d->id, true))
+	if (d->exclusive && has_lock(res, d->id, true))
 		cancel_by_policy(res, d);
 }
 
 /*
- * Does one round: looks at everything with a new snapshot, and does what the locked stripes allow.
+ * Does one round: looks at everything with a new snapshot, and does what its locks allow.
  * Then res->stable says whether this was all.
  */
 static void
@@ -915,7 +916,7 @@ by_id(const void *a, const void *b)
  * Makes all jobs ready that have no dependency left, in the order of their ids. Before that,
  * deletes the rows of jobs that do not wait any more, and the rows that keep closed batches open.
  *
- * These rows are deleted only now, when the transaction has all its stripes and unlocks none of
+ * These rows are deleted only now, when the transaction has all its locks and unlocks none of
  * them. Otherwise another transaction could find such a row deleted and leave the job to this one.
  * If this one were then rolled back, no transaction would resolve the job.
  */
@@ -954,7 +955,7 @@ resolve_all(Resolution *res)
 }
 
 /*
- * Does rounds until all necessary stripes are locked and nothing new comes up, then resolves the
+ * Does rounds until all necessary locks are held and nothing new comes up, then resolves the
  * jobs.
  */
 static void
@@ -964,27 +965,26 @@ do_rounds(Resolution *res)
 	for (;;)
 	{
 		CHECK_FOR_INTERRUPTS();
-		find_stripes(res, &res->exclusive, &res->shared);
-		stripes_lock(STRIPE_JOB, 0, &res->exclusive, &res->shared);
+		find_locks(res);
+		job_locks_acquire(&res->locks);
 		DEBUG_POINT("depend-locked");
 		do_round(res);
 		if (res->stable && res->notes_read == dependency_notes.n)
 			break;
-		stripes_unlock(STRIPE_JOB, 0, &res->exclusive, &res->shared);
-		memset(&res->exclusive, 0, sizeof(res->exclusive));
-		memset(&res->shared, 0, sizeof(res->shared));
+		job_locks_release(&res->locks);
 		DEBUG_POINT("depend-looked");
 	}
 	leave_rest(res);
 	resolve_all(res);
+	DEBUG_POINT("depend-resolved");
 }
 
 /*
  * Resolves the dependents of jobs that the transaction has ended. Called just before the commit.
- * Locks the stripes of jobs until the transaction is over. With unlimited, leaves nothing to the
+ * Locks jobs until the transaction is over. With unlimited, leaves nothing to the
  * scheduler, which does not see the rows of a test that is rolled back.
  *
- * Errors: 55P03 if the wait for a stripe takes too long; 55000 if a batch to which the transaction
+ * Errors: 55P03 if the wait for a lock takes too long; 55000 if a batch to which the transaction
  * has added a member is not pending any more; 0A000 if there is work to do and the transaction is
  * to be prepared.
  */
@@ -1000,7 +1000,7 @@ dependency_resolve(bool prepare, bool unlimited)
 		return;
 	if (prepare && dependency_may_prepare())
 	{
-		/* The ends of members would need stripes. */
+		/* The ends of members would need locks. */
 		for (int i = 0; i < dependency_notes.n; i++)
 			if (DEPENDENCY_NOTE(i)->kind == DEPENDENCY_CANCEL)
 				leave_uncancelled(DEPENDENCY_NOTE(i)->job, DEPENDENCY_NOTE(i)->job + 1,

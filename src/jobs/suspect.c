@@ -24,7 +24,7 @@
 #include "jobs/suspect.h"
 #include "store/store.h"
 
-/* The class of the advisory locks on workers. transaction/stripe_lock.c has the two before it. */
+/* The class of the advisory locks on workers. See also job_lock.c and group_lock.c. */
 #define LOCK_CLASS 0x4a53
 
 /*

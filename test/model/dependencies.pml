@@ -7,6 +7,8 @@
  *	  what replaces it, in a transaction that is still open. marked: the other one did not complete, and is still waited for.
  *	- A ticket of W or V is what has been committed about it, wst; tdel = who has locked the ticket, tnew = what becomes of it; ver
  *	  tells two tickets of a job apart.
+ *	- A stripe stands for the lock of a job (job_locks.pml). Its holders are in checking, and by their mode also in shared (they end the
+ *	  job) or in naming (they add a dependent). An exclusive holder is in all three.
  *	- A snapshot is a copy: sr = rows, st = tickets and their versions, live and dead = jobs.
  *	- A commit makes all of a transaction visible in one step. What follows it are steps of their own: it is counted out and asks for a
  *	  sweep, and its stripes are released.
@@ -83,8 +85,12 @@
 #else
 #define NLOCKER 0
 #endif
-#ifdef FIN
+#ifdef NAMES_W
+#define NTX 3
+#elif defined(FIN) || defined(ENDER_ADDS)
 #define NTX (2 + NLOCKER)
+#elif defined(TWO_ADD)
+#define NTX 4
 #elif defined(STAYS)
 #define NTX (2 + NLOCKER)
 #elif defined(ADD) || defined(CLOSED)
@@ -96,7 +102,7 @@
 byte jst[2], wst[2], tdel[2], tnew[2];
 bit ver[2];
 byte there, marked, imarked, rdel[NR], rins[NR];
-byte shared[4], exclusive[4];
+byte checking[4], shared[4], naming[4];
 byte watched = YES, ending;
 bit blocks;			/* the table of dependencies is not empty */
 bit closed, no_member, sweep, swept;
@@ -111,12 +117,13 @@ hidden byte EARLY, TWICE, LOST, JOINED, ORPHAN;
 hidden byte gi, gk;	/* scratch, within a step */
 
 #define ME(p) BIT((p) - 1)
+#define IN(p, j, holders) (holders[STRIPE(j)] & ME(p))
 #ifdef LOOK_NO_STRIPE
-#define HOLDS(p, j, ex) (exclusive[STRIPE(j)] == p || (!(ex) && ((j) >= W || (shared[STRIPE(j)] & ME(p)))))
+#define HOLDS(p, j, ex) (!(ex) || (IN(p, j, shared) && IN(p, j, naming)))
 #else
-#define HOLDS(p, j, ex) (exclusive[STRIPE(j)] == p || (!(ex) && (shared[STRIPE(j)] & ME(p))))
+#define HOLDS(p, j, ex) (IN(p, j, checking) && (!(ex) || (IN(p, j, shared) && IN(p, j, naming))))
 #endif
-#define FREE(p, s) (exclusive[s] == 0 || exclusive[s] == p)
+#define OTHERS(p, holders) ((holders) & (255 - ME(p)))
 #define SEES_ROW(p, r) ((HAS(there, r) && rdel[r] != p) || rins[r] == p)
 #ifdef POLICY	/* a marked row keeps no job pending */
 #define FAILED(p, r) (rins[r] == p -> HAS(imarked, r) : HAS(marked, r))
@@ -126,13 +133,24 @@ hidden byte gi, gk;	/* scratch, within a step */
 #define HELD_BY(p, r) (((HAS(there, r) && rdel[r] == 0) || rins[r] == p) && !FAILED(p, r))
 #define SEES_TICKET(p, x) ((wst[x] == PENDING && tdel[x] != p) || (tdel[x] == p && tnew[x] == PENDING))
 
-#ifdef ADDER_SHARES
-#define UNSURE_EXCLUSIVE 0
-#define WANTED_EXCLUSIVE (wa & ex)
+/* jobs that are wanted in each mode; an end that another transaction has committed needs no further mode */
+#define WANTED_EXCLUSIVE ((wa & ex) | (p == SW -> un : 0))
+#if defined(ADDER_SHARES)
+#define ENDS (en | un)
+#define NAMES 0
+#elif defined(ADDER_ONLY_CHECKS)
+#define ENDS (en & (255 - known))
+#define NAMES 0
+#elif defined(BOTH_ONLY_NAMES)
+#define ENDS (en & (255 - un))
+#define NAMES un
 #else
-#define UNSURE_EXCLUSIVE 1
-#define WANTED_EXCLUSIVE (un | (wa & ex))
+#define ENDS (en & (255 - known))
+#define NAMES un
 #endif
+#define TO_END(s) (JOBS_OF(s) & WANTED & (ENDS | WANTED_EXCLUSIVE))
+#define TO_NAME(s) (JOBS_OF(s) & WANTED & (NAMES | WANTED_EXCLUSIVE))
+#define CONFLICTS(p, s) (OTHERS(p, checking[s]) & (TO_END(s) -> 255 : shared[s]) & (TO_NAME(s) -> 255 : naming[s]))
 /* jobs whose stripes are wanted */
 #if defined(FINISHER_NO_STRIPE)
 #define WANTED (un | wa)
@@ -144,7 +162,7 @@ hidden byte gi, gk;	/* scratch, within a step */
 #define WANTED (en | un | wa)
 #endif
 
-#ifdef POLICY
+#if defined(POLICY) && !defined(NAMES_W)
 #define KEPT && 0		/* its history is not kept: of what is not known any more it is taken that it is done */
 #else
 #define KEPT
@@ -252,7 +270,7 @@ inline release_stripes(p)
 {
 	gi = 0;
 	do
-	:: gi < 4 -> if :: exclusive[gi] == p -> exclusive[gi] = 0 :: else fi; shared[gi] = shared[gi] & (255 - ME(p)); gi++
+	:: gi < 4 -> checking[gi] = OTHERS(p, checking[gi]); shared[gi] = OTHERS(p, shared[gi]); naming[gi] = OTHERS(p, naming[gi]); gi++
 	:: else -> break
 	od;
 	gi = 0
@@ -368,14 +386,11 @@ inline check_unsure(p)
 	do
 	:: gi < 3 ->
 		if
-		:: !HAS(un, gi)
-		:: HAS(un, gi) && !HOLDS(p, gi, UNSURE_EXCLUSIVE) -> stable = 0
+		:: !HAS(un, gi) || p == T1	/* T1 knows that it has ended the job. */
 #ifdef KNOWN_FOR_EVER
-		:: HAS(un, gi) && HOLDS(p, gi, UNSURE_EXCLUSIVE) && HAS(known, gi)
-		:: HAS(un, gi) && HOLDS(p, gi, UNSURE_EXCLUSIVE) && !HAS(known, gi) ->
-#else
-		:: HAS(un, gi) && HOLDS(p, gi, UNSURE_EXCLUSIVE) ->
+		:: HAS(known, gi)
 #endif
+		:: else ->
 			if
 			:: HAS(live, gi) -> en = en & (255 - BIT(gi)); known = known & (255 - BIT(gi))
 			:: else ->
@@ -476,6 +491,9 @@ again:
 #ifdef POLICY
 				if :: bad = en :: skip fi
 #endif
+#ifdef ENDER_ADDS
+				rins[V_D1] = p; tdel[1] = p; tnew[1] = PENDING; un = en
+#endif
 #ifdef MEMBER_CLOSES
 				; if :: p == T1 && !closes -> closes = 1; cl = BIT(W); wa = cl; ex = cl :: else fi
 #endif
@@ -500,6 +518,9 @@ again:
 			tdel[w - W] = p; tnew[w - W] = PENDING;
 			un = BIT(D1); wa = BIT(w); w = 0
 		}
+#endif
+#ifdef NAMES_W
+	:: d_step { p == A2 -> rins[V_W] = p; tdel[1] = p; tnew[1] = PENDING; un = BIT(W) }
 #endif
 #ifdef BATCH
 	:: p == A1 ->
@@ -597,10 +618,11 @@ more:
 	fi;
 	do
 	:: atomic { r == 4 -> r = 0; break }
-	:: d_step { r < 4 && FREE(p, r) && (JOBS_OF(r) & WANTED & WANTED_EXCLUSIVE) && (shared[r] & (255 - ME(p))) == 0 ->
-			exclusive[r] = p; r++; next_stripe() }
-	:: d_step { r < 4 && FREE(p, r) && !(JOBS_OF(r) & WANTED & WANTED_EXCLUSIVE) ->
-			shared[r] = shared[r] | ME(p); r++; next_stripe() }
+	:: d_step { r < 4 && !CONFLICTS(p, r) ->
+			checking[r] = checking[r] | ME(p);
+			shared[r] = shared[r] | (TO_END(r) -> ME(p) : 0);
+			naming[r] = naming[r] | (TO_NAME(r) -> ME(p) : 0);
+			r++; next_stripe() }
 	:: atomic { r < 4 && ab > 0 -> ab--; goto undo }	/* it has waited for too long */
 	od;
 
@@ -619,7 +641,7 @@ more:
 #ifndef FINISHER_NO_STRIPE
 		gi = 0;
 		do
-		:: gi < 3 -> if :: HAS(en, gi) && !HOLDS(p, gi, 0) -> stable = 0 :: else fi; gi++
+		:: gi < 3 -> if :: HAS(ENDS, gi) && !IN(p, gi, shared) -> stable = 0 :: else fi; gi++
 		:: else -> break
 		od;
 		gi = 0;
@@ -855,7 +877,9 @@ init
 #ifdef V_WAITS
 		there = there | BIT(V_D1); need[1] = BIT(D1); wst[1] = PENDING;
 #endif
-#ifdef POLICY
+#ifdef NAMES_W
+		need[1] = BIT(V); run Tx(A2);
+#elif defined(POLICY)
 		there = there | BIT(V_W); need[1] = BIT(V); wst[1] = PENDING;
 #endif
 		run Tx(T1); run Tx(T2);
@@ -864,7 +888,8 @@ init
 		need[0] = BIT(D1); need[1] = BIT(D1);
 #ifdef DEAD
 		jst[D1] = DIED; run Redriver();
-#else
+#endif
+#if defined(TWO_ADD) || !(defined(DEAD) || defined(ENDER_ADDS))
 		run Tx(A2);
 #endif
 		run Tx(A1); run Tx(T1);

@@ -1,23 +1,37 @@
 /*
- * The limits of a commit. Ender completes a job that leaves no history. Dependents 0 and 1 wait for it, and Adder adds dependent 2.
+ * The limits of a commit. Ender completes a job that leaves no history. Dependent 0 and perhaps 1 wait for it, and Adder adds dependent 2.
  * A commit resolves one dependent, or none if it has reached a limit before, and leaves the rest in jobq.unresolved.
  *
  *	- the scheduler locks the stripe of the job before it searches, because a commit that has left the job to it has locked none;
+ *	- it locks exclusively, because it stands in for a commit that has ended the job, or for one that has named it;
  *	- a commit that stops in the middle writes where it has stopped;
  *	- the commit that ends the job keeps its outcome.
  *
- * Variants: NO_STRIPE, FORGETS_REST and NO_OUTCOME each drop one of them.
+ * Variants: NO_STRIPE, ONLY_NAMES, ONLY_ENDS, FORGETS_REST and NO_OUTCOME each drop one of them.
  */
 #define N 3
 
 bit ended, kept;		/* committed: the job has ended; jobq.outcome says how */
 bit waits[N];			/* committed rows of jobq.dependency */
 bit unresolved[N];		/* committed rows of jobq.unresolved, by from_job */
-bit stripe;				/* locked; Ender is the only one that would share it */
+byte enders, namers;	/* holders of the lock in each mode; an exclusive one counts in both */
 byte over;
 hidden byte LOST, WRONG;
 
-#define lock() atomic { !stripe -> stripe = 1 }
+#define lock(e, n) atomic { !(e && namers) && !(n && enders) -> enders = enders + e; namers = namers + n }
+#define unlock(e, n) enders = enders - e; namers = namers - n
+
+/* the mode of the scheduler */
+#if defined(NO_STRIPE) || defined(ONLY_NAMES)
+#define ENDS 0
+#else
+#define ENDS 1
+#endif
+#if defined(NO_STRIPE) || defined(ONLY_ENDS)
+#define NAMES 0
+#else
+#define NAMES 1
+#endif
 
 /* With one snapshot: finds the first dependent from an id on, and the next one. N: none. */
 inline resolve(from, first, rest)
@@ -51,7 +65,7 @@ proctype Ender()
 	byte first, rest;
 
 	if
-	:: lock(); resolve(0, first, rest); d_step { commit(first, rest); end_job(); stripe = 0 }
+	:: lock(1, 0); resolve(0, first, rest); d_step { commit(first, rest); end_job(); unlock(1, 0) }
 	:: d_step { unresolved[0] = 1; end_job() }
 	:: skip /* it is rolled back */
 	fi;
@@ -63,9 +77,9 @@ proctype Adder()
 	bit seen;
 
 	if
-	:: lock();
+	:: lock(0, 1);
 		d_step { seen = ended; assert(WRONG || !seen || kept) };
-		d_step { waits[2] = !seen; stripe = 0 }
+		d_step { waits[2] = !seen; unlock(0, 1) }
 	:: d_step { waits[2] = 1; unresolved[2] = 1 }
 	fi;
 	over++
@@ -85,9 +99,7 @@ proctype Scheduler()
 			/* A row that another commit inserts meanwhile is another row. */
 			unresolved[from] = 0
 		};
-#ifndef NO_STRIPE
-		lock();
-#endif
+		lock(ENDS, NAMES);
 		atomic {
 			if
 			:: ended -> assert(WRONG || kept); resolve(from, first, rest)
@@ -96,9 +108,7 @@ proctype Scheduler()
 		};
 		d_step {
 			commit(first, rest);
-#ifndef NO_STRIPE
-			stripe = 0
-#endif
+			unlock(ENDS, NAMES)
 		}
 	:: atomic { over == 2 && !unresolved[0] && !unresolved[1] && !unresolved[2] -> break }
 	od;
@@ -107,5 +117,5 @@ proctype Scheduler()
 
 init
 {
-	atomic { waits[0] = 1; waits[1] = 1; run Ender(); run Adder(); run Scheduler() }
+	atomic { waits[0] = 1; if :: waits[1] = 1 :: skip fi; run Ender(); run Adder(); run Scheduler() }
 }
