@@ -5,13 +5,14 @@
 #
 # Sections, all of them when none is named:
 #	enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
-#	group_enqueue groups group_claim group_cycles group_fair parallel
+#	group_enqueue groups group_claim group_cycles group_fair parallel commit_locks
 #	slow_workers slow_variants slow_tenants slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node
 #
 # Environment:
 #	RUNS=5             runs, or pairs of runs; the median counts
 #	SECS=10            length of a timed run
 #	SNAPSHOT_SECS=120  length of a run under an old snapshot
+#	LOCK_SECS=2        length of a run of commit_locks; LOCK_CASES=regex selects its cases
 #	OUT=file           also writes the tables there
 #	PROFILE=1          samples the server with perf in the pgbench runs of jobq and baselines; PROFILE_DIR=. PROFILE_SECS=5
 #	BACKLOG=500000 ONES=200000 MILLION=1000000 ROUNDS=2000 IDLE_SECS=20 IN_ONE=20000
@@ -36,7 +37,7 @@ unset PROFILE # the server's build rules take it for compiler flags
 PROFILE_DIR=$(realpath "${PROFILE_DIR:-.}")
 [ -z "${OUT:-}" ] || OUT=$(realpath "$OUT")
 sections=(enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
-	group_enqueue groups group_claim group_cycles group_fair parallel
+	group_enqueue groups group_claim group_cycles group_fair parallel commit_locks
 	slow_workers slow_variants slow_tenants slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node)
 chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
@@ -47,6 +48,7 @@ bash test/lib/install-deps.sh demo
 . test/bench/lib.sh
 . test/bench/sections.sh
 . test/bench/group_sections.sh
+. test/bench/lock_sections.sh
 . test/bench/slow_sections.sh
 
 for s in "${chosen[@]}"; do
