@@ -6,19 +6,20 @@
 # The peers, all of them when none is named: graphile-worker pg-boss bullmq procrastinate pgmq river. Each is installed by its
 # package name into a directory outside of the checkout, and runs in turns with jobq on the same private server.
 #
-# A whole run takes some 35 minutes, after the installation. SECS=4 gives steadier numbers, in an hour.
+# A whole run takes some 40 minutes, after the installation. SECS=4 gives steadier numbers, in an hour.
 #
 # Environment:
 #	RUNS=3       rounds of the parts "single", "rate", "groups" and "limits"; the median counts
-#	SECS=2       length of a measurement; six times that with an old snapshot
-#	PARTS="single rate groups limits snapshot delayed"
+#	SECS=2       length of a measurement; three times that with slow commits, six times with an old snapshot
+#	PARTS="single rate groups limits snapshot delayed slow"
+#	             PARTS=slow takes five minutes, and replaces only its own section of the page
 #	DELAYED=1000000
-#	             delayed jobs in the last part, at most
+#	             delayed jobs in the part "delayed", at most
 #	PEERS_DIR    where the peers are installed; by default in the user's cache
 #	OUT=doc      where the page and its plots are written
 set -euo pipefail
 
-export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-single rate groups limits snapshot delayed} DELAYED=${DELAYED:-1000000}
+export SECS=${SECS:-2} RUNS=${RUNS:-3} PARTS=${PARTS:-single rate groups limits snapshot delayed slow} DELAYED=${DELAYED:-1000000}
 export PEERS=${*:-graphile-worker pg-boss bullmq procrastinate pgmq river}
 
 cd "$(dirname "$0")/../.."

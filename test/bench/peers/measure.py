@@ -24,18 +24,25 @@ IN_A_ROW = 50  # jobs that such a producer enqueues for each command
 FEW_WAITING = 1000  # they pause while so many jobs wait
 STEADY_RATE = 400  # jobs per second
 STEADY_WORKERS = 4
+SLOW_PRODUCERS = 16
+FLOODERS = 12  # so many of them enqueue to the busy key
 PARTS = os.environ["PARTS"].split()
 
 # The language, the peer, the name in the tables, its variants beside default and tuned, and the server if not PostgreSQL.
 PEERS = [
     ("node", "jobq", "jobq", ["default", "limits"]),
     ("node", "graphile-worker", "Graphile Worker", ["default", "tuned", "groups"]),
-    ("node", "pg-boss", "pg-boss", ["default", "tuned", "groups", "limits"]),
+    (
+        "node",
+        "pg-boss",
+        "pg-boss",
+        ["default", "tuned", "groups", "limits", "polling", "groups, polling"],
+    ),
     ("node", "bullmq", "BullMQ on Redis", ["default", "tuned"]),
     ("node", "bullmq", "BullMQ on PostgreSQL", ["default", "tuned"]),
     ("python", "jobq", "jobq", ["default"]),
     ("python", "procrastinate", "Procrastinate", ["default", "tuned", "groups"]),
-    ("python", "pgmq", "pgmq", ["default", "tuned", "groups"]),
+    ("python", "pgmq", "pgmq", ["default", "tuned", "groups", "groups, round robin"]),
     ("go", "jobq", "jobq", ["default"]),
     ("go", "river", "River", ["default", "tuned"]),
 ]
@@ -71,13 +78,16 @@ class Peer:
         parts = [self.language, "redis"] if self.redis else [self.language]
         return all(pathlib.Path(os.environ["PEERS_DIR"], f"{part}.done").exists() for part in parts)
 
-    def prepare(self):
+    def prepare(self, slow=False):
         """An empty database, or an empty Redis, with what the peer creates in it."""
         if self.redis:
             subprocess.run([*REDIS_CLI, "flushall"], check=True, stdout=subprocess.DEVNULL)
         with psycopg.connect("dbname=postgres", autocommit=True) as db:
             db.execute("DROP DATABASE IF EXISTS compare WITH (FORCE)")
             db.execute("CREATE DATABASE compare")
+            if slow:
+                db.execute("ALTER DATABASE compare SET commit_delay = 4000")
+                db.execute("ALTER DATABASE compare SET commit_siblings = 0")
             db.execute("CHECKPOINT")
         program = Program(self.language, self.peer, self.variant, "setup", self.environment)
         output, _ = program.process.communicate(timeout=60)
@@ -317,6 +327,28 @@ def part_limits(peer):
     peer.keep("limits", **rates)
 
 
+def part_slow(peer, keys=0):
+    """Jobs one by one with a flush of 4 ms, from producers that never pause."""
+
+    def produce(seconds):
+        end = time.monotonic() + seconds
+        while (now := time.monotonic()) < end:
+            for producer in fleet.free_producers():
+                floods = keys and producer in fleet.producers[:FLOODERS]
+                fleet.add(4, 1 if floods else keys, "each", producer)
+            fleet.listen(end - now)
+        busy = fleet.workers[0].of_first_group
+        return {"enqueued": fleet.added, "busy": busy, "rate": fleet.done - busy}
+
+    peer.prepare(slow=True)
+    with peer.start(SLOW_PRODUCERS) as fleet:
+        produce(SECONDS)
+        peer.analyze()
+        before, after = produce(0.2), produce(3 * SECONDS)
+    rates = {name: (after[name] - before[name]) / (3 * SECONDS) for name in after}
+    peer.keep("slow_keys" if keys else "slow", **rates)
+
+
 def main():
     wanted = os.environ["PEERS"].split()
     peers = [
@@ -337,6 +369,8 @@ def main():
 
     # By default River polls less often, which is cheaper under a steady load.
     single = [peer for peer in peers if peer in fast or peer.peer == "river"]
+    keyed = [p for p in fast if p.peer == "jobq" and p.language != "go"]
+    keyed += [p for p in peers if p.variant.startswith("groups")]
     plan = [
         ("single", part_single, single, RUNS),
         ("rate", part_rate, having("default", "tuned"), RUNS),
@@ -344,6 +378,8 @@ def main():
         ("limits", part_limits, having("limits"), RUNS),
         ("snapshot", part_snapshot, [peer for peer in fast if not peer.redis], 1),
         ("delayed", part_delayed, fast, 1),
+        ("slow", part_slow, [p for p in single if not p.redis] + having("polling"), 1),
+        ("slow", lambda peer: part_slow(peer, keys=100), keyed, 1),
     ]
     for name, part, those, runs in plan:
         for _ in range(runs if name in PARTS else 0):

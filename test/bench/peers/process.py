@@ -50,7 +50,7 @@ class Program:
         )
         self.rest = b""
         self.busy = True  # it is not ready yet, or has not answered its last command
-        self.done = self.disorder = 0
+        self.done = self.disorder = self.of_first_group = 0
 
     def say(self, *words):
         self.process.stdin.write((" ".join(map(str, words)) + "\n").encode())
@@ -116,7 +116,7 @@ class Fleet:
             program = key.data
             for word, *numbers in program.lines():
                 if word == "done":
-                    program.done, program.disorder = map(int, numbers)
+                    program.done, program.disorder, program.of_first_group = map(int, numbers)
                 elif word == "added":
                     self.added += int(numbers[0])
                     program.busy = False
@@ -134,9 +134,9 @@ class Fleet:
                 raise Failed(f"{self.workers[0].name}: no progress in {seconds} s")
             self.listen(end - time.monotonic())
 
-    def add(self, count, groups=0, command="add"):
+    def add(self, count, groups=0, command="add", producer=None):
         """Has a producer enqueue jobs. One of them must be free."""
-        producer = self.free_producers()[0]
+        producer = producer or self.free_producers()[0]
         producer.busy = True
         producer.say(command, self.next + 1, count, groups)
         self.next += count

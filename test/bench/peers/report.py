@@ -94,14 +94,21 @@ MERITS = [
     ("limits", "few", True, "runs more jobs with a limit on few keys"),
     ("limits", "many", True, "runs more jobs with a limit on many keys"),
 ]
+SLOW_MERITS = [
+    ("slow", "enqueued", True, "enqueues more jobs without keys"),
+    ("slow", "rate", True, "runs more jobs without keys"),
+    ("slow_keys", "enqueued", True, "enqueues more jobs with keys"),
+    ("slow_keys", "busy", True, "runs more jobs of the busy key"),
+    ("slow_keys", "rate", True, "runs more jobs of the other keys"),
+]
 
 
-def better(results):
+def better(results, candidates, where):
     """The measurements in which a peer has beaten jobq's library of the same language."""
     lines = []
     for one in results:
         merits = []
-        for part, name, more, words in MERITS:
+        for part, name, more, words in candidates:
             ours = next(
                 (
                     other
@@ -121,9 +128,9 @@ def better(results):
         if merits:
             lines.append(f"- {label(one)}: {'; '.join(merits)}")
     if not lines:
-        return "In these measurements, no other queue had a better number than jobq's library of its language."
+        return f"{where}, no other queue had a better number than jobq's library of its language."
     return (
-        "In these measurements, these had better numbers than jobq's library of their language:\n\n"
+        f"{where}, these had better numbers than jobq's library of their language:\n\n"
         + "\n".join(lines)
     )
 
@@ -138,20 +145,30 @@ SECTIONS = {
     "A million delayed jobs": "delayed",
     "Ordered groups": "groups",
     "Limits per key": "limits",
+    "Slow commits": "slow",
 }
+
+
+def link_and_section(title):
+    """The patterns of a section's line in the table of contents, and of the section itself."""
+    return rf"(?m:^- \[{title}\].*\n)", rf"(?ms:^## {title}\n.*?(?=^## ))"
 
 
 def leave_out(page, done):
     """Removes the sections whose part was not measured, and the links to them."""
     for title, part in SECTIONS.items():
         if not any(part in one for one in done):
-            page = re.sub(
-                rf"^- \[{title}\][^\n]*\n|^## {title}\n.*?(?=^## )",
-                "",
-                page,
-                flags=re.MULTILINE | re.DOTALL,
-            )
+            page = re.sub("|".join(link_and_section(title)), "", page)
     return page
+
+
+def replace_section(old, new, title, following):
+    """Puts one section of the new page and its link into the old page, before the following one."""
+    for own, next_one in zip(link_and_section(title), link_and_section(following), strict=True):
+        old = re.sub(own, "", old)
+        place = re.search(next_one, old).start()
+        old = old[:place] + re.search(own, new)[0] + old[place:]
+    return old
 
 
 def settings(results):
@@ -209,7 +226,7 @@ def machine():
 def main():
     results = json.loads(pathlib.Path(sys.argv[1]).read_text())
     out = pathlib.Path(sys.argv[2])
-    done = [one for one in results if set(one) & set(SECTIONS.values())]
+    done = [one for one in results if set(one) & {*SECTIONS.values(), "slow_keys"}]
     runs = max((len(one.get(part, [])) for one in done for part in ("single", "rate")), default=0)
     missing = (pathlib.Path(os.environ["PEERS_DIR"]) / "missing").read_text().splitlines()
     missing += [f"{label(one)}, {error}" for one in results for error in one.get("errors", [])]
@@ -240,6 +257,11 @@ def main():
         "server": column("groups", "server"),
     }
     page = leave_out((HERE / "page.md").read_text(), done)
+    versions = {one["name"]: one["version"] for one in done if one["name"] != "jobq"}
+    versions = [f"{name} {version.split(',')[0]}" for name, version in versions.items()]
+    only_slow = os.environ["PARTS"].split() == ["slow"] and (out / "comparison.md").exists()
+    if only_slow and missing:
+        sys.exit("The page is unchanged, because these are missing:\n" + "\n".join(missing))
     texts = {
         "about": f"The numbers below are of {day}, with {', '.join(servers + languages)}.",
         "single_table": cost_table(done, "single"),
@@ -283,7 +305,26 @@ def main():
             {"10 keys": column("limits", "few"), "10,000 keys": column("limits", "many")},
             variants=False,
         ),
-        "better": better(done),
+        "slow_table": by_language(
+            done,
+            "slow",
+            {"enqueued/s": column("slow", "enqueued"), "jobs/s": column("slow", "rate")},
+        ),
+        "slow_keys_table": by_language(
+            done,
+            "slow_keys",
+            {
+                "enqueued/s": column("slow_keys", "enqueued"),
+                "busy key": column("slow_keys", "busy"),
+                "other keys": column("slow_keys", "rate"),
+            },
+        ),
+        "slow_seconds": f"{3 * float(os.environ['SECS']):g}",
+        "slow_better": better(done, SLOW_MERITS, "With slow commits"),
+        "slow_about": f"This section is of {day}, with {', '.join(servers[:1] + versions)}. Its machine has {machine()}."
+        if only_slow
+        else "",
+        "better": better(done, MERITS, "With fast commits"),
         "machine": machine(),
         "seconds": f"{float(os.environ['SECS']):g}",
         "runs": f"Rates and latencies are medians of {runs} runs." if runs > 1 else "",
@@ -294,8 +335,11 @@ def main():
         else "",
         **plots.draw(done, out, label, median),
     }
-    page = re.sub(r"\{(\w+)\}", lambda found: texts[found[1]], page)
-    (out / "comparison.md").write_text(reflow(page))
+    page = reflow(re.sub(r"\{(\w+)\}", lambda found: texts[found[1]], page))
+    path = out / "comparison.md"
+    if only_slow:
+        page = replace_section(path.read_text(), page, "Slow commits", "What others do better")
+    path.write_text(page)
 
 
 main()

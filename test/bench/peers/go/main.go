@@ -94,14 +94,14 @@ func produce(ctx context.Context, p producer) {
 
 // The handler of all peers: it counts the jobs, and those that came too early in their group.
 func work(ctx context.Context, p peer, variant string) {
-	var done, disorder atomic.Int64
+	var done, disorder, ofFirstGroup atomic.Int64
 	var lock sync.Mutex
 	last := map[any]float64{}
 	go func() {
 		for told := int64(0); ; time.Sleep(20 * time.Millisecond) {
 			if n := done.Load(); n != told {
 				told = n
-				fmt.Println("done", n, disorder.Load())
+				fmt.Println("done", n, disorder.Load(), ofFirstGroup.Load())
 			}
 		}
 	}()
@@ -117,6 +117,9 @@ func work(ctx context.Context, p peer, variant string) {
 		}
 		done.Add(1)
 		if group := job["group"]; group != nil {
+			if group == "g0" {
+				ofFirstGroup.Add(1)
+			}
 			lock.Lock()
 			if last[group] > n {
 				disorder.Add(1)

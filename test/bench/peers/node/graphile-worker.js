@@ -25,7 +25,7 @@ exports.producer = async (variant) => {
 	const utils = await makeWorkerUtils(options(variant));
 	const tomorrow = new Date(Date.now() + 86400e3);
 	return {
-		one: ({ data }) => utils.addJob('compare', data),
+		one: ({ data, group }) => utils.addJob('compare', data, { queueName: group }),
 		many: (jobs, delayed) =>
 			utils.addJobs(jobs.map(({ data, group }) => ({
 				identifier: 'compare',

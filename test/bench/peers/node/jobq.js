@@ -23,7 +23,7 @@ exports.producer = async () => {
 	const db = new Client(url);
 	await db.connect();
 	return {
-		one: ({ data }) => job.enqueue(db, data),
+		one: ({ data, group }) => job.enqueue(db, data, group && { groupKey: group }),
 		many: (jobs, delayed) => {
 			const options = {};
 			if (delayed) options.delay = '1 day';

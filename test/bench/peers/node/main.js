@@ -34,7 +34,7 @@ async function produce() {
 			await producer.one({ data: { ...data, n: first, probe: true } });
 			say('one', first, start, now());
 		} else if (command === 'each') {
-			for (const job of jobs(first, count, 0)) await producer.one(job);
+			for (const job of jobs(first, count, groups)) await producer.one(job);
 			say('added', count);
 		} else {
 			await producer.many(jobs(first, count, groups), command === 'delayed');
@@ -48,16 +48,18 @@ async function work() {
 	let done = 0;
 	let told = 0;
 	let disorder = 0;
+	let ofFirstGroup = 0;
 	const last = new Map();
 	await peer.work(variant, ({ n, group, probe }) => {
 		if (probe) say('job', n, now());
 		done++;
 		if (group === undefined) return;
+		if (group === 'g0') ofFirstGroup++;
 		if (last.get(group) > n) disorder++;
 		last.set(group, n);
 	});
 	setInterval(() => {
-		if (done !== told) say('done', told = done, disorder);
+		if (done !== told) say('done', told = done, disorder, ofFirstGroup);
 	}, 20);
 	say('ready');
 	process.stdin.resume().on('end', () => process.exit(0));

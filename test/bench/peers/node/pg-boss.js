@@ -10,6 +10,9 @@ const settings = {
 	tuned: { boss: { useListenNotify: true }, queue: { notify: true }, work: batches },
 	groups: { boss: { useListenNotify: true }, queue: { notify: true, policy: 'key_strict_fifo' }, work: batches },
 	limits: { boss: { useListenNotify: true }, queue: { notify: true }, work: { ...batches, groupConcurrency: 3 } },
+	// Commits that notify cannot share a flush, so these are for slow commits.
+	polling: { boss: {}, queue: {}, work: batches },
+	'groups, polling': { boss: {}, queue: { policy: 'key_strict_fifo' }, work: batches },
 };
 
 async function boss(variant, more) {
@@ -29,7 +32,7 @@ exports.producer = async (variant) => {
 	const it = await boss(variant, { supervise: false, schedule: false, useListenNotify: false });
 	const tomorrow = new Date(Date.now() + 86400e3);
 	return {
-		one: ({ data }) => it.send('q', data),
+		one: ({ data, group }) => it.send('q', data, group && { singletonKey: group }),
 		many: (jobs, delayed) =>
 			it.insert('q', jobs.map(({ data, group }) => ({
 				data,

@@ -46,7 +46,7 @@ class Count:
     """The handler of all peers: it counts the jobs, and those that came too early in their group."""
 
     def __init__(self):
-        self.done = self.disorder = 0
+        self.done = self.disorder = self.of_first_group = 0
         self.last = {}
 
     def run(self, job):
@@ -54,6 +54,7 @@ class Count:
             say("job", job["n"], time.monotonic_ns())
         self.done += 1
         if group := job.get("group"):
+            self.of_first_group += group == "g0"
             if self.last.get(group, 0) > job["n"]:
                 self.disorder += 1
             self.last[group] = job["n"]
@@ -64,7 +65,7 @@ class Count:
             time.sleep(0.02)
             if self.done != told:
                 told = self.done
-                say("done", told, self.disorder)
+                say("done", told, self.disorder, self.of_first_group)
 
 
 def work(peer, variant):

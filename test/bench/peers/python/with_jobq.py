@@ -27,7 +27,8 @@ class Producer:
         self.job = jobq.job(queue="q", name="compare")(lambda job: None)
 
     def one(self, job):
-        self.job.enqueue(self.db, job)
+        options = {"group_key": job["group"]} if "group" in job else {}
+        self.job.enqueue(self.db, job, **options)
 
     def many(self, jobs, delayed):
         options = {"delay": "1 day"} if delayed else {}

@@ -16,9 +16,13 @@ SETTINGS = {
     "default": {"qty": 1},
     "tuned": FAST,
     "groups": {**FAST, "function": "read_grouped_head_with_poll"},
+    "groups, round robin": {**FAST, "function": "read_grouped_rr_with_poll"},
 }
-# The client does not have this function yet. With many groups, it is by far the fastest of those that keep order.
-READ_GROUPS = "SELECT msg_id, message FROM pgmq.read_grouped_head_with_poll('q', 30, %(qty)s, 5, %(poll_interval_ms)s)"
+# The client does not have the first function yet. With many groups, it is by far the fastest of those that keep order.
+# The second can read several messages of one group, which suits a busy key.
+READ_GROUPS = (
+    "SELECT msg_id, message FROM pgmq.{function}('q', 30, %(qty)s, 5, %(poll_interval_ms)s)"
+)
 version = f"{pgmq.get_embedded_sql_version()}, client {importlib.metadata.version('pgmq')}"
 
 
@@ -30,7 +34,7 @@ def setup(variant):
     pgmq.install_pgmq_from_sql(dsn=os.environ["PEERS_DSN"])
     queue = make_queue()
     queue.create_queue("q")
-    if variant == "groups":
+    if variant.startswith("groups"):
         with queue.pool.connection() as db:
             db.execute("SELECT pgmq.create_fifo_index('q')")
     queue.close()
@@ -42,7 +46,8 @@ class Producer:
         self.queue = queue
 
     def one(self, job):
-        self.queue.send("q", job)
+        headers = {"x-pgmq-group": job["group"]} if "group" in job else None
+        self.queue.send("q", job, headers=headers)
 
     def many(self, jobs, delayed):
         headers = [{"x-pgmq-group": job["group"]} for job in jobs] if "group" in jobs[0] else None
@@ -56,10 +61,10 @@ def producer(variant):
 
 def read(queue, variant):
     settings = SETTINGS[variant]
-    if variant != "groups":
+    if not variant.startswith("groups"):
         return queue.read_with_poll("q", **settings)
     with queue.pool.connection() as db, db.cursor(row_factory=namedtuple_row) as cursor:
-        return cursor.execute(READ_GROUPS, settings).fetchall()
+        return cursor.execute(READ_GROUPS.format(**settings), settings).fetchall()
 
 
 def work(variant, run):

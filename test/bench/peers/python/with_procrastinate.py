@@ -33,7 +33,7 @@ class Producer:
         self.app = app
 
     def one(self, job):
-        self.app.configure_task("compare").defer(job=job)
+        self.app.configure_task("compare", lock=job.get("group")).defer(job=job)
 
     def many(self, jobs, delayed):
         options = {"schedule_in": {"days": 1}} if delayed else {}
