@@ -261,21 +261,19 @@ move_ticket(BacklogCommit *c, GroupWork *g)
 		put_or_idle(c, g, ticket.from_group_seq);
 }
 
-/* Settles a group that has a row from before, which this transaction has locked. */
+/* Settles an ordered group that has a row from before, which this transaction has locked. */
 static void
-settle(BacklogCommit *c, GroupWork *g)
+ordered_settle(BacklogCommit *c, GroupWork *g)
 {
 	group_lock_begin_settling(c, g);
-	if (queue_is_parallel(g->queue))
-		parallel_settle(c, g);
-	else if (g->returned)
+	if (g->returned)
 		return_ticket(c, g);
 	else if (g->changed || g->recheck)
 		move_ticket(c, g);
 	group_lock_end_settling(g);
 }
 
-/* Leaves that to the scheduler, by rows of jobq.delayed. */
+/* Leaves the settlement of a group to the scheduler, by rows of jobq.delayed. */
 static void
 defer(BacklogCommit *c, GroupWork *g)
 {
@@ -328,14 +326,14 @@ write_group(BacklogCommit *c, GroupWork *g)
 	}
 	if (g->recheck)
 		shorten_rate(c, g);
-	if (g->known && g->locked)
-		settle(c, g);
+	if (g->created && g->njoins == 0)
+		(void) group_ticket_idle(c, g, 0); /* The row has only served as a lock. */
+	else if (g->locked && queue_is_parallel(g->queue))
+		parallel_settle(c, g);
+	else if (g->locked && g->known)
+		ordered_settle(c, g);
 	else if (g->known && g->need != GROUP_NEEDS_NOTHING)
 		defer(c, g);
-	else if (g->created && g->njoins == 0)
-		(void) group_ticket_idle(c, g, 0); /* The row has only served as a lock. */
-	else if (g->created && g->added)
-		parallel_settle(c, g);
 	g->added = NULL;
 }
 
@@ -392,6 +390,8 @@ carry_out(const int *order, int n, bool is_test)
 	DEBUG_POINT("backlog-locked");
 	AcceptInvalidationMessages(); /* Whoever had a group before may have changed its settings. */
 	CommandCounterIncrement();
+	store_snapshot_done(c->snapshot);
+	c->snapshot = store_snapshot();
 	write_groups(c, groups, ngroups);
 	group_ticket_end(c);
 	xact_call_end(true);

@@ -194,7 +194,7 @@ group_lock_bound(int32 queue_id, int64 group_id)
 }
 
 /*
- * Begins to settle a group that has a row from before, which this transaction has locked. Sets
+ * Prepares the search for the first job of a group whose row this transaction has locked. Sets
  * may_close and bound, and takes a new snapshot. Does not wait.
  */
 void

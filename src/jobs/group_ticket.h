@@ -29,7 +29,7 @@ typedef struct BacklogCommit
 	bool is_scheduler;
 	bool is_slow;      /* its commit will wait for the disk */
 	int64 next_place;  /* for the next job that joins a group */
-	Snapshot snapshot; /* taken anew for each group that is settled; decides for all tables */
+	Snapshot snapshot; /* taken after the locks, and after each bound; decides for all tables */
 	GroupTables tables;
 	StoreTable *job_group;
 	StoreTable *backlog;

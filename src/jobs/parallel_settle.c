@@ -186,13 +186,17 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 	has_ticket = g->returned || use.parked;
 	looks = g->known && (g->changed || g->recheck || adds_urgent_job(g, &use.heads));
 	if (has_ticket || looks)
+	{
 		group_settings(&c->tables, g->queue, g->key, &settings);
+		group_lock_begin_settling(c, g);
+	}
 	if (has_ticket)
 		find_head(c, g, &use.heads);
 	else if (looks)
 		has_ticket = take_misplaced_ticket(c, g, &use, &settings);
 	group_heads_merge(&use.heads, g->added);
 	write_use(c, g, &old, !has_ticket || place_ticket(c, g, &use, &settings) ? &use : NULL);
+	group_lock_end_settling(g);
 	/* A commit without the lock may be adding a job that is more urgent than the ticket. */
 	if ((has_ticket || looks) && !use.parked && !settings.paused && use.heads.n > 0 &&
 		(g->have_head ? group_seq_priority(use.heads.seqs[0]) < g->head.priority : !has_ticket))

@@ -587,7 +587,8 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 				reason_time(g->ticket.visible_at),
 				e->reads_queue ? psprintf("job " INT64_FORMAT, head.job_id) : "another job");
 		else if (group_joins_look(job->queue->id, g->id).since != 0)
-			say(e, "group_waits", "Group \"%s\" waits for the end of a commit that adds jobs.", key);
+			say(e, "group_waits", "Group \"%s\" waits for the end of a commit that adds jobs.",
+				key);
 		else
 			say(e, "group_waits", "Group \"%s\" waits until %s.", key,
 				reason_time(g->ticket.visible_at));

@@ -4,7 +4,7 @@
 #
 # A case is described by variables, because pairs passes no arguments:
 #	limit, tenants, jobs    the queue g has this group_concurrency, and so many jobs in the groups
-#	                        '0', '1' and so on
+#	                        '0', '1' and so on; with a limit of 1, they are ordered
 #	clients, script         what is measured
 #	others, load            what runs beside it
 #	plain                   the script of the baseline, if that is another one
@@ -32,7 +32,7 @@ slow_setup()
 {
 	fresh floor
 	sql -c "ALTER DATABASE bench SET commit_delay = ${flush_us:-4000}" -c 'ALTER DATABASE bench SET commit_siblings = 0' \
-		-c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('other'), jobq.create_queue('g', group_concurrency => ${limit:-1})" \
+		-c 'CREATE EXTENSION jobq' -c "SELECT jobq.create_queue('other'), jobq.create_queue('g', group_concurrency => nullif(${limit:-1}, 1))" \
 		-c "SELECT count(jobq.enqueue('g', name => 'j', group_key => (i % ${tenants:-1})::text)) FROM generate_series(1, ${jobs:-0}) i" \
 		-c ANALYZE >/dev/null
 }
