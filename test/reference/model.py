@@ -523,13 +523,13 @@ class Model:
     def create_queue(self, name, **settings):
         is_new = name not in self.queues
         self.queues[name] = replace(self.queues.get(name, Queue()), **settings)
+        if "group_concurrency" in settings:  # rule 2
+            self.changed.update(job.group for job in self.jobs.values() if job.group)
         return is_new
 
     def alter_queue(self, name, reset=(), **settings):
         defaults = {setting: getattr(Queue, setting) for setting in reset}
         self.create_queue(name, **settings, **defaults)
-        if "group_concurrency" in settings:
-            self.changed.update(job.group for job in self.jobs.values() if job.group)
 
     def change_gate(self, queue, group_key):
         self.changed.add((queue, group_key))
