@@ -28,8 +28,8 @@
 /* More than the turns that can be left. */
 #define TURNS JOBQ_MAX_WEIGHT
 
-/* Added to the number of a round and its turns. Ids are below 2^45, so the sum is negative. */
-#define BEFORE_ALL_SEQS (-(INT64CONST(1) << 52))
+/* Added to the number of a round and its turns. Ids are below 2^53, so the sum is negative. */
+#define BEFORE_ALL_SEQS (-(INT64CONST(1) << 60))
 
 /* Returns how many turns a group has left in its round. seq is that of the ticket just taken. */
 int

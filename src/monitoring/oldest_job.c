@@ -83,7 +83,10 @@ note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
 				 &(Ticket){.job_id = row.job_id, .job_tid = row.job_tid, .since = row.since});
 		if (row.since == 0)
 		{
-			search->oldest_seq = Min(search->oldest_seq, row.group_seq % GROUP_SEQ_IDS);
+			int64 shard_bits = group_id - group_id % GROUP_SEQ_IDS;
+
+			search->oldest_seq =
+				Min(search->oldest_seq, shard_bits + row.group_seq % GROUP_SEQ_IDS);
 			break;
 		}
 	}
