@@ -335,9 +335,41 @@ drop_queue_wait(QueueInfo *queue)
 	list_free(lockers);
 }
 
+/* Does what delete_visible() does for the backlogs of a queue, and waits. */
+static int64
+delete_backlogs(int32 id, Snapshot snapshot)
+{
+	StoreTable *job_group = store_open(TABLE_JOB_GROUP);
+	StoreTable *backlog = store_open(TABLE_GROUP_BACKLOG);
+	ScanKeyData key;
+	StoreScan groups;
+	int64 n = 0;
+
+	ScanKeyInit(&key, 1, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(id));
+	store_scan_begin(&groups, job_group, INDEX_JOB_GROUP_KEY, snapshot, &key, 1);
+	while (store_scan_next(&groups))
+	{
+		StoreScan rows;
+
+		store_backlog_scan(&rows, backlog, snapshot,
+						   DatumGetInt64(slot_value(groups.slot, Anum_job_group_id)), PG_INT64_MIN);
+		for (; store_scan_next(&rows); n++)
+		{
+			CHECK_FOR_INTERRUPTS();
+			(void) store_delete(backlog, &rows.slot->tts_tid, true);
+		}
+		store_scan_end(&rows);
+	}
+	store_scan_end(&groups);
+	store_close(backlog);
+	store_close(job_group);
+	return n;
+}
+
 /*
- * Deletes the tickets and leases of a queue. A transaction for which this one waits may move a job
- * from one table to another. So this repeats until a single snapshot shows no row in any of them.
+ * Deletes the tickets, leases and backlogs of a queue. A transaction for which this one waits may
+ * move a job from one table to another. So this repeats until a single snapshot shows no row in any
+ * of them.
  */
 static void
 delete_tickets(int32 id)
@@ -354,6 +386,7 @@ delete_tickets(int32 id)
 			delete_visible(TABLE_DELAYED, id, snapshot, true, PG_INT64_MAX) +
 			delete_visible(TABLE_LEASE, id, snapshot, true, PG_INT64_MAX) +
 			delete_visible(TABLE_BLOCKED_GROUP, id, snapshot, true, PG_INT64_MAX);
+		n += delete_backlogs(id, snapshot);
 		store_snapshot_done(snapshot);
 	} while (n > 0);
 }
@@ -379,11 +412,6 @@ drop_queue_jobs(QueueInfo *queue)
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
-	static SpiStatement backlogs = {.sql = "DELETE FROM jobq.group_backlog l USING jobq.job_group g"
-										   " WHERE g.id = l.group_id AND g.queue_id = $1",
-									.result = SPI_OK_DELETE,
-									.nargs = 1,
-									.argtypes = {INT4OID}};
 	static SpiStatement jobs = {
 		.sql = "SELECT id, after_dead IS NOT NULL FROM jobq.job WHERE queue_id = $1",
 		.result = SPI_OK_SELECT,
@@ -408,8 +436,8 @@ drop_queue_jobs(QueueInfo *queue)
 	}
 	spi_run(&failures, &value, NULL);
 	spi_run(&steps, &value, NULL);
-	spi_run(&backlogs, &value, NULL);
 	delete_from("job_group", id);
+	delete_tickets(id); /* A commit that had locked a group may have left a receipt. */
 	delete_from("group_use", id);
 	delete_from("group_rate", id);
 	delete_from("cool_down", id);

@@ -47,6 +47,7 @@ step redrive1  { SELECT jobq.redrive('q'); }
 step delete1   { SELECT jobq.delete_jobs(ARRAY[id('a1')]); }
 step pause1    { SELECT jobq.pause_group('q', 'a'); }
 step drop1     { SELECT jobq.drop_queue('q', force => true); }
+step patient1  { SET deadlock_timeout = '1 min'; }
 step again1    { SELECT jobq.create_queue('q'); }
 step drain1    { SELECT jobq.drain_worker('w', 1, '1 h'); }
 step commit1   { COMMIT; }
@@ -70,6 +71,7 @@ step retry2    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 step pause2    { SELECT jobq.pause_group('q', 'a'); }
 step resume2   { SELECT jobq.resume_group('q', 'a'); }
 step cancel2   { SELECT jobq.cancel(id('a1')); }
+step urgent2   { SELECT jobq.reschedule(id('a1'), priority => 1); }
 step now2      { SELECT jobq.run_now(ARRAY[id('a1')]); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
@@ -88,6 +90,8 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step wait      { SELECT take(wait => '30 s'); }
 # a ticket that rests for a moment is back, or gone
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND (state = 'WAIT' AND wake_at < now() + interval '1 min'))$$); }
+step lockb4    { BEGIN; SELECT FROM jobq.job WHERE payload = '"b1"' FOR UPDATE; }
+step commit4   { COMMIT; }
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
@@ -141,3 +145,5 @@ permutation batch2 begin1 drain1 extend2 commit1 extend2 done2 groups line verif
 permutation batch2 begin2 done2 drain1 commit2 groups line verify
 permutation batch2 begin1 drain1 done2 commit1 groups line verify
 permutation batch2 begin1 drain1 done2 rollback1 groups line verify
+# A job gets a new row in its backlog while the drop waits for the old one.
+permutation lockb4 patient1 drop1(commit2) begin2 urgent2 commit4 commit2 again1 verify
