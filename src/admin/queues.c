@@ -295,12 +295,16 @@ check_group_kind(const QueueSettings *settings, int32 id)
 		.argtypes = {INT4OID}};
 	QueueInfo *queue = queue_by_id(id);
 	Datum value = Int32GetDatum(id);
+	bool has_groups;
 	bool isnull;
 
 	if (queue == NULL || queue_is_parallel(queue) != settings->isnull[SETTING_GROUP_CONCURRENCY])
 		return;
-	group_lock_queue(id, ExclusiveLock);
-	if (spi_run(&look, &value, NULL) > 0)
+	/* A call that must fail anyway does not make producers queue behind it. */
+	has_groups = spi_run(&look, &value, NULL) > 0;
+	if (!has_groups)
+		group_lock_queue(id, ExclusiveLock);
+	if (has_groups || spi_run(&look, &value, NULL) > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 				 errmsg("cannot %s group_concurrency while groups of queue \"%s\" have jobs",

@@ -460,12 +460,19 @@ probe_due(Claim *claim, TimestampTz from)
 	Snapshot snapshot = store_snapshot();
 	StoreScan s;
 	bool found = false;
+	int left = 0; /* to the scheduler, as by due_ticket_make_some_ready() */
 
 	store_delayed_scan(&s, delayed, snapshot, claim->queue->id, from, clock_now());
-	while (!found && store_scan_next(&s))
+	while (!found && left < DUE_TICKETS && store_scan_next(&s))
 	{
+		Ticket ticket;
+
 		CHECK_FOR_INTERRUPTS();
-		found = !store_slot_is_locked(s.slot);
+		store_ticket_read(TABLE_DELAYED, s.slot, &ticket);
+		if (ticket.joins && claim->scheduler)
+			left++;
+		else
+			found = !store_slot_is_locked(s.slot);
 	}
 	store_scan_end(&s);
 	store_snapshot_done(snapshot);

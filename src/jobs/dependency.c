@@ -224,8 +224,8 @@ dependency_is_watched(const DependencyNote *note)
 }
 
 /*
- * Returns true if a transaction that has not committed yet may have named a job of a queue in after.
- * slot is NULL if the queue has none.
+ * Returns true if a transaction that has not committed yet may have named a job of a queue in
+ * after. slot is NULL if the queue has none.
  */
 bool
 dependency_may_be_named(QueueSlot *slot)

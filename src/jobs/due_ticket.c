@@ -91,16 +91,13 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 			snapshot = store_snapshot();
 		if (ticket->group_id > 0)
 		{
-			TicketReturn how = {.from_group_seq = ticket->from_group_seq,
-								.lane = LANE_GROUP,
-								.leases = ticket->leases};
 			text *key = store_group_key(store_open_once(&job_group, TABLE_JOB_GROUP), snapshot,
 										ticket->group_id);
 
 			if (key && ticket_is_receipt(ticket))
-				backlog_take_receipt(queue, key, ticket->group_id, ticket->leases);
+				backlog_end_leases(queue, key, ticket->group_id, ticket->leases);
 			else if (key)
-				backlog_return_ticket(queue, key, ticket->group_id, &how);
+				backlog_return_used_ticket(queue, key, ticket);
 			continue;
 		}
 		if (job == NULL)
@@ -191,7 +188,7 @@ due_ticket_make_ready(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *t
  * Makes up to max due tickets of a queue ready, in the transaction of a dequeue. A dequeue calls
  * this when no scheduler runs or the scheduler is late, so that due jobs take their turn by
  * priority. The scan starts at the time from. If groups is false, it leaves out the tickets of
- * groups, and of jobs that join a group.
+ * groups, and of jobs that join a group. It also leaves the latter to a scheduler that runs.
  * *first_seq is lowered to the first sequence number of the new tickets, which this transaction may
  * take.
  */
@@ -203,15 +200,23 @@ due_ticket_make_some_ready(DbSlot *db, QueueInfo *queue, int max, TimestampTz fr
 	Snapshot snapshot = store_snapshot();
 	Ticket *tickets = palloc(max * sizeof(Ticket));
 	StoreScan scan;
+	bool leaves_joins = db->scheduler_latch != NULL && !xact_is_test;
+	int left = 0;
 	int n = 0;
 
 	store_delayed_scan(&scan, delayed, snapshot, queue->id, from, clock_now());
-	while (n < max && store_scan_next(&scan))
+	while (n < max && left < max && store_scan_next(&scan))
 	{
 		CHECK_FOR_INTERRUPTS();
 		store_ticket_read(TABLE_DELAYED, scan.slot, &tickets[n]);
 		if (!groups && (tickets[n].group_id > 0 || tickets[n].joins))
 			continue;
+		/* Its commit could wait for their groups, or pass the jobs that the scheduler has taken. */
+		if (leaves_joins && tickets[n].joins)
+		{
+			left++;
+			continue;
+		}
 		/* The transaction does not take jobs that it has itself enqueued, unless it is a test. */
 		if ((!tickets[n].mine || xact_is_test) &&
 			store_delete(delayed, &tickets[n].tid, false) == TM_Ok)

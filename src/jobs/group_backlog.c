@@ -78,8 +78,8 @@ backlog_return_ticket(QueueInfo *queue, const text *key, int64 group_id, const T
 }
 
 /*
- * Does the same for the ticket of a parallel group that a claim has used. The commit does not wait
- * for the group because of this.
+ * Does the same for a ticket that was due, or that a claim has used in a parallel group. The commit
+ * does not wait for the group because of this.
  */
 void
 backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket)
@@ -91,22 +91,18 @@ backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *tick
 	NOTE(group_notes.n - 1)->may_defer = true;
 }
 
-/* Notes that leases of a parallel group have ended, as a receipt says that was deleted. */
+/*
+ * Notes that leases of a parallel group end, or that this transaction has deleted a receipt for
+ * them. The commit does not wait for the group because of this.
+ */
 void
-backlog_take_receipt(QueueInfo *queue, const text *key, int64 group_id, int64 leases)
+backlog_end_leases(QueueInfo *queue, const text *key, int64 group_id, int64 leases)
 {
 	Note *note = group_note_add(NOTE_ENDED, queue, key);
 
 	note->group_id = group_id;
 	note->u.leases = leases;
-}
-
-/* Notes that a lease of a parallel group ends. The commit does not wait for the group for this. */
-void
-backlog_end_lease(QueueInfo *queue, const text *key, int64 group_id)
-{
-	backlog_take_receipt(queue, key, group_id, 1);
-	NOTE(group_notes.n - 1)->may_defer = true;
+	note->may_defer = true;
 }
 
 /*

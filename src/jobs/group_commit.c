@@ -24,6 +24,7 @@
 #include "base/clock.h"
 #include "base/debug.h"
 #include "jobs/group_commit.h"
+#include "jobs/group_hold.h"
 #include "jobs/group_lock.h"
 #include "jobs/group_note.h"
 #include "jobs/parallel_settle.h"
@@ -127,9 +128,17 @@ lock_group(BacklogCommit *c, GroupWork *g)
 
 	if (queue_is_parallel(g->queue))
 		g->added = group_heads_init(&priorities);
-	for (int i = 0; g->added && i < g->nnotes; i++)
-		if (NOTE(g->notes[i])->kind == NOTE_JOIN)
-			group_heads_add(g->added, group_seq_make(NOTE(g->notes[i])->u.row.priority, 0));
+	for (int i = 0; i < g->nnotes; i++)
+	{
+		const Note *note = NOTE(g->notes[i]);
+
+		if (note->kind != NOTE_JOIN)
+			continue;
+		if (g->added)
+			group_heads_add(g->added, group_seq_make(note->u.row.priority, 0));
+		if (c->is_scheduler && group_hold_check(g->queue_id, g->key, note->u.row.since) != 0)
+			g->njoins = 0;
+	}
 	group_lock(c, g);
 	g->added = NULL;
 }
@@ -161,6 +170,20 @@ lock_groups(BacklogCommit *c, GroupWork *groups, int n)
 		return;
 	group_joins_announce_place(id_allocate_range(installation_db(), 0));
 	c->next_place = id_allocate_range(installation_db(), njoins);
+}
+
+/* Leaves a job in jobq.delayed, because its group has a hold. */
+static void
+join_later(GroupWork *g, const BacklogRow *row)
+{
+	Ticket ticket = {.job_id = row->job_id,
+					 .joins = true,
+					 .attempt = row->attempt,
+					 .priority = row->priority,
+					 .job_tid = row->job_tid};
+
+	group_ticket_delay(g->queue, &ticket, row->since);
+	xact_count(g->queue, COUNT_DELAYED, 1);
 }
 
 /* Adds a job at the end of the backlog. */
@@ -277,7 +300,7 @@ ordered_settle(BacklogCommit *c, GroupWork *g)
 static void
 defer(BacklogCommit *c, GroupWork *g)
 {
-	TimestampTz due = c->is_scheduler ? group_ticket_retry_at(g) : clock_now();
+	TimestampTz due = c->is_scheduler ? group_ticket_retry_at(g->held_up_since) : clock_now();
 	const TicketReturn *how = g->returned;
 
 	g->have_head = false; /* Other jobs may be before those of this commit. */
@@ -311,7 +334,9 @@ write_group(BacklogCommit *c, GroupWork *g)
 		const Note *note = NOTE(g->notes[i]);
 		bool current = g->known && note->group_id == g->id;
 
-		if (note->kind == NOTE_JOIN)
+		if (note->kind == NOTE_JOIN && g->njoins == 0)
+			join_later(g, &note->u.row);
+		else if (note->kind == NOTE_JOIN)
 			join(c, g, note->u.row);
 		else if (note->kind == NOTE_RETURN_TICKET && current)
 			g->returned = &note->u.how;
@@ -358,7 +383,12 @@ write_groups(BacklogCommit *c, GroupWork *groups, int n)
 		CHECK_FOR_INTERRUPTS();
 		groups[i].queue = queue_by_id(groups[i].queue_id);
 		if (groups[i].queue == NULL)
-			continue; /* It was dropped. */
+		{
+			/* It was dropped, and the drop could not see a new row. */
+			if (groups[i].created)
+				(void) store_delete(c->job_group, &groups[i].tid, true);
+			continue;
+		}
 		write_group(c, &groups[i]);
 		if (groups[i].created && groups[i].njoins > 0)
 			created[ncreated++] = &groups[i];

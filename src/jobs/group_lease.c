@@ -403,7 +403,7 @@ group_lease_return_unused(QueueInfo *queue, const Ticket *last)
 	text *key = group_lease_key(last->group_id);
 
 	if (key && queue_is_parallel(queue))
-		backlog_end_lease(queue, key, last->group_id);
+		backlog_end_leases(queue, key, last->group_id, 1);
 	else if (key)
 		backlog_return_ticket(queue, key, last->group_id, &how);
 }
@@ -626,7 +626,7 @@ group_lease_end(GroupLeaseEnd *e)
 	if (written && queue_is_parallel(e->queue))
 	{
 		if (e->key)
-			backlog_end_lease(e->queue, e->key, e->lease->group_id);
+			backlog_end_leases(e->queue, e->key, e->lease->group_id, 1);
 		return;
 	}
 	if (written)

@@ -4,7 +4,8 @@
  *		The locks that a commit takes for a group.
  *
  * The lock of a group is that of its row in jobq.job_group. So no two groups share a lock, and the
- * server's table of locks does not limit their number. A commit that only adds jobs does not take it.
+ * server's table of locks does not limit their number. A commit that only adds jobs does not take
+ * it.
  *
  * The guard of a group is an advisory lock on the hash of its key. A transaction has one guard at a
  * time, for a moment, and waits for no other transaction meanwhile.
@@ -20,6 +21,7 @@
 #include "utils/snapmgr.h"
 
 #include "base/debug.h"
+#include "jobs/group_hold.h"
 #include "jobs/group_lock.h"
 #include "shmem/group_joins.h"
 #include "store/ids_and_tokens.h"
@@ -48,7 +50,8 @@ guard_of(const GroupWork *g)
 
 /*
  * Takes the lock that keeps new groups apart from a change between ordered and parallel ones, until
- * the transaction ends. The mode is RowExclusiveLock for the first, and ExclusiveLock for the second.
+ * the transaction ends. The mode is RowExclusiveLock for the first, and ExclusiveLock for the
+ * second.
  */
 void
 group_lock_queue(int32 queue_id, LOCKMODE mode)
@@ -155,8 +158,8 @@ try_lock(BacklogCommit *c, GroupWork *g, TransactionId *other)
 	g->locked = try_row(c, g, LockTupleNoKeyExclusive);
 	if (g->locked || (need == GROUP_TRIES_LOCK && !c->is_scheduler))
 		return true;
-	g->held_up_since = group_joins_want_lock(g->id);
 	*other = store_blocker(c->job_group, &g->tid, LEASE_NO_KEY);
+	g->held_up_since = group_joins_want_lock(g->id, *other);
 	return need == GROUP_TRIES_LOCK;
 }
 
@@ -164,6 +167,8 @@ try_lock(BacklogCommit *c, GroupWork *g, TransactionId *other)
  * Finds or creates the row of a group, and locks it as g->need says, or if the jobs in g->added
  * need that. Sets id, tid, known, created and locked. Afterwards, the jobs of this commit can join
  * the group. The caller passes its groups in the order of their queues and keys.
+ *
+ * The scheduler does not wait for its jobs, but puts a hold on the group and sets njoins to 0.
  *
  * Errors: 55P03 if a wait takes too long.
  */
@@ -175,7 +180,14 @@ group_lock(BacklogCommit *c, GroupWork *g)
 	while (!try_lock(c, g, &other))
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (TransactionIdIsValid(other))
+		if (!TransactionIdIsValid(other))
+			continue;
+		if (c->is_scheduler && g->njoins > 0)
+		{
+			group_hold(g->queue_id, g->key, other);
+			g->njoins = 0;
+		}
+		else
 			commit_wait_for(other);
 	}
 }

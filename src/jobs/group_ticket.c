@@ -29,8 +29,9 @@
 /* If a row of a group is locked, the scheduler checks the group again after this time. */
 #define LOCKED_PAUSE (50 * 1000)
 
-/* The shortest such time, which is for a commit that has only just begun. */
-#define COMMIT_PAUSE 1000
+/* The limits of this time if a commit is in the way. */
+#define COMMIT_PAUSE_MIN 1000
+#define COMMIT_PAUSE_MAX USECS_PER_SEC
 
 /* The backlog of a group is counted for isolate_above when it gets every eighth ticket. */
 #define COUNT_INTERVAL 8
@@ -77,8 +78,8 @@ group_ticket_add_job(BacklogCommit *c, GroupWork *g, const BacklogRow *row)
 }
 
 /*
- * Finds the first job in the backlog that the snapshot shows before the bound. It becomes the head, unless a job
- * that this commit adds is before it.
+ * Finds the first job in the backlog that the snapshot shows before the bound. It becomes the head,
+ * unless a job that this commit adds is before it.
  */
 void
 group_ticket_find_head(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
@@ -281,14 +282,15 @@ group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
 
 /*
  * Returns when the scheduler should look again at a group that another commit holds up. That can
- * hang, for example on a synchronous standby. So the pause grows with its age.
+ * hang, for example on a synchronous standby. So the pause grows with its age. since is
+ * as GroupWork.held_up_since.
  */
 TimestampTz
-group_ticket_retry_at(const GroupWork *g)
+group_ticket_retry_at(TimestampTz since)
 {
-	int64 age = g->held_up_since != 0 ? GetCurrentTimestamp() - g->held_up_since : 0;
+	int64 age = since != 0 ? GetCurrentTimestamp() - since : 0;
 
-	return clock_now() + Min(Max(age / 4, COMMIT_PAUSE), LOCKED_PAUSE);
+	return clock_now() + Min(Max(age / 4, COMMIT_PAUSE_MIN), COMMIT_PAUSE_MAX);
 }
 
 /* Writes the ticket of a group to jobq.delayed until that time. */
@@ -296,13 +298,14 @@ void
 group_ticket_retry(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
 	insert_delayed(store_open_once(&c->delayed, TABLE_DELAYED), g->queue,
-				   ticket_of(g, JOBQ_DEFAULT_PRIORITY, from_group_seq), group_ticket_retry_at(g));
+				   ticket_of(g, JOBQ_DEFAULT_PRIORITY, from_group_seq),
+				   group_ticket_retry_at(g->held_up_since));
 }
 
 /*
  * Makes a group idle that has no job before the bound, by deleting its row. The caller has deleted
- * the ticket of the group. Returns false if a job may be joining, or if a session has locked the row
- * by hand. Then the group has a ticket again.
+ * the ticket of the group. Returns false if a job may be joining, or if a session has locked the
+ * row by hand. Then the group has a ticket again.
  */
 bool
 group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
@@ -315,7 +318,8 @@ group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 		return true;
 	}
 	if (g->may_close)
-		g->held_up_since = group_joins_want_lock(g->id);
+		g->held_up_since =
+			group_joins_want_lock(g->id, store_blocker(c->job_group, &g->tid, LEASE_EXCLUSIVE));
 	group_ticket_retry(c, g, from_group_seq);
 	return false;
 }

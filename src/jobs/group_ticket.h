@@ -73,7 +73,7 @@ typedef struct GroupWork
 
 	/* How this transaction returns the ticket of the group. NULL: it does not own the ticket. */
 	const TicketReturn *returned;
-	int njoins;   /* number of jobs that join the backlog */
+	int njoins;   /* number of jobs that join the backlog; 0 if the group has a hold */
 	bool changed; /* a job has left the backlog or has changed, or a receipt for no lease was due */
 	bool recheck; /* the settings have changed */
 	bool have_head; /* the backlog has a job; head is the first one */
@@ -92,7 +92,7 @@ group_may_be_new(const GroupWork *g)
 	return g->njoins > 0 || g->recheck;
 }
 
-extern TimestampTz group_ticket_retry_at(const GroupWork *g);
+extern TimestampTz group_ticket_retry_at(TimestampTz since);
 extern void group_ticket_retry(BacklogCommit *c, GroupWork *g, int64 from_group_seq);
 extern void group_ticket_offer_head(GroupWork *g, const BacklogRow *row);
 extern void group_ticket_add_job(BacklogCommit *c, GroupWork *g, const BacklogRow *row);

@@ -254,7 +254,8 @@ row_of_history(TupleTableSlot *history)
 
 /*
  * Keeps the outcome of a job whose row the caller deletes from the history, if an open transaction
- * may have named the job in after while it was live. The commit that ended it has relied on the row.
+ * may have named the job in after while it was live. The commit that ended it has relied on the
+ * row.
  */
 void
 outcome_keep_deleted(TupleTableSlot *history)

@@ -41,6 +41,9 @@
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
+/* See rate_has_just_opened(). In microseconds. */
+#define JUST_OPENED (100 * 1000)
+
 /* The objsubids of the locks on rates. limit.c, queues.c and queue_drop.h use others. */
 #define LOCK_OWN_RATE 16
 #define LOCK_SHARED_RATE 17
@@ -250,7 +253,30 @@ room_now(const QueueInfo *queue, TimestampTz *free)
 			*free = Max(*free, timestamp_add(now, rate_usecs(rate, 1 - left)));
 	}
 	LWLockRelease(&jobq_shared->limit_lock);
-	return room < 1 ? 0 : (int64) room;
+	if (room >= 1)
+		return (int64) room;
+	SpinLockAcquire(&queue->slot->mutex);
+	queue->slot->rate_opens = *free;
+	SpinLockRelease(&queue->slot->mutex);
+	return 0;
+}
+
+/*
+ * Returns true if the rates have held jobs back until a moment ago. They are still the reason why
+ * jobs wait then, because a worker needs that moment to ask again.
+ */
+bool
+rate_has_just_opened(QueueInfo *queue)
+{
+	TimestampTz opens;
+	TimestampTz now = clock_now();
+
+	if (!rate_applies(queue))
+		return false;
+	SpinLockAcquire(&queue->slot->mutex);
+	opens = queue->slot->rate_opens;
+	SpinLockRelease(&queue->slot->mutex);
+	return opens <= now && now - JUST_OPENED < opens;
 }
 
 /*

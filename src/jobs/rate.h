@@ -21,6 +21,7 @@ rate_applies(const QueueInfo *queue)
 extern QueueSlot *rate_next_member(QueueSlot *slot, uint64 limit_group, int *position);
 extern void rate_load(QueueInfo *queue);
 extern TimestampTz rate_free_at(QueueInfo *queue);
+extern bool rate_has_just_opened(QueueInfo *queue);
 extern int64 rate_begin_claim(QueueInfo *queue);
 extern bool rate_end_claim(QueueInfo *queue, int64 cost);
 extern void rate_correct(QueueInfo *queue, int64 paid, int64 cost);

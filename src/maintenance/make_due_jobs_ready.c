@@ -19,6 +19,8 @@
 #include "base/clock.h"
 #include "base/guc.h"
 #include "jobs/due_ticket.h"
+#include "jobs/group_hold.h"
+#include "jobs/group_ticket.h"
 #include "maintenance/due_walk.h"
 #include "maintenance/task.h"
 #include "store/ids_and_tokens.h"
@@ -46,6 +48,8 @@ typedef struct DueQueue
 	TimestampTz announced; /* the announced time, taken out of the slot */
 	DueLook look;
 	StoreTable *delayed;
+	StoreTable *job; /* NULL: not open */
+	Snapshot snapshot;
 	int capacity;    /* for so many tickets */
 	int ntickets;    /* number of tickets deleted from delayed */
 	int64 first_job; /* job of the first ticket; 0: none */
@@ -131,6 +135,23 @@ take_slot(TaskRun *task, QueueSlot *slot, TimestampTz now)
 	due_walk_begin(&d->look, d->pass, cursor, d->announced);
 }
 
+/* Returns true if a job cannot join its group now, and sets *until to when to try again. */
+static bool
+is_held(DueQueue *d, Ticket *ticket, TimestampTz *until)
+{
+	text *key = NULL;
+	TimestampTz since;
+
+	if (!ticket->joins || !group_holds_exist())
+		return false;
+	store_make_read_slot(store_open_once(&d->job, TABLE_JOB));
+	if (store_job_fetch(d->job, d->snapshot, ticket->job_id, &ticket->job_tid, d->job->read_slot))
+		key = slot_text(d->job->read_slot, Anum_job_group_key);
+	since = key ? group_hold_check(d->queue_id, key, ticket->visible_at) : 0;
+	*until = group_ticket_retry_at(since);
+	return since != 0;
+}
+
 /*
  * Deletes a ticket that is due from delayed. Leaves it if another transaction has locked it, or if
  * the task must skip it. Returns false if the array of tickets is full.
@@ -144,7 +165,7 @@ take_ticket(void *arg, TupleTableSlot *slot, TimestampTz visible_at)
 	TM_Result result;
 
 	store_ticket_read(TABLE_DELAYED, slot, ticket);
-	if (task_is_skipped(ticket->job_id, &until))
+	if (task_is_skipped(ticket->job_id, &until) || is_held(d, ticket, &until))
 	{
 		due_walk_leave(d->pass, visible_at, until);
 		return true;
@@ -171,7 +192,6 @@ make_ready(TaskRun *task, DueQueue *d, StoreTable *delayed, StoreTable *ready, i
 					.take = take_ticket,
 					.arg = d};
 	QueueInfo *queue = queue_by_id(d->queue_id);
-	Snapshot snapshot;
 
 	if (queue == NULL)
 		return 0;
@@ -179,9 +199,12 @@ make_ready(TaskRun *task, DueQueue *d, StoreTable *delayed, StoreTable *ready, i
 	d->delayed = delayed;
 	d->capacity = capacity;
 	d->tickets = palloc(capacity * sizeof(Ticket));
-	snapshot = store_snapshot();
-	due_walk_run(&d->look, d->pass, &walk, snapshot, clock_now());
-	store_snapshot_done(snapshot);
+	if (!d->pass->running)
+		group_holds_begin_pass(d->queue_id);
+	d->snapshot = store_snapshot();
+	due_walk_run(&d->look, d->pass, &walk, d->snapshot, clock_now());
+	store_snapshot_done(d->snapshot);
+	store_close(d->job);
 	d->first_job = d->ntickets > 0 ? d->tickets[0].job_id : 0;
 	if (d->ntickets > 0)
 		due_ticket_make_ready(task->db, queue, ready, d->tickets, d->ntickets);
@@ -198,6 +221,8 @@ apply(TaskRun *task, DueQueue *d)
 	TimestampTz next;
 
 	cursor = due_walk_end(&d->look, d->pass, &next);
+	if (!d->pass->running)
+		group_holds_end_pass(d->queue_id);
 	if (slot == NULL)
 		return;
 	SpinLockAcquire(&slot->mutex);

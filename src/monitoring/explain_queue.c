@@ -25,6 +25,7 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/limit.h"
+#include "jobs/rate.h"
 #include "monitoring/explain_queue.h"
 #include "monitoring/queue_stats.h"
 #include "shmem/executor_share.h"
@@ -154,12 +155,13 @@ explain_group_cool_down(ReasonList *list, const char *queue, const char *group_k
 void
 explain_limits(ReasonList *list, QueueInfo *queue)
 {
-	TimestampTz free;
-
 	/* Shared memory knows the claims under way, but has no counts for a while after a restart. */
-	if (limit_is_free(queue) && !limit_is_full(queue))
+	bool has_room = limit_is_free(queue) && !limit_is_full(queue);
+	TimestampTz free = limit_free_at(queue);
+	TimestampTz now = clock_now();
+
+	if (has_room && !rate_has_just_opened(queue))
 		return;
-	free = limit_free_at(queue);
 	if (limit_cools_down(queue))
 	{
 		reason_add(list, "cool_down", "Queue \"%s\" cools down until %s.", queue->name,
@@ -168,11 +170,11 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 				   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)),
 				   "Call resume_queue() to continue earlier.");
 	}
-	else if (free > clock_now())
+	else if (free > now || has_room || queue->concurrency == 0)
 	{
 		reason_add(list, "rate_limit",
 				   "Queue \"%s\" has reached its rate limit and waits until %s.", queue->name,
-				   reason_time(free));
+				   reason_time(Max(free, now)));
 		if (queue->rate_limit > 0)
 			reason_fix(list, "alter_queue",
 					   reason_arguments("{\"name\": %s, \"rate_limit\": %d}",

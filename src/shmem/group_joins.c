@@ -7,9 +7,10 @@
  * jobs/group_commits.md says who relies on that. This is no hint, but a restart of the server loses
  * nothing, because it also ends the commits.
  *
- * A commit can have any number of groups, so they are in a Bloom filter (Bloom, 1970). A false match
- * only keeps the newest jobs of a group waiting for this commit. With 200 groups in the filter, that
- * happens to one of 3,000 others, and with 1,000 to one of 35. It hardly happens in other queues.
+ * A commit can have any number of groups, so they are in a Bloom filter (Bloom, 1970). A false
+ * match only keeps the newest jobs of a group waiting for this commit. With 200 groups in the
+ * filter, that happens to one of 3,000 others, and with 1,000 to one of 35. It hardly happens in
+ * other queues.
  *
  * Only its backend writes a slot, and readers take no lock. If a reader sees parts of two
  * announcements, the first commit is over, and the second has begun after the reader. It needs
@@ -129,10 +130,10 @@ group_joins_look(int32 queue_id, int64 group_id)
 
 /*
  * Notes that this transaction needs the lock of a group, which another one has. Returns since when
- * it has been wanted without a break. This is a hint: groups can push each other out of their slot.
+ * that one is in the way. This is a hint: groups can push each other out of their slot.
  */
 TimestampTz
-group_joins_want_lock(int64 group_id)
+group_joins_want_lock(int64 group_id, TransactionId owner)
 {
 	uint64 hash = hash_of(group_id);
 	WantedGroup *slot = &jobq_shared->wanted_groups[hash % WANTED_GROUP_SLOTS];
@@ -140,8 +141,8 @@ group_joins_want_lock(int64 group_id)
 	TimestampTz since;
 
 	SpinLockAcquire(&jobq_shared->wanted_mutex);
-	since = slot->until > now ? slot->since : now;
-	*slot = (WantedGroup){.hash = hash, .since = since, .until = now + WANTED_FOR};
+	since = TransactionIdIsValid(owner) && slot->owner == owner ? slot->since : now;
+	*slot = (WantedGroup){.hash = hash, .owner = owner, .since = since, .until = now + WANTED_FOR};
 	SpinLockRelease(&jobq_shared->wanted_mutex);
 	return since;
 }

@@ -17,7 +17,7 @@ extern void group_joins_announce(int32 queue_id, int64 group_id);
 extern void group_joins_announce_place(int64 first_place);
 extern void group_joins_withdraw(void);
 extern GroupJoins group_joins_look(int32 queue_id, int64 group_id);
-extern TimestampTz group_joins_want_lock(int64 group_id);
+extern TimestampTz group_joins_want_lock(int64 group_id, TransactionId owner);
 extern bool group_joins_lock_is_wanted(int64 group_id);
 
 #endif

@@ -226,6 +226,7 @@ typedef struct QueueSlot
 	TimestampTz delayed_cursor; /* no ticket is due before it, unless delayed_low is earlier */
 	TimestampTz delayed_low;    /* earliest ticket added since the scheduler last looked */
 	TimestampTz last_claim;     /* when a worker last asked for jobs; 0: not since the start */
+	TimestampTz rate_opens;     /* until when the rates were last found without room */
 	TimestampTz last_repeated_failure; /* see xact_repeated_failure(); 0: none since the start */
 	int64 retrying_job;                /* the job that has failed then */
 	bool notify_wanted;                /* the scheduler must send a NOTIFY */
@@ -473,6 +474,7 @@ typedef struct JoinSlot
 typedef struct WantedGroup
 {
 	uint64 hash;
+	TransactionId owner; /* of the lock */
 	TimestampTz since;
 	TimestampTz until;
 } WantedGroup;

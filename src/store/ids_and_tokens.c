@@ -271,8 +271,8 @@ make_block_safe(DbSlot *db, int64 block)
 }
 
 /*
- * Allocates new blocks of ids, and returns the first id. The caller gets n ids, and all sessions the
- * rest. The last block has ended before the id end; 0: there was none.
+ * Allocates new blocks of ids, and returns the first id. The caller gets n ids, and all sessions
+ * the rest. The last block has ended before the id end; 0: there was none.
  */
 static int64
 allocate_ids(DbSlot *db, int64 end, int n)

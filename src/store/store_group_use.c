@@ -85,6 +85,9 @@ bool
 group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot, int64 group_id,
 				 int below, int64 bound, BacklogRow *row)
 {
+	StoreScan scan;
+	bool found = false;
+
 	for (int i = 0; i < heads->n; i++)
 	{
 		if (group_seq_priority(heads->seqs[i]) >= below)
@@ -93,8 +96,18 @@ group_heads_find(const GroupHeads *heads, StoreTable *backlog, Snapshot snapshot
 			group_seq_is_before(row->group_seq, bound))
 			return true;
 	}
-	return heads->partial && store_backlog_head(backlog, snapshot, group_id, PG_INT64_MIN, row) &&
-		   row->priority < below && group_seq_is_before(row->group_seq, bound);
+	if (!heads->partial)
+		return false;
+	store_backlog_scan(&scan, backlog, snapshot, group_id, PG_INT64_MIN);
+	while (!found && store_scan_next(&scan))
+	{
+		store_backlog_read(scan.slot, row);
+		if (row->priority >= below)
+			break;
+		found = group_seq_is_before(row->group_seq, bound);
+	}
+	store_scan_end(&scan);
+	return found;
 }
 
 /*

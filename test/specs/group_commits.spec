@@ -22,6 +22,7 @@ step settling  { SET jobq.debug_point = 'group-settling'; }
 step slow_put  { SELECT put('a2 a3'); }
 step slow_two  { SELECT put('b2 a2'); }
 step slow_rush { SELECT put('a2', 1); }
+step slow_last { SELECT put('a2', 2000); }
 step slow_all  { SELECT take(); }
 step slow_done { SELECT done(); }
 step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
@@ -39,6 +40,9 @@ step a1        { SELECT put('a1'); }
 step b1        { SELECT put('b1'); }
 step rush      { SELECT put('a0', 1); }
 step a4        { SELECT put('a4'); }
+step delayed   { SELECT count(jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1), delay => n * interval '50 min')) FROM unnest(ARRAY['a5', 'b5', 'a6', 'b6']) WITH ORDINALITY u (j, n); }
+step spread    { SELECT count(put('a' || n, n)) FROM generate_series(1001, 1070) n; }
+step single    { SELECT payload FROM jobq.dequeue('q', wait => '1 min'); }
 step two       { SELECT put('a4 b4'); }
 step take      { SELECT take(); }
 step wait      { SELECT take('1 min'); }
@@ -58,6 +62,7 @@ step go        { SELECT pg_advisory_unlock_all(); }
 step go_reader { SELECT pg_advisory_unlock(hashtext('group-bound')); }
 step abort     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
 step expire    { SELECT jobq.test_clock('2 h') > now() AS later; }
+step later     { SELECT jobq.test_clock('4 h') > now() AS later; }
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
@@ -112,6 +117,14 @@ permutation a1 take fail hold slow_lock wake go rested wait verify
 permutation a1 pause hold slow_lock cancel verify go rested groups verify
 permutation a1 take hold slow_lock expire expired verify go rested wait verify
 permutation fragile a1 take hold slow_lock expire expired go groups unblock take verify
+
+# Nor does it wait to add due jobs. They join in their order afterwards.
+permutation delayed hold slow_put expire wait done later wait verify go rested wait verify
+permutation delayed hold slow_put(abort) expire wait done later wait abort aborted rested wait go verify
+permutation parallel rush delayed hold slow_lock take later wait go rested wait verify
+
+# With very many priorities, too, an urgent job behind the bound hides no other job.
+permutation parallel spread hold slow_last rush single verify go rested single verify
 
 # A commit keeps one entry in the table of locks, however many groups it has.
 permutation hold slow_many locks a1 take done go verify

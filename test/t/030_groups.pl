@@ -707,7 +707,7 @@ subtest 'jobq.commit_timeout' => sub {
 	is($_->sqlstate, '00000', 'then both commit') for $stuck, $waits;
 	is($other->query(qq{RESET ALL; SELECT jobq.complete($id, $token)}), 't', 'and what failed before works');
 	is($other->query(q{SELECT jobq.enqueue('c', '"fifth"', group_key => 'g') > 0}), 't', 'enqueue too');
-	is($other->query(q{SELECT string_agg(payload #>> '{}', ' ' ORDER BY ordinality) FROM jobq.dequeue('c', 10, group_batch => 10) WITH ORDINALITY WHERE group_key = 'g'}),
+	is($other->query(q{SELECT string_agg(payload #>> '{}', ' ' ORDER BY ordinality) FROM jobq.dequeue('c', 20, group_batch => 10) WITH ORDINALITY WHERE group_key = 'g'}),
 		'second third fourth fifth', 'in the order of the commits');
 	$_->close for $holder, $stuck, $other, $waits;
 	verify_ok($node);

@@ -1,0 +1,15 @@
+/* group_hold.h: the groups to which the scheduler cannot add jobs for now */
+#ifndef JOBQ_GROUP_HOLD_H
+#define JOBQ_GROUP_HOLD_H
+
+#include "jobq.h"
+
+#include "datatype/timestamp.h"
+
+extern void group_hold(int32 queue_id, const text *key, TransactionId other);
+extern bool group_holds_exist(void);
+extern TimestampTz group_hold_check(int32 queue_id, const text *key, TimestampTz due);
+extern void group_holds_begin_pass(int32 queue_id);
+extern void group_holds_end_pass(int32 queue_id);
+
+#endif
