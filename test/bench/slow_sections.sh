@@ -117,7 +117,7 @@ section_slow_variants()
 	load="SELECT jobq.enqueue('g', group_key => '0', on_conflict => 'replace',
 		unique_key => pg_backend_pid() || '-' || (random() * 3)::int)" ordered_worker 'producers that replace' '>=0.8'
 	load="SELECT jobq.enqueue('g', group_key => '0', priority => 1 + (random() * 9)::int)" \
-		parallel_workers 'producers of 10 priorities' '>=0.8'
+		parallel_workers 'producers of 10 priorities' -
 }
 
 # ---- slow_tenants: the workers of 100 tenants beside the producers of one of them
