@@ -303,7 +303,7 @@ check_group_kind(const QueueSettings *settings, int32 id)
 	/* A call that must fail anyway does not make producers queue behind it. */
 	has_groups = spi_run(&look, &value, NULL) > 0;
 	if (!has_groups)
-		group_lock_queue(id, ExclusiveLock);
+		(void) group_lock_queue(id, ExclusiveLock, true);
 	if (has_groups || spi_run(&look, &value, NULL) > 0)
 		ereport(ERROR,
 				(errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -185,6 +185,34 @@ due_ticket_make_ready(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *t
 }
 
 /*
+ * Returns a copy of the key of the group that the job of a ticket will join, or NULL. *job is the
+ * table, or NULL if it is not open yet.
+ */
+text *
+due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket)
+{
+	text *key = NULL;
+
+	if (!ticket->joins)
+		return NULL;
+	store_make_read_slot(store_open_once(job, TABLE_JOB));
+	if (store_job_fetch(*job, snapshot, ticket->job_id, &ticket->job_tid, (*job)->read_slot))
+		key = slot_text((*job)->read_slot, Anum_job_group_key);
+	return key ? DatumGetTextPCopy(PointerGetDatum(key)) : NULL;
+}
+
+static bool
+has_key(const List *keys, const text *key)
+{
+	ListCell *cell;
+
+	foreach (cell, keys)
+		if (same_key(lfirst(cell), key))
+			return true;
+	return false;
+}
+
+/*
  * Makes up to max due tickets of a queue ready, in the transaction of a dequeue. A dequeue calls
  * this when no scheduler runs or the scheduler is late, so that due jobs take their turn by
  * priority. The scan starts at the time from. If groups is false, it leaves out the tickets of
@@ -201,12 +229,16 @@ due_ticket_make_some_ready(DbSlot *db, QueueInfo *queue, int max, TimestampTz fr
 	Ticket *tickets = palloc(max * sizeof(Ticket));
 	StoreScan scan;
 	bool leaves_joins = db->scheduler_latch != NULL && !xact_is_test;
+	StoreTable *job = NULL;
+	List *busy = NIL; /* the keys of groups of which another dequeue may have an earlier job */
 	int left = 0;
 	int n = 0;
 
 	store_delayed_scan(&scan, delayed, snapshot, queue->id, from, clock_now());
 	while (n < max && left < max && store_scan_next(&scan))
 	{
+		text *key;
+
 		CHECK_FOR_INTERRUPTS();
 		store_ticket_read(TABLE_DELAYED, scan.slot, &tickets[n]);
 		if (!groups && (tickets[n].group_id > 0 || tickets[n].joins))
@@ -218,12 +250,19 @@ due_ticket_make_some_ready(DbSlot *db, QueueInfo *queue, int max, TimestampTz fr
 			continue;
 		}
 		/* The transaction does not take jobs that it has itself enqueued, unless it is a test. */
-		if ((!tickets[n].mine || xact_is_test) &&
-			store_delete(delayed, &tickets[n].tid, false) == TM_Ok)
+		if (tickets[n].mine && !xact_is_test)
+			continue;
+		key = due_ticket_group_key(&job, snapshot, &tickets[n]);
+		if (key && has_key(busy, key))
+			continue;
+		if (store_delete(delayed, &tickets[n].tid, false) == TM_Ok)
 			n++;
+		else if (key)
+			busy = lappend(busy, key);
 	}
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);
+	store_close(job);
 	store_close(delayed);
 	if (n > 0)
 	{

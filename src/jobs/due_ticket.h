@@ -9,6 +9,7 @@
 
 extern int due_ticket_make_ready(DbSlot *db, QueueInfo *queue, StoreTable *ready, Ticket *tickets,
 								 int n);
+extern text *due_ticket_group_key(StoreTable **job, Snapshot snapshot, Ticket *ticket);
 extern void due_ticket_make_some_ready(DbSlot *db, QueueInfo *queue, int max, TimestampTz from,
 									   bool groups, int64 *first_seq);
 

@@ -120,6 +120,13 @@ read_notes(BacklogCommit *c, GroupWork *g, const int *order, int n)
 	}
 }
 
+/* Returns since when a job that joins is due. */
+static TimestampTz
+due_since(const BacklogRow *row)
+{
+	return row->since != 0 ? row->since : clock_now();
+}
+
 /* Calls group_lock(), for a parallel group with the priorities of the jobs that join it. */
 static void
 lock_group(BacklogCommit *c, GroupWork *g)
@@ -136,7 +143,7 @@ lock_group(BacklogCommit *c, GroupWork *g)
 			continue;
 		if (g->added)
 			group_heads_add(g->added, group_seq_make(note->u.row.priority, 0));
-		if (c->is_scheduler && group_hold_check(g->queue_id, g->key, note->u.row.since) != 0)
+		if (c->is_scheduler && group_hold_check(g->queue_id, g->key, due_since(&note->u.row)) != 0)
 			g->njoins = 0;
 	}
 	group_lock(c, g);
@@ -154,8 +161,11 @@ lock_groups(BacklogCommit *c, GroupWork *groups, int n)
 	{
 		if (!group_may_be_new(&groups[i]) || groups[i].queue_id == locked_queue)
 			continue;
-		locked_queue = groups[i].queue_id;
-		group_lock_queue(locked_queue, RowExclusiveLock);
+		if (group_lock_queue(groups[i].queue_id, RowExclusiveLock,
+							 !c->is_scheduler || groups[i].recheck))
+			locked_queue = groups[i].queue_id;
+		else
+			group_hold(groups[i].queue_id, groups[i].key, InvalidTransactionId);
 	}
 	AcceptInvalidationMessages(); /* alter_queue() may have had that lock. */
 	for (int i = 0; i < n; i++)
@@ -182,7 +192,7 @@ join_later(GroupWork *g, const BacklogRow *row)
 					 .priority = row->priority,
 					 .job_tid = row->job_tid};
 
-	group_ticket_delay(g->queue, &ticket, row->since);
+	group_ticket_delay(g->queue, &ticket, due_since(row));
 	xact_count(g->queue, COUNT_DELAYED, 1);
 }
 

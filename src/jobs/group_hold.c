@@ -22,11 +22,14 @@
 #include "base/clock.h"
 #include "jobs/group_hold.h"
 
+/* So many milliseconds a hold lasts at least if it is not known who is in the way. */
+#define BLIND_HOLD 100
+
 typedef struct Hold
 {
 	uint64 hash; /* hash key: of the queue and the key */
 	int32 queue_id;
-	TransactionId other;    /* the commit in the way; InvalidTransactionId: it is over */
+	TransactionId other;    /* the commit in the way; InvalidTransactionId: not known */
 	TimestampTz since;      /* by the server's clock */
 	TimestampTz open_until; /* jobs that were due by then can join */
 	bool has_jobs;          /* another pass is needed */
@@ -96,10 +99,10 @@ group_holds_begin_pass(int32 queue_id)
 		if (hold->queue_id != queue_id)
 			continue;
 		hold->has_jobs = false;
-		if (TransactionIdIsValid(hold->other) && TransactionIdIsInProgress(hold->other))
-			continue;
-		hold->other = InvalidTransactionId;
-		hold->open_until = clock_now();
+		if (TransactionIdIsValid(hold->other)
+				? !TransactionIdIsInProgress(hold->other)
+				: TimestampDifferenceExceeds(hold->since, GetCurrentTimestamp(), BLIND_HOLD))
+			hold->open_until = clock_now();
 	}
 }
 

@@ -51,15 +51,18 @@ guard_of(const GroupWork *g)
 /*
  * Takes the lock that keeps new groups apart from a change between ordered and parallel ones, until
  * the transaction ends. The mode is RowExclusiveLock for the first, and ExclusiveLock for the
- * second.
+ * second. Without wait, returns false if the lock is not free.
  */
-void
-group_lock_queue(int32 queue_id, LOCKMODE mode)
+bool
+group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait)
 {
 	LOCKTAG tag;
 
 	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, queue_id, 0, LOCK_CLASS);
+	if (!wait)
+		return LockAcquire(&tag, mode, false, true) != LOCKACQUIRE_NOT_AVAIL;
 	commit_lock(&tag, mode);
+	return true;
 }
 
 /*

@@ -8,7 +8,7 @@
 
 #include "jobs/group_ticket.h"
 
-extern void group_lock_queue(int32 queue_id, LOCKMODE mode);
+extern bool group_lock_queue(int32 queue_id, LOCKMODE mode, bool wait);
 extern void group_lock(BacklogCommit *c, GroupWork *g);
 extern int64 group_lock_bound(int32 queue_id, int64 group_id);
 extern void group_lock_begin_settling(BacklogCommit *c, GroupWork *g);

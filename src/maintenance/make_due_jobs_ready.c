@@ -139,14 +139,12 @@ take_slot(TaskRun *task, QueueSlot *slot, TimestampTz now)
 static bool
 is_held(DueQueue *d, Ticket *ticket, TimestampTz *until)
 {
-	text *key = NULL;
+	text *key;
 	TimestampTz since;
 
 	if (!ticket->joins || !group_holds_exist())
 		return false;
-	store_make_read_slot(store_open_once(&d->job, TABLE_JOB));
-	if (store_job_fetch(d->job, d->snapshot, ticket->job_id, &ticket->job_tid, d->job->read_slot))
-		key = slot_text(d->job->read_slot, Anum_job_group_key);
+	key = due_ticket_group_key(&d->job, d->snapshot, ticket);
 	since = key ? group_hold_check(d->queue_id, key, ticket->visible_at) : 0;
 	*until = group_ticket_retry_at(since);
 	return since != 0;

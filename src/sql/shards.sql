@@ -23,7 +23,7 @@ BEGIN
 		IF block & ((1::bigint << 37) - 1) <> 0 THEN
 			RAISE EXCEPTION 'this database has allocated ids of shard %', block >> 37
 				USING ERRCODE = 'object_not_in_prerequisite_state',
-				HINT = 'Call jobq.set_shard() before the first job.';
+				HINT = 'Call jobq.set_shard() before the first job or group.';
 		END IF;
 		PERFORM setval('jobq.job_block_seq', number::bigint << 37);
 	END IF;
@@ -34,7 +34,7 @@ END
 $$;
 COMMENT ON FUNCTION jobq.set_shard IS
 'Makes this database the shard with a number, 0 .. 255. The ids of its jobs say so from then on.
-Call it once, before the first job. Needs a superuser.
+Call it once, before the first job or group. Needs a superuser.
 Errors: 55000 if the database has had jobs as another shard, 22023 if number is out of range.';
 
 CREATE FUNCTION jobq._enqueue_relayed(

@@ -28,6 +28,8 @@ step slow_done { SELECT done(); }
 step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
 step slow_open { SELECT jobq.resume_group('q', 'a'); }
 step slow_many { SELECT count(jobq.enqueue('q', group_key => 'm' || n, priority => 2000)) FROM generate_series(1, 500) n; }
+step reshape   { BEGIN; SELECT jobq.alter_queue('q', group_concurrency => 2); }
+step undo      { ROLLBACK; }
 step aborted   { RESET jobq.debug_point; }
 
 session reader
@@ -41,6 +43,7 @@ step b1        { SELECT put('b1'); }
 step rush      { SELECT put('a0', 1); }
 step a4        { SELECT put('a4'); }
 step delayed   { SELECT count(jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1), delay => n * interval '50 min')) FROM unnest(ARRAY['a5', 'b5', 'a6', 'b6']) WITH ORDINALITY u (j, n); }
+step plain     { SELECT jobq.enqueue('q', '"plain"', delay => '230 min') > 0 AS put; }
 step spread    { SELECT count(put('a' || n, n)) FROM generate_series(1001, 1070) n; }
 step single    { SELECT payload FROM jobq.dequeue('q', wait => '1 min'); }
 step two       { SELECT put('a4 b4'); }
@@ -63,6 +66,8 @@ step go_reader { SELECT pg_advisory_unlock(hashtext('group-bound')); }
 step abort     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
 step expire    { SELECT jobq.test_clock('2 h') > now() AS later; }
 step later     { SELECT jobq.test_clock('4 h') > now() AS later; }
+step one_ready { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.ready)$$); }
+step b_joined  { CALL becomes_true($$SELECT count(*) = 2 FROM jobq.jobs WHERE group_key = 'b' AND group_seq IS NOT NULL$$); }
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
@@ -121,7 +126,8 @@ permutation fragile a1 take hold slow_lock expire expired go groups unblock take
 # Nor does it wait to add due jobs. They join in their order afterwards.
 permutation delayed hold slow_put expire wait done later wait verify go rested wait verify
 permutation delayed hold slow_put(abort) expire wait done later wait abort aborted rested wait go verify
-permutation parallel rush delayed hold slow_lock take later wait go rested wait verify
+permutation parallel rush delayed hold slow_lock later b_joined line go rested line verify
+permutation delayed plain reshape later one_ready undo rested line verify
 
 # With very many priorities, too, an urgent job behind the bound hides no other job.
 permutation parallel spread hold slow_last rush single verify go rested single verify

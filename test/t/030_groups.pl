@@ -543,6 +543,21 @@ $node->stop;
 # Where our processes find no place to run, dequeue does for groups what it does for jobs.
 $node = jobq_node('bare', test => 1, conf => "jobq.rescan_interval = 0\nmax_worker_processes = 1\nmax_logical_replication_workers = 4\n");
 
+subtest 'without a scheduler, two dequeues add due jobs in their order' => sub {
+	sql(q{SELECT jobq.create_queue('due')});
+	sql(q{SELECT jobq.enqueue('due', to_jsonb(n), group_key => 'g', delay => n * interval '50 min') FROM generate_series(1, 2) n});
+	my ($first, $take) = (JobqSession->new($node), q{SELECT payload FROM jobq.dequeue('due')});
+	advance_clock('1 hour');
+	$first->query("BEGIN; $take");
+	advance_clock('1 hour');
+	sql($take);
+	$first->query('COMMIT');
+	is(sql($take), '1', 'the second one has left the later job');
+	$first->close;
+	verify_ok($node);
+	sql(q{SELECT jobq.drop_queue('due', force => true)});
+};
+
 subtest 'without launcher and scheduler' => sub {
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}), '0', 'none of our processes runs');
 	sql(q{SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0 s')});

@@ -148,6 +148,7 @@ sub old_objects_work
 	{
 		my ($name, $call) = @$_;
 		next if $name =~ /^(wait|test_)/;
+		$call = 'SELECT jobq.set_shard(0)' if $name eq 'set_shard';    # Earlier calls have allocated ids.
 		my ($state, $message) = sqlstate_of($node, $call, 'old');
 		unlike($state, qr/^(XX|42(703|P01|883)|55000)/, "$name()") or diag($message);
 	}
