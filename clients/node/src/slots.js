@@ -68,7 +68,7 @@ class Slots {
 		return Math.max(room + this.prefetch - this.waiting, least);
 	}
 
-	// How many jobs of one group a slot can run within the same time. This must not follow the rate:
+	// How many jobs of one group a slot can run within the same time. It must not follow the rate:
 	// a group waits for a commit after each lease, so short leases would keep the rate low.
 	get groupBatch() {
 		const quick = Math.min(PREFETCH_MS / (this.#runTime ?? Infinity), this.#mostWaiting + 1);
