@@ -6,7 +6,7 @@
 # Sections, all of them when none is named:
 #	enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
 #	group_enqueue groups group_claim group_cycles group_fair parallel commit_locks
-#	slow_workers slow_variants slow_tenants slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node
+#	slow_workers slow_variants slow_tenants slow_control slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node
 #
 # Environment:
 #	RUNS=5             runs, or pairs of runs; the median counts
@@ -38,7 +38,7 @@ PROFILE_DIR=$(realpath "${PROFILE_DIR:-.}")
 [ -z "${OUT:-}" ] || OUT=$(realpath "$OUT")
 sections=(enqueue enqueue_many drain life one_by_one many_workers snapshot claim latency waiters one_transaction queues limits
 	group_enqueue groups group_claim group_cycles group_fair parallel commit_locks
-	slow_workers slow_variants slow_tenants slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node)
+	slow_workers slow_variants slow_tenants slow_control slow_enqueue slow_wide slow_lock_table slow_after slow_burst slow_node)
 chosen=("${@:-all}")
 [ "${chosen[*]}" != all ] || chosen=("${sections[@]}")
 

@@ -10,6 +10,8 @@
 #	plain                   the script of the baseline, if that is another one
 
 TO_ONE_GROUP="SELECT jobq.enqueue('g', group_key => '0')"
+REPLACE="SELECT jobq.enqueue('g', group_key => '0', on_conflict => 'replace',
+	unique_key => pg_backend_pid() || '-' || (random() * 3)::int)"
 
 # Prints the script of a worker: worker_script ARGUMENTS_OF_DEQUEUE MILLISECONDS_OF_WORK.
 worker_script()
@@ -114,8 +116,7 @@ section_slow_workers()
 section_slow_variants()
 {
 	local others=32
-	load="SELECT jobq.enqueue('g', group_key => '0', on_conflict => 'replace',
-		unique_key => pg_backend_pid() || '-' || (random() * 3)::int)" ordered_worker 'producers that replace' '>=0.8'
+	load=$REPLACE ordered_worker 'producers that replace' '>=0.8'
 	load="SELECT jobq.enqueue('g', group_key => '0', priority => 1 + (random() * 9)::int)" \
 		parallel_workers 'producers of 10 priorities' -
 }
@@ -132,6 +133,17 @@ section_slow_tenants()
 			pairs "workers of 100 tenants, limit $limit, one is busy / none" '>=0.9' slow_beside slow_alone
 		sampled '  the scheduler waits for a lock: % of samples' '<=0'
 	done
+}
+
+# ---- slow_control: the same workers beside producers of another queue, which share only the processors
+
+section_slow_control()
+{
+	local load="SELECT jobq.enqueue('other', group_key => '0')"
+	others=128 ordered_worker 'producers elsewhere' -
+	limit=2 tenants=100 jobs=$((SECS * 10000)) others=32 clients=18 script=$(worker_script 10 20) \
+		pairs 'workers of 100 tenants, limit 2, producers elsewhere / none' - slow_beside slow_alone
+	others=32 load=${REPLACE/\'g\'/\'other\'} ordered_worker 'that replace elsewhere' -
 }
 
 # ---- slow_enqueue: 32 producers on one group
