@@ -722,7 +722,7 @@ purge_backlog(QueueInfo *queue, StoreTable *backlog, JobTables *tables, Snapshot
 		if (backlog_counter(&row) != state || !store_take(backlog, &row.tid, snapshot))
 			continue;
 		xact_count(queue, state, -1);
-		backlog_changed(queue, key);
+		backlog_changed(queue, key, false);
 		later = store_snapshot();
 		if (store_job_fetch(tables->job, later, row.job_id, &row.job_tid, job) &&
 			transition_delete(tables, queue, job))

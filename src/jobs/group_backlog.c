@@ -110,9 +110,12 @@ backlog_end_leases(QueueInfo *queue, const text *key, int64 group_id, int64 leas
  * may not have to wait for its first job any more.
  */
 void
-backlog_changed(QueueInfo *queue, const text *key)
+backlog_changed(QueueInfo *queue, const text *key, bool was_ready)
 {
-	group_note_add(NOTE_CHANGED, queue, key)->may_defer = true;
+	Note *note = group_note_add(NOTE_CHANGED, queue, key);
+
+	note->may_defer = true;
+	note->u.may_only_empty = was_ready && !queue_is_parallel(queue);
 }
 
 /* Notes that the settings of a group have changed, so that its ticket may belong elsewhere. */

@@ -17,7 +17,7 @@ extern bool backlog_has_turn(QueueInfo *queue, GroupChoice groups, int16 *priori
 extern bool backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row);
 extern void backlog_return_used_ticket(QueueInfo *queue, const text *key, const Ticket *ticket);
 extern void backlog_end_leases(QueueInfo *queue, const text *key, int64 group_id, int64 leases);
-extern void backlog_changed(QueueInfo *queue, const text *key);
+extern void backlog_changed(QueueInfo *queue, const text *key, bool was_ready);
 extern void backlog_recheck(QueueInfo *queue, const text *key);
 extern bool backlog_forget(int64 job_id, BacklogRow *row);
 extern bool backlog_joins(int64 job_id);

@@ -91,11 +91,14 @@ count_groups(const int *order, int n)
 
 /* Returns whether the commit must lock the group because of a note. */
 static GroupNeed
-need_of(const BacklogCommit *c, const Note *note)
+need_of(const BacklogCommit *c, const GroupWork *g, const Note *note)
 {
 	if (c->is_test || note->kind == NOTE_RECHECK)
 		return GROUP_NEEDS_LOCK;
 	if (note->kind == NOTE_JOIN)
+		return GROUP_NEEDS_NOTHING;
+	/* This is what replace does. The jobs of the scheduler may not join after all. */
+	if (note->kind == NOTE_CHANGED && note->u.may_only_empty && g->njoins > 0 && !c->is_scheduler)
 		return GROUP_NEEDS_NOTHING;
 	return note->may_defer || c->is_scheduler ? GROUP_TRIES_LOCK : GROUP_NEEDS_LOCK;
 }
@@ -109,12 +112,13 @@ read_notes(BacklogCommit *c, GroupWork *g, const int *order, int n)
 					 .notes = order,
 					 .nnotes = n};
 	for (int i = 0; i < n; i++)
+		g->njoins += NOTE(order[i])->kind == NOTE_JOIN;
+	for (int i = 0; i < n; i++)
 	{
 		const Note *note = NOTE(order[i]);
-		GroupNeed need = need_of(c, note);
+		GroupNeed need = need_of(c, g, note);
 
 		g->need = Max(g->need, need);
-		g->njoins += note->kind == NOTE_JOIN;
 		g->changed |= note->kind == NOTE_CHANGED;
 		g->recheck |= note->kind == NOTE_RECHECK;
 	}

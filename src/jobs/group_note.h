@@ -33,10 +33,11 @@ typedef struct Note
 	int64 group_id; /* NOTE_RETURN_TICKET, NOTE_ENDED */
 	union
 	{
-		BacklogRow row;   /* NOTE_JOIN; the jobs join in the order of row.group_seq */
-		TicketReturn how; /* NOTE_RETURN_TICKET */
-		int64 leases;     /* NOTE_ENDED */
-		int voided;       /* NOTE_RETAKEN: the index of that note */
+		BacklogRow row;      /* NOTE_JOIN; the jobs join in the order of row.group_seq */
+		TicketReturn how;    /* NOTE_RETURN_TICKET */
+		int64 leases;        /* NOTE_ENDED */
+		bool may_only_empty; /* NOTE_CHANGED: the ticket is right unless the group has no job */
+		int voided;          /* NOTE_RETAKEN: the index of that note */
 	} u;
 } Note;
 

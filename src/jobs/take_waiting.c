@@ -86,7 +86,7 @@ leave_backlog(JobTables *tables, QueueInfo *queue, TupleTableSlot *job, bool als
 		if (take_row(backlog, &w->row.tid, snapshot, wait) != WAITING_TAKEN)
 			return WAITING_BUSY;
 		xact_count(queue, backlog_counter(&w->row), -1);
-		backlog_changed(queue, key);
+		backlog_changed(queue, key, w->row.not_before == 0);
 	}
 	w->ticket.seq = 0;
 	w->attempt = w->row.attempt;

@@ -7,7 +7,8 @@
  * created, that it is locked, and that it is closed.
  *
  * Features: PARALLEL (two priorities, and room for all jobs), WAKE (a job of an ordered group is
- * suspended at its place, and a transaction that does not wait for the group wakes it).
+ * suspended at its place, and a transaction that does not wait for the group wakes it; a producer
+ * can also replace the waiting jobs).
  */
 #ifndef JOBS
 #define JOBS 2
@@ -170,6 +171,12 @@ inline write_settlement()
 #define NEEDS_LOCK 0
 #endif
 
+#ifdef REPLACES_SLEEPER
+#define MAY_REPLACE 1
+#else
+#define MAY_REPLACE (!asleep)
+#endif
+
 proctype Producer(byte j)
 {
 	LOCALS;
@@ -224,6 +231,9 @@ enter:
 		goto done
 #endif
 	:: d_step { locker != j + 1 -> backlog = backlog | BIT(j); check() }
+#ifdef WAKE
+	:: d_step { locker != j + 1 && backlog != 0 && MAY_REPLACE -> backlog = BIT(j); asleep = 0; check() }
+#endif
 	:: d_step { creates ->
 			row = group_of[j]; heads[priority_of[j]] = place[j]; ticket = READY; ticket_priority = priority_of[j];
 			backlog = backlog | BIT(j); locker = 0; closed = 0; check()

@@ -23,6 +23,7 @@ step slow_put  { SELECT put('a2 a3'); }
 step slow_two  { SELECT put('b2 a2'); }
 step slow_rush { SELECT put('a2', 1); }
 step slow_last { SELECT put('a2', 2000); }
+step slow_swap { SELECT jobq.cancel(max(id)), put('a5') FROM jobq.job; }
 step slow_all  { SELECT take(); }
 step slow_done { SELECT done(); }
 step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
@@ -84,6 +85,10 @@ permutation parallel a1 hold slow_put a4 take done take verify go rested wait ve
 permutation a1 hold slow_put a4 cancel take go rested wait verify
 permutation a1 pause hold slow_put a4 cancel go rested groups resume take verify
 permutation fragile a1 take hold slow_put a4 fail go verify unblock take verify
+
+# Nor for one that replaces a ready job. If that job was delayed, the group continues.
+permutation a1 take a4 hold slow_swap done go wait verify
+permutation a1 take fail slow_swap take verify
 
 # Two commits have the same order in all groups.
 permutation a1 b1 hold slow_two two go line verify
