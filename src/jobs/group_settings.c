@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * group_settings.c
- *		The settings, the rate limit and the stripe of a group.
+ *		The settings and the rate limit of a group.
  *
  * All three belong to the group key. So they also exist for a group that has no jobs, and therefore
  * no row in jobq.job_group.

@@ -1,5 +1,5 @@
 /*
- * Stripes: two transactions, each of which touches the groups of stripes 0 and 1 in an order of its own, and one row (a lease, a row of
+ * Stripes: two transactions, each of which needs the groups or stripes 0 and 1 in an order of its own, and one row (a lease, a row of
  * the backlog) that both want. The holder of a stripe waits only for a higher one, because rows were locked at the call.
  *
  * Variants: BY_CALL takes the stripes in the order of the calls; AT_CALL takes the first stripe when its group is touched; ROW_LAST waits

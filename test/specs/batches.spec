@@ -33,7 +33,7 @@ teardown
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }
 step locked1   { SET jobq.debug_point = 'depend-locked'; }
-# a commit that then locks a group's stripe after resolving dependents
+# a commit that then locks a group after resolving dependents
 step stop1     { SET jobq.debug_point = 'backlog-precommit'; }
 step group1    { BEGIN; SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS job; }
 step addn1     { SELECT jobq.enqueue('q', '"added"', batch => id('closed')) > 0 AS job; }

@@ -32,7 +32,7 @@ teardown
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }
 step locked1   { SET jobq.debug_point = 'depend-locked'; }
-# commits that then lock a group's stripe after resolving dependents; done1 and the like are theirs
+# commits that then lock a group after resolving dependents; done1 and the like are theirs
 step stop1     { SET jobq.debug_point = 'backlog-precommit'; }
 step group1    { BEGIN; SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS job; }
 step done1     { SELECT done('a'); }
@@ -85,7 +85,7 @@ step given_up
 	$$;
 }
 
-# who has the group's stripe
+# who is creating the group
 session s4
 step group4    { SET jobq.debug_point = 'backlog-locked'; BEGIN; SELECT jobq.enqueue('q', '"first"', group_key => 'g') > 0 AS job; }
 step commit4   { COMMIT; }

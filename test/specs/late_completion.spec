@@ -34,7 +34,7 @@ step skip2     { SELECT jobq.unblock_group('d', 'g', head => 'skip'); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
-# the scheduler ends a lease, while another session has the stripe of the group that it needs for its commit
+# the scheduler ends a lease, while another session has locked a table that it needs for its commit
 session s4
 step put4      { SELECT jobq.enqueue('d', '"slow"', group_key => 'h') > 0 AS job; }
 step take4     { INSERT INTO hand SELECT group_key, job_id, token FROM jobq.dequeue('d', lease => '1 min'); }
