@@ -20,6 +20,7 @@
 #include "utils/timestamp.h"
 
 #include "base/clock.h"
+#include "base/compat.h"
 #include "jobs/group_hold.h"
 
 /* So many milliseconds a hold lasts at least if it is not known who is in the way. */
