@@ -28,40 +28,35 @@
 #include "shmem/executor_slots.h"
 #include "transaction/xact.h"
 
-/* Notes in a lease that the job at a position was cancelled. Returns as store_lease_lock() does. */
+/*
+ * Notes in a lease that the job at a position was cancelled. Returns as store_lease_lock() does.
+ * Does not wait, because the owner of the lease may wait for a job that this transaction has.
+ */
 static TM_Result
 mark_in_lease(JobTables *tables, StoreTable *leases, Lease *lease, int position,
-			  TupleTableSlot *job, bool wait)
+			  TupleTableSlot *job)
 {
-	TransactionId ender = store_blocker(tables->job, &job->tts_tid, LEASE_KEY_SHARE);
 	TM_Result result;
 
-	/* The lock on the lease would be of no use. */
-	if (TransactionIdIsValid(ender))
-		return wait && store_wait_for(ender) ? TM_Updated : TM_WouldBlock;
-	result = store_lease_lock(leases, lease, LEASE_NO_KEY, wait);
+	/* If another transaction is ending the job, the lock on the lease would be of no use. */
+	if (TransactionIdIsValid(store_blocker(tables->job, &job->tts_tid, LEASE_KEY_SHARE)))
+		return TM_WouldBlock;
+	result = store_lease_lock(leases, lease, LEASE_NO_KEY, false);
 	/* The job may have ended before that, and without a group it still could. */
 	if (result == TM_Ok)
-		result = store_lease_lock_job(tables->job, lease, position, job, LEASE_KEY_SHARE, wait);
+		result = store_lease_lock_job(tables->job, lease, position, job, LEASE_KEY_SHARE, false);
 	lease->cancel |= UINT64CONST(1) << position;
 	return result == TM_Ok ? store_lease_update(leases, lease) : result;
 }
 
-/* Does the same where it belongs for this job: see leaving.c. */
+/* Notes the same in the row of the job. Returns as store_lock() does. */
 static TM_Result
-mark_cancelled(JobTables *tables, StoreTable *leases, Lease *lease, int position,
-			   TupleTableSlot *job, bool wait)
+mark_in_row(JobTables *tables, TupleTableSlot *job, bool wait)
 {
-	bool has_key = !slot_attisnull(job, Anum_job_unique_key);
-	TM_Result result;
+	TM_Result result = leaving_mark(tables->job, job, wait);
 
-	if (!has_key && lease->njobs == 1)
-		return mark_in_lease(tables, leases, lease, position, job, wait);
-	result = leaving_mark(tables->job, job, wait);
 	if (result == TM_Ok)
 		store_job_set_flag(tables->job, job, Anum_job_cancel_requested);
-	else if (result == TM_WouldBlock && !has_key)
-		result = mark_in_lease(tables, leases, lease, position, job, false);
 	return result;
 }
 
@@ -78,13 +73,21 @@ cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 			  TupleTableSlot *job, bool wait)
 {
 	int64 id = lease->job_ids[position];
-	TM_Result result = mark_cancelled(tables, leases, lease, position, job, false);
+	bool has_key = !slot_attisnull(job, Anum_job_unique_key);
+	TM_Result result = TM_WouldBlock;
 
+	/* leaving.c says where the mark belongs. */
+	if (!has_key && lease->njobs == 1)
+		result = mark_in_lease(tables, leases, lease, position, job);
+	if (result == TM_WouldBlock)
+		result = mark_in_row(tables, job, false);
+	if (result == TM_WouldBlock && !has_key && lease->njobs > 1)
+		result = mark_in_lease(tables, leases, lease, position, job);
 	if (result == TM_WouldBlock && wait)
 	{
 		/* The handler itself may have the lock, for example because of extend(). */
 		executor_slot_cancel(MyDatabaseId, id);
-		result = mark_cancelled(tables, leases, lease, position, job, true);
+		result = mark_in_row(tables, job, true);
 	}
 	if (result != TM_Ok)
 		return false;

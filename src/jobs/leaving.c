@@ -5,8 +5,8 @@
  *
  * A leaving job with a unique key has the flag outdated in its row, which moves it from the index
  * of holders to that of leaving jobs. A job without a key can only be cancelled. That is a bit in
- * its lease, so that cancel() need not wait for a worker that has locked the row of the job. But
- * in a lease of several jobs, cancel() marks the row if it can, so that it holds up no other job.
+ * its lease or a flag in its row, whichever cancel() can lock at once. It tries the lease first, so
+ * that it holds up no step of the job, unless the lease has other jobs, too.
  *
  * keys.md in this directory has the rules, with the reason for each one.
  *

@@ -103,22 +103,29 @@ lock_job(const Lease *lease, int position, LeaseLock lock, bool wait, int32 *cos
 	return result;
 }
 
-/*
- * Returns another transaction that has more than a key-share lock on a job or, unless leases is
- * NULL, on its lease. Returns InvalidTransactionId if there is none. Sets *ours if this transaction
- * has any lock on one of them.
- */
-static TransactionId
-other_owner(StoreTable *job, StoreTable *leases, const Lease *lease, int position, bool *ours)
+/* Who has locked a job, and the lease of its group. */
+typedef struct Owners
 {
-	TransactionId other = InvalidTransactionId;
+	TransactionId of_job;   /* another transaction with more than a key-share lock */
+	TransactionId of_lease; /* the same */
+	bool lease_ends;        /* that one has locked it exclusively */
+	bool has_job;           /* this transaction has any lock */
+	bool has_lease;
+	bool only_writer; /* it has more than a key-share lock on the lease, and no other has any */
+} Owners;
+
+/* leases is NULL for a job without a group. */
+static Owners
+find_owners(StoreTable *job, StoreTable *leases, const Lease *lease, int position)
+{
+	Owners owners = {0};
 	Snapshot snapshot = store_snapshot();
 
 	store_make_read_slot(job);
 	if (store_lease_job(job, snapshot, lease, position, job->read_slot))
 	{
-		*ours = store_is_ours(job, job->read_slot);
-		other = store_blocker(job, &job->read_slot->tts_tid, LEASE_NO_KEY);
+		owners.has_job = store_is_ours(job, job->read_slot, LEASE_EXCLUSIVE);
+		owners.of_job = store_blocker(job, &job->read_slot->tts_tid, LEASE_NO_KEY);
 	}
 	if (leases)
 	{
@@ -127,57 +134,77 @@ other_owner(StoreTable *job, StoreTable *leases, const Lease *lease, int positio
 		store_scan_id(&scan, leases, INDEX_LEASE_PKEY, snapshot, lease->token);
 		if (store_scan_next(&scan))
 		{
-			*ours |= store_is_ours(leases, scan.slot);
-			if (!TransactionIdIsValid(other))
-				other = store_blocker(leases, &scan.slot->tts_tid, LEASE_NO_KEY);
+			ItemPointer tid = &scan.slot->tts_tid;
+
+			owners.has_lease = store_is_ours(leases, scan.slot, LEASE_EXCLUSIVE);
+			owners.of_lease = store_blocker(leases, tid, LEASE_NO_KEY);
+			owners.lease_ends = TransactionIdIsValid(store_blocker(leases, tid, LEASE_KEY_SHARE));
+			owners.only_writer = store_is_ours(leases, scan.slot, LEASE_NO_KEY) &&
+								 store_can_lock(leases, tid, LEASE_EXCLUSIVE);
 		}
 		store_scan_end(&scan);
 	}
 	store_snapshot_done(snapshot);
-	return other;
+	return owners;
+}
+
+/* Returns the transaction whose turn comes before that of this one, or InvalidTransactionId. */
+static TransactionId
+comes_first(const Owners *owners)
+{
+	if (owners->has_lease)
+		return InvalidTransactionId;
+	if (owners->has_job)
+		return owners->lease_ends ? InvalidTransactionId : owners->of_lease;
+	return TransactionIdIsValid(owners->of_job) ? owners->of_job : owners->of_lease;
 }
 
 /*
  * Does what lock_job() does, and waits. Returns false if the job has ended.
  *
- * A transaction block, and each assert_lease(), takes its first lock only when no other transaction
- * is changing the job, or the lease of its group. Otherwise each could need the other's lock later.
- * None waits for assert_lease(), because a handler that has called it can use a second connection.
+ * A transaction takes its first lock only when no other one is changing the job, or the lease of
+ * its group. Otherwise each could need the other's lock later. None waits for assert_lease(),
+ * because a handler that has called it can use a second connection.
+ *
+ * So a transaction that has extended the lease of a group is the only one that writes for its job.
+ * It must not wait for one that has replaced or cancelled the job, which may need the lease next.
+ * With may_pass, it is then content with a key-share lock, and must not change the job's row.
  */
 static bool
-lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, int32 *cost)
+lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, bool may_pass, int32 *cost)
 {
 	StoreTable *job;
 	StoreTable *leases;
 	int64 guard = lease->group_id > 0 ? lease->token : lease->job_ids[position];
 	TM_Result result = TM_WouldBlock;
-	TransactionId other;
-	bool ours = false;
+	Owners owners;
 
-	if (!IsTransactionBlock() && lock != LEASE_KEY_SHARE)
+	if (!IsTransactionBlock() && lock != LEASE_KEY_SHARE && lease->group_id == 0)
 		return lock_job(lease, position, lock, true, cost) == TM_Ok;
 	job = store_open(TABLE_JOB);
 	leases = lease->group_id > 0 ? store_open(TABLE_LEASE) : NULL;
 	do
 	{
 		store_guard(leases ? leases : job, guard);
-		other = other_owner(job, leases, lease, position, &ours);
-		if (!TransactionIdIsValid(other))
+		owners = find_owners(job, leases, lease, position);
+		if (!TransactionIdIsValid(owners.of_job) && !TransactionIdIsValid(owners.of_lease))
 			result = lock_job(lease, position, lock, false, cost);
 		store_unguard(leases ? leases : job, guard);
-	} while (!ours && store_wait_for(other));
+	} while (store_wait_for(comes_first(&owners)));
 	store_close(leases);
 	store_close(job);
+	if (may_pass && owners.only_writer)
+		lock = LEASE_KEY_SHARE;
 	if (result == TM_WouldBlock)
 		result = lock_job(lease, position, lock, true, cost);
 	return result == TM_Ok;
 }
 
-/* Does the same for a caller that does not need the cost. */
+/* Does the same for a caller that may change the row of the job. */
 bool
 step_lock_job(const Lease *lease, int position, LeaseLock lock)
 {
-	return lock_job_in_turn(lease, position, lock, NULL);
+	return lock_job_in_turn(lease, position, lock, false, NULL);
 }
 
 static void
@@ -274,7 +301,7 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 
 	steps_expect(queue);
 	if (IsTransactionBlock())
-		result = step_lock_job(lease, position, LEASE_NO_KEY) ? TM_Ok : TM_Deleted;
+		result = lock_job_in_turn(lease, position, LEASE_NO_KEY, true, NULL) ? TM_Ok : TM_Deleted;
 	else if (noted_progress != NIL)
 		result = TM_WouldBlock; /* The jobs must be locked in the order of the calls. */
 	else
@@ -302,7 +329,7 @@ step_write_cost(QueueInfo *queue, const Lease *lease, int position, int32 cost)
 	int32 paid = 0;
 
 	steps_expect(queue);
-	if (!lock_job_in_turn(lease, position, LEASE_NO_KEY, &paid))
+	if (!lock_job_in_turn(lease, position, LEASE_NO_KEY, true, &paid))
 		return false;
 	paid = store_cost_replace(lease->job_ids[position], lease->token, cost, paid);
 	rate_correct(queue, paid, cost);
@@ -314,7 +341,7 @@ bool
 step_write_log(QueueInfo *queue, const Lease *lease, int position, Jsonb *lines, int64 seq)
 {
 	steps_expect(queue);
-	if (!step_lock_job(lease, position, LEASE_NO_KEY))
+	if (!lock_job_in_turn(lease, position, LEASE_NO_KEY, true, NULL))
 		return false;
 	store_log_append(lease->job_ids[position], lease->token, lease->attempts[position], seq, lines,
 					 Min((int64) queue->max_payload_bytes * LOG_MAX_PAYLOADS, LOG_MAX_BYTES));

@@ -699,7 +699,7 @@ extern bool store_lease_reread(StoreTable *lease, Lease *row);
 extern bool store_lease_try_lock(StoreTable *lease, Lease *row, LeaseLock lock);
 extern TransactionId store_blocker(StoreTable *t, ItemPointer tid, LeaseLock lock);
 extern bool store_can_lock(StoreTable *t, ItemPointer tid, LeaseLock lock);
-extern bool store_is_ours(StoreTable *t, TupleTableSlot *row);
+extern bool store_is_ours(StoreTable *t, TupleTableSlot *row, LeaseLock lock);
 extern bool store_wait_for(TransactionId xid);
 extern void store_guard(StoreTable *t, int64 id);
 extern void store_unguard(StoreTable *t, int64 id);

@@ -201,14 +201,17 @@ store_can_lock(StoreTable *t, ItemPointer tid, LeaseLock lock)
 	return check_versions(t, *tid, lock, &others) == TM_Ok;
 }
 
-/* Returns true if this transaction has locked or written the row in a slot of store_read_slot(). */
+/*
+ * Returns true if this transaction has written the row in a slot of store_read_slot(), or has a
+ * lock on it that conflicts with the given one.
+ */
 bool
-store_is_ours(StoreTable *t, TupleTableSlot *row)
+store_is_ours(StoreTable *t, TupleTableSlot *row, LeaseLock lock)
 {
 	HeapTupleHeader version = ExecFetchSlotHeapTuple(row, false, NULL)->t_data;
 	Others others;
 
-	(void) check_versions(t, row->tts_tid, LEASE_EXCLUSIVE, &others);
+	(void) check_versions(t, row->tts_tid, lock, &others);
 	return others.ours || TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetXmin(version));
 }
 

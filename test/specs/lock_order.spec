@@ -32,6 +32,9 @@ step timeout1  { SELECT s.status FROM hand, jobq.suspend(job_id, token, 'go', '0
 step replace1  { SELECT jobq.enqueue('q', '2', unique_key => 'k', on_conflict => 'replace') > 0 AS put; }
 step complete1 { SELECT jobq.complete(job_id, token) FROM hand; }
 step fail1     { SELECT jobq.fail(job_id, token) FROM hand; }
+step log1      { SELECT jobq.log(job_id, token, '[2]') FROM hand; }
+step block1    { DO $$ BEGIN PERFORM jobq.step(job_id, token, 'a') FROM hand; PERFORM jobq.complete(job_id, token) FROM hand; END $$; }
+step beat1     { SELECT count(*) FROM jobq.lease l, jobq.extend_many(l.job_ids, ARRAY[l.token]); }
 step commit1   { COMMIT; }
 
 session other
@@ -65,6 +68,7 @@ step expire3   { SELECT jobq.end_leases(''); }
 step deadline  { SELECT jobq.test_clock('190 min') > now() AS later; }
 step ended     { DO $$ BEGIN WHILE EXISTS (SELECT FROM jobq.lease) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; SELECT error, is_free FROM jobq.failure; }
 step shared    { SELECT multixacts_total > 0 AS counted FROM jobq.database_metrics(); }
+step lines     { SELECT l.line_no, l.line FROM hand, jobq.job_log(job_id) l; }
 step result    { SELECT payload, state, progress FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; SELECT * FROM jobq.verify(); }
 
 # A wait that has timed out keeps no sender waiting, but it waits for one that came in time.
@@ -131,3 +135,11 @@ permutation grouped take begin2 assert2 begin1 step1 commit1 log2 commit2 result
 # the lease has expired.
 permutation both take begin1 replace1 beat2 complete1 commit1 result
 permutation grouped take begin1 step1 later2 beat2 complete1 commit1 back2 result
+
+# A heartbeat that has got the lease first does not wait for such a handler.
+permutation both take begin2 extend2 begin1 replace1 complete1 log2 commit2 commit1 lines result
+permutation both take begin2 extend2 begin1 replace1 log1 log2 commit2 complete1 commit1 lines result
+permutation grouped take begin2 extend2 block1 log2 commit2 lines result
+
+# A producer cancels two jobs beside a heartbeat that has both leases, and waits for the first job.
+permutation keyed timed take begin2 cancel2 begin1 beat1 log1 next2 commit2 commit1 result
