@@ -65,6 +65,14 @@ SELECT state FROM jobq.job(id('q'));
 COMMIT PREPARED 'regress_jobq_dependency';
 CALL becomes_true($$SELECT state = 'ready' FROM jobq.job(id('q'))$$);
 SELECT waits();
+-- An open transaction may have named such a job, so its outcome outlasts a short history.
+SELECT jobq.alter_queue('fresh', keep_completed => '1 s'), jobq.enqueue('fresh', '"brief"') AS job \gset
+SELECT take('fresh');
+BEGIN;
+SELECT done('brief');
+PREPARE TRANSACTION 'regress_jobq_dependency';
+COMMIT PREPARED 'regress_jobq_dependency';
+SELECT count(*) AS kept FROM jobq.outcome WHERE job_id = :job;
 SELECT jobq.drop_queue('fresh', force => true);
 
 -- The same for the first dependents that the jobs of a queue ever have, with each value of after_dead. A job has ended in the

@@ -445,9 +445,14 @@ drop_queue_jobs(QueueInfo *queue)
 	delete_from("job", id);
 	delete_from("dead_letter", id);
 	delete_from("lost_job", id);
-	for (int i = 0; i < HISTORY_RING; i++)
-		delete_from(psprintf("history_%d", i), id);
-	delete_from("history_far", id);
+	CommandCounterIncrement();
+	for (JobqTable which = TABLE_HISTORY; which <= TABLE_HISTORY_FAR; which++)
+	{
+		Snapshot snapshot = store_snapshot();
+
+		(void) delete_visible(which, id, snapshot, true, PG_INT64_MAX);
+		store_snapshot_done(snapshot);
+	}
 	wake_ended_jobs = PG_UINT64_MAX;
 }
 

@@ -116,9 +116,22 @@ outcome_keep(StoreTable **kept, const DependencyNote *note)
 		insert_row(kept, note->row ? *note->row : row_of_note(note));
 }
 
+/* Returns true if a note is of a final job whose history does not last as long as an outcome. */
+static bool
+is_soon_forgotten(const DependencyNote *note)
+{
+	QueueInfo *queue;
+
+	if (note->kind != DEPENDENCY_ENDED || note->outcome > OUTCOME_EXPIRED)
+		return false;
+	queue = queue_by_id(note->queue_id);
+	return note->no_history || queue == NULL || queue->keep_completed < OUTCOME_KEPT;
+}
+
 /*
  * Before a commit: keeps the outcomes of the jobs without a history for which wait_job() may wait.
- * A wait that begins later counts as one after the end. But it can long precede a COMMIT PREPARED.
+ * A wait that begins later counts as one after the end. Before a PREPARE, there is no way to know
+ * who will wait for a job, or name it in after, until the COMMIT PREPARED.
  */
 void
 outcome_keep_for_waiters(bool prepare)
@@ -129,7 +142,7 @@ outcome_keep_for_waiters(bool prepare)
 	{
 		DependencyNote *note = DEPENDENCY_NOTE(i);
 
-		if (note->no_history && (prepare || wake_job_has_waiters(note->job)))
+		if (prepare ? is_soon_forgotten(note) : note->no_history && wake_job_has_waiters(note->job))
 		{
 			Snapshot snapshot = store_snapshot(); /* for a result that is stored out of line */
 

@@ -76,6 +76,7 @@ step moveb4    { SELECT jobq.reschedule(id('below'), priority => 5); }
 step redrive4  { SELECT jobq.redrive('q'); }
 step forget4   { SELECT jobq.purge_queue('q', ARRAY['completed']); }
 step erase4    { SELECT jobq.delete_jobs(array_agg(job_id)) FROM jobq.jobs WHERE queue = 'q' AND state = 'completed'; }
+step remake4   { SELECT jobq.drop_queue('q', force => true); SELECT jobq.create_queue('q'); }
 step commit4   { COMMIT; }
 step rollback4 { ROLLBACK; }
 
@@ -126,6 +127,7 @@ permutation begin3 both3 done1 begin2 done2 commit2 commit3 states verify
 permutation begin3 both3 done1 begin2 done2 commit3 commit2 states verify
 # ... that has no other dependent, and is deleted from the history
 permutation purge4 begin3 put3 done1 forget4 commit3 states verify
+permutation purge4 begin3 put3 done1 remake4 commit3 states verify
 permutation purge4 begin3 put3 done1 erase4 commit3 states verify
 # ... that dies
 permutation begin3 put3 fail1 commit3 states verify
