@@ -48,6 +48,14 @@
 
 #define MAX_PAUSE_REASON 1000 /* bytes */
 
+typedef struct ChangedQueue
+{
+	SubTransactionId subid;
+	int32 id;
+} ChangedQueue;
+
+NoteList changed_queues = {NULL, sizeof(ChangedQueue), 0, 0};
+
 /* If two names have the same hash, their transactions only wait for each other. */
 static uint32
 name_hash(const text *name)
@@ -313,15 +321,10 @@ check_group_kind(const QueueSettings *settings, int32 id)
 				 errhint("Wait until they have ended, or create another queue.")));
 }
 
-/*
- * Makes the commit apply the new settings of a queue to what waits already. Call this after
- * write_queue() and spi_end().
- */
+/* Has the commit settle the groups that wait for their rate, or that are full or big. */
 static void
-apply_change(const text *name)
+recheck_groups(QueueInfo *queue)
 {
-	static SpiStatement sharers = {.sql = "SELECT id FROM jobq.queue WHERE limit_name IS NOT NULL",
-								   .result = SPI_OK_SELECT};
 	static SpiStatement affected_groups = {
 		.sql = "SELECT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2"
 			   " UNION SELECT g.group_key FROM jobq.job_group g"
@@ -333,10 +336,47 @@ apply_change(const text *name)
 		.result = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {INT4OID, TIMESTAMPTZOID, INT2OID}};
-	QueueInfo *queue;
-	Datum values[3];
+	int64 gap =
+		queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
+	Datum values[] = {Int32GetDatum(queue->id),
+					  TimestampTzGetDatum(timestamp_add(clock_now(), gap)),
+					  Int16GetDatum(LANE_BULK)};
 	SpiScope scope;
-	int64 gap;
+	bool isnull;
+
+	spi_begin(&scope);
+	for (uint64 i = spi_run(&affected_groups, values, NULL); i > 0; i--)
+		backlog_recheck(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
+	spi_end(&scope);
+}
+
+/*
+ * Called before a commit, and before group_commit(). Until now, workers have started jobs by the
+ * old settings of the queues that this transaction has changed.
+ */
+void
+queues_before_commit(void)
+{
+	for (int i = 0; i < changed_queues.n; i++)
+	{
+		QueueInfo *queue = queue_by_id(((ChangedQueue *) changed_queues.items)[i].id);
+
+		if (queue)
+			recheck_groups(queue);
+	}
+}
+
+/*
+ * Makes the commit apply the new settings of a queue to what waits already. Call this after
+ * write_queue() and spi_end().
+ */
+static void
+apply_change(const text *name)
+{
+	static SpiStatement sharers = {.sql = "SELECT id FROM jobq.queue WHERE limit_name IS NOT NULL",
+								   .result = SPI_OK_SELECT};
+	QueueInfo *queue;
+	SpiScope scope;
 	bool isnull;
 
 	CommandCounterIncrement();
@@ -352,14 +392,10 @@ apply_change(const text *name)
 		if (other)
 			xact_wake_all(other);
 	}
-	/* The new settings decide how long a group waits, and whether it is full or big. */
-	gap = queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
-	values[0] = Int32GetDatum(queue->id);
-	values[1] = TimestampTzGetDatum(timestamp_add(clock_now(), gap));
-	values[2] = Int16GetDatum(LANE_BULK);
-	for (uint64 i = spi_run(&affected_groups, values, NULL); i > 0; i--)
-		backlog_recheck(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
 	spi_end(&scope);
+	recheck_groups(queue); /* for a test, which does not commit */
+	*(ChangedQueue *) note_list_add(&changed_queues) =
+		(ChangedQueue){GetCurrentSubTransactionId(), queue->id};
 }
 
 /* Returns the privileges of which a role needs one to change these settings of a queue. */

@@ -13,6 +13,7 @@
 
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
 
@@ -523,7 +524,15 @@ dequeue_once(const ClaimRequest *request, Deliveries *out, bool *may_be_lost)
 {
 	if (unlikely(xact_is_test))
 		test_transaction_catch_up(request->db, request->queue);
-	return take_within_limits(request, out, may_be_lost, claim_by_turns);
+	while (queue_begin_claim(request->queue))
+	{
+		int given = take_within_limits(request, out, may_be_lost, claim_by_turns);
+
+		if (given > 0 || !request->queue->stale)
+			return given;
+		CHECK_FOR_INTERRUPTS();
+	}
+	return 0;
 }
 
 /*

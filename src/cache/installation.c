@@ -43,6 +43,7 @@
 #include "base/guc.h"
 #include "cache/extension_members.h"
 #include "cache/installation.h"
+#include "shmem/settings_commits.h"
 #include "shmem/test_clock.h"
 
 typedef struct TableName
@@ -682,6 +683,14 @@ installation_settings_changed(void)
 	CacheInvalidateRelcacheByRelid(installation_table_oid(TABLE_QUEUE));
 }
 
+/* Called last before a commit. Cannot fail. */
+void
+installation_before_commit(void)
+{
+	if (settings_changed)
+		settings_commit_begin(GetTopTransactionIdIfAny());
+}
+
 /*
  * Called when a transaction has ended, before it wakes other sessions. The server invalidates their
  * cached queues only after that. A session that waits for a job would then take one from a queue
@@ -704,6 +713,7 @@ installation_end_xact(bool committed)
 		if (db_slot)
 			queue_waits_wake_all(&db_slot->settings_waits);
 	}
+	settings_commit_end();
 	settings_changed = false;
 }
 

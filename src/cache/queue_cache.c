@@ -19,6 +19,7 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/hsearch.h"
+#include "utils/inval.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -77,6 +78,9 @@ enum
 /* A column of a row whose values and null flags are in v and n. */
 #define COLUMN(col) v[Anum_queue_##col - 1], n[Anum_queue_##col - 1]
 #define VALUE(col) v[Anum_queue_##col - 1]
+
+/* So many microseconds a claim waits for the invalidation of a commit that it has seen. */
+#define INVALIDATION_PAUSE 100
 
 typedef struct QueueName
 {
@@ -451,6 +455,29 @@ queue_by_id(int32 id)
 	else
 		queue = renew_slot(queue);
 	return queue;
+}
+
+/*
+ * Brings the settings of a queue up to date, for a claim that checks them with queue_is_stale().
+ * Returns false if the queue was dropped.
+ */
+bool
+queue_begin_claim(QueueInfo *queue)
+{
+	uint64 ended = settings_commits_ended();
+
+	if (ended != queue->known_commits)
+	{
+		pg_read_barrier();
+		AcceptInvalidationMessages();
+		if (queue_by_id(queue->id) == NULL)
+			return false;
+		queue->known_commits = ended;
+	}
+	else if (queue->stale)
+		pg_usleep(INVALIDATION_PAUSE);
+	queue->stale = false;
+	return true;
 }
 
 /*

@@ -10,6 +10,7 @@
 
 #include "base/compat.h"
 #include "base/role_ref.h"
+#include "shmem/settings_commits.h"
 #include "shmem/shmem.h"
 
 typedef enum BackoffKind
@@ -117,6 +118,9 @@ typedef struct QueueInfo
 	/* The last claim of this session has left a suspect, for which its worker had no room. */
 	bool suspects_left;
 
+	uint64 known_commits; /* settings_commits_ended() at the last queue_begin_claim() */
+	bool stale;           /* queue_is_stale() has returned true since then */
+
 	QueueSlot *slot;    /* NULL: no slot was free */
 	uint32 slots_freed; /* jobq_shared->slots_freed at that time */
 	uint32 loads;       /* changes with each reading, for caches that depend on the settings */
@@ -127,6 +131,18 @@ static inline bool
 queue_is_parallel(const QueueInfo *queue)
 {
 	return queue->group_concurrency > 0;
+}
+
+/*
+ * Returns true if a snapshot may show jobs that are newer than the settings with which a claim has
+ * begun. The claim must then take no more jobs.
+ */
+static inline bool
+queue_is_stale(QueueInfo *queue, Snapshot snapshot)
+{
+	if (unlikely(settings_commits_since(queue->known_commits, snapshot)))
+		queue->stale = true;
+	return queue->stale;
 }
 
 /* Returns true if a name is a pattern for the names of queues, which ends with an asterisk. */
@@ -142,6 +158,7 @@ JOBQ_NORETURN extern void queue_not_found(const text *name);
 extern QueueInfo *queue_by_name(const text *name);
 extern QueueInfo *queue_find(const text *name);
 extern QueueInfo *queue_by_id(int32 id);
+extern bool queue_begin_claim(QueueInfo *queue);
 extern int queue_ids(MemoryContext context, int32 **ids);
 extern int queue_backoff_kind(const char *name);
 extern void queue_check_json(const QueueInfo *queue, const Jsonb *json, const char *what);

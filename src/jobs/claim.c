@@ -160,7 +160,7 @@ take_group(Claim *claim, Ticket *ticket)
  * Takes the ticket in the slot, unless another transaction has locked or deleted it. For a group's
  * ticket, takes jobs from the backlog. Sets *passed to the last sequence number that the cursor may
  * pass. Returns true if the scan of the lane must end: the claim has all the tickets that it needs,
- * or the ticket is that of a suspect for which the worker has no room.
+ * the ticket is that of a suspect for which the worker has no room, or settings have changed.
  */
 static bool
 take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
@@ -185,6 +185,12 @@ take(Claim *claim, Snapshot snapshot, TupleTableSlot *slot, int64 *passed)
 	{
 		if (store_slot_is_locked(slot))
 			return false;
+	}
+	else if (unlikely(claim->queue->stale))
+	{
+		*passed = ticket->seq - 1;
+		claim->max = claim->n;
+		return true;
 	}
 	else
 	{
@@ -236,6 +242,8 @@ scan_range(Claim *claim, int lane, int priority, Snapshot snapshot, int64 lo, in
 	StoreScan s;
 	bool stop = false;
 
+	if (!claim->probe)
+		(void) queue_is_stale(claim->queue, snapshot);
 	store_ready_scan(&s, claim->ready, snapshot, claim->queue->id, lane, priority, lo, hi);
 	while (!stop && store_scan_next(&s))
 		stop = take(claim, snapshot, s.slot, passed);

@@ -290,10 +290,11 @@ move_ticket(BacklogCommit *c, GroupWork *g)
 		return;
 	}
 	group_ticket_find_head(c, g, ticket.from_group_seq);
-	move = !g->have_head || settings.paused ||
-		   (g->recheck && which == TABLE_READY && ticket.lane == LANE_BULK) ||
-		   (which == TABLE_READY ? settings.cool_down_until != 0
-								 : ticket.visible_at != g->head.not_before);
+	move =
+		!g->have_head || settings.paused ||
+		(g->recheck && which == TABLE_READY && ticket.lane == LANE_BULK) ||
+		(which == TABLE_READY ? settings.cool_down_until != 0 || ticket.priority != g->head.priority
+							  : ticket.visible_at != g->head.not_before);
 	if (move && group_ticket_take(c, g, which, &ticket))
 		put_or_idle(c, g, ticket.from_group_seq);
 }
@@ -308,6 +309,23 @@ ordered_settle(BacklogCommit *c, GroupWork *g)
 	else if (g->changed || g->recheck)
 		move_ticket(c, g);
 	group_lock_end_settling(g);
+}
+
+/*
+ * Returns true if the ticket of an ordered group has another priority than its first job. This
+ * commit has replaced a job of the group without its lock.
+ */
+static bool
+has_old_priority(BacklogCommit *c, GroupWork *g)
+{
+	JobqTable which;
+	Ticket ticket;
+
+	if (!group_ticket_find(c, g, &which, &ticket) || which != TABLE_READY)
+		return false;
+	g->bound = PG_INT64_MAX;
+	group_ticket_find_head(c, g, ticket.from_group_seq);
+	return ticket.priority != g->head.priority;
 }
 
 /* Leaves the settlement of a group to the scheduler, by rows of jobq.delayed. */
@@ -371,7 +389,7 @@ write_group(BacklogCommit *c, GroupWork *g)
 		parallel_settle(c, g);
 	else if (g->locked && g->known)
 		ordered_settle(c, g);
-	else if (g->known && g->need != GROUP_NEEDS_NOTHING)
+	else if (g->known && (g->need != GROUP_NEEDS_NOTHING || (g->changed && has_old_priority(c, g))))
 		defer(c, g);
 	g->added = NULL;
 }

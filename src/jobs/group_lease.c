@@ -192,6 +192,11 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 	bound = group_lock_bound(queue->id, ticket->group_id);
 	DEBUG_POINT("group-bound");
 	snapshot = store_snapshot();
+	if (queue_is_stale(queue, snapshot))
+	{
+		turn->not_before = now;
+		max = 0;
+	}
 	store_backlog_scan(&scan, backlog, snapshot, ticket->group_id, ticket->from_group_seq);
 	while (n < max && !claim_budget_spent(claim->budget) && next_job(&scan, bound))
 	{

@@ -372,8 +372,13 @@ group_ticket_take(BacklogCommit *c, GroupWork *g, JobqTable which, Ticket *ticke
 bool
 group_ticket_take_paused(BacklogCommit *c, GroupWork *g, BlockedGroup *row, bool paused)
 {
-	if ((g->have_head && paused) || store_delete(c->blocked_group, &row->tid, false) != TM_Ok)
+	if (g->have_head && paused)
 		return false;
+	if (store_delete(c->blocked_group, &row->tid, false) != TM_Ok)
+	{
+		group_ticket_receipt(g->queue, g->id, 0, clock_now() + LOCKED_PAUSE);
+		return false;
+	}
 	xact_count(g->queue, COUNT_GROUPS_BLOCKED, -1);
 	return true;
 }

@@ -46,6 +46,7 @@ ExecutorSlot *jobq_executors = NULL;
 WorkerReport *jobq_workers = NULL;
 JoinSlot *jobq_joins = NULL;
 pg_atomic_uint64 *jobq_joins_used = NULL;
+pg_atomic_uint32 *jobq_settings_commits = NULL;
 
 static HTAB *queue_hash = NULL;
 static shmem_request_hook_type prev_shmem_request_hook = NULL;
@@ -77,6 +78,7 @@ lay_out(char *base)
 	jobq_workers = add_array(base, &size, jobq_max_workers, sizeof(WorkerReport));
 	jobq_joins = add_array(base, &size, MaxBackends, sizeof(JoinSlot));
 	jobq_joins_used = add_array(base, &size, JOINS_USED_WORDS, sizeof(pg_atomic_uint64));
+	jobq_settings_commits = add_array(base, &size, MaxBackends, sizeof(pg_atomic_uint32));
 	return size;
 }
 
@@ -110,6 +112,11 @@ init_shared(Size size)
 	SpinLockInit(&jobq_shared->wanted_mutex);
 	pg_atomic_init_u32(&jobq_shared->slots_freed, 0);
 	pg_atomic_init_u64(&jobq_shared->worker_slot_asked, 0);
+	for (int i = 0; i < SETTINGS_COMMIT_SLOTS; i++)
+	{
+		pg_atomic_init_u64(&jobq_shared->settings_commits[i].begun, 0);
+		pg_atomic_init_u64(&jobq_shared->settings_commits[i].ended, 0);
+	}
 	SpinLockInit(&jobq_shared->rollback_mutex);
 	pg_atomic_init_u32(&jobq_shared->nrollbacks, 0);
 	for (int i = 0; i < DONE_LOCKS; i++)
@@ -148,6 +155,7 @@ init_shared(Size size)
 	{
 		pg_atomic_init_u64(&jobq_sessions[i], 0);
 		pg_atomic_init_u64(&jobq_joins[i].first_place, 0);
+		pg_atomic_init_u32(&jobq_settings_commits[i], InvalidTransactionId);
 	}
 	for (int i = 0; i < JOINS_USED_WORDS; i++)
 		pg_atomic_init_u64(&jobq_joins_used[i], 0);

@@ -48,6 +48,7 @@
 #define JOIN_QUEUE_BITS 256
 #define JOIN_GROUP_BITS 8192
 #define WANTED_GROUP_SLOTS 1024
+#define SETTINGS_COMMIT_SLOTS 64
 #define EXECUTOR_PROGRESS_BYTES 1024
 /* How long a session's request for a worker slot counts, in microseconds. */
 #define WORKER_SLOT_ASKED_FOR (100 * 1000)
@@ -479,6 +480,13 @@ typedef struct WantedGroup
 	TimestampTz until;
 } WantedGroup;
 
+/* Counts the commits that change settings; see settings_commits.c. Databases can share it. */
+typedef struct SettingsCommits
+{
+	pg_atomic_uint64 begun;
+	pg_atomic_uint64 ended;
+} SettingsCommits;
+
 /* What a worker has said in its latest call of report_worker(); see worker_reports.c. */
 typedef struct WorkerReport
 {
@@ -557,6 +565,8 @@ typedef struct JobqShared
 
 	WaitSets wait_sets; /* sessions that wait for a job of several queues */
 
+	SettingsCommits settings_commits[SETTINGS_COMMIT_SLOTS]; /* by the oid of the database */
+
 	slock_t wanted_mutex;
 	WantedGroup wanted_groups[WANTED_GROUP_SLOTS];
 
@@ -571,9 +581,10 @@ extern ClaimCursor *jobq_cursors;
 extern EventRecord *jobq_event_ring;    /* has jobq.event_buffer records */
 extern pg_atomic_uint64 *jobq_sessions; /* liveness key of each backend; 0: none */
 extern ExecutorSlot *jobq_executors;
-extern JoinSlot *jobq_joins;              /* one for each backend */
-extern pg_atomic_uint64 *jobq_joins_used; /* has a bit for each JoinSlot that is in use */
-extern WorkerReport *jobq_workers;        /* has jobq.max_workers slots, under worker_lock */
+extern JoinSlot *jobq_joins;                    /* one for each backend */
+extern pg_atomic_uint64 *jobq_joins_used;       /* has a bit for each JoinSlot that is in use */
+extern WorkerReport *jobq_workers;              /* has jobq.max_workers slots, under worker_lock */
+extern pg_atomic_uint32 *jobq_settings_commits; /* a transaction id for each backend, or 0 */
 
 #define JOINS_USED_WORDS ((MaxBackends + 63) / 64)
 

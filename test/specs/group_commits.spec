@@ -30,15 +30,23 @@ step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
 step slow_open { SELECT jobq.resume_group('q', 'a'); }
 step slow_many { SELECT count(jobq.enqueue('q', group_key => 'm' || n, priority => 2000)) FROM generate_series(1, 500) n; }
 step reshape   { BEGIN; SELECT jobq.alter_queue('q', group_concurrency => 2); }
+step unpause   { BEGIN; SELECT jobq.resume_group('q', 'a'); }
+step widen     { BEGIN; SELECT jobq.alter_queue('q', group_concurrency => 10); }
+step keep      { RESET jobq.debug_point; COMMIT; }
 step undo      { ROLLBACK; }
 step aborted   { RESET jobq.debug_point; }
 
 session reader
 setup          { SET jobq.debug_point = 'group-bound'; }
 step slow_take { SELECT take(); }
+step late      { BEGIN; SELECT jobq.fail(job_id, token) FROM hand; }
+step late_undo { ROLLBACK; }
 
 session quick
 step parallel  { SELECT jobq.alter_queue('q', group_concurrency => 10); }
+step narrow    { SELECT jobq.alter_queue('q', group_concurrency => 1); }
+step lazy      { SELECT put('a1', 2000); }
+step swap      { SELECT jobq.cancel(min(id)), put('a5') FROM jobq.job; }
 step a1        { SELECT put('a1'); }
 step b1        { SELECT put('b1'); }
 step rush      { SELECT put('a0', 1); }
@@ -71,6 +79,8 @@ step one_ready { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.ready)$$); 
 step b_joined  { CALL becomes_true($$SELECT count(*) = 2 FROM jobq.jobs WHERE group_key = 'b' AND group_seq IS NOT NULL$$); }
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
+step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups$$); }
+step parked    { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.blocked_group)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
 step why       { SELECT r.message FROM jobq.job j, jobq.job_reasons(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
 step groups    { SELECT group_key, state, jobs, priority FROM jobq.groups ORDER BY 1; }
@@ -139,3 +149,14 @@ permutation parallel spread hold slow_last rush single verify go rested single v
 
 # A commit keeps one entry in the table of locks, however many groups it has.
 permutation hold slow_many locks a1 take done go verify
+
+# The ticket of a paused group follows a change, although a transaction that is rolled back had it.
+permutation a1 take pause unpause expire parked late keep late_undo wait verify
+permutation a1 pause unpause cancel undo rested groups verify
+
+# The commit of alter_queue also reaches a group that has become full since the call.
+permutation narrow a1 a4 widen single keep single verify
+
+# A group gets the priority of its new first job.
+permutation lazy rush cancel groups verify
+permutation lazy rush swap urgent verify
