@@ -149,12 +149,12 @@ permutation holdline cancel5 ten2 go rested groups line verify
 permutation begin1 purge1 ten2 commit1 rested groups verify
 permutation begin1 purge1 ten2 rollback1 rested groups verify
 
-# A pause: no claim that begins after its commit takes the group, whatever was under way; what is out continues, and then it holds.
+# A pause: after its commit, no claim reads the backlog of the group. A job that is active continues.
 permutation begin1 take1 pause2 commit1 groups done1 groups line verify
 permutation begin1 take1 pause2 rollback1 take2 take2 rested groups line verify
 permutation begin1 pause1 take2 commit1 groups done2 groups take2 line verify
 permutation begin1 pause1 take2 rollback1 groups done2 take2 take2 groups verify
-permutation hold take3 pause2 go groups line verify
+permutation hold take3 pause2 go rested groups line verify
 permutation hold begin3 take3 pause2 go rollback3 take2 take2 rested groups verify
 permutation holdline pause5 ten2 go groups line verify
 permutation take2 begin2 done2 pause1 commit2 groups take2 take2 verify
@@ -165,7 +165,7 @@ permutation take2 begin1 pause1 release2 groups commit1 groups take2 take2 verif
 # ... and a resume beside them
 permutation pause1 begin1 resume1 ten2 commit1 ten2 groups verify
 permutation pause1 begin1 resume1 ten2 rollback1 ten2 groups verify
-permutation pause1 hold take3 resume2 go groups take2 verify
+permutation pause1 hold take3 resume2 go rested groups take2 verify
 permutation begin1 take1 pause2 resume2 commit1 done1 groups take2 verify
 permutation take2 pause1 begin1 resume1 done2 commit1 groups take2 verify
 permutation take2 pause1 begin2 done2 resume1 commit2 groups take2 verify
