@@ -5,9 +5,10 @@
  *	- the scheduler locks the stripe of the job before it searches, because a commit that has left the job to it has locked none;
  *	- it locks exclusively, because it stands in for a commit that has ended the job, or for one that has named it;
  *	- a commit that stops in the middle writes where it has stopped;
- *	- the commit that ends the job keeps its outcome.
+ *	- the commit that ends the job keeps its outcome;
+ *	- the scheduler writes the row again if it does not get a lock, also in a later round, when it has changed rows.
  *
- * Variants: NO_STRIPE, ONLY_NAMES, ONLY_ENDS, FORGETS_REST and NO_OUTCOME each drop one of them.
+ * Variants: NO_STRIPE, ONLY_NAMES, ONLY_ENDS, FORGETS_REST, NO_OUTCOME and FORGETS_REFUSED each drop one of them.
  */
 #define N 3
 
@@ -52,6 +53,15 @@ inline commit(first, rest)
 #endif
 }
 
+/* The scheduler did not get the lock of the job. An earlier round may have changed the row of a dependent. */
+inline refused(from, first)
+{
+	if :: first < N -> waits[first] = 0 :: else fi;
+#ifndef FORGETS_REFUSED
+	unresolved[from] = 1
+#endif
+}
+
 inline end_job()
 {
 	ended = 1;
@@ -67,6 +77,7 @@ proctype Ender()
 	if
 	:: lock(1, 0); resolve(0, first, rest); d_step { commit(first, rest); end_job(); unlock(1, 0) }
 	:: d_step { unresolved[0] = 1; end_job() }
+	:: lock(1, 0); resolve(0, first, rest); atomic { unlock(1, 0) }; d_step { refused(0, first); end_job() }
 	:: skip /* it is rolled back */
 	fi;
 	over++
@@ -106,10 +117,10 @@ proctype Scheduler()
 			:: else -> first = N; rest = N
 			fi
 		};
-		d_step {
-			commit(first, rest);
-			unlock(ENDS, NAMES)
-		}
+		if
+		:: d_step { commit(first, rest); unlock(ENDS, NAMES) }
+		:: atomic { unlock(ENDS, NAMES) }; d_step { refused(from, first) }
+		fi
 	:: atomic { over == 2 && !unresolved[0] && !unresolved[1] && !unresolved[2] -> break }
 	od;
 	assert(LOST || (!ended || (!waits[0] && !waits[1] && !waits[2])))
