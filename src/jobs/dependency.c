@@ -128,7 +128,7 @@ dependency_cancel_later(int64 job, int64 from_job, int64 since)
 	StoreTable *unresolved = store_open(TABLE_UNRESOLVED);
 	int64 seq = id_allocate(installation_db());
 
-	store_unresolved_insert(unresolved, seq, job, from_job, Min(since, seq));
+	store_unresolved_insert(unresolved, seq, job, from_job, true, Min(since, seq));
 	store_close(unresolved);
 }
 

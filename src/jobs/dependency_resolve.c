@@ -19,7 +19,8 @@
  * left.
  *
  * Other commits wait for the locks, so the work of one commit is limited. What exceeds a limit
- * goes into jobq.unresolved, and commits of the scheduler do it (resolve_dependents.c).
+ * goes into jobq.unresolved, and commits of the scheduler do it (resolve_dependents.c). The
+ * scheduler does not wait for locks, and writes such rows for the jobs that it cannot lock.
  *
  * dependencies.md in this directory has the steps of a round, and the rules of this protocol with
  * the reason for each one.
@@ -68,12 +69,13 @@ typedef struct Ended
 {
 	int64 id;
 	int64 from_job;    /* dependents with smaller ids know of the end already */
-	int64 rest;        /* the last round has reached a limit at this dependent; 0: it has not */
+	int64 rest;        /* the first dependent that the last round has left; 0: none */
 	int note;          /* the note whose outcome is to be kept if there are dependents; or -1 */
 	Outcome outcome;   /* OUTCOME_NONE: the job is live again after a redrive */
 	CommandId died_in; /* as in DependencyNote */
 	int64 revived;     /* see outcome_revive(); 0: never; -1: not looked up yet */
 	JobLockMode mode;  /* the lock that the search for its dependents needs */
+	bool refused;      /* see leave_refused() */
 } Ended;
 
 /* A job whose members must be cancelled. */
@@ -118,7 +120,10 @@ typedef struct Dependent
 	bool replaced;    /* this transaction has replaced one of its rows */
 	bool close;       /* the job is a batch that was closed */
 	bool joined;      /* the job is a batch with a new member, so it must still be pending */
+	bool refused;     /* see leave_refused() */
 } Dependent;
+
+SchedulerCommit scheduler_commit;
 
 /* The jobs that have ended. The list is static, so that it keeps its memory. */
 static NoteList ended = {NULL, sizeof(Ended), 0, 0};
@@ -135,10 +140,12 @@ typedef struct Resolution
 	int notes_read;  /* number of notes read so far */
 	int rows;        /* number of rows changed so far */
 	int unprocessed; /* number of rows that this round has left for the next one */
+	int left;        /* number of rows written for resolve_dependents.c */
 	int64 looks;     /* see MAX_LOOKS */
 	JobLocks locks;  /* of this round */
 	bool unlimited;  /* nothing may be left to the scheduler */
 	bool no_time;    /* see MAX_GROUP_NOTES */
+	bool refused;    /* see leave_refused() */
 	bool stable;     /* no other round is needed */
 	JobTables tables;
 	StoreTable *dependency;
@@ -195,6 +202,18 @@ has_room_for(Resolution *res, int64 id)
 		   hash_search(res->dependents, &id, HASH_FIND, NULL) != NULL;
 }
 
+/* Writes a row for resolve_dependents.c. For since, see leave_rest(). */
+static void
+write_unresolved(Resolution *res, int64 id, int64 from_job, int64 since)
+{
+	int64 seq = id_allocate(installation_db());
+
+	store_unresolved_insert(store_open_once(&res->unresolved, TABLE_UNRESOLVED), seq, id, from_job,
+							false, Min(since, seq));
+	res->left++;
+	tell_scheduler(TASK_RESOLVE_DEPENDENTS, DT_NOBEGIN);
+}
+
 /*
  * Leaves a job to the scheduler: its dependents from the id from_job on, or with 0 the job as a
  * dependent. This needs no lock, because the scheduler takes it when this commit is visible.
@@ -202,9 +221,19 @@ has_room_for(Resolution *res, int64 id)
 static void
 leave_unresolved(Resolution *res, int64 id, int64 from_job)
 {
-	store_unresolved_insert(store_open_once(&res->unresolved, TABLE_UNRESOLVED),
-							id_allocate(installation_db()), id, from_job, 0);
-	tell_scheduler(TASK_RESOLVE_DEPENDENTS, DT_NOBEGIN);
+	write_unresolved(res, id, from_job, 0);
+}
+
+/* Does the same for a job that may have ended. */
+static void
+leave_unsure(Resolution *res, int64 id, int64 from_job)
+{
+	Snapshot snapshot = store_snapshot();
+
+	/* This keeps the outcome, which the history may lose before the scheduler looks. */
+	(void) outcome_find(&res->search, snapshot, id);
+	store_snapshot_done(snapshot);
+	leave_unresolved(res, id, from_job);
 }
 
 /*
@@ -282,14 +311,7 @@ read_unsure(Resolution *res, const DependencyNote *note)
 	Unsure *u = hash_search(res->unsure, &note->other, room ? HASH_ENTER : HASH_FIND, &known);
 
 	if (u == NULL)
-	{
-		Snapshot snapshot = store_snapshot();
-
-		/* This keeps the outcome, which the history may lose before the scheduler looks. */
-		(void) outcome_find(&res->search, snapshot, note->other);
-		store_snapshot_done(snapshot);
-		leave_unresolved(res, note->other, note->job);
-	}
+		leave_unsure(res, note->other, note->job);
 	else if (known)
 	{
 		u->from_job = Min(u->from_job, note->job);
@@ -459,9 +481,10 @@ leave_rest(Resolution *res)
 	{
 		const Parent *parent = list_nth(res->parents, i);
 
+		/* A member may be joining. The scheduler searches again when it has the lock. */
 		if (parent->may_be_batch && !has_lock(res, parent->id, true))
-			leave_uncancelled(parent->id, parent->id + 1, parent->since);
-		else if (parent->rest != 0)
+			write_unresolved(res, parent->id, 0, parent->since);
+		if (parent->rest != 0)
 			leave_uncancelled(parent->id, parent->rest, parent->since);
 	}
 }
@@ -475,13 +498,73 @@ find_locks(Resolution *res)
 	Dependent *d;
 
 	for (int i = 0; i < ended.n; i++)
-		job_locks_add(&res->locks, ENDED(i)->id, ENDED(i)->mode);
+		if (!ENDED(i)->refused)
+			job_locks_add(&res->locks, ENDED(i)->id, ENDED(i)->mode);
 	hash_seq_init(&seq, res->unsure);
 	while ((u = hash_seq_search(&seq)) != NULL)
 		job_locks_add(&res->locks, u->id, u->mode);
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
-		job_locks_add(&res->locks, d->id, d->exclusive ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
+		if (!d->refused)
+			job_locks_add(&res->locks, d->id, d->exclusive ? JOB_LOCK_EXCLUSIVE : JOB_LOCK_CHECK);
+}
+
+/*
+ * Leaves the jobs whose locks the scheduler did not get to a later commit. That repeats all
+ * searches for them, so it does not matter what earlier rounds have done. Later rounds skip them.
+ */
+static void
+leave_refused(Resolution *res)
+{
+	int left_before = res->left;
+	HASH_SEQ_STATUS seq;
+	Unsure *u;
+	Dependent *d;
+
+	for (int i = 0; i < ended.n; i++)
+	{
+		Ended *e = ENDED(i);
+
+		if (e->refused || job_locks_have(&res->locks, e->id, e->mode))
+			continue;
+		e->refused = true;
+		if (e->note >= 0)
+			outcome_keep(&res->search.kept, DEPENDENCY_NOTE(e->note));
+		leave_unresolved(res, e->id, e->from_job);
+	}
+	hash_seq_init(&seq, res->unsure);
+	while ((u = hash_seq_search(&seq)) != NULL)
+	{
+		if (job_locks_have(&res->locks, u->id, u->mode))
+			continue;
+		if (!u->has_ended)
+			leave_unsure(res, u->id, u->from_job);
+		(void) hash_search(res->unsure, &u->id, HASH_REMOVE, NULL);
+	}
+	hash_seq_init(&seq, res->dependents);
+	while ((d = hash_seq_search(&seq)) != NULL)
+	{
+		Assert(!d->joined && !d->close); /* The scheduler changes no batch. */
+		if (d->refused || has_lock(res, d->id, d->exclusive))
+			continue;
+		d->refused = true;
+		leave_unresolved(res, d->id, 0);
+	}
+	res->refused |= res->left > left_before;
+}
+
+/* Takes the locks for the next round. A commit that hangs must not stop the scheduler. */
+static void
+lock_jobs(Resolution *res)
+{
+	find_locks(res);
+	if (installation_db()->scheduler_pid == MyProcPid && !scheduler_commit.waits)
+	{
+		job_locks_try(&res->locks);
+		leave_refused(res);
+	}
+	else
+		job_locks_acquire(&res->locks);
 }
 
 /*
@@ -633,12 +716,15 @@ process_ended(Resolution *res, StoreScan *scan, Ended *e)
 			continue;
 		if (!below(res, res->rows + res->unprocessed, MAX_ROWS) || !has_room_for(res, row.job_id))
 		{
-			e->rest = row.job_id;
+			if (e->rest == 0)
+				e->rest = row.job_id;
 			return;
 		}
 		d = get_dependent(res, row.job_id);
 		d->near = row.on_job;
-		if (d->left)
+		if (d->refused && e->rest == 0)
+			e->rest = row.job_id;
+		if (d->left || d->refused)
 			continue;
 		if (has_lock(res, d->id, false))
 		{
@@ -868,13 +954,14 @@ do_round(Resolution *res)
 	for (int i = 0; i < ended.n; i++)
 	{
 		ENDED(i)->rest = 0;
-		if (ENDED(i)->outcome != OUTCOME_NONE || ENDED(i)->revived > 0)
+		if (!ENDED(i)->refused && (ENDED(i)->outcome != OUTCOME_NONE || ENDED(i)->revived > 0))
 			process_ended(res, &scan, ENDED(i));
 	}
 	store_scan_end(&scan);
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
-		check_dependent(res, d);
+		if (!d->refused)
+			check_dependent(res, d);
 	store_snapshot_done(res->snapshot);
 }
 
@@ -934,6 +1021,8 @@ resolve_all(Resolution *res)
 	hash_seq_init(&seq, res->dependents);
 	while ((d = hash_seq_search(&seq)) != NULL)
 	{
+		if (d->refused)
+			continue;
 		/* Whoever has ended the wait between two rounds could not see the rows of this one. */
 		d->left |= d->replaced;
 		check_left(res, d);
@@ -965,8 +1054,7 @@ do_rounds(Resolution *res)
 	for (;;)
 	{
 		CHECK_FOR_INTERRUPTS();
-		find_locks(res);
-		job_locks_acquire(&res->locks);
+		lock_jobs(res);
 		DEBUG_POINT("depend-locked");
 		do_round(res);
 		if (res->stable && res->notes_read == dependency_notes.n)
@@ -1024,6 +1112,8 @@ dependency_resolve(bool prepare, bool unlimited)
 	/* The server writes to a table with a TOAST table only while there is a snapshot. */
 	for_toast = store_snapshot();
 	do_rounds(&res);
+	scheduler_commit =
+		(SchedulerCommit){.refused = res.refused, .changed = res.rows, .left = res.left};
 	store_snapshot_done(for_toast);
 	transition_end(&res.tables);
 	ExecDropSingleTupleTableSlot(res.job);

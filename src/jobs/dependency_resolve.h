@@ -4,6 +4,17 @@
 
 #include "jobq.h"
 
+/* How the commit of the scheduler resolves dependents, and what it has done. */
+typedef struct SchedulerCommit
+{
+	bool waits;   /* it waits for the locks of jobs, as other commits do */
+	bool refused; /* it has left a job because another commit had locked it */
+	int changed;  /* rows of jobq.dependency */
+	int left;     /* rows that it has written for resolve_dependents.c */
+} SchedulerCommit;
+
+extern SchedulerCommit scheduler_commit;
+
 extern void dependency_resolve(bool prepare, bool unlimited);
 
 #endif

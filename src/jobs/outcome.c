@@ -176,7 +176,7 @@ has_unaware_dependent(int64 job_id)
 	return found;
 }
 
-/* Returns true if the scheduler has yet to finish a cancellation. */
+/* Returns true if the scheduler may have yet to finish a cancellation. Each row can be of one. */
 static bool
 is_cancelling(void)
 {
@@ -185,7 +185,7 @@ is_cancelling(void)
 	StoreScan scan;
 	bool found;
 
-	store_cancels_scan(&scan, unresolved, snapshot);
+	store_scan_begin(&scan, unresolved, INDEX_UNRESOLVED_SEQ, snapshot, NULL, 0);
 	found = store_scan_next(&scan);
 	store_scan_end(&scan);
 	store_snapshot_done(snapshot);

@@ -81,7 +81,7 @@ static Kind members = {
 				   " WHEN up.check_at > $1 THEN up.check_at"
 				   " WHEN (SELECT true FROM jobq.job WHERE id = up.id)"
 				   " OR (SELECT true FROM jobq.dead_letter WHERE id = up.id)"
-				   " OR up.id IN (SELECT job_id FROM jobq.unresolved WHERE cancels)"
+				   " OR up.id IN (SELECT job_id FROM jobq.unresolved WHERE cancels OR since <> 0)"
 				   " THEN $1 + interval '24 h'"
 				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h') FROM jobq.history h"
 				   " WHERE h.id = up.id AND h.expiry > $1 LIMIT 1) END AS until"

@@ -302,7 +302,8 @@ COMMENT ON TABLE jobq.unresolved IS
 order of seq. With from_job, the job may have ended, and its dependents from this id on do not know
 that yet. Without it, the job itself is a dependent, and may have nothing left to wait for.
 With cancels, the scheduler has yet to cancel the members of the job from the id from_job on, or
-without from_job the job itself. since is then the seq of the first row of this cancellation.';
+without from_job the job itself. since is then the seq of the first row of this cancellation.
+A row that has since without cancels is about a cancelled batch that may have got more members.';
 
 -- A row of jobq.dependency is deleted as soon as possible, because commits search these rows. What
 -- a dependent learns about its dependencies comes from the next two tables. No commit deletes their

@@ -922,7 +922,7 @@ extern void store_dependencies_on_next(StoreScan *scan, int64 on_job, int64 from
 extern bool store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch,
 								Dependency *row);
 extern void store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
-									int64 since);
+									bool cancels, int64 since);
 extern void store_cancels_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot);
 extern bool store_dependencies_keep_pending(StoreTable *dependency, int64 job_id, int64 near,
 											int n);

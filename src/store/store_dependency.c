@@ -113,11 +113,11 @@ store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, Depe
 
 /*
  * Inserts a row into jobq.unresolved. from_job is 0 if the row is about the job itself. since is 0
- * unless the row cancels.
+ * unless the row belongs to a cancellation.
  */
 void
 store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
-						int64 since)
+						bool cancels, int64 since)
 {
 	TupleTableSlot *slot = store_slot(unresolved, 0);
 
@@ -125,7 +125,7 @@ store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 f
 	slot_set(slot, Anum_unresolved_job_id, Int64GetDatum(job_id));
 	if (from_job != 0)
 		slot_set(slot, Anum_unresolved_from_job, Int64GetDatum(from_job));
-	slot_set(slot, Anum_unresolved_cancels, BoolGetDatum(since != 0));
+	slot_set(slot, Anum_unresolved_cancels, BoolGetDatum(cancels));
 	slot_set(slot, Anum_unresolved_since, Int64GetDatum(since));
 	store_insert(unresolved, &slot, 1);
 }

@@ -87,13 +87,21 @@ job_locks_have(const JobLocks *locks, int64 id, JobLockMode mode)
 	return false;
 }
 
-/* Takes or releases one lock. */
-static void
-set_lock(int64 key, int mode, bool acquire)
+static LOCKTAG
+tag_of(int64 key)
 {
 	LOCKTAG tag;
 
 	SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, (uint32) (key >> 32), (uint32) key, JOB_LOCK_CLASS);
+	return tag;
+}
+
+/* Takes or releases one lock. */
+static void
+set_lock(int64 key, int mode, bool acquire)
+{
+	LOCKTAG tag = tag_of(key);
+
 	if (acquire)
 		commit_lock(&tag, server_modes[mode]);
 	else
@@ -115,6 +123,28 @@ void
 job_locks_acquire(const JobLocks *locks)
 {
 	set_locks(locks, true);
+}
+
+static bool
+try_lock(int64 key, int mode)
+{
+	LOCKTAG tag = tag_of(key);
+
+	return LockAcquire(&tag, server_modes[mode], false, true) != LOCKACQUIRE_NOT_AVAIL;
+}
+
+void
+job_locks_try(JobLocks *locks)
+{
+	int n = 0;
+
+	for (int i = 0; i < JOB_STRIPES; i++)
+		if (locks->stripes[i] != 0 && !try_lock(i - JOB_STRIPES, stripe_mode(locks, i)))
+			locks->stripes[i] = 0;
+	for (JobLock *job = locks->jobs; job < locks->jobs + locks->n; job++)
+		if (locks->stripes[stripe_of(job->id)] != 0 && try_lock(job->id, job->mode))
+			locks->jobs[n++] = *job;
+	locks->n = n;
 }
 
 void

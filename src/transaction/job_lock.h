@@ -54,6 +54,9 @@ extern bool job_locks_have(const JobLocks *locks, int64 id, JobLockMode mode);
  */
 extern void job_locks_acquire(const JobLocks *locks);
 
+/* Locks what it can of a set without waiting, and removes the other jobs from the set. */
+extern void job_locks_try(JobLocks *locks);
+
 /* Unlocks a set before the transaction ends, and empties it. */
 extern void job_locks_release(JobLocks *locks);
 
