@@ -63,6 +63,16 @@ SELECT * FROM why('resting');
 
 SELECT outcome($$SELECT jobq.queue_reasons('none')$$), outcome('SELECT jobq.queue_reasons(NULL)');
 
+-- The rate of a group is the reason, also while the group has a lease. So is its cool-down.
+SELECT count(jobq.create_queue(q, group_concurrency => c, group_rate_limit => 1, group_rate_interval => '1 h'))
+	FROM (VALUES ('rated ordered', NULL), ('rated parallel', 5)) v(q, c);
+SELECT jobq.create_queue('cooling', group_concurrency => 5);
+SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{rated ordered,rated parallel,cooling}'::text[]) q, generate_series(1, 3);
+SELECT count(*) FROM unnest('{rated ordered,rated parallel,cooling}'::text[]) q, jobq.dequeue(q, lease => '1 day');
+SELECT jobq.cool_down('cooling', '1 day', group_key => 'g') IS NOT NULL AS cools;
+SELECT queue, kind, key, masked(message) FROM jobq.problems('0') WHERE queue ~ '^(rated|cooling)' ORDER BY 1, 2;
+SELECT message FROM why('rated parallel') WHERE kind = 'backlog';
+
 -- New settings apply to a group that waits for its turn: whether it is full, and whether it is big.
 SELECT jobq.create_queue('narrowed', group_concurrency => 3), jobq.create_queue('isolated', isolate_above => 2);
 SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{narrowed,isolated}'::text[]) q, generate_series(1, 4);

@@ -41,9 +41,6 @@
 #include "transaction/wake.h"
 #include "transaction/xact.h"
 
-/* See rate_has_just_opened(). In microseconds. */
-#define JUST_OPENED (100 * 1000)
-
 /* The objsubids of the locks on rates. limit.c, queues.c and queue_drop.h use others. */
 #define LOCK_OWN_RATE 16
 #define LOCK_SHARED_RATE 17
@@ -276,7 +273,7 @@ rate_has_just_opened(QueueInfo *queue)
 	SpinLockAcquire(&queue->slot->mutex);
 	opens = queue->slot->rate_opens;
 	SpinLockRelease(&queue->slot->mutex);
-	return opens <= now && now - JUST_OPENED < opens;
+	return opens <= now && now - RATE_JUST_OPENED < opens;
 }
 
 /*

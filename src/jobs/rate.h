@@ -9,6 +9,9 @@
 #include "cache/queue_cache.h"
 #include "transaction/note_list.h"
 
+/* See rate_has_just_opened(). In microseconds. */
+#define RATE_JUST_OPENED (100 * 1000)
+
 /* What this transaction changes in the rates when it commits. */
 extern NoteList rate_notes;
 

@@ -27,7 +27,7 @@
 #include "jobs/limit.h"
 #include "jobs/rate.h"
 #include "monitoring/explain_queue.h"
-#include "monitoring/queue_stats.h"
+#include "monitoring/oldest_job.h"
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 
@@ -276,6 +276,39 @@ explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after)
 				   queue->name);
 }
 
+/* Says whether the job that oldest_job_find() has found waits for its group or for a worker. */
+void
+explain_backlog(ReasonList *list, const QueueStats *stats)
+{
+	const char *limit = "whose jobs run one at a time";
+
+	if (stats->oldest_by_rate)
+		limit = "which has reached its rate limit";
+	else if (queue_is_parallel(stats->queue))
+		limit = "which runs as many jobs as its concurrency allows";
+	if (stats->oldest_group)
+		reason_add(
+			list, "backlog", "The oldest job of queue \"%s\" waits since %s in group \"%s\", %s.",
+			stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group, limit);
+	else
+		reason_add(list, "backlog",
+				   "The workers of queue \"%s\" do not keep up. A job waits since %s.",
+				   stats->queue->name, reason_time(stats->oldest_ready));
+	list->reasons[list->n - 1].key = stats->oldest_group;
+}
+
+/* If no ready job waits for a worker, names the group of the oldest one. */
+static void
+explain_oldest_group(ReasonList *list, DbSlot *db, QueueInfo *queue)
+{
+	QueueStats stats;
+
+	queue_stats_counts(db, queue, &stats);
+	oldest_job_find(&stats, 1, clock_now());
+	if (stats.oldest_group)
+		explain_backlog(list, &stats);
+}
+
 void
 explain_counts(ReasonList *list, DbSlot *db, QueueInfo *queue)
 {
@@ -305,8 +338,8 @@ explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 }
 
 /*
- * queue_reasons(queue): returns what keeps the ready jobs of a queue from starting, whatever group
- * or name they have, and some facts about the queue.
+ * queue_reasons(queue): returns what keeps the ready jobs of a queue from starting, and some facts
+ * about the queue.
  *
  * Errors: 42501, 42704 queue; 22004.
  */
@@ -322,6 +355,8 @@ jobq_queue_reasons(PG_FUNCTION_ARGS)
 	explain_limits(&list, queue);
 	explain_executors(&list, db, queue);
 	explain_workers(&list, db, queue, NO_WORKER_AFTER);
+	if (list.n == 0 && privileges_has(queue, PRIVILEGES_READ))
+		explain_oldest_group(&list, db, queue);
 	explain_last_dequeue(&list, queue);
 	explain_counts(&list, db, queue);
 	reason_return(fcinfo, &list);

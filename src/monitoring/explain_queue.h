@@ -7,6 +7,7 @@
 #include "datatype/timestamp.h"
 
 #include "cache/queue_cache.h"
+#include "monitoring/queue_stats.h"
 #include "monitoring/reason.h"
 
 /* A queue without a dequeue for this long has no worker, in microseconds. */
@@ -23,6 +24,7 @@ extern void explain_group_cool_down(ReasonList *list, const char *queue, const c
 extern void explain_limits(ReasonList *list, QueueInfo *queue);
 extern void explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue);
 extern void explain_workers(ReasonList *list, DbSlot *db, QueueInfo *queue, int64 after);
+extern void explain_backlog(ReasonList *list, const QueueStats *stats);
 extern void explain_counts(ReasonList *list, DbSlot *db, QueueInfo *queue);
 
 #endif

@@ -20,6 +20,9 @@
 #include "utils/fmgroids.h"
 #include "utils/timestamp.h"
 
+#include "base/clock.h"
+#include "jobs/group_settings.h"
+#include "jobs/rate.h"
 #include "monitoring/oldest_job.h"
 #include "shmem/claim_cursor.h"
 #include "store/store.h"
@@ -36,15 +39,35 @@ typedef struct HeadSearch
 	StoreTable *job_group;
 	StoreTable *blocked_group;
 	StoreTable *use;
-	StoreTable *rate;
+	GroupTables group;
 	StoreTable *backlog;
 	StoreTable *job;
 	TupleTableSlot *slot; /* for rows of job */
 	Snapshot snapshot;
 	QueueStats *stats;
-	bool by_group;    /* the job that is read waits for its group, and not for a worker */
+	bool by_group;    /* the job that is read waits for other jobs of its group */
 	int64 oldest_seq; /* the smallest group_seq found in the queue so far */
 } HeadSearch;
+
+/*
+ * Returns true if the rate of a group holds its jobs back. If the group has room for a job, the
+ * rate also counts for a moment after it has opened, in which the scheduler and a worker respond.
+ * But a worker that takes longer than the gap between two starts is the narrower limit.
+ */
+static bool
+waits_for_rate(HeadSearch *search, const text *key)
+{
+	QueueInfo *queue = search->stats->queue;
+	GroupSettings settings;
+	int64 moment;
+
+	group_settings(&search->group, queue, key, &settings);
+	if (settings.rate.gap == 0)
+		return false;
+	moment = Min(Max(rate_usecs(&settings.rate, 1), RATE_JUST_OPENED / 10), RATE_JUST_OPENED);
+	return group_rate_free(&search->group, queue, key) >
+		   clock_now() - (search->by_group ? 0 : moment);
+}
 
 /* Takes a ready job into account. ticket has its job_id, job_tid and since. */
 static void
@@ -59,7 +82,10 @@ note_job(HeadSearch *search, Ticket *ticket)
 		return;
 	stats->oldest_ready = store_ready_since(ticket, search->slot);
 	group_key = slot_text(search->slot, Anum_job_group_key);
-	stats->oldest_group = group_key && search->by_group ? text_to_cstring(group_key) : NULL;
+	stats->oldest_by_rate = group_key && waits_for_rate(search, group_key);
+	stats->oldest_group = group_key && (search->by_group || stats->oldest_by_rate)
+							  ? text_to_cstring(group_key)
+							  : NULL;
 }
 
 /*
@@ -95,7 +121,7 @@ note_backlog(HeadSearch *search, int64 group_id, int64 from_group_seq)
 
 /*
  * Takes a group into account. Each priority of a parallel group can have the oldest job. A group
- * that has a ticket in jobq.ready only lacks a worker.
+ * that has a ticket only waits for a worker or for its rate.
  */
 static void
 note_group(HeadSearch *search, int64 group_id)
@@ -104,7 +130,8 @@ note_group(HeadSearch *search, int64 group_id)
 	Ticket ticket;
 
 	search->by_group =
-		!store_ticket_of_group(TABLE_READY, search->ready, search->snapshot, group_id, &ticket);
+		!store_ticket_of_group(TABLE_READY, search->ready, search->snapshot, group_id, &ticket) &&
+		!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket);
 	if (!queue_is_parallel(search->stats->queue) ||
 		!store_group_use_find(search->use, search->snapshot, group_id, &use))
 	{
@@ -117,8 +144,9 @@ note_group(HeadSearch *search, int64 group_id)
 }
 
 /*
- * Returns true if a group is paused or blocked, or waits for its first job. Its jobs do not wait
- * for a worker then. Those of a group that waits for its rate count, as with the rate of a queue.
+ * Returns true if a group is paused or blocked, cools down, or waits for its first job. Its jobs do
+ * not wait for a worker then. Those of a group that waits for its rate count, as with the rate of a
+ * queue.
  */
 static bool
 is_held(HeadSearch *search, int64 group_id, const text *key)
@@ -130,10 +158,13 @@ is_held(HeadSearch *search, int64 group_id, const text *key)
 
 	if (store_blocked_group_find(search->blocked_group, search->snapshot, group_id, &blocked))
 		return true;
+	if (queue->group_cool_downs &&
+		store_group_cool_down(search->group.cool_down, search->snapshot, queue->id, key) != 0)
+		return true;
 	if (queue_is_parallel(queue) ||
 		!store_ticket_of_group(TABLE_DELAYED, search->delayed, search->snapshot, group_id, &ticket))
 		return false;
-	return !store_group_rate(search->rate, search->snapshot, queue->id, key, &rate) ||
+	return !store_group_rate(search->group.rate, search->snapshot, queue->id, key, &rate) ||
 		   rate.next_at < ticket.visible_at;
 }
 
@@ -252,7 +283,9 @@ oldest_job_find(QueueStats *stats, int n, TimestampTz old_enough)
 	search.job_group = store_open_read(TABLE_JOB_GROUP);
 	search.blocked_group = store_open_read(TABLE_BLOCKED_GROUP);
 	search.use = store_open_read(TABLE_GROUP_USE);
-	search.rate = store_open_read(TABLE_GROUP_RATE);
+	search.group.setting = store_open_read(TABLE_GROUP_SETTING);
+	search.group.rate = store_open_read(TABLE_GROUP_RATE);
+	search.group.cool_down = store_open_read(TABLE_COOL_DOWN);
 	search.backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	search.job = store_open_read(TABLE_JOB);
 	search.slot = store_read_slot(search.job);
@@ -273,7 +306,7 @@ oldest_job_find(QueueStats *stats, int n, TimestampTz old_enough)
 	ExecDropSingleTupleTableSlot(search.slot);
 	store_close(search.job);
 	store_close(search.backlog);
-	store_close(search.rate);
+	group_close(&search.group);
 	store_close(search.use);
 	store_close(search.blocked_group);
 	store_close(search.job_group);

@@ -245,24 +245,6 @@ say_waiting(Reason *problem, int64 jobs)
 								jobs == 1 ? "" : "s", jobs == 1 ? "s" : "");
 }
 
-/* Reports that jobs wait for long although nothing keeps them from starting. */
-static void
-explain_backlog(Search *search, const QueueStats *stats)
-{
-	if (stats->oldest_group)
-		reason_add(&search->list, "backlog",
-				   "The oldest job of queue \"%s\" waits since %s in group \"%s\", %s.",
-				   stats->queue->name, reason_time(stats->oldest_ready), stats->oldest_group,
-				   queue_is_parallel(stats->queue)
-					   ? "which runs as many jobs as its concurrency allows"
-					   : "whose jobs run one at a time");
-	else
-		reason_add(&search->list, "backlog",
-				   "The workers of queue \"%s\" do not keep up. A job waits since %s.",
-				   stats->queue->name, reason_time(stats->oldest_ready));
-	last_problem(search)->key = stats->oldest_group;
-}
-
 /*
  * Returns how long a queue can be without a dequeue before it counts as having no worker. A worker
  * that is known to be up may be busy with other queues. And no worker asks for a job that waits for
@@ -300,7 +282,7 @@ search_queue(Search *search, const QueueStats *stats)
 		if (list->n == before)
 			explain_workers(list, search->db, queue, no_worker_after(search, stats));
 		if (list->n == before)
-			explain_backlog(search, stats);
+			explain_backlog(list, stats);
 	}
 	if (list->n == before)
 		return;

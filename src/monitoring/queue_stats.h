@@ -27,6 +27,7 @@ typedef struct QueueStats
 	/* Only oldest_job_find() sets these. */
 	TimestampTz oldest_ready; /* DT_NOEND: none */
 	char *oldest_group;       /* the key of its group, if it waits for that; else NULL */
+	bool oldest_by_rate;      /* it waits for the rate of this group */
 	int64 cursor_distance;    /* longest distance from a claim cursor to its first ticket */
 	int cursor_intervals;     /* number of open intervals of the claim cursors */
 	/* Only oldest_lease_find() sets this. */
