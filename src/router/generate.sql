@@ -79,16 +79,24 @@ SELECT format('CREATE TYPE jobq_router.taken AS %s;', substr(result, 6))
 FROM f WHERE name = 'dequeue';
 
 -- The call of a function on one shard, for those that need more than one of them. $1 is the
--- shard; then come the arguments of jobq's function.
+-- shard; then come the arguments of jobq's function. The calls that end many jobs take the caller's
+-- lock_timeout along, so that a worker need not wait for one locked job.
 SELECT format(E'CREATE FUNCTION jobq_router.%I(at int%s) RETURNS %s\n\tLANGUAGE plproxy\n'
 	'AS $$ CLUSTER ''jobq''; RUN ON $1; SELECT %s FROM jobq.%I(%s) x; $$;',
-	name, CASE WHEN n > 0 THEN ', ' || plain_arguments ELSE '' END, result,
+	name,
+	concat(', ' || nullif(plain_arguments, ''),
+		CASE WHEN limited THEN $$, lock_timeout text DEFAULT current_setting('lock_timeout')$$ END),
+	result,
 	CASE WHEN result LIKE 'TABLE(%' THEN
 		(SELECT string_agg('x.' || quote_ident(a), ', ' ORDER BY i)
 			FROM unnest(argument_names[n + 1:]) WITH ORDINALITY u(a, i))
 		ELSE '*' END,
-	name, (SELECT string_agg('$' || i + 1, ', ' ORDER BY i) FROM generate_series(1, n) i))
-FROM f
+	name,
+	(SELECT string_agg(CASE WHEN limited AND i = 1 THEN format(
+			$$CASE WHEN $%s = '0' OR set_config('lock_timeout', $%1$s, true) <> '' THEN $2 END$$,
+			n + 2) ELSE '$' || i + 1 END, ', ' ORDER BY i)
+		FROM generate_series(1, n) i))
+FROM f, LATERAL (SELECT name IN ('complete_many', 'fail_many', 'release_many') AS limited) l
 WHERE kind = 'f' AND route IN ('queue', 'all', 'sets', 'own', 'one', 'schedule', 'reachable')
 ORDER BY name;
 

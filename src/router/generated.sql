@@ -21,9 +21,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.clock() x; $$;
 CREATE FUNCTION jobq_router.complete_and_dequeue(at int, job_id bigint, token bigint, queue text, result jsonb, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps FROM jobq.complete_and_dequeue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
-CREATE FUNCTION jobq_router.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.complete_many($2, $3, $4) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.complete_many(CASE WHEN $5 = '0' OR set_config('lock_timeout', $5, true) <> '' THEN $2 END, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.cool_down(at int, queue text, delay interval, group_key text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.cool_down($2, $3, $4) x; $$;
@@ -66,9 +66,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue_name, x.even
 CREATE FUNCTION jobq_router.extend_many(at int, job_ids bigint[], tokens bigint[], lease interval) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.extend_many($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.fail_many(at int, job_ids bigint[], tokens bigint[], error text, retry_in interval, errors text[], retry_ins interval[], retries boolean[]) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.fail_many(at int, job_ids bigint[], tokens bigint[], error text, retry_in interval, errors text[], retry_ins interval[], retries boolean[], lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.fail_many($2, $3, $4, $5, $6, $7, $8) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.fail_many(CASE WHEN $9 = '0' OR set_config('lock_timeout', $9, true) <> '' THEN $2 END, $3, $4, $5, $6, $7, $8) x; $$;
 CREATE FUNCTION jobq_router.find_job(at int, queue text, unique_key text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.find_job($2, $3) x; $$;
@@ -105,9 +105,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5) x; $
 CREATE FUNCTION jobq_router.redrive_errors(at int, queue text, error_kind text, max_jobs integer, keep_steps boolean) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive_errors($2, $3, $4, $5) x; $$;
-CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text) RETURNS TABLE(job_id bigint, status text)
+CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_many($2, $3, $4, $5) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_many(CASE WHEN $6 = '0' OR set_config('lock_timeout', $6, true) <> '' THEN $2 END, $3, $4, $5) x; $$;
 CREATE FUNCTION jobq_router.rename_queue(at int, name text, new_name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.rename_queue($2, $3) x; $$;
