@@ -25,7 +25,7 @@ FROM claimed, cut(jobs) ORDER BY n;
 CREATE TABLE taken AS
 	SELECT n, (e[1]::jsonb #>> '{}')::bigint AS id, (e[2]::jsonb #>> '{}')::bigint AS token FROM claimed, cut(jobs);
 CREATE FUNCTION complete(positions int[], results jsonb DEFAULT NULL) RETURNS text LANGUAGE sql AS
-	$$SELECT jobq._complete_many(array_agg(id ORDER BY i), array_agg(token ORDER BY i), results)
+	$$SELECT jobq._complete_many(array_agg(id ORDER BY i), array_agg(token ORDER BY i), results, 250)
 		FROM unnest(positions) WITH ORDINALITY p (n, i) JOIN taken USING (n)$$;
 
 -- Only what is not ok comes back.
@@ -36,7 +36,9 @@ SELECT complete('{4,1,2}', '[null, {"sent": true}, null]');
 SELECT complete('{3,4}') IS NULL AS all_ok;
 SELECT complete('{1}');
 SELECT j.state, j.result FROM taken, jobq.job(id) j ORDER BY n;
-SELECT jobq._complete_many('{}', '{}', NULL) IS NULL AS all_ok;
+SELECT jobq._complete_many('{}', '{}', NULL, 250) IS NULL AS all_ok;
+-- The lock timeout of a call does not outlast it.
+SHOW lock_timeout;
 SELECT e[5] AS attempt, e[12] AS steps FROM cut(claim('{a}', 10));
 
 -- A payload arrives as jsonb prints it, whatever it is made of.
@@ -65,7 +67,7 @@ SELECT outcome($$SELECT jobq._enqueue('a', '1', '')$$);
 SELECT outcome($$SELECT jobq._enqueue('a', '[1e131071, 1e131071, 1e131071]', NULL)$$);
 SELECT outcome($$SELECT claim(NULL, 1)$$);
 SELECT outcome($$SELECT claim('{a}', 0)$$);
-SELECT outcome($$SELECT jobq._complete_many('{1}', '{}', NULL)$$);
+SELECT outcome($$SELECT jobq._complete_many('{1}', '{}', NULL, 250)$$);
 SELECT outcome($$SELECT complete('{1}', '[]')$$);
 
 -- A missing queue is no error for a role that may create it.

@@ -36,6 +36,7 @@
 #include "shmem/group_joins.h"
 #include "shmem/test_clock.h"
 #include "transaction/async_commit.h"
+#include "transaction/commit_wait.h"
 #include "transaction/queue_drop.h"
 #include "transaction/wake.h"
 #include "transaction/xact.h"
@@ -56,6 +57,7 @@ write_what_follows(bool prepare)
 		xact_closed = true;
 		return;
 	}
+	commit_wait_begin();
 	step_write_noted_progress(); /* It locks jobs, and they come before queues. */
 	queues_before_commit();
 	queue_drop_hold_off(prepare);
@@ -95,6 +97,7 @@ after_abort(void)
 static void
 forget_notes(void)
 {
+	commit_wait_end();
 	test_transaction_end();
 	dependency_forget();
 	group_note_forget_all();

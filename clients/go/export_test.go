@@ -11,7 +11,7 @@ func PreparedRuns(w *Worker, between string) (runs int64, err error) {
 	defer w.results.close()
 	none := ids(0, nil)
 	for i := 0; i < 2 && err == nil; i++ {
-		err = w.results.rows(time.Minute, "SELECT jobq._complete_many($1, $2, NULL)", []arg{none, none}, nil)
+		err = w.results.rows(time.Minute, "SELECT jobq._complete_many($1, $2, NULL, 1)", []arg{none, none}, nil)
 		if err == nil {
 			err = w.results.rows(time.Minute, between, nil, nil)
 		}

@@ -218,12 +218,13 @@ func (w *Worker) noteRefused(o *op, err error) {
 	case state == "55P03" && !o.final:
 		// The transaction of the handler may have ended just after this try.
 		o.final = true
-		w.tell([]*op{o})
+		w.tell([]*op{o}, noWait)
 	case state != "55P03" && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
 		half := max(len(o.lines)/2, 1)
-		w.tell([]*op{{job: o.job, action: note, lines: o.lines[:half], seq: o.seq - len(o.lines) + half}})
+		first := &op{job: o.job, action: note, lines: o.lines[:half], seq: o.seq - len(o.lines) + half}
+		w.tell([]*op{first}, noWait)
 		o.lines = o.lines[half:]
-		w.tell([]*op{o})
+		w.tell([]*op{o}, noWait)
 	case len(o.lines) > 0:
 		o.job.log(w.log.Error, "could not store a part of its log: "+reasonOf(err))
 	default:

@@ -55,39 +55,54 @@ func (w *Worker) send(o *op) {
 // with the next: so it is sent at once if there is little, and many at a time if there is much.
 func (w *Worker) sendResults() {
 	defer w.results.close()
-	for {
+	for released := false; ; {
 		w.mu.Lock()
+		if released && len(w.postponed)+len(w.out) == 0 {
+			w.mu.Unlock()
+			return
+		}
 		w.sending = 0
+		for _, t := range w.postponed {
+			w.sending += len(t.ops)
+		}
 		for _, q := range w.queues {
 			w.capacityFreed(q)
 		}
-		for w.collectNotes(); len(w.out) == 0 && !w.last; w.collectNotes() {
+		for w.collectNotes(); len(w.out)+len(w.due) == 0 && (!w.last || released); w.collectNotes() {
 			w.news.Wait()
 		}
-		out := w.out
-		w.out, w.sending = nil, len(out)
+		out, due := w.out, w.due[:min(len(w.due), 1)]
+		w.out, w.due = nil, w.due[len(due):]
+		w.sending += len(out)
 		w.mu.Unlock()
-		if len(out) == 0 {
+		w.tellAll(out, firstWait)
+		if len(due) > 0 {
+			w.resend(due[0])
+		} else if len(out) == 0 {
 			w.releaseRunning(w.giveUpRunning(), "1s")
-			return
+			released = true
 		}
-		actions := [nothing][]*op{note: w.resumeNotes(out), complete: make([]*op, 0, len(out))}
-		for _, o := range out {
-			actions[o.action] = append(actions[o.action], o)
-		}
-		for _, ops := range actions {
-			if len(ops) > 0 && ops[0].action == releaseUnknown {
-				w.tellUnknown(ops)
-			} else if len(ops) > 0 {
-				w.tell(ops)
-			}
+	}
+}
+
+// tellAll sends ops in the order of their actions. wait is the lock timeout.
+func (w *Worker) tellAll(out []*op, wait time.Duration) {
+	actions := [nothing][]*op{note: w.resumeNotes(out), complete: make([]*op, 0, len(out))}
+	for _, o := range out {
+		actions[o.action] = append(actions[o.action], o)
+	}
+	for _, ops := range actions {
+		if len(ops) > 0 && ops[0].action == releaseUnknown {
+			w.tellUnknown(ops, wait)
+		} else if len(ops) > 0 {
+			w.tell(ops, wait)
 		}
 	}
 }
 
 // tellUnknown releases jobs without a handler, with one call for each name. They come back one
 // millisecond apart, lest they occupy the worker.
-func (w *Worker) tellUnknown(ops []*op) {
+func (w *Worker) tellUnknown(ops []*op, wait time.Duration) {
 	byName := map[string][]*op{}
 	for _, o := range ops {
 		byName[o.job.Name] = append(byName[o.job.Name], o)
@@ -98,7 +113,7 @@ func (w *Worker) tellUnknown(ops []*op) {
 		for _, o := range some {
 			o.delay = interval(delay)
 		}
-		w.tell(some)
+		w.tell(some, wait)
 	}
 }
 
@@ -152,7 +167,7 @@ var calls = [...]struct{ sql, args string }{
 			WITH ORDINALITY x(j, t, lines, seq, cost, n)`, "lst"},
 	progress: {`SELECT n, set_config('lock_timeout', '100ms', true), jobq.progress(j, t, v::jsonb)::text
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, v, n)`, "v"},
-	complete: {`SELECT jobq._complete_many($1, $2, $3)`, "r"},
+	complete: {`SELECT jobq._complete_many($1, $2, $3, $4)`, "rw"},
 	fail: {`SELECT n, status, NULL
 		FROM jobq.fail_many($1, $2, errors => $3, retry_ins => $4::text[]::interval[],
 			retries => $5::text[]::boolean[]) WITH ORDINALITY r(j, status, n)
@@ -186,7 +201,7 @@ var calls = [...]struct{ sql, args string }{
 }
 
 // ask sends ops of one action in one call.
-func (w *Worker) ask(ops []*op) (answers map[int]answer, err error) {
+func (w *Worker) ask(ops []*op, wait time.Duration) (answers map[int]answer, err error) {
 	answers = map[int]answer{}
 	if ops[0].action == flush {
 		for _, o := range ops {
@@ -227,7 +242,12 @@ func (w *Worker) ask(ops []*op) (answers map[int]answer, err error) {
 			args = append(args, column(func(o *op) string { return map[bool]string{true: "false"}[o.final] }))
 		case 'r':
 			args = append(args, results(ops))
+		case 'w':
+			args = append(args, arg{value: strconv.AppendInt(nil, wait.Milliseconds(), 10)})
 		}
+	}
+	if ops[0].action > complete {
+		call.sql = limited(call.sql, wait)
 	}
 	err = w.results.rows(30*time.Second, call.sql, args, func(row [][]byte) {
 		if ops[0].action != complete {
@@ -275,17 +295,18 @@ func either(a, b []byte) []byte {
 }
 
 // tell sends ops of one action until the server has answered. If it refuses them because of what
-// one of them contains, it gets them in halves, until that one is alone.
-func (w *Worker) tell(ops []*op) {
-	if ops[0].action == note {
-		if ops = w.withoutHeld(ops); len(ops) == 0 {
-			return
-		}
+// one of them contains, it gets them in halves, until that one is alone. One that is locked
+// is postponed.
+func (w *Worker) tell(ops []*op, wait time.Duration) {
+	if a := ops[0].action; a == note {
+		ops = w.withoutHeld(ops)
+	} else if len(w.postponed) > 0 && a != progress && a != coolDown {
+		ops = w.withoutPostponed(ops)
 	}
-	for {
-		answers, err := w.ask(ops)
+	for len(ops) > 0 {
+		answers, err := w.ask(ops, wait)
 		state := sqlState(err)
-		locked := state == "55P03" && ops[0].action <= progress
+		locked := state == "55P03"
 		switch {
 		case err == nil:
 			w.mu.Lock()
@@ -305,8 +326,15 @@ func (w *Worker) tell(ops []*op) {
 				return
 			}
 		case len(ops) > 1:
-			w.tell(ops[:len(ops)/2])
-			w.tell(ops[len(ops)/2:])
+			if locked {
+				wait = noWait
+			}
+			w.tell(ops[:len(ops)/2], wait)
+			w.tell(ops[len(ops)/2:], wait)
+			return
+		case locked && ops[0].action > progress:
+			w.results.works()
+			w.postpone(ops[0])
 			return
 		case ops[0].action == note:
 			w.results.works()

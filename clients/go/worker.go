@@ -42,13 +42,18 @@ type Worker struct {
 	over       chan struct{}      // closed when the connections shall end
 	slots      sync.WaitGroup     // the goroutines that run handlers
 
+	// Only sendResults uses these two.
+	postponed map[leaseKey]*tries
+	patientAt time.Time // no try of a postponed op waits for a lock before then
+
 	mu            sync.Mutex
 	queues        []*queue
 	turn          int        // the queue that the next claim begins with
 	claimed       Job        // the head of the ring of all claimed jobs
 	out           []*op      // what is to be sent to the server
-	sending       int        // the length of what is being sent
-	news          *sync.Cond // out has changed, or last was set
+	due           []leaseKey // postponed leases whose pause is over
+	sending       int        // the length of what is being sent, or is postponed
+	news          *sync.Cond // out or due has changed, or last was set
 	last          bool       // no handler runs any more, so nothing comes after what is in out
 	stops         int        // how often Stop was called
 	asleep        bool       // the goroutine of claims waits for wake
@@ -101,7 +106,7 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 		url:  func(context.Context) (string, error) { return url, nil },
 		name: fmt.Sprintf("%s-%d", host, os.Getpid()), log: defaultLogger(),
 		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second, prefetch: maxPrefetch,
-		many: map[*handler]*many{}, held: map[*Job][]*op{},
+		many: map[*handler]*many{}, held: map[*Job][]*op{}, postponed: map[leaseKey]*tries{},
 		handlers: newHandlers(), unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
 		spare: make(chan *queue), limits: limits{maxJobs: math.MaxInt},

@@ -12,6 +12,7 @@
 #include "postgres.h"
 
 #include "funcapi.h"
+#include "storage/proc.h"
 #include "utils/builtins.h"
 
 #include "api/finish.h"
@@ -20,6 +21,7 @@
 #include "base/clock.h"
 #include "cache/queue_cache.h"
 #include "jobs/transition.h"
+#include "transaction/commit_wait.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_complete);
@@ -328,15 +330,31 @@ jobq_complete_many(PG_FUNCTION_ARGS)
 }
 
 /*
- * _complete_many(job_ids, tokens, results): does the same, but returns only the statuses other than
- * ok, as a JSON array of [position, status]. Returns null if there is none.
+ * _complete_many(job_ids, tokens, results, lock_timeout): does the same, but returns only the
+ * statuses other than ok, as a JSON array of [position, status]. Returns null if there is none.
+ *
+ * lock_timeout, in milliseconds, replaces the setting of that name for the call and for the commit.
  */
 Datum
 jobq_complete_many_json(PG_FUNCTION_ARGS)
 {
+	int saved = LockTimeout;
+	int timeout = arg_int32_range(fcinfo, 3, "lock_timeout", saved, 1, INT_MAX);
 	int n;
-	LeaseItem *items = complete_many(fcinfo, &n);
+	LeaseItem *items;
 	StringInfoData json;
+
+	LockTimeout = timeout;
+	PG_TRY();
+	{
+		items = complete_many(fcinfo, &n);
+	}
+	PG_FINALLY();
+	{
+		LockTimeout = saved;
+	}
+	PG_END_TRY();
+	commit_wait_limit(timeout);
 
 	initStringInfo(&json);
 	for (int i = 0; i < n; i++)

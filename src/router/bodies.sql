@@ -19,8 +19,9 @@ $body$);
 INSERT INTO body VALUES ('_complete_many', 'plpgsql', $body$
 BEGIN
 	IF jobq_router.of_one(job_ids) THEN
-		RETURN jobq_router._complete_many(jobq_router.of_first(job_ids), $1, $2, $3);
+		RETURN jobq_router._complete_many(jobq_router.of_first(job_ids), $1, $2, $3, $4);
 	END IF;
+	PERFORM set_config('lock_timeout', $4::text, true) WHERE $4 IS NOT NULL;
 	RETURN jsonb_agg(jsonb_build_array(c.i, c.status) ORDER BY c.i)
 		FROM @extschema@.complete_many($1, $2, $3) WITH ORDINALITY c(job_id, status, i)
 		WHERE c.status <> 'ok';

@@ -1,8 +1,8 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
 CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
-CREATE FUNCTION jobq_router._complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb) RETURNS text
+CREATE FUNCTION jobq_router._complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb, lock_timeout integer) RETURNS text
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._complete_many($2, $3, $4) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._complete_many($2, $3, $4, $5) x; $$;
 CREATE FUNCTION jobq_router._dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer, group_batch_each integer[]) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._dequeue_any($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
@@ -153,14 +153,15 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.undrain_worker($2) x; $$;
 CREATE FUNCTION jobq_router.unschedule(at int, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.unschedule($2) x; $$;
-CREATE FUNCTION @extschema@._complete_many(job_ids bigint[], tokens bigint[], results jsonb)
+CREATE FUNCTION @extschema@._complete_many(job_ids bigint[], tokens bigint[], results jsonb, lock_timeout integer)
 	RETURNS text
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
 	IF jobq_router.of_one(job_ids) THEN
-		RETURN jobq_router._complete_many(jobq_router.of_first(job_ids), $1, $2, $3);
+		RETURN jobq_router._complete_many(jobq_router.of_first(job_ids), $1, $2, $3, $4);
 	END IF;
+	PERFORM set_config('lock_timeout', $4::text, true) WHERE $4 IS NOT NULL;
 	RETURN jsonb_agg(jsonb_build_array(c.i, c.status) ORDER BY c.i)
 		FROM @extschema@.complete_many($1, $2, $3) WITH ORDINALITY c(job_id, status, i)
 		WHERE c.status <> 'ok';

@@ -22,8 +22,11 @@ max_attempts, the milliseconds until lease_until and until deadline, queue, grou
 steps. A line feed follows the comma between two jobs, and a tab the comma between two elements of a
 job. These characters occur nowhere else.';
 
-CREATE FUNCTION jobq._complete_many(job_ids bigint[], tokens bigint[], results jsonb)
+CREATE FUNCTION jobq._complete_many(job_ids bigint[], tokens bigint[], results jsonb,
+		lock_timeout int)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_complete_many_json';
 COMMENT ON FUNCTION jobq._complete_many IS
 'Internal: complete_many for the libraries. Returns NULL if each status is ok, and otherwise a JSON
-array with [position, status] for each other job. The first position is 1.';
+array with [position, status] for each other job. The first position is 1. Raises 55P03 if the call
+or the commit waits longer than lock_timeout milliseconds for a lock. NULL leaves that to the
+setting.';

@@ -16,6 +16,39 @@
 #include "base/guc.h"
 #include "transaction/commit_wait.h"
 
+static int limit;         /* replaces lock_timeout during this commit, unless it is 0 */
+static int replaced = -1; /* the value that it has replaced, or -1 */
+
+/*
+ * Gives the commit of this transaction a lock_timeout of its own, in milliseconds. The transaction
+ * must have called xact_call_begin(). This costs far less than SET LOCAL.
+ */
+void
+commit_wait_limit(int timeout)
+{
+	limit = timeout;
+}
+
+/* Called before the commit takes its first lock. */
+void
+commit_wait_begin(void)
+{
+	if (limit == 0)
+		return;
+	replaced = LockTimeout;
+	LockTimeout = limit;
+}
+
+/* Called when the transaction has ended, in whatever way. */
+void
+commit_wait_end(void)
+{
+	if (replaced >= 0)
+		LockTimeout = replaced;
+	replaced = -1;
+	limit = 0;
+}
+
 /* Takes a lock, or waits for the end of a transaction if tag is NULL. */
 static void
 wait_with_timeout(const LOCKTAG *tag, LOCKMODE mode, TransactionId xid)

@@ -6,6 +6,9 @@
 
 #include "storage/lock.h"
 
+extern void commit_wait_limit(int timeout);
+extern void commit_wait_begin(void);
+extern void commit_wait_end(void);
 extern void commit_lock(const LOCKTAG *tag, LOCKMODE mode);
 extern void commit_wait_for(TransactionId xid);
 

@@ -61,6 +61,15 @@ class Line:
         self.connection, self.lock, self.problem = None, threading.Lock(), None
 
     def ask(self, statement, *values):
+        """While a job is locked, the other threads get their turns."""
+        limit = "" if FAULT == "waits-for-locks" else "SET LOCAL lock_timeout = 50; "
+        while True:
+            try:
+                return self.insist(limit + statement, values)
+            except psycopg2.errors.LockNotAvailable:
+                time.sleep(0.1)
+
+    def insist(self, statement, values):
         with self.lock:
             while True:
                 try:
@@ -69,6 +78,8 @@ class Line:
                     cursor.execute(statement, values)
                     self.problem = None
                     return cursor.fetchall() if cursor.description else []
+                except psycopg2.errors.LockNotAvailable:
+                    raise
                 except (
                     psycopg2.OperationalError,
                     psycopg2.InterfaceError,
@@ -177,6 +188,9 @@ class Worker:
         if not self.gathered or not (now or waited or len(self.gathered) == self.chunk_size):
             return
         gathered, self.gathered = self.gathered, []
+        threading.Thread(target=self.work_on_chunk, args=(gathered,), daemon=True).start()
+
+    def work_on_chunk(self, gathered):
         jobs = [job for job in gathered if job.reason is None]
         say(event="chunk", size=len(jobs))
         for job in jobs:

@@ -102,7 +102,7 @@ INSERT INTO expected VALUES
 ('_enqueue_relayed', 'key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text, max_attempts int, expires_in interval, headers jsonb, timeout interval = NULL, group_lease interval = NULL, on_conflict text = NULL, unique_for interval = NULL, cost int = NULL', 'bigint', 'f', 'v'),
 ('_enqueue', 'queue text, payload text, name text', 'text', 'f', 'v'),
 ('_dequeue_any', 'queues text[], max_jobs int, lease interval, worker text, wait interval, group_batch int, groups text, max_each int[], max_bytes int, group_batch_each int[]', 'text', 'f', 'v'),
-('_complete_many', 'job_ids bigint[], tokens bigint[], results jsonb', 'text', 'f', 'v'),
+('_complete_many', 'job_ids bigint[], tokens bigint[], results jsonb, lock_timeout int', 'text', 'f', 'v'),
 ('_enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
 ('outbox_metrics', '', 'TABLE(outboxes double precision, outboxes_connected double precision, outbox_refused double precision)', 'f', 's'),
 ('redrive', 'queue text, job_ids bigint[] = ''[0:0]={0}'', max_jobs int = NULL, keep_steps boolean = true', 'bigint', 'f', 'v'),

@@ -76,7 +76,7 @@ INSERT INTO expected VALUES
 	('enqueue', 'e', $$SELECT jobq.enqueue('garden', batch => {batch}) > 0$$),
 	('_enqueue', 'e', $$SELECT jobq._enqueue('{q}', '1', NULL)::bigint > 0$$),
 	('_dequeue_any', 'c', $$SELECT jobq._dequeue_any('{{q}}', 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)$$),
-	('_complete_many', 'c', $$SELECT jobq._complete_many(ARRAY[{active}, {done}], ARRAY[{token}, {done_token}], NULL)$$),
+	('_complete_many', 'c', $$SELECT jobq._complete_many(ARRAY[{active}, {done}], ARRAY[{token}, {done_token}], NULL, NULL)$$),
 	('enqueue_many', 'e', $$SELECT status FROM jobq.enqueue_many('garden', '[1]', batch => {batch})$$),
 	('open_batch', 'e', $$SELECT jobq.open_batch('{q}') > 0$$),
 	('open_batch', 'e', $$SELECT jobq.open_batch('garden', batch => {batch}) > 0$$),

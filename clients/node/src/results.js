@@ -8,6 +8,7 @@ const json = require('./json');
 const { sleep } = require('./connection');
 const { Notes } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
+const { Postponed, Tries, limited, LOCKED, FIRST_WAIT, NO_WAIT } = require('./postponed');
 const { arrayText } = require('./database');
 const { fit, reasonOf } = require('./error-text');
 
@@ -17,7 +18,7 @@ const UNKNOWN_GAP = 1; // between the returns of jobs without a handler, lest th
 
 // These statements return the jobs that need attention as a JSON array of [position, status], or
 // NULL if there is none.
-const COMPLETE = 'SELECT jobq._complete_many($1, $2, $3)';
+const COMPLETE = 'SELECT jobq._complete_many($1, $2, $3, $4)';
 const STATUSES = 'SELECT json_agg(json_build_array(e.ord, e.status) ORDER BY e.ord)';
 const ANSWERS = 'WITH ORDINALITY AS e (job_id, status, ord)';
 const FAIL = `${STATUSES}
@@ -71,9 +72,12 @@ class Results {
 	#log;
 	#settled;
 	#notes;
-	#completed = [];
-	#failed = [];
-	#released = [];
+	#items = []; // results that have not been tried yet
+	#due = []; // postponed leases whose pause is over
+	#postponed = new Postponed((lease) => {
+		this.#due.push(lease);
+		this.#wake();
+	});
 	#progress = new Map();
 	#progressTimer = null;
 	#sending = false;
@@ -87,7 +91,7 @@ class Results {
 		this.#connection = connection;
 		this.#log = log;
 		this.#settled = settled;
-		this.#notes = new Notes((text, values) => this.#query(text, values, '55P03'), log);
+		this.#notes = new Notes((text, values) => this.#query(text, values), log);
 	}
 
 	// The work is done, so a result without a JSON form is no reason to do it again.
@@ -101,30 +105,31 @@ class Results {
 	}
 
 	complete(run, value) {
-		this.#completed.push({ run, result: this.encode(run, value) ?? 'null' });
-		this.#begin();
+		this.#add({ action: 'complete', run, result: this.encode(run, value) ?? 'null' });
 	}
 
 	fail(run, error, { retryIn = null, retry = true } = {}) {
-		this.#failed.push({ run, error, retryIn, retry });
-		this.#begin();
+		this.#add({ action: 'fail', run, error, retryIn, retry });
 	}
 
 	// coolDown has the arguments of a cool-down that comes before the release.
 	release(run, delay, reason, coolDown = null) {
 		if (coolDown?.[2] === '') run.queue.cooling++;
-		this.#released.push({ run, delay, reason, coolDown });
-		this.#begin();
+		this.#add({ action: 'release', run, delay, reason, coolDown });
 	}
 
 	// Releases a job for which the worker has no handler.
 	releaseUnknown(run, reason) {
-		this.#released.push({ run, unknown: true, reason });
-		this.#begin();
+		this.#add({ action: 'release', run, unknown: true, reason });
 	}
 
-	#begin() {
+	#add(item) {
+		this.#items.push(item);
 		this.unsent++;
+		this.#wake();
+	}
+
+	#wake() {
 		if (this.#sending) return;
 		this.#sending = true;
 		// Jobs that end in the same turn of the event loop go together.
@@ -132,26 +137,33 @@ class Results {
 	}
 
 	async #send() {
-		while (this.unsent > 0) {
-			const completed = this.#completed;
-			const failed = this.#failed;
-			const released = this.#released;
-			this.#completed = [];
-			this.#failed = [];
-			this.#released = [];
+		while (this.#items.length > 0 || this.#due.length > 0) {
+			const items = this.#items;
+			this.#items = [];
 			if (this.#progress.size > 0 || this.#notes.busy) {
-				const ended = [...completed, ...failed, ...released].map((item) => item.run);
+				const ended = items.map((item) => item.run);
 				await this.sendNotes(ended);
 				await this.#writeProgress(ended.filter((run) => this.#progress.has(run)));
 			}
-			if (completed.length > 0) await this.#complete(completed);
-			if (failed.length > 0) await this.#fail(failed);
-			if (released.length > 0) await this.#release(released);
+			await this.#tell(items, FIRST_WAIT);
+			const lease = this.#due.shift();
+			if (lease) await this.#postponed.resend(lease, (some, wait) => this.#tell(some, wait));
 		}
 		this.#sending = false;
 	}
 
-	#complete(items) {
+	// A failure or a release ends the lease of a group, so what has completed before goes first.
+	// wait is the lock timeout in milliseconds.
+	async #tell(items, wait) {
+		const [completed, failed, released] = ['complete', 'fail', 'release'].map((action) =>
+			items.filter((item) => item.action === action),
+		);
+		if (completed.length > 0) await this.#complete(completed, wait);
+		if (failed.length > 0) await this.#fail(failed, wait);
+		if (released.length > 0) await this.#release(released, wait);
+	}
+
+	#complete(items, wait) {
 		const values = (some) => [
 			some.some((item) => item.result !== 'null')
 				? `[${some.map((item) => item.result).join()}]`
@@ -163,28 +175,36 @@ class Results {
 			item.result = 'null';
 			return true;
 		};
-		return this.#report(items, COMPLETE, values, withoutResult);
+		return this.#report(items, wait, COMPLETE, values, withoutResult);
 	}
 
-	#fail(items) {
+	#fail(items, wait) {
 		const column = (some, name) => arrayText(some.map((item) => item[name]));
 		const values = (some) => ['error', 'retryIn', 'retry'].map((name) => column(some, name));
-		return this.#report(items, FAIL, values, repairFailure);
+		return this.#report(items, wait, FAIL, values, repairFailure);
 	}
 
-	async #coolDown({ run, coolDown }) {
+	// Leaves item.coolDown as it is if the cool-down has to be tried again.
+	async #coolDown(item, wait) {
+		const { run, coolDown } = item;
 		try {
-			await this.#query(COOL_DOWN, coolDown);
+			await this.#query(limited(COOL_DOWN, wait), coolDown);
 		} catch (error) {
+			if (this.#isLocked(error)) return;
 			this.#log.job('error', run, `could not begin its cool-down: ${reasonOf(error)}`);
 		}
 		if (coolDown[2] === '') run.queue.cooling--;
+		item.coolDown = null;
 	}
 
-	async #release(items) {
-		for (const item of items) if (item.coolDown) await this.#coolDown(item);
+	async #release(items, wait) {
+		for (const item of items) if (item.coolDown) await this.#coolDown(item, wait);
 		const alike = new Map();
 		for (const item of items) {
+			if (item.coolDown) {
+				this.#postponed.add(item);
+				continue;
+			}
 			const key = JSON.stringify([item.delay, item.reason, item.unknown]);
 			if (!alike.has(key)) alike.set(key, []);
 			alike.get(key).push(item);
@@ -198,8 +218,8 @@ class Results {
 		};
 		const paced = (some) => this.#pace(some);
 		for (const some of alike.values()) {
-			if (some[0].unknown) await this.#report(some, RELEASE_UNKNOWN, paced);
-			else await this.#report(some, RELEASE, values, repairRelease);
+			if (some[0].unknown) await this.#report(some, wait, RELEASE_UNKNOWN, paced);
+			else await this.#report(some, wait, RELEASE, values, repairRelease);
 		}
 	}
 
@@ -235,21 +255,33 @@ class Results {
 	// Sends one call for all items. If the server refuses it, each half is sent alone, until the
 	// culprit is found. The function repair then changes the culprit so that it can be sent again,
 	// or returns false. It can also give the culprit a function instead, which ends it otherwise.
-	async #report(items, text, values, repair = () => false) {
+	// A culprit that is locked is postponed.
+	async #report(all, wait, text, values, repair = () => false) {
+		const items = this.#postponed.without(all);
+		if (items.length === 0) return;
 		const ids = `{${items.map((item) => item.run.id).join()}}`;
 		const tokens = `{${items.map((item) => item.run.token).join()}}`;
 		let statuses = null;
 		try {
-			[[statuses]] = await this.#query(text, [ids, tokens, ...values(items)]);
+			const args = [ids, tokens, ...values(items)];
+			[[statuses]] = await (text === COMPLETE
+				? this.#query(text, [...args, wait])
+				: this.#query(limited(text, wait), args));
 		} catch (error) {
+			const locked = this.#isLocked(error);
 			if (items.length > 1 && !this.#closed) {
 				const half = items.length >> 1;
-				await this.#report(items.slice(0, half), text, values, repair);
-				await this.#report(items.slice(half), text, values, repair);
+				for (const some of [items.slice(0, half), items.slice(half)]) {
+					await this.#report(some, locked ? NO_WAIT : wait, text, values, repair);
+				}
+				return;
+			}
+			if (locked) {
+				this.#postponed.add(items[0]);
 				return;
 			}
 			if (repair(items[0], error)) {
-				await this.#report(items, text, values, repair);
+				await this.#report(items, wait, text, values, repair);
 				return;
 			}
 			if (items[0].instead) {
@@ -276,7 +308,7 @@ class Results {
 				this.#log.job('warn', item.run, 'has lost its lease, so its end does not count');
 			}
 		}
-		if (again.size > 0) await this.#report([...again], text, values, repair);
+		if (again.size > 0) await this.#report([...again], wait, text, values, repair);
 		for (const item of items) {
 			if (again.has(item)) continue;
 			this.unsent--;
@@ -284,14 +316,18 @@ class Results {
 		}
 	}
 
-	// Repeats a call until the server has answered it or refuses it. finalCode is one more SQLSTATE
-	// that counts as a refusal.
-	async #query(text, values, finalCode = null) {
+	// Whether a call has met a lock, and is to be tried again later.
+	#isLocked(error) {
+		return error.code === LOCKED && !this.#closed;
+	}
+
+	// Repeats a call until the server has answered it, refuses it, or has not got a lock in time.
+	async #query(text, values) {
 		for (;;) {
 			try {
 				return await this.#connection.query(text, values, DEADLINE);
 			} catch (error) {
-				const isFinal = refused(error) || error.code === finalCode;
+				const isFinal = refused(error) || error.code === LOCKED;
 				if (isFinal) this.#connection.problem = null; // the server has answered
 				if (isFinal || this.#closed) throw error;
 				if (!error.disconnected) await sleep(this.#connection.failed(error));
@@ -303,14 +339,21 @@ class Results {
 	async call(run, text, values) {
 		if (run.over) throw new LeaseEnded(run.reason);
 		if (this.#notes.busy) await this.sendNotes([run]);
-		try {
-			return await this.#query(text, [run.id, run.token, ...values]);
-		} catch (error) {
-			if (error.code !== 'JQ001') throw error;
-			run.over = true;
-			run.abort('lost');
-			throw new LeaseEnded('lost');
+		const send = (wait) => this.#query(limited(text, wait), [run.id, run.token, ...values]);
+		for (let tries = null; ; ) {
+			try {
+				return await (tries ? this.#postponed.retry(tries, send) : send(FIRST_WAIT));
+			} catch (error) {
+				if (error.code === 'JQ001') break;
+				if (!this.#isLocked(error)) throw error;
+			}
+			tries ??= new Tries();
+			await sleep(tries.pause);
+			if (run.over) throw new LeaseEnded(run.reason);
 		}
+		run.over = true;
+		run.abort('lost');
+		throw new LeaseEnded('lost');
 	}
 
 	// The job waits for a signal, so there is nothing to send about this attempt.
@@ -349,7 +392,7 @@ class Results {
 			if (run.over || run.ending) continue;
 			try {
 				const value = json.stringify(values[n]);
-				const call = this.#query(PROGRESS, [run.id, run.token, value], '55P03');
+				const call = this.#query(PROGRESS, [run.id, run.token, value]);
 				run.progressing = call.catch(() => {});
 				await call;
 			} catch (error) {

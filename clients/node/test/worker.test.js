@@ -500,7 +500,7 @@ test('a direct connection prepares the frequent statements, also after a break',
 	const connection = new Connection(url, 'claims', { write() {} });
 	t.after(() => connection.close());
 	const complete = (ids) =>
-		connection.query('SELECT jobq._complete_many($1, $2, $3)', [ids, '{}', null], 60000);
+		connection.query('SELECT jobq._complete_many($1, $2, $3, 1)', [ids, '{}', null], 60000);
 	for (let session = 0; session < 2; session++) {
 		await assert.rejects(complete('{'), { code: '22P02' });
 		await complete('{}');

@@ -789,7 +789,7 @@ def test_a_direct_connection_prepares_the_frequent_statements_also_after_a_break
     query = functools.partial(connection.query, timeout=60)
 
     def complete(ids):
-        query("SELECT jobq._complete_many($1, $2, $3)", ids, "{}", None)
+        query("SELECT jobq._complete_many($1, $2, $3, 1)", ids, "{}", None)
 
     for _ in range(2):
         with pytest.raises(jobq.errors.ServerError):

@@ -210,7 +210,7 @@ class _Child:
                 self._send("note", note.lines, note.cost)
 
     def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self.call("SELECT 1")
+        return self._ask("flush")
 
     def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
         return self._ask("hand over")

@@ -81,6 +81,9 @@ class _Process:
                 case ("call", number, sql, values):
                     call = run.server.call(sql, *values)
                     call.add_done_callback(functools.partial(self.answer, number))
+                case ("flush", number):
+                    call = run.server.flush(run)
+                    call.add_done_callback(functools.partial(self.answer, number))
                 case ("hand over", number):
                     call = run.server.hand_over(run)
                     call.add_done_callback(functools.partial(self.answer, number))

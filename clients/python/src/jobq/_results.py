@@ -20,6 +20,7 @@ from ._connection import Connection, Lost, Url
 from ._error_text import fit
 from ._notes import Notes, take_all
 from ._outcome import COOL_DOWN, Complete, Fail, Release
+from ._postponed import FIRST_WAIT, LOCKED, NO_WAIT, Postponed, lease_of, limited
 from ._run import Rows, Run
 from .errors import ServerError
 
@@ -27,7 +28,7 @@ log = logging.getLogger("jobq")
 
 # A statement that ends jobs returns null if all are "ok". Otherwise it returns, as JSON, the
 # position from 1 and the status of each other one.
-_COMPLETE = "SELECT jobq._complete_many($1, $2, $3)"
+_COMPLETE = "SELECT jobq._complete_many($1, $2, $3, $4)"
 _NOT_OK = (
     "SELECT json_agg(json_build_array(n, status))"
     " FROM jobq.{} WITH ORDINALITY r (job_id, status, n) WHERE status <> 'ok'"
@@ -59,6 +60,7 @@ class Call:
         self.sql = sql
         self.values = values
         self.notes_of: Run | None = None  # the answer is what this run could not send
+        self.after: Run | None = None  # the results of this run's lease go first
         self.answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()
         # Otherwise a task that is cancelled would cancel the future, which then refuses the answer.
         self.answer.set_running_or_notify_cancel()
@@ -72,11 +74,14 @@ class Results(threading.Thread):
         super().__init__(name="jobq results", daemon=True)
         self.connection = Connection(url, "results")
         self.on_end: Callable[[Sequence[Run]], None] = lambda runs: None
+        self.on_cool_down: Callable[[Sequence[Run]], None] = lambda runs: None
         self.lost = 0  # jobs whose lease ended before they did
         self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
         self.put: Callable[[Run], None] = self._inbox.put  # takes a job that has its outcome
         self._progress: dict[Run, float] = {}  # when the next value may be sent
         self._notes = Notes(self._write_notes)
+        self._postponed: Postponed[Run | Call] = Postponed()
+        self._kept: set[Run] = set()  # the runs that the current round has postponed
         self._hurry = threading.Event()
         self._unknown_due = 0.0  # when the last job without a handler comes back
         self._running: list[Run] = []  # jobs whose handlers have not stopped at the end
@@ -98,7 +103,10 @@ class Results(threading.Thread):
             self._inbox.put("news")
 
     def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self.call("SELECT 1")  # all notes go before a call
+        call = Call("SELECT 1", ())  # all notes go before a call
+        call.after = run
+        self._inbox.put(call)
+        return call.answer
 
     def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
         call = Call("", ())
@@ -112,7 +120,7 @@ class Results(threading.Thread):
         run.log(logging.WARNING, "has lost its lease, so its end does not count")
 
     def unsent(self) -> int:
-        return self._inbox.qsize()
+        return self._inbox.qsize() + self._postponed.count
 
     def close(self, running: list[Run]) -> None:
         """Ends the thread when all is sent, and these jobs are released although they still run."""
@@ -129,37 +137,46 @@ class Results(threading.Thread):
 
     def run(self) -> None:
         closing = False
-        while not closing:
-            messages = self._take()
-            runs = [run for run in messages if isinstance(run, Run)]
-            others = messages if len(runs) < len(messages) else []  # most rounds have only runs
-            closing = "end" in others
-            try:
-                if self._notes.runs:
-                    self._send_notes(runs, others)
-                self._tell(runs)
-            except Exception:
-                log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
-            self.on_end(runs)
-            for call in others:
-                if isinstance(call, Call):
-                    self._answer(call)
+        while not closing or (self._postponed.count and not self._hurry.is_set()):
+            ends = self._send(self._take(), FIRST_WAIT)
+            if self._postponed.count:
+                self._postponed.resend(self._send)
             if self._progress:
                 self._send_progress()
-        if self._running:
-            self._release_running(self._running, "1s")
+            if ends and self._running:
+                self._release_running(self._running, "1s")
+            closing |= ends
         self.connection.close()
+
+    def _send(self, messages: Sequence[Message], wait: int) -> bool:
+        """One round, with a lock timeout in milliseconds. Returns whether "end" has come."""
+        runs = [run for run in messages if isinstance(run, Run)]
+        others = messages if len(runs) < len(messages) else []  # most rounds have only runs
+        try:
+            if self._notes.runs:
+                self._send_notes(runs, others)
+            self._tell(runs, wait)
+        except Exception:
+            log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
+        self.on_end([run for run in runs if run not in self._kept] if self._kept else runs)
+        self._kept.clear()
+        for call in others:
+            if isinstance(call, Call):
+                self._answer(call, wait)
+        return "end" in others
 
     def _take(self) -> list[Message]:
         """What has come since the last call; waits if there is nothing."""
         pause = self._notes.pause() if self._notes.runs else 0.25 if self._progress else None
+        if self._postponed.count:
+            pause = min(self._postponed.pause(), 1 if pause is None else pause)
         try:
             first = self._inbox.get(timeout=pause)
         except queue.Empty:
             return []
         return [first] + [self._inbox.get() for _ in range(min(self._inbox.qsize(), 10_000))]
 
-    def _send_notes(self, ended: list[Run], messages: list[Message]) -> None:
+    def _send_notes(self, ended: list[Run], messages: Sequence[Message]) -> None:
         """A result ends the lease, and so can a call. The notes need it, so they go first."""
         if "end" in messages or any(isinstance(message, Call) for message in messages):
             self._notes.send(self._notes.runs.copy())
@@ -168,57 +185,75 @@ class Results(threading.Thread):
             self._notes.send_if_due()
 
     def _write_notes(self, sql: str, *values: str) -> None:
-        """Repeats the statement if the server is away, but not if a job is locked."""
+        self._insist(lambda: self.connection.query(sql, *values, timeout=30))
 
-        def write() -> Rows:
-            try:
-                return self.connection.query(sql, *values, timeout=30)
-            except ServerError as error:
-                error.transient &= error.sqlstate != "55P03"
-                raise
-
-        self._insist(write)
-
-    def _tell(self, runs: list[Run]) -> None:
+    def _tell(self, runs: list[Run], wait: int) -> None:
         # A failure ends the lease of a group, so what has completed before goes first.
         completed = [run for run in runs if type(run.outcome) is Complete]
         for run in completed:
             if run.latest_progress is not None:
                 self._store_progress(run)
         if completed:
-            self._deliver(completed, self._complete)
+            self._deliver(completed, self._complete, wait)
         if len(completed) == len(runs):
             return
         if failed := [run for run in runs if type(run.outcome) is Fail]:
-            self._deliver(failed, self._fail)
+            self._deliver(failed, self._fail, wait)
         released: dict[Release, list[Run]] = {}
         for run in runs:
             if type(run.outcome) is Release:
                 released.setdefault(run.outcome, []).append(run)
         for outcome, some in released.items():
             if outcome.cool_down is not None:  # first, or other workers would get the released jobs
-                self._cool_down(some[0], *outcome.cool_down, outcome.delay)
+                self._cool_down(some, outcome, wait)
         for some in released.values():
-            self._deliver(some, self._release)
+            if some[0] not in self._kept:
+                self._deliver(some, self._release, wait)
 
-    def _cool_down(self, run: Run, *values: str | None) -> None:
+    def _cool_down(self, runs: list[Run], outcome: Release, wait: int) -> None:
+        assert outcome.cool_down is not None
+        sql, values = limited(COOL_DOWN, wait), (*outcome.cool_down, outcome.delay)
         try:
-            self._insist(lambda: self.connection.query(COOL_DOWN, *values, timeout=30))
+            self._insist(lambda: self.connection.query(sql, *values, timeout=30))
         except (Lost, ServerError) as error:
-            run.log(logging.ERROR, "could not begin its cool-down: %s", error)
+            if isinstance(error, ServerError) and error.sqlstate == LOCKED:
+                for run in runs:
+                    self._postpone(run)
+                return
+            runs[0].log(logging.ERROR, "could not begin its cool-down: %s", error)
+        finally:
+            self.on_cool_down(runs)
+        for run in runs:
+            run.outcome = outcome._replace(cool_down=None)  # the release may be postponed
 
-    def _deliver(self, runs: list[Run], send: Callable[[list[Run]], Rows]) -> None:
-        """Sends results. If the server refuses their data, halves them to find the culprit."""
+    def _postpone(self, run: Run) -> None:
+        self._postponed.add(lease_of(run), run)
+        self._kept.add(run)
+
+    def _without_postponed(self, runs: list[Run]) -> list[Run]:
+        """Postpones the runs that come after postponed ones of their lease. Returns the others."""
+        for run in runs:
+            if self._postponed.has(lease_of(run)):
+                self._postpone(run)
+        return [run for run in runs if run not in self._kept]
+
+    def _deliver(self, runs: list[Run], send: Callable[[list[Run], int], Rows], wait: int) -> None:
+        """Sends results. If the server refuses them, halves them to find the culprit."""
+        if self._postponed.count and not (runs := self._without_postponed(runs)):
+            return
         try:
-            not_ok = self._insist(lambda: send(runs))[0][0]
+            not_ok = self._insist(lambda: send(runs, wait))[0][0]
         except ServerError as error:
             if self._hurry.is_set():
                 return
+            locked = error.sqlstate == LOCKED
             if len(runs) > 1:
-                self._deliver(runs[: len(runs) // 2], send)
-                self._deliver(runs[len(runs) // 2 :], send)
+                for some in runs[: len(runs) // 2], runs[len(runs) // 2 :]:
+                    self._deliver(some, send, NO_WAIT if locked else wait)
+            elif locked:
+                self._postpone(runs[0])
             else:
-                self._refused(runs[0], error)
+                self._refused(runs[0], error, wait)
             return
         except Lost:  # given up at the end of the worker; the lease will tell
             return
@@ -243,9 +278,9 @@ class Results(threading.Thread):
                     logging.ERROR, "has become a dead letter, and group %s waits", run.group_key
                 )
         if again:
-            self._deliver(again, send)
+            self._deliver(again, send, wait)
 
-    def _refused(self, run: Run, error: ServerError) -> None:
+    def _refused(self, run: Run, error: ServerError, wait: int) -> None:
         """Sends the outcome again without what the server may have objected to."""
         outcome = run.outcome
         bad_data = error.sqlstate.startswith("22")
@@ -262,47 +297,56 @@ class Results(threading.Thread):
         else:
             run.log(logging.ERROR, "has ended, but the server refuses to store that: %s", error)
             return
-        self._tell([run])
+        self._tell([run], wait)
 
     def _drop_result(self, run: Run, why: str) -> None:
         run.log(logging.ERROR, "is completed without its result: %s", why)
         run.outcome = Complete(None)
 
     def _insist(self, call: Callable[[], Rows]) -> Rows:
-        return self.connection.insist(call, lambda seconds: not self._hurry.wait(seconds))
+        """Repeats the call if the server is away, but not if a job is locked."""
+
+        def once() -> Rows:
+            try:
+                return call()
+            except ServerError as error:
+                error.transient &= error.sqlstate != LOCKED
+                raise
+
+        return self.connection.insist(once, lambda seconds: not self._hurry.wait(seconds))
 
     def _query(self, sql: str, runs: list[Run], *values: str | None) -> Rows:
         ids = "{" + ",".join([str(run.id) for run in runs]) + "}"
         tokens = "{" + ",".join([run.token for run in runs]) + "}"
         return self.connection.query(sql, ids, tokens, *values, timeout=30)
 
-    def _complete(self, runs: list[Run]) -> Rows:
+    def _complete(self, runs: list[Run], wait: int) -> Rows:
         results = [run.outcome.result for run in runs]  # type: ignore[union-attr]
         text = None
         if any(results):
             text = "[" + ",".join([result or "null" for result in results]) + "]"
-        return self._query(_COMPLETE, runs, text)
+        return self._query(_COMPLETE, runs, text, str(wait))
 
-    def _fail(self, runs: list[Run]) -> Rows:
+    def _fail(self, runs: list[Run], wait: int) -> Rows:
         outcomes = [run.outcome for run in runs if type(run.outcome) is Fail]
         return self._query(
-            _FAIL,
+            limited(_FAIL, wait),
             runs,
             _text.array(outcome.error for outcome in outcomes),
             _text.array(outcome.retry_in for outcome in outcomes),
             _text.array(outcome.retry for outcome in outcomes),
         )
 
-    def _release(self, runs: list[Run]) -> Rows:
+    def _release(self, runs: list[Run], wait: int) -> Rows:
         outcome = runs[0].outcome
         assert type(outcome) is Release
         if not outcome.unknown:
-            return self._query(_RELEASE, runs, outcome.delay, outcome.reason)
+            return self._query(limited(_RELEASE, wait), runs, outcome.delay, outcome.reason)
         now = time.monotonic()
         self._unknown_due = max(self._unknown_due, now) + len(runs) * UNKNOWN_GAP
         delay = f"{self._unknown_due - now:.3f} s"
         youngest = str(max(run.id for run in runs))
-        return self._query(_RELEASE_UNKNOWN, runs, delay, outcome.reason, youngest)
+        return self._query(limited(_RELEASE_UNKNOWN, wait), runs, delay, outcome.reason, youngest)
 
     def _release_running(self, runs: list[Run], lock_timeout: str) -> None:
         """Releases jobs whose handlers do not stop, so that the end of the worker is no crash.
@@ -321,17 +365,24 @@ class Results(threading.Thread):
             else:
                 log.error("%d jobs are left to their leases: %s", len(runs), error)
 
-    def _answer(self, call: Call) -> None:
+    def _answer(self, call: Call, wait: int) -> None:
         if (run := call.notes_of) is not None:
             if run.latest_progress is not None:
                 self._store_progress(run)
             run.handed_over = True
             call.answer.set_result(take_all(run))
             return
+        if call.after is not None and self._postponed.has(lease := lease_of(call.after)):
+            self._postponed.add(lease, call)
+            return
+        sql = limited(call.sql, wait)
         try:
-            rows = self._insist(lambda: self.connection.query(call.sql, *call.values, timeout=30))
+            rows = self._insist(lambda: self.connection.query(sql, *call.values, timeout=30))
         except Exception as error:
-            call.answer.set_exception(error)
+            if isinstance(error, ServerError) and error.sqlstate == LOCKED:
+                self._postponed.add(call, call)
+            else:
+                call.answer.set_exception(error)
         else:
             call.answer.set_result(rows)
 

@@ -46,7 +46,7 @@ class Server(Protocol):
         """The run has new lines or a new cost."""
 
     def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        """Is done when the server has the lines and the cost."""
+        """Is done when the server has the lines, the cost, and earlier results of the lease."""
 
     def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
         """Like `flush`, but returns what a lock on the job keeps back: see `_notes.take_all`.

@@ -221,8 +221,8 @@ def _kept_open(db: Any) -> Iterator[None]:
 def _in_transaction(run: Run) -> Outcome:
     definition = run.definition
     assert definition.tx is not None
-    if run.follows:  # the result of the job before comes first, and calls go behind results
-        run.server.call("SELECT 1").result()
+    if run.follows:  # the result of the job before comes first
+        run.server.flush(run).result()
     for tries in range(4):
         own, value = Transaction(run), None
         try:
@@ -247,7 +247,7 @@ async def _in_transaction_async(run: Run) -> Outcome:
     definition = run.definition
     assert definition.tx is not None
     if run.follows:
-        await asyncio.wrap_future(run.server.call("SELECT 1"))
+        await asyncio.wrap_future(run.server.flush(run))
     for tries in range(4):
         own, value = Transaction(run), None
         try:

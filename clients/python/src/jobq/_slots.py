@@ -369,8 +369,12 @@ class Slots:
         return follower
 
     def forget(self, runs: Sequence[Run]) -> None:
-        """The server knows how these jobs have ended, and of their cool-downs."""
+        """The server knows how these jobs have ended."""
         self.claimed.difference_update(runs)
+        self.cooled(runs)
+
+    def cooled(self, runs: Sequence[Run]) -> None:
+        """The cool-downs of these jobs no longer keep the worker from claiming."""
         for run in runs:
             if run.worker_queue.cooling and run in run.worker_queue.cooling:
                 run.worker_queue.cooling.remove(run)

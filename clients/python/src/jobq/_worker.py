@@ -131,6 +131,7 @@ class Worker:
             found = self._processes.stand_ins
             self._slots.limit, self._slots.in_thread = processes, self._processes.run
         self._results.on_end = self._slots.forget
+        self._results.on_cool_down = self._slots.cooled
         for one in found.values():
             if one.many is not None and one.queue in self._slots.queues:
                 self._slots.queues[one.queue].chunk_size = one.many.size
