@@ -386,9 +386,9 @@ finish_list(const FinishCall *call, LeaseItem *items, int n)
 	JobTables r;
 	Snapshot snapshot;
 
-	step_write_noted_progress();
 	lease_acquire(&list, items, n,
 				  call->function == FINISH_COMPLETE ? LEASE_USE_COMPLETE : LEASE_USE_END);
+	step_write_noted_progress();
 	DEBUG_POINT("finish-leased");
 	snapshot = store_snapshot();
 	transition_begin(&r);

@@ -114,7 +114,7 @@ typedef struct Owners
 	bool only_writer; /* it has more than a key-share lock on the lease, and no other has any */
 } Owners;
 
-/* leases is NULL for a job without a group. */
+/* Looks at the rows of a job and of its lease. leases is NULL for a job without a group. */
 static Owners
 find_owners(StoreTable *job, StoreTable *leases, const Lease *lease, int position)
 {
@@ -148,6 +148,28 @@ find_owners(StoreTable *job, StoreTable *leases, const Lease *lease, int positio
 	return owners;
 }
 
+/*
+ * Does what lock_job() does without waiting, but only if no other transaction is changing the job
+ * or the lease of its group. Sets *owners.
+ */
+static TM_Result
+try_lock_job(const Lease *lease, int position, LeaseLock lock, int32 *cost, Owners *owners)
+{
+	StoreTable *job = store_open(TABLE_JOB);
+	StoreTable *leases = lease->group_id > 0 ? store_open(TABLE_LEASE) : NULL;
+	int64 guard = leases ? lease->token : lease->job_ids[position];
+	TM_Result result = TM_WouldBlock;
+
+	store_guard(leases ? leases : job, guard);
+	*owners = find_owners(job, leases, lease, position);
+	if (!TransactionIdIsValid(owners->of_job) && !TransactionIdIsValid(owners->of_lease))
+		result = lock_job(lease, position, lock, false, cost);
+	store_unguard(leases ? leases : job, guard);
+	store_close(leases);
+	store_close(job);
+	return result;
+}
+
 /* Returns the transaction whose turn comes before that of this one, or InvalidTransactionId. */
 static TransactionId
 comes_first(const Owners *owners)
@@ -173,26 +195,14 @@ comes_first(const Owners *owners)
 static bool
 lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, bool may_pass, int32 *cost)
 {
-	StoreTable *job;
-	StoreTable *leases;
-	int64 guard = lease->group_id > 0 ? lease->token : lease->job_ids[position];
-	TM_Result result = TM_WouldBlock;
+	TM_Result result;
 	Owners owners;
 
 	if (!IsTransactionBlock() && lock != LEASE_KEY_SHARE && lease->group_id == 0)
 		return lock_job(lease, position, lock, true, cost) == TM_Ok;
-	job = store_open(TABLE_JOB);
-	leases = lease->group_id > 0 ? store_open(TABLE_LEASE) : NULL;
 	do
-	{
-		store_guard(leases ? leases : job, guard);
-		owners = find_owners(job, leases, lease, position);
-		if (!TransactionIdIsValid(owners.of_job) && !TransactionIdIsValid(owners.of_lease))
-			result = lock_job(lease, position, lock, false, cost);
-		store_unguard(leases ? leases : job, guard);
-	} while (store_wait_for(comes_first(&owners)));
-	store_close(leases);
-	store_close(job);
+		result = try_lock_job(lease, position, lock, cost, &owners);
+	while (store_wait_for(comes_first(&owners)));
 	if (may_pass && owners.only_writer)
 		lock = LEASE_KEY_SHARE;
 	if (result == TM_WouldBlock)
@@ -304,6 +314,8 @@ step_write_progress(QueueInfo *queue, const Lease *lease, int position, const Js
 		result = lock_job_in_turn(lease, position, LEASE_NO_KEY, true, NULL) ? TM_Ok : TM_Deleted;
 	else if (noted_progress != NIL)
 		result = TM_WouldBlock; /* The jobs must be locked in the order of the calls. */
+	else if (lease->group_id > 0)
+		result = try_lock_job(lease, position, LEASE_NO_KEY, NULL, &(Owners){0});
 	else
 		result = lock_job(lease, position, LEASE_NO_KEY, false, NULL);
 	set_noted_progress(lease, position, result == TM_WouldBlock ? value : NULL);

@@ -140,6 +140,7 @@ permutation grouped take begin1 step1 later2 beat2 complete1 commit1 back2 resul
 permutation both take begin2 extend2 begin1 replace1 complete1 log2 commit2 commit1 lines result
 permutation both take begin2 extend2 begin1 replace1 log1 log2 commit2 complete1 commit1 lines result
 permutation grouped take begin2 extend2 block1 log2 commit2 lines result
+permutation grouped take begin2 extend2 finish1 log2 progress2 commit2 lines result
 
 # A producer cancels two jobs beside a heartbeat that has both leases, and waits for the first job.
 permutation keyed timed take begin2 cancel2 begin1 beat1 log1 next2 commit2 commit1 result
