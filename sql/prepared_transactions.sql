@@ -47,6 +47,17 @@ CALL becomes_true($$SELECT state = 'ready' FROM jobq.job(id('free'))$$);
 CALL becomes_true($$SELECT exact FROM jobq.queues WHERE queue = 'work'$$);
 SELECT take('work', 2, wait => '30 s'), done('g1'), done('free');
 
+-- Running claims would not learn of a new limit or a pause at COMMIT PREPARED.
+BEGIN;
+SELECT jobq.alter_queue('work', concurrency => 1);
+PREPARE TRANSACTION 'regress_jobq_limits';
+BEGIN;
+SELECT jobq.pause_queue('work');
+PREPARE TRANSACTION 'regress_jobq_limits';
+BEGIN;
+SELECT jobq.cool_down('work', '1 h');
+PREPARE TRANSACTION 'regress_jobq_limits';
+
 -- A batch can be opened in a prepared transaction.
 BEGIN;
 SELECT jobq.open_batch('work', '"batch"') > 0 AS job;

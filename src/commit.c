@@ -17,7 +17,6 @@
 
 #include "access/xact.h"
 
-#include "admin/queues.h"
 #include "background/handler_run.h"
 #include "base/background_worker.h"
 #include "cache/installation.h"
@@ -59,7 +58,6 @@ write_what_follows(bool prepare)
 	}
 	commit_wait_begin();
 	step_write_noted_progress(); /* It locks jobs, and they come before queues. */
-	queues_before_commit();
 	queue_drop_hold_off(prepare);
 	dependency_resolve(prepare, false);
 	outcome_keep_for_waiters(prepare);
@@ -102,7 +100,6 @@ forget_notes(void)
 	dependency_forget();
 	group_note_forget_all();
 	note_list_empty(&rate_notes);
-	note_list_empty(&changed_queues);
 	executor_slot_allow_starts();
 	test_clock_end_local();
 	xact_closed = false;
@@ -178,7 +175,6 @@ subxact_callback(SubXactEvent event, SubTransactionId subid, SubTransactionId pa
 	event_end_subxact(subid, parent, committed);
 	note_list_end_subxact(&dependency_notes, subid, parent, committed);
 	note_list_end_subxact(&rate_notes, subid, parent, committed);
-	note_list_end_subxact(&changed_queues, subid, parent, committed);
 	group_note_end_subxact(subid, parent, committed);
 }
 

@@ -38,8 +38,8 @@
 #include "cache/privileges.h"
 #include "cache/spi.h"
 #include "jobs/cool_down.h"
-#include "jobs/group_backlog.h"
 #include "jobs/group_lock.h"
+#include "jobs/group_recheck.h"
 #include "jobs/rate.h"
 #include "transaction/xact.h"
 
@@ -47,14 +47,6 @@
 #define LOCK_NAME 1
 
 #define MAX_PAUSE_REASON 1000 /* bytes */
-
-typedef struct ChangedQueue
-{
-	SubTransactionId subid;
-	int32 id;
-} ChangedQueue;
-
-NoteList changed_queues = {NULL, sizeof(ChangedQueue), 0, 0};
 
 /* If two names have the same hash, their transactions only wait for each other. */
 static uint32
@@ -321,51 +313,6 @@ check_group_kind(const QueueSettings *settings, int32 id)
 				 errhint("Wait until they have ended, or create another queue.")));
 }
 
-/* Has the commit settle the groups that wait for their rate, or that are full or big. */
-static void
-recheck_groups(QueueInfo *queue)
-{
-	static SpiStatement affected_groups = {
-		.sql = "SELECT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2"
-			   " UNION SELECT g.group_key FROM jobq.job_group g"
-			   " JOIN jobq.group_use u ON u.group_id = g.id"
-			   " WHERE g.queue_id = $1 AND u.heads IS NOT NULL AND (u.parked"
-			   " OR g.id IN (SELECT group_id FROM jobq.lease WHERE queue_id = $1))"
-			   " UNION SELECT g.group_key FROM jobq.ready r"
-			   " JOIN jobq.job_group g ON g.id = r.group_id WHERE r.queue_id = $1 AND r.lane = $3",
-		.result = SPI_OK_SELECT,
-		.nargs = 3,
-		.argtypes = {INT4OID, TIMESTAMPTZOID, INT2OID}};
-	int64 gap =
-		queue->group_rate_limit > 0 ? queue->group_rate_interval / queue->group_rate_limit : 0;
-	Datum values[] = {Int32GetDatum(queue->id),
-					  TimestampTzGetDatum(timestamp_add(clock_now(), gap)),
-					  Int16GetDatum(LANE_BULK)};
-	SpiScope scope;
-	bool isnull;
-
-	spi_begin(&scope);
-	for (uint64 i = spi_run(&affected_groups, values, NULL); i > 0; i--)
-		backlog_recheck(queue, DatumGetTextPP(spi_value(i - 1, 1, &isnull)));
-	spi_end(&scope);
-}
-
-/*
- * Called before a commit, and before group_commit(). Until now, workers have started jobs by the
- * old settings of the queues that this transaction has changed.
- */
-void
-queues_before_commit(void)
-{
-	for (int i = 0; i < changed_queues.n; i++)
-	{
-		QueueInfo *queue = queue_by_id(((ChangedQueue *) changed_queues.items)[i].id);
-
-		if (queue)
-			recheck_groups(queue);
-	}
-}
-
 /*
  * Makes the commit apply the new settings of a queue to what waits already. Call this after
  * write_queue() and spi_end().
@@ -393,9 +340,7 @@ apply_change(const text *name)
 			xact_wake_all(other);
 	}
 	spi_end(&scope);
-	recheck_groups(queue); /* for a test, which does not commit */
-	*(ChangedQueue *) note_list_add(&changed_queues) =
-		(ChangedQueue){GetCurrentSubTransactionId(), queue->id};
+	group_recheck_all(queue);
 }
 
 /* Returns the privileges of which a role needs one to change these settings of a queue. */
@@ -588,6 +533,17 @@ changes_limits(const QueueSettings *a, const QueueSettings *b)
 	return !queue_settings_agree(a, b, SETTING_LIMIT_NAME);
 }
 
+/* Returns true if the groups can have a limit by the settings a, which b changes. */
+static bool
+changes_group_limits(const QueueSettings *a, const QueueSettings *b)
+{
+	return (!a->isnull[SETTING_GROUP_CONCURRENCY] &&
+			!queue_settings_agree(a, b, SETTING_GROUP_CONCURRENCY)) ||
+		   (!a->isnull[SETTING_GROUP_RATE_LIMIT] &&
+			!queue_settings_agree(a, b, SETTING_GROUP_RATE_LIMIT)) ||
+		   !queue_settings_agree(a, b, SETTING_GROUP_RATE_INTERVAL);
+}
+
 static bool
 has_any(const QueueSettings *given)
 {
@@ -629,6 +585,9 @@ change_queue(const text *name, const QueueSettings *given, const text *dead_lett
 	confirm_backoff_function(given, id, owner);
 	spi_end(&scope);
 	apply_change(name);
+	xact_changed_limits();
+	if (changes_group_limits(&before, &settings))
+		group_recheck_after_commit(queue_by_name(name));
 }
 
 /*
@@ -900,6 +859,7 @@ set_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 	else
 		pause_forget(id, NULL);
 	spi_end(&scope);
+	xact_changed_limits();
 	if (!paused)
 	{
 		cool_down_end(queue_by_name(name), NULL);

@@ -8,11 +8,6 @@
 
 #include "storage/lockdefs.h"
 
-#include "transaction/note_list.h"
-
-extern NoteList changed_queues; /* for queues_before_commit() */
-
-extern void queues_before_commit(void);
 extern void queue_lock_name(const text *name, LOCKMODE mode);
 extern void queue_lock_with_grants(const text *name);
 extern int32 queue_id_by_name(const text *name);

@@ -19,6 +19,8 @@
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
 
 #include "jobs/cancel.h"
 #include "jobs/dependency.h"
@@ -61,6 +63,28 @@ mark_in_row(JobTables *tables, TupleTableSlot *job, bool wait)
 }
 
 /*
+ * Waits for a transaction that has the lease but not the job, and returns true if it has ended. A
+ * heartbeat is over long before the handler. But it may be waiting for this transaction, so this
+ * gives up after deadlock_timeout.
+ */
+static bool
+outwait_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Lease *lease)
+{
+	TransactionId owner = store_blocker(leases, &lease->tid, LEASE_NO_KEY);
+
+	if (!TransactionIdIsValid(owner))
+		return store_can_lock(jobs, &job->tts_tid, LEASE_KEY_SHARE);
+	if (owner == store_blocker(jobs, &job->tts_tid, LEASE_NO_KEY))
+		return false;
+	for (int i = 0; i < DeadlockTimeout && TransactionIdIsInProgress(owner); i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		pg_usleep(1000);
+	}
+	return !TransactionIdIsInProgress(owner);
+}
+
+/*
  * Cancels the job at a position of a lease. The worker learns of it at its next extend(). If a
  * handler runs the job, the commit interrupts it. One snapshot has shown the lease and the job's
  * row.
@@ -87,6 +111,8 @@ cancel_active(JobTables *tables, StoreTable *leases, Lease *lease, int position,
 	{
 		/* The handler itself may have the lock, for example because of extend(). */
 		executor_slot_cancel(MyDatabaseId, id);
+		if (!has_key && outwait_heartbeat(tables->job, job, leases, lease))
+			return false;
 		result = mark_in_row(tables, job, true);
 	}
 	if (result != TM_Ok)

@@ -83,6 +83,7 @@ cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
 			(void) spi_run(&insert, values, NULL);
 	}
 	spi_end(&scope);
+	xact_changed_limits();
 	if (key == NULL)
 		return;
 	backlog_recheck(queue, key);

@@ -18,6 +18,7 @@
 #include "base/clock.h"
 #include "jobs/due_ticket.h"
 #include "jobs/group_backlog.h"
+#include "jobs/group_recheck.h"
 #include "jobs/transition.h"
 #include "store/ids_and_tokens.h"
 #include "transaction/xact.h"
@@ -85,6 +86,11 @@ defer_groups(QueueInfo *queue, Ticket *tickets, int n)
 		if (ticket->group_id == 0 && !ticket->joins)
 		{
 			tickets[kept++] = *ticket;
+			continue;
+		}
+		if (ticket->group_id == ALL_GROUPS)
+		{
+			group_recheck_receipt(queue, ticket);
 			continue;
 		}
 		if (snapshot == NULL)

@@ -128,7 +128,7 @@ group_free_at(GroupTables *t, QueueInfo *queue, const text *key, const GroupSett
 
 /*
  * Lowers the time that group_rate_free() returns, if a new rate would demand less for the group's
- * last job, counted from now. The caller has locked the group.
+ * last job, counted from now. A settlement of the group must follow.
  *
  * If a worker starts a job of the group at this moment, its start still counts: it notes a later
  * time in a row of its own, and the latest row decides.

@@ -114,6 +114,12 @@ typedef struct Owners
 	bool only_writer; /* it has more than a key-share lock on the lease, and no other has any */
 } Owners;
 
+static bool
+has_other_owner(const Owners *owners)
+{
+	return TransactionIdIsValid(owners->of_job) || TransactionIdIsValid(owners->of_lease);
+}
+
 /* Looks at the rows of a job and of its lease. leases is NULL for a job without a group. */
 static Owners
 find_owners(StoreTable *job, StoreTable *leases, const Lease *lease, int position)
@@ -162,7 +168,7 @@ try_lock_job(const Lease *lease, int position, LeaseLock lock, int32 *cost, Owne
 
 	store_guard(leases ? leases : job, guard);
 	*owners = find_owners(job, leases, lease, position);
-	if (!TransactionIdIsValid(owners->of_job) && !TransactionIdIsValid(owners->of_lease))
+	if (!has_other_owner(owners))
 		result = lock_job(lease, position, lock, false, cost);
 	store_unguard(leases ? leases : job, guard);
 	store_close(leases);
@@ -197,12 +203,17 @@ lock_job_in_turn(const Lease *lease, int position, LeaseLock lock, bool may_pass
 {
 	TM_Result result;
 	Owners owners;
+	bool overtaken;
 
 	if (!IsTransactionBlock() && lock != LEASE_KEY_SHARE && lease->group_id == 0)
 		return lock_job(lease, position, lock, true, cost) == TM_Ok;
 	do
+	{
+		CHECK_FOR_INTERRUPTS();
 		result = try_lock_job(lease, position, lock, cost, &owners);
-	while (store_wait_for(comes_first(&owners)));
+		/* A producer takes no guard, so it can have locked the job just after the look. */
+		overtaken = result == TM_WouldBlock && lock == LEASE_NO_KEY && !has_other_owner(&owners);
+	} while (overtaken || store_wait_for(comes_first(&owners)));
 	if (may_pass && owners.only_writer)
 		lock = LEASE_KEY_SHARE;
 	if (result == TM_WouldBlock)

@@ -213,7 +213,8 @@ of the group). infinity: the job is pending. group_id 0: the job joins the backl
 it is due. suspended: the job waits for a signal, and visible_at is the end of this wait, or the
 year 9999 if it has none. With infinity, the job has called await(). NULL means false. leases: as in
 jobq.ready. A row with a group_id and another job_id is no ticket, but a receipt: so many leases of
-this parallel group have ended. A receipt without leases only has the scheduler look at the group.';
+this parallel group have ended. A receipt without leases only has the scheduler look at the group.
+The highest group_id stands for all groups of the queue.';
 
 CREATE TABLE jobq.lease (
 	token         bigint NOT NULL,

@@ -91,6 +91,7 @@ bool xact_is_test = false;
 static DbSlot *db = NULL;
 
 static bool dequeued = false;         /* the transaction has taken a job */
+static bool changed_limits = false;   /* see xact_changed_limits() */
 static Oid register_ext = InvalidOid; /* set by xact_register_database() */
 
 /*
@@ -639,7 +640,7 @@ forget_all(void)
 	xact_used = false;
 	used_ext = InvalidOid;
 	tell_scheduler_forget();
-	dequeued = false;
+	dequeued = changed_limits = false;
 	register_ext = InvalidOid;
 }
 
@@ -649,6 +650,7 @@ forget_all(void)
  * - after drop_queue(), because commits into the queue wait only until PREPARE TRANSACTION
  * - after a change of a schedule, because no process would wake the scheduler
  * - after drain_worker() or undrain_worker(), because no process would inform the other sessions
+ * - after xact_changed_limits(), because running claims would not learn of the change
  */
 void
 xact_check_prepare(void)
@@ -666,6 +668,17 @@ xact_check_prepare(void)
 	if (wake_has_drain())
 		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
 						errmsg("cannot PREPARE a transaction that has drained a worker")));
+	if (changed_limits)
+		ereport(ERROR, (errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+						errmsg("cannot PREPARE a transaction that has changed a queue"),
+						errhint("Commit settings, pauses and cool-downs in one phase.")));
+}
+
+/* Notes that the transaction has changed what the claims of an existing queue may take. */
+void
+xact_changed_limits(void)
+{
+	changed_limits = true;
 }
 
 /*

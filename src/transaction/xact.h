@@ -31,6 +31,7 @@ extern void xact_check_open(void);
 
 /* Called by src/commit.c at the end of a transaction or subtransaction. */
 extern bool xact_dropped_extension(void);
+extern void xact_changed_limits(void);
 extern void xact_check_prepare(void);
 extern void xact_prepared(void);
 extern void xact_committed(void);

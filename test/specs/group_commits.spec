@@ -32,6 +32,7 @@ step slow_many { SELECT count(jobq.enqueue('q', group_key => 'm' || n, priority 
 step reshape   { BEGIN; SELECT jobq.alter_queue('q', group_concurrency => 2); }
 step unpause   { BEGIN; SELECT jobq.resume_group('q', 'a'); }
 step widen     { BEGIN; SELECT jobq.alter_queue('q', group_concurrency => 10); }
+step hurry     { BEGIN; SELECT jobq.alter_queue('q', group_rate_limit => 1000000); }
 step keep      { RESET jobq.debug_point; COMMIT; }
 step undo      { ROLLBACK; }
 step aborted   { RESET jobq.debug_point; }
@@ -45,6 +46,7 @@ step late_undo { ROLLBACK; }
 session quick
 step parallel  { SELECT jobq.alter_queue('q', group_concurrency => 10); }
 step narrow    { SELECT jobq.alter_queue('q', group_concurrency => 1); }
+step throttle  { SELECT jobq.alter_queue('q', group_rate_limit => 1, group_rate_interval => '1 h'); }
 step lazy      { SELECT put('a1', 2000); }
 step swap      { SELECT jobq.cancel(min(id)), put('a5') FROM jobq.job; }
 step a1        { SELECT put('a1'); }
@@ -154,8 +156,9 @@ permutation hold slow_many locks a1 take done go verify
 permutation a1 take pause unpause expire parked late keep late_undo wait verify
 permutation a1 pause unpause cancel undo rested groups verify
 
-# The commit of alter_queue also reaches a group that has become full since the call.
+# alter_queue also reaches a group that has met its old limit between the call and the commit.
 permutation narrow a1 a4 widen single keep single verify
+permutation throttle a1 a4 hurry take done keep wait verify
 
 # A group gets the priority of its new first job.
 permutation lazy rush cancel groups verify

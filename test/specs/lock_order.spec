@@ -63,6 +63,8 @@ step commit2   { COMMIT; }
 session operator
 step drop      { SELECT jobq.drop_queue('q', force => true); }
 step extend3   { SELECT s.status FROM hand, jobq.extend_many(ARRAY[(SELECT max(id) FROM jobq.job)], ARRAY[token]) s; }
+step patient3  { SET deadlock_timeout = '1 min'; }
+step cancel3   { SELECT jobq.cancel(job_id) FROM hand; }
 step release3  { SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARRAY[token]) s; }
 step expire3   { SELECT jobq.end_leases(''); }
 step deadline  { SELECT jobq.test_clock('190 min') > now() AS later; }
@@ -144,3 +146,6 @@ permutation grouped take begin2 extend2 finish1 log2 progress2 commit2 lines res
 
 # A producer cancels two jobs beside a heartbeat that has both leases, and waits for the first job.
 permutation keyed timed take begin2 cancel2 begin1 beat1 log1 next2 commit2 commit1 result
+
+# A cancel that meets a heartbeat waits for that, and not for the handler.
+permutation plain take begin1 step1 begin2 extend2 patient3 cancel3(*) commit2 extend3 commit1 result

@@ -1,0 +1,17 @@
+/* group_recheck.h: applies new settings of a queue to the groups that wait by the old ones */
+#ifndef JOBQ_GROUP_RECHECK_H
+#define JOBQ_GROUP_RECHECK_H
+
+#include "jobq.h"
+
+#include "cache/queue_cache.h"
+#include "store/store.h"
+
+/* The group_id of a receipt that is about all groups of its queue. */
+#define ALL_GROUPS PG_INT64_MAX
+
+extern void group_recheck_all(QueueInfo *queue);
+extern void group_recheck_after_commit(QueueInfo *queue);
+extern void group_recheck_receipt(QueueInfo *queue, const Ticket *receipt);
+
+#endif
