@@ -232,6 +232,7 @@ read_deliveries(Tuplestorestate *store, QueueInfo *queue, int64 lease, int n)
 static int
 claim_jobs(QueueSlot *slot, Delivery **deliveries)
 {
+	static bool may_run = false; /* A later stop_handlers() asks this process to leave. */
 	InstallationLock lock = begin("claim jobs");
 	ClaimRequest request;
 	Tuplestorestate *store;
@@ -255,7 +256,8 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 	request.db = call_check("executor", CALL_TAKES);
 	request.queue = queue_by_id(slot->queue_id);
 	/* The scheduler may not have read the latest change of the handlers yet. */
-	if (request.queue == NULL || handler_count(request.queue) == 0 ||
+	may_run = may_run || !handlers_stopped();
+	if (!may_run || request.queue == NULL || handler_count(request.queue) == 0 ||
 		handler_any(request.queue, handler_is_unconfirmed))
 	{
 		commit();

@@ -276,3 +276,13 @@ handler_function(const Handler *handler, Oid role)
 				 errhint("Create the function, or choose another one with jobq.set_handler().")));
 	return handler_check(oid, role, handler->signature);
 }
+
+/* Returns true if stop_handlers() has stopped the handlers of this database. Is not cached. */
+bool
+handlers_stopped(void)
+{
+	static SpiStatement statement = {.sql = "SELECT FROM jobq.handlers_stopped",
+									 .result = SPI_OK_SELECT};
+
+	return spi_run_alone(&statement, NULL, NULL) > 0;
+}

@@ -35,5 +35,6 @@ extern bool handler_is_unconfirmed(const Handler *handler);
 extern HandlerFunction handler_function(const Handler *handler, Oid role);
 extern HandlerFunction handler_check(Oid oid, Oid role, const char *signature);
 extern Oid handler_delivery_type(void);
+extern bool handlers_stopped(void);
 
 #endif

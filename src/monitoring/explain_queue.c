@@ -193,16 +193,6 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 	}
 }
 
-/* Returns true if stop_handlers() has stopped the handlers of this database. */
-static bool
-handlers_stopped(void)
-{
-	static SpiStatement statement = {.sql = "SELECT FROM jobq.handlers_stopped",
-									 .result = SPI_OK_SELECT};
-
-	return spi_run_alone(&statement, NULL, NULL) > 0;
-}
-
 /* If the queue has handlers, explains why no executor runs them. */
 void
 explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)

@@ -445,6 +445,19 @@ subtest 'jobs taken together' => sub {
 	sql(q{SELECT jobq.unblock_group('batch', 'g', 'skip')});
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'they run when it continues');
 	is(sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}), '2 3 4 5 6 7 8 9 10', 'in order');
+
+	# The launcher starts an executor as long as the scheduler has not learnt of a stop.
+	my $asleep = q{FROM pg_stat_activity WHERE state = 'idle' AND wait_event_type = 'Extension' AND backend_type};
+	my $scheduler;
+	poll_until('the scheduler sleeps', sub { $scheduler = sql("SELECT pid $asleep = 'jobq scheduler' AND datname = current_database()") });
+	kill 'STOP', $scheduler;
+	becomes($stopped, 'stop() beside a scheduler that is late');
+	my $id = sql(q{SELECT jobq.enqueue('batch')});
+	becomes("SELECT EXISTS (SELECT $asleep = 'jobq executor')", 'an executor starts');
+	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'but runs no job');
+	kill 'CONT', $scheduler;
+	sql('SELECT jobq.start_handlers()');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'until start()');
 	verify_ok($node);
 };
 
