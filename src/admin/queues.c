@@ -541,7 +541,9 @@ changes_group_limits(const QueueSettings *a, const QueueSettings *b)
 			!queue_settings_agree(a, b, SETTING_GROUP_CONCURRENCY)) ||
 		   (!a->isnull[SETTING_GROUP_RATE_LIMIT] &&
 			!queue_settings_agree(a, b, SETTING_GROUP_RATE_LIMIT)) ||
-		   !queue_settings_agree(a, b, SETTING_GROUP_RATE_INTERVAL);
+		   !queue_settings_agree(a, b, SETTING_GROUP_RATE_INTERVAL) ||
+		   (!a->isnull[SETTING_ISOLATE_ABOVE] &&
+			!queue_settings_agree(a, b, SETTING_ISOLATE_ABOVE));
 }
 
 static bool

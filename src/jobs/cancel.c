@@ -65,18 +65,19 @@ mark_in_row(JobTables *tables, TupleTableSlot *job, bool wait)
 /*
  * Waits for a transaction that has the lease but not the job, and returns true if it has ended. A
  * heartbeat is over long before the handler. But it may be waiting for this transaction, so this
- * gives up after deadlock_timeout.
+ * gives up after deadlock_timeout or lock_timeout.
  */
 static bool
 outwait_heartbeat(StoreTable *jobs, TupleTableSlot *job, StoreTable *leases, Lease *lease)
 {
 	TransactionId owner = store_blocker(leases, &lease->tid, LEASE_NO_KEY);
+	int patience = LockTimeout > 0 ? Min(LockTimeout, DeadlockTimeout) : DeadlockTimeout;
 
 	if (!TransactionIdIsValid(owner))
 		return store_can_lock(jobs, &job->tts_tid, LEASE_KEY_SHARE);
 	if (owner == store_blocker(jobs, &job->tts_tid, LEASE_NO_KEY))
 		return false;
-	for (int i = 0; i < DeadlockTimeout && TransactionIdIsInProgress(owner); i++)
+	for (int i = 0; i < patience && TransactionIdIsInProgress(owner); i++)
 	{
 		CHECK_FOR_INTERRUPTS();
 		pg_usleep(1000);

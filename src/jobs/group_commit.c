@@ -292,7 +292,7 @@ move_ticket(BacklogCommit *c, GroupWork *g)
 	group_ticket_find_head(c, g, ticket.from_group_seq);
 	move =
 		!g->have_head || settings.paused ||
-		(g->recheck && which == TABLE_READY && ticket.lane == LANE_BULK) ||
+		((g->recheck || c->is_scheduler) && which == TABLE_READY && ticket.lane == LANE_BULK) ||
 		(which == TABLE_READY ? settings.cool_down_until != 0 || ticket.priority != g->head.priority
 							  : ticket.visible_at != g->head.not_before);
 	if (move && group_ticket_take(c, g, which, &ticket))

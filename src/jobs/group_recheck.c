@@ -5,13 +5,16 @@
  *
  * The commit of alter_queue() settles the groups that the call has found. But workers use the old
  * limits until that commit is visible. So it also leaves a receipt, and the scheduler searches
- * again. The first time that the receipt is due, it only learns of the commit. It then gives the
- * commits that have read the old limits a moment to end.
+ * again. A commit that has read the old limits can end even later. So the scheduler repeats the
+ * search, with growing pauses, until all transactions from before its first search are over.
+ *
+ * The receipt has the next transaction id of that moment in leases, and the pause in attempt.
  *
  *-------------------------------------------------------------------------
  */
 #include "postgres.h"
 
+#include "access/transam.h"
 #include "catalog/pg_type.h"
 #include "utils/builtins.h"
 #include "utils/timestamp.h"
@@ -23,7 +26,9 @@
 #include "jobs/group_settings.h"
 #include "jobs/group_ticket.h"
 
-#define MOMENT (100 * 1000) /* microseconds */
+/* The pauses between two searches, in milliseconds. */
+#define FIRST_PAUSE 20
+#define LONGEST_PAUSE (60 * 1000)
 
 /* Calls a function for each group that waits for its rate, or that may be full or big. */
 static void
@@ -65,7 +70,7 @@ group_recheck_all(QueueInfo *queue)
 void
 group_recheck_after_commit(QueueInfo *queue)
 {
-	group_ticket_receipt(queue, ALL_GROUPS, 1, clock_now());
+	group_ticket_receipt(queue, ALL_GROUPS, InvalidTransactionId, clock_now());
 }
 
 /* Does what backlog_recheck() does, but the commit does not wait for the group. */
@@ -85,8 +90,16 @@ recheck_without_waiting(QueueInfo *queue, const text *key)
 void
 group_recheck_receipt(QueueInfo *queue, const Ticket *receipt)
 {
-	if (receipt->leases > 0)
-		group_ticket_receipt(queue, ALL_GROUPS, 0, clock_now() + MOMENT);
-	else
-		for_affected_groups(queue, recheck_without_waiting);
+	Snapshot snapshot = store_snapshot();
+	TransactionId next = ReadNextTransactionId();
+	Ticket again = *receipt;
+
+	/* After a restore, the id can be one of another server. */
+	if (!TransactionIdIsValid(again.leases) || TransactionIdFollows(again.leases, next))
+		again.leases = next;
+	again.attempt = Min(Max(2 * (int64) again.attempt, FIRST_PAUSE), LONGEST_PAUSE);
+	if (TransactionIdPrecedes(snapshot->xmin, again.leases))
+		group_ticket_delay(queue, &again, clock_now() + again.attempt * INT64CONST(1000));
+	store_snapshot_done(snapshot);
+	for_affected_groups(queue, recheck_without_waiting);
 }

@@ -96,7 +96,7 @@ BEGIN ATOMIC
 	),
 	-- the leases of each parallel group: those that exist, and those that its counters show
 	parallel_use AS MATERIALIZED (
-		SELECT u.group_id, u.parked, u.partial, u.heads, coalesce(l.leases, 0) AS leases,
+		SELECT u.group_id, u.queue_id, u.parked, u.partial, u.heads, coalesce(l.leases, 0) AS leases,
 			coalesce(r.leases, 0) AS receipts,
 			greatest(u.started, t.leases) - u.ended AS counted,
 			coalesce(s.concurrency, q.group_concurrency) AS concurrency
@@ -361,13 +361,15 @@ BEGIN ATOMIC
 	FROM parallel_use u
 	WHERE u.counted <> u.leases + u.receipts
 	UNION ALL
-	-- Only the end of a lease would let such a group continue.
+	-- Only the end of a lease would let such a group continue, or a receipt for all groups.
 	SELECT 'group_parked', format('Group %s is parked with %s of %s leases, and has %s.',
 		u.group_id, u.counted, u.concurrency,
 		CASE WHEN b.group_id IS NULL THEN 'no waiting job' ELSE 'a waiting job' END)
 	FROM parallel_use u
 		LEFT JOIN backlog b ON b.group_id = u.group_id
 	WHERE u.parked AND u.counted < CASE WHEN b.group_id IS NULL THEN 1 ELSE u.concurrency END
+		AND NOT EXISTS (SELECT FROM jobq.delayed d
+			WHERE d.queue_id = u.queue_id AND d.group_id = 9223372036854775807)
 	UNION ALL
 	-- A search finds each job of a parallel group, among those of its priority.
 	SELECT 'group_heads', format('Job %s of group %s has priority %s and group_seq %s, '

@@ -25,6 +25,7 @@ step slow_rush { SELECT put('a2', 1); }
 step slow_last { SELECT put('a2', 2000); }
 step slow_swap { SELECT jobq.cancel(max(id)), put('a5') FROM jobq.job; }
 step slow_all  { SELECT take(); }
+step slow_one  { SELECT payload FROM jobq.dequeue('q'); }
 step slow_done { SELECT done(); }
 step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
 step slow_open { SELECT jobq.resume_group('q', 'a'); }
@@ -82,6 +83,7 @@ step b_joined  { CALL becomes_true($$SELECT count(*) = 2 FROM jobq.jobs WHERE gr
 step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
 step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups$$); }
+step searched  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.delayed WHERE attempt > 200)$$); }
 step parked    { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.blocked_group)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
 step why       { SELECT r.message FROM jobq.job j, jobq.job_reasons(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
@@ -159,6 +161,7 @@ permutation a1 pause unpause cancel undo rested groups verify
 # alter_queue also reaches a group that has met its old limit between the call and the commit.
 permutation narrow a1 a4 widen single keep single verify
 permutation throttle a1 a4 hurry take done keep wait verify
+permutation narrow a1 a4 hold slow_one parallel searched go single verify
 
 # A group gets the priority of its new first job.
 permutation lazy rush cancel groups verify
