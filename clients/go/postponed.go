@@ -86,7 +86,7 @@ func (w *Worker) resend(key leaseKey) {
 		w.tellAll(ops, noWait)
 	} else {
 		t.patientRound = 2 * t.round
-		wait := min(time.Duration(t.round)*50*time.Millisecond, time.Second)
+		wait := min(time.Duration(t.round)*125*time.Millisecond, 5*time.Second)
 		w.tellAll(ops, wait)
 		w.patientAt = start.Add(5 * min(time.Since(start), wait))
 	}

@@ -74,7 +74,7 @@ class Postponed {
 		if (round < tries.patientRound || start < this.#patientAt) return send(NO_WAIT);
 		tries.patientRound = 2 * round;
 		this.#patientAt = Infinity;
-		const wait = Math.min(50 * round, 1000);
+		const wait = Math.min(125 * round, 5000);
 		try {
 			return await send(wait);
 		} finally {

@@ -79,7 +79,7 @@ class Postponed(Generic[T]):
             send(items, NO_WAIT)
         else:
             tries.patient_round = 2 * tries.round
-            wait = min(50 * tries.round, 1000)
+            wait = min(125 * tries.round, 5000)
             send(items, wait)
             self._patient_at = start + 5 * min(time.monotonic() - start, wait / 1000)
         tries.round += 1
