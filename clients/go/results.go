@@ -9,22 +9,24 @@ import (
 )
 
 // action is what the worker tells the server about a job, in the order in which one round sends it.
+// A handler can end without waiting for the answer to its step or wait, so these come before a
+// failure or a release. A wait comes after the completions of the earlier jobs of its group lease.
 type action int
 
 const (
 	note action = iota // lines of the log, and the cost
 	progress
+	step
 	complete
+	suspend
+	await
+	createQueue // for children
 	fail
 	coolDown
 	release
 	releaseUnknown // of a job for which the worker has no handler
-	step
-	suspend
-	await
-	createQueue // for children
-	flush       // asks for nothing but the answer that everything before it was sent
-	nothing     // is never sent
+	flush          // asks for nothing but the answer that everything before it was sent
+	nothing        // is never sent
 )
 
 // op is one thing to tell the server about a job.
@@ -36,10 +38,9 @@ type op struct {
 	delay  string // an interval, or ""
 	queue  string // of children, or of a cool-down
 	lines  [][]byte
-	seq    int  // the number of the last line, so that the server ignores what it has got before
-	final  bool // fail, note: there is no further try; flush: the job gets its held notes back
-	tries  int
-	reply  chan answer // for the actions from step on
+	seq    int         // the number of the last line, so that the server ignores what it has got before
+	final  bool        // fail, note: there is no further try; flush: the job gets its held notes back
+	reply  chan answer // if a handler waits for the answer
 }
 
 // send passes something to the goroutine that talks to the server. The caller has locked the
@@ -246,7 +247,7 @@ func (w *Worker) ask(ops []*op, wait time.Duration) (answers map[int]answer, err
 			args = append(args, arg{value: strconv.AppendInt(nil, wait.Milliseconds(), 10)})
 		}
 	}
-	if ops[0].action > complete {
+	if a := ops[0].action; a > progress && a != complete {
 		call.sql = limited(call.sql, wait)
 	}
 	err = w.results.rows(30*time.Second, call.sql, args, func(row [][]byte) {
@@ -309,12 +310,7 @@ func (w *Worker) tell(ops []*op, wait time.Duration) {
 		locked := state == "55P03"
 		switch {
 		case err == nil:
-			w.mu.Lock()
-			for i, o := range ops {
-				w.told(o, answers[i])
-			}
-			w.mu.Unlock()
-			return
+			ops = w.toldAll(ops, answers)
 		case state == "" || !locked && strings.Contains("08 25 40 53 55 57 58", state[:2]) ||
 			strings.Contains(err.Error(), ": PL/Proxy function"):
 			// The connection or the server has a problem, not the data. Or a router does not reach
@@ -379,6 +375,26 @@ func (o *op) repair(refusal error) bool {
 	return true
 }
 
+// toldAll takes the answers to one call. It returns the ops to send again at once: those whose results
+// were too large, and the later jobs of their groups.
+func (w *Worker) toldAll(ops []*op, answers map[int]answer) (again []*op) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for i, o := range ops {
+		switch a := answers[i]; {
+		case a.status == "result_too_large":
+			o.job.log(w.log.Error, "is completed without its result: it is larger than max_payload_bytes")
+			o.value = nil
+			again = append(again, o)
+		case a.status == "out_of_order" && len(again) > 0:
+			again = append(again, o)
+		default:
+			w.told(o, a)
+		}
+	}
+	return again
+}
+
 // told takes the answer of the server to one op. The caller has locked the worker.
 func (w *Worker) told(o *op, a answer) {
 	switch {
@@ -395,18 +411,9 @@ func (w *Worker) told(o *op, a answer) {
 			o.job.q.cooling--
 		}
 		return
-	case a.status == "result_too_large":
-		o.job.log(w.log.Error, "is completed without its result: it is larger than max_payload_bytes")
-		o.value = nil
-		w.send(o)
-		return
-	case a.status == "out_of_order" && o.tries < 10: // an earlier job of the lease is sent again
-		o.tries++
-		w.send(o)
-		return
 	case a.err != nil:
 		o.job.log(w.log.Error, "has ended, but the server refuses to store that: "+reasonOf(a.err))
-	case a.status == "lost":
+	case a.status == "lost" || a.status == "out_of_order":
 		w.health.Lost++
 		o.job.log(w.log.Warn, "has lost its lease, so its end does not count")
 	case a.status == "dead":
