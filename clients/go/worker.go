@@ -181,6 +181,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	go w.watchSlots()
 
 	<-w.soft
+	stopped := time.Now()
 	w.endClaim()
 	w.mu.Lock()
 	for _, q := range w.queues {
@@ -200,11 +201,19 @@ func (w *Worker) Run(ctx context.Context) error {
 	w.last = true
 	w.news.Signal()
 	w.mu.Unlock()
-	within(after(&results), 5*time.Second, nil)
+	// Results are worth waiting for: without them, the jobs run again.
+	if sent := after(&results); !within(sent, 5*time.Second, nil) {
+		within(sent, w.stopAfter-time.Since(stopped), w.hard)
+	}
 	close(w.over)
 	within(after(&claims), time.Second, nil)
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	for job := w.claimed.next; job != &w.claimed; job = job.next {
+		if job.begun && job.ended {
+			job.log(w.log.Error, "has ended, but the worker stops before the server has stored that")
+		}
+	}
 	return w.err
 }
 
