@@ -9,7 +9,20 @@ import (
 const (
 	firstWait = 250 * time.Millisecond // when something is sent for the first time
 	noWait    = time.Millisecond
+	firstTry  = 0 // leaves the choice to lockTimeout
 )
+
+// lockTimeout returns how long the next call waits for a lock. One transaction can lock many jobs,
+// so first tries do not wait for a second after a call has met a lock.
+func (w *Worker) lockTimeout(wait time.Duration) time.Duration {
+	switch {
+	case wait != firstTry:
+		return wait
+	case time.Since(w.lockedAt) < time.Second:
+		return noWait
+	}
+	return firstWait
+}
 
 // limited returns the statement with a lock timeout. The server evaluates the condition first.
 func limited(sql string, wait time.Duration) string {

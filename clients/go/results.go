@@ -76,7 +76,7 @@ func (w *Worker) sendResults() {
 		w.out, w.due = nil, w.due[len(due):]
 		w.sending += len(out)
 		w.mu.Unlock()
-		w.tellAll(out, firstWait)
+		w.tellAll(out, firstTry)
 		if len(due) > 0 {
 			w.resend(due[0])
 		} else if len(out) == 0 {
@@ -86,7 +86,7 @@ func (w *Worker) sendResults() {
 	}
 }
 
-// tellAll sends ops in the order of their actions. wait is the lock timeout.
+// tellAll sends ops in the order of their actions. wait is the lock timeout, or firstTry.
 func (w *Worker) tellAll(out []*op, wait time.Duration) {
 	actions := [nothing][]*op{note: w.resumeNotes(out), complete: make([]*op, 0, len(out))}
 	for _, o := range out {
@@ -305,9 +305,12 @@ func (w *Worker) tell(ops []*op, wait time.Duration) {
 		ops = w.withoutPostponed(ops)
 	}
 	for len(ops) > 0 {
-		answers, err := w.ask(ops, wait)
+		answers, err := w.ask(ops, w.lockTimeout(wait))
 		state := sqlState(err)
 		locked := state == "55P03"
+		if locked {
+			w.lockedAt = time.Now()
+		}
 		switch {
 		case err == nil:
 			ops = w.toldAll(ops, answers)

@@ -42,9 +42,10 @@ type Worker struct {
 	over       chan struct{}      // closed when the connections shall end
 	slots      sync.WaitGroup     // the goroutines that run handlers
 
-	// Only sendResults uses these two.
+	// Only sendResults uses these three.
 	postponed map[leaseKey]*tries
 	patientAt time.Time // no try of a postponed op waits for a lock before then
+	lockedAt  time.Time // when a call has last met a lock
 
 	mu            sync.Mutex
 	queues        []*queue

@@ -7,6 +7,7 @@ const { setTimeout } = require('timers');
 const LOCKED = '55P03';
 const FIRST_WAIT = 250; // for a lock, when something is sent for the first time
 const NO_WAIT = 1;
+const FIRST_TRY = 0; // leaves the choice to lockTimeout()
 
 // Returns the statement with a lock timeout. The server evaluates the condition first.
 const limited = (text, wait) => `SELECT * FROM (${text}) limited
@@ -28,11 +29,19 @@ class Tries {
 class Postponed {
 	#leases = new Map();
 	#patientAt = 0;
+	lockedAt = -Infinity; // when a call has last met a lock
 	#onDue;
 
 	// onDue(lease) is called when it is time for resend(lease).
 	constructor(onDue) {
 		this.#onDue = onDue;
+	}
+
+	// Returns how long the next call waits for a lock. One transaction can lock many jobs, so first
+	// tries do not wait for a second after a call has met a lock.
+	lockTimeout(wait) {
+		if (wait !== FIRST_TRY) return wait;
+		return performance.now() - this.lockedAt < 1000 ? NO_WAIT : FIRST_WAIT;
 	}
 
 	add(item) {
@@ -83,4 +92,4 @@ class Postponed {
 	}
 }
 
-module.exports = { Postponed, Tries, limited, LOCKED, FIRST_WAIT, NO_WAIT };
+module.exports = { Postponed, Tries, limited, LOCKED, FIRST_TRY, NO_WAIT };

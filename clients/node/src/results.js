@@ -8,12 +8,13 @@ const json = require('./json');
 const { sleep } = require('./connection');
 const { Notes } = require('./notes');
 const { LeaseEnded } = require('./outcomes');
-const { Postponed, Tries, limited, LOCKED, FIRST_WAIT, NO_WAIT } = require('./postponed');
+const { Postponed, Tries, limited, LOCKED, FIRST_TRY, NO_WAIT } = require('./postponed');
 const { arrayText } = require('./database');
 const { fit, reasonOf } = require('./error-text');
 
 const DEADLINE = 30000;
 const PROGRESS_PAUSE = 1000;
+const PROGRESS_WAIT = 100; // for a lock: a transaction of the handler may have ended the job
 const UNKNOWN_GAP = 1; // between the returns of jobs without a handler, lest they occupy the worker
 
 // These statements return the jobs that need attention as a JSON array of [position, status], or
@@ -39,9 +40,7 @@ const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SEL
 		jobq.release_many(ARRAY[job], ARRAY[token], delay, $4::text))`;
 const COOL_DOWN = `SELECT jobq.cool_down($1::text, least($2::text::interval, '1 day'),
 	$3::text)::text`;
-// A transaction of the handler may have ended the job. Then progress is not worth waiting for.
-const PROGRESS = `SELECT set_config('lock_timeout', '100ms', true),
-	jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text`;
+const PROGRESS = 'SELECT jobq.progress($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text';
 
 // True if the server will refuse the same call again, because of its data or of the privileges of
 // the role. Errors of PL/Proxy mean that a router does not reach a shard.
@@ -80,6 +79,7 @@ class Results {
 	});
 	#progress = new Map();
 	#progressTimer = null;
+	#last = Promise.resolve(); // the end of the latest call
 	#sending = false;
 	#closed = false;
 	#unknownDue = 0; // when the last job without a handler comes back
@@ -91,7 +91,7 @@ class Results {
 		this.#connection = connection;
 		this.#log = log;
 		this.#settled = settled;
-		this.#notes = new Notes((text, values) => this.#query(text, values), log);
+		this.#notes = new Notes((text, values) => this.#query(text, values, FIRST_TRY), log);
 	}
 
 	// The work is done, so a result without a JSON form is no reason to do it again.
@@ -145,7 +145,7 @@ class Results {
 				await this.sendNotes(ended);
 				await this.#writeProgress(ended.filter((run) => this.#progress.has(run)));
 			}
-			await this.#tell(items, FIRST_WAIT);
+			await this.#tell(items, FIRST_TRY);
 			const lease = this.#due.shift();
 			if (lease) await this.#postponed.resend(lease, (some, wait) => this.#tell(some, wait));
 		}
@@ -153,7 +153,7 @@ class Results {
 	}
 
 	// A failure or a release ends the lease of a group, so what has completed before goes first.
-	// wait is the lock timeout in milliseconds.
+	// wait is the lock timeout in milliseconds, or FIRST_TRY.
 	async #tell(items, wait) {
 		const [completed, failed, released] = ['complete', 'fail', 'release'].map((action) =>
 			items.filter((item) => item.action === action),
@@ -188,7 +188,7 @@ class Results {
 	async #coolDown(item, wait) {
 		const { run, coolDown } = item;
 		try {
-			await this.#query(limited(COOL_DOWN, wait), coolDown);
+			await this.#query(COOL_DOWN, coolDown, wait);
 		} catch (error) {
 			if (this.#isLocked(error)) return;
 			this.#log.job('error', run, `could not begin its cool-down: ${reasonOf(error)}`);
@@ -263,10 +263,7 @@ class Results {
 		const tokens = `{${items.map((item) => item.run.token).join()}}`;
 		let statuses = null;
 		try {
-			const args = [ids, tokens, ...values(items)];
-			[[statuses]] = await (text === COMPLETE
-				? this.#query(text, [...args, wait])
-				: this.#query(limited(text, wait), args));
+			[[statuses]] = await this.#query(text, [ids, tokens, ...values(items)], wait);
 		} catch (error) {
 			const locked = this.#isLocked(error);
 			if (items.length > 1 && !this.#closed) {
@@ -322,10 +319,10 @@ class Results {
 	}
 
 	// Repeats a call until the server has answered it, refuses it, or has not got a lock in time.
-	async #query(text, values) {
+	async #query(text, values, wait) {
 		for (;;) {
 			try {
-				return await this.#connection.query(text, values, DEADLINE);
+				return await this.#try(text, values, wait);
 			} catch (error) {
 				const isFinal = refused(error) || error.code === LOCKED;
 				if (isFinal) this.#connection.problem = null; // the server has answered
@@ -335,14 +332,28 @@ class Results {
 		}
 	}
 
+	// Chooses the lock timeout when the earlier calls have ended, for they may meet a lock.
+	#try(text, values, wait) {
+		const result = this.#last.then(() => {
+			const timeout = this.#postponed.lockTimeout(wait);
+			return text === COMPLETE
+				? this.#connection.query(text, [...values, timeout], DEADLINE)
+				: this.#connection.query(limited(text, timeout), values, DEADLINE);
+		});
+		this.#last = result.catch((error) => {
+			if (error.code === LOCKED) this.#postponed.lockedAt = performance.now();
+		});
+		return result;
+	}
+
 	// A call of a running handler. It ends the handler if the lease is lost.
 	async call(run, text, values) {
 		if (run.over) throw new LeaseEnded(run.reason);
 		if (this.#notes.busy) await this.sendNotes([run]);
-		const send = (wait) => this.#query(limited(text, wait), [run.id, run.token, ...values]);
+		const send = (wait) => this.#query(text, [run.id, run.token, ...values], wait);
 		for (let tries = null; ; ) {
 			try {
-				return await (tries ? this.#postponed.retry(tries, send) : send(FIRST_WAIT));
+				return await (tries ? this.#postponed.retry(tries, send) : send(FIRST_TRY));
 			} catch (error) {
 				if (error.code === 'JQ001') break;
 				if (!this.#isLocked(error)) throw error;
@@ -392,7 +403,7 @@ class Results {
 			if (run.over || run.ending) continue;
 			try {
 				const value = json.stringify(values[n]);
-				const call = this.#query(PROGRESS, [run.id, run.token, value]);
+				const call = this.#query(PROGRESS, [run.id, run.token, value], PROGRESS_WAIT);
 				run.progressing = call.catch(() => {});
 				await call;
 			} catch (error) {

@@ -16,6 +16,7 @@ T = TypeVar("T")
 LOCKED = "55P03"
 FIRST_WAIT = 250  # milliseconds for a lock, when something is sent for the first time
 NO_WAIT = 1
+FIRST_TRY = 0  # leaves the choice to `lock_timeout`
 
 
 def limited(sql: str, wait: int) -> str:
@@ -48,8 +49,19 @@ class Postponed(Generic[T]):
 
     def __init__(self) -> None:
         self.count = 0
+        self.locked_at = float("-inf")  # when a call has last met a lock
         self._leases: dict[Hashable, Tries[T]] = {}
         self._patient_at = 0.0
+
+    def lock_timeout(self, wait: int) -> int:
+        """How long the next call waits for a lock.
+
+        One transaction can lock many jobs, so first tries do not wait for a second after a call
+        has met a lock.
+        """
+        if wait != FIRST_TRY:
+            return wait
+        return NO_WAIT if time.monotonic() - self.locked_at < 1 else FIRST_WAIT
 
     def add(self, key: Hashable, item: T) -> None:
         self._leases.setdefault(key, Tries()).items.append(item)

@@ -20,7 +20,7 @@ from ._connection import Connection, Lost, Url
 from ._error_text import fit
 from ._notes import Notes, take_all
 from ._outcome import COOL_DOWN, Complete, Fail, Release
-from ._postponed import FIRST_WAIT, LOCKED, NO_WAIT, Postponed, lease_of, limited
+from ._postponed import FIRST_TRY, LOCKED, NO_WAIT, Postponed, lease_of, limited
 from ._run import Rows, Run
 from .errors import ServerError
 
@@ -138,7 +138,7 @@ class Results(threading.Thread):
     def run(self) -> None:
         closing = False
         while not closing or (self._postponed.count and not self._hurry.is_set()):
-            ends = self._send(self._take(), FIRST_WAIT)
+            ends = self._send(self._take(), FIRST_TRY)
             if self._postponed.count:
                 self._postponed.resend(self._send)
             if self._progress:
@@ -149,7 +149,7 @@ class Results(threading.Thread):
         self.connection.close()
 
     def _send(self, messages: Sequence[Message], wait: int) -> bool:
-        """One round, with a lock timeout in milliseconds. Returns whether "end" has come."""
+        """One round, with a lock timeout or FIRST_TRY. Returns whether "end" has come."""
         runs = [run for run in messages if isinstance(run, Run)]
         others = messages if len(runs) < len(messages) else []  # most rounds have only runs
         try:
@@ -212,9 +212,8 @@ class Results(threading.Thread):
 
     def _cool_down(self, runs: list[Run], outcome: Release, wait: int) -> None:
         assert outcome.cool_down is not None
-        sql, values = limited(COOL_DOWN, wait), (*outcome.cool_down, outcome.delay)
         try:
-            self._insist(lambda: self.connection.query(sql, *values, timeout=30))
+            self._ask(COOL_DOWN, (*outcome.cool_down, outcome.delay), wait)
         except (Lost, ServerError) as error:
             if isinstance(error, ServerError) and error.sqlstate == LOCKED:
                 for run in runs:
@@ -242,7 +241,7 @@ class Results(threading.Thread):
         if self._postponed.count and not (runs := self._without_postponed(runs)):
             return
         try:
-            not_ok = self._insist(lambda: send(runs, wait))[0][0]
+            not_ok = self._insist(lambda: send(runs, self._postponed.lock_timeout(wait)))[0][0]
         except ServerError as error:
             if self._hurry.is_set():
                 return
@@ -310,10 +309,16 @@ class Results(threading.Thread):
             try:
                 return call()
             except ServerError as error:
-                error.transient &= error.sqlstate != LOCKED
+                if error.sqlstate == LOCKED:
+                    error.transient = False
+                    self._postponed.locked_at = time.monotonic()
                 raise
 
         return self.connection.insist(once, lambda seconds: not self._hurry.wait(seconds))
+
+    def _ask(self, sql: str, values: Sequence[str | None], wait: int) -> Rows:
+        sql = limited(sql, self._postponed.lock_timeout(wait))
+        return self._insist(lambda: self.connection.query(sql, *values, timeout=30))
 
     def _query(self, sql: str, runs: list[Run], *values: str | None) -> Rows:
         ids = "{" + ",".join([str(run.id) for run in runs]) + "}"
@@ -375,9 +380,8 @@ class Results(threading.Thread):
         if call.after is not None and self._postponed.has(lease := lease_of(call.after)):
             self._postponed.add(lease, call)
             return
-        sql = limited(call.sql, wait)
         try:
-            rows = self._insist(lambda: self.connection.query(sql, *call.values, timeout=30))
+            rows = self._ask(call.sql, call.values, wait)
         except Exception as error:
             if isinstance(error, ServerError) and error.sqlstate == LOCKED:
                 self._postponed.add(call, call)
