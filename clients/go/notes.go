@@ -86,7 +86,7 @@ func (w *Worker) collectNotes() {
 	due := w.noting
 	w.noting = nil
 	for _, j := range due {
-		if w.held[j] != nil {
+		if w.hasPostponedNotes(j) {
 			w.noting = append(w.noting, j)
 		} else {
 			j.notes.due = false
@@ -159,67 +159,43 @@ func (o *op) linesText() string {
 	return "[" + string(bytes.Join(o.lines, []byte(","))) + "]"
 }
 
-// resumeNotes returns the held notes of the jobs that have something else to say in this round.
-func (w *Worker) resumeNotes(out []*op) (ops []*op) {
-	for i := 0; i < len(out) && len(w.held) > 0; i++ {
-		if o := out[i]; o.action != note && o.action != progress {
-			ops = append(ops, w.held[o.job]...)
-			delete(w.held, o.job)
+func (w *Worker) hasPostponedNotes(j *Job) bool {
+	if t := w.postponed[leaseOf(j)]; t != nil {
+		for _, o := range t.ops {
+			if o.job == j && o.action == note {
+				return true
+			}
 		}
 	}
-	return ops
+	return false
 }
 
-// handOver gives the held notes back to a job whose transaction now writes its notes. A statement
-// of the handler may have locked the job, such as a replace of its own key. After the commit, the
-// server would take no more lines.
+// handOver gives the postponed notes back to a job whose transaction now writes its notes. A
+// statement of the handler may have locked the job, such as a replace of its own key. After the
+// commit, the server would take no more lines.
 func (w *Worker) handOver(j *Job) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if !j.locked {
+	t := w.postponed[leaseOf(j)]
+	if !j.locked || t == nil {
 		return
 	}
-	for held, n := w.held[j], j.notes; len(held) > 0; held = held[:len(held)-1] {
-		o := held[len(held)-1]
-		n.lines = append(o.lines[:len(o.lines):len(o.lines)], n.lines...)
-		if n.cost == "" {
-			n.cost = o.text
+	for i, n := len(t.ops)-1, j.notes; i >= 0; i-- {
+		if o := t.ops[i]; o.job == j && o.action == note {
+			n.lines = append(o.lines[:len(o.lines):len(o.lines)], n.lines...)
+			if n.cost == "" {
+				n.cost = o.text
+			}
+			t.ops = append(t.ops[:i], t.ops[i+1:]...)
 		}
 	}
-	delete(w.held, j)
 }
 
-// withoutHeld holds the notes that come after held ones of their jobs, and returns the others.
-func (w *Worker) withoutHeld(ops []*op) (others []*op) {
-	for _, o := range ops {
-		if w.held[o.job] != nil {
-			w.held[o.job] = append(w.held[o.job], o)
-		} else {
-			others = append(others, o)
-		}
-	}
-	return others
-}
-
-// noteRefused holds a note whose job is locked, or else halves it to find the culprit.
+// noteRefused halves a note to find the culprit.
 func (w *Worker) noteRefused(o *op, err error) {
-	w.mu.Lock()
-	ended := o.job.ended
-	w.mu.Unlock()
-	switch state := sqlState(err); {
-	case state == "JQ001": // the heartbeat or the result tells of the lost lease
-	case state == "55P03" && !ended:
-		w.held[o.job] = []*op{o}
-		time.AfterFunc(5*notePause, func() {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			w.send(&op{job: o.job, action: flush, reply: make(chan answer, 1)})
-		})
-	case state == "55P03" && !o.final:
-		// The transaction of the handler may have ended just after this try.
-		o.final = true
-		w.tell([]*op{o}, noWait)
-	case state != "55P03" && (len(o.lines) > 1 || len(o.lines) == 1 && o.text != ""):
+	switch {
+	case sqlState(err) == "JQ001": // the heartbeat or the result tells of the lost lease
+	case len(o.lines) > 1 || len(o.lines) == 1 && o.text != "":
 		half := max(len(o.lines)/2, 1)
 		first := &op{job: o.job, action: note, lines: o.lines[:half], seq: o.seq - len(o.lines) + half}
 		w.tell([]*op{first}, noWait)

@@ -49,8 +49,15 @@ type tries struct {
 	round, patientRound int
 }
 
-// postpone keeps an op for a later try, unless the worker has ended.
+// postpone keeps an op for a later try, unless the worker has ended. It drops the notes of a lost
+// job, so that a stop does not wait for them.
 func (w *Worker) postpone(o *op) {
+	w.mu.Lock()
+	lost := o.job.lost
+	w.mu.Unlock()
+	if lost && o.action == note {
+		return
+	}
 	select {
 	case <-w.over:
 		return
@@ -76,10 +83,11 @@ func (w *Worker) plan(key leaseKey) {
 }
 
 // withoutPostponed postpones the ops that come after postponed ones of their lease, and returns the
-// others.
+// others. Notes only wait for those of their own job.
 func (w *Worker) withoutPostponed(ops []*op) (others []*op) {
 	for _, o := range ops {
-		if t := w.postponed[leaseOf(o.job)]; t != nil && len(t.ops) > 0 {
+		t := w.postponed[leaseOf(o.job)]
+		if t != nil && len(t.ops) > 0 && (o.action != note || w.hasPostponedNotes(o.job)) {
 			t.ops = append(t.ops, o)
 		} else {
 			others = append(others, o)

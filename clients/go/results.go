@@ -39,7 +39,7 @@ type op struct {
 	queue  string // of children, or of a cool-down
 	lines  [][]byte
 	seq    int         // the number of the last line, so that the server ignores what it has got before
-	final  bool        // fail, note: there is no further try; flush: the job gets its held notes back
+	final  bool        // fail: there is no further try; flush: the job gets its postponed notes back
 	reply  chan answer // if a handler waits for the answer
 }
 
@@ -88,7 +88,7 @@ func (w *Worker) sendResults() {
 
 // tellAll sends ops in the order of their actions. wait is the lock timeout, or firstTry.
 func (w *Worker) tellAll(out []*op, wait time.Duration) {
-	actions := [nothing][]*op{note: w.resumeNotes(out), complete: make([]*op, 0, len(out))}
+	actions := [nothing][]*op{complete: make([]*op, 0, len(out))}
 	for _, o := range out {
 		actions[o.action] = append(actions[o.action], o)
 	}
@@ -162,10 +162,10 @@ func (w *Worker) releaseRunning(jobs []*Job, lockTimeout string) {
 // row of an answer has the number of the job in the call, a status, and for suspend and await a value.
 // Only a completion has another answer, which readNotOK reads.
 var calls = [...]struct{ sql, args string }{
-	// A transaction of the handler may have locked the job. Other jobs must not wait for that.
-	note: {`SELECT n, set_config('lock_timeout', '100ms', true), ` + storeNotes + `
+	note: {`SELECT n, ` + storeNotes + `
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[], $4::text[], $5::text[])
 			WITH ORDINALITY x(j, t, lines, seq, cost, n)`, "lst"},
+	// A transaction of the handler may have ended the job. Then progress is not worth waiting for.
 	progress: {`SELECT n, set_config('lock_timeout', '100ms', true), jobq.progress(j, t, v::jsonb)::text
 		FROM unnest($1::bigint[], $2::bigint[], $3::text[]) WITH ORDINALITY x(j, t, v, n)`, "v"},
 	complete: {`SELECT jobq._complete_many($1, $2, $3, $4)`, "rw"},
@@ -205,11 +205,6 @@ var calls = [...]struct{ sql, args string }{
 func (w *Worker) ask(ops []*op, wait time.Duration) (answers map[int]answer, err error) {
 	answers = map[int]answer{}
 	if ops[0].action == flush {
-		for _, o := range ops {
-			if o.final {
-				w.handOver(o.job)
-			}
-		}
 		return answers, nil
 	}
 	column := func(value func(o *op) string) arg {
@@ -247,7 +242,7 @@ func (w *Worker) ask(ops []*op, wait time.Duration) (answers map[int]answer, err
 			args = append(args, arg{value: strconv.AppendInt(nil, wait.Milliseconds(), 10)})
 		}
 	}
-	if a := ops[0].action; a > progress && a != complete {
+	if a := ops[0].action; a != progress && a != complete {
 		call.sql = limited(call.sql, wait)
 	}
 	err = w.results.rows(30*time.Second, call.sql, args, func(row [][]byte) {
@@ -299,9 +294,12 @@ func either(a, b []byte) []byte {
 // one of them contains, it gets them in halves, until that one is alone. One that is locked
 // is postponed.
 func (w *Worker) tell(ops []*op, wait time.Duration) {
-	if a := ops[0].action; a == note {
-		ops = w.withoutHeld(ops)
-	} else if len(w.postponed) > 0 && a != progress && a != coolDown {
+	for _, o := range ops {
+		if o.action == flush && o.final {
+			w.handOver(o.job)
+		}
+	}
+	if a := ops[0].action; len(w.postponed) > 0 && a != progress && a != coolDown {
 		ops = w.withoutPostponed(ops)
 	}
 	for len(ops) > 0 {
@@ -331,7 +329,7 @@ func (w *Worker) tell(ops []*op, wait time.Duration) {
 			w.tell(ops[:len(ops)/2], wait)
 			w.tell(ops[len(ops)/2:], wait)
 			return
-		case locked && ops[0].action > progress:
+		case locked && ops[0].action != progress:
 			w.results.works()
 			w.postpone(ops[0])
 			return

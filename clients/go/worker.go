@@ -32,7 +32,6 @@ type Worker struct {
 	limits     limits
 	handlers   handlers
 	many       map[*handler]*many // of the handlers that get chunks
-	held       map[*Job][]*op     // notes of locked jobs; only sendResults uses it
 	noting     []*Job             // jobs whose notes are due
 	base       context.Context    // what the contexts of handlers inherit
 	claims     connection         // takes jobs, waits for them and extends leases
@@ -107,7 +106,7 @@ func NewWorker(url string, queues Queues, options ...WorkerOption) *Worker {
 		url:  func(context.Context) (string, error) { return url, nil },
 		name: fmt.Sprintf("%s-%d", host, os.Getpid()), log: defaultLogger(),
 		stopAfter: 25 * time.Second, stuckAfter: 10 * time.Second, prefetch: maxPrefetch,
-		many: map[*handler]*many{}, held: map[*Job][]*op{}, postponed: map[leaseKey]*tries{},
+		many: map[*handler]*many{}, postponed: map[leaseKey]*tries{},
 		handlers: newHandlers(), unknown: map[string]bool{}, wake: make(chan struct{}, 1),
 		soft: make(chan struct{}), hard: make(chan struct{}), over: make(chan struct{}),
 		spare: make(chan *queue), limits: limits{maxJobs: math.MaxInt},

@@ -60,6 +60,7 @@ class Run {
 		this.progressing = null; // the latest call that stores its progress
 		this.lines = null; // JSON texts for its log that have not been sent
 		this.cost = null;
+		this.notesPostponed = false; // its lines and its cost have met a lock
 		this.seq = 0; // of the latest call with lines
 		this.holdsBack = null; // after its timeout, the id of the group's next job
 		this.chunk = null;

@@ -8,6 +8,7 @@ const { inspect, types } = require('util');
 const json = require('./json');
 const { arrayText } = require('./database');
 const { errorText, reasonOf } = require('./error-text');
+const { LOCKED, FIRST_TRY, NO_WAIT } = require('./postponed');
 
 const PAUSE = 100; // between two calls, unless a job ends
 const MAX_TEXT = 100000; // characters of a job's lines in one call
@@ -16,8 +17,7 @@ const MAX_LINES = 100000; // of a job, that wait to be sent
 const STORE = `CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines::jsonb, seq)::text END
 		AS status,
 	CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END AS payload`;
-// A transaction of the handler may have locked the job. Other jobs must not wait for that.
-const WRITE = `SELECT set_config('lock_timeout', '100ms', true), ${STORE}
+const WRITE = `SELECT ${STORE}
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::text[], $4::text::int[],
 		$5::text::int[]) x (job, token, lines, seq, cost)`;
 const WRITE_ONE = `SELECT ${STORE} FROM (VALUES ($1::text::bigint, $2::text::bigint, $3::text,
@@ -72,14 +72,16 @@ async function writeWith(run, call) {
 
 class Notes {
 	#query;
+	#postponed;
 	#log;
 	#runs = new Set(); // that may have something to send
 	#sent = null; // a promise of the end of the latest call, while there is one
 	#timer = null;
 
-	// query(text, values) repeats a statement until the server has answered it.
-	constructor(query, log) {
+	// query(text, values, wait) repeats a statement until the server has answered it.
+	constructor(query, postponed, log) {
 		this.#query = query;
+		this.#postponed = postponed;
 		this.#log = log;
 	}
 
@@ -100,28 +102,36 @@ class Notes {
 		}, PAUSE).unref();
 	}
 
-	// Returns when the server has what these runs have now.
-	async send(runs) {
-		const sent = Promise.resolve(this.#sent).then(() => this.#sendNow(runs));
+	// Returns when the server has what these runs have now, or when that is postponed.
+	async send(runs, wait = FIRST_TRY) {
+		const sent = Promise.resolve(this.#sent).then(() => this.#sendNow(runs, wait));
 		this.#sent = sent;
 		await sent;
 		if (this.#sent === sent) this.#sent = null;
 	}
 
-	async #sendNow(runs) {
-		const open = runs.filter((run) => !run.locked && this.#runs.delete(run) && hasNotes(run));
+	// Tries the postponed notes of these runs again.
+	resend(runs, wait) {
+		for (const run of runs) run.notesPostponed = false;
+		return this.send(runs, wait);
+	}
+
+	async #sendNow(runs, wait) {
+		const open = runs.filter(
+			(run) => !run.locked && !run.notesPostponed && this.#runs.delete(run) && hasNotes(run),
+		);
 		let left = new Map(open.map((run) => [run, run.lines?.length ?? 0]));
 		while (left.size > 0) {
 			const notes = [...left.keys()].map((run) => take(run));
-			await this.#write(notes);
+			await this.#write(notes, wait);
 			const rest = notes.map((note) => [note.run, left.get(note.run) - note.lines.length]);
-			left = new Map(rest.filter(([run, n]) => n > 0 && hasNotes(run)));
-			for (const note of notes) if (note.putBack) left.delete(note.run);
+			const hasMore = ([run, n]) => n > 0 && !run.notesPostponed && hasNotes(run);
+			left = new Map(rest.filter(hasMore));
 		}
 	}
 
 	// If the server refuses the notes, halves them to find the culprit.
-	async #write(notes) {
+	async #write(notes, wait = FIRST_TRY) {
 		const columns = [
 			(note) => note.run.id,
 			(note) => note.run.token,
@@ -130,34 +140,29 @@ class Notes {
 			(note) => note.cost,
 		];
 		try {
-			await this.#query(
-				WRITE,
-				columns.map((column) => arrayText(notes.map(column))),
-			);
+			const values = columns.map((column) => arrayText(notes.map(column)));
+			await this.#query(WRITE, values, wait);
 		} catch (error) {
 			if (error.disconnected) return; // the worker has ended
 			if (notes.length === 1) await this.#refused(notes[0], error);
 			else {
-				await this.#write(notes.slice(0, notes.length >> 1));
-				await this.#write(notes.slice(notes.length >> 1));
+				const next = error.code === LOCKED ? NO_WAIT : wait;
+				await this.#write(notes.slice(0, notes.length >> 1), next);
+				await this.#write(notes.slice(notes.length >> 1), next);
 			}
 		}
 	}
 
-	async #refused(note, error) {
-		const { run, lines, cost } = note;
+	async #refused({ run, lines, cost }, error) {
 		if (error.code === 'JQ001') return; // the renewal or the result tells of the lost lease
-		const locked = error.code === '55P03';
-		if (locked && !run.ended && !run.over) {
+		if (error.code === LOCKED) {
+			// They stay with the run, where the transaction of its handler can take them.
 			run.lines = [...lines, ...(run.lines ?? [])];
 			run.cost ??= cost;
-			note.putBack = true;
+			run.notesPostponed = true;
 			this.noted(run);
-		} else if (locked && !note.isLastTry) {
-			// The transaction of the handler may have ended just after this try.
-			note.isLastTry = true;
-			await this.#write([note]);
-		} else if (!locked && lines.length + (cost === null ? 0 : 1) > 1) {
+			this.#postponed.add({ action: 'note', run });
+		} else if (lines.length + (cost === null ? 0 : 1) > 1) {
 			const half = Math.max(1, lines.length >> 1);
 			await this.#write([numbered(run, lines.slice(0, half), null)]);
 			await this.#write([numbered(run, lines.slice(half), cost)]);

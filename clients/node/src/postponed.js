@@ -1,5 +1,5 @@
-// The results that wait because another transaction has locked their job. All jobs of a worker
-// share one connection, so no call on it waits long for a lock.
+// The results and notes that wait because another transaction has locked their job. All jobs of a
+// worker share one connection, so no call on it waits long for a lock.
 'use strict';
 
 const { setTimeout } = require('timers');

@@ -91,7 +91,7 @@ class Results {
 		this.#connection = connection;
 		this.#log = log;
 		this.#settled = settled;
-		this.#notes = new Notes((text, values) => this.#query(text, values, FIRST_TRY), log);
+		this.#notes = new Notes((...call) => this.#query(...call), this.#postponed, log);
 	}
 
 	// The work is done, so a result without a JSON form is no reason to do it again.
@@ -152,12 +152,15 @@ class Results {
 		this.#sending = false;
 	}
 
-	// A failure or a release ends the lease of a group, so what has completed before goes first.
+	// Notes need the lease, so they go first. A failure or a release ends the lease of a group, so
+	// what has completed before goes next.
 	// wait is the lock timeout in milliseconds, or FIRST_TRY.
 	async #tell(items, wait) {
-		const [completed, failed, released] = ['complete', 'fail', 'release'].map((action) =>
-			items.filter((item) => item.action === action),
+		const [notes, completed, failed, released] = ['note', 'complete', 'fail', 'release'].map(
+			(action) => items.filter((item) => item.action === action),
 		);
+		const noted = notes.map((item) => item.run);
+		if (noted.length > 0) await this.#notes.resend(noted, wait);
 		if (completed.length > 0) await this.#complete(completed, wait);
 		if (failed.length > 0) await this.#fail(failed, wait);
 		if (released.length > 0) await this.#release(released, wait);
@@ -349,11 +352,14 @@ class Results {
 	// A call of a running handler. It ends the handler if the lease is lost.
 	async call(run, text, values) {
 		if (run.over) throw new LeaseEnded(run.reason);
-		if (this.#notes.busy) await this.sendNotes([run]);
 		const send = (wait) => this.#query(text, [run.id, run.token, ...values], wait);
 		for (let tries = null; ; ) {
+			// The call can end the lease, after which the server takes no lines.
+			if (this.#notes.busy) await this.sendNotes([run]);
 			try {
-				return await (tries ? this.#postponed.retry(tries, send) : send(FIRST_TRY));
+				if (!run.notesPostponed) {
+					return await (tries ? this.#postponed.retry(tries, send) : send(FIRST_TRY));
+				}
 			} catch (error) {
 				if (error.code === 'JQ001') break;
 				if (!this.#isLocked(error)) throw error;

@@ -95,7 +95,7 @@ class _Inline:
     def note(self, run: Run) -> None: ...
 
     def flush(self, run: Run) -> concurrent.futures.Future[Rows]:
-        return self.call(_notes.WRITE_NOW, *_notes.arguments([_notes.take(run, math.inf)]))
+        return self.call(_notes.WRITE, *_notes.arguments([_notes.take(run, math.inf)]))
 
     def hand_over(self, run: Run) -> concurrent.futures.Future[Rows]:
         answer: concurrent.futures.Future[Rows] = concurrent.futures.Future()

@@ -15,22 +15,21 @@ from typing import NamedTuple
 from . import _text
 from ._connection import Lost
 from ._drivers import Steps
+from ._postponed import FIRST_TRY, LOCKED, NO_WAIT
 from ._run import Rows, Run
 from .errors import ServerError, sqlstate
 
 PAUSE = 0.1  # seconds between two calls, unless a job ends
 MAX_TEXT = 100_000  # characters of a job's lines in one call
 
-WRITE_NOW = """
+WRITE = """
 SELECT
   CASE WHEN lines IS NOT NULL THEN jobq.log(job, token, lines::jsonb, seq)::text END,
   CASE WHEN cost IS NOT NULL THEN jobq.set_cost(job, token, cost)::text END
 FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::text[], $4::text::int[],
   $5::text::int[]) x (job, token, lines, seq, cost)
 """
-# A transaction of the handler may have locked the job. Other jobs must not wait for that.
-_WRITE = WRITE_NOW.replace("SELECT", "SELECT set_config('lock_timeout', '100ms', true),")
-_WRITE_OWN = re.sub(r"\$\d::text", "CAST({} AS text)", WRITE_NOW)
+_WRITE_OWN = re.sub(r"\$\d::text", "CAST({} AS text)", WRITE)
 
 
 class Note(NamedTuple):
@@ -97,9 +96,10 @@ def write_in_transaction(run: Run, rows: Rows) -> Steps[None]:
 class Notes:
     """Belongs to the thread of the results. `query` repeats a statement until it is answered."""
 
-    def __init__(self, query: Callable[..., object]) -> None:
+    def __init__(self, query: Callable[..., object], postpone: Callable[[Note], None]) -> None:
         self.runs: set[Run] = set()  # that may have something to send; any thread adds to it
         self._query = query
+        self._postpone = postpone
         self._due = 0.0
 
     def pause(self) -> float:
@@ -111,42 +111,44 @@ class Notes:
             self._due = time.monotonic() + PAUSE
             self.send(self.runs.copy())
 
-    def send(self, runs: Iterable[Run]) -> None:
+    def resend(self, runs: list[Run], wait: int) -> None:
+        """Tries the postponed notes of these jobs again."""
+        for run in runs:
+            run.notes_postponed = False
+        self.send(runs, wait)
+
+    def send(self, runs: Iterable[Run], wait: int = FIRST_TRY) -> None:
         """Sends what these jobs have now, but not what they add meanwhile."""
         runs = [run for run in runs if not run.handed_over or run.outcome or run.gone]
-        left = {run: len(run.lines or ()) for run in runs}
+        left = {run: len(run.lines or ()) for run in runs if not run.notes_postponed}
         self.runs.difference_update(left)
         while notes := [note for run in left if (note := take(run)).lines or note.cost is not None]:
-            self._write(notes)
+            self._write(notes, wait)
             for note in notes:
                 left[note.run] -= len(note.lines)
-            left = {run: n for run, n in left.items() if n > 0 and not run.locked}
+            left = {run: n for run, n in left.items() if n > 0 and not run.notes_postponed}
 
-    def _write(self, notes: list[Note], is_last_try: bool = False) -> None:
+    def _write(self, notes: list[Note], wait: int = FIRST_TRY) -> None:
         """If the server refuses the notes, halves them to find the culprit."""
-        for note in notes:
-            note.run.locked = False
         try:
-            self._query(_WRITE, *arguments(notes))
+            self._query(WRITE, arguments(notes), wait)
         except Lost:  # given up at the end of the worker
             return
         except ServerError as error:
             if len(notes) == 1:
-                self._refused(notes[0], error, is_last_try)
+                self._refused(notes[0], error)
                 return
-            self._write(notes[: len(notes) // 2])
-            self._write(notes[len(notes) // 2 :])
+            for some in notes[: len(notes) // 2], notes[len(notes) // 2 :]:
+                self._write(some, NO_WAIT if error.sqlstate == LOCKED else wait)
 
-    def _refused(self, note: Note, error: ServerError, is_last_try: bool) -> None:
+    def _refused(self, note: Note, error: ServerError) -> None:
         run, lines, cost, _ = note
-        if error.sqlstate == "55P03" and run.outcome is None:
-            self._put_back(note)
-        elif error.sqlstate == "55P03" and not is_last_try:
-            # The transaction of the handler may have ended just after this try.
-            self._write([note], is_last_try=True)
+        if error.sqlstate == LOCKED:
+            if run.outcome or not run.gone:  # a stop does not wait for the notes of a lost job
+                self._put_back(note)
         elif error.sqlstate == "JQ001":
             pass  # the heartbeat or the result will tell that the lease is lost
-        elif len(lines) + (cost is not None) > 1 and error.sqlstate != "55P03":
+        elif len(lines) + (cost is not None) > 1:
             half = max(1, len(lines) // 2)
             self._write([_numbered(run, lines[:half], None)])
             self._write([_numbered(run, lines[half:], cost)])
@@ -155,10 +157,12 @@ class Notes:
             run.log(logging.ERROR, "could not store %s: %s", what, error)
 
     def _put_back(self, note: Note) -> None:
+        """Postponed notes stay with the run, where the transaction of its handler can take them."""
         run = note.run
         assert run.lines is not None
         run.lines.extendleft(reversed(note.lines))
         if note.cost is not None:
             run.costs.appendleft(note.cost)
-        run.locked = True
+        run.notes_postponed = True
         self.runs.add(run)
+        self._postpone(note)

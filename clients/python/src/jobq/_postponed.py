@@ -1,4 +1,4 @@
-"""The results and calls that wait because another transaction has locked their job.
+"""The results, notes and calls that wait because another transaction has locked their job.
 
 All jobs of a worker share one connection, so no call on it waits long for a lock.
 """

@@ -18,7 +18,7 @@ from typing import Literal
 from . import _text
 from ._connection import Connection, Lost, Url
 from ._error_text import fit
-from ._notes import Notes, take_all
+from ._notes import Note, Notes, take_all
 from ._outcome import COOL_DOWN, Complete, Fail, Release
 from ._postponed import FIRST_TRY, LOCKED, NO_WAIT, Postponed, lease_of, limited
 from ._run import Rows, Run
@@ -66,7 +66,7 @@ class Call:
         self.answer.set_running_or_notify_cancel()
 
 
-Message = Run | Call | Literal["news", "end"]
+Message = Run | Note | Call | Literal["news", "end"]
 
 
 class Results(threading.Thread):
@@ -79,8 +79,8 @@ class Results(threading.Thread):
         self._inbox: queue.SimpleQueue[Message] = queue.SimpleQueue()
         self.put: Callable[[Run], None] = self._inbox.put  # takes a job that has its outcome
         self._progress: dict[Run, float] = {}  # when the next value may be sent
-        self._notes = Notes(self._write_notes)
-        self._postponed: Postponed[Run | Call] = Postponed()
+        self._postponed: Postponed[Run | Note | Call] = Postponed()
+        self._notes = Notes(self._ask, lambda note: self._postponed.add(lease_of(note.run), note))
         self._kept: set[Run] = set()  # the runs that the current round has postponed
         self._hurry = threading.Event()
         self._unknown_due = 0.0  # when the last job without a handler comes back
@@ -154,7 +154,7 @@ class Results(threading.Thread):
         others = messages if len(runs) < len(messages) else []  # most rounds have only runs
         try:
             if self._notes.runs:
-                self._send_notes(runs, others)
+                self._send_notes(runs, others, wait)
             self._tell(runs, wait)
         except Exception:
             log.exception("the end of %d jobs was not sent; their leases will tell", len(runs))
@@ -176,16 +176,14 @@ class Results(threading.Thread):
             return []
         return [first] + [self._inbox.get() for _ in range(min(self._inbox.qsize(), 10_000))]
 
-    def _send_notes(self, ended: list[Run], messages: Sequence[Message]) -> None:
+    def _send_notes(self, ended: list[Run], messages: Sequence[Message], wait: int) -> None:
         """A result ends the lease, and so can a call. The notes need it, so they go first."""
+        self._notes.resend([note.run for note in messages if isinstance(note, Note)], wait)
         if "end" in messages or any(isinstance(message, Call) for message in messages):
             self._notes.send(self._notes.runs.copy())
         else:
             self._notes.send(self._notes.runs.intersection(ended))
             self._notes.send_if_due()
-
-    def _write_notes(self, sql: str, *values: str) -> None:
-        self._insist(lambda: self.connection.query(sql, *values, timeout=30))
 
     def _tell(self, runs: list[Run], wait: int) -> None:
         # A failure ends the lease of a group, so what has completed before goes first.

@@ -116,9 +116,9 @@ class Run:
         "lease",
         "lease_end",
         "lines",
-        "locked",
         "max_attempts",
         "name",
+        "notes_postponed",
         "outcome",
         "payload",
         "queue",
@@ -140,7 +140,7 @@ class Run:
     # These exist once `lines` is not None. Few jobs need them.
     costs: collections.deque[int]
     seq: int  # the number of the last call with its lines
-    locked: bool  # a transaction has locked the job, so that call was refused
+    notes_postponed: bool  # its lines and its cost have met a lock
 
     def __init__(
         self,
@@ -212,7 +212,7 @@ class Run:
         """Has the worker send lines for the log of the job, or its cost."""
         with _first_note:
             if self.lines is None:
-                self.costs, self.seq, self.locked = collections.deque(), 0, False
+                self.costs, self.seq, self.notes_postponed = collections.deque(), 0, False
                 self.lines = collections.deque(maxlen=_MAX_LINES)
         self.lines.extend(lines)
         if cost is not None:

@@ -75,7 +75,7 @@ class Transaction:
 
     def restore_notes(self) -> list[concurrent.futures.Future[Rows]]:
         """Has the worker store the lines again that a rollback has removed."""
-        return [self._run.server.call(_notes.WRITE_NOW, *values) for values in self._notes]
+        return [self._run.server.call(_notes.WRITE, *values) for values in self._notes]
 
     def _call(self, sql: str, values: tuple[str | None, ...]) -> Steps[Rows]:
         if not self._has_called and not (yield f"SELECT 1 WHERE {_HAS_TABLES}", ()):

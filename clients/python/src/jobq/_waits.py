@@ -42,8 +42,7 @@ _AWAIT = (
 
 def _call(run: Run, sql: str, *values: str | None) -> Wait[Rows]:
     """Runs a statement that can end the lease, after which the server takes no lines."""
-    has_notes = run.lines is not None and (run.lines or run.costs)
-    if run.transaction is None and (has_notes or run.follows):
+    if run.transaction is None and (run.lines is not None or run.follows):
         yield run.server.flush(run)
     return (yield run.call(sql, str(run.id), run.token, *values))
 
