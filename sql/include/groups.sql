@@ -55,8 +55,9 @@ CREATE VIEW backlogs AS SELECT g.group_key, g.state, g.blocked_reason ~ 'dead' A
 CREATE VIEW counts AS SELECT queue, ready, delayed, active, dead, completed_total AS completed, failed_total AS failed, retried_total AS retried
 	FROM jobq.queues ORDER BY queue;
 -- What is left of groups, all told.
+-- The highest group_id is that of the receipt which alter_queue leaves for all groups.
 CREATE VIEW left_over AS SELECT (SELECT count(*) FROM jobq.job_group) AS groups, (SELECT count(*) FROM jobq.group_backlog) AS line, (SELECT count(*) FROM jobq.blocked_group) AS held,
-	(SELECT count(*) FROM jobq.ready WHERE group_id > 0) AS ready, (SELECT count(*) FROM jobq.delayed WHERE group_id IS NOT NULL) AS delayed,
+	(SELECT count(*) FROM jobq.ready WHERE group_id > 0) AS ready, (SELECT count(*) FROM jobq.delayed WHERE group_id < 9223372036854775807) AS delayed,
 	(SELECT count(*) FROM jobq.lease) AS leases;
 -- Why a job does not run, with numbers and times masked.
 CREATE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS $$

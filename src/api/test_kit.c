@@ -135,7 +135,9 @@ next_work(char **names, int n, bool clock_moves)
 			" JOIN jobq.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE"
 			" WHERE l.queue_id = q.id LIMIT 1),"
 			" (SELECT timestamptz '-infinity' FROM jobq.unresolved LIMIT 1),"
-			" (SELECT min(visible_at) FROM jobq.delayed WHERE queue_id = q.id),"
+			/* The receipt of group_recheck.c repeats as long as an older transaction is open. */
+			" (SELECT min(visible_at) FROM jobq.delayed WHERE queue_id = q.id"
+			" AND (attempt = 0 OR coalesce(group_id, 0) = 0 OR group_id = job_id)),"
 			" (SELECT min(next_run) FROM jobq.schedule WHERE queue_id = q.id)))"
 			" FROM unnest($1, $2) q (id, free)",
 		.result = SPI_OK_SELECT,

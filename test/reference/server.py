@@ -32,9 +32,11 @@ COLUMNS = {
 
 # This query reads internal tables, but it only says when to compare, and not what. While a
 # second transaction is open ($2), the scheduler keeps looking at the groups that it has locked.
+# After a change of their limits, it keeps looking at all groups, and counts that in attempt.
 SCHEDULER_IS_IDLE = """
     SELECT NOT EXISTS (SELECT FROM jobq.delayed WHERE visible_at < (SELECT jobq.clock() + '1 min')
-            AND ($2 AND group_id NOT IN (0, job_id) AND coalesce(leases, 0) = 0) IS NOT TRUE)
+            AND (group_id NOT IN (0, job_id)
+                AND (attempt > 0 OR $2 AND coalesce(leases, 0) = 0)) IS NOT TRUE)
         AND NOT EXISTS (SELECT FROM jobq.unresolved)
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'jobq scheduler'
             AND wait_event_type = 'Extension' AND state_change > $1)"""
