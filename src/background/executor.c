@@ -451,8 +451,8 @@ run_and_end(Delivery *d, QueueSlot *slot)
 	(void) call_check("executor", CALL_WRITES);
 	queue = queue_by_id(slot->queue_id);
 	/*
-	 * The last handler may have been dropped since the claim. The job may be cancelled, or an earlier
-	 * one may have failed or begun a cool-down.
+	 * The last handler may have been dropped since the claim. The job may be cancelled, or an
+	 * earlier one may have failed or begun a cool-down.
 	 */
 	if ((queue && handler_count(queue) == 0) ||
 		(d->recheck && (extend_look(d->job_id, d->token) != ITEM_OK ||
