@@ -96,8 +96,8 @@ BEGIN ATOMIC
 	),
 	-- the leases of each parallel group: those that exist, and those that its counters show
 	parallel_use AS MATERIALIZED (
-		SELECT u.group_id, u.queue_id, u.parked, u.partial, u.heads, coalesce(l.leases, 0) AS leases,
-			coalesce(r.leases, 0) AS receipts,
+		SELECT u.group_id, u.queue_id, u.parked, u.partial, u.heads,
+			coalesce(l.leases, 0) AS leases, coalesce(r.leases, 0) AS receipts,
 			greatest(u.started, t.leases) - u.ended AS counted,
 			coalesce(s.concurrency, q.group_concurrency) AS concurrency
 		FROM jobq.group_use u

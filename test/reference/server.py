@@ -136,9 +136,22 @@ class Server:
                     raise
                 time.sleep(0.0005 + waited / 4)
 
+    def commit(self):
+        """Commits, and notes the id of the transaction for check_nothing_deferred()."""
+        self.session.execute(
+            "SELECT set_config('reference.xid', pg_current_xact_id_if_assigned()::text, false);"
+            " COMMIT"
+        )
+
     def check_nothing_deferred(self):
-        """A walk reaches no limit of a commit, so only a lock can leave work to the scheduler."""
-        left = self.query("SELECT job_id FROM jobq.unresolved")
+        """A walk reaches no limit of a commit, so only a lock can leave work to the scheduler.
+
+        The scheduler writes such rows for itself, too, if it meets the locks of the commit.
+        """
+        left = self.query(
+            "SELECT job_id FROM jobq.unresolved"
+            " WHERE xmin::text = current_setting('reference.xid', true)"
+        )
         require(not left, 2, f"the commit has left {self.named(left)} to the scheduler")
 
     def check_idle(self):

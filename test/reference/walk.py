@@ -103,7 +103,8 @@ class Walk:
                 if max(self.model.rolled_back_starts.values(), default=0) >= 3:
                     break  # The scheduler counts this crash at any moment.
         if commits:
-            server.run("COMMIT")
+            server.write("COMMIT;")
+            server.commit()
         else:
             self.roll_back("ROLLBACK", before)
         statements = sum("SELECT" in line for line in server.script[lines:])
@@ -119,7 +120,7 @@ class Walk:
         self.model.now += MOMENT
         self.server.session.execute("BEGIN")
         answer = self.call(function, arguments)
-        self.server.session.execute("COMMIT")
+        self.server.commit()
         self.settle()
         return answer
 
