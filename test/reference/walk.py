@@ -86,7 +86,7 @@ class Walk:
     def transaction(self, drawn, undone=(), commits=True):
         """Makes a call of each element of drawn. Those at the positions in undone are rolled back."""
         server, lines = self.server, len(self.server.script)
-        before = None if commits else self.model.copy()
+        before = None if commits and not undone else self.model.copy()
         server.run("BEGIN")
         for n, data in enumerate(drawn):
             if undone and n == undone[0]:
@@ -100,8 +100,12 @@ class Walk:
                     self.follow_early_effects()
             if undone and n == undone[-1]:
                 self.roll_back("ROLLBACK TO s", savepoint)
-                if max(self.model.rolled_back_starts.values(), default=0) >= 3:
-                    break  # The scheduler counts this crash at any moment.
+                crashed = {i for i, count in self.model.rolled_back_starts.items() if count >= 3}
+                if crashed:
+                    # The scheduler counts this crash at any moment, so also before a commit
+                    # that makes the job the first one of its group (rule 16).
+                    commits &= first_jobs(before, crashed) == first_jobs(self.model, crashed)
+                    break
         if commits:
             server.write("COMMIT;")
             server.commit()
@@ -351,18 +355,26 @@ def named_jobs(arguments):
     return [arguments["job_id"]] if "job_id" in arguments else arguments.get("job_ids", [])
 
 
+def first_jobs(model, ids):
+    """Those of these jobs that are the first ones of their ordered groups."""
+    jobs = [model.jobs[i] for i in ids if i in model.jobs]
+    return {job.id for job in jobs if job.place and model.line(job.group)[0] is job}
+
+
 def footprint(before, after, arguments):
     """The jobs, keys and leases that a call may lock."""
     jobs = (after.changed & set(after.jobs)) | set(named_jobs(arguments))
     jobs |= {arguments["batch"]} if "batch" in arguments else set()
     jobs |= {i for i in arguments.get("after", []) if before.jobs[i].phase == "dead"}
-    for lease in before.leases.values():
+    tokens = set()
+    for token, lease in before.leases.items():
         if lease.group and jobs & set(lease.jobs):
             jobs |= set(lease.jobs)
+            tokens.add(token)
     keys = {arguments.get("unique_key"), *arguments.get("unique_keys", [])}
     # The end of a lease locks it, also against a call for a job that has left it before.
     pairs = zip(named_jobs(arguments), arguments.get("tokens", [arguments.get("token")]))
-    tokens = {t for i, t in pairs if t in before.leases and i not in before.leases[t].jobs}
+    tokens |= {t for i, t in pairs if t in before.leases and i not in before.leases[t].jobs}
     tokens |= set(before.leases) - set(after.leases)
     return (jobs | keys | tokens | {after.jobs[i].key for i in jobs}) - {None}
 
