@@ -22,6 +22,7 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
+#include "base/debug.h"
 #include "base/guc.h"
 #include "jobs/attempts.h"
 #include "jobs/rate.h"
@@ -168,6 +169,7 @@ try_lock_job(const Lease *lease, int position, LeaseLock lock, int32 *cost, Owne
 
 	store_guard(leases ? leases : job, guard);
 	*owners = find_owners(job, leases, lease, position);
+	DEBUG_POINT("owners-found");
 	if (!has_other_owner(owners))
 		result = lock_job(lease, position, lock, false, cost);
 	store_unguard(leases ? leases : job, guard);

@@ -728,6 +728,35 @@ subtest 'jobq.commit_timeout' => sub {
 	verify_ok($node);
 };
 
+subtest 'the last handler is dropped during a claim' => sub {
+	need_debug_points();
+	my $holder = JobqSession->new($node);
+	$holder->query(q{SELECT pg_advisory_lock(hashtext('claim-took'))});
+	sql(q{ALTER DATABASE postgres SET jobq.debug_point = 'claim-took'});
+	sql(q{SELECT jobq.create_queue('d')});
+	my $id = sql(q{SELECT jobq.enqueue('d')});
+	sql(q{CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true'; SELECT jobq.set_handler('d', 'ok')});
+	poll_until('the executor claims', q{SELECT bool_or(wait_event = 'advisory') FROM pg_stat_activity WHERE backend_type = 'jobq executor'});
+	sql(q{ALTER DATABASE postgres RESET jobq.debug_point; SELECT jobq.drop_handler('d')});
+	$holder->close;
+	poll_until('the executor ends', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq executor'});
+	is(sql("SELECT state, attempt, last_error FROM jobq.job($id)"), 'ready|0|', 'the job is ready, and has not failed');
+	verify_ok($node);
+};
+
+subtest 'the search for groups at an old limit ends' => sub {
+	my $receipts = q{SELECT count(*) FROM jobq.delayed d JOIN jobq.queue q ON q.id = d.queue_id WHERE q.name = 'e'};
+	my $older = JobqSession->new($node);
+	sql(q{SELECT jobq.create_queue('e', group_concurrency => 1)});
+	$older->query('BEGIN; SELECT pg_current_xact_id()');
+	sql(q{SELECT jobq.alter_queue('e', group_concurrency => 2)});
+	becomes("SELECT ($receipts AND d.attempt > 20) = 1", 'it is repeated while an older transaction is open');
+	$older->query('COMMIT');
+	becomes("SELECT ($receipts) = 0", 'and ends after that');
+	$older->close;
+	verify_ok($node);
+};
+
 subtest 'a commit that hangs holds up its own group only' => sub {
 	need_debug_points();
 	sql(q{SELECT jobq.create_queue('h', backoff => 'fixed', backoff_base => '0 s')});
