@@ -705,6 +705,8 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	xact_call_begin(db);
 	lock_for_settings(name, &given);
 	made = !name_is_taken(name, keeps) && add_queue(name, &given, dead_letter_queue);
+	if (made)
+		xact_created_queue(queue_by_name(name));
 	if (!made && on_conflict == CONFLICT_ERROR)
 		queue_exists(name);
 	if (!made && !keeps && lacks_settings(name, &given, dead_letter_queue))

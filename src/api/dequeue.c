@@ -459,16 +459,17 @@ static int
 take_reserved(const ClaimRequest *request, Deliveries *out, bool *may_be_lost, Take take)
 {
 	ClaimRequest allowed = *request;
+	Reservation reservation = limit_reserve(request->queue, request->max_jobs);
 	int given;
 
-	allowed.max_jobs = limit_reserve(request->queue, request->max_jobs);
+	allowed.max_jobs = reservation.jobs;
 	if (allowed.max_jobs == 0)
 	{
 		claim_refused(request->queue);
 		return 0;
 	}
 	given = take(&allowed, out, may_be_lost);
-	limit_return(request->queue, allowed.max_jobs, given);
+	limit_keep(request->queue, &reservation, given);
 	return given;
 }
 
@@ -509,9 +510,7 @@ take_within_limits(const ClaimRequest *request, Deliveries *out, bool *may_be_lo
 	}
 	if (rate_applies(queue))
 		return take_within_rates(request, out, may_be_lost, take);
-	if (queue->concurrency > 0)
-		return take_reserved(request, out, may_be_lost, take);
-	return take(request, out, may_be_lost);
+	return take_reserved(request, out, may_be_lost, take);
 }
 
 /*

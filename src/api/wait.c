@@ -112,6 +112,9 @@ queue_sleep(QueueInfo *queue)
 		ms = DUE_SLEEP_MS;
 	else
 		ms = TimestampDifferenceMilliseconds(now, due);
+	/* A claim that has reserved more than it takes returns the rest without a wake-up. */
+	if (queue->concurrency > 0 && queue->limit_reserved)
+		ms = Min(ms, UNKNOWN_SLEEP_MS);
 	if (queue->suspects_left && !queue->paused)
 		ms = Min(ms, SUSPECT_SLEEP_MS);
 	free = limit_free_at(queue);

@@ -683,6 +683,13 @@ installation_settings_changed(void)
 	CacheInvalidateRelcacheByRelid(installation_table_oid(TABLE_QUEUE));
 }
 
+/* Returns true if this transaction has changed settings, which other sessions do not see yet. */
+bool
+installation_has_changed_settings(void)
+{
+	return settings_changed;
+}
+
 /* Called last before a commit. Cannot fail. */
 void
 installation_before_commit(void)

@@ -107,6 +107,7 @@ extern bool installation_is_old(void);
 extern InstallationLock installation_lock(Oid ext_oid);
 extern bool installation_lock_creation(bool wait);
 extern void installation_settings_changed(void);
+extern bool installation_has_changed_settings(void);
 extern void installation_before_commit(void);
 extern void installation_end_xact(bool committed);
 

@@ -135,6 +135,31 @@ queue_backoff_kind(const char *name)
 	return -1;
 }
 
+static inline bool
+slot_belongs_to(const QueueSlot *slot, int32 queue_id)
+{
+	return slot->queue_id == queue_id && slot->db_oid == MyDatabaseId;
+}
+
+/*
+ * Returns the next slot of the queues that share their limits with this one, or NULL after the
+ * last. If the queue shares nothing, that is only its own slot. *position begins at 0. Cannot fail.
+ */
+QueueSlot *
+queue_next_member(const QueueInfo *queue, int *position)
+{
+	if (queue->limit_group == 0)
+		return (*position)++ == 0 ? queue->slot : NULL;
+	while (*position < queue->nmembers)
+	{
+		const LimitMember *member = &queue->members[(*position)++];
+
+		if (member->slot && slot_belongs_to(member->slot, member->queue_id))
+			return member->slot;
+	}
+	return NULL;
+}
+
 /* Returns the number of the limit with this name, which several queues can share. It is never 0. */
 static uint64
 limit_group(const text *name)
@@ -163,42 +188,81 @@ rate_of(const Datum *v, const bool *n)
 }
 
 /*
- * Returns the rate that the queues of a limit share: the highest of their rates, with the largest
- * of their bursts. It keeps to the longest wait of each. There is none if group is 0.
+ * Adds the rate of a queue to the one that the queues of its limit share. That is the highest of
+ * their rates, with the largest of their bursts. It keeps to the longest wait of each.
  */
-static Rate
-shared_rate(Relation rel, Snapshot snapshot, uint64 group)
+static void
+share_rate(Rate *shared, Rate rate)
 {
-	Rate shared = {0};
+	if (rate.gap == 0)
+		return;
+	if (shared->gap == 0)
+		*shared = rate;
+	shared->gap = Min(shared->gap, rate.gap);
+	shared->longest_wait = Min(shared->longest_wait, rate.longest_wait);
+	shared->burst = Max(shared->burst, rate.burst);
+}
+
+/* Adds a queue to the members of the limit of another one. */
+static void
+add_member(QueueInfo *queue, int32 id)
+{
+	QueueSlot *slot = shmem_queue(MyDatabaseId, installation_extension_oid(false), id);
+	Size size = (queue->nmembers + 1) * sizeof(LimitMember);
+
+	queue->members = queue->members ? repalloc(queue->members, size)
+									: MemoryContextAlloc(CacheMemoryContext, size);
+	queue->members[queue->nmembers++] = (LimitMember){.queue_id = id, .slot = slot};
+	queue->lacks_slot |= slot == NULL;
+}
+
+/* Reads which queues share the limits of a queue, and the rate that they have together. */
+static void
+read_members(QueueInfo *queue, Relation rel, Snapshot snapshot)
+{
 	SysScanDesc scan;
 	HeapTuple tuple;
 	Datum *v;
 	bool *n;
 
-	if (group == 0)
-		return shared;
+	queue->nmembers = 0;
+	queue->lacks_slot = queue->slot == NULL;
+	queue->rates[RATE_SHARED] = (Rate){0};
+	if (queue->limit_group == 0)
+		return;
 	v = palloc(RelationGetDescr(rel)->natts * sizeof(Datum));
 	n = palloc(RelationGetDescr(rel)->natts * sizeof(bool));
 	scan = systable_beginscan(rel, InvalidOid, false, snapshot, 0, NULL);
 	while (HeapTupleIsValid(tuple = systable_getnext(scan)))
 	{
-		Rate rate;
-
 		heap_deform_tuple(tuple, RelationGetDescr(rel), v, n);
-		rate = rate_of(v, n);
-		if (rate.gap == 0 || n[Anum_queue_limit_name - 1] ||
-			limit_group(DatumGetTextPP(VALUE(limit_name))) != group)
+		if (n[Anum_queue_limit_name - 1] ||
+			limit_group(DatumGetTextPP(VALUE(limit_name))) != queue->limit_group)
 			continue;
-		if (shared.gap == 0)
-			shared = rate;
-		shared.gap = Min(shared.gap, rate.gap);
-		shared.longest_wait = Min(shared.longest_wait, rate.longest_wait);
-		shared.burst = Max(shared.burst, rate.burst);
+		add_member(queue, DatumGetInt32(VALUE(id)));
+		share_rate(&queue->rates[RATE_SHARED], rate_of(v, n));
 	}
 	systable_endscan(scan);
 	pfree(v);
 	pfree(n);
-	return shared;
+}
+
+/*
+ * Notes in the slots of a limit whom the end of a job wakes. Settings that are not committed yet
+ * say nothing about that, because the sessions that wait do not see them.
+ */
+static void
+publish_limit(const QueueInfo *queue)
+{
+	QueueSlot *slot;
+
+	if (installation_has_changed_settings())
+		return;
+	for (int i = 0; (slot = queue_next_member(queue, &i)) != NULL;)
+	{
+		slot->limited = queue->concurrency > 0 || queue->limit_group != 0;
+		slot->limit_group = queue->limit_group;
+	}
 }
 
 /*
@@ -314,18 +378,14 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 	queue->rates[RATE_OWN] = rate_of(v, n);
 	queue->limit_group =
 		n[Anum_queue_limit_name - 1] ? 0 : limit_group(DatumGetTextPP(VALUE(limit_name)));
-	queue->rates[RATE_SHARED] = shared_rate(rel, snapshot, queue->limit_group);
 	queue->aging = DatumGetBool(VALUE(aging));
 	queue->fail_on_crash = strcmp(TextDatumGetCString(VALUE(on_crash)), "fail") == 0;
 	queue->group_settings = installation_has_row(TABLE_GROUP_SETTING, id);
 	read_cool_downs(queue, snapshot);
 	queue->slots_freed = pg_atomic_read_u32(&jobq_shared->slots_freed);
 	queue->slot = shmem_queue(MyDatabaseId, installation_extension_oid(false), id);
-	if (queue->slot)
-	{
-		queue->slot->limited = queue->concurrency > 0;
-		queue->slot->limit_group = queue->limit_group;
-	}
+	read_members(queue, rel, snapshot);
+	publish_limit(queue);
 	queue->exists = true;
 	queue->loads++;
 
@@ -384,14 +444,15 @@ load_queue(int index, int attnum, RegProcedure procedure, Datum value)
  * Returns the queue with a slot in shared memory that is its own, or NULL if the queue is gone.
  *
  * When a queue is dropped, its slot is freed before the invalidation arrives. So if the slot now
- * belongs to another queue, or if there was none and a slot has been freed since, this reads the
+ * belongs to another queue, or if one was lacking and a slot has been freed since, this reads the
  * queue again.
  */
 static QueueInfo *
 renew_slot(QueueInfo *queue)
 {
-	if (queue->slot ? queue->slot->queue_id == queue->id && queue->slot->db_oid == MyDatabaseId
-					: queue->slots_freed == pg_atomic_read_u32(&jobq_shared->slots_freed))
+	bool is_own = queue->slot == NULL || slot_belongs_to(queue->slot, queue->id);
+
+	if (is_own && !queue_may_have_new_slots(queue))
 		return queue;
 	queue->exists = false;
 	return load_queue(0, Anum_queue_id, F_INT4EQ, Int32GetDatum(queue->id));

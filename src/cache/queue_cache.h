@@ -66,6 +66,13 @@ rate_usecs(const Rate *rate, double cost)
 	return (int64) fmin(ceil(rate_bounded(rate, cost) * rate->gap), (double) (PG_INT64_MAX / 2));
 }
 
+/* One of the queues that share a limit. */
+typedef struct LimitMember
+{
+	int32 queue_id;
+	QueueSlot *slot; /* NULL: no slot was free */
+} LimitMember;
+
 /*
  * A queue as this session remembers it. The address stays valid for the life of the session, while
  * the content is replaced when the queue is read again. Times are in microseconds.
@@ -109,6 +116,10 @@ typedef struct QueueInfo
 	Rate rates[NUM_RATES];
 	TimestampTz cool_down_until; /* end of the latest cool-down, which may be over; 0: none */
 	uint64 limit_group; /* hash of the limit's name, if queues share these limits; 0: they do not */
+	LimitMember *members; /* these queues, including this one */
+	int nmembers;
+	bool lacks_slot;     /* this queue or one of the members has no slot */
+	bool limit_reserved; /* at the last look, open transactions had reserved a part of the limit */
 
 	bool aging;                /* old jobs of low priority sometimes come before new urgent ones */
 	uint32 events;             /* a bit for each EventKind that the queue records */
@@ -145,6 +156,13 @@ queue_is_stale(QueueInfo *queue, Snapshot snapshot)
 	return queue->stale;
 }
 
+/* Returns true if a queue, or one that shares its limit, has no slot but could get one now. */
+static inline bool
+queue_may_have_new_slots(const QueueInfo *queue)
+{
+	return queue->lacks_slot && queue->slots_freed != pg_atomic_read_u32(&jobq_shared->slots_freed);
+}
+
 /* Returns true if a name is a pattern for the names of queues, which ends with an asterisk. */
 static inline bool
 queue_is_pattern(const text *name)
@@ -154,6 +172,7 @@ queue_is_pattern(const text *name)
 	return length > 0 && VARDATA_ANY(name)[length - 1] == '*';
 }
 
+extern QueueSlot *queue_next_member(const QueueInfo *queue, int *position);
 JOBQ_NORETURN extern void queue_not_found(const text *name);
 extern QueueInfo *queue_by_name(const text *name);
 extern QueueInfo *queue_find(const text *name);

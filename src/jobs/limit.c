@@ -9,9 +9,18 @@
  * transaction reserves jobs before it looks for them. When the transaction ends, both numbers
  * change under one mutex, so the sum is never too small.
  *
+ * A claim also reserves in a queue without a limit, because the queue can get one before the claim
+ * commits. It reserves before it takes its snapshot. So either the claims under the new limit see
+ * the reservation, or the snapshot shows the change, and the claim begins again (queue_is_stale()).
+ *
  * After a server start, the number of active jobs is not exact until the scheduler has counted the
  * tables. Until then, a claim counts the jobs in the leases, with a snapshot that it takes after it
  * has reserved. So each other claim is in the snapshot, or still reserved, or both.
+ *
+ * A queue beyond jobq.max_queues has no slot. Its claims take a shared lock instead, and a claim
+ * under a limit gets no job while another transaction has this lock. Such a queue can get a slot or
+ * join a limit at any time. So once the slots have run out, all claims under a limit look for these
+ * locks, and count in the tables.
  *
  * Queues with the same limit_name share the limit. Jobs that run in any of them count for all, and
  * each queue compares the sum with its own concurrency.
@@ -32,7 +41,7 @@
 #include "transaction/xact.h"
 
 /* The objsubid of the lock on a queue without a slot. queues.c and queue_drop.h use others. */
-#define LOCK_LIMIT 5
+#define LOCK_CLAIM 5
 
 /* What shared memory shows of all queues that share a limit. */
 typedef struct LimitUse
@@ -50,7 +59,7 @@ read_use(QueueInfo *queue)
 	LimitUse use = {.exact = true};
 	QueueSlot *slot;
 
-	for (int i = 0; (slot = rate_next_member(queue->slot, queue->limit_group, &i)) != NULL;)
+	for (int i = 0; (slot = queue_next_member(queue, &i)) != NULL;)
 	{
 		bool waits = slot != queue->slot && queue_waits_count(&slot->waits) > 0;
 
@@ -101,97 +110,132 @@ count_active(QueueInfo *queue)
 	return n;
 }
 
-static void
-change_reserved(QueueInfo *queue, int n)
+static LOCKTAG
+claim_lock(int32 queue_id)
 {
-	SpinLockAcquire(&queue->slot->mutex);
-	queue->slot->reserved += n;
-	SpinLockRelease(&queue->slot->mutex);
+	LOCKTAG tag;
+
+	SET_LOCKTAG_OBJECT(tag, MyDatabaseId, installation_table_oid(TABLE_QUEUE), (Oid) queue_id,
+					   LOCK_CLAIM);
+	return tag;
+}
+
+/* Returns true if another transaction has claimed jobs of a queue while that had no slot. */
+static bool
+has_claim_lock(int32 queue_id)
+{
+	LOCKTAG tag = claim_lock(queue_id);
+
+	if (LockAcquire(&tag, ShareLock, false, true) == LOCKACQUIRE_NOT_AVAIL)
+		return true;
+	(void) LockRelease(&tag, ShareLock, false);
+	return false;
 }
 
 /*
- * Limits the concurrency of a queue without a slot. Only one transaction at a time can take jobs of
- * it, as a lock on the queue excludes others until the end of the transaction. There is no rate
- * limit.
+ * Returns true if other transactions may have taken jobs of a limit that neither the tables nor the
+ * slots of its members show.
  */
-static int
-reserve_without_slot(QueueInfo *queue, int wanted)
+static bool
+has_uncounted_claims(const QueueInfo *queue)
 {
-	int64 capacity;
+	bool found = queue->limit_group == 0 && has_claim_lock(queue->id);
 
-	if (queue->concurrency == 0)
-		return wanted;
-	LockDatabaseObject(installation_table_oid(TABLE_QUEUE), (Oid) queue->id, LOCK_LIMIT,
-					   ExclusiveLock);
-	capacity = queue->concurrency - count_active(queue);
-	return (int) Max(Min(wanted, capacity), 0);
+	for (int i = 0; i < queue->nmembers && !found; i++)
+		found = has_claim_lock(queue->members[i].queue_id);
+	return found || queue_may_have_new_slots(queue);
 }
 
-/*
- * Returns how many jobs the concurrency of the queue allows a claim to take now, at most the number
- * wanted. They stay reserved until the transaction ends. After the claim, the caller passes the
- * number of jobs that it has taken to limit_return().
- */
-int
-limit_reserve(QueueInfo *queue, int wanted)
+/* Reserves so many jobs, in the slot of the queue, or else with its lock. */
+static Reservation
+reserve(QueueInfo *queue, int jobs)
 {
-	QueueSlot *slot = queue->slot;
-	int64 allowed = wanted;
-	LimitUse use;
+	Reservation reservation = {.jobs = jobs, .in_slot = queue->slot != NULL};
+
+	if (jobs > 0 && reservation.in_slot)
+		xact_reserve_jobs(queue, jobs);
+	else if (jobs > 0)
+	{
+		LOCKTAG tag = claim_lock(queue->id);
+
+		(void) LockAcquire(&tag, RowExclusiveLock, false, false);
+	}
+	return reservation;
+}
+
+/* Reduces a reservation to so many jobs. A claim calls this with the number that it has taken. */
+void
+limit_keep(QueueInfo *queue, Reservation *reservation, int jobs)
+{
+	if (jobs >= reservation->jobs)
+		return;
+	if (reservation->in_slot && queue->slot)
+		xact_reserve_jobs(queue, jobs - reservation->jobs);
+	else if (!reservation->in_slot && jobs == 0)
+	{
+		LOCKTAG tag = claim_lock(queue->id);
+
+		(void) LockRelease(&tag, RowExclusiveLock, false);
+	}
+	reservation->jobs = jobs;
+}
+
+/* Does what limit_reserve() says, for a queue with a concurrency. */
+static Reservation
+reserve_within_concurrency(QueueInfo *queue, int wanted)
+{
 	int64 mine;
-	int64 own;
+	int64 own = xact_active(queue, &mine);
+	int64 capacity = queue->concurrency;
+	Reservation reservation;
+	LimitUse use;
 
-	if (slot == NULL)
-		return reserve_without_slot(queue, wanted);
-	own = xact_active(queue, &mine);
-	/* Makes the note now, because this can fail, and after the reservation nothing may fail. */
-	xact_reserved(queue, 0);
-
+	if (queue->slot == NULL)
+		reservation = reserve(queue, wanted);
 	LWLockAcquire(&jobq_shared->limit_lock, LW_EXCLUSIVE);
 	use = read_use(queue);
-	if (queue->concurrency > 0)
+	/*
+	 * For its own share, this transaction does not count what it has reserved, but the jobs that it
+	 * has taken minus those that it has ended. But it leaves the places of ended jobs to other
+	 * queues that wait for them, or else it could keep them for its whole backlog.
+	 */
+	capacity -= use.reserved - mine;
+	if (queue->slot)
 	{
-		/*
-		 * For its own share, this transaction does not count what it has reserved, but the jobs
-		 * that it has taken minus those that it has ended. But it leaves the places of ended jobs
-		 * to other queues that wait for them, or else it could keep them for its whole backlog.
-		 */
-		int64 used = use.reserved - mine + (use.others_wait ? Max(own, 0) : own) +
-					 (use.exact ? use.active : 0);
+		int64 used = (use.others_wait ? Max(own, 0) : own) + (use.exact ? use.active : 0);
 
-		allowed = Min(allowed, queue->concurrency - used);
+		reservation = reserve(queue, (int) Max(Min(wanted, capacity - used), 0));
 	}
-	if (allowed > 0)
-		change_reserved(queue, (int) allowed);
 	LWLockRelease(&jobq_shared->limit_lock);
-	if (allowed <= 0)
-		return 0;
-	xact_reserved(queue, (int) allowed);
-	if (queue->concurrency > 0 && !use.exact)
+	queue->limit_reserved = use.reserved > mine;
+	if (reservation.jobs > 0 && unlikely(!use.exact || jobq_shared->slots_ran_out))
 	{
-		int64 capacity = queue->concurrency - count_active(queue) - (use.reserved - mine);
+		bool uncounted = has_uncounted_claims(queue);
 
-		if (capacity < allowed)
-		{
-			capacity = Max(capacity, 0);
-			limit_return(queue, (int) allowed, (int) capacity);
-			allowed = capacity;
-		}
+		capacity = uncounted ? 0 : capacity - count_active(queue);
+		limit_keep(queue, &reservation, (int) Max(capacity, 0));
+		queue->limit_reserved |= uncounted;
 	}
-	return (int) allowed;
+	return reservation;
 }
 
 /*
- * Ends a claim: returns to the limit what it has reserved but not taken. Every claim for which
- * limit_reserve() has allowed jobs calls this.
+ * Reserves as many jobs as the concurrency of the queue allows a claim to take now, at most the
+ * number wanted. They stay reserved until the transaction ends, or until limit_keep(). Does not
+ * wait for other transactions. Raises 53400 if the queue has a rate, but no slot to count it in.
  */
-void
-limit_return(QueueInfo *queue, int reserved, int taken)
+Reservation
+limit_reserve(QueueInfo *queue, int wanted)
 {
-	if (queue->slot == NULL || taken == reserved)
-		return;
-	change_reserved(queue, taken - reserved);
-	xact_reserved(queue, taken - reserved);
+	if (unlikely(queue->slot == NULL) &&
+		(queue->rates[RATE_OWN].gap > 0 || queue->rates[RATE_SHARED].gap > 0))
+		ereport(ERROR, (errcode(ERRCODE_CONFIGURATION_LIMIT_EXCEEDED),
+						errmsg("cannot apply the rate limit of queue \"%s\"", queue->name),
+						errdetail("The server has more queues than jobq.max_queues."),
+						errhint("Raise jobq.max_queues, or drop other queues.")));
+	if (queue->concurrency > 0)
+		return reserve_within_concurrency(queue, wanted);
+	return reserve(queue, wanted);
 }
 
 /*
@@ -208,6 +252,7 @@ limit_is_free(QueueInfo *queue)
 	if (queue->concurrency == 0 || queue->slot == NULL)
 		return true;
 	use = look_at_use(queue);
+	queue->limit_reserved = use.reserved > 0;
 	return !use.exact || use.active + use.reserved < queue->concurrency;
 }
 
@@ -240,5 +285,5 @@ limit_settled_free_at(QueueInfo *queue)
 {
 	TimestampTz free = limit_is_free(queue) ? DT_NOBEGIN : limit_free_at(queue);
 
-	return queue->slot && look_at_use(queue).reserved != 0 ? DT_NOBEGIN : free;
+	return rate_applies(queue) && look_at_use(queue).reserved != 0 ? DT_NOBEGIN : free;
 }

@@ -17,8 +17,15 @@ limit_cools_down(const QueueInfo *queue)
 	return queue->cool_down_until != 0 && queue->cool_down_until > clock_now();
 }
 
-extern int limit_reserve(QueueInfo *queue, int wanted);
-extern void limit_return(QueueInfo *queue, int reserved, int taken);
+/* The jobs that a claim may take. */
+typedef struct Reservation
+{
+	int jobs;
+	bool in_slot; /* false: the queue had no slot, and the transaction has a lock instead */
+} Reservation;
+
+extern Reservation limit_reserve(QueueInfo *queue, int wanted);
+extern void limit_keep(QueueInfo *queue, Reservation *reservation, int jobs);
 extern bool limit_is_free(QueueInfo *queue);
 extern bool limit_is_full(QueueInfo *queue);
 extern TimestampTz limit_free_at(QueueInfo *queue);

@@ -64,32 +64,15 @@ typedef struct RateNote
 
 NoteList rate_notes = {NULL, sizeof(RateNote), 0, 0};
 
-/*
- * Returns the next slot of the queues that share their limits with the queue of a slot, or NULL.
- * *position begins at 0. The caller holds limit_lock.
- */
-QueueSlot *
-rate_next_member(QueueSlot *slot, uint64 limit_group, int *position)
-{
-	if (limit_group == 0)
-		return (*position)++ == 0 ? slot : NULL;
-	while (*position < jobq_max_queues)
-	{
-		QueueSlot *member = &jobq_queues[(*position)++];
-
-		if (member->db_oid == MyDatabaseId && member->limit_group == limit_group)
-			return member;
-	}
-	return NULL;
-}
-
-/* Does the same for the slots that have a copy of one rate of a queue. */
+/* Like queue_next_member(), for the slots that have a copy of one rate of a queue. */
 static QueueSlot *
 next_copy(const QueueInfo *queue, RateKind kind, int *position)
 {
 	if (queue->rates[kind].gap == 0)
 		return NULL;
-	return rate_next_member(queue->slot, kind == RATE_SHARED ? queue->limit_group : 0, position);
+	if (kind == RATE_OWN)
+		return (*position)++ == 0 ? queue->slot : NULL;
+	return queue_next_member(queue, position);
 }
 
 /* Returns the time up to which a debt uses a rate. Its reach has room for small changes. */

@@ -21,7 +21,6 @@ rate_applies(const QueueInfo *queue)
 	return queue->slot && (queue->rates[RATE_OWN].gap > 0 || queue->rates[RATE_SHARED].gap > 0);
 }
 
-extern QueueSlot *rate_next_member(QueueSlot *slot, uint64 limit_group, int *position);
 extern void rate_load(QueueInfo *queue);
 extern TimestampTz rate_free_at(QueueInfo *queue);
 extern bool rate_has_just_opened(QueueInfo *queue);

@@ -326,6 +326,22 @@ free_queue_slot(Oid db_oid)
 	return own < FEW_QUEUES || free > jobq_max_queues / 8 ? first : -1;
 }
 
+/* Returns the slot of a queue, or NULL if it has none. Cannot fail. */
+QueueSlot *
+shmem_queue_find(Oid db_oid, Oid ext_oid, int32 queue_id)
+{
+	QueueKey key = {db_oid, queue_id};
+	QueueEntry *entry;
+	QueueSlot *slot = NULL;
+
+	LWLockAcquire(&jobq_shared->lock, LW_SHARED);
+	entry = hash_search(queue_hash, &key, HASH_FIND, NULL);
+	if (entry && jobq_queues[entry->index].ext_oid == ext_oid)
+		slot = &jobq_queues[entry->index];
+	LWLockRelease(&jobq_shared->lock);
+	return slot;
+}
+
 /*
  * Returns the slot of a queue, and assigns one if the queue has none. Returns NULL if no slot is
  * free.
@@ -337,15 +353,10 @@ shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id)
 {
 	QueueKey key = {db_oid, queue_id};
 	QueueEntry *entry;
-	QueueSlot *slot = NULL;
+	QueueSlot *slot = shmem_queue_find(db_oid, ext_oid, queue_id);
 	DbSlot *db = NULL;
 	bool found;
 
-	LWLockAcquire(&jobq_shared->lock, LW_SHARED);
-	entry = hash_search(queue_hash, &key, HASH_FIND, NULL);
-	if (entry && jobq_queues[entry->index].ext_oid == ext_oid)
-		slot = &jobq_queues[entry->index];
-	LWLockRelease(&jobq_shared->lock);
 	if (slot)
 		return slot;
 
@@ -366,7 +377,10 @@ shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id)
 	if (slot && (slot->db_oid != db_oid || slot->ext_oid != ext_oid))
 		queue_slot_reset(slot, db_oid, ext_oid, queue_id);
 	if (slot == NULL)
+	{
+		jobq_shared->slots_ran_out = true;
 		db = shmem_db_find(db_oid);
+	}
 	LWLockRelease(&jobq_shared->lock);
 	/* the scheduler frees the slots of queues that no longer exist */
 	if (db && !db->queues_overflowed)

@@ -240,17 +240,15 @@ typedef struct QueueSlot
 	int64 alert_bucket; /* number of the newest bucket, counted from time 0 */
 	int64 alert_deaths[ALERT_BUCKETS];
 
-	/*
-	 * Jobs that open transactions have taken, or may still take, if there is a limit; under mutex.
-	 */
+	/* Jobs that open transactions have taken, or may still take; under mutex. */
 	int64 reserved;
 
 	/* The use of the rates, under JobqShared.limit_lock. See jobs/rate.c. */
 	RateUse rates[NUM_RATES];
 	bool rates_known; /* they contain the starts before the last start of the server */
 
-	/* Copied from the settings of the queue by each session that reads them. */
-	bool limited;       /* the queue has a limit of concurrency */
+	/* Whom the end of a job wakes. Copied from the settings by each session that reads them. */
+	bool limited;       /* the jobs of the queue may count for a limit of concurrency */
 	uint64 limit_group; /* hash of the limit's name, if queues share it; else 0 */
 
 	/* Position of the queue's newest event that the buffer has overwritten, under event_lock. */
@@ -549,6 +547,7 @@ typedef struct JobqShared
 
 	/* Number of queue slots freed so far. When it changes, a queue without a slot can get one. */
 	pg_atomic_uint32 slots_freed;
+	bool slots_ran_out; /* a queue has found no free slot since the server has started */
 
 	slock_t rollback_mutex;
 	pg_atomic_uint32 nrollbacks; /* number of slots in use; if 0, there is nothing to search */
@@ -594,6 +593,7 @@ extern bool shmem_is_launchers_turn(void);
 extern DbSlot *shmem_db(Oid db_oid, Oid ext_oid);
 extern DbSlot *shmem_db_find(Oid db_oid);
 extern void shmem_db_free(Oid db_oid);
+extern QueueSlot *shmem_queue_find(Oid db_oid, Oid ext_oid, int32 queue_id);
 extern QueueSlot *shmem_queue(Oid db_oid, Oid ext_oid, int32 queue_id);
 extern int shmem_queue_ids(Oid db_oid, int32 *ids);
 extern void shmem_queue_free(Oid db_oid, int32 queue_id);

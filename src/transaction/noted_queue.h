@@ -21,6 +21,7 @@ typedef struct NotedQueue
 	bool enqueued;    /* the transaction has added jobs */
 	bool committing;  /* this transaction is counted in slot->committing */
 	bool dropping;    /* the same for slot->dropping */
+	bool created;     /* the row of the queue is new */
 	bool dropped;     /* the row of the queue is deleted */
 	bool notify;      /* the queue sends a NOTIFY for new jobs */
 	int32 alert_dead; /* 0: no alert */

@@ -43,7 +43,7 @@
 typedef struct NotedRange
 {
 	SubTransactionId subid;
-	QueueSlot *slot;
+	QueueSlot *slot; /* NULL: the queue had none, but may have got one since */
 	int32 queue_id;
 	int16 lane;
 	int16 priority;
@@ -111,7 +111,7 @@ xact_note_queue(QueueInfo *queue)
 	for (int i = xact_queues.n - 1; i >= 0 && i >= xact_queues.n - SEARCH_BACK; i--)
 	{
 		p = QUEUE(i);
-		if (p->queue_id == queue->id && p->subid == subid)
+		if (p->queue_id == queue->id && p->subid == subid && p->slot == queue->slot)
 			return p;
 	}
 	p = note_list_add(&xact_queues);
@@ -132,12 +132,10 @@ note_range(QueueInfo *queue, int lane, int priority, bool took, int64 lo, int64 
 	SubTransactionId subid = GetCurrentSubTransactionId();
 	NotedRange *p;
 
-	if (queue->slot == NULL)
-		return;
 	for (int i = ranges.n - 1; i >= 0 && i >= ranges.n - SEARCH_BACK; i--)
 	{
 		p = RANGE(i);
-		if (p->slot == queue->slot && p->lane == lane && p->priority == priority &&
+		if (p->queue_id == queue->id && p->lane == lane && p->priority == priority &&
 			p->took == took && p->subid == subid && lo <= p->hi + RANGE_GAP &&
 			hi >= p->lo - RANGE_GAP)
 		{
@@ -240,11 +238,14 @@ xact_repeated_failure(QueueInfo *queue, int64 job_id)
 	xact_note_queue(queue)->retrying_job = job_id;
 }
 
-/* Notes that this transaction has added n to slot->reserved. */
+/* Adds n to slot->reserved, until the transaction ends. The queue must have a slot. */
 void
-xact_reserved(QueueInfo *queue, int n)
+xact_reserve_jobs(QueueInfo *queue, int n)
 {
 	xact_note_queue(queue)->reserved += n;
+	SpinLockAcquire(&queue->slot->mutex);
+	queue->slot->reserved += n;
+	SpinLockRelease(&queue->slot->mutex);
 }
 
 /*
@@ -412,6 +413,13 @@ xact_cancelled_here(int64 job_id)
 	return has_noted(JOB_CANCELLED, job_id, 0);
 }
 
+/* Notes that the transaction has created a queue. A rollback frees its slot. */
+void
+xact_created_queue(QueueInfo *queue)
+{
+	xact_note_queue(queue)->created = true;
+}
+
 /* Notes that the transaction has dropped a queue. The commit frees its slot. */
 void
 xact_dropped_queue(QueueInfo *queue)
@@ -502,10 +510,10 @@ apply_queue(NotedQueue *p, bool seen)
 static void
 announce_range(NotedRange *p)
 {
-	QueueSlot *slot = p->slot;
+	QueueSlot *slot = p->slot ? p->slot : shmem_queue_find(MyDatabaseId, used_ext, p->queue_id);
 	TicketCounts back = {0};
 
-	if (slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId)
+	if (slot && slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId)
 	{
 		claim_cursor_announce(slot, p->lane, p->priority, p->lo, p->hi);
 		if (p->took)
@@ -531,11 +539,22 @@ apply_queues(FullTransactionId xid)
 	LWLockRelease(&db->count_lock);
 
 	SpinLockAcquire(&db->mutex);
-	if (xact_queues.n > 0 || ranges.n > 0)
+	/* A claim that finds nothing leaves a note, too, but it writes no row. */
+	if (FullTransactionIdIsValid(xid) && (xact_queues.n > 0 || ranges.n > 0))
 		db->activity++;
 	wake |= tell_scheduler_committed(db);
 	SpinLockRelease(&db->mutex);
 	return wake;
+}
+
+/* Frees what a dropped queue has in shared memory, and its places in a limit that it shares. */
+static void
+free_dropped_queue(const NotedQueue *p)
+{
+	if (p->slot && p->slot->limit_group != 0)
+		wake_limited(db, p->slot, PG_INT32_MAX);
+	shmem_queue_free(MyDatabaseId, p->queue_id);
+	executor_slot_cancel_queue(MyDatabaseId, p->queue_id);
 }
 
 /* Applies the notes, in this order: counters, completed jobs, tickets, wake-ups. */
@@ -545,11 +564,15 @@ apply_all(void)
 	bool wake;
 
 	for (int i = 0; i < xact_queues.n; i++)
-		if (QUEUE(i)->dropped)
-		{
-			shmem_queue_free(MyDatabaseId, QUEUE(i)->queue_id);
-			executor_slot_cancel_queue(MyDatabaseId, QUEUE(i)->queue_id);
-		}
+	{
+		NotedQueue *p = QUEUE(i);
+
+		/* A slot that the queue has got since the note may have counted its jobs already. */
+		if (unlikely(p->slot == NULL))
+			p->slot = shmem_queue_find(MyDatabaseId, used_ext, p->queue_id);
+		if (p->dropped)
+			free_dropped_queue(p);
+	}
 	wake = apply_queues(GetTopFullTransactionIdIfAny());
 	/*
 	 * This comes before the tickets are announced. A claim skips jobs with too many rolled back
@@ -615,7 +638,8 @@ return_reserved(NotedQueue *p)
 	if (slot->queue_id == p->queue_id && slot->db_oid == MyDatabaseId)
 		slot->reserved -= p->reserved;
 	SpinLockRelease(&slot->mutex);
-	wake_limited(db, slot, p->reserved);
+	if (slot->limited)
+		wake_limited(db, slot, p->reserved);
 	p->reserved = 0;
 }
 
@@ -627,6 +651,15 @@ leave_slots(int first)
 	for (int i = first; i < xact_queues.n; i++)
 		if (QUEUE(i)->reserved != 0)
 			return_reserved(QUEUE(i));
+}
+
+/* After a rollback, for the notes from this position on: frees the slots of new queues. */
+static void
+undo_creations(int first)
+{
+	for (int i = first; i < xact_queues.n; i++)
+		if (QUEUE(i)->created)
+			shmem_queue_free(MyDatabaseId, QUEUE(i)->queue_id);
 }
 
 /* Forgets all notes, because the transaction is over. */
@@ -710,6 +743,8 @@ xact_aborted(void)
 {
 	if (db)
 		undo_claims(0, 0);
+	leave_slots(0);
+	undo_creations(0);
 	/* A dropped extension may be back now, and the new one has cleared the times in its slot. */
 	if (OidIsValid(register_ext) && db)
 		shmem_wake_scheduler(db);
@@ -727,11 +762,6 @@ xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed
 	int nranges = ranges.n;
 	int njobs = jobs.n;
 
-	if (used_subid == subid)
-	{
-		used_subid = parent;
-		used_ext = committed ? used_ext : InvalidOid;
-	}
 	if (!committed)
 	{
 		while (nqueues > 0 && QUEUE(nqueues - 1)->subid == subid)
@@ -742,6 +772,12 @@ xact_end_subxact(SubTransactionId subid, SubTransactionId parent, bool committed
 			njobs--;
 		undo_claims(nranges, njobs);
 		leave_slots(nqueues);
+		undo_creations(nqueues);
+	}
+	if (used_subid == subid)
+	{
+		used_subid = parent;
+		used_ext = committed ? used_ext : InvalidOid;
 	}
 	note_list_end_subxact(&xact_queues, subid, parent, committed);
 	note_list_end_subxact(&ranges, subid, parent, committed);

@@ -46,7 +46,7 @@ extern void xact_count(QueueInfo *queue, JobqCounter counter, int64 delta);
 extern void xact_repeated_failure(QueueInfo *queue, int64 job_id);
 extern void xact_time(QueueInfo *queue, JobqTime what, int64 usecs);
 extern void xact_made_ready(QueueInfo *queue, int lane, int priority, int64 lo, int64 hi, int n);
-extern void xact_reserved(QueueInfo *queue, int n);
+extern void xact_reserve_jobs(QueueInfo *queue, int n);
 extern int64 xact_active(QueueInfo *queue, int64 *reserved);
 extern void xact_wake_all(QueueInfo *queue);
 extern void xact_reserve(void);
@@ -59,6 +59,7 @@ extern void xact_cancelled(int64 job_id);
 extern bool xact_done_here(int64 job_id, int64 token);
 extern bool xact_ended_here(int64 job_id, int64 token);
 extern bool xact_cancelled_here(int64 job_id);
+extern void xact_created_queue(QueueInfo *queue);
 extern void xact_dropped_queue(QueueInfo *queue);
 extern void xact_register_database(Oid ext_oid);
 

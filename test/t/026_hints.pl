@@ -175,11 +175,29 @@ poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_st
 $id = sql(q{SELECT jobq.enqueue('many9')});
 is($waiter->result, $id, 'a waiter of a queue without a slot gets its job');
 $waiter->close;
-$locker->close;
+
+# Limits hold without a slot, and no claim waits for another.
+my $take = sub { "SELECT count(*) FROM jobq.dequeue('$_[0]', 10)" };
+sql(q{SELECT jobq.enqueue_many(q, '[1, 2, 3, 4]') FROM unnest('{many1,many7,many8}'::text[]) q});
+sql(q{SELECT jobq.alter_queue('many7', rate_limit => 1)});
+is((sqlstate_of($node, $take->('many7')))[0], '53400', 'a rate needs a slot');
+sql(q{SELECT jobq.alter_queue('many1', concurrency => 2, limit_name => 'api')});
+is($locker->query('BEGIN; ' . $take->('many1')), '2', 'a queue with a slot takes what its limit allows');
+sql(q{SELECT jobq.alter_queue('many8', concurrency => 2, limit_name => 'api')});
+is(sql($take->('many8')), '0', 'that counts for a queue without one');
+is($locker->query('ROLLBACK; BEGIN; ' . $take->('many8')), '2', 'which takes the places when they are free');
+is(sql($take->($_)), '0', "an open claim without a slot counts for $_") for qw(many1 many8);
+sql(q{SELECT jobq.alter_queue('many8', limit_name => 'other')});
+is(sql($take->('many8')), '0', 'also under another name');
 verify_ok($node, 'verify with more queues than slots');
-# A dropped queue's slot serves another.
-sql("SELECT jobq.drop_queue('$_', force => true)") for @many[ 0 .. 7 ];
-poll_until('the last one gets a slot', q{SELECT bool_and(exact) FROM jobq.queues});
+
+# A dropped queue's slot serves another, while a transaction still uses that without one.
+sql("SELECT jobq.drop_queue('$_', force => true)") for @many[ 0 .. 6 ];
+poll_until('the last ones get slots', q{SELECT bool_and(exact) FROM jobq.queues});
+is(sql($take->('many8')), '0', 'the open claim still counts');
+$locker->query('COMMIT');
+$locker->close;
+is(sql($take->('many8')), '0', 'and so do its jobs after the commit');
 verify_ok($node, 'verify after their drop');
 
 # More databases than slots.

@@ -1,0 +1,52 @@
+# A limit of concurrency counts the claims that began before it, and only committed settings say
+# which queues share it.
+
+setup
+{
+	SELECT jobq.create_queue('a', lease => '1 h');
+	SELECT jobq.create_queue('b', lease => '1 h', concurrency => 1, limit_name => 'api');
+	SELECT jobq.enqueue(q, to_jsonb(q || n)) FROM unnest(ARRAY['a', 'b']) q, generate_series(1, 2) n;
+	CREATE FUNCTION take(q text, wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
+		SELECT coalesce(min(payload #>> ARRAY[]::text[]), 'nothing') FROM jobq.dequeue(q, wait => wait) $$;
+}
+teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq.queue; DROP FUNCTION take; }
+
+session early
+setup           { SET jobq.debug_point = 'claim-took'; }
+step begin      { BEGIN; }
+step take       { SELECT take('a'); }
+step complete   { SELECT jobq.complete(job_ids[1], token) FROM jobq.lease; }
+step commit     { COMMIT; }
+step rollback   { ROLLBACK; }
+
+session admin
+step limit      { SELECT jobq.alter_queue('a', concurrency => 1); }
+step join       { SELECT jobq.alter_queue('a', limit_name => 'api', rate_limit => 1000000); }
+step leave      { BEGIN; SELECT jobq.alter_queue('a', reset => ARRAY['limit_name']); SELECT jobq.enqueue('a') > 0 AS put; }
+step drop       { SELECT jobq.drop_queue('a', force => true); }
+step stay       { ROLLBACK; }
+
+session late
+step take_a     { SELECT take('a'); }
+step take_b     { SELECT take('b'); }
+step wait_b     { SELECT take('b', '1 h'); }
+
+session control
+step hold       { SELECT pg_advisory_lock(hashtext('claim-took')); }
+step go         { SELECT pg_advisory_unlock_all(); }
+step verify     { SELECT * FROM jobq.verify(); }
+
+# The queue gets its first limit while a claim is open, or still running.
+permutation begin take limit take_a commit take_a verify
+permutation begin take limit take_a rollback take_a verify
+permutation hold take limit take_a go take_a verify
+
+# The same for a queue that has only a rate, whose jobs count for another queue.
+permutation join begin take take_b commit take_b verify
+permutation begin take join take_b commit take_b verify
+permutation join take wait_b(*) complete verify(wait_b)
+permutation join take wait_b(*) drop verify(wait_b)
+
+# A change that is not committed neither lifts the limit nor loses a wake-up.
+permutation join take leave take_b stay take_b verify
+permutation join take take_b leave stay wait_b(*) complete verify(wait_b)
