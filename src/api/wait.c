@@ -112,8 +112,11 @@ queue_sleep(QueueInfo *queue)
 		ms = DUE_SLEEP_MS;
 	else
 		ms = TimestampDifferenceMilliseconds(now, due);
-	/* A claim that has reserved more than it takes returns the rest without a wake-up. */
-	if (queue->concurrency > 0 && queue->limit_reserved)
+	/*
+	 * A claim that has reserved more than it takes returns the rest without a wake-up, and a queue
+	 * without a slot wakes no session of its limit.
+	 */
+	if (queue->concurrency > 0 && (queue->limit_reserved || queue->lacks_slot))
 		ms = Min(ms, UNKNOWN_SLEEP_MS);
 	if (queue->suspects_left && !queue->paused)
 		ms = Min(ms, SUSPECT_SLEEP_MS);
