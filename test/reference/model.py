@@ -74,6 +74,7 @@ class Gate:
     concurrency: int | None = None  # of a parallel group that has its own
     rate_closed_until: float = 0
     rate_open_from: float = 0  # later than the above if a start may or may not have counted
+    overdrawn: bool = False  # the last job that has started had a cost above 1
 
     def use_rate(self, time, now, saved):
         """A start uses so much time of the rate, and first what was saved up since a cool-down."""
@@ -545,8 +546,8 @@ class Model:
     def resume_group(self, queue, group_key=None):
         gate = self.change_gate(queue, group_key)
         gate.paused, gate.cools_until = False, 0
-        if any(job.content.cost > 1 for job in self.jobs.values()):
-            gate.rate_closed_until = 0  # there may have been a debt
+        if gate.overdrawn:
+            gate.rate_closed_until = 0  # rule 14: a debt, if it is not paid yet, is cleared
 
     pause_queue, resume_queue = pause_group, resume_group
 
@@ -797,6 +798,7 @@ class Model:
         for gate, time in self.gates_of(job):
             saved = self.queues[job.queue].burst_time if gate is self.gates[job.queue, None] else 0
             gate.use_rate(time, self.now, saved)
+            gate.overdrawn = job.content.cost > 1
 
     # Workers
 
