@@ -71,7 +71,7 @@ SELECT jobq.signal(id('late'), 'vote', '"ann"', 'ann'), jobq.signal(id('late'), 
 -- A signal that came in time counts, even if the job runs only after the deadline.
 SELECT jobq.test_clock('6 h') IS NOT NULL AS moved;
 SELECT name, status, payload, unique_key, wait FROM jobq.signals WHERE name IN ('vote', 'close') ORDER BY at;
-SELECT kind, name, state FROM jobq.timeline(id('late')) WHERE name ~ 'round|vote|close';
+SELECT kind, name, state FROM jobq._timeline(id('late')) WHERE name ~ 'round|vote|close';
 SELECT take('q');
 SELECT any_of('late', 'round ' || n, '{vote,close}') FROM generate_series(1, 4) n;
 

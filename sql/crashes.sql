@@ -177,7 +177,7 @@ SELECT jobq.create_queue('r', lease => '1 h'), fill('q', 40, 0), fill('r', 40, 0
 CALL crash('q', 2);
 CALL crash('r', 2);
 SELECT count(*) FROM jobq.enqueue_many('q', '["new", "new"]');
-SELECT count(*) AS groups_ready FROM jobq.list_groups('r', 'READY');
+SELECT count(*) AS groups_ready FROM jobq._list_groups('r', 'READY');
 SELECT count(*) AS jobs, count(DISTINCT token) AS leases FROM jobq.dequeue('q', 20, worker => 'a');
 SELECT queue, count(*) FROM jobq.dequeue_any('{r,q}', 100, worker => 'a') GROUP BY 1 ORDER BY 1;
 SELECT count(*) FROM jobq.dequeue_any('{r,q}', 100, worker => 'a');

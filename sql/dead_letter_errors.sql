@@ -4,13 +4,13 @@
 SET client_min_messages = warning;
 
 -- The first line, without the words that differ from job to job.
-SELECT error, jobq.error_kind(error) FROM unnest(ARRAY['no stock', 'no stock for order 17: 3 left.', 'cannot parse amount "12,50"', E'  KeyError: \'name\'\n  at line 7',
+SELECT error, jobq._error_kind(error) FROM unnest(ARRAY['no stock', 'no stock for order 17: 3 left.', 'cannot parse amount "12,50"', E'  KeyError: \'name\'\n  at line 7',
 	'user ada@example.org is unknown', 'connection to 10.0.0.7:5432 timed out', '17', '!', '', E'\n', 'kein Größenmaß für Artikel Nr. 5', '?', 'a=1, b=(2)']) error;
 -- A code tells two kinds apart, but an id with the same digits does not.
-SELECT jobq.error_kind(error) FROM unnest(ARRAY['HTTP 400', 'HTTP 503 for order 503', 'HTTP Error 503: Service Unavailable', 'order 404 not found',
+SELECT jobq._error_kind(error) FROM unnest(ARRAY['HTTP 400', 'HTTP 503 for order 503', 'HTTP Error 503: Service Unavailable', 'order 404 not found',
 	'503 Server Error: down for url: https://example.org/7', 'Request failed with status code 429', '{"status": 500, "id": 500}', 'exit status 2',
 	'[Errno 111] Connection refused', 'zip code 10115 is unknown', 'KeyError: 17', 'ERROR: no (SQLSTATE 23505)']) error;
-SELECT length(jobq.error_kind(repeat('x', 8000))), octet_length(jobq.error_kind('1' || repeat('é', 4000))), octet_length(jobq.error_kind(repeat('é', 4000)));
+SELECT length(jobq._error_kind(repeat('x', 8000))), octet_length(jobq._error_kind('1' || repeat('é', 4000))), octet_length(jobq._error_kind(repeat('é', 4000)));
 
 SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other', max_attempts => 1);
 -- Each job dies of its payload; the worker says nothing of the silent one.
@@ -20,13 +20,13 @@ SELECT count(*) FROM jobq.enqueue_many('work', '["no stock for order 1", "no sto
 SELECT jobq.enqueue('other', '"no stock for order 7"') > 0 AS job;
 SELECT die('work'), die('other');
 CREATE VIEW kinds AS SELECT error_kind, jobs, last_error, first_died <= last_died AS times, last_job_id = (SELECT max(d.job_id) FROM jobq.dead_letters d WHERE d.queue = 'work' AND d.error_kind = l.error_kind) AS last, next
-	FROM jobq.list_errors('work') l;
+	FROM jobq._list_errors('work') l;
 SELECT * FROM kinds;
 SELECT error_kind, count(*) FROM jobq.dead_letters WHERE queue = 'work' GROUP BY 1 ORDER BY 1;
 
 -- Page by page, and the jobs of one kind.
-SELECT error_kind, next FROM jobq.list_errors('work', max_errors => 2);
-SELECT error_kind, next FROM jobq.list_errors('work', '0,0,0,no such customer', 2);
+SELECT error_kind, next FROM jobq._list_errors('work', max_errors => 2);
+SELECT error_kind, next FROM jobq._list_errors('work', '0,0,0,no such customer', 2);
 SELECT payload FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
 SELECT next AS place FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?', max_jobs => 2) OFFSET 1 \gset
 SELECT payload, next FROM jobq.list_jobs('work', 'dead', :'place', error_kind => 'no stock for order ?', max_jobs => 2);
@@ -48,17 +48,17 @@ SELECT jobq.create_queue('many', max_attempts => 1);
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n));
 SELECT count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens, array_agg('order ' || payload::text || CASE WHEN payload::int > 2000 THEN ' again' ELSE '' END) AS errors
 	FROM jobq.dequeue('many', 5000)) d, jobq.fail_many(ids, tokens, errors => errors);
-SELECT error_kind, jobs FROM jobq.list_errors('many');
+SELECT error_kind, jobs FROM jobq._list_errors('many');
 SELECT jobq.redrive_errors('many', 'order ?', 5000);
-SELECT jobq.cancel(last_job_id) FROM jobq.list_errors('many');
-SELECT jobs, outdated, jobq.redrive_errors('many', error_kind) FROM jobq.list_errors('many');
+SELECT jobq.cancel(last_job_id) FROM jobq._list_errors('many');
+SELECT jobs, outdated, jobq.redrive_errors('many', error_kind) FROM jobq._list_errors('many');
 
 CREATE ROLE regress_jobq_reader;
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{consume}');
 SET ROLE regress_jobq_reader;
-SELECT count(*) FROM jobq.list_errors('work');
+SELECT count(*) FROM jobq._list_errors('work');
 SELECT count(*) FROM jobq.dead_letters WHERE error_kind > '';
-SELECT count(*) FROM jobq.list_errors('other');
+SELECT count(*) FROM jobq._list_errors('other');
 SELECT jobq.redrive_errors('work', 'stolen');
 RESET ROLE;
 

@@ -53,11 +53,5 @@ SELECT queue, group_key FROM jobq.biggest_groups ORDER BY jobs DESC LIMIT 1;
 SELECT count(*) FROM jobq.biggest_groups WHERE queue = 'many';
 SELECT count(*) BETWEEN 100 AND 1100 AS limited FROM jobq._long_backlogs();
 
--- The newest jobs, whether they wait, run or have ended.
-SELECT payload FROM jobq.newest_jobs WHERE queue = 'many' ORDER BY job_id DESC LIMIT 3;
-SELECT take('few', 1), jobq.enqueue('few', '5') > 0 AS job;
-SELECT done('1');
-SELECT payload, state FROM jobq.newest_jobs WHERE queue = 'few' ORDER BY job_id DESC;
-SELECT count(*) FROM jobq.newest_jobs WHERE queue = 'many';
 SELECT jobq.drop_queue('many', force => true), jobq.drop_queue('few', force => true);
 SELECT * FROM jobq.verify();

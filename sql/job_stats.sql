@@ -1,4 +1,4 @@
--- job_stats() counts the jobs that have ended lately, and queue_flow() has the percentiles of their times.
+-- _job_stats() counts the jobs that have ended lately, and _queue_flow() has the percentiles of their times.
 \i sql/include/setup.sql
 
 SET client_min_messages = warning;
@@ -22,24 +22,24 @@ SELECT at(:'start', '50 min 1 s');
 SELECT count(jobq.complete(job_id, token)) FROM taken WHERE name = 'slow';
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('b', worker => 'w2', wait => '30 s');
 SELECT queue, key, completed, failed, dead, round(run_seconds / 600) AS tens, round(run_p50 / 60) AS p50, round(run_p95 / 60) AS p95, sampled, exact
-	FROM jobq.job_stats() ORDER BY 1, 2;
-SELECT key, i AS step, round(run_trend[i] / 60) AS minutes FROM jobq.job_stats('a', period => '2 hours'), generate_series(1, 30) i WHERE run_trend[i] > 0 ORDER BY 1;
-SELECT queue, key, completed, dead FROM jobq.job_stats(per => 'worker') ORDER BY 1, 2;
-SELECT queue, key, completed, cost FROM jobq.job_stats('b', 'group');
-SELECT key, completed, dead FROM jobq.job_stats('a', period => '10 min');
+	FROM jobq._job_stats() ORDER BY 1, 2;
+SELECT key, i AS step, round(run_trend[i] / 60) AS minutes FROM jobq._job_stats('a', period => '2 hours'), generate_series(1, 30) i WHERE run_trend[i] > 0 ORDER BY 1;
+SELECT queue, key, completed, dead FROM jobq._job_stats(per => 'worker') ORDER BY 1, 2;
+SELECT queue, key, completed, cost FROM jobq._job_stats('b', 'group');
+SELECT key, completed, dead FROM jobq._job_stats('a', period => '10 min');
 
 -- Each percentile is within a quarter of the true time, for minutes that have ended and for the running hour.
 CREATE FUNCTION near(seconds real, minutes int) RETURNS boolean LANGUAGE sql AS 'SELECT seconds / 60 BETWEEN minutes * 0.75 AND minutes * 1.25';
 SELECT near(wait_p50[20], 10) AS wait, near(run_p50[25], 5) AS quick, near(run_p95[60], 40) AS slow, run_p50[24] AS before, wait_p95[25] AS no_start
-	FROM jobq.queue_flow() WHERE queue = 'a';
-SELECT near(wait_p95[48], 10) AS wait, near(run_p50[48], 5) AS p50, near(run_p95[48], 40) AS p95 FROM jobq.queue_flow(true) WHERE queue = 'a';
+	FROM jobq._queue_flow() WHERE queue = 'a';
+SELECT near(wait_p95[48], 10) AS wait, near(run_p50[48], 5) AS p50, near(run_p95[48], 40) AS p95 FROM jobq._queue_flow(true) WHERE queue = 'a';
 
 -- A role sees the queues that it may read.
 CREATE ROLE regress_jobq_app;
 SELECT jobq.grant_queue('b', 'regress_jobq_app', '{consume}'), jobq.grant_queue('a', 'regress_jobq_app', '{enqueue}');
 SET ROLE regress_jobq_app;
-SELECT queue, key FROM jobq.job_stats();
-SELECT outcome($$SELECT jobq.job_stats('a')$$);
+SELECT queue, key FROM jobq._job_stats();
+SELECT outcome($$SELECT jobq._job_stats('a')$$);
 RESET ROLE;
 
 -- Of a large history, the call reads a sample that covers the period, and nothing from before it.
@@ -53,10 +53,10 @@ $$;
 CALL work('old', 2000);
 SELECT at(:'start', '55 min');
 CALL work('new', 100);
-SELECT key, completed, exact FROM jobq.job_stats('big', period => '2 min');
+SELECT key, completed, exact FROM jobq._job_stats('big', period => '2 min');
 SELECT key, completed BETWEEN n * 0.8 AND n * 1.2 AS estimated, sampled < n AS sampled, exact
-	FROM jobq.job_stats('big') JOIN (VALUES ('old', 2000), ('new', 100)) v (key, n) USING (key) ORDER BY 1;
+	FROM jobq._job_stats('big') JOIN (VALUES ('old', 2000), ('new', 100)) v (key, n) USING (key) ORDER BY 1;
 
-SELECT outcome('SELECT jobq.job_stats(' || arguments || ')') FROM unnest(ARRAY[
+SELECT outcome('SELECT jobq._job_stats(' || arguments || ')') FROM unnest(ARRAY[
 	$$'nowhere'$$, $$per => 'state'$$, $$per => NULL$$, $$period => '0'$$, $$period => NULL$$]) arguments;
 SELECT * FROM jobq.verify();

@@ -12,7 +12,7 @@ DECLARE
 BEGIN
 	LOOP
 		SELECT string_agg(l.group_key, ' ' ORDER BY l.i), (array_agg(l.next ORDER BY l.i DESC))[1] INTO page, place
-			FROM jobq.list_groups($1, $2, place, $4, $3) WITH ORDINALITY
+			FROM jobq._list_groups($1, $2, place, $4, $3) WITH ORDINALITY
 				l (group_key, state, jobs, worker, token, lease_until, wake_at, blocked_reason, head_job_id, head_since, priority, turn, weight, lease, rate_limit,
 					rate_interval, concurrency, running, next, i);
 		list := list || coalesce(page, '');
@@ -26,7 +26,7 @@ $$;
 CREATE VIEW different AS
 	SELECT g.group_key, s.state, to_jsonb(l) - 'next' AS list, to_jsonb(g) - 'queue' AS view
 	FROM jobq.groups g CROSS JOIN LATERAL (VALUES (CASE WHEN g.state = 'IDLE' THEN 'IDLE' END), (g.state)) s (state)
-		LEFT JOIN LATERAL jobq.list_groups(g.queue, s.state, max_groups => 1000) l ON l.group_key = g.group_key
+		LEFT JOIN LATERAL jobq._list_groups(g.queue, s.state, max_groups => 1000) l ON l.group_key = g.group_key
 	WHERE to_jsonb(l) - 'next' IS DISTINCT FROM to_jsonb(g) - 'queue';
 
 SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other');
@@ -41,7 +41,7 @@ SELECT take('work', 6, worker => 'w1', lease => '1 h');
 SELECT failed('b1'), failed('a1');
 SELECT released('d1', '2 h'), released('c1', '1 h');
 SELECT jobq.pause_group('work', 'key-g'), jobq.pause_group('work', 'idle'), jobq.alter_group('work', 'fast', weight => 3, lease => '5 min');
-SELECT group_key, state, jobs, worker, regexp_replace(blocked_reason, '\d+', 'N') AS blocked_reason, weight, lease FROM jobq.list_groups('work');
+SELECT group_key, state, jobs, worker, regexp_replace(blocked_reason, '\d+', 'N') AS blocked_reason, weight, lease FROM jobq._list_groups('work');
 SELECT pages('work', s, 1) AS by_one, pages('work', s, 10) AS at_once FROM unnest('{READY,WAIT,LEASED,MIGRATING,BLOCKED,IDLE}'::text[]) s;
 SELECT * FROM different;
 SELECT jobq.drain_worker('w1', step => 1);
@@ -55,7 +55,7 @@ SELECT pages('work', NULL, 1, 'order-'), pages('work', 'IDLE', 5, 'i'), pages('w
 
 -- A long backlog is not counted to its end.
 SELECT count(*) FROM jobq.enqueue_many('other', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n), group_keys => (SELECT array_agg('long'::text) FROM generate_series(1, 3000) n));
-SELECT group_key, jobs FROM jobq.list_groups('other');
+SELECT group_key, jobs FROM jobq._list_groups('other');
 
 -- A call looks at 20,000 tickets: here those of delayed jobs, which are in the same table.
 SELECT jobq.create_queue('third');
@@ -65,16 +65,16 @@ SELECT count(*) FROM jobq.enqueue_many('third', (SELECT jsonb_agg(n) FROM genera
 SELECT pages('third', 'WAIT', 10);
 
 -- Arguments and privileges.
-SELECT outcome($$SELECT jobq.list_groups('work', 'ready')$$);
-SELECT outcome($$SELECT jobq.list_groups('work', after => 'page 2')$$), outcome($$SELECT jobq.list_groups(NULL)$$), outcome($$SELECT jobq.list_groups('work', max_groups => 0)$$);
+SELECT outcome($$SELECT jobq._list_groups('work', 'ready')$$);
+SELECT outcome($$SELECT jobq._list_groups('work', after => 'page 2')$$), outcome($$SELECT jobq._list_groups(NULL)$$), outcome($$SELECT jobq._list_groups('work', max_groups => 0)$$);
 SELECT count(*) >= 0 AS harmless FROM unnest('{READY,WAIT,LEASED,MIGRATING,BLOCKED,IDLE,NULL}'::text[]) s,
 	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
-	jobq.list_groups('work', s, a);
+	jobq._list_groups('work', s, a);
 CREATE ROLE regress_jobq_reader;
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');
 SET ROLE regress_jobq_reader;
-SELECT count(*) FROM jobq.list_groups('work', 'BLOCKED');
-SELECT count(*) FROM jobq.list_groups('other');
+SELECT count(*) FROM jobq._list_groups('work', 'BLOCKED');
+SELECT count(*) FROM jobq._list_groups('other');
 SELECT count(*) FROM jobq._group_rows(1, '{a}');
 RESET ROLE;
 

@@ -96,7 +96,7 @@ SELECT jobq.complete(:job_id, :token);
 CALL becomes_true('SELECT wait_seconds BETWEEN 0 AND 60 AND run_seconds BETWEEN 0.02 AND 60 FROM jobq.queue_rates() WHERE queue = ''later''');
 
 -- groups that nobody may take
-SELECT queue, group_key, reason, dead_job IS NOT NULL AS dead, since <= now() AS since FROM jobq.blocked_groups ORDER BY 2;
+SELECT queue, group_key, blocked_reason ~ 'dead job' AS dead, head_since <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED' ORDER BY 2;
 
 -- a monitoring role, and nobody else
 CREATE ROLE regress_jobq_watch;

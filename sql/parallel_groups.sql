@@ -22,8 +22,8 @@ SELECT fill('q', 'a', 5), fill('q', 'b', 1);
 SELECT take('q', 10);
 SELECT take('q', 10);
 SELECT * FROM tenants;
-SELECT group_key, state, jobs, running, concurrency FROM jobq.list_groups('q', 'FULL')
-UNION ALL SELECT group_key, state, jobs, running, concurrency FROM jobq.list_groups('q', 'LEASED');
+SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'FULL')
+UNION ALL SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'LEASED');
 SELECT explained('a3');
 SELECT kind, key, substring(message FROM 'in group.*') FROM jobq.problems('0');
 SELECT unnest(regexp_matches(jobq.metrics(), '^jobq_queue_groups_\w+{.*} [1-9]', 'gn'));

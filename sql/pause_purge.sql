@@ -40,7 +40,7 @@ RESET ROLE;
 SELECT jobq.pause_group('b', 'g');
 SELECT masked(message) FROM jobq.problems() WHERE kind = 'group_paused';
 SELECT masked(message) FROM jobq.job_reasons(:job) WHERE kind = 'group_paused';
-SELECT queue, group_key, reason, since <= now() AS since, as_postgres(paused_by) AS paused_by FROM jobq.blocked_groups;
+SELECT queue, group_key, blocked_reason, head_since <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED';
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq.pause ORDER BY 1;
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq.pause ORDER BY 1;

@@ -32,7 +32,7 @@ SELECT kind, jobs, waiting FROM shown WHERE queue IN ('llm', 'docs');
 SELECT jobq.create_queue('odd', max_attempts => 1);
 SELECT count(jobq.enqueue('odd', to_jsonb(e))) FROM unnest(ARRAY[E'\n  torn\nat line 3', repeat('12345 ', 50) || 'wet']) e;
 SELECT count(jobq.fail(job_id, token, payload #>> '{}')) FROM jobq.dequeue('odd', 10);
-SELECT left(p.error, 11), jobq.error_kind(p.error) = d.error_kind AS same_kind, length(p.message) < 300 AS short
+SELECT left(p.error, 11), jobq._error_kind(p.error) = d.error_kind AS same_kind, length(p.message) < 300 AS short
 	FROM jobq.problems() p JOIN jobq.dead_letters d USING (job_id) WHERE p.queue = 'odd' ORDER BY 1;
 
 -- A group is the cause only while it holds the job back. One that a worker could take is not.

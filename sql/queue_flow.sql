@@ -1,4 +1,4 @@
--- queue_flow() returns what each queue has done in the last minutes and hours. The clock of this test database moves on by itself
+-- _queue_flow() returns what each queue has done in the last minutes and hours. The clock of this test database moves on by itself
 -- only within a minute, and from minute to minute by test_clock().
 \i sql/include/setup.sql
 
@@ -14,7 +14,7 @@ CREATE FUNCTION flow(hours boolean, n int, OUT queue text, OUT enqueued bigint[]
 	RETURNS SETOF record LANGUAGE sql AS $$
 	SELECT f.queue, f.enqueued[c - n + 1:], f.completed[c - n + 1:], f.failed[c - n + 1:], f.dead[c - n + 1:], f.expired_leases[c - n + 1:], f.ready[c - n + 1:],
 		ARRAY(SELECT w >= 0 FROM unnest(f.wait_p50[c - n + 1:]) w)
-	FROM jobq.queue_flow(hours) f, cardinality(f.enqueued) c ORDER BY 1
+	FROM jobq._queue_flow(hours) f, cardinality(f.enqueued) c ORDER BY 1
 $$;
 SELECT jobq.create_queue(q, max_attempts => 1) FROM unnest('{busy,idle}'::text[]) q;
 CALL becomes_true('SELECT bool_and(exact) FROM jobq.queues');
@@ -29,19 +29,19 @@ SELECT at(:'start', '4 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 5);
 SELECT * FROM flow(true, 2);
-SELECT since = :'start'::timestamptz - interval '55 min' AS since, cardinality(enqueued) AS minutes, cardinality(wait_p50) AS waits FROM jobq.queue_flow();
-SELECT since = :'start'::timestamptz - interval '47 hours' AS since, cardinality(enqueued) AS hours, enqueued[1] AS before_the_server FROM jobq.queue_flow(true);
+SELECT since = :'start'::timestamptz - interval '55 min' AS since, cardinality(enqueued) AS minutes, cardinality(wait_p50) AS waits FROM jobq._queue_flow();
+SELECT since = :'start'::timestamptz - interval '47 hours' AS since, cardinality(enqueued) AS hours, enqueued[1] AS before_the_server FROM jobq._queue_flow(true);
 
 -- an hour later, the minutes are others, and so are the samples in their places
 SELECT at(:'start', '1 h 1 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 3);
-SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, (SELECT sum(n) FROM unnest(completed) n) AS completed FROM jobq.queue_flow() WHERE queue = 'busy';
+SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, (SELECT sum(n) FROM unnest(completed) n) AS completed FROM jobq._queue_flow() WHERE queue = 'busy';
 SELECT * FROM flow(true, 3);
 -- three days later
 SELECT at(:'start', '3 days');
 SELECT * FROM flow(false, 2);
-SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, ready[1] AS ready FROM jobq.queue_flow(true) WHERE queue = 'busy';
+SELECT (SELECT sum(n) FROM unnest(enqueued) n) AS enqueued, ready[1] AS ready FROM jobq._queue_flow(true) WHERE queue = 'busy';
 
-SELECT outcome('SELECT jobq.queue_flow(NULL)');
+SELECT outcome('SELECT jobq._queue_flow(NULL)');
 SELECT * FROM jobq.verify();

@@ -33,11 +33,11 @@ SELECT jobq.grant_queue('sms', 'regress_jobq_worker', '{consume}');
 SET ROLE regress_jobq_worker;
 SELECT taken('{*}');
 SELECT count(*) FROM jobq.dequeue_any('{later,sms}');
-SELECT jobq.can_create_queue('later') AS later, jobq.can_create_queue('sms') AS sms;
+SELECT jobq._can_create_queue('later') AS later, jobq._can_create_queue('sms') AS sms;
 RESET ROLE;
-SELECT jobq.can_create_queue('later') AS later, jobq.can_create_queue('sms') AS sms;
-SELECT jobq.enqueue('later') WHERE NOT jobq.can_create_queue('later');
-SELECT * FROM jobq.enqueue_many('later', '[1]') WHERE NOT jobq.can_create_queue('later');
+SELECT jobq._can_create_queue('later') AS later, jobq._can_create_queue('sms') AS sms;
+SELECT jobq.enqueue('later') WHERE NOT jobq._can_create_queue('later');
+SELECT * FROM jobq.enqueue_many('later', '[1]') WHERE NOT jobq._can_create_queue('later');
 
 SELECT jobq.create_queue('mail*');
 SELECT count(*) FROM jobq.dequeue('mail*');

@@ -8,30 +8,30 @@ SELECT count(jobq.enqueue(q, group_key => k)) FROM unnest('{orders,mail}'::text[
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'order-worker');
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'order-worker');
 
-SELECT kind, queue, key, job_id = CASE key WHEN 'order-17' THEN :a WHEN 'order-18' THEN :b END AS job FROM jobq.search('order') ORDER BY 1, 2, 3;
-SELECT kind, queue, key FROM jobq.search('paid');
-SELECT kind, queue FROM jobq.search(:'a');
-SELECT count(*) FROM jobq.search('1x');
-SELECT count(*) FROM jobq.search('Order');
+SELECT kind, queue, key, job_id = CASE key WHEN 'order-17' THEN :a WHEN 'order-18' THEN :b END AS job FROM jobq._search('order') ORDER BY 1, 2, 3;
+SELECT kind, queue, key FROM jobq._search('paid');
+SELECT kind, queue FROM jobq._search(:'a');
+SELECT count(*) FROM jobq._search('1x');
+SELECT count(*) FROM jobq._search('Order');
 -- ended jobs are found by their id only
 SELECT jobq.cancel(:b);
-SELECT kind, queue FROM jobq.search('order-18') UNION ALL SELECT kind, queue FROM jobq.search(:'b');
+SELECT kind, queue FROM jobq._search('order-18') UNION ALL SELECT kind, queue FROM jobq._search(:'b');
 
 -- Ten of each kind, however many there are.
 SELECT count(*) FROM jobq.enqueue_many('orders', (SELECT jsonb_agg(n) FROM generate_series(1, 30000) n), group_keys => (SELECT array_agg('many ' || n) FROM generate_series(1, 30000) n));
-SELECT kind, count(*) FROM jobq.search('many') GROUP BY 1;
-SELECT key FROM jobq.search('many 2999') ORDER BY 1;
+SELECT kind, count(*) FROM jobq._search('many') GROUP BY 1;
+SELECT key FROM jobq._search('many 2999') ORDER BY 1;
 \set VERBOSITY terse
-SELECT * FROM jobq.search('');
-SELECT * FROM jobq.search(repeat('x', 257));
-SELECT * FROM jobq.search(NULL);
+SELECT * FROM jobq._search('');
+SELECT * FROM jobq._search(repeat('x', 257));
+SELECT * FROM jobq._search(NULL);
 
 -- Each role finds what it may read, and the queues that it may see.
 CREATE ROLE regress_jobq_clerk;
 SELECT jobq.grant_queue('mail', 'regress_jobq_clerk', '{consume}'), jobq.grant_queue('paid orders', 'regress_jobq_clerk', '{enqueue}');
 SET ROLE regress_jobq_clerk;
-SELECT kind, queue, key FROM jobq.search('order') ORDER BY 1, 2, 3;
-SELECT count(*) FROM jobq.search(:'b');
+SELECT kind, queue, key FROM jobq._search('order') ORDER BY 1, 2, 3;
+SELECT count(*) FROM jobq._search(:'b');
 RESET ROLE;
 SELECT jobq.drop_queue(q, force => true) FROM unnest('{orders,paid orders,mail}'::text[]) q;
 SELECT * FROM jobq.verify();

@@ -1,4 +1,4 @@
--- timeline() shows what a job has done, also after its end. rerun() enqueues a copy of a finished job, and a schedule shows how its jobs ended.
+-- _timeline() shows what a job has done, also after its end. rerun() enqueues a copy of a finished job, and a schedule shows how its jobs ended.
 \i sql/include/setup.sql
 
 SET client_min_messages = warning;
@@ -9,7 +9,7 @@ CREATE FUNCTION at(hours int) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test
 CREATE FUNCTION shown(job bigint, start timestamptz) RETURNS TABLE (kind text, name text, attempt int, started numeric, ended numeric, state text, worker text, error text, result jsonb)
 	LANGUAGE sql AS $$
 	SELECT kind, name, attempt, round(extract(epoch FROM started - start) / 3600), round(extract(epoch FROM ended - start) / 3600), state, worker, error, result
-	FROM jobq.timeline(job)
+	FROM jobq._timeline(job)
 $$;
 
 SELECT jobq.enqueue('flow', '{"order": 1}', 'ship', priority => 7, cost => 9, unique_key => 'one', headers => '{"trace": "t"}') AS job \gset
@@ -54,7 +54,7 @@ SELECT outcome('SELECT jobq.rerun(1)'), outcome('SELECT jobq.rerun(NULL)');
 CREATE ROLE regress_jobq_app;
 SELECT jobq.grant_queue('flow', 'regress_jobq_app', '{enqueue}');
 SET ROLE regress_jobq_app;
-SELECT count(*) FROM jobq.timeline(:job);
+SELECT count(*) FROM jobq._timeline(:job);
 SELECT outcome('SELECT jobq.rerun(' || :job || ')');
 RESET ROLE;
 

@@ -326,7 +326,7 @@ END
 $$;
 
 -- The libraries ask this with each enqueue. The queues are on the other server.
-CREATE OR REPLACE FUNCTION jobq.can_create_queue(name text) RETURNS boolean
+CREATE OR REPLACE FUNCTION jobq._can_create_queue(name text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE AS 'SELECT false';
 
 -- Takes back what ALTER DEFAULT PRIVILEGES has granted on the new objects. With TRIGGER on the
@@ -353,5 +353,5 @@ BEGIN
 	END LOOP;
 END$$;
 REVOKE ALL ON ALL ROUTINES IN SCHEMA jobq FROM PUBLIC;
-GRANT EXECUTE ON FUNCTION jobq._enqueue, jobq.can_create_queue TO PUBLIC;
+GRANT EXECUTE ON FUNCTION jobq._enqueue, jobq._can_create_queue TO PUBLIC;
 COMMIT;

@@ -136,7 +136,7 @@ const awaitChildren = `LATERAL (
 		'Result', result, 'Error', error) ORDER BY i)::text AS children
 	FROM jobq.await(j, t, jobq.spawn(j, t, step, jobs::jsonb))
 		WITH ORDINALITY a(status, job_id, state, result, error, i)
-	WHERE NOT jobq.can_create_queue(q)) c`
+	WHERE NOT jobq._can_create_queue(q)) c`
 
 // await calls spawn and await. It creates the queue of the children if it is missing and the role may.
 func (j *Job) await(ctx context.Context, step string, jobs []byte, queue string) (answer, error) {

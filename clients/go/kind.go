@@ -274,7 +274,7 @@ func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, j
 	a.add("queue", "text", queue)
 	call, values := a.call()
 	query := fmt.Sprintf(selected, call)
-	guarded := fmt.Sprintf("%s WHERE NOT jobq.can_create_queue($%d::text)", query, len(values)+1)
+	guarded := fmt.Sprintf("%s WHERE NOT jobq._can_create_queue($%d::text)", query, len(values)+1)
 	err := db.QueryRow(ctx, guarded, append(values, queue)...).Scan(answer)
 	if noRows(err) {
 		if _, err = CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {

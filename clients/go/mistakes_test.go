@@ -107,7 +107,7 @@ func TestATransactionThatIsTriedAgainComesToTheSameNames(t *testing.T) {
 	_, _ = jobq.Signal(ctx, pool, id, "vote", nil)
 	start(t, w)
 	untilValue(t, "completed 1 2", state, name)
-	untilValue(t, "round/vote", "SELECT name FROM jobq.timeline($1) WHERE kind = 'wait'", id)
+	untilValue(t, "round/vote", "SELECT name FROM jobq._timeline($1) WHERE kind = 'wait'", id)
 }
 
 func TestPerformGivesEachSignalOfAName(t *testing.T) {

@@ -125,7 +125,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 	defer func() { runner.Stop(); <-ended }()
 
 	const create = `SELECT jobq.create_queue(q, on_conflict => 'keep')
-		FROM unnest($1::text[]) q WHERE jobq.can_create_queue(q)`
+		FROM unnest($1::text[]) q WHERE jobq._can_create_queue(q)`
 	if _, err := conn.Exec(ctx, create, names); err != nil {
 		return withHint(err)
 	}

@@ -451,7 +451,7 @@ confirm_backoff_function(const QueueSettings *given, int32 id, const char *owner
 }
 
 /*
- * can_create_queue(name): returns true if there is no such queue, and the user may create queues.
+ * _can_create_queue(name): returns true if there is no such queue, and the user may create queues.
  * Every role may call it, because it tells a role only what it could find out by trying.
  *
  * The libraries call it with each enqueue, so the usual case only looks into the cache.
@@ -460,7 +460,7 @@ PG_FUNCTION_INFO_V1(jobq_can_create_queue);
 Datum
 jobq_can_create_queue(PG_FUNCTION_ARGS)
 {
-	(void) call_check("can_create_queue", CALL_READS);
+	(void) call_check("_can_create_queue", CALL_READS);
 	PG_RETURN_BOOL(queue_find(name_arg(fcinfo, 0, "name")) == NULL &&
 				   privileges_may_create(GetUserId()));
 }

@@ -468,7 +468,7 @@ jobq_redrive(PG_FUNCTION_ARGS)
 
 /*
  * redrive_errors(queue, error_kind, max_jobs, keep_steps): does the same for the dead
- * letters with this kind of error, as list_errors() returns it. Those that died first come first.
+ * letters with this kind of error, as _list_errors() returns it. Those that died first come first.
  */
 PG_FUNCTION_INFO_V1(jobq_redrive_errors);
 Datum

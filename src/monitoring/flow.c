@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * flow.c
- *		jobq.queue_flow(): what each queue has done in the last minutes or hours.
+ *		jobq._queue_flow(): what each queue has done in the last minutes or hours.
  *
  *-------------------------------------------------------------------------
  */
@@ -76,7 +76,7 @@ make_arrays(const FlowStep *steps, int n, int first, Datum *arrays)
 }
 
 /*
- * queue_flow(hours): returns a row for each queue that the current user may see, with an array for
+ * _queue_flow(hours): returns a row for each queue that the current user may see, with an array for
  * each number. The arrays have an element for each of the last 60 minutes, or 48 hours. Elements
  * from before the start of the server are null.
  *
@@ -86,7 +86,7 @@ Datum
 jobq_queue_flow(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("queue_flow", CALL_READS);
+	DbSlot *db = call_check("_queue_flow", CALL_READS);
 	TimestampTz now = clock_now();
 	bool hours;
 	int64 length;
@@ -105,7 +105,7 @@ jobq_queue_flow(PG_FUNCTION_ARGS)
 	first = db->totals_since > since ? (int) Min((db->totals_since - since) / length, n) : 0;
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != FLOW_COLUMNS)
-		elog(ERROR, "queue_flow() must return %d columns", FLOW_COLUMNS);
+		elog(ERROR, "_queue_flow() must return %d columns", FLOW_COLUMNS);
 	queues = queue_ids(CurrentMemoryContext, &ids);
 	for (int q = 0; q < queues; q++)
 	{

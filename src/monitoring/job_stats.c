@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * job_stats.c
- *		jobq.job_stats(): how many jobs have ended lately and how long they ran, by name, group or
+ *		jobq._job_stats(): how many jobs have ended lately and how long they ran, by name, group or
  *		worker.
  *
  * Counters for each name would cost every completion time, and there is no limit to the number of
@@ -36,7 +36,7 @@ PG_FUNCTION_INFO_V1(jobq_job_stats);
 #define DEAD_LETTERS 2500 /* of all queues together */
 #define STEPS 30          /* into which the period is divided */
 
-/* The columns of job_stats(). */
+/* The columns of _job_stats(). */
 enum
 {
 	STATS_QUEUE,
@@ -286,7 +286,7 @@ dimension_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * job_stats(queue, per, period): returns a row for each name, group or worker of the jobs that have
+ * _job_stats(queue, per, period): returns a row for each name, group or worker of the jobs that have
  * completed or died in the last period. queue null: of all queues that the user may read.
  *
  * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
@@ -298,7 +298,7 @@ jobq_job_stats(PG_FUNCTION_ARGS)
 	Collection c = {0};
 	int first = 0;
 
-	(void) call_check("job_stats", CALL_READS);
+	(void) call_check("_job_stats", CALL_READS);
 	if (!PG_ARGISNULL(0))
 		c.queue_id = privileges_queue_arg(fcinfo, 0, PRIVILEGES_READ)->id;
 	c.per = dimension_arg(fcinfo, 1);
@@ -307,7 +307,7 @@ jobq_job_stats(PG_FUNCTION_ARGS)
 	c.since = clock_now() - c.period;
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != NUM_STATS_COLUMNS)
-		elog(ERROR, "job_stats() must return %d columns", NUM_STATS_COLUMNS);
+		elog(ERROR, "_job_stats() must return %d columns", NUM_STATS_COLUMNS);
 	collect(&c);
 	qsort(c.jobs, c.n, sizeof(Ended), compare_jobs);
 	for (int i = 1; i <= c.n; i++)

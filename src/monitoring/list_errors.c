@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * list_errors.c
- *		jobq.list_errors(): the dead letters of a queue by kind of error, page by page.
+ *		jobq._list_errors(): the dead letters of a queue by kind of error, page by page.
  *
  * An index has the dead letters of a queue in the order of their kinds. A call jumps from one kind
  * to the next, and counts no more than ERROR_JOBS dead letters of each.
@@ -23,7 +23,7 @@
 #define ERROR_JOBS 1000  /* the most dead letters that are counted */
 #define ERROR_LOOK 20000 /* index entries of one kind, of which most can be dead */
 
-/* The columns of list_errors(). */
+/* The columns of _list_errors(). */
 enum
 {
 	ERROR_KIND,
@@ -127,7 +127,7 @@ add_kind(ListPage *page, StoreTable *dead)
 }
 
 /*
- * list_errors(queue, after, max_errors): returns the kinds of errors of the dead letters of a
+ * _list_errors(queue, after, max_errors): returns the kinds of errors of the dead letters of a
  * queue, in alphabetical order. The column next works as for list_jobs().
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad argument.
@@ -139,9 +139,9 @@ jobq_list_errors(PG_FUNCTION_ARGS)
 	ListPage page;
 	StoreTable *dead;
 
-	page_begin(&page, fcinfo, "list_errors", 1, "max_errors");
+	page_begin(&page, fcinfo, "_list_errors", 1, "max_errors");
 	if (page.rsinfo->setDesc->natts != NUM_ERROR_COLUMNS)
-		elog(ERROR, "list_errors() must return %d columns", NUM_ERROR_COLUMNS);
+		elog(ERROR, "_list_errors() must return %d columns", NUM_ERROR_COLUMNS);
 	dead = store_open_read(TABLE_DEAD_LETTER);
 	if (page.resuming)
 		page.at.key = page.from.key;
@@ -153,7 +153,7 @@ jobq_list_errors(PG_FUNCTION_ARGS)
 }
 
 /*
- * error_kind(error): returns what the errors of many jobs have in common: the first line, without
+ * _error_kind(error): returns what the errors of many jobs have in common: the first line, without
  * words that probably differ from job to job.
  */
 PG_FUNCTION_INFO_V1(jobq_error_kind);

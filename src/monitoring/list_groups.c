@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * list_groups.c
- *		jobq.list_groups(): the groups of a queue, page by page.
+ *		jobq._list_groups(): the groups of a queue, page by page.
  *
  * A call walks along an index that has the groups in the order of the list, and collects their
  * keys. page.c limits the walk. Then the SQL function _group_rows() reads what the view groups
@@ -31,7 +31,7 @@
 
 #define GROUP_COLUMNS 18 /* of _group_rows(); the column next follows them */
 
-/* The arguments of list_groups(). */
+/* The arguments of _list_groups(). */
 enum
 {
 	ARG_QUEUE,
@@ -331,7 +331,7 @@ add_rows(GroupListing *l)
 }
 
 /*
- * list_groups(queue, state, after, begins, max_groups): returns up to max_groups groups of a queue.
+ * _list_groups(queue, state, after, begins, max_groups): returns up to max_groups groups of a queue.
  * state null: those that have jobs, by their key. The column next works as for list_jobs().
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad argument.
@@ -342,9 +342,9 @@ jobq_list_groups(PG_FUNCTION_ARGS)
 {
 	GroupListing *l = palloc0(sizeof(GroupListing));
 
-	page_begin(&l->p, fcinfo, "list_groups", ARG_AFTER, "max_groups");
+	page_begin(&l->p, fcinfo, "_list_groups", ARG_AFTER, "max_groups");
 	if (l->p.rsinfo->setDesc->natts != GROUP_COLUMNS + 1)
-		elog(ERROR, "list_groups() must return %d columns", GROUP_COLUMNS + 1);
+		elog(ERROR, "_list_groups() must return %d columns", GROUP_COLUMNS + 1);
 	l->begins = PG_ARGISNULL(ARG_BEGINS) ? NULL : PG_GETARG_TEXT_PP(ARG_BEGINS);
 	l->job_group = store_open_read(TABLE_JOB_GROUP);
 	if (PG_ARGISNULL(ARG_STATE))

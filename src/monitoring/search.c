@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * search.c
- *		jobq.search(): what a word can mean, which a user types into a search box.
+ *		jobq._search(): what a word can mean, which a user types into a search box.
  *
  * It uses the indexes that exist, so it finds a text only at the beginning of a key. It looks at no
  * more than SEARCH_LOOK index entries and leases, and returns a few matches of each kind.
@@ -170,7 +170,7 @@ find_workers(Search *s)
 }
 
 /*
- * search(word): returns the job with this id, queues whose names contain the word, and unique keys,
+ * _search(word): returns the job with this id, queues whose names contain the word, and unique keys,
  * groups and workers whose names begin with it. Only groups with jobs, and live jobs, have their
  * keys in an index. Leaves out what the current user may not read. Errors: 22004; 22023 too long.
  */
@@ -182,7 +182,7 @@ jobq_search(PG_FUNCTION_ARGS)
 	int32 *ids;
 	int n;
 
-	(void) call_check("search", CALL_READS);
+	(void) call_check("_search", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	arg_not_null(fcinfo, 0, "word");
 	s.word = arg_text(fcinfo, 0, "word", JOBQ_MAX_NAME);

@@ -1,9 +1,9 @@
 /*-------------------------------------------------------------------------
  *
  * timeline.c
- *		jobq.timeline(): the attempts, steps and waits of a job, with their times.
+ *		jobq._timeline(): the attempts, steps and waits of a job, with their times.
  *
- * The statement is the function _timeline() in src/sql/steps.sql. It reads tables that the user may
+ * The statement is the function _timeline_rows() in src/sql/steps.sql. It reads tables that the user may
  * not read, so this file checks the privilege and runs it as the owner of jobq.
  *
  *-------------------------------------------------------------------------
@@ -21,11 +21,11 @@
 
 PG_FUNCTION_INFO_V1(jobq_timeline);
 
-/* timeline(job_id): returns no row if there is no such job that the current user may read. */
+/* _timeline(job_id): returns no row if there is no such job that the current user may read. */
 Datum
 jobq_timeline(PG_FUNCTION_ARGS)
 {
-	static SpiStatement read = {.sql = "SELECT * FROM jobq._timeline($1)",
+	static SpiStatement read = {.sql = "SELECT * FROM jobq._timeline_rows($1)",
 								.result = SPI_OK_SELECT,
 								.nargs = 1,
 								.argtypes = {INT8OID},
@@ -35,7 +35,7 @@ jobq_timeline(PG_FUNCTION_ARGS)
 	SpiScope scope;
 	uint64 n;
 
-	(void) call_check("timeline", CALL_READS);
+	(void) call_check("_timeline", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	job = PG_ARGISNULL(0) ? NULL : job_info_find(PG_GETARG_INT64(0), GetActiveSnapshot());
 	if (job == NULL)

@@ -9,7 +9,7 @@ CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, b
 TARGET jobq.open_batch;
 $body$);
 
--- It does not return NULL for a missing queue, because can_create_queue() is false here.
+-- It does not return NULL for a missing queue, because _can_create_queue() is false here.
 INSERT INTO body VALUES ('_enqueue', 'plpgsql', $body$
 BEGIN
 	RETURN @extschema@.enqueue($1, $2::jsonb, $3);
@@ -63,7 +63,7 @@ $body$);
 INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');
 
 -- A shard would commit the new queue by itself, and the question would cost each enqueue a call.
-INSERT INTO body VALUES ('can_create_queue', 'sql', 'SELECT false');
+INSERT INTO body VALUES ('_can_create_queue', 'sql', 'SELECT false');
 
 INSERT INTO body VALUES ('queue_reasons', 'plproxy', $body$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
@@ -225,8 +225,8 @@ END
 $body$);
 
 -- Percentiles do not add up, so each shard of a spread queue has rows of its own.
-INSERT INTO body VALUES ('job_stats', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq.job_stats;
+INSERT INTO body VALUES ('_job_stats', 'plproxy', $body$
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq._job_stats;
 $body$);
 
 INSERT INTO body VALUES ('find_job', 'plpgsql', $body$

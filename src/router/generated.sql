@@ -1,5 +1,8 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
 CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
+CREATE FUNCTION jobq_router._can_create_queue(at int, name text) RETURNS boolean
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._can_create_queue($2) x; $$;
 CREATE FUNCTION jobq_router._complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb, lock_timeout integer) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._complete_many($2, $3, $4, $5) x; $$;
@@ -9,12 +12,21 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._dequeue_any($2, $3, $4, $5,
 CREATE FUNCTION jobq_router._enqueue(at int, queue text, payload text, name text) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue($2, $3, $4) x; $$;
+CREATE FUNCTION jobq_router._error_kind(at int, error text) RETURNS text
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._error_kind($2) x; $$;
+CREATE FUNCTION jobq_router._job_stats(at int, queue text, per text, period interval) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact FROM jobq._job_stats($2, $3, $4) x; $$;
+CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean) RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.since, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq._queue_flow($2) x; $$;
+CREATE FUNCTION jobq_router._search(at int, word text) RETURNS TABLE(kind text, queue text, key text, job_id bigint)
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.job_id FROM jobq._search($2) x; $$;
 CREATE FUNCTION jobq_router.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, reset text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33) x; $$;
-CREATE FUNCTION jobq_router.can_create_queue(at int, name text) RETURNS boolean
-	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.can_create_queue($2) x; $$;
 CREATE FUNCTION jobq_router.clock(at int) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.clock() x; $$;
@@ -57,9 +69,6 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.enqueue($2, $3, $4, $5, $6, 
 CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, costs integer[]) RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqueue_many($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
-CREATE FUNCTION jobq_router.error_kind(at int, error text) RETURNS text
-	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.error_kind($2) x; $$;
 CREATE FUNCTION jobq_router.events(at int, after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue_name, x.event, x.job_id, x.name, x.attempt, x.max_attempts, x.delay, x.group_key, x.error, x.count, x.duration, x.result FROM jobq.events($2, $3, $4) x; $$;
@@ -75,9 +84,6 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.find_job($2, $3) x; $$;
 CREATE FUNCTION jobq_router.grant_queue(at int, queue text, role text, privileges text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.grant_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.job_stats(at int, queue text, per text, period interval) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
-	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact FROM jobq.job_stats($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, cost integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.open_batch($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
@@ -93,9 +99,6 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.since,
 CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.queue_flow(at int, hours boolean) RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
-	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.since, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq.queue_flow($2) x; $$;
 CREATE FUNCTION jobq_router.queue_reasons(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.queue_reasons($2) x; $$;
@@ -135,9 +138,6 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule($2, $3, $4, $5, $6,
 CREATE FUNCTION jobq_router.schedule_next(at int, cron text, timezone text, after timestamp with time zone, n integer) RETURNS SETOF timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule_next($2, $3, $4, $5) x; $$;
-CREATE FUNCTION jobq_router.search(at int, word text) RETURNS TABLE(kind text, queue text, key text, job_id bigint)
-	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.job_id FROM jobq.search($2) x; $$;
 CREATE FUNCTION jobq_router.set_handler(at int, queue text, handler text, name text, concurrency integer, timeout interval) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.set_handler($2, $3, $4, $5, $6) x; $$;
@@ -153,6 +153,12 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.undrain_worker($2) x; $$;
 CREATE FUNCTION jobq_router.unschedule(at int, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.unschedule($2) x; $$;
+CREATE FUNCTION @extschema@._can_create_queue(name text)
+	RETURNS boolean
+	LANGUAGE sql
+AS $$
+SELECT false
+$$;
 CREATE FUNCTION @extschema@._complete_many(job_ids bigint[], tokens bigint[], results jsonb, lock_timeout integer)
 	RETURNS text
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -241,6 +247,93 @@ BEGIN
 	RETURN @extschema@.enqueue($1, $2::jsonb, $3);
 END
 $$;
+CREATE FUNCTION @extschema@._error_kind(error text)
+	RETURNS text
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_column
+DECLARE
+	answered boolean := false;
+BEGIN
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
+		BEGIN
+			RETURN jobq_router._error_kind(i, $1);
+			answered := true;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+END
+$$;
+CREATE FUNCTION @extschema@._job_stats(queue text DEFAULT NULL::text, per text DEFAULT 'name'::text, period interval DEFAULT '01:00:00'::interval)
+	RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq._job_stats;
+$$;
+CREATE FUNCTION @extschema@._list_errors(queue text, after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
+	RETURNS TABLE(error_kind text, jobs bigint, first_died timestamp with time zone, last_died timestamp with time zone, last_job_id bigint, last_error text, outdated bigint, next text)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_errors;
+$$;
+CREATE FUNCTION @extschema@._list_groups(queue text, state text DEFAULT NULL::text, after text DEFAULT NULL::text, begins text DEFAULT NULL::text, max_groups integer DEFAULT 50)
+	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer, next text)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_groups;
+$$;
+CREATE FUNCTION @extschema@._queue_flow(hours boolean DEFAULT false)
+	RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_column
+DECLARE
+	answered boolean := false;
+BEGIN
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
+		BEGIN
+			RETURN QUERY SELECT * FROM jobq_router._queue_flow(i, $1);
+			answered := true;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+END
+$$;
+CREATE FUNCTION @extschema@._search(word text)
+	RETURNS TABLE(kind text, queue text, key text, job_id bigint)
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+#variable_conflict use_column
+DECLARE
+	answered boolean := false;
+BEGIN
+	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
+		BEGIN
+			RETURN QUERY SELECT * FROM jobq_router._search(i, $1);
+			answered := true;
+		EXCEPTION WHEN OTHERS THEN
+			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
+				OR NOT answered AND i = jobq_router.shards() - 1 THEN
+				RAISE;
+			END IF;
+		END;
+	END LOOP;
+END
+$$;
+CREATE FUNCTION @extschema@._timeline(job_id bigint)
+	RETURNS TABLE(kind text, name text, attempt integer, started timestamp with time zone, ended timestamp with time zone, state text, worker text, error text, result jsonb)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq._timeline;
+$$;
 CREATE FUNCTION @extschema@.ack(job_id bigint, token bigint)
 	RETURNS boolean
 	LANGUAGE plproxy
@@ -296,12 +389,6 @@ CREATE FUNCTION @extschema@.batch(id bigint)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(id); TARGET jobq.batch;
-$$;
-CREATE FUNCTION @extschema@.can_create_queue(name text)
-	RETURNS boolean
-	LANGUAGE sql
-AS $$
-SELECT false
 $$;
 CREATE FUNCTION @extschema@.cancel(job_id bigint)
 	RETURNS text
@@ -597,27 +684,6 @@ BEGIN
 		ORDER BY 1;
 END
 $$;
-CREATE FUNCTION @extschema@.error_kind(error text)
-	RETURNS text
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-#variable_conflict use_column
-DECLARE
-	answered boolean := false;
-BEGIN
-	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
-		BEGIN
-			RETURN jobq_router.error_kind(i, $1);
-			answered := true;
-		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
-				OR NOT answered AND i = jobq_router.shards() - 1 THEN
-				RAISE;
-			END IF;
-		END;
-	END LOOP;
-END
-$$;
 CREATE FUNCTION @extschema@.events(after bigint DEFAULT NULL::bigint, queue text DEFAULT NULL::text, max_events integer DEFAULT 1000)
 	RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
@@ -772,24 +838,6 @@ CREATE FUNCTION @extschema@.job_reasons(job_id bigint)
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_reasons;
 $$;
-CREATE FUNCTION @extschema@.job_stats(queue text DEFAULT NULL::text, per text DEFAULT 'name'::text, period interval DEFAULT '01:00:00'::interval)
-	RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
-	LANGUAGE plproxy
-AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq.job_stats;
-$$;
-CREATE FUNCTION @extschema@.list_errors(queue text, after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
-	RETURNS TABLE(error_kind text, jobs bigint, first_died timestamp with time zone, last_died timestamp with time zone, last_job_id bigint, last_error text, outdated bigint, next text)
-	LANGUAGE plproxy
-AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_errors;
-$$;
-CREATE FUNCTION @extschema@.list_groups(queue text, state text DEFAULT NULL::text, after text DEFAULT NULL::text, begins text DEFAULT NULL::text, max_groups integer DEFAULT 50)
-	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer, next text)
-	LANGUAGE plproxy
-AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_groups;
-$$;
 CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
 	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
 	LANGUAGE plproxy
@@ -899,27 +947,6 @@ BEGIN
 		EXIT WHEN done >= max_jobs;
 	END LOOP;
 	RETURN done;
-END
-$$;
-CREATE FUNCTION @extschema@.queue_flow(hours boolean DEFAULT false)
-	RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-#variable_conflict use_column
-DECLARE
-	answered boolean := false;
-BEGIN
-	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
-		BEGIN
-			RETURN QUERY SELECT * FROM jobq_router.queue_flow(i, $1);
-			answered := true;
-		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
-				OR NOT answered AND i = jobq_router.shards() - 1 THEN
-				RAISE;
-			END IF;
-		END;
-	END LOOP;
 END
 $$;
 CREATE FUNCTION @extschema@.queue_reasons(queue text)
@@ -1176,27 +1203,6 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION @extschema@.search(word text)
-	RETURNS TABLE(kind text, queue text, key text, job_id bigint)
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-#variable_conflict use_column
-DECLARE
-	answered boolean := false;
-BEGIN
-	FOR i IN 0 .. jobq_router.shards() - 1 LOOP
-		BEGIN
-			RETURN QUERY SELECT * FROM jobq_router.search(i, $1);
-			answered := true;
-		EXCEPTION WHEN OTHERS THEN
-			IF NOT jobq_router.can_skip(i, SQLSTATE, SQLERRM)
-				OR NOT answered AND i = jobq_router.shards() - 1 THEN
-				RAISE;
-			END IF;
-		END;
-	END LOOP;
-END
-$$;
 CREATE FUNCTION @extschema@.set_cost(job_id bigint, token bigint, cost integer)
 	RETURNS void
 	LANGUAGE plproxy
@@ -1288,12 +1294,6 @@ CREATE FUNCTION @extschema@.test_settle()
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('test_settle'); END
-$$;
-CREATE FUNCTION @extschema@.timeline(job_id bigint)
-	RETURNS TABLE(kind text, name text, attempt integer, started timestamp with time zone, ended timestamp with time zone, state text, worker text, error text, result jsonb)
-	LANGUAGE plproxy
-AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.timeline;
 $$;
 CREATE FUNCTION @extschema@.unblock_group(queue text, group_key text, head text DEFAULT 'retry'::text)
 	RETURNS void

@@ -15,7 +15,7 @@ SELECT d.id AS job_id,
 	d.died,
 	d.failures,
 	d.group_key,
-	jobq.error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind,
+	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind,
 	d.started,
 	d.worker,
 	d.outdated
@@ -33,16 +33,18 @@ COMMENT ON COLUMN jobq.dead_letters.outdated IS
 COMMENT ON COLUMN jobq.dead_letters.failures IS
 'All failed attempts, as a JSON array of attempt, started, at, worker and error.';
 COMMENT ON COLUMN jobq.dead_letters.error_kind IS
-'What last_error has in common with the errors of other jobs. See list_errors().';
+'What last_error has in common with the errors of other jobs: the first line, with a question mark
+in place of each word that has a digit or an @.';
 
-CREATE FUNCTION jobq.list_errors(queue text, after text DEFAULT NULL, max_errors int DEFAULT 50)
+CREATE FUNCTION jobq._list_errors(queue text, after text DEFAULT NULL, max_errors int DEFAULT 50)
 	RETURNS TABLE (error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz,
 		last_job_id bigint, last_error text, outdated bigint, next text)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_list_errors';
-COMMENT ON FUNCTION jobq.list_errors IS
-'Returns the kinds of errors of the dead letters of a queue, in alphabetical order: how many jobs
-died of each, the first and the last time, and the job that died last, with its error. 1,000 jobs or
-more count as 1,000. outdated says how many of the counted jobs redrive_errors() leaves out.
+COMMENT ON FUNCTION jobq._list_errors IS
+'Internal: returns the kinds of errors of the dead letters of a queue, in alphabetical order: how
+many jobs died of each, the first and the last time, and the job that died last, with its error.
+1,000 jobs or more count as 1,000. outdated says how many of the counted jobs redrive_errors()
+leaves out.
 - after: next of the last row of the page before; NULL: the first page
 - max_errors: size of a page, at most 1,000
 next is not NULL in the last row if there may be more. The last row can have next alone.';
@@ -73,5 +75,5 @@ CREATE FUNCTION jobq.redrive_errors(queue text, error_kind text, max_jobs int DE
 COMMENT ON FUNCTION jobq.redrive_errors IS
 'Turns dead letters with one kind of error back into jobs, as redrive() does, and returns their
 number. Those that died first come first. It leaves out those that are outdated.
-- error_kind: as list_errors() and the view dead_letters return it
+- error_kind: as the view dead_letters shows it
 - max_jobs, keep_steps: as for redrive(), but max_jobs must not be NULL';

@@ -41,8 +41,8 @@ $do$;
 -- Each object that PUBLIC gets must be safe for a role that has nothing, not even USAGE on the
 -- schema. test/t/075_strangers.pl calls all of them. These are for producers.
 GRANT EXECUTE ON ROUTINE jobq.enqueue, jobq.enqueue_many, jobq._enqueue, jobq._enqueue_relayed,
-	jobq.open_batch, jobq.close_batch, jobq.rerun, jobq.cancel, jobq.signal, jobq.can_create_queue
-	TO PUBLIC;
+	jobq.open_batch, jobq.close_batch, jobq.rerun, jobq.cancel, jobq.signal,
+	jobq._can_create_queue TO PUBLIC;
 -- These are for workers.
 GRANT EXECUTE ON ROUTINE jobq.dequeue, jobq.dequeue_any, jobq._dequeue_any, jobq.complete,
 	jobq.ack, jobq.fail, jobq.nack, jobq.release, jobq.extend, jobq.complete_many,
@@ -58,13 +58,15 @@ GRANT EXECUTE ON ROUTINE jobq.alter_queue, jobq.pause_queue, jobq.resume_queue,
 	jobq.unblock_group, jobq.set_handler, jobq.drop_handler, jobq.schedule, jobq.unschedule,
 	jobq.run_schedule, jobq.pause_schedule, jobq.resume_schedule TO PUBLIC;
 -- These only read.
-GRANT EXECUTE ON ROUTINE jobq.job, jobq.job_log, jobq.timeline, jobq.find_job, jobq.wait_job,
+GRANT EXECUTE ON ROUTINE jobq.job, jobq.job_log, jobq.find_job, jobq.wait_job,
 	jobq.batch, jobq.members, jobq.explain_job, jobq.job_reasons, jobq.queue_reasons, jobq.problems,
-	jobq.list_jobs, jobq.list_groups, jobq.list_errors, jobq.search, jobq.job_stats, jobq.events,
-	jobq.queue_flow, jobq.queue_metrics, jobq.schedule_next, jobq.error_kind, jobq.clock TO PUBLIC;
-GRANT SELECT ON jobq.queues, jobq.grants, jobq.jobs, jobq.newest_jobs, jobq.dependencies,
+	jobq.list_jobs, jobq.events, jobq.queue_metrics, jobq.schedule_next, jobq.clock TO PUBLIC;
+-- These read for the dashboard and jobq-top.
+GRANT EXECUTE ON ROUTINE jobq._timeline, jobq._list_groups, jobq._list_errors, jobq._error_kind,
+	jobq._search, jobq._job_stats, jobq._queue_flow TO PUBLIC;
+GRANT SELECT ON jobq.queues, jobq.grants, jobq.jobs, jobq.dependencies,
 	jobq.steps, jobq.signals, jobq.dead_letters, jobq.groups, jobq.biggest_groups,
-	jobq.blocked_groups, jobq.workers, jobq.handlers, jobq.schedules, jobq.schedule_runs TO PUBLIC;
+	jobq.workers, jobq.handlers, jobq.schedules, jobq.schedule_runs TO PUBLIC;
 -- The views call these with the privileges of the current user.
 GRANT EXECUTE ON ROUTINE jobq._may_read, jobq._may_see, jobq._queue_privileges,
 	jobq._queue_counts, jobq._oldest_ready_age, jobq._joining, jobq._lease_end,

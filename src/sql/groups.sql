@@ -240,24 +240,7 @@ COMMENT ON VIEW jobq.biggest_groups IS
 a condition on queue. Takes milliseconds, however many groups there are. Contains all groups with
 more than 500 jobs. If the longest backlogs are shorter, it may miss some of them.';
 
--- Reads only the tickets of blocked groups, so the number of other groups does not matter.
-CREATE VIEW jobq.blocked_groups WITH (security_barrier) AS
-SELECT q.name AS queue,
-	g.group_key,
-	h.reason,
-	h.dead_job,
-	h.since,
-	p.paused_by
-FROM jobq.blocked_group h
-	JOIN jobq.job_group g ON g.id = h.group_id
-	JOIN jobq.queue q ON q.id = g.queue_id
-	LEFT JOIN jobq.pause p ON p.queue_id = g.queue_id AND p.group_key = g.group_key
-WHERE jobq._may_read(q.id);
-COMMENT ON VIEW jobq.blocked_groups IS
-'Groups that wait for unblock_group() or resume_group(), and since when. reason: blocked (by
-dead_job) or paused. paused_by: the role that has paused the group, if it is paused.';
-
--- Reads the groups of a queue that have these keys, in this order, for list_groups(). The columns
+-- Reads the groups of a queue that have these keys, in this order, for _list_groups(). The columns
 -- are those of the view groups, but a backlog counts as 1,000 jobs at most. The leases have no
 -- index on the group. They are read once, and only if the queue is parallel or one of the groups
 -- has no ticket.
@@ -358,18 +341,18 @@ WHERE q.id = $1
 ORDER BY k.n;
 END;
 COMMENT ON FUNCTION jobq._group_rows IS
-'Internal: reads groups by their keys, for list_groups().';
+'Internal: reads groups by their keys, for _list_groups().';
 
-CREATE FUNCTION jobq.list_groups(queue text, state text DEFAULT NULL, after text DEFAULT NULL,
+CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, after text DEFAULT NULL,
 	begins text DEFAULT NULL, max_groups int DEFAULT 50)
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
 		rate_limit int, rate_interval interval, concurrency int, running int, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
-COMMENT ON FUNCTION jobq.list_groups IS
-'Returns the groups of a queue page by page, with the columns of the view groups and next. A backlog
-of 1,000 jobs or more counts as 1,000.
+COMMENT ON FUNCTION jobq._list_groups IS
+'Internal: returns the groups of a queue page by page, with the columns of the view groups and next.
+A backlog of 1,000 jobs or more counts as 1,000.
 - state: NULL: groups that have jobs, by their key; BLOCKED: those that have waited longest first;
   READY, WAIT, LEASED, MIGRATING, FULL; IDLE: groups that have settings and no jobs
 - after: next of the last row of the page before; NULL: the first page

@@ -312,33 +312,6 @@ You can pass the result to cancel, job, alter_job, reschedule, run_now and delet
 Errors: 42704 if the queue does not exist, 22023 if unique_key is empty or too long, 22004 if queue
 is NULL.';
 
--- The last 100 jobs of a queue. Those that have ended are searched among the last 10,000 of all
--- queues.
-CREATE VIEW jobq.newest_jobs WITH (security_barrier) AS
-SELECT q.name AS queue, j.job_id, j.state, j.name, j.priority, j.group_key, j.attempt,
-	j.max_attempts, j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created,
-	j.started, j.finished, j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq,
-	j.crashes, j.cost, j.outdated
-FROM jobq.queue q
-	CROSS JOIN LATERAL (
-		(SELECT o.id FROM jobq.job o WHERE o.queue_id = q.id ORDER BY o.id DESC LIMIT 100)
-		UNION ALL
-		(SELECT o.id FROM jobq.dead_letter o WHERE o.queue_id = q.id ORDER BY o.id DESC LIMIT 100)
-		UNION ALL
-		(SELECT o.id
-			FROM (SELECT h.id, h.queue_id FROM jobq.history h ORDER BY h.id DESC LIMIT 10000) o
-			WHERE o.queue_id = q.id
-			ORDER BY o.id DESC
-			LIMIT 100)
-		ORDER BY id DESC
-		LIMIT 100
-	) i
-	CROSS JOIN LATERAL jobq.job(i.id) j
-WHERE jobq._may_read(q.id);
-COMMENT ON VIEW jobq.newest_jobs IS
-'The last 100 jobs of each queue, with the columns of the view jobs. Add a condition on queue. Jobs
-that have ended are only searched among the last 10,000 of all queues.';
-
 CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
@@ -356,18 +329,19 @@ COMMENT ON FUNCTION jobq.list_jobs IS
 - after: next of the last row of the page before; NULL: the first page
 - name, group_key: only jobs with this name, or in this group
 - has: only jobs whose payload contains this value
-- error_kind: only dead letters with this kind of error, as list_errors() returns it
+- error_kind: only dead letters with this kind of error, as the view dead_letters shows it
 - max_jobs: size of a page, at most 1,000
 next is not NULL in the last row if there may be more jobs. A call looks at 20,000 jobs. If these
 have too few that match, the last row has no job, and created says how far the call has come.';
 
-CREATE FUNCTION jobq.search(word text)
+CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_search';
-COMMENT ON FUNCTION jobq.search IS
-'Returns what a word can mean: the job with this id, queues whose names contain the word, and unique
-keys, groups and workers whose names begin with it. kind is job, queue, unique_key, group or worker.
-Finds at most 10 of each kind, among live jobs, groups that have jobs, and workers that run one.';
+COMMENT ON FUNCTION jobq._search IS
+'Internal: returns what a word can mean: the job with this id, queues whose names contain the word,
+and unique keys, groups and workers whose names begin with it. kind is job, queue, unique_key, group
+or worker. Finds at most 10 of each kind, among live jobs, groups that have jobs, and workers that
+run one.';
 
 CREATE PROCEDURE jobq.wait_job(job_id bigint, timeout interval DEFAULT '30 s',
 	INOUT state text DEFAULT NULL, INOUT result jsonb DEFAULT NULL)

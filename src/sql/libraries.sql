@@ -9,7 +9,7 @@ CREATE FUNCTION jobq._enqueue(queue text, payload text, name text)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';
 COMMENT ON FUNCTION jobq._enqueue IS
 'Internal: enqueue for the libraries. The payload and the id are texts, so that no driver converts
-them. If can_create_queue(queue) is true, enqueues nothing and returns NULL.';
+them. If _can_create_queue(queue) is true, enqueues nothing and returns NULL.';
 
 CREATE FUNCTION jobq._dequeue_any(queues text[], max_jobs int, lease interval, worker text,
 	wait interval, group_batch int, groups text, max_each int[], max_bytes int,

@@ -47,15 +47,15 @@ COMMENT ON FUNCTION jobq.queue_rates IS
 least half a second before). NULL at the first call. wait_seconds and run_seconds are the average
 times that the jobs since then have waited and run.';
 
-CREATE FUNCTION jobq.queue_flow(hours boolean DEFAULT false)
+CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false)
 	RETURNS TABLE (queue text, since timestamptz, enqueued bigint[], completed bigint[],
 		failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[],
 		wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_flow';
-COMMENT ON FUNCTION jobq.queue_flow IS
-'Returns what each queue has done in the last 60 minutes, or with hours => true in the last 48
-hours. Each array has an element per minute or hour, the oldest first. since is when the first one
-began; the last one has not ended yet.
+COMMENT ON FUNCTION jobq._queue_flow IS
+'Internal: returns what each queue has done in the last 60 minutes, or with hours => true in the
+last 48 hours. Each array has an element per minute or hour, the oldest first. since is when the
+first one began; the last one has not ended yet.
 - enqueued, completed, failed, dead, expired_leases: how many in this time, as in the view queues
 - ready: ready jobs at its end
 - wait_p50, wait_p95: the median and the 95th percentile of the seconds that jobs had waited when
@@ -65,15 +65,15 @@ An element is NULL if the server started later, and a percentile also if there w
 The numbers come from shared memory, so the call reads no table.
 Errors: 22004 if hours is NULL.';
 
-CREATE FUNCTION jobq.job_stats(queue text DEFAULT NULL, per text DEFAULT 'name',
+CREATE FUNCTION jobq._job_stats(queue text DEFAULT NULL, per text DEFAULT 'name',
 	period interval DEFAULT '1 hour')
 	RETURNS TABLE (queue text, key text, completed bigint, failed bigint, dead bigint,
 		cost float8, run_seconds float8, run_p50 float8, run_p95 float8, run_trend float8[],
 		sampled bigint, exact boolean)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_job_stats';
-COMMENT ON FUNCTION jobq.job_stats IS
-'Returns statistics of the jobs that have completed or died lately, from the history and the dead
-letters. There is a row for each queue and key.
+COMMENT ON FUNCTION jobq._job_stats IS
+'Internal: returns statistics of the jobs that have completed or died lately, from the history and
+the dead letters. There is a row for each queue and key.
 - queue: NULL: all queues whose jobs you may read
 - per: what the key is: name, group or worker
 - period: how far back to look, 1 s .. 100 years

@@ -63,11 +63,12 @@ has jobs. 42501 if the queue exists and you lack the privileges of the role that
 that is a superuser or the owner of the database, or on_conflict is keep. 42501 also if a setting
 would change, and you may not call alter_queue.';
 
-CREATE FUNCTION jobq.can_create_queue(name text)
+CREATE FUNCTION jobq._can_create_queue(name text)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_create_queue';
-COMMENT ON FUNCTION jobq.can_create_queue IS
-'Returns true if no queue has this name, and the user may create queues. As the condition of an
-enqueue, it lets a program create queues on demand without an error that aborts its transaction.
+COMMENT ON FUNCTION jobq._can_create_queue IS
+'Internal: returns true if no queue has this name, and the user may create queues. As the condition
+of an enqueue, it lets a program create queues on demand without an error that aborts its
+transaction.
 Errors: 22004 if name is NULL.';
 
 CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,

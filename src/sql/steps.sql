@@ -119,7 +119,7 @@ COMMENT ON COLUMN jobq.signals.wait IS
 -- The steps and waits of a job are rows of jobq.step. When it ends, they move into its dead letter
 -- or into the history (store_steps_take). No row says when a run began that ended in a wait, except
 -- for the steps that it has stored.
-CREATE FUNCTION jobq._timeline(job_id bigint)
+CREATE FUNCTION jobq._timeline_rows(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started timestamptz, ended timestamptz,
 		state text, worker text, error text, result jsonb)
 	LANGUAGE sql STABLE ROWS 10
@@ -194,15 +194,16 @@ SELECT * FROM (
 ) t
 ORDER BY t.attempt, t.kind <> 'attempt', t.started, t.ended;
 END;
-COMMENT ON FUNCTION jobq._timeline IS 'Internal: reads the timeline of a job, for timeline().';
+COMMENT ON FUNCTION jobq._timeline_rows IS
+'Internal: reads the timeline of a job, for _timeline().';
 
-CREATE FUNCTION jobq.timeline(job_id bigint)
+CREATE FUNCTION jobq._timeline(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started timestamptz, ended timestamptz,
 		state text, worker text, error text, result jsonb)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_timeline';
-COMMENT ON FUNCTION jobq.timeline IS
-'Returns what a job has done and when, also after it has ended: each attempt, followed by its steps
-and its waits for signals. No row means that the job has not started, or is not known.
+COMMENT ON FUNCTION jobq._timeline IS
+'Internal: returns what a job has done and when, also after it has ended: each attempt, followed by
+its steps and its waits for signals. No row means that the job has not started, or is not known.
 - kind: attempt, step, wait, or signal for one that no wait has read
 - name: of the step, the wait or the signal
 - started, ended: a step begins with its run, or when the step before it ends. ended is NULL while

@@ -21,11 +21,11 @@ COMMENT ON SCHEMA jobq IS 'The functions, views and tables of the job queue.';
 -- src/store/store.h has the columns in the same order, so a new column comes last.
 
 -- An index of jobq.dead_letter needs this function.
-CREATE FUNCTION jobq.error_kind(error text)
+CREATE FUNCTION jobq._error_kind(error text)
 	RETURNS text LANGUAGE C IMMUTABLE AS 'MODULE_PATHNAME', 'jobq_error_kind';
-COMMENT ON FUNCTION jobq.error_kind IS
-'Returns what the errors of many jobs have in common: the first line, with a question mark in place
-of each word that has a digit or an @. The code of an error stays, as in HTTP 503.';
+COMMENT ON FUNCTION jobq._error_kind IS
+'Internal: returns what the errors of many jobs have in common: the first line, with a question mark
+in place of each word that has a digit or an @. The code of an error stays, as in HTTP 503.';
 
 -- The tables refer to roles by this type (src/base/role_ref.c). Statements use a value as its text.
 -- The cast to bytea lends it the operators that indexes and logical replication need.
@@ -577,7 +577,7 @@ ALTER TABLE jobq.dead_letter ADD PRIMARY KEY USING INDEX dead_letter_pkey;
 CREATE INDEX dead_letter_queue_id ON jobq.dead_letter (queue_id, id);
 CREATE INDEX dead_letter_died ON jobq.dead_letter (queue_id, died);
 CREATE INDEX dead_letter_error ON jobq.dead_letter
-	(queue_id, (jobq.error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
+	(queue_id, (jobq._error_kind(coalesce(last_error, reason)) COLLATE "C"), died, id);
 CREATE INDEX dead_letter_key ON jobq.dead_letter (queue_id, unique_key)
 	WHERE unique_key IS NOT NULL AND NOT outdated;
 COMMENT ON TABLE jobq.dead_letter IS

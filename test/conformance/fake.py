@@ -697,7 +697,7 @@ class Commands:
     def create(self, queue):
         """The statement that creates the queue, if it is missing and the role may."""
         missing = (
-            FAULT != "no-create" and self.ask("SELECT jobq.can_create_queue(%s)", [queue])[0][0]
+            FAULT != "no-create" and self.ask("SELECT jobq._can_create_queue(%s)", [queue])[0][0]
         )
         return "SELECT jobq.create_queue('%s'); " % queue if missing else ""
 

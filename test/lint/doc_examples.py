@@ -34,7 +34,6 @@ VIEWS = [
     "dependencies",
     "groups",
     "workers",
-    "blocked_groups",
     "dead_letters",
     "grants",
     "schedules",

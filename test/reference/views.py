@@ -103,7 +103,7 @@ def check_everything(server, model):
     check_members(server, model)
     check_reasons(server, model)
     check_problems(server, model)
-    blocked = server.query("SELECT dead_job FROM jobq.blocked_groups WHERE reason = 'blocked'")
+    blocked = server.query("SELECT head_job_id FROM jobq.groups WHERE blocked_reason ~ 'dead job'")
     expected = {(job.id,) for job in model.jobs.values() if model.blocks(job)}
     same("the set of jobs that block groups", set(server.named(blocked)), expected, rule=13)
 
@@ -125,7 +125,7 @@ def check_functions(server, model):
 def check_groups(server, model):
     """Each group is listed under its state."""
     query = """SELECT group_key, s, state FROM unnest('{READY,WAIT,LEASED,FULL,BLOCKED}'::text[]) s,
-        jobq.list_groups('q', state => s)"""
+        jobq._list_groups('q', state => s)"""
     in_groups = [job for job in model.having("ready", "active") if job.group and job.queue == "q"]
     if in_groups:
         listed = {key for key, asked, state in server.query(query) if asked == state}

@@ -80,7 +80,7 @@ counts_ok('ended');
 sql(q{SELECT count(jobq.pause_group(q, 'g' || n)) FROM generate_series(0, 39, 3) n, unnest('{orders,pass}'::text[]) q});
 counts_ok('paused');
 sql(q{SELECT count(jobq.resume_group('orders', 'g' || n)) FROM generate_series(0, 39, 6) n});
-sql(q{SELECT count(jobq.unblock_group(queue, group_key, CASE WHEN row_number % 2 = 0 THEN 'skip' ELSE 'retry' END)) FROM (SELECT *, row_number() OVER () FROM jobq.blocked_groups WHERE reason = 'blocked') b});
+sql(q{SELECT count(jobq.unblock_group(queue, group_key, CASE WHEN row_number % 2 = 0 THEN 'skip' ELSE 'retry' END)) FROM (SELECT *, row_number() OVER () FROM jobq.groups WHERE blocked_reason ~ 'dead job') b});
 counts_ok('resumed');
 sql(q{SELECT jobq.purge_queue('pass', '{ready,delayed,dead}')});
 counts_ok('purged');

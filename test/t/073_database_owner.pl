@@ -45,9 +45,9 @@ sub copy_ok
 subtest 'install' => sub {
 	as_owner('postgres', 'CREATE DATABASE shop');
 	is(state_as('app', 'shop', 'CREATE EXTENSION jobq'), '42501', 'a role without CREATE on the database cannot');
-	as_owner('shop', q{CREATE SCHEMA jobq; CREATE FUNCTION jobq.error_kind(varchar) RETURNS text LANGUAGE sql AS 'SELECT 1'});
+	as_owner('shop', q{CREATE SCHEMA jobq; CREATE FUNCTION jobq._error_kind(varchar) RETURNS text LANGUAGE sql AS 'SELECT 1'});
 	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'a schema with objects of the user is refused');
-	as_owner('shop', 'DROP FUNCTION jobq.error_kind; GRANT CREATE ON SCHEMA jobq TO PUBLIC');
+	as_owner('shop', 'DROP FUNCTION jobq._error_kind; GRANT CREATE ON SCHEMA jobq TO PUBLIC');
 	is(state_as('owner', 'shop', 'CREATE EXTENSION IF NOT EXISTS jobq SCHEMA pg_catalog'), '00000', 'as Rails writes it');
 	is(state_as('owner', 'shop', 'CREATE TABLE jobq.own ()'), '42501', 'an empty schema was replaced');
 	is(state_as('owner', 'shop', 'CREATE EXTENSION tcn SCHEMA jobq'), '42501', 'no trusted extension gets into it');

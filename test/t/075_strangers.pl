@@ -14,19 +14,19 @@ $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = 
 my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handler_progress _joining _lease_counts
   _lease_end _long_backlogs _may_read _may_see _next_start _oldest_ready_age _queue_counts _queue_privileges
   _reported_workers ack alter_group alter_job alter_queue assert_lease await batch biggest_groups
-  blocked_groups can_create_queue cancel clock close_batch complete complete_and_dequeue complete_many cool_down
+  _can_create_queue cancel clock close_batch complete complete_and_dequeue complete_many cool_down
   dead_letters delete_jobs dependencies dequeue dequeue_any drop_handler drop_queue end_leases enqueue enqueue_many
-  error_kind events explain_job extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
-  job_log job_reasons job_stats jobs list_errors list_groups list_jobs log members nack newest_jobs once once_done
-  open_batch pause_group pause_queue pause_schedule problems progress purge_queue queue_flow queue_metrics
+  _error_kind events explain_job extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
+  job_log job_reasons _job_stats jobs _list_errors _list_groups list_jobs log members nack once once_done
+  open_batch pause_group pause_queue pause_schedule problems progress purge_queue _queue_flow queue_metrics
   queue_reasons queues redrive redrive_errors release release_many rename_queue report_worker rerun reschedule
   resume_group resume_queue resume_schedule revoke_queue run_now run_schedule schedule schedule_next schedule_runs
-  schedules search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle timeline
+  schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
   unblock_group unschedule wait wait_any wait_idle wait_job workers);
 my @for_monitor = qw(database_metrics metrics outbox_metrics queue_rates);
 my @closed = qw(_check_received_order _enqueue_received _group_rows _handlers_changed _may_become
   _outboxes _parallel_leases _queue_announced _receive_job _register_database
-  _role_in _role_out _settings_changed _timeline _unconfirm _unconfirmed_code _used_function
+  _role_in _role_out _settings_changed _timeline_rows _unconfirm _unconfirmed_code _used_function
   adopt create_queue discard_outbox drain_worker history job_full member_full receive_outbox retry_outbox
   schedule_problem set_shard start_handlers stop_handlers test_reset undrain_worker verify);
 
@@ -84,10 +84,10 @@ my %values = (
 # The arguments of the functions for which these values do not fit, or are not all that matters.
 my %arguments = (
 	alter_queue => [q{'q', lease => '1 min'}], drop_queue => [q{'q', true}], rename_queue => [q{'q', 'n'}],
-	can_create_queue => [q{'q'}], alter_group => [q{'q', 'MARK-group', 2}], drop_handler => [q{'q', 'MARK-name'}],
+	_can_create_queue => [q{'q'}], alter_group => [q{'q', 'MARK-group', 2}], drop_handler => [q{'q', 'MARK-name'}],
 	alter_job => [ map { "$_, '1'" } @jobs ], reschedule => [ map { "$_, priority => 1" } @jobs ],
 	await => ["$active, $token, '{$done}'"], end_leases => [ q{'w', 'q'}, q{'w'} ], events => [ '', q{queue => 'q'} ],
-	job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', after => '2000-01-01'}],
+	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', after => '2000-01-01'}],
 	once => [ q{'key'}, q{'other'} ], wait => [q{'q', '0'}], wait_any => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
 	wait_job => [ map { "$_, '0'" } @jobs ], wait_idle => [ q{'{q}', '0'}, q{'{}', '0', until => '2000-01-01'} ],
 	map { $_ => [q{'MARK-schedule'}] } qw(unschedule run_schedule pause_schedule resume_schedule));
@@ -170,10 +170,10 @@ for my $role (sort keys %answers)
 		'', "$role: no content comes out");
 }
 like($answers{reader}{$_}, qr/MARK-/, "a reader gets content from $_")
-  for qw(job jobs newest_jobs job_log timeline explain_job job_reasons members list_jobs list_groups list_errors search
-  job_stats events problems wait_job steps signals dependencies dead_letters groups blocked_groups handlers schedules);
+  for qw(job jobs job_log _timeline explain_job job_reasons members list_jobs _list_groups _list_errors _search
+  _job_stats events problems wait_job steps signals dependencies dead_letters groups handlers schedules);
 like($answers{monitor}{$_}, qr/\bq\b/, "pg_monitor sees the queue in $_")
-  for qw(queues workers metrics queue_metrics queue_flow queue_reasons);
+  for qw(queues workers metrics queue_metrics _queue_flow queue_reasons);
 like($answers{monitor}{problems}, qr/^\($_,q,/m, "pg_monitor sees the problem $_")
   for qw(no_handler group_blocked dead_jobs group_paused group_cool_down);
 

@@ -105,7 +105,7 @@ SELECT jobq.redrive_errors($1::jsonb ->> 'queue',
 			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$'
 		THEN $1::jsonb ->> 'error_kind'
 		ELSE coalesce((SELECT e.error_kind
-			FROM jobq.list_errors($1::jsonb ->> 'queue', NULL, 1000) e
+			FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
 			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind'),
 				'0') END,
 	coalesce(($1::jsonb ->> 'max_jobs')::int, 1000)) AS result

@@ -42,7 +42,7 @@ SELECT f.queue, f.since, s.step, f.enqueued, f.completed, f.failed, f.ready, f.w
 	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p95 END AS run_p95,
 	least(extract(epoch FROM jobq.clock() - f.since) / s.step - cardinality(f.ready) + 1, 1)::real
 		AS elapsed
-FROM jobq.queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true') f,
+FROM jobq._queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true') f,
 	(SELECT CASE $1::jsonb -> 'hours' WHEN 'true' THEN 3600 ELSE 60 END) s (step)
 WHERE f.queue = coalesce($1::jsonb ->> 'queue', f.queue)
 ORDER BY f.queue
@@ -52,7 +52,7 @@ LIMIT 1000
 SELECT s.queue, s.key, s.completed, s.failed, s.dead, s.cost, s.run_seconds, s.run_p50, s.run_p95,
 	CASE $1::jsonb ->> 'per' WHEN 'name' THEN s.run_trend END AS run_trend, s.sampled, s.exact,
 	sum(s.cost) OVER () AS all_costs, (SELECT jobq.clock()) AS clock
-FROM jobq.job_stats($1::jsonb ->> 'queue', $1::jsonb ->> 'per',
+FROM jobq._job_stats($1::jsonb ->> 'queue', $1::jsonb ->> 'per',
 	make_interval(secs => ($1::jsonb ->> 'period')::int)) s
 ORDER BY s.run_seconds DESC, s.dead DESC, s.queue, s.key
 LIMIT 500
@@ -65,9 +65,9 @@ SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.since, p.job_id:
 		ELSE regexp_replace(p.message, '(?:( dead job \d+):|\. Last error:) .*', '\1.')
 			END AS message,
 	CASE WHEN p.kind <> 'dead_jobs' THEN NULL
-		WHEN s.shown THEN jobq.error_kind(p.error)
-		ELSE 'error ' || hashtext(jobq.error_kind(p.error))::oid END AS error_kind,
-	'error ' || hashtext(jobq.error_kind(p.error))::oid AS error_hash
+		WHEN s.shown THEN jobq._error_kind(p.error)
+		ELSE 'error ' || hashtext(jobq._error_kind(p.error))::oid END AS error_kind,
+	'error ' || hashtext(jobq._error_kind(p.error))::oid AS error_hash
 FROM jobq.problems() p, (SELECT current_setting('jobq_web.payloads') = 'shown') s (shown)
 WHERE $1::jsonb IS NOT NULL
 
@@ -87,7 +87,7 @@ FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 
 			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$' OR $1::jsonb ->> 'error_kind' IS NULL
 		THEN $1::jsonb ->> 'error_kind'
 		ELSE coalesce((SELECT e.error_kind
-			FROM jobq.list_errors($1::jsonb ->> 'queue', NULL, 1000) e
+			FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
 			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind'),
 				'0') END) j
 
@@ -142,7 +142,7 @@ SELECT t.kind, t.name, t.attempt, t.started, t.ended, t.state, t.worker,
 	CASE WHEN s.shown THEN t.error END AS error,
 	CASE WHEN s.shown THEN left(nullif(t.result, 'null')::text, 120) END AS result
 FROM (
-		SELECT * FROM jobq.timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
+		SELECT * FROM jobq._timeline(($1::jsonb ->> 'job_id')::bigint) WITH ORDINALITY
 		ORDER BY ordinality DESC
 		LIMIT 200
 	) t,
@@ -217,7 +217,7 @@ FROM (
 
 --- search any
 SELECT s.kind, s.queue, s.key, s.job_id::text AS id
-FROM jobq.search($1::jsonb ->> 'word') s
+FROM jobq._search($1::jsonb ->> 'word') s
 
 --- schedules read
 -- Each run looks up its job. So the more schedules there are, the fewer runs of each are read.
@@ -293,7 +293,7 @@ FROM (
 			AND q.privileges && '{read,consume,manage}'
 		OFFSET 0
 	) q
-	CROSS JOIN LATERAL jobq.list_errors(q.queue, max_errors => q.share) e
+	CROSS JOIN LATERAL jobq._list_errors(q.queue, max_errors => q.share) e
 ORDER BY e.jobs DESC NULLS LAST, q.queue, e.error_kind
 LIMIT 200
 
@@ -308,7 +308,7 @@ FROM (
 			AND q.privileges && '{read,consume,manage}'
 		ORDER BY q.queue
 	) q
-	CROSS JOIN LATERAL jobq.list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'after',
+	CROSS JOIN LATERAL jobq._list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'after',
 		$1::jsonb ->> 'begins') g
 LIMIT 200
 

@@ -23,7 +23,7 @@ const FIRST_ARGUMENTS = '$1::text, $2::text::jsonb, $3::text';
 // Runs a statement whose first value is the name of a queue, and creates the queue if it is missing
 // and the role may. An error of the server would abort the transaction of the application.
 async function inQueue(db, text, values, order = '') {
-	const guarded = `${text} WHERE NOT jobq.can_create_queue($1::text)${order}`;
+	const guarded = `${text} WHERE NOT jobq._can_create_queue($1::text)${order}`;
 	const rows = await rowsOf(db, guarded, values);
 	if (rows.length > 0) return rows;
 	await createQueue(db, values[0], { onConflict: 'keep' });

@@ -22,7 +22,7 @@ const CHILDREN = `SELECT * FROM (
 	FROM jobq.await($1::text::bigint, $2::text::bigint,
 			jobq.spawn($1::text::bigint, $2::text::bigint, $3::text, $4::text::jsonb))
 		WITH ORDINALITY a (status, job_id, state, result, error, n)
-	WHERE NOT jobq.can_create_queue($5::text)) children`;
+	WHERE NOT jobq._can_create_queue($5::text)) children`;
 const CREATE_QUEUE = `SELECT jobq.create_queue($3::text, on_conflict => 'keep')::text AS status
 	FROM (VALUES ($1::text, $2::text)) unused`;
 

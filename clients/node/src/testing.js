@@ -14,7 +14,7 @@ const { Worker } = require('./worker');
 const LONGEST = 60000;
 
 const CREATE = `SELECT jobq.create_queue(q, on_conflict => 'keep') FROM unnest($1::text::text[]) q
-	WHERE jobq.can_create_queue(q)`;
+	WHERE jobq._can_create_queue(q)`;
 const UNTIL = 'SELECT (jobq.clock() + $1::text::interval)::text';
 const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', until => $2::text::timestamptz)";
 

@@ -399,4 +399,4 @@ def test_run_all_in_a_transaction_that_is_rolled_back(db, queue, driver):
 
     transact(driver, URL, use, True)
     assert seen == ["now", "now", "now", "later"]
-    assert db.execute("SELECT jobq.can_create_queue(%s)", [now.queue]).fetchone() == (True,)
+    assert db.execute("SELECT jobq._can_create_queue(%s)", [now.queue]).fetchone() == (True,)

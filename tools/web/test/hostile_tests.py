@@ -164,7 +164,7 @@ def test_a_user_looks_for_hidden_payloads(web):
     shown = {"list_jobs", "job", "job_reasons", "problems", "errors", "events"}
     shown |= {"timeline", "job_log", "children"}
     assert telling(web.sign_in("ops")) == shown
-    kind = web.sql("SELECT error_kind FROM jobq.list_errors('mail')")[0][0]
+    kind = web.sql("SELECT error_kind FROM jobq._list_errors('mail')")[0][0]
     web.start("--no-payloads")
     session = web.sign_in("ops")
     assert telling(session) == set()

@@ -317,7 +317,7 @@ def send(
     sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
     order = " ORDER BY ord" if many else ""
     # An error for a missing queue would abort the transaction of the application.
-    rows = yield f"{sql} WHERE NOT jobq.can_create_queue({{}}){order}", [*values, queue]
+    rows = yield f"{sql} WHERE NOT jobq._can_create_queue({{}}){order}", [*values, queue]
     if not rows:
         yield from add_queue(queue, **queue_options)
         rows = yield sql + order, values

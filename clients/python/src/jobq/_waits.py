@@ -36,7 +36,7 @@ _AWAIT = (
     "SELECT min(status), json_agg(json_build_array(job_id, state, result, error) ORDER BY n)::text"
     f" FROM jobq.await({_JOB}, jobq.spawn({_JOB}, $3, $4::text::jsonb))"
     " WITH ORDINALITY a (status, job_id, state, result, error, n)"
-    " WHERE NOT jobq.can_create_queue($5)"
+    " WHERE NOT jobq._can_create_queue($5)"
 )
 
 

@@ -31,7 +31,7 @@ LONGEST = 60  # seconds
 
 _CREATE = (
     "SELECT jobq.create_queue(q, on_conflict => 'keep')"
-    " FROM unnest(%s::text[]) q WHERE jobq.can_create_queue(q)"
+    " FROM unnest(%s::text[]) q WHERE jobq._can_create_queue(q)"
 )
 _WAIT = "CALL jobq.wait_idle(%s, '200 ms', until => %s::text::timestamptz)"
 

@@ -30,7 +30,7 @@ _TEMPORARY: QueueOptions = {"keep_completed": "0", "keep_dead": "0", "max_attemp
 
 _PAGE = (
     f"SELECT payload::text, next FROM jobq.list_jobs('{QUEUE}', 'delayed', after => {{}},"
-    f" name => {{}}, max_jobs => 1000) WHERE NOT jobq.can_create_queue('{QUEUE}')"
+    f" name => {{}}, max_jobs => 1000) WHERE NOT jobq._can_create_queue('{QUEUE}')"
 )
 # Each role that may add bindings can name any queue. So only one without a history is dropped.
 _DROP = (
@@ -44,7 +44,7 @@ FROM jobq.dequeue('{QUEUE}', 100)
 """
 _REMOVE = (
     f"SELECT jobq.cancel(jobq.find_job('{QUEUE}', key)) FROM unnest(CAST({{}} AS text)::text[]) key"
-    f" WHERE NOT jobq.can_create_queue('{QUEUE}')"
+    f" WHERE NOT jobq._can_create_queue('{QUEUE}')"
 )
 
 

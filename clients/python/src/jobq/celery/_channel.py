@@ -110,7 +110,7 @@ class Channel(virtual.Channel):
         return queue_declare_ok_t(queue, int(ready), 0)
 
     def _create_if_missing(self, queue: str, settings: QueueOptions) -> None:
-        if self._value("SELECT jobq.can_create_queue($1)", queue) == "t":
+        if self._value("SELECT jobq._can_create_queue($1)", queue) == "t":
             self._run(add_queue(queue, **settings))
 
     def _note_temporary(self, queue: str, **options: Any) -> Temporary | None:
@@ -233,7 +233,7 @@ class Channel(virtual.Channel):
         ttl = target.message_ttl and f"{target.message_ttl} s"
         options = {"name": message["headers"].get("task"), "priority": priority, "expires_in": ttl}
         call, values = call_of("enqueue", target.queue, _messages.to_payload(message), options)
-        sql = f"SELECT {call} WHERE NOT jobq.can_create_queue({{}})"
+        sql = f"SELECT {call} WHERE NOT jobq._can_create_queue({{}})"
         with _ignoring("42704"):
             _drivers.run(self.connection.session, sql, [*values, target.queue], len)
 

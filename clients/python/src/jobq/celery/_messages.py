@@ -21,12 +21,12 @@ Message = dict[str, Any]
 
 GROUP_HEADER = "jobq_group"
 NOTICE = "celery.revoked"  # the name of a job that tells a worker of a revoked task
-_FOUND_AT_MOST = 10  # keys, by one call of jobq.search
+_FOUND_AT_MOST = 10  # keys, by one call of jobq._search
 _PARTS = ("headers", "properties")  # their values can be anything; the body is base64
 
 _SEARCH = """
 SELECT prefix, string_agg(job_id::text, ' ')
-FROM unnest(CAST({} AS text)::text[]) prefix, jobq.search(prefix)
+FROM unnest(CAST({} AS text)::text[]) prefix, jobq._search(prefix)
 WHERE kind = 'unique_key' GROUP BY prefix
 """
 
