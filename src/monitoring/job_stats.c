@@ -286,8 +286,8 @@ dimension_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * _job_stats(queue, per, period): returns a row for each name, group or worker of the jobs that have
- * completed or died in the last period. queue null: of all queues that the user may read.
+ * _job_stats(queue, per, period): returns a row for each name, group or worker of the jobs that
+ * have completed or died in the last period. queue null: of all queues that the user may read.
  *
  * Errors: 42501, 42704 queue; 22004, 22023 bad argument.
  */

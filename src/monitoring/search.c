@@ -170,9 +170,10 @@ find_workers(Search *s)
 }
 
 /*
- * _search(word): returns the job with this id, queues whose names contain the word, and unique keys,
- * groups and workers whose names begin with it. Only groups with jobs, and live jobs, have their
- * keys in an index. Leaves out what the current user may not read. Errors: 22004; 22023 too long.
+ * _search(word): returns the job with this id, queues whose names contain the word, and unique
+ * keys, groups and workers whose names begin with it. Only groups with jobs, and live jobs, have
+ * their keys in an index. Leaves out what the current user may not read. Errors: 22004; 22023 too
+ * long.
  */
 PG_FUNCTION_INFO_V1(jobq_search);
 Datum

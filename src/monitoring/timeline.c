@@ -3,8 +3,8 @@
  * timeline.c
  *		jobq._timeline(): the attempts, steps and waits of a job, with their times.
  *
- * The statement is the function _timeline_rows() in src/sql/steps.sql. It reads tables that the user may
- * not read, so this file checks the privilege and runs it as the owner of jobq.
+ * The statement is the function _timeline_rows() in src/sql/steps.sql. It reads tables that the
+ * user may not read, so this file checks the privilege and runs it as the owner of jobq.
  *
  *-------------------------------------------------------------------------
  */

@@ -130,7 +130,7 @@ def check_groups(server, model):
     if in_groups:
         listed = {key for key, asked, state in server.query(query) if asked == state}
         missing = {job.content.group_key for job in in_groups} - listed
-        same("the set of groups that list_groups() leaves out", missing, set())
+        same("the set of groups that _list_groups() leaves out", missing, set())
 
 
 def check_events(server, model, events):
