@@ -107,7 +107,7 @@ SELECT jobq.enqueue('work', '"stays too"', after => ids('dead')) > 0 AS job;
 SELECT jobq.enqueue('work', '"goes when that is done"', after => ids('stays')) > 0 AS job;
 SELECT states(), waits();
 SELECT explained('stays'), explained('stays too');
-SELECT jobq.run_now(ids('stays', 'dead')), jobq.cancel(id('stays too'));
+SELECT jobq.run_now(ids('stays', 'alive')), jobq.cancel(id('stays too'));
 SELECT states(), waits();
 SELECT done('alive'), take('work', 10), done('stays');
 SELECT take('work', 10), done('goes when that is done');

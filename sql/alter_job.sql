@@ -1,4 +1,4 @@
--- alter_job: corrects a job that waits, or a dead letter. The job keeps its place.
+-- alter_job: changes a job that waits, or a dead letter. Without a new start time, the job keeps its place.
 \i sql/include/setup.sql
 
 \pset null -
@@ -79,6 +79,16 @@ SELECT attempt, max_attempts, jobq.fail(job_id, token) FROM jobq.dequeue('tried'
 SELECT jobq.alter_job(:t, max_attempts => 1);
 SELECT * FROM jobq.verify();
 SELECT group_lease, steps ? 'paid' AS has_step FROM jobq.dead_letter WHERE id = :t;
+
+-- A start time can come with other values. A call makes all its changes or none.
+SELECT jobq.create_queue('timed', max_payload_bytes => 100);
+SELECT min(job_id) AS m FROM jobq.enqueue_many('timed', '[1, 2, 3]', expires_in => '1 day') \gset
+SELECT jobq.alter_job(:m, '"later"', max_attempts => 3, run_at => now() + interval '1 h');
+SELECT outcome(format('SELECT jobq.alter_job(%s, %s)', id, args)) FROM (VALUES
+	(:m + 1, $$'"never"', run_at => now() + interval '2 days'$$),
+	(:m + 1, $$to_jsonb(repeat('x', 200)), run_at => now() + interval '1 h'$$),
+	(:t, $$'"never"', run_at => now()$$)) calls (id, args);
+SELECT state, payload, max_attempts FROM jobq.jobs WHERE queue = 'timed' OR job_id = :t ORDER BY job_id;
 
 -- What is refused
 SELECT jobq.enqueue('work', '1') AS r \gset

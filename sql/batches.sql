@@ -215,7 +215,7 @@ CREATE TEMP TABLE gone AS SELECT payload #>> '{}' AS name, job_id FROM jobq.jobs
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'back'$$);
 SELECT jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted'));
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)');
-SELECT jobq.run_now(ids('started')), jobq.reschedule(id('moved'), now() + interval '1 h', 5);
+SELECT jobq.run_now(ids('started')), jobq.alter_job(id('moved'), run_at => now() + interval '1 h', priority => 5);
 SELECT states('back'), states('work'), waits();
 SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add, outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close
 	FROM gone WHERE name IN ('cancelled', 'deleted', 'started', 'expires') ORDER BY job_id;

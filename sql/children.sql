@@ -34,7 +34,7 @@ SELECT s.status FROM held h, jobq.suspend(h.job_id, h.token, 'go') s;
 SELECT jobq.run_now(ids('parent'));
 SELECT take('q');
 SELECT awaited('parent', :'ab');
-SELECT jobq.signal(id('parent'), 'go'), jobq.reschedule(id('parent'), priority => 5), jobq.alter_job(id('parent'), max_attempts => 3);
+SELECT jobq.signal(id('parent'), 'go'), jobq.alter_job(id('parent'), priority => 5), jobq.alter_job(id('parent'), max_attempts => 3);
 SELECT v.state, v.run_at, v.attempt, (j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
 	FROM jobq.jobs v, jobq.job(v.job_id) j WHERE v.queue = 'q';
 SELECT s, (SELECT count(*) FROM jobq.list_jobs('q', s)) AS listed FROM unnest('{suspended,pending,delayed}'::text[]) s;

@@ -201,9 +201,9 @@ CALL anew();
 SELECT fill('q', 2, 0);
 CALL crash('q', 3);
 SELECT take('q', 10, worker => 'a'), take('q', 10, worker => 'a'), take('q', 10, worker => 'b');
--- It stays a suspect if it is released at once, delayed by reschedule, or changed.
+-- It stays a suspect if it is released at once, delayed by alter_job, or changed.
 SELECT released('j1'), released('j2');
-SELECT jobq.reschedule(id('j1'), jobq.clock() + '1 min'), jobq.alter_job(id('j2'), priority => 1);
+SELECT jobq.alter_job(id('j1'), run_at => jobq.clock() + '1 min'), jobq.alter_job(id('j2'), priority => 1);
 SELECT jobq.test_clock(jobq.clock() - clock_timestamp() + '2 min') IS NOT NULL AS later;
 CALL becomes_true($$SELECT suspects = 2 FROM jobq.queues$$);
 SELECT take('q', 10, worker => 'a'), take('q', 10, worker => 'a'), take('q', 10, worker => 'b');

@@ -33,9 +33,9 @@ SELECT payload, next FROM jobq.list_jobs('work', 'dead', :'place', error_kind =>
 SELECT outcome($$SELECT jobq.list_jobs('work', 'ready', error_kind => 'x')$$);
 
 -- Run again: those that died first, and no others.
-SELECT jobq.redrive_errors('work', 'no stock for order ?', 2), jobq.redrive_errors('work', 'no stock'), jobq.redrive_errors('work', 'no such customer');
+SELECT jobq.redrive('work', error_kind => 'no stock for order ?', max_jobs => 2), jobq.redrive('work', error_kind => 'no stock'), jobq.redrive('work', error_kind => 'no such customer');
 SELECT queue, state, payload FROM jobq.jobs ORDER BY job_id;
-SELECT outcome($$SELECT jobq.redrive_errors('work', NULL)$$), outcome($$SELECT jobq.redrive_errors('work', 'x', 0)$$);
+SELECT outcome($$SELECT jobq.redrive('work', error_kind => NULL)$$), outcome($$SELECT jobq.redrive('work', error_kind => 'x', max_jobs => 0)$$);
 -- a change of a dead letter keeps its kind, and one that runs again and dies has a new one
 SELECT jobq.alter_job(job_id, '"changed"') FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
 SELECT payload FROM jobq.list_jobs('work', 'dead', error_kind => 'no stock for order ?');
@@ -43,15 +43,24 @@ SELECT jobq.fail(job_id, token, 'stolen') FROM jobq.dequeue('work', 5);
 SELECT error_kind, jobs FROM kinds;
 SELECT jobq.redrive('work', '{}'), jobq.redrive('work');
 
+-- With ids, a job must match both, and can be outdated. No error has the kind that stands for all.
+SELECT jobq.create_queue('both', max_attempts => 1);
+SELECT min(job_id) AS b FROM jobq.enqueue_many('both', '["down 1", "down 2", "down 3", "full", "@any"]') \gset
+SELECT die('both'), jobq.cancel(:b);
+SELECT jobq.redrive('both', ARRAY[:b, :b + 1, :b + 3], error_kind => 'down ?');
+SELECT jobq.redrive('both', error_kind => (SELECT error_kind FROM jobq.dead_letters WHERE job_id = :b + 4));
+SELECT payload, state FROM jobq.jobs WHERE queue = 'both' ORDER BY job_id;
+SELECT jobq.drop_queue('both', force => true);
+
 -- A thousand are as many as more.
 SELECT jobq.create_queue('many', max_attempts => 1);
 SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n));
 SELECT count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens, array_agg('order ' || payload::text || CASE WHEN payload::int > 2000 THEN ' again' ELSE '' END) AS errors
 	FROM jobq.dequeue('many', 5000)) d, jobq.fail_many(ids, tokens, errors => errors);
 SELECT error_kind, jobs FROM jobq._list_errors('many');
-SELECT jobq.redrive_errors('many', 'order ?', 5000);
+SELECT jobq.redrive('many', error_kind => 'order ?', max_jobs => 5000);
 SELECT jobq.cancel(last_job_id) FROM jobq._list_errors('many');
-SELECT jobs, outdated, jobq.redrive_errors('many', error_kind) FROM jobq._list_errors('many');
+SELECT jobs, outdated, jobq.redrive('many', error_kind => error_kind) FROM jobq._list_errors('many');
 
 CREATE ROLE regress_jobq_reader;
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{consume}');
@@ -59,7 +68,7 @@ SET ROLE regress_jobq_reader;
 SELECT count(*) FROM jobq._list_errors('work');
 SELECT count(*) FROM jobq.dead_letters WHERE error_kind > '';
 SELECT count(*) FROM jobq._list_errors('other');
-SELECT jobq.redrive_errors('work', 'stolen');
+SELECT jobq.redrive('work', error_kind => 'stolen');
 RESET ROLE;
 
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('other', force => true), jobq.drop_queue('many', force => true);

@@ -126,10 +126,10 @@ SELECT jobq.enqueue('work', '"urgent"', after => ids('a'), priority => 7) > 0 AS
 SELECT jobq.enqueue('work', '"urgent now"', after => ids('a'), delay => '1 h') > 0 AS job;
 SELECT * FROM pending;
 SELECT payload, state, run_at > now() AS waits, priority FROM jobq.jobs ORDER BY job_id;
-SELECT jobq.reschedule(id('moved'), now() - interval '1 s'), jobq.reschedule(id('moved back'), now() + interval '1 h'), jobq.reschedule(id('urgent now'), priority => 5);
+SELECT jobq.alter_job(id('moved'), run_at => now() - interval '1 s'), jobq.alter_job(id('moved back'), run_at => now() + interval '1 h'), jobq.alter_job(id('urgent now'), priority => 5);
 SELECT payload, state, run_at > now() AS waits, priority FROM jobq.jobs ORDER BY job_id;
-SELECT outcome(format('SELECT jobq.reschedule(%s, %L)', id('moved'), t)) FROM unnest(ARRAY['infinity', '-infinity']) t;
-SELECT outcome(format('SELECT jobq.reschedule(%s)', id('moved')));
+SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => %L)', id('moved'), t)) FROM unnest(ARRAY['infinity', '-infinity']) t;
+SELECT outcome(format('SELECT jobq.alter_job(%s)', id('moved')));
 SELECT take('work', 10), done('a');
 SELECT payload, state, run_at > now() AS waits, priority FROM jobq.jobs ORDER BY job_id;
 SELECT run_at - created BETWEEN '1 h' AND '1 h 10 s' AS from_the_enqueue FROM jobq.jobs WHERE payload = '"later"';
@@ -289,8 +289,8 @@ BEGIN
 	COMMIT;
 END
 $$;
-CALL beside('moved', $$SELECT jobq.reschedule(id('b'), now() + interval '1 h', 3)$$, false);
-CALL beside('moved', $$SELECT jobq.reschedule(id('b'), now() + interval '1 h', 3)$$, true);
+CALL beside('moved', $$SELECT jobq.alter_job(id('b'), run_at => now() + interval '1 h', priority => 3)$$, false);
+CALL beside('moved', $$SELECT jobq.alter_job(id('b'), run_at => now() + interval '1 h', priority => 3)$$, true);
 CALL beside('started', $$SELECT jobq.run_now(ids('b'))$$, false);
 CALL beside('started', $$SELECT jobq.run_now(ids('b'))$$, true);
 CALL beside('cancelled', $$SELECT jobq.cancel(id('b'))$$, false);
@@ -326,7 +326,7 @@ BEGIN;
 SELECT jobq.run_now(ids('c'));
 PREPARE TRANSACTION 'regress_jobq_dependency';
 BEGIN;
-SELECT jobq.reschedule(id('c'), priority => 4);
+SELECT jobq.alter_job(id('c'), priority => 4);
 PREPARE TRANSACTION 'regress_jobq_dependency';
 BEGIN;
 SELECT jobq.delete_jobs(ids('c'));

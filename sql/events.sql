@@ -53,7 +53,7 @@ SELECT jobq.enqueue('q', '3', delay => '1 hour') AS delayed \gset
 SELECT jobq.run_now(ARRAY[:delayed]);
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('q');
 SELECT jobq.release(job_id, token, '1 min') FROM jobq.dequeue('q');
-SELECT jobq.reschedule(:delayed, run_at => now() - interval '1 s');
+SELECT jobq.alter_job(:delayed, run_at => now() - interval '1 s');
 SELECT jobq.cancel(:delayed);
 SELECT jobq.delete_jobs(ARRAY[jobq.enqueue('q', '4')]);
 SELECT jobq.enqueue('q', '4') AS gone \gset

@@ -326,7 +326,7 @@ SELECT late('failed', 'jobq.release(%s, %s)'), late('failed', 'jobq.extend(%s, %
 SELECT late('failed', $$jobq.fail(%s, %s, 'no answer', '1 hour')$$), late('failed', 'jobq.fail(%s, %s)') AS again, late('refused', $$jobq.fail(%s, %s, 'no such address', retry => false)$$);
 SELECT delayed, dead, failed_total, retried_total, dead_total FROM jobq.queues WHERE queue = 'tardy';
 SELECT jobq.cancel(job_id) FROM tardy WHERE what = 'cancelled';
-SELECT jobq.reschedule(job_id, priority => 7) FROM tardy WHERE what = 'moved';
+SELECT jobq.alter_job(job_id, priority => 7) FROM tardy WHERE what = 'moved';
 SELECT jobq.alter_job(job_id, '"new"') FROM tardy WHERE what = 'altered';
 SELECT late('waits'), late('cancelled'), late('moved'), late('altered');
 SELECT s.status FROM tardy t, jobq.complete_many(ARRAY[job_id, job_id], ARRAY[token, token]) s WHERE what = 'twice';

@@ -133,7 +133,7 @@ SELECT take('work', 10), done('own');
 BEGIN;
 SELECT jobq.enqueue('work', '"one"', group_key => 'own') AS one, jobq.enqueue('work', '"two"', group_key => 'own') AS two,
 	jobq.enqueue('work', '"three"', group_key => 'own') AS three, jobq.enqueue('work', '"four"', group_key => 'own') AS four \gset
-SELECT jobq.cancel(:one), jobq.delete_jobs(ARRAY[:three]), jobq.reschedule(:two, now() + interval '1 h'), jobq.reschedule(:four, priority => 3);
+SELECT jobq.cancel(:one), jobq.delete_jobs(ARRAY[:three]), jobq.alter_job(:two, run_at => now() + interval '1 h'), jobq.alter_job(:four, priority => 3);
 SELECT job, state FROM jobs WHERE group_key = 'own' ORDER BY 1;
 SELECT * FROM jobq.verify();
 COMMIT;

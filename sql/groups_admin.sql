@@ -273,18 +273,18 @@ SELECT jobq.delete_jobs(ARRAY[id('i3')]);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
--- reschedule: a priority is the job's, and its group's once it is the first and the ticket is written anew; a later start leaves the backlog.
+-- alter_job: a priority is the job's, and its group's once it is the first and the ticket is written anew; a later start leaves the backlog.
 SELECT count(*) FROM jobq.enqueue_many('work', '["j1", "j2", "j3", "j4", "j5"]', group_keys => '{j,j,j,j,j}');
-SELECT jobq.reschedule(id('j3'), priority => 5);
-SELECT jobq.reschedule(id('j2'), now() + interval '1 h');
-SELECT jobq.reschedule(id('j4'), now() - interval '1 h');
-SELECT jobq.reschedule(id('j5'), now(), 7);
+SELECT jobq.alter_job(id('j3'), priority => 5);
+SELECT jobq.alter_job(id('j2'), run_at => now() + interval '1 h');
+SELECT jobq.alter_job(id('j4'), run_at => now() - interval '1 h');
+SELECT jobq.alter_job(id('j5'), run_at => now(), priority => 7);
 SELECT j.job, j.state, j.waits, p.priority FROM jobs j JOIN jobq.jobs p ON p.payload = to_jsonb(j.job) WHERE j.group_key = 'j' ORDER BY 1;
 SELECT group_key, state, jobs FROM groups;
 SELECT * FROM jobq.verify();
 SELECT jobq.enqueue('work', '"urgent"', priority => 4, group_key => 'u') > 0 AS job;
 SELECT take('work', 2);
-SELECT outcome(format('SELECT jobq.reschedule(%s, priority => 1)', id('j1')));
+SELECT outcome(format('SELECT jobq.alter_job(%s, priority => 1)', id('j1')));
 SELECT done('j1');
 SELECT jobq.enqueue('work', '"less urgent"', priority => 6, group_key => 'l') > 0 AS job;
 SELECT done('urgent');
@@ -294,9 +294,9 @@ SELECT jobq.run_now(ARRAY[id('j2')]);
 CALL drain('work', NULL);
 -- the first and only one: its group is idle until then
 SELECT jobq.enqueue('work', '"k1"', group_key => 'k') > 0 AS job;
-SELECT jobq.reschedule(id('k1'), now() + interval '1 h');
+SELECT jobq.alter_job(id('k1'), run_at => now() + interval '1 h');
 SELECT * FROM left_over;
-SELECT jobq.reschedule(id('k1'), now());
+SELECT jobq.alter_job(id('k1'), run_at => now());
 SELECT group_key, state FROM groups;
 CALL drain('work', NULL);
 SELECT * FROM jobq.verify();
@@ -541,12 +541,12 @@ SELECT * FROM left_over;
 -- A job that only gets another priority keeps its place, and its group its wait; one that is to run now ends the wait.
 SELECT count(*) FROM jobq.enqueue_many('work', '["n1", "n2"]', group_keys => '{n,n}');
 SELECT take('work'), failed('n1');
-SELECT jobq.reschedule(id('n1'), priority => 5), jobq.reschedule(id('n2'), priority => 3);
+SELECT jobq.alter_job(id('n1'), priority => 5), jobq.alter_job(id('n2'), priority => 3);
 SELECT * FROM backlogs;
 SELECT take('work');
-SELECT jobq.reschedule(id('n2'), now());
+SELECT jobq.alter_job(id('n2'), run_at => now());
 SELECT group_key, state FROM groups;
-SELECT jobq.reschedule(id('n1'), now(), 7);
+SELECT jobq.alter_job(id('n1'), run_at => now(), priority => 7);
 SELECT * FROM backlogs;
 SELECT take('work', 2, 2), done('n1'), done('n2');
 
@@ -600,10 +600,10 @@ BEGIN;
 SELECT count(*) FROM jobq.enqueue_many('own', '["own1", "own2", "own3", "own4"]', group_keys => '{g,g,h,h}');
 SELECT jobq.cancel(id('own1'));
 SAVEPOINT s;
-SELECT jobq.cancel(id('own2')), jobq.reschedule(id('own3'), priority => 7), jobq.cancel(id('own3'));
+SELECT jobq.cancel(id('own2')), jobq.alter_job(id('own3'), priority => 7), jobq.cancel(id('own3'));
 SELECT count(*) FROM jobq.enqueue_many('own', '["own5"]', group_keys => '{g}');
 ROLLBACK TO s;
-SELECT jobq.reschedule(id('own3'), priority => 7), jobq.reschedule(id('own3'), priority => 8), jobq.cancel(id('own4'));
+SELECT jobq.alter_job(id('own3'), priority => 7), jobq.alter_job(id('own3'), priority => 8), jobq.cancel(id('own4'));
 COMMIT;
 SELECT job, state FROM jobs WHERE queue = 'own';
 CALL drain('own', NULL);

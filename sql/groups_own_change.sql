@@ -30,7 +30,7 @@ CALL fill('ordered');
 SELECT jobq.alter_job(id('a'), max_attempts => 5), take('ordered', 3, 3);
 CALL rest('ordered');
 CALL fill('ordered');
-SELECT jobq.reschedule(id('b'), priority => 5), take('ordered', 3, 3);
+SELECT jobq.alter_job(id('b'), priority => 5), take('ordered', 3, 3);
 CALL rest('ordered');
 CALL fill('parallel');
 SELECT jobq.alter_job(id('a'), max_attempts => 5), take('parallel', 3);
@@ -123,7 +123,7 @@ SELECT jobq.drop_queue('ordered');
 ROLLBACK TO filled;
 SELECT jobq.purge_queue('parallel'), jobq.purge_queue('ordered');
 CALL fill('ordered');
-SELECT jobq.reschedule(id('b'), priority => 5), jobq.alter_job(id('a'), max_attempts => 5);
+SELECT jobq.alter_job(id('b'), priority => 5), jobq.alter_job(id('a'), max_attempts => 5);
 COMMIT;
 CALL rest('ordered');
 

@@ -268,7 +268,7 @@ SELECT next('a12', batch => 3);
 SELECT done('a13');
 SELECT jobq.alter_group('cad', 'a', weight => 2);
 SELECT next('a14', batch => 3);
-SELECT jobq.reschedule(id('a25'), priority => 5);
+SELECT jobq.alter_job(id('a25'), priority => 5);
 SELECT jobq.enqueue('cad', '"b1"', priority => 500, group_key => 'b') > 0;
 SELECT released('a15');
 SELECT take('cad', 1), next('b1');

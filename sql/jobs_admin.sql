@@ -1,4 +1,4 @@
--- Jobs by their id: cancel, reschedule, run_now, delete_jobs.
+-- Jobs by their id: cancel, alter_job, run_now, delete_jobs.
 \i sql/include/setup.sql
 
 SELECT jobq.create_queue('work');
@@ -65,47 +65,47 @@ SELECT jobq.enqueue('forgetful') AS job \gset
 SELECT jobq.cancel(:job), jobq.cancel(:job);
 SELECT count(*) FROM jobq.job(:job);
 
--- reschedule
+-- alter_job: another start time, another priority, or both
 SELECT jobq.create_queue('plan');
 SELECT jobq.enqueue('plan', '"a"') AS a, jobq.enqueue('plan', '"b"') AS b, jobq.enqueue('plan', '"c"', delay => '1 h') AS c \gset
 SELECT run_at FROM jobq.job(:c) \gset
-SELECT jobq.reschedule(:c, priority => 7);
+SELECT jobq.alter_job(:c, priority => 7);
 SELECT payload, state, priority, run_at = :'run_at' AS same_time FROM jobq.jobs WHERE queue = 'plan' ORDER BY job_id;
-SELECT jobq.reschedule(:c, '2000-01-01');
-SELECT jobq.reschedule(:a, now() + interval '1 h');
+SELECT jobq.alter_job(:c, run_at => '2000-01-01');
+SELECT jobq.alter_job(:a, run_at => now() + interval '1 h');
 SELECT payload, state, priority, run_at > now() + interval '59 min' AS later FROM jobq.jobs WHERE queue = 'plan' ORDER BY job_id;
-SELECT jobq.reschedule(:a, now(), 2000);
-SELECT jobq.reschedule(:b, priority => 1999);
+SELECT jobq.alter_job(:a, run_at => now(), priority => 2000);
+SELECT jobq.alter_job(:b, priority => 1999);
 SELECT ready, delayed FROM jobq.queues WHERE queue = 'plan';
 SELECT payload, priority, attempt FROM jobq.dequeue('plan', 10);
-SELECT outcome(format('SELECT jobq.reschedule(%s, now())', :a));
-SELECT outcome(format('SELECT jobq.reschedule(%s)', :a));
-SELECT outcome('SELECT jobq.reschedule(NULL, now())');
-SELECT outcome('SELECT jobq.reschedule(1, now())');
-SELECT outcome(format('SELECT jobq.reschedule(%s, priority => %s)', :a, p)) FROM unnest(ARRAY[32768, -32769]) p;
-SELECT outcome(format('SELECT jobq.reschedule(%s, %L)', :a, t)) FROM unnest(ARRAY['infinity', '-infinity', '2200-01-01']) t;
+SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => now())', :a));
+SELECT outcome(format('SELECT jobq.alter_job(%s)', :a));
+SELECT outcome('SELECT jobq.alter_job(NULL, run_at => now())');
+SELECT outcome('SELECT jobq.alter_job(1, run_at => now())');
+SELECT outcome(format('SELECT jobq.alter_job(%s, priority => %s)', :a, p)) FROM unnest(ARRAY[32768, -32769]) p;
+SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => %L)', :a, t)) FROM unnest(ARRAY['infinity', '-infinity', '2200-01-01']) t;
 SELECT jobq.enqueue('plan') AS job \gset
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('plan');
-SELECT outcome(format('SELECT jobq.reschedule(%s, now())', :job));
+SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => now())', :job));
 SELECT jobq.enqueue('plan') AS job \gset
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('plan');
-SELECT outcome(format('SELECT jobq.reschedule(%s, now())', :job));
+SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => now())', :job));
 -- attempts and failures stay; a payload out of line, too
 SELECT jobq.enqueue('plan', to_jsonb((SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))) AS job \gset
 SELECT jobq.fail(job_id, token, 'first', retry_in => '1 h') FROM jobq.dequeue('plan');
-SELECT jobq.reschedule(:job, now(), -32768);
+SELECT jobq.alter_job(:job, run_at => now(), priority => -32768);
 SELECT job_id = :job AS it, priority, attempt, md5(payload::text) = md5(to_jsonb((SELECT string_agg(md5(n::text), '') FROM generate_series(1, 5000) n))::text)
 	AS whole FROM jobq.dequeue('plan');
 SELECT last_error FROM jobq.job(:job);
 -- rolled back
 SELECT jobq.enqueue('plan', '"r"') AS job \gset
 BEGIN;
-SELECT jobq.reschedule(:job, now() + interval '1 h', 1);
+SELECT jobq.alter_job(:job, run_at => now() + interval '1 h', priority => 1);
 ROLLBACK;
 SELECT payload, priority FROM jobq.dequeue('plan');
 SELECT * FROM jobq.verify();
 
--- run_now: what is delayed becomes ready; the rest is passed over.
+-- run_now: what is delayed becomes ready; what is ready or active is passed over.
 SELECT jobq.create_queue('soon');
 SELECT jobq.enqueue('soon', '"a"', delay => '1 h') AS a, jobq.enqueue('soon', '"b"', delay => '1 h') AS b, jobq.enqueue('soon', '"c"') AS c \gset
 SELECT jobq.run_now(NULL), jobq.run_now('{}'), jobq.run_now('{NULL}'), jobq.run_now('{1,2}');
@@ -114,6 +114,15 @@ SELECT jobq.run_now(ARRAY[:a, :b]);
 SELECT payload FROM jobq.dequeue('soon', 10) ORDER BY job_id;
 SELECT jobq.run_now(ARRAY[:a, :b, :c]);
 SELECT outcome('SELECT jobq.run_now(ARRAY[[1],[2]])');
+-- It redrives dead letters of any queues, also outdated ones, unless their keys are busy.
+SELECT jobq.create_queue('died', max_attempts => 1);
+SELECT jobq.enqueue('died', '"blocks"', group_key => 'g') AS a, jobq.enqueue('died', '"behind"', group_key => 'g') > 0 AS behind,
+	jobq.enqueue('died', '"old"', unique_key => 'k') AS b, jobq.enqueue('soon', '"cancelled"') AS c, jobq.enqueue('soon', '"later"', delay => '1 h') AS d \gset
+SELECT payload, jobq.fail(job_id, token, retry => false) FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
+SELECT jobq.cancel(:c), jobq.enqueue('died', '"new"', unique_key => 'k') > :b AS takes_the_key;
+SELECT jobq.run_now(ARRAY[:a, :b, :c, :d]);
+SELECT payload, attempt FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
+SELECT state, outdated FROM jobq.job(:b);
 
 -- delete_jobs: waiting, finished or dead; never what runs.
 SELECT jobq.create_queue('del');

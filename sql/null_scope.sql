@@ -12,7 +12,8 @@ SELECT count(*) FROM jobq.dequeue('q') a, jobq.dequeue('q', worker => 'w') b;
 SELECT ids, jobq.redrive('q', ids::bigint[]), jobq.run_now(ids::bigint[]), jobq.delete_jobs(ids::bigint[])
 	FROM unnest(ARRAY[NULL, '{}', '{NULL}', '{0}', '{-1}']) ids;
 SELECT call, outcome('SELECT jobq.' || call) FROM unnest(ARRAY[
-	$$redrive_errors('q', NULL)$$, $$redrive_errors('q', 'boom', NULL)$$,
+	$$redrive('q', error_kind => NULL)$$, $$redrive('q', ARRAY(SELECT job_id FROM jobq.dead_letters), error_kind => NULL)$$,
+	$$redrive('q', NULL, error_kind => 'boom')$$,
 	$$purge_queue('q', NULL)$$, $$purge_queue('q', max_jobs => NULL)$$, $$drop_queue('q', NULL)$$,
 	$$end_leases(NULL)$$, $$end_leases('w', NULL)$$, $$drain_worker(NULL)$$, $$undrain_worker(NULL)$$,
 	$$cool_down('q', '1 h', NULL)$$, $$pause_queue(NULL)$$, $$resume_queue(NULL)$$,

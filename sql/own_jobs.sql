@@ -94,7 +94,7 @@ SELECT payload FROM jobq.job(:s);
 RESET ROLE;
 SET ROLE regress_jobq_shop;
 SELECT outcome(format('SELECT jobq.%s(ARRAY[%s])', call, :g)) FROM unnest('{run_now,delete_jobs}'::text[]) call;
-SELECT outcome('SELECT jobq.reschedule(' || :g || ', priority => 1)');
+SELECT outcome('SELECT jobq.alter_job(' || :g || ', priority => 1)');
 
 -- Without the privilege the role sees nothing.
 RESET ROLE;

@@ -29,7 +29,7 @@ SELECT jobq.create_queue('slow', rate_interval => '1 min');
 
 -- A job cannot be moved past its time to live.
 SELECT jobq.enqueue('q', '1', expires_in => '1 hour', unique_key => 'k') AS id \gset
-SELECT jobq.reschedule(:id, now() + interval '2 hours');
+SELECT jobq.alter_job(:id, run_at => now() + interval '2 hours');
 
 -- delete_jobs and redrive say what they skip.
 SELECT token FROM jobq.dequeue('q', lease => '1 hour') \gset

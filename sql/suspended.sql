@@ -34,7 +34,7 @@ SELECT explained('timed') UNION ALL SELECT explained('first');
 SELECT outcome($$SELECT jobq.drop_queue('q')$$);
 
 -- A correction leaves the job suspended, and so does the pause of its group.
-SELECT jobq.alter_job(id('plain'), priority => 5), jobq.reschedule(id('timed'), priority => 5), jobq.alter_job(id('first'), max_attempts => 5);
+SELECT jobq.alter_job(id('plain'), priority => 5), jobq.alter_job(id('timed'), priority => 5), jobq.alter_job(id('first'), max_attempts => 5);
 SELECT jobq.pause_group('q', 'g');
 SELECT states();
 

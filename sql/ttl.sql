@@ -17,7 +17,7 @@ SELECT jobq.create_queue('work', lease => '1 h', backoff => 'fixed', backoff_bas
 -- Wherever it waits: ready, delayed, between two attempts.
 SELECT jobq.enqueue('work', '1', name => 'ready', expires_in => '1 min') > 0;
 SELECT jobq.enqueue('work', '2', name => 'delayed', expires_in => '1 min') AS delayed \gset
-SELECT jobq.reschedule(:delayed, now() + interval '55 s');
+SELECT jobq.alter_job(:delayed, run_at => now() + interval '55 s');
 SELECT jobq.enqueue('work', '3', name => 'retry', priority => 1, expires_in => '1 min') > 0;
 SELECT jobq.enqueue('work', '4', name => 'running', priority => 1, expires_in => '1 min') > 0;
 SELECT jobq.enqueue('work', '5', name => 'later', expires_in => '1 h') > 0;

@@ -23,7 +23,7 @@ SELECT job_id = :a AS taken, token AS t FROM jobq.dequeue('work') \gset
 SELECT :'taken', jobq.enqueue('work', unique_key => 'order 1') = :a AS while_it_runs, jobq.nack(:a, :t);
 SELECT jobq.enqueue('work', unique_key => 'order 1') = :a AS while_it_waits_again;
 SELECT * FROM job WHERE name = 'a';
-SELECT jobq.reschedule(:a, now() + interval '1 h', 5);
+SELECT jobq.alter_job(:a, run_at => now() + interval '1 h', priority => 5);
 SELECT jobq.enqueue('work', unique_key => 'order 1') = :a AS while_it_is_delayed;
 SELECT jobq.run_now(ARRAY[:a]);
 SELECT job_id = :a AS taken, token AS t FROM jobq.dequeue('work') \gset
@@ -156,14 +156,14 @@ SELECT jobq.create_queue('orders');
 SELECT jobq.enqueue('orders', unique_key => 'order 7', delay => '1 day') AS o \gset
 SELECT jobq.find_job('orders', 'order 7') = :o AS found, jobq.find_job('orders', 'order 8') AS other_key, jobq.find_job('work', 'order 7') AS other_queue,
 	jobq.find_job('orders', NULL) AS no_key;
-SELECT jobq.reschedule(jobq.find_job('orders', 'order 7'), priority => 3), jobq.run_now(ARRAY[jobq.find_job('orders', 'order 7')]);
+SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), priority => 3), jobq.run_now(ARRAY[jobq.find_job('orders', 'order 7')]);
 SELECT job_id = jobq.find_job('orders', 'order 7') AS found_while_it_runs, token AS t FROM jobq.dequeue('orders') \gset
 SELECT :'found_while_it_runs', jobq.nack(:o, :t);
 SELECT jobq.cancel(jobq.find_job('orders', 'order 7'));
 SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job, jobq.cancel(jobq.find_job('orders', 'order 7')), jobq.run_now(ARRAY[jobq.find_job('orders', 'order 7')]),
 	jobq.delete_jobs(ARRAY[jobq.find_job('orders', 'order 7')]), jobq.explain_job(jobq.find_job('orders', 'order 7')) AS explained;
 SELECT count(*) FROM jobq.job(jobq.find_job('orders', 'order 7'));
-SELECT outcome($$SELECT jobq.reschedule(jobq.find_job('orders', 'order 7'), now())$$);
+SELECT outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), run_at => now())$$);
 CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));
 -- a job that reserves its key after its end is not found by it
 SELECT jobq.enqueue('orders', unique_key => 'b', unique_for => '1 day') AS b \gset

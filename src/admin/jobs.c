@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * jobs.c
- *		cancel, alter_job, reschedule, run_now and delete_jobs: functions for jobs by their ids.
+ *		cancel, alter_job, run_now and delete_jobs: functions for jobs by their ids.
  *
  * The transaction that deletes the ticket of a waiting job owns the job. If another transaction has
  * locked the ticket, run_now skips the job. The others wait for that transaction, and then search
@@ -20,6 +20,7 @@
 #include "utils/rel.h"
 #include "utils/timestamp.h"
 
+#include "admin/redrive.h"
 #include "base/args.h"
 #include "base/clock.h"
 #include "cache/installation.h"
@@ -270,7 +271,7 @@ refuse(Work *w, int64 id, LiveState state)
 	if (finished == FINISHED_FOUND)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
 						errmsg("job " INT64_FORMAT " is finished", id),
-						errhint("Use jobq.redrive() to run a dead letter again.")));
+						errhint("Use jobq.rerun() to enqueue a copy of it.")));
 	ereport(ERROR,
 			(errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("job " INT64_FORMAT " does not exist", id)));
 }
@@ -282,18 +283,19 @@ is_pending(const Work *w)
 	return TIMESTAMP_IS_NOEND(w->waited.visible_at);
 }
 
-/* The new values for the row of a job. NULL leaves a value as it is. */
+/* The new values of a job. NULL leaves a value as it is. */
 typedef struct Change
 {
 	const int32 *priority;
 	const int32 *max_attempts;
 	const Jsonb *payload;
-	const TimestampTz *run_at; /* of a pending job */
+	const TimestampTz *run_at;
 } Change;
 
 /*
- * Replaces the row of the job that was taken by a changed one. Returns a slot with the new row,
- * which is valid until the next call.
+ * Replaces the row of the job that was taken by a changed one, if the change concerns it. Only a
+ * pending job has its start time there. Returns a slot with the row, which is valid until the next
+ * call.
  */
 static TupleTableSlot *
 change_row(Work *w, const Change *change)
@@ -301,6 +303,8 @@ change_row(Work *w, const Change *change)
 	StoreTable *table = w->tables.job;
 	TupleTableSlot *slot;
 
+	if (!change->priority && !change->max_attempts && !change->payload && !is_pending(w))
+		return w->job;
 	if (!store_delete_newest(table, w->job))
 		store_damaged_job(DatumGetInt64(slot_value(w->job, Anum_job_id)),
 						  "was deleted without its ticket");
@@ -311,16 +315,16 @@ change_row(Work *w, const Change *change)
 		slot_set(slot, Anum_job_max_attempts, Int32GetDatum(*change->max_attempts));
 	if (change->payload)
 		slot_set(slot, Anum_job_payload, JsonbPGetDatum(change->payload));
-	if (change->run_at)
+	if (change->run_at && is_pending(w))
 		slot_set(slot, Anum_job_run_at, TimestampTzGetDatum(*change->run_at));
 	store_insert(table, &slot, 1);
-	late_completion_forget(w->job);
 	return slot;
 }
 
 /*
  * Changes the row of a dead letter. Waits for a transaction that has locked it. Returns false if
- * there is no such dead letter, or if the current user does not manage its queue.
+ * there is no such dead letter, or if the current user does not manage its queue. Raises 55000 if
+ * the change has a start time.
  */
 static bool
 change_dead_letter(Work *w, int64 id, const Change *change)
@@ -343,6 +347,11 @@ change_dead_letter(Work *w, int64 id, const Change *change)
 			QueueInfo *queue = queue_by_id(w->ended.queue_id);
 			TupleTableSlot *slot = store_slot_copy(table, row, Natts_dead_letter);
 
+			if (change->run_at)
+				ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+								errmsg("job " INT64_FORMAT " is dead, and has no start time", id),
+								errhint("Omit run_at, or first call jobq.redrive() in the same "
+										"transaction.")));
 			/* With its token, a late worker could complete the job as it was. */
 			slot->tts_isnull[Anum_dead_letter_token - 1] = true;
 			if (change->payload && queue)
@@ -388,82 +397,53 @@ check_not_expired(TupleTableSlot *job, TimestampTz run_at)
 						errhint("Choose an earlier time, or enqueue a new job.")));
 }
 
-/*
- * reschedule(job_id, run_at, priority): gives a waiting job another start time or another priority.
- * null leaves the value as it is. A time in the past means now. Waits for other transactions that
- * have locked the job.
- *
- * The job keeps its attempts, and moves to the end of its priority. A pending job stays pending,
- * and does not start before run_at. A job of a group keeps its place, unless it is to start later.
- * Then it joins the backlog again when it is due.
- *
- * Errors: 42704 unknown or null; 42501; 55000 active or finished; 22023 bad argument.
- */
-PG_FUNCTION_INFO_V1(jobq_reschedule);
-Datum
-jobq_reschedule(PG_FUNCTION_ARGS)
+/* Changes the job that was taken, and lets it wait again. */
+static void
+change_waiting(Work *w, const Change *change)
 {
-	DbSlot *db = call_check("reschedule", CALL_WRITES);
-	int64 id = job_id_arg(fcinfo);
-	int32 priority = arg_int32_range(fcinfo, 2, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
-	TimestampTz run_at = PG_ARGISNULL(1) ? DT_NOBEGIN : arg_run_at(fcinfo, 1, clock_now());
-	Change change = {0};
+	Waited *waited = &w->waited;
 	TupleTableSlot *job;
-	LiveState state;
-	bool has_place;
-	Work w;
+	int64 delay;
 
-	if (PG_ARGISNULL(1) && PG_ARGISNULL(2))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("nothing to change for job " INT64_FORMAT, id),
-						errhint("Give run_at, priority or both.")));
-	xact_call_begin(db);
-	work_begin(&w, false);
-	while ((state = find_job(&w, id)) != LIVE_WAITING)
-		refuse(&w, id, state);
-	job = w.job;
-	has_place = w.waited.has_group_seq || w.waited.joins;
-	check_not_expired(job, run_at);
-	if (!PG_ARGISNULL(1) && w.waited.suspended)
+	if (change->payload)
+		queue_check_json(w->queue, change->payload, "payload");
+	if (change->run_at)
+		check_not_expired(w->job, *change->run_at);
+	if (change->run_at && waited->suspended)
 	{
 		/* A new time wakes the job, also from await(). */
-		dependency_left(job);
-		w.waited.suspended = false;
-		w.waited.visible_at = run_at;
+		dependency_left(w->job);
+		waited->suspended = false;
+		waited->visible_at = *change->run_at;
 	}
-	if (!PG_ARGISNULL(2))
-		change.priority = &priority;
-	if (!PG_ARGISNULL(1) && is_pending(&w))
-		change.run_at = &run_at;
-	if (change.priority || is_pending(&w))
-		job = change_row(&w, &change);
+	job = change_row(w, change);
+	late_completion_forget(w->job);
+	if (!change->run_at || is_pending(w))
+	{
+		take_waiting_return(&w->tables, w->queue, job, waited);
+		return;
+	}
+	delay = Max(*change->run_at, w->tables.now) - w->tables.now;
+	if (delay == 0 && (waited->has_group_seq || waited->joins))
+		take_waiting_wake(&w->tables, w->queue, job, waited);
 	else
-		late_completion_forget(job);
-	if (is_pending(&w))
-		transition_wait(&w.tables, w.queue, job, w.waited.attempt, DT_NOEND, w.waited.suspended);
-	else if (has_place && PG_ARGISNULL(1))
-		take_waiting_return(&w.tables, w.queue, job, &w.waited);
-	else if (has_place && run_at <= w.tables.now)
-		take_waiting_wake(&w.tables, w.queue, job, &w.waited);
-	else
-		transition_wait(&w.tables, w.queue, job, w.waited.attempt,
-						PG_ARGISNULL(1) ? w.waited.visible_at : run_at, w.waited.suspended);
-	if (!PG_ARGISNULL(1) && !is_pending(&w))
-		event_job(w.queue, EVENT_WAITING, job, w.waited.attempt,
-				  run_at > w.tables.now ? run_at - w.tables.now : EVENT_NO_DELAY, NULL);
-	work_end(&w);
-	xact_call_end(false);
-	PG_RETURN_VOID();
+		transition_wait(&w->tables, w->queue, job, waited->attempt, *change->run_at, false);
+	event_job(w->queue, EVENT_WAITING, job, waited->attempt, delay > 0 ? delay : EVENT_NO_DELAY,
+			  NULL);
 }
 
 /*
- * alter_job(job_id, payload, priority, max_attempts): corrects a job that waits, or a dead letter.
- * null leaves a value as it is. The job keeps its place, its start time, its dependencies and its
- * count of attempts. A dead letter stays one, and continues to block its group. Waits for other
- * transactions that have locked the job.
+ * alter_job(job_id, payload, priority, max_attempts, run_at): changes a job that waits, or a dead
+ * letter. null leaves a value as it is. The job keeps its dependencies and its count of attempts,
+ * and without run_at its place. A dead letter stays one, and continues to block its group. Waits
+ * for other transactions that have locked the job.
  *
- * Errors: 42704 unknown or null; 42501; 55000 active or finished; 22023 bad argument; JQ004 payload
- * too large.
+ * With run_at, the job gets a new place when it is due. A time in the past means now. A pending
+ * job stays pending, and does not start before run_at. A job of a group keeps its place, unless it
+ * is to start later. Then it joins the backlog again when it is due.
+ *
+ * Errors: 42704 unknown or null; 42501; 55000 active or finished, or dead with run_at; 22023 bad
+ * argument; JQ004 payload too large.
  */
 PG_FUNCTION_INFO_V1(jobq_alter_job);
 Datum
@@ -473,27 +453,25 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 	int64 id = job_id_arg(fcinfo);
 	int32 priority = arg_int32_range(fcinfo, 2, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
 	int32 max_attempts = arg_int32_range(fcinfo, 3, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
+	TimestampTz run_at = PG_ARGISNULL(4) ? 0 : arg_run_at(fcinfo, 4, clock_now());
 	Change change = {.payload = PG_ARGISNULL(1) ? NULL : PG_GETARG_JSONB_P(1),
 					 .priority = PG_ARGISNULL(2) ? NULL : &priority,
-					 .max_attempts = PG_ARGISNULL(3) ? NULL : &max_attempts};
+					 .max_attempts = PG_ARGISNULL(3) ? NULL : &max_attempts,
+					 .run_at = PG_ARGISNULL(4) ? NULL : &run_at};
 	LiveState state;
 	Work w;
 
-	if (!change.payload && !change.priority && !change.max_attempts)
+	if (!change.payload && !change.priority && !change.max_attempts && !change.run_at)
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
 						errmsg("nothing to change for job " INT64_FORMAT, id),
-						errhint("Give payload, priority or max_attempts.")));
+						errhint("Give payload, priority, max_attempts or run_at.")));
 	xact_call_begin(db);
 	work_begin(&w, false);
 	while ((state = find_job(&w, id)) != LIVE_WAITING &&
 		   (state == LIVE_ACTIVE || !change_dead_letter(&w, id, &change)))
 		refuse(&w, id, state);
 	if (state == LIVE_WAITING)
-	{
-		if (change.payload)
-			queue_check_json(w.queue, change.payload, "payload");
-		take_waiting_return(&w.tables, w.queue, change_row(&w, &change), &w.waited);
-	}
+		change_waiting(&w, &change);
 	work_end(&w);
 	xact_call_end(false);
 	PG_RETURN_VOID();
@@ -598,39 +576,33 @@ sort_for_locks(Work *w, int64 *ids, int n)
 	pfree(jobs);
 }
 
-/* Calls change() for each id of the argument job_ids. Returns how often the result was true. */
-static int64
-change_jobs(FunctionCallInfo fcinfo, const char *function_name, bool (*change)(Work *w, int64 id))
-{
-	DbSlot *db = call_check(function_name, CALL_WRITES);
-	int n;
-	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
-	int64 count = 0;
-	Work w;
-
-	xact_call_begin(db);
-	work_begin(&w, false);
-	if (change == delete_job && n > 1)
-		sort_for_locks(&w, ids, n);
-	for (int i = 0; i < n; i++)
-	{
-		CHECK_FOR_INTERRUPTS();
-		count += change(&w, ids[i]);
-	}
-	work_end(&w);
-	xact_call_end(false);
-	return count;
-}
-
 /*
- * run_now(job_ids): makes delayed, suspended and pending jobs ready, and returns how many. Skips
- * other jobs, and those that another transaction has locked.
+ * run_now(job_ids): makes delayed, suspended and pending jobs ready, redrives dead letters, and
+ * returns how many. Skips other jobs, and those that another transaction has locked.
  */
 PG_FUNCTION_INFO_V1(jobq_run_now);
 Datum
 jobq_run_now(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_INT64(change_jobs(fcinfo, "run_now", run_now));
+	DbSlot *db = call_check("run_now", CALL_WRITES);
+	int n;
+	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
+	int nothers = 0;
+	int64 count;
+	Work w;
+
+	xact_call_begin(db);
+	work_begin(&w, false);
+	for (int i = 0; i < n; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (!run_now(&w, ids[i]))
+			ids[nothers++] = ids[i];
+	}
+	work_end(&w);
+	count = n - nothers + redrive_jobs(ids, nothers);
+	xact_call_end(false);
+	PG_RETURN_INT64(count);
 }
 
 /*
@@ -642,5 +614,22 @@ PG_FUNCTION_INFO_V1(jobq_delete_jobs);
 Datum
 jobq_delete_jobs(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_INT64(change_jobs(fcinfo, "delete_jobs", delete_job));
+	DbSlot *db = call_check("delete_jobs", CALL_WRITES);
+	int n;
+	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
+	int64 count = 0;
+	Work w;
+
+	xact_call_begin(db);
+	work_begin(&w, false);
+	if (n > 1)
+		sort_for_locks(&w, ids, n);
+	for (int i = 0; i < n; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		count += delete_job(&w, ids[i]);
+	}
+	work_end(&w);
+	xact_call_end(false);
+	PG_RETURN_INT64(count);
 }

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * redrive.c
- *		jobq.redrive() and redrive_errors(): turn dead letters back into jobs.
+ *		jobq.redrive(): turns dead letters back into jobs, also for run_now() and unblock_group().
  *
  * The transaction that deletes the row of a dead letter creates the job. So two sessions can
  * redrive the same dead letters at the same time, and each of them gets a part. A call skips dead
@@ -15,6 +15,7 @@
 #include "access/sysattr.h"
 #include "access/tableam.h"
 #include "access/xact.h"
+#include "catalog/pg_collation.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
@@ -51,10 +52,11 @@ typedef struct Redrive
 	MemoryContext row; /* reset after each dead letter */
 	int64 count;
 	int64 limit;
+	const text *error_kind; /* NULL: all kinds */
 	bool forget_steps;
 	int nkeys_taken;        /* number of dead letters that were skipped for their unique keys */
 	bool pending;           /* the job that was inserted last must wait for a leaving one */
-	TupleTableSlot *locked; /* for store_lock() */
+	TupleTableSlot *locked; /* for store_lock() and store_fetch() */
 	Snapshot snapshot;      /* the one in which the dead letters were found */
 	const BlockedGroup *blocked; /* for unblock_group(): the ticket of the group; else NULL */
 } Redrive;
@@ -295,11 +297,12 @@ redrive_row(Redrive *r, TupleTableSlot *dead)
 
 /*
  * Redrives the oldest dead letters of the queue, or those with a certain kind of error that died
- * first. error_kind NULL: all kinds. Leaves out those that are outdated.
+ * first. Leaves out those that are outdated.
  */
 static void
-redrive_oldest(Redrive *r, const text *error_kind)
+redrive_oldest(Redrive *r)
 {
+	const text *error_kind = r->error_kind;
 	ScanKeyData keys[2];
 	StoreScan scan;
 
@@ -334,7 +337,15 @@ outdated_unseen(Redrive *r, TupleTableSlot *dead)
 		   !table_tuple_satisfies_snapshot(r->dead->rel, dead, GetActiveSnapshot());
 }
 
-/* Redrives the dead letter with this id, if it belongs to the queue. */
+static bool
+has_error_kind(TupleTableSlot *dead, const text *error_kind)
+{
+	return DatumGetBool(DirectFunctionCall2Coll(
+		texteq, C_COLLATION_OID, PointerGetDatum(store_error_kind(store_dead_error(dead))),
+		PointerGetDatum(error_kind)));
+}
+
+/* Redrives the dead letter with this id, if it belongs to the queue and has the kind of error. */
 static void
 redrive_id(Redrive *r, int64 id)
 {
@@ -346,6 +357,7 @@ redrive_id(Redrive *r, int64 id)
 	store_scan_id(&scan, r->dead, INDEX_DEAD_LETTER_PKEY, r->snapshot, id);
 	if (store_scan_next(&scan) &&
 		DatumGetInt32(slot_value(scan.slot, Anum_dead_letter_queue_id)) == r->queue->id &&
+		(!r->error_kind || has_error_kind(scan.slot, r->error_kind)) &&
 		!outdated_unseen(r, scan.slot))
 		redrive_row(r, scan.slot);
 	store_scan_end(&scan);
@@ -399,53 +411,63 @@ redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked)
 	return r.count > 0;
 }
 
-#define DEFAULT_MAX_JOBS 1000
-
-/*
- * Does the work of redrive() and redrive_errors(). Their arguments are the same but for the second
- * one, from which the caller has read n ids, or error_kind. n is -1 if there are no ids.
- */
-static int64
-redrive_call(FunctionCallInfo fcinfo, DbSlot *db, int64 *ids, int n, const text *error_kind)
+/* Keeps a queue from being dropped before the jobs are committed. Returns false if it is gone. */
+static bool
+lock_queue(const QueueInfo *queue)
 {
-	QueueInfo *queue;
-	int32 max_jobs;
-	Redrive r;
-
-	arg_not_null(fcinfo, 0, "queue");
-	max_jobs = arg_int32_range(fcinfo, 2, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_MANY);
-	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
-
-	xact_call_begin(db);
-	/* The queue must not be dropped before the jobs are committed. */
 	queue_drop_lock(queue->id, ShareLock);
-	if (queue_by_id(queue->id) == NULL)
-		queue_not_found(PG_GETARG_TEXT_PP(0));
-	redrive_begin(&r, queue, max_jobs, NULL);
-	r.forget_steps = !PG_ARGISNULL(3) && !PG_GETARG_BOOL(3);
-	for (int i = 0; i < n && r.count < r.limit; i++)
-	{
-		CHECK_FOR_INTERRUPTS();
-		redrive_id(&r, ids[i]);
-	}
-	if (n < 0)
-		redrive_oldest(&r, error_kind);
-	redrive_end(&r);
-	if (r.nkeys_taken > 0)
+	return queue_by_id(queue->id) != NULL;
+}
+
+static void
+warn_of_taken_keys(const Redrive *r)
+{
+	if (r->nkeys_taken > 0)
 		ereport(WARNING,
 				(errmsg("dead letters that stay because another job has their unique key: %d",
-						r.nkeys_taken),
+						r->nkeys_taken),
 				 errhint("Redrive them after that job has ended, or delete them.")));
-	xact_call_end(false);
-	return r.count;
 }
 
 /*
- * redrive(queue, job_ids, max_jobs, keep_steps): turns up to max_jobs dead letters back
+ * Redrives the dead letters among n ids, whatever their queues are, and returns how many. Skips
+ * those that the current user may not read. Raises 42501 for one that it may only read.
+ */
+int64
+redrive_jobs(const int64 *ids, int n)
+{
+	Redrive r;
+
+	redrive_begin(&r, NULL, n, NULL);
+	for (int i = 0; i < n; i++)
+	{
+		CHECK_FOR_INTERRUPTS();
+		if (!store_fetch(r.dead, INDEX_DEAD_LETTER_PKEY, r.snapshot, ids[i], r.locked))
+			continue;
+		r.queue = queue_by_id(DatumGetInt32(slot_value(r.locked, Anum_dead_letter_queue_id)));
+		if (r.queue &&
+			privileges_may_change_job(r.queue, ids[i],
+									  slot_text(r.locked, Anum_dead_letter_enqueued_by), false) &&
+			lock_queue(r.queue))
+			redrive_id(&r, ids[i]);
+	}
+	redrive_end(&r);
+	warn_of_taken_keys(&r);
+	return r.count;
+}
+
+#define DEFAULT_MAX_JOBS 1000
+
+/*
+ * redrive(queue, job_ids, max_jobs, keep_steps, error_kind): turns up to max_jobs dead letters back
  * into jobs, and returns their number. By default, it takes the oldest. The jobs keep their ids
  * and failures, and with keep_steps their finished steps. They are ready, have all their attempts
  * again, and do not expire any more. Their headers say where they died. Skips dead letters that
  * another transaction has locked, and those whose unique key another job has or is about to get.
+ *
+ * A search that finds nothing gives null, '{}' or '{NULL}', and none of them must mean "all". So
+ * the default of job_ids is '[0:0]={0}', an array that no aggregate or driver makes. That of
+ * error_kind is '@any', because no kind of error has a word with an @.
  *
  * Errors: 42501, 42704 queue; 22004; 22023 max_jobs out of range.
  */
@@ -456,27 +478,34 @@ jobq_redrive(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("redrive", CALL_WRITES);
 	int n = 0;
 	int64 *ids = arg_id_set(fcinfo, 1, "job_ids", &n);
+	bool any_id = n == 1 && ids[0] == 0 && ARR_LBOUND(PG_GETARG_ARRAYTYPE_P(1))[0] == 0;
+	QueueInfo *queue;
+	int32 max_jobs;
+	Redrive r;
 
-	/*
-	 * A search that finds no job gives null, '{}' or '{NULL}', and none of them must mean "all". So
-	 * the default is '[0:0]={0}', an array that no aggregate or driver makes.
-	 */
-	if (n == 1 && ids[0] == 0 && ARR_LBOUND(PG_GETARG_ARRAYTYPE_P(1))[0] == 0)
-		n = -1;
-	PG_RETURN_INT64(redrive_call(fcinfo, db, ids, n, NULL));
-}
+	arg_not_null(fcinfo, 0, "queue");
+	max_jobs = arg_int32_range(fcinfo, 2, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_MANY);
+	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
+	if (PG_ARGISNULL(4))
+		PG_RETURN_INT64(0);
 
-/*
- * redrive_errors(queue, error_kind, max_jobs, keep_steps): does the same for the dead
- * letters with this kind of error, as _list_errors() returns it. Those that died first come first.
- */
-PG_FUNCTION_INFO_V1(jobq_redrive_errors);
-Datum
-jobq_redrive_errors(PG_FUNCTION_ARGS)
-{
-	DbSlot *db = call_check("redrive_errors", CALL_WRITES);
-
-	arg_not_null(fcinfo, 1, "error_kind");
-	arg_check_scope(fcinfo, 2, "max_jobs", "Omit it to redrive up to 1000 jobs.");
-	PG_RETURN_INT64(redrive_call(fcinfo, db, NULL, -1, PG_GETARG_TEXT_PP(1)));
+	xact_call_begin(db);
+	if (!lock_queue(queue))
+		queue_not_found(PG_GETARG_TEXT_PP(0));
+	redrive_begin(&r, queue, max_jobs, NULL);
+	r.forget_steps = !PG_ARGISNULL(3) && !PG_GETARG_BOOL(3);
+	if (strcmp(text_to_cstring(PG_GETARG_TEXT_PP(4)), "@any") != 0)
+		r.error_kind = PG_GETARG_TEXT_PP(4);
+	if (any_id)
+		redrive_oldest(&r);
+	else
+		for (int i = 0; i < n && r.count < r.limit; i++)
+		{
+			CHECK_FOR_INTERRUPTS();
+			redrive_id(&r, ids[i]);
+		}
+	redrive_end(&r);
+	warn_of_taken_keys(&r);
+	xact_call_end(false);
+	PG_RETURN_INT64(r.count);
 }

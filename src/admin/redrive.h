@@ -1,4 +1,4 @@
-/* redrive.h: turns the dead letter that blocks a group back into a job */
+/* redrive.h: turns dead letters back into jobs */
 #ifndef JOBQ_REDRIVE_H
 #define JOBQ_REDRIVE_H
 
@@ -8,5 +8,6 @@
 #include "store/store.h"
 
 extern bool redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked);
+extern int64 redrive_jobs(const int64 *ids, int n);
 
 #endif

@@ -27,7 +27,7 @@ BEGIN;
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
 	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
-		job_log,job_reasons,log,members,nack,progress,release,rerun,reschedule,set_cost,
+		job_log,job_reasons,log,members,nack,progress,release,rerun,set_cost,
 		signal,step,suspend,_timeline}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{_error_kind,schedule_next}'),
@@ -36,7 +36,7 @@ INSERT INTO route VALUES
 	('page', '{_list_errors,_list_groups,list_jobs}'),
 	('schedule', '{pause_schedule,resume_schedule,run_schedule}'),
 	('queue', '{alter_queue,create_queue,drop_handler,drop_queue,grant_queue,pause_queue,
-		purge_queue,redrive_errors,resume_queue,revoke_queue,set_handler}'),
+		purge_queue,resume_queue,revoke_queue,set_handler}'),
 	('all', '{drain_worker,end_leases,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{_can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,

@@ -102,12 +102,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $
 CREATE FUNCTION jobq_router.queue_reasons(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.queue_reasons($2) x; $$;
-CREATE FUNCTION jobq_router.redrive(at int, queue text, job_ids bigint[], max_jobs integer, keep_steps boolean) RETURNS bigint
+CREATE FUNCTION jobq_router.redrive(at int, queue text, job_ids bigint[], max_jobs integer, keep_steps boolean, error_kind text) RETURNS bigint
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5) x; $$;
-CREATE FUNCTION jobq_router.redrive_errors(at int, queue text, error_kind text, max_jobs integer, keep_steps boolean) RETURNS bigint
-	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive_errors($2, $3, $4, $5) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5, $6) x; $$;
 CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_many(CASE WHEN $6 = '0' OR set_config('lock_timeout', $6, true) <> '' THEN $2 END, $3, $4, $5) x; $$;
@@ -352,9 +349,9 @@ CREATE FUNCTION @extschema@.alter_group(queue text, group_key text, weight integ
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.alter_group;
 $$;
-CREATE FUNCTION @extschema@.alter_job(job_id bigint, payload jsonb DEFAULT NULL::jsonb, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer)
+CREATE FUNCTION @extschema@.alter_job(job_id bigint, payload jsonb DEFAULT NULL::jsonb, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
 	RETURNS void
-	LANGUAGE plproxy
+	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.alter_job;
 $$;
@@ -955,7 +952,7 @@ CREATE FUNCTION @extschema@.queue_reasons(queue text)
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
 $$;
-CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}'::bigint[], max_jobs integer DEFAULT NULL::integer, keep_steps boolean DEFAULT true)
+CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}'::bigint[], max_jobs integer DEFAULT NULL::integer, keep_steps boolean DEFAULT true, error_kind text DEFAULT '@any'::text)
 	RETURNS bigint
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -967,24 +964,8 @@ BEGIN
 		done := done + jobq_router.redrive(p, $1,
 			CASE WHEN $2 = '[0:0]={0}' THEN $2 -- the default
 				ELSE ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
-			$3 - done::int, $4);
+			$3 - done::int, $4, $5);
 		EXIT WHEN done >= $3;
-	END LOOP;
-	RETURN done;
-END
-$$;
-CREATE FUNCTION @extschema@.redrive_errors(queue text, error_kind text, max_jobs integer DEFAULT 1000, keep_steps boolean DEFAULT true)
-	RETURNS bigint
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-DECLARE
-	place int[] := jobq_router.place($1);
-	n int := cardinality(place);
-	done bigint;
-BEGIN
-	FOR i IN 1 .. n LOOP
-		done := coalesce(done, 0) + jobq_router.redrive_errors(place[i], $1, $2, $3 - coalesce(done, 0)::int, $4);
-		EXIT WHEN done >= max_jobs;
 	END LOOP;
 	RETURN done;
 END
@@ -1070,12 +1051,6 @@ CREATE FUNCTION @extschema@.rerun(job_id bigint, payload jsonb DEFAULT NULL::jso
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.rerun;
-$$;
-CREATE FUNCTION @extschema@.reschedule(job_id bigint, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, priority integer DEFAULT NULL::integer)
-	RETURNS void
-	LANGUAGE plproxy SET datestyle = 'ISO'
-AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.reschedule;
 $$;
 CREATE FUNCTION @extschema@.resume_group(queue text, group_key text)
 	RETURNS void

@@ -29,7 +29,7 @@ rejected (fail with retry false), crashed (five crashes in a row), lease_expired
 last attempt timed out, or crashed where this uses up an attempt) or claim_rolled_back (the same
 for a crash in which the transactions that took the job were rolled back three times in a row).';
 COMMENT ON COLUMN jobq.dead_letters.outdated IS
-'The job runs again only if redrive() gets its id. See the view jobs.';
+'The job runs again only if you redrive it by its id. See the view jobs.';
 COMMENT ON COLUMN jobq.dead_letters.failures IS
 'All failed attempts, as a JSON array of attempt, started, at, worker and error.';
 COMMENT ON COLUMN jobq.dead_letters.error_kind IS
@@ -43,14 +43,14 @@ CREATE FUNCTION jobq._list_errors(queue text, after text DEFAULT NULL, max_error
 COMMENT ON FUNCTION jobq._list_errors IS
 'Internal: returns the kinds of errors of the dead letters of a queue, in alphabetical order: how
 many jobs died of each, the first and the last time, and the job that died last, with its error.
-1,000 jobs or more count as 1,000. outdated says how many of the counted jobs redrive_errors()
-leaves out.
+1,000 jobs or more count as 1,000. outdated says how many of the counted jobs redrive() takes only
+by their ids.
 - after: next of the last row of the page before; NULL: the first page
 - max_errors: size of a page, at most 1,000
 next is not NULL in the last row if there may be more. The last row can have next alone.';
 
 CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}',
-	max_jobs int DEFAULT NULL, keep_steps boolean DEFAULT true)
+	max_jobs int DEFAULT NULL, keep_steps boolean DEFAULT true, error_kind text DEFAULT '@any')
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive';
 COMMENT ON FUNCTION jobq.redrive IS
 'Turns dead letters of a queue into ready jobs again, and returns how many. Repeat the call until it
@@ -60,6 +60,8 @@ Arguments:
   outdated; NULL = none
 - max_jobs: at most this many, 1 .. 1000000; NULL = all of job_ids, or else 1000
 - keep_steps: with false, the jobs begin again at their first step
+- error_kind: only the dead letters with this kind of error, as the view dead_letters has it;
+  without job_ids, those that died first come first; the default stands for all kinds; NULL = none
 The jobs keep their ids and earlier failures, have all their attempts again and no crashes, and do
 not expire any more. Their header jobq_origin says where they died. A job of a group joins the end
 of the backlog, but one that blocks its group returns to its old place, and the group continues. The
@@ -68,12 +70,3 @@ unique key another job has. It also skips those that another transaction has out
 snapshot of the statement.
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if max_jobs is out of
 range.';
-
-CREATE FUNCTION jobq.redrive_errors(queue text, error_kind text, max_jobs int DEFAULT 1000,
-	keep_steps boolean DEFAULT true)
-	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive_errors';
-COMMENT ON FUNCTION jobq.redrive_errors IS
-'Turns dead letters with one kind of error back into jobs, as redrive() does, and returns their
-number. Those that died first come first. It leaves out those that are outdated.
-- error_kind: as the view dead_letters shows it
-- max_jobs, keep_steps: as for redrive(), but max_jobs must not be NULL';

@@ -53,8 +53,8 @@ GRANT EXECUTE ON ROUTINE jobq.dequeue, jobq.dequeue_any, jobq._dequeue_any, jobq
 -- These manage a queue.
 GRANT EXECUTE ON ROUTINE jobq.alter_queue, jobq.pause_queue, jobq.resume_queue,
 	jobq.purge_queue, jobq.rename_queue, jobq.drop_queue, jobq.grant_queue, jobq.revoke_queue,
-	jobq.alter_job, jobq.reschedule, jobq.run_now, jobq.delete_jobs, jobq.redrive,
-	jobq.redrive_errors, jobq.end_leases, jobq.alter_group, jobq.pause_group, jobq.resume_group,
+	jobq.alter_job, jobq.run_now, jobq.delete_jobs, jobq.redrive,
+	jobq.end_leases, jobq.alter_group, jobq.pause_group, jobq.resume_group,
 	jobq.unblock_group, jobq.set_handler, jobq.drop_handler, jobq.schedule, jobq.unschedule,
 	jobq.run_schedule, jobq.pause_schedule, jobq.resume_schedule TO PUBLIC;
 -- These only read.

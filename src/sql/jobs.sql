@@ -15,40 +15,32 @@ A role with enqueue can cancel the jobs that it has enqueued, a role with manage
 queue. If another transaction has locked the job, the call waits for it.';
 
 CREATE FUNCTION jobq.alter_job(job_id bigint, payload jsonb DEFAULT NULL,
-	priority int DEFAULT NULL, max_attempts int DEFAULT NULL)
+	priority int DEFAULT NULL, max_attempts int DEFAULT NULL, run_at timestamptz DEFAULT NULL)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_job';
 COMMENT ON FUNCTION jobq.alter_job IS
-'Corrects the payload, the priority or max_attempts of a job that waits, or of a dead letter. NULL
-leaves a value as it is. The job keeps its place, its start time, its dependencies and its count of
-attempts. With a new priority, it has the place that it would have if it had always had this
-priority. A dead letter stays one, and redrive and unblock_group run it with the new values. If
-another transaction has locked the job, the call waits for it. max_attempts means the same as in
-enqueue. If the job has used that many, its next attempt is the last one.
-Errors: 42704 if the job does not exist or job_id is NULL, 55000 if it is active or finished, 42501
-if the user can read the job but has no manage on its queue, JQ004 if payload is too large, 22023 if
-a value is out of range or all are NULL.';
-
-CREATE FUNCTION jobq.reschedule(job_id bigint, run_at timestamptz DEFAULT NULL,
-	priority int DEFAULT NULL)
-	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_reschedule';
-COMMENT ON FUNCTION jobq.reschedule IS
-'Gives a waiting job another start time or another priority. NULL leaves the value as it is. A past
-run_at means now. The job moves to the end of its priority and keeps its count of attempts. A
-pending job stays pending, and does not start before run_at. A job of a group keeps its place,
-unless the new start is in the future: then it joins the end of the backlog when it is due. If
-another transaction has locked the job, the call waits for it.
-Errors: 42704 if the job does not exist or job_id is NULL, 55000 if it is active or finished, 42501
-if the user can read the job but has no manage on its queue, 22023 if a value is out of range or
-both are NULL.';
+'Changes a job that waits, or a dead letter. NULL leaves a value as it is. The job keeps its
+dependencies and its count of attempts, and without run_at its place. A dead letter stays one, and
+redrive and unblock_group run it with the new values. If another transaction has locked the job, the
+call waits for it.
+- priority: the job has the place that it would have if it had always had this priority
+- max_attempts: as in enqueue; if the job has used that many, its next attempt is the last one
+- run_at: the new start time; a past one means now. It wakes a suspended job, and a pending job
+  stays pending. The job gets a new place when it is due. But a job of a group keeps its place,
+  unless the new start is in the future: then it joins the end of the backlog when it is due.
+Errors: 42704 if the job does not exist or job_id is NULL, 55000 if it is active or finished, or if
+it is dead and run_at is given, 42501 if the user can read the job but has no manage on its queue,
+JQ004 if payload is too large, 22023 if a value is out of range or all are NULL.';
 
 CREATE FUNCTION jobq.run_now(job_ids bigint[])
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_now';
 COMMENT ON FUNCTION jobq.run_now IS
-'Makes the delayed, suspended and pending jobs among job_ids (up to 1000000) ready, and returns how
-many it has changed.
+'Makes the delayed, suspended and pending jobs among job_ids (up to 1000000) ready, redrives the
+dead letters among them, and returns how many jobs it has changed.
 A pending job no longer waits for its dependencies. A job keeps its place in its group, if it has
-one. The call skips jobs that another transaction has locked.
-Errors: 22023 if there are too many ids.';
+one. For a dead letter, the call does what redrive does with its id, even if it is outdated. The
+call skips jobs that another transaction has locked.
+Errors: 42501 if the user can read a job but has no manage on its queue, 22023 if there are too many
+ids.';
 
 CREATE FUNCTION jobq.rerun(job_id bigint, payload jsonb DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rerun';
@@ -257,7 +249,7 @@ COMMENT ON COLUMN jobq.jobs.cost IS
 passed to set_cost(), if it has called it.';
 COMMENT ON COLUMN jobq.jobs.outdated IS
 'The job is active or dead, and must not start again: it was cancelled, has lost its unique key to
-another job, or would have expired. A dead one runs again only if redrive() gets its id.';
+another job, or would have expired. A dead one runs again only if you redrive it by its id.';
 COMMENT ON COLUMN jobq.jobs.run_at IS
 'When a delayed job is due, or the wait of a suspended job times out. For a pending job, its
 earliest start, if it has one.';
@@ -308,7 +300,7 @@ CREATE FUNCTION jobq.find_job(queue text, unique_key text)
 COMMENT ON FUNCTION jobq.find_job IS
 'Returns the id of the job that holds this unique key, which can be dead. If there is none, returns
 the active job that has held it last, or else NULL.
-You can pass the result to cancel, job, alter_job, reschedule, run_now and delete_jobs.
+You can pass the result to cancel, job, alter_job, run_now and delete_jobs.
 Errors: 42704 if the queue does not exist, 22023 if unique_key is empty or too long, 22004 if queue
 is NULL.';
 

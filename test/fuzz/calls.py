@@ -259,7 +259,6 @@ SELDOM = {
 }
 FULL = (
     "drop_queue",
-    "reschedule",
     "unblock_group",
     "wait",
     "wait_job",

@@ -272,7 +272,7 @@ SELECT matches(jobq.explain_job(:b), '^The job is ready and waits for its turn i
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'READY 2', 'a resumed group');
 
-SELECT jobq.reschedule(:b, priority => 1) \g /dev/null
+SELECT jobq.alter_job(:b, priority => 1) \g /dev/null
 SELECT jobq.cancel(:other) \g /dev/null
 SELECT is(pg_temp.groups('other'), NULL, 'a group without jobs is gone');
 SELECT token FROM jobq.dequeue('v_group') \gset

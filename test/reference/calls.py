@@ -348,8 +348,7 @@ def cancel(d):
 def redrive(d):
     job_id = d.job("dead")
     a = given(queue=d.model.jobs[job_id].queue, keep_steps=d.maybe("steps", 35, False))
-    if d.maybe("variants", 20, True):
-        return "redrive_errors", a | {"error_kind": "down"}
+    a |= given(error_kind=d.maybe("variants", 30, "down"))
     return "redrive", a | given(job_ids=d.pick([job_id], [job_id], None))
 
 
@@ -359,21 +358,18 @@ def unblock_group(d):
     return "unblock_group", given(queue=queue, group_key=group_key, head=d.pick(None, "skip"))
 
 
-@call("administration", 3)
+@call("administration", 6)
 def alter_job(d):
-    change = d.pick({"payload": d.value()}, {"priority": 1}, {"max_attempts": d.pick(5, 1, 2)})
-    return "alter_job", {"job_id": d.job(*WAITING, "dead")} | change
-
-
-@call("administration", 3)
-def reschedule(d):
-    change = d.pick({"run_at": d.model.now - 5}, {"run_at": d.model.now + 10}, {"priority": 1})
-    return "reschedule", {"job_id": d.job(*WAITING)} | change
+    run_at = d.maybe(None, 45, d.model.now - 5, d.model.now + 10)
+    changes = {"payload": d.value()}, {"priority": 1}, {"max_attempts": d.pick(5, 1, 2)}
+    change = d.pick(*changes) if run_at is None else d.pick({}, {}, *changes)
+    return "alter_job", given(job_id=d.job(*WAITING, "dead"), run_at=run_at) | change
 
 
 @call("administration", 4)
 def run_now(d):
-    return "run_now", {"job_ids": [d.job("pending", "suspended", "delayed")]}
+    job_ids = {d.job("pending", "suspended", "delayed", "dead") for _ in range(d.pick(1, 1, 2))}
+    return "run_now", {"job_ids": sorted(job_ids)}
 
 
 @call("administration", 3)

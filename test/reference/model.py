@@ -924,20 +924,14 @@ class Model:
             job.told_to_stop = True
         return "running" if job.phase == "active" else "finished"
 
-    def alter_job(self, job_id, **values):
+    def alter_job(self, job_id, run_at=None, **values):
         job = self.jobs[job_id]
         refuse_if(self.state(job) not in (*WAITING, "dead"))
+        refuse_if(run_at is not None and (job.phase == "dead" or run_at >= job.expires))
         self.touch(job)
         job.content = replace(job.content, **values)
-
-    def reschedule(self, job_id, run_at=None, **values):
-        job = self.jobs[job_id]
-        refuse_if(self.state(job) not in WAITING)
-        refuse_if(run_at is not None and run_at >= job.expires)
-        self.alter_job(job_id, **values)
-        job.first_turn = False
         if run_at is not None:
-            before = self.state(job)
+            before, job.first_turn = self.state(job), False
             self.let_wait(job, run_at)
             job.pending |= before == "pending"  # at the latest until the commit
             if run_at > self.now:
@@ -951,7 +945,7 @@ class Model:
             job.open, job.batch_open, job.doomed = set(), False, False
             self.let_wait(job, self.now)
             self.ask_for_place(job)
-        return len(jobs)
+        return len(jobs) + sum(self.redrive(self.jobs[i].queue, [i]) for i in sorted(job_ids))
 
     def delete_jobs(self, job_ids):
         jobs = [job for job in self.having(*WAITING, *FINAL, "dead") if job.id in job_ids]
@@ -963,11 +957,13 @@ class Model:
         states = [*states, *FINAL] if "completed" in states else states
         return self.delete_jobs([job.id for job in self.having(*states) if job.queue == queue])
 
-    def redrive(self, queue, job_ids=None, keep_steps=True):
+    def redrive(self, queue, job_ids=None, keep_steps=True, error_kind=None):
         """Rules 7 and 20."""
         count = 0
         for job in self.having("dead"):
             if job.queue != queue or (job.outdated if job_ids is None else job.id not in job_ids):
+                continue
+            if error_kind not in (None, job.error):
                 continue
             if job.outdated and self.is_busy(queue, job.key):
                 continue

@@ -29,7 +29,7 @@ LEFT_OUT = {
         *_many(results) *_many(errors) *_many(retry_ins) *_many(retries) *_queue(group_lease)
         alter_group(lease)
         alter_group(reset) suspend(run_at) schedule(job_name)""",
-    "It only divides the work into several calls.": "purge_queue(max_jobs) redrive*(max_jobs)",
+    "It only divides the work into several calls.": "purge_queue(max_jobs) redrive(max_jobs)",
 }
 
 ARGUMENTS = """
@@ -42,13 +42,12 @@ FAMILIES = (
     {"enqueue", "enqueue_many", "open_batch", "schedule"},
     {"dequeue", "dequeue_any", "complete_and_dequeue"},
     {"create_queue", "alter_queue"},
-    {"redrive", "redrive_errors"},
     {"release", "release_many"},
 )
 
 EVENTS = (
     "dequeue,complete,fail,end_leases,release,suspend,await,signal,a wait times out,run_now,"
-    "reschedule,alter_job,cancel,replace,expires is past,redrive,delete_jobs,keep_dead is past"
+    "alter_job,cancel,replace,expires is past,redrive,delete_jobs,keep_dead is past"
 ).split(",")
 
 

@@ -59,7 +59,3 @@ class ModelWithVariants(Model):
 
     def extend_many(self, job_ids, tokens, **options):
         return self.each("extend", job_ids, tokens, options)
-
-    def redrive_errors(self, queue, error_kind, **options):
-        jobs = [job for job in self.having("dead") if job.error == error_kind and not job.outdated]
-        return self.redrive(queue, [job.id for job in jobs], **options)

@@ -14,7 +14,7 @@ MOMENT = 1e-6
 END_OF_WALK = "-- From here on, all jobs are brought to an end."
 
 # The functions that the second transaction does not call, because they concern all jobs.
-FOR_ALL_JOBS = "dequeue", "_queue", "_group", "cool_down", "schedule", "end_leases", "_errors"
+FOR_ALL_JOBS = "dequeue", "_queue", "_group", "cool_down", "schedule", "end_leases"
 
 
 class Walk:
@@ -232,7 +232,7 @@ class Walk:
         server.run("BEGIN")
         for data in drawn:
             call = self.draw_call(data)
-            if not call or call[0].endswith(FOR_ALL_JOBS) and call[0] != "reschedule":
+            if not call or call[0].endswith(FOR_ALL_JOBS):
                 continue
             if call[0] == "dequeue_any" or any(
                 map(self.model.next_effect, self.model.jobs.values())

@@ -17,7 +17,7 @@ teardown
 }
 
 session s1
-step lock    { BEGIN; SELECT jobq.reschedule(id('inner'), priority => 5); }
+step lock    { BEGIN; SELECT jobq.alter_job(id('inner'), priority => 5); }
 step unlock  { ROLLBACK; }
 
 session s2

@@ -56,7 +56,7 @@ step fail2     { SELECT failed('b'); }
 step faila2    { SELECT failed('a'); }
 step put2      { SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p) > 0 AS job FROM unnest(ARRAY['wait', 'cancel', 'run']) p; }
 step putw2     { SELECT jobq.enqueue('other', '"new"', after => ARRAY[id('wait'), id('cancel')], after_dead => 'cancel') > 0 AS job; }
-step move2     { SELECT jobq.reschedule(id('wait'), priority => 5); }
+step move2     { SELECT jobq.alter_job(id('wait'), priority => 5); }
 step cancel2   { SELECT jobq.cancel(id('wait')); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }

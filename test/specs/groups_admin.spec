@@ -71,7 +71,7 @@ step retry2    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 step pause2    { SELECT jobq.pause_group('q', 'a'); }
 step resume2   { SELECT jobq.resume_group('q', 'a'); }
 step cancel2   { SELECT jobq.cancel(id('a1')); }
-step urgent2   { SELECT jobq.reschedule(id('a1'), priority => 1); }
+step urgent2   { SELECT jobq.alter_job(id('a1'), priority => 1); }
 step now2      { SELECT jobq.run_now(ARRAY[id('a1')]); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }

@@ -36,8 +36,8 @@ step take1     { SELECT take(); }
 step cancel1   { SELECT jobq.cancel(id('a1')); }
 step cancel21  { SELECT jobq.cancel(id('a2')); }
 step delete1   { SELECT jobq.delete_jobs(ARRAY[id('a1')]); }
-step later1    { SELECT jobq.reschedule(id('a1'), now() + interval '1 h'); }
-step first1    { SELECT jobq.reschedule(id('a1'), priority => 5); }
+step later1    { SELECT jobq.alter_job(id('a1'), run_at => now() + interval '1 h'); }
+step first1    { SELECT jobq.alter_job(id('a1'), priority => 5); }
 step pause1    { SELECT jobq.pause_group('q', 'a'); }
 step resume1   { SELECT jobq.resume_group('q', 'a'); }
 step purge1    { SELECT jobq.purge_queue('q'); }

@@ -28,7 +28,7 @@ session s2
 step fail2     { SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('q'); }
 step cancel2   { SELECT jobq.cancel(id('a1')); }
 step delete2   { SELECT jobq.delete_jobs(ARRAY[id('a1')]); }
-step later2    { SELECT jobq.reschedule(id('a1'), now() + interval '1 h'); }
+step later2    { SELECT jobq.alter_job(id('a1'), run_at => now() + interval '1 h'); }
 step tail2     { SELECT jobq.cancel(id('a2')); }
 step resume2   { SELECT jobq.resume_group('q', 'a'); }
 step short2    { SET lock_timeout = '100 ms'; }

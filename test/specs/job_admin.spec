@@ -25,7 +25,7 @@ step fail1       { SELECT jobq.fail(job_id, token) FROM taken ORDER BY job_id; }
 step release1    { SELECT jobq.release(job_id, token) FROM taken; }
 step extend1     { SELECT jobq.extend(job_id, token) FROM taken; }
 step cancel1     { SELECT jobq.cancel(id) FROM ids WHERE n = 1; }
-step reschedule1 { SELECT jobq.reschedule(id, priority => 5) FROM ids WHERE n = 1; }
+step move1       { SELECT jobq.alter_job(id, priority => 5) FROM ids WHERE n = 1; }
 step alter1      { SELECT jobq.alter_job(id, '"by s1"') FROM ids WHERE n = 1; }
 step redrive1    { SELECT jobq.redrive('q', max_jobs => 2); }
 step commit1     { COMMIT; }
@@ -34,7 +34,7 @@ step rollback1   { ROLLBACK; }
 session s2
 step begin2      { BEGIN; }
 step cancel2     { SELECT jobq.cancel(id) FROM ids WHERE n = 1; }
-step reschedule2 { SELECT jobq.reschedule(id, now() + interval '1 h', 7) FROM ids WHERE n = 1; }
+step move2       { SELECT jobq.alter_job(id, run_at => now() + interval '1 h', priority => 7) FROM ids WHERE n = 1; }
 step alter2      { SELECT jobq.alter_job(id, '"by s2"') FROM ids WHERE n = 1; }
 step delete2     { SELECT jobq.delete_jobs(array_agg(id)) FROM ids; }
 step now2        { SELECT jobq.run_now(array_agg(id)) FROM ids; }
@@ -62,14 +62,14 @@ permutation take1 begin2 cancel2 extend1 commit2 extend1 verify
 # A job that another cancel took is passed over by a taker.
 permutation begin1 cancel1 take2 commit1 jobs verify
 
-# reschedule waits, too.
-permutation begin1 take1 reschedule2 rollback1 jobs verify
-permutation begin1 reschedule1 reschedule2 commit1 jobs verify
-permutation begin1 reschedule1 cancel2 commit1 jobs verify
+# alter_job waits, too.
+permutation begin1 take1 move2 rollback1 jobs verify
+permutation begin1 move1 move2 commit1 jobs verify
+permutation begin1 move1 cancel2 commit1 jobs verify
 # A waiting job that was moved is found where it is now.
-permutation reschedule2 begin1 reschedule1 take2 commit1 now2 take2 verify
+permutation move2 begin1 move1 take2 commit1 now2 take2 verify
 
-# So does alter_job. It refuses a job that was taken.
+# It refuses a job that was taken.
 permutation begin1 take1 alter2 commit1 jobs verify
 permutation begin1 take1 alter2 rollback1 take2 verify
 permutation begin1 alter1 alter2 commit1 jobs verify

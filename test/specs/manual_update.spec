@@ -18,7 +18,7 @@ step fail2     { SELECT jobq.fail(job_id, token, 'x') FROM hand; }
 step cancel2   { SELECT jobq.cancel(id) FROM jobq.job; }
 step delete2   { SELECT jobq.delete_jobs(array_agg(id)) FROM jobq.job; }
 step purge2    { SELECT jobq.purge_queue('q'); }
-step urgent2   { SELECT jobq.reschedule(id, priority => 5) FROM jobq.job; }
+step urgent2   { SELECT jobq.alter_job(id, priority => 5) FROM jobq.job; }
 step replace2  { SELECT jobq.enqueue('q', '"replaced"', unique_key => 'k', on_conflict => 'replace') > 0 AS job; }
 
 session s3

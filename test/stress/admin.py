@@ -1,10 +1,10 @@
-"""An administrator: cancels, deletes, reschedules and runs early what it finds, pauses and purges queues."""
+"""An administrator: cancels, deletes, alters and runs early what it finds, pauses and purges queues."""
 
 import time
 
 from client import DROP, KEEP, LIMIT, PURGE, Client, Refused, Stop
 
-GONE = ("42704", "55000")  # reschedule of a job that is active or finished, or was deleted
+GONE = ("42704", "55000")  # alter_job of a job that is active or finished, or was deleted
 
 
 class Admin(Client):
@@ -64,7 +64,7 @@ class Admin(Client):
             elif x < 0.60:
                 self.run_now(jobs)
             elif x < 0.72:
-                self.reschedule(
+                self.alter_job(
                     jobs[0], r.choice((None, 0.0, 0.2, 1.0)), r.choice((0, 1, 1000, 2000))
                 )
             elif x < 0.80:

@@ -406,22 +406,24 @@ class Client:
         return self.call("cancel", dict(j=job), "SELECT jobq.cancel(%s)", (job,))
 
     def run_now(self, jobs):
-        return self.call("run_now", dict(js=jobs), "SELECT jobq.run_now(%s::bigint[])", (jobs,))
+        """Rolls back if it has redriven a job that has just died, since no oracle would know."""
+        self.begin()
+        self.call("run_now", dict(js=jobs), "SELECT jobq.run_now(%s::bigint[])", (jobs,))
+        if self.execute(
+            """SELECT 1 FROM jobq.job WHERE id = ANY (%s::bigint[]) AND headers ? 'jobq_origin'
+            AND xmin = pg_current_xact_id()::xid""",
+            (jobs,),
+        ):
+            self.rollback()
+        else:
+            self.commit()
 
-    def reschedule(self, job, delay=None, priority=None):
-        if delay is None:
-            return self.call(
-                "reschedule",
-                dict(j=job, p=priority),
-                "SELECT jobq.reschedule(%s, priority => %s)",
-                (job, priority),
-                lambda rows: None,
-            )
+    def alter_job(self, job, delay=None, priority=None):
         return self.call(
-            "reschedule",
+            "alter_job",
             dict(j=job, d=delay, p=priority),
-            "SELECT jobq.reschedule(%s, clock_timestamp() + %s::interval, %s)",
-            (job, sec(delay), priority),
+            "SELECT jobq.alter_job(%s, priority => %s, run_at => clock_timestamp() + %s::interval)",
+            (job, priority, None if delay is None else sec(delay)),
             lambda rows: None,
         )
 

@@ -549,7 +549,7 @@ class GroupAdmin(Admin):
                 elif x < 0.88:
                     self.run_now(jobs)
                 elif x < 0.95:
-                    self.reschedule(jobs[0], r.choice((None, 0.2, 1.0)), r.choice((1, 1000, 2000)))
+                    self.alter_job(jobs[0], r.choice((None, 0.2, 1.0)), r.choice((1, 1000, 2000)))
                 else:
                     self.execute("SELECT jobq.explain_job(%s)", (jobs[0],))
         except Refused as e:

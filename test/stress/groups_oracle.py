@@ -223,7 +223,7 @@ class GroupOracle(Oracle):
                 return c
         for c in job.moves:
             if (
-                c.function == "reschedule"
+                c.function == "alter_job"
                 and c.args.get("d")
                 and c.t0 < at
                 and c.error in (None, "lost")
@@ -281,7 +281,7 @@ class GroupOracle(Oracle):
     def moved(self, job, lease):
         """Whether the job may stand at another place than the one it joined at."""
         return (
-            any(c.function == "reschedule" and c.t0 < lease.call.t1 for c in job.moves)
+            any(c.function == "alter_job" and c.t0 < lease.call.t1 for c in job.moves)
             or bool(self.revivals.get(job.id))
             or self.passed(job, lease) is not None
         )

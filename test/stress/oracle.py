@@ -334,7 +334,7 @@ class Oracle:
                 if function == "complete_and_dequeue":
                     kind = "complete"
                 self.add_act(Act(c, kind, a["j"], a["t"], outcome, value, a.get("res")))
-            elif function in ("cancel", "delete_jobs", "run_now", "reschedule"):
+            elif function in ("cancel", "delete_jobs", "run_now", "alter_job"):
                 for job_id in a.get("js", [a.get("j")]):
                     job = self.by_id.get(job_id)
                     if job is not None and not (c.error and c.error != "lost"):
@@ -415,7 +415,7 @@ class Oracle:
                 continue
             if c.error == "57014" and "user request" in (c.message or ""):
                 continue
-            if c.function == "reschedule" and c.error in ("42704", "55000") or self.is_expected(c):
+            if c.function == "alter_job" and c.error in ("42704", "55000") or self.is_expected(c):
                 continue
             kinds[c.error, c.function].append(c)
         for (state, function), calls in sorted(kinds.items()):

@@ -101,7 +101,7 @@ is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.complete_many
 is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.fail_many(($ids)[3:3], ($tokens)[3:3])"), 'retry', 'fail_many');
 is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.release_many(($ids)[4:4], ($tokens)[4:4])"), 'ok', 'release_many');
 $job = any()->query(q{SELECT jobq.enqueue('q', delay => '1 hour')});
-is(any()->query("SELECT jobq.reschedule($job, priority => 5)"), '', 'reschedule');
+is(any()->query("SELECT jobq.alter_job($job, priority => 5)"), '', 'alter_job');
 is(any()->query("SELECT jobq.run_now(ARRAY[$job])"), '1', 'run_now');
 is(any()->query("SELECT jobq.cancel($job)"), 'cancelled', 'cancel');
 is(any()->query("SELECT state FROM jobq.job($job)"), 'cancelled', 'job');

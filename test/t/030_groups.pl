@@ -423,7 +423,7 @@ subtest 'PREPARE TRANSACTION' => sub {
 	my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('two_phase')});
 	for my $call ("complete($id, $token)", "fail($id, $token)", "fail($id, $token, retry => false)", "release($id, $token)", "release($id, $token, '1 s')",
 		"complete_and_dequeue($id, $token, 'two_phase')", "complete_many(ARRAY[$id], ARRAY[$token])", "cancel($waiting)",
-		"delete_jobs(ARRAY[$waiting])", "reschedule($waiting, now() + interval '1 h')", "purge_queue('two_phase')")
+		"delete_jobs(ARRAY[$waiting])", "alter_job($waiting, run_at => now() + interval '1 h')", "purge_queue('two_phase')")
 	{
 		my ($state, $message) = sqlstate_of($node, "BEGIN; SELECT jobq.$call; PREPARE TRANSACTION 'x'");
 		is($state, '0A000', "after $call") or diag($message);

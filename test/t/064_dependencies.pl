@@ -57,7 +57,7 @@ subtest 'crash' => sub {
 	$s[0]->query(q{SELECT done('b')});
 	$s[1]->query(q{SELECT done('g'), jobq.close_batch(id('open'))});
 	$s[2]->query(q{SELECT put('crash', 'never', 'c'), put('crash', 'never', batch => 'open')});
-	$s[3]->query(q{SELECT jobq.reschedule(id('e'), priority => 5)});
+	$s[3]->query(q{SELECT jobq.alter_job(id('e'), priority => 5)});
 	my $before = states('crash');
 	my $waits = sql('SELECT * FROM jobq.dependencies ORDER BY job_id, on_job');
 	$node->stop('immediate');

@@ -325,10 +325,14 @@ sql(q{
 					INSERT INTO forced VALUES (job);
 					COMMIT;
 					PERFORM jobq.run_now(ARRAY[job]);
+					-- It may have run and died meanwhile. Only the last branch redrives, and notes that.
+					IF (SELECT j.headers ? 'jobq_origin' FROM jobq.job(job) j) THEN
+						ROLLBACK;
+					END IF;
 				END IF;
 			ELSIF dice < 0.7 AND state IN ('ready', 'pending', 'delayed') THEN
 				BEGIN
-					PERFORM jobq.reschedule(job, CASE WHEN random() < 0.2 THEN now() + interval '50 ms' END, 990 + (random() * 20)::int);
+					PERFORM jobq.alter_job(job, run_at => CASE WHEN random() < 0.2 THEN now() + interval '50 ms' END, priority => 990 + (random() * 20)::int);
 				EXCEPTION WHEN object_not_in_prerequisite_state OR undefined_object THEN
 					NULL;
 				END;

@@ -19,7 +19,7 @@ my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handl
   _error_kind events explain_job extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
   job_log job_reasons _job_stats jobs _list_errors _list_groups list_jobs log members nack once once_done
   open_batch pause_group pause_queue pause_schedule problems progress purge_queue _queue_flow queue_metrics
-  queue_reasons queues redrive redrive_errors release release_many rename_queue report_worker rerun reschedule
+  queue_reasons queues redrive release release_many rename_queue report_worker rerun
   resume_group resume_queue resume_schedule revoke_queue run_now run_schedule schedule schedule_next schedule_runs
   schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
   unblock_group unschedule wait wait_any wait_idle wait_job workers);
@@ -76,7 +76,7 @@ my %values = (
 	word => [ 'MARK', 'q', 'w', $active ], queues => [ '{q}', '{q*}' ],
 	queue => 'q', queue_id => 1, id => $batch, batch => $batch, token => $token, worker => 'w',
 	job_ids => '{' . join(',', @jobs) . '}', tokens => '{' . join(',', ($token) x @jobs) . '}',
-	group_key => 'MARK-group', unique_key => 'MARK-ready', error_kind => 'MARK-error', key => 'key', resource => 'key',
+	group_key => 'MARK-group', unique_key => 'MARK-ready', key => 'key', resource => 'key',
 	name => 'n', step => 'n', new_name => 'n', error => 'n', cron => '@daily', handler => 'jsonb_pretty', role => 'reader',
 	privileges => '{read}', payload => 1, value => 1, result => 1, cost => 1, payloads => '[1]', lines => '[1]',
 	jobs => '[{}]', delay => '1 hour', ahead => '15 min', silent => 'f', lease_until => '-infinity');
@@ -85,7 +85,7 @@ my %values = (
 my %arguments = (
 	alter_queue => [q{'q', lease => '1 min'}], drop_queue => [q{'q', true}], rename_queue => [q{'q', 'n'}],
 	_can_create_queue => [q{'q'}], alter_group => [q{'q', 'MARK-group', 2}], drop_handler => [q{'q', 'MARK-name'}],
-	alter_job => [ map { "$_, '1'" } @jobs ], reschedule => [ map { "$_, priority => 1" } @jobs ],
+	alter_job => [ map { ("$_, '1'", "$_, run_at => '2000-01-01'") } @jobs ], redrive => [ q{'q'}, q{'q', error_kind => 'MARK-error'} ],
 	await => ["$active, $token, '{$done}'"], end_leases => [ q{'w', 'q'}, q{'w'} ], events => [ '', q{queue => 'q'} ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', after => '2000-01-01'}],
 	once => [ q{'key'}, q{'other'} ], wait => [q{'q', '0'}], wait_any => [ q{'{q}', '0'}, q{'{q*}', '0'} ],

@@ -35,7 +35,15 @@ SELECT jobq.redrive($1::jsonb ->> 'queue',
 		WHERE $1::jsonb ->> 'outdated' = 'true'
 			OR NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))
 		ELSE '[0:0]={0}' END,
-	coalesce(($1::jsonb ->> 'max_jobs')::int, 1000)) AS result
+	coalesce(($1::jsonb ->> 'max_jobs')::int, 1000),
+	error_kind => CASE WHEN NOT $1::jsonb ? 'error_kind' THEN '@any'
+		WHEN current_setting('jobq_web.payloads') = 'shown'
+			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$'
+		THEN $1::jsonb ->> 'error_kind'
+		ELSE (SELECT e.error_kind
+			FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
+			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind') END)
+	AS result
 
 --- unblock_group manage
 SELECT jobq.unblock_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
@@ -55,10 +63,6 @@ SELECT jobq.alter_group($1::jsonb ->> 'queue', $1::jsonb ->> 'group_key',
 	rate_interval => nullif($1::jsonb ->> 'rate_interval', '')::interval,
 	reset => ARRAY(SELECT s FROM unnest('{weight,concurrency,rate_limit,rate_interval}'::text[]) s
 		WHERE $1::jsonb ->> s = ''))::text AS result
-
---- reschedule manage
-SELECT jobq.reschedule(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'run_at')::timestamptz,
-	($1::jsonb ->> 'priority')::int)::text AS result
 
 --- signal own
 SELECT jobq.signal(($1::jsonb ->> 'job_id')::bigint, $1::jsonb ->> 'name',
@@ -83,8 +87,10 @@ SELECT jobq.rerun(($1::jsonb ->> 'job_id')::bigint,
 SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
 
 --- run_now manage
+-- A job can have died since the page has shown it as waiting. This button must not redrive it.
 SELECT jobq.run_now(ARRAY(
-	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i)) AS result
+	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
+	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.state = 'dead'))) AS result
 
 --- cancel own
 SELECT count(*) AS result
@@ -96,19 +102,9 @@ SELECT jobq.delete_jobs(ARRAY(
 	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i)) AS result
 
 --- alter_job manage
-SELECT jobq.alter_job(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload')::jsonb)::text
+SELECT jobq.alter_job(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload')::jsonb,
+	($1::jsonb ->> 'priority')::int, run_at => ($1::jsonb ->> 'run_at')::timestamptz)::text
 	AS result
-
---- redrive_errors manage
-SELECT jobq.redrive_errors($1::jsonb ->> 'queue',
-	CASE WHEN current_setting('jobq_web.payloads') = 'shown'
-			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$'
-		THEN $1::jsonb ->> 'error_kind'
-		ELSE coalesce((SELECT e.error_kind
-			FROM jobq._list_errors($1::jsonb ->> 'queue', NULL, 1000) e
-			WHERE 'error ' || hashtext(e.error_kind)::oid = $1::jsonb ->> 'error_kind'),
-				'0') END,
-	coalesce(($1::jsonb ->> 'max_jobs')::int, 1000)) AS result
 
 --- end_leases manage
 SELECT jobq.end_leases($1::jsonb ->> 'worker', $1::jsonb ->> 'queue') AS result

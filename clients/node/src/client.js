@@ -8,9 +8,8 @@ const { QUEUE, callWith } = require('./options');
 const { refuseUnknown, jobId, text: asText } = require('./values');
 
 const ENDED = ['completed', 'dead', 'cancelled', 'expired'];
-const RETRY = `SELECT (CASE state WHEN 'dead' THEN jobq.redrive(queue, ARRAY[job_id])
-		WHEN 'delayed' THEN jobq.run_now(ARRAY[job_id]) END)::text AS value
-	FROM jobq.job($1::text::bigint)`;
+const RETRY = `SELECT jobq.run_now(ARRAY[job_id])::text AS value FROM jobq.job($1::text::bigint)
+	WHERE state IN ('dead', 'delayed')`;
 
 // Returns the column "value" of the first row, or null.
 async function valueOf(db, text, values) {

@@ -30,7 +30,8 @@ export function button(label, action) {
 	if (!offers(action.call, action.queue)) return null;
 	// A button that pauses or resumes is the same one, so it keeps the focus. Others are not: what
 	// is under the pointer or has the focus does not become another button.
-	const key = [action.call.replace(/^resume/, 'pause'), action.values?.head].join(' ');
+	const variant = action.values?.head ?? action.inputs?.[0].name;
+	const key = [action.call.replace(/^resume/, 'pause'), variant].join(' ');
 	const words = label + (action.style === 'danger' ? '…' : '');
 	return h(
 		'button',

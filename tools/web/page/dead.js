@@ -29,7 +29,7 @@ function retryButton(e, queues) {
 	if (!all && current === 0) return null;
 	const jobs = all ? 'all jobs' : count(current, 'job');
 	return button(`Retry ${jobs}`, {
-		call: 'redrive_errors',
+		call: 'redrive',
 		values: { queue: e.queue, error_kind: e.error_kind },
 		queue: e.queue,
 		done: retried,

@@ -130,7 +130,7 @@ function buttons(job, { at, reasons, children }) {
 			}),
 		waits &&
 			button('Reschedule', {
-				call: 'reschedule',
+				call: 'alter_job',
 				values: { job_id: id },
 				queue,
 				ask: `Reschedule job ${id}`,

@@ -174,7 +174,7 @@ def test_a_user_looks_for_hidden_payloads(web):
     for given, n in ((kind, 0), (hashed, 1)):
         values = {"queue": "mail", "state": "dead", "error_kind": given}
         assert len(web.call("list_jobs", values, session)[1]["rows"]) == n
-        assert web.call("redrive_errors", values, session)[1] == {"result": n}
+        assert web.call("redrive", values, session)[1] == {"result": n}
 
 
 def test_a_payload_that_is_huge_with_indentation(web):

@@ -426,6 +426,9 @@ def test_run_and_cancel_selected_jobs(web):
     web.sql("SELECT jobq.enqueue('mail') FROM generate_series(1, 2)")
     web.sql("SELECT jobq.fail(job_id, token, 'no address') FROM jobq.dequeue('mail', 2)")
     later = web.sql("SELECT jobq.enqueue('mail', delay => '1 day')")[0][0]
+    # An old page can still show these jobs as delayed.
+    dead = [str(job) for (job,) in web.sql("SELECT job_id FROM jobq.dead_letters")]
+    assert web.call("run_now", {"job_ids": dead}, web.sign_in("ops"))[1] == {"result": 0}
     page = open_page(web, screen="queue/mail/dead")
     page.get("checkbox", "Select all").click()
     page.press("Retry 2 jobs")

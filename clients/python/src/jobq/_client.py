@@ -150,8 +150,8 @@ def cancel(job_id: int) -> Steps[str]:
 def retry(job_id: int) -> Steps[bool]:
     """Makes a dead letter or a delayed job ready. Returns False for any other job."""
     sql = (
-        "SELECT (CASE state WHEN 'dead' THEN jobq.redrive(queue, ARRAY[job_id])"
-        f" WHEN 'delayed' THEN jobq.run_now(ARRAY[job_id]) END)::text FROM jobq.job({_ID})"
+        f"SELECT jobq.run_now(ARRAY[job_id])::text FROM jobq.job({_ID})"
+        " WHERE state IN ('dead', 'delayed')"
     )
     rows = yield sql, [as_text("job_id", job_id, "bigint")]
     return bool(rows) and rows[0][0] == "1"
