@@ -29,7 +29,7 @@ CREATE FUNCTION private."Work"(jsonb) RETURNS int LANGUAGE sql AS 'SELECT 1';
 SELECT jobq.set_handler('inside', 'private."Work"');
 SELECT jobq.enqueue('inside') AS id \gset
 SET ROLE regress_jobq_clerk;
-SELECT handler, usable, jobq.explain_job(:id) IS NOT NULL AS explained FROM jobq.handlers;
+SELECT handler, usable, explanation(:id) IS NOT NULL AS explained FROM jobq.handlers;
 RESET ROLE;
 
 -- A worker that has found no job keeps no lock for which VACUUM FULL would wait.

@@ -58,7 +58,7 @@ CALL jobq.wait_idle('{vault}');
 SET ROLE regress_jobq_worker;
 CALL jobq.wait('vault', '0');
 SELECT what, attempt(what) FROM unnest(ARRAY[
-	'SELECT count(*) FROM jobq.job(JOB)', 'SELECT jobq.explain_job(JOB) = replace(jobq.explain_job(999999), ''999999'', ''JOB'')', 'SELECT count(*) FROM jobq.events(queue => ''vault'')',
+	'SELECT count(*) FROM jobq.job(JOB)', 'SELECT explanation(JOB) = replace(explanation(999999), ''999999'', ''JOB'')', 'SELECT count(*) FROM jobq.events(queue => ''vault'')',
 	'SELECT count(*) FROM jobq.events() e WHERE e::text ~ ''secret''', 'SELECT count(*) FROM jobq._lease_counts(false)', 'SELECT count(*) FROM jobq._queue_counts()',
 	'SELECT count(*) FROM pg_stats WHERE schemaname = ''jobq''', 'SELECT count(last_value) FROM pg_sequences WHERE schemaname = ''jobq''',
 	'SELECT nextval(''jobq.token_block_seq'')', 'SELECT setval(''jobq.job_block_seq'', 1)',
@@ -102,7 +102,7 @@ SET ROLE regress_jobq_worker;
 SELECT count(*) AS groups FROM jobq._long_backlogs();
 SET ROLE regress_jobq_producer;
 SELECT jobq.enqueue('shop', group_key => 'g') AS own \gset
-SELECT jobq.explain_job(:own);
+SELECT explanation(:own);
 RESET ROLE;
 SELECT :'taken' AS taken, jobq.complete(:job_id, :token);
 SELECT jobq.delete_jobs(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key IN ('g', 'crowd'))) > 2000 AS deleted;
@@ -118,7 +118,7 @@ SELECT jobq.progress(job_id, token, '"secret"'), jobq.fail(job_id, token, 'secre
 SET ROLE regress_jobq_producer;
 SELECT jobq.cancel(:job), (SELECT count(*) FROM jobq.job(:job)) AS seen, (SELECT count(*) FROM jobq.jobs) AS jobs, jobq.find_job('shop', 'k') = :job AS found;
 SELECT jobq.enqueue('shop', '"replaced"', unique_key => 'k', on_conflict => 'replace') = :job AS replaced;
-SELECT j.payload, j.state, jobq.explain_job(:job) || j::text ~ 'secret' AS leaks FROM jobq.job(:job) j;
+SELECT j.payload, j.state, explanation(:job) || j::text ~ 'secret' AS leaks FROM jobq.job(:job) j;
 SELECT jobq.cancel(:job);
 
 -- To keep others out: locks on what they use. The server's messages differ between its versions, so only the SQLSTATE is shown.

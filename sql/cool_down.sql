@@ -17,7 +17,7 @@ SELECT jobq.cool_down('q', '1 s');
 SELECT pass('90 min'), starts('q'), (SELECT count(*) FROM jobq.cool_down);
 SELECT round(extract(epoch FROM cool_down_until - jobq.clock()) / 600) FROM jobq.queues;
 SELECT round(cool_down_seconds / 600) FROM jobq.queue_metrics();
-SELECT masked(message), fix_function FROM jobq.job_reasons(:job) WHERE kind = 'cool_down';
+SELECT masked(message), fix_function FROM jobq.explain_job(:job) WHERE kind = 'cool_down';
 SELECT kind, masked(message), fix_function FROM jobq.problems();
 SELECT pass('31 min'), starts('q');
 SELECT cool_down_until FROM jobq.queues;
@@ -50,7 +50,7 @@ SELECT fill('q', '{5}', 'b'), fill('q', '{6}', 'c');
 SELECT jobq.cool_down('q', '2 h', 'c');
 SELECT group_key, state FROM jobq.groups ORDER BY 1;
 SELECT starts('q');
-SELECT masked(message), fix_function FROM jobq.job_reasons(:job) WHERE kind LIKE '%cool_down';
+SELECT masked(message), fix_function FROM jobq.explain_job(:job) WHERE kind LIKE '%cool_down';
 -- Other changes of the group do not end it.
 SELECT jobq.alter_group('q', 'a', rate_limit => 1000), jobq.run_now(ARRAY[:job]), jobq.resume_queue('q');
 SELECT pass('30 min'), starts('q');

@@ -7,8 +7,8 @@ SET client_min_messages = warning;
 
 -- Times, tokens and ids as words.
 CREATE FUNCTION why(job_id bigint) RETURNS text LANGUAGE sql AS $$
-	SELECT regexp_replace(regexp_replace(regexp_replace(as_postgres(jobq.explain_job(job_id)), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'),
-		'token \d+', 'token N'), '([Jj]ob |batch\()\d+', '\1N', 'g')
+	SELECT regexp_replace(regexp_replace(regexp_replace(as_postgres(explanation(job_id)), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'),
+		'token \d+', 'token N'), '([Jj]ob )\d+', '\1N', 'g')
 $$;
 SET timezone = 'UTC';
 SET datestyle = ISO;

@@ -123,7 +123,7 @@ BEGIN;
 SELECT jobq.enqueue('work', '"own"', group_key => 'own') AS job \gset
 SELECT job, state, attempt, group_key FROM jobs WHERE job = 'own';
 SELECT state FROM jobq.job(:job);
-SELECT jobq.explain_job(:job);
+SELECT explanation(:job);
 SELECT count(*) FROM jobq.group_backlog;
 SELECT take('work', 10);
 SELECT * FROM jobq.verify();

@@ -18,7 +18,7 @@ SELECT status FROM jobq.enqueue_many('q', '["b"]', unique_keys => '{k}');
 SELECT d.outdated, j.outdated, l.outdated, n.outdated
 	FROM jobq.dead_letters d JOIN jobq.jobs n USING (job_id), jobq.job(:a) j, jobq.list_jobs('q', 'dead') l;
 SELECT kind, fix_function FROM jobq.problems() WHERE kind IN ('dead_jobs', 'stuck_jobs');
-SELECT fix_function FROM unnest(ARRAY[:a, :dependent]) id, jobq.job_reasons(id) WHERE fix_function IS NOT NULL;
+SELECT fix_function FROM unnest(ARRAY[:a, :dependent]) id, jobq.explain_job(id) WHERE fix_function IS NOT NULL;
 SELECT jobq.cancel(:dependent), take('q'), failed('b', retry => false), jobq.redrive('q', error_kind => 'a is broken');
 -- By its id, it takes the key back. It waits for a leaving job like any holder.
 SELECT jobq.redrive('q', ARRAY[:a, id('b')]);

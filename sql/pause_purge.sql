@@ -39,7 +39,7 @@ SELECT outcome($$SELECT jobq.pause_group('b', 'g')$$), jobq.pause_group('a', 'id
 RESET ROLE;
 SELECT jobq.pause_group('b', 'g');
 SELECT masked(message) FROM jobq.problems() WHERE kind = 'group_paused';
-SELECT masked(message) FROM jobq.job_reasons(:job) WHERE kind = 'group_paused';
+SELECT masked(message) FROM jobq.explain_job(:job) WHERE kind = 'group_paused';
 SELECT queue, group_key, blocked_reason, head_since <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED';
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq.pause ORDER BY 1;
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');

@@ -1,4 +1,4 @@
--- job_reasons() returns the sentences of explain_job() as rows, with the call that helps; queue_reasons() does the same for a queue.
+-- explain_job() returns a row for each sentence, with the call that helps. explain_queue() does the same for a queue.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
@@ -6,9 +6,9 @@ SET client_min_messages = warning;
 \pset null '(null)'
 
 CREATE FUNCTION why(job_id bigint, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT r.kind, masked(r.message), masked(concat(r.fix_function, r.fix_arguments::text)) FROM jobq.job_reasons(job_id) r$$;
+	$$SELECT r.kind, masked(r.message), masked(concat(r.fix_function, r.fix_arguments::text)) FROM jobq.explain_job(job_id) r$$;
 CREATE FUNCTION why(queue text, OUT kind text, OUT message text, OUT call text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT r.kind, masked(r.message), concat(r.fix_function, r.fix_arguments::text) FROM jobq.queue_reasons(queue) r$$;
+	$$SELECT r.kind, masked(r.message), concat(r.fix_function, r.fix_arguments::text) FROM jobq.explain_queue(queue) r$$;
 SET timezone = 'UTC';
 SET datestyle = ISO;
 SELECT jobq.create_queue('q "1"', max_attempts => 1);
@@ -38,11 +38,6 @@ SELECT job_id, token FROM jobq.dequeue('q "1"') \gset
 SELECT status FROM jobq.suspend(:job_id, :token, 'paid');
 SELECT * FROM why(:job_id);
 
--- explain_job() says the same of every job
-SELECT count(*) AS jobs, count(*) FILTER (WHERE r.n = array_length(string_to_array(e, E'\n'), 1) AND r.found) AS alike
-	FROM jobq.jobs j, jobq.explain_job(j.job_id) e,
-		LATERAL (SELECT count(*) AS n, bool_and(strpos(e, message) > 0) AS found FROM jobq.job_reasons(j.job_id)) r;
-
 -- a queue
 SELECT * FROM why('q "1"');
 SELECT jobq.alter_queue('q "1"', concurrency => 1);
@@ -61,7 +56,7 @@ SELECT jobq.create_queue('resting'), jobq.pause_queue('resting');
 SELECT count(*) FROM jobq.dequeue('resting');
 SELECT * FROM why('resting');
 
-SELECT outcome($$SELECT jobq.queue_reasons('none')$$), outcome('SELECT jobq.queue_reasons(NULL)');
+SELECT outcome($$SELECT jobq.explain_queue('none')$$), outcome('SELECT jobq.explain_queue(NULL)');
 
 -- The rate of a group is the reason, also while the group has a lease. So is its cool-down.
 SELECT count(jobq.create_queue(q, group_concurrency => c, group_rate_limit => 1, group_rate_interval => '1 h'))
@@ -80,6 +75,6 @@ SELECT count(*) FROM jobq.dequeue('narrowed', lease => '1 h');
 SELECT count(*) FROM jobq.dequeue('isolated', groups => 'small');
 SELECT jobq.alter_queue('narrowed', group_concurrency => 1), jobq.alter_queue('isolated', reset => '{isolate_above}');
 SELECT group_key FROM jobq._list_groups('narrowed', state => 'FULL');
-SELECT count(*) FROM jobq.jobs j, jobq.job_reasons(j.job_id) r WHERE j.queue = 'narrowed' AND r.kind = 'group_full';
+SELECT count(*) FROM jobq.jobs j, jobq.explain_job(j.job_id) r WHERE j.queue = 'narrowed' AND r.kind = 'group_full';
 SELECT count(*) FROM jobq.dequeue('isolated', groups => 'small');
 SELECT * FROM jobq.verify();

@@ -62,7 +62,7 @@ SELECT job_id AS job, token FROM jobq.dequeue('q') \gset
 SELECT jobq.extend(:job, :token), jobq.progress(:job, :token, '1'), jobq.assert_lease(:job, :token), jobq.fence('x', :token), jobq.fence('x', :token);
 SELECT state, payload FROM jobq.job(:job);
 SELECT jobq.fail(:job, :token, 'x', '0');
-SELECT jobq.explain_job(:job) IS NOT NULL AS explained, jobq.run_now(ARRAY[:job]), jobq.alter_job(:job, priority => 3);
+SELECT explanation(:job) IS NOT NULL AS explained, jobq.run_now(ARRAY[:job]), jobq.alter_job(:job, priority => 3);
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT jobq.enqueue('f', '2') AS job \gset
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('f');

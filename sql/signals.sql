@@ -5,7 +5,7 @@ CREATE FUNCTION suspended(job text, name text DEFAULT 'go', timeout interval DEF
 	$$SELECT concat_ws(' ', s.status, s.payload) FROM (SELECT * FROM hand WHERE job = $1 ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, $2, $3) s$$;
 CREATE OR REPLACE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$SELECT max(job_id) FROM jobq.jobs WHERE payload = to_jsonb(job)$$;
 CREATE OR REPLACE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS
-	$$SELECT regexp_replace(jobq.explain_job(id(job)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g')$$;
+	$$SELECT regexp_replace(explanation(id(job)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g')$$;
 \set VERBOSITY terse
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h', max_attempts => 2, max_payload_bytes => 1000);
 

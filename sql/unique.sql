@@ -161,7 +161,7 @@ SELECT job_id = jobq.find_job('orders', 'order 7') AS found_while_it_runs, token
 SELECT :'found_while_it_runs', jobq.nack(:o, :t);
 SELECT jobq.cancel(jobq.find_job('orders', 'order 7'));
 SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job, jobq.cancel(jobq.find_job('orders', 'order 7')), jobq.run_now(ARRAY[jobq.find_job('orders', 'order 7')]),
-	jobq.delete_jobs(ARRAY[jobq.find_job('orders', 'order 7')]), jobq.explain_job(jobq.find_job('orders', 'order 7')) AS explained;
+	jobq.delete_jobs(ARRAY[jobq.find_job('orders', 'order 7')]), explanation(jobq.find_job('orders', 'order 7')) AS explained;
 SELECT count(*) FROM jobq.job(jobq.find_job('orders', 'order 7'));
 SELECT outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), run_at => now())$$);
 CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));

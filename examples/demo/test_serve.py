@@ -70,7 +70,7 @@ def check_dashboard(address, secret, password):
     shows = Dashboard(address, "sign-in-by-link", secret).shows
 
     shows("a schedule", "schedules", lambda row: row["queue"] == "reports")
-    shows("a cool-down", "queue_reasons", lambda row: row["kind"] == "cool_down", queue=MODEL)
+    shows("a cool-down", "explain_queue", lambda row: row["kind"] == "cool_down", queue=MODEL)
     shows("calls of the model", "workers", lambda row: row["queue"] == MODEL and row["jobs"])
     shows("completed jobs", "list_jobs", bool, queue="mail", state="completed")
     shows("dead letters", "problems", lambda row: row["kind"] == "dead_jobs")
@@ -78,7 +78,7 @@ def check_dashboard(address, secret, password):
     shows("the worker that dies", "workers", lambda w: (w["worker"], w["jobs"]) == ("hooks-2", 4))
     waits = {"queue": "documents", "state": "suspended"}
     job = shows("a workflow", "list_jobs", lambda job: job["group_key"] == "umbrella", **waits)
-    shows("its approval", "job_reasons", lambda row: "approved" in row["message"], job_id=job["id"])
+    shows("its approval", "explain_job", lambda row: "approved" in row["message"], job_id=job["id"])
 
 
 def processes_with(text):

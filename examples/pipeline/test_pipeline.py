@@ -137,7 +137,7 @@ def test_a_small_tenant_passes_a_big_one_and_no_limit_is_exceeded(db, site, serv
 def test_a_429_stops_the_queue_and_costs_no_attempt(db, site, service):
     post(f"{service.url}/overload", {"seconds": 3600})
     process.enqueue(db, document("acme", 6))
-    cooling = "SELECT 1 FROM jobq.queue_reasons('documents.model') WHERE kind = 'cool_down'"
+    cooling = "SELECT 1 FROM jobq.explain_queue('documents.model') WHERE kind = 'cool_down'"
     until(lambda: column(db, cooling))
     until(lambda: not column(db, "SELECT 1 FROM jobq.jobs WHERE state = 'active'"))
     assert service.usage["refused"] <= pipeline.CALLS_PER_TENANT

@@ -48,3 +48,7 @@ CREATE FUNCTION as_postgres(words text) RETURNS text LANGUAGE sql AS
 -- A text without times and ids, which differ from run to run. Ids have three digits and more.
 CREATE FUNCTION masked(words text) RETURNS text LANGUAGE sql AS
 	$$SELECT regexp_replace(regexp_replace(as_postgres(words), '\d{4}-\d\d-\d\d \d\d:\d\d:\d\d(\.\d+)?\+00', 'TIME', 'g'), '\d{3,}', 'N', 'g')$$;
+-- The rows of explain_job() as the lines of a text. A function that helps follows its sentence in brackets.
+CREATE FUNCTION explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $$
+	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality) FROM jobq.explain_job(job_id) WITH ORDINALITY
+$$;

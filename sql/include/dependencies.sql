@@ -23,6 +23,6 @@ $$;
 CREATE VIEW pending AS SELECT queue, pending, ready, delayed, active, dead, completed_total AS completed, cancelled_total AS cancelled, expired_total AS expired
 	FROM jobq.queues ORDER BY queue;
 CREATE OR REPLACE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS $$
-	SELECT regexp_replace(regexp_replace(regexp_replace(as_postgres(jobq.explain_job(job_id)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g'), '([Jj]ob) \d+', '\1 N', 'g'), '\(\d+\)', '(N)')
+	SELECT regexp_replace(regexp_replace(as_postgres(explanation(job_id)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g'), '([Jj]ob) \d+', '\1 N', 'g')
 	FROM jobq.jobs WHERE payload = to_jsonb($1)$$;
 \set ECHO all

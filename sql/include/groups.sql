@@ -61,6 +61,6 @@ CREATE VIEW left_over AS SELECT (SELECT count(*) FROM jobq.job_group) AS groups,
 	(SELECT count(*) FROM jobq.lease) AS leases;
 -- Why a job does not run, with numbers and times masked.
 CREATE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS $$
-	SELECT regexp_replace(regexp_replace(as_postgres(jobq.explain_job(job_id)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g'), '([Jj]ob) \d+', '\1 N', 'g')
+	SELECT regexp_replace(regexp_replace(as_postgres(explanation(job_id)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g'), '([Jj]ob) \d+', '\1 N', 'g')
 	FROM jobq.jobs WHERE payload = to_jsonb($1)$$;
 \set ECHO all

@@ -184,8 +184,7 @@ say_dead(ReasonList *list, const char *name, const JobInfo *dependency)
 	if (dependency->queue && !outdated)
 		reason_fix(list, "redrive",
 				   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
-									reason_quote(dependency->queue->name), dependency->id),
-				   "Call redrive() to run it again.");
+									reason_quote(dependency->queue->name), dependency->id));
 }
 
 /*
@@ -302,10 +301,7 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	if (open)
 	{
 		reason_add(list, "open_batch", "Its batch is open.");
-		reason_fix(list, "close_batch", reason_arguments("{\"batch\": " INT64_FORMAT "}", job->id),
-				   psprintf("Call close_batch(" INT64_FORMAT
-							") when the batch has all of its members.",
-							job->id));
+		reason_fix(list, "close_batch", reason_arguments("{\"batch\": " INT64_FORMAT "}", job->id));
 	}
 
 	n = choose_named(&found, snapshot, named);
@@ -317,8 +313,7 @@ explain_dependencies(ReasonList *list, const JobInfo *job, Snapshot snapshot)
 	{
 		reason_add(list, "stuck",
 				   "Call run_now() to start this job anyway, or cancel() to end it.");
-		reason_fix(list, "run_now", reason_arguments("{\"job_ids\": [" INT64_FORMAT "]}", job->id),
-				   NULL);
+		reason_fix(list, "run_now", reason_arguments("{\"job_ids\": [" INT64_FORMAT "]}", job->id));
 	}
 	if (n > 0 || open)
 		say_policy(list, job);

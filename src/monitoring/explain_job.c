@@ -3,9 +3,9 @@
  * explain_job.c
  *		jobq.explain_job(): why a job is not running, or which worker runs it.
  *
- * The answer consists of sentences, each on its own line. Each of the functions below adds those
- * about one subject, if they apply to the job. Each reason that can keep a job waiting needs a
- * call in say_obstacles().
+ * The answer has a row for each sentence. Each of the functions below adds the sentences about one
+ * subject, if they apply to the job. Each reason that can keep a job waiting needs a call in
+ * say_obstacles().
  *
  *-------------------------------------------------------------------------
  */
@@ -14,7 +14,6 @@
 #include "access/stratnum.h"
 #include "access/xlog.h"
 #include "catalog/pg_type.h"
-#include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "utils/acl.h"
 #include "utils/builtins.h"
@@ -43,7 +42,6 @@
 #include "store/store_group_use.h"
 
 PG_FUNCTION_INFO_V1(jobq_explain_job);
-PG_FUNCTION_INFO_V1(jobq_job_reasons);
 
 #define ERROR_CHARS 200    /* characters of an error or a reason that the answer contains */
 #define COUNTED_GROUPS 100 /* how many groups before the job's group are counted */
@@ -264,8 +262,7 @@ say_details(Explain *e)
 		if (job->queue)
 			reason_fix(&e->list, "redrive",
 					   reason_arguments("{\"queue\": %s, \"job_ids\": [" INT64_FORMAT "]}",
-										reason_quote(job->queue->name), job->id),
-					   NULL);
+										reason_quote(job->queue->name), job->id));
 	}
 	if (job->location == JOB_IN_PENDING && !job->nulls[JOB_RUN_AT] &&
 		DatumGetTimestampTz(job->values[JOB_RUN_AT]) > e->now)
@@ -325,8 +322,7 @@ say_signals(Explain *e)
 			say(e, "signal", "It waits for the signal \"%s\" until %s.", shown, reason_time(until));
 		reason_fix(&e->list, "signal",
 				   reason_arguments("{\"job_id\": " INT64_FORMAT ", \"name\": %s}", e->job->id,
-									reason_quote(shown)),
-				   NULL);
+									reason_quote(shown)));
 	}
 }
 
@@ -520,14 +516,13 @@ groups_before(Explain *e, const Ticket *ticket)
 	return n;
 }
 
-/* Names a function that continues the group. */
+/* Names the function that continues a blocked group. */
 static void
-advise_group(Explain *e, const char *fix_function, const char *advice)
+fix_blocked_group(Explain *e)
 {
-	reason_fix(&e->list, fix_function,
+	reason_fix(&e->list, "unblock_group",
 			   reason_arguments("{\"queue\": %s, \"group_key\": %s}",
-								reason_quote(e->job->queue->name), reason_quote(e->group_key)),
-			   advice);
+								reason_quote(e->job->queue->name), reason_quote(e->group_key)));
 }
 
 /* Returns until when the group of a waiting job cools down, or 0. */
@@ -560,7 +555,7 @@ say_group_ticket(Explain *e, const GroupInfo *g)
 	{
 		say(e, "group_blocked", "Group \"%s\" is blocked, because %s is dead.", key,
 			e->reads_queue ? psprintf("job " INT64_FORMAT, g->dead_job) : "another job");
-		advise_group(e, "unblock_group", "Call unblock_group() to continue.");
+		fix_blocked_group(e);
 	}
 	else if (cool_down != 0 && (!g->delayed || g->ticket.visible_at <= cool_down))
 		explain_group_cool_down(&e->list, job->queue->name, key, cool_down);
@@ -633,7 +628,7 @@ say_group(Explain *e, const GroupInfo *g)
 		if (g->dead_job == e->job->id)
 		{
 			say(e, "group_blocked", "The job blocks group \"%s\".", e->group_key);
-			advise_group(e, "unblock_group", "Call unblock_group() to continue the group.");
+			fix_blocked_group(e);
 		}
 	}
 	else if (e->job->location == JOB_IN_LEASE)
@@ -731,14 +726,14 @@ say_obstacles(Explain *e)
 
 /* Fills the list with what there is to say about a job. */
 static void
-explain(const char *function_name, int64 job_id, ReasonList *list)
+explain(int64 job_id, ReasonList *list)
 {
 	Explain e;
 	GroupInfo *g = palloc(sizeof(GroupInfo));
 	bool grouped;
 
 	memset(&e, 0, sizeof(e));
-	e.db = call_check(function_name, CALL_READS);
+	e.db = call_check("explain_job", CALL_READS);
 	e.snapshot = GetActiveSnapshot();
 	e.now = clock_now();
 	e.job = job_info_find(job_id, e.snapshot);
@@ -774,31 +769,9 @@ Datum
 jobq_explain_job(PG_FUNCTION_ARGS)
 {
 	ReasonList list = {0};
-	StringInfoData text;
-
-	if (PG_ARGISNULL(0))
-		PG_RETURN_NULL();
-	explain("explain_job", PG_GETARG_INT64(0), &list);
-	initStringInfo(&text);
-	for (int i = 0; i < list.n; i++)
-	{
-		const Reason *reason = &list.reasons[i];
-
-		appendStringInfo(&text, "%s%s", i > 0 ? "\n" : "", reason->message);
-		if (reason->advice)
-			appendStringInfo(&text, " %s", reason->advice);
-	}
-	PG_RETURN_TEXT_P(cstring_to_text_with_len(text.data, text.len));
-}
-
-/* job_reasons(job_id): returns the sentences of explain_job() as rows, with the calls that help. */
-Datum
-jobq_job_reasons(PG_FUNCTION_ARGS)
-{
-	ReasonList list = {0};
 
 	if (!PG_ARGISNULL(0))
-		explain("job_reasons", PG_GETARG_INT64(0), &list);
+		explain(PG_GETARG_INT64(0), &list);
 	reason_return(fcinfo, &list);
 	return (Datum) 0;
 }

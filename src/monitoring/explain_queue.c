@@ -31,7 +31,7 @@
 #include "shmem/executor_share.h"
 #include "shmem/executor_slots.h"
 
-PG_FUNCTION_INFO_V1(jobq_queue_reasons);
+PG_FUNCTION_INFO_V1(jobq_explain_queue);
 
 /* Explains why no job runs on this server, or in this database. */
 void
@@ -42,7 +42,7 @@ explain_server(ReasonList *list)
 	if (!installation_is_adopted())
 	{
 		reason_add(list, "not_adopted", "No job runs in this database, because it is a copy.");
-		reason_fix(list, "adopt", "{}", "Call adopt() to change this.");
+		reason_fix(list, "adopt", "{}");
 	}
 	if (RecoveryInProgress())
 		reason_add(list, "standby", "No job runs on this server, because it is a standby.");
@@ -102,8 +102,8 @@ explain_pause(ReasonList *list, const QueueInfo *queue)
 		return;
 	reason_add(list, "queue_paused", "%s is paused.", what);
 	add_pause(list, queue->id, "", what);
-	reason_fix(list, "resume_queue", reason_arguments("{\"queue\": %s}", reason_quote(queue->name)),
-			   "Call resume_queue() to continue.");
+	reason_fix(list, "resume_queue",
+			   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)));
 }
 
 /* Reports that a group is paused. Returns what the sentence calls it. */
@@ -115,8 +115,7 @@ say_group_paused(ReasonList *list, const char *queue, const char *group_key)
 	reason_add(list, "group_paused", "%s is paused.", what);
 	reason_fix(list, "resume_group",
 			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-								reason_quote(group_key)),
-			   "Call resume_group() to continue.");
+								reason_quote(group_key)));
 	return what;
 }
 
@@ -147,8 +146,7 @@ explain_group_cool_down(ReasonList *list, const char *queue, const char *group_k
 			   reason_time(until));
 	reason_fix(list, "resume_group",
 			   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-								reason_quote(group_key)),
-			   "Call resume_group() to continue earlier.");
+								reason_quote(group_key)));
 }
 
 /* Explains which limit of the queue keeps more jobs from starting now. */
@@ -167,8 +165,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 		reason_add(list, "cool_down", "Queue \"%s\" cools down until %s.", queue->name,
 				   reason_time(queue->cool_down_until));
 		reason_fix(list, "resume_queue",
-				   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)),
-				   "Call resume_queue() to continue earlier.");
+				   reason_arguments("{\"queue\": %s}", reason_quote(queue->name)));
 	}
 	else if (free > now || has_room || queue->concurrency == 0)
 	{
@@ -178,8 +175,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 		if (queue->rate_limit > 0)
 			reason_fix(list, "alter_queue",
 					   reason_arguments("{\"name\": %s, \"rate_limit\": %d}",
-										reason_quote(queue->name), queue->rate_limit),
-					   NULL);
+										reason_quote(queue->name), queue->rate_limit));
 	}
 	else
 	{
@@ -188,8 +184,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 				   queue->name);
 		reason_fix(list, "alter_queue",
 				   reason_arguments("{\"name\": %s, \"concurrency\": %d}",
-									reason_quote(queue->name), queue->concurrency),
-				   NULL);
+									reason_quote(queue->name), queue->concurrency));
 	}
 }
 
@@ -205,7 +200,7 @@ explain_executors(ReasonList *list, DbSlot *db, QueueInfo *queue)
 	if (handlers_stopped())
 	{
 		reason_add(list, "handlers_stopped", "Handlers are stopped in this database.");
-		reason_fix(list, "start_handlers", "{}", "Call start_handlers() to continue.");
+		reason_fix(list, "start_handlers", "{}");
 		return;
 	}
 	if (handler_any(queue, handler_is_unconfirmed))
@@ -328,15 +323,15 @@ explain_last_dequeue(ReasonList *list, const QueueInfo *queue)
 }
 
 /*
- * queue_reasons(queue): returns what keeps the ready jobs of a queue from starting, and some facts
+ * explain_queue(queue): returns what keeps the ready jobs of a queue from starting, and some facts
  * about the queue.
  *
  * Errors: 42501, 42704 queue; 22004.
  */
 Datum
-jobq_queue_reasons(PG_FUNCTION_ARGS)
+jobq_explain_queue(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("queue_reasons", CALL_READS);
+	DbSlot *db = call_check("explain_queue", CALL_READS);
 	QueueInfo *queue = privileges_queue_arg(fcinfo, 0, PRIVILEGES_WATCH);
 	ReasonList list = {0};
 

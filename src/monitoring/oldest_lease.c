@@ -155,8 +155,7 @@ explain_hung_job(ReasonList *list, const QueueStats *stats, TimestampTz now)
 		stalled ? psprintf(" No job of the queue has ended for %d minutes.", HUNG_MINUTES) : "");
 	reason_fix(list, "end_leases",
 			   reason_arguments("{\"worker\": %s, \"queue\": %s}", reason_quote(worker),
-								reason_quote(stats->queue->name)),
-			   NULL);
+								reason_quote(stats->queue->name)));
 	problem = &list->reasons[list->n - 1];
 	problem->queue = stats->queue->name;
 	problem->key = lease->worker ? worker : NULL;

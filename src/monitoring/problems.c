@@ -459,8 +459,7 @@ search_groups(Search *search)
 					   number_column(i, 6), error ? ": " : "", error ? quoted_error(error) : "");
 			reason_fix(&search->list, "unblock_group",
 					   reason_arguments("{\"queue\": %s, \"group_key\": %s}", reason_quote(queue),
-										reason_quote(key)),
-					   NULL);
+										reason_quote(key)));
 			note_dead(search, number_column(i, 6), error);
 		}
 		else
@@ -571,8 +570,7 @@ explain_deaths(Search *search, const char *queue, const DeathCause *cause, bool 
 	if (cause->nids > 0)
 		reason_fix(
 			&search->list, "redrive",
-			reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(queue), ids.data),
-			NULL);
+			reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(queue), ids.data));
 	pfree(ids.data);
 	problem = last_problem(search);
 	problem->queue = queue;
@@ -648,8 +646,7 @@ search_silent(Search *search)
 		reason_fix(&search->list, "end_leases",
 				   reason_arguments("{\"worker\": %s, \"queue\": %s}",
 									reason_quote(worker ? worker : ""),
-									reason_quote(text_column(i, 1))),
-				   NULL);
+									reason_quote(text_column(i, 1))));
 		set_details(search, i);
 	}
 }
@@ -703,7 +700,7 @@ search_schedules(Search *search)
 		else
 			reason_add(list, kind, "Schedule \"%s\" has skipped its last run%s.", name, detail);
 		if (fix)
-			reason_fix(list, fix, reason_arguments("{\"name\": %s}", reason_quote(name)), NULL);
+			reason_fix(list, fix, reason_arguments("{\"name\": %s}", reason_quote(name)));
 		set_details(search, i);
 	}
 }
@@ -779,11 +776,10 @@ search_stuck(Search *search)
 		if (dead)
 			reason_fix(&search->list, "redrive",
 					   reason_arguments("{\"queue\": %s, \"job_ids\": [%s]}", reason_quote(dead),
-										text_column(i, 2)),
-					   NULL);
+										text_column(i, 2)));
 		else
 			reason_fix(&search->list, "run_now",
-					   reason_arguments("{\"job_ids\": %s}", text_column(i, 6)), NULL);
+					   reason_arguments("{\"job_ids\": %s}", text_column(i, 6)));
 		set_details(search, i);
 	}
 }
@@ -817,7 +813,7 @@ search_cycles(Search *search)
 				   "Job %s of queue \"%s\" waits for a job that itself waits for this one.",
 				   text_column(i, 2), text_column(i, 1));
 		reason_fix(&search->list, "run_now",
-				   reason_arguments("{\"job_ids\": [%s]}", text_column(i, 2)), NULL);
+				   reason_arguments("{\"job_ids\": [%s]}", text_column(i, 2)));
 		set_details(search, i);
 	}
 }
@@ -850,7 +846,7 @@ search_open_batches(Search *search)
 				   " it has all of them.",
 				   text_column(i, 2), text_column(i, 1), reason_time(number_column(i, 4)));
 		reason_fix(&search->list, "close_batch",
-				   reason_arguments("{\"batch\": %s}", text_column(i, 2)), NULL);
+				   reason_arguments("{\"batch\": %s}", text_column(i, 2)));
 		set_details(search, i);
 	}
 }
@@ -923,8 +919,7 @@ search_lost(Search *search)
 				   text_column(i, 1), jobs, jobs == 1 ? "" : "s");
 		reason_fix(&search->list, "purge_queue",
 				   reason_arguments("{\"queue\": %s, \"states\": [\"lost\"]}",
-									reason_quote(text_column(i, 1))),
-				   NULL);
+									reason_quote(text_column(i, 1))));
 		set_details(search, i);
 	}
 }

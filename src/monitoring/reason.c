@@ -3,9 +3,8 @@
  * reason.c
  *		Sentences that explain why jobs wait, each with the function that changes it.
  *
- * explain_job() returns the sentences as one text. Other functions return them as rows, from which
- * a program can make buttons: the columns fix_function and fix_arguments are a call that the user
- * can make.
+ * The SQL functions return the sentences as rows, from which a program can make buttons. The
+ * columns fix_function and fix_arguments are a call that the user can make.
  *
  * All strings live in the memory context of the caller.
  *
@@ -82,18 +81,14 @@ reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	va_end(args);
 }
 
-/*
- * Names the function that changes what the last sentence reports. advice is a sentence about it for
- * explain_job(), or NULL.
- */
+/* Names the function that changes what the last sentence reports. */
 void
-reason_fix(ReasonList *list, const char *fix_function, const char *arguments, const char *advice)
+reason_fix(ReasonList *list, const char *fix_function, const char *arguments)
 {
 	Reason *reason = &list->reasons[list->n - 1];
 
 	reason->fix_function = fix_function;
 	reason->arguments = arguments;
-	reason->advice = advice;
 }
 
 /* Returns the arguments of a call that fixes a problem. The format is a JSON object. */

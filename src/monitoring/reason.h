@@ -11,7 +11,6 @@ typedef struct Reason
 {
 	const char *kind; /* a word for programs */
 	char *message;
-	const char *advice; /* a sentence that names the function; NULL: none, or part of message */
 	const char *fix_function; /* the function of schema jobq that helps; NULL: there is none */
 	const char *arguments;    /* of that function, by name, as a JSON object */
 	/* Only problems() sets these. */
@@ -34,8 +33,7 @@ typedef struct ReasonList
 
 extern void reason_add(ReasonList *list, const char *kind, const char *format, ...)
 	pg_attribute_printf(3, 4);
-extern void reason_fix(ReasonList *list, const char *fix_function, const char *arguments,
-					   const char *advice);
+extern void reason_fix(ReasonList *list, const char *fix_function, const char *arguments);
 extern const char *reason_arguments(const char *format, ...) pg_attribute_printf(1, 2);
 extern const char *reason_quote(const char *value);
 extern const char *reason_time(TimestampTz t);

@@ -65,8 +65,8 @@ INSERT INTO body VALUES ('clock', 'sql', 'SELECT pg_catalog.clock_timestamp()');
 -- A shard would commit the new queue by itself, and the question would cost each enqueue a call.
 INSERT INTO body VALUES ('_can_create_queue', 'sql', 'SELECT false');
 
-INSERT INTO body VALUES ('queue_reasons', 'plproxy', $body$
-CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
+INSERT INTO body VALUES ('explain_queue', 'plproxy', $body$
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.explain_queue;
 $body$);
 
 -- Jobs without keys go to one shard, in one transaction. Those with keys go where their keys

@@ -27,7 +27,7 @@ BEGIN;
 CREATE TEMP TABLE route (route text, names text[]);
 INSERT INTO route VALUES
 	('id', '{ack,alter_job,await,batch,cancel,close_batch,complete,explain_job,extend,fail,job,
-		job_log,job_reasons,log,members,nack,progress,release,rerun,set_cost,
+		job_log,log,members,nack,progress,release,rerun,set_cost,
 		signal,step,suspend,_timeline}'),
 	('group', '{alter_group,pause_group,resume_group,unblock_group}'),
 	('one', '{_error_kind,schedule_next}'),
@@ -40,7 +40,7 @@ INSERT INTO route VALUES
 	('all', '{drain_worker,end_leases,start_handlers,undrain_worker,unschedule}'),
 	('sets', '{complete_many,delete_jobs,extend_many,fail_many,release_many,run_now}'),
 	('own', '{_can_create_queue,clock,complete_and_dequeue,cool_down,dequeue,dequeue_any,enqueue,
-		enqueue_many,events,find_job,_job_stats,open_batch,queue_reasons,redrive,rename_queue,
+		enqueue_many,events,find_job,_job_stats,open_batch,explain_queue,redrive,rename_queue,
 		report_worker,schedule,spawn,wait_job,_complete_many,_dequeue_any,_enqueue}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
 		wait_any,wait_idle}'),

@@ -72,6 +72,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqu
 CREATE FUNCTION jobq_router.events(at int, after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue_name, x.event, x.job_id, x.name, x.attempt, x.max_attempts, x.delay, x.group_key, x.error, x.count, x.duration, x.result FROM jobq.events($2, $3, $4) x; $$;
+CREATE FUNCTION jobq_router.explain_queue(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.explain_queue($2) x; $$;
 CREATE FUNCTION jobq_router.extend_many(at int, job_ids bigint[], tokens bigint[], lease interval) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.extend_many($2, $3, $4) x; $$;
@@ -99,9 +102,6 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.since,
 CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.queue_reasons(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.queue_reasons($2) x; $$;
 CREATE FUNCTION jobq_router.redrive(at int, queue text, job_ids bigint[], max_jobs integer, keep_steps boolean, error_kind text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5, $6) x; $$;
@@ -696,10 +696,16 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.explain_job(job_id bigint)
-	RETURNS text
+	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.explain_job;
+$$;
+CREATE FUNCTION @extschema@.explain_queue(queue text)
+	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
+	LANGUAGE plproxy
+AS $$
+CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.explain_queue;
 $$;
 CREATE FUNCTION @extschema@.extend(job_id bigint, token bigint, lease interval DEFAULT NULL::interval)
 	RETURNS text
@@ -829,12 +835,6 @@ CREATE FUNCTION @extschema@.job_log(job_id bigint, after bigint DEFAULT 0, max_l
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_log;
 $$;
-CREATE FUNCTION @extschema@.job_reasons(job_id bigint)
-	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE plproxy
-AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_reasons;
-$$;
 CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
 	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
 	LANGUAGE plproxy
@@ -945,12 +945,6 @@ BEGIN
 	END LOOP;
 	RETURN done;
 END
-$$;
-CREATE FUNCTION @extschema@.queue_reasons(queue text)
-	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE plproxy
-AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(queue); TARGET jobq.queue_reasons;
 $$;
 CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}'::bigint[], max_jobs integer DEFAULT NULL::integer, keep_steps boolean DEFAULT true, error_kind text DEFAULT '@any'::text)
 	RETURNS bigint

@@ -59,7 +59,7 @@ GRANT EXECUTE ON ROUTINE jobq.alter_queue, jobq.pause_queue, jobq.resume_queue,
 	jobq.run_schedule, jobq.pause_schedule, jobq.resume_schedule TO PUBLIC;
 -- These only read.
 GRANT EXECUTE ON ROUTINE jobq.job, jobq.job_log, jobq.find_job, jobq.wait_job,
-	jobq.batch, jobq.members, jobq.explain_job, jobq.job_reasons, jobq.queue_reasons, jobq.problems,
+	jobq.batch, jobq.members, jobq.explain_job, jobq.explain_queue, jobq.problems,
 	jobq.list_jobs, jobq.events, jobq.queue_metrics, jobq.schedule_next, jobq.clock TO PUBLIC;
 -- These read for the dashboard and jobq-top.
 GRANT EXECUTE ON ROUTINE jobq._timeline, jobq._list_groups, jobq._list_errors, jobq._error_kind,

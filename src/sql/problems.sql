@@ -1,25 +1,22 @@
 -- What keeps jobs from running, and the function that fixes it.
 
 CREATE FUNCTION jobq.explain_job(job_id bigint)
-	RETURNS text LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_explain_job';
+	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
+	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_explain_job';
 COMMENT ON FUNCTION jobq.explain_job IS
-'Explains why a job is not running, or which worker runs it, with one sentence per line. For a job
+'Explains why a job is not running, or which worker runs it, with a row for each sentence. For a job
 of a group it says what the group waits for; for a pending job, which dependencies will not complete
-and what to do about them. Returns NULL for NULL.';
+and what to do about them. Returns no row for NULL.
+- kind: a word for programs
+- message: the sentence
+- fix_function, fix_arguments: a function of schema jobq that helps and its arguments by name, or
+  NULL';
 
-CREATE FUNCTION jobq.job_reasons(job_id bigint)
+CREATE FUNCTION jobq.explain_queue(queue text)
 	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_job_reasons';
-COMMENT ON FUNCTION jobq.job_reasons IS
-'Returns the sentences of explain_job() as rows: kind, a word for programs; message, the sentence;
-fix_function and fix_arguments, a function of schema jobq that helps and its arguments by name, or
-NULL. Returns no row for NULL.';
-
-CREATE FUNCTION jobq.queue_reasons(queue text)
-	RETURNS TABLE (kind text, message text, fix_function text, fix_arguments jsonb)
-	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_queue_reasons';
-COMMENT ON FUNCTION jobq.queue_reasons IS
-'Returns what keeps the ready jobs of a queue from starting, as job_reasons() does for a job. The
+	LANGUAGE C ROWS 3 AS 'MODULE_PATHNAME', 'jobq_explain_queue';
+COMMENT ON FUNCTION jobq.explain_queue IS
+'Returns what keeps the ready jobs of a queue from starting, as explain_job() does for a job. The
 last rows tell when a worker has last asked for jobs, and how many jobs there are.
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
 

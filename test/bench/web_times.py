@@ -23,14 +23,14 @@ BUSIEST = [
 
 def screens(parent):
     """What each screen asks for at each refresh after the queues and problems, and more seldom."""
-    of_job = "job", "job_reasons", "timeline", "children", "job_log", "dependencies"
+    of_job = "job", "explain_job", "timeline", "children", "job_log", "dependencies"
     return {
         "Overview": (
             [],
             [("flow", {}), ("job_stats", {"per": "name", "period": 3600}), ("workers", {})],
         ),
         "a queue": (
-            [("list_jobs", {"queue": BIG, "state": "ready"}), ("queue_reasons", {"queue": BIG})],
+            [("list_jobs", {"queue": BIG, "state": "ready"}), ("explain_queue", {"queue": BIG})],
             [
                 ("flow", {"queue": BIG}),
                 ("job_stats", {"queue": BIG, "per": "name", "period": 3600}),
@@ -74,7 +74,7 @@ def answers(web, screens):
     yield "list_jobs", {"queue": BIG, "state": "ready", "has": '{"order": 0}'}
     yield "list_jobs", {"queue": BIG, "state": "dead", "error_kind": "no stock: customer ?"}
     yield "waits", {"job_ids": jobs("delayed")}
-    yield "job_reasons", {"job_id": jobs("ready")[0]}
+    yield "explain_job", {"job_id": jobs("ready")[0]}
     yield "timeline", {"job_id": jobs("dead")[0]}
     yield "search", {"word": "customer-77"}
     yield "search", {"word": "nobody"}

@@ -101,7 +101,8 @@ def test_the_report_of_a_death_does_not_run_the_task():
     sql("SELECT jobq.create_queue('doomed', dead_letter_queue => 'celery')")
     result = tasks.mark.apply_async(["doomed"], queue="doomed")
     sql("SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('doomed')")
-    until(lambda: "no handler" in str(jobs(result, "jobq.explain_job(job_id)")))
+    messages = "ARRAY(SELECT message FROM jobq.explain_job(job_id))"
+    until(lambda: "no handler" in str(jobs(result, messages)))
     assert marks("doomed") == []
     jobs(result, "jobq.cancel(job_id)")
 

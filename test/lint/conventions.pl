@@ -364,7 +364,7 @@ sub named_tests
 	}
 }
 
-# jobq-web has a button, or at least a hint, for each function that problems(), job_reasons() and queue_reasons() name.
+# jobq-web has a button, or at least a hint, for each function that problems(), explain_job() and explain_queue() name.
 sub fixes
 {
 	my $fixes = slurp('tools/web/page/fixes.js');
@@ -372,7 +372,7 @@ sub fixes
 	for my $file (glob 'src/monitoring/*.c')
 	{
 		my $source = slurp($file);
-		while ($source =~ /\b(?:reason_fix|advise_group)\(\s*[^,;]+,([^,;]+),/g)
+		while ($source =~ /\breason_fix\(\s*[^,;]+,([^,;]+),/g)
 		{
 			for my $function ($1 =~ /"(\w+)"/g)
 			{

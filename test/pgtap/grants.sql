@@ -139,7 +139,6 @@ INSERT INTO expected VALUES
 	('end_leases', NULL, $$SELECT jobq.end_leases('{q} worker')$$),
 	('schedule_next', 'x', $$SELECT jobq.schedule_next('0 0 1 1 *', n => 1)$$),
 	('job', 'cmr', $$SELECT g FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job(j) g$$),
-	('explain_job', 'cmr', $$SELECT jobq.explain_job(j) FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j$$),
 	('_queue_privileges', 'ecmr', $$SELECT nullif(jobq._queue_privileges({id}), '{}')$$),
 	('_list_errors', 'cmr', $$SELECT e FROM jobq._list_errors('{q}') e$$),
 	('redrive', 'm', $$SELECT jobq.redrive('{q}', error_kind => '{q} error')$$),
@@ -152,8 +151,8 @@ INSERT INTO expected VALUES
 	('list_jobs', 'cmr', $$SELECT j FROM unnest('{ready,delayed,pending,active,dead,finished}'::text[]) s, jobq.list_jobs('{q}', s) j$$),
 	('batch', 'cmr', $$SELECT total FROM jobq.batch({batch})$$),
 	('members', 'cmr', $$SELECT count(*) FROM jobq.members({batch})$$),
-	('job_reasons', 'cmr', $$SELECT r.message FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job_reasons(j) r$$),
-	('queue_reasons', 'cmr', $$SELECT kind FROM jobq.queue_reasons('{q}')$$),
+	('explain_job', 'cmr', $$SELECT r.message FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.explain_job(j) r$$),
+	('explain_queue', 'cmr', $$SELECT kind FROM jobq.explain_queue('{q}')$$),
 	('problems', 'cmr', $$SELECT kind, key, jobs, message FROM jobq.problems('0') WHERE queue = '{q}'$$),
 	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events(queue => '{q}')$$),
 	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events() WHERE queue_name = '{q}'$$),
@@ -335,7 +334,7 @@ SELECT matches(attempt('jobq_grants_e', 'SELECT jobq.enqueue(''garden'', after =
 SELECT is(attempt('jobq_grants_e', 'SELECT jobq.enqueue(''garden'', after => ARRAY[{ready}, {dead}, {done}]) > 0', 'garden'), '(t)', 'one''s own is, with any privilege');
 BEGIN;
 SELECT jobq.enqueue('garden', after => ARRAY(SELECT value::bigint FROM thing WHERE queue = 'secret' AND name IN ('active', 'dead'))) AS waits \gset
-SELECT matches(attempt('jobq_grants_c', 'SELECT jobq.explain_job(' || :waits || ')', 'secret'),
+SELECT matches(attempt('jobq_grants_c', 'SELECT string_agg(message, '' '') FROM jobq.explain_job(' || :waits || ')', 'secret'),
 	'The job is pending: it waits for 2 other jobs.\sJob # is in a queue that you may not read.\sJob # is in a queue that you may not read."', 'only its number is told');
 ROLLBACK;
 

@@ -8,6 +8,10 @@ SELECT * FROM no_plan();
 CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(attname || ' ' || format_type(atttypid, NULL), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
 $$;
+-- The rows of explain_job() as the lines of a text. A function that helps follows its sentence in brackets.
+CREATE FUNCTION pg_temp.explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $$
+	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality) FROM jobq.explain_job(job_id) WITH ORDINALITY
+$$;
 SELECT is(pg_temp.columns('jobq.queues'), 'queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, '
 	'enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, '
 	'expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, '
@@ -67,19 +71,19 @@ SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attemp
 		started, finished, payload, headers, result, created <= clock_timestamp() FROM jobq.jobs WHERE job_id = %s', :ready),
 	$$VALUES ('v_ready' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, NULL::text, 0, 3, NULL::timestamptz, NULL::timestamptz, NULL::text, NULL::jsonb, NULL::text,
 		NULL::timestamptz, NULL::timestamptz, '{"n": 1}'::jsonb, '{"trace": "x"}'::jsonb, NULL::jsonb, true)$$, 'a ready job');
-SELECT matches(jobq.explain_job(:ready), '^The job is ready and waits for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$', 'explained');
+SELECT matches(pg_temp.explanation(:ready), '^The job is ready and waits for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$', 'explained');
 SELECT jobq.pause_queue('v_ready') \g /dev/null
-SELECT matches(jobq.explain_job(:ready), '\nQueue "v_ready" was paused by [^\n]+ at [^\n]+. Call resume_queue\(\) to continue.\n', 'explained when paused');
+SELECT matches(pg_temp.explanation(:ready), '\nQueue "v_ready" was paused by [^\n]+ at [^\n]+. \[resume_queue\]\n', 'explained when paused');
 SELECT is((SELECT paused FROM jobq.queues WHERE queue = 'v_ready'), true, 'queues shows the pause');
 SELECT jobq.resume_queue('v_ready') \g /dev/null
 BEGIN;
 UPDATE jobq.identity SET db_oid = 0;
-SELECT jobq.explain_job(:ready) AS copied \gset
+SELECT pg_temp.explanation(:ready) AS copied \gset
 ROLLBACK;
-SELECT matches(:'copied'::text, '\nNo job runs in this database, because it is a copy. Call adopt\(\) ', 'explained in a copy');
+SELECT matches(:'copied'::text, '\nNo job runs in this database, because it is a copy. \[adopt\]\n', 'explained in a copy');
 BEGIN;
 SELECT jobq.enqueue('v_ready') AS own \gset
-SELECT state AS own_state, jobq.explain_job(job_id) AS own_reason FROM jobq.jobs WHERE job_id = :own \gset
+SELECT state AS own_state, pg_temp.explanation(job_id) AS own_reason FROM jobq.jobs WHERE job_id = :own \gset
 ROLLBACK;
 SELECT is(:'own_state'::text, 'ready', 'a transaction sees its own job');
 SELECT is((SELECT count(*) FROM jobq.jobs WHERE job_id = :own), 0::bigint, 'which is gone with it');
@@ -90,7 +94,7 @@ SELECT token FROM jobq.dequeue('v_returned') \gset
 SELECT jobq.fail(:returned, :token, 'no route', retry_in => '0') \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, last_error, started FROM jobq.jobs WHERE job_id = %s', :returned),
 	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$, 'a returned job');
-SELECT matches(jobq.explain_job(:returned), '^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explained');
+SELECT matches(pg_temp.explanation(:returned), '^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explained');
 SELECT is((SELECT failures #- '{0,at}' #- '{0,started}' #- '{0,worker}' FROM jobq.job(:returned)), '[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
 SELECT ok((SELECT (failures #>> '{0,at}')::timestamptz BETWEEN created AND clock_timestamp() FROM jobq.job(:returned)), 'and when');
 
@@ -98,13 +102,13 @@ SELECT ok((SELECT (failures #>> '{0,at}')::timestamptz BETWEEN created AND clock
 SELECT jobq.enqueue('v_delayed', delay => '3 hours') AS delayed \gset
 SELECT results_eq(format('SELECT state, attempt, run_at > now() + interval ''2 hours'' FROM jobq.jobs WHERE job_id = %s', :delayed),
 	$$VALUES ('delayed', 0, true)$$, 'a delayed job');
-SELECT matches(jobq.explain_job(:delayed), '^The job is delayed until [^\n]+.\nIt has not started yet.$', 'explained');
+SELECT matches(pg_temp.explanation(:delayed), '^The job is delayed until [^\n]+.\nIt has not started yet.$', 'explained');
 SELECT jobq.enqueue('v_retry') AS retry \gset
 SELECT token FROM jobq.dequeue('v_retry') \gset
 SELECT jobq.fail(:retry, :token, 'timeout') \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, last_error, run_at > now() + interval ''50 minutes'' FROM jobq.jobs WHERE job_id = %s', :retry),
 	$$VALUES ('delayed', 1, 'timeout', true)$$, 'a job that waits out its backoff');
-SELECT matches(jobq.explain_job(:retry), '^The job is delayed until [^\n]+.\nIt has used 1 of 3 attempts.\nLast error: timeout$', 'explained');
+SELECT matches(pg_temp.explanation(:retry), '^The job is delayed until [^\n]+.\nIt has used 1 of 3 attempts.\nLast error: timeout$', 'explained');
 
 -- pending: what a job waits for, how that stands, and what becomes of it
 CREATE FUNCTION pg_temp.waits(id bigint) RETURNS text LANGUAGE sql AS $$
@@ -149,12 +153,12 @@ SELECT jobq.progress(:active, :token, '{"percent": 40}') \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, worker, progress, started IS NOT NULL, lease_until > now() + interval ''50 minutes'', finished
 	FROM jobq.jobs WHERE job_id = %s', :active),
 	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$, 'an active job');
-SELECT matches(jobq.explain_job(:active), '^The job is active: worker "w1" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'explained');
+SELECT matches(pg_temp.explanation(:active), '^The job is active: worker "w1" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'explained');
 SELECT ok((SELECT deadline = started + interval '2 hours' FROM jobq.job(:active)), 'job() tells its deadline');
 SELECT jobq.cancel(:active) \g /dev/null
-SELECT matches(jobq.explain_job(:active), '\nThe job will be cancelled when this attempt ends, unless the worker completes it.$', 'explained when somebody wants it to end');
+SELECT matches(pg_temp.explanation(:active), '\nThe job will be cancelled when this attempt ends, unless the worker completes it.$', 'explained when somebody wants it to end');
 SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_id) AS tokens FROM jobq.dequeue('v_active', 3) \gset
-SELECT matches(jobq.explain_job((:'batch'::bigint[])[2]), ': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$', 'explained without a name');
+SELECT matches(pg_temp.explanation((:'batch'::bigint[])[2]), ': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$', 'explained without a name');
 SELECT results_eq($$SELECT worker, leases, jobs, oldest_started < clock_timestamp(), lease_until > now(), expired FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
 	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$, 'workers');
 SELECT ok(bool_and(last_heartbeat = oldest_started), 'their last heartbeat is when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
@@ -175,7 +179,7 @@ SELECT is((SELECT count(*) FROM jobq.complete_many(:'batch'::bigint[], :'tokens'
 SELECT is((SELECT count(*) FROM jobq.workers WHERE worker IS NULL AND queue = 'v_active'), 0::bigint, 'a lease without a live job is none');
 BEGIN;
 UPDATE jobq.lease SET lease_until = now() - interval '1 hour' WHERE token = :token;
-SELECT expired, jobq.explain_job(:active) AS late FROM jobq.workers WHERE worker = 'w1' \gset
+SELECT expired, pg_temp.explanation(:active) AS late FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
 SELECT is(:expired, 1, 'workers shows leases past their end');
 SELECT matches(:'late'::text, '\nIts lease expired at [^\n]+. The attempt ends unless the worker finishes it soon.', 'explained when the lease is over');
@@ -186,13 +190,13 @@ SELECT token FROM jobq.dequeue('v_done', worker => 'w2') \gset
 SELECT jobq.complete(:done, :token, '{"sum": 3}') \g /dev/null
 SELECT results_eq(format('SELECT queue, state, name, attempt, worker, result, started <= finished, lease_until FROM jobq.jobs WHERE job_id = %s', :done),
 	$$VALUES ('v_done' COLLATE "C", 'completed', 'sum' COLLATE "C", 1, 'w2', '{"sum": 3}'::jsonb, true, NULL::timestamptz)$$, 'a completed job');
-SELECT matches(jobq.explain_job(:done), '^The job was completed at [^\n]+ in attempt 1 of 3.$', 'explained');
+SELECT matches(pg_temp.explanation(:done), '^The job was completed at [^\n]+ in attempt 1 of 3.$', 'explained');
 SELECT is((SELECT failures FROM jobq.job(:done)), '[]', 'it has no failures');
 SELECT jobq.enqueue('v_done', delay => '1 day') AS cancelled \gset
 SELECT jobq.cancel(:cancelled) \g /dev/null
 SELECT results_eq(format('SELECT state, attempt, finished IS NOT NULL FROM jobq.jobs WHERE job_id = %s', :cancelled),
 	$$VALUES ('cancelled', 0, true)$$, 'a cancelled job');
-SELECT matches(jobq.explain_job(:cancelled), '^The job was cancelled at [^\n]+.$', 'explained');
+SELECT matches(pg_temp.explanation(:cancelled), '^The job was cancelled at [^\n]+.$', 'explained');
 
 -- dead
 SELECT jobq.enqueue('v_dead', '{"n": 9}', max_attempts => 2, priority => 3, headers => '{"a": 1}') AS dead \gset
@@ -202,7 +206,7 @@ SELECT token FROM jobq.dequeue('v_dead') \gset
 SELECT jobq.fail(:dead, :token, 'second') \g /dev/null
 SELECT results_eq(format('SELECT queue, state, attempt, max_attempts, last_error, finished IS NOT NULL, payload FROM jobq.jobs WHERE job_id = %s', :dead),
 	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$, 'a dead job');
-SELECT matches(jobq.explain_job(:dead), '^The job died at [^\n]+ in attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\nCall redrive\(\) to run the job again.$', 'explained');
+SELECT matches(pg_temp.explanation(:dead), '^The job died at [^\n]+ in attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\nCall redrive\(\) to run the job again. \[redrive\]$', 'explained');
 SELECT results_eq(format('SELECT queue, reason, last_error, attempt, max_attempts, priority, payload, headers, created <= died,
 		jsonb_path_query_array(failures, ''$[*].error''), jsonb_path_query_array(failures, ''$[*].attempt'') FROM jobq.dead_letters WHERE job_id = %s', :dead),
 	$$VALUES ('v_dead' COLLATE "C", 'max_attempts', 'second', 2, 2, 3, '{"n": 9}'::jsonb, '{"a": 1}'::jsonb, true, '["first", "second"]'::jsonb, '[1, 2]'::jsonb)$$,
@@ -222,7 +226,7 @@ SELECT is(pg_temp.groups('a'), 'IDLE 0', 'but when it has settings');
 BEGIN;
 SELECT jobq.enqueue('v_group', '{"n": 1}', name => 'mail', priority => 7, group_key => 'a') AS a \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS b \gset
-SELECT state || ' ' || group_key || ' ' || attempt AS joining, jobq.explain_job(job_id) AS joining_reason FROM jobq.jobs WHERE job_id = :a \gset
+SELECT state || ' ' || group_key || ' ' || attempt AS joining, pg_temp.explanation(job_id) AS joining_reason FROM jobq.jobs WHERE job_id = :a \gset
 SELECT count(*) AS n FROM jobq.job(:b) \gset joining_
 COMMIT;
 SELECT is(:'joining'::text, 'ready a 0', 'a transaction sees its own grouped job');
@@ -232,13 +236,13 @@ SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attemp
 	FROM jobq.jobs WHERE job_id = %s', :a), $$VALUES ('v_group' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, 'a' COLLATE "C", 0, 3, NULL::timestamptz, NULL::text, NULL::text, '{"n": 1}'::jsonb, true)$$,
 	'a job in line');
 SELECT is(pg_temp.groups('a'), 'READY 2', 'a ready group');
-SELECT is(jobq.explain_job(:a), E'The job is ready and waits for a worker.\nJobs in queue "v_group": 2 ready, 0 active.', 'its first job explained');
-SELECT is(jobq.explain_job(:b), format(E'The job is ready and waits for its turn in group "a".\nJob %s comes before this one in group "a".\nJobs in queue "v_group": 2 ready, 0 active.', :a),
+SELECT is(pg_temp.explanation(:a), E'The job is ready and waits for a worker.\nJobs in queue "v_group": 2 ready, 0 active.', 'its first job explained');
+SELECT is(pg_temp.explanation(:b), format(E'The job is ready and waits for its turn in group "a".\nJob %s comes before this one in group "a".\nJobs in queue "v_group": 2 ready, 0 active.', :a),
 	'its second job explained');
 SELECT jobq.enqueue('v_group', priority => 7, group_key => 'other') AS other \gset
-SELECT matches(jobq.explain_job(:other), '^The job is ready and waits for a worker.\n1 group comes before group "other".\nJobs', 'another group explained');
+SELECT matches(pg_temp.explanation(:other), '^The job is ready and waits for a worker.\n1 group comes before group "other".\nJobs', 'another group explained');
 SELECT jobq.enqueue('v_group', priority => 5, group_key => 'other', delay => '2 hours') AS later \gset
-SELECT matches(jobq.explain_job(:later), '^The job is delayed until [^\n]+\nIt has not started yet.\nThis job joins group "other" when it becomes ready.$', 'a delayed job of a group explained');
+SELECT matches(pg_temp.explanation(:later), '^The job is delayed until [^\n]+\nIt has not started yet.\nThis job joins group "other" when it becomes ready.$', 'a delayed job of a group explained');
 SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later), 'delayed other', 'and shown');
 
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
@@ -246,14 +250,14 @@ SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
 SELECT is(pg_temp.groups('a'), 'LEASED 3 w3 token leased', 'a leased group');
 SELECT ok(last_heartbeat = oldest_started, 'the last heartbeat of its worker is when it took the group') FROM jobq.workers WHERE worker = 'w3';
 SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:a, :b, :c)), '{active 1,active 1,ready 0}', 'its jobs');
-SELECT matches(jobq.explain_job(:a), '^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'the first one explained');
-SELECT matches(jobq.explain_job(:b), format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a), 'the second of its batch explained');
-SELECT is(jobq.explain_job(:c), format(E'The job is ready and waits for its turn in group "a".\nJob %s comes before this one in group "a".\n'
+SELECT matches(pg_temp.explanation(:a), '^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'the first one explained');
+SELECT matches(pg_temp.explanation(:b), format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a), 'the second of its batch explained');
+SELECT is(pg_temp.explanation(:c), format(E'The job is ready and waits for its turn in group "a".\nJob %s comes before this one in group "a".\n'
 	'Group "a" is leased to worker "w3" (token %s).\nJobs in queue "v_group": 2 ready, 2 active.', :b, :token), 'the one in line explained');
 SELECT results_eq($$SELECT worker, leases, jobs, draining FROM jobq.workers WHERE queue = 'v_group'$$, $$VALUES ('w3', 1::bigint, 2::bigint, 0::bigint)$$, 'workers count it');
 BEGIN;
 SELECT jobq.drain_worker('w3') AS left \gset
-SELECT pg_temp.groups('a') AS migrating, draining, jobq.explain_job(:a) AS active_reason, jobq.explain_job(:c) AS ready_reason
+SELECT pg_temp.groups('a') AS migrating, draining, pg_temp.explanation(:a) AS active_reason, pg_temp.explanation(:c) AS ready_reason
 	FROM jobq.workers WHERE worker = 'w3' \gset
 ROLLBACK;
 SELECT is(:'migrating'::text, 'MIGRATING 3 w3 token leased', 'a group that is handed over');
@@ -262,13 +266,13 @@ SELECT matches(:'active_reason'::text, '\nThe worker must give up group "a".$', 
 SELECT matches(:'ready_reason'::text, '\nGroup "a" is leased to worker "w3" \(token \d+\), which must give it up.\n', 'also to who is in line');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'LEASED 3 w3 token leased paused', 'a leased group that is to stop');
-SELECT matches(jobq.explain_job(:c), '\nGroup "a" is leased to worker "w3" [^\n]+\nGroup "a" was paused by [^\n]+. Call resume_group\(\) to continue.\n', 'explained');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is leased to worker "w3" [^\n]+\nGroup "a" was paused by [^\n]+. \[resume_group\]\n', 'explained');
 SELECT jobq.complete(:a, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'LEASED 2 w3 token leased paused', 'one of its jobs is done');
-SELECT matches(jobq.explain_job(:b), '\nIts lease ends at [^\n]+$', 'the next one is behind nobody');
+SELECT matches(pg_temp.explanation(:b), '\nIts lease ends at [^\n]+$', 'the next one is behind nobody');
 SELECT jobq.release(:b, :token) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'BLOCKED 2 paused', 'a paused group');
-SELECT matches(jobq.explain_job(:b), '^The job is ready and waits for its turn in group "a".\nGroup "a" was paused by [^\n]+. Call resume_group\(\) to continue.\nJobs', 'explained');
+SELECT matches(pg_temp.explanation(:b), '^The job is ready and waits for its turn in group "a".\nGroup "a" was paused by [^\n]+. \[resume_group\]\nJobs', 'explained');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'READY 2', 'a resumed group');
 
@@ -279,25 +283,25 @@ SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.fail(:b, :token, 'no route') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'WAIT 2 later', 'a group that waits for its first job''s backoff');
 SELECT is((SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.jobs WHERE job_id = :b), 'delayed 1 no route', 'the job waits at its place');
-SELECT matches(jobq.explain_job(:c), format('\nJob %s comes before this one in group "a".\nGroup "a" waits until [^\n]+ for the next attempt of job %s.\nJobs', :b, :b), 'explained');
-SELECT matches(jobq.explain_job(:b), format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\nGroup "a" waits until [^\n]+ for the next attempt of job %s.', :b), 'also to the first');
+SELECT matches(pg_temp.explanation(:c), format('\nJob %s comes before this one in group "a".\nGroup "a" waits until [^\n]+ for the next attempt of job %s.\nJobs', :b, :b), 'explained');
+SELECT matches(pg_temp.explanation(:b), format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\nGroup "a" waits until [^\n]+ for the next attempt of job %s.', :b), 'also to the first');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.release(:b, :token, '1 hour') \g /dev/null
-SELECT matches(jobq.explain_job(:c), '\nGroup "a" waits until [^\n]+\nJobs', 'released with a delay');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" waits until [^\n]+\nJobs', 'released with a delay');
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT is(jobq.fail(:b, :token, 'lost', retry => false), 'blocked', 'the first job is dead');
 SELECT is(pg_temp.groups('a'), format('BLOCKED 1 dead job %s: rejected', :b), 'a blocked group');
-SELECT is(jobq.explain_job(:c), format(E'The job is ready and waits for its turn in group "a".\nGroup "a" is blocked, because job %s is dead. Call unblock_group() to continue.\n'
+SELECT is(pg_temp.explanation(:c), format(E'The job is ready and waits for its turn in group "a".\nGroup "a" is blocked, because job %s is dead. [unblock_group]\n'
 	'Jobs in queue "v_group": 1 ready, 0 active.', :b), 'explained');
-SELECT matches(jobq.explain_job(:b), '^The job died at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again.\nThe job blocks group "a". Call unblock_group\(\) to continue the group.$', 'the dead job explained');
+SELECT matches(pg_temp.explanation(:b), '^The job died at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. \[redrive\]\nThe job blocks group "a". \[unblock_group\]$', 'the dead job explained');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
 SELECT is(pg_temp.groups('a'), format('BLOCKED 1 dead job %s: rejected; paused', :b), 'paused too');
-SELECT matches(jobq.explain_job(:c), '\nGroup "a" is blocked, [^\n]+\nGroup "a" was paused by ', 'explained');
+SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked, [^\n]+\nGroup "a" was paused by ', 'explained');
 SELECT jobq.unblock_group('v_group', 'a', 'skip') \g /dev/null
 SELECT is(pg_temp.groups('a'), 'BLOCKED 1 paused', 'and still when it is unblocked');
-SELECT matches(jobq.explain_job(:b), '\nCall redrive\(\) to run the job again.$', 'the dead job blocks nobody any more');
+SELECT matches(pg_temp.explanation(:b), '\nCall redrive\(\) to run the job again. \[redrive\]$', 'the dead job blocks nobody any more');
 SELECT jobq.cancel(:c) \g /dev/null
 SELECT is(pg_temp.groups('a'), 'IDLE 0 paused', 'an idle group that is paused');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
@@ -309,20 +313,20 @@ SELECT jobq.enqueue('v_group', group_key => 'slow') AS second \gset
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.complete(:first, :token) \g /dev/null
 SELECT is(pg_temp.groups('slow'), 'WAIT 1 later', 'a group that waits for its rate');
-SELECT matches(jobq.explain_job(:second), '^The job is ready and waits for its turn in group "slow".\nGroup "slow" has reached its rate limit and waits until [^\n]+\nJobs', 'explained');
+SELECT matches(pg_temp.explanation(:second), '^The job is ready and waits for its turn in group "slow".\nGroup "slow" has reached its rate limit and waits until [^\n]+\nJobs', 'explained');
 
 -- a big group
 SELECT jobq.alter_queue('v_bulk', isolate_above => 2) \g /dev/null
 SELECT array_agg(job_id) AS big FROM jobq.enqueue_many('v_bulk', '[1, 2, 3]', group_keys => '{big,big,big}') \gset
-SELECT matches(jobq.explain_job((:'big'::bigint[])[1]), '^The job is ready and waits for a worker.\nGroup "big" has more jobs than isolate_above. Others usually come first.\nJobs',
+SELECT matches(pg_temp.explanation((:'big'::bigint[])[1]), '^The job is ready and waits for a worker.\nGroup "big" has more jobs than isolate_above. Others usually come first.\nJobs',
 	'a big group explained');
 SELECT ok((SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_bulk'), 'age of the oldest job when groups are ready');
 
 -- unknown
 SELECT is_empty('SELECT * FROM jobq.job(1)', 'job() of an unknown job');
 SELECT is_empty('SELECT * FROM jobq.job(NULL)', 'job() of NULL');
-SELECT is(jobq.explain_job(1), 'Job 1 is unknown. It never existed, it was deleted, or you may not read it.', 'explain_job() of an unknown job');
-SELECT is(jobq.explain_job(NULL), NULL, 'explain_job() of NULL');
+SELECT is(pg_temp.explanation(1), 'Job 1 is unknown. It never existed, it was deleted, or you may not read it.', 'explain_job() of an unknown job');
+SELECT is(pg_temp.explanation(NULL), NULL, 'explain_job() of NULL');
 
 -- jobs and job() agree
 SELECT is_empty($$SELECT j.job_id FROM jobq.jobs j CROSS JOIN LATERAL jobq.job(j.job_id) f

@@ -65,7 +65,7 @@ check_jobs()
 	check "$name: the job of a killed worker runs again" marked hang 'hang-1 hang-2'
 	check "$name: the report of a death does not run the job" becomes "SELECT count(*) > 0
 		FROM jobq.jobs j, jobq.explain_job(j.job_id) e
-		WHERE j.queue = 'graveyard' AND e::text ~ 'no handler for jobs named'"
+		WHERE j.queue = 'graveyard' AND e.message ~ 'no handler for jobs named'"
 	jobq_sql "SELECT jobq.redrive('default')" >/dev/null
 	check "$name: a redriven job runs" becomes \
 		"SELECT count(*) = 2 FROM jobq.jobs WHERE queue = 'graveyard'"

@@ -18,7 +18,7 @@ COLUMNS = {
 Row = namedtuple("Row", COLUMNS)
 SELECT = f"SELECT {', '.join(COLUMNS.values())}"
 
-# The kinds of job_reasons() that can name each obstacle of the model.
+# The kinds of explain_job() that can name each obstacle of the model.
 REASONS = {
     "pause": {"queue_paused", "group_paused"},
     "cool-down": {"cool_down", "group_cool_down"},
@@ -155,11 +155,11 @@ def check_members(server, model):
 def check_reasons(server, model):
     obstacles = {found[1]: job for job in model.having("ready") if (found := model.obstacle(job))}
     for why, job in obstacles.items():
-        rows = server.query("SELECT kind FROM jobq.job_reasons($1)", server.values[job.id])
+        rows = server.query("SELECT kind FROM jobq.explain_job($1)", server.values[job.id])
         kinds = {kind for (kind,) in rows}
         # A job can have several obstacles, and one is enough.
         named = kinds & set().union(*REASONS.values())
-        require(named, 23, f"job_reasons() of {job.id} has {kinds}, and not the {why}")
+        require(named, 23, f"explain_job() of {job.id} has {kinds}, and not the {why}")
 
 
 def read_problems(server):

@@ -86,7 +86,7 @@ step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups$$); }
 step searched  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.delayed WHERE attempt > 200)$$); }
 step parked    { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.blocked_group)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
-step why       { SELECT r.message FROM jobq.job j, jobq.job_reasons(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
+step why       { SELECT r.message FROM jobq.job j, jobq.explain_job(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
 step groups    { SELECT group_key, state, jobs, priority FROM jobq.groups ORDER BY 1; }
 step line      { SELECT string_agg(payload #>> ARRAY[]::text[], ' ' ORDER BY group_key, group_seq) FROM jobq.jobs WHERE state = 'ready'; }
 step verify    { SELECT * FROM jobq.verify(); }

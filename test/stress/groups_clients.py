@@ -551,7 +551,7 @@ class GroupAdmin(Admin):
                 elif x < 0.95:
                     self.alter_job(jobs[0], r.choice((None, 0.2, 1.0)), r.choice((1, 1000, 2000)))
                 else:
-                    self.execute("SELECT jobq.explain_job(%s)", (jobs[0],))
+                    self.execute("SELECT * FROM jobq.explain_job(%s)", (jobs[0],))
         except Refused as e:
             self.rollback_if_open()
             if e.state not in ("42704", "55000") and not (

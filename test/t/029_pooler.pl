@@ -105,7 +105,7 @@ is(any()->query("SELECT jobq.alter_job($job, priority => 5)"), '', 'alter_job');
 is(any()->query("SELECT jobq.run_now(ARRAY[$job])"), '1', 'run_now');
 is(any()->query("SELECT jobq.cancel($job)"), 'cancelled', 'cancel');
 is(any()->query("SELECT state FROM jobq.job($job)"), 'cancelled', 'job');
-like(any()->query("SELECT jobq.explain_job($job)"), qr/^The job was cancelled/, 'explain_job');
+like(any()->query("SELECT message FROM jobq.explain_job($job)"), qr/^The job was cancelled/, 'explain_job');
 is(any()->query("SELECT jobq.delete_jobs(ARRAY[$job])"), '1', 'delete_jobs');
 is(any()->query("SELECT count(*) > 0 FROM jobq.$_"), 't', "view $_") for qw(queues jobs);
 any()->query("SELECT count(*) FROM jobq.$_") for qw(workers dead_letters);

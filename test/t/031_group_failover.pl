@@ -403,7 +403,7 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 			my $query = "SELECT row_to_json(v) FROM (SELECT * FROM jobq.$view ORDER BY 1, 2) v";
 			is($standby->safe_psql('postgres', $query), sql($query), "round $round: view $view on the standby");
 		}
-		like($standby->safe_psql('postgres', "SELECT jobq.explain_job($held)"), qr/holder/, "round $round: explain_job on the standby");
+		like($standby->safe_psql('postgres', "SELECT message FROM jobq.explain_job($held)"), qr/holder/, "round $round: explain_job on the standby");
 		verify_ok($standby, "round $round: verify on the standby");
 		for my $call (q{enqueue('f', group_key => 'a')}, q{pause_group('f', 'a')}, q{resume_group('f', 'a')}, q{unblock_group('f', 'a')}, q{alter_group('f', 'a', weight => 2)},
 			q{drain_worker('holder')})

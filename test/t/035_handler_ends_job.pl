@@ -149,7 +149,7 @@ subtest 'shares' => sub {
 	sleeping(3);
 	is(outcome(enqueue('brief', 'SELECT true', q{, timeout => '1 min'})), 'completed 1 true', 'a short job does not wait for long ones');
 	my $waiting = sql(q{SELECT job_id FROM jobq.jobs WHERE queue = 'run' AND state = 'ready' LIMIT 1});
-	like(sql("SELECT jobq.explain_job($waiting)"), qr/^Queue "run" leaves the last free executor to queues that have none\.$/m, 'explain_job() says so');
+	like(sql("SELECT message FROM jobq.explain_job($waiting)"), qr/^Queue "run" leaves the last free executor to queues that have none\.$/m, 'explain_job() says so');
 
 	# Another database gets a process, too.
 	enqueue('self_end', 'SELECT pg_sleep(60)');
@@ -172,7 +172,7 @@ subtest 'no worker slot' => sub {
 	sql(q{CREATE FUNCTION ok(p jsonb) RETURNS boolean LANGUAGE sql AS 'SELECT true';
 		SELECT jobq.create_queue('q'); SELECT jobq.set_handler('q', 'ok')});
 	my $id = sql(q{SELECT jobq.enqueue('q')});
-	becomes("SELECT jobq.explain_job($id) LIKE '%No executor can start, because the server has no free background worker slot. Raise max_worker_processes.%'", 'explain_job() names the cause');
+	becomes("SELECT count(*) = 1 FROM jobq.explain_job($id) WHERE message LIKE '%No executor can start, because the server has no free background worker slot. Raise max_worker_processes.%'", 'explain_job() names the cause');
 	is(sql('SELECT executors_free FROM jobq.database_metrics()'), '0', 'and the metrics show that none can start');
 	verify_ok($node);
 	$node->stop;

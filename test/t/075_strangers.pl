@@ -16,10 +16,10 @@ my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handl
   _reported_workers ack alter_group alter_job alter_queue assert_lease await batch biggest_groups
   _can_create_queue cancel clock close_batch complete complete_and_dequeue complete_many cool_down
   dead_letters delete_jobs dependencies dequeue dequeue_any drop_handler drop_queue end_leases enqueue enqueue_many
-  _error_kind events explain_job extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
-  job_log job_reasons _job_stats jobs _list_errors _list_groups list_jobs log members nack once once_done
+  _error_kind events explain_job explain_queue extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
+  job_log _job_stats jobs _list_errors _list_groups list_jobs log members nack once once_done
   open_batch pause_group pause_queue pause_schedule problems progress purge_queue _queue_flow queue_metrics
-  queue_reasons queues redrive release release_many rename_queue report_worker rerun
+  queues redrive release release_many rename_queue report_worker rerun
   resume_group resume_queue resume_schedule revoke_queue run_now run_schedule schedule schedule_next schedule_runs
   schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
   unblock_group unschedule wait wait_any wait_idle wait_job workers);
@@ -170,10 +170,10 @@ for my $role (sort keys %answers)
 		'', "$role: no content comes out");
 }
 like($answers{reader}{$_}, qr/MARK-/, "a reader gets content from $_")
-  for qw(job jobs job_log _timeline explain_job job_reasons members list_jobs _list_groups _list_errors _search
+  for qw(job jobs job_log _timeline explain_job members list_jobs _list_groups _list_errors _search
   _job_stats events problems wait_job steps signals dependencies dead_letters groups handlers schedules);
 like($answers{monitor}{$_}, qr/\bq\b/, "pg_monitor sees the queue in $_")
-  for qw(queues workers metrics queue_metrics _queue_flow queue_reasons);
+  for qw(queues workers metrics queue_metrics _queue_flow explain_queue);
 like($answers{monitor}{problems}, qr/^\($_,q,/m, "pg_monitor sees the problem $_")
   for qw(no_handler group_blocked dead_jobs group_paused group_cool_down);
 

@@ -38,7 +38,7 @@ sub crash
 # While the shards are away, a job loses none of its attempts, even if it has only one.
 $far->stop('fast');
 my $single = sql(q{SELECT jobq.enqueue('orders/2', '"single"', max_attempts => 1)});
-becomes("SELECT jobq.explain_job($single) LIKE '%does not%' OR jobq.explain_job($single) LIKE '%connect%'",
+becomes("SELECT bool_or(message LIKE '%does not%' OR message LIKE '%connect%') FROM jobq.explain_job($single)",
 	'explain_job tells why the job is still here', node => $app);
 $far->start;
 becomes("SELECT state = 'completed' FROM jobq.job($single)", 'a job with one attempt arrives', node => $app);

@@ -126,15 +126,15 @@ FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
 		FROM unnest(ARRAY[j.payload, j.headers, j.result]) WITH ORDINALITY u (v, n)
 		WHERE p.shown) t (texts)
 
---- job_reasons any
+--- explain_job any
 SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text,
 	r.fix_arguments ->> 'queue' AS queue
-FROM jobq.job_reasons(($1::jsonb ->> 'job_id')::bigint) r
+FROM jobq.explain_job(($1::jsonb ->> 'job_id')::bigint) r
 WHERE current_setting('jobq_web.payloads') = 'shown' OR r.kind NOT IN ('last_error', 'returned')
 
---- queue_reasons read
+--- explain_queue read
 SELECT r.kind, r.message, r.fix_function, r.fix_arguments::text
-FROM jobq.queue_reasons($1::jsonb ->> 'queue') r
+FROM jobq.explain_queue($1::jsonb ->> 'queue') r
 WHERE r.kind NOT IN ('counts', 'last_dequeue')
 
 --- timeline any

@@ -46,7 +46,7 @@ const SHOWN_ELSEWHERE = [
 ];
 const CALLS = {
 	job: 'job',
-	reasons: 'job_reasons',
+	reasons: 'explain_job',
 	timeline: 'timeline',
 	children: 'children',
 	log: 'job_log',

@@ -279,7 +279,7 @@ export default {
 		const reads = !lacks(queue, 'reads');
 		const [jobs, reasons, workers, flows, names, groups] = await Promise.all([
 			reads && loadJobs(queue, state || 'ready', valuesOf(query)),
-			lacks(queue, 'watches') ? {} : call('queue_reasons', { queue }),
+			lacks(queue, 'watches') ? {} : call('explain_queue', { queue }),
 			callSeldom('workers', { queue }),
 			loadFlows(queue),
 			reads && loadNames(queue),

@@ -151,9 +151,9 @@ def test_a_user_looks_for_hidden_payloads(web):
     web.sql("SELECT jobq.fail(job_id, token, 'zelda', retry => false) FROM jobq.dequeue('mail')")
     states = "active", "completed", "delayed", "dead"
     asked = [("list_jobs", {"queue": "mail", "state": state}) for state in states]
-    of_a_job = "job", "job_reasons", "timeline", "job_log", "children", "dependencies"
+    of_a_job = "job", "explain_job", "timeline", "job_log", "children", "dependencies"
     asked += [(name, {"job_id": job}) for name in of_a_job for job in jobs]
-    names = "problems", "errors", "groups", "queue_reasons", "workers"
+    names = "problems", "errors", "groups", "explain_queue", "workers"
     asked += [(name, {"queue": "mail"}) for name in names] + [("events", {"after": 0})]
 
     def telling(session):
@@ -161,7 +161,7 @@ def test_a_user_looks_for_hidden_payloads(web):
         assert all(status == 200 for _, (status, _) in answers), answers
         return {name for name, answer in answers if "zelda" in str(answer)}
 
-    shown = {"list_jobs", "job", "job_reasons", "problems", "errors", "events"}
+    shown = {"list_jobs", "job", "explain_job", "problems", "errors", "events"}
     shown |= {"timeline", "job_log", "children"}
     assert telling(web.sign_in("ops")) == shown
     kind = web.sql("SELECT error_kind FROM jobq._list_errors('mail')")[0][0]
