@@ -16,7 +16,7 @@ SELECT count(jobq.cool_down('q', '2 h')) FROM generate_series(1, 100);
 SELECT jobq.cool_down('q', '1 s');
 SELECT pass('90 min'), starts('q'), (SELECT count(*) FROM jobq.cool_down);
 SELECT round(extract(epoch FROM cool_down_until - jobq.clock()) / 600) FROM jobq.queues;
-SELECT round(cool_down_seconds / 600) FROM jobq.queue_metrics();
+SELECT round(value / 600) FROM jobq.metric_values() WHERE name = 'jobq_queue_cool_down_seconds';
 SELECT masked(message), fix_function FROM jobq.explain_job(:job) WHERE kind = 'cool_down';
 SELECT kind, masked(message), fix_function FROM jobq.problems();
 SELECT pass('31 min'), starts('q');

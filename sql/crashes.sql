@@ -267,9 +267,9 @@ DECLARE
 	fewest float8;
 BEGIN
 	FOR n IN 1 .. 5 LOOP
-		before := (SELECT claim_buffers_total FROM jobq.queue_metrics());
+		before := (SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claim_buffers_total');
 		PERFORM jobq.dequeue('q', 100, worker => 'full');
-		fewest := least(fewest, (SELECT claim_buffers_total FROM jobq.queue_metrics()) - before);
+		fewest := least(fewest, (SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claim_buffers_total') - before);
 	END LOOP;
 	RETURN fewest;
 END

@@ -1,4 +1,4 @@
--- What a monitoring system asks for: metrics() as text, the same as columns, and how fast totals grow.
+-- What a monitoring system asks for: metrics() as text, and metric_values() as rows.
 \i sql/include/setup.sql
 
 \set VERBOSITY terse
@@ -11,9 +11,11 @@ CREATE FUNCTION samples() RETURNS TABLE (name text, label text, value numeric) L
 		regexp_match(line, '^([a-z_]+)(?:\{(.*)\})? ([0-9.]+)$') m
 	WHERE line !~ '^#' AND line <> ''
 $$;
+CREATE FUNCTION of_queue(queue text, metric text) RETURNS float8 LANGUAGE sql AS
+	$$SELECT value FROM jobq.metric_values() WHERE queue = $1 AND name = 'jobq_queue_' || $2$$;
 
 SELECT jobq.create_queue('work'), jobq.create_queue('say "hi" \ now'), jobq.create_queue('slow', backoff => 'fixed', backoff_base => '1 h');
-CALL becomes_true('SELECT bool_and(exact = 1) FROM jobq.queue_metrics()');
+CALL becomes_true($$SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'$$);
 
 -- some of everything
 SELECT count(jobq.enqueue('work', to_jsonb(n))) FROM generate_series(1, 6) n;
@@ -46,7 +48,7 @@ SELECT name, value FROM samples() WHERE label IS NULL AND name IN ('jobq_enabled
 	'jobq_queues') ORDER BY name COLLATE "C";
 SELECT value BETWEEN extract(epoch FROM now()) - 86400 AND extract(epoch FROM now()) + 1 AS since FROM samples() WHERE name = 'jobq_totals_start_time_seconds';
 SELECT jobq.stop_handlers();
-SELECT handlers_stopped FROM jobq.database_metrics();
+SELECT * FROM jobq.metric_values() WHERE name = 'jobq_handlers_stopped';
 SELECT jobq.start_handlers();
 
 -- a histogram's buckets are cumulative, the last one is the count, and only first starts are waits
@@ -54,46 +56,41 @@ SELECT label, value FROM samples() WHERE name = 'jobq_queue_run_seconds_bucket' 
 SELECT bool_and(value >= before) AS cumulative FROM (
 	SELECT value, lag(value, 1, 0) OVER (ORDER BY CASE WHEN label ~ 'Inf' THEN 'Infinity' ELSE substring(label FROM 'le="([0-9.]+)"') END::float8) AS before
 	FROM samples() WHERE name = 'jobq_queue_wait_seconds_bucket' AND label ~ '"work"') b;
-SELECT wait_seconds[1:4] AS bounds, wait_seconds_count, run_seconds_count, wait_seconds_sum BETWEEN 0 AND 600 AS waited FROM jobq.queue_metrics() WHERE queue = 'work';
+SELECT array_agg(le) AS bounds FROM jobq.metric_values() WHERE name = 'jobq_queue_wait_seconds_bucket' AND queue = 'work';
+SELECT of_queue('work', 'wait_seconds_count') AS waits, of_queue('work', 'run_seconds_count') AS runs, of_queue('work', 'wait_seconds_sum') BETWEEN 0 AND 600 AS waited;
 SELECT jobq.create_queue('again');
 SELECT jobq.enqueue('again') > 0 AS enqueued;
 SELECT job_id, token FROM jobq.dequeue('again') \gset
 SELECT jobq.nack(:job_id, :token);
 SELECT job_id, token, attempt FROM jobq.dequeue('again') \gset
-SELECT :attempt AS attempt, wait_seconds_count, run_seconds_count FROM jobq.queue_metrics() WHERE queue = 'again';
+SELECT :attempt AS attempt, of_queue('again', 'wait_seconds_count') AS waits, of_queue('again', 'run_seconds_count') AS runs;
 
 -- a wait begins when the job may start: a delayed one has not waited before
 SELECT jobq.create_queue('later');
 SELECT jobq.enqueue('later', run_at => clock_timestamp() + '25 s') > 0 AS enqueued;
 SELECT jobq.test_clock('25 s') \g /dev/null
 SELECT count(*) FROM jobq.dequeue('later', wait => '20 s');
-SELECT wait_seconds_count, wait_seconds_sum < 24 AS not_the_delay FROM jobq.queue_metrics() WHERE queue = 'later';
+SELECT of_queue('later', 'wait_seconds_count') AS waits, of_queue('later', 'wait_seconds_sum') < 24 AS not_the_delay;
 SELECT jobq.test_clock('0') \g /dev/null
 
--- text and columns say the same
-CALL becomes_true('SELECT bool_and(exact = 1) FROM jobq.queue_metrics()');
-SELECT t.name, t.label FROM samples() t
-	JOIN (SELECT q.queue, c.key, c.value FROM jobq.queue_metrics() q, jsonb_each_text(to_jsonb(q) - 'queue') c) c
-		ON t.name = 'jobq_queue_' || c.key AND t.label = format('queue="%s"', replace(replace(c.queue, '\', '\\'), '"', '\"'))
-	WHERE t.value <> c.value::numeric AND t.name !~ '_age_seconds$';
-SELECT count(*) FROM samples() t JOIN (SELECT c.key FROM jobq.database_metrics() d, jsonb_each_text(to_jsonb(d)) c) c ON t.name = 'jobq_' || c.key;
+-- text and rows say the same
+CALL becomes_true($$SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'$$);
+SELECT name, label, t.value, r.value FROM (SELECT name, coalesce(label, '') AS label, value FROM samples()) t
+	FULL JOIN (SELECT name, value, concat('queue="' || replace(replace(queue, '\', '\\'), '"', '\"') || '"',
+		',le="' || CASE le WHEN 'Infinity' THEN '+Inf' ELSE round(le::numeric, 3)::text END || '"') AS label FROM jobq.metric_values()) r USING (name, label)
+	WHERE t.value IS NULL OR r.value IS NULL OR t.value <> r.value::numeric AND name !~ '_age(_|$)';
+SELECT count(*) FROM jobq.metric_values() WHERE queue IS NULL;
 SELECT jobq.metrics() ~ '\n$' AS ends_with_a_line, count(*) AS not_read FROM regexp_split_to_table(jobq.metrics(), '\n') line
 	WHERE line <> '' AND line !~ '^# (HELP|TYPE) ' AND line !~ '^[a-z_]+(\{.*\})? [0-9.]+$';
 SELECT name, count(DISTINCT kind) FROM regexp_matches(jobq.metrics(), '# (HELP|TYPE) ([a-z_]+)', 'g') m(words), LATERAL (SELECT words[2], words[1]) w(name, kind)
 	GROUP BY name HAVING count(*) <> 2;
 
--- rates: none at the first look, then since the look before
-SELECT queue, seconds, completed FROM jobq.queue_rates() WHERE queue = 'work';
-SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(1, 100) n));
-CALL becomes_true('SELECT round((enqueued * seconds)::numeric) = 100 AND completed = 0 AND seconds >= 0.5 FROM jobq.queue_rates() WHERE queue = ''work''');
-CALL becomes_true('SELECT enqueued = 0 FROM jobq.queue_rates() WHERE queue = ''work''');
--- and how long the jobs since then waited and ran
-SELECT wait_seconds, run_seconds FROM jobq.queue_rates() WHERE queue = 'later';
+-- a run lasts from the dequeue to the completion
 SELECT jobq.enqueue('later') > 0 AS enqueued;
 SELECT job_id, token FROM jobq.dequeue('later') \gset
 SELECT pg_sleep(0.02);
 SELECT jobq.complete(:job_id, :token);
-CALL becomes_true('SELECT wait_seconds BETWEEN 0 AND 60 AND run_seconds BETWEEN 0.02 AND 60 FROM jobq.queue_rates() WHERE queue = ''later''');
+SELECT of_queue('later', 'run_seconds_sum') BETWEEN 0.02 AND 60 AS ran;
 
 -- groups that nobody may take
 SELECT queue, group_key, blocked_reason ~ 'dead job' AS dead, head_since <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED' ORDER BY 2;
@@ -103,10 +100,22 @@ CREATE ROLE regress_jobq_watch;
 SET ROLE regress_jobq_watch;
 SELECT jobq.metrics();
 RESET ROLE;
+-- Another role gets the rows of its queues. It gets those of the database if it may call metrics().
+CREATE VIEW seen AS SELECT count(DISTINCT queue) AS queues, count(*) FILTER (WHERE queue IS NULL) AS of_database FROM jobq.metric_values();
+GRANT SELECT ON seen TO PUBLIC;
+SELECT jobq.grant_queue('slow', 'regress_jobq_watch', '{enqueue}');
+SET ROLE regress_jobq_watch;
+TABLE seen;
+RESET ROLE;
+GRANT EXECUTE ON FUNCTION jobq.metrics TO regress_jobq_watch;
+SET ROLE regress_jobq_watch;
+TABLE seen;
+RESET ROLE;
+SELECT jobq.revoke_queue('slow', 'regress_jobq_watch', '{enqueue}');
+DROP OWNED BY regress_jobq_watch;
 GRANT pg_monitor TO regress_jobq_watch;
 SET ROLE regress_jobq_watch;
-SELECT jobq.metrics() LIKE '# HELP jobq_enabled %' AS watched, (SELECT count(*) FROM jobq.queue_metrics()) AS queues,
-	(SELECT count(*) FROM jobq.queue_rates()) AS rates, (SELECT queues FROM jobq.database_metrics());
+SELECT jobq.metrics() LIKE '# HELP jobq_enabled %' AS watched, seen.*, value AS jobq_queues FROM seen, jobq.metric_values() WHERE name = 'jobq_queues';
 RESET ROLE;
 DROP ROLE regress_jobq_watch;
 

@@ -4,7 +4,7 @@
 \pset format unaligned
 CREATE VIEW hours AS
 SELECT round(extract(epoch FROM oldest_ready_age) / 3600) AS age,
-	(SELECT round(oldest_ready_age_seconds / 3600) FROM jobq.queue_metrics()) AS metric,
+	(SELECT round(value / 3600) FROM jobq.metric_values() WHERE name = 'jobq_queue_oldest_ready_age_seconds') AS metric,
 	(SELECT string_agg(concat_ws(' ', kind, key), ', ') FROM jobq.problems()) AS problems
 FROM jobq.queues;
 SELECT jobq.create_queue('q', lease => '1 day');

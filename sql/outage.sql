@@ -41,7 +41,7 @@ SELECT pass('5 min');
 TABLE shown;
 SELECT pass('10 min');
 TABLE shown;
-SELECT queue, floor(oldest_active_age_seconds / 300) * 5 AS minutes FROM jobq.queue_metrics() ORDER BY 1;
+SELECT queue, floor(value / 300) * 5 AS minutes FROM jobq.metric_values() WHERE name = 'jobq_queue_oldest_active_age_seconds' ORDER BY 1;
 SELECT jobq.end_leases(fix_arguments ->> 'worker', fix_arguments ->> 'queue') FROM jobq.problems();
 SELECT starts('mail');
 

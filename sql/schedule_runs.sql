@@ -15,8 +15,8 @@ END
 $$;
 CREATE VIEW live AS SELECT count(*) FROM jobq.jobs WHERE finished IS NULL;
 CREATE VIEW behind AS
-SELECT (SELECT string_agg(kind, ' ') FROM jobq.problems() WHERE key = 's'), schedules_behind
-FROM jobq.database_metrics();
+SELECT (SELECT string_agg(kind, ' ') FROM jobq.problems() WHERE key = 's'), value AS schedules_behind
+FROM jobq.metric_values() WHERE name = 'jobq_schedules_behind';
 
 -- What the application declares does not undo what an operator has switched.
 SELECT jobq.schedule('s', '@hourly', 'q') > now();

@@ -25,7 +25,9 @@ SELECT suspended('timed', '1 h');
 SELECT v.payload, v.state, v.run_at IS NOT NULL AS run_at, (j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
 	FROM jobq.jobs v, jobq.job(v.job_id) j ORDER BY v.job_id;
 SELECT listed('suspended') AS suspended, listed('delayed') AS delayed, listed('ready') AS ready;
-SELECT ready, delayed, suspended FROM jobq.queues UNION ALL SELECT ready, delayed, suspended FROM jobq.queue_metrics();
+SELECT ready, delayed, suspended FROM jobq.queues UNION ALL
+SELECT sum(value) FILTER (WHERE name = 'jobq_queue_ready'), sum(value) FILTER (WHERE name = 'jobq_queue_delayed'),
+	sum(value) FILTER (WHERE name = 'jobq_queue_suspended') FROM jobq.metric_values();
 SELECT event, group_key, delay IS NOT NULL AS delay FROM jobq.events();
 SELECT id('plain') AS plain, id('first') AS first \gset
 CALL jobq.wait_job(:plain, '0');

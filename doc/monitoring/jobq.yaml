@@ -3,9 +3,21 @@
 #	ARGS="--extend.query-path=/etc/prometheus/jobq.yaml"
 #	DATA_SOURCE_NAME="user=prometheus host=/run/postgresql dbname=mydb"
 #
-# The role needs pg_monitor. The names are those of SELECT jobq.metrics().
+# The role needs pg_monitor. The names are those of SELECT jobq.metrics(). The exporter needs a
+# column for each metric, so the queries turn the rows of metric_values() into columns. They set
+# their search_path, because the owner of the database can set that of its sessions.
 jobq:
-  query: "SELECT * FROM jobq.database_metrics(), jobq.outbox_metrics()"
+  query: |
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    SELECT r.*
+    FROM (SELECT jsonb_object_agg(replace(name, 'jobq_', ''), value) AS numbers
+        FROM jobq.metric_values() WHERE queue IS NULL) m,
+      jsonb_to_record(numbers) r (
+        enabled float8, adopted float8, handlers_stopped float8, scheduler_running float8,
+        executors float8, executors_free float8, executors_max float8, queues float8,
+        horizon_age_seconds float8, horizon_age_transactions float8, multixacts_total float8,
+        multixact_age float8, totals_start_time_seconds float8, schedules_behind float8,
+        outboxes float8, outboxes_connected float8, outbox_refused float8)
   metrics:
     - enabled:
         usage: "GAUGE"
@@ -59,7 +71,30 @@ jobq:
         usage: "GAUGE"
         description: "Jobs of other databases that wait for retry_outbox()."
 jobq_queue:
-  query: "SELECT * FROM jobq.queue_metrics()"
+  query: |
+    SET LOCAL search_path = pg_catalog, pg_temp;
+    SELECT queue, r.*, bounds AS wait_seconds, wait_seconds_bucket, bounds AS run_seconds,
+      run_seconds_bucket
+    FROM (SELECT queue, jsonb_object_agg(metric, value) FILTER (WHERE le IS NULL) AS numbers,
+          array_agg(le ORDER BY le) FILTER (WHERE metric = 'wait_seconds_bucket') AS bounds,
+          array_agg(value::bigint ORDER BY le) FILTER (WHERE metric = 'wait_seconds_bucket')
+            AS wait_seconds_bucket,
+          array_agg(value::bigint ORDER BY le) FILTER (WHERE metric = 'run_seconds_bucket')
+            AS run_seconds_bucket
+        FROM (SELECT *, replace(name, 'jobq_queue_', '') AS metric FROM jobq.metric_values()) v
+        WHERE queue IS NOT NULL AND le IS DISTINCT FROM 'Infinity'
+        GROUP BY queue) m,
+      jsonb_to_record(numbers) r (
+        paused float8, cool_down_seconds float8, exact float8, ready float8, delayed float8,
+        suspended float8, pending float8, active float8, dead float8, suspects float8,
+        oldest_ready_age_seconds float8, oldest_active_age_seconds float8, groups_ready float8,
+        groups_waiting float8, groups_leased float8, groups_migrating float8, groups_blocked float8,
+        waiters float8, executors float8, dead_alert float8, cursor_distance float8,
+        cursor_intervals float8, enqueued_total float8, completed_total float8, failed_total float8,
+        retried_total float8, dead_total float8, cancelled_total float8, expired_total float8,
+        expired_leases_total float8, crashes_total float8, claims_total float8,
+        claim_buffers_total float8, wait_seconds_sum float8, wait_seconds_count bigint,
+        run_seconds_sum float8, run_seconds_count bigint)
   metrics:
     - queue:
         usage: "LABEL"

@@ -278,15 +278,15 @@ privileges_has_all(void)
 	return (privileges_on_all(GetUserId()) & PRIVILEGE_OWN) != 0;
 }
 
-/* Returns true if a role may create queues. */
+/* Returns true if a role has the privilege EXECUTE on a function of jobq. */
 bool
-privileges_may_create(Oid role)
+privileges_may_call(const char *function_name, Oid role)
 {
 	CatCList *list;
 	Oid schema = get_namespace_oid(JOBQ_SCHEMA, true);
 	bool may = false;
 
-	list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("create_queue"));
+	list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum(function_name));
 	for (int i = 0; i < list->n_members && !may; i++)
 	{
 		Form_pg_proc form = (Form_pg_proc) GETSTRUCT(&list->members[i]->tuple);
@@ -296,6 +296,13 @@ privileges_may_create(Oid role)
 	}
 	ReleaseSysCacheList(list);
 	return may;
+}
+
+/* Returns true if a role may create queues. */
+bool
+privileges_may_create(Oid role)
+{
+	return privileges_may_call("create_queue", role);
 }
 
 /* Returns the name of a privilege that gives one of the privileges, for messages. */

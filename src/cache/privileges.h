@@ -43,6 +43,7 @@ extern bool privileges_may_change_job(QueueInfo *queue, int64 id, const RoleRef 
 									  bool own);
 extern bool privileges_has_id(int32 queue_id, uint32 privileges);
 extern bool privileges_has_all(void);
+extern bool privileges_may_call(const char *function_name, Oid role);
 extern bool privileges_may_create(Oid role);
 extern QueueInfo *privileges_queue(const text *name, uint32 privileges);
 extern QueueInfo *privileges_queue_arg(FunctionCallInfo fcinfo, int argno, uint32 privileges);

@@ -4,8 +4,7 @@
  *		Metrics for monitoring systems, as text and as rows.
  *
  * Two lists below define all metrics. jobq.metrics() writes them in the text format of Prometheus.
- * queue_metrics() and database_metrics() return the same values as columns, for exporters that run
- * queries.
+ * metric_values() returns the same values as rows, for queries.
  *
  * The values come from shared memory, from the first ticket of each queue and priority, from the
  * oldest leases, and from the server's list of transactions. So the cost does not depend on the
@@ -16,19 +15,22 @@
  */
 #include "postgres.h"
 
+#include <math.h>
+
 #include "access/xlog.h"
 #include "catalog/pg_type.h"
 #include "funcapi.h"
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
-#include "utils/array.h"
 #include "utils/builtins.h"
+#include "utils/float.h"
 #include "utils/timestamp.h"
 #include "utils/tuplestore.h"
 
 #include "base/clock.h"
 #include "base/guc.h"
 #include "cache/installation.h"
+#include "cache/privileges.h"
 #include "cache/spi.h"
 #include "monitoring/oldest_job.h"
 #include "monitoring/oldest_lease.h"
@@ -36,9 +38,7 @@
 #include "shmem/executor_slots.h"
 
 PG_FUNCTION_INFO_V1(jobq_metrics);
-PG_FUNCTION_INFO_V1(jobq_queue_metrics);
-PG_FUNCTION_INFO_V1(jobq_database_metrics);
-PG_FUNCTION_INFO_V1(jobq_queue_rates);
+PG_FUNCTION_INFO_V1(jobq_metric_values);
 
 typedef enum MetricType
 {
@@ -54,7 +54,7 @@ typedef struct Metric
 	const char *help;
 } Metric;
 
-/* In the order of the columns of database_metrics(). */
+/* The metrics of the database. */
 enum
 {
 	DB_ENABLED,
@@ -71,10 +71,13 @@ enum
 	DB_MULTIXACT_AGE,
 	DB_TOTALS_START,
 	DB_SCHEDULES_BEHIND,
+	DB_OUTBOXES,
+	DB_OUTBOXES_CONNECTED,
+	DB_OUTBOX_REFUSED,
 	NUM_DB_METRICS
 };
 
-static const Metric db_metrics[NUM_DB_METRICS] = {
+static const Metric of_database[NUM_DB_METRICS] = {
 	[DB_ENABLED] =
 		{"enabled", METRIC_GAUGE,
 		 "1 if jobs can start on this server: jobq.enabled is on and it is not a standby."},
@@ -107,16 +110,14 @@ static const Metric db_metrics[NUM_DB_METRICS] = {
 	[DB_SCHEDULES_BEHIND] =
 		{"schedules_behind", METRIC_GAUGE,
 		 "Schedules that are broken or overdue, or have failed, missed or skipped a run."},
+	[DB_OUTBOXES] = {"outboxes", METRIC_GAUGE, "Other databases whose jobs this one receives."},
+	[DB_OUTBOXES_CONNECTED] = {"outboxes_connected", METRIC_GAUGE,
+							   "Those of them that are connected now."},
+	[DB_OUTBOX_REFUSED] = {"outbox_refused", METRIC_GAUGE,
+						   "Jobs of other databases that wait for retry_outbox()."},
 };
 
-/* In the order of the columns of outbox_metrics(). */
-static const Metric outbox_metrics[] = {
-	{"outboxes", METRIC_GAUGE, "Other databases whose jobs this one receives."},
-	{"outboxes_connected", METRIC_GAUGE, "Those of them that are connected now."},
-	{"outbox_refused", METRIC_GAUGE, "Jobs of other databases that wait for retry_outbox()."},
-};
-
-/* In the order of the columns of queue_metrics(), histograms last. */
+/* The metrics of each queue, histograms last. */
 enum
 {
 	QUEUE_PAUSED,
@@ -158,7 +159,7 @@ enum
 	NUM_QUEUE_METRICS
 };
 
-static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
+static const Metric of_queue[NUM_QUEUE_METRICS] = {
 	[QUEUE_PAUSED] = {"paused", METRIC_GAUGE, "1 if the queue is paused."},
 	[QUEUE_COOL_DOWN] = {"cool_down_seconds", METRIC_GAUGE,
 						 "How much longer cool_down() lets no job of the queue start."},
@@ -224,11 +225,15 @@ static const Metric queue_metrics[NUM_QUEUE_METRICS] = {
 				   "Time from the start of the last attempt to the completion of the job."},
 };
 
-/* Columns of a histogram in queue_metrics(): bounds, cumulative counts, sum, count. */
-#define HISTOGRAM_COLUMNS 4
-#define QUEUE_COLUMNS (1 + NUM_QUEUE_VALUES + NUM_TIMES * HISTOGRAM_COLUMNS)
+/* Where the values go. One of the two is NULL. */
+typedef struct Output
+{
+	StringInfo text;
+	ReturnSetInfo *rows;
+} Output;
 
-#define RATE_COLUMNS 11
+#define VALUE_COLUMNS 4 /* name, queue, le, value */
+#define NO_BOUND 0      /* the bound of a value that is not a bucket of a histogram */
 
 static double
 seconds(int64 usecs)
@@ -289,12 +294,32 @@ read_horizon(double *values)
 	spi_end(&scope);
 }
 
+/* Counts the outboxes, and the jobs from them that were refused. */
+static void
+read_outboxes(double *values)
+{
+	static SpiStatement statement = {
+		.sql = "SELECT count(*), count(*) FILTER (WHERE connected),"
+			   " (SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL) FROM jobq._outboxes()",
+		.result = SPI_OK_SELECT};
+	SpiScope scope;
+	bool isnull;
+
+	spi_begin(&scope);
+	(void) spi_run(&statement, NULL, NULL);
+	values[DB_OUTBOXES] = (double) DatumGetInt64(spi_value(0, 1, &isnull));
+	values[DB_OUTBOXES_CONNECTED] = (double) DatumGetInt64(spi_value(0, 2, &isnull));
+	values[DB_OUTBOX_REFUSED] = (double) DatumGetInt64(spi_value(0, 3, &isnull));
+	spi_end(&scope);
+}
+
 static void
 database_values(DbSlot *db, int queues, double *values)
 {
 	ExecutorSlotCount pool = executor_slot_count(MyDatabaseId);
 
 	read_horizon(values);
+	read_outboxes(values);
 	values[DB_ENABLED] = jobq_enabled && !RecoveryInProgress();
 	values[DB_ADOPTED] = installation_is_adopted();
 	values[DB_SCHEDULER] = db->scheduler_latch != NULL;
@@ -359,264 +384,165 @@ queue_values(const QueueStats *stats, TimestampTz now, double *values)
 	values[QUEUE_CLAIM_BUFFERS] = (double) stats->claim_buffers;
 }
 
+/* Appends the labels of a queue's value. The name of the queue gets escapes. */
 static void
-append_help(StringInfo buf, const char *prefix, const Metric *metric)
+append_labels(StringInfo buf, const char *queue, double bound)
+{
+	appendStringInfoString(buf, "{queue=\"");
+	for (; *queue; queue++)
+	{
+		if (*queue == '\\' || *queue == '"' || *queue == '\n')
+			appendStringInfoCharMacro(buf, '\\');
+		appendStringInfoCharMacro(buf, *queue == '\n' ? 'n' : *queue);
+	}
+	if (isinf(bound))
+		appendStringInfoString(buf, "\",le=\"+Inf");
+	else if (bound != NO_BOUND)
+		appendStringInfo(buf, "\",le=\"%.3f", bound);
+	appendStringInfoString(buf, "\"}");
+}
+
+static void
+append_line(StringInfo buf, const char *name, const char *queue, double bound, double value)
+{
+	appendStringInfoString(buf, name);
+	if (queue)
+		append_labels(buf, queue, bound);
+	if (value == (double) (int64) value)
+		appendStringInfo(buf, " " INT64_FORMAT "\n", (int64) value);
+	else
+		appendStringInfo(buf, " %.6f\n", value);
+}
+
+static void
+append_row(ReturnSetInfo *rows, const char *name, const char *queue, double bound, double value)
+{
+	text *name_text = cstring_to_text(name);
+	text *queue_text = queue ? cstring_to_text(queue) : NULL;
+	Datum values[VALUE_COLUMNS] = {PointerGetDatum(name_text), PointerGetDatum(queue_text),
+								   Float8GetDatum(bound), Float8GetDatum(value)};
+	bool nulls[VALUE_COLUMNS] = {false, queue == NULL, bound == NO_BOUND, false};
+
+	tuplestore_putvalues(rows->setResult, rows->setDesc, values, nulls);
+	pfree(name_text);
+	if (queue_text)
+		pfree(queue_text);
+}
+
+/* Begins a metric, and returns its whole name. */
+static const char *
+put_metric(const Output *out, const char *prefix, const Metric *metric)
 {
 	static const char *const types[] = {"gauge", "counter", "histogram"};
+	const char *name = psprintf("%s%s", prefix, metric->name);
 
-	appendStringInfo(buf, "# HELP %s%s %s\n# TYPE %s%s %s\n", prefix, metric->name, metric->help,
-					 prefix, metric->name, types[metric->type]);
+	if (out->text)
+		appendStringInfo(out->text, "# HELP %s %s\n# TYPE %s %s\n", name, metric->help, name,
+						 types[metric->type]);
+	return name;
 }
 
+/* Adds a value as a line or as a row. queue is NULL for a value of the database. */
 static void
-append_number(StringInfo buf, double value)
+put_value(const Output *out, const char *name, const char *queue, double bound, double value)
 {
-	if (value == (double) (int64) value)
-		appendStringInfo(buf, INT64_FORMAT "\n", (int64) value);
+	CHECK_FOR_INTERRUPTS();
+	if (out->text)
+		append_line(out->text, name, queue, bound, value);
 	else
-		appendStringInfo(buf, "%.6f\n", value);
+		append_row(out->rows, name, queue, bound, value);
 }
 
-/* Returns the name of a queue as the value of a label, with escapes. */
-static char *
-escape_label(const char *name)
+/* Adds the cumulative buckets, the sum and the count of one kind of time, for each queue. */
+static void
+put_histograms(const Output *out, const char *name, const QueueStats *stats, int n, int kind)
 {
-	StringInfoData buf;
+	const char *bucket_name = psprintf("%s_bucket", name);
+	const char *sum_name = psprintf("%s_sum", name);
+	const char *count_name = psprintf("%s_count", name);
 
-	initStringInfo(&buf);
-	for (; *name; name++)
+	for (int i = 0; i < n; i++)
 	{
-		if (*name == '\n')
-			appendStringInfoString(&buf, "\\n");
-		else
+		const char *queue = stats[i].queue->name;
+		const TimeHistogram *h = &stats[i].times[kind];
+		int64 count = 0;
+
+		for (int b = 0; b < METRIC_BUCKETS - 1; b++)
 		{
-			if (*name == '\\' || *name == '"')
-				appendStringInfoChar(&buf, '\\');
-			appendStringInfoChar(&buf, *name);
+			count += histogram_metric_bucket(h, b);
+			put_value(out, bucket_name, queue, bucket_bound(b), (double) count);
 		}
+		put_value(out, bucket_name, queue, get_float8_infinity(), (double) h->count);
+		put_value(out, sum_name, queue, NO_BOUND, seconds(h->sum));
+		put_value(out, count_name, queue, NO_BOUND, (double) h->count);
 	}
-	return buf.data;
 }
 
 static void
-append_histogram(StringInfo buf, const char *name, const char *label, const TimeHistogram *h)
+put_database(const Output *out, DbSlot *db, int queues)
 {
-	int64 count = 0;
+	double values[NUM_DB_METRICS];
 
-	for (int i = 0; i < METRIC_BUCKETS - 1; i++)
-	{
-		count += histogram_metric_bucket(h, i);
-		appendStringInfo(buf, "jobq_queue_%s_bucket{queue=\"%s\",le=\"%.3f\"} " INT64_FORMAT "\n",
-						 name, label, bucket_bound(i), count);
-	}
-	count = h->count;
-	appendStringInfo(buf, "jobq_queue_%s_bucket{queue=\"%s\",le=\"+Inf\"} " INT64_FORMAT "\n", name,
-					 label, count);
-	appendStringInfo(buf, "jobq_queue_%s_sum{queue=\"%s\"} %.6f\n", name, label, seconds(h->sum));
-	appendStringInfo(buf, "jobq_queue_%s_count{queue=\"%s\"} " INT64_FORMAT "\n", name, label,
-					 count);
-}
-
-/* Adds the metrics of outbox_metrics(). */
-static void
-append_outboxes(StringInfo buf)
-{
-	static SpiStatement statement = {.sql = "SELECT * FROM jobq.outbox_metrics()",
-									 .result = SPI_OK_SELECT};
-	double values[lengthof(outbox_metrics)];
-	SpiScope scope;
-	bool isnull;
-
-	spi_begin(&scope);
-	(void) spi_run(&statement, NULL, NULL);
-	for (int m = 0; m < lengthof(outbox_metrics); m++)
-		values[m] = DatumGetFloat8(spi_value(0, m + 1, &isnull));
-	spi_end(&scope);
-	for (int m = 0; m < lengthof(outbox_metrics); m++)
-	{
-		append_help(buf, "jobq_", &outbox_metrics[m]);
-		appendStringInfo(buf, "jobq_%s ", outbox_metrics[m].name);
-		append_number(buf, values[m]);
-	}
+	database_values(db, queues, values);
+	for (int m = 0; m < NUM_DB_METRICS; m++)
+		put_value(out, put_metric(out, "jobq_", &of_database[m]), NULL, NO_BOUND, values[m]);
 }
 
 /*
- * metrics(): returns all metrics of this database in the text format of Prometheus. The metrics
- * have the order of the lists above, and the queues are in the order of their creation.
+ * Adds the metrics of the queues that the current user may see, and before them those of the
+ * database if with_database is true. The metrics have the order of the lists above, and the queues
+ * are in the order of their creation.
  */
+static void
+put_all(const Output *out, DbSlot *db, bool with_database)
+{
+	TimestampTz now = clock_now();
+	int n;
+	QueueStats *stats = queue_stats_collect(db, &n);
+	double(*values)[NUM_QUEUE_VALUES] = palloc(Max(n, 1) * sizeof(*values));
+
+	oldest_job_find(stats, n, DT_NOBEGIN);
+	oldest_lease_find(stats, n);
+	for (int i = 0; i < n; i++)
+		queue_values(&stats[i], now, values[i]);
+	if (with_database)
+		put_database(out, db, n);
+	for (int m = 0; m < NUM_QUEUE_METRICS; m++)
+	{
+		const char *name = put_metric(out, "jobq_queue_", &of_queue[m]);
+
+		if (m >= NUM_QUEUE_VALUES)
+			put_histograms(out, name, stats, n, m - NUM_QUEUE_VALUES);
+		else
+			for (int i = 0; i < n; i++)
+				put_value(out, name, stats[i].queue->name, NO_BOUND, values[i][m]);
+	}
+}
+
+/* metrics(): returns all metrics of this database in the text format of Prometheus. */
 Datum
 jobq_metrics(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("metrics", CALL_READS);
-	TimestampTz now = clock_now();
-	double values[NUM_DB_METRICS];
-	double(*queues)[NUM_QUEUE_VALUES];
-	char **labels;
-	QueueStats *stats;
-	StringInfoData buf;
-	int n;
+	Output out = {.text = makeStringInfo()};
 
-	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	oldest_job_find(stats, n, DT_NOBEGIN);
-	oldest_lease_find(stats, n);
-	labels = palloc(Max(n, 1) * sizeof(char *));
-	queues = palloc(Max(n, 1) * sizeof(*queues));
-	for (int i = 0; i < n; i++)
-	{
-		labels[i] = escape_label(stats[i].queue->name);
-		queue_values(&stats[i], now, queues[i]);
-	}
-	database_values(db, n, values);
-
-	initStringInfo(&buf);
-	for (int m = 0; m < NUM_DB_METRICS; m++)
-	{
-		append_help(&buf, "jobq_", &db_metrics[m]);
-		appendStringInfo(&buf, "jobq_%s ", db_metrics[m].name);
-		append_number(&buf, values[m]);
-	}
-	append_outboxes(&buf);
-	for (int m = 0; m < NUM_QUEUE_METRICS; m++)
-	{
-		append_help(&buf, "jobq_queue_", &queue_metrics[m]);
-		for (int i = 0; i < n; i++)
-		{
-			CHECK_FOR_INTERRUPTS();
-			if (m >= NUM_QUEUE_VALUES)
-			{
-				append_histogram(&buf, queue_metrics[m].name, labels[i],
-								 &stats[i].times[m - NUM_QUEUE_VALUES]);
-				continue;
-			}
-			appendStringInfo(&buf, "jobq_queue_%s{queue=\"%s\"} ", queue_metrics[m].name,
-							 labels[i]);
-			append_number(&buf, queues[i][m]);
-		}
-	}
-	PG_RETURN_TEXT_P(cstring_to_text_with_len(buf.data, buf.len));
-}
-
-/* Sets the four columns of a histogram. */
-static void
-put_histogram(Datum *values, const TimeHistogram *h)
-{
-	Datum bounds[METRIC_BUCKETS - 1];
-	Datum counts[METRIC_BUCKETS - 1];
-	int64 count = 0;
-
-	for (int i = 0; i < METRIC_BUCKETS - 1; i++)
-	{
-		count += histogram_metric_bucket(h, i);
-		bounds[i] = Float8GetDatum(bucket_bound(i));
-		counts[i] = Int64GetDatum(count);
-	}
-	values[0] = PointerGetDatum(construct_array(bounds, lengthof(bounds), FLOAT8OID, sizeof(float8),
-												FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
-	values[1] = PointerGetDatum(construct_array(counts, lengthof(counts), INT8OID, sizeof(int64),
-												FLOAT8PASSBYVAL, TYPALIGN_DOUBLE));
-	values[2] = Float8GetDatum(seconds(h->sum));
-	values[3] = Int64GetDatum(h->count);
-}
-
-/* queue_metrics(): returns a row for each queue, with its name and its metrics as columns. */
-Datum
-jobq_queue_metrics(PG_FUNCTION_ARGS)
-{
-	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("queue_metrics", CALL_READS);
-	TimestampTz now = clock_now();
-	QueueStats *stats;
-	int n;
-
-	InitMaterializedSRF(fcinfo, 0);
-	if (rsinfo->setDesc->natts != QUEUE_COLUMNS)
-		elog(ERROR, "queue_metrics() must return %d columns", QUEUE_COLUMNS);
-	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
-	oldest_job_find(stats, n, DT_NOBEGIN);
-	oldest_lease_find(stats, n);
-	for (int i = 0; i < n; i++)
-	{
-		double numbers[NUM_QUEUE_VALUES];
-		Datum values[QUEUE_COLUMNS];
-		bool nulls[QUEUE_COLUMNS] = {false};
-
-		CHECK_FOR_INTERRUPTS();
-		queue_values(&stats[i], now, numbers);
-		values[0] = CStringGetTextDatum(stats[i].queue->name);
-		for (int m = 0; m < NUM_QUEUE_VALUES; m++)
-			values[1 + m] = Float8GetDatum(numbers[m]);
-		for (int t = 0; t < NUM_TIMES; t++)
-			put_histogram(&values[1 + NUM_QUEUE_VALUES + t * HISTOGRAM_COLUMNS],
-						  &stats[i].times[t]);
-		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-	}
-	return (Datum) 0;
-}
-
-/* database_metrics(): returns one row with the metrics of the database as columns. */
-Datum
-jobq_database_metrics(PG_FUNCTION_ARGS)
-{
-	DbSlot *db = call_check("database_metrics", CALL_READS);
-	double numbers[NUM_DB_METRICS];
-	Datum values[NUM_DB_METRICS];
-	bool nulls[NUM_DB_METRICS] = {false};
-	TupleDesc desc;
-	int n;
-
-	if (get_call_result_type(fcinfo, NULL, &desc) != TYPEFUNC_COMPOSITE ||
-		desc->natts != NUM_DB_METRICS)
-		elog(ERROR, "database_metrics() must return %d columns", NUM_DB_METRICS);
-	(void) queue_stats_collect(db, DT_NOBEGIN, &n);
-	database_values(db, n, numbers);
-	for (int m = 0; m < NUM_DB_METRICS; m++)
-		values[m] = Float8GetDatum(numbers[m]);
-	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(BlessTupleDesc(desc), values, nulls)));
+	put_all(&out, db, true);
+	PG_RETURN_TEXT_P(cstring_to_text_with_len(out.text->data, out.text->len));
 }
 
 /*
- * queue_rates(): returns a row for each queue that shows how fast its totals have grown per second
- * since an earlier call in any session. The column seconds shows how long ago that call was: at
- * least half a second. All columns but the name are null if there was none. The last two are the
- * average times that the jobs since then have waited and run.
+ * metric_values(): returns a row for each value of metrics(). Any role can call it, so only a role
+ * that may also call metrics() gets the values of the database.
  */
 Datum
-jobq_queue_rates(PG_FUNCTION_ARGS)
+jobq_metric_values(PG_FUNCTION_ARGS)
 {
-	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("queue_rates", CALL_READS);
-	TimestampTz now = clock_now();
-	QueueStats *stats;
-	int n;
+	DbSlot *db = call_check("metric_values", CALL_READS);
+	Output out = {.rows = (ReturnSetInfo *) fcinfo->resultinfo};
 
 	InitMaterializedSRF(fcinfo, 0);
-	if (rsinfo->setDesc->natts != RATE_COLUMNS)
-		elog(ERROR, "queue_rates() must return %d columns", RATE_COLUMNS);
-	stats = queue_stats_collect(db, now, &n);
-	for (int i = 0; i < n; i++)
-	{
-		const TotalsSample *sample = &stats[i].sample;
-		Datum values[RATE_COLUMNS];
-		bool nulls[RATE_COLUMNS];
-		double passed = seconds(now - sample->at);
-
-		memset(nulls, sample->at == 0, sizeof(nulls));
-		nulls[0] = false;
-		values[0] = CStringGetTextDatum(stats[i].queue->name);
-		values[1] = Float8GetDatum(passed);
-		for (int c = TOTAL_ENQUEUED; c <= TOTAL_EXPIRED_LEASES; c++)
-			values[2 + c - TOTAL_ENQUEUED] = Float8GetDatum(
-				(double) (stats[i].counts[c] - sample->totals[c - NUM_GAUGES]) / passed);
-		for (int t = 0; t < NUM_TIMES; t++)
-		{
-			const TimeHistogram *h = &stats[i].times[t];
-			int64 jobs = h->count - sample->time_counts[t];
-
-			nulls[RATE_COLUMNS - NUM_TIMES + t] |= jobs == 0;
-			values[RATE_COLUMNS - NUM_TIMES + t] =
-				Float8GetDatum(jobs == 0 ? 0 : seconds(h->sum - sample->time_sums[t]) / jobs);
-		}
-		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
-	}
+	if (out.rows->setDesc->natts != VALUE_COLUMNS)
+		elog(ERROR, "metric_values() must return %d columns", VALUE_COLUMNS);
+	put_all(&out, db, privileges_may_call("metrics", GetUserId()));
 	return (Datum) 0;
 }

@@ -1062,7 +1062,7 @@ jobq_problems(PG_FUNCTION_ARGS)
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != PROBLEM_COLUMNS)
 		elog(ERROR, "problems() must return %d columns", PROBLEM_COLUMNS);
-	search.stats = queue_stats_collect(search.db, DT_NOBEGIN, &search.n);
+	search.stats = queue_stats_collect(search.db, &search.n);
 	keep_watched(&search);
 	if (search.n == 0)
 		return (Datum) 0;

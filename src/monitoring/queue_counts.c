@@ -62,7 +62,7 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
 		elog(ERROR, "_queue_counts() must return %d columns", COUNTS_COLUMNS);
-	stats = queue_stats_collect(db, DT_NOBEGIN, &n);
+	stats = queue_stats_collect(db, &n);
 	for (int i = 0; i < n; i++)
 		put_row(rsinfo, &stats[i], db->totals_since);
 	pfree(stats);

@@ -26,41 +26,12 @@
 #include "monitoring/queue_stats.h"
 #include "store/store.h"
 
-/* Rates are averages over at least this time, in microseconds. */
-#define SHORTEST_SAMPLE (USECS_PER_SEC / 2)
-
 /*
- * Sets *sample to the totals of the queue at a time at least SHORTEST_SAMPLE ago, or to zeroes if
- * there is no such sample. Also takes a new sample if the newest one is old enough. All sessions
- * share the two samples of a slot. The caller holds the mutex of the slot.
+ * Returns in *stats what shared memory knows of a queue. Its counters may not be exact. If the
+ * queue has no slot, they are all 0.
  */
-static void
-take_sample(QueueSlot *slot, TimestampTz now, TotalsSample *sample)
-{
-	TotalsSample *newest = &slot->samples[1];
-
-	if (newest->at > now)
-		memset(slot->samples, 0, sizeof(slot->samples)); /* the clock was turned back */
-	if (newest->at == 0 || now - newest->at >= SHORTEST_SAMPLE)
-	{
-		slot->samples[0] = *newest;
-		newest->at = now;
-		memcpy(newest->totals, &slot->counts[NUM_GAUGES], sizeof(newest->totals));
-		for (int i = 0; i < NUM_TIMES; i++)
-		{
-			newest->time_counts[i] = slot->times[i].count;
-			newest->time_sums[i] = slot->times[i].sum;
-		}
-	}
-	*sample = slot->samples[0];
-}
-
-/*
- * Reads the slot of a queue. If the queue has none, all counters are 0 and not exact. Sets
- * stats->sample only if now is not DT_NOBEGIN.
- */
-static void
-read_slot(DbSlot *db, QueueInfo *queue, TimestampTz now, QueueStats *stats)
+void
+queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 {
 	QueueSlot *slot = queue->slot;
 
@@ -80,8 +51,6 @@ read_slot(DbSlot *db, QueueInfo *queue, TimestampTz now, QueueStats *stats)
 		stats->alerted = slot->alerted;
 		stats->last_repeated_failure = slot->last_repeated_failure;
 		stats->retrying_job = slot->retrying_job;
-		if (!TIMESTAMP_IS_NOBEGIN(now))
-			take_sample(slot, now, &stats->sample);
 	}
 	SpinLockRelease(&slot->mutex);
 	stats->claims = pg_atomic_read_u64(&slot->claims);
@@ -150,18 +119,11 @@ complete(QueueStats *stats)
 	spi_end(&scope);
 }
 
-/* Returns in *stats what shared memory knows of a queue. Its counters may not be exact. */
-void
-queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats)
-{
-	read_slot(db, queue, DT_NOBEGIN, stats);
-}
-
 /* Returns the counters of a queue in *stats. Leaves out what oldest_job_find() finds. */
 void
 queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats)
 {
-	read_slot(db, queue, DT_NOBEGIN, stats);
+	queue_stats_slot(db, queue, stats);
 	complete(stats);
 }
 
@@ -169,11 +131,9 @@ queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats)
  * Returns the counters of all queues that the current user may see, in the order of their ids. The
  * result is a new array of *n elements in the current memory context. Leaves out what
  * oldest_job_find() finds.
- *
- * If now is not DT_NOBEGIN, also returns an earlier sample of the totals, and may take a new one.
  */
 QueueStats *
-queue_stats_collect(DbSlot *db, TimestampTz now, int *n)
+queue_stats_collect(DbSlot *db, int *n)
 {
 	int32 *ids;
 	int queues = queue_ids(CurrentMemoryContext, &ids);
@@ -189,7 +149,7 @@ queue_stats_collect(DbSlot *db, TimestampTz now, int *n)
 		CHECK_FOR_INTERRUPTS();
 		if (queue == NULL || !privileges_has(queue, PRIVILEGES_SEE))
 			continue;
-		read_slot(db, queue, now, &stats[*n]);
+		queue_stats_slot(db, queue, &stats[*n]);
 		all_exact &= stats[*n].exact || queue->slot == NULL;
 		complete(&stats[*n]);
 		(*n)++;

@@ -23,7 +23,6 @@ typedef struct QueueStats
 	TimeHistogram times[NUM_TIMES];
 	int64 claims;
 	int64 claim_buffers;
-	TotalsSample sample; /* the totals at an earlier time */
 	/* Only oldest_job_find() sets these. */
 	TimestampTz oldest_ready; /* DT_NOEND: none */
 	char *oldest_group;       /* the key of its group, if it waits for that; else NULL */
@@ -34,7 +33,7 @@ typedef struct QueueStats
 	const Lease *oldest_lease; /* with only its active jobs; NULL: none */
 } QueueStats;
 
-extern QueueStats *queue_stats_collect(DbSlot *db, TimestampTz now, int *n);
+extern QueueStats *queue_stats_collect(DbSlot *db, int *n);
 extern void queue_stats_slot(DbSlot *db, QueueInfo *queue, QueueStats *stats);
 extern void queue_stats_counts(DbSlot *db, QueueInfo *queue, QueueStats *stats);
 

@@ -44,8 +44,8 @@ INSERT INTO route VALUES
 		report_worker,schedule,spawn,wait_job,_complete_many,_dequeue_any,_enqueue}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
 		wait_any,wait_idle}'),
-	('absent', '{database_metrics,discard_outbox,metrics,outbox_metrics,queue_metrics,queue_rates,
-		receive_outbox,retry_outbox,set_shard,stop_handlers}');
+	('absent', '{discard_outbox,metric_values,metrics,receive_outbox,retry_outbox,set_shard,
+		stop_handlers}');
 INSERT INTO route
 SELECT 'absent', array_agg(proname) FROM pg_proc
 WHERE pronamespace = 'jobq'::regnamespace AND starts_with(proname, '_')

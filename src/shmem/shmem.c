@@ -273,7 +273,6 @@ queue_slot_reset(QueueSlot *slot, Oid db_oid, Oid ext_oid, int32 queue_id)
 	slot->exact = false;
 	memset(slot->counts, 0, sizeof(slot->counts));
 	memset(slot->times, 0, sizeof(slot->times));
-	memset(slot->samples, 0, sizeof(slot->samples));
 	memset(&slot->minutes, 0, sizeof(slot->minutes));
 	memset(&slot->hours, 0, sizeof(slot->hours));
 	slot->flow_next = DT_NOBEGIN;

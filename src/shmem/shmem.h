@@ -100,15 +100,6 @@ typedef struct TimeHistogram
 	int64 sum; /* microseconds */
 } TimeHistogram;
 
-/* The totals of a queue at an earlier time. Their growth since then gives the queue's rates. */
-typedef struct TotalsSample
-{
-	TimestampTz at; /* 0: no sample */
-	int64 totals[NUM_COUNTERS - NUM_GAUGES];
-	int64 time_counts[NUM_TIMES];
-	int64 time_sums[NUM_TIMES]; /* microseconds */
-} TotalsSample;
-
 /*
  * What a queue has done in the last minutes and hours. Each sample has the totals of the queue just
  * before its first commit in a minute or hour; see queue_flow.h.
@@ -218,8 +209,7 @@ typedef struct QueueSlot
 	int64 counts[NUM_COUNTERS];
 	uint64 counted_by; /* DbSlot.recount_id of the recount that set the gauges */
 	TimeHistogram times[NUM_TIMES];
-	TotalsSample samples[2]; /* older one first */
-	TimestampTz flow_next;   /* the commits from this time on begin a new sample */
+	TimestampTz flow_next; /* the commits from this time on begin a new sample */
 	FlowSeries minutes;
 	FlowSeries hours;
 	int64 recount[NUM_GAUGES];  /* changes that the running recount does not see */

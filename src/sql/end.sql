@@ -60,7 +60,7 @@ GRANT EXECUTE ON ROUTINE jobq.alter_queue, jobq.pause_queue, jobq.resume_queue,
 -- These only read.
 GRANT EXECUTE ON ROUTINE jobq.job, jobq.job_log, jobq.find_job, jobq.wait_job,
 	jobq.batch, jobq.members, jobq.explain_job, jobq.explain_queue, jobq.problems,
-	jobq.list_jobs, jobq.events, jobq.queue_metrics, jobq.schedule_next, jobq.clock TO PUBLIC;
+	jobq.list_jobs, jobq.events, jobq.metric_values, jobq.schedule_next, jobq.clock TO PUBLIC;
 -- These read for the dashboard and jobq-top.
 GRANT EXECUTE ON ROUTINE jobq._timeline, jobq._list_groups, jobq._list_errors, jobq._error_kind,
 	jobq._search, jobq._job_stats, jobq._queue_flow TO PUBLIC;
@@ -77,8 +77,7 @@ GRANT EXECUTE ON ROUTINE jobq.test_clock, jobq.test_settle, jobq.wait_idle, jobq
 	TO PUBLIC;
 
 GRANT USAGE ON SCHEMA jobq TO pg_monitor;
-GRANT EXECUTE ON ROUTINE jobq.metrics, jobq.database_metrics, jobq.outbox_metrics,
-	jobq.queue_rates TO pg_monitor;
+GRANT EXECUTE ON ROUTINE jobq.metrics TO pg_monitor;
 
 -- The planner would use statistics of these columns for a query on a view, and the estimates of
 -- EXPLAIN would show the values in the queues of other roles.

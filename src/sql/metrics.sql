@@ -7,45 +7,16 @@ COMMENT ON FUNCTION jobq.metrics IS
 'Returns all metrics of this database in the text format of Prometheus. Reads no jobs, except for
 the first one of each queue.';
 
--- The same as columns, for exporters that run queries.
-CREATE FUNCTION jobq.queue_metrics()
-	RETURNS TABLE (queue text, paused float8, cool_down_seconds float8, exact float8,
-		ready float8, delayed float8, suspended float8, pending float8, active float8, dead float8,
-		suspects float8, oldest_ready_age_seconds float8, oldest_active_age_seconds float8,
-		groups_ready float8, groups_waiting float8,
-		groups_leased float8, groups_migrating float8, groups_blocked float8, waiters float8,
-		executors float8, dead_alert float8, cursor_distance float8, cursor_intervals float8,
-		enqueued_total float8, completed_total float8, failed_total float8, retried_total float8,
-		dead_total float8, cancelled_total float8, expired_total float8,
-		expired_leases_total float8, crashes_total float8, claims_total float8,
-		claim_buffers_total float8, wait_seconds float8[], wait_seconds_bucket bigint[],
-		wait_seconds_sum float8, wait_seconds_count bigint, run_seconds float8[],
-		run_seconds_bucket bigint[], run_seconds_sum float8, run_seconds_count bigint)
-	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_metrics';
-COMMENT ON FUNCTION jobq.queue_metrics IS
-'Returns the metrics of each queue as columns, with the names of metrics() but without jobq_queue_.
-A histogram has four columns: the upper bounds of its buckets in seconds, their cumulative counts,
-the sum in seconds, and the count.';
-
-CREATE FUNCTION jobq.database_metrics()
-	RETURNS TABLE (enabled float8, adopted float8, handlers_stopped float8,
-		scheduler_running float8, executors float8, executors_free float8, executors_max float8,
-		queues float8, horizon_age_seconds float8, horizon_age_transactions float8,
-		multixacts_total float8, multixact_age float8, totals_start_time_seconds float8,
-		schedules_behind float8)
-	LANGUAGE C ROWS 1 AS 'MODULE_PATHNAME', 'jobq_database_metrics';
-COMMENT ON FUNCTION jobq.database_metrics IS
-'Returns the metrics of the database as columns, with the names of metrics() but without jobq_.';
-
-CREATE FUNCTION jobq.queue_rates()
-	RETURNS TABLE (queue text, seconds float8, enqueued float8, completed float8, failed float8,
-		retried float8, dead float8, cancelled float8, expired_leases float8, wait_seconds float8,
-		run_seconds float8)
-	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_rates';
-COMMENT ON FUNCTION jobq.queue_rates IS
-'Returns how fast the totals of each queue grow, per second, since the last call in any session (at
-least half a second before). NULL at the first call. wait_seconds and run_seconds are the average
-times that the jobs since then have waited and run.';
+CREATE FUNCTION jobq.metric_values()
+	RETURNS TABLE (name text, queue text, le float8, value float8)
+	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_metric_values';
+COMMENT ON FUNCTION jobq.metric_values IS
+'Returns a row for each value of metrics(), with the same names.
+- queue: NULL for a metric of the database
+- le: the upper bound of a bucket of a histogram in seconds, Infinity for the last one. NULL for all
+  other values
+Shows only the queues that you may see. Shows the metrics of the database only if you may call
+metrics().';
 
 CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false)
 	RETURNS TABLE (queue text, since timestamptz, enqueued bigint[], completed bigint[],

@@ -275,7 +275,7 @@ CREATE FUNCTION jobq.receive_outbox(connection text, role text, name text DEFAUL
 	RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	PERFORM jobq.database_metrics(); -- raises an error if jobq cannot work here
+	PERFORM jobq.metrics(); -- raises an error if jobq cannot work here
 	IF connection IS NULL OR role IS NULL OR name IS NULL THEN
 		RAISE EXCEPTION 'connection, role and name must not be null'
 			USING ERRCODE = 'null_value_not_allowed';
@@ -343,15 +343,3 @@ END;
 COMMENT ON FUNCTION jobq._outboxes IS
 'Internal: returns the subscriptions of outboxes. started is when the process of one has started,
 and busy_since when this process began the transaction that it applies now.';
-
-CREATE FUNCTION jobq.outbox_metrics()
-	RETURNS TABLE (outboxes float8, outboxes_connected float8, outbox_refused float8)
-	LANGUAGE sql STABLE SECURITY DEFINER ROWS 1 SET search_path = pg_catalog, pg_temp
-BEGIN ATOMIC
-SELECT count(*), count(*) FILTER (WHERE connected),
-	(SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL)
-FROM jobq._outboxes();
-END;
-COMMENT ON FUNCTION jobq.outbox_metrics IS
-'Returns the metrics of the databases whose jobs are received, with the names of metrics() but
-without jobq_.';

@@ -8,7 +8,7 @@ DECLARE
 	block bigint := (
 		SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END FROM jobq.job_block_seq s);
 BEGIN
-	PERFORM jobq.database_metrics(); -- raises an error if jobq cannot work here
+	PERFORM jobq.metrics(); -- raises an error if jobq cannot work here
 	-- ALTER SEQUENCE would fail, but a rollback does not undo setval().
 	IF NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'jobq.job'::regclass), 'USAGE')
 	THEN

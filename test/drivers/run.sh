@@ -254,7 +254,7 @@ functions_without_a_step()
 	local name
 	sql "SELECT DISTINCT proname FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace
 		AND prorettype <> 'trigger'::regtype AND proname !~ '^_' AND proname NOT IN ('verify',
-		'set_shard', 'receive_outbox', 'retry_outbox', 'discard_outbox', 'outbox_metrics')" 2>&1 |
+		'set_shard', 'receive_outbox', 'retry_outbox', 'discard_outbox')" 2>&1 |
 		while read -r name; do
 			grep -q "^	sql .*jobq\.$name(" "$here/steps.txt" || echo "$name"
 		done

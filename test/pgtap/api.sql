@@ -101,7 +101,6 @@ INSERT INTO expected VALUES
 ('_dequeue_any', 'queues text[], max_jobs int, lease interval, worker text, wait interval, group_batch int, groups text, max_each int[], max_bytes int, group_batch_each int[]', 'text', 'f', 'v'),
 ('_complete_many', 'job_ids bigint[], tokens bigint[], results jsonb, lock_timeout int', 'text', 'f', 'v'),
 ('_enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
-('outbox_metrics', '', 'TABLE(outboxes double precision, outboxes_connected double precision, outbox_refused double precision)', 'f', 's'),
 ('redrive', 'queue text, job_ids bigint[] = ''[0:0]={0}'', max_jobs int = NULL, keep_steps boolean = true, error_kind text = ''@any''', 'bigint', 'f', 'v'),
 ('wait', 'IN queue text, IN timeout interval = ''00:00:30'', INOUT ready boolean = NULL, IN groups text = NULL', '', 'p', 'v'),
 ('wait_any', 'IN queues text[], IN timeout interval = ''00:00:30'', INOUT queue text = NULL, IN groups text = NULL', '', 'p', 'v'),
@@ -153,9 +152,7 @@ INSERT INTO expected VALUES
 ('_handler_progress', 'job_id bigint, token bigint', 'jsonb', 'f', 's'),
 ('metrics', '', 'text', 'f', 'v'),
 ('_queue_flow', 'hours boolean = false', 'TABLE(queue text, since timestamptz, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])', 'f', 'v'),
-('queue_metrics', '', 'TABLE(queue text, paused double precision, cool_down_seconds double precision, exact double precision, ready double precision, delayed double precision, suspended double precision, pending double precision, active double precision, dead double precision, suspects double precision, oldest_ready_age_seconds double precision, oldest_active_age_seconds double precision, groups_ready double precision, groups_waiting double precision, groups_leased double precision, groups_migrating double precision, groups_blocked double precision, waiters double precision, executors double precision, dead_alert double precision, cursor_distance double precision, cursor_intervals double precision, enqueued_total double precision, completed_total double precision, failed_total double precision, retried_total double precision, dead_total double precision, cancelled_total double precision, expired_total double precision, expired_leases_total double precision, crashes_total double precision, claims_total double precision, claim_buffers_total double precision, wait_seconds double precision[], wait_seconds_bucket bigint[], wait_seconds_sum double precision, wait_seconds_count bigint, run_seconds double precision[], run_seconds_bucket bigint[], run_seconds_sum double precision, run_seconds_count bigint)', 'f', 'v'),
-('database_metrics', '', 'TABLE(enabled double precision, adopted double precision, handlers_stopped double precision, scheduler_running double precision, executors double precision, executors_free double precision, executors_max double precision, queues double precision, horizon_age_seconds double precision, horizon_age_transactions double precision, multixacts_total double precision, multixact_age double precision, totals_start_time_seconds double precision, schedules_behind double precision)', 'f', 'v'),
-('queue_rates', '', 'TABLE(queue text, seconds double precision, enqueued double precision, completed double precision, failed double precision, retried double precision, dead double precision, cancelled double precision, expired_leases double precision, wait_seconds double precision, run_seconds double precision)', 'f', 'v'),
+('metric_values', '', 'TABLE(name text, queue text, le double precision, value double precision)', 'f', 'v'),
 ('_may_become', 'role text', 'boolean', 'f', 's'),
 ('_unconfirm', '', 'trigger', 'f', 'v'),
 ('_queue_announced', '', 'trigger', 'f', 'v'),
@@ -183,7 +180,7 @@ SELECT results_eq('SELECT name, kind, volatility FROM routine ORDER BY 1', 'SELE
 SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all are parallel unsafe');
 SELECT is_empty($$SELECT name FROM routine WHERE proisstrict AND name NOT IN ('_role_in', '_role_out')$$,
 	'only those of a type are strict: a NULL is answered by the function');
-SELECT results_eq($$SELECT name FROM routine WHERE prosecdef ORDER BY 1$$, $$VALUES ('outbox_metrics'), ('verify')$$,
+SELECT results_eq($$SELECT name FROM routine WHERE prosecdef ORDER BY 1$$, $$VALUES ('verify')$$,
 	'these run with their owner''s privileges');
 SELECT is_empty($$SELECT name FROM routine WHERE prosecdef AND NOT coalesce('search_path=pg_catalog, pg_temp' = ANY (proconfig), false)$$,
 	'each of them has its search_path set');

@@ -164,7 +164,7 @@ INSERT INTO expected VALUES
 	('find_job', 'ecmr', $$SELECT jobq.find_job('{q}', '{q} key') > 0 OR NULL$$),
 	('_may_see', 'ecmr', $$SELECT jobq._may_see({id}) OR NULL$$),
 	('_queue_flow', 'ecmr', $$SELECT queue, enqueued[60] FROM jobq._queue_flow() WHERE queue = '{q}'$$),
-	('queue_metrics', 'ecmr', $$SELECT ready FROM jobq.queue_metrics() WHERE queue = '{q}'$$),
+	('metric_values', 'ecmr', $$SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_ready' AND queue = '{q}'$$),
 	('_oldest_ready_age', 'ecmr', $$SELECT jobq._oldest_ready_age({id})$$),
 	('_queue_counts', 'ecmr', $$SELECT ready FROM jobq._queue_counts() WHERE queue_id = {id}$$),
 	('rename_queue', 'o', $$SELECT jobq.rename_queue('{q}', 'renamed')$$),

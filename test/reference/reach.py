@@ -6,8 +6,8 @@ from fnmatch import fnmatch
 # reason. "f" stands for a whole function, and "f(a)" for an argument. * is any text.
 LEFT_OUT = {
     "It only reads, or waits. views.py has those that report a state.": """
-        *metrics batch clock events explain_* job job_log
-        list_* members problems queue_rates schedule_next
+        metric* batch clock events explain_* job job_log
+        list_* members problems schedule_next
         verify wait* *(wait)""",
     "The machine calls it between its steps.": "adopt drop_queue test_clock test_reset",
     "It changes no job.": """

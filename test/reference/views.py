@@ -6,6 +6,10 @@ from math import inf
 from model import FINAL, WAITING, Difference, require
 
 COUNTED = *WAITING, "active", "dead"
+COUNTS_OF_VIEW = f"SELECT queue, {', '.join(COUNTED)} FROM jobq.queues"
+METRICS = ", ".join(f"sum(value) FILTER (WHERE name = 'jobq_queue_{state}')" for state in COUNTED)
+COUNTS_OF_METRICS = f"""
+    SELECT queue, {METRICS} FROM jobq.metric_values() WHERE queue IS NOT NULL GROUP BY queue"""
 COLUMNS = {
     **{name: name for name in "job_id queue state payload name priority group_key".split()},
     "crashes": "coalesce(crashes, 0)",
@@ -77,12 +81,12 @@ def check_jobs(server, model, rows, job_ids, source="job()"):
         shown = [job.id for job in waiting if job.group == group and rows[job.id].group_seq]
         line = [job.id for job in model.line(group) if job.phase == "waiting"]
         same(f"the order of {group}", sorted(shown, key=lambda i: rows[i].group_seq), line, rule=12)
-    check_counts(server, model, "jobq.queues")
+    check_counts(server, model, "jobq.queues", COUNTS_OF_VIEW)
 
 
-def check_counts(server, model, source):
+def check_counts(server, model, source, query):
     counts = Counter((job.queue, model.state(job)) for job in model.jobs.values())
-    for queue, *shown in server.query(f"SELECT queue, {', '.join(COUNTED)} FROM {source}"):
+    for queue, *shown in server.query(query):
         for state, count in zip(COUNTED, shown):
             same(f"in {source}, {state} of {queue}", count, counts[queue, state])
 
@@ -91,7 +95,7 @@ def check_everything(server, model):
     """The checks that take too long for each step."""
     rows = {server.named(i): row for i, row in read_jobs(server).items()}
     check_jobs(server, model, rows, model.jobs, "jobq.jobs")
-    check_counts(server, model, "jobq.queue_metrics()")
+    check_counts(server, model, "metric_values()", COUNTS_OF_METRICS)
     same(
         "the list of tables that cannot be restored",
         server.query(server.find_violations),

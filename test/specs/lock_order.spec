@@ -69,7 +69,7 @@ step release3  { SELECT s.status FROM hand, jobq.release_many(ARRAY[job_id], ARR
 step expire3   { SELECT jobq.end_leases(''); }
 step deadline  { SELECT jobq.test_clock('190 min') > now() AS later; }
 step ended     { DO $$ BEGIN WHILE EXISTS (SELECT FROM jobq.lease) LOOP PERFORM pg_sleep(0.01); END LOOP; END $$; SELECT error, is_free FROM jobq.failure; }
-step shared    { SELECT multixacts_total > 0 AS counted FROM jobq.database_metrics(); }
+step shared    { SELECT value > 0 AS counted FROM jobq.metric_values() WHERE name = 'jobq_multixacts_total'; }
 step lines     { SELECT l.line_no, l.line FROM hand, jobq.job_log(job_id) l; }
 step result    { SELECT payload, state, progress FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; SELECT * FROM jobq.verify(); }
 

@@ -190,7 +190,7 @@ subtest 'a client that does not take its job' => sub {
 };
 
 subtest 'a worker waits only for the groups that it takes' => sub {
-	my $claims = q{SELECT claims_total FROM jobq.queue_metrics() WHERE queue = 'sizes'};
+	my $claims = q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claims_total' AND queue = 'sizes'};
 	my $bulk = q{SELECT count(*) FROM jobq.enqueue_many('sizes', '[1, 2, 3]', group_keys => '{%1$s,%1$s,%1$s}')};
 	sql(q{SELECT jobq.create_queue('sizes', lease => '1 hour', isolate_above => 2)});
 	for my $wait (q{CALL jobq.wait('sizes', '1 hour', groups => '%s')}, q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 hour', groups => '%s')})
@@ -229,7 +229,7 @@ subtest 'many sessions with lists of queues that overlap' => sub {
 		$waiters[$i]->send("SELECT queue FROM jobq.dequeue_any('{" . join(',', @{ $queues[$i] }) . "}', wait => '1 hour')");
 	}
 	poll_until('all sleep', "SELECT count(*) = $lists FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
-	becomes(q{SELECT sum(waiters) >= 128 FROM jobq.queue_metrics() WHERE queue LIKE 'many%'}, 'each queue counts its waiters');
+	becomes(q{SELECT sum(value) >= 128 FROM jobq.metric_values() WHERE name = 'jobq_queue_waiters' AND queue LIKE 'many%'}, 'each queue counts its waiters');
 	sql("SELECT jobq.enqueue('many' || n) FROM generate_series(1, 12) n") for 1 .. 12;
 	my %got;
 	my $wrong = 0;
@@ -349,7 +349,7 @@ subtest 'a queue that is created during the wait' => sub {
 		sql(q{SELECT jobq.drop_queue('new', force => true)});
 		wait_with(qq{SELECT queue FROM jobq.dequeue_any('{$queues}', wait => '1 hour')});
 		sql(q{SELECT jobq.create_queue('new')});
-		becomes(q{SELECT waiters = 1 FROM jobq.queue_metrics() WHERE queue = 'new'}, "$queues: the session waits for it");
+		becomes(q{SELECT value = 1 FROM jobq.metric_values() WHERE name = 'jobq_queue_waiters' AND queue = 'new'}, "$queues: the session waits for it");
 		sql(q{SELECT jobq.enqueue('new')});
 		answers('new', "$queues: and gets its job");
 		sql(q{SELECT jobq.drop_queue('new', force => true)});

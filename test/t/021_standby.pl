@@ -55,7 +55,7 @@ for my $view (qw(queues jobs dependencies groups workers dead_letters))
 	}
 	is($second->safe_psql('postgres', $query), $first->safe_psql('postgres', $query), "view $view shows what the primary has");
 }
-my %reads = map { $_ => 1 } qw(batch members _can_create_queue job job_log explain_queue problems _queue_flow _queue_privileges _error_kind _list_errors list_jobs _list_groups _group_rows _timeline _timeline_rows _job_stats _reported_workers _search find_job explain_job verify _queue_counts _oldest_ready_age _joining events _may_become _may_read _may_see _next_start clock _lease_counts _lease_end _long_backlogs _handler_progress metrics queue_metrics database_metrics outbox_metrics _outboxes queue_rates schedule_next);
+my %reads = map { $_ => 1 } qw(batch members _can_create_queue job job_log explain_queue problems _queue_flow _queue_privileges _error_kind _list_errors list_jobs _list_groups _group_rows _timeline _timeline_rows _job_stats _reported_workers _search find_job explain_job verify _queue_counts _oldest_ready_age _joining events _may_become _may_read _may_see _next_start clock _lease_counts _lease_end _long_backlogs _handler_progress metrics metric_values _outboxes schedule_next);
 # set_shard() first says that the database has had jobs.
 my @calls = grep { $_->[0] ne 'set_shard' } jobq_calls($first);
 my $batch = $first->safe_psql('postgres', 'SELECT job_id FROM jobq.member WHERE in_after');

@@ -19,7 +19,7 @@ my $states = q{SELECT 'ready', job_id, attempt FROM jobq.ready UNION ALL SELECT 
 my $before = sql($states);
 
 # Written in SQL alone, or about their argument alone: they need no library, so they work, or say why not. (fence() guards data in databases that run no jobs.)
-my %plain = map { $_ => 1 } qw(_may_become clock discard_outbox _error_kind outbox_metrics _outboxes retry_outbox schedule_next);
+my %plain = map { $_ => 1 } qw(_may_become clock discard_outbox _error_kind _outboxes retry_outbox schedule_next);
 
 sub all_refused
 {

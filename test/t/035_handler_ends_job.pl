@@ -173,7 +173,7 @@ subtest 'no worker slot' => sub {
 		SELECT jobq.create_queue('q'); SELECT jobq.set_handler('q', 'ok')});
 	my $id = sql(q{SELECT jobq.enqueue('q')});
 	becomes("SELECT count(*) = 1 FROM jobq.explain_job($id) WHERE message LIKE '%No executor can start, because the server has no free background worker slot. Raise max_worker_processes.%'", 'explain_job() names the cause');
-	is(sql('SELECT executors_free FROM jobq.database_metrics()'), '0', 'and the metrics show that none can start');
+	is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_executors_free'}), '0', 'and the metrics show that none can start');
 	verify_ok($node);
 	$node->stop;
 };

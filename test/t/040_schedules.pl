@@ -87,7 +87,7 @@ is(sql(q{SELECT extract(epoch FROM split_part(detail, 'since ', 2)::timestamptz)
 	$tick, 'and it says since when');
 is(sql(q{SELECT string_agg(key || ' ' || fix_function, ', ' ORDER BY key) FROM jobq.problems() WHERE kind = 'missed_schedule'}),
 	'm-last run_schedule, m-skip run_schedule', 'problems() shows what was missed');
-is(sql('SELECT schedules_behind FROM jobq.database_metrics()'), '2', 'and so does a metric');
+is(sql(q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_schedules_behind'}), '2', 'and so does a metric');
 is(runs('m-last'), "missed $ticks[1], enqueued $ticks[2]", 'last: the last one is');
 is(runs('m-all'), "enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]", 'all: each one is');
 is(runs('m-once'), "enqueued $tick", 'a one-shot is late rather than never');

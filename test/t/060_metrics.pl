@@ -34,7 +34,11 @@ sub read_metrics
 }
 
 # Groups by state as the counters have them, and as the view counts them.
-my $counted = q{SELECT queue, groups_ready, groups_waiting, groups_leased, groups_migrating, groups_blocked, ready, delayed, pending, active, dead FROM jobq.queue_metrics() ORDER BY 1};
+my $counted = q{
+	SELECT queue, string_agg(value::text, '|' ORDER BY n) FROM jobq.metric_values()
+		JOIN unnest('{groups_ready,groups_waiting,groups_leased,groups_migrating,groups_blocked,ready,delayed,pending,active,dead}'::text[])
+			WITH ORDINALITY c (metric, n) ON name = 'jobq_queue_' || metric
+	GROUP BY 1 ORDER BY 1};
 my $seen = q{
 	SELECT q.queue, g.ready, g.waiting, g.leased, g.migrating, g.blocked, j.ready, j.delayed, j.pending, j.active, j.dead
 	FROM jobq.queues q, LATERAL (
@@ -87,7 +91,7 @@ counts_ok('purged');
 # after a crash the counts are those of the tables again
 $node->stop('immediate');
 $node->start;
-becomes("SELECT bool_and(exact = 1) FROM jobq.queue_metrics()", 'counts are kept again after a crash');
+becomes("SELECT bool_and(value = 1) FROM jobq.metric_values() WHERE name = 'jobq_queue_exact'", 'counts are kept again after a crash');
 counts_ok('after a crash');
 sql(q{SELECT jobq.undrain_worker('w1')});
 counts_ok('undrained');
@@ -117,10 +121,11 @@ is($series->{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'}, 3, '
 my $old = JobqSession->new($node);
 $old->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 sql('SELECT txid_current()') for 1 .. 3;
-becomes('SELECT horizon_age_seconds > 0.2 AND horizon_age_transactions >= 3 FROM jobq.database_metrics()', 'an old snapshot shows');
+becomes(q{SELECT count(*) = 2 FROM jobq.metric_values()
+	WHERE name = 'jobq_horizon_age_seconds' AND value > 0.2 OR name = 'jobq_horizon_age_transactions' AND value >= 3}, 'an old snapshot shows');
 $old->query('COMMIT');
 $old->close;
-becomes('SELECT horizon_age_seconds < 0.2 FROM jobq.database_metrics()', 'and goes');
+becomes(q{SELECT value < 0.2 FROM jobq.metric_values() WHERE name = 'jobq_horizon_age_seconds'}, 'and goes');
 
 # Debian's exporter, with the file of queries that we ship
 sql(q{CREATE ROLE watcher LOGIN IN ROLE pg_monitor});
@@ -152,6 +157,8 @@ subtest 'the exporter' => sub {
 	is($bare{'jobq_queue_dead{queue="orders"}'}, sql(q{SELECT dead FROM jobq.queues WHERE queue = 'orders'}), 'the same numbers');
 	is($bare{'jobq_queue_run_seconds_count{queue="odd \"name\" \\\\ {}"}'}, 3, 'histograms too');
 	is($bare{'jobq_queue_run_seconds_bucket{queue="odd \"name\" \\\\ {}",le="+Inf"}'}, 3, 'with their buckets');
+	is(join(' ', grep { $theirs->{$_} eq 'NaN' } sort keys %$theirs), '', 'each column of its queries has a value');
+	is($bare{$_}, $series->{$_}, "the same $_") for grep { /_bucket\{queue="orders",le="(0\.001|67108\.864)"/ } sort keys %$series;
 	unlike($page, qr/^pg_exporter_last_scrape_error\S* 1$/m, 'and no error in its queries');
 	$process->kill_kill;
 };

@@ -44,7 +44,7 @@ subtest 'a database that is marked when it is already used' => sub {
 	$late->(q{SELECT jobq.create_queue('q'), jobq.create_queue('h'), jobq.set_handler('h', 'h')});
 	$late->(q{SELECT jobq.enqueue('h', '1')});
 	becomes('SELECT count(*) = 1 FROM done', 'it is used', db => 'marked_late')
-		or diag($late->(q{SELECT * FROM jobq.explain_job((SELECT max(job_id) FROM jobq.jobs)); SELECT * FROM jobq.database_metrics();
+		or diag($late->(q{SELECT * FROM jobq.explain_job((SELECT max(job_id) FROM jobq.jobs)); SELECT * FROM jobq.metric_values() WHERE queue IS NULL;
 			SELECT backend_type, datname, state, wait_event, backend_start, query FROM pg_stat_activity}));
 	sql('ALTER DATABASE marked_late SET jobq.test = on', 'postgres');
 	$late->(q{SELECT jobq.schedule('daily', '0 0 * * *', 'q', missed => 'last'), jobq.enqueue('h', '2', delay => '2 days')});

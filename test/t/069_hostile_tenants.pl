@@ -42,7 +42,7 @@ subtest 'to lock the extension' => sub {
 
 subtest 'to use up the claim cursors' => sub {
 	my $old = JobqSession->new($node);
-	my $read = q{SELECT claim_buffers_total FROM jobq.queue_metrics() WHERE queue = 'vault'};
+	my $read = q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claim_buffers_total' AND queue = 'vault'};
 	my $before;
 
 	sql(q{SET ROLE producer; SELECT jobq.enqueue('shop', priority => p) FROM generate_series(1, 200) p});

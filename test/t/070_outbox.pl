@@ -283,8 +283,8 @@ subtest 'a server that is disabled takes no jobs' => sub {
 	arrived('which comes later', 1);
 };
 
-my $connected = 'SELECT outboxes_connected FROM jobq.outbox_metrics()';
-poll_until('it is connected', "SELECT outboxes_connected = 1 FROM jobq.outbox_metrics()");
+my $connected = q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_outboxes_connected'};
+poll_until('it is connected', "SELECT ($connected) = 1");
 is(sql("BEGIN; SET LOCAL allow_system_table_mods = on; UPDATE pg_subscription_rel SET srsubstate = 'd'; $connected; ROLLBACK"), '0', 'a subscription that leaves out the table does not count');
 is(app('SELECT count(*) FROM jobq.outbox_status WHERE connected'), '1', 'outbox_status shows the slot');
 verify_ok($node);

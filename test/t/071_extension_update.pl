@@ -163,7 +163,7 @@ sub old_objects_work
 	ok(poll_until('jobq-top', $two_rounds), 'jobq-top shows two rounds') or diag($shown);
 	$top->kill_kill;
 	is($error, '', 'without an error');
-	my @queries = slurp_file('doc/monitoring/jobq.yaml') =~ /^  query: "(.*)"$/mg;
+	my @queries = slurp_file('doc/monitoring/jobq.yaml') =~ /^  query: \|\n((?:    .*\n)+)/mg;
 	is(scalar @queries, 2, 'the exporter has two queries');
 	is((sqlstate_of($node, $_, 'old'))[1], '', 'the query of the exporter works') for @queries;
 }

@@ -171,7 +171,7 @@ subtest 'attacks' => sub {
 	verify_ok($node, undef, 'shop');
 
 	# While a call waits, it replaces the extension by tables with triggers.
-	for my $call (q{jobq.fence('r', 1)}, q{jobq.outbox_metrics()}, q{jobq.stop_handlers()})
+	for my $call (q{jobq.fence('r', 1)}, q{jobq.metric_values()}, q{jobq.stop_handlers()})
 	{
 		my ($dropper, $caller) = map { JobqSession->new($node, db => 'shop', user => 'owner') } 1 .. 2;
 

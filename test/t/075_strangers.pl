@@ -18,12 +18,12 @@ my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handl
   dead_letters delete_jobs dependencies dequeue dequeue_any drop_handler drop_queue end_leases enqueue enqueue_many
   _error_kind events explain_job explain_queue extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
   job_log _job_stats jobs _list_errors _list_groups list_jobs log members nack once once_done
-  open_batch pause_group pause_queue pause_schedule problems progress purge_queue _queue_flow queue_metrics
+  open_batch pause_group pause_queue pause_schedule problems progress purge_queue _queue_flow metric_values
   queues redrive release release_many rename_queue report_worker rerun
   resume_group resume_queue resume_schedule revoke_queue run_now run_schedule schedule schedule_next schedule_runs
   schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
   unblock_group unschedule wait wait_any wait_idle wait_job workers);
-my @for_monitor = qw(database_metrics metrics outbox_metrics queue_rates);
+my @for_monitor = qw(metrics);
 my @closed = qw(_check_received_order _enqueue_received _group_rows _handlers_changed _may_become
   _outboxes _parallel_leases _queue_announced _receive_job _register_database
   _role_in _role_out _settings_changed _timeline_rows _unconfirm _unconfirmed_code _used_function
@@ -173,7 +173,7 @@ like($answers{reader}{$_}, qr/MARK-/, "a reader gets content from $_")
   for qw(job jobs job_log _timeline explain_job members list_jobs _list_groups _list_errors _search
   _job_stats events problems wait_job steps signals dependencies dead_letters groups handlers schedules);
 like($answers{monitor}{$_}, qr/\bq\b/, "pg_monitor sees the queue in $_")
-  for qw(queues workers metrics queue_metrics _queue_flow explain_queue);
+  for qw(queues workers metrics metric_values _queue_flow explain_queue);
 like($answers{monitor}{problems}, qr/^\($_,q,/m, "pg_monitor sees the problem $_")
   for qw(no_handler group_blocked dead_jobs group_paused group_cool_down);
 
