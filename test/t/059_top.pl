@@ -70,7 +70,7 @@ like($top, qr/^idler +idle +0 +8 /m, 'an idle worker');
 like($top, qr/^w\?\[2J\? +busy /m, 'a name with control characters');
 unlike($top, qr/[^\n -~]/, 'none of which reach the terminal');
 like($top, qr/^groups: \d ready, \d waiting, 1 leased, 0 migrating, \d blocked$/m, 'groups by state');
-like($top, qr{^  orders / c: paused since }m, 'a paused group');
+like($top, qr/^notice +Group "c" .* paused/m, 'a paused group');
 like($top, qr{^oldest running jobs .*\n\d+ orders .*\d(m?s|min) +1/1  w1$}m, 'the oldest running jobs');
 like($top, qr/^waiting for signals .*\napproval of flow +\S+ +1$/m, 'what jobs wait for');
 
