@@ -56,7 +56,7 @@ CALL jobq.wait_idle('{vault}');
 
 -- To read them: by their ids, and from what the server tells of its tables.
 SET ROLE regress_jobq_worker;
-CALL jobq.wait('vault', '0');
+CALL jobq.wait('{vault}', '0');
 SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT count(*) FROM jobq.job(JOB)', 'SELECT explanation(JOB) = replace(explanation(999999), ''999999'', ''JOB'')', 'SELECT count(*) FROM jobq.events(queue => ''vault'')',
 	'SELECT count(*) FROM jobq.events() e WHERE e::text ~ ''secret''', 'SELECT count(*) FROM jobq._lease_counts(false)', 'SELECT count(*) FROM jobq._queue_counts()',

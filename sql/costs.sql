@@ -78,7 +78,7 @@ SELECT pass('3 h', local => true), starts('each');
 SELECT pass('8 h', local => true), starts('each');
 ROLLBACK;
 
--- Queues that share a rate pay to it, also with set_cost. dequeue_any keeps to each rate.
+-- Queues that share a rate pay to it, also with set_cost. A claim of several queues keeps to each rate.
 SELECT jobq.create_queue(name, rate_limit => 1, rate_interval => '1 h', rate_burst => 10, limit_name => 'api')
 	FROM unnest('{one,two}'::text[]) name;
 SELECT jobq.create_queue('free');
@@ -86,7 +86,9 @@ SELECT fill('one', '{50}'), fill('two', '{6,6,6}'), fill('free', '{9,9,9}');
 SELECT job_id AS job, token FROM jobq.dequeue('one') \gset
 SELECT starts('two');
 SELECT jobq.set_cost(:job, :token, 1);
-SELECT queue, count(*) FROM jobq.dequeue_any('{two,free}', 10, max_bytes => 1000) GROUP BY 1 ORDER BY 1;
+SELECT job ->> 8 AS queue, count(*)
+	FROM jsonb_array_elements(jobq._dequeue_any('{two,free}', 10, NULL, NULL, NULL, NULL, NULL, NULL, 1000, NULL)::jsonb) job
+	GROUP BY 1 ORDER BY 1;
 
 -- Other ways to enqueue
 SELECT jobq.enqueue('free', unique_key => 'k', cost => 2) AS job \gset

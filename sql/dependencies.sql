@@ -339,7 +339,7 @@ SELECT jobq.enqueue('work', '"a"') > 0 AS job;
 SELECT jobq.enqueue('work', '"b"', after => ids('a')) AS b \gset
 CALL jobq.wait_job(:b, '10 ms');
 SELECT take('work'), done('a');
-CALL jobq.wait('work', '30 s', NULL);
+CALL jobq.wait('{work}', '30 s', NULL);
 SELECT take('work'), done('b');
 CALL jobq.wait_job(:b, '30 s');
 

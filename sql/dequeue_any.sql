@@ -4,16 +4,22 @@ SELECT jobq.create_queue('a'), jobq.create_queue('b'), jobq.create_queue('c', co
 SELECT count(*) FROM jobq.enqueue_many('a', '["a1", "a2", "a3"]');
 SELECT count(*) FROM jobq.enqueue_many('b', '["b1", "b2", "b3"]');
 SELECT count(*) FROM jobq.enqueue_many('c', '["c1", "c2"]');
-CREATE FUNCTION take(queues text[], max_jobs int, max_each int[] DEFAULT NULL, OUT jobs text) LANGUAGE sql AS
+CREATE FUNCTION take(queues text[], max_jobs int, OUT jobs text) LANGUAGE sql AS
 	$$SELECT string_agg(concat(queue, ':', payload #>> '{}'), ' ' ORDER BY ord)
-		FROM (SELECT d.*, row_number() OVER () AS ord FROM jobq.dequeue_any(queues, max_jobs, worker => 'w', max_each => max_each) d) d$$;
+		FROM (SELECT d.*, row_number() OVER () AS ord FROM jobq.dequeue_any(queues, max_jobs, worker => 'w') d) d$$;
+-- Only the function of the libraries has max_each, max_bytes and group_batch_each.
+CREATE FUNCTION claim(queues text[], max_jobs int DEFAULT 1, wait interval DEFAULT NULL, group_batch int DEFAULT NULL,
+		max_each int[] DEFAULT NULL, max_bytes int DEFAULT NULL, group_batch_each int[] DEFAULT NULL)
+	RETURNS TABLE (queue text, payload jsonb, group_key text) LANGUAGE sql AS
+	$$SELECT job ->> 8, job -> 3, job ->> 9 FROM jsonb_array_elements(
+		jobq._dequeue_any(queues, max_jobs, NULL, 'w', wait, group_batch, NULL, max_each, max_bytes, group_batch_each)::jsonb) job$$;
 
 -- the order of the array; the next queue only if the first has too few
 SELECT take('{b,a}', 2);
 SELECT take('{b,a}', 2);
 -- at most so many of each, none of the first now, and the queue's own limit
-SELECT take('{b,a,c}', 10, '{0,1,NULL}');
-SELECT take('{a,c}', 10, '{0,NULL}');
+SELECT queue, payload FROM claim('{b,a,c}', 10, max_each => '{0,1,NULL}');
+SELECT queue, payload FROM claim('{a,c}', 10, max_each => '{0,NULL}');
 SELECT take('{a,a,c}', 10);
 SELECT take('{a,b,c}', 10);
 -- a paused queue is passed over
@@ -22,38 +28,38 @@ SELECT count(*) FROM jobq.enqueue_many('b', '["b4"]');
 SELECT jobq.pause_queue('a');
 SELECT take('{a,b}', 10);
 SELECT jobq.resume_queue('a');
-CALL jobq.wait_any('{b,a}', '10 s');
+CALL jobq.wait('{b,a}', '10 s');
 SELECT take('{a,b}', 10);
-CALL jobq.wait_any('{b,a}', '0');
+CALL jobq.wait('{b,a}', '0');
 SELECT payload, queue FROM jobq.dequeue_any('{a}', wait => '10 ms');
-SELECT payload, queue FROM jobq.dequeue_any('{a}', wait => '10 s', max_each => '{0}');
+SELECT payload, queue FROM claim('{a}', wait => '10 s', max_each => '{0}');
 -- every job is completed as ever
 SELECT count(jobq.complete(j.job_id, l.token)) FROM jobq.jobs j JOIN jobq.lease l ON j.job_id = ANY (l.job_ids);
 
 -- max_bytes ends a claim with the job that reaches it, over all queues and also within a group
 SELECT jobq.create_queue(q) FROM unnest('{large,more}'::text[]) q;
 SELECT count(jobq.enqueue(q, to_jsonb(repeat('x', 10000)))) FROM unnest('{large,more}'::text[]) q, generate_series(1, 4);
-SELECT count(*) AS one FROM jobq.dequeue_any('{large,more}', 100, max_bytes => 1);
-SELECT queue, count(*) FROM jobq.dequeue_any('{large,more}', 100, max_bytes => 45000) GROUP BY 1 ORDER BY 1;
+SELECT count(*) AS one FROM claim('{large,more}', 100, max_bytes => 1);
+SELECT queue, count(*) FROM claim('{large,more}', 100, max_bytes => 45000) GROUP BY 1 ORDER BY 1;
 SELECT count(jobq.enqueue('large', headers => jsonb_build_object('h', repeat('x', 10000)), group_key => 'g' || n % 2)) FROM generate_series(1, 8) n;
-SELECT group_key, count(*) FROM jobq.dequeue_any('{large}', 100, group_batch => 64, max_bytes => 25000) GROUP BY 1;
+SELECT group_key, count(*) FROM claim('{large}', 100, group_batch => 64, max_bytes => 25000) GROUP BY 1;
 -- the text of a number counts, and so do steps
 SELECT jobq.purge_queue('more');
 SELECT count(jobq.enqueue('more', '[1e10000]')) FROM generate_series(1, 5);
-SELECT count(*) AS numbers FROM jobq.dequeue_any('{more}', 100, max_bytes => 15000);
+SELECT count(*) AS numbers FROM claim('{more}', 100, max_bytes => 15000);
 SELECT count(jobq.step(job_id, token, 'big', to_jsonb(repeat('x', 50000)))), count(jobq.nack(job_id, token)) FROM jobq.dequeue('more', 100);
-SELECT count(*) AS with_steps FROM jobq.dequeue_any('{more}', 100, max_bytes => 50000);
+SELECT count(*) AS with_steps FROM claim('{more}', 100, max_bytes => 50000);
 -- a small job whose row the claim does not read counts, too, and one that has grown is read
 SELECT jobq.create_queue('small');
 SELECT count(jobq.enqueue('small', '1', unique_key => n::text)) FROM generate_series(1, 12) n;
-SELECT count(*) AS all_ten FROM jobq.dequeue_any('{small}', 10, max_bytes => 2000);
+SELECT count(*) AS all_ten FROM claim('{small}', 10, max_bytes => 2000);
 SELECT jobq.enqueue('small', to_jsonb(repeat('x', 3000)), unique_key => '11', on_conflict => 'replace') > 0 AS replaced;
-SELECT count(*) AS grown FROM jobq.dequeue_any('{small}', 10, max_bytes => 2000);
+SELECT count(*) AS grown FROM claim('{small}', 10, max_bytes => 2000);
 
 -- each queue can have its own group_batch
 SELECT jobq.create_queue(q) FROM unnest('{three,two}'::text[]) q;
 SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{three,two}'::text[]) q, generate_series(1, 5);
-SELECT queue, count(*) FROM jobq.dequeue_any('{three,two}', 100, group_batch => 2, group_batch_each => '{3,NULL}') GROUP BY 1 ORDER BY 1;
+SELECT queue, count(*) FROM claim('{three,two}', 100, group_batch => 2, group_batch_each => '{3,NULL}') GROUP BY 1 ORDER BY 1;
 
 -- errors
 \set VERBOSITY sqlstate
@@ -63,14 +69,14 @@ SELECT * FROM jobq.dequeue_any('{}');
 SELECT * FROM jobq.dequeue_any('{a,NULL}');
 SELECT * FROM jobq.dequeue_any('{{a,b}}');
 SELECT * FROM jobq.dequeue_any(array_fill('a'::text, ARRAY[65]));
-SELECT * FROM jobq.dequeue_any('{a,b}', max_each => '{1}');
-SELECT * FROM jobq.dequeue_any('{a,b}', max_each => '{1,-1}');
-SELECT * FROM jobq.dequeue_any('{a,b}', group_batch_each => '{1,65}');
+SELECT * FROM claim('{a,b}', max_each => '{1}');
+SELECT * FROM claim('{a,b}', max_each => '{1,-1}');
+SELECT * FROM claim('{a,b}', group_batch_each => '{1,65}');
 SELECT * FROM jobq.dequeue_any('{a,b}', 0);
-SELECT * FROM jobq.dequeue_any('{a,b}', max_bytes => 0);
-CALL jobq.wait_any('{}');
+SELECT * FROM claim('{a,b}', max_bytes => 0);
+CALL jobq.wait('{}');
 BEGIN;
-CALL jobq.wait_any('{a}');
+CALL jobq.wait('{a}');
 ROLLBACK;
 \set VERBOSITY default
 SELECT * FROM jobq.verify();

@@ -393,7 +393,7 @@ SELECT jobq.enqueue('work', '"u1"') > 0 AS job;
 SELECT take('work', worker => 'quits');
 SELECT take('work', worker => 'quits', wait => '10 ms');
 SELECT count(*) FROM jobq.dequeue_any('{work}', worker => 'quits', wait => '10 ms');
-CALL jobq.wait('work', '10 ms');
+CALL jobq.wait('{work}', '10 ms');
 SELECT count(d.job_id) FROM (SELECT * FROM hand WHERE job = 'r1') h, jobq.complete_and_dequeue(h.job_id, h.token, 'work', worker => 'quits') d;
 SELECT jobq.drain_worker('quits'), done('r2');
 SELECT jobq.drain_worker('quits');

@@ -185,15 +185,15 @@ SELECT jobq.enqueue('apart', '"z"') > 0 AS without_group;
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('apart', 10, groups => 'small');
 SELECT payload, job_id, token FROM jobq.dequeue('apart', 10, groups => 'big') \gset
 SELECT :'payload' AS payload;
-CALL jobq.wait('apart', '0', groups => 'big');
-CALL jobq.wait('apart', '0', groups => 'small');
+CALL jobq.wait('{apart}', '0', groups => 'big');
+CALL jobq.wait('{apart}', '0', groups => 'small');
 SELECT payload, job_id, token FROM jobq.complete_and_dequeue(:job_id, :token, 'apart', groups => 'small') \gset
 SELECT :'payload' AS payload;
 -- it continues with the same group only if this is one that it takes
 SELECT count(*) FROM jobq.complete_and_dequeue(:job_id, :token, 'apart', groups => 'big');
 SELECT outcome(format(call, '''medium''')), outcome(format(call, '''''')), outcome(format(call, 'NULL::text')) FROM unnest(ARRAY[
 	$$SELECT count(*) FROM jobq.dequeue('none', groups => %s)$$, $$SELECT count(*) FROM jobq.complete_and_dequeue(NULL, NULL, 'apart', groups => %s)$$]) call;
-CALL jobq.wait('apart', '0', groups => 'medium');
+CALL jobq.wait('{apart}', '0', groups => 'medium');
 SELECT jobq.purge_queue('apart') > 0 AS purged;
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 100) n), group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 100) n));
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('five'::text) FROM generate_series(1, 5) n), group_keys => (SELECT array_agg('five'::text) FROM generate_series(1, 5) n));
@@ -286,11 +286,11 @@ SELECT jobq.alter_group('wake', 'w', rate_limit => 20);
 SELECT take('wake', wait => '30 s'), done('w2');
 SELECT jobq.enqueue('wake', '"w3"', group_key => 'w', delay => '1 ms') > 0 AS job;
 SELECT take('wake', wait => '30 s'), done('w3');
-CALL jobq.wait('wake', '10 ms', NULL);
+CALL jobq.wait('{wake}', '10 ms', NULL);
 SELECT jobq.enqueue('wake', '"w4"', group_key => 'v') > 0 AS job;
-CALL jobq.wait('wake', '30 s', NULL);
+CALL jobq.wait('{wake}', '30 s', NULL);
 SELECT jobq.pause_group('wake', 'v');
-CALL jobq.wait('wake', '10 ms', NULL);
+CALL jobq.wait('{wake}', '10 ms', NULL);
 SELECT jobq.resume_group('wake', 'v');
 CALL drain('wake', NULL);
 

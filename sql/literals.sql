@@ -41,9 +41,9 @@ SELECT count(*) FROM jobq.complete_and_dequeue(1, 1, 'q', '{"r": 1}', 1, '1 min'
 SELECT jobq.progress(1, 1, '{"percent": 10}');
 SELECT jobq.assert_lease(1, 1);
 SELECT jobq.fence('disk', 1);
-CALL jobq.wait('other', '0');
-CALL jobq.wait('other', '0', NULL);
-CALL jobq.wait('other', timeout => '1 ms');
+CALL jobq.wait('{other}', '0');
+CALL jobq.wait('{other}', '0', NULL);
+CALL jobq.wait('{other}', timeout => '1 ms');
 SELECT jobq.cancel(1), jobq.cancel('1');
 SELECT jobq.alter_job(1, run_at => '2100-01-01');
 SELECT jobq.alter_job(1, priority => 1);

@@ -6,9 +6,9 @@ SELECT jobq.alter_queue('mail', dead_letter_queue => 'mail.dead');
 SELECT jobq.stop_handlers() IS NOT NULL AS stopped;
 SELECT jobq.set_handler('mail.sql', 'pg_catalog.jsonb_typeof');
 SELECT count(jobq.enqueue(queue)) FROM jobq.queues, generate_series(1, 50);
-CREATE FUNCTION taken(queues text[], max_each int[] DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
+CREATE FUNCTION taken(queues text[]) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(DISTINCT queue, ' ') || ': ' || count(*)
-	FROM jobq.dequeue_any(queues, 1000, max_each => max_each) WHERE jobq.release(job_id, token) IS NOT NULL
+	FROM jobq.dequeue_any(queues, 1000) WHERE jobq.release(job_id, token) IS NOT NULL
 $$;
 
 -- A pattern leaves out dead letter queues and queues with handlers. Their names work.
@@ -18,13 +18,18 @@ SELECT taken('{mail.*,mail.dead}');
 SELECT taken('{nothing*}');
 
 -- A queue belongs to its most specific element. max_each counts the queues of a pattern together.
+CREATE FUNCTION taken(queues text[], max_each int[]) RETURNS text LANGUAGE sql AS $$
+	SELECT string_agg(DISTINCT job ->> 8, ' ') || ': ' || count(*)
+	FROM jsonb_array_elements(jobq._dequeue_any(queues, 1000, NULL, NULL, NULL, NULL, NULL, max_each, NULL, NULL)::jsonb) job
+	WHERE jobq.release((job ->> 0)::bigint, (job ->> 1)::bigint) IS NOT NULL
+$$;
 SELECT taken('{*,mail.*,sms}', '{NULL,0,0}');
 SELECT taken('{mail.*}', '{70}');
 
 -- No queue of a pattern always comes first.
 SELECT count(DISTINCT (SELECT queue FROM jobq.dequeue_any('{mail.*}', 1 + 0 * i))) AS queues
 FROM generate_series(1, 45) i;
-CALL jobq.wait_any('{s*}', '0');
+CALL jobq.wait('{s*}', '0');
 
 -- A name without a queue is empty for a role that may create it, and an error for others.
 SELECT taken('{later,sms}');

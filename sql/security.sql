@@ -72,7 +72,7 @@ SELECT jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('q');
 SELECT jobq.redrive('q'), jobq.purge_queue('q'), jobq.cancel(:job), jobq.delete_jobs(ARRAY[:job]), jobq.adopt();
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]');
 SELECT s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('q', 3)) d, jobq.complete_many(ids, tokens) s;
-CALL jobq.wait('q', '0');
+CALL jobq.wait('{q}', '0');
 SELECT count(*) FROM jobq.queues;
 SELECT count(*) FROM jobq.jobs;
 SELECT count(*) FROM jobq.workers;

@@ -223,7 +223,7 @@ func (w *Worker) claimJobs() {
 			w.sleep(wait)
 			continue
 		case idle && r.wait == time.Minute && !looked && !w.router:
-			woken, err = w.waitAny(r, wait)
+			woken, err = w.waitForJob(r, wait)
 			idle = !woken && err == nil
 		default:
 			wait = min(min(wait, r.wait), claimWait)

@@ -8,13 +8,13 @@ import (
 	"time"
 )
 
-// waitAny waits until a queue of the request probably has a job, and returns false if none comes.
-// Unlike a claim, it holds no snapshot meanwhile.
-func (w *Worker) waitAny(r *request, wait time.Duration) (found bool, err error) {
+// waitForJob waits until a queue of the request probably has a job, and returns false if none
+// comes. Unlike a claim, it holds no snapshot meanwhile.
+func (w *Worker) waitForJob(r *request, wait time.Duration) (found bool, err error) {
 	if w.claims.pooled { // other clients may be waiting for the session
 		wait = min(wait, claimWait)
 	}
-	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait_any($1, $2, NULL, NULL)",
+	err = w.claims.rows(wait+5*time.Second, "CALL jobq.wait($1, $2, NULL, NULL)",
 		[]arg{r.names, text(interval(wait))}, func(row [][]byte) { found = row[0] != nil })
 	return found, err
 }

@@ -553,7 +553,7 @@ func TestIdleWorker(t *testing.T) {
 	w := worker(t, jobq.Queues{name: 1}, jobq.Name("long idle"))
 	jobq.Handle(w, kind, func(context.Context, int, *jobq.Job) (any, error) { return nil, nil })
 	stop := start(t, w)
-	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'long idle' AND query LIKE 'CALL jobq.wait_any%' AND state = 'active'")
+	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'long idle' AND query LIKE 'CALL jobq.wait(%' AND state = 'active'")
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	untilValue(t, "3", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
 	equal(t, "it started at once", value(t, "SELECT started - created < '10 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
@@ -640,7 +640,7 @@ func TestTheURLIsReadAgain(t *testing.T) {
 	t.Setenv("PGAPPNAME", "before")
 	start(t, worker(t, jobq.Queues{name: 1}))
 	const sessions = " FROM pg_stat_activity WHERE datname = current_database() AND application_name = $1"
-	untilValue(t, "1", "SELECT count(*)"+sessions+" AND query ~ 'dequeue|wait_any'", "before")
+	untilValue(t, "1", "SELECT count(*)"+sessions+" AND query ~ 'dequeue|wait[(]'", "before")
 	t.Setenv("PGAPPNAME", "after")
 	value(t, "SELECT count(pg_terminate_backend(pid))"+sessions, "before")
 	untilValue(t, "1", "SELECT count(*)"+sessions, "after")

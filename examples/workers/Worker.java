@@ -54,7 +54,7 @@ public class Worker {
 		try (PreparedStatement dequeue = conn.prepareStatement(
 				"SELECT job_id, token, payload ->> 'to'"
 				+ " FROM jobq.dequeue(?, worker => 'java')");
-				PreparedStatement wait = conn.prepareStatement("CALL jobq.wait(?, '2 s')")) {
+				PreparedStatement wait = conn.prepareStatement("CALL jobq.wait(ARRAY[?], '2 s')")) {
 			dequeue.setString(1, queue);
 			wait.setString(1, queue);
 			while (!stopping) {

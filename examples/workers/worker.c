@@ -99,7 +99,7 @@ main(int argc, char **argv)
 		}
 		else if (ok)
 		{
-			PGresult *wait = query(conn, "CALL jobq.wait($1, '2 s')", queue, NULL, NULL);
+			PGresult *wait = query(conn, "CALL jobq.wait(ARRAY[$1], '2 s')", queue, NULL, NULL);
 
 			ok = succeeded(wait);
 			PQclear(wait);

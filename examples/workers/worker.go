@@ -64,7 +64,7 @@ func work(ctx context.Context, queue string, stopping context.Context) error {
 			"SELECT job_id, token, payload FROM jobq.dequeue($1, worker => 'go')",
 			queue).Scan(&job, &token, &payload)
 		if errors.Is(err, pgx.ErrNoRows) {
-			_, err = conn.Exec(ctx, "CALL jobq.wait($1, '2 s')", queue)
+			_, err = conn.Exec(ctx, "CALL jobq.wait(ARRAY[$1], '2 s')", queue)
 		} else if err == nil {
 			err = run(ctx, conn, job, token, payload)
 		}

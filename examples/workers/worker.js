@@ -37,7 +37,7 @@ async function main(queue) {
 		const { rows } = await client.query(
 			"SELECT job_id, token, payload FROM jobq.dequeue($1, worker => 'node')", [queue]);
 		if (rows.length > 0) await run(client, rows[0]);
-		else await client.query("CALL jobq.wait($1, '2 s')", [queue]);
+		else await client.query("CALL jobq.wait(ARRAY[$1], '2 s')", [queue]);
 	}
 	await client.end();
 }

@@ -49,7 +49,7 @@ def main(queue):
             if job:
                 run(conn, *job)
             else:
-                conn.execute("CALL jobq.wait(%s, '2 s')", (queue,))
+                conn.execute("CALL jobq.wait(ARRAY[%s], '2 s')", (queue,))
 
 
 main(sys.argv[1])

@@ -31,6 +31,7 @@ deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo)
 	InitMaterializedSRF(fcinfo, 0);
 	out->rows = rsinfo->setResult;
 	out->desc = rsinfo->setDesc;
+	out->durable = false;
 }
 
 /* Lets the jobs become a text in the current memory context. */
@@ -38,6 +39,7 @@ void
 deliveries_begin_json(Deliveries *out)
 {
 	out->rows = NULL;
+	out->durable = false;
 	initStringInfo(&out->json);
 	appendStringInfoSpaces(&out->json, VARHDRSZ); /* room for the header of the text */
 }

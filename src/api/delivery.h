@@ -35,6 +35,7 @@ typedef struct Deliveries
 	Tuplestorestate *rows; /* NULL: the jobs go to json */
 	TupleDesc desc;        /* of the rows */
 	StringInfoData json;
+	bool durable; /* a crash must not undo the call; see xact_call_end() */
 } Deliveries;
 
 extern void deliveries_begin_rows(Deliveries *out, FunctionCallInfo fcinfo);

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * queue_set.c
- *		Finds the queues for the names and patterns of dequeue_any() and wait_any().
+ *		Finds the queues for the names and patterns of dequeue_any() and wait().
  *
  * A pattern is a prefix with an asterisk. It matches the queues from which the user may take jobs.
  * It leaves out dead letter queues and queues with handlers, because their jobs are not meant for

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * wait.c
- *		CALL jobq.wait() and CALL jobq.wait_any(), and how sessions wait.
+ *		CALL jobq.wait(), and how sessions wait.
  *
  * A session adds itself to the waiters before it looks for a job. So it does not miss the wake-up
  * for a job that comes after the look. COMMIT PREPARED wakes no session, so each one also looks
@@ -34,7 +34,6 @@
 #include "transaction/wake.h"
 
 PG_FUNCTION_INFO_V1(jobq_wait);
-PG_FUNCTION_INFO_V1(jobq_wait_any);
 
 /* The longest sleeps, in milliseconds: */
 #define JOB_SLEEP_MS 5000     /* for the end of a job */
@@ -243,7 +242,7 @@ join_set(QueueInfo **queues, int n, bool open, GroupChoice groups)
  * Waits until check() returns true. The session is woken when one of the n queues has a new job
  * that a worker with this choice takes. With open, it is also woken when a queue is created.
  */
-bool
+static bool
 wait_for_queues(QueueInfo **queues, int n, bool open, GroupChoice groups, int64 usecs,
 				WaitCheck check, void *arg)
 {
@@ -374,7 +373,7 @@ wait_end_call(void)
 	EnsurePortalSnapshotExists();
 }
 
-/* What CALL jobq.wait() or CALL jobq.wait_any() waits for. */
+/* What CALL jobq.wait() waits for. */
 typedef struct WantedJob
 {
 	QueueSet set;
@@ -431,76 +430,45 @@ never(void *arg)
 }
 
 /*
- * Waits as the arguments of a procedure say, and returns its result row.
+ * CALL jobq.wait(queues, timeout, queue, groups): waits until a dequeue of one of the queues would
+ * probably find a job. The result is the name of the first such queue, or NULL if the time has
+ * passed without that.
  *
  * The call does not know for which worker it waits. If the last dequeue of the session got nothing
  * because its worker is drained, it sleeps for a second first. Otherwise a worker that calls wait
  * and dequeue in turn would never rest while the queue has jobs.
- */
-static Datum
-wait_for_job_to_take(FunctionCallInfo fcinfo, WantedJob *wanted, bool any)
-{
-	MemoryContext old = MemoryContextSwitchTo(PortalContext);
-	int64 timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
-	TupleDesc desc;
-	Datum value;
-	bool possible;
-	bool isnull;
-
-	wanted->groups = arg_groups(fcinfo, 3);
-	wanted->suspects = timeout == 0;
-	if (any)
-		queue_set_of_arg(&wanted->set, fcinfo, 0);
-	else
-		queue_set_of_name(&wanted->set, PG_GETARG_TEXT_PP(0));
-	for (int i = 0; i < wanted->set.nnames; i++)
-		wanted->set.names[i] = DatumGetTextPCopy(PointerGetDatum(wanted->set.names[i]));
-	MemoryContextSwitchTo(old);
-	queue_set_resolve(&wanted->set);
-	desc = wait_begin_call(fcinfo);
-	if (wait_after_drain)
-		(void) wait_unwoken(Min(timeout, USECS_PER_SEC), never, NULL);
-	possible = wait_for_set(&wanted->set, wanted->groups, timeout, job_is_possible, wanted);
-	if (possible)
-		watch_job(wanted->found);
-	wait_end_call();
-	isnull = any && !possible;
-	value = any && possible ? CStringGetTextDatum(wanted->found->name) : BoolGetDatum(possible);
-	return HeapTupleGetDatum(heap_form_tuple(desc, &value, &isnull));
-}
-
-/*
- * CALL jobq.wait(queue, timeout, ready, groups): waits until a dequeue of the queue would probably
- * find a job. The result is false if the time has passed without that.
  *
- * Errors: 25001 in a transaction block; 42501, 42704 queue; 22004; 22023.
+ * Errors: 25001 in a transaction block; 22004; 22023; those of queue_set_resolve().
  */
 Datum
 jobq_wait(PG_FUNCTION_ARGS)
 {
 	WantedJob wanted;
+	MemoryContext old;
+	int64 timeout;
+	TupleDesc desc;
+	Datum queue;
+	bool timed_out;
 
 	(void) call_check("wait", CALL_WAITS);
 	wait_check_call(fcinfo, "wait",
-					"Call it outside BEGIN, or use jobq.dequeue(queue, wait => ...).");
-	arg_not_null(fcinfo, 0, "queue");
-	PG_RETURN_DATUM(wait_for_job_to_take(fcinfo, &wanted, false));
-}
-
-/*
- * CALL jobq.wait_any(queues, timeout, queue, groups): waits until a dequeue of one of the queues
- * would probably find a job. The result is the name of the first such queue, or NULL if the time
- * has passed without that.
- *
- * Errors: those of wait().
- */
-Datum
-jobq_wait_any(PG_FUNCTION_ARGS)
-{
-	WantedJob wanted;
-
-	(void) call_check("wait_any", CALL_WAITS);
-	wait_check_call(fcinfo, "wait_any",
 					"Call it outside BEGIN, or use jobq.dequeue_any(queues, wait => ...).");
-	PG_RETURN_DATUM(wait_for_job_to_take(fcinfo, &wanted, true));
+	old = MemoryContextSwitchTo(PortalContext);
+	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
+	wanted.groups = arg_groups(fcinfo, 3);
+	wanted.suspects = timeout == 0;
+	queue_set_of_arg(&wanted.set, fcinfo, 0);
+	for (int i = 0; i < wanted.set.nnames; i++)
+		wanted.set.names[i] = DatumGetTextPCopy(PointerGetDatum(wanted.set.names[i]));
+	MemoryContextSwitchTo(old);
+	queue_set_resolve(&wanted.set);
+	desc = wait_begin_call(fcinfo);
+	if (wait_after_drain)
+		(void) wait_unwoken(Min(timeout, USECS_PER_SEC), never, NULL);
+	timed_out = !wait_for_set(&wanted.set, wanted.groups, timeout, job_is_possible, &wanted);
+	if (!timed_out)
+		watch_job(wanted.found);
+	wait_end_call();
+	queue = timed_out ? (Datum) 0 : CStringGetTextDatum(wanted.found->name);
+	PG_RETURN_DATUM(HeapTupleGetDatum(heap_form_tuple(desc, &queue, &timed_out)));
 }

@@ -17,8 +17,6 @@ extern bool wait_after_drain;
 /* Returns true if the session need not wait any longer. */
 typedef bool (*WaitCheck)(void *arg);
 
-extern bool wait_for_queues(QueueInfo **queues, int n, bool open, GroupChoice groups, int64 usecs,
-							WaitCheck check, void *arg);
 extern bool wait_for_set(QueueSet *set, GroupChoice groups, int64 usecs, WaitCheck check,
 						 void *arg);
 extern bool wait_unwoken(int64 usecs, WaitCheck check, void *arg);

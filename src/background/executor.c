@@ -38,9 +38,9 @@
 #include "utils/timestamp.h"
 #include "utils/typcache.h"
 
-#include "api/dequeue.h"
 #include "api/extend.h"
 #include "api/finish.h"
+#include "api/take.h"
 #include "background/handler_run.h"
 #include "background/pace.h"
 #include "base/background_worker.h"
@@ -278,7 +278,7 @@ claim_jobs(QueueSlot *slot, Delivery **deliveries)
 	store = tuplestore_begin_heap(false, false, work_mem);
 	MemoryContextSwitchTo(old);
 	xact_call_begin(request.db);
-	n = dequeue_for_executor(&request, store, delivery_desc);
+	n = take_jobs(&request, &(Deliveries){.rows = store, .desc = delivery_desc});
 	xact_call_end(false);
 	if (n == 0)
 	{

@@ -134,7 +134,8 @@ $body$);
 --
 -- A shard that fails is left out for 5 seconds. The call fails if all of them do.
 --
--- _dequeue_any() differs only in its result. The text of the shard passes through unchanged.
+-- _dequeue_any() has three more arguments, and its result is a text, which passes through
+-- unchanged. If here is NULL, the shard gets all queues, and pick() returns NULL.
 INSERT INTO body SELECT name, 'plpgsql', format($body$
 DECLARE
 	till timestamptz := clock_timestamp()
@@ -150,8 +151,6 @@ DECLARE
 	p int;
 	here int[];
 	queues_here text[] := queues;
-	max_here int[] := max_each;
-	batch_here int[] := group_batch_each;
 	wait_here interval;
 	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
@@ -162,9 +161,6 @@ BEGIN
 		IF several AND cardinality(queues) > 1 THEN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
-			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
-			batch_here := jobq_router.pick('group_batch_each', group_batch_each,
-				cardinality(queues), here);
 		END IF;
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
@@ -173,7 +169,7 @@ BEGIN
 				ELSE '0' END) END;
 		BEGIN
 			%s(p, queues_here, max_jobs, lease,
-				worker, wait_here, group_batch, groups, max_here, max_bytes, batch_here);
+				worker, wait_here, group_batch, groups%s);
 			IF %s THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
@@ -195,13 +191,19 @@ BEGIN
 			up := jobq_router.reachable(places);
 		END IF;
 	END LOOP;
-	%3$s;
+	%4$s;
 END
-$body$, take, has_jobs, finish)
+$body$, take, more_arguments, has_jobs, finish)
 FROM (VALUES
-	('dequeue_any', 'RETURN QUERY SELECT * FROM jobq_router.dequeue_any', 'FOUND', 'RETURN'),
-	('_dequeue_any', 'jobs := jobq_router._dequeue_any', 'jobs IS NOT NULL', 'RETURN jobs'))
-	form(name, take, has_jobs, finish);
+	('dequeue_any', 'RETURN QUERY SELECT * FROM jobq_router.dequeue_any', '', 'FOUND', 'RETURN'),
+	('_dequeue_any', 'jobs := jobq_router._dequeue_any', $$,
+				coalesce(jobq_router.pick('max_each', max_each, cardinality(queues), here),
+					max_each),
+				max_bytes,
+				coalesce(jobq_router.pick('group_batch_each', group_batch_each,
+					cardinality(queues), here), group_batch_each)$$,
+		'jobs IS NOT NULL', 'RETURN jobs'))
+	form(name, take, more_arguments, has_jobs, finish);
 
 -- A shard that does not answer must not keep a worker from the others.
 INSERT INTO body VALUES ('report_worker', 'plpgsql', $body$

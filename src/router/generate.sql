@@ -43,7 +43,7 @@ INSERT INTO route VALUES
 		enqueue_many,events,find_job,_job_stats,open_batch,explain_queue,redrive,rename_queue,
 		report_worker,schedule,spawn,wait_job,_complete_many,_dequeue_any,_enqueue}'),
 	('refused', '{adopt,assert_lease,fence,once,once_done,test_clock,test_reset,test_settle,wait,
-		wait_any,wait_idle}'),
+		wait_idle}'),
 	('absent', '{discard_outbox,metric_values,metrics,receive_outbox,retry_outbox,set_shard,
 		stop_handlers}');
 INSERT INTO route

@@ -48,9 +48,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.delete_jobs($2) x; $$;
 CREATE FUNCTION jobq_router.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps FROM jobq.dequeue($2, $3, $4, $5, $6, $7, $8) x; $$;
-CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer, group_batch_each integer[]) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
+CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8) x; $$;
 CREATE FUNCTION jobq_router.drain_worker(at int, worker text, step integer, pause interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drain_worker($2, $3, $4) x; $$;
@@ -188,8 +188,6 @@ DECLARE
 	p int;
 	here int[];
 	queues_here text[] := queues;
-	max_here int[] := max_each;
-	batch_here int[] := group_batch_each;
 	wait_here interval;
 	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
@@ -200,9 +198,6 @@ BEGIN
 		IF several AND cardinality(queues) > 1 THEN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
-			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
-			batch_here := jobq_router.pick('group_batch_each', group_batch_each,
-				cardinality(queues), here);
 		END IF;
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
@@ -211,7 +206,12 @@ BEGIN
 				ELSE '0' END) END;
 		BEGIN
 			jobs := jobq_router._dequeue_any(p, queues_here, max_jobs, lease,
-				worker, wait_here, group_batch, groups, max_here, max_bytes, batch_here);
+				worker, wait_here, group_batch, groups,
+				coalesce(jobq_router.pick('max_each', max_each, cardinality(queues), here),
+					max_each),
+				max_bytes,
+				coalesce(jobq_router.pick('group_batch_each', group_batch_each,
+					cardinality(queues), here), group_batch_each));
 			IF jobs IS NOT NULL THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
@@ -538,7 +538,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text, max_each integer[] DEFAULT NULL::integer[], max_bytes integer DEFAULT NULL::integer, group_batch_each integer[] DEFAULT NULL::integer[])
+CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
 	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -556,8 +556,6 @@ DECLARE
 	p int;
 	here int[];
 	queues_here text[] := queues;
-	max_here int[] := max_each;
-	batch_here int[] := group_batch_each;
 	wait_here interval;
 	jobs text; -- only for _dequeue_any()
 	spare int := jobq_router.keep_spare_memory();
@@ -568,9 +566,6 @@ BEGIN
 		IF several AND cardinality(queues) > 1 THEN
 			here := jobq_router.queues_on(p, queues, shards);
 			queues_here := jobq_router.pick('queues', queues, cardinality(queues), here);
-			max_here := jobq_router.pick('max_each', max_each, cardinality(queues), here);
-			batch_here := jobq_router.pick('group_batch_each', group_batch_each,
-				cardinality(queues), here);
 		END IF;
 		wait_here := CASE WHEN wait NOT BETWEEN '0' AND '24 h' THEN wait -- the shard refuses it
 			ELSE least(greatest(till - clock_timestamp(), '0'), CASE
@@ -579,7 +574,7 @@ BEGIN
 				ELSE '0' END) END;
 		BEGIN
 			RETURN QUERY SELECT * FROM jobq_router.dequeue_any(p, queues_here, max_jobs, lease,
-				worker, wait_here, group_batch, groups, max_here, max_bytes, batch_here);
+				worker, wait_here, group_batch, groups);
 			IF FOUND THEN
 				IF p IS DISTINCT FROM last THEN
 					PERFORM set_config('jobq_router.last', p::text, false);
@@ -1288,15 +1283,10 @@ CREATE FUNCTION @extschema@.verify()
 AS $$
 CLUSTER 'jobq'; RUN ON ALL; TARGET jobq.verify;
 $$;
-CREATE PROCEDURE @extschema@.wait(IN queue text, IN timeout interval DEFAULT '00:00:30'::interval, INOUT ready boolean DEFAULT NULL::boolean, IN groups text DEFAULT NULL::text)
+CREATE PROCEDURE @extschema@.wait(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT queue text DEFAULT NULL::text, IN groups text DEFAULT NULL::text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait'); END
-$$;
-CREATE PROCEDURE @extschema@.wait_any(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT queue text DEFAULT NULL::text, IN groups text DEFAULT NULL::text)
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
-AS $$
-BEGIN PERFORM jobq_router.refuse('wait_any'); END
 $$;
 CREATE PROCEDURE @extschema@.wait_idle(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT idle boolean DEFAULT NULL::boolean, IN until timestamp with time zone DEFAULT NULL::timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp

@@ -33,8 +33,7 @@ adopted.';
 
 CREATE FUNCTION jobq.dequeue_any(queues text[], max_jobs int DEFAULT 1,
 	lease interval DEFAULT NULL, worker text DEFAULT NULL, wait interval DEFAULT '0',
-	group_batch int DEFAULT 1, groups text DEFAULT NULL, max_each int[] DEFAULT NULL,
-	max_bytes int DEFAULT NULL, group_batch_each int[] DEFAULT NULL)
+	group_batch int DEFAULT 1, groups text DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
 		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
 		lease_until timestamptz, deadline timestamptz, steps jsonb, queue text)
@@ -45,11 +44,6 @@ if the first one has too few. If there is none, waits for a job of any of them.
 Arguments:
 - queues: 1 .. 64 names, or patterns such as mail* and *; a name without a queue counts as empty if
   the user may create queues
-- max_each: for each of these, how many jobs to take at most; 0 = none now, NULL = as many as
-  max_jobs allows
-- max_bytes: take no further job once the payloads, headers and steps have so many bytes, 1 or more;
-  NULL = no limit
-- group_batch_each: for each of the queues, its group_batch; NULL = group_batch
 - the others as in dequeue
 Returns the rows of dequeue, with the name of the queue.
 Errors: those of dequeue, for each of the queues.';
@@ -266,23 +260,14 @@ Errors: 42704 if there is no record of the key, or if its ttl has passed, 22004 
 22023 if key is empty or too long, JQ004 if result has more than 1 MB, 40001, above READ COMMITTED,
 if another transaction has changed the record in the meantime.';
 
-CREATE PROCEDURE jobq.wait(queue text, timeout interval DEFAULT '30 s',
-	INOUT ready boolean DEFAULT NULL, groups text DEFAULT NULL)
+CREATE PROCEDURE jobq.wait(queues text[], timeout interval DEFAULT '30 s',
+	INOUT queue text DEFAULT NULL, groups text DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait';
 COMMENT ON PROCEDURE jobq.wait IS
-'Waits until a queue has a job that can be taken, for at most timeout (0 .. 24 hours). ready is true
-if there is one. The call does not take the job. While it waits, it holds no snapshot, no
-transaction id and no lock on a table. With groups, only jobs count that dequeue would take with the
-same value.
-Errors: 25001 in a transaction block or a function, 42704 if the queue does not exist, 22004 if
-queue is NULL, 22023 if timeout is out of range or groups is not small or big, 0A000 and 55000 as in
-dequeue.';
-
-CREATE PROCEDURE jobq.wait_any(queues text[], timeout interval DEFAULT '30 s',
-	INOUT queue text DEFAULT NULL, groups text DEFAULT NULL)
-	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_any';
-COMMENT ON PROCEDURE jobq.wait_any IS
 'Waits until one of the queues (as in dequeue_any) has a job that can be taken, for at most timeout
-(0 .. 24 hours). queue is the first one that has, or NULL if the time has passed without that.
-Otherwise like wait.
-Errors: those of wait, for each of the queues.';
+(0 .. 24 hours). queue is the first one that has, or NULL if the time has passed without that. The
+call does not take the job. While it waits, it holds no snapshot, no transaction id and no lock on a
+table. With groups, only jobs count that dequeue would take with the same value.
+Errors: 25001 in a transaction block or a function, 22004 if queues is or contains NULL, 22023 if it
+has no name or more than 64, if timeout is out of range or if groups is not small or big, 0A000 and
+55000 as in dequeue.';

@@ -16,11 +16,16 @@ CREATE FUNCTION jobq._dequeue_any(queues text[], max_jobs int, lease interval, w
 	group_batch_each int[])
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_dequeue_any_json';
 COMMENT ON FUNCTION jobq._dequeue_any IS
-'Internal: dequeue_any for the libraries. Returns NULL if there is no job, and otherwise a JSON
-array with this array for each job: job_id and token as strings, name, payload, attempt,
-max_attempts, the milliseconds until lease_until and until deadline, queue, group_key, headers,
-steps. A line feed follows the comma between two jobs, and a tab the comma between two elements of a
-job. These characters occur nowhere else.';
+'Internal: dequeue_any for the libraries, with three more arguments:
+- max_each: for each element of queues, how many jobs to take at most; 0 = none now, NULL = as many
+  as max_jobs allows
+- max_bytes: take no further job once the payloads, headers and steps have so many bytes as text, 1
+  or more; NULL = no limit. A small job may count with up to max_bytes / max_jobs
+- group_batch_each: for each element of queues, its group_batch; NULL = group_batch
+Returns NULL if there is no job, and otherwise a JSON array with this array for each job: job_id and
+token as strings, name, payload, attempt, max_attempts, the milliseconds until lease_until and until
+deadline, queue, group_key, headers, steps. A line feed follows the comma between two jobs, and a
+tab the comma between two elements of a job. These characters occur nowhere else.';
 
 CREATE FUNCTION jobq._complete_many(job_ids bigint[], tokens bigint[], results jsonb,
 		lock_timeout int)

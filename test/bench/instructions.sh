@@ -157,7 +157,7 @@ life()
 			getline
 			if (callee == "CommitTransactionCommand") commit += $NF
 			if (callee ~ /^heap_(multi_)?insert/) wrote = 1
-			if (callee !~ /^jobq_(enqueue|dequeue_any|wait_any|complete_many)/) next
+			if (callee !~ /^jobq_(enqueue|dequeue_any|wait$|complete_many)/) next
 			kind = callee ~ /enqueue/ ? "enqueue" : callee ~ /complete/ ? "completion" : "claim"
 			own += $NF
 		}

@@ -35,7 +35,7 @@
 static const char *const dequeue_waiting =
 	"SELECT job_id, token FROM jobq.dequeue('q', wait => '5 min')";
 static const char *const dequeue_at_once = "SELECT job_id, token FROM jobq.dequeue('q')";
-static const char *const call_wait = "CALL jobq.wait('q', '5 min')";
+static const char *const call_wait = "CALL jobq.wait('{q}', '5 min')";
 
 static void
 die(const char *what, PGconn *conn)

@@ -365,7 +365,7 @@ def test_an_idle_consumer_stops_asking_and_misses_nothing():
     def is_idle():
         return sql(
             "SELECT 1 FROM pg_stat_activity WHERE application_name = 'idle'"
-            " AND state = 'active' AND query ~ 'wait_any'"
+            " AND state = 'active' AND query ~ 'wait[(]'"
         )
 
     url = URL + ("&" if "?" in URL else "?") + "application_name=idle"

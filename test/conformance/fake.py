@@ -22,10 +22,10 @@ import psycopg2.extensions
 
 URL, NAME, FAULT = os.environ["JOBQ_URL"], os.environ["JOBQ_WORKER"], os.environ.get("JOBQ_FAULT")
 DEADLINE = 5  # seconds that the server may take for an answer
-CLAIM = """SELECT job_id, token, name, payload, attempt, group_key, steps, queue, max_attempts,
-    extract(epoch FROM lease_until - jobq.clock())::float8,
-    extract(epoch FROM deadline - jobq.clock())::float8
-    FROM jobq.dequeue_any(%s, %s, worker => %s, wait => %s, max_each => %s, group_batch => %s)"""
+CLAIM = """SELECT (j ->> 0)::bigint, (j ->> 1)::bigint, j ->> 2, j -> 3, j -> 4, j ->> 9, j -> 11,
+    j ->> 8, j -> 5, (j ->> 6)::float8 / 1000, (j ->> 7)::float8 / 1000
+    FROM jsonb_array_elements(jobq._dequeue_any(%s, %s, NULL, %s, %s, max_each => %s,
+        group_batch => %s, groups => NULL, max_bytes => NULL, group_batch_each => NULL)::jsonb) j"""
 output = threading.Lock()
 urls = [URL]
 

@@ -18,7 +18,7 @@ rng = random.Random(7)
 
 
 class WaitingSession:
-    """One in two waits in dequeue_any(), the others in CALL wait_any() without a transaction."""
+    """One in two waits in dequeue_any(), the others in CALL wait() without a transaction."""
 
     def __init__(self, queues, calls):
         self.queues, self.calls = queues, calls
@@ -39,7 +39,7 @@ class WaitingSession:
 
     def wait(self):
         if self.calls:
-            self.execute("wait", "CALL jobq.wait_any(%s, '10 min')", self.queues)
+            self.execute("wait", "CALL jobq.wait(%s, '10 min')", self.queues)
         else:
             self.take("'10 min'")
 

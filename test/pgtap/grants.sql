@@ -82,7 +82,7 @@ INSERT INTO expected VALUES
 	('open_batch', 'e', $$SELECT jobq.open_batch('garden', batch => {batch}) > 0$$),
 	('close_batch', 'e', $$SELECT jobq.close_batch({batch})$$),
 	('dequeue', 'c', $$SELECT count(*) FROM jobq.dequeue('{q}')$$),
-	('dequeue_any', 'c', $$SELECT count(*) FROM jobq.dequeue_any('{{q}}', max_each => '{0}')$$),
+	('dequeue_any', 'c', $$SELECT count(*) FROM jobq.dequeue_any('{{q}}')$$),
 	('complete', 'c', $$SELECT jobq.complete({active}, {token})$$),
 	('complete', 'c', $$SELECT jobq.complete({done}, {done_token})$$),
 	('ack', 'c', $$SELECT jobq.ack({active}, {token})$$),
@@ -267,14 +267,14 @@ SELECT matches(attempt('jobq_grants_m', $$SELECT jobq.schedule('secret schedule'
 SET client_min_messages = error;
 \o /dev/null
 SET ROLE jobq_grants_c;
-CALL jobq.wait('secret', '0');
+CALL jobq.wait('{secret}', '0');
 \set wait_secret :SQLSTATE
-CALL jobq.wait('absent', '0');
+CALL jobq.wait('{absent}', '0');
 \set wait_none :SQLSTATE
-CALL jobq.wait('garden', '0');
+CALL jobq.wait('{garden}', '0');
 \set wait_own :SQLSTATE
 SET ROLE jobq_grants_m;
-CALL jobq.wait('garden', '0');
+CALL jobq.wait('{garden}', '0');
 \set wait_manager :SQLSTATE
 RESET ROLE;
 SELECT value AS job FROM thing WHERE queue = 'secret' AND name = 'done' \gset

@@ -19,8 +19,7 @@ LEFT_OUT = {
     "It is about the times of a schedule, which test/cron checks.": """
         pause_schedule resume_schedule unschedule schedule(timezone) schedule(jitter)""",
     "It chooses among the jobs that may start, which the rules leave open.": """
-        *(aging) *(isolate_above) *(groups) *(weight) *(max_each) *(max_bytes)
-        *(group_batch_each)""",
+        *(aging) *(isolate_above) *(groups) *(weight)""",
     "The walks have only a fixed rate with a burst of 1. sql/costs.sql and others have the rest.": """
         set_cost *(rate_burst) *(limit_name) alter_group(rate_*)""",
     "It is about what a job carries or leaves behind, and not about its state.": """

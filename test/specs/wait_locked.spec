@@ -13,7 +13,7 @@ step lock2   { BEGIN; SELECT attempt FROM jobq.ready FOR KEY SHARE; }
 step commit2 { COMMIT; }
 
 session s3
-step wait    { CALL jobq.wait('q', '0.1 s'); }
+step wait    { CALL jobq.wait(ARRAY['q'], '0.1 s'); }
 step take    { SELECT count(*) FROM jobq.dequeue('q'); }
 step verify  { SELECT * FROM jobq.verify(); }
 

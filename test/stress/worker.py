@@ -74,7 +74,7 @@ class Worker(Client):
 
     def waited(self):
         self.execute(
-            "CALL jobq.wait(%s, %s)", (self.queue(), "%d ms" % self.rng.choice((1, 50, 300)))
+            "CALL jobq.wait(%s, %s)", ([self.queue()], "%d ms" % self.rng.choice((1, 50, 300)))
         )
         self.plain()
 

@@ -16,12 +16,12 @@ my $waiter = JobqSession->new($node);
 my $other = JobqSession->new($node);
 my $pid = $waiter->pid;
 
-my $call = q{CALL jobq.wait('q', '1 hour')};
+my $call = q{CALL jobq.wait('{q}', '1 hour')};
 my $dequeue = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue('q', wait => '1 hour')};
-my $call_any = q{CALL jobq.wait_any('{empty,q}', '1 hour')};
+my $call_any = q{CALL jobq.wait('{empty,q}', '1 hour')};
 my $dequeue_any = q{SELECT concat(payload, ' in attempt ', attempt) FROM jobq.dequeue_any('{empty,q}', wait => '1 hour')};
-my %name = ($call => 'CALL wait', $dequeue => 'dequeue', $call_any => 'CALL wait_any', $dequeue_any => 'dequeue_any');
-my %ready = ($call => 't', $call_any => 'q'); # the answer of those that take nothing
+my %name = ($call => 'CALL wait', $dequeue => 'dequeue', $call_any => 'CALL wait for two queues', $dequeue_any => 'dequeue_any');
+my %ready = ($call => 'q', $call_any => 'q'); # the answer of those that take nothing
 
 # Starts a wait and sees it asleep.
 sub wait_with
@@ -53,7 +53,7 @@ subtest 'CALL wait holds nothing' => sub {
 	sql(q{CREATE TABLE t (); DROP TABLE t; VACUUM jobq.ready});
 	is(sql(q{SET lock_timeout = '10 s'; SELECT jobq.create_queue('r'), jobq.drop_queue('r')}), 't|', 'and blocks no other session');
 	sql(q{SELECT jobq.enqueue('q', '1')});
-	answers('t', 'an enqueue that commits wakes it');
+	answers('q', 'an enqueue that commits wakes it');
 	is(sql(q{SELECT payload FROM jobq.dequeue('q')}), '1', 'the job is there');
 };
 
@@ -185,7 +185,7 @@ subtest 'a client that does not take its job' => sub {
 	wait_with($dequeue);
 	sql(q{SELECT jobq.enqueue('q', '36')});
 	answers('36 in attempt 1', 'leaves it to the next waiter, as another one has');
-	is(join(' ', map { $_->result } @idle), 't t', 'both were woken');
+	is(join(' ', map { $_->result } @idle), 'q q', 'both were woken');
 	$_->close for @idle;
 };
 
@@ -193,7 +193,7 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 	my $claims = q{SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_claims_total' AND queue = 'sizes'};
 	my $bulk = q{SELECT count(*) FROM jobq.enqueue_many('sizes', '[1, 2, 3]', group_keys => '{%1$s,%1$s,%1$s}')};
 	sql(q{SELECT jobq.create_queue('sizes', lease => '1 hour', isolate_above => 2)});
-	for my $wait (q{CALL jobq.wait('sizes', '1 hour', groups => '%s')}, q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 hour', groups => '%s')})
+	for my $wait (q{CALL jobq.wait('{sizes}', '1 hour', groups => '%s')}, q{SELECT group_key FROM jobq.dequeue('sizes', wait => '1 hour', groups => '%s')})
 	{
 		my $name = $wait =~ /CALL/ ? 'CALL wait' : 'dequeue';
 		# The one for small groups sleeps first, so it would be the first to be woken.
@@ -201,14 +201,14 @@ subtest 'a worker waits only for the groups that it takes' => sub {
 		$other->send(sprintf $wait, 'big');
 		poll_until('both sleep', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pid, " . $other->pid . ") AND wait_event_type = 'Extension'");
 		sql(sprintf $bulk, 'big');
-		is($other->result, $name eq 'dequeue' ? 'big' : 't', "$name: a job of a big group wakes the worker for big groups");
+		is($other->result, $name eq 'dequeue' ? 'big' : 'sizes', "$name: a job of a big group wakes the worker for big groups");
 		my $before = sql($claims);
 		sql(join ';', map { sprintf $bulk, "big$_" } 1 .. 200);
 		# Only a dequeue counts as a claim.
 		cmp_ok(sql($claims) - $before, '<', 100, '... and not the other one') if $name eq 'dequeue';
 		ok(!$waiter->finished, '... which still waits');
 		sql(q{SELECT jobq.enqueue('sizes', group_key => 'small')});
-		answers($name eq 'dequeue' ? 'small' : 't', "$name: it wakes for a small group");
+		answers($name eq 'dequeue' ? 'small' : 'sizes', "$name: it wakes for a small group");
 		sql(q{SELECT jobq.purge_queue('sizes'); SELECT jobq.complete(job_id, token) FROM jobq.dequeue('sizes', 10)});
 	}
 	sql(q{SELECT jobq.drop_queue('sizes', force => true)});
@@ -265,11 +265,14 @@ subtest 'a wait ends at once' => sub {
 	sql(q{SELECT jobq.enqueue('q', '41')});
 	answers('41 in attempt 1', 'the next waiter is woken');
 
+	# For a role that may create the queue, CALL wait would continue to wait.
+	$waiter->query(q{CREATE ROLE consumer; SELECT jobq.grant_queue('q', 'consumer', '{consume}'); SET ROLE consumer});
 	wait_with($call);
 	sql(q{SELECT jobq.rename_queue('q', 'q2')});
 	sql(q{SELECT jobq.enqueue('q2', '42')});
 	is($waiter->result, '', 'the queue got another name: there is nothing to wait for under the old one');
-	is($waiter->sqlstate, '42704', '... and that is said');
+	is($waiter->sqlstate, '42501', '... and that is said');
+	$waiter->query('RESET ROLE');
 	sql(q{SELECT jobq.rename_queue('q2', 'q'); SELECT jobq.dequeue('q')});
 	wait_with($dequeue);
 	sql(q{SELECT jobq.drop_queue('q', force => true)});
@@ -308,7 +311,7 @@ subtest 'suspects' => sub {
 	my $end = sub { sql("SELECT jobq.$_[0](job_ids[1], token) FROM jobq.lease WHERE worker = '$_[1]'") };
 	sql(q{SELECT jobq.dequeue('s', 2, worker => 'dies'); SELECT jobq.end_leases('dies')}) for 1 .. 3;
 	my $begin = Time::HiRes::time();
-	is(sql(q{CALL jobq.wait('s', '1 hour')}), 't', 'CALL wait reports them');
+	is(sql(q{CALL jobq.wait('{s}', '1 hour')}), 's', 'CALL wait reports them');
 	cmp_ok(Time::HiRes::time() - $begin, '>=', 0.1, 'but not at once, since its worker may have no room');
 
 	# Each of the two has crashed three times, and fills a worker. The first waiter is next for a wake-up.
@@ -343,7 +346,7 @@ subtest 'a limit that is raised or becomes free during the wait' => sub {
 subtest 'a queue that is created during the wait' => sub {
 	for my $queues ('new*', 'new')
 	{
-		wait_with(qq{CALL jobq.wait_any('{empty,$queues}', '1 hour')});
+		wait_with(qq{CALL jobq.wait('{empty,$queues}', '1 hour')});
 		sql(q{SELECT jobq.create_queue('new'), jobq.enqueue('new')});
 		answers('new', "$queues: together with its first job");
 		sql(q{SELECT jobq.drop_queue('new', force => true)});
@@ -359,7 +362,7 @@ subtest 'a queue that is created during the wait' => sub {
 	$other->query(q{BEGIN; SELECT jobq.create_queue('new'), jobq.enqueue('new')});
 	sql('REINDEX TABLE CONCURRENTLY jobq.cool_down');
 	sql(q{SELECT jobq.alter_queue('empty', max_attempts => 5)});
-	wait_with(q{CALL jobq.wait_any('{empty,new}', '1 hour')});
+	wait_with(q{CALL jobq.wait('{empty,new}', '1 hour')});
 	$other->query('COMMIT');
 	answers('new', 'also after REINDEX CONCURRENTLY during its transaction');
 	sql(q{SELECT jobq.drop_queue('new', force => true)});

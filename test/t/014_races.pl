@@ -160,7 +160,7 @@ subtest 'resume_queue wakes waiters' => sub {
 	my @waiters = map { JobqSession->new($node) } 1 .. 3;
 	my $pids = join ', ', map { $_->pid } @waiters;
 	my $asleep = "SELECT count(*) = 3 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'";
-	for my $wait (q{SELECT 't' FROM jobq.dequeue('w', wait => '1 hour')}, q{CALL jobq.wait('w', '1 hour')})
+	for my $wait (q{SELECT 'w' FROM jobq.dequeue('w', wait => '1 hour')}, q{CALL jobq.wait('{w}', '1 hour')})
 	{
 		for my $when ('before', 'during')
 		{
@@ -173,7 +173,7 @@ subtest 'resume_queue wakes waiters' => sub {
 			becomes($asleep, "$name: still");
 			sql(q{SELECT jobq.resume_queue('w')});
 			my $got = join ' ', map { $_->result } @waiters;
-			is($got, 't t t', "$name: each gets a job");
+			is($got, 'w w w', "$name: each gets a job");
 			sql(q{SELECT jobq.purge_queue('w')});
 		}
 	}
@@ -207,15 +207,17 @@ subtest 'queues that come and go, with few slots' => sub {
 
 	my @waiters = map { JobqSession->new($node) } 1 .. 2;
 	my $pids = join ', ', map { $_->pid } @waiters;
+	# For a role that may create the queue, CALL wait would continue to wait.
+	$waiters[1]->query('CREATE ROLE consumer; GRANT USAGE ON SCHEMA jobq TO consumer; SET ROLE consumer');
 	for my $n (1 .. 20)
 	{
-		sql("SELECT jobq.create_queue('dropped $n')");
+		sql("SELECT jobq.create_queue('dropped $n'), jobq.grant_queue('dropped $n', 'consumer', '{consume}')");
 		$waiters[0]->send("SELECT * FROM jobq.dequeue('dropped $n', wait => '1 hour')");
-		$waiters[1]->send("CALL jobq.wait('dropped $n', '1 hour')");
+		$waiters[1]->send("CALL jobq.wait('{dropped $n}', '1 hour')");
 		poll_until('they wait', "SELECT count(*) = 2 FROM pg_stat_activity WHERE pid IN ($pids) AND wait_event_type = 'Extension'");
 		sql("SELECT jobq.drop_queue('dropped $n', force => true)");
 		my $states = join ' ', map { outcome($_) } @waiters;
-		is($states, '42704 42704', 'its waiters get an error') if $n == 1 || $states ne '42704 42704';
+		is($states, '42704 42501', 'its waiters get an error') if $n == 1 || $states ne '42704 42501';
 	}
 	$exact->('new', 'after many drops beside waiters');
 	$_->close for @waiters;
@@ -269,7 +271,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	sql("SELECT jobq.enqueue('$queue', '\"worse\"', priority => 9, delay => '10 ms'), jobq.enqueue('$queue', '\"better\"', priority => 2)");
 	$due->('the worse one is due');
 	is($take->(1), 'better', 'a ready job of a better priority goes first');
-	is(sql("CALL jobq.wait('$queue', '1 hour')"), 't', 'the due one is seen');
+	is(sql("CALL jobq.wait('{$queue}', '1 hour')"), $queue, 'the due one is seen');
 	is(sql("BEGIN; SELECT payload #>> '{}' FROM jobq.dequeue('$queue'); ROLLBACK"), 'worse', 'taken and rolled back');
 	is($take->(1), 'worse', 'it can be taken again');
 

@@ -65,7 +65,7 @@ for (@calls)
 {
 	my ($name, $call) = @$_;
 	$call =~ s/'q'\)$/'q', wait => '1 hour')/ if $name =~ /dequeue$/;
-	$call =~ s/'q'\)$/'q', '1 hour')/ if $name eq 'wait';
+	$call =~ s/\)$/, '1 hour')/ if $name eq 'wait';
 	is($reader->state($call), $reads{$name} ? '00000' : '25006', "on a standby: $name()");
 }
 $reader->close;
@@ -178,7 +178,7 @@ $copy->init_from_backup($fourth, 'backup4');
 $copy->append_conf('postgresql.conf', "jobq.enabled = off\n");
 $copy->start;
 for my $call (q{SELECT * FROM jobq.dequeue('q')}, q{SELECT * FROM jobq.dequeue('q', wait => '1 hour')},
-	q{SELECT * FROM jobq.complete_and_dequeue(NULL, NULL, 'q')}, q{CALL jobq.wait('q', '1 hour')})
+	q{SELECT * FROM jobq.complete_and_dequeue(NULL, NULL, 'q')}, q{CALL jobq.wait('{q}', '1 hour')})
 {
 	my ($state, $message) = sqlstate_of($copy, $call);
 	is($state, '55000', "jobq.enabled = off: $call");
@@ -199,7 +199,7 @@ like($session->query(q{SELECT count(*) FROM jobq.dequeue('late')}), qr/^1$/, 'an
 # And off again, while it runs and a session waits.
 my $waiter = JobqSession->new($copy);
 $copy->safe_psql('postgres', q{SELECT jobq.create_queue('empty')});
-$waiter->send(q{CALL jobq.wait('empty', '1 hour')});
+$waiter->send(q{CALL jobq.wait('{empty}', '1 hour')});
 poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid, node => $copy);
 $copy->append_conf('postgresql.conf', "jobq.enabled = off\n");
 $copy->reload;

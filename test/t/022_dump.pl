@@ -135,7 +135,7 @@ sub check_copy
 		q{SELECT * FROM jobq.dequeue('q')},
 		q{SELECT * FROM jobq.dequeue('q', wait => '1 min')},
 		q{SELECT * FROM jobq.complete_and_dequeue(NULL, NULL, 'q')},
-		q{CALL jobq.wait('q', '1 min')})
+		q{CALL jobq.wait('{q}', '1 min')})
 	{
 		my ($state, $message) = sqlstate_of($where, $call, $db);
 		is($state, '55000', "$what: refused before adopt(): $call");

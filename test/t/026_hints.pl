@@ -45,10 +45,10 @@ for my $delay ('NULL', "'10 ms'")
 	is(scalar(drain('p')), 5, 'others are taken while it is prepared');
 	is(scalar(drain('p')), 0, 'it is not');
 	my $waiter = JobqSession->new($node);
-	$waiter->send(q{CALL jobq.wait('p', '1 hour')});
+	$waiter->send(q{CALL jobq.wait('{p}', '1 hour')});
 	poll_until('a session waits', 'SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
 	sql(q{COMMIT PREPARED 'enqueue'});
-	is($waiter->result, 't', 'COMMIT PREPARED of an enqueue: a waiter is woken');
+	is($waiter->result, 'p', 'COMMIT PREPARED of an enqueue: a waiter is woken');
 	comes_ok('p', $id, 'COMMIT PREPARED of an enqueue: the job comes');
 	$waiter->close;
 }
@@ -135,7 +135,7 @@ is(sql(q{SELECT count(*) FROM jobq.dequeue('q', 100)}), '47', 'and all come');
 sql(q{SELECT jobq.enqueue('q', priority => 500)});
 is(scalar(drain('q')), 1, 'a new priority, too');
 sql(q{SELECT jobq.enqueue('q', priority => 499)});
-is(sql(q{CALL jobq.wait('q', '1 hour')}), 't', 'and is waited for');
+is(sql(q{CALL jobq.wait('{q}', '1 hour')}), 'q', 'and is waited for');
 is(scalar(drain('q')), 1, 'and taken');
 $locker->query(q{BEGIN; SELECT jobq.enqueue('q', priority => 498)});
 sql(q{SELECT jobq.enqueue('q', priority => 498)});
@@ -157,7 +157,7 @@ for my $round (1, 2)
 		is($job, $now, "$queue, round $round: taken");
 		my $soon = sql("SELECT jobq.enqueue('$queue', delay => '20 ms')");
 		is(sql("SELECT jobq.nack($job, $t)"), 'retry', "$queue: failed");
-		is(sql("CALL jobq.wait('$queue', '1 hour')"), 't', "$queue: waited for");
+		is(sql("CALL jobq.wait('{$queue}', '1 hour')"), $queue, "$queue: waited for");
 		my @got;
 		poll_until("$queue: all come", sub { push @got, drain($queue); return @got >= 2; });
 		is(join(' ', sort @got), join(' ', sort $now, $soon), "$queue: the retried and the delayed one come");

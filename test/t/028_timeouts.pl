@@ -32,7 +32,7 @@ sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backo
 my @waits = (
 	q{SELECT * FROM jobq.dequeue('q', wait => '1 hour')},
 	q{SELECT * FROM jobq.complete_and_dequeue(NULL, NULL, 'q', wait => '1 hour')},
-	q{CALL jobq.wait('q', '1 hour')});
+	q{CALL jobq.wait('{q}', '1 hour')});
 
 # Isolation levels, as a role's default and in a transaction.
 sql(q{
@@ -94,7 +94,7 @@ for my $wait (@waits)
 # On a busy machine, even this statement can time out.
 poll_until('no timeout', sub { $hasty->state('SET statement_timeout = 0') eq '00000' });
 sql(q{SELECT jobq.enqueue('q')});
-is($hasty->query(q{CALL jobq.wait('q', '1 hour')}), 't', 'the session continues: wait');
+is($hasty->query(q{CALL jobq.wait('{q}', '1 hour')}), 'q', 'the session continues: wait');
 is($hasty->query(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q')) x}), '1', 'dequeue and complete');
 $hasty->close;
 
@@ -236,7 +236,7 @@ my @waiters = map { JobqSession->new($node) } @waits;
 sql(q{SELECT jobq.create_queue('empty')});
 for (0 .. 2)
 {
-	(my $wait = $waits[$_]) =~ s/'q'/'empty'/;
+	(my $wait = $waits[$_]) =~ s/\bq\b/empty/;
 	$waiters[$_]->send($wait);
 }
 waits('three wait', @waiters);

@@ -112,12 +112,12 @@ any()->query("SELECT count(*) FROM jobq.$_") for qw(workers dead_letters);
 clean_ok('all functions');
 
 # Waiting, alone in a transaction, occupies a session of the pool; the others continue beside it.
-$c[0]->send(q{CALL jobq.wait('other', '1 hour')});
+$c[0]->send(q{CALL jobq.wait('{other}', '1 hour')});
 $c[1]->query('SELECT 1');
 poll_until('a session waits', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");
 is(sql("SELECT count(*) FROM pg_locks WHERE locktype <> 'virtualxid' AND pid IN ($pool)"), '0', 'CALL wait holds no lock');
 $id = $c[1]->query(q{SELECT jobq.enqueue('other')});
-is($c[0]->result, 't', 'CALL wait');
+is($c[0]->result, 'other', 'CALL wait');
 $c[0]->query(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('other')});
 $c[0]->send(q{SELECT job_id FROM jobq.dequeue('other', wait => '1 hour')});
 poll_until('a session waits again', "SELECT count(*) = 1 FROM pg_stat_activity WHERE pid IN ($pool) AND wait_event_type = 'Extension'");

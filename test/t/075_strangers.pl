@@ -22,7 +22,7 @@ my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handl
   queues redrive release release_many rename_queue report_worker rerun
   resume_group resume_queue resume_schedule revoke_queue run_now run_schedule schedule schedule_next schedule_runs
   schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
-  unblock_group unschedule wait wait_any wait_idle wait_job workers);
+  unblock_group unschedule wait wait_idle wait_job workers);
 my @for_monitor = qw(metrics);
 my @closed = qw(_check_received_order _enqueue_received _group_rows _handlers_changed _may_become
   _outboxes _parallel_leases _queue_announced _receive_job _register_database
@@ -88,7 +88,7 @@ my %arguments = (
 	alter_job => [ map { ("$_, '1'", "$_, run_at => '2000-01-01'") } @jobs ], redrive => [ q{'q'}, q{'q', error_kind => 'MARK-error'} ],
 	await => ["$active, $token, '{$done}'"], end_leases => [ q{'w', 'q'}, q{'w'} ], events => [ '', q{queue => 'q'} ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', after => '2000-01-01'}],
-	once => [ q{'key'}, q{'other'} ], wait => [q{'q', '0'}], wait_any => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
+	once => [ q{'key'}, q{'other'} ], wait => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
 	wait_job => [ map { "$_, '0'" } @jobs ], wait_idle => [ q{'{q}', '0'}, q{'{}', '0', until => '2000-01-01'} ],
 	map { $_ => [q{'MARK-schedule'}] } qw(unschedule run_schedule pause_schedule resume_schedule));
 

@@ -141,7 +141,7 @@ is(state_of("SELECT jobq.enqueue_many($eight, $_)"), '22023', "enqueue_many refu
 is(sql(q{SELECT ready FROM jobq.queues WHERE queue = 'lists/4'}), '0', 'and has enqueued nothing');
 is(sql("SELECT string_agg(concat(e.ord, j.group_key, j.payload), ' ') FROM jobq.enqueue_many($eight) e, jobq.job(e.job_id) j"),
 	'1a1 2b2 3c3 4d4 5e5 6f6 7g7 8h8', 'the rows are in the order of the payloads, and an array may begin at 0');
-is(state_of("SELECT jobq.dequeue_any('{mail,$other}', max_each => '{1}')"), '22023', 'dequeue_any refuses too few limits');
+is(state_of("SELECT jobq._dequeue_any('{mail,$other}', 1, NULL, NULL, NULL, NULL, NULL, '{1}', NULL, NULL)"), '22023', '_dequeue_any refuses too few limits');
 my ($ids, $tokens) = split /\|/, sql(q{SELECT string_agg(job_id::text, ',' ORDER BY job_id), string_agg(token::text, ',' ORDER BY job_id)
 	FROM generate_series(1, 8) n, jobq.dequeue('lists/4', least(n, 1), '1 h')});
 is(state_of("SELECT jobq.complete_many('{$ids}', '{$tokens}', '[1]')"), '22023', 'complete_many refuses too few results');
@@ -152,7 +152,7 @@ is(sql("SELECT string_agg(DISTINCT status, ' ') FROM jobq.complete_many('[0:7]={
 
 # What belongs to the database with the data.
 is(state_of(q{SELECT jobq.once('k')}), '0A000', 'once is refused');
-is(state_of(q{CALL jobq.wait('mail')}), '0A000', 'wait is refused');
+is(state_of(q{CALL jobq.wait('{mail}')}), '0A000', 'wait is refused');
 
 # One server is down: the others continue.
 sql(q{SELECT jobq.create_queue('claimed/4', lease => '1 hour'); SELECT count(*) FROM jobq.enqueue_many('claimed/4', (SELECT jsonb_agg(n) FROM generate_series(1, 40) n),

@@ -188,7 +188,7 @@ class Claims {
 		this.#waitsLong = true;
 		try {
 			const [[queue]] = await this.#connection.query(
-				'CALL jobq.wait_any($1, $2, NULL, NULL)',
+				'CALL jobq.wait($1, $2, NULL, NULL)',
 				[arrayText(some.map((slots) => slots.name)), `${wait} ms`],
 				wait + GRACE,
 			);

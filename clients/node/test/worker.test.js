@@ -246,13 +246,13 @@ test('an idle worker claims once, and then only waits', async (t) => {
 	const job = defineJob('any', { queue: await queue(t) });
 	const sent = t.mock.method(Connection.prototype, 'query').mock;
 	const calls = () =>
-		sent.calls.flatMap((call) => /dequeue_any|wait_any/.exec(call.arguments[0]) ?? []);
+		sent.calls.flatMap((call) => /dequeue_any|wait(?=\()/.exec(call.arguments[0]) ?? []);
 	work(t, { [job.queue]: 1 }, [[job, calls]]);
-	await until('the worker waits', () => calls().includes('wait_any'));
+	await until('the worker waits', () => calls().includes('wait'));
 	const id = await job.enqueue({ query: sql });
 	await untilJobs([id], 'completed');
 	const [{ result }] = await sql('SELECT result FROM jobq.job($1)', [id]);
-	assert.deepEqual(result, ['dequeue_any', 'wait_any', 'dequeue_any']);
+	assert.deepEqual(result, ['dequeue_any', 'wait', 'dequeue_any']);
 });
 
 test('enqueueMany adds all jobs or none', async (t) => {

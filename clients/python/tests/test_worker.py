@@ -504,7 +504,7 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
 
     def enqueue_for_waiting_worker(payload):
         sql = """SELECT FROM pg_stat_activity WHERE datname = current_database()
-            AND wait_event_type = 'Extension' AND query ~ 'dequeue_any|wait_any'
+            AND wait_event_type = 'Extension' AND query ~ 'dequeue_any|wait[(]'
             AND query_start < now() - interval '20 ms'"""
         until(lambda: db.execute(sql).fetchall())
         block.enqueue(db, payload)
@@ -561,7 +561,7 @@ def test_a_second_stop_does_not_wait_for_a_silent_server(db, queue):
     def nothing(payload): ...
 
     sql = """SELECT pid FROM pg_stat_activity WHERE application_name = %s
-        AND wait_event_type = 'Extension' AND query ~ 'wait_any'"""
+        AND wait_event_type = 'Extension' AND query ~ 'wait[(]'"""
     with contextlib.ExitStack() as at_end:
         with working(nothing, url=f"application_name={queue}") as worker:
             (backend,) = until(lambda: db.execute(sql, (queue,)).fetchone())

@@ -97,7 +97,7 @@ class Claims(threading.Thread):
         self._finish = finish  # stops the worker, which then raises the error if there is one
         self.claiming = False  # a claim is under way, or a wait for jobs
         self._ending = False
-        # A router refuses wait_any. And its claims are not cancelled, because the shard may just
+        # A router refuses jobq.wait. And its claims are not cancelled, because the shard may just
         # have committed them.
         self._at_router = False
         self._next_heartbeat = float("inf")  # when the leases are to be extended
@@ -329,7 +329,7 @@ class Claims(threading.Thread):
         seconds = RETRY_QUEUE if len(queues) < len(self._slots.queues) else IDLE_WAIT
         self._idle = False  # after an error, a claim comes first
         try:
-            self._idle = not _dequeue.wait_any(self.connection, (q.name for q in queues), seconds)
+            self._idle = not _dequeue.wait(self.connection, (q.name for q in queues), seconds)
         except ServerError as error:
             self._find_refused(queues, error, time.monotonic())
             return

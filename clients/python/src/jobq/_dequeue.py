@@ -14,12 +14,12 @@ MAX_BYTES = 4_000_000  # of one claim, and of the jobs of a queue that wait for 
 CLAIM_WAIT = 1.0  # seconds that a claim waits for a job at most. After that, the worker is idle
 IDLE_WAIT = 30.0  # seconds that an idle worker waits with one call
 
-# Gets the queues, max_jobs, worker, wait, max_each and group_batch_each of jobq.dequeue_any. Behind
-# a pooler, the server parses and plans each call, so it is as short as possible.
+# Gets the queues, max_jobs, worker, wait, max_each and group_batch_each of jobq._dequeue_any.
+# Behind a pooler, the server parses and plans each call, so it is as short as possible.
 CLAIM = f"SELECT jobq._dequeue_any($1, $2, NULL, $3, $4, NULL, NULL, $5, {MAX_BYTES}, $6)"
 # Claims no job, but raises the error with which the server would refuse a claim.
 PROBE = "SELECT jobq._dequeue_any($1, 1, NULL, NULL, NULL, NULL, NULL, '{0}', NULL, NULL)"
-_WAIT = "CALL jobq.wait_any($1, $2, NULL, NULL)"
+_WAIT = "CALL jobq.wait($1, $2, NULL, NULL)"
 _EXTENSION = (
     "SELECT extname FROM pg_extension"
     " WHERE extname = 'jobq' OR extname = 'jobq_router' AND extnamespace = to_regnamespace('jobq')"
@@ -51,7 +51,7 @@ def _value(text: str) -> Any:
         return Unreadable(f"Python cannot read the JSON: {error}")
 
 
-def wait_any(connection: Connection, queues: Iterable[str], seconds: float) -> bool:
+def wait(connection: Connection, queues: Iterable[str], seconds: float) -> bool:
     """Returns whether a queue probably has a job. Unlike a claim, it waits without a snapshot."""
     if connection.pooled:  # other clients may be waiting for the session
         seconds = min(seconds, CLAIM_WAIT)
@@ -61,6 +61,6 @@ def wait_any(connection: Connection, queues: Iterable[str], seconds: float) -> b
 
 
 def extension(connection: Connection) -> str | None:
-    """Which extension provides jobq's functions: "jobq", or "jobq_router" without `wait_any`."""
+    """Which extension provides jobq's functions: "jobq", or "jobq_router" without `wait`."""
     rows = connection.query(_EXTENSION, timeout=5)
     return rows[0][0] if rows else None

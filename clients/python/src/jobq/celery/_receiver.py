@@ -247,7 +247,7 @@ class Receiver(threading.Thread):
         random.shuffle(queues)
         try:
             idle = self._idle and pause == CLAIM_WAIT and not self._at_router
-            if idle and not _dequeue.wait_any(self._connection, queues, self._next_renewal - now):
+            if idle and not _dequeue.wait(self._connection, queues, self._next_renewal - now):
                 return
             claimed = self._claim(self._connection, queues, wanted, pause)
         finally:

@@ -1,0 +1,12 @@
+/* lease_tickets.h: leases the jobs whose tickets a claim has taken */
+#ifndef JOBQ_LEASE_TICKETS_H
+#define JOBQ_LEASE_TICKETS_H
+
+#include "jobq.h"
+
+#include "api/delivery.h"
+#include "jobs/claim.h"
+
+extern int lease_tickets(const ClaimRequest *request, Ticket *tickets, int n, Deliveries *out);
+
+#endif

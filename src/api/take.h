@@ -1,0 +1,12 @@
+/* take.h: takes jobs of one queue, without waiting */
+#ifndef JOBQ_TAKE_H
+#define JOBQ_TAKE_H
+
+#include "jobq.h"
+
+#include "api/delivery.h"
+#include "jobs/claim.h"
+
+extern int take_jobs(const ClaimRequest *request, Deliveries *out);
+
+#endif
