@@ -20,6 +20,7 @@ my %checks = (
 	'named-tests' => \&named_tests,
 	'registries' => \&registries,
 	'fixes' => \&fixes,
+	'interface' => \&interface,
 );
 
 my $check = shift // 'list';
@@ -382,4 +383,21 @@ sub fixes
 		}
 	}
 	breach('src/monitoring: names no functions') if $found < 10;
+}
+
+# A release freezes the public functions and views, so one more of them must be a decision.
+sub interface
+{
+	my %most = (functions => 88, views => 14);
+	my $script = join '', map { slurp($_) } glob 'src/sql/*.sql';
+	my $granted = join ' ', $script =~ /^GRANT SELECT ON ([^;]+) TO PUBLIC;/mg;
+	my %count = (
+		functions => scalar(() = $script =~ /^CREATE (?:FUNCTION|PROCEDURE) jobq\.[a-z]/mg),
+		views => scalar(() = $granted =~ /\bjobq\.[a-z]/g));
+	for (sort keys %most)
+	{
+		print "note: $count{$_} public $_\n";
+		breach("src/sql: has $count{$_} public $_, but at most $most{$_} are allowed") if $count{$_} > $most{$_};
+		breach("src/sql: this check finds no public $_") if $count{$_} == 0;
+	}
 }
