@@ -67,7 +67,7 @@ read_use(QueueInfo *queue)
 		use.exact &= slot->exact;
 		use.active += slot->counts[COUNT_ACTIVE];
 		use.reserved += slot->reserved;
-		use.others_wait |= waits && slot->counts[COUNT_READY] > 0;
+		use.others_wait |= waits && (slot->counts[COUNT_READY] > 0 || !slot->exact);
 		SpinLockRelease(&slot->mutex);
 	}
 	return use;
@@ -200,9 +200,11 @@ reserve_within_concurrency(QueueInfo *queue, int wanted)
 	 * queues that wait for them, or else it could keep them for its whole backlog.
 	 */
 	capacity -= use.reserved - mine;
+	if (use.others_wait && own < 0)
+		capacity += own;
 	if (queue->slot)
 	{
-		int64 used = (use.others_wait ? Max(own, 0) : own) + (use.exact ? use.active : 0);
+		int64 used = own + (use.exact ? use.active : 0);
 
 		reservation = reserve(queue, (int) Max(Min(wanted, capacity - used), 0));
 	}

@@ -330,17 +330,24 @@ subtest 'suspects' => sub {
 };
 
 subtest 'a limit that is raised or becomes free during the wait' => sub {
-	sql(q{SELECT jobq.create_queue(name, concurrency => 1, limit_name => 'api', lease => '1 h'), jobq.enqueue_many(name, '[1, 2, 3]')
-		FROM unnest('{bulk,urgent}'::text[]) name});
-	my ($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('bulk')});
-	my $urgent = q{SELECT payload FROM jobq.dequeue('urgent', wait => '1 hour')};
-	wait_with($urgent);
-	is(sql("SELECT count(*) FROM jobq.complete_and_dequeue($job, $token, 'bulk')"), '0', 'one queue does not keep the shared place');
-	answers('1', 'the other one gets it');
-	wait_with($urgent);
-	sql(q{SELECT jobq.alter_queue('urgent', concurrency => 2)});
-	answers('2', 'alter_queue wakes the worker');
-	sql(q{SELECT jobq.drop_queue(name, force => true) FROM unnest('{bulk,urgent}'::text[]) name});
+	for my $counted (1, 0)
+	{
+		# The lock keeps the scheduler from counting the jobs of the new queues.
+		$other->query('BEGIN; LOCK TABLE jobq.blocked_group') unless $counted;
+		sql(q{SELECT jobq.create_queue(name, concurrency => 1, limit_name => 'api', lease => '1 h'), jobq.enqueue_many(name, '[1, 2, 3]')
+			FROM unnest('{bulk,urgent}'::text[]) name});
+		poll_until('the jobs are counted', q{SELECT bool_and(exact) FROM jobq.queues WHERE limit_name = 'api'}) if $counted;
+		my ($job, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('bulk')});
+		my $urgent = q{SELECT payload FROM jobq.dequeue('urgent', wait => '1 hour')};
+		wait_with($urgent);
+		is(sql("SELECT count(*) FROM jobq.complete_and_dequeue($job, $token, 'bulk')"), '0', "one queue does not keep the shared place (counted: $counted)");
+		answers('1', 'the other one gets it');
+		$other->query('COMMIT') unless $counted;
+		wait_with($urgent);
+		sql(q{SELECT jobq.alter_queue('urgent', concurrency => 2)});
+		answers('2', 'alter_queue wakes the worker');
+		sql(q{SELECT jobq.drop_queue(name, force => true) FROM unnest('{bulk,urgent}'::text[]) name});
+	}
 };
 
 subtest 'a queue that is created during the wait' => sub {
