@@ -42,10 +42,10 @@ COMMIT;
 -- The estimates of EXPLAIN would tell a role the names and keys in the queues of others.
 SELECT count(jobq.enqueue('idle', name => 'secret', group_key => 'secret', unique_key => 'secret' || n)) FROM generate_series(1, 20) n;
 ANALYZE;
-SELECT tablename, attname FROM pg_stats WHERE schemaname = 'jobq' AND concat(most_common_vals, histogram_bounds) ~ 'secret' AND attname !~ 'payload|result|value';
+SELECT tablename, attname FROM pg_stats WHERE schemaname ~ '^jobq' AND concat(most_common_vals, histogram_bounds) ~ 'secret' AND attname !~ 'payload|result|value';
 
 -- A test tool empties all tables.
-SELECT format('TRUNCATE %s', string_agg('jobq.' || tablename, ', ')) AS empty_all FROM pg_tables WHERE schemaname = 'jobq' \gset
+SELECT format('TRUNCATE %s', string_agg(schemaname || '.' || tablename, ', ')) AS empty_all FROM pg_tables WHERE schemaname ~ '^jobq' \gset
 :empty_all;
 SELECT jobq.create_queue('work'), jobq.enqueue('work', '"second"') > 0 AS enqueued;
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('work');

@@ -175,7 +175,7 @@ $$;
 CALL chain(1000, 'cancel');
 SELECT pending, ready FROM pending;
 SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE payload = '0';
-CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)');
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 SELECT pending, ready, cancelled FROM pending;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
@@ -184,7 +184,7 @@ BEGIN;
 CALL chain(1000, 'cancel');
 SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE payload = '0';
 COMMIT;
-CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)');
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT state, count(*) FROM jobq.jobs GROUP BY state ORDER BY state;
 -- one after the other
 CALL chain(200, 'wait');
@@ -244,6 +244,6 @@ SELECT event, name FROM jobq.events(NULL, 'mine') WHERE name IN ('f', 'g', 'h') 
 SELECT jobq.enqueue('mine', '"i"') > 0, jobq.rename_queue('mine', 'renamed'), jobq.enqueue('renamed', '"j"', after => ids('i')) > 0;
 SELECT queue FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id, queue) WHERE payload = '"j"';
 SELECT jobq.drop_queue('renamed', force => true), jobq.drop_queue('theirs', force => true);
-SELECT * FROM jobq.dependency;
+SELECT * FROM jobq_internal.dependency;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();

@@ -20,8 +20,8 @@ SELECT d.payload, j.priority, j.max_attempts FROM jobq.dequeue('work', 4) d, job
 SELECT outcome(format('SELECT jobq.alter_job(%s, ''5'')', :b));
 
 -- A released job keeps its place, too. A failed job keeps its attempt and the time of the next one.
-SELECT jobq.release(:b, token) FROM (SELECT token FROM jobq.lease WHERE :b = ANY (job_ids)) l;
-SELECT jobq.fail(:a, token, 'no such address') FROM (SELECT token FROM jobq.lease WHERE :a = ANY (job_ids)) l;
+SELECT jobq.release(:b, token) FROM (SELECT token FROM jobq_internal.lease WHERE :b = ANY (job_ids)) l;
+SELECT jobq.fail(:a, token, 'no such address') FROM (SELECT token FROM jobq_internal.lease WHERE :a = ANY (job_ids)) l;
 SELECT run_at AS due FROM jobq.job(:a) \gset
 SELECT jobq.alter_job(:b, '"two again"'), jobq.alter_job(:a, '"one again"', max_attempts => 2);
 SELECT run_at = :'due' AS same_time FROM jobq.job(:a);
@@ -78,7 +78,7 @@ SELECT attempt, max_attempts, jobq.fail(job_id, token) FROM jobq.dequeue('tried'
 -- For a dead letter, the number applies after a redrive. The change loses nothing else.
 SELECT jobq.alter_job(:t, max_attempts => 1);
 SELECT * FROM jobq.verify();
-SELECT group_lease, steps ? 'paid' AS has_step FROM jobq.dead_letter WHERE id = :t;
+SELECT group_lease, steps ? 'paid' AS has_step FROM jobq_internal.dead_letter WHERE id = :t;
 
 -- A start time can come with other values. A call makes all its changes or none.
 SELECT jobq.create_queue('timed', max_payload_bytes => 100);

@@ -41,7 +41,7 @@ SELECT failed('order', retry => false), jobq.redrive('q', keep_steps => false);
 SELECT take('q');
 SELECT any_of('order', 'shipping', '{shipped,withdrawn}'), any_of('order', 'again', '{shipped,withdrawn}');
 SELECT jobq.cancel(id('order'));
-SELECT count(*) FROM jobq.step;
+SELECT count(*) FROM jobq_internal.step;
 
 -- Of signals that have come before the wait, the earliest counts.
 SELECT jobq.enqueue('q', '"early"') > 0 AS enqueued;

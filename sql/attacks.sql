@@ -59,14 +59,14 @@ SET ROLE regress_jobq_worker;
 CALL jobq.wait('{vault}', '0');
 SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT count(*) FROM jobq.job(JOB)', 'SELECT explanation(JOB) = replace(explanation(999999), ''999999'', ''JOB'')', 'SELECT count(*) FROM jobq.events(queue => ''vault'')',
-	'SELECT count(*) FROM jobq.events() e WHERE e::text ~ ''secret''', 'SELECT count(*) FROM jobq._lease_counts(false)', 'SELECT count(*) FROM jobq._queue_counts()',
-	'SELECT count(*) FROM pg_stats WHERE schemaname = ''jobq''', 'SELECT count(last_value) FROM pg_sequences WHERE schemaname = ''jobq''',
-	'SELECT nextval(''jobq.token_block_seq'')', 'SELECT setval(''jobq.job_block_seq'', 1)',
-	'SELECT * FROM jobq.job', 'SELECT * FROM jobq.job_full', 'SELECT * FROM jobq.history', 'COPY jobq.job TO STDOUT', 'CREATE TABLE attack.copy (LIKE jobq.job)',
-	'CREATE STATISTICS attack.s ON id, name FROM jobq.job', 'CREATE PUBLICATION regress_jobq_p FOR TABLE jobq.job', 'SELECT pg_get_viewdef(''jobq.jobs'') IS NOT NULL',
-	'CREATE TABLE attack.child () INHERITS (jobq.job)', 'CREATE TABLE attack.ref (id int REFERENCES jobq.queue)']) what;
+	'SELECT count(*) FROM jobq.events() e WHERE e::text ~ ''secret''', 'SELECT count(*) FROM jobq_internal.lease_counts(false)', 'SELECT count(*) FROM jobq_internal.queue_counts()',
+	'SELECT count(*) FROM pg_stats WHERE schemaname ~ ''^jobq''', 'SELECT count(last_value) FROM pg_sequences WHERE schemaname ~ ''^jobq''',
+	'SELECT nextval(''jobq_internal.token_block_seq'')', 'SELECT setval(''jobq_internal.job_block_seq'', 1)',
+	'SELECT * FROM jobq_internal.job', 'SELECT * FROM jobq_internal.job_full', 'SELECT * FROM jobq_internal.history', 'COPY jobq_internal.job TO STDOUT', 'CREATE TABLE attack.copy (LIKE jobq_internal.job)',
+	'CREATE STATISTICS attack.s ON id, name FROM jobq_internal.job', 'CREATE PUBLICATION regress_jobq_p FOR TABLE jobq_internal.job', 'SELECT pg_get_viewdef(''jobq.jobs'') IS NOT NULL',
+	'CREATE TABLE attack.child () INHERITS (jobq_internal.job)', 'CREATE TABLE attack.ref (id int REFERENCES jobq_internal.queue)']) what;
 -- An error, and from version 18 on NULL.
-SELECT attempt('SELECT pg_sequence_last_value(''jobq.token_block_seq'')') ~ '^\d+$' AS leaks;
+SELECT attempt('SELECT pg_sequence_last_value(''jobq_internal.token_block_seq'')') ~ '^\d+$' AS leaks;
 SELECT job FROM known \gset
 CALL jobq.wait_job(:job, '0');
 -- Functions and operators of their own see only rows that they may read, also while the statement is planned. Cheap ones are called first.
@@ -84,7 +84,7 @@ BEGIN
 	FOR v IN SELECT c.oid::regclass AS name, string_agg(format('attack.leak(v.%I) AND v.%1$I OPERATOR(attack.===) v.%1$I', a.attname), ' AND ') AS rows,
 			string_agg(format('v.%I OPERATOR(attack.===) w.%1$I', a.attname), ' AND ') AS pairs
 		FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid
-		WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'v' AND has_table_privilege(c.oid, 'SELECT') GROUP BY c.oid
+		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind = 'v' AND has_table_privilege(c.oid, 'SELECT') GROUP BY c.oid
 	LOOP
 		EXECUTE format('SELECT count(*) FROM %s v WHERE attack.leak(v) AND %s', v.name, v.rows) INTO n;
 		EXECUTE format('SELECT count(*) FROM %s v JOIN %1$s w ON %s', v.name, v.pairs) INTO n;
@@ -95,11 +95,11 @@ $$;
 -- Functions that the views use show nothing more when they are called directly: neither the long backlogs of others, nor who has their groups.
 RESET ROLE;
 SELECT count(*) FROM jobq.enqueue_many('vault', (SELECT jsonb_agg(n) FROM generate_series(1, 2000) n), group_keys => array_fill('crowd'::text, ARRAY[2000]));
-SELECT count(*) AS groups FROM jobq._long_backlogs();
+SELECT count(*) AS groups FROM jobq_internal.long_backlogs();
 SELECT jobq.enqueue('shop', '"first"', group_key => 'g', priority => 0) AS first, jobq.enqueue('shop', '"second"', group_key => 'g') AS second \gset
 SELECT job_id = :first AS taken, job_id, token FROM jobq.dequeue('shop', worker => 'secret worker') \gset
 SET ROLE regress_jobq_worker;
-SELECT count(*) AS groups FROM jobq._long_backlogs();
+SELECT count(*) AS groups FROM jobq_internal.long_backlogs();
 SET ROLE regress_jobq_producer;
 SELECT jobq.enqueue('shop', group_key => 'g') AS own \gset
 SELECT explanation(:own);
@@ -124,10 +124,10 @@ SELECT jobq.cancel(:job);
 -- To keep others out: locks on what they use. The server's messages differ between its versions, so only the SQLSTATE is shown.
 SET ROLE regress_jobq_worker;
 SELECT what, left(attempt(what), 5) AS attempt FROM unnest(ARRAY[
-	'LOCK TABLE jobq.queues IN EXCLUSIVE MODE', 'LOCK TABLE jobq.jobs IN ROW EXCLUSIVE MODE', 'LOCK TABLE jobq.job IN ACCESS SHARE MODE',
+	'LOCK TABLE jobq.queues IN EXCLUSIVE MODE', 'LOCK TABLE jobq.jobs IN ROW EXCLUSIVE MODE', 'LOCK TABLE jobq_internal.job IN ACCESS SHARE MODE',
 	'SELECT * FROM jobq.jobs FOR UPDATE', 'SELECT * FROM jobq.queues FOR KEY SHARE', 'INSERT INTO jobq.queues (queue) VALUES (''x'')', 'DELETE FROM jobq.jobs',
-	'UPDATE jobq.queues SET paused = true', 'TRUNCATE jobq.ready', 'REINDEX TABLE jobq.job', 'ALTER TABLE jobq.job SET (fillfactor = 10)',
-	'CREATE RULE r AS ON SELECT TO jobq.queues DO INSTEAD SELECT 1', 'CREATE TRIGGER t BEFORE INSERT ON jobq.job EXECUTE FUNCTION jobq._settings_changed()',
+	'UPDATE jobq.queues SET paused = true', 'TRUNCATE jobq_internal.ready', 'REINDEX TABLE jobq_internal.job', 'ALTER TABLE jobq_internal.job SET (fillfactor = 10)',
+	'CREATE RULE r AS ON SELECT TO jobq.queues DO INSTEAD SELECT 1', 'CREATE TRIGGER t BEFORE INSERT ON jobq_internal.job EXECUTE FUNCTION jobq_internal.settings_changed()',
 	'CREATE FUNCTION jobq.enqueue(text, text) RETURNS int LANGUAGE sql AS ''SELECT 1''', 'ALTER FUNCTION jobq.dequeue SET work_mem = ''64kB''',
 	'ALTER EXTENSION jobq DROP VIEW jobq.jobs', 'DROP EXTENSION jobq CASCADE', 'ALTER SCHEMA jobq RENAME TO x']) what;
 

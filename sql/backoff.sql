@@ -221,7 +221,7 @@ CALL default_used();
 CREATE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS $$SELECT interval '7 min'$$;
 REVOKE EXECUTE ON FUNCTION mine FROM PUBLIC;
 CALL delays('function', 1);
-UPDATE jobq.queue SET owner = 'regress_jobq_other' WHERE name = 'function';
+UPDATE jobq_internal.queue SET owner = 'regress_jobq_other' WHERE name = 'function';
 CALL default_used();
 -- it runs with the privileges of the queue's owner
 GRANT EXECUTE ON FUNCTION mine TO regress_jobq_other;

@@ -214,7 +214,7 @@ SELECT jobq.enqueue('work', to_jsonb('after ' || n), after => ids(n), after_dead
 CREATE TEMP TABLE gone AS SELECT payload #>> '{}' AS name, job_id FROM jobq.jobs WHERE queue = 'back';
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'back'$$);
 SELECT jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted'));
-CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)');
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
 SELECT jobq.run_now(ids('started')), jobq.alter_job(id('moved'), run_at => now() + interval '1 h', priority => 5);
 SELECT states('back'), states('work'), waits();
 SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add, outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close
@@ -393,7 +393,7 @@ SELECT jobq.drop_queue('its', force => true), jobq.drop_queue('consumed', force 
 DROP OWNED BY regress_jobq_batch;
 DROP ROLE regress_jobq_batch;
 
-SELECT * FROM jobq.dependency;
+SELECT * FROM jobq_internal.dependency;
 SELECT * FROM left_over;
 
 -- A dependency of the callback is no member, also after it has ended.

@@ -17,7 +17,7 @@ CREATE PROCEDURE start(job text, queue text DEFAULT 'q') LANGUAGE plpgsql AS
 	$$BEGIN PERFORM jobq.enqueue(queue, to_jsonb(job)); COMMIT; ASSERT take(queue) = job; END$$;
 CREATE FUNCTION live() RETURNS text LANGUAGE sql AS
 	$$SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs WHERE finished IS NULL$$;
-CREATE PROCEDURE settled() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); END$$;
+CREATE PROCEDURE settled() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
 SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0', events => '{suspended}'),
 	jobq.create_queue('kids', lease => '30 days', keep_completed => '0', keep_dead => '30 days');
 
@@ -64,7 +64,7 @@ SELECT * FROM jobq.batch(:parent);
 -- Results last as long as the parent. A child that is redriven after 9 days is waited for again.
 SELECT failed('parent', retry => false), jobq.alter_queue('q', keep_dead => '30 days');
 SELECT jobq.test_clock('9 days') IS NOT NULL AS moved;
-CALL becomes_true('SELECT min(check_at) > jobq.clock() FROM (SELECT check_at FROM jobq.outcome UNION ALL SELECT check_at FROM jobq.member) c');
+CALL becomes_true('SELECT min(check_at) > jobq.clock() FROM (SELECT check_at FROM jobq_internal.outcome UNION ALL SELECT check_at FROM jobq_internal.member) c');
 SELECT jobq.redrive('q'), jobq.redrive('kids');
 SELECT take('q');
 SELECT awaited('parent', :'ab');
@@ -92,7 +92,7 @@ CALL start('stranger', 'kids');
 CALL start('waiter');
 SELECT id('gone') AS gone, id('stranger') AS stranger \gset
 SELECT done('gone');
-DELETE FROM jobq.outcome WHERE job_id = :gone;
+DELETE FROM jobq_internal.outcome WHERE job_id = :gone;
 SELECT awaited('waiter', ARRAY[:stranger, :gone]);
 SELECT done('stranger', '5');
 SELECT take('q');
@@ -131,7 +131,7 @@ SELECT take('tenants', wait => '30 s');
 SELECT awaited('tenant', spawned('tenant', 's', '[]')), awaited('tenant', spawned('tenant', 'more', '[{"group_key": "t"}, {"group_key": "t"}]'));
 SELECT jobq.cancel(id('tenant'));
 CALL settled();
-CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.job_group)');
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)');
 
 -- A role needs enqueue for its children, and gets no results of jobs that it may not read.
 CREATE ROLE regress_jobq_worker;
@@ -237,7 +237,7 @@ SELECT jobq.enqueue('tree', after => ARRAY[:top], after_dead => 'cancel') AS doo
 SELECT jobq.enqueue('tree', batch => :doomed, priority => -1) AS spawner \gset
 SELECT cardinality(jobq.spawn(job_id, token, 's', '[{}]')), jobq.complete(job_id, token) FROM jobq.dequeue('tree');
 SELECT jobq.cancel(:top);
-SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits FROM jobq.history_far WHERE id >= :top AND state = 'x';
+SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits FROM jobq_internal.history_far WHERE id >= :top AND state = 'x';
 
 -- A dependency that run_now() has dropped stays out of the view when it ends.
 CALL start('dropped', 'kids');
@@ -251,11 +251,11 @@ SELECT take('tree'), cardinality(kids('ancestor', 'gone')), done('ancestor');
 SELECT take('kids'), cardinality(kids('gone', 'gone too')), done('gone');
 SELECT take('kids'), cardinality(kids('gone too', 'left')), done('gone too');
 SELECT FROM jobq.test_clock(jobq.clock() - now() + '2 h');
-CALL becomes_true('SELECT min(check_at) > jobq.clock() FROM jobq.member');
+CALL becomes_true('SELECT min(check_at) > jobq.clock() FROM jobq_internal.member');
 SELECT jobq.cancel(:ancestor);
 SELECT take('kids'), jobq.drop_queue('tree');
 SELECT FROM jobq.test_clock(jobq.clock() - now() + '31 days');
-CALL becomes_true(format('SELECT NOT EXISTS (SELECT FROM jobq.member WHERE batch >= %s)', :top));
+CALL becomes_true(format('SELECT NOT EXISTS (SELECT FROM jobq_internal.member WHERE batch >= %s)', :top));
 
 -- A handler is a workflow: it sums a range by halves.
 CREATE FUNCTION total(d jobq.delivery) RETURNS int LANGUAGE plpgsql AS $$

@@ -14,7 +14,7 @@ SELECT starts('q');
 SELECT jobq.enqueue('q', '2') AS job \gset
 SELECT count(jobq.cool_down('q', '2 h')) FROM generate_series(1, 100);
 SELECT jobq.cool_down('q', '1 s');
-SELECT pass('90 min'), starts('q'), (SELECT count(*) FROM jobq.cool_down);
+SELECT pass('90 min'), starts('q'), (SELECT count(*) FROM jobq_internal.cool_down);
 SELECT round(extract(epoch FROM cool_down_until - jobq.clock()) / 600) FROM jobq.queues;
 SELECT round(value / 600) FROM jobq.metric_values() WHERE name = 'jobq_queue_cool_down_seconds';
 SELECT masked(message), fix_function FROM jobq.explain_job(:job) WHERE kind = 'cool_down';
@@ -59,7 +59,7 @@ SELECT jobq.resume_group('q', 'c');
 SELECT starts('q');
 SELECT pass('35 min');
 SELECT payload FROM jobq.dequeue('q', wait => '1 min') WHERE jobq.complete(job_id, token);
-CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.cool_down WHERE group_key <> '')$$);
+CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.cool_down WHERE group_key <> '')$$);
 
 -- A worker releases its job in the same transaction, and cannot go on with the group.
 SELECT fill('q', '{7,8}', 'd');

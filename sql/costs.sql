@@ -144,7 +144,7 @@ SELECT starts('beside');
 SELECT jobq.create_queue('ordered', group_rate_limit => 100), jobq.create_queue('parallel', group_rate_limit => 100, group_concurrency => 2);
 SELECT fill(q, '{2147483647,2147483646,1}', 'a') FROM unnest('{ordered,parallel}'::text[]) q;
 SELECT starts('ordered'), starts('parallel');
-SELECT round(extract(epoch FROM next_at - jobq.clock()) / 3600) FROM jobq.group_rate WHERE cost = 2147483647;
+SELECT round(extract(epoch FROM next_at - jobq.clock()) / 3600) FROM jobq_internal.group_rate WHERE cost = 2147483647;
 SELECT jobq.resume_group('ordered', 'a'), jobq.resume_group('parallel', 'a');
 SELECT starts('ordered'), starts('parallel');
 SELECT jobq.pause_group('ordered', 'a'), jobq.pause_group('parallel', 'a');

@@ -85,7 +85,7 @@ SELECT fill('q', 128, 79, groups => 2);
 CALL supervise('q', 1, 128, 64);
 SELECT * FROM result('q');
 SELECT array_agg(job_id ORDER BY token, job_id) = array_agg(job_id ORDER BY job_id) AS in_order
-FROM (SELECT id AS job_id, token, group_key FROM jobq.history) h GROUP BY group_key;
+FROM (SELECT id AS job_id, token, group_key FROM jobq_internal.history) h GROUP BY group_key;
 SELECT * FROM jobq.verify();
 
 -- A client that works in the transaction of its dequeue, and rolls it back at the culprit.
@@ -191,7 +191,7 @@ SET ROLE regress_jobq_other;
 SELECT count(*) FROM jobq.dequeue('r', 3, worker => 'a');
 RESET ROLE;
 -- a completion makes room
-SELECT jobq.complete(job_ids[1], token) FROM jobq.lease WHERE worker = 'a' ORDER BY token LIMIT 1;
+SELECT jobq.complete(job_ids[1], token) FROM jobq_internal.lease WHERE worker = 'a' ORDER BY token LIMIT 1;
 SELECT count(*) FROM jobq.dequeue('r', 100, worker => 'a');
 SELECT queue, ready, suspects, active FROM jobq.queues ORDER BY 1;
 SELECT * FROM jobq.verify();

@@ -23,7 +23,7 @@ SELECT job_id = :job AS it, queue, name, reason, last_error, attempt, max_attemp
 	FROM jobq.dead_letters;
 SELECT f.value - '{at,started}'::text[] AS failure, (f.value ->> 'at')::timestamptz <= now() AS dated
 	FROM jobq.dead_letters, jsonb_array_elements(failures) f;
-SELECT count(*) FROM jobq.failure;
+SELECT count(*) FROM jobq_internal.failure;
 -- rejected: no attempt more
 SELECT jobq.enqueue('work', '{"n": 2}') > 0 AS job;
 SELECT jobq.fail(job_id, token, 'no good', retry => false) FROM jobq.dequeue('work');
@@ -42,7 +42,7 @@ SELECT ready, dead FROM jobq.queues WHERE queue = 'work';
 -- its failures go along into history
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT state, attempt, f.value - '{at,started}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
-SELECT count(*) FROM jobq.failure;
+SELECT count(*) FROM jobq_internal.failure;
 SELECT outcome(format('SELECT jobq.redrive(''work'', ARRAY[%s])', :job));
 -- dies again, comes back again: the first origin stays
 SELECT jobq.enqueue('work', '{"n": 3}') AS job \gset

@@ -62,7 +62,7 @@ SELECT count(*) FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS token
 SELECT pending, ready FROM pending;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work', 10);
 SELECT take('work', 10), done('last');
-SELECT count(*) FROM jobq.dependency;
+SELECT count(*) FROM jobq_internal.dependency;
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s');
 
 -- Every way to complete: one call for one, for many, with the next dequeue, and a completion that is sent twice.
@@ -370,7 +370,7 @@ SELECT jobq.enqueue('its', '"allowed"', after => ARRAY[:seen]) > 0 AS job;
 \set VERBOSITY sqlstate
 SELECT jobq.enqueue('its', '"refused"', after => ARRAY[:seen, :secret]);
 SELECT jobq.enqueue('secret', '"refused"', after => ARRAY[:seen]);
-SELECT count(*) FROM jobq.dependency;
+SELECT count(*) FROM jobq_internal.dependency;
 \set VERBOSITY default
 SELECT queue, state FROM jobq.dependencies;
 RESET ROLE;
@@ -394,6 +394,6 @@ SELECT jobq.drop_queue(q, force => true) FROM unnest('{its,seen,secret}'::text[]
 DROP OWNED BY regress_jobq_waits;
 DROP ROLE regress_jobq_waits;
 
-SELECT * FROM jobq.dependency;
+SELECT * FROM jobq_internal.dependency;
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();

@@ -34,7 +34,7 @@ CALL jobq.wait('{b,a}', '0');
 SELECT payload, queue FROM jobq.dequeue_any('{a}', wait => '10 ms');
 SELECT payload, queue FROM claim('{a}', wait => '10 s', max_each => '{0}');
 -- every job is completed as ever
-SELECT count(jobq.complete(j.job_id, l.token)) FROM jobq.jobs j JOIN jobq.lease l ON j.job_id = ANY (l.job_ids);
+SELECT count(jobq.complete(j.job_id, l.token)) FROM jobq.jobs j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids);
 
 -- max_bytes ends a claim with the job that reaches it, over all queues and also within a group
 SELECT jobq.create_queue(q) FROM unnest('{large,more}'::text[]) q;

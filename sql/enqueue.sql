@@ -136,14 +136,14 @@ SELECT count(*) FROM jobq.dequeue('mail', 10);
 SELECT lastval();
 
 -- Somebody sets the sequence of ids back by hand: they continue above those in use, and nothing counts its way up to them.
-SELECT setval('jobq.job_block_seq', 100000000) AS years_later;
+SELECT setval('jobq_internal.job_block_seq', 100000000) AS years_later;
 SELECT count(id) FROM (SELECT jobq.enqueue('mail') AS id FROM generate_series(1, 600)) e WHERE id > 100000000 * 256::bigint \gset
 SELECT :count > 0 AS there;
-SELECT max(id) AS highest FROM jobq.job \gset
-SELECT setval('jobq.job_block_seq', 1);
+SELECT max(id) AS highest FROM jobq_internal.job \gset
+SELECT setval('jobq_internal.job_block_seq', 1);
 SET statement_timeout = '20 s';
 SELECT min(id) > :highest AS above, count(DISTINCT id) FROM (SELECT jobq.enqueue('mail') AS id FROM generate_series(1, 600)) e;
 RESET statement_timeout;
-SELECT last_value > 100000000 AS continues FROM jobq.job_block_seq;
+SELECT last_value > 100000000 AS continues FROM jobq_internal.job_block_seq;
 
 SELECT * FROM jobq.verify();

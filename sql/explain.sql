@@ -59,7 +59,7 @@ SELECT why(:job);
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT s.status FROM jobq.release_many(ARRAY[:job], ARRAY[:token], reason => repeat('é', 5000)) s;
 SELECT length(why(:job)), left(why(:job), 99);
-SELECT octet_length(returned) FROM jobq.job WHERE id = :job;
+SELECT octet_length(returned) FROM jobq_internal.job WHERE id = :job;
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT why(:job);
 -- still told when the delay is over
@@ -76,7 +76,7 @@ SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.fail(:job, :token, 'no route', '1 h');
 SELECT why(:job);
 SELECT jobq.cancel(:job);
-SELECT (SELECT count(*) FROM jobq.job WHERE id = :job) AS rows, jsonb_array_length(failures) AS failures FROM jobq.job(:job);
+SELECT (SELECT count(*) FROM jobq_internal.job WHERE id = :job) AS rows, jsonb_array_length(failures) AS failures FROM jobq.job(:job);
 -- a job that waits in its group, whose other jobs return without a reason
 SELECT jobq.enqueue('q', group_key => 'g') AS job, jobq.enqueue('q', group_key => 'g') AS second \gset
 SELECT token FROM jobq.dequeue('q', 2, worker => 'w2', group_batch => 2) LIMIT 1 \gset
@@ -181,7 +181,7 @@ SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
 BEGIN;
 SELECT jobq.enqueue('q', after => ARRAY[:one]) AS ring1 \gset
 SELECT jobq.enqueue('q', after => ARRAY[:ring1]) AS ring2 \gset
-INSERT INTO jobq.dependency VALUES (:one, :ring2);
+INSERT INTO jobq_internal.dependency VALUES (:one, :ring2);
 SELECT why(:ring1);
 SELECT why(:ring2);
 ROLLBACK;
@@ -213,21 +213,21 @@ SELECT jobq.drop_handler('h', 'greet');
 -- a row without a ticket
 SELECT jobq.enqueue('q') AS lost \gset
 BEGIN;
-DELETE FROM jobq.ready WHERE seq = :lost;
+DELETE FROM jobq_internal.ready WHERE seq = :lost;
 SELECT why(:lost);
 SELECT count(*) FROM jobq.job(:lost);
 ROLLBACK;
 
 -- this database is a copy
-SELECT id FROM jobq.identity \gset
-UPDATE jobq.identity SET id = gen_random_uuid();
+SELECT id FROM jobq_internal.identity \gset
+UPDATE jobq_internal.identity SET id = gen_random_uuid();
 SELECT why(:lost);
-UPDATE jobq.identity SET id = :'id';
+UPDATE jobq_internal.identity SET id = :'id';
 
 -- job() shows what the view shows
 SELECT string_agg(DISTINCT state, ' ') AS states FROM jobq.jobs;
 SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
 	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline';
-SELECT j.job_id FROM jobq.job_full j CROSS JOIN LATERAL jobq.job(j.job_id) f WHERE coalesce(j.failures, '[]') <> f.failures OR j.deadline IS DISTINCT FROM f.deadline;
+SELECT j.job_id FROM jobq_internal.job_full j CROSS JOIN LATERAL jobq.job(j.job_id) f WHERE coalesce(j.failures, '[]') <> f.failures OR j.deadline IS DISTINCT FROM f.deadline;
 
 SELECT * FROM jobq.verify();

@@ -22,7 +22,7 @@ DO $$
 DECLARE
 	job record;
 BEGIN
-	SELECT l.token, j.job_id INTO job FROM jobq.jobs j, jobq.lease l WHERE j.queue = 'work' AND j.job_id = ANY (l.job_ids);
+	SELECT l.token, j.job_id INTO job FROM jobq.jobs j, jobq_internal.lease l WHERE j.queue = 'work' AND j.job_id = ANY (l.job_ids);
 	FOR n IN 1 .. 300 LOOP
 		ASSERT jobq.extend(job.job_id, job.token, n * interval '1 min') = 'ok';
 		COMMIT;
@@ -140,6 +140,6 @@ COMMIT;
 SELECT jobq.fence('ledger', :token);
 SELECT jobq.fence('ledger', :token), jobq.fence('ledger', :token + 1), jobq.fence('other ledger', 1);
 SELECT regexp_replace(outcome(format('SELECT jobq.fence(''ledger'', %s)', :token)), '\d{6,}', 'N', 'g');
-SELECT resource, token = :token + 1 AS highest FROM jobq.resource_fence ORDER BY resource;
+SELECT resource, token = :token + 1 AS highest FROM jobq_internal.resource_fence ORDER BY resource;
 
 SELECT * FROM jobq.verify();

@@ -3,7 +3,7 @@
 \i sql/include/groups.sql
 \i sql/include/dependencies.sql
 CREATE FUNCTION payloads(n int) RETURNS jsonb LANGUAGE sql AS $$SELECT jsonb_agg(i) FROM generate_series(1, n) i$$;
-CREATE PROCEDURE resolved() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); END$$;
+CREATE PROCEDURE resolved() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
 -- Whether several transactions have written the rows of a table.
 CREATE FUNCTION in_parts(rows regclass) RETURNS text LANGUAGE sql AS
 	$$SELECT outcome(format('SELECT format(''%%s rows, in parts: %%s'', count(*), count(DISTINCT xmin::text) > 1) FROM %s', rows))$$;
@@ -14,7 +14,7 @@ SELECT jobq.enqueue('root', '"wide"') AS wide \gset
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(2500), after => ARRAY[:wide]);
 SELECT take('root'), done('wide');
 CALL resolved();
-SELECT in_parts('jobq.ready');
+SELECT in_parts('jobq_internal.ready');
 SELECT jobq.purge_queue('big');
 
 -- It dies, and completes after a redrive. verify() finds no fault while the scheduler works.
@@ -69,7 +69,7 @@ END
 $$;
 SELECT jobq.cancel(id('deep'));
 CALL resolved();
-SELECT in_parts('jobq.history_far');
+SELECT in_parts('jobq_internal.history_far');
 
 -- One job waits for many of other transactions, which are then purged.
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(10500));
@@ -83,14 +83,14 @@ CALL resolved();
 -- Many batches are closed in one transaction, and many pending jobs are started or dropped.
 SELECT count(jobq.close_batch(jobq.open_batch('big'))) FROM generate_series(1, 1200);
 CALL resolved();
-SELECT in_parts('jobq.ready');
+SELECT in_parts('jobq_internal.ready');
 SELECT jobq.enqueue('root', '"never"') AS never \gset
 SELECT jobq.run_now(array_agg(job_id)) FROM jobq.enqueue_many('big', payloads(1200), after => ARRAY[:never]);
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(1200), after => ARRAY[:never]);
 SELECT jobq.drop_queue('big', force => true);
 SELECT * FROM jobq.verify();
 CALL resolved();
-SELECT count(*) AS left FROM jobq.dependency;
+SELECT count(*) AS left FROM jobq_internal.dependency;
 
 -- A commit that writes many groups would hold its locks for long, so the scheduler does all.
 SELECT jobq.create_queue('grouped'), jobq.purge_queue('root');
@@ -102,7 +102,7 @@ SELECT count(jobq.enqueue('root', group_key => 'g' || i)) FROM generate_series(1
 SELECT xid(pg_current_xact_id()) AS wrote_groups \gset
 COMMIT;
 CALL resolved();
-SELECT xmin <> :'wrote_groups' AS later FROM jobq.ready WHERE job_id = :second;
+SELECT xmin <> :'wrote_groups' AS later FROM jobq_internal.ready WHERE job_id = :second;
 SELECT jobq.purge_queue('root'), jobq.purge_queue('grouped');
 SELECT jobq.enqueue('root', '"never again"') AS never \gset
 
@@ -110,7 +110,7 @@ SELECT jobq.enqueue('root', '"never again"') AS never \gset
 BEGIN;
 SELECT count(*) FROM jobq.enqueue_many('root', payloads(1200), after => ARRAY[:never], after_dead => 'run');
 SELECT jobq.cancel(:never), jobq.test_settle();
-SELECT count(*) AS ready FROM jobq.ready;
+SELECT count(*) AS ready FROM jobq_internal.ready;
 ROLLBACK;
 
 SELECT * FROM jobq.verify();

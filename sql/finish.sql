@@ -137,8 +137,8 @@ END
 $$;
 SELECT state, attempt, failures FROM jobq.job(:job);
 SELECT * FROM counts WHERE queue = 'calm';
-SELECT (SELECT count(*) FROM jobq.lease WHERE :job = ANY (job_ids)) AS leases, (SELECT count(*) FROM jobq.failure WHERE job_id = :job) AS failures,
-	(SELECT count(*) FROM jobq.ready WHERE job_id = :job) AS tickets;
+SELECT (SELECT count(*) FROM jobq_internal.lease WHERE :job = ANY (job_ids)) AS leases, (SELECT count(*) FROM jobq_internal.failure WHERE job_id = :job) AS failures,
+	(SELECT count(*) FROM jobq_internal.ready WHERE job_id = :job) AS tickets;
 SELECT attempt, jobq.complete(job_id, token) FROM jobq.dequeue('calm');
 
 -- One of several: a lease has one token, and each job of it its own fate.
@@ -157,7 +157,7 @@ SELECT n, state_of(format('SELECT jobq.extend(%s, %s)', job_id, token)) FROM bat
 SELECT n, state_of(format('SELECT jobq.fail(%s, %s)', job_id, token)) FROM batch WHERE n IN (1, 2, 3, 6) ORDER BY n;
 SELECT jobq.complete(job_id, token) FROM batch WHERE n IN (4, 5);
 -- and the lease has gone with its last job
-SELECT count(*) FROM jobq.lease WHERE token = (SELECT min(token) FROM batch);
+SELECT count(*) FROM jobq_internal.lease WHERE token = (SELECT min(token) FROM batch);
 SELECT * FROM counts WHERE queue = 'batch';
 
 -- The _many functions answer for each pair, in the order given; a stale one does not hinder the others.
@@ -281,7 +281,7 @@ SELECT active, completed FROM counts WHERE queue = 'small';
 SELECT jobq.extend(job_id, token), jobq.complete(job_id, token, '"short"') FROM hand WHERE n = 2;
 
 -- A lease whose other jobs are all completed ends with the last, however that one ends.
-CREATE FUNCTION leases(queue text) RETURNS bigint LANGUAGE sql AS $$SELECT count(*) FROM jobq.lease l JOIN jobq.queue q ON q.id = l.queue_id WHERE q.name = $1$$;
+CREATE FUNCTION leases(queue text) RETURNS bigint LANGUAGE sql AS $$SELECT count(*) FROM jobq_internal.lease l JOIN jobq_internal.queue q ON q.id = l.queue_id WHERE q.name = $1$$;
 SELECT jobq.create_queue('last');
 SELECT count(*) FROM jobq.enqueue_many('last', '[1, 2, 3, 1, 2, 3, 1, 2, 3]');
 TRUNCATE hand;

@@ -37,7 +37,7 @@ SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('A' || n) FROM
 SELECT take('batch', 10), take('batch', 10);
 SELECT done('A1');
 SELECT take('batch', 10, 4);
-SELECT count(*) AS leases, min(cardinality(job_ids)) AS jobs, bool_and(group_seqs[1] < group_seqs[2] AND group_seqs[2] < group_seqs[3] AND group_seqs[3] < group_seqs[4]) AS in_order FROM jobq.lease;
+SELECT count(*) AS leases, min(cardinality(job_ids)) AS jobs, bool_and(group_seqs[1] < group_seqs[2] AND group_seqs[2] < group_seqs[3] AND group_seqs[3] < group_seqs[4]) AS in_order FROM jobq_internal.lease;
 SELECT * FROM groups;
 -- in order, and nothing else
 SELECT outcome($$SELECT done('A3')$$);
@@ -92,7 +92,7 @@ SELECT jobq.create_queue('turns');
 SELECT count(*) FROM jobq.enqueue_many('turns', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 1000) n), group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 1000) n));
 SELECT count(*) FROM jobq.enqueue_many('turns', '["x1", "x2", "y1"]', group_keys => '{x,x,y}');
 SELECT count(*) FROM jobq.enqueue_many('turns', '["big1001"]', group_keys => '{big}');
-SELECT count(*) AS tickets FROM jobq.ready WHERE group_id > 0;
+SELECT count(*) AS tickets FROM jobq_internal.ready WHERE group_id > 0;
 SELECT group_key, state, jobs FROM groups WHERE queue = 'turns' ORDER BY 1;
 DO $$
 DECLARE
@@ -124,7 +124,7 @@ SELECT jobq.enqueue('work', '"own"', group_key => 'own') AS job \gset
 SELECT job, state, attempt, group_key FROM jobs WHERE job = 'own';
 SELECT state FROM jobq.job(:job);
 SELECT explanation(:job);
-SELECT count(*) FROM jobq.group_backlog;
+SELECT count(*) FROM jobq_internal.group_backlog;
 SELECT take('work', 10);
 SELECT * FROM jobq.verify();
 COMMIT;
@@ -232,7 +232,7 @@ SELECT jobq.enqueue('work', '"elsewhere"', group_key => 'orders') > 0 AS job;
 SELECT left(quote_literal(group_key), 20) AS key, octet_length(group_key) AS bytes, jobs FROM groups WHERE queue = 'names' ORDER BY group_key COLLATE "C";
 SELECT count(DISTINCT token), count(DISTINCT group_key) FROM jobq.dequeue('names', 100);
 SELECT take('names'), take('work'), done('elsewhere');
-SELECT jobq.complete(j.job_id, l.token) FROM jobq.jobs j, jobq.lease l WHERE j.job_id = ANY (l.job_ids) AND j.group_key = 'orders';
+SELECT jobq.complete(j.job_id, l.token) FROM jobq.jobs j, jobq_internal.lease l WHERE j.job_id = ANY (l.job_ids) AND j.group_key = 'orders';
 CALL drain('names', NULL);
 SELECT jobq.drop_queue('names', force => true);
 SELECT * FROM left_over;
@@ -274,10 +274,10 @@ SELECT * FROM jobq.verify();
 
 -- A group that comes back is a new one with greater tokens; settings and order do not depend on that.
 SELECT jobq.enqueue('work', '"t1"', group_key => 't') > 0 AS job;
-SELECT id AS first_id FROM jobq.job_group \gset
+SELECT id AS first_id FROM jobq_internal.job_group \gset
 SELECT take('work'), done('t1');
 SELECT jobq.enqueue('work', '"t2"', group_key => 't') > 0 AS job;
-SELECT id > :first_id AS newer FROM jobq.job_group;
+SELECT id > :first_id AS newer FROM jobq_internal.job_group;
 SELECT take('work'), released('t2');
 SELECT take('work'), failed('t2', '0');
 SELECT take('work'), done('t2');
@@ -356,7 +356,7 @@ SELECT take('renamed');
 SELECT group_key, state, jobs FROM groups WHERE queue = 'renamed' ORDER BY 1;
 SELECT jobq.drop_queue('renamed', force => true);
 SELECT * FROM left_over;
-SELECT count(*) FROM jobq.group_setting;
+SELECT count(*) FROM jobq_internal.group_setting;
 SELECT outcome($$SELECT done('s4')$$);
 -- purged, a paused one and a waiting one, too; an idle group keeps its settings
 SELECT jobq.create_queue('swept');
@@ -369,7 +369,7 @@ SELECT group_key, state, jobs, waits, blocked_reason FROM groups ORDER BY 1;
 SELECT * FROM left_over;
 SELECT ready, delayed FROM counts WHERE queue = 'swept';
 SELECT jobq.drop_queue('swept');
-SELECT count(*) FROM jobq.group_setting;
+SELECT count(*) FROM jobq_internal.group_setting;
 -- in the transaction that enqueues, too; and never the new queue's
 BEGIN;
 SELECT jobq.create_queue('gone');

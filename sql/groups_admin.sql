@@ -2,7 +2,7 @@
 \i sql/include/setup.sql
 \i sql/include/groups.sql
 CREATE VIEW settings AS SELECT q.name AS queue, s.group_key, s.weight, s.lease, s.rate_limit, s.rate_interval, s.paused
-	FROM jobq.group_setting s JOIN jobq.queue q ON q.id = s.queue_id ORDER BY 1, 2;
+	FROM jobq_internal.group_setting s JOIN jobq_internal.queue q ON q.id = s.queue_id ORDER BY 1, 2;
 SELECT jobq.create_queue('work', backoff => 'fixed', backoff_base => '1 h');
 
 -- pause_group: nothing of the group is given out, whatever else happens; what joins it waits.
@@ -346,7 +346,7 @@ END
 $$;
 CALL hand_over();
 SELECT state, jobs, count(*) FROM jobq.groups GROUP BY 1, 2;
-CALL becomes_true('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL');
+CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL');
 SELECT jobq.drain_worker('old');
 SELECT worker, leases, draining FROM jobq.workers;
 SELECT done('free');
@@ -359,8 +359,8 @@ SELECT jobq.drain_worker('new', 100);
 SELECT released('s1.2'), failed('s2.2', '0'), done('s3.2');
 SELECT state, count(*) FROM jobq.groups WHERE group_key IN ('s1', 's2', 's3') GROUP BY 1;
 SELECT jobq.drop_queue('ships', force => true);
-CALL becomes_true('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL');
-SELECT jobq.drain_worker('nobody'), (SELECT count(*) FROM jobq.draining_worker WHERE pause IS NOT NULL) AS requests;
+CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL');
+SELECT jobq.drain_worker('nobody'), (SELECT count(*) FROM jobq_internal.draining_worker WHERE pause IS NOT NULL) AS requests;
 SELECT args, outcome('SELECT jobq.drain_worker(' || args || ')') FROM unnest(ARRAY['NULL', $$''$$, $$repeat('x', 257)$$, $$'w', 0$$, $$'w', -1$$, $$'w', 10001$$, $$'w', 5, '0'$$, $$'w', 5, '-1 s'$$,
 	$$'w', NULL, NULL$$]) args;
 -- rolled back, nobody is asked for anything
@@ -414,14 +414,14 @@ SET datestyle = ISO;
 SELECT take('work', worker => 'quits');
 -- until the old one has given up its groups, the drain continues without the new one
 SELECT jobq.drain_worker('quits');
-SELECT draining FROM jobq.lease WHERE job_ids = ARRAY[id('x1')];
+SELECT draining FROM jobq_internal.lease WHERE job_ids = ARRAY[id('x1')];
 SELECT jobq.enqueue('work', '"y1"') > 0 AS job;
 SELECT take('work', worker => 'quits');
 -- the mark is forgotten with the last old session
 SELECT count(done(job)) FROM unnest('{q3,t1,u1,v1,w1,w2,x1,y1}'::text[]) job;
-CALL becomes_true('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL');
+CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL');
 SELECT jobq.drain_worker('other');
-SELECT worker FROM jobq.draining_worker;
+SELECT worker FROM jobq_internal.draining_worker;
 SELECT args, outcome('SELECT jobq.undrain_worker(' || args || ')') FROM unnest(ARRAY['NULL', $$''$$, $$repeat('x', 257)$$, $$'never'$$]) args;
 BEGIN;
 SELECT jobq.undrain_worker('other');
@@ -436,7 +436,7 @@ SELECT jobq.create_queue('late');
 SELECT jobq.enqueue('late') > 0 AS job;
 SELECT job_id AS late, token AS late_token FROM jobq.dequeue('late', lease => '1 ms') \gset
 CALL becomes_true(format('SELECT state = ''ready'' FROM jobq.job(%s)', :late));
-UPDATE jobq.identity SET id = gen_random_uuid();
+UPDATE jobq_internal.identity SET id = gen_random_uuid();
 SELECT outcome($$SELECT count(*) FROM jobq.dequeue('work')$$);
 -- the tokens of the original's workers do nothing here
 SELECT call, outcome(format('SELECT jobq.%s(job_id, token%s) FROM hand WHERE job = ''n2''', call, args)) FROM (VALUES ('complete', ''), ('fail', ''), ('release', ''), ('extend', ''),
@@ -590,7 +590,7 @@ SELECT jobq.cancel(id('kept1')), jobq.cancel(id('gone1'));
 SELECT released('kept2'), released('gone2');
 SELECT job, state, attempt, last_error FROM jobs WHERE queue IN ('kept', 'gone');
 SELECT f.value ->> 'error' AS failure FROM jobq.job(id('kept1')), jsonb_array_elements(failures) f;
-SELECT * FROM jobq.failure;
+SELECT * FROM jobq_internal.failure;
 CALL drain('kept', NULL);
 CALL drain('gone', NULL);
 

@@ -316,7 +316,7 @@ ROLLBACK;
 BEGIN;
 SELECT take('work', 36, 6) \g /dev/null
 ROLLBACK;
-CALL becomes_true($$SELECT count(*) = 6 FROM jobq.failure$$);
+CALL becomes_true($$SELECT count(*) = 6 FROM jobq_internal.failure$$);
 SELECT * FROM backlogs;
 SELECT failed, retried FROM counts;
 SELECT DISTINCT last_error FROM jobs ORDER BY 1;

@@ -78,7 +78,7 @@ SELECT done('a');
 -- A lease has only jobs with the same timeout, which counts from its start.
 CALL fill('{1 hour,1 hour,NULL}');
 SELECT take('q', 3, 3);
-SELECT DISTINCT deadline - started FROM jobq.lease;
+SELECT DISTINCT deadline - started FROM jobq_internal.lease;
 -- Job b has not had all of this time, so it has crashed, and its token still counts.
 CALL later('40 min', 'a', 'active');
 SELECT done('a'), extended('b');

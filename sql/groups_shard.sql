@@ -2,9 +2,9 @@
 \i sql/include/setup.sql
 SELECT jobq.set_shard(255);
 SELECT jobq.create_queue('ordered'), jobq.create_queue('parallel', group_concurrency => 5);
-SELECT count(jobq.alter_group(name, 'A', weight => 3)) FROM jobq.queue;
+SELECT count(jobq.alter_group(name, 'A', weight => 3)) FROM jobq_internal.queue;
 SELECT count(jobq.enqueue(q.name, group_key => key))
-FROM jobq.queue q, unnest('{A,b}'::text[]) key, generate_series(1, 8);
+FROM jobq_internal.queue q, unnest('{A,b}'::text[]) key, generate_series(1, 8);
 SELECT jobq.enqueue('parallel', group_key => 'c', priority => 1) > 0;
 SELECT * FROM jobq.verify();
 

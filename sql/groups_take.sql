@@ -1,7 +1,7 @@
 -- Which group comes next: rates, round robin, big groups apart, waiting.
 \i sql/include/setup.sql
 \i sql/include/groups.sql
-CREATE VIEW rates AS SELECT q.name AS queue, r.group_key, count(*) AS rows, max(next_at) > now() AS limited FROM jobq.group_rate r JOIN jobq.queue q ON q.id = r.queue_id GROUP BY 1, 2 ORDER BY 1, 2;
+CREATE VIEW rates AS SELECT q.name AS queue, r.group_key, count(*) AS rows, max(next_at) > now() AS limited FROM jobq_internal.group_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id GROUP BY 1, 2 ORDER BY 1, 2;
 
 -- A rate per group: a group that has used it up waits without a lease, and nobody else waits with it.
 SELECT jobq.create_queue('rate', group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '1 h');
@@ -198,7 +198,7 @@ SELECT jobq.purge_queue('apart') > 0 AS purged;
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('big' || n) FROM generate_series(1, 100) n), group_keys => (SELECT array_agg('big'::text) FROM generate_series(1, 100) n));
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('five'::text) FROM generate_series(1, 5) n), group_keys => (SELECT array_agg('five'::text) FROM generate_series(1, 5) n));
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('s' || n) FROM generate_series(1, 60) n), group_keys => (SELECT array_agg('s' || n) FROM generate_series(1, 60) n));
-SELECT lane, count(*) FROM jobq.ready GROUP BY 1 ORDER BY 1;
+SELECT lane, count(*) FROM jobq_internal.ready GROUP BY 1 ORDER BY 1;
 TRUNCATE starts RESTART IDENTITY;
 CALL run('apart', 48);
 SELECT count(*) FILTER (WHERE job ~ 'big') BETWEEN 2 AND 4 AS one_in_16, bool_and(job <> 'big1' OR n < 18) AS soon FROM starts;
@@ -207,14 +207,14 @@ SELECT jobq.purge_queue('apart', '{ready}') > 0 AS purged;
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('huge' || n) FROM generate_series(1, 40) n), group_keys => (SELECT array_agg('huge'::text) FROM generate_series(1, 40) n));
 SELECT take('apart', 10, 2);
 SELECT done('huge1'), done('huge2');
-SELECT lane FROM jobq.ready;
+SELECT lane FROM jobq_internal.ready;
 -- and it is one of the others again a few turns after it has become small
 TRUNCATE starts RESTART IDENTITY;
 CALL run('apart', 37);
 SELECT string_agg(job, ' ' ORDER BY n) = (SELECT string_agg('huge' || n, ' ' ORDER BY n) FROM generate_series(3, 39) n) AS in_order FROM starts;
 SELECT take('apart'), done('huge40');
 SELECT jobq.enqueue('apart', '"one"', group_key => 'huge') > 0 AS job;
-SELECT lane FROM jobq.ready;
+SELECT lane FROM jobq_internal.ready;
 CALL drain('apart', NULL);
 -- delayed, held or blocked, it comes back where it belongs
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('back' || n) FROM generate_series(1, 10) n), group_keys => (SELECT array_agg('back'::text) FROM generate_series(1, 10) n));

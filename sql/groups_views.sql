@@ -51,7 +51,7 @@ SELECT group_key, jobs, state FROM jobq.biggest_groups WHERE queue = 'few' ORDER
 SELECT queue, group_key FROM jobq.biggest_groups ORDER BY jobs DESC LIMIT 1;
 -- it looks at a limited number of them
 SELECT count(*) FROM jobq.biggest_groups WHERE queue = 'many';
-SELECT count(*) BETWEEN 100 AND 1100 AS limited FROM jobq._long_backlogs();
+SELECT count(*) BETWEEN 100 AND 1100 AS limited FROM jobq_internal.long_backlogs();
 
 SELECT jobq.drop_queue('many', force => true), jobq.drop_queue('few', force => true);
 SELECT * FROM jobq.verify();

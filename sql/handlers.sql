@@ -89,7 +89,7 @@ BEGIN
 	END LOOP;
 END
 $do$;
-CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.job)$$);
+CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT name, state, result, last_error FROM jobq.jobs WHERE name IS NOT NULL AND queue = 'mail' ORDER BY job_id;
 -- a result has the size of a payload at most
 CREATE FUNCTION result_large(payload jsonb) RETURNS text LANGUAGE sql AS $$SELECT repeat('x', 300000)$$;
@@ -112,7 +112,7 @@ CALL run('names', '{}', 'A');
 CALL run('names', '{}');
 -- the dead ones can be run again now
 SELECT jobq.redrive('names');
-CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.job)$$);
+CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT name, state, result FROM jobq.jobs WHERE queue = 'names' ORDER BY job_id;
 -- dropped: true when there was one; * is the default's name
 SELECT jobq.drop_handler('names', 'a'), jobq.drop_handler('names', 'a'), jobq.drop_handler('names', '*'), jobq.drop_handler('names'), jobq.drop_handler('names', 'A b');
@@ -188,7 +188,7 @@ SELECT jobq.create_queue('hold', max_attempts => 2, backoff => 'fixed', backoff_
 SELECT count(*) FROM jobq.enqueue_many('hold', (SELECT jsonb_agg(jsonb_build_object('n', n, 'fails', (n % 4 = 1)::int)) FROM generate_series(1, 12) n), group_keys => array_fill('g'::text, ARRAY[12]));
 SELECT count(*) FROM jobq.enqueue_many('pass', '[{"n": 1, "fails": 1}, {"n": 2, "fails": 0}, {"n": 3, "fails": 0}]', group_keys => '{p,p,p}');
 SELECT jobq.set_handler(q, 'in_order', concurrency => 3) FROM unnest('{hold,pass}'::text[]) q;
-CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.job)$$);
+CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT string_agg(job, ' ' ORDER BY n) FROM grouped WHERE job LIKE 'g%';
 SELECT string_agg(job, ' ' ORDER BY n) FROM grouped WHERE job LIKE 'p%';
 -- a dead one blocks its group, or does not
@@ -197,11 +197,11 @@ SELECT count(*) FROM jobq.enqueue_many('hold', '[{"n": 1, "fails": 9}, {"n": 2, 
 SELECT count(*) FROM jobq.enqueue_many('pass', '[{"n": 1, "fails": 9}, {"n": 2, "fails": 0}]', group_keys => '{p,p}');
 SELECT jobq.enqueue('hold', '{"n": 1, "fails": 0}', group_key => 'h') > 0;
 CALL becomes_true($$SELECT count(*) = 2 FROM jobq.dead_letters WHERE queue IN ('hold', 'pass')$$);
-CALL becomes_true($$SELECT count(*) = 1 FROM jobq.job$$);
+CALL becomes_true($$SELECT count(*) = 1 FROM jobq_internal.job$$);
 SELECT queue, group_key, state FROM jobq.groups WHERE jobs > 0;
 SELECT job FROM grouped ORDER BY job;
 SELECT jobq.unblock_group('hold', 'g', 'skip');
-CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.job)$$);
+CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job)$$);
 SELECT job FROM grouped ORDER BY job;
 
 -- A queue that is paused runs nothing; its handlers go along when it is renamed, and with it when it is dropped.
@@ -217,7 +217,7 @@ SELECT queue, name, handler FROM jobq.handlers WHERE queue IN ('mail', 'letters'
 CALL run('letters', '{}');
 SELECT jobq.drop_queue('letters', force => true);
 SELECT count(*) FROM jobq.handlers WHERE queue = 'letters';
-SELECT count(*) AS left_over FROM jobq.handler WHERE queue_id NOT IN (SELECT id FROM jobq.queue);
+SELECT count(*) AS left_over FROM jobq_internal.handler WHERE queue_id NOT IN (SELECT id FROM jobq_internal.queue);
 SELECT jobq.create_queue('mail'), jobq.create_queue('letters', max_attempts => 1);
 SELECT count(*) FROM jobq.handlers WHERE queue IN ('mail', 'letters');
 
@@ -315,7 +315,7 @@ SELECT handler, usable FROM jobq.handlers WHERE queue = 'letters';
 
 -- Handlers are dumped, by the names of function and role; that the database is stopped is not.
 SELECT c.relname, c.oid = ANY (e.extconfig) AS dumped FROM pg_extension e, pg_class c
-	WHERE e.extname = 'jobq' AND c.relnamespace = 'jobq'::regnamespace AND c.relname IN ('handler', 'stopped') ORDER BY 1;
-SELECT a.attname, format_type(a.atttypid, a.atttypmod) AS type FROM pg_attribute a WHERE a.attrelid = 'jobq.handler'::regclass AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum;
+	WHERE e.extname = 'jobq' AND c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relname IN ('handler', 'stopped') ORDER BY 1;
+SELECT a.attname, format_type(a.atttypid, a.atttypmod) AS type FROM pg_attribute a WHERE a.attrelid = 'jobq_internal.handler'::regclass AND a.attnum > 0 AND NOT a.attisdropped ORDER BY a.attnum;
 
 SELECT * FROM jobq.verify();

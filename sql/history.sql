@@ -3,11 +3,11 @@
 CREATE FUNCTION finish(queue text) RETURNS bigint LANGUAGE sql AS
 	$$SELECT count(jobq.complete(job_id, token, '"done"')) FROM jobq.dequeue(queue)$$;
 CREATE VIEW kept AS SELECT q.name, q.keep_completed AS keep, h.part, e.expiry - h.finished AS stays
-	FROM jobq.history h JOIN jobq.queue q ON q.id = h.queue_id
-		LEFT JOIN (SELECT part, max(expiry) AS expiry FROM jobq.history_expiry GROUP BY 1) e USING (part);
+	FROM jobq_internal.history h JOIN jobq_internal.queue q ON q.id = h.queue_id
+		LEFT JOIN (SELECT part, max(expiry) AS expiry FROM jobq_internal.history_expiry GROUP BY 1) e USING (part);
 -- Waits for the scheduler. To read the history meanwhile would keep it from emptying a table.
 CREATE PROCEDURE trimmed() LANGUAGE plpgsql AS
-	$$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.history_expiry WHERE expiry < jobq.clock())'); END$$;
+	$$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.history_expiry WHERE expiry < jobq.clock())'); END$$;
 
 SELECT count(jobq.create_queue(keep, keep_completed => keep::interval)) FROM unnest(ARRAY['1 s', '5 min', '1 h', '6 h', '361 min', '1 day',
 	'36 h', '37 h', '7 days', '169 h', '35 days', '36 days']) keep;
@@ -26,7 +26,7 @@ SELECT name FROM kept ORDER BY keep;
 -- A table that a transaction has read must wait, and problems() shows it.
 SELECT finish('5 min');
 BEGIN;
-SELECT count(*) FROM jobq.history;
+SELECT count(*) FROM jobq_internal.history;
 SELECT jobq.test_clock('20 days 2 hours') > now() AS later;
 SELECT kind, regexp_replace(message, '\d+', 'N', 'g') AS message FROM jobq.problems() WHERE queue IS NULL;
 -- If the table is used again meanwhile, it keeps the new jobs.
@@ -39,7 +39,7 @@ CALL trimmed();
 SELECT count(*) > 0 AS kept FROM kept WHERE name = '5 min';
 
 -- After the clock was set back, jobs do not go to a table that expires in the far future.
-INSERT INTO jobq.history_expiry SELECT part, '2100-01-01' FROM generate_series(0, 7) part;
+INSERT INTO jobq_internal.history_expiry SELECT part, '2100-01-01' FROM generate_series(0, 7) part;
 SELECT finish('1 h');
 SELECT part FROM kept WHERE name = '1 h';
 
@@ -61,18 +61,18 @@ SELECT (SELECT count(*) FROM jobq.list_jobs('lean', 'completed')) AS listed, cou
 SELECT count(*) FROM jobq.enqueue_many('lean', (SELECT jsonb_agg(0) FROM generate_series(1, 56000)),
 	unique_keys => ARRAY(SELECT rpad(n::text, 256) FROM generate_series(100001, 156000) n));
 SELECT jobq.purge_queue('lean');
-ANALYZE jobq.job;
+ANALYZE jobq_internal.job;
 SELECT kind, regexp_replace(message, '\d+ MB', 'N MB') AS message FROM jobq.problems() WHERE queue IS NULL;
 REINDEX INDEX CONCURRENTLY jobq.job_unique_key;
-VACUUM jobq.job;
+VACUUM jobq_internal.job;
 SELECT kind FROM jobq.problems() WHERE queue IS NULL;
 
 -- Large values are compressed with lz4 if the server has it, also in the history.
 SELECT CASE WHEN 'lz4' = ANY (enumvals) AND source = 'default' THEN 'lz4' ELSE setting END AS best
 FROM pg_settings WHERE name = 'default_toast_compression' \gset
 SELECT jobq.create_queue('large'), jobq.enqueue('large', to_jsonb(repeat('payload', 3000))) AS job \gset
-SELECT pg_column_compression(payload) = :'best' AS payload FROM jobq.job WHERE id = :job;
+SELECT pg_column_compression(payload) = :'best' AS payload FROM jobq_internal.job WHERE id = :job;
 SELECT jobq.complete(job_id, token, to_jsonb(repeat('result', 3000))) FROM jobq.dequeue('large');
 SELECT pg_column_compression(payload) = :'best' AS payload, pg_column_compression(result) = :'best' AS result
-FROM jobq.history WHERE id = :job;
+FROM jobq_internal.history WHERE id = :job;
 SELECT * FROM jobq.verify();

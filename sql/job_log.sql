@@ -24,10 +24,10 @@ SELECT lines(:job, 3);
 SELECT jobq.fail(:job, :token, retry_in => '0');
 SELECT outcome(format('SELECT jobq.log(%s, %s, ''[1]'')', :job, :token));
 SELECT jobq.log(job_id, token, '["e"]', seq => 1), jobq.fail(job_id, token) FROM jobq.dequeue('q');
-SELECT lines(:job, 4), (SELECT count(*) FROM jobq.step);
+SELECT lines(:job, 4), (SELECT count(*) FROM jobq_internal.step);
 SELECT jobq.redrive('q', keep_steps => false);
 SELECT jobq.log(job_id, token, '["f"]', seq => 1), jobq.complete(job_id, token) FROM jobq.dequeue('q');
-SELECT lines(:job), lines(:job, 2, 2), (SELECT count(*) FROM jobq.step);
+SELECT lines(:job), lines(:job, 2, 2), (SELECT count(*) FROM jobq_internal.step);
 SELECT bool_and(at BETWEEN created AND finished) FROM jobq.job_log(:job), jobq.job(:job);
 
 -- It outlasts a redrive without steps, and a replacement of the payload.
@@ -69,5 +69,5 @@ SELECT line, attempt, run FROM jobq.job_log(:again);
 
 -- Without a history, nothing is left.
 SELECT jobq.alter_queue('q', keep_completed => '0'), jobq.complete(:long, :token);
-SELECT lines(:long), (SELECT count(*) FROM jobq.step WHERE job_id = :long);
+SELECT lines(:long), (SELECT count(*) FROM jobq_internal.step WHERE job_id = :long);
 SELECT * FROM jobq.verify();

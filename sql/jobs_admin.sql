@@ -37,7 +37,7 @@ SELECT jobq.enqueue('work') AS job \gset
 SELECT jobq.fail(job_id, token, 'first', retry_in => '1 h') FROM jobq.dequeue('work');
 SELECT jobq.cancel(:job);
 SELECT state, attempt, last_error, failures -> 0 ->> 'error' AS failure FROM jobq.job(:job);
-SELECT count(*) FROM jobq.failure;
+SELECT count(*) FROM jobq_internal.failure;
 -- its own transaction's job, its own transaction's lease
 BEGIN;
 SELECT jobq.enqueue('work') AS job \gset
@@ -149,7 +149,7 @@ SELECT jobq.delete_jobs(ARRAY[:ready, :ready]);
 SELECT jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled]);
 \set VERBOSITY default
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del';
-SELECT count(*) FROM jobq.failure f WHERE f.job_id IN (:retry, :dead);
+SELECT count(*) FROM jobq_internal.failure f WHERE f.job_id IN (:retry, :dead);
 SELECT jobq.complete(:active, :token);
 SELECT ready, delayed, active, dead FROM jobq.queues WHERE queue = 'del';
 
@@ -159,11 +159,11 @@ SELECT jobq.enqueue('del', '"held"', priority => 10) IS NOT NULL AS enqueued;
 SELECT job_id AS held, token FROM jobq.dequeue('del') \gset
 \set VERBOSITY sqlstate
 BEGIN;
-DELETE FROM jobq.ready WHERE job_id = :waiting;
+DELETE FROM jobq_internal.ready WHERE job_id = :waiting;
 SELECT jobq.cancel(:waiting);
 ROLLBACK;
 BEGIN;
-DELETE FROM jobq.job WHERE id = :held;
+DELETE FROM jobq_internal.job WHERE id = :held;
 SELECT jobq.release(:held, :token, reason => 'no such name');
 ROLLBACK;
 \set VERBOSITY default

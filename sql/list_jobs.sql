@@ -55,7 +55,7 @@ SELECT pages('work', 'active', 1), pages('work', 'active', 3);
 SELECT DISTINCT worker FROM jobq.list_jobs('work', 'active') ORDER BY 1;
 
 -- Dead letters: the last one first. The first three die together.
-SELECT count(*) FROM jobq.list_jobs('work', 'active') j JOIN jobq.lease l ON j.job_id = ANY (l.job_ids)
+SELECT count(*) FROM jobq.list_jobs('work', 'active') j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids)
 	CROSS JOIN LATERAL jobq.fail(j.job_id, l.token, 'no stock') WHERE j.worker = 'w1';
 SELECT array_length(string_to_array(pages('work', 'dead', 100), ' '), 1) AS jobs;
 SELECT replace(pages('work', 'dead', 1), ' | ', ' ') = pages('work', 'dead', 100) || ' ' AS each_once;
@@ -63,7 +63,7 @@ SELECT DISTINCT state, last_error FROM jobq.list_jobs('work', 'dead');
 
 -- Finished jobs: the newest first.
 SELECT jobq.cancel(:sooner);
-SELECT count(*) FROM jobq.list_jobs('work', 'active') j JOIN jobq.lease l ON j.job_id = ANY (l.job_ids) CROSS JOIN LATERAL jobq.complete(j.job_id, l.token, '"done"');
+SELECT count(*) FROM jobq.list_jobs('work', 'active') j JOIN jobq_internal.lease l ON j.job_id = ANY (l.job_ids) CROSS JOIN LATERAL jobq.complete(j.job_id, l.token, '"done"');
 SELECT pages('work', 'finished', 1), pages('work', 'completed', 1), pages('work', 'cancelled', 5), pages('work', 'expired', 5);
 SELECT state, result FROM jobq.list_jobs('work', 'finished');
 SELECT pages('other', 'finished', 5), pages('other', 'dead', 5), pages('other', 'active', 5);

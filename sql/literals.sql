@@ -123,6 +123,6 @@ EXECUTE c1('1', '1', NULL);
 RESET plan_cache_mode;
 
 -- No overloads: one function per name.
-SELECT proname, count(*) FROM pg_proc WHERE pronamespace = 'jobq'::regnamespace GROUP BY proname HAVING count(*) > 1;
+SELECT proname, count(*) FROM pg_proc WHERE pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) GROUP BY proname HAVING count(*) > 1;
 
 SELECT * FROM jobq.verify();

@@ -34,7 +34,7 @@ SELECT * FROM jobq.once('short', '1 ms');
 SELECT pg_sleep(0.01);
 SELECT * FROM jobq.once('short');
 SELECT * FROM jobq.once('short');
-SELECT key, expires - created AS ttl, done IS NOT NULL AS done, result FROM jobq.once_record ORDER BY key;
+SELECT key, expires - created AS ttl, done IS NOT NULL AS done, result FROM jobq_internal.once_record ORDER BY key;
 
 -- The usual form: a step that is not done twice.
 CREATE TABLE charge (order_id int);

@@ -18,7 +18,7 @@ BEGIN
 			WHERE CASE WHEN service_is_up THEN jobq.complete(job_id, token) ELSE jobq.fail(job_id, token, 'HTTP 503') IS NULL END;
 		COMMIT;
 		PERFORM pass(greatest('10 s', length / 60));
-		CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.delayed WHERE visible_at <= jobq.clock())');
+		CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed WHERE visible_at <= jobq.clock())');
 	END LOOP;
 END
 $$;

@@ -60,8 +60,8 @@ SELECT name, state, result, error FROM jobq.members(:batch);
 SELECT finish('m2'), jobq.close_batch(:batch);
 
 -- The history forgets them all, and the scheduler has looked at what is kept.
-CALL later('9 days', $$SELECT NOT EXISTS (SELECT FROM jobq.history) AND NOT EXISTS (SELECT FROM jobq.member WHERE check_at < jobq.clock() - interval '1 day')
-	AND NOT EXISTS (SELECT FROM jobq.outcome WHERE check_at < jobq.clock() - interval '1 day')$$);
+CALL later('9 days', $$SELECT NOT EXISTS (SELECT FROM jobq_internal.history) AND NOT EXISTS (SELECT FROM jobq_internal.member WHERE check_at < jobq.clock() - interval '1 day')
+	AND NOT EXISTS (SELECT FROM jobq_internal.outcome WHERE check_at < jobq.clock() - interval '1 day')$$);
 SELECT jobq.redrive('kept');
 SELECT * FROM jobq.batch(:batch);
 SELECT take('kept'), finish('m4');
@@ -72,12 +72,12 @@ SELECT result FROM jobq.members(:batch, (SELECT job_id FROM jobq.members(:batch,
 
 -- They outlive the death of the callback, and its end as long as its history.
 SELECT take('next', 10), finish('early'), finish('late'), failed('callback', retry => false);
-CALL later('8 days', 'SELECT count(*) = 4 FROM jobq.member');
+CALL later('8 days', 'SELECT count(*) = 4 FROM jobq_internal.member');
 SELECT jobq.redrive('next');
 SELECT take('next'), finish('callback');
 SELECT * FROM jobq.batch(:batch);
-CALL later('10 days', 'SELECT NOT EXISTS (SELECT FROM jobq.member) AND NOT EXISTS (SELECT FROM jobq.history)');
-CALL later('1 day', 'SELECT NOT EXISTS (SELECT FROM jobq.outcome)');
+CALL later('10 days', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.member) AND NOT EXISTS (SELECT FROM jobq_internal.history)');
+CALL later('1 day', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.outcome)');
 SELECT outcome(format('SELECT jobq.batch(%s)', :batch)), outcome('SELECT jobq.members(NULL)');
 
 -- Members that were cancelled, deleted, or dropped with their queue. A role sees only the ends of those that it may not read.

@@ -104,7 +104,7 @@ SELECT outcome('SELECT jobq.cancel(' || :g || ')');
 RESET ROLE;
 
 -- For a role that manages the queue, nothing is stored.
-SELECT payload, enqueued_by FROM jobq.job ORDER BY id;
+SELECT payload, enqueued_by FROM jobq_internal.job ORDER BY id;
 SELECT jobq.cancel(:g), jobq.cancel(:r), jobq.cancel(:m), jobq.cancel(:s);
 SELECT * FROM jobq.verify();
 DROP OWNED BY regress_jobq_clerk, regress_jobq_guest, regress_jobq_rival, regress_jobq_shop;

@@ -51,7 +51,7 @@ SELECT split_part(outcome('ALTER EXTENSION jobq ADD TABLE own'), ' | ', 1);
 
 -- Another superuser can own a member, but cannot pass it on to an ordinary role.
 ALTER SCHEMA jobq OWNER TO regress_jobq_admin;
-ALTER FUNCTION jobq._timeline_rows OWNER TO regress_jobq_admin;
+ALTER FUNCTION jobq_internal.timeline_rows OWNER TO regress_jobq_admin;
 SELECT split_part(outcome('REASSIGN OWNED BY regress_jobq_admin TO regress_jobq_app'), ' | ', 1);
 SELECT jobq.enqueue('q') > 0;
 
@@ -59,7 +59,7 @@ SELECT jobq.enqueue('q') > 0;
 ALTER ROLE regress_jobq_admin NOSUPERUSER;
 SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
 SET ROLE regress_jobq_admin;
-SELECT split_part(outcome('ALTER FUNCTION jobq._timeline_rows SET search_path = public'), ' | ', 1);
+SELECT split_part(outcome('ALTER FUNCTION jobq_internal.timeline_rows SET search_path = public'), ' | ', 1);
 RESET ROLE;
 ALTER SCHEMA jobq OWNER TO :"bootstrap";
 SELECT outcome('SELECT jobq.start_handlers()');
@@ -69,6 +69,6 @@ SELECT jobq.enqueue('q') > 0;
 -- The extension itself can belong to any role, and maintenance works as usual.
 REASSIGN OWNED BY regress_jobq_app TO regress_jobq_admin;
 SET ROLE regress_jobq_admin;
-VACUUM FULL own, jobq.job, pg_class, pg_depend, pg_extension;
+VACUUM FULL own, jobq_internal.job, pg_class, pg_depend, pg_extension;
 RESET ROLE;
 SELECT * FROM jobq.verify();

@@ -44,7 +44,7 @@ SELECT take('q', 10);
 SELECT jobq.alter_group('q', 'a', reset => '{concurrency}');
 SELECT take('q', 10);
 SELECT done('a4'), done('a5'), done('b1'), done('more1'), done('more2');
-SELECT * FROM left_over, (SELECT count(*) AS uses FROM jobq.group_use) u;
+SELECT * FROM left_over, (SELECT count(*) AS uses FROM jobq_internal.group_use) u;
 
 -- Turns: one tenant can fill a call, two share it, and a weight gives more turns.
 SELECT fresh('group_concurrency => 100');
@@ -83,7 +83,7 @@ SELECT take('q', 4);
 -- more priorities than the row of a group has room for
 SELECT fresh('group_concurrency => 1');
 SELECT count(jobq.enqueue('q', to_jsonb(i * 37 % 101), priority => i * 37 % 101, group_key => 'a')) FROM generate_series(1, 100) i;
-SELECT partial FROM jobq.group_use;
+SELECT partial FROM jobq_internal.group_use;
 SELECT take('q');
 SELECT jobq.enqueue('q', '50.5', priority => 50, group_key => 'a') > 0 AS enqueued;
 SELECT done('1');
@@ -114,7 +114,7 @@ SELECT done('slow1');
 SELECT done('slow2');
 SELECT jobq.pause_queue('q');
 SELECT jobq.enqueue('q', '"stale"', group_key => 'b', expires_in => '1 h') > 0, jobq.enqueue('q', '"good"', group_key => 'b') > 0;
-UPDATE jobq.job SET expires = created WHERE expires IS NOT NULL; -- the scheduler does not learn of this
+UPDATE jobq_internal.job SET expires = created WHERE expires IS NOT NULL; -- the scheduler does not learn of this
 SELECT jobq.resume_queue('q');
 SELECT take('q');
 SELECT take('q');
@@ -147,7 +147,7 @@ SELECT fresh('group_concurrency => 2');
 CREATE TABLE seen (running int);
 CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS $$INSERT INTO seen SELECT running FROM jobq.groups$$;
 SELECT jobq.set_handler('q', 'look', concurrency => 4), fill('q', 'a', 200);
-CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.job_group)$$);
+CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)$$);
 SELECT count(*), max(running) <= 2 AS within_limit FROM seen;
 
 -- verify() finds damage. Group a is parked, and group b is ready.
@@ -162,9 +162,9 @@ EXCEPTION WHEN raise_exception THEN
 	RETURN SQLERRM;
 END
 $$;
-SELECT statement, breaks(statement) FROM unnest(ARRAY['DELETE FROM jobq.group_use WHERE NOT parked', 'UPDATE jobq.group_use SET parked = NOT parked',
-	'UPDATE jobq.group_use SET ended = 1 WHERE parked', 'UPDATE jobq.ready SET leases = 1', 'UPDATE jobq.group_use SET heads[1] = heads[1] + 1',
-	'UPDATE jobq.ready SET from_group_seq = from_group_seq + 1']) statement;
+SELECT statement, breaks(statement) FROM unnest(ARRAY['DELETE FROM jobq_internal.group_use WHERE NOT parked', 'UPDATE jobq_internal.group_use SET parked = NOT parked',
+	'UPDATE jobq_internal.group_use SET ended = 1 WHERE parked', 'UPDATE jobq_internal.ready SET leases = 1', 'UPDATE jobq_internal.group_use SET heads[1] = heads[1] + 1',
+	'UPDATE jobq_internal.ready SET from_group_seq = from_group_seq + 1']) statement;
 
 -- Savepoints, and the transaction of a test.
 SELECT fresh('group_concurrency => 2');

@@ -31,7 +31,7 @@ SELECT jobq.resume_queue('a');
 ROLLBACK;
 SELECT jobq.resume_queue('b');
 SELECT * FROM pauses();
-SELECT count(*) FROM jobq.pause;
+SELECT count(*) FROM jobq_internal.pause;
 -- a group: with and without jobs, and not if it was paused before
 SELECT jobq.enqueue('b', group_key => 'g') AS job \gset
 SET ROLE regress_jobq_operator;
@@ -41,16 +41,16 @@ SELECT jobq.pause_group('b', 'g');
 SELECT masked(message) FROM jobq.problems() WHERE kind = 'group_paused';
 SELECT masked(message) FROM jobq.explain_job(:job) WHERE kind = 'group_paused';
 SELECT queue, group_key, blocked_reason, head_since <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED';
-SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq.pause ORDER BY 1;
+SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal.pause ORDER BY 1;
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');
-SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq.pause ORDER BY 1;
+SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal.pause ORDER BY 1;
 SELECT jobq.purge_queue('b');
 -- a queue that was paused by a change of the table
-UPDATE jobq.queue SET paused = true WHERE name = 'b';
+UPDATE jobq_internal.queue SET paused = true WHERE name = 'b';
 SELECT * FROM pauses();
 -- a queue that is dropped
 SELECT jobq.drop_queue('a', force => true), jobq.drop_queue('b');
-SELECT count(*) FROM jobq.pause;
+SELECT count(*) FROM jobq_internal.pause;
 DROP ROLE regress_jobq_operator;
 
 SELECT jobq.create_queue('q', max_attempts => 1);
@@ -65,7 +65,7 @@ SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(i) FROM generate_s
 SELECT count(jobq.enqueue('q', group_key => 'g' || i % 2)) FROM generate_series(1, 5) i;
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]', delay => '1 hour');
 SELECT jobq.open_batch('q') > 0 AS pending;
-CREATE VIEW counts AS SELECT ready, delayed, pending, dead, (SELECT count(*) FROM jobq.history) AS completed FROM jobq.queues WHERE queue = 'q';
+CREATE VIEW counts AS SELECT ready, delayed, pending, dead, (SELECT count(*) FROM jobq_internal.history) AS completed FROM jobq.queues WHERE queue = 'q';
 SELECT * FROM counts;
 SELECT jobq.purge_queue('q', max_jobs => 999);
 SELECT * FROM counts;

@@ -15,7 +15,7 @@ PREPARE TRANSACTION 'regress_jobq_1';
 SELECT count(*) FROM jobq.dequeue('work');
 COMMIT PREPARED 'regress_jobq_1';
 SELECT payload, attempt FROM jobq.dequeue('work', wait => '30 s');
-SELECT job_id = :job AS it, token FROM jobq.lease, unnest(job_ids) job_id WHERE job_id = :job \gset
+SELECT job_id = :job AS it, token FROM jobq_internal.lease, unnest(job_ids) job_id WHERE job_id = :job \gset
 BEGIN;
 SELECT jobq.complete(:job, :token);
 SELECT count(*) FROM jobq.enqueue_many('work', '["never"]');
@@ -83,7 +83,7 @@ BEGIN;
 SELECT done('brief');
 PREPARE TRANSACTION 'regress_jobq_dependency';
 COMMIT PREPARED 'regress_jobq_dependency';
-SELECT count(*) AS kept FROM jobq.outcome WHERE job_id = :job;
+SELECT count(*) AS kept FROM jobq_internal.outcome WHERE job_id = :job;
 SELECT jobq.drop_queue('fresh', force => true);
 
 -- The same for the first dependents that the jobs of a queue ever have, with each value of after_dead. A job has ended in the

@@ -114,7 +114,7 @@ SELECT count(*) FROM jobq.enqueue_many('deep', (SELECT jsonb_agg(n) FROM generat
 SELECT jobq.enqueue('deep', '"urgent"', priority => 1) > 0 AS job;
 SELECT payload FROM jobq.dequeue('deep');
 -- and the cost of a claim does not depend on settings of the planner or its statistics
-ANALYZE jobq.ready, jobq.job;
+ANALYZE jobq_internal.ready, jobq_internal.job;
 SET enable_indexscan = off;
 SET enable_bitmapscan = off;
 SET enable_seqscan = off;

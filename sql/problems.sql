@@ -58,27 +58,27 @@ SELECT fix('concurrency', '{"concurrency": 20}');
 SELECT * FROM trouble('0') WHERE queue = 'video';
 
 -- a worker that was killed under a lease of 2 hours
-UPDATE jobq.lease SET started = started - interval '48 min 1 s', lease_until = lease_until - interval '48 min 1 s';
+UPDATE jobq_internal.lease SET started = started - interval '48 min 1 s', lease_until = lease_until - interval '48 min 1 s';
 SELECT * FROM trouble();
-UPDATE jobq.lease SET lease_until = lease_until + interval '10 min';
+UPDATE jobq_internal.lease SET lease_until = lease_until + interval '10 min';
 SELECT * FROM trouble();
-UPDATE jobq.lease SET lease_until = lease_until - interval '10 min';
+UPDATE jobq_internal.lease SET lease_until = lease_until - interval '10 min';
 SELECT fix('silent_worker');
 SELECT ready, active FROM jobq.queues WHERE queue = 'video';
 -- one without a name, and one that extends its lease for a shorter time than it has left
 SELECT job_id, token FROM jobq.dequeue('video', lease => '2 hours') \gset
-UPDATE jobq.lease SET started = started - interval '1 hour', lease_until = lease_until - interval '1 hour';
+UPDATE jobq_internal.lease SET started = started - interval '1 hour', lease_until = lease_until - interval '1 hour';
 SELECT * FROM trouble();
 SELECT jobq.extend(:job_id, :token, '1 min');
 SELECT kind FROM trouble();
-UPDATE jobq.lease SET started = started - interval '30 min', lease_until = lease_until - interval '30 min';
+UPDATE jobq_internal.lease SET started = started - interval '30 min', lease_until = lease_until - interval '30 min';
 SELECT * FROM trouble();
 SELECT fix('silent_worker');
 SELECT ready, active FROM jobq.queues WHERE queue = 'video';
 -- not one whose lease of a group ends with the run timeout, because its extensions leave no trace
 SELECT jobq.alter_queue('orders', group_lease => '1 hour', timeout => '70 min');
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
-UPDATE jobq.lease SET started = started - interval '50 min', deadline = deadline - interval '50 min', lease_until = deadline - interval '50 min';
+UPDATE jobq_internal.lease SET started = started - interval '50 min', deadline = deadline - interval '50 min', lease_until = deadline - interval '50 min';
 SELECT * FROM trouble();
 SELECT jobs, last_heartbeat FROM jobq.workers WHERE queue = 'orders';
 SELECT jobq.release(:job_id, :token);
@@ -90,11 +90,11 @@ SELECT * FROM trouble();
 SELECT fix('dead_jobs');
 SELECT ready, dead FROM jobq.queues WHERE queue = 'mail';
 SELECT count(*) FROM jobq.dequeue('mail', 3) d, jobq.fail(d.job_id, d.token, 'the payload has no "amount"');
-UPDATE jobq.dead_letter SET died = died - interval '1 hour';
+UPDATE jobq_internal.dead_letter SET died = died - interval '1 hour';
 SELECT * FROM trouble();
 
 -- jobs that wait for one that is dead, and for one that is cancelled
-SELECT min(id) AS dead FROM jobq.dead_letter \gset
+SELECT min(id) AS dead FROM jobq_internal.dead_letter \gset
 SELECT jobq.enqueue('mail', delay => '1 hour') AS later \gset
 SELECT count(jobq.enqueue('orders', after => ARRAY[:dead])) FROM generate_series(1, 2);
 SELECT jobq.enqueue('orders', after => ARRAY[:later]) > 0 AS waits;
@@ -112,7 +112,7 @@ SELECT count(jobq.enqueue('typos', name => n, group_key => g))
 SELECT count(jobq.release(job_id, token, '1 hour', CASE name WHEN 'busy' THEN 'snoozed' ELSE format('no handler for jobs named "%s"', name) END))
 	FROM jobq.dequeue('typos', 9);
 SELECT * FROM trouble() WHERE queue = 'typos';
-UPDATE jobq.job SET created = created - interval '10 min' WHERE returned IS NOT NULL;
+UPDATE jobq_internal.job SET created = created - interval '10 min' WHERE returned IS NOT NULL;
 SELECT * FROM trouble() WHERE queue = 'typos' ORDER BY key;
 SELECT jobq.drop_queue('typos', force => true);
 
@@ -137,19 +137,19 @@ CALL becomes_true('SELECT completed_total = 1 FROM jobq.queues WHERE queue = ''i
 
 -- schedules
 SELECT jobq.schedule('nightly', '@daily', 'mail') > now() AS later;
-UPDATE jobq.schedule SET next_run = NULL, last_error = 'time zone "Mars" is not known';
+UPDATE jobq_internal.schedule SET next_run = NULL, last_error = 'time zone "Mars" is not known';
 SELECT * FROM trouble();
 -- its job can run, but this fixes nothing
 SELECT jobq.run_schedule('nightly') > 0 AS enqueued;
 SELECT kind, message FROM trouble();
-UPDATE jobq.schedule SET timezone = 'Mars';
+UPDATE jobq_internal.schedule SET timezone = 'Mars';
 SELECT fix('broken_schedule');
-UPDATE jobq.schedule SET timezone = 'Europe/Berlin';
+UPDATE jobq_internal.schedule SET timezone = 'Europe/Berlin';
 SELECT fix('broken_schedule') > now()::text AS later;
 SELECT * FROM trouble();
 SELECT state, last_outcome, last_error FROM jobq.schedules;
 SELECT jobq.purge_queue('mail');
-UPDATE jobq.schedule SET last_outcome = 'failed', last_error = 'no more space';
+UPDATE jobq_internal.schedule SET last_outcome = 'failed', last_error = 'no more space';
 SELECT * FROM trouble();
 SELECT fix('failed_schedule') ~ '^\d+$' AS enqueued;
 SELECT * FROM trouble();

@@ -24,7 +24,7 @@ SELECT count(jobq.progress(job_id, token, to_jsonb((SELECT string_agg(md5(random
 SELECT wal_bytes(format('SELECT jobq.extend(%s, %s, ''{i} hours'')', job_id, token)) < 3000 AS few_bytes FROM hand WHERE n = 1;
 -- one row for each job, and the last value counts
 SELECT jobq.progress(job_id, token, to_jsonb(n)), jobq.progress(job_id, token, to_jsonb(-n)) FROM hand WHERE n < 6;
-SELECT count(*), count(DISTINCT job_id) AS jobs FROM jobq.step;
+SELECT count(*), count(DISTINCT job_id) AS jobs FROM jobq_internal.step;
 SELECT n, progress FROM hand JOIN jobq.jobs USING (job_id) WHERE n < 6 ORDER BY n;
 
 -- When a job ends, its row goes, however the job ends. The history keeps the value.
@@ -32,7 +32,7 @@ SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1;
 SELECT jobq.cancel(job_id), jobq.fail(job_id, token, 'stopped') FROM hand WHERE n = 2;
 SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM hand WHERE n = 3;
 SELECT n, state, progress FROM hand, jobq.job(job_id) WHERE n < 4 ORDER BY n;
-SELECT count(*) FROM jobq.step JOIN hand USING (job_id) WHERE n < 4;
+SELECT count(*) FROM jobq_internal.step JOIN hand USING (job_id) WHERE n < 4;
 -- The next attempt starts without.
 SELECT jobq.fail(job_id, token, 'broken') FROM hand WHERE n = 4;
 SELECT state, progress FROM hand, jobq.job(job_id) WHERE n = 4;
@@ -42,14 +42,14 @@ SELECT jobq.progress(:job, :token, '"again"');
 SELECT progress FROM jobq.job(:job);
 SELECT jobq.release(:job, :token);
 SELECT jobq.delete_jobs(ARRAY[:job::bigint]);
-SELECT count(*) FROM jobq.step WHERE job_id = :job;
+SELECT count(*) FROM jobq_internal.step WHERE job_id = :job;
 -- a queue without history
 SELECT jobq.alter_queue('q', keep_completed => '0');
 SELECT jobq.complete(job_id, token) FROM hand WHERE n = 5;
-SELECT count(*) FROM jobq.step JOIN hand USING (job_id) WHERE n = 5;
+SELECT count(*) FROM jobq_internal.step JOIN hand USING (job_id) WHERE n = 5;
 SELECT * FROM jobq.verify();
 SELECT jobq.drop_queue('q', force => true);
-SELECT count(*) FROM jobq.step;
+SELECT count(*) FROM jobq_internal.step;
 
 -- A rollback undoes it.
 SELECT jobq.create_queue('q');
@@ -80,17 +80,17 @@ SELECT jobq.set_handler('slow', 'slow', timeout => '2 min');
 SELECT jobq.enqueue('slow') AS job \gset
 CALL becomes_true(format($$SELECT progress = '"begun"' FROM jobq.jobs WHERE job_id = %s$$, :job));
 SELECT progress FROM jobq.job(:job);
-SELECT count(*) FROM jobq.step;
+SELECT count(*) FROM jobq_internal.step;
 SELECT pg_advisory_unlock(1);
 CALL becomes_true(format($$SELECT progress = '"on"' FROM jobq.jobs WHERE job_id = %s$$, :job));
 -- nobody else reads it who may not read the job
 CREATE ROLE regress_jobq_other;
 SELECT jobq.create_queue('other');
 SELECT jobq.grant_queue('other', 'regress_jobq_other', '{consume}');
-SELECT token FROM jobq.lease \gset
-SELECT jobq._handler_progress(:job, :token);
+SELECT token FROM jobq_internal.lease \gset
+SELECT jobq_internal.handler_progress(:job, :token);
 SET ROLE regress_jobq_other;
-SELECT jobq._handler_progress(:job, :token) IS NULL AS hidden;
+SELECT jobq_internal.handler_progress(:job, :token) IS NULL AS hidden;
 RESET ROLE;
 -- a larger value only after the commit
 SELECT pg_advisory_unlock(2);

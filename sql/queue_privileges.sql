@@ -19,7 +19,7 @@ RESET ROLE;
 SELECT jobq.revoke_queue('a', 'regress_jobq_two', '{manage}');
 SET ROLE regress_jobq_both;
 SELECT queue, privileges FROM jobq.queues ORDER BY 1;
-SELECT jobq._queue_privileges(id) FROM unnest(ARRAY[0, 2000000000, NULL]) id;
+SELECT jobq_internal.queue_privileges(id) FROM unnest(ARRAY[0, 2000000000, NULL]) id;
 RESET ROLE;
 SELECT jobq.drop_queue('a'), jobq.drop_queue('b');
 SELECT * FROM jobq.verify();

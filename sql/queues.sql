@@ -4,7 +4,7 @@
 CREATE VIEW settings AS
 	SELECT q.name, as_postgres(q.owner) AS owner, q.paused, q.max_attempts, q.lease, q.timeout, q.backoff, q.backoff_base, q.backoff_cap, q.backoff_function,
 		q.keep_completed, q.keep_dead, d.name AS dead_letter_queue, q.max_payload_bytes, q.notify
-	FROM jobq.queue q LEFT JOIN jobq.queue d ON d.id = q.dead_letter_queue;
+	FROM jobq_internal.queue q LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue;
 
 -- A queue is made once; the second time nothing changes.
 SELECT jobq.create_queue('mail');
@@ -29,26 +29,26 @@ SELECT outcome($$SELECT jobq.create_queue('again', max_attempts => 0)$$);
 -- A call that changes nothing neither locks nor writes.
 BEGIN;
 SELECT jobq.create_queue('again', timeout => '300 s', dead_letter_queue => 'mail');
-SELECT pg_current_xact_id_if_assigned() AS xid, count(*) AS locks FROM pg_locks WHERE pid = pg_backend_pid() AND classid = 'jobq.queue'::regclass;
+SELECT pg_current_xact_id_if_assigned() AS xid, count(*) AS locks FROM pg_locks WHERE pid = pg_backend_pid() AND classid = 'jobq_internal.queue'::regclass;
 COMMIT;
 SELECT outcome($$SELECT jobq.create_queue('mail', dead_letter_queue => 'again')$$);
 SELECT max_attempts, lease, timeout, dead_letter_queue FROM settings WHERE name IN ('again', 'mail') ORDER BY name;
 SELECT jobq.drop_queue('again', force => true);
 
 -- Its defaults are those of the table.
-INSERT INTO jobq.queue (name, owner) VALUES ('by hand', 'nobody');
-SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq.queue q;
+INSERT INTO jobq_internal.queue (name, owner) VALUES ('by hand', 'nobody');
+SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq_internal.queue q;
 SELECT jobq.drop_queue('by hand');
 
 -- The first queue made this database the origin of its jobs.
-SELECT count(*), bool_and(o.id = i.id) FROM jobq.origin o, jobq.identity i;
+SELECT count(*), bool_and(o.id = i.id) FROM jobq_internal.origin o, jobq_internal.identity i;
 
 -- Names: 1 to 128 bytes without control characters; case matters.
 SELECT label, outcome(format('SELECT jobq.create_queue(%L)', name))
 	FROM (VALUES ('null', NULL), ('empty', ''), ('128 bytes', repeat('x', 128)), ('129 bytes', repeat('x', 129)),
 		('129 bytes in 65 characters', repeat('ä', 64) || 'x'), ('a megabyte', repeat('x', 1000000)), ('newline', E'a\nb'), ('delete', E'a\x7f'),
 		('quotes', $$a'b"c$$), ('punctuation', 'a:b,c\d%e{}'), ('space', ' '), ('umlaut', 'Aufträge'), ('case', 'Mail')) AS n (label, name);
-SELECT name FROM jobq.queue WHERE length(name) < 100 ORDER BY name;
+SELECT name FROM jobq_internal.queue WHERE length(name) < 100 ORDER BY name;
 SELECT jobq.enqueue($$a'b"c$$) > 0 AS job;
 SELECT outcome($$SELECT jobq.pause_queue('MAIL')$$);
 SELECT outcome($$SELECT jobq.pause_queue(repeat('x', 1000))$$);
@@ -72,7 +72,7 @@ SELECT args, outcome('SELECT jobq.create_queue(''bad'', ' || args || ')')
 	FROM unnest(ARRAY['concurrency => 0', 'rate_limit => 0', 'rate_limit => -1', $$rate_limit => 5, rate_interval => '0'$$,
 		'rate_burst => 5', 'rate_limit => 5, rate_burst => 0', $$limit_name => 'api'$$, $$concurrency => 1, limit_name => ''$$]) AS args;
 SELECT jobq.create_queue('plain', rate_interval => '1000 ms', on_retry => 'hold', on_dead => 'block', concurrency => NULL);
-SELECT count(*) FROM jobq.queue WHERE name = 'bad';
+SELECT count(*) FROM jobq_internal.queue WHERE name = 'bad';
 
 -- The limits themselves.
 SELECT jobq.create_queue('widest', max_attempts => 1000000, lease => '30 days', timeout => '1 ms', backoff => 'fixed', backoff_base => '0',
@@ -93,7 +93,7 @@ SELECT given, outcome(format('SELECT jobq.create_queue(%L, backoff => ''function
 SET search_path = app, public;
 SELECT jobq.create_queue('f path', backoff => 'function', backoff_function => 'delay');
 RESET search_path;
-SELECT name, backoff_function FROM jobq.queue WHERE backoff = 'function' ORDER BY name;
+SELECT name, backoff_function FROM jobq_internal.queue WHERE backoff = 'function' ORDER BY name;
 
 -- alter_queue: null leaves a setting, reset puts it back.
 SELECT jobq.alter_queue('mail', max_attempts => 5, timeout => '10 s', notify => true, keep_dead => '1 day', backoff_cap => '1 h',
@@ -110,9 +110,9 @@ SELECT args, outcome('SELECT jobq.alter_queue(' || args || ')')
 SELECT backoff, backoff_function FROM settings WHERE name = 'mail';
 SELECT jobq.alter_queue('mail', reset => '{backoff,backoff_function}');
 -- all of them at once: as if it were new
-SELECT jobq.alter_queue('mail', reset => ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = 'jobq.queue'::regclass AND attnum > 4
+SELECT jobq.alter_queue('mail', reset => ARRAY(SELECT attname FROM pg_attribute WHERE attrelid = 'jobq_internal.queue'::regclass AND attnum > 4
 	AND attname NOT IN ('created', 'confirmed')));
-SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq.queue q WHERE name IN ('mail', 'Mail');
+SELECT count(DISTINCT to_jsonb(q) - '{id,name,owner,created}'::text[]) AS kinds FROM jobq_internal.queue q WHERE name IN ('mail', 'Mail');
 SELECT jobq.alter_queue('mail', reset => NULL);
 
 -- Dead letters cannot go round in a circle.
@@ -148,7 +148,7 @@ SELECT count(*) FROM jobq.dequeue('post');
 -- altering does not resume
 SELECT jobq.pause_queue('post');
 SELECT jobq.alter_queue('post', max_attempts => 4);
-SELECT paused FROM jobq.queue WHERE name = 'post';
+SELECT paused FROM jobq_internal.queue WHERE name = 'post';
 
 -- purge_queue: what waits, unless other states are named; never what runs.
 SELECT jobq.create_queue('bin');
@@ -181,7 +181,7 @@ SELECT state, count(*) FROM jobq.jobs WHERE queue = 'bin' GROUP BY state ORDER B
 SELECT jobq.purge_queue('bin', '{dead}'), jobq.purge_queue('bin', '{completed}');
 SELECT jobq.complete(:job, :token);
 SELECT ready, delayed, active, dead FROM jobq.queues WHERE queue = 'bin';
-SELECT count(*) FROM jobq.failure;
+SELECT count(*) FROM jobq_internal.failure;
 SELECT * FROM jobq.verify();
 
 -- drop_queue: refused while there are jobs, whatever their state.
@@ -222,7 +222,7 @@ SELECT jobq.drop_queue('bin', force => true);
 SELECT outcome(format('SELECT jobq.complete(%s, %s)', :job, :token));
 SELECT outcome($$SELECT jobq.enqueue('bin')$$);
 SELECT count(*) FROM jobq.jobs WHERE queue IS NULL OR queue = 'bin';
-SELECT count(*) FROM jobq.failure;
+SELECT count(*) FROM jobq_internal.failure;
 -- a new one of that name has nothing of the old
 SELECT jobq.create_queue('bin');
 SELECT ready, delayed, active, dead, enqueued_total FROM jobq.queues WHERE queue = 'bin';
@@ -279,7 +279,7 @@ SET ROLE regress_jobq_maker;
 SELECT jobq.create_queue('made');
 SELECT jobq.alter_queue('made', max_attempts => 7), jobq.enqueue('made') > 0 AS enqueued, jobq.purge_queue('made');
 SELECT outcome($$SELECT jobq.alter_queue('made', dead_letter_queue => 'bin')$$), outcome($$SELECT jobq.create_queue('made2', dead_letter_queue => 'bin')$$);
-SELECT outcome('SELECT count(*) FROM jobq.queue');
+SELECT outcome('SELECT count(*) FROM jobq_internal.queue');
 SELECT outcome('SELECT jobq.adopt()');
 RESET ROLE;
 SELECT name, owner, max_attempts, dead_letter_queue FROM settings WHERE name = 'made';

@@ -20,7 +20,7 @@ SELECT jobq.create_queue('on_demand');
 SELECT jobq.create_queue('on_demand', concurrency => 2, dead_letter_queue => 'q');
 SELECT jobq.create_queue('on_demand', concurrency => 2, dead_letter_queue => 'q');
 SELECT jobq.create_queue('on_demand', concurrency => 3, on_conflict => 'keep');
-SELECT concurrency FROM jobq.queue WHERE name = 'on_demand';
+SELECT concurrency FROM jobq_internal.queue WHERE name = 'on_demand';
 
 -- Settings that would have no effect.
 SELECT jobq.alter_queue('on_demand', concurrency => NULL);

@@ -9,7 +9,7 @@ SELECT count(*) FROM jobq.dequeue('q', 2, worker => 'w');
 SELECT jobq.end_leases('w');
 SELECT jobq.set_cost(job_id, token, 9), jobq.complete(job_id, token) FROM jobq.dequeue('q', 2);
 SELECT jobq.rerun(:plain) < jobq.rerun(:own);
-SELECT payload, max_attempts, timeout, group_lease, cost FROM jobq.job ORDER BY id;
+SELECT payload, max_attempts, timeout, group_lease, cost FROM jobq_internal.job ORDER BY id;
 SELECT jobq.purge_queue('q');
 
 -- Dependencies count even if they had completed, or if the job was a dead letter in between.

@@ -40,8 +40,8 @@ SELECT jobq.cancel(:job);
 RESET ROLE;
 
 -- A dump has the present name. It can also have that of a role that is missing.
-COPY (SELECT enqueued_by FROM jobq.job) TO stdout;
-SELECT 'regress_jobq_missing'::jobq.role;
+COPY (SELECT enqueued_by FROM jobq_internal.job) TO stdout;
+SELECT 'regress_jobq_missing'::jobq_internal.role;
 
 -- REASSIGN OWNED passes on queues, handlers and schedules. DROP OWNED revokes privileges.
 CREATE ROLE regress_jobq_heir;
@@ -55,5 +55,5 @@ SELECT jobq.set_handler('own', 'whoami');
 SELECT jobq.enqueue('own') AS run \gset
 CALL jobq.wait_job(:run);
 RESET ROLE;
-SELECT enqueued_by::text ~ '^pg_dropped_' FROM jobq.job;
+SELECT enqueued_by::text ~ '^pg_dropped_' FROM jobq_internal.job;
 SELECT * FROM jobq.verify();

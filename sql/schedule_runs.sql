@@ -70,7 +70,7 @@ CALL tick('9 h 1 s');
 SELECT count(*), count(DISTINCT coalesce(d.visible_at, j.created)) AS starts, min(j.group_key),
 	min(j.timeout), min(j.headers ->> 'tenant'), min(j.headers ->> 'schedule'),
 	bool_and(j.expires - d.visible_at = '1 h')
-FROM jobq.job j LEFT JOIN jobq.delayed d ON d.job_id = j.id;
+FROM jobq_internal.job j LEFT JOIN jobq_internal.delayed d ON d.job_id = j.id;
 SELECT jobq.schedule('t', '@hourly', 'q', headers => '[]');
 SELECT jobq.schedule('t', '@hourly', 'q', jitter => '-1 s');
 

@@ -101,12 +101,12 @@ EXCEPTION WHEN OTHERS THEN
 	RETURN SQLSTATE || ' ' || SQLERRM;
 END
 $$;
-CREATE TABLE relations AS SELECT oid::regclass::text AS name FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind IN ('r', 'S');
+CREATE TABLE relations AS SELECT oid::regclass::text AS name FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'S');
 GRANT SELECT ON relations TO PUBLIC;
 SET ROLE regress_jobq_nobody;
 SELECT count(*) > 50 AS all_relations, left(outcome(statement), 23) AS outcome FROM relations, LATERAL (SELECT 'SELECT * FROM ' || name AS statement) s GROUP BY 2;
-SELECT left(outcome(statement), 40) FROM unnest(ARRAY['INSERT INTO jobq.queue (name, owner) VALUES (''x'', ''y'')', 'DELETE FROM jobq.job', 'UPDATE jobq.lease SET lease_until = now()',
-	'TRUNCATE jobq.ready', 'DROP TABLE jobq.job', 'CREATE FUNCTION jobq.enqueue(text) RETURNS int LANGUAGE sql AS ''SELECT 1''', 'CREATE TABLE jobq.x ()', 'ALTER EXTENSION jobq UPDATE',
+SELECT left(outcome(statement), 40) FROM unnest(ARRAY['INSERT INTO jobq_internal.queue (name, owner) VALUES (''x'', ''y'')', 'DELETE FROM jobq_internal.job', 'UPDATE jobq_internal.lease SET lease_until = now()',
+	'TRUNCATE jobq_internal.ready', 'DROP TABLE jobq_internal.job', 'CREATE FUNCTION jobq.enqueue(text) RETURNS int LANGUAGE sql AS ''SELECT 1''', 'CREATE TABLE jobq.x ()', 'ALTER EXTENSION jobq UPDATE',
 	'DROP EXTENSION jobq']) statement;
 RESET ROLE;
 
@@ -121,7 +121,7 @@ SET ROLE regress_jobq_nobody;
 SELECT jobq.enqueue('q', '"by nobody"') > 0 AS job;
 SELECT payload, jobq.complete(job_id, token) FROM jobq.dequeue('q');
 RESET search_path;
-SELECT left(outcome(statement), 40) FROM unnest(ARRAY['SELECT * FROM jobq.job', 'SELECT * FROM jobq.jobs', 'SELECT jobq.drop_queue(''q'')', 'SELECT jobq.create_queue(''x'')',
+SELECT left(outcome(statement), 40) FROM unnest(ARRAY['SELECT * FROM jobq_internal.job', 'SELECT * FROM jobq.jobs', 'SELECT jobq.drop_queue(''q'')', 'SELECT jobq.create_queue(''x'')',
 	'SELECT jobq.fail(1, 1)', 'SELECT jobq.purge_queue(''q'')']) statement;
 SELECT queue, ready FROM jobq.queues;
 SELECT count(*) FROM jobq.jobs WHERE queue <> 'q';

@@ -29,7 +29,7 @@ SELECT take('work');
 SELECT suspended('a', 'paid'), suspended('a', 'never');
 SELECT jobq.signal(id('a'), 'never');
 SELECT take('work'), done('a');
-SELECT count(*) AS left FROM jobq.step;
+SELECT count(*) AS left FROM jobq_internal.step;
 SELECT jobq.signal(id('a'), 'more');
 
 -- A wait that is over stays so. A signal after that comes too late, also before the next run.
@@ -66,7 +66,7 @@ SELECT take('work'), suspended('c'), jobq.cancel(id('c'));
 SELECT jobq.enqueue('work', '"d"') > 0 AS enqueued;
 SELECT take('work'), jobq.cancel(id('d')), suspended('d');
 SELECT payload, state, attempt FROM jobq.jobs WHERE payload IN ('"c"', '"d"') ORDER BY job_id;
-SELECT count(*) AS left FROM jobq.step;
+SELECT count(*) AS left FROM jobq_internal.step;
 
 -- The group of a suspended job waits, too. With on_retry => pass, its next job runs.
 SELECT jobq.create_queue('held'), jobq.create_queue('passing', on_retry => 'pass');
@@ -89,7 +89,7 @@ SELECT outcome(format('SELECT jobq.suspend(%s, %s)', h.job_id, args)) FROM hand 
 SELECT outcome('SELECT jobq.suspend(1, 1, ''go'')'), outcome('SELECT jobq.suspend(NULL, 1, ''go'')');
 SELECT outcome(format('SELECT jobq.signal(%s, %s)', id('e'), args)) FROM unnest(ARRAY[
 	'NULL', 'repeat(''x'', 2000)', $$'go', NULL, ''$$, $$'go', to_jsonb(repeat('x', 1000))$$]) args;
-SELECT jobq.signal(NULL, 'go'), jobq.signal(1, 'go'), count(*) AS rows FROM jobq.step;
+SELECT jobq.signal(NULL, 'go'), jobq.signal(1, 'go'), count(*) AS rows FROM jobq_internal.step;
 SELECT count(*) FILTER (WHERE jobq.signal(id('e'), 'n', unique_key => n::text) = 'kept') AS kept FROM generate_series(1, 1000) n;
 SELECT outcome($$SELECT jobq.signal(id('e'), 'one more')$$), jobq.signal(id('e'), 'n', unique_key => '7');
 SELECT count(suspended('e', 'w' || n, '0')) AS waits FROM generate_series(1, 2000) n;

@@ -72,7 +72,7 @@ SELECT count(*) AS jobs, jobq.clock() < now() + '10 min' AS clock_is_back FROM j
 SELECT first FROM jobq.once('key');
 SELECT jobq.enqueue('one', name => 'new', unique_key => 'k') > 0 AS enqueued;
 SELECT work('one');
-SELECT group_key, weight FROM jobq.group_setting;
+SELECT group_key, weight FROM jobq_internal.group_setting;
 
 SET jobq.test = off;
 SELECT jobq.test_settle();

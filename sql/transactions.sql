@@ -46,7 +46,7 @@ BEGIN
 END
 $$;
 SELECT payload FROM jobq.dequeue('work', 10);
-SELECT jobq.complete(job_id, token) FROM jobq.jobs j, LATERAL (SELECT token FROM jobq.lease l WHERE j.job_id = ANY (l.job_ids)) l WHERE j.state = 'active';
+SELECT jobq.complete(job_id, token) FROM jobq.jobs j, LATERAL (SELECT token FROM jobq_internal.lease l WHERE j.job_id = ANY (l.job_ids)) l WHERE j.state = 'active';
 
 -- A dequeue that is rolled back gives the job back at once, and counts nothing.
 SELECT jobq.enqueue('work', '"again"') AS job \gset
@@ -63,7 +63,7 @@ SELECT state, attempt FROM jobq.job(:job);
 SELECT payload, attempt FROM jobq.dequeue('work');
 COMMIT;
 SELECT * FROM counts;
-SELECT jobq.complete(:job, token) FROM jobq.lease;
+SELECT jobq.complete(:job, token) FROM jobq_internal.lease;
 
 -- Rolled back three times in a row it is a failed attempt, with a reason and the queue's backoff: it may be the job's fault.
 SELECT jobq.enqueue('work', '"poison"') AS job \gset

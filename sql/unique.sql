@@ -99,10 +99,10 @@ SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '2', unique_key => 'w', unique_for => '1 min') = :w AS too_soon;
 SELECT outcome($$SELECT jobq.enqueue('work', '2', unique_key => 'w', on_conflict => 'error')$$);
 SELECT ord, job_id = :w AS is_w, status FROM jobq.enqueue_many('work', '[2, 3]', unique_keys => '{w, x}');
-SELECT unique_key, job_id = :w AS is_w, until > now() AS open FROM jobq.unique_window;
+SELECT unique_key, job_id = :w AS is_w, until > now() AS open FROM jobq_internal.unique_window;
 SELECT jobq.test_clock('2 min') \g /dev/null
 SELECT jobq.enqueue('work', '4', unique_key => 'w') > :w AS time_is_up;
-CALL becomes_true('SELECT count(*) = 0 FROM jobq.unique_window');
+CALL becomes_true('SELECT count(*) = 0 FROM jobq_internal.unique_window');
 SELECT jobq.test_clock('0') \g /dev/null
 SELECT jobq.purge_queue('work');
 -- A dead letter in its own window comes back all the same.
@@ -111,7 +111,7 @@ SELECT jobq.nack(job_id, token) FROM jobq.dequeue('work');
 SELECT jobq.enqueue('work', '4', unique_key => 'dead') = :dead AS in_the_window, jobq.redrive('work');
 SELECT state FROM jobq.job(:dead);
 SELECT jobq.drop_queue('work', force => true), jobq.create_queue('work');
-SELECT count(*) AS windows FROM jobq.unique_window;
+SELECT count(*) AS windows FROM jobq_internal.unique_window;
 
 -- In bulk: a status for each, and the id of the job that has the key. The first of two alike has it.
 SELECT jobq.enqueue('work', '0', name => 'there', unique_key => 'x') AS x \gset
@@ -131,7 +131,7 @@ SELECT status, count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM
 	unique_keys => (SELECT array_agg('many ' || n ORDER BY n) FROM generate_series(1, 1000) n)) GROUP BY status ORDER BY status;
 SELECT count(*), count(DISTINCT m.job_id), bool_and(m.job_id = j.id) FROM (SELECT n, job_id FROM jobq.enqueue_many('work', (SELECT jsonb_agg(n) FROM generate_series(0, 999) n),
 	unique_keys => (SELECT array_agg('many ' || n ORDER BY n) FROM generate_series(0, 999) n)) e JOIN generate_series(0, 999) n ON n = e.ord - 1) m
-	JOIN jobq.job j ON j.unique_key = 'many ' || m.n;
+	JOIN jobq_internal.job j ON j.unique_key = 'many ' || m.n;
 
 -- At every isolation level
 BEGIN ISOLATION LEVEL REPEATABLE READ;

@@ -53,7 +53,7 @@ _PG_init(void)
 Datum
 jobq_register_database(PG_FUNCTION_ARGS)
 {
-	(void) call_check("_register_database", CALL_WRITES);
+	(void) call_check("register_database", CALL_WRITES);
 	(void) installation_lock_creation(true); /* no scheduler frees the slot before the commit */
 	xact_register_database(installation_extension_oid(false));
 	PG_RETURN_VOID();

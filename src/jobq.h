@@ -16,6 +16,7 @@
 #include "fmgr.h"
 
 #define JOBQ_SCHEMA "jobq"
+#define JOBQ_INTERNAL_SCHEMA "jobq_internal"
 
 /* The start of the unique key of the jobs of a schedule that must not overlap. */
 #define JOBQ_SCHEDULE_KEY "schedule:"
@@ -52,7 +53,7 @@
 #define JOBQ_MAX_CRASHES 5     /* it is dead */
 #define JOBQ_MAX_SUSPECTS 32   /* suspects that a worker may hold */
 
-/* The lanes of a priority, as in the column lane of jobq.ready. */
+/* The lanes of a priority, as in the column lane of jobq_internal.ready. */
 typedef enum JobqLane
 {
 	LANE_RETURNED = 0, /* jobs that wait again after an attempt, and delayed jobs that were due */

@@ -129,7 +129,7 @@ func HandleIn[T, Tx any](w *Worker, kind Kind[T], begin func(ctx context.Context
 				}
 			}
 			// A router has no tables. It would commit the completion at once.
-			a, err := job.ask(ctx, db, nil, `SELECT CASE WHEN to_regclass('jobq.job') IS NOT NULL
+			a, err := job.ask(ctx, db, nil, `SELECT CASE WHEN to_regnamespace('jobq_internal') IS NOT NULL
 				THEN jobq.complete($1, $2, $3::text::jsonb)::text END, NULL`, result)
 			if err == nil && a.status == "" {
 				err = errRouter

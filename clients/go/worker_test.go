@@ -210,7 +210,7 @@ func TestReasons(t *testing.T) {
 	// An administrator ends the lease, and another worker takes the job.
 	id, _ = kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
-	run(t, fmt.Sprintf("SELECT jobq.release(%d, (SELECT token FROM jobq.lease WHERE %[1]d = ANY(job_ids)), '1 hour')", id))
+	run(t, fmt.Sprintf("SELECT jobq.release(%d, (SELECT token FROM jobq_internal.lease WHERE %[1]d = ANY(job_ids)), '1 hour')", id))
 	said.expect(t, "lost")
 	if health := w.Health(); !health.Healthy || health.Lost != 1 {
 		t.Errorf("health: %+v", health)

@@ -53,7 +53,7 @@ start_worker()
 disturb()
 {
 	local how=$1 place name pid had
-	name=$(jobq_sql "SELECT worker FROM jobq.lease ORDER BY random() LIMIT 1")
+	name=$(jobq_sql "SELECT worker FROM jobq_internal.lease ORDER BY random() LIMIT 1")
 	for place in "${!names[@]}" ''; do
 		[ -n "$place" ] || return 1
 		[[ ${names[place]} != "$name" || ${stopped[place]:-} ]] || break
@@ -63,7 +63,7 @@ disturb()
 	had=$(jobq_sql "WITH had AS (
 			INSERT INTO lost_job
 			SELECT '$how', '$name', l.token, (j.payload->>'order')::int, j.payload->>'step'
-			FROM jobq.lease l JOIN jobq.jobs j ON j.job_id = ANY (l.job_ids)
+			FROM jobq_internal.lease l JOIN jobq.jobs j ON j.job_id = ANY (l.job_ids)
 			WHERE l.worker = '$name' AND j.state = 'active' RETURNING 1)
 		SELECT count(*) FROM had")
 	if [ "$had" = 0 ]; then

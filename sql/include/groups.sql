@@ -50,15 +50,15 @@ CREATE VIEW jobs AS SELECT queue, payload #>> '{}' AS job, state, attempt, group
 CREATE VIEW backlogs AS SELECT g.group_key, g.state, g.blocked_reason ~ 'dead' AS blocked, string_agg(l.job, ' ' ORDER BY l.group_seq) AS jobs
 	FROM jobq.groups g LEFT JOIN (
 		SELECT j.group_key, n.group_seq, payload #>> '{}' || CASE WHEN n.attempt > 0 THEN '(' || n.attempt || ')' ELSE '' END AS job
-		FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id) l USING (group_key)
+		FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id) l USING (group_key)
 	GROUP BY 1, 2, 3 ORDER BY 1;
 CREATE VIEW counts AS SELECT queue, ready, delayed, active, dead, completed_total AS completed, failed_total AS failed, retried_total AS retried
 	FROM jobq.queues ORDER BY queue;
 -- What is left of groups, all told.
 -- The highest group_id is that of the receipt which alter_queue leaves for all groups.
-CREATE VIEW left_over AS SELECT (SELECT count(*) FROM jobq.job_group) AS groups, (SELECT count(*) FROM jobq.group_backlog) AS line, (SELECT count(*) FROM jobq.blocked_group) AS held,
-	(SELECT count(*) FROM jobq.ready WHERE group_id > 0) AS ready, (SELECT count(*) FROM jobq.delayed WHERE group_id < 9223372036854775807) AS delayed,
-	(SELECT count(*) FROM jobq.lease) AS leases;
+CREATE VIEW left_over AS SELECT (SELECT count(*) FROM jobq_internal.job_group) AS groups, (SELECT count(*) FROM jobq_internal.group_backlog) AS line, (SELECT count(*) FROM jobq_internal.blocked_group) AS held,
+	(SELECT count(*) FROM jobq_internal.ready WHERE group_id > 0) AS ready, (SELECT count(*) FROM jobq_internal.delayed WHERE group_id < 9223372036854775807) AS delayed,
+	(SELECT count(*) FROM jobq_internal.lease) AS leases;
 -- Why a job does not run, with numbers and times masked.
 CREATE FUNCTION explained(job text) RETURNS text LANGUAGE sql AS $$
 	SELECT regexp_replace(regexp_replace(as_postgres(explanation(job_id)), '\d{4}-\d\d-\d\d [0-9:.+]+', 'TIME', 'g'), '([Jj]ob) \d+', '\1 N', 'g')

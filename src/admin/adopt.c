@@ -104,11 +104,11 @@ end_leases(void)
 static void
 forget_lost_leases(void)
 {
-	static SpiStatement live = {.sql =
-									"UPDATE jobq.failure SET token = NULL WHERE token IS NOT NULL",
+	static SpiStatement live = {.sql = "UPDATE jobq_internal.failure SET token = NULL"
+									   " WHERE token IS NOT NULL",
 								.result = SPI_OK_UPDATE};
 	static SpiStatement dead = {
-		.sql = "UPDATE jobq.dead_letter SET token = NULL WHERE token IS NOT NULL",
+		.sql = "UPDATE jobq_internal.dead_letter SET token = NULL WHERE token IS NOT NULL",
 		.result = SPI_OK_UPDATE};
 	SpiScope scope;
 
@@ -126,27 +126,33 @@ static void
 raise_numbers(void)
 {
 	static SpiStatement look = {
-		.sql = "SELECT greatest((SELECT max(id) FROM jobq.job), (SELECT max(seq) FROM jobq.ready),"
-			   " (SELECT max(id) FROM jobq.dead_letter), (SELECT max(id) FROM jobq.job_group),"
-			   " (SELECT max(version) FROM jobq.group_use),"
-			   " (SELECT max(version) FROM jobq.group_backlog),"
-			   " (SELECT max(dead_group_seq) FROM jobq.blocked_group),"
+		.sql = "SELECT greatest((SELECT max(id) FROM jobq_internal.job), (SELECT max(seq)"
+			   " FROM jobq_internal.ready), (SELECT max(id)"
+			   " FROM jobq_internal.dead_letter), (SELECT max(id)"
+			   " FROM jobq_internal.job_group), (SELECT max(version)"
+			   " FROM jobq_internal.group_use), (SELECT max(version)"
+			   " FROM jobq_internal.group_backlog), (SELECT max(dead_group_seq)"
+			   " FROM jobq_internal.blocked_group),"
 			   " (SELECT max(group_seqs[cardinality(group_seqs)] % (1::bigint << 45))"
-			   " FROM jobq.lease),"
-			   " (SELECT max(id) FROM jobq.history), 0),"
-			   " greatest((SELECT max(token) FROM jobq.lease),"
-			   " (SELECT max(token) FROM jobq.step), (SELECT max(left_token) FROM jobq.job),"
-			   " (SELECT max(left_token) FROM jobq.dead_letter),"
-			   " (SELECT max(token) FROM jobq.failure), (SELECT max(token) FROM jobq.dead_letter),"
-			   " (SELECT max(token) FROM jobq.resource_fence),"
-			   " (SELECT max(token) FROM jobq.history), 0)",
+			   " FROM jobq_internal.lease),"
+			   " (SELECT max(id) FROM jobq_internal.history), 0),"
+			   " greatest((SELECT max(token) FROM jobq_internal.lease),"
+			   " (SELECT max(token) FROM jobq_internal.step), (SELECT max(left_token)"
+			   " FROM jobq_internal.job), (SELECT max(left_token) FROM jobq_internal.dead_letter),"
+			   " (SELECT max(token) FROM jobq_internal.failure), (SELECT max(token)"
+			   " FROM jobq_internal.dead_letter), (SELECT max(token)"
+			   " FROM jobq_internal.resource_fence), (SELECT max(token)"
+			   " FROM jobq_internal.history), 0)",
 		.result = SPI_OK_SELECT};
-	static SpiStatement queue_ids = {.sql = "SELECT setval('jobq.queue_id_seq', m.id) FROM"
-											" (SELECT greatest((SELECT max(id) FROM jobq.queue),"
-											" (SELECT max(queue_id) FROM jobq.queue_acl),"
-											" (SELECT max(queue_id) FROM jobq.dead_letter),"
-											" (SELECT max(queue_id) FROM jobq.history)) AS id) m,"
-											" jobq.queue_id_seq s WHERE m.id >= s.last_value",
+	static SpiStatement queue_ids = {.sql = "SELECT setval('jobq_internal.queue_id_seq', m.id) FROM"
+											" (SELECT greatest((SELECT max(id)"
+											" FROM jobq_internal.queue), (SELECT max(queue_id)"
+											" FROM jobq_internal.queue_acl), (SELECT max(queue_id)"
+											" FROM jobq_internal.dead_letter),"
+											" (SELECT max(queue_id)"
+											" FROM jobq_internal.history)) AS id) m,"
+											" jobq_internal.queue_id_seq s"
+											" WHERE m.id >= s.last_value",
 									 .result = SPI_OK_SELECT};
 	SpiScope scope;
 	int64 id;
@@ -169,15 +175,21 @@ raise_numbers(void)
 static void
 write_identity(void)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM jobq.identity", .result = SPI_OK_DELETE};
-	static SpiStatement make = {.sql = "INSERT INTO jobq.identity SELECT gen_random_uuid(), $1",
+	static SpiStatement forget = {.sql = "DELETE FROM"
+										 " jobq_internal.identity",
+								  .result = SPI_OK_DELETE};
+	static SpiStatement make = {.sql = "INSERT INTO jobq_internal.identity"
+									   " SELECT gen_random_uuid(), $1",
 								.result = SPI_OK_INSERT,
 								.nargs = 1,
 								.argtypes = {OIDOID}};
-	static SpiStatement clear = {.sql = "DELETE FROM jobq.origin", .result = SPI_OK_DELETE};
+	static SpiStatement clear = {.sql = "DELETE FROM"
+										" jobq_internal.origin",
+								 .result = SPI_OK_DELETE};
 	static SpiStatement note = {
-		.sql = "WITH q AS (UPDATE jobq.announced_queue SET origin = id FROM jobq.identity)"
-			   " INSERT INTO jobq.origin SELECT id FROM jobq.identity",
+		.sql = "WITH q AS (UPDATE jobq_internal.announced_queue SET origin = id"
+			   " FROM jobq_internal.identity) INSERT INTO jobq_internal.origin SELECT id"
+			   " FROM jobq_internal.identity",
 		.result = SPI_OK_INSERT};
 	Datum db = ObjectIdGetDatum(MyDatabaseId);
 	SpiScope scope;
@@ -198,9 +210,10 @@ static void
 check_queues(void)
 {
 	static SpiStatement wrong = {
-		.sql = "SELECT FROM (SELECT queue_id, created FROM jobq.announced_queue"
-			   " EXCEPT ALL SELECT id, created FROM jobq.queue) missing"
-			   " UNION ALL SELECT FROM jobq.announced_queue HAVING count(DISTINCT origin) > 1",
+		.sql = "SELECT FROM (SELECT queue_id, created FROM jobq_internal.announced_queue"
+			   " EXCEPT ALL SELECT id, created FROM jobq_internal.queue) missing"
+			   " UNION ALL SELECT"
+			   " FROM jobq_internal.announced_queue HAVING count(DISTINCT origin) > 1",
 		.result = SPI_OK_SELECT};
 
 	if (spi_run_alone(&wrong, NULL, NULL) > 0)
@@ -218,7 +231,7 @@ static void
 report_unconfirmed(void)
 {
 	static SpiStatement find = {
-		.sql = "SELECT function, message FROM jobq._unconfirmed_code ORDER BY message",
+		.sql = "SELECT function, message FROM jobq_internal.unconfirmed_code ORDER BY message",
 		.result = SPI_OK_SELECT};
 	uint64 n = spi_run(&find, NULL, NULL);
 	bool isnull;
@@ -231,14 +244,15 @@ report_unconfirmed(void)
 
 /*
  * Called when COPY has added rows to a table. If this is a restore into a database that has had
- * queues, gives jobq.origin a second row at once, as the restore will later. Otherwise the roles of
- * these queues could read and take the jobs of the dump.
+ * queues, gives jobq_internal.origin a second row at once, as the restore will later. Otherwise the
+ * roles of these queues could read and take the jobs of the dump.
  */
 void
 adopt_note_copy(Oid relid)
 {
-	static SpiStatement mark = {.sql = "INSERT INTO jobq.origin SELECT id FROM jobq.identity"
-									   " WHERE ARRAY[id] = ARRAY(TABLE jobq.origin)",
+	static SpiStatement mark = {.sql = "INSERT INTO jobq_internal.origin SELECT id"
+									   " FROM jobq_internal.identity"
+									   " WHERE ARRAY[id] = ARRAY(TABLE jobq_internal.origin)",
 								.result = SPI_OK_INSERT};
 
 	if (extension_has_member(RelationRelationId, relid) && installation_is_complete() &&
@@ -247,7 +261,7 @@ adopt_note_copy(Oid relid)
 						  errhint("Call jobq.adopt() when the restore is complete.")));
 }
 
-/* The trigger of jobq.announced_queue. create_queue() inserts its row within spi_begin(). */
+/* The trigger of the table announced_queue. create_queue() inserts its row within spi_begin(). */
 PG_FUNCTION_INFO_V1(jobq_queue_announced);
 Datum
 jobq_queue_announced(PG_FUNCTION_ARGS)

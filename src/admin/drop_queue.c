@@ -54,8 +54,8 @@ static void
 refuse_if_routed_to(const text *name, int32 id)
 {
 	static SpiStatement find = {
-		.sql =
-			"SELECT name FROM jobq.queue WHERE dead_letter_queue = $1 AND id <> $1 ORDER BY name",
+		.sql = "SELECT name FROM jobq_internal.queue WHERE dead_letter_queue = $1 AND id <> $1"
+			   " ORDER BY name",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -79,24 +79,25 @@ static void
 refuse_if_in_use(const text *name, int32 id)
 {
 	static SpiStatement look = {
-		.sql = "WITH b AS (SELECT l.not_before, l.suspended FROM jobq.job_group g"
-			   " JOIN jobq.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1)"
-			   " SELECT EXISTS (SELECT 1 FROM jobq.ready WHERE queue_id = $1 AND group_id IS NULL)"
+		.sql = "WITH b AS (SELECT l.not_before, l.suspended FROM jobq_internal.job_group g"
+			   " JOIN jobq_internal.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1)"
+			   " SELECT EXISTS (SELECT 1 FROM jobq_internal.ready"
+			   " WHERE queue_id = $1 AND group_id IS NULL)"
 			   " OR EXISTS (SELECT FROM b WHERE not_before IS NULL)"
-			   " OR EXISTS (SELECT FROM jobq._joining() n (id) JOIN jobq.job j USING (id)"
-			   " WHERE j.queue_id = $1),"
-			   " EXISTS (SELECT 1 FROM jobq.delayed"
+			   " OR EXISTS (SELECT FROM jobq_internal.joining() n (id) JOIN jobq_internal.job j"
+			   " USING (id) WHERE j.queue_id = $1),"
+			   " EXISTS (SELECT 1 FROM jobq_internal.delayed"
 			   " WHERE queue_id = $1 AND coalesce(group_id, 0) = 0 AND visible_at < 'infinity'"
 			   " AND suspended IS NOT TRUE)"
 			   " OR EXISTS (SELECT FROM b WHERE not_before IS NOT NULL AND suspended IS NULL),"
-			   " EXISTS (SELECT 1 FROM jobq.delayed WHERE queue_id = $1 AND suspended)"
+			   " EXISTS (SELECT 1 FROM jobq_internal.delayed WHERE queue_id = $1 AND suspended)"
 			   " OR EXISTS (SELECT FROM b WHERE suspended),"
-			   " EXISTS (SELECT 1 FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity'"
-			   " AND suspended IS NOT TRUE),"
-			   " EXISTS (SELECT 1 FROM jobq.lease l"
-			   " JOIN jobq.job j ON j.id = ANY (l.job_ids)"
+			   " EXISTS (SELECT 1 FROM jobq_internal.delayed"
+			   " WHERE queue_id = $1 AND visible_at = 'infinity' AND suspended IS NOT TRUE),"
+			   " EXISTS (SELECT 1 FROM jobq_internal.lease l"
+			   " JOIN jobq_internal.job j ON j.id = ANY (l.job_ids)"
 			   " AND (j.left_token >= l.token) IS NOT TRUE WHERE l.queue_id = $1),"
-			   " EXISTS (SELECT 1 FROM jobq.dead_letter WHERE queue_id = $1)",
+			   " EXISTS (SELECT 1 FROM jobq_internal.dead_letter WHERE queue_id = $1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -126,8 +127,8 @@ delete_from(const char *table, int32 id)
 	Oid type = INT4OID;
 	Datum value = Int32GetDatum(id);
 
-	(void) spi_run_once(psprintf("DELETE FROM jobq.%s WHERE queue_id = $1", table), SPI_OK_DELETE,
-						1, &type, &value, NULL);
+	(void) spi_run_once(psprintf("DELETE FROM jobq_internal.%s WHERE queue_id = $1", table),
+						SPI_OK_DELETE, 1, &type, &value, NULL);
 }
 
 /* Raises 2BP01 if a schedule enqueues to the queue. Needs spi_begin(). */
@@ -135,7 +136,8 @@ static void
 refuse_if_scheduled(const text *name, int32 id)
 {
 	static SpiStatement find = {
-		.sql = "SELECT name, count(*) OVER () FROM jobq.schedule WHERE queue_id = $1 ORDER BY name",
+		.sql = "SELECT name, count(*) OVER () FROM jobq_internal.schedule WHERE queue_id = $1"
+			   " ORDER BY name",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -162,10 +164,10 @@ refuse_if_scheduled(const text *name, int32 id)
 static void
 delete_schedules(int32 id)
 {
-	static SpiStatement runs = {
-		.sql = "DELETE FROM jobq.schedule_run r"
-			   " WHERE NOT EXISTS (SELECT 1 FROM jobq.schedule s WHERE s.name = r.schedule)",
-		.result = SPI_OK_DELETE};
+	static SpiStatement runs = {.sql = "DELETE FROM jobq_internal.schedule_run r"
+									   " WHERE NOT EXISTS (SELECT 1 FROM jobq_internal.schedule s"
+									   " WHERE s.name = r.schedule)",
+								.result = SPI_OK_DELETE};
 
 	delete_from("schedule", id);
 	spi_run(&runs, NULL, NULL);
@@ -182,8 +184,8 @@ static void
 delete_grants(int32 id)
 {
 	static SpiStatement find = {
-		.sql = "SELECT role::text FROM jobq.queue_acl WHERE queue_id = $1"
-			   " UNION SELECT owner::text FROM jobq.queue WHERE id = $1 ORDER BY role",
+		.sql = "SELECT role::text FROM jobq_internal.queue_acl WHERE queue_id = $1"
+			   " UNION SELECT owner::text FROM jobq_internal.queue WHERE id = $1 ORDER BY role",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -233,7 +235,7 @@ static void
 lock_jobs_of(TupleTableSlot *lease)
 {
 	static SpiStatement lock = {
-		.sql = "SELECT FROM jobq.job WHERE id = ANY ($1) ORDER BY id FOR UPDATE",
+		.sql = "SELECT FROM jobq_internal.job WHERE id = ANY ($1) ORDER BY id FOR UPDATE",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT8ARRAYOID}};
@@ -401,19 +403,20 @@ drop_queue_jobs(QueueInfo *queue)
 {
 	int32 id = queue->id;
 	static SpiStatement failures = {
-		.sql =
-			"DELETE FROM jobq.failure f USING jobq.job j WHERE j.id = f.job_id AND j.queue_id = $1",
+		.sql = "DELETE FROM jobq_internal.failure f USING jobq_internal.job j WHERE j.id = f.job_id"
+			   " AND j.queue_id = $1",
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	static SpiStatement steps = {
-		.sql = "DELETE FROM jobq.step WHERE job_id IN (SELECT id FROM jobq.job WHERE queue_id = $1"
-			   " UNION ALL SELECT id FROM jobq.dead_letter WHERE queue_id = $1)",
+		.sql = "DELETE FROM jobq_internal.step WHERE job_id IN (SELECT id FROM jobq_internal.job"
+			   " WHERE queue_id = $1"
+			   " UNION ALL SELECT id FROM jobq_internal.dead_letter WHERE queue_id = $1)",
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	static SpiStatement jobs = {
-		.sql = "SELECT id, after_dead IS NOT NULL FROM jobq.job WHERE queue_id = $1",
+		.sql = "SELECT id, after_dead IS NOT NULL FROM jobq_internal.job WHERE queue_id = $1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -525,8 +528,8 @@ Datum
 jobq_drop_queue(PG_FUNCTION_ARGS)
 {
 	static SpiStatement drop = {
-		.sql = "WITH q AS (DELETE FROM jobq.queue WHERE id = $1 RETURNING id, created)"
-			   " DELETE FROM jobq.announced_queue WHERE (queue_id, created) IN (TABLE q)",
+		.sql = "WITH q AS (DELETE FROM jobq_internal.queue WHERE id = $1 RETURNING id, created)"
+			   " DELETE FROM jobq_internal.announced_queue WHERE (queue_id, created) IN (TABLE q)",
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -833,7 +836,7 @@ purge_dead(QueueInfo *queue, int64 max)
 	return deleted;
 }
 
-/* Does the same for the rows of a queue in a table of the history, or in jobq.lost_job. */
+/* Does the same for the rows of a queue in a table of the history, or in jobq_internal.lost_job. */
 static int64
 purge_table(QueueInfo *queue, JobqTable which, int64 max)
 {

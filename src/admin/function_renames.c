@@ -109,9 +109,9 @@ follow(const Rename *rename)
 	static SpiStatement update = {
 		.sql = "WITH follower AS (SELECT r.rolname::text FROM pg_roles r, pg_proc p"
 			   " WHERE p.oid = $3 AND pg_has_role(p.proowner, r.oid, 'USAGE')),"
-			   " h AS (UPDATE jobq.handler SET handler = $2"
+			   " h AS (UPDATE jobq_internal.handler SET handler = $2"
 			   " WHERE handler = $1 AND role::text IN (TABLE follower) RETURNING 1),"
-			   " q AS (UPDATE jobq.queue SET backoff_function = $2"
+			   " q AS (UPDATE jobq_internal.queue SET backoff_function = $2"
 			   " WHERE backoff_function = $1 AND owner::text IN (TABLE follower) RETURNING 1)"
 			   " TABLE h UNION ALL TABLE q",
 		.result = SPI_OK_SELECT,

@@ -3,8 +3,8 @@
  * grants.c
  *		grant_queue and revoke_queue, and which rows the views show.
  *
- * A grant is a row of jobq.queue_acl with the role (role_ref.h). The role also gets USAGE on the
- * schema (schema_usage.c).
+ * A grant is a row of jobq_internal.queue_acl with the role (role_ref.h). The role also gets USAGE
+ * on the schema (schema_usage.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -132,7 +132,7 @@ Datum
 jobq_grant_queue(PG_FUNCTION_ARGS)
 {
 	static SpiStatement add = {
-		.sql = "INSERT INTO jobq.queue_acl AS a (queue_id, role, privileges, grantor)"
+		.sql = "INSERT INTO jobq_internal.queue_acl AS a (queue_id, role, privileges, grantor)"
 			   " SELECT $1, $2, array_agg(p ORDER BY n), $4"
 			   " FROM unnest('{enqueue,consume,manage,read}'::text[]) WITH ORDINALITY u (p, n)"
 			   " WHERE p = ANY ($3)"
@@ -170,7 +170,7 @@ static void
 report_handlers(const GrantArgs *args, Datum *values)
 {
 	static SpiStatement look = {
-		.sql = "SELECT count(*) FROM jobq.handler WHERE queue_id = $1 AND role = $2",
+		.sql = "SELECT count(*) FROM jobq_internal.handler WHERE queue_id = $1 AND role = $2",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
@@ -193,7 +193,7 @@ static void
 report_schedules(const GrantArgs *args, Datum *values)
 {
 	static SpiStatement look = {
-		.sql = "SELECT count(*) FROM jobq.schedule"
+		.sql = "SELECT count(*) FROM jobq_internal.schedule"
 			   " WHERE queue_id = $1 AND owner = $2 AND enabled AND NOT finished",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -227,14 +227,15 @@ Datum
 jobq_revoke_queue(PG_FUNCTION_ARGS)
 {
 	static SpiStatement take = {
-		.sql = "UPDATE jobq.queue_acl SET privileges = ARRAY(SELECT p"
+		.sql = "UPDATE jobq_internal.queue_acl SET privileges = ARRAY(SELECT p"
 			   " FROM unnest(privileges) WITH ORDINALITY u (p, n) WHERE p <> ALL ($3) ORDER BY n)"
 			   " WHERE queue_id = $1 AND role = $2",
 		.result = SPI_OK_UPDATE,
 		.nargs = 3,
 		.argtypes = {INT4OID, TEXTOID, TEXTARRAYOID}};
 	static SpiStatement forget = {
-		.sql = "DELETE FROM jobq.queue_acl WHERE queue_id = $1 AND role = $2 AND privileges = '{}'",
+		.sql = "DELETE FROM jobq_internal.queue_acl WHERE queue_id = $1 AND role = $2"
+			   " AND privileges = '{}'",
 		.result = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
@@ -266,7 +267,7 @@ jobq_revoke_queue(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/* The last answer of _may_read() or _may_see(), for the next rows of the same statement. */
+/* The last answer of may_read() or may_see(), for the next rows of the same statement. */
 typedef struct FilterMemo
 {
 	int32 queue_id;
@@ -295,29 +296,29 @@ filter(FunctionCallInfo fcinfo, const char *function_name, uint32 privileges)
 }
 
 /*
- * _may_read(queue_id, enqueued_by): returns true if the current user can read the jobs of a queue.
+ * may_read(queue_id, enqueued_by): returns true if the current user can read the jobs of a queue.
  * With enqueued_by, a role, the answer is for jobs that this role has enqueued. For the views.
  */
 Datum
 jobq_may_read(PG_FUNCTION_ARGS)
 {
-	if (filter(fcinfo, "_may_read", PRIVILEGES_READ))
+	if (filter(fcinfo, "may_read", PRIVILEGES_READ))
 		PG_RETURN_BOOL(true);
 	PG_RETURN_BOOL(!PG_ARGISNULL(0) && !PG_ARGISNULL(1) &&
 				   privileges_has_job(queue_by_id(PG_GETARG_INT32(0)), 0, PG_GETARG_TEXT_PP(1)));
 }
 
 /*
- * _may_see(queue_id): returns true if the current user may know that a queue exists. For the views.
+ * may_see(queue_id): returns true if the current user may know that a queue exists. For the views.
  */
 Datum
 jobq_may_see(PG_FUNCTION_ARGS)
 {
-	PG_RETURN_BOOL(filter(fcinfo, "_may_see", PRIVILEGES_SEE));
+	PG_RETURN_BOOL(filter(fcinfo, "may_see", PRIVILEGES_SEE));
 }
 
 /*
- * _queue_privileges(queue_id): returns what the current user may do on a queue: some of enqueue,
+ * queue_privileges(queue_id): returns what the current user may do on a queue: some of enqueue,
  * consume, manage, read and own. For the view queues.
  */
 PG_FUNCTION_INFO_V1(jobq_queue_privileges);
@@ -337,7 +338,7 @@ jobq_queue_privileges(PG_FUNCTION_ARGS)
 	uint32 privileges;
 	int n = 0;
 
-	(void) call_check("_queue_privileges", CALL_READS);
+	(void) call_check("queue_privileges", CALL_READS);
 	if (PG_ARGISNULL(0))
 		PG_RETURN_NULL();
 	privileges = privileges_of(queue_by_id(PG_GETARG_INT32(0)), GetUserId());

@@ -113,7 +113,7 @@ static void
 drop_empty_settings(Datum *group)
 {
 	static SpiStatement forget = {
-		.sql = "DELETE FROM jobq.group_setting WHERE queue_id = $1 AND group_key = $2"
+		.sql = "DELETE FROM jobq_internal.group_setting WHERE queue_id = $1 AND group_key = $2"
 			   " AND NOT paused AND weight IS NULL AND lease IS NULL"
 			   " AND rate_limit IS NULL AND rate_interval IS NULL AND concurrency IS NULL",
 		.result = SPI_OK_DELETE,
@@ -167,7 +167,7 @@ jobq_alter_group(PG_FUNCTION_ARGS)
 
 	spi_begin(&scope);
 	(void) spi_run_once(
-		"INSERT INTO jobq.group_setting AS s"
+		"INSERT INTO jobq_internal.group_setting AS s"
 		" (queue_id, group_key, weight, lease, rate_limit, rate_interval, concurrency)"
 		" VALUES ($1, $2, $3, $4, $5, $6, $7) ON CONFLICT (queue_id, group_key) DO UPDATE SET"
 		" weight = CASE WHEN $8 THEN NULL ELSE coalesce(excluded.weight, s.weight) END,"
@@ -191,13 +191,13 @@ static void
 set_paused(FunctionCallInfo fcinfo, DbSlot *db, bool paused)
 {
 	static SpiStatement pause = {
-		.sql = "INSERT INTO jobq.group_setting AS s (queue_id, group_key, paused)"
+		.sql = "INSERT INTO jobq_internal.group_setting AS s (queue_id, group_key, paused)"
 			   " VALUES ($1, $2, true)"
 			   " ON CONFLICT (queue_id, group_key) DO UPDATE SET paused = true WHERE NOT s.paused",
 		.result = SPI_OK_INSERT,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
-	static SpiStatement resume = {.sql = "UPDATE jobq.group_setting SET paused = false"
+	static SpiStatement resume = {.sql = "UPDATE jobq_internal.group_setting SET paused = false"
 										 " WHERE queue_id = $1 AND group_key = $2 AND paused",
 								  .result = SPI_OK_UPDATE,
 								  .nargs = 2,

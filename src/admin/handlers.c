@@ -89,7 +89,7 @@ Datum
 jobq_set_handler(PG_FUNCTION_ARGS)
 {
 	static SpiStatement set = {
-		.sql = "INSERT INTO jobq.handler AS h"
+		.sql = "INSERT INTO jobq_internal.handler AS h"
 			   " (queue_id, name, handler, role, search_path, concurrency, timeout)"
 			   " VALUES ($1, $2, $3, $4, $5, $6, $7)"
 			   " ON CONFLICT (queue_id, name) DO UPDATE SET handler = excluded.handler,"
@@ -145,7 +145,8 @@ jobq_set_handler(PG_FUNCTION_ARGS)
 Datum
 jobq_drop_handler(PG_FUNCTION_ARGS)
 {
-	static SpiStatement drop = {.sql = "DELETE FROM jobq.handler WHERE queue_id = $1 AND name = $2",
+	static SpiStatement drop = {.sql = "DELETE FROM jobq_internal.handler"
+									   " WHERE queue_id = $1 AND name = $2",
 								.result = SPI_OK_DELETE,
 								.nargs = 2,
 								.argtypes = {INT4OID, TEXTOID}};
@@ -191,7 +192,7 @@ Datum
 jobq_stop_handlers(PG_FUNCTION_ARGS)
 {
 	static SpiStatement mark = {
-		.sql = "INSERT INTO jobq.handlers_stopped (at) VALUES (clock_timestamp())"
+		.sql = "INSERT INTO jobq_internal.handlers_stopped (at) VALUES (clock_timestamp())"
 			   " ON CONFLICT DO NOTHING",
 		.result = SPI_OK_INSERT};
 	DbSlot *db = call_check("stop_handlers", CALL_WRITES);
@@ -225,7 +226,7 @@ jobq_stop_handlers(PG_FUNCTION_ARGS)
 Datum
 jobq_start_handlers(PG_FUNCTION_ARGS)
 {
-	static SpiStatement unmark = {.sql = "DELETE FROM jobq.handlers_stopped",
+	static SpiStatement unmark = {.sql = "DELETE FROM jobq_internal.handlers_stopped",
 								  .result = SPI_OK_DELETE};
 	DbSlot *db = call_check("start_handlers", CALL_WRITES);
 	uint64 n;

@@ -72,48 +72,51 @@ keep_own_privilege(GrantStmt *grant)
 }
 
 /*
- * Returns true if an object of the statement is the schema of jobq, or in it. Then also writes the
+ * Returns true if an object of the statement is a schema of jobq, or in one. Then also writes the
  * schema into its name, so that it means the same for another user and search path.
  */
 static bool
-qualify(const GrantStmt *grant, Node *object, Oid schema)
+qualify(const GrantStmt *grant, Node *object)
 {
-	Oid oid;
+	char *schema;
 
 	if (IsA(object, String))
-		return strcmp(strVal(object), JOBQ_SCHEMA) == 0;
-	if (IsA(object, RangeVar))
+		schema = strVal(object);
+	else if (IsA(object, RangeVar))
 	{
-		oid = RangeVarGetRelid((RangeVar *) object, NoLock, true);
-		((RangeVar *) object)->schemaname = JOBQ_SCHEMA;
-		return get_rel_namespace(oid) == schema;
+		Oid oid = RangeVarGetRelid((RangeVar *) object, NoLock, true);
+
+		schema = get_namespace_name(get_rel_namespace(oid));
+		((RangeVar *) object)->schemaname = schema;
 	}
 	else
 	{
 		ObjectWithArgs *function = castNode(ObjectWithArgs, object);
+		Oid oid = LookupFuncWithArgs(grant->objtype, function, true);
 
-		oid = LookupFuncWithArgs(grant->objtype, function, true);
-		function->objname = list_make2(makeString(JOBQ_SCHEMA), llast(function->objname));
-		return get_func_namespace(oid) == schema;
+		schema = get_namespace_name(get_func_namespace(oid));
+		function->objname = list_make2(makeString(schema), llast(function->objname));
 	}
+	return schema &&
+		   (strcmp(schema, JOBQ_SCHEMA) == 0 || strcmp(schema, JOBQ_INTERNAL_SCHEMA) == 0);
 }
 
 /*
- * Returns true if the owner of the database has the grant option on all that is in the schema. A
+ * Returns true if the owner of the database has the grant option on all that is in the schemas. A
  * superuser may have revoked it, or added an object. The caller has called spi_begin().
  */
 static bool
 may_grant_all(void)
 {
 	static SpiStatement look = {
-		.sql = "SELECT WHERE NOT has_schema_privilege('pg_database_owner', 'jobq',"
-			   " 'USAGE WITH GRANT OPTION')"
-			   " UNION ALL SELECT FROM pg_proc WHERE CASE WHEN pronamespace = 'jobq'::regnamespace"
+		.sql = "SELECT FROM unnest('{jobq,jobq_internal}'::regnamespace[]) n WHERE NOT"
+			   " has_schema_privilege('pg_database_owner', n::oid, 'USAGE WITH GRANT OPTION')"
+			   " OR EXISTS (SELECT FROM pg_proc WHERE CASE WHEN pronamespace = n"
 			   " THEN NOT has_function_privilege('pg_database_owner', oid,"
-			   " 'EXECUTE WITH GRANT OPTION') END"
-			   " UNION ALL SELECT FROM pg_class WHERE CASE WHEN relnamespace = 'jobq'::regnamespace"
+			   " 'EXECUTE WITH GRANT OPTION') END)"
+			   " OR EXISTS (SELECT FROM pg_class WHERE CASE WHEN relnamespace = n"
 			   " AND relkind NOT IN ('i', 'c') THEN NOT has_table_privilege('pg_database_owner',"
-			   " oid, 'SELECT WITH GRANT OPTION') END",
+			   " oid, 'SELECT WITH GRANT OPTION') END)",
 		.result = SPI_OK_SELECT};
 
 	return spi_run(&look, NULL, NULL) == 0;
@@ -132,7 +135,6 @@ owner_grants_execute(PlannedStmt *planned)
 	List *others = NIL;
 	SpiScope scope;
 	ListCell *lc;
-	Oid schema;
 	bool partly;
 	bool allowed;
 
@@ -143,12 +145,11 @@ owner_grants_execute(PlannedStmt *planned)
 		return planned;
 	grant = copyObjectImpl(given);
 	grant->objects = NIL;
-	schema = get_namespace_oid(JOBQ_SCHEMA, true);
 	foreach (lc, given->objects)
 	{
 		Node *object = copyObjectImpl(lfirst(lc));
 
-		if (OidIsValid(schema) && qualify(grant, object, schema))
+		if (qualify(grant, object))
 			grant->objects = lappend(grant->objects, object);
 		else
 			others = lappend(others, lfirst(lc));

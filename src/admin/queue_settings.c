@@ -30,7 +30,7 @@
 
 /*
  * The settings. create_queue() and alter_queue() have an argument for each of them. The defaults
- * are the same as those of jobq.queue, and a regression test compares the two.
+ * are the same as those of jobq_internal.queue, and a regression test compares the two.
  */
 const SettingInfo setting_info[NUM_SETTINGS] = {
 	[SETTING_MAX_ATTEMPTS] = {"max_attempts", INT4OID, "25", 1, JOBQ_MAX_ATTEMPTS},
@@ -110,9 +110,9 @@ standard_value(Setting s, bool *isnull)
 
 /*
  * Returns the schema-qualified signature of a backoff function that is given by its name or by its
- * signature. jobq.queue stores the signature and not the oid, because pg_upgrade and a restore
- * change the oid. Raises 42602 if the name is malformed, 42883 if there is no such function, and
- * 22023 if it has another type.
+ * signature. jobq_internal.queue stores the signature and not the oid, because pg_upgrade and a
+ * restore change the oid. Raises 42602 if the name is malformed, 42883 if there is no such
+ * function, and 22023 if it has another type.
  */
 static text *
 resolve_backoff_function(const text *given)

@@ -46,7 +46,7 @@ typedef enum Setting
 
 typedef struct SettingInfo
 {
-	const char *name;     /* of the argument and of the column of jobq.queue */
+	const char *name;     /* of the argument and of the column of jobq_internal.queue */
 	Oid type;             /* of the column */
 	const char *standard; /* default, as text; NULL: null */
 	int64 min;            /* of an int, or of an interval in microseconds */
@@ -54,7 +54,8 @@ typedef struct SettingInfo
 } SettingInfo;
 
 /*
- * The values of all settings, as in the columns of jobq.queue. That of dead_letter_queue is an id.
+ * The values of all settings, as in the columns of jobq_internal.queue. That of dead_letter_queue
+ * is an id.
  */
 typedef struct QueueSettings
 {

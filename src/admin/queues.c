@@ -9,7 +9,7 @@
  * these routes. Otherwise two transactions could each add half of a loop. A call that names a
  * limit_name takes the same lock, or two roles could each find the name unused.
  *
- * Triggers on jobq.queue inform other sessions of a change.
+ * Triggers on jobq_internal.queue inform other sessions of a change.
  *
  *-------------------------------------------------------------------------
  */
@@ -105,7 +105,7 @@ lock_for_settings(const text *name, const QueueSettings *given)
 int32
 queue_id_by_name(const text *name)
 {
-	static SpiStatement find = {.sql = "SELECT id FROM jobq.queue WHERE name = $1",
+	static SpiStatement find = {.sql = "SELECT id FROM jobq_internal.queue WHERE name = $1",
 								.result = SPI_OK_SELECT,
 								.nargs = 1,
 								.argtypes = {TEXTOID}};
@@ -144,7 +144,7 @@ set_dead_letter_queue(QueueSettings *settings, const text *target, const text *n
 	static SpiStatement loop = {
 		.sql = "WITH RECURSIVE chain (id) AS ("
 			   " SELECT $1 UNION"
-			   " SELECT q.dead_letter_queue FROM chain c JOIN jobq.queue q ON q.id = c.id"
+			   " SELECT q.dead_letter_queue FROM chain c JOIN jobq_internal.queue q ON q.id = c.id"
 			   " WHERE q.dead_letter_queue IS NOT NULL) "
 			   "SELECT 1 FROM chain WHERE id = $2",
 		.result = SPI_OK_SELECT,
@@ -185,16 +185,18 @@ static void
 note_origin(void)
 {
 	static SpiStatement look = {
-		.sql = "SELECT 1 FROM jobq.origin UNION ALL SELECT 1 FROM jobq.queue LIMIT 1",
+		.sql = "SELECT 1 FROM jobq_internal.origin UNION ALL SELECT 1 FROM jobq_internal.queue"
+			   " LIMIT 1",
 		.result = SPI_OK_SELECT};
 	static SpiStatement own = {
-		.sql = "WITH other AS (DELETE FROM jobq.identity WHERE db_oid <> $1)"
-			   " INSERT INTO jobq.identity SELECT gen_random_uuid(), $1"
-			   " WHERE NOT EXISTS (SELECT FROM jobq.identity WHERE db_oid = $1)",
+		.sql = "WITH other AS (DELETE FROM jobq_internal.identity WHERE db_oid <> $1)"
+			   " INSERT INTO jobq_internal.identity SELECT gen_random_uuid(), $1"
+			   " WHERE NOT EXISTS (SELECT FROM jobq_internal.identity WHERE db_oid = $1)",
 		.result = SPI_OK_INSERT,
 		.nargs = 1,
 		.argtypes = {OIDOID}};
-	static SpiStatement note = {.sql = "INSERT INTO jobq.origin SELECT id FROM jobq.identity",
+	static SpiStatement note = {.sql = "INSERT INTO jobq_internal.origin SELECT id"
+									   " FROM jobq_internal.identity",
 								.result = SPI_OK_INSERT};
 	Datum db = ObjectIdGetDatum(MyDatabaseId);
 
@@ -229,7 +231,7 @@ static void
 check_limit(const QueueSettings *given, Oid role)
 {
 	static SpiStatement sharers = {
-		.sql = "SELECT id FROM jobq.queue"
+		.sql = "SELECT id FROM jobq_internal.queue"
 			   " WHERE hashtextextended(limit_name, 0) = hashtextextended($1, 0)",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
@@ -289,7 +291,7 @@ static void
 check_group_kind(const QueueSettings *settings, int32 id)
 {
 	static SpiStatement look = {
-		.sql = "SELECT group_key FROM jobq.job_group WHERE queue_id = $1 LIMIT 1",
+		.sql = "SELECT group_key FROM jobq_internal.job_group WHERE queue_id = $1 LIMIT 1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -320,7 +322,8 @@ check_group_kind(const QueueSettings *settings, int32 id)
 static void
 apply_change(const text *name)
 {
-	static SpiStatement sharers = {.sql = "SELECT id FROM jobq.queue WHERE limit_name IS NOT NULL",
+	static SpiStatement sharers = {.sql = "SELECT id FROM jobq_internal.queue"
+										  " WHERE limit_name IS NOT NULL",
 								   .result = SPI_OK_SELECT};
 	QueueInfo *queue;
 	SpiScope scope;
@@ -367,11 +370,13 @@ queue_exists(const text *name)
 static void
 refuse_during_restore(void)
 {
-	static SpiStatement look = {
-		.sql = "SELECT WHERE NOT EXISTS (SELECT FROM jobq.origin JOIN jobq.identity USING (id))"
-			   " AND (EXISTS (TABLE jobq.announced_queue) OR EXISTS (TABLE jobq.job)"
-			   " OR EXISTS (TABLE jobq.dead_letter) OR EXISTS (TABLE jobq.history))",
-		.result = SPI_OK_SELECT};
+	static SpiStatement look = {.sql = "SELECT WHERE NOT EXISTS (SELECT FROM jobq_internal.origin"
+									   " JOIN jobq_internal.identity USING (id))"
+									   " AND (EXISTS (TABLE jobq_internal.announced_queue)"
+									   " OR EXISTS (TABLE jobq_internal.job)"
+									   " OR EXISTS (TABLE jobq_internal.dead_letter)"
+									   " OR EXISTS (TABLE jobq_internal.history))",
+								.result = SPI_OK_SELECT};
 
 	if (!installation_has_row(TABLE_QUEUE, 0) && spi_run(&look, NULL, NULL) > 0)
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -387,11 +392,11 @@ insert_queue(const text *name, const char *owner, const QueueSettings *settings,
 	refuse_during_restore();
 	note_origin();
 	/* An INSERT by hand may have added a queue of this name in the meantime. */
-	return write_queue("WITH q AS (INSERT INTO jobq.queue (name, owner%s) VALUES ($1, $2%s)"
-					   " ON CONFLICT (name) DO NOTHING RETURNING id, created)"
-					   " INSERT INTO jobq.announced_queue SELECT id, created,"
-					   " (SELECT id FROM jobq.origin ORDER BY id IN (SELECT id FROM jobq.identity)"
-					   " LIMIT 1) FROM q",
+	return write_queue("WITH q AS (INSERT INTO jobq_internal.queue (name, owner%s)"
+					   " VALUES ($1, $2%s) ON CONFLICT (name) DO NOTHING RETURNING id, created)"
+					   " INSERT INTO jobq_internal.announced_queue SELECT id, created,"
+					   " (SELECT id FROM jobq_internal.origin ORDER BY id IN (SELECT id"
+					   " FROM jobq_internal.identity) LIMIT 1) FROM q",
 					   SPI_OK_INSERT, name, owner, settings) > 0;
 }
 
@@ -440,7 +445,7 @@ static void
 confirm_backoff_function(const QueueSettings *given, int32 id, const char *owner)
 {
 	static SpiStatement confirm = {
-		.sql = "UPDATE jobq.queue SET confirmed = (owner = $2) WHERE id = $1",
+		.sql = "UPDATE jobq_internal.queue SET confirmed = (owner = $2) WHERE id = $1",
 		.result = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};
@@ -482,7 +487,8 @@ load_queue_row(const text *name, bool lock, QueueSettings *settings)
 	appendStringInfoString(&sql, "SELECT id");
 	for (Setting s = 0; s < NUM_SETTINGS; s++)
 		appendStringInfo(&sql, ", %s", setting_info[s].name);
-	appendStringInfo(&sql, " FROM jobq.queue WHERE name = $1%s", lock ? " FOR UPDATE" : "");
+	appendStringInfo(&sql, " FROM jobq_internal.queue WHERE name = $1%s",
+					 lock ? " FOR UPDATE" : "");
 	if (spi_run_once(sql.data, SPI_OK_SELECT, 1, &type, &value, NULL) == 0)
 		queue_not_found(name);
 	id = DatumGetInt32(spi_value(0, 1, &isnull));
@@ -582,8 +588,9 @@ change_queue(const text *name, const QueueSettings *given, const text *dead_lett
 	check_group_kind(&settings, id);
 	if (dead_letter_queue)
 		set_dead_letter_queue(&settings, dead_letter_queue, name, id);
-	(void) write_queue("UPDATE jobq.queue SET (name%s) = ROW($1%s) WHERE name = $1", SPI_OK_UPDATE,
-					   name, "", &settings);
+	(void) write_queue("UPDATE jobq_internal.queue SET (name%s) = ROW($1%s)"
+					   " WHERE name = $1",
+					   SPI_OK_UPDATE, name, "", &settings);
 	confirm_backoff_function(given, id, owner);
 	spi_end(&scope);
 	apply_change(name);
@@ -758,7 +765,7 @@ PG_FUNCTION_INFO_V1(jobq_rename_queue);
 Datum
 jobq_rename_queue(PG_FUNCTION_ARGS)
 {
-	static SpiStatement rename = {.sql = "UPDATE jobq.queue SET name = $2 WHERE name = $1",
+	static SpiStatement rename = {.sql = "UPDATE jobq_internal.queue SET name = $2 WHERE name = $1",
 								  .result = SPI_OK_UPDATE,
 								  .nargs = 2,
 								  .argtypes = {TEXTOID, TEXTOID}};
@@ -803,8 +810,8 @@ void
 pause_note(int32 queue_id, const text *group_key, const char *role, const text *reason)
 {
 	static SpiStatement note = {
-		.sql = "INSERT INTO jobq.pause AS p (queue_id, group_key, since, paused_by, reason)"
-			   " VALUES ($1, coalesce($2, ''), $3, $4, $5)"
+		.sql = "INSERT INTO jobq_internal.pause AS p (queue_id, group_key, since, paused_by,"
+			   " reason) VALUES ($1, coalesce($2, ''), $3, $4, $5)"
 			   " ON CONFLICT (queue_id, group_key) DO UPDATE SET since = excluded.since,"
 			   " paused_by = excluded.paused_by, reason = excluded.reason"
 			   " WHERE excluded.reason IS NOT NULL",
@@ -823,11 +830,11 @@ pause_note(int32 queue_id, const text *group_key, const char *role, const text *
 void
 pause_forget(int32 queue_id, const text *group_key)
 {
-	static SpiStatement forget = {
-		.sql = "DELETE FROM jobq.pause WHERE queue_id = $1 AND group_key = coalesce($2, '')",
-		.result = SPI_OK_DELETE,
-		.nargs = 2,
-		.argtypes = {INT4OID, TEXTOID}};
+	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.pause"
+										 " WHERE queue_id = $1 AND group_key = coalesce($2, '')",
+								  .result = SPI_OK_DELETE,
+								  .nargs = 2,
+								  .argtypes = {INT4OID, TEXTOID}};
 	Datum values[] = {Int32GetDatum(queue_id), PointerGetDatum(group_key)};
 
 	(void) spi_run(&forget, values, group_key ? NULL : " n");
@@ -838,7 +845,7 @@ static void
 set_paused(DbSlot *db, const text *name, bool paused, const text *reason)
 {
 	static SpiStatement update = {
-		.sql = "UPDATE jobq.queue SET paused = $2 WHERE name = $1 AND paused <> $2",
+		.sql = "UPDATE jobq_internal.queue SET paused = $2 WHERE name = $1 AND paused <> $2",
 		.result = SPI_OK_UPDATE,
 		.nargs = 2,
 		.argtypes = {TEXTOID, BOOLOID}};

@@ -88,8 +88,9 @@ parse_time(const text *time)
 }
 
 /*
- * Inserts a failed attempt of a dead letter into jobq.failure. Ignores an element of another form.
- * The job has all its attempts again, so the earlier ones get numbers below 1: the last one gets 0.
+ * Inserts a failed attempt of a dead letter into jobq_internal.failure. Ignores an element of
+ * another form. The job has all its attempts again, so the earlier ones get numbers below 1: the
+ * last one gets 0.
  */
 static void
 restore_failure(const Origin *origin, JsonbValue *failure)
@@ -117,7 +118,7 @@ restore_failure(const Origin *origin, JsonbValue *failure)
 		parse_time(at), text_member(object, "error"), started ? &lease : NULL, false);
 }
 
-/* Inserts all failed attempts of a dead letter into jobq.failure. */
+/* Inserts all failed attempts of a dead letter into jobq_internal.failure. */
 static void
 restore_failures(const Origin *origin, TupleTableSlot *dead)
 {
@@ -397,8 +398,8 @@ redrive_end(Redrive *r)
 
 /*
  * Redrives the dead letter that blocks a group. blocked is the ticket of the group, which the
- * caller has taken from jobq.blocked_group. Returns false if another transaction has locked the
- * dead letter.
+ * caller has taken from jobq_internal.blocked_group. Returns false if another transaction has
+ * locked the dead letter.
  */
 bool
 redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked)

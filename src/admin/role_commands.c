@@ -53,11 +53,12 @@ static void
 reassign(const ReassignOwnedStmt *statement)
 {
 	static SpiStatement update = {
-		.sql = "WITH q AS (UPDATE jobq.queue SET owner = $2, confirmed = false WHERE owner = $1"
-			   " RETURNING backoff_function),"
-			   " h AS (UPDATE jobq.handler SET role = $2, confirmed = false WHERE role = $1"
-			   " RETURNING 1),"
-			   " s AS (UPDATE jobq.schedule SET owner = $2, version = version + 1 WHERE owner = $1)"
+		.sql = "WITH q AS (UPDATE jobq_internal.queue SET owner = $2, confirmed = false"
+			   " WHERE owner = $1 RETURNING backoff_function),"
+			   " h AS (UPDATE jobq_internal.handler SET role = $2, confirmed = false"
+			   " WHERE role = $1 RETURNING 1),"
+			   " s AS (UPDATE jobq_internal.schedule SET owner = $2, version = version + 1"
+			   " WHERE owner = $1)"
 			   " SELECT FROM q WHERE backoff_function IS NOT NULL UNION ALL SELECT FROM h",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -104,12 +105,13 @@ role_commands_note_function(Oid function)
 	MemoryContextSwitchTo(caller);
 }
 
-/* Lets the rows of jobq._used_function that meet a condition wait for a confirmation. */
+/* Lets the rows of jobq_internal.used_function that meet a condition wait for a confirmation. */
 void
 code_unconfirm(const char *condition)
 {
-	char *find = psprintf(
-		"SELECT signature, role FROM jobq._used_function WHERE confirmed AND (%s)", condition);
+	char *find = psprintf("SELECT signature, role FROM jobq_internal.used_function"
+						  " WHERE confirmed AND (%s)",
+						  condition);
 	SpiScope scope;
 	bool found;
 
@@ -118,9 +120,9 @@ code_unconfirm(const char *condition)
 	found = spi_run_once(find, SPI_OK_SELECT, 0, NULL, NULL, NULL) > 0;
 	if (found)
 		(void) spi_run_once(
-			psprintf("WITH u AS (%s), h AS (UPDATE jobq.handler SET confirmed = false"
+			psprintf("WITH u AS (%s), h AS (UPDATE jobq_internal.handler SET confirmed = false"
 					 " WHERE (handler, role::text) IN (TABLE u))"
-					 " UPDATE jobq.queue SET confirmed = false"
+					 " UPDATE jobq_internal.queue SET confirmed = false"
 					 " WHERE (backoff_function, owner::text) IN (TABLE u)",
 					 find),
 			SPI_OK_UPDATE, 0, NULL, NULL, NULL);
@@ -170,7 +172,7 @@ follow_owner(const OwnerChange *change)
 static void
 revoke_all(const DropOwnedStmt *statement)
 {
-	static SpiStatement revoke = {.sql = "DELETE FROM jobq.queue_acl WHERE role = $1",
+	static SpiStatement revoke = {.sql = "DELETE FROM jobq_internal.queue_acl WHERE role = $1",
 								  .result = SPI_OK_DELETE,
 								  .nargs = 1,
 								  .argtypes = {TEXTOID}};

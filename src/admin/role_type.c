@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * role_type.c
- *		The input and output functions of the type jobq.role (base/role_ref.c).
+ *		The input and output functions of the type jobq_internal.role (base/role_ref.c).
  *
  *-------------------------------------------------------------------------
  */

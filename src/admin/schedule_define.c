@@ -200,7 +200,7 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 		" NOT paused AND CASE declared_enabled WHEN $11 THEN enabled ELSE $11 END,"
 		" enabled AND cron = $2 AND timezone = $5 AND (next_run IS NOT NULL OR finished),"
 		" coalesce(next_run, 'infinity'), coalesce(last_run, '-infinity'), version"
-		" FROM jobq.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1";
+		" FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1";
 	Datum name = d->values[ARG_NAME];
 	SpiScope scope;
 	bool isnull;
@@ -277,7 +277,7 @@ write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
 	set_value(d, VALUE_VERSION, Int64GetDatum(old->version));
 	spi_begin(&scope);
 	(void) run(d,
-			   "INSERT INTO jobq.schedule AS s"
+			   "INSERT INTO jobq_internal.schedule AS s"
 			   " (" COLUMNS ", enabled, next_run, finished, created, changed, version)"
 			   " VALUES (" PARAMETERS ", $19, nullif($20, 'infinity'), $19 AND $20 = 'infinity',"
 			   " $21, $21, $22)"
@@ -285,17 +285,18 @@ write_schedule(Definition *d, const OldSchedule *old, TimestampTz next)
 			   " enabled = $19, next_run = excluded.next_run, finished = excluded.finished,"
 			   " changed = $21, version = s.version + 1, last_error = NULL,"
 			   " earlier_jobs = CASE WHEN $7 = 'skip' AND (s.overlap, s.queue_id) <> ($7, $3)"
-			   " THEN ARRAY(SELECT j.id FROM jobq.job j WHERE j.id = ANY (s.earlier_jobs)"
+			   " THEN ARRAY(SELECT j.id FROM jobq_internal.job j WHERE j.id = ANY (s.earlier_jobs)"
 			   " OR j.queue_id = s.queue_id AND j.headers ->> 'schedule' = $1)"
 			   " ELSE s.earlier_jobs END",
 			   SPI_OK_INSERT);
 	(void) run(
 		d,
-		"UPDATE jobq.dead_letter d SET outdated = true, token = NULL, unique_key = k.key"
+		"UPDATE jobq_internal.dead_letter d SET outdated = true, token = NULL, unique_key = k.key"
 		" FROM (SELECT " SCHEDULE_KEY(
 			"$1") ") k (key) WHERE $7 = 'skip' AND queue_id = $3"
 				  " AND unique_key IS NULL AND headers ->> 'schedule' = $1"
-				  " AND NOT EXISTS (SELECT FROM jobq.blocked_group b WHERE b.dead_job = d.id)",
+				  " AND NOT EXISTS (SELECT FROM jobq_internal.blocked_group b"
+				  " WHERE b.dead_job = d.id)",
 		SPI_OK_UPDATE);
 	spi_end(&scope);
 	if (!TIMESTAMP_IS_NOEND(next))

@@ -88,7 +88,8 @@ schedule_cron_args(FunctionCallInfo fcinfo, int cron_arg, int timezone_arg, Cron
 uint32
 schedule_privileges(Datum name, Oid role, uint32 missing)
 {
-	static SpiStatement look = {.sql = "SELECT queue_id FROM jobq.schedule WHERE name = $1",
+	static SpiStatement look = {.sql = "SELECT queue_id FROM jobq_internal.schedule"
+									   " WHERE name = $1",
 								.result = SPI_OK_SELECT,
 								.nargs = 1,
 								.argtypes = {TEXTOID}};
@@ -143,11 +144,12 @@ PG_FUNCTION_INFO_V1(jobq_unschedule);
 Datum
 jobq_unschedule(PG_FUNCTION_ARGS)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM jobq.schedule WHERE name = $1",
+	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.schedule WHERE name = $1",
 								  .result = SPI_OK_DELETE,
 								  .nargs = 1,
 								  .argtypes = {TEXTOID}};
-	static SpiStatement forget_runs = {.sql = "DELETE FROM jobq.schedule_run WHERE schedule = $1",
+	static SpiStatement forget_runs = {.sql = "DELETE FROM jobq_internal.schedule_run"
+											  " WHERE schedule = $1",
 									   .result = SPI_OK_DELETE,
 									   .nargs = 1,
 									   .argtypes = {TEXTOID}};
@@ -194,7 +196,8 @@ begin_change(FunctionCallInfo fcinfo, DbSlot *db, SpiScope *scope, LockedSchedul
 	static SpiStatement find = {
 		.sql = "SELECT paused, enabled, next_run, last_run, cron, timezone, version,"
 			   " enabled AND next_run IS NULL AND NOT finished"
-			   " FROM jobq.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1 FOR UPDATE",
+			   " FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1"
+			   " FOR UPDATE",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TEXTOID}};
@@ -229,12 +232,12 @@ note_change(const LockedSchedule *s, const SpiScope *scope, TimestampTz now, con
 			int64 job_id)
 {
 	static SpiStatement note = {
-		.sql = "WITH old AS (DELETE FROM jobq.schedule_run WHERE schedule = $1"
+		.sql = "WITH old AS (DELETE FROM jobq_internal.schedule_run WHERE schedule = $1"
 			   " AND instant = ANY (ARRAY("
-			   "SELECT r.instant FROM jobq.schedule_run r WHERE r.schedule = $1"
+			   "SELECT r.instant FROM jobq_internal.schedule_run r WHERE r.schedule = $1"
 			   " ORDER BY r.instant DESC OFFSET 99)))"
-			   " INSERT INTO jobq.schedule_run (schedule, instant, outcome, at, job_id, detail)"
-			   " VALUES ($1, $2, $3, $2, nullif($4, 0), $5)",
+			   " INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
+			   " detail) VALUES ($1, $2, $3, $2, nullif($4, 0), $5)",
 		.result = SPI_OK_INSERT,
 		.nargs = 5,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, TEXTOID, INT8OID, TEXTOID}};
@@ -259,9 +262,10 @@ schedule_overlaps(Datum name, int64 version, int64 *job_id)
 {
 	static SpiStatement look = {
 		.sql = "SELECT s.queue_id, " UNIQUE_KEY ","
-			   " coalesce((SELECT j.id FROM jobq.job j WHERE j.id = ANY (s.earlier_jobs)"
+			   " coalesce((SELECT j.id FROM jobq_internal.job j WHERE j.id = ANY (s.earlier_jobs)"
 			   " LIMIT 1), 0)"
-			   " FROM jobq.schedule s WHERE s.name = $1 AND s.version = $2 AND s.overlap = 'skip'",
+			   " FROM jobq_internal.schedule s WHERE s.name = $1 AND s.version = $2"
+			   " AND s.overlap = 'skip'",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {TEXTOID, INT8OID}};
@@ -302,7 +306,7 @@ schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter)
 			   " unique_key => " UNIQUE_KEY ", on_conflict => 'error', cost => s.cost,"
 			   " headers => coalesce(s.headers, '{}')"
 			   " || jsonb_build_object('schedule', s.name, 'scheduled_for', $3))"
-			   " FROM jobq.schedule s JOIN jobq.queue q ON q.id = s.queue_id,"
+			   " FROM jobq_internal.schedule s JOIN jobq_internal.queue q ON q.id = s.queue_id,"
 			   " LATERAL (SELECT coalesce(s.jitter * $4, '0') AS delay) d"
 			   " WHERE s.name = $1 AND s.version = $2",
 		.result = SPI_OK_SELECT,
@@ -328,7 +332,7 @@ Datum
 jobq_run_schedule(PG_FUNCTION_ARGS)
 {
 	static SpiStatement change = {
-		.sql = "UPDATE jobq.schedule SET last_job = $2, last_outcome = 'enqueued',"
+		.sql = "UPDATE jobq_internal.schedule SET last_job = $2, last_outcome = 'enqueued',"
 			   " last_error = CASE WHEN $3 THEN last_error END, version = version + 1"
 			   " WHERE name = $1",
 		.result = SPI_OK_UPDATE,
@@ -369,7 +373,7 @@ static void
 enable_schedule(const LockedSchedule *s, const SpiScope *scope, bool enabled, TimestampTz next_run)
 {
 	static SpiStatement change = {
-		.sql = "UPDATE jobq.schedule SET enabled = $2, paused = NOT $2,"
+		.sql = "UPDATE jobq_internal.schedule SET enabled = $2, paused = NOT $2,"
 			   " next_run = nullif($3, 'infinity'),"
 			   " finished = $2 AND $3 = 'infinity', changed = $4, version = version + 1,"
 			   " last_error = CASE WHEN last_outcome = 'enqueued' THEN NULL ELSE last_error END"

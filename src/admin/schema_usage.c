@@ -63,8 +63,8 @@ schema_usage_grant(const char *name)
 {
 	static SpiStatement find = {
 		.sql = "SELECT string_agg(quote_ident(u.name), ', ')"
-			   " FROM (SELECT role::text FROM jobq.queue_acl"
-			   " UNION SELECT owner::text FROM jobq.queue) u (name)"
+			   " FROM (SELECT role::text FROM jobq_internal.queue_acl"
+			   " UNION SELECT owner::text FROM jobq_internal.queue) u (name)"
 			   " JOIN (SELECT rolname::text, oid FROM pg_roles WHERE NOT rolsuper"
 			   " UNION ALL SELECT 'public', 0) r (name, oid) USING (name)"
 			   " WHERE $1 IN ('', u.name) AND r.oid NOT IN (SELECT a.grantee"
@@ -92,8 +92,8 @@ void
 schema_usage_revoke(const char *name, int32 dropped)
 {
 	static SpiStatement needs = {
-		.sql = "SELECT FROM jobq.queue WHERE owner = $1 AND id <> $2"
-			   " UNION ALL SELECT FROM jobq.queue_acl WHERE role = $1 AND queue_id <> $2"
+		.sql = "SELECT FROM jobq_internal.queue WHERE owner = $1 AND id <> $2"
+			   " UNION ALL SELECT FROM jobq_internal.queue_acl WHERE role = $1 AND queue_id <> $2"
 			   " UNION ALL SELECT FROM pg_proc p, aclexplode(p.proacl) a"
 			   " WHERE p.pronamespace = 'jobq'::regnamespace AND a.grantee = $3"
 			   " UNION ALL SELECT FROM pg_class c, aclexplode(c.relacl) a"

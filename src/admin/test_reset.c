@@ -48,15 +48,15 @@ Datum
 jobq_test_reset(PG_FUNCTION_ARGS)
 {
 	static SpiStatement forget = {
-		.sql = "WITH o AS (DELETE FROM jobq.once_record),"
-			   " f AS (DELETE FROM jobq.resource_fence),"
-			   " m AS (DELETE FROM jobq.member), c AS (DELETE FROM jobq.outcome),"
-			   " u AS (DELETE FROM jobq.unresolved)"
-			   " DELETE FROM jobq.dependency",
+		.sql = "WITH o AS (DELETE FROM jobq_internal.once_record),"
+			   " f AS (DELETE FROM jobq_internal.resource_fence),"
+			   " m AS (DELETE FROM jobq_internal.member), c AS (DELETE FROM jobq_internal.outcome),"
+			   " u AS (DELETE FROM jobq_internal.unresolved)"
+			   " DELETE FROM jobq_internal.dependency",
 		.result = SPI_OK_DELETE};
 	/* The times that have passed only on the test's clock come again. */
 	static SpiStatement rewind = {
-		.sql = "WITH r AS (DELETE FROM jobq.schedule_run) UPDATE jobq.schedule"
+		.sql = "WITH r AS (DELETE FROM jobq_internal.schedule_run) UPDATE jobq_internal.schedule"
 			   " SET last_run = NULL, last_job = NULL, last_outcome = NULL, finished = false,"
 			   " version = version + 1 WHERE last_run > clock_timestamp()",
 		.result = SPI_OK_UPDATE};

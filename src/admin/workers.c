@@ -4,8 +4,8 @@
  *		drain_worker() and undrain_worker(): a worker gives up its groups step by step, and gets no
  *		more jobs.
  *
- * drain_worker() writes a row into jobq.draining_worker. From its commit on, no dequeue gives the
- * worker a job (jobs/drained_worker.c). So the number of its leases can only fall.
+ * drain_worker() writes a row into jobq_internal.draining_worker. From its commit on, no dequeue
+ * gives the worker a job (jobs/drained_worker.c). So the number of its leases can only fall.
  *
  * At most step of its group leases are marked at a time. The worker learns of the mark at its next
  * extend(), finishes its current job and gives up the group. The scheduler then marks the next
@@ -120,16 +120,16 @@ mark_leases(const text *worker, int step, TimestampTz until)
 
 /*
  * Marks the next leases of a worker, until step of them are marked. If it has none left, notes in
- * jobq.draining_worker that it has given up all. Returns how many group leases it has. Call this
- * between spi_begin() and spi_end().
+ * jobq_internal.draining_worker that it has given up all. Returns how many group leases it has.
+ * Call this between spi_begin() and spi_end().
  *
- * requested is the column of jobq.draining_worker. Leases that began later belong to a new process
- * that uses the old name, so they do not count.
+ * requested is the column of jobq_internal.draining_worker. Leases that began later belong to a new
+ * process that uses the old name, so they do not count.
  */
 int64
 worker_drain_some(text *worker, int step, TimestampTz requested)
 {
-	static SpiStatement done = {.sql = "UPDATE jobq.draining_worker SET pause = NULL"
+	static SpiStatement done = {.sql = "UPDATE jobq_internal.draining_worker SET pause = NULL"
 									   " WHERE worker = $1 AND requested = $2",
 								.result = SPI_OK_UPDATE,
 								.nargs = 2,
@@ -176,7 +176,7 @@ static void
 forget_old_marks(void)
 {
 	static SpiStatement forget = {
-		.sql = "DELETE FROM jobq.draining_worker d WHERE d.pause IS NULL AND NOT EXISTS"
+		.sql = "DELETE FROM jobq_internal.draining_worker d WHERE d.pause IS NULL AND NOT EXISTS"
 			   " (SELECT FROM pg_stat_activity a WHERE a.datname = current_database()"
 			   " AND (a.backend_start IS NULL OR a.backend_type = 'client backend'"
 			   " AND a.backend_start <= d.requested))",
@@ -201,7 +201,7 @@ Datum
 jobq_drain_worker(PG_FUNCTION_ARGS)
 {
 	static SpiStatement request = {
-		.sql = "INSERT INTO jobq.draining_worker AS d (worker, step, pause, requested)"
+		.sql = "INSERT INTO jobq_internal.draining_worker AS d (worker, step, pause, requested)"
 			   " VALUES ($1, $2, $3, $4) ON CONFLICT (worker) DO UPDATE"
 			   " SET step = excluded.step, pause = excluded.pause, requested ="
 			   " CASE WHEN d.pause IS NULL THEN excluded.requested ELSE d.requested END"
@@ -250,7 +250,8 @@ PG_FUNCTION_INFO_V1(jobq_undrain_worker);
 Datum
 jobq_undrain_worker(PG_FUNCTION_ARGS)
 {
-	static SpiStatement forget = {.sql = "DELETE FROM jobq.draining_worker WHERE worker = $1",
+	static SpiStatement forget = {.sql = "DELETE FROM jobq_internal.draining_worker"
+										 " WHERE worker = $1",
 								  .result = SPI_OK_DELETE,
 								  .nargs = 1,
 								  .argtypes = {TEXTOID}};

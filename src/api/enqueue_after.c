@@ -185,8 +185,8 @@ find_unfinished(Look *look, After *a)
 }
 
 /*
- * Returns true if a job waits for other jobs. Its rows in jobq.dependency do not prove that,
- * because they stay until the commit of the call that has ended its wait.
+ * Returns true if a job waits for other jobs. Its rows in jobq_internal.dependency do not prove
+ * that, because they stay until the commit of the call that has ended its wait.
  */
 static bool
 has_pending_ticket(StoreTable *delayed, Snapshot snapshot, int64 id)
@@ -342,7 +342,8 @@ enqueue_after_read(FunctionCallInfo fcinfo, int argno, bool opens, After *a)
 
 /*
  * Looks up jobs for await(), as enqueue_after_read() does for after, but a dead job has ended.
- * a->named gets only the jobs that are known, and for which waiter has no row in jobq.member yet.
+ * a->named gets only the jobs that are known, and for which waiter has no row in
+ * jobq_internal.member yet.
  *
  * Errors: 22023 for an id that was never allocated, or if a job waits for the job waiter; 42501.
  */

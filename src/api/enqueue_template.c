@@ -192,9 +192,9 @@ enqueue_fill(TupleTableSlot *slot, const JobTemplate *t, const JobInput *input)
 
 /*
  * Writes the tickets of up to STORE_BATCH jobs, whose rows the caller has just inserted from the
- * slots jobs[]. The table is jobq.delayed if the jobs start later or are pending, else jobq.ready.
- * A job of a group gets no ticket in jobq.ready. Instead, this function notes that the job joins
- * the backlog of its group.
+ * slots jobs[]. The table is jobq_internal.delayed if the jobs start later or are pending, else
+ * jobq_internal.ready. A job of a group gets no ticket in jobq_internal.ready. Instead, this
+ * function notes that the job joins the backlog of its group.
  */
 void
 enqueue_write_tickets(const JobTemplate *t, StoreTable *table, const JobInput *inputs,

@@ -28,7 +28,7 @@ Datum
 jobq_fence(PG_FUNCTION_ARGS)
 {
 	static SpiStatement store = {
-		.sql = "INSERT INTO jobq.resource_fence AS f (resource, token, at)"
+		.sql = "INSERT INTO jobq_internal.resource_fence AS f (resource, token, at)"
 			   " VALUES ($1, $2, clock_timestamp()) ON CONFLICT (resource) DO UPDATE"
 			   " SET token = greatest(f.token, $2), at = excluded.at WHERE f.token <> $2"
 			   " RETURNING f.token",

@@ -50,9 +50,9 @@ PG_FUNCTION_INFO_V1(jobq_once_done);
  * Begins a statement that writes the record of key $1 and role $2, at time $3 and until $4. An
  * UPDATE would search for the row, and so take predicate locks (store/store_scan.c).
  */
-#define INSERT_RECORD                                                                         \
-	"INSERT INTO jobq.once_record AS r (key, role, created, expires) VALUES ($1, $2, $3, $4)" \
-	" ON CONFLICT (key, role) DO "
+#define INSERT_RECORD                                                          \
+	"INSERT INTO jobq_internal.once_record AS r (key, role, created, expires)" \
+	" VALUES ($1, $2, $3, $4) ON CONFLICT (key, role) DO "
 
 static text *
 key_arg(FunctionCallInfo fcinfo)

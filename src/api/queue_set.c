@@ -72,8 +72,9 @@ static void
 read_candidates(void)
 {
 	static SpiStatement statement = {
-		.sql = "SELECT id FROM jobq.queue EXCEPT SELECT dead_letter_queue FROM jobq.queue"
-			   " EXCEPT SELECT queue_id FROM jobq.handler ORDER BY 1",
+		.sql = "SELECT id FROM jobq_internal.queue EXCEPT SELECT dead_letter_queue"
+			   " FROM jobq_internal.queue"
+			   " EXCEPT SELECT queue_id FROM jobq_internal.handler ORDER BY 1",
 		.result = SPI_OK_SELECT};
 	uint32 changes = installation_changes; /* from before the table is read */
 	int32 *old = candidates;

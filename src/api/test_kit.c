@@ -128,18 +128,17 @@ static TimestampTz
 next_work(char **names, int n, bool clock_moves)
 {
 	static SpiStatement find = {
-		.sql =
-			"SELECT min(least("
-			"(SELECT q.free FROM jobq.ready WHERE queue_id = q.id LIMIT 1),"
-			" (SELECT timestamptz '-infinity' FROM jobq.lease l"
-			" JOIN jobq.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE"
-			" WHERE l.queue_id = q.id LIMIT 1),"
-			" (SELECT timestamptz '-infinity' FROM jobq.unresolved LIMIT 1),"
-			/* The receipt of group_recheck.c repeats as long as an older transaction is open. */
-			" (SELECT min(visible_at) FROM jobq.delayed WHERE queue_id = q.id"
-			" AND (attempt = 0 OR coalesce(group_id, 0) = 0 OR group_id = job_id)),"
-			" (SELECT min(next_run) FROM jobq.schedule WHERE queue_id = q.id)))"
-			" FROM unnest($1, $2) q (id, free)",
+		.sql = "SELECT min(least("
+			   "(SELECT q.free FROM jobq_internal.ready WHERE queue_id = q.id LIMIT 1),"
+			   " (SELECT timestamptz '-infinity' FROM jobq_internal.lease l"
+			   " JOIN jobq_internal.job j ON j.id = ANY (l.job_ids)"
+			   " AND (j.left_token >= l.token) IS NOT TRUE WHERE l.queue_id = q.id LIMIT 1),"
+			   " (SELECT timestamptz '-infinity' FROM jobq_internal.unresolved LIMIT 1),"
+			   /* The receipt of group_recheck.c repeats as long as an older transaction is open. */
+			   " (SELECT min(visible_at) FROM jobq_internal.delayed WHERE queue_id = q.id"
+			   " AND (attempt = 0 OR coalesce(group_id, 0) = 0 OR group_id = job_id)),"
+			   " (SELECT min(next_run) FROM jobq_internal.schedule WHERE queue_id = q.id)))"
+			   " FROM unnest($1, $2) q (id, free)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZARRAYOID}};

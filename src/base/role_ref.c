@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * role_ref.c
- *		The type jobq.role, by which the tables refer to roles.
+ *		The type jobq_internal.role, by which the tables refer to roles.
  *
  * A value contains the oid of a role, so it follows a role that is renamed, and never means another
  * role that gets its name. Its text is the name, so a dump can be restored on any server. This is

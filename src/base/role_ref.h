@@ -1,10 +1,10 @@
-/* role_ref.h: the type jobq.role */
+/* role_ref.h: the type jobq_internal.role */
 #ifndef JOBQ_ROLE_REF_H
 #define JOBQ_ROLE_REF_H
 
 #include "jobq.h"
 
-/* A value of the type jobq.role. It can have a short header. */
+/* A value of the type jobq_internal.role. It can have a short header. */
 typedef struct varlena RoleRef;
 
 extern RoleRef *role_ref_make(Oid role);

@@ -3,9 +3,10 @@
  * handler_cache.c
  *		The handlers of queues: functions in this database that run jobs.
  *
- * The table jobq.handler stores the signature of the function as text, and the role as a jobq.role,
- * so a dump can be restored in any order. The executor looks up the function and the role when it
- * runs a job. If one of them does not exist, the attempt fails with this error.
+ * The table jobq_internal.handler stores the signature of the function as text, and the role as a
+ * jobq_internal.role, so a dump can be restored in any order. The executor looks up the function
+ * and the role when it runs a job. If one of them does not exist, the attempt fails with this
+ * error.
  *
  *-------------------------------------------------------------------------
  */
@@ -67,13 +68,13 @@ text_column(uint64 row, int column, MemoryContext context)
 	return MemoryContextStrdup(context, TextDatumGetCString(spi_value(row, column, &isnull)));
 }
 
-/* Reads the handlers of a queue from jobq.handler into the memory context of the set. */
+/* Reads the handlers of a queue from jobq_internal.handler into the memory context of the set. */
 static void
 read_handlers(HandlerSet *set)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT name, handler, role, search_path, concurrency, timeout, confirmed"
-			   " FROM jobq.handler WHERE queue_id = $1",
+			   " FROM jobq_internal.handler WHERE queue_id = $1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -281,7 +282,7 @@ handler_function(const Handler *handler, Oid role)
 bool
 handlers_stopped(void)
 {
-	static SpiStatement statement = {.sql = "SELECT FROM jobq.handlers_stopped",
+	static SpiStatement statement = {.sql = "SELECT FROM jobq_internal.handlers_stopped",
 									 .result = SPI_OK_SELECT};
 
 	return spi_run_alone(&statement, NULL, NULL) > 0;

@@ -6,7 +6,7 @@
 
 #include "cache/queue_cache.h"
 
-/* A cached row of jobq.handler. It is valid until the settings of the queue are read again. */
+/* A cached row of the table handler. It is valid until the settings of the queue are read again. */
 typedef struct Handler
 {
 	char *name;      /* name of the jobs; "*": for all names without a handler of their own */

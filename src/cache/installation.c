@@ -5,8 +5,9 @@
  *		extension and the identity of the database.
  *
  * The session caches all of it until a relcache invalidation arrives. An invalidation of any table
- * of jobq makes the oids stale. One of jobq.queue or jobq.origin, which their triggers send, also
- * makes the identity stale. The next function that needs stale data reads it again.
+ * of jobq makes the oids stale. One of jobq_internal.queue or jobq_internal.origin, which their
+ * triggers send, also makes the identity stale. The next function that needs stale data reads it
+ * again.
  *
  * The Makefile defines two macros for this file alone. JOBQ_VERSION is the version of the library.
  * JOBQ_OLD_VERSION is the one before it, whose SQL objects the library also serves, or "".
@@ -93,12 +94,11 @@ static const char *const sequence_names[NUM_SEQUENCES] = {
 static bool installation_stale = true;
 static bool adopted = false;
 static bool is_clone = false;      /* the identity was made for another database */
-static bool is_mixed = false;      /* jobq.origin has several rows */
+static bool is_mixed = false;      /* jobq_internal.origin has several rows */
 static uint32 adopted_changes = 0; /* installation_changes when `adopted` was determined */
 static Oid extension_oid = InvalidOid;
 static Oid owners_checked = InvalidOid; /* the extension, unless a role has changed since */
 static uint32 role_changes = 0;
-static Oid schema_oid = InvalidOid;
 static bool settings_changed = false; /* by the current transaction */
 static bool is_old = false;           /* the SQL objects have JOBQ_OLD_VERSION */
 static Oid table_oids[NUM_TABLES];
@@ -172,7 +172,7 @@ check_owners(void)
 }
 
 /*
- * Finds the oid and the schema of the extension. If it does not exist, returns false or raises
+ * Finds the oid of the extension. If it does not exist, returns false or raises
  * 55000. Raises 55000 if its version is neither that of the library nor the one before it.
  */
 static bool
@@ -198,7 +198,6 @@ find_extension(bool missing_ok)
 			heap_getattr(tuple, Anum_pg_extension_extversion, RelationGetDescr(rel), &isnull);
 
 		extension_oid = form->oid;
-		schema_oid = get_namespace_oid(JOBQ_SCHEMA, true);
 		version = TextDatumGetCString(datum);
 	}
 	systable_endscan(scan);
@@ -264,16 +263,23 @@ resolve_installation(bool missing_ok)
 
 /* Returns the oid of a table, index or sequence of jobq. Raises 55000 if it does not exist. */
 static Oid
-find_relation(const char *name)
+find_relation(const char *schema, const char *name)
 {
-	Oid oid = get_relname_relid(name, schema_oid);
+	Oid oid = get_relname_relid(name, get_namespace_oid(schema, true));
 
 	if (!OidIsValid(oid))
 		ereport(ERROR, (errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-						errmsg("relation \"jobq.%s\" does not exist", name),
+						errmsg("relation \"%s.%s\" does not exist", schema, name),
 						errhint("The installation is damaged. Restore the relation,"
 								" or drop and create the extension.")));
 	return oid;
+}
+
+/* Returns the schema of a table. That of the outbox is the same as in the sender's database. */
+static const char *
+table_schema(JobqTable table)
+{
+	return table == TABLE_OUTBOX ? JOBQ_SCHEMA : JOBQ_INTERNAL_SCHEMA;
 }
 
 /* Writes the name of a table into a buffer of NAMEDATALEN bytes, and returns the buffer. */
@@ -327,7 +333,7 @@ installation_table_oid(JobqTable table)
 	char name[NAMEDATALEN];
 
 	if (!OidIsValid(table_oids[table]))
-		table_oids[table] = find_relation(table_name(table, name));
+		table_oids[table] = find_relation(table_schema(table), table_name(table, name));
 	return table_oids[table];
 }
 
@@ -383,7 +389,7 @@ installation_index_oid(JobqTable table, int n)
 
 		if (index_name(table, n, name) == NULL)
 			return InvalidOid;
-		index_oids[table][n] = find_relation(name);
+		index_oids[table][n] = find_relation(table_schema(table), name);
 	}
 	return index_oids[table][n];
 }
@@ -396,7 +402,7 @@ Oid
 installation_sequence_oid(JobqSequence sequence)
 {
 	if (!OidIsValid(sequence_oids[sequence]))
-		sequence_oids[sequence] = find_relation(sequence_names[sequence]);
+		sequence_oids[sequence] = find_relation(JOBQ_INTERNAL_SCHEMA, sequence_names[sequence]);
 	LockRelationOid(sequence_oids[sequence], RowExclusiveLock);
 	if (!SearchSysCacheExists1(RELOID, ObjectIdGetDatum(sequence_oids[sequence])))
 		installation_dropped();
@@ -527,8 +533,9 @@ call_check(const char *function_name, CallNeeds needs)
 }
 
 /*
- * Reads the row of jobq.identity or jobq.origin with the latest snapshot. Sets *db_oid if it is not
- * NULL. Returns false if the table is empty. If a restore has added a second row, the id is 0.
+ * Reads the row of jobq_internal.identity or jobq_internal.origin with the latest snapshot. Sets
+ * *db_oid if it is not NULL. Returns false if the table is empty. If a restore has added a second
+ * row, the id is 0.
  */
 static bool
 read_identity(JobqTable table, pg_uuid_t *id, Oid *db_oid)
@@ -587,8 +594,9 @@ installation_has_row(JobqTable table, int32 queue_id)
  * copy must not run them, because the original database does. The exception is a test database that
  * was cloned from another one, as test runners do with CREATE DATABASE ... TEMPLATE.
  *
- * jobq.identity identifies this database, and jobq.origin the one in which the jobs were created.
- * The latter is empty as long as there are no queues, and while a dump is being restored.
+ * jobq_internal.identity identifies this database, and jobq_internal.origin the one in which the
+ * jobs were created. The latter is empty as long as there are no queues, and while a dump is being
+ * restored.
  */
 bool
 installation_is_adopted(void)
@@ -654,7 +662,7 @@ owner_has_locked(const LOCKTAG *tag)
  *
  * The server lets every user lock the extension: with ALTER FUNCTION ... DEPENDS ON EXTENSION, or
  * for a moment with a DROP EXTENSION that is refused. They must not stop the background workers. In
- * this case, a lock on jobq.queue has to do, which DROP EXTENSION needs, too.
+ * this case, a lock on jobq_internal.queue has to do, which DROP EXTENSION needs, too.
  */
 InstallationLock
 installation_lock(Oid ext_oid)
@@ -729,6 +737,6 @@ bool
 installation_is_complete(void)
 {
 	return OidIsValid(extension_if_complete()) &&
-		   OidIsValid(get_namespace_oid(JOBQ_SCHEMA, true)) &&
+		   OidIsValid(get_namespace_oid(JOBQ_INTERNAL_SCHEMA, true)) &&
 		   OidIsValid(installation_extension_oid(true));
 }

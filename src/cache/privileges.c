@@ -46,7 +46,7 @@
 /* How many pairs of role and queue a session caches. */
 #define MAX_KNOWN 10000
 
-/* Columns of jobq.queue_acl. */
+/* Columns of jobq_internal.queue_acl. */
 enum
 {
 	Anum_acl_queue_id = 1,
@@ -126,7 +126,7 @@ privileges_named(const char *privilege)
 	return 0;
 }
 
-/* Returns the bits for the array of privilege names in a row of jobq.queue_acl. */
+/* Returns the bits for the array of privilege names in a row of jobq_internal.queue_acl. */
 static uint32
 privileges_of_array(ArrayType *array)
 {

@@ -3,9 +3,9 @@
  * queue_cache.c
  *		The settings of queues, as this session remembers them.
  *
- * A queue is read from jobq.queue when it is first needed, and again after installation_changes has
- * changed. Its QueueInfo stays at the same address as long as the session lives, so a call can keep
- * a pointer to it.
+ * A queue is read from jobq_internal.queue when it is first needed, and again after
+ * installation_changes has changed. Its QueueInfo stays at the same address as long as the session
+ * lives, so a call can keep a pointer to it.
  *
  *-------------------------------------------------------------------------
  */
@@ -33,7 +33,7 @@
 #include "cache/queue_cache.h"
 #include "cache/spi.h"
 
-/* Columns of jobq.queue, as the extension script makes it. */
+/* Columns of jobq_internal.queue, as the extension script makes it. */
 enum
 {
 	Anum_queue_id = 1,
@@ -175,7 +175,7 @@ limit_group(const text *name)
  */
 #define DEFAULT_BURST_TIME INT64CONST(20000)
 
-/* Returns the rate that a row of jobq.queue sets. */
+/* Returns the rate that a row of jobq_internal.queue sets. */
 static Rate
 rate_of(const Datum *v, const bool *n)
 {
@@ -322,7 +322,7 @@ set_owner(QueueInfo *queue, const RoleRef *owner)
 		pfree(old);
 }
 
-/* Puts a row of jobq.queue into the cache and replaces what the cache knew about that queue. */
+/* Puts a row of the table queue into the cache, and replaces what it knew about that queue. */
 static QueueInfo *
 cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 {
@@ -397,8 +397,8 @@ cache_queue(Relation rel, Snapshot snapshot, HeapTuple tuple)
 }
 
 /*
- * Reads a queue by one of the two keys of jobq.queue and caches it. Returns NULL if the latest
- * snapshot shows no such row.
+ * Reads a queue by one of the two keys of jobq_internal.queue and caches it. Returns NULL if the
+ * latest snapshot shows no such row.
  */
 static QueueInfo *
 load_queue(int index, int attnum, RegProcedure procedure, Datum value)
@@ -425,8 +425,10 @@ load_queue(int index, int attnum, RegProcedure procedure, Datum value)
 	}
 	rel = installation_open(TABLE_QUEUE, AccessShareLock);
 	if (RelationGetDescr(rel)->natts < Natts_queue)
-		elog(ERROR, "jobq.queue has %d columns instead of %d", RelationGetDescr(rel)->natts,
-			 Natts_queue);
+		elog(ERROR,
+			 "jobq_internal.queue has %d columns instead of"
+			 " %d",
+			 RelationGetDescr(rel)->natts, Natts_queue);
 	ScanKeyInit(&key, attnum, BTEqualStrategyNumber, procedure, value);
 	snapshot = RegisterSnapshot(GetLatestSnapshot());
 	scan = systable_beginscan(rel, installation_index_oid(TABLE_QUEUE, index), true, snapshot, 1,
@@ -548,7 +550,7 @@ queue_begin_claim(QueueInfo *queue)
 int
 queue_ids(MemoryContext context, int32 **ids)
 {
-	static SpiStatement statement = {.sql = "SELECT id FROM jobq.queue ORDER BY id",
+	static SpiStatement statement = {.sql = "SELECT id FROM jobq_internal.queue ORDER BY id",
 									 .result = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;

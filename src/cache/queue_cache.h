@@ -22,7 +22,7 @@ typedef enum BackoffKind
 	BACKOFF_FUNCTION
 } BackoffKind;
 
-/* The columns of jobq.cool_down. */
+/* The columns of jobq_internal.cool_down. */
 enum
 {
 	Anum_cool_down_queue_id = 1,

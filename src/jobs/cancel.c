@@ -4,9 +4,10 @@
  *		Cancels active and dead jobs, and the members and children of cancelled jobs.
  *
  * The commit that cancels a job also cancels its members (dependency_resolve.c). But a job can have
- * any number of them, and a commit waits for none. So it writes a row into jobq.unresolved for each
- * member that is locked, and one that says where it has reached its limit. The scheduler continues
- * in the same way, in small transactions. The rows are the whole state, so a crash loses nothing.
+ * any number of them, and a commit waits for none. So it writes a row into jobq_internal.unresolved
+ * for each member that is locked, and one that says where it has reached its limit. The scheduler
+ * continues in the same way, in small transactions. The rows are the whole state, so a crash loses
+ * nothing.
  *
  * A cancellation does not change a dead member, so it must spare one that was redriven after it
  * began. Its rows and notes carry this moment to all levels as "since", a number from the ids of
@@ -271,7 +272,7 @@ cancel_batch(Cancelling *c, Snapshot snapshot, int64 batch, int64 from_job)
 	store_close(member);
 }
 
-/* Does what a row of jobq.unresolved asks for, which this transaction has deleted. */
+/* Does what a row of jobq_internal.unresolved asks for, which this transaction has deleted. */
 static void
 carry_out(Cancelling *c, Snapshot snapshot, TupleTableSlot *row)
 {

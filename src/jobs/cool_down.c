@@ -3,9 +3,9 @@
  * cool_down.c
  *		Times in which no job of a queue or of a group starts.
  *
- * A cool-down is a row of jobq.cool_down. Sessions learn of it as of a change of the settings, so
- * claims of other queues and at other times pay nothing for it. The rows have no unique key, so
- * that workers do not wait for each other. The latest end counts.
+ * A cool-down is a row of jobq_internal.cool_down. Sessions learn of it as of a change of the
+ * settings, so claims of other queues and at other times pay nothing for it. The rows have no
+ * unique key, so that workers do not wait for each other. The latest end counts.
  *
  * The last row of a queue stays after its end, because the rates of the queue begin to fill only
  * then (rate.c). The scheduler deletes those of groups.
@@ -35,8 +35,8 @@ static List *
 queues_to_cool(const QueueInfo *queue, const text *key)
 {
 	static SpiStatement sharers = {
-		.sql = "SELECT q.id FROM jobq.queue q JOIN jobq.queue me ON me.limit_name = q.limit_name"
-			   " WHERE me.id = $1 ORDER BY q.id DESC",
+		.sql = "SELECT q.id FROM jobq_internal.queue q JOIN jobq_internal.queue me"
+			   " ON me.limit_name = q.limit_name WHERE me.id = $1 ORDER BY q.id DESC",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
@@ -59,11 +59,12 @@ void
 cool_down_begin(QueueInfo *queue, const text *key, TimestampTz until)
 {
 	static SpiStatement insert = {
-		.sql = "WITH shorter AS (DELETE FROM jobq.cool_down WHERE ctid = ANY (ARRAY("
-			   "SELECT ctid FROM jobq.cool_down WHERE queue_id = $1 AND group_key = $2"
+		.sql = "WITH shorter AS (DELETE FROM jobq_internal.cool_down WHERE ctid = ANY (ARRAY("
+			   "SELECT ctid FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2"
 			   " AND until < $3 FOR UPDATE SKIP LOCKED)))"
-			   " INSERT INTO jobq.cool_down SELECT $1, $2, $3 WHERE NOT EXISTS (SELECT"
-			   " FROM jobq.cool_down WHERE queue_id = $1 AND group_key = $2 AND until >= $3)",
+			   " INSERT INTO jobq_internal.cool_down SELECT $1, $2, $3 WHERE NOT EXISTS (SELECT"
+			   " FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2"
+			   " AND until >= $3)",
 		.result = SPI_OK_INSERT,
 		.nargs = 3,
 		.argtypes = {INT4OID, TEXTOID, TIMESTAMPTZOID}};
@@ -118,7 +119,7 @@ void
 cool_down_end(QueueInfo *queue, const text *key)
 {
 	static SpiStatement delete = {
-		.sql = "DELETE FROM jobq.cool_down WHERE queue_id = $1 AND group_key = $2",
+		.sql = "DELETE FROM jobq_internal.cool_down WHERE queue_id = $1 AND group_key = $2",
 		.result = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TEXTOID}};

@@ -5,7 +5,7 @@
  *
  * An attempt that ends without a result is a crash. One job can cause the crashes of all jobs of
  * its worker, and the server cannot know which one. So a crash uses up no attempt: the attempt has
- * its number and its row in jobq.failure, but it is free (attempts.h). Instead, the
+ * its number and its row in jobq_internal.failure, but it is free (attempts.h). Instead, the
  * job counts its crashes in a row. suspect.c keeps jobs with several crashes apart, until the one
  * that causes them crashes alone.
  *

@@ -93,8 +93,8 @@ dependency_ended_here(int64 job)
 }
 
 /*
- * Deletes the rows of a job in jobq.dependency at once. Waits for commits that are changing one of
- * them.
+ * Deletes the rows of a job in jobq_internal.dependency at once. Waits for commits that are
+ * changing one of them.
  */
 void
 dependency_delete_rows(int64 job_id)
@@ -149,8 +149,8 @@ dependency_cancel_members(int64 job, bool may_be_batch)
 
 /*
  * Announces that the jobs of a queue are watched. Call this before you insert a row into
- * jobq.dependency about a dependency in this queue. Waits until no commit is left that may have
- * read the old value. The wait is not necessary if this transaction itself has enqueued the
+ * jobq_internal.dependency about a dependency in this queue. Waits until no commit is left that may
+ * have read the old value. The wait is not necessary if this transaction itself has enqueued the
  * dependency, because no other one can end it: wait is false then.
  */
 void

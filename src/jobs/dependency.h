@@ -31,7 +31,7 @@ typedef struct DependencyNote
 	int16 outcome;     /* ENDED */
 	int32 queue_id;    /* ENDED: of job */
 	CommandId died_in; /* ENDED: the command in which the job has died, if it has */
-	bool outcome_kept; /* ENDED: jobq.outcome has this end already */
+	bool outcome_kept; /* ENDED: jobq_internal.outcome has this end already */
 	bool no_history;   /* ENDED: the job is final, and its queue does not keep it */
 	QueueSlot *slot;   /* ENDED: of queue_id. NULL: the queue has none */
 	int64 since;       /* CANCEL: when the cancellation has begun */

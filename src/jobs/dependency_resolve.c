@@ -8,7 +8,7 @@
  *
  * If several transactions end the dependencies of one job at the same time, none of them sees yet
  * what the others do. But exactly one of them must resolve the job: the one that deletes its last
- * row in jobq.dependency. To find out which one this is, they lock jobs (job_lock.c).
+ * row in jobq_internal.dependency. To find out which one this is, they lock jobs (job_lock.c).
  *
  * A transaction does not know at first which locks it needs, because it has to read the
  * dependents from the table. And it can take them only in ascending order. So it works in
@@ -19,8 +19,8 @@
  * left.
  *
  * Other commits wait for the locks, so the work of one commit is limited. What exceeds a limit
- * goes into jobq.unresolved, and commits of the scheduler do it (resolve_dependents.c). The
- * scheduler does not wait for locks, and writes such rows for the jobs that it cannot lock.
+ * goes into jobq_internal.unresolved, and commits of the scheduler do it (resolve_dependents.c).
+ * The scheduler does not wait for locks, and writes such rows for the jobs that it cannot lock.
  *
  * dependencies.md in this directory has the steps of a round, and the rules of this protocol with
  * the reason for each one.
@@ -56,7 +56,7 @@
 #define MAX_DEPENDENTS 1000 /* jobs that it may resolve */
 #define MAX_MEMBERS 1000    /* members of cancelled jobs that it looks at */
 #define MAX_PARENTS 2000    /* cancelled jobs whose members it searches */
-#define MAX_ROWS 10000      /* rows of jobq.dependency that it changes */
+#define MAX_ROWS 10000      /* rows of jobq_internal.dependency that it changes */
 #define MAX_LOOKS 10000 /* looks at a job in all rounds; after that, a cascade does not continue */
 /* The jobs stay locked while groups are written. With more notes on them, all limits are 0. */
 #define MAX_GROUP_NOTES 2000
@@ -415,7 +415,7 @@ read_notes(Resolution *res)
 
 /*
  * Cancels the members of a job that no earlier round has seen, as far as the limits allow. *rows
- * counts the rows of jobq.member that this round has read.
+ * counts the rows of jobq_internal.member that this round has read.
  */
 static void
 cancel_members_of(Resolution *res, Parent *parent, int *rows)

@@ -9,7 +9,7 @@ typedef struct SchedulerCommit
 {
 	bool waits;   /* it waits for the locks of jobs, as other commits do */
 	bool refused; /* it has left a job because another commit had locked it */
-	int changed;  /* rows of jobq.dependency */
+	int changed;  /* rows of jobq_internal.dependency */
 	int left;     /* rows that it has written for resolve_dependents.c */
 } SchedulerCommit;
 

@@ -3,9 +3,9 @@
  * drained_worker.c
  *		Workers that get no more jobs, because drain_worker() was called for them.
  *
- * The mark is the row of the worker in jobq.draining_worker. It holds for sessions that began
- * before the call. So a new process that uses the old name, like a pod that was started again, gets
- * jobs. After a restart of the server all sessions are new, and no mark holds any more.
+ * The mark is the row of the worker in jobq_internal.draining_worker. It holds for sessions that
+ * began before the call. So a new process that uses the old name, like a pod that was started
+ * again, gets jobs. After a restart of the server all sessions are new, and no mark holds any more.
  *
  *-------------------------------------------------------------------------
  */
@@ -18,12 +18,12 @@
 #include "cache/spi.h"
 #include "jobs/drained_worker.h"
 
-/* Looks the worker up in jobq.draining_worker. */
+/* Looks the worker up in jobq_internal.draining_worker. */
 static bool
 is_marked(const text *worker)
 {
 	static SpiStatement find = {
-		.sql = "SELECT FROM jobq.draining_worker WHERE worker = $1 AND requested >= $2",
+		.sql = "SELECT FROM jobq_internal.draining_worker WHERE worker = $1 AND requested >= $2",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};

@@ -151,7 +151,7 @@ backlog_forget(int64 job_id, BacklogRow *row)
 /*
  * Returns true if a note has the ticket of a group that this transaction may continue: the worker
  * takes groups of this size, and the group has another job. Sets *ticket as if it were in
- * jobq.ready.
+ * jobq_internal.ready.
  */
 static bool
 can_continue(const Note *note, QueueInfo *queue, GroupChoice groups, Ticket *ticket)
@@ -228,8 +228,8 @@ backlog_has_turn(QueueInfo *queue, GroupChoice groups, int16 *priority)
 /*
  * Unblocks a group that this transaction itself has blocked. Its ticket is in no table before the
  * commit. dead_job is the job that must block the group; 0 means any job. Sets *row as if the
- * ticket had been in jobq.blocked_group. Returns false if the transaction has not blocked the group
- * like this.
+ * ticket had been in jobq_internal.blocked_group. Returns false if the transaction has not blocked
+ * the group like this.
  */
 bool
 backlog_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)

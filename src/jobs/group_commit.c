@@ -186,7 +186,7 @@ lock_groups(BacklogCommit *c, GroupWork *groups, int n)
 	c->next_place = id_allocate_range(installation_db(), njoins);
 }
 
-/* Leaves a job in jobq.delayed, because its group has a hold. */
+/* Leaves a job in jobq_internal.delayed, because its group has a hold. */
 static void
 join_later(GroupWork *g, const BacklogRow *row)
 {
@@ -328,7 +328,7 @@ has_old_priority(BacklogCommit *c, GroupWork *g)
 	return ticket.priority != g->head.priority;
 }
 
-/* Leaves the settlement of a group to the scheduler, by rows of jobq.delayed. */
+/* Leaves the settlement of a group to the scheduler, by rows of jobq_internal.delayed. */
 static void
 defer(BacklogCommit *c, GroupWork *g)
 {

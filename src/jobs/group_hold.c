@@ -4,9 +4,9 @@
  *		The groups to which the scheduler cannot add jobs for now.
  *
  * A producer waits for a commit that creates or closes its group. The scheduler must not, because
- * that commit can hang. It leaves the jobs in jobq.delayed, with the times at which they were due.
- * Later jobs must not pass them, so it puts a hold on the group. A hold is lifted only by a pass
- * over the delayed tickets of the queue, which meets the jobs in their order.
+ * that commit can hang. It leaves the jobs in jobq_internal.delayed, with the times at which they
+ * were due. Later jobs must not pass them, so it puts a hold on the group. A hold is lifted only by
+ * a pass over the delayed tickets of the queue, which meets the jobs in their order.
  *
  * The holds are in the memory of the scheduler. Its successor begins with a new pass.
  *
@@ -72,7 +72,7 @@ group_holds_exist(void)
 
 /*
  * Returns 0 if a job that was due at this time can join its group. Otherwise returns since when the
- * group has its hold, and the caller must leave the job in jobq.delayed.
+ * group has its hold, and the caller must leave the job in jobq_internal.delayed.
  */
 TimestampTz
 group_hold_check(int32 queue_id, const text *key, TimestampTz due)

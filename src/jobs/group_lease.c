@@ -10,7 +10,7 @@
  *	   has returned to its place since then, and the worker would start a later job first.
  *	3. It deletes the first rows of the backlog. cancel() deletes the same rows, and the transaction
  *	   that deletes a row owns the job. The worker does not wait for a locked row. If the first one
- *	   is locked, the ticket goes to jobq.delayed for a moment.
+ *	   is locked, the ticket goes to jobq_internal.delayed for a moment.
  *
  * groups.md in this directory shows the states of a group, and the rules with their reasons.
  *
@@ -265,12 +265,13 @@ group_lease_take_turn(GroupClaim *claim, GroupTurn *turn, int capacity, Ticket *
 
 /*
  * Takes the next jobs of an ordered group, as group_lease_take_turn() does. Returns 0 if the group
- * cannot start a job now. Its ticket is in jobq.delayed then.
+ * cannot start a job now. Its ticket is in jobq_internal.delayed then.
  *
- * The ticket of a paused group goes to jobq.delayed too, not to jobq.blocked_group, because the
- * caller has not locked the group. A resume_group() at the same time still sees the ticket in
- * jobq.ready and does nothing. So the ticket would stay in jobq.blocked_group forever. The
- * scheduler moves it there from jobq.delayed, while it has that lock.
+ * The ticket of a paused group goes to jobq_internal.delayed too, not to
+ * jobq_internal.blocked_group, because the caller has not locked the group. A resume_group() at the
+ * same time still sees the ticket in jobq_internal.ready and does nothing. So the ticket would stay
+ * in jobq_internal.blocked_group forever. The scheduler moves it there from jobq_internal.delayed,
+ * while it has that lock.
  */
 int
 group_lease_take(GroupClaim *claim, const Ticket *ticket, int capacity, Ticket *jobs)
@@ -306,7 +307,7 @@ group_lease_key(int64 group_id)
 	return key;
 }
 
-/* Finds the ticket of a group in jobq.blocked_group. Returns false if it is not there. */
+/* Finds the ticket of a group in jobq_internal.blocked_group. Returns false if it is not there. */
 static bool
 find_blocked(StoreTable *table, QueueInfo *queue, const text *key, BlockedGroup *row)
 {
@@ -340,8 +341,8 @@ group_lease_is_blocked_by(QueueInfo *queue, const text *key, int64 dead_job)
 }
 
 /*
- * Deletes a ticket from jobq.blocked_group, and notes that it returns at commit. Waits for a
- * transaction that has locked the ticket, and returns false if that transaction has deleted it.
+ * Deletes a ticket from jobq_internal.blocked_group, and notes that it returns at commit. Waits for
+ * a transaction that has locked the ticket, and returns false if that transaction has deleted it.
  */
 static bool
 take_blocked(StoreTable *table, QueueInfo *queue, const text *key, BlockedGroup *row)
@@ -359,10 +360,10 @@ take_blocked(StoreTable *table, QueueInfo *queue, const text *key, BlockedGroup 
 }
 
 /*
- * Unblocks a group that a dead job blocks: deletes its ticket from jobq.blocked_group and returns
- * it at commit. dead_job is the job that must block the group; 0 means any job. Sets *row to the
- * ticket's row. Returns false if the group is not blocked like this. Waits for a transaction that
- * has locked the ticket.
+ * Unblocks a group that a dead job blocks: deletes its ticket from jobq_internal.blocked_group and
+ * returns it at commit. dead_job is the job that must block the group; 0 means any job. Sets *row
+ * to the ticket's row. Returns false if the group is not blocked like this. Waits for a transaction
+ * that has locked the ticket.
  */
 bool
 group_lease_unblock(QueueInfo *queue, const text *key, int64 dead_job, BlockedGroup *row)

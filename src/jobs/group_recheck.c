@@ -35,13 +35,14 @@ static void
 for_affected_groups(QueueInfo *queue, void (*function)(QueueInfo *, const text *))
 {
 	static SpiStatement affected = {
-		.sql = "SELECT group_key FROM jobq.group_rate WHERE queue_id = $1 AND next_at > $2"
-			   " UNION SELECT g.group_key FROM jobq.job_group g"
-			   " JOIN jobq.group_use u ON u.group_id = g.id"
+		.sql = "SELECT group_key FROM jobq_internal.group_rate WHERE queue_id = $1 AND next_at > $2"
+			   " UNION SELECT g.group_key FROM jobq_internal.job_group g"
+			   " JOIN jobq_internal.group_use u ON u.group_id = g.id"
 			   " WHERE g.queue_id = $1 AND u.heads IS NOT NULL AND (u.parked"
-			   " OR g.id IN (SELECT group_id FROM jobq.lease WHERE queue_id = $1))"
-			   " UNION SELECT g.group_key FROM jobq.ready r"
-			   " JOIN jobq.job_group g ON g.id = r.group_id WHERE r.queue_id = $1 AND r.lane = $3",
+			   " OR g.id IN (SELECT group_id FROM jobq_internal.lease WHERE queue_id = $1))"
+			   " UNION SELECT g.group_key FROM jobq_internal.ready r"
+			   " JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE r.queue_id = $1"
+			   " AND r.lane = $3",
 		.result = SPI_OK_SELECT,
 		.nargs = 3,
 		.argtypes = {INT4OID, TIMESTAMPTZOID, INT2OID}};

@@ -4,7 +4,7 @@
  *		The settings and the rate limit of a group.
  *
  * All three belong to the group key. So they also exist for a group that has no jobs, and therefore
- * no row in jobq.job_group.
+ * no row in jobq_internal.job_group.
  *
  *-------------------------------------------------------------------------
  */
@@ -27,7 +27,7 @@ group_is_special(QueueInfo *queue)
 	return queue->group_settings || queue->group_rate_limit > 0 || queue->group_cool_downs;
 }
 
-/* Returns the value of a column of jobq.group_setting, or otherwise if the column is null. */
+/* Returns the value of a column of the table group_setting, or otherwise if the column is null. */
 static int64
 setting_int(TupleTableSlot *slot, int attnum, int64 otherwise)
 {

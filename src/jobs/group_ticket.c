@@ -167,8 +167,8 @@ wake_head(BacklogCommit *c, GroupWork *g)
 
 /*
  * Sees to it that the first job of a paused group becomes ready when it is due. The ticket is in
- * jobq.blocked_group, so a receipt calls the scheduler instead. This alarm has the group_seq of the
- * job as its id.
+ * jobq_internal.blocked_group, so a receipt calls the scheduler instead. This alarm has the
+ * group_seq of the job as its id.
  */
 void
 group_ticket_set_alarm(BacklogCommit *c, GroupWork *g)
@@ -193,8 +193,8 @@ group_ticket_clear_alarm(BacklogCommit *c, int64 group_seq)
 }
 
 /*
- * Writes the ticket of a group to jobq.blocked_group. blocked names the dead job that blocks the
- * group; NULL: the group is paused.
+ * Writes the ticket of a group to jobq_internal.blocked_group. blocked names the dead job that
+ * blocks the group; NULL: the group is paused.
  */
 void
 group_ticket_block(BacklogCommit *c, GroupWork *g, const TicketReturn *blocked)
@@ -219,7 +219,7 @@ group_ticket_block(BacklogCommit *c, GroupWork *g, const TicketReturn *blocked)
 	xact_count(g->queue, COUNT_GROUPS_BLOCKED, 1);
 }
 
-/* Inserts the collected tickets into jobq.ready. */
+/* Inserts the collected tickets into jobq_internal.ready. */
 static void
 flush_tickets(BacklogCommit *c)
 {
@@ -238,9 +238,9 @@ flush_tickets(BacklogCommit *c)
 }
 
 /*
- * Writes the ticket of a group that has jobs: to jobq.blocked_group if the group is paused, to
- * jobq.delayed if it waits for its first job or for a limit, otherwise to jobq.ready. how can say
- * from which lane the ticket comes. It can be NULL.
+ * Writes the ticket of a group that has jobs: to jobq_internal.blocked_group if the group is
+ * paused, to jobq_internal.delayed if it waits for its first job or for a limit, otherwise to
+ * jobq_internal.ready. how can say from which lane the ticket comes. It can be NULL.
  */
 void
 group_ticket_put(BacklogCommit *c, GroupWork *g, const TicketReturn *how)
@@ -293,7 +293,7 @@ group_ticket_retry_at(TimestampTz since)
 	return clock_now() + Min(Max(age / 4, COMMIT_PAUSE_MIN), COMMIT_PAUSE_MAX);
 }
 
-/* Writes the ticket of a group to jobq.delayed until that time. */
+/* Writes the ticket of a group to jobq_internal.delayed until that time. */
 void
 group_ticket_retry(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 {
@@ -326,7 +326,7 @@ group_ticket_idle(BacklogCommit *c, GroupWork *g, int64 from_group_seq)
 
 /*
  * Finds the ticket of a group, and sets *which to its table. Returns false if it is neither in
- * jobq.ready nor in jobq.delayed.
+ * jobq_internal.ready nor in jobq_internal.delayed.
  */
 bool
 group_ticket_find(BacklogCommit *c, GroupWork *g, JobqTable *which, Ticket *ticket)
@@ -384,8 +384,8 @@ group_ticket_take_paused(BacklogCommit *c, GroupWork *g, BlockedGroup *row, bool
 }
 
 /*
- * Moves the ticket of a group, which the caller has deleted from jobq.ready, to jobq.delayed. At
- * the given time the scheduler decides where it belongs.
+ * Moves the ticket of a group, which the caller has deleted from jobq_internal.ready, to
+ * jobq_internal.delayed. At the given time the scheduler decides where it belongs.
  */
 void
 group_ticket_delay(QueueInfo *queue, const Ticket *ticket, TimestampTz until)

@@ -63,8 +63,8 @@ typedef struct GroupWork
 
 	/* What group_lock.c has found: */
 	int64 id;
-	bool known;                /* the group has a row in jobq.job_group, and so it has a ticket */
-	bool created;              /* this commit inserts that row */
+	bool known;   /* the group has a row in jobq_internal.job_group, and so it has a ticket */
+	bool created; /* this commit inserts that row */
 	ItemPointerData tid;       /* of the row */
 	bool locked;               /* this transaction has locked or inserted the row */
 	bool may_close;            /* no other commit adds jobs to the group, and none can begin to */

@@ -188,9 +188,9 @@ static ItemStatus
 fail_dead(TupleTableSlot *dead, LeaseItem *item)
 {
 	static SpiStatement change = {
-		.sql = "WITH dead AS (SELECT id FROM jobq.dead_letter WHERE id = $1 AND token = $2"
+		.sql = "WITH dead AS (SELECT id FROM jobq_internal.dead_letter WHERE id = $1 AND token = $2"
 			   " FOR UPDATE SKIP LOCKED)"
-			   " UPDATE jobq.dead_letter d SET reason = $3, last_error = $4,"
+			   " UPDATE jobq_internal.dead_letter d SET reason = $3, last_error = $4,"
 			   " failures = jsonb_set(d.failures, '{-1,error}', coalesce(to_jsonb($4), 'null')),"
 			   " token = NULL"
 			   " FROM dead WHERE d.id = dead.id",
@@ -222,11 +222,11 @@ fail_dead(TupleTableSlot *dead, LeaseItem *item)
 void
 late_completion_forget(TupleTableSlot *job)
 {
-	static SpiStatement forget = {
-		.sql = "UPDATE jobq.failure SET token = NULL WHERE job_id = $1 AND token IS NOT NULL",
-		.result = SPI_OK_UPDATE,
-		.nargs = 1,
-		.argtypes = {INT8OID}};
+	static SpiStatement forget = {.sql = "UPDATE jobq_internal.failure SET token = NULL"
+										 " WHERE job_id = $1 AND token IS NOT NULL",
+								  .result = SPI_OK_UPDATE,
+								  .nargs = 1,
+								  .argtypes = {INT8OID}};
 	Datum value = slot_value(job, Anum_job_id);
 
 	if (slot_count(job, Anum_job_crashes) > 0)

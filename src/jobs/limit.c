@@ -90,11 +90,11 @@ static int64
 count_active(QueueInfo *queue)
 {
 	static SpiStatement statement = {
-		.sql = "SELECT count(*) FROM jobq.lease l CROSS JOIN unnest(l.job_ids) i"
-			   " JOIN jobq.job j ON j.id = i AND (j.left_token >= l.token) IS NOT TRUE"
+		.sql = "SELECT count(*) FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i"
+			   " JOIN jobq_internal.job j ON j.id = i AND (j.left_token >= l.token) IS NOT TRUE"
 			   " WHERE l.queue_id = $1 OR l.queue_id IN"
-			   " (SELECT q.id FROM jobq.queue q JOIN jobq.queue me ON me.limit_name = q.limit_name"
-			   " WHERE me.id = $1)",
+			   " (SELECT q.id FROM jobq_internal.queue q JOIN jobq_internal.queue me"
+			   " ON me.limit_name = q.limit_name WHERE me.id = $1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};

@@ -4,7 +4,7 @@
  *		Keeps how jobs have ended, for the jobs that wait for them.
  *
  * The history and the dead letters forget a job after a time that knows nothing of its dependents.
- * So the outcome of a dependency is also written to jobq.outcome:
+ * So the outcome of a dependency is also written to jobq_internal.outcome:
  *
  *	- for a member of a batch, by the call that ends it
  *	- for another job, by the commit that ends it, if this finds dependents
@@ -14,7 +14,7 @@
  *	- for a job that leaves no history, by the commit that ends it, if wait_job() may wait for it
  *
  * Rows are only inserted, so none of these waits for another one. The scheduler deletes them when
- * jobq.member does not name the job any more (delete_expired_rows.c).
+ * jobq_internal.member does not name the job any more (delete_expired_rows.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -311,8 +311,8 @@ find_finished(OutcomeSearch *search, Snapshot snapshot, int64 job_id)
 
 /*
  * Finds out what a job is for a dependent, and sets the first fields of *search. If the job is
- * finished, keeps its outcome long enough for the caller to commit a row of jobq.member. Returns
- * false if nothing is known of the job.
+ * finished, keeps its outcome long enough for the caller to commit a row of jobq_internal.member.
+ * Returns false if nothing is known of the job.
  */
 bool
 outcome_find(OutcomeSearch *search, Snapshot snapshot, int64 job_id)

@@ -111,7 +111,7 @@ has_urgent_job(GroupClaim *claim, const Ticket *ticket, const GroupHeads *heads)
 
 /*
  * Takes the next jobs of a group, like group_lease_take_turn(), for the turns that are left of its
- * round. The transaction has deleted the ticket from jobq.ready. jobs may overwrite it.
+ * round. The transaction has deleted the ticket from jobq_internal.ready. jobs may overwrite it.
  */
 int
 parallel_claim_first_turn(ParallelClaim *p, GroupClaim *claim, const Ticket *ticket, int capacity,
@@ -183,7 +183,7 @@ parallel_claim_more_turns(ParallelClaim *p, GroupClaim *claim, int below, int ca
 	return n;
 }
 
-/* Writes the tickets of the held groups to jobq.ready, in the order of their next turns. */
+/* Writes the tickets of the held groups to the table ready, in the order of their next turns. */
 void
 parallel_claim_end(ParallelClaim *p, QueueInfo *queue, StoreTable *ready)
 {

@@ -5,7 +5,7 @@
  *
  * To settle a group is to count its leases that have ended, and to write its ticket to where it
  * belongs. The transaction has locked the group, so no other one changes its row in
- * jobq.group_use. But other commits add jobs, and a claim may have the ticket.
+ * jobq_internal.group_use. But other commits add jobs, and a claim may have the ticket.
  *
  * parallel_groups.md in this directory has the rules, with the reason for each one.
  *
@@ -105,7 +105,7 @@ take_misplaced_ticket(BacklogCommit *c, GroupWork *g, GroupUse *use, const Group
 		use->started = Max(use->started, ticket.leases);
 		return true;
 	}
-	/* The claim that has the ticket may write it to jobq.ready again, with the old priority. */
+	/* The claim that has the ticket may write it as ready again, with the old priority. */
 	if (which == TABLE_READY && g->have_head && g->head.priority < ticket.priority)
 		look_again(g);
 	return false;
@@ -174,7 +174,7 @@ parallel_settle(BacklogCommit *c, GroupWork *g)
 	(void) store_open_once(&c->use, TABLE_GROUP_USE);
 	if (g->known && !store_group_use_find(c->use, c->snapshot, g->id, &old))
 		store_damaged(psprintf("group " INT64_FORMAT
-							   " of queue \"%s\" has no row in jobq.group_use",
+							   " of queue \"%s\" has no row in jobq_internal.group_use",
 							   g->id, g->queue->name));
 	use = old;
 	use.ended += g->ended;

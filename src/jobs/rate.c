@@ -15,10 +15,10 @@
  * Queues with the same limit_name also share a rate. A job needs room in both and pays to both.
  * Each slot has a copy of the shared time.
  *
- * Shared memory is lost when the server stops, so jobq.queue_rate has a time that is never earlier
- * than the true one. A claim that passes this time inserts a later one, and its commit waits for
- * the disk. The new time has a margin, so that most claims write nothing. The scheduler deletes the
- * older rows, and removes the margin when the server stops (maintenance/save_rates.c).
+ * Shared memory is lost when the server stops, so jobq_internal.queue_rate has a time that is never
+ * earlier than the true one. A claim that passes this time inserts a later one, and its commit
+ * waits for the disk. The new time has a margin, so that most claims write nothing. The scheduler
+ * deletes the older rows, and removes the margin when the server stops (maintenance/save_rates.c).
  *
  *-------------------------------------------------------------------------
  */
@@ -143,7 +143,8 @@ debt_of_rows(const Rate *rate, uint64 nrows, TimestampTz now)
 static void
 insert_row(const QueueInfo *queue, RateKind kind, const RateTime *time)
 {
-	static SpiStatement insert = {.sql = "INSERT INTO jobq.queue_rate VALUES ($1, $2, $3, $4)",
+	static SpiStatement insert = {.sql = "INSERT INTO jobq_internal.queue_rate"
+										 " VALUES ($1, $2, $3, $4)",
 								  .result = SPI_OK_INSERT,
 								  .nargs = 4,
 								  .argtypes = {INT4OID, TIMESTAMPTZOID, BOOLOID, FLOAT8OID}};
@@ -173,10 +174,10 @@ void
 rate_load(QueueInfo *queue)
 {
 	static SpiStatement read = {
-		.sql = "SELECT used_until, reach FROM jobq.queue_rate"
+		.sql = "SELECT used_until, reach FROM jobq_internal.queue_rate"
 			   " WHERE shared = $2 AND (queue_id = $1 OR shared AND queue_id IN"
-			   " (SELECT q.id FROM jobq.queue q JOIN jobq.queue me ON me.limit_name = q.limit_name"
-			   " WHERE me.id = $1))",
+			   " (SELECT q.id FROM jobq_internal.queue q JOIN jobq_internal.queue me"
+			   " ON me.limit_name = q.limit_name WHERE me.id = $1))",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4OID, BOOLOID}};
@@ -322,8 +323,9 @@ add_note(QueueInfo *queue)
 }
 
 /*
- * Makes sure that jobq.queue_rate covers the debts of a queue and so much more cost. Returns true
- * if this has inserted a row. Other transactions rely on the row only after its commit.
+ * Makes sure that jobq_internal.queue_rate covers the debts of a queue and so much more cost.
+ * Returns true if this has inserted a row. Other transactions rely on the row only after its
+ * commit.
  */
 static bool
 save_ahead(QueueInfo *queue, int64 more)
@@ -561,9 +563,9 @@ rate_replace_rows(QueueInfo *queue, RateKind kind, bool exact)
 {
 	/* A claim can have inserted a row while its queue was dropped. */
 	static SpiStatement delete = {
-		.sql = "WITH dropped AS (DELETE FROM jobq.queue_rate r"
-			   " WHERE NOT EXISTS (SELECT FROM jobq.queue q WHERE q.id = r.queue_id))"
-			   " DELETE FROM jobq.queue_rate WHERE queue_id = $1 AND shared = $2"
+		.sql = "WITH dropped AS (DELETE FROM jobq_internal.queue_rate r"
+			   " WHERE NOT EXISTS (SELECT FROM jobq_internal.queue q WHERE q.id = r.queue_id))"
+			   " DELETE FROM jobq_internal.queue_rate WHERE queue_id = $1 AND shared = $2"
 			   " RETURNING used_until, reach",
 		.result = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,

@@ -3,8 +3,9 @@
  * signal.c
  *		The list of signals of a job, and its waits for them.
  *
- * All of them are rows of jobq.step. signal() only appends to the list. suspend() answers a wait:
- * it marks a signal as read, and stores the answer under the name of the wait for later runs.
+ * All of them are rows of jobq_internal.step. signal() only appends to the list. suspend() answers
+ * a wait: it marks a signal as read, and stores the answer under the name of the wait for later
+ * runs.
  *
  * One more row, the inbox, names the wait in which the job was last suspended. Both functions lock
  * it before they decide anything, and keep the lock until their transaction ends. So a signal
@@ -52,7 +53,8 @@ signals_lock(QueueInfo *queue, int64 job_id)
 {
 	/* This locks a row that exists, and unlike a SELECT takes no predicate lock. */
 	static SpiStatement lock = {
-		.sql = "INSERT INTO jobq.step (job_id, kind, name, token, at) VALUES ($1, 'i', '', 0, $2)"
+		.sql = "INSERT INTO jobq_internal.step (job_id, kind, name, token, at)"
+			   " VALUES ($1, 'i', '', 0, $2)"
 			   " ON CONFLICT (job_id, kind, name) DO UPDATE SET token = 0 WHERE false",
 		.result = SPI_OK_INSERT,
 		.nargs = 2,
@@ -368,7 +370,7 @@ signal_foresee(SignalWait *wait)
 void
 signals_redrive(QueueInfo *queue, int64 job_id, bool forget_waits)
 {
-	static SpiStatement delete = {.sql = "DELETE FROM jobq.step WHERE job_id = $1"
+	static SpiStatement delete = {.sql = "DELETE FROM jobq_internal.step WHERE job_id = $1"
 										 " AND (kind = 'w' OR kind = 'm' AND wait IS NOT NULL)",
 								  .result = SPI_OK_DELETE,
 								  .nargs = 1,

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * step.c
- *		Writes the rows of jobq.step, and knows which queues may have some.
+ *		Writes the rows of jobq_internal.step, and knows which queues may have some.
  *
  * In most queues no worker stores anything, and a transaction that ends a job there should not
  * search for its rows. So the slot of each queue in shared memory says whether there may be any:
@@ -463,8 +463,8 @@ steps_restore_log(QueueInfo *queue, int64 job_id, Datum log)
 }
 
 /*
- * Called if rows may have come into jobq.step without step_write_progress(), as into a copy of a
- * database. Makes the next session that ends a job of a queue search for them.
+ * Called if rows may have come into jobq_internal.step without step_write_progress(), as into a
+ * copy of a database. Makes the next session that ends a job of a queue search for them.
  */
 void
 steps_were_restored(void)

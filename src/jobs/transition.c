@@ -155,7 +155,8 @@ has_origin(TupleTableSlot *job)
 }
 
 /*
- * Returns true if jobq.failure can have failed attempts of a job that ends, since its last redrive.
+ * Returns true if jobq_internal.failure can have failed attempts of a job that ends, since its last
+ * redrive.
  */
 static bool
 may_have_failed(Outcome outcome, const Attempt *a)
@@ -169,8 +170,8 @@ may_have_failed(Outcome outcome, const Attempt *a)
 }
 
 /*
- * Deletes the failed attempts of a job from jobq.failure, and sets a column to them. Searches only
- * if any is true.
+ * Deletes the failed attempts of a job from jobq_internal.failure, and sets a column to them.
+ * Searches only if any is true.
  */
 static void
 move_failures(TupleTableSlot *to, int attnum, int64 job_id, bool any)

@@ -29,25 +29,25 @@ typedef struct Kind
 } Kind;
 
 static Kind once_records = {
-	.remove = {.sql = "WITH over AS MATERIALIZED (SELECT key, role FROM jobq.once_record"
+	.remove = {.sql = "WITH over AS MATERIALIZED (SELECT key, role FROM jobq_internal.once_record"
 					  " WHERE expires <= $1"
 					  " ORDER BY expires LIMIT $2 FOR UPDATE SKIP LOCKED)"
-					  " DELETE FROM jobq.once_record r USING over"
+					  " DELETE FROM jobq_internal.once_record r USING over"
 					  " WHERE r.key = over.key AND r.role = over.role",
 			   .result = SPI_OK_DELETE,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT expires FROM jobq.once_record ORDER BY expires LIMIT 1",
+	.find = {.sql = "SELECT expires FROM jobq_internal.once_record ORDER BY expires LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
 static Kind windows = {
-	.remove = {.sql = "DELETE FROM jobq.unique_window WHERE ctid = ANY (ARRAY("
-					  "SELECT ctid FROM jobq.unique_window WHERE until <= $1"
+	.remove = {.sql = "DELETE FROM jobq_internal.unique_window WHERE ctid = ANY (ARRAY("
+					  "SELECT ctid FROM jobq_internal.unique_window WHERE until <= $1"
 					  " ORDER BY until LIMIT $2 FOR UPDATE SKIP LOCKED))",
 			   .result = SPI_OK_DELETE,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT until FROM jobq.unique_window ORDER BY until LIMIT 1",
+	.find = {.sql = "SELECT until FROM jobq_internal.unique_window ORDER BY until LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
 /*
@@ -71,36 +71,37 @@ static Kind windows = {
  */
 static Kind members = {
 	.remove = {.sql = DELETE_OR_RENEW(
-				   "jobq.member",
+				   "jobq_internal.member",
 				   "(WITH RECURSIVE up (id, check_at, lag) AS ("
 				   "SELECT r.batch, r.check_at, interval '0'"
 				   " UNION ALL SELECT m.batch, m.check_at, up.lag + interval '1 us'"
-				   " FROM up, LATERAL (SELECT * FROM jobq.member WHERE job_id = up.id"
+				   " FROM up, LATERAL (SELECT * FROM jobq_internal.member WHERE job_id = up.id"
 				   " AND NOT in_after AND batch < job_id LIMIT 1) m WHERE NOT r.in_after)"
 				   " SELECT k.until FROM (SELECT up.lag + CASE"
 				   " WHEN up.check_at > $1 THEN up.check_at"
-				   " WHEN (SELECT true FROM jobq.job WHERE id = up.id)"
-				   " OR (SELECT true FROM jobq.dead_letter WHERE id = up.id)"
-				   " OR up.id IN (SELECT job_id FROM jobq.unresolved WHERE cancels OR since <> 0)"
-				   " THEN $1 + interval '24 h'"
-				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h') FROM jobq.history h"
+				   " WHEN (SELECT true FROM jobq_internal.job WHERE id = up.id)"
+				   " OR (SELECT true FROM jobq_internal.dead_letter WHERE id = up.id)"
+				   " OR up.id IN (SELECT job_id FROM jobq_internal.unresolved"
+				   " WHERE cancels OR since <> 0) THEN $1 + interval '24 h'"
+				   " ELSE (SELECT least(h.expiry, $1 + interval '720 h')"
+				   " FROM jobq_internal.history h"
 				   " WHERE h.id = up.id AND h.expiry > $1 LIMIT 1) END AS until"
 				   " FROM up OFFSET 0) k WHERE k.until IS NOT NULL LIMIT 1)"),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT check_at FROM jobq.member ORDER BY check_at LIMIT 1",
+	.find = {.sql = "SELECT check_at FROM jobq_internal.member ORDER BY check_at LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
 static Kind outcomes = {
 	.remove = {.sql = DELETE_OR_RENEW(
-				   "jobq.outcome",
-				   "(SELECT greatest(m.check_at, $1) + interval '2 min' FROM jobq.member m"
+				   "jobq_internal.outcome",
+				   "(SELECT greatest(m.check_at, $1) + interval '2 min' FROM jobq_internal.member m"
 				   " WHERE m.job_id = r.job_id LIMIT 1)"),
 			   .result = SPI_OK_SELECT,
 			   .nargs = 2,
 			   .argtypes = {TIMESTAMPTZOID, INT4OID}},
-	.find = {.sql = "SELECT check_at FROM jobq.outcome ORDER BY check_at LIMIT 1",
+	.find = {.sql = "SELECT check_at FROM jobq_internal.outcome ORDER BY check_at LIMIT 1",
 			 .result = SPI_OK_SELECT}};
 
 /* Deletes at most DELETE_ROWS rows that have expired, and sets when the task runs next. */

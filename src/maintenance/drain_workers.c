@@ -21,7 +21,7 @@
 #include "cache/spi.h"
 #include "maintenance/task.h"
 
-/* A row of jobq.draining_worker. */
+/* A row of jobq_internal.draining_worker. */
 typedef struct Request
 {
 	text *worker;
@@ -37,7 +37,7 @@ static void
 run(TaskRun *task)
 {
 	static SpiStatement find = {.sql = "SELECT worker, step, pause, requested FROM"
-									   " jobq.draining_worker WHERE pause IS NOT NULL"
+									   " jobq_internal.draining_worker WHERE pause IS NOT NULL"
 									   " ORDER BY worker",
 								.result = SPI_OK_SELECT};
 	SpiScope scope;

@@ -186,7 +186,8 @@ static void
 note_run(Due *d, TimestampTz instant, const char *outcome, int64 job_id, const char *detail)
 {
 	static SpiStatement note = {
-		.sql = "INSERT INTO jobq.schedule_run (schedule, instant, outcome, at, job_id, detail)"
+		.sql = "INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, job_id,"
+			   " detail)"
 			   " VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (schedule, instant) DO NOTHING",
 		.result = SPI_OK_INSERT,
 		.nargs = 6,
@@ -210,7 +211,7 @@ set_next_run(Due *d, const char *error)
 {
 	static SpiStatement move = {
 		.sql =
-			"UPDATE jobq.schedule SET next_run = $2, last_run = $3,"
+			"UPDATE jobq_internal.schedule SET next_run = $2, last_run = $3,"
 			" last_job = coalesce($4, last_job), last_outcome = coalesce($5, last_outcome),"
 			" last_error = CASE WHEN $5 = 'enqueued' THEN NULL ELSE coalesce($6, last_error) END,"
 			" finished = $2 IS NULL AND $7, version = $8 + 1 WHERE name = $1 AND version = $8",
@@ -218,13 +219,14 @@ set_next_run(Due *d, const char *error)
 		.nargs = 8,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID, TEXTOID, TEXTOID, BOOLOID,
 					 INT8OID}};
-	static SpiStatement trim = {
-		.sql = "DELETE FROM jobq.schedule_run WHERE schedule = $1 AND instant = ANY (ARRAY("
-			   "SELECT r.instant FROM jobq.schedule_run r WHERE r.schedule = $1"
-			   " ORDER BY r.instant DESC OFFSET 100 LIMIT $2))",
-		.result = SPI_OK_DELETE,
-		.nargs = 2,
-		.argtypes = {TEXTOID, INT4OID}};
+	static SpiStatement trim = {.sql =
+									"DELETE FROM jobq_internal.schedule_run"
+									" WHERE schedule = $1 AND instant = ANY (ARRAY(SELECT r.instant"
+									" FROM jobq_internal.schedule_run r WHERE r.schedule = $1"
+									" ORDER BY r.instant DESC OFFSET 100 LIMIT $2))",
+								.result = SPI_OK_DELETE,
+								.nargs = 2,
+								.argtypes = {TEXTOID, INT4OID}};
 	Datum values[] = {PointerGetDatum(d->name),
 					  TimestampTzGetDatum(d->following),
 					  TimestampTzGetDatum(d->instant),
@@ -256,7 +258,7 @@ static void
 fire_instant(Due *d, TimestampTz instant)
 {
 	static SpiStatement look = {
-		.sql = "SELECT FROM jobq.schedule_run WHERE schedule = $1 AND instant = $2",
+		.sql = "SELECT FROM jobq_internal.schedule_run WHERE schedule = $1 AND instant = $2",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
@@ -421,19 +423,19 @@ replan(void *arg)
 static void
 replan_all(void)
 {
-	static SpiStatement find = {.sql = "SELECT " COLUMNS
-									   " FROM jobq.schedule WHERE enabled AND NOT finished",
+	static SpiStatement find = {.sql = "SELECT " COLUMNS " FROM jobq_internal.schedule"
+									   " WHERE enabled AND NOT finished",
 								.result = SPI_OK_SELECT};
 	static SpiStatement move = {
-		.sql = "UPDATE jobq.schedule SET next_run = $3, version = version + 1,"
+		.sql = "UPDATE jobq_internal.schedule SET next_run = $3, version = version + 1,"
 			   " last_run = CASE WHEN last_run <= $4 THEN last_run END WHERE name = $1"
-			   " AND version = (SELECT s.version FROM jobq.schedule s WHERE s.name = $1"
+			   " AND version = (SELECT s.version FROM jobq_internal.schedule s WHERE s.name = $1"
 			   " AND s.version = $2 FOR UPDATE SKIP LOCKED)",
 		.result = SPI_OK_UPDATE,
 		.nargs = 4,
 		.argtypes = {TEXTOID, INT8OID, TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	static SpiStatement forget = {
-		.sql = "DELETE FROM jobq.schedule_run WHERE schedule = $1 AND instant > $2",
+		.sql = "DELETE FROM jobq_internal.schedule_run WHERE schedule = $1 AND instant > $2",
 		.result = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {TEXTOID, TIMESTAMPTZOID}};
@@ -478,13 +480,15 @@ static TimestampTz
 fire_due(TimestampTz from, bool *fired, TimestampTz *first)
 {
 	static SpiStatement find = {.sql = "SELECT " COLUMNS
-									   " FROM jobq.schedule WHERE next_run >= $1 AND next_run <= $2"
+									   " FROM jobq_internal.schedule WHERE next_run >= $1"
+									   " AND next_run <= $2"
 									   " ORDER BY next_run, name LIMIT 100 FOR UPDATE SKIP LOCKED",
 								.result = SPI_OK_SELECT,
 								.nargs = 2,
 								.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	static SpiStatement next = {
-		.sql = "SELECT next_run FROM jobq.schedule WHERE next_run >= $1 ORDER BY next_run LIMIT 1",
+		.sql = "SELECT next_run FROM jobq_internal.schedule WHERE next_run >= $1"
+			   " ORDER BY next_run LIMIT 1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};

@@ -24,11 +24,10 @@ static void
 write_limits(TaskRun *task)
 {
 	static SpiStatement statement = {
-		.sql =
-			"SELECT q.id, least(sum(h.concurrency), 1024)::int"
-			" FROM jobq.handler h JOIN jobq.queue q ON q.id = h.queue_id"
-			" WHERE NOT q.paused AND NOT EXISTS (SELECT FROM jobq.handlers_stopped) GROUP BY q.id"
-			" HAVING bool_and(h.confirmed)",
+		.sql = "SELECT q.id, least(sum(h.concurrency), 1024)::int"
+			   " FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id"
+			   " WHERE NOT q.paused AND NOT EXISTS (SELECT FROM jobq_internal.handlers_stopped)"
+			   " GROUP BY q.id HAVING bool_and(h.confirmed)",
 		.result = SPI_OK_SELECT};
 	SpiScope scope;
 	int32 *ids;

@@ -46,30 +46,32 @@ typedef struct Count
 	int64 gauges[NUM_GAUGES];
 } Count;
 
-#define AND_BACKLOGS                                     \
-	" UNION ALL SELECT g.queue_id FROM jobq.job_group g" \
-	" JOIN jobq.group_backlog b ON b.group_id = g.id WHERE "
+#define AND_BACKLOGS                                              \
+	" UNION ALL SELECT g.queue_id FROM jobq_internal.job_group g" \
+	" JOIN jobq_internal.group_backlog b ON b.group_id = g.id WHERE "
 
 /* The rows that each gauge counts. */
 static const char *const counted_rows[NUM_GAUGES] = {
-	[COUNT_READY] = "jobq.ready WHERE group_id IS NULL" AND_BACKLOGS "not_before IS NULL",
+	[COUNT_READY] = "jobq_internal.ready WHERE group_id IS NULL" AND_BACKLOGS "not_before IS NULL",
 	[COUNT_DELAYED] =
-		"jobq.delayed WHERE coalesce(group_id, 0) = 0 AND visible_at < 'infinity'"
+		"jobq_internal.delayed WHERE coalesce(group_id, 0) = 0 AND visible_at < 'infinity'"
 		" AND suspended IS NOT TRUE" AND_BACKLOGS "not_before IS NOT NULL AND suspended IS NULL",
-	[COUNT_ACTIVE] = "jobq.lease CROSS JOIN LATERAL unnest(job_ids) u(id)"
-					 " WHERE EXISTS (SELECT FROM jobq.job j WHERE j.id = u.id"
+	[COUNT_ACTIVE] = "jobq_internal.lease CROSS JOIN LATERAL unnest(job_ids) u(id)"
+					 " WHERE EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = u.id"
 					 " AND (j.left_token >= token) IS NOT TRUE)",
-	[COUNT_DEAD] = "jobq.dead_letter",
-	[COUNT_GROUPS] = "jobq.job_group",
-	[COUNT_GROUPS_READY] = "jobq.ready WHERE lane IN (2, 3, 5)",
-	[COUNT_GROUPS_LEASED] = "jobq.group_use WHERE parked UNION ALL SELECT l.queue_id"
-							" FROM jobq.lease l JOIN jobq.queue q ON q.id = l.queue_id"
+	[COUNT_DEAD] = "jobq_internal.dead_letter",
+	[COUNT_GROUPS] = "jobq_internal.job_group",
+	[COUNT_GROUPS_READY] = "jobq_internal.ready WHERE lane IN (2, 3, 5)",
+	[COUNT_GROUPS_LEASED] = "jobq_internal.group_use WHERE parked UNION ALL SELECT l.queue_id"
+							" FROM jobq_internal.lease l JOIN jobq_internal.queue q"
+							" ON q.id = l.queue_id"
 							" WHERE l.group_id > 0 AND q.group_concurrency IS NULL",
-	[COUNT_GROUPS_MIGRATING] = "jobq.lease WHERE group_id > 0 AND draining",
-	[COUNT_GROUPS_BLOCKED] = "jobq.blocked_group",
-	[COUNT_PENDING] = "jobq.delayed WHERE visible_at = 'infinity' AND suspended IS NOT TRUE",
-	[COUNT_SUSPECTS] = "jobq.ready WHERE lane IN (4, 5)",
-	[COUNT_SUSPENDED] = "jobq.delayed WHERE suspended" AND_BACKLOGS "suspended",
+	[COUNT_GROUPS_MIGRATING] = "jobq_internal.lease WHERE group_id > 0 AND draining",
+	[COUNT_GROUPS_BLOCKED] = "jobq_internal.blocked_group",
+	[COUNT_PENDING] = "jobq_internal.delayed WHERE visible_at = 'infinity'"
+					  " AND suspended IS NOT TRUE",
+	[COUNT_SUSPECTS] = "jobq_internal.ready WHERE lane IN (4, 5)",
+	[COUNT_SUSPENDED] = "jobq_internal.delayed WHERE suspended" AND_BACKLOGS "suspended",
 };
 
 static bool slots_made = false;              /* this process has called make_slots() */
@@ -117,7 +119,7 @@ prepared_open(void)
 			   " WHERE EXISTS (SELECT FROM pg_prepared_xacts)"
 			   " AND l.pid IS NULL AND l.mode = 'RowExclusiveLock' AND l.database ="
 			   " (SELECT d.oid FROM pg_database d WHERE d.datname = current_database())"
-			   " AND c.relnamespace = 'jobq'::regnamespace LIMIT 1",
+			   " AND c.relnamespace = 'jobq_internal'::regnamespace LIMIT 1",
 		.result = SPI_OK_SELECT};
 	SpiScope scope;
 	bool open;

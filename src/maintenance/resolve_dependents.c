@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * resolve_dependents.c
- *		Resolves the dependents that commits have left in jobq.unresolved.
+ *		Resolves the dependents that commits have left in jobq_internal.unresolved.
  *
  * The task only turns the oldest rows into notes. Its commit then does the work, with the limits of
  * any other commit (jobs/dependency_resolve.c). What is left gets new rows at the end, so a job
@@ -43,10 +43,10 @@ static int
 take_rows(int limit, int offset)
 {
 	static SpiStatement take = {
-		.sql = "DELETE FROM jobq.unresolved u WHERE ctid = ANY (ARRAY("
-			   "SELECT ctid FROM jobq.unresolved WHERE NOT cancels"
+		.sql = "DELETE FROM jobq_internal.unresolved u WHERE ctid = ANY (ARRAY("
+			   "SELECT ctid FROM jobq_internal.unresolved WHERE NOT cancels"
 			   " ORDER BY seq LIMIT $1 OFFSET $2 FOR UPDATE SKIP LOCKED))"
-			   " RETURNING job_id, from_job, EXISTS (SELECT FROM jobq.delayed d"
+			   " RETURNING job_id, from_job, EXISTS (SELECT FROM jobq_internal.delayed d"
 			   " WHERE d.job_id = u.job_id AND d.visible_at = 'infinity'), since",
 		.result = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,

@@ -3,7 +3,7 @@
  * save_rates.c
  *		Tidies the rows that say how far the queues have used their rate limits.
  *
- * Claims insert rows into jobq.queue_rate, with times a little later than the true ones
+ * Claims insert rows into jobq_internal.queue_rate, with times a little later than the true ones
  * (jobs/rate.c). This task keeps one row for each rate. When the scheduler is terminated, the row
  * gets the true time, so that only a crash costs a queue the margin.
  *

@@ -9,8 +9,9 @@
  * that an idle database needs no scheduler until then.
  *
  * The task empties a table of a ring with TRUNCATE. It takes the lock for this only if no other
- * transaction uses the table, so completions and pg_dump never wait for it. jobq.history_expiry
- * says which tables have expired, so the task reads none of their rows.
+ * transaction uses the table, so completions and pg_dump never wait for it.
+ * jobq_internal.history_expiry says which tables have expired, so the task reads none of their
+ * rows.
  *
  *-------------------------------------------------------------------------
  */
@@ -96,8 +97,8 @@ static void
 truncate_table(void)
 {
 	static SpiStatement forget = {
-		.sql = "DELETE FROM jobq.history_expiry WHERE part = $1 AND NOT EXISTS"
-			   " (SELECT FROM jobq.history_expiry WHERE part = $1 AND expiry > $2)",
+		.sql = "DELETE FROM jobq_internal.history_expiry WHERE part = $1 AND NOT EXISTS"
+			   " (SELECT FROM jobq_internal.history_expiry WHERE part = $1 AND expiry > $2)",
 		.result = SPI_OK_DELETE,
 		.nargs = 2,
 		.argtypes = {INT4OID, TIMESTAMPTZOID}};
@@ -106,8 +107,8 @@ truncate_table(void)
 	if (ConditionalLockRelationOid(installation_table_oid(TABLE_HISTORY + table),
 								   AccessExclusiveLock) &&
 		spi_run(&forget, values, NULL) > 0)
-		(void) spi_run_once(psprintf("TRUNCATE jobq.history_%d", table), SPI_OK_UTILITY, 0, NULL,
-							NULL, NULL);
+		(void) spi_run_once(psprintf("TRUNCATE jobq_internal.history_%d", table), SPI_OK_UTILITY, 0,
+							NULL, NULL, NULL);
 	else
 		need_pass_at(clock_now());
 }
@@ -116,12 +117,12 @@ truncate_table(void)
 static void
 trim_ring(void)
 {
-	static SpiStatement tables = {
-		.sql = "SELECT part, max(expiry) FROM jobq.history_expiry WHERE part > $1 AND part < 32"
-			   " GROUP BY part ORDER BY part",
-		.result = SPI_OK_SELECT,
-		.nargs = 1,
-		.argtypes = {INT4OID}};
+	static SpiStatement tables = {.sql =
+									  "SELECT part, max(expiry) FROM jobq_internal.history_expiry"
+									  " WHERE part > $1 AND part < 32 GROUP BY part ORDER BY part",
+								  .result = SPI_OK_SELECT,
+								  .nargs = 1,
+								  .argtypes = {INT4OID}};
 	Datum after = Int32GetDatum(table);
 	bool expired = false;
 	SpiScope scope;
@@ -192,15 +193,15 @@ static void
 trim_far(void)
 {
 	static SpiStatement delete_far = {
-		.sql = "DELETE FROM jobq.history_far WHERE ctid = ANY (ARRAY("
-			   "SELECT ctid FROM jobq.history_far WHERE expiry < $1 AND expiry >= $2"
+		.sql = "DELETE FROM jobq_internal.history_far WHERE ctid = ANY (ARRAY("
+			   "SELECT ctid FROM jobq_internal.history_far WHERE expiry < $1 AND expiry >= $2"
 			   " ORDER BY expiry LIMIT 1000 FOR UPDATE SKIP LOCKED)) RETURNING expiry",
 		.result = SPI_OK_DELETE_RETURNING,
 		.nargs = 2,
 		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID}};
 	static SpiStatement first_far = {
-		.sql =
-			"SELECT expiry FROM jobq.history_far WHERE expiry < 'infinity' ORDER BY expiry LIMIT 1",
+		.sql = "SELECT expiry FROM jobq_internal.history_far WHERE expiry < 'infinity'"
+			   " ORDER BY expiry LIMIT 1",
 		.result = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;
@@ -228,17 +229,17 @@ static void
 trim_rates(void)
 {
 	static SpiStatement delete_rates = {
-		.sql =
-			"WITH c AS (DELETE FROM jobq.cool_down WHERE ctid = ANY (ARRAY(SELECT ctid"
-			" FROM jobq.cool_down WHERE group_key <> '' AND until < $1 FOR UPDATE SKIP LOCKED)))"
-			" DELETE FROM jobq.group_rate WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.group_rate"
-			" WHERE next_at < $1 LIMIT 1000 FOR UPDATE SKIP LOCKED))",
+		.sql = "WITH c AS (DELETE FROM jobq_internal.cool_down WHERE ctid = ANY (ARRAY(SELECT ctid"
+			   " FROM jobq_internal.cool_down WHERE group_key <> '' AND until < $1"
+			   " FOR UPDATE SKIP LOCKED))) DELETE FROM jobq_internal.group_rate"
+			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.group_rate"
+			   " WHERE next_at < $1 LIMIT 1000 FOR UPDATE SKIP LOCKED))",
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
 	static SpiStatement first_rate = {
-		.sql = "SELECT least((SELECT min(next_at) FROM jobq.group_rate),"
-			   " (SELECT min(until) FROM jobq.cool_down WHERE group_key <> ''))",
+		.sql = "SELECT least((SELECT min(next_at) FROM jobq_internal.group_rate),"
+			   " (SELECT min(until) FROM jobq_internal.cool_down WHERE group_key <> ''))",
 		.result = SPI_OK_SELECT};
 	Datum now = TimestampTzGetDatum(clock_now());
 	SpiScope scope;
@@ -277,10 +278,11 @@ static void
 trim_daily(DbSlot *db)
 {
 	static SpiStatement delete_signals = {
-		.sql = "DELETE FROM jobq.step WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.step s"
+		.sql = "DELETE FROM jobq_internal.step"
+			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.step s"
 			   " WHERE kind IN ('i', 'm', 'w') AND at < $1"
-			   " AND NOT EXISTS (SELECT FROM jobq.job j WHERE j.id = s.job_id)"
-			   " AND NOT EXISTS (SELECT FROM jobq.dead_letter d WHERE d.id = s.job_id)"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = s.job_id)"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.dead_letter d WHERE d.id = s.job_id)"
 			   " LIMIT 1000 FOR UPDATE SKIP LOCKED))",
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
@@ -314,7 +316,7 @@ trim_daily(DbSlot *db)
 
 /* A dead letter that blocks its group is kept, because unblock_group() may still need it. */
 #define NOT_BLOCKING \
-	"id NOT IN (SELECT h.dead_job FROM jobq.blocked_group h WHERE h.dead_job IS NOT NULL)"
+	"id NOT IN (SELECT h.dead_job FROM jobq_internal.blocked_group h WHERE h.dead_job IS NOT NULL)"
 
 typedef struct DeadQueue
 {
@@ -328,9 +330,9 @@ static int
 dead_queues(DeadQueue **queues)
 {
 	static SpiStatement statement = {
-		.sql = "SELECT q.id, q.keep_dead, (SELECT d.died FROM jobq.dead_letter d"
+		.sql = "SELECT q.id, q.keep_dead, (SELECT d.died FROM jobq_internal.dead_letter d"
 			   " WHERE d.queue_id = q.id AND " NOT_BLOCKING " ORDER BY d.died LIMIT 1)"
-			   " FROM jobq.queue q",
+			   " FROM jobq_internal.queue q",
 		.result = SPI_OK_SELECT};
 	SpiScope scope;
 	int n;
@@ -363,11 +365,11 @@ static void
 trim_dead(void)
 {
 	static SpiStatement delete_dead = {
-		.sql =
-			"DELETE FROM jobq.dead_letter WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.dead_letter"
-			" WHERE queue_id = $3 AND died < $1 AND died >= $2 AND " NOT_BLOCKING
-			" ORDER BY died LIMIT 1000 FOR UPDATE SKIP LOCKED))"
-			" RETURNING died",
+		.sql = "DELETE FROM jobq_internal.dead_letter"
+			   " WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq_internal.dead_letter"
+			   " WHERE queue_id = $3 AND died < $1 AND died >= $2 AND " NOT_BLOCKING
+			   " ORDER BY died LIMIT 1000 FOR UPDATE SKIP LOCKED))"
+			   " RETURNING died",
 		.result = SPI_OK_DELETE_RETURNING,
 		.nargs = 3,
 		.argtypes = {TIMESTAMPTZOID, TIMESTAMPTZOID, INT4OID}};

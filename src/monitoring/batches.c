@@ -75,12 +75,13 @@ Datum
 jobq_batch(PG_FUNCTION_ARGS)
 {
 	static SpiStatement count = {
-		.sql = "SELECT EXISTS (SELECT FROM jobq.dependency WHERE job_id = $1 AND on_job = $1),"
-			   " count(*), count(*) FILTER (WHERE state = 'waiting'),"
+		.sql = "SELECT EXISTS (SELECT FROM jobq_internal.dependency"
+			   " WHERE job_id = $1"
+			   " AND on_job = $1), count(*), count(*) FILTER (WHERE state = 'waiting'),"
 			   " count(*) FILTER (WHERE state = 'completed'),"
 			   " count(*) FILTER (WHERE state = 'dead'),"
 			   " count(*) FILTER (WHERE state IN ('cancelled', 'expired', 'removed'))"
-			   " FROM jobq.member_full WHERE batch = $1 AND NOT in_after",
+			   " FROM jobq_internal.member_full WHERE batch = $1 AND NOT in_after",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT8OID}};
@@ -129,7 +130,7 @@ jobq_members(PG_FUNCTION_ARGS)
 {
 	static SpiStatement list = {
 		.sql = "SELECT job_id, name, state, result, error, ended, queue_id, enqueued_by"
-			   " FROM jobq.member_full WHERE batch = $1 AND job_id > $2 AND NOT in_after"
+			   " FROM jobq_internal.member_full WHERE batch = $1 AND job_id > $2 AND NOT in_after"
 			   " ORDER BY job_id LIMIT $3",
 		.result = SPI_OK_SELECT,
 		.nargs = 3,

@@ -76,7 +76,7 @@ say_who_paused(ReasonList *list, const char *what, uint64 row, int column)
 static void
 add_pause(ReasonList *list, int32 queue_id, const char *group_key, const char *what)
 {
-	static SpiStatement find = {.sql = "SELECT since, paused_by, reason FROM jobq.pause"
+	static SpiStatement find = {.sql = "SELECT since, paused_by, reason FROM jobq_internal.pause"
 									   " WHERE queue_id = $1 AND group_key = $2",
 								.result = SPI_OK_SELECT,
 								.nargs = 2,
@@ -128,7 +128,7 @@ explain_group_pause(ReasonList *list, int32 queue_id, const char *queue, const c
 
 /*
  * Does the same for a caller whose last statement has read since, paused_by and reason of
- * jobq.pause. They are the columns of a row from `column` on.
+ * jobq_internal.pause. They are the columns of a row from `column` on.
  */
 void
 explain_group_pause_row(ReasonList *list, const char *queue, const char *group_key, uint64 row,

@@ -13,6 +13,7 @@
 #include "catalog/pg_type.h"
 #include "storage/block.h"
 #include "utils/builtins.h"
+#include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
@@ -52,8 +53,8 @@ static void
 explain_history(ReasonList *list)
 {
 	static SpiStatement any = {
-		.sql = "SELECT FROM jobq.history_expiry WHERE expiry < $1"
-			   " UNION ALL SELECT FROM jobq.history_far HAVING min(expiry) < $1",
+		.sql = "SELECT FROM jobq_internal.history_expiry WHERE expiry < $1"
+			   " UNION ALL SELECT FROM jobq_internal.history_far HAVING min(expiry) < $1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
@@ -67,10 +68,11 @@ explain_history(ReasonList *list)
 			   " AND l.pid IS DISTINCT FROM pg_backend_pid()),"
 			   " 'The scheduler empties it. If this stays so, the log of the server says why it"
 			   " does not run.')), e.rel::text, e.expiry"
-			   " FROM (SELECT ('jobq.history_' || part)::regclass AS rel, max(expiry) AS expiry"
-			   " FROM jobq.history_expiry GROUP BY part"
-			   " UNION ALL SELECT 'jobq.history_far'::regclass, min(expiry) + interval '1 hour'"
-			   " FROM jobq.history_far) e WHERE e.expiry < $1",
+			   " FROM (SELECT ('jobq_internal.history_' || part)::regclass AS rel,"
+			   " max(expiry) AS expiry FROM jobq_internal.history_expiry GROUP BY part"
+			   " UNION ALL SELECT 'jobq_internal.history_far'::regclass,"
+			   " min(expiry) + interval '1 hour'"
+			   " FROM jobq_internal.history_far) e WHERE e.expiry < $1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};
@@ -110,7 +112,8 @@ explain_index(ReasonList *list, Oid oid)
 	bytes = (int64) (BlockNumber) index->relpages * BLCKSZ;
 	if (index->reltuples >= 0 && bytes > 16 * 1024 * 1024 + 400.0 * index->reltuples)
 	{
-		const char *name = quote_qualified_identifier("jobq", NameStr(index->relname));
+		const char *name = quote_qualified_identifier(get_namespace_name(index->relnamespace),
+													  NameStr(index->relname));
 		Datum size = DirectFunctionCall1(pg_size_pretty, Int64GetDatum(bytes));
 
 		reason_add(list, "bloated_index",

@@ -505,7 +505,7 @@ jobq_job(PG_FUNCTION_ARGS)
 }
 
 /*
- * _joining(): returns the ids of the jobs that this transaction has added to a group. Before the
+ * joining(): returns the ids of the jobs that this transaction has added to a group. Before the
  * commit, no table of waiting jobs contains them, so the views call this function.
  */
 Datum
@@ -527,7 +527,7 @@ jobq_joining(PG_FUNCTION_ARGS)
 }
 
 /*
- * _lease_end(token, lease_until): returns the end of a lease, whose row says lease_until. It is
+ * lease_end(token, lease_until): returns the end of a lease, whose row says lease_until. It is
  * later if the lease was extended while another transaction had locked the row. Returns null if an
  * argument is null. For the views.
  */
@@ -537,7 +537,7 @@ jobq_lease_end(PG_FUNCTION_ARGS)
 	TimestampTz until;
 	int32 queue_id = 0;
 
-	(void) call_check("_lease_end", CALL_READS);
+	(void) call_check("lease_end", CALL_READS);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
 	until = lease_extension_until(PG_GETARG_INT64(0), &queue_id);
@@ -564,7 +564,7 @@ may_read_live(int64 job_id)
 }
 
 /*
- * _handler_progress(job_id, token): returns the progress that a running handler has stored for a
+ * handler_progress(job_id, token): returns the progress that a running handler has stored for a
  * job, although its transaction has not committed. Returns null if there is none, or if the current
  * user may not read the job. For the view jobs.
  */
@@ -573,7 +573,7 @@ jobq_handler_progress(PG_FUNCTION_ARGS)
 {
 	struct varlena *value;
 
-	(void) call_check("_handler_progress", CALL_READS);
+	(void) call_check("handler_progress", CALL_READS);
 	if (PG_ARGISNULL(0) || PG_ARGISNULL(1))
 		PG_RETURN_NULL();
 	value = executor_slot_progress(PG_GETARG_INT64(0), PG_GETARG_INT64(1));
@@ -583,7 +583,7 @@ jobq_handler_progress(PG_FUNCTION_ARGS)
 }
 
 /*
- * _long_backlogs(): returns the groups with the longest backlogs, and some others, with the number
+ * long_backlogs(): returns the groups with the longest backlogs, and some others, with the number
  * of index pages that begin with each of them. Leaves out groups of queues that the current user
  * may not read. The view biggest_groups uses it.
  */
@@ -596,7 +596,7 @@ jobq_long_backlogs(PG_FUNCTION_ARGS)
 	GroupSample *sample;
 	int n;
 
-	(void) call_check("_long_backlogs", CALL_READS);
+	(void) call_check("long_backlogs", CALL_READS);
 	InitMaterializedSRF(fcinfo, 0);
 	backlog = store_open_read(TABLE_GROUP_BACKLOG);
 	n = store_backlog_sample(backlog, &sample);

@@ -142,14 +142,14 @@ has_stopped_reporting(const Reports *reports, const Lease *lease, TimestampTz no
 }
 
 /*
- * _lease_counts(silent): returns a row for each lease of the queues that the current user may read,
+ * lease_counts(silent): returns a row for each lease of the queues that the current user may read,
  * with the number of its jobs that have not ended. silent true: only leases of silent workers.
  */
 Datum
 jobq_lease_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("_lease_counts", CALL_READS);
+	DbSlot *db = call_check("lease_counts", CALL_READS);
 	bool silent = !PG_ARGISNULL(0) && PG_GETARG_BOOL(0);
 	Snapshot snapshot = GetActiveSnapshot();
 	TimestampTz now = clock_now();
@@ -163,7 +163,7 @@ jobq_lease_counts(PG_FUNCTION_ARGS)
 
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != LEASE_COLUMNS)
-		elog(ERROR, "_lease_counts() must return %d columns", LEASE_COLUMNS);
+		elog(ERROR, "lease_counts() must return %d columns", LEASE_COLUMNS);
 	if (silent)
 		read_reports(&reports, db, now);
 	lease = store_open_read(TABLE_LEASE);

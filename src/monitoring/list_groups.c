@@ -4,7 +4,7 @@
  *		jobq._list_groups(): the groups of a queue, page by page.
  *
  * A call walks along an index that has the groups in the order of the list, and collects their
- * keys. page.c limits the walk. Then the SQL function _group_rows() reads what the view groups
+ * keys. page.c limits the walk. Then the SQL function group_rows() reads what the view groups
  * shows of them, but does not count long backlogs.
  *
  *-------------------------------------------------------------------------
@@ -29,7 +29,7 @@
 #include "store/store.h"
 #include "store/store_group_use.h"
 
-#define GROUP_COLUMNS 18 /* of _group_rows(); the column next follows them */
+#define GROUP_COLUMNS 18 /* of group_rows(); the column next follows them */
 
 /* The arguments of _list_groups(). */
 enum
@@ -303,7 +303,7 @@ list_state(GroupListing *l, const char *state)
 static void
 add_rows(GroupListing *l)
 {
-	static SpiStatement read = {.sql = "SELECT * FROM jobq._group_rows($1, $2)",
+	static SpiStatement read = {.sql = "SELECT * FROM jobq_internal.group_rows($1, $2)",
 								.result = SPI_OK_SELECT,
 								.nargs = 2,
 								.argtypes = {INT4OID, TEXTARRAYOID},

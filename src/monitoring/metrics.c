@@ -261,9 +261,9 @@ read_horizon(double *values)
 	static SpiStatement statement = {
 		.sql = "SELECT greatest(extract(epoch FROM clock_timestamp() - min(h.since)), 0)::float8,"
 			   " max(h.age)::float8,"
-			   " EXISTS (SELECT FROM jobq.handlers_stopped),"
+			   " EXISTS (SELECT FROM jobq_internal.handlers_stopped),"
 			   " (SELECT mxid_age(datminmxid) FROM pg_database WHERE oid = $1),"
-			   " (SELECT count(*) FROM jobq.schedule_problem) FROM ("
+			   " (SELECT count(*) FROM jobq_internal.schedule_problem) FROM ("
 			   " SELECT a.xact_start AS since,"
 			   " greatest(age(a.backend_xmin), age(a.backend_xid)) AS age"
 			   " FROM pg_stat_get_activity(NULL) a"
@@ -300,7 +300,8 @@ read_outboxes(double *values)
 {
 	static SpiStatement statement = {
 		.sql = "SELECT count(*), count(*) FILTER (WHERE connected),"
-			   " (SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL) FROM jobq._outboxes()",
+			   " (SELECT count(*) FROM jobq.outbox WHERE error IS NOT NULL)"
+			   " FROM jobq_internal.outboxes()",
 		.result = SPI_OK_SELECT};
 	SpiScope scope;
 	bool isnull;

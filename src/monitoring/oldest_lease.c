@@ -89,7 +89,8 @@ usual_seconds(const QueueInfo *queue, int64 job_id)
 {
 	static SpiStatement find = {
 		.sql = "SELECT coalesce(max(s.run_p95), -1) FROM jobq._job_stats($1, 'name', '1 day') s"
-			   " WHERE s.key IS NOT DISTINCT FROM (SELECT name FROM jobq.job WHERE id = $2)",
+			   " WHERE s.key IS NOT DISTINCT FROM (SELECT name FROM jobq_internal.job"
+			   " WHERE id = $2)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {TEXTOID, INT8OID}};

@@ -64,9 +64,9 @@ PG_FUNCTION_INFO_V1(jobq_problems);
 #define LOST_LEASES 10
 
 /* The first jobs of the queue q that wait for other jobs. */
-#define FIRST_WAITERS                                                                            \
-	"(SELECT d.job_id FROM jobq.delayed d WHERE d.queue_id = q.id AND d.visible_at = 'infinity'" \
-	" ORDER BY d.job_id LIMIT 200)"
+#define FIRST_WAITERS                                                       \
+	"(SELECT d.job_id FROM jobq_internal.delayed d WHERE d.queue_id = q.id" \
+	" AND d.visible_at = 'infinity' ORDER BY d.job_id LIMIT 200)"
 
 typedef enum Severity
 {
@@ -425,17 +425,19 @@ search_groups(Search *search)
 	static SpiStatement find = {
 		.sql = "SELECT q.name, g.group_key, n.jobs, b.since, b.reason, b.dead_job,"
 			   " (SELECT left(coalesce(d.last_error, d.reason), 1000)"
-			   " FROM jobq.dead_letter d WHERE d.id = b.dead_job), p.since, p.paused_by, p.reason"
+			   " FROM jobq_internal.dead_letter d"
+			   " WHERE d.id = b.dead_job), p.since, p.paused_by, p.reason"
 			   " FROM (SELECT * FROM (SELECT group_id, queue_id, since, reason, dead_job"
-			   " FROM jobq.blocked_group LIMIT 10000) a"
+			   " FROM jobq_internal.blocked_group LIMIT 10000) a"
 			   " WHERE a.queue_id IN (SELECT unnest($1)) IS TRUE AND a.since <= $2"
 			   " ORDER BY a.since LIMIT 100) b"
-			   " JOIN jobq.queue q ON q.id = b.queue_id"
-			   " CROSS JOIN LATERAL (SELECT g.group_key FROM jobq.job_group g"
+			   " JOIN jobq_internal.queue q ON q.id = b.queue_id"
+			   " CROSS JOIN LATERAL (SELECT g.group_key FROM jobq_internal.job_group g"
 			   " WHERE g.id = b.group_id OFFSET 0) g"
-			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs FROM (SELECT FROM jobq.group_backlog l"
+			   " CROSS JOIN LATERAL (SELECT count(*) AS jobs"
+			   " FROM (SELECT FROM jobq_internal.group_backlog l"
 			   " WHERE l.group_id = b.group_id LIMIT 1000) l) n"
-			   " LEFT JOIN LATERAL (SELECT * FROM jobq.pause p WHERE b.reason = 'paused'"
+			   " LEFT JOIN LATERAL (SELECT * FROM jobq_internal.pause p WHERE b.reason = 'paused'"
 			   " AND p.queue_id = b.queue_id AND p.group_key = g.group_key OFFSET 0) p ON true"
 			   " WHERE b.reason = 'blocked' OR n.jobs > 0",
 		.result = SPI_OK_SELECT,
@@ -473,15 +475,16 @@ static void
 search_cool_downs(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, c.group_key, (SELECT count(*) FROM (SELECT FROM jobq.group_backlog l"
+		.sql = "SELECT q.name, c.group_key, (SELECT count(*)"
+			   " FROM (SELECT FROM jobq_internal.group_backlog l"
 			   " WHERE l.group_id = g.id LIMIT 1000) l), h.since, c.until"
-			   " FROM (SELECT queue_id, group_key, max(until) AS until FROM jobq.cool_down"
+			   " FROM (SELECT queue_id, group_key, max(until) AS until FROM jobq_internal.cool_down"
 			   " WHERE queue_id = ANY ($1) AND group_key <> '' AND until > jobq.clock()"
-			   " GROUP BY 1, 2) c JOIN jobq.queue q ON q.id = c.queue_id"
-			   " CROSS JOIN LATERAL (SELECT g.id FROM jobq.job_group g"
+			   " GROUP BY 1, 2) c JOIN jobq_internal.queue q ON q.id = c.queue_id"
+			   " CROSS JOIN LATERAL (SELECT g.id FROM jobq_internal.job_group g"
 			   " WHERE g.queue_id = c.queue_id AND g.group_key = c.group_key OFFSET 0) g"
 			   " CROSS JOIN LATERAL (SELECT coalesce(l.since, j.created) AS since"
-			   " FROM jobq.group_backlog l JOIN jobq.job j ON j.id = l.job_id"
+			   " FROM jobq_internal.group_backlog l JOIN jobq_internal.job j ON j.id = l.job_id"
 			   " WHERE l.group_id = g.id ORDER BY l.group_seq LIMIT 1) h"
 			   " WHERE h.since <= $2 LIMIT 100",
 		.result = SPI_OK_SELECT,
@@ -590,7 +593,7 @@ static void
 search_dead(Search *search)
 {
 	static SpiStatement blocking = {
-		.sql = "SELECT ARRAY(SELECT dead_job FROM (SELECT dead_job FROM jobq.blocked_group"
+		.sql = "SELECT ARRAY(SELECT dead_job FROM (SELECT dead_job FROM jobq_internal.blocked_group"
 			   " LIMIT 10000) b WHERE dead_job IS NOT NULL ORDER BY 1)",
 		.result = SPI_OK_SELECT};
 	DeathSearch deaths = {.dead = store_open_read(TABLE_DEAD_LETTER),
@@ -626,7 +629,8 @@ search_silent(Search *search)
 {
 	static SpiStatement find = {
 		.sql = "SELECT q.name, l.worker, sum(l.jobs)::bigint, min(l.last_heartbeat)"
-			   " FROM jobq._lease_counts(true) l JOIN jobq.queue q ON q.id = l.queue_id"
+			   " FROM jobq_internal.lease_counts(true) l JOIN jobq_internal.queue q"
+			   " ON q.id = l.queue_id"
 			   " WHERE l.queue_id = ANY ($1) AND l.started <= $2 AND l.jobs > 0 GROUP BY 1, 2",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -658,7 +662,8 @@ search_schedules(Search *search)
 	static SpiStatement find = {
 		.sql = "SELECT q.name, s.name, NULL::bigint, s.since, s.kind || '_schedule',"
 			   " coalesce(': ' || left(split_part(s.detail, E'\\n', 1), 200), '')"
-			   " FROM jobq.schedule_problem s JOIN jobq.queue q ON q.id = s.queue_id"
+			   " FROM jobq_internal.schedule_problem s JOIN jobq_internal.queue q"
+			   " ON q.id = s.queue_id"
 			   " WHERE s.queue_id = ANY ($1) ORDER BY s.kind, s.since LIMIT 100",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -731,26 +736,26 @@ count_for_cause(Search *search, uint64 row)
  * Finds pending jobs whose dependencies have ended without completing. Looks at the first 200
  * pending jobs of each queue, and at 50 dependencies of each of them.
  *
- * While on_job has a row in jobq.job, it was redriven, and can still complete.
+ * While on_job has a row in jobq_internal.job, it was redriven, and can still complete.
  */
 static void
 search_stuck(Search *search)
 {
 	static SpiStatement find = {
 		.sql = "SELECT q.name, s.on_job::text, s.jobs, NULL::timestamptz,"
-			   " (SELECT o.name FROM jobq.queue o WHERE o.id = ANY ($1) AND o.id ="
-			   " (SELECT d.queue_id FROM jobq.dead_letter d WHERE d.id = s.on_job"
+			   " (SELECT o.name FROM jobq_internal.queue o WHERE o.id = ANY ($1) AND o.id ="
+			   " (SELECT d.queue_id FROM jobq_internal.dead_letter d WHERE d.id = s.on_job"
 			   " AND NOT d.outdated)),"
 			   " to_json(s.job_ids)::text, s.on_job, s.job_ids"
-			   " FROM jobq.queue q"
+			   " FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT x.on_job, count(*) AS jobs,"
 			   " array_agg(t.job_id) AS job_ids"
 			   " FROM " FIRST_WAITERS " t"
-			   " CROSS JOIN LATERAL (SELECT d.on_job, d.ended FROM jobq.dependency d"
+			   " CROSS JOIN LATERAL (SELECT d.on_job, d.ended FROM jobq_internal.dependency d"
 			   " WHERE d.job_id = t.job_id LIMIT 50) x"
 			   " WHERE x.ended IN ('D', 'X', 'E', 'R')"
-			   " AND NOT EXISTS (SELECT FROM jobq.job j WHERE j.id = x.on_job)"
-			   " AND NOT EXISTS (SELECT FROM jobq.outcome o"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = x.on_job)"
+			   " AND NOT EXISTS (SELECT FROM jobq_internal.outcome o"
 			   " WHERE o.job_id = x.on_job AND o.state = 'c')"
 			   " GROUP BY x.on_job ORDER BY x.on_job LIMIT 10) s"
 			   " WHERE q.id = ANY ($1) AND q.created <= $2",
@@ -792,14 +797,14 @@ static void
 search_cycles(Search *search)
 {
 	static SpiStatement find = {
-		.sql =
-			"SELECT q.name, c.job_id::text, 1::bigint, NULL::timestamptz, c.job_id, c.on_job"
-			" FROM jobq.queue q CROSS JOIN LATERAL (SELECT t.job_id, x.on_job FROM " FIRST_WAITERS
-			" t CROSS JOIN LATERAL (SELECT d.on_job FROM jobq.dependency d"
-			" WHERE d.job_id = t.job_id AND d.on_job > t.job_id"
-			" AND coalesce(d.ended, 'D') = 'D' LIMIT 5) x"
-			" WHERE EXISTS (SELECT FROM jobq.delayed o WHERE o.job_id = x.on_job"
-			" AND o.visible_at = 'infinity' OFFSET 0) LIMIT 10) c WHERE q.id = ANY ($1)",
+		.sql = "SELECT q.name, c.job_id::text, 1::bigint, NULL::timestamptz, c.job_id, c.on_job"
+			   " FROM jobq_internal.queue q CROSS JOIN LATERAL (SELECT t.job_id, x.on_job"
+			   " FROM " FIRST_WAITERS
+			   " t CROSS JOIN LATERAL (SELECT d.on_job FROM jobq_internal.dependency d"
+			   " WHERE d.job_id = t.job_id AND d.on_job > t.job_id"
+			   " AND coalesce(d.ended, 'D') = 'D' LIMIT 5) x"
+			   " WHERE EXISTS (SELECT FROM jobq_internal.delayed o WHERE o.job_id = x.on_job"
+			   " AND o.visible_at = 'infinity' OFFSET 0) LIMIT 10) c WHERE q.id = ANY ($1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};
@@ -826,13 +831,15 @@ static void
 search_open_batches(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, b.job_id::text, 1::bigint, b.since FROM jobq.queue q"
+		.sql = "SELECT q.name, b.job_id::text, 1::bigint, b.since FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT * FROM (SELECT t.job_id, greatest("
-			   "(SELECT j.created FROM jobq.job j WHERE j.id = t.job_id),"
-			   " (SELECT max(o.ended) FROM jobq.outcome o WHERE o.job_id ="
-			   " (SELECT max(m.job_id) FROM jobq.member m WHERE m.batch = t.job_id))) AS since"
+			   "(SELECT j.created FROM jobq_internal.job j WHERE j.id = t.job_id),"
+			   " (SELECT max(o.ended) FROM jobq_internal.outcome o WHERE o.job_id ="
+			   " (SELECT max(m.job_id) FROM jobq_internal.member m"
+			   " WHERE m.batch = t.job_id))) AS since"
 			   " FROM " FIRST_WAITERS " t WHERE t.job_id = (SELECT max(d.on_job)"
-			   " FROM jobq.dependency d WHERE d.job_id = t.job_id AND d.ended IS NULL) OFFSET 0) a"
+			   " FROM jobq_internal.dependency d WHERE d.job_id = t.job_id"
+			   " AND d.ended IS NULL) OFFSET 0) a"
 			   " WHERE a.since <= $2 LIMIT 10) b WHERE q.id = ANY ($1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
@@ -863,15 +870,15 @@ static void
 search_no_handler(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, n.name, n.jobs, n.since FROM jobq.queue q"
+		.sql = "SELECT q.name, n.name, n.jobs, n.since FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT j.name, count(*) AS jobs, min(j.created) AS since"
-			   " FROM (SELECT * FROM jobq.delayed d WHERE d.queue_id = q.id"
+			   " FROM (SELECT * FROM jobq_internal.delayed d WHERE d.queue_id = q.id"
 			   " AND d.visible_at < $2 + interval '90 min' ORDER BY d.visible_at LIMIT 200) d"
 			   " LEFT JOIN LATERAL (SELECT b.job_id, greatest(b.since, b.not_before) AS since"
-			   " FROM jobq.group_backlog b"
+			   " FROM jobq_internal.group_backlog b"
 			   " WHERE b.group_id = d.group_id ORDER BY b.group_seq LIMIT 1) b ON true"
-			   " CROSS JOIN LATERAL (SELECT j.name, j.created, j.run_at, j.returned FROM jobq.job j"
-			   " WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
+			   " CROSS JOIN LATERAL (SELECT j.name, j.created, j.run_at, j.returned"
+			   " FROM jobq_internal.job j WHERE j.id = coalesce(b.job_id, d.job_id) OFFSET 0) j"
 			   " WHERE j.created <= $2 AND j.run_at = coalesce(b.since, d.visible_at)"
 			   " AND j.returned LIKE '%: no handler for jobs named %'"
 			   " GROUP BY j.name ORDER BY j.name LIMIT 10) n"
@@ -898,9 +905,9 @@ static void
 search_lost(Search *search)
 {
 	static SpiStatement find = {
-		.sql = "SELECT q.name, l.first::text, l.jobs, l.since FROM jobq.queue q"
+		.sql = "SELECT q.name, l.first::text, l.jobs, l.since FROM jobq_internal.queue q"
 			   " CROSS JOIN LATERAL (SELECT min(job_id) AS first, count(*) AS jobs,"
-			   " min(found) AS since FROM (SELECT * FROM jobq.lost_job"
+			   " min(found) AS since FROM (SELECT * FROM jobq_internal.lost_job"
 			   " WHERE queue_id = q.id LIMIT 10000) l) l"
 			   " WHERE q.id = ANY ($1) AND l.jobs > 0",
 		.result = SPI_OK_SELECT,
@@ -914,8 +921,8 @@ search_lost(Search *search)
 
 		reason_add(&search->list, "lost_jobs",
 				   "Queue \"%s\" has lost " INT64_FORMAT " job%s, because a user or a tool has"
-				   " deleted rows of jobq.job. The table jobq.lost_job has their ids. Enqueue them"
-				   " again, then purge these records.",
+				   " deleted rows of jobq_internal.job. The table jobq_internal.lost_job has their"
+				   " ids. Enqueue them again, then purge these records.",
 				   text_column(i, 1), jobs, jobs == 1 ? "" : "s");
 		reason_fix(&search->list, "purge_queue",
 				   reason_arguments("{\"queue\": %s, \"states\": [\"lost\"]}",
@@ -933,7 +940,7 @@ search_unconfirmed(Search *search)
 {
 	static SpiStatement find = {
 		.sql = "SELECT queue, function, NULL::bigint, NULL::timestamptz, kind, message"
-			   " FROM jobq._unconfirmed_code WHERE queue_id = ANY ($1)",
+			   " FROM jobq_internal.unconfirmed_code WHERE queue_id = ANY ($1)",
 		.result = SPI_OK_SELECT,
 		.nargs = 2,
 		.argtypes = {INT4ARRAYOID, TIMESTAMPTZOID}};

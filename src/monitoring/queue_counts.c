@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * queue_counts.c
- *		jobq._queue_counts() and jobq._oldest_ready_age(), for the view jobq.queues.
+ *		jobq_internal.queue_counts() and jobq_internal.oldest_ready_age(), for the view jobq.queues.
  *
  *-------------------------------------------------------------------------
  */
@@ -21,7 +21,7 @@
 PG_FUNCTION_INFO_V1(jobq_queue_counts);
 PG_FUNCTION_INFO_V1(jobq_oldest_ready_age);
 
-/* Columns of _queue_counts(). */
+/* Columns of queue_counts(). */
 #define COUNTS_COLUMNS 20
 
 static void
@@ -47,7 +47,7 @@ put_row(ReturnSetInfo *rsinfo, QueueStats *stats, TimestampTz totals_since)
 }
 
 /*
- * _queue_counts(): returns a row for each queue that the current user may see: its id, the number
+ * queue_counts(): returns a row for each queue that the current user may see: its id, the number
  * of jobs in each state, the totals, and when the next delayed job is due. exact shows whether the
  * counters come from shared memory. The totals count from totals_since.
  */
@@ -55,13 +55,13 @@ Datum
 jobq_queue_counts(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("_queue_counts", CALL_READS);
+	DbSlot *db = call_check("queue_counts", CALL_READS);
 	QueueStats *stats;
 	int n;
 
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != COUNTS_COLUMNS)
-		elog(ERROR, "_queue_counts() must return %d columns", COUNTS_COLUMNS);
+		elog(ERROR, "queue_counts() must return %d columns", COUNTS_COLUMNS);
 	stats = queue_stats_collect(db, &n);
 	for (int i = 0; i < n; i++)
 		put_row(rsinfo, &stats[i], db->totals_since);
@@ -70,7 +70,7 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 }
 
 /*
- * _oldest_ready_age(queue_id): returns how long the oldest ready job of a queue has waited. Returns
+ * oldest_ready_age(queue_id): returns how long the oldest ready job of a queue has waited. Returns
  * null if there is none, or if the current user may not see the queue.
  *
  * This reads tables. As a function of its own, it only runs for queries that use its column.
@@ -78,7 +78,7 @@ jobq_queue_counts(PG_FUNCTION_ARGS)
 Datum
 jobq_oldest_ready_age(PG_FUNCTION_ARGS)
 {
-	DbSlot *db = call_check("_oldest_ready_age", CALL_READS);
+	DbSlot *db = call_check("oldest_ready_age", CALL_READS);
 	QueueInfo *queue = PG_ARGISNULL(0) ? NULL : queue_by_id(PG_GETARG_INT32(0));
 	QueueStats stats;
 

@@ -63,37 +63,39 @@ complete(QueueStats *stats)
 {
 	static SpiStatement count = {
 		.sql =
-			"SELECT (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND group_id IS NULL)"
-			" + b.jobs - b.waiting,"
-			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1"
+			"SELECT (SELECT count(*) FROM jobq_internal.ready"
+			" WHERE queue_id = $1 AND group_id IS NULL) + b.jobs - b.waiting,"
+			" (SELECT count(*) FROM jobq_internal.delayed WHERE queue_id = $1"
 			" AND coalesce(group_id, 0) = 0 AND visible_at < 'infinity' AND suspended IS NOT TRUE)"
 			" + b.waiting - b.suspended,"
-			" (SELECT count(*) FROM jobq.lease l"
+			" (SELECT count(*) FROM jobq_internal.lease l"
 			" CROSS JOIN LATERAL unnest(l.job_ids) u(id)"
-			" JOIN jobq.job j ON j.id = u.id AND (j.left_token >= l.token) IS NOT TRUE"
+			" JOIN jobq_internal.job j ON j.id = u.id AND (j.left_token >= l.token) IS NOT TRUE"
 			" WHERE l.queue_id = $1),"
-			" (SELECT count(*) FROM jobq.dead_letter WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq.job_group WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (2, 3, 5)),"
+			" (SELECT count(*) FROM jobq_internal.dead_letter WHERE queue_id = $1),"
+			" (SELECT count(*) FROM jobq_internal.job_group WHERE queue_id = $1),"
+			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND lane IN (2, 3, 5)),"
 			" (SELECT CASE WHEN q.group_concurrency IS NULL"
-			" THEN (SELECT count(*) FROM jobq.lease WHERE queue_id = $1 AND group_id > 0)"
-			" ELSE (SELECT count(*) FROM jobq.group_use WHERE queue_id = $1 AND parked) END"
-			" FROM jobq.queue q WHERE q.id = $1),"
-			" (SELECT count(*) FROM jobq.lease WHERE queue_id = $1 AND group_id > 0 AND draining),"
-			" (SELECT count(*) FROM jobq.blocked_group WHERE queue_id = $1),"
-			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND visible_at = 'infinity'"
-			" AND suspended IS NOT TRUE),"
-			" (SELECT count(*) FROM jobq.ready WHERE queue_id = $1 AND lane IN (4, 5)),"
-			" (SELECT count(*) FROM jobq.delayed WHERE queue_id = $1 AND suspended) + b.suspended"
-			" FROM (SELECT count(*), count(l.not_before), count(l.suspended) FROM jobq.job_group g"
-			" JOIN jobq.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1)"
+			" THEN (SELECT count(*) FROM jobq_internal.lease WHERE queue_id = $1 AND group_id > 0)"
+			" ELSE (SELECT count(*) FROM jobq_internal.group_use"
+			" WHERE queue_id = $1 AND parked) END FROM jobq_internal.queue q WHERE q.id = $1),"
+			" (SELECT count(*) FROM jobq_internal.lease WHERE queue_id = $1 AND group_id > 0"
+			" AND draining), (SELECT count(*) FROM jobq_internal.blocked_group"
+			" WHERE queue_id = $1), (SELECT count(*) FROM jobq_internal.delayed"
+			" WHERE queue_id = $1 AND visible_at = 'infinity' AND suspended IS NOT TRUE),"
+			" (SELECT count(*) FROM jobq_internal.ready WHERE queue_id = $1 AND lane IN (4, 5)),"
+			" (SELECT count(*) FROM jobq_internal.delayed"
+			" WHERE queue_id = $1 AND suspended) + b.suspended"
+			" FROM (SELECT count(*), count(l.not_before), count(l.suspended)"
+			" FROM jobq_internal.job_group g"
+			" JOIN jobq_internal.group_backlog l ON l.group_id = g.id WHERE g.queue_id = $1)"
 			" b (jobs, waiting, suspended)",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};
 	static SpiStatement due = {
-		.sql =
-			"SELECT visible_at FROM jobq.delayed WHERE queue_id = $1 ORDER BY visible_at LIMIT 1",
+		.sql = "SELECT visible_at FROM jobq_internal.delayed WHERE queue_id = $1"
+			   " ORDER BY visible_at LIMIT 1",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,
 		.argtypes = {INT4OID}};

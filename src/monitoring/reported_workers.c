@@ -1,8 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * reported_workers.c
- *		jobq._reported_workers(): the workers that are known without their leases, for the view
- *		workers. These are the workers that call report_worker(), and the executors.
+ *		jobq_internal.reported_workers(): the workers that are known without their leases, for the
+ *		view workers. These are the workers that call report_worker(), and the executors.
  *
  *-------------------------------------------------------------------------
  */
@@ -74,19 +74,19 @@ put_executors(ReturnSetInfo *rsinfo, TimestampTz now)
 	}
 }
 
-/* _reported_workers(): returns a row for each worker and each queue that the user may read. */
+/* reported_workers(): returns a row for each worker and each queue that the user may read. */
 Datum
 jobq_reported_workers(PG_FUNCTION_ARGS)
 {
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	DbSlot *db = call_check("_reported_workers", CALL_READS);
+	DbSlot *db = call_check("reported_workers", CALL_READS);
 	TimestampTz now = clock_now();
 	int n;
 	WorkerReport *reports = worker_reports_read(db, now, &n);
 
 	InitMaterializedSRF(fcinfo, 0);
 	if (rsinfo->setDesc->natts != REPORTED_COLUMNS)
-		elog(ERROR, "_reported_workers() must return %d columns", REPORTED_COLUMNS);
+		elog(ERROR, "reported_workers() must return %d columns", REPORTED_COLUMNS);
 	for (int i = 0; i < n; i++)
 		for (int q = 0; q < reports[i].nqueues; q++)
 			put_row(rsinfo, &reports[i], reports[i].queues[q].id, reports[i].queues[q].slots);

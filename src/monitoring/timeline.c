@@ -3,7 +3,7 @@
  * timeline.c
  *		jobq._timeline(): the attempts, steps and waits of a job, with their times.
  *
- * The statement is the function _timeline_rows() in src/sql/steps.sql. It reads tables that the
+ * The statement is the function timeline_rows() in src/sql/steps.sql. It reads tables that the
  * user may not read, so this file checks the privilege and runs it as the owner of jobq.
  *
  *-------------------------------------------------------------------------
@@ -25,7 +25,7 @@ PG_FUNCTION_INFO_V1(jobq_timeline);
 Datum
 jobq_timeline(PG_FUNCTION_ARGS)
 {
-	static SpiStatement read = {.sql = "SELECT * FROM jobq._timeline_rows($1)",
+	static SpiStatement read = {.sql = "SELECT * FROM jobq_internal.timeline_rows($1)",
 								.result = SPI_OK_SELECT,
 								.nargs = 1,
 								.argtypes = {INT8OID},

@@ -134,8 +134,8 @@ CREATE FUNCTION jobq_router.inspect(at int) RETURNS TABLE (number int, system te
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1;
 	SELECT (s.last_value OPERATOR(pg_catalog.>>) 37)::pg_catalog.int4 AS number,
-		(SELECT i.id::pg_catalog.text FROM jobq.identity i) AS system
-	FROM jobq.job_block_seq s;
+		(SELECT i.id::pg_catalog.text FROM jobq_internal.identity i) AS system
+	FROM jobq_internal.job_block_seq s;
 $$;
 
 -- Checks each shard, and returns one row per problem.
@@ -276,11 +276,11 @@ BEGIN
 	CREATE VIEW jobq_router.options WITH (security_barrier) AS
 	SELECT j.id, i.id AS source, j.max_attempts AS given_attempts, j.timeout, j.group_lease,
 		CASE WHEN j.replaces THEN 'replace' END AS on_conflict,
-		(SELECT w.until - statement_timestamp() FROM jobq.unique_window w
+		(SELECT w.until - statement_timestamp() FROM jobq_internal.unique_window w
 			WHERE (w.queue_id, w.unique_key, w.job_id) = (j.queue_id, j.unique_key, j.id)
 				AND w.until > statement_timestamp() + '1 ms') AS unique_for
-	FROM jobq.job j LEFT JOIN (SELECT id FROM jobq.identity LIMIT 1) i ON true
-	WHERE jobq._may_read(j.queue_id, j.enqueued_by);
+	FROM jobq_internal.job j LEFT JOIN (SELECT id FROM jobq_internal.identity LIMIT 1) i ON true
+	WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 	GRANT SELECT ON jobq_router.options TO PUBLIC;
 
 	-- Relays all jobs of a queue to their shards from now on.

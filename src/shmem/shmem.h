@@ -147,7 +147,7 @@ typedef struct RateTime
 	double reach; /* until is wrong if it is further ahead than this cost can move it */
 } RateTime;
 
-/* How far starts have used a rate, and what jobq.queue_rate says about that. */
+/* How far starts have used a rate, and what jobq_internal.queue_rate says about that. */
 typedef struct RateUse
 {
 	RateTime at;       /* each start moves it by the cost of the job */
@@ -201,7 +201,7 @@ typedef struct QueueSlot
 	pg_atomic_uint32 watched;
 	pg_atomic_uint32 ending;
 
-	/* Whether live jobs of this queue may have rows in jobq.step: a StepState of jobs/step.c. */
+	/* Whether live jobs of the queue may have rows in the table step (StepState, jobs/step.c). */
 	pg_atomic_uint32 steps;
 
 	/* Counters and times, under mutex. */

@@ -19,9 +19,9 @@ SELECT d.id AS job_id,
 	d.started,
 	d.worker,
 	d.outdated
-FROM jobq.dead_letter d
-	LEFT JOIN jobq.queue q ON q.id = d.queue_id
-WHERE jobq._may_read(d.queue_id);
+FROM jobq_internal.dead_letter d
+	LEFT JOIN jobq_internal.queue q ON q.id = d.queue_id
+WHERE jobq_internal.may_read(d.queue_id);
 COMMENT ON VIEW jobq.dead_letters IS 'Dead letters: the whole job, and why it died.';
 COMMENT ON COLUMN jobq.dead_letters.reason IS
 'max_attempts, expired (it would have expired before its next attempt),

@@ -1,7 +1,7 @@
 -- The views and functions that show what jobs wait for, and how their dependencies have ended.
 
 -- A job that is neither live nor has an outcome was deleted by hand, or with its queue.
-CREATE VIEW jobq.member_full AS
+CREATE VIEW jobq_internal.member_full AS
 SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.queue_id, o.queue_id) AS queue_id,
 	coalesce(j.enqueued_by, o.enqueued_by) AS enqueued_by,
@@ -10,17 +10,17 @@ SELECT m.batch, m.job_id, m.in_after,
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
 			WHEN 'e' THEN 'expired' ELSE 'removed' END END AS state,
 	o.result, o.error, o.ended, m.dropped
-FROM jobq.member m
+FROM jobq_internal.member m
 	LEFT JOIN LATERAL (
-		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq.job j
+		SELECT j.queue_id, j.enqueued_by, j.name FROM jobq_internal.job j
 		WHERE j.id = m.job_id
 		LIMIT 1) j ON true
 	LEFT JOIN LATERAL (
-		SELECT o.* FROM jobq.outcome o WHERE o.job_id = m.job_id AND j.queue_id IS NULL
+		SELECT o.* FROM jobq_internal.outcome o WHERE o.job_id = m.job_id AND j.queue_id IS NULL
 		ORDER BY o.state = 'c' DESC, o.ended DESC
 		LIMIT 1) o ON true;
-COMMENT ON VIEW jobq.member_full IS
-'The rows of jobq.member with the state of each job, for the view dependencies, batch() and
+COMMENT ON VIEW jobq_internal.member_full IS
+'The rows of jobq_internal.member with the state of each job, for the view dependencies, batch() and
 members().';
 
 -- If dependency.ended is in upper case, the job stays pending, because on_job may be redriven. When
@@ -35,7 +35,7 @@ FROM (
 			WHEN d.on_job = d.job_id THEN 'open'
 			WHEN d.ended IS NULL THEN 'waiting'
 			WHEN d.ended IN ('D', 'X', 'E', 'R')
-				AND EXISTS (SELECT FROM jobq.job o WHERE o.id = d.on_job)
+				AND EXISTS (SELECT FROM jobq_internal.job o WHERE o.id = d.on_job)
 				THEN 'waiting'
 			WHEN d.ended IN ('d', 'D') THEN 'dead'
 			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
@@ -44,18 +44,18 @@ FROM (
 		END AS state,
 		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
 		NULL::jsonb AS result
-	FROM jobq.dependency d
-		JOIN jobq.job j ON j.id = d.job_id
+	FROM jobq_internal.dependency d
+		JOIN jobq_internal.job j ON j.id = d.job_id
 	UNION ALL
 	SELECT m.batch, j.queue_id, m.job_id, m.state, false,
-		CASE WHEN jobq._may_read(m.queue_id, m.enqueued_by) THEN m.result END
-	FROM jobq.member_full m
-		JOIN jobq.job j ON j.id = m.batch
+		CASE WHEN jobq_internal.may_read(m.queue_id, m.enqueued_by) THEN m.result END
+	FROM jobq_internal.member_full m
+		JOIN jobq_internal.job j ON j.id = m.batch
 	WHERE m.state <> 'waiting' AND m.queue_id IS NOT NULL AND m.dropped IS NOT TRUE AND NOT EXISTS (
-		SELECT FROM jobq.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
+		SELECT FROM jobq_internal.dependency d WHERE d.job_id = m.batch AND d.on_job = m.job_id)
 ) u
-	LEFT JOIN jobq.queue q ON q.id = u.queue_id
-WHERE jobq._may_read(u.queue_id);
+	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
+WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.dependencies IS
 'For which jobs each live job waits or has waited, one row per pair, with their results. A query by
 job_id or on_job reads a few index pages. Dependencies that run_now() has dropped are left out.';

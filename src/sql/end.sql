@@ -3,9 +3,9 @@
 -- need a GRANT.
 
 -- The launcher learns of this database when the transaction commits.
-CREATE FUNCTION jobq._register_database()
+CREATE FUNCTION jobq_internal.register_database()
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_register_database';
-COMMENT ON FUNCTION jobq._register_database IS
+COMMENT ON FUNCTION jobq_internal.register_database IS
 'Internal: registers this database with the launcher. CREATE EXTENSION calls it.';
 
 -- This revokes what the server grants by default. ALTER DEFAULT PRIVILEGES is meant for the objects
@@ -68,9 +68,12 @@ GRANT SELECT ON jobq.queues, jobq.grants, jobq.jobs, jobq.dependencies,
 	jobq.steps, jobq.signals, jobq.dead_letters, jobq.groups, jobq.biggest_groups,
 	jobq.workers, jobq.handlers, jobq.schedules, jobq.schedule_runs TO PUBLIC;
 -- The views call these with the privileges of the current user.
-GRANT EXECUTE ON ROUTINE jobq._may_read, jobq._may_see, jobq._queue_privileges,
-	jobq._queue_counts, jobq._oldest_ready_age, jobq._joining, jobq._lease_end,
-	jobq._handler_progress, jobq._long_backlogs, jobq._lease_counts, jobq._reported_workers
+GRANT EXECUTE ON ROUTINE jobq_internal.may_read, jobq_internal.may_see,
+	jobq_internal.queue_privileges,
+	jobq_internal.queue_counts, jobq_internal.oldest_ready_age, jobq_internal.joining,
+		jobq_internal.lease_end,
+	jobq_internal.handler_progress, jobq_internal.long_backlogs, jobq_internal.lease_counts,
+		jobq_internal.reported_workers
 	TO PUBLIC;
 -- These are for the tests of applications.
 GRANT EXECUTE ON ROUTINE jobq.test_clock, jobq.test_settle, jobq.wait_idle, jobq._next_start
@@ -100,4 +103,4 @@ BEGIN
 END
 $do$;
 
-SELECT jobq._register_database();
+SELECT jobq_internal.register_database();

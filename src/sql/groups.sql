@@ -45,14 +45,14 @@ Errors: 55000 if the group is not blocked, or, with retry, if the dead letter no
 another job has its unique key, 42704 if the queue does not exist, 22023 if group_key or head is not
 valid, 22004 if queue or group_key is NULL.';
 
-CREATE VIEW jobq._parallel_leases AS
+CREATE VIEW jobq_internal.parallel_leases AS
 SELECT l.group_id, count(*)::int AS leases,
-	sum((SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)))::bigint AS jobs
-FROM jobq.lease l
-	JOIN jobq.queue q ON q.id = l.queue_id
+	sum((SELECT count(*) FROM jobq_internal.job j WHERE j.id = ANY (l.job_ids)))::bigint AS jobs
+FROM jobq_internal.lease l
+	JOIN jobq_internal.queue q ON q.id = l.queue_id
 WHERE l.group_id IS NOT NULL AND q.group_concurrency IS NOT NULL
 GROUP BY l.group_id;
-COMMENT ON VIEW jobq._parallel_leases IS
+COMMENT ON VIEW jobq_internal.parallel_leases IS
 'Internal: the leases of each parallel group, and their unfinished jobs.';
 
 -- The table that contains the ticket of a group determines its state. A query by key uses indexes,
@@ -80,34 +80,36 @@ FROM (
 			WHEN d.group_id IS NOT NULL THEN 'WAIT'
 			ELSE 'READY'
 		END AS state,
-		(SELECT count(*) FROM jobq.group_backlog n WHERE n.group_id = g.id)
+		(SELECT count(*) FROM jobq_internal.group_backlog n WHERE n.group_id = g.id)
 			+ CASE WHEN l.token IS NULL THEN coalesce(p.jobs, 0)
-				ELSE (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids)) END AS jobs,
+				ELSE (SELECT count(*) FROM jobq_internal.job j
+					WHERE j.id = ANY (l.job_ids)) END AS jobs,
 		l.worker,
 		l.token,
-		jobq._lease_end(l.token, l.lease_until) AS lease_until,
+		jobq_internal.lease_end(l.token, l.lease_until) AS lease_until,
 		nullif(d.visible_at, '9999-01-01Z') AS wake_at,
 		nullif(concat_ws('; ',
 			CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
-				coalesce((SELECT x.reason FROM jobq.dead_letter x WHERE x.id = h.dead_job),
+				coalesce((SELECT x.reason FROM jobq_internal.dead_letter x WHERE x.id = h.dead_job),
 					'no dead letter any more')) END,
 			CASE WHEN s.paused OR h.reason = 'paused' THEN 'paused' END), '') AS blocked_reason,
 		coalesce(h.dead_job,
-			CASE WHEN l.token IS NOT NULL THEN (SELECT j.id FROM jobq.job j
+			CASE WHEN l.token IS NOT NULL THEN (SELECT j.id FROM jobq_internal.job j
 				WHERE j.id = ANY (l.job_ids) ORDER BY array_position(l.job_ids, j.id) LIMIT 1) END,
-			(SELECT n.job_id FROM jobq.group_backlog n WHERE n.group_id = g.id
+			(SELECT n.job_id FROM jobq_internal.group_backlog n WHERE n.group_id = g.id
 				ORDER BY n.group_seq, n.version DESC LIMIT 1)) AS head_job_id,
 		coalesce(h.since, l.started,
 			CASE WHEN d.group_id IS NOT NULL THEN (SELECT coalesce(n.since, j.created)
-				FROM jobq.group_backlog n
-					JOIN jobq.job j ON j.id = n.job_id
+				FROM jobq_internal.group_backlog n
+					JOIN jobq_internal.job j ON j.id = n.job_id
 				WHERE n.group_id = g.id
 				ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS head_since,
 		r.priority::int AS priority,
 		r.seq AS turn,
 		coalesce(s.weight, 1) AS weight,
 		coalesce(s.lease,
-			(SELECT j.group_lease FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id
+			(SELECT j.group_lease FROM jobq_internal.group_backlog n JOIN jobq_internal.job j
+				ON j.id = n.job_id
 				WHERE n.group_id = g.id ORDER BY n.group_seq, n.version DESC LIMIT 1),
 			q.group_lease, q.lease) AS lease,
 		coalesce(s.rate_limit, q.group_rate_limit) AS rate_limit,
@@ -115,23 +117,24 @@ FROM (
 		CASE WHEN q.group_concurrency IS NOT NULL
 			THEN coalesce(s.concurrency, q.group_concurrency) END AS concurrency,
 		coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END) AS running
-	FROM jobq.queue q
-		JOIN jobq.job_group g ON g.queue_id = q.id
+	FROM jobq_internal.queue q
+		JOIN jobq_internal.job_group g ON g.queue_id = q.id
 		LEFT JOIN LATERAL (SELECT r.priority, r.seq
-			FROM jobq.ready r
+			FROM jobq_internal.ready r
 			WHERE r.job_id = g.id AND r.lane > 1
 			OFFSET 0) r ON true
-		LEFT JOIN jobq.lease l ON l.group_id = g.id AND q.group_concurrency IS NULL
-		LEFT JOIN jobq._parallel_leases p ON p.group_id = g.id
+		LEFT JOIN jobq_internal.lease l ON l.group_id = g.id AND q.group_concurrency IS NULL
+		LEFT JOIN jobq_internal.parallel_leases p ON p.group_id = g.id
 		LEFT JOIN LATERAL (SELECT h.group_id, h.reason, h.dead_job, h.since
-			FROM jobq.blocked_group h
+			FROM jobq_internal.blocked_group h
 			WHERE h.group_id = g.id
 			OFFSET 0) h ON true
 		LEFT JOIN LATERAL (SELECT d.group_id, d.visible_at
-			FROM jobq.delayed d
+			FROM jobq_internal.delayed d
 			WHERE d.job_id = g.id AND d.group_id = g.id
 			OFFSET 0) d ON true
-		LEFT JOIN jobq.group_setting s ON s.queue_id = g.queue_id AND s.group_key = g.group_key
+		LEFT JOIN jobq_internal.group_setting s ON s.queue_id = g.queue_id
+			AND s.group_key = g.group_key
 	UNION ALL
 	SELECT q.id, q.name, s.group_key, 'IDLE', 0::bigint, NULL, NULL::bigint, NULL::timestamptz,
 		NULL::timestamptz, CASE WHEN s.paused THEN 'paused' END, NULL::bigint, NULL::timestamptz,
@@ -141,12 +144,12 @@ FROM (
 		CASE WHEN q.group_concurrency IS NOT NULL
 			THEN coalesce(s.concurrency, q.group_concurrency) END,
 		0
-	FROM jobq.queue q
-		JOIN jobq.group_setting s ON s.queue_id = q.id
-	WHERE NOT EXISTS (SELECT FROM jobq.job_group g
+	FROM jobq_internal.queue q
+		JOIN jobq_internal.group_setting s ON s.queue_id = q.id
+	WHERE NOT EXISTS (SELECT FROM jobq_internal.job_group g
 		WHERE g.queue_id = s.queue_id AND g.group_key = s.group_key)
 ) u
-WHERE jobq._may_read(u.queue_id);
+WHERE jobq_internal.may_read(u.queue_id);
 COMMENT ON VIEW jobq.groups IS
 'Groups that have waiting or active jobs, are blocked, or have settings. A query by queue and
 group_key reads a few index pages and the leases.';
@@ -187,21 +190,21 @@ resume_group(), or both. A group that was paused while a worker has it is LEASED
 
 -- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
 -- jobs.
-CREATE FUNCTION jobq._long_backlogs()
+CREATE FUNCTION jobq_internal.long_backlogs()
 	RETURNS TABLE (queue_id int, group_id bigint, pages bigint)
 	LANGUAGE C STABLE ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_long_backlogs';
-COMMENT ON FUNCTION jobq._long_backlogs IS
+COMMENT ON FUNCTION jobq_internal.long_backlogs IS
 'Internal: returns the groups that begin a page of the index of group_backlog, and how many pages
 they begin, for the view biggest_groups. All groups with a long backlog are among them.
 Errors: 55000 if the extension has changed.';
 
--- The longest backlogs, without counting all of them. _long_backlogs() finds each group that fills
+-- The longest backlogs, without counting all of them. long_backlogs() finds each group that fills
 -- two pages of the index, which are less than 500 jobs. Among shorter backlogs, the view compares
 -- only some. The subqueries with OFFSET 0 make the planner use the indexes. The view groups is read
 -- once for all keys, because it reads all leases each time.
 CREATE VIEW jobq.biggest_groups WITH (security_barrier) AS
 SELECT q.name AS queue, d.*
-FROM jobq.queue q
+FROM jobq_internal.queue q
 	CROSS JOIN LATERAL (
 		SELECT array_agg(c.group_key) AS keys
 		FROM (
@@ -209,20 +212,21 @@ FROM jobq.queue q
 			FROM (
 				SELECT g.id, g.group_key
 				FROM (SELECT b.group_id
-						FROM jobq._long_backlogs() b
+						FROM jobq_internal.long_backlogs() b
 						WHERE b.queue_id = q.id
 						ORDER BY b.pages DESC
 						LIMIT 500) b
-					CROSS JOIN LATERAL (SELECT * FROM jobq.job_group g
+					CROSS JOIN LATERAL (SELECT * FROM jobq_internal.job_group g
 						WHERE g.id = b.group_id OFFSET 0) g
 				UNION
 				(SELECT g.id, g.group_key
-					FROM jobq.job_group g
+					FROM jobq_internal.job_group g
 					WHERE g.queue_id = q.id
 					ORDER BY g.group_key
 					LIMIT 500)
 			) c
-			ORDER BY (SELECT count(*) FROM jobq.group_backlog n WHERE n.group_id = c.id) DESC
+			ORDER BY (SELECT count(*) FROM jobq_internal.group_backlog n
+				WHERE n.group_id = c.id) DESC
 			LIMIT 100
 		) c
 	) k
@@ -234,7 +238,7 @@ FROM jobq.queue q
 		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)
 		OFFSET 0
 	) d
-WHERE jobq._may_read(q.id);
+WHERE jobq_internal.may_read(q.id);
 COMMENT ON VIEW jobq.biggest_groups IS
 'Up to 100 groups of each queue with the longest backlogs, with the columns of the view groups. Add
 a condition on queue. Takes milliseconds, however many groups there are. Contains all groups with
@@ -244,7 +248,7 @@ more than 500 jobs. If the longest backlogs are shorter, it may miss some of the
 -- are those of the view groups, but a backlog counts as 1,000 jobs at most. The leases have no
 -- index on the group. They are read once, and only if the queue is parallel or one of the groups
 -- has no ticket.
-CREATE FUNCTION jobq._group_rows(queue_id int, keys text[])
+CREATE FUNCTION jobq_internal.group_rows(queue_id int, keys text[])
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
@@ -255,30 +259,31 @@ WITH k AS MATERIALIZED (
 	SELECT k.n, k.group_key, g.id, r.priority, r.seq, h.reason, h.dead_job, h.since, d.visible_at
 	FROM unnest($2) WITH ORDINALITY k (group_key, n)
 		LEFT JOIN LATERAL (SELECT g.id
-			FROM jobq.job_group g
+			FROM jobq_internal.job_group g
 			WHERE g.queue_id = $1 AND g.group_key = k.group_key COLLATE "C"
 			ORDER BY g.id DESC
 			LIMIT 1) g ON true
 		LEFT JOIN LATERAL (SELECT r.priority, r.seq
-			FROM jobq.ready r
+			FROM jobq_internal.ready r
 			WHERE r.job_id = g.id AND r.lane > 1
 			OFFSET 0) r ON true
 		LEFT JOIN LATERAL (SELECT h.reason, h.dead_job, h.since
-			FROM jobq.blocked_group h
+			FROM jobq_internal.blocked_group h
 			WHERE h.group_id = g.id
 			OFFSET 0) h ON true
 		LEFT JOIN LATERAL (SELECT d.visible_at
-			FROM jobq.delayed d
+			FROM jobq_internal.delayed d
 			WHERE d.job_id = g.id AND d.group_id = g.id
 			OFFSET 0) d ON true
 ), l AS MATERIALIZED (
-	SELECT l.* FROM jobq.lease l
+	SELECT l.* FROM jobq_internal.lease l
 	WHERE l.group_id IN (SELECT k.id FROM k)
 		AND EXISTS (SELECT FROM k WHERE num_nonnulls(k.seq, k.reason, k.visible_at) = 0)
 ), p AS MATERIALIZED (
-	SELECT p.* FROM jobq._parallel_leases p
+	SELECT p.* FROM jobq_internal.parallel_leases p
 	WHERE p.group_id IN (SELECT k.id FROM k)
-		AND EXISTS (SELECT FROM jobq.queue q WHERE q.id = $1 AND q.group_concurrency IS NOT NULL)
+		AND EXISTS (SELECT FROM jobq_internal.queue q
+			WHERE q.id = $1 AND q.group_concurrency IS NOT NULL)
 )
 SELECT k.group_key,
 	CASE
@@ -291,15 +296,16 @@ SELECT k.group_key,
 		WHEN k.visible_at IS NOT NULL THEN 'WAIT'
 		ELSE 'READY'
 	END,
-	(SELECT count(*) FROM (SELECT FROM jobq.group_backlog n WHERE n.group_id = k.id LIMIT 1000) n)
-		+ coalesce(p.jobs, (SELECT count(*) FROM jobq.job j WHERE j.id = ANY (l.job_ids))),
+	(SELECT count(*) FROM (SELECT FROM jobq_internal.group_backlog n WHERE n.group_id = k.id
+		LIMIT 1000) n)
+		+ coalesce(p.jobs, (SELECT count(*) FROM jobq_internal.job j WHERE j.id = ANY (l.job_ids))),
 	l.worker,
 	l.token,
-	jobq._lease_end(l.token, l.lease_until),
+	jobq_internal.lease_end(l.token, l.lease_until),
 	nullif(k.visible_at, '9999-01-01Z'),
 	nullif(concat_ws('; ',
 		CASE WHEN k.reason = 'blocked' THEN format('dead job %s: %s', k.dead_job,
-			coalesce((SELECT x.reason FROM jobq.dead_letter x WHERE x.id = k.dead_job),
+			coalesce((SELECT x.reason FROM jobq_internal.dead_letter x WHERE x.id = k.dead_job),
 				'no dead letter any more')) END,
 		CASE WHEN s.paused OR k.reason = 'paused' THEN 'paused' END), ''),
 	coalesce(k.dead_job, a.id, f.job_id),
@@ -314,33 +320,33 @@ SELECT k.group_key,
 		THEN coalesce(s.rate_interval, q.group_rate_interval) END,
 	CASE WHEN q.group_concurrency IS NOT NULL THEN coalesce(s.concurrency, q.group_concurrency) END,
 	coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END)
-FROM jobq.queue q
+FROM jobq_internal.queue q
 	CROSS JOIN k
 	LEFT JOIN l ON l.group_id = k.id AND q.group_concurrency IS NULL
 	LEFT JOIN p ON p.group_id = k.id
 	LEFT JOIN LATERAL (SELECT s.*
-		FROM jobq.group_setting s
+		FROM jobq_internal.group_setting s
 		WHERE s.queue_id = $1 AND s.group_key = k.group_key COLLATE "C"
 		OFFSET 0) s ON true
 	-- the first job of the lease that has not ended, and the first one in the backlog
 	LEFT JOIN LATERAL (SELECT j.id
-		FROM jobq.job j
+		FROM jobq_internal.job j
 		WHERE j.id = ANY (l.job_ids)
 		ORDER BY array_position(l.job_ids, j.id)
 		LIMIT 1) a ON true
 	LEFT JOIN LATERAL (SELECT n.job_id, n.since
-		FROM jobq.group_backlog n
+		FROM jobq_internal.group_backlog n
 		WHERE n.group_id = k.id
 		ORDER BY n.group_seq, n.version DESC
 		LIMIT 1) f ON true
 	LEFT JOIN LATERAL (SELECT j.created, j.group_lease
-		FROM jobq.job j
+		FROM jobq_internal.job j
 		WHERE j.id = f.job_id
 		OFFSET 0) j ON true
 WHERE q.id = $1
 ORDER BY k.n;
 END;
-COMMENT ON FUNCTION jobq._group_rows IS
+COMMENT ON FUNCTION jobq_internal.group_rows IS
 'Internal: reads groups by their keys, for _list_groups().';
 
 CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, after text DEFAULT NULL,

@@ -73,8 +73,8 @@ CREATE VIEW jobq.handlers WITH (security_barrier) AS
 					AND replace((pg_identify_object(p.tableoid, p.oid, 0)).identity, '"', '')
 						= replace(h.handler, '"', ''))
 			AND EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = h.role::text) AS usable
-	FROM jobq.handler h JOIN jobq.queue q ON q.id = h.queue_id
-	WHERE jobq._may_read(q.id);
+	FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
+	WHERE jobq_internal.may_read(q.id);
 COMMENT ON VIEW jobq.handlers IS
 'Functions that run jobs, by queue and name of the jobs (* stands for all others). They run as role,
 with search_path. usable: the function and the role exist, and the handler need not be confirmed
@@ -82,14 +82,14 @@ after a restore or a change of owner.';
 
 -- to_regprocedure() would fail for a restored signature that is malformed. The pattern takes the
 -- name of the function, with or without quotes, so that the search can use an index.
-CREATE VIEW jobq._used_function AS
+CREATE VIEW jobq_internal.used_function AS
 SELECT u.signature, u.role, r.oid AS role_oid, u.confirmed, p.oid AS function,
 	NOT pg_has_role(p.proowner, r.oid, 'USAGE') AS wrong_owner,
 	p.prosecdef AND p.proowner <> r.oid AS changes_role
 FROM (
-		SELECT handler, role::text, confirmed FROM jobq.handler
+		SELECT handler, role::text, confirmed FROM jobq_internal.handler
 		UNION
-		SELECT backoff_function, owner::text, confirmed FROM jobq.queue
+		SELECT backoff_function, owner::text, confirmed FROM jobq_internal.queue
 		WHERE backoff_function IS NOT NULL) u (signature, role, confirmed)
 	CROSS JOIN LATERAL (
 		SELECT * FROM pg_proc p
@@ -99,26 +99,26 @@ FROM (
 			AND (pg_identify_object(p.tableoid, p.oid, 0)).identity = u.signature
 		OFFSET 0) p
 	LEFT JOIN pg_roles r ON r.rolname::text = u.role;
-COMMENT ON VIEW jobq._used_function IS
+COMMENT ON VIEW jobq_internal.used_function IS
 'Internal: the functions that handlers and queues name, with the roles that run them. wrong_owner:
 the owner of the function lacks the privileges of the role. changes_role: the function runs as its
 owner, who is another role.';
 
-CREATE VIEW jobq._unconfirmed_code AS
+CREATE VIEW jobq_internal.unconfirmed_code AS
 SELECT q.id AS queue_id, q.name AS queue, h.handler AS function, 'unconfirmed_handler' AS kind,
 	format('The handlers of queue "%s" do not run, because %s is not confirmed for role "%s". '
 		'Read the function, then call set_handler() as the role that is to run it. Repeat the '
 		'name, concurrency, timeout and search_path that the view handlers shows.',
 		q.name, h.handler, h.role) AS message
-FROM jobq.handler h JOIN jobq.queue q ON q.id = h.queue_id
+FROM jobq_internal.handler h JOIN jobq_internal.queue q ON q.id = h.queue_id
 WHERE NOT h.confirmed
 UNION
 SELECT q.id, q.name, q.backoff_function, 'unconfirmed_backoff',
 	format('Queue "%s" uses the default backoff, because %s is not confirmed for its owner "%s". '
 		'Read the function, then set it again with alter_queue().',
 		q.name, q.backoff_function, q.owner)
-FROM jobq.queue q
+FROM jobq_internal.queue q
 WHERE q.backoff_function IS NOT NULL AND NOT q.confirmed;
-COMMENT ON VIEW jobq._unconfirmed_code IS
+COMMENT ON VIEW jobq_internal.unconfirmed_code IS
 'Internal: the handlers and backoff functions that do not run until they are confirmed, for
 problems() and adopt().';

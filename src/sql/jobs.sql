@@ -65,31 +65,31 @@ Errors: 22023 if there are too many ids.';
 
 -- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
 -- returns its id, in the transaction that has enqueued it.
-CREATE FUNCTION jobq._joining()
+CREATE FUNCTION jobq_internal.joining()
 	RETURNS SETOF bigint LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_joining';
-COMMENT ON FUNCTION jobq._joining IS
+COMMENT ON FUNCTION jobq_internal.joining IS
 'Internal: returns the ids of jobs that this transaction has added to a group. They join the backlog
 of the group at COMMIT. For the view jobs.';
 
 -- If another transaction has locked the row of a lease, extend() notes the new end in shared
 -- memory.
-CREATE FUNCTION jobq._lease_end(token bigint, lease_until timestamptz)
+CREATE FUNCTION jobq_internal.lease_end(token bigint, lease_until timestamptz)
 	RETURNS timestamptz LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_lease_end';
-COMMENT ON FUNCTION jobq._lease_end IS
+COMMENT ON FUNCTION jobq_internal.lease_end IS
 'Internal: returns the end of a lease, given the lease_until of its row. The end is later if the
 lease was extended while another transaction had locked the row. For the views.';
 
 -- Returns the progress that a handler has stored in its own transaction, which is still open.
-CREATE FUNCTION jobq._handler_progress(job_id bigint, token bigint)
+CREATE FUNCTION jobq_internal.handler_progress(job_id bigint, token bigint)
 	RETURNS jsonb LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_handler_progress';
-COMMENT ON FUNCTION jobq._handler_progress IS
+COMMENT ON FUNCTION jobq_internal.handler_progress IS
 'Internal: returns the progress that a running handler has stored for its job, before its
 transaction commits. For the view jobs.';
 
 -- All jobs with all their data, for the view jobs. The function job() returns the same for one job
 -- (src/monitoring/job_info.c). A query by job_id uses an index in each part, except for the leases,
 -- which are few. A query that does not use the column failures does not read the failures.
-CREATE VIEW jobq.job_full AS
+CREATE VIEW jobq_internal.job_full AS
 SELECT u.job_id, q.name AS queue, u.state, u.name, u.priority, u.group_key, u.attempt,
 	-- as in src/jobs/attempts.h; the history has the result already
 	greatest(coalesce(u.max_attempts, q.max_attempts) + coalesce(u.free_attempts, 0),
@@ -109,59 +109,64 @@ FROM (
 		'[]'::jsonb AS failures, NULL::timestamptz AS deadline, NULL::text AS reason,
 		false AS outdated, j.unique_key, j.expires, j.enqueued_by,
 		NULL::bigint AS group_seq, j.crashes, j.cost
-	FROM jobq.job j
-		JOIN jobq.ready r ON r.queue_id = j.queue_id AND r.lane = 1 AND r.priority = j.priority
+	FROM jobq_internal.job j
+		JOIN jobq_internal.ready r ON r.queue_id = j.queue_id AND r.lane = 1
+			AND r.priority = j.priority
 			AND r.seq = j.id
 	UNION ALL
 	-- returned jobs and suspects
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key, r.attempt,
 		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
-		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq.failure f WHERE f.job_id = j.id),
+			FROM jobq_internal.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
-	FROM jobq.job j
-		JOIN jobq.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
+	FROM jobq_internal.job j
+		JOIN jobq_internal.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
 	UNION ALL
 	-- in the backlog of a group, whatever the group waits for
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, n.attempt,
 		j.max_attempts, j.free_attempts, nullif(n.not_before, '9999-01-01Z'),
 		NULL, NULL, NULL,
-		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq.failure f WHERE f.job_id = j.id),
+			FROM jobq_internal.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost
-	FROM jobq.job j
-		JOIN jobq.group_backlog n ON n.job_id = j.id
+	FROM jobq_internal.job j
+		JOIN jobq_internal.group_backlog n ON n.job_id = j.id
 		JOIN (VALUES ('ready'::text), ('delayed'), ('suspended')) s (state)
 			ON s.state = CASE WHEN n.not_before IS NULL THEN 'ready'
 				WHEN n.suspended THEN 'suspended' ELSE 'delayed' END
 	UNION ALL
 	-- about to join a backlog at commit; each counted attempt has left a failure
 	SELECT j.id, j.queue_id, 'ready', j.name, j.priority::int, j.group_key,
-		greatest((SELECT max(f.attempt) FROM jobq.failure f WHERE f.job_id = j.id), 0),
+		greatest((SELECT max(f.attempt) FROM jobq_internal.failure f WHERE f.job_id = j.id), 0),
 		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
-		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq.failure f WHERE f.job_id = j.id),
+			FROM jobq_internal.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
-	FROM jobq._joining() g (job_id)
-		JOIN jobq.job j ON j.id = g.job_id
+	FROM jobq_internal.joining() g (job_id)
+		JOIN jobq_internal.job j ON j.id = g.job_id
 	UNION ALL
 	SELECT j.id, j.queue_id, s.state, j.name, j.priority::int, j.group_key, d.attempt,
 		j.max_attempts, j.free_attempts,
 		CASE WHEN d.visible_at < '9999-01-01Z' THEN d.visible_at END, NULL, NULL,
 		NULL,
-		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq.failure f WHERE f.job_id = j.id),
+			FROM jobq_internal.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
-	FROM jobq.job j
-		JOIN jobq.delayed d ON d.job_id = j.id
+	FROM jobq_internal.job j
+		JOIN jobq_internal.delayed d ON d.job_id = j.id
 		JOIN (VALUES (false, 'delayed'::text), (true, 'suspended')) s (suspended, state)
 			ON s.suspended = coalesce(d.suspended, false)
 	WHERE d.visible_at < 'infinity' OR d.suspended
@@ -169,35 +174,37 @@ FROM (
 	-- separate from the delayed jobs, so that a query for one state does not read the other
 	SELECT j.id, j.queue_id, 'pending', j.name, j.priority::int, j.group_key, d.attempt,
 		j.max_attempts, j.free_attempts, j.run_at, NULL, NULL, NULL,
-		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
 		j.created, NULL, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq.failure f WHERE f.job_id = j.id),
+			FROM jobq_internal.failure f WHERE f.job_id = j.id),
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
-	FROM jobq.job j
-		JOIN jobq.delayed d ON d.job_id = j.id
+	FROM jobq_internal.job j
+		JOIN jobq_internal.delayed d ON d.job_id = j.id
 	WHERE d.visible_at = 'infinity' AND d.suspended IS NOT TRUE
 	UNION ALL
 	-- a lease also lists the jobs that have ended, or have left it
 	SELECT j.id, j.queue_id, 'active', j.name, j.priority::int, j.group_key,
 		l.attempts[array_position(l.job_ids, j.id)], j.max_attempts, j.free_attempts,
-		NULL, jobq._lease_end(l.token, l.lease_until), l.worker,
+		NULL, jobq_internal.lease_end(l.token, l.lease_until), l.worker,
 		coalesce(
-			CASE WHEN l.session < 0 THEN jobq._handler_progress(j.id, l.token) END,
-			(SELECT p.value FROM jobq.step p
+			CASE WHEN l.session < 0 THEN jobq_internal.handler_progress(j.id, l.token) END,
+			(SELECT p.value FROM jobq_internal.step p
 				WHERE p.job_id = j.id AND p.kind = 'p' AND p.name = '' AND p.token = l.token)),
-		(SELECT f.error FROM jobq.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC LIMIT 1),
+		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
+			LIMIT 1),
 		j.created, l.started, NULL, j.payload, j.headers, NULL,
 		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq.failure f WHERE f.job_id = j.id),
+			FROM jobq_internal.failure f WHERE f.job_id = j.id),
 		nullif(l.deadline, 'infinity'), NULL,
 		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1
 			OR j.outdated IS TRUE OR j.cancel_requested IS TRUE,
 		j.unique_key, j.expires, j.enqueued_by,
 		l.group_seqs[array_position(l.job_ids, j.id)], j.crashes, j.cost
-	FROM jobq.lease l
+	FROM jobq_internal.lease l
 		-- In this form, the planner cannot use the token to search the leases once for each job.
-		JOIN jobq.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
+		JOIN jobq_internal.job j ON j.id = ANY (l.job_ids) AND (j.left_token >= l.token) IS NOT TRUE
 	UNION ALL
 	-- a join, so that a query for another state does not read the history
 	SELECT h.id, h.queue_id, s.state, h.name, h.priority::int, h.group_key, h.attempt,
@@ -205,7 +212,7 @@ FROM (
 		h.failures -> -1 ->> 'error', h.created, h.started, h.finished, h.payload, h.headers,
 		h.result, h.failures, NULL, NULL, false, h.unique_key, NULL,
 		h.enqueued_by, NULL, h.crashes, h.cost
-	FROM jobq.history h
+	FROM jobq_internal.history h
 		JOIN (VALUES ('c'::"char", 'completed'::text), ('x', 'cancelled'), ('e', 'expired'))
 			s (code, state) ON s.code = h.state
 	UNION ALL
@@ -214,10 +221,10 @@ FROM (
 		d.last_error, d.created, d.started, d.died, d.payload, d.headers,
 		NULL, d.failures, NULL, d.reason, d.outdated, d.unique_key, NULL,
 		d.enqueued_by, NULL, d.crashes, d.cost
-	FROM jobq.dead_letter d
+	FROM jobq_internal.dead_letter d
 ) u
-	LEFT JOIN jobq.queue q ON q.id = u.queue_id;
-COMMENT ON VIEW jobq.job_full IS
+	LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id;
+COMMENT ON VIEW jobq_internal.job_full IS
 'Every job with all its data, for the other views. The function job() returns the same for one
 job.';
 
@@ -226,8 +233,8 @@ SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j
 	j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created, j.started, j.finished,
 	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq, j.crashes, j.cost,
 	j.outdated
-FROM jobq.job_full j
-WHERE jobq._may_read(j.queue_id, j.enqueued_by);
+FROM jobq_internal.job_full j
+WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.jobs IS
 'Every job: waiting, active, finished or dead. A role that may only enqueue sees the jobs that it
 has enqueued. A query by job_id reads a few index pages. To count jobs, use queues.';

@@ -6,12 +6,12 @@
 -- arrives is trusted. The subscription has no table but outbox, it can only insert there, and each
 -- job is enqueued by the role that receive_outbox() has named.
 
-CREATE TABLE jobq.outbox_sender (
+CREATE TABLE jobq_internal.outbox_sender (
 	name text PRIMARY KEY,
-	role jobq.role NOT NULL
+	role jobq_internal.role NOT NULL
 );
-SELECT pg_catalog.pg_extension_config_dump('jobq.outbox_sender', '');
-COMMENT ON TABLE jobq.outbox_sender IS
+SELECT pg_catalog.pg_extension_config_dump('jobq_internal.outbox_sender', '');
+COMMENT ON TABLE jobq_internal.outbox_sender IS
 'One row per subscription that receive_outbox() has made, with the role that enqueues its jobs.';
 
 CREATE TABLE jobq.outbox (
@@ -46,7 +46,7 @@ subscription by which the job has come. A job that has reserved its key by uniqu
 two options.';
 
 -- Raises 23000 if a job would overtake a refused one with the same group or unique key.
-CREATE FUNCTION jobq._check_received_order(o jobq.outbox, sender_role text) RETURNS void
+CREATE FUNCTION jobq_internal.check_received_order(o jobq.outbox, sender_role text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -61,7 +61,8 @@ DECLARE
 			WHERE hashtext(options ->> 'unique_key') = hashtext(o.options ->> 'unique_key')
 				AND options -> 'unique_key' = o.options -> 'unique_key' AND error IS NOT NULL) e
 		WHERE e.source = o.source AND e.queue = o.queue AND (e.received, e.id) < (o.received, o.id)
-			AND e.sender IN (SELECT s.name FROM jobq.outbox_sender s WHERE s.role = sender_role)
+			AND e.sender IN (SELECT s.name FROM jobq_internal.outbox_sender s
+				WHERE s.role = sender_role)
 		LIMIT 1);
 BEGIN
 	IF earlier IS NOT NULL THEN
@@ -70,7 +71,7 @@ BEGIN
 	END IF;
 END
 $$;
-COMMENT ON FUNCTION jobq._check_received_order IS
+COMMENT ON FUNCTION jobq_internal.check_received_order IS
 'Internal: refuses a job that would overtake a refused one with the same group or unique key.';
 
 -- Enqueues a job as the application has asked for it, and returns its row as it is to be stored.
@@ -80,12 +81,12 @@ COMMENT ON FUNCTION jobq._check_received_order IS
 --
 -- A sender can claim any source. So here and below, it finds only the rows of senders with its own
 -- role.
-CREATE FUNCTION jobq._enqueue_received(o jobq.outbox) RETURNS jobq.outbox
+CREATE FUNCTION jobq_internal.enqueue_received(o jobq.outbox) RETURNS jobq.outbox
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
 	own_role text := current_setting('role');
-	sender_role text := (SELECT s.role FROM jobq.outbox_sender s WHERE s.name = o.sender);
+	sender_role text := (SELECT s.role FROM jobq_internal.outbox_sender s WHERE s.name = o.sender);
 	on_conflict text := coalesce(nullif(o.options ->> 'on_conflict', 'error'), 'keep');
 	has_window boolean := o.options ?& '{unique_key,unique_for}' AND on_conflict = 'keep';
 	unique_for interval;
@@ -96,7 +97,7 @@ BEGIN
 		RAISE EXCEPTION 'outbox "%" has no role', o.sender USING ERRCODE = 'undefined_object';
 	END IF;
 	IF o.options ?| '{group_key,unique_key}' THEN
-		PERFORM jobq._check_received_order(o, sender_role);
+		PERFORM jobq_internal.check_received_order(o, sender_role);
 	END IF;
 	unique_for := o.options ->> 'unique_for';
 	IF has_window THEN
@@ -106,7 +107,8 @@ BEGIN
 			WHERE hashtext(w.options ->> 'unique_key') = hashtext(o.options ->> 'unique_key')
 				AND w.error IS NULL AND w.options IS NOT NULL
 				AND w.options -> 'unique_key' = o.options -> 'unique_key' AND w.queue = o.queue
-				AND w.sender IN (SELECT s.name FROM jobq.outbox_sender s WHERE s.role = sender_role)
+				AND w.sender IN (SELECT s.name FROM jobq_internal.outbox_sender s
+					WHERE s.role = sender_role)
 			ORDER BY w.created DESC LIMIT 1) w
 		WHERE w.created + (w.options ->> 'unique_for')::interval > o.created;
 		IF FOUND THEN
@@ -120,7 +122,8 @@ BEGIN
 	END IF;
 	IF o.options ? 'after' THEN
 		SELECT array_agg(coalesce((
-			SELECT b.job_id FROM jobq.outbox b JOIN jobq.outbox_sender s ON s.name = b.sender
+			SELECT b.job_id FROM jobq.outbox b JOIN jobq_internal.outbox_sender s
+				ON s.name = b.sender
 			WHERE b.source = o.source AND b.id = a::bigint AND s.role = sender_role
 			ORDER BY b.created DESC LIMIT 1), 0))
 		INTO after
@@ -150,7 +153,7 @@ BEGIN
 	o.options := (
 		SELECT jsonb_build_object('unique_key', j.unique_key,
 			'unique_for', o.options -> 'unique_for')
-		FROM jobq.job j WHERE has_window AND j.id = o.job_id AND j.created >= began);
+		FROM jobq_internal.job j WHERE has_window AND j.id = o.job_id AND j.created >= began);
 	SELECT NULL, NULL, NULL INTO o.payload, o.headers, o.error;
 	RETURN o;
 EXCEPTION WHEN OTHERS THEN
@@ -165,12 +168,12 @@ EXCEPTION WHEN OTHERS THEN
 	RETURN o;
 END
 $$;
-COMMENT ON FUNCTION jobq._enqueue_received IS
+COMMENT ON FUNCTION jobq_internal.enqueue_received IS
 'Internal: enqueues a job that has come from another database, and returns its changed row.';
 
 -- Runs in the transaction in which the server notes how much it has received. So each job is
 -- enqueued once. publish_outbox() sends rows again, and those known are left out.
-CREATE FUNCTION jobq._receive_job() RETURNS trigger
+CREATE FUNCTION jobq_internal.receive_job() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -189,7 +192,7 @@ BEGIN
 			USING ERRCODE = 'insufficient_privilege',
 			HINT = 'Set publish = ''insert'' for its publication.';
 	END IF;
-	SELECT s.role INTO sender_role FROM jobq.outbox_sender s WHERE s.name = subscription;
+	SELECT s.role INTO sender_role FROM jobq_internal.outbox_sender s WHERE s.name = subscription;
 	IF NOT FOUND THEN
 		RAISE EXCEPTION 'outbox "%" has no role', subscription
 			USING ERRCODE = 'undefined_object', HINT = 'Call jobq.receive_outbox() for it.';
@@ -200,7 +203,7 @@ BEGIN
 			USING ERRCODE = 'object_not_in_prerequisite_state';
 	END IF;
 	IF EXISTS (
-		SELECT FROM jobq.outbox o JOIN jobq.outbox_sender s ON s.name = o.sender
+		SELECT FROM jobq.outbox o JOIN jobq_internal.outbox_sender s ON s.name = o.sender
 		WHERE o.source = NEW.source AND o.id = NEW.id AND o.created = NEW.created
 			AND s.role = sender_role)
 	THEN
@@ -215,22 +218,22 @@ BEGIN
 		NEW.error := 'the job is older than 30 days, so it may have come before';
 		RETURN NEW;
 	END IF;
-	RETURN jobq._enqueue_received(NEW);
+	RETURN jobq_internal.enqueue_received(NEW);
 END
 $$;
-COMMENT ON FUNCTION jobq._receive_job IS
+COMMENT ON FUNCTION jobq_internal.receive_job IS
 'Internal: the trigger that enqueues what arrives in the table outbox, and refuses all other changes
 of senders.';
 
 CREATE TRIGGER receive_job BEFORE INSERT ON jobq.outbox
-	FOR EACH ROW EXECUTE FUNCTION jobq._receive_job();
+	FOR EACH ROW EXECUTE FUNCTION jobq_internal.receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_job;
 CREATE TRIGGER receive_change BEFORE UPDATE OR DELETE ON jobq.outbox
 	FOR EACH ROW WHEN (current_setting('session_replication_role') = 'replica')
-	EXECUTE FUNCTION jobq._receive_job();
+	EXECUTE FUNCTION jobq_internal.receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_change;
 CREATE TRIGGER receive_truncate BEFORE TRUNCATE ON jobq.outbox
-	EXECUTE FUNCTION jobq._receive_job();
+	EXECUTE FUNCTION jobq_internal.receive_job();
 ALTER TABLE jobq.outbox ENABLE ALWAYS TRIGGER receive_truncate;
 
 CREATE FUNCTION jobq.retry_outbox() RETURNS bigint
@@ -241,7 +244,7 @@ DECLARE
 	enqueued bigint := 0;
 BEGIN
 	FOR o IN SELECT * FROM jobq.outbox WHERE error IS NOT NULL ORDER BY received, id FOR UPDATE LOOP
-		o := jobq._enqueue_received(o);
+		o := jobq_internal.enqueue_received(o);
 		UPDATE jobq.outbox
 			SET job_id = o.job_id, payload = o.payload, headers = o.headers, options = o.options,
 				error = o.error
@@ -286,13 +289,13 @@ BEGIN
 			HINT = 'It begins with jobq_outbox, and has at most 63 lower-case letters, digits and '
 				'underscores.';
 	END IF;
-	DELETE FROM jobq.outbox_sender s WHERE s.name = receive_outbox.name;
+	DELETE FROM jobq_internal.outbox_sender s WHERE s.name = receive_outbox.name;
 	IF NOT EXISTS (SELECT FROM pg_roles r WHERE r.rolname::text = role) THEN
 		RAISE EXCEPTION 'role "%" does not exist', role
 			USING ERRCODE = 'undefined_object',
 			HINT = 'Create a role for the application, and call jobq.grant_queue() for it.';
 	END IF;
-	INSERT INTO jobq.outbox_sender VALUES (name, role);
+	INSERT INTO jobq_internal.outbox_sender VALUES (name, role);
 	IF EXISTS (
 		SELECT FROM pg_subscription s JOIN pg_database d ON d.oid = s.subdbid
 		WHERE s.subname = name AND d.datname = current_database())
@@ -320,7 +323,7 @@ superuser.
 Errors: 42501 if the publication there has other tables, 42704 if the role does not exist, 22023 if
 name is not valid, 22004 for NULL.';
 
-CREATE FUNCTION jobq._outboxes()
+CREATE FUNCTION jobq_internal.outboxes()
 	RETURNS TABLE (name text, role text, enabled boolean, connected boolean, errors bigint,
 		started timestamptz, busy_since timestamptz)
 	LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp
@@ -330,7 +333,7 @@ SELECT s.subname::text, o.role::text, s.subenabled, w.pid IS NOT NULL,
 	CASE a.state WHEN 'active' THEN a.state_change END
 FROM pg_subscription s
 	JOIN pg_database d ON d.oid = s.subdbid AND d.datname = current_database()
-	LEFT JOIN jobq.outbox_sender o ON o.name = s.subname
+	LEFT JOIN jobq_internal.outbox_sender o ON o.name = s.subname
 	-- Without this row, the subscription is connected, but leaves out the table.
 	LEFT JOIN pg_subscription_rel r
 		ON r.srsubid = s.oid AND r.srrelid = 'jobq.outbox'::regclass AND r.srsubstate = 'r'
@@ -340,6 +343,6 @@ FROM pg_subscription s
 	LEFT JOIN pg_stat_activity a ON a.pid = w.pid
 WHERE s.subpublications @> '{jobq_outbox}';
 END;
-COMMENT ON FUNCTION jobq._outboxes IS
+COMMENT ON FUNCTION jobq_internal.outboxes IS
 'Internal: returns the subscriptions of outboxes. started is when the process of one has started,
 and busy_since when this process began the transaction that it applies now.';

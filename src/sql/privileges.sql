@@ -23,34 +23,35 @@ queue left, it also loses USAGE on the schema.
 Arguments and errors: as in grant_queue.';
 
 -- The views read with the privileges of their owner. These functions limit them to what the current
--- user has privileges on. With enqueued_by, _may_read() is also true for the jobs that this user
+-- user has privileges on. With enqueued_by, may_read() is also true for the jobs that this user
 -- has enqueued.
-CREATE FUNCTION jobq._may_read(queue_id int, enqueued_by jobq.role DEFAULT NULL)
+CREATE FUNCTION jobq_internal.may_read(queue_id int, enqueued_by jobq_internal.role DEFAULT NULL)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_read';
-COMMENT ON FUNCTION jobq._may_read IS
+COMMENT ON FUNCTION jobq_internal.may_read IS
 'Internal: returns whether the current user can read the jobs of the queue with this id: as its
 owner, or with read, consume or manage. With enqueued_by, the answer is for jobs that this role has
 enqueued. If the user is a member of the role, the privilege enqueue is then enough. For the
 views.';
 
-CREATE FUNCTION jobq._may_see(queue_id int)
+CREATE FUNCTION jobq_internal.may_see(queue_id int)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_may_see';
-COMMENT ON FUNCTION jobq._may_see IS
+COMMENT ON FUNCTION jobq_internal.may_see IS
 'Internal: returns whether the current user has any privilege on the queue with this id, or is a
 member of pg_monitor. For the views.';
 
 -- Returns what the current user may do on a queue.
-CREATE FUNCTION jobq._queue_privileges(queue_id int)
+CREATE FUNCTION jobq_internal.queue_privileges(queue_id int)
 	RETURNS text[] LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_queue_privileges';
-COMMENT ON FUNCTION jobq._queue_privileges IS
+COMMENT ON FUNCTION jobq_internal.queue_privileges IS
 'Internal: returns what the current user may do on a queue, for the view queues.';
 
 CREATE VIEW jobq.grants WITH (security_barrier) AS
 	SELECT q.name AS queue, a.role::text COLLATE "C" AS role, a.privileges, a.grantor::text,
 		a.role = 'public'
 			OR EXISTS (SELECT FROM pg_catalog.pg_roles r WHERE r.rolname = a.role::text) AS usable
-	FROM jobq.queue_acl a JOIN jobq.queue q ON q.id = a.queue_id
-	WHERE jobq._may_read(q.id) OR jobq._may_see(q.id) AND a.role::text IN ('public', current_user);
+	FROM jobq_internal.queue_acl a JOIN jobq_internal.queue q ON q.id = a.queue_id
+	WHERE jobq_internal.may_read(q.id) OR jobq_internal.may_see(q.id)
+		AND a.role::text IN ('public', current_user);
 COMMENT ON VIEW jobq.grants IS
 'The privileges that grant_queue() has given on queues. usable: the role exists. A user who may not
 read a queue sees only their own privileges and those of public.';

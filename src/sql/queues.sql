@@ -141,21 +141,21 @@ than 1, 22004 if queue, max_jobs or a state is NULL.';
 
 -- Returns the counts of all queues from shared memory. Counts the rows of the tables only if these
 -- are not known, as after a start of the server.
-CREATE FUNCTION jobq._queue_counts()
+CREATE FUNCTION jobq_internal.queue_counts()
 	RETURNS TABLE (queue_id int, ready bigint, delayed bigint, suspended bigint, pending bigint,
 		active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint,
 		failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint,
 		expired_leases_total bigint, expired_total bigint, crashes_total bigint,
 		next_due timestamptz, exact boolean, totals_since timestamptz)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_counts';
-COMMENT ON FUNCTION jobq._queue_counts IS
+COMMENT ON FUNCTION jobq_internal.queue_counts IS
 'Internal: returns the counts and totals of each queue, for the view queues. exact is false until
 the scheduler has counted the jobs after a start; until then, the call counts them in the tables.
 totals_since is when the totals began at 0.';
 
-CREATE FUNCTION jobq._oldest_ready_age(queue_id int)
+CREATE FUNCTION jobq_internal.oldest_ready_age(queue_id int)
 	RETURNS interval LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_oldest_ready_age';
-COMMENT ON FUNCTION jobq._oldest_ready_age IS
+COMMENT ON FUNCTION jobq_internal.oldest_ready_age IS
 'Internal: returns the column oldest_ready_age of the view queues, for a queue that the current user
 can see.';
 
@@ -178,9 +178,9 @@ SELECT q.name AS queue,
 	c.expired_leases_total,
 	c.expired_total,
 	c.crashes_total,
-	jobq._oldest_ready_age(q.id) AS oldest_ready_age,
+	jobq_internal.oldest_ready_age(q.id) AS oldest_ready_age,
 	c.next_due,
-	CASE WHEN jobq._may_see(d.id) THEN d.name END AS dead_letter_queue,
+	CASE WHEN jobq_internal.may_see(d.id) THEN d.name END AS dead_letter_queue,
 	q.max_attempts,
 	q.lease,
 	q.timeout,
@@ -214,17 +214,17 @@ SELECT q.name AS queue,
 	q.created,
 	c.exact,
 	c.totals_since,
-	jobq._queue_privileges(q.id) AS privileges,
+	jobq_internal.queue_privileges(q.id) AS privileges,
 	p.since AS paused_since,
 	p.paused_by,
 	p.reason AS pause_reason,
-	(SELECT max(w.until) FROM jobq.cool_down w
+	(SELECT max(w.until) FROM jobq_internal.cool_down w
 		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock()) AS cool_down_until
-FROM jobq.queue q
-	LEFT JOIN jobq._queue_counts() c ON c.queue_id = q.id
-	LEFT JOIN jobq.queue d ON d.id = q.dead_letter_queue
-	LEFT JOIN jobq.pause p ON p.queue_id = q.id AND p.group_key = '' AND q.paused
-WHERE jobq._may_see(q.id);
+FROM jobq_internal.queue q
+	LEFT JOIN jobq_internal.queue_counts() c ON c.queue_id = q.id
+	LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue
+	LEFT JOIN jobq_internal.pause p ON p.queue_id = q.id AND p.group_key = '' AND q.paused
+WHERE jobq_internal.may_see(q.id);
 COMMENT ON VIEW jobq.queues IS
 'One row per queue, with counts and settings. Does not read the jobs: the counts are kept in shared
 memory.';

@@ -4,16 +4,16 @@
 -- Some rows name a role with whose privileges jobq runs a function. Such a row takes effect only if
 -- the role exists, and the user could become it. The dump is still restored, and adopt() says what
 -- is left to confirm.
-CREATE FUNCTION jobq._may_become(role text) RETURNS boolean LANGUAGE sql STABLE
+CREATE FUNCTION jobq_internal.may_become(role text) RETURNS boolean LANGUAGE sql STABLE
 RETURN EXISTS (
 	SELECT FROM pg_roles r
 	WHERE r.rolname::text = role AND pg_has_role(r.oid,
 		CASE WHEN current_setting('server_version_num')::int >= 160000
 			THEN 'SET' ELSE 'MEMBER' END));
-COMMENT ON FUNCTION jobq._may_become IS
+COMMENT ON FUNCTION jobq_internal.may_become IS
 'Internal: returns whether the role exists, and the current user can become it.';
 
-CREATE FUNCTION jobq._unconfirm() RETURNS trigger
+CREATE FUNCTION jobq_internal.unconfirm() RETURNS trigger
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
@@ -21,56 +21,58 @@ BEGIN
 	RETURN NEW;
 END
 $$;
-COMMENT ON FUNCTION jobq._unconfirm IS
+COMMENT ON FUNCTION jobq_internal.unconfirm IS
 'Internal: the trigger that keeps restored code from running as another role.';
 
-CREATE TRIGGER restore BEFORE INSERT ON jobq.handler FOR EACH ROW
-	WHEN (NOT jobq._may_become(NEW.role)) EXECUTE FUNCTION jobq._unconfirm();
-CREATE TRIGGER restore BEFORE INSERT ON jobq.queue FOR EACH ROW
-	WHEN (NEW.backoff_function IS NOT NULL AND NOT jobq._may_become(NEW.owner))
-	EXECUTE FUNCTION jobq._unconfirm();
-ALTER TABLE jobq.handler ENABLE ALWAYS TRIGGER restore;
-ALTER TABLE jobq.queue ENABLE ALWAYS TRIGGER restore;
+CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.handler FOR EACH ROW
+	WHEN (NOT jobq_internal.may_become(NEW.role)) EXECUTE FUNCTION jobq_internal.unconfirm();
+CREATE TRIGGER restore BEFORE INSERT ON jobq_internal.queue FOR EACH ROW
+	WHEN (NEW.backoff_function IS NOT NULL AND NOT jobq_internal.may_become(NEW.owner))
+	EXECUTE FUNCTION jobq_internal.unconfirm();
+ALTER TABLE jobq_internal.handler ENABLE ALWAYS TRIGGER restore;
+ALTER TABLE jobq_internal.queue ENABLE ALWAYS TRIGGER restore;
 
 -- A dump with INSERT statements begins with this table. jobq notices a COPY into any table.
-CREATE FUNCTION jobq._queue_announced()
+CREATE FUNCTION jobq_internal.queue_announced()
 	RETURNS trigger LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_queue_announced';
-COMMENT ON FUNCTION jobq._queue_announced IS
+COMMENT ON FUNCTION jobq_internal.queue_announced IS
 'Internal: the trigger that notices the beginning of a restore.';
-CREATE TRIGGER restore AFTER INSERT ON jobq.announced_queue
-	FOR EACH ROW EXECUTE FUNCTION jobq._queue_announced();
-ALTER TABLE jobq.announced_queue ENABLE ALWAYS TRIGGER restore;
+CREATE TRIGGER restore AFTER INSERT ON jobq_internal.announced_queue
+	FOR EACH ROW EXECUTE FUNCTION jobq_internal.queue_announced();
+ALTER TABLE jobq_internal.announced_queue ENABLE ALWAYS TRIGGER restore;
 
 -- The C code decides by these values, uses them as positions in arrays, or copies them into
 -- buffers. The tables of the history have their constraint in tables.sql.
-ALTER TABLE jobq.queue ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.queue ADD CONSTRAINT well_formed CHECK (
 	id > 0 AND octet_length(name) BETWEEN 1 AND 128
 	AND backoff IN ('fixed', 'linear', 'exponential', 'exponential_jitter', 'function')
 	AND on_retry IN ('hold', 'pass') AND on_dead IN ('block', 'skip')
 	AND on_crash IN ('retry', 'fail')
 	AND events <@ '{all, waiting, active, suspended, completed, failed, retrying, dead, cancelled,
 		expired, deleted, group_blocked, group_unblocked, dead_alert}');
-ALTER TABLE jobq.queue_acl ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.queue_acl ADD CONSTRAINT well_formed CHECK (
 	privileges <@ '{enqueue,consume,manage,read}');
-ALTER TABLE jobq.job ADD CONSTRAINT well_formed CHECK (after_dead IN ('w', 'c', 'r'));
-ALTER TABLE jobq.ready ADD CONSTRAINT well_formed CHECK (lane BETWEEN 0 AND 5);
-ALTER TABLE jobq.lease ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.job ADD CONSTRAINT well_formed CHECK (after_dead IN ('w', 'c', 'r'));
+ALTER TABLE jobq_internal.ready ADD CONSTRAINT well_formed CHECK (lane BETWEEN 0 AND 5);
+ALTER TABLE jobq_internal.lease ADD CONSTRAINT well_formed CHECK (
 	lane BETWEEN 0 AND 5
 	AND cardinality(job_tids) = cardinality(job_ids)
 	AND cardinality(attempts) = cardinality(job_ids));
-ALTER TABLE jobq.dependency ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.dependency ADD CONSTRAINT well_formed CHECK (
 	ended IN ('d', 'x', 'e', 'r', 'D', 'X', 'E', 'R'));
-ALTER TABLE jobq.outcome ADD CONSTRAINT well_formed CHECK (state IN ('c', 'x', 'e', 'd', 'r'));
-ALTER TABLE jobq.group_backlog ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.outcome
+	ADD CONSTRAINT well_formed CHECK (state IN ('c', 'x', 'e', 'd', 'r'));
+ALTER TABLE jobq_internal.group_backlog ADD CONSTRAINT well_formed CHECK (
 	suspended IS NULL OR suspended AND not_before IS NOT NULL);
-ALTER TABLE jobq.blocked_group ADD CONSTRAINT well_formed CHECK (reason IN ('paused', 'blocked'));
-ALTER TABLE jobq.step ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.blocked_group
+	ADD CONSTRAINT well_formed CHECK (reason IN ('paused', 'blocked'));
+ALTER TABLE jobq_internal.step ADD CONSTRAINT well_formed CHECK (
 	kind IN ('p', 's', 'i', 'm', 'w', 'c', 'l') AND outcome IN ('s', 't'));
-ALTER TABLE jobq.dead_letter ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.dead_letter ADD CONSTRAINT well_formed CHECK (
 	reason IN ('max_attempts', 'rejected', 'crashed', 'expired', 'lease_expired',
 		'claim_rolled_back'));
-ALTER TABLE jobq.schedule ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.schedule ADD CONSTRAINT well_formed CHECK (
 	missed IN ('skip', 'last', 'all') AND overlap IN ('allow', 'skip')
 	AND last_outcome IN ('enqueued', 'skipped', 'missed', 'failed'));
-ALTER TABLE jobq.schedule_run ADD CONSTRAINT well_formed CHECK (
+ALTER TABLE jobq_internal.schedule_run ADD CONSTRAINT well_formed CHECK (
 	outcome IN ('enqueued', 'skipped', 'missed', 'failed', 'paused', 'resumed'));

@@ -96,9 +96,9 @@ SELECT s.name,
 	s.jitter,
 	s.cost,
 	(SELECT j.state FROM jobq.job(s.last_job) j) AS last_job_state
-FROM jobq.schedule s
-	LEFT JOIN jobq.queue q ON q.id = s.queue_id
-WHERE jobq._may_read(s.queue_id);
+FROM jobq_internal.schedule s
+	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id
+WHERE jobq_internal.may_read(s.queue_id);
 COMMENT ON VIEW jobq.schedules IS
 'Schedules with their settings, their next time and the outcome of the last one.';
 COMMENT ON COLUMN jobq.schedules.state IS
@@ -120,9 +120,9 @@ COMMENT ON COLUMN jobq.schedules.last_error IS
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail,
 	(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state
-FROM jobq.schedule_run r
-	JOIN jobq.schedule s ON s.name = r.schedule
-WHERE jobq._may_read(s.queue_id);
+FROM jobq_internal.schedule_run r
+	JOIN jobq_internal.schedule s ON s.name = r.schedule
+WHERE jobq_internal.may_read(s.queue_id);
 COMMENT ON VIEW jobq.schedule_runs IS
 'The latest 100 times of each schedule, and what happened at each of them.';
 COMMENT ON COLUMN jobq.schedule_runs.instant IS 'When the time was due.';
@@ -138,9 +138,9 @@ COMMENT ON COLUMN jobq.schedule_runs.detail IS
 were missed. If a user has paused, resumed or run the schedule, the role of that user.';
 
 -- A run by hand after a missed time makes up for it.
-CREATE VIEW jobq.schedule_problem AS
+CREATE VIEW jobq_internal.schedule_problem AS
 SELECT s.name, s.queue_id, p.kind, p.since, p.detail
-FROM jobq.schedule s
+FROM jobq_internal.schedule s
 	CROSS JOIN LATERAL (
 		SELECT 'broken' AS kind, s.last_run AS since, s.last_error AS detail
 		WHERE s.next_run IS NULL AND NOT s.finished
@@ -151,14 +151,14 @@ FROM jobq.schedule s
 		UNION ALL
 		SELECT 'missed', r.instant, r.detail
 		FROM (
-			SELECT * FROM jobq.schedule_run r
+			SELECT * FROM jobq_internal.schedule_run r
 			WHERE r.schedule = s.name AND (r.outcome = 'missed' OR r.detail LIKE 'run by %')
 			ORDER BY r.instant DESC LIMIT 1) r
 		WHERE r.outcome = 'missed' AND r.at > jobq.clock() - interval '1 day'
 		UNION ALL
-		SELECT 'skipped', r.instant, r.detail FROM jobq.schedule_run r
+		SELECT 'skipped', r.instant, r.detail FROM jobq_internal.schedule_run r
 		WHERE s.last_outcome = 'skipped' AND r.schedule = s.name AND r.instant = s.last_run
 		LIMIT 1) p
 WHERE s.enabled;
-COMMENT ON VIEW jobq.schedule_problem IS
+COMMENT ON VIEW jobq_internal.schedule_problem IS
 'One row per schedule of which a run has not happened, for problems() and the metrics.';

@@ -6,11 +6,13 @@ CREATE FUNCTION jobq.set_shard(number int) RETURNS void
 AS $$
 DECLARE
 	block bigint := (
-		SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END FROM jobq.job_block_seq s);
+		SELECT CASE WHEN s.is_called THEN s.last_value ELSE 0 END
+		FROM jobq_internal.job_block_seq s);
 BEGIN
 	PERFORM jobq.metrics(); -- raises an error if jobq cannot work here
 	-- ALTER SEQUENCE would fail, but a rollback does not undo setval().
-	IF NOT pg_has_role((SELECT relowner FROM pg_class WHERE oid = 'jobq.job'::regclass), 'USAGE')
+	IF NOT pg_has_role((SELECT relowner FROM pg_class
+		WHERE oid = 'jobq_internal.job'::regclass), 'USAGE')
 	THEN
 		RAISE EXCEPTION 'permission denied to make this database a shard'
 			USING ERRCODE = 'insufficient_privilege', HINT = 'Only a superuser can do this.';
@@ -25,10 +27,10 @@ BEGIN
 				USING ERRCODE = 'object_not_in_prerequisite_state',
 				HINT = 'Call jobq.set_shard() before the first job or group.';
 		END IF;
-		PERFORM setval('jobq.job_block_seq', number::bigint << 37);
+		PERFORM setval('jobq_internal.job_block_seq', number::bigint << 37);
 	END IF;
 	-- The ids of the next shard must not come here, too.
-	EXECUTE format('ALTER SEQUENCE jobq.job_block_seq MAXVALUE %s',
+	EXECUTE format('ALTER SEQUENCE jobq_internal.job_block_seq MAXVALUE %s',
 		((number::bigint + 1) << 37) - 1);
 END
 $$;

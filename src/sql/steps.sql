@@ -73,10 +73,10 @@ have to wait, too.';
 
 CREATE VIEW jobq.steps WITH (security_barrier) AS
 SELECT s.job_id, q.name AS queue, s.name, s.at, s.value AS result
-FROM jobq.step s
-	JOIN jobq.job j ON j.id = s.job_id
-	LEFT JOIN jobq.queue q ON q.id = j.queue_id
-WHERE s.kind = 's' AND jobq._may_read(j.queue_id, j.enqueued_by);
+FROM jobq_internal.step s
+	JOIN jobq_internal.job j ON j.id = s.job_id
+	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
+WHERE s.kind = 's' AND jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.steps IS
 'The finished steps of live jobs, as stored by step().';
 COMMENT ON COLUMN jobq.steps.at IS 'When the result was stored.';
@@ -86,24 +86,25 @@ SELECT s.job_id, q.name AS queue, s.name, s.status, s.at, s.until, s.payload, s.
 FROM (
 	SELECT m.job_id, m.signal AS name, 'signal'::text AS status, m.at, NULL::timestamptz AS until,
 		m.value AS payload, m.unique_key, m.wait
-	FROM jobq.step m
+	FROM jobq_internal.step m
 	WHERE m.kind = 'm'
 	UNION ALL
 	SELECT w.job_id, n.name, CASE WHEN t.timed_out THEN 'timeout' ELSE 'waiting' END,
 		CASE WHEN t.timed_out THEN w.until ELSE w.started END, nullif(w.until, '9999-01-01Z'), NULL,
 		NULL, w.name
-	FROM jobq.step w, unnest(w.names) n (name),
+	FROM jobq_internal.step w, unnest(w.names) n (name),
 		LATERAL (SELECT coalesce(w.outcome = 't', w.until <= (SELECT jobq.clock()))) t (timed_out)
 	WHERE w.kind = 'w' AND coalesce(w.outcome = 't', NOT EXISTS (
-		SELECT FROM jobq.step m
+		SELECT FROM jobq_internal.step m
 		WHERE m.job_id = w.job_id AND m.kind = 'm' AND m.wait IS NULL
 			AND m.signal = ANY (w.names) AND m.at <= w.until))) s
 	JOIN (
-		SELECT j.id, j.queue_id, j.enqueued_by FROM jobq.job j
+		SELECT j.id, j.queue_id, j.enqueued_by FROM jobq_internal.job j
 		UNION ALL
-		SELECT d.id, d.queue_id, d.enqueued_by FROM jobq.dead_letter d) j ON j.id = s.job_id
-	LEFT JOIN jobq.queue q ON q.id = j.queue_id
-WHERE jobq._may_read(j.queue_id, j.enqueued_by);
+		SELECT d.id, d.queue_id, d.enqueued_by FROM jobq_internal.dead_letter d) j
+			ON j.id = s.job_id
+	LEFT JOIN jobq_internal.queue q ON q.id = j.queue_id
+WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 COMMENT ON VIEW jobq.signals IS
 'One row per signal that a live job or a dead letter has got, and per name of each of its waits for
 which no signal has come.';
@@ -116,10 +117,10 @@ COMMENT ON COLUMN jobq.signals.until IS
 COMMENT ON COLUMN jobq.signals.wait IS
 'The name of the wait. For a signal that has come, NULL until a wait has read it.';
 
--- The steps and waits of a job are rows of jobq.step. When it ends, they move into its dead letter
--- or into the history (store_steps_take). No row says when a run began that ended in a wait, except
--- for the steps that it has stored.
-CREATE FUNCTION jobq._timeline_rows(job_id bigint)
+-- The steps and waits of a job are rows of jobq_internal.step. When it ends, they move into its
+-- dead letter or into the history (store_steps_take). No row says when a run began that ended in a
+-- wait, except for the steps that it has stored.
+CREATE FUNCTION jobq_internal.timeline_rows(job_id bigint)
 	RETURNS TABLE (kind text, name text, attempt int, started timestamptz, ended timestamptz,
 		state text, worker text, error text, result jsonb)
 	LANGUAGE sql STABLE ROWS 10
@@ -134,8 +135,8 @@ WITH job AS MATERIALIZED (
 	-- A wait is over when its signal has come, also if no run has read it yet.
 	SELECT s.kind::text, coalesce(s.signal, s.name) AS name, s.started, coalesce(m.at, s.at) AS at,
 		s.until, CASE WHEN m.at IS NULL THEN s.outcome::text ELSE 's' END AS outcome, s.value
-	FROM jobq.step s, job, LATERAL (
-		SELECT min(m.at) AS at FROM jobq.step m
+	FROM jobq_internal.step s, job, LATERAL (
+		SELECT min(m.at) AS at FROM jobq_internal.step m
 		WHERE s.kind = 'w' AND s.outcome IS NULL AND m.job_id = $1 AND m.kind = 'm'
 			AND m.wait IS NULL AND m.signal = ANY (s.names) AND m.at <= s.until) m
 	WHERE s.job_id = $1 AND s.kind IN ('s', 'w', 'm') AND s.wait IS NULL
@@ -143,11 +144,12 @@ WITH job AS MATERIALIZED (
 	UNION ALL
 	SELECT 's', s.key, (s.value ->> 'started')::timestamptz, (s.value ->> 'at')::timestamptz, NULL,
 		NULL, s.value -> 'result'
-	FROM jobq.dead_letter d, jsonb_each(d.steps) s
+	FROM jobq_internal.dead_letter d, jsonb_each(d.steps) s
 	WHERE d.id = $1
 	UNION ALL
 	SELECT s.*, NULL
-	FROM jobq.history h, jsonb_to_recordset(h.steps) s (kind text, name text, started timestamptz,
+	FROM jobq_internal.history h, jsonb_to_recordset(h.steps) s (kind text, name text,
+		started timestamptz,
 		at timestamptz, until timestamptz, outcome text)
 	WHERE h.id = $1
 ), part AS (
@@ -194,7 +196,7 @@ SELECT * FROM (
 ) t
 ORDER BY t.attempt, t.kind <> 'attempt', t.started, t.ended;
 END;
-COMMENT ON FUNCTION jobq._timeline_rows IS
+COMMENT ON FUNCTION jobq_internal.timeline_rows IS
 'Internal: reads the timeline of a job, for _timeline().';
 
 CREATE FUNCTION jobq._timeline(job_id bigint)

@@ -29,70 +29,70 @@ BEGIN ATOMIC
 	job_state AS MATERIALIZED (
 		SELECT 'ready' AS kind, CASE r.lane WHEN 1 THEN r.seq ELSE r.job_id END AS job_id,
 			r.queue_id, r.priority, r.attempt
-		FROM jobq.ready r WHERE r.group_id IS NULL
+		FROM jobq_internal.ready r WHERE r.group_id IS NULL
 		UNION ALL
 		SELECT CASE WHEN d.suspended THEN 'suspended' WHEN d.visible_at = 'infinity' THEN 'pending'
 				ELSE 'delayed' END,
 			d.job_id, d.queue_id, d.priority, d.attempt
-		FROM jobq.delayed d WHERE coalesce(d.group_id, 0) = 0
+		FROM jobq_internal.delayed d WHERE coalesce(d.group_id, 0) = 0
 		UNION ALL
 		SELECT 'group_backlog', n.job_id, g.queue_id, n.priority, n.attempt
-		FROM jobq.group_backlog n
-			LEFT JOIN jobq.job_group g ON g.id = n.group_id
+		FROM jobq_internal.group_backlog n
+			LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
 		UNION ALL
 		SELECT 'lease', h.job_id, h.queue_id, NULL, h.attempt
 		FROM (
 			SELECT unnest(l.job_ids) AS job_id, unnest(l.attempts) AS attempt, l.queue_id, l.token
-			FROM jobq.lease l) h
-			JOIN jobq.job j ON j.id = h.job_id AND (j.left_token >= h.token) IS NOT TRUE
+			FROM jobq_internal.lease l) h
+			JOIN jobq_internal.job j ON j.id = h.job_id AND (j.left_token >= h.token) IS NOT TRUE
 	),
-	-- The scheduler has yet to bring the rows of these jobs in jobq.dependency up to date.
+	-- The scheduler has yet to bring the rows of these jobs in jobq_internal.dependency up to date.
 	unresolved AS MATERIALIZED (
-		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq.unresolved u
+		SELECT DISTINCT u.job_id, u.from_job IS NULL AS dependent FROM jobq_internal.unresolved u
 		WHERE NOT u.cancels
 	),
 	-- the jobs that wait for other jobs: pending ones, and those that await() has suspended
 	behind_leaving AS (
 		SELECT j.id AS job_id, o.id AS leaving
-		FROM jobq.job o
-			JOIN jobq.job j ON j.queue_id = o.queue_id AND j.unique_key = o.unique_key
-			JOIN jobq.queue q ON q.id = o.queue_id
+		FROM jobq_internal.job o
+			JOIN jobq_internal.job j ON j.queue_id = o.queue_id AND j.unique_key = o.unique_key
+			JOIN jobq_internal.queue q ON q.id = o.queue_id
 		WHERE o.outdated AND j.id <> o.id
 			AND (j.group_key = o.group_key AND q.group_concurrency IS NULL) IS NOT TRUE),
 	waiter AS MATERIALIZED (
-		SELECT d.job_id FROM jobq.delayed d
+		SELECT d.job_id FROM jobq_internal.delayed d
 		WHERE d.visible_at = 'infinity' AND coalesce(d.group_id, 0) = 0
 	),
 	-- dependencies that keep a job pending
 	awaited AS MATERIALIZED (
-		SELECT d.job_id, d.on_job, d.ended FROM jobq.dependency d
+		SELECT d.job_id, d.on_job, d.ended FROM jobq_internal.dependency d
 		WHERE d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R')
 	),
 	parallel AS MATERIALIZED (
 		SELECT g.id AS group_id
-		FROM jobq.job_group g
-			JOIN jobq.queue q ON q.id = g.queue_id
+		FROM jobq_internal.job_group g
+			JOIN jobq_internal.queue q ON q.id = g.queue_id
 		WHERE q.group_concurrency IS NOT NULL
 	),
 	-- the ticket of each group, or what stands for it
 	group_ticket AS MATERIALIZED (
 		SELECT 'ready' AS kind, r.group_id, r.job_id, r.queue_id, r.from_group_seq, r.leases
-		FROM jobq.ready r WHERE r.group_id IS NOT NULL
+		FROM jobq_internal.ready r WHERE r.group_id IS NOT NULL
 		UNION ALL
 		SELECT 'delayed', d.group_id, d.job_id, d.queue_id, d.from_group_seq, d.leases
-		FROM jobq.delayed d
+		FROM jobq_internal.delayed d
 		WHERE d.group_id = d.job_id OR d.group_id <> 0 AND d.from_group_seq <> 0
 		UNION ALL
 		SELECT 'blocked_group', h.group_id, h.group_id, h.queue_id, h.from_group_seq, NULL
-		FROM jobq.blocked_group h
+		FROM jobq_internal.blocked_group h
 		UNION ALL
 		SELECT 'lease', l.group_id, l.group_id, l.queue_id, NULL, NULL
-		FROM jobq.lease l
+		FROM jobq_internal.lease l
 		WHERE l.group_id IS NOT NULL
 			AND NOT EXISTS (SELECT FROM parallel p WHERE p.group_id = l.group_id)
 		UNION ALL
 		SELECT 'group_use', u.group_id, u.group_id, u.queue_id, NULL, NULL
-		FROM jobq.group_use u WHERE u.parked
+		FROM jobq_internal.group_use u WHERE u.parked
 	),
 	-- the leases of each parallel group: those that exist, and those that its counters show
 	parallel_use AS MATERIALIZED (
@@ -100,14 +100,15 @@ BEGIN ATOMIC
 			coalesce(l.leases, 0) AS leases, coalesce(r.leases, 0) AS receipts,
 			greatest(u.started, t.leases) - u.ended AS counted,
 			coalesce(s.concurrency, q.group_concurrency) AS concurrency
-		FROM jobq.group_use u
-			JOIN jobq.job_group g ON g.id = u.group_id
-			JOIN jobq.queue q ON q.id = g.queue_id
-			LEFT JOIN jobq.group_setting s ON s.queue_id = g.queue_id AND s.group_key = g.group_key
+		FROM jobq_internal.group_use u
+			JOIN jobq_internal.job_group g ON g.id = u.group_id
+			JOIN jobq_internal.queue q ON q.id = g.queue_id
+			LEFT JOIN jobq_internal.group_setting s ON s.queue_id = g.queue_id
+				AND s.group_key = g.group_key
 			LEFT JOIN group_ticket t ON t.group_id = u.group_id
-			LEFT JOIN (SELECT l.group_id, count(*) AS leases FROM jobq.lease l
+			LEFT JOIN (SELECT l.group_id, count(*) AS leases FROM jobq_internal.lease l
 				GROUP BY l.group_id) l ON l.group_id = u.group_id
-			LEFT JOIN (SELECT d.group_id, sum(d.leases) AS leases FROM jobq.delayed d
+			LEFT JOIN (SELECT d.group_id, sum(d.leases) AS leases FROM jobq_internal.delayed d
 				WHERE d.group_id <> d.job_id GROUP BY d.group_id) r ON r.group_id = u.group_id
 	),
 	-- unfinished jobs of group leases
@@ -115,14 +116,15 @@ BEGIN ATOMIC
 		SELECT h.group_id, h.job_id, h.group_seq
 		FROM (
 			SELECT l.group_id, unnest(l.job_ids) AS job_id, unnest(l.group_seqs) AS group_seq
-			FROM jobq.lease l WHERE l.group_id IS NOT NULL) h
-			JOIN jobq.job j ON j.id = h.job_id
+			FROM jobq_internal.lease l WHERE l.group_id IS NOT NULL) h
+			JOIN jobq_internal.job j ON j.id = h.job_id
 	),
 	leased_group AS (
 		SELECT l.group_id, max(l.group_seq) AS last FROM leased l GROUP BY l.group_id
 	),
 	backlog AS MATERIALIZED (
-		SELECT n.group_id, min(n.group_seq) AS first FROM jobq.group_backlog n GROUP BY n.group_id
+		SELECT n.group_id, min(n.group_seq) AS first FROM jobq_internal.group_backlog n
+		GROUP BY n.group_id
 	),
 	state_count AS (
 		SELECT s.job_id, count(*) AS n,
@@ -136,22 +138,22 @@ BEGIN ATOMIC
 	),
 	dead_letter_chain AS (
 		SELECT q.id AS start, q.dead_letter_queue AS id
-		FROM jobq.queue q WHERE q.dead_letter_queue IS NOT NULL
+		FROM jobq_internal.queue q WHERE q.dead_letter_queue IS NOT NULL
 		UNION
 		SELECT c.start, q.dead_letter_queue
 		FROM dead_letter_chain c
-			JOIN jobq.queue q ON q.id = c.id
+			JOIN jobq_internal.queue q ON q.id = c.id
 		WHERE q.dead_letter_queue IS NOT NULL
 	),
 	last_block AS MATERIALIZED (
 		SELECT s.last_value - CASE WHEN s.is_called THEN 0 ELSE 1 END AS block
-		FROM jobq.job_block_seq s
+		FROM jobq_internal.job_block_seq s
 	),
 	true_counts AS (
 		SELECT q.id AS queue_id, coalesce(s.ready, 0) AS ready, coalesce(s.delayed, 0) AS delayed,
 			coalesce(s.pending, 0) AS pending, coalesce(s.active, 0) AS active,
 			coalesce(s.suspended, 0) AS suspended, coalesce(d.dead, 0) AS dead
-		FROM jobq.queue q
+		FROM jobq_internal.queue q
 			LEFT JOIN (
 				SELECT s.queue_id,
 					count(*) FILTER (WHERE s.kind = 'ready') AS ready,
@@ -164,12 +166,12 @@ BEGIN ATOMIC
 						WHEN n.job_id IS NULL THEN 'ready'
 						WHEN n.suspended THEN 'suspended' ELSE 'delayed' END AS kind
 					FROM job_state s
-						LEFT JOIN jobq.group_backlog n
+						LEFT JOIN jobq_internal.group_backlog n
 							ON n.job_id = s.job_id AND n.not_before IS NOT NULL) s
 				GROUP BY s.queue_id) s ON s.queue_id = q.id
 			LEFT JOIN (
 				SELECT d.queue_id, count(*) AS dead
-				FROM jobq.dead_letter d
+				FROM jobq_internal.dead_letter d
 				GROUP BY d.queue_id) d ON d.queue_id = q.id
 	),
 	-- has a row only if the counters can be compared
@@ -181,9 +183,9 @@ BEGIN ATOMIC
 			AND NOT EXISTS (SELECT FROM pg_locks l
 				WHERE l.locktype = 'transactionid' AND l.mode = 'ExclusiveLock' AND l.granted)
 	),
-	-- _queue_counts() is in the select list, so that it runs after quiet
+	-- queue_counts() is in the select list, so that it runs after quiet
 	counts AS MATERIALIZED (
-		SELECT jobq._queue_counts() AS c, q.next_xid FROM quiet q
+		SELECT jobq_internal.queue_counts() AS c, q.next_xid FROM quiet q
 	)
 
 	-- A live job has exactly one state. Before the commit that adds it to a backlog, it has none.
@@ -192,9 +194,9 @@ BEGIN ATOMIC
 			'ready %s, delayed %s, pending %s, backlog %s, lease %s.',
 		j.id, coalesce(s.n, 0), coalesce(s.ready, 0), coalesce(s.delayed, 0),
 		coalesce(s.pending, 0), coalesce(s.backlog, 0), coalesce(s.lease, 0))
-	FROM jobq.job j
+	FROM jobq_internal.job j
 		LEFT JOIN state_count s ON s.job_id = j.id
-		LEFT JOIN jobq._joining() g (job_id) ON g.job_id = j.id
+		LEFT JOIN jobq_internal.joining() g (job_id) ON g.job_id = j.id
 	WHERE coalesce(s.n, 0) <> CASE WHEN g.job_id IS NULL THEN 1 ELSE 0 END
 	UNION ALL
 	-- Each ticket belongs to a live job.
@@ -202,7 +204,7 @@ BEGIN ATOMIC
 		format('A row of %s in queue %s belongs to job %s, which does not exist.',
 		s.kind, s.queue_id, coalesce(s.job_id::text, 'NULL'))
 	FROM job_state s
-		LEFT JOIN jobq.job j ON j.id = s.job_id
+		LEFT JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE j.id IS NULL
 	UNION ALL
 	-- It has the same queue and priority as the job.
@@ -210,20 +212,20 @@ BEGIN ATOMIC
 		'but its row in %s has queue %s and priority %s.',
 		j.id, j.queue_id, j.priority, s.kind, s.queue_id, coalesce(s.priority::text, 'none'))
 	FROM job_state s
-		JOIN jobq.job j ON j.id = s.job_id
+		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.queue_id <> j.queue_id OR s.priority <> j.priority
 	UNION ALL
 	-- Jobs have lanes 0, 1 and 4, groups 2, 3 and 5. The seq of a new job is its id.
 	SELECT 'ticket_lane', format('Ready ticket %s has lane %s and job id %s, which do not match.',
 		r.seq, r.lane, coalesce(r.job_id::text, 'NULL'))
-	FROM jobq.ready r
+	FROM jobq_internal.ready r
 	WHERE CASE WHEN r.group_id IS NULL
 		THEN r.lane NOT IN (0, 1, 4) OR r.lane = 1 AND r.job_id <> r.seq
 		ELSE r.lane NOT IN (2, 3, 5) END
 	UNION ALL
 	SELECT 'crashes', format('Job %s has %s crashes in a row, and %s free attempts.',
 		j.id, coalesce(j.crashes, 0), coalesce(j.free_attempts, 0))
-	FROM jobq.job j
+	FROM jobq_internal.job j
 	WHERE j.crashes < 0 OR j.free_attempts < 0
 	UNION ALL
 	-- Claims recognize a suspect by its lane, or by its row in the backlog.
@@ -231,10 +233,11 @@ BEGIN ATOMIC
 		j.id, coalesce(j.crashes, 0), t.kind)
 	FROM (
 		SELECT 'ready' AS kind, r.job_id, r.lane = 4 AS suspect
-		FROM jobq.ready r WHERE r.lane IN (0, 4)
+		FROM jobq_internal.ready r WHERE r.lane IN (0, 4)
 		UNION ALL
-		SELECT 'group_backlog', n.job_id, coalesce(n.crashes, 0) >= 2 FROM jobq.group_backlog n) t
-		JOIN jobq.job j ON j.id = t.job_id
+		SELECT 'group_backlog', n.job_id, coalesce(n.crashes, 0) >= 2
+		FROM jobq_internal.group_backlog n) t
+		JOIN jobq_internal.job j ON j.id = t.job_id
 	WHERE t.suspect <> (coalesce(j.crashes, 0) >= 2)
 	UNION ALL
 	-- A suspect has a lease of its own, unless a handler in the database runs it. A step can end
@@ -244,14 +247,14 @@ BEGIN ATOMIC
 	FROM (
 		SELECT l.token, l.crashes, l.holder, cardinality(l.job_ids) AS jobs,
 			unnest(l.job_ids) AS job_id
-		FROM jobq.lease l WHERE coalesce(l.session, 0) >= 0) h
-		JOIN jobq.job j ON j.id = h.job_id AND (j.left_token >= h.token) IS NOT TRUE
+		FROM jobq_internal.lease l WHERE coalesce(l.session, 0) >= 0) h
+		JOIN jobq_internal.job j ON j.id = h.job_id AND (j.left_token >= h.token) IS NOT TRUE
 	WHERE CASE WHEN j.crashes >= 2
 		THEN h.jobs > 1 OR h.holder IS NULL OR h.crashes IS DISTINCT FROM j.crashes
 		ELSE h.holder IS NOT NULL AND j.crashes IS DISTINCT FROM 0 END
 	UNION ALL
 	SELECT 'ticket_seq', format('%s ready tickets have the same seq %s.', count(*), r.seq)
-	FROM jobq.ready r
+	FROM jobq_internal.ready r
 	GROUP BY r.seq
 	HAVING count(*) > 1
 	UNION ALL
@@ -261,39 +264,40 @@ BEGIN ATOMIC
 		count(*) FILTER (WHERE f.kind = 1), count(*) FILTER (WHERE f.kind = 2),
 		count(*) FILTER (WHERE f.kind = 3))
 	FROM (
-		SELECT j.id, 1 AS kind FROM jobq.job j
+		SELECT j.id, 1 AS kind FROM jobq_internal.job j
 		UNION ALL
-		SELECT h.id, 2 FROM jobq.history h
+		SELECT h.id, 2 FROM jobq_internal.history h
 		UNION ALL
-		SELECT d.id, 3 FROM jobq.dead_letter d) f
+		SELECT d.id, 3 FROM jobq_internal.dead_letter d) f
 	GROUP BY f.id
 	HAVING count(*) > 1
 	UNION ALL
 	SELECT 'history', format('Job %s in the history has state %s and attempt %s of %s.',
 		h.id, h.state, h.attempt, h.max_attempts)
-	FROM jobq.history h
+	FROM jobq_internal.history h
 	WHERE h.state NOT IN ('c', 'x', 'e') OR h.attempt NOT BETWEEN 0 AND h.max_attempts
 	UNION ALL
 	-- A history table is emptied as a whole, at the latest of its times in history_expiry.
 	SELECT 'history_expiry', format('Job %s is kept until %s, but history_%s expires at %s.',
 		h.id, h.expiry, h.part, coalesce(e.expiry::text, 'no time'))
-	FROM jobq.history h
-		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq.history_expiry e
+	FROM jobq_internal.history h
+		LEFT JOIN (SELECT e.part, max(e.expiry) AS expiry FROM jobq_internal.history_expiry e
 			GROUP BY e.part) e ON e.part = h.part
 	WHERE h.part < 32 AND coalesce(h.expiry > e.expiry, true)
 	UNION ALL
-	SELECT 'lost_job', format('Job %s of queue %s was found at %s to have no row in jobq.job.',
+	SELECT 'lost_job',
+		format('Job %s of queue %s was found at %s to have no row in jobq_internal.job.',
 		l.job_id, l.queue_id, l.found)
-	FROM jobq.lost_job l
+	FROM jobq_internal.lost_job l
 	UNION ALL
 	SELECT 'dead_letter', format('Dead job %s has attempt %s.', d.id, d.attempt)
-	FROM jobq.dead_letter d
+	FROM jobq_internal.dead_letter d
 	WHERE d.attempt < 0
 	UNION ALL
 	SELECT 'lease_arrays',
 		format('Lease %s lists %s jobs, %s addresses and %s attempts, with cancel bits %s.',
 		l.token, cardinality(l.job_ids), cardinality(l.job_tids), cardinality(l.attempts), l.cancel)
-	FROM jobq.lease l
+	FROM jobq_internal.lease l
 	WHERE cardinality(l.job_ids) NOT BETWEEN 1 AND 64
 		OR cardinality(l.job_tids) <> cardinality(l.job_ids)
 		OR cardinality(l.attempts) <> cardinality(l.job_ids)
@@ -304,7 +308,7 @@ BEGIN ATOMIC
 	-- A group with a row in job_group has exactly one ticket.
 	SELECT 'group_ticket', format('Group %s has %s tickets instead of one: %s.',
 		g.id, count(t.kind), coalesce(string_agg(t.kind, ', '), 'none'))
-	FROM jobq.job_group g
+	FROM jobq_internal.job_group g
 		LEFT JOIN group_ticket t ON t.group_id = g.id
 	GROUP BY g.id
 	HAVING count(t.kind) <> 1
@@ -314,7 +318,7 @@ BEGIN ATOMIC
 		format('A ticket in %s of queue %s belongs to group %s, which does not exist.',
 		t.kind, t.queue_id, t.group_id)
 	FROM group_ticket t
-		LEFT JOIN jobq.job_group g ON g.id = t.group_id AND g.queue_id = t.queue_id
+		LEFT JOIN jobq_internal.job_group g ON g.id = t.group_id AND g.queue_id = t.queue_id
 	WHERE g.id IS NULL
 	UNION ALL
 	-- The index on job_id finds the ticket of a group, too.
@@ -326,12 +330,12 @@ BEGIN ATOMIC
 	UNION ALL
 	-- Only jobs can be pending.
 	SELECT 'group_ticket', format('The delayed ticket of group %s is never due.', d.group_id)
-	FROM jobq.delayed d
+	FROM jobq_internal.delayed d
 	WHERE d.group_id <> 0 AND d.visible_at = 'infinity'
 	UNION ALL
 	SELECT 'group_key',
 		format('Group "%s" of queue %s is stored %s times.', g.group_key, g.queue_id, count(*))
-	FROM jobq.job_group g
+	FROM jobq_internal.job_group g
 	GROUP BY g.queue_id, g.group_key
 	HAVING count(*) > 1
 	UNION ALL
@@ -342,17 +346,18 @@ BEGIN ATOMIC
 	FROM group_ticket t
 		LEFT JOIN backlog b ON b.group_id = t.group_id
 		LEFT JOIN leased_group w ON w.group_id = t.group_id
-		LEFT JOIN jobq.blocked_group h ON h.group_id = t.group_id
+		LEFT JOIN jobq_internal.blocked_group h ON h.group_id = t.group_id
 	WHERE b.group_id IS NULL AND w.group_id IS NULL
 		AND t.kind NOT IN ('delayed', 'ready', 'group_use')
 		AND h.reason IS DISTINCT FROM 'blocked'
-		AND NOT EXISTS (SELECT FROM jobq.delayed d WHERE d.group_id = t.group_id)
+		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.group_id = t.group_id)
 	UNION ALL
 	SELECT 'group_use', format('Group %s has %s rows in group_use, and is %s.',
 		coalesce(p.group_id, u.group_id), coalesce(u.n, 0),
 		CASE WHEN p.group_id IS NULL THEN 'not parallel' ELSE 'parallel' END)
 	FROM parallel p
-		FULL JOIN (SELECT u.group_id, count(*) AS n FROM jobq.group_use u GROUP BY u.group_id) u
+		FULL JOIN (SELECT u.group_id, count(*) AS n FROM jobq_internal.group_use u
+			GROUP BY u.group_id) u
 			ON u.group_id = p.group_id
 	WHERE p.group_id IS NULL OR u.n IS DISTINCT FROM 1
 	UNION ALL
@@ -368,13 +373,13 @@ BEGIN ATOMIC
 	FROM parallel_use u
 		LEFT JOIN backlog b ON b.group_id = u.group_id
 	WHERE u.parked AND u.counted < CASE WHEN b.group_id IS NULL THEN 1 ELSE u.concurrency END
-		AND NOT EXISTS (SELECT FROM jobq.delayed d
+		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d
 			WHERE d.queue_id = u.queue_id AND d.group_id = 9223372036854775807)
 	UNION ALL
 	-- A search finds each job of a parallel group, among those of its priority.
 	SELECT 'group_heads', format('Job %s of group %s has priority %s and group_seq %s, '
 		'but the searches begin at %s.', n.job_id, n.group_id, n.priority, n.group_seq, u.heads)
-	FROM jobq.group_backlog n
+	FROM jobq_internal.group_backlog n
 		JOIN parallel_use u ON u.group_id = n.group_id
 	WHERE n.group_seq >> 45 <> n.priority + 32769 OR NOT EXISTS (SELECT FROM unnest(u.heads) h
 		WHERE h <= n.group_seq AND (u.partial OR h >> 45 = n.group_seq >> 45))
@@ -382,39 +387,39 @@ BEGIN ATOMIC
 	SELECT 'group_backlog_job',
 		format('The backlog of group %s contains job %s, which belongs to queue %s and group %s.',
 		n.group_id, n.job_id, j.queue_id, coalesce(j.group_key, 'none'))
-	FROM jobq.group_backlog n
-		JOIN jobq.job j ON j.id = n.job_id
-		LEFT JOIN jobq.job_group g ON g.id = n.group_id
+	FROM jobq_internal.group_backlog n
+		JOIN jobq_internal.job j ON j.id = n.job_id
+		LEFT JOIN jobq_internal.job_group g ON g.id = n.group_id
 	WHERE (g.queue_id, g.group_key) IS DISTINCT FROM (j.queue_id, j.group_key)
 	UNION ALL
 	SELECT 'group_backlog_job',
 		format('Job %s has timeout %s, which its row in group_backlog does not show.',
 		j.id, coalesce(j.timeout::text, 'none'))
-	FROM jobq.group_backlog n
-		JOIN jobq.job j ON j.id = n.job_id
+	FROM jobq_internal.group_backlog n
+		JOIN jobq_internal.job j ON j.id = n.job_id
 	WHERE (n.timeout IS NULL) <> (j.timeout IS NULL)
 	UNION ALL
 	-- The scheduler looks only at the first job, and only when a row of the group is due.
 	SELECT 'group_backlog_wait',
 		format('Job %s of group %s waits until %s, but nothing makes it ready then.',
 		n.job_id, n.group_id, n.not_before)
-	FROM jobq.group_backlog n
+	FROM jobq_internal.group_backlog n
 		JOIN backlog b ON b.group_id = n.group_id
-		LEFT JOIN jobq.delayed d ON d.group_id = n.group_id
+		LEFT JOIN jobq_internal.delayed d ON d.group_id = n.group_id
 	WHERE n.not_before IS NOT NULL AND (n.group_seq > b.first OR d.group_id IS NULL)
 	UNION ALL
 	SELECT 'lease_job',
 		format('The lease of group %s contains job %s, which belongs to queue %s and group %s.',
 		l.group_id, l.job_id, j.queue_id, coalesce(j.group_key, 'none'))
 	FROM leased l
-		JOIN jobq.job j ON j.id = l.job_id
-		JOIN jobq.job_group g ON g.id = l.group_id
+		JOIN jobq_internal.job j ON j.id = l.job_id
+		JOIN jobq_internal.job_group g ON g.id = l.group_id
 	WHERE (g.queue_id, g.group_key) IS DISTINCT FROM (j.queue_id, j.group_key)
 	UNION ALL
 	SELECT 'group_backlog_order', format('Group %s has %s jobs with the same group_seq %s.',
 		n.group_id, count(*), n.group_seq)
 	FROM (
-		SELECT n.group_id, n.group_seq FROM jobq.group_backlog n
+		SELECT n.group_id, n.group_seq FROM jobq_internal.group_backlog n
 		UNION ALL
 		SELECT l.group_id, l.group_seq FROM leased l WHERE l.group_seq IS NOT NULL) n
 	GROUP BY n.group_id, n.group_seq
@@ -432,14 +437,14 @@ BEGIN ATOMIC
 		format('The ticket in %s of group %s starts at group_seq %s, but the backlog begins at %s.',
 		t.kind, t.group_id, t.from_group_seq, b.first)
 	FROM group_ticket t
-		JOIN (SELECT n.group_id, min(n.group_seq) AS first FROM jobq.group_backlog n
+		JOIN (SELECT n.group_id, min(n.group_seq) AS first FROM jobq_internal.group_backlog n
 			GROUP BY n.group_id, n.group_seq >> 45) b ON b.group_id = t.group_id
 	WHERE t.from_group_seq > b.first AND t.from_group_seq >> 45 = b.first >> 45
 	UNION ALL
 	SELECT 'lease_group_seqs', format('Lease %s of group %s has group_seqs %s for jobs %s.',
 		l.token, coalesce(l.group_id::text, 'none'), coalesce(l.group_seqs::text, 'none'),
 		l.job_ids)
-	FROM jobq.lease l
+	FROM jobq_internal.lease l
 	WHERE (l.group_id IS NULL) <> (l.group_seqs IS NULL)
 		OR l.group_id IS NOT NULL
 			AND (cardinality(l.group_seqs) <> cardinality(l.job_ids)
@@ -451,7 +456,7 @@ BEGIN ATOMIC
 	SELECT 'lease_lane',
 		format('Lease %s of group %s has lane %s and draining %s, which do not match.',
 		l.token, coalesce(l.group_id::text, 'none'), l.lane, l.draining)
-	FROM jobq.lease l
+	FROM jobq_internal.lease l
 	WHERE CASE WHEN l.group_id IS NULL THEN l.lane NOT IN (0, 1, 4) OR l.draining
 		ELSE l.lane NOT IN (2, 3, 5) END
 		OR l.drain_told AND NOT l.draining
@@ -459,7 +464,7 @@ BEGIN ATOMIC
 	SELECT 'blocked_group',
 		format('Group %s is blocked with reason %s and dead job %s, which do not match.',
 		h.group_id, h.reason, coalesce(h.dead_job::text, 'none'))
-	FROM jobq.blocked_group h
+	FROM jobq_internal.blocked_group h
 	WHERE h.reason NOT IN ('paused', 'blocked')
 		OR h.reason = 'blocked' AND (h.dead_job IS NULL OR h.dead_group_seq IS NULL)
 		OR h.reason = 'paused' AND (h.dead_job IS NOT NULL OR h.dead_group_seq IS NOT NULL)
@@ -468,38 +473,39 @@ BEGIN ATOMIC
 	SELECT 'blocked_group',
 		format('The ticket of group %s is paused, but group "%s" is not, so it never continues.',
 		h.group_id, g.group_key)
-	FROM jobq.blocked_group h
-		JOIN jobq.job_group g ON g.id = h.group_id
-		LEFT JOIN jobq.group_setting s ON s.queue_id = g.queue_id AND s.group_key = g.group_key
+	FROM jobq_internal.blocked_group h
+		JOIN jobq_internal.job_group g ON g.id = h.group_id
+		LEFT JOIN jobq_internal.group_setting s ON s.queue_id = g.queue_id
+			AND s.group_key = g.group_key
 	WHERE h.reason = 'paused' AND s.paused IS DISTINCT FROM true
 	UNION ALL
 	SELECT 'blocked_group', format('Group %s is blocked by job %s, which is not dead.',
 		h.group_id, h.dead_job)
-	FROM jobq.blocked_group h
-		JOIN jobq.job j ON j.id = h.dead_job AND j.queue_id = h.queue_id
+	FROM jobq_internal.blocked_group h
+		JOIN jobq_internal.job j ON j.id = h.dead_job AND j.queue_id = h.queue_id
 	UNION ALL
 	-- The dead job comes before all jobs in the backlog.
 	SELECT 'group_backlog_order',
 		format('Group %s is blocked at group_seq %s, but its backlog begins at %s.',
 		h.group_id, h.dead_group_seq, b.first)
-	FROM jobq.blocked_group h
+	FROM jobq_internal.blocked_group h
 		JOIN backlog b ON b.group_id = h.group_id
 	WHERE h.dead_group_seq >= b.first
 	UNION ALL
 	SELECT 'delayed_group', format('Delayed job %s has group %s, but its ticket joins %s.', j.id,
 		coalesce(j.group_key, 'none'),
 		CASE WHEN d.group_id = 0 THEN 'a group' ELSE 'no group' END)
-	FROM jobq.delayed d
-		JOIN jobq.job j ON j.id = d.job_id
+	FROM jobq_internal.delayed d
+		JOIN jobq_internal.job j ON j.id = d.job_id
 	WHERE (d.group_id IS NOT NULL) <> (j.group_key IS NOT NULL)
 	UNION ALL
 	SELECT 'job_outside_group',
 		format('Job %s of group "%s" has a ticket or a lease that ignores the group.',
 		j.id, j.group_key)
-	FROM jobq.job j
+	FROM jobq_internal.job j
 		JOIN (
 			SELECT CASE r.lane WHEN 1 THEN r.seq ELSE r.job_id END AS job_id
-			FROM jobq.ready r WHERE r.group_id IS NULL
+			FROM jobq_internal.ready r WHERE r.group_id IS NULL
 			UNION ALL
 			SELECT s.job_id FROM job_state s
 			WHERE s.kind = 'lease'
@@ -509,7 +515,7 @@ BEGIN ATOMIC
 	UNION ALL
 	SELECT 'lease_deadline', format('Lease %s ends at %s, after its deadline %s.',
 		l.token, l.lease_until, l.deadline)
-	FROM jobq.lease l
+	FROM jobq_internal.lease l
 	WHERE l.lease_until > l.deadline
 	UNION ALL
 	-- Only attempts that have ended are free. An active job has the number of the running one.
@@ -517,15 +523,15 @@ BEGIN ATOMIC
 		format('The row in %s of job %s has attempt %s, and the job has %s free attempts.',
 		s.kind, j.id, s.attempt, coalesce(j.free_attempts, 0))
 	FROM job_state s
-		JOIN jobq.job j ON j.id = s.job_id
+		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE s.attempt - (s.kind = 'lease')::int < coalesce(j.free_attempts, 0)
 	UNION ALL
 	-- Failures from before a redrive have the numbers 0 and less.
 	SELECT 'failure', format('There is a failure of attempt %s of job %s, which %s.',
 		f.attempt, f.job_id,
 		CASE WHEN j.id IS NULL THEN 'is not live' ELSE format('is at attempt %s', s.attempt) END)
-	FROM jobq.failure f
-		LEFT JOIN jobq.job j ON j.id = f.job_id
+	FROM jobq_internal.failure f
+		LEFT JOIN jobq_internal.job j ON j.id = f.job_id
 		LEFT JOIN job_state s ON s.job_id = f.job_id
 	WHERE j.id IS NULL OR f.attempt > s.attempt
 	UNION ALL
@@ -535,23 +541,23 @@ BEGIN ATOMIC
 		coalesce(f.worker, 'none'))
 	FROM (
 		SELECT 'failure' AS kind, f.job_id AS id, f.attempt, f.token, f.started, f.worker
-		FROM jobq.failure f
+		FROM jobq_internal.failure f
 		UNION ALL
 		SELECT 'dead_letter', d.id, d.attempt, d.token, d.started, d.worker
-		FROM jobq.dead_letter d) f
+		FROM jobq_internal.dead_letter d) f
 	WHERE f.started IS NULL AND (f.token IS NOT NULL OR f.worker IS NOT NULL)
 	UNION ALL
 	SELECT 'failure',
 		format('There are %s failures of attempt %s of job %s.', count(*), f.attempt, f.job_id)
-	FROM jobq.failure f
+	FROM jobq_internal.failure f
 	GROUP BY f.job_id, f.attempt
 	HAVING count(*) > 1
 	UNION ALL
 	SELECT 'step', format('There is a row of kind %s with name "%s" in step for job %s, which %s.',
 		p.kind, p.name, p.job_id,
 		CASE WHEN j.id IS NULL THEN 'is not live' ELSE 'has no such rows' END)
-	FROM jobq.step p
-		LEFT JOIN jobq.job j ON j.id = p.job_id
+	FROM jobq_internal.step p
+		LEFT JOIN jobq_internal.job j ON j.id = p.job_id
 	-- A signal that comes while its job ends leaves a row behind, for some time.
 	WHERE (j.id IS NULL AND p.kind NOT IN ('i', 'm', 'w'))
 		OR p.kind NOT IN ('p', 's', 'i', 'm', 'w', 'c', 'l')
@@ -568,8 +574,8 @@ BEGIN ATOMIC
 	-- A wait that a signal has answered has read one signal, and any other wait has read none.
 	SELECT 'step', format('Wait "%s" of job %s has %s answers, but has read %s signals.',
 		coalesce(p.wait, p.name), p.job_id, count(p.outcome), count(p.wait))
-	FROM jobq.step p
-		JOIN jobq.job j ON j.id = p.job_id
+	FROM jobq_internal.step p
+		JOIN jobq_internal.job j ON j.id = p.job_id
 	WHERE p.kind = 'w' AND p.outcome = 's' OR p.kind = 'm' AND p.wait IS NOT NULL
 	GROUP BY p.job_id, coalesce(p.wait, p.name)
 	HAVING count(p.outcome) <> count(p.wait)
@@ -577,53 +583,56 @@ BEGIN ATOMIC
 	-- A suspended job has a wait for which no signal has come, unless it waits for other jobs.
 	SELECT 'suspended', format('Job %s is suspended, but waits for no signal.', u.job_id)
 	FROM (
-		SELECT d.job_id, d.visible_at AS until FROM jobq.delayed d
+		SELECT d.job_id, d.visible_at AS until FROM jobq_internal.delayed d
 		WHERE d.suspended AND d.visible_at < 'infinity'
 		UNION ALL
-		SELECT n.job_id, n.not_before FROM jobq.group_backlog n WHERE n.suspended) u
+		SELECT n.job_id, n.not_before FROM jobq_internal.group_backlog n WHERE n.suspended) u
 	WHERE u.until = 'infinity' OR NOT EXISTS (
-		SELECT FROM jobq.step i
-			JOIN jobq.step w ON w.job_id = i.job_id AND w.kind = 'w' AND w.name = i.wait
+		SELECT FROM jobq_internal.step i
+			JOIN jobq_internal.step w ON w.job_id = i.job_id AND w.kind = 'w' AND w.name = i.wait
 		WHERE i.job_id = u.job_id AND i.kind = 'i' AND w.outcome IS NULL AND NOT EXISTS (
-			SELECT FROM jobq.step m
+			SELECT FROM jobq_internal.step m
 			WHERE m.job_id = w.job_id AND m.kind = 'm' AND m.wait IS NULL
 				AND m.signal = ANY (w.names) AND m.at <= w.until))
 	UNION ALL
 	SELECT 'missing_queue',
 		format('The %s %s refers to queue %s, which does not exist.', u.kind, u.id, u.queue_id)
 	FROM (
-		SELECT 'job' AS kind, j.id, j.queue_id FROM jobq.job j
+		SELECT 'job' AS kind, j.id, j.queue_id FROM jobq_internal.job j
 		UNION ALL
 		SELECT 'row in ' || s.kind || ' of job', s.job_id, s.queue_id
 		FROM job_state s WHERE s.kind <> 'group_backlog'
 		UNION ALL
-		SELECT 'group', g.id, g.queue_id FROM jobq.job_group g
+		SELECT 'group', g.id, g.queue_id FROM jobq_internal.job_group g
 		UNION ALL
 		SELECT DISTINCT 'settings of groups of queue', s.queue_id, s.queue_id
-		FROM jobq.group_setting s
+		FROM jobq_internal.group_setting s
 		UNION ALL
-		SELECT DISTINCT 'rates of groups of queue', r.queue_id, r.queue_id FROM jobq.group_rate r
+		SELECT DISTINCT 'rates of groups of queue', r.queue_id, r.queue_id
+		FROM jobq_internal.group_rate r
 		UNION ALL
-		SELECT DISTINCT 'cool-down in queue', w.queue_id, w.queue_id FROM jobq.cool_down w
+		SELECT DISTINCT 'cool-down in queue', w.queue_id, w.queue_id FROM jobq_internal.cool_down w
 		UNION ALL
-		SELECT 'window of the unique key of job', w.job_id, w.queue_id FROM jobq.unique_window w
+		SELECT 'window of the unique key of job', w.job_id, w.queue_id
+		FROM jobq_internal.unique_window w
 		UNION ALL
-		SELECT DISTINCT 'row in queue_acl for queue', a.queue_id, a.queue_id FROM jobq.queue_acl a
+		SELECT DISTINCT 'row in queue_acl for queue', a.queue_id, a.queue_id
+		FROM jobq_internal.queue_acl a
 		UNION ALL
-		SELECT 'pause in queue', p.queue_id, p.queue_id FROM jobq.pause p
+		SELECT 'pause in queue', p.queue_id, p.queue_id FROM jobq_internal.pause p
 		UNION ALL
 		SELECT 'dead_letter_queue of queue', q.id, q.dead_letter_queue
-		FROM jobq.queue q WHERE q.dead_letter_queue IS NOT NULL) u
-		LEFT JOIN jobq.queue q ON q.id = u.queue_id
+		FROM jobq_internal.queue q WHERE q.dead_letter_queue IS NOT NULL) u
+		LEFT JOIN jobq_internal.queue q ON q.id = u.queue_id
 	WHERE q.id IS NULL
 	UNION ALL
 	-- Otherwise, the next pause could show the role and the reason of an earlier one.
 	SELECT 'pause', format('Queue %s%s is not paused, but was paused by %s at %s.',
 		q.id, ', group "' || nullif(p.group_key, '') || '",', p.paused_by, p.since)
-	FROM jobq.pause p
-		JOIN jobq.queue q ON q.id = p.queue_id
+	FROM jobq_internal.pause p
+		JOIN jobq_internal.queue q ON q.id = p.queue_id
 	WHERE CASE WHEN p.group_key = '' THEN NOT q.paused
-		ELSE NOT EXISTS (SELECT FROM jobq.group_setting s
+		ELSE NOT EXISTS (SELECT FROM jobq_internal.group_setting s
 			WHERE s.queue_id = p.queue_id AND s.group_key = p.group_key AND s.paused) END
 	UNION ALL
 	-- A job is pending exactly while a dependency or a leaving job keeps it so. If another
@@ -635,12 +644,13 @@ BEGIN ATOMIC
 	WHERE a.job_id IS NULL
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = s.job_id AND u.dependent)
 		AND NOT EXISTS (SELECT FROM behind_leaving b WHERE b.job_id = s.job_id)
-		AND NOT EXISTS (SELECT FROM jobq.delayed d WHERE d.job_id = s.job_id AND d.xmax <> '0')
+		AND NOT EXISTS (SELECT FROM jobq_internal.delayed d WHERE d.job_id = s.job_id
+			AND d.xmax <> '0')
 	UNION ALL
 	SELECT 'dependency_not_pending', format('Job %s waits for job %s, but is not pending.',
 		a.job_id, a.on_job)
 	FROM awaited a
-		JOIN jobq.job j ON j.id = a.job_id
+		JOIN jobq_internal.job j ON j.id = a.job_id
 		LEFT JOIN waiter s ON s.job_id = a.job_id
 	WHERE s.job_id IS NULL
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
@@ -648,8 +658,8 @@ BEGIN ATOMIC
 	SELECT 'dependency_without_job',
 		format('Job %s has a dependency on job %s, but does not exist any more.',
 		d.job_id, d.on_job)
-	FROM jobq.dependency d
-		LEFT JOIN jobq.job j ON j.id = d.job_id
+	FROM jobq_internal.dependency d
+		LEFT JOIN jobq_internal.job j ON j.id = d.job_id
 	WHERE j.id IS NULL
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = d.job_id AND u.dependent)
 	UNION ALL
@@ -657,8 +667,8 @@ BEGIN ATOMIC
 	SELECT 'dependency_ended',
 		format('Job %s with after_dead %s has a dependency on job %s with ended %s.',
 		d.job_id, coalesce(j.after_dead::text, 'none'), d.on_job, d.ended)
-	FROM jobq.dependency d
-		JOIN jobq.job j ON j.id = d.job_id
+	FROM jobq_internal.dependency d
+		JOIN jobq_internal.job j ON j.id = d.job_id
 	WHERE d.ended IS NOT NULL AND (d.on_job = d.job_id
 		OR CASE WHEN d.ended IN ('d', 'x', 'e', 'r') THEN coalesce(j.after_dead, 'w') = 'w'
 			WHEN d.ended IN ('D', 'X', 'E', 'R') THEN j.after_dead IS DISTINCT FROM 'w'
@@ -669,42 +679,44 @@ BEGIN ATOMIC
 	SELECT 'dependency_unresolved', format('Job %s still waits for job %s, which %s.',
 		a.job_id, a.on_job, coalesce(e.state, 'does not exist'))
 	FROM awaited a
-		LEFT JOIN jobq.job j ON j.id = a.on_job
+		LEFT JOIN jobq_internal.job j ON j.id = a.on_job
 		LEFT JOIN (
-			SELECT h.id, 'has completed' AS state FROM jobq.history h WHERE h.state = 'c') e
+			SELECT h.id, 'has completed' AS state FROM jobq_internal.history h
+			WHERE h.state = 'c') e
 			ON e.id = a.on_job
 	WHERE j.id IS NULL AND (a.ended IS NULL OR e.id IS NOT NULL)
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.on_job AND NOT u.dependent)
 		AND NOT EXISTS (SELECT FROM unresolved u WHERE u.job_id = a.job_id AND u.dependent)
 	UNION ALL
 	-- Otherwise the outcome of the dependency would be deleted while the job needs it.
-	SELECT 'member', format('Job %s waits for job %s, but has no row for it in jobq.member.',
+	SELECT 'member', format('Job %s waits for job %s,
+		but has no row for it in jobq_internal.member.',
 		d.job_id, d.on_job)
-	FROM jobq.dependency d
-		JOIN jobq.job j ON j.id = d.job_id
-		LEFT JOIN jobq.member m ON m.batch = d.job_id AND m.job_id = d.on_job
+	FROM jobq_internal.dependency d
+		JOIN jobq_internal.job j ON j.id = d.job_id
+		LEFT JOIN jobq_internal.member m ON m.batch = d.job_id AND m.job_id = d.on_job
 	WHERE m.batch IS NULL AND d.on_job <> d.job_id
 	UNION ALL
 	-- A completion is the last end of a job.
 	SELECT 'outcome', format('Job %s has an outcome with state %s%s.', o.job_id, o.state,
 		CASE WHEN j.id IS NOT NULL THEN ', but is live' END)
-	FROM jobq.outcome o
-		LEFT JOIN jobq.job j ON j.id = o.job_id
+	FROM jobq_internal.outcome o
+		LEFT JOIN jobq_internal.job j ON j.id = o.job_id
 	WHERE o.state NOT IN ('c', 'x', 'e', 'd', 'r') OR o.state = 'c' AND j.id IS NOT NULL
 	UNION ALL
 	SELECT 'after_dead', format('Job %s, which is %s, has after_dead %s.', j.id,
 		CASE WHEN s.job_id IS NULL THEN 'not pending' ELSE 'pending' END,
 		coalesce(j.after_dead::text, 'none'))
-	FROM jobq.job j
+	FROM jobq_internal.job j
 		LEFT JOIN waiter s ON s.job_id = j.id
 	WHERE j.after_dead NOT IN ('w', 'c', 'r') OR s.job_id IS NOT NULL AND j.after_dead IS NULL
 		AND (j.unique_key IS NULL OR EXISTS (SELECT FROM awaited a WHERE a.job_id = j.id))
 	UNION ALL
 	SELECT 'unique_key', format('The unique key "%s" of queue %s has %s holders.',
 		h.unique_key, h.queue_id, count(*))
-	FROM (SELECT j.queue_id, j.unique_key FROM jobq.job j WHERE j.outdated IS NOT TRUE
+	FROM (SELECT j.queue_id, j.unique_key FROM jobq_internal.job j WHERE j.outdated IS NOT TRUE
 		UNION ALL
-		SELECT d.queue_id, d.unique_key FROM jobq.dead_letter d WHERE NOT d.outdated) h
+		SELECT d.queue_id, d.unique_key FROM jobq_internal.dead_letter d WHERE NOT d.outdated) h
 	WHERE h.unique_key IS NOT NULL
 	GROUP BY h.queue_id, h.unique_key
 	HAVING count(*) > 1
@@ -716,19 +728,20 @@ BEGIN ATOMIC
 	UNION ALL
 	SELECT 'outdated', format('Job %s is outdated, but waits or has no unique key.', j.id)
 	FROM job_state s
-		JOIN jobq.job j ON j.id = s.job_id
+		JOIN jobq_internal.job j ON j.id = s.job_id
 	WHERE j.outdated AND (s.kind <> 'lease' OR j.unique_key IS NULL)
 	UNION ALL
 	SELECT 'outdated', format('Job %s is outdated, but blocks its group.', d.id)
-	FROM jobq.blocked_group b
-		JOIN jobq.dead_letter d ON d.id = b.dead_job
+	FROM jobq_internal.blocked_group b
+		JOIN jobq_internal.dead_letter d ON d.id = b.dead_job
 	WHERE d.outdated
 	UNION ALL
 	SELECT 'unique_window',
 		format('The unique key "%s" of queue %s is reserved for both job %s and job %s.',
 		w.unique_key, w.queue_id, w.job_id, v.job_id)
-	FROM jobq.unique_window w
-		JOIN jobq.unique_window v ON v.queue_id = w.queue_id AND v.unique_key = w.unique_key
+	FROM jobq_internal.unique_window w
+		JOIN jobq_internal.unique_window v ON v.queue_id = w.queue_id
+			AND v.unique_key = w.unique_key
 	WHERE w.job_id < v.job_id AND w.since < v.until AND v.since < w.until
 	UNION ALL
 	SELECT 'dead_letter_loop',
@@ -741,32 +754,32 @@ BEGIN ATOMIC
 		format('The table %s contains number %s, which is after block %s of job_block_seq.',
 		m.kind, m.highest, b.block)
 	FROM (
-		SELECT 'job' AS kind, (SELECT max(j.id) FROM jobq.job j) AS highest
+		SELECT 'job' AS kind, (SELECT max(j.id) FROM jobq_internal.job j) AS highest
 		UNION ALL
-		SELECT 'ready', (SELECT max(r.seq) FROM jobq.ready r)
+		SELECT 'ready', (SELECT max(r.seq) FROM jobq_internal.ready r)
 		UNION ALL
-		SELECT 'group', (SELECT max(g.id) FROM jobq.job_group g)
+		SELECT 'group', (SELECT max(g.id) FROM jobq_internal.job_group g)
 		UNION ALL
 		SELECT 'group_backlog',
 			(SELECT max(greatest(n.group_seq % (1::bigint << 45), n.version))
-				FROM jobq.group_backlog n)
+				FROM jobq_internal.group_backlog n)
 		UNION ALL
-		SELECT 'blocked_group', (SELECT max(h.dead_group_seq) FROM jobq.blocked_group h)
+		SELECT 'blocked_group', (SELECT max(h.dead_group_seq) FROM jobq_internal.blocked_group h)
 		UNION ALL
-		SELECT 'group_use', (SELECT max(u.version) FROM jobq.group_use u)
+		SELECT 'group_use', (SELECT max(u.version) FROM jobq_internal.group_use u)
 		UNION ALL
 		SELECT 'lease', (SELECT max(l.group_seqs[cardinality(l.group_seqs)] % (1::bigint << 45))
-			FROM jobq.lease l)
+			FROM jobq_internal.lease l)
 		UNION ALL
-		SELECT 'dependency', (SELECT max(d.on_job) FROM jobq.dependency d)
+		SELECT 'dependency', (SELECT max(d.on_job) FROM jobq_internal.dependency d)
 		UNION ALL
-		SELECT 'member', (SELECT max(m.job_id) FROM jobq.member m)
+		SELECT 'member', (SELECT max(m.job_id) FROM jobq_internal.member m)
 		UNION ALL
-		SELECT 'outcome', (SELECT max(o.job_id) FROM jobq.outcome o)
+		SELECT 'outcome', (SELECT max(o.job_id) FROM jobq_internal.outcome o)
 		UNION ALL
-		SELECT 'dead_letter', (SELECT max(d.id) FROM jobq.dead_letter d)
+		SELECT 'dead_letter', (SELECT max(d.id) FROM jobq_internal.dead_letter d)
 		UNION ALL
-		SELECT 'history', (SELECT max(h.id) FROM jobq.history h)) m
+		SELECT 'history', (SELECT max(h.id) FROM jobq_internal.history h)) m
 		CROSS JOIN last_block b
 	WHERE m.highest >> 8 > b.block
 	UNION ALL
@@ -774,13 +787,13 @@ BEGIN ATOMIC
 		format('The table %s has token %s, which is after generation %s and block %s of the '
 			'sequences.', l.kind, l.token, g.last_value, t.last_value)
 	FROM (
-		SELECT 'lease' AS kind, h.token FROM jobq.lease h
+		SELECT 'lease' AS kind, h.token FROM jobq_internal.lease h
 		UNION ALL
-		SELECT 'job', max(j.left_token) FROM jobq.job j
+		SELECT 'job', max(j.left_token) FROM jobq_internal.job j
 		UNION ALL
-		SELECT 'step', p.token FROM jobq.step p) l
-		CROSS JOIN jobq.token_generation g
-		CROSS JOIN jobq.token_block_seq t
+		SELECT 'step', p.token FROM jobq_internal.step p) l
+		CROSS JOIN jobq_internal.token_generation g
+		CROSS JOIN jobq_internal.token_block_seq t
 	WHERE l.token >= (g.last_value << 40) + (t.last_value + 1) * 16384
 	UNION ALL
 	SELECT 'counters',

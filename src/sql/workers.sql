@@ -49,20 +49,20 @@ locked.
 Errors: 22004 if an argument is NULL.';
 
 -- Returns the leases that the current user can see, and the number of live jobs of each.
-CREATE FUNCTION jobq._lease_counts(silent boolean)
+CREATE FUNCTION jobq_internal.lease_counts(silent boolean)
 	RETURNS TABLE (queue_id int, worker text, started timestamptz, lease_until timestamptz,
 		draining boolean, jobs int, last_heartbeat timestamptz)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_lease_counts';
-COMMENT ON FUNCTION jobq._lease_counts(boolean) IS
+COMMENT ON FUNCTION jobq_internal.lease_counts(boolean) IS
 'Internal: returns the leases of the queues whose jobs the current user can read, the number of
 unfinished jobs in each, and the last heartbeat of its worker. silent: only leases whose workers
 have sent no heartbeat for long. For the view workers and for problems().';
 
-CREATE FUNCTION jobq._reported_workers()
+CREATE FUNCTION jobq_internal.reported_workers()
 	RETURNS TABLE (queue_id int, worker text, slots int, total_slots int, library text,
 		version text, started timestamptz, last_heartbeat timestamptz, silent_after interval)
 	LANGUAGE C STABLE ROWS 20 AS 'MODULE_PATHNAME', 'jobq_reported_workers';
-COMMENT ON FUNCTION jobq._reported_workers IS
+COMMENT ON FUNCTION jobq_internal.reported_workers IS
 'Internal: returns the reports of workers, and the executors, for each queue whose jobs the current
 user can read. For the view workers.';
 
@@ -95,17 +95,18 @@ FROM (
 			min(started) AS oldest_started, min(lease_until) AS lease_until,
 			count(*) FILTER (WHERE lease_until < jobq.clock()) AS expired,
 			count(*) FILTER (WHERE draining) AS draining, max(last_heartbeat) AS last_heartbeat
-		FROM jobq._lease_counts(false)
+		FROM jobq_internal.lease_counts(false)
 		WHERE jobs > 0
 		GROUP BY queue_id, worker
 	) l
 	FULL JOIN (
 		SELECT DISTINCT ON (queue_id, worker) *
-		FROM jobq._reported_workers()
+		FROM jobq_internal.reported_workers()
 		ORDER BY queue_id, worker, last_heartbeat DESC
 	) r USING (queue_id, worker)
-	LEFT JOIN jobq.queue q ON q.id = queue_id
-	LEFT JOIN (SELECT worker AS name, requested FROM jobq.draining_worker) d ON d.name = worker;
+	LEFT JOIN jobq_internal.queue q ON q.id = queue_id
+	LEFT JOIN (SELECT worker AS name, requested FROM jobq_internal.draining_worker) d
+		ON d.name = worker;
 COMMENT ON VIEW jobq.workers IS
 'One row per worker and queue: the workers that have leases, those that have called report_worker()
 in the last hour, and the executors. A lease counts as long as one of its jobs is unfinished.';

@@ -3,7 +3,8 @@
  * error_kind.c
  *		What the errors of many jobs have in common.
  *
- * An index of jobq.dead_letter contains the result. So a change of this file needs a REINDEX.
+ * An index of jobq_internal.dead_letter contains the result. So a change of this file needs a
+ * REINDEX.
  *
  *-------------------------------------------------------------------------
  */

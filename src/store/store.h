@@ -431,7 +431,7 @@ typedef struct StoreTable
 	Relation rel;
 	BlockNumber nblocks; /* size of the table when store_job_fetch() last asked for it */
 	LOCKMODE release;    /* the lock that store_close() releases; NoLock: keep all locks */
-	TimestampTz expiry;  /* of a history table: jobq.history_expiry has this time for it */
+	TimestampTz expiry;  /* of a history table: jobq_internal.history_expiry has this time for it */
 	int nindexes;
 	int deferred; /* the index that store_insert() leaves out; -1: none */
 	Relation indexes[MAX_INDEXES];

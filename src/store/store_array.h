@@ -36,7 +36,7 @@ store_array_read(Datum datum, void *elements, int size, int max, const char *tab
 	int n = ARR_NDIM(array) == 1 ? ARR_DIMS(array)[0] : 0;
 
 	if (n < 1 || n > max || ARR_HASNULL(array))
-		store_damaged(psprintf("malformed row in jobq.%s", table));
+		store_damaged(psprintf("malformed row in jobq_internal.%s", table));
 	memcpy(elements, ARR_DATA_PTR(array), n * size);
 	return n;
 }

@@ -46,9 +46,10 @@ store_job_is_lost(int32 queue_id, int64 job_id)
 	StoreTable *table = store_open(TABLE_LOST_JOB);
 	TupleTableSlot *row = store_slot(table, 0);
 
-	ereport(WARNING, (errcode(ERRCODE_DATA_CORRUPTED),
-					  errmsg("job " INT64_FORMAT " is lost: it has no row in jobq.job", job_id),
-					  errhint(VERIFY_HINT)));
+	ereport(WARNING,
+			(errcode(ERRCODE_DATA_CORRUPTED),
+			 errmsg("job " INT64_FORMAT " is lost: it has no row in jobq_internal.job", job_id),
+			 errhint(VERIFY_HINT)));
 	slot_set(row, Anum_lost_job_job_id, Int64GetDatum(job_id));
 	slot_set(row, Anum_lost_job_queue_id, Int32GetDatum(queue_id));
 	slot_set(row, Anum_lost_job_found, TimestampTzGetDatum(clock_now()));

@@ -1,7 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * store_dependency.c
- *		Dependencies between jobs: the rows of jobq.dependency and jobq.unresolved.
+ *		Dependencies between jobs: the rows of jobq_internal.dependency and
+ *		jobq_internal.unresolved.
  *
  *-------------------------------------------------------------------------
  */
@@ -112,8 +113,8 @@ store_batch_is_open(StoreTable *dependency, Snapshot snapshot, int64 batch, Depe
 }
 
 /*
- * Inserts a row into jobq.unresolved. from_job is 0 if the row is about the job itself. since is 0
- * unless the row belongs to a cancellation.
+ * Inserts a row into jobq_internal.unresolved. from_job is 0 if the row is about the job itself.
+ * since is 0 unless the row belongs to a cancellation.
  */
 void
 store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 from_job,
@@ -130,7 +131,7 @@ store_unresolved_insert(StoreTable *unresolved, int64 seq, int64 job_id, int64 f
 	store_insert(unresolved, &slot, 1);
 }
 
-/* Begins a scan of the rows of jobq.unresolved that cancel, the oldest first. */
+/* Begins a scan of the rows of jobq_internal.unresolved that cancel, the oldest first. */
 void
 store_cancels_scan(StoreScan *scan, StoreTable *unresolved, Snapshot snapshot)
 {

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_failure.c
- *		Failed attempts of live jobs: the rows of jobq.failure.
+ *		Failed attempts of live jobs: the rows of jobq_internal.failure.
  *
  * When the job ends, its failures move into the history or the dead letter, as a jsonb array.
  * Attempts count from 1 again when a dead letter is redriven. Failures from before then have
@@ -123,7 +123,7 @@ push_text(JsonbInState *state, const char *key, TupleTableSlot *slot, int attnum
 	jsonb_push_string(state, key, isnull ? NULL : TextDatumGetCString(value));
 }
 
-/* Adds a row of jobq.failure to the array that is being built. */
+/* Adds a row of jobq_internal.failure to the array that is being built. */
 static void
 push_failure(JsonbInState *state, TupleTableSlot *slot)
 {

@@ -19,7 +19,7 @@ typedef struct GroupHeads
 	int64 seqs[MAX_GROUP_HEADS]; /* ascending */
 } GroupHeads;
 
-/* A row of jobq.group_use. The comment on the table explains the fields. */
+/* A row of jobq_internal.group_use. The comment on the table explains the fields. */
 typedef struct GroupUse
 {
 	ItemPointerData tid; /* invalid: the group has no row yet */

@@ -7,9 +7,9 @@
  * emptied as a whole. A job goes to a ring whose periods are not longer than its retention, or to
  * that of hours. So it stays for at most twice its retention, or for one hour more.
  *
- * Before a transaction writes to a table, it makes sure that jobq.history_expiry has the end of the
- * period for it. So the scheduler knows when a table has expired without reading it, also if the
- * table was not emptied in time and has jobs of several periods.
+ * Before a transaction writes to a table, it makes sure that jobq_internal.history_expiry has the
+ * end of the period for it. So the scheduler knows when a table has expired without reading it,
+ * also if the table was not emptied in time and has jobs of several periods.
  *
  *-------------------------------------------------------------------------
  */
@@ -37,8 +37,8 @@ static const struct
 };
 
 /*
- * The committed rows of jobq.history_expiry that this session has seen. The scheduler deletes them
- * only together with a TRUNCATE, which gives the history table a new file.
+ * The committed rows of jobq_internal.history_expiry that this session has seen. The scheduler
+ * deletes them only together with a TRUNCATE, which gives the history table a new file.
  */
 static struct
 {
@@ -47,8 +47,8 @@ static struct
 } seen[HISTORY_RING];
 
 /*
- * Makes sure that jobq.history_expiry has the end of a period for a table, which the caller has
- * opened for writing. Sets *trim_at to it if the row is new.
+ * Makes sure that jobq_internal.history_expiry has the end of a period for a table, which the
+ * caller has opened for writing. Sets *trim_at to it if the row is new.
  *
  * Returns false if the table has jobs of a later period, as after the clock was set back. It may
  * not be emptied for long, and must get no further jobs.

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_lease.c
- *		Leases: the rows of jobq.lease.
+ *		Leases: the rows of jobq_internal.lease.
  *
  *-------------------------------------------------------------------------
  */
@@ -24,7 +24,7 @@
 static void
 malformed(void)
 {
-	store_damaged("malformed row in jobq.lease");
+	store_damaged("malformed row in jobq_internal.lease");
 }
 
 /* Copies the elements of an array of a lease, and returns their number. */
@@ -86,7 +86,7 @@ store_lease_insert(StoreTable *lease, const Lease *row)
 	store_insert(lease, &slot, 1);
 }
 
-/* Reads a row of jobq.lease. worker is a copy in the current memory context. */
+/* Reads a row of jobq_internal.lease. worker is a copy in the current memory context. */
 void
 store_lease_read(TupleTableSlot *slot, Lease *row)
 {

@@ -4,9 +4,9 @@
  *		The logs of jobs.
  *
  * Each call of log() makes an entry, which is a JSON object with the fields of LogEntry. While the
- * job lives, an entry is a row of jobq.step. Its name is the number of its last line with leading
- * zeros, so the index has the entries in their order. When the job ends, its entries move into one
- * JSON array in the history or in the dead letter.
+ * job lives, an entry is a row of jobq_internal.step. Its name is the number of its last line with
+ * leading zeros, so the index has the entries in their order. When the job ends, its entries move
+ * into one JSON array in the history or in the dead letter.
  *
  * The newest entry says how large the log is, and where it begins. So a call reads only this entry
  * and those that it deletes, however long the log is.
@@ -74,7 +74,7 @@ parse_entry(JsonbContainer *object, LogEntry *entry)
 	return true;
 }
 
-/* Does the same for a row of jobq.step. The entry is valid as long as the slot has this row. */
+/* Does the same for a row of the table step. The entry is valid while the slot has this row. */
 static bool
 parse_row(TupleTableSlot *row, LogEntry *entry)
 {

@@ -10,7 +10,7 @@
 #include "base/jsonb_push.h"
 #include "store/store.h"
 
-/* The kind of the rows in jobq.step. */
+/* The kind of the rows in jobq_internal.step. */
 #define KIND_LOG 'l'
 
 /* The lines of one call of log(). */

@@ -1,7 +1,8 @@
 /*-------------------------------------------------------------------------
  *
  * store_outcome.c
- *		What is kept for jobs that wait for others: the rows of jobq.member and jobq.outcome.
+ *		What is kept for jobs that wait for others: the rows of jobq_internal.member and
+ *		jobq_internal.outcome.
  *
  *-------------------------------------------------------------------------
  */
@@ -26,7 +27,7 @@ store_member_fill(TupleTableSlot *slot, int64 batch, int64 job_id, bool in_after
 	slot_set(slot, Anum_member_in_after, BoolGetDatum(in_after));
 }
 
-/* Begins a scan of the rows of jobq.member for a batch, in the order of the jobs from an id on. */
+/* Begins a scan of the members of a batch, in the order of the jobs from an id on. */
 void
 store_members_scan(StoreScan *scan, StoreTable *member, Snapshot snapshot, int64 batch,
 				   int64 from_job)

@@ -3,11 +3,11 @@
  * store_sample.c
  *		Finds the groups with the longest backlogs, without reading the backlogs.
  *
- * The first column of the index of jobq.group_backlog is the group. So the entries of a group are
- * next to each other, and a long backlog fills whole leaf pages. The level above the leaves has one
- * entry for each leaf page, with the first group of that page. These entries are a sample of every
- * 200th job or so: they name each group that fills a leaf page, and some of the shorter ones. A few
- * pages are enough for a million jobs.
+ * The first column of the index of jobq_internal.group_backlog is the group. So the entries of a
+ * group are next to each other, and a long backlog fills whole leaf pages. The level above the
+ * leaves has one entry for each leaf page, with the first group of that page. These entries are a
+ * sample of every 200th job or so: they name each group that fills a leaf page, and some of the
+ * shorter ones. A few pages are enough for a million jobs.
  *
  * No index scan returns these entries, so this file reads the pages of the index itself. It only
  * needs what the server's own amcheck and pageinspect rely on, too.

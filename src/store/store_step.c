@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_step.c
- *		What workers have stored for live jobs: the rows of jobq.step.
+ *		What workers have stored for live jobs: the rows of jobq_internal.step.
  *
  * A finished step is a row with its name and result. It stays until the job ends.
  *
@@ -49,8 +49,8 @@
 
 /*
  * Returns false if certainly no live job of a queue has a row. The job `ended` counts as live: this
- * transaction has deleted its row in jobq.job. Other transactions, also prepared ones, may have
- * written rows and not committed yet, so this looks at all versions. It does not search a big
+ * transaction has deleted its row in jobq_internal.job. Other transactions, also prepared ones, may
+ * have written rows and not committed yet, so this looks at all versions. It does not search a big
  * table, and returns true.
  */
 bool

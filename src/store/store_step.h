@@ -1,4 +1,4 @@
-/* store_step.h: the rows of jobq.step */
+/* store_step.h: the rows of jobq_internal.step */
 #ifndef JOBQ_STORE_STEP_H
 #define JOBQ_STORE_STEP_H
 
@@ -34,7 +34,7 @@ typedef enum StepsKept
 	STEPS_KEEP_ALL    /* {name: {started, at, token, result}}, for a dead letter */
 } StepsKept;
 
-/* What a job that ended leaves behind from jobq.step. */
+/* What a job that ended leaves behind from jobq_internal.step. */
 typedef struct StepRemains
 {
 	bool no_progress;

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_ticket.c
- *		Tickets: the rows of jobq.ready and jobq.delayed.
+ *		Tickets: the rows of jobq_internal.ready and jobq_internal.delayed.
  *
  *-------------------------------------------------------------------------
  */

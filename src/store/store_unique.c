@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * store_unique.c
- *		Unique keys: finds the job that has a key. Also the rows of jobq.unique_window.
+ *		Unique keys: finds the job that has a key. Also the rows of jobq_internal.unique_window.
  *
  * Like a unique index, a lookup also sees the jobs that other transactions have inserted or deleted
  * but not committed, and can wait for these transactions. It locks nothing. So a transaction that
@@ -40,9 +40,9 @@ read_holder(TupleTableSlot *slot, UniqueHolder *holder)
 }
 
 /*
- * Returns the id of the job that an index of jobq.job or jobq.dead_letter has for a key, or 0 if
- * the snapshot shows none. Reads its row, unless row is NULL. Waits for nothing, and works on a
- * standby.
+ * Returns the id of the job that an index of jobq_internal.job or jobq_internal.dead_letter has for
+ * a key, or 0 if the snapshot shows none. Reads its row, unless row is NULL. Waits for nothing, and
+ * works on a standby.
  */
 int64
 store_unique_job(StoreTable *t, int index, Snapshot snapshot, int32 queue_id, const text *key,

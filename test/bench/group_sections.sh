@@ -141,7 +141,7 @@ small_groups()
 	pgbench -n -M prepared -c 4 -j 2 -f "$BENCH/sql/take_1_or_none_of.sql" -T 60 -D queue=g >"$WORK/pgbench" 2>&1 &
 	local worker=$!
 	for ((;;)); do
-		left=$(sql -c "SELECT count(*) FROM jobq.job WHERE group_key <> 'giant'")
+		left=$(sql -c "SELECT count(*) FROM jobq_internal.job WHERE group_key <> 'giant'")
 		[ "$left" != 0 ] || break
 		kill -0 "$worker" 2>/dev/null || jobq_die 'the small groups were not done in time'
 		sleep 0.02

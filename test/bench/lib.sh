@@ -59,7 +59,7 @@ backlog()
 {
 	case $1 in
 		textbook) sql -c 'SELECT count(*) FROM tb' ;;
-		jobq*) sql -c 'SELECT count(*) FROM jobq.job' ;;
+		jobq*) sql -c 'SELECT count(*) FROM jobq_internal.job' ;;
 		*) echo 0 ;;
 	esac
 }

@@ -146,7 +146,7 @@ under_snapshot()
 		session_say producer 'COMMIT;'
 		session_end producer
 		pgb 2 "$script" -t 400
-		[ "$(sql -c "SELECT count(*) FROM jobq.job WHERE payload = '{\"late\": true}'")" = 0 ] || jobq_die "the late producer's job was forgotten"
+		[ "$(sql -c "SELECT count(*) FROM jobq_internal.job WHERE payload = '{\"late\": true}'")" = 0 ] || jobq_die "the late producer's job was forgotten"
 	fi
 	session_end snapshot
 }

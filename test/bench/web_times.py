@@ -180,8 +180,10 @@ try:
     print(
         "%d jobs in %d queues, %d groups, %d dead letters, %d finished jobs"
         % web.sql("""SELECT
-		(SELECT count(*) FROM jobq.job), (SELECT count(*) FROM jobq.queue), (SELECT count(*) FROM jobq.job_group),
-		(SELECT count(*) FROM jobq.dead_letter), sum(completed_total) FROM jobq.queues""")[0]
+		(SELECT count(*) FROM jobq_internal.job), (SELECT count(*) FROM jobq_internal.queue), (SELECT count(*) FROM jobq_internal.job_group),
+		(SELECT count(*) FROM jobq_internal.dead_letter), sum(completed_total) FROM jobq.queues""")[
+            0
+        ]
     )
     print(
         ("%-68s%5s" + 6 * "%8s")

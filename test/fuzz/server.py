@@ -15,12 +15,12 @@ SLOW = """SELECT pid, format('%%s, waiting for %%s: %%s', application_name, wait
 		OR now() - query_start > %(scale)s * interval '15 s' AND wait_event_type IS DISTINCT FROM 'Lock' AND query !~ 'jobq\\.(complete_and_)?(dequeue|wait|wait_job|stop_handlers)\\(')"""
 PRIVILEGES = """SELECT format('%s has %s', rolname, ARRAY[rolsuper, rolcreaterole, rolcreatedb, rolreplication, rolbypassrls]) FROM pg_roles WHERE rolname LIKE 'fuzz%'
 UNION ALL SELECT format('%s is a member of %s', member::regrole, roleid::regrole) FROM pg_auth_members
-UNION ALL SELECT format('%s owns %s', relowner::regrole, oid::regclass) FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relowner NOT IN (10, 'fuzz_root'::regrole)
-UNION ALL SELECT format('%s owns the queue %s', owner, name) FROM jobq.queue WHERE owner::text NOT IN ('fuzz_root', 'fuzz_owner', 'fuzz_vault')
-UNION ALL SELECT format('%s may %s on the queue with the id %s', role, p, queue_id) FROM jobq.queue_acl, unnest(privileges) p
+UNION ALL SELECT format('%s owns %s', relowner::regrole, oid::regclass) FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relowner NOT IN (10, 'fuzz_root'::regrole)
+UNION ALL SELECT format('%s owns the queue %s', owner, name) FROM jobq_internal.queue WHERE owner::text NOT IN ('fuzz_root', 'fuzz_owner', 'fuzz_vault')
+UNION ALL SELECT format('%s may %s on the queue with the id %s', role, p, queue_id) FROM jobq_internal.queue_acl, unnest(privileges) p
 	WHERE role::text NOT IN ('fuzz_spare', 'fuzz_root', 'fuzz_owner', 'fuzz_vault')
 UNION ALL SELECT format('%s may execute %s', r.rolname, p.oid::regprocedure) FROM pg_roles r, pg_proc p
-	WHERE r.rolname IN ('fuzz_enqueue', 'fuzz_consume', 'fuzz_manage', 'fuzz_nobody') AND p.pronamespace = 'jobq'::regnamespace
+	WHERE r.rolname IN ('fuzz_enqueue', 'fuzz_consume', 'fuzz_manage', 'fuzz_nobody') AND p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 		AND has_function_privilege(r.oid, p.oid, 'EXECUTE')
 """
 

@@ -1,4 +1,4 @@
-# Every function of schema jobq as a call, out of the catalog: a new one is tested without being named.
+# Every function of jobq as a call, out of the catalog: a new one is tested without being named.
 package JobqCalls;
 
 use strict;
@@ -28,21 +28,21 @@ sub jobq_calls
 {
 	my ($node, $db) = @_;
 	my $rows = $node->safe_psql($db // 'postgres', q{
-		SELECT p.proname, p.prokind, p.pronargs - p.pronargdefaults,
+		SELECT p.pronamespace::regnamespace, p.proname, p.prokind, p.pronargs - p.pronargdefaults,
 			(SELECT string_agg(format_type(t, NULL), ',' ORDER BY n) FROM unnest(p.proargtypes::oid[]) WITH ORDINALITY a (t, n))
 		FROM pg_proc p
-		WHERE p.pronamespace = 'jobq'::regnamespace AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
+		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND p.prorettype NOT IN ('trigger'::regtype, 'event_trigger'::regtype)
 			AND NOT p.proargtypes::oid[] && ARRAY['jobq.outbox'::regtype, 'cstring'::regtype]::oid[] AND p.prorettype <> 'cstring'::regtype
 		ORDER BY p.proname});
 	my @calls;
 	for (split /\n/, $rows)
 	{
-		my ($name, $kind, $required, $types) = split /\|/;
+		my ($schema, $name, $kind, $required, $types) = split /\|/;
 		my @types = split /,/, $types // '';
 		my @args = map { $value{$_} // die "no value of type $_, for $name" } @types[ 0 .. $required - 1 ];
 		$args[0] = "'\@daily'" if $name eq 'schedule_next'; # which needs nothing else
 		$args[1] = "'ready'" if $name eq 'list_jobs';
-		push @calls, [ $name, ($kind eq 'p' ? 'CALL' : 'SELECT') . " jobq.$name(" . join(', ', @args) . ')' ];
+		push @calls, [ $name, ($kind eq 'p' ? 'CALL' : 'SELECT') . " $schema.$name(" . join(', ', @args) . ')' ];
 	}
 	return @calls;
 }

@@ -1,6 +1,6 @@
 /*
  * A running job calls await() for a child, which ends at any moment. With LEFT, the job has waited for this child before and was
- * woken by run_now(), whose commit has left the deletion of its row in jobq.dependency to the scheduler.
+ * woken by run_now(), whose commit has left the deletion of its row in jobq_internal.dependency to the scheduler.
  *
  * dependencies.pml has the rounds and stripes of a commit. Here one lock stands for the stripes.
  *

@@ -3,7 +3,7 @@
  * itself, and other transactions lock them. The scheduler can crash between any two steps.
  *
  *	- locked[i] says who has locked the row or the ticket of job i.
- *	- members[i] and itself[i] are the committed rows of jobq.unresolved with cancels, with and without from_job.
+ *	- members[i] and itself[i] are the committed rows of jobq_internal.unresolved with cancels, with and without from_job.
  *
  * The rules, each with the option that drops it:
  *	- spawn keeps the parent locked until its commit (SPAWN_DOES_NOT_LOCK), and a job that is cancelled looks for children only after it

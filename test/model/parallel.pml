@@ -23,7 +23,7 @@
 #define PAUSES 0
 #endif
 #ifndef RATE_WAITS
-#define RATE_WAITS 0 /* how often a rate limit sends the ticket to jobq.delayed */
+#define RATE_WAITS 0 /* how often a rate limit sends the ticket to jobq_internal.delayed */
 #endif
 
 /* The invariants. Their names are in the assertions, so that run.sh can tell which one fails. */
@@ -44,10 +44,10 @@ mtype = {NONE, READY, DELAYED, BLOCKED, PARKED};
 mtype ticket = NONE;
 bool locked;						/* the row of the ticket */
 byte prio, from, started;		/* in a ticket that is ready or delayed */
-byte use_started, ended;			/* in the row of jobq.group_use */
+byte use_started, ended;			/* in the row of jobq_internal.group_use */
 byte heads[2] = NO;					/* in the same row */
 byte backlog[2], cancelling;		/* cancelling: the jobs whose rows are locked */
-byte leases, receipts;				/* receipts: the ended leases in jobq.delayed */
+byte leases, receipts;				/* receipts: the ended leases in jobq_internal.delayed */
 bool retry;							/* a receipt for no lease */
 bool ending;						/* a worker is ending its lease, with the group lock */
 bool paused, group_lock;
@@ -182,7 +182,7 @@ end: do
 	od
 }
 
-/* Takes the ticket or receipts from jobq.delayed. A claim does the same if the scheduler is late. */
+/* Takes the ticket or receipts from jobq_internal.delayed. A claim does the same if the scheduler is late. */
 active proctype Scheduler()
 {
 	LOCALS;

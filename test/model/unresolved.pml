@@ -1,6 +1,6 @@
 /*
  * The limits of a commit. Ender completes a job that leaves no history. Dependent 0 and perhaps 1 wait for it, and Adder adds dependent 2.
- * A commit resolves one dependent, or none if it has reached a limit before, and leaves the rest in jobq.unresolved.
+ * A commit resolves one dependent, or none if it has reached a limit before, and leaves the rest in jobq_internal.unresolved.
  *
  *	- the scheduler locks the stripe of the job before it searches, because a commit that has left the job to it has locked none;
  *	- it locks exclusively, because it stands in for a commit that has ended the job, or for one that has named it;
@@ -12,9 +12,9 @@
  */
 #define N 3
 
-bit ended, kept;		/* committed: the job has ended; jobq.outcome says how */
-bit waits[N];			/* committed rows of jobq.dependency */
-bit unresolved[N];		/* committed rows of jobq.unresolved, by from_job */
+bit ended, kept;		/* committed: the job has ended; jobq_internal.outcome says how */
+bit waits[N];			/* committed rows of jobq_internal.dependency */
+bit unresolved[N];		/* committed rows of jobq_internal.unresolved, by from_job */
 byte enders, namers;	/* holders of the lock in each mode; an exclusive one counts in both */
 byte over;
 hidden byte LOST, WRONG;

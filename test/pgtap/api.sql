@@ -24,7 +24,7 @@ BEGIN
 END
 $$;
 SELECT is(pg_temp.dumped_rows(), '', 'a new installation has no row in a dumped table');
-SELECT is(count(*), 1::bigint, 'and one identity') FROM jobq.identity;
+SELECT is(count(*), 1::bigint, 'and one identity') FROM jobq_internal.identity;
 SELECT is(extversion || CASE WHEN extrelocatable THEN ' relocatable' ELSE '' END,
 	(SELECT default_version FROM pg_available_extensions WHERE name = 'jobq'), 'version, not relocatable')
 	FROM pg_extension WHERE extname = 'jobq';
@@ -77,14 +77,14 @@ INSERT INTO expected VALUES
 ('find_job', 'queue text, unique_key text', 'bigint', 'f', 's'),
 ('explain_job', 'job_id bigint', 'TABLE(kind text, message text, fix_function text, fix_arguments jsonb)', 'f', 's'),
 ('_list_groups', 'queue text, state text = NULL, after text = NULL, begins text = NULL, max_groups int = 50', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval, concurrency int, running int, next text)', 'f', 's'),
-('_group_rows', 'queue_id int, keys text[]', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval, concurrency int, running int)', 'f', 's'),
+('group_rows', 'queue_id int, keys text[]', 'TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint, head_since timestamptz, priority int, turn bigint, weight int, lease interval, rate_limit int, rate_interval interval, concurrency int, running int)', 'f', 's'),
 ('_list_errors', 'queue text, after text = NULL, max_errors int = 50', 'TABLE(error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz, last_job_id bigint, last_error text, outdated bigint, next text)', 'f', 's'),
 ('_error_kind', 'error text', 'text', 'f', 'i'),
 ('end_leases', 'worker text, queue text = ''*''', 'bigint', 'f', 'v'),
 ('run_schedule', 'name text', 'bigint', 'f', 'v'),
 ('pause_schedule', 'name text', 'void', 'f', 'v'),
 ('resume_schedule', 'name text', 'timestamptz', 'f', 'v'),
-('_queue_privileges', 'queue_id int', 'text[]', 'f', 's'),
+('queue_privileges', 'queue_id int', 'text[]', 'f', 's'),
 ('_search', 'word text', 'TABLE(kind text, queue text, key text, job_id bigint)', 'f', 's'),
 ('list_jobs', 'queue text, state text, after text = NULL, name text = NULL, group_key text = NULL, has jsonb = NULL, error_kind text = NULL, max_jobs int = 50', 'TABLE(job_id bigint, queue text, state text, name text, priority int, group_key text, attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text, progress jsonb, last_error text, created timestamptz, started timestamptz, finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int, cost int, outdated boolean, next text)', 'f', 's'),
 ('explain_queue', 'queue text', 'TABLE(kind text, message text, fix_function text, fix_arguments jsonb)', 'f', 'v'),
@@ -100,7 +100,7 @@ INSERT INTO expected VALUES
 ('_enqueue', 'queue text, payload text, name text', 'text', 'f', 'v'),
 ('_dequeue_any', 'queues text[], max_jobs int, lease interval, worker text, wait interval, group_batch int, groups text, max_each int[], max_bytes int, group_batch_each int[]', 'text', 'f', 'v'),
 ('_complete_many', 'job_ids bigint[], tokens bigint[], results jsonb, lock_timeout int', 'text', 'f', 'v'),
-('_enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
+('enqueue_received', 'o jobq.outbox', 'jobq.outbox', 'f', 'v'),
 ('redrive', 'queue text, job_ids bigint[] = ''[0:0]={0}'', max_jobs int = NULL, keep_steps boolean = true, error_kind text = ''@any''', 'bigint', 'f', 'v'),
 ('wait', 'IN queues text[], IN timeout interval = ''00:00:30'', INOUT queue text = NULL, IN groups text = NULL', '', 'p', 'v'),
 ('alter_group', 'queue text, group_key text, weight int = NULL, lease interval = NULL, rate_limit int = NULL, rate_interval interval = NULL, concurrency int = NULL, reset text[] = ''{}''', 'void', 'f', 'v'),
@@ -113,71 +113,71 @@ INSERT INTO expected VALUES
 ('once', 'key text, ttl interval = ''30 days''', 'TABLE(first boolean, result jsonb)', 'f', 'v'),
 ('once_done', 'key text, result jsonb', 'void', 'f', 'v'),
 ('wait_job', 'IN job_id bigint, IN timeout interval = ''00:00:30'', INOUT state text = NULL, INOUT result jsonb = NULL', '', 'p', 'v'),
-('_joining', '', 'SETOF bigint', 'f', 's'),
-('_long_backlogs', '', 'TABLE(queue_id int, group_id bigint, pages bigint)', 'f', 's'),
+('joining', '', 'SETOF bigint', 'f', 's'),
+('long_backlogs', '', 'TABLE(queue_id int, group_id bigint, pages bigint)', 'f', 's'),
 ('schedule', 'name text, cron text, queue text, payload jsonb = ''{}'', timezone text = ''UTC'', missed text = ''skip'', overlap text = ''allow'', job_name text = NULL, priority int = NULL, max_attempts int = NULL, enabled boolean = true, on_conflict text = ''replace'', group_key text = NULL, timeout interval = NULL, expires_in interval = NULL, headers jsonb = NULL, jitter interval = NULL, cost int = NULL', 'timestamptz', 'f', 'v'),
 ('unschedule', 'name text', 'boolean', 'f', 'v'),
 ('schedule_next', 'cron text, timezone text = ''UTC'', after timestamptz = now(), n int = 5', 'SETOF timestamptz', 'f', 's'),
 ('set_handler', 'queue text, handler text, name text = ''*'', concurrency int = 1, timeout interval = ''00:00:30''', 'void', 'f', 'v'),
 ('grant_queue', 'queue text, role text, privileges text[]', 'void', 'f', 'v'),
 ('revoke_queue', 'queue text, role text, privileges text[]', 'void', 'f', 'v'),
-('_may_read', 'queue_id int, enqueued_by jobq.role = NULL', 'boolean', 'f', 's'),
+('may_read', 'queue_id int, enqueued_by jobq_internal.role = NULL', 'boolean', 'f', 's'),
 ('test_clock', 'ahead interval, local boolean = false', 'timestamptz', 'f', 'v'),
 ('_next_start', 'queue text', 'timestamptz', 'f', 's'),
 ('test_reset', '', 'void', 'f', 'v'),
 ('test_settle', '', 'void', 'f', 'v'),
 ('wait_idle', 'IN queues text[], IN timeout interval = ''00:00:30'', INOUT idle boolean = NULL, IN until timestamptz = NULL', '', 'p', 'v'),
 ('clock', '', 'timestamptz', 'f', 'v'),
-('_may_see', 'queue_id int', 'boolean', 'f', 's'),
+('may_see', 'queue_id int', 'boolean', 'f', 's'),
 ('drop_handler', 'queue text, name text = ''*''', 'boolean', 'f', 'v'),
 ('stop_handlers', 'timeout interval = ''00:00:30''', 'int', 'f', 'v'),
 ('start_handlers', '', 'boolean', 'f', 'v'),
-('_handlers_changed', '', 'trigger', 'f', 'v'),
-('_role_in', 'cstring', 'jobq.role', 'f', 's'),
-('_role_out', 'jobq.role', 'cstring', 'f', 's'),
-('_check_received_order', 'o jobq.outbox, sender_role text', 'void', 'f', 'v'),
+('handlers_changed', '', 'trigger', 'f', 'v'),
+('role_in', 'cstring', 'jobq_internal.role', 'f', 's'),
+('role_out', 'jobq_internal.role', 'cstring', 'f', 's'),
+('check_received_order', 'o jobq.outbox, sender_role text', 'void', 'f', 'v'),
 ('adopt', '', 'void', 'f', 'v'),
 ('verify', '', 'TABLE(rule text, detail text)', 'f', 's'),
-('_oldest_ready_age', 'queue_id int', 'interval', 'f', 's'),
-('_queue_counts', '', 'TABLE(queue_id int, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, next_due timestamptz, exact boolean, totals_since timestamptz)', 'f', 'v'),
+('oldest_ready_age', 'queue_id int', 'interval', 'f', 's'),
+('queue_counts', '', 'TABLE(queue_id int, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, next_due timestamptz, exact boolean, totals_since timestamptz)', 'f', 'v'),
 ('_timeline', 'job_id bigint', 'TABLE(kind text, name text, attempt int, started timestamptz, ended timestamptz, state text, worker text, error text, result jsonb)', 'f', 's'),
-('_timeline_rows', 'job_id bigint', 'TABLE(kind text, name text, attempt int, started timestamptz, ended timestamptz, state text, worker text, error text, result jsonb)', 'f', 's'),
+('timeline_rows', 'job_id bigint', 'TABLE(kind text, name text, attempt int, started timestamptz, ended timestamptz, state text, worker text, error text, result jsonb)', 'f', 's'),
 ('rerun', 'job_id bigint, payload jsonb = NULL', 'bigint', 'f', 'v'),
 ('_job_stats', 'queue text = NULL, per text = ''name'', period interval = ''01:00:00''', 'TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)', 'f', 's'),
 ('report_worker', 'worker text, queues text[], slots int[] = NULL, library text = NULL, version text = NULL, uptime interval = NULL, stopped boolean = false', 'boolean', 'f', 'v'),
-('_reported_workers', '', 'TABLE(queue_id int, worker text, slots int, total_slots int, library text, version text, started timestamptz, last_heartbeat timestamptz, silent_after interval)', 'f', 's'),
-('_lease_counts', 'silent boolean', 'TABLE(queue_id int, worker text, started timestamptz, lease_until timestamptz, draining boolean, jobs int, last_heartbeat timestamptz)', 'f', 's'),
-('_lease_end', 'token bigint, lease_until timestamptz', 'timestamptz', 'f', 's'),
-('_handler_progress', 'job_id bigint, token bigint', 'jsonb', 'f', 's'),
+('reported_workers', '', 'TABLE(queue_id int, worker text, slots int, total_slots int, library text, version text, started timestamptz, last_heartbeat timestamptz, silent_after interval)', 'f', 's'),
+('lease_counts', 'silent boolean', 'TABLE(queue_id int, worker text, started timestamptz, lease_until timestamptz, draining boolean, jobs int, last_heartbeat timestamptz)', 'f', 's'),
+('lease_end', 'token bigint, lease_until timestamptz', 'timestamptz', 'f', 's'),
+('handler_progress', 'job_id bigint, token bigint', 'jsonb', 'f', 's'),
 ('metrics', '', 'text', 'f', 'v'),
 ('_queue_flow', 'hours boolean = false', 'TABLE(queue text, since timestamptz, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])', 'f', 'v'),
 ('metric_values', '', 'TABLE(name text, queue text, le double precision, value double precision)', 'f', 'v'),
-('_may_become', 'role text', 'boolean', 'f', 's'),
-('_unconfirm', '', 'trigger', 'f', 'v'),
-('_queue_announced', '', 'trigger', 'f', 'v'),
-('_settings_changed', '', 'trigger', 'f', 'v'),
-('_receive_job', '', 'trigger', 'f', 'v'),
-('_outboxes', '', 'TABLE(name text, role text, enabled boolean, connected boolean, errors bigint, started timestamptz, busy_since timestamptz)', 'f', 's'),
-('_register_database', '', 'void', 'f', 'v');
+('may_become', 'role text', 'boolean', 'f', 's'),
+('unconfirm', '', 'trigger', 'f', 'v'),
+('queue_announced', '', 'trigger', 'f', 'v'),
+('settings_changed', '', 'trigger', 'f', 'v'),
+('receive_job', '', 'trigger', 'f', 'v'),
+('outboxes', '', 'TABLE(name text, role text, enabled boolean, connected boolean, errors bigint, started timestamptz, busy_since timestamptz)', 'f', 's'),
+('register_database', '', 'void', 'f', 'v');
 
 -- the catalog's words made short: "integer DEFAULT NULL::integer" reads "int = NULL"
 CREATE FUNCTION pg_temp.short(words text) RETURNS text LANGUAGE sql AS $$
 	SELECT regexp_replace(replace(replace(replace(words, ' DEFAULT ', ' = '), 'timestamp with time zone', 'timestamptz'), 'integer', 'int'),
-		'::[a-z.]+(\[\])?', '', 'g')
+		'::[a-z._]+(\[\])?', '', 'g')
 $$;
 CREATE TEMP VIEW routine AS
 	SELECT p.oid, p.proname::text COLLATE "default" AS name, pg_temp.short(pg_get_function_arguments(p.oid)) AS args,
 		coalesce(pg_temp.short(pg_get_function_result(p.oid)), '') AS result, p.prokind AS kind, p.provolatile AS volatility, p.proparallel,
 		p.prosecdef, p.proconfig, p.proisstrict, p.proacl, p.proowner
 	FROM pg_proc p
-	WHERE p.pronamespace = 'jobq'::regnamespace;
+	WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]);
 
 SELECT is(r.args, e.args, e.name || ': arguments') FROM expected e LEFT JOIN routine r USING (name) ORDER BY e.name;
 SELECT is(r.result, e.result, e.name || ': result') FROM expected e LEFT JOIN routine r USING (name) ORDER BY e.name;
 SELECT results_eq('SELECT name, kind, volatility FROM routine ORDER BY 1', 'SELECT name, kind, volatility FROM expected ORDER BY 1',
 	'these routines, without overloads, of these kinds and volatilities, and no others');
 SELECT is_empty($$SELECT name FROM routine WHERE proparallel <> 'u'$$, 'all are parallel unsafe');
-SELECT is_empty($$SELECT name FROM routine WHERE proisstrict AND name NOT IN ('_role_in', '_role_out')$$,
+SELECT is_empty($$SELECT name FROM routine WHERE proisstrict AND name NOT IN ('role_in', 'role_out')$$,
 	'only those of a type are strict: a NULL is answered by the function');
 SELECT results_eq($$SELECT name FROM routine WHERE prosecdef ORDER BY 1$$, $$VALUES ('verify')$$,
 	'these run with their owner''s privileges');
@@ -189,8 +189,13 @@ SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE 
 
 -- privileges; t/075_strangers.pl has those on each function and view
 SELECT is_empty($$SELECT a.privilege_type FROM pg_namespace n, aclexplode(coalesce(n.nspacl, acldefault('n', n.nspowner))) a
-	WHERE n.nspname = 'jobq' AND a.grantee = 0$$, 'PUBLIC has no privilege on the schema');
-SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = 'jobq'::regnamespace AND a.grantee <> c.relowner
+	WHERE n.nspname IN ('jobq', 'jobq_internal') AND a.grantee = 0$$, 'PUBLIC has no privilege on the schemas');
+SELECT ok(NOT has_schema_privilege('pg_monitor', 'jobq_internal', 'USAGE'), 'nor has pg_monitor on the internal one');
+SELECT results_eq($$SELECT relname::text COLLATE "default" FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind IN ('r', 'S')$$,
+	$$VALUES ('outbox')$$, 'all other tables and all sequences are internal');
+SELECT is_empty($$SELECT relname FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'v'
+	AND NOT has_table_privilege('public', oid, 'SELECT')$$, 'and so are the views that are not for users');
+SELECT is_empty($$SELECT c.relname FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND a.grantee <> c.relowner
 	AND (a.privilege_type <> 'SELECT' OR c.relkind <> 'v' AND a.grantee <> 'pg_database_owner'::regrole)$$,
 	'no role may write, and only the owner of the database reads the tables');
 SELECT is_empty($$SELECT r.name FROM routine r JOIN pg_proc p USING (oid) WHERE r.prosecdef AND p.prosqlbody IS NULL$$,
@@ -200,16 +205,16 @@ SELECT ok(has_schema_privilege('pg_monitor', 'jobq', 'USAGE') AND NOT has_schema
 
 -- comments
 SELECT is_empty($$SELECT name FROM routine WHERE coalesce(obj_description(oid, 'pg_proc'), '') = ''$$, 'every routine has a comment');
-SELECT is_empty($$SELECT relname FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind IN ('r', 'v')
+SELECT is_empty($$SELECT relname FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'v')
 	AND coalesce(obj_description(oid, 'pg_class'), '') = ''$$, 'every table and view has a comment');
 
 -- pg_dump
-SELECT results_eq($$SELECT c.relname::text COLLATE "default" FROM pg_class c WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'S')
+SELECT results_eq($$SELECT c.relname::text COLLATE "default" FROM pg_class c WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind IN ('r', 'S')
 		AND c.relname NOT IN ('identity', 'handlers_stopped') ORDER BY 1$$,
 	$$SELECT c.relname::text COLLATE "default" FROM pg_extension e, unnest(e.extconfig) x, pg_class c WHERE e.extname = 'jobq' AND c.oid = x ORDER BY 1$$,
 	'every table and sequence is dumped with its rows, but for two that are about this copy');
 SELECT is_empty($$SELECT c FROM pg_extension e, unnest(e.extcondition) c WHERE e.extname = 'jobq' AND c <> ''$$, 'and with all of them');
-SELECT is_empty($$SELECT c.relname FROM pg_class c WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'v', 'S')
+SELECT is_empty($$SELECT c.relname FROM pg_class c WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind IN ('r', 'v', 'S')
 	AND NOT EXISTS (SELECT FROM pg_depend d WHERE d.classid = 'pg_class'::regclass AND d.objid = c.oid AND d.deptype = 'e')$$,
 	'all relations in the schema are the extension''s');
 
@@ -217,7 +222,7 @@ SELECT is_empty($$SELECT c.relname FROM pg_class c WHERE c.relnamespace = 'jobq'
 CREATE FUNCTION pg_temp.columns(rel regclass) RETURNS text LANGUAGE sql AS $$
 	SELECT string_agg(attname, ' ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = rel AND attnum > 0
 $$;
-SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
+SELECT is(pg_temp.columns('jobq_internal.' || t.name), t.columns, t.name || ': columns') FROM (VALUES
 	('job', 'id created queue_id max_attempts priority timeout expires name group_key unique_key payload headers outdated cancel_requested after_dead run_at enqueued_by group_lease batch returned crashes free_attempts replaces cost dependent awaited left_token'),
 	('dependency', 'job_id on_job ended since'),
 	('unresolved', 'seq job_id from_job cancels since'),
@@ -241,7 +246,7 @@ SELECT is(pg_temp.columns('jobq.' || t.name), t.columns, t.name || ': columns') 
 	('dead_letter', 'id created died queue_id attempt max_attempts priority timeout expires reason last_error name group_key unique_key payload headers failures outdated enqueued_by token started worker group_lease batch steps crashes free_attempts cost log dependent awaited left_token'),
 	('history_far', 'id token created started finished expiry queue_id attempt max_attempts priority state name group_key unique_key worker payload headers result progress failures enqueued_by batch steps crashes cost log given_attempts given_cost timeout group_lease dependent')) t (name, columns);
 SELECT is(count(*)::text || ' ' || count(DISTINCT pg_temp.columns(oid))::text, '33 1', 'the history tables are alike')
-	FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'r' AND relname ~ '^history_(\d|far)';
+	FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r' AND relname ~ '^history_(\d|far)';
 
 SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well at the end');
 SELECT * FROM finish();

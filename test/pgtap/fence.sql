@@ -7,13 +7,13 @@ SELECT * FROM no_plan();
 
 SELECT lives_ok($$SELECT jobq.fence('disk', 100)$$, 'a first token');
 SELECT lives_ok($$SELECT jobq.fence('disk', 100)$$, 'the same token again');
-SELECT is((SELECT count(*) FROM jobq.resource_fence WHERE resource = 'disk'), 1::bigint, 'one row per resource');
-SELECT xmin AS before FROM jobq.resource_fence WHERE resource = 'disk' \gset
+SELECT is((SELECT count(*) FROM jobq_internal.resource_fence WHERE resource = 'disk'), 1::bigint, 'one row per resource');
+SELECT xmin AS before FROM jobq_internal.resource_fence WHERE resource = 'disk' \gset
 SELECT lives_ok($$SELECT jobq.fence('disk', 100)$$, 'and again');
-SELECT is(xmin::text, :'before'::text, 'the same token writes nothing') FROM jobq.resource_fence WHERE resource = 'disk';
+SELECT is(xmin::text, :'before'::text, 'the same token writes nothing') FROM jobq_internal.resource_fence WHERE resource = 'disk';
 SELECT lives_ok($$SELECT jobq.fence('disk', 200)$$, 'a higher token');
 SELECT throws_ok($$SELECT jobq.fence('disk', 199)$$, 'JQ001', 'token 199 for resource "disk" is stale: token 200 has been there', 'a lower token is refused');
-SELECT is(token, 200::bigint, 'and changes nothing') FROM jobq.resource_fence WHERE resource = 'disk';
+SELECT is(token, 200::bigint, 'and changes nothing') FROM jobq_internal.resource_fence WHERE resource = 'disk';
 SELECT lives_ok($$SELECT jobq.fence('Disk', 1)$$, 'another resource has its own fence');
 SELECT lives_ok($$SELECT jobq.fence('o''brien; "x"', 1)$$, 'any name will do');
 SELECT lives_ok($$SELECT jobq.fence(repeat('x', 256), 1)$$, 'up to 256 bytes');
@@ -25,13 +25,13 @@ SELECT throws_ok($$SELECT jobq.fence('disk', NULL)$$, '22004', 'token must not b
 BEGIN;
 SELECT jobq.fence('disk', 300) \g /dev/null
 ROLLBACK;
-SELECT is(token, 200::bigint, 'a token that was rolled back was never there') FROM jobq.resource_fence WHERE resource = 'disk';
+SELECT is(token, 200::bigint, 'a token that was rolled back was never there') FROM jobq_internal.resource_fence WHERE resource = 'disk';
 BEGIN ISOLATION LEVEL SERIALIZABLE;
 SELECT jobq.fence('disk', 300) \g /dev/null
 SELECT jobq.fence('disk', 300) \g /dev/null
 SELECT jobq.fence('tape', 1) \g /dev/null
 COMMIT;
-SELECT is(token, 300::bigint, 'at any isolation level') FROM jobq.resource_fence WHERE resource = 'disk';
+SELECT is(token, 300::bigint, 'at any isolation level') FROM jobq_internal.resource_fence WHERE resource = 'disk';
 BEGIN READ ONLY;
 SELECT throws_ok($$SELECT jobq.fence('disk', 400)$$, '25006', NULL, 'not in a read-only transaction');
 ROLLBACK;

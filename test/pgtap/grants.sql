@@ -23,7 +23,7 @@ DECLARE
 	r record;
 BEGIN
 	PERFORM jobq.alter_queue(queue, events => '{waiting,active,completed,failed,dead}', on_dead => 'block');
-	INSERT INTO thing SELECT queue, 'id', id FROM jobq.queue q WHERE q.name = fill.queue;
+	INSERT INTO thing SELECT queue, 'id', id FROM jobq_internal.queue q WHERE q.name = fill.queue;
 	INSERT INTO thing VALUES (queue, 'dead', jobq.enqueue(queue, to_jsonb(word || 'payload'), name => word || 'job', max_attempts => 1, group_key => word || 'group'));
 	COMMIT;
 	SELECT * INTO r FROM jobq.dequeue(queue, worker => word || 'worker');
@@ -49,7 +49,7 @@ BEGIN
 	PERFORM jobq.set_handler(queue, 'public.handle', name => word || 'handler');
 	PERFORM jobq.schedule(word || 'schedule', '0 0 1 1 *', queue, to_jsonb(word || 'payload'));
 	PERFORM jobq.pause_group(queue, word || 'idle');
-	INSERT INTO jobq.schedule_run (schedule, instant, outcome, at) VALUES (word || 'schedule', now(), 'enqueued', now());
+	INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at) VALUES (word || 'schedule', now(), 'enqueued', now());
 	COMMIT;
 END
 $$;
@@ -139,7 +139,7 @@ INSERT INTO expected VALUES
 	('end_leases', NULL, $$SELECT jobq.end_leases('{q} worker')$$),
 	('schedule_next', 'x', $$SELECT jobq.schedule_next('0 0 1 1 *', n => 1)$$),
 	('job', 'cmr', $$SELECT g FROM unnest(ARRAY[{ready}, {delayed}, {batch}, {active}, {dead}, {done}]) j, jobq.job(j) g$$),
-	('_queue_privileges', 'ecmr', $$SELECT nullif(jobq._queue_privileges({id}), '{}')$$),
+	('queue_privileges', 'ecmr', $$SELECT nullif(jobq_internal.queue_privileges({id}), '{}')$$),
 	('_list_errors', 'cmr', $$SELECT e FROM jobq._list_errors('{q}') e$$),
 	('redrive', 'm', $$SELECT jobq.redrive('{q}', error_kind => '{q} error')$$),
 	('_list_groups', 'cmr', $$SELECT g FROM jobq._list_groups('{q}') g$$),
@@ -156,42 +156,42 @@ INSERT INTO expected VALUES
 	('problems', 'cmr', $$SELECT kind, key, jobs, message FROM jobq.problems('0') WHERE queue = '{q}'$$),
 	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events(queue => '{q}')$$),
 	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events() WHERE queue_name = '{q}'$$),
-	('_lease_counts', 'cmr', $$SELECT worker FROM jobq._lease_counts(false) WHERE queue_id = {id}$$),
-	('_joining', 'x', $$SELECT count(*) FROM jobq._joining()$$),
-	('_long_backlogs', 'x', $$SELECT count(*) FROM jobq._long_backlogs()$$),
-	('_may_read', 'cmr', $$SELECT jobq._may_read({id}) OR NULL$$),
+	('lease_counts', 'cmr', $$SELECT worker FROM jobq_internal.lease_counts(false) WHERE queue_id = {id}$$),
+	('joining', 'x', $$SELECT count(*) FROM jobq_internal.joining()$$),
+	('long_backlogs', 'x', $$SELECT count(*) FROM jobq_internal.long_backlogs()$$),
+	('may_read', 'cmr', $$SELECT jobq_internal.may_read({id}) OR NULL$$),
 	('_next_start', 'ecmr', $$SELECT jobq._next_start('{q}') IS NULL$$),
 	('find_job', 'ecmr', $$SELECT jobq.find_job('{q}', '{q} key') > 0 OR NULL$$),
-	('_may_see', 'ecmr', $$SELECT jobq._may_see({id}) OR NULL$$),
+	('may_see', 'ecmr', $$SELECT jobq_internal.may_see({id}) OR NULL$$),
 	('_queue_flow', 'ecmr', $$SELECT queue, enqueued[60] FROM jobq._queue_flow() WHERE queue = '{q}'$$),
 	('metric_values', 'ecmr', $$SELECT value FROM jobq.metric_values() WHERE name = 'jobq_queue_ready' AND queue = '{q}'$$),
-	('_oldest_ready_age', 'ecmr', $$SELECT jobq._oldest_ready_age({id})$$),
-	('_queue_counts', 'ecmr', $$SELECT ready FROM jobq._queue_counts() WHERE queue_id = {id}$$),
+	('oldest_ready_age', 'ecmr', $$SELECT jobq_internal.oldest_ready_age({id})$$),
+	('queue_counts', 'ecmr', $$SELECT ready FROM jobq_internal.queue_counts() WHERE queue_id = {id}$$),
 	('rename_queue', 'o', $$SELECT jobq.rename_queue('{q}', 'renamed')$$),
 	('drop_queue', 'o', $$SELECT jobq.drop_queue('{q}', force => true)$$),
 	('grant_queue', 'o', $$SELECT jobq.grant_queue('{q}', 'jobq_grants_n', '{enqueue}')$$),
 	('revoke_queue', 'o', $$SELECT jobq.revoke_queue('{q}', 'jobq_grants_e', '{enqueue}')$$);
 -- The same for the views.
 CREATE TEMP TABLE expected_view AS SELECT relname::text AS name, CASE WHEN relname IN ('queues', 'grants') THEN 'ecmr' ELSE 'cmr' END AS may
-	FROM pg_class WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'v' AND has_table_privilege('public', oid, 'SELECT');
+	FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'v' AND has_table_privilege('public', oid, 'SELECT');
 
-SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind IN ('r', 'S', 'm', 'p')
+SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind IN ('r', 'S', 'm', 'p')
 	AND CASE c.relkind WHEN 'S' THEN has_sequence_privilege(w.role, c.oid, 'SELECT, UPDATE, USAGE')
 		ELSE has_table_privilege(w.role, c.oid, 'SELECT, INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER') END$$, 'nobody has a privilege on a table or sequence');
-SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.relnamespace = 'jobq'::regnamespace AND c.relkind = 'v'
+SELECT is_empty($$SELECT c.relname, w.letter FROM pg_class c, who w WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind = 'v'
 	AND has_table_privilege(w.role, c.oid, 'INSERT, UPDATE, DELETE, TRUNCATE, REFERENCES, TRIGGER')$$, 'nor writes a view');
 SELECT is_empty($$SELECT role FROM who WHERE has_schema_privilege(role, 'jobq', 'CREATE')$$, 'nor makes anything in the schema');
 
 -- All there is of queue "secret". PL/pgSQL keeps the plan, which takes longer to make than to run.
 CREATE FUNCTION picture() RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
-	RETURN md5(concat((SELECT string_agg(j::text, '' ORDER BY j.job_id) FROM jobq.job_full j WHERE j.queue_id = q.id), q,
-		(SELECT string_agg(l::text, '' ORDER BY l.token) FROM jobq.lease l WHERE l.queue_id = q.id), (SELECT string_agg(a::text, '' ORDER BY a.role) FROM jobq.queue_acl a WHERE a.queue_id = q.id),
-		(SELECT string_agg(h::text, '' ORDER BY h.queue_id, h.name) FROM jobq.handler h WHERE h.queue_id = q.id), (SELECT string_agg(s::text, '' ORDER BY s.name) FROM jobq.schedule s WHERE s.queue_id = q.id),
-		(SELECT string_agg(g::text, '' ORDER BY g.queue_id, g.group_key) FROM jobq.group_setting g WHERE g.queue_id = q.id), (SELECT string_agg(h::text, '' ORDER BY h.group_id) FROM jobq.blocked_group h WHERE h.queue_id = q.id),
-		(SELECT string_agg(r::text, '' ORDER BY r.seq) FROM jobq.ready r WHERE r.queue_id = q.id),
-		(SELECT string_agg(d::text, '' ORDER BY d.job_id, d.on_job) FROM jobq.dependency d JOIN jobq.job j ON j.id = d.job_id WHERE j.queue_id = q.id)))
-	FROM jobq.queue q WHERE q.name = 'secret';
+	RETURN md5(concat((SELECT string_agg(j::text, '' ORDER BY j.job_id) FROM jobq_internal.job_full j WHERE j.queue_id = q.id), q,
+		(SELECT string_agg(l::text, '' ORDER BY l.token) FROM jobq_internal.lease l WHERE l.queue_id = q.id), (SELECT string_agg(a::text, '' ORDER BY a.role) FROM jobq_internal.queue_acl a WHERE a.queue_id = q.id),
+		(SELECT string_agg(h::text, '' ORDER BY h.queue_id, h.name) FROM jobq_internal.handler h WHERE h.queue_id = q.id), (SELECT string_agg(s::text, '' ORDER BY s.name) FROM jobq_internal.schedule s WHERE s.queue_id = q.id),
+		(SELECT string_agg(g::text, '' ORDER BY g.queue_id, g.group_key) FROM jobq_internal.group_setting g WHERE g.queue_id = q.id), (SELECT string_agg(h::text, '' ORDER BY h.group_id) FROM jobq_internal.blocked_group h WHERE h.queue_id = q.id),
+		(SELECT string_agg(r::text, '' ORDER BY r.seq) FROM jobq_internal.ready r WHERE r.queue_id = q.id),
+		(SELECT string_agg(d::text, '' ORDER BY d.job_id, d.on_job) FROM jobq_internal.dependency d JOIN jobq_internal.job j ON j.id = d.job_id WHERE j.queue_id = q.id)))
+	FROM jobq_internal.queue q WHERE q.name = 'secret';
 END
 $$;
 CREATE TABLE before AS SELECT picture() AS p;
@@ -405,7 +405,7 @@ SELECT jobq.create_queue('left'), jobq.create_queue('right'), jobq.grant_queue('
 	jobq.grant_queue('right', 'jobq_grants_left', '{enqueue}') \g /dev/null
 SELECT jobq.drop_queue('left') \g /dev/null
 SELECT ok(has_schema_privilege('jobq_grants_left', 'jobq', 'USAGE'), 'drop_queue leaves what another queue needs');
-SELECT is(count(*), 1::bigint, 'its grants are gone') FROM jobq.queue_acl WHERE role = 'jobq_grants_left';
+SELECT is(count(*), 1::bigint, 'its grants are gone') FROM jobq_internal.queue_acl WHERE role = 'jobq_grants_left';
 SELECT jobq.drop_queue('right') \g /dev/null
 SELECT lives_ok('DROP ROLE jobq_grants_left', 'after the last queue the role can be dropped');
 -- So it is with the owner, if it may not create another queue.

@@ -77,7 +77,7 @@ SELECT matches(pg_temp.explanation(:ready), '\nQueue "v_ready" was paused by [^\
 SELECT is((SELECT paused FROM jobq.queues WHERE queue = 'v_ready'), true, 'queues shows the pause');
 SELECT jobq.resume_queue('v_ready') \g /dev/null
 BEGIN;
-UPDATE jobq.identity SET db_oid = 0;
+UPDATE jobq_internal.identity SET db_oid = 0;
 SELECT pg_temp.explanation(:ready) AS copied \gset
 ROLLBACK;
 SELECT matches(:'copied'::text, '\nNo job runs in this database, because it is a copy. \[adopt\]\n', 'explained in a copy');
@@ -163,7 +163,7 @@ SELECT results_eq($$SELECT worker, leases, jobs, oldest_started < clock_timestam
 	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$, 'workers');
 SELECT ok(bool_and(last_heartbeat = oldest_started), 'their last heartbeat is when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
 BEGIN;
-UPDATE jobq.lease SET started = started - interval '10 min', lease_until = lease_until - interval '10 min' WHERE token = :token;
+UPDATE jobq_internal.lease SET started = started - interval '10 min', lease_until = lease_until - interval '10 min' WHERE token = :token;
 SELECT last_heartbeat = oldest_started AS silent FROM jobq.workers WHERE worker = 'w1' \gset
 SELECT jobq.extend(:active, :token) \g /dev/null
 SELECT last_heartbeat BETWEEN now() AND clock_timestamp() AS renewed FROM jobq.workers WHERE worker = 'w1' \gset
@@ -178,7 +178,7 @@ SELECT is((SELECT state FROM jobq.job((:'batch'::bigint[])[2])), 'active', 'the 
 SELECT is((SELECT count(*) FROM jobq.complete_many(:'batch'::bigint[], :'tokens'::bigint[])), 3::bigint, 'all are done');
 SELECT is((SELECT count(*) FROM jobq.workers WHERE worker IS NULL AND queue = 'v_active'), 0::bigint, 'a lease without a live job is none');
 BEGIN;
-UPDATE jobq.lease SET lease_until = now() - interval '1 hour' WHERE token = :token;
+UPDATE jobq_internal.lease SET lease_until = now() - interval '1 hour' WHERE token = :token;
 SELECT expired, pg_temp.explanation(:active) AS late FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
 SELECT is(:expired, 1, 'workers shows leases past their end');

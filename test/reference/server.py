@@ -34,10 +34,10 @@ COLUMNS = {
 # second transaction is open ($2), the scheduler keeps looking at the groups that it has locked.
 # After a change of their limits, it keeps looking at all groups, and counts that in attempt.
 SCHEDULER_IS_IDLE = """
-    SELECT NOT EXISTS (SELECT FROM jobq.delayed WHERE visible_at < (SELECT jobq.clock() + '1 min')
+    SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed WHERE visible_at < (SELECT jobq.clock() + '1 min')
             AND (group_id NOT IN (0, job_id)
                 AND (attempt > 0 OR $2 AND coalesce(leases, 0) = 0)) IS NOT TRUE)
-        AND NOT EXISTS (SELECT FROM jobq.unresolved)
+        AND NOT EXISTS (SELECT FROM jobq_internal.unresolved)
         AND EXISTS (SELECT FROM pg_stat_get_activity(NULL) WHERE backend_type = 'jobq scheduler'
             AND wait_event_type = 'Extension' AND state_change > $1)"""
 
@@ -46,7 +46,7 @@ SCHEDULER_IS_IDLE = """
 FIND_VIOLATIONS = """
     SELECT string_agg(format('SELECT %L FROM %1$s WHERE NOT %s', conrelid::regclass,
         pg_get_expr(conbin, conrelid)), ' UNION ')
-    FROM pg_constraint WHERE contype = 'c' AND connamespace = 'jobq'::regnamespace"""
+    FROM pg_constraint WHERE contype = 'c' AND connamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])"""
 
 
 def literal(name, value, now):
@@ -149,7 +149,7 @@ class Server:
         The scheduler writes such rows for itself, too, if it meets the locks of the commit.
         """
         left = self.query(
-            "SELECT job_id FROM jobq.unresolved"
+            "SELECT job_id FROM jobq_internal.unresolved"
             " WHERE xmin::text = current_setting('reference.xid', true)"
         )
         require(not left, 2, f"the commit has left {self.named(left)} to the scheduler")

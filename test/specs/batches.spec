@@ -79,7 +79,7 @@ step commit4   { COMMIT; }
 
 session s5
 step states    { SELECT states(), waits(); }
-step settled   { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); }
+step settled   { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); }
 step take      { SELECT payload FROM jobq.dequeue('back', 20) ORDER BY job_id; }
 step all       { WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 20)) SELECT payload, jobq.complete(job_id, token) FROM d ORDER BY job_id; }
 step verify    { SELECT * FROM jobq.verify(); }

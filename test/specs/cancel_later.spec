@@ -24,7 +24,7 @@ session s2
 step cancel  { SELECT jobq.cancel(id('outer')); }
 step redrive { SELECT jobq.redrive('q'); }
 step spawn   { SELECT spawn(job_id, token, 'new') FROM jobq.dequeue('q', 1, '1 h'); }
-step settled { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); }
+step settled { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); }
 step states  { SELECT payload, state, outdated FROM jobq.jobs ORDER BY job_id; }
 step verify  { SELECT * FROM jobq.verify(); }
 

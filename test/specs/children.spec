@@ -33,7 +33,7 @@ step take     { SELECT take('kids'); }
 step cbegin   { BEGIN; }
 step complete { SELECT jobq.complete(job_id, token) FROM hand WHERE queue = 'kids'; }
 step lock     { SELECT jobq.alter_job(min(job_id), priority => 1) FROM jobq.jobs WHERE queue = 'kids'; }
-step lock_row { SELECT FROM jobq.job WHERE id = (SELECT min(job_id) FROM jobq.jobs WHERE queue = 'kids') FOR KEY SHARE; }
+step lock_row { SELECT FROM jobq_internal.job WHERE id = (SELECT min(job_id) FROM jobq.jobs WHERE queue = 'kids') FOR KEY SHARE; }
 step ring2    { SELECT status FROM hand h, jobq.await(h.job_id, h.token, ARRAY(SELECT job_id FROM hand WHERE queue = 'q')) WHERE queue = 'kids'; }
 step fix      { SELECT kind, jobq.run_now(ARRAY[(fix_arguments -> 'job_ids' -> 0)::bigint]) FROM jobq.problems('1 h') WHERE fix_function = 'run_now'; }
 step ccommit  { COMMIT; }
@@ -43,7 +43,7 @@ step again    { SELECT cardinality(spawned('second')); }
 step await2   { SELECT status FROM hand h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', jsonb_build_array(jsonb_build_object()))) WHERE queue = 'twin2'; }
 step cancel   { SELECT jobq.cancel(job_id) FROM hand WHERE queue = 'q'; }
 step release  { SELECT jobq.release(job_id, token) FROM hand WHERE queue = 'q'; }
-step settled  { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)'); }
+step settled  { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); }
 
 # The child ends beside await(). Whichever commits last makes the parent ready.
 permutation take begin await complete commit state verify

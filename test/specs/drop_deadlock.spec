@@ -11,7 +11,7 @@ step commit1 { COMMIT; }
 
 session s2
 step begin2  { BEGIN; }
-step index2  { CREATE INDEX own ON jobq.group_backlog (attempt); }
+step index2  { CREATE INDEX own ON jobq_internal.group_backlog (attempt); }
 step drop2   { SELECT jobq.drop_queue('q', force => true); }
 step end2    { ROLLBACK; }
 step verify  { SELECT * FROM jobq.verify(); }

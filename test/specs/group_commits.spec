@@ -23,7 +23,7 @@ step slow_put  { SELECT put('a2 a3'); }
 step slow_two  { SELECT put('b2 a2'); }
 step slow_rush { SELECT put('a2', 1); }
 step slow_last { SELECT put('a2', 2000); }
-step slow_swap { SELECT jobq.cancel(max(id)), put('a5') FROM jobq.job; }
+step slow_swap { SELECT jobq.cancel(max(id)), put('a5') FROM jobq_internal.job; }
 step slow_all  { SELECT take(); }
 step slow_one  { SELECT payload FROM jobq.dequeue('q'); }
 step slow_done { SELECT done(); }
@@ -49,7 +49,7 @@ step parallel  { SELECT jobq.alter_queue('q', group_concurrency => 10); }
 step narrow    { SELECT jobq.alter_queue('q', group_concurrency => 1); }
 step throttle  { SELECT jobq.alter_queue('q', group_rate_limit => 1, group_rate_interval => '1 h'); }
 step lazy      { SELECT put('a1', 2000); }
-step swap      { SELECT jobq.cancel(min(id)), put('a5') FROM jobq.job; }
+step swap      { SELECT jobq.cancel(min(id)), put('a5') FROM jobq_internal.job; }
 step a1        { SELECT put('a1'); }
 step b1        { SELECT put('b1'); }
 step rush      { SELECT put('a0', 1); }
@@ -65,7 +65,7 @@ step done      { SELECT done(); }
 step next      { SELECT done(), take(); }
 step fail      { SELECT jobq.fail(job_id, token) FROM hand; }
 step wake      { SELECT jobq.run_now(ARRAY[job_id]) FROM hand; }
-step cancel    { SELECT jobq.cancel(id) FROM jobq.job WHERE payload = '"a1"'; }
+step cancel    { SELECT jobq.cancel(id) FROM jobq_internal.job WHERE payload = '"a1"'; }
 step pause     { SELECT jobq.pause_group('q', 'a'); }
 step resume    { SELECT jobq.resume_group('q', 'a'); }
 step fragile   { SELECT jobq.alter_queue('q', max_attempts => 1); }
@@ -78,15 +78,15 @@ step go_reader { SELECT pg_advisory_unlock(hashtext('group-bound')); }
 step abort     { SELECT pg_cancel_backend(pid) FROM pg_stat_activity WHERE application_name = 'slow'; }
 step expire    { SELECT jobq.test_clock('2 h') > now() AS later; }
 step later     { SELECT jobq.test_clock('4 h') > now() AS later; }
-step one_ready { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.ready)$$); }
+step one_ready { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.ready)$$); }
 step b_joined  { CALL becomes_true($$SELECT count(*) = 2 FROM jobq.jobs WHERE group_key = 'b' AND group_seq IS NOT NULL$$); }
-step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
-step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
+step expired   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.lease)$$); }
+step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)$$); }
 step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups$$); }
-step searched  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.delayed WHERE attempt > 200)$$); }
-step parked    { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.blocked_group)$$); }
+step searched  { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.delayed WHERE attempt > 200)$$); }
+step parked    { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq_internal.blocked_group)$$); }
 step locks     { SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND objsubid = 19025; }
-step why       { SELECT r.message FROM jobq.job j, jobq.explain_job(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
+step why       { SELECT r.message FROM jobq_internal.job j, jobq.explain_job(j.id) r WHERE payload = '"a4"' AND r.kind LIKE 'group%'; }
 step groups    { SELECT group_key, state, jobs, priority FROM jobq.groups ORDER BY 1; }
 step line      { SELECT string_agg(payload #>> ARRAY[]::text[], ' ' ORDER BY group_key, group_seq) FROM jobq.jobs WHERE state = 'ready'; }
 step verify    { SELECT * FROM jobq.verify(); }

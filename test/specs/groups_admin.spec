@@ -24,7 +24,7 @@ setup
 setup { SELECT put('a1 a2 b1'); }
 teardown
 {
-	SELECT jobq.drop_queue(name, force => true) FROM jobq.queue;
+	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
 	DROP VIEW in_line;
 	DROP TABLE hand;
 	DROP FUNCTION put, take, id, done, failed, released;
@@ -33,14 +33,14 @@ teardown
 
 session s1
 step begin1    { BEGIN; }
-step ticket1   { SELECT count(*) FROM (SELECT FROM jobq.ready r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step wait1     { SELECT count(*) FROM (SELECT FROM jobq.delayed r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step held1     { SELECT count(*) FROM (SELECT FROM jobq.blocked_group r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step lease1    { SELECT count(*) FROM (SELECT FROM jobq.lease r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step group1    { SELECT count(*) FROM (SELECT FROM jobq.job_group WHERE group_key = 'a' FOR KEY SHARE) t; }
-step first1    { SELECT count(*) FROM (SELECT FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id WHERE payload = '"a1"' FOR UPDATE OF n) t; }
-step job1      { SELECT count(*) FROM (SELECT FROM jobq.job WHERE payload = '"a1"' FOR UPDATE) t; }
-step settings1 { SELECT count(*) FROM (SELECT FROM jobq.group_setting FOR UPDATE) t; }
+step ticket1   { SELECT count(*) FROM (SELECT FROM jobq_internal.ready r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step wait1     { SELECT count(*) FROM (SELECT FROM jobq_internal.delayed r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step held1     { SELECT count(*) FROM (SELECT FROM jobq_internal.blocked_group r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step lease1    { SELECT count(*) FROM (SELECT FROM jobq_internal.lease r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step group1    { SELECT count(*) FROM (SELECT FROM jobq_internal.job_group WHERE group_key = 'a' FOR KEY SHARE) t; }
+step first1    { SELECT count(*) FROM (SELECT FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id WHERE payload = '"a1"' FOR UPDATE OF n) t; }
+step job1      { SELECT count(*) FROM (SELECT FROM jobq_internal.job WHERE payload = '"a1"' FOR UPDATE) t; }
+step settings1 { SELECT count(*) FROM (SELECT FROM jobq_internal.group_setting FOR UPDATE) t; }
 step skip1     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
 step retry1    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 step redrive1  { SELECT jobq.redrive('q'); }
@@ -90,7 +90,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step wait      { SELECT take(wait => '30 s'); }
 # a ticket that rests for a moment is back, or gone
 step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND (state = 'WAIT' AND wake_at < now() + interval '1 min'))$$); }
-step lockb4    { BEGIN; SELECT FROM jobq.job WHERE payload = '"b1"' FOR UPDATE; }
+step lockb4    { BEGIN; SELECT FROM jobq_internal.job WHERE payload = '"b1"' FOR UPDATE; }
 step commit4   { COMMIT; }
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }

@@ -26,7 +26,7 @@ setup { SELECT put('a1 a2 a3'); }
 teardown
 {
 	SELECT jobq.test_clock('0');
-	SELECT jobq.drop_queue(name, force => true) FROM jobq.queue;
+	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
 	DROP VIEW in_line;
 	DROP TABLE hand;
 	DROP FUNCTION put, take, id, done, failed, released;

@@ -23,7 +23,7 @@ setup
 }
 teardown
 {
-	SELECT jobq.drop_queue(name, force => true) FROM jobq.queue;
+	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
 	DROP VIEW in_line;
 	DROP TABLE hand;
 	DROP FUNCTION put, take, id, done, failed, released;
@@ -79,7 +79,7 @@ step take      { SELECT take(); }
 step all       { SELECT take(10, 10); }
 step donea2    { SELECT done('a2'); }
 step count     { SELECT count(*), count(DISTINCT group_key) FROM jobq.jobs WHERE queue = 'q'; }
-step orders    { SELECT count(*) FILTER (WHERE jobs IN ('early late', 'late early')) AS groups, count(DISTINCT jobs) AS orders FROM (SELECT group_id, string_agg(CASE WHEN (payload #>> ARRAY[]::text[]) = group_key THEN 'early' ELSE 'late' END, ' ' ORDER BY group_seq) AS jobs FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id GROUP BY 1) g; }
+step orders    { SELECT count(*) FILTER (WHERE jobs IN ('early late', 'late early')) AS groups, count(DISTINCT jobs) AS orders FROM (SELECT group_id, string_agg(CASE WHEN (payload #>> ARRAY[]::text[]) = group_key THEN 'early' ELSE 'late' END, ' ' ORDER BY group_seq) AS jobs FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id GROUP BY 1) g; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }

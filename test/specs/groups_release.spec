@@ -25,7 +25,7 @@ setup { SELECT put('a1'); }
 setup { SELECT take(); }
 teardown
 {
-	SELECT jobq.drop_queue(name, force => true) FROM jobq.queue;
+	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
 	DROP VIEW in_line;
 	DROP TABLE hand;
 	DROP FUNCTION put, take, id, done, failed, released;
@@ -76,7 +76,7 @@ session s6
 step soon      { SELECT jobq.enqueue('q', '"a6"', group_key => 'a', delay => '1 ms') > 0 AS job; }
 # the delayed job is in line
 step joined    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.jobs WHERE queue = 'q' AND state = 'delayed')$$); }
-step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
+step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)$$); }
 step take      { SELECT take(); }
 step wait      { SELECT take(wait => '1 min'); }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }

@@ -24,7 +24,7 @@ setup
 setup { SELECT put('a1 a2 b1'); }
 teardown
 {
-	SELECT jobq.drop_queue(name, force => true) FROM jobq.queue;
+	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
 	DROP VIEW in_line;
 	DROP TABLE hand;
 	DROP FUNCTION put, take, id, done, failed, released;

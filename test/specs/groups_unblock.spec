@@ -24,7 +24,7 @@ setup
 setup { SELECT put('a1 a2 b1'); }
 teardown
 {
-	SELECT jobq.drop_queue(name, force => true) FROM jobq.queue;
+	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
 	DROP VIEW in_line;
 	DROP TABLE hand;
 	DROP FUNCTION put, take, id, done, failed, released;
@@ -32,8 +32,8 @@ teardown
 
 session s1
 step begin1    { BEGIN; }
-step wait1     { SELECT count(*) FROM (SELECT FROM jobq.delayed r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
-step held1     { SELECT count(*) FROM (SELECT FROM jobq.blocked_group r JOIN jobq.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step wait1     { SELECT count(*) FROM (SELECT FROM jobq_internal.delayed r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
+step held1     { SELECT count(*) FROM (SELECT FROM jobq_internal.blocked_group r JOIN jobq_internal.job_group g ON g.id = r.group_id WHERE group_key = 'a' FOR UPDATE OF r) t; }
 step skip1     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
 step retry1    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 step redrive1  { SELECT jobq.redrive('q'); }

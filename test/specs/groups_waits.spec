@@ -19,8 +19,8 @@ step begin1    { BEGIN; }
 step now1      { SELECT jobq.run_now(ARRAY[id('a1')]); }
 step resume1   { SELECT jobq.resume_group('q', 'a'); }
 step pause1    { SELECT jobq.pause_group('q', 'a'); }
-step wait1     { SELECT count(*) FROM (SELECT FROM jobq.delayed FOR UPDATE) t; }
-step held1     { SELECT count(*) FROM (SELECT FROM jobq.blocked_group FOR UPDATE) t; }
+step wait1     { SELECT count(*) FROM (SELECT FROM jobq_internal.delayed FOR UPDATE) t; }
+step held1     { SELECT count(*) FROM (SELECT FROM jobq_internal.blocked_group FOR UPDATE) t; }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 

@@ -3,7 +3,7 @@
 setup { SELECT jobq.create_queue('q', lease => '10 min', backoff => 'fixed', backoff_base => '1 h'); CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]'); }
 setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 2); }
-teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; DELETE FROM jobq.resource_fence; }
+teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; DELETE FROM jobq_internal.resource_fence; }
 
 session s1
 step begin1    { BEGIN; }
@@ -13,7 +13,7 @@ step fail1     { SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[
 step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand WHERE n = 1; }
 step progress1 { SELECT jobq.progress(job_id, token, '50') FROM hand WHERE n = 1; }
 step extend1   { SELECT jobq.extend(job_id, token, '1 h') FROM hand WHERE n = 1; }
-step lock1     { SELECT count(*) FROM (SELECT FROM jobq.lease FOR UPDATE) l; }
+step lock1     { SELECT count(*) FROM (SELECT FROM jobq_internal.lease FOR UPDATE) l; }
 step fence1    { SELECT jobq.fence('r', 10); }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
@@ -23,7 +23,7 @@ step begin2    { BEGIN; }
 step extend2   { SELECT h.n, s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM hand) a, jobq.extend_many(ids, tokens, '2 h') s JOIN hand h USING (job_id) ORDER BY 1; }
 step progress2 { SELECT jobq.progress(job_id, token, '20') FROM hand WHERE n = 2; }
 step save2     { SAVEPOINT s; }
-step lock2     { SELECT count(*) FROM (SELECT FROM jobq.lease FOR UPDATE) l; }
+step lock2     { SELECT count(*) FROM (SELECT FROM jobq_internal.lease FOR UPDATE) l; }
 step fail2     { SELECT s.status FROM hand, jobq.fail_many(ARRAY[job_id], ARRAY[token], 'x') s WHERE n = 1; }
 step undo2     { ROLLBACK TO s; }
 step commit2   { COMMIT; }
@@ -45,7 +45,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step fence4    { SELECT jobq.fence('r', 11); }
 step stale4    { SELECT jobq.fence('r', 9); }
 step jobs      { SELECT payload, state, attempt, progress, lease_until > now() + interval '110 min' AS extended FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
-step leases    { SELECT count(*) FROM jobq.lease; }
+step leases    { SELECT count(*) FROM jobq_internal.lease; }
 step verify    { SELECT * FROM jobq.verify(); }
 
 # extend waits for nobody: while another transaction has locked the lease, it answers ok, and the lease is longer.

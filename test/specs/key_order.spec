@@ -2,7 +2,7 @@
 # The session "gate" stops the producer between the keys k and m.
 
 setup { SELECT jobq.create_queue('q', lease => '1 h'); CREATE TABLE hand (ids bigint[], tokens bigint[]); }
-teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq.queue WHERE name = 'q'; DROP TABLE hand; }
+teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq_internal.queue WHERE name = 'q'; DROP TABLE hand; }
 
 session producer
 step begin    { BEGIN; }

@@ -6,7 +6,7 @@ setup { SELECT count(jobq.enqueue(q)) FROM unnest(ARRAY['q', 'd']) q; }
 setup { SELECT count(*) FROM jobq.enqueue_many('d', '["first", "second"]', group_keys => ARRAY['g', 'g'], priority => 2000); }
 setup { INSERT INTO hand SELECT 'q', job_id, token FROM jobq.dequeue('q', lease => '1 ms'); }
 setup { INSERT INTO hand SELECT coalesce(group_key, 'd'), job_id, token FROM jobq.dequeue('d', 2, lease => '1 ms'); }
-setup { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.lease)$$); }
+setup { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.lease)$$); }
 teardown { SELECT jobq.test_clock('0'); SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('d', force => true); DROP TABLE hand; }
 
 # the late worker
@@ -39,7 +39,7 @@ session s4
 step put4      { SELECT jobq.enqueue('d', '"slow"', group_key => 'h') > 0 AS job; }
 step take4     { INSERT INTO hand SELECT group_key, job_id, token FROM jobq.dequeue('d', lease => '1 min'); }
 step join4     { SELECT jobq.enqueue('d', '"next"', group_key => 'h') > 0 AS job; }
-step hold      { BEGIN; LOCK jobq.job_group IN SHARE MODE; }
+step hold      { BEGIN; LOCK jobq_internal.job_group IN SHARE MODE; }
 step go        { COMMIT; }
 
 session s3

@@ -6,12 +6,12 @@ teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; }
 
 session s1
 step begin1    { BEGIN; }
-step ticket1   { SELECT count(*) FROM (SELECT 1 FROM jobq.ready ORDER BY seq LIMIT 2 FOR UPDATE) r; }
-step share1    { SELECT count(*) FROM (SELECT 1 FROM jobq.ready ORDER BY seq LIMIT 2 FOR KEY SHARE) r; }
-step job1      { SELECT count(*) FROM (SELECT 1 FROM jobq.job ORDER BY id LIMIT 1 FOR UPDATE) j; }
-step lease1    { SELECT count(*) FROM (SELECT 1 FROM jobq.lease FOR UPDATE) l; }
-step delete1   { DELETE FROM jobq.job WHERE payload = '1'; }
-step erase1    { WITH j AS (DELETE FROM jobq.job WHERE payload = '1' RETURNING id) DELETE FROM jobq.ready WHERE seq IN (SELECT id FROM j); }
+step ticket1   { SELECT count(*) FROM (SELECT 1 FROM jobq_internal.ready ORDER BY seq LIMIT 2 FOR UPDATE) r; }
+step share1    { SELECT count(*) FROM (SELECT 1 FROM jobq_internal.ready ORDER BY seq LIMIT 2 FOR KEY SHARE) r; }
+step job1      { SELECT count(*) FROM (SELECT 1 FROM jobq_internal.job ORDER BY id LIMIT 1 FOR UPDATE) j; }
+step lease1    { SELECT count(*) FROM (SELECT 1 FROM jobq_internal.lease FOR UPDATE) l; }
+step delete1   { DELETE FROM jobq_internal.job WHERE payload = '1'; }
+step erase1    { WITH j AS (DELETE FROM jobq_internal.job WHERE payload = '1' RETURNING id) DELETE FROM jobq_internal.ready WHERE seq IN (SELECT id FROM j); }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 

@@ -9,13 +9,13 @@ setup
 	CREATE FUNCTION take(q text, wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
 		SELECT coalesce(min(payload #>> ARRAY[]::text[]), 'nothing') FROM jobq.dequeue(q, wait => wait) $$;
 }
-teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq.queue; DROP FUNCTION take; }
+teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq_internal.queue; DROP FUNCTION take; }
 
 session early
 setup           { SET jobq.debug_point = 'claim-took'; }
 step begin      { BEGIN; }
 step take       { SELECT take('a'); }
-step complete   { SELECT jobq.complete(job_ids[1], token) FROM jobq.lease; }
+step complete   { SELECT jobq.complete(job_ids[1], token) FROM jobq_internal.lease; }
 step commit     { COMMIT; }
 step rollback   { ROLLBACK; }
 

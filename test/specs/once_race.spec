@@ -2,11 +2,11 @@
 
 setup { CREATE TABLE tries (first boolean); }
 setup { SELECT 1 FROM jobq.once('old', '1 ms'), pg_sleep(0.01); }
-teardown { DELETE FROM jobq.once_record; DROP TABLE tries; }
+teardown { DELETE FROM jobq_internal.once_record; DROP TABLE tries; }
 
 session s1
 step begin1    { BEGIN; }
-step begin1r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq.queue; }
+step begin1r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq_internal.queue; }
 step once1     { SELECT * FROM jobq.once('k'); }
 step old1      { SELECT * FROM jobq.once('old'); }
 step done1     { SELECT jobq.once_done('k', '"one"'); }
@@ -15,7 +15,7 @@ step rollback1 { ROLLBACK; }
 
 session s2
 step begin2    { BEGIN; }
-step begin2r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq.queue; }
+step begin2r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq_internal.queue; }
 step once2     { SELECT * FROM jobq.once('k'); }
 step old2      { SELECT * FROM jobq.once('old'); }
 step try2      { INSERT INTO tries SELECT first FROM jobq.once('k'); }

@@ -5,10 +5,10 @@ setup
 {
 	CREATE TABLE known (n bigint);
 	CREATE FUNCTION f(bigint) RETURNS bigint LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN (SELECT count(*) FROM public.known); END';
-	CREATE INDEX own_job ON jobq.job (public.f(id));
-	CREATE INDEX own_backlog ON jobq.group_backlog (public.f(job_id));
-	CREATE INDEX own_ready ON jobq.ready (public.f(job_id));
-	CREATE INDEX own_group ON jobq.job_group (public.f(id));
+	CREATE INDEX own_job ON jobq_internal.job (public.f(id));
+	CREATE INDEX own_backlog ON jobq_internal.group_backlog (public.f(job_id));
+	CREATE INDEX own_ready ON jobq_internal.ready (public.f(job_id));
+	CREATE INDEX own_group ON jobq_internal.job_group (public.f(id));
 	SELECT jobq.create_queue('q');
 }
 teardown

@@ -49,9 +49,9 @@ teardown       { RESET jobq.debug_point; }
 session s4
 step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
-step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.delayed)$$); }
+step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)$$); }
 step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups WHERE group_key = 'a'$$); }
-step deferred  { SELECT job_id <> group_id AS receipt, leases FROM jobq.delayed ORDER BY 1; }
+step deferred  { SELECT job_id <> group_id AS receipt, leases FROM jobq_internal.delayed ORDER BY 1; }
 step groups    { SELECT group_key, state, jobs, running FROM jobq.groups ORDER BY 1; }
 step verify    { SELECT * FROM jobq.verify(); }
 

@@ -2,7 +2,7 @@
 
 setup { SELECT jobq.create_queue('q'), jobq.create_queue('r'); CREATE TABLE hand (job_id bigint, token bigint); CREATE SEQUENCE the_job MINVALUE 0; CREATE SEQUENCE the_token MINVALUE 0; }
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
-teardown { SELECT jobq.drop_queue(name, force => true) FROM jobq.queue ORDER BY name; DROP TABLE hand; DROP SEQUENCE the_job, the_token; }
+teardown { SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue ORDER BY name; DROP TABLE hand; DROP SEQUENCE the_job, the_token; }
 
 session s1
 step begin1    { BEGIN; }

@@ -40,7 +40,7 @@ step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 
 session s3
-step queues    { SELECT name, max_attempts, dead_letter_queue IS NOT NULL AS routed FROM jobq.queue ORDER BY name; }
+step queues    { SELECT name, max_attempts, dead_letter_queue IS NOT NULL AS routed FROM jobq_internal.queue ORDER BY name; }
 step jobs      { SELECT queue, state, payload FROM jobq.jobs ORDER BY 1, 2, 3; }
 step verify    { SELECT * FROM jobq.verify(); }
 

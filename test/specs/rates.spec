@@ -8,7 +8,7 @@ setup
 	SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2]', costs => ARRAY[50, 50]);
 	SELECT count(*) FROM jobq.enqueue_many('g', '[1, 2]', group_keys => ARRAY['a', 'a']);
 }
-teardown { SELECT jobq.drop_queue(name, force => true) FROM jobq.queue; }
+teardown { SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue; }
 
 session s1
 step begin1  { BEGIN; }

@@ -11,8 +11,8 @@ setup { INSERT INTO taken SELECT payload::int, job_id, token FROM jobq.dequeue('
 teardown
 {
 	SELECT jobq.drop_queue('q', force => true);
-	DELETE FROM jobq.once_record;
-	DELETE FROM jobq.resource_fence;
+	DELETE FROM jobq_internal.once_record;
+	DELETE FROM jobq_internal.resource_fence;
 	DROP TABLE taken;
 }
 
@@ -39,7 +39,7 @@ step commit2    { COMMIT; }
 session s3
 step locks      { SELECT DISTINCT c.relname FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
 	WHERE l.mode = 'SIReadLock' AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
-		AND c.relnamespace = 'jobq'::regnamespace AND c.relname !~ '^(queue|identity|origin|group_setting|cool_down)'; }
+		AND c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relname !~ '^(queue|identity|origin|group_setting|cool_down)'; }
 step verify     { SELECT * FROM jobq.verify(); }
 
 permutation complete1 complete2 locks commit1 commit2 verify

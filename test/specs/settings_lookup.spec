@@ -21,10 +21,10 @@ setup        { SET ROLE regress_jobq_worker; }
 step take    { SELECT count(*) FROM jobq.dequeue('q'); }
 
 session admin
-step analyze { ANALYZE jobq.ready; }
+step analyze { ANALYZE jobq_internal.ready; }
 step look    { SELECT count(*) FROM jobq.queues; }
 step pause   { SELECT jobq.pause_queue('q'); }
-step revoke  { DELETE FROM jobq.queue_acl; }
+step revoke  { DELETE FROM jobq_internal.queue_acl; }
 
 session locker
 step lock    { BEGIN; LOCK TABLE pg_catalog.pg_extension IN ACCESS EXCLUSIVE MODE; }

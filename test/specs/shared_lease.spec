@@ -63,7 +63,7 @@ session s5
 step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS held, pg_advisory_lock(hashtext('finish-leased')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step jobs      { SELECT payload, state, attempt FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
-step leases    { SELECT count(*) FROM jobq.lease; }
+step leases    { SELECT count(*) FROM jobq_internal.lease; }
 step counts    { SELECT ready, delayed, active, dead, completed_total, failed_total FROM jobq.queues WHERE queue = 'q'; }
 step verify    { SELECT * FROM jobq.verify(); }
 

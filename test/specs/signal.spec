@@ -23,7 +23,7 @@ step fail      { SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM 
 step commit    { COMMIT; }
 step rollback  { ROLLBACK; }
 step take      { SELECT take(); }
-step state     { SELECT state, attempt, (SELECT count(*) FROM jobq.step s WHERE s.job_id = id()) AS rows FROM jobq.jobs; }
+step state     { SELECT state, attempt, (SELECT count(*) FROM jobq_internal.step s WHERE s.job_id = id()) AS rows FROM jobq.jobs; }
 step verify    { SELECT * FROM jobq.verify(); }
 
 session sender

@@ -31,7 +31,7 @@ step other2    { SELECT payload FROM jobq.dequeue('q', 2, worker => 'b'); }
 session s3
 step hold      { SELECT pg_advisory_lock(hashtext('suspects-counted')) IS NOT NULL AS held; }
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
-step done_a    { SELECT jobq.complete(job_ids[1], token) FROM jobq.lease WHERE worker = 'a'; }
+step done_a    { SELECT jobq.complete(job_ids[1], token) FROM jobq_internal.lease WHERE worker = 'a'; }
 step put       { SELECT jobq.enqueue('q', '3') > 0 AS job; }
 step verify    { SELECT * FROM jobq.verify(); }
 

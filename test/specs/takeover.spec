@@ -11,7 +11,7 @@ step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand WHERE n = 1; 
 step late1     { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1; }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
-step lock1     { SELECT count(*) FROM (SELECT FROM jobq.lease FOR UPDATE) l; }
+step lock1     { SELECT count(*) FROM (SELECT FROM jobq_internal.lease FOR UPDATE) l; }
 
 session s2
 setup          { SET jobq.debug_point = 'lease-found'; }

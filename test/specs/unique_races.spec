@@ -6,7 +6,7 @@ teardown { SELECT jobq.drop_queue('q', force => true); }
 session s1
 setup          { SET jobq.debug_point = 'key-looked-at,keys-looked-at'; }
 step put1      { SELECT jobq.enqueue('q', '"one"', unique_key => 'b') > 0 AS put; }
-step begin1r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq.job; }
+step begin1r   { BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM jobq_internal.job; }
 step commit1   { COMMIT; }
 step many1     { SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1", "c1", "none"]', unique_keys => ARRAY['a', 'b', 'c', NULL]); }
 step error1    { SELECT ord, status FROM jobq.enqueue_many('q', '["a1", "b1"]', unique_keys => ARRAY['a', 'b'], on_conflict => 'error'); }
@@ -26,7 +26,7 @@ step rollback2 { ROLLBACK; }
 session hold
 step hold      { SELECT pg_advisory_lock(hashtext('key-looked-at')), pg_advisory_lock(hashtext('keys-looked-at')); }
 step go        { SELECT pg_advisory_unlock_all(); }
-step result    { SELECT payload, unique_key IS NOT NULL AS has_key FROM jobq.job ORDER BY id; }
+step result    { SELECT payload, unique_key IS NOT NULL AS has_key FROM jobq_internal.job ORDER BY id; }
 step states    { SELECT payload, state, outdated FROM jobq.jobs WHERE queue = 'q' AND unique_key = 'b' ORDER BY 1; }
 step verify    { SELECT * FROM jobq.verify(); }
 

@@ -5,11 +5,11 @@ setup { SELECT jobq.enqueue('q') > 0 AS put; }
 teardown { SELECT jobq.drop_queue('q', force => true); }
 
 session s1
-step lock1   { BEGIN; SELECT attempt FROM jobq.ready FOR KEY SHARE; }
+step lock1   { BEGIN; SELECT attempt FROM jobq_internal.ready FOR KEY SHARE; }
 step commit1 { COMMIT; }
 
 session s2
-step lock2   { BEGIN; SELECT attempt FROM jobq.ready FOR KEY SHARE; }
+step lock2   { BEGIN; SELECT attempt FROM jobq_internal.ready FOR KEY SHARE; }
 step commit2 { COMMIT; }
 
 session s3

@@ -25,7 +25,7 @@ class Admin(Client):
 
     def pick(self, n):
         """Some live jobs, straight from the table."""
-        lo, hi = self.execute("SELECT min(id), max(id) FROM jobq.job")[0]
+        lo, hi = self.execute("SELECT min(id), max(id) FROM jobq_internal.job")[0]
         if lo is None:
             return []
         return self.meet("j.id >= %s ORDER BY j.id LIMIT %s", (self.rng.randint(lo, hi), n))
@@ -33,7 +33,7 @@ class Admin(Client):
     def meet(self, which, params):
         """What the jobs are is noted: nobody else may ever see them."""
         rows = self.execute(
-            """SELECT j.id, j.payload->>'u', q.name FROM jobq.job j JOIN jobq.queue q ON q.id = j.queue_id
+            """SELECT j.id, j.payload->>'u', q.name FROM jobq_internal.job j JOIN jobq_internal.queue q ON q.id = j.queue_id
 			WHERE """
             + which,
             params,
@@ -44,7 +44,7 @@ class Admin(Client):
     def cancel_leases(self):
         """All jobs of some old leases: those that nobody works on any more end together."""
         for job in self.meet(
-            """j.id IN (SELECT unnest(job_ids) FROM (SELECT job_ids FROM jobq.lease ORDER BY token OFFSET %s LIMIT 5) l)
+            """j.id IN (SELECT unnest(job_ids) FROM (SELECT job_ids FROM jobq_internal.lease ORDER BY token OFFSET %s LIMIT 5) l)
 				ORDER BY j.id""",
             (self.rng.randint(0, 3),),
         ):

@@ -410,7 +410,7 @@ class Client:
         self.begin()
         self.call("run_now", dict(js=jobs), "SELECT jobq.run_now(%s::bigint[])", (jobs,))
         if self.execute(
-            """SELECT 1 FROM jobq.job WHERE id = ANY (%s::bigint[]) AND headers ? 'jobq_origin'
+            """SELECT 1 FROM jobq_internal.job WHERE id = ANY (%s::bigint[]) AND headers ? 'jobq_origin'
             AND xmin = pg_current_xact_id()::xid""",
             (jobs,),
         ):

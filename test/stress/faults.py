@@ -346,8 +346,8 @@ class FaultRun(GroupRun):
         ticks = {
             r[0]
             for r in self.sql(
-                """SELECT id FROM jobq.history WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = %s)
-			UNION ALL SELECT id FROM jobq.dead_letter WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = %s)""",
+                """SELECT id FROM jobq_internal.history WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = %s)
+			UNION ALL SELECT id FROM jobq_internal.dead_letter WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = %s)""",
                 (TICKS, TICKS),
             )
         }

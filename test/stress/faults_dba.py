@@ -116,7 +116,12 @@ def forget_multixacts(run):
 def repack(run):
     run.sql("CREATE EXTENSION IF NOT EXISTS pg_repack")
     tool(
-        run, "pg_repack", "--no-kill-backend", "-t", "jobq.job", refused="--exclude-extension=jobq"
+        run,
+        "pg_repack",
+        "--no-kill-backend",
+        "-t",
+        "jobq_internal.job",
+        refused="--exclude-extension=jobq",
     )
 
 
@@ -149,7 +154,7 @@ def base_backup(run):
 
 
 def amcheck(run):
-    tool(run, "pg_amcheck", "--install-missing", "--heapallindexed", "--schema=jobq", "postgres")
+    tool(run, "pg_amcheck", "--install-missing", "--heapallindexed", "--schema=jobq*", "postgres")
 
 
 def statements(run):
@@ -186,7 +191,7 @@ def squeeze(run):
         """DO $$BEGIN PERFORM squeeze.squeeze_table('jobq', 'job');
 		EXCEPTION WHEN OTHERS THEN RAISE LOG '%', SQLERRM; END$$""",
     )
-    if not is_logged(run, "cannot rewrite jobq.job"):
+    if not is_logged(run, "cannot rewrite jobq_internal.job"):
         raise Wrong("pg_squeeze was not refused")
 
 

@@ -95,13 +95,13 @@ class GroupRun(Run):
     # -- the end ---------------------------------------------------------
 
     TRUE_COUNTS = """SELECT q.name,
-		(SELECT count(*) FROM jobq.ready r WHERE r.queue_id = q.id AND r.group_id IS NULL)
-			+ (SELECT count(*) FROM jobq.group_backlog l JOIN jobq.job j ON j.id = l.job_id WHERE j.queue_id = q.id AND l.not_before IS NULL),
-		(SELECT count(*) FROM jobq.delayed r WHERE r.queue_id = q.id AND coalesce(r.group_id, 0) = 0)
-			+ (SELECT count(l.not_before) FROM jobq.group_backlog l JOIN jobq.job j ON j.id = l.job_id WHERE j.queue_id = q.id),
-		(SELECT count(*) FROM jobq.lease l CROSS JOIN unnest(l.job_ids) i JOIN jobq.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token WHERE l.queue_id = q.id),
-		(SELECT count(*) FROM jobq.dead_letter d WHERE d.queue_id = q.id)
-		FROM jobq.queue q ORDER BY 1"""
+		(SELECT count(*) FROM jobq_internal.ready r WHERE r.queue_id = q.id AND r.group_id IS NULL)
+			+ (SELECT count(*) FROM jobq_internal.group_backlog l JOIN jobq_internal.job j ON j.id = l.job_id WHERE j.queue_id = q.id AND l.not_before IS NULL),
+		(SELECT count(*) FROM jobq_internal.delayed r WHERE r.queue_id = q.id AND coalesce(r.group_id, 0) = 0)
+			+ (SELECT count(l.not_before) FROM jobq_internal.group_backlog l JOIN jobq_internal.job j ON j.id = l.job_id WHERE j.queue_id = q.id),
+		(SELECT count(*) FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i JOIN jobq_internal.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token WHERE l.queue_id = q.id),
+		(SELECT count(*) FROM jobq_internal.dead_letter d WHERE d.queue_id = q.id)
+		FROM jobq_internal.queue q ORDER BY 1"""
 
     def call(self, function, sql, args):
         """A call of the orchestrator's own, journalled like a client's."""
@@ -118,7 +118,7 @@ class GroupRun(Run):
         self.check_gauges("after the storm")
         self.harm["groups blocked after the storm"] = self.unblock_all()
         for queue, key in self.sql(
-            "SELECT q.name, s.group_key FROM jobq.group_setting s JOIN jobq.queue q ON q.id = s.queue_id WHERE s.paused"
+            "SELECT q.name, s.group_key FROM jobq_internal.group_setting s JOIN jobq_internal.queue q ON q.id = s.queue_id WHERE s.paused"
         ):
             self.call(
                 "resume_group",
@@ -127,7 +127,7 @@ class GroupRun(Run):
             )
         far = [
             r[0]
-            for r in self.sql("""SELECT job_id FROM jobq.delayed WHERE visible_at > clock_timestamp() + interval '2 s'
+            for r in self.sql("""SELECT job_id FROM jobq_internal.delayed WHERE visible_at > clock_timestamp() + interval '2 s'
 			AND coalesce(group_id, 0) = 0""")
         ]
         if far:
@@ -138,8 +138,8 @@ class GroupRun(Run):
         self.stop_clients(40)
         self.verify("at the end")
         self.check_gauges("at the end")
-        left = self.sql("""SELECT (SELECT count(*) FROM jobq.job_group), (SELECT count(*) FROM jobq.group_backlog), (SELECT count(*) FROM jobq.blocked_group),
-			(SELECT count(*) FROM jobq.ready), (SELECT count(*) FROM jobq.delayed), (SELECT count(*) FROM jobq.lease)""")[
+        left = self.sql("""SELECT (SELECT count(*) FROM jobq_internal.job_group), (SELECT count(*) FROM jobq_internal.group_backlog), (SELECT count(*) FROM jobq_internal.blocked_group),
+			(SELECT count(*) FROM jobq_internal.ready), (SELECT count(*) FROM jobq_internal.delayed), (SELECT count(*) FROM jobq_internal.lease)""")[
             0
         ]
         if any(left):
@@ -151,8 +151,8 @@ class GroupRun(Run):
 
     def unblock_all(self):
         """Leases that end by themselves may block a group yet, so drain() comes here again."""
-        rows = self.sql("""SELECT q.name, g.group_key, h.dead_job FROM jobq.blocked_group h JOIN jobq.job_group g ON g.id = h.group_id
-			JOIN jobq.queue q ON q.id = h.queue_id WHERE h.dead_job IS NOT NULL""")
+        rows = self.sql("""SELECT q.name, g.group_key, h.dead_job FROM jobq_internal.blocked_group h JOIN jobq_internal.job_group g ON g.id = h.group_id
+			JOIN jobq_internal.queue q ON q.id = h.queue_id WHERE h.dead_job IS NOT NULL""")
         for i, (queue, key, dead) in enumerate(rows):
             head = ("skip", "retry")[i % 2]
             self.call(
@@ -203,10 +203,12 @@ class GroupRun(Run):
         s.commit_ts = self.commit_times
         s.group_of = dict(
             self.sql(
-                "SELECT id, group_key FROM jobq.history UNION ALL SELECT id, group_key FROM jobq.dead_letter"
+                "SELECT id, group_key FROM jobq_internal.history UNION ALL SELECT id, group_key FROM jobq_internal.dead_letter"
             )
         )
-        died = dict(self.sql("SELECT id, extract(epoch FROM died)::float8 FROM jobq.dead_letter"))
+        died = dict(
+            self.sql("SELECT id, extract(epoch FROM died)::float8 FROM jobq_internal.dead_letter")
+        )
         for row in s.dead:
             row["died"] = died[row["id"]] - WALL
         return s

@@ -454,8 +454,8 @@ class GroupAdmin(Admin):
                 raise
 
     def unblock(self):
-        rows = self.execute("""SELECT q.name, g.group_key, h.dead_job FROM jobq.blocked_group h JOIN jobq.job_group g ON g.id = h.group_id
-			JOIN jobq.queue q ON q.id = h.queue_id WHERE h.dead_job IS NOT NULL ORDER BY h.since LIMIT 5""")
+        rows = self.execute("""SELECT q.name, g.group_key, h.dead_job FROM jobq_internal.blocked_group h JOIN jobq_internal.job_group g ON g.id = h.group_id
+			JOIN jobq_internal.queue q ON q.id = h.queue_id WHERE h.dead_job IS NOT NULL ORDER BY h.since LIMIT 5""")
         for queue, key, dead in rows:
             head = self.rng.choice(("retry", "skip"))
             x = self.rng.random()
@@ -503,7 +503,7 @@ class GroupAdmin(Admin):
                 for (
                     queue,
                     key,
-                ) in self.execute("""SELECT q.name, s.group_key FROM jobq.group_setting s JOIN jobq.queue q ON q.id = s.queue_id
+                ) in self.execute("""SELECT q.name, s.group_key FROM jobq_internal.group_setting s JOIN jobq_internal.queue q ON q.id = s.queue_id
 						WHERE s.paused LIMIT 5"""):
                     self.in_group(
                         "resume_group",
@@ -513,7 +513,7 @@ class GroupAdmin(Admin):
                     )
             elif x < 0.48:
                 worker = self.execute(
-                    """SELECT worker FROM jobq.lease WHERE worker ~ '^worker[048]-' LIMIT 1"""
+                    """SELECT worker FROM jobq_internal.lease WHERE worker ~ '^worker[048]-' LIMIT 1"""
                 )
                 if worker:
                     self.call(
@@ -524,7 +524,7 @@ class GroupAdmin(Admin):
                     )
             elif x < 0.56:
                 rows = self.execute(
-                    """SELECT q.name, d.group_key, d.id FROM jobq.dead_letter d JOIN jobq.queue q ON q.id = d.queue_id
+                    """SELECT q.name, d.group_key, d.id FROM jobq_internal.dead_letter d JOIN jobq_internal.queue q ON q.id = d.queue_id
 					WHERE q.name <> %s AND d.group_key IS NOT NULL LIMIT 20""",
                     (BLOCK,),
                 )

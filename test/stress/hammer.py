@@ -200,7 +200,7 @@ def client(errors, sql, params):
 
 
 def jobs_left(cur):
-    cur.execute("SELECT count(*) FROM jobq.job")
+    cur.execute("SELECT count(*) FROM jobq_internal.job")
     return cur.fetchone()[0]
 
 
@@ -249,7 +249,7 @@ def part(cur, producers, consumers):
     cur.execute("""SELECT (SELECT count(*) FROM stress.put), (SELECT count(*) FROM stress.done), (SELECT count(DISTINCT id) FROM stress.done),
 		(SELECT count(*) FROM (SELECT id FROM stress.put EXCEPT SELECT id FROM stress.done) x),
 		(SELECT count(*) FROM (SELECT id FROM stress.done EXCEPT SELECT id FROM stress.put) x),
-		(SELECT count(*) FROM jobq.ready), (SELECT count(*) FROM jobq.delayed), (SELECT count(*) FROM jobq.lease)""")
+		(SELECT count(*) FROM jobq_internal.ready), (SELECT count(*) FROM jobq_internal.delayed), (SELECT count(*) FROM jobq_internal.lease)""")
     put, done, distinct, missing, extra, ready, delayed, lease = cur.fetchone()
     if left:
         wrong.append(
@@ -280,7 +280,7 @@ def cancel(cur):
     finish(cur)
     cur.execute("""SELECT count(h.id) FILTER (WHERE h.state = 'x'), count(h.id) FILTER (WHERE h.state = 'c'),
 			count(*) FILTER (WHERE (h.payload->>'n')::int IS DISTINCT FROM s.n)
-		FROM stress.sent s LEFT JOIN jobq.history h ON h.id = s.id""")
+		FROM stress.sent s LEFT JOIN jobq_internal.history h ON h.id = s.id""")
     row = cur.fetchone()
     if (cancelled, *row) != (450, 450, 150, 0):
         return [

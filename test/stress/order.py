@@ -24,8 +24,8 @@ WORKERS = ["ordered"] * 4 + ["p", "p", "s"]
 PATIENCE = 30  # seconds without progress
 STATE = (  # what is shown then
     "SELECT * FROM jobq.verify()",
-    "SELECT xmin, xmax, to_json(t) FROM jobq.ready t",
-    "SELECT xmin, xmax, to_json(t) FROM jobq.delayed t",
+    "SELECT xmin, xmax, to_json(t) FROM jobq_internal.ready t",
+    "SELECT xmin, xmax, to_json(t) FROM jobq_internal.delayed t",
     "SELECT backend_type, backend_xid, wait_event, query FROM pg_stat_activity WHERE state <> 'idle'",
 )
 KILLED, FAILED = "transactions killed", "commits failed at their end"
@@ -170,8 +170,8 @@ class OrderRun:
                 some = self.rng.sample(self.producers, self.rng.randint(1, len(self.producers)))
                 self.wave(some, 1, self.rng.randint(1, 3), self.rng.choice((0, 0.01, 0.03)))
                 left -= self.drain()
-        self.await_none("jobs are left", "SELECT count(*) FROM jobq.job")
-        self.await_none("groups are left", "SELECT count(*) FROM jobq.job_group")
+        self.await_none("jobs are left", "SELECT count(*) FROM jobq_internal.job")
+        self.await_none("groups are left", "SELECT count(*) FROM jobq_internal.job_group")
 
     def violations(self):
         return self.db.sql("SELECT rule, count(*), min(detail) FROM stress.violations GROUP BY 1")

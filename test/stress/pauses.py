@@ -19,7 +19,7 @@ def main():
     conn.autocommit = True
     cur = conn.cursor()
     cur.execute(
-        "CREATE EXTENSION jobq; CREATE SCHEMA stress; SELECT pg_relation_filenode('jobq.lease')"
+        "CREATE EXTENSION jobq; CREATE SCHEMA stress; SELECT pg_relation_filenode('jobq_internal.lease')"
     )
     cur.execute("ALTER SYSTEM SET pauses.file = %s", cur.fetchone())
     cur.execute("SELECT pg_reload_conf()")

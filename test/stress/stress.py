@@ -245,10 +245,10 @@ class Run:
             command = (
                 r.choice(
                     (
-                        "VACUUM jobq.%s",
-                        "VACUUM jobq.%s",
-                        "VACUUM FULL jobq.%s",
-                        "REINDEX TABLE jobq.%s",
+                        "VACUUM jobq_internal.%s",
+                        "VACUUM jobq_internal.%s",
+                        "VACUUM FULL jobq_internal.%s",
+                        "REINDEX TABLE jobq_internal.%s",
                     )
                 )
                 % table
@@ -284,9 +284,9 @@ class Run:
             self.holder = None
 
     # A locked row is not overdue: a worker has taken it, or keeps it, in a transaction that is still open.
-    OVERDUE = """WITH lease AS (SELECT token, lease_until FROM jobq.lease l WHERE lease_until < clock_timestamp() - interval '8 s'
-			AND EXISTS (SELECT FROM jobq.job j WHERE j.id = ANY (l.job_ids)) FOR SHARE SKIP LOCKED),
-		ticket AS (SELECT job_id, visible_at FROM jobq.delayed WHERE visible_at < clock_timestamp() - interval '8 s' FOR SHARE SKIP LOCKED)
+    OVERDUE = """WITH lease AS (SELECT token, lease_until FROM jobq_internal.lease l WHERE lease_until < clock_timestamp() - interval '8 s'
+			AND EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = ANY (l.job_ids)) FOR SHARE SKIP LOCKED),
+		ticket AS (SELECT job_id, visible_at FROM jobq_internal.delayed WHERE visible_at < clock_timestamp() - interval '8 s' FOR SHARE SKIP LOCKED)
 		SELECT 'lease', token, clock_timestamp() - lease_until FROM lease
 		UNION ALL SELECT 'delayed ticket of job', job_id, clock_timestamp() - visible_at FROM ticket LIMIT 5"""
 
@@ -446,11 +446,11 @@ class Run:
             return "(no answer)"
 
     TRUE_COUNTS = """SELECT q.name,
-		(SELECT count(*) FROM jobq.ready r WHERE r.queue_id = q.id),
-		(SELECT count(*) FROM jobq.delayed r WHERE r.queue_id = q.id),
-		(SELECT count(*) FROM jobq.lease l CROSS JOIN unnest(l.job_ids) i JOIN jobq.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token WHERE l.queue_id = q.id),
-		(SELECT count(*) FROM jobq.dead_letter d WHERE d.queue_id = q.id)
-		FROM jobq.queue q ORDER BY 1"""
+		(SELECT count(*) FROM jobq_internal.ready r WHERE r.queue_id = q.id),
+		(SELECT count(*) FROM jobq_internal.delayed r WHERE r.queue_id = q.id),
+		(SELECT count(*) FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i JOIN jobq_internal.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token WHERE l.queue_id = q.id),
+		(SELECT count(*) FROM jobq_internal.dead_letter d WHERE d.queue_id = q.id)
+		FROM jobq_internal.queue q ORDER BY 1"""
 
     def check_gauges(self, when, limit=30):
         """The view's counts are those of the tables, once nothing moves; a recount may be under way, so poll."""
@@ -478,8 +478,8 @@ class Run:
             )[0]
             truth = self.sql(
                 """SELECT count(*) FILTER (WHERE state = 'c'), count(*) FILTER (WHERE state = 'x'),
-				(SELECT count(*) FROM jobq.dead_letter d WHERE d.queue_id = q.id) + %s
-				FROM jobq.queue q LEFT JOIN jobq.history h ON h.queue_id = q.id WHERE q.name = %s GROUP BY q.id""",
+				(SELECT count(*) FROM jobq_internal.dead_letter d WHERE d.queue_id = q.id) + %s
+				FROM jobq_internal.queue q LEFT JOIN jobq_internal.history h ON h.queue_id = q.id WHERE q.name = %s GROUP BY q.id""",
                 (len(self.redriven) if queue == KEEP else 0, queue),
             )[0]
             if view != truth:
@@ -502,7 +502,7 @@ class Run:
         far = [
             r[0]
             for r in self.sql(
-                "SELECT job_id FROM jobq.delayed WHERE visible_at > clock_timestamp() + interval '5 s'"
+                "SELECT job_id FROM jobq_internal.delayed WHERE visible_at > clock_timestamp() + interval '5 s'"
             )
         ]
         if far:
@@ -541,7 +541,7 @@ class Run:
     def drain(self):
         """Waits until no job is left, for as long as their number keeps falling."""
         fewest, deadline = float("inf"), 0
-        while left := self.sql("SELECT count(*) FROM jobq.job")[0][0]:
+        while left := self.sql("SELECT count(*) FROM jobq_internal.job")[0][0]:
             if left < fewest:
                 fewest, deadline = left, time.monotonic() + 60
             elif time.monotonic() > deadline:
@@ -550,8 +550,8 @@ class Run:
                     e="%d jobs are left; %d ready and %d delayed tickets, %d leases; %s"
                     % (
                         left,
-                        *self.sql("""SELECT (SELECT count(*) FROM jobq.ready), (SELECT count(*) FROM jobq.delayed),
-						(SELECT count(*) FROM jobq.lease)""")[0],
+                        *self.sql("""SELECT (SELECT count(*) FROM jobq_internal.ready), (SELECT count(*) FROM jobq_internal.delayed),
+						(SELECT count(*) FROM jobq_internal.lease)""")[0],
                         self.sql("SELECT queue, ready, delayed, active FROM jobq.queues"),
                     ),
                 )
@@ -593,10 +593,10 @@ class Run:
         s.route = {ROUTE: DLQ}
         s.purged = {PURGE}
         s.redriven = self.redriven
-        names = dict(self.sql("SELECT id, name FROM jobq.queue"))
+        names = dict(self.sql("SELECT id, name FROM jobq_internal.queue"))
         cur = self.conn.cursor()
         cur.execute("""SELECT id, token, state, attempt, max_attempts, queue_id, payload->>'u', name, worker, result, progress, failures
-			FROM jobq.history""")
+			FROM jobq_internal.history""")
         keys = (
             "id",
             "token",
@@ -613,11 +613,11 @@ class Run:
         )
         s.history = [dict(zip(keys, r), queue=names.get(r[5])) for r in cur]
         cur.execute(
-            "SELECT id, attempt, max_attempts, queue_id, payload->>'u', reason, failures FROM jobq.dead_letter"
+            "SELECT id, attempt, max_attempts, queue_id, payload->>'u', reason, failures FROM jobq_internal.dead_letter"
         )
         keys = ("id", "attempt", "max_attempts", "queue", "u", "reason", "failures")
         s.dead = [dict(zip(keys, r), queue=names.get(r[3])) for r in cur]
-        cur.execute("SELECT id, queue_id, payload->>'u' FROM jobq.job")
+        cur.execute("SELECT id, queue_id, payload->>'u' FROM jobq_internal.job")
         s.live = {r[0]: dict(queue=names.get(r[1]), u=r[2]) for r in cur}
         s.effects = self.sql("SELECT job_id, token, tx FROM stress.effect")
         s.taken = set(self.sql("SELECT job_id, token FROM stress.taken"))

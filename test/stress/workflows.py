@@ -204,7 +204,7 @@ def sender(jobs, seed, answers, seconds):
     with open(answers, "w") as out:
         for n, (job, name) in enumerate(todo):
             time.sleep(max(0, began + seconds * n / len(todo) - time.monotonic()))
-            unfinished = ("SELECT 1 FROM jobq.job WHERE id = %s", job)
+            unfinished = ("SELECT 1 FROM jobq_internal.job WHERE id = %s", job)
             while (job, name) in late and client.transaction(unfinished) != []:
                 time.sleep(0.1)
             send = ("SELECT jobq.signal(%s, %s, %s, %s)", job, name, json.dumps(n), str(n))
@@ -297,7 +297,7 @@ class Run:
             self.harm["sessions terminated"] += 3
 
     def left(self):
-        return self.sql("SELECT count(*) FROM jobq.job")[0][0]
+        return self.sql("SELECT count(*) FROM jobq_internal.job")[0][0]
 
     def run(self):
         a = self.args
@@ -409,7 +409,7 @@ class Run:
             "each child ran once",
             self.sql("SELECT parent, n, count(*) FROM child GROUP BY 1, 2 HAVING count(*) > 1")
             + self.sql("SELECT count(*) FROM child HAVING count(*) <> %s", len(jobs) * CHILDREN)
-            + self.sql("SELECT id FROM jobq.job"),
+            + self.sql("SELECT id FROM jobq_internal.job"),
         )
         check(
             "each parent got the results of its children",

@@ -36,7 +36,7 @@ sub promotes_ok
 {
 	my ($db, $name) = @_;
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '50 ms')}, $db);
-	becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)", $name, db => $db);
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)", $name, db => $db);
 	sql("SELECT jobq.delete_jobs(ARRAY[$id]::bigint[])", $db);
 	return;
 }
@@ -66,7 +66,7 @@ subtest 'killed and terminated' => sub {
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '1500 ms')});
 	my $pid = running_scheduler();
 	sql("SELECT pg_terminate_backend($pid, 50000)");
-	becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)",
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
 		'a terminated scheduler comes back and promotes');
 	isnt(scheduler_pid(), $pid, 'as another process');
 
@@ -94,7 +94,7 @@ subtest 'killed and terminated' => sub {
 		$pid = running_scheduler();
 		$pid = launcher_pid() if $victim eq 'launcher';
 		kill_process($pid);
-		becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)", "kill -9 of the $victim: everything comes back");
+		becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)", "kill -9 of the $victim: everything comes back");
 	}
 	verify_ok($node);
 	$node->stop;
@@ -125,10 +125,10 @@ subtest 'worker slots' => sub {
 	is($second, "$id 2", 'as the second attempt');
 	becomes(sub {
 				sql(q{SELECT job_id FROM jobq.dequeue('q')});
-				return sql("SELECT reason FROM jobq.dead_letter WHERE id = $id") eq 'lease_expired';
+				return sql("SELECT reason FROM jobq_internal.dead_letter WHERE id = $id") eq 'lease_expired';
 			},
 		'and dies after the last');
-	is(sql('SELECT count(*) FROM jobq.dead_letter'), '1', 'once');
+	is(sql('SELECT count(*) FROM jobq_internal.dead_letter'), '1', 'once');
 	is(scalar(log_lines(0, qr/no free background worker slot/)), 1, 'the warning came once');
 	is(sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}),
 		'0', 'there was no scheduler');
@@ -205,7 +205,7 @@ subtest 'dropped, recreated, copied' => sub {
 	sql(q{SELECT jobq.create_queue('q')}, 'db1');
 	promotes_ok('db1', 'works');
 	promotes_ok('postgres', 'the other one still does');
-	is(sql(q{SELECT count(*) FROM jobq.job}, 'db1'), '0', 'nothing is shared');
+	is(sql(q{SELECT count(*) FROM jobq_internal.job}, 'db1'), '0', 'nothing is shared');
 	# a database that lost the extension while it had no scheduler gives its place to another
 	leaves_ok('db1', 'its scheduler leaves');
 	sql('DROP EXTENSION jobq', 'db1');
@@ -221,16 +221,16 @@ subtest 'dropped, recreated, copied' => sub {
 	becomes(sub { my ($rc) = $node->psql('template1', 'CREATE DATABASE copy TEMPLATE postgres'); return $rc == 0 },
 		'a database whose scheduler has left is a template');
 	my $offset = -s $node->logfile;
-	becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $due)",
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $due)",
 		'the original continues');
-	my $before = sql(q{SELECT count(*) FROM jobq.ready}, 'copy');
+	my $before = sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy');
 	becomes(sub { scalar log_lines($offset, qr/does not run in database "copy"/) },
 		'the log says that the copy is not adopted');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')}, 'copy') for 1 .. 3;
-	is(sql(q{SELECT count(*) FROM jobq.ready}, 'copy'), $before, 'the copy does nothing');
+	is(sql(q{SELECT count(*) FROM jobq_internal.ready}, 'copy'), $before, 'the copy does nothing');
 	sql(q{SELECT jobq.adopt()}, 'copy');
-	becomes(q{SELECT count(*) = 0 FROM jobq.delayed},
+	becomes(q{SELECT count(*) = 0 FROM jobq_internal.delayed},
 		'after adopt() it does', db => 'copy');
 	is(scalar(log_lines($offset, qr/does not run in database "copy"/)), 1, 'it was said once');
 	verify_ok($node, 'verify of the copy', 'copy');
@@ -279,12 +279,12 @@ subtest 'hostile settings' => sub {
 	becomes(sub { $hostile->(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}) eq '0' },
 		'the next scheduler starts with these settings');
 	my $id = $hostile->(q{SELECT jobq.enqueue('q', delay => '100 ms')});
-	becomes(sub { $hostile->("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)") eq 't' },
+	becomes(sub { $hostile->("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)") eq 't' },
 		'a due job is promoted under hostile settings');
 	$hostile->(q{SELECT * FROM jobq.dequeue('q', lease => '100 ms')});
-	becomes(sub { $hostile->("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)") eq 't' },
+	becomes(sub { $hostile->("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)") eq 't' },
 		'a lease expires under hostile settings');
-	becomes(sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq._queue_counts()}) eq 't' }, 'counters are exact');
+	becomes(sub { $hostile->(q{SELECT exact AND ready = 1 FROM jobq_internal.queue_counts()}) eq 't' }, 'counters are exact');
 	is(join("\n", log_lines($offset, qr/jobq scheduler.*ERROR|jobq maintenance|hostile function/)), '', 'without an error');
 	$node->stop;
 	server_alive_ok($node);
@@ -297,14 +297,14 @@ subtest 'enabled and disabled' => sub {
 	poll_until('launcher', sub { launcher_pid() ne '' });
 	is(scheduler_pid(), '', 'switched off: no scheduler');
 	configure('jobq.enabled = on');
-	becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)", 'switched on: it works');
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)", 'switched on: it works');
 	configure('jobq.enabled = off');
 	leaves_ok('postgres', 'switched off again: the scheduler leaves');
 	sql(q{SELECT jobq.enqueue('q', delay => '10 ms')});
-	poll_until('due', q{SELECT bool_and(visible_at < clock_timestamp() - interval '200 ms') FROM jobq.delayed});
-	is(sql(q{SELECT count(*) FROM jobq.delayed}), '1', 'and nothing happens by itself');
+	poll_until('due', q{SELECT bool_and(visible_at < clock_timestamp() - interval '200 ms') FROM jobq_internal.delayed});
+	is(sql(q{SELECT count(*) FROM jobq_internal.delayed}), '1', 'and nothing happens by itself');
 	configure('jobq.enabled = on');
-	becomes(q{SELECT count(*) = 0 FROM jobq.delayed}, 'until it is on again');
+	becomes(q{SELECT count(*) = 0 FROM jobq_internal.delayed}, 'until it is on again');
 	$node->stop;
 	server_alive_ok($node);
 };
@@ -316,11 +316,11 @@ subtest 'more queues than slots' => sub {
 		sql("SELECT jobq.create_queue('q$i')");
 		sql("SELECT jobq.enqueue('q$i', delay => '200 ms'), jobq.enqueue('q$i')");
 	}
-	becomes(q{SELECT count(*) = 8 FROM jobq.ready}, 'due jobs of all queues become ready');
-	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq._queue_counts()}), '2,2,2,2', 'and are counted');
+	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'due jobs of all queues become ready');
+	is(sql(q{SELECT string_agg(ready::text, ',') FROM jobq_internal.queue_counts()}), '2,2,2,2', 'and are counted');
 	is(sql("SELECT count(*) FROM jobq.dequeue('q$_', 9, lease => '200 ms')"), '2', "queue $_ gives out its jobs")
 	  for 1 .. 4;
-	becomes(q{SELECT count(*) = 8 FROM jobq.ready}, 'their leases end');
+	becomes(q{SELECT count(*) = 8 FROM jobq_internal.ready}, 'their leases end');
 	verify_ok($node);
 	$node->stop;
 	server_alive_ok($node);
@@ -333,7 +333,7 @@ subtest 'a database whose queues all have slots, beside one whose queue has none
 	sql(q{CREATE EXTENSION jobq; SELECT jobq.create_queue('q')}, 'other');
 	my $id = sql(q{SELECT jobq.enqueue('q', delay => '4 s')}, 'other');
 	promotes_ok('postgres', 'the first database has a scheduler') for 1 .. 2;
-	becomes("SELECT EXISTS (SELECT FROM jobq.ready WHERE job_id = $id)",
+	becomes("SELECT EXISTS (SELECT FROM jobq_internal.ready WHERE job_id = $id)",
 		'the delayed job of the other one becomes ready', db => 'other');
 	$node->stop;
 	server_alive_ok($node);
@@ -350,8 +350,8 @@ subtest 'many busy databases after a restart' => sub {
 	}
 	$node->restart;
 	# This reads the table only, so it does not ask for a scheduler.
-	my %before = map { $_ => sql('SELECT count(*) FROM jobq.job', $_) } @dbs;
-	becomes("SELECT count(*) > $before{$_} FROM jobq.job", "the schedule of $_ fires", db => $_)
+	my %before = map { $_ => sql('SELECT count(*) FROM jobq_internal.job', $_) } @dbs;
+	becomes("SELECT count(*) > $before{$_} FROM jobq_internal.job", "the schedule of $_ fires", db => $_)
 	  for @dbs;
 	$node->stop;
 	server_alive_ok($node);
@@ -369,7 +369,7 @@ subtest 'standby and promotion' => sub {
 	$primary->wait_for_catchup($standby);
 	is($standby->safe_psql('postgres', q{SELECT count(*) FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}),
 		'0', 'no worker in recovery');
-	is($standby->safe_psql('postgres', q{SELECT ready, delayed, active, exact FROM jobq._queue_counts()}), '0|1|1|f', 'a standby counts the tables');
+	is($standby->safe_psql('postgres', q{SELECT ready, delayed, active, exact FROM jobq_internal.queue_counts()}), '0|1|1|f', 'a standby counts the tables');
 	my ($state) = sqlstate_of($standby, q{SELECT * FROM jobq.dequeue('q')});
 	is($state, '25006', 'and gives out nothing');
 	$primary->safe_psql('postgres', q{SELECT jobq.enqueue('q'); SELECT jobq.enqueue('q', delay => '2 s')});
@@ -378,7 +378,7 @@ subtest 'standby and promotion' => sub {
 	$primary->stop('immediate');
 	$standby->promote;
 	$node = $standby;
-	becomes(q{SELECT count(*) = 2 FROM jobq.ready},
+	becomes(q{SELECT count(*) = 2 FROM jobq_internal.ready},
 		'after promotion the delayed job and the expired lease come back by themselves');
 	verify_ok($standby);
 	$standby->stop;

@@ -50,7 +50,7 @@ subtest 'CALL wait holds nothing' => sub {
 	wait_with($call);
 	is(sql("SELECT backend_xid IS NULL AND backend_xmin IS NULL FROM pg_stat_activity WHERE pid = $pid"), 't', 'no transaction id, no snapshot');
 	is(sql("SELECT string_agg(DISTINCT locktype, ',') FROM pg_locks WHERE pid = $pid AND locktype <> 'virtualxid'"), '', 'no lock');
-	sql(q{CREATE TABLE t (); DROP TABLE t; VACUUM jobq.ready});
+	sql(q{CREATE TABLE t (); DROP TABLE t; VACUUM jobq_internal.ready});
 	is(sql(q{SET lock_timeout = '10 s'; SELECT jobq.create_queue('r'), jobq.drop_queue('r')}), 't|', 'and blocks no other session');
 	sql(q{SELECT jobq.enqueue('q', '1')});
 	answers('q', 'an enqueue that commits wakes it');
@@ -308,7 +308,7 @@ subtest 'a job of a queue that was paused by the same commit' => sub {
 subtest 'suspects' => sub {
 	sql(q{SELECT jobq.create_queue('s', lease => '1 hour'); SELECT jobq.enqueue_many('s', '[1, 2]')});
 	my $other_pid = $other->pid;
-	my $end = sub { sql("SELECT jobq.$_[0](job_ids[1], token) FROM jobq.lease WHERE worker = '$_[1]'") };
+	my $end = sub { sql("SELECT jobq.$_[0](job_ids[1], token) FROM jobq_internal.lease WHERE worker = '$_[1]'") };
 	sql(q{SELECT jobq.dequeue('s', 2, worker => 'dies'); SELECT jobq.end_leases('dies')}) for 1 .. 3;
 	my $begin = Time::HiRes::time();
 	is(sql(q{CALL jobq.wait('{s}', '1 hour')}), 's', 'CALL wait reports them');
@@ -333,7 +333,7 @@ subtest 'a limit that is raised or becomes free during the wait' => sub {
 	for my $counted (1, 0)
 	{
 		# The lock keeps the scheduler from counting the jobs of the new queues.
-		$other->query('BEGIN; LOCK TABLE jobq.blocked_group') unless $counted;
+		$other->query('BEGIN; LOCK TABLE jobq_internal.blocked_group') unless $counted;
 		sql(q{SELECT jobq.create_queue(name, concurrency => 1, limit_name => 'api', lease => '1 h'), jobq.enqueue_many(name, '[1, 2, 3]')
 			FROM unnest('{bulk,urgent}'::text[]) name});
 		poll_until('the jobs are counted', q{SELECT bool_and(exact) FROM jobq.queues WHERE limit_name = 'api'}) if $counted;
@@ -367,7 +367,7 @@ subtest 'a queue that is created during the wait' => sub {
 
 	# The commit reads the queue again, because another one has changed, and finds a new index.
 	$other->query(q{BEGIN; SELECT jobq.create_queue('new'), jobq.enqueue('new')});
-	sql('REINDEX TABLE CONCURRENTLY jobq.cool_down');
+	sql('REINDEX TABLE CONCURRENTLY jobq_internal.cool_down');
 	sql(q{SELECT jobq.alter_queue('empty', max_attempts => 5)});
 	wait_with(q{CALL jobq.wait('{empty,new}', '1 hour')});
 	$other->query('COMMIT');

@@ -76,7 +76,7 @@ becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type = 'jobq s
 	'the scheduler has nothing to do');
 sql(q{SELECT jobq.enqueue('q'); SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('q')});
 my $migration = JobqSession->new($node);
-$migration->query('BEGIN; LOCK TABLE jobq.group_rate');
+$migration->query('BEGIN; LOCK TABLE jobq_internal.group_rate');
 set_clock('3h');
 becomes(q{SELECT count(*) = 0 FROM jobq.dead_letters},
 	'a busy scheduler deletes an old dead letter');

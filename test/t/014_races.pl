@@ -45,7 +45,7 @@ subtest 'a lease rewritten between the look at it and its lock is ended all the 
 		scheduler_stops("$function: the reaper has seen the lease");
 		sql("SELECT jobq.$function($first" . ($function eq 'cancel' ? '' : ", $token") . ($function eq 'progress' ? ", '1'" : $function eq 'extend' ? ", '1 s'" : '') . ')');
 		unlock('lease-expired');
-		becomes('SELECT count(*) = 0 FROM jobq.lease', "$function: the lease is ended");
+		becomes('SELECT count(*) = 0 FROM jobq_internal.lease', "$function: the lease is ended");
 		is(sql("SELECT state || ' ' || attempt FROM jobq.job($first)"), $first{$function}, "$function: that job");
 		is(sql("SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.job($second)"), 'ready 1 lease expired', "$function: its sibling");
 		sql(q{SELECT jobq.purge_queue('q')});
@@ -150,7 +150,7 @@ subtest 'extend beside an uncommitted call for other jobs of the lease' => sub {
 		$worker->query('ROLLBACK');
 		sql("SELECT count(*) FROM jobq.complete_many(ARRAY[$ids[0], $ids[1], $ids[2]], array_fill($token, ARRAY[3]))");
 	}
-	is(sql('SELECT count(*) FROM jobq.lease'), '0', 'no lease is left');
+	is(sql('SELECT count(*) FROM jobq_internal.lease'), '0', 'no lease is left');
 	$_->close for $worker, $heart;
 	verify_ok($node);
 };
@@ -191,7 +191,7 @@ subtest 'queues that come and go, with few slots' => sub {
 	my $exact = sub {
 		my ($queue, $name) = @_;
 		sql("SELECT jobq.create_queue('$queue')");
-		becomes("SELECT c.exact FROM jobq.queue q, jobq._queue_counts() c WHERE c.queue_id = q.id AND q.name = '$queue'", $name);
+		becomes("SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts() c WHERE c.queue_id = q.id AND q.name = '$queue'", $name);
 		# its waiters are woken, its delayed jobs are promoted
 		$session->send("SELECT payload FROM jobq.dequeue('$queue', wait => '1 hour')");
 		becomes('SELECT wait_event_type = \'Extension\' FROM pg_stat_activity WHERE pid = ' . $session->pid, "$name: a waiter sleeps");
@@ -225,9 +225,9 @@ subtest 'queues that come and go, with few slots' => sub {
 	# a recount does not see a queue that is not committed yet
 	$session->query(q{BEGIN; SELECT jobq.create_queue('late'), jobq.enqueue('late', '1', delay => '300 ms'), jobq.enqueue('late', '2')});
 	sql(q{SELECT jobq.create_queue('other')});
-	becomes(q{SELECT c.exact FROM jobq.queue q, jobq._queue_counts() c WHERE c.queue_id = q.id AND q.name = 'other'}, 'a recount beside a queue being made');
+	becomes(q{SELECT c.exact FROM jobq_internal.queue q, jobq_internal.queue_counts() c WHERE c.queue_id = q.id AND q.name = 'other'}, 'a recount beside a queue being made');
 	$session->query('COMMIT');
-	becomes(q{SELECT count(*) = 2 FROM jobq.ready}, 'its delayed job becomes ready, without any call');
+	becomes(q{SELECT count(*) = 2 FROM jobq_internal.ready}, 'its delayed job becomes ready, without any call');
 	is(sql(q{SELECT string_agg(payload::text, ' ' ORDER BY payload::text) FROM jobq.dequeue('late', 10)}), '1 2', 'both can be taken');
 	becomes(q{SELECT exact AND active = 2 FROM jobq.queues WHERE queue = 'late'}, 'and are counted');
 	$session->close;
@@ -251,7 +251,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 		});
 		sql("SELECT count(*) FROM jobq.dequeue('$queue', 100)") for 1 .. 3;
 	};
-	my $due = sub { return becomes('SELECT max(visible_at) < clock_timestamp() FROM jobq.delayed', $_[0]); };
+	my $due = sub { return becomes('SELECT max(visible_at) < clock_timestamp() FROM jobq_internal.delayed', $_[0]); };
 	my $make = sub {
 		sql("SELECT jobq.enqueue('$queue', '\"due 5\"', priority => 5, delay => '50 ms'), jobq.enqueue('$queue', '\"due 1\"', priority => 1, delay => '60 ms'),
 			jobq.enqueue('$queue', '\"ready 3\"', priority => 3), jobq.enqueue('$queue', '\"ready 7\"', priority => 7)");
@@ -302,7 +302,7 @@ subtest 'without a scheduler, what is due takes its turn by priority' => sub {
 	$fresh->(7);
 	sql("SELECT jobq.enqueue('$queue', '\"expired\"', priority => 3)");
 	sql("SELECT job_id FROM jobq.dequeue('$queue', lease => '100 ms')");
-	becomes('SELECT max(lease_until) < clock_timestamp() FROM jobq.lease l WHERE (SELECT max(token) FROM jobq.lease) = l.token', 'its lease is over');
+	becomes('SELECT max(lease_until) < clock_timestamp() FROM jobq_internal.lease l WHERE (SELECT max(token) FROM jobq_internal.lease) = l.token', 'its lease is over');
 	close_sessions(); # a session pauses between its searches for expired leases
 	is(sql("SELECT payload #>> '{}' || ' ' || attempt FROM jobq.dequeue('$queue')"), 'expired 2', 'the next dequeue takes that job, too');
 	$other->close;

@@ -17,7 +17,7 @@ sql("SELECT count(*) FROM jobq.enqueue_many('q', (SELECT jsonb_agg(jsonb_build_o
 sql(q{CREATE TABLE taken AS SELECT job_id, payload FROM jobq.dequeue('q', 1000, lease => '1 hour')});
 is(sql(q{SELECT count(*) FROM (SELECT jobq.cancel(job_id) AS c FROM taken) x WHERE c = 'running'}), $n, 'all are asked to stop');
 advance_clock('1 hour');
-becomes(q{SELECT count(*) = 0 FROM jobq.job}, 'they end with their leases');
+becomes(q{SELECT count(*) = 0 FROM jobq_internal.job}, 'they end with their leases');
 is(sql(q{SELECT count(*) FROM jobq.jobs j JOIN taken t USING (job_id) WHERE j.state = 'cancelled' AND j.payload = t.payload}), $n,
 	'each is in the history as cancelled, with its own payload');
 is(sql(q{SELECT cancelled_total FROM jobq.queues}), $n, 'and counted');

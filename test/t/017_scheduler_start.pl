@@ -19,7 +19,7 @@ $session->query(q{SELECT jobq.enqueue('q', delay => '1 ms')});
 becomes(q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = 'copy'}, 'the scheduler has seen that the copy was not adopted');
 $session->query('SELECT jobq.adopt()');
 $session->close;
-becomes('SELECT count(*) = 1 FROM jobq.ready',
+becomes('SELECT count(*) = 1 FROM jobq_internal.ready',
 	'after adopt(), another scheduler makes the delayed job ready', db => 'copy');
 
 verify_ok($node, undef, 'copy');

@@ -64,7 +64,7 @@ subtest 'copy, rename and move' => sub {
 	busy('renamed');
 	is(sql(q{SELECT attempt FROM jobq.jobs WHERE queue = 'slow'}, 'renamed'), '1', 'no attempt was counted');
 	my $now = sql('SELECT now()');
-	becomes("SELECT last_run > '$now' FROM jobq.schedule", 'the schedule goes on', db => 'renamed');
+	becomes("SELECT last_run > '$now' FROM jobq_internal.schedule", 'the schedule goes on', db => 'renamed');
 	verify_ok($node, undef, $_) for qw(renamed copy);
 };
 

@@ -155,7 +155,7 @@ sql(q{BEGIN; INSERT INTO mine VALUES (1, 0); SELECT count(*) FROM jobq.dequeue('
 crash();
 is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'async' AND state = 'active'}), '4', 'durable when asked for, or when the transaction wrote something else');
 is(sql('SELECT count(*) FROM mine'), '3', 'with what it wrote');
-$highest_token = sql('SELECT max(token) FROM jobq.lease');
+$highest_token = sql('SELECT max(token) FROM jobq_internal.lease');
 
 # Processes killed in the middle of a transaction: the server restarts, and the transaction did not happen.
 sub kill_backend
@@ -197,7 +197,7 @@ is(sql("SELECT jobq.complete($first, $next_token)"), 't', 'killed in complete_an
 is(sql(q{SELECT job_id FROM jobq.dequeue('kill')}), $second, 'and the other job was not taken');
 counts_ok('after killed processes');
 verify_ok($node, 'verify after killed processes');
-$highest_token = sql('SELECT max(token) FROM jobq.lease');
+$highest_token = sql('SELECT max(token) FROM jobq_internal.lease');
 
 # Load, and crashes in the middle of it. What was acknowledged is true after each.
 sql(q{SELECT jobq.create_queue('load', lease => '1 s', max_attempts => 1000, backoff => 'fixed', backoff_base => '0 s')});

@@ -55,10 +55,10 @@ for my $view (qw(queues jobs dependencies groups workers dead_letters))
 	}
 	is($second->safe_psql('postgres', $query), $first->safe_psql('postgres', $query), "view $view shows what the primary has");
 }
-my %reads = map { $_ => 1 } qw(batch members _can_create_queue job job_log explain_queue problems _queue_flow _queue_privileges _error_kind _list_errors list_jobs _list_groups _group_rows _timeline _timeline_rows _job_stats _reported_workers _search find_job explain_job verify _queue_counts _oldest_ready_age _joining events _may_become _may_read _may_see _next_start clock _lease_counts _lease_end _long_backlogs _handler_progress metrics metric_values _outboxes schedule_next);
+my %reads = map { $_ => 1 } qw(batch members _can_create_queue job job_log explain_queue problems _queue_flow queue_privileges _error_kind _list_errors list_jobs _list_groups group_rows _timeline timeline_rows _job_stats reported_workers _search find_job explain_job verify queue_counts oldest_ready_age joining events may_become may_read may_see _next_start clock lease_counts lease_end long_backlogs handler_progress metrics metric_values outboxes schedule_next);
 # set_shard() first says that the database has had jobs.
 my @calls = grep { $_->[0] ne 'set_shard' } jobq_calls($first);
-my $batch = $first->safe_psql('postgres', 'SELECT job_id FROM jobq.member WHERE in_after');
+my $batch = $first->safe_psql('postgres', 'SELECT job_id FROM jobq_internal.member WHERE in_after');
 $_->[1] = "SELECT jobq.$_->[0]($batch)" for grep { $_->[0] =~ /^(batch|members)$/ } @calls;
 my $reader = JobqSession->new($second);
 for (@calls)
@@ -88,8 +88,8 @@ my $due = $first->safe_psql('postgres', q{SELECT jobq.enqueue('late', delay => '
 my $short = $first->safe_psql('postgres', q{SELECT job_id FROM jobq.dequeue('q', lease => '1 day')});
 # Set by hand, so that the primary's scheduler does not see it; both are over by now.
 $first->safe_psql('postgres', qq{
-	UPDATE jobq.delayed SET visible_at = now() - interval '1 s' WHERE job_id = $due;
-	UPDATE jobq.lease SET lease_until = now() - interval '1 s' WHERE $short = ANY (job_ids)});
+	UPDATE jobq_internal.delayed SET visible_at = now() - interval '1 s' WHERE job_id = $due;
+	UPDATE jobq_internal.lease SET lease_until = now() - interval '1 s' WHERE $short = ANY (job_ids)});
 $first->wait_for_catchup($second);
 cut_off($second);
 
@@ -102,7 +102,7 @@ for (1 .. 3)
 	($unseen, $highest) = split /\|/, $first->safe_psql('postgres', q{SELECT job_id, token FROM jobq.dequeue('q')});
 }
 is($second->safe_psql('postgres', "SELECT count(*) FROM jobq.jobs WHERE job_id = $unseen AND state = 'ready'"), '1', 'the standby lags');
-my $seen = $second->safe_psql('postgres', "SELECT count(*) FROM jobq.delayed WHERE job_id = $due");
+my $seen = $second->safe_psql('postgres', "SELECT count(*) FROM jobq_internal.delayed WHERE job_id = $due");
 my $given = $first->safe_psql('postgres', q{SELECT max(job_id) FROM jobq.enqueue_many('chain', (SELECT jsonb_agg(n) FROM generate_series(1, 600) n))});
 $first->stop('immediate');
 

@@ -38,13 +38,13 @@ sub sql_when_free
 
 # All there is, but for what a session or a clock changes.
 my $picture = q{
-	SELECT row_to_json(j) FROM (SELECT f.* FROM jobq.job_full f ORDER BY job_id) j
+	SELECT row_to_json(j) FROM (SELECT f.* FROM jobq_internal.job_full f ORDER BY job_id) j
 	UNION ALL SELECT row_to_json(q) FROM (SELECT queue, paused, ready, delayed, pending, active, dead, dead_letter_queue, max_attempts, lease, timeout,
 		backoff, backoff_base, backoff_cap, keep_completed, keep_dead, max_payload_bytes, notify, owner, created FROM jobq.queues ORDER BY queue) q
-	UNION ALL SELECT row_to_json(d) FROM (SELECT * FROM jobq.dependency ORDER BY job_id, on_job) d
-	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq.resource_fence ORDER BY resource) f
-	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq.failure ORDER BY job_id, attempt) f
-	UNION ALL SELECT row_to_json(s) FROM (SELECT * FROM jobq.step ORDER BY job_id, kind, name) s};
+	UNION ALL SELECT row_to_json(d) FROM (SELECT * FROM jobq_internal.dependency ORDER BY job_id, on_job) d
+	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq_internal.resource_fence ORDER BY resource) f
+	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq_internal.failure ORDER BY job_id, attempt) f
+	UNION ALL SELECT row_to_json(s) FROM (SELECT * FROM jobq_internal.step ORDER BY job_id, kind, name) s};
 
 sql('CREATE DATABASE src');
 src(q{
@@ -95,7 +95,7 @@ verify_ok($node, 'verify of the original', 'src');
 my $before = src($picture);
 my $token = src('SELECT max(token) FROM claimed');
 my $fenced = src('SELECT token FROM claimed WHERE n = 33');
-my $id = src('SELECT max(job_id) FROM jobq.job_full');
+my $id = src('SELECT max(job_id) FROM jobq_internal.job_full');
 my $hint = qr/HINT:.*jobq\.adopt\(\)/s;
 
 run_ok('pg_dump', $node, $pg_dump, '-Fc', '-f', "$dir/custom", 'src');
@@ -171,9 +171,9 @@ sub check_copy
 	is(sql(q{SELECT count(DISTINCT token), min(max_attempts) FROM jobq.dequeue('crashing', 2)}, $db, $where), '2|5', "$what: suspects stay suspects");
 	is(sql(q{SELECT jobq.redrive('q')}, $db, $where), '5', "$what: dead letters can be redriven");
 	poll_until("$what: the scheduler runs", "SELECT state = 'ready' FROM jobq.job($due_later)", node => $where, db => $db);
-	my $highest = sql('SELECT max(token) FROM jobq.lease', $db, $where);
+	my $highest = sql('SELECT max(token) FROM jobq_internal.lease', $db, $where);
 	sql('SELECT jobq.adopt()', $db, $where);
-	is(sql('SELECT max(token) FROM jobq.lease', $db, $where), $highest, "$what: adopt() again changes nothing");
+	is(sql('SELECT max(token) FROM jobq_internal.lease', $db, $where), $highest, "$what: adopt() again changes nothing");
 	poll_until("$what: counters are exact", 'SELECT bool_and(exact) FROM jobq.queues', node => $where, db => $db);
 	verify_ok($where, "$what: verify at the end", $db);
 	server_alive_ok($where, "$what: nothing crashed");
@@ -243,9 +243,9 @@ for my $step (0 .. 3)
 	for my $db (sort keys %pieces)
 	{
 		my @some = @{ $pieces{$db}[$step] };
-		run_ok("$db: data of @some", $node, $pg_restore, '--data-only', '-n', 'jobq', (map { ('-t', $_) } @some), '-d', $db, "$dir/custom");
-		sql(q{UPDATE jobq.lease SET started = now() - interval '2 days', lease_until = now() - interval '1 day', deadline = NULL;
-			UPDATE jobq.delayed SET visible_at = now() - interval '1 day' WHERE visible_at < 'infinity'}, $db);
+		run_ok("$db: data of @some", $node, $pg_restore, '--data-only', '-n', 'jobq_internal', (map { ('-t', $_) } @some), '-d', $db, "$dir/custom");
+		sql(q{UPDATE jobq_internal.lease SET started = now() - interval '2 days', lease_until = now() - interval '1 day', deadline = NULL;
+			UPDATE jobq_internal.delayed SET visible_at = now() - interval '1 day' WHERE visible_at < 'infinity'}, $db);
 		my ($state) = sqlstate_of($node, q{SELECT * FROM jobq.dequeue('q')}, $db);
 		like($state, qr/^(55000|42704)$/, "$db: no dequeue after @some");
 		$done{$db}{$_} = 1 for @some;
@@ -261,7 +261,7 @@ for my $step (0 .. 3)
 }
 for my $db (sort keys %pieces)
 {
-	run_ok("$db: the rest", $node, $pg_restore, '--data-only', '-n', 'jobq',
+	run_ok("$db: the rest", $node, $pg_restore, '--data-only', '-n', 'jobq_internal',
 		(map { ('-t', $_) } (grep { !$done{$db}{$_} } @tables), @sequences), '-d', $db, "$dir/custom");
 	is(sql($states, $db), 'active=40 completed=10 dead=5 delayed=13 ready=38', "$db: nothing was lost");
 	verify_ok($node, "$db: verify", $db);

@@ -120,19 +120,19 @@ my $due = old(q{SELECT jobq.enqueue('soon', delay => '2 s')});
 old(q{SELECT jobq.enqueue('soon')});
 my $ended = old(q{SET jobq.async_dequeue = off; SELECT job_id FROM jobq.dequeue('soon', lease => '2 s')});
 
-poll_until('the schedule works', 'SELECT count(*) > 0 FROM jobq.schedule_run', node => $old);
+poll_until('the schedule works', 'SELECT count(*) > 0 FROM jobq_internal.schedule_run', node => $old);
 disable($old);
 my $states = q{SELECT string_agg(DISTINCT state, ' ' ORDER BY state) FROM jobq.jobs};
 is(old($states), 'active completed dead delayed pending ready suspended', 'jobs in every state');
 # Each row of each table, and what the sequences have given out.
 my $rows = old(q{
 	SELECT string_agg(format('SELECT %L || row_to_json(t)::text AS row FROM jobq.%I t', relname || ' ', relname), ' UNION ALL ') FROM pg_class
-	WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'r'}) . q{ UNION ALL SELECT concat_ws(' ', sequencename, last_value) FROM pg_sequences WHERE schemaname = 'jobq' ORDER BY 1};
+	WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'}) . q{ UNION ALL SELECT concat_ws(' ', sequencename, last_value) FROM pg_sequences WHERE schemaname = 'jobq_internal' ORDER BY 1};
 my $before = old($rows);
 cmp_ok(scalar(split /\n/, $before), '>', 150, 'there is much to compare');
 my $token = old('SELECT max(token) FROM claimed');
-my $id = old('SELECT max(job_id) FROM jobq.job_full');
-my $tick = old('SELECT max(instant) FROM jobq.schedule_run');
+my $id = old('SELECT max(job_id) FROM jobq_internal.job_full');
+my $tick = old('SELECT max(instant) FROM jobq_internal.schedule_run');
 verify_ok($old, 'verify of the old server');
 my $version = $old->pg_version;
 $old->stop;
@@ -171,9 +171,9 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	# No session calls jobq before the scheduler has found its work.
 	$new->append_conf('postgresql.conf', "jobq.enabled = on\n");
 	$new->reload;
-	poll_until("$name: the schedule continues by itself", "SELECT max(instant) > '$tick' FROM jobq.schedule_run", node => $new);
-	poll_until("$name: the scheduler finds what was due", "SELECT count(*) = 1 FROM jobq.ready WHERE job_id = $due", node => $new);
-	poll_until("$name: and leases that are over", "SELECT count(*) = 1 FROM jobq.ready WHERE job_id = $ended AND attempt = 1", node => $new);
+	poll_until("$name: the schedule continues by itself", "SELECT max(instant) > '$tick' FROM jobq_internal.schedule_run", node => $new);
+	poll_until("$name: the scheduler finds what was due", "SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $due", node => $new);
+	poll_until("$name: and leases that are over", "SELECT count(*) = 1 FROM jobq_internal.ready WHERE job_id = $ended AND attempt = 1", node => $new);
 
 	is($completed->('active'), join("\n", ('t') x 10), "$name: workers complete their jobs with the old tokens, without adopt()");
 	my ($job, $new_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('q')});

@@ -10,16 +10,16 @@ use PostgreSQL::Test::Utils;
 use Test::More;
 
 $node = jobq_node('main');
-# _joining() needs nothing of the library's state: the views that ask it can be read in any case
-my @calls = grep { $_->[0] ne '_joining' } jobq_calls($node);
+# joining() needs nothing of the library's state: the views that ask it can be read in any case
+my @calls = grep { $_->[0] ne 'joining' } jobq_calls($node);
 cmp_ok(scalar @calls, '>=', 35, 'the functions are found in the catalog');
 sql(q{SELECT jobq.create_queue('q', lease => '1 hour'); SELECT jobq.enqueue('q') FROM generate_series(1, 3)});
 my ($id, $token) = split /\|/, sql(q{SELECT job_id, token FROM jobq.dequeue('q')});
-my $states = q{SELECT 'ready', job_id, attempt FROM jobq.ready UNION ALL SELECT 'delayed', job_id, attempt FROM jobq.delayed UNION ALL SELECT 'active', unnest(job_ids), unnest(attempts) FROM jobq.lease ORDER BY 1, 2};
+my $states = q{SELECT 'ready', job_id, attempt FROM jobq_internal.ready UNION ALL SELECT 'delayed', job_id, attempt FROM jobq_internal.delayed UNION ALL SELECT 'active', unnest(job_ids), unnest(attempts) FROM jobq_internal.lease ORDER BY 1, 2};
 my $before = sql($states);
 
 # Written in SQL alone, or about their argument alone: they need no library, so they work, or say why not. (fence() guards data in databases that run no jobs.)
-my %plain = map { $_ => 1 } qw(_may_become clock discard_outbox _error_kind _outboxes retry_outbox schedule_next);
+my %plain = map { $_ => 1 } qw(may_become clock discard_outbox _error_kind outboxes retry_outbox schedule_next);
 
 sub all_refused
 {
@@ -51,8 +51,8 @@ for my $view (qw(queues jobs workers))
 {
 	is((sqlstate_of($node, "SELECT * FROM jobq.$view"))[0], '55000', "view $view, whose privileges or counts the library knows, cannot be read");
 }
-is((sqlstate_of($node, 'SELECT * FROM jobq.job, jobq.lease'))[0], '00000', 'its owner can read the tables');
-is((sqlstate_of($node, "UPDATE jobq.queue SET paused = paused"))[0], '00000', 'the trigger of a settings table does without it');
+is((sqlstate_of($node, 'SELECT * FROM jobq_internal.job, jobq_internal.lease'))[0], '00000', 'its owner can read the tables');
+is((sqlstate_of($node, "UPDATE jobq_internal.queue SET paused = paused"))[0], '00000', 'the trigger of a settings table does without it');
 is(sql($states), $before, 'nothing was changed');
 is((sqlstate_of($node, "LOAD 'jobq'"))[0], '00000', 'LOAD raises no error');
 ($_) = sqlstate_of($node, q{LOAD 'jobq'; SELECT jobq.enqueue('q')});

@@ -19,7 +19,7 @@ sub indexes_ok
 	my ($rc, $out, $err) = $node->psql('postgres', q{
 		SELECT bt_index_check(i.indexrelid, true)
 		FROM pg_index i JOIN pg_class c ON c.oid = i.indrelid JOIN pg_class x ON x.oid = i.indexrelid JOIN pg_am a ON a.oid = x.relam
-		WHERE c.relnamespace = 'jobq'::regnamespace AND i.indisvalid AND a.amname = 'btree'});
+		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND i.indisvalid AND a.amname = 'btree'});
 	is("$rc $err", '0 ', "$what: indexes are consistent");
 	return;
 }
@@ -53,7 +53,7 @@ sql('CREATE EXTENSION amcheck; CREATE TABLE sent (job_id bigint PRIMARY KEY, n i
 
 # Statistics of an empty table do not matter, and neither do bad settings.
 sql(q{SELECT jobq.create_queue('q', lease => '1 hour', backoff => 'fixed', backoff_base => '0 s')});
-sql("ANALYZE jobq.$_") for @tables;
+sql("ANALYZE jobq_internal.$_") for @tables;
 load('q', 5000);
 for my $settings ('', 'SET plan_cache_mode = force_generic_plan; SET enable_indexscan = off; SET enable_bitmapscan = off;')
 {
@@ -79,7 +79,7 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 	for my $table (@tables)
 	{
 		my $index = { job => 'job_pkey', ready => 'ready_scan', delayed => 'delayed_due', lease => 'lease_pkey', failure => 'failure_job', dead_letter => 'dead_letter_pkey' }->{$table};
-		sql($rewrite eq 'CLUSTER' ? "CLUSTER jobq.$table USING $index" : "VACUUM FULL jobq.$table");
+		sql($rewrite eq 'CLUSTER' ? "CLUSTER jobq_internal.$table USING $index" : "VACUUM FULL jobq_internal.$table");
 	}
 	take_ok("$rewrite, after", 'q', 1000, 200 + sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND attempt = 1}));
 	complete_ok("$rewrite, after");
@@ -92,17 +92,17 @@ for my $rewrite ('VACUUM FULL', 'CLUSTER')
 # The same past the end of the relation, with rows that stay where their addresses are wrong.
 load('q', 2000);
 sql(q{SELECT jobq.delete_jobs(array_agg(job_id)) FROM jobq.jobs WHERE queue = 'q' AND state = 'ready' AND job_id < (SELECT max(job_id) - 20 FROM jobq.jobs)});
-sql('VACUUM FULL jobq.job');
-is(sql(q{SELECT count(*) > 0 FROM jobq.ready r WHERE (job_tid::text::point)[0] >= pg_relation_size('jobq.job') / 8192}), 't', 'addresses past the end');
+sql('VACUUM FULL jobq_internal.job');
+is(sql(q{SELECT count(*) > 0 FROM jobq_internal.ready r WHERE (job_tid::text::point)[0] >= pg_relation_size('jobq_internal.job') / 8192}), 't', 'addresses past the end');
 take_ok('past the end', 'q', 100, 21);
-sql('VACUUM FULL jobq.job');
+sql('VACUUM FULL jobq_internal.job');
 complete_ok('past the end');
 verify_ok($node, 'past the end: verify');
 
 # Emptied by hand, all at once.
 load('q', 100);
 take_ok('TRUNCATE, before', 'q', 10);
-sql('TRUNCATE ' . join(', ', map { "jobq.$_" } @tables));
+sql('TRUNCATE ' . join(', ', map { "jobq_internal.$_" } @tables));
 take_ok('TRUNCATE', 'q', 10, 0);
 load('q', 10);
 take_ok('TRUNCATE, after', 'q', 20, 10);
@@ -113,11 +113,11 @@ verify_ok($node, 'TRUNCATE: verify');
 
 # Indexes that are not ours.
 sql(q{
-	CREATE INDEX dba_expression ON jobq.job ((payload ->> 'n'), queue_id);
-	CREATE INDEX dba_partial ON jobq.job (created) WHERE priority < 0;
-	CREATE INDEX dba_gin ON jobq.job USING gin (payload);
-	CREATE INDEX dba_ready ON jobq.ready (attempt, job_id);
-	CREATE INDEX dba_lease ON jobq.lease (worker)});
+	CREATE INDEX dba_expression ON jobq_internal.job ((payload ->> 'n'), queue_id);
+	CREATE INDEX dba_partial ON jobq_internal.job (created) WHERE priority < 0;
+	CREATE INDEX dba_gin ON jobq_internal.job USING gin (payload);
+	CREATE INDEX dba_ready ON jobq_internal.ready (attempt, job_id);
+	CREATE INDEX dba_lease ON jobq_internal.lease (worker)});
 load('q', 300);
 sql(q{SELECT jobq.enqueue('q', '{"n": 0}', priority => -1)});
 sql(q{INSERT INTO sent SELECT max(job_id), 0, 'q' FROM jobq.jobs});
@@ -125,19 +125,19 @@ take_ok('extra objects', 'q', 200);
 sql(q{SELECT jobq.nack(job_id, token) FROM claimed ORDER BY job_id LIMIT 50});
 sql(q{DELETE FROM claimed WHERE job_id IN (SELECT job_id FROM claimed ORDER BY job_id LIMIT 50)});
 complete_ok('extra objects');
-is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq.job j WHERE j.payload ->> 'n' IS NOT NULL}), '151', 'an extra index finds what is there');
-is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq.job WHERE payload @> '{"n": 250}'}), '1', 'one of another kind, too');
-is( sql(q{SET enable_seqscan = on; SELECT count(*) FROM jobq.ready}), sql(q{SET enable_seqscan = off; SET enable_bitmapscan = off; SELECT count(*) FROM jobq.ready WHERE attempt >= 0}),
+is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq_internal.job j WHERE j.payload ->> 'n' IS NOT NULL}), '151', 'an extra index finds what is there');
+is( sql(q{SET enable_seqscan = off; SELECT count(*) FROM jobq_internal.job WHERE payload @> '{"n": 250}'}), '1', 'one of another kind, too');
+is( sql(q{SET enable_seqscan = on; SELECT count(*) FROM jobq_internal.ready}), sql(q{SET enable_seqscan = off; SET enable_bitmapscan = off; SELECT count(*) FROM jobq_internal.ready WHERE attempt >= 0}),
 	'and one of ready');
 indexes_ok('extra objects');
 verify_ok($node, 'extra objects: verify');
-sql('CREATE INDEX dba_brief ON jobq.job (id, queue_id)');
+sql('CREATE INDEX dba_brief ON jobq_internal.job (id, queue_id)');
 load('q', 10);
 sql('DROP INDEX jobq.dba_brief');
 take_ok('an index made and dropped', 'q', 1000, 161);
 complete_ok('an index made and dropped');
 
-is(sql(q{SELECT string_agg(relname, ' ') FROM pg_class c WHERE relnamespace = 'jobq'::regnamespace AND relkind = 'r' AND relreplident = 'd'
+is(sql(q{SELECT string_agg(relname, ' ') FROM pg_class c WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r' AND relreplident = 'd'
 	AND NOT EXISTS (SELECT FROM pg_index i WHERE i.indrelid = c.oid AND i.indisprimary)}), '', 'each table has a replica identity');
 
 # A publication of everything: rows without a replica identity leave all the same.
@@ -150,14 +150,14 @@ sql(q{SELECT jobq.nack(job_id, token) FROM claimed WHERE job_id % 2 = 0; DELETE 
 complete_ok('publication');
 sql(q{SELECT count(*) FROM (SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('p', 5)) x});
 sql(q{SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE queue = 'p' AND state = 'ready' ORDER BY job_id LIMIT 1});
-sql(q{SELECT jobq.extend(l.job_ids[1], l.token) FROM jobq.lease l});
+sql(q{SELECT jobq.extend(l.job_ids[1], l.token) FROM jobq_internal.lease l});
 sql(q{SELECT jobq.enqueue('p', delay => '10 ms')});
 poll_until('the scheduler works under a publication', q{SELECT delayed = 0 FROM jobq.queues WHERE queue = 'p'});
 sql(q{SELECT jobq.alter_queue('p', keep_completed => '1 ms'); SELECT jobq.pause_queue('p'); SELECT jobq.resume_queue('p')});
 sql(q{SELECT jobq.fence('r', 1); SELECT jobq.fence('r', 2)});
 is((sqlstate_of($node, q{SELECT jobq.purge_queue('p', '{ready,delayed,dead,completed}')}))[0], '00000', 'purge under a publication');
 is((sqlstate_of($node, q{SELECT jobq.drop_queue('p', force => true)}))[0], '00000', 'drop_queue under a publication');
-cmp_ok(sql(q{SELECT count(*) FROM pg_logical_slot_get_changes('slot', NULL, NULL) WHERE data LIKE 'table jobq.job: INSERT%'}), '>=', 30, 'what we write can be decoded');
+cmp_ok(sql(q{SELECT count(*) FROM pg_logical_slot_get_changes('slot', NULL, NULL) WHERE data LIKE 'table jobq_internal.job: INSERT%'}), '>=', 30, 'what we write can be decoded');
 sql(q{SELECT pg_drop_replication_slot('slot')});
 my @wanted = grep { /ERROR:.*replica identity/ } split /\n/, slurp_file($node->logfile);
 is("@wanted", '', 'nothing wanted a replica identity');
@@ -183,7 +183,7 @@ my $id = sql('SELECT max(job_id) FROM jobq.jobs');
 $other->safe_psql('postgres', 'CREATE TABLE sent (job_id bigint PRIMARY KEY, n int, queue text); CREATE UNLOGGED TABLE claimed (job_id bigint, token bigint, payload jsonb)');
 $other->safe_psql('postgres', q{CREATE SUBSCRIPTION sub CONNECTION $$} . $node->connstr('postgres') . q{$$ PUBLICATION everything});
 poll_until('the subscriber has it all', q{SELECT count(*) = 0 FROM pg_subscription_rel WHERE srsubstate NOT IN ('r', 's')}, node => $other);
-is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq.job}), '20', 'the jobs are there');
+is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq_internal.job}), '20', 'the jobs are there');
 my ($state, $message) = sqlstate_of($other, q{SELECT * FROM jobq.dequeue('q')});
 is($state, '55000', 'a subscriber runs nothing');
 like($message, qr/HINT:.*adopt/s, 'until adopt()');
@@ -195,13 +195,13 @@ sql(q{SELECT count(jobq.release(job_id, token, '1 hour')) FROM jobq.dequeue('q',
 $node->wait_for_catchup('sub');
 for my $table (qw(job ready delayed lease))
 {
-	is($other->safe_psql('postgres', "SELECT count(*) FROM jobq.$table"), sql("SELECT count(*) FROM jobq.$table"), "the subscriber has the same number of rows in $table");
+	is($other->safe_psql('postgres', "SELECT count(*) FROM jobq_internal.$table"), sql("SELECT count(*) FROM jobq_internal.$table"), "the subscriber has the same number of rows in $table");
 }
 is((sqlstate_of($other, q{SELECT count(jobq.enqueue('q')) FROM generate_series(1, 300)}))[0], '00000', 'a subscriber can enqueue before adopt()');
 load('q', 300);
 $node->wait_for_catchup('sub');
-is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq.job}), sql('SELECT count(*) + 300 FROM jobq.job'), 'and its ids are no obstacle to those that come');
-$id = $other->safe_psql('postgres', 'SELECT max(id) FROM jobq.job');
+is($other->safe_psql('postgres', q{SELECT count(*) FROM jobq_internal.job}), sql('SELECT count(*) + 300 FROM jobq_internal.job'), 'and its ids are no obstacle to those that come');
+$id = $other->safe_psql('postgres', 'SELECT max(id) FROM jobq_internal.job');
 $other->safe_psql('postgres', q{ALTER SUBSCRIPTION sub DISABLE; ALTER SUBSCRIPTION sub SET (slot_name = NONE); DROP SUBSCRIPTION sub});
 $other->safe_psql('postgres', q{SELECT jobq.adopt()});
 verify_ok($other, 'subscriber: verify after adopt()');
@@ -223,9 +223,9 @@ for my $table (qw(queue cool_down group_setting))
 	# A new session reads the queue in this transaction. job() makes it do so by the id, as the commit does.
 	my $producer = JobqSession->new($node);
 	$producer->query(qq{BEGIN; SELECT jobq.job($id); SELECT jobq.enqueue('reindexed')});
-	sql("REINDEX TABLE CONCURRENTLY jobq.$table");
+	sql("REINDEX TABLE CONCURRENTLY jobq_internal.$table");
 	sql(q{SELECT jobq.cool_down('reindexed', '1 hour')});
-	is($producer->state('COMMIT'), '00000', "an enqueue commits after REINDEX CONCURRENTLY of jobq.$table");
+	is($producer->state('COMMIT'), '00000', "an enqueue commits after REINDEX CONCURRENTLY of jobq_internal.$table");
 	$producer->close;
 }
 sql(q{SELECT jobq.drop_queue('reindexed', force => true)});
@@ -248,12 +248,12 @@ for my $round (1 .. 3)
 	my $before = sql($completed);
 	for my $table (qw(ready job lease delayed failure))
 	{
-		sql("REINDEX TABLE CONCURRENTLY jobq.$table");
-		sql("VACUUM FULL jobq.$table");
-		sql("REINDEX TABLE jobq.$table");
-		sql("VACUUM (ANALYZE) jobq.$table");
+		sql("REINDEX TABLE CONCURRENTLY jobq_internal.$table");
+		sql("VACUUM FULL jobq_internal.$table");
+		sql("REINDEX TABLE jobq_internal.$table");
+		sql("VACUUM (ANALYZE) jobq_internal.$table");
 	}
-	sql('CREATE INDEX CONCURRENTLY dba_flow ON jobq.ready (priority)');
+	sql('CREATE INDEX CONCURRENTLY dba_flow ON jobq_internal.ready (priority)');
 	sql('DROP INDEX CONCURRENTLY jobq.dba_flow');
 	becomes("SELECT ($completed) > $before", "maintenance went round while jobs flowed, round $round");
 }
@@ -271,13 +271,13 @@ poll_until('all jobs get done', sub {
 sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
 sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");
-sql("INSERT INTO jobq.step SELECT 1, kind, name, token, at FROM jobq.step WHERE job_id = $gone"); # as a signal leaves it whose job has ended meanwhile
+sql("INSERT INTO jobq_internal.step SELECT 1, kind, name, token, at FROM jobq_internal.step WHERE job_id = $gone"); # as a signal leaves it whose job has ended meanwhile
 sql(q{INSERT INTO jobq.outbox (sender, source, id, created, received, error) SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days', CASE n WHEN 5 THEN 'refused' END
 	FROM generate_series(1, 5) n});
-sql(q{UPDATE jobq.step SET at = now() - interval '2 hours' WHERE kind IN ('i', 'm')});
+sql(q{UPDATE jobq_internal.step SET at = now() - interval '2 hours' WHERE kind IN ('i', 'm')});
 $node->restart;
 sql(q{SELECT jobq.enqueue('awake', delay => '10 ms')});
-becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.step WHERE job_id = 1) AND (SELECT count(*) FROM jobq.outbox) < 5}, 'old rows are deleted');
+becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.step WHERE job_id = 1) AND (SELECT count(*) FROM jobq.outbox) < 5}, 'old rows are deleted');
 is(sql('SELECT string_agg(job_id::text, \' \' ORDER BY job_id) FROM jobq.signals'), "$waiting $gone", 'but not the signals of live jobs');
 poll_until('the outbox, too', 'SELECT count(*) = 4 FROM jobq.outbox');
 is(sql('SELECT string_agg(id::text, \' \' ORDER BY id) FROM jobq.outbox'), '1 2 3 5', 'nor young rows, and those that were refused');

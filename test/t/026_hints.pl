@@ -79,7 +79,7 @@ is(sql("SELECT state FROM jobq.job($id)"), 'completed', 'and is done at its COMM
 sql(q{SELECT jobq.enqueue('p')});
 is((sqlstate_of($node, q{BEGIN; SELECT * FROM jobq.dequeue('p'); PREPARE TRANSACTION 'dequeue'}))[0], '0A000', 'PREPARE after a dequeue is refused');
 is(scalar(drain('p')), 1, 'and releases the job');
-# Whether a queue has rows in jobq.step is a hint. After a restart the first job that ends looks for them, also for those of a
+# Whether a queue has rows in jobq_internal.step is a hint. After a restart the first job that ends looks for them, also for those of a
 # prepared transaction.
 my @running = map { [ split /\|/ ] } split /\n/, sql(q{SELECT count(*) FROM jobq.enqueue_many('p', '[1, 2, 3]') \gset
 	SELECT job_id, token FROM jobq.dequeue('p', 3)});
@@ -93,7 +93,7 @@ sql(q{COMMIT PREPARED 'progress'});
 sql("SELECT jobq.complete($_->[0], $_->[1])") for @running[ 0, 1 ];
 is(sql("SELECT string_agg(progress::text, ',' ORDER BY job_id) FROM jobq.jobs WHERE job_id IN ($running[0][0], $running[1][0])"), '1,2',
 	'progress from before a restart is in the history');
-is(sql('SELECT count(*) FROM jobq.step'), '0', 'and no row is left behind');
+is(sql('SELECT count(*) FROM jobq_internal.step'), '0', 'and no row is left behind');
 # A prepared transaction that has nothing to do with jobs may stay open.
 sql(q{CREATE TABLE other (); BEGIN; INSERT INTO other DEFAULT VALUES; PREPARE TRANSACTION 'other'});
 sql(q{BEGIN; SELECT jobq.enqueue('p'); PREPARE TRANSACTION 'enqueue'});
@@ -105,12 +105,12 @@ sql(q{ROLLBACK PREPARED 'other'});
 # A row that a session locks by hand is passed over, and found again when it is unlocked.
 my $locker = JobqSession->new($node);
 my ($first, $second) = split /\n/, sql(q{SELECT jobq.enqueue('p') FROM generate_series(1, 2)});
-$locker->query("BEGIN; SELECT * FROM jobq.ready WHERE seq = $first FOR UPDATE");
+$locker->query("BEGIN; SELECT * FROM jobq_internal.ready WHERE seq = $first FOR UPDATE");
 is(join(' ', drain('p')), $second, 'a ready row locked by hand is passed over');
 $locker->query('ROLLBACK');
 comes_ok('p', $first, 'and comes when it is unlocked');
 $first = sql(q{SELECT jobq.enqueue('p', delay => '1 hour')});
-$locker->query("BEGIN; SELECT * FROM jobq.delayed WHERE job_id = $first FOR UPDATE");
+$locker->query("BEGIN; SELECT * FROM jobq_internal.delayed WHERE job_id = $first FOR UPDATE");
 $second = sql(q{SELECT jobq.enqueue('p', delay => '1 hour')});
 advance_clock('1 hour');
 comes_ok('p', $second, 'a delayed row locked by hand holds up no other');
@@ -118,7 +118,7 @@ $locker->query('ROLLBACK');
 comes_ok('p', $first, 'and is promoted when it is unlocked');
 ($first, $second) = split /\n/, sql(q{SELECT jobq.enqueue('p') FROM generate_series(1, 2)});
 sql(q{SELECT jobq.dequeue('p', lease => '1 hour') FROM generate_series(1, 2)});
-$locker->query("BEGIN; SELECT * FROM jobq.lease WHERE $first = ANY (job_ids) FOR UPDATE");
+$locker->query("BEGIN; SELECT * FROM jobq_internal.lease WHERE $first = ANY (job_ids) FOR UPDATE");
 advance_clock('1 hour');
 comes_ok('p', $second, 'a lease row locked by hand holds up no other');
 $locker->query('ROLLBACK');
@@ -142,7 +142,7 @@ sql(q{SELECT jobq.enqueue('q', priority => 498)});
 is(scalar(drain('q')), 1, 'out of cursors, an open enqueue is passed over');
 $locker->query('COMMIT');
 is(scalar(drain('q')), 1, 'and comes at its commit');
-sql(q{SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(l.token)) FROM jobq.lease l, unnest(l.job_ids) u (job_id)) x});
+sql(q{SELECT count(*) FROM (SELECT jobq.complete_many(array_agg(job_id), array_agg(l.token)) FROM jobq_internal.lease l, unnest(l.job_ids) u (job_id)) x});
 counts_ok('after many priorities');
 
 # More queues than slots.
@@ -289,7 +289,7 @@ sub load_ok
 		local $ENV{PGPORT} = $off->port;
 		command_ok([ $off->installed_command('pgbench'), '-n', '-c', '12', '-j', '2', '-t', $transactions, "--random-seed=$seed", @files, 'postgres' ], "$what: load");
 	}
-	my $live = q{SELECT count(*) FROM jobq.job};
+	my $live = q{SELECT count(*) FROM jobq_internal.job};
 	poll_until("$what: all jobs get done", sub {
 		# a dequeue can get as few as one suspect
 		$off->safe_psql('postgres', q{DO $$ BEGIN LOOP PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('l', 1000); EXIT WHEN NOT FOUND; COMMIT; END LOOP; END $$});
@@ -405,7 +405,7 @@ subtest 'reserved ranges' => sub {
 	sql($enqueue->(1, 3));
 	$holder->query('BEGIN; ' . $enqueue->(4, 4));
 	sql($enqueue->(5, 5));
-	sql(q{SELECT setval('jobq.job_block_seq', last_value + 1000000000) FROM jobq.job_block_seq});
+	sql(q{SELECT setval('jobq_internal.job_block_seq', last_value + 1000000000) FROM jobq_internal.job_block_seq});
 	sql(q{SELECT count(jobq.enqueue('q')) FROM generate_series(1, 300)});
 	sql($enqueue->(6, 8));
 	$overlap->();

@@ -68,10 +68,10 @@ sub measure
 		# The tickets of both lanes, fresh and returned.
 		my $id = $session->query(q{SELECT jobq.enqueue('q')});
 		$b{dequeue} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
-		my $token = $session->query("SELECT token FROM jobq.lease WHERE $id = ANY (job_ids)");
+		my $token = $session->query("SELECT token FROM jobq_internal.lease WHERE $id = ANY (job_ids)");
 		$b{nack} = buffers($session, "SELECT jobq.nack($id, $token)");
 		$b{'dequeue again'} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
-		$token = $session->query("SELECT token FROM jobq.lease WHERE $id = ANY (job_ids)");
+		$token = $session->query("SELECT token FROM jobq_internal.lease WHERE $id = ANY (job_ids)");
 		$b{extend} = buffers($session, "SELECT jobq.extend($id, $token)");
 		$b{complete} = buffers($session, "SELECT jobq.complete($id, $token)");
 		$b{'dequeue of nothing'} = buffers($session, q{SELECT * FROM jobq.dequeue('q')});
@@ -103,7 +103,7 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 		$worker->query($cycle);
 		%last = measure($worker);
 	}
-	my $dead = sql(q{SELECT sum(n_dead_tup) FROM pg_stat_user_tables WHERE schemaname = 'jobq'});
+	my $dead = sql(q{SELECT sum(n_dead_tup) FROM pg_stat_user_tables WHERE schemaname = 'jobq_internal'});
 	note("$what: $_: $first{$_} buffers, then $last{$_}") for sort keys %last;
 	for (sort keys %last)
 	{
@@ -116,10 +116,10 @@ for my $what ('old snapshot', 'prepared transaction', 'open producer')
 	if ($what eq 'open producer')
 	{
 		is($worker->query(q{SELECT payload FROM jobq.dequeue('q')}), '"late"', 'the late job comes at once');
-		sql(q{SELECT jobq.complete(l.job_ids[1], l.token) FROM jobq.lease l});
+		sql(q{SELECT jobq.complete(l.job_ids[1], l.token) FROM jobq_internal.lease l});
 	}
 	$worker->close;
-	sql(q{VACUUM jobq.job, jobq.ready, jobq.lease, jobq.delayed});
+	sql(q{VACUUM jobq_internal.job, jobq_internal.ready, jobq_internal.lease, jobq_internal.delayed});
 }
 
 # Many claims in one transaction stay linear: their own dead rows are not walked either.
@@ -153,22 +153,22 @@ $holder->query('ROLLBACK');
 # A run of a schedule reads none of the dead rows that earlier runs have left.
 sql(q{SELECT jobq.create_queue('s', keep_completed => '0 s'); SELECT jobq.schedule('s', 'every 1 seconds', 's')});
 $holder->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM pg_class');
-sql(q{ALTER TABLE jobq.schedule SET (autovacuum_enabled = off)}); # it reads them, too
-sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP UPDATE jobq.schedule SET next_run = next_run + interval '1 us', version = version + 1; END LOOP; END$$});
+sql(q{ALTER TABLE jobq_internal.schedule SET (autovacuum_enabled = off)}); # it reads them, too
+sql(q{DO $$BEGIN FOR n IN 1 .. 5000 LOOP UPDATE jobq_internal.schedule SET next_run = next_run + interval '1 us', version = version + 1; END LOOP; END$$});
 close_sessions(); # which counts its buffers now, and not later
 # Waits for some runs. Returns how many there were so far, and the buffers of the table and its indexes.
 sub runs_and_buffers
 {
 	my ($runs) = @_;
-	poll_until("$runs runs", "SELECT count(*) >= $runs FROM jobq.schedule_run");
-	return split /\|/, sql(q{SELECT (SELECT count(*) FROM jobq.schedule_run), heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
-		FROM pg_statio_user_tables WHERE schemaname = 'jobq' AND relname = 'schedule'});
+	poll_until("$runs runs", "SELECT count(*) >= $runs FROM jobq_internal.schedule_run");
+	return split /\|/, sql(q{SELECT (SELECT count(*) FROM jobq_internal.schedule_run), heap_blks_hit + heap_blks_read + idx_blks_hit + idx_blks_read
+		FROM pg_statio_user_tables WHERE schemaname = 'jobq_internal' AND relname = 'schedule'});
 }
-my ($runs, $before) = runs_and_buffers(sql('SELECT count(*) + 3 FROM jobq.schedule_run'));
+my ($runs, $before) = runs_and_buffers(sql('SELECT count(*) + 3 FROM jobq_internal.schedule_run'));
 my ($all_runs, $after) = runs_and_buffers($runs + 5);
 cmp_ok(($after - $before) / ($all_runs - $runs), '<=', 150, 'a run of a schedule');
 $holder->query('ROLLBACK');
-sql(q{SELECT jobq.drop_queue('s', force => true); ALTER TABLE jobq.schedule RESET (autovacuum_enabled)});
+sql(q{SELECT jobq.drop_queue('s', force => true); ALTER TABLE jobq_internal.schedule RESET (autovacuum_enabled)});
 $holder->close;
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node);

@@ -64,12 +64,12 @@ for my $level ('SERIALIZABLE', 'REPEATABLE READ')
 {
 	$token = sql(q{SELECT token FROM jobq.dequeue('q')});
 	# The transaction's snapshot is from before the lease's last change.
-	$s->query("BEGIN ISOLATION LEVEL $level; SELECT count(*) FROM jobq.lease");
+	$s->query("BEGIN ISOLATION LEVEL $level; SELECT count(*) FROM jobq_internal.lease");
 	sql("SELECT jobq.extend($id, $token, '2 hours')");
 	$s->query("SELECT jobq.release($id, $token); COMMIT");
 	is(sql("SELECT state FROM jobq.job($id)"), 'ready', "release at $level, after the lease has moved");
 	$token = sql(q{SELECT token FROM jobq.dequeue('q')});
-	$s->query("BEGIN ISOLATION LEVEL $level; SELECT count(*) FROM jobq.lease");
+	$s->query("BEGIN ISOLATION LEVEL $level; SELECT count(*) FROM jobq_internal.lease");
 	sql("SELECT jobq.extend($id, $token, '3 hours')");
 	is($s->query("SELECT jobq.complete($id, $token)"), 't', "complete at $level, after the lease has moved");
 	$s->query('COMMIT');
@@ -184,7 +184,7 @@ for my $wait (@waits)
 $id = sql(q{SELECT jobq.enqueue('q')});
 $token = sql(q{SELECT token FROM jobq.dequeue('q')});
 my $blocker = JobqSession->new($node);
-$blocker->query("BEGIN; SELECT * FROM jobq.lease WHERE token = $token FOR UPDATE");
+$blocker->query("BEGIN; SELECT * FROM jobq_internal.lease WHERE token = $token FOR UPDATE");
 my $locker = JobqSession->new($node, user => 'locker');
 is($locker->state("SELECT jobq.complete($id, $token)"), '55P03', 'lock_timeout: complete of a locked lease');
 is($locker->state("SELECT jobq.fail($id, $token)"), '55P03', 'fail');

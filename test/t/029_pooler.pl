@@ -134,7 +134,7 @@ $dying->close;
 poll_until('it is lost, and its transaction', "SELECT count(*) = 0 FROM pg_stat_activity WHERE pid IN ($pool) AND state = 'idle in transaction'");
 my $taken = $c[0]->query(q{SELECT job_id FROM jobq.dequeue('q', 1000)});
 like($taken, qr/^$job$/m, 'its job can be taken');
-$c[1]->query(q{SELECT count(*) FROM (SELECT jobq.release(u.job_id, l.token) FROM jobq.lease l, unnest(l.job_ids) u (job_id) JOIN jobq.job j ON j.id = u.job_id) x});
+$c[1]->query(q{SELECT count(*) FROM (SELECT jobq.release(u.job_id, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) u (job_id) JOIN jobq_internal.job j ON j.id = u.job_id) x});
 clean_ok('a lost client');
 
 # A load through the pool: pgbench with the simple protocol, many clients, two sessions.

@@ -225,7 +225,7 @@ subtest 'locked leases of a session that has ended do not hold up its others' =>
 		SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n) FROM generate_series(1, 60) n), group_keys => ARRAY(SELECT 'g' || n FROM generate_series(1, 60) n))});
 	my ($worker, $locker) = map { JobqSession->new($node) } 1 .. 2;
 	is($worker->query(q{SET jobq.session_liveness = on; SELECT count(DISTINCT token) FROM jobq.dequeue('many', 60)}), '60', 'a session has the leases of 60 groups');
-	$locker->query(q{BEGIN; SELECT count(*) FROM (SELECT FROM jobq.lease WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'many') ORDER BY ctid LIMIT 55 FOR UPDATE) l});
+	$locker->query(q{BEGIN; SELECT count(*) FROM (SELECT FROM jobq_internal.lease WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'many') ORDER BY ctid LIMIT 55 FOR UPDATE) l});
 	sql('SELECT pg_terminate_backend(' . $worker->pid . ')');
 	$worker->close;
 	my $free = q{SELECT count(*) = %d FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'};
@@ -240,7 +240,7 @@ subtest 'workers that are killed during a statement' => sub {
 	my ($alive, $locks) = map { JobqSession->new($node) } 1 .. 2;
 	is($alive->query(q{SET jobq.session_liveness = on; SELECT payload FROM jobq.dequeue('killed', lease => '1 day')}), '1', 'one has a group for a day');
 	is($locks->query(q{SELECT payload FROM jobq.dequeue('killed', lease => '2 s', worker => 'locks')}), '2', 'the other a job for two seconds');
-	$locks->query(q{BEGIN; SELECT token FROM jobq.lease WHERE worker = 'locks' FOR UPDATE});
+	$locks->query(q{BEGIN; SELECT token FROM jobq_internal.lease WHERE worker = 'locks' FOR UPDATE});
 	for ($alive, $locks)
 	{
 		$_->send('SELECT pg_sleep(600)');
@@ -309,7 +309,7 @@ subtest '20,000 groups in a transaction' => sub {
 	sql(q{SELECT jobq.create_queue('wide')});
 	my $enqueue = q{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg('%s'::text) FROM generate_series(1, 20000)),
 		group_keys => ARRAY(SELECT 'g' || n FROM generate_series(1, 20000) n ORDER BY n %s))};
-	sql('VACUUM (ANALYZE, TRUNCATE off) jobq.job_group, jobq.ready, jobq.delayed');
+	sql('VACUUM (ANALYZE, TRUNCATE off) jobq_internal.job_group, jobq_internal.ready, jobq_internal.delayed');
 	is(sql(sprintf($enqueue, 'one', 'ASC')), '20000', 'one transaction');
 	my $view = q{SELECT count(*) FROM jobq.groups WHERE queue = 'wide' AND state = 'READY'};
 	is(query_cpu_ok($view, 5, 'the view is quick in spite of statistics of empty tables'), '20000', 'made 20,000 groups');
@@ -326,9 +326,9 @@ subtest '20,000 groups in a transaction' => sub {
 		is($_->sqlstate, '00000', "$round: no deadlock, no lack of memory") for $up, $down;
 		$_->close for $up, $down;
 		# which came first is the same in all groups
-		sql('ANALYZE jobq.job, jobq.group_backlog');    # autovacuum may have seen them empty
+		sql('ANALYZE jobq_internal.job, jobq_internal.group_backlog');    # autovacuum may have seen them empty
 		like(sql(q{SELECT count(DISTINCT orders) || ' ' || max(orders) FROM (SELECT string_agg(j.payload #>> '{}', ' ' ORDER BY n.group_seq) orders
-				FROM jobq.group_backlog n JOIN jobq.job j ON j.id = n.job_id GROUP BY n.group_id) x}),
+				FROM jobq_internal.group_backlog n JOIN jobq_internal.job j ON j.id = n.job_id GROUP BY n.group_id) x}),
 			qr/^1 (?:one )?(?:up down|down up)$/, "$round: one transaction is before the other in all groups");
 		verify_ok($node, "$round: verify");
 		is(sql(q{SELECT jobq.purge_queue('wide')}), $round eq 'busy groups' ? '60000' : '40000', "$round: purged");
@@ -376,7 +376,7 @@ subtest 'a worker that leaves' => sub {
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'leave' AND state = 'READY' AND jobs = 2}), '20', 'each with the rest of its lease');
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'leave' AND state = 'ready' AND attempt = 0}), '40', 'which counts no attempt');
 	is($worker->query(q{SELECT string_agg(jobq.extend(job_id, token), ' ') FROM claimed WHERE NOT done AND n = 1}), 'ok', 'the job without a group is left to it');
-	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'the drain has ended') or diag(sql('SELECT * FROM jobq.draining_worker'));
+	becomes('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL', 'the drain has ended') or diag(sql('SELECT * FROM jobq_internal.draining_worker'));
 	is($worker->state('SELECT jobq.complete(job_id, token) FROM claimed WHERE n = 2 LIMIT 1'), 'JQ001', 'what went back is not the old worker\'s any more');
 	is( sql(q{SELECT string_agg(DISTINCT steps || ' ' || attempts, ',') FROM (
 			SELECT string_agg(payload::text, ' ' ORDER BY ordinality) steps, max(attempt) attempts
@@ -393,7 +393,7 @@ subtest 'a worker that leaves' => sub {
 		SELECT jobq.drain_worker('silent', step => 1, pause => '50 ms'); $migrating}), "3\n3\n1", 'a silent worker is asked for one');
 	advance_clock('1 hour');
 	becomes(q{SELECT count(*) = 3 FROM jobq.groups WHERE queue = 'leave' AND state = 'READY'}, 'its groups come back with their time');
-	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'and the drain has ended');
+	becomes('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL', 'and the drain has ended');
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 
 	# a drained worker that waits takes no wake-up away from another one
@@ -442,18 +442,18 @@ subtest 'a group that cannot continue stops no other' => sub {
 		sql(q{SELECT jobq.create_queue('bad', max_attempts => 1)});
 		sql(q{SELECT jobq.enqueue('bad', group_key => key) FROM unnest('{a,b,c,d}'::text[]) key});
 		# the dead letter of a is there already; b has lost its row
-		sql(q{INSERT INTO jobq.dead_letter (id, created, died, queue_id, attempt, max_attempts, priority, reason, payload)
-			SELECT id, created, now(), 0, 1, 1, priority, 'rejected', payload FROM jobq.job WHERE group_key = 'a'});
+		sql(q{INSERT INTO jobq_internal.dead_letter (id, created, died, queue_id, attempt, max_attempts, priority, reason, payload)
+			SELECT id, created, now(), 0, 1, 1, priority, 'rejected', payload FROM jobq_internal.job WHERE group_key = 'a'});
 		my $offset = -s $node->logfile;
 		my $worker = live_worker();
 		$worker->query(q{SELECT count(*) FROM jobq.dequeue('bad', 4, lease => '1 hour');
-			CREATE TABLE lost AS SELECT * FROM jobq.job_group WHERE group_key = 'b'; DELETE FROM jobq.job_group WHERE group_key = 'b'});
+			CREATE TABLE lost AS SELECT * FROM jobq_internal.job_group WHERE group_key = 'b'; DELETE FROM jobq_internal.job_group WHERE group_key = 'b'});
 		$how eq 'session' ? terminate($worker) : advance_clock('1 hour');
 		becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: the others continue");
-		is(sql(q{SELECT count(*) FROM jobq.lease}), '2', "$how: the bad ones stay");
+		is(sql(q{SELECT count(*) FROM jobq_internal.lease}), '2', "$how: the bad ones stay");
 		my @errors = grep { /ERROR:/ } split /\n/, slurp_file($node->logfile, $offset);
 		cmp_ok(scalar(@errors), '<=', 20, "$how: without an error loop");
-		sql(q{INSERT INTO jobq.job_group SELECT * FROM lost; DROP TABLE lost; DELETE FROM jobq.dead_letter WHERE reason = 'rejected'});
+		sql(q{INSERT INTO jobq_internal.job_group SELECT * FROM lost; DROP TABLE lost; DELETE FROM jobq_internal.dead_letter WHERE reason = 'rejected'});
 		advance_clock('15 min'); # the scheduler skips them for a while
 		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: and continue once they can");
 		$worker->close;
@@ -487,7 +487,7 @@ INI
 	$c[1]->query(q{SELECT jobq.enqueue('pool', '2', group_key => 'p')});
 	is($c[1]->query(q{SELECT payload FROM jobq.dequeue('pool', 10, group_batch => 10)}), '2', 'what is committed can be taken');
 	$c[0]->query('COMMIT');
-	my ($id, $token) = split /\|/, $c[2]->query(q{SELECT l.job_ids[1], l.token FROM jobq.lease l JOIN jobq.queue q ON q.id = l.queue_id WHERE q.name = 'pool'});
+	my ($id, $token) = split /\|/, $c[2]->query(q{SELECT l.job_ids[1], l.token FROM jobq_internal.lease l JOIN jobq_internal.queue q ON q.id = l.queue_id WHERE q.name = 'pool'});
 	is($c[2]->query("SELECT jobq.complete($id, $token)"), 't', 'any client completes it');
 	my $rest = $c[1]->query(q{SELECT job_id, token, payload FROM jobq.dequeue('pool')});
 	like($rest, qr/\|1$/, 'then the next in the order of the commits');
@@ -515,7 +515,7 @@ subtest 'the key of a session is its own in all databases' => sub {
 			push @{ $sessions{$db} }, $s;
 		}
 	}
-	my $keys = join ' ', sort map { split /\n/, sql('SELECT session FROM jobq.lease WHERE session IS NOT NULL', $_) } qw(one two);
+	my $keys = join ' ', sort map { split /\n/, sql('SELECT session FROM jobq_internal.lease WHERE session IS NOT NULL', $_) } qw(one two);
 	my %seen = map { $_ => 1 } split / /, $keys;
 	is(scalar(keys %seen), 10, "ten sessions, ten keys: $keys");
 
@@ -533,7 +533,7 @@ subtest 'the key of a session is its own in all databases' => sub {
 	$last->close;
 	becomes(q{SELECT count(*) = 1 FROM jobq.groups WHERE state IN ('READY', 'WAIT')}, 'in the other, of one that ended there', db => 'two');
 	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'LEASED'}, 'two'), '4', 'and of no other');
-	is($sessions{two}[0]->query('SELECT bool_and(jobq.complete(j.id, l.token)) FROM jobq.lease l, unnest(l.job_ids) j (id)'), 't', 'their tokens are good');
+	is($sessions{two}[0]->query('SELECT bool_and(jobq.complete(j.id, l.token)) FROM jobq_internal.lease l, unnest(l.job_ids) j (id)'), 't', 'their tokens are good');
 	verify_ok($node, "verify in $_", $_) for qw(one two);
 };
 
@@ -617,7 +617,7 @@ subtest 'a session that waits holds no ticket of a group' => sub {
 		sql('SELECT pg_terminate_backend(' . $waiter->pid . ')') unless $waiter->finished;
 		$waiter->close;
 		poll_until("$name: the waiter is gone", 'SELECT count(*) = 0 FROM pg_stat_activity WHERE pid = ' . $waiter->pid);
-		sql('SELECT jobq.complete(j.id, l.token) FROM jobq.lease l, unnest(l.job_ids) j (id)');
+		sql('SELECT jobq.complete(j.id, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) j (id)');
 		verify_ok($node, "$name: verify");
 	}
 
@@ -745,7 +745,7 @@ subtest 'the last handler is dropped during a claim' => sub {
 };
 
 subtest 'the search for groups at an old limit ends' => sub {
-	my $receipts = q{SELECT count(*) FROM jobq.delayed d JOIN jobq.queue q ON q.id = d.queue_id WHERE q.name = 'e'};
+	my $receipts = q{SELECT count(*) FROM jobq_internal.delayed d JOIN jobq_internal.queue q ON q.id = d.queue_id WHERE q.name = 'e'};
 	my $older = JobqSession->new($node);
 	sql(q{SELECT jobq.create_queue('e', group_concurrency => 1)});
 	$older->query('BEGIN; SELECT pg_current_xact_id()');

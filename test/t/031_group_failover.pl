@@ -66,7 +66,7 @@ subtest 'leases from before a crash' => sub {
 	my ($late, $late_token) = split /\|/, sql(q{SELECT job_id, token FROM claimed WHERE what = 'late'});
 	# they have run out, as far as their own time goes, when the server had been down for long
 	disable();
-	sql(q{UPDATE jobq.lease l SET started = now() - interval '1 hour' - v.length, lease_until = now() - interval '1 hour'
+	sql(q{UPDATE jobq_internal.lease l SET started = now() - interval '1 hour' - v.length, lease_until = now() - interval '1 hour'
 		FROM claimed h JOIN (VALUES ('alone', interval '2 s'), ('over', '2 s'), ('short', '4 s'), ('late', '1 hour')) v (what, length) USING (what)
 		WHERE h.token = l.token});
 	$node->append_conf('postgresql.conf', 'jobq.enabled = on');
@@ -74,7 +74,7 @@ subtest 'leases from before a crash' => sub {
 	my $at = {};
 	poll_until('leases end', sub {
 		for (split /\n/, sql(q{SELECT h.what || '|' || extract(epoch FROM clock_timestamp() - pg_postmaster_start_time()) FROM claimed h
-				WHERE NOT EXISTS (SELECT FROM jobq.lease l WHERE l.token = h.token)}))
+				WHERE NOT EXISTS (SELECT FROM jobq_internal.lease l WHERE l.token = h.token)}))
 		{
 			my ($what, $t) = split /\|/;
 			$at->{$what} //= $t;
@@ -91,12 +91,12 @@ subtest 'leases from before a crash' => sub {
 	cmp_ok($at->{short} // 99, '<', 30, 'and no longer');
 	ok(!$at->{late}, 'a worker that came back meanwhile keeps its group');
 	is(sql("SELECT jobq.complete($late, $late_token)"), 't', 'and completes its job');
-	is(sql(q{SELECT string_agg(what, ' ' ORDER BY what) FROM claimed JOIN jobq.lease USING (token) WHERE what <> 'late'}), 'long marked',
+	is(sql(q{SELECT string_agg(what, ' ' ORDER BY what) FROM claimed JOIN jobq_internal.lease USING (token) WHERE what <> 'late'}), 'long marked',
 		'what has time left lasts, also of a session that has not survived');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM claimed WHERE what = 'long'}), 't', 'its token is good');
 	my $old = sql('SELECT max(token) FROM claimed');
 	advance_clock('1 hour');
-	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.lease l JOIN claimed h USING (token) WHERE h.what = 'marked')}, 'it ends with its time and the grace');
+	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.lease l JOIN claimed h USING (token) WHERE h.what = 'marked')}, 'it ends with its time and the grace');
 	is( sql(qq{SELECT string_agg(group_key || payload || attempt || (token > $old)::text, ' ' ORDER BY group_key)
 			FROM jobq.dequeue('q', 100) WHERE group_key IS NOT NULL}),
 		'late21true long21true marked12true over12true short12true', 'every group continues at its first unfinished job, under greater tokens');
@@ -111,14 +111,14 @@ subtest 'a rate survives restart and idleness' => sub {
 	fill($node, 'rate', $_, 1, 1) for qw(own queues);
 	# a dequeue alone need not survive a crash; with a completion it does
 	is(sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('rate', 2)) x}), '2', 'one each');
-	is(sql(q{SELECT count(*) FROM jobq.job_group}), '0', 'they are idle');
-	my $next = sql('SELECT group_key, next_at FROM jobq.group_rate ORDER BY 1');
+	is(sql(q{SELECT count(*) FROM jobq_internal.job_group}), '0', 'they are idle');
+	my $next = sql('SELECT group_key, next_at FROM jobq_internal.group_rate ORDER BY 1');
 	for my $how ('immediate', 'fast')
 	{
 		$node->stop($how);
 		$node->start;
-		is(sql('SELECT group_key, next_at FROM jobq.group_rate ORDER BY 1'), $next, "$how: the rates are there");
-		is(sql(q{SELECT weight, rate_limit, rate_interval FROM jobq.group_setting WHERE group_key = 'own'}), '3|4|4 days', "$how: so are the settings");
+		is(sql('SELECT group_key, next_at FROM jobq_internal.group_rate ORDER BY 1'), $next, "$how: the rates are there");
+		is(sql(q{SELECT weight, rate_limit, rate_interval FROM jobq_internal.group_setting WHERE group_key = 'own'}), '3|4|4 days', "$how: so are the settings");
 	}
 	fill($node, 'rate', $_, 2, 3) for qw(own queues);
 	becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'rate' AND state = 'WAIT'}, 'they wait for their rate');
@@ -141,12 +141,12 @@ subtest 'a worker that leaves, and a crash' => sub {
 	is(sql(q{SELECT string_agg(answer, ' ' ORDER BY answer) FROM (SELECT jobq.extend(job_id, token) AS answer FROM claimed) x}), 'drain drain ok ok', 'the worker learns of it');
 	my $done = 0;
 	becomes(sub {
-				$done += () = sql(q{DELETE FROM claimed h WHERE (SELECT draining FROM jobq.lease l WHERE l.token = h.token)
+				$done += () = sql(q{DELETE FROM claimed h WHERE (SELECT draining FROM jobq_internal.lease l WHERE l.token = h.token)
 					RETURNING jobq.complete(job_id, token)}) =~ /t/g;
 				return $done == 4;
 			},
 		'the scheduler asks until all are handed over');
-	becomes('SELECT count(*) = 0 FROM jobq.draining_worker WHERE pause IS NOT NULL', 'the drain has ended');
+	becomes('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL', 'the drain has ended');
 	is(sql(q{SELECT string_agg(payload::text || ' ' || attempt, ', ') FROM jobq.dequeue('leave', 4)}), '2 1, 2 1, 2 1, 2 1', 'the next jobs follow');
 	verify_ok($node);
 	sql(q{SELECT jobq.drop_queue('leave', force => true); DROP TABLE claimed});
@@ -311,13 +311,13 @@ subtest 'crashes under load' => sub {
 	# all that is left, by one worker
 	my $s = JobqSession->new($node);
 	becomes(q{SELECT count(*) = 0 FROM jobq.groups WHERE queue = 'load' AND state = 'LEASED'}, 'leases of the dead workers end');
-	poll_until('the rest', sub { $s->query('CALL consume(10, true)'); sql('SELECT count(*) FROM jobq.job') eq '0' }, long => 1);
+	poll_until('the rest', sub { $s->query('CALL consume(10, true)'); sql('SELECT count(*) FROM jobq_internal.job') eq '0' }, long => 1);
 	note_tokens('the rest', $s->errors);
 	$s->close;
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'load' AND state <> 'completed'}), '0', 'nothing is left');
 	is(sql($disorder), '', 'every group in order');
 	is(sql('SELECT group_key FROM sent WHERE n <> (SELECT count(*) FROM done WHERE done.group_key = sent.group_key)'), '', 'and complete');
-	is(sql(q{SELECT count(*) FROM jobq.job_group}), '0', 'all groups are idle');
+	is(sql(q{SELECT count(*) FROM jobq_internal.job_group}), '0', 'all groups are idle');
 	cmp_ok(sql('SELECT count(*) FROM done'), '>', 1500, 'there was work');
 	verify_ok($node);
 	my @died = slurp_file($node->logfile) =~ /(was terminated by signal[^\n]*|TRAP:[^\n]*|PANIC:[^\n]*)/g;
@@ -416,7 +416,7 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 			sql(q{SET jobq.async_dequeue = off; SELECT job_id, token FROM jobq.dequeue('f2', lease => '1 hour')});
 		$highest_token = max($highest_token, $brief_token);
 		disable();
-		sql("UPDATE jobq.lease SET started = started - interval '2 hours', lease_until = lease_until - interval '2 hours' WHERE token = $brief_token");
+		sql("UPDATE jobq_internal.lease SET started = started - interval '2 hours', lease_until = lease_until - interval '2 hours' WHERE token = $brief_token");
 		$node->wait_for_catchup($standby);
 		cut_off($standby);
 		configure('jobq.enabled = on');
@@ -455,7 +455,7 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 	work('the rest', 100);
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'f' AND state NOT IN ('completed')}), '0', 'all is done in the end');
 	is( sql(q{SELECT string_agg(group_key || ': ' || steps, ', ' ORDER BY group_key)
-			FROM (SELECT group_key, string_agg(payload::text, ' ' ORDER BY token) steps FROM jobq.history WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'f') GROUP BY group_key) x}),
+			FROM (SELECT group_key, string_agg(payload::text, ' ' ORDER BY token) steps FROM jobq_internal.history WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'f') GROUP BY group_key) x}),
 		join(', ', map { "$_: " . (length > 1 ? '1 2 3' : '1 2 3 4 5 6 7 8 9 10 20') } qw(a b blocked c paused waits)), 'in order');
 	verify_ok($node);
 	server_alive_ok($_) for @nodes[ 1 .. $#nodes ];
@@ -478,8 +478,8 @@ subtest 'pg_upgrade' => sub {
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('u')});
 	my $picture = q{SELECT row_to_json(x) FROM (SELECT * FROM jobq.groups ORDER BY queue, group_key) x
 		UNION ALL SELECT row_to_json(x) FROM (SELECT * FROM jobq.jobs ORDER BY job_id) x
-		UNION ALL SELECT row_to_json(x) FROM (SELECT * FROM jobq.group_rate ORDER BY next_at) x
-		UNION ALL SELECT row_to_json(x) FROM (SELECT * FROM jobq.group_setting ORDER BY group_key) x};
+		UNION ALL SELECT row_to_json(x) FROM (SELECT * FROM jobq_internal.group_rate ORDER BY next_at) x
+		UNION ALL SELECT row_to_json(x) FROM (SELECT * FROM jobq_internal.group_setting ORDER BY group_key) x};
 	my $before = sql($picture);
 	is(sql(q{SELECT string_agg(group_key || ' ' || state || ' ' || jobs, ', ' ORDER BY group_key) FROM jobq.groups WHERE queue = 'u'}),
 		'blocked BLOCKED 2, idle IDLE 0, leased LEASED 3, paused BLOCKED 3, ready READY 3, waits WAIT 3', 'groups in every state');

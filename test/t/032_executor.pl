@@ -34,7 +34,7 @@ sub outcomes
 {
 	my (@ids) = @_;
 	my $list = join ',', @ids;
-	poll_until("the end of jobs $list", "SELECT NOT EXISTS (SELECT FROM jobq.job WHERE id IN ($list))");
+	poll_until("the end of jobs $list", "SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id IN ($list))");
 	my @result;
 	for my $id (@ids)
 	{
@@ -116,7 +116,7 @@ subtest 'privileges' => sub {
 	sql('CREATE TABLE secret AS SELECT 1 AS x');
 	@tries = ('ALTER ROLE alice SUPERUSER', 'SELECT pg_read_file(\'PG_VERSION\')', 'COPY note (text) FROM PROGRAM \'echo x\'',
 		'SET session_replication_role = replica', 'SELECT * FROM secret', 'SELECT * FROM b.x', 'SELECT pg_terminate_backend(pg_backend_pid())',
-		q{UPDATE jobq.handler SET role = 'postgres'}, 'CREATE EVENT TRIGGER e ON ddl_command_end EXECUTE FUNCTION f()', 'CREATE SCHEMA c',
+		q{UPDATE jobq_internal.handler SET role = 'postgres'}, 'CREATE EVENT TRIGGER e ON ddl_command_end EXECUTE FUNCTION f()', 'CREATE SCHEMA c',
 		q{LOAD 'jobq'}, 'CREATE FUNCTION a.c() RETURNS void LANGUAGE c AS \'jobq\', \'x\'', 'SELECT lo_import(\'/etc/passwd\')', 'SELECT * FROM pg_authid');
 	@got = outcomes(enqueue('alice', @tries));
 	@bad = grep { $got[$_]{state} ne 'dead' || $got[$_]{error} !~ /SQLSTATE 42501/ } 0 .. $#got;
@@ -199,7 +199,7 @@ subtest 'privileges' => sub {
 	sql('TRUNCATE note');
 	@got = outcomes(enqueue('path', q{SET search_path = pg_temp, a, pg_catalog; CREATE TEMP TABLE job (id bigint); CREATE TEMP TABLE queue (id int, name text); CREATE TEMP TABLE handler (x int); SELECT jobq.enqueue('bob', '{"sql":"SELECT 1"}')},
 			'SELECT 1/0', q{SELECT set_config('search_path', 'pg_temp, a, pg_catalog', false)}));
-	becomes(q{SELECT count(*) = 0 FROM jobq.job}, 'all done');
+	becomes(q{SELECT count(*) = 0 FROM jobq_internal.job}, 'all done');
 	is(sql('SELECT count(*) FROM note'), '0', 'none of them is called by jobq');
 
 	# the privilege is checked when the job runs
@@ -371,7 +371,7 @@ subtest 'roles and functions that go' => sub {
 	sql(q{SELECT jobq.set_handler('carol', 'run')});
 	is(run_one('carol', $harmless)->{state}, 'completed', 'another role sets it right');
 	is(sql("SELECT jobq.redrive('carol')") > 0 ? 'some' : 'none', 'some', 'the dead ones are redriven');
-	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.job)}, 'and done');
+	becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, 'and done');
 
 	# the function
 	sql(q{CREATE FUNCTION gone(p jsonb) RETURNS int LANGUAGE sql AS 'SELECT 1'; SELECT jobq.create_queue('gone', max_attempts => 1); SELECT jobq.set_handler('gone', 'gone')});
@@ -408,7 +408,7 @@ subtest 'jobs taken together' => sub {
 		my @ids;
 		my $try = sub {
 			sql(q{SELECT count(*) FROM jobq.enqueue_many('batch', (SELECT jsonb_agg('{"n": 0}'::jsonb) FROM generate_series(1, 200)))});
-			poll_until('warmed up', 'SELECT NOT EXISTS (SELECT FROM jobq.job)');
+			poll_until('warmed up', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
 			sql(q{TRUNCATE ran; SELECT setval('starts', 1, false)});
 			@ids = split /\n/, sql("SELECT jobq.enqueue('batch', jsonb_build_object('n', n) || CASE n WHEN 1 THEN '$of_first'::jsonb ELSE '{}' END, group_key => $group) FROM generate_series(1, 10) n");
 			poll_until('the first one runs', q{SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted)});
@@ -424,7 +424,7 @@ subtest 'jobs taken together' => sub {
 	my @ids = $start->('{"waits": true}', 'NULL');
 	sql("SELECT jobq.cancel($ids[1])");
 	$gate->query('SELECT pg_advisory_unlock(7)');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'all end');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'all end');
 	is(sql("SELECT state FROM jobq.job($ids[1])"), 'cancelled', 'one that has not begun can be cancelled');
 	is(sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}), '1 3 4 5 6 7 8 9 10', 'and never starts');
 
@@ -433,7 +433,7 @@ subtest 'jobs taken together' => sub {
 	$gate->query('SELECT pg_advisory_unlock(7)');
 	is(sql("SELECT string_agg(DISTINCT state || attempt, ' ') FROM jobq.jobs WHERE job_id >= $ids[0]"), 'ready0', 'no attempt is counted, neither of the one that ran nor of the others');
 	is(sql("SELECT jobq.start_handlers(), jobq.cancel($ids[0])"), 't|cancelled', 'start()');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'they run');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'they run');
 
 	@ids = $start->('{"waits": true, "fail": true}', q{'g'});
 	$gate->close;
@@ -443,7 +443,7 @@ subtest 'jobs taken together' => sub {
 	is(sql('SELECT last_value FROM starts'), '1', 'those that were taken with it have not started');
 	is(sql("SELECT string_agg(DISTINCT state || attempt, ' ') FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"), 'ready0', 'and count no attempt');
 	sql(q{SELECT jobq.unblock_group('batch', 'g', 'skip')});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'they run when it continues');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'they run when it continues');
 	is(sql(q{SELECT string_agg(n::text, ' ' ORDER BY id) FROM ran}), '2 3 4 5 6 7 8 9 10', 'in order');
 
 	# The launcher starts an executor as long as the scheduler has not learnt of a stop.
@@ -457,7 +457,7 @@ subtest 'jobs taken together' => sub {
 	is(sql("SELECT state FROM jobq.job($id)"), 'ready', 'but runs no job');
 	kill 'CONT', $scheduler;
 	sql('SELECT jobq.start_handlers()');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'until start()');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'until start()');
 	verify_ok($node);
 };
 
@@ -472,7 +472,7 @@ subtest 'memory' => sub {
 	};
 	my $run = sub {
 		sql("SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg(n % 20) FROM generate_series(1, $_[0]) n))");
-		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq.job)}, "$_[0] jobs", long => 1);
+		becomes(q{SELECT NOT EXISTS (SELECT FROM jobq_internal.job)}, "$_[0] jobs", long => 1);
 	};
 	$run->(2000);
 	my $before = $rss->();

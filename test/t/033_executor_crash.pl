@@ -159,7 +159,7 @@ subtest 'killed and terminated' => sub {
 	# kill -9 in the first job of a lease: the attempt counts for it alone, and there is an end
 	sql(q{SELECT jobq.alter_queue('run', max_attempts => 2)});
 	sql(q{SELECT jobq.enqueue('run', '{"sql": "SELECT 1"}') FROM generate_series(1, 200)});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'many short jobs: the next ones are taken together');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'many short jobs: the next ones are taken together');
 	my @ids = split /\n/, sql(q{SELECT jobq.enqueue('run', jsonb_build_object('sql', 'SELECT pg_sleep(' || CASE n WHEN 1 THEN 60 ELSE 0 END || ')')) FROM generate_series(1, 30) n});
 	for my $attempt (1, 2)
 	{
@@ -170,7 +170,7 @@ subtest 'killed and terminated' => sub {
 	}
 	ends_as($ids[0], 'dead 2', 'the job dies after max_attempts');
 	is(sql("SELECT failures->-1->>'error' FROM jobq.job($ids[0])"), 'the process that ran the handler ended; see the server log for the reason', 'the reason is said');
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'the others are done');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'the others are done');
 	is(sql("SELECT string_agg(DISTINCT state || ' ' || attempt, ',') FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"),
 		'completed 1', 'with one attempt each');
 	verify_ok($node);
@@ -190,7 +190,7 @@ subtest 'how many at a time' => sub {
 	{
 		sql("TRUNCATE ran; SELECT jobq.set_handler('note', 'note', concurrency => $concurrency, timeout => '1 min')");
 		until_running($concurrency, sub { note_jobs(20, 0.02) });
-		becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', "concurrency $concurrency: all run");
+		becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', "concurrency $concurrency: all run");
 		is($node->safe_psql('postgres', sprintf $overlap, 'NULL'), $concurrency, "$concurrency at a time");
 	}
 
@@ -209,7 +209,7 @@ subtest 'how many at a time' => sub {
 		becomes(sub {
 					my $n = sql(q{SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'jobq executor' AND wait_event = 'PgSleep'});
 					$most = $n if $n > $most;
-					return sql('SELECT count(*) FROM jobq.job', $db) eq '0';
+					return sql('SELECT count(*) FROM jobq_internal.job', $db) eq '0';
 				},
 			"all jobs of database $db run");
 	}
@@ -220,7 +220,7 @@ subtest 'how many at a time' => sub {
 	sql(q{TRUNCATE ran; SELECT jobq.set_handler('note', 'note', timeout => '1 min'), jobq.set_handler('note', 'note', name => 'a', concurrency => 1),
 		jobq.set_handler('note', 'note', name => 'b', concurrency => 2)});
 	sql(q{SELECT jobq.enqueue('note', '{"sleep": 0.02}', name => (ARRAY['a', 'b', 'c'])[n % 3 + 1]) FROM generate_series(0, 44) n});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'several handlers: all run');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'several handlers: all run');
 	is($node->safe_psql('postgres', sprintf $overlap, "'$_->[0]'"), $_->[1], "$_->[1] at a time by the name $_->[0]") for [ 'a', 1 ], [ 'c', 1 ];
 	cmp_ok($node->safe_psql('postgres', sprintf $overlap, q{'b'}), '<=', 2, 'no more than 2 by the name b');
 	is(sql('SELECT count(*), count(DISTINCT job_id), max(attempt) FROM ran'), '45|45|1', 'each once');
@@ -245,7 +245,7 @@ subtest 'how many at a time' => sub {
 	note_jobs(300, 0.002);
 	poll_until('the handler has begun', 'SELECT count(*) > 0 FROM ran');
 	$_->send('CALL work()') for @workers;
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'handlers and clients on one queue: all run');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'handlers and clients on one queue: all run');
 	$_->result for @workers;
 	is(sql('SELECT count(*), count(DISTINCT job_id), max(attempt) FROM ran'), '300|300|1', 'each once');
 	is(sql('SELECT count(*) > count(ended) AND count(ended) > 0 FROM ran'), 't', 'by both');
@@ -255,7 +255,7 @@ subtest 'how many at a time' => sub {
 	becomes(q{SELECT count(*) = 1 FROM pg_stat_activity WHERE backend_type LIKE 'jobq%'}, 'executors and scheduler leave');
 	configure("jobq.executor_idle_timeout = 1h\njobq.scheduler_idle_timeout = 1h\njobq.rescan_interval = 0\n");
 	note_jobs(1, 0);
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job)', 'one more');
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job)', 'one more');
 	my $still = sub {
 		return sql(q{SELECT string_agg(pid || state || state_change || COALESCE(backend_xmin::text, '') || COALESCE(xact_start::text, ''), ' ' ORDER BY pid),
 			(SELECT pg_stat_get_db_xact_commit(oid) + pg_stat_get_db_xact_rollback(oid) FROM pg_database WHERE datname = 'postgres')
@@ -278,7 +278,7 @@ subtest 'stop and start' => sub {
 	sql('SELECT pg_sleep(0.3)');
 	job_is($id, 'ready 0', 'stopped: jobs wait');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('run')}), '1', 'a client may take them');
-	sql("SELECT jobq.release(job_id, token) FROM (SELECT id AS job_id, token FROM jobq.job j JOIN jobq.lease l ON j.id = ANY (l.job_ids) WHERE j.id = $id) x");
+	sql("SELECT jobq.release(job_id, token) FROM (SELECT id AS job_id, token FROM jobq_internal.job j JOIN jobq_internal.lease l ON j.id = ANY (l.job_ids) WHERE j.id = $id) x");
 	$node->restart;
 	sql('SELECT pg_sleep(0.3)');
 	job_is($id, 'ready 0', 'it outlasts a restart');
@@ -317,7 +317,7 @@ subtest 'stop and start' => sub {
 	# prepared transactions change it too
 	$s->query(q{BEGIN; SELECT jobq.stop_handlers(); PREPARE TRANSACTION 'stop'});
 	$s->query(q{COMMIT PREPARED 'stop'});
-	becomes('SELECT EXISTS (SELECT FROM jobq.handlers_stopped)', 'stopped by a prepared transaction');
+	becomes('SELECT EXISTS (SELECT FROM jobq_internal.handlers_stopped)', 'stopped by a prepared transaction');
 	$s->query(q{BEGIN; SELECT jobq.start_handlers(); PREPARE TRANSACTION 'start'});
 	$id = enqueue_sql('SELECT 1');
 	$s->query(q{COMMIT PREPARED 'start'});

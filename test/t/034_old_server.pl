@@ -44,7 +44,7 @@ $reader->close;
 continue_at(2**32 + $first + 20);
 my $session = JobqSession->new($node);
 $session->query('BEGIN; SELECT txid_current()');
-is($session->query(q{SELECT count(*) FROM jobq.ready WHERE xmin = pg_current_xact_id()::xid}), '1',
+is($session->query(q{SELECT count(*) FROM jobq_internal.ready WHERE xmin = pg_current_xact_id()::xid}), '1',
 	'a transaction has the id of the one that enqueued a job');
 is($session->query(q{SELECT count(*) FROM jobq.dequeue('old', 200)}), '200', 'and takes that job like the others');
 $session->query('ROLLBACK');
@@ -56,14 +56,14 @@ my $large = q{(SELECT to_jsonb(string_agg(md5(n::text), '')) FROM generate_serie
 subtest 'a result outlives its table' => sub {
 	my $id = sql(qq{SELECT jobq.enqueue('later', $large)});
 	sql(q{SELECT jobq.complete(job_id, token, payload) FROM jobq.dequeue('later')});
-	my $table = sql(qq{SELECT part FROM jobq.history WHERE id = $id});
+	my $table = sql(qq{SELECT part FROM jobq_internal.history WHERE id = $id});
 	my $session = JobqSession->new($node);
 	$session->query(qq{BEGIN;
 		DECLARE one CURSOR FOR SELECT payload = $large AND result = payload FROM generate_series(1, 2), jobq.job($id);
 		DECLARE list CURSOR FOR SELECT payload = $large AND result = payload FROM generate_series(1, 2) n
 			LEFT JOIN LATERAL (SELECT * FROM jobq.list_jobs('later', 'completed') WHERE n > 0 OFFSET 0) j ON true;
 		FETCH one; FETCH list});
-	sql("TRUNCATE jobq.history_$table");
+	sql("TRUNCATE jobq_internal.history_$table");
 	is($session->query('FETCH one; FETCH list'), "t\nt", 'job() and list_jobs() have read the whole job');
 	$session->close;
 };
@@ -82,10 +82,10 @@ subtest 'a handler outlives the claim of its job' => sub {
 	my $session = JobqSession->new($node);
 	$session->query(q{SELECT pg_advisory_lock(1), jobq.set_handler('inside', 'see')});
 	poll_until('the slow job runs', q{SELECT count(*) = 1 FROM pg_locks WHERE locktype = 'advisory' AND objid = 1 AND NOT granted});
-	sql(qq{UPDATE jobq.job SET payload = payload::text::jsonb WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'inside')});
+	sql(qq{UPDATE jobq_internal.job SET payload = payload::text::jsonb WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'inside')});
 	# This gets its lock after the slow job, and removes the values that the claim has read.
 	my $vacuum = JobqSession->new($node);
-	$vacuum->send('VACUUM FULL jobq.job');
+	$vacuum->send('VACUUM FULL jobq_internal.job');
 	$session->close;
 	$vacuum->result;
 	$vacuum->close;

@@ -118,8 +118,8 @@ subtest 'cancel' => sub {
 		SELECT count(*) FROM jobq.enqueue_many('many', (SELECT jsonb_agg('SELECT pg_sleep(0.003) IS NOT NULL'::text) FROM generate_series(1, 600)));
 		CREATE PROCEDURE cancel_even() LANGUAGE plpgsql AS $$
 		BEGIN
-			WHILE EXISTS (SELECT FROM jobq.job) LOOP
-				PERFORM jobq.cancel(id) FROM (SELECT unnest(job_ids) AS id FROM jobq.lease) x WHERE id % 2 = 0;
+			WHILE EXISTS (SELECT FROM jobq_internal.job) LOOP
+				PERFORM jobq.cancel(id) FROM (SELECT unnest(job_ids) AS id FROM jobq_internal.lease) x WHERE id % 2 = 0;
 				COMMIT;
 				PERFORM pg_sleep(0.001);
 			END LOOP;

@@ -49,7 +49,7 @@ sub drop_queues
 	{
 		sql('SELECT jobq.stop_handlers(\'0\')', $db);
 		verify_ok($node, undef, $db);
-		sql('SELECT jobq.drop_queue(name, force => true) FROM jobq.queue; SELECT jobq.start_handlers()', $db);
+		sql('SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue; SELECT jobq.start_handlers()', $db);
 	}
 	return sleepers_are(0);
 }
@@ -66,7 +66,7 @@ subtest 'one queue has all executors' => sub {
 	runs_ok('postgres', 'and one of another queue');
 	is($preemptions->(), 1, 'for both, one run was interrupted');
 	is(sql("SELECT count(*) $sleeping AND pid = $oldest"), 1, 'but not the oldest');
-	is(sql(q{SELECT count(*) FROM jobq.failure}), 0, 'no attempt has failed');
+	is(sql(q{SELECT count(*) FROM jobq_internal.failure}), 0, 'no attempt has failed');
 	drop_queues();
 };
 

@@ -38,7 +38,7 @@ sub in_handler
 {
 	my ($role, $statement) = @_;
 	my $id = sql("SELECT jobq.enqueue('$role', to_jsonb(\$s\$$statement\$s\$::text))");
-	poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq.job WHERE id = $id)");
+	poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
 	return sql("SELECT coalesce(result #>> '{}', last_error) FROM jobq.job($id)");
 }
 
@@ -97,7 +97,7 @@ subtest 'a read-only database' => sub {
 		is(in_handler('writer', $insert), '1', "$scope: a role with a setting of its own can write");
 		sql("ALTER $scope RESET default_transaction_read_only");
 		$node->reload;
-		poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq.job WHERE id = $id)");
+		poll_until("the end of job $id", "SELECT NOT EXISTS (SELECT FROM jobq_internal.job WHERE id = $id)");
 		is(sql("SELECT state, attempt FROM jobq.job($id)"), 'completed|1', "$scope: the job of another role has waited");
 	}
 };

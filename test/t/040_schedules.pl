@@ -63,7 +63,7 @@ sub once_each
 	$n //= $node;
 	is($n->safe_psql('postgres', q{
 		SELECT string_agg(headers ->> 'schedule' || ' ' || (headers ->> 'scheduled_for'), ', ')
-		FROM (SELECT headers FROM jobq.job UNION ALL SELECT headers FROM jobq.history) j WHERE headers ? 'schedule'
+		FROM (SELECT headers FROM jobq_internal.job UNION ALL SELECT headers FROM jobq_internal.history) j WHERE headers ? 'schedule'
 		GROUP BY headers HAVING count(*) > 1}), '', "$what: one job for each instant");
 	return;
 }
@@ -100,7 +100,7 @@ set_clock($ticks[3] + 150 * 300 + 150, later => 1);
 $node->restart;
 poll_until('dealt with again', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE state = 'active' AND last_run > to_timestamp($ticks[3])});
 is(sql(q{SELECT count(*) FROM jobq.schedule_runs WHERE schedule = 'm-all'}), '100', 'the history is bounded');
-is(sql(qq{SELECT count(*), extract(epoch FROM max((headers ->> 'scheduled_for')::timestamptz))::bigint - $ticks[3] FROM jobq.job
+is(sql(qq{SELECT count(*), extract(epoch FROM max((headers ->> 'scheduled_for')::timestamptz))::bigint - $ticks[3] FROM jobq_internal.job
 	WHERE headers ->> 'schedule' = 'm-all' AND (headers ->> 'scheduled_for')::timestamptz > to_timestamp($ticks[3])}),
 	'100|45000', 'all: at most 100 are made up for, the latest ones');
 once_each('missed');
@@ -171,7 +171,7 @@ poll_until('a thousand', q{SELECT count(*) = 1000 FROM jobq.schedule_runs});
 my $fired_by = sql($scheduler);
 my $took = cpu_seconds($fired_by) - ($before{$fired_by} // 0);
 cmp_ok($took, '<', 1, "with less than a second of work: $took s");
-is(sql(q{SELECT count(DISTINCT headers ->> 'schedule'), count(*) FROM jobq.job WHERE headers ? 'schedule'}), '1000|1000', '1,000 due in one second fire once each');
+is(sql(q{SELECT count(DISTINCT headers ->> 'schedule'), count(*) FROM jobq_internal.job WHERE headers ? 'schedule'}), '1000|1000', '1,000 due in one second fire once each');
 once_each('a thousand');
 configure('jobq.scheduler_idle_timeout = 2');
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
@@ -183,10 +183,10 @@ sql(q{CREATE ROLE gone SUPERUSER});
 sql(q{SET ROLE gone; SELECT jobq.schedule('b-role', '* * * * *', 'q')});
 sql(q{SELECT jobq.schedule('b-' || n, '* * * * *', 'q') FROM unnest('{zone,queue,locked,z}'::text[]) n; SELECT jobq.create_queue('lost'); SELECT jobq.schedule('b-queue', '* * * * *', 'lost')});
 # as an upgrade of the zones, or a manual change, would do it
-sql(q{UPDATE jobq.schedule SET timezone = 'Gone/Zone' WHERE name = 'b-zone'; UPDATE jobq.schedule SET queue_id = 99999 WHERE name = 'b-queue'; DROP ROLE gone});
+sql(q{UPDATE jobq_internal.schedule SET timezone = 'Gone/Zone' WHERE name = 'b-zone'; UPDATE jobq_internal.schedule SET queue_id = 99999 WHERE name = 'b-queue'; DROP ROLE gone});
 my $holder = JobqSession->new($node);
 $holder->query(q{BEGIN});
-$holder->query(q{SELECT 1 FROM jobq.schedule WHERE name = 'b-locked' FOR UPDATE});
+$holder->query(q{SELECT 1 FROM jobq_internal.schedule WHERE name = 'b-locked' FOR UPDATE});
 set_clock($tick - 1);
 poll_until('the others', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_outcome IS NOT NULL});
 is(runs('b-z'), "enqueued $tick", 'the last one fires');
@@ -201,7 +201,7 @@ poll_until('the next minute', qq{SELECT count(*) = 4 FROM jobq.schedules WHERE l
 my $log = slurp_file($node->logfile);
 is(scalar(() = $log =~ /WARNING:  schedule "b-role" could not enqueue/g), 1, 'the log says it once');
 # the zone is known again
-sql(q{UPDATE jobq.schedule SET timezone = 'Europe/Berlin' WHERE name = 'b-zone'});
+sql(q{UPDATE jobq_internal.schedule SET timezone = 'Europe/Berlin' WHERE name = 'b-zone'});
 $node->restart;
 poll_until('planned again', q{SELECT state = 'active' FROM jobq.schedules WHERE name = 'b-zone'});
 pass('a zone that is known again is planned again');
@@ -324,7 +324,7 @@ poll_until('the original fires', qq{SELECT count(*) = 2 FROM jobq.schedules WHER
 is(sql('SELECT count(*) FROM jobq.schedule_runs', 'copy'), '0', 'the copy does not');
 sql('SELECT jobq.adopt()', 'copy');
 poll_until('the copy is adopted', 'SELECT count(*) = 2 FROM jobq.schedules WHERE last_run IS NOT NULL', db => 'copy');
-cmp_ok(sql(q{SELECT count(*) FROM jobq.job WHERE headers ->> 'schedule' = 'c-last'}, 'copy'), '<=', 2, 'missed ones are made up for once');
+cmp_ok(sql(q{SELECT count(*) FROM jobq_internal.job WHERE headers ->> 'schedule' = 'c-last'}, 'copy'), '<=', 2, 'missed ones are made up for once');
 verify_ok($node, 'verify in the copy', 'copy');
 once_each('at the end');
 $node->stop;
@@ -346,7 +346,7 @@ my $at = $second->safe_psql('postgres', q{SELECT count(*) FROM jobq.schedule_run
 poll_until('it continues', "SELECT count(*) >= $at + 2 FROM jobq.schedule_runs WHERE schedule = 'f'", node => $second);
 $second->safe_psql('postgres', q{SELECT jobq.schedule(name, cron, queue, enabled => false) FROM jobq.schedules});
 once_each('failover', $second);
-is($second->safe_psql('postgres', q{SELECT 1 + extract(epoch FROM max(i) - min(i)) = count(*) FROM (SELECT (headers ->> 'scheduled_for')::timestamptz AS i FROM jobq.job WHERE headers ->> 'schedule' = 'f') x}),
+is($second->safe_psql('postgres', q{SELECT 1 + extract(epoch FROM max(i) - min(i)) = count(*) FROM (SELECT (headers ->> 'scheduled_for')::timestamptz AS i FROM jobq_internal.job WHERE headers ->> 'schedule' = 'f') x}),
 	't', 'and with missed => all none is left out');
 verify_ok($second);
 done_testing();

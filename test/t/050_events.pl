@@ -263,12 +263,12 @@ subtest 'privileges' => sub {
 
 subtest 'records of once() are collected' => sub {
 	sql(q{SELECT jobq.once('short ' || n, '1 ms') FROM generate_series(1, 1200) n; SELECT jobq.once('long')});
-	is(sql('SELECT count(*) FROM jobq.once_record'), 1201, 'they are there');
+	is(sql('SELECT count(*) FROM jobq_internal.once_record'), 1201, 'they are there');
 	# a start looks at once; otherwise it takes a minute
 	$node->append_conf('postgresql.conf', 'jobq.scheduler_idle_timeout = 1');
 	$node->restart;
-	poll_until('those that are over are gone', 'SELECT count(*) = 1 FROM jobq.once_record');
-	is(sql('SELECT string_agg(key, \',\') FROM jobq.once_record'), 'long', 'the other one stays');
+	poll_until('those that are over are gone', 'SELECT count(*) = 1 FROM jobq_internal.once_record');
+	is(sql('SELECT string_agg(key, \',\') FROM jobq_internal.once_record'), 'long', 'the other one stays');
 	poll_until('and the scheduler leaves', "SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'");
 };
 

@@ -77,7 +77,7 @@ sql(q{SELECT jobq.drain_worker('w1', step => 3, pause => '1 h')});
 counts_ok('draining');
 # ends what a worker has: completed, failed, released, by turns
 my $end = q{
-	WITH mine AS (SELECT j.job_id, l.token, row_number() OVER (ORDER BY j.job_id) AS n FROM jobq.lease l, unnest(l.job_ids[1:1]) j (job_id) WHERE l.worker = '%s')
+	WITH mine AS (SELECT j.job_id, l.token, row_number() OVER (ORDER BY j.job_id) AS n FROM jobq_internal.lease l, unnest(l.job_ids[1:1]) j (job_id) WHERE l.worker = '%s')
 	SELECT count(CASE n %% 3 WHEN 0 THEN jobq.complete(job_id, token)::text WHEN 1 THEN jobq.fail(job_id, token, 'no') ELSE jobq.release(job_id, token)::text END) FROM mine};
 sql(sprintf $end, $_) for qw(w1 w2);
 counts_ok('ended');

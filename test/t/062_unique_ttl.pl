@@ -129,7 +129,7 @@ subtest 'crash' => sub {
 	$node->stop('immediate');
 	$node->start;
 	is(sql(q{SELECT jobq.enqueue('crash', '6', unique_key => 'committed')}), $committed, 'a committed key is taken');
-	is(sql(q{SELECT job_id IN (SELECT id FROM jobq.job) FROM jobq.enqueue_many('crash', '[7]', unique_keys => '{window}')}), 'f', 'so is a window');
+	is(sql(q{SELECT job_id IN (SELECT id FROM jobq_internal.job) FROM jobq.enqueue_many('crash', '[7]', unique_keys => '{window}')}), 'f', 'so is a window');
 	is(sql(q{SELECT string_agg(status, ' ') FROM jobq.enqueue_many('crash', '[8, 9, 10]', unique_keys => '{open,open2,open3}')}), 'inserted inserted inserted', 'what was not committed is not');
 	set_clock('2h');
 	becomes("SELECT state = 'expired' FROM jobq.job($committed)", 'times to live are known again');
@@ -164,7 +164,7 @@ subtest 'dump and restore' => sub {
 	sql('SELECT jobq.adopt()', 'copy');
 	is(sql(q{SELECT jobq.enqueue('dumped', unique_key => 'k')}, 'copy'), $id, 'keys are taken there, too');
 	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('dumped', '[1, 2, 3]', unique_keys => '{s,w,new}')}, 'copy'), 'duplicate duplicate inserted', 'by jobs and windows');
-	is(sql(q{SELECT expires > now() + interval '23 h' FROM jobq.job WHERE unique_key = 'k'}, 'copy'), 't', 'times to live');
+	is(sql(q{SELECT expires > now() + interval '23 h' FROM jobq_internal.job WHERE unique_key = 'k'}, 'copy'), 't', 'times to live');
 	verify_ok($node, 'verify there', 'copy');
 	sql('DROP DATABASE copy WITH (FORCE)');
 };
@@ -200,20 +200,20 @@ subtest 'windows are collected' => sub {
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('windows', (SELECT jsonb_agg(n) FROM generate_series(1, 1200) n), unique_for => '1 min',
 		unique_keys => (SELECT array_agg('w' || n ORDER BY n) FROM generate_series(1, 1200) n))});
 	sql(q{SELECT count(*) FROM (SELECT array_agg(job_id) j, array_agg(token) t FROM jobq.dequeue('windows', 1200)) d, jobq.complete_many(d.j, d.t)});
-	is(sql(q{SELECT count(*) FROM jobq.unique_window WHERE unique_key LIKE 'w_%' AND queue_id = (SELECT id FROM jobq.queue WHERE name = 'windows')}), '1200', 'they are there');
+	is(sql(q{SELECT count(*) FROM jobq_internal.unique_window WHERE unique_key LIKE 'w_%' AND queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')}), '1200', 'they are there');
 	set_clock('5min');
 	sql(q{SELECT jobq.enqueue('windows', expires_in => '1 ms')});
-	becomes(q{SELECT count(*) = 0 FROM jobq.unique_window WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'windows')}, 'and gone when they are over');
+	becomes(q{SELECT count(*) = 0 FROM jobq_internal.unique_window WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'windows')}, 'and gone when they are over');
 	set_clock('0');
 	verify_ok($node);
 };
 
 subtest 'administrators' => sub {
-	sql(q{SELECT jobq.create_queue('admin'); CREATE INDEX job_note ON jobq.job (name)});
+	sql(q{SELECT jobq.create_queue('admin'); CREATE INDEX job_note ON jobq_internal.job (name)});
 	my $id = sql(q{SELECT jobq.enqueue('admin', unique_key => 'a', name => 'x')});
 	is(sql(q{SELECT jobq.enqueue('admin', unique_key => 'a')}), $id, 'with an index of theirs on the table');
 	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,b}')}), 'inserted duplicate duplicate', 'in bulk');
-	sql('REINDEX INDEX CONCURRENTLY jobq.job_unique_key; VACUUM FULL jobq.job');
+	sql('REINDEX INDEX CONCURRENTLY jobq.job_unique_key; VACUUM FULL jobq_internal.job');
 	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,c}')}), 'duplicate duplicate inserted', 'after REINDEX and VACUUM FULL');
 	# Against a storm of producers of the same keys
 	my @sessions = map { JobqSession->new($node) } 1 .. 4;

@@ -15,8 +15,8 @@ sql(q{
 	CREATE TABLE sample (n bigint);
 	-- how many jobs of the queue are under a lease, as a job that runs sees it
 	CREATE FUNCTION sample(q text) RETURNS void LANGUAGE sql AS $$
-		INSERT INTO sample SELECT count(*) FROM jobq.lease l CROSS JOIN unnest(l.job_ids) i JOIN jobq.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token
-			JOIN jobq.queue ON queue.id = j.queue_id WHERE queue.name = $1
+		INSERT INTO sample SELECT count(*) FROM jobq_internal.lease l CROSS JOIN unnest(l.job_ids) i JOIN jobq_internal.job j ON j.id = i AND coalesce(j.left_token, 0) < l.token
+			JOIN jobq_internal.queue ON queue.id = j.queue_id WHERE queue.name = $1
 	$$;
 	SELECT jobq.create_queue('five', concurrency => 5, lease => '10 min');
 	SELECT jobq.create_queue('paced', rate_limit => 50, rate_burst => 10);
@@ -77,7 +77,7 @@ subtest 'workers that wait for a full limit' => sub {
 	sql('SELECT pg_terminate_backend(pid) FROM unnest(ARRAY[' . join(', ', @pids) . ']) pid');
 	$pgbench->{run}->finish;
 };
-sql(q{SELECT jobq.release(i, l.token) FROM jobq.lease l, unnest(l.job_ids) i});
+sql(q{SELECT jobq.release(i, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) i});
 
 # five leases that live on over a crash
 is(sql(q{SET jobq.async_dequeue = off; SELECT count(*) FROM jobq.dequeue('five', 10)}), 5, 'five are taken');
@@ -87,7 +87,7 @@ is(sql(q{SELECT count(*) FROM jobq.dequeue('five', 10)}), 0, 'after a crash they
 sql('TRUNCATE sample');
 $node->command_ok([ 'pgbench', '-n', '-c', 20, '-t', 3, '-f', $script, 'postgres' ], '20 workers');
 is(sql('SELECT count(*) FROM sample'), 0, 'no worker gets a sixth');
-sql(q{SELECT jobq.release(i, l.token) FROM jobq.lease l, unnest(l.job_ids) i});
+sql(q{SELECT jobq.release(i, l.token) FROM jobq_internal.lease l, unnest(l.job_ids) i});
 work(500);
 is(sql('SELECT max(n) FROM sample'), 5, 'and then five again');
 
@@ -126,7 +126,7 @@ my $start = sub {
 	return sql("SELECT (SELECT count(*) FROM jobq.dequeue('slow', 50)), (SELECT count(*) FROM jobq.dequeue('burst', $burst)),
 		(SELECT count(*) FROM jobq.dequeue('right', 50))");
 };
-my $slow_until = q{SELECT used_until FROM jobq.queue_rate r JOIN jobq.queue q ON q.id = r.queue_id WHERE name = 'slow'};
+my $slow_until = q{SELECT used_until FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id WHERE name = 'slow'};
 is(sql(q{SELECT count(*) FROM jobq.dequeue('left', 50)}), 1, 'a queue starts a job for itself and another one');
 is($start->(5), '1|5|0', 'the others start theirs');
 $node->restart;
@@ -139,7 +139,7 @@ is(sql($slow_until), $until, 'the next start is not put off');
 sql(q{SELECT jobq.create_queue('again', lease => '1 hour', rate_limit => 60, rate_interval => '1 day', rate_burst => 20)});
 fill('again', 50);
 is(sql(q{SELECT count(*) FROM jobq.dequeue('again', 3)}), 3, 'three of a burst of twenty');
-poll_until('the scheduler has saved this', q{SELECT count(*) = 1 FROM jobq.queue_rate r JOIN jobq.queue q ON q.id = r.queue_id WHERE name = 'again'});
+poll_until('the scheduler has saved this', q{SELECT count(*) = 1 FROM jobq_internal.queue_rate r JOIN jobq_internal.queue q ON q.id = r.queue_id WHERE name = 'again'});
 sql(q{SELECT count(*) FROM jobq.dequeue('again', 17)});
 $node->stop('immediate');
 $node->start;

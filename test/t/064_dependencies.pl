@@ -87,7 +87,7 @@ subtest 'crash' => sub {
 	is(sql(q{SELECT take('crash')}), 'b', 'taken');
 	is(sql(q{SELECT done('b'), done('c'), done('open')}), 't|t|t', 'done');
 	is(sql(q{SELECT take('crash', 10), done('d')}), 'd|t', 'and it becomes ready');
-	is(sql(q{SELECT count(*) FROM jobq.dependency}), '0', 'no process waits');
+	is(sql(q{SELECT count(*) FROM jobq_internal.dependency}), '0', 'no process waits');
 	$_->close for @s;
 	verify_ok($node);
 };
@@ -364,10 +364,10 @@ subtest 'handlers' => sub {
 subtest 'wide' => sub {
 	sql(q{SELECT jobq.create_queue('wide', keep_completed => '0')});
 	sql(q{SELECT count(*) FROM jobq.enqueue_many('wide', (SELECT jsonb_agg(n) FROM generate_series(1, 50000) n))});
-	query_cpu_ok(q{SELECT jobq.enqueue('wide', '"last"', priority => 2000, after => (SELECT array_agg(id ORDER BY random()) FROM jobq.job WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'wide')))},
+	query_cpu_ok(q{SELECT jobq.enqueue('wide', '"last"', priority => 2000, after => (SELECT array_agg(id ORDER BY random()) FROM jobq_internal.job WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'wide')))},
 		10, 'one that waits for fifty thousand');
 	is(sql(q{SELECT count(*) FROM jobq.dependencies WHERE queue = 'wide'}), '50000', 'it does');
-	my $resolved = sub { becomes('SELECT NOT EXISTS (SELECT FROM jobq.unresolved)', 'the scheduler has done the rest', long => 1) };
+	my $resolved = sub { becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)', 'the scheduler has done the rest', long => 1) };
 	$resolved->();
 	my $done = 0;
 	while (1)
@@ -405,7 +405,7 @@ sub buffers
 	$s->query('SELECT pg_stat_force_next_flush()');
 	return $s->query(q{
 		SELECT sum(coalesce(heap_blks_hit, 0) + coalesce(heap_blks_read, 0) + coalesce(idx_blks_hit, 0) + coalesce(idx_blks_read, 0))
-		FROM pg_statio_user_tables WHERE schemaname = 'jobq'});
+		FROM pg_statio_user_tables WHERE schemaname = 'jobq_internal'});
 }
 
 subtest 'an old snapshot' => sub {

@@ -527,7 +527,7 @@ is(sql(q{
 		WHEN policy = 'cancel' AND failed > redriven THEN ended NOT IN ('cancelled', 'removed')
 		ELSE false END
 	LIMIT 20}), '', 'each job ended as its policy says');
-is(sql(q{SELECT job_id FROM jobq.dependency d WHERE NOT EXISTS (SELECT FROM jobq.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'a job that has ended has no dependencies');
+is(sql(q{SELECT job_id FROM jobq_internal.dependency d WHERE NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'a job that has ended has no dependencies');
 cmp_ok(sql('SELECT count(*) FROM begun'), '>=', $starts, 'many have waited and run');
 for my $policy ('wait', 'cancel', 'run')
 {

@@ -62,8 +62,8 @@ sql("SELECT jobq.create_queue('waiting')");
 	my ($job, $s) = completes('first');
 	ends_well('the first one that names a job of the queue', $job, $s, waits_for($job));
 }
-sql('VACUUM jobq.dependency');
-is(sql("SELECT pg_relation_size('jobq.dependency')"), 0, 'empty again');
+sql('VACUUM jobq_internal.dependency');
+is(sql("SELECT pg_relation_size('jobq_internal.dependency')"), 0, 'empty again');
 {
 	my ($job, $s) = completes('second');
 	sql(q{BEGIN; SELECT jobq.enqueue('second', '"own"') AS own \gset
@@ -71,7 +71,7 @@ is(sql("SELECT pg_relation_size('jobq.dependency')"), 0, 'empty again');
 	ends_well('after one that need not wait, for it named its own', $job, $s, waits_for($job));
 }
 sql("SELECT jobq.purge_queue('second', '{ready,pending}')");
-sql('VACUUM jobq.dependency');
+sql('VACUUM jobq_internal.dependency');
 {
 	my ($job, $s) = completes('third');
 	my $one = waits_for($job);
@@ -142,16 +142,16 @@ for my $n (5, 50)
 	my $parent = sql("SELECT jobq.open_batch('batches')");
 	my $batch = sql("SELECT jobq.open_batch('batches', batch => $parent)");
 	my $locks = JobqSession->new($node);
-	$locks->query("BEGIN; SELECT FROM jobq.delayed WHERE job_id = $batch FOR UPDATE");
+	$locks->query("BEGIN; SELECT FROM jobq_internal.delayed WHERE job_id = $batch FOR UPDATE");
 	sql("SELECT jobq.cancel($parent)");
 	my $s = hangs("SELECT jobq.enqueue('batches', batch => $batch)");
 	$locks->query('ROLLBACK');
 	becomes("SELECT state = 'cancelled' FROM jobq.job($batch)", 'the batch is cancelled');
-	poll_until('its members were searched', 'SELECT count(*) = 0 FROM jobq.unresolved WHERE cancels');
+	poll_until('its members were searched', 'SELECT count(*) = 0 FROM jobq_internal.unresolved WHERE cancels');
 	continues($s);
 	becomes("SELECT count(*) = 0 FROM jobq.jobs WHERE queue = 'batches' AND state IN ('ready', 'pending')", 'and so is the new member');
 }
-becomes('SELECT count(*) = 0 FROM jobq.unresolved', 'nothing is left');
+becomes('SELECT count(*) = 0 FROM jobq_internal.unresolved', 'nothing is left');
 verify_ok($node, 'verify');
 server_alive_ok($node);
 done_testing();

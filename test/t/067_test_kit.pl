@@ -57,7 +57,7 @@ subtest 'a database that is marked when it is already used' => sub {
 };
 
 subtest 'an idle scheduler' => sub {
-	app(q{SELECT jobq.complete(job_id, token) FROM jobq.jobs JOIN jobq.lease ON job_id = ANY (job_ids)});
+	app(q{SELECT jobq.complete(job_id, token) FROM jobq.jobs JOIN jobq_internal.lease ON job_id = ANY (job_ids)});
 	app(q{SELECT jobq.purge_queue('q', '{ready,delayed,dead}')});
 	app(q{SELECT jobq.enqueue('q', delay => '3 s')});
 	becomes(q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler' AND datname = 'app_test'}, 'it leaves');
@@ -73,7 +73,7 @@ subtest 'wait_idle' => sub {
 		BEGIN
 			INSERT INTO done VALUES (payload);
 			IF payload::int > 0 THEN PERFORM jobq.enqueue('h', to_jsonb(payload::int - 1)); END IF;
-			IF payload::int = -1 AND NOT EXISTS (SELECT FROM jobq.failure WHERE error LIKE 'not yet%') THEN RAISE 'not yet'; END IF;
+			IF payload::int = -1 AND NOT EXISTS (SELECT FROM jobq_internal.failure WHERE error LIKE 'not yet%') THEN RAISE 'not yet'; END IF;
 		END $$; SELECT jobq.set_handler('h', 'work')});
 	is(app(q{SELECT jobq.enqueue('h', '20') > 0; CALL jobq.wait_idle('{h}', '2 min'); SELECT count(*) FROM done}), "t\nt\n21", 'a chain of jobs, each of which enqueues the next');
 	is(app(q{SELECT jobq.enqueue('h', '-1') > 0; CALL jobq.wait_idle('{h,h}', '2 min'); SELECT count(*) FROM done}), "t\nt\n21", 'a backoff is not waited for');

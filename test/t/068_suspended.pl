@@ -28,7 +28,7 @@ sub pages
 				COMMIT;
 				UPDATE found SET dequeue = pages('SELECT * FROM jobq.dequeue(''q'')') WHERE dequeue IS NULL;
 				COMMIT;
-				UPDATE found SET complete = pages(format('SELECT jobq.complete(%s, %s)', job_ids[1], token)) FROM jobq.lease WHERE complete IS NULL;
+				UPDATE found SET complete = pages(format('SELECT jobq.complete(%s, %s)', job_ids[1], token)) FROM jobq_internal.lease WHERE complete IS NULL;
 				COMMIT;
 			END LOOP;
 		END$$;

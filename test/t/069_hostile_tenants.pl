@@ -120,8 +120,8 @@ subtest 'to keep the slots of processes that start' => sub {
 	poll_until('the first job has run', q{SELECT ready + active = 0 AND exact FROM jobq.queues}, db => 'locked');
 	poll_until('no executor is left',
 		q{SELECT count(pg_terminate_backend(pid)) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq executor'});
-	my $identity = $locker->query(q{SELECT 'jobq.identity'::regclass::oid});
-	$locker->query('BEGIN; LOCK jobq.identity');
+	my $identity = $locker->query(q{SELECT 'jobq_internal.identity'::regclass::oid});
+	$locker->query('BEGIN; LOCK jobq_internal.identity');
 	$producer->query(q{SELECT jobq.enqueue('work')});
 	$gives_up->($identity, 'an executor does not wait for a table of jobq for ever');
 	becomes(q{SELECT ready + active = 0 FROM jobq.queues}, 'its job runs later', db => 'locked');

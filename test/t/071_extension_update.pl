@@ -190,10 +190,10 @@ sub privileges_are_kept
 {
 	my $privileges = q{
 		SELECT r || ' ' || p.proname FROM unnest('{owner,producer,reader}'::text[]) r, pg_proc p
-		WHERE p.pronamespace = 'jobq'::regnamespace AND has_function_privilege(r, p.oid, 'EXECUTE')
+		WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND has_function_privilege(r, p.oid, 'EXECUTE')
 		UNION ALL
 		SELECT r || ' ' || c.relname FROM unnest('{owner,producer,reader}'::text[]) r, pg_class c
-		WHERE c.relnamespace = 'jobq'::regnamespace AND has_table_privilege(r, c.oid, 'SELECT')
+		WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND has_table_privilege(r, c.oid, 'SELECT')
 		ORDER BY 1};
 	sql($grants, 'fresh');
 	my $expected = sql($privileges, 'fresh');

@@ -52,7 +52,7 @@ for my $round (1 .. $rounds)
 	sql('TRUNCATE sent, run');
 	$node->pgbench('--no-vacuum --client 8 --transactions ' . $calls / 8, 0, [qr{processed: $calls/$calls}],
 		[qr{^$}], "round $round", { map { ("replace_${round}_$_" => $producers[$_]) } 0 .. $#producers });
-	poll_until('all jobs have run', 'SELECT NOT EXISTS (SELECT FROM jobq.job)');
+	poll_until('all jobs have run', 'SELECT NOT EXISTS (SELECT FROM jobq_internal.job)');
 	is( sql(q{SELECT (SELECT content FROM run ORDER BY n DESC LIMIT 1) = (SELECT content FROM sent ORDER BY n DESC LIMIT 1),
 			bool_and(alone), bool_and(n >= earlier) IS NOT FALSE
 		FROM (SELECT r.alone, s.n, lag(s.n) OVER (ORDER BY r.n) AS earlier FROM run r JOIN sent s USING (content)) x}),

@@ -68,10 +68,10 @@ subtest 'administer' => sub {
 		'00000', 'it lets another role create queues');
 	as_owner('shop', 'REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM team');
 	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}), '42501', 'and revokes that');
-	for ([ 'SELECT ON jobq.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq' ], [ 'ALL ON jobq.job', 'SELECT ON jobq.job' ])
+	for ([ 'SELECT ON jobq_internal.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq' ], [ 'ALL ON jobq_internal.job', 'SELECT ON jobq_internal.job' ])
 	{
 		as_owner('shop', "SET client_min_messages = error; GRANT $_->[0] TO team; REVOKE $_->[1] FROM team");
-		is(state_as('team', 'shop', 'TABLE jobq.job'), '42501', "REVOKE $_->[1] undoes GRANT $_->[0]");
+		is(state_as('team', 'shop', 'TABLE jobq_internal.job'), '42501', "REVOKE $_->[1] undoes GRANT $_->[0]");
 	}
 	as_owner('shop', 'GRANT ALL ON SCHEMA public, jobq TO team');
 	is(sql(q{SELECT nspname, privilege_type, grantor = nspowner FROM pg_namespace, aclexplode(nspacl)
@@ -95,11 +95,11 @@ subtest 'dump and restore' => sub {
 	command_ok([ 'pg_dump', @login, '-Fc', '-f', $dump, 'shop' ], 'the owner needs nothing for a dump');
 	command_fails_like([ 'pg_restore', @login, '-d', 'refused', $dump ], qr/permission denied to write to jobq\.job\b.*allow_restore/s,
 		'but a superuser must allow a restore');
-	is(sql('SELECT (SELECT count(*) FROM jobq.job), is_called FROM jobq.job_block_seq', 'refused'), '0|f', 'nothing has arrived');
+	is(sql('SELECT (SELECT count(*) FROM jobq_internal.job), is_called FROM jobq_internal.job_block_seq', 'refused'), '0|f', 'nothing has arrived');
 	sql('ALTER ROLE owner SET jobq.allow_restore = on');
 
 	my ($last_lane) = slurp_file('src/jobq.h') =~ /= (\d+),[^\n]*\n\s*NUM_LANES/;
-	is(state_as('owner', 'shop', "BEGIN; INSERT INTO jobq.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, $last_lane, 0)"),
+	is(state_as('owner', 'shop', "BEGIN; INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, $last_lane, 0)"),
 		'00000', 'tickets of all lanes can be restored');
 	is(copy_ok('shop', 'second'), '', 'without a warning');
 	is(copy_ok('second', 'third', '--inserts'), '', 'also a second time, with INSERT');
@@ -132,30 +132,30 @@ subtest 'restore the rows of other roles' => sub {
 
 subtest 'restore rows that jobq would never write' => sub {
 	sql(q{SELECT jobq.create_queue('odd'), jobq.enqueue('odd', unique_key => 'k', unique_for => '1 day'), jobq.enqueue('odd', group_key => 'g');
-		UPDATE jobq.job SET unique_key = NULL, group_key = NULL WHERE queue_id = (SELECT id FROM jobq.queue WHERE name = 'odd')}, 'third');
+		UPDATE jobq_internal.job SET unique_key = NULL, group_key = NULL WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'odd')}, 'third');
 	copy_ok('third', 'odd');
 	is(as_owner('odd', q{SELECT count(jobq.release(job_id, token)) FROM jobq.dequeue('odd', 2);
 		SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('odd', 2)}), "2\n2", 'jobs without their keys do not crash the server');
 };
 
 subtest 'attacks' => sub {
-	my $handler = "INSERT INTO jobq.handler (queue_id, name, handler, role, search_path, concurrency, timeout)
+	my $handler = "INSERT INTO jobq_internal.handler (queue_id, name, handler, role, search_path, concurrency, timeout)
 		VALUES (1, 'x', 'pg_catalog.jsonb_pretty(jsonb)', '$super', '', 1, '1 s')";
 
 	is(state_as('owner', 'shop', $_), '42501', $_)
-	  for "UPDATE jobq.handler SET role = '$super'", "UPDATE jobq.queue SET owner = '$super'", 'DELETE FROM jobq.identity',
-	  'CREATE TRIGGER t BEFORE INSERT ON jobq.queue EXECUTE FUNCTION jobq._settings_changed()',
-	  'CREATE INDEX ON jobq.job (name)', 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER', 'ALTER SCHEMA jobq RENAME TO x',
-	  'ALTER EXTENSION jobq DROP TABLE jobq.job', 'SELECT jobq.set_shard(1)',
+	  for "UPDATE jobq_internal.handler SET role = '$super'", "UPDATE jobq_internal.queue SET owner = '$super'", 'DELETE FROM jobq_internal.identity',
+	  'CREATE TRIGGER t BEFORE INSERT ON jobq_internal.queue EXECUTE FUNCTION jobq_internal.settings_changed()',
+	  'CREATE INDEX ON jobq_internal.job (name)', 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER', 'ALTER SCHEMA jobq RENAME TO x',
+	  'ALTER EXTENSION jobq DROP TABLE jobq_internal.job', 'SELECT jobq.set_shard(1)',
 	  'GRANT ALL ON SCHEMA jobq TO owner; CREATE TABLE jobq.own ()',
-	  'GRANT ALL ON jobq.handler TO owner; GRANT SELECT, UPDATE ON jobq.handler TO owner; UPDATE jobq.handler SET role = role',
-	  'GRANT SELECT ON jobq.job, pg_authid TO owner',
+	  'GRANT ALL ON jobq_internal.handler TO owner; GRANT SELECT, UPDATE ON jobq_internal.handler TO owner; UPDATE jobq_internal.handler SET role = role',
+	  'GRANT SELECT ON jobq_internal.job, pg_authid TO owner',
 	  q{SELECT jobq.alter_queue('theirs', backoff_function => 'pause')};
 	is(as_owner('shop', "BEGIN; SET client_min_messages = error; SET session_replication_role = replica; $handler RETURNING confirmed; ROLLBACK"),
 		'f', 'session_replication_role does not help');
 	is(state_as('owner', 'shop', $_), '23514', 'a row that would lead outside of an array')
-	  for 'INSERT INTO jobq.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, 32767, 0)',
-	  q{INSERT INTO jobq.lease (token, started, lease_until, cancel, queue_id, job_ids, job_tids, attempts, lane)
+	  for 'INSERT INTO jobq_internal.ready (seq, queue_id, attempt, lane, priority) VALUES (1, 1, 0, 32767, 0)',
+	  q{INSERT INTO jobq_internal.lease (token, started, lease_until, cancel, queue_id, job_ids, job_tids, attempts, lane)
 		VALUES (1, now(), now(), 0, 1, '{1}', '{"(0,1)"}', '{1}', -1)};
 
 	# It can drop each function in the schema public, and create its own.
@@ -176,11 +176,11 @@ subtest 'attacks' => sub {
 		my ($dropper, $caller) = map { JobqSession->new($node, db => 'shop', user => 'owner') } 1 .. 2;
 
 		$dropper->query(q{BEGIN; DROP EXTENSION jobq; CREATE SCHEMA jobq;
-			CREATE TABLE jobq.resource_fence (resource text CONSTRAINT resource_fence_pkey PRIMARY KEY, token bigint, at timestamptz);
-			CREATE TABLE jobq.handlers_stopped (at timestamptz);
-			CREATE TRIGGER t BEFORE INSERT ON jobq.resource_fence EXECUTE FUNCTION rise();
-			CREATE TRIGGER t BEFORE INSERT ON jobq.handlers_stopped EXECUTE FUNCTION rise();
-			CREATE FUNCTION jobq.rise() RETURNS text LANGUAGE sql AS 'INSERT INTO jobq.handlers_stopped DEFAULT VALUES RETURNING 1';
+			CREATE TABLE jobq_internal.resource_fence (resource text CONSTRAINT resource_fence_pkey PRIMARY KEY, token bigint, at timestamptz);
+			CREATE TABLE jobq_internal.handlers_stopped (at timestamptz);
+			CREATE TRIGGER t BEFORE INSERT ON jobq_internal.resource_fence EXECUTE FUNCTION rise();
+			CREATE TRIGGER t BEFORE INSERT ON jobq_internal.handlers_stopped EXECUTE FUNCTION rise();
+			CREATE FUNCTION jobq.rise() RETURNS text LANGUAGE sql AS 'INSERT INTO jobq_internal.handlers_stopped DEFAULT VALUES RETURNING 1';
 			CREATE VIEW jobq.outbox AS SELECT jobq.rise() AS error});
 		$caller->send("SELECT $call");
 		poll_until('the call waits', 'SELECT EXISTS (SELECT FROM pg_locks WHERE NOT granted AND pid = ' . $caller->pid . ')');
@@ -200,7 +200,7 @@ subtest 'a superuser only for the installation' => sub {
 	is(sql(q{SELECT string_agg(DISTINCT classid::regclass::text, ' ') FROM pg_shdepend WHERE refobjid = 'installer'::regrole}, 'once'),
 		'pg_extension', 'it owns no object of the extension');
 	is(state_as('installer', 'once', $_), '42501', $_)
-	  for "UPDATE jobq.handler SET role = '$super'", 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER';
+	  for "UPDATE jobq_internal.handler SET role = '$super'", 'ALTER FUNCTION jobq.enqueue SECURITY DEFINER';
 	verify_ok($node, undef, 'once');
 };
 

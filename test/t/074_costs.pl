@@ -62,7 +62,7 @@ sql(q{
 	SELECT jobq.create_queue(name, rate_limit => 1000, rate_burst => 1000, lease => '1 hour')
 		FROM unnest('{debt,corrected,cool,group,log}'::text[]) name;
 	SELECT count(jobq.enqueue(name, cost => CASE name WHEN 'debt' THEN 10000000 END, group_key => CASE name WHEN 'group' THEN 'a' END))
-		FROM jobq.queue, generate_series(1, 2) WHERE name <> 'q';
+		FROM jobq_internal.queue, generate_series(1, 2) WHERE name <> 'q';
 });
 my $starts = q{SELECT count(*) FROM unnest('{debt,corrected,cool,group}'::text[]) name, jobq.dequeue(name)};
 my $corrected = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('corrected')});
@@ -102,7 +102,7 @@ $node->stop('immediate');
 $node->start;
 is(sql(q{SELECT jobq._next_start('beside') - now() BETWEEN '23 hours' AND '1 day'}), 't', 'a saved debt lasts at most a day');
 sql(q{SELECT jobq.resume_queue('beside')});
-poll_until('the scheduler saves the rate', q{SELECT count(*) = 0 FROM jobq.queue_rate WHERE shared AND used_until > now()});
+poll_until('the scheduler saves the rate', q{SELECT count(*) = 0 FROM jobq_internal.queue_rate WHERE shared AND used_until > now()});
 $node->stop('immediate');
 $node->start;
 is(sql(q{SELECT count(*) FROM jobq.dequeue('beside')}), 1, 'a cleared debt stays cleared after a crash');

@@ -11,9 +11,9 @@ use Test::More;
 $node = jobq_node('main', test => 1, conf => "autovacuum = off\nlog_statement = none\n");
 
 # A function or view that is in none of these lists fails the test.
-my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handler_progress _joining _lease_counts
-  _lease_end _long_backlogs _may_read _may_see _next_start _oldest_ready_age _queue_counts _queue_privileges
-  _reported_workers ack alter_group alter_job alter_queue assert_lease await batch biggest_groups
+my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed handler_progress joining lease_counts
+  lease_end long_backlogs may_read may_see _next_start oldest_ready_age queue_counts queue_privileges
+  reported_workers ack alter_group alter_job alter_queue assert_lease await batch biggest_groups
   _can_create_queue cancel clock close_batch complete complete_and_dequeue complete_many cool_down
   dead_letters delete_jobs dependencies dequeue dequeue_any drop_handler drop_queue end_leases enqueue enqueue_many
   _error_kind events explain_job explain_queue extend extend_many fail fail_many fence find_job grant_queue grants groups handlers job
@@ -24,9 +24,9 @@ my @for_public = qw(_complete_many _dequeue_any _enqueue _enqueue_relayed _handl
   schedules _search set_cost set_handler signal signals spawn step steps suspend test_clock test_settle _timeline
   unblock_group unschedule wait wait_idle wait_job workers);
 my @for_monitor = qw(metrics);
-my @closed = qw(_check_received_order _enqueue_received _group_rows _handlers_changed _may_become
-  _outboxes _parallel_leases _queue_announced _receive_job _register_database
-  _role_in _role_out _settings_changed _timeline_rows _unconfirm _unconfirmed_code _used_function
+my @closed = qw(check_received_order enqueue_received group_rows handlers_changed may_become
+  outboxes parallel_leases queue_announced receive_job register_database
+  role_in role_out settings_changed timeline_rows unconfirm unconfirmed_code used_function
   adopt create_queue discard_outbox drain_worker history job_full member_full receive_outbox retry_outbox
   schedule_problem set_shard start_handlers stop_handlers test_reset undrain_worker verify);
 
@@ -124,8 +124,8 @@ for (split /\n/, sql(q{
 }
 is_deeply([ sort keys %statements ], [ sort @for_public, @for_monitor, @closed ], 'the test knows all functions and views');
 # The server does not call a strict function with NULL.
-$statements{_role_in} = [q{SELECT jobq._role_in('r')}];
-$statements{_role_out} = [q{SELECT jobq._role_out('r')}];
+$statements{role_in} = [q{SELECT jobq_internal.role_in('r')}];
+$statements{role_out} = [q{SELECT jobq_internal.role_out('r')}];
 
 my $session = JobqSession->new($node);
 
@@ -150,7 +150,7 @@ sub answers
 }
 
 # A rollback does not undo a change of shared memory, and procedures commit.
-my $state = q{SELECT j FROM jobq.job_full j ORDER BY job_id; SELECT worker, last_heartbeat FROM jobq.workers ORDER BY 1;
+my $state = q{SELECT j FROM jobq_internal.job_full j ORDER BY job_id; SELECT worker, last_heartbeat FROM jobq.workers ORDER BY 1;
 	SELECT ready, active, cool_down_until FROM jobq.queues};
 my $before = sql($state);
 my %answers = map { $_ => answers($_) } qw(nobody stranger monitor reader);

@@ -78,7 +78,7 @@ refused_ok('twice', 'the dump was restored twice');
 # Shared memory still has the counters and cursors of the queues that a tool has deleted.
 migrate('emptied', 'first,refund,mail');
 sql(q{SELECT count(jobq.enqueue('refund')) FROM generate_series(1, 10); SELECT count(*) FROM jobq.dequeue('refund', 20);
-	SELECT 'TRUNCATE ' || string_agg('jobq.' || tablename, ', ') FROM pg_tables WHERE schemaname = 'jobq' \gexec}, 'emptied');
+	SELECT 'TRUNCATE ' || string_agg(schemaname || '.' || tablename, ', ') FROM pg_tables WHERE schemaname ~ '^jobq' \gexec}, 'emptied');
 restore('emptied', $dump);
 sql(q{CREATE ROLE gone SUPERUSER; SELECT jobq.create_queue('later'); SELECT jobq.adopt()}, 'emptied');
 is(sql('SELECT sum(ready), sum(active) FROM jobq.queues', 'emptied'), '2|0', 'adopt() counts the jobs again');

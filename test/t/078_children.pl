@@ -42,14 +42,14 @@ subtest 'a cancellation continues after a crash' => sub {
 	sql(qq{SELECT run_children('branch', 'leaf', $each)});
 	is(sql($counts), "0/10/0 $leaves/0/0 0/1/0", 'three levels');
 	# This lock on one branch outlasts the crash.
-	sql(q{BEGIN; SELECT FROM jobq.delayed d JOIN jobq.queue q ON q.id = d.queue_id WHERE q.name = 'branch' LIMIT 1 FOR UPDATE OF d;
+	sql(q{BEGIN; SELECT FROM jobq_internal.delayed d JOIN jobq_internal.queue q ON q.id = d.queue_id WHERE q.name = 'branch' LIMIT 1 FOR UPDATE OF d;
 		PREPARE TRANSACTION 'lock'});
 	is(sql("SELECT jobq.cancel($root)"), 'cancelled', 'the root is cancelled');
 	$node->stop('immediate');
 	$node->start;
 	becomes("SELECT ($counts) = '0/1/0 $each/0/0 0/0/0'", 'so is all but the locked branch', long => 1);
 	sql(q{ROLLBACK PREPARED 'lock'});
-	becomes('SELECT NOT EXISTS (SELECT FROM jobq.job) AND NOT EXISTS (SELECT FROM jobq.unresolved)', 'and then that one', long => 1);
+	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job) AND NOT EXISTS (SELECT FROM jobq_internal.unresolved)', 'and then that one', long => 1);
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state = 'cancelled'}), $leaves + 11, 'each job once');
 	cmp_ok(sql(q{SELECT max(n) FROM (SELECT count(*) AS n FROM jobq.jobs WHERE state = 'cancelled' GROUP BY finished) t}),
 		'<=', 1000, 'in small transactions');

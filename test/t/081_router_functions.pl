@@ -65,7 +65,7 @@ SELECT format('CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s) LANGUAGE 
 	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$; CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_router.%1$I();',
 	relname, string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum),
 	string_agg(format('v.%I', attname), ', ' ORDER BY attnum))
-FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND atttypid <> 'jobq.role'::regtype
+FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND atttypid <> 'jobq_internal.role'::regtype
 WHERE relnamespace = 'jobq'::regnamespace AND relname IN ('dead_letters', 'dependencies', 'groups', 'history', 'jobs', 'signals', 'steps')
 GROUP BY relname
 SQL
@@ -92,7 +92,7 @@ sub compare
 	$_->[0]->safe_psql('postgres', "CREATE DATABASE $_->[1]") for @new;
 	$_->[0]->safe_psql($_->[1], 'CREATE EXTENSION jobq') for $new[0], @db;
 	# Ids depend on when the scheduler runs. With other ones here, a statement that prints an id always fails.
-	sql(q{SELECT setval('jobq.job_block_seq', 1000)}, 'direct');
+	sql(q{SELECT setval('jobq_internal.job_block_seq', 1000)}, 'direct');
 	$db[$_][0]->safe_psql("p$_", "SELECT jobq.set_shard($_)") for 0 .. $#db;
 	my $at = join ', ', map { "'" . $_->[0]->connstr($_->[1]) =~ s/'/''/gr . "'" } @db;
 	$router_on->safe_psql('router', "CREATE SCHEMA jobq; CREATE EXTENSION jobq_router SCHEMA jobq CASCADE; SELECT jobq_router.set_shards(ARRAY[$at]); $views");

@@ -95,7 +95,7 @@ for my $content (1, 2)
 	my $job = sql(qq{SELECT jobq.enqueue('orders/2', '$content', unique_key => 'k', on_conflict => 'replace', timeout => '1 h')});
 	becomes("SELECT state = 'completed' FROM jobq.job($job)", "content $content is relayed", node => $app);
 }
-is(join('', map { $far->safe_psql($_, q{SELECT payload, timeout FROM jobq.job WHERE unique_key = 'k'}) } @db), '2|01:00:00',
+is(join('', map { $far->safe_psql($_, q{SELECT payload, timeout FROM jobq_internal.job WHERE unique_key = 'k'}) } @db), '2|01:00:00',
 	'and replaces the one before');
 verify_ok($far, "jobq.verify() finds nothing in $_", $_) for @db;
 verify_ok($app);

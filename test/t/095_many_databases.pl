@@ -29,7 +29,7 @@ for my $i (0 .. $#databases)
 	my $schedule = $i < 5 ? q{SELECT jobq.schedule('tick', 'every 1 second', 'q');} : '';
 	sql("SELECT jobq.create_queue('q'), jobq.set_handler('q', 'run'); $schedule $job", $databases[$i]);
 }
-is(scalar(grep { !poll_until("the job of $_", q{SELECT EXISTS (SELECT FROM jobq.history)}, db => $_, long => 1) } @databases),
+is(scalar(grep { !poll_until("the job of $_", q{SELECT EXISTS (SELECT FROM jobq_internal.history)}, db => $_, long => 1) } @databases),
 	0, 'each database runs its job');
 
 sql(q{SELECT jobq.create_queue('f', backoff => 'function', backoff_function => 'later')}, 'db1');
@@ -43,7 +43,7 @@ becomes(sub {
 # After a restart, the launcher has to find the databases without a call in them.
 sql(q{SELECT jobq.enqueue('q', '"last"', delay => '2 s')}, $databases[-1]);
 $node->restart;
-becomes(q{SELECT EXISTS (SELECT FROM jobq.history WHERE payload = '"last"')}, 'after a restart, too',
+becomes(q{SELECT EXISTS (SELECT FROM jobq_internal.history WHERE payload = '"last"')}, 'after a restart, too',
 	db => $databases[-1], long => 1);
 
 verify_ok($node, undef, $_) for @databases[ 0, -1 ];

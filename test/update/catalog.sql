@@ -1,12 +1,12 @@
 -- Describes all objects of the extension, as text that does not depend on oids.
 WITH relation AS (
-	SELECT * FROM pg_class WHERE relnamespace = 'jobq'::regnamespace
+	SELECT * FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 ), member AS (
 	SELECT d.* FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid
 	WHERE d.refclassid = 'pg_extension'::regclass AND d.deptype = 'e' AND e.extname = 'jobq'
 )
 SELECT concat_ws(' ', 'function', p.oid::regprocedure, pg_get_functiondef(p.oid), p.proacl)
-FROM pg_proc p WHERE p.pronamespace = 'jobq'::regnamespace
+FROM pg_proc p WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 UNION ALL
 SELECT concat_ws(' ', 'relation', c.oid::regclass, c.relkind, c.relacl, c.reloptions)
 FROM relation c
@@ -21,7 +21,7 @@ UNION ALL
 SELECT 'index ' || pg_get_indexdef(c.oid) FROM relation c WHERE c.relkind = 'i'
 UNION ALL
 SELECT concat_ws(' ', 'constraint', o.conrelid::regclass, o.conname, pg_get_constraintdef(o.oid))
-FROM pg_constraint o WHERE o.connamespace = 'jobq'::regnamespace
+FROM pg_constraint o WHERE o.connamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 UNION ALL
 SELECT concat_ws(' ', 'trigger', pg_get_triggerdef(t.oid), t.tgenabled)
 FROM relation c JOIN pg_trigger t ON t.tgrelid = c.oid AND NOT t.tgisinternal

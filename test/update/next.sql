@@ -6,8 +6,8 @@ CREATE FUNCTION jobq.is_old()
 CREATE OR REPLACE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail,
 	(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state, s.cron
-FROM jobq.schedule_run r
-	JOIN jobq.schedule s ON s.name = r.schedule
-WHERE jobq._may_read(s.queue_id);
+FROM jobq_internal.schedule_run r
+	JOIN jobq_internal.schedule s ON s.name = r.schedule
+WHERE jobq_internal.may_read(s.queue_id);
 
-CREATE INDEX dead_letter_name ON jobq.dead_letter (name);
+CREATE INDEX dead_letter_name ON jobq_internal.dead_letter (name);

@@ -1,8 +1,8 @@
 \echo Use "ALTER EXTENSION jobq UPDATE" to load this file. \quit
 -- The update to the made-up next version, written as src/sql/README.md describes it.
 SET LOCAL search_path TO pg_catalog, pg_temp;
-UPDATE jobq.queue_acl SET role = role WHERE false;
-SELECT jobq._may_see(0);
+UPDATE jobq_internal.queue_acl SET role = role WHERE false;
+SELECT jobq_internal.may_see(0);
 
 CREATE FUNCTION jobq.is_old()
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_old';
@@ -13,8 +13,8 @@ GRANT EXECUTE ON FUNCTION jobq.is_old TO PUBLIC;
 CREATE OR REPLACE VIEW jobq.schedule_runs WITH (security_barrier) AS
 SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail,
 	(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state, s.cron
-FROM jobq.schedule_run r
-	JOIN jobq.schedule s ON s.name = r.schedule
-WHERE jobq._may_read(s.queue_id);
+FROM jobq_internal.schedule_run r
+	JOIN jobq_internal.schedule s ON s.name = r.schedule
+WHERE jobq_internal.may_read(s.queue_id);
 
-CREATE INDEX dead_letter_name ON jobq.dead_letter (name);
+CREATE INDEX dead_letter_name ON jobq_internal.dead_letter (name);

@@ -11,7 +11,7 @@ const { Discard, LeaseEnded } = require('./outcomes');
 const MARK = "SET LOCAL jobq_worker.tx = 'on'";
 const MARKED = "current_setting('jobq_worker.tx', true) = 'on'";
 // A router has no tables. It would commit each call at once.
-const GUARD = `WHERE ${MARKED} AND to_regclass('jobq.job') IS NOT NULL`;
+const GUARD = `WHERE ${MARKED} AND to_regnamespace('jobq_internal') IS NOT NULL`;
 const COMPLETE =
 	'SELECT jobq.complete($1::text::bigint, $2::text::bigint, $3::text::jsonb)::text AS status';
 const ENDED =

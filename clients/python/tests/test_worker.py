@@ -401,7 +401,8 @@ def test_steps_and_signals(db, queue, jobs):
 
 def lock_lease(connection, job):
     """Until the connection ends its transaction, all results and steps of the job have to wait."""
-    sql = "SELECT jobq.step(%(id)s, token, 'lock', '1') FROM jobq.lease WHERE %(id)s = ANY(job_ids)"
+    sql = """SELECT jobq.step(%(id)s, token, 'lock', '1') FROM jobq_internal.lease
+        WHERE %(id)s = ANY(job_ids)"""
     assert connection.execute(sql, {"id": job.id}).rowcount == 1
 
 

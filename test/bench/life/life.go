@@ -38,7 +38,7 @@ func main() {
 		must(mail.Enqueue(ctx, db, payload))
 		for left := int64(1); left > 0; {
 			time.Sleep(50 * time.Millisecond)
-			left = must(db.Exec(ctx, "SELECT FROM jobq.job LIMIT 1")).RowsAffected()
+			left = must(db.Exec(ctx, "SELECT FROM jobq_internal.job LIMIT 1")).RowsAffected()
 		}
 	}
 }

@@ -18,7 +18,7 @@ async function main() {
 	for (let call = 0; call < calls; call++) {
 		await (jobs === 1 ? job.enqueue(db, payload) : job.enqueueMany(db, Array(jobs).fill(payload)));
 		do await sleep(50);
-		while ((await db.query('SELECT FROM jobq.job LIMIT 1')).rowCount > 0);
+		while ((await db.query('SELECT FROM jobq_internal.job LIMIT 1')).rowCount > 0);
 	}
 	process.exit(0);
 }

@@ -23,7 +23,7 @@ def produce():
         for _ in range(int(sys.argv[2])):
             mail.enqueue(db, payload)
             time.sleep(0.05)
-            while db.execute("SELECT FROM jobq.job LIMIT 1").rowcount > 0:
+            while db.execute("SELECT FROM jobq_internal.job LIMIT 1").rowcount > 0:
                 time.sleep(0.05)
     os._exit(0)
 

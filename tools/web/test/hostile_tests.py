@@ -86,7 +86,7 @@ def test_one_role_keeps_all_connections_busy(web):
     ops, app = web.sign_in("ops"), web.sign_in("app")
     with ThreadPoolExecutor(40) as pool:
         with web.connection.transaction():
-            web.sql("LOCK TABLE jobq.queue")
+            web.sql("LOCK TABLE jobq_internal.queue")
             calls = [pool.submit(web.call, "queues", {}, app) for _ in range(40)]
             assert any(call.result()[0] == 429 for call in as_completed(calls))
             assert web.call("me", None, ops)[0] == 200

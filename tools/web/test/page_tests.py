@@ -237,7 +237,7 @@ def test_problems_are_fixed_from_the_first_screen(web):
     # A limit is a problem once jobs have waited for a minute.
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
-    web.sql("UPDATE jobq.job SET created = created - interval '1 hour'")
+    web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
     page.press("Raise limit", page.get("row", "All slots of video"))
     page.press("Save")
     page.gone("dialog", "")
@@ -254,7 +254,7 @@ def test_a_silent_worker_is_fixed_from_the_first_screen(web):
     web.queue("video")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 12)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 12, worker => 'w3', lease => '9 hours')")
-    web.sql("""UPDATE jobq.lease SET started = started - interval '4 hours',
+    web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours'""")
     page = open_page(web)
     page.press("Requeue 12 jobs", page.get("row", "Worker w3 is silent and holds 12 jobs"))
@@ -291,7 +291,7 @@ def test_start_the_handlers(web):
     web.sql("SELECT jobq.stop_handlers()")
     web.sql("SELECT jobq.set_handler('mail', 'handle')")
     web.sql("SELECT jobq.enqueue('mail')")
-    web.sql("UPDATE jobq.job SET created = created - interval '1 hour'")
+    web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
     web.sql("GRANT EXECUTE ON FUNCTION jobq.start_handlers TO ops")
     page = open_page(web)
     page.press("Start handlers")
@@ -302,7 +302,9 @@ def test_start_the_handlers(web):
 def test_run_a_failed_schedule(web):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
-    web.sql("UPDATE jobq.schedule SET last_outcome = 'failed', last_error = 'no such role'")
+    web.sql(
+        "UPDATE jobq_internal.schedule SET last_outcome = 'failed', last_error = 'no such role'"
+    )
     page = open_page(web)
     page.press("Run nightly now", page.get("row", "no such role"))
     page.sees("is enqueued.")
@@ -311,11 +313,11 @@ def test_run_a_failed_schedule(web):
 
 def test_a_copy_says_how_to_run_its_jobs(web):
     web.queue("mail")
-    origin = web.sql("SELECT id FROM jobq.origin")[0][0]
-    web.sql("UPDATE jobq.origin SET id = gen_random_uuid()")
+    origin = web.sql("SELECT id FROM jobq_internal.origin")[0][0]
+    web.sql("UPDATE jobq_internal.origin SET id = gen_random_uuid()")
     page = open_page(web)
     page.get("row", "The owner of jobq can call jobq.adopt()")
-    web.sql("UPDATE jobq.origin SET id = %s", origin)
+    web.sql("UPDATE jobq_internal.origin SET id = %s", origin)
 
 
 def test_close_a_batch(web):
@@ -336,7 +338,7 @@ def test_fix_a_problem_by_keyboard_alone(web):
     web.queue("video", ", concurrency => 2")
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 9)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 5)")
-    web.sql("UPDATE jobq.job SET created = created - interval '1 hour'")
+    web.sql("UPDATE jobq_internal.job SET created = created - interval '1 hour'")
     page = open_browser()
     page.open(web.url)
     page.get("button", "Sign in")
@@ -745,8 +747,8 @@ def test_groups_of_many_queues(web):
         )
         web.sql("SELECT count(jobq.fail(job_id, token, 'no')) FROM jobq.dequeue(%s, 60)", queue)
     web.sql(
-        "UPDATE jobq.blocked_group SET since = since - interval '5 h' WHERE queue_id ="
-        " (SELECT id FROM jobq.queue WHERE name = 'f')"
+        "UPDATE jobq_internal.blocked_group SET since = since - interval '5 h' WHERE queue_id ="
+        " (SELECT id FROM jobq_internal.queue WHERE name = 'f')"
     )
     page = open_page(web, screen="groups")
     assert " in f is blocked" in page.get("row", "is blocked").text
@@ -796,7 +798,7 @@ def test_past_runs_of_a_schedule(web):
     web.queue("mail")
     web.sql("SELECT jobq.schedule('nightly', '30 2 29 2 *', 'mail')")
     web.sql("SELECT jobq.schedule('weekly', '30 2 29 2 *', 'mail')")
-    web.sql("""INSERT INTO jobq.schedule_run (schedule, instant, outcome, at, detail) VALUES
+    web.sql("""INSERT INTO jobq_internal.schedule_run (schedule, instant, outcome, at, detail) VALUES
                    ('nightly', '2026-01-02 02:30+0', 'failed', '2026-01-02 02:30+0', 'no role'),
                    ('weekly', '2026-01-05 02:30+0', 'missed', '2026-01-05 09:00+0', 'no server')""")
     page = open_page(web, screen="schedules")
@@ -867,12 +869,14 @@ def test_drain_a_silent_worker(web):
     web.sql("SELECT jobq.enqueue('video') FROM generate_series(1, 5)")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 2, worker => 'w1', lease => '1 hour')")
     web.sql("SELECT count(*) FROM jobq.dequeue('video', 2, worker => 'w2', lease => '9 hours')")
-    web.sql("""UPDATE jobq.lease SET started = started - interval '4 hours',
+    web.sql("""UPDATE jobq_internal.lease SET started = started - interval '4 hours',
                    lease_until = lease_until - interval '4 hours' WHERE worker = 'w2'""")
     page = open_page(web, screen="workers")
     page.sees("4 h ago")
     assert "w2" in page.get("row", "Drain").text, page.text()
-    web.sql("UPDATE jobq.lease SET started = started - interval '3 hours' WHERE worker = 'w1'")
+    web.sql(
+        "UPDATE jobq_internal.lease SET started = started - interval '3 hours' WHERE worker = 'w1'"
+    )
     page.get("row", "3 h")
     assert re.search(r"just now|\b(\d+ s|\d min) ago", page.get("row", "w1").text), page.text()
     page.press("Drain", page.get("row", "Silent"))

@@ -17,7 +17,7 @@ from ._drivers import Steps
 from ._run import Answer, Rows, Run
 
 # A router has no tables. It would commit each call at once.
-_HAS_TABLES = "to_regclass('jobq.job') IS NOT NULL"
+_HAS_TABLES = "to_regnamespace('jobq_internal') IS NOT NULL"
 _COMPLETE = (
     f"SELECT CASE WHEN {_HAS_TABLES} THEN jobq.complete("
     "CAST({} AS text)::bigint, CAST({} AS text)::bigint, CAST({} AS text)::jsonb)::text END"
