@@ -149,7 +149,7 @@ dead=$(jobq_sql "SELECT count(*) FROM jobq.jobs WHERE queue = 'demo' AND state =
 right=$(comm -12 "$JOBQ_TMP/wanted" "$JOBQ_TMP/found" | wc -l)
 lost=$(jobq_sql "SELECT count(*) FROM demo_jobs d WHERE NOT EXISTS (SELECT FROM jobq.jobs j
 	WHERE j.job_id = d.job_id AND j.state IN ('completed', 'dead'))")
-seconds=$(jobq_sql "SELECT round(extract(epoch FROM max(j.finished) - to_timestamp('${start/,/.}'))::numeric, 2)
+seconds=$(jobq_sql "SELECT round(extract(epoch FROM max(j.finished_at) - to_timestamp('${start/,/.}'))::numeric, 2)
 	FROM jobq.jobs j WHERE j.queue = 'demo' AND j.state = 'completed'")
 # The server records a failure for each job that the killed worker held.
 jobq_sql "CREATE TABLE failures AS SELECT d.job_id, f.* FROM demo_jobs d, jobq.job(d.job_id) j,

@@ -10,7 +10,7 @@ BEGIN
 	FOR i IN 1 .. n LOOP
 		SELECT * INTO STRICT job FROM jobq.dequeue($1);
 		PERFORM jobq.fail(job.job_id, job.token, $3);
-		SELECT concat_ws(' ', delays, date_trunc('minute', run_at - (failures -> -1 ->> 'at')::timestamptz)::text) INTO delays FROM jobq.job(job.job_id);
+		SELECT concat_ws(' ', delays, date_trunc('minute', run_at - (failures -> -1 ->> 'finished_at')::timestamptz)::text) INTO delays FROM jobq.job(job.job_id);
 		PERFORM jobq.run_now(ARRAY[job.job_id]);
 		COMMIT;
 	END LOOP;
@@ -52,7 +52,7 @@ BEGIN
 	FOR i IN 1 .. 3 LOOP
 		SELECT array_agg(job_id), array_agg(token) INTO ids, tokens FROM jobq.dequeue('jitter 2', 200);
 		PERFORM jobq.fail_many(ids, tokens, 'x');
-		INSERT INTO jittered SELECT attempt, run_at - (failures -> -1 ->> 'at')::timestamptz FROM unnest(ids) id, jobq.job(id);
+		INSERT INTO jittered SELECT attempt, run_at - (failures -> -1 ->> 'finished_at')::timestamptz FROM unnest(ids) id, jobq.job(id);
 		PERFORM jobq.run_now(ids);
 		COMMIT;
 	END LOOP;
@@ -90,7 +90,7 @@ BEGIN
 		id := jobq.enqueue(job.queue);
 		COMMIT;
 		PERFORM jobq.fail(job_id, token, 'x') FROM jobq.dequeue(job.queue);
-		SELECT (failures -> -1 ->> 'at')::timestamptz, run_at INTO fails, starts FROM jobq.job(id);
+		SELECT (failures -> -1 ->> 'finished_at')::timestamptz, run_at INTO fails, starts FROM jobq.job(id);
 		RAISE NOTICE '%: %', job.queue, CASE WHEN starts IS NULL THEN 'at once' WHEN starts >= fails + interval '0.5 ms' THEN 'after a pause' ELSE 'spins' END;
 		COMMIT;
 	END LOOP;
@@ -103,7 +103,7 @@ SELECT state FROM jobq.jobs WHERE queue = 'capped';
 
 -- retry_in of a single failure goes before the queue's strategy.
 SELECT jobq.fail(job_id, token, 'x', retry_in => '42 min') FROM jobq.dequeue('fixed');
-SELECT date_trunc('minute', d.run_at - (d.failures -> -1 ->> 'at')::timestamptz) AS delay FROM jobq.jobs j, jobq.job(j.job_id) d WHERE j.queue = 'fixed';
+SELECT date_trunc('minute', d.run_at - (d.failures -> -1 ->> 'finished_at')::timestamptz) AS delay FROM jobq.jobs j, jobq.job(j.job_id) d WHERE j.queue = 'fixed';
 
 -- A function of one's own: it is told the attempt and the error.
 CREATE FUNCTION mine(attempt int, error text) RETURNS interval LANGUAGE sql AS

@@ -16,7 +16,7 @@ CREATE FUNCTION done(job text, result jsonb) RETURNS boolean LANGUAGE sql AS
 CREATE PROCEDURE start(job text, queue text DEFAULT 'q') LANGUAGE plpgsql AS
 	$$BEGIN PERFORM jobq.enqueue(queue, to_jsonb(job)); COMMIT; ASSERT take(queue) = job; END$$;
 CREATE FUNCTION live() RETURNS text LANGUAGE sql AS
-	$$SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs WHERE finished IS NULL$$;
+	$$SELECT string_agg(payload #>> '{}' || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs WHERE finished_at IS NULL$$;
 CREATE PROCEDURE settled() LANGUAGE plpgsql AS $$BEGIN CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); END$$;
 SELECT jobq.create_queue('q', lease => '30 days', backoff => 'fixed', backoff_base => '0', events => '{suspended}'),
 	jobq.create_queue('kids', lease => '30 days', keep_completed => '0', keep_dead => '30 days');
@@ -38,7 +38,7 @@ SELECT jobq.signal(id('parent'), 'go'), jobq.alter_job(id('parent'), priority =>
 SELECT v.state, v.run_at, v.attempt, (j.state, j.run_at) IS NOT DISTINCT FROM (v.state, v.run_at) AS job_agrees
 	FROM jobq.jobs v, jobq.job(v.job_id) j WHERE v.queue = 'q';
 SELECT s, (SELECT count(*) FROM jobq.list_jobs('q', s)) AS listed FROM unnest('{suspended,pending,delayed}'::text[]) s;
-SELECT suspended, pending, next_due FROM jobq.queues WHERE queue = 'q';
+SELECT suspended, pending, next_due_at FROM jobq.queues WHERE queue = 'q';
 SELECT event, delay FROM jobq.events();
 SELECT id('parent') AS parent \gset
 CALL jobq.wait_job(:parent, '0');
@@ -78,7 +78,7 @@ SELECT jobq.create_queue('one', concurrency => 1);
 CALL start('narrow', 'one');
 SELECT spawned('narrow', 's', '[{"payload": "inner", "name": "n", "priority": 7, "max_attempts": 2, "headers": {"h": 1}, "group_key": "g",
 	"expires_in": "1 day", "timeout": null}, {"delay": "1 h", "expires_in": "2 h"}, {"payload": null, "delay": "1 h"}]') AS inner \gset
-SELECT payload, state, name, priority, max_attempts, headers, group_key, expires IS NOT NULL AS expires
+SELECT payload, state, name, priority, max_attempts, headers, group_key, expires_at IS NOT NULL AS expires
 	FROM jobq.jobs WHERE job_id = ANY (:'inner') ORDER BY job_id;
 SELECT awaited('narrow', :'inner');
 SELECT take('one');

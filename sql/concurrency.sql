@@ -65,8 +65,8 @@ SELECT fill('even', 4);
 -- The time of a start is noted after the rate has allowed it, so gaps can look shorter. Their sums cannot.
 SELECT now() AS began \gset
 SELECT take('even', wait => '0 s'), take('even', wait => '5 s'), take('even', wait => '5 s');
-SELECT count(*), bool_and(started - :'began' >= (n - 1) * interval '99 ms') AS spaced FROM
-	(SELECT started, row_number() OVER (ORDER BY started) AS n FROM jobq.jobs WHERE queue = 'even' AND state = 'active') g;
+SELECT count(*), bool_and(started_at - :'began' >= (n - 1) * interval '99 ms') AS spaced FROM
+	(SELECT started_at, row_number() OVER (ORDER BY started_at) AS n FROM jobq.jobs WHERE queue = 'even' AND state = 'active') g;
 SELECT jobq.alter_queue('slow', reset => '{rate_limit,rate_burst,rate_interval}');
 SELECT take('slow', 3);
 

@@ -15,12 +15,12 @@ SELECT jobq.enqueue('q', '2') AS job \gset
 SELECT count(jobq.cool_down('q', '2 h')) FROM generate_series(1, 100);
 SELECT jobq.cool_down('q', '1 s');
 SELECT pass('90 min'), starts('q'), (SELECT count(*) FROM jobq_internal.cool_down);
-SELECT round(extract(epoch FROM cool_down_until - jobq.clock()) / 600) FROM jobq.queues;
+SELECT round(extract(epoch FROM cool_down_ends_at - jobq.clock()) / 600) FROM jobq.queues;
 SELECT round(value / 600) FROM jobq.metric_values() WHERE name = 'jobq_queue_cool_down_seconds';
 SELECT masked(message), fix_function FROM jobq.explain_job(:job) WHERE kind = 'cool_down';
 SELECT kind, masked(message), fix_function FROM jobq.problems();
 SELECT pass('31 min'), starts('q');
-SELECT cool_down_until FROM jobq.queues;
+SELECT cool_down_ends_at FROM jobq.queues;
 
 -- A worker that waits wakes at its end.
 SELECT fill('q', '{3}'), jobq.cool_down('q', '100 ms');
@@ -85,7 +85,7 @@ CREATE FUNCTION call_service(job jobq.delivery) RETURNS void LANGUAGE sql AS $$
 $$;
 SELECT count(*) FROM jobq.enqueue_many('inside', (SELECT jsonb_agg(n) FROM generate_series(1, 300) n));
 SELECT jobq.set_handler('inside', 'call_service(jobq.delivery)', concurrency => 1);
-CALL becomes_true($$SELECT active = 0 AND cool_down_until IS NOT NULL FROM jobq.queues WHERE queue = 'inside'$$);
+CALL becomes_true($$SELECT active = 0 AND cool_down_ends_at IS NOT NULL FROM jobq.queues WHERE queue = 'inside'$$);
 SELECT count(*), min(cost), min(line::text) FROM jobq.jobs, jobq.job_log(job_id) WHERE queue = 'inside';
 SELECT jobq.resume_queue('inside');
 CALL becomes_true($$SELECT completed_total = 300 FROM jobq.queues WHERE queue = 'inside'$$);
@@ -93,7 +93,7 @@ CALL becomes_true($$SELECT completed_total = 300 FROM jobq.queues WHERE queue = 
 -- A queue that joins a limit_name cools down with the others.
 SELECT jobq.create_queue('old', limit_name => 'service', concurrency => 9), jobq.create_queue('other'), jobq.cool_down('old', '1 h');
 SELECT jobq.create_queue('new', limit_name => 'service', concurrency => 9), jobq.alter_queue('other', limit_name => 'service', concurrency => 9);
-SELECT count(cool_down_until) FROM jobq.queues WHERE limit_name = 'service';
+SELECT count(cool_down_ends_at) FROM jobq.queues WHERE limit_name = 'service';
 
 SELECT outcome('SELECT jobq.cool_down' || args) FROM unnest(ARRAY[
 	$$('q', '25 h')$$, $$('q', '-1 s')$$, $$('q', NULL)$$, $$('q', '1 s', repeat('x', 257))$$, $$('nowhere', '1 s')$$]) args;

@@ -13,11 +13,11 @@ BEGIN
 	PERFORM jobq.schedule('hourly', '30 * * * *', 'q', timezone => 'Europe/Berlin', missed => 'all');
 	COMMIT;
 	PERFORM jobq.test_clock(day + '3 hours' - clock_timestamp());
-	CALL becomes_true('SELECT bool_and(next_run > jobq.clock()) FROM jobq.schedules');
+	CALL becomes_true('SELECT bool_and(next_run_at > jobq.clock()) FROM jobq.schedules');
 END
 $$;
 CREATE VIEW runs AS
-SELECT schedule, string_agg(to_char(instant, 'HH24:MI'), ' ' ORDER BY instant)
+SELECT schedule, string_agg(to_char(scheduled_at, 'HH24:MI'), ' ' ORDER BY scheduled_at)
 FROM jobq.schedule_runs WHERE outcome = 'enqueued' GROUP BY 1 ORDER BY 1;
 
 -- A time that is left out gets its job at the jump. An hourly schedule goes by elapsed time.

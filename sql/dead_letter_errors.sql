@@ -19,7 +19,7 @@ CREATE FUNCTION die(queue text) RETURNS bigint LANGUAGE sql AS
 SELECT count(*) FROM jobq.enqueue_many('work', '["no stock for order 1", "no stock for order 2", "no stock for order 3", "no such customer", "silent"]');
 SELECT jobq.enqueue('other', '"no stock for order 7"') > 0 AS job;
 SELECT die('work'), die('other');
-CREATE VIEW kinds AS SELECT error_kind, jobs, last_error, first_died <= last_died AS times, last_job_id = (SELECT max(d.job_id) FROM jobq.dead_letters d WHERE d.queue = 'work' AND d.error_kind = l.error_kind) AS last, next
+CREATE VIEW kinds AS SELECT error_kind, jobs, last_error, first_finished_at <= last_finished_at AS times, last_job_id = (SELECT max(d.job_id) FROM jobq.dead_letters d WHERE d.queue = 'work' AND d.error_kind = l.error_kind) AS last, next
 	FROM jobq._list_errors('work') l;
 SELECT * FROM kinds;
 SELECT error_kind, count(*) FROM jobq.dead_letters WHERE queue = 'work' GROUP BY 1 ORDER BY 1;

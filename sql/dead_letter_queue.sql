@@ -11,7 +11,7 @@ SELECT take('q');
 SELECT jobq.step(job_id, token, 'reserved'), failed('charge', retry => false) FROM hand;
 SELECT queue, job_id = :charge AS same, state, name, payload, priority, group_key, unique_key, max_attempts, cost, last_error FROM jobq.jobs WHERE name = 'pay' ORDER BY job_id;
 SELECT job_id AS report FROM jobq.jobs WHERE queue = 'dlq' \gset
-SELECT headers #- '{jobq_origin,died}' #- '{jobq_origin,job_id}' AS headers FROM jobq.job(:report);
+SELECT headers #- '{jobq_origin,finished_at}' #- '{jobq_origin,job_id}' AS headers FROM jobq.job(:report);
 
 -- The new job can die, too, and is reported in turn. After a redrive, it still names the first job.
 SELECT steps, jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('dlq');

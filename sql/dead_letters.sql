@@ -19,9 +19,9 @@ $$;
 SELECT jobq.create_queue('work', max_attempts => 2);
 SELECT jobq.enqueue('work', '{"n": 1}', name => 'add', priority => 5, headers => '{"trace": "x"}') AS job \gset
 CALL kill('work', 'broken');
-SELECT job_id = :job AS it, queue, name, reason, last_error, attempt, max_attempts, priority, payload, headers, died >= created AS dates
+SELECT job_id = :job AS it, queue, name, reason, last_error, attempt, max_attempts, priority, payload, headers, finished_at >= enqueued_at AS dates
 	FROM jobq.dead_letters;
-SELECT f.value - '{at,started}'::text[] AS failure, (f.value ->> 'at')::timestamptz <= now() AS dated
+SELECT f.value - '{started_at,finished_at}'::text[] AS failure, (f.value ->> 'finished_at')::timestamptz <= now() AS dated
 	FROM jobq.dead_letters, jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq_internal.failure;
 -- rejected: no attempt more
@@ -31,17 +31,17 @@ SELECT payload, reason, last_error, attempt FROM jobq.dead_letters ORDER BY job_
 SELECT dead, dead_total, failed_total, retried_total FROM jobq.queues WHERE queue = 'work';
 
 -- redrive: the same job again, attempts counted anew, its past kept.
-SELECT created FROM jobq.dead_letters WHERE job_id = :job \gset
+SELECT enqueued_at FROM jobq.dead_letters WHERE job_id = :job \gset
 SELECT jobq.redrive('work', ARRAY[:job]);
-SELECT state, name, priority, attempt, max_attempts, payload, last_error, created = :'created' AS same_age, headers -> 'trace' AS trace,
-	(headers -> 'jobq_origin') - '{job_id,died}'::text[] AS origin, (headers -> 'jobq_origin' ->> 'job_id')::bigint = job_id AS origin_job,
-	(headers -> 'jobq_origin' ->> 'died')::timestamptz <= now() AS died
+SELECT state, name, priority, attempt, max_attempts, payload, last_error, enqueued_at = :'enqueued_at' AS same_age, headers -> 'trace' AS trace,
+	(headers -> 'jobq_origin') - '{job_id,finished_at}'::text[] AS origin, (headers -> 'jobq_origin' ->> 'job_id')::bigint = job_id AS origin_job,
+	(headers -> 'jobq_origin' ->> 'finished_at')::timestamptz <= now() AS died
 	FROM jobq.job(:job);
-SELECT f.value - '{at,started}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT ready, dead FROM jobq.queues WHERE queue = 'work';
 -- its failures go along into history
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('work');
-SELECT state, attempt, f.value - '{at,started}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT state, attempt, f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT count(*) FROM jobq_internal.failure;
 SELECT outcome(format('SELECT jobq.redrive(''work'', ARRAY[%s])', :job));
 -- dies again, comes back again: the first origin stays
@@ -49,9 +49,9 @@ SELECT jobq.enqueue('work', '{"n": 3}') AS job \gset
 CALL kill('work', 'one');
 SELECT jobq.redrive('work', ARRAY[:job]);
 CALL kill('work', 'two');
-SELECT f.value - '{at,started}'::text[] AS failure FROM jobq.dead_letters, jsonb_array_elements(failures) f WHERE job_id = :job;
+SELECT f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.dead_letters, jsonb_array_elements(failures) f WHERE job_id = :job;
 SELECT jobq.redrive('work', ARRAY[:job]);
-SELECT last_error, f.value - '{at,started}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
+SELECT last_error, f.value - '{started_at,finished_at}'::text[] AS failure FROM jobq.job(:job), jsonb_array_elements(failures) f;
 SELECT headers -> 'jobq_origin' ->> 'reason' AS reason FROM jobq.job(:job);
 SELECT jobq.cancel(:job);
 SELECT * FROM jobq.verify();
@@ -61,9 +61,9 @@ SELECT jobq.enqueue('work') AS job \gset
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('work', worker => 'w1');
 SELECT jobq.redrive('work', ARRAY[:job]);
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('work', worker => 'w2');
-SELECT j.worker, d.worker, f ->> 'worker' AS failed_on, (f ->> 'started')::timestamptz = j.started AS last
-FROM jobq.job(:job) j JOIN jobq.dead_letters d USING (job_id, started), jsonb_array_elements(j.failures) f
-WHERE (f ->> 'started')::timestamptz <= (f ->> 'at')::timestamptz;
+SELECT j.worker, d.worker, f ->> 'worker' AS failed_on, (f ->> 'started_at')::timestamptz = j.started_at AS last
+FROM jobq.job(:job) j JOIN jobq.dead_letters d USING (job_id, started_at), jsonb_array_elements(j.failures) f
+WHERE (f ->> 'started_at')::timestamptz <= (f ->> 'finished_at')::timestamptz;
 SELECT jobq.delete_jobs(ARRAY[:job]);
 
 -- Oldest first, at most max_jobs, again and again until nothing is left.

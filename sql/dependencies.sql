@@ -12,7 +12,7 @@ SELECT jobq.enqueue('work', '"b"', after => ids('a')) > 0 AS job;
 SELECT jobq.enqueue('work', '"c"', after => ids('b')) > 0 AS job;
 SELECT states(), waits();
 SELECT * FROM pending;
-SELECT state, attempt, run_at, started, finished, last_error, failures FROM jobq.job(id('b'));
+SELECT state, attempt, run_at, started_at, finished_at, last_error, failures FROM jobq.job(id('b'));
 SELECT queue, payload, state, run_at FROM jobq.jobs ORDER BY job_id;
 SELECT queue FROM jobq.dependencies ORDER BY job_id;
 SELECT explained('b');
@@ -132,7 +132,7 @@ SELECT outcome(format('SELECT jobq.alter_job(%s, run_at => %L)', id('moved'), t)
 SELECT outcome(format('SELECT jobq.alter_job(%s)', id('moved')));
 SELECT take('work', 10), done('a');
 SELECT payload, state, run_at > now() AS waits, priority FROM jobq.jobs ORDER BY job_id;
-SELECT run_at - created BETWEEN '1 h' AND '1 h 10 s' AS from_the_enqueue FROM jobq.jobs WHERE payload = '"later"';
+SELECT run_at - enqueued_at BETWEEN '1 h' AND '1 h 10 s' AS from_the_enqueue FROM jobq.jobs WHERE payload = '"later"';
 SELECT * FROM pending;
 SELECT take('work', 10);
 SELECT jobq.run_now(ids('later', 'at', 'moved back', 'urgent now'));

@@ -11,9 +11,9 @@ SELECT count(*) FROM jobq.dequeue('work', 10000);
 SELECT jobq.enqueue('work', '{"n": 1}', name => 'add', priority => 7, headers => '{"trace": "x"}', max_attempts => 5) AS job \gset
 SELECT job_id = :job AS it, token > 0 AS token, name, payload, headers, priority, attempt, max_attempts, group_key,
 	enqueued_at BETWEEN now() - interval '1 min' AND clock_timestamp() AS enqueued,
-	lease_until BETWEEN now() + interval '30 s' AND clock_timestamp() + interval '30 s' AS leased_30_s, deadline
+	lease_expires_at BETWEEN now() + interval '30 s' AND clock_timestamp() + interval '30 s' AS leased_30_s, deadline_at
 	FROM jobq.dequeue('work', worker => 'w1');
-SELECT state, attempt, worker, started <= clock_timestamp() AS started, lease_until > now() AS leased FROM jobq.job(:job);
+SELECT state, attempt, worker, started_at <= clock_timestamp() AS started, lease_expires_at > now() AS leased FROM jobq.job(:job);
 SELECT worker, queue, leases, jobs, expired FROM jobq.workers;
 SELECT ready, active FROM jobq.queues WHERE queue = 'work';
 -- it is nobody else's
@@ -41,12 +41,12 @@ SELECT count(*) FROM jobq.dequeue('work', 10000);
 -- How long: the queue's lease by default and for NULL, 1 ms to 30 days, never for ever.
 SELECT jobq.create_queue('lease', lease => '5 min');
 SELECT count(*) FROM jobq.enqueue_many('lease', '[1, 2, 3, 4]');
-SELECT lease_until - now() BETWEEN '5 min' AND '5 min 10 s' AS queues_own FROM jobq.dequeue('lease');
-SELECT lease_until - now() BETWEEN '5 min' AND '5 min 10 s' AS queues_own FROM jobq.dequeue('lease', lease => NULL);
-SELECT lease_until - now() BETWEEN '1 h' AND '1 h 10 s' AS given FROM jobq.dequeue('lease', lease => '1 h');
+SELECT lease_expires_at - now() BETWEEN '5 min' AND '5 min 10 s' AS queues_own FROM jobq.dequeue('lease');
+SELECT lease_expires_at - now() BETWEEN '5 min' AND '5 min 10 s' AS queues_own FROM jobq.dequeue('lease', lease => NULL);
+SELECT lease_expires_at - now() BETWEEN '1 h' AND '1 h 10 s' AS given FROM jobq.dequeue('lease', lease => '1 h');
 SELECT outcome(format('SELECT count(*) FROM jobq.dequeue(''lease'', lease => %L)', l))
 	FROM unnest(ARRAY['0', '-1 s', '0.9 ms', '31 days', '1000000 years', '1 month 1 us']) l;
-SELECT lease_until - now() BETWEEN '30 days' AND '30 days 10 s' AS given FROM jobq.dequeue('lease', lease => '1 month');
+SELECT lease_expires_at - now() BETWEEN '30 days' AND '30 days 10 s' AS given FROM jobq.dequeue('lease', lease => '1 month');
 
 -- Who and where: the other arguments.
 SELECT outcome('SELECT count(*) FROM jobq.dequeue(' || args || ')')
@@ -59,18 +59,18 @@ SELECT jobq.create_queue('slow');
 SELECT jobq.enqueue('slow') > 0 AS job;
 BEGIN;
 SELECT pg_sleep(0.3) \g /dev/null
-SELECT lease_until - interval '1 min' >= now() + interval '0.3 s' AS real_time FROM jobq.dequeue('slow', lease => '1 min');
+SELECT lease_expires_at - interval '1 min' >= now() + interval '0.3 s' AS real_time FROM jobq.dequeue('slow', lease => '1 min');
 COMMIT;
 SELECT jobq.enqueue('slow') AS job \gset
 SELECT count(*) FROM jobq.dequeue('slow');
-SELECT started >= created AS after, started - created < '10 s' AS real_time FROM jobq.job(:job);
+SELECT started_at >= enqueued_at AS after, started_at - enqueued_at < '10 s' AS real_time FROM jobq.job(:job);
 
 -- A job's run timeout is its deadline: no lease goes past it, and jobs with different ones get different leases.
 SELECT jobq.create_queue('limited', timeout => '1 h');
 SELECT count(*) FROM jobq.enqueue_many('limited', '[1, 2]');
 SELECT count(*) FROM jobq.enqueue_many('limited', '[3, 4]', timeout => '10 s');
-SELECT payload, deadline - now() BETWEEN '1 h' AND '1 h 10 s' AS queues_own, deadline - now() BETWEEN '10 s' AND '20 s' AS jobs_own,
-	lease_until = deadline AS lease_cut, dense_rank() OVER (ORDER BY token) AS lease FROM jobq.dequeue('limited', 10, lease => '1 min') ORDER BY payload;
+SELECT payload, deadline_at - now() BETWEEN '1 h' AND '1 h 10 s' AS queues_own, deadline_at - now() BETWEEN '10 s' AND '20 s' AS jobs_own,
+	lease_expires_at = deadline_at AS lease_cut, dense_rank() OVER (ORDER BY token) AS lease FROM jobq.dequeue('limited', 10, lease => '1 min') ORDER BY payload;
 
 -- A lease that ended gives the job to somebody else, with a greater token; the first holder can change nothing any more.
 SELECT jobq.create_queue('race', backoff => 'fixed', backoff_base => '0');
@@ -87,7 +87,7 @@ SELECT outcome(format('SELECT jobq.progress(%s, %s, ''1'')', :job, :old));
 SELECT outcome(format('SELECT jobq.assert_lease(%s, %s)', :job, :old));
 SELECT s.status FROM jobq.complete_many(ARRAY[:job], ARRAY[:old]) s;
 -- the new holder's lease, attempt and counters are untouched
-SELECT state, attempt, worker, last_error, progress, lease_until > now() AS leased FROM jobq.job(:job);
+SELECT state, attempt, worker, last_error, progress, lease_expires_at > now() AS leased FROM jobq.job(:job);
 SELECT ready, delayed, active, dead, completed_total, failed_total, retried_total, expired_leases_total FROM jobq.queues WHERE queue = 'race';
 SELECT jobq.complete(:job, :new);
 SELECT state, attempt, worker, failures -> 0 ->> 'error' AS first_error FROM jobq.job(:job);

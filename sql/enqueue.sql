@@ -9,8 +9,8 @@ SELECT jobq.create_queue('mail');
 
 -- A queue and nothing else: an empty object, priority 1000, ready at once, the queue's number of attempts.
 SELECT jobq.enqueue('mail') AS job \gset
-SELECT state, payload, name, headers, priority, attempt, max_attempts, run_at IS NULL AS at_once, last_error, result, started, finished,
-	created BETWEEN now() - interval '1 min' AND clock_timestamp() AS created_now FROM jobq.job(:job);
+SELECT state, payload, name, headers, priority, attempt, max_attempts, run_at IS NULL AS at_once, last_error, result, started_at, finished_at,
+	enqueued_at BETWEEN now() - interval '1 min' AND clock_timestamp() AS created_now FROM jobq.job(:job);
 SELECT ready, delayed, active, enqueued_total FROM jobq.queues WHERE queue = 'mail';
 
 -- All there is to say, by position and by name.
@@ -18,7 +18,7 @@ SELECT jobq.enqueue('mail', '{"to": "ann"}', 'send', 5, NULL, '2000-01-01', NULL
 SELECT state, payload, name, headers, priority, max_attempts FROM jobq.job(:job);
 SELECT jobq.enqueue(payload => '{"to": "bob"}', queue => 'mail', headers => '{}', max_attempts => 1, delay => '1 h', name => 'send', priority => -5,
 	timeout => '1 min') AS job \gset
-SELECT state, payload, name, headers, priority, max_attempts, run_at - created AS starts_after FROM jobq.job(:job);
+SELECT state, payload, name, headers, priority, max_attempts, run_at - enqueued_at AS starts_after FROM jobq.job(:job);
 
 -- Ids grow in the order of the calls.
 CREATE TEMP TABLE made (n serial, id bigint);
@@ -37,8 +37,8 @@ CREATE TEMP TABLE later (n serial, id bigint);
 INSERT INTO later (id) VALUES (jobq.enqueue('later', delay => '1 h 30 min')), (jobq.enqueue('later', delay => '1 month 1 day 1 us')),
 	(jobq.enqueue('later', delay => '100 years')), (jobq.enqueue('later', delay => '0')), (jobq.enqueue('later', run_at => '2100-01-01 00:00Z')),
 	(jobq.enqueue('later', run_at => '1900-01-01')), (jobq.enqueue('later', run_at => '4714-11-24 BC'));
-SELECT state, CASE WHEN run_at = '2100-01-01 00:00Z' THEN 'then' ELSE (run_at - created)::text END AS starts FROM later, jobq.job(id) ORDER BY n;
-SELECT ready, delayed, next_due IS NOT NULL AS due_known FROM jobq.queues WHERE queue = 'later';
+SELECT state, CASE WHEN run_at = '2100-01-01 00:00Z' THEN 'then' ELSE (run_at - enqueued_at)::text END AS starts FROM later, jobq.job(id) ORDER BY n;
+SELECT ready, delayed, next_due_at IS NOT NULL AS due_known FROM jobq.queues WHERE queue = 'later';
 SELECT outcome('SELECT jobq.enqueue(''later'', ' || args || ')')
 	FROM unnest(ARRAY[$$delay => '-1 us'$$, $$delay => '200 years'$$, $$delay => '178000000 years'$$, $$run_at => 'infinity'$$, $$run_at => '-infinity'$$,
 		$$run_at => '2200-01-01'$$, $$delay => '1 s', run_at => '2000-01-01'$$, $$delay => '1 day -25 h'$$]) args;

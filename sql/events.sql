@@ -17,7 +17,7 @@ DECLARE
 	upto bigint;
 BEGIN
 	SELECT max(e."position") INTO upto FROM jobq.events((SELECT seen FROM reader)) e;
-	RETURN QUERY SELECT e.queue_name, e.event, j.payload, e.name, e.attempt, e.max_attempts, e.delay, e.group_key, e.error
+	RETURN QUERY SELECT e.queue, e.event, j.payload, e.name, e.attempt, e.max_attempts, e.delay, e.group_key, e.error
 		FROM jobq.events((SELECT seen FROM reader), of) e LEFT JOIN jobq.jobs j USING (job_id) ORDER BY e."position";
 	UPDATE reader SET seen = coalesce(upto, seen);
 END
@@ -117,12 +117,12 @@ WITH RECURSIVE piece AS (
 	UNION ALL
 	SELECT (SELECT array_agg("position") FROM jobq.events(p[cardinality(p)], max_events => 3)) FROM piece WHERE p IS NOT NULL)
 SELECT array_agg(x) = (SELECT array_agg("position") FROM jobq.events()) AS same FROM piece, unnest(p) x;
-SELECT count(*) > 0 AS some, count(*) FILTER (WHERE queue_name <> 'g') AS others FROM jobq.events(queue => 'g');
+SELECT count(*) > 0 AS some, count(*) FILTER (WHERE queue <> 'g') AS others FROM jobq.events(queue => 'g');
 SELECT count(*) FROM jobq.events((SELECT max("position") FROM jobq.events()));
 SELECT at BETWEEN now() - interval '10 min' AND clock_timestamp() AS recent, count(*) > 0 AS any FROM jobq.events() GROUP BY 1;
 
 -- A position from before the last start, or from another server: what is kept follows.
-SELECT event, count, queue_name FROM jobq.events(1, max_events => 1);
+SELECT event, count, queue FROM jobq.events(1, max_events => 1);
 SELECT event, count FROM jobq.events((SELECT max("position") + 1 FROM jobq.events()), max_events => 1) LIMIT 1;
 SELECT event, count FROM jobq.events(0, 'grave');
 
@@ -132,7 +132,7 @@ SELECT event, count(*), max(count) AS not_kept FROM jobq.events((SELECT seen FRO
 
 -- What a queue that is dropped has told is gone with it.
 SELECT jobq.drop_queue('q', force => true);
-SELECT count(*) FILTER (WHERE queue_name = 'q') AS of_q, count(*) > 0 AS others FROM jobq.events();
+SELECT count(*) FILTER (WHERE queue = 'q') AS of_q, count(*) > 0 AS others FROM jobq.events();
 
 -- Bad arguments.
 \set VERBOSITY sqlstate

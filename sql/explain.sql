@@ -174,9 +174,9 @@ SELECT jobq.pause_queue('q');
 SELECT why(:batch);
 SELECT jobq.resume_queue('q');
 -- job() and the view agree on all of them; none has a time that never comes
-SELECT state, count(*), count(run_at) AS later, count(expires) AS expires, bool_and(run_at < 'infinity') AS finite FROM jobq.jobs WHERE state = 'pending' GROUP BY state;
+SELECT state, count(*), count(run_at) AS later, count(expires_at) AS expires, bool_and(run_at < 'infinity') AS finite FROM jobq.jobs WHERE state = 'pending' GROUP BY state;
 SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
-	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline';
+	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline_at';
 -- a ring, as two transactions can close it between them
 BEGIN;
 SELECT jobq.enqueue('q', after => ARRAY[:one]) AS ring1 \gset
@@ -227,7 +227,7 @@ UPDATE jobq_internal.identity SET id = :'id';
 -- job() shows what the view shows
 SELECT string_agg(DISTINCT state, ' ') AS states FROM jobq.jobs;
 SELECT j.job_id FROM jobq.jobs j LEFT JOIN LATERAL jobq.job(j.job_id) f ON true
-	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline';
-SELECT j.job_id FROM jobq_internal.job_full j CROSS JOIN LATERAL jobq.job(j.job_id) f WHERE coalesce(j.failures, '[]') <> f.failures OR j.deadline IS DISTINCT FROM f.deadline;
+	WHERE to_jsonb(j) IS DISTINCT FROM to_jsonb(f) - 'failures' - 'deadline_at';
+SELECT j.job_id FROM jobq_internal.job_full j CROSS JOIN LATERAL jobq.job(j.job_id) f WHERE coalesce(j.failures, '[]') <> f.failures OR j.deadline IS DISTINCT FROM f.deadline_at;
 
 SELECT * FROM jobq.verify();

@@ -7,13 +7,13 @@ SELECT jobq.create_queue('work', lease => '10 min');
 SELECT jobq.enqueue('work', '{"n": 1}') AS job \gset
 SELECT token FROM jobq.dequeue('work', lease => '1 min') \gset
 SELECT jobq.extend(:job, :token);
-SELECT lease_until - now() BETWEEN '9 min 50 s' AND '10 min' AS queues_own, state, attempt FROM jobq.job(:job);
+SELECT lease_expires_at - now() BETWEEN '9 min 50 s' AND '10 min' AS queues_own, state, attempt FROM jobq.job(:job);
 SELECT jobq.extend(:job, :token, '1 h');
-SELECT lease_until AS until, lease_until - now() BETWEEN '59 min 50 s' AND '1 h' AS given FROM jobq.job(:job) \gset
+SELECT lease_expires_at AS until, lease_expires_at - now() BETWEEN '59 min 50 s' AND '1 h' AS given FROM jobq.job(:job) \gset
 SELECT :'given' AS given;
 -- never back
 SELECT jobq.extend(:job, :token, '1 s'), jobq.extend(:job, :token);
-SELECT lease_until = :'until' AS unchanged FROM jobq.job(:job);
+SELECT lease_expires_at = :'until' AS unchanged FROM jobq.job(:job);
 -- up to 30 days, from 1 ms
 SELECT jobq.extend(:job, :token, '30 days'), jobq.extend(:job, :token, '1 ms'), jobq.extend(:job, :token, NULL);
 SELECT outcome(format('SELECT jobq.extend(%s, %s, %L)', :job, :token, l)) FROM unnest('{0,"-1 s","0.9 ms","31 days","1000000 years"}'::text[]) l;
@@ -46,12 +46,12 @@ SELECT jobq.drop_queue('late', force => true);
 -- Never past the run timeout, whoever extends; the queue's or the job's own.
 SELECT jobq.create_queue('limited', timeout => '1 h');
 SELECT jobq.enqueue('limited') AS job, jobq.enqueue('limited', timeout => '2 min') AS own \gset
-SELECT token, deadline FROM jobq.dequeue('limited', lease => '1 min') \gset
+SELECT token, deadline_at FROM jobq.dequeue('limited', lease => '1 min') \gset
 SELECT jobq.extend(:job, :token, '30 days');
-SELECT lease_until = :'deadline' AS at_the_deadline, deadline - started AS timeout FROM jobq.job(:job);
-SELECT token, deadline FROM jobq.dequeue('limited', lease => '1 min') \gset
+SELECT lease_expires_at = :'deadline_at' AS at_the_deadline, deadline_at - started_at AS timeout FROM jobq.job(:job);
+SELECT token, deadline_at FROM jobq.dequeue('limited', lease => '1 min') \gset
 SELECT jobq.extend(:own, :token, '1 h');
-SELECT lease_until = :'deadline' AS at_the_deadline, deadline - started AS timeout FROM jobq.job(:own);
+SELECT lease_expires_at = :'deadline_at' AS at_the_deadline, deadline_at - started_at AS timeout FROM jobq.job(:own);
 
 -- The jobs of one dequeue are extended together; one that is finished asks in vain.
 SELECT jobq.create_queue('batch', lease => '1 min');
@@ -59,10 +59,10 @@ SELECT count(*) FROM jobq.enqueue_many('batch', '[1, 2, 3]');
 CREATE TEMP TABLE batch AS SELECT payload::int AS n, job_id, token FROM jobq.dequeue('batch', 3);
 SELECT jobq.complete(job_id, token) FROM batch WHERE n = 1;
 SELECT n, outcome(format('SELECT jobq.extend(%s, %s, ''1 h'')', job_id, token)) FROM batch ORDER BY n;
-SELECT n, lease_until - now() > '59 min' AS extended FROM batch, jobq.job(job_id) ORDER BY n;
+SELECT n, lease_expires_at - now() > '59 min' AS extended FROM batch, jobq.job(job_id) ORDER BY n;
 SELECT b.n, e.status FROM jobq.extend_many((SELECT array_agg(job_id ORDER BY n) FROM batch), (SELECT array_agg(token ORDER BY n) FROM batch), '2 h') e
 	JOIN batch b USING (job_id);
-SELECT n, lease_until - now() > '1 h 59 min' AS extended FROM batch, jobq.job(job_id) WHERE n > 1 ORDER BY n;
+SELECT n, lease_expires_at - now() > '1 h 59 min' AS extended FROM batch, jobq.job(job_id) WHERE n > 1 ORDER BY n;
 SELECT e.status FROM jobq.extend_many(ARRAY[1, (SELECT job_id FROM batch WHERE n = 2), (SELECT job_id FROM batch WHERE n = 2)],
 	(SELECT ARRAY[token, token, token + 1] FROM batch WHERE n = 2)) e;
 SELECT outcome($$SELECT jobq.extend_many('{1}', '{1}', '0')$$);
@@ -74,15 +74,15 @@ SELECT jobq.extend(job_id, token), jobq.extend(job_id, token) FROM batch WHERE n
 SELECT n, e.status FROM batch, jobq.extend_many(ARRAY[job_id], ARRAY[token]) e WHERE n > 1 ORDER BY n;
 
 -- What an extend did in a transaction that is rolled back was not done.
-SELECT lease_until AS until FROM batch, jobq.job(job_id) WHERE n = 3 \gset
+SELECT lease_expires_at AS until FROM batch, jobq.job(job_id) WHERE n = 3 \gset
 BEGIN;
 SELECT jobq.extend(job_id, token, '1 day') FROM batch WHERE n = 3;
 SAVEPOINT s;
 SELECT jobq.extend(job_id, token, '2 days') FROM batch WHERE n = 3;
 ROLLBACK TO s;
-SELECT lease_until - now() BETWEEN '23 h' AND '1 day 1 min' AS a_day FROM batch, jobq.job(job_id) WHERE n = 3;
+SELECT lease_expires_at - now() BETWEEN '23 h' AND '1 day 1 min' AS a_day FROM batch, jobq.job(job_id) WHERE n = 3;
 ROLLBACK;
-SELECT lease_until = :'until' AS unchanged FROM batch, jobq.job(job_id) WHERE n = 3;
+SELECT lease_expires_at = :'until' AS unchanged FROM batch, jobq.job(job_id) WHERE n = 3;
 
 -- progress: shown while the job runs, kept when it has ended; the last one counts.
 SELECT jobq.enqueue('batch', '{"n": 4}') AS job \gset

@@ -12,7 +12,7 @@ SELECT jobq.enqueue('work', '{"n": 1}') AS job \gset
 SELECT token FROM jobq.dequeue('work', worker => 'w1') \gset
 SELECT jobq.complete(:job, :token, '{"sum": 3}');
 SELECT jobq.complete(:job, :token, '{"sum": 4}'), jobq.complete(:job, :token), jobq.ack(:job, :token);
-SELECT state, attempt, payload, result, worker, last_error, failures, finished >= started AS times FROM jobq.job(:job);
+SELECT state, attempt, payload, result, worker, last_error, failures, finished_at >= started_at AS times FROM jobq.job(:job);
 SELECT * FROM counts;
 SELECT state_of(format('SELECT jobq.%s(%s, %s)', call, :job, :token)) FROM unnest('{fail,nack,release,extend,assert_lease}'::text[]) call;
 -- without a result, by either name
@@ -318,7 +318,7 @@ END
 $$;
 CREATE FUNCTION late(job text, call text DEFAULT 'jobq.complete(%s, %s, ''"late"'')') RETURNS text LANGUAGE sql AS
 	$$SELECT state_of('SELECT ' || format(call, job_id, token)) FROM tardy WHERE what = job$$;
-CREATE VIEW tardies AS SELECT t.what, j.state, j.attempt, j.result, j.worker, j.started <= j.finished AS in_order, j.last_error, jsonb_array_length(i.failures) AS failures
+CREATE VIEW tardies AS SELECT t.what, j.state, j.attempt, j.result, j.worker, j.started_at <= j.finished_at AS in_order, j.last_error, jsonb_array_length(i.failures) AS failures
 	FROM tardy t JOIN jobq.jobs j USING (job_id), jobq.job(t.job_id) i ORDER BY j.job_id;
 CALL tardy('tardy', 'waits', 'twice', 'failed', 'cancelled', 'moved', 'taken', 'other', 'refused', 'altered');
 SELECT late('failed', 'jobq.release(%s, %s)'), late('failed', 'jobq.extend(%s, %s)'), late('failed', 'jobq.assert_lease(%s, %s)');

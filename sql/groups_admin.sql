@@ -188,9 +188,9 @@ DECLARE
 BEGIN
 	SELECT * INTO STRICT job FROM jobq.dequeue(queue, lease => lease);
 	PERFORM jobq.extend(job.job_id, job.token);
-	SELECT date_trunc('minute', j.lease_until - clock_timestamp() + interval '5 s') INTO extended FROM jobq.job(job.job_id) j;
+	SELECT date_trunc('minute', j.lease_expires_at - clock_timestamp() + interval '5 s') INTO extended FROM jobq.job(job.job_id) j;
 	PERFORM jobq.release(job.job_id, job.token);
-	RETURN date_trunc('minute', job.lease_until - clock_timestamp() + interval '5 s') || ', then ' || extended;
+	RETURN date_trunc('minute', job.lease_expires_at - clock_timestamp() + interval '5 s') || ', then ' || extended;
 END
 $$;
 SELECT jobq.create_queue('tiers', lease => '2 min');

@@ -268,7 +268,7 @@ SELECT * FROM left_over;
 SELECT jobq.create_queue('tardy', max_attempts => 2), jobq.create_queue('tardy_dead', max_attempts => 1), jobq.create_queue('tardy_pass', on_retry => 'pass'), jobq.create_queue('tardy_skip', max_attempts => 1, on_dead => 'skip');
 CREATE FUNCTION late(job text) RETURNS text LANGUAGE sql AS
 	$$SELECT split_part(outcome(format('SELECT jobq.complete(%s, %s)', job_id, token)), ' | ', 1) FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1$$;
-CREATE PROCEDURE expires() LANGUAGE plpgsql AS $$BEGIN COMMIT; CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.groups JOIN hand USING (token) WHERE lease_until < clock_timestamp() + interval ''1 s'')'); END$$;
+CREATE PROCEDURE expires() LANGUAGE plpgsql AS $$BEGIN COMMIT; CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq.groups JOIN hand USING (token) WHERE lease_expires_at < clock_timestamp() + interval ''1 s'')'); END$$;
 SELECT count(*) FROM jobq.enqueue_many('tardy', '["t1","t2","t3"]', group_keys => '{g,g,g}');
 SELECT take('tardy', lease => '1 ms');
 CALL expires();

@@ -76,7 +76,7 @@ DECLARE
 BEGIN
 	FOR n IN 1 .. jobs LOOP
 		SELECT * INTO STRICT d FROM jobq.dequeue(queue, wait => '30 s');
-		INSERT INTO starts (job, at) SELECT j.payload #>> '{}', j.started FROM jobq.job(d.job_id) j;
+		INSERT INTO starts (job, at) SELECT j.payload #>> '{}', j.started_at FROM jobq.job(d.job_id) j;
 		PERFORM jobq.complete(d.job_id, d.token);
 		COMMIT;
 	END LOOP;
@@ -263,7 +263,7 @@ SELECT next('a10');
 SELECT jobq.resume_queue('cad');
 SELECT take('cad', worker => 'w');
 SELECT next('a11', batch => 3);
-SELECT lease_until - now() > '4 min' AS groups_own FROM jobq.groups ORDER BY 1;
+SELECT lease_expires_at - now() > '4 min' AS groups_own FROM jobq.groups ORDER BY 1;
 SELECT next('a12', batch => 3);
 SELECT done('a13');
 SELECT jobq.alter_group('cad', 'a', weight => 2);

@@ -13,7 +13,7 @@ SELECT jobq.alter_queue('work', reset => '{group_rate_limit,group_rate_interval}
 SELECT jobq.alter_group('work', 'vip', reset => '{weight,lease,rate_limit}');
 
 -- The job that the others wait for, and since when.
-CREATE VIEW heads AS SELECT g.group_key, g.state, g.jobs, j.payload #>> '{}' AS head, g.head_since > now() - interval '1 min' AS since
+CREATE VIEW heads AS SELECT g.group_key, g.state, g.jobs, j.payload #>> '{}' AS head, g.wait_began_at > now() - interval '1 min' AS since
 	FROM jobq.groups g LEFT JOIN jobq.jobs j ON j.job_id = g.head_job_id ORDER BY 1;
 SELECT count(*) FROM jobq.enqueue_many('work', '["a2", "b1", "b2", "c1", "c2", "d1", "d2"]', group_keys => '{a,b,b,c,c,d,d}');
 SELECT take('work', 3, 2), take('work');

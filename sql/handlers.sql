@@ -56,15 +56,15 @@ SELECT jobq.set_handler('look', 'look', timeout => '20 min');
 SELECT jobq.enqueue('look', '{"x": [1, 2]}', name => 'a name', priority => 7, headers => '{"h": 1}', group_key => 'g', max_attempts => 9, timeout => '10 min') AS job \gset
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job));
 SELECT (job).job_id = :job AS job_id, (job).token <> 0 AS token, (job).name, (job).payload, (job).headers, (job).priority, (job).attempt, (job).max_attempts, (job).group_key,
-	(job).enqueued_at BETWEEN at - interval '1 min' AND at AS enqueued_at, (job).lease_until > at AS lease_until,
-	(job).deadline - at BETWEEN '5 min' AND '10 min' AS deadline
+	(job).enqueued_at BETWEEN at - interval '1 min' AND at AS enqueued_at, (job).lease_expires_at > at AS lease_expires_at,
+	(job).deadline_at - at BETWEEN '5 min' AND '10 min' AS deadline
 	FROM seen;
 SELECT progress FROM jobq.job(:job);
 -- a job with the least: no name, headers or group; the deadline is the handler's
 SELECT jobq.enqueue('look') AS job \gset
 CALL becomes_true(format('SELECT state = ''completed'' FROM jobq.job(%s)', :job));
 SELECT (job).name IS NULL AS name, (job).payload, (job).headers IS NULL AS headers, (job).priority, (job).attempt, (job).max_attempts, (job).group_key IS NULL AS group_key,
-	(job).deadline - at BETWEEN '15 min' AND '20 min' AS deadline
+	(job).deadline_at - at BETWEEN '15 min' AND '20 min' AS deadline
 	FROM seen WHERE (job).job_id = :job;
 
 -- Results: void and null are none, jsonb is itself, any other value is turned into jsonb.

@@ -28,7 +28,7 @@ SELECT lines(:job, 4), (SELECT count(*) FROM jobq_internal.step);
 SELECT jobq.redrive('q', keep_steps => false);
 SELECT jobq.log(job_id, token, '["f"]', seq => 1), jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT lines(:job), lines(:job, 2, 2), (SELECT count(*) FROM jobq_internal.step);
-SELECT bool_and(at BETWEEN created AND finished) FROM jobq.job_log(:job), jobq.job(:job);
+SELECT bool_and(at BETWEEN enqueued_at AND finished_at) FROM jobq.job_log(:job), jobq.job(:job);
 
 -- It outlasts a redrive without steps, and a replacement of the payload.
 SELECT jobq.create_queue('from', max_attempts => 1);

@@ -7,7 +7,7 @@ SELECT jobq.create_queue('work');
 SELECT jobq.enqueue('work', '{"n": 1}') AS a, jobq.enqueue('work', '{"n": 2}', delay => '1 h') AS b, jobq.enqueue('work', '{"n": 3}') AS c \gset
 SELECT jobq.cancel(:a), jobq.cancel(:b);
 SELECT jobq.cancel(:a), jobq.cancel(:b);
-SELECT payload, state, attempt, started IS NULL AS never_started, finished IS NOT NULL AS ended FROM jobq.jobs WHERE queue = 'work' ORDER BY job_id;
+SELECT payload, state, attempt, started_at IS NULL AS never_started, finished_at IS NOT NULL AS ended FROM jobq.jobs WHERE queue = 'work' ORDER BY job_id;
 SELECT ready, delayed, active, cancelled_total FROM jobq.queues WHERE queue = 'work';
 SELECT job_id AS job, token, job_id = :c AS the_one_left FROM jobq.dequeue('work', 10) \gset
 -- a running one: its holder is told at each extend, and decides

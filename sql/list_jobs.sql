@@ -13,8 +13,8 @@ BEGIN
 	LOOP
 		SELECT string_agg(l.payload ->> 'n', ' ' ORDER BY l.i) FILTER (WHERE l.job_id IS NOT NULL), (array_agg(l.next ORDER BY l.i DESC))[1] INTO page, place
 			FROM jobq.list_jobs($1, $2, place, $4, $5, $6, max_jobs => $3) WITH ORDINALITY
-				l (job_id, queue, state, name, priority, group_key, attempt, max_attempts, run_at, lease_until, worker, progress, last_error, created, started,
-					finished, payload, headers, result, failures, deadline, unique_key, expires, group_seq, crashes, cost, outdated, next, i);
+				l (job_id, queue, state, name, priority, group_key, attempt, max_attempts, run_at, lease_expires_at, worker, progress, last_error, enqueued_at, started_at,
+					finished_at, payload, headers, result, failures, deadline_at, unique_key, expires_at, group_seq, crashes, cost, outdated, next, i);
 		list := list || coalesce(page, '');
 		EXIT WHEN place IS NULL;
 		list := list || ' | ';
@@ -70,7 +70,7 @@ SELECT pages('other', 'finished', 5), pages('other', 'dead', 5), pages('other', 
 
 -- A call looks at 20,000 jobs. If it has found fewer than asked for, it says how far it has come.
 SELECT count(*) FROM jobq.enqueue_many('other', (SELECT jsonb_agg(jsonb_build_object('n', n)) FROM generate_series(1, 45000) n));
-SELECT count(*), count(job_id) AS jobs, count(next) AS next, bool_and(created <= now()) AS created FROM jobq.list_jobs('other', 'ready', has => '{"n": 44999}');
+SELECT count(*), count(job_id) AS jobs, count(next) AS next, bool_and(enqueued_at <= now()) AS created FROM jobq.list_jobs('other', 'ready', has => '{"n": 44999}');
 SELECT pages('other', 'ready', 2, has => '{"n": 44999}');
 
 -- Arguments.
@@ -90,7 +90,7 @@ SELECT jobq.complete(job_id, token) FROM jobq.dequeue('small');
 SELECT 'SELECT FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue(''large'', 1000)) d,
 	jobq.complete_many(ids, tokens);' AS finish \gset
 SELECT outcome(repeat(:'finish', 22));
-SELECT p.created, split_part(p.next, ',', 2)::bigint % 1024 AS rest, n.job_id = :own AS continues
+SELECT p.enqueued_at, split_part(p.next, ',', 2)::bigint % 1024 AS rest, n.job_id = :own AS continues
 FROM jobq.list_jobs('small', 'finished') p, jobq.list_jobs('small', 'finished', p.next) n WHERE n.job_id IS NOT NULL;
 
 -- Who may not read the queue gets no list of it.

@@ -21,7 +21,7 @@ SELECT call, outcome('SELECT jobq.' || call) FROM unnest(ARRAY[
 	$$set_handler('handled', 'handle', NULL)$$, $$drop_handler('handled', NULL)$$,
 	$$unschedule(NULL)$$, $$pause_schedule(NULL)$$, $$run_schedule(NULL)$$, $$cancel(NULL)$$,
 	$$grant_queue('q', NULL, '{manage}')$$, $$grant_queue('q', 'public', NULL)$$, $$revoke_queue('q', 'public', NULL)$$]) call;
-SELECT ready, delayed, active, dead, paused, cool_down_until FROM jobq.queues WHERE queue = 'q';
+SELECT ready, delayed, active, dead, paused, cool_down_ends_at FROM jobq.queues WHERE queue = 'q';
 
 -- A call can still ask for all.
 SELECT jobq.redrive('q'), jobq.end_leases(''), jobq.end_leases('w'), jobq.drop_handler('handled'), jobq.unschedule('s');

@@ -8,7 +8,7 @@ SET timezone = 'UTC';
 SET datestyle = ISO;
 
 CREATE FUNCTION pauses(OUT queue text, OUT paused boolean, OUT since boolean, OUT paused_by text, OUT reason text) RETURNS SETOF record LANGUAGE sql AS
-	$$SELECT queue, paused, paused_since BETWEEN now() - interval '1 min' AND clock_timestamp(), as_postgres(paused_by), pause_reason FROM jobq.queues ORDER BY 1$$;
+	$$SELECT queue, paused, paused_at BETWEEN now() - interval '1 min' AND clock_timestamp(), as_postgres(paused_by), pause_reason FROM jobq.queues ORDER BY 1$$;
 SELECT jobq.create_queue(q, max_attempts => 1) FROM unnest('{a,b}'::text[]) q;
 CREATE ROLE regress_jobq_operator;
 SELECT jobq.grant_queue('a', 'regress_jobq_operator', '{manage}');
@@ -23,7 +23,7 @@ SELECT * FROM pauses();
 SELECT jobq.pause_queue('a'), jobq.pause_queue('b', reason => 'night');
 SELECT * FROM pauses();
 SELECT jobq.enqueue('a') > 0 AS waits;
-SELECT kind, since IS NOT NULL AS since, masked(message) FROM jobq.problems();
+SELECT kind, began_at IS NOT NULL AS since, masked(message) FROM jobq.problems();
 
 -- resumed, and rolled back
 BEGIN;
@@ -40,7 +40,7 @@ RESET ROLE;
 SELECT jobq.pause_group('b', 'g');
 SELECT masked(message) FROM jobq.problems() WHERE kind = 'group_paused';
 SELECT masked(message) FROM jobq.explain_job(:job) WHERE kind = 'group_paused';
-SELECT queue, group_key, blocked_reason, head_since <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED';
+SELECT queue, group_key, blocked_reason, wait_began_at <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED';
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal.pause ORDER BY 1;
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal.pause ORDER BY 1;

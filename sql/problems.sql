@@ -8,7 +8,7 @@ SET client_min_messages = warning;
 -- The problems without what differs from run to run.
 CREATE FUNCTION trouble(min_wait interval DEFAULT '1 min', OUT kind text, OUT queue text, OUT key text, OUT jobs bigint, OUT since boolean, OUT message text, OUT call text)
 	RETURNS SETOF record LANGUAGE sql AS $$
-	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.since <= jobq.clock(), masked(p.message), masked(concat(p.fix_function, p.fix_arguments::text)) FROM jobq.problems(min_wait) p
+	SELECT p.kind, p.queue, masked(p.key), p.jobs, p.began_at <= jobq.clock(), masked(p.message), masked(concat(p.fix_function, p.fix_arguments::text)) FROM jobq.problems(min_wait) p
 $$;
 -- Calls what the only problem of a kind names, with the arguments changed as a user would change them.
 CREATE FUNCTION fix(kind text, change jsonb DEFAULT '{}') RETURNS text LANGUAGE plpgsql AS $$
@@ -80,7 +80,7 @@ SELECT jobq.alter_queue('orders', group_lease => '1 hour', timeout => '70 min');
 SELECT job_id, token FROM jobq.dequeue('orders') \gset
 UPDATE jobq_internal.lease SET started = started - interval '50 min', deadline = deadline - interval '50 min', lease_until = deadline - interval '50 min';
 SELECT * FROM trouble();
-SELECT jobs, last_heartbeat FROM jobq.workers WHERE queue = 'orders';
+SELECT jobs, last_heartbeat_at FROM jobq.workers WHERE queue = 'orders';
 SELECT jobq.release(:job_id, :token);
 
 -- dead jobs: the call names them

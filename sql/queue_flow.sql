@@ -29,8 +29,8 @@ SELECT at(:'start', '4 min 1 s');
 SELECT jobq.enqueue('busy') > 0 AS enqueued;
 SELECT * FROM flow(false, 5);
 SELECT * FROM flow(true, 2);
-SELECT since = :'start'::timestamptz - interval '55 min' AS since, cardinality(enqueued) AS minutes, cardinality(wait_p50) AS waits FROM jobq._queue_flow();
-SELECT since = :'start'::timestamptz - interval '47 hours' AS since, cardinality(enqueued) AS hours, enqueued[1] AS before_the_server FROM jobq._queue_flow(true);
+SELECT began_at = :'start'::timestamptz - interval '55 min' AS since, cardinality(enqueued) AS minutes, cardinality(wait_p50) AS waits FROM jobq._queue_flow();
+SELECT began_at = :'start'::timestamptz - interval '47 hours' AS since, cardinality(enqueued) AS hours, enqueued[1] AS before_the_server FROM jobq._queue_flow(true);
 
 -- an hour later, the minutes are others, and so are the samples in their places
 SELECT at(:'start', '1 h 1 min 1 s');

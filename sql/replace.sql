@@ -14,7 +14,7 @@ $$;
 -- Shows the jobs that have not ended, and in how many hours they are due.
 CREATE VIEW live AS
 SELECT payload, state, round(extract(epoch FROM run_at - jobq.clock()) / 3600) AS hours
-FROM jobq.jobs WHERE finished IS NULL ORDER BY job_id;
+FROM jobq.jobs WHERE finished_at IS NULL ORDER BY job_id;
 
 -- While the job runs, a new job takes the key. The attempt of the old one continues, but is its last.
 SELECT put('1') AS old \gset

@@ -13,11 +13,11 @@ SELECT jobq.schedule('yearly', '0 0 1 1 *', 'reports', '{"kind": "year"}', job_n
 SELECT jobq.schedule('once', 'at 2100-01-01 00:00', 'reports') AS once;
 RESET ROLE;
 SELECT jobq.schedule('foreign', '0 0 1 1 *', 'other') > now() AS planned;
-CREATE VIEW plan AS SELECT name, state, as_postgres(owner) AS owner, next_run > now() AS planned, last_job_id IS NOT NULL AS job, last_outcome, last_error FROM jobq.schedules ORDER BY name;
+CREATE VIEW plan AS SELECT name, state, as_postgres(owner) AS owner, next_run_at > now() AS planned, last_job_id IS NOT NULL AS job, last_outcome, last_error FROM jobq.schedules ORDER BY name;
 
 SET ROLE regress_jobq_operator;
 SELECT jobq.run_schedule('yearly') AS job \gset
-SELECT state, name, priority, payload, headers ->> 'schedule' AS schedule, (headers ->> 'scheduled_for')::timestamptz > now() - interval '1 min' AS now FROM jobq.jobs WHERE job_id = :job;
+SELECT state, name, priority, payload, headers ->> 'schedule' AS schedule, (headers ->> 'scheduled_at')::timestamptz > now() - interval '1 min' AS now FROM jobq.jobs WHERE job_id = :job;
 SELECT schedule, outcome, job_id = :job AS job, as_postgres(detail) AS detail FROM jobq.schedule_runs;
 SELECT jobq.pause_schedule('yearly'), jobq.pause_schedule('yearly');
 RESET ROLE;

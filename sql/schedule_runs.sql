@@ -7,13 +7,13 @@ SELECT jobq.test_clock(date_trunc('hour', now(), 'UTC') + '70 min' - now()) > no
 -- Sets the clock to some time after the next time of the schedule, and waits for the scheduler.
 CREATE PROCEDURE tick(late interval DEFAULT '1 s') LANGUAGE plpgsql AS $$
 DECLARE
-	due timestamptz := (SELECT next_run FROM jobq.schedules);
+	due timestamptz := (SELECT next_run_at FROM jobq.schedules);
 BEGIN
 	PERFORM jobq.test_clock(due + late - clock_timestamp());
-	CALL becomes_true(format('SELECT next_run > %L FROM jobq.schedules', due + late));
+	CALL becomes_true(format('SELECT next_run_at > %L FROM jobq.schedules', due + late));
 END
 $$;
-CREATE VIEW live AS SELECT count(*) FROM jobq.jobs WHERE finished IS NULL;
+CREATE VIEW live AS SELECT count(*) FROM jobq.jobs WHERE finished_at IS NULL;
 CREATE VIEW behind AS
 SELECT (SELECT string_agg(kind, ' ') FROM jobq.problems() WHERE key = 's'), value AS schedules_behind
 FROM jobq.metric_values() WHERE name = 'jobq_schedules_behind';
@@ -98,6 +98,6 @@ FROM unnest('{+03:00,+3,-0530,UTC+3,gmt-11,+00,EST5EDT,Etc/GMT+3}'::text[]) zone
 SELECT zone, outcome(format('SELECT jobq.schedule_next(''@daily'', %L)', zone))
 FROM unnest('{3,UTC3,CET-1CEST,Europe/Berlin+1,<+03>-3,+16,+03:60,+,+3:0}'::text[]) zone;
 SELECT jobq.schedule('t', '@daily', 'q', timezone => '+03:00') > now();
-SELECT timezone, extract(hour FROM next_run AT TIME ZONE 'UTC') FROM jobq.schedules WHERE name = 't';
+SELECT timezone, extract(hour FROM next_run_at AT TIME ZONE 'UTC') FROM jobq.schedules WHERE name = 't';
 SELECT jobq.schedule('zone', '@daily', 'report', timezone => 'Etc/GMT+3:30');
 SELECT * FROM jobq.verify();

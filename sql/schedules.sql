@@ -93,28 +93,28 @@ SELECT left(outcome(format('SELECT jobq.schedule_next(%L)', repeat('1', 2000))),
 SELECT jobq.create_queue('reports');
 SELECT jobq.schedule('nightly', '30 2 * * *', 'reports', '{"kind": "all"}', 'europe/berlin', job_name => 'report')
 	= min(s) FROM jobq.schedule_next('30 2 * * *', 'Europe/Berlin', n => 1) s;
-SELECT name, queue, cron, timezone, state, next_run IS NOT NULL AS planned, last_run, last_job_id, last_outcome, last_error, missed, overlap, job_name,
+SELECT name, queue, cron, timezone, state, next_run_at IS NOT NULL AS planned, last_run_at, last_job_id, last_outcome, last_error, missed, overlap, job_name,
 	priority, max_attempts, payload, owner = current_user AS mine FROM jobq.schedules;
 -- The same name again: other settings.
 SELECT jobq.schedule('nightly', '@hourly', 'reports', missed => 'last', overlap => 'skip', priority => 5, max_attempts => 1) IS NOT NULL;
 SELECT name, cron, timezone, missed, overlap, job_name, priority, max_attempts, payload FROM jobq.schedules;
 -- Switched off, it keeps its settings.
 SELECT jobq.schedule('nightly', '@hourly', 'reports', enabled => false);
-SELECT name, state, next_run FROM jobq.schedules;
+SELECT name, state, next_run_at FROM jobq.schedules;
 
 -- Its jobs carry the schedule's name and the instant that they are for.
 SELECT jobq.schedule('tick', 'every 1 second', 'reports', '{"n": 1}', job_name => 'tick', max_attempts => 7) IS NOT NULL;
 CALL becomes_true($$SELECT count(*) >= 2 FROM jobq.schedule_runs WHERE schedule = 'tick' AND job_id IS NOT NULL$$);
 SELECT jobq.schedule('tick', 'every 1 second', 'reports', enabled => false);
-SELECT j.name, j.payload, j.max_attempts, j.headers ->> 'schedule' AS schedule, (j.headers ->> 'scheduled_for')::timestamptz = r.instant AS its_instant,
-	r.outcome, r.detail, r.at BETWEEN r.instant AND r.instant + interval '10 s' AS in_time
-	FROM jobq.schedule_runs r CROSS JOIN LATERAL jobq.job(r.job_id) j ORDER BY r.instant LIMIT 2;
+SELECT j.name, j.payload, j.max_attempts, j.headers ->> 'schedule' AS schedule, (j.headers ->> 'scheduled_at')::timestamptz = r.scheduled_at AS its_instant,
+	r.outcome, r.detail, r.at BETWEEN r.scheduled_at AND r.scheduled_at + interval '10 s' AS in_time
+	FROM jobq.schedule_runs r CROSS JOIN LATERAL jobq.job(r.job_id) j ORDER BY r.scheduled_at LIMIT 2;
 SELECT last_outcome, last_job_id = (SELECT max(job_id) FROM jobq.schedule_runs) AS last FROM jobq.schedules WHERE name = 'tick';
 
 -- Once. The job stays when the schedule goes.
 SELECT jobq.schedule('once', format('at %s', to_char(clock_timestamp() + interval '3 s', 'YYYY-MM-DD HH24:MI:SS')), 'reports') IS NOT NULL;
 CALL becomes_true($$SELECT state = 'finished' FROM jobq.schedules WHERE name = 'once'$$);
-SELECT state, next_run, last_outcome FROM jobq.schedules WHERE name = 'once';
+SELECT state, next_run_at, last_outcome FROM jobq.schedules WHERE name = 'once';
 -- written again as it is, it stays finished
 SELECT jobq.schedule('once', (SELECT cron FROM jobq.schedules WHERE name = 'once'), 'reports');
 SELECT state FROM jobq.schedules WHERE name = 'once';
@@ -127,7 +127,7 @@ SELECT jobq.schedule('slowly', 'every 1 second', 'slow', overlap => 'skip') IS N
 CALL becomes_true($$SELECT count(*) >= 2 FROM jobq.schedule_runs WHERE schedule = 'slowly' AND outcome = 'skipped'$$);
 SELECT count(*) FROM jobq.jobs WHERE queue = 'slow';
 SELECT outcome, job_id IS NOT NULL AS job, regexp_replace(detail, '\d+', 'N') AS detail
-	FROM jobq.schedule_runs WHERE schedule = 'slowly' ORDER BY instant LIMIT 2;
+	FROM jobq.schedule_runs WHERE schedule = 'slowly' ORDER BY scheduled_at LIMIT 2;
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('slow');
 CALL becomes_true($$SELECT count(*) = 1 FROM jobq.jobs WHERE queue = 'slow' AND state = 'ready'$$);
 SELECT jobq.unschedule('slowly');

@@ -57,7 +57,7 @@ SELECT jobq.step(NULL, :token, 'x');
 -- the history keeps names and times
 SELECT jobq.complete(:job, :token);
 SELECT count(*) FROM jobq.steps;
-SELECT count(*), min(ended) > now() - interval '1 hour' AS times FROM jobq._timeline(:job) WHERE kind = 'step';
+SELECT count(*), min(finished_at) > now() - interval '1 hour' AS times FROM jobq._timeline(:job) WHERE kind = 'step';
 SELECT count(*) FROM jobq_internal.step;
 
 -- a job with steps is cancelled, and the new job has none

@@ -8,7 +8,7 @@ SELECT clock_timestamp() AS start \gset
 CREATE FUNCTION at(hours int) RETURNS boolean LANGUAGE sql AS $$SELECT jobq.test_clock(hours * interval '1 hour') > now()$$;
 CREATE FUNCTION shown(job bigint, start timestamptz) RETURNS TABLE (kind text, name text, attempt int, started numeric, ended numeric, state text, worker text, error text, result jsonb)
 	LANGUAGE sql AS $$
-	SELECT kind, name, attempt, round(extract(epoch FROM started - start) / 3600), round(extract(epoch FROM ended - start) / 3600), state, worker, error, result
+	SELECT kind, name, attempt, round(extract(epoch FROM started_at - start) / 3600), round(extract(epoch FROM finished_at - start) / 3600), state, worker, error, result
 	FROM jobq._timeline(job)
 $$;
 
@@ -68,5 +68,5 @@ SELECT jobq.complete(job_id, token) FROM jobq.dequeue('night');
 SELECT jobq.run_schedule('report') > 0 AS ran;
 SELECT jobq.fail(job_id, token, 'no data') FROM jobq.dequeue('night');
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('morgue');
-SELECT job_state, last_job_state FROM jobq.schedule_runs, jobq.schedules ORDER BY instant;
+SELECT job_state, last_job_state FROM jobq.schedule_runs, jobq.schedules ORDER BY scheduled_at;
 SELECT * FROM jobq.verify();

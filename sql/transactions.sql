@@ -13,7 +13,7 @@ SELECT count(*) FROM jobq.jobs;
 ROLLBACK;
 SELECT count(*) FROM jobq.jobs;
 SELECT * FROM counts;
-SELECT next_due FROM jobq.queues;
+SELECT next_due_at FROM jobq.queues;
 SELECT count(*) FROM jobq.dequeue('work', 10);
 
 -- A savepoint takes back its own part: jobs, counters, wake-ups.

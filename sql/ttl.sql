@@ -29,7 +29,7 @@ SELECT later();
 CALL wait_for_expired('work', 3);
 SELECT * FROM job;
 SELECT ready, delayed, active, cancelled_total, expired_total FROM jobq.queues WHERE queue = 'work';
-SELECT failures -> 0 ->> 'error' AS error, f.finished >= f.created + interval '1 min' AS in_time FROM jobq.jobs j, jobq.job(j.job_id) f WHERE j.name = 'retry';
+SELECT failures -> 0 ->> 'error' AS error, f.finished_at >= f.enqueued_at + interval '1 min' AS in_time FROM jobq.jobs j, jobq.job(j.job_id) f WHERE j.name = 'retry';
 -- A running attempt may complete; one that fails too late is not tried again.
 SELECT jobq.extend(:running, :t);
 SELECT jobq.release(:running, :t);

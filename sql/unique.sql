@@ -71,7 +71,7 @@ SELECT outcome($$SELECT jobq.enqueue('work', name => 's', unique_key => 's', on_
 -- on_conflict => 'replace': a job that waits gets the new content and starts when the new one would. Debounce: each call pushes it out.
 SELECT jobq.enqueue('work', '1', name => 'first', unique_key => 'd', delay => '1 h', headers => '{"h": 1}', on_conflict => 'replace') AS d \gset
 SELECT jobq.enqueue('work', '2', name => 'second', priority => 7, unique_key => 'd', delay => '2 h', max_attempts => 1, timeout => '5 s', on_conflict => 'replace') = :d AS the_same;
-SELECT name, state, payload, priority, max_attempts, headers, run_at - created > interval '119 min' AS pushed_out FROM jobq.job(:d);
+SELECT name, state, payload, priority, max_attempts, headers, run_at - enqueued_at > interval '119 min' AS pushed_out FROM jobq.job(:d);
 SELECT jobq.enqueue('work', '3', name => 'third', priority => 1, unique_key => 'd', on_conflict => 'replace') = :d AS the_same;
 SELECT job_id = :d AS now, payload, attempt, max_attempts, token AS t FROM jobq.dequeue('work') \gset
 SELECT :'now', :'payload', :attempt, :max_attempts;

@@ -20,7 +20,7 @@ SELECT jobq.enqueue('mail') > 0 AS enqueued FROM generate_series(1, 2);
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'w1');
 SELECT count(*) FROM jobq.dequeue('mail', worker => 'unreported');
 SELECT * FROM shown;
-SELECT worker, clock_timestamp() - started BETWEEN '2 hours' AND '3 hours' AS up FROM jobq.workers WHERE queue = 'mail' ORDER BY 1;
+SELECT worker, clock_timestamp() - started_at BETWEEN '2 hours' AND '3 hours' AS up FROM jobq.workers WHERE queue = 'mail' ORDER BY 1;
 
 -- Another role neither sees these workers nor removes them.
 SET ROLE regress_jobq_other;

@@ -62,13 +62,13 @@ BEGIN
 END$$;
 
 CREATE TABLE IF NOT EXISTS jobq.outbox (
-	source  uuid NOT NULL,
-	id      bigint GENERATED ALWAYS AS IDENTITY,
-	created timestamptz NOT NULL DEFAULT clock_timestamp(),
-	queue   text NOT NULL,
-	payload jsonb NOT NULL,
-	headers jsonb,
-	options jsonb NOT NULL,
+	source      uuid NOT NULL,
+	id          bigint GENERATED ALWAYS AS IDENTITY,
+	enqueued_at timestamptz NOT NULL DEFAULT clock_timestamp(),
+	queue       text NOT NULL,
+	payload     jsonb NOT NULL,
+	headers     jsonb,
+	options     jsonb NOT NULL,
 	PRIMARY KEY (source, id)
 );
 -- Its value is the time, in seconds, of the last call that has deleted old jobs. A value above 1e18
@@ -76,8 +76,8 @@ CREATE TABLE IF NOT EXISTS jobq.outbox (
 CREATE SEQUENCE IF NOT EXISTS jobq.outbox_trimmed;
 DO $$BEGIN
 	-- With IF NOT EXISTS, it would lock the table, and enqueue() would wait.
-	IF to_regclass('jobq.outbox_created') IS NULL THEN
-		CREATE INDEX outbox_created ON jobq.outbox (created);
+	IF to_regclass('jobq.outbox_enqueued') IS NULL THEN
+		CREATE INDEX outbox_enqueued ON jobq.outbox (enqueued_at);
 	END IF;
 	-- All rows have the same source, which tells this database from others.
 	IF NOT EXISTS (SELECT FROM pg_attribute
@@ -126,8 +126,9 @@ BEGIN
 		PERFORM setval('jobq.outbox_trimmed', extract(epoch FROM clock_timestamp())::bigint);
 		received := jobq.received_age();
 		DELETE FROM jobq.outbox WHERE ctid = ANY (ARRAY(
-			SELECT ctid FROM (SELECT ctid, xmin, created FROM jobq.outbox ORDER BY created LIMIT 10000) oldest
-			WHERE created < clock_timestamp() - interval '3 days' AND age(xmin) > received));
+			SELECT ctid FROM (SELECT ctid, xmin, enqueued_at FROM jobq.outbox
+				ORDER BY enqueued_at LIMIT 10000) oldest
+			WHERE enqueued_at < clock_timestamp() - interval '3 days' AND age(xmin) > received));
 		GET DIAGNOSTICS deleted = ROW_COUNT;
 		IF deleted = 10000 THEN
 			-- There may be more, so the next call of enqueue() continues.
@@ -316,7 +317,8 @@ BEGIN
 			FROM pg_copy_logical_replication_slot('jobq_outbox_new', name, false);
 		PERFORM pg_drop_replication_slot('jobq_outbox_new');
 	END IF;
-	DELETE FROM jobq.outbox WHERE created < clock_timestamp() - interval '3 days' AND age(xmin) > received;
+	DELETE FROM jobq.outbox
+	WHERE enqueued_at < clock_timestamp() - interval '3 days' AND age(xmin) > received;
 	WITH sent AS (DELETE FROM jobq.outbox RETURNING *)
 	INSERT INTO jobq.outbox OVERRIDING SYSTEM VALUE SELECT * FROM sent ORDER BY id;
 	IF usable IS NOT TRUE THEN
@@ -326,7 +328,7 @@ END
 $$;
 
 -- The libraries ask this with each enqueue. The queues are on the other server.
-CREATE OR REPLACE FUNCTION jobq._can_create_queue(name text) RETURNS boolean
+CREATE OR REPLACE FUNCTION jobq._can_create_queue(queue text) RETURNS boolean
 	LANGUAGE sql IMMUTABLE AS 'SELECT false';
 
 -- Takes back what ALTER DEFAULT PRIVILEGES has granted on the new objects. With TRIGGER on the

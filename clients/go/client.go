@@ -29,7 +29,9 @@ type JobInfo struct {
 	UniqueKey                  string `json:"unique_key"`
 	LastError                  string `json:"last_error"`
 	Failures                   []Failure
-	Created, Started, Finished time.Time
+	EnqueuedAt                 time.Time `json:"enqueued_at"`
+	StartedAt                  time.Time `json:"started_at"`
+	FinishedAt                 time.Time `json:"finished_at"`
 	RunAt                      time.Time `json:"run_at"`
 }
 
@@ -37,7 +39,8 @@ type JobInfo struct {
 type Failure struct {
 	Attempt       int
 	Error, Worker string
-	Started, At   time.Time
+	StartedAt     time.Time `json:"started_at"`
+	FinishedAt    time.Time `json:"finished_at"`
 }
 
 // Ended tells whether the job is completed, dead, cancelled or expired.

@@ -12,7 +12,7 @@ import (
 const nextDue = `SELECT least(min(at), $1::text::timestamptz)::text
 	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
 		UNION ALL SELECT wake_at FROM jobq.groups
-		UNION ALL SELECT cool_down_until FROM jobq.queues
+		UNION ALL SELECT cool_down_ends_at FROM jobq.queues
 		UNION ALL SELECT jobq._next_start(queue) FROM jobq.jobs WHERE state = 'ready'
 			GROUP BY queue) due (at)
 	WHERE at > $2::text::timestamptz`

@@ -185,7 +185,8 @@ var calls = [...]struct{ sql, args string }{
 	// the age of the youngest, so that those with a misspelt name come to rest.
 	releaseUnknown: {`SELECT n, status, NULL
 		FROM jobq.release_many($1, $2, ($4::text[])[1]::interval + (1 + random()) * least(greatest(
-			(SELECT jobq.clock() - created FROM jobq.job((SELECT max(j) FROM unnest($1::bigint[]) j)))
+			(SELECT jobq.clock() - enqueued_at
+				FROM jobq.job((SELECT max(j) FROM unnest($1::bigint[]) j)))
 				/ 100, '0.25 s'), '10 s'), ($3::text[])[1]) WITH ORDINALITY r(j, status, n)
 		WHERE status <> 'ok'`, "td"},
 	step: {`SELECT n, jobq.step(j, t, name, v::jsonb)::text, NULL

@@ -137,7 +137,7 @@ func (w *Worker) RunAll(ctx context.Context, ahead time.Duration) error {
 		}
 	}
 	for idle, limit := false, time.Now().Add(time.Minute); !idle; {
-		const wait = "CALL jobq.wait_idle($1, '200 ms', until => $2)"
+		const wait = "CALL jobq.wait_idle($1, '200 ms', stop_at => $2)"
 		if err := conn.QueryRow(ctx, wait, names, until).Scan(&idle); err != nil {
 			return withHint(err)
 		}

@@ -397,7 +397,7 @@ func TestProgressOfALockedJob(t *testing.T) {
 		next <- true
 		untilValue(t, `"done"`, "SELECT result::text FROM jobq.job($1)", job)
 	}
-	equal(t, "none of them waited long", value(t, "SELECT max(finished - created) < '5 s' FROM jobq.jobs WHERE queue = $1 AND name = 'quick'", name), true)
+	equal(t, "none of them waited long", value(t, "SELECT max(finished_at - enqueued_at) < '5 s' FROM jobq.jobs WHERE queue = $1 AND name = 'quick'", name), true)
 }
 
 func TestManyQueuesTwoConnections(t *testing.T) {
@@ -494,7 +494,7 @@ func TestFreeSlotsAreFilledDuringAWait(t *testing.T) {
 		quicks++
 		return value(t, "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name) == "60"
 	})
-	equal(t, "60 jobs of 50 ms took less than 30 s", value(t, "SELECT max(finished) - min(started) < '30 s' FROM jobq.jobs WHERE queue = $1", name), true)
+	equal(t, "60 jobs of 50 ms took less than 30 s", value(t, "SELECT max(finished_at) - min(started_at) < '30 s' FROM jobq.jobs WHERE queue = $1", name), true)
 	untilValue(t, fmt.Sprint(quicks), "SELECT count(*) FROM jobq.jobs WHERE queue = 'quiet' AND state = 'completed'")
 	mu.Lock()
 	defer mu.Unlock()
@@ -556,7 +556,7 @@ func TestIdleWorker(t *testing.T) {
 	untilValue(t, "1", "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'long idle' AND query LIKE 'CALL jobq.wait(%' AND state = 'active'")
 	_, _ = kind.Enqueue(ctx, pool, 1)
 	untilValue(t, "3", "SELECT count(*) FROM jobq.jobs WHERE queue = $1 AND state = 'completed'", name)
-	equal(t, "it started at once", value(t, "SELECT started - created < '10 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
+	equal(t, "it started at once", value(t, "SELECT started_at - enqueued_at < '10 s' FROM jobq.jobs WHERE queue = $1 ORDER BY job_id DESC LIMIT 1", name), true)
 	stop()
 }
 

@@ -191,11 +191,17 @@ export interface JobInfo {
 	progress: any;
 	result: any;
 	lastError: string | null;
-	failures: { attempt: number; error: string; worker: string; started: string; at: string }[];
-	created: Date;
+	failures: {
+		attempt: number;
+		error: string;
+		worker: string;
+		startedAt: Date | null;
+		finishedAt: Date;
+	}[];
+	enqueuedAt: Date;
 	runAt: Date | null;
-	started: Date | null;
-	finished: Date | null;
+	startedAt: Date | null;
+	finishedAt: Date | null;
 }
 
 /** Returns null if the job never existed or is no longer kept. */

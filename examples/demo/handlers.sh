@@ -25,7 +25,7 @@ jobq_sql "
 	SELECT FROM jobq.create_queue('rollup');
 	CREATE TABLE sale (id bigserial PRIMARY KEY, customer int NOT NULL, amount numeric NOT NULL);
 	CREATE TABLE total (customer int PRIMARY KEY, sales bigint NOT NULL, amount numeric NOT NULL);
-	CREATE TABLE rollup (scheduled_for timestamptz PRIMARY KEY, customers bigint, sales bigint, amount numeric);
+	CREATE TABLE rollup (scheduled_at timestamptz PRIMARY KEY, customers bigint, sales bigint, amount numeric);
 	-- which sale was counted, by whom
 	CREATE TABLE counted (sale bigint, pid int);
 
@@ -54,7 +54,7 @@ jobq_sql "
 	END
 	\$\$;
 	CREATE FUNCTION roll_up(job jobq.delivery) RETURNS void LANGUAGE sql AS \$\$
-		INSERT INTO rollup SELECT (job.headers->>'scheduled_for')::timestamptz, count(*), coalesce(sum(sales), 0), coalesce(sum(amount), 0) FROM total
+		INSERT INTO rollup SELECT (job.headers->>'scheduled_at')::timestamptz, count(*), coalesce(sum(sales), 0), coalesce(sum(amount), 0) FROM total
 	\$\$;
 	SELECT jobq.set_handler('sales', 'add_sale', concurrency => 2);
 	SELECT jobq.set_handler('rollup', 'roll_up');
@@ -137,7 +137,7 @@ line 'dead letters' "$(jobq_sql 'SELECT count(*) FROM jobq.dead_letters')" "$wro
 line 'processes that counted' "$(jobq_sql 'SELECT count(DISTINCT pid) FROM counted')"
 line 'roll-ups' "$(jobq_sql 'SELECT count(*) FROM rollup')"
 line '  seconds without one' "$(jobq_sql "SELECT count(*) FROM (
-	SELECT scheduled_for - lag(scheduled_for) OVER (ORDER BY scheduled_for) AS gap FROM rollup) g WHERE gap <> '1 s'")" 0
+	SELECT scheduled_at - lag(scheduled_at) OVER (ORDER BY scheduled_at) AS gap FROM rollup) g WHERE gap <> '1 s'")" 0
 line 'the client ended with' "$client" 0
 line 'rows of jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0
 demo_verdict

@@ -43,7 +43,7 @@ $$;
 -- A job's id.
 CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb($1)$$;
 -- Groups and jobs without what differs from run to run.
-CREATE VIEW groups AS SELECT queue, group_key, state, jobs, worker, token IS NOT NULL AND lease_until > now() AS leased, wake_at > now() AS waits,
+CREATE VIEW groups AS SELECT queue, group_key, state, jobs, worker, token IS NOT NULL AND lease_expires_at > now() AS leased, wake_at > now() AS waits,
 	regexp_replace(blocked_reason, '\d+', 'N') AS blocked_reason FROM jobq.groups ORDER BY 1, 2;
 CREATE VIEW jobs AS SELECT queue, payload #>> '{}' AS job, state, attempt, group_key, run_at > now() AS waits, worker, last_error FROM jobq.jobs ORDER BY job_id;
 -- The state of each group, and the jobs of its backlog in their order.

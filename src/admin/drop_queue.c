@@ -515,7 +515,7 @@ empty_queue(Drop *drop)
 }
 
 /*
- * drop_queue(name, force): drops a queue and its history. Raises an error if the queue has jobs or
+ * drop_queue(queue, force): drops a queue and its history. Raises an error if the queue has jobs or
  * dead letters, or if a schedule enqueues to it. With force, deletes these as well. Workers that
  * still run a job of the queue then get JQ001, and handlers are interrupted. Also removes the
  * grants on the queue.
@@ -540,7 +540,7 @@ jobq_drop_queue(PG_FUNCTION_ARGS)
 	Datum value;
 	int32 id;
 
-	arg_not_null(fcinfo, 0, "name");
+	arg_not_null(fcinfo, 0, "queue");
 	arg_not_null(fcinfo, 1, "force");
 	name = PG_GETARG_TEXT_PP(0);
 

@@ -456,7 +456,7 @@ confirm_backoff_function(const QueueSettings *given, int32 id, const char *owner
 }
 
 /*
- * _can_create_queue(name): returns true if there is no such queue, and the user may create queues.
+ * _can_create_queue(queue): returns true if there is no such queue, and the user may create queues.
  * Every role may call it, because it tells a role only what it could find out by trying.
  *
  * The libraries call it with each enqueue, so the usual case only looks into the cache.
@@ -466,7 +466,7 @@ Datum
 jobq_can_create_queue(PG_FUNCTION_ARGS)
 {
 	(void) call_check("_can_create_queue", CALL_READS);
-	PG_RETURN_BOOL(queue_find(name_arg(fcinfo, 0, "name")) == NULL &&
+	PG_RETURN_BOOL(queue_find(name_arg(fcinfo, 0, "queue")) == NULL &&
 				   privileges_may_create(GetUserId()));
 }
 
@@ -677,7 +677,7 @@ on_conflict_arg(FunctionCallInfo fcinfo, int argno)
 }
 
 /*
- * create_queue(name, settings, on_conflict): creates a queue. Returns false if the queue exists
+ * create_queue(queue, settings, on_conflict): creates a queue. Returns false if the queue exists
  * already. It then gets the settings that are not null, as by alter_queue(), unless on_conflict is
  * 'keep'.
  *
@@ -698,7 +698,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 	text *dead_letter_queue;
 	bool made;
 
-	(void) queue_settings_check_name(name, "name");
+	(void) queue_settings_check_name(name, "queue");
 	queue_settings_from_args(fcinfo, &given, &dead_letter_queue);
 	check_route(dead_letter_queue);
 
@@ -723,7 +723,7 @@ jobq_create_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * alter_queue(name, settings, reset): changes settings of a queue. null leaves a setting as it is.
+ * alter_queue(queue, settings, reset): changes settings of a queue. null leaves a setting as it is.
  * reset names the settings to put back to their defaults.
  *
  * Errors: those of create_queue(); 42501, 42704 queue; 22023 if reset has an unknown setting, or
@@ -734,7 +734,7 @@ Datum
 jobq_alter_queue(PG_FUNCTION_ARGS)
 {
 	DbSlot *db = call_check("alter_queue", CALL_WRITES);
-	text *name = name_arg(fcinfo, 0, "name");
+	text *name = name_arg(fcinfo, 0, "queue");
 	ArrayType *reset =
 		PG_ARGISNULL(NUM_SETTINGS + 1) ? NULL : PG_GETARG_ARRAYTYPE_P(NUM_SETTINGS + 1);
 	QueueSettings given;
@@ -756,7 +756,7 @@ jobq_alter_queue(PG_FUNCTION_ARGS)
 }
 
 /*
- * rename_queue(name, new_name): renames a queue. Nothing else about it changes. The queue takes a
+ * rename_queue(queue, new_name): renames a queue. Nothing else about it changes. The queue takes a
  * new name, so the user must be allowed to create queues.
  *
  * Errors: 42501, 42704 queue; 42710 new_name exists; 22004, 22023 bad name.
@@ -770,7 +770,7 @@ jobq_rename_queue(PG_FUNCTION_ARGS)
 								  .nargs = 2,
 								  .argtypes = {TEXTOID, TEXTOID}};
 	DbSlot *db = call_check("rename_queue", CALL_WRITES);
-	text *name = name_arg(fcinfo, 0, "name");
+	text *name = name_arg(fcinfo, 0, "queue");
 	text *new_name = text_arg(fcinfo, 1);
 	bool ascending;
 	Datum values[2];

@@ -105,10 +105,10 @@ restore_failure(const Origin *origin, JsonbValue *failure)
 		return;
 	object = failure->val.binary.data;
 	attempt = member(object, "attempt");
-	at = text_member(object, "at");
+	at = text_member(object, "finished_at");
 	if (attempt == NULL || attempt->type != jbvNumeric || at == NULL)
 		return;
-	started = text_member(object, "started");
+	started = text_member(object, "started_at");
 	lease.started = started ? parse_time(started) : 0;
 	lease.worker = text_member(object, "worker");
 	store_failure_insert(

@@ -305,7 +305,7 @@ schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter)
 			   " timeout => s.timeout, delay => d.delay, expires_in => s.expires_in + d.delay,"
 			   " unique_key => " UNIQUE_KEY ", on_conflict => 'error', cost => s.cost,"
 			   " headers => coalesce(s.headers, '{}')"
-			   " || jsonb_build_object('schedule', s.name, 'scheduled_for', $3))"
+			   " || jsonb_build_object('schedule', s.name, 'scheduled_at', $3))"
 			   " FROM jobq_internal.schedule s JOIN jobq_internal.queue q ON q.id = s.queue_id,"
 			   " LATERAL (SELECT coalesce(s.jitter * $4, '0') AS delay) d"
 			   " WHERE s.name = $1 AND s.version = $2",

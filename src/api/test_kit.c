@@ -196,12 +196,12 @@ look(char **names, int n, TimestampTz until)
 }
 
 /*
- * CALL jobq.wait_idle(queues, timeout, idle, until): waits until the queues have nothing to do.
- * With until, moves the clock from one job to the next, up to this time. The result is false if the
- * timeout has passed before that.
+ * CALL jobq.wait_idle(queues, timeout, idle, stop_at): waits until the queues have nothing to do.
+ * With stop_at, moves the clock from one job to the next, up to this time. The result is false if
+ * the timeout has passed before that.
  *
- * Errors: 25001 in a transaction block; 42501, 42704 queue; 22004; 22023; with until, 55000 if the
- * database is not marked as a test.
+ * Errors: 25001 in a transaction block; 42501, 42704 queue; 22004; 22023; with stop_at, 55000 if
+ * the database is not marked as a test.
  */
 Datum
 jobq_wait_idle(PG_FUNCTION_ARGS)
@@ -224,7 +224,7 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
 	if (until > timestamp_add(GetCurrentTimestamp(), JOBQ_MAX_DELAY_USECS))
 		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("until must not be more than 100 years ahead")));
+						errmsg("stop_at must not be more than 100 years ahead")));
 	old = MemoryContextSwitchTo(PortalContext);
 	names = array_words(PG_GETARG_ARRAYTYPE_P_COPY(0), "queues", &n);
 	MemoryContextSwitchTo(old);

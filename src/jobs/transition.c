@@ -540,7 +540,7 @@ transition_origin_headers(Datum headers, bool isnull, const Origin *from)
 	if (from->error)
 		jsonb_push_string(&state, "error", text_to_cstring(from->error));
 	JsonEncodeDateTime(died, TimestampTzGetDatum(from->died), TIMESTAMPTZOID, NULL);
-	jsonb_push_string(&state, "died", died);
+	jsonb_push_string(&state, "finished_at", died);
 	jsonb_push(&state, WJB_END_OBJECT);
 	origin = jsonb_push_last(&state, WJB_END_OBJECT);
 

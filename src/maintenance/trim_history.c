@@ -289,7 +289,7 @@ trim_daily(DbSlot *db)
 		.argtypes = {TIMESTAMPTZOID}};
 	static SpiStatement delete_received = {
 		.sql = "DELETE FROM jobq.outbox WHERE ctid = ANY (ARRAY(SELECT ctid FROM jobq.outbox"
-			   " WHERE received < $1 AND error IS NULL LIMIT 1000 FOR UPDATE SKIP LOCKED))",
+			   " WHERE received_at < $1 AND error IS NULL LIMIT 1000 FOR UPDATE SKIP LOCKED))",
 		.result = SPI_OK_DELETE,
 		.nargs = 1,
 		.argtypes = {TIMESTAMPTZOID}};

@@ -44,13 +44,13 @@ enum
  * no job that the current user may read.
  */
 static int64
-batch_arg(FunctionCallInfo fcinfo, const char *function_name, const char *argument)
+batch_arg(FunctionCallInfo fcinfo, const char *function_name)
 {
 	JobInfo *callback;
 	int64 id;
 
 	(void) call_check(function_name, CALL_READS);
-	id = arg_int64(fcinfo, 0, argument);
+	id = arg_int64(fcinfo, 0, "batch");
 	callback = job_info_find(id, GetActiveSnapshot());
 	if (callback == NULL)
 		ereport(ERROR, (errcode(ERRCODE_UNDEFINED_OBJECT),
@@ -70,7 +70,7 @@ read_row(uint64 row, int n, Datum *values, bool *nulls)
 		values[i] = spi_value(row, i + 1, &nulls[i]);
 }
 
-/* batch(id): returns whether a batch is open, and the numbers of its members by state. */
+/* batch(batch): returns whether a batch is open, and the numbers of its members by state. */
 Datum
 jobq_batch(PG_FUNCTION_ARGS)
 {
@@ -86,7 +86,7 @@ jobq_batch(PG_FUNCTION_ARGS)
 		.nargs = 1,
 		.argtypes = {INT8OID}};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
-	Datum id = Int64GetDatum(batch_arg(fcinfo, "batch", "id"));
+	Datum id = Int64GetDatum(batch_arg(fcinfo, "batch"));
 	Datum values[BATCH_COLUMNS];
 	bool nulls[BATCH_COLUMNS];
 	SpiScope scope;
@@ -137,7 +137,7 @@ jobq_members(PG_FUNCTION_ARGS)
 		.argtypes = {INT8OID, INT8OID, INT4OID}};
 	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
 	Datum args[] = {
-		Int64GetDatum(batch_arg(fcinfo, "members", "batch")),
+		Int64GetDatum(batch_arg(fcinfo, "members")),
 		Int64GetDatum(PG_ARGISNULL(1) ? 0 : PG_GETARG_INT64(1)),
 		Int32GetDatum(arg_int32_range(fcinfo, 2, "max_jobs", PG_INT32_MAX, 1, PG_INT32_MAX))};
 	SpiScope scope;

@@ -113,9 +113,9 @@ explain_outboxes(ReasonList *list, const QueueStats *watched, int n, int64 min_w
 {
 	static SpiStatement find = {
 		.sql = "SELECT o.*, r.jobs, r.since FROM jobq_internal.outboxes() o"
-			   " LEFT JOIN (SELECT r.sender, count(*) AS jobs, min(r.received) AS since"
-			   " FROM (SELECT r.sender, r.received FROM jobq.outbox r WHERE r.error IS NOT NULL"
-			   " ORDER BY r.received LIMIT 10000) r GROUP BY 1) r ON r.sender = o.name",
+			   " LEFT JOIN (SELECT r.sender, count(*) AS jobs, min(r.received_at) AS since"
+			   " FROM (SELECT r.sender, r.received_at FROM jobq.outbox r WHERE r.error IS NOT NULL"
+			   " ORDER BY r.received_at LIMIT 10000) r GROUP BY 1) r ON r.sender = o.name",
 		.result = SPI_OK_SELECT};
 	static SpiStatement any = {.sql = "SELECT FROM jobq_internal.outbox_sender LIMIT 1",
 							   .result = SPI_OK_SELECT};

@@ -174,7 +174,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 				   reason_time(Max(free, now)));
 		if (queue->rate_limit > 0)
 			reason_fix(list, "alter_queue",
-					   reason_arguments("{\"name\": %s, \"rate_limit\": %d}",
+					   reason_arguments("{\"queue\": %s, \"rate_limit\": %d}",
 										reason_quote(queue->name), queue->rate_limit));
 	}
 	else
@@ -183,7 +183,7 @@ explain_limits(ReasonList *list, QueueInfo *queue)
 				   "Queue \"%s\" already runs as many jobs as its concurrency limit allows.",
 				   queue->name);
 		reason_fix(list, "alter_queue",
-				   reason_arguments("{\"name\": %s, \"concurrency\": %d}",
+				   reason_arguments("{\"queue\": %s, \"concurrency\": %d}",
 									reason_quote(queue->name), queue->concurrency));
 	}
 }

@@ -109,7 +109,8 @@ DECLARE
 BEGIN
 	IF jobq_router.spread($1) > 1 THEN
 		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt,
-				t.max_attempts, t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
+				t.max_attempts, t.group_key, t.enqueued_at, t.lease_expires_at, t.deadline_at,
+					t.steps
 			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
 		RETURN;
 	END IF;
@@ -300,16 +301,8 @@ BEGIN
 	END IF;
 	RETURN due;
 END
-$body$), ('events', 'plpgsql', $body$
-#variable_conflict use_column
-BEGIN
-	IF $2 IS NULL OR jobq_router.spread($2) > 1 THEN
-		RAISE EXCEPTION 'events have positions only within a shard'
-			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Name a queue that is stored on one shard, or connect to each shard.';
-	END IF;
-	RETURN QUERY SELECT * FROM jobq_router.events(jobq_router.of_queue($2), $1, $2, $3);
-END
+$body$), ('events', 'sql', $body$
+SELECT * FROM jobq_router.events(jobq_router.of_events($2), $1, $2, $3)
 $body$), ('wait_job', 'plpgsql', $body$
 DECLARE
 	till timestamptz := clock_timestamp() + $2;

@@ -265,7 +265,7 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 			WHEN type = 'bigint' OR v.column IN ('concurrency', 'rate_limit', 'rate_burst')
 				THEN format('sum(v.%1$I)::%2$s AS %1$I', v.column, type)
 			WHEN type = 'boolean' THEN format('bool_and(v.%1$I) AS %1$I', v.column)
-			WHEN v.column = 'cool_down_until' THEN 'max(v.cool_down_until) AS cool_down_until'
+			WHEN v.column = 'cool_down_ends_at' THEN 'max(v.cool_down_ends_at) AS cool_down_ends_at'
 			WHEN type = 'timestamp with time zone' THEN format('min(v.%1$I) AS %1$I', v.column)
 			WHEN v.column = 'oldest_ready_age' THEN 'max(v.oldest_ready_age) AS oldest_ready_age'
 			WHEN type LIKE '%[]' THEN format('min(v.%1$I) AS %1$I', v.column)
@@ -273,7 +273,7 @@ SELECT format(E'CREATE VIEW @extschema@.%1$I AS\nSELECT %2$s FROM jobq_router.%1
 		WHEN 'workers' THEN string_agg(format(CASE
 			WHEN v.column IN ('worker', 'queue') THEN 'v.%1$I'
 			WHEN type = 'bigint' THEN 'sum(v.%1$I)::bigint AS %1$I'
-			WHEN v.column = 'last_heartbeat' THEN 'max(v.%1$I) AS %1$I'
+			WHEN v.column = 'last_heartbeat_at' THEN 'max(v.%1$I) AS %1$I'
 			-- Of the states, busy is the first and silent the last.
 			ELSE 'min(v.%1$I) AS %1$I' END, v.column), ', ' ORDER BY n)
 		ELSE 'DISTINCT v.*' END,

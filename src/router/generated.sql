@@ -1,6 +1,6 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
-CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb);
-CREATE FUNCTION jobq_router._can_create_queue(at int, name text) RETURNS boolean
+CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb);
+CREATE FUNCTION jobq_router._can_create_queue(at int, queue text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._can_create_queue($2) x; $$;
 CREATE FUNCTION jobq_router._complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb, lock_timeout integer) RETURNS text
@@ -18,46 +18,46 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._error_kind($2) x; $$;
 CREATE FUNCTION jobq_router._job_stats(at int, queue text, per text, period interval) RETURNS TABLE(queue text, key text, completed bigint, failed bigint, dead bigint, cost double precision, run_seconds double precision, run_p50 double precision, run_p95 double precision, run_trend double precision[], sampled bigint, exact boolean)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.key, x.completed, x.failed, x.dead, x.cost, x.run_seconds, x.run_p50, x.run_p95, x.run_trend, x.sampled, x.exact FROM jobq._job_stats($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean) RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
+CREATE FUNCTION jobq_router._queue_flow(at int, hours boolean) RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.since, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq._queue_flow($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.began_at, x.enqueued, x.completed, x.failed, x.dead, x.expired_leases, x.ready, x.wait_p50, x.wait_p95, x.run_p50, x.run_p95 FROM jobq._queue_flow($2) x; $$;
 CREATE FUNCTION jobq_router._search(at int, word text) RETURNS TABLE(kind text, queue text, key text, job_id bigint)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.job_id FROM jobq._search($2) x; $$;
-CREATE FUNCTION jobq_router.alter_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, reset text[]) RETURNS void
+CREATE FUNCTION jobq_router.alter_queue(at int, queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, reset text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33) x; $$;
 CREATE FUNCTION jobq_router.clock(at int) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.clock() x; $$;
-CREATE FUNCTION jobq_router.complete_and_dequeue(at int, job_id bigint, token bigint, queue text, result jsonb, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
+CREATE FUNCTION jobq_router.complete_and_dequeue(at int, job_id bigint, token bigint, queue text, result jsonb, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps FROM jobq.complete_and_dequeue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_expires_at, x.deadline_at, x.steps FROM jobq.complete_and_dequeue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
 CREATE FUNCTION jobq_router.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.complete_many(CASE WHEN $5 = '0' OR set_config('lock_timeout', $5, true) <> '' THEN $2 END, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.cool_down(at int, queue text, delay interval, group_key text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.cool_down($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.create_queue(at int, name text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, on_conflict text) RETURNS boolean
+CREATE FUNCTION jobq_router.create_queue(at int, queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, on_conflict text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.create_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33) x; $$;
 CREATE FUNCTION jobq_router.delete_jobs(at int, job_ids bigint[]) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.delete_jobs($2) x; $$;
-CREATE FUNCTION jobq_router.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
+CREATE FUNCTION jobq_router.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps FROM jobq.dequeue($2, $3, $4, $5, $6, $7, $8) x; $$;
-CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_expires_at, x.deadline_at, x.steps FROM jobq.dequeue($2, $3, $4, $5, $6, $7, $8) x; $$;
+CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb, queue text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_until, x.deadline, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_expires_at, x.deadline_at, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8) x; $$;
 CREATE FUNCTION jobq_router.drain_worker(at int, worker text, step integer, pause interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drain_worker($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.drop_handler(at int, queue text, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drop_handler($2, $3) x; $$;
-CREATE FUNCTION jobq_router.drop_queue(at int, name text, force boolean) RETURNS void
+CREATE FUNCTION jobq_router.drop_queue(at int, queue text, force boolean) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drop_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.end_leases(at int, worker text, queue text) RETURNS bigint
@@ -69,9 +69,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.enqueue($2, $3, $4, $5, $6, 
 CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, costs integer[]) RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqueue_many($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
-CREATE FUNCTION jobq_router.events(at int, after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
+CREATE FUNCTION jobq_router.events(at int, after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue_name, x.event, x.job_id, x.name, x.attempt, x.max_attempts, x.delay, x.group_key, x.error, x.count, x.duration, x.result FROM jobq.events($2, $3, $4) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue, x.event, x.job_id, x.name, x.attempt, x.max_attempts, x.delay, x.group_key, x.error, x.count, x.duration, x.result FROM jobq.events($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.explain_queue(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.message, x.fix_function, x.fix_arguments FROM jobq.explain_queue($2) x; $$;
@@ -96,9 +96,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.pause_schedule(at int, name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.pause_schedule($2) x; $$;
-CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
+CREATE FUNCTION jobq_router.problems(at int, min_wait interval) RETURNS TABLE(kind text, queue text, key text, jobs bigint, began_at timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.since, x.message, x.fix_function, x.fix_arguments, x.severity, x.waiting, x.job_id, x.error FROM jobq.problems($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.began_at, x.message, x.fix_function, x.fix_arguments, x.severity, x.waiting, x.job_id, x.error FROM jobq.problems($2) x; $$;
 CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
@@ -108,7 +108,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5, $6) 
 CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.release_many(CASE WHEN $6 = '0' OR set_config('lock_timeout', $6, true) <> '' THEN $2 END, $3, $4, $5) x; $$;
-CREATE FUNCTION jobq_router.rename_queue(at int, name text, new_name text) RETURNS void
+CREATE FUNCTION jobq_router.rename_queue(at int, queue text, new_name text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.rename_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.report_worker(at int, worker text, queues text[], slots integer[], library text, version text, uptime interval, stopped boolean) RETURNS boolean
@@ -150,7 +150,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.undrain_worker($2) x; $$;
 CREATE FUNCTION jobq_router.unschedule(at int, name text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.unschedule($2) x; $$;
-CREATE FUNCTION @extschema@._can_create_queue(name text)
+CREATE FUNCTION @extschema@._can_create_queue(queue text)
 	RETURNS boolean
 	LANGUAGE sql
 AS $$
@@ -272,19 +272,19 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq._job_stats;
 $$;
 CREATE FUNCTION @extschema@._list_errors(queue text, after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
-	RETURNS TABLE(error_kind text, jobs bigint, first_died timestamp with time zone, last_died timestamp with time zone, last_job_id bigint, last_error text, outdated bigint, next text)
+	RETURNS TABLE(error_kind text, jobs bigint, first_finished_at timestamp with time zone, last_finished_at timestamp with time zone, last_job_id bigint, last_error text, outdated bigint, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_errors;
 $$;
 CREATE FUNCTION @extschema@._list_groups(queue text, state text DEFAULT NULL::text, after text DEFAULT NULL::text, begins text DEFAULT NULL::text, max_groups integer DEFAULT 50)
-	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer, next text)
+	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_groups;
 $$;
 CREATE FUNCTION @extschema@._queue_flow(hours boolean DEFAULT false)
-	RETURNS TABLE(queue text, since timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
+	RETURNS TABLE(queue text, began_at timestamp with time zone, enqueued bigint[], completed bigint[], failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[], wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -326,7 +326,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@._timeline(job_id bigint)
-	RETURNS TABLE(kind text, name text, attempt integer, started timestamp with time zone, ended timestamp with time zone, state text, worker text, error text, result jsonb)
+	RETURNS TABLE(kind text, name text, attempt integer, started_at timestamp with time zone, finished_at timestamp with time zone, state text, worker text, error text, result jsonb)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq._timeline;
@@ -355,7 +355,7 @@ CREATE FUNCTION @extschema@.alter_job(job_id bigint, payload jsonb DEFAULT NULL:
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.alter_job;
 $$;
-CREATE FUNCTION @extschema@.alter_queue(name text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, on_crash text DEFAULT NULL::text, keep_payload boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, reset text[] DEFAULT '{}'::text[])
+CREATE FUNCTION @extschema@.alter_queue(queue text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, on_crash text DEFAULT NULL::text, keep_payload boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, reset text[] DEFAULT '{}'::text[])
 	RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -381,11 +381,11 @@ CREATE FUNCTION @extschema@.await(job_id bigint, token bigint, job_ids bigint[])
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.await;
 $$;
-CREATE FUNCTION @extschema@.batch(id bigint)
+CREATE FUNCTION @extschema@.batch(batch bigint)
 	RETURNS TABLE(open boolean, total bigint, waiting bigint, completed bigint, dead bigint, cancelled bigint)
 	LANGUAGE plproxy
 AS $$
-CLUSTER 'jobq'; RUN ON jobq_router.of_id(id); TARGET jobq.batch;
+CLUSTER 'jobq'; RUN ON jobq_router.of_id(batch); TARGET jobq.batch;
 $$;
 CREATE FUNCTION @extschema@.cancel(job_id bigint)
 	RETURNS text
@@ -412,7 +412,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.complete;
 $$;
 CREATE FUNCTION @extschema@.complete_and_dequeue(job_id bigint, token bigint, queue text, result jsonb DEFAULT NULL::jsonb, max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
-	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
+	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
 	LANGUAGE sql
 AS $$
 SELECT * FROM jobq_router.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
@@ -465,7 +465,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION @extschema@.create_queue(name text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, on_crash text DEFAULT NULL::text, keep_payload boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, on_conflict text DEFAULT NULL::text)
+CREATE FUNCTION @extschema@.create_queue(queue text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, on_crash text DEFAULT NULL::text, keep_payload boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, on_conflict text DEFAULT NULL::text)
 	RETURNS boolean
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -513,7 +513,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.dequeue(queue text, max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
-	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb)
+	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -523,7 +523,8 @@ DECLARE
 BEGIN
 	IF jobq_router.spread($1) > 1 THEN
 		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt,
-				t.max_attempts, t.group_key, t.enqueued_at, t.lease_until, t.deadline, t.steps
+				t.max_attempts, t.group_key, t.enqueued_at, t.lease_expires_at, t.deadline_at,
+					t.steps
 			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
 		RETURN;
 	END IF;
@@ -539,7 +540,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
-	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_until timestamp with time zone, deadline timestamp with time zone, steps jsonb, queue text)
+	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb, queue text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -620,7 +621,7 @@ BEGIN
 	RETURN done;
 END
 $$;
-CREATE FUNCTION @extschema@.drop_queue(name text, force boolean DEFAULT false)
+CREATE FUNCTION @extschema@.drop_queue(queue text, force boolean DEFAULT false)
 	RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -677,18 +678,10 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.events(after bigint DEFAULT NULL::bigint, queue text DEFAULT NULL::text, max_events integer DEFAULT 1000)
-	RETURNS TABLE("position" bigint, at timestamp with time zone, queue_name text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
-	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+	RETURNS TABLE("position" bigint, at timestamp with time zone, queue text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
+	LANGUAGE sql
 AS $$
-#variable_conflict use_column
-BEGIN
-	IF $2 IS NULL OR jobq_router.spread($2) > 1 THEN
-		RAISE EXCEPTION 'events have positions only within a shard'
-			USING ERRCODE = 'feature_not_supported',
-			HINT = 'Name a queue that is stored on one shard, or connect to each shard.';
-	END IF;
-	RETURN QUERY SELECT * FROM jobq_router.events(jobq_router.of_queue($2), $1, $2, $3);
-END
+SELECT * FROM jobq_router.events(jobq_router.of_events($2), $1, $2, $3)
 $$;
 CREATE FUNCTION @extschema@.explain_job(job_id bigint)
 	RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
@@ -819,7 +812,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.job(job_id bigint)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job;
@@ -831,7 +824,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_log;
 $$;
 CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
-	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline timestamp with time zone, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
+	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq.list_jobs;
@@ -843,7 +836,7 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.log;
 $$;
 CREATE FUNCTION @extschema@.members(batch bigint, after bigint DEFAULT 0, max_jobs integer DEFAULT NULL::integer)
-	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text, ended timestamp with time zone)
+	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text, finished_at timestamp with time zone)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(batch); TARGET jobq.members;
@@ -899,7 +892,7 @@ AS $$
 SELECT jobq_router.pause_schedule(jobq_router.of_schedule($1), $1)
 $$;
 CREATE FUNCTION @extschema@.problems(min_wait interval DEFAULT '00:01:00'::interval)
-	RETURNS TABLE(kind text, queue text, key text, jobs bigint, since timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
+	RETURNS TABLE(kind text, queue text, key text, jobs bigint, began_at timestamp with time zone, message text, fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint, error text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1000,7 +993,7 @@ BEGIN
 	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
 $$;
-CREATE FUNCTION @extschema@.rename_queue(name text, new_name text)
+CREATE FUNCTION @extschema@.rename_queue(queue text, new_name text)
 	RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -1288,7 +1281,7 @@ CREATE PROCEDURE @extschema@.wait(IN queues text[], IN timeout interval DEFAULT 
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait'); END
 $$;
-CREATE PROCEDURE @extschema@.wait_idle(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT idle boolean DEFAULT NULL::boolean, IN until timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE PROCEDURE @extschema@.wait_idle(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT idle boolean DEFAULT NULL::boolean, IN stop_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait_idle'); END
@@ -1309,10 +1302,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer)
+CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_until, v.wake_at, v.blocked_reason, v.head_job_id, v.head_since, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval, v.concurrency, v.running FROM jobq.biggest_groups v; $$;
-CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_expires_at, v.wake_at, v.blocked_reason, v.head_job_id, v.wait_began_at, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval, v.concurrency, v.running FROM jobq.biggest_groups v; $$;
+CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1378,10 +1371,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text, cool_down_until timestamp with time zone)
+CREATE FUNCTION jobq_router.queues(at int) RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due_at timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.suspended, v.pending, v.active, v.dead, v.suspects, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.crashes_total, v.oldest_ready_age, v.next_due, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_concurrency, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.on_crash, v.keep_payload, v.owner, v.created, v.exact, v.totals_since, v.privileges, v.paused_since, v.paused_by, v.pause_reason, v.cool_down_until FROM jobq.queues v; $$;
-CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text, cool_down_until timestamp with time zone)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.paused, v.ready, v.delayed, v.suspended, v.pending, v.active, v.dead, v.suspects, v.enqueued_total, v.completed_total, v.failed_total, v.retried_total, v.dead_total, v.cancelled_total, v.expired_leases_total, v.expired_total, v.crashes_total, v.oldest_ready_age, v.next_due_at, v.dead_letter_queue, v.max_attempts, v.lease, v.timeout, v.backoff, v.backoff_base, v.backoff_cap, v.backoff_function, v.keep_completed, v.keep_dead, v.max_payload_bytes, v.notify, v.on_retry, v.on_dead, v.group_concurrency, v.group_rate_limit, v.group_rate_interval, v.group_lease, v.isolate_above, v.events, v.alert_dead, v.alert_dead_interval, v.concurrency, v.rate_limit, v.rate_interval, v.rate_burst, v.limit_name, v.aging, v.on_crash, v.keep_payload, v.owner, v.created_at, v.exact, v.totals_reset_at, v.privileges, v.paused_at, v.paused_by, v.pause_reason, v.cool_down_ends_at FROM jobq.queues v; $$;
+CREATE FUNCTION jobq_router.queues() RETURNS TABLE (queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due_at timestamp with time zone, dead_letter_queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1401,10 +1394,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
+CREATE FUNCTION jobq_router.schedule_runs(at int) RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.instant, v.outcome, v.job_id, v.at, v.detail, v.job_state FROM jobq.schedule_runs v; $$;
-CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, instant timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.schedule, v.scheduled_at, v.outcome, v.job_id, v.at, v.detail, v.job_state FROM jobq.schedule_runs v; $$;
+CREATE FUNCTION jobq_router.schedule_runs() RETURNS TABLE (schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, at timestamp with time zone, detail text, job_state text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1424,10 +1417,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
+CREATE FUNCTION jobq_router.schedules(at int) RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run, v.last_run, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created, v.changed, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost, v.last_job_state FROM jobq.schedules v; $$;
-CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.name, v.queue, v.cron, v.timezone, v.state, v.next_run_at, v.last_run_at, v.last_job_id, v.last_outcome, v.last_error, v.missed, v.overlap, v.job_name, v.priority, v.max_attempts, v.payload, v.owner, v.created_at, v.changed_at, v.paused, v.group_key, v.timeout, v.expires_in, v.headers, v.jitter, v.cost, v.last_job_state FROM jobq.schedules v; $$;
+CREATE FUNCTION jobq_router.schedules() RETURNS TABLE (name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1447,10 +1440,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started timestamp with time zone)
+CREATE FUNCTION jobq_router.workers(at int) RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started_at timestamp with time zone, lease_expires_at timestamp with time zone, expired bigint, draining bigint, last_heartbeat_at timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started_at timestamp with time zone)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started, v.lease_until, v.expired, v.draining, v.last_heartbeat, v.state, v.slots, v.total_slots, v.library, v.version, v.started FROM jobq.workers v; $$;
-CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started timestamp with time zone)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.worker, v.queue, v.leases, v.jobs, v.oldest_started_at, v.lease_expires_at, v.expired, v.draining, v.last_heartbeat_at, v.state, v.slots, v.total_slots, v.library, v.version, v.started_at FROM jobq.workers v; $$;
+CREATE FUNCTION jobq_router.workers() RETURNS TABLE (worker text, queue text, leases bigint, jobs bigint, oldest_started_at timestamp with time zone, lease_expires_at timestamp with time zone, expired bigint, draining bigint, last_heartbeat_at timestamp with time zone, state text, slots integer, total_slots integer, library text, version text, started_at timestamp with time zone)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
@@ -1480,7 +1473,7 @@ CREATE VIEW @extschema@.handlers AS
 SELECT DISTINCT v.* FROM jobq_router.handlers() v;
 GRANT SELECT ON @extschema@.handlers TO PUBLIC;
 CREATE VIEW @extschema@.queues AS
-SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.suspended)::bigint AS suspended, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.suspects)::bigint AS suspects, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, sum(v.crashes_total)::bigint AS crashes_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due) AS next_due, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_concurrency))[1] AS group_concurrency, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.on_crash))[1] AS on_crash, bool_and(v.keep_payload) AS keep_payload, (array_agg(v.owner))[1] AS owner, min(v.created) AS created, bool_and(v.exact) AS exact, min(v.totals_since) AS totals_since, min(v.privileges) AS privileges, min(v.paused_since) AS paused_since, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason, max(v.cool_down_until) AS cool_down_until FROM jobq_router.queues() v GROUP BY v.queue;
+SELECT v.queue, bool_and(v.paused) AS paused, sum(v.ready)::bigint AS ready, sum(v.delayed)::bigint AS delayed, sum(v.suspended)::bigint AS suspended, sum(v.pending)::bigint AS pending, sum(v.active)::bigint AS active, sum(v.dead)::bigint AS dead, sum(v.suspects)::bigint AS suspects, sum(v.enqueued_total)::bigint AS enqueued_total, sum(v.completed_total)::bigint AS completed_total, sum(v.failed_total)::bigint AS failed_total, sum(v.retried_total)::bigint AS retried_total, sum(v.dead_total)::bigint AS dead_total, sum(v.cancelled_total)::bigint AS cancelled_total, sum(v.expired_leases_total)::bigint AS expired_leases_total, sum(v.expired_total)::bigint AS expired_total, sum(v.crashes_total)::bigint AS crashes_total, max(v.oldest_ready_age) AS oldest_ready_age, min(v.next_due_at) AS next_due_at, (array_agg(v.dead_letter_queue))[1] AS dead_letter_queue, (array_agg(v.max_attempts))[1] AS max_attempts, (array_agg(v.lease))[1] AS lease, (array_agg(v.timeout))[1] AS timeout, (array_agg(v.backoff))[1] AS backoff, (array_agg(v.backoff_base))[1] AS backoff_base, (array_agg(v.backoff_cap))[1] AS backoff_cap, (array_agg(v.backoff_function))[1] AS backoff_function, (array_agg(v.keep_completed))[1] AS keep_completed, (array_agg(v.keep_dead))[1] AS keep_dead, (array_agg(v.max_payload_bytes))[1] AS max_payload_bytes, bool_and(v.notify) AS notify, (array_agg(v.on_retry))[1] AS on_retry, (array_agg(v.on_dead))[1] AS on_dead, (array_agg(v.group_concurrency))[1] AS group_concurrency, (array_agg(v.group_rate_limit))[1] AS group_rate_limit, (array_agg(v.group_rate_interval))[1] AS group_rate_interval, (array_agg(v.group_lease))[1] AS group_lease, (array_agg(v.isolate_above))[1] AS isolate_above, min(v.events) AS events, (array_agg(v.alert_dead))[1] AS alert_dead, (array_agg(v.alert_dead_interval))[1] AS alert_dead_interval, sum(v.concurrency)::integer AS concurrency, sum(v.rate_limit)::integer AS rate_limit, (array_agg(v.rate_interval))[1] AS rate_interval, sum(v.rate_burst)::integer AS rate_burst, (array_agg(v.limit_name))[1] AS limit_name, bool_and(v.aging) AS aging, (array_agg(v.on_crash))[1] AS on_crash, bool_and(v.keep_payload) AS keep_payload, (array_agg(v.owner))[1] AS owner, min(v.created_at) AS created_at, bool_and(v.exact) AS exact, min(v.totals_reset_at) AS totals_reset_at, min(v.privileges) AS privileges, min(v.paused_at) AS paused_at, (array_agg(v.paused_by))[1] AS paused_by, (array_agg(v.pause_reason))[1] AS pause_reason, max(v.cool_down_ends_at) AS cool_down_ends_at FROM jobq_router.queues() v GROUP BY v.queue;
 GRANT SELECT ON @extschema@.queues TO PUBLIC;
 CREATE VIEW @extschema@.schedule_runs AS
 SELECT DISTINCT v.* FROM jobq_router.schedule_runs() v;
@@ -1489,5 +1482,5 @@ CREATE VIEW @extschema@.schedules AS
 SELECT DISTINCT v.* FROM jobq_router.schedules() v;
 GRANT SELECT ON @extschema@.schedules TO PUBLIC;
 CREATE VIEW @extschema@.workers AS
-SELECT v.worker, v.queue, sum(v.leases)::bigint AS leases, sum(v.jobs)::bigint AS jobs, min(v.oldest_started) AS oldest_started, min(v.lease_until) AS lease_until, sum(v.expired)::bigint AS expired, sum(v.draining)::bigint AS draining, max(v.last_heartbeat) AS last_heartbeat, min(v.state) AS state, min(v.slots) AS slots, min(v.total_slots) AS total_slots, min(v.library) AS library, min(v.version) AS version, min(v.started) AS started FROM jobq_router.workers() v GROUP BY v.worker, v.queue;
+SELECT v.worker, v.queue, sum(v.leases)::bigint AS leases, sum(v.jobs)::bigint AS jobs, min(v.oldest_started_at) AS oldest_started_at, min(v.lease_expires_at) AS lease_expires_at, sum(v.expired)::bigint AS expired, sum(v.draining)::bigint AS draining, max(v.last_heartbeat_at) AS last_heartbeat_at, min(v.state) AS state, min(v.slots) AS slots, min(v.total_slots) AS total_slots, min(v.library) AS library, min(v.version) AS version, min(v.started_at) AS started_at FROM jobq_router.workers() v GROUP BY v.worker, v.queue;
 GRANT SELECT ON @extschema@.workers TO PUBLIC;

@@ -251,6 +251,20 @@ BEGIN
 END
 $$;
 
+-- Returns the shard that has the events of a queue. Raises 0A000 unless there is exactly one.
+CREATE FUNCTION jobq_router.of_events(queue text) RETURNS int
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	IF queue IS NULL OR jobq_router.spread(queue) > 1 THEN
+		RAISE EXCEPTION 'events have positions only within a shard'
+			USING ERRCODE = 'feature_not_supported',
+			HINT = 'Name a queue that is stored on one shard, or connect to each shard.';
+	END IF;
+	RETURN jobq_router.of_queue(queue);
+END
+$$;
+
 CREATE FUNCTION jobq_router.refuse(name text) RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$

@@ -258,8 +258,8 @@ BEGIN
 				ELSE jobq_router.of_key(j.queue, coalesce(d.group_key, j.unique_key)) END,
 			format('%s %s', j.source, d.job_id),
 			j.queue, d.payload, d.name, d.priority, d.group_key, j.unique_key, j.given_attempts,
-			CASE WHEN j.expires IS NOT NULL
-				THEN greatest(j.expires - clock_timestamp(), '1 ms') END, d.headers,
+			CASE WHEN j.expires_at IS NOT NULL
+				THEN greatest(j.expires_at - clock_timestamp(), '1 ms') END, d.headers,
 			j.timeout, j.group_lease, j.on_conflict, j.unique_for, j.cost));
 	EXCEPTION WHEN OTHERS THEN
 		IF NOT jobq_router.unreachable(SQLSTATE) THEN

@@ -11,12 +11,12 @@ SELECT d.id AS job_id,
 	d.priority::int AS priority,
 	d.payload,
 	d.headers,
-	d.created,
-	d.died,
+	d.created AS enqueued_at,
+	d.died AS finished_at,
 	d.failures,
 	d.group_key,
 	jobq._error_kind(coalesce(d.last_error, d.reason)) COLLATE "C" AS error_kind,
-	d.started,
+	d.started AS started_at,
 	d.worker,
 	d.outdated
 FROM jobq_internal.dead_letter d
@@ -31,14 +31,15 @@ for a crash in which the transactions that took the job were rolled back three t
 COMMENT ON COLUMN jobq.dead_letters.outdated IS
 'The job runs again only if you redrive it by its id. See the view jobs.';
 COMMENT ON COLUMN jobq.dead_letters.failures IS
-'All failed attempts, as a JSON array of attempt, started, at, worker and error.';
+'All failed attempts, as a JSON array of attempt, started_at, finished_at, worker and error.';
 COMMENT ON COLUMN jobq.dead_letters.error_kind IS
 'What last_error has in common with the errors of other jobs: the first line, with a question mark
 in place of each word that has a digit or an @.';
 
 CREATE FUNCTION jobq._list_errors(queue text, after text DEFAULT NULL, max_errors int DEFAULT 50)
-	RETURNS TABLE (error_kind text, jobs bigint, first_died timestamptz, last_died timestamptz,
-		last_job_id bigint, last_error text, outdated bigint, next text)
+	RETURNS TABLE (error_kind text, jobs bigint, first_finished_at timestamptz,
+		last_finished_at timestamptz, last_job_id bigint, last_error text, outdated bigint,
+		next text)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_list_errors';
 COMMENT ON FUNCTION jobq._list_errors IS
 'Internal: returns the kinds of errors of the dead letters of a queue, in alphabetical order: how

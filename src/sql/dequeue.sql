@@ -5,7 +5,7 @@ CREATE FUNCTION jobq.dequeue(queue text, max_jobs int DEFAULT 1, lease interval 
 	groups text DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
 		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
-		lease_until timestamptz, deadline timestamptz, steps jsonb)
+		lease_expires_at timestamptz, deadline_at timestamptz, steps jsonb)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_dequeue';
 COMMENT ON FUNCTION jobq.dequeue IS
 'Takes up to max_jobs jobs that are ready or due, and gives the caller a lease on them. Jobs with a
@@ -21,12 +21,12 @@ Arguments:
 - groups: big = only jobs of groups with more waiting jobs than the isolate_above of the queue;
   small = only other jobs, also those without a group; NULL = all jobs
 Returns one row per job, and no row if there is none. complete, fail, release and extend need job_id
-and token. attempt is the number of the attempt that starts now, lease_until the end of the lease,
-deadline the latest time to which the lease can be extended (NULL = no limit), steps the results of
-the finished steps of an earlier attempt (NULL = none).
-If the transaction is rolled back, the jobs are waiting again and no attempt is counted. The third
-rollback of a job in a row counts as a crash. A worker gets only as many suspects (jobs that have
-crashed repeatedly) as it has room for; it is recognized by its role and by worker.
+and token. attempt is the number of the attempt that starts now, lease_expires_at the end of the
+lease, deadline_at the latest time to which the lease can be extended (NULL = no limit), steps the
+results of the finished steps of an earlier attempt (NULL = none). If the transaction is rolled
+back, the jobs are waiting again and no attempt is counted. The third rollback of a job in a row
+counts as a crash. A worker gets only as many suspects (jobs that have crashed repeatedly) as it has
+room for; it is recognized by its role and by worker.
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL, 22023 if a value is out of range,
 0A000 above READ COMMITTED, 55000 also if jobq.enabled is off or the database is a copy that was not
 adopted.';
@@ -36,7 +36,7 @@ CREATE FUNCTION jobq.dequeue_any(queues text[], max_jobs int DEFAULT 1,
 	group_batch int DEFAULT 1, groups text DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
 		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
-		lease_until timestamptz, deadline timestamptz, steps jsonb, queue text)
+		lease_expires_at timestamptz, deadline_at timestamptz, steps jsonb, queue text)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_dequeue_any';
 COMMENT ON FUNCTION jobq.dequeue_any IS
 'Takes up to max_jobs jobs of several queues, in the order of the array: from the second queue only
@@ -108,7 +108,7 @@ CREATE FUNCTION jobq.extend(job_id bigint, token bigint, lease interval DEFAULT 
 COMMENT ON FUNCTION jobq.extend IS
 'Extends the lease of a job, and of all other jobs with the same token. The new end is lease from
 now (1 ms .. 30 days; NULL = that of the queue or group), but never earlier than the old end nor
-later than the deadline that dequeue returned: there the lease ends, although the result is ok.
+later than the deadline_at that dequeue returned: there the lease ends, although the result is ok.
 Returns
 - ok
 - cancel: cancel() was called for the job, so the worker should stop and call fail or release
@@ -172,7 +172,7 @@ CREATE FUNCTION jobq.complete_and_dequeue(job_id bigint, token bigint, queue tex
 	groups text DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
 		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
-		lease_until timestamptz, deadline timestamptz, steps jsonb)
+		lease_expires_at timestamptz, deadline_at timestamptz, steps jsonb)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_complete_and_dequeue';
 COMMENT ON FUNCTION jobq.complete_and_dequeue IS
 'Completes a job and takes the next ones from queue in the same transaction. Works like complete,

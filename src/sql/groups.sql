@@ -63,8 +63,8 @@ COMMENT ON VIEW jobq_internal.parallel_leases IS
 -- OFFSET 0 makes the planner look for each group in the indexes. These tables are often empty when
 -- they are analyzed. The planner would then compare all groups with all tickets.
 CREATE VIEW jobq.groups WITH (security_barrier) AS
-SELECT u.queue, u.group_key, u.state, u.jobs, u.worker, u.token, u.lease_until, u.wake_at,
-	u.blocked_reason, u.head_job_id, u.head_since, u.priority, u.turn, u.weight, u.lease,
+SELECT u.queue, u.group_key, u.state, u.jobs, u.worker, u.token, u.lease_expires_at, u.wake_at,
+	u.blocked_reason, u.head_job_id, u.wait_began_at, u.priority, u.turn, u.weight, u.lease,
 	u.rate_limit, CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval,
 	u.concurrency, u.running
 FROM (
@@ -86,7 +86,7 @@ FROM (
 					WHERE j.id = ANY (l.job_ids)) END AS jobs,
 		l.worker,
 		l.token,
-		jobq_internal.lease_end(l.token, l.lease_until) AS lease_until,
+		jobq_internal.lease_end(l.token, l.lease_until) AS lease_expires_at,
 		nullif(d.visible_at, '9999-01-01Z') AS wake_at,
 		nullif(concat_ws('; ',
 			CASE WHEN h.reason = 'blocked' THEN format('dead job %s: %s', h.dead_job,
@@ -103,7 +103,7 @@ FROM (
 				FROM jobq_internal.group_backlog n
 					JOIN jobq_internal.job j ON j.id = n.job_id
 				WHERE n.group_id = g.id
-				ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS head_since,
+				ORDER BY n.group_seq, n.version DESC LIMIT 1) END) AS wait_began_at,
 		r.priority::int AS priority,
 		r.seq AS turn,
 		coalesce(s.weight, 1) AS weight,
@@ -172,7 +172,7 @@ COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state WAIT can con
 COMMENT ON COLUMN jobq.groups.head_job_id IS
 'The job that the others of the group wait for: the dead job that blocks the group, the job that
 runs, or the first one in the backlog.';
-COMMENT ON COLUMN jobq.groups.head_since IS
+COMMENT ON COLUMN jobq.groups.wait_began_at IS
 'Since when they wait for it: when the group was blocked or paused, when the lease began, or when
 the job began to wait for its next attempt. NULL if a worker can take the job.';
 COMMENT ON COLUMN jobq.groups.turn IS
@@ -231,8 +231,8 @@ FROM jobq_internal.queue q
 		) c
 	) k
 	CROSS JOIN LATERAL (
-		SELECT v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_until, v.wake_at,
-			v.blocked_reason, v.head_job_id, v.head_since, v.priority, v.turn, v.weight, v.lease,
+		SELECT v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_expires_at, v.wake_at,
+			v.blocked_reason, v.head_job_id, v.wait_began_at, v.priority, v.turn, v.weight, v.lease,
 			v.rate_limit, v.rate_interval, v.concurrency, v.running
 		FROM jobq.groups v
 		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)
@@ -250,8 +250,8 @@ more than 500 jobs. If the longest backlogs are shorter, it may miss some of the
 -- has no ticket.
 CREATE FUNCTION jobq_internal.group_rows(queue_id int, keys text[])
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
-		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
-		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
+		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
+		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
 		rate_limit int, rate_interval interval, concurrency int, running int)
 	LANGUAGE sql STABLE ROWS 50
 BEGIN ATOMIC
@@ -352,8 +352,8 @@ COMMENT ON FUNCTION jobq_internal.group_rows IS
 CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, after text DEFAULT NULL,
 	begins text DEFAULT NULL, max_groups int DEFAULT 50)
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
-		lease_until timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
-		head_since timestamptz, priority int, turn bigint, weight int, lease interval,
+		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
+		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
 		rate_limit int, rate_interval interval, concurrency int, running int, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
 COMMENT ON FUNCTION jobq._list_groups IS

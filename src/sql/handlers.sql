@@ -2,19 +2,19 @@
 
 -- A handler can take this type as its argument.
 CREATE TYPE jobq.delivery AS (
-	job_id       bigint,
-	token        bigint,
-	name         text,
-	payload      jsonb,
-	headers      jsonb,
-	priority     int,
-	attempt      int,
-	max_attempts int,
-	group_key    text,
-	enqueued_at  timestamptz,
-	lease_until  timestamptz,
-	deadline     timestamptz,
-	steps        jsonb
+	job_id           bigint,
+	token            bigint,
+	name             text,
+	payload          jsonb,
+	headers          jsonb,
+	priority         int,
+	attempt          int,
+	max_attempts     int,
+	group_key        text,
+	enqueued_at      timestamptz,
+	lease_expires_at timestamptz,
+	deadline_at      timestamptz,
+	steps            jsonb
 );
 COMMENT ON TYPE jobq.delivery IS
 'A job as a handler gets it, with the same columns as the result of dequeue().';

@@ -96,8 +96,12 @@ SELECT u.job_id, q.name AS queue, u.state, u.name, u.priority, u.group_key, u.at
 		CASE WHEN u.finished IS NULL THEN u.attempt + (u.state <> 'active')::int END)
 		AS max_attempts,
 	u.run_at, u.lease_until, u.worker, u.progress, u.last_error, u.created,
-	u.started, u.finished, u.payload, u.headers, u.result, u.failures, u.deadline, u.reason,
-	u.outdated, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
+	u.started, u.finished, u.payload, u.headers, u.result,
+	coalesce(u.failures, (
+		SELECT jsonb_agg(jsonb_build_object('attempt', f.attempt, 'started_at', f.started,
+			'finished_at', f.at, 'worker', f.worker, 'error', f.error) ORDER BY f.attempt)
+		FROM jobq_internal.failure f WHERE f.job_id = u.job_id)) AS failures,
+	u.deadline, u.reason, u.outdated, u.queue_id, u.unique_key, u.expires, u.enqueued_by,
 	u.group_seq, coalesce(u.crashes, 0) AS crashes, coalesce(u.cost, 1) AS cost
 FROM (
 	-- new jobs: no attempts, so no failures
@@ -119,9 +123,7 @@ FROM (
 		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
-		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq_internal.failure f WHERE f.job_id = j.id),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq_internal.job j
 		JOIN jobq_internal.ready r ON r.job_id = j.id AND r.lane IN (0, 4)
@@ -132,9 +134,7 @@ FROM (
 		NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
-		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq_internal.failure f WHERE f.job_id = j.id),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, n.group_seq, j.crashes, j.cost
 	FROM jobq_internal.job j
 		JOIN jobq_internal.group_backlog n ON n.job_id = j.id
@@ -148,9 +148,7 @@ FROM (
 		j.max_attempts, j.free_attempts, NULL, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
-		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq_internal.failure f WHERE f.job_id = j.id),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq_internal.joining() g (job_id)
 		JOIN jobq_internal.job j ON j.id = g.job_id
@@ -161,9 +159,7 @@ FROM (
 		NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
-		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq_internal.failure f WHERE f.job_id = j.id),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq_internal.job j
 		JOIN jobq_internal.delayed d ON d.job_id = j.id
@@ -176,9 +172,7 @@ FROM (
 		j.max_attempts, j.free_attempts, j.run_at, NULL, NULL, NULL,
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
-		j.created, NULL, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq_internal.failure f WHERE f.job_id = j.id),
+		j.created, NULL, NULL, j.payload, j.headers, NULL, NULL,
 		NULL, NULL, false, j.unique_key, j.expires, j.enqueued_by, NULL, j.crashes, j.cost
 	FROM jobq_internal.job j
 		JOIN jobq_internal.delayed d ON d.job_id = j.id
@@ -194,9 +188,7 @@ FROM (
 				WHERE p.job_id = j.id AND p.kind = 'p' AND p.name = '' AND p.token = l.token)),
 		(SELECT f.error FROM jobq_internal.failure f WHERE f.job_id = j.id ORDER BY f.attempt DESC
 			LIMIT 1),
-		j.created, l.started, NULL, j.payload, j.headers, NULL,
-		(SELECT jsonb_agg(to_jsonb(f) - '{job_id,token,is_free}'::text[] ORDER BY f.attempt)
-			FROM jobq_internal.failure f WHERE f.job_id = j.id),
+		j.created, l.started, NULL, j.payload, j.headers, NULL, NULL,
 		nullif(l.deadline, 'infinity'), NULL,
 		l.cancel >> (array_position(l.job_ids, j.id) - 1) & 1 = 1
 			OR j.outdated IS TRUE OR j.cancel_requested IS TRUE,
@@ -230,8 +222,9 @@ job.';
 
 CREATE VIEW jobq.jobs WITH (security_barrier) AS
 SELECT j.job_id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt, j.max_attempts,
-	j.run_at, j.lease_until, j.worker, j.progress, j.last_error, j.created, j.started, j.finished,
-	j.payload, j.headers, j.result, j.unique_key, j.expires, j.group_seq, j.crashes, j.cost,
+	j.run_at, j.lease_until AS lease_expires_at, j.worker, j.progress, j.last_error,
+	j.created AS enqueued_at, j.started AS started_at, j.finished AS finished_at, j.payload,
+	j.headers, j.result, j.unique_key, j.expires AS expires_at, j.group_seq, j.crashes, j.cost,
 	j.outdated
 FROM jobq_internal.job_full j
 WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
@@ -260,35 +253,35 @@ another job, or would have expired. A dead one runs again only if you redrive it
 COMMENT ON COLUMN jobq.jobs.run_at IS
 'When a delayed job is due, or the wait of a suspended job times out. For a pending job, its
 earliest start, if it has one.';
-COMMENT ON COLUMN jobq.jobs.lease_until IS 'End of an active job''s lease.';
+COMMENT ON COLUMN jobq.jobs.lease_expires_at IS 'End of an active job''s lease.';
 COMMENT ON COLUMN jobq.jobs.last_error IS 'Error of the latest failed attempt.';
-COMMENT ON COLUMN jobq.jobs.started IS
+COMMENT ON COLUMN jobq.jobs.started_at IS
 'Start of the running or last attempt. NULL while the job waits.';
 COMMENT ON COLUMN jobq.jobs.unique_key IS
 'As enqueued. A finished job still shows its key, but another job can have it now.';
 COMMENT ON COLUMN jobq.jobs.group_seq IS
 'The place of the job in its group: the jobs of a group run in the order of this number. NULL for
 jobs without a group, and for those that are not in the backlog yet or have ended.';
-COMMENT ON COLUMN jobq.jobs.expires IS
+COMMENT ON COLUMN jobq.jobs.expires_at IS
 'When the job expires if it still waits then. NULL if it never expires, or has ended.';
 
 -- job() does not use the view job_full: to plan a query on this view takes far longer than to read
 -- the tables.
 CREATE FUNCTION jobq.job(job_id bigint)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
-		attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text,
-		progress jsonb, last_error text, created timestamptz, started timestamptz,
-		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
-		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int,
-		cost int, outdated boolean)
+		attempt int, max_attempts int, run_at timestamptz, lease_expires_at timestamptz,
+		worker text, progress jsonb, last_error text, enqueued_at timestamptz,
+		started_at timestamptz, finished_at timestamptz, payload jsonb, headers jsonb, result jsonb,
+		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
+		group_seq bigint, crashes int, cost int, outdated boolean)
 	LANGUAGE C STABLE ROWS 1 AS 'MODULE_PATHNAME', 'jobq_job';
 COMMENT ON FUNCTION jobq.job IS
 'Returns one job, whatever its state, with the columns of the view jobs and two more. No row means
 that the job never existed or is no longer kept. While a job lives that has waited for it, a
-completed job is kept at least with queue, state, finished and result.
-failures is a JSON array of the failed attempts, each with attempt, at and error; attempts from
-before a redrive have the numbers 0, -1 and so on. deadline is when the running attempt reaches its
-timeout.';
+completed job is kept at least with queue, state, finished_at and result.
+failures is a JSON array of the failed attempts, each with attempt, started_at, finished_at, worker
+and error; attempts from before a redrive have the numbers 0, -1 and so on. deadline_at is when the
+running attempt reaches its timeout.';
 
 CREATE FUNCTION jobq.job_log(job_id bigint, after bigint DEFAULT 0, max_lines int DEFAULT 1000)
 	RETURNS TABLE (line_no bigint, attempt int, at timestamptz, line jsonb, run int)
@@ -315,11 +308,11 @@ CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
-		attempt int, max_attempts int, run_at timestamptz, lease_until timestamptz, worker text,
-		progress jsonb, last_error text, created timestamptz, started timestamptz,
-		finished timestamptz, payload jsonb, headers jsonb, result jsonb, failures jsonb,
-		deadline timestamptz, unique_key text, expires timestamptz, group_seq bigint, crashes int,
-		cost int, outdated boolean, next text)
+		attempt int, max_attempts int, run_at timestamptz, lease_expires_at timestamptz,
+		worker text, progress jsonb, last_error text, enqueued_at timestamptz,
+		started_at timestamptz, finished_at timestamptz, payload jsonb, headers jsonb, result jsonb,
+		failures jsonb, deadline_at timestamptz, unique_key text, expires_at timestamptz,
+		group_seq bigint, crashes int, cost int, outdated boolean, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_jobs';
 COMMENT ON FUNCTION jobq.list_jobs IS
 'Returns the jobs of a queue in one state, page by page, with the columns of job() and next.
@@ -331,7 +324,7 @@ COMMENT ON FUNCTION jobq.list_jobs IS
 - error_kind: only dead letters with this kind of error, as the view dead_letters shows it
 - max_jobs: size of a page, at most 1,000
 next is not NULL in the last row if there may be more jobs. A call looks at 20,000 jobs. If these
-have too few that match, the last row has no job, and created says how far the call has come.';
+have too few that match, the last row has no job, and enqueued_at says how far the call has come.';
 
 CREATE FUNCTION jobq._search(word text)
 	RETURNS TABLE (kind text, queue text, key text, job_id bigint)

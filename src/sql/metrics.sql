@@ -19,13 +19,13 @@ Shows only the queues that you may see. Shows the metrics of the database only i
 metrics().';
 
 CREATE FUNCTION jobq._queue_flow(hours boolean DEFAULT false)
-	RETURNS TABLE (queue text, since timestamptz, enqueued bigint[], completed bigint[],
+	RETURNS TABLE (queue text, began_at timestamptz, enqueued bigint[], completed bigint[],
 		failed bigint[], dead bigint[], expired_leases bigint[], ready bigint[],
 		wait_p50 real[], wait_p95 real[], run_p50 real[], run_p95 real[])
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_queue_flow';
 COMMENT ON FUNCTION jobq._queue_flow IS
 'Internal: returns what each queue has done in the last 60 minutes, or with hours => true in the
-last 48 hours. Each array has an element per minute or hour, the oldest first. since is when the
+last 48 hours. Each array has an element per minute or hour, the oldest first. began_at is when the
 first one began; the last one has not ended yet.
 - enqueued, completed, failed, dead, expired_leases: how many in this time, as in the view queues
 - ready: ready jobs at its end
@@ -58,7 +58,7 @@ is NULL.';
 
 CREATE FUNCTION jobq.events(after bigint DEFAULT NULL, queue text DEFAULT NULL,
 	max_events int DEFAULT 1000)
-	RETURNS TABLE ("position" bigint, at timestamptz, queue_name text, event text, job_id bigint,
+	RETURNS TABLE ("position" bigint, at timestamptz, queue text, event text, job_id bigint,
 		name text, attempt int, max_attempts int, delay interval, group_key text, error text,
 		count bigint, duration interval, result jsonb)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_events';

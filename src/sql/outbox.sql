@@ -15,33 +15,33 @@ COMMENT ON TABLE jobq_internal.outbox_sender IS
 'One row per subscription that receive_outbox() has made, with the role that enqueues its jobs.';
 
 CREATE TABLE jobq.outbox (
-	source   uuid NOT NULL,
-	id       bigint NOT NULL,
-	created  timestamptz NOT NULL,
-	queue    text,
-	payload  jsonb,
-	headers  jsonb,
-	options  jsonb,
-	job_id   bigint,
-	received timestamptz,
-	error    text,
-	sender   text NOT NULL,
-	PRIMARY KEY (source, id, created, sender)
+	source      uuid NOT NULL,
+	id          bigint NOT NULL,
+	enqueued_at timestamptz NOT NULL,
+	queue       text,
+	payload     jsonb,
+	headers     jsonb,
+	options     jsonb,
+	job_id      bigint,
+	received_at timestamptz,
+	error       text,
+	sender      text NOT NULL,
+	PRIMARY KEY (source, id, enqueued_at, sender)
 );
-CREATE INDEX outbox_error ON jobq.outbox (received) WHERE error IS NOT NULL;
+CREATE INDEX outbox_error ON jobq.outbox (received_at) WHERE error IS NOT NULL;
 -- A sender chooses how long its keys are, so these indexes have their hashes.
-CREATE INDEX outbox_refused_group ON jobq.outbox (hashtext(options ->> 'group_key'), received)
+CREATE INDEX outbox_refused_group ON jobq.outbox (hashtext(options ->> 'group_key'), received_at)
 	WHERE error IS NOT NULL;
-CREATE INDEX outbox_refused_key ON jobq.outbox (hashtext(options ->> 'unique_key'), received)
+CREATE INDEX outbox_refused_key ON jobq.outbox (hashtext(options ->> 'unique_key'), received_at)
 	WHERE error IS NOT NULL;
-CREATE INDEX outbox_window ON jobq.outbox (hashtext(options ->> 'unique_key'), created)
+CREATE INDEX outbox_window ON jobq.outbox (hashtext(options ->> 'unique_key'), enqueued_at)
 	WHERE error IS NULL AND options IS NOT NULL;
 SELECT pg_catalog.pg_extension_config_dump('jobq.outbox', '');
 COMMENT ON TABLE jobq.outbox IS
 'The jobs that have come from other databases: source is the database, id the number that it has
 given to the job, and job_id the job here. A database that is restored from a backup gives the same
-numbers again, so created belongs to the key. If a job was refused, error says why, and its payload
-is kept for retry_outbox(). Rows without an error are deleted after 30 days. sender is the
+numbers again, so enqueued_at belongs to the key. If a job was refused, error says why, and its
+payload is kept for retry_outbox(). Rows without an error are deleted after 30 days. sender is the
 subscription by which the job has come. A job that has reserved its key by unique_for keeps these
 two options.';
 
@@ -60,7 +60,8 @@ DECLARE
 			SELECT * FROM jobq.outbox
 			WHERE hashtext(options ->> 'unique_key') = hashtext(o.options ->> 'unique_key')
 				AND options -> 'unique_key' = o.options -> 'unique_key' AND error IS NOT NULL) e
-		WHERE e.source = o.source AND e.queue = o.queue AND (e.received, e.id) < (o.received, o.id)
+		WHERE e.source = o.source AND e.queue = o.queue
+			AND (e.received_at, e.id) < (o.received_at, o.id)
 			AND e.sender IN (SELECT s.name FROM jobq_internal.outbox_sender s
 				WHERE s.role = sender_role)
 		LIMIT 1);
@@ -109,14 +110,14 @@ BEGIN
 				AND w.options -> 'unique_key' = o.options -> 'unique_key' AND w.queue = o.queue
 				AND w.sender IN (SELECT s.name FROM jobq_internal.outbox_sender s
 					WHERE s.role = sender_role)
-			ORDER BY w.created DESC LIMIT 1) w
-		WHERE w.created + (w.options ->> 'unique_for')::interval > o.created;
+			ORDER BY w.enqueued_at DESC LIMIT 1) w
+		WHERE w.enqueued_at + (w.options ->> 'unique_for')::interval > o.enqueued_at;
 		IF FOUND THEN
 			SELECT NULL, NULL, NULL, NULL INTO o.payload, o.headers, o.options, o.error;
 			RETURN o;
 		END IF;
 		IF unique_for > '0' THEN
-			unique_for := o.created + unique_for - clock_timestamp();
+			unique_for := o.enqueued_at + unique_for - clock_timestamp();
 			unique_for := CASE WHEN unique_for >= '1 ms' THEN unique_for END;
 		END IF;
 	END IF;
@@ -125,7 +126,7 @@ BEGIN
 			SELECT b.job_id FROM jobq.outbox b JOIN jobq_internal.outbox_sender s
 				ON s.name = b.sender
 			WHERE b.source = o.source AND b.id = a::bigint AND s.role = sender_role
-			ORDER BY b.created DESC LIMIT 1), 0))
+			ORDER BY b.enqueued_at DESC LIMIT 1), 0))
 		INTO after
 		FROM jsonb_array_elements_text(o.options -> 'after') a;
 	END IF;
@@ -204,17 +205,17 @@ BEGIN
 	END IF;
 	IF EXISTS (
 		SELECT FROM jobq.outbox o JOIN jobq_internal.outbox_sender s ON s.name = o.sender
-		WHERE o.source = NEW.source AND o.id = NEW.id AND o.created = NEW.created
+		WHERE o.source = NEW.source AND o.id = NEW.id AND o.enqueued_at = NEW.enqueued_at
 			AND s.role = sender_role)
 	THEN
 		RETURN NULL;
 	END IF;
 	-- The table of the sender can have these columns, too.
 	NEW.sender := subscription;
-	NEW.received := clock_timestamp();
+	NEW.received_at := clock_timestamp();
 	NEW.job_id := NULL;
 	-- The scheduler deletes known rows after this time (trim_history.c).
-	IF NEW.created < NEW.received - interval '30 days' THEN
+	IF NEW.enqueued_at < NEW.received_at - interval '30 days' THEN
 		NEW.error := 'the job is older than 30 days, so it may have come before';
 		RETURN NEW;
 	END IF;
@@ -243,12 +244,14 @@ DECLARE
 	o jobq.outbox;
 	enqueued bigint := 0;
 BEGIN
-	FOR o IN SELECT * FROM jobq.outbox WHERE error IS NOT NULL ORDER BY received, id FOR UPDATE LOOP
+	FOR o IN SELECT * FROM jobq.outbox WHERE error IS NOT NULL ORDER BY received_at, id
+		FOR UPDATE LOOP
 		o := jobq_internal.enqueue_received(o);
 		UPDATE jobq.outbox
 			SET job_id = o.job_id, payload = o.payload, headers = o.headers, options = o.options,
 				error = o.error
-			WHERE source = o.source AND id = o.id AND created = o.created AND sender = o.sender;
+			WHERE source = o.source AND id = o.id AND enqueued_at = o.enqueued_at
+				AND sender = o.sender;
 		IF o.error IS NULL THEN
 			enqueued := enqueued + 1;
 		END IF;

@@ -21,7 +21,7 @@ last rows tell when a worker has last asked for jobs, and how many jobs there ar
 Errors: 42704 if the queue does not exist, 22004 if queue is NULL.';
 
 CREATE FUNCTION jobq.problems(min_wait interval DEFAULT '1 min')
-	RETURNS TABLE (kind text, queue text, key text, jobs bigint, since timestamptz, message text,
+	RETURNS TABLE (kind text, queue text, key text, jobs bigint, began_at timestamptz, message text,
 		fix_function text, fix_arguments jsonb, severity text, waiting bigint, job_id bigint,
 		error text)
 	LANGUAGE C ROWS 20 AS 'MODULE_PATHNAME', 'jobq_problems';
@@ -34,7 +34,7 @@ Returns for each problem:
 - queue: NULL for a problem of the whole database
 - key: the group, worker, schedule, outbox or job that it is about
 - jobs: how many jobs wait or have died because of it
-- since: when it began, as far as this is known
+- began_at: when it began, as far as this is known
 - message: a sentence that describes the problem
 - fix_function, fix_arguments: the function of schema jobq that fixes it, and its arguments by name.
   NULL if no function can

@@ -1,6 +1,6 @@
 -- The functions that manage queues, and the view queues.
 
-CREATE FUNCTION jobq.create_queue(name text, max_attempts int DEFAULT NULL,
+CREATE FUNCTION jobq.create_queue(queue text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
 	backoff_base interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
 	backoff_function text DEFAULT NULL, concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL,
@@ -20,7 +20,7 @@ COMMENT ON FUNCTION jobq.create_queue IS
 settings that the call gives, as by alter_queue, and keeps all others. NULL is a setting that is not
 given. For these, a new queue has the defaults in brackets, or else none.
 Arguments:
-- name: 1 .. 128 bytes, without * at the end
+- queue: 1 .. 128 bytes, without * at the end
 - max_attempts: how often a job can fail, counted since its latest new step [25]
 - lease: how long a worker has to finish a job or extend its lease [30 s]
 - timeout: the longest run of one attempt
@@ -58,20 +58,20 @@ Arguments:
 - on_conflict: keep leaves an existing queue as it is, and error raises 42710
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
 loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
-name is NULL, 55000 if group_concurrency changes from or to NULL while a group
+queue is NULL, 55000 if group_concurrency changes from or to NULL while a group
 has jobs. 42501 if the queue exists and you lack the privileges of the role that owns it, unless
 that is a superuser or the owner of the database, or on_conflict is keep. 42501 also if a setting
 would change, and you may not call alter_queue.';
 
-CREATE FUNCTION jobq._can_create_queue(name text)
+CREATE FUNCTION jobq._can_create_queue(queue text)
 	RETURNS boolean LANGUAGE C STABLE AS 'MODULE_PATHNAME', 'jobq_can_create_queue';
 COMMENT ON FUNCTION jobq._can_create_queue IS
 'Internal: returns true if no queue has this name, and the user may create queues. As the condition
 of an enqueue, it lets a program create queues on demand without an error that aborts its
 transaction.
-Errors: 22004 if name is NULL.';
+Errors: 22004 if queue is NULL.';
 
-CREATE FUNCTION jobq.alter_queue(name text, max_attempts int DEFAULT NULL,
+CREATE FUNCTION jobq.alter_queue(queue text, max_attempts int DEFAULT NULL,
 	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
 	backoff_base interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
 	backoff_function text DEFAULT NULL, concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL,
@@ -91,14 +91,14 @@ COMMENT ON FUNCTION jobq.alter_queue IS
 to their defaults.
 Arguments and errors: as in create_queue. 42704 also if the queue does not exist.';
 
-CREATE FUNCTION jobq.rename_queue(name text, new_name text)
+CREATE FUNCTION jobq.rename_queue(queue text, new_name text)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_rename_queue';
 COMMENT ON FUNCTION jobq.rename_queue IS
 'Renames a queue. The queue keeps its jobs and settings. Also needs EXECUTE on create_queue.
 Errors: 42704 if the queue does not exist, 42710 if new_name is taken, 22023 if new_name is not
 valid, 22004 if an argument is NULL.';
 
-CREATE FUNCTION jobq.drop_queue(name text, force boolean DEFAULT false)
+CREATE FUNCTION jobq.drop_queue(queue text, force boolean DEFAULT false)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_drop_queue';
 COMMENT ON FUNCTION jobq.drop_queue IS
 'Removes a queue and its history.
@@ -179,7 +179,7 @@ SELECT q.name AS queue,
 	c.expired_total,
 	c.crashes_total,
 	jobq_internal.oldest_ready_age(q.id) AS oldest_ready_age,
-	c.next_due,
+	c.next_due AS next_due_at,
 	CASE WHEN jobq_internal.may_see(d.id) THEN d.name END AS dead_letter_queue,
 	q.max_attempts,
 	q.lease,
@@ -211,15 +211,16 @@ SELECT q.name AS queue,
 	q.on_crash,
 	q.keep_payload,
 	q.owner::text,
-	q.created,
+	q.created AS created_at,
 	c.exact,
-	c.totals_since,
+	c.totals_since AS totals_reset_at,
 	jobq_internal.queue_privileges(q.id) AS privileges,
-	p.since AS paused_since,
+	p.since AS paused_at,
 	p.paused_by,
 	p.reason AS pause_reason,
 	(SELECT max(w.until) FROM jobq_internal.cool_down w
-		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock()) AS cool_down_until
+		WHERE w.queue_id = q.id AND w.group_key = '' AND w.until > jobq.clock())
+		AS cool_down_ends_at
 FROM jobq_internal.queue q
 	LEFT JOIN jobq_internal.queue_counts() c ON c.queue_id = q.id
 	LEFT JOIN jobq_internal.queue d ON d.id = q.dead_letter_queue
@@ -253,18 +254,19 @@ COMMENT ON COLUMN jobq.queues.crashes_total IS 'Jobs that a worker has lost with
 COMMENT ON COLUMN jobq.queues.oldest_ready_age IS
 'How long the oldest ready job has waited for a worker. Jobs of groups count, unless the group is
 paused or blocked, or waits for a retry or a signal.';
-COMMENT ON COLUMN jobq.queues.next_due IS 'When the next delay, backoff or timeout of a wait ends.';
+COMMENT ON COLUMN jobq.queues.next_due_at IS
+'When the next delay, backoff or timeout of a wait ends.';
 COMMENT ON COLUMN jobq.queues.exact IS
 'False for a moment after the server has started: then the view counts the jobs in the tables.';
-COMMENT ON COLUMN jobq.queues.totals_since IS
+COMMENT ON COLUMN jobq.queues.totals_reset_at IS
 'When the totals began at 0: at the last start of the server, or when the extension was changed.';
 COMMENT ON COLUMN jobq.queues.privileges IS
 'What the current user may do on the queue: some of enqueue, consume, manage and own.';
-COMMENT ON COLUMN jobq.queues.paused_since IS
+COMMENT ON COLUMN jobq.queues.paused_at IS
 'When the queue was paused. NULL if it is not paused, or if this is not known.';
 COMMENT ON COLUMN jobq.queues.paused_by IS 'The role that has paused it.';
 COMMENT ON COLUMN jobq.queues.pause_reason IS 'The reason that this role has given, or NULL.';
-COMMENT ON COLUMN jobq.queues.cool_down_until IS
+COMMENT ON COLUMN jobq.queues.cool_down_ends_at IS
 'Until when cool_down() lets no job of the queue start. NULL if it does not cool down.';
 
 CREATE FUNCTION jobq.adopt()

@@ -16,7 +16,7 @@ Arguments:
 - cron: five fields, or for example @hourly, every 30 seconds, at 2027-01-01 10:00
 - timezone: a name that PostgreSQL knows, or an offset such as +03:00
 - queue, payload, job_name, priority, max_attempts, group_key, timeout, expires_in, headers, cost:
-  the job, as for enqueue. Its headers also get schedule and scheduled_for
+  the job, as for enqueue. Its headers also get schedule and scheduled_at
 - jitter: each job is delayed by a random time of up to this length, 0 .. 30 days
 - missed: what to do about times at which the server was down or jobq was off: skip them, enqueue
   one job for the last, or one for each of all (at most the latest 100)
@@ -74,8 +74,8 @@ SELECT s.name,
 		WHEN s.next_run IS NOT NULL THEN 'active'
 		WHEN s.finished THEN 'finished'
 		ELSE 'broken' END AS state,
-	s.next_run,
-	s.last_run,
+	s.next_run AS next_run_at,
+	s.last_run AS last_run_at,
 	s.last_job AS last_job_id,
 	s.last_outcome,
 	s.last_error,
@@ -86,8 +86,8 @@ SELECT s.name,
 	s.max_attempts,
 	s.payload,
 	s.owner::text,
-	s.created,
-	s.changed,
+	s.created AS created_at,
+	s.changed AS changed_at,
 	s.paused,
 	s.group_key,
 	s.timeout,
@@ -107,7 +107,7 @@ longer valid, see last_error.';
 COMMENT ON COLUMN jobq.schedules.paused IS 'Whether pause_schedule() has disabled the schedule.';
 COMMENT ON COLUMN jobq.schedules.payload IS
 'The payload of its jobs. NULL for a user without SELECT on the view jobs.';
-COMMENT ON COLUMN jobq.schedules.last_run IS
+COMMENT ON COLUMN jobq.schedules.last_run_at IS
 'The latest time that the scheduler has processed, whatever the outcome.';
 COMMENT ON COLUMN jobq.schedules.last_job_id IS 'The last job that was enqueued.';
 COMMENT ON COLUMN jobq.schedules.last_job_state IS
@@ -118,14 +118,14 @@ COMMENT ON COLUMN jobq.schedules.last_error IS
 'Why the schedule could not enqueue its job. NULL after it has succeeded again.';
 
 CREATE VIEW jobq.schedule_runs WITH (security_barrier) AS
-SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail,
+SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
 	(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule
 WHERE jobq_internal.may_read(s.queue_id);
 COMMENT ON VIEW jobq.schedule_runs IS
 'The latest 100 times of each schedule, and what happened at each of them.';
-COMMENT ON COLUMN jobq.schedule_runs.instant IS 'When the time was due.';
+COMMENT ON COLUMN jobq.schedule_runs.scheduled_at IS 'When the time was due.';
 COMMENT ON COLUMN jobq.schedule_runs.at IS 'When the scheduler processed it.';
 COMMENT ON COLUMN jobq.schedule_runs.outcome IS
 'enqueued; skipped: an earlier job was not finished; missed: jobq was not running, and the

@@ -82,7 +82,8 @@ COMMENT ON VIEW jobq.steps IS
 COMMENT ON COLUMN jobq.steps.at IS 'When the result was stored.';
 
 CREATE VIEW jobq.signals WITH (security_barrier) AS
-SELECT s.job_id, q.name AS queue, s.name, s.status, s.at, s.until, s.payload, s.unique_key, s.wait
+SELECT s.job_id, q.name AS queue, s.name, s.status, s.at, s.until AS timeout_at, s.payload,
+	s.unique_key, s.wait
 FROM (
 	SELECT m.job_id, m.signal AS name, 'signal'::text AS status, m.at, NULL::timestamptz AS until,
 		m.value AS payload, m.unique_key, m.wait
@@ -112,7 +113,7 @@ COMMENT ON COLUMN jobq.signals.status IS
 'waiting: the job has asked for the signal; signal: it has come; timeout: the wait is over
 without it.';
 COMMENT ON COLUMN jobq.signals.at IS 'When the status last changed.';
-COMMENT ON COLUMN jobq.signals.until IS
+COMMENT ON COLUMN jobq.signals.timeout_at IS
 'When the wait ends without a signal. NULL if it has no timeout, and for a signal that has come.';
 COMMENT ON COLUMN jobq.signals.wait IS
 'The name of the wait. For a signal that has come, NULL until a wait has read it.';
@@ -121,8 +122,8 @@ COMMENT ON COLUMN jobq.signals.wait IS
 -- dead letter or into the history (store_steps_take). No row says when a run began that ended in a
 -- wait, except for the steps that it has stored.
 CREATE FUNCTION jobq_internal.timeline_rows(job_id bigint)
-	RETURNS TABLE (kind text, name text, attempt int, started timestamptz, ended timestamptz,
-		state text, worker text, error text, result jsonb)
+	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
+		finished_at timestamptz, state text, worker text, error text, result jsonb)
 	LANGUAGE sql STABLE ROWS 10
 BEGIN ATOMIC
 WITH job AS MATERIALIZED (
@@ -130,7 +131,7 @@ WITH job AS MATERIALIZED (
 ), failed AS (
 	SELECT f.*
 	FROM job, jsonb_to_recordset(job.failures)
-		f (attempt int, started timestamptz, at timestamptz, worker text, error text)
+		f (attempt int, started_at timestamptz, finished_at timestamptz, worker text, error text)
 ), stored AS (
 	-- A wait is over when its signal has come, also if no run has read it yet.
 	SELECT s.kind::text, coalesce(s.signal, s.name) AS name, s.started, coalesce(m.at, s.at) AS at,
@@ -140,7 +141,7 @@ WITH job AS MATERIALIZED (
 		WHERE s.kind = 'w' AND s.outcome IS NULL AND m.job_id = $1 AND m.kind = 'm'
 			AND m.wait IS NULL AND m.signal = ANY (s.names) AND m.at <= s.until) m
 	WHERE s.job_id = $1 AND s.kind IN ('s', 'w', 'm') AND s.wait IS NULL
-		AND (job.finished IS NULL OR job.state = 'dead')
+		AND (job.finished_at IS NULL OR job.state = 'dead')
 	UNION ALL
 	SELECT 's', s.key, (s.value ->> 'started')::timestamptz, (s.value ->> 'at')::timestamptz, NULL,
 		NULL, s.value -> 'result'
@@ -159,10 +160,10 @@ WITH job AS MATERIALIZED (
 	WHERE s.kind = 's'
 	UNION ALL
 	SELECT 'wait', s.name, s.started,
-		CASE w.state WHEN 'signal' THEN s.at WHEN 'timeout' THEN s.until ELSE job.finished END,
+		CASE w.state WHEN 'signal' THEN s.at WHEN 'timeout' THEN s.until ELSE job.finished_at END,
 		w.state, s.value
 	FROM stored s, job, LATERAL (SELECT CASE WHEN s.outcome = 's' THEN 'signal'
-		WHEN s.outcome = 't' OR s.until <= coalesce(job.finished, jobq.clock()) THEN 'timeout'
+		WHEN s.outcome = 't' OR s.until <= coalesce(job.finished_at, jobq.clock()) THEN 'timeout'
 		ELSE 'waiting' END) w (state)
 	WHERE s.kind = 'w'
 	UNION ALL
@@ -170,18 +171,19 @@ WITH job AS MATERIALIZED (
 	FROM stored s
 	WHERE s.kind = 'm'
 ), numbered AS (
-	SELECT p.*, coalesce((SELECT min(f.attempt) FROM failed f WHERE f.at >= p.started),
+	SELECT p.*, coalesce((SELECT min(f.attempt) FROM failed f WHERE f.finished_at >= p.started),
 		(SELECT max(f.attempt) + 1 FROM failed f), 1) AS attempt
 	FROM part p
 ), attempt AS (
-	SELECT f.attempt, f.started, f.at AS ended, 'failed' AS state, f.worker, f.error
+	SELECT f.attempt, f.started_at AS started, f.finished_at AS ended, 'failed' AS state, f.worker,
+		f.error
 	FROM failed f
 	UNION ALL
-	SELECT coalesce((SELECT max(f.attempt) + 1 FROM failed f), 1), started, finished, state, worker,
-		NULL
+	SELECT coalesce((SELECT max(f.attempt) + 1 FROM failed f), 1), started_at, finished_at,
+		state, worker, NULL
 	FROM job
-	WHERE state <> 'dead' AND (started IS NULL OR started NOT IN (
-		SELECT f.started FROM failed f WHERE f.started IS NOT NULL))
+	WHERE state <> 'dead' AND (started_at IS NULL OR started_at NOT IN (
+		SELECT f.started_at FROM failed f WHERE f.started_at IS NOT NULL))
 )
 SELECT * FROM (
 	SELECT 'attempt' AS kind, NULL, a.attempt, least(a.started, p.started) AS started, a.ended,
@@ -200,16 +202,16 @@ COMMENT ON FUNCTION jobq_internal.timeline_rows IS
 'Internal: reads the timeline of a job, for _timeline().';
 
 CREATE FUNCTION jobq._timeline(job_id bigint)
-	RETURNS TABLE (kind text, name text, attempt int, started timestamptz, ended timestamptz,
-		state text, worker text, error text, result jsonb)
+	RETURNS TABLE (kind text, name text, attempt int, started_at timestamptz,
+		finished_at timestamptz, state text, worker text, error text, result jsonb)
 	LANGUAGE C STABLE ROWS 10 AS 'MODULE_PATHNAME', 'jobq_timeline';
 COMMENT ON FUNCTION jobq._timeline IS
 'Internal: returns what a job has done and when, also after it has ended: each attempt, followed by
 its steps and its waits for signals. No row means that the job has not started, or is not known.
 - kind: attempt, step, wait, or signal for one that no wait has read
 - name: of the step, the wait or the signal
-- started, ended: a step begins with its run, or when the step before it ends. ended is NULL while
-  an attempt or a wait lasts
+- started_at, finished_at: a step begins with its run, or when the step before it ends. finished_at
+  is NULL while an attempt or a wait lasts
 - state: of an attempt, failed or the state of the job; of a step, completed; of a wait, as the
   status in the view signals; of a signal, kept
 - worker, error: of an attempt

@@ -37,13 +37,14 @@ Queues, handlers and schedules stay, with their settings.
 Errors: 55000 if the database is not marked as a test, 42501 for other roles than its owner.';
 
 CREATE PROCEDURE jobq.wait_idle(queues text[], timeout interval DEFAULT '30 s',
-	INOUT idle boolean DEFAULT NULL, until timestamptz DEFAULT NULL)
+	INOUT idle boolean DEFAULT NULL, stop_at timestamptz DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_idle';
 COMMENT ON PROCEDURE jobq.wait_idle IS
 'Waits until no job of the queues is ready, due or active, for at most timeout (0 .. 24 hours). idle
 is false if the time has passed before that. Jobs do not count if their queue is paused, or if its
 rate limit holds them back for more than a second.
-With until, in a test database, also sets the clock forward to each time at which a job or schedule
-becomes due or a rate limit allows a start, waits each time, and ends with the clock at until.
+With stop_at, in a test database, also sets the clock forward to each time at which a job or
+schedule becomes due or a rate limit allows a start, waits each time, and ends with the clock at
+stop_at.
 Errors: 25001 in a transaction block or a function, 42501 and 42704 as in enqueue, 22004 if queues
 or one of them is NULL, 22023 if a value is out of range, 0A000 and 55000 as in dequeue.';

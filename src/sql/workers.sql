@@ -73,11 +73,11 @@ SELECT worker,
 	q.name AS queue,
 	coalesce(l.leases, 0) AS leases,
 	coalesce(l.jobs, 0) AS jobs,
-	l.oldest_started,
-	l.lease_until,
+	l.oldest_started AS oldest_started_at,
+	l.lease_until AS lease_expires_at,
 	coalesce(l.expired, 0) AS expired,
 	coalesce(l.draining, 0) AS draining,
-	greatest(l.last_heartbeat, r.last_heartbeat) AS last_heartbeat,
+	greatest(l.last_heartbeat, r.last_heartbeat) AS last_heartbeat_at,
 	CASE
 		WHEN greatest(l.last_heartbeat, r.last_heartbeat) < jobq.clock() - r.silent_after
 			THEN 'silent'
@@ -89,7 +89,7 @@ SELECT worker,
 	r.total_slots,
 	r.library,
 	r.version,
-	r.started
+	r.started AS started_at
 FROM (
 		SELECT queue_id, worker, count(*) AS leases, sum(jobs) AS jobs,
 			min(started) AS oldest_started, min(lease_until) AS lease_until,
@@ -112,11 +112,11 @@ COMMENT ON VIEW jobq.workers IS
 in the last hour, and the executors. A lease counts as long as one of its jobs is unfinished.';
 COMMENT ON COLUMN jobq.workers.worker IS
 'The name given to dequeue. NULL stands for all workers without a name.';
-COMMENT ON COLUMN jobq.workers.lease_until IS 'End of the lease that ends first.';
+COMMENT ON COLUMN jobq.workers.lease_expires_at IS 'End of the lease that ends first.';
 COMMENT ON COLUMN jobq.workers.expired IS
 'Leases that have expired but whose jobs have not been returned yet.';
 COMMENT ON COLUMN jobq.workers.draining IS 'Leases on groups that the worker is asked to release.';
-COMMENT ON COLUMN jobq.workers.last_heartbeat IS
+COMMENT ON COLUMN jobq.workers.last_heartbeat_at IS
 'When the worker last reported itself, or took or extended a lease. For an executor, it is the
 current time. NULL if this is not known, because the lease of a group has an unusual length.';
 COMMENT ON COLUMN jobq.workers.state IS

@@ -129,9 +129,9 @@ push_failure(JsonbInState *state, TupleTableSlot *slot)
 {
 	jsonb_push(state, WJB_BEGIN_OBJECT);
 	jsonb_push_number(state, "attempt", DatumGetInt32(slot_value(slot, Anum_failure_attempt)));
-	store_push_time(state, "at", slot, Anum_failure_at);
+	store_push_time(state, "finished_at", slot, Anum_failure_at);
 	push_text(state, "error", slot, Anum_failure_error);
-	store_push_time(state, "started", slot, Anum_failure_started);
+	store_push_time(state, "started_at", slot, Anum_failure_started);
 	push_text(state, "worker", slot, Anum_failure_worker);
 	jsonb_push(state, WJB_END_OBJECT);
 }

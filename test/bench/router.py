@@ -28,7 +28,7 @@ MANY_AT_ONCE = (
     r"""
 SELECT * FROM jobq.enqueue_many('near', :payloads);
 SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens, array_agg(name) AS names, string_agg(payload::text, ',') AS taken,
-	array_agg(attempt) AS attempts, array_agg(group_key) AS keys, array_agg(lease_until) AS ends FROM jobq.dequeue('near', %d) \gset
+	array_agg(attempt) AS attempts, array_agg(group_key) AS keys, array_agg(lease_expires_at) AS ends FROM jobq.dequeue('near', %d) \gset
 SELECT * FROM jobq.complete_many(:ids, :tokens);
 """
     % BATCH
@@ -99,7 +99,7 @@ def work(cur, jobs):
         left = BATCH
         while left > 0:
             cur.execute(
-                "SELECT job_id, token, name, payload::text, attempt, group_key, lease_until FROM jobq.dequeue(%s, %s)",
+                "SELECT job_id, token, name, payload::text, attempt, group_key, lease_expires_at FROM jobq.dequeue(%s, %s)",
                 (QUEUE, left),
             )
             if taken := cur.fetchall():

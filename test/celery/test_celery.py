@@ -254,7 +254,7 @@ def test_a_task_outlives_its_lease_and_returns_after_a_kill(start):
     set_lease("long", "5 s")
     first = worker_of(start, "long", "-P", "solo")  # the task blocks its main thread
     result = tasks.hold.apply_async(["long"], queue="long")
-    until(lambda: jobs(result, "started < now() - interval '6 s'") == [(True,)])
+    until(lambda: jobs(result, "started_at < now() - interval '6 s'") == [(True,)])
     assert jobs(result, "state, attempt") == [("active", 1)]
     kill(first)
     assert app.control.add_consumer("long", destination=[MAIN], reply=True, timeout=LIMIT)
@@ -380,7 +380,9 @@ def test_an_idle_consumer_stops_asking_and_misses_nothing():
         until(is_idle)
         other.put(3)
         message = other.get_nowait()  # the thread that waits has to extend this lease
-        extended = "SELECT lease_until > started + '2 s' FROM jobq.jobs WHERE queue = 'other'"
+        extended = (
+            "SELECT lease_expires_at > started_at + '2 s' FROM jobq.jobs WHERE queue = 'other'"
+        )
         until(lambda: sql(extended) == [(True,)])
         message.ack()
 

@@ -381,7 +381,7 @@ class Worker:
         return next((queue for name, queue in declared if name == job.name), None)
 
     def release_unknown(self, job):
-        sql = "SELECT extract(epoch FROM jobq.clock() - created)::float8 FROM jobq.job(%s)"
+        sql = "SELECT extract(epoch FROM jobq.clock() - enqueued_at)::float8 FROM jobq.job(%s)"
         age = 0 if FAULT == "unknown-circles" else self.results.ask(sql, job.id)[0][0]
         delay = 300 if FAULT == "unknown-waits" else min(max(age / 100, 0.25), 10)
         if FAULT != "unknown-circles":
@@ -715,7 +715,7 @@ class Commands:
             return str(value) if call == "find_job" else value
         end = time.monotonic() + timeout / 1000
         while rows := self.ask("SELECT to_json(j) FROM jobq.job(%s) j", [job]):
-            info = {**rows[0][0], "id": job, "ended": rows[0][0]["finished"] is not None}
+            info = {**rows[0][0], "id": job, "ended": rows[0][0]["finished_at"] is not None}
             if info["ended"] or call == "get_job" or FAULT == "no-wait":
                 return info
             if time.monotonic() > end:

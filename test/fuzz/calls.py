@@ -201,11 +201,7 @@ class Values:
             return rng.choice(("true", "false"))
         if name in ARRAYS:
             return rng.choice(ARRAYS[name])
-        if (
-            name in ("queue", "new_name", "dead_letter_queue")
-            or name == "name"
-            and self.function.endswith("_queue")
-        ):
+        if name in ("queue", "new_name", "dead_letter_queue"):
             if self.function in ("drop_queue", "rename_queue") and rng.random() < 0.9:
                 return rng.choice("cd")
             return self.own if self.own and rng.random() < 0.9 else rng.choice(QUEUES)

@@ -155,7 +155,7 @@ INSERT INTO expected VALUES
 	('explain_queue', 'cmr', $$SELECT kind FROM jobq.explain_queue('{q}')$$),
 	('problems', 'cmr', $$SELECT kind, key, jobs, message FROM jobq.problems('0') WHERE queue = '{q}'$$),
 	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events(queue => '{q}')$$),
-	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events() WHERE queue_name = '{q}'$$),
+	('events', 'cmr', $$SELECT event, job_id, error FROM jobq.events() WHERE queue = '{q}'$$),
 	('lease_counts', 'cmr', $$SELECT worker FROM jobq_internal.lease_counts(false) WHERE queue_id = {id}$$),
 	('joining', 'x', $$SELECT count(*) FROM jobq_internal.joining()$$),
 	('long_backlogs', 'x', $$SELECT count(*) FROM jobq_internal.long_backlogs()$$),

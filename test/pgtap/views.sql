@@ -14,32 +14,32 @@ CREATE FUNCTION pg_temp.explanation(job_id bigint) RETURNS text LANGUAGE sql STA
 $$;
 SELECT is(pg_temp.columns('jobq.queues'), 'queue text, paused boolean, ready bigint, delayed bigint, suspended bigint, pending bigint, active bigint, dead bigint, suspects bigint, '
 	'enqueued_total bigint, completed_total bigint, failed_total bigint, retried_total bigint, dead_total bigint, cancelled_total bigint, '
-	'expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due timestamp with time zone, dead_letter_queue text, max_attempts integer, '
+	'expired_leases_total bigint, expired_total bigint, crashes_total bigint, oldest_ready_age interval, next_due_at timestamp with time zone, dead_letter_queue text, max_attempts integer, '
 	'lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, '
 	'keep_completed interval, keep_dead interval, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, '
-	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created timestamp with time zone, '
-	'exact boolean, totals_since timestamp with time zone, privileges text[], paused_since timestamp with time zone, paused_by text, pause_reason text, cool_down_until timestamp with time zone', 'columns of queues');
+	'group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, on_crash text, keep_payload boolean, owner text, created_at timestamp with time zone, '
+	'exact boolean, totals_reset_at timestamp with time zone, privileges text[], paused_at timestamp with time zone, paused_by text, pause_reason text, cool_down_ends_at timestamp with time zone', 'columns of queues');
 SELECT is(pg_temp.columns('jobq.jobs'), 'job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, '
-	'max_attempts integer, run_at timestamp with time zone, lease_until timestamp with time zone, worker text, progress jsonb, last_error text, '
-	'created timestamp with time zone, started timestamp with time zone, finished timestamp with time zone, payload jsonb, headers jsonb, '
-	'result jsonb, unique_key text, expires timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean', 'columns of jobs');
+	'max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, '
+	'enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, '
+	'result jsonb, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean', 'columns of jobs');
 SELECT is(pg_temp.columns('jobq.dependencies'), 'job_id bigint, queue text, on_job bigint, state text, waits boolean, result jsonb', 'columns of dependencies');
-SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigint, jobs bigint, oldest_started timestamp with time zone, '
-	'lease_until timestamp with time zone, expired bigint, draining bigint, last_heartbeat timestamp with time zone, '
-	'state text, slots integer, total_slots integer, library text, version text, started timestamp with time zone', 'columns of workers');
+SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigint, jobs bigint, oldest_started_at timestamp with time zone, '
+	'lease_expires_at timestamp with time zone, expired bigint, draining bigint, last_heartbeat_at timestamp with time zone, '
+	'state text, slots integer, total_slots integer, library text, version text, started_at timestamp with time zone', 'columns of workers');
 SELECT is(pg_temp.columns('jobq.groups'), 'queue text, group_key text, state text, jobs bigint, worker text, token bigint, '
-	'lease_until timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, '
-	'head_since timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer', 'columns of groups');
+	'lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, '
+	'wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer', 'columns of groups');
 SELECT is(pg_temp.columns('jobq.dead_letters'), 'job_id bigint, queue text, name text, reason text, last_error text, attempt integer, '
-	'max_attempts integer, priority integer, payload jsonb, headers jsonb, created timestamp with time zone, died timestamp with time zone, '
-	'failures jsonb, group_key text, error_kind text, started timestamp with time zone, worker text, outdated boolean', 'columns of dead_letters');
-SELECT is(pg_temp.columns('jobq.schedules'), 'name text, queue text, cron text, timezone text, state text, next_run timestamp with time zone, '
-	'last_run timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, '
-	'max_attempts integer, payload jsonb, owner text, created timestamp with time zone, changed timestamp with time zone, '
+	'max_attempts integer, priority integer, payload jsonb, headers jsonb, enqueued_at timestamp with time zone, finished_at timestamp with time zone, '
+	'failures jsonb, group_key text, error_kind text, started_at timestamp with time zone, worker text, outdated boolean', 'columns of dead_letters');
+SELECT is(pg_temp.columns('jobq.schedules'), 'name text, queue text, cron text, timezone text, state text, next_run_at timestamp with time zone, '
+	'last_run_at timestamp with time zone, last_job_id bigint, last_outcome text, last_error text, missed text, overlap text, job_name text, priority integer, '
+	'max_attempts integer, payload jsonb, owner text, created_at timestamp with time zone, changed_at timestamp with time zone, '
 	'paused boolean, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer, last_job_state text', 'columns of schedules');
-SELECT is(pg_temp.columns('jobq.schedule_runs'), 'schedule text, instant timestamp with time zone, outcome text, job_id bigint, '
+SELECT is(pg_temp.columns('jobq.schedule_runs'), 'schedule text, scheduled_at timestamp with time zone, outcome text, job_id bigint, '
 	'at timestamp with time zone, detail text, job_state text', 'columns of schedule_runs');
-SELECT is(pg_temp.columns('jobq.signals'), 'job_id bigint, queue text, name text, status text, at timestamp with time zone, until timestamp with time zone, payload jsonb, unique_key text, wait text', 'columns of signals');
+SELECT is(pg_temp.columns('jobq.signals'), 'job_id bigint, queue text, name text, status text, at timestamp with time zone, timeout_at timestamp with time zone, payload jsonb, unique_key text, wait text', 'columns of signals');
 SELECT is(pg_temp.columns('jobq.steps'), 'job_id bigint, queue text, name text, at timestamp with time zone, result jsonb', 'columns of steps');
 SELECT throws_ok(format('DELETE FROM jobq.%I', v), '55000', NULL, v || ' is read-only') FROM unnest('{queues,jobs,dependencies,groups,workers,dead_letters,schedules,schedule_runs,signals,steps}'::text[]) v;
 
@@ -67,8 +67,8 @@ SELECT jobq.alter_queue('v_done', dead_letter_queue => 'v_letters') \g /dev/null
 
 -- ready
 SELECT jobq.enqueue('v_ready', '{"n": 1}', name => 'mail', priority => 7, headers => '{"trace": "x"}') AS ready \gset
-SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, lease_until, worker, progress, last_error,
-		started, finished, payload, headers, result, created <= clock_timestamp() FROM jobq.jobs WHERE job_id = %s', :ready),
+SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, lease_expires_at, worker, progress, last_error,
+		started_at, finished_at, payload, headers, result, enqueued_at <= clock_timestamp() FROM jobq.jobs WHERE job_id = %s', :ready),
 	$$VALUES ('v_ready' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, NULL::text, 0, 3, NULL::timestamptz, NULL::timestamptz, NULL::text, NULL::jsonb, NULL::text,
 		NULL::timestamptz, NULL::timestamptz, '{"n": 1}'::jsonb, '{"trace": "x"}'::jsonb, NULL::jsonb, true)$$, 'a ready job');
 SELECT matches(pg_temp.explanation(:ready), '^The job is ready and waits for a worker.\nJobs in queue "v_ready": 1 ready, 0 active.$', 'explained');
@@ -92,11 +92,11 @@ SELECT is((SELECT count(*) FROM jobq.jobs WHERE job_id = :own), 0::bigint, 'whic
 SELECT jobq.enqueue('v_returned') AS returned \gset
 SELECT token FROM jobq.dequeue('v_returned') \gset
 SELECT jobq.fail(:returned, :token, 'no route', retry_in => '0') \g /dev/null
-SELECT results_eq(format('SELECT state, attempt, last_error, started FROM jobq.jobs WHERE job_id = %s', :returned),
+SELECT results_eq(format('SELECT state, attempt, last_error, started_at FROM jobq.jobs WHERE job_id = %s', :returned),
 	$$VALUES ('ready', 1, 'no route', NULL::timestamptz)$$, 'a returned job');
 SELECT matches(pg_temp.explanation(:returned), '^The job is ready [^\n]*\nIt has used 1 of 3 attempts.\nLast error: no route\n', 'explained');
-SELECT is((SELECT failures #- '{0,at}' #- '{0,started}' #- '{0,worker}' FROM jobq.job(:returned)), '[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
-SELECT ok((SELECT (failures #>> '{0,at}')::timestamptz BETWEEN created AND clock_timestamp() FROM jobq.job(:returned)), 'and when');
+SELECT is((SELECT failures #- '{0,finished_at}' #- '{0,started_at}' #- '{0,worker}' FROM jobq.job(:returned)), '[{"attempt": 1, "error": "no route"}]', 'job() tells its failures');
+SELECT ok((SELECT (failures #>> '{0,finished_at}')::timestamptz BETWEEN enqueued_at AND clock_timestamp() FROM jobq.job(:returned)), 'and when');
 
 -- delayed: a late start, a backoff
 SELECT jobq.enqueue('v_delayed', delay => '3 hours') AS delayed \gset
@@ -118,9 +118,9 @@ SELECT jobq.enqueue('v_pending', delay => '3 hours') AS p1, jobq.enqueue('v_pend
 	jobq.enqueue('v_pending', delay => '3 hours') AS p4 \gset
 SELECT jobq.enqueue('v_pending', after => ARRAY[:p1, :p2, :p3, :p4], unique_key => 'one', expires_in => '1 day', priority => 9) AS pending,
 	jobq.enqueue('v_pending', after => ARRAY[:p1, :p2, :p3, :p4], after_dead => 'run', run_at => '2100-01-01') AS waits_on \gset
-SELECT results_eq(format('SELECT queue, state, priority, attempt, run_at, lease_until, started, finished, unique_key, expires > now() + interval ''23 hours'' FROM jobq.jobs WHERE job_id = %s', :pending),
+SELECT results_eq(format('SELECT queue, state, priority, attempt, run_at, lease_expires_at, started_at, finished_at, unique_key, expires_at > now() + interval ''23 hours'' FROM jobq.jobs WHERE job_id = %s', :pending),
 	$$VALUES ('v_pending' COLLATE "C", 'pending', 9, 0, NULL::timestamptz, NULL::timestamptz, NULL::timestamptz, NULL::timestamptz, 'one' COLLATE "C", true)$$, 'a pending job');
-SELECT results_eq(format('SELECT state, run_at, unique_key, expires FROM jobq.jobs WHERE job_id = %s', :waits_on), $$VALUES ('pending', '2100-01-01'::timestamptz, NULL::text COLLATE "C", NULL::timestamptz)$$,
+SELECT results_eq(format('SELECT state, run_at, unique_key, expires_at FROM jobq.jobs WHERE job_id = %s', :waits_on), $$VALUES ('pending', '2100-01-01'::timestamptz, NULL::text COLLATE "C", NULL::timestamptz)$$,
 	'one that has a time, too');
 SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'waiting waiting waiting waiting; waiting waiting waiting waiting', 'what they wait for');
 SELECT results_eq(format('SELECT job_id FROM jobq.dependencies WHERE on_job = %s ORDER BY 1', :p1), format('VALUES (%s::bigint), (%s)', :pending, :waits_on), 'and who waits for one');
@@ -150,23 +150,23 @@ SELECT is((SELECT count(*) FROM jobq.dependencies WHERE job_id IN (:pending, :wa
 SELECT array_agg(jobq.enqueue('v_active')) AS ids FROM generate_series(1, 4) \gset
 SELECT job_id AS active, token FROM jobq.dequeue('v_active', worker => 'w1') \gset
 SELECT jobq.progress(:active, :token, '{"percent": 40}') \g /dev/null
-SELECT results_eq(format('SELECT state, attempt, worker, progress, started IS NOT NULL, lease_until > now() + interval ''50 minutes'', finished
+SELECT results_eq(format('SELECT state, attempt, worker, progress, started_at IS NOT NULL, lease_expires_at > now() + interval ''50 minutes'', finished_at
 	FROM jobq.jobs WHERE job_id = %s', :active),
 	$$VALUES ('active', 1, 'w1', '{"percent": 40}'::jsonb, true, true, NULL::timestamptz)$$, 'an active job');
 SELECT matches(pg_temp.explanation(:active), '^The job is active: worker "w1" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'explained');
-SELECT ok((SELECT deadline = started + interval '2 hours' FROM jobq.job(:active)), 'job() tells its deadline');
+SELECT ok((SELECT deadline_at = started_at + interval '2 hours' FROM jobq.job(:active)), 'job() tells its deadline_at');
 SELECT jobq.cancel(:active) \g /dev/null
 SELECT matches(pg_temp.explanation(:active), '\nThe job will be cancelled when this attempt ends, unless the worker completes it.$', 'explained when somebody wants it to end');
 SELECT array_agg(job_id ORDER BY job_id) AS batch, array_agg(token ORDER BY job_id) AS tokens FROM jobq.dequeue('v_active', 3) \gset
 SELECT matches(pg_temp.explanation((:'batch'::bigint[])[2]), ': a worker without a name took it at [^\n]+\nIts lease ends at [^\n]+$', 'explained without a name');
-SELECT results_eq($$SELECT worker, leases, jobs, oldest_started < clock_timestamp(), lease_until > now(), expired FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
+SELECT results_eq($$SELECT worker, leases, jobs, oldest_started_at < clock_timestamp(), lease_expires_at > now(), expired FROM jobq.workers WHERE queue = 'v_active' ORDER BY 1$$,
 	$$VALUES ('w1', 1::bigint, 1::bigint, true, true, 0::bigint), (NULL, 1, 3, true, true, 0)$$, 'workers');
-SELECT ok(bool_and(last_heartbeat = oldest_started), 'their last heartbeat is when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
+SELECT ok(bool_and(last_heartbeat_at = oldest_started_at), 'their last heartbeat is when they took the jobs') FROM jobq.workers WHERE queue = 'v_active';
 BEGIN;
 UPDATE jobq_internal.lease SET started = started - interval '10 min', lease_until = lease_until - interval '10 min' WHERE token = :token;
-SELECT last_heartbeat = oldest_started AS silent FROM jobq.workers WHERE worker = 'w1' \gset
+SELECT last_heartbeat_at = oldest_started_at AS silent FROM jobq.workers WHERE worker = 'w1' \gset
 SELECT jobq.extend(:active, :token) \g /dev/null
-SELECT last_heartbeat BETWEEN now() AND clock_timestamp() AS renewed FROM jobq.workers WHERE worker = 'w1' \gset
+SELECT last_heartbeat_at BETWEEN now() AND clock_timestamp() AS renewed FROM jobq.workers WHERE worker = 'w1' \gset
 ROLLBACK;
 SELECT ok(:'silent', 'ten minutes later, that is still the last heartbeat');
 SELECT ok(:'renewed', 'until it extends its lease');
@@ -188,13 +188,13 @@ SELECT matches(:'late'::text, '\nIts lease expired at [^\n]+. The attempt ends u
 SELECT jobq.enqueue('v_done', name => 'sum') AS done \gset
 SELECT token FROM jobq.dequeue('v_done', worker => 'w2') \gset
 SELECT jobq.complete(:done, :token, '{"sum": 3}') \g /dev/null
-SELECT results_eq(format('SELECT queue, state, name, attempt, worker, result, started <= finished, lease_until FROM jobq.jobs WHERE job_id = %s', :done),
+SELECT results_eq(format('SELECT queue, state, name, attempt, worker, result, started_at <= finished_at, lease_expires_at FROM jobq.jobs WHERE job_id = %s', :done),
 	$$VALUES ('v_done' COLLATE "C", 'completed', 'sum' COLLATE "C", 1, 'w2', '{"sum": 3}'::jsonb, true, NULL::timestamptz)$$, 'a completed job');
 SELECT matches(pg_temp.explanation(:done), '^The job was completed at [^\n]+ in attempt 1 of 3.$', 'explained');
 SELECT is((SELECT failures FROM jobq.job(:done)), '[]', 'it has no failures');
 SELECT jobq.enqueue('v_done', delay => '1 day') AS cancelled \gset
 SELECT jobq.cancel(:cancelled) \g /dev/null
-SELECT results_eq(format('SELECT state, attempt, finished IS NOT NULL FROM jobq.jobs WHERE job_id = %s', :cancelled),
+SELECT results_eq(format('SELECT state, attempt, finished_at IS NOT NULL FROM jobq.jobs WHERE job_id = %s', :cancelled),
 	$$VALUES ('cancelled', 0, true)$$, 'a cancelled job');
 SELECT matches(pg_temp.explanation(:cancelled), '^The job was cancelled at [^\n]+.$', 'explained');
 
@@ -204,10 +204,10 @@ SELECT token FROM jobq.dequeue('v_dead') \gset
 SELECT jobq.fail(:dead, :token, 'first', retry_in => '0') \g /dev/null
 SELECT token FROM jobq.dequeue('v_dead') \gset
 SELECT jobq.fail(:dead, :token, 'second') \g /dev/null
-SELECT results_eq(format('SELECT queue, state, attempt, max_attempts, last_error, finished IS NOT NULL, payload FROM jobq.jobs WHERE job_id = %s', :dead),
+SELECT results_eq(format('SELECT queue, state, attempt, max_attempts, last_error, finished_at IS NOT NULL, payload FROM jobq.jobs WHERE job_id = %s', :dead),
 	$$VALUES ('v_dead' COLLATE "C", 'dead', 2, 2, 'second', true, '{"n": 9}'::jsonb)$$, 'a dead job');
 SELECT matches(pg_temp.explanation(:dead), '^The job died at [^\n]+ in attempt 2 of 2 \(reason: max_attempts\).\nLast error: second\nCall redrive\(\) to run the job again. \[redrive\]$', 'explained');
-SELECT results_eq(format('SELECT queue, reason, last_error, attempt, max_attempts, priority, payload, headers, created <= died,
+SELECT results_eq(format('SELECT queue, reason, last_error, attempt, max_attempts, priority, payload, headers, enqueued_at <= finished_at,
 		jsonb_path_query_array(failures, ''$[*].error''), jsonb_path_query_array(failures, ''$[*].attempt'') FROM jobq.dead_letters WHERE job_id = %s', :dead),
 	$$VALUES ('v_dead' COLLATE "C", 'max_attempts', 'second', 2, 2, 3, '{"n": 9}'::jsonb, '{"a": 1}'::jsonb, true, '["first", "second"]'::jsonb, '[1, 2]'::jsonb)$$,
 	'a dead letter');
@@ -216,7 +216,7 @@ SELECT is((SELECT failures FROM jobq.job(:dead)), (SELECT failures FROM jobq.dea
 -- groups, in each of their states; {a} is the first job of group a, {b} the second
 CREATE FUNCTION pg_temp.groups(key text) RETURNS text LANGUAGE sql AS $$
 	SELECT concat_ws(' ', g.state, g.jobs, g.worker, CASE WHEN g.token IS NOT NULL THEN 'token' END,
-		CASE WHEN g.lease_until > now() + interval '50 minutes' THEN 'leased' END,
+		CASE WHEN g.lease_expires_at > now() + interval '50 minutes' THEN 'leased' END,
 		CASE WHEN g.wake_at > now() + interval '50 minutes' THEN 'later' END, g.blocked_reason)
 	FROM jobq.groups g WHERE g.queue = 'v_group' AND g.group_key = key
 $$;
@@ -232,7 +232,7 @@ COMMIT;
 SELECT is(:'joining'::text, 'ready a 0', 'a transaction sees its own grouped job');
 SELECT matches(:'joining_reason'::text, '^The job is ready. It joins group "a" when this transaction commits.\nJobs in queue "v_group": 0 ready', 'explained');
 SELECT is(:joining_n, 1, 'once');
-SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, worker, last_error, payload, created <= clock_timestamp()
+SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, worker, last_error, payload, enqueued_at <= clock_timestamp()
 	FROM jobq.jobs WHERE job_id = %s', :a), $$VALUES ('v_group' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, 'a' COLLATE "C", 0, 3, NULL::timestamptz, NULL::text, NULL::text, '{"n": 1}'::jsonb, true)$$,
 	'a job in line');
 SELECT is(pg_temp.groups('a'), 'READY 2', 'a ready group');
@@ -248,7 +248,7 @@ SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
 SELECT is(pg_temp.groups('a'), 'LEASED 3 w3 token leased', 'a leased group');
-SELECT ok(last_heartbeat = oldest_started, 'the last heartbeat of its worker is when it took the group') FROM jobq.workers WHERE worker = 'w3';
+SELECT ok(last_heartbeat_at = oldest_started_at, 'the last heartbeat of its worker is when it took the group') FROM jobq.workers WHERE worker = 'w3';
 SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:a, :b, :c)), '{active 1,active 1,ready 0}', 'its jobs');
 SELECT matches(pg_temp.explanation(:a), '^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'the first one explained');
 SELECT matches(pg_temp.explanation(:b), format('\nIts lease ends at [^\n]+\nJob %s comes before this one in group "a".$', :a), 'the second of its batch explained');
@@ -330,14 +330,14 @@ SELECT is(pg_temp.explanation(NULL), NULL, 'explain_job() of NULL');
 
 -- jobs and job() agree
 SELECT is_empty($$SELECT j.job_id FROM jobq.jobs j CROSS JOIN LATERAL jobq.job(j.job_id) f
-	WHERE to_jsonb(j) <> to_jsonb(f) - 'failures' - 'deadline'$$, 'job() shows what jobs shows');
+	WHERE to_jsonb(j) <> to_jsonb(f) - 'failures' - 'deadline_at'$$, 'job() shows what jobs shows');
 SELECT is_empty('SELECT j.job_id FROM jobq.jobs j GROUP BY j.job_id HAVING count(*) > 1', 'each job once');
 
 -- queues; what the scheduler has to find out first is waited for
 CREATE FUNCTION pg_temp.until_known() RETURNS boolean LANGUAGE plpgsql AS $fn$
 BEGIN
 	FOR i IN 1 .. 200 LOOP
-		IF (SELECT bool_and(exact AND (next_due IS NOT NULL OR queue <> 'v_delayed')) FROM jobq.queues) THEN
+		IF (SELECT bool_and(exact AND (next_due_at IS NOT NULL OR queue <> 'v_delayed')) FROM jobq.queues) THEN
 			RETURN true;
 		END IF;
 		PERFORM pg_sleep(0.05);
@@ -362,8 +362,8 @@ SELECT results_eq($$SELECT queue, ready, delayed, pending, active, dead, enqueue
 SELECT is((SELECT dead_letter_queue FROM jobq.queues WHERE queue = 'v_done'), 'v_letters', 'where dead letters go');
 SELECT ok((SELECT oldest_ready_age BETWEEN '0' AND '10 minutes' FROM jobq.queues WHERE queue = 'v_ready'), 'age of the oldest ready job');
 SELECT is((SELECT oldest_ready_age FROM jobq.queues WHERE queue = 'v_done'), NULL, 'none when there is none');
-SELECT is((SELECT next_due FROM jobq.queues WHERE queue = 'v_delayed'), (SELECT run_at FROM jobq.jobs WHERE job_id = :delayed), 'when the next job is due');
-SELECT ok(totals_since < now() AND owner = current_user AND lease = '1 hour' AND backoff = 'fixed', 'since when, and settings') FROM jobq.queues WHERE queue = 'v_ready';
+SELECT is((SELECT next_due_at FROM jobq.queues WHERE queue = 'v_delayed'), (SELECT run_at FROM jobq.jobs WHERE job_id = :delayed), 'when the next job is due');
+SELECT ok(totals_reset_at < now() AND owner = current_user AND lease = '1 hour' AND backoff = 'fixed', 'since when, and settings') FROM jobq.queues WHERE queue = 'v_ready';
 
 SELECT is_empty('SELECT * FROM jobq.verify()', 'all is well');
 SELECT jobq.drop_queue(queue, true) FROM jobq.queues WHERE queue LIKE 'v\_%' ORDER BY queue = 'v_letters' \g /dev/null

@@ -34,7 +34,7 @@ class Mark < ActiveJob::Base
       attempt = JobqAdapter.query("SELECT attempt FROM jobq.job($1)", provider_job_id)["attempt"]
       # The first attempt outlives its lease, which only the heartbeat can have extended.
       sleep 0.1 until attempt > 1 || JobqAdapter.query(<<~SQL, provider_job_id)
-        SELECT FROM jobq.job($1) WHERE started < now() - interval '4 s' AND state = 'active'
+        SELECT FROM jobq.job($1) WHERE started_at < now() - interval '4 s' AND state = 'active'
       SQL
       mark("hang-#{attempt}")
       sleep if attempt == 1

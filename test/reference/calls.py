@@ -140,8 +140,8 @@ def first_calls(d):
     more |= {} if "group_concurrency" in more else d.group_policies(55)
     if rate := d.maybe("rates", 60, "rate", "group_rate"):
         more |= {f"{rate}_limit": 1, f"{rate}_interval": 5}
-    yield "create_queue", {"name": "other"} | common
-    yield "create_queue", {"name": "q"} | common | more
+    yield "create_queue", {"queue": "other"} | common
+    yield "create_queue", {"queue": "q"} | common | more
 
 
 def next_call(data, run):
@@ -393,8 +393,8 @@ def alter_queue(d):
         a |= d.group_policies(30)
     if not a:
         reset = d.pick("max_attempts", "timeout", "concurrency", "dead_letter_queue")
-        return "alter_queue", {"name": "q", "reset": [reset]}
-    return d.pick("alter_queue", "create_queue"), {"name": "q"} | a
+        return "alter_queue", {"queue": "q", "reset": [reset]}
+    return d.pick("alter_queue", "create_queue"), {"queue": "q"} | a
 
 
 @call("parallel", 1)

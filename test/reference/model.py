@@ -521,16 +521,16 @@ class Model:
 
     # Queues, groups and schedules
 
-    def create_queue(self, name, **settings):
-        is_new = name not in self.queues
-        self.queues[name] = replace(self.queues.get(name, Queue()), **settings)
+    def create_queue(self, queue, **settings):
+        is_new = queue not in self.queues
+        self.queues[queue] = replace(self.queues.get(queue, Queue()), **settings)
         if "group_concurrency" in settings:  # rule 2
             self.changed.update(job.group for job in self.jobs.values() if job.group)
         return is_new
 
-    def alter_queue(self, name, reset=(), **settings):
+    def alter_queue(self, queue, reset=(), **settings):
         defaults = {setting: getattr(Queue, setting) for setting in reset}
-        self.create_queue(name, **settings, **defaults)
+        self.create_queue(queue, **settings, **defaults)
 
     def change_gate(self, queue, group_key):
         self.changed.add((queue, group_key))

@@ -44,7 +44,7 @@ step hold      { SELECT pg_advisory_lock(hashtext('lease-found')) IS NOT NULL AS
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step fence4    { SELECT jobq.fence('r', 11); }
 step stale4    { SELECT jobq.fence('r', 9); }
-step jobs      { SELECT payload, state, attempt, progress, lease_until > now() + interval '110 min' AS extended FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
+step jobs      { SELECT payload, state, attempt, progress, lease_expires_at > now() + interval '110 min' AS extended FROM jobq.jobs WHERE queue = 'q' ORDER BY job_id; }
 step leases    { SELECT count(*) FROM jobq_internal.lease; }
 step verify    { SELECT * FROM jobq.verify(); }
 

@@ -15,7 +15,7 @@ KEEP, DROP, LIMIT, ROUTE, DLQ, PURGE = "s_keep", "s_drop", "s_limit", "s_route",
 MAIN = (KEEP, KEEP, KEEP, DROP, DROP, LIMIT, ROUTE)  # by weight
 
 DEQUEUE_COLUMNS = """job_id, token, attempt, max_attempts, priority, name, payload->>'u',
-	extract(epoch from lease_until)::float8, extract(epoch from deadline)::float8"""
+	extract(epoch from lease_expires_at)::float8, extract(epoch from deadline_at)::float8"""
 
 
 class Refused(Exception):

@@ -364,7 +364,7 @@ class FaultRun(GroupRun):
             dict(self.sql("SELECT job_id, count(*) FROM stress.handled GROUP BY 1"))
         )
         s.ticks = self.sql(
-            """SELECT extract(epoch FROM (headers->>'scheduled_for')::timestamptz)::bigint AS second, count(*)
+            """SELECT extract(epoch FROM (headers->>'scheduled_at')::timestamptz)::bigint AS second, count(*)
 			FROM jobq.jobs WHERE queue = %s GROUP BY 1 ORDER BY 1""",
             (TICKS,),
         )

@@ -3,7 +3,7 @@
 check(journals, state) returns violations. It knows nothing of how the queue works, only what it promises; each promise is a
 rule with a name, and selftest.py holds a fabricated run for each rule that breaks it.
 
-Time: all clients ran on one machine and stamped their lines with its monotonic clock; the server's lease_until is brought to
+Time: all clients ran on one machine and stamped their lines with its monotonic clock; the server's lease_expires_at is brought to
 that clock. A call had its effect somewhere between t0 (before it was sent) and end (its transaction's end was known).
 
 A crash of the server may undo what was committed asynchronously: first attempts that were dequeued, and nothing else in the

@@ -47,7 +47,7 @@ subtest 'due jobs and expired leases act within milliseconds' => sub {
 	sql(q{SELECT jobq.purge_queue('q')});
 
 	my $n = in_time_ok(q{SELECT jobq.enqueue('q') \gset
-		SELECT job_id, lease_until FROM jobq.dequeue('q', lease => '150 ms')}, 'an expired lease comes back in time');
+		SELECT job_id, lease_expires_at FROM jobq.dequeue('q', lease => '150 ms')}, 'an expired lease comes back in time');
 	is(sql(q{SELECT expired_leases_total, retried_total, failed_total FROM jobq_internal.queue_counts()}), "$n|$n|$n", 'each counted once');
 	sql(q{SELECT jobq.purge_queue('q')});
 

@@ -59,7 +59,7 @@ sql(q{SELECT count(*) FROM jobq.dequeue('q', lease => '300 ms')});
 becomes("SELECT state <> 'active' FROM jobq.jobs WHERE job_id = $job",
 	'a lease taken by the new clock ends');
 
-is(sql(qq{SELECT lease_until < clock_timestamp() + interval '1 h 10 min' FROM jobq.jobs WHERE job_id = $held}), 't',
+is(sql(qq{SELECT lease_expires_at < clock_timestamp() + interval '1 h 10 min' FROM jobq.jobs WHERE job_id = $held}), 't',
 	'a lease from before ends after the hour at the latest');
 is(sql("SELECT jobq.complete($held, $token)"), 't', 'and its holder can complete the job');
 

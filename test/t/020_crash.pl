@@ -68,8 +68,8 @@ sql(q{SELECT count(*) FROM jobq.enqueue_many('short', '[1, 2, 3, 4, 5, 6, 7, 8, 
 sql(q{INSERT INTO claimed SELECT job_id, token, 1000 FROM jobq.dequeue('short', 10, lease => '1500 ms')});
 
 my $picture = q{
-	SELECT job_id, queue, state, name, priority, attempt, max_attempts, run_at, lease_until, worker, progress, last_error, created, started,
-		finished, payload, result, unique_key, expires, (SELECT string_agg(on_job || ' ' || d.state, ', ' ORDER BY on_job) FROM jobq.dependencies d WHERE d.job_id = j.job_id)
+	SELECT job_id, queue, state, name, priority, attempt, max_attempts, run_at, lease_expires_at, worker, progress, last_error, enqueued_at, started_at,
+		finished_at, payload, result, unique_key, expires_at, (SELECT string_agg(on_job || ' ' || d.state, ', ' ORDER BY on_job) FROM jobq.dependencies d WHERE d.job_id = j.job_id)
 	FROM jobq.jobs j WHERE queue = 'still' ORDER BY job_id};
 my $before = sql($picture);
 $highest_token = sql('SELECT max(token) FROM claimed');

@@ -40,7 +40,7 @@ sub sql_when_free
 my $picture = q{
 	SELECT row_to_json(j) FROM (SELECT f.* FROM jobq_internal.job_full f ORDER BY job_id) j
 	UNION ALL SELECT row_to_json(q) FROM (SELECT queue, paused, ready, delayed, pending, active, dead, dead_letter_queue, max_attempts, lease, timeout,
-		backoff, backoff_base, backoff_cap, keep_completed, keep_dead, max_payload_bytes, notify, owner, created FROM jobq.queues ORDER BY queue) q
+		backoff, backoff_base, backoff_cap, keep_completed, keep_dead, max_payload_bytes, notify, owner, created_at FROM jobq.queues ORDER BY queue) q
 	UNION ALL SELECT row_to_json(d) FROM (SELECT * FROM jobq_internal.dependency ORDER BY job_id, on_job) d
 	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq_internal.resource_fence ORDER BY resource) f
 	UNION ALL SELECT row_to_json(f) FROM (SELECT * FROM jobq_internal.failure ORDER BY job_id, attempt) f

@@ -184,7 +184,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($sql->("SELECT jobq.complete($job, $new_token)"), 't', "$name: completed");
 	my ($f, $f_token) = split /\|/, $sql->(q{SELECT job_id, token FROM jobq.dequeue('f')});
 	is($sql->("SELECT jobq.fail($f, $f_token, 'x')"), 'retry', "$name: the queue's function is found");
-	is($sql->("SELECT round(extract(epoch FROM run_at - last_at)) = 7 FROM (SELECT run_at, (failures -> -1 ->> 'at')::timestamptz AS last_at FROM jobq.job($f)) x"), 't', "$name: and obeyed");
+	is($sql->("SELECT round(extract(epoch FROM run_at - last_at)) = 7 FROM (SELECT run_at, (failures -> -1 ->> 'finished_at')::timestamptz AS last_at FROM jobq.job($f)) x"), 't', "$name: and obeyed");
 	is($sql->(q{SELECT jobq.redrive('q')}), '5', "$name: dead letters run again");
 
 	is($sql->($groups), 'a LEASED 3, b BLOCKED 1, c BLOCKED 1', "$name: groups are as they were");

@@ -272,7 +272,7 @@ sql(q{SELECT jobq.create_queue('trim'), jobq.create_queue('awake')});
 my ($waiting, $gone) = map { sql(q{SELECT jobq.enqueue('trim')}) } 1, 2;
 sql("SELECT jobq.signal(job, 'go') FROM unnest(ARRAY[$waiting, $gone]) job");
 sql("INSERT INTO jobq_internal.step SELECT 1, kind, name, token, at FROM jobq_internal.step WHERE job_id = $gone"); # as a signal leaves it whose job has ended meanwhile
-sql(q{INSERT INTO jobq.outbox (sender, source, id, created, received, error) SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days', CASE n WHEN 5 THEN 'refused' END
+sql(q{INSERT INTO jobq.outbox (sender, source, id, enqueued_at, received_at, error) SELECT 'jobq_outbox', gen_random_uuid(), n, now(), now() - n * interval '9 days', CASE n WHEN 5 THEN 'refused' END
 	FROM generate_series(1, 5) n});
 sql(q{UPDATE jobq_internal.step SET at = now() - interval '2 hours' WHERE kind IN ('i', 'm')});
 $node->restart;

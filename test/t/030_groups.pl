@@ -262,7 +262,7 @@ subtest 'while the scheduler has left' => sub {
 			fill('live', 'idle', 1);
 			my $worker = live_worker();
 			my ($id, $token, $until) = split /\|/,
-				$worker->query(q{SELECT job_id, token, lease_until FROM jobq.dequeue('live', lease => } . ($how eq 'lease' ? q{'3 s')} : q{'1 hour')}));
+				$worker->query(q{SELECT job_id, token, lease_expires_at FROM jobq.dequeue('live', lease => } . ($how eq 'lease' ? q{'3 s')} : q{'1 hour')}));
 			becomes(q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'}, 'the scheduler is idle and leaves')
 				if $how eq 'liveness';
 			my $waiter = JobqSession->new($node);
@@ -286,7 +286,7 @@ subtest 'a worker that has only a lease' => sub {
 	{
 		fill('live', 'b', 2);
 		my $worker = JobqSession->new($node);
-		my ($id, $token, $until) = split /\|/, $worker->query(q{SELECT job_id, token, lease_until FROM jobq.dequeue('live', lease => '250 ms')});
+		my ($id, $token, $until) = split /\|/, $worker->query(q{SELECT job_id, token, lease_expires_at FROM jobq.dequeue('live', lease => '250 ms')});
 		my $waiter = JobqSession->new($node);
 		$waiter->send($wait_for);
 		my ($ms, $next, $next_token, $payload, $attempt) = taken_after($waiter, $until);

@@ -42,9 +42,9 @@ subtest 'leases from before a crash' => sub {
 	sql(q{SELECT jobq.create_queue('q', lease => '1 hour', max_attempts => 100, backoff => 'fixed', backoff_base => '0 s')});
 	fill($node, 'q', $_, 1, 2) for qw(long short over marked late);
 	sql(q{SELECT jobq.enqueue('q', '"alone"')});
-	sql(q{CREATE TABLE claimed (what text PRIMARY KEY, job_id bigint, token bigint, lease_until timestamptz)});
+	sql(q{CREATE TABLE claimed (what text PRIMARY KEY, job_id bigint, token bigint, lease_expires_at timestamptz)});
 	my $keep = sub {
-		return sql(q{INSERT INTO claimed SELECT coalesce(group_key, 'alone'), job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what});
+		return sql(q{INSERT INTO claimed SELECT coalesce(group_key, 'alone'), job_id, token, lease_expires_at FROM jobq.dequeue('q') RETURNING what});
 	};
 	my $marked = JobqSession->new($node);
 	# each group in turn; a job without a group comes when its lane has its turn
@@ -58,7 +58,7 @@ subtest 'leases from before a crash' => sub {
 	sql(q{SELECT jobq.resume_group('q', 'marked')});
 	$marked->query(q{SET jobq.session_liveness = on});
 	is($marked->query(q{SET jobq.async_dequeue = off;
-			INSERT INTO claimed SELECT group_key, job_id, token, lease_until FROM jobq.dequeue('q') RETURNING what}),
+			INSERT INTO claimed SELECT group_key, job_id, token, lease_expires_at FROM jobq.dequeue('q') RETURNING what}),
 		'marked', 'taken by a session that is tied to it');
 
 	crash();

@@ -53,7 +53,7 @@ sub next_tick
 sub runs
 {
 	my ($schedule) = @_;
-	return sql("SELECT coalesce(string_agg(outcome || ' ' || extract(epoch FROM instant)::bigint, ', ' ORDER BY instant), '') FROM jobq.schedule_runs WHERE schedule = '$schedule'");
+	return sql("SELECT coalesce(string_agg(outcome || ' ' || extract(epoch FROM scheduled_at)::bigint, ', ' ORDER BY scheduled_at), '') FROM jobq.schedule_runs WHERE schedule = '$schedule'");
 }
 
 # No instant of a schedule has two jobs.
@@ -62,7 +62,7 @@ sub once_each
 	my ($what, $n) = @_;
 	$n //= $node;
 	is($n->safe_psql('postgres', q{
-		SELECT string_agg(headers ->> 'schedule' || ' ' || (headers ->> 'scheduled_for'), ', ')
+		SELECT string_agg(headers ->> 'schedule' || ' ' || (headers ->> 'scheduled_at'), ', ')
 		FROM (SELECT headers FROM jobq_internal.job UNION ALL SELECT headers FROM jobq_internal.history) j WHERE headers ? 'schedule'
 		GROUP BY headers HAVING count(*) > 1}), '', "$what: one job for each instant");
 	return;
@@ -77,10 +77,10 @@ sql(qq{
 	SELECT jobq.schedule('m-' || missed, '*/5 * * * *', 'q', missed => missed) FROM unnest('{skip,last,all}'::text[]) missed;
 	SELECT jobq.schedule('m-once', 'at ' || to_char(to_timestamp($tick), 'YYYY-MM-DD HH24:MI:SS'), 'q');
 	SELECT jobq.schedule('m-off', '*/5 * * * *', 'q', enabled => false)});
-is(sql('SELECT count(DISTINCT next_run) FROM jobq.schedules'), '1', 'all are due at the same time');
+is(sql('SELECT count(DISTINCT next_run_at) FROM jobq.schedules'), '1', 'all are due at the same time');
 set_clock($tick + 750, later => 1);    # the tick, two more, and half the way to the next
 $node->restart;
-poll_until('they were dealt with', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run IS NOT NULL});
+poll_until('they were dealt with', q{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run_at IS NOT NULL});
 my @ticks = map { $tick + 300 * $_ } 0 .. 3;
 is(runs('m-skip'), "missed $ticks[2]", 'skip: none is made up for');
 is(sql(q{SELECT extract(epoch FROM split_part(detail, 'since ', 2)::timestamptz)::bigint FROM jobq.schedule_runs WHERE schedule = 'm-skip'}),
@@ -92,16 +92,16 @@ is(runs('m-last'), "missed $ticks[1], enqueued $ticks[2]", 'last: the last one i
 is(runs('m-all'), "enqueued $ticks[0], enqueued $ticks[1], enqueued $ticks[2]", 'all: each one is');
 is(runs('m-once'), "enqueued $tick", 'a one-shot is late rather than never');
 is(runs('m-off'), '', 'one that is switched off is not');
-is(sql(q{SELECT DISTINCT extract(epoch FROM next_run)::bigint FROM jobq.schedules WHERE state = 'active'}), $ticks[3], 'they continue at the next tick');
+is(sql(q{SELECT DISTINCT extract(epoch FROM next_run_at)::bigint FROM jobq.schedules WHERE state = 'active'}), $ticks[3], 'they continue at the next tick');
 set_clock($ticks[3] + 30);
-poll_until('the next tick', q{SELECT count(*) = 3 FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND schedule IN ('m-skip', 'm-last', 'm-all') AND instant = (SELECT max(instant) FROM jobq.schedule_runs)});
+poll_until('the next tick', q{SELECT count(*) = 3 FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND schedule IN ('m-skip', 'm-last', 'm-all') AND scheduled_at = (SELECT max(scheduled_at) FROM jobq.schedule_runs)});
 is(runs('m-skip'), "missed $ticks[2], enqueued $ticks[3]", 'half a minute late is not missed');
 set_clock($ticks[3] + 150 * 300 + 150, later => 1);
 $node->restart;
-poll_until('dealt with again', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE state = 'active' AND last_run > to_timestamp($ticks[3])});
+poll_until('dealt with again', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE state = 'active' AND last_run_at > to_timestamp($ticks[3])});
 is(sql(q{SELECT count(*) FROM jobq.schedule_runs WHERE schedule = 'm-all'}), '100', 'the history is bounded');
-is(sql(qq{SELECT count(*), extract(epoch FROM max((headers ->> 'scheduled_for')::timestamptz))::bigint - $ticks[3] FROM jobq_internal.job
-	WHERE headers ->> 'schedule' = 'm-all' AND (headers ->> 'scheduled_for')::timestamptz > to_timestamp($ticks[3])}),
+is(sql(qq{SELECT count(*), extract(epoch FROM max((headers ->> 'scheduled_at')::timestamptz))::bigint - $ticks[3] FROM jobq_internal.job
+	WHERE headers ->> 'schedule' = 'm-all' AND (headers ->> 'scheduled_at')::timestamptz > to_timestamp($ticks[3])}),
 	'100|45000', 'all: at most 100 are made up for, the latest ones');
 once_each('missed');
 verify_ok($node);
@@ -138,23 +138,23 @@ sql(q{SELECT jobq.unschedule('held')});
 $tick = next_tick(60);
 sql(q{SELECT jobq.schedule('back', '* * * * *', 'q')});
 set_clock($tick - 1);
-poll_until('a minute', qq{SELECT last_run = to_timestamp($tick) FROM jobq.schedules WHERE name = 'back'});
+poll_until('a minute', qq{SELECT last_run_at = to_timestamp($tick) FROM jobq.schedules WHERE name = 'back'});
 set_clock($tick - 1200);
 Time::HiRes::sleep(0.5);
-is(sql(q{SELECT extract(epoch FROM next_run)::bigint FROM jobq.schedules WHERE name = 'back'}), $tick + 60, 'set back by 20 minutes: it waits for the next new one');
+is(sql(q{SELECT extract(epoch FROM next_run_at)::bigint FROM jobq.schedules WHERE name = 'back'}), $tick + 60, 'set back by 20 minutes: it waits for the next new one');
 set_clock($tick + 61);
-poll_until('the next one', qq{SELECT last_run = to_timestamp($tick + 60) FROM jobq.schedules WHERE name = 'back'});
+poll_until('the next one', qq{SELECT last_run_at = to_timestamp($tick + 60) FROM jobq.schedules WHERE name = 'back'});
 is(runs('back'), "enqueued $tick, enqueued " . ($tick + 60), 'and each fires once');
 set_clock($tick - 4 * 3600);
-poll_until('planned anew', qq{SELECT next_run < to_timestamp($tick - 3 * 3600) FROM jobq.schedules WHERE name = 'back'});
+poll_until('planned anew', qq{SELECT next_run_at < to_timestamp($tick - 3 * 3600) FROM jobq.schedules WHERE name = 'back'});
 pass('set back by more than 3 hours: planned anew');
 set_clock($tick - 4 * 3600 + 60);
-poll_until('fires', q{SELECT last_outcome = 'enqueued' AND last_run IS NOT NULL FROM jobq.schedules WHERE name = 'back'});
+poll_until('fires', q{SELECT last_outcome = 'enqueued' AND last_run_at IS NOT NULL FROM jobq.schedules WHERE name = 'back'});
 # the same with no scheduler there to see it
 sql(q{SELECT jobq.schedule('back', '0 * * * *', 'q')});
 poll_until('the scheduler has left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE backend_type = 'jobq scheduler'});
 set_clock($tick - 12 * 3600);
-poll_until('planned anew', qq{SELECT next_run < to_timestamp($tick - 10 * 3600) FROM jobq.schedules WHERE name = 'back'});
+poll_until('planned anew', qq{SELECT next_run_at < to_timestamp($tick - 10 * 3600) FROM jobq.schedules WHERE name = 'back'});
 pass('also when the scheduler was away');
 set_clock($tick + 3600);
 sql(q{SELECT jobq.unschedule(name) FROM jobq.schedules});
@@ -197,7 +197,7 @@ $holder->query('ROLLBACK');
 poll_until('the locked one', q{SELECT last_outcome = 'enqueued' FROM jobq.schedules WHERE name = 'b-locked'});
 is(runs('b-locked'), "enqueued $tick", 'and fires when the lock is gone');
 set_clock($tick + 59);
-poll_until('the next minute', qq{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run = to_timestamp($tick + 60)});
+poll_until('the next minute', qq{SELECT count(*) = 4 FROM jobq.schedules WHERE last_run_at = to_timestamp($tick + 60)});
 my $log = slurp_file($node->logfile);
 is(scalar(() = $log =~ /WARNING:  schedule "b-role" could not enqueue/g), 1, 'the log says it once');
 # the zone is known again
@@ -219,7 +219,7 @@ sub next_minute
 {
 	$tick = next_multiple(60, 0);
 	set_clock($tick + 1);
-	poll_until('the minute', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE name LIKE 'r-%' AND last_run = to_timestamp($tick)});
+	poll_until('the minute', qq{SELECT count(*) = 3 FROM jobq.schedules WHERE name LIKE 'r-%' AND last_run_at = to_timestamp($tick)});
 	return sql(q{SELECT string_agg(split_part(name, '-', 2) || ' ' || last_outcome, ', ' ORDER BY name COLLATE "C") FROM jobq.schedules WHERE name LIKE 'r-%'});
 }
 my $notice = sub { return ($node->psql('postgres', $_[0]))[2]; };
@@ -303,11 +303,11 @@ becomes($quiet, 'idle for 12 s: no transaction and no statement');
 # And yet it is back in time. A busy machine can be late for some hours, but not for all.
 my $in_time = sub {
 	my $hour = next_multiple(3600, 5);
-	my $runs = "FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND instant = to_timestamp($hour)";
+	my $runs = "FROM jobq.schedule_runs WHERE outcome = 'enqueued' AND scheduled_at = to_timestamp($hour)";
 	poll_until('the scheduler has left', q{SELECT count(*) = 0 FROM pg_stat_activity WHERE datname = 'idle'});
 	set_clock($hour - 1);
 	poll_until('all of them', "SELECT count(*) = 50 $runs", db => 'idle');
-	return sql("SELECT bool_and(at < instant + interval '1 s') $runs", 'idle') eq 't';
+	return sql("SELECT bool_and(at < scheduled_at + interval '1 s') $runs", 'idle') eq 't';
 };
 becomes($in_time, 'they fire in time', long => 1);
 verify_ok($node, 'verify in the idle database', 'idle');
@@ -320,10 +320,10 @@ my $dump = $node->data_dir . '/../copy.sql';
 $node->command_ok([ 'pg_dump', '-f', $dump, $node->connstr('postgres') ], 'dump');
 $node->command_ok([ 'psql', '-Xq', '-v', 'ON_ERROR_STOP=1', '-f', $dump, $node->connstr('copy') ], 'restore');
 set_clock($tick + 200);
-poll_until('the original fires', qq{SELECT count(*) = 2 FROM jobq.schedules WHERE last_run > to_timestamp($tick + 100)});
+poll_until('the original fires', qq{SELECT count(*) = 2 FROM jobq.schedules WHERE last_run_at > to_timestamp($tick + 100)});
 is(sql('SELECT count(*) FROM jobq.schedule_runs', 'copy'), '0', 'the copy does not');
 sql('SELECT jobq.adopt()', 'copy');
-poll_until('the copy is adopted', 'SELECT count(*) = 2 FROM jobq.schedules WHERE last_run IS NOT NULL', db => 'copy');
+poll_until('the copy is adopted', 'SELECT count(*) = 2 FROM jobq.schedules WHERE last_run_at IS NOT NULL', db => 'copy');
 cmp_ok(sql(q{SELECT count(*) FROM jobq_internal.job WHERE headers ->> 'schedule' = 'c-last'}, 'copy'), '<=', 2, 'missed ones are made up for once');
 verify_ok($node, 'verify in the copy', 'copy');
 once_each('at the end');
@@ -346,7 +346,7 @@ my $at = $second->safe_psql('postgres', q{SELECT count(*) FROM jobq.schedule_run
 poll_until('it continues', "SELECT count(*) >= $at + 2 FROM jobq.schedule_runs WHERE schedule = 'f'", node => $second);
 $second->safe_psql('postgres', q{SELECT jobq.schedule(name, cron, queue, enabled => false) FROM jobq.schedules});
 once_each('failover', $second);
-is($second->safe_psql('postgres', q{SELECT 1 + extract(epoch FROM max(i) - min(i)) = count(*) FROM (SELECT (headers ->> 'scheduled_for')::timestamptz AS i FROM jobq_internal.job WHERE headers ->> 'schedule' = 'f') x}),
+is($second->safe_psql('postgres', q{SELECT 1 + extract(epoch FROM max(i) - min(i)) = count(*) FROM (SELECT (headers ->> 'scheduled_at')::timestamptz AS i FROM jobq_internal.job WHERE headers ->> 'schedule' = 'f') x}),
 	't', 'and with missed => all none is left out');
 verify_ok($second);
 done_testing();

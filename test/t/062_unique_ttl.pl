@@ -28,10 +28,10 @@ subtest 'expired when its time comes' => sub {
 		sql(q{
 			SELECT count(*) FROM (SELECT jobq.enqueue('timely', expires_in => make_interval(secs => 0.2 + n * 0.05)) FROM generate_series(0, 19) n) x});
 		becomes(q{SELECT expired_total = 20 FROM jobq.queues WHERE queue = 'timely'}, 'all expire');
-		is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'timely' AND finished < created + interval '0.2 s'}), '0', 'none too early');
+		is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'timely' AND finished_at < enqueued_at + interval '0.2 s'}), '0', 'none too early');
 		$worst = sql(q{
-			SELECT round(extract(epoch FROM max(h.finished - h.created - make_interval(secs => 0.2 + h.n * 0.05))) * 1000)
-			FROM (SELECT finished, created, row_number() OVER (ORDER BY job_id) - 1 AS n FROM jobq.jobs WHERE queue = 'timely') h});
+			SELECT round(extract(epoch FROM max(h.finished_at - h.enqueued_at - make_interval(secs => 0.2 + h.n * 0.05))) * 1000)
+			FROM (SELECT finished_at, enqueued_at, row_number() OVER (ORDER BY job_id) - 1 AS n FROM jobq.jobs WHERE queue = 'timely') h});
 		last if $worst < 500;
 	}
 	cmp_ok($worst, '<', 500, "the latest $worst ms late");

@@ -105,7 +105,7 @@ SELECT coalesce(max(job_id), 0) AS j, coalesce(max(token), 0) AS t FROM jobq.deq
 SELECT jobq.complete(:j, :t);
 \endif
 });
-my $seconds = q{(SELECT count(*) OVER (ORDER BY started RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
+my $seconds = q{(SELECT count(*) OVER (ORDER BY started_at RANGE BETWEEN CURRENT ROW AND '999999 us' FOLLOWING) AS n
 	FROM jobq.jobs WHERE queue = 'paced' AND state = 'completed') w};
 my $paced = start_pgbench('-c', 8, '-f', "$script.paced");
 # The burst alone cannot fill twenty windows that far.

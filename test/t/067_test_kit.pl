@@ -79,7 +79,7 @@ subtest 'wait_idle' => sub {
 	is(app(q{SELECT jobq.enqueue('h', '-1') > 0; CALL jobq.wait_idle('{h,h}', '2 min'); SELECT count(*) FROM done}), "t\nt\n21", 'a backoff is not waited for');
 	is(app(q{SELECT jobq.test_clock('21 days') > now(); CALL jobq.wait_idle('{h}', '2 min'); SELECT count(*) FROM done}), "t\nt\n22", 'but an hour later it is over');
 	app(q{SELECT jobq.schedule('nightly', '0 3 * * *', 'h', '-2')});
-	is(app(q{SELECT jobq.test_clock(next_run - clock_timestamp() + '1 s') > now() FROM jobq.schedules WHERE name = 'nightly'; CALL jobq.wait_idle('{h}', '2 min'); SELECT count(*) FROM done WHERE x = '-2'}), "t\nt\n1", 'a schedule fires');
+	is(app(q{SELECT jobq.test_clock(next_run_at - clock_timestamp() + '1 s') > now() FROM jobq.schedules WHERE name = 'nightly'; CALL jobq.wait_idle('{h}', '2 min'); SELECT count(*) FROM done WHERE x = '-2'}), "t\nt\n1", 'a schedule fires');
 	app(q{SELECT jobq.pause_queue('h'), jobq.enqueue('h', '0')});
 	is(app(q{CALL jobq.wait_idle('{h}', '50 ms')}), 't', 'a paused queue has nothing to do');
 	app(q{SELECT jobq.resume_queue('h'), jobq.create_queue('unserved'), jobq.enqueue('unserved')});
@@ -90,10 +90,10 @@ subtest 'wait_idle' => sub {
 	my $slow = q{SELECT count(*) FROM done WHERE x = '-5'};
 	is(app(qq{CALL jobq.wait_idle('{slow}', '2 min'); $slow}), "t\n1", 'a long wait for a rate limit is not waited for');
 	my $until = app(q{SELECT jobq.clock() + '150 min'});
-	is(app(qq{CALL jobq.wait_idle('{slow}', '2 min', until => '$until'); $slow}), "t\n3", 'until moves the clock from start to start');
+	is(app(qq{CALL jobq.wait_idle('{slow}', '2 min', stop_at => '$until'); $slow}), "t\n3", 'stop_at moves the clock from start to start');
 	is(app(qq{SELECT jobq.clock() BETWEEN '$until' AND timestamptz '$until' + '20 min'}), 't', 'and then to its own time');
-	is((sqlstate_of($node, q{CALL jobq.wait_idle('{}', until => 'infinity')}, 'app_test'))[0], '22023', 'a time without end');
-	is((sqlstate_of($node, q{CALL jobq.wait_idle('{}', until => now())}))[0], '55000', 'only in a test database');
+	is((sqlstate_of($node, q{CALL jobq.wait_idle('{}', stop_at => 'infinity')}, 'app_test'))[0], '22023', 'a time without end');
+	is((sqlstate_of($node, q{CALL jobq.wait_idle('{}', stop_at => now())}))[0], '55000', 'only in a test database');
 	app(q{SELECT jobq.drop_queue('slow', force => true)});
 	is(app(q{CALL jobq.wait_idle('{}')}), 't', 'no queue is always idle');
 	is((sqlstate_of($node, q{CALL jobq.wait_idle('{nowhere}')}, 'app_test'))[0], '42704', 'an unknown queue');

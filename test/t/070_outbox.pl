@@ -74,7 +74,7 @@ subtest 'what an application asks for' => sub {
 		expires_in => '2 hours', headers => '{"h": null}', group_lease => '5 min')});
 	arrived('one job', 1);
 	is( sql(q{SELECT payload, name, priority, state, group_key, unique_key, max_attempts, headers, run_at BETWEEN now() + interval '59 min' AND now() + interval '1 hour',
-		expires BETWEEN now() + interval '119 min' AND now() + interval '2 hours' FROM jobq.jobs WHERE name = 'ship'}),
+		expires_at BETWEEN now() + interval '119 min' AND now() + interval '2 hours' FROM jobq.jobs WHERE name = 'ship'}),
 		'{"a": null}|ship|-3|delayed|g|u|7|{"h": null}|t|t', 'all arguments come along');
 	app(q{SELECT jobq.enqueue('orders', '"second"', after => ARRAY[jobq.enqueue('orders', '"first"')])});
 	arrived('two jobs', 2);
@@ -150,7 +150,7 @@ subtest 'groups and unique keys keep their meaning' => sub {
 	# Three calls, 0, 1 and 3 hours after the first, arrive long after their unique_for.
 	for my $hours (0, 1, 3)
 	{
-		app(qq{INSERT INTO jobq.outbox (created, queue, payload, options)
+		app(qq{INSERT INTO jobq.outbox (enqueued_at, queue, payload, options)
 			VALUES (now() - interval '9 h' + '$hours h', 'late', '$hours', '{"unique_key": "w", "unique_for": "2 h"}')});
 		arrived("the call after $hours hours", 1);
 		sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('late')});
@@ -188,7 +188,7 @@ subtest 'restarts and a lost slot' => sub {
 
 subtest 'old jobs' => sub {
 	# An update changes xmin, so the slot must first confirm that, too.
-	app(q{UPDATE jobq.outbox SET created = created - interval '4 days'});
+	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '4 days'});
 	my $reader = JobqSession->new($app);
 	$reader->query('BEGIN ISOLATION LEVEL REPEATABLE READ');
 	$reader->query('SELECT count(*) FROM jobq.outbox');
@@ -202,7 +202,7 @@ subtest 'old jobs' => sub {
 
 	# Rows that were received, without the time that this takes.
 	app(q{BEGIN; ALTER PUBLICATION jobq_outbox DROP TABLE jobq.outbox;
-		INSERT INTO jobq.outbox (created, queue, payload, options) SELECT now() - interval '4 days', 'orders', '0', '{}' FROM generate_series(1, 20000);
+		INSERT INTO jobq.outbox (enqueued_at, queue, payload, options) SELECT now() - interval '4 days', 'orders', '0', '{}' FROM generate_series(1, 20000);
 		ALTER PUBLICATION jobq_outbox ADD TABLE jobq.outbox; COMMIT});
 	becomes(sub { app('CHECKPOINT'); return app(q{SELECT min(age(xmin)) > jobq.received_age() FROM jobq.outbox WHERE payload = '0'}) eq 't' },
 		'many old jobs are received');
@@ -215,7 +215,7 @@ subtest 'old jobs' => sub {
 	$node->stop;
 	poll_until('the slot is dropped', sub { return (sqlstate_of($app, q{SELECT pg_drop_replication_slot('jobq_outbox')}))[0] eq '00000' });
 	app(qq{SELECT jobq.enqueue('orders', to_jsonb(n), group_key => 'away') FROM generate_series(1, 5) n});
-	app(q{UPDATE jobq.outbox SET created = created - interval '4 days' WHERE payload = '2'}); # which also moves it behind the others
+	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '4 days' WHERE payload = '2'}); # which also moves it behind the others
 	app(q{SELECT setval('jobq.outbox_trimmed', 1)});
 	app(q{SELECT jobq.enqueue('orders', '"after them"', after => ARRAY(SELECT id FROM jobq.outbox WHERE payload = '2'))});
 	# The slot of a call that fails stays, but has none of these jobs.
@@ -228,7 +228,7 @@ subtest 'old jobs' => sub {
 	is(sql(q{SELECT string_agg(payload::text, ' ' ORDER BY group_seq) FROM jobq.jobs WHERE group_key = 'away'}), '1 2 3 4 5 6', 'and they are in their order');
 	is(sql(q{SELECT state FROM jobq.jobs WHERE payload = '"after them"'}), 'pending', 'so that one can wait for another');
 
-	app(q{UPDATE jobq.outbox SET created = created - interval '31 days' WHERE payload = '6'; SELECT jobq.publish_outbox()});
+	app(q{UPDATE jobq.outbox SET enqueued_at = enqueued_at - interval '31 days' WHERE payload = '6'; SELECT jobq.publish_outbox()});
 	arrived('a job that may have been forgotten', 1);
 	is(sql(q{SELECT payload, error FROM jobq.outbox WHERE error IS NOT NULL}), '6|the job is older than 30 days, so it may have come before', 'does not run twice');
 	sql(q{SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL});

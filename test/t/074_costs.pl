@@ -22,7 +22,7 @@ sql(qq{
 my $script = PostgreSQL::Test::Utils::tempdir() . '/worker.sql';
 append_to_file($script, q{
 \set jobs random(1, 3)
-INSERT INTO start SELECT lease_until - interval '1 hour', token, ordinality, payload::int
+INSERT INTO start SELECT lease_expires_at - interval '1 hour', token, ordinality, payload::int
 	FROM jobq.dequeue('q', :jobs, wait => '100 ms') WITH ORDINALITY;
 });
 

@@ -74,22 +74,22 @@ advance_clock('15 min');
 my %values = (
 	job_id => \@jobs, state => [qw(ready delayed suspended pending active dead finished)],
 	word => [ 'MARK', 'q', 'w', $active ], queues => [ '{q}', '{q*}' ],
-	queue => 'q', queue_id => 1, id => $batch, batch => $batch, token => $token, worker => 'w',
+	queue => 'q', queue_id => 1, batch => $batch, token => $token, worker => 'w',
 	job_ids => '{' . join(',', @jobs) . '}', tokens => '{' . join(',', ($token) x @jobs) . '}',
 	group_key => 'MARK-group', unique_key => 'MARK-ready', key => 'key', resource => 'key',
 	name => 'n', step => 'n', new_name => 'n', error => 'n', cron => '@daily', handler => 'jsonb_pretty', role => 'reader',
 	privileges => '{read}', payload => 1, value => 1, result => 1, cost => 1, payloads => '[1]', lines => '[1]',
-	jobs => '[{}]', delay => '1 hour', ahead => '15 min', silent => 'f', lease_until => '-infinity');
+	jobs => '[{}]', delay => '1 hour', ahead => '15 min', silent => 'f', lease_stop_at => '-infinity');
 
 # The arguments of the functions for which these values do not fit, or are not all that matters.
 my %arguments = (
 	alter_queue => [q{'q', lease => '1 min'}], drop_queue => [q{'q', true}], rename_queue => [q{'q', 'n'}],
-	_can_create_queue => [q{'q'}], alter_group => [q{'q', 'MARK-group', 2}], drop_handler => [q{'q', 'MARK-name'}],
+	create_queue => [q{'n'}], alter_group => [q{'q', 'MARK-group', 2}], drop_handler => [q{'q', 'MARK-name'}],
 	alter_job => [ map { ("$_, '1'", "$_, run_at => '2000-01-01'") } @jobs ], redrive => [ q{'q'}, q{'q', error_kind => 'MARK-error'} ],
 	await => ["$active, $token, '{$done}'"], end_leases => [ q{'w', 'q'}, q{'w'} ], events => [ '', q{queue => 'q'} ],
 	_job_stats => [ '', q{'q'}, q{per => 'group'} ], problems => [q{'0'}], schedule_next => [q{'@daily', after => '2000-01-01'}],
 	once => [ q{'key'}, q{'other'} ], wait => [ q{'{q}', '0'}, q{'{q*}', '0'} ],
-	wait_job => [ map { "$_, '0'" } @jobs ], wait_idle => [ q{'{q}', '0'}, q{'{}', '0', until => '2000-01-01'} ],
+	wait_job => [ map { "$_, '0'" } @jobs ], wait_idle => [ q{'{q}', '0'}, q{'{}', '0', stop_at => '2000-01-01'} ],
 	map { $_ => [q{'MARK-schedule'}] } qw(unschedule run_schedule pause_schedule resume_schedule));
 
 sub statements_of
@@ -150,8 +150,8 @@ sub answers
 }
 
 # A rollback does not undo a change of shared memory, and procedures commit.
-my $state = q{SELECT j FROM jobq_internal.job_full j ORDER BY job_id; SELECT worker, last_heartbeat FROM jobq.workers ORDER BY 1;
-	SELECT ready, active, cool_down_until FROM jobq.queues};
+my $state = q{SELECT j FROM jobq_internal.job_full j ORDER BY job_id; SELECT worker, last_heartbeat_at FROM jobq.workers ORDER BY 1;
+	SELECT ready, active, cool_down_ends_at FROM jobq.queues};
 my $before = sql($state);
 my %answers = map { $_ => answers($_) } qw(nobody stranger monitor reader);
 is(sql($state), $before, 'nothing has changed');

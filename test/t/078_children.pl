@@ -51,7 +51,7 @@ subtest 'a cancellation continues after a crash' => sub {
 	sql(q{ROLLBACK PREPARED 'lock'});
 	becomes('SELECT NOT EXISTS (SELECT FROM jobq_internal.job) AND NOT EXISTS (SELECT FROM jobq_internal.unresolved)', 'and then that one', long => 1);
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE state = 'cancelled'}), $leaves + 11, 'each job once');
-	cmp_ok(sql(q{SELECT max(n) FROM (SELECT count(*) AS n FROM jobq.jobs WHERE state = 'cancelled' GROUP BY finished) t}),
+	cmp_ok(sql(q{SELECT max(n) FROM (SELECT count(*) AS n FROM jobq.jobs WHERE state = 'cancelled' GROUP BY finished_at) t}),
 		'<=', 1000, 'in small transactions');
 	verify_ok($node);
 };

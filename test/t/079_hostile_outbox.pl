@@ -96,14 +96,14 @@ subtest 'to enqueue to the queue of another application' => sub {
 };
 
 subtest 'to pass for another application' => sub {
-	app('evil', qq{ALTER TABLE jobq.outbox ADD sender text NOT NULL DEFAULT 'jobq_outbox_shop', ADD received timestamptz DEFAULT now(), ADD job_id bigint DEFAULT 1;
-		INSERT INTO jobq.outbox (source, id, created, queue, payload, options) OVERRIDING SYSTEM VALUE
+	app('evil', qq{ALTER TABLE jobq.outbox ADD sender text NOT NULL DEFAULT 'jobq_outbox_shop', ADD received_at timestamptz DEFAULT now(), ADD job_id bigint DEFAULT 1;
+		INSERT INTO jobq.outbox (source, id, enqueued_at, queue, payload, options) OVERRIDING SYSTEM VALUE
 		VALUES ('$source', 100, date_trunc('day', now()), 'evil', '"forged"', '{}'), ('$source', 101, now(), 'evil', '"spy"', '{"after": [1]}')});
 	applied('evil');
 	is(sql('SELECT DISTINCT sender FROM jobq.outbox WHERE id >= 100'), 'jobq_outbox_evil', 'a row does not choose its sender');
 	like(sql('SELECT error FROM jobq.outbox WHERE id = 101'), qr/\b0\b/, 'it does not find the jobs of the other one');
-	my $created = app('evil', 'SELECT created FROM jobq.outbox WHERE id = 100');
-	app('shop', qq{INSERT INTO jobq.outbox (id, created, queue, payload, options) OVERRIDING SYSTEM VALUE VALUES (100, '$created', 'shop', '"real"', '{}');
+	my $created = app('evil', 'SELECT enqueued_at FROM jobq.outbox WHERE id = 100');
+	app('shop', qq{INSERT INTO jobq.outbox (id, enqueued_at, queue, payload, options) OVERRIDING SYSTEM VALUE VALUES (100, '$created', 'shop', '"real"', '{}');
 		SELECT jobq.enqueue('shop', '"next"', after => '{100}')});
 	applied('shop');
 	is( sql(q{SELECT f.payload FROM jobq.jobs s JOIN jobq.dependencies d USING (job_id) JOIN jobq.jobs f ON f.job_id = d.on_job WHERE s.payload = '"next"'}),
@@ -114,15 +114,15 @@ subtest 'to pass for another application' => sub {
 subtest 'to change what the server knows of other applications' => sub {
 	my $known = q{SELECT md5(string_agg(o::text, '' ORDER BY id)) FROM jobq.outbox o WHERE sender = 'jobq_outbox_shop'};
 	my $before = sql($known);
-	my $created = app('shop', 'SELECT created FROM jobq.outbox WHERE id = 100');
+	my $created = app('shop', 'SELECT enqueued_at FROM jobq.outbox WHERE id = 100');
 
-	app('evil', 'ALTER TABLE jobq.outbox DROP received, DROP CONSTRAINT outbox_pkey, ADD PRIMARY KEY (source, id, created, sender)');
+	app('evil', 'ALTER TABLE jobq.outbox DROP received_at, DROP CONSTRAINT outbox_pkey, ADD PRIMARY KEY (source, id, enqueued_at, sender)');
 	for my $change ('UPDATE jobq.outbox SET job_id = 2', 'DELETE FROM jobq.outbox', 'TRUNCATE jobq.outbox')
 	{
 		my ($command) = $change =~ /(\w+)/;
 		my $offset = -s $node->logfile;
 		app('evil', qq{DELETE FROM jobq.outbox;
-			INSERT INTO jobq.outbox (source, id, created, queue, payload, options) OVERRIDING SYSTEM VALUE VALUES ('$source', 100, '$created', 'evil', '0', '{}');
+			INSERT INTO jobq.outbox (source, id, enqueued_at, queue, payload, options) OVERRIDING SYSTEM VALUE VALUES ('$source', 100, '$created', 'evil', '0', '{}');
 			ALTER PUBLICATION jobq_outbox SET (publish = 'insert, $command'); $change});
 		becomes(sub { return slurp_file($node->logfile, $offset) =~ /has sent $command, but it can only insert jobs/ }, "$command is refused");
 		repair();

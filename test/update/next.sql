@@ -4,7 +4,7 @@ CREATE FUNCTION jobq.is_old()
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_is_old';
 
 CREATE OR REPLACE VIEW jobq.schedule_runs WITH (security_barrier) AS
-SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail,
+SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
 	(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state, s.cron
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule

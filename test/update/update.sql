@@ -11,7 +11,7 @@ GRANT EXECUTE ON FUNCTION jobq.is_old TO pg_database_owner WITH GRANT OPTION;
 GRANT EXECUTE ON FUNCTION jobq.is_old TO PUBLIC;
 
 CREATE OR REPLACE VIEW jobq.schedule_runs WITH (security_barrier) AS
-SELECT r.schedule, r.instant, r.outcome, r.job_id, r.at, r.detail,
+SELECT r.schedule, r.instant AS scheduled_at, r.outcome, r.job_id, r.at, r.detail,
 	(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state, s.cron
 FROM jobq_internal.schedule_run r
 	JOIN jobq_internal.schedule s ON s.name = r.schedule

@@ -14,7 +14,7 @@ SELECT jobq.purge_queue($1::jsonb ->> 'queue',
 	(('{"max_jobs": 2147483647}' || $1::jsonb) ->> 'max_jobs')::int) AS result
 
 --- alter_queue manage
-SELECT jobq.alter_queue($1::jsonb ->> 'name',
+SELECT jobq.alter_queue($1::jsonb ->> 'queue',
 	concurrency => nullif($1::jsonb ->> 'concurrency', '')::int,
 	rate_limit => nullif($1::jsonb ->> 'rate_limit', '')::int,
 	rate_interval => nullif($1::jsonb ->> 'rate_interval', '')::interval,

@@ -37,10 +37,11 @@ ORDER BY q.queue
 LIMIT 1000
 
 --- flow any
-SELECT f.queue, f.since, s.step, f.enqueued, f.completed, f.failed, f.ready, f.wait_p50, f.wait_p95,
+SELECT f.queue, f.began_at, s.step, f.enqueued, f.completed, f.failed, f.ready,
+	f.wait_p50, f.wait_p95,
 	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p50 END AS run_p50,
 	CASE WHEN $1::jsonb ? 'queue' THEN f.run_p95 END AS run_p95,
-	least(extract(epoch FROM jobq.clock() - f.since) / s.step - cardinality(f.ready) + 1, 1)::real
+	least(extract(epoch FROM jobq.clock() - f.began_at) / s.step - cardinality(f.ready) + 1, 1)::real
 		AS elapsed
 FROM jobq._queue_flow(($1::jsonb -> 'hours') IS NOT DISTINCT FROM 'true') f,
 	(SELECT CASE $1::jsonb -> 'hours' WHEN 'true' THEN 3600 ELSE 60 END) s (step)
@@ -58,7 +59,7 @@ ORDER BY s.run_seconds DESC, s.dead DESC, s.queue, s.key
 LIMIT 500
 
 --- problems read
-SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.since, p.job_id::text,
+SELECT p.kind, p.severity, p.queue, p.key, p.jobs, p.waiting, p.began_at, p.job_id::text,
 	p.fix_function, p.fix_arguments::text,
 	CASE WHEN s.shown THEN left(p.error, 200) END AS error,
 	CASE WHEN s.shown THEN p.message
@@ -73,7 +74,7 @@ WHERE $1::jsonb IS NOT NULL
 
 --- list_jobs read
 SELECT j.job_id::text AS id, j.name, j.group_key, j.attempt, j.max_attempts, j.run_at, j.worker,
-	j.lease_until, j.state, j.created, j.started, j.finished, j.outdated,
+	j.lease_expires_at, j.state, j.enqueued_at, j.started_at, j.finished_at, j.outdated,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error,
 	CASE current_setting('jobq_web.payloads')
@@ -114,8 +115,8 @@ FROM (SELECT jsonb_array_elements_text($1::jsonb -> 'job_ids')::bigint LIMIT 50)
 
 --- job any
 SELECT j.job_id::text AS id, j.queue, j.state, j.name, j.priority, j.group_key, j.attempt,
-	j.max_attempts, j.crashes, j.run_at, j.lease_until, j.worker, j.created, j.started,
-	j.finished, j.deadline, j.unique_key, j.expires, j.cost, j.outdated,
+	j.max_attempts, j.crashes, j.run_at, j.lease_expires_at, j.worker, j.enqueued_at, j.started_at,
+	j.finished_at, j.deadline_at, j.unique_key, j.expires_at, j.cost, j.outdated,
 	t.texts[1] AS payload, t.texts[2] AS headers, t.texts[3] AS result,
 	CASE WHEN p.shown THEN left(j.progress::text, 1000) END AS progress
 FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) j
@@ -138,7 +139,7 @@ FROM jobq.explain_queue($1::jsonb ->> 'queue') r
 WHERE r.kind NOT IN ('counts', 'last_dequeue')
 
 --- timeline any
-SELECT t.kind, t.name, t.attempt, t.started, t.ended, t.state, t.worker,
+SELECT t.kind, t.name, t.attempt, t.started_at, t.finished_at, t.state, t.worker,
 	CASE WHEN s.shown THEN t.error END AS error,
 	CASE WHEN s.shown THEN left(nullif(t.result, 'null')::text, 120) END AS result
 FROM (
@@ -153,29 +154,32 @@ ORDER BY t.ordinality
 -- A row for each name, state and queue of the first 10,000 children. Only the first of each state
 -- are looked up. ends counts those that have ended, in a hundred parts of their time.
 WITH child AS MATERIALIZED (
-	SELECT m.job_id, m.name, m.state, extract(epoch FROM m.ended)::float8 AS ended,
+	SELECT m.job_id, m.name, m.state, extract(epoch FROM m.finished_at)::float8 AS finished_at,
 		row_number() OVER (PARTITION BY m.state ORDER BY m.job_id) AS n
 	FROM jobq.job(($1::jsonb ->> 'job_id')::bigint) p, jobq.members(p.job_id, 0, 10000) m
 ), known AS MATERIALIZED (
-	SELECT c.job_id, j.state, j.queue, j.created, j.failures, j.last_error, j.outdated
+	SELECT c.job_id, j.state, j.queue, j.enqueued_at, j.failures, j.last_error, j.outdated
 	FROM child c, jobq.job(c.job_id) j
 	WHERE c.n <= CASE WHEN c.state IN ('waiting', 'dead') THEN 150 ELSE 1 END
 ), part AS (
 	SELECT c.name, CASE c.state WHEN 'waiting' THEN coalesce(k.state, c.state)
 		ELSE c.state END AS state,
-		k.queue, count(*) AS jobs, min(k.created) AS created, max(c.ended) AS ended,
+		k.queue, count(*) AS jobs, min(k.enqueued_at) AS enqueued_at,
+		max(c.finished_at) AS finished_at,
 		CASE c.state WHEN 'dead' THEN k.job_id END AS dead_job
 	FROM child c
 		LEFT JOIN known k USING (job_id)
 	GROUP BY 1, 2, 3, dead_job,
-		floor(c.ended / (SELECT (max(ended) - min(ended)) / 100 + 0.001 FROM child))
+		floor(c.finished_at
+			/ (SELECT (max(finished_at) - min(finished_at)) / 100 + 0.001 FROM child))
 )
-SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.created) AS created,
-	max(p.ended) AS ended,
-	json_agg(json_build_array(p.ended, p.jobs)) FILTER (WHERE p.ended IS NOT NULL) AS ends,
-	json_agg(json_build_object('id', d.job_id::text, 'started', d.failures -> 0 -> 'started',
+SELECT p.name, p.state, p.queue, sum(p.jobs) AS jobs, min(p.enqueued_at) AS enqueued_at,
+	max(p.finished_at) AS finished_at,
+	json_agg(json_build_array(p.finished_at, p.jobs))
+		FILTER (WHERE p.finished_at IS NOT NULL) AS ends,
+	json_agg(json_build_object('id', d.job_id::text, 'started_at', d.failures -> 0 -> 'started_at',
 		'outdated', d.outdated,
-		'failures', jsonb_path_query_array(d.failures, '$[0 to 9, last].at'),
+		'failures', jsonb_path_query_array(d.failures, '$[0 to 9, last].finished_at'),
 		'error', CASE current_setting('jobq_web.payloads')
 			WHEN 'shown' THEN left(split_part(d.last_error, E'\n', 1), 100) END) ORDER BY d.job_id)
 		FILTER (WHERE d.job_id IS NOT NULL) AS dead
@@ -221,14 +225,14 @@ FROM jobq._search($1::jsonb ->> 'word') s
 
 --- schedules read
 -- Each run looks up its job. So the more schedules there are, the fewer runs of each are read.
-SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run, r.runs,
+SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, r.runs,
 	CASE WHEN s.last_error IS NOT NULL THEN left(s.last_error, 300)
 		WHEN r.runs -> -1 ->> 'job_state' = 'dead'
 			AND current_setting('jobq_web.payloads') = 'shown'
 		THEN (SELECT left(split_part(j.last_error, E'\n', 1), 300)
 			FROM jobq.job((r.runs -> -1 ->> 'id')::bigint) j) END AS error
 FROM (
-		SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run, s.last_error,
+		SELECT s.name, s.queue, s.cron, s.timezone, s.state, s.next_run_at, s.last_error,
 			greatest(1, least(10, 200 / count(*) OVER ())) AS share
 		FROM jobq.schedules s
 		WHERE s.name = coalesce($1::jsonb ->> 'name', s.name)
@@ -236,38 +240,38 @@ FROM (
 		LIMIT 1000
 	) s
 	CROSS JOIN LATERAL (
-		SELECT json_agg(r ORDER BY r.instant) AS runs
+		SELECT json_agg(r ORDER BY r.scheduled_at) AS runs
 		FROM (
-			SELECT r.instant, r.outcome, r.job_id::text AS id,
+			SELECT r.scheduled_at, r.outcome, r.job_id::text AS id,
 				(SELECT j.state FROM jobq.job(r.job_id) j) AS job_state
 			FROM (
-				SELECT r.instant, r.outcome, r.job_id FROM jobq.schedule_runs r
+				SELECT r.scheduled_at, r.outcome, r.job_id FROM jobq.schedule_runs r
 				WHERE r.schedule = s.name AND r.outcome NOT IN ('paused', 'resumed')
-				ORDER BY r.instant DESC
+				ORDER BY r.scheduled_at DESC
 				LIMIT s.share) r) r
 	) r
 ORDER BY s.name
 
 --- schedule_runs read
-SELECT r.instant, r.outcome, r.job_id::text AS id, r.job_state, left(r.detail, 300) AS detail,
-	j.started, j.finished,
+SELECT r.scheduled_at, r.outcome, r.job_id::text AS id, r.job_state, left(r.detail, 300) AS detail,
+	j.started_at, j.finished_at,
 	CASE WHEN r.job_state <> 'completed' AND current_setting('jobq_web.payloads') = 'shown'
 		THEN left(split_part(j.last_error, E'\n', 1), 300) END AS error
 FROM jobq.schedule_runs r
 	LEFT JOIN LATERAL jobq.job(r.job_id) j ON true
 WHERE r.schedule = $1::jsonb ->> 'name'
-ORDER BY r.instant DESC
+ORDER BY r.scheduled_at DESC
 
 --- workers read
-SELECT w.worker, w.queue, w.state, w.jobs, w.slots, w.total_slots, w.oldest_started,
-	w.last_heartbeat, w.library, w.version, w.started, count(*) OVER () > 2000 AS more
+SELECT w.worker, w.queue, w.state, w.jobs, w.slots, w.total_slots, w.oldest_started_at,
+	w.last_heartbeat_at, w.library, w.version, w.started_at, count(*) OVER () > 2000 AS more
 FROM jobq.workers w
 WHERE w.queue = coalesce($1::jsonb ->> 'queue', w.queue)
 ORDER BY w.state <> 'silent', w.worker, w.queue
 LIMIT 2000
 
 --- events read
-SELECT e.position::text AS position, e.at, e.queue_name AS queue, e.event, e.job_id::text AS id,
+SELECT e.position::text AS position, e.at, e.queue, e.event, e.job_id::text AS id,
 	e.name, e.attempt, e.max_attempts, extract(epoch FROM e.delay) AS delay, e.group_key, e.count,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error END AS error
 FROM (
@@ -279,7 +283,8 @@ FROM (
 ORDER BY e.position
 
 --- errors read
-SELECT q.queue, e.jobs, e.outdated, e.first_died, e.last_died, e.last_job_id::text AS id,
+SELECT q.queue, e.jobs, e.outdated, e.first_finished_at, e.last_finished_at,
+	e.last_job_id::text AS id,
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(split_part(e.last_error, E'\n', 1), 300) END AS error,
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error_kind
@@ -299,7 +304,7 @@ LIMIT 200
 
 --- groups read
 SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked_reason,
-	g.head_job_id::text AS head_job_id, g.head_since, g.weight, g.rate_limit, g.rate_interval,
+	g.head_job_id::text AS head_job_id, g.wait_began_at, g.weight, g.rate_limit, g.rate_interval,
 	g.concurrency, g.running, g.next
 FROM (
 		SELECT q.queue
@@ -314,7 +319,8 @@ LIMIT 200
 
 --- biggest_groups read
 SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs - g.running AS ready,
-	(SELECT extract(epoch FROM jobq.clock() - j.created) FROM jobq.job(g.head_job_id) j) AS oldest
+	(SELECT extract(epoch FROM jobq.clock() - j.enqueued_at)
+		FROM jobq.job(g.head_job_id) j) AS oldest
 FROM (
 		SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs, g.head_job_id
 		FROM jobq.biggest_groups g

@@ -287,7 +287,7 @@ func TestReadmeCostsAndLog(t *testing.T) {
 	equal(t, "events", response.String(), "id: 3\ndata: \"light\"\n\n")
 	equal(t, "cost", value(t, "SELECT cost FROM jobq.jobs WHERE queue = 'mail'"), 230)
 	_, _ = Complete.Enqueue(ctx, pool, "too many requests")
-	untilValue(t, "true", "SELECT (cool_down_until > now())::text FROM jobq.queues WHERE queue = 'mail'")
+	untilValue(t, "true", "SELECT (cool_down_ends_at > now())::text FROM jobq.queues WHERE queue = 'mail'")
 	run(t, "SELECT jobq.cool_down('mail', '0')")
 }
 

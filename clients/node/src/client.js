@@ -40,11 +40,15 @@ async function getJob(db, id) {
 		progress: row.progress,
 		result: row.result,
 		lastError: row.last_error,
-		failures: row.failures ?? [],
-		created: date(row.created),
+		failures: (row.failures ?? []).map(({ started_at, finished_at, ...failure }) => ({
+			...failure,
+			startedAt: date(started_at),
+			finishedAt: date(finished_at),
+		})),
+		enqueuedAt: date(row.enqueued_at),
 		runAt: date(row.run_at),
-		started: date(row.started),
-		finished: date(row.finished),
+		startedAt: date(row.started_at),
+		finishedAt: date(row.finished_at),
 	};
 }
 

@@ -27,7 +27,7 @@ const PUT_OFF = `SELECT jobq.release(${JOB},
 const NEXT_DUE = `SELECT min(at)::text AS value
 	FROM (SELECT run_at FROM jobq.jobs WHERE state IN ('delayed', 'suspended')
 		UNION ALL SELECT wake_at FROM jobq.groups
-		UNION ALL SELECT cool_down_until FROM jobq.queues
+		UNION ALL SELECT cool_down_ends_at FROM jobq.queues
 		UNION ALL SELECT jobq._next_start(queue) FROM jobq.jobs WHERE state = 'ready'
 			GROUP BY queue) due (at)
 	WHERE at > $1::text::timestamptz AND at <= $2::text::timestamptz`;

@@ -33,7 +33,8 @@ const RELEASE = `${STATUSES}
 const RELEASE_UNKNOWN = RELEASE.replace(
 	'$3::text::interval',
 	`$& + (1 + random()) * least(greatest(
-		(SELECT jobq.clock() - created FROM jobq.job($5::text::bigint)) / 100, '0.25 s'), '10 s')`,
+		(SELECT jobq.clock() - enqueued_at FROM jobq.job($5::text::bigint)) / 100,
+			'0.25 s'), '10 s')`,
 );
 const RELEASE_RUNNING = `SELECT set_config('lock_timeout', $5::text, true), (SELECT count(*)::text
 	FROM unnest($1::text::bigint[], $2::text::bigint[], $3::text::interval[]) x (job, token, delay),

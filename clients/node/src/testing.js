@@ -16,7 +16,7 @@ const LONGEST = 60000;
 const CREATE = `SELECT jobq.create_queue(q, on_conflict => 'keep') FROM unnest($1::text::text[]) q
 	WHERE jobq._can_create_queue(q)`;
 const UNTIL = 'SELECT (jobq.clock() + $1::text::interval)::text';
-const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', until => $2::text::timestamptz)";
+const WAIT = "CALL jobq.wait_idle($1::text::text[], '200 ms', stop_at => $2::text::timestamptz)";
 
 // The payloads of the waiting jobs of this definition, in the order in which they were enqueued. In
 // a transaction, its own jobs are there before it commits.

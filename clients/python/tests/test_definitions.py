@@ -192,7 +192,7 @@ def test_the_client_and_middleware_with_an_asynchronous_connection(queue):
             with pytest.raises(TimeoutError, match="still ready"):
                 await jobq.wait_job(db, job_id, timeout=0.02)
             assert await jobq.cancel(db, job_id) == "cancelled"
-            assert (await jobq.wait_job(db, job_id)).finished.tzinfo is not None
+            assert (await jobq.wait_job(db, job_id)).finished_at.tzinfo is not None
             with pytest.raises(psycopg.DataError):
                 await send.enqueue(db, 7, max_attempts=-1)
 

@@ -516,7 +516,7 @@ def test_jobs_for_a_waiting_worker_keep_their_leases_in_a_blocked_event_loop(db,
             enqueue_for_waiting_worker(1)  # the event loop reads this one
             until(blocked.is_set)
             enqueue_for_waiting_worker(2)  # and cannot read this one
-            extended = "lease_until > created + interval '6 s'"
+            extended = "lease_expires_at > enqueued_at + interval '6 s'"
             until(lambda: jobs.column("attempt", extended) == [1, 1])
         finally:
             resume.set()
@@ -712,8 +712,8 @@ def test_a_job_that_comes_back_to_a_worker_that_still_runs_it(db, queue, jobs):
             stop.wait(60)
         else:
             until(lambda: first[0].reason == "lost")
-            extended = jobs.column("lease_until")
-            until(lambda: jobs.column("lease_until") != extended)
+            extended = jobs.column("lease_expires_at")
+            until(lambda: jobs.column("lease_expires_at") != extended)
             job.check()
             stop.set()
         return job.attempt

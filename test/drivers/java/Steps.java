@@ -147,7 +147,7 @@ public class Steps {
 
 	private static List<String> ownTypes(Connection a, Connection b) throws SQLException {
 		Object job = value(a, "SELECT jobq.enqueue(?, delay => ?, priority => ?)", "own", new PGInterval(0, 0, 0, 1, 0, 0), (short) 1000);
-		Object seconds = value(b, "SELECT round(extract(epoch FROM run_at - created)) FROM jobq.job(?)", job);
+		Object seconds = value(b, "SELECT round(extract(epoch FROM run_at - enqueued_at)) FROM jobq.job(?)", job);
 		value(b, "SELECT jobq.cancel(?)", job);
 		return row(seconds);
 	}

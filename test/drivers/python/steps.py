@@ -105,7 +105,7 @@ def own_types(a, b):
         ("own", datetime.timedelta(hours=1), 1000),
     )
     seconds = value(
-        b, "SELECT round(extract(epoch FROM run_at - created)) FROM jobq.job(%s)", (job,)
+        b, "SELECT round(extract(epoch FROM run_at - enqueued_at)) FROM jobq.job(%s)", (job,)
     )
     value(b, "SELECT jobq.cancel(%s)", (job,))
     return row(seconds)

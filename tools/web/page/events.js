@@ -81,7 +81,7 @@ function silent(queues) {
 							queue: q.queue,
 							done: `${q.queue} reports failures from now on.`,
 							values: {
-								name: q.queue,
+								queue: q.queue,
 								events: [...new Set([...(q.events ?? []), ...FAILURES])],
 							},
 						}),

@@ -53,14 +53,14 @@ export function fixButton(p, style) {
 			});
 		}
 		case 'alter_queue': {
-			const { name, ...limit } = JSON.parse(values);
-			const [[argument, value]] = Object.entries(limit);
+			const limit = Object.entries(JSON.parse(values));
+			const [argument, value] = limit.find(([name]) => name !== 'queue');
 			const label =
 				{ concurrency: 'Jobs at the same time', rate_limit: 'Jobs per interval' }[
 					argument
 				] ?? argument;
 			return make('Raise limit', `${queue} has a new limit.`, {
-				values: { name },
+				values: { queue },
 				ask: `Raise the limit of ${queue}`,
 				yes: 'Save',
 				inputs: [{ label, name: argument, value, type: 'number', min: 1 }],

@@ -106,7 +106,7 @@ const total = (flows, values) =>
 	flows.map(values).reduce((a, b) => a.map((n, i) => (n === null ? null : n + b[i])));
 
 function chart(heading, about, f, options) {
-	const times = f.ready.map((_, i) => secondsOf(f.since) + i * f.step);
+	const times = f.ready.map((_, i) => secondsOf(f.began_at) + i * f.step);
 	const series = options.series.map(s => ({ ...s, values: recent(f, s.values) }));
 	return chartPanel(heading, about, { ...options, times: recent(f, times), series });
 }

@@ -40,8 +40,8 @@ export const stuck = problems =>
 // how many seconds such a group has held jobs of the queue, if that is longer. Otherwise null.
 export function heldFor(q, { at, problems }) {
 	const seconds = stuck(problems)
-		.filter(p => p.queue === q.queue && p.waiting > 0 && p.since)
-		.map(p => secondsOf(at) - secondsOf(p.since));
+		.filter(p => p.queue === q.queue && p.waiting > 0 && p.began_at)
+		.map(p => secondsOf(at) - secondsOf(p.began_at));
 	const longest = Math.max(...seconds);
 	return longest > (q.oldest ?? -Infinity) ? longest : null;
 }
@@ -268,7 +268,7 @@ function groupTable(groups, at) {
 				cell: g => orDash(g.head_job_id && jobLink(g.head_job_id)),
 			},
 			{ head: 'Worker', class: 'optional', cell: g => orDash(name(g.worker)) },
-			{ head: 'Since', class: 'num optional', cell: g => orDash(when(g.head_since, at)) },
+			{ head: 'Since', class: 'num optional', cell: g => orDash(when(g.wait_began_at, at)) },
 			actionColumn(buttons),
 		],
 		groups,

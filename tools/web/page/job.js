@@ -242,15 +242,15 @@ function details(job, { at, timeline }) {
 		Crashes: job.crashes > 0 && `${job.crashes} in a row`,
 		Priority: job.priority !== null && String(job.priority),
 		Cost: job.cost !== 1 && number(job.cost),
-		Enqueued: time(job.created),
+		Enqueued: time(job.enqueued_at),
 		[job.state === 'suspended' ? 'Times out' : 'Starts']: time(job.run_at),
-		Started: time(job.started),
-		Ended: time(job.finished),
+		Started: time(job.started_at),
+		Ended: time(job.finished_at),
 		[job.state === 'active' ? 'Worker' : 'Last worker']:
 			worker && h('a', { class: 'link', href: '#workers' }, worker),
-		'Lease until': time(job.lease_until),
-		Deadline: time(job.deadline),
-		Expires: time(job.expires),
+		'Lease until': time(job.lease_expires_at),
+		Deadline: time(job.deadline_at),
+		Expires: time(job.expires_at),
 		Progress: job.progress && code(revealable(job.progress, job)),
 	};
 	return panel(
@@ -325,7 +325,7 @@ function errorPanels(job, timeline) {
 		return panel(
 			{
 				heading: ['Error', 'Earlier error', 'Still earlier error'][i],
-				about: `${which}, at ${clock(attempts.at(-1).ended)}`,
+				about: `${which}, at ${clock(attempts.at(-1).finished_at)}`,
 				aside: copyButton(error),
 			},
 			h(

@@ -29,15 +29,15 @@ const selected = new Set();
 
 // The last column for each state: its head, and the time that it shows.
 const TIMES = {
-	ready: ['Enqueued', (job, at) => when(job.created, at)],
+	ready: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
 	delayed: ['Starts', (job, at) => when(job.run_at, at)],
-	pending: ['Enqueued', (job, at) => when(job.created, at)],
+	pending: ['Enqueued', (job, at) => when(job.enqueued_at, at)],
 	suspended: ['Times out', (job, at) => orDash(when(job.run_at, at))],
-	active: ['Started', (job, at) => when(job.started, at)],
-	completed: ['Completed', job => moment(job.finished)],
-	cancelled: ['Cancelled', job => moment(job.finished)],
-	expired: ['Expired', job => moment(job.finished)],
-	dead: ['Died', job => moment(job.finished)],
+	active: ['Started', (job, at) => when(job.started_at, at)],
+	completed: ['Completed', job => moment(job.finished_at)],
+	cancelled: ['Cancelled', job => moment(job.finished_at)],
+	expired: ['Expired', job => moment(job.finished_at)],
+	dead: ['Died', job => moment(job.finished_at)],
 };
 
 // Asks for a page of jobs, and for what those wait that are pending or suspended.
@@ -191,7 +191,8 @@ function jobTable(queue, jobs, state, at) {
 				head: 'Run time',
 				class: 'num wide',
 				cell: job =>
-					job.started && duration(secondsOf(job.finished) - secondsOf(job.started)),
+					job.started_at &&
+					duration(secondsOf(job.finished_at) - secondsOf(job.started_at)),
 			},
 			some('error') && {
 				head: 'Last error',
@@ -235,9 +236,9 @@ function footer(q, state, values, { at, jobs }) {
 				kept ? `, newest first. They are kept for ${duration(kept)}. ` : '. ',
 				last?.next &&
 					!last.id &&
-					last.created && [
+					last.enqueued_at && [
 						'The last job searched was enqueued ',
-						when(last.created, at),
+						when(last.enqueued_at, at),
 						'. ',
 					],
 				state === 'dead' &&

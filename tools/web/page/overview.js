@@ -134,9 +134,9 @@ const MARKS = {
 
 // When the worst problem of some kinds began.
 function markOf(problems, kinds) {
-	const p = problems.find(({ kind, since }) => since && kinds.includes(kind));
+	const p = problems.find(({ kind, began_at }) => began_at && kinds.includes(kind));
 	if (!p) return null;
-	return { time: secondsOf(p.since), text: MARKS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
+	return { time: secondsOf(p.began_at), text: MARKS[p.kind](p).replace(/(\S{20})\S+/, '$1…') };
 }
 
 // Percentiles do not add up, so the third chart is of the queue whose jobs have lately waited

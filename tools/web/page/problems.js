@@ -90,7 +90,7 @@ export function detailOf(p, workers = []) {
 		case 'silent_worker': {
 			const idle = workers.find(w => w.queue === p.queue && w.state === 'idle');
 			return [
-				`Its last heartbeat was at ${minute(p.since)}. `,
+				`Its last heartbeat was at ${minute(p.began_at)}. `,
 				idle && [h('a', { href: '#workers' }, idle.worker), ' is idle and can take over.'],
 			];
 		}
@@ -187,7 +187,7 @@ export function problemList(problems, { at, workers, minutes }) {
 				{
 					key: joined(p.kind, p.queue, keyOf(p, i)),
 					severity: p.severity,
-					since: p.since,
+					since: p.began_at,
 					title: titleOf(p),
 					detail: detailOf(p, workers),
 					effect: effectOf(p, minutes?.get(p.queue)),

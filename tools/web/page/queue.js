@@ -105,7 +105,7 @@ export const rateInputs = ({ rate_limit, rate_interval }) => [
 function limitsButton(q) {
 	return button('Edit limits', {
 		call: 'alter_queue',
-		values: { name: q.queue },
+		values: { queue: q.queue },
 		queue: q.queue,
 		yes: 'Save',
 		ask: `Limits of ${q.queue}`,

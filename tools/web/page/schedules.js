@@ -76,7 +76,7 @@ function buttons(s) {
 }
 
 function next(s, at) {
-	if (s.state === 'active') return when(s.next_run, at);
+	if (s.state === 'active') return when(s.next_run_at, at);
 	return (
 		{ disabled: badge('notice', 'Paused', 'suspended'), broken: badge('critical', 'Broken') }[
 			s.state
@@ -100,10 +100,14 @@ function scheduleTable(schedules, at) {
 				head: 'Last run',
 				cell: s =>
 					s.runs
-						? [result(s.runs.at(-1)), onPhone(when(s.runs.at(-1).instant, at))]
+						? [result(s.runs.at(-1)), onPhone(when(s.runs.at(-1).scheduled_at, at))]
 						: faint('none yet'),
 			},
-			{ head: 'When', class: 'wide', cell: s => orDash(when(s.runs?.at(-1).instant, at)) },
+			{
+				head: 'When',
+				class: 'wide',
+				cell: s => orDash(when(s.runs?.at(-1).scheduled_at, at)),
+			},
 			schedules.some(s => s.error) && {
 				head: 'Error',
 				class: 'clip less optional',
@@ -132,7 +136,7 @@ function runTable(runs) {
 	return table(
 		'Past runs',
 		[
-			{ head: 'Due', main: true, cell: r => moment(r.instant) },
+			{ head: 'Due', main: true, cell: r => moment(r.scheduled_at) },
 			{ head: 'Result', cell: result },
 			{ head: 'Job', class: 'wide', cell: r => orDash(r.id && jobLink(r.id)) },
 			{
@@ -140,15 +144,15 @@ function runTable(runs) {
 				class: 'num wide',
 				cell: r =>
 					orDash(
-						r.started &&
-							r.finished &&
-							duration(secondsOf(r.finished) - secondsOf(r.started)),
+						r.started_at &&
+							r.finished_at &&
+							duration(secondsOf(r.finished_at) - secondsOf(r.started_at)),
 					),
 			},
 			{ head: 'Detail', class: 'apart clip most wide', cell: r => code(r.error) ?? r.detail },
 		],
 		runs,
-		r => r.instant,
+		r => r.scheduled_at,
 	);
 }
 

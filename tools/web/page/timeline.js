@@ -101,7 +101,7 @@ function pausesOf(attempt, parts, job, family) {
 		.map(({ from, to }) => ({ from, to, tone: 'suspended', text: 'suspended' }));
 	const runs = [
 		...own.filter(part => part.kind === 'step').map(part => part.from),
-		secondsOf(job.started),
+		secondsOf(job.started_at),
 	];
 	// A run that began after the children had ended shows that the job has waited for them.
 	const resumed =
@@ -115,7 +115,7 @@ function pausesOf(attempt, parts, job, family) {
 			tone: 'suspended',
 			text: 'waited for child jobs',
 		});
-	if (!attempt.ended && attempt.state !== 'active' && own.every(part => part.ended)) {
+	if (!attempt.finished_at && attempt.state !== 'active' && own.every(part => part.finished_at)) {
 		const from = Math.max(attempt.from, ...own.map(part => part.to));
 		pauses.push({
 			from,
@@ -132,12 +132,12 @@ function attemptRow(axis, attempt, parts, job, family) {
 	const failed = state === 'failed';
 	const next =
 		parts.find(part => part.kind === 'attempt' && part.attempt > attempt.attempt)?.from ??
-		(job.finished ? to : axis.end);
+		(job.finished_at ? to : axis.end);
 	const tone = failed
 		? next === to && job.state === 'dead'
 			? 'dead'
 			: 'warning'
-		: attempt.ended
+		: attempt.finished_at
 			? state
 			: 'active';
 	const label = [
@@ -163,15 +163,15 @@ function attemptRow(axis, attempt, parts, job, family) {
 	);
 }
 
-function partRow(axis, { kind, name, state, from, to, ended, result }) {
+function partRow(axis, { kind, name, state, from, to, finished_at, result }) {
 	const wait = kind !== 'step';
 	const text = {
-		signal: `signal received at ${ended && clock(ended)}`,
+		signal: `signal received at ${finished_at && clock(finished_at)}`,
 		timeout: 'timed out',
 		waiting: 'waits for this signal',
 		kept: 'signal, not read yet',
 	}[state];
-	const within = wait && (!ended || fits(axis, from, to, text));
+	const within = wait && (!finished_at || fits(axis, from, to, text));
 	return row(
 		axis,
 		{
@@ -182,15 +182,15 @@ function partRow(axis, { kind, name, state, from, to, ended, result }) {
 			to,
 		},
 		bar(axis, wait ? 'wait suspended' : 'run completed', from, to, within && text),
-		note(axis, from, to, ended && !within && (text ?? result)),
+		note(axis, from, to, finished_at && !within && (text ?? result)),
 	);
 }
 
 // When the children were enqueued, and when the last of them has ended. Null if this is not known.
 function familyOf(children, now) {
-	const created = children.filter(c => c.created).map(c => secondsOf(c.created));
+	const created = children.filter(c => c.enqueued_at).map(c => secondsOf(c.enqueued_at));
 	const live = liveChildren(children) > 0;
-	const ends = children.filter(c => c.ended).map(c => c.ended);
+	const ends = children.filter(c => c.finished_at).map(c => c.finished_at);
 	return created.length > 0
 		? {
 				from: Math.min(...created),
@@ -248,7 +248,7 @@ function familyRows(axis, family) {
 		row(axis, { level: 1, label, state, from, to, tall: true }, columns(axis, family)),
 		dead.map(child => {
 			const ends = child.failures.map(secondsOf);
-			const [first, last] = [secondsOf(child.started ?? child.failures[0]), ends.at(-1)];
+			const [first, last] = [secondsOf(child.started_at ?? child.failures[0]), ends.at(-1)];
 			return row(
 				axis,
 				{
@@ -275,11 +275,11 @@ function familyRows(axis, family) {
 }
 
 export function timelinePanel(job, { at, timeline, children }) {
-	const end = secondsOf(job.finished ?? at);
+	const end = secondsOf(job.finished_at ?? at);
 	const parts = timeline.map(part => ({
 		...part,
-		from: secondsOf(part.started ?? part.ended),
-		to: part.ended ? secondsOf(part.ended) : end,
+		from: secondsOf(part.started_at ?? part.finished_at),
+		to: part.finished_at ? secondsOf(part.finished_at) : end,
 	}));
 	const family = familyOf(children, end);
 	if (parts.length === 0 && !family)
@@ -287,16 +287,18 @@ export function timelinePanel(job, { at, timeline, children }) {
 			{ heading: 'Timeline' },
 			empty(
 				'ready',
-				job.finished ? 'No attempt of this job is known.' : 'This job has not started yet.',
+				job.finished_at
+					? 'No attempt of this job is known.'
+					: 'This job has not started yet.',
 			),
 		);
-	const created = job.created ? secondsOf(job.created) : Infinity;
+	const created = job.enqueued_at ? secondsOf(job.enqueued_at) : Infinity;
 	const began = Math.min(family?.from ?? end, ...parts.map(part => part.from));
 	// A long wait before the first start would leave no room for the rest.
 	const axis = makeAxis(
 		began - created > end - began ? began : Math.min(created, began),
 		end,
-		Boolean(job.finished),
+		Boolean(job.finished_at),
 	);
 	const rows = parts.map(part =>
 		part.kind === 'attempt' ? attemptRow(axis, part, parts, job, family) : partRow(axis, part),
@@ -307,14 +309,14 @@ export function timelinePanel(job, { at, timeline, children }) {
 			0,
 			familyRows(axis, family),
 		);
-	const extent = job.finished
-		? `from enqueue to its end at ${minute(job.finished)}`
+	const extent = job.finished_at
+		? `from enqueue to its end at ${minute(job.finished_at)}`
 		: 'since it was enqueued';
 	return panel(
 		{
 			heading: 'Timeline',
 			about:
-				(job.created ? `${length(end - created)} ${extent}` : '') +
+				(job.enqueued_at ? `${length(end - created)} ${extent}` : '') +
 				(parts.length === MOST_PARTS ? `, the last ${count(MOST_PARTS, 'part')}` : ''),
 			aside: h('p', { class: 'push' }, 'Solid: on a worker. Outline: waiting.'),
 		},
@@ -343,7 +345,7 @@ export function timelinePanel(job, { at, timeline, children }) {
 					h(
 						'text',
 						{ class: 'x', x: `${axis.x(end)}%`, y: '50%' },
-						job.finished ? 'end' : 'now',
+						job.finished_at ? 'end' : 'now',
 					),
 				),
 			),

@@ -55,8 +55,8 @@ function byWorker({ rows, problems, lately }) {
 			rows: w.rows,
 			completed: w.completed,
 			jobs: sum(w.rows, row => row.jobs),
-			oldest: times(w, 'oldest_started')[0],
-			heartbeat: times(w, 'last_heartbeat').at(-1),
+			oldest: times(w, 'oldest_started_at')[0],
+			heartbeat: times(w, 'last_heartbeat_at').at(-1),
 			// A worker that was killed leaves its old report for a queue that a new one does not
 			// serve.
 			state:
@@ -236,7 +236,7 @@ function workerTable(workers, version, at) {
 			{
 				head: 'Up for',
 				class: 'num optional',
-				cell: w => orDash(w.started && w.state !== 'silent' && span(age(w.started))),
+				cell: w => orDash(w.started_at && w.state !== 'silent' && span(age(w.started_at))),
 			},
 			actionColumn(buttons, 'stacked'),
 		],

@@ -58,10 +58,10 @@ class JobInfo:
     result: Any
     last_error: str | None
     failures: list[dict[str, Any]]
-    created: datetime.datetime
+    enqueued_at: datetime.datetime
     run_at: datetime.datetime | None
-    started: datetime.datetime | None
-    finished: datetime.datetime | None
+    started_at: datetime.datetime | None
+    finished_at: datetime.datetime | None
 
     @property
     def ended(self) -> bool:
@@ -117,7 +117,7 @@ def read_job(rows: _drivers.Rows) -> JobInfo | None:
         return None
     row = json.loads(rows[0][0])
     row.update(id=row["job_id"], failures=row["failures"] or [])
-    for name in ("created", "run_at", "started", "finished"):
+    for name in ("enqueued_at", "run_at", "started_at", "finished_at"):
         row[name] = row[name] and datetime.datetime.fromisoformat(row[name])
     return JobInfo(**{field.name: row[field.name] for field in dataclasses.fields(JobInfo)})
 

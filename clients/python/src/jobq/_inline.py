@@ -32,7 +32,7 @@ _TIMES = (
 )
 _OVERDUE = f"SELECT min(at)::text FROM ({_TIMES}) due (at) WHERE at <= jobq.clock()"
 _NEXT_DUE = (
-    f"SELECT min(at)::text FROM ({_TIMES} UNION ALL SELECT cool_down_until FROM jobq.queues"
+    f"SELECT min(at)::text FROM ({_TIMES} UNION ALL SELECT cool_down_ends_at FROM jobq.queues"
     " UNION ALL SELECT jobq._next_start(queue)"
     " FROM jobq.jobs WHERE state = 'ready' GROUP BY queue) due (at)"
     " WHERE at > $1::timestamptz AND at <= $2::timestamptz"

@@ -33,7 +33,7 @@ _CREATE = (
     "SELECT jobq.create_queue(q, on_conflict => 'keep')"
     " FROM unnest(%s::text[]) q WHERE jobq._can_create_queue(q)"
 )
-_WAIT = "CALL jobq.wait_idle(%s, '200 ms', until => %s::text::timestamptz)"
+_WAIT = "CALL jobq.wait_idle(%s, '200 ms', stop_at => %s::text::timestamptz)"
 
 
 @overload

@@ -139,9 +139,9 @@ class Backend(_interface.BaseTaskBackend):
         call = call if isinstance(call, dict) else {}
         times = (job.headers or {}).get("django", {})
         priority = USUAL_PRIORITY - (USUAL_PRIORITY if job.priority is None else job.priority)
-        attempts = [(failure.get("worker"), failure.get("started")) for failure in job.failures]
+        attempts = [(failure.get("worker"), failure.get("started_at")) for failure in job.failures]
         if job.state in ("active", "completed"):
-            attempts.append((job.worker, job.started))
+            attempts.append((job.worker, job.started_at))
         errors = [failure["error"] or "" for failure in job.failures]
         if job.state in ("cancelled", "expired"):
             errors.append(f"the job is {job.state}")
@@ -154,9 +154,9 @@ class Backend(_interface.BaseTaskBackend):
             ),
             id=str(job.id),
             status=_status(job),
-            enqueued_at=_time(times.get("enqueued_at", job.created)),
+            enqueued_at=_time(times.get("enqueued_at", job.enqueued_at)),
             started_at=_time(attempts[0][1]) if attempts else None,
-            finished_at=_time(job.finished),
+            finished_at=_time(job.finished_at),
             last_attempted_at=_time(attempts[-1][1]) if attempts else None,
             args=call.get("args", []),
             kwargs=call.get("kwargs", {}),

@@ -86,7 +86,7 @@ class JobAdmin(admin.ModelAdmin):
         jobs = []
         if names:
             sql = (
-                "SELECT job_id, name, attempt, created, finished, next,"
+                "SELECT job_id, name, attempt, enqueued_at, finished_at, next,"
                 " split_part(last_error, E'\\n', 1) AS error FROM jobq.list_jobs(%s, %s, %s)"
             )
             try:
@@ -113,7 +113,7 @@ class JobAdmin(admin.ModelAdmin):
         if job is None:
             raise Http404("The job never existed, is no longer kept, or needs the privilege read.")
         facts = ["name", "queue", "state", "priority", "attempt", "worker", "group_key"]
-        facts += ["unique_key", "created", "run_at", "started", "finished"]
+        facts += ["unique_key", "enqueued_at", "run_at", "started_at", "finished_at"]
         texts = {"Arguments": _readable(job.payload)}
         if job.state == "completed":
             texts["Return value"] = _readable(job.result)
