@@ -35,7 +35,7 @@ CREATE FUNCTION fill(queue text, jobs int, culprit int, groups int DEFAULT NULL)
 CREATE FUNCTION result(queue text) RETURNS TABLE (completed bigint, waiting bigint, dead text, blocked bigint) LANGUAGE sql AS $$
 	SELECT count(*) FILTER (WHERE state = 'completed'), count(*) FILTER (WHERE state NOT IN ('completed', 'dead')),
 		(SELECT string_agg(concat_ws(' ', payload #>> '{}', reason), ', ') FROM jobq.dead_letters d WHERE d.queue = $1),
-		(SELECT count(*) FROM jobq.groups g WHERE g.queue = $1 AND state = 'BLOCKED')
+		(SELECT count(*) FROM jobq.groups g WHERE g.queue = $1 AND state = 'blocked')
 	FROM jobq.jobs j WHERE j.queue = $1$$;
 -- A worker takes jobs and dies, so many times.
 CREATE PROCEDURE crash(queue text, times int DEFAULT 1, worker text DEFAULT 'w', batch int DEFAULT 1) LANGUAGE plpgsql AS $$
@@ -177,7 +177,7 @@ SELECT jobq.create_queue('r', lease => '1 h'), fill('q', 40, 0), fill('r', 40, 0
 CALL crash('q', 2);
 CALL crash('r', 2);
 SELECT count(*) FROM jobq.enqueue_many('q', '["new", "new"]');
-SELECT count(*) AS groups_ready FROM jobq._list_groups('r', 'READY');
+SELECT count(*) AS groups_ready FROM jobq._list_groups('r', 'ready');
 SELECT count(*) AS jobs, count(DISTINCT token) AS leases FROM jobq.dequeue('q', 20, worker => 'a');
 SELECT queue, count(*) FROM jobq.dequeue_any('{r,q}', 100, worker => 'a') GROUP BY 1 ORDER BY 1;
 SELECT count(*) FROM jobq.dequeue_any('{r,q}', 100, worker => 'a');

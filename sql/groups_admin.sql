@@ -62,7 +62,7 @@ SELECT take('work'), done('a4');
 -- a lease that ends in a pause
 SELECT take('work', lease => '1 ms');
 SELECT jobq.pause_group('work', 'a');
-CALL becomes_true($$SELECT state = 'BLOCKED' FROM groups$$);
+CALL becomes_true($$SELECT state = 'blocked' FROM groups$$);
 SELECT job, state, attempt FROM jobs WHERE group_key = 'a' AND state <> 'completed';
 SELECT jobq.resume_group('work', 'a');
 SELECT take('work'), done('a5');
@@ -94,7 +94,7 @@ SELECT jobq.pause_group('work', 'c');
 SELECT take('work');
 SELECT jobq.resume_group('work', 'c');
 COMMIT;
-CALL becomes_true($$SELECT state = 'READY' FROM jobq.groups$$);
+CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups$$);
 SELECT take('work'), done('c4');
 -- enqueued and paused in one transaction
 BEGIN;
@@ -316,7 +316,7 @@ SELECT answer, count(*) FROM (SELECT extended('s' || g || '.1') AS answer FROM g
 SELECT jobq.drain_worker('old', 5, '1 h');
 SELECT state, count(*) FROM jobq.groups GROUP BY 1 ORDER BY 1;
 -- the running job is finished, and the rest of the lease is released as it was
-CREATE TABLE leaving AS SELECT group_key, group_key || '.1' AS job FROM jobq.groups WHERE state = 'MIGRATING';
+CREATE TABLE leaving AS SELECT group_key, group_key || '.1' AS job FROM jobq.groups WHERE state = 'migrating';
 SELECT explained(job) ~ 'Its lease ends' AS active FROM leaving LIMIT 1;
 SELECT count(*), bool_and(done(job)) FROM leaving;
 SELECT state, jobs, count(*) FROM jobq.groups GROUP BY 1, 2 ORDER BY 1;
@@ -335,9 +335,9 @@ DECLARE
 BEGIN
 	WHILE EXISTS (SELECT FROM jobq.groups WHERE worker = 'old') LOOP
 		ASSERT clock_timestamp() < until, 'never handed over';
-		SELECT count(*) INTO marked FROM jobq.groups WHERE state = 'MIGRATING';
+		SELECT count(*) INTO marked FROM jobq.groups WHERE state = 'migrating';
 		most := greatest(most, marked);
-		PERFORM extended(group_key || '.1'), done(group_key || '.1') FROM jobq.groups WHERE state = 'MIGRATING' ORDER BY group_key LIMIT 1;
+		PERFORM extended(group_key || '.1'), done(group_key || '.1') FROM jobq.groups WHERE state = 'migrating' ORDER BY group_key LIMIT 1;
 		COMMIT;
 		PERFORM pg_sleep(0.005);
 	END LOOP;
@@ -517,7 +517,7 @@ SELECT take('work', 5);
 BEGIN;
 SELECT failed('g1', retry => false), failed('k2', retry => false), jobq.redrive('work', ARRAY[id('k1')]);
 COMMIT;
-SELECT * FROM backlogs WHERE state <> 'LEASED';
+SELECT * FROM backlogs WHERE state <> 'leased';
 SELECT jobq.unblock_group('work', 'g', 'skip'), jobq.unblock_group('work', 'k', 'skip');
 SELECT done('h2'), done('i2'), done('j1');
 CALL drain('work', NULL);
@@ -567,7 +567,7 @@ SELECT done('t1');
 SELECT take('rate', wait => '30 s'), done('t2');
 SELECT jobq.enqueue('rate', '"u2"', group_key => 'u') > 0 AS job;
 SELECT take('rate', wait => '30 s'), done('u2');
-SELECT group_key, state, waits FROM groups WHERE state <> 'IDLE';
+SELECT group_key, state, waits FROM groups WHERE state <> 'idle';
 -- no longer than that: a rate of a minute for one that has waited less than the hour
 SELECT jobq.alter_group('rate', 's', rate_interval => '1 min');
 SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minute FROM jobq.groups WHERE group_key = 's';
@@ -577,7 +577,7 @@ SELECT group_key, wake_at - now() BETWEEN '50 s' AND '1 min' AS within_the_minut
 -- eased for the queue: who waits is ready at once
 SELECT jobq.alter_group('rate', 's', reset => '{rate_interval}');
 SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
-SELECT group_key, state FROM groups WHERE state <> 'IDLE';
+SELECT group_key, state FROM groups WHERE state <> 'idle';
 SELECT jobq.alter_group('rate', 's');
 SELECT take('rate'), done('s1');
 

@@ -216,7 +216,7 @@ SELECT done('u1');
 -- the last attempt: dead, and the group is blocked or continues
 SELECT count(*) FROM jobq.enqueue_many('hold', '["v1", "v2"]', group_keys => '{v,v}', max_attempts => 1);
 SELECT take('hold', 2, 2, lease => '1 ms');
-CALL becomes_true($$SELECT state = 'BLOCKED' FROM jobq.groups WHERE group_key = 'v'$$);
+CALL becomes_true($$SELECT state = 'blocked' FROM jobq.groups WHERE group_key = 'v'$$);
 SELECT * FROM groups;
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 'v';
 SELECT jobq.unblock_group('hold', 'v', 'skip');

@@ -170,7 +170,7 @@ CALL drain('weights', NULL);
 -- a lease that expires ends the round
 SELECT fill(3);
 SELECT take('weights'), take('weights', lease => '1 ms');
-CALL becomes_true($$SELECT state = 'READY' FROM jobq.groups WHERE group_key = 'gold'$$);
+CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups WHERE group_key = 'gold'$$);
 SELECT done('tin1');
 CALL drain('weights', NULL);
 SELECT jobq.drop_queue('weights');
@@ -242,7 +242,7 @@ SELECT count(*) FROM jobq.enqueue_many('cad', (SELECT jsonb_agg('a' || n) FROM g
 SELECT take('cad', worker => 'w'), next('a1');
 SELECT jobq.pause_group('cad', 'a');
 SELECT next('a2');
-CALL becomes_true('SELECT NOT EXISTS (SELECT FROM groups WHERE state = ''WAIT'' AND blocked_reason = ''paused'')');
+CALL becomes_true('SELECT NOT EXISTS (SELECT FROM groups WHERE state = ''wait'' AND blocked_reason = ''paused'')');
 SELECT * FROM groups;
 SELECT jobq.resume_group('cad', 'a');
 SELECT take('cad', worker => 'w');

@@ -25,7 +25,7 @@ $$;
 -- Groups that the list shows in another way than the view.
 CREATE VIEW different AS
 	SELECT g.group_key, s.state, to_jsonb(l) - 'next' AS list, to_jsonb(g) - 'queue' AS view
-	FROM jobq.groups g CROSS JOIN LATERAL (VALUES (CASE WHEN g.state = 'IDLE' THEN 'IDLE' END), (g.state)) s (state)
+	FROM jobq.groups g CROSS JOIN LATERAL (VALUES (CASE WHEN g.state = 'idle' THEN 'idle' END), (g.state)) s (state)
 		LEFT JOIN LATERAL jobq._list_groups(g.queue, s.state, max_groups => 1000) l ON l.group_key = g.group_key
 	WHERE to_jsonb(l) - 'next' IS DISTINCT FROM to_jsonb(g) - 'queue';
 
@@ -33,7 +33,7 @@ SELECT jobq.create_queue('work', max_attempts => 1), jobq.create_queue('other');
 SELECT count(*) FROM jobq.enqueue_many('work', (SELECT jsonb_agg(k || n) FROM unnest('{a,b,c,d,e,f,g,h}'::text[]) k, generate_series(1, 3) n),
 	group_keys => (SELECT array_agg('key-' || k) FROM unnest('{a,b,c,d,e,f,g,h}'::text[]) k, generate_series(1, 3) n));
 SELECT jobq.enqueue('other', '"x"', group_key => 'key-x') > 0 AS job;
-SELECT pages('work', NULL, 100), pages('work', NULL, 3), pages('work', 'READY', 3);
+SELECT pages('work', NULL, 100), pages('work', NULL, 3), pages('work', 'ready', 3);
 SELECT * FROM different;
 
 -- A group in each state: a and b are blocked by dead jobs, c and d wait, e and f have workers, g is paused.
@@ -42,16 +42,16 @@ SELECT failed('b1'), failed('a1');
 SELECT released('d1', '2 h'), released('c1', '1 h');
 SELECT jobq.pause_group('work', 'key-g'), jobq.pause_group('work', 'idle'), jobq.alter_group('work', 'fast', weight => 3, lease => '5 min');
 SELECT group_key, state, jobs, worker, regexp_replace(blocked_reason, '\d+', 'N') AS blocked_reason, weight, lease FROM jobq._list_groups('work');
-SELECT pages('work', s, 1) AS by_one, pages('work', s, 10) AS at_once FROM unnest('{READY,WAIT,LEASED,MIGRATING,BLOCKED,IDLE}'::text[]) s;
+SELECT pages('work', s, 1) AS by_one, pages('work', s, 10) AS at_once FROM unnest('{ready,wait,leased,migrating,blocked,idle}'::text[]) s;
 SELECT * FROM different;
 SELECT jobq.drain_worker('w1', step => 1);
-SELECT pages('work', 'LEASED', 10), pages('work', 'MIGRATING', 10);
+SELECT pages('work', 'leased', 10), pages('work', 'migrating', 10);
 SELECT * FROM different;
 SELECT jobq.undrain_worker('w1');
 
 -- By the beginning of the key.
 SELECT jobq.enqueue('work', group_key => k) > 0 AS job FROM unnest('{order-1,order-2,reorder}'::text[]) k;
-SELECT pages('work', NULL, 1, 'order-'), pages('work', 'IDLE', 5, 'i'), pages('work', 'BLOCKED', 5, 'key-b'), pages('work', NULL, 5, 'order-3');
+SELECT pages('work', NULL, 1, 'order-'), pages('work', 'idle', 5, 'i'), pages('work', 'blocked', 5, 'key-b'), pages('work', NULL, 5, 'order-3');
 
 -- A long backlog is not counted to its end.
 SELECT count(*) FROM jobq.enqueue_many('other', (SELECT jsonb_agg(n) FROM generate_series(1, 3000) n), group_keys => (SELECT array_agg('long'::text) FROM generate_series(1, 3000) n));
@@ -62,18 +62,18 @@ SELECT jobq.create_queue('third');
 SELECT jobq.enqueue('third', '"far"', group_key => 'far') > 0 AS job;
 SELECT take('third'), released('far', '2 days');
 SELECT count(*) FROM jobq.enqueue_many('third', (SELECT jsonb_agg(n) FROM generate_series(1, 25000) n), delay => '1 day');
-SELECT pages('third', 'WAIT', 10);
+SELECT pages('third', 'wait', 10);
 
 -- Arguments and privileges.
-SELECT outcome($$SELECT jobq._list_groups('work', 'ready')$$);
+SELECT outcome($$SELECT jobq._list_groups('work', 'READY')$$);
 SELECT outcome($$SELECT jobq._list_groups('work', after => 'page 2')$$), outcome($$SELECT jobq._list_groups(NULL)$$), outcome($$SELECT jobq._list_groups('work', max_groups => 0)$$);
-SELECT count(*) >= 0 AS harmless FROM unnest('{READY,WAIT,LEASED,MIGRATING,BLOCKED,IDLE,NULL}'::text[]) s,
+SELECT count(*) >= 0 AS harmless FROM unnest('{ready,wait,leased,migrating,blocked,idle,NULL}'::text[]) s,
 	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
 	jobq._list_groups('work', s, a);
 CREATE ROLE regress_jobq_reader;
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');
 SET ROLE regress_jobq_reader;
-SELECT count(*) FROM jobq._list_groups('work', 'BLOCKED');
+SELECT count(*) FROM jobq._list_groups('work', 'blocked');
 SELECT count(*) FROM jobq._list_groups('other');
 SELECT count(*) FROM jobq_internal.group_rows(1, '{a}');
 RESET ROLE;

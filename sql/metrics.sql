@@ -93,7 +93,7 @@ SELECT jobq.complete(:job_id, :token);
 SELECT of_queue('later', 'run_seconds_sum') BETWEEN 0.02 AND 60 AS ran;
 
 -- groups that nobody may take
-SELECT queue, group_key, blocked_reason ~ 'dead job' AS dead, wait_began_at <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED' ORDER BY 2;
+SELECT queue, group_key, blocked_reason ~ 'dead job' AS dead, wait_began_at <= now() AS since FROM jobq.groups WHERE state = 'blocked' ORDER BY 2;
 
 -- a monitoring role, and nobody else
 CREATE ROLE regress_jobq_watch;

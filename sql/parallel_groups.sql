@@ -22,8 +22,8 @@ SELECT fill('q', 'a', 5), fill('q', 'b', 1);
 SELECT take('q', 10);
 SELECT take('q', 10);
 SELECT * FROM tenants;
-SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'FULL')
-UNION ALL SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'LEASED');
+SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'full')
+UNION ALL SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'leased');
 SELECT explained('a3');
 SELECT kind, key, substring(message FROM 'in group.*') FROM jobq.problems('0');
 SELECT unnest(regexp_matches(jobq.metrics(), '^jobq_queue_groups_\w+{.*} [1-9]', 'gn'));
@@ -107,7 +107,7 @@ CALL drain('q');
 -- a lease that expires makes room, and its worker can still complete the job
 SELECT fill('q', 'a', 2, prefix => 'slow');
 SELECT take('q', lease => '1 ms');
-CALL becomes_true($$SELECT state = 'READY' FROM jobq.groups$$);
+CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups$$);
 SELECT take('q');
 SELECT done('slow1');
 -- so does a job that has expired before its start, when the claim commits

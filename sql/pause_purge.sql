@@ -40,7 +40,7 @@ RESET ROLE;
 SELECT jobq.pause_group('b', 'g');
 SELECT masked(message) FROM jobq.problems() WHERE kind = 'group_paused';
 SELECT masked(message) FROM jobq.explain_job(:job) WHERE kind = 'group_paused';
-SELECT queue, group_key, blocked_reason, wait_began_at <= now() AS since FROM jobq.groups WHERE state = 'BLOCKED';
+SELECT queue, group_key, blocked_reason, wait_began_at <= now() AS since FROM jobq.groups WHERE state = 'blocked';
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal.pause ORDER BY 1;
 SELECT jobq.resume_group('b', 'g'), jobq.resume_group('a', 'idle'), jobq.resume_group('a', 'other');
 SELECT group_key, as_postgres(paused_by) AS paused_by, reason FROM jobq_internal.pause ORDER BY 1;

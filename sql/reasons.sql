@@ -74,7 +74,7 @@ SELECT count(jobq.enqueue(q, group_key => 'g')) FROM unnest('{narrowed,isolated}
 SELECT count(*) FROM jobq.dequeue('narrowed', lease => '1 h');
 SELECT count(*) FROM jobq.dequeue('isolated', groups => 'small');
 SELECT jobq.alter_queue('narrowed', group_concurrency => 1), jobq.alter_queue('isolated', reset => '{isolate_above}');
-SELECT group_key FROM jobq._list_groups('narrowed', state => 'FULL');
+SELECT group_key FROM jobq._list_groups('narrowed', state => 'full');
 SELECT count(*) FROM jobq.jobs j, jobq.explain_job(j.job_id) r WHERE j.queue = 'narrowed' AND r.kind = 'group_full';
 SELECT count(*) FROM jobq.dequeue('isolated', groups => 'small');
 SELECT * FROM jobq.verify();

@@ -218,7 +218,7 @@ line '  told by JQ001: a step, or its result, was refused' "$(told JQ001)"
 line '  told by "lost", when they renewed it' "$(told lost)"
 line '  not told' "$(jobq_sql "$unanswered")" 0
 line 'dead letters, blocked groups' "$(jobq_sql "SELECT (SELECT count(*) FROM jobq.dead_letters) +
-	(SELECT count(*) FROM jobq.groups WHERE state = 'BLOCKED')")" 0
+	(SELECT count(*) FROM jobq.groups WHERE state = 'blocked')")" 0
 line 'rows that groups left behind' "$(jobq_sql 'SELECT count(*) FROM jobq.groups')" 0
 line 'workers that stopped cleanly' "$stopped_cleanly" "$workers"
 line 'rows of jobq.verify()' "$(jobq_sql 'SELECT count(*) FROM jobq.verify()')" 0

@@ -47,7 +47,7 @@ typedef struct GroupListing
 	const text *begins; /* how the keys must begin; NULL: anyhow */
 	Datum keys[PAGE_MAX];
 	StoreTable *job_group;
-	const char *parked; /* only parked groups in this state, FULL or LEASED; NULL: all groups */
+	const char *parked; /* only parked groups in this state, full or leased; NULL: all groups */
 } GroupListing;
 
 /* Returns true if a key begins as the caller asks for. */
@@ -93,7 +93,7 @@ is_parked(GroupListing *l, int64 id, const char *key)
 	group_settings(&tables, l->p.queue, cstring_to_text(key), &settings);
 	group_close(&tables);
 	full = use.started - use.ended >= settings.concurrency;
-	return strcmp(l->parked, full ? "FULL" : "LEASED") == 0;
+	return strcmp(l->parked, full ? "full" : "leased") == 0;
 }
 
 /* Lists the groups that match the keys: those with jobs, or with `idle` those without. */
@@ -276,27 +276,27 @@ list_leased(GroupListing *l, bool draining)
 static void
 list_state(GroupListing *l, const char *state)
 {
-	if (strcmp(state, "READY") == 0)
+	if (strcmp(state, "ready") == 0)
 		list_ready(l);
-	else if (strcmp(state, "WAIT") == 0)
+	else if (strcmp(state, "wait") == 0)
 		list_by_time(l, TABLE_DELAYED, INDEX_DELAYED_DUE);
-	else if (strcmp(state, "BLOCKED") == 0)
+	else if (strcmp(state, "blocked") == 0)
 		list_by_time(l, TABLE_BLOCKED_GROUP, INDEX_BLOCKED_GROUP_SINCE);
-	else if (strcmp(state, "FULL") == 0 ||
-			 (strcmp(state, "LEASED") == 0 && queue_is_parallel(l->p.queue)))
+	else if (strcmp(state, "full") == 0 ||
+			 (strcmp(state, "leased") == 0 && queue_is_parallel(l->p.queue)))
 	{
 		l->parked = state;
 		if (queue_is_parallel(l->p.queue))
 			list_by_key(l, false);
 	}
-	else if (strcmp(state, "LEASED") == 0 || strcmp(state, "MIGRATING") == 0)
-		list_leased(l, strcmp(state, "MIGRATING") == 0);
-	else if (strcmp(state, "IDLE") == 0)
+	else if (strcmp(state, "leased") == 0 || strcmp(state, "migrating") == 0)
+		list_leased(l, strcmp(state, "migrating") == 0);
+	else if (strcmp(state, "idle") == 0)
 		list_by_key(l, true);
 	else
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("invalid state \"%s\"", state),
-				 errhint("Use READY, WAIT, LEASED, MIGRATING, FULL, BLOCKED or IDLE.")));
+				 errhint("Use ready, wait, leased, migrating, full, blocked or idle.")));
 }
 
 /* Reads the groups whose keys were collected, and adds their rows to the result. */

@@ -72,13 +72,13 @@ FROM (
 		q.name AS queue,
 		g.group_key,
 		CASE
-			WHEN l.draining THEN 'MIGRATING'
-			WHEN l.token IS NOT NULL THEN 'LEASED'
-			WHEN h.group_id IS NOT NULL THEN 'BLOCKED'
-			WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'FULL'
-			WHEN p.leases > 0 AND r.seq IS NULL AND d.group_id IS NULL THEN 'LEASED'
-			WHEN d.group_id IS NOT NULL THEN 'WAIT'
-			ELSE 'READY'
+			WHEN l.draining THEN 'migrating'
+			WHEN l.token IS NOT NULL THEN 'leased'
+			WHEN h.group_id IS NOT NULL THEN 'blocked'
+			WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'full'
+			WHEN p.leases > 0 AND r.seq IS NULL AND d.group_id IS NULL THEN 'leased'
+			WHEN d.group_id IS NOT NULL THEN 'wait'
+			ELSE 'ready'
 		END AS state,
 		(SELECT count(*) FROM jobq_internal.group_backlog n WHERE n.group_id = g.id)
 			+ CASE WHEN l.token IS NULL THEN coalesce(p.jobs, 0)
@@ -136,7 +136,7 @@ FROM (
 		LEFT JOIN jobq_internal.group_setting s ON s.queue_id = g.queue_id
 			AND s.group_key = g.group_key
 	UNION ALL
-	SELECT q.id, q.name, s.group_key, 'IDLE', 0::bigint, NULL, NULL::bigint, NULL::timestamptz,
+	SELECT q.id, q.name, s.group_key, 'idle', 0::bigint, NULL, NULL::bigint, NULL::timestamptz,
 		NULL::timestamptz, CASE WHEN s.paused THEN 'paused' END, NULL::bigint, NULL::timestamptz,
 		NULL::int, NULL::bigint, coalesce(s.weight, 1), coalesce(s.lease, q.group_lease, q.lease),
 		coalesce(s.rate_limit, q.group_rate_limit),
@@ -154,10 +154,13 @@ COMMENT ON VIEW jobq.groups IS
 'Groups that have waiting or active jobs, are blocked, or have settings. A query by queue and
 group_key reads a few index pages and the leases.';
 COMMENT ON COLUMN jobq.groups.state IS
-'IDLE: no jobs. READY: can be taken. WAIT: waits for its first job to be ready, for a cool-down or
-its rate limit. LEASED: a worker has it. MIGRATING: the same, and the worker is asked to release it.
-BLOCKED: a dead letter blocks it, or it is paused. FULL: a parallel group runs as many jobs as it
-may. A parallel group is LEASED if it could run more, but has no waiting job.';
+'- idle: it has no jobs
+- ready: it can be taken
+- wait: it waits for its first job to be ready, for a cool-down or for its rate limit
+- leased: a worker has it, or it is a parallel group that could run more, but has no waiting job
+- migrating: a worker has it, and is asked to release it
+- blocked: a dead letter blocks it, or it is paused
+- full: a parallel group runs as many jobs as it may';
 COMMENT ON COLUMN jobq.groups.concurrency IS
 'How many leases a parallel group can have, whether it or its queue sets this. NULL if the group is
 ordered.';
@@ -168,7 +171,7 @@ COMMENT ON COLUMN jobq.groups.jobs IS
 column.';
 COMMENT ON COLUMN jobq.groups.worker IS
 'The worker that has the lease of an ordered group, as named in dequeue.';
-COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state WAIT can continue.';
+COMMENT ON COLUMN jobq.groups.wake_at IS 'When a group in the state wait can continue.';
 COMMENT ON COLUMN jobq.groups.head_job_id IS
 'The job that the others of the group wait for: the dead job that blocks the group, the job that
 runs, or the first one in the backlog.';
@@ -176,7 +179,7 @@ COMMENT ON COLUMN jobq.groups.wait_began_at IS
 'Since when they wait for it: when the group was blocked or paused, when the lease began, or when
 the job began to wait for its next attempt. NULL if a worker can take the job.';
 COMMENT ON COLUMN jobq.groups.turn IS
-'The position of a group in the state READY. Workers take the groups of a queue in the order of
+'The position of a group in the state ready. Workers take the groups of a queue in the order of
 priority and turn.';
 COMMENT ON COLUMN jobq.groups.weight IS
 'How many turns the group gets while every other group gets one. This column, lease, rate_limit and
@@ -185,7 +188,7 @@ COMMENT ON COLUMN jobq.groups.lease IS
 'How long a lease on the group lasts if the worker does not say it.';
 COMMENT ON COLUMN jobq.groups.blocked_reason IS
 '"dead job N: reason" if the group waits for unblock_group(), "paused" if it waits for
-resume_group(), or both. A group that was paused while a worker has it is LEASED and already shows
+resume_group(), or both. A group that was paused while a worker has it is leased and already shows
 "paused".';
 
 -- For the view biggest_groups: the groups that fill two pages of the index, which are less than 500
@@ -287,14 +290,14 @@ WITH k AS MATERIALIZED (
 )
 SELECT k.group_key,
 	CASE
-		WHEN k.id IS NULL THEN 'IDLE'
-		WHEN l.draining THEN 'MIGRATING'
-		WHEN l.token IS NOT NULL THEN 'LEASED'
-		WHEN k.reason IS NOT NULL THEN 'BLOCKED'
-		WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'FULL'
-		WHEN p.leases > 0 AND k.seq IS NULL AND k.visible_at IS NULL THEN 'LEASED'
-		WHEN k.visible_at IS NOT NULL THEN 'WAIT'
-		ELSE 'READY'
+		WHEN k.id IS NULL THEN 'idle'
+		WHEN l.draining THEN 'migrating'
+		WHEN l.token IS NOT NULL THEN 'leased'
+		WHEN k.reason IS NOT NULL THEN 'blocked'
+		WHEN p.leases >= coalesce(s.concurrency, q.group_concurrency) THEN 'full'
+		WHEN p.leases > 0 AND k.seq IS NULL AND k.visible_at IS NULL THEN 'leased'
+		WHEN k.visible_at IS NOT NULL THEN 'wait'
+		ELSE 'ready'
 	END,
 	(SELECT count(*) FROM (SELECT FROM jobq_internal.group_backlog n WHERE n.group_id = k.id
 		LIMIT 1000) n)
@@ -359,8 +362,8 @@ CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, after tex
 COMMENT ON FUNCTION jobq._list_groups IS
 'Internal: returns the groups of a queue page by page, with the columns of the view groups and next.
 A backlog of 1,000 jobs or more counts as 1,000.
-- state: NULL: groups that have jobs, by their key; BLOCKED: those that have waited longest first;
-  READY, WAIT, LEASED, MIGRATING, FULL; IDLE: groups that have settings and no jobs
+- state: NULL: groups that have jobs, by their key; blocked: those that have waited longest first;
+  ready, wait, leased, migrating, full; idle: groups that have settings and no jobs
 - after: next of the last row of the page before; NULL: the first page
 - begins: only groups whose keys begin with this text
 - max_groups: size of a page, at most 1,000

@@ -79,7 +79,7 @@ def answers(web, screens):
     yield "search", {"word": "customer-77"}
     yield "search", {"word": "nobody"}
     yield "errors", {"queue": BIG}
-    yield "groups", {"state": "BLOCKED"}
+    yield "groups", {"state": "blocked"}
     yield "groups", {"begins": "customer-50"}
     yield "groups", {"begins": "nobody"}
     yield "schedule_runs", {"name": "nightly"}

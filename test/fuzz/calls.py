@@ -24,7 +24,7 @@ WORDS = {
     "missed": "skip last all",
     "overlap": "allow skip",
     "state": "ready delayed suspended pending active dead completed finished"
-    " READY WAIT LEASED FULL BLOCKED IDLE",
+    " ready wait leased full blocked idle",
     "backoff": "exponential_jitter exponential linear fixed function",
     "backoff_function": "fuzz.backoff",
     "handler": "fuzz.good fuzz.slow fuzz.fails fuzz.adds",

@@ -222,7 +222,7 @@ CREATE FUNCTION pg_temp.groups(key text) RETURNS text LANGUAGE sql AS $$
 $$;
 SELECT is(pg_temp.groups('a'), NULL, 'an idle group is not shown');
 SELECT jobq.alter_group('v_group', 'a', lease => '1 hour') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'IDLE 0', 'but when it has settings');
+SELECT is(pg_temp.groups('a'), 'idle 0', 'but when it has settings');
 BEGIN;
 SELECT jobq.enqueue('v_group', '{"n": 1}', name => 'mail', priority => 7, group_key => 'a') AS a \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS b \gset
@@ -235,7 +235,7 @@ SELECT is(:joining_n, 1, 'once');
 SELECT results_eq(format('SELECT queue, state, name, priority, group_key, attempt, max_attempts, run_at, worker, last_error, payload, enqueued_at <= clock_timestamp()
 	FROM jobq.jobs WHERE job_id = %s', :a), $$VALUES ('v_group' COLLATE "C", 'ready', 'mail' COLLATE "C", 7, 'a' COLLATE "C", 0, 3, NULL::timestamptz, NULL::text, NULL::text, '{"n": 1}'::jsonb, true)$$,
 	'a job in line');
-SELECT is(pg_temp.groups('a'), 'READY 2', 'a ready group');
+SELECT is(pg_temp.groups('a'), 'ready 2', 'a ready group');
 SELECT is(pg_temp.explanation(:a), E'The job is ready and waits for a worker.\nJobs in queue "v_group": 2 ready, 0 active.', 'its first job explained');
 SELECT is(pg_temp.explanation(:b), format(E'The job is ready and waits for its turn in group "a".\nJob %s comes before this one in group "a".\nJobs in queue "v_group": 2 ready, 0 active.', :a),
 	'its second job explained');
@@ -247,7 +247,7 @@ SELECT is((SELECT state || ' ' || group_key FROM jobq.jobs WHERE job_id = :later
 
 SELECT token FROM jobq.dequeue('v_group', 2, worker => 'w3', group_batch => 2) LIMIT 1 \gset
 SELECT jobq.enqueue('v_group', group_key => 'a') AS c \gset
-SELECT is(pg_temp.groups('a'), 'LEASED 3 w3 token leased', 'a leased group');
+SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased', 'a leased group');
 SELECT ok(last_heartbeat_at = oldest_started_at, 'the last heartbeat of its worker is when it took the group') FROM jobq.workers WHERE worker = 'w3';
 SELECT is((SELECT array_agg(state || ' ' || attempt ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:a, :b, :c)), '{active 1,active 1,ready 0}', 'its jobs');
 SELECT matches(pg_temp.explanation(:a), '^The job is active: worker "w3" took it at [^\n]+ for attempt 1 of 3.\nIts lease ends at [^\n]+$', 'the first one explained');
@@ -260,28 +260,28 @@ SELECT jobq.drain_worker('w3') AS left \gset
 SELECT pg_temp.groups('a') AS migrating, draining, pg_temp.explanation(:a) AS active_reason, pg_temp.explanation(:c) AS ready_reason
 	FROM jobq.workers WHERE worker = 'w3' \gset
 ROLLBACK;
-SELECT is(:'migrating'::text, 'MIGRATING 3 w3 token leased', 'a group that is handed over');
+SELECT is(:'migrating'::text, 'migrating 3 w3 token leased', 'a group that is handed over');
 SELECT is(:draining, 1, 'counted by worker');
 SELECT matches(:'active_reason'::text, '\nThe worker must give up group "a".$', 'explained');
 SELECT matches(:'ready_reason'::text, '\nGroup "a" is leased to worker "w3" \(token \d+\), which must give it up.\n', 'also to who is in line');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'LEASED 3 w3 token leased paused', 'a leased group that is to stop');
+SELECT is(pg_temp.groups('a'), 'leased 3 w3 token leased paused', 'a leased group that is to stop');
 SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is leased to worker "w3" [^\n]+\nGroup "a" was paused by [^\n]+. \[resume_group\]\n', 'explained');
 SELECT jobq.complete(:a, :token) \g /dev/null
-SELECT is(pg_temp.groups('a'), 'LEASED 2 w3 token leased paused', 'one of its jobs is done');
+SELECT is(pg_temp.groups('a'), 'leased 2 w3 token leased paused', 'one of its jobs is done');
 SELECT matches(pg_temp.explanation(:b), '\nIts lease ends at [^\n]+$', 'the next one is behind nobody');
 SELECT jobq.release(:b, :token) \g /dev/null
-SELECT is(pg_temp.groups('a'), 'BLOCKED 2 paused', 'a paused group');
+SELECT is(pg_temp.groups('a'), 'blocked 2 paused', 'a paused group');
 SELECT matches(pg_temp.explanation(:b), '^The job is ready and waits for its turn in group "a".\nGroup "a" was paused by [^\n]+. \[resume_group\]\nJobs', 'explained');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'READY 2', 'a resumed group');
+SELECT is(pg_temp.groups('a'), 'ready 2', 'a resumed group');
 
 SELECT jobq.alter_job(:b, priority => 1) \g /dev/null
 SELECT jobq.cancel(:other) \g /dev/null
 SELECT is(pg_temp.groups('other'), NULL, 'a group without jobs is gone');
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.fail(:b, :token, 'no route') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'WAIT 2 later', 'a group that waits for its first job''s backoff');
+SELECT is(pg_temp.groups('a'), 'wait 2 later', 'a group that waits for its first job''s backoff');
 SELECT is((SELECT state || ' ' || attempt || ' ' || last_error FROM jobq.jobs WHERE job_id = :b), 'delayed 1 no route', 'the job waits at its place');
 SELECT matches(pg_temp.explanation(:c), format('\nJob %s comes before this one in group "a".\nGroup "a" waits until [^\n]+ for the next attempt of job %s.\nJobs', :b, :b), 'explained');
 SELECT matches(pg_temp.explanation(:b), format('^The job is delayed until [^\n]+\nIt has used 1 of 3 attempts.\nLast error: no route\nGroup "a" waits until [^\n]+ for the next attempt of job %s.', :b), 'also to the first');
@@ -292,18 +292,18 @@ SELECT matches(pg_temp.explanation(:c), '\nGroup "a" waits until [^\n]+\nJobs', 
 SELECT jobq.run_now(ARRAY[:b]::bigint[]) \g /dev/null
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT is(jobq.fail(:b, :token, 'lost', retry => false), 'blocked', 'the first job is dead');
-SELECT is(pg_temp.groups('a'), format('BLOCKED 1 dead job %s: rejected', :b), 'a blocked group');
+SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected', :b), 'a blocked group');
 SELECT is(pg_temp.explanation(:c), format(E'The job is ready and waits for its turn in group "a".\nGroup "a" is blocked, because job %s is dead. [unblock_group]\n'
 	'Jobs in queue "v_group": 1 ready, 0 active.', :b), 'explained');
 SELECT matches(pg_temp.explanation(:b), '^The job died at [^\n]+\nLast error: lost\nCall redrive\(\) to run the job again. \[redrive\]\nThe job blocks group "a". \[unblock_group\]$', 'the dead job explained');
 SELECT jobq.pause_group('v_group', 'a') \g /dev/null
-SELECT is(pg_temp.groups('a'), format('BLOCKED 1 dead job %s: rejected; paused', :b), 'paused too');
+SELECT is(pg_temp.groups('a'), format('blocked 1 dead job %s: rejected; paused', :b), 'paused too');
 SELECT matches(pg_temp.explanation(:c), '\nGroup "a" is blocked, [^\n]+\nGroup "a" was paused by ', 'explained');
 SELECT jobq.unblock_group('v_group', 'a', 'skip') \g /dev/null
-SELECT is(pg_temp.groups('a'), 'BLOCKED 1 paused', 'and still when it is unblocked');
+SELECT is(pg_temp.groups('a'), 'blocked 1 paused', 'and still when it is unblocked');
 SELECT matches(pg_temp.explanation(:b), '\nCall redrive\(\) to run the job again. \[redrive\]$', 'the dead job blocks nobody any more');
 SELECT jobq.cancel(:c) \g /dev/null
-SELECT is(pg_temp.groups('a'), 'IDLE 0 paused', 'an idle group that is paused');
+SELECT is(pg_temp.groups('a'), 'idle 0 paused', 'an idle group that is paused');
 SELECT jobq.resume_group('v_group', 'a') \g /dev/null
 
 -- one start per hour
@@ -312,7 +312,7 @@ SELECT jobq.enqueue('v_group', group_key => 'slow') AS first \gset
 SELECT jobq.enqueue('v_group', group_key => 'slow') AS second \gset
 SELECT token FROM jobq.dequeue('v_group') \gset
 SELECT jobq.complete(:first, :token) \g /dev/null
-SELECT is(pg_temp.groups('slow'), 'WAIT 1 later', 'a group that waits for its rate');
+SELECT is(pg_temp.groups('slow'), 'wait 1 later', 'a group that waits for its rate');
 SELECT matches(pg_temp.explanation(:second), '^The job is ready and waits for its turn in group "slow".\nGroup "slow" has reached its rate limit and waits until [^\n]+\nJobs', 'explained');
 
 -- a big group

@@ -128,7 +128,7 @@ def check_functions(server, model):
 
 def check_groups(server, model):
     """Each group is listed under its state."""
-    query = """SELECT group_key, s, state FROM unnest('{READY,WAIT,LEASED,FULL,BLOCKED}'::text[]) s,
+    query = """SELECT group_key, s, state FROM unnest('{ready,wait,leased,full,blocked}'::text[]) s,
         jobq._list_groups('q', state => s)"""
     in_groups = [job for job in model.having("ready", "active") if job.group and job.queue == "q"]
     if in_groups:

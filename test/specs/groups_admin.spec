@@ -89,7 +89,7 @@ step hold      { SELECT pg_advisory_lock(hashtext('backlog-locked')) IS NOT NULL
 step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step wait      { SELECT take(wait => '30 s'); }
 # a ticket that rests for a moment is back, or gone
-step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND (state = 'WAIT' AND wake_at < now() + interval '1 min'))$$); }
+step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND (state = 'wait' AND wake_at < now() + interval '1 min'))$$); }
 step lockb4    { BEGIN; SELECT FROM jobq_internal.job WHERE payload = '"b1"' FOR UPDATE; }
 step commit4   { COMMIT; }
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }

@@ -68,7 +68,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 # the time of the lease passes
 step ended     { SELECT jobq.test_clock('2 min') > now() AS later; }
 # ... and somebody acts on it
-step back      { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'READY')$$); }
+step back      { CALL becomes_true($$SELECT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'ready')$$); }
 
 session s5
 step begin5    { BEGIN; }

@@ -11,7 +11,7 @@ setup
 	$$ -- what is parked is dealt with by the scheduler
 	BEGIN
 		FOR i IN 1 .. 500 LOOP
-			EXIT WHEN NOT EXISTS (SELECT FROM jobq.groups WHERE state = 'WAIT');
+			EXIT WHEN NOT EXISTS (SELECT FROM jobq.groups WHERE state = 'wait');
 			PERFORM pg_sleep(0.01);
 		END LOOP;
 		RETURN (SELECT string_agg(concat_ws(' ', state, jobs, blocked_reason), ', ') FROM jobq.groups);

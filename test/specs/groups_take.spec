@@ -98,7 +98,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step free      { SELECT jobq.enqueue('q', '"f1"', priority => 1) > 0 AS job; }
 step tokens    { SELECT count(DISTINCT token), bool_and(grows) AS grow FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (PARTITION BY left(job, 1) ORDER BY n) AS grows FROM hand) t; }
 # a ticket that rests for a moment is back
-step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'WAIT' AND wake_at < now() + interval '1 min')$$); }
+step rested    { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND state = 'wait' AND wake_at < now() + interval '1 min')$$); }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }
 step verify    { SELECT * FROM jobq.verify(); }

@@ -55,7 +55,7 @@ step cancel2   { SELECT jobq.cancel(id('a1')); }
 
 session s4
 # the group does not wait any more, nor is it held
-step moved     { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND group_key = 'a' AND state IN ('WAIT', 'BLOCKED'))$$); }
+step moved     { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq.groups WHERE queue = 'q' AND group_key = 'a' AND state IN ('wait', 'blocked'))$$); }
 step dead      { SELECT payload, reason FROM jobq.dead_letters WHERE queue = 'q'; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }
 step line      { SELECT * FROM in_line; }

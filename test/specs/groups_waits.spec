@@ -36,7 +36,7 @@ step long2     { RESET lock_timeout; }
 
 session s3
 step group     { SELECT state, jobs, blocked_reason FROM jobq.groups; }
-step moved     { CALL becomes_true($$SELECT state = 'READY' FROM jobq.groups$$); }
+step moved     { CALL becomes_true($$SELECT state = 'ready' FROM jobq.groups$$); }
 step take3     { SELECT take(); }
 step verify    { SELECT * FROM jobq.verify(); }
 

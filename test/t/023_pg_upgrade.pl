@@ -81,7 +81,7 @@ old(q{SELECT jobq.enqueue('orders', to_jsonb('a' || n), group_key => 'a') FROM g
 take('first of its group', 'orders');
 old(q{SELECT jobq.pause_group('orders', 'c'); SELECT jobq.enqueue('orders', '"c1"', group_key => 'c')});
 my $groups = q{SELECT string_agg(concat_ws(' ', group_key, state, jobs), ', ' ORDER BY group_key) FROM jobq.groups WHERE queue = 'orders'};
-is(old($groups), 'a LEASED 3, b BLOCKED 1, c BLOCKED 1', 'groups');
+is(old($groups), 'a leased 3, b blocked 1, c blocked 1', 'groups');
 
 # Jobs that wait for other jobs, for the end of a batch, and for signals.
 old(q{SELECT jobq.create_queue('chain')});
@@ -187,7 +187,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	is($sql->("SELECT round(extract(epoch FROM run_at - last_at)) = 7 FROM (SELECT run_at, (failures -> -1 ->> 'finished_at')::timestamptz AS last_at FROM jobq.job($f)) x"), 't', "$name: and obeyed");
 	is($sql->(q{SELECT jobq.redrive('q')}), '5', "$name: dead letters run again");
 
-	is($sql->($groups), 'a LEASED 3, b BLOCKED 1, c BLOCKED 1', "$name: groups are as they were");
+	is($sql->($groups), 'a leased 3, b blocked 1, c blocked 1', "$name: groups are as they were");
 	is($completed->('first of its group'), 't', "$name: the first job of a group is completed");
 	$sql->(q{SELECT jobq.unblock_group('orders', 'b'); SELECT jobq.resume_group('orders', 'c')});
 	my $next = q{SELECT string_agg(p, ' ' ORDER BY p) FROM (SELECT payload #>> '{}' AS p, jobq.complete(job_id, token) FROM jobq.dequeue('orders', 10)) x};

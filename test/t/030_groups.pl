@@ -53,7 +53,7 @@ sub all_looked_at
 	sql("SELECT jobq.enqueue('live', group_key => '$key', priority => 0)");
 	my $token = $s->query("SELECT token FROM jobq.dequeue('live', 1, lease => '1 hour')");
 	terminate($s);
-	becomes("SELECT state = 'READY' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", $name);
+	becomes("SELECT state = 'ready' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", $name);
 	sql(q{SELECT jobq.complete(job_id, token) FROM jobq.dequeue('live')});
 	return;
 }
@@ -153,19 +153,19 @@ subtest 'a live session keeps its lease, and a lease without liveness lasts unti
 	fill('live', 'after reset', 1);
 	my ($later, $later_token) = split /\|/, $reset->{s}->query(q{SELECT job_id, token FROM jobq.dequeue('live', lease => '5 min')});
 	all_looked_at('the scheduler looks at ended sessions');
-	is(group_state('live', $_->{name}), 'LEASED', "$_->{name}: the lease continues") for @w;
+	is(group_state('live', $_->{name}), 'leased', "$_->{name}: the lease continues") for @w;
 	is($_->{s}->query("SELECT jobq.extend($_->{id}, $_->{token})"), 'ok', "$_->{name}: extend") for @w;
 
 	terminate($off->{s});
 	terminate($reset->{s});
 	all_looked_at('they have ended');
-	is(group_state('live', 'off'), 'LEASED', 'without liveness the lease counts');
-	is(group_state('live', 'after reset'), 'LEASED', 'so it does for what was taken after DISCARD ALL');
+	is(group_state('live', 'off'), 'leased', 'without liveness the lease counts');
+	is(group_state('live', 'after reset'), 'leased', 'so it does for what was taken after DISCARD ALL');
 	is(sql("SELECT jobq.complete($off->{id}, $off->{token})"), 't', 'and its token is good, from any session');
 	is(sql("SELECT jobq.extend($later, $later_token, '6 min')"), 'ok', 'and can be extended from any session');
 	advance_clock('6 min');
-	becomes(q{SELECT state = 'READY' FROM jobq.groups WHERE queue = 'live' AND group_key = 'after reset'}, 'it ends with its time');
-	is(group_state('live', 'reset'), 'READY', 'what it took before is taken over');
+	becomes(q{SELECT state = 'ready' FROM jobq.groups WHERE queue = 'live' AND group_key = 'after reset'}, 'it ends with its time');
+	is(group_state('live', 'reset'), 'ready', 'what it took before is taken over');
 	is($alive->{s}->query("SELECT jobq.complete($alive->{id}, $alive->{token})"), 't', 'a live session completes its job');
 	is($set_off->{s}->query("SELECT jobq.complete($set_off->{id}, $set_off->{token})"), 't', 'so does one that switched it off');
 	is(sql(q{SELECT count(*) FROM (SELECT jobq.complete(job_id, token) ok FROM jobq.dequeue('live', 10)) x WHERE ok}), '2', 'the two others run again');
@@ -192,10 +192,10 @@ subtest 'many groups of one session, and one that is being finished' => sub {
 	my $finisher = JobqSession->new($node);
 	is($finisher->query("BEGIN; SELECT jobq.complete($id, $token)"), 't', 'another session finishes one');
 	terminate($worker);
-	becomes(q{SELECT count(*) = 129 FROM jobq.groups WHERE queue = 'live' AND state = 'READY'}, 'the others are taken over meanwhile');
-	is(group_state('live', $key), 'LEASED', 'that one is left alone');
+	becomes(q{SELECT count(*) = 129 FROM jobq.groups WHERE queue = 'live' AND state = 'ready'}, 'the others are taken over meanwhile');
+	is(group_state('live', $key), 'leased', 'that one is left alone');
 	$finisher->query('COMMIT');
-	becomes("SELECT state = 'READY' AND jobs = 1 FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'it is finished, and its group continues');
+	becomes("SELECT state = 'ready' AND jobs = 1 FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'it is finished, and its group continues');
 	is(sql("SELECT state FROM jobq.job($id)"), 'completed', 'once');
 	$finisher->close;
 
@@ -206,16 +206,16 @@ subtest 'many groups of one session, and one that is being finished' => sub {
 	$finisher->query("BEGIN; SELECT jobq.complete($id, $token)");
 	terminate($worker);
 	all_looked_at('it has ended');
-	is(group_state('live', $key), 'LEASED', 'being finished');
+	is(group_state('live', $key), 'leased', 'being finished');
 	$finisher->query('ROLLBACK');
-	becomes("SELECT state = 'READY' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'rolled back, it is taken over');
+	becomes("SELECT state = 'ready' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'rolled back, it is taken over');
 	$finisher->close;
 
 	# a worker that dies in the transaction that took the job
 	$worker = live_worker();
 	$key = $worker->query(q{BEGIN; SELECT group_key FROM jobq.dequeue('live', lease => '1 hour')});
 	terminate($worker);
-	becomes("SELECT state = 'READY' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'a take that did not commit is undone');
+	becomes("SELECT state = 'ready' FROM jobq.groups WHERE queue = 'live' AND group_key = '$key'", 'a take that did not commit is undone');
 	becomes(q{SELECT count(*) = 0 FROM (SELECT jobq.complete(job_id, token) FROM jobq.dequeue('live', 1000)) x}, 'all the rest is done');
 	verify_ok($node);
 };
@@ -228,7 +228,7 @@ subtest 'locked leases of a session that has ended do not hold up its others' =>
 	$locker->query(q{BEGIN; SELECT count(*) FROM (SELECT FROM jobq_internal.lease WHERE queue_id = (SELECT id FROM jobq_internal.queue WHERE name = 'many') ORDER BY ctid LIMIT 55 FOR UPDATE) l});
 	sql('SELECT pg_terminate_backend(' . $worker->pid . ')');
 	$worker->close;
-	my $free = q{SELECT count(*) = %d FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'};
+	my $free = q{SELECT count(*) = %d FROM jobq.groups WHERE queue = 'many' AND state <> 'leased'};
 	becomes(sprintf($free, 5), 'the five that are not locked are taken over');
 	$locker->query('COMMIT');
 	becomes(sprintf($free, 60), 'and then the others');
@@ -311,7 +311,7 @@ subtest '20,000 groups in a transaction' => sub {
 		group_keys => ARRAY(SELECT 'g' || n FROM generate_series(1, 20000) n ORDER BY n %s))};
 	sql('VACUUM (ANALYZE, TRUNCATE off) jobq_internal.job_group, jobq_internal.ready, jobq_internal.delayed');
 	is(sql(sprintf($enqueue, 'one', 'ASC')), '20000', 'one transaction');
-	my $view = q{SELECT count(*) FROM jobq.groups WHERE queue = 'wide' AND state = 'READY'};
+	my $view = q{SELECT count(*) FROM jobq.groups WHERE queue = 'wide' AND state = 'ready'};
 	is(query_cpu_ok($view, 5, 'the view is quick in spite of statistics of empty tables'), '20000', 'made 20,000 groups');
 	verify_ok($node, 'verify: one transaction');
 	# in opposite order, into groups that exist and, the second time, into new ones
@@ -350,7 +350,7 @@ subtest 'a worker that leaves' => sub {
 			INSERT INTO claimed SELECT job_id, token, row_number() OVER () FROM jobq.dequeue('leave', 2, group_batch => 2, worker => 'old');
 		END LOOP; END $$});
 	is($worker->query('SELECT count(DISTINCT token) || \' \' || count(*) FROM claimed'), '21 41', '20 groups and one job claimed');
-	my $migrating = q{SELECT count(*) FROM jobq.groups WHERE state = 'MIGRATING'};
+	my $migrating = q{SELECT count(*) FROM jobq.groups WHERE state = 'migrating'};
 	is(sql($migrating), '0', 'none is being handed over');
 	is(sql(q{SELECT jobq.drain_worker('old', step => 5, pause => '150 ms')}), '20', 'asked to leave');
 	is(sql($migrating), '5', 'the first five');
@@ -373,7 +373,7 @@ subtest 'a worker that leaves' => sub {
 	});
 	is($handed, 20, 'all are handed over');
 	cmp_ok($highest, '<=', 5, 'never more than five at a time');
-	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'leave' AND state = 'READY' AND jobs = 2}), '20', 'each with the rest of its lease');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'leave' AND state = 'ready' AND jobs = 2}), '20', 'each with the rest of its lease');
 	is(sql(q{SELECT count(*) FROM jobq.jobs WHERE queue = 'leave' AND state = 'ready' AND attempt = 0}), '40', 'which counts no attempt');
 	is($worker->query(q{SELECT string_agg(jobq.extend(job_id, token), ' ') FROM claimed WHERE NOT done AND n = 1}), 'ok', 'the job without a group is left to it');
 	becomes('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL', 'the drain has ended') or diag(sql('SELECT * FROM jobq_internal.draining_worker'));
@@ -392,7 +392,7 @@ subtest 'a worker that leaves' => sub {
 	is(sql(qq{SELECT count(*) FROM jobq.dequeue('leave', 3, worker => 'silent');
 		SELECT jobq.drain_worker('silent', step => 1, pause => '50 ms'); $migrating}), "3\n3\n1", 'a silent worker is asked for one');
 	advance_clock('1 hour');
-	becomes(q{SELECT count(*) = 3 FROM jobq.groups WHERE queue = 'leave' AND state = 'READY'}, 'its groups come back with their time');
+	becomes(q{SELECT count(*) = 3 FROM jobq.groups WHERE queue = 'leave' AND state = 'ready'}, 'its groups come back with their time');
 	becomes('SELECT count(*) = 0 FROM jobq_internal.draining_worker WHERE pause IS NOT NULL', 'and the drain has ended');
 	sql(q{SELECT jobq.drop_queue('leave', force => true)});
 
@@ -449,13 +449,13 @@ subtest 'a group that cannot continue stops no other' => sub {
 		$worker->query(q{SELECT count(*) FROM jobq.dequeue('bad', 4, lease => '1 hour');
 			CREATE TABLE lost AS SELECT * FROM jobq_internal.job_group WHERE group_key = 'b'; DELETE FROM jobq_internal.job_group WHERE group_key = 'b'});
 		$how eq 'session' ? terminate($worker) : advance_clock('1 hour');
-		becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: the others continue");
+		becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'bad' AND state = 'blocked'}, "$how: the others continue");
 		is(sql(q{SELECT count(*) FROM jobq_internal.lease}), '2', "$how: the bad ones stay");
 		my @errors = grep { /ERROR:/ } split /\n/, slurp_file($node->logfile, $offset);
 		cmp_ok(scalar(@errors), '<=', 20, "$how: without an error loop");
 		sql(q{INSERT INTO jobq_internal.job_group SELECT * FROM lost; DROP TABLE lost; DELETE FROM jobq_internal.dead_letter WHERE reason = 'rejected'});
 		advance_clock('15 min'); # the scheduler skips them for a while
-		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'BLOCKED'}, "$how: and continue once they can");
+		becomes(q{SELECT count(*) = 4 FROM jobq.groups WHERE queue = 'bad' AND state = 'blocked'}, "$how: and continue once they can");
 		$worker->close;
 		verify_ok($node, "$how: verify");
 		sql(q{SELECT jobq.drop_queue('bad', force => true)});
@@ -495,7 +495,7 @@ INI
 	$_->close for @c;
 	$pooler->signal('INT');
 	$pooler->finish;
-	is(group_state('pool', 'p'), 'LEASED', 'when the pool has gone, the lease lasts');
+	is(group_state('pool', 'p'), 'leased', 'when the pool has gone, the lease lasts');
 	is(sql("SELECT jobq.complete($id, $token)"), 't', 'and its token is good');
 	verify_ok($node);
 };
@@ -525,14 +525,14 @@ subtest 'the key of a session is its own in all databases' => sub {
 		sql('SELECT pg_terminate_backend(' . $_->pid . ')');
 		$_->close;
 	}
-	becomes(q{SELECT count(*) = 5 AND bool_and(state IN ('READY', 'WAIT')) FROM jobq.groups},
+	becomes(q{SELECT count(*) = 5 AND bool_and(state IN ('ready', 'wait')) FROM jobq.groups},
 		'where the sessions ended the groups are taken over at once', db => 'one');
 	# one more of the other database ends: by then its scheduler has looked at all its leases
 	my $last = shift @{ $sessions{two} };
 	sql('SELECT pg_terminate_backend(' . $last->pid . ')');
 	$last->close;
-	becomes(q{SELECT count(*) = 1 FROM jobq.groups WHERE state IN ('READY', 'WAIT')}, 'in the other, of one that ended there', db => 'two');
-	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'LEASED'}, 'two'), '4', 'and of no other');
+	becomes(q{SELECT count(*) = 1 FROM jobq.groups WHERE state IN ('ready', 'wait')}, 'in the other, of one that ended there', db => 'two');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'leased'}, 'two'), '4', 'and of no other');
 	is($sessions{two}[0]->query('SELECT bool_and(jobq.complete(j.id, l.token)) FROM jobq_internal.lease l, unnest(l.job_ids) j (id)'), 't', 'their tokens are good');
 	verify_ok($node, "verify in $_", $_) for qw(one two);
 };
@@ -639,7 +639,7 @@ subtest 'a wait that ends without a job leaves what is due to the next dequeue' 
 		return sql(q{SELECT count(jobq.complete(job_id, token)) FROM jobq.dequeue('q', wait => '1 s')}) eq '0';
 	};
 	becomes($in_vain, 'it waits, and takes nothing');
-	is(sql(q{SELECT state FROM jobq.groups}), 'READY', 'the group is ready');
+	is(sql(q{SELECT state FROM jobq.groups}), 'ready', 'the group is ready');
 	is(sql(q{SELECT concat_ws(' ', payload, attempt) FROM jobq.dequeue('q')}), '5 2', 'the next dequeue takes it at once');
 	verify_ok($node);
 };
@@ -770,12 +770,12 @@ subtest 'a commit that hangs holds up its own group only' => sub {
 	poll_until('a commit is stuck', q{SELECT wait_event = 'advisory' FROM pg_stat_activity WHERE pid = } . $stuck->pid);
 	sql(q{SELECT jobq.enqueue('h', group_key => key, delay => '1 hour') FROM unnest('{g,l,m}'::text[]) key});
 	advance_clock('1 hour');
-	becomes(q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'READY'},
+	becomes(q{SELECT count(*) = 6 FROM jobq.groups WHERE queue = 'h' AND state = 'ready'},
 		'the other leases of the same end, and the other jobs that are due, continue');
-	becomes(q{SELECT state = 'WAIT' FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}, 'its own group waits');
+	becomes(q{SELECT state = 'wait' FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'}, 'its own group waits');
 	$holder->query(q{SELECT pg_advisory_unlock_all()});
 	$stuck->result;
-	becomes(q{SELECT state = 'READY' AND jobs = 3 FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
+	becomes(q{SELECT state = 'ready' AND jobs = 3 FROM jobq.groups WHERE queue = 'h' AND group_key = 'g'},
 		'and continues after it');
 	$_->close for $holder, $stuck;
 	verify_ok($node);

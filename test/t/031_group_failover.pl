@@ -121,7 +121,7 @@ subtest 'a rate survives restart and idleness' => sub {
 		is(sql(q{SELECT weight, rate_limit, rate_interval FROM jobq_internal.group_setting WHERE group_key = 'own'}), '3|4|4 days', "$how: so are the settings");
 	}
 	fill($node, 'rate', $_, 2, 3) for qw(own queues);
-	becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'rate' AND state = 'WAIT'}, 'they wait for their rate');
+	becomes(q{SELECT count(*) = 2 FROM jobq.groups WHERE queue = 'rate' AND state = 'wait'}, 'they wait for their rate');
 	is(sql(q{SELECT group_key, wake_at FROM jobq.groups WHERE queue = 'rate' ORDER BY 1}), $next, 'until the time that was set before');
 	is(sql(q{SELECT count(*) FROM jobq.dequeue('rate', 10)}), '0', 'and hold no worker');
 	crash();
@@ -137,7 +137,7 @@ subtest 'a worker that leaves, and a crash' => sub {
 	sql(q{CREATE TABLE claimed AS SELECT job_id, token FROM jobq.dequeue('leave', 4, worker => 'old')});
 	is(sql(q{SELECT jobq.drain_worker('old', step => 2, pause => '100 ms')}), '4', 'asked to leave');
 	crash();
-	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'MIGRATING'}), '2', 'what was marked is marked');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE state = 'migrating'}), '2', 'what was marked is marked');
 	is(sql(q{SELECT string_agg(answer, ' ' ORDER BY answer) FROM (SELECT jobq.extend(job_id, token) AS answer FROM claimed) x}), 'drain drain ok ok', 'the worker learns of it');
 	my $done = 0;
 	becomes(sub {
@@ -310,7 +310,7 @@ subtest 'crashes under load' => sub {
 	load_round('sessions terminated', sub { sql(q{SELECT count(pg_terminate_backend(pid)) FROM pg_stat_activity WHERE application_name = 'load'}) });
 	# all that is left, by one worker
 	my $s = JobqSession->new($node);
-	becomes(q{SELECT count(*) = 0 FROM jobq.groups WHERE queue = 'load' AND state = 'LEASED'}, 'leases of the dead workers end');
+	becomes(q{SELECT count(*) = 0 FROM jobq.groups WHERE queue = 'load' AND state = 'leased'}, 'leases of the dead workers end');
 	poll_until('the rest', sub { $s->query('CALL consume(10, true)'); sql('SELECT count(*) FROM jobq_internal.job') eq '0' }, long => 1);
 	note_tokens('the rest', $s->errors);
 	$s->close;
@@ -438,13 +438,13 @@ subtest 'two failovers in a row to standbys that lag' => sub {
 		my $again = work("round $round: the promoted one", 7);
 		is($again, $unseen, "round $round: the same jobs again, in order");
 		is(sql("SELECT jobq.complete($held, $held_token)"), 't', "round $round: the worker that held a group completes its job");
-		is(sql(q{SELECT string_agg(group_key || ' ' || state, ', ' ORDER BY group_key) FROM jobq.groups WHERE state IN ('BLOCKED', 'WAIT')}),
-			'blocked BLOCKED, paused BLOCKED, waits WAIT', "round $round: blocked and waiting groups stay so");
+		is(sql(q{SELECT string_agg(group_key || ' ' || state, ', ' ORDER BY group_key) FROM jobq.groups WHERE state IN ('blocked', 'wait')}),
+			'blocked blocked, paused blocked, waits wait', "round $round: blocked and waiting groups stay so");
 		fill($node, 'f', $_, 10 * $round, 10 * $round) for qw(a b c);
 		if ($round == 2)
 		{
 			advance_clock('1 min'); # past the grace after the promotion
-			becomes("SELECT state = 'READY' FROM jobq.groups WHERE group_key = 'brief$round'", "round $round: a group whose worker does not come back continues");
+			becomes("SELECT state = 'ready' FROM jobq.groups WHERE group_key = 'brief$round'", "round $round: a group whose worker does not come back continues");
 			is((sqlstate_of($node, "SELECT jobq.extend($brief, $brief_token)"))[0], 'JQ001', "round $round: the old lease is over");
 			is(sql("SELECT jobq.complete($brief, $brief_token)"), 't', "round $round: its job is still there to be completed");
 		}
@@ -482,7 +482,7 @@ subtest 'pg_upgrade' => sub {
 		UNION ALL SELECT row_to_json(x) FROM (SELECT * FROM jobq_internal.group_setting ORDER BY group_key) x};
 	my $before = sql($picture);
 	is(sql(q{SELECT string_agg(group_key || ' ' || state || ' ' || jobs, ', ' ORDER BY group_key) FROM jobq.groups WHERE queue = 'u'}),
-		'blocked BLOCKED 2, idle IDLE 0, leased LEASED 3, paused BLOCKED 3, ready READY 3, waits WAIT 3', 'groups in every state');
+		'blocked blocked 2, idle idle 0, leased leased 3, paused blocked 3, ready ready 3, waits wait 3', 'groups in every state');
 	$highest_token = max($highest_token, sql('SELECT max(token) FROM claimed'));
 	verify_ok($node, 'verify of the old server');
 	$node->stop;
@@ -504,14 +504,14 @@ subtest 'pg_upgrade' => sub {
 	cmp_ok($token, '>', $highest_token, 'tokens continue, although the timeline starts again');
 	is(sql("SELECT jobq.complete($id, $token)"), 't', 'completed');
 	is(sql(q{SELECT jobq.complete(job_id, token) FROM claimed WHERE group_key = 'leased'}), 't', 'the old lease is good');
-	is(sql(q{SELECT state FROM jobq.groups WHERE group_key = 'idle'}), 'WAIT', 'the rate of an idle group has survived');
+	is(sql(q{SELECT state FROM jobq.groups WHERE group_key = 'idle'}), 'wait', 'the rate of an idle group has survived');
 	sql(q{SELECT jobq.unblock_group('u', 'blocked'); SELECT jobq.resume_group('u', 'paused');
 		SELECT jobq.run_now(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key = 'waits'));
 		SELECT jobq.alter_group('u', 'idle', reset => '{rate_limit,rate_interval}'); SELECT jobq.resume_group('u', 'idle')});
 	my (%steps, @low);
 	poll_until('the rest', sub {
 		($id, $token, $key, $step) = split /\|/, sql(q{SELECT job_id, token, group_key, payload FROM jobq.dequeue('u')});
-		return sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'u' AND state <> 'IDLE'}) eq '0' unless $id;
+		return sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'u' AND state <> 'idle'}) eq '0' unless $id;
 		push @low, $token if $token <= $highest_token;
 		$highest_token = $token;
 		$steps{$key} .= " $step";

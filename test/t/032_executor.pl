@@ -438,7 +438,7 @@ subtest 'jobs taken together' => sub {
 	@ids = $start->('{"waits": true, "fail": true}', q{'g'});
 	$gate->close;
 	becomes("SELECT state = 'dead' FROM jobq.job($ids[0])", 'the head of a group fails');
-	becomes(q{SELECT state = 'BLOCKED' FROM jobq.groups WHERE queue = 'batch'}, 'which blocks the group');
+	becomes(q{SELECT state = 'blocked' FROM jobq.groups WHERE queue = 'batch'}, 'which blocks the group');
 	is(run_one('bob', $harmless)->{state}, 'completed', 'the process continues');
 	is(sql('SELECT last_value FROM starts'), '1', 'those that were taken with it have not started');
 	is(sql("SELECT string_agg(DISTINCT state || attempt, ' ') FROM jobq.jobs WHERE job_id BETWEEN $ids[1] AND $ids[-1]"), 'ready0', 'and count no attempt');

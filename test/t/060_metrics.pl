@@ -42,8 +42,8 @@ my $counted = q{
 my $seen = q{
 	SELECT q.queue, g.ready, g.waiting, g.leased, g.migrating, g.blocked, j.ready, j.delayed, j.pending, j.active, j.dead
 	FROM jobq.queues q, LATERAL (
-		SELECT count(*) FILTER (WHERE state = 'READY') AS ready, count(*) FILTER (WHERE state = 'WAIT') AS waiting, count(*) FILTER (WHERE state = 'LEASED') AS leased,
-			count(*) FILTER (WHERE state = 'MIGRATING') AS migrating, count(*) FILTER (WHERE state = 'BLOCKED') AS blocked
+		SELECT count(*) FILTER (WHERE state = 'ready') AS ready, count(*) FILTER (WHERE state = 'wait') AS waiting, count(*) FILTER (WHERE state = 'leased') AS leased,
+			count(*) FILTER (WHERE state = 'migrating') AS migrating, count(*) FILTER (WHERE state = 'blocked') AS blocked
 		FROM jobq.groups g WHERE g.queue = q.queue) g, LATERAL (
 		SELECT count(*) FILTER (WHERE state = 'ready') AS ready, count(*) FILTER (WHERE state = 'delayed') AS delayed, count(*) FILTER (WHERE state = 'pending') AS pending,
 			count(*) FILTER (WHERE state = 'active') AS active, count(*) FILTER (WHERE state = 'dead') AS dead

@@ -60,7 +60,7 @@ subtest 'ten thousand at once' => sub {
 	set_clock('2h');
 	becomes(q{SELECT expired_total = 10000 FROM jobq.queues WHERE queue = 'many'}, 'all that wait expire');
 	is(sql(q{SELECT ready, delayed, active FROM jobq.queues WHERE queue = 'many'}), '0|0|100', 'those that run continue');
-	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'LEASED'}), '0', 'no group is left over');
+	is(sql(q{SELECT count(*) FROM jobq.groups WHERE queue = 'many' AND state <> 'leased'}), '0', 'no group is left over');
 	# They come back, and expire then; the scheduler does not keep looking at them meanwhile.
 	my $scans = q{SELECT idx_scan FROM pg_stat_user_indexes WHERE indexrelname = 'job_expires'};
 	becomes(sub { my $before = sql($scans); sql('SELECT pg_sleep(1)'); return sql($scans) - $before < 5 }, 'and are not looked at meanwhile');

@@ -84,8 +84,8 @@ function use(g, limit) {
 	return [
 		slots('active', g.running, limit),
 		`${number(g.running)} / ${number(limit)} `,
-		g.state === 'FULL' && toned('warning', 'at limit'),
-		g.state === 'BLOCKED' && toned('dead', 'held'),
+		g.state === 'full' && toned('warning', 'at limit'),
+		g.state === 'blocked' && toned('dead', 'held'),
 	];
 }
 
@@ -141,12 +141,12 @@ const isPaused = g => g.blocked_reason?.endsWith('paused');
 function status(g) {
 	if (isBlocked(g)) return badge('critical', isPaused(g) ? 'Blocked and paused' : 'Blocked');
 	if (isPaused(g)) return badge('notice', 'Paused', 'suspended');
-	if (g.state === 'FULL') return badge('warning', 'At limit', 'active');
+	if (g.state === 'full') return badge('warning', 'At limit', 'active');
 	const [symbol, text] = {
-		LEASED: ['active'],
-		MIGRATING: ['active', 'Moving'],
-		WAIT: ['delayed'],
-		READY: ['ready'],
+		leased: ['active'],
+		migrating: ['active', 'Moving'],
+		wait: ['delayed'],
+		ready: ['ready'],
 	}[g.state] ?? ['ready', 'Idle'];
 	return state(symbol, text);
 }
@@ -331,8 +331,8 @@ export default {
 						h('input', {
 							type: 'checkbox',
 							name: 'state',
-							value: 'BLOCKED',
-							checked: values.state === 'BLOCKED',
+							value: 'blocked',
+							checked: values.state === 'blocked',
 						}),
 						' Only blocked and paused',
 					),

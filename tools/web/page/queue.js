@@ -165,7 +165,7 @@ function whyJobsWait(q, { problems, reasons, groups, groupsAge, workers }) {
 	const others = reasons.filter(
 		r => !own.some(p => p.kind === r.kind || p.kind === 'silent_worker'),
 	);
-	const full = groups.filter(g => g.state === 'FULL' && g.ready > 0);
+	const full = groups.filter(g => g.state === 'full' && g.ready > 0);
 	const rows = [
 		...own.map((p, i) =>
 			reason(
@@ -235,7 +235,7 @@ function rateTile(q, lately) {
 }
 
 function groupTile({ groups, moreGroups, groupsAge }) {
-	const full = groups.filter(g => g.state === 'FULL').length;
+	const full = groups.filter(g => g.state === 'full').length;
 	return tile(
 		'Limit per group',
 		number(full),

@@ -230,7 +230,7 @@ def test_problems_are_fixed_from_the_first_screen(web):
     page.press("Retry 1 job", page.get("row", "blocked by a dead job"))
     page.look_away()
     page.gone("row", "blocked by a dead job")
-    assert web.sql("SELECT state FROM jobq.groups") == [("READY",)]
+    assert web.sql("SELECT state FROM jobq.groups") == [("ready",)]
     page.press("Resume mail", page.get("row", "Queue mail is paused"))
     page.look_away()
     page.gone("row", "Queue mail is paused")
@@ -773,10 +773,10 @@ def test_groups(web):
     page.gone("row", "order-1")
     page.press("Pause", page.get("row", "order-2"))
     page.sees("Group order-2 is paused.")
-    assert web.sql("SELECT group_key FROM jobq.groups WHERE state = 'BLOCKED'") == [("order-2",)]
+    assert web.sql("SELECT group_key FROM jobq.groups WHERE state = 'blocked'") == [("order-2",)]
     page.press("Resume order-2", page.get("row", "Group order-2 in orders is paused"))
     page.sees("Jobs of group order-2 can start again.")
-    assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("READY",)]
+    assert web.sql("SELECT DISTINCT state FROM jobq.groups") == [("ready",)]
 
 
 def test_schedules(web):
