@@ -66,7 +66,7 @@ SELECT pages('third', 'wait', 10);
 
 -- Arguments and privileges.
 SELECT outcome($$SELECT jobq._list_groups('work', 'READY')$$);
-SELECT outcome($$SELECT jobq._list_groups('work', after => 'page 2')$$), outcome($$SELECT jobq._list_groups(NULL)$$), outcome($$SELECT jobq._list_groups('work', max_groups => 0)$$);
+SELECT outcome($$SELECT jobq._list_groups('work', start_after => 'page 2')$$), outcome($$SELECT jobq._list_groups(NULL)$$), outcome($$SELECT jobq._list_groups('work', max_groups => 0)$$);
 SELECT count(*) >= 0 AS harmless FROM unnest('{ready,wait,leased,migrating,blocked,idle,NULL}'::text[]) s,
 	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
 	jobq._list_groups('work', s, a);

@@ -86,7 +86,7 @@ SELECT cron, outcome(format('SELECT jobq.schedule_next(%L)', cron)) FROM unnest(
 SELECT outcome($$SELECT jobq.schedule_next(NULL)$$);
 SELECT outcome($$SELECT jobq.schedule_next('@daily', 'Mars/Base')$$);
 SELECT outcome($$SELECT jobq.schedule_next('@daily', n => 0)$$);
-SELECT outcome($$SELECT jobq.schedule_next('@daily', after => 'infinity')$$);
+SELECT outcome($$SELECT jobq.schedule_next('@daily', start_after => 'infinity')$$);
 SELECT left(outcome(format('SELECT jobq.schedule_next(%L)', repeat('1', 2000))), 60);
 
 -- A schedule enqueues to a queue. It answers when it is due first.

@@ -32,9 +32,9 @@ type logPage struct {
 }
 
 type logRequest struct {
-	Job   int64 `json:"job"`
-	After int64 `json:"after"`
-	reply chan logPage
+	Job        int64 `json:"job"`
+	StartAfter int64 `json:"start_after"`
+	reply      chan logPage
 }
 
 // followers has the requests for the next query, of each database that is asked.
@@ -43,12 +43,13 @@ var followers = struct {
 	waiting map[DB][]logRequest
 }{waiting: map[DB][]logRequest{}}
 
-// Follow calls fn for each line of a job's log whose number is above after, until the job has
+// Follow calls fn for each line of a job's log whose number is above startAfter, until the job has
 // ended, the context has ended, or fn returns an error. It returns nil at once if there is no such
 // job. db is a pool. All followers with the same one share a query, ten times a second.
-func Follow(ctx context.Context, db DB, id, after int64, fn func(LogLine) error) error {
-	if after < 0 {
-		return fmt.Errorf("jobq: after is negative: %d", after) // it would fail the query of all
+func Follow(ctx context.Context, db DB, id, startAfter int64, fn func(LogLine) error) error {
+	if startAfter < 0 {
+		// It would fail the query of all followers.
+		return fmt.Errorf("jobq: startAfter is negative: %d", startAfter)
 	}
 	if !reflect.TypeOf(driverOf(db)).Comparable() {
 		db = &struct{ DB }{db}
@@ -56,7 +57,7 @@ func Follow(ctx context.Context, db DB, id, after int64, fn func(LogLine) error)
 	for {
 		var page logPage
 		select {
-		case page = <-askForLog(db, logRequest{id, after, make(chan logPage, 1)}):
+		case page = <-askForLog(db, logRequest{id, startAfter, make(chan logPage, 1)}):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -64,7 +65,7 @@ func Follow(ctx context.Context, db DB, id, after int64, fn func(LogLine) error)
 			if err := fn(line); err != nil {
 				return err
 			}
-			after = line.LineNo
+			startAfter = line.LineNo
 		}
 		if page.err != nil || page.Ended && len(page.Lines) < logPageSize {
 			return page.err
@@ -115,9 +116,10 @@ func readLogs(db DB, requests []logRequest) (pages []logPage, err error) {
 		err = db.QueryRow(ctx, `SELECT json_agg(json_build_object(
 				'ended', coalesce(j.state IN ('completed', 'dead', 'cancelled', 'expired'), true),
 				'lines', CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)
-					FROM jobq.job_log(f.job, f.after, $2::text::int) l) END) ORDER BY f.n)::text
-			FROM ROWS FROM (json_to_recordset($1::text::json) AS (job bigint, after bigint))
-					WITH ORDINALITY f (job, after, n)
+					FROM jobq.job_log(f.job, f.start_after, $2::text::int) l) END)
+				ORDER BY f.n)::text
+			FROM ROWS FROM (json_to_recordset($1::text::json) AS (job bigint, start_after bigint))
+					WITH ORDINALITY f (job, start_after, n)
 				LEFT JOIN LATERAL jobq.job(f.job) j ON true`,
 			string(list), fmt.Sprint(logPageSize)).Scan(&text)
 		if err == nil {

@@ -240,13 +240,13 @@ export interface LogLine {
 }
 
 /**
- * Yields the lines of a job's log whose numbers are above `after`, until the job has ended or the
- * signal is aborted. All followers with the same pool share one query, ten times a second.
+ * Yields the lines of a job's log whose numbers are above `startAfter`, until the job has ended or
+ * the signal is aborted. All followers with the same pool share one query, ten times a second.
  */
 export function follow(
 	db: Connection,
 	id: string,
-	options?: { after?: number | string; signal?: AbortSignal },
+	options?: { startAfter?: number | string; signal?: AbortSignal },
 ): AsyncGenerator<LogLine, void>;
 
 /** Arguments of jobq.create_queue(). */

@@ -444,8 +444,8 @@ jobq_resume_schedule(PG_FUNCTION_ARGS)
 }
 
 /*
- * schedule_next(cron, timezone, after, n): returns the first n times of a cron expression that are
- * later than after, or fewer if there are not so many. Errors: 22004; 22023.
+ * schedule_next(cron, timezone, start_after, n): returns the first n times of a cron expression
+ * that are later than start_after, or fewer if there are not so many. Errors: 22004; 22023.
  */
 PG_FUNCTION_INFO_V1(jobq_schedule_next);
 Datum
@@ -464,7 +464,8 @@ jobq_schedule_next(PG_FUNCTION_ARGS)
 	(void) call_check("schedule_next", CALL_READS);
 	schedule_cron_args(fcinfo, 0, 1, &expr, &tz);
 	if (TIMESTAMP_NOT_FINITE(after))
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("after must be finite")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("start_after must be"
+																		 " finite")));
 	InitMaterializedSRF(fcinfo, MAT_SRF_USE_EXPECTED_DESC);
 	cron_walk_begin(&walk, &expr, tz, after);
 	while (n-- > 0 && cron_walk_next(&walk, &instant))

@@ -120,8 +120,8 @@ may_read_member(const SpiScope *scope, uint64 row)
 }
 
 /*
- * members(batch, after, max_jobs): returns the members of a batch whose ids are greater than after.
- * Of those that the current user may not read, it returns only the id and the state.
+ * members(batch, start_after, max_jobs): returns the members of a batch whose ids are greater than
+ * start_after. Of those that the current user may not read, it returns only the id and the state.
  *
  * Errors: those of batch_arg(); 22023 if max_jobs is out of range.
  */

@@ -131,7 +131,7 @@ put_lost(ReturnSetInfo *rsinfo, const EventReader *reader)
 }
 
 /*
- * events(after, queue, max_events): returns the events that follow the position `after`, in their
+ * events(start_after, queue, max_events): returns the events that follow start_after, in their
  * order. If it is null, starts with the oldest event in the buffer. If queue is null, returns the
  * events of all queues that the current user may read.
  *
@@ -151,9 +151,10 @@ jobq_events(PG_FUNCTION_ARGS)
 
 	reader.db = call_check("events", CALL_READS);
 	if (!PG_ARGISNULL(0) && PG_GETARG_INT64(0) < 0)
-		ereport(ERROR,
-				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("after must not be negative"),
-				 errhint("It is the position of the last event that was read, or NULL.")));
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("start_after must not be"
+							   " negative"),
+						errhint("It is the position of the last event that was read, or NULL.")));
 	/* No event has position 0. It means the same as a position from before the last restart. */
 	if (!PG_ARGISNULL(0))
 		reader.after = Max(PG_GETARG_INT64(0), 1);

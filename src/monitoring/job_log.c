@@ -89,9 +89,9 @@ read_ended(LogPage *page, Snapshot snapshot)
 }
 
 /*
- * job_log(job_id, after, max_lines): returns the lines of a job's log that have a number above
- * after. Returns no row if there is no such job that the current user may read. Uses one snapshot,
- * so it finds the log also while the job ends.
+ * job_log(job_id, start_after, max_lines): returns the lines of a job's log that have a number
+ * above start_after. Returns no row if there is no such job that the current user may read. Uses
+ * one snapshot, so it finds the log also while the job ends.
  *
  * Errors: 22023.
  */

@@ -127,8 +127,8 @@ add_kind(ListPage *page, StoreTable *dead)
 }
 
 /*
- * _list_errors(queue, after, max_errors): returns the kinds of errors of the dead letters of a
- * queue, in alphabetical order. The column next works as for list_jobs().
+ * _list_errors(queue, start_after, max_errors): returns the kinds of errors of the dead letters of
+ * a queue, in alphabetical order. The column next works as for list_jobs().
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad argument.
  */

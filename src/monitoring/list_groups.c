@@ -331,7 +331,7 @@ add_rows(GroupListing *l)
 }
 
 /*
- * _list_groups(queue, state, after, begins, max_groups): returns up to max_groups groups of a
+ * _list_groups(queue, state, start_after, begins, max_groups): returns up to max_groups groups of a
  * queue. state null: those that have jobs, by their key. The column next works as for list_jobs().
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad argument.

@@ -584,10 +584,10 @@ list_state(Listing *l, const char *state)
 }
 
 /*
- * list_jobs(queue, state, after, name, group_key, has, error_kind, max_jobs): returns up to
+ * list_jobs(queue, state, start_after, name, group_key, has, error_kind, max_jobs): returns up to
  * max_jobs jobs of a queue in one state, with the columns of job(). The column next of the last row
- * is not null if the list may continue. The next call gets it as `after`. If the walk has reached
- * its limit and found fewer jobs, the last row has no job, but next.
+ * is not null if the list may continue. The next call gets it as start_after. If the walk has
+ * reached its limit and found fewer jobs, the last row has no job, but next.
  *
  * Errors: 42501, 42704 queue; 22004; 22023 bad argument.
  */

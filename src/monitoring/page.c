@@ -39,7 +39,7 @@ read_place(char *given, Place *place)
 		numbers[i] = strtoll(start, &end, 10);
 		if (end == start || *end++ != ',')
 			ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-							errmsg("invalid value for after: \"%s\"", given),
+							errmsg("invalid value for start_after: \"%s\"", given),
 							errhint("Use the column next of the last row, or null.")));
 	}
 	place->part = numbers[0];
@@ -49,9 +49,9 @@ read_place(char *given, Place *place)
 }
 
 /*
- * Begins a page. Its function has the queue as its first argument, `after` as the argument with the
- * given number, and the size of the page as its last one. Raises an error if the current user may
- * not read the queue.
+ * Begins a page. Its function has the queue as its first argument, start_after as the argument with
+ * the given number, and the size of the page as its last one. Raises an error if the current user
+ * may not read the queue.
  */
 void
 page_begin(ListPage *page, FunctionCallInfo fcinfo, const char *function_name, int after,

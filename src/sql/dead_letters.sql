@@ -36,7 +36,8 @@ COMMENT ON COLUMN jobq.dead_letters.error_kind IS
 'What last_error has in common with the errors of other jobs: the first line, with a question mark
 in place of each word that has a digit or an @.';
 
-CREATE FUNCTION jobq._list_errors(queue text, after text DEFAULT NULL, max_errors int DEFAULT 50)
+CREATE FUNCTION jobq._list_errors(queue text, start_after text DEFAULT NULL, max_errors int
+	DEFAULT 50)
 	RETURNS TABLE (error_kind text, jobs bigint, first_finished_at timestamptz,
 		last_finished_at timestamptz, last_job_id bigint, last_error text, outdated bigint,
 		next text)
@@ -46,7 +47,7 @@ COMMENT ON FUNCTION jobq._list_errors IS
 many jobs died of each, the first and the last time, and the job that died last, with its error.
 1,000 jobs or more count as 1,000. outdated says how many of the counted jobs redrive() takes only
 by their ids.
-- after: next of the last row of the page before; NULL: the first page
+- start_after: next of the last row of the page before; NULL: the first page
 - max_errors: size of a page, at most 1,000
 next is not NULL in the last row if there may be more. The last row can have next alone.';
 

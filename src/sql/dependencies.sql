@@ -81,13 +81,13 @@ COMMENT ON FUNCTION jobq.batch IS
 and by their ends. cancelled includes expired and deleted members. The call reads all members.
 Errors: 42704 if the callback of the batch is no job that the user may read, 22004 for NULL.';
 
-CREATE FUNCTION jobq.members(batch bigint, after bigint DEFAULT 0, max_jobs int DEFAULT NULL)
+CREATE FUNCTION jobq.members(batch bigint, start_after bigint DEFAULT 0, max_jobs int DEFAULT NULL)
 	RETURNS TABLE (job_id bigint, name text, state text, result jsonb, error text,
 		finished_at timestamptz)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_members';
 COMMENT ON FUNCTION jobq.members IS
 'Returns the members of a batch in the order of their ids. They are kept as long as the callback.
-- after: job_id of the last row of the page before
+- start_after: job_id of the last row of the page before
 - max_jobs: size of a page, at least 1; NULL = all members
 state is waiting, completed, dead, cancelled, expired or removed. error is that of a dead member.
 name, result, error and finished_at are NULL if the user may not read the member.

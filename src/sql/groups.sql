@@ -352,7 +352,8 @@ END;
 COMMENT ON FUNCTION jobq_internal.group_rows IS
 'Internal: reads groups by their keys, for _list_groups().';
 
-CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, after text DEFAULT NULL,
+CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, start_after text
+	DEFAULT NULL,
 	begins text DEFAULT NULL, max_groups int DEFAULT 50)
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
@@ -364,7 +365,7 @@ COMMENT ON FUNCTION jobq._list_groups IS
 A backlog of 1,000 jobs or more counts as 1,000.
 - state: NULL: groups that have jobs, by their key; blocked: those that have waited longest first;
   ready, wait, leased, migrating, full; idle: groups that have settings and no jobs
-- after: next of the last row of the page before; NULL: the first page
+- start_after: next of the last row of the page before; NULL: the first page
 - begins: only groups whose keys begin with this text
 - max_groups: size of a page, at most 1,000
 next is not NULL in the last row if there may be more groups. The last row can have next alone.';

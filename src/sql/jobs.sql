@@ -283,13 +283,15 @@ failures is a JSON array of the failed attempts, each with attempt, started_at, 
 and error; attempts from before a redrive have the numbers 0, -1 and so on. deadline_at is when the
 running attempt reaches its timeout.';
 
-CREATE FUNCTION jobq.job_log(job_id bigint, after bigint DEFAULT 0, max_lines int DEFAULT 1000)
+CREATE FUNCTION jobq.job_log(job_id bigint, start_after bigint DEFAULT 0, max_lines int
+	DEFAULT 1000)
 	RETURNS TABLE (line_no bigint, attempt int, at timestamptz, line jsonb, run int)
 	LANGUAGE C STABLE ROWS 100 AS 'MODULE_PATHNAME', 'jobq_job_log';
 COMMENT ON FUNCTION jobq.job_log IS
 'Returns the lines that workers have written for a job with log(), in their order. The log is kept
 as long as the job. No row also means that job() does not return the job.
-- after: only lines with a higher line_no. The first line of a job has 1, and the numbers continue
+- start_after: only lines with a higher line_no. The first line of a job has 1, and the numbers
+  continue
   in later attempts. A gap shows that old lines were deleted
 - max_lines: 1 .. 100000
 run rises whenever the job begins again, also without a new attempt, as after a release.
@@ -304,7 +306,7 @@ You can pass the result to cancel, job, alter_job, run_now and delete_jobs.
 Errors: 42704 if the queue does not exist, 22023 if unique_key is empty or too long, 22004 if queue
 is NULL.';
 
-CREATE FUNCTION jobq.list_jobs(queue text, state text, after text DEFAULT NULL,
+CREATE FUNCTION jobq.list_jobs(queue text, state text, start_after text DEFAULT NULL,
 	name text DEFAULT NULL, group_key text DEFAULT NULL, has jsonb DEFAULT NULL,
 	error_kind text DEFAULT NULL, max_jobs int DEFAULT 50)
 	RETURNS TABLE (job_id bigint, queue text, state text, name text, priority int, group_key text,
@@ -318,7 +320,7 @@ COMMENT ON FUNCTION jobq.list_jobs IS
 'Returns the jobs of a queue in one state, page by page, with the columns of job() and next.
 - state: ready, delayed, suspended, pending, active, dead, completed, cancelled, expired, or
   finished for the last three
-- after: next of the last row of the page before; NULL: the first page
+- start_after: next of the last row of the page before; NULL: the first page
 - name, group_key: only jobs with this name, or in this group
 - has: only jobs whose payload contains this value
 - error_kind: only dead letters with this kind of error, as the view dead_letters shows it

@@ -56,21 +56,20 @@ were read. If exact is false, these were a sample, and the numbers are estimates
 Errors: 42704 if the queue does not exist, 22023 if per or period is not valid, 22004 if one of them
 is NULL.';
 
-CREATE FUNCTION jobq.events(after bigint DEFAULT NULL, queue text DEFAULT NULL,
+CREATE FUNCTION jobq.events(start_after bigint DEFAULT NULL, queue text DEFAULT NULL,
 	max_events int DEFAULT 1000)
 	RETURNS TABLE ("position" bigint, at timestamptz, queue text, event text, job_id bigint,
 		name text, attempt int, max_attempts int, delay interval, group_key text, error text,
 		count bigint, duration interval, result jsonb)
 	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_events';
 COMMENT ON FUNCTION jobq.events IS
-'Returns the events after a position, in their order. Pass the position of the last row as after in
-the next call.
-Arguments:
-- after: NULL = begin with the oldest event that is kept
+'Returns the events after a position, in their order. Pass the position of the last row as
+start_after in the next call. Arguments:
+- start_after: NULL = begin with the oldest event that is kept
 - queue: NULL = all queues that publish events
 - max_events: 1 .. 100000
 Result: position grows with each event. at is the time of the commit, delay the time until the job
 can be taken. name, group_key and error are cut to 120, 127 and 192 bytes. An event lost says that
 up to count events before the next row are gone (NULL = unknown number), because the caller read too
 late or the server was restarted.
-Errors: 42704 if the queue does not exist, 22023 if after or max_events is out of range.';
+Errors: 42704 if the queue does not exist, 22023 if start_after or max_events is out of range.';

@@ -38,11 +38,11 @@ manage its queue.';
 
 -- STABLE and not IMMUTABLE, because the rules of time zones can change.
 CREATE FUNCTION jobq.schedule_next(cron text, timezone text DEFAULT 'UTC',
-	after timestamptz DEFAULT now(), n int DEFAULT 5)
+	start_after timestamptz DEFAULT now(), n int DEFAULT 5)
 	RETURNS SETOF timestamptz LANGUAGE C STABLE ROWS 5 AS 'MODULE_PATHNAME', 'jobq_schedule_next';
 COMMENT ON FUNCTION jobq.schedule_next IS
-'Returns the next n (1 .. 100000) times of a cron expression after a given time, or fewer if there
-are not so many. cron and timezone are as in schedule. Changes nothing.
+'Returns the next n (1 .. 100000) times of a cron expression later than start_after, or fewer if
+there are not so many. cron and timezone are as in schedule. Changes nothing.
 Errors: 22023 if a value is not valid, 22004 if cron is NULL.';
 
 -- Unlike schedule(), the next three functions do not change the owner of the schedule.

@@ -80,7 +80,7 @@ SELECT j.job_id::text AS id, j.name, j.group_key, j.attempt, j.max_attempts, j.r
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN left(j.payload::text, 300) END AS payload,
 	j.next
-FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 'after',
+FROM jobq.list_jobs($1::jsonb ->> 'queue', $1::jsonb ->> 'state', $1::jsonb ->> 'start_after',
 	$1::jsonb ->> 'name', $1::jsonb ->> 'group_key',
 	CASE current_setting('jobq_web.payloads')
 		WHEN 'shown' THEN ($1::jsonb ->> 'has')::jsonb END,
@@ -276,7 +276,7 @@ SELECT e.position::text AS position, e.at, e.queue, e.event, e.job_id::text AS i
 	CASE current_setting('jobq_web.payloads') WHEN 'shown' THEN e.error END AS error
 FROM (
 		SELECT *
-		FROM jobq.events(($1::jsonb ->> 'after')::bigint, $1::jsonb ->> 'queue', 10000)
+		FROM jobq.events(($1::jsonb ->> 'start_after')::bigint, $1::jsonb ->> 'queue', 10000)
 		ORDER BY "position" DESC
 		LIMIT 500
 	) e
@@ -313,7 +313,7 @@ FROM (
 			AND q.privileges && '{read,consume,manage}'
 		ORDER BY q.queue
 	) q
-	CROSS JOIN LATERAL jobq._list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'after',
+	CROSS JOIN LATERAL jobq._list_groups(q.queue, $1::jsonb ->> 'state', $1::jsonb ->> 'start_after',
 		$1::jsonb ->> 'begins') g
 LIMIT 200
 

@@ -14,9 +14,10 @@ const ENDED = [null, 'completed', 'dead', 'cancelled', 'expired'];
 // The state is read before the log. If the job had ended then, the log has its last lines.
 const READ = `SELECT j.state,
 	CASE WHEN j.state IS NOT NULL THEN (
-		SELECT json_agg(l ORDER BY l.line_no)::text FROM jobq.job_log(f.job, f.after, ${PAGE}) l)
+		SELECT json_agg(l ORDER BY l.line_no)::text
+		FROM jobq.job_log(f.job, f.start_after, ${PAGE}) l)
 		END AS lines
-	FROM unnest($1::text::bigint[], $2::text::bigint[]) WITH ORDINALITY f (job, after, n)
+	FROM unnest($1::text::bigint[], $2::text::bigint[]) WITH ORDINALITY f (job, start_after, n)
 		LEFT JOIN LATERAL jobq.job(f.job) j ON true
 	ORDER BY f.n`;
 
@@ -28,7 +29,7 @@ function mayPass(error) {
 }
 
 async function read(db, requests) {
-	const values = ['id', 'after'].map((name) => arrayText(requests.map((one) => one[name])));
+	const values = ['id', 'startAfter'].map((name) => arrayText(requests.map((one) => one[name])));
 	for (const end = performance.now() + PATIENCE; ; await sleep(5 * PAUSE)) {
 		try {
 			return await rowsOf(db, READ, values);
@@ -49,9 +50,9 @@ async function serve(db, next) {
 	waiting.delete(db);
 }
 
-function ask(db, id, after) {
+function ask(db, id, startAfter) {
 	return new Promise((resolve) => {
-		const request = { id, after, resolve };
+		const request = { id, startAfter, resolve };
 		if (waiting.has(db)) waiting.get(db).push(request);
 		else serve(db, waiting.set(db, [request]).get(db));
 	});
@@ -63,10 +64,10 @@ function checked(name, value) {
 	throw new RangeError(`${name} must be an integer of 0 or more, not ${value}`);
 }
 
-async function* follow(db, id, { after = 0, signal, ...unknown } = {}) {
-	refuseUnknown(unknown, 'after, signal');
+async function* follow(db, id, { startAfter = 0, signal, ...unknown } = {}) {
+	refuseUnknown(unknown, 'startAfter, signal');
 	checked('the id of a job', id);
-	let last = checked('after', after);
+	let last = checked('startAfter', startAfter);
 	while (!signal?.aborted) {
 		const page = await ask(db, id, last);
 		const rows = parse(page.lines ?? '[]');

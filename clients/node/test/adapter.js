@@ -154,7 +154,7 @@ async function handleChunk(lists, jobs) {
 
 async function follow({ job, after }) {
 	const followed = { event: 'followed', lines: 0, last: null };
-	for await (const { lineNo, attempt, line } of jobq.follow(pool, job, { after })) {
+	for await (const { lineNo, attempt, line } of jobq.follow(pool, job, { startAfter: after })) {
 		if (lineNo <= 10) tell({ event: 'line', line_no: lineNo, attempt, line });
 		followed.lines++;
 		followed.last = line;

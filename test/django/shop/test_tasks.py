@@ -234,7 +234,7 @@ class Admin(TasksMixin, TestCase):
         self.assertContains(self.client.get(f"/admin/jobq/job/{last.id}/"), "&lt;b&gt;")
         self.assertContains(self.client.get("/admin/jobq/job/?queue=default&state=dead"), "by zero")
         self.assertContains(self.client.get(f"/admin/jobq/job/{dead.id}/"), "Traceback")
-        for page in ("add/", f"{dead.id}/delete/", "?state=x", "?queue=x", "?after=x", "0/"):
+        for page in ("add/", f"{dead.id}/delete/", "?state=x", "?queue=x", "?start_after=x", "0/"):
             self.assertIn(self.client.get(f"/admin/jobq/job/{page}").status_code, (400, 404))
 
     def test_the_database_role_needs_the_privilege_read(self):

@@ -101,7 +101,7 @@ export default {
 		const chosen = valuesOf(query).queue ?? null;
 		if (chosen !== queue) [queue, after, events, held] = [chosen, null, [], false];
 		const from = after;
-		const { rows } = await call('events', { after, queue });
+		const { rows } = await call('events', { start_after: after, queue });
 		if (!held && chosen === queue && from === after) {
 			after = rows.at(-1)?.position ?? after;
 			events = [...rows.reverse(), ...events].slice(0, KEPT);

@@ -224,7 +224,7 @@ function more(rows, values) {
 				null,
 				h(
 					'a',
-					{ class: 'button push', href: only('groups', { ...values, after: next }) },
+					{ class: 'button push', href: only('groups', { ...values, start_after: next }) },
 					'Next',
 				),
 			)
@@ -290,7 +290,7 @@ export default {
 		return {
 			rows,
 			queue,
-			...(queue && !values.begins && !values.state && !values.after
+			...(queue && !values.begins && !values.state && !values.start_after
 				? await loadBusiest(queue)
 				: { groups: [] }),
 		};

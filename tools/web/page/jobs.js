@@ -214,16 +214,16 @@ function jobTable(queue, jobs, state, at) {
 function footer(q, state, values, { at, jobs }) {
 	const found = jobs.filter(job => job.id).length;
 	const last = jobs.at(-1);
-	const filtered = Object.keys(values).some(key => key !== 'after');
+	const filtered = Object.keys(values).some(key => key !== 'start_after');
 	const kept = state === 'dead' ? q.keep_dead : FINISHED.includes(state) && q.keep_completed;
-	const link = (label, after) =>
+	const link = (label, start_after) =>
 		h(
 			'a',
-			{ class: 'button', href: queueAddress(q.queue, state, { ...values, after }) },
+			{ class: 'button', href: queueAddress(q.queue, state, { ...values, start_after }) },
 			label,
 		);
 	return (
-		(last || values.after) &&
+		(last || values.start_after) &&
 		h(
 			'footer',
 			null,
@@ -247,7 +247,7 @@ function footer(q, state, values, { at, jobs }) {
 			h(
 				'div',
 				{ class: 'actions push' },
-				values.after && link('First', ''),
+				values.start_after && link('First', ''),
 				last?.next && link('Next', last.next),
 			),
 		)

@@ -154,7 +154,7 @@ def test_a_user_looks_for_hidden_payloads(web):
     of_a_job = "job", "explain_job", "timeline", "job_log", "children", "dependencies"
     asked += [(name, {"job_id": job}) for name in of_a_job for job in jobs]
     names = "problems", "errors", "groups", "explain_queue", "workers"
-    asked += [(name, {"queue": "mail"}) for name in names] + [("events", {"after": 0})]
+    asked += [(name, {"queue": "mail"}) for name in names] + [("events", {"start_after": 0})]
 
     def telling(session):
         answers = [(name, web.call(name, values, session)) for name, values in asked]

@@ -27,8 +27,8 @@ IDLE = 10  # seconds until the connection is closed, if no follower is left
 _READ = f"""
 SELECT j.state,
   CASE WHEN j.state IS NOT NULL THEN (SELECT json_agg(l ORDER BY l.line_no)::text
-    FROM jobq.job_log(f.job, f.after, {PAGE}) l) END
-FROM unnest($1::text::bigint[], $2::text::bigint[]) WITH ORDINALITY f (job, after, n)
+    FROM jobq.job_log(f.job, f.start_after, {PAGE}) l) END
+FROM unnest($1::text::bigint[], $2::text::bigint[]) WITH ORDINALITY f (job, start_after, n)
   LEFT JOIN LATERAL jobq.job(f.job) j ON true
 ORDER BY f.n
 """
@@ -51,7 +51,7 @@ Page = concurrent.futures.Future[tuple[str | None, ...]]  # a row of _READ
 
 class _Request(NamedTuple):
     job_id: int
-    after: int
+    start_after: int
     page: Page
 
 
@@ -60,7 +60,7 @@ _lock = threading.Lock()
 os.register_at_fork(after_in_child=_requests.clear)
 
 
-def _ask(url: Url, job_id: int, after: int) -> Page:
+def _ask(url: Url, job_id: int, start_after: int) -> Page:
     page: Page = concurrent.futures.Future()
     page.set_running_or_notify_cancel()  # so that a task that is cancelled does not cancel it
     with _lock:
@@ -69,7 +69,7 @@ def _ask(url: Url, job_id: int, after: int) -> Page:
             threading.Thread(
                 target=_serve, args=(url, inbox), name="jobq logs", daemon=True
             ).start()
-        _requests[url].put(_Request(job_id, after, page))
+        _requests[url].put(_Request(job_id, start_after, page))
     return page
 
 
@@ -91,7 +91,7 @@ def _serve(url: Url, inbox: queue.SimpleQueue[_Request]) -> None:
 
 def _answer(connection: Connection, requests: list[_Request]) -> None:
     ids = _text.array(request.job_id for request in requests)
-    afters = _text.array(request.after for request in requests)
+    starts = _text.array(request.start_after for request in requests)
     limit = time.monotonic() + PATIENCE
 
     def pause(seconds: float) -> bool:
@@ -99,7 +99,7 @@ def _answer(connection: Connection, requests: list[_Request]) -> None:
         return time.monotonic() < limit
 
     try:
-        rows = connection.insist(lambda: connection.query(_READ, ids, afters, timeout=10), pause)
+        rows = connection.insist(lambda: connection.query(_READ, ids, starts, timeout=10), pause)
     except Exception as error:
         for request in requests:
             request.page.set_exception(error)
@@ -118,19 +118,19 @@ def _number(name: str, value: int) -> int:
 class Follower:
     """The lines of a job, for `for` or `async for`."""
 
-    def __init__(self, url: Url, job_id: int, after: int) -> None:
+    def __init__(self, url: Url, job_id: int, start_after: int) -> None:
         self._url = url
         self._job_id = _number("job_id", job_id)
-        self._after = _number("after", after)
+        self._start_after = _number("start_after", start_after)
         self._ended = False
 
     def __iter__(self) -> Iterator[LogLine]:
         while not self._ended:
-            yield from self._lines(_ask(self._url, self._job_id, self._after).result())
+            yield from self._lines(_ask(self._url, self._job_id, self._start_after).result())
 
     async def __aiter__(self) -> AsyncIterator[LogLine]:
         while not self._ended:
-            page = await asyncio.wrap_future(_ask(self._url, self._job_id, self._after))
+            page = await asyncio.wrap_future(_ask(self._url, self._job_id, self._start_after))
             for line in self._lines(page):
                 yield line
 
@@ -138,14 +138,14 @@ class Follower:
         state, text = page
         rows = json.loads(text or "[]")
         for row in rows:
-            self._after = row["line_no"]
+            self._start_after = row["line_no"]
             at = datetime.datetime.fromisoformat(row["at"])
             yield LogLine(row["line_no"], row["attempt"], at, row["line"], row["run"])
         self._ended = state in _ENDED and len(rows) < PAGE
 
 
-def follow(url: Url, job_id: int, after: int = 0) -> Follower:
-    """Yields the lines of a job's log whose numbers are above `after`, until the job has ended.
+def follow(url: Url, job_id: int, start_after: int = 0) -> Follower:
+    """Yields the lines of a job's log with numbers above `start_after`, until the job has ended.
 
     Use it with `for` or with `async for`. It ends at once if there is no such job. It raises an
     error if the server is away for 30 seconds.
@@ -153,4 +153,4 @@ def follow(url: Url, job_id: int, after: int = 0) -> Follower:
     `url` is as for a `Worker`. All followers with the same one share a connection, on which they
     ask ten times a second.
     """
-    return Follower(url, job_id, after)
+    return Follower(url, job_id, start_after)

@@ -29,7 +29,7 @@ SETTINGS: QueueOptions = {"keep_completed": "0"}
 _TEMPORARY: QueueOptions = {"keep_completed": "0", "keep_dead": "0", "max_attempts": 1_000_000}
 
 _PAGE = (
-    f"SELECT payload::text, next FROM jobq.list_jobs('{QUEUE}', 'delayed', after => {{}},"
+    f"SELECT payload::text, next FROM jobq.list_jobs('{QUEUE}', 'delayed', start_after => {{}},"
     f" name => {{}}, max_jobs => 1000) WHERE NOT jobq._can_create_queue('{QUEUE}')"
 )
 # Each role that may add bindings can name any queue. So only one without a history is dropped.

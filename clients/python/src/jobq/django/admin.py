@@ -90,9 +90,9 @@ class JobAdmin(admin.ModelAdmin):
                 " split_part(last_error, E'\\n', 1) AS error FROM jobq.list_jobs(%s, %s, %s)"
             )
             try:
-                jobs = _rows(database, sql, queue, state, request.GET.get("after"))
+                jobs = _rows(database, sql, queue, state, request.GET.get("start_after"))
             except DataError:
-                raise BadRequest("The parameter after is not valid.") from None
+                raise BadRequest("The parameter start_after is not valid.") from None
         return self._page(
             request,
             "jobs",
