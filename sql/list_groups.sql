@@ -14,7 +14,7 @@ BEGIN
 		SELECT string_agg(l.group_key, ' ' ORDER BY l.i), (array_agg(l.next ORDER BY l.i DESC))[1] INTO page, place
 			FROM jobq._list_groups($1, $2, place, $4, $3) WITH ORDINALITY
 				l (group_key, state, jobs, worker, token, lease_expires_at, wake_at, blocked_reason, head_job_id, wait_began_at, priority, turn, weight, lease, rate_limit,
-					rate_interval, concurrency, running, next, i);
+					rate_interval, concurrency, active, next, i);
 		list := list || coalesce(page, '');
 		EXIT WHEN place IS NULL;
 		list := list || ' | ';

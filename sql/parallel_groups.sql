@@ -5,7 +5,7 @@
 CREATE FUNCTION fill(queue text, key text, n int, priority int DEFAULT NULL, prefix text DEFAULT NULL) RETURNS bigint LANGUAGE sql AS $$
 	SELECT count(*) FROM jobq.enqueue_many($1, (SELECT jsonb_agg(coalesce($5, $2) || i) FROM generate_series(1, $3) i),
 		priority => $4, group_keys => array_fill($2, ARRAY[$3]))$$;
-CREATE VIEW tenants AS SELECT group_key, state, jobs, running, concurrency FROM jobq.groups ORDER BY 1;
+CREATE VIEW tenants AS SELECT group_key, state, jobs, active, concurrency FROM jobq.groups ORDER BY 1;
 CREATE FUNCTION fresh(settings text) RETURNS SETOF text LANGUAGE plpgsql AS $$
 BEGIN
 	RETURN QUERY SELECT rule || ': ' || detail FROM jobq.verify();
@@ -22,8 +22,8 @@ SELECT fill('q', 'a', 5), fill('q', 'b', 1);
 SELECT take('q', 10);
 SELECT take('q', 10);
 SELECT * FROM tenants;
-SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'full')
-UNION ALL SELECT group_key, state, jobs, running, concurrency FROM jobq._list_groups('q', 'leased');
+SELECT group_key, state, jobs, active, concurrency FROM jobq._list_groups('q', 'full')
+UNION ALL SELECT group_key, state, jobs, active, concurrency FROM jobq._list_groups('q', 'leased');
 SELECT explained('a3');
 SELECT kind, key, substring(message FROM 'in group.*') FROM jobq.problems('0');
 SELECT unnest(regexp_matches(jobq.metrics(), '^jobq_queue_groups_\w+{.*} [1-9]', 'gn'));
@@ -144,11 +144,11 @@ SELECT jobq.undrain_worker('w');
 
 -- Handlers in the database keep the limit.
 SELECT fresh('group_concurrency => 2');
-CREATE TABLE seen (running int);
-CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS $$INSERT INTO seen SELECT running FROM jobq.groups$$;
+CREATE TABLE seen (active int);
+CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS $$INSERT INTO seen SELECT active FROM jobq.groups$$;
 SELECT jobq.set_handler('q', 'look', concurrency => 4), fill('q', 'a', 200);
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)$$);
-SELECT count(*), max(running) <= 2 AS within_limit FROM seen;
+SELECT count(*), max(active) <= 2 AS within_limit FROM seen;
 
 -- verify() finds damage. Group a is parked, and group b is ready.
 SELECT fresh('group_concurrency => 2');

@@ -11,7 +11,7 @@ import (
 // Child says how a child has ended.
 type Child struct {
 	ID     int64
-	State  string // "completed", "dead", "cancelled", "expired" or "removed"
+	State  string // "completed", "dead", "cancelled", "expired" or "deleted"
 	Result json.RawMessage
 	Error  string // of a dead child
 }

@@ -67,7 +67,7 @@ func GetJob(ctx context.Context, db DB, id int64) (*JobInfo, error) {
 	return job, nil
 }
 
-// FindJob returns the id of the waiting, running or dead job with this unique key, or ErrNotFound.
+// FindJob returns the id of the waiting, active or dead job with this unique key, or ErrNotFound.
 func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err error) {
 	err = db.QueryRow(ctx, "SELECT coalesce(jobq.find_job($1, $2), 0)", queue, uniqueKey).Scan(&id)
 	if err == nil && id == 0 {
@@ -77,7 +77,7 @@ func FindJob(ctx context.Context, db DB, queue, uniqueKey string) (id int64, err
 }
 
 // Cancel cancels a waiting job, or asks a running one to stop. The answer is "cancelled",
-// "running", "finished" or "not_found".
+// "active", "finished" or "not_found".
 func Cancel(ctx context.Context, db DB, id int64) (status string, err error) {
 	err = db.QueryRow(ctx, "SELECT jobq.cancel($1)", id).Scan(&status)
 	return status, err

@@ -203,7 +203,7 @@ func TestReasons(t *testing.T) {
 
 	id, _ := kind.Enqueue(ctx, pool, 60000)
 	said.expect(t, "started")
-	equal(t, "cancel", value(t, "SELECT jobq.cancel($1)", id), "running")
+	equal(t, "cancel", value(t, "SELECT jobq.cancel($1)", id), "active")
 	said.expect(t, "cancelled")
 	untilValue(t, "cancelled 1 cancelled", state, name)
 

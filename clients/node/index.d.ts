@@ -207,14 +207,14 @@ export interface JobInfo {
 /** Returns null if the job never existed or is no longer kept. */
 export function getJob(db: Connection, id: string): Promise<JobInfo | null>;
 
-/** Returns the id of the waiting, running or dead job with this unique key. */
+/** Returns the id of the waiting, active or dead job with this unique key. */
 export function findJob(db: Connection, queue: string, uniqueKey: string): Promise<string | null>;
 
 /** Cancels a waiting job, or asks a running one to stop. */
 export function cancel(
 	db: Connection,
 	id: string,
-): Promise<'cancelled' | 'running' | 'finished' | 'not_found'>;
+): Promise<'cancelled' | 'active' | 'finished' | 'not_found'>;
 
 /** Makes a dead letter or a delayed job ready. Returns false for any other job. */
 export function retry(db: Connection, id: string): Promise<boolean>;
@@ -536,7 +536,7 @@ export class ChildFailed extends Error {
 	/** How each child has ended, in the order of the payloads. */
 	children: {
 		id: string;
-		state: 'completed' | 'dead' | 'cancelled' | 'expired' | 'removed';
+		state: 'completed' | 'dead' | 'cancelled' | 'expired' | 'deleted';
 		result: any;
 		error: string | null;
 	}[];

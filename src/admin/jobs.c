@@ -201,7 +201,7 @@ find_finished(Work *w, int64 id, bool (*change)(Work *w, int64 id))
  * other transactions that have locked the job. The commit then cancels its members or children,
  * even if the job itself has ended. A dead job becomes outdated.
  *
- * Returns 'cancelled' if the job was waiting, so that it never starts; 'running' if it is active;
+ * Returns 'cancelled' if the job was waiting, so that it never starts; 'active' if it is active;
  * 'finished' if it has ended or is dead; or 'not_found'. There is no job with the id null, which
  * find_job() returns if it has found none.
  */
@@ -234,7 +234,7 @@ jobq_cancel(PG_FUNCTION_ARGS)
 				break;
 			case LIVE_ACTIVE:
 				if (cancel_active(&w.tables, w.lease, &w.lease_row, w.position, w.job, true))
-					answer = "running";
+					answer = "active";
 				break;
 			case LIVE_NONE:
 				finished = find_finished(&w, id, cancel_ended);

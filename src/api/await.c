@@ -127,7 +127,7 @@ return_outcome(ReturnSetInfo *rsinfo, OutcomeSearch *search, Snapshot snapshot, 
 		row = search->row;
 	}
 	else
-		state = store_member_next(snapshot, waiter, id) == id ? "removed" : "unknown";
+		state = store_member_next(snapshot, waiter, id) == id ? "deleted" : "unknown";
 	if ((row.result || row.error) && !may_read(&row, search->queue_id, snapshot, waiter, id))
 		ereport(ERROR,
 				(errcode(ERRCODE_INSUFFICIENT_PRIVILEGE),

@@ -271,11 +271,11 @@ read_ended(Resolution *res, DependencyNote *note)
 	/*
 	 * Another transaction will ask how the job has ended. If it finds nothing, the job was removed.
 	 */
-	bool keep = note->outcome != OUTCOME_REMOVED &&
+	bool keep = note->outcome != OUTCOME_DELETED &&
 				(!now || (forgotten && dependency_may_be_named(note->slot)));
 
 	/* But it must not find only an earlier death. */
-	if (note->outcome == OUTCOME_REMOVED && !now)
+	if (note->outcome == OUTCOME_DELETED && !now)
 	{
 		Snapshot snapshot = store_snapshot();
 
@@ -757,7 +757,7 @@ check_unsure(Resolution *res, Unsure *u)
 	}
 	/* A job of which nothing is known never counts as completed. */
 	outcome =
-		outcome_find(&res->search, res->snapshot, u->id) ? res->search.outcome : OUTCOME_REMOVED;
+		outcome_find(&res->search, res->snapshot, u->id) ? res->search.outcome : OUTCOME_DELETED;
 	revived = store_outcome_revived(res->snapshot, u->id);
 	if ((outcome != OUTCOME_NONE || u->from_job < revived) && !u->has_ended)
 	{

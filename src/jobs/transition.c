@@ -408,7 +408,7 @@ transition_delete(JobTables *r, QueueInfo *queue, TupleTableSlot *job)
 		store_windows_delete(store_open_once(&r->window, TABLE_UNIQUE_WINDOW), queue->id,
 							 slot_text(job, Anum_job_unique_key), job_id, false);
 	event_job(queue, EVENT_DELETED, job, -1, EVENT_NO_DELAY, NULL);
-	outcome_note(queue, job, OUTCOME_REMOVED, NULL, NULL);
+	outcome_note(queue, job, OUTCOME_DELETED, NULL, NULL);
 	wake_note_job(job_id);
 	return true;
 }
@@ -421,7 +421,7 @@ void
 transition_lost(QueueInfo *queue, int64 job_id)
 {
 	store_job_is_lost(queue->id, job_id);
-	dependency_ended(queue, job_id, OUTCOME_REMOVED);
+	dependency_ended(queue, job_id, OUTCOME_DELETED);
 	wake_note_job(job_id);
 }
 

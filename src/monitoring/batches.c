@@ -80,7 +80,7 @@ jobq_batch(PG_FUNCTION_ARGS)
 			   " AND on_job = $1), count(*), count(*) FILTER (WHERE state = 'waiting'),"
 			   " count(*) FILTER (WHERE state = 'completed'),"
 			   " count(*) FILTER (WHERE state = 'dead'),"
-			   " count(*) FILTER (WHERE state IN ('cancelled', 'expired', 'removed'))"
+			   " count(*) FILTER (WHERE state IN ('cancelled', 'expired', 'deleted'))"
 			   " FROM jobq_internal.member_full WHERE batch = $1 AND NOT in_after",
 		.result = SPI_OK_SELECT,
 		.nargs = 1,

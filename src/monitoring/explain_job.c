@@ -135,7 +135,7 @@ say_outcome(Explain *e)
 			say(e, "state", "The job died at %s in attempt %d of %d (reason: %s).",
 				column_time(e, JOB_FINISHED), attempt, max_attempts, job->reason);
 			break;
-		case OUTCOME_REMOVED:
+		case OUTCOME_DELETED:
 		case OUTCOME_NONE:
 			break; /* such a job has no row, so job_info_find() does not return it */
 	}

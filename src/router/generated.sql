@@ -69,7 +69,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.enqueue($2, $3, $4, $5, $6, 
 CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, costs integer[]) RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqueue_many($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
-CREATE FUNCTION jobq_router.events(at int, after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
+CREATE FUNCTION jobq_router.events(at int, start_after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x."position", x.at, x.queue, x.event, x.job_id, x.name, x.attempt, x.max_attempts, x.delay, x.group_key, x.error, x.count, x.duration, x.result FROM jobq.events($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.explain_queue(at int, queue text) RETURNS TABLE(kind text, message text, fix_function text, fix_arguments jsonb)
@@ -132,7 +132,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_schedule($2) x; $$;
 CREATE FUNCTION jobq_router.schedule(at int, name text, cron text, queue text, payload jsonb, timezone text, missed text, overlap text, job_name text, priority integer, max_attempts integer, enabled boolean, on_conflict text, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19) x; $$;
-CREATE FUNCTION jobq_router.schedule_next(at int, cron text, timezone text, after timestamp with time zone, n integer) RETURNS SETOF timestamp with time zone
+CREATE FUNCTION jobq_router.schedule_next(at int, cron text, timezone text, start_after timestamp with time zone, n integer) RETURNS SETOF timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule_next($2, $3, $4, $5) x; $$;
 CREATE FUNCTION jobq_router.set_handler(at int, queue text, handler text, name text, concurrency integer, timeout interval) RETURNS void
@@ -271,14 +271,14 @@ CREATE FUNCTION @extschema@._job_stats(queue text DEFAULT NULL::text, per text D
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_whole_queue(coalesce(queue, '*')); TARGET jobq._job_stats;
 $$;
-CREATE FUNCTION @extschema@._list_errors(queue text, after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
+CREATE FUNCTION @extschema@._list_errors(queue text, start_after text DEFAULT NULL::text, max_errors integer DEFAULT 50)
 	RETURNS TABLE(error_kind text, jobs bigint, first_finished_at timestamp with time zone, last_finished_at timestamp with time zone, last_job_id bigint, last_error text, outdated bigint, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_errors;
 $$;
-CREATE FUNCTION @extschema@._list_groups(queue text, state text DEFAULT NULL::text, after text DEFAULT NULL::text, begins text DEFAULT NULL::text, max_groups integer DEFAULT 50)
-	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer, next text)
+CREATE FUNCTION @extschema@._list_groups(queue text, state text DEFAULT NULL::text, start_after text DEFAULT NULL::text, begins text DEFAULT NULL::text, max_groups integer DEFAULT 50)
+	RETURNS TABLE(group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer, next text)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_page(queue); TARGET jobq._list_groups;
@@ -677,7 +677,7 @@ BEGIN
 		ORDER BY 1;
 END
 $$;
-CREATE FUNCTION @extschema@.events(after bigint DEFAULT NULL::bigint, queue text DEFAULT NULL::text, max_events integer DEFAULT 1000)
+CREATE FUNCTION @extschema@.events(start_after bigint DEFAULT NULL::bigint, queue text DEFAULT NULL::text, max_events integer DEFAULT 1000)
 	RETURNS TABLE("position" bigint, at timestamp with time zone, queue text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
 	LANGUAGE sql
 AS $$
@@ -817,13 +817,13 @@ CREATE FUNCTION @extschema@.job(job_id bigint)
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job;
 $$;
-CREATE FUNCTION @extschema@.job_log(job_id bigint, after bigint DEFAULT 0, max_lines integer DEFAULT 1000)
+CREATE FUNCTION @extschema@.job_log(job_id bigint, start_after bigint DEFAULT 0, max_lines integer DEFAULT 1000)
 	RETURNS TABLE(line_no bigint, attempt integer, at timestamp with time zone, line jsonb, run integer)
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.job_log;
 $$;
-CREATE FUNCTION @extschema@.list_jobs(queue text, state text, after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
+CREATE FUNCTION @extschema@.list_jobs(queue text, state text, start_after text DEFAULT NULL::text, name text DEFAULT NULL::text, group_key text DEFAULT NULL::text, has jsonb DEFAULT NULL::jsonb, error_kind text DEFAULT NULL::text, max_jobs integer DEFAULT 50)
 	RETURNS TABLE(job_id bigint, queue text, state text, name text, priority integer, group_key text, attempt integer, max_attempts integer, run_at timestamp with time zone, lease_expires_at timestamp with time zone, worker text, progress jsonb, last_error text, enqueued_at timestamp with time zone, started_at timestamp with time zone, finished_at timestamp with time zone, payload jsonb, headers jsonb, result jsonb, failures jsonb, deadline_at timestamp with time zone, unique_key text, expires_at timestamp with time zone, group_seq bigint, crashes integer, cost integer, outdated boolean, next text)
 	LANGUAGE plproxy
 AS $$
@@ -835,7 +835,7 @@ CREATE FUNCTION @extschema@.log(job_id bigint, token bigint, lines jsonb, seq in
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.log;
 $$;
-CREATE FUNCTION @extschema@.members(batch bigint, after bigint DEFAULT 0, max_jobs integer DEFAULT NULL::integer)
+CREATE FUNCTION @extschema@.members(batch bigint, start_after bigint DEFAULT 0, max_jobs integer DEFAULT NULL::integer)
 	RETURNS TABLE(job_id bigint, name text, state text, result jsonb, error text, finished_at timestamp with time zone)
 	LANGUAGE plproxy
 AS $$
@@ -1139,7 +1139,7 @@ BEGIN
 	RETURN due;
 END
 $$;
-CREATE FUNCTION @extschema@.schedule_next(cron text, timezone text DEFAULT 'UTC'::text, after timestamp with time zone DEFAULT now(), n integer DEFAULT 5)
+CREATE FUNCTION @extschema@.schedule_next(cron text, timezone text DEFAULT 'UTC'::text, start_after timestamp with time zone DEFAULT now(), n integer DEFAULT 5)
 	RETURNS SETOF timestamp with time zone
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
 AS $$
@@ -1302,10 +1302,10 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer)
+CREATE FUNCTION jobq_router.biggest_groups(at int) RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_expires_at, v.wake_at, v.blocked_reason, v.head_job_id, v.wait_began_at, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval, v.concurrency, v.running FROM jobq.biggest_groups v; $$;
-CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT v.queue, v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_expires_at, v.wake_at, v.blocked_reason, v.head_job_id, v.wait_began_at, v.priority, v.turn, v.weight, v.lease, v.rate_limit, v.rate_interval, v.concurrency, v.active FROM jobq.biggest_groups v; $$;
+CREATE FUNCTION jobq_router.biggest_groups() RETURNS TABLE (queue text, group_key text, state text, jobs bigint, worker text, token bigint, lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column

@@ -8,7 +8,7 @@ SELECT m.batch, m.job_id, m.in_after,
 	coalesce(j.name, o.name) AS name,
 	CASE WHEN j.queue_id IS NOT NULL THEN 'waiting'
 		ELSE CASE o.state WHEN 'c' THEN 'completed' WHEN 'd' THEN 'dead' WHEN 'x' THEN 'cancelled'
-			WHEN 'e' THEN 'expired' ELSE 'removed' END END AS state,
+			WHEN 'e' THEN 'expired' ELSE 'deleted' END END AS state,
 	o.result, o.error, o.ended, m.dropped
 FROM jobq_internal.member m
 	LEFT JOIN LATERAL (
@@ -40,7 +40,7 @@ FROM (
 			WHEN d.ended IN ('d', 'D') THEN 'dead'
 			WHEN d.ended IN ('x', 'X') THEN 'cancelled'
 			WHEN d.ended IN ('e', 'E') THEN 'expired'
-			ELSE 'removed'
+			ELSE 'deleted'
 		END AS state,
 		d.ended IS NULL OR d.ended IN ('D', 'X', 'E', 'R') AS waits,
 		NULL::jsonb AS result
@@ -64,7 +64,7 @@ COMMENT ON COLUMN jobq.dependencies.on_job IS
 'The job that it waits for, in any queue. While a batch is open, its callback waits for itself.';
 COMMENT ON COLUMN jobq.dependencies.state IS
 'waiting; open for a batch that close_batch() has not closed; or how on_job ended: completed, dead,
-cancelled, expired or removed.';
+cancelled, expired or deleted.';
 COMMENT ON COLUMN jobq.dependencies.waits IS
 'False if the job does not wait for on_job any more, for example because it has completed, or
 because it has ended and after_dead is not wait.';
@@ -89,6 +89,6 @@ COMMENT ON FUNCTION jobq.members IS
 'Returns the members of a batch in the order of their ids. They are kept as long as the callback.
 - start_after: job_id of the last row of the page before
 - max_jobs: size of a page, at least 1; NULL = all members
-state is waiting, completed, dead, cancelled, expired or removed. error is that of a dead member.
+state is waiting, completed, dead, cancelled, expired or deleted. error is that of a dead member.
 name, result, error and finished_at are NULL if the user may not read the member.
 Errors: as in batch, and 22023 if max_jobs is out of range.';

@@ -66,7 +66,7 @@ CREATE VIEW jobq.groups WITH (security_barrier) AS
 SELECT u.queue, u.group_key, u.state, u.jobs, u.worker, u.token, u.lease_expires_at, u.wake_at,
 	u.blocked_reason, u.head_job_id, u.wait_began_at, u.priority, u.turn, u.weight, u.lease,
 	u.rate_limit, CASE WHEN u.rate_limit IS NOT NULL THEN u.rate_interval END AS rate_interval,
-	u.concurrency, u.running
+	u.concurrency, u.active
 FROM (
 	SELECT q.id AS queue_id,
 		q.name AS queue,
@@ -116,7 +116,7 @@ FROM (
 		coalesce(s.rate_interval, q.group_rate_interval) AS rate_interval,
 		CASE WHEN q.group_concurrency IS NOT NULL
 			THEN coalesce(s.concurrency, q.group_concurrency) END AS concurrency,
-		coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END) AS running
+		coalesce(p.leases, CASE WHEN l.token IS NULL THEN 0 ELSE 1 END) AS active
 	FROM jobq_internal.queue q
 		JOIN jobq_internal.job_group g ON g.queue_id = q.id
 		LEFT JOIN LATERAL (SELECT r.priority, r.seq
@@ -164,7 +164,7 @@ COMMENT ON COLUMN jobq.groups.state IS
 COMMENT ON COLUMN jobq.groups.concurrency IS
 'How many leases a parallel group can have, whether it or its queue sets this. NULL if the group is
 ordered.';
-COMMENT ON COLUMN jobq.groups.running IS
+COMMENT ON COLUMN jobq.groups.active IS
 'How many leases the group has. The jobs of one lease run one after the other.';
 COMMENT ON COLUMN jobq.groups.jobs IS
 'Jobs in the backlog, plus unfinished jobs of the lease. Computed only if the query uses this
@@ -236,7 +236,7 @@ FROM jobq_internal.queue q
 	CROSS JOIN LATERAL (
 		SELECT v.group_key, v.state, v.jobs, v.worker, v.token, v.lease_expires_at, v.wake_at,
 			v.blocked_reason, v.head_job_id, v.wait_began_at, v.priority, v.turn, v.weight, v.lease,
-			v.rate_limit, v.rate_interval, v.concurrency, v.running
+			v.rate_limit, v.rate_interval, v.concurrency, v.active
 		FROM jobq.groups v
 		WHERE v.queue = q.name AND v.group_key = ANY (k.keys)
 		OFFSET 0
@@ -255,7 +255,7 @@ CREATE FUNCTION jobq_internal.group_rows(queue_id int, keys text[])
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
-		rate_limit int, rate_interval interval, concurrency int, running int)
+		rate_limit int, rate_interval interval, concurrency int, active int)
 	LANGUAGE sql STABLE ROWS 50
 BEGIN ATOMIC
 WITH k AS MATERIALIZED (
@@ -358,7 +358,7 @@ CREATE FUNCTION jobq._list_groups(queue text, state text DEFAULT NULL, start_aft
 	RETURNS TABLE (group_key text, state text, jobs bigint, worker text, token bigint,
 		lease_expires_at timestamptz, wake_at timestamptz, blocked_reason text, head_job_id bigint,
 		wait_began_at timestamptz, priority int, turn bigint, weight int, lease interval,
-		rate_limit int, rate_interval interval, concurrency int, running int, next text)
+		rate_limit int, rate_interval interval, concurrency int, active int, next text)
 	LANGUAGE C STABLE ROWS 50 AS 'MODULE_PATHNAME', 'jobq_list_groups';
 COMMENT ON FUNCTION jobq._list_groups IS
 'Internal: returns the groups of a queue page by page, with the columns of the view groups and next.

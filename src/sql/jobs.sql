@@ -7,7 +7,7 @@ COMMENT ON FUNCTION jobq.cancel IS
 children, or the members of its batch, and theirs.
 Returns
 - cancelled: the job was waiting, and will never start
-- running: its worker learns of the request at its next extend; unless the worker completes the job,
+- active: its worker learns of the request at its next extend; unless the worker completes the job,
   it is cancelled when the attempt ends; a handler is interrupted at COMMIT
 - finished: the job has already ended; a dead letter becomes outdated, and blocks no group any more
 - not_found: there is no such job, or job_id is NULL

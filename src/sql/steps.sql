@@ -65,7 +65,7 @@ COMMENT ON FUNCTION jobq.await IS
 the job runs again, with its steps. The attempt is not counted.
 Returns one row with the status suspended or cancelled, as suspend does. If all jobs have ended, the
 worker keeps the lease, and gets a row with the status ended for each element of job_ids, in their
-order. state is completed, dead, cancelled, expired, removed, or unknown if the job is no longer
+order. state is completed, dead, cancelled, expired, deleted, or unknown if the job is no longer
 kept. error is that of a dead job. Results are kept as long as the job that has waited.
 Errors: JQ001 and JQ002 as in complete, 22004 if an id is NULL, 22023 if there was never such a job
 or if it waits for this one, 42501 if the user may not read it, 0A000 if the group of the job would

@@ -293,7 +293,7 @@ CREATE INDEX dependency_on ON jobq_internal.dependency (on_job, job_id);
 COMMENT ON TABLE jobq_internal.dependency IS
 'One row per job (job_id) and dependency (on_job). The row of an open batch on itself keeps its
 callback pending. A row is deleted when its dependency completes. ended is set if the dependency
-ended in another way: d dead, x cancelled, e expired, r removed. Upper case: the job stays pending,
+ended in another way: d dead, x cancelled, e expired, r deleted. Upper case: the job stays pending,
 because the dependency may be redriven. Lower case: the job does not wait for it any more.
 since is a number that await() has taken from the ids of jobs, else NULL: see
 jobq_internal.outcome.';
@@ -355,7 +355,7 @@ CREATE INDEX outcome_check_at ON jobq_internal.outcome (check_at);
 ALTER TABLE jobq_internal.outcome REPLICA IDENTITY FULL;
 COMMENT ON TABLE jobq_internal.outcome IS
 'How a job has ended, while jobq_internal.member names it. state: c completed, x cancelled, e
-expired, d dead, r removed. A job can have several rows, for example after a redrive. Then its
+expired, d dead, r deleted. A job can have several rows, for example after a redrive. Then its
 completion counts, or else the latest end. revived is a number from the ids of jobs. It says when a
 dead job was redriven or completed, if some dependents did not know of its death yet, or a
 cancellation was unfinished. The death counts for the older rows of jobq_internal.dependency and

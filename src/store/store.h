@@ -406,7 +406,7 @@ typedef enum Outcome
 	OUTCOME_CANCELLED,
 	OUTCOME_EXPIRED,
 	OUTCOME_DEAD,
-	OUTCOME_REMOVED
+	OUTCOME_DELETED
 } Outcome;
 
 /* What happens to a dependent if its dependency ends without completing: job.after_dead. */

@@ -29,7 +29,7 @@ SELECT is(pg_temp.columns('jobq.workers'), 'worker text, queue text, leases bigi
 	'state text, slots integer, total_slots integer, library text, version text, started_at timestamp with time zone', 'columns of workers');
 SELECT is(pg_temp.columns('jobq.groups'), 'queue text, group_key text, state text, jobs bigint, worker text, token bigint, '
 	'lease_expires_at timestamp with time zone, wake_at timestamp with time zone, blocked_reason text, head_job_id bigint, '
-	'wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, running integer', 'columns of groups');
+	'wait_began_at timestamp with time zone, priority integer, turn bigint, weight integer, lease interval, rate_limit integer, rate_interval interval, concurrency integer, active integer', 'columns of groups');
 SELECT is(pg_temp.columns('jobq.dead_letters'), 'job_id bigint, queue text, name text, reason text, last_error text, attempt integer, '
 	'max_attempts integer, priority integer, payload jsonb, headers jsonb, enqueued_at timestamp with time zone, finished_at timestamp with time zone, '
 	'failures jsonb, group_key text, error_kind text, started_at timestamp with time zone, worker text, outdated boolean', 'columns of dead_letters');
@@ -134,10 +134,10 @@ SELECT jobq.fail(:p2, :token, 'no', retry => false) \g /dev/null
 SELECT jobq.cancel(:p3) \g /dev/null
 SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'completed (done) dead cancelled waiting; completed (done) dead (done) cancelled (done) waiting', 'one completed, one died, one was cancelled');
 SELECT jobq.delete_jobs(ARRAY[:p4]) \g /dev/null
-SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'completed (done) dead cancelled removed; completed (done) dead (done) cancelled (done) removed (done)', 'one was deleted');
+SELECT is(pg_temp.waits(:pending) || '; ' || pg_temp.waits(:waits_on), 'completed (done) dead cancelled deleted; completed (done) dead (done) cancelled (done) deleted (done)', 'one was deleted');
 SELECT is((SELECT string_agg(state, ' ' ORDER BY job_id) FROM jobq.jobs WHERE job_id IN (:pending, :waits_on)), 'pending delayed', 'which lets one go');
 SELECT jobq.redrive('v_pending', ARRAY[:p2]) \g /dev/null
-SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled removed', 'one is redriven');
+SELECT is(pg_temp.waits(:pending), 'completed (done) waiting cancelled deleted', 'one is redriven');
 SELECT jobq.open_batch('v_pending') AS batch \gset
 SELECT jobq.enqueue('v_pending', delay => '1 hour', batch => :batch) AS member \gset
 SELECT is(pg_temp.waits(:batch), 'open waiting', 'an open batch');

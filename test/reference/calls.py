@@ -84,7 +84,7 @@ class Dice:
             held = {(i, each.token) for each in model.leases.values() for i in each.jobs}
             old = self.run.deliveries[:: self.pick(1, -1)]
             old = [pair for pair in old if not (in_order and pair in held)]
-            tokens = {i: t for i, t in old if i in model.jobs and not model.jobs[i].removed}
+            tokens = {i: t for i, t in old if i in model.jobs and not model.jobs[i].deleted}
         job_id = self.among(list(tokens))
         return {"job_id": job_id, "token": tokens[job_id]}
 
@@ -209,7 +209,7 @@ def open_batch(d):
 
 @call("batches", 3)
 def close_batch(d):
-    batches = [job.id for job in d.model.jobs.values() if job.batch_open and not job.removed]
+    batches = [job.id for job in d.model.jobs.values() if job.batch_open and not job.deleted]
     if not batches or d.maybe(None, 30, True):
         batches = [job.id for job in d.model.having(*WAITING) if job.had_dependencies]
     return "close_batch", {"batch": d.among(batches)}

@@ -121,7 +121,7 @@ class Job:
     key: str | None = None
     origin: str | None = None  # the dead job that this one reports
     phase: str = "waiting"  # or active, dead, or one of FINAL
-    removed: bool = False
+    deleted: bool = False
     pending: bool = False
     suspended: bool = False
     outdated: bool = False  # it must not start again
@@ -165,8 +165,8 @@ class Job:
     @property
     def end(self):
         """How the job has ended, or None. By rule 20, a later removal does not change that."""
-        if self.removed and self.phase == "waiting":
-            return "removed"
+        if self.deleted and self.phase == "waiting":
+            return "deleted"
         return None if self.phase in ("waiting", "active") else self.phase
 
 
@@ -212,7 +212,7 @@ class Model:
     # States
 
     def state(self, job):
-        if job.removed:
+        if job.deleted:
             return None
         if job.phase != "waiting":
             return job.phase
@@ -327,7 +327,7 @@ class Model:
         if job.phase == "waiting":  # rule 11
             key = job.queue, job.key
             self.reservations[key] = [r for r in self.reservations[key] if r.job != job.id]
-        job.removed, job.place = True, None
+        job.deleted, job.place = True, None
         self.tell_dependents(job)
 
     def outdate(self, job):
@@ -662,7 +662,7 @@ class Model:
 
     def close_batch(self, batch):
         job = self.jobs[batch]
-        refuse_if(job.removed)
+        refuse_if(job.deleted)
         was_open, job.batch_open = job.batch_open and not job.end, False
         return was_open
 
@@ -681,7 +681,7 @@ class Model:
     def signal(self, job_id, name, payload, unique_key=None):
         """Rule 21."""
         job = self.jobs[job_id]
-        if job.removed or job.phase in FINAL or self.is_overdue(job):
+        if job.deleted or job.phase in FINAL or self.is_overdue(job):
             return "not_found"
         if unique_key and any((s.name, s.unique_key) == (name, unique_key) for s in job.signals):
             return "duplicate"
@@ -913,7 +913,7 @@ class Model:
 
     def cancel(self, job_id):
         job = self.jobs[job_id]
-        if job.removed:
+        if job.deleted:
             return "not_found"
         self.cancelled_parents.append(job_id)  # rule 19
         if job.phase == "waiting":
@@ -922,7 +922,7 @@ class Model:
         if job.phase not in FINAL:
             self.outdate(job)
             job.told_to_stop = True
-        return "running" if job.phase == "active" else "finished"
+        return "active" if job.phase == "active" else "finished"
 
     def alter_job(self, job_id, run_at=None, **values):
         job = self.jobs[job_id]

@@ -49,9 +49,9 @@ def same(what, shown, expected, rule=22):
 
 def check_job(model, job, row, source):
     state = model.state(job)
-    if job.removed and job.end == "completed" and source == "job()" and row and row.payload is None:
+    if job.deleted and job.end == "completed" and source == "job()" and row and row.payload is None:
         # Rule 20: the result of a dependency outlives it.
-        return same(f"the result of the removed {job.id}", row.result, job.result, rule=20)
+        return same(f"the result of the deleted {job.id}", row.result, job.result, rule=20)
     same(f"in {source}, the state of {job.id}", row and row.state, state, rule=1)
     if state is None:
         return

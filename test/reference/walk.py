@@ -25,7 +25,7 @@ class Walk:
         server.reset()
         self.server, self.features, self.model = server, features, ModelWithVariants()
         self.makers = calls.makers_for(features)
-        self.finished = set()  # the jobs that were final or removed at the last comparison
+        self.finished = set()  # the jobs that were final or deleted at the last comparison
         self.tags = {}  # a byte for each job, by which calls choose it
         self.deliveries = []  # all pairs of a job and a token so far
         self.events, self.last_event = {}, None
@@ -70,7 +70,7 @@ class Walk:
 
     def count_cells(self, event, jobs):
         for job in jobs:
-            if not job.removed:
+            if not job.deleted:
                 leaving = job.phase == "active" and job.outdated
                 self.totals[event, "leaving" if leaving else job.phase] += 1
 
@@ -161,7 +161,7 @@ class Walk:
                 f" AND (headers #> '{{jobq_origin,job_id}}')::bigint = {origin} \\gset"
             )
         self.finished = {
-            job.id for job in self.model.jobs.values() if job.removed or job.phase in FINAL
+            job.id for job in self.model.jobs.values() if job.deleted or job.phase in FINAL
         }
         self.tag_new_jobs(0)
         self.model.begin()

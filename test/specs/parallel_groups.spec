@@ -52,7 +52,7 @@ step go        { SELECT pg_advisory_unlock_all() IS NOT NULL AS freed; }
 step settled   { CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.delayed)$$); }
 step urgent    { CALL becomes_true($$SELECT priority = 1 FROM jobq.groups WHERE group_key = 'a'$$); }
 step deferred  { SELECT job_id <> group_id AS receipt, leases FROM jobq_internal.delayed ORDER BY 1; }
-step groups    { SELECT group_key, state, jobs, running FROM jobq.groups ORDER BY 1; }
+step groups    { SELECT group_key, state, jobs, active FROM jobq.groups ORDER BY 1; }
 step verify    { SELECT * FROM jobq.verify(); }
 
 # Until a claim commits, its group starts nothing else. Other groups do. A rollback gives all places back.

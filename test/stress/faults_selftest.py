@@ -152,7 +152,7 @@ def good(f):
     f.done(a, u, client="w2")
     a = f.add()
     t = f.take(a)
-    f.call("admin", "cancel", dict(j=a), "running")
+    f.call("admin", "cancel", dict(j=a), "active")
     f.restart(loss=0, adopted=1)
     f.kept(a, t, "x", 0)
     # a standby that lagged: what it has not received never happened

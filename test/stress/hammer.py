@@ -275,7 +275,7 @@ def cancel(cur):
 		JOIN generate_series(1, 600) n ON n = ord""")
     # One transaction, so that the lease cannot end before its jobs are cancelled.
     cur.execute("""SELECT count(*) FROM jobq.dequeue('s_hammer', 600, '200 ms');
-		SELECT count(*) FROM (SELECT jobq.cancel(id) AS answer FROM stress.sent WHERE n % 4 <> 0) c WHERE answer = 'running'""")
+		SELECT count(*) FROM (SELECT jobq.cancel(id) AS answer FROM stress.sent WHERE n % 4 <> 0) c WHERE answer = 'active'""")
     cancelled = cur.fetchone()[0]
     finish(cur)
     cur.execute("""SELECT count(h.id) FILTER (WHERE h.state = 'x'), count(h.id) FILTER (WHERE h.state = 'c'),

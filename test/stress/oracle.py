@@ -800,7 +800,7 @@ class Oracle:
             )
         )
 
-    CANCEL_ASKED = ("cancelled", "running")
+    CANCEL_ASKED = ("cancelled", "active")
 
     def check_end(self, job):
         rows = len(job.history) + len(job.dead)

@@ -368,7 +368,7 @@ def good(f):
     f.kept(n, None, "x")
     n = f.enqueue("cancelled while running")
     t = f.take(n)
-    f.call("admin", "cancel", dict(j=n), "running")
+    f.call("admin", "cancel", dict(j=n), "active")
     f.act("extend", n, t, "cancel", l=1)
     f.act("fail", n, t, "cancelled", err="told to stop")
     f.kept(n, t, "x")
@@ -1108,7 +1108,7 @@ def taken_after_its_completion(f):
 def taken_after_its_cancellation(f):
     z = f.enqueue("z")
     f.take(z)
-    f.call("admin", "cancel", dict(j=z), "running")
+    f.call("admin", "cancel", dict(j=z), "active")
     f.now += 3
     t = f.take(z, attempt=2)
     f.complete(z, t, attempt=2)

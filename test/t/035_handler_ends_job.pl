@@ -60,7 +60,7 @@ subtest 'a handler that ends its own job' => sub {
 		[ q{SELECT status <> 'retry' FROM jobq.fail_many(ARRAY[$1.job_id], ARRAY[$1.token], 'later')}, 'delayed 1 later' ],
 		[ q{SELECT jobq.release($1.job_id, $1.token, '1 hour')::text = 'x'}, 'delayed 0' ],
 		[ q{SELECT status <> 'ok' FROM jobq.release_many(ARRAY[$1.job_id], ARRAY[$1.token], '1 hour')}, 'delayed 0' ],
-		[ q{SELECT jobq.cancel($1.job_id) <> 'running'}, 'cancelled 1' ]);
+		[ q{SELECT jobq.cancel($1.job_id) <> 'active'}, 'cancelled 1' ]);
 	for my $group ('', q{, group_key => 'g'})
 	{
 		for my $case (@cases)
@@ -100,7 +100,7 @@ subtest 'cancel' => sub {
 	{
 		my $id = enqueue('run', "SELECT pg_sleep(60) FROM (SELECT $before OFFSET 0) x");
 		sleeping(1);
-		like(sql("SELECT jobq.cancel($id)"), qr/^(running|cancelled)$/, "cancel() after $before");
+		like(sql("SELECT jobq.cancel($id)"), qr/^(active|cancelled)$/, "cancel() after $before");
 		like(outcome($id), qr/^cancelled /, '... the job ends as cancelled');
 	}
 	is(sql('SELECT count(*) FROM note'), '0', 'nothing is left of what they wrote');

@@ -52,7 +52,7 @@ sql(q{
 	CREATE FUNCTION ended(job bigint) RETURNS text LANGUAGE plpgsql STABLE AS $$
 	BEGIN
 		RETURN CASE WHEN EXISTS (SELECT FROM completed c WHERE c.job_id = job) THEN 'completed'
-			WHEN EXISTS (SELECT FROM removed r WHERE r.job_id = job) THEN 'removed'
+			WHEN EXISTS (SELECT FROM removed r WHERE r.job_id = job) THEN 'deleted'
 			ELSE (SELECT nullif(j.state, CASE WHEN j.state IN ('completed', 'dead', 'cancelled', 'expired') THEN '' ELSE j.state END) FROM jobq.job(job) j) END;
 	END
 	$$;
@@ -523,8 +523,8 @@ is(sql(q{
 		-- no job kept it waiting
 		WHEN policy = 'run' AND unfinished = 0 THEN ended IS NULL
 		-- waits for ever, or was withdrawn
-		WHEN policy = 'wait' THEN state IS DISTINCT FROM 'pending' AND ended NOT IN ('cancelled', 'removed')
-		WHEN policy = 'cancel' AND failed > redriven THEN ended NOT IN ('cancelled', 'removed')
+		WHEN policy = 'wait' THEN state IS DISTINCT FROM 'pending' AND ended NOT IN ('cancelled', 'deleted')
+		WHEN policy = 'cancel' AND failed > redriven THEN ended NOT IN ('cancelled', 'deleted')
 		ELSE false END
 	LIMIT 20}), '', 'each job ended as its policy says');
 is(sql(q{SELECT job_id FROM jobq_internal.dependency d WHERE NOT EXISTS (SELECT FROM jobq_internal.job j WHERE j.id = d.job_id) LIMIT 10}), '', 'a job that has ended has no dependencies');

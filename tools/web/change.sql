@@ -95,7 +95,7 @@ SELECT jobq.run_now(ARRAY(
 --- cancel own
 SELECT count(*) AS result
 FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-WHERE jobq.cancel(i::bigint) IN ('cancelled', 'running')
+WHERE jobq.cancel(i::bigint) IN ('cancelled', 'active')
 
 --- delete_jobs manage
 SELECT jobq.delete_jobs(ARRAY(

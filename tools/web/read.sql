@@ -305,7 +305,7 @@ LIMIT 200
 --- groups read
 SELECT q.queue, g.group_key, g.state, g.jobs, g.worker, g.blocked_reason,
 	g.head_job_id::text AS head_job_id, g.wait_began_at, g.weight, g.rate_limit, g.rate_interval,
-	g.concurrency, g.running, g.next
+	g.concurrency, g.active, g.next
 FROM (
 		SELECT q.queue
 		FROM jobq.queues q
@@ -318,11 +318,11 @@ FROM (
 LIMIT 200
 
 --- biggest_groups read
-SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs - g.running AS ready,
+SELECT g.group_key, g.state, g.concurrency, g.active, g.jobs - g.active AS ready,
 	(SELECT extract(epoch FROM jobq.clock() - j.enqueued_at)
 		FROM jobq.job(g.head_job_id) j) AS oldest
 FROM (
-		SELECT g.group_key, g.state, g.concurrency, g.running, g.jobs, g.head_job_id
+		SELECT g.group_key, g.state, g.concurrency, g.active, g.jobs, g.head_job_id
 		FROM jobq.biggest_groups g
 		WHERE g.queue = $1::jsonb ->> 'queue'
 		ORDER BY g.jobs DESC, g.group_key

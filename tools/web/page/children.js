@@ -11,7 +11,7 @@ import { WAITING } from './jobs.js';
 import { actions, name, reason, stateIcon } from './parts.js';
 
 const LIVE = ['active', ...WAITING, 'waiting'];
-const STATES = ['completed', ...LIVE, 'cancelled', 'expired', 'removed', 'dead'];
+const STATES = ['completed', ...LIVE, 'cancelled', 'expired', 'deleted', 'dead'];
 const MOST = 10000; // that the statement reads
 
 const jobsIn = (children, states) =>
@@ -93,7 +93,7 @@ export function childPanel(children) {
 	const [names, queues] = [distinct('name'), distinct('queue')];
 	const address = state =>
 		queues.length === 1 &&
-		!['waiting', 'removed'].includes(state) &&
+		!['waiting', 'deleted'].includes(state) &&
 		queueAddress(queues[0], state, { name: names.length === 1 && names[0] });
 	return [
 		h(

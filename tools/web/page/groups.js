@@ -64,7 +64,7 @@ export async function loadBusiest(queue) {
 			groups.set(key, {
 				group_key: key,
 				ready: 0,
-				running: 0,
+				active: 0,
 				...groups.get(key),
 				completed,
 			});
@@ -82,8 +82,8 @@ export async function loadBusiest(queue) {
 
 function use(g, limit) {
 	return [
-		slots('active', g.running, limit),
-		`${number(g.running)} / ${number(limit)} `,
+		slots('active', g.active, limit),
+		`${number(g.active)} / ${number(limit)} `,
 		g.state === 'full' && toned('warning', 'at limit'),
 		g.state === 'blocked' && toned('dead', 'held'),
 	];
@@ -260,7 +260,7 @@ function groupTable(groups, at) {
 			{
 				head: 'Active / limit',
 				class: 'apart wide',
-				cell: g => use({ running: g.running }, g.concurrency ?? 1),
+				cell: g => use({ active: g.active }, g.concurrency ?? 1),
 			},
 			{
 				head: 'First job',

@@ -12,7 +12,7 @@ export function icon(name, tone = name) {
 	);
 }
 
-const ICONS = { waiting: 'ready', removed: 'cancelled' };
+const ICONS = { waiting: 'ready', deleted: 'cancelled' };
 
 export const stateIcon = state => icon(ICONS[state] ?? state, state);
 

@@ -130,7 +130,7 @@ def get_job(job_id: int) -> Steps[JobInfo | None]:
 
 @_OnConnection
 def find_job(queue: str, unique_key: Key) -> Steps[int | None]:
-    """Returns the id of the waiting, running or dead job with this unique key, or None."""
+    """Returns the id of the waiting, active or dead job with this unique key, or None."""
     key = as_text("unique_key", unique_key, "text")
     rows = yield "SELECT jobq.find_job({}, {})::text", [queue, key]
     return None if rows[0][0] is None else int(rows[0][0])
@@ -140,7 +140,7 @@ def find_job(queue: str, unique_key: Key) -> Steps[int | None]:
 def cancel(job_id: int) -> Steps[str]:
     """Cancels a waiting job, or asks a running one to stop.
 
-    Returns "cancelled", "running", "finished" or "not_found".
+    Returns "cancelled", "active", "finished" or "not_found".
     """
     rows = yield f"SELECT jobq.cancel({_ID})", [as_text("job_id", job_id, "bigint")]
     return str(rows[0][0])

@@ -55,7 +55,7 @@ class Discard(Exception):
 
 
 class Child(NamedTuple):
-    """How a child has ended. `state` is completed, dead, cancelled, expired or removed."""
+    """How a child has ended. `state` is completed, dead, cancelled, expired or deleted."""
 
     id: int
     state: str
