@@ -10,6 +10,7 @@ CREATE ROLE regress_jobq_worker;
 CREATE ROLE regress_jobq_nobody;
 GRANT regress_jobq_nobody TO regress_jobq_producer, regress_jobq_worker;
 GRANT USAGE ON SCHEMA jobq TO regress_jobq_victim;
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO regress_jobq_victim;
 CREATE SCHEMA attack;
 GRANT ALL ON SCHEMA attack TO PUBLIC;

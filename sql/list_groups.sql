@@ -71,6 +71,7 @@ SELECT count(*) >= 0 AS harmless FROM unnest('{ready,wait,leased,migrating,block
 	unnest('{"9223372036854775807,9223372036854775807,9223372036854775807,","-9223372036854775808,-9223372036854775808,-9223372036854775808,x","2,0,0,"}'::text[]) a,
 	jobq._list_groups('work', s, a);
 CREATE ROLE regress_jobq_reader;
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 SELECT jobq.grant_queue('work', 'regress_jobq_reader', '{manage}');
 SET ROLE regress_jobq_reader;
 SELECT count(*) FROM jobq._list_groups('work', 'blocked');

@@ -13,6 +13,7 @@ RESET ROLE;
 SELECT rolname AS bootstrap FROM pg_roles WHERE oid = 10 \gset
 
 SELECT outcome('ALTER SCHEMA jobq OWNER TO regress_jobq_app');
+SELECT split_part(outcome('ALTER SCHEMA jobq_internal OWNER TO regress_jobq_app'), ' | ', 1);
 
 -- This holds for every member, also for a second schema and for kinds that jobq does not have.
 CREATE SCHEMA second;
@@ -50,7 +51,7 @@ RESET ROLE;
 SELECT split_part(outcome('ALTER EXTENSION jobq ADD TABLE own'), ' | ', 1);
 
 -- Another superuser can own a member, but cannot pass it on to an ordinary role.
-ALTER SCHEMA jobq OWNER TO regress_jobq_admin;
+ALTER SCHEMA jobq_internal OWNER TO regress_jobq_admin;
 ALTER FUNCTION jobq_internal.timeline_rows OWNER TO regress_jobq_admin;
 SELECT split_part(outcome('REASSIGN OWNED BY regress_jobq_admin TO regress_jobq_app'), ' | ', 1);
 SELECT jobq.enqueue('q') > 0;
@@ -61,7 +62,7 @@ SELECT left(outcome($$SELECT jobq.enqueue('q')$$), 5);
 SET ROLE regress_jobq_admin;
 SELECT split_part(outcome('ALTER FUNCTION jobq_internal.timeline_rows SET search_path = public'), ' | ', 1);
 RESET ROLE;
-ALTER SCHEMA jobq OWNER TO :"bootstrap";
+ALTER SCHEMA jobq_internal OWNER TO :"bootstrap";
 SELECT outcome('SELECT jobq.start_handlers()');
 REASSIGN OWNED BY regress_jobq_admin TO :"bootstrap";
 SELECT jobq.enqueue('q') > 0;

@@ -85,6 +85,7 @@ SELECT pg_advisory_unlock(1);
 CALL becomes_true(format($$SELECT progress = '"on"' FROM jobq.jobs WHERE job_id = %s$$, :job));
 -- nobody else reads it who may not read the job
 CREATE ROLE regress_jobq_other;
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 SELECT jobq.create_queue('other');
 SELECT jobq.grant_queue('other', 'regress_jobq_other', '{consume}');
 SELECT token FROM jobq_internal.lease \gset

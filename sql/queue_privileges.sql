@@ -2,6 +2,7 @@
 \i sql/include/setup.sql
 SET client_min_messages = warning;
 SELECT jobq.create_queue('a'), jobq.create_queue('b');
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 CREATE ROLE regress_jobq_one;
 CREATE ROLE regress_jobq_two;
 CREATE ROLE regress_jobq_both IN ROLE regress_jobq_one, regress_jobq_two;

@@ -103,6 +103,7 @@ END
 $$;
 CREATE TABLE relations AS SELECT oid::regclass::text AS name FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'S');
 GRANT SELECT ON relations TO PUBLIC;
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 SET ROLE regress_jobq_nobody;
 SELECT count(*) > 50 AS all_relations, left(outcome(statement), 23) AS outcome FROM relations, LATERAL (SELECT 'SELECT * FROM ' || name AS statement) s GROUP BY 2;
 SELECT left(outcome(statement), 40) FROM unnest(ARRAY['INSERT INTO jobq_internal.queue (name, owner) VALUES (''x'', ''y'')', 'DELETE FROM jobq_internal.job', 'UPDATE jobq_internal.lease SET lease_until = now()',

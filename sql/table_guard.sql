@@ -32,11 +32,12 @@ SELECT split_part(outcome(statement), ' | ', 1) FROM unnest(ARRAY[
 	'ALTER TABLE jobq_internal.ready REPLICA IDENTITY NOTHING',
 	'ALTER TABLE jobq_internal.job RENAME TO work',
 	'ALTER TABLE jobq_internal.job RENAME payload TO data',
-	'ALTER INDEX jobq.ready_scan RENAME TO other',
-	'DROP INDEX jobq.job_expires',
+	'ALTER INDEX jobq_internal.ready_scan RENAME TO other',
+	'DROP INDEX jobq_internal.job_expires',
 	'CREATE UNIQUE INDEX ON jobq_internal.job (name)',
 	'ALTER TABLE jobq_internal.job SET SCHEMA public',
 	'ALTER SCHEMA jobq RENAME TO queues',
+	'ALTER SCHEMA jobq_internal RENAME TO queues',
 	'CREATE TABLE child () INHERITS (jobq_internal.job)',
 	'ALTER TABLE alike INHERIT jobq_internal.job',
 	'ALTER TABLE jobq_internal.job INHERIT alike',
@@ -48,8 +49,8 @@ RESET session_replication_role;
 -- What jobq honours is allowed.
 ALTER TABLE jobq_internal.job SET (fillfactor = 90), ALTER payload SET STORAGE MAIN, REPLICA IDENTITY FULL, CLUSTER ON job_pkey;
 CREATE INDEX own ON jobq_internal.job (name);
-ALTER INDEX jobq.own RENAME TO mine;
-DROP INDEX jobq.mine;
+ALTER INDEX jobq_internal.own RENAME TO mine;
+DROP INDEX jobq_internal.mine;
 VACUUM FULL jobq_internal.job;
 REINDEX TABLE CONCURRENTLY jobq_internal.ready;
 -- A restore cannot bring queues with ids or names that create_queue() would not give them.

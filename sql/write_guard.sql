@@ -22,7 +22,7 @@ FROM pg_class c JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum = 1,
 		'MERGE INTO %s USING (SELECT) s ON true WHEN MATCHED THEN DELETE'] END) form
 WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relkind IN ('r', 'S')
 UNION ALL VALUES ('DELETE FROM of_superuser');
-CREATE VIEW answers AS SELECT DISTINCT regexp_replace(outcome(statement), 'to jobq\.\w+', 'to T') FROM writes ORDER BY 1;
+CREATE VIEW answers AS SELECT DISTINCT regexp_replace(outcome(statement), 'to jobq\w*\.\w+', 'to T') FROM writes ORDER BY 1;
 GRANT SELECT ON answers TO PUBLIC;
 SET ROLE regress_jobq_owner;
 TABLE answers;

@@ -111,7 +111,7 @@ section_many_workers()
 			pgb 128 "$BENCH/sql/take_$batch.sql" -t $((batch == 1 ? 150 : 10))
 			usage >/dev/null
 			skipped+=("$(sql -c "SELECT round(i.idx_tup_fetch::numeric / t.n_tup_del - 1, 3)
-				FROM pg_stat_all_indexes i JOIN pg_stat_all_tables t USING (relid) WHERE i.indexrelid = 'jobq.ready_scan'::regclass")")
+				FROM pg_stat_all_indexes i JOIN pg_stat_all_tables t USING (relid) WHERE i.indexrelid = 'jobq_internal.ready_scan'::regclass")")
 		done
 		result "128 workers, by $batch: tickets skipped for each one taken" "$(median "${skipped[@]}")" '' '' '<=0.2'
 	done

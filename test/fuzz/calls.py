@@ -1,4 +1,4 @@
-"""Random statements on all that can be called or read in the schema jobq, with plausible arguments by name and hostile ones by type."""
+"""Random statements on all that can be called or read in the schemas of jobq, with plausible arguments by name and hostile ones by type."""
 
 QUEUES = "aaabbc"
 MARKS = {
@@ -214,12 +214,12 @@ class Values:
         )
 
 
-FUNCTIONS = """SELECT p.oid, p.proname, p.prokind, array_agg(a.name ORDER BY a.ord), array_agg(format_type(a.type, NULL) ORDER BY a.ord), p.pronargdefaults
+FUNCTIONS = """SELECT p.oid, p.proname, p.prokind, array_agg(a.name ORDER BY a.ord), array_agg(format_type(a.type, NULL) ORDER BY a.ord), p.pronargdefaults, p.pronamespace::regnamespace::text
 FROM pg_proc p LEFT JOIN LATERAL (
 	SELECT n.ord, n.type, p.proargnames[n.ord] AS name FROM unnest(coalesce(p.proallargtypes, p.proargtypes::oid[])) WITH ORDINALITY n (type, ord)
 	WHERE coalesce(p.proargmodes[n.ord], 'i') IN ('i', 'b', 'v')) a ON true
 WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND p.prokind IN ('f', 'p') GROUP BY p.oid ORDER BY p.oid"""
-RELATIONS = "SELECT relname FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'v', 'm', 'S', 'p') ORDER BY oid"
+RELATIONS = "SELECT oid::regclass::text FROM pg_class WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind IN ('r', 'v', 'm', 'S', 'p') ORDER BY oid"
 
 # What keeps the other calls going is called more often; what stops them, less.
 OFTEN = {
@@ -269,8 +269,9 @@ class Calls:
         rows = cur.fetchall()
         self.functions = [
             (name, kind, [a for a in zip(names, types) if a[0]], defaults)
-            for _, name, kind, names, types, defaults in rows
+            for _, name, kind, names, types, defaults, _ in rows
         ]
+        self.schemas = {row[1]: row[-1] for row in rows}
         self.weights = {}
         for role in roles:  # what it may not call, it tries now and then
             cur.execute(
@@ -288,7 +289,7 @@ class Calls:
         """Returns a statement and the name of what it reads or calls."""
         if rng.random() < 0.12:
             name = rng.choice(self.relations)
-            return "SELECT * FROM jobq.%s%s LIMIT 50" % (
+            return "SELECT * FROM %s%s LIMIT 50" % (
                 name,
                 rng.choice(("", " WHERE queue = 'a'", " WHERE job_id = 256")),
             ), name
@@ -312,7 +313,7 @@ class Calls:
                 0.3 if arg.startswith("group_key") else rare
             ):
                 given.append("%s => (%s)::%s" % (arg, values.plausible(arg, kind_of), kind_of))
-        text = "jobq.%s(%s)" % (name, ", ".join(given))
+        text = "%s.%s(%s)" % (self.schemas[name], name, ", ".join(given))
         form = (
             "CALL %s"
             if kind == "p"

@@ -46,7 +46,7 @@ PLAIN = (
     "CREATE INDEX CONCURRENTLY fuzz_id ON jobq_internal.job (id, created)",
     "CREATE INDEX fuzz_f ON jobq_internal.group_backlog (fuzz.indexed(job_id))",
     "CREATE INDEX fuzz_j ON jobq_internal.job (fuzz.indexed(id))",
-    "DROP INDEX IF EXISTS jobq.fuzz_id, jobq.fuzz_f, jobq.fuzz_j",
+    "DROP INDEX IF EXISTS jobq_internal.fuzz_id, jobq_internal.fuzz_f, jobq_internal.fuzz_j",
     "CHECKPOINT",
     "SELECT pg_reload_conf()",
     "SELECT jobq.start_handlers()",

@@ -13,6 +13,7 @@ ALTER ROLE fuzz_root SUPERUSER;
 GRANT pg_monitor TO fuzz_monitor;
 CREATE EXTENSION jobq;
 GRANT USAGE ON SCHEMA jobq TO fuzz_owner, fuzz_vault;
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO fuzz_owner, fuzz_vault;
 CREATE SCHEMA fuzz;
 CREATE SCHEMA evil; -- its names hide those of pg_catalog when it comes first in the search path

@@ -10,6 +10,7 @@ CREATE TEMP TABLE who (letter text PRIMARY KEY, role name);
 INSERT INTO who SELECT l, 'jobq_grants_' || l FROM unnest('{e,c,m,r,o,n}'::text[]) l;
 SELECT format('CREATE ROLE %I', role) FROM who \gexec
 GRANT USAGE ON SCHEMA jobq TO jobq_grants_o;
+GRANT USAGE ON SCHEMA jobq_internal TO PUBLIC; -- the objects must be safe without this obstacle
 GRANT EXECUTE ON FUNCTION jobq.create_queue TO jobq_grants_o;
 SELECT jobq.stop_handlers() \g /dev/null
 CREATE FUNCTION public.handle(jsonb) RETURNS void LANGUAGE sql AS '';

@@ -14,7 +14,7 @@ setup
 teardown
 {
 	SELECT jobq.drop_queue('q', force => true);
-	DROP INDEX jobq.own_job, jobq.own_backlog, jobq.own_ready, jobq.own_group;
+	DROP INDEX jobq_internal.own_job, jobq_internal.own_backlog, jobq_internal.own_ready, jobq_internal.own_group;
 	DROP FUNCTION f;
 	DROP TABLE known;
 }

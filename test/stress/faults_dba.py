@@ -188,7 +188,7 @@ def squeeze(run):
         becomes(run, "SELECT 1 WHERE current_setting('output_plugin_libraries') = 'pg_squeeze'")
     psql(
         run,
-        """DO $$BEGIN PERFORM squeeze.squeeze_table('jobq', 'job');
+        """DO $$BEGIN PERFORM squeeze.squeeze_table('jobq_internal', 'job');
 		EXCEPTION WHEN OTHERS THEN RAISE LOG '%', SQLERRM; END$$""",
     )
     if not is_logged(run, "cannot rewrite jobq_internal.job"):

@@ -40,7 +40,7 @@ $node->stop('immediate');
 $node->start;
 verify_ok($node, 'verify after a crash');
 sql('DROP EXTENSION jobq');
-is( sql(q{SELECT count(*) FROM pg_class WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'jobq')}),
+is( sql(q{SELECT count(*) FROM pg_namespace WHERE nspname ~ '^jobq'}),
 	'0', 'DROP EXTENSION leaves no table');
 sql('CREATE EXTENSION jobq');
 verify_ok($node, 'verify after it was created again');

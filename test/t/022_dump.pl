@@ -104,13 +104,13 @@ run_ok('pg_dump --extension', $node, $pg_dump, '--schema=jobq', '--extension=job
 like(slurp_file("$dir/extension"), qr/"of a producer"/, 'a dump of only the extension has the jobs');
 run_ok('pg_dump --schema-only', $node, $pg_dump, '--schema-only', '-f', "$dir/schema", 'src');
 my $plain = slurp_file("$dir/plain");
-unlike($plain, qr/^COPY jobq\.identity/m, 'the identity is not dumped');
-like($plain, qr/^COPY jobq\.origin/m, 'its copy is');
+unlike($plain, qr/^COPY jobq_internal\.identity/m, 'the identity is not dumped');
+like($plain, qr/^COPY jobq_internal\.origin/m, 'its copy is');
 for my $object ('queue', 'job', 'ready', 'delayed', 'dependency', 'member', 'outcome', 'unresolved', 'lease', 'failure', 'step', 'dead_letter', 'resource_fence', 'history_expiry', 'lost_job', 'history_far', map { "history_$_" } 0 .. 31)
 {
-	like($plain, qr/^COPY jobq\.$object /m, "$object is dumped");
+	like($plain, qr/^COPY jobq_internal\.$object /m, "$object is dumped");
 }
-like($plain, qr/setval\('jobq\.$_'/, "$_ is dumped") for qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
+like($plain, qr/setval\('jobq_internal\.$_'/, "$_ is dumped") for qw(queue_id_seq job_block_seq token_block_seq token_base token_generation token_system);
 
 my %copies; # tokens that copies gave out
 

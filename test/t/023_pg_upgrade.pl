@@ -126,7 +126,7 @@ my $states = q{SELECT string_agg(DISTINCT state, ' ' ORDER BY state) FROM jobq.j
 is(old($states), 'active completed dead delayed pending ready suspended', 'jobs in every state');
 # Each row of each table, and what the sequences have given out.
 my $rows = old(q{
-	SELECT string_agg(format('SELECT %L || row_to_json(t)::text AS row FROM jobq.%I t', relname || ' ', relname), ' UNION ALL ') FROM pg_class
+	SELECT string_agg(format('SELECT %L || row_to_json(t)::text AS row FROM %s t', relname || ' ', oid::regclass), ' UNION ALL ') FROM pg_class
 	WHERE relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND relkind = 'r'}) . q{ UNION ALL SELECT concat_ws(' ', sequencename, last_value) FROM pg_sequences WHERE schemaname = 'jobq_internal' ORDER BY 1};
 my $before = old($rows);
 cmp_ok(scalar(split /\n/, $before), '>', 150, 'there is much to compare');
@@ -225,7 +225,7 @@ for my $try ([ 'preloaded', preload => 'jobq' ], [ 'not_preloaded', preload => '
 	cmp_ok($sql->(q{SELECT min(token) FROM jobq.dequeue('q', 5)}), '>', $highest, "$name: tokens continue after a failover");
 	verify_ok($new, "$name: verify at the end");
 	server_alive_ok($new);
-	is($sql->('DROP EXTENSION jobq; SELECT count(*) FROM pg_class WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = \'jobq\')'),
+	is($sql->('DROP EXTENSION jobq; SELECT count(*) FROM pg_namespace WHERE nspname ~ \'^jobq\''),
 		'0', "$name: the extension can be dropped");
 	$new->stop;
 }

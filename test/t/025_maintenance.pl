@@ -133,7 +133,7 @@ indexes_ok('extra objects');
 verify_ok($node, 'extra objects: verify');
 sql('CREATE INDEX dba_brief ON jobq_internal.job (id, queue_id)');
 load('q', 10);
-sql('DROP INDEX jobq.dba_brief');
+sql('DROP INDEX jobq_internal.dba_brief');
 take_ok('an index made and dropped', 'q', 1000, 161);
 complete_ok('an index made and dropped');
 
@@ -254,7 +254,7 @@ for my $round (1 .. 3)
 		sql("VACUUM (ANALYZE) jobq_internal.$table");
 	}
 	sql('CREATE INDEX CONCURRENTLY dba_flow ON jobq_internal.ready (priority)');
-	sql('DROP INDEX CONCURRENTLY jobq.dba_flow');
+	sql('DROP INDEX CONCURRENTLY jobq_internal.dba_flow');
 	becomes("SELECT ($completed) > $before", "maintenance went round while jobs flowed, round $round");
 }
 stop_pgbench_ok($flow, 'no client failed meanwhile');

@@ -32,7 +32,7 @@ sub run_ok
 
 # All privileges in the schema, as they are given.
 my $privileges = q{
-	SELECT 'schema', n.nspname::text, a.grantee::regrole::text, a.privilege_type FROM pg_namespace n, aclexplode(n.nspacl) a WHERE n.nspname = 'jobq'
+	SELECT 'schema', n.nspname::text, a.grantee::regrole::text, a.privilege_type FROM pg_namespace n, aclexplode(n.nspacl) a WHERE n.nspname ~ '^jobq'
 	UNION ALL SELECT 'function', p.proname, a.grantee::regrole::text, a.privilege_type FROM pg_proc p, aclexplode(p.proacl) a WHERE p.pronamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 	UNION ALL SELECT 'relation', c.relname, a.grantee::regrole::text, a.privilege_type FROM pg_class c, aclexplode(c.relacl) a WHERE c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[])
 	UNION ALL SELECT 'queue', q.name, a.role::text, a.privileges::text FROM jobq_internal.queue_acl a JOIN jobq_internal.queue q ON q.id = a.queue_id

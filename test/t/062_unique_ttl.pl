@@ -213,11 +213,11 @@ subtest 'administrators' => sub {
 	my $id = sql(q{SELECT jobq.enqueue('admin', unique_key => 'a', name => 'x')});
 	is(sql(q{SELECT jobq.enqueue('admin', unique_key => 'a')}), $id, 'with an index of theirs on the table');
 	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,b}')}), 'inserted duplicate duplicate', 'in bulk');
-	sql('REINDEX INDEX CONCURRENTLY jobq.job_unique_key; VACUUM FULL jobq_internal.job');
+	sql('REINDEX INDEX CONCURRENTLY jobq_internal.job_unique_key; VACUUM FULL jobq_internal.job');
 	is(sql(q{SELECT string_agg(status, ' ' ORDER BY ord) FROM jobq.enqueue_many('admin', '[1, 2, 3]', unique_keys => '{b,a,c}')}), 'duplicate duplicate inserted', 'after REINDEX and VACUUM FULL');
 	# Against a storm of producers of the same keys
 	my @sessions = map { JobqSession->new($node) } 1 .. 4;
-	sql('DROP INDEX jobq.job_note');
+	sql('DROP INDEX jobq_internal.job_note');
 	$_->send(q{DO $$ BEGIN FOR i IN 1 .. 150 LOOP
 		PERFORM count(*) FROM jobq.enqueue_many('admin', '[1, 2, 3, 4, 5]', unique_keys => ARRAY(SELECT 's' || (random() * 20)::int FROM generate_series(1, 5)));
 		COMMIT;
@@ -226,7 +226,7 @@ subtest 'administrators' => sub {
 		PERFORM jobq.complete(job_id, token) FROM jobq.dequeue('admin', 3);
 		COMMIT;
 	END LOOP; END $$}) for @sessions;
-	sql('REINDEX INDEX CONCURRENTLY jobq.job_unique_key');
+	sql('REINDEX INDEX CONCURRENTLY jobq_internal.job_unique_key');
 	my @errors = grep { $_ ne '' } map { $_->result; $_->errors } @sessions;
 	is(join("\n", @errors), '', 'a storm of producers beside REINDEX CONCURRENTLY: no error');
 	$_->close for @sessions;

@@ -298,7 +298,7 @@ subtest 'dump and restore' => sub {
 	my ($before, $jobs) = (sql($picture), states('dumped'));
 	my $dump = PostgreSQL::Test::Utils::tempdir() . '/dump.sql';
 	$node->command_ok([ 'pg_dump', '-f', $dump, 'postgres' ], 'dump');
-	like(slurp_file($dump), qr/^COPY jobq\.dependency /m, 'what they wait for is dumped');
+	like(slurp_file($dump), qr/^COPY jobq_internal\.dependency /m, 'what they wait for is dumped');
 	sql('CREATE DATABASE copy');
 	$node->command_ok([ 'psql', '-X', '-q', '-v', 'ON_ERROR_STOP=1', '-f', $dump, 'copy' ], 'restore');
 	is(sql($picture, 'copy'), $before, 'and restored');

@@ -47,9 +47,11 @@ subtest 'install' => sub {
 	is(state_as('app', 'shop', 'CREATE EXTENSION jobq'), '42501', 'a role without CREATE on the database cannot');
 	as_owner('shop', q{CREATE SCHEMA jobq; CREATE FUNCTION jobq._error_kind(varchar) RETURNS text LANGUAGE sql AS 'SELECT 1'});
 	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'a schema with objects of the user is refused');
-	as_owner('shop', 'DROP FUNCTION jobq._error_kind; GRANT CREATE ON SCHEMA jobq TO PUBLIC');
+	as_owner('shop', 'DROP FUNCTION jobq._error_kind; CREATE SCHEMA jobq_internal CREATE TABLE job ()');
+	is(state_as('owner', 'shop', 'CREATE EXTENSION jobq'), '42P06', 'also the internal one');
+	as_owner('shop', 'DROP TABLE jobq_internal.job; GRANT CREATE ON SCHEMA jobq, jobq_internal TO PUBLIC');
 	is(state_as('owner', 'shop', 'CREATE EXTENSION IF NOT EXISTS jobq SCHEMA pg_catalog'), '00000', 'as Rails writes it');
-	is(state_as('owner', 'shop', 'CREATE TABLE jobq.own ()'), '42501', 'an empty schema was replaced');
+	is(state_as('owner', 'shop', "CREATE TABLE $_.own ()"), '42501', "the empty schema $_ was replaced") for qw(jobq jobq_internal);
 	is(state_as('owner', 'shop', 'CREATE EXTENSION tcn SCHEMA jobq'), '42501', 'no trusted extension gets into it');
 	is(as_owner('shop', q{SELECT extnamespace::regnamespace FROM pg_extension WHERE extname = 'jobq'}), 'pg_catalog',
 		'and Rails would write this again');
@@ -63,12 +65,12 @@ subtest 'administer' => sub {
 	as_owner('shop', q{SELECT jobq.create_queue('mail'), jobq.grant_queue('mail', 'app', '{enqueue}');
 		SELECT jobq.enqueue('mail', group_key => 'g'), jobq.schedule('nightly', '@daily', 'mail');
 		SELECT jobq.stop_handlers(), jobq.start_handlers(), jobq.drain_worker('w'), count(*) FROM jobq.metrics();
-		GRANT USAGE ON SCHEMA jobq TO team; SET search_path = jobq; GRANT EXECUTE ON FUNCTION create_queue TO team});
+		GRANT USAGE ON SCHEMA jobq, jobq_internal TO team; SET search_path = jobq; GRANT EXECUTE ON FUNCTION create_queue TO team});
 	is(state_as('team', 'shop', q{SELECT jobq.create_queue('teams'); SELECT jobq.set_handler('teams', 'public.who')}),
 		'00000', 'it lets another role create queues');
 	as_owner('shop', 'REVOKE EXECUTE ON FUNCTION jobq.create_queue FROM team');
 	is(state_as('team', 'shop', q{SELECT jobq.create_queue('more')}), '42501', 'and revokes that');
-	for ([ 'SELECT ON jobq_internal.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq' ], [ 'ALL ON jobq_internal.job', 'SELECT ON jobq_internal.job' ])
+	for ([ 'SELECT ON jobq_internal.job', 'ALL ON ALL TABLES IN SCHEMA public, jobq_internal' ], [ 'ALL ON jobq_internal.job', 'SELECT ON jobq_internal.job' ])
 	{
 		as_owner('shop', "SET client_min_messages = error; GRANT $_->[0] TO team; REVOKE $_->[1] FROM team");
 		is(state_as('team', 'shop', 'TABLE jobq_internal.job'), '42501', "REVOKE $_->[1] undoes GRANT $_->[0]");
@@ -93,7 +95,7 @@ subtest 'administer' => sub {
 subtest 'dump and restore' => sub {
 	as_owner('postgres', 'CREATE DATABASE refused');
 	command_ok([ 'pg_dump', @login, '-Fc', '-f', $dump, 'shop' ], 'the owner needs nothing for a dump');
-	command_fails_like([ 'pg_restore', @login, '-d', 'refused', $dump ], qr/permission denied to write to jobq\.job\b.*allow_restore/s,
+	command_fails_like([ 'pg_restore', @login, '-d', 'refused', $dump ], qr/permission denied to write to jobq_internal\.job\b.*allow_restore/s,
 		'but a superuser must allow a restore');
 	is(sql('SELECT (SELECT count(*) FROM jobq_internal.job), is_called FROM jobq_internal.job_block_seq', 'refused'), '0|f', 'nothing has arrived');
 	sql('ALTER ROLE owner SET jobq.allow_restore = on');
@@ -175,7 +177,7 @@ subtest 'attacks' => sub {
 	{
 		my ($dropper, $caller) = map { JobqSession->new($node, db => 'shop', user => 'owner') } 1 .. 2;
 
-		$dropper->query(q{BEGIN; DROP EXTENSION jobq; CREATE SCHEMA jobq;
+		$dropper->query(q{BEGIN; DROP EXTENSION jobq; CREATE SCHEMA jobq; CREATE SCHEMA jobq_internal;
 			CREATE TABLE jobq_internal.resource_fence (resource text CONSTRAINT resource_fence_pkey PRIMARY KEY, token bigint, at timestamptz);
 			CREATE TABLE jobq_internal.handlers_stopped (at timestamptz);
 			CREATE TRIGGER t BEFORE INSERT ON jobq_internal.resource_fence EXECUTE FUNCTION rise();
@@ -187,7 +189,7 @@ subtest 'attacks' => sub {
 		$dropper->query('COMMIT');
 		$caller->result;
 		isnt($caller->sqlstate, '00000', "$call fails");
-		$dropper->query('DROP SCHEMA jobq CASCADE; CREATE EXTENSION jobq');
+		$dropper->query('DROP SCHEMA jobq, jobq_internal CASCADE; CREATE EXTENSION jobq');
 		$_->close for $dropper, $caller;
 	}
 	is(sql(q{SELECT rolsuper FROM pg_roles WHERE rolname = 'owner'}), 'f', 'the owner is still no superuser');

@@ -58,7 +58,7 @@ subtest 'the installation' => sub {
 		is(as_role('admin', $install), '42501', "is refused beside $_->[0] of another role");
 		sql("DROP $_->[0]");
 	}
-	sql('SET ROLE app; CREATE SCHEMA jobq; CREATE TYPE jobq.delivery AS (); CREATE TABLE jobq_internal.job ()');
+	sql('SET ROLE app; CREATE SCHEMA jobq; CREATE TYPE jobq.delivery AS (); CREATE SCHEMA jobq_internal CREATE TABLE job ()');
 	my $early = JobqSession->new($node, user => 'app');
 	$early->query('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1');
 	sql("SET ROLE admin; BEGIN ISOLATION LEVEL SERIALIZABLE; $install; COMMIT; GRANT CREATE ON SCHEMA far TO app");
