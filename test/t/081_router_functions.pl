@@ -13,7 +13,7 @@ use Test::More;
 my %files = (2 => [qw(enqueue extend groups_take libraries priorities)],
 	1 => [qw(dead_letters dequeue dequeue_any dependencies finish groups groups_fail list_jobs schedule_changes schedules steps unique)]);
 # Nor do they count the jobs whose leases may end meanwhile, because a statement that ends them is left out.
-my $own = qr/jobq\.jobs WHERE state = 'ready';|test_clock|backlogs|left_over|FROM rates|\bleases\(|assert_lease|once|fence|metric(s|_values)\(|jobq\.wait\(|jobq_internal\.(job|lease|group_setting|failure|ready|delayed|queue|job_group|group_backlog|blocked_group|job_block_seq|unique_window|dependency|step|dead_letter|handler|schedule)\b(?! *\()/;
+my $own = qr/jobq\.jobs WHERE state = 'ready';|test_clock|backlogs|left_over|FROM rates|\bleases\(|assert_lease|once|fence|metric(s|_values)\(|jobq\.wait\(|jobq_internal\./;
 
 # Through a router, each call is a transaction. So a SELECT of nothing but calls becomes one for each of them.
 sub one_by_one
@@ -65,8 +65,8 @@ SELECT format('CREATE FUNCTION jobq_router.%1$I() RETURNS TABLE (%2$s) LANGUAGE 
 	CLUSTER ''jobq''; RUN ON ALL; SELECT %3$s FROM jobq.%1$I v; $$; CREATE VIEW jobq.%1$I AS SELECT * FROM jobq_router.%1$I();',
 	relname, string_agg(format('%I %s', attname, format_type(atttypid, atttypmod)), ', ' ORDER BY attnum),
 	string_agg(format('v.%I', attname), ', ' ORDER BY attnum))
-FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0 AND atttypid <> 'jobq_internal.role'::regtype
-WHERE relnamespace = 'jobq'::regnamespace AND relname IN ('dead_letters', 'dependencies', 'groups', 'history', 'jobs', 'signals', 'steps')
+FROM pg_class c JOIN pg_attribute a ON attrelid = c.oid AND attnum > 0
+WHERE relnamespace = 'jobq'::regnamespace AND relname IN ('dead_letters', 'dependencies', 'groups', 'jobs', 'signals', 'steps')
 GROUP BY relname
 SQL
 
