@@ -213,7 +213,10 @@ jobq_nack(PG_FUNCTION_ARGS)
 
 /*
  * release(job_id, token, delay, reason): returns a job to its queue without counting the attempt.
- * explain_job() shows the reason while the job waits. Errors: 22004; 22023; JQ001; JQ002; 25006.
+ * explain_job() shows the reason while the job waits.
+ *
+ * Returns 'ok', or 'cancelled' if the job has ended instead. Errors: 22004; 22023; JQ001; JQ002;
+ * 25006.
  */
 Datum
 jobq_release(PG_FUNCTION_ARGS)
@@ -227,7 +230,7 @@ jobq_release(PG_FUNCTION_ARGS)
 	xact_call_begin(db);
 	(void) finish_one(&call, &item);
 	xact_call_end(false);
-	PG_RETURN_VOID();
+	return CStringGetTextDatum(item_status_name(item.status));
 }
 
 /*

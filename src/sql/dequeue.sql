@@ -95,12 +95,15 @@ Returns and raises the same as fail.';
 
 CREATE FUNCTION jobq.release(job_id bigint, token bigint, delay interval DEFAULT '0',
 	reason text DEFAULT NULL)
-	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_release';
+	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_release';
 COMMENT ON FUNCTION jobq.release IS
 'Returns a job to its queue without counting the attempt. Workers can take it again after delay (0
-.. 100 years). explain_job() tells the reason while the job waits. If cancel() was called for the
-job, it ends as cancelled instead. If it belongs to a group, the other unfinished jobs of the lease
-return to the backlog too, and the group waits until delay has passed.
+.. 100 years). explain_job() tells the reason while the job waits. If it belongs to a group, the
+other unfinished jobs of the lease return to the backlog too, and the group waits until delay has
+passed.
+Returns
+- ok: the job waits again
+- cancelled: cancel() was called for the job, so it has ended instead
 Errors: JQ001 and JQ002 as in complete, 22004 if job_id is NULL, 22023 if delay is out of range.';
 
 CREATE FUNCTION jobq.extend(job_id bigint, token bigint, lease interval DEFAULT NULL)
@@ -152,7 +155,7 @@ CREATE FUNCTION jobq.release_many(job_ids bigint[], tokens bigint[], delay inter
 COMMENT ON FUNCTION jobq.release_many IS
 'Returns many jobs to their queues without counting the attempts, in one transaction. job_ids and
 tokens belong together by position. delay and reason are as in release and apply to all jobs.
-Returns one row per job, in the order given. The status is ok, cancelled, lost (as JQ001) or
+Returns one row per job, in the order given. The status is that of release, lost (as JQ001) or
 out_of_order (as JQ002). A job that is lost does not affect the others.
 Errors: 22023 if the arrays differ in length or delay is out of range, 22004 if a job id is NULL.';
 

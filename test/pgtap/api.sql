@@ -52,7 +52,7 @@ INSERT INTO expected VALUES
 ('ack', 'job_id bigint, token bigint', 'boolean', 'f', 'v'),
 ('fail', 'job_id bigint, token bigint, error text = NULL, retry_in interval = NULL, retry boolean = true', 'text', 'f', 'v'),
 ('nack', 'job_id bigint, token bigint', 'text', 'f', 'v'),
-('release', 'job_id bigint, token bigint, delay interval = ''00:00:00'', reason text = NULL', 'void', 'f', 'v'),
+('release', 'job_id bigint, token bigint, delay interval = ''00:00:00'', reason text = NULL', 'text', 'f', 'v'),
 ('extend', 'job_id bigint, token bigint, lease interval = NULL', 'text', 'f', 'v'),
 ('complete_many', 'job_ids bigint[], tokens bigint[], results jsonb = NULL', 'TABLE(job_id bigint, status text)', 'f', 'v'),
 ('fail_many', 'job_ids bigint[], tokens bigint[], error text = NULL, retry_in interval = NULL, errors text[] = NULL, retry_ins interval[] = NULL, retries boolean[] = NULL', 'TABLE(job_id bigint, status text)', 'f', 'v'),

@@ -840,9 +840,11 @@ class Model:
 
     def release(self, job_id, token, delay=0, reason=None):
         job, lease = self.held(job_id, token, in_order=True)
-        if self.stop(job, lease):
-            job.crashes = 0 if delay else job.crashes
-            self.let_wait(job, self.now + delay)
+        if not self.stop(job, lease):
+            return "cancelled"
+        job.crashes = 0 if delay else job.crashes
+        self.let_wait(job, self.now + delay)
+        return "ok"
 
     def extend(self, job_id, token, lease):
         job, held = self.held(job_id, token)

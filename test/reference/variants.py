@@ -43,8 +43,6 @@ class ModelWithVariants(Model):
                 answer = {"JQ001": "lost", "JQ002": "out_of_order"}[answer.args[0]]
             elif function == "complete":
                 answer = "ok" if answer else "already"
-            elif function == "release":
-                answer = "cancelled" if self.jobs[job_id].end else "ok"
             statuses.append(answer)
         return statuses
 

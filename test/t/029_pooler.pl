@@ -89,7 +89,7 @@ my ($next, $next_token) = split /\|/, any()->query("SELECT job_id, token FROM jo
 isnt($next, $job, 'complete_and_dequeue');
 is(any()->query("SELECT jobq.nack($next, $next_token)"), 'retry', 'nack');
 ($next, $next_token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
-is(any()->query("SELECT jobq.release($next, $next_token)"), '', 'release');
+is(any()->query("SELECT jobq.release($next, $next_token)"), 'ok', 'release');
 ($next, $next_token) = split /\|/, any()->query(q{SELECT job_id, token FROM jobq.dequeue('q')});
 is(any()->query("SELECT jobq.fail($next, $next_token, 'broken', retry => false)"), 'dead', 'fail');
 is(any()->query(q{SELECT jobq.redrive('q')}), '1', 'redrive');
