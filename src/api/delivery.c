@@ -121,7 +121,7 @@ append_job(StringInfo json, const Datum *values, const bool *nulls)
 }
 
 /*
- * Adds a job of this queue. The arrays have NUM_DELIVERY_ANY elements, of which this function sets
+ * Adds a job of this queue. The arrays have NUM_DELIVERY elements, of which this function sets
  * the last. Raises 54000 if the text would exceed 1 GB.
  */
 void
@@ -134,8 +134,7 @@ deliveries_add(Deliveries *out, const char *queue, Datum *values, bool *nulls)
 		append_job(&out->json, values, nulls);
 		return;
 	}
-	if (out->desc->natts > DELIVERY_QUEUE)
-		values[DELIVERY_QUEUE] = CStringGetTextDatum(queue);
+	values[DELIVERY_QUEUE] = CStringGetTextDatum(queue);
 	tuplestore_putvalues(out->rows, out->desc, values, nulls);
 }
 

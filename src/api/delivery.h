@@ -8,7 +8,7 @@
 #include "lib/stringinfo.h"
 #include "utils/tuplestore.h"
 
-/* The columns of the type jobq.delivery and of the result of dequeue(). */
+/* The columns of the type jobq.delivery. */
 enum
 {
 	DELIVERY_JOB_ID,
@@ -24,9 +24,8 @@ enum
 	DELIVERY_LEASE_UNTIL,
 	DELIVERY_DEADLINE,
 	DELIVERY_STEPS,
-	NUM_DELIVERY,
-	DELIVERY_QUEUE = NUM_DELIVERY, /* only dequeue_any() has it */
-	NUM_DELIVERY_ANY
+	DELIVERY_QUEUE,
+	NUM_DELIVERY
 };
 
 /* Where a claim puts its jobs. */

@@ -234,7 +234,7 @@ jobq_complete_and_dequeue(PG_FUNCTION_ARGS)
 
 /*
  * jobq.dequeue_any(): takes up to max_jobs jobs of the queues, in the order of the array, and
- * returns them with the names of their queues. If there is none, waits for one.
+ * returns them. If there is none, waits for one.
  *
  * Errors: those of dequeue() and of queue_set_resolve().
  */

@@ -150,8 +150,8 @@ end_expired(Leasing *l, const Ticket *ticket, TupleTableSlot *job)
 static void
 lease_job(Leasing *l, const Ticket *ticket, TupleTableSlot *job)
 {
-	Datum values[NUM_DELIVERY_ANY];
-	bool nulls[NUM_DELIVERY_ANY];
+	Datum values[NUM_DELIVERY];
+	bool nulls[NUM_DELIVERY];
 	TimestampTz deadline = l->row.deadline;
 	int64 timeout;
 

@@ -102,16 +102,12 @@ $body$);
 -- A call on one shard waits for a second at most, and is then repeated. So PgBouncer can pause
 -- the shard soon.
 INSERT INTO body VALUES ('dequeue', 'plpgsql', $body$
-#variable_conflict use_column
 DECLARE
 	till timestamptz;
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	IF jobq_router.spread($1) > 1 THEN
-		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt,
-				t.max_attempts, t.group_key, t.enqueued_at, t.lease_expires_at, t.deadline_at,
-					t.steps
-			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
+		RETURN QUERY SELECT * FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7);
 		RETURN;
 	END IF;
 	IF $5 BETWEEN '1 s' AND '24 h' THEN
@@ -124,8 +120,33 @@ BEGIN
 		EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
 	END LOOP;
 END
-$body$), ('complete_and_dequeue', 'sql', $body$
-SELECT * FROM jobq_router.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
+$body$), ('complete_and_dequeue', 'plpgsql', $body$
+DECLARE
+	till timestamptz := clock_timestamp()
+		+ CASE WHEN job_id IS NULL AND wait BETWEEN '1 s' AND '24 h' THEN wait END;
+BEGIN
+	IF (CASE WHEN job_id IS NULL THEN jobq_router.spread(queue) = 1
+		ELSE jobq_router.of_id(job_id) = ANY (jobq_router.place(queue)) END) THEN
+		LOOP
+			RETURN QUERY SELECT d.*
+				FROM jobq_router.complete_and_dequeue(CASE WHEN job_id IS NULL
+					THEN jobq_router.of_queue(queue) ELSE jobq_router.of_id(job_id) END,
+					job_id, token, queue, result, max_jobs, lease, worker,
+					CASE WHEN till IS NULL THEN wait
+						ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END,
+					group_batch, groups) d;
+			EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
+		END LOOP;
+		IF FOUND OR jobq_router.spread(queue) = 1 THEN
+			RETURN;
+		END IF;
+	ELSIF job_id IS NOT NULL THEN
+		PERFORM @extschema@.complete(job_id, token, result);
+	END IF;
+	-- A call that has completed a job does not wait for others.
+	RETURN QUERY SELECT * FROM @extschema@.dequeue(queue, max_jobs, lease, worker,
+		CASE WHEN job_id IS NULL THEN wait END, group_batch, groups);
+END
 $body$);
 
 -- The router asks the shards one after the other, in the order of the queues. Among those of one

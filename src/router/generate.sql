@@ -56,7 +56,7 @@ CREATE TEMP TABLE f AS
 SELECT p.proname AS name, r.route, p.prokind AS kind, p.proretset AS returns_set,
 	pg_get_function_arguments(p.oid) AS arguments,
 	pg_get_function_identity_arguments(p.oid) AS plain_arguments,
-	pg_get_function_result(p.oid) AS result,
+	replace(pg_get_function_result(p.oid), 'jobq.', '@extschema@.') AS result,
 	p.pronargs AS n,
 	p.proargnames AS argument_names,
 	ARRAY(SELECT format_type(t, NULL)
@@ -75,8 +75,9 @@ BEGIN
 END
 $$;
 
-SELECT format('CREATE TYPE jobq_router.taken AS %s;', substr(result, 6))
-FROM f WHERE name = 'dequeue';
+SELECT format('CREATE TYPE @extschema@.delivery AS (%s);',
+	string_agg(format('%I %s', attname, format_type(atttypid, NULL)), ', ' ORDER BY attnum))
+FROM pg_attribute WHERE attrelid = 'jobq.delivery'::regclass;
 
 -- The call of a function on one shard, for those that need more than one of them. $1 is the
 -- shard; then come the arguments of jobq's function. The calls that end many jobs take the caller's

@@ -1,12 +1,28 @@
 -- The functions of workers.
 
+CREATE TYPE jobq.delivery AS (
+	job_id           bigint,
+	token            bigint,
+	name             text,
+	payload          jsonb,
+	headers          jsonb,
+	priority         int,
+	attempt          int,
+	max_attempts     int,
+	group_key        text,
+	enqueued_at      timestamptz,
+	lease_expires_at timestamptz,
+	deadline_at      timestamptz,
+	steps            jsonb,
+	queue            text
+);
+COMMENT ON TYPE jobq.delivery IS
+'A job as a worker gets it from dequeue(). A handler can take this type as its argument.';
+
 CREATE FUNCTION jobq.dequeue(queue text, max_jobs int DEFAULT 1, lease interval DEFAULT NULL,
 	worker text DEFAULT NULL, wait interval DEFAULT '0', group_batch int DEFAULT 1,
 	groups text DEFAULT NULL)
-	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
-		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
-		lease_expires_at timestamptz, deadline_at timestamptz, steps jsonb)
-	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_dequeue';
+	RETURNS SETOF jobq.delivery LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_dequeue';
 COMMENT ON FUNCTION jobq.dequeue IS
 'Takes up to max_jobs jobs that are ready or due, and gives the caller a lease on them. Jobs with a
 smaller priority number come first.
@@ -34,10 +50,7 @@ adopted.';
 CREATE FUNCTION jobq.dequeue_any(queues text[], max_jobs int DEFAULT 1,
 	lease interval DEFAULT NULL, worker text DEFAULT NULL, wait interval DEFAULT '0',
 	group_batch int DEFAULT 1, groups text DEFAULT NULL)
-	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
-		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
-		lease_expires_at timestamptz, deadline_at timestamptz, steps jsonb, queue text)
-	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_dequeue_any';
+	RETURNS SETOF jobq.delivery LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_dequeue_any';
 COMMENT ON FUNCTION jobq.dequeue_any IS
 'Takes up to max_jobs jobs of several queues, in the order of the array: from the second queue only
 if the first one has too few. If there is none, waits for a job of any of them.
@@ -45,7 +58,7 @@ Arguments:
 - queues: 1 .. 64 names, or patterns such as mail* and *; a name without a queue counts as empty if
   the user may create queues
 - the others as in dequeue
-Returns the rows of dequeue, with the name of the queue.
+Returns the rows of dequeue.
 Errors: those of dequeue, for each of the queues.';
 
 CREATE FUNCTION jobq.complete(job_id bigint, token bigint, result jsonb DEFAULT NULL)
@@ -173,10 +186,8 @@ CREATE FUNCTION jobq.complete_and_dequeue(job_id bigint, token bigint, queue tex
 	result jsonb DEFAULT NULL, max_jobs int DEFAULT 1, lease interval DEFAULT NULL,
 	worker text DEFAULT NULL, wait interval DEFAULT '0', group_batch int DEFAULT 1,
 	groups text DEFAULT NULL)
-	RETURNS TABLE (job_id bigint, token bigint, name text, payload jsonb, headers jsonb,
-		priority int, attempt int, max_attempts int, group_key text, enqueued_at timestamptz,
-		lease_expires_at timestamptz, deadline_at timestamptz, steps jsonb)
-	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_complete_and_dequeue';
+	RETURNS SETOF jobq.delivery LANGUAGE C ROWS 100
+		AS 'MODULE_PATHNAME', 'jobq_complete_and_dequeue';
 COMMENT ON FUNCTION jobq.complete_and_dequeue IS
 'Completes a job and takes the next ones from queue in the same transaction. Works like complete,
 then dequeue. If job_id and token are NULL, it only takes jobs. It waits for jobs only if it has not

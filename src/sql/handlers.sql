@@ -1,24 +1,5 @@
 -- Handlers: functions in this database that run the jobs of a queue.
 
--- A handler can take this type as its argument.
-CREATE TYPE jobq.delivery AS (
-	job_id           bigint,
-	token            bigint,
-	name             text,
-	payload          jsonb,
-	headers          jsonb,
-	priority         int,
-	attempt          int,
-	max_attempts     int,
-	group_key        text,
-	enqueued_at      timestamptz,
-	lease_expires_at timestamptz,
-	deadline_at      timestamptz,
-	steps            jsonb
-);
-COMMENT ON TYPE jobq.delivery IS
-'A job as a handler gets it, with the same columns as the result of dequeue().';
-
 CREATE FUNCTION jobq.set_handler(queue text, handler text, name text DEFAULT '*',
 	concurrency int DEFAULT 1, timeout interval DEFAULT '30 s')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_set_handler';
