@@ -48,7 +48,7 @@ SELECT jobq.cancel(1), jobq.cancel('1');
 SELECT jobq.alter_job(1, run_at => '2100-01-01');
 SELECT jobq.alter_job(1, priority => 1);
 SELECT jobq.run_now('{1,2}'), jobq.run_now(ARRAY[1, 2]), jobq.delete_jobs('{1,2}'), jobq.delete_jobs(NULL);
-SELECT jobq.redrive('q'), jobq.redrive('q', '{1}', 10, 'false'), jobq.redrive('q', NULL, '10');
+SELECT jobq.redrive('q'), jobq.redrive('q', '{1}', 'kind', 10, 'false'), jobq.redrive('q', NULL, NULL, '10');
 SELECT count(*) FROM jobq.job(1);
 SELECT message FROM jobq.explain_job('1');
 SELECT jobq.pause_queue('other'), jobq.resume_queue('other'), jobq.rename_queue('other', 'another'), jobq.purge_queue('another'),

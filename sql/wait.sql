@@ -57,18 +57,18 @@ SELECT count(*) FROM jobq.complete_and_dequeue(:job, :token, 'work', wait => '1 
 BEGIN;
 CALL jobq.wait('{work}', '1 h');
 ROLLBACK;
-CREATE FUNCTION waits() RETURNS void LANGUAGE plpgsql AS $$DECLARE r text; BEGIN CALL jobq.wait('{work}', '1 h', r); END$$;
+CREATE FUNCTION waits() RETURNS void LANGUAGE plpgsql AS $$DECLARE r text; BEGIN CALL jobq.wait('{work}', '1 h', queue => r); END$$;
 SELECT waits();
 -- a procedure that is not in one may call it
 DO $$
 DECLARE
 	ready text;
 BEGIN
-	CALL jobq.wait('{work}', '10 ms', ready);
+	CALL jobq.wait('{work}', '10 ms', queue => ready);
 	RAISE NOTICE 'ready: %', ready;
 	PERFORM jobq.enqueue('work', '9');
 	COMMIT;
-	CALL jobq.wait('{work}', '1 h', ready);
+	CALL jobq.wait('{work}', '1 h', queue => ready);
 	RAISE NOTICE 'ready: %', ready;
 END
 $$;

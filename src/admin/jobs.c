@@ -433,7 +433,7 @@ change_waiting(Work *w, const Change *change)
 }
 
 /*
- * alter_job(job_id, payload, priority, max_attempts, run_at): changes a job that waits, or a dead
+ * alter_job(job_id, payload, priority, run_at, max_attempts): changes a job that waits, or a dead
  * letter. null leaves a value as it is. The job keeps its dependencies and its count of attempts,
  * and without run_at its place. A dead letter stays one, and continues to block its group. Waits
  * for other transactions that have locked the job.
@@ -452,12 +452,12 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("alter_job", CALL_WRITES);
 	int64 id = job_id_arg(fcinfo);
 	int32 priority = arg_int32_range(fcinfo, 2, "priority", 0, PG_INT16_MIN, PG_INT16_MAX);
-	int32 max_attempts = arg_int32_range(fcinfo, 3, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
-	TimestampTz run_at = PG_ARGISNULL(4) ? 0 : arg_run_at(fcinfo, 4, clock_now());
+	int32 max_attempts = arg_int32_range(fcinfo, 4, "max_attempts", 0, 1, JOBQ_MAX_ATTEMPTS);
+	TimestampTz run_at = PG_ARGISNULL(3) ? 0 : arg_run_at(fcinfo, 3, clock_now());
 	Change change = {.payload = PG_ARGISNULL(1) ? NULL : PG_GETARG_JSONB_P(1),
 					 .priority = PG_ARGISNULL(2) ? NULL : &priority,
-					 .max_attempts = PG_ARGISNULL(3) ? NULL : &max_attempts,
-					 .run_at = PG_ARGISNULL(4) ? NULL : &run_at};
+					 .max_attempts = PG_ARGISNULL(4) ? NULL : &max_attempts,
+					 .run_at = PG_ARGISNULL(3) ? NULL : &run_at};
 	LiveState state;
 	Work w;
 

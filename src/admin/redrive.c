@@ -460,7 +460,7 @@ redrive_jobs(const int64 *ids, int n)
 #define DEFAULT_MAX_JOBS 1000
 
 /*
- * redrive(queue, job_ids, max_jobs, keep_steps, error_kind): turns up to max_jobs dead letters back
+ * redrive(queue, job_ids, error_kind, max_jobs, keep_steps): turns up to max_jobs dead letters back
  * into jobs, and returns their number. By default, it takes the oldest. The jobs keep their ids
  * and failures, and with keep_steps their finished steps. They are ready, have all their attempts
  * again, and do not expire any more. Their headers say where they died. Skips dead letters that
@@ -485,18 +485,18 @@ jobq_redrive(PG_FUNCTION_ARGS)
 	Redrive r;
 
 	arg_not_null(fcinfo, 0, "queue");
-	max_jobs = arg_int32_range(fcinfo, 2, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_MANY);
+	max_jobs = arg_int32_range(fcinfo, 3, "max_jobs", Max(n, DEFAULT_MAX_JOBS), 1, JOBQ_MAX_MANY);
 	queue = privileges_queue_arg(fcinfo, 0, PRIVILEGE_MANAGE);
-	if (PG_ARGISNULL(4))
+	if (PG_ARGISNULL(2))
 		PG_RETURN_INT64(0);
 
 	xact_call_begin(db);
 	if (!lock_queue(queue))
 		queue_not_found(PG_GETARG_TEXT_PP(0));
 	redrive_begin(&r, queue, max_jobs, NULL);
-	r.forget_steps = !PG_ARGISNULL(3) && !PG_GETARG_BOOL(3);
-	if (strcmp(text_to_cstring(PG_GETARG_TEXT_PP(4)), "@any") != 0)
-		r.error_kind = PG_GETARG_TEXT_PP(4);
+	r.forget_steps = !PG_ARGISNULL(4) && !PG_GETARG_BOOL(4);
+	if (strcmp(text_to_cstring(PG_GETARG_TEXT_PP(2)), "@any") != 0)
+		r.error_kind = PG_GETARG_TEXT_PP(2);
 	if (any_id)
 		redrive_oldest(&r);
 	else

@@ -196,7 +196,7 @@ look(char **names, int n, TimestampTz until)
 }
 
 /*
- * CALL jobq.wait_idle(queues, timeout, idle, stop_at): waits until the queues have nothing to do.
+ * CALL jobq.wait_idle(queues, timeout, stop_at, idle): waits until the queues have nothing to do.
  * With stop_at, moves the clock from one job to the next, up to this time. The result is false if
  * the timeout has passed before that.
  *
@@ -208,7 +208,7 @@ jobq_wait_idle(PG_FUNCTION_ARGS)
 {
 	MemoryContext context;
 	MemoryContext old;
-	TimestampTz until = PG_ARGISNULL(3) ? DT_NOBEGIN : PG_GETARG_TIMESTAMPTZ(3);
+	TimestampTz until = PG_ARGISNULL(2) ? DT_NOBEGIN : PG_GETARG_TIMESTAMPTZ(2);
 	TimestampTz end;
 	char **names;
 	int64 timeout;

@@ -430,7 +430,7 @@ never(void *arg)
 }
 
 /*
- * CALL jobq.wait(queues, timeout, queue, groups): waits until a dequeue of one of the queues would
+ * CALL jobq.wait(queues, timeout, groups, queue): waits until a dequeue of one of the queues would
  * probably find a job. The result is the name of the first such queue, or NULL if the time has
  * passed without that.
  *
@@ -455,7 +455,7 @@ jobq_wait(PG_FUNCTION_ARGS)
 					"Call it outside BEGIN, or use jobq.dequeue_any(queues, wait => ...).");
 	old = MemoryContextSwitchTo(PortalContext);
 	timeout = arg_interval(fcinfo, 1, "timeout", 30 * USECS_PER_SEC, 0, WAIT_MAX_USECS);
-	wanted.groups = arg_groups(fcinfo, 3);
+	wanted.groups = arg_groups(fcinfo, 2);
 	wanted.suspects = timeout == 0;
 	queue_set_of_arg(&wanted.set, fcinfo, 0);
 	for (int i = 0; i < wanted.set.nnames; i++)

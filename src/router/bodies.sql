@@ -273,8 +273,8 @@ BEGIN
 		done := done + jobq_router.redrive(p, $1,
 			CASE WHEN $2 = '[0:0]={0}' THEN $2 -- the default
 				ELSE ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
-			$3 - done::int, $4, $5);
-		EXIT WHEN done >= $3;
+			$3, $4 - done::int, $5);
+		EXIT WHEN done >= $4;
 	END LOOP;
 	RETURN done;
 END

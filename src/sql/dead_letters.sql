@@ -52,7 +52,7 @@ by their ids.
 next is not NULL in the last row if there may be more. The last row can have next alone.';
 
 CREATE FUNCTION jobq.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}',
-	max_jobs int DEFAULT NULL, keep_steps boolean DEFAULT true, error_kind text DEFAULT '@any')
+	error_kind text DEFAULT '@any', max_jobs int DEFAULT NULL, keep_steps boolean DEFAULT true)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_redrive';
 COMMENT ON FUNCTION jobq.redrive IS
 'Turns dead letters of a queue into ready jobs again, and returns how many. Repeat the call until it
@@ -60,10 +60,10 @@ returns 0.
 Arguments:
 - job_ids: the dead letters to redrive; the default stands for the oldest ones that are not
   outdated; NULL = none
-- max_jobs: at most this many, 1 .. 1000000; NULL = all of job_ids, or else 1000
-- keep_steps: with false, the jobs begin again at their first step
 - error_kind: only the dead letters with this kind of error, as the view dead_letters has it;
   without job_ids, those that died first come first; the default stands for all kinds; NULL = none
+- max_jobs: at most this many, 1 .. 1000000; NULL = all of job_ids, or else 1000
+- keep_steps: with false, the jobs begin again at their first step
 The jobs keep their ids and earlier failures, have all their attempts again and no crashes, and do
 not expire any more. Their header jobq_origin says where they died. A job of a group joins the end
 of the backlog, but one that blocks its group returns to its old place, and the group continues. The

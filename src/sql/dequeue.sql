@@ -274,8 +274,8 @@ Errors: 42704 if there is no record of the key, or if its ttl has passed, 22004 
 22023 if key is empty or too long, JQ004 if result has more than 1 MB, 40001, above READ COMMITTED,
 if another transaction has changed the record in the meantime.';
 
-CREATE PROCEDURE jobq.wait(queues text[], timeout interval DEFAULT '30 s',
-	INOUT queue text DEFAULT NULL, groups text DEFAULT NULL)
+CREATE PROCEDURE jobq.wait(queues text[], timeout interval DEFAULT '30 s', groups text DEFAULT NULL,
+	INOUT queue text DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait';
 COMMENT ON PROCEDURE jobq.wait IS
 'Waits until one of the queues (as in dequeue_any) has a job that can be taken, for at most timeout

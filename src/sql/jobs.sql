@@ -14,8 +14,8 @@ Returns
 A role with enqueue can cancel the jobs that it has enqueued, a role with manage all jobs of the
 queue. If another transaction has locked the job, the call waits for it.';
 
-CREATE FUNCTION jobq.alter_job(job_id bigint, payload jsonb DEFAULT NULL,
-	priority int DEFAULT NULL, max_attempts int DEFAULT NULL, run_at timestamptz DEFAULT NULL)
+CREATE FUNCTION jobq.alter_job(job_id bigint, payload jsonb DEFAULT NULL, priority int DEFAULT NULL,
+	run_at timestamptz DEFAULT NULL, max_attempts int DEFAULT NULL)
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_job';
 COMMENT ON FUNCTION jobq.alter_job IS
 'Changes a job that waits, or a dead letter. NULL leaves a value as it is. The job keeps its
@@ -23,10 +23,10 @@ dependencies and its count of attempts, and without run_at its place. A dead let
 redrive and unblock_group run it with the new values. If another transaction has locked the job, the
 call waits for it.
 - priority: the job has the place that it would have if it had always had this priority
-- max_attempts: as in enqueue; if the job has used that many, its next attempt is the last one
 - run_at: the new start time; a past one means now. It wakes a suspended job, and a pending job
   stays pending. The job gets a new place when it is due. But a job of a group keeps its place,
   unless the new start is in the future: then it joins the end of the backlog when it is due.
+- max_attempts: as in enqueue; if the job has used that many, its next attempt is the last one
 Errors: 42704 if the job does not exist or job_id is NULL, 55000 if it is active or finished, or if
 it is dead and run_at is given, 42501 if the user can read the job but has no manage on its queue,
 JQ004 if payload is too large, 22023 if a value is out of range or all are NULL.';

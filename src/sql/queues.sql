@@ -1,18 +1,18 @@
 -- The functions that manage queues, and the view queues.
 
 CREATE FUNCTION jobq.create_queue(queue text, max_attempts int DEFAULT NULL,
-	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
-	backoff_base interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
-	backoff_function text DEFAULT NULL, concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL,
-	rate_interval interval DEFAULT NULL, rate_burst int DEFAULT NULL,
-	keep_completed interval DEFAULT NULL, keep_dead interval DEFAULT NULL,
-	dead_letter_queue text DEFAULT NULL, max_payload_bytes int DEFAULT NULL,
-	notify boolean DEFAULT NULL, on_retry text DEFAULT NULL, on_dead text DEFAULT NULL,
-	group_rate_limit int DEFAULT NULL, group_rate_interval interval DEFAULT NULL,
-	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
+	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, on_crash text DEFAULT NULL,
+	backoff text DEFAULT NULL, backoff_base interval DEFAULT NULL,
+	backoff_cap interval DEFAULT NULL, backoff_function text DEFAULT NULL,
+	concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT NULL,
+	rate_burst int DEFAULT NULL, limit_name text DEFAULT NULL, aging boolean DEFAULT NULL,
+	group_concurrency int DEFAULT NULL, group_rate_limit int DEFAULT NULL,
+	group_rate_interval interval DEFAULT NULL, group_lease interval DEFAULT NULL,
+	on_retry text DEFAULT NULL, on_dead text DEFAULT NULL, isolate_above int DEFAULT NULL,
+	max_payload_bytes int DEFAULT NULL, keep_completed interval DEFAULT NULL,
+	keep_payload boolean DEFAULT NULL, keep_dead interval DEFAULT NULL,
+	dead_letter_queue text DEFAULT NULL, notify boolean DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
-	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, on_crash text DEFAULT NULL,
-	keep_payload boolean DEFAULT NULL, group_concurrency int DEFAULT NULL,
 	on_conflict text DEFAULT NULL)
 	RETURNS boolean LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_create_queue';
 COMMENT ON FUNCTION jobq.create_queue IS
@@ -24,6 +24,8 @@ Arguments:
 - max_attempts: how often a job can fail, counted since its latest new step [25]
 - lease: how long a worker has to finish a job or extend its lease [30 s]
 - timeout: the longest run of one attempt
+- on_crash: if a lease ends without a result, the job runs again without using up an attempt, until
+  it has crashed 5 times in a row (retry), or the attempt has failed (fail) [retry]
 - backoff: fixed, linear, exponential, exponential_jitter or function [exponential_jitter]
 - backoff_base, backoff_cap: the first and the longest wait between attempts [1 s; 10 min, or
   backoff_base if that is longer]
@@ -32,29 +34,27 @@ Arguments:
 - rate_limit, rate_interval: how many jobs may start per interval [1 s]. A job with a cost counts as
   so many jobs
 - rate_burst: how many may start at once after a pause [20 ms of the rate, at least 1]
+- limit_name: queues with the same name share concurrency and rate_limit
+- aging: whether one claim in eight takes a job from the priority whose next job is the oldest
+- group_concurrency: how many jobs of each group may run at the same time, by their priority;
+  on_retry is then pass, and on_dead is skip. Without it, they run one by one, in their order
+- group_rate_limit, group_rate_interval: how many jobs of each group may start per interval [1 s]
+- group_lease: the lease for jobs of groups [lease]
+- on_retry: while a failed job waits, its group waits too (hold) or continues (pass) [hold]
+- on_dead: after a job has become a dead letter, its group waits for unblock_group() (block) or
+  continues (skip) [block]
+- isolate_above: groups with a larger backlog get a lane of their own
+- max_payload_bytes: the largest payload, headers, result, progress and signal, as jsonb and as text
+  [262144]
 - keep_completed, keep_dead: how long finished jobs and dead letters are kept [1 day, 30 days]. To
   keep them for ever, pass the longest time, 100 years
 - keep_payload: whether finished jobs are kept with their payloads [true]; dead letters always are
 - dead_letter_queue: the queue that gets a new job for each job that dies
-- max_payload_bytes: the largest payload, headers, result, progress and signal, as jsonb and as text
-  [262144]
 - notify: whether to send a NOTIFY when the queue has work [false]
-- on_retry: while a failed job waits, its group waits too (hold) or continues (pass) [hold]
-- on_dead: after a job has become a dead letter, its group waits for unblock_group() (block) or
-  continues (skip) [block]
-- group_rate_limit, group_rate_interval: how many jobs of each group may start per interval [1 s]
-- group_lease: the lease for jobs of groups [lease]
-- isolate_above: groups with a larger backlog get a lane of their own
 - events: the events to publish, of waiting, active, suspended, completed, failed, retrying, dead,
   cancelled, expired, deleted, group_blocked, group_unblocked, or all
 - alert_dead: raises an alert when the queue has this many dead letters or, with
   alert_dead_interval, when this many jobs died within the interval
-- limit_name: queues with the same name share concurrency and rate_limit
-- aging: whether one claim in eight takes a job from the priority whose next job is the oldest
-- on_crash: if a lease ends without a result, the job runs again without using up an attempt, until
-  it has crashed 5 times in a row (retry), or the attempt has failed (fail) [retry]
-- group_concurrency: how many jobs of each group may run at the same time, by their priority;
-  on_retry is then pass, and on_dead is skip. Without it, they run one by one, in their order
 - on_conflict: keep leaves an existing queue as it is, and error raises 42710
 Errors: 22023 if a value is out of range, settings do not fit together, or dead letter queues form a
 loop, 42704 if dead_letter_queue does not exist, 42883 if backoff_function does not exist, 22004 if
@@ -72,18 +72,18 @@ transaction.
 Errors: 22004 if queue is NULL.';
 
 CREATE FUNCTION jobq.alter_queue(queue text, max_attempts int DEFAULT NULL,
-	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, backoff text DEFAULT NULL,
-	backoff_base interval DEFAULT NULL, backoff_cap interval DEFAULT NULL,
-	backoff_function text DEFAULT NULL, concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL,
-	rate_interval interval DEFAULT NULL, rate_burst int DEFAULT NULL,
-	keep_completed interval DEFAULT NULL, keep_dead interval DEFAULT NULL,
-	dead_letter_queue text DEFAULT NULL, max_payload_bytes int DEFAULT NULL,
-	notify boolean DEFAULT NULL, on_retry text DEFAULT NULL, on_dead text DEFAULT NULL,
-	group_rate_limit int DEFAULT NULL, group_rate_interval interval DEFAULT NULL,
-	group_lease interval DEFAULT NULL, isolate_above int DEFAULT NULL, events text[] DEFAULT NULL,
+	lease interval DEFAULT NULL, timeout interval DEFAULT NULL, on_crash text DEFAULT NULL,
+	backoff text DEFAULT NULL, backoff_base interval DEFAULT NULL,
+	backoff_cap interval DEFAULT NULL, backoff_function text DEFAULT NULL,
+	concurrency int DEFAULT NULL, rate_limit int DEFAULT NULL, rate_interval interval DEFAULT NULL,
+	rate_burst int DEFAULT NULL, limit_name text DEFAULT NULL, aging boolean DEFAULT NULL,
+	group_concurrency int DEFAULT NULL, group_rate_limit int DEFAULT NULL,
+	group_rate_interval interval DEFAULT NULL, group_lease interval DEFAULT NULL,
+	on_retry text DEFAULT NULL, on_dead text DEFAULT NULL, isolate_above int DEFAULT NULL,
+	max_payload_bytes int DEFAULT NULL, keep_completed interval DEFAULT NULL,
+	keep_payload boolean DEFAULT NULL, keep_dead interval DEFAULT NULL,
+	dead_letter_queue text DEFAULT NULL, notify boolean DEFAULT NULL, events text[] DEFAULT NULL,
 	alert_dead int DEFAULT NULL, alert_dead_interval interval DEFAULT NULL,
-	limit_name text DEFAULT NULL, aging boolean DEFAULT NULL, on_crash text DEFAULT NULL,
-	keep_payload boolean DEFAULT NULL, group_concurrency int DEFAULT NULL,
 	reset text[] DEFAULT '{}')
 	RETURNS void LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_alter_queue';
 COMMENT ON FUNCTION jobq.alter_queue IS

@@ -37,7 +37,7 @@ Queues, handlers and schedules stay, with their settings.
 Errors: 55000 if the database is not marked as a test, 42501 for other roles than its owner.';
 
 CREATE PROCEDURE jobq.wait_idle(queues text[], timeout interval DEFAULT '30 s',
-	INOUT idle boolean DEFAULT NULL, stop_at timestamptz DEFAULT NULL)
+	stop_at timestamptz DEFAULT NULL, INOUT idle boolean DEFAULT NULL)
 	LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_wait_idle';
 COMMENT ON PROCEDURE jobq.wait_idle IS
 'Waits until no job of the queues is ready, due or active, for at most timeout (0 .. 24 hours). idle

@@ -35,7 +35,7 @@ SELECT jobq.redrive($1::jsonb ->> 'queue',
 		WHERE $1::jsonb ->> 'outdated' = 'true'
 			OR NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.outdated))
 		ELSE '[0:0]={0}' END,
-	coalesce(($1::jsonb ->> 'max_jobs')::int, 1000),
+	max_jobs => coalesce(($1::jsonb ->> 'max_jobs')::int, 1000),
 	error_kind => CASE WHEN NOT $1::jsonb ? 'error_kind' THEN '@any'
 		WHEN current_setting('jobq_web.payloads') = 'shown'
 			AND $1::jsonb ->> 'error_kind' !~ '^error \d+$'
