@@ -74,12 +74,12 @@ CALL each_way('expired', $$SELECT jobq.enqueue('x', '"x"', expires_in => '1 min'
 	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$, $$SELECT jobq.test_clock('0')$$);
 CALL each_way('expired, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g', expires_in => '1 min')$$, $$SELECT jobq.test_clock('2 min')$$,
 	$$CALL SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'x'$$, $$SELECT jobq.test_clock('0')$$);
-CALL each_way('deleted', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.delete_jobs(ids('x'))$$);
+CALL each_way('deleted', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT delete_jobs(ids('x'))$$);
 CALL each_way('purged', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.purge_queue('x')$$);
 CALL each_way('purged, in a group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.purge_queue('x')$$);
 CALL each_way('its queue dropped', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.drop_queue('x', force => true)$$);
 CALL each_way('its queue dropped, running', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT take('x')$$, $$SELECT jobq.drop_queue('x', force => true)$$);
-CALL each_way('dead, and deleted', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT jobq.delete_jobs(ids('x'))$$);
+CALL each_way('dead, and deleted', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT delete_jobs(ids('x'))$$);
 CALL each_way('dead, and purged', $$SELECT jobq.enqueue('x', '"x"')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT jobq.purge_queue('x', '{dead}')$$);
 CALL each_way('dead, in its group', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$);
 CALL each_way('dead, and skipped', $$SELECT jobq.enqueue('x', '"x"', group_key => 'g')$$, $$SELECT jobq.nack(job_id, token) FROM jobq.dequeue('x')$$, $$SELECT jobq.unblock_group('x', 'g', 'skip')$$);
@@ -107,7 +107,7 @@ SELECT jobq.enqueue('work', '"stays too"', after => ids('dead')) > 0 AS job;
 SELECT jobq.enqueue('work', '"goes when that is done"', after => ids('stays')) > 0 AS job;
 SELECT states(), waits();
 SELECT explained('stays'), explained('stays too');
-SELECT jobq.run_now(ids('stays', 'alive')), jobq.cancel(id('stays too'));
+SELECT run_now(ids('stays', 'alive')), jobq.cancel(id('stays too'));
 SELECT states(), waits();
 SELECT done('alive'), take('work', 10), done('stays');
 SELECT take('work', 10), done('goes when that is done');
@@ -131,7 +131,7 @@ SELECT take('work'), failed('b');
 SELECT states('work'), take('work'), failed('b');
 SELECT jobq.redrive('work');
 SELECT states('work'), take('work'), released('b', '1 h');
-SELECT states('work'), jobq.run_now(ids('b'));
+SELECT states('work'), run_now(ids('b'));
 SELECT take('work'), done('b');
 
 -- Policies meet: 'cancel' and 'run' both wait until all have ended.
@@ -214,7 +214,7 @@ SELECT jobq.enqueue('theirs', to_jsonb(n || ' ' || p), after => ids(n), after_de
 	FROM unnest('{cancelled,deleted,purged,expired}'::text[]) n, unnest('{cancel,run}'::text[]) p WHERE p = 'run' OR n <> 'expired';
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'mine'$$);
 SELECT jobq.cancel(id('cancelled')), jobq.cancel(id('cancelled'));
-SELECT jobq.delete_jobs(ids('deleted', 'deleted', 'a'));
+SELECT delete_jobs(ids('deleted', 'deleted', 'a'));
 SELECT jobq.enqueue('theirs', '"other"') > 0, jobq.enqueue('mine', '"delayed"', delay => '1 h') > 0;
 SELECT jobq.purge_queue('mine', '{delayed}'), jobq.purge_queue('mine');
 SELECT states('mine');

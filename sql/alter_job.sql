@@ -43,7 +43,7 @@ SELECT jobq.alter_job(:g, '"g1, fixed"'), jobq.alter_job(:g + 1, '"g2, fixed"', 
 SELECT payload, jobq.fail(job_id, token, 'x') FROM jobq.dequeue('work');
 SELECT jobq.alter_job(:g, '"g1, fixed twice"'), jobq.alter_job(:g + 2, '"g3, fixed"');
 SELECT count(*) AS still_waits FROM jobq.dequeue('work');
-SELECT jobq.run_now(ARRAY[:g]);
+SELECT run_now(ARRAY[:g]);
 SELECT payload, attempt, jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('work');
 
 -- The dead letter blocks the group also after a correction. Then it runs first.

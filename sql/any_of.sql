@@ -55,7 +55,7 @@ SELECT jobq.enqueue('q', '"late"') > 0 AS enqueued;
 SELECT jobq.signal(id('late'), 'first');
 SELECT take('q');
 SELECT any_of('late', 'one', '{first,no}'), any_of('late', 'two', '{yes,no}', '1 h');
-SELECT jobq.run_now(ids('late'));
+SELECT run_now(ids('late'));
 SELECT take('q');
 SELECT any_of('late', 'one', '{first,no}'); -- This leaves the signal to the later wait.
 SELECT jobq.test_clock('4 h') IS NOT NULL AS moved;
@@ -76,7 +76,7 @@ SELECT take('q');
 SELECT any_of('late', 'round ' || n, '{vote,close}') FROM generate_series(1, 4) n;
 
 -- Only the wait in which the job is suspended wakes it, and not one that an earlier run has left.
-SELECT any_of('late', 'old', NULL), jobq.run_now(ids('late'));
+SELECT any_of('late', 'old', NULL), run_now(ids('late'));
 SELECT take('q');
 SELECT any_of('late', 'new', NULL), jobq.signal(id('late'), 'old'), jobq.signal(id('late'), 'new');
 SELECT take('q');

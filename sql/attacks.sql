@@ -45,7 +45,7 @@ SELECT what, attempt(what) FROM unnest(ARRAY[
 	'SELECT status FROM jobq.complete_many(''{JOB}'', ''{TOKEN}'')', 'SELECT status FROM jobq.fail_many(''{JOB}'', ''{TOKEN}'')',
 	'SELECT status FROM jobq.release_many(''{JOB}'', ''{TOKEN}'')', 'SELECT status FROM jobq.extend_many(''{JOB}'', ''{TOKEN}'')',
 	'SELECT payload FROM jobq.complete_and_dequeue(JOB, TOKEN, ''shop'')', 'SELECT payload FROM jobq.dequeue(''vault'')',
-	'SELECT jobq.enqueue(''shop'')', 'SELECT jobq.cancel(JOB)', 'SELECT jobq.delete_jobs(''{JOB}'')', 'SELECT jobq.grant_queue(''shop'', ''current_user'', ''{manage}'')',
+	'SELECT jobq.enqueue(''shop'')', 'SELECT jobq.cancel(JOB)', 'SELECT status FROM jobq.delete_jobs(''{JOB}'')', 'SELECT jobq.grant_queue(''shop'', ''current_user'', ''{manage}'')',
 	'SELECT jobq.set_handler(''shop'', ''attempt'')', 'SELECT jobq.schedule(''x'', ''@hourly'', ''vault'')', 'SELECT jobq.drain_worker(''secret worker'')',
 	'SELECT jobq.adopt()', 'SELECT jobq.stop_handlers()', 'SELECT jobq.test_clock(''1 day'')', 'SET jobq.test = on', 'SET jobq.enabled = off']) what;
 SET ROLE regress_jobq_producer;
@@ -106,7 +106,7 @@ SELECT jobq.enqueue('shop', group_key => 'g') AS own \gset
 SELECT explanation(:own);
 RESET ROLE;
 SELECT :'taken' AS taken, jobq.complete(:job_id, :token);
-SELECT jobq.delete_jobs(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key IN ('g', 'crowd'))) > 2000 AS deleted;
+SELECT delete_jobs(ARRAY(SELECT job_id FROM jobq.jobs WHERE group_key IN ('g', 'crowd'))) > 2000 AS deleted;
 
 -- To take over a job of another producer by its unique key. That works with on_conflict => 'replace', but shows nothing of the old job.
 RESET ROLE;

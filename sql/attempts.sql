@@ -9,7 +9,7 @@ DECLARE
 	d record;
 	j record;
 BEGIN
-	PERFORM jobq.run_now(ARRAY[id]);
+	PERFORM run_now(ARRAY[id]);
 	COMMIT;
 	SELECT * INTO STRICT d FROM jobq.dequeue('q', worker => 'w');
 	PERFORM jobq.step(id, d.token, step, result, 'replace') WHERE step IS NOT NULL;

@@ -11,7 +11,7 @@ BEGIN
 		SELECT * INTO STRICT job FROM jobq.dequeue($1);
 		PERFORM jobq.fail(job.job_id, job.token, $3);
 		SELECT concat_ws(' ', delays, date_trunc('minute', run_at - (failures -> -1 ->> 'finished_at')::timestamptz)::text) INTO delays FROM jobq.job(job.job_id);
-		PERFORM jobq.run_now(ARRAY[job.job_id]);
+		PERFORM run_now(ARRAY[job.job_id]);
 		COMMIT;
 	END LOOP;
 END
@@ -53,7 +53,7 @@ BEGIN
 		SELECT array_agg(job_id), array_agg(token) INTO ids, tokens FROM jobq.dequeue('jitter 2', 200);
 		PERFORM jobq.fail_many(ids, tokens, 'x');
 		INSERT INTO jittered SELECT attempt, run_at - (failures -> -1 ->> 'finished_at')::timestamptz FROM unnest(ids) id, jobq.job(id);
-		PERFORM jobq.run_now(ids);
+		PERFORM run_now(ids);
 		COMMIT;
 	END LOOP;
 END
@@ -164,7 +164,7 @@ CALL delays('function', 1);
 CALL delays('function', 1);
 SELECT job_id AS job, token FROM jobq.dequeue('function') \gset
 SELECT status FROM jobq.fail_many(ARRAY[:job], ARRAY[:token]);
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 SHOW work_mem;
 SHOW search_path;
 -- it can only read

@@ -127,7 +127,7 @@ SELECT waits();
 SELECT jobq.redrive('work', ids('wait 1'));
 SELECT take('work'), done('wait 1');
 SELECT states('back'), waits();
-SELECT jobq.run_now(ids('wait'));
+SELECT run_now(ids('wait'));
 SELECT take('back'), done('wait'), waits();
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 
@@ -188,7 +188,7 @@ SELECT outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, id('later'))
 SELECT * FROM groups;
 SELECT take('work'), done('other');
 SELECT take('back', 10), done_all('past', 'grouped', 'after other', 'keyed');
-SELECT jobq.run_now(ids('later'));
+SELECT run_now(ids('later'));
 SELECT take('back'), done('later');
 -- with skip, a duplicate of a job elsewhere is no member
 SELECT jobq.enqueue('work', '"a"', unique_key => 'u') AS a \gset
@@ -202,7 +202,7 @@ SELECT jobq.enqueue('back', '"other queue"', batch => :batch) > 0, jobq.enqueue(
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'work'$$);
 SELECT jobq.close_batch(:batch);
 SELECT waits();
-SELECT jobq.run_now(ids('delayed', 'batch'));
+SELECT run_now(ids('delayed', 'batch'));
 SELECT states(), waits();
 SELECT jobq.drop_queue('work', force => true), jobq.drop_queue('back', force => true), jobq.create_queue('work', backoff => 'fixed', backoff_base => '0 s'), jobq.create_queue('back');
 SELECT * FROM jobq.verify();
@@ -213,9 +213,9 @@ SELECT jobq.enqueue('work', to_jsonb('m ' || n), batch => id(n)) > 0 AS job FROM
 SELECT jobq.enqueue('work', to_jsonb('after ' || n), after => ids(n), after_dead => 'run') > 0 AS job FROM unnest('{cancelled,deleted,purged,started,moved}'::text[]) n;
 CREATE TEMP TABLE gone AS SELECT payload #>> '{}' AS name, job_id FROM jobq.jobs WHERE queue = 'back';
 CALL becomes_true($$SELECT expired_total = 1 FROM jobq.queues WHERE queue = 'back'$$);
-SELECT jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted'));
+SELECT jobq.cancel(id('cancelled')), delete_jobs(ids('deleted'));
 CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)');
-SELECT jobq.run_now(ids('started')), jobq.alter_job(id('moved'), run_at => now() + interval '1 h', priority => 5);
+SELECT run_now(ids('started')), jobq.alter_job(id('moved'), run_at => now() + interval '1 h', priority => 5);
 SELECT states('back'), states('work'), waits();
 SELECT name, outcome(format($$SELECT jobq.enqueue('work', batch => %s)$$, job_id)) AS add, outcome(format('SELECT jobq.close_batch(%s)', job_id)) AS close
 	FROM gone WHERE name IN ('cancelled', 'deleted', 'started', 'expires') ORDER BY job_id;

@@ -31,7 +31,7 @@ SELECT kids('parent', 'a', 'other') = :'ab' AS same, result = to_jsonb(:'ab'::bi
 
 -- The parent is suspended, wherever states are shown. No signal wakes it.
 SELECT s.status FROM held h, jobq.suspend(h.job_id, h.token, 'go') s;
-SELECT jobq.run_now(ids('parent'));
+SELECT run_now(ids('parent'));
 SELECT take('q');
 SELECT awaited('parent', :'ab');
 SELECT jobq.signal(id('parent'), 'go'), jobq.alter_job(id('parent'), priority => 5), jobq.alter_job(id('parent'), max_attempts => 3);
@@ -47,7 +47,7 @@ SELECT outcome($$SELECT jobq.drop_queue('q')$$), jobq.purge_queue('q'), jobq.pur
 SELECT * FROM jobq.verify();
 
 -- run_now() removes its dependencies, and the next await() writes them again.
-SELECT jobq.run_now(ids('parent'));
+SELECT run_now(ids('parent'));
 SELECT take('q');
 SELECT awaited('parent', :'ab');
 
@@ -82,7 +82,7 @@ SELECT payload, state, name, priority, max_attempts, headers, group_key, expires
 	FROM jobq.jobs WHERE job_id = ANY (:'inner') ORDER BY job_id;
 SELECT awaited('narrow', :'inner');
 SELECT take('one');
-SELECT jobq.cancel((:'inner'::bigint[])[2]), jobq.delete_jobs((:'inner'::bigint[])[3:3]), done('inner');
+SELECT jobq.cancel((:'inner'::bigint[])[2]), delete_jobs((:'inner'::bigint[])[3:3]), done('inner');
 SELECT take('one');
 SELECT awaited('narrow', :'inner'), done('narrow');
 
@@ -177,7 +177,7 @@ SELECT live();
 SELECT jobq.enqueue('q', '"keyed"', unique_key => 'k') AS keyed, jobq.enqueue('risky', '"other"') AS other \gset
 SELECT take('q'), awaited('keyed', ARRAY[:other]);
 SELECT jobq.enqueue('q', '"newer"', unique_key => 'k', on_conflict => 'replace') <> :keyed AS added, live();
-SELECT jobq.delete_jobs(ARRAY[id('newer'), :keyed, :other]);
+SELECT delete_jobs(ARRAY[id('newer'), :keyed, :other]);
 -- A cancelled parent does not continue with the children that the cancel has ended.
 CALL start('doomed');
 SELECT kids('doomed', 'victim') AS victim \gset
@@ -217,7 +217,7 @@ BEGIN;
 SELECT jobq.test_settle(), jobq.enqueue('q', '"tested"') > 0 AS enqueued;
 SELECT take('q');
 SELECT awaited('tested', kids('tested', 'd'));
-SELECT jobq.run_now(ids('tested'));
+SELECT run_now(ids('tested'));
 SELECT take('q');
 SELECT awaited('tested', kids('tested', 'd'));
 SELECT take('q'), take('kids');
@@ -242,7 +242,7 @@ SELECT count(*) AS cancelled, count(DISTINCT xmin::text) AS commits FROM jobq_in
 -- A dependency that run_now() has dropped stays out of the view when it ends.
 CALL start('dropped', 'kids');
 SELECT jobq.enqueue('tree', '"ancestor"', after => ARRAY[id('dropped')]) AS ancestor \gset
-SELECT jobq.run_now(ARRAY[:ancestor]);
+SELECT run_now(ARRAY[:ancestor]);
 SELECT done('dropped');
 SELECT count(*) FROM jobq.dependencies WHERE job_id = :ancestor;
 

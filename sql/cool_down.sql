@@ -52,7 +52,7 @@ SELECT group_key, state FROM jobq.groups ORDER BY 1;
 SELECT starts('q');
 SELECT masked(message), fix_function FROM jobq.explain_job(:job) WHERE kind LIKE '%cool_down';
 -- Other changes of the group do not end it.
-SELECT jobq.alter_group('q', 'a', rate_limit => 1000), jobq.run_now(ARRAY[:job]), jobq.resume_queue('q');
+SELECT jobq.alter_group('q', 'a', rate_limit => 1000), run_now(ARRAY[:job]), jobq.resume_queue('q');
 SELECT pass('30 min'), starts('q');
 SELECT kind, key, masked(message), fix_function FROM jobq.problems() WHERE queue = 'q' ORDER BY key;
 SELECT jobq.resume_group('q', 'c');

@@ -64,7 +64,7 @@ SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('work', worker
 SELECT j.worker, d.worker, f ->> 'worker' AS failed_on, (f ->> 'started_at')::timestamptz = j.started_at AS last
 FROM jobq.job(:job) j JOIN jobq.dead_letters d USING (job_id, started_at), jsonb_array_elements(j.failures) f
 WHERE (f ->> 'started_at')::timestamptz <= (f ->> 'finished_at')::timestamptz;
-SELECT jobq.delete_jobs(ARRAY[:job]);
+SELECT delete_jobs(ARRAY[:job]);
 
 -- Oldest first, at most max_jobs, again and again until nothing is left.
 SELECT jobq.create_queue('many', max_attempts => 1, keep_completed => '0'), jobq.create_queue('other');

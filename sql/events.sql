@@ -50,14 +50,14 @@ SELECT event, payload, attempt, error FROM news();
 
 -- Released, delayed, moved, cancelled, deleted.
 SELECT jobq.enqueue('q', '3', delay => '1 hour') AS delayed \gset
-SELECT jobq.run_now(ARRAY[:delayed]);
+SELECT run_now(ARRAY[:delayed]);
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('q');
 SELECT jobq.release(job_id, token, '1 min') FROM jobq.dequeue('q');
 SELECT jobq.alter_job(:delayed, run_at => now() - interval '1 s');
 SELECT jobq.cancel(:delayed);
-SELECT jobq.delete_jobs(ARRAY[jobq.enqueue('q', '4')]);
+SELECT delete_jobs(ARRAY[jobq.enqueue('q', '4')]);
 SELECT jobq.enqueue('q', '4') AS gone \gset
-SELECT jobq.delete_jobs(ARRAY[:gone]);
+SELECT delete_jobs(ARRAY[:gone]);
 SELECT jobq.enqueue('q', '5') > 0 AS job;
 SELECT jobq.purge_queue('q');
 SELECT event, payload, attempt, delay FROM news();

@@ -41,7 +41,7 @@ SELECT jobq.enqueue('q', max_attempts => 2) AS job \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.fail(:job, :token, repeat('é', 300));
 SELECT length(why(:job)) - length(repeat('é', 200)) AS rest, left(why(:job), 73);
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT jobq.complete(:job, :token, '1');
 SELECT why(:job);
@@ -54,7 +54,7 @@ SELECT why(:job);
 -- the row of the job is still the one with its key
 SELECT jobq.enqueue('q', unique_key => 'k') = :job AS same;
 SELECT state, name, payload, unique_key, last_error, failures FROM jobq.job(:job);
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 SELECT why(:job);
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT s.status FROM jobq.release_many(ARRAY[:job], ARRAY[:token], reason => repeat('é', 5000)) s;
@@ -111,7 +111,7 @@ SELECT jobq.complete(:second, :token);
 SELECT jobq.enqueue('q') AS third \gset
 SELECT why(:third);
 SELECT jobq.alter_queue('q', reset => '{rate_limit,rate_interval,rate_burst}');
-SELECT jobq.delete_jobs(ARRAY[:third, :later]);
+SELECT delete_jobs(ARRAY[:third, :later]);
 
 -- groups: behind a job, blocked, paused, rate, joining
 SELECT jobq.enqueue('q', group_key => 'a') AS a1, jobq.enqueue('q', group_key => 'a', max_attempts => 1) AS a2, jobq.enqueue('q', group_key => 'b') AS b1 \gset
@@ -190,11 +190,11 @@ SELECT array_agg(job_id) AS many FROM jobq.enqueue_many('p', (SELECT jsonb_agg(n
 SELECT (:'many'::bigint[])[20] AS odd, (:'many'::bigint[])[900] AS far, (:'many'::bigint[])[1050] AS farther, jobq.enqueue('q', after => :'many') AS all_of_them \gset
 SELECT jobq.cancel(:farther), jobq.cancel(:far), jobq.cancel(:odd);
 SELECT why(:all_of_them);
-SELECT jobq.run_now(ARRAY[:all_of_them]);
+SELECT run_now(ARRAY[:all_of_them]);
 SELECT why(:all_of_them);
 SELECT count(jobq.drop_queue(q, force => true)) FROM unnest('{p,none}'::text[]) q;
 SELECT why(:one);
-SELECT jobq.delete_jobs(ARRAY[:one, :four, :late, :batch, :all_of_them]);
+SELECT delete_jobs(ARRAY[:one, :four, :late, :batch, :all_of_them]);
 
 -- handlers: stopped, missing, without a function
 SELECT jobq.stop_handlers();
@@ -206,7 +206,7 @@ SELECT why(:known);
 SELECT why(:other);
 DROP FUNCTION handle(jsonb);
 SELECT why(:known);
-SELECT jobq.delete_jobs(ARRAY[:known, :other]);
+SELECT delete_jobs(ARRAY[:known, :other]);
 SELECT jobq.start_handlers();
 SELECT jobq.drop_handler('h', 'greet');
 

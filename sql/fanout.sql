@@ -85,7 +85,7 @@ SELECT count(jobq.close_batch(jobq.open_batch('big'))) FROM generate_series(1, 1
 CALL resolved();
 SELECT in_parts('jobq_internal.ready');
 SELECT jobq.enqueue('root', '"never"') AS never \gset
-SELECT jobq.run_now(array_agg(job_id)) FROM jobq.enqueue_many('big', payloads(1200), after => ARRAY[:never]);
+SELECT run_now(array_agg(job_id)) FROM jobq.enqueue_many('big', payloads(1200), after => ARRAY[:never]);
 SELECT count(*) FROM jobq.enqueue_many('big', payloads(1200), after => ARRAY[:never]);
 SELECT jobq.drop_queue('big', force => true);
 SELECT * FROM jobq.verify();

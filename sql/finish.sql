@@ -72,7 +72,7 @@ SELECT jobq.fail(job_id, token, 'first') FROM jobq.dequeue('bad', worker => 'w1'
 SELECT state, attempt, max_attempts, last_error, run_at - now() BETWEEN '59 min' AND '1 h' AS in_an_hour, worker FROM jobq.job(:job);
 SELECT count(*) FROM jobq.dequeue('bad');
 -- ... or after the time given, which may be none
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 SELECT jobq.fail(job_id, token, 'second', retry_in => '0') FROM jobq.dequeue('bad');
 SELECT state, attempt, last_error, run_at FROM jobq.job(:job);
 SELECT job_id = :job AS it, token, attempt FROM jobq.dequeue('bad') \gset
@@ -103,7 +103,7 @@ SELECT reason, attempt, max_attempts FROM jobq.dead_letters WHERE job_id = :job;
 SELECT jobq.enqueue('bad', '{"n": 4}') AS job \gset
 SELECT jobq.fail(job_id, token, NULL, NULL, NULL) FROM jobq.dequeue('bad');
 SELECT state, attempt, last_error, failures -> 0 -> 'error' AS error FROM jobq.job(:job);
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 -- the job's own number of attempts
 SELECT jobq.enqueue('bad', '{"n": 5}', max_attempts => 1, priority => 0) AS job \gset
 SELECT jobq.fail(job_id, token, 'only one') FROM jobq.dequeue('bad');
@@ -122,7 +122,7 @@ SELECT jobq.release(job_id, token) FROM jobq.dequeue('calm');
 SELECT state, attempt, run_at FROM jobq.job(:job);
 SELECT jobq.release(job_id, token, '1 h') FROM jobq.dequeue('calm');
 SELECT state, attempt, run_at - now() BETWEEN '59 min' AND '1 h' AS in_an_hour FROM jobq.job(:job);
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 DO $$
 DECLARE
 	job record;
@@ -341,7 +341,7 @@ CALL tardy('tardy_dead', 'dead', 'redriven', 'deleted', 'large', 'waits', 'faile
 SELECT jobq.alter_queue('tardy_dead', max_payload_bytes => 64);
 SELECT jobq.enqueue('tardy', '"after"', after => ARRAY[job_id]) > 0 AS pending FROM tardy WHERE what = 'dead';
 SELECT jobq.redrive('tardy_dead', ARRAY[job_id]) FROM tardy WHERE what = 'redriven';
-SELECT jobq.delete_jobs(ARRAY[job_id]) FROM tardy WHERE what = 'deleted';
+SELECT delete_jobs(ARRAY[job_id]) FROM tardy WHERE what = 'deleted';
 SELECT jobq.alter_job(job_id, '"new"') FROM tardy WHERE what = 'altered';
 SELECT late('failed', $$jobq.fail(%s, %s, 'no answer')$$), late('failed') AS then, late('altered');
 SELECT late('dead'), late('redriven'), late('deleted'), late('large', $$jobq.complete(%s, %s, to_jsonb(repeat('x', 100)))$$), late('large', 'jobq.complete(%s, %s + 1)');

@@ -133,7 +133,7 @@ SELECT take('work', 10), done('own');
 BEGIN;
 SELECT jobq.enqueue('work', '"one"', group_key => 'own') AS one, jobq.enqueue('work', '"two"', group_key => 'own') AS two,
 	jobq.enqueue('work', '"three"', group_key => 'own') AS three, jobq.enqueue('work', '"four"', group_key => 'own') AS four \gset
-SELECT jobq.cancel(:one), jobq.delete_jobs(ARRAY[:three]), jobq.alter_job(:two, run_at => now() + interval '1 h'), jobq.alter_job(:four, priority => 3);
+SELECT jobq.cancel(:one), delete_jobs(ARRAY[:three]), jobq.alter_job(:two, run_at => now() + interval '1 h'), jobq.alter_job(:four, priority => 3);
 SELECT job, state FROM jobs WHERE group_key = 'own' ORDER BY 1;
 SELECT * FROM jobq.verify();
 COMMIT;
@@ -204,7 +204,7 @@ SELECT explained('d2');
 SELECT group_key, state, jobs FROM groups;
 SELECT * FROM counts WHERE queue = 'work';
 SELECT take('work'), done('d1');
-SELECT jobq.run_now(ARRAY[:later]);
+SELECT run_now(ARRAY[:later]);
 SELECT jobq.enqueue('work', '"d4"', group_key => 'd') > 0 AS job;
 CALL drain('work', NULL);
 -- by itself

@@ -42,12 +42,12 @@ SELECT jobq.pause_group('work', 'a');
 SELECT released('a4', '1 h');
 SELECT * FROM groups;
 SELECT jobq.resume_group('work', 'a');
-SELECT take('work'), jobq.run_now(ARRAY[id('a4')]);
+SELECT take('work'), run_now(ARRAY[id('a4')]);
 SELECT take('work');
 SELECT jobq.pause_group('work', 'a');
 SELECT failed('a4');
 SELECT * FROM groups;
-SELECT jobq.run_now(ARRAY[id('a4')]);
+SELECT run_now(ARRAY[id('a4')]);
 SELECT take('work');
 SELECT jobq.resume_group('work', 'a');
 SELECT take('work'), released('a4', '1 h');
@@ -57,7 +57,7 @@ SELECT jobq.pause_group('work', 'a');
 SELECT state, waits, blocked_reason FROM groups;
 SELECT jobq.resume_group('work', 'a');
 SELECT state, waits, blocked_reason FROM groups;
-SELECT jobq.run_now(ARRAY[id('a4')]);
+SELECT run_now(ARRAY[id('a4')]);
 SELECT take('work'), done('a4');
 -- a lease that ends in a pause
 SELECT take('work', lease => '1 ms');
@@ -75,7 +75,7 @@ CALL becomes_true($$SELECT jobs = 2 FROM groups$$);
 SELECT * FROM groups;
 SELECT take('work');
 -- without jobs again it is idle, and paused all the same
-SELECT jobq.cancel(id('c1')), jobq.delete_jobs(ARRAY[id('c2')]);
+SELECT jobq.cancel(id('c1')), delete_jobs(ARRAY[id('c2')]);
 SELECT * FROM groups;
 SELECT * FROM left_over;
 SELECT jobq.enqueue('work', '"c3"', group_key => 'c') > 0 AS job;
@@ -264,12 +264,12 @@ SELECT * FROM left_over;
 SELECT count(*) FROM jobq.enqueue_many('work', '["i1", "i2", "i3"]', group_keys => '{i,i,i}');
 SELECT take('work');
 \set VERBOSITY sqlstate
-SELECT jobq.delete_jobs(ARRAY[id('i1'), id('i2')]);
+SELECT delete_jobs(ARRAY[id('i1'), id('i2')]);
 \set VERBOSITY default
 SELECT done('i1');
 SELECT take('work'), failed('i3');
 SELECT group_key, state, jobs, waits FROM groups;
-SELECT jobq.delete_jobs(ARRAY[id('i3')]);
+SELECT delete_jobs(ARRAY[id('i3')]);
 SELECT * FROM left_over;
 SELECT * FROM jobq.verify();
 
@@ -290,7 +290,7 @@ SELECT jobq.enqueue('work', '"less urgent"', priority => 6, group_key => 'l') > 
 SELECT done('urgent');
 CALL drain('work', NULL);
 SELECT jobq.enqueue('work', '"j6"', group_key => 'j') > 0 AS job;
-SELECT jobq.run_now(ARRAY[id('j2')]);
+SELECT run_now(ARRAY[id('j2')]);
 CALL drain('work', NULL);
 -- the first and only one: its group is idle until then
 SELECT jobq.enqueue('work', '"k1"', group_key => 'k') > 0 AS job;
@@ -469,7 +469,7 @@ BEGIN;
 SELECT failed('g1', retry => false), jobq.redrive('work', ARRAY[id('g1')]);
 COMMIT;
 BEGIN;
-SELECT failed('h1', retry => false), jobq.delete_jobs(ARRAY[id('h1')]);
+SELECT failed('h1', retry => false), delete_jobs(ARRAY[id('h1')]);
 COMMIT;
 BEGIN;
 SELECT failed('i1', retry => false), jobq.purge_queue('work', '{dead}');
@@ -495,7 +495,7 @@ SELECT outcome($$SELECT jobq.unblock_group('work', 's', 'skip')$$);
 ROLLBACK TO a;
 SELECT jobq.unblock_group('work', 's', 'skip');
 SAVEPOINT b;
-SELECT jobq.delete_jobs(ARRAY[id('t1')]);
+SELECT delete_jobs(ARRAY[id('t1')]);
 ROLLBACK TO b;
 COMMIT;
 SELECT * FROM backlogs WHERE group_key IN ('s', 't');
@@ -554,9 +554,9 @@ SELECT take('work', 2, 2), done('n1'), done('n2');
 SELECT jobq.create_queue('rate', group_rate_limit => 1, group_rate_interval => '1 h', backoff => 'fixed', backoff_base => '2 h');
 SELECT count(*) FROM jobq.enqueue_many('rate', '["r1", "r2", "s1"]', group_keys => '{r,r,s}');
 SELECT take('rate', 10), done('r1'), failed('s1');
-SELECT jobq.run_now(ARRAY[id('r2')]);
+SELECT run_now(ARRAY[id('r2')]);
 -- the backoff is over, the rate is not
-SELECT jobq.run_now(ARRAY[id('s1')]), jobq.run_now(ARRAY[id('s1')]);
+SELECT run_now(ARRAY[id('s1')]), run_now(ARRAY[id('s1')]);
 SELECT group_key, state, waits FROM groups;
 -- A group's rate is eased: it holds at once, for who waits, is leased, or has no job at the moment.
 SELECT count(*) FROM jobq.enqueue_many('rate', '["t1", "t2", "u1"]', group_keys => '{t,t,u}');

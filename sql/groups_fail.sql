@@ -21,8 +21,8 @@ SELECT take('hold', 10), done('b1'), done('free');
 SELECT jobq.enqueue('hold', '"a4"', group_key => 'a') > 0 AS job;
 SELECT take('hold', 10);
 -- run_now on the first job ends the wait; on another, or one that waits for nothing, it does nothing
-SELECT jobq.run_now(ARRAY[id('a2'), id('a3')]);
-SELECT jobq.run_now(ARRAY[id('a1')]), jobq.run_now(ARRAY[id('a1')]);
+SELECT run_now(ARRAY[id('a2'), id('a3')]);
+SELECT run_now(ARRAY[id('a1')]), run_now(ARRAY[id('a1')]);
 SELECT * FROM groups WHERE queue = 'hold' ORDER BY 2;
 SELECT take('hold'), failed('a1', '0');
 SELECT take('hold'), done('a1');
@@ -43,7 +43,7 @@ SELECT * FROM groups WHERE queue = 'pass';
 SELECT * FROM jobs WHERE queue = 'pass';
 SELECT explained('d1');
 SELECT take('pass'), done('d2');
-SELECT jobq.run_now(ARRAY[id('d1')]);
+SELECT run_now(ARRAY[id('d1')]);
 SELECT jobq.enqueue('pass', '"d4"', group_key => 'd') > 0 AS job;
 CALL drain('pass', NULL);
 -- also when nobody else is left, by itself, and failing again
@@ -125,7 +125,7 @@ CALL drain('hold', NULL);
 -- a dead letter that is deleted or purged blocks no more
 SELECT count(*) FROM jobq.enqueue_many('hold', '["i1", "i2", "i3"]', group_keys => '{i,i,i}', max_attempts => 1);
 SELECT take('hold'), failed('i1');
-SELECT jobq.delete_jobs(ARRAY[id('i1')]);
+SELECT delete_jobs(ARRAY[id('i1')]);
 SELECT group_key, state, jobs, blocked_reason FROM groups;
 SELECT take('hold'), failed('i2');
 SELECT jobq.purge_queue('hold', '{dead}') > 0 AS purged;
@@ -160,9 +160,9 @@ SELECT job, state, attempt FROM jobs WHERE group_key = 'n';
 SELECT take('hold', 10, 10), done('n2'), done('n3'), released('n4', '1 h');
 SELECT * FROM groups;
 SELECT take('hold');
-SELECT jobq.run_now(ARRAY[id('n4')]);
+SELECT run_now(ARRAY[id('n4')]);
 SELECT take('hold', 10, 10), failed('n4');
-SELECT jobq.run_now(ARRAY[id('n4')]);
+SELECT run_now(ARRAY[id('n4')]);
 -- out of attempts inside a lease: the rest waits behind it, or continues
 SELECT take('hold', 10, 10), failed('n4', retry => false);
 SELECT job, state, attempt FROM jobs WHERE group_key = 'n';
@@ -175,7 +175,7 @@ SELECT take('skip', 3, 3), done('o2'), done('o3');
 SELECT count(*) FROM jobq.enqueue_many('pass', '["p1", "p2", "p3"]', group_keys => '{p,p,p}');
 SELECT take('pass', 3, 3), done('p1'), failed('p2', '1 h');
 SELECT take('pass', 3, 3), done('p3');
-SELECT jobq.run_now(ARRAY[id('p2')]);
+SELECT run_now(ARRAY[id('p2')]);
 CALL drain('pass', NULL);
 SELECT * FROM left_over;
 -- the _many functions: who stands behind one that failed or was released is told so
@@ -259,7 +259,7 @@ CALL becomes_true('SELECT attempt = 1 FROM jobq.jobs WHERE payload = ''"z1"''');
 SELECT job, state, attempt, last_error FROM jobs WHERE group_key = 'z';
 SELECT group_key, state, jobs, waits FROM groups;
 SELECT * FROM jobq.verify();
-SELECT jobq.run_now(ARRAY[id('z1')]);
+SELECT run_now(ARRAY[id('z1')]);
 CALL drain('hold', NULL);
 
 SELECT * FROM counts;

@@ -69,7 +69,7 @@ CALL fill();
 SELECT take('q'), jobq.end_leases(''), jobq.pause_group('q', 'g');
 SELECT failed('a');
 TABLE said;
-SELECT jobq.resume_group('q', 'g'), jobq.run_now(ARRAY[id('a')]);
+SELECT jobq.resume_group('q', 'g'), run_now(ARRAY[id('a')]);
 SELECT take('q'), jobq.end_leases('');
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('q');
 \set VERBOSITY sqlstate
@@ -98,7 +98,7 @@ SELECT jobq.alter_queue('q', on_retry => 'pass');
 CALL fill();
 SELECT take('q'), jobq.end_leases('');
 SELECT take('q'), released('a', '1 hour');
-SELECT take('q'), jobq.run_now(ARRAY[id('a')]);
+SELECT take('q'), run_now(ARRAY[id('a')]);
 SELECT take('q'), failed('a');
 SELECT take('q'), done('b');
 

@@ -71,10 +71,10 @@ CALL rest('ordered');
 -- A changed job is still the first one: only a call for this job ends its backoff.
 CALL fill('ordered');
 SELECT take('ordered'), failed('a', '1 day');
-SELECT jobq.alter_job(id('a'), max_attempts => 5), jobq.run_now(ARRAY[id('b')]),
+SELECT jobq.alter_job(id('a'), max_attempts => 5), run_now(ARRAY[id('b')]),
 	jobq.cancel(id('b'));
 SELECT take('ordered');
-SELECT jobq.alter_job(id('a'), max_attempts => 6), jobq.run_now(ARRAY[id('a')]);
+SELECT jobq.alter_job(id('a'), max_attempts => 6), run_now(ARRAY[id('a')]);
 CALL rest('ordered');
 
 -- After a completion, dequeue continues each group, also inside of a savepoint.
@@ -99,7 +99,7 @@ SELECT failed('a', '1 day');
 SELECT state, group_seq > 0 FROM jobq.job(id('a'));
 SELECT jobq.purge_queue('ordered', '{delayed}'), jobq.purge_queue('ordered', '{ready}');
 ROLLBACK TO active;
-SELECT released('a', '1 day'), jobq.run_now(ARRAY[id('a')]);
+SELECT released('a', '1 day'), run_now(ARRAY[id('a')]);
 SELECT state FROM jobq.job(id('a'));
 ROLLBACK TO active;
 SELECT s.status FROM hand, jobq.suspend(job_id, token, 'go') s WHERE job = 'a';

@@ -21,7 +21,7 @@ SELECT jobq.enqueue('rate', '"b2"', group_key => 'b') > 0 AS job;
 SELECT * FROM groups ORDER BY 2;
 SELECT take('rate', 10);
 -- neither run_now nor a pause is a way around it; a job that leaves is
-SELECT jobq.run_now(ARRAY[id('b2')]) \g /dev/null
+SELECT run_now(ARRAY[id('b2')]) \g /dev/null
 SELECT take('rate', 10);
 SELECT jobq.pause_group('rate', 'b');
 SELECT jobq.resume_group('rate', 'b');
@@ -56,7 +56,7 @@ SELECT jobq.alter_queue('rate', group_rate_interval => '1 ms');
 SELECT jobq.enqueue('rate', '"c1"', group_key => 'c') > 0 AS job;
 SELECT take('rate'), failed('c1');
 SELECT wake_at > now() + interval '50 min' AS backoff FROM jobq.groups WHERE group_key = 'c';
-SELECT jobq.run_now(ARRAY[id('c1')]);
+SELECT run_now(ARRAY[id('c1')]);
 SELECT take('rate', wait => '30 s'), done('c1');
 -- a queue without rate limits the groups no more, each from its next turn on
 SELECT jobq.alter_queue('rate', reset => '{group_rate_limit,group_rate_interval}');
@@ -219,7 +219,7 @@ CALL drain('apart', NULL);
 -- delayed, held or blocked, it comes back where it belongs
 SELECT count(*) FROM jobq.enqueue_many('apart', (SELECT jsonb_agg('back' || n) FROM generate_series(1, 10) n), group_keys => (SELECT array_agg('back'::text) FROM generate_series(1, 10) n));
 SELECT take('apart'), failed('back1', '1 h');
-SELECT jobq.run_now(ARRAY[id('back1')]);
+SELECT run_now(ARRAY[id('back1')]);
 SELECT take('apart'), failed('back1', retry => false);
 SELECT jobq.unblock_group('apart', 'back', 'skip');
 SELECT jobq.pause_group('apart', 'back');

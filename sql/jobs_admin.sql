@@ -108,11 +108,11 @@ SELECT * FROM jobq.verify();
 -- run_now: what is delayed becomes ready; what is ready or active is passed over.
 SELECT jobq.create_queue('soon');
 SELECT jobq.enqueue('soon', '"a"', delay => '1 h') AS a, jobq.enqueue('soon', '"b"', delay => '1 h') AS b, jobq.enqueue('soon', '"c"') AS c \gset
-SELECT jobq.run_now(NULL), jobq.run_now('{}'), jobq.run_now('{NULL}'), jobq.run_now('{1,2}');
-SELECT jobq.run_now(ARRAY[:b, :a, :b, NULL, :c, 1]);
-SELECT jobq.run_now(ARRAY[:a, :b]);
+SELECT ids, r.* FROM (VALUES (NULL::bigint[]), ('{}'), ('{NULL}'), ('{2,NULL,1,2}')) v (ids), jobq.run_now(ids) r;
+SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:b, :a, :b, NULL, :c, 1]);
+SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b]);
 SELECT payload FROM jobq.dequeue('soon', 10) ORDER BY job_id;
-SELECT jobq.run_now(ARRAY[:a, :b, :c]);
+SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b, :c]);
 SELECT outcome('SELECT jobq.run_now(ARRAY[[1],[2]])');
 -- It redrives dead letters of any queues, also outdated ones, unless their keys are busy.
 SELECT jobq.create_queue('died', max_attempts => 1);
@@ -120,7 +120,7 @@ SELECT jobq.enqueue('died', '"blocks"', group_key => 'g') AS a, jobq.enqueue('di
 	jobq.enqueue('died', '"old"', unique_key => 'k') AS b, jobq.enqueue('soon', '"cancelled"') AS c, jobq.enqueue('soon', '"later"', delay => '1 h') AS d \gset
 SELECT payload, jobq.fail(job_id, token, retry => false) FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
 SELECT jobq.cancel(:c), jobq.enqueue('died', '"new"', unique_key => 'k') > :b AS takes_the_key;
-SELECT jobq.run_now(ARRAY[:a, :b, :c, :d]);
+SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY[:a, :b, :c, :d]);
 SELECT payload, attempt FROM unnest('{died,soon}'::text[]) q, jobq.dequeue(q, 10) ORDER BY job_id;
 SELECT state, outdated FROM jobq.job(:b);
 
@@ -137,16 +137,16 @@ SELECT token FROM jobq.dequeue('del') \gset
 SELECT jobq.enqueue('del', '"ready"') AS ready, jobq.enqueue('del', '"cancelled"') AS cancelled \gset
 SELECT jobq.cancel(:cancelled);
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del' ORDER BY job_id;
-SELECT jobq.delete_jobs(NULL), jobq.delete_jobs('{}'), jobq.delete_jobs('{NULL,1}');
+SELECT ids, r.* FROM (VALUES (NULL::bigint[]), ('{}'), ('{NULL}'), ('{2,NULL,1,2}')) v (ids), jobq.delete_jobs(ids) r;
 BEGIN;
 \set VERBOSITY sqlstate
-SELECT jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled, :ready, 1, NULL]);
+SELECT string_agg(status, ' ') FROM jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled, :ready, 1, NULL]);
 \set VERBOSITY default
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del';
 ROLLBACK;
-SELECT jobq.delete_jobs(ARRAY[:ready, :ready]);
+SELECT string_agg(status, ' ') FROM jobq.delete_jobs(ARRAY[:ready, :ready]);
 \set VERBOSITY sqlstate
-SELECT jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled]);
+SELECT string_agg(status, ' ') FROM jobq.delete_jobs(ARRAY[:done, :dead, :retry, :active, :ready, :cancelled]);
 \set VERBOSITY default
 SELECT payload, state FROM jobq.jobs WHERE queue = 'del';
 SELECT count(*) FROM jobq_internal.failure f WHERE f.job_id IN (:retry, :dead);

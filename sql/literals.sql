@@ -47,7 +47,7 @@ CALL jobq.wait('{other}', timeout => '1 ms');
 SELECT jobq.cancel(1), jobq.cancel('1');
 SELECT jobq.alter_job(1, run_at => '2100-01-01');
 SELECT jobq.alter_job(1, priority => 1);
-SELECT jobq.run_now('{1,2}'), jobq.run_now(ARRAY[1, 2]), jobq.delete_jobs('{1,2}'), jobq.delete_jobs(NULL);
+SELECT run_now('{1,2}'), run_now(ARRAY[1, 2]), delete_jobs('{1,2}'), delete_jobs(NULL);
 SELECT jobq.redrive('q'), jobq.redrive('q', '{1}', 'kind', 10, 'false'), jobq.redrive('q', NULL, NULL, '10');
 SELECT count(*) FROM jobq.job(1);
 SELECT message FROM jobq.explain_job('1');
@@ -73,7 +73,7 @@ PREPARE cm1 AS SELECT * FROM jobq.complete_many($1, $2, $3);
 EXECUTE cm1('{1}', '{1}', '[1]');
 PREPARE cd1 AS SELECT count(*) FROM jobq.complete_and_dequeue($1, $2, $3, $4);
 EXECUTE cd1(NULL, NULL, 'q', NULL);
-PREPARE r1 AS SELECT jobq.run_now($1), jobq.redrive($2, $3);
+PREPARE r1 AS SELECT run_now($1), jobq.redrive($2, $3);
 EXECUTE r1('{1}', 'q', '{1}');
 
 -- Numbers of every width, text and varchar for names: as psycopg, JDBC's setInt, setLong and setString send them.

@@ -9,7 +9,7 @@ SELECT count(*), jobq.enqueue('q', delay => '1 h') > 0 FROM jobq.enqueue_many('q
 SELECT jobq.fail(job_id, token, 'boom', retry => false) FROM jobq.dequeue('q');
 SELECT count(*) FROM jobq.dequeue('q') a, jobq.dequeue('q', worker => 'w') b;
 
-SELECT ids, jobq.redrive('q', ids::bigint[]), jobq.run_now(ids::bigint[]), jobq.delete_jobs(ids::bigint[])
+SELECT ids, jobq.redrive('q', ids::bigint[]), run_now(ids::bigint[]), delete_jobs(ids::bigint[])
 	FROM unnest(ARRAY[NULL, '{}', '{NULL}', '{0}', '{-1}']) ids;
 SELECT call, outcome('SELECT jobq.' || call) FROM unnest(ARRAY[
 	$$redrive('q', error_kind => NULL)$$, $$redrive('q', ARRAY(SELECT job_id FROM jobq.dead_letters), error_kind => NULL)$$,

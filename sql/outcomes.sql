@@ -21,7 +21,7 @@ INSERT INTO forgotten SELECT how, jobq.enqueue(queue, to_jsonb(how), expires_in 
 	FROM (VALUES ('keep_dead', 'kept'), ('deleted dead', 'kept'), ('keep_completed', 'kept'), ('cancelled', 'brief'), ('expired', 'brief'),
 		('deleted', 'kept'), ('purged', 'kept'), ('dropped', 'dropped')) v (how, queue);
 SELECT take('kept', 2), failed('keep_dead', retry => false), failed('deleted dead', retry => false);
-SELECT jobq.cancel(id('keep_completed')), jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted', 'deleted dead')), jobq.purge_queue('kept'),
+SELECT jobq.cancel(id('keep_completed')), jobq.cancel(id('cancelled')), delete_jobs(ids('deleted', 'deleted dead')), jobq.purge_queue('kept'),
 	jobq.drop_queue('dropped', force => true);
 BEGIN;
 SELECT jobq.enqueue('kept') AS rolled_back \gset
@@ -86,7 +86,7 @@ SELECT jobq.open_batch('next', '"summary"', after_dead => 'run') AS batch \gset
 SELECT count(jobq.enqueue(queue, to_jsonb(job), job, batch => :batch))
 	FROM (VALUES ('brief', 'done'), ('next', 'visible'), ('brief', 'cancelled'), ('brief', 'deleted'), ('dropped', 'dropped')) v (queue, job);
 SELECT take('brief'), finish('done'), take('next'), finish('visible');
-SELECT jobq.cancel(id('cancelled')), jobq.delete_jobs(ids('deleted')), jobq.drop_queue('dropped', force => true);
+SELECT jobq.cancel(id('cancelled')), delete_jobs(ids('deleted')), jobq.drop_queue('dropped', force => true);
 CREATE ROLE regress_jobq_merger;
 CREATE ROLE regress_jobq_stranger;
 SELECT jobq.grant_queue('next', 'regress_jobq_merger', '{consume}'), jobq.grant_queue('brief', 'regress_jobq_stranger', '{consume}');

@@ -102,7 +102,7 @@ SELECT take('q');
 SELECT status FROM hand, jobq.suspend(job_id, token, 'approved') WHERE job = 'a5';
 SELECT * FROM backlogs;
 SELECT jobq.signal(id('a5'), 'approved');
-SELECT jobq.run_now(ARRAY[id('a1'), id('a4')]), jobq.redrive('q');
+SELECT run_now(ARRAY[id('a1'), id('a4')]), jobq.redrive('q');
 CALL drain('q');
 -- a lease that expires makes room, and its worker can still complete the job
 SELECT fill('q', 'a', 2, prefix => 'slow');

@@ -89,7 +89,7 @@ CALL take('lanes', 1);
 -- A due job comes at the priority it has.
 SELECT jobq.create_queue('due');
 SELECT jobq.enqueue('due', '"less urgent"', priority => 9) AS a, jobq.enqueue('due', '"later"', priority => 1, delay => '1 h') AS b \gset
-SELECT jobq.run_now(ARRAY[:b]);
+SELECT run_now(ARRAY[:b]);
 CALL take('due', 2);
 
 -- Jobs due at the same time become ready in the order they were made.

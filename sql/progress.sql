@@ -41,7 +41,7 @@ SELECT attempt, progress FROM jobq.jobs WHERE job_id = :job;
 SELECT jobq.progress(:job, :token, '"again"');
 SELECT progress FROM jobq.job(:job);
 SELECT jobq.release(:job, :token);
-SELECT jobq.delete_jobs(ARRAY[:job::bigint]);
+SELECT delete_jobs(ARRAY[:job::bigint]);
 SELECT count(*) FROM jobq_internal.step WHERE job_id = :job;
 -- a queue without history
 SELECT jobq.alter_queue('q', keep_completed => '0');

@@ -191,7 +191,7 @@ SELECT job_id AS job, token FROM jobq.dequeue('bin') \gset
 SELECT outcome($$SELECT jobq.drop_queue('bin')$$);
 SELECT jobq.fail(:job, :token, retry_in => '1 h');
 SELECT outcome($$SELECT jobq.drop_queue('bin')$$);
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 SELECT jobq.fail(job_id, token, retry => false) FROM jobq.dequeue('bin');
 SELECT jobq.enqueue('bin', delay => '1 h') > 0 AS job;
 SELECT outcome($$SELECT jobq.drop_queue('bin')$$);

@@ -34,7 +34,7 @@ SELECT jobq.alter_job(:id, run_at => now() + interval '2 hours');
 -- delete_jobs and redrive say what they skip.
 SELECT token FROM jobq.dequeue('q', lease => '1 hour') \gset
 \set VERBOSITY sqlstate
-SELECT jobq.delete_jobs(ARRAY[:id]);
+SELECT status FROM jobq.delete_jobs(ARRAY[:id]);
 \set VERBOSITY default
 SELECT jobq.fail(:id, :token, 'no');
 SELECT jobq.enqueue('q', '2', unique_key => 'k') > 0;

@@ -20,7 +20,7 @@ FROM jobq.jobs WHERE finished_at IS NULL ORDER BY job_id;
 SELECT put('1') AS old \gset
 SELECT token FROM jobq.dequeue('q') \gset
 SELECT put('2') AS new \gset
-SELECT put('3', '1 h') = :new AS replaced, jobq.find_job('q', 'k') = :new, jobq.extend(:old, :token), jobq.run_now(ARRAY[:new]);
+SELECT put('3', '1 h') = :new AS replaced, jobq.find_job('q', 'k') = :new, jobq.extend(:old, :token), run_now(ARRAY[:new]);
 TABLE live;
 SELECT regexp_replace(message, '\d+', 'N') FROM unnest(ARRAY[:old, :new]) id, jobq.explain_job(id) WHERE kind IN ('outdated', 'behind_outdated');
 SELECT work() AS beside_the_old_job;
@@ -33,7 +33,7 @@ SELECT put('4') AS old \gset
 SELECT jobq.release(job_id, token) FROM jobq.dequeue('q') WHERE jobq.step(job_id, token, 'charged');
 SELECT put('5') > 0;
 SELECT jobq.suspend(job_id, token, 'paid') FROM jobq.dequeue('q');
-SELECT jobq.run_now(ARRAY[jobq.find_job('q', 'k')]), put('6') > 0;
+SELECT run_now(ARRAY[jobq.find_job('q', 'k')]), put('6') > 0;
 SELECT jobq.fail(d.job_id, token, retry => false) FROM jobq.dequeue('q') d, jobq.await(d.job_id, token, ARRAY[:old]);
 SELECT jobq.redrive('q'), put('7') > 0;
 -- A signal alone is kept for the new content.
@@ -55,7 +55,7 @@ SELECT jobq.enqueue('q', '"charge"', delay => '1 h') AS charge \gset
 SELECT jobq.enqueue('q', '"ship"', unique_key => 'k', after => ARRAY[:charge]) AS ship \gset
 SELECT put('"ship express"') = :ship AS replaced;
 TABLE live;
-SELECT jobq.run_now(ARRAY[:charge]);
+SELECT run_now(ARRAY[:charge]);
 SELECT work();
 SELECT work();
 

@@ -62,14 +62,14 @@ SELECT job_id AS job, token FROM jobq.dequeue('q') \gset
 SELECT jobq.extend(:job, :token), jobq.progress(:job, :token, '1'), jobq.assert_lease(:job, :token), jobq.fence('x', :token), jobq.fence('x', :token);
 SELECT state, payload FROM jobq.job(:job);
 SELECT jobq.fail(:job, :token, 'x', '0');
-SELECT explanation(:job) IS NOT NULL AS explained, jobq.run_now(ARRAY[:job]), jobq.alter_job(:job, priority => 3);
+SELECT explanation(:job) IS NOT NULL AS explained, run_now(ARRAY[:job]), jobq.alter_job(:job, priority => 3);
 SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q');
 SELECT jobq.enqueue('f', '2') AS job \gset
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('f');
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('f');
 SELECT jobq.fail(job_id, token, 'x', retry => false) FROM jobq.dequeue('q');
-SELECT jobq.redrive('q'), jobq.purge_queue('q'), jobq.cancel(:job), jobq.delete_jobs(ARRAY[:job]), jobq.adopt();
+SELECT jobq.redrive('q'), jobq.purge_queue('q'), jobq.cancel(:job), delete_jobs(ARRAY[:job]), jobq.adopt();
 SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]');
 SELECT s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('q', 3)) d, jobq.complete_many(ids, tokens) s;
 CALL jobq.wait('{q}', '0');

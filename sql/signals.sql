@@ -24,7 +24,7 @@ SELECT take('work');
 SELECT suspended('a', 'paid'), suspended('a', 'paid'), suspended('a', 'shipped');
 SELECT suspended('a', 'never');
 SELECT explained('a');
-SELECT jobq.run_now(ARRAY[id('a')]);
+SELECT run_now(ARRAY[id('a')]);
 SELECT take('work');
 SELECT suspended('a', 'paid'), suspended('a', 'never');
 SELECT jobq.signal(id('a'), 'never');
@@ -46,12 +46,12 @@ CALL becomes_true($$SELECT take('work') = 'b'$$);
 SELECT suspended('b', 'short');
 -- a run that was started by hand and failed keeps its backoff
 SELECT suspended('b', 'late', '3 h');
-SELECT jobq.run_now(ARRAY[id('b')]);
+SELECT run_now(ARRAY[id('b')]);
 SELECT take('work'), failed('b');
 SELECT jobq.signal(id('b'), 'late');
 SELECT state, run_at > now() + interval '30 min' AS backoff FROM jobq.jobs WHERE job_id = id('b');
 -- a dead letter has its signals, and gets more; with keep_steps => false it forgets those that it has read
-SELECT jobq.run_now(ARRAY[id('b')]);
+SELECT run_now(ARRAY[id('b')]);
 SELECT take('work'), failed('b');
 SELECT jobq.signal(id('b'), 'after death', '"hello"');
 SELECT jobq.redrive('work');

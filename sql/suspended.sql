@@ -49,7 +49,7 @@ SELECT jobq.purge_queue('q');
 SELECT states();
 
 -- A signal and run_now() make a job ready, also in a group.
-SELECT jobq.signal(id('first'), 'go'), jobq.run_now(ids('plain'));
+SELECT jobq.signal(id('first'), 'go'), run_now(ids('plain'));
 SELECT states();
 SELECT jobq.resume_group('q', 'g');
 SELECT take('q'), done('plain');

@@ -81,7 +81,7 @@ CALL becomes_true(format('SELECT state = ''delayed'' FROM jobq.job(%s)', :job));
 SELECT state, attempt, last_error, run_at - now() > '59 min' AS backs_off FROM jobq.job(:job);
 SELECT * FROM counts;
 -- a claim that commits in between starts the count anew
-SELECT jobq.run_now(ARRAY[:job]);
+SELECT run_now(ARRAY[:job]);
 BEGIN;
 SELECT payload, attempt FROM jobq.dequeue('work');
 ROLLBACK;

@@ -25,14 +25,14 @@ SELECT jobq.enqueue('work', unique_key => 'order 1') = :a AS while_it_waits_agai
 SELECT * FROM job WHERE name = 'a';
 SELECT jobq.alter_job(:a, run_at => now() + interval '1 h', priority => 5);
 SELECT jobq.enqueue('work', unique_key => 'order 1') = :a AS while_it_is_delayed;
-SELECT jobq.run_now(ARRAY[:a]);
+SELECT run_now(ARRAY[:a]);
 SELECT job_id = :a AS taken, token AS t FROM jobq.dequeue('work') \gset
 SELECT jobq.complete(:a, :t);
 SELECT jobq.enqueue('work', '5', name => 'e', unique_key => 'order 1') > :a AS free_again;
 -- Cancelled, deleted, purged, dead: free again.
 SELECT jobq.cancel(job_id) FROM jobq.jobs WHERE name = 'e' AND state = 'ready';
 SELECT jobq.enqueue('work', '6', name => 'f', unique_key => 'order 1') AS f \gset
-SELECT jobq.delete_jobs(ARRAY[:f]);
+SELECT delete_jobs(ARRAY[:f]);
 SELECT jobq.enqueue('work', '7', name => 'g', unique_key => 'order 1') > :f AS free_again;
 SELECT jobq.purge_queue('work'), jobq.purge_queue('other');
 SELECT jobq.enqueue('work', '8', name => 'h', unique_key => 'order 1', max_attempts => 1) AS h \gset
@@ -156,12 +156,12 @@ SELECT jobq.create_queue('orders');
 SELECT jobq.enqueue('orders', unique_key => 'order 7', delay => '1 day') AS o \gset
 SELECT jobq.find_job('orders', 'order 7') = :o AS found, jobq.find_job('orders', 'order 8') AS other_key, jobq.find_job('work', 'order 7') AS other_queue,
 	jobq.find_job('orders', NULL) AS no_key;
-SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), priority => 3), jobq.run_now(ARRAY[jobq.find_job('orders', 'order 7')]);
+SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), priority => 3), run_now(ARRAY[jobq.find_job('orders', 'order 7')]);
 SELECT job_id = jobq.find_job('orders', 'order 7') AS found_while_it_runs, token AS t FROM jobq.dequeue('orders') \gset
 SELECT :'found_while_it_runs', jobq.nack(:o, :t);
 SELECT jobq.cancel(jobq.find_job('orders', 'order 7'));
-SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job, jobq.cancel(jobq.find_job('orders', 'order 7')), jobq.run_now(ARRAY[jobq.find_job('orders', 'order 7')]),
-	jobq.delete_jobs(ARRAY[jobq.find_job('orders', 'order 7')]), explanation(jobq.find_job('orders', 'order 7')) AS explained;
+SELECT jobq.find_job('orders', 'order 7') AS of_a_cancelled_job, jobq.cancel(jobq.find_job('orders', 'order 7')), run_now(ARRAY[jobq.find_job('orders', 'order 7')]),
+	delete_jobs(ARRAY[jobq.find_job('orders', 'order 7')]), explanation(jobq.find_job('orders', 'order 7')) AS explained;
 SELECT count(*) FROM jobq.job(jobq.find_job('orders', 'order 7'));
 SELECT outcome($$SELECT jobq.alter_job(jobq.find_job('orders', 'order 7'), run_at => now())$$);
 CALL jobq.wait_job(jobq.find_job('orders', 'order 7'));

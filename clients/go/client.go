@@ -85,8 +85,8 @@ func Cancel(ctx context.Context, db DB, id int64) (status string, err error) {
 
 // Retry makes a dead letter or a delayed job ready. It returns false for any other job.
 func Retry(ctx context.Context, db DB, id int64) (retried bool, err error) {
-	err = db.QueryRow(ctx, `SELECT jobq.run_now(ARRAY[job_id]) = 1 FROM jobq.job($1)
-		WHERE state IN ('dead', 'delayed')`, id).Scan(&retried)
+	err = db.QueryRow(ctx, `SELECT (SELECT status = 'ok' FROM jobq.run_now(ARRAY[j.job_id]))
+		FROM jobq.job($1) j WHERE state IN ('dead', 'delayed')`, id).Scan(&retried)
 	if noRows(err) {
 		err = nil
 	}

@@ -15,6 +15,7 @@
 
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "funcapi.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
 #include "utils/rel.h"
@@ -23,6 +24,7 @@
 #include "admin/redrive.h"
 #include "base/args.h"
 #include "base/clock.h"
+#include "base/compat.h"
 #include "cache/installation.h"
 #include "cache/privileges.h"
 #include "jobs/cancel.h"
@@ -477,24 +479,12 @@ jobq_alter_job(PG_FUNCTION_ARGS)
 	PG_RETURN_VOID();
 }
 
-/*
- * Makes a delayed, suspended or pending job ready. Returns false if the job is in another state, or
- * if another transaction has locked it.
- */
-static bool
-run_now(Work *w, int64 id)
+/* Ends the wait of the delayed, suspended or pending job that was taken with this snapshot. */
+static void
+wake(Work *w, Snapshot snapshot, int64 id)
 {
-	Snapshot snapshot = store_snapshot();
-	bool behind = false; /* a leaving job with its key */
-	bool taken = read_job(w, snapshot, id) && may_change(w) &&
-				 take_waiting_delayed(&w->tables, w->queue, w->job, snapshot, false, &w->waited) ==
-					 WAITING_TAKEN;
+	bool behind = is_pending(w) && leaving_ahead_of(w->tables.job, snapshot, w->queue, w->job) != 0;
 
-	if (taken && is_pending(w))
-		behind = leaving_ahead_of(w->tables.job, snapshot, w->queue, w->job) != 0;
-	store_snapshot_done(snapshot);
-	if (!taken)
-		return false;
 	if (is_pending(w) && !w->waited.suspended)
 		outcome_drop_open(id);
 	if (behind)
@@ -503,21 +493,68 @@ run_now(Work *w, int64 id)
 		dependency_delete_rows(id);
 		store_job_set_run_at(w->tables.job, w->job, w->tables.now);
 		transition_requeue(&w->tables, w->queue, w->job, w->waited.attempt, DT_NOEND);
-		return true;
+		return;
 	}
 	if (is_pending(w))
 		dependency_left(w->job);
 	late_completion_forget(w->job);
 	take_waiting_wake(&w->tables, w->queue, w->job, &w->waited);
 	event_job(w->queue, EVENT_WAITING, w->job, w->waited.attempt, EVENT_NO_DELAY, NULL);
-	return true;
 }
 
 /*
- * Deletes a waiting or finished job, or a dead letter. Returns false if the job is active, or if
- * there is none.
+ * Wakes a live job, and returns its status for run_now(). Returns NULL if there is no live job that
+ * the current user may change.
  */
-static bool
+static const char *
+run_live(Work *w, int64 id)
+{
+	Snapshot snapshot = store_snapshot();
+	const char *status = NULL;
+
+	if (read_job(w, snapshot, id) && may_change(w))
+	{
+		switch (take_waiting_delayed(&w->tables, w->queue, w->job, snapshot, false, &w->waited))
+		{
+			case WAITING_TAKEN:
+				wake(w, snapshot, id);
+				status = "ok";
+				break;
+			case WAITING_BUSY:
+				status = "locked";
+				break;
+			case WAITING_NOT:
+				status = store_lease_of_job(store_open_once(&w->lease, TABLE_LEASE), snapshot,
+											w->job, &w->lease_row, &w->position)
+							 ? "active"
+							 : "ready";
+				break;
+		}
+	}
+	store_snapshot_done(snapshot);
+	return status;
+}
+
+/* Does the same for a job in any state. Returns NULL for a dead letter, which it leaves alone. */
+static const char *
+run_job(Work *w, int64 id)
+{
+	const char *status;
+
+	while ((status = run_live(w, id)) == NULL)
+	{
+		Finished finished = find_finished(w, id, NULL);
+
+		if (finished == FINISHED_NOT_FOUND)
+			return "not_found";
+		if (finished == FINISHED_FOUND)
+			return w->ended.outcome == OUTCOME_DEAD ? NULL : "finished";
+	}
+	return status;
+}
+
+/* Deletes a waiting or finished job, or a dead letter. Returns its status for delete_jobs(). */
+static const char *
 delete_job(Work *w, int64 id)
 {
 	for (;;)
@@ -527,15 +564,13 @@ delete_job(Work *w, int64 id)
 		switch (find_job(w, id))
 		{
 			case LIVE_WAITING:
-				return transition_delete(&w->tables, w->queue, w->job);
+				return transition_delete(&w->tables, w->queue, w->job) ? "ok" : "not_found";
 			case LIVE_ACTIVE:
-				ereport(WARNING, (errmsg("job " INT64_FORMAT " is active, and is not deleted", id),
-								  errhint("Cancel it with jobq.cancel().")));
-				return false;
+				return "active";
 			case LIVE_NONE:
 				finished = find_finished(w, id, delete_ended);
 				if (finished != FINISHED_LIVE)
-					return finished == FINISHED_FOUND;
+					return finished == FINISHED_FOUND ? "ok" : "not_found";
 				break;
 		}
 	}
@@ -576,9 +611,56 @@ sort_for_locks(Work *w, int64 *ids, int n)
 	pfree(jobs);
 }
 
+/* What a call has done with a job. */
+typedef struct Answer
+{
+	int64 id;
+	const char *status;
+} Answer;
+
+static int
+compare_answers(const void *a, const void *b)
+{
+	int64 x = ((const Answer *) a)->id;
+	int64 y = ((const Answer *) b)->id;
+
+	return (x > y) - (x < y);
+}
+
 /*
- * run_now(job_ids): makes delayed, suspended and pending jobs ready, redrives dead letters, and
- * returns how many. Skips other jobs, and those that another transaction has locked.
+ * Returns a row (job_id, status) for each element of the argument job_ids from an SQL function. The
+ * n jobs in ids, which can have any order, have these statuses. There is no job with the id null.
+ */
+static Datum
+status_rows(FunctionCallInfo fcinfo, const int64 *ids, const char **statuses, int n)
+{
+	ReturnSetInfo *rsinfo = (ReturnSetInfo *) fcinfo->resultinfo;
+	Answer *answers = palloc(n * sizeof(Answer));
+	int ngiven;
+	int64 *given = arg_bigints(fcinfo, 0, "job_ids", PG_INT64_MIN, &ngiven);
+
+	for (int i = 0; i < n; i++)
+		answers[i] = (Answer){ids[i], statuses[i]};
+	qsort(answers, n, sizeof(Answer), compare_answers);
+	InitMaterializedSRF(fcinfo, 0);
+	for (int i = 0; i < ngiven; i++)
+	{
+		Answer key = {.id = given[i]};
+		const Answer *answer = bsearch(&key, answers, n, sizeof(Answer), compare_answers);
+		text *status = cstring_to_text(answer ? answer->status : "not_found");
+		Datum values[2] = {Int64GetDatum(given[i]), PointerGetDatum(status)};
+		bool nulls[2] = {answer == NULL, false};
+
+		tuplestore_putvalues(rsinfo->setResult, rsinfo->setDesc, values, nulls);
+		pfree(status);
+	}
+	return (Datum) 0;
+}
+
+/*
+ * run_now(job_ids): makes delayed, suspended and pending jobs ready, and redrives dead letters.
+ * Returns a row for each id. Its status is ok, or says why the job was skipped: ready, active,
+ * finished, locked, key_taken or not_found.
  */
 PG_FUNCTION_INFO_V1(jobq_run_now);
 Datum
@@ -587,8 +669,7 @@ jobq_run_now(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("run_now", CALL_WRITES);
 	int n;
 	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
-	int nothers = 0;
-	int64 count;
+	const char **statuses = palloc(n * sizeof(char *));
 	Work w;
 
 	xact_call_begin(db);
@@ -596,19 +677,18 @@ jobq_run_now(PG_FUNCTION_ARGS)
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (!run_now(&w, ids[i]))
-			ids[nothers++] = ids[i];
+		statuses[i] = run_job(&w, ids[i]);
 	}
 	work_end(&w);
-	count = n - nothers + redrive_jobs(ids, nothers);
+	redrive_jobs(ids, statuses, n);
 	xact_call_end(false);
-	PG_RETURN_INT64(count);
+	return status_rows(fcinfo, ids, statuses, n);
 }
 
 /*
- * delete_jobs(job_ids): deletes waiting and finished jobs and dead letters, and returns how many.
- * Skips active jobs, with a warning. Waits for other transactions that have locked one of the
- * others.
+ * delete_jobs(job_ids): deletes waiting and finished jobs and dead letters. Waits for other
+ * transactions that have locked one of them. Returns a row for each id, whose status is ok, active
+ * or not_found.
  */
 PG_FUNCTION_INFO_V1(jobq_delete_jobs);
 Datum
@@ -617,7 +697,7 @@ jobq_delete_jobs(PG_FUNCTION_ARGS)
 	DbSlot *db = call_check("delete_jobs", CALL_WRITES);
 	int n;
 	int64 *ids = arg_id_set(fcinfo, 0, "job_ids", &n);
-	int64 count = 0;
+	const char **statuses = palloc(n * sizeof(char *));
 	Work w;
 
 	xact_call_begin(db);
@@ -627,9 +707,9 @@ jobq_delete_jobs(PG_FUNCTION_ARGS)
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		count += delete_job(&w, ids[i]);
+		statuses[i] = delete_job(&w, ids[i]);
 	}
 	work_end(&w);
 	xact_call_end(false);
-	PG_RETURN_INT64(count);
+	return status_rows(fcinfo, ids, statuses, n);
 }

@@ -420,22 +420,13 @@ lock_queue(const QueueInfo *queue)
 	return queue_by_id(queue->id) != NULL;
 }
 
-static void
-warn_of_taken_keys(const Redrive *r)
-{
-	if (r->nkeys_taken > 0)
-		ereport(WARNING,
-				(errmsg("dead letters that stay because another job has their unique key: %d",
-						r->nkeys_taken),
-				 errhint("Redrive them after that job has ended, or delete them.")));
-}
-
 /*
- * Redrives the dead letters among n ids, whatever their queues are, and returns how many. Skips
- * those that the current user may not read. Raises 42501 for one that it may only read.
+ * Redrives those of n jobs whose status is NULL, whatever their queues are. The caller has found
+ * them dead, and has checked its privileges. Sets their status to "ok", to "key_taken", or to
+ * "locked" if another transaction has locked or just changed the dead letter.
  */
-int64
-redrive_jobs(const int64 *ids, int n)
+void
+redrive_jobs(const int64 *ids, const char **statuses, int n)
 {
 	Redrive r;
 
@@ -443,18 +434,18 @@ redrive_jobs(const int64 *ids, int n)
 	for (int i = 0; i < n; i++)
 	{
 		CHECK_FOR_INTERRUPTS();
-		if (!store_fetch(r.dead, INDEX_DEAD_LETTER_PKEY, r.snapshot, ids[i], r.locked))
+		if (statuses[i])
 			continue;
-		r.queue = queue_by_id(DatumGetInt32(slot_value(r.locked, Anum_dead_letter_queue_id)));
-		if (r.queue &&
-			privileges_may_change_job(r.queue, ids[i],
-									  slot_text(r.locked, Anum_dead_letter_enqueued_by), false) &&
-			lock_queue(r.queue))
-			redrive_id(&r, ids[i]);
+		r.count = r.nkeys_taken = 0;
+		if (store_fetch(r.dead, INDEX_DEAD_LETTER_PKEY, r.snapshot, ids[i], r.locked))
+		{
+			r.queue = queue_by_id(DatumGetInt32(slot_value(r.locked, Anum_dead_letter_queue_id)));
+			if (r.queue && lock_queue(r.queue))
+				redrive_id(&r, ids[i]);
+		}
+		statuses[i] = r.count > 0 ? "ok" : r.nkeys_taken > 0 ? "key_taken" : "locked";
 	}
 	redrive_end(&r);
-	warn_of_taken_keys(&r);
-	return r.count;
 }
 
 #define DEFAULT_MAX_JOBS 1000
@@ -506,7 +497,11 @@ jobq_redrive(PG_FUNCTION_ARGS)
 			redrive_id(&r, ids[i]);
 		}
 	redrive_end(&r);
-	warn_of_taken_keys(&r);
+	if (r.nkeys_taken > 0)
+		ereport(WARNING,
+				(errmsg("dead letters that stay because another job has their unique key: %d",
+						r.nkeys_taken),
+				 errhint("Redrive them after that job has ended, or delete them.")));
 	xact_call_end(false);
 	PG_RETURN_INT64(r.count);
 }

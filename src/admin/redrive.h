@@ -8,6 +8,6 @@
 #include "store/store.h"
 
 extern bool redrive_blocked_group(QueueInfo *queue, const BlockedGroup *blocked);
-extern int64 redrive_jobs(const int64 *ids, int n);
+extern void redrive_jobs(const int64 *ids, const char **statuses, int n);
 
 #endif

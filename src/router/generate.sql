@@ -190,18 +190,16 @@ WHERE route = 'queue';
 INSERT INTO body
 SELECT name, 'plpgsql', concat_ws(E'\n',
 	'#variable_conflict use_column', 'DECLARE', E'\ts record;', E'\taway text;',
-	CASE WHEN returns_set THEN E'\tr record;\n\tanswers text[];' ELSE E'\tdone bigint := 0;' END,
+	E'\tr record;', E'\tanswers text[];',
 	'BEGIN', E'\tIF jobq_router.of_one(job_ids) THEN',
-	format(CASE WHEN returns_set THEN E'\t\tRETURN QUERY SELECT * FROM %s;\n\t\tRETURN;'
-		ELSE E'\t\tRETURN %s;' END,
-		format('jobq_router.%I(jobq_router.of_first(job_ids), %s)', name, passed)),
+	format(E'\t\tRETURN QUERY SELECT * FROM jobq_router.%I(jobq_router.of_first(job_ids), %s);',
+		name, passed),
+	E'\t\tRETURN;',
 	E'\tEND IF;',
 	E'\tFOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP\n\t\tBEGIN',
-	format(CASE WHEN returns_set
-		THEN E'\t\t\tFOR r IN SELECT * FROM jobq_router.%I(s.at, %s) '
-			'WITH ORDINALITY a(job_id, status, i) LOOP\n'
-			'\t\t\t\tanswers[s.positions[r.i]] := r.status;\n\t\t\tEND LOOP;'
-		ELSE E'\t\t\tdone := done + jobq_router.%I(s.at, %s);' END, name, picked),
+	format(E'\t\t\tFOR r IN SELECT * FROM jobq_router.%I(s.at, %s) '
+		'WITH ORDINALITY a(job_id, status, i) LOOP\n'
+		'\t\t\t\tanswers[s.positions[r.i]] := r.status;\n\t\t\tEND LOOP;', name, picked),
 	$$		EXCEPTION WHEN OTHERS THEN
 			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
@@ -214,8 +212,7 @@ SELECT name, 'plpgsql', concat_ws(E'\n',
 			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;$$,
-	CASE WHEN returns_set THEN E'\tRETURN QUERY SELECT * FROM unnest(job_ids, answers);'
-		ELSE E'\tRETURN done;' END,
+	E'\tRETURN QUERY SELECT * FROM unnest(job_ids, answers);',
 	'END')
 FROM f,
 	LATERAL (SELECT string_agg(CASE WHEN types[i] LIKE '%[]' OR argument_names[i] = 'results'

@@ -32,13 +32,18 @@ it is dead and run_at is given, 42501 if the user can read the job but has no ma
 JQ004 if payload is too large, 22023 if a value is out of range or all are NULL.';
 
 CREATE FUNCTION jobq.run_now(job_ids bigint[])
-	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_run_now';
+	RETURNS TABLE (job_id bigint, status text)
+	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_run_now';
 COMMENT ON FUNCTION jobq.run_now IS
-'Makes the delayed, suspended and pending jobs among job_ids (up to 1000000) ready, redrives the
-dead letters among them, and returns how many jobs it has changed.
+'Makes the delayed, suspended and pending jobs among job_ids (up to 1000000) ready, and redrives
+the dead letters among them.
 A pending job no longer waits for its dependencies. A job keeps its place in its group, if it has
-one. For a dead letter, the call does what redrive does with its id, even if it is outdated. The
-call skips jobs that another transaction has locked.
+one. For a dead letter, the call does what redrive does with its id, even if it is outdated.
+Returns one row per id, in the order given. The status is ok, or says why the job was skipped:
+- ready, active, finished: it is in this state
+- locked: another transaction has locked or just changed it, so repeat the call
+- key_taken: it stays dead, because another job has its unique key
+- not_found: there is no such job that the user can see, or the id is NULL
 Errors: 42501 if the user can read a job but has no manage on its queue, 22023 if there are too many
 ids.';
 
@@ -55,13 +60,15 @@ if it had dependencies or a batch of its own, or if its payload was not kept, 42
 has its unique key, and those of enqueue.';
 
 CREATE FUNCTION jobq.delete_jobs(job_ids bigint[])
-	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_delete_jobs';
+	RETURNS TABLE (job_id bigint, status text)
+	LANGUAGE C ROWS 100 AS 'MODULE_PATHNAME', 'jobq_delete_jobs';
 COMMENT ON FUNCTION jobq.delete_jobs IS
-'Deletes the waiting and finished jobs and dead letters among job_ids (up to 1000000), and returns
-how many. Nothing of them stays in the history. The call skips active jobs, and waits for
-transactions that have locked one of the others. If it deletes a dead letter that blocks a group,
-the group continues.
-Errors: 22023 if there are too many ids.';
+'Deletes the waiting and finished jobs and dead letters among job_ids (up to 1000000). Nothing of
+them stays in the history. The call waits for transactions that have locked one of them. If it
+deletes a dead letter that blocks a group, the group continues.
+Returns one row per id, in the order given. The status is ok, active (the job is not deleted) or
+not_found.
+Errors: 42501 as in run_now, 22023 if there are too many ids.';
 
 -- A job joins the backlog of its group at commit. Until then it has no ticket, and this function
 -- returns its id, in the transaction that has enqueued it.

@@ -368,8 +368,8 @@ def alter_job(d):
 
 @call("administration", 4)
 def run_now(d):
-    job_ids = {d.job("pending", "suspended", "delayed", "dead") for _ in range(d.pick(1, 1, 2))}
-    return "run_now", {"job_ids": sorted(job_ids)}
+    job_ids = [d.job("pending", "suspended", "delayed", "dead") for _ in range(d.pick(1, 1, 2))]
+    return "run_now", {"job_ids": job_ids}
 
 
 @call("administration", 3)

@@ -942,22 +942,31 @@ class Model:
                 self.ask_for_place(job)
 
     def run_now(self, job_ids):
+        statuses = {i: self.state_for_status(self.jobs[i]) for i in job_ids}
         jobs = [job for job in self.having("pending", "suspended", "delayed") if job.id in job_ids]
         for job in jobs:
+            statuses[job.id] = "ok"
             job.open, job.batch_open, job.doomed = set(), False, False
             self.let_wait(job, self.now)
             self.ask_for_place(job)
-        return len(jobs) + sum(self.redrive(self.jobs[i].queue, [i]) for i in sorted(job_ids))
+        for i in sorted(i for i in statuses if statuses[i] == "dead"):
+            statuses[i] = "ok" if self.redrive(self.jobs[i].queue, [i]) else "key_taken"
+        return [(i, statuses[i]) for i in job_ids]
+
+    def state_for_status(self, job):
+        return "not_found" if job.deleted else "finished" if job.phase in FINAL else self.state(job)
 
     def delete_jobs(self, job_ids):
         jobs = [job for job in self.having(*WAITING, *FINAL, "dead") if job.id in job_ids]
+        statuses = {i: self.state_for_status(self.jobs[i]) for i in job_ids}
         for job in jobs:
+            statuses[job.id] = "ok"
             self.remove(job)
-        return len(jobs)
+        return [(i, statuses[i]) for i in job_ids]
 
     def purge_queue(self, queue, states):
         states = [*states, *FINAL] if "completed" in states else states
-        return self.delete_jobs([job.id for job in self.having(*states) if job.queue == queue])
+        return len(self.delete_jobs([job.id for job in self.having(*states) if job.queue == queue]))
 
     def redrive(self, queue, job_ids=None, keep_steps=True, error_kind=None):
         """Rules 7 and 20."""

@@ -28,6 +28,7 @@ COLUMNS = {
     "await": "status, state, result",
     **dict.fromkeys(["dequeue", "dequeue_any", "complete_and_dequeue"], DELIVERY),
     **dict.fromkeys(["complete_many", "fail_many", "release_many", "extend_many"], "status"),
+    **dict.fromkeys(["run_now", "delete_jobs"], "job_id, status"),
 }
 
 # This query reads internal tables, but it only says when to compare, and not what. While a
@@ -195,6 +196,8 @@ class Server:
 
         if columns == DELIVERY:
             return self.deliveries(rows, source)
+        if function in ("run_now", "delete_jobs"):
+            return self.named(rows)
         if function in ("suspend", "await"):
             return rows[0] if function == "suspend" else rows
         answer = [row[0] for row in rows] if columns else rows[0][0]

@@ -67,8 +67,8 @@ step begin3    { BEGIN; }
 step close3    { SELECT jobq.close_batch(id('batch')); }
 step cancel3   { SELECT jobq.cancel(id('batch')); }
 step cancelc3  { SELECT jobq.cancel(id('closed')); }
-step now3      { SELECT jobq.run_now(ARRAY[id('batch')]); }
-step nowc3     { SELECT jobq.run_now(ARRAY[id('closed')]); }
+step now3      { SELECT run_now(ARRAY[id('batch')]); }
+step nowc3     { SELECT run_now(ARRAY[id('closed')]); }
 step circle3   { SELECT jobq.enqueue('q', '"3"', batch => id('batch'), after => ARRAY[id('closed')]) > 0 AS job; }
 step commit3   { COMMIT; }
 

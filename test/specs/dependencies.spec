@@ -65,9 +65,9 @@ session s4
 step begin4    { BEGIN; }
 step move4     { SELECT jobq.alter_job(id('wait'), priority => 5); }
 step later4    { SELECT jobq.alter_job(id('wait'), run_at => now() + interval '1 h'); }
-step now4      { SELECT jobq.run_now(ARRAY[id('wait')]); }
+step now4      { SELECT run_now(ARRAY[id('wait')]); }
 step cancel4   { SELECT jobq.cancel(id('wait')); }
-step delete4   { SELECT jobq.delete_jobs(ARRAY[id('wait')]); }
+step delete4   { SELECT delete_jobs(ARRAY[id('wait')]); }
 step purge4    { SELECT jobq.purge_queue('other', ARRAY['pending']); }
 step drop4     { SELECT jobq.drop_queue('other', force => true); }
 step create4   { SELECT jobq.create_queue('other'); }
@@ -75,7 +75,7 @@ step movec4    { SELECT jobq.alter_job(id('cancel'), priority => 5); }
 step moveb4    { SELECT jobq.alter_job(id('below'), priority => 5); }
 step redrive4  { SELECT jobq.redrive('q'); }
 step forget4   { SELECT jobq.purge_queue('q', ARRAY['completed']); }
-step erase4    { SELECT jobq.delete_jobs(array_agg(job_id)) FROM jobq.jobs WHERE queue = 'q' AND state = 'completed'; }
+step erase4    { SELECT delete_jobs(array_agg(job_id)) FROM jobq.jobs WHERE queue = 'q' AND state = 'completed'; }
 step remake4   { SELECT jobq.drop_queue('q', force => true); SELECT jobq.create_queue('q'); }
 step commit4   { COMMIT; }
 step rollback4 { ROLLBACK; }

@@ -42,7 +42,7 @@ step fail1     { SELECT failed('a'); }
 step cancel1   { SELECT jobq.cancel(id('cancel')); }
 step put1      { SELECT jobq.enqueue('other', to_jsonb('new ' || p), after => ARRAY[id('a')], after_dead => p) > 0 AS job FROM unnest(ARRAY['wait', 'cancel', 'run']) p; }
 step only_b1   { SELECT jobq.enqueue('other', '"only b"', after => ARRAY[id('b')], after_dead => 'cancel') > 0 AS job; }
-step now1      { SELECT jobq.run_now(ARRAY[id('wait')]); }
+step now1      { SELECT run_now(ARRAY[id('wait')]); }
 step commit1   { COMMIT; }
 teardown       { RESET jobq.debug_point; RESET lock_timeout; }
 

@@ -64,7 +64,7 @@ step wait      { SELECT take('1 min'); }
 step done      { SELECT done(); }
 step next      { SELECT done(), take(); }
 step fail      { SELECT jobq.fail(job_id, token) FROM hand; }
-step wake      { SELECT jobq.run_now(ARRAY[job_id]) FROM hand; }
+step wake      { SELECT run_now(ARRAY[job_id]) FROM hand; }
 step cancel    { SELECT jobq.cancel(id) FROM jobq_internal.job WHERE payload = '"a1"'; }
 step pause     { SELECT jobq.pause_group('q', 'a'); }
 step resume    { SELECT jobq.resume_group('q', 'a'); }

@@ -44,7 +44,7 @@ step settings1 { SELECT count(*) FROM (SELECT FROM jobq_internal.group_setting F
 step skip1     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
 step retry1    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 step redrive1  { SELECT jobq.redrive('q'); }
-step delete1   { SELECT jobq.delete_jobs(ARRAY[id('a1')]); }
+step delete1   { SELECT delete_jobs(ARRAY[id('a1')]); }
 step pause1    { SELECT jobq.pause_group('q', 'a'); }
 step drop1     { SELECT jobq.drop_queue('q', force => true); }
 step patient1  { SET deadlock_timeout = '1 min'; }
@@ -72,7 +72,7 @@ step pause2    { SELECT jobq.pause_group('q', 'a'); }
 step resume2   { SELECT jobq.resume_group('q', 'a'); }
 step cancel2   { SELECT jobq.cancel(id('a1')); }
 step urgent2   { SELECT jobq.alter_job(id('a1'), priority => 1); }
-step now2      { SELECT jobq.run_now(ARRAY[id('a1')]); }
+step now2      { SELECT run_now(ARRAY[id('a1')]); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 

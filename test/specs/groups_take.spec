@@ -35,7 +35,7 @@ step begin1    { BEGIN; }
 step take1     { SELECT take(); }
 step cancel1   { SELECT jobq.cancel(id('a1')); }
 step cancel21  { SELECT jobq.cancel(id('a2')); }
-step delete1   { SELECT jobq.delete_jobs(ARRAY[id('a1')]); }
+step delete1   { SELECT delete_jobs(ARRAY[id('a1')]); }
 step later1    { SELECT jobq.alter_job(id('a1'), run_at => now() + interval '1 h'); }
 step first1    { SELECT jobq.alter_job(id('a1'), priority => 5); }
 step pause1    { SELECT jobq.pause_group('q', 'a'); }

@@ -37,7 +37,7 @@ step held1     { SELECT count(*) FROM (SELECT FROM jobq_internal.blocked_group r
 step skip1     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
 step retry1    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 step redrive1  { SELECT jobq.redrive('q'); }
-step delete1   { SELECT jobq.delete_jobs(ARRAY[id('a1')]); }
+step delete1   { SELECT delete_jobs(ARRAY[id('a1')]); }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 

@@ -16,7 +16,7 @@ teardown
 
 session s1
 step begin1    { BEGIN; }
-step now1      { SELECT jobq.run_now(ARRAY[id('a1')]); }
+step now1      { SELECT run_now(ARRAY[id('a1')]); }
 step resume1   { SELECT jobq.resume_group('q', 'a'); }
 step pause1    { SELECT jobq.pause_group('q', 'a'); }
 step wait1     { SELECT count(*) FROM (SELECT FROM jobq_internal.delayed FOR UPDATE) t; }
@@ -27,7 +27,7 @@ step rollback1 { ROLLBACK; }
 session s2
 step fail2     { SELECT jobq.fail(job_id, token, 'x') FROM jobq.dequeue('q'); }
 step cancel2   { SELECT jobq.cancel(id('a1')); }
-step delete2   { SELECT jobq.delete_jobs(ARRAY[id('a1')]); }
+step delete2   { SELECT delete_jobs(ARRAY[id('a1')]); }
 step later2    { SELECT jobq.alter_job(id('a1'), run_at => now() + interval '1 h'); }
 step tail2     { SELECT jobq.cancel(id('a2')); }
 step resume2   { SELECT jobq.resume_group('q', 'a'); }

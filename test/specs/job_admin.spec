@@ -36,8 +36,8 @@ step begin2      { BEGIN; }
 step cancel2     { SELECT jobq.cancel(id) FROM ids WHERE n = 1; }
 step move2       { SELECT jobq.alter_job(id, run_at => now() + interval '1 h', priority => 7) FROM ids WHERE n = 1; }
 step alter2      { SELECT jobq.alter_job(id, '"by s2"') FROM ids WHERE n = 1; }
-step delete2     { SELECT jobq.delete_jobs(array_agg(id)) FROM ids; }
-step now2        { SELECT jobq.run_now(array_agg(id)) FROM ids; }
+step delete2     { SELECT string_agg(status, ' ') FROM jobq.delete_jobs(ARRAY(SELECT id FROM ids ORDER BY id)); }
+step now2        { SELECT string_agg(status, ' ') FROM jobq.run_now(ARRAY(SELECT id FROM ids ORDER BY id)); }
 step redrive2    { SELECT jobq.redrive('q'); }
 step take2       { SELECT payload FROM jobq.dequeue('q', 10); }
 step commit2     { COMMIT; }

@@ -21,7 +21,7 @@ step die      { SELECT jobq.fail(unnest(ids), unnest(tokens), retry => false) FR
 step complete { SELECT status FROM hand, jobq.complete_many(ids, tokens); }
 step release  { SELECT status FROM hand, jobq.release_many(ids, tokens); }
 step fail     { SELECT jobq.fail(ids[1], tokens[1]) FROM hand; }
-step delete   { SELECT jobq.delete_jobs(ids) FROM hand; }
+step delete   { SELECT delete_jobs(ids) FROM hand; }
 step put_a    { SELECT jobq.enqueue('q', unique_key => 'a') > 0 AS put; }
 
 session gate

@@ -27,7 +27,7 @@ step take2     { SELECT attempt FROM jobq.dequeue('q'); }
 step wait2     { SELECT attempt FROM jobq.dequeue('q', wait => '30 s'); }
 step next2     { SELECT payload FROM jobq.dequeue('d', wait => '30 s'); }
 step cancel2   { SELECT jobq.cancel(job_id) FROM hand WHERE queue = 'q'; }
-step delete2   { SELECT jobq.delete_jobs(ARRAY[job_id]) FROM hand WHERE queue = 'd'; }
+step delete2   { SELECT delete_jobs(ARRAY[job_id]) FROM hand WHERE queue = 'd'; }
 step redrive2  { SELECT jobq.redrive('d', ARRAY[job_id]) FROM hand WHERE queue = 'd'; }
 step unblock2  { SELECT jobq.unblock_group('d', 'g'); }
 step skip2     { SELECT jobq.unblock_group('d', 'g', head => 'skip'); }

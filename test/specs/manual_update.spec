@@ -16,7 +16,7 @@ step take2     { WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO 
 step complete2 { SELECT jobq.complete(job_id, token) FROM hand; }
 step fail2     { SELECT jobq.fail(job_id, token, 'x') FROM hand; }
 step cancel2   { SELECT jobq.cancel(id) FROM jobq_internal.job; }
-step delete2   { SELECT jobq.delete_jobs(array_agg(id)) FROM jobq_internal.job; }
+step delete2   { SELECT delete_jobs(array_agg(id)) FROM jobq_internal.job; }
 step purge2    { SELECT jobq.purge_queue('q'); }
 step urgent2   { SELECT jobq.alter_job(id, priority => 5) FROM jobq_internal.job; }
 step replace2  { SELECT jobq.enqueue('q', '"replaced"', unique_key => 'k', on_conflict => 'replace') > 0 AS job; }

@@ -38,7 +38,7 @@ step obegin    { BEGIN; }
 step second    { SELECT jobq.signal(id(), 'go', '"second"'); }
 step repeat    { SELECT jobq.signal(id(), 'go', '"repeated"', 'k'); }
 step next_wait { SELECT s.* FROM hand h, jobq.suspend(h.job_id, h.token, 'next', '0', any_of => ARRAY['go']) s; }
-step run_now   { SELECT jobq.run_now(ARRAY[id()]); }
+step run_now   { SELECT run_now(ARRAY[id()]); }
 step demote    { SELECT jobq.alter_job(id(), priority => 2000); }
 step cancel    { SELECT jobq.cancel(id()); }
 step ocommit   { COMMIT; }

@@ -408,7 +408,12 @@ class Client:
     def run_now(self, jobs):
         """Rolls back if it has redriven a job that has just died, since no oracle would know."""
         self.begin()
-        self.call("run_now", dict(js=jobs), "SELECT jobq.run_now(%s::bigint[])", (jobs,))
+        self.call(
+            "run_now",
+            dict(js=jobs),
+            "SELECT count(DISTINCT job_id) FROM jobq.run_now(%s::bigint[]) WHERE status = 'ok'",
+            (jobs,),
+        )
         if self.execute(
             """SELECT 1 FROM jobq_internal.job WHERE id = ANY (%s::bigint[]) AND headers ? 'jobq_origin'
             AND xmin = pg_current_xact_id()::xid""",
@@ -429,7 +434,10 @@ class Client:
 
     def delete_jobs(self, jobs):
         return self.call(
-            "delete_jobs", dict(js=jobs), "SELECT jobq.delete_jobs(%s::bigint[])", (jobs,)
+            "delete_jobs",
+            dict(js=jobs),
+            "SELECT count(DISTINCT job_id) FROM jobq.delete_jobs(%s::bigint[]) WHERE status = 'ok'",
+            (jobs,),
         )
 
     def pause(self, queue):

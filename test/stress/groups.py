@@ -131,7 +131,14 @@ class GroupRun(Run):
 			AND coalesce(group_id, 0) = 0""")
         ]
         if far:
-            self.call("run_now", ("SELECT jobq.run_now(%s::bigint[])", (far,)), dict(js=far))
+            self.call(
+                "run_now",
+                (
+                    "SELECT count(DISTINCT job_id) FROM jobq.run_now(%s::bigint[]) WHERE status = 'ok'",
+                    (far,),
+                ),
+                dict(js=far),
+            )
         for i in range(2):
             self.start(self.drainer, i)
         self.drain()

@@ -507,7 +507,10 @@ class Run:
         ]
         if far:
             self.journal.write("call", x=1, c=1, v="run_now", a=dict(js=far), auto=1)
-            n = self.sql("SELECT jobq.run_now(%s::bigint[])", (far,))[0][0]
+            n = self.sql(
+                "SELECT count(DISTINCT job_id) FROM jobq.run_now(%s::bigint[]) WHERE status = 'ok'",
+                (far,),
+            )[0][0]
             self.journal.write("ret", c=1, r=n)
             if n != len(far):
                 self.journal.write("wrong", e="run_now of %d delayed jobs says %d" % (len(far), n))

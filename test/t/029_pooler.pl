@@ -102,11 +102,11 @@ is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.fail_many(($i
 is(any()->query("SELECT string_agg(DISTINCT status, ',') FROM jobq.release_many(($ids)[4:4], ($tokens)[4:4])"), 'ok', 'release_many');
 $job = any()->query(q{SELECT jobq.enqueue('q', delay => '1 hour')});
 is(any()->query("SELECT jobq.alter_job($job, priority => 5)"), '', 'alter_job');
-is(any()->query("SELECT jobq.run_now(ARRAY[$job])"), '1', 'run_now');
+is(any()->query("SELECT status FROM jobq.run_now(ARRAY[$job])"), 'ok', 'run_now');
 is(any()->query("SELECT jobq.cancel($job)"), 'cancelled', 'cancel');
 is(any()->query("SELECT state FROM jobq.job($job)"), 'cancelled', 'job');
 like(any()->query("SELECT message FROM jobq.explain_job($job)"), qr/^The job was cancelled/, 'explain_job');
-is(any()->query("SELECT jobq.delete_jobs(ARRAY[$job])"), '1', 'delete_jobs');
+is(any()->query("SELECT status FROM jobq.delete_jobs(ARRAY[$job])"), 'ok', 'delete_jobs');
 is(any()->query("SELECT count(*) > 0 FROM jobq.$_"), 't', "view $_") for qw(queues jobs);
 any()->query("SELECT count(*) FROM jobq.$_") for qw(workers dead_letters);
 clean_ok('all functions');

@@ -316,7 +316,7 @@ subtest 'dump and restore' => sub {
 	is($copy->(q{SELECT done('b'), done('n'), done('open'), done('keyed')}), 't|t|t|t', 'done');
 	is($copy->(q{SELECT take('dumped', 10)}), 'closed c', 'on and on');
 	is($copy->(q{SELECT d.state FROM jobq.dependencies d WHERE d.job_id = id('closed') AND d.state <> 'completed'}), 'dead', 'a member that has failed is known there');
-	is($copy->(q{SELECT done('closed'), done('c'), jobq.run_now(ids('later stays'))}), 't|t|2', 'the others');
+	is($copy->(q{SELECT done('closed'), done('c'), (SELECT count(*) FROM jobq.run_now(ids('later stays')) WHERE status = 'ok')}), 't|t|2', 'the others');
 	counts_ok('counters of the copy', 'copy');
 	verify_ok($node, 'verify there', 'copy');
 	is(states('dumped'), $jobs, 'the original has not changed');

@@ -316,7 +316,7 @@ sql(q{
 			IF dice < 0.15 THEN
 				PERFORM jobq.cancel(job);
 			ELSIF dice < 0.2 THEN
-				IF state IN ('ready', 'delayed', 'pending') AND jobq.delete_jobs(ARRAY[job]) = 1 THEN
+				IF state IN ('ready', 'delayed', 'pending') AND (SELECT d.status FROM jobq.delete_jobs(ARRAY[job]) d) = 'ok' THEN
 					INSERT INTO removed VALUES (job);
 				END IF;
 			ELSIF dice < 0.25 THEN

@@ -88,9 +88,10 @@ SELECT jobq.close_batch(($1::jsonb ->> 'batch')::bigint) AS result
 
 --- run_now manage
 -- A job can have died since the page has shown it as waiting. This button must not redrive it.
-SELECT jobq.run_now(ARRAY(
+SELECT count(*) AS result FROM jobq.run_now(ARRAY(
 	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
-	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.state = 'dead'))) AS result
+	WHERE NOT EXISTS (SELECT FROM jobq.job(i::bigint) j WHERE j.state = 'dead')))
+WHERE status = 'ok'
 
 --- cancel own
 SELECT count(*) AS result
@@ -98,8 +99,9 @@ FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i
 WHERE jobq.cancel(i::bigint) IN ('cancelled', 'active')
 
 --- delete_jobs manage
-SELECT jobq.delete_jobs(ARRAY(
-	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i)) AS result
+SELECT count(*) AS result FROM jobq.delete_jobs(ARRAY(
+	SELECT i::bigint FROM jsonb_array_elements_text($1::jsonb -> 'job_ids') i))
+WHERE status = 'ok'
 
 --- alter_job manage
 SELECT jobq.alter_job(($1::jsonb ->> 'job_id')::bigint, ($1::jsonb ->> 'payload')::jsonb,

@@ -8,8 +8,8 @@ const { QUEUE, callWith } = require('./options');
 const { refuseUnknown, jobId, text: asText } = require('./values');
 
 const ENDED = ['completed', 'dead', 'cancelled', 'expired'];
-const RETRY = `SELECT jobq.run_now(ARRAY[job_id])::text AS value FROM jobq.job($1::text::bigint)
-	WHERE state IN ('dead', 'delayed')`;
+const RETRY = `SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) AS value
+	FROM jobq.job($1::text::bigint) j WHERE state IN ('dead', 'delayed')`;
 
 // Returns the column "value" of the first row, or null.
 async function valueOf(db, text, values) {
@@ -62,7 +62,7 @@ async function cancel(db, id) {
 }
 
 async function retry(db, id) {
-	return (await valueOf(db, RETRY, [jobId(id)])) === '1';
+	return (await valueOf(db, RETRY, [jobId(id)])) === 'ok';
 }
 
 // It asks up to twice a second. The procedure jobq.wait_job cannot run in a transaction, and would

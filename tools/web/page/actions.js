@@ -189,7 +189,10 @@ async function run(action, { changed, also }) {
 	else if (!also) return;
 	if (also) result = await change(action.also.call, action.also.values);
 	const { done } = also ? action.also : action;
-	say(typeof done === 'function' ? done(result) : done);
+	if (typeof done === 'function') say(done(result));
+	// A count of 0 means that the call has left the job alone, so a fixed text would not be true.
+	else if (result === 0) say('', `${action.label}: The job has changed or is locked. Try again.`);
+	else say(done);
 }
 
 function explain(error, action) {

@@ -150,11 +150,11 @@ def cancel(job_id: int) -> Steps[str]:
 def retry(job_id: int) -> Steps[bool]:
     """Makes a dead letter or a delayed job ready. Returns False for any other job."""
     sql = (
-        f"SELECT jobq.run_now(ARRAY[job_id])::text FROM jobq.job({_ID})"
+        f"SELECT (SELECT status FROM jobq.run_now(ARRAY[j.job_id])) FROM jobq.job({_ID}) j"
         " WHERE state IN ('dead', 'delayed')"
     )
     rows = yield sql, [as_text("job_id", job_id, "bigint")]
-    return bool(rows) and rows[0][0] == "1"
+    return bool(rows) and rows[0][0] == "ok"
 
 
 @_OnConnection
