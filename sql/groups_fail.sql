@@ -323,4 +323,10 @@ SELECT DISTINCT last_error FROM jobs ORDER BY 1;
 SELECT * FROM jobq.verify();
 SELECT jobq.purge_queue('work', '{ready,delayed}');
 SELECT * FROM left_over;
+-- A cancelled job is reported as such, also behind the one that ends the lease.
+SELECT jobq.create_queue('behind');
+SELECT count(*) FROM jobq.enqueue_many('behind', '[1, 2, 3]', group_keys => '{g,g,g}');
+SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM jobq.dequeue('behind', 3, group_batch => 3) \gset
+SELECT jobq.cancel((:'ids'::bigint[])[3]);
+SELECT status FROM jobq.release_many(:'ids', :'tokens');
 SELECT * FROM jobq.verify();

@@ -264,11 +264,11 @@ finish_group_lease(const FinishCall *call, LeaseList *list, JobTables *r, Snapsh
 		if (ends || (lease->drain_told && done > 0 && item == NULL))
 		{
 			Attempt attempt = transition_attempt(lease, p);
+			ItemStatus status = group_lease_return(&e, p, job, &attempt) ? ITEM_OK : ITEM_CANCELLED;
 
 			ends = true;
-			group_lease_return(&e, p, job, &attempt);
 			if (item)
-				item->status = call->function == FINISH_COMPLETE ? ITEM_OUT_OF_ORDER : ITEM_OK;
+				item->status = call->function == FINISH_COMPLETE ? ITEM_OUT_OF_ORDER : status;
 			xact_count(queue, COUNT_ACTIVE, -1);
 		}
 		else if (left == 0 && item)

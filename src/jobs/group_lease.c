@@ -602,9 +602,9 @@ group_lease_fail(GroupLeaseEnd *e, int position, TupleTableSlot *job, const Atte
 
 /*
  * Returns a job that has not run to the backlog, without counting the attempt. If cancel() was
- * called for the job, cancels it instead.
+ * called for the job, cancels it instead, and returns false.
  */
-void
+bool
 group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job, const Attempt *attempt)
 {
 	group_lease_read_key(e, job);
@@ -614,10 +614,11 @@ group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job, const At
 
 		untouched.attempt--;
 		(void) transition_finish(e->tables, e->queue, job, OUTCOME_CANCELLED, &untouched);
-		return;
+		return false;
 	}
 	group_lease_put_back(e, position, job, attempt->attempt - 1, DT_NOBEGIN, false);
 	event_job(e->queue, EVENT_WAITING, job, attempt->attempt - 1, EVENT_NO_DELAY, NULL);
+	return true;
 }
 
 /* Ends the lease. At commit, an ordered group gets its ticket back, and a parallel one room. */

@@ -83,7 +83,7 @@ extern WaitingResult group_lease_take_head(GroupLeaseEnd *e, JobTables *tables, 
 extern void group_lease_read_key(GroupLeaseEnd *e, TupleTableSlot *job);
 extern FailResult group_lease_fail(GroupLeaseEnd *e, int position, TupleTableSlot *job,
 								   const Attempt *attempt, const Failure *failure);
-extern void group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job,
+extern bool group_lease_return(GroupLeaseEnd *e, int position, TupleTableSlot *job,
 							   const Attempt *attempt);
 extern void group_lease_put_back(GroupLeaseEnd *e, int position, TupleTableSlot *job, int32 attempt,
 								 TimestampTz not_before, bool suspended);
