@@ -145,7 +145,7 @@ SELECT jobq.undrain_worker('w');
 -- Handlers in the database keep the limit.
 SELECT fresh('group_concurrency => 2');
 CREATE TABLE seen (active int);
-CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS $$INSERT INTO seen SELECT active FROM jobq.groups$$;
+CREATE FUNCTION look(job jobq.delivery) RETURNS void LANGUAGE sql AS $$INSERT INTO seen SELECT active FROM jobq.groups WHERE queue = (job).queue$$;
 SELECT jobq.set_handler('q', 'look', concurrency => 4), fill('q', 'a', 200);
 CALL becomes_true($$SELECT NOT EXISTS (SELECT FROM jobq_internal.job_group)$$);
 SELECT count(*), max(active) <= 2 AS within_limit FROM seen;

@@ -19,7 +19,7 @@ BEGIN
 			SELECT string_agg(format('%I => %L', a.key, CASE jsonb_typeof(a.value) WHEN 'array' THEN translate(a.value::text, '[]', '{}') ELSE a.value #>> '{}' END), ', ')
 			FROM jsonb_each(p.fix_arguments || change) a))
 		INTO STRICT statement FROM jobq.problems('0') p WHERE p.kind = fix.kind;
-	RETURN outcome(statement);
+	RETURN regexp_replace(outcome(statement), '^\(\d+,', '(N,');
 END
 $$;
 SET timezone = 'UTC';

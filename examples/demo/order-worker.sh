@@ -108,7 +108,7 @@ while [ -z "$stop" ]; do
 		if [ -n "${gone[$token]:-}" ]; then
 			: # what comes after a job that did not end is not ours either
 		elif [ -n "$stop" ]; then
-			sql "SELECT jobq.release($id, $token)" # those after it go back with it; after a drain the group has gone already
+			sql "SELECT jobq.release($id, $token)" >/dev/null # those after it go back with it; after a drain the group has gone already
 			gone[$token]=released
 		elif renew && begin && work && effect; then
 			continue

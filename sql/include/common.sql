@@ -53,7 +53,7 @@ CREATE FUNCTION explanation(job_id bigint) RETURNS text LANGUAGE sql STABLE AS $
 	SELECT string_agg(message || coalesce(' [' || fix_function || ']', ''), E'\n' ORDER BY ordinality) FROM jobq.explain_job(job_id) WITH ORDINALITY
 $$;
 -- Call the functions of jobq with these names, and return how many jobs they have changed.
-CREATE FUNCTION run_now(bigint[]) RETURNS bigint LANGUAGE sql AS
+CREATE FUNCTION run_now(bigint[]) RETURNS bigint LANGUAGE sql SET search_path = pg_catalog AS
 	$$SELECT count(DISTINCT job_id) FROM jobq.run_now($1) WHERE status = 'ok'$$;
-CREATE FUNCTION delete_jobs(bigint[]) RETURNS bigint LANGUAGE sql AS
+CREATE FUNCTION delete_jobs(bigint[]) RETURNS bigint LANGUAGE sql SET search_path = pg_catalog AS
 	$$SELECT count(DISTINCT job_id) FROM jobq.delete_jobs($1) WHERE status = 'ok'$$;

@@ -1,5 +1,5 @@
 -- Made by generate.sh from the functions of jobq. Do not edit.
-CREATE TYPE jobq_router.taken AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb);
+CREATE TYPE @extschema@.delivery AS (job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb, queue text);
 CREATE FUNCTION jobq_router._can_create_queue(at int, queue text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._can_create_queue($2) x; $$;
@@ -24,33 +24,33 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.queue, x.began_at, x.enqueued, x.compl
 CREATE FUNCTION jobq_router._search(at int, word text) RETURNS TABLE(kind text, queue text, key text, job_id bigint)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.job_id FROM jobq._search($2) x; $$;
-CREATE FUNCTION jobq_router.alter_queue(at int, queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, reset text[]) RETURNS void
+CREATE FUNCTION jobq_router.alter_queue(at int, queue text, max_attempts integer, lease interval, timeout interval, on_crash text, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, on_retry text, on_dead text, isolate_above integer, max_payload_bytes integer, keep_completed interval, keep_payload boolean, keep_dead interval, dead_letter_queue text, notify boolean, events text[], alert_dead integer, alert_dead_interval interval, reset text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.alter_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33) x; $$;
 CREATE FUNCTION jobq_router.clock(at int) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.clock() x; $$;
-CREATE FUNCTION jobq_router.complete_and_dequeue(at int, job_id bigint, token bigint, queue text, result jsonb, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
+CREATE FUNCTION jobq_router.complete_and_dequeue(at int, job_id bigint, token bigint, queue text, result jsonb, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS SETOF @extschema@.delivery
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_expires_at, x.deadline_at, x.steps FROM jobq.complete_and_dequeue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.complete_and_dequeue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
 CREATE FUNCTION jobq_router.complete_many(at int, job_ids bigint[], tokens bigint[], results jsonb, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.complete_many(CASE WHEN $5 = '0' OR set_config('lock_timeout', $5, true) <> '' THEN $2 END, $3, $4) x; $$;
 CREATE FUNCTION jobq_router.cool_down(at int, queue text, delay interval, group_key text) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.cool_down($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.create_queue(at int, queue text, max_attempts integer, lease interval, timeout interval, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, keep_completed interval, keep_dead interval, dead_letter_queue text, max_payload_bytes integer, notify boolean, on_retry text, on_dead text, group_rate_limit integer, group_rate_interval interval, group_lease interval, isolate_above integer, events text[], alert_dead integer, alert_dead_interval interval, limit_name text, aging boolean, on_crash text, keep_payload boolean, group_concurrency integer, on_conflict text) RETURNS boolean
+CREATE FUNCTION jobq_router.create_queue(at int, queue text, max_attempts integer, lease interval, timeout interval, on_crash text, backoff text, backoff_base interval, backoff_cap interval, backoff_function text, concurrency integer, rate_limit integer, rate_interval interval, rate_burst integer, limit_name text, aging boolean, group_concurrency integer, group_rate_limit integer, group_rate_interval interval, group_lease interval, on_retry text, on_dead text, isolate_above integer, max_payload_bytes integer, keep_completed interval, keep_payload boolean, keep_dead interval, dead_letter_queue text, notify boolean, events text[], alert_dead integer, alert_dead_interval interval, on_conflict text) RETURNS boolean
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.create_queue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32, $33) x; $$;
-CREATE FUNCTION jobq_router.delete_jobs(at int, job_ids bigint[]) RETURNS bigint
+CREATE FUNCTION jobq_router.delete_jobs(at int, job_ids bigint[]) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.delete_jobs($2) x; $$;
-CREATE FUNCTION jobq_router.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.delete_jobs($2) x; $$;
+CREATE FUNCTION jobq_router.dequeue(at int, queue text, max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS SETOF @extschema@.delivery
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_expires_at, x.deadline_at, x.steps FROM jobq.dequeue($2, $3, $4, $5, $6, $7, $8) x; $$;
-CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb, queue text)
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.dequeue($2, $3, $4, $5, $6, $7, $8) x; $$;
+CREATE FUNCTION jobq_router.dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text) RETURNS SETOF @extschema@.delivery
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.token, x.name, x.payload, x.headers, x.priority, x.attempt, x.max_attempts, x.group_key, x.enqueued_at, x.lease_expires_at, x.deadline_at, x.steps, x.queue FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.dequeue_any($2, $3, $4, $5, $6, $7, $8) x; $$;
 CREATE FUNCTION jobq_router.drain_worker(at int, worker text, step integer, pause interval) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drain_worker($2, $3, $4) x; $$;
@@ -102,7 +102,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.kind, x.queue, x.key, x.jobs, x.began_
 CREATE FUNCTION jobq_router.purge_queue(at int, queue text, states text[], max_jobs integer) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.purge_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.redrive(at int, queue text, job_ids bigint[], max_jobs integer, keep_steps boolean, error_kind text) RETURNS bigint
+CREATE FUNCTION jobq_router.redrive(at int, queue text, job_ids bigint[], error_kind text, max_jobs integer, keep_steps boolean) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.redrive($2, $3, $4, $5, $6) x; $$;
 CREATE FUNCTION jobq_router.release_many(at int, job_ids bigint[], tokens bigint[], delay interval, reason text, lock_timeout text DEFAULT current_setting('lock_timeout')) RETURNS TABLE(job_id bigint, status text)
@@ -123,9 +123,9 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.resume_schedule($2) x; $$;
 CREATE FUNCTION jobq_router.revoke_queue(at int, queue text, role text, privileges text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.revoke_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.run_now(at int, job_ids bigint[]) RETURNS bigint
+CREATE FUNCTION jobq_router.run_now(at int, job_ids bigint[]) RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_now($2) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.run_now($2) x; $$;
 CREATE FUNCTION jobq_router.run_schedule(at int, name text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_schedule($2) x; $$;
@@ -349,13 +349,13 @@ CREATE FUNCTION @extschema@.alter_group(queue text, group_key text, weight integ
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_key(queue, group_key); TARGET jobq.alter_group;
 $$;
-CREATE FUNCTION @extschema@.alter_job(job_id bigint, payload jsonb DEFAULT NULL::jsonb, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE FUNCTION @extschema@.alter_job(job_id bigint, payload jsonb DEFAULT NULL::jsonb, priority integer DEFAULT NULL::integer, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, max_attempts integer DEFAULT NULL::integer)
 	RETURNS void
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.alter_job;
 $$;
-CREATE FUNCTION @extschema@.alter_queue(queue text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, on_crash text DEFAULT NULL::text, keep_payload boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, reset text[] DEFAULT '{}'::text[])
+CREATE FUNCTION @extschema@.alter_queue(queue text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, on_crash text DEFAULT NULL::text, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, isolate_above integer DEFAULT NULL::integer, max_payload_bytes integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_payload boolean DEFAULT NULL::boolean, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, notify boolean DEFAULT NULL::boolean, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, reset text[] DEFAULT '{}'::text[])
 	RETURNS void
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -365,7 +365,7 @@ DECLARE
 BEGIN
 	PERFORM jobq_router.check_names($1, dead_letter_queue, limit_name);
 	FOR i IN 1 .. n LOOP
-		PERFORM jobq_router.alter_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32);
+		PERFORM jobq_router.alter_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, $9, jobq_router.share($10, 'concurrency', i, n), jobq_router.share($11, 'rate_limit', i, n), $12, jobq_router.share($13, 'rate_burst', i, n), $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32);
 	END LOOP;
 END
 $$;
@@ -412,10 +412,35 @@ AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.complete;
 $$;
 CREATE FUNCTION @extschema@.complete_and_dequeue(job_id bigint, token bigint, queue text, result jsonb DEFAULT NULL::jsonb, max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
-	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
-	LANGUAGE sql
+	RETURNS SETOF @extschema@.delivery
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
-SELECT * FROM jobq_router.complete_and_take($1, $2, $3, $4, $5, $6, $7, $8, $9, $10)
+DECLARE
+	till timestamptz := clock_timestamp()
+		+ CASE WHEN job_id IS NULL AND wait BETWEEN '1 s' AND '24 h' THEN wait END;
+BEGIN
+	IF (CASE WHEN job_id IS NULL THEN jobq_router.spread(queue) = 1
+		ELSE jobq_router.of_id(job_id) = ANY (jobq_router.place(queue)) END) THEN
+		LOOP
+			RETURN QUERY SELECT d.*
+				FROM jobq_router.complete_and_dequeue(CASE WHEN job_id IS NULL
+					THEN jobq_router.of_queue(queue) ELSE jobq_router.of_id(job_id) END,
+					job_id, token, queue, result, max_jobs, lease, worker,
+					CASE WHEN till IS NULL THEN wait
+						ELSE least(greatest(till - clock_timestamp(), '0'), '1 s') END,
+					group_batch, groups) d;
+			EXIT WHEN FOUND OR till IS NULL OR clock_timestamp() >= till;
+		END LOOP;
+		IF FOUND OR jobq_router.spread(queue) = 1 THEN
+			RETURN;
+		END IF;
+	ELSIF job_id IS NOT NULL THEN
+		PERFORM @extschema@.complete(job_id, token, result);
+	END IF;
+	-- A call that has completed a job does not wait for others.
+	RETURN QUERY SELECT * FROM @extschema@.dequeue(queue, max_jobs, lease, worker,
+		CASE WHEN job_id IS NULL THEN wait END, group_batch, groups);
+END
 $$;
 CREATE FUNCTION @extschema@.complete_many(job_ids bigint[], tokens bigint[], results jsonb DEFAULT NULL::jsonb)
 	RETURNS TABLE(job_id bigint, status text)
@@ -465,7 +490,7 @@ BEGIN
 	END LOOP;
 END
 $$;
-CREATE FUNCTION @extschema@.create_queue(queue text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, max_payload_bytes integer DEFAULT NULL::integer, notify boolean DEFAULT NULL::boolean, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, isolate_above integer DEFAULT NULL::integer, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, on_crash text DEFAULT NULL::text, keep_payload boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, on_conflict text DEFAULT NULL::text)
+CREATE FUNCTION @extschema@.create_queue(queue text, max_attempts integer DEFAULT NULL::integer, lease interval DEFAULT NULL::interval, timeout interval DEFAULT NULL::interval, on_crash text DEFAULT NULL::text, backoff text DEFAULT NULL::text, backoff_base interval DEFAULT NULL::interval, backoff_cap interval DEFAULT NULL::interval, backoff_function text DEFAULT NULL::text, concurrency integer DEFAULT NULL::integer, rate_limit integer DEFAULT NULL::integer, rate_interval interval DEFAULT NULL::interval, rate_burst integer DEFAULT NULL::integer, limit_name text DEFAULT NULL::text, aging boolean DEFAULT NULL::boolean, group_concurrency integer DEFAULT NULL::integer, group_rate_limit integer DEFAULT NULL::integer, group_rate_interval interval DEFAULT NULL::interval, group_lease interval DEFAULT NULL::interval, on_retry text DEFAULT NULL::text, on_dead text DEFAULT NULL::text, isolate_above integer DEFAULT NULL::integer, max_payload_bytes integer DEFAULT NULL::integer, keep_completed interval DEFAULT NULL::interval, keep_payload boolean DEFAULT NULL::boolean, keep_dead interval DEFAULT NULL::interval, dead_letter_queue text DEFAULT NULL::text, notify boolean DEFAULT NULL::boolean, events text[] DEFAULT NULL::text[], alert_dead integer DEFAULT NULL::integer, alert_dead_interval interval DEFAULT NULL::interval, on_conflict text DEFAULT NULL::text)
 	RETURNS boolean
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -476,27 +501,31 @@ DECLARE
 BEGIN
 	PERFORM jobq_router.check_names($1, dead_letter_queue, limit_name);
 	FOR i IN 1 .. n LOOP
-		done := jobq_router.create_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, jobq_router.share($9, 'concurrency', i, n), jobq_router.share($10, 'rate_limit', i, n), $11, jobq_router.share($12, 'rate_burst', i, n), $13, $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32) OR coalesce(done, false);
+		done := jobq_router.create_queue(place[i], $1, $2, $3, $4, $5, $6, $7, $8, $9, jobq_router.share($10, 'concurrency', i, n), jobq_router.share($11, 'rate_limit', i, n), $12, jobq_router.share($13, 'rate_burst', i, n), $14, $15, $16, $17, $18, $19, $20, $21, $22, $23, $24, $25, $26, $27, $28, $29, $30, $31, $32) OR coalesce(done, false);
 	END LOOP;
 	RETURN done;
 END
 $$;
 CREATE FUNCTION @extschema@.delete_jobs(job_ids bigint[])
-	RETURNS bigint
+	RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
 	s record;
 	away text;
-	done bigint := 0;
+	r record;
+	answers text[];
 BEGIN
 	IF jobq_router.of_one(job_ids) THEN
-		RETURN jobq_router.delete_jobs(jobq_router.of_first(job_ids), $1);
+		RETURN QUERY SELECT * FROM jobq_router.delete_jobs(jobq_router.of_first(job_ids), $1);
+		RETURN;
 	END IF;
 	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			done := done + jobq_router.delete_jobs(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions));
+			FOR r IN SELECT * FROM jobq_router.delete_jobs(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
+				answers[s.positions[r.i]] := r.status;
+			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
 			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
@@ -509,23 +538,19 @@ BEGIN
 			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
-	RETURN done;
+	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
 $$;
 CREATE FUNCTION @extschema@.dequeue(queue text, max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
-	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb)
+	RETURNS SETOF @extschema@.delivery
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
-#variable_conflict use_column
 DECLARE
 	till timestamptz;
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
 	IF jobq_router.spread($1) > 1 THEN
-		RETURN QUERY SELECT t.job_id, t.token, t.name, t.payload, t.headers, t.priority, t.attempt,
-				t.max_attempts, t.group_key, t.enqueued_at, t.lease_expires_at, t.deadline_at,
-					t.steps
-			FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7) t;
+		RETURN QUERY SELECT * FROM @extschema@.dequeue_any(ARRAY[$1], $2, $3, $4, $5, $6, $7);
 		RETURN;
 	END IF;
 	IF $5 BETWEEN '1 s' AND '24 h' THEN
@@ -540,7 +565,7 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.dequeue_any(queues text[], max_jobs integer DEFAULT 1, lease interval DEFAULT NULL::interval, worker text DEFAULT NULL::text, wait interval DEFAULT '00:00:00'::interval, group_batch integer DEFAULT 1, groups text DEFAULT NULL::text)
-	RETURNS TABLE(job_id bigint, token bigint, name text, payload jsonb, headers jsonb, priority integer, attempt integer, max_attempts integer, group_key text, enqueued_at timestamp with time zone, lease_expires_at timestamp with time zone, deadline_at timestamp with time zone, steps jsonb, queue text)
+	RETURNS SETOF @extschema@.delivery
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
@@ -934,7 +959,7 @@ BEGIN
 	RETURN done;
 END
 $$;
-CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}'::bigint[], max_jobs integer DEFAULT NULL::integer, keep_steps boolean DEFAULT true, error_kind text DEFAULT '@any'::text)
+CREATE FUNCTION @extschema@.redrive(queue text, job_ids bigint[] DEFAULT '[0:0]={0}'::bigint[], error_kind text DEFAULT '@any'::text, max_jobs integer DEFAULT NULL::integer, keep_steps boolean DEFAULT true)
 	RETURNS bigint
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
@@ -946,14 +971,14 @@ BEGIN
 		done := done + jobq_router.redrive(p, $1,
 			CASE WHEN $2 = '[0:0]={0}' THEN $2 -- the default
 				ELSE ARRAY(SELECT id FROM unnest($2) id WHERE jobq_router.of_id(id) = p) END,
-			$3 - done::int, $4, $5);
-		EXIT WHEN done >= $3;
+			$3, $4 - done::int, $5);
+		EXIT WHEN done >= $4;
 	END LOOP;
 	RETURN done;
 END
 $$;
 CREATE FUNCTION @extschema@.release(job_id bigint, token bigint, delay interval DEFAULT '00:00:00'::interval, reason text DEFAULT NULL::text)
-	RETURNS void
+	RETURNS text
 	LANGUAGE plproxy
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_id(job_id); TARGET jobq.release;
@@ -1073,21 +1098,25 @@ BEGIN
 END
 $$;
 CREATE FUNCTION @extschema@.run_now(job_ids bigint[])
-	RETURNS bigint
+	RETURNS TABLE(job_id bigint, status text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 #variable_conflict use_column
 DECLARE
 	s record;
 	away text;
-	done bigint := 0;
+	r record;
+	answers text[];
 BEGIN
 	IF jobq_router.of_one(job_ids) THEN
-		RETURN jobq_router.run_now(jobq_router.of_first(job_ids), $1);
+		RETURN QUERY SELECT * FROM jobq_router.run_now(jobq_router.of_first(job_ids), $1);
+		RETURN;
 	END IF;
 	FOR s IN SELECT * FROM jobq_router.split(job_ids) LOOP
 		BEGIN
-			done := done + jobq_router.run_now(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions));
+			FOR r IN SELECT * FROM jobq_router.run_now(s.at, jobq_router.pick('job_ids', $1, cardinality(job_ids), s.positions)) WITH ORDINALITY a(job_id, status, i) LOOP
+				answers[s.positions[r.i]] := r.status;
+			END LOOP;
 		EXCEPTION WHEN OTHERS THEN
 			IF NOT jobq_router.unreachable(SQLSTATE) THEN
 				RAISE;
@@ -1100,7 +1129,7 @@ BEGIN
 			'so the call has reached only the jobs of the others'
 			USING ERRCODE = 'connection_exception', DETAIL = away, HINT = 'Repeat it.';
 	END IF;
-	RETURN done;
+	RETURN QUERY SELECT * FROM unnest(job_ids, answers);
 END
 $$;
 CREATE FUNCTION @extschema@.run_schedule(name text)
@@ -1276,12 +1305,12 @@ CREATE FUNCTION @extschema@.verify()
 AS $$
 CLUSTER 'jobq'; RUN ON ALL; TARGET jobq.verify;
 $$;
-CREATE PROCEDURE @extschema@.wait(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT queue text DEFAULT NULL::text, IN groups text DEFAULT NULL::text)
+CREATE PROCEDURE @extschema@.wait(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, IN groups text DEFAULT NULL::text, INOUT queue text DEFAULT NULL::text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait'); END
 $$;
-CREATE PROCEDURE @extschema@.wait_idle(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, INOUT idle boolean DEFAULT NULL::boolean, IN stop_at timestamp with time zone DEFAULT NULL::timestamp with time zone)
+CREATE PROCEDURE @extschema@.wait_idle(IN queues text[], IN timeout interval DEFAULT '00:00:30'::interval, IN stop_at timestamp with time zone DEFAULT NULL::timestamp with time zone, INOUT idle boolean DEFAULT NULL::boolean)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN PERFORM jobq_router.refuse('wait_idle'); END
