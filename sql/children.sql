@@ -99,7 +99,8 @@ SELECT take('q');
 SELECT awaited('waiter', ARRAY[:stranger, :gone]);
 
 -- Errors change nothing.
-SELECT outcome(format($$SELECT spawned('waiter', 'bad', %L)$$, jobs)) FROM (VALUES ('{}'), ('[1]'), ('[{}, {"unique_key": "k"}]'),
+SELECT outcome(format($$SELECT spawned('waiter', 'bad', %L)$$, jobs)) FROM (VALUES ('{}'), ('[1]'), ('[{}, {"unique_key": "k", "on_conflict": "skip"}]'),
+	('[{"unique_key": "k", "on_conflict": "replace"}]'), ('[{"unique_key": "k"}, {"unique_key": "k", "on_conflict": "error"}]'), ('[{"batch": 1}]'),
 	('[{"after": [1]}]'), ('[{"priorty": 1}]'), ('[{"name": []}]'), ('[{"priority": 99999}]'), ('[{"delay": "soon"}]'),
 	('[{}, {"queue": "none"}]'), (NULL), ((SELECT jsonb_agg('{}'::jsonb)::text FROM generate_series(0, 10000)))) v (jobs);
 SELECT jobq.step(job_id, token, 'plain', '"text"') FROM held WHERE job = 'waiter';
@@ -109,6 +110,23 @@ SELECT outcome(s) FROM unnest(ARRAY[$$SELECT spawned('waiter', 'plain', '[{}]')$
 	$$SELECT awaited('waiter', '{9000000000000}')$$, $$SELECT awaited('waiter', ids('waiter'))$$, $$SELECT awaited('waiter', ids('later'))$$]) s;
 SELECT live();
 SELECT jobq.cancel(id('later')), done('waiter');
+
+-- A duplicate has the id of the job with its key. The parent can wait for that job, but does not cancel it.
+CALL start('asker');
+SELECT jobq.enqueue('kids', '"holder"', unique_key => 'taken') AS holder \gset
+SELECT spawned('asker', 's', '[{"queue": "kids", "unique_key": "taken"}, {"queue": "kids", "payload": "own key", "unique_key": "free"},
+	{"queue": "kids", "unique_key": "free"}]') AS asked \gset
+SELECT :'asked' = ARRAY[:holder, id('own key'), id('own key')] AS ids, (SELECT total FROM jobq.batch(id('asker'))) AS children;
+SELECT awaited('asker', :'asked');
+SELECT take('kids', 2), done('holder', '1'), done('own key', '2');
+SELECT take('q');
+SELECT spawned('asker', 's', '[{"queue": "kids", "unique_key": "taken"}]') = :'asked' AS same, awaited('asker', :'asked');
+SELECT jobq.enqueue('kids', '"spared"', unique_key => 'taken') > 0 AS enqueued;
+SELECT awaited('asker', spawned('asker', 'again', '[{"queue": "kids", "unique_key": "taken"}, {"queue": "kids", "unique_key": "free"}]'));
+SELECT jobq.cancel(id('asker'));
+CALL settled();
+SELECT live();
+SELECT jobq.cancel(id('spared'));
 
 -- An ordered group cannot wait for a parent, but it can pass it.
 SELECT jobq.enqueue('q', '"grouped"', group_key => 'g') > 0 AS enqueued;

@@ -14,7 +14,7 @@ SELECT state, payload, name, headers, priority, attempt, max_attempts, run_at IS
 SELECT ready, delayed, active, enqueued_total FROM jobq.queues WHERE queue = 'mail';
 
 -- All there is to say, by position and by name.
-SELECT jobq.enqueue('mail', '{"to": "ann"}', 'send', 5, NULL, '2000-01-01', NULL, NULL, 7, '10 s', NULL, '{"trace": "x"}', 'keep') AS job \gset
+SELECT jobq.enqueue('mail', '{"to": "ann"}', 'send', 5, NULL, '2000-01-01', NULL, 7, '10 s', NULL, '{"trace": "x"}', NULL, NULL, NULL, NULL, 'keep') AS job \gset
 SELECT state, payload, name, headers, priority, max_attempts FROM jobq.job(:job);
 SELECT jobq.enqueue(payload => '{"to": "bob"}', queue => 'mail', headers => '{}', max_attempts => 1, delay => '1 h', name => 'send', priority => -5,
 	timeout => '1 min') AS job \gset

@@ -12,8 +12,8 @@ CREATE FUNCTION cut(claim text) RETURNS TABLE (n bigint, e text[]) LANGUAGE sql 
 SELECT claim('{a,a.other}', 10) IS NULL AS no_job;
 
 -- Each element, also with the characters that separate them.
-SELECT jobq._enqueue('a', '{"to": [1, 2.50, null]}', 'mail') ~ '^\d+$' AS is_an_id;
-SELECT jobq._enqueue('a', 'null', NULL) IS NOT NULL AS enqueued;
+SELECT jobq._enqueue('a', '{"to": [1, 2.50, null]}', 'mail', NULL) ~ '^\d+$' AS is_an_id;
+SELECT jobq._enqueue('a', 'null', NULL, NULL) IS NOT NULL AS enqueued;
 SELECT jobq.enqueue('a.other', to_jsonb(E'],\n[,\t'::text), E'"\\,\t\n', max_attempts => 3, timeout => '3 hours',
 	group_key => E'],\n[ä', headers => '{"a\tb": 1}') > 0 AS enqueued FROM generate_series(1, 2);
 CREATE TABLE claimed AS SELECT claim('{a,a.other}', 10) AS jobs;
@@ -51,32 +51,44 @@ CREATE TABLE payloads AS SELECT n, payload::jsonb FROM unnest(ARRAY[
 	(SELECT jsonb_agg(repeat('ä', i % 3) || repeat('x', i % 11) || chr(i % 127 + 1) || repeat('y', i % 13))::text
 		FROM generate_series(1, 2000) i),
 	repeat('[', 1000) || repeat(']', 1000)]) WITH ORDINALITY p (payload, n);
-SELECT count(jobq._enqueue('a', payload::text, n::text)) FROM payloads;
+SELECT count(jobq._enqueue('a', payload::text, n::text, NULL)) FROM payloads;
 SELECT count(*), count(*) FILTER (WHERE e[4] = payload::text) AS same
 FROM cut(claim('{a}', 100)) JOIN payloads p ON e[3] = '"' || p.n || '"';
 
 -- max_bytes ends a claim.
-SELECT count(jobq._enqueue('a', to_jsonb(repeat('x', 1000))::text, NULL)) FROM generate_series(1, 5);
+SELECT count(jobq._enqueue('a', to_jsonb(repeat('x', 1000))::text, NULL, NULL)) FROM generate_series(1, 5);
 SELECT count(*) FROM cut(claim('{a}', 100, 1500));
 
 -- The errors are those of the functions without the underscore.
-SELECT outcome($$SELECT jobq._enqueue(NULL, '1', NULL)$$);
-SELECT outcome($$SELECT jobq._enqueue('a', NULL, NULL)$$);
-SELECT outcome($$SELECT jobq._enqueue('a', '{', NULL)$$);
-SELECT outcome($$SELECT jobq._enqueue('a', '1', '')$$);
-SELECT outcome($$SELECT jobq._enqueue('a', '[1e131071, 1e131071, 1e131071]', NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue(NULL, '1', NULL, NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('a', NULL, NULL, NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('a', '{', NULL, NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('a', '1', '', NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('a', '[1e131071, 1e131071, 1e131071]', NULL, NULL)$$);
 SELECT outcome($$SELECT claim(NULL, 1)$$);
 SELECT outcome($$SELECT claim('{a}', 0)$$);
 SELECT outcome($$SELECT jobq._complete_many('{1}', '{}', NULL, 250)$$);
 SELECT outcome($$SELECT complete('{1}', '[]')$$);
 
+-- The options are arguments of enqueue(). The id of a job that is left out is 0.
+SELECT jobq.create_queue('b');
+SELECT jobq._enqueue('b', '1', 'n', '{"priority": 5, "unique_key": "k", "headers": {"h": null}, "delay": "1 h", "cost": null}') AS first \gset
+SELECT jobq._enqueue('b', '2', NULL, '{"unique_key": "k", "on_conflict": "skip"}') AS skipped,
+	jobq._enqueue_json('b', '2', '{"unique_key": "k", "on_conflict": "skip"}') AS also;
+SELECT jobq._enqueue_json('b', '3', jsonb_build_object('after', after)) > 0 AS enqueued
+	FROM (VALUES (to_jsonb(ARRAY[:first])), (to_jsonb('{' || :first || '}')), ('[]')) v (after);
+SELECT payload, state, name, priority, unique_key, headers FROM jobq.jobs WHERE queue = 'b' ORDER BY job_id;
+SELECT options, outcome(format($$SELECT jobq._enqueue('b', '1', 'n', %L)$$, options))
+	FROM unnest(ARRAY['[]', '{"queue": "a"}', '{"payload": 2}', '{"name": "other"}', '{"priorty": 1}', '{"priority": true}',
+		'{"priority": 1.5}', '{"group_key": [1]}', '{"after": [[1]]}', '{"after": [null]}', '{"headers": 1}']) options;
+
 -- A missing queue is no error for a role that may create it.
 BEGIN;
-SELECT jobq._enqueue('missing', '1', NULL) IS NULL AS create_it;
+SELECT jobq._enqueue('missing', '1', NULL, NULL) IS NULL AS create_it;
 CREATE ROLE regress_jobq_producer;
 SELECT jobq.grant_queue('a', 'regress_jobq_producer', '{enqueue}');
 SET LOCAL ROLE regress_jobq_producer;
-SELECT outcome($$SELECT jobq._enqueue('missing', '1', NULL)$$);
+SELECT outcome($$SELECT jobq._enqueue('missing', '1', NULL, NULL)$$);
 ROLLBACK;
 
 SELECT * FROM jobq.verify();

@@ -10,11 +10,11 @@ SELECT jobq.create_queue('other', max_attempts => 5, lease => '1 min', timeout =
 SELECT jobq.alter_queue('other', max_attempts => '7', lease => '2 min', reset => '{timeout,dead_letter_queue}');
 SELECT jobq.enqueue('q') > 0 AS job;
 SELECT jobq.enqueue('q', '{"a":1}') > 0 AS job;
-SELECT jobq.enqueue('q', '{"a":1}', 'name', 10, '1 h', NULL, NULL, NULL, 3, '1 min', NULL, '{"h": 1}', 'keep') > 0 AS job;
+SELECT jobq.enqueue('q', '{"a":1}', 'name', 10, '1 h', NULL, NULL, 3, '1 min', NULL, '{"h": 1}', NULL, NULL, NULL, NULL, 'keep') > 0 AS job;
 SELECT jobq.enqueue('q', NULL) > 0 AS job;
 SELECT jobq.enqueue(queue => 'q', payload => '1', run_at => '2000-01-01 00:00:00+00', priority => '5') > 0 AS job;
 SELECT ord, job_id > 0 AS job, status FROM jobq.enqueue_many('q', '[1, 2, 3]');
-SELECT ord, status FROM jobq.enqueue_many('q', '[1]', 'name', 1, '0', NULL, NULL, NULL, 3, '1 min', NULL, '[{"h": 1}]', 'keep');
+SELECT ord, status FROM jobq.enqueue_many('q', '[1]', 'name', 1, '0', NULL, NULL, 3, '1 min', NULL, '[{"h": 1}]', NULL, NULL, NULL, NULL, 'keep');
 SELECT count(*) FROM jobq.dequeue('q');
 SELECT count(*) FROM jobq.dequeue('q', 2);
 SELECT count(*) FROM jobq.dequeue('q', 1, '1 min', 'worker', '0', 1);
@@ -57,7 +57,7 @@ SELECT jobq.pause_queue('other'), jobq.resume_queue('other'), jobq.rename_queue(
 -- Parameters without types, as libpq, pgx, node-postgres and JDBC send most of them.
 PREPARE e1 AS SELECT jobq.enqueue($1, $2) > 0 AS job;
 EXECUTE e1('q', '{"a": 1}');
-PREPARE e2 AS SELECT jobq.enqueue($1, $2, $3, $4, $5, $6, NULL, NULL, $7, $8, NULL, $9, $10) > 0 AS job;
+PREPARE e2 AS SELECT jobq.enqueue($1, $2, $3, $4, $5, $6, NULL, $7, $8, NULL, $9, NULL, NULL, NULL, NULL, $10) > 0 AS job;
 EXECUTE e2('q', '{"a": 1}', 'name', '10', '1 h', NULL, '3', '1 min', '{"h": 1}', 'keep');
 PREPARE e3 AS SELECT jobq.enqueue(queue => $1, payload => $2, priority => $3, run_at => $4) > 0 AS job;
 EXECUTE e3('q', '{"a": 1}', 5, now());

@@ -210,6 +210,17 @@ SELECT jobq.schedule('again', '@hourly', 'reports', '2', on_conflict => 'replace
 SELECT cron, payload FROM jobq.schedules WHERE name = 'again';
 SELECT jobq.unschedule('again');
 
+-- The options mean the same in each session. A restored row can name no other jobs, and cannot break the view.
+SET IntervalStyle = sql_standard;
+SELECT jobq.schedule('styled', '@yearly', 'reports', timeout => '90 min', expires_in => '1 day 2 hours', headers => '{"h": null}') IS NOT NULL AS made;
+SELECT jobq.run_schedule('styled') AS styled \gset
+RESET IntervalStyle;
+SELECT options FROM jobq_internal.schedule WHERE name = 'styled';
+SELECT timeout, headers - 'scheduled_at' AS headers FROM jobq_internal.job WHERE id = :styled;
+SELECT left(outcome(format($$UPDATE jobq_internal.schedule SET options = %L WHERE name = 'styled'$$, options)), 5)
+	FROM unnest(ARRAY['1', '{"after": [1]}', '{"batch": 1}', '{"timeout": "soon"}']) options;
+SELECT jobq.unschedule('styled');
+
 -- A rollback leaves nothing.
 BEGIN;
 SELECT jobq.schedule('rolled back', 'every 1 second', 'reports') IS NOT NULL;

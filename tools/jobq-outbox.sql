@@ -180,14 +180,15 @@ $$;
 -- outbox. after expects such numbers, too.
 CREATE OR REPLACE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
-	group_keys text[] DEFAULT NULL, unique_keys text[] DEFAULT NULL, max_attempts int DEFAULT NULL,
-	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	on_conflict text DEFAULT 'keep',
-	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
-	costs int[] DEFAULT NULL)
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	costs int[] DEFAULT NULL, headers jsonb DEFAULT NULL, group_keys text[] DEFAULT NULL,
+	group_lease interval DEFAULT NULL, unique_keys text[] DEFAULT NULL,
+	unique_for interval DEFAULT NULL, on_conflict text DEFAULT 'keep',
+	max_delay interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
+	batch bigint DEFAULT NULL)
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+	SET IntervalStyle = postgres -- the style in which the other server reads the options
 AS $$
 #variable_conflict use_variable
 DECLARE
@@ -250,23 +251,32 @@ $$;
 -- The arguments are those of enqueue() of the extension.
 CREATE OR REPLACE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
-	group_key text DEFAULT NULL, unique_key text DEFAULT NULL, max_attempts int DEFAULT NULL,
-	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	on_conflict text DEFAULT 'keep',
-	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
-	cost int DEFAULT NULL)
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL, group_key text DEFAULT NULL,
+	group_lease interval DEFAULT NULL, unique_key text DEFAULT NULL,
+	unique_for interval DEFAULT NULL, on_conflict text DEFAULT 'keep',
+	max_delay interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
+	batch bigint DEFAULT NULL)
 	RETURNS bigint LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 AS $$
 SELECT job_id FROM jobq.enqueue_many(queue, CASE WHEN payload IS NOT NULL THEN jsonb_build_array(payload) END,
-	name, priority, delay, run_at, ARRAY[group_key], ARRAY[unique_key], max_attempts, timeout, expires_in,
+	name, priority, delay, run_at, expires_in, max_attempts, timeout, ARRAY[cost],
 	CASE WHEN headers IS NOT NULL THEN jsonb_build_array(headers) END,
-	on_conflict, unique_for, after, after_dead, batch, group_lease, max_delay, ARRAY[cost])
+	ARRAY[group_key], group_lease, ARRAY[unique_key], unique_for, on_conflict, max_delay, after, after_dead, batch)
 $$;
 
--- The libraries call this for a job without options. It needs the privilege to execute enqueue().
-CREATE OR REPLACE FUNCTION jobq._enqueue(queue text, payload text, name text) RETURNS text
-	LANGUAGE sql AS $$SELECT jobq.enqueue(queue, payload::pg_catalog.jsonb, name)::pg_catalog.text$$;
+-- The libraries call this for one job. It needs the privilege to execute enqueue().
+CREATE OR REPLACE FUNCTION jobq._enqueue(queue text, payload text, name text, options text) RETURNS text
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+DECLARE
+	named text := (SELECT string_agg(format(', %I => %L', key, value), '') FROM jsonb_each_text(options::jsonb));
+	id bigint;
+BEGIN
+	EXECUTE format('SELECT jobq.enqueue($1, $2, $3%s)', named) INTO id USING queue, payload::jsonb, name;
+	RETURN id;
+END
+$$;
 
 -- Begins to send the jobs to the other server, and sends all again that are still here. That server
 -- leaves out those that it has. If this fails, call it again.

@@ -100,26 +100,22 @@ func (k Kind[T]) runChildren(ctx context.Context, job *Job, step string, payload
 // asChildren calls send with the argument jobs of jobq.spawn, inside the middleware.
 func (k Kind[T]) asChildren(ctx context.Context, payloads []T, options []Option,
 	send func(context.Context, []byte) error) error {
-	elements, jobs := make([]map[string]any, len(payloads)), make([]*NewJob, len(payloads))
+	each, jobs := make([]*arguments, len(payloads)), make([]*NewJob, len(payloads))
 	for i, payload := range payloads {
 		a, err := k.arguments(ctx, "enqueue", []T{payload}, options)
 		if err != nil {
 			return err
 		}
-		elements[i], jobs[i] = map[string]any{}, &NewJob{Name: k.name, Queue: k.queue, Headers: a.headers}
-		for name, argument := range a.named {
-			elements[i][name] = argument.value
-		}
+		each[i], jobs[i] = a, &NewJob{Name: k.name, Queue: k.queue, Headers: a.headers}
 		if jobs[i].Payload, err = writePayload(payload); err != nil {
 			return err
 		}
 	}
 	return ofEnqueues.run(ctx, append([]*NewJob{}, jobs...), func(ctx context.Context) error {
+		elements := make([]map[string]any, len(jobs))
 		for i, job := range jobs {
+			elements[i] = each[i].describe(job.Headers)
 			elements[i]["queue"], elements[i]["payload"] = k.queue, job.Payload
-			if len(job.Headers) > 0 {
-				elements[i]["headers"] = job.Headers
-			}
 		}
 		text, err := json.Marshal(elements)
 		if err != nil {

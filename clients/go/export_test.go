@@ -2,9 +2,6 @@ package jobq
 
 import "time"
 
-// Positions lets the tests compare the order of the arguments with that of the server.
-var Positions = positions
-
 // PreparedRuns completes no jobs twice in a new session, and returns how often the session has run
 // prepared statements. After each completion, it runs the statement between.
 func PreparedRuns(w *Worker, between string) (runs int64, err error) {

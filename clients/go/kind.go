@@ -230,26 +230,43 @@ func (k Kind[T]) call(ctx context.Context, db DB, answer any, function string, p
 	return ofEnqueues.run(ctx, shown, send, func(error) bool { return true })
 }
 
+// enqueue adds one job by the call that costs the server least. That returns null if the queue has to
+// be created.
+func (a *arguments) enqueue(ctx context.Context, db DB, queue string, job NewJob) (int64, error) {
+	members := a.describe(job.Headers)
+	query, values := "SELECT jobq._enqueue($1, $2, $3, NULL)", []any{queue, string(job.Payload), members["name"]}
+	if delete(members, "name"); len(members) > 0 {
+		text, err := json.Marshal(members)
+		if err != nil {
+			return 0, fmt.Errorf("jobq: the headers cannot be written as JSON: %w", err)
+		}
+		query, values = "SELECT jobq._enqueue($1, $2, $3, $4)", append(values, string(text))
+	}
+	for {
+		var id *string
+		if err := db.QueryRow(ctx, query, values...).Scan(&id); err != nil {
+			return 0, withHint(err)
+		}
+		if id != nil {
+			return strconv.ParseInt(*id, 10, 64)
+		}
+		if _, err := CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {
+			return 0, err
+		}
+	}
+}
+
 // send runs the statement. It creates the queue if it is missing and the role may, without an error
 // that would abort the transaction of the application.
-func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, jobs []NewJob) error {
+func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, jobs []NewJob) (err error) {
+	if a.function == "enqueue" {
+		*answer.(*int64), err = a.enqueue(ctx, db, queue, jobs[0])
+		return err
+	}
 	payloads, headers, hasHeaders := make([][]byte, len(jobs)), make([]map[string]any, len(jobs)), false
 	for i, job := range jobs {
 		if payloads[i] = job.Payload; len(job.Headers) > 0 {
 			headers[i], hasHeaders = job.Headers, true
-		}
-	}
-	if _, named := a.named["name"]; a.function == "enqueue" && named && len(a.named) == 1 && !hasHeaders {
-		// The most frequent call has a function that costs the server less.
-		var id *string
-		err := db.QueryRow(ctx, "SELECT jobq._enqueue($1, $2, $3)",
-			queue, string(payloads[0]), a.named["name"].value).Scan(&id)
-		if err != nil {
-			return withHint(err)
-		}
-		if id != nil { // else the queue has to be created
-			*answer.(*int64), err = strconv.ParseInt(*id, 10, 64)
-			return err
 		}
 	}
 	var allHeaders any = headers[0]
@@ -275,7 +292,7 @@ func (a *arguments) send(ctx context.Context, db DB, answer any, queue string, j
 	call, values := a.call()
 	query := fmt.Sprintf(selected, call)
 	guarded := fmt.Sprintf("%s WHERE NOT jobq._can_create_queue($%d::text)", query, len(values)+1)
-	err := db.QueryRow(ctx, guarded, append(values, queue)...).Scan(answer)
+	err = db.QueryRow(ctx, guarded, append(values, queue)...).Scan(answer)
 	if noRows(err) {
 		if _, err = CreateQueue(ctx, db, queue, OnConflict("keep")); err != nil {
 			return err

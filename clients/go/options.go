@@ -7,6 +7,7 @@ import (
 	"sort"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgconn"
 )
@@ -127,50 +128,44 @@ func collect(function string, many int, lists ...[]Option) (*arguments, error) {
 }
 
 func (a *arguments) add(name, kind, value string) {
+	a.checkText(name, value)
 	a.named[name] = argument{"%s::text::" + kind, value}
 }
 
-// positions has the position of each argument of the functions that add jobs.
-var positions = map[string]map[string]int{
-	"enqueue":      positionsWith("payload", "group_key", "unique_key", "cost"),
-	"open_batch":   positionsWith("payload", "group_key", "unique_key", "cost"),
-	"enqueue_many": positionsWith("payloads", "group_keys", "unique_keys", "costs"),
-}
-
-func positionsWith(payload, groupKey, uniqueKey, cost string) map[string]int {
-	byName := map[string]int{}
-	for i, name := range []string{
-		"queue", payload, "name", "priority", "delay", "run_at", groupKey, uniqueKey, "max_attempts",
-		"timeout", "expires_in", "headers", "on_conflict", "unique_for", "after",
-		"after_dead", "batch", "group_lease", "max_delay", cost,
-	} {
-		byName[name] = i
+// checkText refuses bytes that are no text. JSON would replace them, and so make two keys equal.
+func (a *arguments) checkText(name string, values ...string) {
+	for _, value := range values {
+		if !utf8.ValidString(value) {
+			a.err = fmt.Errorf("jobq: %s is not valid UTF-8: %q", goName(name), value)
+		}
 	}
-	return byName
 }
 
-// call returns the call of the function, and its values. A function that adds jobs gets all its
-// arguments by position, because names and defaults would cost the server more than the enqueue.
+// call returns the call of the function, and its values.
 func (a *arguments) call() (call string, values []any) {
 	names := make([]string, 0, len(a.named))
 	for name := range a.named {
 		names = append(names, name)
 	}
 	sort.Strings(names) // drivers prepare each text once
-	list := make([]string, len(positions[a.function]))
-	for i := range list {
-		list[i] = "NULL"
-	}
+	list := make([]string, len(names))
 	for i, name := range names {
 		values = append(values, a.named[name].value)
-		value := fmt.Sprintf(a.named[name].expression, fmt.Sprint("$", i+1))
-		if position, ok := positions[a.function][name]; ok {
-			list[position] = value
-		} else {
-			list = append(list, name+" => "+value)
-		}
+		list[i] = name + " => " + fmt.Sprintf(a.named[name].expression, fmt.Sprint("$", i+1))
 	}
 	return "jobq." + a.function + "(" + strings.Join(list, ", ") + ")", values
+}
+
+// describe returns the options of one job as the object that jobq._enqueue and jobq.spawn take.
+func (a *arguments) describe(headers map[string]any) map[string]any {
+	members := map[string]any{}
+	for name, argument := range a.named {
+		members[name] = argument.value
+	}
+	if len(headers) > 0 {
+		members["headers"] = headers
+	}
+	return members
 }
 
 func set(name, kind, value string) Option {
@@ -216,6 +211,7 @@ func setEach(name, kind, value string) Option {
 
 func setKeys(name string, keys []string) Option {
 	return func(a *arguments) {
+		a.checkText(name, keys...)
 		list, _ := json.Marshal(keys)
 		elements := "ARRAY(SELECT nullif(k, '') FROM jsonb_array_elements_text(%s::text::jsonb) k)"
 		a.named[name] = argument{elements, string(list)}

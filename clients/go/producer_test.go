@@ -79,13 +79,13 @@ func TestBatchScheduleSignal(t *testing.T) {
 	equal(t, "Signal", []any{status, err}, []any{"not_found", nil})
 }
 
-func TestArgumentsHaveThePositionsOfTheServer(t *testing.T) {
-	for function, positions := range jobq.Positions {
-		names := make([]string, len(positions))
-		for name, position := range positions {
-			names[position] = name
+func TestKeyThatIsNoText(t *testing.T) {
+	kind := jobq.Define[int]("any", "any")
+	_, one := kind.Enqueue(ctx, pool, 1, jobq.UniqueKey("\xff"))
+	_, many := kind.EnqueueMany(ctx, pool, []int{1}, jobq.UniqueKeys("\xff"))
+	for _, err := range []error{one, many} {
+		if err == nil || !strings.Contains(err.Error(), "not valid UTF-8") {
+			t.Errorf("got %v", err)
 		}
-		equal(t, function, strings.Join(names, " "), value(t, `SELECT array_to_string(proargnames[:pronargs], ' ')
-			FROM pg_proc WHERE oid = ('jobq.' || $1)::regproc`, function))
 	}
 }

@@ -47,10 +47,7 @@ export interface EnqueueOptions {
 }
 
 /** The options of job.run() and job.runMany(), which apply to each child. */
-export type ChildOptions = Omit<
-	EnqueueOptions,
-	`unique${string}` | `after${string}` | 'onConflict' | 'maxDelay' | 'batch'
->;
+export type ChildOptions = Omit<EnqueueOptions, `after${string}` | 'maxDelay' | 'batch'>;
 
 export interface EnqueueManyOptions extends Omit<
 	EnqueueOptions,

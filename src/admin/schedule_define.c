@@ -14,6 +14,7 @@
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
+#include "utils/guc.h"
 #include "utils/timestamp.h"
 
 #include "admin/queues.h"
@@ -39,18 +40,18 @@ enum
 	ARG_TIMEZONE,
 	ARG_MISSED,
 	ARG_OVERLAP,
-	ARG_JOB_NAME,
-	ARG_PRIORITY,
-	ARG_MAX_ATTEMPTS,
+	ARG_JITTER,
 	ARG_ENABLED,
 	ARG_ON_CONFLICT,
 	VALUE_OWNER = ARG_ON_CONFLICT, /* the statements do not need that argument */
-	ARG_GROUP_KEY,
-	ARG_TIMEOUT,
+	ARG_JOB_NAME,
+	ARG_PRIORITY,
 	ARG_EXPIRES_IN,
-	ARG_HEADERS,
-	ARG_JITTER,
+	ARG_MAX_ATTEMPTS,
+	ARG_TIMEOUT,
 	ARG_COST,
+	ARG_HEADERS,
+	ARG_GROUP_KEY,
 	NUM_ARGS,
 	VALUE_ENABLED = NUM_ARGS,
 	VALUE_NEXT_RUN,
@@ -60,11 +61,13 @@ enum
 };
 
 /* The columns that the arguments set, and their parameters. */
-#define COLUMNS                                                                        \
-	"name, cron, queue_id, payload, timezone, missed, overlap, job_name, priority,"    \
-	" max_attempts, declared_enabled, owner, group_key, timeout, expires_in, headers," \
-	" jitter, cost"
-#define PARAMETERS "$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18"
+#define COLUMNS                                                                                  \
+	"name, cron, queue_id, payload, timezone, missed, overlap, jitter, declared_enabled, owner," \
+	" options"
+#define PARAMETERS                                                                              \
+	"$1, $2, $3, $4, $5, $6, $7, $8, $9, $10,"                                                  \
+	" jsonb_build_object('name', $11, 'priority', $12, 'expires_in', $13, 'max_attempts', $14," \
+	" 'timeout', $15, 'cost', $16, 'headers', $17, 'group_key', $18)"
 
 /* A call of schedule(). */
 typedef struct Definition
@@ -91,12 +94,15 @@ typedef struct OldSchedule
 static uint64
 run(Definition *d, const char *sql, int result)
 {
-	static Oid types[NUM_VALUES] = {
-		TEXTOID, TEXTOID,        INT4OID,        JSONBOID, TEXTOID,     TEXTOID,
-		TEXTOID, TEXTOID,        INT4OID,        INT4OID,  BOOLOID,     TEXTOID,
-		TEXTOID, INTERVALOID,    INTERVALOID,    JSONBOID, INTERVALOID, INT4OID,
-		BOOLOID, TIMESTAMPTZOID, TIMESTAMPTZOID, INT8OID};
+	static Oid types[NUM_VALUES] = {TEXTOID,        TEXTOID,  INT4OID,     JSONBOID, TEXTOID,
+									TEXTOID,        TEXTOID,  INTERVALOID, BOOLOID,  TEXTOID,
+									TEXTOID,        INT4OID,  INTERVALOID, INT4OID,  INTERVALOID,
+									INT4OID,        JSONBOID, TEXTOID,     BOOLOID,  TIMESTAMPTZOID,
+									TIMESTAMPTZOID, INT8OID};
 
+	/* Other sessions read the options, and all of them read this style in the same way. */
+	(void) set_config_option("IntervalStyle", "postgres", PGC_USERSET, PGC_S_SESSION,
+							 GUC_ACTION_SAVE, true, 0, false);
 	return spi_run_once(sql, result, NUM_VALUES, types, d->values, d->nulls);
 }
 
@@ -197,7 +203,7 @@ find_old(Definition *d, bool lock, OldSchedule *old)
 	static const char sql[] =
 		"SELECT (" COLUMNS ") IS NOT DISTINCT FROM (" PARAMETERS ")"
 		" AND (next_run IS NOT NULL OR finished OR NOT enabled),"
-		" NOT paused AND CASE declared_enabled WHEN $11 THEN enabled ELSE $11 END,"
+		" NOT paused AND CASE declared_enabled WHEN $9 THEN enabled ELSE $9 END,"
 		" enabled AND cron = $2 AND timezone = $5 AND (next_run IS NOT NULL OR finished),"
 		" coalesce(next_run, 'infinity'), coalesce(last_run, '-infinity'), version"
 		" FROM jobq_internal.schedule WHERE name = $1 ORDER BY version DESC LIMIT 1";

@@ -300,12 +300,11 @@ int64
 schedule_enqueue(Datum name, int64 version, TimestampTz instant, bool jitter)
 {
 	static SpiStatement enqueue = {
-		.sql = "SELECT jobq.enqueue(q.name, s.payload, name => s.job_name,"
-			   " priority => s.priority, max_attempts => s.max_attempts, group_key => s.group_key,"
-			   " timeout => s.timeout, delay => d.delay, expires_in => s.expires_in + d.delay,"
-			   " unique_key => " UNIQUE_KEY ", on_conflict => 'error', cost => s.cost,"
-			   " headers => coalesce(s.headers, '{}')"
-			   " || jsonb_build_object('schedule', s.name, 'scheduled_at', $3))"
+		.sql = "SELECT jobq._enqueue_json(q.name, s.payload, s.options || jsonb_build_object("
+			   "'delay', d.delay, 'expires_in', (s.options ->> 'expires_in')::interval + d.delay,"
+			   " 'unique_key', " UNIQUE_KEY ", 'on_conflict', 'error',"
+			   " 'headers', coalesce(nullif(s.options -> 'headers', 'null'), '{}')"
+			   " || jsonb_build_object('schedule', s.name, 'scheduled_at', $3)))"
 			   " FROM jobq_internal.schedule s JOIN jobq_internal.queue q ON q.id = s.queue_id,"
 			   " LATERAL (SELECT coalesce(s.jitter * $4, '0') AS delay) d"
 			   " WHERE s.name = $1 AND s.version = $2",

@@ -1,7 +1,7 @@
 /*-------------------------------------------------------------------------
  *
  * enqueue.c
- *		jobq.enqueue(), jobq._enqueue() and jobq.open_batch().
+ *		jobq.enqueue() and jobq.open_batch().
  *
  * An enqueue writes the row of the job and its ticket. It waits for other transactions only if the
  * job has a unique key, and another transaction has enqueued a job with the same key or is ending
@@ -16,21 +16,17 @@
 #include "postgres.h"
 
 #include "executor/executor.h"
-#include "miscadmin.h"
-#include "utils/builtins.h"
 #include "utils/jsonb.h"
 
 #include "api/enqueue.h"
 #include "api/enqueue_unique.h"
 #include "base/args.h"
-#include "cache/privileges.h"
 #include "cache/queue_cache.h"
 #include "store/ids_and_tokens.h"
 #include "store/store.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_enqueue);
-PG_FUNCTION_INFO_V1(jobq_enqueue_text);
 PG_FUNCTION_INFO_V1(jobq_open_batch);
 
 /* Adds a job without a unique key, and sets input->id. */
@@ -103,31 +99,6 @@ Datum
 jobq_enqueue(PG_FUNCTION_ARGS)
 {
 	return enqueue_one(fcinfo, "enqueue", false, 0);
-}
-
-/*
- * jobq._enqueue(queue, payload, name): does the same without options. The payload and the id are
- * texts. Returns null if the queue is missing and the user may create it, because an error would
- * abort the transaction of the application.
- */
-Datum
-jobq_enqueue_text(PG_FUNCTION_ARGS)
-{
-	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
-	char id[MAXINT8LEN + 1];
-
-	(void) call_check("enqueue", CALL_WRITES);
-	arg_not_null(fcinfo, ARG_QUEUE, "queue");
-	if (queue_find(PG_GETARG_TEXT_PP(ARG_QUEUE)) == NULL && privileges_may_create(GetUserId()))
-		PG_RETURN_NULL();
-	enqueue_init_call(call);
-	for (int i = 0; i < PG_NARGS(); i++)
-		call->args[i] = fcinfo->args[i];
-	if (!PG_ARGISNULL(ARG_PAYLOAD))
-		call->args[ARG_PAYLOAD].value = DirectFunctionCall1(
-			jsonb_in, CStringGetDatum(text_to_cstring(PG_GETARG_TEXT_PP(ARG_PAYLOAD))));
-	(void) pg_lltoa(DatumGetInt64(enqueue_one(call, "enqueue", false, 0)), id);
-	PG_RETURN_TEXT_P(cstring_to_text(id));
 }
 
 /*

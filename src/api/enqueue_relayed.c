@@ -16,7 +16,7 @@
 #include "utils/numeric.h"
 
 #include "api/enqueue.h"
-#include "api/enqueue_template.h"
+#include "api/enqueue_json.h"
 #include "api/once.h"
 #include "base/args.h"
 #include "cache/installation.h"
@@ -26,33 +26,19 @@ PG_FUNCTION_INFO_V1(jobq_enqueue_relayed);
 
 #define KEEP_KEYS (3 * USECS_PER_DAY)
 
-/* The arguments of enqueue() that follow the key, in their order. */
-static const int relayed[] = {ARG_QUEUE,      ARG_PAYLOAD,    ARG_NAME,         ARG_PRIORITY,
-							  ARG_GROUP_KEY,  ARG_UNIQUE_KEY, ARG_MAX_ATTEMPTS, ARG_EXPIRES_IN,
-							  ARG_HEADERS,    ARG_TIMEOUT,    ARG_GROUP_LEASE,  ARG_ON_CONFLICT,
-							  ARG_UNIQUE_FOR, ARG_COST};
-
-/* Calls enqueue() with the arguments of _enqueue_relayed(), and returns the id of the job. */
-static int64
-enqueue_as_asked(FunctionCallInfo fcinfo)
-{
-	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
-
-	enqueue_init_call(call);
-	for (int i = 0; i < lengthof(relayed); i++)
-		call->args[relayed[i]] = fcinfo->args[i + 1];
-	return DatumGetInt64(enqueue_one(call, "enqueue", false, 0));
-}
+/* These would name jobs of the other database. */
+#define REFUSED (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_BATCH))
 
 /*
- * _enqueue_relayed(key, queue, ..): returns the id of the job. If the current user has passed this
- * key in the last three days, enqueues nothing and returns the same id again.
+ * _enqueue_relayed(key, queue, payload, options): returns the id of the job. If the current user
+ * has passed this key in the last three days, enqueues nothing and returns the same id again.
  *
- * Errors: those of enqueue() and of once().
+ * Errors: those of enqueue_with_options() and of once().
  */
 Datum
 jobq_enqueue_relayed(PG_FUNCTION_ARGS)
 {
+	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
 	DbSlot *db = call_check("_enqueue_relayed", CALL_WRITES);
 	text *key = arg_text(fcinfo, 0, "key", JOBQ_MAX_NAME);
 	const char *role = GetUserNameFromId(GetUserId(), false);
@@ -68,7 +54,10 @@ jobq_enqueue_relayed(PG_FUNCTION_ARGS)
 			elog(ERROR, "the key of a relayed job has no id");
 		return DirectFunctionCall1(jsonb_int8, JsonbPGetDatum(known));
 	}
-	job_id = enqueue_as_asked(fcinfo);
+	enqueue_init_call(call);
+	call->args[ARG_QUEUE] = fcinfo->args[1];
+	call->args[ARG_PAYLOAD] = fcinfo->args[2];
+	job_id = DatumGetInt64(enqueue_with_options(call, arg_object(fcinfo, 3, "options"), REFUSED));
 	id.val.numeric = int64_to_numeric(job_id);
 	once_store(db, key, role, JsonbValueToJsonb(&id));
 	PG_RETURN_INT64(job_id);

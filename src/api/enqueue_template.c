@@ -317,13 +317,14 @@ is_member(const UniqueWork *u, int64 batch, int64 holder)
 /*
  * Raises 42710 if a job must not be left out because the job holder has its unique key: with
  * on_conflict 'error', or if its batch would not wait for the work. u has looked up the key. It is
- * NULL if the same call has asked for the key before.
+ * NULL if the same call has asked for the key before. A parent does wait, because it passes the id
+ * of the holder to await().
  */
 void
 enqueue_check_duplicate(const JobTemplate *t, const UniqueWork *u, const text *key, int64 holder)
 {
-	bool escapes = t->on_conflict == CONFLICT_KEEP && t->after.batch != 0 && u &&
-				   !is_member(u, t->after.batch, holder);
+	bool escapes = t->on_conflict == CONFLICT_KEEP && t->after.batch != 0 && !t->after.children &&
+				   u && !is_member(u, t->after.batch, holder);
 
 	if (t->on_conflict == CONFLICT_ERROR || escapes)
 		ereport(ERROR,

@@ -13,131 +13,55 @@
  */
 #include "postgres.h"
 
-#include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
-#include "funcapi.h"
 #include "miscadmin.h"
 #include "utils/builtins.h"
-#include "utils/catcache.h"
-#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/numeric.h"
-#include "utils/syscache.h"
 
 #include "api/enqueue.h"
-#include "api/enqueue_template.h"
+#include "api/enqueue_json.h"
 #include "api/extend.h"
 #include "base/args.h"
 #include "base/jsonb_push.h"
-#include "cache/spi.h"
 #include "jobs/step.h"
 #include "transaction/xact.h"
 
 PG_FUNCTION_INFO_V1(jobq_spawn);
 
-/* The arguments of enqueue() that a child cannot have: it must be a new job, of this batch. */
-static const int refused[] = {ARG_UNIQUE_KEY, ARG_ON_CONFLICT, ARG_UNIQUE_FOR, ARG_MAX_DELAY,
-							  ARG_AFTER,      ARG_AFTER + 1,   ARG_AFTER + 2};
+/* The arguments of enqueue() that a child cannot have: its batch is that of the parent. */
+#define REFUSED (ARG_BIT(ARG_AFTER) | ARG_BIT(ARG_AFTER_DEAD) | ARG_BIT(ARG_BATCH))
 
 /* What the call works with. */
 typedef struct Spawn
 {
 	int64 parent;
-	Datum queue;  /* the name of the parent's queue */
-	char **names; /* of the arguments of enqueue(); NULL for those that are refused */
-	Oid *types;
+	Datum queue; /* the name of the parent's queue */
 	int element; /* the number of the element that is being read, from 1 */
 } Spawn;
 
-/* Reads the names and types of the arguments of enqueue(), which is in the schema of spawn(). */
-static void
-read_signature(Spawn *s, Oid spawn)
-{
-	Oid schema = get_func_namespace(spawn);
-	CatCList *list = SearchSysCacheList1(PROCNAMEARGSNSP, CStringGetDatum("enqueue"));
-	char *modes;
-
-	for (int i = 0; i < list->n_members && s->names == NULL; i++)
-	{
-		HeapTuple row = &list->members[i]->tuple;
-		Form_pg_proc function = (Form_pg_proc) GETSTRUCT(row);
-
-		if (function->pronamespace == schema && function->pronargs == NUM_ENQUEUE_ARGS &&
-			function->proowner == spi_owner())
-			(void) get_func_arg_info(row, &s->types, &s->names, &modes);
-	}
-	ReleaseSysCacheList(list);
-	if (s->names == NULL)
-		elog(ERROR, "function jobq.enqueue is missing");
-	for (int i = 0; i < lengthof(refused); i++)
-		s->names[refused[i]] = NULL;
-}
-
-/* Returns the position of an argument of enqueue(). Raises 22023 if a child cannot have it. */
-static int
-argument_of(const Spawn *s, const JsonbValue *key)
-{
-	char *name = pnstrdup(key->val.string.val, key->val.string.len);
-
-	for (int i = 0; i < NUM_ENQUEUE_ARGS; i++)
-		if (s->names[i] && strcmp(s->names[i], name) == 0)
-			return i;
-	ereport(ERROR,
-			(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("a child cannot have \"%s\"", name),
-			 errhint("Use arguments of jobq.enqueue(), such as payload and name. A child has "
-					 "no unique key, no batch and no dependencies.")));
-	return -1; /* not reached */
-}
-
-/* Converts a JSON value to an argument. A JSON null is a null, except as the payload. */
-static NullableDatum
-convert(const Spawn *s, int argno, JsonbValue *value)
-{
-	NullableDatum result = {.isnull = value->type == jbvNull && argno != ARG_PAYLOAD};
-	Oid input;
-	Oid parameter;
-	char *string;
-
-	if (result.isnull || s->types[argno] == JSONBOID)
-	{
-		result.value = JsonbPGetDatum(JsonbValueToJsonb(value));
-		return result;
-	}
-	if (value->type == jbvString)
-		string = pnstrdup(value->val.string.val, value->val.string.len);
-	else if (value->type == jbvNumeric)
-		string = numeric_normalize(value->val.numeric);
-	else
-		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
-						errmsg("%s must be a string or a number", s->names[argno])));
-	getTypeInputInfo(s->types[argno], &input, &parameter);
-	result.value = OidInputFunctionCall(input, string, parameter, -1);
-	return result;
-}
-
-/* Enqueues the child that an element of the argument jobs describes, and returns its id. */
+/*
+ * Enqueues the child that an element of the argument jobs describes, and returns its id. If another
+ * job has its unique key, returns the id of that job, which does not become a child.
+ */
 static int64
 enqueue_child(const Spawn *s, JsonbValue *element)
 {
 	LOCAL_FCINFO(call, NUM_ENQUEUE_ARGS);
-	JsonbIteratorToken token;
-	JsonbIterator *it;
-	JsonbValue key;
-	JsonbValue value;
+	OnConflict on_conflict;
 
 	if (element->type != jbvBinary || !JsonContainerIsObject(element->val.binary.data))
 		ereport(ERROR,
 				(errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("a child must be a JSON object"),
 				 errhint("For example: {\"name\": \"page\", \"payload\": 1}.")));
 	enqueue_init_call(call);
-	it = JsonbIteratorInit(element->val.binary.data);
-	while ((token = JsonbIteratorNext(&it, &key, true)) != WJB_DONE)
-		if (token == WJB_KEY && JsonbIteratorNext(&it, &value, true) == WJB_VALUE)
-		{
-			int argno = argument_of(s, &key);
-
-			call->args[argno] = convert(s, argno, &value);
-		}
+	enqueue_json_read(call, element->val.binary.data, "a child", REFUSED);
+	/* Each element needs an id, and no job may get new content without becoming a child. */
+	on_conflict = arg_on_conflict(call, ARG_ON_CONFLICT, CONFLICT_KEEP, true);
+	if (on_conflict == CONFLICT_SKIP || on_conflict == CONFLICT_REPLACE)
+		ereport(ERROR, (errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+						errmsg("a child cannot have on_conflict 'skip' or 'replace'"),
+						errhint("Use keep to get the id of the job that has the key, or error.")));
 	if (call->args[ARG_QUEUE].isnull)
 		call->args[ARG_QUEUE] = (NullableDatum){.value = s->queue};
 	if (call->args[ARG_PAYLOAD].isnull)
@@ -245,7 +169,6 @@ jobq_spawn(PG_FUNCTION_ARGS)
 	if (!store_step_find(item.job_id, step, &ids))
 	{
 		s.queue = CStringGetTextDatum(queue->name);
-		read_signature(&s, fcinfo->flinfo->fn_oid);
 		ids = enqueue_children(&s, jobs);
 		xact_call_begin(db); /* Each child was a call of its own. */
 		extend_check_step(step_write(queue, lease, item.position, step, ids, false), item.job_id,

@@ -12,7 +12,18 @@ $body$);
 -- It does not return NULL for a missing queue, because _can_create_queue() is false here.
 INSERT INTO body VALUES ('_enqueue', 'plpgsql', $body$
 BEGIN
-	RETURN @extschema@.enqueue($1, $2::jsonb, $3);
+	RETURN coalesce(@extschema@._enqueue_json($1, $2::jsonb,
+		jsonb_build_object('name', $3) || coalesce($4::jsonb, '{}')), 0);
+END
+$body$);
+
+-- after is a JSON array, or a string with an array of SQL.
+INSERT INTO body VALUES ('_enqueue_json', 'plpgsql', $body$
+BEGIN
+	RETURN jobq_router._enqueue_json(
+		jobq_router.of_job($1, $3 ->> 'group_key', $3 ->> 'unique_key',
+			translate($3 ->> 'after', '[]', '{}')::bigint[], ($3 ->> 'batch')::bigint),
+		$1, $2, $3);
 END
 $body$);
 
@@ -36,22 +47,23 @@ DECLARE
 	home text;
 BEGIN
 	FOR child IN
-		SELECT DISTINCT e ->> 'queue' AS queue, e ->> 'group_key' AS group_key
+		SELECT DISTINCT e ->> 'queue' AS queue,
+			coalesce(e ->> 'group_key', e ->> 'unique_key') AS key
 		FROM jsonb_array_elements(CASE jsonb_typeof($4) WHEN 'array' THEN $4 END) e
 	LOOP
-		IF child.queue IS NULL AND child.group_key IS NOT NULL THEN
+		IF child.queue IS NULL AND child.key IS NOT NULL THEN
 			home := coalesce(home, (SELECT j.queue FROM @extschema@.job($1) j));
 			child.queue := home;
 		END IF;
 		CONTINUE WHEN child.queue IS NULL;
-		IF at <> ALL (jobq_router.place(child.queue)) OR child.group_key IS NOT NULL
-			AND at <> jobq_router.of_key(child.queue, child.group_key) % jobq_router.shards()
+		IF at <> ALL (jobq_router.place(child.queue)) OR child.key IS NOT NULL
+			AND at <> jobq_router.of_key(child.queue, child.key) % jobq_router.shards()
 		THEN
 			RAISE EXCEPTION 'a child in queue "%" would be on another shard than its parent',
 				child.queue
 				USING ERRCODE = 'feature_not_supported',
 				HINT = 'Use queues whose names are equal up to the first dot. If they are spread, '
-					'give the child the group key of its parent, or none.';
+					'give the child the group key of its parent, or no key.';
 		END IF;
 	END LOOP;
 	RETURN jobq_router.spawn(at, $1, $2, $3, $4);
@@ -77,24 +89,24 @@ DECLARE
 	n int := CASE WHEN jsonb_typeof($2) = 'array' THEN jsonb_array_length($2) END;
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
-	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
+	IF coalesce($12, $14, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
 		RETURN QUERY SELECT *
-			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $15, $17),
+			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $18, $20),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19,
 			$20);
 		RETURN;
 	END IF;
 	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
-		FROM (SELECT jobq_router.of_job($1, k.group_key, k.unique_key, $15, $17) AS at,
+		FROM (SELECT jobq_router.of_job($1, k.group_key, k.unique_key, $18, $20) AS at,
 					array_agg(k.i::int ORDER BY k.i) AS positions
-				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
+				FROM unnest($12, $14) WITH ORDINALITY k(group_key, unique_key, i)
 				GROUP BY 1) p,
 			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions),
-				$3, $4, $5, $6, jobq_router.pick('group_keys', $7, n, p.positions),
-				jobq_router.pick('unique_keys', $8, n, p.positions),
-				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions),
-				$13, $14, $15, $16, $17, $18, $19,
-				jobq_router.pick('costs', $20, n, p.positions)) r
+				$3, $4, $5, $6, $7, $8, $9, jobq_router.pick('costs', $10, n, p.positions),
+				jobq_router.pick('headers', $11, n, p.positions),
+				jobq_router.pick('group_keys', $12, n, p.positions), $13,
+				jobq_router.pick('unique_keys', $14, n, p.positions),
+				$15, $16, $17, $18, $19, $20) r
 		ORDER BY 1;
 END
 $body$);
@@ -298,15 +310,15 @@ BEGIN
 END
 $body$), ('schedule', 'plpgsql', $body$
 DECLARE
-	p int := CASE WHEN $13 IS NULL THEN jobq_router.of_queue($3)
-		ELSE jobq_router.of_key($3, $13) END % jobq_router.shards();
+	p int := CASE WHEN group_key IS NULL THEN jobq_router.of_queue($3)
+		ELSE jobq_router.of_key($3, group_key) END % jobq_router.shards();
 	old int := jobq_router.of_schedule($1);
 	due timestamptz;
 BEGIN
-	-- The schedule may have a queue on another shard. Only $12 = replace moves it.
-	IF old <> p AND $12 = 'keep' AND jobq_router.has_schedule(old, $1) THEN
+	-- The schedule may have a queue on another shard. Only replace moves it.
+	IF old <> p AND on_conflict = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
-	ELSIF old <> p AND $12 <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
+	ELSIF old <> p AND on_conflict <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
 		RAISE EXCEPTION 'schedule "%" has a queue on another shard', $1
 			USING ERRCODE = 'duplicate_object',
 			HINT = 'Pass on_conflict => ''replace'' to move it.';

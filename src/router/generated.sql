@@ -9,9 +9,12 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._complete_many($2, $3, $4, $
 CREATE FUNCTION jobq_router._dequeue_any(at int, queues text[], max_jobs integer, lease interval, worker text, wait interval, group_batch integer, groups text, max_each integer[], max_bytes integer, group_batch_each integer[]) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._dequeue_any($2, $3, $4, $5, $6, $7, $8, $9, $10, $11) x; $$;
-CREATE FUNCTION jobq_router._enqueue(at int, queue text, payload text, name text) RETURNS text
+CREATE FUNCTION jobq_router._enqueue(at int, queue text, payload text, name text, options text) RETURNS text
 	LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue($2, $3, $4) x; $$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue($2, $3, $4, $5) x; $$;
+CREATE FUNCTION jobq_router._enqueue_json(at int, queue text, payload jsonb, options jsonb) RETURNS bigint
+	LANGUAGE plproxy
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue_json($2, $3, $4) x; $$;
 CREATE FUNCTION jobq_router._error_kind(at int, error text) RETURNS text
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._error_kind($2) x; $$;
@@ -63,10 +66,10 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.drop_queue($2, $3) x; $$;
 CREATE FUNCTION jobq_router.end_leases(at int, worker text, queue text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.end_leases($2, $3) x; $$;
-CREATE FUNCTION jobq_router.enqueue(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, cost integer) RETURNS bigint
+CREATE FUNCTION jobq_router.enqueue(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, expires_in interval, max_attempts integer, timeout interval, cost integer, headers jsonb, group_key text, group_lease interval, unique_key text, unique_for interval, on_conflict text, max_delay interval, after bigint[], after_dead text, batch bigint) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.enqueue($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
-CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_keys text[], unique_keys text[], max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, costs integer[]) RETURNS TABLE(ord integer, job_id bigint, status text)
+CREATE FUNCTION jobq_router.enqueue_many(at int, queue text, payloads jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, expires_in interval, max_attempts integer, timeout interval, costs integer[], headers jsonb, group_keys text[], group_lease interval, unique_keys text[], unique_for interval, on_conflict text, max_delay interval, after bigint[], after_dead text, batch bigint) RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.ord, x.job_id, x.status FROM jobq.enqueue_many($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
 CREATE FUNCTION jobq_router.events(at int, start_after bigint, queue text, max_events integer) RETURNS TABLE("position" bigint, at timestamp with time zone, queue text, event text, job_id bigint, name text, attempt integer, max_attempts integer, delay interval, group_key text, error text, count bigint, duration interval, result jsonb)
@@ -87,7 +90,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.find_job($2, $3) x; $$;
 CREATE FUNCTION jobq_router.grant_queue(at int, queue text, role text, privileges text[]) RETURNS void
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.grant_queue($2, $3, $4) x; $$;
-CREATE FUNCTION jobq_router.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, group_key text, unique_key text, max_attempts integer, timeout interval, expires_in interval, headers jsonb, on_conflict text, unique_for interval, after bigint[], after_dead text, batch bigint, group_lease interval, max_delay interval, cost integer) RETURNS bigint
+CREATE FUNCTION jobq_router.open_batch(at int, queue text, payload jsonb, name text, priority integer, delay interval, run_at timestamp with time zone, expires_in interval, max_attempts integer, timeout interval, cost integer, headers jsonb, group_key text, group_lease interval, unique_key text, unique_for interval, on_conflict text, max_delay interval, after bigint[], after_dead text, batch bigint) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.open_batch($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19, $20, $21) x; $$;
 CREATE FUNCTION jobq_router.pause_queue(at int, queue text, reason text) RETURNS void
@@ -129,7 +132,7 @@ AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT x.job_id, x.status FROM jobq.run_now($2)
 CREATE FUNCTION jobq_router.run_schedule(at int, name text) RETURNS bigint
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.run_schedule($2) x; $$;
-CREATE FUNCTION jobq_router.schedule(at int, name text, cron text, queue text, payload jsonb, timezone text, missed text, overlap text, job_name text, priority integer, max_attempts integer, enabled boolean, on_conflict text, group_key text, timeout interval, expires_in interval, headers jsonb, jitter interval, cost integer) RETURNS timestamp with time zone
+CREATE FUNCTION jobq_router.schedule(at int, name text, cron text, queue text, payload jsonb, timezone text, missed text, overlap text, jitter interval, enabled boolean, on_conflict text, job_name text, priority integer, expires_in interval, max_attempts integer, timeout interval, cost integer, headers jsonb, group_key text) RETURNS timestamp with time zone
 	LANGUAGE plproxy
 AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq.schedule($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19) x; $$;
 CREATE FUNCTION jobq_router.schedule_next(at int, cron text, timezone text, start_after timestamp with time zone, n integer) RETURNS SETOF timestamp with time zone
@@ -236,12 +239,24 @@ BEGIN
 	RETURN jobs;
 END
 $$;
-CREATE FUNCTION @extschema@._enqueue(queue text, payload text, name text)
+CREATE FUNCTION @extschema@._enqueue(queue text, payload text, name text, options text)
 	RETURNS text
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 BEGIN
-	RETURN @extschema@.enqueue($1, $2::jsonb, $3);
+	RETURN coalesce(@extschema@._enqueue_json($1, $2::jsonb,
+		jsonb_build_object('name', $3) || coalesce($4::jsonb, '{}')), 0);
+END
+$$;
+CREATE FUNCTION @extschema@._enqueue_json(queue text, payload jsonb, options jsonb)
+	RETURNS bigint
+	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+AS $$
+BEGIN
+	RETURN jobq_router._enqueue_json(
+		jobq_router.of_job($1, $3 ->> 'group_key', $3 ->> 'unique_key',
+			translate($3 ->> 'after', '[]', '{}')::bigint[], ($3 ->> 'batch')::bigint),
+		$1, $2, $3);
 END
 $$;
 CREATE FUNCTION @extschema@._error_kind(error text)
@@ -665,14 +680,14 @@ CREATE FUNCTION @extschema@.end_leases(worker text, queue text DEFAULT '*'::text
 AS $$
 SELECT sum(jobq_router.end_leases(i, $1, $2)) FROM generate_series(0, jobq_router.shards() - 1) i
 $$;
-CREATE FUNCTION @extschema@.enqueue(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer)
+CREATE FUNCTION @extschema@.enqueue(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, expires_in interval DEFAULT NULL::interval, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer, headers jsonb DEFAULT NULL::jsonb, group_key text DEFAULT NULL::text, group_lease interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, on_conflict text DEFAULT 'keep'::text, max_delay interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint)
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
 CLUSTER 'jobq'; RUN ON jobq_router.of_job(queue, group_key, unique_key, after, batch);
 TARGET jobq.enqueue;
 $$;
-CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_keys text[] DEFAULT NULL::text[], unique_keys text[] DEFAULT NULL::text[], max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'keep'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval, costs integer[] DEFAULT NULL::integer[])
+CREATE FUNCTION @extschema@.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, expires_in interval DEFAULT NULL::interval, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, costs integer[] DEFAULT NULL::integer[], headers jsonb DEFAULT NULL::jsonb, group_keys text[] DEFAULT NULL::text[], group_lease interval DEFAULT NULL::interval, unique_keys text[] DEFAULT NULL::text[], unique_for interval DEFAULT NULL::interval, on_conflict text DEFAULT 'keep'::text, max_delay interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint)
 	RETURNS TABLE(ord integer, job_id bigint, status text)
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET datestyle = 'ISO'
 AS $$
@@ -681,24 +696,24 @@ DECLARE
 	n int := CASE WHEN jsonb_typeof($2) = 'array' THEN jsonb_array_length($2) END;
 	spare int := jobq_router.keep_spare_memory();
 BEGIN
-	IF coalesce($7, $8, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
+	IF coalesce($12, $14, '{}') = '{}' OR n IS NULL OR jobq_router.spread($1) = 1 THEN
 		RETURN QUERY SELECT *
-			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $15, $17),
+			FROM jobq_router.enqueue_many(jobq_router.of_job($1, NULL, NULL, $18, $20),
 			$1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15, $16, $17, $18, $19,
 			$20);
 		RETURN;
 	END IF;
 	RETURN QUERY SELECT p.positions[r.ord], r.job_id, r.status
-		FROM (SELECT jobq_router.of_job($1, k.group_key, k.unique_key, $15, $17) AS at,
+		FROM (SELECT jobq_router.of_job($1, k.group_key, k.unique_key, $18, $20) AS at,
 					array_agg(k.i::int ORDER BY k.i) AS positions
-				FROM unnest($7, $8) WITH ORDINALITY k(group_key, unique_key, i)
+				FROM unnest($12, $14) WITH ORDINALITY k(group_key, unique_key, i)
 				GROUP BY 1) p,
 			jobq_router.enqueue_many(p.at, $1, jobq_router.pick('payloads', $2, n, p.positions),
-				$3, $4, $5, $6, jobq_router.pick('group_keys', $7, n, p.positions),
-				jobq_router.pick('unique_keys', $8, n, p.positions),
-				$9, $10, $11, jobq_router.pick('headers', $12, n, p.positions),
-				$13, $14, $15, $16, $17, $18, $19,
-				jobq_router.pick('costs', $20, n, p.positions)) r
+				$3, $4, $5, $6, $7, $8, $9, jobq_router.pick('costs', $10, n, p.positions),
+				jobq_router.pick('headers', $11, n, p.positions),
+				jobq_router.pick('group_keys', $12, n, p.positions), $13,
+				jobq_router.pick('unique_keys', $14, n, p.positions),
+				$15, $16, $17, $18, $19, $20) r
 		ORDER BY 1;
 END
 $$;
@@ -884,7 +899,7 @@ CREATE FUNCTION @extschema@.once_done(key text, result jsonb)
 AS $$
 BEGIN PERFORM jobq_router.refuse('once_done'); END
 $$;
-CREATE FUNCTION @extschema@.open_batch(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, group_key text DEFAULT NULL::text, unique_key text DEFAULT NULL::text, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, on_conflict text DEFAULT 'error'::text, unique_for interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint, group_lease interval DEFAULT NULL::interval, max_delay interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer)
+CREATE FUNCTION @extschema@.open_batch(queue text, payload jsonb DEFAULT '{}'::jsonb, name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, delay interval DEFAULT NULL::interval, run_at timestamp with time zone DEFAULT NULL::timestamp with time zone, expires_in interval DEFAULT NULL::interval, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer, headers jsonb DEFAULT NULL::jsonb, group_key text DEFAULT NULL::text, group_lease interval DEFAULT NULL::interval, unique_key text DEFAULT NULL::text, unique_for interval DEFAULT NULL::interval, on_conflict text DEFAULT 'error'::text, max_delay interval DEFAULT NULL::interval, after bigint[] DEFAULT NULL::bigint[], after_dead text DEFAULT 'wait'::text, batch bigint DEFAULT NULL::bigint)
 	RETURNS bigint
 	LANGUAGE plproxy SET datestyle = 'ISO'
 AS $$
@@ -1138,20 +1153,20 @@ CREATE FUNCTION @extschema@.run_schedule(name text)
 AS $$
 SELECT jobq_router.run_schedule(jobq_router.of_schedule($1), $1)
 $$;
-CREATE FUNCTION @extschema@.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}'::jsonb, timezone text DEFAULT 'UTC'::text, missed text DEFAULT 'skip'::text, overlap text DEFAULT 'allow'::text, job_name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, max_attempts integer DEFAULT NULL::integer, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace'::text, group_key text DEFAULT NULL::text, timeout interval DEFAULT NULL::interval, expires_in interval DEFAULT NULL::interval, headers jsonb DEFAULT NULL::jsonb, jitter interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer)
+CREATE FUNCTION @extschema@.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}'::jsonb, timezone text DEFAULT 'UTC'::text, missed text DEFAULT 'skip'::text, overlap text DEFAULT 'allow'::text, jitter interval DEFAULT NULL::interval, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace'::text, job_name text DEFAULT NULL::text, priority integer DEFAULT NULL::integer, expires_in interval DEFAULT NULL::interval, max_attempts integer DEFAULT NULL::integer, timeout interval DEFAULT NULL::interval, cost integer DEFAULT NULL::integer, headers jsonb DEFAULT NULL::jsonb, group_key text DEFAULT NULL::text)
 	RETURNS timestamp with time zone
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
 AS $$
 DECLARE
-	p int := CASE WHEN $13 IS NULL THEN jobq_router.of_queue($3)
-		ELSE jobq_router.of_key($3, $13) END % jobq_router.shards();
+	p int := CASE WHEN group_key IS NULL THEN jobq_router.of_queue($3)
+		ELSE jobq_router.of_key($3, group_key) END % jobq_router.shards();
 	old int := jobq_router.of_schedule($1);
 	due timestamptz;
 BEGIN
-	-- The schedule may have a queue on another shard. Only $12 = replace moves it.
-	IF old <> p AND $12 = 'keep' AND jobq_router.has_schedule(old, $1) THEN
+	-- The schedule may have a queue on another shard. Only replace moves it.
+	IF old <> p AND on_conflict = 'keep' AND jobq_router.has_schedule(old, $1) THEN
 		RETURN NULL;
-	ELSIF old <> p AND $12 <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
+	ELSIF old <> p AND on_conflict <> 'replace' AND jobq_router.has_schedule(old, $1) THEN
 		RAISE EXCEPTION 'schedule "%" has a queue on another shard', $1
 			USING ERRCODE = 'duplicate_object',
 			HINT = 'Pass on_conflict => ''replace'' to move it.';
@@ -1224,22 +1239,23 @@ DECLARE
 	home text;
 BEGIN
 	FOR child IN
-		SELECT DISTINCT e ->> 'queue' AS queue, e ->> 'group_key' AS group_key
+		SELECT DISTINCT e ->> 'queue' AS queue,
+			coalesce(e ->> 'group_key', e ->> 'unique_key') AS key
 		FROM jsonb_array_elements(CASE jsonb_typeof($4) WHEN 'array' THEN $4 END) e
 	LOOP
-		IF child.queue IS NULL AND child.group_key IS NOT NULL THEN
+		IF child.queue IS NULL AND child.key IS NOT NULL THEN
 			home := coalesce(home, (SELECT j.queue FROM @extschema@.job($1) j));
 			child.queue := home;
 		END IF;
 		CONTINUE WHEN child.queue IS NULL;
-		IF at <> ALL (jobq_router.place(child.queue)) OR child.group_key IS NOT NULL
-			AND at <> jobq_router.of_key(child.queue, child.group_key) % jobq_router.shards()
+		IF at <> ALL (jobq_router.place(child.queue)) OR child.key IS NOT NULL
+			AND at <> jobq_router.of_key(child.queue, child.key) % jobq_router.shards()
 		THEN
 			RAISE EXCEPTION 'a child in queue "%" would be on another shard than its parent',
 				child.queue
 				USING ERRCODE = 'feature_not_supported',
 				HINT = 'Use queues whose names are equal up to the first dot. If they are spread, '
-					'give the child the group key of its parent, or none.';
+					'give the child the group key of its parent, or no key.';
 		END IF;
 	END LOOP;
 	RETURN jobq_router.spawn(at, $1, $2, $3, $4);

@@ -230,14 +230,9 @@ REVOKE ALL ON FUNCTION jobq_router.set_shards, jobq_router.inspect_catalog, jobq
 -- transaction. The relay is the handler of the queue: it brings each job to its shard, once. The
 -- jobs of a group come in the order of their commits, as the handler gets them one after the other.
 CREATE FUNCTION jobq_router.enqueue_relayed(
-	at int, key text, queue text, payload jsonb, name text, priority int, group_key text,
-	unique_key text, max_attempts int, expires_in interval, headers jsonb, timeout interval,
-	group_lease interval, on_conflict text, unique_for interval, cost int)
+	at int, key text, queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE plproxy
-AS $$ CLUSTER 'jobq'; RUN ON $1;
-	SELECT * FROM jobq._enqueue_relayed($2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14,
-		$15, $16) x;
-$$;
+AS $$ CLUSTER 'jobq'; RUN ON $1; SELECT * FROM jobq._enqueue_relayed($2, $3, $4, $5) x; $$;
 
 DO $do$
 BEGIN
@@ -247,20 +242,19 @@ BEGIN
 	END IF;
 	CREATE FUNCTION jobq_router.forward(d jobq.delivery) RETURNS jsonb
 		LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+		SET IntervalStyle = postgres -- every session of a shard reads this style in the same way
 	AS $$
 	DECLARE
 		j record;
+		key text;
 	BEGIN
-		SELECT * INTO j FROM jobq.job(d.job_id), jobq_router.options o WHERE o.id = d.job_id;
+		SELECT * INTO j FROM jobq_router.options o WHERE o.id = d.job_id;
+		key := coalesce(d.group_key, j.options ->> 'unique_key');
 		RETURN to_jsonb(jobq_router.enqueue_relayed(
-			CASE WHEN d.group_key IS NULL AND j.unique_key IS NULL
+			CASE WHEN key IS NULL
 				THEN jobq_router.of_queue(j.queue) + (d.job_id % jobq_router.spread(j.queue))::int
-				ELSE jobq_router.of_key(j.queue, coalesce(d.group_key, j.unique_key)) END,
-			format('%s %s', j.source, d.job_id),
-			j.queue, d.payload, d.name, d.priority, d.group_key, j.unique_key, j.given_attempts,
-			CASE WHEN j.expires_at IS NOT NULL
-				THEN greatest(j.expires_at - clock_timestamp(), '1 ms') END, d.headers,
-			j.timeout, j.group_lease, j.on_conflict, j.unique_for, j.cost));
+				ELSE jobq_router.of_key(j.queue, key) END,
+			format('%s %s', j.source, d.job_id), j.queue, d.payload, j.options));
 	EXCEPTION WHEN OTHERS THEN
 		IF NOT jobq_router.unreachable(SQLSTATE) THEN
 			RAISE;
@@ -271,14 +265,23 @@ BEGIN
 	END
 	$$;
 
-	-- The arguments of enqueue() that job() does not return, for the roles that can read the job.
+	-- The arguments of enqueue() that make a job again on its shard, for the roles that can read
+	-- the job. These are its columns of the same names, except for what it has waited for here.
 	-- source names this database in the keys of relayed jobs.
 	CREATE VIEW jobq_router.options WITH (security_barrier) AS
-	SELECT j.id, i.id AS source, j.max_attempts AS given_attempts, j.timeout, j.group_lease,
-		CASE WHEN j.replaces THEN 'replace' END AS on_conflict,
-		(SELECT w.until - statement_timestamp() FROM jobq_internal.unique_window w
-			WHERE (w.queue_id, w.unique_key, w.job_id) = (j.queue_id, j.unique_key, j.id)
-				AND w.until > statement_timestamp() + '1 ms') AS unique_for
+	SELECT j.id, i.id AS source,
+		(SELECT q.name FROM jobq_internal.queue q WHERE q.id = j.queue_id) AS queue,
+		(SELECT jsonb_object_agg(c.key, c.value)
+			FROM jsonb_each(to_jsonb(j) - '{payload,run_at,after_dead,batch}'::text[]) c, pg_proc p
+			WHERE p.proname = 'enqueue' AND p.pronamespace = 'jobq'::regnamespace
+				AND c.key = ANY (p.proargnames))
+		|| jsonb_build_object(
+			'expires_in', CASE WHEN j.expires IS NOT NULL
+				THEN greatest(j.expires - clock_timestamp(), '1 ms') END,
+			'on_conflict', CASE WHEN j.replaces THEN 'replace' END,
+			'unique_for', (SELECT w.until - statement_timestamp() FROM jobq_internal.unique_window w
+				WHERE (w.queue_id, w.unique_key, w.job_id) = (j.queue_id, j.unique_key, j.id)
+					AND w.until > statement_timestamp() + '1 ms')) AS options
 	FROM jobq_internal.job j LEFT JOIN (SELECT id FROM jobq_internal.identity LIMIT 1) i ON true
 	WHERE jobq_internal.may_read(j.queue_id, j.enqueued_by);
 	GRANT SELECT ON jobq_router.options TO PUBLIC;

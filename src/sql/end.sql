@@ -40,8 +40,8 @@ $do$;
 
 -- Each object that PUBLIC gets must be safe for a role that has nothing, not even USAGE on the
 -- schema. test/t/075_strangers.pl calls all of them. These are for producers.
-GRANT EXECUTE ON ROUTINE jobq.enqueue, jobq.enqueue_many, jobq._enqueue, jobq._enqueue_relayed,
-	jobq.open_batch, jobq.close_batch, jobq.rerun, jobq.cancel, jobq.signal,
+GRANT EXECUTE ON ROUTINE jobq.enqueue, jobq.enqueue_many, jobq._enqueue, jobq._enqueue_json,
+	jobq._enqueue_relayed, jobq.open_batch, jobq.close_batch, jobq.rerun, jobq.cancel, jobq.signal,
 	jobq._can_create_queue TO PUBLIC;
 -- These are for workers.
 GRANT EXECUTE ON ROUTINE jobq.dequeue, jobq.dequeue_any, jobq._dequeue_any, jobq.complete,

@@ -2,12 +2,12 @@
 
 CREATE FUNCTION jobq.enqueue(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
-	group_key text DEFAULT NULL, unique_key text DEFAULT NULL, max_attempts int DEFAULT NULL,
-	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	on_conflict text DEFAULT 'keep',
-	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
-	cost int DEFAULT NULL)
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL, group_key text DEFAULT NULL,
+	group_lease interval DEFAULT NULL, unique_key text DEFAULT NULL,
+	unique_for interval DEFAULT NULL, on_conflict text DEFAULT 'keep',
+	max_delay interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
+	batch bigint DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue';
 COMMENT ON FUNCTION jobq.enqueue IS
 'Adds a job to a queue and returns its id. If another job has the same unique key, on_conflict says
@@ -17,24 +17,24 @@ Arguments:
 - name: the kind of job, for views and handlers, 1 .. 256 bytes
 - priority: -32768 .. 32767, jobs with a smaller number start first; NULL = 1000
 - delay (0 .. 100 years) or run_at: the earliest start; a past time means now
-- group_key: jobs with the same key run one at a time, in the order of their commits, 1 .. 256 bytes
-- unique_key: only one job of the queue can have this key at a time, 1 .. 256 bytes
-- max_attempts, timeout (the longest run of one attempt): NULL = those of the queue
 - expires_in: the job expires if it still waits after this time, 1 ms .. 100 years. It must be
   longer than delay
+- max_attempts, timeout (the longest run of one attempt): NULL = those of the queue
+- cost: what each attempt counts against the rate limits, 0 or more; NULL = 1
 - headers: a JSON object that the worker gets beside the payload
+- group_key: jobs with the same key run one at a time, in the order of their commits, 1 .. 256 bytes
+- group_lease: how long a lease on the group lasts that begins with this job, 1 ms .. 30 days
+- unique_key: only one job of the queue can have this key at a time, 1 .. 256 bytes
+- unique_for: the unique key is reserved for this long, 1 ms .. 100 years
 - on_conflict: if another job has the unique key, keep returns its id, skip returns NULL, and error
   raises 42710. replace gives that job the new content and start if it waits and has begun no
   workflow. Otherwise it adds a new job, and the old one does not start again
 - max_delay: with replace, the job starts at most so long after it was first enqueued
-- unique_for: the unique key is reserved for this long, 1 ms .. 100 years
 - after: ids of up to 1000000 jobs; the new job is pending until all of them have completed. An
   id that jobq does not know raises 42704, unless after_dead is run
 - after_dead: if one of these jobs ends without completing, wait keeps the new job pending, cancel
   cancels it, run counts that dependency as completed
 - batch: the id of a batch that the job becomes a member of, see open_batch
-- group_lease: how long a lease on the group lasts that begins with this job, 1 ms .. 30 days
-- cost: what each attempt counts against the rate limits, 0 or more; NULL = 1
 If another transaction has locked the unique key, the call waits for it.
 Errors: 42704 if the queue or batch does not exist, 22004 if queue or payload is NULL, JQ004 if
 payload or headers are too large, 42710 if the unique key is taken and on_conflict is error or the
@@ -44,23 +44,29 @@ is out of range, if both delay and run_at are given, if after contains an id tha
 allocated, if a member would wait for its own batch, or if replace is combined with after or batch.
 PREPARE TRANSACTION can raise 0A000 after a call with group_key, after or batch.';
 
+CREATE FUNCTION jobq._enqueue_json(queue text, payload jsonb, options jsonb)
+	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_json';
+COMMENT ON FUNCTION jobq._enqueue_json IS
+'Internal: enqueue for schedules, the outbox and the router. options is NULL, or a JSON object with
+further arguments of enqueue.';
+
 CREATE FUNCTION jobq.enqueue_many(queue text, payloads jsonb, name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
-	group_keys text[] DEFAULT NULL, unique_keys text[] DEFAULT NULL, max_attempts int DEFAULT NULL,
-	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	on_conflict text DEFAULT 'keep',
-	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
-	costs int[] DEFAULT NULL)
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	costs int[] DEFAULT NULL, headers jsonb DEFAULT NULL, group_keys text[] DEFAULT NULL,
+	group_lease interval DEFAULT NULL, unique_keys text[] DEFAULT NULL,
+	unique_for interval DEFAULT NULL, on_conflict text DEFAULT 'keep',
+	max_delay interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
+	batch bigint DEFAULT NULL)
 	RETURNS TABLE (ord int, job_id bigint, status text)
 	LANGUAGE C ROWS 1000 AS 'MODULE_PATHNAME', 'jobq_enqueue_many';
 COMMENT ON FUNCTION jobq.enqueue_many IS
 'Adds one job for each element of payloads, a JSON array of up to 1000000 elements, in the order of
 the array.
 Arguments:
+- costs: NULL, or one cost or NULL per job
 - headers: NULL, or a JSON array with one object or null per job
 - group_keys, unique_keys: NULL, or one key or NULL per job
-- costs: NULL, or one cost or NULL per job
 - all others: as in enqueue; they apply to every job
 Returns one row per element: ord (from 1), job_id and status. The status is
 - inserted
@@ -71,12 +77,12 @@ differ in length.';
 
 CREATE FUNCTION jobq.open_batch(queue text, payload jsonb DEFAULT '{}', name text DEFAULT NULL,
 	priority int DEFAULT NULL, delay interval DEFAULT NULL, run_at timestamptz DEFAULT NULL,
-	group_key text DEFAULT NULL, unique_key text DEFAULT NULL, max_attempts int DEFAULT NULL,
-	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	on_conflict text DEFAULT 'error',
-	unique_for interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
-	batch bigint DEFAULT NULL, group_lease interval DEFAULT NULL, max_delay interval DEFAULT NULL,
-	cost int DEFAULT NULL)
+	expires_in interval DEFAULT NULL, max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL,
+	cost int DEFAULT NULL, headers jsonb DEFAULT NULL, group_key text DEFAULT NULL,
+	group_lease interval DEFAULT NULL, unique_key text DEFAULT NULL,
+	unique_for interval DEFAULT NULL, on_conflict text DEFAULT 'error',
+	max_delay interval DEFAULT NULL, after bigint[] DEFAULT NULL, after_dead text DEFAULT 'wait',
+	batch bigint DEFAULT NULL)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_open_batch';
 COMMENT ON FUNCTION jobq.open_batch IS
 'Opens a batch: adds its callback and returns the id of this job, which is also the id of the batch.

@@ -5,11 +5,12 @@
 -- columns than to run it. So these functions have no defaults, and return one text. Each runs the
 -- code of the function whose name it has, and needs the same privilege.
 
-CREATE FUNCTION jobq._enqueue(queue text, payload text, name text)
+CREATE FUNCTION jobq._enqueue(queue text, payload text, name text, options text)
 	RETURNS text LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_text';
 COMMENT ON FUNCTION jobq._enqueue IS
-'Internal: enqueue for the libraries. The payload and the id are texts, so that no driver converts
-them. If _can_create_queue(queue) is true, enqueues nothing and returns NULL.';
+'Internal: enqueue for the libraries. options is NULL, or a JSON object with further arguments of
+enqueue. All values are texts, so that no driver converts them. The id is 0 if on_conflict skip has
+left the job out. If _can_create_queue(queue) is true, enqueues nothing and returns NULL.';
 
 CREATE FUNCTION jobq._dequeue_any(queues text[], max_jobs int, lease interval, worker text,
 	wait interval, group_batch int, groups text, max_each int[], max_bytes int,

@@ -81,9 +81,10 @@ COMMENT ON FUNCTION jobq_internal.check_received_order IS
 -- even with on_conflict 'error'.
 --
 -- A sender can claim any source. So here and below, it finds only the rows of senders with its own
--- role.
+-- role. Its options mean the same in whichever session they are read.
 CREATE FUNCTION jobq_internal.enqueue_received(o jobq.outbox) RETURNS jobq.outbox
 	LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp
+	SET DateStyle = 'ISO, YMD' SET IntervalStyle = postgres SET TimeZone = 'UTC'
 AS $$
 DECLARE
 	own_role text := current_setting('role');
@@ -96,6 +97,9 @@ DECLARE
 BEGIN
 	IF sender_role IS NULL THEN
 		RAISE EXCEPTION 'outbox "%" has no role', o.sender USING ERRCODE = 'undefined_object';
+	END IF;
+	IF o.options ? 'batch' THEN
+		RAISE EXCEPTION 'an outbox has no batches' USING ERRCODE = 'feature_not_supported';
 	END IF;
 	IF o.options ?| '{group_key,unique_key}' THEN
 		PERFORM jobq_internal.check_received_order(o, sender_role);
@@ -131,25 +135,13 @@ BEGIN
 		FROM jsonb_array_elements_text(o.options -> 'after') a;
 	END IF;
 	PERFORM set_config('role', sender_role, true);
-	o.job_id := jobq.enqueue(o.queue, o.payload,
-		name => o.options ->> 'name',
-		priority => (o.options ->> 'priority')::int,
-		run_at => (o.options ->> 'run_at')::timestamptz,
-		group_key => o.options ->> 'group_key',
-		unique_key => o.options ->> 'unique_key',
-		max_attempts => (o.options ->> 'max_attempts')::int,
-		timeout => (o.options ->> 'timeout')::interval,
+	o.job_id := jobq._enqueue_json(o.queue, o.payload,
+		coalesce(o.options - 'expires_at', '{}') || jsonb_build_object('headers', o.headers,
+			'on_conflict', on_conflict, 'unique_for', unique_for, 'after', after)
 		-- A job that has expired on the way is still enqueued, and then expires here.
-		expires_in => CASE WHEN o.options ? 'expires_at' THEN
-			greatest((o.options ->> 'expires_at')::timestamptz - clock_timestamp(), '1 ms') END,
-		headers => o.headers,
-		on_conflict => on_conflict,
-		unique_for => unique_for,
-		after => after,
-		after_dead => coalesce(o.options ->> 'after_dead', 'wait'),
-		group_lease => (o.options ->> 'group_lease')::interval,
-		max_delay => (o.options ->> 'max_delay')::interval,
-		cost => (o.options ->> 'cost')::int);
+		|| CASE WHEN o.options ? 'expires_at' THEN jsonb_build_object('expires_in',
+				greatest((o.options ->> 'expires_at')::timestamptz - clock_timestamp(), '1 ms'))
+			ELSE '{}' END);
 	PERFORM set_config('role', own_role, true);
 	o.options := (
 		SELECT jsonb_build_object('unique_key', j.unique_key,

@@ -71,8 +71,14 @@ ALTER TABLE jobq_internal.step ADD CONSTRAINT well_formed CHECK (
 ALTER TABLE jobq_internal.dead_letter ADD CONSTRAINT well_formed CHECK (
 	reason IN ('max_attempts', 'rejected', 'crashed', 'expired', 'lease_expired',
 		'claim_rolled_back'));
+-- A superuser enqueues the jobs of a schedule, so its options must name no other jobs. The casts
+-- fail for a value that the view schedules could not show. enqueue() checks the rest.
 ALTER TABLE jobq_internal.schedule ADD CONSTRAINT well_formed CHECK (
 	missed IN ('skip', 'last', 'all') AND overlap IN ('allow', 'skip')
-	AND last_outcome IN ('enqueued', 'skipped', 'missed', 'failed'));
+	AND last_outcome IN ('enqueued', 'skipped', 'missed', 'failed')
+	AND jsonb_typeof(options) = 'object' AND NOT options ?| '{after,batch}'
+	AND num_nulls((options ->> 'priority')::int, (options ->> 'max_attempts')::int,
+		(options ->> 'cost')::int, (options ->> 'timeout')::interval,
+		(options ->> 'expires_in')::interval) >= 0);
 ALTER TABLE jobq_internal.schedule_run ADD CONSTRAINT well_formed CHECK (
 	outcome IN ('enqueued', 'skipped', 'missed', 'failed', 'paused', 'resumed'));

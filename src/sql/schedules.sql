@@ -2,10 +2,10 @@
 
 CREATE FUNCTION jobq.schedule(name text, cron text, queue text, payload jsonb DEFAULT '{}',
 	timezone text DEFAULT 'UTC', missed text DEFAULT 'skip', overlap text DEFAULT 'allow',
-	job_name text DEFAULT NULL, priority int DEFAULT NULL, max_attempts int DEFAULT NULL,
-	enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace', group_key text DEFAULT NULL,
-	timeout interval DEFAULT NULL, expires_in interval DEFAULT NULL, headers jsonb DEFAULT NULL,
-	jitter interval DEFAULT NULL, cost int DEFAULT NULL)
+	jitter interval DEFAULT NULL, enabled boolean DEFAULT true, on_conflict text DEFAULT 'replace',
+	job_name text DEFAULT NULL, priority int DEFAULT NULL, expires_in interval DEFAULT NULL,
+	max_attempts int DEFAULT NULL, timeout interval DEFAULT NULL, cost int DEFAULT NULL,
+	headers jsonb DEFAULT NULL, group_key text DEFAULT NULL)
 	RETURNS timestamptz LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_schedule';
 COMMENT ON FUNCTION jobq.schedule IS
 'Creates a schedule, which enqueues a job at the times given by cron. Returns the first of these
@@ -14,16 +14,17 @@ Arguments:
 - name: 1 .. 256 bytes. If an existing schedule gets new settings, but the same cron and timezone,
   it keeps its next time
 - cron: five fields, or for example @hourly, every 30 seconds, at 2027-01-01 10:00
+- queue, payload: the job, as for enqueue
 - timezone: a name that PostgreSQL knows, or an offset such as +03:00
-- queue, payload, job_name, priority, max_attempts, group_key, timeout, expires_in, headers, cost:
-  the job, as for enqueue. Its headers also get schedule and scheduled_at
-- jitter: each job is delayed by a random time of up to this length, 0 .. 30 days
 - missed: what to do about times at which the server was down or jobq was off: skip them, enqueue
   one job for the last, or one for each of all (at most the latest 100)
 - overlap: allow a new job while an earlier one is not finished, or skip it
+- jitter: each job is delayed by a random time of up to this length, 0 .. 30 days
 - enabled: false = keep the schedule, but enqueue nothing. It never ends a pause
 - on_conflict: what to do if a schedule of that name exists: replace gives it the new settings; keep
   leaves it as it is, and the call returns NULL; error raises 42710
+- job_name, priority, expires_in, max_attempts, timeout, cost, headers, group_key: the options of
+  the job, as for enqueue. Its headers also get schedule and scheduled_at
 Errors: 22023 if a value is not valid, or if the only time is in the past, 42704 if the queue does
 not exist, JQ004 if payload is too large, 22004 if name, cron, queue or payload is NULL, 42501 also
 if the name belongs to a schedule that the current user may not change.';
@@ -81,20 +82,20 @@ SELECT s.name,
 	s.last_error,
 	s.missed,
 	s.overlap,
-	s.job_name,
-	s.priority,
-	s.max_attempts,
+	(s.options ->> 'name') COLLATE "C" AS job_name,
+	(s.options ->> 'priority')::int AS priority,
+	(s.options ->> 'max_attempts')::int AS max_attempts,
 	s.payload,
 	s.owner::text,
 	s.created AS created_at,
 	s.changed AS changed_at,
 	s.paused,
-	s.group_key,
-	s.timeout,
-	s.expires_in,
-	s.headers,
+	(s.options ->> 'group_key') COLLATE "C" AS group_key,
+	(s.options ->> 'timeout')::interval AS timeout,
+	(s.options ->> 'expires_in')::interval AS expires_in,
+	nullif(s.options -> 'headers', 'null') AS headers,
 	s.jitter,
-	s.cost,
+	(s.options ->> 'cost')::int AS cost,
 	(SELECT j.state FROM jobq.job(s.last_job) j) AS last_job_state
 FROM jobq_internal.schedule s
 	LEFT JOIN jobq_internal.queue q ON q.id = s.queue_id

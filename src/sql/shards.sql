@@ -39,12 +39,9 @@ COMMENT ON FUNCTION jobq.set_shard IS
 Call it once, before the first job or group. Needs a superuser.
 Errors: 55000 if the database has had jobs as another shard, 22023 if number is out of range.';
 
-CREATE FUNCTION jobq._enqueue_relayed(
-	key text, queue text, payload jsonb, name text, priority int, group_key text, unique_key text,
-	max_attempts int, expires_in interval, headers jsonb, timeout interval DEFAULT NULL,
-	group_lease interval DEFAULT NULL, on_conflict text DEFAULT NULL,
-	unique_for interval DEFAULT NULL, cost int DEFAULT NULL)
+CREATE FUNCTION jobq._enqueue_relayed(key text, queue text, payload jsonb, options jsonb)
 	RETURNS bigint LANGUAGE C AS 'MODULE_PATHNAME', 'jobq_enqueue_relayed';
 COMMENT ON FUNCTION jobq._enqueue_relayed IS
 'Internal: enqueues a job that a relay brings from another database. key names the job there, and a
-role that repeats its call within three days gets the same id again.';
+role that repeats its call within three days gets the same id again. options is as in _enqueue_json,
+without after and batch.';

@@ -52,8 +52,9 @@ COMMENT ON FUNCTION jobq.spawn IS
 'Enqueues children of a running job, stores their ids as a step, and returns the ids. If the job has
 this step already, it only returns the ids. So no retry or crash enqueues a child twice. The
 children are the members of a batch with the id of the job, and are cancelled with it.
-- jobs: a JSON array of up to 10000 objects. Their keys are arguments of enqueue, except for those
-about unique keys, after, after_dead and batch. Without queue, the child is in that of the job.
+- jobs: a JSON array of up to 10000 objects. Their keys are arguments of enqueue, except for after,
+  after_dead and batch. Without queue, the child is in that of the job. on_conflict is keep or
+  error. With keep, a duplicate has the id of the job that has its unique key, which is no child
 Errors: those of step and of enqueue, 22023 if an element is no object or has another key, 42710 if
 the job has a step of this name with another result than ids.';
 

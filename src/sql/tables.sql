@@ -784,11 +784,9 @@ CREATE TABLE jobq_internal.schedule (
 	cron             text NOT NULL,
 	timezone         text NOT NULL,
 	payload          jsonb NOT NULL,
+	options          jsonb NOT NULL,
 	missed           text NOT NULL,
 	overlap          text NOT NULL,
-	job_name         text COLLATE "C",
-	priority         int,
-	max_attempts     int,
 	enabled          boolean NOT NULL,
 	owner            jobq_internal.role NOT NULL,
 	created          timestamptz NOT NULL,
@@ -802,13 +800,8 @@ CREATE TABLE jobq_internal.schedule (
 	version          bigint NOT NULL DEFAULT 0,
 	declared_enabled boolean NOT NULL DEFAULT true,
 	paused           boolean NOT NULL DEFAULT false,
-	group_key        text COLLATE "C",
-	timeout          interval,
-	expires_in       interval,
-	headers          jsonb,
 	jitter           interval,
 	earlier_jobs     bigint[],
-	cost             int,
 	PRIMARY KEY (name, version)
 );
 CREATE INDEX schedule_due ON jobq_internal.schedule (next_run) WHERE next_run IS NOT NULL;
@@ -817,7 +810,8 @@ COMMENT ON TABLE jobq_internal.schedule IS
 'One row per schedule: its settings, its next time and its latest time. next_run is NULL if the
 schedule is disabled, finished or broken. enabled follows from declared_enabled, which schedule()
 has set, and from pause_schedule() and resume_schedule(). earlier_jobs: jobs that were live when
-overlap became skip or the queue changed, and so lack the unique key of the schedule.';
+overlap became skip or the queue changed, and so lack the unique key of the schedule. options: the
+other arguments of enqueue() for its jobs.';
 
 CREATE TABLE jobq_internal.schedule_run (
 	schedule text COLLATE "C" NOT NULL,

@@ -217,6 +217,7 @@ count_libraries()
 	life 'Node.js' 1 pooled "${node[@]}" "$small" $calls 1
 	life 'Python' 1 pooled "${python[@]}" "$small" $calls
 	life 'Go' 1 pooled "$JOBQ_TMP/go" "$small" $calls
+	life 'Node.js, one option' 1 pooled "${node[@]}" "$small" $calls 1 5
 	life 'Node.js, direct' 1 "${node[@]}" "$small" $calls 1
 	life 'Python, direct' 1 "${python[@]}" "$small" $calls
 	life 'Go, direct' 1 "$JOBQ_TMP/go" "$small" $calls

@@ -321,6 +321,9 @@ def suspend(d):
 def spawn(d):
     a = d.lease() | {"step": d.pick("children", "more children")}
     children = [given(payload=d.value(), group_key=d.group()) for _ in range(d.pick(1, 2))]
+    for child in children:
+        if key := d.maybe(None, 60, d.key()):
+            child |= given(unique_key=key, on_conflict=d.maybe(None, 10, "skip", "replace"))
     return "spawn", a | {"jobs": children}
 
 

@@ -871,11 +871,14 @@ class Model:
         return True
 
     def spawn(self, job_id, token, step, jobs):
+        """Rule 8."""
         job, _ = self.held(job_id, token)
         if step not in job.steps:
-            children = [self.enqueue(**{"queue": job.queue} | child) for child in jobs]
-            job.members += children
-            self.step(job_id, token, step, children)
+            refuse_if(any(child.get("on_conflict") in ("skip", "replace") for child in jobs))
+            older = set(self.jobs)
+            job_ids = [self.enqueue(**{"queue": job.queue} | child) for child in jobs]
+            job.members += [i for i in dict.fromkeys(job_ids) if i not in older]
+            self.step(job_id, token, step, job_ids)
         return job.steps[step]
 
     def put_aside(self, job, lease, until, signals=(), awaited=None):

@@ -82,15 +82,15 @@ subtest 'what an application asks for' => sub {
 };
 
 subtest 'what the libraries call' => sub {
-	my $short = q{SELECT jobq._enqueue('orders', '"short"', 'library')};
+	my $short = q{SELECT jobq._enqueue('orders', '"short"', 'library', NULL)};
 	app('CREATE ROLE web; GRANT USAGE ON SCHEMA jobq TO web');
 	is((sqlstate_of($app, "SET ROLE web; $short"))[0], '42501', 'needs the privilege to enqueue');
 	app('GRANT EXECUTE ON FUNCTION jobq.enqueue TO web');
 	like(app("SET ROLE web; $short"), qr/^\d+$/, 'and no other');
-	app(q{SELECT jobq.enqueue('orders', '"by position"', 'library', 5} . ', NULL' x 16 . ')');
+	app(q{SELECT jobq._enqueue('orders', '"with options"', 'library', '{"priority": "5", "headers": {"h": 1}, "timeout": null}')});
 	arrived('both jobs', 2);
 	is( sql(q{SELECT payload, priority FROM jobq.jobs WHERE name = 'library' ORDER BY job_id}),
-		qq{"short"|1000\n"by position"|5}, 'NULL means the default');
+		qq{"short"|1000\n"with options"|5}, 'NULL means the default');
 };
 
 subtest 'many jobs in one call' => sub {

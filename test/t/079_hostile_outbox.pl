@@ -111,6 +111,13 @@ subtest 'to pass for another application' => sub {
 	sql('SELECT jobq.discard_outbox(source, ARRAY[id]) FROM jobq.outbox WHERE error IS NOT NULL');
 };
 
+subtest 'to send options that no application can give' => sub {
+	my @options = ('{"queue": "shop"}', '{"batch": 1}', '{"unknown": 1}', '{"name": {}}', '{"timeout": "soon"}', '[1]');
+	app('evil', join '', map { "INSERT INTO jobq.outbox (queue, payload, options) VALUES ('evil', '0', '$_');" } @options);
+	applied('evil');
+	is(sql('SELECT sum(jobq.discard_outbox(source, ARRAY[id])) FROM jobq.outbox WHERE error IS NOT NULL'), scalar @options, 'each job is refused');
+};
+
 subtest 'to change what the server knows of other applications' => sub {
 	my $known = q{SELECT md5(string_agg(o::text, '' ORDER BY id)) FROM jobq.outbox o WHERE sender = 'jobq_outbox_shop'};
 	my $before = sql($known);

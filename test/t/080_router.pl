@@ -64,11 +64,18 @@ my $other = sql(q{SELECT min(q) FROM (SELECT 'other' || n AS q FROM generate_ser
 sql("SELECT jobq.create_queue('$other')");
 is(state_of("SELECT jobq.enqueue('$other', after => '{$id}')"), '0A000', 'a job cannot wait for one of another shard');
 is(state_of("SELECT jobq.enqueue('mail.dead', after => '{$id}')"), '00000', 'but for one of a queue beside it');
+is(state_of(qq{SELECT jobq._enqueue('$other', '1', NULL, '{"after": $_}')}), '0A000', "a library cannot pass after $_ of another shard") for "[$id]", qq{"{$id}"};
+sql(q{SELECT jobq.create_queue('keyed/4')});
+is( sql(q{SELECT count(*) FROM generate_series(1, 8) k
+		WHERE jobq._enqueue('keyed/4', '1', 'n', format('{"unique_key": "%s"}', k))::bigint = jobq.enqueue('keyed/4', unique_key => k::text)}),
+	8, 'the options of a library choose the shard');
+is(sql(q{SELECT jobq._enqueue('keyed/4', '1', NULL, '{"unique_key": "1", "on_conflict": "skip"}')}), 0, 'which can leave the job out');
+sql(q{SELECT jobq.drop_queue('keyed/4', true)});
 sql(q{SELECT jobq.create_queue('parents/4'), jobq.create_queue('parents/4.children')});
 my $parent = sql(q{SELECT jobq.enqueue('parents/4')});
 my $lease = sql(q{SELECT job_id || ', ' || token FROM jobq.dequeue('parents/4')});
 my ($near, $far) = map { sql("SELECT min(k) FROM generate_series(1, 50) k WHERE jobq_router.of_key('parents/4', k::text) % 4 $_ ($parent\::bigint >> 45)") } '=', '<>';
-is(state_of(qq{SELECT jobq.spawn($lease, 'far', '[{"group_key": "$far"}]')}), '0A000', 'a child cannot have the key of another shard');
+is(state_of(qq{SELECT jobq.spawn($lease, 'far', '[{"$_": "$far"}]')}), '0A000', "a child cannot have the $_ of another shard") for qw(group_key unique_key);
 my $away = sql("SELECT min('away' || n) FROM generate_series(1, 20) n WHERE (jobq_router.place('away' || n))[1] <> $parent\::bigint >> 45");
 is(state_of(qq{SELECT jobq.spawn($lease, 'away', '[{"queue": "$away"}]')}), '0A000', 'or a queue of another one');
 is(sql(qq{SELECT status FROM jobq.await($lease, jobq.spawn($lease, 'near', '[{"group_key": "$near"}, {"queue": "parents/4.children"}]'))}),

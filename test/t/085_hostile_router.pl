@@ -108,7 +108,7 @@ subtest 'to hide behind an old snapshot' => sub {
 };
 
 subtest 'to take the keys of a relay' => sub {
-	my $relayed = q{jobq._enqueue_relayed(%s, '%s', '0', NULL, NULL, NULL, NULL, NULL, NULL, NULL)};
+	my $relayed = q{jobq._enqueue_relayed(%s, '%s', '0', NULL)};
 
 	sql(q{GRANT USAGE ON SCHEMA jobq TO seller; GRANT EXECUTE ON FUNCTION jobq.create_queue TO seller;
 		SET SESSION AUTHORIZATION seller; SELECT jobq.create_queue('mail')});
@@ -125,6 +125,8 @@ subtest 'to take the keys of a relay' => sub {
 	is( sql("SET SESSION AUTHORIZATION seller; SELECT " . sprintf($relayed, 'k', 'mail') . " FROM unnest('$keys'::text[]) k", 'shard'),
 		sql('SELECT result FROM jobq.jobs ORDER BY job_id'), 'a relay that repeats its calls gets the same ids');
 	is(state_as('mallory', 'SELECT ' . sprintf($relayed, q{'new'}, 'mail'), 'shard'), '42501', 'a relay needs the privilege on the queue');
+	is(state_as('mallory', qq{SELECT jobq._enqueue_relayed('bad', 'other', '0', '$_')}, 'shard'), '22023', "it cannot have the options $_")
+	  for '{"queue": "mail"}', '{"after": [1]}', '{"batch": 1}';
 };
 
 subtest 'to read jobs without a queue' => sub {

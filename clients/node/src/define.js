@@ -6,7 +6,7 @@ const { createQueue } = require('./client');
 const { rowsOf } = require('./database');
 const json = require('./json');
 const { ofEnqueues, inside } = require('./middleware');
-const { ENQUEUE, SCHEDULE, argumentsOf, asChild, callWith, callByPosition } = require('./options');
+const { ENQUEUE, SCHEDULE, argumentsOf, describeJob, callWith } = require('./options');
 const { perform } = require('./perform');
 const tracing = require('./tracing');
 const { refuseUnknown, integer, jobId, text: asText } = require('./values');
@@ -30,12 +30,15 @@ async function inQueue(db, text, values, order = '') {
 	return rowsOf(db, text + order, values);
 }
 
-// Adds a job without options, by the call that costs the server least. It returns NULL where
-// inQueue() finds no row.
-async function enqueuePlain(db, values) {
+// Adds one job by the call that costs the server least. That returns NULL where inQueue() finds no
+// row, and 0 for a job that is left out.
+async function enqueueOne(db, values, options) {
+	const members = json.stringify(describeJob(options));
+	const plain = members === '{}';
+	const text = `SELECT jobq._enqueue($1, $2, $3, ${plain ? 'NULL' : '$4'}) AS id`;
 	for (;;) {
-		const rows = await rowsOf(db, 'SELECT jobq._enqueue($1, $2, $3) AS id', values);
-		if (rows[0].id !== null) return rows;
+		const [{ id }] = await rowsOf(db, text, plain ? values : [...values, members]);
+		if (id !== null) return [{ id: id === '0' ? null : id }];
 		await createQueue(db, values[0], { onConflict: 'keep' });
 	}
 }
@@ -80,6 +83,9 @@ class JobDefinition {
 	// Adds the options of the definition to those of a call, which take precedence.
 	#withDefaults(options, payloads, many) {
 		const all = { ...options };
+		if (!many && OF_PAYLOAD.some((option) => all[`${option}s`] != null)) {
+			throw new TypeError('groupKeys, uniqueKeys and costs need enqueueMany');
+		}
 		if (many && all.groupKey != null) {
 			if (all.groupKeys != null) throw new TypeError('give groupKey or groupKeys, not both');
 			all.groupKeys = payloads.map(() => all.groupKey);
@@ -132,10 +138,8 @@ class JobDefinition {
 		const rows = await this.#send([payload], [options.headers], ([text], [headers]) => {
 			const values = [this.queue, text, this.name];
 			const all = { ...options, headers };
-			if (call === 'enqueue' && Object.values(all).every((value) => value == null)) {
-				return enqueuePlain(db, values);
-			}
-			const args = callByPosition(FIRST_ARGUMENTS, values, all);
+			if (call === 'enqueue') return enqueueOne(db, values, all);
+			const args = callWith(FIRST_ARGUMENTS, values, all, ENQUEUE);
 			return inQueue(db, `SELECT jobq.${call}(${args})::text AS id`, values);
 		});
 		return rows[0].id;
@@ -166,8 +170,8 @@ class JobDefinition {
 		const headers = payloads.map(() => options.headers);
 		return this.#send(payloads, headers, (texts, sent) => {
 			const jobs = texts.map((text, i) => {
-				const members = asChild({ ...each[i], headers: null });
-				const child = { ...members, queue: this.queue, name: this.name, headers: sent[i] };
+				const members = describeJob({ ...each[i], headers: sent[i] });
+				const child = { ...members, queue: this.queue, name: this.name };
 				return `{"payload":${text},${json.stringify(child).slice(1)}`;
 			});
 			return send(`[${jobs.join()}]`);

@@ -40,13 +40,6 @@ const ENQUEUE = optionsOf({
 	'bigint[]': ['after'],
 });
 
-// The arguments of enqueue() and open_batch() that follow queue, payload and name, in their order.
-const ENQUEUE_ORDER = [
-	...['priority', 'delay', 'run_at', 'group_key', 'unique_key', 'max_attempts', 'timeout'],
-	...['expires_in', 'headers', 'on_conflict', 'unique_for', 'after'],
-	...['after_dead', 'batch', 'group_lease', 'max_delay', 'cost'],
-];
-
 const SCHEDULE = optionsOf({
 	text: ['name', 'timezone', 'missed', 'overlap', 'groupKey', 'onConflict'],
 	int: ['priority', 'maxAttempts', 'cost'],
@@ -95,31 +88,13 @@ function callWith(args, values, options, known) {
 	return call;
 }
 
-// Does the same for enqueue() and open_batch(), but passes all arguments by position. The server
-// needs much longer for names, because it then looks up the defaults of the others.
-function callByPosition(args, values, options) {
-	const all = ENQUEUE_ORDER.map(() => 'NULL');
-	for (const [name, type, value] of argumentsOf(options, ENQUEUE)) {
-		const position = ENQUEUE_ORDER.indexOf(name);
-		if (position < 0) throw new TypeError('groupKeys, uniqueKeys and costs need enqueueMany');
-		all[position] = `$${values.push(value)}::text::${type}`;
-	}
-	return `${args}, ${all.join(', ')}`;
+// Returns the options of one job that are given, as the object that jobq._enqueue() and
+// jobq.spawn() take.
+function describeJob({ headers, ...options }) {
+	// Half of a surrogate pair is replaced, as drivers do it. The server would refuse its escape.
+	const member = ([name, , value]) => [name, Buffer.from(value).toString()];
+	const given = argumentsOf(options, ENQUEUE).map(member);
+	return Object.fromEntries(headers == null ? given : [...given, ['headers', headers]]);
 }
 
-// Returns the options that are given as members of an element of jobq.spawn().
-function asChild(options) {
-	const given = argumentsOf(options, ENQUEUE);
-	return Object.fromEntries(given.map(([name, , value]) => [name, value]));
-}
-
-module.exports = {
-	ENQUEUE,
-	ENQUEUE_ORDER,
-	SCHEDULE,
-	QUEUE,
-	argumentsOf,
-	asChild,
-	callWith,
-	callByPosition,
-};
+module.exports = { ENQUEUE, SCHEDULE, QUEUE, argumentsOf, describeJob, callWith };

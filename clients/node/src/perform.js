@@ -5,7 +5,7 @@ const { resultsOf, checkChildren } = require('./children');
 const { finished } = require('./finished');
 const json = require('./json');
 const { lineText, checkCost } = require('./notes');
-const { asChild } = require('./options');
+const { describeJob } = require('./options');
 const { runStep, onceByName } = require('./step-names');
 const { refuse, refuseUnknown } = require('./values');
 const { onlyWait, suspend } = require('./waits');
@@ -94,7 +94,7 @@ class TestJob {
 
 	async runMany(step, child, payloads, options = {}) {
 		checkChildren(child, payloads);
-		asChild(options); // this checks them
+		describeJob(options); // this checks them
 		const wait = () => this.#runChildren(child, payloads);
 		return resultsOf(child, await onceByName(this, step, () => onlyWait(this, wait)));
 	}

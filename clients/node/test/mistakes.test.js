@@ -6,7 +6,7 @@ const assert = require('node:assert/strict');
 const { Client } = require('pg');
 const { defineJob, Worker, Snooze, RetryIn, cancel, createQueue, getJob, runAll } = require('..');
 const { addLine, lineText } = require('../src/notes');
-const { ENQUEUE_ORDER, QUEUE } = require('../src/options');
+const { QUEUE } = require('../src/options');
 const { url, sql, queue, verify, quiet } = require('./support');
 
 const db = { query: sql };
@@ -75,10 +75,7 @@ test('a log has the texts of errors, and a worker keeps only its newest lines', 
 	assert.ok(run.lines.length <= 100000 && run.lines.at(-1) === 200000);
 });
 
-test('enqueue passes each option at the position of its argument', async () => {
-	const [{ names }] = await sql(`SELECT proargnames[4:] AS names FROM pg_proc
-		WHERE proname = 'enqueue'`);
-	assert.deepEqual(ENQUEUE_ORDER, names);
+test('enqueue refuses the options of enqueueMany', async () => {
 	const job = defineJob('any', { queue: 'any' });
 	await assert.rejects(job.enqueue(db, {}, { uniqueKeys: ['a'] }), /need enqueueMany/);
 });

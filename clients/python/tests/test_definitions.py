@@ -223,13 +223,3 @@ def test_each_option_is_cast_to_the_type_of_its_argument(db, queue, function, op
     for name in names:
         values = name, _producer._TYPES.get(name, "text"), f"jobq.{function}"
         assert db.execute(sql, values).fetchone()[0], name
-
-
-@pytest.mark.parametrize("function", ["enqueue", "open_batch", "enqueue_many"])
-def test_arguments_have_the_positions_of_the_server(db, function):
-    many = function == "enqueue_many"
-    positions = _producer.POSITIONS_OF_MANY if many else _producer.POSITIONS
-    sql = "SELECT proargnames[3:pronargs] FROM pg_proc WHERE oid = %s::text::regproc"
-    assert db.execute(sql, (f"jobq.{function}",)).fetchone() == (list(positions),)
-    options = (_producer.ManyOptions if many else _producer.Options).__annotations__
-    assert set(options) - set(positions) <= {"queue", "group_key"}

@@ -1,5 +1,5 @@
-// node life.js LIBRARY PAYLOAD_FILE CALLS JOBS_PER_CALL: enqueues into the queue q, and completes the jobs of each call before the
-// next. The server is that of the PG variables. instructions.sh counts what it does meanwhile.
+// node life.js LIBRARY PAYLOAD_FILE CALLS JOBS_PER_CALL [PRIORITY]: enqueues into the queue q, and completes the jobs of each call
+// before the next. The server is that of the PG variables. instructions.sh counts what it does meanwhile.
 'use strict';
 
 const { readFileSync } = require('node:fs');
@@ -8,10 +8,10 @@ const { Client } = require('pg');
 
 const { defineJob, Worker } = require(process.argv[2]);
 const payload = JSON.parse(readFileSync(process.argv[3]));
-const [calls, jobs] = process.argv.slice(4).map(Number);
+const [calls, jobs, priority] = process.argv.slice(4).map(Number);
 
 async function main() {
-	const job = defineJob('mail', { queue: 'q' });
+	const job = defineJob('mail', { queue: 'q', priority });
 	const db = new Client();
 	await db.connect();
 	new Worker({}, { queues: { q: Math.max(jobs, 10) } }).handle(job, () => {}).run();

@@ -23,9 +23,10 @@ from ._producer import (
     Options,
     ScheduleOptions,
     arguments,
-    as_child,
     call_of,
     check_names,
+    describe,
+    enqueue_statement,
     many_ids,
     one_id,
     with_trace,
@@ -163,7 +164,7 @@ class Definition(Generic[P]):
         with _middleware.around_statement(list(jobs)):
             yield _text.to_json(
                 [
-                    {**as_child(own), **vars(job), "headers": job.headers or None}
+                    {**describe(own), **vars(job), "headers": job.headers or None}
                     for job, own in zip(jobs, given, strict=True)
                 ]
             )
@@ -308,11 +309,11 @@ def send(
     many = function == "enqueue_many"
     if any(headers):
         options = {**options, "headers": [own or None for own in headers] if many else headers[0]}
-    if function == "enqueue" and options.keys() == {"name"}:
-        # The most frequent call has a function that costs the server less.
-        rows = yield "SELECT jobq._enqueue({}, {}, {})", [queue, texts[0], options["name"]]
-        if rows[0][0] is not None:  # else the queue has to be created
-            return read(rows)
+    if function == "enqueue":
+        statement = enqueue_statement(queue, texts[0], options)
+        while (rows := (yield statement))[0][0] is None:
+            yield from add_queue(queue, **queue_options)
+        return read(rows)
     call, values = call_of(function, queue, f"[{','.join(texts)}]" if many else texts[0], options)
     sql = f"SELECT job_id::text FROM {call}" if many else f"SELECT {call}::text"
     order = " ORDER BY ord" if many else ""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import datetime
+import json
 import sys
 import uuid
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
@@ -97,14 +98,14 @@ class ChildOptions(TypedDict, total=False):
     headers: Mapping[str, Any]
     group_lease: Interval
     cost: int
+    unique_key: Key
+    on_conflict: str
+    unique_for: Interval
 
 
 class Options(ChildOptions, total=False):
     """The options of `enqueue` and `open_batch`, which are the arguments of the SQL function."""
 
-    unique_key: Key
-    on_conflict: str
-    unique_for: Interval
     max_delay: Interval
     after: Iterable[int]
     after_dead: str
@@ -149,6 +150,8 @@ def as_text(name: str, value: Any, kind: str) -> str:
             each = f"each of {name}"
             return _text.array(v if v is None else as_text(each, v, kind[:-2]) for v in value)
     elif kind == "text":
+        if isinstance(value, str) and "\0" in value:
+            raise ValueError(f"{name} cannot contain a NUL character")
         if isinstance(value, Key):
             return str(value)
     elif kind in ("int", "bigint"):
@@ -195,40 +198,39 @@ def arguments(options: Mapping[str, Any]) -> tuple[str, list[str | None]]:
     return sql, [as_text(name, value, type_of(name)) for name, value in given.items()]
 
 
-# The arguments of enqueue and open_batch after the queue and the payload, in their order.
-POSITIONS = (
-    *("name", "priority", "delay", "run_at", "group_key", "unique_key", "max_attempts", "timeout"),
-    *("expires_in", "headers", "on_conflict", "unique_for", "after", "after_dead"),
-    *("batch", "group_lease", "max_delay", "cost"),
-)
-POSITIONS_OF_MANY = tuple(name + "s" if name + "s" in _TYPES else name for name in POSITIONS)
-
-
 def call_of(
     function: str, queue: str, payload: str, options: Mapping[str, Any]
 ) -> tuple[str, list[str | None]]:
-    """A call of a function that adds jobs, as SQL with `{}` for each value, and the values.
+    """A call of a function that adds jobs, as SQL with `{}` for each value, and the values."""
+    sql, values = arguments(options)
+    name = "payloads" if function == "enqueue_many" else "payload"
+    return f"jobq.{function}(queue => {{}}, {name} => {_JSON}{sql})", [queue, payload, *values]
 
-    Except for `schedule`, it passes all arguments by position. Names and defaults would cost the
-    server more than the enqueue itself.
+
+def describe(options: Mapping[str, Any]) -> dict[str, Any]:
+    """The options of one job as the object that `jobq._enqueue` and `jobq.spawn` take."""
+    return {
+        name: value if name == "headers" else as_text(name, value, type_of(name))
+        for name, value in options.items()
+        if value is not None
+    }
+
+
+def enqueue_statement(
+    queue: str, payload: str, options: Mapping[str, Any]
+) -> tuple[str, list[str | None]]:
+    """The statement that adds one job at the least cost to the server, and its values.
+
+    It returns the id, 0 if the job is left out, or NULL if the queue has to be created first.
     """
-    if function == "schedule":
-        sql, values = arguments(options)
-        sql = f"queue => {{}}, payload => {_JSON}{sql}"
-    else:
-        names = POSITIONS_OF_MANY if function == "enqueue_many" else POSITIONS
-        given = [name for name in names if options.get(name) is not None]
-        sql = ", ".join(
-            ["{}", _JSON, *(_mark(name) if name in given else "NULL" for name in names)]
-        )
-        values = [as_text(name, options[name], type_of(name)) for name in given]
-    return f"jobq.{function}({sql})", [queue, payload, *values]
-
-
-def as_child(options: Mapping[str, Any]) -> dict[str, str]:
-    """The options as members of an element of `jobq.spawn`."""
-    given = {name: value for name, value in options.items() if value is not None}
-    return {name: as_text(name, value, type_of(name)) for name, value in given.items()}
+    members = describe(options)
+    values = [queue, payload, members.pop("name", None)]
+    if not members:
+        return "SELECT jobq._enqueue({}, {}, {}, NULL)", values
+    # A key is written without escapes, which a database in SQL_ASCII cannot read.
+    parts = [f'"headers":{_text.to_json(members.pop("headers"))}'] if "headers" in members else []
+    parts += [f'"{name}":{json.dumps(text, ensure_ascii=False)}' for name, text in members.items()]
+    return "SELECT jobq._enqueue({}, {}, {}, {})", [*values, "{" + ",".join(parts) + "}"]
 
 
 def with_trace(headers: Mapping[str, Any] | None) -> Mapping[str, Any] | None:

@@ -22,7 +22,7 @@ from .._connection import Connection, Lost
 from .._dequeue import PROBE
 from .._handlers import reports_death
 from .._outcome import Fail, without_handler
-from .._producer import call_of
+from .._producer import enqueue_statement
 from ..errors import ServerError
 from . import _bindings, _messages
 from ._bindings import Binding
@@ -232,10 +232,9 @@ class Channel(virtual.Channel):
         """A reply, an event or a broadcast is dropped if its receiver has gone."""
         ttl = target.message_ttl and f"{target.message_ttl} s"
         options = {"name": message["headers"].get("task"), "priority": priority, "expires_in": ttl}
-        call, values = call_of("enqueue", target.queue, _messages.to_payload(message), options)
-        sql = f"SELECT {call} WHERE NOT jobq._can_create_queue({{}})"
+        sql, values = enqueue_statement(target.queue, _messages.to_payload(message), options)
         with _ignoring("42704"):
-            _drivers.run(self.connection.session, sql, [*values, target.queue], len)
+            _drivers.run(self.connection.session, sql, values, len)
 
     def _cancel_revoked(self, message: Message) -> None:
         """Workers remember a revoke only until they restart, and a job can wait much longer."""
