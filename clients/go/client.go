@@ -119,7 +119,7 @@ func CreateQueue(ctx context.Context, db DB, name string, options ...Option) (cr
 	if err != nil {
 		return false, err
 	}
-	a.add("name", "text", name)
+	a.add("queue", "text", name)
 	call, values := a.call()
 	err = db.QueryRow(ctx, "SELECT "+call, values...).Scan(&created)
 	return created, withHint(err)
