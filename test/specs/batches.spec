@@ -1,34 +1,11 @@
 # Batches that are added to, closed and withdrawn while their last members end.
 
 # m is the only member of batch, which is open, and of closed, which is not; both of two queues.
-# The extension is new each time, so that ids are the same in every run.
-setup { CREATE EXTENSION IF NOT EXISTS jobq; }
-setup
-{
-	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('back');
-	CREATE TABLE hand (job text, job_id bigint, token bigint);
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION done(job text) RETURNS boolean LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM hand h WHERE h.job = $1 $$;
-	CREATE FUNCTION failed(job text) RETURNS text LANGUAGE sql AS $$ SELECT jobq.fail(job_id, token, 'broken') FROM hand h WHERE h.job = $1 $$;
-	CREATE FUNCTION states() RETURNS text LANGUAGE sql AS
-	$$ SELECT string_agg(payload #>> ARRAY[]::text[] || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs $$;
-	CREATE FUNCTION waits() RETURNS text LANGUAGE sql AS
-	$$ SELECT string_agg(format('%s for %s (%s)', j.payload #>> ARRAY[]::text[], o.payload #>> ARRAY[]::text[], d.state), ', ' ORDER BY d.job_id, d.on_job)
-		FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id) LEFT JOIN jobq.jobs o ON o.job_id = d.on_job WHERE d.state <> 'completed' $$;
-}
+setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('back'); }
 setup { SELECT jobq.open_batch('back', '"batch"') > 0, jobq.open_batch('back', '"closed"') > 0; }
 setup { SELECT jobq.enqueue('q', '"m"', batch => id('batch')) > 0, jobq.enqueue('q', '"n"', batch => id('closed')) > 0, jobq.close_batch(id('closed')); }
-setup
-{
-	INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', 1, '1 h');
-	INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', 1, '1 h');
-}
-teardown
-{
-	DROP TABLE hand;
-	DROP FUNCTION id, done, failed, states, waits;
-	DROP EXTENSION jobq;
-}
+setup { DO $$ BEGIN PERFORM take(), take(); END $$; }
+teardown { CALL clean_up(); }
 
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }

@@ -4,17 +4,12 @@
 setup
 {
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
 	CREATE FUNCTION spawn(job bigint, token bigint, child text) RETURNS int LANGUAGE sql AS
 	$$ SELECT cardinality(jobq.spawn($1, $2, $3, jsonb_build_array(jsonb_build_object('queue', 'other', 'payload', $3)))) $$;
 }
 setup { SELECT jobq.enqueue('q', '"job"', batch => jobq.open_batch('other', '"inner"', batch => jobq.open_batch('other', '"outer"'))) > 0 AS job; }
 setup { SELECT spawn(job_id, token, 'old'), jobq.fail(job_id, token, 'broken') FROM jobq.dequeue('q'); }
-teardown
-{
-	SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('other', force => true);
-	DROP FUNCTION id, spawn;
-}
+teardown { CALL clean_up(); DROP FUNCTION spawn; }
 
 session s1
 step lock    { BEGIN; SELECT jobq.alter_job(id('inner'), priority => 5); }

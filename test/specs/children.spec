@@ -3,46 +3,42 @@
 setup
 {
 	SELECT jobq.create_queue('q'), jobq.create_queue('kids');
-	CREATE TABLE hand (queue text, job_id bigint, token bigint);
-	CREATE FUNCTION take(queue text) RETURNS bigint LANGUAGE sql AS $$
-		WITH h AS (INSERT INTO hand SELECT $1, job_id, token FROM jobq.dequeue($1, 1, '1 h') RETURNING 1) SELECT count(*) FROM h $$;
 	CREATE FUNCTION spawned(step text) RETURNS bigint[] LANGUAGE sql AS $$
-		SELECT jobq.spawn(job_id, token, $1, jsonb_build_array(jsonb_build_object('queue', 'kids'))) FROM hand WHERE queue = 'q' $$;
-	CREATE FUNCTION states() RETURNS text LANGUAGE sql AS $$ SELECT string_agg(state, ' ' ORDER BY job_id) FROM jobq.jobs WHERE queue IS NOT NULL $$;
+		SELECT jobq.spawn(job_id, token, $1, jsonb_build_array(jsonb_build_object('queue', 'kids', 'payload', 'child'))) FROM taken WHERE job = 'parent' $$;
 }
-setup { SELECT jobq.enqueue('q') > 0 AS job; }
-setup { SELECT take('q'); }
+setup { SELECT jobq.enqueue('q', '"parent"') > 0 AS job; }
+setup { SELECT take(); }
 setup { SELECT cardinality(spawned('first')); }
-teardown { SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('kids', force => true); DROP TABLE hand; DROP FUNCTION take, spawned, states; }
+teardown { CALL clean_up(); DROP FUNCTION spawned; }
 
 session parent
 step begin    { BEGIN; }
 step spawn    { SELECT cardinality(spawned('second')); }
-step await    { SELECT a.status, a.state FROM hand h, jobq.await(h.job_id, h.token, spawned('first')) a WHERE h.queue = 'q'; }
+step await    { SELECT a.status, a.state FROM taken h, jobq.await(h.job_id, h.token, spawned('first')) a WHERE h.job = 'parent'; }
 step twins    { SELECT count(jobq.enqueue('q')) FROM generate_series(1, 2); }
-step take2    { INSERT INTO hand SELECT 'twin' || ordinality, job_id, token FROM jobq.dequeue('q', 2, '1 h') WITH ORDINALITY; }
-step spawn1   { SELECT cardinality(jobq.spawn(job_id, token, 's', jsonb_build_array(jsonb_build_object()))) FROM hand WHERE queue = 'twin1'; }
-step await1   { SELECT status FROM hand h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', '[]')) WHERE queue = 'twin1'; }
+step take2    { INSERT INTO taken SELECT job_id, token, 'twin' || ordinality FROM jobq.dequeue('q', 2, '1 h') WITH ORDINALITY; }
+step spawn1   { SELECT cardinality(jobq.spawn(job_id, token, 's', jsonb_build_array(jsonb_build_object()))) FROM taken WHERE job = 'twin1'; }
+step await1   { SELECT status FROM taken h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', '[]')) WHERE job = 'twin1'; }
 step commit   { COMMIT; }
 step rollback { ROLLBACK; }
 step state    { SELECT states(); }
 step verify   { SELECT * FROM jobq.verify(); }
 
 session child
-step take     { SELECT take('kids'); }
+step take     { SELECT take(queue => 'kids'); }
 step cbegin   { BEGIN; }
-step complete { SELECT jobq.complete(job_id, token) FROM hand WHERE queue = 'kids'; }
+step complete { SELECT jobq.complete(job_id, token) FROM taken WHERE job = 'child'; }
 step lock     { SELECT jobq.alter_job(min(job_id), priority => 1) FROM jobq.jobs WHERE queue = 'kids'; }
 step lock_row { SELECT FROM jobq_internal.job WHERE id = (SELECT min(job_id) FROM jobq.jobs WHERE queue = 'kids') FOR KEY SHARE; }
-step ring2    { SELECT status FROM hand h, jobq.await(h.job_id, h.token, ARRAY(SELECT job_id FROM hand WHERE queue = 'q')) WHERE queue = 'kids'; }
+step ring2    { SELECT status FROM taken h, jobq.await(h.job_id, h.token, ARRAY(SELECT job_id FROM taken WHERE job = 'parent')) WHERE job = 'child'; }
 step fix      { SELECT kind, run_now(ARRAY[(fix_arguments -> 'job_ids' -> 0)::bigint]) FROM jobq.problems('1 h') WHERE fix_function = 'run_now'; }
 step ccommit  { COMMIT; }
 
 session other
 step again    { SELECT cardinality(spawned('second')); }
-step await2   { SELECT status FROM hand h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', jsonb_build_array(jsonb_build_object()))) WHERE queue = 'twin2'; }
-step cancel   { SELECT jobq.cancel(job_id) FROM hand WHERE queue = 'q'; }
-step release  { SELECT jobq.release(job_id, token) FROM hand WHERE queue = 'q'; }
+step await2   { SELECT status FROM taken h, jobq.await(h.job_id, h.token, jobq.spawn(h.job_id, h.token, 's', jsonb_build_array(jsonb_build_object()))) WHERE job = 'twin2'; }
+step cancel   { SELECT jobq.cancel(job_id) FROM taken WHERE job = 'parent'; }
+step release  { SELECT jobq.release(job_id, token) FROM taken WHERE job = 'parent'; }
 step settled  { CALL becomes_true('SELECT NOT EXISTS (SELECT FROM jobq_internal.unresolved)'); }
 
 # The child ends beside await(). Whichever commits last makes the parent ready.

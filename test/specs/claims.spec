@@ -3,17 +3,9 @@
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
-	CREATE TABLE taken (payload int, job_id bigint, token bigint, attempt int);
-	CREATE FUNCTION take(n int) RETURNS SETOF jsonb LANGUAGE sql AS
-	$$ WITH d AS (SELECT * FROM jobq.dequeue('q', n)), t AS (INSERT INTO taken SELECT payload::int, job_id, token, attempt FROM d) SELECT payload FROM d $$;
 	SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3, 4]');
 }
-teardown
-{
-	SELECT jobq.drop_queue('q', force => true);
-	DROP FUNCTION take;
-	DROP TABLE taken;
-}
+teardown { CALL clean_up(); }
 
 session s1
 step begin1    { BEGIN; }
@@ -46,7 +38,7 @@ teardown       { RESET jobq.debug_point; }
 
 session s5
 step jobs      { SELECT state, attempt, array_agg(payload ORDER BY job_id) AS payloads FROM jobq.jobs WHERE queue = 'q' GROUP BY state, attempt ORDER BY state; }
-step leases    { SELECT count(*), count(DISTINCT payload) FROM taken; }
+step leases    { SELECT count(*), count(DISTINCT job) FROM taken; }
 step verify    { SELECT * FROM jobq.verify(); }
 
 # Two who take at the same time get different jobs, and wait for nobody.

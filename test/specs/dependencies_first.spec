@@ -2,13 +2,7 @@
 # where nobody sees it wait.)
 
 setup { CREATE EXTENSION IF NOT EXISTS jobq; }
-setup
-{
-	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION states() RETURNS text LANGUAGE sql AS
-	$$ SELECT string_agg(payload #>> ARRAY[]::text[] || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs $$;
-}
+setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["first", "x"]'); }
 # with an end before it, so that it is known that nobody waits
 setup { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }
@@ -16,7 +10,6 @@ setup { CREATE TABLE hand AS SELECT job_id, token FROM jobq.dequeue('q', 1, '1 h
 teardown
 {
 	DROP TABLE hand;
-	DROP FUNCTION id, states;
 	DROP EXTENSION jobq;
 }
 

@@ -6,8 +6,8 @@ setup
 	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
 	CREATE TABLE held (name text, job_id bigint, token bigint);
 	CREATE FUNCTION ids(pattern text) RETURNS bigint[] RETURN ARRAY(SELECT job_id FROM held WHERE name ~ ('^(' || pattern || ')$'));
-	CREATE PROCEDURE put(pattern text) LANGUAGE sql AS $$ SELECT jobq.enqueue('other', name => 'after ' || pattern, after => ids(pattern)) $$;
-	CREATE PROCEDURE done(pattern text) LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM held WHERE job_id = ANY (ids(pattern)) $$;
+	CREATE PROCEDURE put_after(pattern text) LANGUAGE sql AS $$ SELECT jobq.enqueue('other', name => 'after ' || pattern, after => ids(pattern)) $$;
+	CREATE PROCEDURE all_done(pattern text) LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM held WHERE name ~ ('^(' || pattern || ')$') $$;
 }
 setup
 {
@@ -19,27 +19,27 @@ setup { INSERT INTO held SELECT name, job_id, token FROM jobq.dequeue('q', 1000,
 teardown
 {
 	SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('other', force => true);
-	DROP ROUTINE put, done, ids;
+	DROP ROUTINE put_after, all_done, ids;
 	DROP TABLE held;
 }
 
 session s1
 setup          { BEGIN; SET LOCAL jobq.debug_point = 'depend-resolved'; }
-step put1      { CALL put('a'); }
-step put30     { CALL put('1[0-2].'); }
-step put_all1  { CALL put('a|\d+'); }
-step done1     { CALL done('a'); }
-step done_all1 { CALL done('a|\d+'); }
-step member1   { CALL done('member'); }
+step put1      { CALL put_after('a'); }
+step put30     { CALL put_after('1[0-2].'); }
+step put_all1  { CALL put_after('a|\d+'); }
+step done1     { CALL all_done('a'); }
+step done_all1 { CALL all_done('a|\d+'); }
+step member1   { CALL all_done('member'); }
 step commit1   { COMMIT; }
 
 session s2
-step put2      { CALL put('a'); }
-step batch2    { CALL put('batch'); }
-step done2     { CALL done('a'); }
-step doneb2    { CALL done('b'); }
-step done_all2 { CALL done('a|\d+'); }
-step others2   { DO $$ BEGIN FOR i IN 20..39 LOOP CALL done(i || '.'); COMMIT; END LOOP; END $$; }
+step put2      { CALL put_after('a'); }
+step batch2    { CALL put_after('batch'); }
+step done2     { CALL all_done('a'); }
+step doneb2    { CALL all_done('b'); }
+step done_all2 { CALL all_done('a|\d+'); }
+step others2   { DO $$ BEGIN FOR i IN 20..39 LOOP CALL all_done(i || '.'); COMMIT; END LOOP; END $$; }
 step fail2     { SELECT jobq.fail(job_id, token, 'broken') FROM held WHERE name = 'a'; }
 step redrive2  { SELECT jobq.redrive('q'); }
 step again2    { SELECT jobq.complete(job_id, token) FROM jobq.dequeue('q'); }

@@ -1,33 +1,15 @@
 # Commits that resolve waiting jobs, stopped between their first look and their locks (looked), or holding the locks (locked).
 
 # a and b are taken, each for itself; wait, cancel and run wait for both, below for cancel.
-setup
-{
-	SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other');
-	CREATE TABLE hand (job text, job_id bigint, token bigint);
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION done(job text) RETURNS boolean LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM hand h WHERE h.job = $1 $$;
-	CREATE FUNCTION failed(job text) RETURNS text LANGUAGE sql AS $$ SELECT jobq.fail(job_id, token, 'broken') FROM hand h WHERE h.job = $1 $$;
-	CREATE FUNCTION states() RETURNS text LANGUAGE sql AS
-	$$ SELECT string_agg(payload #>> ARRAY[]::text[] || ' ' || state, ', ' ORDER BY job_id) FROM jobq.jobs $$;
-	CREATE FUNCTION waits() RETURNS text LANGUAGE sql AS
-	$$ SELECT string_agg(format('%s for %s (%s)', j.payload #>> ARRAY[]::text[], o.payload #>> ARRAY[]::text[], d.state), ', ' ORDER BY d.job_id, d.on_job)
-		FROM jobq.dependencies d JOIN jobq.jobs j USING (job_id) LEFT JOIN jobq.jobs o ON o.job_id = d.on_job WHERE d.state <> 'completed' $$;
-}
+setup { SELECT jobq.create_queue('q', max_attempts => 1), jobq.create_queue('other'); }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '["a", "b"]'); }
 setup
 {
 	SELECT count(*) FROM (SELECT jobq.enqueue('other', to_jsonb(p), after => ARRAY[id('a'), id('b')], after_dead => p) FROM unnest(ARRAY['wait', 'cancel', 'run']) p) e;
 	SELECT jobq.enqueue('other', '"below"', after => ARRAY[id('cancel')], after_dead => 'cancel') > 0;
-	INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', 1, '1 h');
-	INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', 1, '1 h');
+	DO $$ BEGIN PERFORM take(), take(); END $$;
 }
-teardown
-{
-	SELECT jobq.drop_queue('q', force => true), jobq.drop_queue('other', force => true);
-	DROP TABLE hand;
-	DROP FUNCTION id, done, failed, states, waits;
-}
+teardown { CALL clean_up(); }
 
 session s1
 step looked1   { SET jobq.debug_point = 'depend-looked'; }

@@ -3,16 +3,10 @@
 setup
 {
 	SELECT jobq.create_queue('q', lease => '1 h', backoff => 'fixed', backoff_base => '1 h');
-	CREATE TABLE hand (job text, job_id bigint, token bigint);
-	CREATE FUNCTION put(jobs text, priority int DEFAULT NULL) RETURNS bigint LANGUAGE sql AS $$
-		SELECT count(jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1), priority => priority)) FROM string_to_table(jobs, ' ') j $$;
-	CREATE FUNCTION take(wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
-		WITH h AS (INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', 10, group_batch => 10, wait => wait) RETURNING job)
-		SELECT coalesce(string_agg(job, ' '), 'nothing') FROM h $$;
 	CREATE FUNCTION done() RETURNS bigint LANGUAGE sql AS $$
-		WITH h AS (DELETE FROM hand RETURNING *) SELECT count(jobq.complete(job_id, token)) FROM h $$;
+		WITH h AS (DELETE FROM taken RETURNING *) SELECT count(jobq.complete(job_id, token)) FROM h $$;
 }
-teardown { SELECT jobq.drop_queue('q', force => true); SELECT FROM jobq.test_clock('0'); DROP FUNCTION put, take, done; DROP TABLE hand; }
+teardown { CALL clean_up(); SELECT FROM jobq.test_clock('0'); DROP FUNCTION done(); }
 
 # This session stops where a commit waits for the disk, unless a step chooses another point.
 session slow
@@ -24,7 +18,7 @@ step slow_two  { SELECT put('b2 a2'); }
 step slow_rush { SELECT put('a2', 1); }
 step slow_last { SELECT put('a2', 2000); }
 step slow_swap { SELECT jobq.cancel(max(id)), put('a5') FROM jobq_internal.job; }
-step slow_all  { SELECT take(); }
+step slow_all  { SELECT take(10, 10); }
 step slow_one  { SELECT payload FROM jobq.dequeue('q'); }
 step slow_done { SELECT done(); }
 step slow_lock { SELECT jobq.alter_group('q', 'a', weight => 2); }
@@ -40,8 +34,8 @@ step aborted   { RESET jobq.debug_point; }
 
 session reader
 setup          { SET jobq.debug_point = 'group-bound'; }
-step slow_take { SELECT take(); }
-step late      { BEGIN; SELECT jobq.fail(job_id, token) FROM hand; }
+step slow_take { SELECT take(10, 10); }
+step late      { BEGIN; SELECT jobq.fail(job_id, token) FROM taken; }
 step late_undo { ROLLBACK; }
 
 session quick
@@ -59,12 +53,12 @@ step plain     { SELECT jobq.enqueue('q', '"plain"', delay => '230 min') > 0 AS 
 step spread    { SELECT count(put('a' || n, n)) FROM generate_series(1001, 1070) n; }
 step single    { SELECT payload FROM jobq.dequeue('q', wait => '1 min'); }
 step two       { SELECT put('a4 b4'); }
-step take      { SELECT take(); }
-step wait      { SELECT take('1 min'); }
+step take      { SELECT take(10, 10); }
+step wait      { SELECT take(10, 10, wait => '1 min'); }
 step done      { SELECT done(); }
-step next      { SELECT done(), take(); }
-step fail      { SELECT jobq.fail(job_id, token) FROM hand; }
-step wake      { SELECT run_now(ARRAY[job_id]) FROM hand; }
+step next      { SELECT done(), take(10, 10); }
+step fail      { SELECT jobq.fail(job_id, token) FROM taken; }
+step wake      { SELECT run_now(ARRAY[job_id]) FROM taken; }
 step cancel    { SELECT jobq.cancel(id) FROM jobq_internal.job WHERE payload = '"a1"'; }
 step pause     { SELECT jobq.pause_group('q', 'a'); }
 step resume    { SELECT jobq.resume_group('q', 'a'); }

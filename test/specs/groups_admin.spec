@@ -4,32 +4,11 @@
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
-	CREATE TABLE hand (n serial, job text, job_id bigint, token bigint);
-	CREATE FUNCTION put(jobs text) RETURNS bigint LANGUAGE sql AS $$
-		SELECT count(*) FROM (SELECT jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1)) FROM string_to_table(jobs, ' ') j) e $$;
-	CREATE FUNCTION take(max_jobs int DEFAULT 1, batch int DEFAULT 1, lease interval DEFAULT '1 h', wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
-		WITH d AS MATERIALIZED (SELECT payload #>> ARRAY[]::text[] AS job, job_id, token, attempt, ordinality AS n FROM jobq.dequeue('q', $1, $3, NULL, $4, $2) WITH ORDINALITY),
-		h AS (INSERT INTO hand (job, job_id, token) SELECT job, job_id, token FROM d ORDER BY n)
-		SELECT coalesce(string_agg(job || CASE WHEN attempt > 1 THEN '(' || attempt || ')' ELSE '' END, ' ' ORDER BY left(job, 1), n), 'nothing') FROM d $$;
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION done(job text) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s $$;
-	CREATE FUNCTION failed(job text, retry_in interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.fail_many(ARRAY[h.job_id], ARRAY[h.token], 'x', $2) s $$;
-	CREATE FUNCTION released(job text) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.release_many(ARRAY[h.job_id], ARRAY[h.token]) s $$;
 	CREATE VIEW in_line AS SELECT payload #>> ARRAY[]::text[] AS job, state, attempt
 		FROM jobq.jobs WHERE group_key IS NOT NULL AND group_seq IS NOT NULL ORDER BY group_key, group_seq;
 }
 setup { SELECT put('a1 a2 b1'); }
-teardown
-{
-	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
-	DROP VIEW in_line;
-	DROP TABLE hand;
-	DROP FUNCTION put, take, id, done, failed, released;
-	DO $$ BEGIN PERFORM jobq.undrain_worker('w'); END $$;
-}
+teardown { CALL clean_up(); DROP VIEW in_line; DO $$ BEGIN PERFORM jobq.undrain_worker('w'); END $$; }
 
 session s1
 step begin1    { BEGIN; }
@@ -57,13 +36,13 @@ session s2
 step begin2    { BEGIN; }
 step take2     { SELECT take(); }
 step ten2      { SELECT take(10); }
-step batch2    { WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 10, '1 h', 'w', group_batch => 2)), h AS (INSERT INTO hand (job, job_id, token) SELECT payload #>> ARRAY[]::text[], job_id, token FROM d) SELECT payload FROM d ORDER BY 1; }
+step batch2    { WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 10, '1 h', 'w', group_batch => 2)), h AS (INSERT INTO taken (job, job_id, token) SELECT payload #>> ARRAY[]::text[], job_id, token FROM d) SELECT payload FROM d ORDER BY 1; }
 step done2     { SELECT done('a1'); }
 step donea2    { SELECT done('a2'); }
 step doneb2    { SELECT done('b1'); }
-step extend2   { SELECT s.status FROM hand h, jobq.extend_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE job = 'a1'; }
+step extend2   { SELECT s.status FROM taken h, jobq.extend_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE job = 'a1'; }
 step fail2     { SELECT failed('a1'); }
-step kill2     { SELECT jobq.fail(job_id, token, 'x', retry => false) FROM hand WHERE job = 'a1'; }
+step kill2     { SELECT jobq.fail(job_id, token, 'x', retry => false) FROM taken WHERE job = 'a1'; }
 step a3        { SELECT put('a3'); }
 step b2        { SELECT put('b2'); }
 step skip2     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
@@ -79,7 +58,7 @@ step rollback2 { ROLLBACK; }
 session s3
 setup          { SET jobq.debug_point = 'backlog-locked'; }
 step a4        { SELECT put('a4'); }
-step kill3     { SELECT jobq.fail(job_id, token, 'x', retry => false) FROM hand WHERE job = 'a1'; }
+step kill3     { SELECT jobq.fail(job_id, token, 'x', retry => false) FROM taken WHERE job = 'a1'; }
 step skip3     { SELECT jobq.unblock_group('q', 'a', 'skip'); }
 step retry3    { SELECT jobq.unblock_group('q', 'a', 'retry'); }
 teardown       { RESET jobq.debug_point; }

@@ -4,52 +4,31 @@
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
-	CREATE TABLE hand (n serial, job text, job_id bigint, token bigint);
-	CREATE FUNCTION put(jobs text) RETURNS bigint LANGUAGE sql AS $$
-		SELECT count(*) FROM (SELECT jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1)) FROM string_to_table(jobs, ' ') j) e $$;
-	CREATE FUNCTION take(max_jobs int DEFAULT 1, batch int DEFAULT 1, lease interval DEFAULT '1 h', wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
-		WITH d AS MATERIALIZED (SELECT payload #>> ARRAY[]::text[] AS job, job_id, token, attempt, ordinality AS n FROM jobq.dequeue('q', $1, $3, NULL, $4, $2) WITH ORDINALITY),
-		h AS (INSERT INTO hand (job, job_id, token) SELECT job, job_id, token FROM d ORDER BY n)
-		SELECT coalesce(string_agg(job || CASE WHEN attempt > 1 THEN '(' || attempt || ')' ELSE '' END, ' ' ORDER BY left(job, 1), n), 'nothing') FROM d $$;
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION done(job text) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s $$;
-	CREATE FUNCTION failed(job text, retry_in interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.fail_many(ARRAY[h.job_id], ARRAY[h.token], 'x', $2) s $$;
-	CREATE FUNCTION released(job text) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.release_many(ARRAY[h.job_id], ARRAY[h.token]) s $$;
 	CREATE VIEW in_line AS SELECT payload #>> ARRAY[]::text[] AS job, state, attempt
 		FROM jobq.jobs WHERE group_key IS NOT NULL AND state IN ('ready', 'active') ORDER BY group_key, group_seq;
 }
 setup { SELECT jobq.alter_queue('q', backoff_base => '0'); }
 setup { SELECT put('a1 a2 a3'); }
-teardown
-{
-	SELECT jobq.test_clock('0');
-	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
-	DROP VIEW in_line;
-	DROP TABLE hand;
-	DROP FUNCTION put, take, id, done, failed, released;
-}
+teardown { SELECT jobq.test_clock('0'); CALL clean_up(); DROP VIEW in_line; }
 
 session s1
 step take1     { SELECT take(2, 2, lease => '1 min'); }
 step long1     { SELECT take(2, 2); }
 step begin1    { BEGIN; }
-step assert1   { SELECT jobq.assert_lease(job_id, token) FROM hand WHERE n = 1; }
+step assert1   { SELECT jobq.assert_lease(job_id, token) FROM taken WHERE n = 1; }
 step done1     { SELECT done('a1'); }
-step late1     { SELECT s.status FROM hand h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE n = 1; }
-step many1     { SELECT h.job, s.status FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens FROM hand WHERE n <= 2) a, jobq.complete_many(ids, tokens) s JOIN hand h USING (job_id) WHERE h.n <= 2 ORDER BY 1; }
+step late1     { SELECT s.status FROM taken h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE n = 1; }
+step many1     { SELECT h.job, s.status FROM (SELECT array_agg(job_id ORDER BY n DESC) AS ids, array_agg(token ORDER BY n DESC) AS tokens FROM taken WHERE n <= 2) a, jobq.complete_many(ids, tokens) s JOIN taken h USING (job_id) WHERE h.n <= 2 ORDER BY 1; }
 step fail1     { SELECT failed('a1'); }
-step extend1   { SELECT s.status FROM hand h, jobq.extend_many(ARRAY[h.job_id], ARRAY[h.token], '1 h') s WHERE n = 1; }
+step extend1   { SELECT s.status FROM taken h, jobq.extend_many(ARRAY[h.job_id], ARRAY[h.token], '1 h') s WHERE n = 1; }
 step commit1   { COMMIT; }
 step rollback1 { ROLLBACK; }
 
 session s2
 setup          { SET jobq.debug_point = 'lease-found'; }
-step done2     { SELECT s.status FROM hand h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE n = 1; }
-step fail2     { SELECT s.status FROM hand h, jobq.fail_many(ARRAY[h.job_id], ARRAY[h.token], 'late') s WHERE n = 1; }
-step release2  { SELECT s.status FROM hand h, jobq.release_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE n = 1; }
+step done2     { SELECT s.status FROM taken h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE n = 1; }
+step fail2     { SELECT s.status FROM taken h, jobq.fail_many(ARRAY[h.job_id], ARRAY[h.token], 'late') s WHERE n = 1; }
+step release2  { SELECT s.status FROM taken h, jobq.release_many(ARRAY[h.job_id], ARRAY[h.token]) s WHERE n = 1; }
 teardown       { RESET jobq.debug_point; }
 
 session s3
@@ -58,7 +37,7 @@ step a4        { SELECT put('a4'); }
 step fail3     { SELECT failed('a1'); }
 step done3     { SELECT done('a1'); }
 step release3  { SELECT released('a1'); }
-step all3      { SELECT s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM hand WHERE n <= 2) a, jobq.complete_many(ids, tokens) s; }
+step all3      { SELECT s.status FROM (SELECT array_agg(job_id ORDER BY n) AS ids, array_agg(token ORDER BY n) AS tokens FROM taken WHERE n <= 2) a, jobq.complete_many(ids, tokens) s; }
 teardown       { RESET jobq.debug_point; }
 
 session s4
@@ -76,12 +55,12 @@ step take5     { SELECT take(2, 2); }
 step wait5     { SELECT take(2, 2, wait => '30 s'); }
 step done5     { SELECT done('a1'); }
 step done25    { SELECT done('a2'); }
-step all5      { SELECT h.job, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM hand WHERE n <= 2) a, jobq.complete_many(ids, tokens) s JOIN hand h USING (job_id) WHERE h.n <= 2 ORDER BY 1; }
+step all5      { SELECT h.job, s.status FROM (SELECT array_agg(job_id) AS ids, array_agg(token) AS tokens FROM taken WHERE n <= 2) a, jobq.complete_many(ids, tokens) s JOIN taken h USING (job_id) WHERE h.n <= 2 ORDER BY 1; }
 step fail5     { SELECT failed('a1'); }
 step release5  { SELECT released('a1'); }
 step cancel5   { SELECT jobq.cancel(id('a1')); }
 step a5        { SELECT put('a5'); }
-step tokens    { SELECT count(DISTINCT token), bool_and(grows) AS grow FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (ORDER BY n) AS grows FROM hand) t; }
+step tokens    { SELECT count(DISTINCT token), bool_and(grows) AS grow FROM (SELECT token, token >= lag(token, 1, 0::bigint) OVER (ORDER BY n) AS grows FROM taken) t; }
 step commit5   { COMMIT; }
 step counts    { SELECT ready, active, completed_total, failed_total, expired_leases_total FROM jobq.queues WHERE queue = 'q'; }
 step groups    { SELECT group_key, state, jobs FROM jobq.groups WHERE queue = 'q' ORDER BY 1; }

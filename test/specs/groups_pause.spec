@@ -4,9 +4,6 @@ setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
 	SELECT jobq.enqueue('q', '1', group_key => 'g') > 0 AND jobq.enqueue('q', '2', group_key => 'g') > 0 AS jobs;
-	CREATE TABLE taken (n serial, job_id bigint, token bigint);
-	CREATE FUNCTION take() RETURNS jsonb LANGUAGE sql AS
-	$$ WITH d AS (SELECT * FROM jobq.dequeue('q')), t AS (INSERT INTO taken (job_id, token) SELECT job_id, token FROM d) SELECT payload FROM d $$;
 	CREATE FUNCTION settled() RETURNS text LANGUAGE plpgsql AS
 	$$ -- what is parked is dealt with by the scheduler
 	BEGIN
@@ -17,12 +14,7 @@ setup
 		RETURN (SELECT string_agg(concat_ws(' ', state, jobs, blocked_reason), ', ') FROM jobq.groups);
 	END $$;
 }
-teardown
-{
-	SELECT jobq.drop_queue('q', force => true);
-	DROP FUNCTION take, settled;
-	DROP TABLE taken;
-}
+teardown { CALL clean_up(); DROP FUNCTION settled; }
 
 session s1
 step begin1    { BEGIN; }

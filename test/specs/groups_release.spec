@@ -4,32 +4,12 @@
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
-	CREATE TABLE hand (n serial, job text, job_id bigint, token bigint);
-	CREATE FUNCTION put(jobs text) RETURNS bigint LANGUAGE sql AS $$
-		SELECT count(*) FROM (SELECT jobq.enqueue('q', to_jsonb(j), group_key => left(j, 1)) FROM string_to_table(jobs, ' ') j) e $$;
-	CREATE FUNCTION take(max_jobs int DEFAULT 1, batch int DEFAULT 1, lease interval DEFAULT '1 h', wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
-		WITH d AS MATERIALIZED (SELECT payload #>> ARRAY[]::text[] AS job, job_id, token, attempt, ordinality AS n FROM jobq.dequeue('q', $1, $3, NULL, $4, $2) WITH ORDINALITY),
-		h AS (INSERT INTO hand (job, job_id, token) SELECT job, job_id, token FROM d ORDER BY n)
-		SELECT coalesce(string_agg(job || CASE WHEN attempt > 1 THEN '(' || attempt || ')' ELSE '' END, ' ' ORDER BY left(job, 1), n), 'nothing') FROM d $$;
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION done(job text) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.complete_many(ARRAY[h.job_id], ARRAY[h.token]) s $$;
-	CREATE FUNCTION failed(job text, retry_in interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.fail_many(ARRAY[h.job_id], ARRAY[h.token], 'x', $2) s $$;
-	CREATE FUNCTION released(job text) RETURNS text LANGUAGE sql AS $$
-		SELECT s.status FROM (SELECT * FROM hand h WHERE h.job = $1 ORDER BY n DESC LIMIT 1) h, jobq.release_many(ARRAY[h.job_id], ARRAY[h.token]) s $$;
 	CREATE VIEW in_line AS SELECT payload #>> ARRAY[]::text[] AS job, state, attempt
 		FROM jobq.jobs WHERE group_key IS NOT NULL AND group_seq IS NOT NULL ORDER BY group_key, group_seq;
 }
 setup { SELECT put('a1'); }
 setup { SELECT take(); }
-teardown
-{
-	SELECT jobq.drop_queue(name, force => true) FROM jobq_internal.queue;
-	DROP VIEW in_line;
-	DROP TABLE hand;
-	DROP FUNCTION put, take, id, done, failed, released;
-}
+teardown { CALL clean_up(); DROP VIEW in_line; }
 
 session s1
 step begin1    { BEGIN; }
@@ -47,7 +27,7 @@ step retry2    { SELECT failed('a1', '0'); }
 step release2  { SELECT released('a1'); }
 step cancel2   { SELECT jobq.cancel(id('a1')); }
 step put2      { SELECT put('a3'); }
-step next2     { SELECT count(*) FROM (SELECT * FROM hand ORDER BY n DESC LIMIT 1) h, jobq.complete_and_dequeue(h.job_id, h.token, 'q'); }
+step next2     { SELECT count(*) FROM (SELECT * FROM taken ORDER BY n DESC LIMIT 1) h, jobq.complete_and_dequeue(h.job_id, h.token, 'q'); }
 step commit2   { COMMIT; }
 step rollback2 { ROLLBACK; }
 

@@ -4,15 +4,8 @@ setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
 	SELECT count(*) FROM jobq.enqueue_many('q', '["a1", "a2"]', group_keys => ARRAY['a', 'a']);
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION take() RETURNS text LANGUAGE sql AS
-	$$ SELECT coalesce((SELECT payload #>> ARRAY[]::text[] FROM jobq.dequeue('q', lease => '1 h')), 'nothing') $$;
 }
-teardown
-{
-	SELECT jobq.drop_queue('q', force => true);
-	DROP FUNCTION id, take;
-}
+teardown { CALL clean_up(); }
 
 session s1
 step begin1    { BEGIN; }

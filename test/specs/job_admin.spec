@@ -1,20 +1,8 @@
 # Single jobs cancelled, moved, deleted and redriven by one session while another has locked them.
 
-setup
-{
-	CREATE EXTENSION IF NOT EXISTS jobq;
-	SELECT jobq.create_queue('q', max_attempts => 1);
-}
-setup
-{
-	CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('q', '[1, 2, 3]');
-	CREATE TABLE taken (job_id bigint, token bigint);
-}
-teardown
-{
-	DROP TABLE ids, taken;
-	DROP EXTENSION jobq;
-}
+setup { SELECT jobq.create_queue('q', max_attempts => 1); }
+setup { CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('q', '[1, 2, 3]'); }
+teardown { CALL clean_up(); DROP TABLE ids; }
 
 session s1
 step begin1      { BEGIN; }

@@ -5,16 +5,14 @@ setup
 {
 	SELECT jobq.create_queue('a', lease => '1 h');
 	SELECT jobq.create_queue('b', lease => '1 h', concurrency => 1, limit_name => 'api');
-	SELECT jobq.enqueue(q, to_jsonb(q || n)) FROM unnest(ARRAY['a', 'b']) q, generate_series(1, 2) n;
-	CREATE FUNCTION take(q text, wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
-		SELECT coalesce(min(payload #>> ARRAY[]::text[]), 'nothing') FROM jobq.dequeue(q, wait => wait) $$;
+	SELECT count(jobq.enqueue(q, to_jsonb(q || n))) FROM unnest(ARRAY['a', 'b']) q, generate_series(1, 2) n;
 }
-teardown { SELECT count(jobq.drop_queue(name, force => true)) FROM jobq_internal.queue; DROP FUNCTION take; }
+teardown { CALL clean_up(); }
 
 session early
 setup           { SET jobq.debug_point = 'claim-took'; }
 step begin      { BEGIN; }
-step take       { SELECT take('a'); }
+step take       { SELECT take(queue => 'a'); }
 step complete   { SELECT jobq.complete(job_ids[1], token) FROM jobq_internal.lease; }
 step commit     { COMMIT; }
 step rollback   { ROLLBACK; }
@@ -27,9 +25,9 @@ step drop       { SELECT jobq.drop_queue('a', force => true); }
 step stay       { ROLLBACK; }
 
 session late
-step take_a     { SELECT take('a'); }
-step take_b     { SELECT take('b'); }
-step wait_b     { SELECT take('b', '1 h'); }
+step take_a     { SELECT take(queue => 'a'); }
+step take_b     { SELECT take(queue => 'b'); }
+step wait_b     { SELECT take(queue => 'b', wait => '1 h'); }
 
 session control
 step hold       { SELECT pg_advisory_lock(hashtext('claim-took')); }

@@ -4,27 +4,25 @@ setup
 {
 	SELECT jobq.create_queue('q', lease => '1 h');
 	SELECT jobq.enqueue('q', '"first"', priority => 1);
-	CREATE FUNCTION put(key text) RETURNS bigint LANGUAGE sql AS $$
+	CREATE FUNCTION three(key text) RETURNS bigint LANGUAGE sql AS $$
 		SELECT count(jobq.enqueue('q', to_jsonb(n), group_key => key)) FROM generate_series(1, 3) n $$;
-	CREATE FUNCTION take() RETURNS text LANGUAGE sql AS $$
-		SELECT coalesce(string_agg(payload #>> ARRAY[]::text[], ' '), 'nothing') FROM jobq.dequeue('q', 10) $$;
 }
-teardown { SELECT jobq.drop_queue('q', force => true); DROP FUNCTION put, take; }
+teardown { CALL clean_up(); DROP FUNCTION three; }
 
 session worker
 setup           { SET jobq.debug_point = 'claim-took'; }
 step in_group   { SET jobq.debug_point = 'group-bound'; }
-step take       { SELECT take(); }
+step take       { SELECT take(10); }
 step wait       { SELECT count(*) FROM jobq.dequeue('q', 10, wait => '1 min'); }
 
 session admin
 step parallel   { SELECT jobq.alter_queue('q', group_concurrency => 10); }
 step old        { SELECT jobq.enqueue('q', '0', group_key => 'g') > 0 AS put; }
-step unordered  { SELECT jobq.alter_queue('q', group_concurrency => 2), put('g'); }
-step ordered    { SELECT jobq.alter_queue('q', reset => ARRAY['group_concurrency']), put('g'); }
-step one_a_time { SELECT jobq.alter_group('q', 'g', concurrency => 1), put('g'); }
-step limit      { SELECT jobq.alter_queue('q', concurrency => 2), put(NULL); }
-step pause      { SELECT jobq.pause_queue('q'), put(NULL); }
+step unordered  { SELECT jobq.alter_queue('q', group_concurrency => 2), three('g'); }
+step ordered    { SELECT jobq.alter_queue('q', reset => ARRAY['group_concurrency']), three('g'); }
+step one_a_time { SELECT jobq.alter_group('q', 'g', concurrency => 1), three('g'); }
+step limit      { SELECT jobq.alter_queue('q', concurrency => 2), three(NULL); }
+step pause      { SELECT jobq.pause_queue('q'), three(NULL); }
 
 session control
 step hold       { SELECT count(pg_advisory_lock(hashtext(p))) FROM unnest(ARRAY['claim-took', 'group-bound']) p; }

@@ -3,22 +3,9 @@
 setup
 {
 	SELECT jobq.create_queue('q', lease => '1 h', group_concurrency => 3);
-	CREATE TABLE hand (job text, job_id bigint, token bigint);
-	CREATE FUNCTION put(job text, priority int DEFAULT NULL) RETURNS boolean LANGUAGE sql AS
-	$$ SELECT jobq.enqueue('q', to_jsonb(job), group_key => left(job, 1), priority => priority) > 0 $$;
-	CREATE FUNCTION id(job text) RETURNS bigint LANGUAGE sql AS $$ SELECT job_id FROM jobq.jobs WHERE payload = to_jsonb(job) $$;
-	CREATE FUNCTION take(n int DEFAULT 1, wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
-		WITH h AS (INSERT INTO hand SELECT payload #>> ARRAY[]::text[], job_id, token FROM jobq.dequeue('q', n, wait => wait) RETURNING job)
-		SELECT coalesce(string_agg(job, ' '), 'nothing') FROM h $$;
-	CREATE FUNCTION done(text) RETURNS boolean LANGUAGE sql AS $$ SELECT jobq.complete(job_id, token) FROM hand WHERE job = $1 $$;
 	SELECT count(put('a' || i)) FROM generate_series(1, 5) i;
 }
-teardown
-{
-	SELECT jobq.drop_queue('q', force => true);
-	DROP FUNCTION put, id, take, done;
-	DROP TABLE hand;
-}
+teardown { CALL clean_up(); }
 
 session s1
 step begin1    { BEGIN; }
@@ -32,7 +19,7 @@ step rollback1 { ROLLBACK; }
 
 session s2
 step all2      { SELECT take(10); }
-step wait2     { SELECT take(10, '1 h'); }
+step wait2     { SELECT take(10, wait => '1 h'); }
 step done2     { SELECT done('a1'), done('a2'); }
 step other2    { SELECT put('b1'); }
 step urgent2   { SELECT put('a0', 1); }

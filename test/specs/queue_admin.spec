@@ -1,20 +1,8 @@
 # Queues made, changed, emptied and dropped by one session while another works.
 
-setup
-{
-	CREATE EXTENSION IF NOT EXISTS jobq;
-	SELECT count(*) FROM (SELECT jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n) s;
-}
-setup
-{
-	CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('a', '[1, 2, 3]');
-	CREATE TABLE taken (job_id bigint, token bigint);
-}
-teardown
-{
-	DROP TABLE ids, taken;
-	DROP EXTENSION jobq;
-}
+setup { SELECT count(*) FROM (SELECT jobq.create_queue(n) FROM unnest(ARRAY['a', 'b', 'c']) n) s; }
+setup { CREATE TABLE ids AS SELECT ord AS n, job_id AS id FROM jobq.enqueue_many('a', '[1, 2, 3]'); }
+teardown { CALL clean_up(); DROP TABLE ids; }
 
 session s1
 step begin1    { BEGIN; }

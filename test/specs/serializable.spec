@@ -4,35 +4,35 @@
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '1 h');
-	CREATE TABLE taken (n int PRIMARY KEY, job_id bigint, token bigint);
+	CREATE TABLE hand (n int PRIMARY KEY, job_id bigint, token bigint);
 }
 setup { SELECT count(*) FROM jobq.enqueue_many('q', '[1, 2, 3]'); }
-setup { INSERT INTO taken SELECT payload::int, job_id, token FROM jobq.dequeue('q', 3, '1 h'); }
+setup { INSERT INTO hand SELECT payload::int, job_id, token FROM jobq.dequeue('q', 3, '1 h'); }
 teardown
 {
 	SELECT jobq.drop_queue('q', force => true);
 	DELETE FROM jobq_internal.once_record;
 	DELETE FROM jobq_internal.resource_fence;
-	DROP TABLE taken;
+	DROP TABLE hand;
 }
 
 session s1
 setup           { BEGIN ISOLATION LEVEL SERIALIZABLE; }
-step complete1  { SELECT jobq.complete(job_id, token) FROM taken WHERE n = 1; }
-step store1     { SELECT jobq.step(job_id, token, 's', '1'), jobq.progress(job_id, token, '1') FROM taken WHERE n = 1; }
-step enqueue1   { SELECT jobq.enqueue('q', unique_key => '1', group_key => '1', delay => '1 h', after => ARRAY[job_id]) > 0 AS ok FROM taken WHERE n = 1; }
+step complete1  { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 1; }
+step store1     { SELECT jobq.step(job_id, token, 's', '1'), jobq.progress(job_id, token, '1') FROM hand WHERE n = 1; }
+step enqueue1   { SELECT jobq.enqueue('q', unique_key => '1', group_key => '1', delay => '1 h', after => ARRAY[job_id]) > 0 AS ok FROM hand WHERE n = 1; }
 step cancel1    { SELECT jobq.cancel(jobq.enqueue('q', delay => '1 h')); }
-step signal1    { SELECT jobq.signal(job_id, 'go') FROM taken WHERE n = 1; }
+step signal1    { SELECT jobq.signal(job_id, 'go') FROM hand WHERE n = 1; }
 step once1      { SELECT first, jobq.once_done('1', '1'), jobq.fence('1', 1), jobq.fence('1', 1) FROM jobq.once('1'); }
 step commit1    { COMMIT; }
 
 session s2
 setup           { BEGIN ISOLATION LEVEL SERIALIZABLE; }
-step complete2  { SELECT jobq.complete(job_id, token) FROM taken WHERE n = 2; }
-step store2     { SELECT jobq.step(job_id, token, 's', '1'), jobq.progress(job_id, token, '1') FROM taken WHERE n = 2; }
-step enqueue2   { SELECT jobq.enqueue('q', unique_key => '2', group_key => '2', delay => '1 h', after => ARRAY[job_id]) > 0 AS ok FROM taken WHERE n = 2; }
+step complete2  { SELECT jobq.complete(job_id, token) FROM hand WHERE n = 2; }
+step store2     { SELECT jobq.step(job_id, token, 's', '1'), jobq.progress(job_id, token, '1') FROM hand WHERE n = 2; }
+step enqueue2   { SELECT jobq.enqueue('q', unique_key => '2', group_key => '2', delay => '1 h', after => ARRAY[job_id]) > 0 AS ok FROM hand WHERE n = 2; }
 step cancel2    { SELECT jobq.cancel(jobq.enqueue('q', delay => '1 h')); }
-step signal2    { SELECT jobq.signal(job_id, 'go') FROM taken WHERE n = 2; }
+step signal2    { SELECT jobq.signal(job_id, 'go') FROM hand WHERE n = 2; }
 step once2      { SELECT first, jobq.once_done('2', '1'), jobq.fence('2', 1), jobq.fence('2', 1) FROM jobq.once('2'); }
 step commit2    { COMMIT; }
 

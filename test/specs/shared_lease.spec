@@ -19,7 +19,7 @@ setup
 teardown
 {
 	SELECT jobq.drop_queue('q', force => true);
-	DROP FUNCTION done, failed, released;
+	DROP FUNCTION done(int, int), failed(int, int), released(int, int);
 	DROP TABLE hand;
 }
 

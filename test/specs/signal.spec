@@ -3,23 +3,19 @@
 setup
 {
 	SELECT jobq.create_queue('q', backoff => 'fixed', backoff_base => '0');
-	CREATE TABLE hand (n serial, job_id bigint, token bigint);
-	CREATE FUNCTION id() RETURNS bigint LANGUAGE sql AS $$ SELECT max(job_id) FROM hand $$;
-	CREATE FUNCTION take(wait interval DEFAULT '0') RETURNS text LANGUAGE sql AS $$
-		WITH d AS MATERIALIZED (SELECT * FROM jobq.dequeue('q', 1, '1 h', NULL, $1)), h AS (INSERT INTO hand (job_id, token) SELECT job_id, token FROM d)
-		SELECT coalesce((SELECT 'attempt ' || attempt FROM d), 'nothing') $$;
+	CREATE FUNCTION id() RETURNS bigint LANGUAGE sql AS $$ SELECT max(job_id) FROM taken $$;
 	CREATE FUNCTION suspended(timeout interval DEFAULT NULL) RETURNS text LANGUAGE sql AS $$
-		SELECT concat_ws(' ', s.status, s.payload) FROM (SELECT * FROM hand ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, 'go', $1) s $$;
+		SELECT concat_ws(' ', s.status, s.payload) FROM (SELECT * FROM taken ORDER BY n DESC LIMIT 1) h, jobq.suspend(h.job_id, h.token, 'go', $1) s $$;
 }
 setup { SELECT jobq.enqueue('q', '1') > 0 AS job; }
 setup { SELECT take(); }
-teardown { SELECT jobq.drop_queue('q', force => true); DROP TABLE hand; DROP FUNCTION id, take, suspended; }
+teardown { CALL clean_up(); DROP FUNCTION id(), suspended; }
 
 session worker
 step begin     { BEGIN; }
 step suspend   { SELECT suspended(); }
-step complete  { SELECT jobq.complete(job_id, token) FROM hand ORDER BY n DESC LIMIT 1; }
-step fail      { SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM hand ORDER BY n DESC LIMIT 1; }
+step complete  { SELECT jobq.complete(job_id, token) FROM taken ORDER BY n DESC LIMIT 1; }
+step fail      { SELECT jobq.fail(job_id, token, 'broken', retry => false) FROM taken ORDER BY n DESC LIMIT 1; }
 step commit    { COMMIT; }
 step rollback  { ROLLBACK; }
 step take      { SELECT take(); }
@@ -37,7 +33,7 @@ session other
 step obegin    { BEGIN; }
 step second    { SELECT jobq.signal(id(), 'go', '"second"'); }
 step repeat    { SELECT jobq.signal(id(), 'go', '"repeated"', 'k'); }
-step next_wait { SELECT s.* FROM hand h, jobq.suspend(h.job_id, h.token, 'next', '0', any_of => ARRAY['go']) s; }
+step next_wait { SELECT s.* FROM taken h, jobq.suspend(h.job_id, h.token, 'next', '0', any_of => ARRAY['go']) s; }
 step run_now   { SELECT run_now(ARRAY[id()]); }
 step demote    { SELECT jobq.alter_job(id(), priority => 2000); }
 step cancel    { SELECT jobq.cancel(id()); }
