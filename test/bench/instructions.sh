@@ -180,9 +180,7 @@ life()
 pooled()
 {
 	local dir=$JOBQ_TMP/socket pid
-	printf '%s\n' '[databases]' "* = host=$dir port=$PGPORT user=postgres" '[pgbouncer]' "unix_socket_dir = $dir" \
-		'listen_port = 6432' 'auth_type = any' "pidfile = $dir/pooler.pid" "logfile = $dir/pooler.log" >"$dir/pooler.ini"
-	as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$dir/pooler.ini"
+	jobq_start_pooler "$dir" 6432 "host=$dir port=$PGPORT user=postgres" pool_mode=session
 	timeout 60 sh -c 'until pg_isready -q -p 6432; do sleep 0.1; done' ||
 		jobq_die "PgBouncer has not started: $(tail -n 1 "$dir/pooler.log")"
 	pid=$(cat "$dir/pooler.pid")

@@ -15,16 +15,16 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 pooler_stop()
 {
 	local pid
-	pid=$(cat "$JOBQ_TMP/pooler/pid" 2>/dev/null) || return 0
+	pid=$(cat "$JOBQ_TMP/pooler/pooler.pid" 2>/dev/null) || return 0
 	kill -KILL "$pid"
 	while kill -0 "$pid" 2>/dev/null; do sleep 0.02; done
-	rm -f "$JOBQ_TMP/pooler/pid"
+	rm -f "$JOBQ_TMP/pooler/pooler.pid"
 }
 
 pooler_start()
 {
-	as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$JOBQ_TMP/pooler/ini" </dev/null >&2 ||
-		jobq_die 'PgBouncer did not start'
+	jobq_start_pooler "$JOBQ_TMP/pooler" "$pooler_port" "host=127.0.0.1 port=$port" \
+		default_pool_size=8 server_round_robin=1
 }
 
 cleanup()
@@ -73,26 +73,6 @@ fi
 
 mkdir "$JOBQ_TMP/pooler"
 printf '"postgres" "%s"\n"app" "%s"\n' "$password" "$password" >"$JOBQ_TMP/pooler/users"
-# After a restart of the server, PgBouncer by default refuses all clients for 15 seconds.
-cat >"$JOBQ_TMP/pooler/ini" <<INI
-[databases]
-* = host=127.0.0.1 port=$port
-[pgbouncer]
-listen_addr = 127.0.0.1
-listen_port = $pooler_port
-unix_socket_dir =
-pidfile = $JOBQ_TMP/pooler/pid
-logfile = $JOBQ_TMP/pooler/log
-auth_type = scram-sha-256
-auth_file = $JOBQ_TMP/pooler/users
-pool_mode = transaction
-default_pool_size = 8
-server_round_robin = 1
-server_login_retry = 0.2
-max_client_conn = 1000
-ignore_startup_parameters = extra_float_digits
-INI
-chown -R "$JOBQ_OS_USER" "$JOBQ_TMP/pooler"
 chmod 600 "$JOBQ_TMP/pooler/users"
 pooler_start
 
@@ -100,7 +80,7 @@ echo "up $port $pooler_port $password $JOBQ_BUILT $routers"
 while read -r command; do
 	if [ "$command" = crashes ]; then
 		grep -ahE 'was terminated by signal|TRAP:|PANIC:| FATAL @src' \
-			"$JOBQ_TMP/server.log" "$JOBQ_TMP/pooler/log"
+			"$JOBQ_TMP/server.log" "$JOBQ_TMP/pooler/pooler.log"
 	fi
 	case $command in
 		crashes) ;;

@@ -284,27 +284,11 @@ printf "listen_addresses = '127.0.0.1'\nport = %s\n" "$server_port" >>"$JOBQ_DAT
 export PGPORT=$server_port
 jobq_restart fast
 
-# Each transaction goes to the server session that has rested longest.
-cat >"$out/pgbouncer.ini" <<INI
-[databases]
-* = host=$PGHOST port=$server_port user=postgres
-[pgbouncer]
-listen_addr = 127.0.0.1
-listen_port = $pooler_port
-unix_socket_dir =
-pidfile = $out/pooler.pid
-logfile = $out/pooler.log
-auth_type = scram-sha-256
-auth_file = $out/users
-pool_mode = transaction
-default_pool_size = 4
-server_round_robin = 1
-ignore_startup_parameters = extra_float_digits
-INI
 printf '"postgres" "%s"\n' "$password" >"$out/users"
-chown -R "$JOBQ_OS_USER" "$out"
 chmod 600 "$out/users"
-as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$out/pgbouncer.ini"
+# Each transaction goes to the server session that has rested longest.
+jobq_start_pooler "$out" "$pooler_port" "host=$PGHOST port=$server_port user=postgres" \
+	default_pool_size=4 server_round_robin=1
 db=postgres
 eventually pooler_answers || { cat "$out/pooler.log"; jobq_die 'PgBouncer did not start'; }
 

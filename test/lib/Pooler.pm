@@ -1,4 +1,4 @@
-# PgBouncers for the tests of routers, with the settings that doc/sharding.md shows.
+# PgBouncers for the TAP tests. Those of routers have the settings that doc/sharding.md shows.
 package Pooler;
 
 use strict;
@@ -10,7 +10,7 @@ use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-our @EXPORT = qw(need_pgbouncer passwords_needed pooler);
+our @EXPORT = qw(need_pgbouncer passwords_needed pooler small_pool stop_poolers);
 
 my @running;
 
@@ -43,6 +43,29 @@ sub passwords_needed
 	return;
 }
 
+# Starts a PgBouncer with the file pgbouncer.ini of this directory, and waits for its socket.
+sub start
+{
+	my ($dir, $port) = @_;
+	my ($out, $err) = ('', '');
+	push @running, IPC::Run::start([ need_pgbouncer(), '-q', "$dir/pgbouncer.ini" ], '<', \undef, '>', \$out, '2>', \$err);
+	BAIL_OUT("pgbouncer did not start: $err") unless poll_until('the pooler is up', sub { -S "$dir/.s.PGSQL.$port" });
+	return;
+}
+
+# Starts a PgBouncer in transaction mode with two sessions of this user. Returns its host and port.
+sub small_pool
+{
+	my ($server, $user) = @_;
+	my $dir = PostgreSQL::Test::Utils::tempdir_short();
+	my $port = PostgreSQL::Test::Cluster::get_free_port();
+	my $target = sprintf 'host=%s port=%d user=%s', $server->host, $server->port, $user;
+	IPC::Run::run([ 'bash', 'test/lib/pooler-ini.sh', $dir, $port, $target, 'default_pool_size=2' ],
+		'>', "$dir/pgbouncer.ini") or die 'no configuration for PgBouncer';
+	start($dir, $port);
+	return ($dir, $port);
+}
+
 # Starts a PgBouncer that leads to the databases p0, p1, .. on these servers. Returns its configuration file, and the
 # connection strings for set_shards().
 sub pooler
@@ -61,17 +84,20 @@ sub pooler
 	$ini =~ s{^(listen_port = ).*}{$1$port}m;
 	append_to_file("$dir/pgbouncer.ini", $ini);
 	append_to_file("$dir/users", $node[0]->safe_psql('postgres', q{SELECT format('"%s" "%s"', rolname, rolpassword) FROM pg_authid WHERE rolpassword <> ''}) . "\n");
-
-	my ($out, $err) = ('', '');
-	push @running, IPC::Run::start([ need_pgbouncer(), '-q', "$dir/pgbouncer.ini" ], '<', \undef, '>', \$out, '2>', \$err);
-	BAIL_OUT("pgbouncer did not start: $err") unless poll_until('the pooler is up', sub { -S "$dir/.s.PGSQL.$port" });
+	start($dir, $port);
 	return ("$dir/pgbouncer.ini", map { "host=127.0.0.1 port=$port dbname=p$_" } 0 .. $#node);
+}
+
+sub stop_poolers
+{
+	$_->kill_kill for splice @running;
+	return;
 }
 
 END
 {
 	local $?;
-	$_->kill_kill for @running;
+	stop_poolers();
 }
 
 1;

@@ -8,6 +8,7 @@ was answered.
 """
 
 import collections
+import contextlib
 import signal
 import sys
 import threading
@@ -15,11 +16,13 @@ import time
 
 import psycopg2
 
+import reconnecting
+
 PRODUCERS, WORKERS, GROUPS = 4, 8, 40
 QUEUE = sys.argv[1]
 stop = threading.Event()
 lock = threading.Lock()
-errors, wrong = collections.Counter(), []
+clients, wrong = [], []
 enqueued, sent, done = (
     collections.Counter(),
     collections.Counter(),
@@ -28,30 +31,23 @@ enqueued, sent, done = (
 longest = 0
 
 
-class Client:
+class Client(reconnecting.Client):
     def __init__(self, router):
-        self.router, self.conn = router, None
+        super().__init__(router)
+        clients.append(self)
 
     def call(self, sql, *params, again=True):
         """The rows. After an error, tries again; or returns None."""
         global longest
         began = time.monotonic()
         while True:
-            try:
-                if self.conn is None or self.conn.closed:
-                    self.conn = psycopg2.connect(self.router, connect_timeout=10)
-                    self.conn.autocommit = True
-                cur = self.conn.cursor()
-                cur.execute(sql, params)
-                rows = cur.fetchall()
-                longest = max(longest, time.monotonic() - began)
-                return rows
-            except psycopg2.Error as e:
-                with lock:
-                    errors["%s %s" % (e.pgcode, str(e).split("\n")[0][:150])] += 1
-                if not again:
-                    return None
-                time.sleep(0.1)
+            with contextlib.suppress(psycopg2.Error):
+                if (rows := self.execute(sql, *params)) is not None:
+                    longest = max(longest, time.monotonic() - began)
+                    return rows
+            if not again:
+                return None
+            time.sleep(0.1)
 
 
 def produce(router, n):
@@ -127,6 +123,7 @@ def main():
             if time.monotonic() > end:
                 wrong.append("not all jobs were done within five minutes")
                 break
+    errors = sum((client.errors.copy() for client in clients), collections.Counter())
     print("enqueued: %d" % sum(enqueued.values()))
     print("done: %d" % sum(done.values()))
     print("errors: %d" % sum(errors.values()))

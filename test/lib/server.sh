@@ -6,6 +6,7 @@
 #	jobq_start work_mem=8MB ...     starts a new cluster with jobq preloaded, and sets the PG variables
 #	jobq_sql 'SELECT 1'             runs psql, unaligned, up to the first error
 #	as_pg COMMAND...                runs a command as the server's user
+#	jobq_start_pooler ARGUMENT...   starts a PgBouncer; the arguments are those of pooler-ini.sh
 #	jobq_stop [fast|immediate]      jobq_restart [fast|immediate]
 #
 # PG_CONFIG chooses the server, and PYTHON the interpreter for the tests. When the shell exits, it
@@ -202,6 +203,15 @@ jobq_restart()
 	jobq_stop "${1:-fast}"
 	JOBQ_DATA=$data
 	jobq_up
+}
+
+# Leaves the process id in DIRECTORY/pooler.pid. The caller ends the process.
+jobq_start_pooler()
+{
+	bash "$JOBQ_SRC/test/lib/pooler-ini.sh" "$@" "pidfile=$1/pooler.pid" >"$1/pooler.ini"
+	chown -R "$JOBQ_OS_USER" "$1"
+	as_pg env PATH="$PATH:/usr/sbin" pgbouncer -q -d "$1/pooler.ini" </dev/null >&2 ||
+		jobq_die 'PgBouncer did not start'
 }
 
 jobq_sql()

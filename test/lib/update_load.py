@@ -1,4 +1,4 @@
-"""The producers and workers of test/t/071_extension_update.pl: load.py JOBS_PER_SECOND.
+"""The producers and workers of test/t/071_extension_update.pl: update_load.py JOBS_PER_SECOND.
 
 On SIGTERM the producers stop, and then the workers as soon as the queue is empty. The script then
 prints what the clients have counted. Any error but a lost connection goes to stderr.
@@ -9,44 +9,17 @@ import signal
 import sys
 import time
 
-import psycopg2
+import reconnecting
 
 PRODUCERS, WORKERS, BATCH = 4, 4, 10
 FORK = multiprocessing.get_context("fork")
 UNFINISHED = "SELECT ready + delayed + active FROM jobq.queues WHERE queue = 'load'"
-GONE = ("57P01", "57P02", "57P03")  # the server stops or starts
 
 
-class Client:
+class Client(reconnecting.Client):
     def __init__(self, counts):
+        super().__init__(application_name="load")
         self.counts = counts
-        self.lost = 0
-        self.connect()
-
-    def connect(self):
-        limit = time.monotonic() + 60
-        while True:
-            try:
-                self.conn = psycopg2.connect(application_name="load")
-                self.conn.autocommit = True
-                return
-            except psycopg2.OperationalError:
-                if time.monotonic() > limit:
-                    raise
-                time.sleep(0.02)
-
-    def execute(self, sql, *params):
-        """Returns the rows, or None if the connection was lost and the outcome is unknown."""
-        try:
-            cur = self.conn.cursor()
-            cur.execute(sql, params)
-            return cur.fetchall()
-        except psycopg2.Error as e:
-            if not (self.conn.closed or e.pgcode is None or e.pgcode in GONE):
-                raise
-            self.lost += 1
-            self.connect()
-            return None
 
     def add(self, name, n):
         with self.counts[name].get_lock():

@@ -90,6 +90,7 @@ jobq_start restart_after_crash=on max_prepared_transactions=20 max_connections=1
 	track_commit_timestamp=on 'log_line_prefix=%m [%p] %e %b %q%a ' "${more[@]}"
 # The server and its clients are one user's, who may signal both.
 export PGOPTIONS='-c client_min_messages=error'
+export PYTHONPATH=$here/../lib
 journal=$JOBQ_TMP/journal
 mkdir "$journal"
 chown "$JOBQ_OS_USER" "$journal"

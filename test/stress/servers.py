@@ -12,6 +12,7 @@ import time
 
 PORTS = (5432, 5433)
 POOLER_PORT = 6432
+POOLER_INI = os.path.join(os.path.dirname(__file__), "../lib/pooler-ini.sh")
 POOLER = next(
     (
         p
@@ -158,31 +159,15 @@ class Servers:
     def start_pooler(self):
         """Starts PgBouncer in transaction mode, for the server that is the primary now."""
         ini = os.path.join(self.work, "pgbouncer.ini")
+        server = "host=%s port=%d user=postgres" % (self.socket, PORTS[self.primary])
+        settings = (
+            "unix_socket_dir=" + self.socket,
+            "default_pool_size=10",
+            "ignore_startup_parameters=extra_float_digits,options",
+        )
         with open(ini, "w") as f:
-            f.write(
-                """[databases]
-				postgres = host=%s port=%d dbname=postgres user=postgres
-				[pgbouncer]
-				listen_addr =
-				unix_socket_dir = %s
-				listen_port = %d
-				auth_type = any
-				pool_mode = transaction
-				default_pool_size = 10
-				server_login_retry = 1
-				ignore_startup_parameters = extra_float_digits,options
-				log_connections = 0
-				log_disconnections = 0
-				logfile = %s
-				"""
-                % (
-                    self.socket,
-                    PORTS[self.primary],
-                    self.socket,
-                    POOLER_PORT,
-                    os.path.join(self.work, "pgbouncer.log"),
-                )
-            )
+            command = ("bash", POOLER_INI, self.work, str(POOLER_PORT), server, *settings)
+            subprocess.run(command, stdout=f, check=True)
         self.pooler = subprocess.Popen(
             (POOLER, "-q", ini),
             stdin=subprocess.DEVNULL,

@@ -23,6 +23,7 @@ import time
 
 import psycopg2
 
+from reconnecting import Client
 from servers import Servers
 
 STEPS = ("reserve", "charge", "pack", "ship", "mail")
@@ -36,33 +37,7 @@ RATE, BURST, MAX_COST = 100, 20, 9  # of the queue "model"; the rate is for one 
 IDLE = 10  # seconds in which idle workers may find the same job beside a free place
 SHORT = 10  # one job in so many waits only for a moment, so that some signals are late
 LIMIT = 300  # seconds in which another job must end when the harm is over
-GONE = ("57P01", "57P02", "57P03", "57P05", "25006")  # the server stops, starts, or is a standby
-
-
-class Client:
-    """A connection that is made again whenever it is lost."""
-
-    def __init__(self):
-        self.conn = None
-
-    def transaction(self, *statements):
-        """Runs statements, each with its parameters, in a transaction. Returns the rows of the last one; None: the connection was lost."""
-        try:
-            if self.conn is None:
-                self.conn = psycopg2.connect(
-                    connect_timeout=10,
-                    options="-c statement_timeout=30s -c client_min_messages=error",
-                )
-            with self.conn, self.conn.cursor() as cur:
-                for sql, *params in statements:
-                    cur.execute(sql, params)
-                return cur.fetchall() if cur.description else []
-        except psycopg2.Error as e:
-            if self.conn is None or self.conn.closed or e.pgcode is None or e.pgcode in GONE:
-                self.conn = None
-                time.sleep(0.05)
-                return None
-            raise
+OPTIONS = "-c statement_timeout=30s -c client_min_messages=error"
 
 
 def alone(*statements):
@@ -164,7 +139,7 @@ GROUP BY group_key HAVING count(*) FILTER (WHERE state = 'active') < %s AND bool
 
 
 def worker(queue):
-    client = Client()
+    client = Client(options=OPTIONS)
     while True:
         jobs = client.transaction((CLAIM, queue, queue))
         if jobs and queue in CHILD_QUEUES:
@@ -194,7 +169,7 @@ def above_rate(starts):
 
 def sender(jobs, seed, answers, seconds):
     """Sends each job its signals, in any order, within this time. Asks again when an answer was lost."""
-    client, rng = Client(), random.Random(seed)
+    client, rng = Client(options=OPTIONS), random.Random(seed)
     todo = [(job, name) for job in jobs for name in WAITS.values()]
     rng.shuffle(todo)
     # One signal is late however slow the workers are: it comes last, after its job has completed.
@@ -220,7 +195,7 @@ class Run:
         self.args = args
         self.rng = random.Random(args.seed)
         self.servers = Servers(args.disks.split(","), os.environ["PGHOST"], args.log, args.journal)
-        self.client = Client()
+        self.client = Client(options=OPTIONS)
         self.broken = []  # exit statuses of workers that ended by themselves; an error is in the output
         self.harm = {
             "workers killed": 0,

@@ -9,35 +9,13 @@ use Pooler;
 use PostgreSQL::Test::Utils;
 use Test::More;
 
-my $pgbouncer = need_pgbouncer();
+need_pgbouncer();
 
 $node = jobq_node('main', conf => "jobq.rescan_interval = 1s\n");
-my $dir = PostgreSQL::Test::Utils::tempdir_short();
-my $port = PostgreSQL::Test::Cluster::get_free_port();
-my ($host, $server_port) = ($node->host, $node->port);
 sql('CREATE ROLE pooled SUPERUSER LOGIN');
-append_to_file("$dir/pgbouncer.ini", <<"INI");
-[databases]
-postgres = host=$host port=$server_port dbname=postgres user=pooled
-[pgbouncer]
-listen_addr =
-unix_socket_dir = $dir
-listen_port = $port
-auth_type = any
-pool_mode = transaction
-default_pool_size = 2
-max_client_conn = 100
-logfile = $dir/log
-pidfile = $dir/pid
-ignore_startup_parameters = extra_float_digits
-INI
-my ($out, $err) = ('', '');
-my $pooler = IPC::Run::start([ $pgbouncer, "$dir/pgbouncer.ini" ], '<', \undef, '>', \$out, '2>', \$err);
-END { local $?; $pooler->kill_kill if $pooler; }
+my ($dir, $port) = small_pool($node, 'pooled');
 
 sub client { return JobqSession->new($node, host => $dir, port => $port); }
-my $up = poll_until('the pooler is up', sub { $pooler->pump_nb if $pooler->pumpable; return -S "$dir/.s.PGSQL.$port"; });
-BAIL_OUT("pgbouncer did not start: $err") unless $up;
 
 # Sessions of the pool, and what they hold between transactions.
 my $pool = q{SELECT pid FROM pg_stat_activity WHERE usename = 'pooled'};
@@ -161,9 +139,7 @@ clean_ok('at the end');
 $_->close for @c;
 poll_until('counters are exact', 'SELECT bool_and(exact) FROM jobq.queues');
 verify_ok($node);
-$pooler->signal('INT');
-$pooler->finish;
-undef $pooler;
+stop_poolers();
 server_alive_ok($node);
 $node->stop;
 done_testing();

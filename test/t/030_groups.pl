@@ -7,7 +7,6 @@ use Jobq;
 use JobqSession;
 use List::Util qw(min max);
 use Pooler;
-use PostgreSQL::Test::Cluster;
 use PostgreSQL::Test::Utils;
 use Test::More;
 use Time::HiRes ();
@@ -463,24 +462,8 @@ subtest 'a group that cannot continue stops no other' => sub {
 };
 
 subtest 'through a pooler' => sub {
-	my $pgbouncer = need_pgbouncer();
-	my $dir = PostgreSQL::Test::Utils::tempdir_short();
-	my $port = PostgreSQL::Test::Cluster::get_free_port();
-	append_to_file("$dir/ini", "[databases]\npostgres = host=" . $node->host . ' port=' . $node->port . ' dbname=postgres user=' . getpwuid($<) . <<"INI");
-
-[pgbouncer]
-listen_addr =
-unix_socket_dir = $dir
-listen_port = $port
-auth_type = any
-pool_mode = transaction
-default_pool_size = 2
-logfile = $dir/log
-pidfile = $dir/pid
-INI
-	my ($out, $err) = ('', '');
-	my $pooler = IPC::Run::start([ $pgbouncer, "$dir/ini" ], '<', \undef, '>', \$out, '2>', \$err);
-	poll_until('the pooler is up', sub { $pooler->pump_nb if $pooler->pumpable; return -S "$dir/.s.PGSQL.$port"; });
+	need_pgbouncer();
+	my ($dir, $port) = small_pool($node, scalar getpwuid($<));
 	my @c = map { JobqSession->new($node, host => $dir, port => $port) } 1 .. 3;
 	sql(q{SELECT jobq.create_queue('pool', lease => '1 hour')});
 	$c[0]->query(q{BEGIN; SELECT jobq.enqueue('pool', '1', group_key => 'p')});
@@ -493,8 +476,7 @@ INI
 	like($rest, qr/\|1$/, 'then the next in the order of the commits');
 	($id, $token) = split /\|/, $rest;
 	$_->close for @c;
-	$pooler->signal('INT');
-	$pooler->finish;
+	stop_poolers();
 	is(group_state('pool', 'p'), 'leased', 'when the pool has gone, the lease lasts');
 	is(sql("SELECT jobq.complete($id, $token)"), 't', 'and its token is good');
 	verify_ok($node);

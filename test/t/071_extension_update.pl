@@ -110,7 +110,7 @@ sub update_under_load
 	sql(q{SELECT jobq.create_queue('load', keep_completed => '1 hour')});
 	local @ENV{qw(PGHOST PGPORT PGDATABASE)} = ($node->host, $node->port, 'postgres');
 	my ($out, $err) = ('', '');
-	my $load = IPC::Run::start([ python(), 'test/update/load.py', '1000' ], '>', \$out, '2>', \$err);
+	my $load = IPC::Run::start([ python(), 'test/lib/update_load.py', '1000' ], '>', \$out, '2>', \$err);
 	poll_until('all clients are connected', q{SELECT count(*) = 8 FROM pg_stat_activity WHERE application_name = 'load'});
 	jobs_continue('jobs run with the old library');
 

@@ -1,0 +1,32 @@
+#!/bin/bash
+# Prints the configuration of a PgBouncer in transaction mode, which leads to all databases of a
+# server. Its log is DIRECTORY/pooler.log, and its socket is there, too. If the file DIRECTORY/users
+# has passwords, it asks for these, and listens on the loopback address instead.
+#
+#	pooler-ini.sh DIRECTORY PORT 'host=... port=...' [SETTING=VALUE...]
+set -eu
+directory=$1 port=$2 server=$3
+shift 3
+
+cat <<INI
+[databases]
+* = $server
+[pgbouncer]
+listen_port = $port
+logfile = $directory/pooler.log
+log_connections = 0
+log_disconnections = 0
+pool_mode = transaction
+max_client_conn = 1000
+ignore_startup_parameters = extra_float_digits
+; After a restart of the server, PgBouncer by default refuses all clients for 15 seconds.
+server_login_retry = 0.2
+INI
+if [ -e "$directory/users" ]; then
+	printf '%s\n' listen_addr=127.0.0.1 unix_socket_dir= auth_type=scram-sha-256 \
+		"auth_file=$directory/users"
+else
+	printf '%s\n' "unix_socket_dir=$directory" auth_type=any
+fi
+# A later line replaces an earlier one.
+printf '%s\n' "$@"
