@@ -39,7 +39,7 @@ step commit2    { COMMIT; }
 session s3
 step locks      { SELECT DISTINCT c.relname FROM pg_locks l JOIN pg_class c ON c.oid = l.relation
 	WHERE l.mode = 'SIReadLock' AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())
-		AND c.relnamespace = ANY ('{jobq,jobq_internal}'::regnamespace[]) AND c.relname !~ '^(queue|identity|origin|group_setting|cool_down)'; }
+		AND c.relnamespace = ANY (ARRAY['jobq', 'jobq_internal']::regnamespace[]) AND c.relname !~ '^(queue|identity|origin|group_setting|cool_down)'; }
 step verify     { SELECT * FROM jobq.verify(); }
 
 permutation complete1 complete2 locks commit1 commit2 verify
